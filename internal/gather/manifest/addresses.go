@@ -10,47 +10,47 @@ import (
 
 // The functions in this file are the API's rules for addresses and ranges. Each returns its complaints.
 
-func isAddress(s string) []string {
+func validateIP(s string) []string {
 	if _, err := netip.ParseAddr(s); err != nil {
 		return []string{"must be an IP address"}
 	}
 	return nil
 }
 
-// isRoutable accepts the addresses that endpoints and externalIPs may have.
-func isRoutable(s string) []string {
-	a, _ := netip.ParseAddr(s) // isAddress reports the error
+// validateRoutableIP accepts the addresses that endpoints and externalIPs may have.
+func validateRoutableIP(s string) []string {
+	a, _ := netip.ParseAddr(s) // validateIP reports the error
 	if a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsLinkLocalMulticast() {
 		return []string{"must not be a loopback, link-local or unspecified address"}
 	}
-	return isAddress(s)
+	return validateIP(s)
 }
 
-func isRoutableIn(family corev1.IPFamily) func(string) []string {
+func routableIPValidator(family corev1.IPFamily) func(string) []string {
 	return func(s string) []string {
-		if isAddress(s) == nil && familyOf(s) != family {
+		if validateIP(s) == nil && familyOf(s) != family {
 			return []string{fmt.Sprintf("must be an %s address", family)}
 		}
-		return isRoutable(s)
+		return validateRoutableIP(s)
 	}
 }
 
-// isRange accepts 10.0.0.1/8 too, as an API without the feature gate StrictIPCIDRValidation does.
-func isRange(s string) []string {
+// validateCIDR accepts 10.0.0.1/8 too, as an API without the feature gate StrictIPCIDRValidation does.
+func validateCIDR(s string) []string {
 	if _, _, err := netutils.ParseCIDRSloppy(s); err != nil {
 		return []string{"must be an address range such as 10.0.0.0/8"}
 	}
 	return nil
 }
 
-// isRangeIn accepts a part of another range. An invalid outer range has its own complaint.
-func isRangeIn(outer string) func(string) []string {
+// subnetValidator accepts a part of another range. An invalid outer range has its own complaint.
+func subnetValidator(outer string) func(string) []string {
 	return func(s string) []string {
 		whole, _ := netip.ParsePrefix(outer)
 		if part, err := netip.ParsePrefix(s); err == nil && whole.IsValid() &&
 			(!whole.Contains(part.Addr()) || part.Bits() <= whole.Bits()) {
 			return []string{"must be a smaller range within " + outer}
 		}
-		return isRange(s)
+		return validateCIDR(s)
 	}
 }

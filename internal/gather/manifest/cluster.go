@@ -45,14 +45,14 @@ const systemManifests = `
   {"name": "dns", "containerPort": 53, "protocol": "UDP"}, {"name": "dns-tcp", "containerPort": 53},
   {"name": "metrics", "containerPort": 9153}]}]}}`
 
-// build does the work of the API server, the controllers and the kubelet, and fills Objects.
-func (s *Set) build() error {
-	s.addSystem()
-	a := &allocator{holders: map[string]*object{}, last: map[string]netip.Addr{}, lastPort: firstNodePort - 1}
+// buildCluster does the work of the API server, the controllers and the kubelet, and fills Objects.
+func (s *Set) buildCluster() error {
+	s.addSystemObjects()
+	a := &allocator{owners: map[string]*object{}, lastAddrByRange: map[string]netip.Addr{}, lastPort: firstNodePort - 1}
 	s.allocator = a
 	for _, o := range s.objects {
 		if !o.rejected {
-			s.reserve(o, a)
+			s.reserveAddresses(o, a)
 		}
 	}
 
@@ -64,7 +64,7 @@ func (s *Set) build() error {
 
 	namespaces := map[string]bool{"": true}
 	addNamespace := func(name string) {
-		if o := s.byKey[key{"Namespace", "", name}]; !namespaces[name] && (o == nil || o.rejected) {
+		if o := s.byKey[objectKey{"Namespace", "", name}]; !namespaces[name] && (o == nil || o.rejected) {
 			n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
 			setDefaults(n)
 			s.Objects = append(s.Objects, n)
@@ -72,7 +72,7 @@ func (s *Set) build() error {
 		namespaces[name] = true
 	}
 
-	addNamespace(s.namespace)
+	addNamespace(s.defaultNamespace)
 	for _, o := range s.objects {
 		addNamespace(o.namespace)
 		if o.workload != nil {
@@ -87,21 +87,21 @@ func (s *Set) build() error {
 		switch t := o.typed.(type) {
 		case *corev1.Service:
 			a.allocate(t)
-			s.Objects = append(append(s.Objects, t), s.slicesOf(t)...)
+			s.Objects = append(append(s.Objects, t), s.buildEndpointSlices(t)...)
 		case *discoveryv1.EndpointSlice:
 			// The controllers' own slices are in the output of `kubectl get`, and have just been computed again.
 			if by := t.Labels[discoveryv1.LabelManagedBy]; by != model.SelectorController && by != model.MirroringController {
 				s.Objects = append(s.Objects, t)
 			}
 		case *networkingv1.Ingress:
-			s.Routes.addIngress(o.key, &t.Spec)
+			s.Routes.addIngress(o.objectKey, &t.Spec)
 			s.Objects = append(s.Objects, t)
 		case *corev1.Namespace, *corev1.ConfigMap, *networkingv1.IngressClass, *networkingv1.NetworkPolicy,
 			*unstructured.Unstructured:
 			s.Objects = append(s.Objects, t)
 		}
 
-		if o.group() == model.GatewayGroup && o.typed != nil {
+		if o.apiGroup() == model.GatewayGroup && o.typed != nil {
 			if err := s.addGatewayAPI(o); err != nil {
 				return err
 			}
@@ -110,16 +110,16 @@ func (s *Set) build() error {
 	return nil
 }
 
-// addSystem adds the objects of systemManifests that the files lack.
-func (s *Set) addSystem() {
+// addSystemObjects adds the objects of systemManifests that the files lack.
+func (s *Set) addSystemObjects() {
 	system := newSet("")
 	for _, d := range document.Split("", []byte(systemManifests)) {
 		system.readDocument(d)
 	}
 	for _, o := range system.objects {
-		if own := s.byKey[o.key]; own == nil || own.rejected {
+		if existing := s.byKey[o.objectKey]; existing == nil || existing.rejected {
 			o.doc = nil
-			s.add(o)
+			s.addObject(o)
 		}
 	}
 }
@@ -139,21 +139,21 @@ func newNode() *corev1.Node {
 
 // allocator makes up addresses and node ports that the manifests do not use.
 type allocator struct {
-	holders  map[string]*object    // by address or node port; the value is nil if several objects may have it
-	last     map[string]netip.Addr // by range
-	lastPort int32
+	owners          map[string]*object    // by address or node port; the value is nil if several objects may have it
+	lastAddrByRange map[string]netip.Addr // by range
+	lastPort        int32
 }
 
-// reserve records the addresses and node ports that an object names. Like the API, it rejects a Service that asks for
+// reserveAddresses records the addresses and node ports that an object names. Like the API, it rejects a Service that asks for
 // the ClusterIP or node port of an earlier one.
-func (s *Set) reserve(o *object, a *allocator) {
+func (s *Set) reserveAddresses(o *object, a *allocator) {
 	claim := func(field, value string) {
-		if first := a.holders[value]; first != nil && first != o {
-			s.reject(o, field, fmt.Sprintf("the API rejects it: %s is %s, which %s already has, at %s", field, value,
-				first.key, first.position("")))
+		if first := a.owners[value]; first != nil && first != o {
+			s.rejectObject(o, field, fmt.Sprintf("the API rejects it: %s is %s, which %s already has, at %s", field, value,
+				first.objectKey, first.locateField("")))
 			return
 		}
-		a.holders[value] = o
+		a.owners[value] = o
 	}
 
 	var shared []string
@@ -170,7 +170,7 @@ func (s *Set) reserve(o *object, a *allocator) {
 				field := fmt.Sprintf("spec.ports[%d].nodePort", i)
 				claim(field, fmt.Sprint(p.NodePort))
 				if p.NodePort < firstNodePort || p.NodePort > lastNodePort {
-					s.report(o, field, fmt.Sprintf("the API rejects nodePort %d, unless --service-node-port-range is "+
+					s.reportProblem(o, field, fmt.Sprintf("the API rejects nodePort %d, unless --service-node-port-range is "+
 						"wider than the usual %d-%d", p.NodePort, firstNodePort, lastNodePort), true)
 				}
 			}
@@ -193,18 +193,18 @@ func (s *Set) reserve(o *object, a *allocator) {
 	}
 
 	for _, ip := range shared {
-		if _, known := a.holders[ip]; !known {
-			a.holders[ip] = nil
+		if _, known := a.owners[ip]; !known {
+			a.owners[ip] = nil
 		}
 	}
 }
 
-// next returns the next free address of a range. The first address is left to a gateway.
-func (a *allocator) next(prefix string) string {
+// nextAddress returns the next free address of a range. The first address is left to a gateway.
+func (a *allocator) nextAddress(prefix string) string {
 	for {
-		a.last[prefix] = cmp.Or(a.last[prefix], netip.MustParsePrefix(prefix).Addr().Next()).Next()
-		if _, used := a.holders[a.last[prefix].String()]; !used {
-			return a.last[prefix].String()
+		a.lastAddrByRange[prefix] = cmp.Or(a.lastAddrByRange[prefix], netip.MustParsePrefix(prefix).Addr().Next()).Next()
+		if _, used := a.owners[a.lastAddrByRange[prefix].String()]; !used {
+			return a.lastAddrByRange[prefix].String()
 		}
 	}
 }
@@ -213,7 +213,7 @@ func (a *allocator) next(prefix string) string {
 func (a *allocator) nextPort() int32 {
 	for a.lastPort < 65535 {
 		a.lastPort++
-		if a.holders[fmt.Sprint(a.lastPort)] == nil {
+		if a.owners[fmt.Sprint(a.lastPort)] == nil {
 			return a.lastPort
 		}
 	}
@@ -227,7 +227,7 @@ func familyOf(ip string) corev1.IPFamily {
 	return corev1.IPv4Protocol
 }
 
-func ofFamily[T ~string](family corev1.IPFamily, ipv4, ipv6 T) T {
+func pickByFamily[T ~string](family corev1.IPFamily, ipv4, ipv6 T) T {
 	if family == corev1.IPv6Protocol {
 		return ipv6
 	}
@@ -244,12 +244,12 @@ func (a *allocator) allocate(svc *corev1.Service) {
 	setFamilies(spec)
 	for i, family := range spec.IPFamilies {
 		if i >= len(spec.ClusterIPs) && spec.ClusterIP != corev1.ClusterIPNone {
-			spec.ClusterIPs = append(spec.ClusterIPs, a.next(ofFamily(family, servicesIPv4, servicesIPv6)))
+			spec.ClusterIPs = append(spec.ClusterIPs, a.nextAddress(pickByFamily(family, servicesIPv4, servicesIPv6)))
 		}
 		if spec.Type == corev1.ServiceTypeLoadBalancer {
 			ip := spec.LoadBalancerIP
-			if isAddress(ip) != nil || familyOf(ip) != family {
-				ip = a.next(ofFamily(family, balancersIPv4, balancersIPv6))
+			if validateIP(ip) != nil || familyOf(ip) != family {
+				ip = a.nextAddress(pickByFamily(family, balancersIPv4, balancersIPv6))
 			}
 			svc.Status.LoadBalancer.Ingress = append(svc.Status.LoadBalancer.Ingress,
 				corev1.LoadBalancerIngress{IP: ip, IPMode: new(corev1.LoadBalancerIPModeVIP)})
@@ -271,7 +271,7 @@ func (a *allocator) allocate(svc *corev1.Service) {
 
 // SetLoadBalancerIPs replaces the made-up load balancer addresses of a Service in Objects.
 func (s *Set) SetLoadBalancerIPs(name model.ServiceName, addrs []netip.Addr) {
-	status := &s.service(name.Namespace, name.Name).Status.LoadBalancer
+	status := &s.lookupService(name.Namespace, name.Name).Status.LoadBalancer
 	status.Ingress = nil
 	for _, a := range addrs {
 		status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a.String()})
@@ -297,6 +297,6 @@ func setFamilies(spec *corev1.ServiceSpec) {
 
 	spec.IPFamilyPolicy = cmp.Or(spec.IPFamilyPolicy, &policy)
 	if *spec.IPFamilyPolicy != corev1.IPFamilyPolicySingleStack && len(spec.IPFamilies) == 1 {
-		spec.IPFamilies = append(spec.IPFamilies, ofFamily(spec.IPFamilies[0], corev1.IPv6Protocol, corev1.IPv4Protocol))
+		spec.IPFamilies = append(spec.IPFamilies, pickByFamily(spec.IPFamilies[0], corev1.IPv6Protocol, corev1.IPv4Protocol))
 	}
 }

@@ -11,20 +11,20 @@ import (
 
 // DeclaredObjects returns the valid objects of the files, with their workloads and Secrets. Unlike Objects, it has
 // nothing that the files lack, and Services have only the load balancer addresses that are written.
-func (s *Set) DeclaredObjects() (all []runtime.Object) {
+func (s *Set) DeclaredObjects() (objects []runtime.Object) {
 	for _, o := range s.objects {
 		switch svc, isService := o.typed.(*corev1.Service); {
 		case o.typed == nil || o.doc == nil:
 		case isService:
 			written := *svc
 			written.Status = document.DecodeLenient[corev1.Service](o.json).Status
-			all = append(all, &written)
+			objects = append(objects, &written)
 		default:
-			all = append(all, o.typed)
+			objects = append(objects, o.typed)
 		}
 	}
 
-	for _, o := range s.writtenSecrets {
+	for _, o := range s.declaredSecrets {
 		var secret struct {
 			corev1.Secret
 			SOPS json.RawMessage `json:"sops"` // the values are encrypted
@@ -42,7 +42,7 @@ func (s *Set) DeclaredObjects() (all []runtime.Object) {
 		}
 
 		secret.Namespace = o.namespace
-		all = append(all, &secret.Secret)
+		objects = append(objects, &secret.Secret)
 	}
-	return all
+	return objects
 }

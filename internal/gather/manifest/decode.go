@@ -32,16 +32,16 @@ import (
 	"minato/internal/text/typo"
 )
 
-// builtIn is a kind that the package reads.
-type builtIn struct {
-	apiVersion string
-	empty      runtime.Object
-	betaEnded  string // the release of Kubernetes that removed the last of its beta versions
+// builtInKind is a kind that the package reads.
+type builtInKind struct {
+	apiVersion    string
+	prototype     runtime.Object
+	betaRemovedIn string // the release of Kubernetes that removed the last of its beta versions
 }
 
-func (b builtIn) kind() string { return reflect.TypeOf(b.empty).Elem().Name() }
+func (b builtInKind) kind() string { return reflect.TypeOf(b.prototype).Elem().Name() }
 
-var builtIns = []builtIn{
+var builtInKinds = []builtInKind{
 	{"v1", &corev1.Service{}, ""},
 	{"v1", &corev1.Endpoints{}, ""}, //lint:ignore SA1019 manifests still have Endpoints
 	{"v1", &corev1.Pod{}, ""},
@@ -60,8 +60,8 @@ var builtIns = []builtIn{
 	{"networking.k8s.io/v1", &networkingv1.NetworkPolicy{}, "1.16"},
 }
 
-// header has the fields that tell what a document is. They are raw, because other YAML may have them with any type.
-type header struct {
+// rawHeader has the fields that tell what a document is. They are raw, because other YAML may have them with any type.
+type rawHeader struct {
 	APIVersion json.RawMessage `json:"apiVersion"`
 	Kind       json.RawMessage `json:"kind"`
 	Metadata   json.RawMessage `json:"metadata"`
@@ -78,39 +78,39 @@ func (s *Set) readDocument(d *document.Document) {
 }
 
 // readObject reads an object, or the items of a List. The kind and apiVersion of o are the defaults.
-func (s *Set) readObject(o *object, inFolder bool) {
-	h := document.DecodeLenient[header](o.json)
+func (s *Set) readObject(o *object, discovered bool) {
+	h := document.DecodeLenient[rawHeader](o.json)
 	o.apiVersion = cmp.Or(document.DecodeLenient[string](h.APIVersion), o.apiVersion)
 	o.kind = cmp.Or(document.DecodeLenient[string](h.Kind), o.kind)
-	fault := func(reason string, warning bool) {
-		s.Problems = append(s.Problems, document.Diagnostic{Position: o.position(""), Reason: reason, Warning: warning})
+	report := func(reason string, warning bool) {
+		s.Problems = append(s.Problems, document.Diagnostic{Position: o.locateField(""), Reason: reason, Warning: warning})
 	}
 
 	switch {
 	case string(o.json) == "null":
 	case strings.HasPrefix(o.apiVersion, "kustomize.config.k8s.io/"):
-		fault("a kustomization counts only in a file with the name kustomization.yaml; give its folder to -k", inFolder)
-	case o.json[0] == '[' && (!inFolder || (bytes.Contains(o.json, []byte(`"apiVersion"`)) &&
-		document.DecodeLenient[[]header](o.json)[0].Metadata != nil)):
-		fault(`this is an array, not a Kubernetes object; put a line "---" between objects, or use a List`, false)
+		report("a kustomization counts only in a file with the name kustomization.yaml; give its folder to -k", discovered)
+	case o.json[0] == '[' && (!discovered || (bytes.Contains(o.json, []byte(`"apiVersion"`)) &&
+		document.DecodeLenient[[]rawHeader](o.json)[0].Metadata != nil)):
+		report(`this is an array, not a Kubernetes object; put a line "---" between objects, or use a List`, false)
 	case o.apiVersion == "" || o.kind == "":
 		named := o.doc.Header().Metadata.Name != ""
-		if !inFolder || (h.Metadata != nil && (o.apiVersion+o.kind != "" || (h.Spec != nil && named))) {
-			fault("this is not a Kubernetes object: it needs both apiVersion and kind", false)
+		if !discovered || (h.Metadata != nil && (o.apiVersion+o.kind != "" || (h.Spec != nil && named))) {
+			report("this is not a Kubernetes object: it needs both apiVersion and kind", false)
 		}
 	case strings.HasSuffix(o.kind, "List") && h.Items != nil:
 		var items []json.RawMessage
 		if json.Unmarshal(h.Items, &items) != nil {
-			fault("the items of a List must be an array", false)
+			report("the items of a List must be an array", false)
 		}
 		if strings.Count(o.path, "items") > 8 {
-			fault("the Lists are nested too deeply", false)
+			report("the Lists are nested too deeply", false)
 			return
 		}
 
 		for i, item := range items {
 			s.readObject(&object{
-				key:        key{kind: strings.TrimSuffix(o.kind, "List")},
+				objectKey:  objectKey{kind: strings.TrimSuffix(o.kind, "List")},
 				apiVersion: o.apiVersion,
 				doc:        o.doc,
 				path:       fmt.Sprintf("%sitems[%d].", o.path, i),
@@ -118,67 +118,67 @@ func (s *Set) readObject(o *object, inFolder bool) {
 			}, false)
 		}
 	default:
-		s.found++
-		s.identify(o)
+		s.objectCount++
+		s.readByKind(o)
 	}
 }
 
-// identify reads an object by its kind.
-func (s *Set) identify(o *object) {
-	written := o.json
-	s.Placeholders.replaceIn(o)
-	o.meta = document.DecodeLenient[metav1.ObjectMeta](document.DecodeLenient[header](o.json).Metadata)
+// readByKind reads an object by its kind.
+func (s *Set) readByKind(o *object) {
+	originalJSON := o.json
+	s.Placeholders.substituteObject(o)
+	o.meta = document.DecodeLenient[metav1.ObjectMeta](document.DecodeLenient[rawHeader](o.json).Metadata)
 	if o.meta.Name == "" && o.meta.GenerateName != "" {
-		o.meta.Name = fmt.Sprint(o.meta.GenerateName, s.found)
+		o.meta.Name = fmt.Sprint(o.meta.GenerateName, s.objectCount)
 	}
 
-	o.name, o.namespace = o.meta.Name, cmp.Or(o.meta.Namespace, s.Placeholders.Substitute(o.doc.Namespace()), s.namespace)
+	o.name, o.namespace = o.meta.Name, cmp.Or(o.meta.Namespace, s.Placeholders.Substitute(o.doc.Namespace()), s.defaultNamespace)
 	_, run := o.doc.Origin()
-	if s.Unrendered.rendered && o.doc.Namespace() == "" &&
-		s.namespace == corev1.NamespaceDefault &&
+	if s.Unrendered.hasRenderedDocuments && o.doc.Namespace() == "" &&
+		s.defaultNamespace == corev1.NamespaceDefault &&
 		slices.Contains([]string{"Service", "Ingress", "Deployment", "StatefulSet", "DaemonSet"}, o.kind) {
-		s.Unrendered.open = map[bool]string{true: "a file outside the kustomizations", false: "the kustomization"}[run == ""]
+		s.Unrendered.namespacelessSource = map[bool]string{true: "a file outside the kustomizations", false: "the kustomization"}[run == ""]
 	}
 
 	if o.kind == "Namespace" || o.kind == "IngressClass" || o.kind == model.KindGatewayClass {
 		o.namespace = ""
 	}
 
-	i := slices.IndexFunc(builtIns, func(b builtIn) bool { return b.kind() == o.kind })
+	i := slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return b.kind() == o.kind })
 	known := scheme.Scheme.Recognizes(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)) ||
 		o.kind == "CustomResourceDefinition" || o.kind == "APIService"
 	if i < 0 && !known {
-		i = slices.IndexFunc(builtIns, func(b builtIn) bool { return similar(b.kind(), o.kind) })
+		i = slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return isSimilar(b.kind(), o.kind) })
 	}
 
-	meant := ""
+	intendedKind := ""
 	if i < 0 && !known {
-		meant = similarKind(o.apiVersion, o.kind)
+		intendedKind = similarKind(o.apiVersion, o.kind)
 	}
 
-	s.noteSecret(o)
-	switch group := o.group(); {
+	s.recordSecret(o)
+	switch group := o.apiGroup(); {
 	case strings.Contains(o.apiVersion+o.kind, "{{"):
-		s.reject(o, "kind", document.ReasonUnrendered)
+		s.rejectObject(o, "kind", document.ReasonUnrendered)
 	case isHelmTest(o), strings.HasPrefix(o.kind, "ENC["): // SOPS may encrypt even the kind
-	case meant != "":
+	case intendedKind != "":
 		if o.name == "" { // such as a List, which has no namespace either
 			o.namespace = ""
 		}
-		s.rejectKind(o, meant)
+		s.rejectKind(o, intendedKind)
 	case group == "rbac.authorization.k8s.io":
-		s.rights.add(o)
+		s.rbac.add(o)
 	case group == admissionv1.GroupName && strings.HasSuffix(o.kind, "WebhookConfiguration"): // both have these fields
 		s.Objects = append(s.Objects, new(document.DecodeLenient[admissionv1.ValidatingWebhookConfiguration](o.json)))
 	case slices.Contains(thirdparty.Kinds(group), o.kind):
-		s.readVendor(o, written)
+		s.readThirdParty(o, originalJSON)
 	case group == model.GatewayGroup:
 		s.readGatewayAPI(o)
 	case strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io"):
-		s.readCustom(o)
+		s.readCustomResource(o)
 	case i >= 0:
-		s.decode(o, builtIns[i])
-		s.add(o)
+		s.decodeBuiltIn(o, builtInKinds[i])
+		s.addObject(o)
 	case !known: // it may be a kind of a newer Kubernetes
 		s.UnknownKinds = append(s.UnknownKinds, strings.TrimSuffix(o.kind+"."+group, "."))
 	}
@@ -201,7 +201,7 @@ func similarKind(apiVersion, kind string) string {
 
 	kind = width.Narrow.String(kind) // input methods for Japanese and Chinese type full-width letters
 	for _, known := range kinds {
-		if similar(known, kind) {
+		if isSimilar(known, kind) {
 			return known
 		}
 	}
@@ -217,10 +217,10 @@ func (s *Set) rejectKind(o *object, closest string) {
 	if written == known || typo.IsSimilar(written, known) {
 		advice = "write " + closest
 	}
-	s.reject(o, "kind", fmt.Sprintf("the API has no kind %q; %s", o.kind, advice))
+	s.rejectObject(o, "kind", fmt.Sprintf("the API has no kind %q; %s", o.kind, advice))
 }
 
-func (o *object) group() string {
+func (o *object) apiGroup() string {
 	group, _, found := strings.Cut(o.apiVersion, "/")
 	if !found {
 		return ""
@@ -234,43 +234,43 @@ func isHelmTest(o *object) bool {
 	return strings.HasPrefix(hooks, "test") && !strings.Contains(hooks, "install")
 }
 
-// add keeps an object. A second one of the same name replaces the first, as with `kubectl apply`.
-func (s *Set) add(o *object) {
-	first := s.byKey[o.key]
+// addObject keeps an object. A second one of the same name replaces the first, as with `kubectl apply`.
+func (s *Set) addObject(o *object) {
+	first := s.byKey[o.objectKey]
 	if first != nil && o.rejected {
 		return
 	}
 	if first != nil && !first.rejected {
 		first.rejected = true
 		if !bytes.Equal(first.json, o.json) && o.meta.Annotations["helm.sh/hook"] == "" {
-			s.report(o, "", fmt.Sprintf("it replaces the object of the same name at %s, which is not checked",
-				first.position("")), true)
+			s.reportProblem(o, "", fmt.Sprintf("it replaces the object of the same name at %s, which is not checked",
+				first.locateField("")), true)
 		}
 	}
-	s.byKey[o.key], s.objects = o, append(s.objects, o)
+	s.byKey[o.objectKey], s.objects = o, append(s.objects, o)
 	s.checkWorkloadAnnotations(o)
 }
 
-// decode reads an object of a built-in kind, fills in its defaults and validates it.
-func (s *Set) decode(o *object, b builtIn) {
+// decodeBuiltIn reads an object of a built-in kind, fills in its defaults and validates it.
+func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	switch kind := b.kind(); {
 	case o.kind != kind:
 		s.rejectKind(o, kind)
 		return
-	case o.apiVersion != b.apiVersion && b.betaEnded != "" && strings.Contains(o.apiVersion, "beta"):
-		s.reject(o, "apiVersion", fmt.Sprintf("Kubernetes %s and later do not serve %s; use %s", b.betaEnded,
+	case o.apiVersion != b.apiVersion && b.betaRemovedIn != "" && strings.Contains(o.apiVersion, "beta"):
+		s.rejectObject(o, "apiVersion", fmt.Sprintf("Kubernetes %s and later do not serve %s; use %s", b.betaRemovedIn,
 			o.apiVersion, b.apiVersion))
 		return
 	case o.apiVersion != b.apiVersion:
-		s.reject(o, "apiVersion", fmt.Sprintf("the API has no %s in %s; use %s", kind, o.apiVersion, b.apiVersion))
+		s.rejectObject(o, "apiVersion", fmt.Sprintf("the API has no %s in %s; use %s", kind, o.apiVersion, b.apiVersion))
 		return
 	}
 
-	o.typed = b.empty.DeepCopyObject()
+	o.typed = b.prototype.DeepCopyObject()
 	unknown, err := strictjson.UnmarshalStrict(o.json, o.typed, strictjson.DisallowUnknownFields)
 	if err != nil {
-		field, reason := typeFault(o.json, err)
-		s.reject(o, field, reason)
+		field, reason := describeDecodeError(o.json, err)
+		s.rejectObject(o, field, reason)
 		return
 	}
 
@@ -278,8 +278,8 @@ func (s *Set) decode(o *object, b builtIn) {
 		if f := strictjson.FieldError(nil); errors.As(err, &f) {
 			// A field of a workload may well be one of a newer Kubernetes.
 			matters := slices.Contains([]string{"Service", "Endpoints", "EndpointSlice", "Ingress", "NetworkPolicy"},
-				o.kind) || o.group() == model.GatewayGroup || connectionField.MatchString(f.FieldPath())
-			s.report(o, f.FieldPath(), "unknown field "+f.FieldPath()+"; check its spelling and its indentation",
+				o.kind) || o.apiGroup() == model.GatewayGroup || connectionField.MatchString(f.FieldPath())
+			s.reportProblem(o, f.FieldPath(), "unknown field "+f.FieldPath()+"; check its spelling and its indentation",
 				!matters || o.doc.Chart != nil) // Helm lets the API drop it
 		}
 	}
@@ -288,39 +288,39 @@ func (s *Set) decode(o *object, b builtIn) {
 	meta.SetName(o.name)
 	meta.SetNamespace(o.namespace)
 	setDefaults(o.typed)
-	o.workload = workloadOf(o)
-	for _, fault := range validate(o) {
-		switch value := o.unknownAt(fault.Field); {
+	o.workload = parseWorkload(o)
+	for _, fault := range validateObject(o) {
+		switch value := o.variableAt(fault.Field); {
 		case value == nil:
-			s.reject(o, fault.Field, "the API rejects it: "+fault.Error())
+			s.rejectObject(o, fault.Field, "the API rejects it: "+fault.Error())
 		case value.standIn == "":
-			s.report(o, fault.Field, dependsOn(value.written), true)
+			s.reportProblem(o, fault.Field, dependsOnReason(value.variable), true)
 			o.rejected = true
 		}
 	}
 
 	if err := source.CheckSize(meta); err != nil {
-		s.reject(o, "", err.Error())
+		s.rejectObject(o, "", err.Error())
 	}
 }
 
 var connectionField = regexp.MustCompile(`(?i)\.(ports?|labels?|selector)\b`)
 
-// typeFault describes an error of decoding in the words of YAML.
-func typeFault(text []byte, err error) (field, reason string) {
-	wrong, ok := errors.AsType[*json.UnmarshalTypeError](err)
+// describeDecodeError describes an error of decoding in the words of YAML.
+func describeDecodeError(text []byte, err error) (field, reason string) {
+	typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err)
 	if !ok {
 		return "", "the API rejects it: " + err.Error()
 	}
 
 	// A type with a decoder of its own, such as that of targetPort, counts the offset from its own start.
-	field = fieldAt(text, wrong.Offset)
-	if last := wrong.Field[strings.LastIndex(wrong.Field, ".")+1:]; !strings.Contains(field, last) {
-		field = wrong.Field
+	field = fieldAtOffset(text, typeErr.Offset)
+	if last := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]; !strings.Contains(field, last) {
+		field = typeErr.Field
 	}
 
 	want := "a whole number"
-	switch wrong.Type.Kind() {
+	switch typeErr.Type.Kind() {
 	case reflect.String:
 		want = "a string in quotes"
 	case reflect.Bool:
@@ -332,12 +332,12 @@ func typeFault(text []byte, err error) (field, reason string) {
 	}
 
 	got := strings.NewReplacer("array", "a list", "object", "a map", "bool", "a boolean", "string", "a string",
-		"number ", "", "number", "a number").Replace(wrong.Value)
+		"number ", "", "number", "a number").Replace(typeErr.Value)
 	return field, fmt.Sprintf("the API rejects it: %s must be %s, but is %s", field, want, got)
 }
 
-// fieldAt returns the path of the value that ends or opens at an offset of a JSON text.
-func fieldAt(text []byte, offset int64) string {
+// fieldAtOffset returns the path of the value that ends or opens at an offset of a JSON text.
+func fieldAtOffset(text []byte, offset int64) string {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	var visit func(path string) (string, bool)
 	visit = func(path string) (string, bool) {

@@ -18,89 +18,89 @@ import (
 	"minato/internal/model"
 )
 
-// slicer collects the endpoints of a Service in one slice for each IP family and list of ports.
-type slicer struct {
+// sliceBuilder collects the endpoints of a Service in one slice for each IP family and list of ports.
+type sliceBuilder struct {
 	set    *Set
 	svc    *corev1.Service
 	labels labels.Set
 	slices []*discoveryv1.EndpointSlice
 }
 
-// slicesOf returns the EndpointSlices that upstream's controllers write for a Service.
-func (s *Set) slicesOf(svc *corev1.Service) (all []runtime.Object) {
-	w := slicer{set: s, svc: svc}
-	switch endpoints := s.byKey[key{"Endpoints", svc.Namespace, svc.Name}]; {
+// buildEndpointSlices returns the EndpointSlices that upstream's controllers write for a Service.
+func (s *Set) buildEndpointSlices(svc *corev1.Service) (objects []runtime.Object) {
+	builder := sliceBuilder{set: s, svc: svc}
+	switch endpoints := s.byKey[objectKey{"Endpoints", svc.Namespace, svc.Name}]; {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 	case len(svc.Spec.Selector) > 0:
-		w.addPods(s.selected(svc))
+		builder.addPods(s.selectedPods(svc))
 	case endpoints != nil && !endpoints.rejected:
-		w.mirror(endpoints.typed.(*corev1.Endpoints))
+		builder.mirrorEndpoints(endpoints.typed.(*corev1.Endpoints))
 	}
-	for _, slice := range w.slices {
-		all = append(all, slice)
+	for _, slice := range builder.slices {
+		objects = append(objects, slice)
 	}
-	return all
+	return objects
 }
 
-// slice returns the slice for a family and ports, and creates it if necessary.
-func (w *slicer) slice(family corev1.IPFamily, ports []discoveryv1.EndpointPort) *discoveryv1.EndpointSlice {
-	for _, s := range w.slices {
+// ensureSlice returns the slice for a family and ports, and creates it if necessary.
+func (b *sliceBuilder) ensureSlice(family corev1.IPFamily, ports []discoveryv1.EndpointPort) *discoveryv1.EndpointSlice {
+	for _, s := range b.slices {
 		if s.AddressType == discoveryv1.AddressType(family) && reflect.DeepEqual(s.Ports, ports) {
 			return s
 		}
 	}
 
-	k := key{kind: "EndpointSlice", namespace: w.svc.Namespace}
-	for i := 1; k.name == "" || w.set.byKey[k] != nil; i++ {
-		k.name = fmt.Sprint(w.svc.Name, "-slice", i)
+	k := objectKey{kind: "EndpointSlice", namespace: b.svc.Namespace}
+	for i := 1; k.name == "" || b.set.byKey[k] != nil; i++ {
+		k.name = fmt.Sprint(b.svc.Name, "-slice", i)
 	}
 
-	w.set.byKey[k] = &object{key: k}
+	b.set.byKey[k] = &object{objectKey: k}
 	s := &discoveryv1.EndpointSlice{
 		AddressType: discoveryv1.AddressType(family),
 		Ports:       ports,
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: k.namespace,
 			Name:      k.name,
-			Labels:    labels.Merge(w.labels, labels.Set{discoveryv1.LabelServiceName: w.svc.Name}),
+			Labels:    labels.Merge(b.labels, labels.Set{discoveryv1.LabelServiceName: b.svc.Name}),
 		},
 	}
 
-	w.slices = append(w.slices, s)
+	b.slices = append(b.slices, s)
 	return s
 }
 
-func (w *slicer) addPods(pods []*pod) {
-	w.labels = labels.Merge(w.svc.Labels, labels.Set{discoveryv1.LabelManagedBy: model.SelectorController})
-	if w.svc.Spec.ClusterIP == corev1.ClusterIPNone {
-		w.labels[corev1.IsHeadlessService] = ""
+func (b *sliceBuilder) addPods(pods []*pod) {
+	b.labels = labels.Merge(b.svc.Labels, labels.Set{discoveryv1.LabelManagedBy: model.SelectorController})
+	if b.svc.Spec.ClusterIP == corev1.ClusterIPNone {
+		b.labels[corev1.IsHeadlessService] = ""
 	}
 
-	for _, family := range w.svc.Spec.IPFamilies {
+	for _, family := range b.svc.Spec.IPFamilies {
 		if len(pods) == 0 {
-			w.slice(family, nil)
+			b.ensureSlice(family, nil)
 		}
 
 		for _, p := range pods {
-			p.served = true
+			p.hasService = true
 			var ports []discoveryv1.EndpointPort
-			for _, port := range w.svc.Spec.Ports {
-				if number, ok := p.targetOf(port); ok {
+			for _, port := range b.svc.Spec.Ports {
+				if number, ok := p.resolveTargetPort(port); ok {
 					ports = append(ports, endpointPort(port.Name, number, port.Protocol, port.AppProtocol))
 				}
 			}
 
 			e := discoveryv1.Endpoint{
-				Addresses:  []string{ofFamily(family, p.Status.PodIPs[0].IP, p.Status.PodIPs[1].IP)},
+				Addresses:  []string{pickByFamily(family, p.Status.PodIPs[0].IP, p.Status.PodIPs[1].IP)},
 				Conditions: discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true), Terminating: new(false)},
 				TargetRef:  &corev1.ObjectReference{Kind: "Pod", Namespace: p.Namespace, Name: p.Name},
 				NodeName:   new(nodeName),
 			}
-			if p.Spec.Hostname != "" && p.Spec.Subdomain == w.svc.Name {
+			if p.Spec.Hostname != "" && p.Spec.Subdomain == b.svc.Name {
 				e.Hostname = new(p.Spec.Hostname)
 			}
 
-			s := w.slice(family, ports)
+			s := b.ensureSlice(family, ports)
 			s.Endpoints = append(s.Endpoints, e)
 		}
 	}
@@ -110,36 +110,36 @@ func endpointPort(name string, number int32, protocol corev1.Protocol, app *stri
 	return discoveryv1.EndpointPort{Name: &name, Port: &number, Protocol: &protocol, AppProtocol: app}
 }
 
-// ports returns the ports of the containers and the sidecars, which are init containers that keep running.
-func (p *pod) ports() (all []corev1.ContainerPort) {
+// containerPorts returns the ports of the containers and the sidecars, which are init containers that keep running.
+func (p *pod) containerPorts() (ports []corev1.ContainerPort) {
 	for i, c := range slices.Concat(p.Spec.Containers, p.Spec.InitContainers) {
 		if i < len(p.Spec.Containers) || ptr.Deref(c.RestartPolicy, "") == corev1.ContainerRestartPolicyAlways {
-			all = append(all, c.Ports...)
+			ports = append(ports, c.Ports...)
 		}
 	}
-	return all
+	return ports
 }
 
-// targetOf returns the number of a targetPort in the pod.
-func (p *pod) targetOf(port corev1.ServicePort) (number int32, ok bool) {
+// resolveTargetPort returns the number of a targetPort in the pod.
+func (p *pod) resolveTargetPort(port corev1.ServicePort) (number int32, ok bool) {
 	if port.TargetPort.Type == intstr.Int {
 		return port.TargetPort.IntVal, true
 	}
-	for _, own := range p.ports() {
-		if own.Name == port.TargetPort.StrVal && own.Protocol == port.Protocol {
-			return own.ContainerPort, true
+	for _, declared := range p.containerPorts() {
+		if declared.Name == port.TargetPort.StrVal && declared.Protocol == port.Protocol {
+			return declared.ContainerPort, true
 		}
 	}
 	return 0, false
 }
 
-func (w *slicer) mirror(endpoints *corev1.Endpoints) {
+func (b *sliceBuilder) mirrorEndpoints(endpoints *corev1.Endpoints) {
 	// The API server writes the slice of its own Service, whose Endpoints have this label.
-	if endpoints.Labels[discoveryv1.LabelSkipMirror] == "true" && w.svc.Namespace+"/"+w.svc.Name != "default/kubernetes" {
+	if endpoints.Labels[discoveryv1.LabelSkipMirror] == "true" && b.svc.Namespace+"/"+b.svc.Name != "default/kubernetes" {
 		return
 	}
 
-	w.labels = labels.Merge(endpoints.Labels, labels.Set{discoveryv1.LabelManagedBy: model.MirroringController})
+	b.labels = labels.Merge(endpoints.Labels, labels.Set{discoveryv1.LabelManagedBy: model.MirroringController})
 	for _, subset := range endpoints.Subsets {
 		var ports []discoveryv1.EndpointPort
 		for _, p := range subset.Ports {
@@ -156,7 +156,7 @@ func (w *slicer) mirror(endpoints *corev1.Endpoints) {
 			if a.Hostname != "" {
 				e.Hostname = &a.Hostname
 			}
-			s := w.slice(familyOf(a.IP), ports)
+			s := b.ensureSlice(familyOf(a.IP), ports)
 			s.Endpoints = append(s.Endpoints, e)
 		}
 	}

@@ -22,52 +22,52 @@ import (
 
 // gatewayKind is a kind of the Gateway API. Its older versions have no field that v1 lacks.
 type gatewayKind struct {
-	builtIn
-	removed []string // versions that only older CRDs serve
+	builtInKind
+	removedVersions []string // versions that only older CRDs serve
 }
 
-func gatewayKindOf(empty runtime.Object, removed string) gatewayKind {
-	return gatewayKind{builtIn{apiVersion: model.GatewayGroup + "/v1", empty: empty}, strings.Fields(removed)}
+func newGatewayKind(empty runtime.Object, removed string) gatewayKind {
+	return gatewayKind{builtInKind{apiVersion: model.GatewayGroup + "/v1", prototype: empty}, strings.Fields(removed)}
 }
 
 var gatewayKinds = []gatewayKind{
-	gatewayKindOf(&gatewayv1.GatewayClass{}, "v1alpha2"),
-	gatewayKindOf(&gatewayv1.Gateway{}, "v1alpha2"),
-	gatewayKindOf(&gatewayv1.ListenerSet{}, ""),
-	gatewayKindOf(&gatewayv1.HTTPRoute{}, "v1alpha2"),
-	gatewayKindOf(&gatewayv1.GRPCRoute{}, "v1alpha2"),
-	gatewayKindOf(&gatewayv1.TLSRoute{}, ""),
-	gatewayKindOf(&gatewayv1.TCPRoute{}, ""),
-	gatewayKindOf(&gatewayv1.UDPRoute{}, ""),
-	gatewayKindOf(&gatewayv1.ReferenceGrant{}, "v1alpha2"),
-	gatewayKindOf(&gatewayv1.BackendTLSPolicy{}, ""),
+	newGatewayKind(&gatewayv1.GatewayClass{}, "v1alpha2"),
+	newGatewayKind(&gatewayv1.Gateway{}, "v1alpha2"),
+	newGatewayKind(&gatewayv1.ListenerSet{}, ""),
+	newGatewayKind(&gatewayv1.HTTPRoute{}, "v1alpha2"),
+	newGatewayKind(&gatewayv1.GRPCRoute{}, "v1alpha2"),
+	newGatewayKind(&gatewayv1.TLSRoute{}, ""),
+	newGatewayKind(&gatewayv1.TCPRoute{}, ""),
+	newGatewayKind(&gatewayv1.UDPRoute{}, ""),
+	newGatewayKind(&gatewayv1.ReferenceGrant{}, "v1alpha2"),
+	newGatewayKind(&gatewayv1.BackendTLSPolicy{}, ""),
 }
 
 // readGatewayAPI reads an object of the Gateway API's group.
 func (s *Set) readGatewayAPI(o *object) {
 	i := slices.IndexFunc(gatewayKinds, func(k gatewayKind) bool { return k.kind() == o.kind })
 	if i < 0 {
-		i = slices.IndexFunc(gatewayKinds, func(k gatewayKind) bool { return similar(k.kind(), o.kind) })
+		i = slices.IndexFunc(gatewayKinds, func(k gatewayKind) bool { return isSimilar(k.kind(), o.kind) })
 	}
 	if i < 0 { // it may be a kind of a newer release
-		s.readCustom(o)
+		s.readCustomResource(o)
 		return
 	}
 
 	k := gatewayKinds[i]
 	version := strings.TrimPrefix(o.apiVersion, model.GatewayGroup+"/")
-	if slices.Contains(k.removed, version) {
-		s.report(o, "apiVersion", fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind,
+	if slices.Contains(k.removedVersions, version) {
+		s.reportProblem(o, "apiVersion", fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind,
 			version), true)
 	}
 
 	read := func(own gateway.Kind) bool { return own.Name == k.kind() && slices.Contains(own.Versions, version) }
-	if slices.ContainsFunc(gateway.Kinds(), read) || slices.Contains(k.removed, version) {
+	if slices.ContainsFunc(gateway.Kinds(), read) || slices.Contains(k.removedVersions, version) {
 		k.apiVersion = o.apiVersion
 	}
 
-	s.decode(o, k.builtIn)
-	s.add(o)
+	s.decodeBuiltIn(o, k.builtInKind)
+	s.addObject(o)
 }
 
 // addGatewayAPI adds an object in the form in which the API returns custom resources. Its status is left out.
@@ -78,7 +78,7 @@ func (s *Set) addGatewayAPI(o *object) error {
 		err = json.Unmarshal(text, &fields)
 	}
 	if err != nil {
-		return fmt.Errorf("convert %s: %w", o.key, err)
+		return fmt.Errorf("convert %s: %w", o.objectKey, err)
 	}
 
 	delete(fields, "status")
@@ -86,10 +86,10 @@ func (s *Set) addGatewayAPI(o *object) error {
 	u.SetAPIVersion(o.apiVersion)
 	u.SetKind(o.kind)
 	s.Objects = append(s.Objects, u)
-	for _, rule := range document.DecodeLenient[anyRoute](o.json).Spec.Rules {
+	for _, rule := range document.DecodeLenient[commonRoute](o.json).Spec.Rules {
 		for _, b := range rule.BackendRefs {
 			if ptr.Deref(b.Kind, "Service") == "Service" {
-				s.Routes.byService[key{"Service", namespaceOf(b.Namespace, o), string(b.Name)}] = o.key
+				s.Routes.byService[objectKey{"Service", refNamespace(b.Namespace, o), string(b.Name)}] = o.objectKey
 			}
 		}
 	}
@@ -99,20 +99,20 @@ func (s *Set) addGatewayAPI(o *object) error {
 // AddInternalProxyServices adds the Services that minato would create for internal Gateways, because clients connect to
 // their names. planned is the snapshot of Objects. It reports whether it has added any.
 func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
-	for n, g := range planned.GatewayAPI.Gateways.All() {
-		name := model.GatewayService(n)
-		if !g.IsInternal() || len(g.Ports) == 0 || planned.Service(name) != nil {
+	for gatewayName, gw := range planned.GatewayAPI.Gateways.All() {
+		name := model.GatewayService(gatewayName)
+		if !gw.IsInternal() || len(gw.Ports) == 0 || planned.Service(name) != nil {
 			continue
 		}
 
-		owner := metav1.OwnerReference{Kind: model.KindGateway, Name: n.Name, UID: "made-up", Controller: new(true)}
+		owner := metav1.OwnerReference{Kind: model.KindGateway, Name: gatewayName.Name, UID: "made-up", Controller: new(true)}
 		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{
 			Namespace:       name.Namespace,
 			Name:            name.Name,
 			OwnerReferences: []metav1.OwnerReference{owner},
 		}}
 
-		for _, port := range g.Ports {
+		for _, port := range gw.Ports {
 			for _, p := range port.WithHTTP3Port() {
 				svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{
 					Name:     p.Name(),
@@ -130,13 +130,13 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 	return added
 }
 
-// reportPolicy warns of another vendor's object that is attached to a Gateway or a route. It may demand a login. The
+// reportAttachedPolicy warns of another vendor's object that is attached to a Gateway or a route. It may demand a login. The
 // known ones close their targets, so they are added to the objects.
-func (s *Set) reportPolicy(o *object) {
+func (s *Set) reportAttachedPolicy(o *object) {
 	effect := "whatever it protects is open"
 	if u := new(unstructured.Unstructured); gateway.IsSupportedKind(o.apiVersion, o.kind) &&
 		u.UnmarshalJSON(o.json) == nil {
-		u.SetNamespace(cmp.Or(o.namespace, s.namespace))
+		u.SetNamespace(cmp.Or(o.namespace, s.defaultNamespace))
 		effect = "it has no effect"
 		if read, err := source.ConvertGatewayObject(u); err == nil && read.RestrictsAccess() {
 			effect = "whatever it protects is closed, or open with the annotation " + model.ServeUnprotectedAnnotation
@@ -165,13 +165,13 @@ func (s *Set) reportPolicy(o *object) {
 	}
 
 	if len(names) > 0 {
-		s.report(o, "", fmt.Sprintf("minato does not apply this policy to %s, so on a Gateway of minato, %s",
+		s.reportProblem(o, "", fmt.Sprintf("minato does not apply this policy to %s, so on a Gateway of minato, %s",
 			strings.Join(names, " and "), effect), true)
 	}
 }
 
-// anyRoute has the fields that the routes of all kinds share.
-type anyRoute struct {
+// commonRoute has the fields that the routes of all kinds share.
+type commonRoute struct {
 	Spec struct {
 		ParentRefs []gatewayv1.ParentReference `json:"parentRefs"`
 		Hostnames  []string                    `json:"hostnames"`
@@ -188,87 +188,87 @@ type listenerOwner struct {
 	} `json:"spec"`
 }
 
-func namespaceOf(written *gatewayv1.Namespace, in *object) string {
-	return cmp.Or(string(ptr.Deref(written, "")), in.namespace)
+func refNamespace(namespace *gatewayv1.Namespace, referrer *object) string {
+	return cmp.Or(string(ptr.Deref(namespace, "")), referrer.namespace)
 }
 
 // UnseenReason says why a Namespace or an object of the Gateway API may exist although it is not in the files. It
 // returns "" if it is in the files, or if its absence looks like a mistake. A ReferenceGrant has no name.
 func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
-	if o := e.own.byKey[key{ref.Kind, ref.Namespace, ref.Name}]; o != nil && (o.doc != nil || o.borrowed) {
+	if o := e.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]; o != nil && (o.doc != nil || o.borrowed) {
 		return map[bool]string{true: "it has an error"}[o.rejected]
 	}
-	if why, ok := e.unseen[ref]; ok {
+	if why, ok := e.unseenReasons[ref]; ok {
 		return why
 	}
 
 	mistake := false
-	made := e.in(ref.Namespace).Text != ""
-	for k, o := range e.own.byKey {
+	made := e.explainByNamespace(ref.Namespace).Text != ""
+	for k, o := range e.set.byKey {
 		switch beside := k.namespace == ref.Namespace; {
 		case (o.doc == nil && !o.borrowed) || ref.Kind == "Namespace":
 		case ref.Kind == model.KindReferenceGrant: // it belongs beside what it protects
 			mistake = mistake || (beside && !o.borrowed)
 		case k.kind != ref.Kind:
 		case beside: // a root that defines Gateways is likely to have all that its routes need in that namespace
-			mistake = mistake || similar(k.name, ref.Name) || (!made && !o.borrowed && e.own.Root != "" &&
+			mistake = mistake || isSimilar(k.name, ref.Name) || (!made && !o.borrowed && e.set.Root != "" &&
 				ref.Kind == model.KindGateway)
 		case k.name == ref.Name:
-			mistake = mistake || (!made && e.unplaced(k.namespace, ref.Namespace).Text == "" &&
-				!(o.borrowed && ref.Namespace == e.own.namespace))
+			mistake = mistake || (!made && e.explainNamespaceMismatch(k.namespace, ref.Namespace).Text == "" &&
+				!(o.borrowed && ref.Namespace == e.set.defaultNamespace))
 		}
 	}
 
-	why := e.makes(key{ref.Kind, ref.Namespace, ref.Name}).Text
+	why := e.explainByName(objectKey{ref.Kind, ref.Namespace, ref.Name}).Text
 	if !mistake {
 		why = cmp.Or(why, "it is not in the files")
 	}
 
-	e.unseen[ref] = why
+	e.unseenReasons[ref] = why
 	return why
 }
 
-// noteSecret records a Secret of the files, or one that cert-manager makes for a Certificate.
-func (s *Set) noteSecret(o *object) {
+// recordSecret records a Secret of the files, or one that cert-manager makes for a Certificate.
+func (s *Set) recordSecret(o *object) {
 	type certificate struct {
 		Spec struct {
 			SecretName string `json:"secretName"`
 		} `json:"spec"`
 	}
 	if o.apiVersion == "v1" && o.kind == "Secret" {
-		s.secrets[key{o.kind, o.namespace, o.name}] = nil
-		s.writtenSecrets = append(s.writtenSecrets, o)
-	} else if o.group() == "cert-manager.io" && o.kind == "Certificate" {
-		s.secrets[key{"Secret", o.namespace, document.DecodeLenient[certificate](o.json).Spec.SecretName}] = o
+		s.secrets[objectKey{o.kind, o.namespace, o.name}] = nil
+		s.declaredSecrets = append(s.declaredSecrets, o)
+	} else if o.apiGroup() == "cert-manager.io" && o.kind == "Certificate" {
+		s.secrets[objectKey{"Secret", o.namespace, document.DecodeLenient[certificate](o.json).Spec.SecretName}] = o
 	}
 }
 
 // MissingSecrets lists for each listener the Secrets with its certificates that are not in the files.
 func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
-	all := map[model.ListenerRef][]string{}
+	missing := map[model.ListenerRef][]string{}
 	for _, o := range s.objects {
-		if o.group() != model.GatewayGroup {
+		if o.apiGroup() != model.GatewayGroup {
 			continue
 		}
 
 		owner := model.ObjectRef{Kind: o.kind, ObjectName: model.ObjectName{Namespace: o.namespace, Name: o.name}}
 		for _, l := range document.DecodeLenient[listenerOwner](o.json).Spec.Listeners {
 			for _, c := range ptr.Deref(l.TLS, gatewayv1.ListenerTLSConfig{}).CertificateRefs {
-				ref, secret := model.ListenerRef{Owner: owner, Name: string(l.Name)}, key{"Secret", namespaceOf(c.Namespace, o),
+				ref, secret := model.ListenerRef{Owner: owner, Name: string(l.Name)}, objectKey{"Secret", refNamespace(c.Namespace, o),
 					string(c.Name)}
 				switch maker, known := s.secrets[secret]; {
 				case ptr.Deref(c.Kind, "Secret") != "Secret" || (known && maker == nil):
 				case known:
-					all[ref] = append(all[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, maker.key))
+					missing[ref] = append(missing[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, maker.objectKey))
 				case issuesCertificates(o.meta) && l.Hostname != nil && secret.namespace == o.namespace:
-					all[ref] = append(all[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, o.key))
+					missing[ref] = append(missing[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, o.objectKey))
 				default:
-					all[ref] = append(all[ref], fmt.Sprintf("%s, which %s needs: it is not in the files", secret, ref))
+					missing[ref] = append(missing[ref], fmt.Sprintf("%s, which %s needs: it is not in the files", secret, ref))
 				}
 			}
 		}
 	}
-	return all
+	return missing
 }
 
 func issuesCertificates(m metav1.ObjectMeta) bool {

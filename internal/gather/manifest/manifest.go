@@ -46,47 +46,47 @@ type Set struct {
 	// ThirdParty are the policies and routes of other APIs.
 	ThirdParty thirdparty.Input
 
-	namespace string
-	found     int // objects of any kind
-	objects   []*object
-	byKey     map[key]*object
-	custom    map[string][]*object // resources that may make pods and Services, by namespace
-	pods      map[string][]*pod    // by namespace
-	byLabel   map[label][]*pod
-	rights    rights
-	allocator *allocator
-	secrets   map[key]*object // the value is the Certificate that makes one; nil if it is in the files
+	defaultNamespace  string
+	objectCount       int // objects of any kind
+	objects           []*object
+	byKey             map[objectKey]*object
+	operatorResources map[string][]*object // resources that may make pods and Services, by namespace
+	podsByNamespace   map[string][]*pod    // by namespace
+	podsByLabel       map[label][]*pod
+	rbac              rbacIndex
+	allocator         *allocator
+	secrets           map[objectKey]*object // the value is the Certificate that makes one; nil if it is in the files
 
-	writtenSecrets []*object
-	unread         []*object // all custom resources that minato does not read
+	declaredSecrets      []*object
+	unsupportedResources []*object // all custom resources that minato does not read
 }
 
 // Position is a place in a file.
 type Position = document.Position
 
-// key identifies an object. The namespace is empty for the kinds that have none.
-type key struct{ kind, namespace, name string }
+// objectKey identifies an object. The namespace is empty for the kinds that have none.
+type objectKey struct{ kind, namespace, name string }
 
-func (k key) ref() model.ObjectRef {
+func (k objectKey) ref() model.ObjectRef {
 	return model.ObjectRef{Kind: k.kind, ObjectName: model.ObjectName{Namespace: k.namespace, Name: k.name}}
 }
 
-func (k key) String() string {
+func (k objectKey) String() string {
 	return strings.TrimSpace(k.kind + " " + strings.TrimPrefix(k.namespace+"/"+k.name, "/"))
 }
 
 // object is an object of the manifests, or a pod that stands for a template.
 type object struct {
-	key
+	objectKey
 	apiVersion string
 	doc        *document.Document // nil if the object is made up
 	path       string             // of the object in its document, such as "items[2]."
 	json       []byte
 	meta       metav1.ObjectMeta
 	typed      runtime.Object     // nil for a custom resource that minato does not read
-	vendor     *thirdparty.Object // nil unless package thirdparty reads it
+	thirdParty *thirdparty.Object // nil unless package thirdparty reads it
 	workload   *workload          // nil if it has no pod template
-	unknown    []unknownValue
+	variables  []variableField
 	rejected   bool // the API would not store it
 	borrowed   bool // from another root
 	reported   bool // it has a Problem
@@ -102,20 +102,20 @@ func (s *Set) FormatPosition(kind, namespace, name, field string) string {
 
 // Locate is Position in parts.
 func (s *Set) Locate(kind, namespace, name, field string) Position {
-	if o := s.byKey[key{kind, namespace, name}]; o != nil {
-		return o.position(field)
+	if o := s.byKey[objectKey{kind, namespace, name}]; o != nil {
+		return o.locateField(field)
 	}
 	return Position{}
 }
 
 // Has reports whether an object is in the files.
 func (s *Set) Has(kind, namespace, name string) bool {
-	o := s.byKey[key{kind, namespace, name}]
+	o := s.byKey[objectKey{kind, namespace, name}]
 	return o != nil && o.doc != nil
 }
 
-// chart is zero for an object that Helm has not rendered. o may be nil.
-func (o *object) chart() document.Chart {
+// sourceChart is zero for an object that Helm has not rendered. o may be nil.
+func (o *object) sourceChart() document.Chart {
 	if o == nil || o.doc == nil || o.doc.Chart == nil {
 		return document.Chart{}
 	}
@@ -124,29 +124,29 @@ func (o *object) chart() document.Chart {
 
 // MissingValuesNote says so if an object was rendered without some values of its release; empty otherwise.
 func (s *Set) MissingValuesNote(ref model.ObjectRef) string {
-	return s.byKey[key{ref.Kind, ref.Namespace, ref.Name}].chart().MissingValuesNote
+	return s.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}].sourceChart().MissingValuesNote
 }
 
 // IsChartDefault reports whether only the templates of charts decide about a port of a Service: no value of the user
 // leads to the field, no route leads to the Service, and the user has written no NetworkPolicy beside it.
 func (s *Set) IsChartDefault(name model.ServiceName, field string) bool {
-	o := s.byKey[key{"Service", name.Namespace, name.Name}]
-	return o.chart().Downloaded && o.position(field) == o.position("") &&
+	o := s.byKey[objectKey{"Service", name.Namespace, name.Name}]
+	return o.sourceChart().Downloaded && o.locateField(field) == o.locateField("") &&
 		s.Routes.RouteToService(name.Namespace, name.Name) == "" &&
 		!slices.ContainsFunc(s.objects, func(p *object) bool {
-			return p.kind == "NetworkPolicy" && p.namespace == o.namespace && !p.chart().Downloaded
+			return p.kind == "NetworkPolicy" && p.namespace == o.namespace && !p.sourceChart().Downloaded
 		})
 }
 
 // Annotations returns those of an object in the files, even if the API would reject it.
 func (s *Set) Annotations(ref model.ObjectRef) map[string]string {
-	if o := s.byKey[key{ref.Kind, ref.Namespace, ref.Name}]; o != nil {
+	if o := s.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]; o != nil {
 		return o.meta.Annotations
 	}
 	return nil
 }
 
-func (o *object) position(field string) Position {
+func (o *object) locateField(field string) Position {
 	if o.doc == nil {
 		return Position{}
 	}
@@ -155,43 +155,43 @@ func (o *object) position(field string) Position {
 
 // Warn adds a warning about an object of the files, unless that has a Problem already, which is the likely cause.
 func (s *Set) Warn(kind string, name model.ObjectName, reason string) {
-	if o := s.byKey[key{kind, name.Namespace, name.Name}]; o != nil && o.doc != nil && !o.reported {
-		s.report(o, "", reason, true)
+	if o := s.byKey[objectKey{kind, name.Namespace, name.Name}]; o != nil && o.doc != nil && !o.reported {
+		s.reportProblem(o, "", reason, true)
 	}
 }
 
-// report records a Problem of an object.
-func (s *Set) report(o *object, field, reason string, warning bool) {
+// reportProblem records a Problem of an object.
+func (s *Set) reportProblem(o *object, field, reason string, warning bool) {
 	o.reported = true
-	at := o.position(field)
-	if !warning && (strings.Contains(at.Text, "{{") || reason == document.ReasonUnrendered) {
+	position := o.locateField(field)
+	if !warning && (strings.Contains(position.Text, "{{") || reason == document.ReasonUnrendered) {
 		reason = document.ReasonUnrendered
 		warning = o.doc.Discovered
 	}
 	s.Problems = append(s.Problems, document.Diagnostic{
-		Position: at,
-		Object:   o.key.ref(),
+		Position: position,
+		Object:   o.objectKey.ref(),
 		Field:    field,
 		Reason:   redact.Text(reason),
-		Warning:  warning || o.chart().MissingValuesNote != "",
+		Warning:  warning || o.sourceChart().MissingValuesNote != "",
 	})
 }
 
-// reject records why the API would not store an object.
-func (s *Set) reject(o *object, field, reason string) {
-	s.report(o, field, reason, false)
+// rejectObject records why the API would not store an object.
+func (s *Set) rejectObject(o *object, field, reason string) {
+	s.reportProblem(o, field, reason, false)
 	o.rejected = true
 }
 
 // LocateSetting returns the line of a setting of a pod. Only a literal block, or a file of its own, has the lines of
 // its value.
-func (s *Set) LocateSetting(pod model.ObjectName, at facts.Setting) Position {
-	p := s.Locate("Pod", pod.Namespace, pod.Name, at.Field)
-	if at.ConfigMap != "" {
-		p = s.Locate("ConfigMap", pod.Namespace, at.ConfigMap, at.Field)
+func (s *Set) LocateSetting(pod model.ObjectName, setting facts.Setting) Position {
+	position := s.Locate("Pod", pod.Namespace, pod.Name, setting.Field)
+	if setting.ConfigMap != "" {
+		position = s.Locate("ConfigMap", pod.Namespace, setting.ConfigMap, setting.Field)
 	}
-	if (p.File != "" && p.Line == 0) || strings.HasSuffix(strings.TrimRight(p.Text, "+- \r\n"), "|") {
-		p.Line += 1 + at.Line
+	if (position.File != "" && position.Line == 0) || strings.HasSuffix(strings.TrimRight(position.Text, "+- \r\n"), "|") {
+		position.Line += 1 + setting.Line
 	}
-	return p
+	return position
 }

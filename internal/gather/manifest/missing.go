@@ -22,61 +22,61 @@ import (
 	"minato/internal/source"
 )
 
-// settingSuffixes end the kinds of common custom resources that only configure something, and make no pods or Services.
-var settingSuffixes = []string{
+// configKindSuffixes end the kinds of common custom resources that only configure something, and make no pods or Services.
+var configKindSuffixes = []string{
 	"Monitor", "Monitoring", "Scrape", "Probe", "Rule", "Rules", "Dashboard", "Certificate", "Issuer", "Secret", "Store",
 	"Policy", "Route", "RouteTCP", "RouteUDP", "Middleware", "Option", "Class", "Config", "Constraints", "Grant",
 	"VirtualService", "Authentication", "Autoscaler", "ScaledObject", "Backup", "AddressPool", "Advertisement",
 	"Repository", "ReplicationSource", "ReplicationDestination", "Alert", "Provider", "Endpoint",
 }
 
-// readCustom reads a custom resource. One with a selector and a pod template is a workload like a Deployment. An
+// readCustomResource reads a custom resource. One with a selector and a pod template is a workload like a Deployment. An
 // operator may make any pods and Services for the others.
-func (s *Set) readCustom(o *object) {
+func (s *Set) readCustomResource(o *object) {
 	if in, ok := source.LookupInput(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)); ok && !in.IsGatewayAPI() {
-		s.readInput(o, in)
+		s.readSnapshotInput(o, in)
 		return
 	}
 
-	o.workload = workloadOf(o)
+	o.workload = parseWorkload(o)
 	if o.workload != nil {
 		// It must not take the place of a built-in object, as Knative's Service would.
-		if !slices.ContainsFunc(builtIns, func(b builtIn) bool { return b.apiVersion == "v1" && b.kind() == o.kind }) &&
+		if !slices.ContainsFunc(builtInKinds, func(b builtInKind) bool { return b.apiVersion == "v1" && b.kind() == o.kind }) &&
 			o.kind != model.KindGateway {
-			s.add(o)
+			s.addObject(o)
 		}
 		if o.workload.spec.Selector != nil {
 			return
 		}
 	}
 
-	s.unread = append(s.unread, o)
-	s.reportPolicy(o)
-	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.group())
-	isSetting := slices.ContainsFunc(settingSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
+	s.unsupportedResources = append(s.unsupportedResources, o)
+	s.reportAttachedPolicy(o)
+	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.apiGroup())
+	isSetting := slices.ContainsFunc(configKindSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
 	if !isSetting && o.name != "" { // without a name, it is the configuration file of a tool
-		s.custom[o.namespace] = append(s.custom[o.namespace], o)
+		s.operatorResources[o.namespace] = append(s.operatorResources[o.namespace], o)
 	}
 }
 
-// readInput reads a custom resource that snapshots are made of. A field that does not fit is only a warning, because
+// readSnapshotInput reads a custom resource that snapshots are made of. A field that does not fit is only a warning, because
 // the cluster may have another definition.
-func (s *Set) readInput(o *object, in source.Input) {
+func (s *Set) readSnapshotInput(o *object, in source.Input) {
 	u := &unstructured.Unstructured{Object: document.DecodeLenient[map[string]any](o.json)}
 	u.SetAPIVersion(o.apiVersion)
 	u.SetKind(o.kind)
 	u.SetNamespace(o.namespace)
 	u.SetName(o.name)
 	if err := in.Convert(u).Err(); err != nil {
-		s.report(o, "", strings.ReplaceAll(err.Error(), "\n", "; "), true)
+		s.reportProblem(o, "", strings.ReplaceAll(err.Error(), "\n", "; "), true)
 	}
 	o.typed = u
-	s.add(o)
+	s.addObject(o)
 }
 
-// service returns a valid Service of the files, or nil.
-func (s *Set) service(namespace, name string) *corev1.Service {
-	if o := s.byKey[key{"Service", namespace, name}]; o != nil && !o.rejected && o.doc != nil {
+// lookupService returns a valid Service of the files, or nil.
+func (s *Set) lookupService(namespace, name string) *corev1.Service {
+	if o := s.byKey[objectKey{"Service", namespace, name}]; o != nil && !o.rejected && o.doc != nil {
 		return o.typed.(*corev1.Service)
 	}
 	return nil
@@ -85,86 +85,86 @@ func (s *Set) service(namespace, name string) *corev1.Service {
 // ExplainMissingPods says why the backends of a Service may exist although the files do not make them. It is zero if
 // the files make them, or if their absence looks like a mistake.
 func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Finding {
-	svc := e.own.service(namespace, name)
+	svc := e.set.lookupService(namespace, name)
 	if svc == nil {
 		return model.Finding{}
 	}
 
-	switch selected := e.own.selected(svc); {
+	switch selected := e.set.selectedPods(svc); {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 		return model.Finding{}
 	case len(svc.Spec.Selector) == 0:
-		return e.endpoints(svc)
+		return e.explainMissingEndpoints(svc)
 	case len(selected) == 1 && selected[0].owner.doc == nil:
-		return mayExist("it selects the cluster's DNS, which is not in the files")
+		return uncheckedFinding("it selects the cluster's DNS, which is not in the files")
 	case len(selected) > 0:
 		return model.Finding{}
 	}
 
-	if why := cmp.Or(e.own.Placeholders.mayBeSelected(svc), e.podsOf(svc)); why.Text != "" {
+	if why := cmp.Or(e.set.Placeholders.explainSelector(svc), e.explainPodsInOtherRoot(svc)); why.Text != "" {
 		return why
 	}
-	if others := e.own.matching(svc.Spec.Selector); len(others) > 0 { // the namespace is likely to be wrong
-		return cmp.Or(e.named(namespace, slices.Collect(maps.Values(svc.Spec.Selector))...),
-			e.unplaced(namespace, others[0].Namespace))
+	if others := e.set.matchingPods(svc.Spec.Selector); len(others) > 0 { // the namespace is likely to be wrong
+		return cmp.Or(e.explainByRelease(namespace, slices.Collect(maps.Values(svc.Spec.Selector))...),
+			e.explainNamespaceMismatch(namespace, others[0].Namespace))
 	}
 	if rejected := e.rejectedWorkload(namespace); rejected != "" {
-		return mayExist("%s has an error, and may make its pods", rejected).Fixf("correct that error")
+		return uncheckedFinding("%s has an error, and may make its pods", rejected).Fixf("correct that error")
 	}
 
-	var near []label // the labels that alone keep a likely pod from being selected
-	for _, p := range e.own.ownPods(namespace) {
-		missing := p.missing(svc.Spec.Selector)
-		if len(missing) == 1 && p.hasMisspelled(missing[0]) {
+	var nearMisses []label // the labels that alone keep a likely pod from being selected
+	for _, p := range e.set.declaredPods(namespace) {
+		missing := p.missingLabels(svc.Spec.Selector)
+		if len(missing) == 1 && p.hasMisspelledLabel(missing[0]) {
 			return model.Finding{}
 		}
-		if len(missing) < len(svc.Spec.Selector) && e.mayLabel(p, missing) {
-			return mayExist("%s may change the labels of pods, and may add %s while it runs", p.owner.key, missing[0].key)
+		if len(missing) < len(svc.Spec.Selector) && e.mayAddLabels(p, missing) {
+			return uncheckedFinding("%s may change the labels of pods, and may add %s while it runs", p.owner.objectKey, missing[0].key)
 		}
-		if len(missing) == 1 && p.declares(svc.Spec.Ports) && !p.served {
+		if len(missing) == 1 && p.declaresAllPorts(svc.Spec.Ports) && !p.hasService {
 			return model.Finding{} // it waits for just such a Service
 		}
-		if len(missing) == 1 && (len(svc.Spec.Selector) > 1 || p.declares(svc.Spec.Ports)) {
-			near = append(near, missing[0])
+		if len(missing) == 1 && (len(svc.Spec.Selector) > 1 || p.declaresAllPorts(svc.Spec.Ports)) {
+			nearMisses = append(nearMisses, missing[0])
 		}
 	}
 
-	if c := likeliest(e.own.custom[namespace], svc.Spec.Selector, near); c != nil {
-		return mayExist("an operator may make its pods for %s", c.key)
+	if c := likeliestOwner(e.set.operatorResources[namespace], svc.Spec.Selector, nearMisses); c != nil {
+		return uncheckedFinding("an operator may make its pods for %s", c.objectKey)
 	}
 
 	var values []string
-	for _, l := range near {
+	for _, l := range nearMisses {
 		values = append(values, l.value)
 	}
 
 	switch {
-	case len(near) > 0:
-		return e.named(namespace, values...)
-	case e.in(namespace).Text != "":
-		return cmp.Or(e.named(namespace, name), e.in(namespace))
+	case len(nearMisses) > 0:
+		return e.explainByRelease(namespace, values...)
+	case e.explainByNamespace(namespace).Text != "":
+		return cmp.Or(e.explainByRelease(namespace, name), e.explainByNamespace(namespace))
 	case namespace == metav1.NamespaceSystem:
-		return mayExist("its pods may be those of the cluster itself")
-	case len(e.own.ownPods(namespace))+len(e.own.custom[namespace]) == 0:
-		return mayExist("the files have no pods in namespace %s", namespace)
+		return uncheckedFinding("its pods may be those of the cluster itself")
+	case len(e.set.declaredPods(namespace))+len(e.set.operatorResources[namespace]) == 0:
+		return uncheckedFinding("the files have no pods in namespace %s", namespace)
 	}
-	return e.creator(namespace, "its pods", "pods", "deployments", "statefulsets", "daemonsets")
+	return e.explainByCreator(namespace, "its pods", "pods", "deployments", "statefulsets", "daemonsets")
 }
 
-// likeliest returns the custom resource that mentions the most labels of a selector, or nil. If there are near labels,
+// likeliestOwner returns the custom resource that mentions the most labels of a selector, or nil. If there are near labels,
 // it must mention one of them.
-func likeliest(custom []*object, selector map[string]string, near []label) (best *object) {
-	most := 0
+func likeliestOwner(custom []*object, selector map[string]string, nearMisses []label) (best *object) {
+	bestScore := 0
 	for _, c := range custom {
-		mentioned := 0
+		score := 0
 		for k, v := range selector {
-			if c.mentions(label{k, v}) {
-				mentioned++
+			if c.suggestsLabel(label{k, v}) {
+				score++
 			}
 		}
-		if mentioned > most && (len(near) == 0 || slices.ContainsFunc(near, c.mentions)) {
+		if score > bestScore && (len(nearMisses) == 0 || slices.ContainsFunc(nearMisses, c.suggestsLabel)) {
 			best = c
-			most = mentioned
+			bestScore = score
 		}
 	}
 	return best
@@ -173,76 +173,76 @@ func likeliest(custom []*object, selector map[string]string, near []label) (best
 // ExplainMissingService says why a Service may exist although it is not in the files. It is zero if it is in the files,
 // or if its absence looks like a mistake.
 func (e *UnrenderedSources) ExplainMissingService(namespace, name string) model.Finding {
-	return e.object(key{"Service", namespace, name}, cmp.Or(e.operator(namespace, name), e.in(namespace),
-		e.permitted(namespace, "it", "services")))
+	return e.explainMissingObject(objectKey{"Service", namespace, name}, cmp.Or(e.explainByOperator(namespace, name), e.explainByNamespace(namespace),
+		e.explainByRBAC(namespace, "it", "services")))
 }
 
-// object is Service for any kind. made is the reason that holds unless the name looks like a mistake.
-func (e *UnrenderedSources) object(missing key, made model.Finding) model.Finding {
-	if o := e.own.byKey[missing]; o != nil && o.rejected {
-		return mayExist("it has an error").Fixf("correct that error")
+// explainMissingObject is Service for any kind. made is the reason that holds unless the name looks like a mistake.
+func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback model.Finding) model.Finding {
+	if o := e.set.byKey[missing]; o != nil && o.rejected {
+		return uncheckedFinding("it has an error").Fixf("correct that error")
 	} else if o != nil && (o.doc != nil || o.typed != nil) {
 		return model.Finding{}
 	}
 
-	if why := e.makes(missing); why.Text != "" {
+	if why := e.explainByName(missing); why.Text != "" {
 		return why
 	}
 
-	others := false
-	alike := false
-	misplaced := ""
-	for _, o := range e.near(missing) {
-		alike = alike || ((o.doc != nil || o.borrowed) && o.namespace == missing.namespace && similar(o.name, missing.name))
+	hasSiblings := false
+	hasSimilarName := false
+	otherNamespace := ""
+	for _, o := range e.relatedObjects(missing) {
+		hasSimilarName = hasSimilarName || ((o.doc != nil || o.borrowed) && o.namespace == missing.namespace && isSimilar(o.name, missing.name))
 		if o.doc == nil {
 			continue
 		}
-		if o.name == missing.name && (misplaced == "" || o.namespace < misplaced) {
-			misplaced = o.namespace
+		if o.name == missing.name && (otherNamespace == "" || o.namespace < otherNamespace) {
+			otherNamespace = o.namespace
 		}
-		others = others || o.namespace == missing.namespace
+		hasSiblings = hasSiblings || o.namespace == missing.namespace
 	}
 
 	switch {
-	case alike && misplaced != "":
-		return e.unplaced(missing.namespace, misplaced)
-	case alike:
+	case hasSimilarName && otherNamespace != "":
+		return e.explainNamespaceMismatch(missing.namespace, otherNamespace)
+	case hasSimilarName:
 		return model.Finding{}
-	case misplaced != "":
-		return cmp.Or(e.operator(missing.namespace, missing.name), e.in(missing.namespace),
-			e.unplaced(missing.namespace, misplaced))
+	case otherNamespace != "":
+		return cmp.Or(e.explainByOperator(missing.namespace, missing.name), e.explainByNamespace(missing.namespace),
+			e.explainNamespaceMismatch(missing.namespace, otherNamespace))
 	}
 
-	made = cmp.Or(e.like(missing.namespace, missing.name), made)
-	if !others && made.Text == "" {
-		return mayExist("the files have no %ss in namespace %s", missing.kind, missing.namespace)
+	fallback = cmp.Or(e.explainBySimilarRelease(missing.namespace, missing.name), fallback)
+	if !hasSiblings && fallback.Text == "" {
+		return uncheckedFinding("the files have no %ss in namespace %s", missing.kind, missing.namespace)
 	}
-	return made
+	return fallback
 }
 
-// near returns the objects of a kind that have the same namespace or the same name.
-func (e *UnrenderedSources) near(k key) []*object {
-	if e.partial == nil {
-		e.partial = map[key][]*object{}
-		for _, o := range e.own.objects {
-			for _, part := range []key{{kind: o.kind, namespace: o.namespace}, {kind: o.kind, name: o.name}} {
-				e.partial[part] = append(e.partial[part], o)
+// relatedObjects returns the objects of a kind that have the same namespace or the same name.
+func (e *UnrenderedSources) relatedObjects(k objectKey) []*object {
+	if e.byPartialKey == nil {
+		e.byPartialKey = map[objectKey][]*object{}
+		for _, o := range e.set.objects {
+			for _, part := range []objectKey{{kind: o.kind, namespace: o.namespace}, {kind: o.kind, name: o.name}} {
+				e.byPartialKey[part] = append(e.byPartialKey[part], o)
 			}
 		}
 	}
-	return slices.Concat(e.partial[key{kind: k.kind, namespace: k.namespace}], e.partial[key{kind: k.kind, name: k.name}])
+	return slices.Concat(e.byPartialKey[objectKey{kind: k.kind, namespace: k.namespace}], e.byPartialKey[objectKey{kind: k.kind, name: k.name}])
 }
 
-// operator names a custom resource whose Services may have a name. Operators build those from the resource's name, its
+// explainByOperator names a custom resource whose Services may have a name. Operators build those from the resource's name, its
 // kind or its product, unless the resource has the name in a field.
-func (e *UnrenderedSources) operator(namespace, name string) model.Finding {
+func (e *UnrenderedSources) explainByOperator(namespace, name string) model.Finding {
 	var found *object
-	for _, c := range e.own.custom[namespace] {
-		product := strings.ToLower(c.kind) + " " + c.group()
+	for _, c := range e.set.operatorResources[namespace] {
+		product := strings.ToLower(c.kind) + " " + c.apiGroup()
 		if hasWords(name, c.name) {
 			found = c
 			break
-		} else if found == nil && (c.mentions(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"),
+		} else if found == nil && (c.suggestsLabel(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"),
 			func(word string) bool {
 				return len(word) > 3 && (strings.Contains(product, word) || hasWords(c.name, word))
 			})) {
@@ -253,12 +253,12 @@ func (e *UnrenderedSources) operator(namespace, name string) model.Finding {
 	if found == nil {
 		return model.Finding{}
 	}
-	return mayExist("an operator may make it for %s", found.key)
+	return uncheckedFinding("an operator may make it for %s", found.objectKey)
 }
 
-func (e *UnrenderedSources) endpoints(svc *corev1.Service) model.Finding {
+func (e *UnrenderedSources) explainMissingEndpoints(svc *corev1.Service) model.Finding {
 	var empty model.Finding
-	for _, o := range e.own.objects {
+	for _, o := range e.set.objects {
 		if o.namespace != svc.Namespace || ((o.kind != "Endpoints" || o.name != svc.Name) &&
 			(o.kind != "EndpointSlice" || o.meta.Labels["kubernetes.io/service-name"] != svc.Name)) {
 			continue
@@ -270,7 +270,7 @@ func (e *UnrenderedSources) endpoints(svc *corev1.Service) model.Finding {
 		if len(written.Endpoints) > 0 || len(written.Subsets) > 0 {
 			return model.Finding{}
 		}
-		empty = mayExist("%s is empty, and a controller may fill it", o.key)
+		empty = uncheckedFinding("%s is empty, and a controller may fill it", o.objectKey)
 	}
 
 	if empty.Text != "" {
@@ -279,44 +279,44 @@ func (e *UnrenderedSources) endpoints(svc *corev1.Service) model.Finding {
 
 	for _, d := range e.root.ExcludedEndpoints {
 		if m := d.Header().Metadata; cmp.Or(m.Labels["kubernetes.io/service-name"], m.Name) == svc.Name {
-			return mayExist("Argo CD deploys its endpoints only with other settings than the default ones")
+			return uncheckedFinding("Argo CD deploys its endpoints only with other settings than the default ones")
 		}
 	}
-	return e.creator(svc.Namespace, "its endpoints", "endpoints", "endpointslices")
+	return e.explainByCreator(svc.Namespace, "its endpoints", "endpoints", "endpointslices")
 }
 
-// creator names a custom resource or a workload of a namespace that may create one of the resources.
-func (e *UnrenderedSources) creator(namespace, what string, resources ...string) model.Finding {
-	if why := e.in(namespace); why.Text != "" {
+// explainByCreator names a custom resource or a workload of a namespace that may create one of the resources.
+func (e *UnrenderedSources) explainByCreator(namespace, description string, resources ...string) model.Finding {
+	if why := e.explainByNamespace(namespace); why.Text != "" {
 		return why
 	}
-	if custom := e.own.custom[namespace]; len(custom) > 0 {
-		return mayExist("an operator may make %s for %s", what, custom[0].key)
+	if custom := e.set.operatorResources[namespace]; len(custom) > 0 {
+		return uncheckedFinding("an operator may make %s for %s", description, custom[0].objectKey)
 	}
-	return e.permitted(namespace, what, resources...)
+	return e.explainByRBAC(namespace, description, resources...)
 }
 
-// permitted names a workload of a namespace whose role lets it create one of the resources.
-func (e *UnrenderedSources) permitted(namespace, what string, resources ...string) model.Finding {
-	for _, p := range e.own.ownPods(namespace) {
-		if e.own.rights.allow(p, []string{"create"}, resources...) {
-			return mayExist("%s has the right to make %s", p.owner.key, what)
+// explainByRBAC names a workload of a namespace whose role lets it create one of the resources.
+func (e *UnrenderedSources) explainByRBAC(namespace, description string, resources ...string) model.Finding {
+	for _, p := range e.set.declaredPods(namespace) {
+		if e.set.rbac.allowsAny(p, []string{"create"}, resources...) {
+			return uncheckedFinding("%s has the right to make %s", p.owner.objectKey, description)
 		}
 	}
 	return model.Finding{}
 }
 
-// ownPods returns the pods of a namespace that are not made up.
-func (s *Set) ownPods(namespace string) []*pod {
-	return slices.DeleteFunc(slices.Clone(s.pods[namespace]), func(p *pod) bool { return p.owner.doc == nil })
+// declaredPods returns the pods of a namespace that are not made up.
+func (s *Set) declaredPods(namespace string) []*pod {
+	return slices.DeleteFunc(slices.Clone(s.podsByNamespace[namespace]), func(p *pod) bool { return p.owner.doc == nil })
 }
 
 // rejectedWorkload names a workload of a namespace that makes no pods because of its error.
 func (e *UnrenderedSources) rejectedWorkload(namespace string) string {
 	kinds := []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"}
-	for _, p := range e.own.Problems {
-		k := key{p.Object.Kind, p.Object.Namespace, p.Object.Name}
-		if o := e.own.byKey[k]; o != nil && o.rejected && k.namespace == namespace && slices.Contains(kinds, k.kind) {
+	for _, p := range e.set.Problems {
+		k := objectKey{p.Object.Kind, p.Object.Namespace, p.Object.Name}
+		if o := e.set.byKey[k]; o != nil && o.rejected && k.namespace == namespace && slices.Contains(kinds, k.kind) {
 			return k.String()
 		}
 	}
@@ -325,79 +325,79 @@ func (e *UnrenderedSources) rejectedWorkload(namespace string) string {
 
 // PodTemplatePositions says where the pod templates are that a Service selects. If there is none, it names those that
 // differ only in the spelling of one label.
-func (s *Set) PodTemplatePositions(namespace, name string) (all []string) {
-	svc := s.service(namespace, name)
+func (s *Set) PodTemplatePositions(namespace, name string) (positions []string) {
+	svc := s.lookupService(namespace, name)
 	if svc == nil {
 		return nil
 	}
 
-	pods := s.selected(svc)
+	pods := s.selectedPods(svc)
 	format := "it selects the pods of %s, at %s"
 	if len(pods) == 0 {
 		format = "compare the labels of %s, at %s"
-		pods = slices.DeleteFunc(s.ownPods(namespace), func(p *pod) bool {
-			missing := p.missing(svc.Spec.Selector)
-			return len(missing) != 1 || !p.hasMisspelled(missing[0])
+		pods = slices.DeleteFunc(s.declaredPods(namespace), func(p *pod) bool {
+			missing := p.missingLabels(svc.Spec.Selector)
+			return len(missing) != 1 || !p.hasMisspelledLabel(missing[0])
 		})
 	}
 
 	for _, p := range pods {
-		if at := p.owner.position(p.owner.workload.path + "metadata.labels"); at.File != "" && len(all) < 3 {
-			all = slices.Compact(append(all, fmt.Sprintf(format, p.owner.key, at)))
+		if at := p.owner.locateField(p.owner.workload.templatePath + "metadata.labels"); at.File != "" && len(positions) < 3 {
+			positions = slices.Compact(append(positions, fmt.Sprintf(format, p.owner.objectKey, at)))
 		}
 	}
-	return all
+	return positions
 }
 
 // stateLabel matches the labels that programs set while they run: roles, switches, and keys in their own domain.
 var stateLabel = regexp.MustCompile(`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$|/`)
 
-// mayLabel reports whether a pod may give itself labels, as the leader of a database does.
-func (e *UnrenderedSources) mayLabel(p *pod, missing []label) bool {
+// mayAddLabels reports whether a pod may give itself labels, as the leader of a database does.
+func (e *UnrenderedSources) mayAddLabels(p *pod, missing []label) bool {
 	return !slices.ContainsFunc(missing, func(l label) bool {
 		_, has := p.Labels[l.key]
 		return has || !stateLabel.MatchString(l.key+"="+l.value) || strings.HasPrefix(l.key, "app.kubernetes.io/")
-	}) && e.own.rights.allow(p, []string{"patch", "update"}, "pods")
+	}) && e.set.rbac.allowsAny(p, []string{"patch", "update"}, "pods")
 }
 
-// missing returns the labels of a selector that the pod lacks.
-func (p *pod) missing(selector map[string]string) (all []label) {
+// missingLabels returns the labels of a selector that the pod lacks.
+func (p *pod) missingLabels(selector map[string]string) (missing []label) {
 	for _, k := range sortedKeys(selector) {
 		if v, ok := p.Labels[k]; !ok || v != selector[k] {
-			all = append(all, label{k, selector[k]})
+			missing = append(missing, label{k, selector[k]})
 		}
 	}
-	return all
+	return missing
 }
 
-func (p *pod) hasMisspelled(l label) bool {
+func (p *pod) hasMisspelledLabel(l label) bool {
 	for k, v := range p.Labels {
-		if (k == l.key && similar(v, l.value)) || (v == l.value && similar(k, l.key)) {
+		if (k == l.key && isSimilar(v, l.value)) || (v == l.value && isSimilar(k, l.key)) {
 			return true
 		}
 	}
 	return false
 }
 
-// declares reports whether the pod has all target ports.
-func (p *pod) declares(ports []corev1.ServicePort) bool {
+// declaresAllPorts reports whether the pod has all target ports.
+func (p *pod) declaresAllPorts(ports []corev1.ServicePort) bool {
 	return len(ports) > 0 && !slices.ContainsFunc(ports, func(port corev1.ServicePort) bool {
-		return !slices.ContainsFunc(p.ports(), func(own corev1.ContainerPort) bool {
+		return !slices.ContainsFunc(p.containerPorts(), func(own corev1.ContainerPort) bool {
 			return own.Protocol == port.Protocol &&
 				(port.TargetPort == intstr.FromString(own.Name) || port.TargetPort == intstr.FromInt32(own.ContainerPort))
 		})
 	})
 }
 
-// mentions reports whether an operator is likely to give a label to the pods of a custom resource.
-func (o *object) mentions(l label) bool {
+// suggestsLabel reports whether an operator is likely to give a label to the pods of a custom resource.
+func (o *object) suggestsLabel(l label) bool {
 	domain, _, _ := strings.Cut(l.key, "/")
-	return strings.HasSuffix("."+o.group(), "."+domain) || (len(l.value) > 2 &&
+	return strings.HasSuffix("."+o.apiGroup(), "."+domain) || (len(l.value) > 2 &&
 		strings.Contains(strings.ToLower(o.kind), l.value)) || bytes.Contains(o.json, []byte(strconv.Quote(l.value)))
 }
 
-// similar reports whether two words differ only by case, or by at most two neighbouring characters.
-func similar(a, b string) bool {
+// isSimilar reports whether two words differ only by case, or by at most two neighbouring characters.
+func isSimilar(a, b string) bool {
 	a, b = strings.ToLower(a), strings.ToLower(b)
 	longest := max(len(a), len(b))
 	for a != "" && b != "" && a[0] == b[0] {

@@ -21,35 +21,35 @@ import (
 // stand-in that the API accepts. So two fields with the same variable are still equal, and the rest of the object is
 // checked.
 type Placeholders struct {
-	set     *Set
-	written map[string]string // by stand-in
-	listed  []string          // those that connections depend on
+	set                *Set
+	variablesByStandIn map[string]string // by stand-in
+	routingVariables   []string          // those that connections depend on
 }
 
-// unknownValue is a field with a variable.
-type unknownValue struct {
-	field   string // as from document.DottedPath
-	written string // its first variable
-	standIn string // for the whole field; empty if the field was removed
+// variableField is a field with a variable.
+type variableField struct {
+	field    string // as from document.DottedPath
+	variable string // its first variable
+	standIn  string // for the whole field; empty if the field was removed
 }
 
 var (
-	// variable matches those of Flux and envsubst, of kustomize and Azure Pipelines, the placeholders of Argo CD's
+	// variablePattern matches those of Flux and envsubst, of kustomize and Azure Pipelines, the placeholders of Argo CD's
 	// Vault plugin and of people, and the values that SOPS has encrypted.
-	variable = regexp.MustCompile(`\$\{[^{}]+\}|\$\([\w.]+\)|\$[A-Z][A-Z0-9_]+|<[\w:/#.| -]+>|^ENC\[AES.*\]$`)
-	// capitalVariable is for annotations and paths, where nginx and regular expressions use $ and < too.
-	capitalVariable = regexp.MustCompile(`\$\{[A-Z][^{}]*\}|\$\([A-Z][\w.]*\)|<path:[^<>]+>|^ENC\[AES.*\]$`)
-	// variableDefault matches a variable with a default, as in ${TOKEN:=abc}.
-	variableDefault = regexp.MustCompile(`(?s)^\$\{(\w+)(:[-=]?|=)(.*)\}$`)
-	// capitals matches a placeholder for sed, where the API allows no capital letters.
-	capitals   = regexp.MustCompile(`[A-Z_][A-Z0-9_]{3,}`)
-	notInLabel = regexp.MustCompile(`[^a-z0-9]+`)
+	variablePattern = regexp.MustCompile(`\$\{[^{}]+\}|\$\([\w.]+\)|\$[A-Z][A-Z0-9_]+|<[\w:/#.| -]+>|^ENC\[AES.*\]$`)
+	// upperCaseVariablePattern is for annotations and paths, where nginx and regular expressions use $ and < too.
+	upperCaseVariablePattern = regexp.MustCompile(`\$\{[A-Z][^{}]*\}|\$\([A-Z][\w.]*\)|<path:[^<>]+>|^ENC\[AES.*\]$`)
+	// variableDefaultPattern matches a variable with a default, as in ${TOKEN:=abc}.
+	variableDefaultPattern = regexp.MustCompile(`(?s)^\$\{(\w+)(:[-=]?|=)(.*)\}$`)
+	// sedPlaceholderPattern matches a placeholder for sed, where the API allows no capital letters.
+	sedPlaceholderPattern = regexp.MustCompile(`[A-Z_][A-Z0-9_]{3,}`)
+	nonAlphanumeric       = regexp.MustCompile(`[^a-z0-9]+`)
 
-	// sign matches JSON that may have one of all these.
-	sign = regexp.MustCompile(`[$<]|\\u003c|[A-Z_]{3}`)
+	// variableHintPattern matches JSON that may have one of all these.
+	variableHintPattern = regexp.MustCompile(`[$<]|\\u003c|[A-Z_]{3}`)
 
 	// The fields, as dotted paths.
-	programField   = regexp.MustCompile(`\.(args|command|env)\.|^(stringData|binaryData|status)\.`)
+	verbatimField  = regexp.MustCompile(`\.(args|command|env)\.|^(stringData|binaryData|status)\.`)
 	settingField   = regexp.MustCompile(`^data\.|\.annotations\.`)
 	lowerCaseField = regexp.MustCompile(`^metadata\.name(space)?$|\.(host|hostname|service\.name)$|\.host(name)?s\.\d+$`)
 	pathField      = regexp.MustCompile(`\.path(\.value)?$`)
@@ -62,21 +62,23 @@ var (
 )
 
 // Substitute replaces the variables in a text.
-func (u *Placeholders) Substitute(text string) string { return u.replace(variable, text) }
+func (u *Placeholders) Substitute(text string) string {
+	return u.replaceVariables(variablePattern, text)
+}
 
-func (u *Placeholders) replace(variable *regexp.Regexp, text string) string {
-	return variable.ReplaceAllStringFunc(text, func(written string) string {
+func (u *Placeholders) replaceVariables(pattern *regexp.Regexp, text string) string {
+	return pattern.ReplaceAllStringFunc(text, func(written string) string {
 		name, _, _ := strings.Cut(strings.TrimPrefix(written, "<path:"), ":") // without a default
 		name, _, _ = strings.Cut(name, "=")
-		if m := variableDefault.FindStringSubmatch(written); m != nil {
+		if m := variableDefaultPattern.FindStringSubmatch(written); m != nil {
 			written = "${" + m[1] + m[2] + redact.Value(m[1], m[3]) + "}"
 		}
-		name = notInLabel.ReplaceAllString(strings.ToLower(name), "-")
+		name = nonAlphanumeric.ReplaceAllString(strings.ToLower(name), "-")
 		if strings.HasPrefix(written, "ENC[") {
 			name, written = "encrypted", "ENC[…]"
 		}
 		standIn := "unknown-" + cmp.Or(strings.Trim(name[max(0, len(name)-32):], "-"), "value")
-		u.written[standIn] = cmp.Or(u.written[standIn], written)
+		u.variablesByStandIn[standIn] = cmp.Or(u.variablesByStandIn[standIn], written)
 		return standIn
 	})
 }
@@ -86,93 +88,95 @@ func (u *Placeholders) Restore(text string) string {
 	if !strings.Contains(text, "unknown-") {
 		return text
 	}
-	for _, standIn := range u.standIns() {
-		text = strings.ReplaceAll(text, standIn, u.written[standIn])
+	for _, standIn := range u.sortedStandIns() {
+		text = strings.ReplaceAll(text, standIn, u.variablesByStandIn[standIn])
 	}
 	return text
 }
 
-// standIns returns each one before those that it starts with.
-func (u *Placeholders) standIns() []string {
-	all := slices.Sorted(maps.Keys(u.written))
-	slices.Reverse(all)
-	return all
+// sortedStandIns returns each one before those that it starts with.
+func (u *Placeholders) sortedStandIns() []string {
+	standIns := slices.Sorted(maps.Keys(u.variablesByStandIn))
+	slices.Reverse(standIns)
+	return standIns
 }
 
-func (u *Placeholders) used() []string { return slices.Compact(slices.Sorted(slices.Values(u.listed))) }
+func (u *Placeholders) usedVariables() []string {
+	return slices.Compact(slices.Sorted(slices.Values(u.routingVariables)))
+}
 
 // Legend names the stand-ins, for an answer that may show them.
-func (u *Placeholders) Legend() (all []string) {
-	for _, written := range u.used() {
-		all = append(all, u.Substitute(written)+" stands for "+written)
+func (u *Placeholders) Legend() (entries []string) {
+	for _, written := range u.usedVariables() {
+		entries = append(entries, u.Substitute(written)+" stands for "+written)
 	}
-	if len(all) == 0 {
+	if len(entries) == 0 {
 		return nil
 	}
-	return []string{plural.List(all, 5)}
+	return []string{plural.List(entries, 5)}
 }
 
-// replaceIn gives an object its stand-ins.
-func (u *Placeholders) replaceIn(o *object) {
-	if o.kind == "Secret" || o.kind == "CustomResourceDefinition" || !sign.Match(o.json) {
+// substituteObject gives an object its stand-ins.
+func (u *Placeholders) substituteObject(o *object) {
+	if o.kind == "Secret" || o.kind == "CustomResourceDefinition" || !variableHintPattern.Match(o.json) {
 		return
 	}
 	fields := document.DecodeLenient[map[string]any](o.json)
 	delete(fields, "sops")
-	u.visit(o, "", fields)
-	if len(o.unknown) > 0 {
+	u.substituteValue(o, "", fields)
+	if len(o.variables) > 0 {
 		o.json, _ = json.Marshal(fields) // it came from JSON
 	}
 }
 
-// visit returns a value with stand-ins, or nil if it cannot have one.
-func (u *Placeholders) visit(o *object, field string, value any) any {
+// substituteValue returns a value with stand-ins, or nil if it cannot have one.
+func (u *Placeholders) substituteValue(o *object, field string, value any) any {
 	switch v := value.(type) {
 	case map[string]any:
 		for _, name := range slices.Sorted(maps.Keys(v)) {
 			old := v[name]
-			if replaced := u.visit(o, strings.TrimPrefix(field+"."+name, "."), old); replaced != nil || old == nil {
+			if replaced := u.substituteValue(o, strings.TrimPrefix(field+"."+name, "."), old); replaced != nil || old == nil {
 				v[name] = replaced
 			} else {
 				delete(v, name)
 			}
-			if kept, ok := v[name]; ok && capitalVariable.MatchString(name) {
+			if kept, ok := v[name]; ok && upperCaseVariablePattern.MatchString(name) {
 				delete(v, name)
 				v[u.Substitute(name)] = kept
-				o.unknown = append(o.unknown, unknownValue{field + "." + u.Substitute(name), name, u.Substitute(name)})
+				o.variables = append(o.variables, variableField{field + "." + u.Substitute(name), name, u.Substitute(name)})
 			}
 		}
 	case []any:
 		kept := []any{}
 		for i, item := range v {
-			if replaced := u.visit(o, field+"."+strconv.Itoa(i), item); replaced != nil || item == nil {
+			if replaced := u.substituteValue(o, field+"."+strconv.Itoa(i), item); replaced != nil || item == nil {
 				kept = append(kept, replaced)
 			}
 		}
 		return kept
 	case string:
-		return u.text(o, field, v)
+		return u.substituteString(o, field, v)
 	}
 	return value
 }
 
-// text chooses the stand-in for a field. It removes one that may be a number, a switch or a quantity.
-func (u *Placeholders) text(o *object, field, text string) any {
-	pattern := variable
+// substituteString chooses the stand-in for a field. It removes one that may be a number, a switch or a quantity.
+func (u *Placeholders) substituteString(o *object, field, text string) any {
+	pattern := variablePattern
 	if settingField.MatchString(field) || pathField.MatchString(field) {
-		pattern = capitalVariable
+		pattern = upperCaseVariablePattern
 	}
 	if o.doc.Discovered && lowerCaseField.MatchString(field) && !pattern.MatchString(text) {
-		pattern = capitals
+		pattern = sedPlaceholderPattern
 	}
 
 	written := pattern.FindString(text)
 	isFile := strings.HasPrefix(field, "data.") && strings.Contains(text, "\n")
-	if written == "" || programField.MatchString(field) || isFile {
+	if written == "" || verbatimField.MatchString(field) || isFile {
 		return text
 	}
 
-	standIn := u.replace(pattern, text)
+	standIn := u.replaceVariables(pattern, text)
 	switch {
 	case settingField.MatchString(field):
 		if !strings.Contains(text, "://") && !strings.Contains(text, "\n") {
@@ -192,14 +196,14 @@ func (u *Placeholders) text(o *object, field, text string) any {
 	}
 
 	// A credential may look like a variable, or be the default of one.
-	written = pattern.FindString(o.redacted(field, text))
+	written = pattern.FindString(o.redactField(field, text))
 	if written == "" {
-		o.unknown = append(o.unknown, unknownValue{field, "a variable in a header, a query or a login", standIn})
+		o.variables = append(o.variables, variableField{field, "a variable in a header, a query or a login", standIn})
 	} else {
-		written = u.Restore(u.replace(pattern, written))
-		o.unknown = append(o.unknown, unknownValue{field, written, standIn})
+		written = u.Restore(u.replaceVariables(pattern, written))
+		o.variables = append(o.variables, variableField{field, written, standIn})
 		if connectionKind.MatchString(o.kind) {
-			u.listed = append(u.listed, written)
+			u.routingVariables = append(u.routingVariables, written)
 		}
 	}
 
@@ -212,8 +216,8 @@ func (u *Placeholders) text(o *object, field, text string) any {
 	return standIn
 }
 
-// redacted returns the text of a field without the parts that may be credentials.
-func (o *object) redacted(field, text string) string {
+// redactField returns the text of a field without the parts that may be credentials.
+func (o *object) redactField(field, text string) string {
 	if strings.HasSuffix(field, ".match") {
 		return thirdparty.RedactRule(text)
 	}
@@ -224,12 +228,12 @@ func (o *object) redacted(field, text string) string {
 	return redact.Text(text)
 }
 
-// unknownAt returns a variable in a field, or in what the field contains.
-func (o *object) unknownAt(field string) *unknownValue {
+// variableAt returns a variable in a field, or in what the field contains.
+func (o *object) variableAt(field string) *variableField {
 	field = document.DottedPath(field) + "."
-	for i, value := range o.unknown {
+	for i, value := range o.variables {
 		if field != "." && strings.HasPrefix(value.field+".", field) {
-			return &o.unknown[i]
+			return &o.variables[i]
 		}
 	}
 	return nil

@@ -14,14 +14,14 @@ import (
 	"minato/internal/model"
 )
 
-func dependsOn(written string) string {
-	return "it depends on " + written + ": its value is not in the files"
+func dependsOnReason(variable string) string {
+	return "it depends on " + variable + ": its value is not in the files"
 }
 
 // ExplainName says why an answer about a name is not known if the name has a variable; it is zero otherwise.
 func (u *Placeholders) ExplainName(name string) model.Finding {
 	if written := u.Restore(name); written != name {
-		return mayBe("the files have the name " + written)
+		return placeholderFinding("the files have the name " + written)
 	}
 	return model.Finding{}
 }
@@ -31,86 +31,86 @@ func (u *Placeholders) ExplainName(name string) model.Finding {
 func (u *Placeholders) UncertaintyReason(
 	about model.ObjectRef, field string, code model.Code, cause model.ObjectRef,
 ) string {
-	o := u.object(about)
-	if o == nil || len(u.written) == 0 {
+	o := u.lookupObject(about)
+	if o == nil || len(u.variablesByStandIn) == 0 {
 		return ""
 	}
 
-	var value *unknownValue
+	var value *variableField
 	switch {
 	case code == model.BackendMissing || field == "spec.selector":
 	case code == model.RouteDetached:
-		value = u.ofAttachment(o, field)
+		value = u.attachmentVariable(o, field)
 	case code == model.BackendPortMissing:
-		value = o.unknownAt(field)
-		if value == nil && u.object(cause) != nil {
-			value = u.object(cause).unknownAt("spec.ports")
+		value = o.variableAt(field)
+		if value == nil && u.lookupObject(cause) != nil {
+			value = u.lookupObject(cause).variableAt("spec.ports")
 		}
 	case o.kind == "Service" && strings.HasSuffix(field, ".targetPort"):
-		value = u.ofPort(o, strings.TrimSuffix(field, ".targetPort"))
+		value = u.portVariable(o, strings.TrimSuffix(field, ".targetPort"))
 	default:
-		value = o.unknownAt(field)
+		value = o.variableAt(field)
 	}
 
 	if value == nil {
 		return ""
 	}
-	return dependsOn(value.written)
+	return dependsOnReason(value.variable)
 }
 
-func (u *Placeholders) object(ref model.ObjectRef) *object {
-	return u.set.byKey[key{ref.Kind, ref.Namespace, ref.Name}]
+func (u *Placeholders) lookupObject(ref model.ObjectRef) *object {
+	return u.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]
 }
 
-// ofPort returns a variable in a port of a Service, or in the ports of its pods.
-func (u *Placeholders) ofPort(service *object, port string) *unknownValue {
-	if value := service.unknownAt(port + ".targetPort"); value != nil {
+// portVariable returns a variable in a port of a Service, or in the ports of its pods.
+func (u *Placeholders) portVariable(service *object, port string) *variableField {
+	if value := service.variableAt(port + ".targetPort"); value != nil {
 		return value
 	}
-	for _, p := range u.set.selected(service.typed.(*corev1.Service)) {
-		for i, value := range p.owner.unknown {
+	for _, p := range u.set.selectedPods(service.typed.(*corev1.Service)) {
+		for i, value := range p.owner.variables {
 			if strings.Contains(value.field, ".ports.") {
-				return &p.owner.unknown[i]
+				return &p.owner.variables[i]
 			}
 		}
 	}
-	return service.unknownAt(port)
+	return service.variableAt(port)
 }
 
-// ofAttachment returns a variable that only a route has, or only its Gateway. If both have the same ones in their
+// attachmentVariable returns a variable that only a route has, or only its Gateway. If both have the same ones in their
 // hostnames, the stand-ins match as the real values do.
-func (u *Placeholders) ofAttachment(route *object, field string) *unknownValue {
-	if value := route.unknownAt(field); value != nil {
+func (u *Placeholders) attachmentVariable(route *object, field string) *variableField {
+	if value := route.variableAt(field); value != nil {
 		return value
 	}
 
-	spec := document.DecodeLenient[anyRoute](route.json).Spec
-	var listeners []unknownValue
-	named := false // no hostname can repair a reference to a listener that does not exist
+	spec := document.DecodeLenient[commonRoute](route.json).Spec
+	var gatewayVariables []variableField
+	listenerExists := false // no hostname can repair a reference to a listener that does not exist
 	for i, p := range spec.ParentRefs {
-		g := u.set.byKey[key{model.KindGateway, namespaceOf(p.Namespace, route), string(p.Name)}]
+		g := u.set.byKey[objectKey{model.KindGateway, refNamespace(p.Namespace, route), string(p.Name)}]
 		if g == nil || field != fmt.Sprintf("spec.parentRefs[%d]", i) {
 			continue
 		}
-		listeners = g.unknown
-		named = slices.ContainsFunc(document.DecodeLenient[listenerOwner](g.json).Spec.Listeners,
+		gatewayVariables = g.variables
+		listenerExists = slices.ContainsFunc(document.DecodeLenient[listenerOwner](g.json).Spec.Listeners,
 			func(l gatewayv1.Listener) bool {
 				return ptr.Deref(p.SectionName, l.Name) == l.Name
 			})
 	}
 
-	isHost := func(v unknownValue) bool { return strings.Contains(v.field, ".hostname") }
-	for i, value := range listeners {
+	isHost := func(v variableField) bool { return strings.Contains(v.field, ".hostname") }
+	for i, value := range gatewayVariables {
 		if strings.HasPrefix(value.field, "spec.listeners.") && !strings.Contains(value.field, ".tls.") &&
-			(!isHost(value) || (named && len(spec.Hostnames) > 0 && route.unknownAt("spec.hostnames") == nil)) {
-			return &listeners[i]
+			(!isHost(value) || (listenerExists && len(spec.Hostnames) > 0 && route.variableAt("spec.hostnames") == nil)) {
+			return &gatewayVariables[i]
 		}
 	}
 
-	for i, own := range route.unknown {
-		if named && isHost(own) &&
-			!slices.ContainsFunc(listeners, func(v unknownValue) bool { return v.written == own.written }) {
-			return &route.unknown[i]
+	for i, own := range route.variables {
+		if listenerExists && isHost(own) &&
+			!slices.ContainsFunc(gatewayVariables, func(v variableField) bool { return v.variable == own.variable }) {
+			return &route.variables[i]
 		}
 	}
 	return nil
@@ -123,7 +123,7 @@ func (u *Placeholders) mayEqual(a, b string) bool {
 			return false
 		}
 		pattern = regexp.QuoteMeta(pattern)
-		for _, standIn := range u.standIns() {
+		for _, standIn := range u.sortedStandIns() {
 			pattern = strings.ReplaceAll(pattern, standIn, ".*")
 		}
 		matched, _ := regexp.MatchString("^"+pattern+"$", text) // it is quoted
@@ -132,9 +132,9 @@ func (u *Placeholders) mayEqual(a, b string) bool {
 	return a == b || matches(a, b) || matches(b, a)
 }
 
-// mayBeSelected says why a Service may select a pod with the real values.
-func (u *Placeholders) mayBeSelected(svc *corev1.Service) model.Finding {
-	if len(u.written) == 0 {
+// explainSelector says why a Service may select a pod with the real values.
+func (u *Placeholders) explainSelector(svc *corev1.Service) model.Finding {
+	if len(u.variablesByStandIn) == 0 {
 		return model.Finding{}
 	}
 
@@ -146,26 +146,26 @@ func (u *Placeholders) mayBeSelected(svc *corev1.Service) model.Finding {
 			value, has := o.workload.template.Labels[name]
 			return !has || !u.mayEqual(value, svc.Spec.Selector[name])
 		}) {
-			return mayBe(fmt.Sprint("they may be the pods of ", o.key))
+			return placeholderFinding(fmt.Sprint("they may be the pods of ", o.objectKey))
 		}
 	}
 	return model.Finding{}
 }
 
-// mayExist says why an object of the files may have a name with the real values.
-func (u *Placeholders) mayExist(k key) model.Finding {
-	if len(u.written) == 0 {
+// explainObjectName says why an object of the files may have a name with the real values.
+func (u *Placeholders) explainObjectName(k objectKey) model.Finding {
+	if len(u.variablesByStandIn) == 0 {
 		return model.Finding{}
 	}
 	for _, o := range u.set.objects {
-		if o.kind == k.kind && o.doc != nil && o.key != k && u.mayEqual(o.namespace, k.namespace) &&
+		if o.kind == k.kind && o.doc != nil && o.objectKey != k && u.mayEqual(o.namespace, k.namespace) &&
 			(u.mayEqual(o.name, k.name) || k.kind == model.KindReferenceGrant) {
-			return mayBe(fmt.Sprint("it may be ", o.key))
+			return placeholderFinding(fmt.Sprint("it may be ", o.objectKey))
 		}
 	}
 	return model.Finding{}
 }
 
-func mayBe(what string) model.Finding {
-	return mayExist("%s: that depends on a value that is not in the files", what)
+func placeholderFinding(guess string) model.Finding {
+	return uncheckedFinding("%s: that depends on a value that is not in the files", guess)
 }

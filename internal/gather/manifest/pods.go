@@ -22,15 +22,15 @@ import (
 // maxReplicas limits the pods of a StatefulSet. They all have their own names, so one cannot stand for the others.
 const maxReplicas = 100
 
-// someRun ends the name of the Job of a CronJob. The number is the minute of its start, counted from 1970.
-const someRun = "-30000000"
+// cronJobRunSuffix ends the name of the Job of a CronJob. The number is the minute of its start, counted from 1970.
+const cronJobRunSuffix = "-30000000"
 
 // workload is an object with a pod template. A Pod is its own template.
 type workload struct {
-	template corev1.PodTemplateSpec
-	path     string // of the template in the object, such as "spec.template."
-	selector *metav1.LabelSelector
-	spec     workloadSpec
+	template     corev1.PodTemplateSpec
+	templatePath string // of the template in the object, such as "spec.template."
+	selector     *metav1.LabelSelector
+	spec         workloadSpec
 }
 
 // workloadSpec has the fields of all kinds of workloads. Custom resources such as Argo's Rollout use the same names.
@@ -41,18 +41,18 @@ type workloadSpec struct {
 	ServiceName    string                     `json:"serviceName"`
 	Ordinals       appsv1.StatefulSetOrdinals `json:"ordinals"`
 	CompletionMode batchv1.CompletionMode     `json:"completionMode"`
-	JobTemplate    *withSpec                  `json:"jobTemplate"`
+	JobTemplate    *workloadManifest          `json:"jobTemplate"`
 }
 
-type withSpec struct {
+type workloadManifest struct {
 	Spec workloadSpec `json:"spec"`
 }
 
 // pod is a pod of the cluster, and the object that it stands for.
 type pod struct {
 	*corev1.Pod
-	owner  *object
-	served bool // a Service selects it
+	owner      *object
+	hasService bool // a Service selects it
 }
 
 // label is a label of pods in any namespace.
@@ -71,8 +71,8 @@ func (s *Set) checkWorkloadAnnotations(o *object) {
 		_, ignored := annotation.Parse(kind, annotations)
 		for _, f := range ignored {
 			s.Problems = append(s.Problems, document.Diagnostic{
-				Position: o.position(field),
-				Object:   o.key.ref(),
+				Position: o.locateField(field),
+				Object:   o.objectKey.ref(),
 				Field:    field,
 				Reason:   f.String(),
 				Warning:  true,
@@ -82,23 +82,23 @@ func (s *Set) checkWorkloadAnnotations(o *object) {
 	}
 
 	check(o.kind, "metadata.annotations", o.meta.Annotations)
-	if w := o.workload; w.path != "" { // a Pod is its own template
-		check("pod template", w.path+"metadata.annotations", w.template.Annotations)
+	if w := o.workload; w.templatePath != "" { // a Pod is its own template
+		check("pod template", w.templatePath+"metadata.annotations", w.template.Annotations)
 	}
 }
 
-// workloadOf returns nil for an object that has no pod template.
-func workloadOf(o *object) *workload {
-	w := &workload{path: "spec.template."}
+// parseWorkload returns nil for an object that has no pod template.
+func parseWorkload(o *object) *workload {
+	w := &workload{templatePath: "spec.template."}
 	switch t := o.typed.(type) {
 	case *corev1.Pod:
-		w.path = ""
+		w.templatePath = ""
 		w.template = corev1.PodTemplateSpec{ObjectMeta: t.ObjectMeta, Spec: t.Spec}
 	case nil, *appsv1.Deployment, *appsv1.StatefulSet, *appsv1.DaemonSet, *appsv1.ReplicaSet,
 		*corev1.ReplicationController, *batchv1.Job, *batchv1.CronJob:
-		w.spec = document.DecodeLenient[withSpec](o.json).Spec
+		w.spec = document.DecodeLenient[workloadManifest](o.json).Spec
 		if w.spec.JobTemplate != nil {
-			w.path = "spec.jobTemplate.spec.template."
+			w.templatePath = "spec.jobTemplate.spec.template."
 			w.spec = w.spec.JobTemplate.Spec
 		}
 		w.template, w.selector = w.spec.Template, document.DecodeLenient[*metav1.LabelSelector](w.spec.Selector)
@@ -116,16 +116,16 @@ func workloadOf(o *object) *workload {
 	return w
 }
 
-// podsOf returns the pods that stand for a workload, with the names and labels that its controller gives them.
-func (s *Set) podsOf(o *object) (all []*corev1.Pod) {
+// newPods returns the pods that stand for a workload, with the names and labels that its controller gives them.
+func (s *Set) newPods(o *object) (pods []*corev1.Pod) {
 	w := o.workload
-	add := func(name string, more labels.Set) *corev1.Pod {
+	add := func(name string, extraLabels labels.Set) *corev1.Pod {
 		p := &corev1.Pod{
 			Spec: w.template.Spec,
 			ObjectMeta: metav1.ObjectMeta{
 				Namespace:       o.namespace,
 				Name:            name,
-				Labels:          labels.Merge(w.template.Labels, more),
+				Labels:          labels.Merge(w.template.Labels, extraLabels),
 				Annotations:     w.template.Annotations,
 				OwnerReferences: o.meta.OwnerReferences,
 			},
@@ -136,7 +136,7 @@ func (s *Set) podsOf(o *object) (all []*corev1.Pod) {
 			}
 		}
 
-		all = append(all, p)
+		pods = append(pods, p)
 		return p
 	}
 
@@ -147,7 +147,7 @@ func (s *Set) podsOf(o *object) (all []*corev1.Pod) {
 		for i := range min(max(ptr.Deref(w.spec.Replicas, 1), 1), maxReplicas) {
 			index := strconv.Itoa(int(w.spec.Ordinals.Start) + int(i))
 			name := o.name + "-" + index
-			if s.byKey[key{"Pod", o.namespace, name}] == nil { // the output of `kubectl get` has both
+			if s.byKey[objectKey{"Pod", o.namespace, name}] == nil { // the output of `kubectl get` has both
 				p := add(name, labels.Set{appsv1.StatefulSetPodNameLabel: name, appsv1.PodIndexLabel: index})
 				p.Spec.Hostname = name
 				p.Spec.Subdomain = w.spec.ServiceName
@@ -160,19 +160,19 @@ func (s *Set) podsOf(o *object) (all []*corev1.Pod) {
 			p.Labels[batchv1.JobCompletionIndexAnnotation] = "0"
 		}
 	case "CronJob":
-		job := o.name + someRun
+		job := o.name + cronJobRunSuffix
 		add(s.freePodName(o), labels.Set{batchv1.JobNameLabel: job, "job-name": job})
 	case "DeploymentConfig": // of OpenShift
 		add(s.freePodName(o), labels.Set{"deploymentconfig": o.name})
 	default:
 		add(s.freePodName(o), nil)
 	}
-	return all
+	return pods
 }
 
 func (s *Set) freePodName(o *object) string {
 	name := o.name + "-pod"
-	for i := 2; s.byKey[key{"Pod", o.namespace, name}] != nil; i++ {
+	for i := 2; s.byKey[objectKey{"Pod", o.namespace, name}] != nil; i++ {
 		name = fmt.Sprint(o.name, "-pod", i)
 	}
 	return name
@@ -183,12 +183,12 @@ func (s *Set) freePodName(o *object) string {
 func (s *Set) startPods(o *object, a *allocator) {
 	owner := metav1.GetControllerOfNoCopy(&o.meta)
 	if owner != nil && o.kind != "Pod" {
-		if parent := s.byKey[key{owner.Kind, o.namespace, owner.Name}]; parent != nil && parent.workload != nil {
+		if parent := s.byKey[objectKey{owner.Kind, o.namespace, owner.Name}]; parent != nil && parent.workload != nil {
 			return
 		}
 	}
 
-	for _, p := range s.podsOf(o) {
+	for _, p := range s.newPods(o) {
 		p.Spec.NodeName = nodeName
 		p.Status = corev1.PodStatus{
 			Phase:      corev1.PodRunning,
@@ -197,44 +197,44 @@ func (s *Set) startPods(o *object, a *allocator) {
 			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
 		}
 		if !p.Spec.HostNetwork {
-			p.Status.PodIPs = []corev1.PodIP{{IP: a.next(podsIPv4)}, {IP: a.next(podsIPv6)}}
+			p.Status.PodIPs = []corev1.PodIP{{IP: a.nextAddress(podsIPv4)}, {IP: a.nextAddress(podsIPv6)}}
 		}
 
 		p.Status.PodIP = p.Status.PodIPs[0].IP
-		k := key{"Pod", p.Namespace, p.Name}
+		k := objectKey{"Pod", p.Namespace, p.Name}
 		started := &pod{Pod: p, owner: o}
-		s.byKey[k] = &object{key: k, doc: o.doc, path: o.path + o.workload.path, meta: p.ObjectMeta}
-		s.pods[p.Namespace], s.Objects = append(s.pods[p.Namespace], started), append(s.Objects, p)
+		s.byKey[k] = &object{objectKey: k, doc: o.doc, path: o.path + o.workload.templatePath, meta: p.ObjectMeta}
+		s.podsByNamespace[p.Namespace], s.Objects = append(s.podsByNamespace[p.Namespace], started), append(s.Objects, p)
 		for k, v := range p.Labels {
-			s.byLabel[label{k, v}] = append(s.byLabel[label{k, v}], started)
+			s.podsByLabel[label{k, v}] = append(s.podsByLabel[label{k, v}], started)
 		}
 	}
 }
 
-// matching returns the pods of all namespaces that have the labels of a selector. An empty selector selects none.
-func (s *Set) matching(selector map[string]string) (all []*pod) {
-	var fewest []*pod
+// matchingPods returns the pods of all namespaces that have the labels of a selector. An empty selector selects none.
+func (s *Set) matchingPods(selector map[string]string) (matches []*pod) {
+	var candidates []*pod
 	for i, k := range sortedKeys(selector) {
-		if with := s.byLabel[label{k, selector[k]}]; i == 0 || len(with) < len(fewest) {
-			fewest = with
+		if labeled := s.podsByLabel[label{k, selector[k]}]; i == 0 || len(labeled) < len(candidates) {
+			candidates = labeled
 		}
 	}
-	for _, p := range fewest {
+	for _, p := range candidates {
 		if labels.ValidatedSetSelector(selector).Matches(labels.Set(p.Labels)) {
-			all = append(all, p)
+			matches = append(matches, p)
 		}
 	}
-	return all
+	return matches
 }
 
-func (s *Set) selected(svc *corev1.Service) []*pod {
-	return slices.DeleteFunc(s.matching(svc.Spec.Selector), func(p *pod) bool { return p.Namespace != svc.Namespace })
+func (s *Set) selectedPods(svc *corev1.Service) []*pod {
+	return slices.DeleteFunc(s.matchingPods(svc.Spec.Selector), func(p *pod) bool { return p.Namespace != svc.Namespace })
 }
 
 // IsScaledToZero reports whether a pod stands for a workload with "replicas: 0". Such a workload still gets a pod,
 // because an autoscaler or an operator may start one.
 func (s *Set) IsScaledToZero(namespace, name string) bool {
-	return slices.ContainsFunc(s.pods[namespace], func(p *pod) bool {
+	return slices.ContainsFunc(s.podsByNamespace[namespace], func(p *pod) bool {
 		return p.Name == name && ptr.Deref(p.owner.workload.spec.Replicas, 1) == 0
 	})
 }

@@ -9,49 +9,49 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// rights are the roles and bindings of the files. They show which programs can make or relabel pods.
-type rights struct {
-	rules map[key][]rbacv1.PolicyRule // by role
-	roles map[key][]key               // by ServiceAccount
+// rbacIndex are the roles and bindings of the files. They show which programs can make or relabel pods.
+type rbacIndex struct {
+	rulesByRole    map[objectKey][]rbacv1.PolicyRule // by role
+	rolesBySubject map[objectKey][]objectKey         // by ServiceAccount
 }
 
-func (r *rights) add(o *object) {
-	if r.rules == nil {
-		r.rules = map[key][]rbacv1.PolicyRule{}
-		r.roles = map[key][]key{}
+func (r *rbacIndex) add(o *object) {
+	if r.rulesByRole == nil {
+		r.rulesByRole = map[objectKey][]rbacv1.PolicyRule{}
+		r.rolesBySubject = map[objectKey][]objectKey{}
 	}
 
-	roleKey := func(kind, name string) key {
+	roleKey := func(kind, name string) objectKey {
 		if kind == "ClusterRole" {
-			return key{kind, "", name}
+			return objectKey{kind, "", name}
 		}
-		return key{kind, o.namespace, name}
+		return objectKey{kind, o.namespace, name}
 	}
 	if o.kind == "Role" || o.kind == "ClusterRole" {
-		r.rules[roleKey(o.kind, o.name)] = document.DecodeLenient[rbacv1.Role](o.json).Rules
+		r.rulesByRole[roleKey(o.kind, o.name)] = document.DecodeLenient[rbacv1.Role](o.json).Rules
 		return
 	}
 
 	binding := document.DecodeLenient[rbacv1.RoleBinding](o.json)
 	for _, subject := range binding.Subjects {
-		account := key{subject.Kind, cmp.Or(subject.Namespace, o.namespace), subject.Name}
-		r.roles[account] = append(r.roles[account], roleKey(binding.RoleRef.Kind, binding.RoleRef.Name))
+		account := objectKey{subject.Kind, cmp.Or(subject.Namespace, o.namespace), subject.Name}
+		r.rolesBySubject[account] = append(r.rolesBySubject[account], roleKey(binding.RoleRef.Kind, binding.RoleRef.Name))
 	}
 }
 
-// allow reports whether a pod may use one of the verbs on one of the resources.
-func (r *rights) allow(p *pod, verbs []string, resources ...string) bool {
-	anyOf := func(allowed, wanted []string) bool {
+// allowsAny reports whether a pod may use one of the verbs on one of the resources.
+func (r *rbacIndex) allowsAny(p *pod, verbs []string, resources ...string) bool {
+	overlaps := func(allowed, wanted []string) bool {
 		return slices.ContainsFunc(allowed, func(a string) bool { return a == "*" || slices.Contains(wanted, a) })
 	}
 
-	for _, role := range r.roles[key{rbacv1.ServiceAccountKind, p.Namespace, p.Spec.ServiceAccountName}] {
+	for _, role := range r.rolesBySubject[objectKey{rbacv1.ServiceAccountKind, p.Namespace, p.Spec.ServiceAccountName}] {
 		if role.kind == "ClusterRole" && slices.Contains([]string{"cluster-admin", "admin", "edit"}, role.name) {
 			return true
 		}
-		for _, rule := range r.rules[role] {
-			if anyOf(rule.Verbs, verbs) && anyOf(rule.Resources, resources) &&
-				anyOf(rule.APIGroups, []string{"", "apps", "discovery.k8s.io"}) {
+		for _, rule := range r.rulesByRole[role] {
+			if overlaps(rule.Verbs, verbs) && overlaps(rule.Resources, resources) &&
+				overlaps(rule.APIGroups, []string{"", "apps", "discovery.k8s.io"}) {
 				return true
 			}
 		}

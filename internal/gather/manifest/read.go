@@ -21,110 +21,110 @@ type Input = repository.Input
 // ReadPerRoot returns a Set for each root. A fault in a file is one of the Problems; those that belong to no root are
 // in the first Set. Apart returns an error only if it cannot read a path, or finds neither an object nor a Problem.
 func ReadPerRoot(in Input) ([]*Set, error) {
-	r, err := open(in)
+	r, err := openRepository(in)
 	if err != nil {
 		return nil, err
 	}
-	return read(in, r, r.SeparateClusters())
+	return readSets(in, r, r.SeparateClusters())
 }
 
 // ReadMerged is like Apart, but each Set has as many roots as can be in one cluster.
 func ReadMerged(in Input) ([]*Set, error) {
-	r, err := open(in)
+	r, err := openRepository(in)
 	if err != nil {
 		return nil, err
 	}
-	return read(in, r, r.MergedClusters())
+	return readSets(in, r, r.MergedClusters())
 }
 
 // ReadPerRootAndMerged returns Apart and Together, and renders the files once. The Sets are the same if no roots can be
 // joined.
-func ReadPerRootAndMerged(in Input) (apart, together []*Set, err error) {
-	r, err := open(in)
+func ReadPerRootAndMerged(in Input) (perRoot, merged []*Set, err error) {
+	r, err := openRepository(in)
 	if err != nil {
 		return nil, nil, err
 	}
-	joined := r.MergedClusters()
-	if apart, err = read(in, r, r.SeparateClusters()); err != nil || (len(joined) == len(apart) && len(apart) <= 2) {
-		return apart, apart, err
+	clusters := r.MergedClusters()
+	if perRoot, err = readSets(in, r, r.SeparateClusters()); err != nil || (len(clusters) == len(perRoot) && len(perRoot) <= 2) {
+		return perRoot, perRoot, err
 	}
-	together, err = read(in, r, joined)
-	return apart, together, err
+	merged, err = readSets(in, r, clusters)
+	return perRoot, merged, err
 }
 
-func open(in Input) (*repository.Repository, error) {
+func openRepository(in Input) (*repository.Repository, error) {
 	if in.Namespace != "" && len(validation.IsDNS1123Label(in.Namespace)) > 0 {
 		return nil, fmt.Errorf("%q is not a valid name of a namespace", in.Namespace)
 	}
 	return repository.Read(in)
 }
 
-func read(in Input, r *repository.Repository, clusters []*repository.Root) (all []*Set, err error) {
+func readSets(in Input, repo *repository.Repository, clusters []*repository.Root) (sets []*Set, err error) {
 	namespace := cmp.Or(in.Namespace, corev1.NamespaceDefault)
 	for i, root := range clusters {
 		s := newSet(namespace)
 		s.Root = root.Name
 		s.Unrendered.root = root
 		if i == 0 {
-			s.SkippedFiles = r.SkippedFiles
-			s.addProblems(r.Problems...)
+			s.SkippedFiles = repo.SkippedFiles
+			s.addProblems(repo.Problems...)
 		}
 		if err := s.readRoot(root); err != nil {
 			return nil, err
 		}
-		all = append(all, s)
+		sets = append(sets, s)
 	}
 
-	collectVendors(all)
+	collectThirdParty(sets)
 	var kinds []string
-	for _, s := range all {
+	for _, s := range sets {
 		kinds = append(kinds, s.UnknownKinds...)
 	}
 
 	slices.Sort(kinds)
 	kinds = slices.Compact(kinds)
-	for _, s := range all {
-		s.Unrendered.sets = all
+	for _, s := range sets {
+		s.Unrendered.allSets = sets
 		s.Unrendered.unknownKinds = kinds
 	}
 
-	if !slices.ContainsFunc(all, func(s *Set) bool { return s.found+len(s.Problems) > 0 }) {
+	if !slices.ContainsFunc(sets, func(s *Set) bool { return s.objectCount+len(s.Problems) > 0 }) {
 		return nil, errors.New("no Kubernetes object in " + in.Name())
 	}
-	return all, nil
+	return sets, nil
 }
 
 func newSet(namespace string) *Set {
 	s := &Set{
-		namespace: namespace,
-		byKey:     map[key]*object{},
-		custom:    map[string][]*object{},
-		pods:      map[string][]*pod{},
-		byLabel:   map[label][]*pod{},
-		Routes:    Routes{map[key]key{}},
-		secrets:   map[key]*object{},
+		defaultNamespace:  namespace,
+		byKey:             map[objectKey]*object{},
+		operatorResources: map[string][]*object{},
+		podsByNamespace:   map[string][]*pod{},
+		podsByLabel:       map[label][]*pod{},
+		Routes:            Routes{map[objectKey]objectKey{}},
+		secrets:           map[objectKey]*object{},
 	}
-	s.Placeholders = &Placeholders{set: s, written: map[string]string{}}
-	s.Unrendered = &UnrenderedSources{own: s, unseen: map[model.ObjectRef]string{}}
+	s.Placeholders = &Placeholders{set: s, variablesByStandIn: map[string]string{}}
+	s.Unrendered = &UnrenderedSources{set: s, unseenReasons: map[model.ObjectRef]string{}}
 	return s
 }
 
 func (s *Set) readRoot(root *repository.Root) error {
 	s.addProblems(root.Problems...)
-	s.Unrendered.rendered = slices.ContainsFunc(root.Documents, func(d *document.Document) bool {
+	s.Unrendered.hasRenderedDocuments = slices.ContainsFunc(root.Documents, func(d *document.Document) bool {
 		_, run := d.Origin()
 		return run != ""
 	})
 
 	for _, d := range root.Documents {
 		s.readDocument(d)
-		if s.found > maxObjects {
+		if s.objectCount > maxObjects {
 			return fmt.Errorf("the manifests have more than the limit of %d objects", maxObjects)
 		}
 	}
 
-	s.borrow(root.SharedDocuments)
-	if err := s.build(); err != nil {
+	s.borrowObjects(root.SharedDocuments)
+	if err := s.buildCluster(); err != nil {
 		return err
 	}
 
@@ -133,10 +133,10 @@ func (s *Set) readRoot(root *repository.Root) error {
 	return nil
 }
 
-// borrow adds objects of other roots. Like made-up ones, they have no place in the files and get no findings.
-func (s *Set) borrow(documents []*document.Document) {
-	others := newSet(s.namespace)
-	others.Placeholders.written = s.Placeholders.written
+// borrowObjects adds objects of other roots. Like made-up ones, they have no place in the files and get no findings.
+func (s *Set) borrowObjects(documents []*document.Document) {
+	others := newSet(s.defaultNamespace)
+	others.Placeholders.variablesByStandIn = s.Placeholders.variablesByStandIn
 	for _, d := range documents {
 		others.readDocument(d)
 	}
@@ -147,16 +147,16 @@ func (s *Set) borrow(documents []*document.Document) {
 			svc.Spec = corev1.ServiceSpec{Ports: svc.Spec.Ports}
 			setDefaults(svc)
 		}
-		if !o.rejected && s.byKey[o.key] == nil {
+		if !o.rejected && s.byKey[o.objectKey] == nil {
 			o.doc = nil
 			o.borrowed = true
-			s.add(o)
+			s.addObject(o)
 		}
 	}
 }
 
-func (s *Set) addProblems(all ...document.Diagnostic) {
-	for _, p := range all {
+func (s *Set) addProblems(problems ...document.Diagnostic) {
+	for _, p := range problems {
 		// A root may render one kustomization several times.
 		problem := p
 		problem.Reason = redact.Text(p.Reason)

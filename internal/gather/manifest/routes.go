@@ -15,17 +15,17 @@ import (
 )
 
 // Routes knows which Services are the backends of Ingresses and of routes.
-type Routes struct{ byService map[key]key }
+type Routes struct{ byService map[objectKey]objectKey }
 
 // RouteToService names an object that has a Service as its backend. It returns "" if there is none.
 func (r Routes) RouteToService(namespace, service string) string {
-	return r.byService[key{"Service", namespace, service}].String()
+	return r.byService[objectKey{"Service", namespace, service}].String()
 }
 
-func (r Routes) addIngress(ingress key, spec *networkingv1.IngressSpec) {
+func (r Routes) addIngress(ingress objectKey, spec *networkingv1.IngressSpec) {
 	add := func(b *networkingv1.IngressBackend) {
 		if b != nil && b.Service != nil {
-			r.byService[key{"Service", ingress.namespace, b.Service.Name}] = ingress
+			r.byService[objectKey{"Service", ingress.namespace, b.Service.Name}] = ingress
 		}
 	}
 	add(spec.DefaultBackend)
@@ -37,17 +37,17 @@ func (r Routes) addIngress(ingress key, spec *networkingv1.IngressSpec) {
 }
 
 // AddTraefik adds the backends of Traefik's routes.
-func (r Routes) AddTraefik(all []*facts.TraefikRoute) {
-	for _, route := range all {
+func (r Routes) AddTraefik(routes []*facts.TraefikRoute) {
+	for _, route := range routes {
 		for _, b := range route.Backends {
-			r.byService[key{"Service", b.Service.Namespace, b.Service.Name}] = key{route.Ref.Kind, route.Ref.Namespace,
+			r.byService[objectKey{"Service", b.Service.Namespace, b.Service.Name}] = objectKey{route.Ref.Kind, route.Ref.Namespace,
 				route.Ref.Name}
 		}
 	}
 }
 
-// hostWord matches the names with a stand-in in a field such as the rule of an IngressRoute.
-var hostWord = regexp.MustCompile(`[a-z0-9.-]*unknown-[a-z0-9.-]*`)
+// standInHostPattern matches the names with a stand-in in a field such as the rule of an IngressRoute.
+var standInHostPattern = regexp.MustCompile(`[a-z0-9.-]*unknown-[a-z0-9.-]*`)
 
 // ExplainMissingRoute says why an Ingress or a route for a host may exist although the files have none.
 func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
@@ -55,31 +55,31 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 		return model.Finding{}
 	}
 
-	for _, o := range e.own.objects {
-		for _, value := range o.unknown {
-			mayBeHost := func(word string) bool { return word != host && e.own.Placeholders.mayEqual(word, host) }
+	for _, o := range e.set.objects {
+		for _, value := range o.variables {
+			mayBeHost := func(word string) bool { return word != host && e.set.Placeholders.mayEqual(word, host) }
 			if strings.Contains(o.kind, "Ingress") || strings.HasSuffix(o.kind, "Route") {
-				if hostField.MatchString(value.field) && slices.ContainsFunc(hostWord.FindAllString(value.standIn, -1), mayBeHost) {
-					return mayBe(fmt.Sprint(o.key, " may have it"))
+				if hostField.MatchString(value.field) && slices.ContainsFunc(standInHostPattern.FindAllString(value.standIn, -1), mayBeHost) {
+					return placeholderFinding(fmt.Sprint(o.objectKey, " may have it"))
 				}
 			}
 		}
 	}
 
-	first, _, _ := strings.Cut(host, ".")
-	for _, o := range e.own.unread {
-		if bytes.Contains(o.json, []byte(host)) && !slices.Contains(describingKinds, o.kind) {
-			return mayExist("%s names the host, and minato does not read its kind", o.key)
+	firstLabel, _, _ := strings.Cut(host, ".")
+	for _, o := range e.set.unsupportedResources {
+		if bytes.Contains(o.json, []byte(host)) && !slices.Contains(nonRoutingKinds, o.kind) {
+			return uncheckedFinding("%s names the host, and minato does not read its kind", o.objectKey)
 		}
 	}
 
-	return e.among(func(m repository.UnrenderedSource) bool {
-		return bytes.Contains(m.Values, []byte(`"`+first+".")) || bytes.Contains(m.Values, []byte("`"+first+".")) ||
-			(m.Release != "" && (hasWords(m.Release, first) || hasWords(first, m.Release)))
+	return e.explainBySource(func(src repository.UnrenderedSource) bool {
+		return bytes.Contains(src.Values, []byte(`"`+firstLabel+".")) || bytes.Contains(src.Values, []byte("`"+firstLabel+".")) ||
+			(src.Release != "" && (hasWords(src.Release, firstLabel) || hasWords(firstLabel, src.Release)))
 	})
 }
 
 var hostField = regexp.MustCompile(`\.(host|match|hostnames\.\d+)$`)
 
-// describingKinds name hosts, and route nothing.
-var describingKinds = []string{"Certificate", "DNSEndpoint", "Probe", "PrometheusRule"}
+// nonRoutingKinds name hosts, and route nothing.
+var nonRoutingKinds = []string{"Certificate", "DNSEndpoint", "Probe", "PrometheusRule"}

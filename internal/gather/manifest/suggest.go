@@ -13,10 +13,10 @@ import (
 )
 
 var (
-	// filler matches the words that people add to the name of a Service in one place, and forget in another.
-	filler = regexp.MustCompile(`^(svc|service|srv)-|-?(svc|service|srv)$`)
-	// database matches the API groups of operators whose Services are no backends of Ingresses or HTTPRoutes.
-	database = regexp.MustCompile(`postgres|mysql|maria|percona|redis|valkey|dragonfly|mongo|zalan\.do`)
+	// serviceAffixPattern matches the words that people add to the name of a Service in one place, and forget in another.
+	serviceAffixPattern = regexp.MustCompile(`^(svc|service|srv)-|-?(svc|service|srv)$`)
+	// databaseGroupPattern matches the API groups of operators whose Services are no backends of Ingresses or HTTPRoutes.
+	databaseGroupPattern = regexp.MustCompile(`postgres|mysql|maria|percona|redis|valkey|dragonfly|mongo|zalan\.do`)
 )
 
 func hasWords(name, part string) bool { return strings.Contains("-"+name+"-", "-"+part+"-") }
@@ -24,31 +24,31 @@ func hasWords(name, part string) bool { return strings.Contains("-"+name+"-", "-
 // SuggestName returns the Service or Gateway that was probably meant in place of a missing one. It returns "" if there
 // is none, or if a release or a resource explains the missing name.
 func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
-	k := key{missing.Kind, missing.Namespace, missing.Name}
+	k := objectKey{missing.Kind, missing.Namespace, missing.Name}
 	first, _, _ := strings.Cut(k.name, "-")
 	unnamed := func(m repository.UnrenderedSource) bool { // such as the URL of a remote base
 		return m.Release == "" && strings.Contains(strings.ReplaceAll(strings.ToLower(m.Name), "-", ""), first)
 	}
-	if e.own.byKey[k] != nil || e.makes(k).Text != "" || e.maker(k.namespace, unnamed).Text != "" {
+	if e.set.byKey[k] != nil || e.explainByName(k).Text != "" || e.explainBySourceIn(k.namespace, unnamed).Text != "" {
 		return ""
 	}
 
-	for _, o := range e.own.objects {
+	for _, o := range e.set.objects {
 		if o.kind != k.kind || (o.doc == nil && !o.borrowed) {
 			continue
 		}
 
-		same := o.namespace == k.namespace && filler.ReplaceAllString(o.name, "") == filler.ReplaceAllString(k.name, "")
-		near := same || (o.name == k.name && e.unplaced(o.namespace, k.namespace).Text == "" &&
-			!(o.borrowed && k.namespace == e.own.namespace)) ||
-			(o.namespace == k.namespace && k.kind == "Service" && e.own.Routes.RouteToService(o.namespace, o.name) == "" &&
+		same := o.namespace == k.namespace && serviceAffixPattern.ReplaceAllString(o.name, "") == serviceAffixPattern.ReplaceAllString(k.name, "")
+		near := same || (o.name == k.name && e.explainNamespaceMismatch(o.namespace, k.namespace).Text == "" &&
+			!(o.borrowed && k.namespace == e.set.defaultNamespace)) ||
+			(o.namespace == k.namespace && k.kind == "Service" && e.set.Routes.RouteToService(o.namespace, o.name) == "" &&
 				(hasWords(k.name, o.name) || (strings.HasPrefix(o.name, k.name) && !hasWords(o.name, k.name)) ||
 					(o.doc != nil && o.doc.Chart != nil && hasWords(o.name, k.name))))
-		if near && !slices.ContainsFunc(e.own.custom[k.namespace], func(c *object) bool {
+		if near && !slices.ContainsFunc(e.set.operatorResources[k.namespace], func(c *object) bool {
 			return (hasWords(k.name, c.name) || hasWords(k.name, strings.ToLower(c.kind))) &&
-				!(same && database.MatchString(c.group()))
+				!(same && databaseGroupPattern.MatchString(c.apiGroup()))
 		}) {
-			return o.key.String()
+			return o.objectKey.String()
 		}
 	}
 	return ""
@@ -58,16 +58,16 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 // nothing in the files may install a controller for that. Clusters bring classes of their own, so it takes two
 // Ingresses of the known classes too.
 func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
-	users := map[string]map[key]bool{}
-	usual := 0
-	for _, s := range e.sets {
+	ingressesByClass := map[string]map[objectKey]bool{}
+	knownClassUses := 0
+	for _, s := range e.allSets {
 		for _, o := range s.objects {
 			if i, ok := o.typed.(*networkingv1.Ingress); ok && i.Spec.IngressClassName != nil {
 				name := *i.Spec.IngressClassName
-				if users[name] == nil {
-					users[name] = map[key]bool{}
+				if ingressesByClass[name] == nil {
+					ingressesByClass[name] = map[objectKey]bool{}
 				}
-				users[name][o.key] = true
+				ingressesByClass[name][o.objectKey] = true
 			} else if o.kind == "IngressClass" && !slices.Contains(known, o.name) {
 				known = append(known, o.name)
 			}
@@ -82,10 +82,10 @@ func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
 	}
 
 	for _, name := range known {
-		usual += len(users[name])
+		knownClassUses += len(ingressesByClass[name])
 	}
 
-	if slices.Contains(known, class) || len(users[class]) != 1 || usual < 2 || e.own.Placeholders.Restore(class) != class {
+	if slices.Contains(known, class) || len(ingressesByClass[class]) != 1 || knownClassUses < 2 || e.set.Placeholders.Restore(class) != class {
 		return nil
 	}
 	return known

@@ -8,22 +8,22 @@ import (
 )
 
 // Errors lists the documents that cannot be read, and the objects that the API would reject.
-func Errors(sets []*Set) (all []string) {
+func Errors(sets []*Set) (messages []string) {
 	for _, s := range sets {
-		for _, text := range s.problems(false) {
-			if !slices.Contains(all, text) {
-				all = append(all, text)
+		for _, text := range s.problemMessages(false) {
+			if !slices.Contains(messages, text) {
+				messages = append(messages, text)
 			}
 		}
 	}
-	return all
+	return messages
 }
 
 // UnrenderedCount counts the charts, remote bases and other sources of the Set's root.
 func (s *Set) UnrenderedCount() int {
 	distinct := map[[3]string]bool{}
-	for _, m := range s.Unrendered.root.Unrendered {
-		distinct[[3]string{m.Name, m.Namespace, m.Release}] = true
+	for _, src := range s.Unrendered.root.Unrendered {
+		distinct[[3]string{src.Name, src.Namespace, src.Release}] = true
 	}
 	return len(distinct)
 }
@@ -35,7 +35,7 @@ func (s *Set) IsIncomplete() bool {
 	})
 }
 
-func (s *Set) problems(warnings bool) (all []string) {
+func (s *Set) problemMessages(warnings bool) (all []string) {
 	for _, p := range s.Problems {
 		if p.Warning == warnings && p.Code == "" {
 			all = append(all, p.String())
@@ -46,15 +46,15 @@ func (s *Set) problems(warnings bool) (all []string) {
 
 // UnusedParts names the parts of the files that no answer has used.
 func (s *Set) UnusedParts() []string {
-	all := s.problems(true)
-	for _, written := range s.Placeholders.used() {
-		all = append(all, written+": this variable has no value in the files")
+	parts := s.problemMessages(true)
+	for _, written := range s.Placeholders.usedVariables() {
+		parts = append(parts, written+": this variable has no value in the files")
 	}
 	if kinds := s.Unrendered.unknownKinds; len(kinds) > 0 {
-		all = append(all, "objects of other kinds: "+plural.List(kinds, 8))
+		parts = append(parts, "objects of other kinds: "+plural.List(kinds, 8))
 	}
 	if files := s.SkippedFiles; len(files) > 0 {
-		all = append(all, "files without a Kubernetes object: "+plural.List(files, 8))
+		parts = append(parts, "files without a Kubernetes object: "+plural.List(files, 8))
 	}
-	return all
+	return parts
 }

@@ -14,19 +14,19 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// gatewayAPI applies those rules of the Gateway API's CRDs that connections depend on.
-func (f *faults) gatewayAPI(spec *field.Path, o *object) {
+// checkGatewayAPI applies those rules of the Gateway API's CRDs that connections depend on.
+func (f *fieldErrors) checkGatewayAPI(spec *field.Path, o *object) {
 	switch t := o.typed.(type) {
 	case *gatewayv1.GatewayClass:
 		f.require(spec.Child("controllerName"), t.Spec.ControllerName != "", "")
 	case *gatewayv1.Gateway:
 		f.require(spec.Child("gatewayClassName"), t.Spec.GatewayClassName != "", "")
-		f.listeners(spec.Child("listeners"), t.Spec.Listeners)
+		f.checkListeners(spec.Child("listeners"), t.Spec.Listeners)
 	case *gatewayv1.ListenerSet:
-		f.listeners(spec.Child("listeners"), document.DecodeLenient[listenerOwner](o.json).Spec.Listeners)
+		f.checkListeners(spec.Child("listeners"), document.DecodeLenient[listenerOwner](o.json).Spec.Listeners)
 	case *gatewayv1.HTTPRoute:
 		for i, rule := range t.Spec.Rules {
-			f.httpRule(spec.Child("rules").Index(i), rule)
+			f.checkHTTPRule(spec.Child("rules").Index(i), rule)
 		}
 	case *gatewayv1.ReferenceGrant:
 		f.require(spec.Child("from"), len(t.Spec.From) > 0, "")
@@ -34,92 +34,92 @@ func (f *faults) gatewayAPI(spec *field.Path, o *object) {
 	}
 
 	if strings.HasSuffix(o.kind, "Route") {
-		f.route(spec, document.DecodeLenient[anyRoute](o.json))
+		f.checkRoute(spec, document.DecodeLenient[commonRoute](o.json))
 	}
 }
 
-func isHostname(s string) []string {
+func validateHostname(s string) []string {
 	return validation.IsDNS1123Subdomain(strings.TrimPrefix(s, "*."))
 }
 
-func (f *faults) portNumber(at *field.Path, port gatewayv1.PortNumber) {
+func (f *fieldErrors) checkPortNumber(path *field.Path, port gatewayv1.PortNumber) {
 	for _, complaint := range validation.IsValidPortNum(int(port)) {
-		*f = append(*f, field.Invalid(at, port, complaint))
+		*f = append(*f, field.Invalid(path, port, complaint))
 	}
 }
 
-func (f *faults) listeners(list *field.Path, all []gatewayv1.Listener) {
-	f.require(list, len(all) > 0, "")
+func (f *fieldErrors) checkListeners(list *field.Path, listeners []gatewayv1.Listener) {
+	f.require(list, len(listeners) > 0, "")
 	names, sockets := map[string]bool{}, map[string]bool{}
-	for i, l := range all {
-		at := list.Index(i)
-		if f.require(at.Child("name"), l.Name != "", "") {
-			f.check(at.Child("name"), string(l.Name), validation.IsDNS1123Subdomain)
-			f.unique(at.Child("name"), string(l.Name), names)
+	for i, l := range listeners {
+		path := list.Index(i)
+		if f.require(path.Child("name"), l.Name != "", "") {
+			f.checkRule(path.Child("name"), string(l.Name), validation.IsDNS1123Subdomain)
+			f.checkUnique(path.Child("name"), string(l.Name), names)
 		}
 
-		f.portNumber(at.Child("port"), l.Port)
-		f.require(at.Child("protocol"), l.Protocol != "", "")
-		f.unique(at, strings.TrimSpace(fmt.Sprint(l.Protocol, " ", l.Port, " ", ptr.Deref(l.Hostname, ""))), sockets)
+		f.checkPortNumber(path.Child("port"), l.Port)
+		f.require(path.Child("protocol"), l.Protocol != "", "")
+		f.checkUnique(path, strings.TrimSpace(fmt.Sprint(l.Protocol, " ", l.Port, " ", ptr.Deref(l.Hostname, ""))), sockets)
 		if l.Hostname != nil {
-			f.check(at.Child("hostname"), string(*l.Hostname), isHostname)
+			f.checkRule(path.Child("hostname"), string(*l.Hostname), validateHostname)
 		}
 
 		plain := l.Protocol == "TCP" || l.Protocol == "UDP"
-		f.forbid(at.Child("hostname"), plain && l.Hostname != nil, "TCP and UDP have no host names")
-		f.forbid(at.Child("tls"), l.TLS != nil && (plain || l.Protocol == "HTTP"), "it is only for HTTPS and TLS")
+		f.forbid(path.Child("hostname"), plain && l.Hostname != nil, "TCP and UDP have no host names")
+		f.forbid(path.Child("tls"), l.TLS != nil && (plain || l.Protocol == "HTTP"), "it is only for HTTPS and TLS")
 		if l.TLS != nil {
 			mode := ptr.Deref(l.TLS.Mode, gatewayv1.TLSModeTerminate)
-			oneOf(f, at.Child("tls", "mode"), mode, "Terminate", "Passthrough")
-			f.forbid(at.Child("tls", "mode"), l.Protocol == "HTTPS" && mode == "Passthrough", "use the protocol TLS")
-			f.require(at.Child("tls", "certificateRefs"),
+			checkOneOf(f, path.Child("tls", "mode"), mode, "Terminate", "Passthrough")
+			f.forbid(path.Child("tls", "mode"), l.Protocol == "HTTPS" && mode == "Passthrough", "use the protocol TLS")
+			f.require(path.Child("tls", "certificateRefs"),
 				mode != "Terminate" || len(l.TLS.CertificateRefs)+len(l.TLS.Options) > 0, "")
 		}
 
 		if a := l.AllowedRoutes; a != nil && a.Namespaces != nil && a.Namespaces.From != nil {
-			oneOf(f, at.Child("allowedRoutes", "namespaces", "from"), *a.Namespaces.From, "All", "Selector", "Same")
+			checkOneOf(f, path.Child("allowedRoutes", "namespaces", "from"), *a.Namespaces.From, "All", "Selector", "Same")
 		}
 	}
 }
 
-func (f *faults) route(spec *field.Path, r anyRoute) {
+func (f *fieldErrors) checkRoute(spec *field.Path, r commonRoute) {
 	for i, p := range r.Spec.ParentRefs {
 		f.require(spec.Child("parentRefs").Index(i).Child("name"), p.Name != "", "")
 	}
 
 	for i, host := range r.Spec.Hostnames {
-		f.check(spec.Child("hostnames").Index(i), host, isHostname)
+		f.checkRule(spec.Child("hostnames").Index(i), host, validateHostname)
 	}
 
 	for i, rule := range r.Spec.Rules {
 		for k, b := range rule.BackendRefs {
-			at := spec.Child("rules").Index(i).Child("backendRefs").Index(k)
-			f.require(at.Child("name"), b.Name != "", "")
+			path := spec.Child("rules").Index(i).Child("backendRefs").Index(k)
+			f.require(path.Child("name"), b.Name != "", "")
 			service := ptr.Deref(b.Kind, "Service") == "Service" && ptr.Deref(b.Group, "") == ""
-			f.require(at.Child("port"), b.Port != nil || !service, "a Service needs one")
+			f.require(path.Child("port"), b.Port != nil || !service, "a Service needs one")
 			if b.Port != nil {
-				f.portNumber(at.Child("port"), *b.Port)
+				f.checkPortNumber(path.Child("port"), *b.Port)
 			}
-			f.forbid(at.Child("weight"), ptr.Deref(b.Weight, 1) < 0, "it must not be negative")
+			f.forbid(path.Child("weight"), ptr.Deref(b.Weight, 1) < 0, "it must not be negative")
 		}
 	}
 }
 
-func (f *faults) httpRule(at *field.Path, rule gatewayv1.HTTPRouteRule) {
+func (f *fieldErrors) checkHTTPRule(rulePath *field.Path, rule gatewayv1.HTTPRouteRule) {
 	onePrefix := len(rule.Matches) <= 1
 	for i, m := range rule.Matches {
 		path := ptr.Deref(m.Path, gatewayv1.HTTPPathMatch{})
 		kind := ptr.Deref(path.Type, gatewayv1.PathMatchPathPrefix)
-		where := at.Child("matches").Index(i).Child("path")
-		oneOf(f, where.Child("type"), kind, "Exact", "PathPrefix", "RegularExpression")
-		f.forbid(where.Child("value"), kind != "RegularExpression" && !strings.HasPrefix(ptr.Deref(path.Value, "/"), "/"),
+		fieldPath := rulePath.Child("matches").Index(i).Child("path")
+		checkOneOf(f, fieldPath.Child("type"), kind, "Exact", "PathPrefix", "RegularExpression")
+		f.forbid(fieldPath.Child("value"), kind != "RegularExpression" && !strings.HasPrefix(ptr.Deref(path.Value, "/"), "/"),
 			`it must start with "/"`)
 		onePrefix = onePrefix && kind == gatewayv1.PathMatchPathPrefix
 	}
 
 	for i, filter := range rule.Filters {
-		where := at.Child("filters").Index(i)
-		has := map[gatewayv1.HTTPRouteFilterType]bool{
+		fieldPath := rulePath.Child("filters").Index(i)
+		hasSettings := map[gatewayv1.HTTPRouteFilterType]bool{
 			"RequestHeaderModifier":  filter.RequestHeaderModifier != nil,
 			"ResponseHeaderModifier": filter.ResponseHeaderModifier != nil,
 			"RequestMirror":          filter.RequestMirror != nil,
@@ -129,19 +129,19 @@ func (f *faults) httpRule(at *field.Path, rule gatewayv1.HTTPRouteRule) {
 			"ExternalAuth":           filter.ExternalAuth != nil,
 			"ExtensionRef":           filter.ExtensionRef != nil,
 		}
-		if settings, known := has[filter.Type]; !known {
-			oneOf(f, where.Child("type"), filter.Type, slices.Sorted(maps.Keys(has))...)
+		if settings, known := hasSettings[filter.Type]; !known {
+			checkOneOf(f, fieldPath.Child("type"), filter.Type, slices.Sorted(maps.Keys(hasSettings))...)
 		} else {
-			f.require(where, settings, "the settings of the type "+string(filter.Type))
+			f.require(fieldPath, settings, "the settings of the type "+string(filter.Type))
 		}
 
-		f.forbid(where, filter.RequestRedirect != nil && len(rule.BackendRefs) > 0, "a redirect has no backendRefs")
+		f.forbid(fieldPath, filter.RequestRedirect != nil && len(rule.BackendRefs) > 0, "a redirect has no backendRefs")
 		change := ptr.Deref(filter.URLRewrite, gatewayv1.HTTPURLRewriteFilter{}).Path
 		if filter.RequestRedirect != nil {
 			change = filter.RequestRedirect.Path
 		}
 
-		f.forbid(where, change != nil && change.ReplacePrefixMatch != nil && !onePrefix,
+		f.forbid(fieldPath, change != nil && change.ReplacePrefixMatch != nil && !onePrefix,
 			"replacePrefixMatch needs exactly one match, of the type PathPrefix")
 	}
 }
