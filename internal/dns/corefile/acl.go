@@ -12,7 +12,7 @@ import (
 
 var aclPlugin = plugin{
 	name:       "acl",
-	read:       (*reader).acl,
+	parse:      (*reader).parseACL,
 	takesZones: true,
 	doc:        "all actions, but no metrics or extended errors",
 }
@@ -30,29 +30,29 @@ type acls []acl
 // acl says which clients may ask about the names in some zones.
 type acl struct {
 	Zones    directive.Zones
-	Policies []policy
+	Policies []aclPolicy2
 }
 
-// policy is a line of an acl.
-type policy struct {
+// aclPolicy2 is a line of an acl.
+type aclPolicy2 struct {
 	Action  directive.Action
 	Types   []uint16       // empty: all
 	Clients []netip.Prefix // empty: all
 }
 
 // Compile is for directive.Plugin.
-func (all acls) Compile() (directive.Handler, error) { return all.verdict, nil }
+func (as acls) Compile() (directive.Handler, error) { return as.actionFor, nil }
 
-func (all acls) verdict(q *directive.Query) directive.Action {
+func (as acls) actionFor(q *directive.Query) directive.Action {
 	client := q.Client.WithZone("").Unmap()
-	has := func(p netip.Prefix) bool { return p.Contains(client) }
-	for _, a := range all {
+	containsClient := func(p netip.Prefix) bool { return p.Contains(client) }
+	for _, a := range as {
 		if !a.Zones.Contains(q.Name.Wire()) {
 			continue
 		}
 		for _, p := range a.Policies {
 			if (len(p.Types) == 0 || slices.Contains(p.Types, q.Type)) &&
-				(len(p.Clients) == 0 || slices.ContainsFunc(p.Clients, has)) {
+				(len(p.Clients) == 0 || slices.ContainsFunc(p.Clients, containsClient)) {
 				return p.Action
 			}
 		}
@@ -60,55 +60,55 @@ func (all acls) verdict(q *directive.Query) directive.Action {
 	return nil
 }
 
-// acl reads which clients may ask.
-func (r *reader) acl(l *line) error {
-	var a acl
-	zones, err := r.origins(l, l.words[1:])
+// parseACL reads which clients may ask.
+func (r *reader) parseACL(l *line) error {
+	var rule acl
+	zones, err := r.directiveZones(l, l.words[1:])
 	policies := l.block
-	if v := l.variable(); v != "" {
+	if v := l.firstEnvVar(); v != "" {
 		r.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", v)
 		policies = []*line{{words: []string{"block"}}}
-		if err != nil || (&line{words: l.words}).variable() != "" {
+		if err != nil || (&line{words: l.words}).firstEnvVar() != "" {
 			zones = []string{"."}
 		}
 	} else if err != nil {
 		return err
 	}
 
-	if a.Zones, err = directive.ParseZones(zones); err != nil {
+	if rule.Zones, err = directive.ParseZones(zones); err != nil {
 		return l.errorf("acl: %v", err)
 	}
 
 	for _, s := range policies {
-		p, err := aclPolicy(s)
+		p, err := parseACLPolicy(s)
 		if err != nil {
 			return err
 		}
-		a.Policies = append(a.Policies, p)
+		rule.Policies = append(rule.Policies, p)
 	}
 
-	all := configOf(r, "acl", new(acls))
-	*all = append(*all, a)
+	rules := pluginConfig(r, "acl", new(acls))
+	*rules = append(*rules, rule)
 	return nil
 }
 
-// aclPolicy reads "ACTION [type QTYPE...] [net SOURCE...]".
-func aclPolicy(s *line) (p policy, err error) {
+// parseACLPolicy reads "ACTION [type QTYPE...] [net SOURCE...]".
+func parseACLPolicy(option *line) (p aclPolicy2, err error) {
 	var ok bool
-	if p.Action, ok = aclActions[strings.ToLower(s.words[0])]; !ok {
-		return p, s.errorf("acl: %q is not allow, block, filter or drop", s.words[0])
+	if p.Action, ok = aclActions[strings.ToLower(option.words[0])]; !ok {
+		return p, option.errorf("acl: %q is not allow, block, filter or drop", option.words[0])
 	}
 
 	isSection := func(w string) bool { return strings.EqualFold(w, "type") || strings.EqualFold(w, "net") }
 	values := map[string][]string{}
-	for i, section := 1, ""; i < len(s.words); i++ {
-		switch w := s.words[i]; {
+	for i, section := 1, ""; i < len(option.words); i++ {
+		switch w := option.words[i]; {
 		case !isSection(w) && section == "":
-			return p, s.errorf("acl: %q is neither type nor net", w)
+			return p, option.errorf("acl: %q is neither type nor net", w)
 		case !isSection(w):
 			values[section] = append(values[section], w)
-		case i+1 == len(s.words) || isSection(s.words[i+1]):
-			return p, s.errorf("acl: %s needs a value", w)
+		case i+1 == len(option.words) || isSection(option.words[i+1]):
+			return p, option.errorf("acl: %s needs a value", w)
 		default:
 			section = strings.ToLower(w)
 		}
@@ -123,7 +123,7 @@ func aclPolicy(s *line) (p policy, err error) {
 	for _, w := range values["type"] {
 		t, ok := mdns.StringToType[w]
 		if !ok {
-			return p, s.errorf("acl: %q is not a record type", w)
+			return p, option.errorf("acl: %q is not a record type", w)
 		}
 		p.Types = append(p.Types, t)
 	}
@@ -133,7 +133,7 @@ func aclPolicy(s *line) (p policy, err error) {
 		if a, errAddr := netip.ParseAddr(w); errAddr == nil && a.Zone() == "" {
 			prefix = netip.PrefixFrom(a, a.BitLen())
 		} else if err != nil {
-			return p, s.errorf("acl: %q is neither an address nor a range of addresses", w)
+			return p, option.errorf("acl: %q is neither an address nor a range of addresses", w)
 		}
 		p.Clients = append(p.Clients, prefix)
 	}

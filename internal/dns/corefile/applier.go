@@ -31,14 +31,14 @@ type Applier struct {
 	// be nil.
 	ReportDifferences func(text string)
 
-	last        *model.DNSConfig // the newest, even if it is broken
-	note, noted string           // about the settings in force, and what Note has got
-	good        atomic.Pointer[model.DNSConfig]
-	applied     bool // the server has had valid settings, which may be the defaults or those of the last process
-	process     ProcessSettings
-	problem     atomic.Pointer[string]
-	read        atomic.Bool // see HasSynced
-	loaded      atomic.Bool // see HasValidConfig
+	lastSeen                         *model.DNSConfig // the newest, even if it is broken
+	differences, reportedDifferences string           // about the settings in force, and what Note has got
+	active                           atomic.Pointer[model.DNSConfig]
+	everApplied                      bool // the server has had valid settings, which may be the defaults or those of the last process
+	process                          ProcessSettings
+	problem                          atomic.Pointer[string]
+	synced                           atomic.Bool // see HasSynced
+	hasValidConfig                   atomic.Bool // see HasValidConfig
 }
 
 // Name is the component's name in reports.
@@ -49,47 +49,47 @@ func (*Applier) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish applies the settings of next, if they have changed. It never fails, because trying again would not help.
 func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
-	if next.DNSSynced && !next.DNS.Equal(a.last) {
-		a.take(next.DNS)
+	if next.DNSSynced && !next.DNS.Equal(a.lastSeen) {
+		a.applyOrReport(next.DNS)
 	}
 	if next.DNSSynced {
-		a.applied = a.applied || a.Problem() == ""
-		a.loaded.Store(a.applied)
-		a.read.Store(true)
+		a.everApplied = a.everApplied || a.Problem() == ""
+		a.hasValidConfig.Store(a.everApplied)
+		a.synced.Store(true)
 	}
-	if a.ReportDifferences != nil && a.note != a.noted {
-		a.noted = a.note
-		a.ReportDifferences(a.note)
+	if a.ReportDifferences != nil && a.differences != a.reportedDifferences {
+		a.reportedDifferences = a.differences
+		a.ReportDifferences(a.differences)
 	}
 	return nil
 }
 
 // HasSynced reports whether Publish has seen the API's configuration, valid or not. It may be called at any time.
-func (a *Applier) HasSynced() bool { return a.read.Load() }
+func (a *Applier) HasSynced() bool { return a.synced.Load() }
 
 // HasValidConfig reports whether Publish has seen the API's configuration, and valid settings are in force. It may be
 // called at any time.
-func (a *Applier) HasValidConfig() bool { return a.loaded.Load() }
+func (a *Applier) HasValidConfig() bool { return a.hasValidConfig.Load() }
 
 // ActiveConfig returns the configuration that is in force, nil for none. It may be called at any time.
-func (a *Applier) ActiveConfig() *model.DNSConfig { return a.good.Load() }
+func (a *Applier) ActiveConfig() *model.DNSConfig { return a.active.Load() }
 
 // ProcessSettings returns a part of the configuration in force. It is for Publishers that come after the Applier.
 func (a *Applier) ProcessSettings() ProcessSettings { return a.process }
 
-func (a *Applier) take(d *model.DNSConfig) {
-	a.last = d
-	if err := a.apply(d); err != nil {
+func (a *Applier) applyOrReport(config *model.DNSConfig) {
+	a.lastSeen = config
+	if err := a.apply(config); err != nil {
 		name := "coredns"
-		if d != nil {
-			name = cmp.Or(d.ConfigMaps[caddytree.MainFile], name)
+		if config != nil {
+			name = cmp.Or(config.ConfigMaps[caddytree.MainFile], name)
 		}
 		if at := new(caddytree.Error); errors.As(err, &at) {
-			name = cmp.Or(d.ConfigMaps[at.File], name)
+			name = cmp.Or(config.ConfigMaps[at.File], name)
 		}
 
 		effect := "the earlier DNS settings stay in force"
-		if !a.applied {
+		if !a.everApplied {
 			effect = "DNS answers only for the cluster's own names"
 			a.failClosed()
 		}
@@ -100,8 +100,8 @@ func (a *Applier) take(d *model.DNSConfig) {
 		return
 	}
 
-	a.applied = true
-	a.good.Store(d)
+	a.everApplied = true
+	a.active.Store(config)
 	a.problem.Store(nil)
 }
 
@@ -124,33 +124,33 @@ func (a *Applier) Problem() string {
 	return ""
 }
 
-func (a *Applier) apply(d *model.DNSConfig) error {
-	c := &Config{Server: a.Defaults}
-	if d != nil {
+func (a *Applier) apply(config *model.DNSConfig) error {
+	parsed := &Config{Server: a.Defaults}
+	if config != nil {
 		var err error
-		if c, err = Parse(d.Corefile, d.Custom, a.Env); err != nil {
+		if parsed, err = Parse(config.Corefile, config.Custom, a.Env); err != nil {
 			return err
 		}
 	}
 
-	for _, w := range c.Warnings {
+	for _, w := range parsed.Warnings {
 		a.Log.Warn("dns: a part of the Corefile has no effect", "reason", w.String())
 	}
 
-	if err := a.Server.Configure(c.Server); err != nil {
+	if err := a.Server.Configure(parsed.Server); err != nil {
 		return err
 	}
 
-	c.Cluster.PodExists = a.PodExists
-	c.Cluster.PodsSynced = a.PodsSynced
-	a.Table.SetOptions(c.Cluster)
-	a.process = c.Process
-	a.note = summary(slices.Concat(c.Warnings, c.Notes))
+	parsed.Cluster.PodExists = a.PodExists
+	parsed.Cluster.PodsSynced = a.PodsSynced
+	a.Table.SetOptions(parsed.Cluster)
+	a.process = parsed.Process
+	a.differences = summarizeProblems(slices.Concat(parsed.Warnings, parsed.Notes))
 	return nil
 }
 
-// summary is the first of some problems, and the number of the others.
-func summary(problems []model.DNSProblem) string {
+// summarizeProblems is the first of some problems, and the number of the others.
+func summarizeProblems(problems []model.DNSProblem) string {
 	switch len(problems) {
 	case 0:
 		return ""
@@ -161,11 +161,11 @@ func summary(problems []model.DNSProblem) string {
 }
 
 // Validate lists what is wrong with a configuration, for its author. A nil configuration has no problems.
-func Validate(c *model.DNSConfig, host Environment) []model.DNSProblem {
+func Validate(c *model.DNSConfig, env Environment) []model.DNSProblem {
 	if c == nil {
 		return nil
 	}
-	parsed, err := Parse(c.Corefile, c.Custom, host)
+	parsed, err := Parse(c.Corefile, c.Custom, env)
 	if err != nil {
 		p := model.DNSProblem{File: "Corefile", Text: err.Error(), Invalid: true}
 		if at := new(caddytree.Error); errors.As(err, &at) {

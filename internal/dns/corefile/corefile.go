@@ -38,8 +38,8 @@ type Config struct {
 	Notes    []model.DNSProblem // about what works here, but not with CoreDNS
 }
 
-// builtin stands in for a missing Corefile, so that coredns-custom works alone.
-const builtin = `. {
+// defaultCorefile stands in for a missing Corefile, so that coredns-custom works alone.
+const defaultCorefile = `. {
     errors
     cache 30 {
         prefetch 2
@@ -53,17 +53,17 @@ import *.server
 
 // Parse reads a Corefile and the other files of the ConfigMaps, which are keyed by name. If there are only such files,
 // the built-in settings import them.
-func Parse(text string, custom map[string]string, host Environment) (*Config, error) {
-	r := &reader{host: host, files: custom, warned: map[model.DNSProblem]bool{}, builtin: text == "" && len(custom) > 0}
-	r.host.Domain = strings.ToLower(strings.Trim(host.Domain, "."))
-	if host.CoreDNSHasFile == nil {
-		r.host.CoreDNSHasFile = func(string) bool { return false }
+func Parse(text string, custom map[string]string, env Environment) (*Config, error) {
+	r := &reader{env: env, files: custom, reported: map[model.DNSProblem]bool{}, usesDefault: text == "" && len(custom) > 0}
+	r.env.Domain = strings.ToLower(strings.Trim(env.Domain, "."))
+	if env.CoreDNSHasFile == nil {
+		r.env.CoreDNSHasFile = func(string) bool { return false }
 	}
 
-	r.c.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
-	if r.builtin {
-		text = builtin
-		r.c.Cluster.Pods = dns.PodsInsecure
+	r.config.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
+	if r.usesDefault {
+		text = defaultCorefile
+		r.config.Cluster.Pods = dns.PodsInsecure
 	}
 
 	tree, err := caddytree.Parse(text, custom)
@@ -72,46 +72,46 @@ func Parse(text string, custom map[string]string, host Environment) (*Config, er
 	}
 
 	var blocks []serverBlock
-	for _, b := range lines(tree.Servers) {
-		keyed, err := r.keys(b)
+	for _, b := range convertLines(tree.Servers) {
+		keyed, err := r.parseBlockKeys(b)
 		if err != nil {
 			return nil, err
 		}
 		blocks = append(blocks, keyed...)
 	}
 
-	if len(blocks) == 0 && len(r.c.Warnings) > 0 {
-		return nil, errors.New("the Corefile has no server block that can be served: " + r.c.Warnings[0].Text)
+	if len(blocks) == 0 && len(r.config.Warnings) > 0 {
+		return nil, errors.New("the Corefile has no server block that can be served: " + r.config.Warnings[0].Text)
 	} else if len(blocks) == 0 {
 		return nil, errors.New("the Corefile has no server block")
 	}
 
-	r.imports(tree)
-	r.namesCluster = slices.ContainsFunc(blocks, r.hasCluster)
-	if err := r.ports(blocks); err != nil {
+	r.lintImports(tree)
+	r.hasClusterDomain = slices.ContainsFunc(blocks, r.servesClusterDomain)
+	if err := r.parsePorts(blocks); err != nil {
 		return nil, err
 	}
-	return &r.c, nil
+	return &r.config, nil
 }
 
 // reader builds a Config.
 type reader struct {
-	host         Environment
-	files        map[string]string // of the ConfigMaps, by their names
-	builtin      bool              // nobody has written the Corefile
-	namesCluster bool              // a kubernetes directive has the cluster domain
-	c            Config            // Server has the settings of the port being read
-	work         int               // words read so far
+	env              Environment
+	files            map[string]string // of the ConfigMaps, by their names
+	usesDefault      bool              // nobody has written the Corefile
+	hasClusterDomain bool              // a kubernetes directive has the cluster domain
+	config           Config            // Server has the settings of the port being read
+	work             int               // words read so far
 
-	servers map[string]int               // index in c.Server.Servers, by zone
-	steps   map[stepKey]directive.Plugin // those in c.Server.Steps
-	block   []string                     // the zones of the server block being read
-	zone    string                       // one of them
+	serverIndex map[string]int               // index in c.Server.Servers, by zone
+	steps       map[stepKey]directive.Plugin // those in c.Server.Steps
+	blockZones  []string                     // the zones of the server block being read
+	zone        string                       // one of them
 
-	once       map[string]bool // directives of this server block so far
-	kubeOption *string         // the options of the first kubernetes directive
-	clusterTTL *int            // the lowest so far
-	warned     map[model.DNSProblem]bool
+	seenDirectives   map[string]bool // directives of this server block so far
+	firstKubeOptions *string         // the options of the first kubernetes directive
+	clusterTTL       *int            // the lowest so far
+	reported         map[model.DNSProblem]bool
 }
 
 // maxWork limits the words of all server blocks, each counted once for each of its zones. Together with the limit on
@@ -120,45 +120,45 @@ const (
 	maxWork       = 1 << 20
 	maxDirectives = 10_000
 
-	workOfDirective = maxWork / maxDirectives // the least; a zone of a server block counts as much
+	minDirectiveWork = maxWork / maxDirectives // the least; a zone of a server block counts as much
 )
 
-// server reads one server block, for each of its zones.
-func (r *reader) server(b serverBlock) error {
-	r.block = b.zones
+// parseServerBlock reads one server block, for each of its zones.
+func (r *reader) parseServerBlock(b serverBlock) error {
+	r.blockZones = b.zones
 	if i := slices.IndexFunc(b.block, func(l *line) bool { return l.words[0] == viewPlugin.name }); i >= 0 {
-		return viewPlugin.read(r, b.block[i])
+		return viewPlugin.parse(r, b.block[i])
 	}
 
-	directives := r.usable(b.block, "")
-	size := max(b.size(), len(directives)*workOfDirective)
-	for _, r.zone = range r.block {
-		if err := r.spend(b.line, size); err != nil {
+	directives := r.lintLines(b.block, "")
+	size := max(b.weight(), len(directives)*minDirectiveWork)
+	for _, r.zone = range r.blockZones {
+		if err := r.chargeWork(b.line, size); err != nil {
 			return err
 		}
 
-		r.once = map[string]bool{}
-		if _, ok := r.servers[r.zone]; ok {
+		r.seenDirectives = map[string]bool{}
+		if _, ok := r.serverIndex[r.zone]; ok {
 			r.warn(b.line, "there is already a server block for %s: minato uses both, but CoreDNS refuses such a Corefile",
 				r.zone)
 		} else {
-			r.servers[r.zone] = len(r.c.Server.Servers)
-			r.c.Server.Servers = append(r.c.Server.Servers, directive.BlockSettings{Zone: r.zone, Empty: true})
+			r.serverIndex[r.zone] = len(r.config.Server.Servers)
+			r.config.Server.Servers = append(r.config.Server.Servers, directive.BlockSettings{Zone: r.zone, Empty: true})
 		}
 
 		for _, l := range directives {
-			r.current().Empty = false
-			if err := r.directive(l); err != nil {
+			r.currentBlock().Empty = false
+			if err := r.parseDirective(l); err != nil {
 				return err
 			}
 		}
-		r.shareTTL(b.line)
+		r.updateClusterTTL(b.line)
 	}
 	return nil
 }
 
-// spend counts words against maxWork.
-func (r *reader) spend(l *line, words int) error {
+// chargeWork counts words against maxWork.
+func (r *reader) chargeWork(l *line, words int) error {
 	r.work += words
 	if r.work > maxWork {
 		return l.errorf("the Corefile is too large: it has more than %d zones and directives or %d words, "+
@@ -167,13 +167,15 @@ func (r *reader) spend(l *line, words int) error {
 	return nil
 }
 
-// current returns the settings of the server block being read.
-func (r *reader) current() *directive.BlockSettings { return &r.c.Server.Servers[r.servers[r.zone]] }
+// currentBlock returns the settings of the server block being read.
+func (r *reader) currentBlock() *directive.BlockSettings {
+	return &r.config.Server.Servers[r.serverIndex[r.zone]]
+}
 
-// origins reads the zones of a directive. Without any, they are those of the server block.
-func (r *reader) origins(l *line, words []string) ([]string, error) {
+// directiveZones reads the zones of a directive. Without any, they are those of the server block.
+func (r *reader) directiveZones(l *line, words []string) ([]string, error) {
 	if len(words) == 0 {
-		return r.block, r.spend(l, len(r.block))
+		return r.blockZones, r.chargeWork(l, len(r.blockZones))
 	}
-	return l.zones(words)
+	return l.parseZones(words)
 }

@@ -303,7 +303,7 @@ func TestZonesAreNamesOrRangesOfAddresses(t *testing.T) {
 		"2001:db8::/32":             {"8.b.d.0.1.0.0.2.ip6.arpa"},
 		"2001:db8:8000::/35":        {"8.8.b.d.0.1.0.0.2.ip6.arpa", "9.8.b.d.0.1.0.0.2.ip6.arpa"},
 	} {
-		if got, err := zonesOf(word); err != nil || !slices.Equal(got, want) {
+		if got, err := parseZone(word); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: got %v (%v), want %v", word, got, err, want)
 		}
 	}

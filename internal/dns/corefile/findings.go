@@ -15,8 +15,8 @@ const (
 	logFormatIgnored   model.DNSCode = "LogFormatIgnored"
 )
 
-// harmless lists the warnings after which clients still get the same addresses, each with its text for the reference.
-var harmless = map[model.DNSCode]string{
+// harmlessWarnings lists the warnings after which clients still get the same addresses, each with its text for the reference.
+var harmlessWarnings = map[model.DNSCode]string{
 	autopathIgnored:    "`autopath @kubernetes` has no effect",
 	clusterTTLShared:   "the lowest TTL of several `kubernetes` directives applies",
 	diagnosticsIgnored: "a plugin such as `trace` has no effect",
@@ -26,25 +26,25 @@ var harmless = map[model.DNSCode]string{
 }
 
 // IsHarmless reports whether a warning is only a difference. All others block a move.
-func IsHarmless(p model.DNSProblem) bool { return harmless[p.Code] != "" }
+func IsHarmless(p model.DNSProblem) bool { return harmlessWarnings[p.Code] != "" }
 
 // warn reports a part of the Corefile that has no effect, or not the one that it has with CoreDNS.
 func (r *reader) warn(l *line, format string, v ...any) {
-	r.warnOf(l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
+	r.warnProblem(l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
 }
 
-// warnOf is warn with a code or advice.
-func (r *reader) warnOf(l *line, p model.DNSProblem) { r.report(&r.c.Warnings, l, p) }
+// warnProblem is warn with a code or advice.
+func (r *reader) warnProblem(l *line, p model.DNSProblem) { r.recordProblem(&r.config.Warnings, l, p) }
 
-// note reports a part of the Corefile that works as it was meant, but would not with CoreDNS.
-func (r *reader) note(l *line, format string, v ...any) {
-	r.report(&r.c.Notes, l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
+// noteDifference reports a part of the Corefile that works as it was meant, but would not with CoreDNS.
+func (r *reader) noteDifference(l *line, format string, v ...any) {
+	r.recordProblem(&r.config.Notes, l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
 }
 
-// report adds a problem once: a server block is read again for each of its zones.
-func (r *reader) report(to *[]model.DNSProblem, l *line, p model.DNSProblem) {
+// recordProblem adds a problem once: a server block is read again for each of its zones.
+func (r *reader) recordProblem(problems *[]model.DNSProblem, l *line, p model.DNSProblem) {
 	p.File, p.Text = l.file, l.errorf("%s", p.Text).Error()
-	if !r.warned[p] && (!r.builtin || l.file != caddytree.MainFile) {
-		*to, r.warned[p] = append(*to, p), true
+	if !r.reported[p] && (!r.usesDefault || l.file != caddytree.MainFile) {
+		*problems, r.reported[p] = append(*problems, p), true
 	}
 }

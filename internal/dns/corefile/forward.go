@@ -12,23 +12,23 @@ import (
 )
 
 var forwardPlugin = plugin{
-	name: "forward",
-	read: (*reader).forward,
+	name:  "forward",
+	parse: (*reader).parseForward,
 	doc: "all options except `resolver` and `doh_method`. [Upstreams](#upstreams) can use `tls://`, but not " +
 		"`https://`, `quic://` or host names",
 }
 
 var proxyPlugin = plugin{
-	name: "proxy",
-	read: (*reader).proxy,
-	doc:  "like `forward`, without options",
+	name:  "proxy",
+	parse: (*reader).parseProxy,
+	doc:   "like `forward`, without options",
 }
 
-func (r *reader) proxy(l *line) error {
-	if len(l.block) > 0 || r.forward(l) != nil { // its options and its kinds of upstreams were not those of forward
-		return r.unknown(l)
+func (r *reader) parseProxy(l *line) error {
+	if len(l.block) > 0 || r.parseForward(l) != nil { // its options and its kinds of upstreams were not those of forward
+		return r.warnUnsupported(l)
 	}
-	r.note(l, "proxy is obsolete: minato reads it as forward, but CoreDNS 1.5 and later refuse it")
+	r.noteDifference(l, "proxy is obsolete: minato reads it as forward, but CoreDNS 1.5 and later refuse it")
 	return nil
 }
 
@@ -42,8 +42,8 @@ type forwardReader struct {
 	tls  forward.TLSConfig // of all upstreams that use TLS
 }
 
-// forward reads the upstream servers of a zone.
-func (r *reader) forward(l *line) error {
+// parseForward reads the upstream servers of a zone.
+func (r *reader) parseForward(l *line) error {
 	if len(l.words) < 3 {
 		return l.errorf("forward needs a zone and an upstream server")
 	}
@@ -51,7 +51,7 @@ func (r *reader) forward(l *line) error {
 		return l.errorf("forward has more than %d upstream servers", maxUpstreams)
 	}
 
-	zones, err := l.zones(l.words[1:2])
+	zones, err := l.parseZones(l.words[1:2])
 	if err != nil {
 		return err
 	}
@@ -60,13 +60,13 @@ func (r *reader) forward(l *line) error {
 			l.words[1], len(zones), zones[0])
 	}
 
-	f := &forwardReader{reader: r, rule: forward.Rule{ServerZone: r.zone, Zone: zones[0], Cache: r.caching()}}
-	if err := f.options(l); err != nil {
+	f := &forwardReader{reader: r, rule: forward.Rule{ServerZone: r.zone, Zone: zones[0], Cache: r.currentCache()}}
+	if err := f.parseOptions(l); err != nil {
 		return err
 	}
 
 	for _, to := range l.words[2:] {
-		if err := f.upstream(l, to); err != nil {
+		if err := f.parseUpstream(l, to); err != nil {
 			return err
 		}
 	}
@@ -75,32 +75,32 @@ func (r *reader) forward(l *line) error {
 		return l.errorf("no upstream server for %s can be used: minato supports addresses, dns://, tls://, "+
 			"/etc/resolv.conf and files of the ConfigMaps", zones[0])
 	}
-	if r.hidden(&f.rule) {
+	if r.isShadowed(&f.rule) {
 		r.warn(l, "this forward is never used, because an earlier one handles %s; put this one first, "+
 			"or into a server block of its own", f.rule)
 	}
 
-	r.c.Server.Forward = append(r.c.Server.Forward, f.rule)
+	r.config.Server.Forward = append(r.config.Server.Forward, f.rule)
 	return nil
 }
 
-// hidden reports whether an earlier forward of the server block takes all questions of a rule.
-func (r *reader) hidden(rule *forward.Rule) bool {
-	for i := range r.c.Server.Forward {
-		first := &r.c.Server.Forward[i]
-		if first.ServerZone != rule.ServerZone || len(first.Except)+len(first.NextRcodes) > 0 || first.NextOnNoData {
+// isShadowed reports whether an earlier forward of the server block takes all questions of a rule.
+func (r *reader) isShadowed(rule *forward.Rule) bool {
+	for i := range r.config.Server.Forward {
+		earlier := &r.config.Server.Forward[i]
+		if earlier.ServerZone != rule.ServerZone || len(earlier.Except)+len(earlier.NextRcodes) > 0 || earlier.NextOnNoData {
 			continue
 		}
-		labels, ok := strings.CutSuffix(rule.Zone, first.Zone)
-		if first.Zone == "." || first.Zone == first.ServerZone || (ok && (labels == "" || strings.HasSuffix(labels, "."))) {
+		labels, ok := strings.CutSuffix(rule.Zone, earlier.Zone)
+		if earlier.Zone == "." || earlier.Zone == earlier.ServerZone || (ok && (labels == "" || strings.HasSuffix(labels, "."))) {
 			return true
 		}
 	}
 	return false
 }
 
-// upstream adds an upstream server, or those of a file in the format of resolv.conf.
-func (f *forwardReader) upstream(l *line, to string) error {
+// parseUpstream adds an upstream server, or those of a file in the format of resolv.conf.
+func (f *forwardReader) parseUpstream(l *line, to string) error {
 	scheme, rest, ok := strings.Cut(to, "://")
 	if !ok {
 		scheme = "dns"
@@ -109,21 +109,21 @@ func (f *forwardReader) upstream(l *line, to string) error {
 
 	switch scheme {
 	case "dns":
-		if a, ok := addrPort(rest, 53); ok {
-			f.add(l, a, nil)
+		if a, ok := parseAddrPort(rest, 53); ok {
+			f.addUpstream(l, a, nil)
 			return nil
 		}
-		return f.file(l, rest)
+		return f.addUpstreamsFromFile(l, rest)
 	case "tls":
-		return f.secureUpstream(l, to, rest)
+		return f.parseTLSUpstream(l, to, rest)
 	}
 
 	f.warn(l, "%s has no effect, because upstream servers are asked over UDP, TCP or TLS only", to)
 	return nil
 }
 
-// secureUpstream adds ADDRESS, ADDRESS:PORT, ADDRESS%NAME, ADDRESS%NAME:PORT or [ADDRESS%NAME]:PORT.
-func (f *forwardReader) secureUpstream(l *line, to, addr string) error {
+// parseTLSUpstream adds ADDRESS, ADDRESS:PORT, ADDRESS%NAME, ADDRESS%NAME:PORT or [ADDRESS%NAME]:PORT.
+func (f *forwardReader) parseTLSUpstream(l *line, to, addr string) error {
 	settings := f.tls
 	if host, name, ok := strings.Cut(addr, "%"); ok {
 		if settings.ServerName != "" {
@@ -140,55 +140,55 @@ func (f *forwardReader) secureUpstream(l *line, to, addr string) error {
 		}
 	}
 
-	a, ok := addrPort(addr, 853)
+	a, ok := parseAddrPort(addr, 853)
 	if !ok {
-		return notAnAddress(l, to)
+		return notAnAddressError(l, to)
 	}
 
-	f.add(l, a, &settings)
+	f.addUpstream(l, a, &settings)
 	return nil
 }
 
-func notAnAddress(l *line, to string) error {
+func notAnAddressError(l *line, to string) error {
 	return l.errorf("forward: %q is not an address; minato does not look up the names of upstream servers", to)
 }
 
-// addrPort reads an address with or without a port.
-func addrPort(s string, port uint16) (netip.AddrPort, bool) {
+// parseAddrPort reads an address with or without a port.
+func parseAddrPort(s string, defaultPort uint16) (netip.AddrPort, bool) {
 	if a, err := netip.ParseAddrPort(s); err == nil {
 		return a, true
 	}
 	a, err := netip.ParseAddr(strings.Trim(s, "[]"))
-	return netip.AddrPortFrom(a, port), err == nil
+	return netip.AddrPortFrom(a, defaultPort), err == nil
 }
 
-// add adds an upstream server once. secure is nil for one without TLS.
-func (f *forwardReader) add(l *line, a netip.AddrPort, secure *forward.TLSConfig) {
-	if slices.Contains(f.rule.Upstreams, a) {
-		first, was := f.rule.TLS[a]
-		if was != (secure != nil) || (was && !strings.EqualFold(first.ServerName, secure.ServerName)) {
-			f.warn(l, "upstream server %s is listed twice with different settings for TLS; only the first one is used", a)
+// addUpstream adds an upstream server once. secure is nil for one without TLS.
+func (f *forwardReader) addUpstream(l *line, addr netip.AddrPort, tlsConfig *forward.TLSConfig) {
+	if slices.Contains(f.rule.Upstreams, addr) {
+		first, hadTLS := f.rule.TLS[addr]
+		if hadTLS != (tlsConfig != nil) || (hadTLS && !strings.EqualFold(first.ServerName, tlsConfig.ServerName)) {
+			f.warn(l, "upstream server %s is listed twice with different settings for TLS; only the first one is used", addr)
 		}
 		return
 	}
 
-	f.rule.Upstreams = append(f.rule.Upstreams, a)
-	if secure != nil {
+	f.rule.Upstreams = append(f.rule.Upstreams, addr)
+	if tlsConfig != nil {
 		if f.rule.TLS == nil {
 			f.rule.TLS = map[netip.AddrPort]forward.TLSConfig{}
 		}
-		f.rule.TLS[a] = *secure
+		f.rule.TLS[addr] = *tlsConfig
 	}
 }
 
-// file adds the upstream servers of the host's resolv.conf, or of a file in the ConfigMaps.
-func (f *forwardReader) file(l *line, name string) error {
+// addUpstreamsFromFile adds the upstream servers of the host's resolv.conf, or of a file in the ConfigMaps.
+func (f *forwardReader) addUpstreamsFromFile(l *line, name string) error {
 	var addrs []netip.AddrPort
 	switch text, found := f.files[path.Base(name)]; {
 	case path.Clean(name) == "/etc/resolv.conf":
-		addrs = f.host.Resolvers.Upstreams
+		addrs = f.env.Resolvers.Upstreams
 		if len(addrs) == 0 && f.rule.ResolvConf == "" {
-			f.rule.ResolvConf = f.host.Resolvers.ResolvConf
+			f.rule.ResolvConf = f.env.Resolvers.ResolvConf
 			f.rule.ResolvConfIndex = len(f.rule.Upstreams)
 		}
 	case found:
@@ -200,7 +200,7 @@ func (f *forwardReader) file(l *line, name string) error {
 		f.warn(l, "%s has no effect, because forward reads only the host's /etc/resolv.conf and files of the ConfigMaps",
 			name)
 	default:
-		return notAnAddress(l, name)
+		return notAnAddressError(l, name)
 	}
 
 	if len(addrs) > maxUpstreams {
@@ -208,16 +208,16 @@ func (f *forwardReader) file(l *line, name string) error {
 	}
 
 	for _, a := range addrs {
-		f.add(l, a, nil)
+		f.addUpstream(l, a, nil)
 	}
 	return nil
 }
 
-// certificates reads "tls", "tls CA", "tls CERT KEY" or "tls CERT KEY CA". The files are keys of the ConfigMaps.
-func (f *forwardReader) certificates(s *line) error {
-	args := s.words[1:]
+// parseTLSOption reads "tls", "tls CA", "tls CERT KEY" or "tls CERT KEY CA". The files are keys of the ConfigMaps.
+func (f *forwardReader) parseTLSOption(option *line) error {
+	args := option.words[1:]
 	if len(args) > 3 {
-		return s.errorf("tls takes at most three files: a certificate, its key, and the certificate authorities")
+		return option.errorf("tls takes at most three files: a certificate, its key, and the certificate authorities")
 	}
 
 	texts := make([][]byte, len(args))
@@ -225,7 +225,7 @@ func (f *forwardReader) certificates(s *line) error {
 		if text, ok := f.files[path.Base(name)]; ok {
 			texts[i] = []byte(strings.TrimPrefix(text, "\ufeff"))
 		} else {
-			f.warn(s, "file %s is in none of the ConfigMaps, so it has no effect", name)
+			f.warn(option, "file %s is in none of the ConfigMaps, so it has no effect", name)
 		}
 	}
 
@@ -233,7 +233,7 @@ func (f *forwardReader) certificates(s *line) error {
 	if len(args) >= 2 && texts[0] != nil && texts[1] != nil {
 		pair, err := tls.X509KeyPair(texts[0], texts[1])
 		if err != nil {
-			return s.errorf("tls: read %s and %s: %v", args[0], args[1], err)
+			return option.errorf("tls: read %s and %s: %v", args[0], args[1], err)
 		}
 		f.tls.Certificates = []tls.Certificate{pair}
 	}
@@ -241,7 +241,7 @@ func (f *forwardReader) certificates(s *line) error {
 	if ca := len(args) - 1; len(args)%2 == 1 && texts[ca] != nil {
 		f.tls.RootCAs = x509.NewCertPool()
 		if !f.tls.RootCAs.AppendCertsFromPEM(texts[ca]) {
-			return s.errorf("tls: file %s contains no certificate", args[ca])
+			return option.errorf("tls: file %s contains no certificate", args[ca])
 		}
 	}
 	return nil

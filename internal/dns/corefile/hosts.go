@@ -17,45 +17,45 @@ import (
 
 var hostsPlugin = plugin{
 	name:       "hosts",
-	read:       (*reader).hosts,
-	repetition: joined,
+	parse:      (*reader).parseHosts,
+	repetition: repeatMerged,
 	takesZones: true,
 	doc: "`ttl`, `fallthrough`, `fallthrough_unsupported`, `no_reverse`, wildcards, and files from the " +
 		"ConfigMaps. `/etc/hosts` is not read",
 }
 
-// hosts reads names with their addresses. CoreDNS allows one list in a server block. minato joins several, so that a
+// parseHosts reads names with their addresses. CoreDNS allows one list in a server block. minato joins several, so that a
 // list in coredns-custom works beside the one that a distribution ships.
-func (r *reader) hosts(l *line) error {
+func (r *reader) parseHosts(l *line) error {
 	files := l.words[1:min(2, len(l.words))] // the first argument is a file, even if it looks like a zone
-	zones, err := l.zones(l.words[1+len(files):])
+	zones, err := l.parseZones(l.words[1+len(files):])
 	if err != nil {
 		return err
 	}
-	if len(zones) == 0 && !slices.Contains(r.block, ".") {
-		zones = r.block // otherwise an address could get a name of another server block
+	if len(zones) == 0 && !slices.Contains(r.blockZones, ".") {
+		zones = r.blockZones // otherwise an address could get a name of another server block
 	}
-	if len(files) == 0 && r.host.CoreDNSHasFile(DefaultHostsFile) {
-		r.missingHosts(l, DefaultHostsFile)
+	if len(files) == 0 && r.env.CoreDNSHasFile(DefaultHostsFile) {
+		r.warnMissingHostsFile(l, DefaultHostsFile)
 	}
 
-	h := r.hostsOf(zones)
+	list := r.hostsListFor(zones)
 	for _, file := range files {
 		text, ok := r.files[path.Base(file)]
 		if !ok {
-			r.missingHosts(l, file)
+			r.warnMissingHostsFile(l, file)
 			continue
 		}
-		if err := r.spend(l, len(text)/8); err != nil {
+		if err := r.chargeWork(l, len(text)/8); err != nil {
 			return err
 		}
 		for s := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
 			words, _, _ := strings.Cut(s, "#")
-			addHosts(h, strings.Fields(words)) // malformed lines are ignored, as in /etc/hosts
+			addHostsEntry(list, strings.Fields(words)) // malformed lines are ignored, as in /etc/hosts
 		}
 	}
 
-	falls := false
+	afterFallthrough := false
 	for _, s := range l.block {
 		switch w := s.words; w[0] {
 		case "fallthrough":
@@ -63,24 +63,24 @@ func (r *reader) hosts(l *line) error {
 			if err != nil {
 				return err
 			}
-			h.Fallthrough = append(h.Fallthrough, through...)
-			falls = true
+			list.Fallthrough = append(list.Fallthrough, through...)
+			afterFallthrough = true
 		case "fallthrough_unsupported":
-			h.OnlyAddrs = true
+			list.OnlyAddrs = true
 		case "ttl":
-			n, err := number(s, 65535)
+			n, err := parseNumberArg(s, 65535)
 			if err != nil {
 				return err
 			}
-			h.TTL = n
+			list.TTL = n
 		case "no_reverse":
-			h.NoReverse = true
+			list.NoReverse = true
 		case "reload":
 		default:
-			if !addHosts(h, w) {
+			if !addHostsEntry(list, w) {
 				r.warn(s, "hosts: %q is not an address followed by names; only its valid names count", strings.Join(w, " "))
-			} else if falls {
-				r.note(s, "hosts: minato accepts this line after fallthrough, but CoreDNS refuses it")
+			} else if afterFallthrough {
+				r.noteDifference(s, "hosts: minato accepts this line after fallthrough, but CoreDNS refuses it")
 			}
 		}
 	}
@@ -90,43 +90,43 @@ func (r *reader) hosts(l *line) error {
 // DefaultHostsFile is the file that CoreDNS reads if hosts names none.
 const DefaultHostsFile = "/etc/hosts"
 
-// missingHosts reports a file that minato cannot read. People name one that does not exist, so that zones can follow.
-func (r *reader) missingHosts(l *line, file string) {
+// warnMissingHostsFile reports a file that minato cannot read. People name one that does not exist, so that zones can follow.
+func (r *reader) warnMissingHostsFile(l *line, file string) {
 	p := model.DNSProblem{
 		Code: hostsFileMissing,
 		Text: "hosts: file " + file + " is in none of the ConfigMaps, so only the lines in the block count",
 	}
-	if r.host.CoreDNSHasFile(file) {
+	if r.env.CoreDNSHasFile(file) {
 		p.Code = ""
 		p.Advice = "CoreDNS's pod has names in this file; copy them into a key of ConfigMap coredns, " +
 			"and give hosts that file"
 	}
-	r.warnOf(l, p)
+	r.warnProblem(l, p)
 }
 
-// hostsOf finds the list of this server block for zones, or adds one.
-func (r *reader) hostsOf(zones []string) *Hosts {
-	all := configOf(r, "hosts", new(HostsLists))
-	i := slices.IndexFunc(*all, func(h Hosts) bool { return slices.Equal(h.Zones, zones) })
+// hostsListFor finds the list of this server block for zones, or adds one.
+func (r *reader) hostsListFor(zones []string) *Hosts {
+	lists := pluginConfig(r, "hosts", new(HostsLists))
+	i := slices.IndexFunc(*lists, func(h Hosts) bool { return slices.Equal(h.Zones, zones) })
 	if i < 0 {
-		i = len(*all)
-		*all = append(*all, Hosts{Zones: zones, TTL: 3600, Addrs: map[string][]netip.Addr{}})
+		i = len(*lists)
+		*lists = append(*lists, Hosts{Zones: zones, TTL: 3600, Addrs: map[string][]netip.Addr{}})
 	}
-	return &(*all)[i]
+	return &(*lists)[i]
 }
 
-// addHosts adds the names of one line. It reports whether the words are an address followed by names.
-func addHosts(h *Hosts, words []string) bool {
+// addHostsEntry adds the names of one line. It reports whether the words are an address followed by names.
+func addHostsEntry(h *Hosts, words []string) bool {
 	if len(words) < 2 {
 		return false
 	}
 
-	a, err := netip.ParseAddr(words[0])
+	addr, err := netip.ParseAddr(words[0])
 	if err != nil {
 		return false
 	}
 
-	a = a.WithZone("").Unmap()
+	addr = addr.WithZone("").Unmap()
 	valid := true
 	for _, name := range words[1:] {
 		if _, ok := dns.ParseName(name); !ok {
@@ -141,15 +141,15 @@ func addHosts(h *Hosts, words []string) bool {
 		if h.Addrs[name] == nil {
 			h.Order = append(h.Order, name)
 		}
-		if len(h.Addrs[name]) > maxCompared || !slices.Contains(h.Addrs[name], a) {
-			h.Addrs[name] = append(h.Addrs[name], a)
+		if len(h.Addrs[name]) > maxDedupAddrs || !slices.Contains(h.Addrs[name], addr) {
+			h.Addrs[name] = append(h.Addrs[name], addr)
 		}
 	}
 	return valid
 }
 
-// maxCompared is how many addresses of a name are searched for a duplicate, so that a long list takes little time.
-const maxCompared = 256
+// maxDedupAddrs is how many addresses of a name are searched for a duplicate, so that a long list takes little time.
+const maxDedupAddrs = 256
 
 // Hosts are names with addresses, as in /etc/hosts.
 type Hosts struct {
@@ -163,15 +163,15 @@ type Hosts struct {
 	OnlyAddrs   bool // questions for types other than A, AAAA and PTR fall through, also for names that are here
 }
 
-// hosts is a compiled Hosts. Its names are in wire format.
-type hosts struct {
-	zones     directive.Zones
-	addrs     map[string][]netip.Addr
-	wild      map[string][]netip.Addr // addresses of all names directly below a name
-	names     map[string][]string     // of an address, by its reverse name
-	ttl       uint32
-	through   directive.Zones
-	onlyAddrs bool
+// compiledHosts is a compiled Hosts. Its names are in wire format.
+type compiledHosts struct {
+	zones            directive.Zones
+	addrs            map[string][]netip.Addr
+	wildcards        map[string][]netip.Addr // addresses of all names directly below a name
+	namesByReverse   map[string][]string     // of an address, by its reverse name
+	ttl              uint32
+	fallthroughZones directive.Zones
+	onlyAddrs        bool
 }
 
 // HostsLists are those of a server block. The first one with a name answers.
@@ -179,7 +179,7 @@ type HostsLists []Hosts
 
 // Compile is for directive.Plugin.
 func (lists HostsLists) Compile() (directive.Handler, error) {
-	return compileRules(lists, Hosts.compile, fromHosts)
+	return compileRules(lists, Hosts.compile, answerFromHosts)
 }
 
 // HostsEntries is the metric coredns_hosts_entries.
@@ -190,18 +190,18 @@ func (lists HostsLists) HostsEntries() (n int) {
 	return n
 }
 
-func (h Hosts) compile() (out *hosts, err error) {
-	out = &hosts{
-		addrs:     map[string][]netip.Addr{},
-		wild:      map[string][]netip.Addr{},
-		names:     map[string][]string{},
-		ttl:       uint32(h.TTL),
-		onlyAddrs: h.OnlyAddrs,
+func (h Hosts) compile() (out *compiledHosts, err error) {
+	out = &compiledHosts{
+		addrs:          map[string][]netip.Addr{},
+		wildcards:      map[string][]netip.Addr{},
+		namesByReverse: map[string][]string{},
+		ttl:            uint32(h.TTL),
+		onlyAddrs:      h.OnlyAddrs,
 	}
 	if out.zones, err = directive.ParseZones(h.Zones); err != nil {
 		return nil, fmt.Errorf("hosts: %w", err)
 	}
-	if out.through, err = directive.ParseZones(h.Fallthrough); err != nil {
+	if out.fallthroughZones, err = directive.ParseZones(h.Fallthrough); err != nil {
 		return nil, fmt.Errorf("hosts: fallthrough: %w", err)
 	}
 
@@ -215,11 +215,11 @@ func (h Hosts) compile() (out *hosts, err error) {
 		if !ok {
 			return nil, fmt.Errorf("hosts: %q is not a domain name", name)
 		}
-		if !out.covers([]byte(wire)) {
+		if !out.coversName([]byte(wire)) {
 			continue // as with CoreDNS, also for the name of an address
 		}
 		if parent, ok := strings.CutPrefix(wire, "\x01*"); ok {
-			out.wild[parent] = addrs
+			out.wildcards[parent] = addrs
 			continue
 		}
 
@@ -227,32 +227,34 @@ func (h Hosts) compile() (out *hosts, err error) {
 		for _, a := range addrs {
 			if !h.NoReverse {
 				reverse := dns.ReverseName(a)
-				out.names[reverse] = append(out.names[reverse], mdns.Fqdn(strings.ToLower(name)))
+				out.namesByReverse[reverse] = append(out.namesByReverse[reverse], mdns.Fqdn(strings.ToLower(name)))
 			}
 		}
 	}
 	return out, nil
 }
 
-// covers reports whether the list is for names like this one.
-func (h *hosts) covers(name []byte) bool { return len(h.zones) == 0 || h.zones.Contains(name) }
+// coversName reports whether the list is for names like this one.
+func (h *compiledHosts) coversName(name []byte) bool {
+	return len(h.zones) == 0 || h.zones.Contains(name)
+}
 
-// fromHosts answers from the first list with the name. It returns nil if the name must be looked up elsewhere.
-func fromHosts(all []*hosts, q *directive.Query) directive.Action {
+// answerFromHosts answers from the first list with the name. It returns nil if the name must be looked up elsewhere.
+func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
 	reverse := q.Type == mdns.TypePTR
 	responsible, through := false, reverse
-	for _, h := range all {
-		if !h.covers(wire) && !reverse {
+	for _, h := range lists {
+		if !h.coversName(wire) && !reverse {
 			continue
 		}
-		own, wild, names := h.addrs[string(wire)], h.wild[string(parent(wire))], h.names[string(wire)]
-		passed := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.through.Contains(wire)
+		own, wild, names := h.addrs[string(wire)], h.wildcards[string(parentName(wire))], h.namesByReverse[string(wire)]
+		passed := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.fallthroughZones.Contains(wire)
 		if (reverse && names != nil) || (!reverse && !passed && (own != nil || wild != nil)) {
-			return h.reply(q, own, wild, names)
+			return h.buildReply(q, own, wild, names)
 		}
 		responsible = true
-		through = through || h.through.Contains(wire)
+		through = through || h.fallthroughZones.Contains(wire)
 	}
 
 	if !responsible || through {
@@ -261,16 +263,16 @@ func fromHosts(all []*hosts, q *directive.Query) directive.Action {
 	return &directive.Reply{Rcode: mdns.RcodeServerFailure}
 }
 
-// parent is a wire name without its first label; empty for the root.
-func parent(wire []byte) []byte { return wire[1+int(wire[0]):] }
+// parentName is a wire name without its first label; empty for the root.
+func parentName(wire []byte) []byte { return wire[1+int(wire[0]):] }
 
-// reply answers a question about a name with addresses of its own, those of a wildcard, and the names of an address. A
+// buildReply answers a question about a name with addresses of its own, those of a wildcard, and the names of an address. A
 // wildcard counts where the name itself has no address of that family.
-func (h *hosts) reply(q *directive.Query, own, wild []netip.Addr, names []string) *directive.Reply {
+func (h *compiledHosts) buildReply(q *directive.Query, exact, wildcard []netip.Addr, names []string) *directive.Reply {
 	out := &directive.Reply{}
-	out.AddAddrs(q, h.ttl, own)
+	out.AddAddrs(q, h.ttl, exact)
 	if len(out.Answer) == 0 {
-		out.AddAddrs(q, h.ttl, wild)
+		out.AddAddrs(q, h.ttl, wildcard)
 	}
 	if q.Type == mdns.TypePTR {
 		header := mdns.RR_Header{Name: q.Name.String(), Rrtype: q.Type, Class: mdns.ClassINET, Ttl: h.ttl}

@@ -10,32 +10,32 @@ import (
 
 // This file has the plugins that have no effect.
 
-func notSupported(l *line) string {
+func notSupportedText(l *line) string {
 	return fmt.Sprintf("directive %q is not supported, so it has no effect", l.words[0])
 }
 
-func (r *reader) unknown(l *line) error {
-	r.warn(l, "%s", notSupported(l))
+func (r *reader) warnUnsupported(l *line) error {
+	r.warn(l, "%s", notSupportedText(l))
 	return nil
 }
 
-// inherent is a plugin that needs no work: minato always does what it asks for, or only CoreDNS needs it.
-func inherent(name string, again repetition) plugin {
+// noopPlugin is a plugin that needs no work: minato always does what it asks for, or only CoreDNS needs it.
+func noopPlugin(name string, onRepeat repetition) plugin {
 	return plugin{
 		name:       name,
-		repetition: again,
-		read:       func(*reader, *line) error { return nil },
+		repetition: onRepeat,
+		parse:      func(*reader, *line) error { return nil },
 		doc:        "always on, or not needed",
 	}
 }
 
-// diagnostic is a plugin that changes no answer.
-func diagnostic(name string) plugin {
+// diagnosticPlugin is a plugin that changes no answer.
+func diagnosticPlugin(name string) plugin {
 	return plugin{
 		name: name,
 		doc:  "ignored, with an Event",
-		read: func(r *reader, l *line) error {
-			r.warnOf(l, model.DNSProblem{Code: diagnosticsIgnored, Text: notSupported(l)})
+		parse: func(r *reader, l *line) error {
+			r.warnProblem(l, model.DNSProblem{Code: diagnosticsIgnored, Text: notSupportedText(l)})
 			return nil
 		},
 	}
@@ -44,7 +44,7 @@ func diagnostic(name string) plugin {
 var bufsizePlugin = plugin{
 	name: "bufsize",
 	doc:  "only 1232",
-	read: func(r *reader, l *line) error {
+	parse: func(r *reader, l *line) error {
 		if args := strings.Join(l.words[1:], " "); args != "" && args != "1232" {
 			r.warn(l, "bufsize %s has no effect, because minato's limit is always 1232 bytes", args)
 		}
@@ -53,17 +53,17 @@ var bufsizePlugin = plugin{
 }
 
 var autopathPlugin = plugin{
-	name: "autopath",
-	read: (*reader).autopath,
-	doc:  "[ignored](#autopath-and-ndots)",
+	name:  "autopath",
+	parse: (*reader).parseAutopath,
+	doc:   "[ignored](#autopath-and-ndots)",
 }
 
-// autopath is harmless only with the pods' own search path. That of a file may have domains that clients do not try.
-func (r *reader) autopath(l *line) error {
+// parseAutopath is harmless only with the pods' own search path. That of a file may have domains that clients do not try.
+func (r *reader) parseAutopath(l *line) error {
 	if l.words[len(l.words)-1] != "@kubernetes" {
-		return r.unknown(l)
+		return r.warnUnsupported(l)
 	}
-	r.warnOf(l, model.DNSProblem{
+	r.warnProblem(l, model.DNSProblem{
 		Code:   autopathIgnored,
 		Text:   "autopath has no effect: clients try their search domains by themselves, with more queries",
 		Advice: `to save queries, give pods ndots: 2 with dnsConfig: {options: [{name: ndots, value: "2"}]}`,
@@ -71,22 +71,22 @@ func (r *reader) autopath(l *line) error {
 	return nil
 }
 
-// delegable is a plugin that serves zones which another server can keep. They start at this word of its line.
-func delegable(name string, firstZone int) plugin {
+// externalZonePlugin is a plugin that serves zones which another server can keep. They start at this word of its line.
+func externalZonePlugin(name string, firstZone int) plugin {
 	return plugin{
 		name: name,
 		doc:  "not supported; [keep the zone on a CoreDNS](../migrate/coredns.md#keep-a-zone-on-coredns)",
-		read: func(r *reader, l *line) error {
-			zones, _ := r.origins(l, l.words[min(firstZone, len(l.words)):]) // without zones, there is no advice
-			r.warnOf(l, model.DNSProblem{Text: notSupported(l), Advice: r.delegation(zones)})
+		parse: func(r *reader, l *line) error {
+			zones, _ := r.directiveZones(l, l.words[min(firstZone, len(l.words)):]) // without zones, there is no advice
+			r.warnProblem(l, model.DNSProblem{Text: notSupportedText(l), Advice: r.delegationAdvice(zones)})
 			return nil
 		},
 	}
 }
 
-// delegation says how to keep zones on a CoreDNS. It is empty if that would take the cluster's names along.
-func (r *reader) delegation(zones []string) string {
-	if len(zones) == 0 || slices.ContainsFunc(zones, func(zone string) bool { return within(r.host.Domain, zone) }) {
+// delegationAdvice says how to keep zones on a CoreDNS. It is empty if that would take the cluster's names along.
+func (r *reader) delegationAdvice(zones []string) string {
+	if len(zones) == 0 || slices.ContainsFunc(zones, func(zone string) bool { return isInZone(r.env.Domain, zone) }) {
 		return ""
 	}
 	return fmt.Sprintf("move it to a second CoreDNS with its own Service, and give a server block `%s` the line "+
@@ -95,23 +95,23 @@ func (r *reader) delegation(zones []string) string {
 }
 
 var viewPlugin = plugin{
-	name: "view",
-	read: (*reader).view,
-	doc:  "not supported; the whole server block is skipped",
+	name:  "view",
+	parse: (*reader).parseView,
+	doc:   "not supported; the whole server block is skipped",
 }
 
-// view is the only directive of its server block that is read.
-func (r *reader) view(l *line) error {
-	p := model.DNSProblem{
-		Advice: r.delegation(r.block),
+// parseView is the only directive of its server block that is read.
+func (r *reader) parseView(l *line) error {
+	problem := model.DNSProblem{
+		Advice: r.delegationAdvice(r.blockZones),
 		Text: "minato cannot evaluate a view, so the server block " +
-			strings.Join(r.block, " ") + " serves nobody",
+			strings.Join(r.blockZones, " ") + " serves nobody",
 	}
 	for _, option := range l.block {
 		if expr := strings.Join(option.words, " "); strings.Contains(expr, "_ip") || strings.Contains(expr, "metadata") {
-			p.Advice = "stay with CoreDNS if you need it: behind `forward`, a view would see minato as its only client"
+			problem.Advice = "stay with CoreDNS if you need it: behind `forward`, a view would see minato as its only client"
 		}
 	}
-	r.warnOf(l, p)
+	r.warnProblem(l, problem)
 	return nil
 }

@@ -9,62 +9,62 @@ import (
 	"minato/internal/text/caddytree"
 )
 
-// variable returns the first environment variable in a line or its block, "" if there is none.
-func (l *line) variable() string {
+// firstEnvVar returns the first environment variable in a line or its block, "" if there is none.
+func (l *line) firstEnvVar() string {
 	v := caddytree.FirstEnvVar(l.words...)
 	for i := 0; v == "" && i < len(l.block); i++ {
-		v = l.block[i].variable()
+		v = l.block[i].firstEnvVar()
 	}
 	return v
 }
 
-// closable are the options after which CoreDNS finds a } on the same line. Others take it for an argument.
-var closable = []string{"policy", "max_fails", "max_concurrent", "expire", "tls_servername", "rcode"}
+// sameLineBraceOptions are the options after which CoreDNS finds a } on the same line. Others take it for an argument.
+var sameLineBraceOptions = []string{"policy", "max_fails", "max_concurrent", "expire", "tls_servername", "rcode"}
 
-// withZones are the options that take several zones.
-var withZones = []string{"disable", "except", "fallthrough"}
+// zoneListOptions are the options that take several zones.
+var zoneListOptions = []string{"disable", "except", "fallthrough"}
 
-// usable returns the lines without those that have an environment variable: the variables of this process are not
+// lintLines returns the lines without those that have an environment variable: the variables of this process are not
 // CoreDNS's, and may be secrets. It warns about these lines, and about layouts that CoreDNS reads differently.
-func (r *reader) usable(lines []*line, parent string) (out []*line) {
+func (r *reader) lintLines(lines []*line, parent string) (usable []*line) {
 	for _, l := range lines {
 		name := strings.TrimSpace(parent + " " + l.words[0])
 		if v := caddytree.FirstEnvVar(l.words...); v != "" && !strings.HasPrefix(name, "acl") {
 			r.warn(l, "minato does not know CoreDNS's environment variable %s, so this %s has no effect", v, name)
 			continue
 		}
-		if l.closes && !slices.Contains(closable, l.words[0]) && parent != "rewrite" {
-			r.note(l, "%s: minato ends the block at this }, but CoreDNS takes it for an argument; "+
+		if l.closesBlock && !slices.Contains(sameLineBraceOptions, l.words[0]) && parent != "rewrite" {
+			r.noteDifference(l, "%s: minato ends the block at this }, but CoreDNS takes it for an argument; "+
 				"put it on a line of its own", name)
 		}
 
-		takesZones := slices.Contains(withZones, l.words[0]) || pluginNamed(name).takesZones
+		takesZones := slices.Contains(zoneListOptions, l.words[0]) || lookupPlugin(name).takesZones
 		if takesZones && strings.Contains(strings.Join(l.words, " ")+" ", ", ") {
-			r.note(l, "%s: minato ignores a comma after a zone, but CoreDNS takes it for a part of the name", name)
+			r.noteDifference(l, "%s: minato ignores a comma after a zone, but CoreDNS takes it for a part of the name", name)
 		}
 		if parent != "" && len(l.block) > 0 {
 			r.warn(l, "%s takes no block, so the lines in it have no effect", name)
 		}
 
 		kept := *l
-		kept.block = r.usable(l.block, name)
-		out = append(out, &kept)
+		kept.block = r.lintLines(l.block, name)
+		usable = append(usable, &kept)
 	}
-	return out
+	return usable
 }
 
-// imports warns about imports without a file, and about files of coredns-custom without an import.
-func (r *reader) imports(tree *caddytree.Tree) {
+// lintImports warns about imports without a file, and about files of coredns-custom without an import.
+func (r *reader) lintImports(tree *caddytree.Tree) {
 	imported := map[string]bool{}
-	for _, i := range tree.Imports {
-		l := &line{file: i.File, number: i.LineNumber}
-		base := path.Base(i.Pattern)
+	for _, imp := range tree.Imports {
+		l := &line{file: imp.File, number: imp.LineNumber}
+		base := path.Base(imp.Pattern)
 		if v := caddytree.FirstEnvVar(base); v != "" {
 			r.warn(l, "minato does not know CoreDNS's environment variable %s, so this import has no effect", v)
-		} else if len(i.Files) == 0 && base != "*.server" && base != "*.override" { // these two are often unused
-			r.warn(l, "import %s has no effect, because it is neither a snippet nor a file in the ConfigMaps", i.Pattern)
+		} else if len(imp.Files) == 0 && base != "*.server" && base != "*.override" { // these two are often unused
+			r.warn(l, "import %s has no effect, because it is neither a snippet nor a file in the ConfigMaps", imp.Pattern)
 		}
-		for _, name := range i.Files {
+		for _, name := range imp.Files {
 			imported[name] = true
 		}
 	}
@@ -74,7 +74,7 @@ func (r *reader) imports(tree *caddytree.Tree) {
 		ext := path.Ext(name)
 		switch {
 		case slices.Contains(tree.ImplicitImports, name):
-			r.note(l, "the Corefile has no import for this file: minato uses it, but CoreDNS does not")
+			r.noteDifference(l, "the Corefile has no import for this file: minato uses it, but CoreDNS does not")
 		case !imported[name] && (ext == ".server" || ext == ".override"):
 			r.warn(l, "this file has no effect, because the Corefile has no import for it")
 		}

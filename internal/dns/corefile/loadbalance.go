@@ -3,16 +3,16 @@ package corefile
 import "strings"
 
 var loadbalancePlugin = plugin{
-	name: "loadbalance",
-	read: (*reader).loadbalance,
-	doc:  "without options",
+	name:  "loadbalance",
+	parse: (*reader).parseLoadbalance,
+	doc:   "without options",
 }
 
-// loadbalance shuffles the addresses in answers. Those of the cluster's names always rotate.
-func (r *reader) loadbalance(l *line) error {
+// parseLoadbalance shuffles the addresses in answers. Those of the cluster's names always rotate.
+func (r *reader) parseLoadbalance(l *line) error {
 	if args := strings.Join(l.words[1:], " "); (args != "" && args != "round_robin") || len(l.block) > 0 {
 		r.warn(l, "the options of loadbalance are not supported, so they have no effect")
 	}
-	r.current().Shuffle = true
+	r.currentBlock().Shuffle = true
 	return nil
 }

@@ -14,20 +14,20 @@ import (
 
 var errorsPlugin = plugin{
 	name:       "errors",
-	read:       (*reader).errors,
-	repetition: joined,
+	parse:      (*reader).parseErrors,
+	repetition: repeatMerged,
 	doc:        "logs queries that no upstream answered",
 }
 
-func (r *reader) errors(*line) error {
-	r.c.Server.LogErrors = true
+func (r *reader) parseErrors(*line) error {
+	r.config.Server.LogErrors = true
 	return nil
 }
 
 var logPlugin = plugin{
-	name: "log",
-	read: (*reader).log,
-	doc:  "names and `class`, but no custom format",
+	name:  "log",
+	parse: (*reader).parseLog,
+	doc:   "names and `class`, but no custom format",
 }
 
 // logRules are those of a server block. The first one whose zones have a name decides.
@@ -38,11 +38,11 @@ type logRule struct {
 	Classes []string // empty: all
 }
 
-// log reads "log [NAMES...] [FORMAT]". As with CoreDNS, a single argument is a name.
-func (r *reader) log(l *line) error {
+// parseLog reads "log [NAMES...] [FORMAT]". As with CoreDNS, a single argument is a name.
+func (r *reader) parseLog(l *line) error {
 	names := l.words[1:]
 	if last := len(names) - 1; last >= 0 && strings.Contains(names[last], "{") {
-		r.warnOf(l, model.DNSProblem{Code: logFormatIgnored, Text: "the format of log has no effect: minato has its own"})
+		r.warnProblem(l, model.DNSProblem{Code: logFormatIgnored, Text: "the format of log has no effect: minato has its own"})
 		names = names[:max(last, 1)]
 	} else if last < 0 {
 		names = []string{"."}
@@ -54,14 +54,14 @@ func (r *reader) log(l *line) error {
 		rule.Zones = append(rule.Zones, zones...)
 	}
 
-	for _, s := range l.block {
-		if s.words[0] != "class" {
-			r.warn(s, "option %q of log is not supported, so it has no effect", s.words[0])
+	for _, option := range l.block {
+		if option.words[0] != "class" {
+			r.warn(option, "option %q of log is not supported, so it has no effect", option.words[0])
 			continue
 		}
-		for _, class := range s.words[1:] {
+		for _, class := range option.words[1:] {
 			if !slices.Contains([]string{"success", "denial", "error", "all"}, class) {
-				r.warn(s, "log: class %q is not success, denial, error or all, so it has no effect", class)
+				r.warn(option, "log: class %q is not success, denial, error or all, so it has no effect", class)
 			}
 			rule.Classes = append(rule.Classes, class)
 		}
@@ -71,32 +71,32 @@ func (r *reader) log(l *line) error {
 		rule.Classes = nil
 	}
 
-	all := configOf(r, "log", new(logRules))
-	*all = append(*all, rule)
+	rules := pluginConfig(r, "log", new(logRules))
+	*rules = append(*rules, rule)
 	return nil
 }
 
 // Compile is for directive.Plugin.
-func (all logRules) Compile() (directive.Handler, error) {
-	observer := directive.Observer(all.write)
+func (rs logRules) Compile() (directive.Handler, error) {
+	observer := directive.Observer(rs.logQuery)
 	return func(*directive.Query) directive.Action { return observer }, nil
 }
 
-func (all logRules) write(log *slog.Logger, q *directive.Query, reply []byte) {
-	class, rcode := classify(reply)
-	wanted := func(rule logRule) bool { return len(rule.Classes) == 0 || slices.Contains(rule.Classes, class) }
-	if !slices.ContainsFunc(all, wanted) { // spares most queries the comparison of names
+func (rs logRules) logQuery(log *slog.Logger, q *directive.Query, reply []byte) {
+	class, rcode := classifyReply(reply)
+	matchesClass := func(rule logRule) bool { return len(rule.Classes) == 0 || slices.Contains(rule.Classes, class) }
+	if !slices.ContainsFunc(rs, matchesClass) { // spares most queries the comparison of names
 		return
 	}
-	i := slices.IndexFunc(all, func(rule logRule) bool { return rule.Zones.Contains(q.Name.Wire()) })
-	if i >= 0 && wanted(all[i]) {
+	i := slices.IndexFunc(rs, func(rule logRule) bool { return rule.Zones.Contains(q.Name.Wire()) })
+	if i >= 0 && matchesClass(rs[i]) {
 		log.Info("dns: question", "name", q.Name.String(), "type", mdns.Type(q.Type).String(), "client", q.Client,
 			"rcode", mdns.RcodeToString[rcode])
 	}
 }
 
-// classify reads the header of a reply. A dropped query has the response code -1.
-func classify(reply []byte) (class string, rcode int) {
+// classifyReply reads the header of a reply. A dropped query has the response code -1.
+func classifyReply(reply []byte) (class string, rcode int) {
 	if len(reply) == 0 {
 		return "error", -1
 	}

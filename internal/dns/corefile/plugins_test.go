@@ -31,8 +31,8 @@ func TestTheReferenceListsPluginsAndCodes(t *testing.T) {
 			directives += fmt.Sprintf("| `%s` | %s |\n", strings.Join(names[p.doc], "`, `"), p.doc)
 		}
 	}
-	for _, code := range slices.Sorted(maps.Keys(harmless)) {
-		codes += fmt.Sprintf("| `%s` | %s |\n", code, harmless[code])
+	for _, code := range slices.Sorted(maps.Keys(harmlessWarnings)) {
+		codes += fmt.Sprintf("| `%s` | %s |\n", code, harmlessWarnings[code])
 	}
 	want := string(page)
 	for head, rows := range map[string]string{"| Supported |\n": directives, "| Harmless difference |\n": codes} {

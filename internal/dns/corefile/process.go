@@ -17,8 +17,8 @@ type ProcessSettings struct {
 const MaxLameduck = 30 * time.Second
 
 var (
-	healthPlugin = plugin{name: "health", read: servedAt(":8080"), doc: probesDoc}
-	readyPlugin  = plugin{name: "ready", read: servedAt(":8181"), repetition: joined, doc: probesDoc}
+	healthPlugin = plugin{name: "health", parse: httpDirectiveParser(":8080"), doc: probesDoc}
+	readyPlugin  = plugin{name: "ready", parse: httpDirectiveParser(":8181"), repetition: repeatMerged, doc: probesDoc}
 )
 
 const probesDoc = "served by DNS pods, with `lameduck` up to 30 seconds. Agents ignore both, and `minato up` ignores " +
@@ -26,46 +26,46 @@ const probesDoc = "served by DNS pods, with `lameduck` up to 30 seconds. Agents 
 
 var prometheusPlugin = plugin{
 	name:       "prometheus",
-	read:       servedAt("localhost:9153"),
-	repetition: joined,
+	parse:      httpDirectiveParser("localhost:9153"),
+	repetition: repeatMerged,
 	doc:        "always on, at port 9153 (agents: 10249). DNS pods also use the directive's address",
 }
 
-// servedAt reads a directive with an HTTP address. fallback is CoreDNS's default.
-func servedAt(fallback string) func(*reader, *line) error {
+// httpDirectiveParser reads a directive with an HTTP address. fallback is CoreDNS's default.
+func httpDirectiveParser(defaultAddr string) func(*reader, *line) error {
 	return func(r *reader, l *line) error {
-		if r.host.InPod {
-			r.httpAddress(l, fallback)
+		if r.env.InPod {
+			r.parseHTTPDirective(l, defaultAddr)
 		}
 		return nil
 	}
 }
 
-func (r *reader) httpAddress(l *line, fallback string) {
+func (r *reader) parseHTTPDirective(l *line, defaultAddr string) {
 	name := l.words[0]
-	p := &r.c.Process
-	address := fallback
+	process := &r.config.Process
+	address := defaultAddr
 	if len(l.words) > 1 {
 		address = l.words[1]
 	}
 
 	_, port, err := net.SplitHostPort(address)
 	if _, notNumber := strconv.ParseUint(port, 10, 16); err != nil || notNumber != nil || len(l.words) > 2 {
-		r.warn(l, "%s needs one address such as %s, so it has no effect", name, fallback)
-	} else if !slices.Contains(p.HTTPAddrs, address) {
-		p.HTTPAddrs = append(p.HTTPAddrs, address)
+		r.warn(l, "%s needs one address such as %s, so it has no effect", name, defaultAddr)
+	} else if !slices.Contains(process.HTTPAddrs, address) {
+		process.HTTPAddrs = append(process.HTTPAddrs, address)
 	}
 
 	for _, option := range l.block {
 		if name == "health" && option.words[0] == "lameduck" {
-			r.lameduck(option)
+			r.parseLameduck(option)
 		} else {
 			r.warn(option, "option %q of %s is not supported, so it has no effect", option.words[0], name)
 		}
 	}
 }
 
-func (r *reader) lameduck(l *line) {
+func (r *reader) parseLameduck(l *line) {
 	d, err := time.ParseDuration(l.words[len(l.words)-1])
 	switch {
 	case err != nil || len(l.words) != 2:
@@ -74,5 +74,5 @@ func (r *reader) lameduck(l *line) {
 	case d > MaxLameduck:
 		r.warn(l, "lameduck is cut to %s, the longest time for which a pod drains", MaxLameduck)
 	}
-	r.c.Process.Lameduck = max(r.c.Process.Lameduck, min(d, MaxLameduck))
+	r.config.Process.Lameduck = max(r.config.Process.Lameduck, min(d, MaxLameduck))
 }

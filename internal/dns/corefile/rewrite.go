@@ -9,9 +9,9 @@ import (
 )
 
 var rewritePlugin = plugin{
-	name: "rewrite",
-	read: (*reader).rewrite,
-	doc:  "`name`, `type`, `ttl` and `rcode` rules, but not `edns0`, `class` or `cname`",
+	name:  "rewrite",
+	parse: (*reader).parseRewrite,
+	doc:   "`name`, `type`, `ttl` and `rcode` rules, but not `edns0`, `class` or `cname`",
 }
 
 var matchKinds = map[string]MatchKind{
@@ -22,27 +22,27 @@ var matchKinds = map[string]MatchKind{
 	"regex":     MatchRegex,
 }
 
-// rewrite reads a rule. As with CoreDNS, its words may also be in a block, on any number of lines.
-func (r *reader) rewrite(l *line) error {
-	w := slices.Clone(l.words[1:])
+// parseRewrite reads a rule. As with CoreDNS, its words may also be in a block, on any number of lines.
+func (r *reader) parseRewrite(l *line) error {
+	words := slices.Clone(l.words[1:])
 	for _, s := range l.block {
-		w = append(w, s.words...)
+		words = append(words, s.words...)
 	}
 
 	var rule Rewrite
-	if len(w) > 0 && (strings.EqualFold(w[0], "stop") || strings.EqualFold(w[0], "continue")) {
-		rule.Continue = strings.EqualFold(w[0], "continue")
-		w = w[1:]
+	if len(words) > 0 && (strings.EqualFold(words[0], "stop") || strings.EqualFold(words[0], "continue")) {
+		rule.Continue = strings.EqualFold(words[0], "continue")
+		words = words[1:]
 	}
 
 	var answers []string
-	if i := slices.Index(w, "answer"); i >= 0 {
-		w, answers = w[:i], w[i:]
+	if i := slices.Index(words, "answer"); i >= 0 {
+		words, answers = words[:i], words[i:]
 	}
-	if ok, err := r.rule(l, w, &rule); err != nil || !ok {
+	if ok, err := r.parseRewriteRule(l, words, &rule); err != nil || !ok {
 		return err
 	}
-	if err := readAnswers(l, answers, &rule); err != nil {
+	if err := parseAnswerRewrites(l, answers, &rule); err != nil {
 		return err
 	}
 
@@ -56,41 +56,41 @@ func (r *reader) rewrite(l *line) error {
 
 	if rule.Field == RewriteName && rule.Match.Kind != MatchExact && !rule.AnswerAuto &&
 		!slices.ContainsFunc(rule.Answers, func(a AnswerRewrite) bool { return !a.Value }) {
-		r.note(l, "rewrite: minato gives the records the name that was asked for, but CoreDNS needs `answer auto` for that")
+		r.noteDifference(l, "rewrite: minato gives the records the name that was asked for, but CoreDNS needs `answer auto` for that")
 	}
 
-	all := configOf(r, "rewrite", new(Rewrites))
-	*all = append(*all, rule)
+	rules := pluginConfig(r, "rewrite", new(Rewrites))
+	*rules = append(*rules, rule)
 	if rule.Field == RewriteName {
-		r.current().RewritesNames = true
+		r.currentBlock().RewritesNames = true
 	}
-	return l.check(Rewrites{rule})
+	return l.checkCompiles(Rewrites{rule})
 }
 
-// rule reads what is replaced, and by what; ok is false for a rule that is not supported, about which it warns.
-func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
-	takes := map[string]int{"name": 2, "type": 2, "ttl": 2, "rcode": 3} // arguments after the kind of match
+// parseRewriteRule reads what is replaced, and by what; ok is false for a rule that is not supported, about which it warns.
+func (r *reader) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bool, err error) {
+	argCounts := map[string]int{"name": 2, "type": 2, "ttl": 2, "rcode": 3} // arguments after the kind of match
 	fields := map[string]RewriteField{
 		"name":  RewriteName,
 		"type":  RewriteType,
 		"ttl":   RewriteTTL,
 		"rcode": RewriteRcode,
 	}
-	if len(w) > 0 {
-		w[0] = strings.ToLower(w[0])
+	if len(words) > 0 {
+		words[0] = strings.ToLower(words[0])
 	}
-	if len(w) == 0 || takes[w[0]] == 0 {
-		r.warn(l, "rewrite %s is not supported, so it has no effect", strings.Join(w[:min(1, len(w))], " "))
+	if len(words) == 0 || argCounts[words[0]] == 0 {
+		r.warn(l, "rewrite %s is not supported, so it has no effect", strings.Join(words[:min(1, len(words))], " "))
 		return false, nil
 	}
 
-	rule.Field = fields[w[0]]
-	args := w[1:]
-	if rule.Field != RewriteType && len(args) > takes[w[0]] {
-		if rule.Match.Kind, ok = matchKinds[strings.ToLower(args[0])]; !ok && len(args) > takes[w[0]]+1 {
-			return false, l.errorf("rewrite %s has too many arguments; each rule needs a rewrite of its own", w[0])
+	rule.Field = fields[words[0]]
+	args := words[1:]
+	if rule.Field != RewriteType && len(args) > argCounts[words[0]] {
+		if rule.Match.Kind, ok = matchKinds[strings.ToLower(args[0])]; !ok && len(args) > argCounts[words[0]]+1 {
+			return false, l.errorf("rewrite %s has too many arguments; each rule needs a rewrite of its own", words[0])
 		} else if !ok {
-			r.warn(l, "rewrite %s %s is not supported, so it has no effect", w[0], args[0])
+			r.warn(l, "rewrite %s %s is not supported, so it has no effect", words[0], args[0])
 			return false, nil
 		}
 		args = args[1:]
@@ -100,9 +100,9 @@ func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 		r.warn(l, "rewrite with metadata is not supported, so it has no effect")
 		return false, nil
 	}
-	if len(args) != takes[w[0]] {
+	if len(args) != argCounts[words[0]] {
 		return false, l.errorf("rewrite %s needs %d arguments; before them may be exact, prefix, suffix, substring or regex",
-			w[0], takes[w[0]])
+			words[0], argCounts[words[0]])
 	}
 
 	switch rule.Field {
@@ -110,7 +110,7 @@ func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 		rule.From, rule.To = args[0], args[1]
 	case RewriteTTL:
 		rule.Match.Text = args[0]
-		if rule.TTLRange, ok = lifetimes(args[1]); !ok {
+		if rule.TTLRange, ok = parseTTLRange(args[1]); !ok {
 			return false, l.errorf("rewrite ttl needs a number of seconds, or a range such as 5-30, not %q", args[1])
 		}
 	case RewriteRcode:
@@ -123,21 +123,21 @@ func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 	return true, nil
 }
 
-// lifetimes reads "30", "5-30", "5-" or "-30".
-func lifetimes(s string) (ttl [2]int, ok bool) {
-	const most = 1<<31 - 1 // RFC 2181, 8
-	from, to, span := strings.Cut(s, "-")
-	if !span {
+// parseTTLRange reads "30", "5-30", "5-" or "-30".
+func parseTTLRange(s string) (ttl [2]int, ok bool) {
+	const maxSeconds = 1<<31 - 1 // RFC 2181, 8
+	from, to, isRange := strings.Cut(s, "-")
+	if !isRange {
 		to = from
 	}
 
-	ttl[1] = most
+	ttl[1] = maxSeconds
 	for i, text := range []string{from, to} {
-		if text == "" && span && s != "-" {
+		if text == "" && isRange && s != "-" {
 			continue
 		}
 		n, err := strconv.Atoi(text)
-		if err != nil || n < 0 || n > most {
+		if err != nil || n < 0 || n > maxSeconds {
 			return ttl, false
 		}
 		ttl[i] = n
@@ -145,8 +145,8 @@ func lifetimes(s string) (ttl [2]int, ok bool) {
 	return ttl, ttl[0] <= ttl[1]
 }
 
-// readAnswers reads how names in answers are changed. Only the first change needs the word "answer" before it.
-func readAnswers(l *line, w []string, rule *Rewrite) error {
+// parseAnswerRewrites reads how names in answers are changed. Only the first change needs the word "answer" before it.
+func parseAnswerRewrites(l *line, words []string, rule *Rewrite) error {
 	add := func(value bool, from, to string) {
 		rule.Answers = append(rule.Answers, AnswerRewrite{
 			Value: value,
@@ -155,25 +155,25 @@ func readAnswers(l *line, w []string, rule *Rewrite) error {
 		})
 	}
 
-	for len(w) > 0 {
-		short := w[0] == "answer" && (len(w) == 3 || (len(w) > 3 && w[3] == "answer"))
-		if w[0] == "answer" {
-			w = w[1:]
+	for len(words) > 0 {
+		isShortForm := words[0] == "answer" && (len(words) == 3 || (len(words) > 3 && words[3] == "answer"))
+		if words[0] == "answer" {
+			words = words[1:]
 		}
 
 		switch {
-		case len(w) > 0 && w[0] == "auto" && rule.Field == RewriteName:
+		case len(words) > 0 && words[0] == "auto" && rule.Field == RewriteName:
 			rule.AnswerAuto = true
-			w = w[1:]
-		case short: // for `answer name`
-			add(false, w[0], w[1])
-			w = w[2:]
-		case len(w) >= 3 && (w[0] == "name" || w[0] == "value"):
-			add(w[0] == "value", w[1], w[2])
-			w = w[3:]
+			words = words[1:]
+		case isShortForm: // for `answer name`
+			add(false, words[0], words[1])
+			words = words[2:]
+		case len(words) >= 3 && (words[0] == "name" || words[0] == "value"):
+			add(words[0] == "value", words[1], words[2])
+			words = words[3:]
 		default:
 			return l.errorf("rewrite: \"answer %s\" must be `answer auto`, with a name, or `answer name` or "+
-				"`answer value` with an expression and its replacement", strings.Join(w, " "))
+				"`answer value` with an expression and its replacement", strings.Join(words, " "))
 		}
 	}
 	return nil

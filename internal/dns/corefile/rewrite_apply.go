@@ -105,16 +105,16 @@ func (m *matcher) replace(name, to string) (out string, ok bool) {
 	return to, groups != nil
 }
 
-// rewrite is a compiled Rewrite. It compares names as text, because rewriting need not be fast.
-type rewrite struct {
+// compiledRewrite is a compiled Rewrite. It compares names as text, because rewriting need not be fast.
+type compiledRewrite struct {
 	Rewrite
-	match    matcher
-	to       string
-	from, by int // types, or response codes
-	answers  []answerRewrite
+	match            matcher
+	to               string
+	fromCode, toCode int // types, or response codes
+	answers          []compiledAnswerRewrite
 }
 
-type answerRewrite struct {
+type compiledAnswerRewrite struct {
 	matcher
 	to    string
 	value bool
@@ -128,8 +128,8 @@ func (rules Rewrites) Compile() (directive.Handler, error) {
 	return compileRules(rules, Rewrite.compile, applyRewrites)
 }
 
-func (r Rewrite) compile() (out *rewrite, err error) {
-	out = &rewrite{Rewrite: r, to: strings.ToLower(r.To)}
+func (r Rewrite) compile() (out *compiledRewrite, err error) {
+	out = &compiledRewrite{Rewrite: r, to: strings.ToLower(r.To)}
 	if out.match, err = r.Match.compile(); err != nil {
 		return nil, err
 	}
@@ -145,11 +145,11 @@ func (r Rewrite) compile() (out *rewrite, err error) {
 		if !ok || !okTo {
 			return nil, fmt.Errorf("rewrite type %s %s: there is no such record type", r.From, r.To)
 		}
-		out.from, out.by = int(from), int(to)
+		out.fromCode, out.toCode = int(from), int(to)
 	case RewriteRcode:
 		var errTo error
-		out.from, err = responseCode(r.From)
-		out.by, errTo = responseCode(r.To)
+		out.fromCode, err = parseRcode(r.From)
+		out.toCode, errTo = parseRcode(r.To)
 		if err := cmp.Or(err, errTo); err != nil {
 			return nil, fmt.Errorf("rewrite rcode: %w", err)
 		}
@@ -160,7 +160,7 @@ func (r Rewrite) compile() (out *rewrite, err error) {
 		if err != nil {
 			return nil, err
 		}
-		out.answers = append(out.answers, answerRewrite{m, strings.ToLower(a.To), a.Value})
+		out.answers = append(out.answers, compiledAnswerRewrite{m, strings.ToLower(a.To), a.Value})
 	}
 	return out, nil
 }
@@ -169,20 +169,20 @@ type appliedRewrites []appliedRewrite
 
 // appliedRewrite is a rewrite that matched a question, with the names before and after it.
 type appliedRewrite struct {
-	*rewrite
+	*compiledRewrite
 	before, after string
 }
 
 // applyRewrites returns nil if no rule matches.
-func applyRewrites(all []*rewrite, q *directive.Query) directive.Action {
-	out := directive.QueryRewrite{Name: q.Name.String(), Type: q.Type}
+func applyRewrites(rules []*compiledRewrite, q *directive.Query) directive.Action {
+	query := directive.QueryRewrite{Name: q.Name.String(), Type: q.Type}
 	var applied appliedRewrites
-	for _, r := range all {
-		before := out.Name
-		if !r.apply(&out) {
+	for _, r := range rules {
+		before := query.Name
+		if !r.apply(&query) {
 			continue
 		}
-		applied = append(applied, appliedRewrite{r, before, out.Name})
+		applied = append(applied, appliedRewrite{r, before, query.Name})
 		if !r.Continue {
 			break
 		}
@@ -191,14 +191,14 @@ func applyRewrites(all []*rewrite, q *directive.Query) directive.Action {
 	if len(applied) == 0 {
 		return nil
 	}
-	return &directive.QueryRewrite{Name: out.Name, Type: out.Type, RestoreReply: applied.restore}
+	return &directive.QueryRewrite{Name: query.Name, Type: query.Type, RestoreReply: applied.restoreReply}
 }
 
-func (r *rewrite) apply(q *directive.QueryRewrite) bool {
+func (r *compiledRewrite) apply(q *directive.QueryRewrite) bool {
 	if r.Field == RewriteType {
-		matches := int(q.Type) == r.from
+		matches := int(q.Type) == r.fromCode
 		if matches {
-			q.Type = uint16(r.by)
+			q.Type = uint16(r.toCode)
 		}
 		return matches
 	}
@@ -209,16 +209,16 @@ func (r *rewrite) apply(q *directive.QueryRewrite) bool {
 	return ok
 }
 
-// restore turns the reply to the rewritten question into one to the client's question. It applies the rules to the
+// restoreReply turns the reply to the rewritten question into one to the client's question. It applies the rules to the
 // records, the last rule first. Records that still have the rewritten name get the client's name. CoreDNS does not do
 // that, although resolvers ignore such records.
-func (rules appliedRewrites) restore(m *mdns.Msg, client mdns.Question) {
+func (rules appliedRewrites) restoreReply(m *mdns.Msg, client mdns.Question) {
 	rewritten := m.Question[0].Name
 	m.Question[0] = client
 	for _, section := range [][]mdns.RR{m.Answer, m.Ns, m.Extra} {
 		for _, rr := range section {
 			for _, rule := range slices.Backward(rules) {
-				rule.change(rr)
+				rule.rewriteRecord(rr)
 			}
 			if h := rr.Header(); strings.EqualFold(h.Name, rewritten) || strings.EqualFold(h.Name, client.Name) {
 				h.Name = client.Name
@@ -227,14 +227,14 @@ func (rules appliedRewrites) restore(m *mdns.Msg, client mdns.Question) {
 	}
 
 	for _, rule := range slices.Backward(rules) {
-		if rule.Field == RewriteRcode && m.Rcode == rule.from {
-			m.Rcode = rule.by
+		if rule.Field == RewriteRcode && m.Rcode == rule.fromCode {
+			m.Rcode = rule.toCode
 		}
 	}
 }
 
-// change applies the rule to one record of a reply.
-func (r *appliedRewrite) change(rr mdns.RR) {
+// rewriteRecord applies the rule to one record of a reply.
+func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 	h := rr.Header()
 	if h.Rrtype == mdns.TypeOPT {
 		return
@@ -243,7 +243,7 @@ func (r *appliedRewrite) change(rr mdns.RR) {
 		h.Ttl = min(max(h.Ttl, uint32(r.TTLRange[0])), uint32(r.TTLRange[1]))
 	}
 
-	value := target(rr)
+	value := recordTarget(rr)
 	for _, a := range slices.Backward(r.answers) {
 		name := &h.Name
 		if a.value {
@@ -258,28 +258,28 @@ func (r *appliedRewrite) change(rr mdns.RR) {
 	}
 
 	if r.Field == RewriteName && (r.AnswerAuto || r.match.kind == MatchExact) {
-		r.restore(&h.Name)
+		r.restoreName(&h.Name)
 		if value != nil {
-			r.restore(value)
+			r.restoreName(value)
 		}
 	}
 }
 
-// restore changes a name in a reply back, if it is the rewritten name or below it, or for MatchSuffix if it has the new
+// restoreName changes a name in a reply back, if it is the rewritten name or below it, or for MatchSuffix if it has the new
 // suffix.
-func (r *appliedRewrite) restore(name *string) {
+func (r *appliedRewrite) restoreName(name *string) {
 	before, after := r.before, r.after
 	if r.match.kind == MatchSuffix {
 		before, after = r.match.text, r.to
 	}
-	front, ok := strings.CutSuffix(strings.ToLower(*name), after)
-	if ok && (r.match.kind == MatchSuffix || front == "" || strings.HasSuffix(front, ".")) {
-		*name = front + before
+	prefix, ok := strings.CutSuffix(strings.ToLower(*name), after)
+	if ok && (r.match.kind == MatchSuffix || prefix == "" || strings.HasSuffix(prefix, ".")) {
+		*name = prefix + before
 	}
 }
 
-// target is the name that a record leads to, nil when it leads to none.
-func target(rr mdns.RR) *string {
+// recordTarget is the name that a record leads to, nil when it leads to none.
+func recordTarget(rr mdns.RR) *string {
 	switch rr := rr.(type) {
 	case *mdns.CNAME:
 		return &rr.Target

@@ -15,68 +15,68 @@ import (
 
 var templatePlugin = plugin{
 	name:       "template",
-	read:       (*reader).template,
+	parse:      (*reader).parseTemplate,
 	takesZones: true,
 	doc: "all options except `ederror`, `expr` and `var`. Templates can use only `.Name`, `.Zone`, `.Class`, " +
 		"`.Type`, `.Match`, `.Group` and `.Remote`",
 }
 
-// unknownField finds the fields of CoreDNS's templates that minato does not have.
-var unknownField = regexp.MustCompile(`\{\{(?:[^}]*[\s(|])?\.(Regex|Message|Question|Meta)\b`)
+// unsupportedFieldPattern finds the fields of CoreDNS's templates that minato does not have.
+var unsupportedFieldPattern = regexp.MustCompile(`\{\{(?:[^}]*[\s(|])?\.(Regex|Message|Question|Meta)\b`)
 
-// template reads how answers are made from questions.
-func (r *reader) template(l *line) error {
-	w := l.words[1:]
-	if len(w) < 2 {
+// parseTemplate reads how answers are made from questions.
+func (r *reader) parseTemplate(l *line) error {
+	words := l.words[1:]
+	if len(words) < 2 {
 		return l.errorf("template needs a class and a type, which zones may follow")
 	}
-	if !strings.EqualFold(w[0], "IN") && !strings.EqualFold(w[0], "ANY") {
-		r.warn(l, "template %s has no effect, because there are names of class IN only", w[0])
+	if !strings.EqualFold(words[0], "IN") && !strings.EqualFold(words[0], "ANY") {
+		r.warn(l, "template %s has no effect, because there are names of class IN only", words[0])
 		return nil
 	}
 
-	zones, err := r.origins(l, w[2:])
+	zones, err := r.directiveZones(l, words[2:])
 	if err != nil {
 		return err
 	}
 
-	t := Template{Type: w[1], Zones: zones}
-	for _, s := range l.block {
-		args := s.words[1:]
-		if len(args) == 0 && s.words[0] != "fallthrough" && s.words[0] != "upstream" {
-			return s.errorf("template: %s needs an argument", s.words[0])
+	tmpl := Template{Type: words[1], Zones: zones}
+	for _, option := range l.block {
+		args := option.words[1:]
+		if len(args) == 0 && option.words[0] != "fallthrough" && option.words[0] != "upstream" {
+			return option.errorf("template: %s needs an argument", option.words[0])
 		}
-		if field := unknownField.FindStringSubmatch(strings.Join(args, " ")); field != nil {
-			r.warn(s, "template: the field .%s is not supported, so questions that match get SERVFAIL", field[1])
+		if field := unsupportedFieldPattern.FindStringSubmatch(strings.Join(args, " ")); field != nil {
+			r.warn(option, "template: the field .%s is not supported, so questions that match get SERVFAIL", field[1])
 		}
 
-		switch s.words[0] {
+		switch option.words[0] {
 		case "upstream": // CoreDNS ignores it too
 		case "expr", "var":
-			r.warn(s, "minato cannot evaluate the %s of a template, so this template answers nobody", s.words[0])
+			r.warn(option, "minato cannot evaluate the %s of a template, so this template answers nobody", option.words[0])
 			return nil
 		case "match":
-			t.Match = append(t.Match, args...)
+			tmpl.Match = append(tmpl.Match, args...)
 		case "answer":
-			t.Answers = append(t.Answers, args...)
+			tmpl.Answers = append(tmpl.Answers, args...)
 		case "authority":
-			t.Authority = append(t.Authority, args...)
+			tmpl.Authority = append(tmpl.Authority, args...)
 		case "additional":
-			t.Additional = append(t.Additional, args...)
+			tmpl.Additional = append(tmpl.Additional, args...)
 		case "rcode":
-			t.Rcode = args[0]
+			tmpl.Rcode = args[0]
 		case "fallthrough":
-			if t.Fallthrough, err = s.fallthroughZones(); err != nil {
+			if tmpl.Fallthrough, err = option.fallthroughZones(); err != nil {
 				return err
 			}
 		default:
-			r.warn(s, "option %q of template is not supported, so it has no effect", s.words[0])
+			r.warn(option, "option %q of template is not supported, so it has no effect", option.words[0])
 		}
 	}
 
-	all := configOf(r, "template", new(Templates))
-	*all = append(*all, t)
-	return l.check(Templates{t})
+	templates := pluginConfig(r, "template", new(Templates))
+	*templates = append(*templates, tmpl)
+	return l.checkCompiles(Templates{tmpl})
 }
 
 // Template makes replies from questions, as CoreDNS's plugin template does.
@@ -92,13 +92,13 @@ type Template struct {
 	Fallthrough []string
 }
 
-// answerTemplate is a compiled Template.
-type answerTemplate struct {
-	zones, through directive.Zones
-	qtype          uint16
-	match          []*regexp.Regexp
-	sections       [3][]*template.Template
-	rcode          int
+// compiledTemplate is a compiled Template.
+type compiledTemplate struct {
+	zones, fallthroughZones directive.Zones
+	qtype                   uint16
+	patterns                []*regexp.Regexp
+	sections                [3][]*template.Template
+	rcode                   int
 }
 
 // templateData has the parts of a question that a template can use. The names are those of CoreDNS.
@@ -113,22 +113,22 @@ type Templates []Template
 
 // Compile is for directive.Plugin.
 func (templates Templates) Compile() (directive.Handler, error) {
-	handle, err := compileRules(templates, Template.compile, fromTemplates)
+	handle, err := compileRules(templates, Template.compile, answerFromTemplates)
 	if err != nil {
 		return nil, fmt.Errorf("template: %w", err)
 	}
 	return handle, nil
 }
 
-func (t Template) compile() (out *answerTemplate, err error) {
-	out = &answerTemplate{}
+func (t Template) compile() (out *compiledTemplate, err error) {
+	out = &compiledTemplate{}
 	if out.zones, err = directive.ParseZones(t.Zones); err != nil {
 		return nil, err
 	}
 	if len(out.zones) == 0 {
 		out.zones = []string{"\x00"}
 	}
-	if out.through, err = directive.ParseZones(t.Fallthrough); err != nil {
+	if out.fallthroughZones, err = directive.ParseZones(t.Fallthrough); err != nil {
 		return nil, err
 	}
 
@@ -138,7 +138,7 @@ func (t Template) compile() (out *answerTemplate, err error) {
 	}
 
 	if t.Rcode != "" {
-		if out.rcode, err = responseCode(t.Rcode); err != nil {
+		if out.rcode, err = parseRcode(t.Rcode); err != nil {
 			return nil, err
 		}
 	}
@@ -148,11 +148,11 @@ func (t Template) compile() (out *answerTemplate, err error) {
 		if err != nil {
 			return nil, err
 		}
-		out.match = append(out.match, r)
+		out.patterns = append(out.patterns, r)
 	}
 
-	if len(out.match) == 0 {
-		out.match = []*regexp.Regexp{regexp.MustCompile(".*")}
+	if len(out.patterns) == 0 {
+		out.patterns = []*regexp.Regexp{regexp.MustCompile(".*")}
 	}
 
 	for i, texts := range [3][]string{t.Answers, t.Authority, t.Additional} {
@@ -167,8 +167,8 @@ func (t Template) compile() (out *answerTemplate, err error) {
 	return out, nil
 }
 
-// responseCode reads the name or number of a response code that fits into the header of a message.
-func responseCode(name string) (int, error) {
+// parseRcode reads the name or number of a response code that fits into the header of a message.
+func parseRcode(name string) (int, error) {
 	code, ok := mdns.StringToRcode[strings.ToUpper(name)]
 	if n, err := strconv.ParseUint(name, 10, 4); err == nil {
 		code = int(n)
@@ -180,18 +180,18 @@ func responseCode(name string) (int, error) {
 	return code, nil
 }
 
-// fromTemplates answers from the first template that matches. It returns nil if the name must be looked up elsewhere.
-func fromTemplates(all []*answerTemplate, q *directive.Query) directive.Action {
+// answerFromTemplates answers from the first template that matches. It returns nil if the name must be looked up elsewhere.
+func answerFromTemplates(templates []*compiledTemplate, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
-	for _, t := range all {
+	for _, t := range templates {
 		if !t.zones.Contains(wire) || (t.qtype != mdns.TypeANY && q.Type != mdns.TypeANY && t.qtype != q.Type) {
 			continue
 		}
 
 		name := q.Name.String()
-		for _, m := range t.match {
-			if groups := m.FindStringSubmatch(name); groups != nil {
-				reply, err := t.execute(t.data(q, m, groups))
+		for _, pattern := range t.patterns {
+			if groups := pattern.FindStringSubmatch(name); groups != nil {
+				reply, err := t.renderReply(t.newData(q, pattern, groups))
 				if err != nil {
 					return &directive.Reply{Rcode: mdns.RcodeServerFailure, Err: err}
 				}
@@ -199,15 +199,15 @@ func fromTemplates(all []*answerTemplate, q *directive.Query) directive.Action {
 			}
 		}
 
-		if !t.through.Contains(wire) {
+		if !t.fallthroughZones.Contains(wire) {
 			return &directive.Reply{Rcode: mdns.RcodeServerFailure}
 		}
 	}
 	return nil
 }
 
-// data is what the texts of the template can use, after match m.
-func (t *answerTemplate) data(q *directive.Query, m *regexp.Regexp, groups []string) templateData {
+// newData is what the texts of the template can use, after match m.
+func (t *compiledTemplate) newData(q *directive.Query, pattern *regexp.Regexp, groups []string) templateData {
 	var apex dns.Name
 	apex.Parse([]byte(t.zones.LongestMatch(q.Name.Wire())))
 	data := templateData{
@@ -225,15 +225,15 @@ func (t *answerTemplate) data(q *directive.Query, m *regexp.Regexp, groups []str
 
 	for i, g := range groups {
 		data.Group[strconv.Itoa(i)] = g
-		if name := m.SubexpNames()[i]; name != "" {
+		if name := pattern.SubexpNames()[i]; name != "" {
 			data.Group[name] = g
 		}
 	}
 	return data
 }
 
-// execute makes the records of a reply.
-func (t *answerTemplate) execute(data templateData) (*directive.Reply, error) {
+// renderReply makes the records of a reply.
+func (t *compiledTemplate) renderReply(data templateData) (*directive.Reply, error) {
 	reply := &directive.Reply{Rcode: t.rcode}
 	for i, section := range []*[]mdns.RR{&reply.Answer, &reply.Ns, &reply.Extra} {
 		for _, text := range t.sections[i] {

@@ -34,7 +34,7 @@ func TestATemplateCannotReadFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if reply, err := compiled.execute(templateData{}); err == nil {
+	if reply, err := compiled.renderReply(templateData{}); err == nil {
 		t.Errorf("got %v, want an error", reply.Answer)
 	}
 }

@@ -10,25 +10,25 @@ import (
 
 // line is a line of a Corefile, with the lines of the block that it opens.
 type line struct {
-	words  []string // at least one
-	block  []*line
-	closes bool // the } of the enclosing block is on this line
+	words       []string // at least one
+	block       []*line
+	closesBlock bool // the } of the enclosing block is on this line
 
 	file   string
 	number int
 }
 
-// lines converts the lines of a tree.
-func lines(from []*caddytree.Line) (out []*line) {
+// convertLines converts the lines of a tree.
+func convertLines(from []*caddytree.Line) (out []*line) {
 	for _, l := range from {
-		out = append(out, &line{l.Words, lines(l.Block), l.ClosesBlock, l.File, l.LineNumber})
+		out = append(out, &line{l.Words, convertLines(l.Block), l.ClosesBlock, l.File, l.LineNumber})
 	}
 	return out
 }
 
-// size is the number of words in a line and its block. A range of addresses counts for all of its zones, and a long
+// weight is the number of words in a line and its block. A range of addresses counts for all of its zones, and a long
 // word, such as an expression, for several.
-func (l *line) size() (n int) {
+func (l *line) weight() (n int) {
 	for _, w := range l.words {
 		n += 1 + len(w)/16
 		if p, err := netip.ParsePrefix(w); err == nil {
@@ -36,7 +36,7 @@ func (l *line) size() (n int) {
 		}
 	}
 	for _, s := range l.block {
-		n += s.size()
+		n += s.weight()
 	}
 	return n
 }
@@ -45,22 +45,22 @@ func (l *line) errorf(format string, v ...any) error {
 	return caddytree.Position{File: l.file, LineNumber: l.number}.Errorf(format, v...)
 }
 
-// check returns the error with which the server would refuse the settings of a line.
-func (l *line) check(p directive.Plugin) error {
+// checkCompiles returns the error with which the server would refuse the settings of a line.
+func (l *line) checkCompiles(p directive.Plugin) error {
 	if _, err := p.Compile(); err != nil {
 		return l.errorf("%v", err)
 	}
 	return nil
 }
 
-// number reads the one argument of a line, which may be from 0 to most.
-func number(l *line, most int) (int, error) {
+// parseNumberArg reads the one argument of a line, which may be from 0 to most.
+func parseNumberArg(l *line, maxValue int) (int, error) {
 	if len(l.words) != 2 {
 		return 0, l.errorf("%s needs one number", l.words[0])
 	}
 	n, err := strconv.Atoi(l.words[1])
-	if err != nil || n < 0 || n > most {
-		return 0, l.errorf("%s needs a number from 0 to %d, not %q", l.words[0], most, l.words[1])
+	if err != nil || n < 0 || n > maxValue {
+		return 0, l.errorf("%s needs a number from 0 to %d, not %q", l.words[0], maxValue, l.words[1])
 	}
 	return n, nil
 }

@@ -14,13 +14,13 @@ import (
 // maxZones limits the zones of a line, because a short range of addresses stands for up to 128 of them.
 const maxZones = 4096
 
-// mapped has the IPv4 addresses in the form of IPv6.
-var mapped = netip.MustParsePrefix("::ffff:0:0/96")
+// ipv4MappedRange has the IPv4 addresses in the form of IPv6.
+var ipv4MappedRange = netip.MustParsePrefix("::ffff:0:0/96")
 
-// zones reads the zones that are named by words of a line.
-func (l *line) zones(words []string) (out []string, err error) {
+// parseZones reads the zones that are named by words of a line.
+func (l *line) parseZones(words []string) (out []string, err error) {
 	for _, w := range words {
-		zones, err := zonesOf(strings.TrimSuffix(w, ","))
+		zones, err := parseZone(strings.TrimSuffix(w, ","))
 		if err != nil {
 			return nil, l.errorf("%v", err)
 		}
@@ -37,12 +37,12 @@ func (l *line) fallthroughZones() ([]string, error) {
 	if len(l.words) == 1 {
 		return []string{"."}, nil
 	}
-	return l.zones(l.words[1:])
+	return l.parseZones(l.words[1:])
 }
 
-// zonesOf reads a zone in any form that CoreDNS accepts: "example.org", "dns://example.org:53", or a range of
+// parseZone reads a zone in any form that CoreDNS accepts: "example.org", "dns://example.org:53", or a range of
 // addresses, which stands for the zones of their reverse names.
-func zonesOf(word string) ([]string, error) {
+func parseZone(word string) ([]string, error) {
 	scheme, rest, ok := strings.Cut(strings.ToLower(word), "://")
 	if !ok {
 		rest = scheme
@@ -53,7 +53,7 @@ func zonesOf(word string) ([]string, error) {
 	if network, bits, ok := strings.Cut(rest, "/"); ok {
 		bits, _, _ = strings.Cut(bits, ":")
 		if p, err := netip.ParsePrefix(network + "/" + bits); err == nil {
-			if p.Overlaps(mapped) && p.Bits() > 92 { // some of its zones would have IPv4's reverse names
+			if p.Overlaps(ipv4MappedRange) && p.Bits() > 92 { // some of its zones would have IPv4's reverse names
 				return nil, fmt.Errorf("%s: write a range of IPv4 addresses as such", word)
 			}
 			return reverseZones(p), nil
@@ -73,14 +73,14 @@ func zonesOf(word string) ([]string, error) {
 
 // reverseZones are the zones with the reverse names of all addresses in a range. Each label stands for 8 bits of an
 // IPv4 address or 4 of an IPv6 address, so 10.96.0.0/12 has sixteen of them.
-func reverseZones(p netip.Prefix) (out []string) {
-	unit := 4
+func reverseZones(p netip.Prefix) (zones []string) {
+	bitsPerLabel := 4
 	if p.Addr().Is4() {
-		unit = 8
+		bitsPerLabel = 8
 	}
 
-	labels := (p.Bits() + unit - 1) / unit
-	bits := labels * unit
+	labels := (p.Bits() + bitsPerLabel - 1) / bitsPerLabel
+	bits := labels * bitsPerLabel
 	for i := range 1 << (bits - p.Bits()) {
 		b := slices.Clone(p.Masked().Addr().AsSlice())
 		if bits > 0 {
@@ -92,7 +92,7 @@ func reverseZones(p netip.Prefix) (out []string) {
 			continue
 		}
 		starts := mdns.Split(name)
-		out = append(out, strings.TrimSuffix(name[starts[len(starts)-2-labels]:], "."))
+		zones = append(zones, strings.TrimSuffix(name[starts[len(starts)-2-labels]:], "."))
 	}
-	return out
+	return zones
 }
