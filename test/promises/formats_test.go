@@ -2,6 +2,7 @@ package promises
 
 import (
 	"bytes"
+	"encoding"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -88,7 +89,8 @@ func TestEveryFieldOfAFormatHasAJSONName(t *testing.T) {
 		case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
 			check(format.Elem())
 		case reflect.Struct:
-			if !strings.HasPrefix(format.PkgPath(), "minato/") {
+			isText := format.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+			if isText || !strings.HasPrefix(format.PkgPath(), "minato/") {
 				return
 			}
 			for field := range format.Fields() {
