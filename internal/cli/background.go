@@ -25,36 +25,36 @@ import (
 	"minato/internal/run/teardown"
 )
 
-// progressFD is the environment variable that gives a background instance the file descriptor for its progress
+// progressFDEnv is the environment variable that gives a background instance the file descriptor for its progress
 // messages.
-const progressFD = "MINATO_PROGRESS_FD"
+const progressFDEnv = "MINATO_PROGRESS_FD"
 
-// progressEnd ends the progress messages. If the start has failed, the error follows.
-const progressEnd = "\x00"
+// progressEndMarker ends the progress messages. If the start has failed, the error follows.
+const progressEndMarker = "\x00"
 
-// inheritNothing marks all file descriptors except the standard ones as close-on-exec. The background instance and its
+// closeFDsOnExec marks all file descriptors except the standard ones as close-on-exec. The background instance and its
 // containerd outlive this command, and would otherwise keep the caller's pipes and locks open.
-func inheritNothing() error {
+func closeFDsOnExec() error {
 	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		return fmt.Errorf("mark inherited descriptors as close-on-exec: %w", err)
 	}
 	return nil
 }
 
-// foreground runs the instance until a signal ends it. After an interrupt, it also takes the instance down. After
+// runInForeground runs the instance until a signal ends it. After an interrupt, it also takes the instance down. After
 // SIGTERM, the pods keep running, and the next start continues with them.
-func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config, o run.Options,
+func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.Config, opts run.Options,
 	old *predecessor, stderr io.Writer) error {
-	o.Progress = stderr
-	end := func(error) {}
-	if fd, err := strconv.Atoi(os.Getenv(progressFD)); err == nil {
+	opts.Progress = stderr
+	finishProgress := func(error) {}
+	if fd, err := strconv.Atoi(os.Getenv(progressFDEnv)); err == nil {
 		pipe := os.NewFile(uintptr(fd), "progress")
-		os.Unsetenv(progressFD)
+		os.Unsetenv(progressFDEnv)
 		_ = os.Chdir("/") // not before, because flags may have relative paths
-		o.Progress = pipe
-		o.Detached = true
-		end = func(err error) { // the parent process may be gone, so ignore errors
-			last := progressEnd
+		opts.Progress = pipe
+		opts.Detached = true
+		finishProgress = func(err error) { // the parent process may be gone, so ignore errors
+			last := progressEndMarker
 			if err != nil {
 				last += err.Error()
 			}
@@ -64,32 +64,32 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 	}
 
 	// A signal ends a start at once. Later, the instance outlives an interrupt until its pods have stopped.
-	running, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	passSignal := func() { cancel(context.Cause(ctx)) }
-	defer passSignal()
+	runCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	forwardSignal := func() { cancel(context.Cause(ctx)) }
+	defer forwardSignal()
 
-	stopPassing := context.AfterFunc(ctx, passSignal)
-	o.OnReady = func() { stopPassing() }
-	r, err := upAfterBackup(running, inst, cfg, o)
+	stopForwarding := context.AfterFunc(ctx, forwardSignal)
+	opts.OnReady = func() { stopForwarding() }
+	running, err := upAfterBackup(runCtx, inst, cfg, opts)
 	err = client.WithDiskFullHint(err)
-	end(err)
-	if err = old.restartAfter(ctx, err, stderr); err != nil {
+	finishProgress(err)
+	if err = old.rollBackOnError(ctx, err, stderr); err != nil {
 		return err
 	}
 
 	select {
-	case <-r.Done():
+	case <-running.Done():
 	case <-ctx.Done():
 	}
 
-	if !errors.Is(context.Cause(ctx), client.ErrInterrupted) || r.Replaced() {
-		passSignal()
-		return r.Wait()
+	if !errors.Is(context.Cause(ctx), client.ErrInterrupted) || running.Replaced() {
+		forwardSignal()
+		return running.Wait()
 	}
 
 	err = teardown.DownInProcess(context.WithoutCancel(ctx), inst, teardown.UnlimitedGracePeriod, stderr, func() {
-		passSignal()
-		<-r.Done()
+		forwardSignal()
+		<-running.Done()
 	})
 	if err != nil {
 		fmt.Fprintln(stderr, "minato:", err) // CleansUp reports only the signal
@@ -97,8 +97,8 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 	return client.ErrInterrupted
 }
 
-// asInit runs the instance below this process, which is the first one of a container.
-func asInit(ctx context.Context, inst instance.Instance, args []string) error {
+// runAsInit runs the instance below this process, which is the first one of a container.
+func runAsInit(ctx context.Context, inst instance.Instance, args []string) error {
 	code, err := container.RunInit(ctx, inst, args)
 	if err != nil {
 		return err
@@ -107,8 +107,8 @@ func asInit(ctx context.Context, inst instance.Instance, args []string) error {
 	return nil
 }
 
-// startAgain replaces this process by a new run of the instance with its saved configuration.
-func startAgain(inst instance.Instance, logLevel string) error {
+// restartProcess replaces this process by a new run of the instance with its saved configuration.
+func restartProcess(inst instance.Instance, logLevel string) error {
 	exe, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find the minato binary: %w", err)
@@ -120,16 +120,16 @@ func startAgain(inst instance.Instance, logLevel string) error {
 	return nil // never reached
 }
 
-// detach starts this program again in the background, in its own session, and shows its progress until it is ready.
-func detach(ctx context.Context, inst instance.Instance, args []string, stderr io.Writer) error {
+// startInBackground starts this program again in the background, in its own session, and shows its progress until it is ready.
+func startInBackground(ctx context.Context, inst instance.Instance, args []string, stderr io.Writer) error {
 	exe, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find the minato binary: %w", err)
 	}
-	return detachCommand(ctx, inst, exec.Command(exe, append(args, "--detach=false")...), stderr)
+	return startDetached(ctx, inst, exec.Command(exe, append(args, "--detach=false")...), stderr)
 }
 
-func detachCommand(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, stderr io.Writer) error {
+func startDetached(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, stderr io.Writer) error {
 	if err := inst.MakeDirs(); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func detachCommand(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 
 	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.ExtraFiles = []*os.File{w}
-	cmd.Env = append(cmd.Environ(), progressFD+"=3")
+	cmd.Env = append(cmd.Environ(), progressFDEnv+"=3")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		w.Close()
@@ -156,20 +156,20 @@ func detachCommand(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 	}
 
 	w.Close()
-	if err := awaitStart(ctx, cmd, r, detachLimit, stderr); err != nil {
+	if err := awaitStart(ctx, cmd, r, detachTimeout, stderr); err != nil {
 		return fmt.Errorf("%w (log: %s)", err, inst.LogFile())
 	}
 	return nil
 }
 
-// detachLimit ends a background start that does not even notice its own, shorter limits.
-const detachLimit = 30 * time.Minute
+// detachTimeout ends a background start that does not even notice its own, shorter limits.
+const detachTimeout = 30 * time.Minute
 
 var errStopped = errors.New("the start was stopped from outside, as by `minato down`")
 
 // awaitStart copies the progress of a background process from the pipe r until the process is ready or has failed.
-func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Duration, stderr io.Writer) error {
-	if err := r.SetReadDeadline(time.Now().Add(limit)); err != nil {
+func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, timeout time.Duration, stderr io.Writer) error {
+	if err := r.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return fmt.Errorf("limit the wait for the start: %w", err)
 	}
 
@@ -182,14 +182,14 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Durat
 	})
 	defer stop()
 
-	ended, failure, err := copyProgress(stderr, r)
+	sawEnd, failure, err := copyProgress(stderr, r)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return errors.Join(fmt.Errorf("gave up waiting for the start after %v, and killed the background process", limit),
+		return errors.Join(fmt.Errorf("gave up waiting for the start after %v, and killed the background process", timeout),
 			cmd.Process.Kill())
 	case err != nil:
 		return fmt.Errorf("read the progress: %w", err)
-	case ended && failure == "" && ctx.Err() == nil:
+	case sawEnd && failure == "" && ctx.Err() == nil:
 		return cmd.Process.Release()
 	}
 
@@ -199,19 +199,19 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Durat
 		return context.Cause(ctx)
 	case exited && client.IsSignalExitCode(exit.ExitCode()):
 		return errStopped
-	case !ended:
+	case !sawEnd:
 		return fmt.Errorf("the instance exited before it was ready: %w", err)
 	}
 	return errors.New(failure)
 }
 
-// copyProgress copies the progress messages until progressEnd, and returns the error that follows, if any. ended is
-// false if the instance was killed before it could write progressEnd.
-func copyProgress(w io.Writer, r io.Reader) (ended bool, failure string, err error) {
+// copyProgress copies the progress messages until progressEndMarker, and returns the error that follows, if any. ended is
+// false if the instance was killed before it could write progressEndMarker.
+func copyProgress(w io.Writer, r io.Reader) (sawEnd bool, failure string, err error) {
 	buf := make([]byte, 4096)
 	for {
 		n, err := r.Read(buf)
-		text, rest, found := bytes.Cut(buf[:n], []byte(progressEnd))
+		text, rest, found := bytes.Cut(buf[:n], []byte(progressEndMarker))
 		if _, err := w.Write(text); err != nil {
 			return false, "", err
 		}
@@ -234,8 +234,8 @@ func copyProgress(w io.Writer, r io.Reader) (ended bool, failure string, err err
 	}
 }
 
-// owner returns the user who gets the control socket and the kubeconfig. With sudo, this is the user who called it.
-func owner() run.Owner {
+// fileOwner returns the user who gets the control socket and the kubeconfig. With sudo, this is the user who called it.
+func fileOwner() run.Owner {
 	o := run.Owner{UID: os.Getuid(), GID: os.Getgid()}
 	if uid, err := strconv.Atoi(os.Getenv("SUDO_UID")); err == nil && o.UID == 0 {
 		o.UID = uid
@@ -260,7 +260,7 @@ func kubeconfigPath(flag string) string {
 	}
 
 	home, err := os.UserHomeDir()
-	if u, lookErr := user.LookupId(strconv.Itoa(owner().UID)); lookErr == nil {
+	if u, lookErr := user.LookupId(strconv.Itoa(fileOwner().UID)); lookErr == nil {
 		home = u.HomeDir
 		err = nil
 	}

@@ -37,7 +37,8 @@ func TestTheFormerProgramDoesNotUndoAnotherCommand(t *testing.T) {
 	inst := instance.Instance{Name: "lab", StateDir: filepath.Join(t.TempDir(), "state"), RunDir: t.TempDir()}
 	old := &predecessor{inst: inst, pid: os.Getppid()}
 	startWith := func(script string) error {
-		return old.restartAfter(t.Context(), detachCommand(t.Context(), inst, exec.Command("sh", "-c", script), io.Discard),
+		return old.rollBackOnError(t.Context(),
+			startDetached(t.Context(), inst, exec.Command("sh", "-c", script), io.Discard),
 			io.Discard)
 	}
 	if err := startWith("exit 143"); !errors.Is(err, errStopped) {

@@ -52,11 +52,11 @@ func backupCommand(o *options) *cobra.Command {
 }
 
 // writeBackup writes the backup to a temporary file and reads it back. Only a readable backup gets the final name.
-func writeBackup(ctx context.Context, inst instance.Instance, file string) (objects int, head backup.Header,
+func writeBackup(ctx context.Context, inst instance.Instance, file string) (objects int, header backup.Header,
 	err error) {
 	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.new") // not another user's, or another backup's
 	if err != nil {
-		return 0, head, fmt.Errorf("create the backup: %w", err)
+		return 0, header, fmt.Errorf("create the backup: %w", err)
 	}
 	defer os.Remove(f.Name()) // already renamed if all went well
 	defer f.Close()
@@ -66,34 +66,34 @@ func writeBackup(ctx context.Context, inst instance.Instance, file string) (obje
 		err = backup.Write(ctx, inst, f)
 	}
 	if err != nil {
-		return 0, head, err
+		return 0, header, err
 	}
-	if objects, head, err = checkBackup(f.Name()); err != nil {
-		return 0, head, fmt.Errorf("read the backup again: %w", err)
+	if objects, header, err = verifyBackup(f.Name()); err != nil {
+		return 0, header, fmt.Errorf("read the backup again: %w", err)
 	}
-	return objects, head, atomicfile.Commit(f, file)
+	return objects, header, atomicfile.Commit(f, file)
 }
 
-// checkBackup reads a backup to its end.
-func checkBackup(file string) (objects int, head backup.Header, err error) {
+// verifyBackup reads a backup to its end.
+func verifyBackup(file string) (objects int, header backup.Header, err error) {
 	f, err := os.Open(file)
 	if err != nil {
-		return 0, head, err
+		return 0, header, err
 	}
 	defer f.Close()
 
-	head, all, err := backup.Read(f)
+	header, entries, err := backup.Read(f)
 	if err != nil {
-		return 0, head, err
+		return 0, header, err
 	}
 
-	for _, err := range all {
+	for _, err := range entries {
 		if err != nil {
-			return 0, head, err
+			return 0, header, err
 		}
 		objects++
 	}
-	return objects, head, nil
+	return objects, header, nil
 }
 
 func restoreCommand(o *options) *cobra.Command {
@@ -111,7 +111,7 @@ func restoreCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needControl(inst); err != nil {
+			if err := checkCanManage(inst); err != nil {
 				return err
 			}
 

@@ -141,16 +141,16 @@ func config(t *testing.T, old *instance.Config, args ...string) (instance.Config
 		}
 	}
 	f := &upFlags{}
-	c := upCommandFlags(f)
+	c := newUpCommand(f)
 	if err := c.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
-	if f.file != "" {
-		if _, err := readFlags(c, f.file); err != nil {
+	if f.configPath != "" {
+		if _, err := readConfigFile(c, f.configPath); err != nil {
 			return instance.Config{}, err
 		}
 	}
-	return f.config(c, inst)
+	return f.buildConfig(c, inst)
 }
 
 func TestANewInstanceHasTheDefaults(t *testing.T) {
@@ -276,14 +276,15 @@ func TestProgressEndsWithReadyOrAnErrorOrNotAtAll(t *testing.T) {
 		ended   bool
 		failure string
 	}{
-		"network 3ms\nready in 1s\n" + progressEnd:                           {true, ""},
-		"network 3ms\n" + progressEnd + "free the port:\nlisten tcp: in use": {true, "free the port:\nlisten tcp: in use"},
+		"network 3ms\nready in 1s\n" + progressEndMarker: {true, ""},
+		"network 3ms\n" + progressEndMarker + "free the port:\nlisten tcp: in use": {true,
+			"free the port:\nlisten tcp: in use"},
 		"network 3ms\n": {false, ""}, // killed before the end
 	} {
 		for _, r := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
 			var out bytes.Buffer
 			ended, failure, err := copyProgress(&out, r)
-			copied, _, _ := strings.Cut(text, progressEnd)
+			copied, _, _ := strings.Cut(text, progressEndMarker)
 			if err != nil || ended != want.ended || failure != want.failure || out.String() != copied {
 				t.Errorf("%q: ended %t, %q, %v, copied %q", text, ended, failure, err, out.String())
 			}

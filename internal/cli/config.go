@@ -18,9 +18,9 @@ type configFile struct {
 	args     []string // the same, for a command line
 }
 
-// readFlags sets the flags of c that a YAML file contains, except those of the command line. A list gives a flag
+// readConfigFile sets the flags of c that a YAML file contains, except those of the command line. A list gives a flag
 // several times, and an empty list gives it an empty value.
-func readFlags(c *cobra.Command, file string) (read configFile, err error) {
+func readConfigFile(c *cobra.Command, file string) (read configFile, err error) {
 	err = flagfile.Read(file, func(s flagfile.Setting) error {
 		if s.Name == "config" || s.Name == "help" {
 			return fmt.Errorf("--%s works only on the command line", s.Name)
@@ -59,19 +59,19 @@ func readFlags(c *cobra.Command, file string) (read configFile, err error) {
 }
 
 var (
-	flagInText = regexp.MustCompile(`--[a-z-]+`)
-	nodeInText = regexp.MustCompile(`(^| )nodes?\b`)
+	flagPattern     = regexp.MustCompile(`--[a-z-]+`)
+	nodeWordPattern = regexp.MustCompile(`(^| )nodes?\b`)
 )
 
-// locate adds the file and the line to an error about a flag that the file has set. Such errors come from the checks of
+// addErrorLocation adds the file and the line to an error about a flag that the file has set. Such errors come from the checks of
 // all flags together, which do not know where a value came from.
-func (f configFile) locate(err error) error {
+func (f configFile) addErrorLocation(err error) error {
 	if err == nil {
 		return nil
 	}
 
-	about := flagInText.FindAllString(err.Error(), -1)
-	if nodeInText.MatchString(err.Error()) {
+	about := flagPattern.FindAllString(err.Error(), -1)
+	if nodeWordPattern.MatchString(err.Error()) {
 		about = append(about, "--node", "--nodes")
 	}
 

@@ -81,7 +81,7 @@ func TestAStartSaysWhichRememberedFlagsAreInForce(t *testing.T) {
 		{"--node=a", "", "--node=a=172.30.0.11"},
 	} {
 		cfg, err := config(t, nil, strings.Fields(c.first)...)
-		if got := strings.Join(remembered(cfg, only(c.given)), " "); err != nil || got != c.want {
+		if got := strings.Join(rememberedFlags(cfg, only(c.given)), " "); err != nil || got != c.want {
 			t.Errorf("after %q, with %q: %q, %v, want %q", c.first, c.given, got, err, c.want)
 		}
 	}
@@ -100,7 +100,7 @@ func TestEveryFlagThatIsRememberedCanBeNamed(t *testing.T) {
 		--event-ttl=2h0m0s
 		--kubeconfig=/lab --take-over-configmap=a/b --certificate-lifetime=720h0m0s --registry-hosts=` + t.TempDir())
 	others := []string{"config", "detach", "replace", "log-level", "nodes", "host"} // the last two exclude some of args
-	upCommandFlags(new(upFlags)).Flags().VisitAll(func(f *pflag.Flag) {
+	newUpCommand(new(upFlags)).Flags().VisitAll(func(f *pflag.Flag) {
 		has := func(arg string) bool { return strings.HasPrefix(arg+"=", "--"+f.Name+"=") }
 		if !slices.Contains(others, f.Name) && !slices.ContainsFunc(args, has) {
 			t.Errorf("add --%s to flagsOf and to this test", f.Name)
@@ -110,7 +110,7 @@ func TestEveryFlagThatIsRememberedCanBeNamed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	named := remembered(first, func(string) bool { return false })
+	named := rememberedFlags(first, func(string) bool { return false })
 	if again, err := config(t, nil, named...); err != nil || !reflect.DeepEqual(again, first) {
 		t.Errorf("%q make\n%+v, %v, want\n%+v", named, again, err, first)
 	}

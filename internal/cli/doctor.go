@@ -34,24 +34,24 @@ func doctorCommand(o *options) *cobra.Command {
 			return nil, err
 		}
 
-		host, want := examine(inst, cfg)
-		want.RootCommand = withSudo(os.Args[1:])
-		found := doctor.Run(c.Context(), host, want)
+		host, opts := doctorInputs(inst, cfg)
+		opts.RootCommand = sudoCommandLine(os.Args[1:])
+		findings := doctor.Run(c.Context(), host, opts)
 		if unreadable {
-			found = withoutSettings(found, inst, want.RootCommand)
+			findings = markUncheckable(findings, inst, opts.RootCommand)
 		}
-		if want.Running {
-			found = append(found, doctor.InstanceFindings(c.Context(), inst.ControlSocket())...)
+		if opts.Running {
+			findings = append(findings, doctor.InstanceFindings(c.Context(), inst.ControlSocket())...)
 		}
-		return found, nil
+		return findings, nil
 	})
 }
 
-// withoutSettings replaces the findings that depend on the settings of an instance that the user may not read.
-func withoutSettings(found []doctor.Finding, inst instance.Instance, asRoot string) []doctor.Finding {
-	for i, f := range found {
+// markUncheckable replaces the findings that depend on the settings of an instance that the user may not read.
+func markUncheckable(findings []doctor.Finding, inst instance.Instance, asRoot string) []doctor.Finding {
+	for i, f := range findings {
 		if slices.Contains([]string{"ranges", "firewall", "port 10250", "port 80", "API port"}, f.Check) {
-			found[i] = doctor.Finding{
+			findings[i] = doctor.Finding{
 				Check:   f.Check,
 				Level:   doctor.Warn,
 				Fix:     "run it as root: " + asRoot,
@@ -59,11 +59,11 @@ func withoutSettings(found []doctor.Finding, inst instance.Instance, asRoot stri
 			}
 		}
 	}
-	return found
+	return findings
 }
 
-// examine returns the machine that doctor checks, and the requirements of the instance.
-func examine(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.Options) {
+// doctorInputs returns the machine that doctor checks, and the requirements of the instance.
+func doctorInputs(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.Options) {
 	return doctor.Host{
 			IPv6:    cfg.HasIPv6(),
 			IsNode:  cfg.HostIsNode,
@@ -80,10 +80,10 @@ func examine(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.O
 // checkMachine fails if the instance cannot start. The first start runs all checks, later ones only the quick ones.
 func checkMachine(ctx context.Context, inst instance.Instance, cfg instance.Config) error {
 	return progress.RunWithTimeout("the checks of `minato doctor`", 2*time.Minute, func() error {
-		host, want := examine(inst, cfg)
+		host, opts := doctorInputs(inst, cfg)
 		if _, exists, err := inst.LoadConfig(); err == nil && exists {
-			return doctor.FatalError(doctor.RunQuick(ctx, host, want))
+			return doctor.FatalError(doctor.RunQuick(ctx, host, opts))
 		}
-		return doctor.FatalError(doctor.Run(ctx, host, want))
+		return doctor.FatalError(doctor.Run(ctx, host, opts))
 	})
 }

@@ -26,19 +26,19 @@ func downCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needControl(inst); err != nil {
+			if err := checkCanManage(inst); err != nil {
 				return err
 			}
 			return teardown.Down(c.Context(), inst, grace, c.ErrOrStderr())
 		}),
 	}
 
-	c.Flags().Var(client.SingleValue(&grace, "", parseGrace), "grace",
+	c.Flags().Var(client.SingleValue(&grace, "", parseGracePeriod), "grace",
 		"maximum grace period for each pod, such as 5s; 0 also skips the hooks (default: each pod's own grace period)")
 	return c
 }
 
-func parseGrace(text string) (time.Duration, error) {
+func parseGracePeriod(text string) (time.Duration, error) {
 	if text == "" {
 		return teardown.UnlimitedGracePeriod, nil
 	}
@@ -72,12 +72,12 @@ func deleteCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needControl(inst); err != nil {
+			if err := checkCanManage(inst); err != nil {
 				return err
 			}
 
 			_, exists, err := inst.LoadConfig()
-			_, noImages := os.Stat(inst.ImagesDir())
+			_, imagesErr := os.Stat(inst.ImagesDir())
 			if err := teardown.Delete(c.Context(), inst, keepImages, c.ErrOrStderr()); err != nil {
 				return err
 			}
@@ -86,7 +86,7 @@ func deleteCommand(o *options) *cobra.Command {
 			}
 
 			switch {
-			case err == nil && !exists && noImages != nil:
+			case err == nil && !exists && imagesErr != nil:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s does not exist (no state in %s)\n", inst.Name, inst.StateDir)
 			case keepImages:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted; its images stay until `minato delete --name %[1]s "+

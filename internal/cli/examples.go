@@ -21,18 +21,18 @@ func examplesCommand() *cobra.Command {
 		Example: `  minato examples
   kubectl apply -f examples/004-dns/namespace.yaml`,
 		RunE: func(c *cobra.Command, args []string) error {
-			folder := append(args, "examples")[0]
-			err := os.Mkdir(folder, 0o777)
+			dir := append(args, "examples")[0]
+			err := os.Mkdir(dir, 0o777)
 			if errors.Is(err, fs.ErrExist) {
-				return fmt.Errorf("%s already exists; name a new directory, as in `minato examples DIRECTORY`", folder)
+				return fmt.Errorf("%s already exists; name a new directory, as in `minato examples DIRECTORY`", dir)
 			}
 			if err == nil {
-				err = os.CopyFS(folder, examples.Files)
+				err = os.CopyFS(dir, examples.Files)
 			}
 			if err != nil {
 				return fmt.Errorf("write the examples: %w", err)
 			}
-			fmt.Fprintf(c.OutOrStdout(), "wrote the examples to %s; its README.md lists them\n", folder)
+			fmt.Fprintf(c.OutOrStdout(), "wrote the examples to %s; its README.md lists them\n", dir)
 			return nil
 		},
 	}

@@ -35,7 +35,7 @@ func imageCommand(o *options) *cobra.Command {
 			Args:    cobra.MinimumNArgs(1),
 			RunE: func(c *cobra.Command, args []string) error {
 				for _, file := range args {
-					if err := o.load(c, file); err != nil {
+					if err := o.loadImage(c, file); err != nil {
 						return err
 					}
 				}
@@ -61,15 +61,15 @@ func (o *options) listImagesCommand() *cobra.Command {
 				return err
 			}
 
-			all, err := socket.Images(c.Context())
+			names, err := socket.Images(c.Context())
 			if err != nil {
 				return err
 			}
 			if output == controlsocket.OutputJSON {
-				return json.NewEncoder(c.OutOrStdout()).Encode(all)
+				return json.NewEncoder(c.OutOrStdout()).Encode(names)
 			}
 
-			for _, name := range all {
+			for _, name := range names {
 				fmt.Fprintln(c.OutOrStdout(), name)
 			}
 			return nil
@@ -90,7 +90,7 @@ func (o *options) removeImagesCommand() *cobra.Command {
 			"one is removed. An image that a pod uses is only removed with --force.",
 		Example:           "  minato image remove myapp:dev nginx",
 		Args:              cobra.MinimumNArgs(1),
-		ValidArgsFunction: o.imageNames,
+		ValidArgsFunction: o.completeImageNames,
 		RunE: func(c *cobra.Command, args []string) error {
 			socket, err := o.Client()
 			if err != nil {
@@ -119,8 +119,8 @@ func (o *options) removeImagesCommand() *cobra.Command {
 	return c
 }
 
-// imageNames completes the names of loaded images, in the short form unless the word begins like the full one.
-func (o *options) imageNames(c *cobra.Command, _ []string, word string) (names []string, _ cobra.ShellCompDirective) {
+// completeImageNames completes the names of loaded images, in the short form unless the word begins like the full one.
+func (o *options) completeImageNames(c *cobra.Command, _ []string, word string) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(c.Context(), client.CompletionTimeout)
 	defer cancel()
 
@@ -138,8 +138,8 @@ func (o *options) imageNames(c *cobra.Command, _ []string, word string) (names [
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// load loads the images of an archive, or an image of the machine's own container engine.
-func (o *options) load(c *cobra.Command, source string) error {
+// loadImage loads the images of an archive, or an image of the machine's own container engine.
+func (o *options) loadImage(c *cobra.Command, source string) error {
 	socket, err := o.Client()
 	if err != nil {
 		return err
@@ -156,9 +156,9 @@ func (o *options) load(c *cobra.Command, source string) error {
 	}
 
 	names, err := socket.LoadImages(c.Context(), r)
-	var missing noImage
-	if errors.As(err, &missing) {
-		err = missing
+	var sourceErr imageSourceError
+	if errors.As(err, &sourceErr) {
+		err = sourceErr
 	}
 	if err != nil {
 		return fmt.Errorf("load %s: %w", source, err)
@@ -172,21 +172,21 @@ func (o *options) load(c *cobra.Command, source string) error {
 
 // openImage returns the archive of a file, of a folder with an OCI layout, or of an image of the container engine.
 func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
-	notAFile := "there is no such file"
+	fileProblem := "there is no such file"
 	switch info, err := os.Stat(source); {
 	case errors.Is(err, fs.ErrPermission):
-		notAFile = err.Error()
+		fileProblem = err.Error()
 	case err != nil:
 	case !info.IsDir():
 		return os.Open(source)
 	case images.IsOCILayout(source):
 		return pipeArchive(func(w io.Writer) error { return images.ArchiveOCILayout(w, source) }), nil
 	case !strings.Contains(source, ":"): // images are often named as their folder; with a tag, the image is meant
-		notAFile = "the directory is not an OCI layout (no index.json and blobs)"
+		fileProblem = "the directory is not an OCI layout (no index.json and blobs)"
 	}
 
 	if strings.HasPrefix(source, "/") || strings.HasPrefix(source, ".") || strings.HasSuffix(source, "/") {
-		return nil, errors.New(notAFile) // no image has such a name
+		return nil, errors.New(fileProblem) // no image has such a name
 	}
 
 	engine, err := exec.LookPath("docker")
@@ -194,7 +194,7 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 		engine, err = exec.LookPath("podman")
 	}
 	if err != nil {
-		return nil, errors.New(notAFile + ", and neither Docker nor Podman is installed")
+		return nil, errors.New(fileProblem + ", and neither Docker nor Podman is installed")
 	}
 
 	return pipeArchive(func(w io.Writer) error {
@@ -203,25 +203,25 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 		save.Stdout = w
 		save.Stderr = &stderr
 		if err := save.Run(); err != nil {
-			return fmt.Errorf("%s, and `%s save` failed: %s", notAFile, filepath.Base(engine),
+			return fmt.Errorf("%s, and `%s save` failed: %s", fileProblem, filepath.Base(engine),
 				cmp.Or(strings.TrimSpace(stderr.String()), err.Error()))
 		}
 		return nil
 	}), nil
 }
 
-// noImage is an error of the source of an archive, as opposed to one of the instance that reads it.
-type noImage string
+// imageSourceError is an error of the source of an archive, as opposed to one of the instance that reads it.
+type imageSourceError string
 
-func (e noImage) Error() string { return string(e) }
+func (e imageSourceError) Error() string { return string(e) }
 
-// pipeArchive returns the output of write. If write fails, reading returns a noImage.
+// pipeArchive returns the output of write. If write fails, reading returns a imageSourceError.
 func pipeArchive(write func(io.Writer) error) io.ReadCloser {
 	r, w := io.Pipe()
 	go func() {
 		err := write(w)
 		if err != nil {
-			err = noImage(err.Error())
+			err = imageSourceError(err.Error())
 		}
 		w.CloseWithError(err)
 	}()

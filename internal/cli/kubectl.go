@@ -24,11 +24,11 @@ func kubectlCommand(o *options) *cobra.Command {
 		Example:            "  minato kubectl get nodes\n  minato kubectl --name lab get pods -A",
 		DisableFlagParsing: true,
 		RunE: func(c *cobra.Command, args []string) error {
-			name, stateDir, named := o.Name, o.StateDir, o.NameGiven()
+			name, stateDir, nameGiven := o.Name, o.StateDir, o.NameGiven()
 			for len(args) >= 2 && (args[0] == "--name" || args[0] == "--state-dir") {
 				if args[0] == "--name" {
 					name = args[1]
-					named = true
+					nameGiven = true
 				} else {
 					stateDir = args[1]
 				}
@@ -40,22 +40,22 @@ func kubectlCommand(o *options) *cobra.Command {
 				return client.UsageError(err)
 			}
 
-			chosen := slices.ContainsFunc(args, func(a string) bool {
+			hasClusterFlag := slices.ContainsFunc(args, func(a string) bool {
 				return strings.HasPrefix(a, "--context") || strings.HasPrefix(a, "--kubeconfig")
 			})
-			if !named && !chosen {
+			if !nameGiven && !hasClusterFlag {
 				o.WarnOtherInstances(os.Stderr)
 			}
 
-			if readable(inst.KubeconfigPath()) {
+			if isReadable(inst.KubeconfigPath()) {
 				os.Setenv("KUBECONFIG", inst.KubeconfigPath())
 			} else if isPlugin(args) {
-				list, err := withContext(os.Getenv("KUBECONFIG"), inst.KubeContext())
+				list, err := prependContextFile(os.Getenv("KUBECONFIG"), inst.KubeContext())
 				if err != nil {
 					return err
 				}
 				os.Setenv("KUBECONFIG", list)
-			} else if !chosen {
+			} else if !hasClusterFlag {
 				args = append([]string{"--context=" + inst.KubeContext()}, args...) // the user's kubeconfig contains this context
 			}
 
@@ -77,9 +77,9 @@ func isPlugin(args []string) bool {
 	return err == nil
 }
 
-// withContext puts a file that sets only the current context in front of a KUBECONFIG list. kubectl uses the first
+// prependContextFile puts a file that sets only the current context in front of a KUBECONFIG list. kubectl uses the first
 // current context in the list.
-func withContext(list, context string) (string, error) {
+func prependContextFile(list, context string) (string, error) {
 	home, err := os.UserHomeDir()
 	if list == "" && err == nil {
 		list = filepath.Join(home, ".kube", "config")
@@ -98,7 +98,7 @@ func withContext(list, context string) (string, error) {
 	return file + string(filepath.ListSeparator) + list, nil
 }
 
-func readable(file string) bool {
+func isReadable(file string) bool {
 	f, err := os.Open(file)
 	if err != nil {
 		return false

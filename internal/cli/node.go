@@ -22,13 +22,13 @@ import (
 func nodeCommand(o *options) *cobra.Command {
 	c := &cobra.Command{Use: "node", Short: "List, add and remove nodes, run commands on them, or simulate failures"}
 	c.AddCommand(
-		o.addCommand(),
-		o.removeCommand(),
-		o.stopCommand(),
-		o.changeCommand("kill", "Disconnect a node without warning, as if its cable was pulled", killText),
-		o.changeCommand("pause-agent", "Freeze the Service layer of a node, as if it hung", pauseText),
-		o.changeCommand("start", "Bring a node back after stop, kill or pause-agent", startText),
-		o.listCommand(),
+		o.addNodeCommand(),
+		o.removeNodeCommand(),
+		o.stopNodeCommand(),
+		o.nodeStateCommand("kill", "Disconnect a node without warning, as if its cable was pulled", killNodeHelp),
+		o.nodeStateCommand("pause-agent", "Freeze the Service layer of a node, as if it hung", pauseAgentHelp),
+		o.nodeStateCommand("start", "Bring a node back after stop, kill or pause-agent", startNodeHelp),
+		o.listNodesCommand(),
 		&cobra.Command{
 			Use:     "exec NODE -- COMMAND [ARG...]",
 			Short:   "Run a command in the network namespace of a node",
@@ -54,55 +54,55 @@ func nodeCommand(o *options) *cobra.Command {
 }
 
 const (
-	stopText = "First the node becomes NotReady, its pods leave all endpoints, and other nodes take over its\n" +
+	stopNodeHelp = "First the node becomes NotReady, its pods leave all endpoints, and other nodes take over its\n" +
 		"LoadBalancer IPs. Open connections may finish within --grace. Then the node's interface goes down. Its\n" +
 		"pods keep running without a network."
-	killText = "LoadBalancer IPs move to other nodes within a second. Within 10 seconds the node becomes NotReady and\n" +
+	killNodeHelp = "LoadBalancer IPs move to other nodes within a second. Within 10 seconds the node becomes NotReady and\n" +
 		"its pods leave all endpoints. The pods keep running without a network."
-	pauseText = "The node keeps forwarding packets and answering DNS with its last state, but it applies no changes.\n" +
+	pauseAgentHelp = "The node keeps forwarding packets and answering DNS with its last state, but it applies no changes.\n" +
 		"Other nodes take over its LoadBalancer IPs. The pods and the Node object do not change."
-	startText = "The node applies all changes that it has missed. After a few seconds it can announce LoadBalancer IPs " +
+	startNodeHelp = "The node applies all changes that it has missed. After a few seconds it can announce LoadBalancer IPs " +
 		"again."
 )
 
-// changeCommand returns a command that changes the state of a node.
-func (o *options) changeCommand(name, short, long string) *cobra.Command {
+// nodeStateCommand returns a command that changes the state of a node.
+func (o *options) nodeStateCommand(name, short, long string) *cobra.Command {
 	return &cobra.Command{
 		Use:     name + " NODE",
 		Short:   short,
 		Long:    long,
 		Args:    cobra.ExactArgs(1),
 		Example: "  minato node " + name + " node2",
-		RunE:    func(c *cobra.Command, args []string) error { return o.changeNode(c, name, args[0], 0) },
+		RunE:    func(c *cobra.Command, args []string) error { return o.changeNodeState(c, name, args[0], 0) },
 	}
 }
 
-func graceFlag(c *cobra.Command, grace *time.Duration) {
+func addGraceFlag(c *cobra.Command, grace *time.Duration) {
 	c.Flags().DurationVar(grace, "grace", time.Second, "time for open connections to finish")
 }
 
-func (o *options) stopCommand() *cobra.Command {
+func (o *options) stopNodeCommand() *cobra.Command {
 	var grace time.Duration
-	c := o.changeCommand("stop", "Move all traffic away from a node, then disconnect it", stopText)
-	graceFlag(c, &grace)
-	c.RunE = func(c *cobra.Command, args []string) error { return o.changeNode(c, "stop", args[0], grace) }
+	c := o.nodeStateCommand("stop", "Move all traffic away from a node, then disconnect it", stopNodeHelp)
+	addGraceFlag(c, &grace)
+	c.RunE = func(c *cobra.Command, args []string) error { return o.changeNodeState(c, "stop", args[0], grace) }
 	return c
 }
 
-func (o *options) changeNode(c *cobra.Command, change, node string, grace time.Duration) error {
+func (o *options) changeNodeState(c *cobra.Command, change, node string, grace time.Duration) error {
 	socket, err := o.Client()
 	if err != nil {
 		return err
 	}
-	said, err := socket.ChangeNode(c.Context(), change, node, grace)
+	message, err := socket.ChangeNode(c.Context(), change, node, grace)
 	if err != nil {
 		return err
 	}
-	_, err = io.WriteString(c.OutOrStdout(), said)
+	_, err = io.WriteString(c.OutOrStdout(), message)
 	return err
 }
 
-func (o *options) listCommand() *cobra.Command {
+func (o *options) listNodesCommand() *cobra.Command {
 	var output string
 	c := &cobra.Command{
 		Use:     "list",
@@ -116,17 +116,17 @@ func (o *options) listCommand() *cobra.Command {
 }
 
 func (o *options) listNodes(c *cobra.Command, output string) error {
-	all, err := o.nodes(c.Context())
+	nodes, err := o.fetchNodes(c.Context())
 	if err != nil {
 		return err
 	}
 	if output == controlsocket.OutputJSON {
-		return json.NewEncoder(c.OutOrStdout()).Encode(all)
+		return json.NewEncoder(c.OutOrStdout()).Encode(nodes)
 	}
 
 	w := tabwriter.NewWriter(c.OutOrStdout(), 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "NAME\tADDRESS\tSTATUS\tNAMESPACE")
-	for _, n := range all {
+	for _, n := range nodes {
 		status := "NotReady"
 		ns := n.Netns
 		if n.Ready {
@@ -143,7 +143,7 @@ func (o *options) listNodes(c *cobra.Command, output string) error {
 	return w.Flush()
 }
 
-func (o *options) nodes(ctx context.Context) ([]controlsocket.Node, error) {
+func (o *options) fetchNodes(ctx context.Context) ([]controlsocket.Node, error) {
 	socket, err := o.Client()
 	if err != nil {
 		return nil, err
@@ -152,13 +152,13 @@ func (o *options) nodes(ctx context.Context) ([]controlsocket.Node, error) {
 	return all, err
 }
 
-func (o *options) nodeNamed(ctx context.Context, name string) (controlsocket.Node, error) {
-	all, err := o.nodes(ctx)
+func (o *options) findNode(ctx context.Context, name string) (controlsocket.Node, error) {
+	nodes, err := o.fetchNodes(ctx)
 	if err != nil {
 		return controlsocket.Node{}, err
 	}
 	var names []string
-	for _, n := range all {
+	for _, n := range nodes {
 		if n.Name == name {
 			return n, nil
 		}
@@ -170,10 +170,10 @@ func (o *options) nodeNamed(ctx context.Context, name string) (controlsocket.Nod
 // execOnNode replaces this process by a command in a node's network. Signals, the terminal and the exit code then
 // belong to the command directly.
 func (o *options) execOnNode(ctx context.Context, name string, argv []string) error {
-	if err := needRoot(); err != nil {
+	if err := requireRoot(); err != nil {
 		return err
 	}
-	n, err := o.nodeNamed(ctx, name)
+	n, err := o.findNode(ctx, name)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-func (o *options) addCommand() *cobra.Command {
+func (o *options) addNodeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "add [NAME[=ADDRESS[,ADDRESS]]]",
 		Short: "Add a node to the running cluster",
@@ -31,7 +31,7 @@ func (o *options) addCommand() *cobra.Command {
 			if err != nil {
 				return client.UsageError(fmt.Errorf("invalid node %q: %w", args[0], err))
 			}
-			return o.changeNodes(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
+			return o.changeMembership(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
 				if cfg, n, err = cfg.WithNode(n); err != nil {
 					return cfg, "", err
 				}
@@ -42,8 +42,8 @@ func (o *options) addCommand() *cobra.Command {
 	}
 }
 
-func (o *options) removeCommand() *cobra.Command {
-	var d membership.DrainOptions
+func (o *options) removeNodeCommand() *cobra.Command {
+	var drainOpts membership.DrainOptions
 	var grace time.Duration
 	c := &cobra.Command{
 		Use:   "remove NODE",
@@ -53,69 +53,69 @@ func (o *options) removeCommand() *cobra.Command {
 		Example: "  sudo minato node remove node3",
 		Args:    cobra.ExactArgs(1),
 		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
-			if d.Timeout < 0 || grace < 0 {
+			if drainOpts.Timeout < 0 || grace < 0 {
 				return client.UsageError(errors.New("--timeout and --grace must be 0 or a duration such as 30s"))
 			}
-			d.Node, d.Out = args[0], c.ErrOrStderr()
-			return o.changeNodes(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
-				cfg, err := cfg.WithoutNode(d.Node)
-				d.RemainingNodes = cfg.NodeNames()
+			drainOpts.Node, drainOpts.Out = args[0], c.ErrOrStderr()
+			return o.changeMembership(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
+				cfg, err := cfg.WithoutNode(drainOpts.Node)
+				drainOpts.RemainingNodes = cfg.NodeNames()
 				if err == nil {
-					err = o.vacate(c.Context(), api, d, grace)
+					err = o.drainNode(c.Context(), api, drainOpts, grace)
 				}
-				return cfg, "node " + d.Node + " is removed", err
+				return cfg, "node " + drainOpts.Node + " is removed", err
 			})
 		}),
 	}
 
-	graceFlag(c, &grace)
-	c.Flags().BoolVar(&d.Force, "force", false,
+	addGraceFlag(c, &grace)
+	c.Flags().BoolVar(&drainOpts.Force, "force", false,
 		"also delete pods with emptyDir volumes, pods without a controller, and static pods")
-	c.Flags().DurationVar(&d.Timeout, "timeout", 2*time.Minute,
+	c.Flags().DurationVar(&drainOpts.Timeout, "timeout", 2*time.Minute,
 		"maximum time to wait for PodDisruptionBudgets and for pods to terminate; 0 waits forever")
 	return c
 }
 
-// vacate drains a node, and returns when it gets no new connections.
-func (o *options) vacate(
-	ctx context.Context, api membership.API, d membership.DrainOptions, grace time.Duration,
+// drainNode drains a node, and returns when it gets no new connections.
+func (o *options) drainNode(
+	ctx context.Context, api membership.API, opts membership.DrainOptions, grace time.Duration,
 ) error {
-	n, err := o.nodeNamed(ctx, d.Node)
+	n, err := o.findNode(ctx, opts.Node)
 	if err != nil {
 		return err
 	}
 
 	paused := n.Condition == fleet.AgentPaused
-	d.NodeUnreachable = n.Condition != "" && !paused
-	if err := api.Drain(ctx, d); err != nil {
+	opts.NodeUnreachable = n.Condition != "" && !paused
+	if err := api.Drain(ctx, opts); err != nil {
 		return err
 	}
 
 	socket, err := o.Client()
 	if err == nil && paused {
-		_, err = socket.ChangeNode(ctx, "start", d.Node, 0)
+		_, err = socket.ChangeNode(ctx, "start", opts.Node, 0)
 	}
-	if err == nil && !d.NodeUnreachable {
-		_, err = socket.ChangeNode(ctx, "stop", d.Node, grace)
+	if err == nil && !opts.NodeUnreachable {
+		_, err = socket.ChangeNode(ctx, "stop", opts.Node, grace)
 	}
 
 	// Until a killed node is NotReady, only its missing heartbeats keep connections away, and a successor expects none.
-	for err == nil && d.NodeUnreachable && n.Ready && n.Condition != "" {
+	for err == nil && opts.NodeUnreachable && n.Ready && n.Condition != "" {
 		if err = wake.Sleep(ctx, pollInterval); err == nil {
-			n, err = o.nodeNamed(ctx, d.Node)
+			n, err = o.findNode(ctx, opts.Node)
 		}
 	}
 	return err
 }
 
-// changeNodes gives the running instance the nodes that prepare returns, and then prints done.
-func (o *options) changeNodes(c *cobra.Command,
+// changeMembership gives the running instance the nodes that prepare returns, and then prints done.
+func (o *options) changeMembership(c *cobra.Command,
 	prepare func(instance.Config, membership.API) (next instance.Config, done string, err error)) error {
 	inst, err := o.Instance()
 	if err != nil {
 		return err
 	}
-	if err := needControl(inst); err != nil {
+	if err := checkCanManage(inst); err != nil {
 		return err
 	}
 	if !client.IsRunning(inst) {
@@ -146,7 +146,7 @@ func (o *options) changeNodes(c *cobra.Command,
 	if err != nil {
 		return err
 	}
-	if err := switchNodes(c.Context(), inst, next, c.ErrOrStderr()); err != nil {
+	if err := restartWithNodes(c.Context(), inst, next, c.ErrOrStderr()); err != nil {
 		return err
 	}
 

@@ -73,7 +73,7 @@ func TestAPluginOfKubectlGetsTheContextWithoutAFlag(t *testing.T) {
 			t.Errorf("%q is a plugin: %t", args, got)
 		}
 	}
-	list, err := withContext("a:b", "minato-lab")
+	list, err := prependContextFile("a:b", "minato-lab")
 	first, rest, _ := strings.Cut(list, ":")
 	content, readErr := os.ReadFile(first)
 	if err := errors.Join(err, readErr); err != nil || rest != "a:b" ||

@@ -69,7 +69,7 @@ func configKeys(t *testing.T) (keys []string) {
 		if err := os.WriteFile(file, []byte(f.Name+": x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := readFlags(up, file); err == nil || strings.Contains(err.Error(), "invalid --"+f.Name) {
+		if _, err := readConfigFile(up, file); err == nil || strings.Contains(err.Error(), "invalid --"+f.Name) {
 			keys = append(keys, f.Name)
 		}
 	})
@@ -85,7 +85,7 @@ func TestPromisesOfJSON(t *testing.T) {
 	today.AddJSON("image list", reflect.TypeOf((*controlsocket.Client).Images).Out(0))
 	today.AddJSON("migrate cluster", reflect.TypeFor[preflight.Report]())
 	today.AddJSON("migrate ingress", reflect.TypeOf(ingress.Check).Out(0))
-	today.AddJSON("node list", reflect.TypeOf((*options).nodes).Out(0))
+	today.AddJSON("node list", reflect.TypeOf((*options).fetchNodes).Out(0))
 	today.AddJSON("verify", reflect.TypeFor[verify.Report]())
 	today.AddJSON("instance.json", reflect.TypeFor[instance.Config]())
 	promises.Keep(t, "json", today)

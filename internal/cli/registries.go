@@ -10,8 +10,8 @@ import (
 	"minato/internal/text/flagfile"
 )
 
-// parseFolder returns an absolute path, because later starts may have another current folder.
-func parseFolder(text string) (string, error) {
+// parseDir returns an absolute path, because later starts may have another current folder.
+func parseDir(text string) (string, error) {
 	path, err := flagfile.ExpandPath(text)
 	if err != nil || path == "" {
 		return "", err
@@ -21,8 +21,8 @@ func parseFolder(text string) (string, error) {
 
 // checkRegistryHosts refuses a new folder with broken files. The folder of an earlier start is accepted, so that one
 // broken file does not keep the whole cluster down after a reboot.
-func checkRegistryHosts(dir, earlier string) error {
-	if dir == earlier {
+func checkRegistryHosts(dir, savedDir string) error {
+	if dir == savedDir {
 		return nil
 	}
 	var errs []error
@@ -34,7 +34,7 @@ func checkRegistryHosts(dir, earlier string) error {
 	return errors.Join(errs...)
 }
 
-func warnOfRegistryHosts(w io.Writer, dir string) {
+func warnAboutRegistryHosts(w io.Writer, dir string) {
 	for _, p := range registries.Check(dir) {
 		fmt.Fprintln(w, "minato:", p)
 	}

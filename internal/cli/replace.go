@@ -28,9 +28,9 @@ import (
 
 const pollInterval = 50 * time.Millisecond
 
-// switchNodes lets a process with the nodes of next take over the instance. If that fails, it goes back to the saved
+// restartWithNodes lets a process with the nodes of next take over the instance. If that fails, it goes back to the saved
 // ones. The caller holds LockNodes.
-func switchNodes(ctx context.Context, inst instance.Instance, next instance.Config, stderr io.Writer) error {
+func restartWithNodes(ctx context.Context, inst instance.Instance, next instance.Config, stderr io.Writer) error {
 	if err := awaitHandover(ctx, inst); err != nil { // a drain may have taken minutes
 		return err
 	}
@@ -45,17 +45,17 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 		return err
 	}
 
-	process, err := unix.PidfdOpen(pid, 0)
+	pidfd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return fmt.Errorf("find process %d, which runs the cluster: %w", pid, err)
 	}
-	defer unix.Close(process)
+	defer unix.Close(pidfd)
 
-	running, err := readLaunch(pid)
+	settings, err := readLaunchSettings(pid)
 	if err != nil {
 		return fmt.Errorf("read the settings of process %d, which runs the cluster: %w", pid, err)
 	}
-	if err := inheritNothing(); err != nil {
+	if err := closeFDsOnExec(); err != nil {
 		return err
 	}
 
@@ -71,41 +71,41 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 		return err
 	}
 
-	start := func() error { return running.replace(ctx, inst, exe, stderr) }
+	start := func() error { return settings.startReplacement(ctx, inst, exe, stderr) }
 	if err = start(); err != nil {
-		undone := inst.SaveConfig(old)
-		if undone == nil && !readyIn(inst, pid) {
+		rollbackErr := inst.SaveConfig(old)
+		if rollbackErr == nil && !isReadyInProcess(inst, pid) {
 			fmt.Fprintln(stderr, "minato: rolling back to the previous nodes")
-			undone = start()
+			rollbackErr = start()
 		}
-		if undone != nil {
-			return fmt.Errorf("%w; then roll back to the previous nodes: %w", err, undone)
+		if rollbackErr != nil {
+			return fmt.Errorf("%w; then roll back to the previous nodes: %w", err, rollbackErr)
 		}
 		err = fmt.Errorf("the cluster keeps its nodes: %w", err)
 	}
 
-	if !running.detached && !readyIn(inst, pid) {
+	if !settings.detached && !isReadyInProcess(inst, pid) {
 		fmt.Fprintf(stderr, "  waiting for process %d, in the foreground, to resume running the cluster\n", pid)
-		for !readyIn(inst, pid) && !hasEnded(process) {
+		for !isReadyInProcess(inst, pid) && !hasExited(pidfd) {
 			if err := wake.Sleep(ctx, pollInterval); err != nil {
 				return err
 			}
 		}
-		if hasEnded(process) && client.IsRunning(inst) {
+		if hasExited(pidfd) && client.IsRunning(inst) {
 			fmt.Fprintf(stderr, "  process %d has exited, so the cluster now runs in the background\n", pid)
 		}
 	}
 	return errors.Join(err, awaitHandover(ctx, inst))
 }
 
-// launch has the settings of a `minato up` that are not saved.
-type launch struct {
+// launchSettings has the settings of a `minato up` that are not saved.
+type launchSettings struct {
 	environment []string // names the owner of its files, and its proxies
 	level       slog.Level
 	detached    bool
 }
 
-func readLaunch(pid int) (l launch, err error) {
+func readLaunchSettings(pid int) (l launchSettings, err error) {
 	var lists [2][]string
 	for i, file := range []string{"environ", "cmdline"} {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
@@ -115,41 +115,41 @@ func readLaunch(pid int) (l launch, err error) {
 		lists[i] = strings.FieldsFunc(string(b), func(r rune) bool { return r == 0 })
 	}
 
-	l.environment = slices.DeleteFunc(lists[0], func(v string) bool { return strings.HasPrefix(v, progressFD+"=") })
+	l.environment = slices.DeleteFunc(lists[0], func(v string) bool { return strings.HasPrefix(v, progressFDEnv+"=") })
 	l.detached = len(l.environment) < len(lists[0])
 	c := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
-	c.Flags().Var(client.SingleValue(&l.level, "info", parseLevel), "log-level", "")
+	c.Flags().Var(client.SingleValue(&l.level, "info", parseLogLevel), "log-level", "")
 	err = c.ParseFlags(lists[1])
 	return l, err
 }
 
-// replace lets a program take over the instance in the background, with the saved settings and those of the launch. An
+// startReplacement lets a program take over the instance in the background, with the saved settings and those of the launch. An
 // interrupt does not reach it, because it would end together with its predecessor.
-func (l launch) replace(ctx context.Context, inst instance.Instance, program string, stderr io.Writer) error {
+func (l launchSettings) startReplacement(ctx context.Context, inst instance.Instance, program string, stderr io.Writer) error {
 	cmd := exec.Command(program, replaceArgs(inst, l.level)...)
 	cmd.Env = l.environment
-	return detachCommand(context.WithoutCancel(ctx), inst, cmd, stderr)
+	return startDetached(context.WithoutCancel(ctx), inst, cmd, stderr)
 }
 
 func replaceArgs(inst instance.Instance, level slog.Level) []string {
 	return []string{"up", "--replace", "--name", inst.Name, "--state-dir", inst.StateDir, "--log-level", level.String()}
 }
 
-// takeBack replaces this process by one that takes the instance over again, if it was replaced because of a change of
+// resumeInForeground replaces this process by one that takes the instance over again, if it was replaced because of a change of
 // the nodes. Otherwise it returns nil.
-func takeBack(ctx context.Context, inst instance.Instance, level slog.Level) error {
-	changing := func() bool {
+func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.Level) error {
+	nodesAreChanging := func() bool {
 		unlock, err := inst.LockNodes()
 		if err == nil {
 			unlock()
 		}
 		return errors.Is(err, instance.ErrNodesChanging)
 	}
-	if ctx.Err() != nil || !changing() {
+	if ctx.Err() != nil || !nodesAreChanging() {
 		return nil
 	}
 
-	for !handsOver(inst) && changing() { // after a failure, the command first goes back to the former nodes
+	for !canHandOver(inst) && nodesAreChanging() { // after a failure, the command first goes back to the former nodes
 		if wake.Sleep(ctx, pollInterval) != nil {
 			return nil
 		}
@@ -164,7 +164,7 @@ func takeBack(ctx context.Context, inst instance.Instance, level slog.Level) err
 
 // awaitHandover waits until the instance's process can be replaced without a gap, which it cannot while it starts.
 func awaitHandover(ctx context.Context, inst instance.Instance) error {
-	for !handsOver(inst) {
+	for !canHandOver(inst) {
 		if !client.IsRunning(inst) {
 			return controlsocket.ErrNotRunning
 		}
@@ -175,18 +175,18 @@ func awaitHandover(ctx context.Context, inst instance.Instance) error {
 	return nil
 }
 
-func handsOver(inst instance.Instance) bool {
+func canHandOver(inst instance.Instance) bool {
 	_, err := os.Stat(inst.HandoverSocket())
 	return err == nil
 }
 
-// readyIn reports whether the process pid runs the instance, and has finished its start.
-func readyIn(inst instance.Instance, pid int) bool {
+// isReadyInProcess reports whether the process pid runs the instance, and has finished its start.
+func isReadyInProcess(inst instance.Instance, pid int) bool {
 	holder, err := inst.LockHolder()
-	return err == nil && holder == pid && handsOver(inst)
+	return err == nil && holder == pid && canHandOver(inst)
 }
 
-func hasEnded(pidfd int) bool {
+func hasExited(pidfd int) bool {
 	n, _ := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, 0)
 	return n > 0
 }

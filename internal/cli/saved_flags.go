@@ -10,16 +10,16 @@ import (
 	"minato/internal/run/instance"
 )
 
-// remembered returns the flags that are in force although this start was not given them, because an earlier one was.
-func remembered(cfg instance.Config, given func(flag string) bool) (flags []string) {
-	plain := instance.Config{Kubeconfig: kubeconfigPath(""), NetworkPolicy: netpol.Enforce}
+// rememberedFlags returns the flags that are in force although this start was not given them, because an earlier one was.
+func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags []string) {
+	defaultCfg := instance.Config{Kubeconfig: kubeconfigPath(""), NetworkPolicy: netpol.Enforce}
 	for _, f := range cfg.Families {
-		plain.Families = append(plain.Families, instance.Family{IPv6: f.IPv6})
+		defaultCfg.Families = append(defaultCfg.Families, instance.Family{IPv6: f.IPv6})
 	}
 
-	plain, _ = plain.Complete(instance.DefaultNodes) // the defaults are valid
-	defaults := flagsOf(plain)
-	for _, flag := range flagsOf(cfg) {
+	defaultCfg, _ = defaultCfg.Complete(instance.DefaultNodes) // the defaults are valid
+	defaults := flagsForConfig(defaultCfg)
+	for _, flag := range flagsForConfig(cfg) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
 		switch {
 		case given(name), name != "ip-family" && slices.Contains(defaults, flag):
@@ -32,8 +32,8 @@ func remembered(cfg instance.Config, given func(flag string) bool) (flags []stri
 	return flags
 }
 
-// flagsOf returns the flags of `minato up` that lead to a configuration.
-func flagsOf(c instance.Config) (flags []string) {
+// flagsForConfig returns the flags of `minato up` that lead to a configuration.
+func flagsForConfig(c instance.Config) (flags []string) {
 	add := func(name, value string) {
 		if value == "true" {
 			flags = append(flags, "--"+name)

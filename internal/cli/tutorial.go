@@ -38,7 +38,7 @@ func tutorialCommand(o *options) *cobra.Command {
 		Example: "  minato tutorial\n  minato tutorial kinds\n  minato tutorial 3 --lang ja\n  minato tutorial kinds --clean",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
-			lang, err := f.language()
+			lang, err := f.selectLanguage()
 			if err != nil {
 				return client.UsageError(err)
 			}
@@ -51,22 +51,22 @@ func tutorialCommand(o *options) *cobra.Command {
 			t := &tutorialRun{options: o, lang: lang, lessons: lessons, yes: f.yes, in: c.InOrStdin(), out: c.OutOrStdout()}
 			switch {
 			case len(args) == 0 && f.clean:
-				return t.clean(c.Context(), lessons)
+				return t.cleanUp(c.Context(), lessons)
 			case len(args) == 0 && f.yes:
 				return client.UsageError(errors.New("--yes needs a lesson; `minato tutorial` lists them"))
 			case len(args) == 0:
-				return t.list(c.Context())
+				return t.listLessons(c.Context())
 			}
 
-			lesson, err := find(lessons, args[0])
+			lesson, err := findLesson(lessons, args[0])
 			if err != nil {
 				return client.UsageError(err)
 			}
 			if f.clean {
-				return t.clean(c.Context(), []tutorial.Lesson{lesson})
+				return t.cleanUp(c.Context(), []tutorial.Lesson{lesson})
 			}
 
-			err = t.walk(c.Context(), lesson)
+			err = t.runLesson(c.Context(), lesson)
 			if f.yes && c.Context().Err() != nil { // a script must learn that the lesson did not finish
 				return context.Cause(c.Context())
 			}
@@ -84,15 +84,15 @@ func tutorialCommand(o *options) *cobra.Command {
 	return c
 }
 
-func (f *tutorialFlags) language() (tutorial.Lang, error) {
+func (f *tutorialFlags) selectLanguage() (tutorial.Lang, error) {
 	if f.lang != "" {
 		return tutorial.ParseLang(f.lang)
 	}
 	return tutorial.LangFromLocale(cmp.Or(os.Getenv("LC_ALL"), os.Getenv("LC_MESSAGES"), os.Getenv("LANG"))), nil
 }
 
-// find returns the lesson with the given name or number.
-func find(lessons []tutorial.Lesson, word string) (tutorial.Lesson, error) {
+// findLesson returns the lesson with the given name or number.
+func findLesson(lessons []tutorial.Lesson, word string) (tutorial.Lesson, error) {
 	names := make([]string, len(lessons))
 	for i, l := range lessons {
 		if word == l.Name || word == strconv.Itoa(i+1) {
@@ -113,134 +113,134 @@ type tutorialRun struct {
 	out     io.Writer
 }
 
-func (t *tutorialRun) say(en, ja string, args ...any) {
+func (t *tutorialRun) printf(en, ja string, args ...any) {
 	fmt.Fprintln(t.out, t.lang.Sprintf(en, ja, args...))
 }
 
-// fail returns an error in the language of the lesson.
-func (t *tutorialRun) fail(en, ja string, args ...any) error {
+// errorf returns an error in the language of the lesson.
+func (t *tutorialRun) errorf(en, ja string, args ...any) error {
 	return errors.New(t.lang.Sprintf(en, ja, args...))
 }
 
-// list prints the lessons. If the instance is running, it also shows the progress in each.
-func (t *tutorialRun) list(ctx context.Context) error {
-	paint := client.Colorizer(t.out)
-	t.say("Lessons about Services on the running cluster. Each one uses its own namespace.\n",
+// listLessons prints the lessons. If the instance is running, it also shows the progress in each.
+func (t *tutorialRun) listLessons(ctx context.Context) error {
+	colorize := client.Colorizer(t.out)
+	t.printf("Lessons about Services on the running cluster. Each one uses its own namespace.\n",
 		"動いているクラスタの上で Service を学ぶレッスンです。それぞれ専用の Namespace を使います。\n")
-	host, notRunning := t.host(ctx)
+	host, hostErr := t.newHost(ctx)
 	for i, l := range t.lessons {
 		state := ""
-		if notRunning == nil {
-			state = t.progress(ctx, host, l)
+		if hostErr == nil {
+			state = t.describeProgress(ctx, host, l)
 		}
-		fmt.Fprintf(t.out, "  %d  %-9s %s\n", i+1, l.Name, paint(client.Bold, l.Title))
+		fmt.Fprintf(t.out, "  %d  %-9s %s\n", i+1, l.Name, colorize(client.Bold, l.Title))
 		fmt.Fprintf(t.out, "     %-9s %s\n", "", l.Summary)
 		fmt.Fprintf(t.out, "     %-9s %s%s\n\n", "",
 			t.lang.Sprintf("%d steps, about %d minutes", "%d ステップ、およそ %d 分", len(l.Steps), l.Minutes), state)
 	}
 
-	t.say("Start or continue a lesson with `minato tutorial LESSON%s`, by name or number.",
+	t.printf("Start or continue a lesson with `minato tutorial LESSON%s`, by name or number.",
 		"`minato tutorial LESSON%s` で始めます(名前か番号)。途中からも続けられます。", t.NameFlag())
 	switch {
-	case notRunning == nil:
-	case !errors.Is(notRunning, controlsocket.ErrNotRunning):
-		fmt.Fprintln(t.out, notRunning)
+	case hostErr == nil:
+	case !errors.Is(hostErr, controlsocket.ErrNotRunning):
+		fmt.Fprintln(t.out, hostErr)
 	default:
-		t.say("minato is not running; start it with `sudo minato up --detach%s`.",
+		t.printf("minato is not running; start it with `sudo minato up --detach%s`.",
 			"いまは動いていません。`sudo minato up --detach%s` で起動してください。", t.NameFlag())
 	}
 	return nil
 }
 
-func (t *tutorialRun) progress(ctx context.Context, host *tutorialHost, l tutorial.Lesson) string {
-	begun, step, err := guide.LoadProgress(ctx, host, l.Name)
-	at := slices.IndexFunc(l.Steps, func(s tutorial.Step) bool { return s.ID == step }) + 1
+func (t *tutorialRun) describeProgress(ctx context.Context, host *tutorialHost, l tutorial.Lesson) string {
+	started, step, err := guide.LoadProgress(ctx, host, l.Name)
+	stepsDone := slices.IndexFunc(l.Steps, func(s tutorial.Step) bool { return s.ID == step }) + 1
 	switch {
-	case err != nil || !begun:
+	case err != nil || !started:
 		return ""
-	case at == len(l.Steps):
+	case stepsDone == len(l.Steps):
 		return t.lang.Sprintf("; done", "、完了")
 	}
-	return t.lang.Sprintf("; %d done", "、%d まで完了", at)
+	return t.lang.Sprintf("; %d done", "、%d まで完了", stepsDone)
 }
 
-// nodes returns the nodes of the running instance.
-func (t *tutorialRun) nodes(ctx context.Context) ([]controlsocket.Node, []tutorial.Node, error) {
-	all, err := t.options.nodes(ctx)
+// listNodes returns the nodes of the running instance.
+func (t *tutorialRun) listNodes(ctx context.Context) ([]controlsocket.Node, []tutorial.Node, error) {
+	instanceNodes, err := t.options.fetchNodes(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	var nodes []tutorial.Node
-	for _, n := range all {
+	for _, n := range instanceNodes {
 		nodes = append(nodes, tutorial.Node{Name: n.Name, Addr: n.Addr})
 	}
-	return all, nodes, nil
+	return instanceNodes, nodes, nil
 }
 
-// fits returns an error if the lesson cannot run on these nodes or this machine.
-func (t *tutorialRun) fits(l tutorial.Lesson, nodes []controlsocket.Node) error {
+// checkRequirements returns an error if the lesson cannot run on these nodes or this machine.
+func (t *tutorialRun) checkRequirements(l tutorial.Lesson, nodes []controlsocket.Node) error {
 	for _, n := range nodes {
 		if !n.Ready || n.Condition != "" {
-			return t.fail("node %[1]s is not ready; start it with `minato node start %[1]s%[2]s`, or wait until it is ready",
+			return t.errorf("node %[1]s is not ready; start it with `minato node start %[1]s%[2]s`, or wait until it is ready",
 				"先にノード %[1]s を戻すか(minato node start %[1]s%[2]s)、Ready になるまで待ってください", n.Name, t.NameFlag())
 		}
 		if a, err := netip.ParseAddr(n.Addr); err != nil || !a.Is4() {
-			return t.fail("the lessons need IPv4, and node %s has no IPv4 address; use a cluster made with `--ip-family ipv4` or `dual`",
+			return t.errorf("the lessons need IPv4, and node %s has no IPv4 address; use a cluster made with `--ip-family ipv4` or `dual`",
 				"レッスンには `--ip-family ipv4` か `dual` で作ったクラスタが必要です(ノード %s に IPv4 アドレスがありません)", n.Name)
 		}
 	}
 
 	if len(nodes) < l.MinNodes {
 		if nodes[0].Netns != "" { // not --host
-			return t.fail("%s needs %d nodes, and this cluster has %d; add one with `sudo minato node add%s`",
+			return t.errorf("%s needs %d nodes, and this cluster has %d; add one with `sudo minato node add%s`",
 				"%s には %d ノード必要ですが、ここには %d しかありません。`sudo minato node add%s` で 1 つずつ追加してください",
 				l.Name, l.MinNodes, len(nodes), t.NameFlag())
 		}
 		const lab = "sudo minato up --detach --name lab --node-cidr 172.31.0.0/24 --pod-cidr 10.245.0.0/16 --service-cidr 10.112.0.0/16"
-		return t.fail("%s needs %d nodes, and this cluster has %d; start a second cluster for the lesson:\n  %s\n  minato tutorial %s --name lab",
+		return t.errorf("%s needs %d nodes, and this cluster has %d; start a second cluster for the lesson:\n  %s\n  minato tutorial %s --name lab",
 			"ノードの多いクラスタを別に作り、そこで試してください(%s には %d ノード必要ですが、ここには %d しかありません):\n  %s\n  minato tutorial %s --name lab",
 			l.Name, l.MinNodes, len(nodes), lab, l.Name)
 	}
 
 	for _, program := range l.RequiredBinaries {
 		if _, err := exec.LookPath(program); err != nil {
-			return t.fail("the lesson uses %[1]s, which is not installed; install it with `sudo apt-get install %[1]s`",
+			return t.errorf("the lesson uses %[1]s, which is not installed; install it with `sudo apt-get install %[1]s`",
 				"先に %[1]s を入れてください(sudo apt-get install %[1]s)。このレッスンで使います", program)
 		}
 	}
 	return nil
 }
 
-// walk leads the user through a lesson.
-func (t *tutorialRun) walk(ctx context.Context, l tutorial.Lesson) error {
-	keys, _ := t.in.(*os.File)
+// runLesson leads the user through a lesson.
+func (t *tutorialRun) runLesson(ctx context.Context, l tutorial.Lesson) error {
+	terminal, _ := t.in.(*os.File)
 	if !t.yes && !client.IsTerminal(t.in) {
 		return client.UsageError(
-			t.fail("the tutorial needs a terminal; without one, use --yes to run all commands without questions",
+			t.errorf("the tutorial needs a terminal; without one, use --yes to run all commands without questions",
 				"端末で実行するか、何も尋ねない --yes を付けてください"))
 
 	}
 
-	all, nodes, err := t.nodes(ctx)
+	instanceNodes, nodes, err := t.listNodes(ctx)
 	if err != nil {
 		return err
 	}
-	if err := t.fits(l, all); err != nil {
+	if err := t.checkRequirements(l, instanceNodes); err != nil {
 		return err
 	}
 
-	host, err := t.host(ctx)
+	host, err := t.newHost(ctx)
 	if err != nil {
 		return err
 	}
 
-	host.keys = keys
-	if err := host.prepare(l, tutorial.NodeValues(nodes)); err != nil {
+	host.terminal = terminal
+	if err := host.writeLessonFiles(l, tutorial.NodeValues(nodes)); err != nil {
 		return err
 	}
 
-	t.head(l, host)
-	paint := client.Colorizer(t.out)
+	t.printHeader(l, host)
+	colorize := client.Colorizer(t.out)
 	g := &guide.Guide{
 		Lesson:      l,
 		Lang:        t.lang,
@@ -257,85 +257,85 @@ func (t *tutorialRun) walk(ctx context.Context, l tutorial.Lesson) error {
 				guide.StyleFailure: client.Red,
 				guide.StyleDim:     client.Dim,
 			}[s]; c != "" {
-				return paint(c, text)
+				return colorize(c, text)
 			}
 			return text
 		},
 	}
-	return t.ended(l, g.Run(ctx))
+	return t.printOutcome(l, g.Run(ctx))
 }
 
-// head prints the title of a lesson, and how to follow it from another terminal.
-func (t *tutorialRun) head(l tutorial.Lesson, host *tutorialHost) {
-	t.say("%s\n%s\n", "%s\n%s\n", client.Colorizer(t.out)(client.Bold, l.Title),
+// printHeader prints the title of a lesson, and how to follow it from another terminal.
+func (t *tutorialRun) printHeader(l tutorial.Lesson, host *tutorialHost) {
+	t.printf("%s\n%s\n", "%s\n%s\n", client.Colorizer(t.out)(client.Bold, l.Title),
 		t.lang.Sprintf("%d steps, about %d minutes, in namespace %s; images: %s",
 			"%d ステップ、およそ %d 分。Namespace は %s、イメージは %s", len(l.Steps), l.Minutes, l.Name, strings.Join(l.Images, ", ")))
 	if !t.yes {
-		t.say("To type the commands yourself, open another terminal and begin there with\n",
+		t.printf("To type the commands yourself, open another terminal and begin there with\n",
 			"コマンドを自分で打つときは、別の端末を開き、最初に次を実行してください。\n")
 		fmt.Fprintf(t.out, "    source %s\n", host.envFile())
 	}
 }
 
-// ended prints how the lesson ended, and how to continue.
-func (t *tutorialRun) ended(l tutorial.Lesson, err error) error {
-	again := l.Name + t.NameFlag()
+// printOutcome prints how the lesson ended, and how to continue.
+func (t *tutorialRun) printOutcome(l tutorial.Lesson, err error) error {
+	resumeArgs := l.Name + t.NameFlag()
 	switch {
 	case errors.Is(err, guide.ErrQuit), errors.Is(err, context.Canceled):
-		t.say(
+		t.printf(
 			"\nStopped; nothing was deleted. Continue here with `minato tutorial %[1]s`.\nAdd --clean to delete everything that the lesson has created.",
-			"\n中断しました。作ったものはそのままです。`minato tutorial %[1]s` で続きから、\n--clean を付けると片付けます。", again)
+			"\n中断しました。作ったものはそのままです。`minato tutorial %[1]s` で続きから、\n--clean を付けると片付けます。", resumeArgs)
 		return nil
 	case errors.Is(err, guide.ErrCheckFailed):
 		return &client.ExitError{
 			Code: client.ExitFailed,
-			Err: t.fail("the cluster is not in the state that the step expects; fix it, and continue with `minato tutorial %s`",
-				"直してから `minato tutorial %s` で続けてください", again),
+			Err: t.errorf("the cluster is not in the state that the step expects; fix it, and continue with `minato tutorial %s`",
+				"直してから `minato tutorial %s` で続けてください", resumeArgs),
 		}
 	case err != nil:
 		return err
 	}
 
-	t.say(
+	t.printf(
 		"\nThat was the last step. `minato tutorial %s --clean` deletes\neverything that the lesson has created, so that you can start again.",
-		"\nこれで最後のステップまで終わりました。`minato tutorial %s --clean` で片付けると、\nもう一度はじめから試せます。", again)
+		"\nこれで最後のステップまで終わりました。`minato tutorial %s --clean` で片付けると、\nもう一度はじめから試せます。", resumeArgs)
 	if i := slices.IndexFunc(t.lessons, func(x tutorial.Lesson) bool { return x.Name == l.Name }); i+1 < len(t.lessons) {
-		t.say("Next lesson: `minato tutorial %s%s`, %s.", "次のレッスンは `minato tutorial %s%s`(%s)です。", t.lessons[i+1].Name,
+		t.printf("Next lesson: `minato tutorial %s%s`, %s.", "次のレッスンは `minato tutorial %s%s`(%s)です。", t.lessons[i+1].Name,
 			t.NameFlag(), t.lessons[i+1].Title)
 	}
 	return nil
 }
 
-// clean deletes everything that the lessons have created.
-func (t *tutorialRun) clean(ctx context.Context, lessons []tutorial.Lesson) error {
-	_, nodes, err := t.nodes(ctx)
+// cleanUp deletes everything that the lessons have created.
+func (t *tutorialRun) cleanUp(ctx context.Context, lessons []tutorial.Lesson) error {
+	_, nodes, err := t.listNodes(ctx)
 	if err != nil {
 		return err
 	}
 
-	host, err := t.host(ctx)
+	host, err := t.newHost(ctx)
 	if err != nil {
 		return err
 	}
 
 	removed := 0
 	for _, l := range lessons {
-		begun, _, err := guide.LoadProgress(ctx, host, l.Name)
-		if err == nil && begun {
+		started, _, err := guide.LoadProgress(ctx, host, l.Name)
+		if err == nil && started {
 			removed++
-			t.say("deleting namespace %s with everything in it ...", "Namespace %s とその中身を消しています ...", l.Name)
+			t.printf("deleting namespace %s with everything in it ...", "Namespace %s とその中身を消しています ...", l.Name)
 			err = guide.Cleanup(ctx, host, l, nodes)
 		}
 		if err != nil && len(lessons) == 1 {
 			return err
 		}
-		if err := host.remove(l); err != nil {
+		if err := host.removeLessonFiles(l); err != nil {
 			return err
 		}
 	}
 
 	if removed == 0 {
-		t.say("There is nothing to delete.", "片付けるものはありません。")
+		t.printf("There is nothing to delete.", "片付けるものはありません。")
 	}
 	return nil
 }

@@ -23,21 +23,21 @@ import (
 
 // tutorialHost runs the commands of a lesson on this machine, in a folder with the lesson's files. It is a guide.Host.
 type tutorialHost struct {
-	base string // parent folder of all lessons of the instance
-	dir  string // folder of the current lesson
-	out  io.Writer
-	keys *os.File
-	line *bufio.Reader // buffers keys
+	baseDir  string // parent folder of all lessons of the instance
+	dir      string // folder of the current lesson
+	out      io.Writer
+	terminal *os.File
+	reader   *bufio.Reader // buffers keys
 }
 
-// host creates the scripts kubectl and minato for the current instance, which the lessons use. It fails if the instance
+// newHost creates the scripts kubectl and minato for the current instance, which the lessons use. It fails if the instance
 // is not running.
-func (t *tutorialRun) host(ctx context.Context) (*tutorialHost, error) {
+func (t *tutorialRun) newHost(ctx context.Context) (*tutorialHost, error) {
 	inst, err := t.Instance()
 	if err != nil {
 		return nil, err
 	}
-	if _, err := t.options.nodes(ctx); err != nil {
+	if _, err := t.options.fetchNodes(ctx); err != nil {
 		return nil, err
 	}
 
@@ -51,9 +51,9 @@ func (t *tutorialRun) host(ctx context.Context) (*tutorialHost, error) {
 		return nil, fmt.Errorf("find the program itself: %w", err)
 	}
 
-	h := &tutorialHost{base: filepath.Join(cache, "minato", "tutorial", inst.Name), out: t.out}
-	h.dir = h.base
-	if err := os.MkdirAll(h.programs(), 0o755); err != nil {
+	h := &tutorialHost{baseDir: filepath.Join(cache, "minato", "tutorial", inst.Name), out: t.out}
+	h.dir = h.baseDir
+	if err := os.MkdirAll(h.binDir(), 0o755); err != nil {
 		return nil, fmt.Errorf("make the folder of the lessons: %w", err)
 	}
 
@@ -62,7 +62,7 @@ func (t *tutorialRun) host(ctx context.Context) (*tutorialHost, error) {
 		"kubectl": append([]string{self, "kubectl"}, flags...),
 		"minato":  append([]string{self}, flags...),
 	} {
-		if err := os.WriteFile(filepath.Join(h.programs(), name),
+		if err := os.WriteFile(filepath.Join(h.binDir(), name),
 			[]byte("#!/bin/sh\nexec "+tutorial.ShellJoin(words...)+" \"$@\"\n"),
 			0o755); err != nil {
 			return nil, fmt.Errorf("write the program %s for lessons: %w", name, err)
@@ -71,18 +71,18 @@ func (t *tutorialRun) host(ctx context.Context) (*tutorialHost, error) {
 	return h, nil
 }
 
-func (h *tutorialHost) programs() string { return filepath.Join(h.base, "bin") }
-func (h *tutorialHost) envFile() string  { return filepath.Join(h.dir, "env") }
+func (h *tutorialHost) binDir() string  { return filepath.Join(h.baseDir, "bin") }
+func (h *tutorialHost) envFile() string { return filepath.Join(h.dir, "env") }
 
-// prepare writes the files of a lesson, and the file env, which the user sources in another terminal.
-func (h *tutorialHost) prepare(l tutorial.Lesson, values map[string]string) error {
-	h.dir = filepath.Join(h.base, l.Name)
+// writeLessonFiles writes the files of a lesson, and the file env, which the user sources in another terminal.
+func (h *tutorialHost) writeLessonFiles(l tutorial.Lesson, values map[string]string) error {
+	h.dir = filepath.Join(h.baseDir, l.Name)
 	if err := os.MkdirAll(h.dir, 0o755); err != nil {
 		return fmt.Errorf("make the folder of the lesson: %w", err)
 	}
 
 	files := map[string]string{"env": "cd " + tutorial.ShellJoin(h.dir) + "\nPATH=" +
-		tutorial.ShellJoin(h.programs()) + ":$PATH\n"}
+		tutorial.ShellJoin(h.binDir()) + ":$PATH\n"}
 	for _, name := range l.Files {
 		text, err := examples.Files.ReadFile(l.ExampleDir + "/" + name)
 		if err != nil {
@@ -102,18 +102,18 @@ func (h *tutorialHost) prepare(l tutorial.Lesson, values map[string]string) erro
 	return nil
 }
 
-// remove deletes the files of a lesson.
-func (h *tutorialHost) remove(l tutorial.Lesson) error {
-	if err := os.RemoveAll(filepath.Join(h.base, l.Name)); err != nil {
+// removeLessonFiles deletes the files of a lesson.
+func (h *tutorialHost) removeLessonFiles(l tutorial.Lesson) error {
+	if err := os.RemoveAll(filepath.Join(h.baseDir, l.Name)); err != nil {
 		return fmt.Errorf("remove the files of the lesson: %w", err)
 	}
 	return nil
 }
 
-func (h *tutorialHost) shell(ctx context.Context, line string) *exec.Cmd {
+func (h *tutorialHost) shellCommand(ctx context.Context, line string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)
 	cmd.Dir = h.dir
-	cmd.Env = append(os.Environ(), "PATH="+h.programs()+":"+os.Getenv("PATH"),
+	cmd.Env = append(os.Environ(), "PATH="+h.binDir()+":"+os.Getenv("PATH"),
 		"no_proxy=*", "NO_PROXY=*") // lessons connect only to the cluster
 
 	// A loop or a pipe has more processes than the shell, and they would keep its output open.
@@ -124,13 +124,13 @@ func (h *tutorialHost) shell(ctx context.Context, line string) *exec.Cmd {
 
 // Run implements guide.Host.
 func (h *tutorialHost) Run(ctx context.Context, line string) (int, error) {
-	cmd := h.shell(ctx, line)
+	cmd := h.shellCommand(ctx, line)
 	cmd.Stdout, cmd.Stderr = h.out, h.out
-	return ended(ctx, cmd.Run())
+	return commandExitCode(ctx, cmd.Run())
 }
 
-// ended returns the exit code of a command. It returns an error only if the command could not run.
-func ended(ctx context.Context, err error) (int, error) {
+// commandExitCode returns the exit code of a command. It returns an error only if the command could not run.
+func commandExitCode(ctx context.Context, err error) (int, error) {
 	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil:
@@ -145,34 +145,34 @@ func ended(ctx context.Context, err error) (int, error) {
 
 // Capture implements guide.Host.
 func (h *tutorialHost) Capture(ctx context.Context, command string) (tutorial.CommandResult, error) {
-	cmd := h.shell(ctx, command)
+	cmd := h.shellCommand(ctx, command)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	code, err := ended(ctx, cmd.Run())
+	code, err := commandExitCode(ctx, cmd.Run())
 	return tutorial.CommandResult{Stdout: stdout.String(), Stderr: stderr.String(), ExitCode: code}, err
 }
 
 // ReadLine implements guide.Host. It uses poll, because a blocked read would leave a goroutine behind.
-func (h *tutorialHost) ReadLine(ctx context.Context, patience time.Duration) (string, bool, error) {
-	if h.line == nil {
-		h.line = bufio.NewReader(h.keys)
+func (h *tutorialHost) ReadLine(ctx context.Context, timeout time.Duration) (string, bool, error) {
+	if h.reader == nil {
+		h.reader = bufio.NewReader(h.terminal)
 	}
 
-	for deadline := time.Now().Add(patience); h.line.Buffered() == 0; {
-		there, err := typed(h.keys, 100*time.Millisecond)
+	for deadline := time.Now().Add(timeout); h.reader.Buffered() == 0; {
+		hasInput, err := waitForInput(h.terminal, 100*time.Millisecond)
 		switch {
 		case ctx.Err() != nil || err != nil:
 			return "", false, errors.Join(ctx.Err(), err)
-		case there: // a terminal delivers complete lines
-			return answered(h.line.ReadString('\n'))
+		case hasInput: // a terminal delivers complete lines
+			return lineResult(h.reader.ReadString('\n'))
 		case time.Now().After(deadline):
 			return "", false, nil
 		}
 	}
-	return answered(h.line.ReadString('\n'))
+	return lineResult(h.reader.ReadString('\n'))
 }
 
-func answered(line string, err error) (string, bool, error) {
+func lineResult(line string, err error) (string, bool, error) {
 	switch {
 	case errors.Is(err, io.EOF): // Ctrl-D
 		return "", false, guide.ErrQuit
@@ -182,9 +182,9 @@ func answered(line string, err error) (string, bool, error) {
 	return strings.TrimSpace(line), true, nil
 }
 
-// typed waits until f has input, or patience has passed.
-func typed(f *os.File, patience time.Duration) (bool, error) {
-	n, err := unix.Poll([]unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}, int(patience.Milliseconds()))
+// waitForInput waits until f has input, or patience has passed.
+func waitForInput(f *os.File, timeout time.Duration) (bool, error) {
+	n, err := unix.Poll([]unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}, int(timeout.Milliseconds()))
 	if err != nil && !errors.Is(err, unix.EINTR) {
 		return false, fmt.Errorf("wait for the terminal: %w", err)
 	}

@@ -34,22 +34,22 @@ type upFlags struct {
 	numNodes        int
 	detach, replace bool
 	gatewayAPI      bool
-	file            string
+	configPath      string
 	logLevel        slog.Level
-	existed         bool // config has found the settings of an earlier start
+	instanceExisted bool // config has found the settings of an earlier start
 
 	nodeCIDR, podCIDR, serviceCIDR []netip.Prefix
 }
 
 func upCommand(o *options) *cobra.Command {
 	f := &upFlags{}
-	c := upCommandFlags(f)
+	c := newUpCommand(f)
 	c.RunE = client.WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 		args := os.Args[1:]
 		var file configFile
-		if f.file != "" {
+		if f.configPath != "" {
 			var err error
-			if file, err = readFlags(c, f.file); err != nil {
+			if file, err = readConfigFile(c, f.configPath); err != nil {
 				return client.UsageError(err)
 			}
 			args = slices.Concat(args, file.args, []string{"--config="}) // a pipe can be read only once
@@ -57,26 +57,26 @@ func upCommand(o *options) *cobra.Command {
 
 		inst, err := o.Instance()
 		if err != nil {
-			return file.locate(err)
+			return file.addErrorLocation(err)
 		}
-		if err := needControl(inst); err != nil {
+		if err := checkCanManage(inst); err != nil {
 			return err
 		}
 		if err := doctor.CheckKernel(c.Context()); err != nil {
 			return err
 		}
 		if container.IsMainProcess() {
-			return asInit(c.Context(), inst, args)
+			return runAsInit(c.Context(), inst, args)
 		}
 
 		cfg, err := f.awaitConfig(c, inst)
 		if err != nil {
-			return file.locate(err)
+			return file.addErrorLocation(err)
 		}
 
-		_, detached := os.LookupEnv(progressFD)
+		_, detached := os.LookupEnv(progressFDEnv)
 		if !detached { // the parent of a background process has already checked
-			f.explainSettings(c, cfg)
+			f.printSettingNotes(c, cfg)
 			if err := teardown.FreeDiskSpace(c.Context(), inst, doctor.MinFreeDiskBytes, c.ErrOrStderr()); err != nil {
 				return err
 			}
@@ -85,7 +85,7 @@ func upCommand(o *options) *cobra.Command {
 			}
 		}
 
-		if err := inheritNothing(); err != nil {
+		if err := closeFDsOnExec(); err != nil {
 			return err
 		}
 
@@ -94,7 +94,7 @@ func upCommand(o *options) *cobra.Command {
 			old = findPredecessor(inst, c.ErrOrStderr())
 		}
 		if f.detach {
-			return old.restartAfter(c.Context(), detach(c.Context(), inst, args, c.ErrOrStderr()), c.ErrOrStderr())
+			return old.rollBackOnError(c.Context(), startInBackground(c.Context(), inst, args, c.ErrOrStderr()), c.ErrOrStderr())
 		}
 		if err := machine.BypassProxy(cfg); err != nil {
 			return err
@@ -102,27 +102,27 @@ func upCommand(o *options) *cobra.Command {
 
 		logOptions := &slog.HandlerOptions{Level: f.logLevel, ReplaceAttr: redact.LogAttr}
 		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), logOptions))
-		opt := run.Options{Log: log, Owner: owner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
-		err = foreground(c.Context(), inst, cfg, opt, old, c.ErrOrStderr())
+		opt := run.Options{Log: log, Owner: fileOwner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
+		err = runInForeground(c.Context(), inst, cfg, opt, old, c.ErrOrStderr())
 		if errors.Is(err, machine.ErrAddressChanged) {
 			log.Warn("restarting", "error", err)
-			return startAgain(inst, f.logLevel.String())
+			return restartProcess(inst, f.logLevel.String())
 		}
 		if err == nil && !detached {
-			return takeBack(c.Context(), inst, f.logLevel)
+			return resumeInForeground(c.Context(), inst, f.logLevel)
 		}
 		return err
 	})
 	return c
 }
 
-// explainSettings says where the settings in force differ from what the flags of this start suggest.
-func (f *upFlags) explainSettings(c *cobra.Command, cfg instance.Config) {
+// printSettingNotes says where the settings in force differ from what the flags of this start suggest.
+func (f *upFlags) printSettingNotes(c *cobra.Command, cfg instance.Config) {
 	given := c.Flags().Changed
-	if flags := remembered(cfg, given); f.existed && len(flags) > 0 {
+	if flags := rememberedFlags(cfg, given); f.instanceExisted && len(flags) > 0 {
 		fmt.Fprintln(c.ErrOrStderr(), "minato: remembered from earlier starts:", strings.Join(flags, " "))
 	}
-	warnOfRegistryHosts(c.ErrOrStderr(), cfg.RegistryHostsDir)
+	warnAboutRegistryHosts(c.ErrOrStderr(), cfg.RegistryHostsDir)
 	if cfg.NodesChanged && (given("nodes") || given("node")) {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: --nodes and --node are ignored since `minato node add` or `remove`; "+
 			"the nodes are %s\n", strings.Join(cfg.NodeNames(), ", "))
@@ -131,8 +131,8 @@ func (f *upFlags) explainSettings(c *cobra.Command, cfg instance.Config) {
 	}
 }
 
-// upCommandFlags returns the command with its flags, which it stores in f.
-func upCommandFlags(f *upFlags) *cobra.Command {
+// newUpCommand returns the command with its flags, which it stores in f.
+func newUpCommand(f *upFlags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "up",
 		Short: "Start a cluster on this machine",
@@ -144,7 +144,7 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 
 	fl := c.Flags()
 	fl.BoolVarP(&f.detach, "detach", "d", false, "start in the background, and return when the cluster is ready")
-	fl.Var(client.SingleValue(&f.file, "", flagfile.ExpandPath), "config",
+	fl.Var(client.SingleValue(&f.configPath, "", flagfile.ExpandPath), "config",
 		"YAML file with more flags: each key is the name of a flag, and flags on the command line take precedence")
 	fl.BoolVar(&f.replace, "replace", false,
 		"replace the running minato process, for example after an upgrade; pods and connections continue")
@@ -167,7 +167,7 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 	fl.StringVar(&f.cfg.ClusterDomain, "cluster-domain", instance.DefaultClusterDomain, "DNS domain of the cluster")
 	fl.Var(client.NumberValue(&f.cfg.APIPort, 0, math.MaxUint16), "api-port",
 		"port of the Kubernetes API (default 6443, or the next free one)")
-	fl.Var(client.ListValue(&f.cfg.UpstreamDNS, parseServer), "upstream-dns",
+	fl.Var(client.ListValue(&f.cfg.UpstreamDNS, parseDNSServer), "upstream-dns",
 		"DNS servers for names outside the cluster (default: the host's resolv.conf)")
 	fl.Var(client.ListValue(&f.cfg.NodePortAddresses, parsePrefix), "nodeport-addresses",
 		"serve NodePorts only on node IPs in these CIDRs (default: all)")
@@ -212,7 +212,7 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"answer the LAN's DNS queries for Ingresses, Gateways and load balancers in ZONE[:PORT], such as home.arpa")
 	fl.Var(client.NumberValue(&f.cfg.RegistryPort, 0, math.MaxUint16), "registry-port",
 		"serve an image registry at localhost:PORT, for docker push and development tools (default: none)")
-	fl.Var(client.SingleValue(&f.cfg.RegistryHostsDir, "", parseFolder), "registry-hosts",
+	fl.Var(client.SingleValue(&f.cfg.RegistryHostsDir, "", parseDir), "registry-hosts",
 		"directory with mirrors, private CAs and plain HTTP for registries, like /etc/containerd/certs.d (default: none)")
 	fl.Var(client.SingleValue(&f.cfg.Kubeconfig, "", flagfile.ExpandFilePath), "kubeconfig",
 		"add the cluster to this kubeconfig (default $KUBECONFIG or ~/.kube/config)")
@@ -222,153 +222,153 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"how long new Events are kept, such as 24h (default: one hour)")
 	fl.Var(client.SingleValue(&f.cfg.ShutdownGracePeriod, "", parseShutdownGrace), "shutdown-grace",
 		"maximum grace period for each pod when systemd shuts the machine down, such as 5m (default: one minute)")
-	fl.Var(client.SingleValue(&f.logLevel, "info", parseLevel), "log-level",
+	fl.Var(client.SingleValue(&f.logLevel, "info", parseLogLevel), "log-level",
 		"log level: debug, info, warn or error")
 	return c
 }
 
-// networkPatience is how long `up --detach` waits for the machine's network. In the foreground there is no limit,
+// networkTimeout is how long `up --detach` waits for the machine's network. In the foreground there is no limit,
 // because nobody would start the instance again.
-const networkPatience = 30 * time.Second
+const networkTimeout = 30 * time.Second
 
 // awaitConfig is config for a machine whose network may come later.
 func (f *upFlags) awaitConfig(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
 	ctx := c.Context()
-	if _, detached := os.LookupEnv(progressFD); detached || f.detach {
+	if _, detached := os.LookupEnv(progressFDEnv); detached || f.detach {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, networkPatience)
+		ctx, cancel = context.WithTimeout(ctx, networkTimeout)
 		defer cancel()
 	}
-	return machine.AwaitNetwork(ctx, inst, owner().UID, c.ErrOrStderr(),
-		func() (instance.Config, error) { return f.config(c, inst) })
+	return machine.AwaitNetwork(ctx, inst, fileOwner().UID, c.ErrOrStderr(),
+		func() (instance.Config, error) { return f.buildConfig(c, inst) })
 }
 
-// config returns the configuration that the flags request. For an existing instance, flags that are not given keep
+// buildConfig returns the configuration that the flags request. For an existing instance, flags that are not given keep
 // their values, and some settings can no longer change.
-func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
+func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
 	old, exists, err := inst.LoadConfig()
 	if err != nil {
 		return old, err
 	}
 
-	f.existed = exists
-	want, given := old, c.Flags().Changed
-	if err := f.apply(&want, given); err != nil {
-		return want, client.UsageError(err)
+	f.instanceExisted = exists
+	cfg, given := old, c.Flags().Changed
+	if err := f.applyTo(&cfg, given); err != nil {
+		return cfg, client.UsageError(err)
 	}
-	if err := checkRegistryHosts(want.RegistryHostsDir, old.RegistryHostsDir); err != nil {
-		return want, client.UsageError(err)
+	if err := checkRegistryHosts(cfg.RegistryHostsDir, old.RegistryHostsDir); err != nil {
+		return cfg, client.UsageError(err)
 	}
-	if exists && want.HostIsNode != old.HostIsNode {
-		return want, changedError(inst, "--host")
+	if exists && cfg.HostIsNode != old.HostIsNode {
+		return cfg, immutableFlagError(inst, "--host")
 	}
 
 	var routers []netip.Addr
-	if want.HostIsNode {
+	if cfg.HostIsNode {
 		if given("node-cidr") || (given("nodes") && f.numNodes != 1) {
-			return want, client.UsageError(
+			return cfg, client.UsageError(
 				errors.New("--host uses this machine as the only node; remove --nodes and --node-cidr"))
 
 		}
 
 		for i, n := range f.cfg.Nodes {
-			want.Nodes[i].ExplicitAddrs = n.Addrs
+			cfg.Nodes[i].ExplicitAddrs = n.Addrs
 		}
 
-		if want, routers, err = machine.ConfigureHostNode(want); err != nil {
+		if cfg, routers, err = machine.ConfigureHostNode(cfg); err != nil {
 			if n := f.cfg.Nodes; len(n) == 1 && len(n[0].Addrs) > 0 &&
 				(!exists || !slices.Contains(old.Nodes[0].Addrs, n[0].Addrs[0])) {
-				return want, client.UsageError(errors.New(err.Error())) // a new address is not worth a wait
+				return cfg, client.UsageError(errors.New(err.Error())) // a new address is not worth a wait
 			}
-			return want, err
+			return cfg, err
 		}
 	}
 
-	if err := f.complete(&want, old, routers); err != nil {
-		return want, client.UsageError(err)
+	if err := f.completeConfig(&cfg, old, routers); err != nil {
+		return cfg, client.UsageError(err)
 	}
 
-	if flag := old.ChangedImmutableFlag(want); exists && flag == "--nodes/--node" && !want.HostIsNode {
-		return want, changedNodesError(inst, old)
+	if flag := old.ChangedImmutableFlag(cfg); exists && flag == "--nodes/--node" && !cfg.HostIsNode {
+		return cfg, changedNodesError(inst, old)
 	} else if exists && flag != "" {
-		return want, changedError(inst, flag)
+		return cfg, immutableFlagError(inst, flag)
 	}
-	return want, nil
+	return cfg, nil
 }
 
-// apply changes the settings whose flags are given.
-func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) error {
-	set((given("nodes") || given("node")) && !want.NodesChanged, &want.Nodes, f.cfg.Nodes)
-	set(given("host"), &want.HostIsNode, f.cfg.HostIsNode)
-	set(given("lb-range"), &want.LoadBalancerRanges, f.cfg.LoadBalancerRanges)
-	set(given("cluster-domain"), &want.ClusterDomain, f.cfg.ClusterDomain)
-	set(given("api-port"), &want.APIPort, f.cfg.APIPort)
-	set(given("upstream-dns"), &want.UpstreamDNS, f.cfg.UpstreamDNS)
-	set(given("nodeport-addresses"), &want.NodePortAddresses, f.cfg.NodePortAddresses)
-	set(given("refuse-external-ips"), &want.RefuseExternalIPs, f.cfg.RefuseExternalIPs)
-	set(given("keep-dead-connections"), &want.KeepDeadConnections, f.cfg.KeepDeadConnections)
-	set(given("take-over-class"), &want.TakeOverClass, f.cfg.TakeOverClass)
-	set(given("take-over-configmap"), &want.TakeOverConfigMap, f.cfg.TakeOverConfigMap)
-	set(given("take-over-flag"), &want.TakeOverFlags, f.cfg.TakeOverFlags)
-	set(given("take-over-default"), &want.TakeOverDefaults, f.cfg.TakeOverDefaults)
-	set(given("share-hosts"), &want.ShareHosts, f.cfg.ShareHosts)
-	set(given("disable-svc-external-name"), &want.NoExternalNames, f.cfg.NoExternalNames)
-	set(given("ssl-passthrough"), &want.SSLPassthrough, f.cfg.SSLPassthrough)
-	set(given("default-ssl-certificate"), &want.DefaultCertificate, f.cfg.DefaultCertificate)
-	set(given("access-log"), &want.Ingress.AccessLog, f.cfg.Ingress.AccessLog)
-	set(given("http-engine"), &want.Ingress.Engine, f.cfg.Ingress.Engine)
-	set(given("trusted-proxies"), &want.Ingress.TrustedProxies, f.cfg.Ingress.TrustedProxies)
-	set(given("proxy-protocol"), &want.Ingress.ProxyProtocol, f.cfg.Ingress.ProxyProtocol)
-	set(given("gateway-api"), &want.NoGatewayAPI, !f.gatewayAPI)
-	set(given("network-policy"), &want.NetworkPolicy, f.cfg.NetworkPolicy)
-	set(given("lan-access"), &want.LANAccess, f.cfg.LANAccess)
-	set(given("publish"), &want.Publish, f.cfg.Publish)
-	set(given("lan-zone"), &want.LANZone, f.cfg.LANZone)
-	set(given("registry-port"), &want.RegistryPort, f.cfg.RegistryPort)
-	set(given("certificate-lifetime"), &want.CertificateLifetime, f.cfg.CertificateLifetime)
-	set(given("event-ttl"), &want.EventTTL, f.cfg.EventTTL)
-	set(given("shutdown-grace"), &want.ShutdownGracePeriod, f.cfg.ShutdownGracePeriod)
-	set(given("registry-hosts"), &want.RegistryHostsDir, f.cfg.RegistryHostsDir)
-	set(want.Kubeconfig == "" || given("kubeconfig"), &want.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
-	set(given("ip-family") || len(want.Families) == 0, &want.Families, f.cfg.Families)
-	want.Families = slices.Clone(want.Families)
+// applyTo changes the settings whose flags are given.
+func (f *upFlags) applyTo(cfg *instance.Config, given func(flag string) bool) error {
+	setIf((given("nodes") || given("node")) && !cfg.NodesChanged, &cfg.Nodes, f.cfg.Nodes)
+	setIf(given("host"), &cfg.HostIsNode, f.cfg.HostIsNode)
+	setIf(given("lb-range"), &cfg.LoadBalancerRanges, f.cfg.LoadBalancerRanges)
+	setIf(given("cluster-domain"), &cfg.ClusterDomain, f.cfg.ClusterDomain)
+	setIf(given("api-port"), &cfg.APIPort, f.cfg.APIPort)
+	setIf(given("upstream-dns"), &cfg.UpstreamDNS, f.cfg.UpstreamDNS)
+	setIf(given("nodeport-addresses"), &cfg.NodePortAddresses, f.cfg.NodePortAddresses)
+	setIf(given("refuse-external-ips"), &cfg.RefuseExternalIPs, f.cfg.RefuseExternalIPs)
+	setIf(given("keep-dead-connections"), &cfg.KeepDeadConnections, f.cfg.KeepDeadConnections)
+	setIf(given("take-over-class"), &cfg.TakeOverClass, f.cfg.TakeOverClass)
+	setIf(given("take-over-configmap"), &cfg.TakeOverConfigMap, f.cfg.TakeOverConfigMap)
+	setIf(given("take-over-flag"), &cfg.TakeOverFlags, f.cfg.TakeOverFlags)
+	setIf(given("take-over-default"), &cfg.TakeOverDefaults, f.cfg.TakeOverDefaults)
+	setIf(given("share-hosts"), &cfg.ShareHosts, f.cfg.ShareHosts)
+	setIf(given("disable-svc-external-name"), &cfg.NoExternalNames, f.cfg.NoExternalNames)
+	setIf(given("ssl-passthrough"), &cfg.SSLPassthrough, f.cfg.SSLPassthrough)
+	setIf(given("default-ssl-certificate"), &cfg.DefaultCertificate, f.cfg.DefaultCertificate)
+	setIf(given("access-log"), &cfg.Ingress.AccessLog, f.cfg.Ingress.AccessLog)
+	setIf(given("http-engine"), &cfg.Ingress.Engine, f.cfg.Ingress.Engine)
+	setIf(given("trusted-proxies"), &cfg.Ingress.TrustedProxies, f.cfg.Ingress.TrustedProxies)
+	setIf(given("proxy-protocol"), &cfg.Ingress.ProxyProtocol, f.cfg.Ingress.ProxyProtocol)
+	setIf(given("gateway-api"), &cfg.NoGatewayAPI, !f.gatewayAPI)
+	setIf(given("network-policy"), &cfg.NetworkPolicy, f.cfg.NetworkPolicy)
+	setIf(given("lan-access"), &cfg.LANAccess, f.cfg.LANAccess)
+	setIf(given("publish"), &cfg.Publish, f.cfg.Publish)
+	setIf(given("lan-zone"), &cfg.LANZone, f.cfg.LANZone)
+	setIf(given("registry-port"), &cfg.RegistryPort, f.cfg.RegistryPort)
+	setIf(given("certificate-lifetime"), &cfg.CertificateLifetime, f.cfg.CertificateLifetime)
+	setIf(given("event-ttl"), &cfg.EventTTL, f.cfg.EventTTL)
+	setIf(given("shutdown-grace"), &cfg.ShutdownGracePeriod, f.cfg.ShutdownGracePeriod)
+	setIf(given("registry-hosts"), &cfg.RegistryHostsDir, f.cfg.RegistryHostsDir)
+	setIf(cfg.Kubeconfig == "" || given("kubeconfig"), &cfg.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
+	setIf(given("ip-family") || len(cfg.Families) == 0, &cfg.Families, f.cfg.Families)
+	cfg.Families = slices.Clone(cfg.Families)
 	return errors.Join(
-		instance.SetRanges(want.Families, "node-cidr", f.nodeCIDR,
+		instance.SetRanges(cfg.Families, "node-cidr", f.nodeCIDR,
 			func(f *instance.Family) *netip.Prefix { return &f.NodeCIDR }),
-		instance.SetRanges(want.Families, "pod-cidr", f.podCIDR,
+		instance.SetRanges(cfg.Families, "pod-cidr", f.podCIDR,
 			func(f *instance.Family) *netip.Prefix { return &f.PodCIDR }),
-		instance.SetRanges(want.Families, "service-cidr", f.serviceCIDR,
+		instance.SetRanges(cfg.Families, "service-cidr", f.serviceCIDR,
 			func(f *instance.Family) *netip.Prefix { return &f.ServiceCIDR }))
 }
 
-func set[T any](given bool, field *T, value T) {
+func setIf[T any](given bool, field *T, value T) {
 	if given {
 		*field = value
 	}
 }
 
-// complete fills in missing settings, and checks addresses that the user has chosen. routers are other machines on the
+// completeConfig fills in missing settings, and checks addresses that the user has chosen. routers are other machines on the
 // network of the nodes.
-func (f *upFlags) complete(want *instance.Config, old instance.Config, routers []netip.Addr) (err error) {
+func (f *upFlags) completeConfig(cfg *instance.Config, old instance.Config, routers []netip.Addr) (err error) {
 	for _, n := range f.cfg.Nodes {
 		for _, a := range n.Addrs {
-			if want.HostIsNode && !slices.Contains(want.Nodes[0].Addrs, a) {
+			if cfg.HostIsNode && !slices.Contains(cfg.Nodes[0].Addrs, a) {
 				return fmt.Errorf("this machine does not have the address %s on an Ethernet or wireless interface; it has %s", a,
-					want.Nodes[0].Addrs[0])
+					cfg.Nodes[0].Addrs[0])
 			}
 		}
 	}
 
-	if *want, err = want.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancerRanges) == 0 {
+	if *cfg, err = cfg.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancerRanges) == 0 {
 		return err
 	}
-	if want.HostIsNode && slices.Equal(want.LoadBalancerRanges, old.LoadBalancerRanges) {
+	if cfg.HostIsNode && slices.Equal(cfg.LoadBalancerRanges, old.LoadBalancerRanges) {
 		return nil // the machine may have moved since; status and Events say so
 	}
-	return want.CheckLoadBalancer(routers)
+	return cfg.CheckLoadBalancer(routers)
 }
 
-func changedError(inst instance.Instance, flag string) error {
+func immutableFlagError(inst instance.Instance, flag string) error {
 	return fmt.Errorf("%s cannot change after the first start; omit it, or delete the cluster with `sudo minato delete%s`",
 		flag, (&client.Options{Name: inst.Name}).NameFlag())
 }
@@ -388,8 +388,8 @@ func parsePrefix(text string) (netip.Prefix, error) {
 	return p, err
 }
 
-// parseServer parses a DNS server in the form ADDRESS or ADDRESS:PORT.
-func parseServer(text string) (netip.AddrPort, error) {
+// parseDNSServer parses a DNS server in the form ADDRESS or ADDRESS:PORT.
+func parseDNSServer(text string) (netip.AddrPort, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
 		return netip.AddrPortFrom(a, 53), nil
 	}
@@ -409,7 +409,7 @@ func parseLifetime(text string) (time.Duration, error) {
 	return d, nil
 }
 
-func parseLevel(text string) (level slog.Level, err error) {
+func parseLogLevel(text string) (level slog.Level, err error) {
 	if level.UnmarshalText([]byte(text)) != nil {
 		err = errors.New("must be debug, info, warn or error")
 	}

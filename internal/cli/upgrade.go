@@ -36,7 +36,7 @@ func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Con
 func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer) error {
 	file := inst.UpgradeBackupPath(kubeversion.Minor)
 	if _, err := os.Lstat(file); err == nil {
-		_, head, err := checkBackup(file)
+		_, head, err := verifyBackup(file)
 		if err != nil {
 			return fmt.Errorf("%s: %w; delete it to get a new one", file, err)
 		}
@@ -50,11 +50,11 @@ func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer)
 
 // predecessor is the process that `up --replace` takes over from. It ends even if its successor fails.
 type predecessor struct {
-	inst    instance.Instance
-	pid     int
-	program *os.File // an upgrade has usually deleted it
-	saved   instance.Config
-	launch  launch
+	inst        instance.Instance
+	pid         int
+	binary      *os.File // an upgrade has usually deleted it
+	savedConfig instance.Config
+	launch      launchSettings
 }
 
 // findPredecessor returns nil if the instance does not run, or could not be started again.
@@ -66,11 +66,11 @@ func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
 	}
 
 	p := &predecessor{inst: inst, pid: pid}
-	if p.saved, _, err = inst.LoadConfig(); err == nil {
-		p.launch, err = readLaunch(pid)
+	if p.savedConfig, _, err = inst.LoadConfig(); err == nil {
+		p.launch, err = readLaunchSettings(pid)
 	}
 	if err == nil {
-		p.program, err = os.Open(fmt.Sprintf("/proc/%d/exe", pid))
+		p.binary, err = os.Open(fmt.Sprintf("/proc/%d/exe", pid))
 	}
 	if err != nil {
 		fmt.Fprintf(stderr, "minato: if this start fails, the running binary cannot be started again: %v\n", err)
@@ -79,21 +79,21 @@ func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
 	return p
 }
 
-// restartAfter takes the result of the successor's start. After a failure, it runs the predecessor's program again,
+// rollBackOnError takes the result of the successor's start. After a failure, it runs the predecessor's program again,
 // with its settings. It may be called on nil.
-func (p *predecessor) restartAfter(ctx context.Context, failure error, stderr io.Writer) error {
+func (p *predecessor) rollBackOnError(ctx context.Context, startErr error, stderr io.Writer) error {
 	if p == nil {
-		return failure
+		return startErr
 	}
-	defer p.program.Close()
-	if failure == nil || ctx.Err() != nil || errors.Is(failure, errStopped) || readyIn(p.inst, p.pid) {
-		return failure
+	defer p.binary.Close()
+	if startErr == nil || ctx.Err() != nil || errors.Is(startErr, errStopped) || isReadyInProcess(p.inst, p.pid) {
+		return startErr
 	}
 	fmt.Fprintln(stderr, "minato: the start has failed; rolling back to the previous binary and its settings")
 	if err := p.restart(ctx, stderr); err != nil {
-		return fmt.Errorf("%w; the rollback has failed too, and pods continue to run: %w", failure, err)
+		return fmt.Errorf("%w; the rollback has failed too, and pods continue to run: %w", startErr, err)
 	}
-	return fmt.Errorf("%w; the previous binary runs the cluster again, in the background", failure)
+	return fmt.Errorf("%w; the previous binary runs the cluster again, in the background", startErr)
 }
 
 func (p *predecessor) restart(ctx context.Context, stderr io.Writer) error {
@@ -106,10 +106,10 @@ func (p *predecessor) restart(ctx context.Context, stderr io.Writer) error {
 	}
 	defer os.RemoveAll(dir)
 	link := filepath.Join(dir, "minato") // gives the process its name
-	if err := os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.program.Fd()), link); err != nil {
+	if err := os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.binary.Fd()), link); err != nil {
 		return err
 	}
-	return p.launch.replace(ctx, p.inst, link, stderr)
+	return p.launch.startReplacement(ctx, p.inst, link, stderr)
 }
 
 // restoreSettings fails if a third process has taken the instance meanwhile.
@@ -122,5 +122,5 @@ func (p *predecessor) restoreSettings() error {
 	} else if holder, _ := p.inst.LockHolder(); holder != p.pid {
 		return err
 	}
-	return p.inst.SaveConfig(p.saved)
+	return p.inst.SaveConfig(p.savedConfig)
 }

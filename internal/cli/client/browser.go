@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// browser returns the command that opens a URL in the desktop's browser.
-func browser() []string {
+// browserCommand returns the command that opens a URL in the desktop's browser.
+func browserCommand() []string {
 	switch runtime.GOOS {
 	case "darwin":
 		return []string{"open"}
@@ -22,7 +22,7 @@ func browser() []string {
 
 // OpenURL opens a URL in a browser. Without a browser it prints a hint; the caller has printed the URL.
 func OpenURL(c *cobra.Command, url string) {
-	command := browser()
+	command := browserCommand()
 	program, err := exec.LookPath(command[0])
 	if err == nil && strings.HasPrefix(url, "http") {
 		cmd := exec.CommandContext(c.Context(), program, append(command[1:], url)...)

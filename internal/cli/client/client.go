@@ -60,15 +60,15 @@ func Run(root *cobra.Command, program string, args []string) int {
 
 // Options holds the flags that all commands have. NewRoot fills it.
 type Options struct {
-	Name, StateDir string
-	NameGiven      func() bool // reports whether --name was given
-	standalone     bool        // the program is kubectl-minato, and not a link to minato
-	noticed        bool        // see WarnOtherInstances
+	Name, StateDir    string
+	NameGiven         func() bool // reports whether --name was given
+	standalone        bool        // the program is kubectl-minato, and not a link to minato
+	warnedAboutOthers bool        // see WarnOtherInstances
 }
 
 // NewRoot returns the command line with the commands of this package, and with the program's own commands.
-func NewRoot(o *Options, own ...*cobra.Command) *cobra.Command {
-	root := &cobra.Command{Use: "minato", Version: o.version(), SilenceUsage: true, SilenceErrors: true}
+func NewRoot(o *Options, extraCommands ...*cobra.Command) *cobra.Command {
+	root := &cobra.Command{Use: "minato", Version: o.versionLine(), SilenceUsage: true, SilenceErrors: true}
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.Flags().Bool("version", false, "print the version") // without cobra's -v, which kubectl uses for its log
 	root.PersistentFlags().StringVar(&o.Name, "name", instance.DefaultName, "name of the instance")
@@ -76,14 +76,14 @@ func NewRoot(o *Options, own ...*cobra.Command) *cobra.Command {
 	root.PersistentFlags().Var(SingleValue(&o.StateDir, "", flagfile.ExpandPath), "state-dir",
 		"directory for the state of the instance (default /var/lib/minato/NAME)")
 	root.SetFlagErrorFunc(FlagError)
-	root.AddCommand(own...)
+	root.AddCommand(extraCommands...)
 	root.AddCommand(statusCommand(o), showCommand(o), diffCommand(o), explainCommand(o), flowsCommand(o),
 		migrateCommand(o), verifyCommand(o), dashboardCommand(o), serviceCommand(o), crdsCommand(),
 		completionCommand(), versionCommand())
 	root.SetHelpCommand(helpCommand())
 	groupCommands(root)
-	usageErrors(root)
-	o.adviseToStart(root)
-	o.completeNames(root)
+	installUsageErrors(root)
+	o.addStartHint(root)
+	o.addNameCompletions(root)
 	return root
 }

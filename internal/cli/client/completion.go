@@ -38,29 +38,29 @@ func completionCommand() *cobra.Command {
 	}
 }
 
-// completeNames adds completions to c and its subcommands, with names from the running instance: nodes for --node and
+// addNameCompletions adds completions to c and its subcommands, with names from the running instance: nodes for --node and
 // NODE, and Services for commands that take one.
-func (o *Options) completeNames(c *cobra.Command) {
+func (o *Options) addNameCompletions(c *cobra.Command) {
 	if f := c.Flags().Lookup("node"); f != nil && f.Value.Type() == "string" { // the --node of `up` names new nodes
-		_ = c.RegisterFlagCompletionFunc("node", o.nodeNames)
+		_ = c.RegisterFlagCompletionFunc("node", o.completeNodeNames)
 	}
 
 	switch first, _, _ := strings.Cut(strings.TrimPrefix(c.Use, c.Name()+" "), " "); {
 	case first == "NODE":
-		c.ValidArgsFunction = onlyFirst(o.nodeNames)
+		c.ValidArgsFunction = completeFirstArg(o.completeNodeNames)
 	case c.Name() == "service":
-		c.ValidArgsFunction = onlyFirst(o.serviceNames(""))
+		c.ValidArgsFunction = completeFirstArg(o.completeServiceNames(""))
 	case c.Name() == "flows", c.Name() == "explain":
-		c.ValidArgsFunction = onlyFirst(o.serviceNames("svc/"))
+		c.ValidArgsFunction = completeFirstArg(o.completeServiceNames("svc/"))
 	}
 
 	for _, sub := range c.Commands() {
-		o.completeNames(sub)
+		o.addNameCompletions(sub)
 	}
 }
 
-// onlyFirst completes only the first argument.
-func onlyFirst(complete cobra.CompletionFunc) cobra.CompletionFunc {
+// completeFirstArg completes only the first argument.
+func completeFirstArg(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -69,8 +69,8 @@ func onlyFirst(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	}
 }
 
-// nodeNames completes the names of nodes. After an error there are none, because a completion must not print errors.
-func (o *Options) nodeNames(c *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+// completeNodeNames completes the names of nodes. After an error there are none, because a completion must not print errors.
+func (o *Options) completeNodeNames(c *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(c.Context(), CompletionTimeout)
 	defer cancel()
 	if client, err := o.Client(); err == nil {
@@ -82,8 +82,8 @@ func (o *Options) nodeNames(c *cobra.Command, _ []string, _ string) (names []str
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// serviceNames completes the Services of the namespace on the command line, each with a prefix.
-func (o *Options) serviceNames(prefix string) cobra.CompletionFunc {
+// completeServiceNames completes the Services of the namespace on the command line, each with a prefix.
+func (o *Options) completeServiceNames(prefix string) cobra.CompletionFunc {
 	return func(c *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(c.Context(), CompletionTimeout)
 		defer cancel()

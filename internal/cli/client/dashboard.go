@@ -35,7 +35,7 @@ func dashboardCommand(o *Options) *cobra.Command {
 			"  minato dashboard --context production -n shop",
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			page, err := dashboardPage(c.Context(), &target, namespace)
+			handler, err := newDashboardHandler(c.Context(), &target, namespace)
 			if err != nil {
 				return err
 			}
@@ -49,7 +49,7 @@ func dashboardCommand(o *Options) *cobra.Command {
 			address := l.Addr().(*net.TCPAddr).AddrPort()
 			url := "http://" + browserAddress(address).String() + secret + "/"
 			if !target.IsCluster() && address.Addr().IsLoopback() {
-				o.sayWayIn(c, "dashboard")
+				o.printContainerHint(c, "dashboard")
 			}
 
 			fmt.Fprintf(c.OutOrStdout(), "%s\n", url)
@@ -58,7 +58,7 @@ func dashboardCommand(o *Options) *cobra.Command {
 			}
 
 			server := http.Server{
-				Handler:           http.StripPrefix(secret, page),
+				Handler:           http.StripPrefix(secret, handler),
 				ReadHeaderTimeout: 10 * time.Second,
 				IdleTimeout:       2 * time.Minute,
 			}
@@ -86,8 +86,8 @@ func browserAddress(listener netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(addr, listener.Port())
 }
 
-// dashboardPage returns the page of the target. It fails early if the target does not answer.
-func dashboardPage(ctx context.Context, t *Target, namespace string) (http.Handler, error) {
+// newDashboardHandler returns the page of the target. It fails early if the target does not answer.
+func newDashboardHandler(ctx context.Context, t *Target, namespace string) (http.Handler, error) {
 	if !t.IsCluster() {
 		client, err := t.options.Client()
 		if err != nil {

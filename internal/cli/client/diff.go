@@ -20,20 +20,20 @@ func diffCommand(o *Options) *cobra.Command {
 		Example: "  minato diff\n  minato diff --node node1 -o json\n  minato diff --context production",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if cluster.asksPods() {
-				return cluster.ask(func(in *installed.Cluster) (bool, error) {
+			if cluster.usesPods() {
+				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
 					return in.Diff(c.Context(), controlsocket.Query{Node: node, Output: output}, c.OutOrStdout())
 				})
 			}
-			if err := clusterOnly(c); err != nil {
+			if err := rejectClusterFlags(c); err != nil {
 				return err
 			}
-			return cluster.get(c.Context(), "/diff", url.Values{"node": {node}, "output": {output}}, c.OutOrStdout())
+			return cluster.printResponse(c.Context(), "/diff", url.Values{"node": {node}, "output": {output}}, c.OutOrStdout())
 		},
 	}
 
-	nodeFlag(c, &node)
+	addNodeFlag(c, &node)
 	o.AddInstallationFlags(c, &cluster)
-	outputFlag(c, &output)
+	addDefaultOutputFlag(c, &output)
 	return c
 }

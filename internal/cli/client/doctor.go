@@ -10,7 +10,7 @@ import (
 )
 
 // DoctorCommand returns `doctor`. machine examines this machine; it is nil in a program that only examines clusters.
-func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Result, error)) *cobra.Command {
+func DoctorCommand(o *Options, checkMachine func(*cobra.Command) ([]checklist.Result, error)) *cobra.Command {
 	var output string
 	var cluster Installation
 	const onCluster = "checks minato in a cluster: its components, pods, versions, leaders,\n" +
@@ -22,7 +22,7 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Result,
 		Long:    "It " + onCluster + " Exit code 0: no check failed; 1: one did.",
 		Example: "  minato doctor --context production",
 	}
-	if machine != nil {
+	if checkMachine != nil {
 		c.Short = "Check whether this machine can run a cluster, or minato in a cluster, and say how to fix it"
 		c.Long = "Checks the kernel, containerd, memory, address ranges, firewalls and ports, and changes nothing. " +
 			"`minato up` runs the\nsame checks before the first start. Exit code 0: a cluster can run; 1: a check failed.\n" +
@@ -33,21 +33,21 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Result,
 	AddOutputFlag(c, &output, "text", "json")
 	o.AddInstallationFlags(c, &cluster)
 	c.RunE = WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
-		var found []checklist.Result
+		var results []checklist.Result
 		var err error
-		if machine == nil || cluster.IsCluster() {
-			err = cluster.ask(func(in *installed.Cluster) (_ bool, err error) {
-				found, err = in.Doctor(c.Context())
+		if checkMachine == nil || cluster.IsCluster() {
+			err = cluster.withCluster(func(in *installed.Cluster) (_ bool, err error) {
+				results, err = in.Doctor(c.Context())
 				return true, err
 			})
-		} else if err = clusterOnly(c); err == nil {
-			found, err = machine(c)
+		} else if err = rejectClusterFlags(c); err == nil {
+			results, err = checkMachine(c)
 		}
 
 		if err == nil {
-			err = printFindings(c.OutOrStdout(), found, output)
+			err = printFindings(c.OutOrStdout(), results, output)
 		}
-		if err == nil && checklist.WorstLevel(found) == checklist.Fail {
+		if err == nil && checklist.WorstLevel(results) == checklist.Fail {
 			return &ExitError{Code: ExitFailed}
 		}
 		return err
@@ -55,11 +55,11 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Result,
 	return c
 }
 
-func printFindings(w io.Writer, found []checklist.Result, output string) error {
+func printFindings(w io.Writer, results []checklist.Result, output string) error {
 	if output == "json" {
-		return checklist.PrintJSON(w, found)
+		return checklist.PrintJSON(w, results)
 	}
-	paint := Colorizer(w)
-	colours := map[checklist.Level]Color{checklist.OK: Green, checklist.Warn: Yellow, checklist.Fail: Red}
-	return checklist.Print(w, found, func(l checklist.Level) string { return paint(colours[l], string(l)) })
+	colorize := Colorizer(w)
+	colors := map[checklist.Level]Color{checklist.OK: Green, checklist.Warn: Yellow, checklist.Fail: Red}
+	return checklist.Print(w, results, func(l checklist.Level) string { return colorize(colors[l], string(l)) })
 }

@@ -29,12 +29,12 @@ func (e *ExitError) Unwrap() error { return e.Err }
 // UsageError marks err as a mistake on the command line.
 func UsageError(err error) error { return &ExitError{Code: ExitUsage, Err: err} }
 
-var errMakeRoom = errors.New("free some space there, then try again")
+var errFreeSpaceHint = errors.New("free some space there, then try again")
 
 // WithDiskFullHint adds advice to the error of a full disk, unless the error already has it.
 func WithDiskFullHint(err error) error {
-	if errors.Is(err, syscall.ENOSPC) && !errors.Is(err, errMakeRoom) {
-		return fmt.Errorf("%w; %w", err, errMakeRoom)
+	if errors.Is(err, syscall.ENOSPC) && !errors.Is(err, errFreeSpaceHint) {
+		return fmt.Errorf("%w; %w", err, errFreeSpaceHint)
 	}
 	return err
 }

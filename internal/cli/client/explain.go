@@ -21,15 +21,15 @@ import (
 
 // explainFlags are the flags of explain.
 type explainFlags struct {
-	query           explain.Query
-	all, everywhere bool
-	strict, calls   bool
-	output          string
-	files           manifestFlags
-	exceptions      []check.Exception
-	target          Target
-	probe           probeFlags
-	screen          screen
+	query              explain.Query
+	all, allNamespaces bool
+	strict, calls      bool
+	output             string
+	files              manifestFlags
+	exceptions         []check.Exception
+	target             Target
+	probe              probeFlags
+	text               textOutput
 }
 
 func explainCommand(o *Options) *cobra.Command {
@@ -54,16 +54,16 @@ func explainCommand(o *Options) *cobra.Command {
 			"  minato explain --all -f . --strict -o github\n  minato explain --all -k overlays/prod\n" +
 			"  minato explain --all -f . --helm --helm-download",
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := cmp.Or(e.read(args), e.probe.check(c)); err != nil {
+			if err := cmp.Or(e.parseArgs(args), e.probe.validate(c)); err != nil {
 				return UsageError(err)
 			}
 
-			e.screen.open(c, e.output)
-			if e.files.given() {
-				return e.askFiles(c)
+			e.text.attach(c, e.output)
+			if e.files.hasInput() {
+				return e.explainFromFiles(c)
 			}
 			if e.target.IsCluster() {
-				return e.askCluster(c)
+				return e.explainInCluster(c)
 			}
 			if e.all {
 				return e.checkInstance(c, o)
@@ -73,16 +73,16 @@ func explainCommand(o *Options) *cobra.Command {
 				"dest":      {q.To},
 				"from":      {q.From},
 				"protocol":  {q.Protocol},
-				"namespace": {e.scope(o.namespace())},
+				"namespace": {e.effectiveNamespace(o.instanceNamespace())},
 				"output":    {e.output},
 				"strict":    {strconv.FormatBool(e.strict)},
 			}
 
-			e.screen.addTo(values)
-			if e.probe.on {
-				return e.probe.inInstance(c, o, values)
+			e.text.addToQuery(values)
+			if e.probe.enabled {
+				return e.probe.runInInstance(c, o, values)
 			}
-			return o.get(c.Context(), "/explain", values, c.OutOrStdout())
+			return o.printResponse(c.Context(), "/explain", values, c.OutOrStdout())
 		},
 	}
 
@@ -91,8 +91,8 @@ func explainCommand(o *Options) *cobra.Command {
 	c.Flags().BoolVar(&e.calls, "calls", false, "also list the calls of all workloads, with their verdicts; implies --all")
 	c.Flags().BoolVar(&e.strict, "strict", false,
 		"exit with code 6 if the answer is not certain or, with --all, if a call of a workload is doubtful")
-	c.Flags().BoolVarP(&e.everywhere, "all-namespaces", "A", false, "check all namespaces; implies --all")
-	e.files.add(c)
+	c.Flags().BoolVarP(&e.allNamespaces, "all-namespaces", "A", false, "check all namespaces; implies --all")
+	e.files.addFlags(c)
 	c.Flags().Var(ListValue(&e.exceptions, check.ParseException), "ignore",
 		"with --all, accept the findings with this `code`: CODE, CODE=NAMESPACE/NAME or CODE=PATH; may be repeated")
 	c.Flags().StringVar(&q.From, "from", "",
@@ -102,17 +102,17 @@ func explainCommand(o *Options) *cobra.Command {
 		"tcp, udp or sctp (default: tcp, or udp if the Service has only UDP ports)")
 	c.Flags().StringVarP(&q.Namespace, "namespace", "n", "",
 		`namespace for names without one (default: the context's namespace, or "default")`)
-	e.probe.add(c)
-	e.screen.addFlag(c, "on a terminal, show every step in full, as in piped output")
+	e.probe.addFlags(c)
+	e.text.addVerboseFlag(c, "on a terminal, show every step in full, as in piped output")
 	o.AddTargetFlags(c, &e.target, "explain")
 	AddOutputFlag(c, &e.output, "text", "json", "yaml", outputSARIF, outputGitHub)
 	return c
 }
 
-// read takes the destination, and checks that the flags fit together.
-func (e *explainFlags) read(args []string) error {
-	e.all = e.all || e.everywhere || e.calls
-	args = e.files.takePaths(args, !e.all)
+// parseArgs takes the destination, and checks that the flags fit together.
+func (e *explainFlags) parseArgs(args []string) error {
+	e.all = e.all || e.allNamespaces || e.calls
+	args = e.files.extractPaths(args, !e.all)
 	switch {
 	case len(args) > 1 && !e.all:
 		return fmt.Errorf("explain takes one destination, but got %d: %s", len(args), strings.Join(args, " "))
@@ -131,15 +131,15 @@ func (e *explainFlags) read(args []string) error {
 	return nil
 }
 
-// scope returns the namespace of the question; "" stands for all.
-func (e *explainFlags) scope(byDefault string) string {
-	if e.everywhere {
+// effectiveNamespace returns the namespace of the question; "" stands for all.
+func (e *explainFlags) effectiveNamespace(fallback string) string {
+	if e.allNamespaces {
 		return ""
 	}
-	return cmp.Or(e.query.Namespace, byDefault)
+	return cmp.Or(e.query.Namespace, fallback)
 }
 
-func (e *explainFlags) askCluster(c *cobra.Command) error {
+func (e *explainFlags) explainInCluster(c *cobra.Command) error {
 	cluster, err := remote.Open(c.Context(),
 		remote.Target{Kubeconfig: e.target.Kubeconfig, Context: e.target.Context, Namespace: e.query.Namespace},
 		query.CandidateNamespaces(e.query)...)
@@ -148,8 +148,8 @@ func (e *explainFlags) askCluster(c *cobra.Command) error {
 	}
 
 	if e.all {
-		r := cluster.Check(e.scope(cluster.Namespace))
-		cluster.IgnoreAnnotated(c.Context(), &r, e.scope(cluster.Namespace))
+		r := cluster.Check(e.effectiveNamespace(cluster.Namespace))
+		cluster.IgnoreAnnotated(c.Context(), &r, e.effectiveNamespace(cluster.Namespace))
 		return e.printReport(c, r)
 	}
 
@@ -158,16 +158,16 @@ func (e *explainFlags) askCluster(c *cobra.Command) error {
 		return err
 	}
 
-	err = e.probe.inCluster(c, e.target, cluster, e.query, &r)
-	return cmp.Or(err, printAnswer(c.OutOrStdout(), e.output, r, e.screen.result, r.ExitCode(e.strict)))
+	err = e.probe.runInCluster(c, e.target, cluster, e.query, &r)
+	return cmp.Or(err, printResult(c.OutOrStdout(), e.output, r, e.text.writeResult, r.ExitCode(e.strict)))
 }
 
-// printAnswer prints an answer in a format, and returns its exit code as an error.
-func printAnswer[T explain.Result | check.Report | ingress.Migration](w io.Writer, output string, answer T,
-	text func(io.Writer, T) error, code int) error {
-	write := func() error { return controlsocket.Encode(w, output, answer) }
+// printResult prints an answer in a format, and returns its exit code as an error.
+func printResult[T explain.Result | check.Report | ingress.Migration](w io.Writer, output string, result T,
+	writeText func(io.Writer, T) error, code int) error {
+	write := func() error { return controlsocket.Encode(w, output, result) }
 	if output == controlsocket.OutputText {
-		write = func() error { return text(w, answer) }
+		write = func() error { return writeText(w, result) }
 	}
 	if err := write(); err != nil || code == 0 {
 		return err

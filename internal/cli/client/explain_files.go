@@ -9,16 +9,16 @@ import (
 	"minato/internal/inspect/remote"
 )
 
-// askFiles answers from manifests. It reads no kubeconfig, so that the answer is the same on every machine.
-func (e *explainFlags) askFiles(c *cobra.Command) error {
+// explainFromFiles answers from manifests. It reads no kubeconfig, so that the answer is the same on every machine.
+func (e *explainFlags) explainFromFiles(c *cobra.Command) error {
 	if e.target.Kubeconfig+e.target.Context != "" {
 		return UsageError(errors.New("-f reads no cluster, so it takes neither --kubeconfig nor --context"))
 	}
-	if e.probe.on {
+	if e.probe.enabled {
 		return UsageError(errors.New("--probe makes a real connection, so it needs a cluster and cannot be used with -f"))
 	}
 
-	in := e.files.input(c, e.query.Namespace)
+	in := e.files.buildInput(c, e.query.Namespace)
 	if e.all {
 		r, err := remote.CheckFiles(c.Context(), in)
 		if err != nil {
@@ -27,12 +27,12 @@ func (e *explainFlags) askFiles(c *cobra.Command) error {
 		return e.printReport(c, r)
 	}
 
-	r, unread, err := remote.ExplainFiles(c.Context(), in, e.query)
+	r, readErrors, err := remote.ExplainFiles(c.Context(), in, e.query)
 	if err != nil {
-		return errors.Join(err, manifestErrors(unread))
+		return errors.Join(err, manifestErrors(readErrors))
 	}
 
 	// An object with an error is missing from the answer, so the error decides the exit code.
-	return cmp.Or(manifestErrors(unread),
-		printAnswer(c.OutOrStdout(), e.output, r, e.screen.result, r.ExitCode(e.strict)))
+	return cmp.Or(manifestErrors(readErrors),
+		printResult(c.OutOrStdout(), e.output, r, e.text.writeResult, r.ExitCode(e.strict)))
 }

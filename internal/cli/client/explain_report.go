@@ -25,14 +25,14 @@ func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 		return err
 	}
 
-	var answer bytes.Buffer
-	query := url.Values{"namespace": {e.scope(o.namespace())}, "output": {controlsocket.OutputJSON}}
-	if _, err := instance.Get(c.Context(), "/check", query, &answer); err != nil {
+	var response bytes.Buffer
+	query := url.Values{"namespace": {e.effectiveNamespace(o.instanceNamespace())}, "output": {controlsocket.OutputJSON}}
+	if _, err := instance.Get(c.Context(), "/check", query, &response); err != nil {
 		return err
 	}
 
 	r := check.Report{Namespace: query.Get("namespace")}
-	if err := json.Unmarshal(answer.Bytes(), &r); err != nil {
+	if err := json.Unmarshal(response.Bytes(), &r); err != nil {
 		return fmt.Errorf("read the answer: %w", err)
 	}
 	return e.printReport(c, r)
@@ -45,16 +45,16 @@ func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
 	}
 
 	output := e.output
-	text := e.screen.report
+	writeText := e.text.writeReport
 	switch output {
 	case outputSARIF:
 		output = controlsocket.OutputText
-		text = func(w io.Writer, r check.Report) error {
+		writeText = func(w io.Writer, r check.Report) error {
 			return printer.WriteSARIF(w, r, version.Release)
 		}
 	case outputGitHub:
 		output = controlsocket.OutputText
-		text = printer.WriteGitHub
+		writeText = printer.WriteGitHub
 	}
-	return printAnswer(c.OutOrStdout(), output, r, text, r.ExitCode(e.strict))
+	return printResult(c.OutOrStdout(), output, r, writeText, r.ExitCode(e.strict))
 }

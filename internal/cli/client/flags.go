@@ -11,33 +11,33 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// value is the value of a flag that is checked while the command line is parsed.
-type value struct {
-	kind    string // pflag's name of the type, for the help
-	initial string // for the help
-	set     func(text string) error
+// flagValue is the value of a flag that is checked while the command line is parsed.
+type flagValue struct {
+	typeName    string // pflag's name of the type, for the help
+	defaultText string // for the help
+	set         func(text string) error
 }
 
-func (v *value) String() string        { return v.initial }
-func (v *value) Type() string          { return v.kind }
-func (v *value) Set(text string) error { return v.set(text) }
+func (v *flagValue) String() string        { return v.defaultText }
+func (v *flagValue) Type() string          { return v.typeName }
+func (v *flagValue) Set(text string) error { return v.set(text) }
 
 // RepeatedValue passes each value of a flag to add. kind is pflag's name of the type.
 func RepeatedValue(kind string, add func(text string) error) pflag.Value {
-	return &value{kind, "", add}
+	return &flagValue{kind, "", add}
 }
 
 // SingleValue stores what parse returns in field. initial is the text of the default value, and must be valid.
-func SingleValue[T any](field *T, initial string, parse func(string) (T, error)) *value {
+func SingleValue[T any](field *T, initial string, parse func(string) (T, error)) *flagValue {
 	set := func(text string) (err error) { *field, err = parse(text); return err }
 	_ = set(initial)
-	return &value{"string", initial, set}
+	return &flagValue{"string", initial, set}
 }
 
 // ListValue adds all elements of a comma-separated list to field. An empty text adds none, so that a user can remove a
 // saved list.
-func ListValue[T any](field *[]T, parse func(string) (T, error)) *value {
-	return &value{"stringSlice", "", func(text string) error {
+func ListValue[T any](field *[]T, parse func(string) (T, error)) *flagValue {
+	return &flagValue{"stringSlice", "", func(text string) error {
 		if text == "" {
 			return nil
 		}
@@ -58,7 +58,7 @@ func AppendList[T any](field *[]T, text string, parse func(string) (T, error)) e
 }
 
 // NumberValue stores a number from 0 to most in field. Unlike pflag, it does not read 010 as octal.
-func NumberValue[T int | uint16](field *T, initial, most T) *value {
+func NumberValue[T int | uint16](field *T, initial, maxValue T) *flagValue {
 	v := SingleValue(field, fmt.Sprint(initial), func(text string) (T, error) {
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
@@ -67,19 +67,19 @@ func NumberValue[T int | uint16](field *T, initial, most T) *value {
 		if errors.Is(err, strconv.ErrSyntax) {
 			return 0, errors.New("must be a number")
 		}
-		if n < 0 || n > int64(most) {
-			return 0, fmt.Errorf("must not be negative or more than %d", most)
+		if n < 0 || n > int64(maxValue) {
+			return 0, fmt.Errorf("must not be negative or more than %d", maxValue)
 		}
 		return T(n), nil
 	})
 
-	v.kind = fmt.Sprintf("%T", most)
+	v.typeName = fmt.Sprintf("%T", maxValue)
 	return v
 }
 
 // AddOutputFlag adds the flag --output, which accepts these formats. The first one is the default.
 func AddOutputFlag(c *cobra.Command, output *string, formats ...string) {
-	accepted := oneOf(formats)
+	accepted := joinWithOr(formats)
 	c.Flags().VarP(SingleValue(output, formats[0], func(text string) (string, error) {
 		if !slices.Contains(formats, text) {
 			return "", errors.New("must be " + accepted)
@@ -89,16 +89,16 @@ func AddOutputFlag(c *cobra.Command, output *string, formats ...string) {
 	_ = c.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 }
 
-// oneOf joins words as "a, b or c".
-func oneOf(words []string) string {
+// joinWithOr joins words as "a, b or c".
+func joinWithOr(words []string) string {
 	last := len(words) - 1
 	return strings.Join(words[:last], ", ") + " or " + words[last]
 }
 
-func nodeFlag(c *cobra.Command, node *string) {
+func addNodeFlag(c *cobra.Command, node *string) {
 	c.Flags().StringVar(node, "node", "", "node to inspect (default: the first node for show, all nodes for diff)")
 }
 
-func outputFlag(c *cobra.Command, output *string) {
+func addDefaultOutputFlag(c *cobra.Command, output *string) {
 	AddOutputFlag(c, output, "text", "json", "yaml")
 }

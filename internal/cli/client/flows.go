@@ -24,15 +24,15 @@ func flowsCommand(o *Options) *cobra.Command {
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			selector := strings.Join(args, "")
-			if cluster.asksPods() {
+			if cluster.usesPods() {
 				q := controlsocket.Query{Node: node, Namespace: namespace, Selector: selector, Output: output, Watch: watch}
-				return cluster.ask(func(in *installed.Cluster) (bool, error) {
+				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
 					return true, in.Flows(c.Context(), q, c.OutOrStdout(),
 						func(lost error) { fmt.Fprintln(c.ErrOrStderr(), "minato:", lost) })
 				})
 			}
 
-			if err := clusterOnly(c); err != nil {
+			if err := rejectClusterFlags(c); err != nil {
 				return err
 			}
 
@@ -40,7 +40,7 @@ func flowsCommand(o *Options) *cobra.Command {
 			if watch {
 				q.Set("watch", "true")
 			}
-			return cluster.get(c.Context(), "/flows", q, c.OutOrStdout())
+			return cluster.printResponse(c.Context(), "/flows", q, c.OutOrStdout())
 		},
 	}
 
@@ -48,6 +48,6 @@ func flowsCommand(o *Options) *cobra.Command {
 	c.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of svc/NAME (default \"default\")")
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print connections as they open and close")
 	o.AddInstallationFlags(c, &cluster)
-	outputFlag(c, &output)
+	addDefaultOutputFlag(c, &output)
 	return c
 }

@@ -18,7 +18,7 @@ import (
 type Installation struct {
 	Target
 	namespace string
-	remote    *controlsocket.Client // set by asksPods, if the cluster is an instance
+	remote    *controlsocket.Client // set by usesPods, if the cluster is an instance
 }
 
 // AddInstallationFlags adds the flags of AddTargetFlags and --agent-namespace to c, and stores their values in i.
@@ -28,28 +28,28 @@ func (o *Options) AddInstallationFlags(c *cobra.Command, i *Installation) {
 		"namespace in which minato is installed (default: auto-detect)")
 }
 
-// asksPods reports whether the command asks the pods of a cluster. Otherwise it asks an instance, by get. podFlags are
+// usesPods reports whether the command asks the pods of a cluster. Otherwise it asks an instance, by get. podFlags are
 // the command's flags that only make sense for pods.
-func (i *Installation) asksPods(podFlags ...string) bool {
+func (i *Installation) usesPods(podFlags ...string) bool {
 	if !i.IsCluster() {
 		return false
 	}
-	if clusterOnly(i.command, podFlags...) == nil {
+	if rejectClusterFlags(i.command, podFlags...) == nil {
 		i.remote = i.remoteInstance(i.command.Context())
 	}
 	return i.remote == nil
 }
 
-// get is like Options.get, but also for an instance behind an API.
-func (i *Installation) get(ctx context.Context, path string, q url.Values, out io.Writer) error {
+// printResponse is like Options.printResponse, but also for an instance behind an API.
+func (i *Installation) printResponse(ctx context.Context, path string, q url.Values, out io.Writer) error {
 	if i.remote != nil {
-		return copyAnswer(ctx, i.remote, path, q, out)
+		return copyResponse(ctx, i.remote, path, q, out)
 	}
-	return i.options.get(ctx, path, q, out)
+	return i.options.printResponse(ctx, path, q, out)
 }
 
-// ask calls f with the cluster. If f returns false without an error, the command fails without a further message.
-func (i *Installation) ask(f func(*installed.Cluster) (ok bool, err error)) error {
+// withCluster calls f with the cluster. If f returns false without an error, the command fails without a further message.
+func (i *Installation) withCluster(f func(*installed.Cluster) (ok bool, err error)) error {
 	cluster, err := installed.Open(i.Kubeconfig, i.Context, i.namespace)
 	if err != nil {
 		return err
@@ -68,8 +68,8 @@ func (i *Installation) ask(f func(*installed.Cluster) (ok bool, err error)) erro
 	return &ExitError{Code: ExitFailed}
 }
 
-// clusterOnly returns an error if a command that asks the instance has one of these flags, or --agent-namespace.
-func clusterOnly(c *cobra.Command, flags ...string) error {
+// rejectClusterFlags returns an error if a command that asks the instance has one of these flags, or --agent-namespace.
+func rejectClusterFlags(c *cobra.Command, flags ...string) error {
 	for _, name := range append(flags, "agent-namespace") {
 		if c.Flags().Changed(name) {
 			return UsageError(fmt.Errorf("--%s is only for a cluster; add --kubeconfig or --context", name))

@@ -31,15 +31,15 @@ func (o *Options) Instance() (instance.Instance, error) {
 
 // WarnOtherInstances prints, once, which instance a command without --name uses if other instances run too.
 func (o *Options) WarnOtherInstances(w io.Writer) {
-	if others := o.others(); len(others) > 0 && !o.noticed {
+	if others := o.otherRunningInstances(); len(others) > 0 && !o.warnedAboutOthers {
 		fmt.Fprintf(w, "minato: using instance %s; choose another with --name (running: %s)\n", o.Name,
 			strings.Join(others, ", "))
 	}
-	o.noticed = true
+	o.warnedAboutOthers = true
 }
 
-// others lists the other running instances.
-func (o *Options) others() (names []string) {
+// otherRunningInstances lists the other running instances.
+func (o *Options) otherRunningInstances() (names []string) {
 	for _, name := range instance.ListNames() {
 		if i, err := instance.New(name, ""); name != o.Name && err == nil && IsRunning(i) {
 			names = append(names, name)
@@ -57,8 +57,8 @@ func (o *Options) Client() (*controlsocket.Client, error) {
 	return controlsocket.NewClient(i.ControlSocket()), nil
 }
 
-// adviseToStart makes c and its subcommands say how to start an instance that is not running.
-func (o *Options) adviseToStart(c *cobra.Command) {
+// addStartHint makes c and its subcommands say how to start an instance that is not running.
+func (o *Options) addStartHint(c *cobra.Command) {
 	if run := c.RunE; run != nil {
 		c.RunE = func(c *cobra.Command, args []string) error {
 			err := run(c, args)
@@ -73,7 +73,7 @@ func (o *Options) adviseToStart(c *cobra.Command) {
 	}
 
 	for _, sub := range c.Commands() {
-		o.adviseToStart(sub)
+		o.addStartHint(sub)
 	}
 }
 
@@ -85,16 +85,16 @@ func (o *Options) NameFlag() string {
 	return " --name " + o.Name
 }
 
-// get prints the answer of the running instance, and returns its exit code as an error.
-func (o *Options) get(ctx context.Context, path string, q url.Values, out io.Writer) error {
+// printResponse prints the answer of the running instance, and returns its exit code as an error.
+func (o *Options) printResponse(ctx context.Context, path string, q url.Values, out io.Writer) error {
 	c, err := o.Client()
 	if err != nil {
 		return err
 	}
-	return copyAnswer(ctx, c, path, q, out)
+	return copyResponse(ctx, c, path, q, out)
 }
 
-func copyAnswer(ctx context.Context, c *controlsocket.Client, path string, q url.Values, out io.Writer) error {
+func copyResponse(ctx context.Context, c *controlsocket.Client, path string, q url.Values, out io.Writer) error {
 	exit, err := c.Get(ctx, path, q, out)
 	if err != nil {
 		return err
@@ -114,8 +114,8 @@ func IsRunning(inst instance.Instance) bool {
 	return err == nil || errors.Is(err, fs.ErrPermission) // the socket is another user's
 }
 
-// sayWayIn names the command that works outside a container, where the addresses of an instance lead nowhere.
-func (o *Options) sayWayIn(c *cobra.Command, command ...string) {
+// printContainerHint names the command that works outside a container, where the addresses of an instance lead nowhere.
+func (o *Options) printContainerHint(c *cobra.Command, command ...string) {
 	inst, _ := o.Instance() // the caller has asked it already
 	if cfg, _, err := inst.LoadConfig(); err == nil && cfg.Publish {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: outside a container, such an address may have no route; there, run "+

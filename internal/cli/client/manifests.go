@@ -25,7 +25,7 @@ type manifestFlags struct {
 	kubeVersion     string
 }
 
-func (m *manifestFlags) add(c *cobra.Command) {
+func (m *manifestFlags) addFlags(c *cobra.Command) {
 	c.Flags().StringArrayVarP(&m.Paths, "filename", "f", nil,
 		"read the manifests of this `file`, directory or repository instead of a cluster; - is stdin; may be repeated")
 	c.Flags().StringArrayVarP(&m.Kustomizations, "kustomize", "k", nil,
@@ -37,10 +37,10 @@ func (m *manifestFlags) add(c *cobra.Command) {
 	c.Flags().Lookup("helm-download").NoOptDefVal = helm.AnyHost
 	c.Flags().StringVar(&m.kubeVersion, "kube-version", kubeversion.Version,
 		"with --helm, the Kubernetes `version` that charts see")
-	c.PreRunE = func(c *cobra.Command, _ []string) error { return m.findHelm(c) }
+	c.PreRunE = func(c *cobra.Command, _ []string) error { return m.setUpHelm(c) }
 }
 
-func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
+func (m *manifestFlags) setUpHelm(c *cobra.Command) (err error) {
 	wanted := m.helm || c.Flags().Changed("helm-download")
 	version, errVersion := semver.NewVersion(strings.TrimSuffix(m.kubeVersion, "+")) // as EKS and GKE write it
 	switch {
@@ -50,7 +50,7 @@ func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
 		return nil
 	case errVersion != nil || !strings.Contains(m.kubeVersion, "."):
 		return UsageError(errors.New("--kube-version takes a version, as in --kube-version=1.33"))
-	case !m.given():
+	case !m.hasInput():
 		return UsageError(errors.New("--helm and --helm-download are for manifests, so they need -f or -k"))
 	case slices.ContainsFunc(m.chartHosts, func(host string) bool {
 		return host == "" || strings.ContainsAny(host, "/ ")
@@ -62,12 +62,12 @@ func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
 	return err
 }
 
-func (m *manifestFlags) given() bool { return len(m.Paths)+len(m.Kustomizations) > 0 }
+func (m *manifestFlags) hasInput() bool { return len(m.Paths)+len(m.Kustomizations) > 0 }
 
-// takePaths takes the arguments that a shell makes of `-f *.yaml`, and returns the others. If a destination is needed,
+// extractPaths takes the arguments that a shell makes of `-f *.yaml`, and returns the others. If a destination is needed,
 // that is an argument that is no file, or else the first one that does not look like a manifest.
-func (m *manifestFlags) takePaths(args []string, needsDestination bool) (others []string) {
-	if !m.given() {
+func (m *manifestFlags) extractPaths(args []string, needsDestination bool) (others []string) {
+	if !m.hasInput() {
 		return args
 	}
 
@@ -90,7 +90,7 @@ func (m *manifestFlags) takePaths(args []string, needsDestination bool) (others 
 	return others
 }
 
-func (m *manifestFlags) input(c *cobra.Command, namespace string) manifest.Input {
+func (m *manifestFlags) buildInput(c *cobra.Command, namespace string) manifest.Input {
 	m.Stdin = c.InOrStdin()
 	m.NonRecursive = !m.recursive
 	m.Namespace = namespace
@@ -98,9 +98,9 @@ func (m *manifestFlags) input(c *cobra.Command, namespace string) manifest.Input
 }
 
 // manifestErrors returns nil if there is none.
-func manifestErrors(all []string) error {
-	if len(all) == 0 {
+func manifestErrors(messages []string) error {
+	if len(messages) == 0 {
 		return nil
 	}
-	return errors.New("the manifests have errors:\n  " + layout.Escape(strings.Join(plural.CollapseSimilar(all), "\n  ")))
+	return errors.New("the manifests have errors:\n  " + layout.Escape(strings.Join(plural.CollapseSimilar(messages), "\n  ")))
 }

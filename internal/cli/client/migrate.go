@@ -24,11 +24,11 @@ func migrateCommand(o *Options) *cobra.Command {
 }
 
 type migrateIngressFlags struct {
-	output, namespace string
-	target            Target
-	files             manifestFlags
-	policy            model.IngressPolicy
-	values, strict    bool
+	output, namespace  string
+	target             Target
+	files              manifestFlags
+	policy             model.IngressPolicy
+	valuesOnly, strict bool
 }
 
 func migrateIngressCommand(o *Options) *cobra.Command {
@@ -47,7 +47,7 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 			"  minato migrate ingress --context production --values > values.yaml\n" +
 			"  helm template ingress-nginx ./chart | minato migrate ingress --strict -f - -f apps/",
 		RunE: func(c *cobra.Command, args []string) error {
-			if f.files.given() {
+			if f.files.hasInput() {
 				f.files.Paths = append(f.files.Paths, args...)
 			} else if err := cobra.NoArgs(c, args); err != nil {
 				return UsageError(err)
@@ -56,29 +56,29 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 		},
 	}
 
-	f.files.add(c)
+	f.files.addFlags(c)
 	c.Flags().StringVarP(&f.namespace, "namespace", "n", "",
 		`with -f, namespace of the objects that have none (default: "default")`)
-	c.Flags().BoolVar(&f.values, "values", false, "print only the values for minato's chart")
+	c.Flags().BoolVar(&f.valuesOnly, "values", false, "print only the values for minato's chart")
 	c.Flags().BoolVar(&f.strict, "strict", false, "exit with code 3 if anything differs or fails closed")
 	c.Flags().BoolVar(&f.policy.ShareHosts, "share-hosts", false,
 		"let namespaces share hosts in all classes (default: only in classes where they already do)")
-	c.Flags().Var(&value{"stringSlice", "", f.policy.AddTakeOverConfigMaps}, "take-over-configmap",
+	c.Flags().Var(&flagValue{"stringSlice", "", f.policy.AddTakeOverConfigMaps}, "take-over-configmap",
 		"ConfigMap of ingress-nginx, as [CLASS=]NAMESPACE/NAME or none (default: auto-detect)")
 	o.AddTargetFlags(c, &f.target, "check")
-	outputFlag(c, &f.output)
+	addDefaultOutputFlag(c, &f.output)
 	return c
 }
 
-func (f *migrateIngressFlags) read(c *cobra.Command) (ingress.Migration, error) {
+func (f *migrateIngressFlags) check(c *cobra.Command) (ingress.Migration, error) {
 	var misuse string
 	switch {
-	case f.values && c.Flags().Changed("output"):
+	case f.valuesOnly && c.Flags().Changed("output"):
 		misuse = "--values prints YAML, so it takes no -o; the output of -o json has the values too"
-	case f.files.given() && f.target.Kubeconfig+f.target.Context != "":
+	case f.files.hasInput() && f.target.Kubeconfig+f.target.Context != "":
 		misuse = "-f reads no cluster, so it takes neither --kubeconfig nor --context"
-	case f.files.given():
-		return ingress.CheckFiles(c.Context(), f.files.input(c, f.namespace), f.policy)
+	case f.files.hasInput():
+		return ingress.CheckFiles(c.Context(), f.files.buildInput(c, f.namespace), f.policy)
 	case f.namespace != "":
 		misuse = "-n needs -f; in a cluster, the Ingresses of all namespaces are checked"
 	default:
@@ -92,7 +92,7 @@ func (f *migrateIngressFlags) read(c *cobra.Command) (ingress.Migration, error) 
 }
 
 func (f *migrateIngressFlags) run(c *cobra.Command) error {
-	m, err := f.read(c)
+	m, err := f.check(c)
 	if err != nil {
 		return err
 	}
@@ -103,9 +103,9 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 	}
 
 	switch {
-	case !f.values:
+	case !f.valuesOnly:
 		text := func(w io.Writer, m ingress.Migration) error { return m.WriteText(w) }
-		return cmp.Or(printAnswer(c.OutOrStdout(), f.output, m, text, 0), err)
+		return cmp.Or(printResult(c.OutOrStdout(), f.output, m, text, 0), err)
 	case err != nil: // so that no script installs them
 		return err
 	case len(m.OtherValues) > 0:

@@ -21,12 +21,12 @@ import (
 // clusterMigration holds the flags of `minato migrate cluster`.
 type clusterMigration struct {
 	cutover.Config
-	target             Target
-	output             string
-	switched, reverted []preflight.Component
-	skipVerify, values bool
-	plugin             bool
-	install            preflight.Image // of the printed steps
+	target                 Target
+	output                 string
+	toSwitch, toRevert     []preflight.Component
+	skipVerify, valuesOnly bool
+	isPlugin               bool
+	installImage           preflight.Image // of the printed steps
 }
 
 func migrateClusterCommand(o *Options) *cobra.Command {
@@ -46,20 +46,20 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 			if err := m.checkFlags(c); err != nil {
 				return UsageError(err)
 			}
-			m.plugin = c.Root().DisplayName() != c.Root().Name()
+			m.isPlugin = c.Root().DisplayName() != c.Root().Name()
 			return m.run(c.Context(), c.OutOrStdout(), c.ErrOrStderr())
 		}),
 	}
 
 	f := c.Flags()
-	f.Var(movedComponents(&m.switched), "switch", "migrate these components to minato: proxy, dns, loadbalancer, ingress")
-	f.Var(movedComponents(&m.reverted), "revert",
+	f.Var(componentsValue(&m.toSwitch), "switch", "migrate these components to minato: proxy, dns, loadbalancer, ingress")
+	f.Var(componentsValue(&m.toRevert), "revert",
 		"roll these components back to kube-proxy, CoreDNS, MetalLB and ingress-nginx: proxy, dns, loadbalancer, ingress")
 	f.StringSliceVar(&m.Classes, "class", nil, "migrate only these IngressClasses (default: all that minato takes over)")
 	f.StringVar(&m.FirstNode, "node", "", "migrate this node first (default: a worker)")
 	f.StringVar(&m.Image, "image", "",
 		"image of minato-agent for the printed steps and the temporary pods (default: the installed one)")
-	f.BoolVar(&m.values, "values", false, "print only the Helm values for this cluster; the exit code ignores findings")
+	f.BoolVar(&m.valuesOnly, "values", false, "print only the Helm values for this cluster; the exit code ignores findings")
 	f.BoolVar(&m.Force, "force", false, "migrate despite blocking findings, or probes that already fail")
 	f.BoolVar(&m.skipVerify, "skip-verify", false, "migrate without running probes")
 	f.Var(SingleValue(&m.Timeout, "5m", func(text string) (time.Duration, error) {
@@ -76,14 +76,14 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 	}
 
 	o.AddTargetFlags(c, &m.target, "use")
-	outputFlag(c, &m.output)
+	addDefaultOutputFlag(c, &m.output)
 	return c
 }
 
-// movedComponents is the value of --switch and --revert. An empty one is an error, so that a script with an unset
+// componentsValue is the value of --switch and --revert. An empty one is an error, so that a script with an unset
 // variable does not report success.
-func movedComponents(field *[]preflight.Component) *value {
-	return &value{"stringSlice", "", func(text string) error {
+func componentsValue(field *[]preflight.Component) *flagValue {
+	return &flagValue{"stringSlice", "", func(text string) error {
 		return AppendList(field, text, func(word string) (preflight.Component, error) {
 			switch c := preflight.Component(word); c {
 			case preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress:
@@ -96,16 +96,16 @@ func movedComponents(field *[]preflight.Component) *value {
 
 func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 	switch {
-	case m.switched != nil && m.reverted != nil:
+	case m.toSwitch != nil && m.toRevert != nil:
 		return errors.New("give either --switch or --revert")
-	case m.values && (m.switched != nil || m.reverted != nil):
+	case m.valuesOnly && (m.toSwitch != nil || m.toRevert != nil):
 		return errors.New("--values has no effect with --switch or --revert")
-	case m.switched != nil:
+	case m.toSwitch != nil:
 		m.Direction = cutover.Switch
-		m.Components = m.switched
-	case m.reverted != nil:
+		m.Components = m.toSwitch
+	case m.toRevert != nil:
 		m.Direction = cutover.Revert
-		m.Components = m.reverted
+		m.Components = m.toRevert
 	default:
 		for _, name := range []string{"node", "force", "skip-verify", "timeout"} {
 			if c.Flags().Changed(name) {
@@ -113,7 +113,7 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 			}
 		}
 		var err error
-		m.install, err = preflight.ParseImage(m.Image)
+		m.installImage, err = preflight.ParseImage(m.Image)
 		if err != nil && c.Flags().Changed("image") {
 			return fmt.Errorf("--image %q: %w", m.Image, err)
 		}
@@ -167,10 +167,10 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 		return err
 	}
 
-	cluster.Image = m.install
+	cluster.Image = m.installImage
 	report := preflight.Check(cluster)
-	report.Steps.SetInvocation(m.target.Kubeconfig, m.target.Context, m.plugin)
-	if m.values {
+	report.Steps.SetInvocation(m.target.Kubeconfig, m.target.Context, m.isPlugin)
+	if m.valuesOnly {
 		return m.printValues(out, report.Values, cluster.ReadErrors)
 	}
 
@@ -187,9 +187,9 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 }
 
 // printValues fails if objects were not read: without Cilium's settings, for example, the values start a second proxy.
-func (m *clusterMigration) printValues(out io.Writer, values preflight.Values, unread []error) error {
-	if len(unread) > 0 {
-		return fmt.Errorf("the values could be wrong: %w", errors.Join(unread...))
+func (m *clusterMigration) printValues(out io.Writer, values preflight.Values, readErrors []error) error {
+	if len(readErrors) > 0 {
+		return fmt.Errorf("the values could be wrong: %w", errors.Join(readErrors...))
 	}
 	if m.output != controlsocket.OutputText {
 		return controlsocket.Encode(out, m.output, values)

@@ -10,8 +10,8 @@ import (
 // Links to minato with these names make it a kubectl plugin (see kubectl plugin --help): the first name is the plugin
 // itself, the second completes its command lines.
 const (
-	pluginName    = "kubectl-minato"
-	completesName = "kubectl_complete-minato"
+	pluginName           = "kubectl-minato"
+	completionPluginName = "kubectl_complete-minato"
 )
 
 // AdaptToBinaryName adapts the help texts and the arguments to the name by which the program was called.
@@ -19,7 +19,7 @@ func AdaptToBinaryName(program string, root *cobra.Command, args []string) []str
 	switch strings.TrimSuffix(filepath.Base(program), ".exe") {
 	case pluginName:
 		nameAsPlugin(root)
-	case completesName:
+	case completionPluginName:
 		return append([]string{cobra.ShellCompRequestCmd}, args...)
 	}
 	return args

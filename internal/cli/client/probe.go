@@ -17,56 +17,56 @@ import (
 
 // probeFlags are the flags of explain for the real connection.
 type probeFlags struct {
-	on    bool
-	image string
+	enabled bool
+	image   string
 }
 
-func (p *probeFlags) add(c *cobra.Command) {
-	c.Flags().BoolVar(&p.on, "probe", false,
+func (p *probeFlags) addFlags(c *cobra.Command) {
+	c.Flags().BoolVar(&p.enabled, "probe", false,
 		"also make the real connection; on a cluster, this adds an ephemeral container or a temporary pod")
 	c.Flags().StringVar(&p.image, "probe-image", incluster.DefaultImage,
 		"image with busybox, for --probe on a cluster; without this flag, the image of an installed minato is preferred")
 }
 
-// check returns an error if the flags do not fit together.
-func (p *probeFlags) check(c *cobra.Command) error {
+// validate returns an error if the flags do not fit together.
+func (p *probeFlags) validate(c *cobra.Command) error {
 	switch {
-	case c.Flags().Changed("probe-image") && !p.on:
+	case c.Flags().Changed("probe-image") && !p.enabled:
 		return errors.New("--probe-image needs --probe")
 	case p.image == "":
 		return errors.New("--probe-image is empty; name an image with busybox")
-	case p.on && c.Flags().NArg() == 0:
+	case p.enabled && c.Flags().NArg() == 0:
 		return errors.New("--probe makes one connection, so it needs a destination instead of --all")
-	case p.on && (c.Flags().Changed("filename") || c.Flags().Changed("kustomize")):
+	case p.enabled && (c.Flags().Changed("filename") || c.Flags().Changed("kustomize")):
 		return errors.New("--probe needs a running cluster, so it cannot be used with -f")
 	}
 	return nil
 }
 
-// announce returns a function that says what the probe is about to do.
-func announce(c *cobra.Command) func(string) {
+// probeNotifier returns a function that says what the probe is about to do.
+func probeNotifier(c *cobra.Command) func(string) {
 	return func(text string) {
-		fmt.Fprintln(c.ErrOrStderr(), layout.Wrap("probe: ", text, columns(c.ErrOrStderr())))
+		fmt.Fprintln(c.ErrOrStderr(), layout.Wrap("probe: ", text, terminalWidth(c.ErrOrStderr())))
 	}
 }
 
-// inInstance prints the answer of the running instance, which makes the connection itself.
-func (p *probeFlags) inInstance(c *cobra.Command, o *Options, q url.Values) error {
+// runInInstance prints the answer of the running instance, which makes the connection itself.
+func (p *probeFlags) runInInstance(c *cobra.Command, o *Options, q url.Values) error {
 	instance, err := o.Client()
 	if err != nil {
 		return err
 	}
-	exit, err := instance.Probe(c.Context(), q, announce(c), c.OutOrStdout())
+	exit, err := instance.Probe(c.Context(), q, probeNotifier(c), c.OutOrStdout())
 	if err == nil && exit != 0 {
 		return &ExitError{Code: exit}
 	}
 	return err
 }
 
-// inCluster makes the connection if --probe is given, and corrects r. After an error, r is still worth printing.
-func (p *probeFlags) inCluster(c *cobra.Command, t Target, cluster *remote.Cluster, q explain.Query,
+// runInCluster makes the connection if --probe is given, and corrects r. After an error, r is still worth printing.
+func (p *probeFlags) runInCluster(c *cobra.Command, t Target, cluster *remote.Cluster, q explain.Query,
 	r *explain.Result) error {
-	if !p.on {
+	if !p.enabled {
 		return nil
 	}
 
@@ -76,7 +76,7 @@ func (p *probeFlags) inCluster(c *cobra.Command, t Target, cluster *remote.Clust
 			Context:    t.Context,
 			Namespace:  cmp.Or(q.Namespace, cluster.Namespace),
 			Image:      p.image,
-			Notify:     announce(c),
+			Notify:     probeNotifier(c),
 		}
 		if pods, err := installed.Open(t.Kubeconfig, t.Context, ""); err == nil && !c.Flags().Changed("probe-image") {
 			cfg.AgentImage = pods.Image(c.Context())

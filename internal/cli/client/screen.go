@@ -16,76 +16,76 @@ import (
 	"minato/internal/text/layout"
 )
 
-// screen is the place where the text of explain or status goes: a terminal, or a pipe.
-type screen struct{ layout.Layout }
+// textOutput is the place where the text of explain or status goes: a terminal, or a pipe.
+type textOutput struct{ layout.Layout }
 
-func (s *screen) addFlag(c *cobra.Command, usage string) {
+func (s *textOutput) addVerboseFlag(c *cobra.Command, usage string) {
 	c.Flags().BoolVarP(&s.Verbose, "verbose", "v", false, usage)
 }
 
-// open measures the terminal of c, if text goes to one. It then replaces the output of c by a writer that colours the
+// attach measures the terminal of c, if text goes to one. It then replaces the output of c by a writer that colours the
 // lines. That writer also escapes control characters, because an instance of an older release does not.
-func (s *screen) open(c *cobra.Command, output string) {
+func (s *textOutput) attach(c *cobra.Command, output string) {
 	if output != controlsocket.OutputText {
 		return
 	}
 	out := c.OutOrStdout()
-	s.Width = columns(out)
+	s.Width = terminalWidth(out)
 	if s.IsTerminal() {
-		c.SetOut(paintLines(out, Colorizer(out)))
+		c.SetOut(newColorWriter(out, Colorizer(out)))
 	}
 }
 
-// addTo adds the layout to a request for an instance. One of an older release ignores it, and answers as for a pipe.
-func (s *screen) addTo(q url.Values) {
+// addToQuery adds the layout to a request for an instance. One of an older release ignores it, and answers as for a pipe.
+func (s *textOutput) addToQuery(q url.Values) {
 	q.Set("width", strconv.Itoa(s.Width))
 	q.Set("verbose", strconv.FormatBool(s.Verbose))
 }
 
-func (s *screen) result(w io.Writer, r explain.Result) error {
+func (s *textOutput) writeResult(w io.Writer, r explain.Result) error {
 	return printer.WriteResult(w, r, s.Layout)
 }
-func (s *screen) report(w io.Writer, r check.Report) error {
+func (s *textOutput) writeReport(w io.Writer, r check.Report) error {
 	return printer.WriteReport(w, r, s.Layout)
 }
 
-// paintLines returns a writer that colours the important labels, and the column STATE of tables.
-func paintLines(w io.Writer, paint func(Color, string) string) io.Writer {
-	return &linePainter{w: w, paint: paint, column: -1}
+// newColorWriter returns a writer that colours the important labels, and the column STATE of tables.
+func newColorWriter(w io.Writer, paint func(Color, string) string) io.Writer {
+	return &colorWriter{w: w, colorize: paint, stateColumn: -1}
 }
 
-type linePainter struct {
-	w      io.Writer
-	paint  func(Color, string) string
-	rest   []byte // an incomplete line
-	column int    // position of the column STATE; -1 outside a table
+type colorWriter struct {
+	w           io.Writer
+	colorize    func(Color, string) string
+	partialLine []byte // an incomplete line
+	stateColumn int    // position of the column STATE; -1 outside a table
 }
 
-func (p *linePainter) Write(b []byte) (int, error) {
-	p.rest = append(p.rest, b...)
+func (p *colorWriter) Write(b []byte) (int, error) {
+	p.partialLine = append(p.partialLine, b...)
 	for {
-		line, rest, ended := bytes.Cut(p.rest, []byte("\n"))
-		if !ended {
+		line, rest, complete := bytes.Cut(p.partialLine, []byte("\n"))
+		if !complete {
 			return len(b), nil
 		}
-		if _, err := io.WriteString(p.w, p.line(layout.Escape(string(line)))+"\n"); err != nil {
+		if _, err := io.WriteString(p.w, p.colorLine(layout.Escape(string(line)))+"\n"); err != nil {
 			return 0, err
 		}
-		p.rest = rest
+		p.partialLine = rest
 	}
 }
 
-func (p *linePainter) line(text string) string {
+func (p *colorWriter) colorLine(text string) string {
 	switch {
 	case strings.HasSuffix(text, "   STATE"):
-		p.column = strings.LastIndex(text, "STATE")
+		p.stateColumn = strings.LastIndex(text, "STATE")
 		return text
-	case p.column < 0 || len(text) <= p.column:
-		p.column = -1
-		return p.label(text)
+	case p.stateColumn < 0 || len(text) <= p.stateColumn:
+		p.stateColumn = -1
+		return p.colorLabel(text)
 	}
 
-	state := text[p.column:]
+	state := text[p.stateColumn:]
 	c := Red
 	switch {
 	case state == "ok", state == "up":
@@ -93,11 +93,11 @@ func (p *linePainter) line(text string) string {
 	case state == "behind", state == "frozen", strings.HasPrefix(state, "ok; "), strings.HasPrefix(state, "warning: "):
 		c = Yellow
 	}
-	return text[:p.column] + p.paint(c, state)
+	return text[:p.stateColumn] + p.colorize(c, state)
 }
 
-// label colours the label of a line, if it is one that a reader looks for.
-func (p *linePainter) label(text string) string {
+// colorLabel colours the label of a line, if it is one that a reader looks for.
+func (p *colorWriter) colorLabel(text string) string {
 	label, _, labelled := strings.Cut(text, "  ")
 	c, ok := map[string]Color{
 		"verdict":   Bold,
@@ -115,5 +115,5 @@ func (p *linePainter) label(text string) string {
 	if !labelled || !ok {
 		return text
 	}
-	return p.paint(c, label) + text[len(label):]
+	return p.colorize(c, label) + text[len(label):]
 }

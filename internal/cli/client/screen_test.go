@@ -12,7 +12,7 @@ func TestOnlyTheStatesOfATableArePainted(t *testing.T) {
 		"     <33 frozen>").Replace(table)
 	for _, size := range []int{1, 7, len(table)} {
 		var out strings.Builder
-		w := paintLines(&out, func(c Color, text string) string { return "<" + string(c) + " " + text + ">" })
+		w := newColorWriter(&out, func(c Color, text string) string { return "<" + string(c) + " " + text + ">" })
 		if _, err := io.CopyBuffer(w, io.LimitReader(strings.NewReader(table), 1<<20), make([]byte, size)); err != nil ||
 			out.String() != want {
 			t.Errorf("writes of %d bytes: %v, got\n%s\nwant\n%s", size, err, out.String(), want)
@@ -30,7 +30,7 @@ func TestNothingIsPaintedWhereNobodyLooks(t *testing.T) {
 // An instance of an older release sends users' text as it is.
 func TestLabelsArePaintedAndControlCharactersEscaped(t *testing.T) {
 	var out strings.Builder
-	w := paintLines(&out, func(c Color, text string) string { return "<" + string(c) + " " + text + ">" })
+	w := newColorWriter(&out, func(c Color, text string) string { return "<" + string(c) + " " + text + ">" })
 	_, err := io.WriteString(w, "verdict  a\x1b[2J\ncause    b\n         fix  c\nfrom     d\nfix the YAML\n")
 	if want := "<1 verdict>  a\\x1b[2J\n<31 cause>    b\n         fix  c\nfrom     d\nfix the YAML\n"; err != nil ||
 		out.String() != want {

@@ -23,9 +23,9 @@ import (
 // serviceFlags are the flags of `service`.
 type serviceFlags struct {
 	Target
-	to      tunnel.Target
-	ports   []localPort
-	urlOnly bool
+	tunnelTarget tunnel.Target
+	ports        []portMapping
+	urlOnly      bool
 }
 
 func serviceCommand(o *Options) *cobra.Command {
@@ -42,31 +42,31 @@ func serviceCommand(o *Options) *cobra.Command {
 			"  minato service gateway/shop --kubeconfig minato.yaml",
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			if f.to.Service, err = serviceName(args[0]); err != nil {
+			if f.tunnelTarget.Service, err = parseServiceArg(args[0]); err != nil {
 				return UsageError(err)
 			}
 			if f.IsCluster() {
-				return f.forward(c)
+				return f.forwardPorts(c)
 			}
-			if err := clusterOnly(c, "port", "node"); err != nil {
+			if err := rejectClusterFlags(c, "port", "node"); err != nil {
 				return err
 			}
 			return f.printAddresses(c)
 		},
 	}
 
-	c.Flags().StringVarP(&f.to.Namespace, "namespace", "n", "default",
+	c.Flags().StringVarP(&f.tunnelTarget.Namespace, "namespace", "n", "default",
 		"namespace of the Service; port forwarding defaults to the context's namespace")
 	c.Flags().BoolVar(&f.urlOnly, "url", false, "print the URLs without opening a browser")
-	c.Flags().Var(ListValue(&f.ports, parseLocalPort), "port",
+	c.Flags().Var(ListValue(&f.ports, parsePortMapping), "port",
 		"with port forwarding, the local port for a Service port (or its first), as `LOCAL[:PORT]` (default: any)")
-	c.Flags().StringVar(&f.to.Node, "node", "", "with port forwarding, connect to the NodePort of this node")
+	c.Flags().StringVar(&f.tunnelTarget.Node, "node", "", "with port forwarding, connect to the NodePort of this node")
 	o.AddTargetFlags(c, &f.Target, "connect to")
 	return c
 }
 
-// serviceName returns the name of the Service that an argument stands for.
-func serviceName(arg string) (string, error) {
+// parseServiceArg returns the name of the Service that an argument stands for.
+func parseServiceArg(arg string) (string, error) {
 	kind, name, found := strings.Cut(arg, "/")
 	if !found {
 		kind = "service"
@@ -90,36 +90,36 @@ func (f *serviceFlags) printAddresses(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	urls, err := socket.ServiceURLs(c.Context(), f.to.Namespace, f.to.Service)
+	urls, err := socket.ServiceURLs(c.Context(), f.tunnelTarget.Namespace, f.tunnelTarget.Service)
 	if err != nil {
 		return err
 	}
-	f.options.sayWayIn(c, "service", c.Flags().Arg(0), "-n", f.to.Namespace)
-	f.show(c, urls)
+	f.options.printContainerHint(c, "service", c.Flags().Arg(0), "-n", f.tunnelTarget.Namespace)
+	f.printURLs(c, urls)
 	return nil
 }
 
-func (f *serviceFlags) show(c *cobra.Command, urls []string) {
+func (f *serviceFlags) printURLs(c *cobra.Command, urls []string) {
 	fmt.Fprintln(c.OutOrStdout(), strings.Join(urls, "\n"))
 	if i := slices.IndexFunc(urls, func(u string) bool { return strings.HasPrefix(u, "http") }); i >= 0 && !f.urlOnly {
 		OpenURL(c, urls[i])
 	}
 }
 
-// forward gives each port of a Service a local port, and serves them until the command ends.
-func (f *serviceFlags) forward(c *cobra.Command) (err error) {
+// forwardPorts gives each port of a Service a local port, and serves them until the command ends.
+func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 	var api tunnel.Client
 	if api.API, api.Transport, err = kube.UserTransport(f.Kubeconfig, f.Context); err != nil {
 		return err
 	}
-	if !c.Flags().Changed("namespace") || f.to.Namespace == "" {
-		f.to.Namespace = kube.UserNamespace(f.Kubeconfig, f.Context)
+	if !c.Flags().Changed("namespace") || f.tunnelTarget.Namespace == "" {
+		f.tunnelTarget.Namespace = kube.UserNamespace(f.Kubeconfig, f.Context)
 	}
 
-	say := func(text string) { fmt.Fprintln(c.ErrOrStderr(), "minato:", layout.Escape(text)) }
-	ports, err := api.Ports(c.Context(), f.to)
+	logLine := func(text string) { fmt.Fprintln(c.ErrOrStderr(), "minato:", layout.Escape(text)) }
+	ports, err := api.Ports(c.Context(), f.tunnelTarget)
 	if err == nil {
-		ports, err = usablePorts(ports, say)
+		ports, err = usablePorts(ports, logLine)
 	}
 
 	if arg := c.Flags().Arg(0); err != nil && strings.HasPrefix(arg, "gateway/") {
@@ -128,26 +128,26 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 		return err
 	}
 
-	locals, err := assignPorts(ports, f.ports)
+	localPorts, err := assignPorts(ports, f.ports)
 	if err != nil {
 		return UsageError(err)
 	}
 
 	forwarder := portforward.New(portforward.Config{
 		MaxSessions: tunnel.MaxUDPClients,
-		OnError:     func(_ net.Addr, err error) { say(err.Error()) },
+		OnError:     func(_ net.Addr, err error) { logLine(err.Error()) },
 	})
 	defer forwarder.Shutdown(false)
 
 	var urls []string
 	for _, p := range ports {
-		to := f.to
+		to := f.tunnelTarget
 		to.Port = p.Port
 		to.Protocol = p.Protocol
-		at, port, err := listenLocally(forwarder, p.Protocol, locals[p.Port], func(context.Context) (net.Conn, error) {
+		localAddr, port, err := listenLocally(forwarder, p.Protocol, localPorts[p.Port], func(context.Context) (net.Conn, error) {
 			conn, err := api.Dial(c.Context(), to) // Ctrl-C ends it before the ports are closed
 			if err != nil {
-				say(err.Error())
+				logLine(err.Error())
 				return nil, portforward.ErrNoTarget
 			}
 			return conn, nil
@@ -157,48 +157,48 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 		}
 		defer port.Close()
 
-		say(fmt.Sprintf("%s forwards to port %d/%s, now at %s", at, p.Port, p.Protocol, p.Address))
-		urls = append(urls, p.Scheme+"://"+at.String())
+		logLine(fmt.Sprintf("%s forwards to port %d/%s, now at %s", localAddr, p.Port, p.Protocol, p.Address))
+		urls = append(urls, p.Scheme+"://"+localAddr.String())
 	}
 
-	say("press Ctrl-C to stop")
-	f.show(c, urls)
+	logLine("press Ctrl-C to stop")
+	f.printURLs(c, urls)
 	<-c.Context().Done()
 	return nil
 }
 
 // usablePorts returns the ports that have an address, and says what is wrong with the others. It fails if none is left.
-func usablePorts(all []tunnel.Port, say func(string)) (usable []tunnel.Port, _ error) {
-	if !slices.ContainsFunc(all, func(p tunnel.Port) bool { return p.Problem == "" }) {
-		return nil, errors.New(append(all, tunnel.Port{Problem: "the Service has no port"})[0].Problem)
+func usablePorts(ports []tunnel.Port, warn func(string)) (usable []tunnel.Port, _ error) {
+	if !slices.ContainsFunc(ports, func(p tunnel.Port) bool { return p.Problem == "" }) {
+		return nil, errors.New(append(ports, tunnel.Port{Problem: "the Service has no port"})[0].Problem)
 	}
-	for _, p := range all {
+	for _, p := range ports {
 		if p.Problem == "" {
 			usable = append(usable, p)
 		} else {
-			say(fmt.Sprintf("port %d/%s is left out: %s", p.Port, p.Protocol, p.Problem))
+			warn(fmt.Sprintf("port %d/%s is left out: %s", p.Port, p.Protocol, p.Problem))
 		}
 	}
 	return usable, nil
 }
 
-// localPort is a value of --port. Without a port of the Service, it is for the first one.
-type localPort struct{ local, service uint16 }
+// portMapping is a value of --port. Without a port of the Service, it is for the first one.
+type portMapping struct{ local, service uint16 }
 
-func parseLocalPort(text string) (localPort, error) {
+func parsePortMapping(text string) (portMapping, error) {
 	var ports [2]uint16
 	for i, part := range strings.SplitN(text, ":", len(ports)) {
 		n, err := strconv.ParseUint(part, 10, 16)
 		ports[i] = uint16(n)
 		if err != nil || n == 0 {
-			return localPort{}, errors.New("must be LOCAL or LOCAL:PORT, such as 8080:80")
+			return portMapping{}, errors.New("must be LOCAL or LOCAL:PORT, such as 8080:80")
 		}
 	}
-	return localPort{ports[0], ports[1]}, nil
+	return portMapping{ports[0], ports[1]}, nil
 }
 
 // assignPorts returns the local ports that the user has chosen, by the Service's port.
-func assignPorts(ports []tunnel.Port, chosen []localPort) (map[uint16]uint16, error) {
+func assignPorts(ports []tunnel.Port, chosen []portMapping) (map[uint16]uint16, error) {
 	locals := map[uint16]uint16{}
 	for _, c := range chosen {
 		port := cmp.Or(c.service, ports[0].Port)
@@ -218,16 +218,16 @@ func listenLocally(
 	f *portforward.Forwarder, protocol string, port uint16, dial portforward.DialFunc,
 ) (net.Addr, io.Closer,
 	error) {
-	at := fmt.Sprintf("127.0.0.1:%d", port)
+	addr := fmt.Sprintf("127.0.0.1:%d", port)
 	if protocol == "udp" {
-		conn, err := net.ListenPacket("udp", at)
+		conn, err := net.ListenPacket("udp", addr)
 		if err != nil {
 			return nil, nil, err
 		}
 		return conn.LocalAddr(), f.ServeUDP(conn, dial), nil
 	}
 
-	l, err := net.Listen("tcp", at)
+	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, nil, err
 	}

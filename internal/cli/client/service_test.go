@@ -25,7 +25,7 @@ func TestServiceRefusesWrongArguments(t *testing.T) {
 }
 
 func TestLocalPortsAreForTheFirstPortOrANamedOne(t *testing.T) {
-	for want, chosen := range map[string][]localPort{
+	for want, chosen := range map[string][]portMapping{
 		"map[80:8080 443:8443] <nil>": {{8443, 443}, {8080, 0}},
 		"no usable port 81":           {{8080, 81}},
 		"given twice for port 80":     {{8080, 0}, {8081, 80}},

@@ -34,34 +34,34 @@ func showCommand(o *Options) *cobra.Command {
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
 			if !slices.Contains(c.ValidArgs, args[0]) {
-				return unknownWord(c, "view", args[0], alike(args[0], c.ValidArgs))
+				return unknownWordError(c, "view", args[0], similarWords(args[0], c.ValidArgs))
 			}
 
 			selector := strings.Join(args[1:], "")
-			if cluster.asksPods("pod") {
+			if cluster.usesPods("pod") {
 				q := controlsocket.Query{Node: node, Selector: selector, Output: output}
-				return cluster.ask(func(in *installed.Cluster) (bool, error) {
-					by, err := in.Show(c.Context(), args[0], pod, q, c.OutOrStdout())
+				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
+					queriedPod, err := in.Show(c.Context(), args[0], pod, q, c.OutOrStdout())
 					if err == nil && node == "" && pod == "" {
 						fmt.Fprintf(c.ErrOrStderr(), "minato: this is the view of %s on %s; choose another with --node or --pod\n",
-							by, by.Node)
+							queriedPod, queriedPod.Node)
 					}
 					return true, err
 				})
 			}
 
-			if err := clusterOnly(c, "pod"); err != nil {
+			if err := rejectClusterFlags(c, "pod"); err != nil {
 				return err
 			}
 
 			q := url.Values{"node": {node}, "output": {output}, "selector": {selector}}
-			return cluster.get(c.Context(), "/show/"+url.PathEscape(args[0]), q, c.OutOrStdout())
+			return cluster.printResponse(c.Context(), "/show/"+url.PathEscape(args[0]), q, c.OutOrStdout())
 		},
 	}
 
-	nodeFlag(c, &node)
+	addNodeFlag(c, &node)
 	c.Flags().StringVar(&pod, "pod", "", "in a cluster, the minato pod to query, such as one of another IngressClass")
 	o.AddInstallationFlags(c, &cluster)
-	outputFlag(c, &output)
+	addDefaultOutputFlag(c, &output)
 	return c
 }

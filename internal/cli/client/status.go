@@ -13,7 +13,7 @@ func statusCommand(o *Options) *cobra.Command {
 	var node, output string
 	var cluster Installation
 	var watch bool
-	var screen screen
+	var text textOutput
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of every component on every node",
@@ -29,37 +29,37 @@ func statusCommand(o *Options) *cobra.Command {
 			"component is down.",
 		Example: "  minato status\n  minato status --watch\n  minato status -o json\n  minato status --context production",
 		RunE: func(c *cobra.Command, _ []string) error {
-			screen.open(c, output)
+			text.attach(c, output)
 			out := c.OutOrStdout()
-			if cluster.asksPods("node") {
-				return cluster.ask(func(in *installed.Cluster) (bool, error) {
+			if cluster.usesPods("node") {
+				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
 					return in.WriteStatus(c.Context(), controlsocket.Query{
 						Node:    node,
 						Output:  output,
 						Watch:   watch,
-						Width:   screen.Width,
-						Verbose: screen.Verbose,
+						Width:   text.Width,
+						Verbose: text.Verbose,
 					}, out)
 				})
 			}
 
-			if err := clusterOnly(c, "node"); err != nil {
+			if err := rejectClusterFlags(c, "node"); err != nil {
 				return err
 			}
 
 			q := url.Values{"output": {output}}
-			screen.addTo(q)
+			text.addToQuery(q)
 			if watch {
 				q.Set("watch", "true")
 			}
-			return cluster.get(c.Context(), "/status", q, out)
+			return cluster.printResponse(c.Context(), "/status", q, out)
 		},
 	}
 
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print the status again after every change")
 	c.Flags().StringVar(&node, "node", "", "in a cluster, query only the pods on this node")
-	screen.addFlag(c, "on a terminal, show the full tables, as in piped output")
+	text.addVerboseFlag(c, "on a terminal, show the full tables, as in piped output")
 	o.AddInstallationFlags(c, &cluster)
-	outputFlag(c, &output)
+	addDefaultOutputFlag(c, &output)
 	return c
 }

@@ -50,7 +50,7 @@ func (t *Target) IsCluster() bool {
 	if current := kube.CurrentContext(); current != "" && current != i.KubeContext() {
 		return true
 	}
-	return o.standalone && !answers(i) // the instance may be another user's, or on another machine
+	return o.standalone && !isReachable(i) // the instance may be another user's, or on another machine
 }
 
 // remoteInstance returns a client for the instance behind the cluster's API. It is nil if the cluster is not one of
@@ -69,8 +69,8 @@ func (t *Target) remoteInstance(ctx context.Context) *controlsocket.Client {
 	return client
 }
 
-// answers reports whether this user can ask the instance.
-func answers(i instance.Instance) bool {
+// isReachable reports whether this user can ask the instance.
+func isReachable(i instance.Instance) bool {
 	c, err := net.Dial("unix", i.ControlSocket())
 	if err == nil {
 		c.Close()
@@ -78,9 +78,9 @@ func answers(i instance.Instance) bool {
 	return err == nil
 }
 
-// namespace returns that of the instance's context: in the user's kubeconfig, or else in the instance's own one, which
+// instanceNamespace returns that of the instance's context: in the user's kubeconfig, or else in the instance's own one, which
 // `minato kubectl` prefers.
-func (o *Options) namespace() string {
+func (o *Options) instanceNamespace() string {
 	i, err := instance.New(o.Name, o.StateDir)
 	if err != nil {
 		return "default" // the request to the instance reports it

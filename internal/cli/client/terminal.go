@@ -26,8 +26,8 @@ func IsTerminal(w any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// columns returns the width of w, or 0 if it is not a terminal.
-func columns(w io.Writer) int {
+// terminalWidth returns the width of w, or 0 if it is not a terminal.
+func terminalWidth(w io.Writer) int {
 	if !IsTerminal(w) {
 		return 0
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// usageErrors makes c and its subcommands answer every invalid command line with exit code 2 and a hint.
-func usageErrors(c *cobra.Command) {
+// installUsageErrors makes c and its subcommands answer every invalid command line with exit code 2 and a hint.
+func installUsageErrors(c *cobra.Command) {
 	if c.HasSubCommands() {
-		c.Args = knownCommand
+		c.Args = rejectUnknownCommand
 		c.SuggestionsMinimumDistance = 2
 		c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
 		c.DisableFlagsInUseLine = true
@@ -30,19 +30,19 @@ func usageErrors(c *cobra.Command) {
 	}
 
 	for _, sub := range c.Commands() {
-		usageErrors(sub)
+		installUsageErrors(sub)
 	}
 }
 
-// knownCommand refuses the arguments of a command that only has subcommands.
-func knownCommand(c *cobra.Command, args []string) error {
+// rejectUnknownCommand refuses the arguments of a command that only has subcommands.
+func rejectUnknownCommand(c *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
 	if !c.HasParent() && slices.Contains(kubectlCommands(), args[0]) {
-		return unknownWord(c, "command", args[0], []string{"kubectl " + args[0]})
+		return unknownWordError(c, "command", args[0], []string{"kubectl " + args[0]})
 	}
-	return unknownWord(c, "command", args[0], c.SuggestionsFor(args[0]))
+	return unknownWordError(c, "command", args[0], c.SuggestionsFor(args[0]))
 }
 
 // kubectlCommands lists kubectl commands that users may type after minato by mistake.
@@ -51,8 +51,8 @@ func kubectlCommands() []string {
 		"rollout", "label", "wait", "port-forward", "cp"}
 }
 
-// alike returns the words in a list that resemble a misspelled word.
-func alike(word string, list []string) []string {
+// similarWords returns the words in a list that resemble a misspelled word.
+func similarWords(word string, list []string) []string {
 	words := &cobra.Command{SuggestionsMinimumDistance: 2} // cobra finds similar words only among commands
 	for _, w := range list {
 		words.AddCommand(&cobra.Command{Use: w, Run: func(*cobra.Command, []string) {}})
@@ -64,12 +64,12 @@ func alike(word string, list []string) []string {
 // instead.
 func FlagError(c *cobra.Command, err error) error {
 	if c.HasSubCommands() && c.Flags().NArg() > 0 {
-		return knownCommand(c, c.Flags().Args())
+		return rejectUnknownCommand(c, c.Flags().Args())
 	}
 
 	var invalid *pflag.InvalidValueError
 	if errors.As(err, &invalid) {
-		return UsageError(wrongValue(invalid))
+		return UsageError(invalidValueError(invalid))
 	}
 
 	var unknown *pflag.NotExistError
@@ -80,11 +80,11 @@ func FlagError(c *cobra.Command, err error) error {
 	var flags []string
 	c.Flags().VisitAll(func(f *pflag.Flag) { flags = append(flags, "--"+f.Name) })
 	name := "--" + unknown.GetSpecifiedName()
-	return unknownWord(c, "flag", name, alike(name, flags))
+	return unknownWordError(c, "flag", name, similarWords(name, flags))
 }
 
-// wrongValue says which values a flag accepts.
-func wrongValue(e *pflag.InvalidValueError) error {
+// invalidValueError says which values a flag accepts.
+func invalidValueError(e *pflag.InvalidValueError) error {
 	flag := e.GetFlag()
 	accepts := errors.Unwrap(e)
 	switch flag.Value.Type() {
@@ -96,11 +96,11 @@ func wrongValue(e *pflag.InvalidValueError) error {
 	return fmt.Errorf("invalid --%s %q: %w", flag.Name, e.GetValue(), accepts)
 }
 
-// unknownWord reports an unknown command, flag or argument, and suggests the words that resemble it.
-func unknownWord(c *cobra.Command, kind, word string, like []string) error {
+// unknownWordError reports an unknown command, flag or argument, and suggests the words that resemble it.
+func unknownWordError(c *cobra.Command, kind, word string, suggestions []string) error {
 	advice := fmt.Sprintf("see `%s --help`", c.CommandPath())
-	if len(like) > 0 {
-		advice = `did you mean "` + strings.Join(like, `" or "`) + `"?`
+	if len(suggestions) > 0 {
+		advice = `did you mean "` + strings.Join(suggestions, `" or "`) + `"?`
 	}
 	return UsageError(fmt.Errorf("unknown %s %q; %s", kind, word, advice))
 }
@@ -114,7 +114,7 @@ func helpCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			found, rest, err := c.Root().Find(args)
 			if err != nil || (len(rest) > 0 && found.HasSubCommands()) {
-				return knownCommand(found, rest)
+				return rejectUnknownCommand(found, rest)
 			}
 			return found.Help()
 		},

@@ -47,16 +47,16 @@ func verifyCommand(o *Options) *cobra.Command {
 			}
 
 			cfg.Progress = c.ErrOrStderr()
-			s, err := verify.Start(c.Context(), cfg)
+			session, err := verify.Start(c.Context(), cfg)
 			if err != nil {
 				return err
 			}
 
-			r, err := s.Probe(c.Context())
+			report, err := session.Probe(c.Context())
 			if err == nil {
-				err = writeReport(c.OutOrStdout(), r, output, all)
+				err = writeReport(c.OutOrStdout(), report, output, all)
 			}
-			if err = errors.Join(err, s.Close(c.Context())); err == nil && !r.OK() {
+			if err = errors.Join(err, session.Close(c.Context())); err == nil && !report.OK() {
 				return &ExitError{Code: ExitFailed}
 			}
 			return err
@@ -72,11 +72,11 @@ func verifyCommand(o *Options) *cobra.Command {
 	f.StringVar(&cfg.IngressClass, "ingress-class", "", "also probe an Ingress of this class")
 	f.BoolVar(&cfg.MasqueradeAll, "masquerade-all", false,
 		"expect a proxy that runs with --masquerade-all (default: as in the ConfigMap of kube-proxy)")
-	f.Var(SingleValue(&cfg.SettleTimeout, "20s", parseSettle), "settle",
+	f.Var(SingleValue(&cfg.SettleTimeout, "20s", parseSettleTimeout), "settle",
 		"how long probes are retried before they count as failed")
 	f.BoolVar(&all, "all", false, "print a row for each probe")
 	o.AddTargetFlags(c, &target, "check")
-	outputFlag(c, &output)
+	addDefaultOutputFlag(c, &output)
 	return c
 }
 
@@ -104,7 +104,7 @@ func parseLoadBalancers(text string) (verify.LoadBalancerMode, error) {
 	return choice, nil
 }
 
-func parseSettle(text string) (time.Duration, error) {
+func parseSettleTimeout(text string) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d <= 0 {
 		return 0, fmt.Errorf("%q is not a time such as 20s", text)

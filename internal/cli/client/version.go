@@ -20,8 +20,8 @@ func versionCommand() *cobra.Command {
 	}
 }
 
-// version returns the line that `version` and --version print. Only minato contains a Kubernetes.
-func (o *Options) version() string {
+// versionLine returns the line that `version` and --version print. Only minato contains a Kubernetes.
+func (o *Options) versionLine() string {
 	if o.standalone {
 		return version.String(pluginName)
 	}

@@ -21,78 +21,78 @@ func (a addons) kubeadmConfig() (kubeadm.Config, bool) {
 	return config, err == nil && config.CanDisable()
 }
 
-func (a addons) disabled(component preflight.Component) bool {
+func (a addons) isDisabled(component preflight.Component) bool {
 	config, _ := a.kubeadmConfig()
 	return config.IsDisabled(string(component))
 }
 
-// disable tells `kubeadm upgrade` whether to leave kube-proxy or CoreDNS alone. If nobody has changed the text in
+// setDisabled tells `kubeadm upgrade` whether to leave kube-proxy or CoreDNS alone. If nobody has changed the text in
 // between, enabling restores it exactly. An add-on that somebody else has disabled stays so: Kubespray, for example,
 // installs a CoreDNS of its own.
-func (a addons) disable(ctx context.Context, component preflight.Component, disabled bool) error {
+func (a addons) setDisabled(ctx context.Context, component preflight.Component, disabled bool) error {
 	if _, possible := a.kubeadmConfig(); !possible || component == preflight.Ingress {
 		return nil
 	}
 
 	addon := string(component)
-	saved := beforeAnnotation + "-" + addon
+	savedKey := beforeAnnotation + "-" + addon
 	api := a.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
-	_, err := edit(ctx, a.env, api, kubeadm.ConfigMapName, func(o *corev1.ConfigMap) error {
+	_, err := patchObject(ctx, a.env, api, kubeadm.ConfigMapName, func(o *corev1.ConfigMap) error {
 		text := o.Data[kubeadm.ConfigMapKey]
-		original, ours := o.Annotations[saved]
+		original, changedByUs := o.Annotations[savedKey]
 		if !disabled {
-			delete(o.Annotations, saved)
+			delete(o.Annotations, savedKey)
 		}
 
 		edited, err := kubeadm.SetDisabled(text, addon, disabled)
 		switch again, _ := kubeadm.SetDisabled(original, addon, true); {
 		case err != nil: // the cluster works without the edit
-			a.say("warning: %v", err)
+			a.logf("warning: %v", err)
 			return nil
 		case edited == text:
 			return nil
 		case disabled:
-			annotate(o, saved, text)
-		case !ours:
-			a.say("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it",
+			setAnnotation(o, savedKey, text)
+		case !changedByUs:
+			a.logf("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it",
 				component, kubeadm.ConfigMapName)
 			return nil
 		case again == text:
 			edited = original
 		}
 
-		a.say("%s: setting %s.disabled to %t in ConfigMap %s", component, addon, disabled, kubeadm.ConfigMapName)
+		a.logf("%s: setting %s.disabled to %t in ConfigMap %s", component, addon, disabled, kubeadm.ConfigMapName)
 		o.Data[kubeadm.ConfigMapKey] = edited
 		return nil
 	})
 	return err
 }
 
-// relabel hides the stopped workloads of a component from a health check that would wait for their pods, and shows it
+// updateHealthLabels hides the stopped workloads of a component from a health check that would wait for their pods, and shows it
 // those that run again. Elsewhere the label stays: kubeadm finds CoreDNS by it.
-func (a addons) relabel(ctx context.Context, component preflight.Component) error {
+func (a addons) updateHealthLabels(ctx context.Context, component preflight.Component) error {
 	var errs []error
 	switch api := a.Client.AppsV1(); {
 	case !a.cluster.HealthCheckCountsPods():
 	case component == preflight.Proxy:
 		for _, d := range a.cluster.KubeProxies() {
-			errs = append(errs, amend(ctx, a.env, api.DaemonSets(d.Namespace), d.Name,
-				func(d *appsv1.DaemonSet) { hideLabel(&d.ObjectMeta, preflight.IsStopped(d)) }))
+			errs = append(errs, mutateObject(ctx, a.env, api.DaemonSets(d.Namespace), d.Name,
+				func(d *appsv1.DaemonSet) { setLabelHidden(&d.ObjectMeta, preflight.IsStopped(d)) }))
 		}
 	case component == preflight.DNS:
 		for _, d := range a.cluster.CoreDNS() {
-			errs = append(errs, amend(ctx, a.env, api.Deployments(d.Namespace), d.Name,
-				func(d *appsv1.Deployment) { hideLabel(&d.ObjectMeta, preflight.Replicas(d) == 0) }))
+			errs = append(errs, mutateObject(ctx, a.env, api.Deployments(d.Namespace), d.Name,
+				func(d *appsv1.Deployment) { setLabelHidden(&d.ObjectMeta, preflight.Replicas(d) == 0) }))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// hideLabel moves preflight.AppLabel into an annotation, or back.
-func hideLabel(o *metav1.ObjectMeta, hidden bool) {
+// setLabelHidden moves preflight.AppLabel into an annotation, or back.
+func setLabelHidden(o *metav1.ObjectMeta, hidden bool) {
 	const saved = beforeAnnotation + "-label"
 	if value, found := o.Labels[preflight.AppLabel]; found && hidden {
-		annotate(o, saved, value)
+		setAnnotation(o, saved, value)
 		delete(o.Labels, preflight.AppLabel)
 	}
 	if value, found := o.Annotations[saved]; found && !hidden {

@@ -28,7 +28,7 @@ func TestRevertKeepsAnAddonThatOthersHaveDisabled(t *testing.T) {
 func TestRevertLeavesTheFieldsOfMinatoDNSToHelm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "metadata: {name: minato-dns,",
-			"metadata: {name: minato-dns, managedFields: [{manager: helm}, {manager: "+ownName+"}],")
+			"metadata: {name: minato-dns, managedFields: [{manager: helm}, {manager: "+fieldManager+"}],")
 		w.components = []preflight.Component{preflight.DNS}
 		w.run(Switch)
 		w.run(Revert)

@@ -21,45 +21,45 @@ import (
 )
 
 const (
-	pollEvery = 500 * time.Millisecond
-	sayEvery  = 10 * time.Second
+	pollInterval     = 500 * time.Millisecond
+	progressInterval = 10 * time.Second
 )
 
-// finalError is an error after which retry does not try again.
-type finalError struct{ error }
+// permanentError is an error after which retry does not try again.
+type permanentError struct{ error }
 
-func (e finalError) Unwrap() error { return e.error }
+func (e permanentError) Unwrap() error { return e.error }
 
 // retry repeats a step until it succeeds, or for Timeout. It serves for waiting too: the error says what is missing.
 func (e *env) retry(ctx context.Context, action string, step func() error) error {
-	return retryFor(ctx, e, e.Timeout, action, step)
+	return retryWithTimeout(ctx, e, e.Timeout, action, step)
 }
 
-func retryFor(ctx context.Context, e *env, timeout time.Duration, action string, step func() error) error {
+func retryWithTimeout(ctx context.Context, e *env, timeout time.Duration, action string, step func() error) error {
 	start := time.Now()
 	for said := start; ; {
 		err := step()
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, &finalError{}), apierrors.IsForbidden(err), apierrors.IsUnauthorized(err),
+		case errors.As(err, &permanentError{}), apierrors.IsForbidden(err), apierrors.IsUnauthorized(err),
 			apierrors.IsInvalid(err), apierrors.IsNotFound(err):
 			return fmt.Errorf("%s: %w", action, err)
 		case time.Since(start) >= timeout:
 			return fmt.Errorf("%s: after %s, %w", action, timeout, err)
-		case time.Since(said) >= sayEvery:
-			e.say("  %s: %v", action, err)
+		case time.Since(said) >= progressInterval:
+			e.logf("  %s: %v", action, err)
 			said = time.Now()
 		}
 
-		if err := wake.Sleep(ctx, pollEvery); err != nil {
+		if err := wake.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// fetch is retry for a step that has a result.
-func fetch[T any](ctx context.Context, e *env, action string, step func() (T, error)) (result T, err error) {
+// retryValue is retry for a step that has a result.
+func retryValue[T any](ctx context.Context, e *env, action string, step func() (T, error)) (result T, err error) {
 	err = e.retry(ctx, action, func() (err error) {
 		result, err = step()
 		return err
@@ -67,58 +67,58 @@ func fetch[T any](ctx context.Context, e *env, action string, step func() (T, er
 	return result, err
 }
 
-// editable is the client of one kind of object.
-type editable[T metav1.Object] interface {
+// patchClient is the client of one kind of object.
+type patchClient[T metav1.Object] interface {
 	Get(context.Context, string, metav1.GetOptions) (T, error)
 	Patch(context.Context, string, types.PatchType, []byte, metav1.PatchOptions, ...string) (T, error)
 }
 
-// edit changes an object, and returns it. It sends a patch, because an update would drop the fields of newer versions
+// patchObject changes an object, and returns it. It sends a patch, because an update would drop the fields of newer versions
 // of Kubernetes, and nothing if the object is already right.
-func edit[T metav1.Object](ctx context.Context, e *env, api editable[T], name string,
+func patchObject[T metav1.Object](ctx context.Context, e *env, api patchClient[T], name string,
 	change func(T) error) (T, error) {
-	var o T
+	var obj T
 	err := e.retry(ctx, "change "+name, func() (err error) {
-		if o, err = api.Get(ctx, name, metav1.GetOptions{}); err != nil {
+		if obj, err = api.Get(ctx, name, metav1.GetOptions{}); err != nil {
 			return err
 		}
 
-		version := o.GetResourceVersion()
-		o.SetResourceVersion("")
-		before, _ := json.Marshal(o) // objects of the API can always be encoded
-		if err := change(o); err != nil {
-			return finalError{err}
+		version := obj.GetResourceVersion()
+		obj.SetResourceVersion("")
+		before, _ := json.Marshal(obj) // objects of the API can always be encoded
+		if err := change(obj); err != nil {
+			return permanentError{err}
 		}
-		if after, _ := json.Marshal(o); slices.Equal(before, after) {
+		if after, _ := json.Marshal(obj); slices.Equal(before, after) {
 			return nil
 		}
 
-		o.SetResourceVersion(version) // in the patch, it makes the API refuse it if the object has changed
-		after, _ := json.Marshal(o)
+		obj.SetResourceVersion(version) // in the patch, it makes the API refuse it if the object has changed
+		after, _ := json.Marshal(obj)
 		patch, err := jsonmergepatch.CreateThreeWayJSONMergePatch(before, after, before)
 		if err != nil {
-			return finalError{err}
+			return permanentError{err}
 		}
 
-		o, err = api.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: ownName})
+		obj, err = api.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager})
 		return err
 	})
-	return o, err
+	return obj, err
 }
 
-// amend is edit for a change that cannot fail.
-func amend[T metav1.Object](ctx context.Context, e *env, api editable[T], name string, change func(T)) error {
-	_, err := edit(ctx, e, api, name, func(o T) error { change(o); return nil })
+// mutateObject is edit for a change that cannot fail.
+func mutateObject[T metav1.Object](ctx context.Context, e *env, api patchClient[T], name string, change func(T)) error {
+	_, err := patchObject(ctx, e, api, name, func(o T) error { change(o); return nil })
 	return err
 }
 
-// ownName marks the fields, pods and EndpointSlices of this package.
-const ownName = "minato-migrate"
+// fieldManager marks the fields, pods and EndpointSlices of this package.
+const fieldManager = "minato-migrate"
 
-// pods lists the pods with a selector, on one node or on all, except those that have ended.
-func (e *env) pods(ctx context.Context, namespace string, of *metav1.LabelSelector,
+// listPods lists the pods with a selector, on one node or on all, except those that have ended.
+func (e *env) listPods(ctx context.Context, namespace string, selector *metav1.LabelSelector,
 	node string) ([]corev1.Pod, error) {
-	options := metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(of)}
+	options := metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(selector)}
 	if node != "" {
 		options.FieldSelector = "spec.nodeName=" + node
 	}
@@ -136,36 +136,36 @@ func (e *env) deletePod(ctx context.Context, p *corev1.Pod) error {
 	if p.DeletionTimestamp != nil {
 		return nil
 	}
-	return absentIsFine(e.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, metav1.DeleteOptions{}))
+	return ignoreNotFound(e.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, metav1.DeleteOptions{}))
 }
 
-func absentIsFine(err error) error {
+func ignoreNotFound(err error) error {
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	return err
 }
 
-// allGone takes a list of pods, and returns an error unless it is empty.
-func allGone(pods []corev1.Pod, err error) error {
+// requireNoPods takes a list of pods, and returns an error unless it is empty.
+func requireNoPods(pods []corev1.Pod, err error) error {
 	if err == nil && len(pods) > 0 {
 		return fmt.Errorf("pod %s still runs", pods[0].Name)
 	}
 	return err
 }
 
-func podReady(p corev1.Pod) bool { return kube.IsPodReady(&p) }
+func isPodReady(p corev1.Pod) bool { return kube.IsPodReady(&p) }
 
-// notReady says what a pod waits for.
-func notReady(p *corev1.Pod) error {
+// podNotReadyError says what a pod waits for.
+func podNotReadyError(p *corev1.Pod) error {
 	return fmt.Errorf("pod %s/%s is not ready%s", p.Namespace, p.Name,
 		model.PrefixIfNotEmpty(": ", kube.DiagnosePod(p).Message))
 }
 
-// disown gives up the fields that this package has written. While it owns one, Helm cannot change it.
-func disown[T metav1.Object](o T) error {
+// releaseManagedFields gives up the fields that this package has written. While it owns one, Helm cannot change it.
+func releaseManagedFields[T metav1.Object](o T) error {
 	o.SetManagedFields(slices.DeleteFunc(o.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
-		return f.Manager == ownName
+		return f.Manager == fieldManager
 	}))
 	return nil
 }
@@ -173,6 +173,6 @@ func disown[T metav1.Object](o T) error {
 // beforeAnnotation holds the values that an object had before this package changed it.
 const beforeAnnotation = "minato.io/before-migration"
 
-func annotate(o metav1.Object, key, value string) {
+func setAnnotation(o metav1.Object, key, value string) {
 	o.SetAnnotations(labels.Merge(o.GetAnnotations(), labels.Set{key: value}))
 }

@@ -15,20 +15,20 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// balancer moves load balancer addresses between MetalLB and the agents. A router accepts one session from a node, so
+// lbMigration moves load balancer addresses between MetalLB and the agents. A router accepts one session from a node, so
 // the two cannot overlap, and the nodes move one at a time. A move in either direction passes through the same state:
 //
 //	MetalLB alone  ◄──►  shared: the label of each node says who speaks there  ◄──►  minato alone
 //
 // The label keeps MetalLB's pods off a node, and tells its agent to open the sessions. MetalLB's controller allocates
 // addresses for as long as the nodes are shared.
-type balancer struct {
-	daemons     // the speakers, and frr-k8s
+type lbMigration struct {
+	daemonSets  // the speakers, and frr-k8s
 	controllers []*appsv1.Deployment
-	speaks      map[string]bool // the nodes for which MetalLB has pods
+	hasSpeaker  map[string]bool // the nodes for which MetalLB has pods
 }
 
-func planBalancer(m *mover) (plan, error) {
+func planLoadBalancer(m *migrator) (plan, error) {
 	c := m.cluster
 	sets, controllers := c.MetalLBWorkloads()
 	switch {
@@ -41,104 +41,104 @@ func planBalancer(m *mover) (plan, error) {
 		return plan{}, errors.Join(append(c.ReadErrors, errors.New("MetalLB's configuration cannot be read"))...)
 	}
 
-	b := &balancer{daemons: daemons{m, sets, model.BGPNodeLabel, "true"}, controllers: controllers}
-	p := plan{record: b.record, byNode: b.run}
-	p.from, p.to = m.orient(program{name: "MetalLB"}, program{name: "minato"})
+	b := &lbMigration{daemonSets: daemonSets{m, sets, model.BGPNodeLabel, "true"}, controllers: controllers}
+	p := plan{record: b.recordSessions, runNodeByNode: b.run}
+	p.from, p.to = m.orderPrograms(provider{name: "MetalLB"}, provider{name: "minato"})
 	return p, nil
 }
 
-// agentsWork reports whether the agents can have sessions.
-func (b *balancer) agentsWork() bool {
+// agentsCanPeer reports whether the agents can have sessions.
+func (b *lbMigration) agentsCanPeer() bool {
 	return b.cluster.AgentsServeLoadBalancers() && !b.cluster.IsWorkloadDown(preflight.AgentName)
 }
 
-func (b *balancer) run(ctx context.Context, e *entry) error {
+func (b *lbMigration) run(ctx context.Context, e *journalEntry) error {
 	if b.Direction == Switch && !preflight.AnyRunning(b.sets) {
-		return b.stop(ctx)
+		return b.stopMetalLB(ctx)
 	}
 
-	touched := func(d *appsv1.DaemonSet) bool { return preflight.IsStopped(d) || d.Annotations[beforeAnnotation] != "" }
-	if b.Direction == Revert && !slices.ContainsFunc(b.sets, touched) { // a failure must not give minato a node
-		return inTurn(ctx, b.startController, b.release)
+	wasMigrated := func(d *appsv1.DaemonSet) bool { return preflight.IsStopped(d) || d.Annotations[beforeAnnotation] != "" }
+	if b.Direction == Revert && !slices.ContainsFunc(b.sets, wasMigrated) { // a failure must not give minato a node
+		return runSteps(ctx, b.startController, b.restoreMetalLB)
 	}
-	if err := b.share(ctx); err != nil {
-		return b.turnBack(ctx, e, nil, err)
+	if err := b.enterSharedState(ctx); err != nil {
+		return b.rollBackStep(ctx, e, nil, err)
 	}
 
-	for _, nodes := range b.steps() {
-		if err := b.give(ctx, e, nodes, b.Direction); err != nil {
-			return b.turnBack(ctx, e, nodes, err)
+	for _, nodes := range b.nodeGroups() {
+		if err := b.handOver(ctx, e, nodes, b.Direction); err != nil {
+			return b.rollBackStep(ctx, e, nodes, err)
 		}
 	}
 	return b.finish(ctx, b.Direction)
 }
 
-func (b *balancer) finish(ctx context.Context, d Direction) error {
+func (b *lbMigration) finish(ctx context.Context, d Direction) error {
 	if d == Switch {
-		return b.stop(ctx)
+		return b.stopMetalLB(ctx)
 	}
-	return b.release(ctx)
+	return b.restoreMetalLB(ctx)
 }
 
-// steps returns the nodes in the groups in which they move. A node with peers moves alone.
+// nodeGroups returns the nodes in the groups in which they move. A node with peers moves alone.
 //
 // The speakers that remain share the layer 2 addresses, so the nodes that have these move last. The nodes without a
 // speaker move first, or else the agents would expect MetalLB to announce there.
-func (b *balancer) steps() [][]string {
-	answers := map[string]bool{}
+func (b *lbMigration) nodeGroups() [][]string {
+	announcesL2 := map[string]bool{}
 	for _, a := range announce.New(b.cluster.LoadBalancers).Announcements() {
-		answers[a.Node] = true
+		announcesL2[a.Node] = true
 	}
 
-	var idle, peerless []string
-	var routing, answering [][]string
+	var withoutSpeaker, peerless []string
+	var bgpOnly, bgpAndL2 [][]string
 	for _, name := range readyNodes(b.cluster.Nodes) {
 		switch {
-		case !b.speaks[name]:
-			idle = append(idle, name)
-		case len(announce.NodeBGPPeers(b.cluster.LoadBalancers, name)) == 0 || (b.Direction == Revert && !b.agentsWork()):
+		case !b.hasSpeaker[name]:
+			withoutSpeaker = append(withoutSpeaker, name)
+		case len(announce.NodeBGPPeers(b.cluster.LoadBalancers, name)) == 0 || (b.Direction == Revert && !b.agentsCanPeer()):
 			peerless = append(peerless, name)
-		case answers[name]:
-			answering = append(answering, []string{name})
+		case announcesL2[name]:
+			bgpAndL2 = append(bgpAndL2, []string{name})
 		default:
-			routing = append(routing, []string{name})
+			bgpOnly = append(bgpOnly, []string{name})
 		}
 	}
 
-	steps := slices.Concat(routing, answering, [][]string{peerless})
+	groups := slices.Concat(bgpOnly, bgpAndL2, [][]string{peerless})
 	if b.Direction == Revert {
-		slices.Reverse(steps)
+		slices.Reverse(groups)
 	}
-	if i := slices.IndexFunc(steps, func(nodes []string) bool { return slices.Contains(nodes, b.FirstNode) }); i > 0 {
-		steps = slices.Concat(steps[i:i+1], steps[:i], steps[i+1:])
+	if i := slices.IndexFunc(groups, func(nodes []string) bool { return slices.Contains(nodes, b.FirstNode) }); i > 0 {
+		groups = slices.Concat(groups[i:i+1], groups[:i], groups[i+1:])
 	}
 
 	if b.Direction == Switch {
-		steps = slices.Insert(steps, 0, idle)
+		groups = slices.Insert(groups, 0, withoutSpeaker)
 	} else {
-		steps = append(steps, idle)
+		groups = append(groups, withoutSpeaker)
 	}
-	return slices.DeleteFunc(steps, func(nodes []string) bool { return len(nodes) == 0 })
+	return slices.DeleteFunc(groups, func(nodes []string) bool { return len(nodes) == 0 })
 }
 
-// give moves nodes to minato or to MetalLB, and waits until their sessions are up.
-func (b *balancer) give(ctx context.Context, e *entry, nodes []string, d Direction) error {
+// handOver moves nodes to minato or to MetalLB, and waits until their sessions are up.
+func (b *lbMigration) handOver(ctx context.Context, e *journalEntry, nodes []string, d Direction) error {
 	to := map[Direction]string{Switch: "minato", Revert: "MetalLB"}[d]
-	b.say("loadbalancer: handing over %s to %s", preflight.AbbreviateList(nodes), to)
+	b.logf("loadbalancer: handing over %s to %s", preflight.AbbreviateList(nodes), to)
 	err := inBatches(ctx, nodes, func(node string) error {
-		if d == Switch && b.speaks[node] {
+		if d == Switch && b.hasSpeaker[node] {
 			if err := b.awaitAgent(ctx, node); err != nil {
 				return err
 			}
 		}
-		return b.keepOff(ctx, node, d == Switch)
+		return b.setExcluded(ctx, node, d == Switch)
 	})
 	if err != nil {
 		return err
 	}
 
 	err = inBatches(ctx, nodes, func(node string) error {
-		if err := b.awaitPods(ctx, node, d == Revert); err != nil || !b.speaks[node] {
+		if err := b.awaitPods(ctx, node, d == Revert); err != nil || !b.hasSpeaker[node] {
 			return err
 		}
 		return b.awaitSessions(ctx, e, node, d)
@@ -146,20 +146,20 @@ func (b *balancer) give(ctx context.Context, e *entry, nodes []string, d Directi
 	if err != nil {
 		return err
 	}
-	return wake.Sleep(ctx, propagation) // routers pass the routes on
+	return wake.Sleep(ctx, propagationDelay) // routers pass the routes on
 }
 
 // awaitAgent makes sure that a speaker leaves only a node on which an agent can take its place.
-func (b *balancer) awaitAgent(ctx context.Context, node string) error {
-	agents := proxy{daemons: daemons{mover: b.mover, sets: b.cluster.Agents()}, name: preflight.AgentName}
+func (b *lbMigration) awaitAgent(ctx context.Context, node string) error {
+	agents := proxyWorkload{daemonSets: daemonSets{migrator: b.migrator, sets: b.cluster.Agents()}, name: preflight.AgentName}
 	return agents.awaitPod(ctx, node)
 }
 
-// turnBack gives the nodes of a step that has failed back. The nodes before them work, and a second move would only
+// rollBackStep gives the nodes of a step that has failed back. The nodes before them work, and a second move would only
 // break more connections, so they stay moved.
-func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause error) error {
-	whole := part{component: preflight.LoadBalancer}
-	back := map[Direction]Direction{Switch: Revert, Revert: Switch}[b.Direction]
+func (b *lbMigration) rollBackStep(ctx context.Context, e *journalEntry, nodes []string, cause error) error {
+	lbPart := migrationUnit{component: preflight.LoadBalancer}
+	opposite := map[Direction]Direction{Switch: Revert, Revert: Switch}[b.Direction]
 	advice := "fix the cause, then run `" + preflight.MigrateCommand(string(b.Direction),
 		b.Components, b.Classes) + "` again"
 	if errors.Is(cause, errSession) {
@@ -169,30 +169,30 @@ func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause
 	if ctx.Err() != nil {
 		return cause
 	}
-	if b.Direction == Revert && !b.agentsWork() {
+	if b.Direction == Revert && !b.agentsCanPeer() {
 		return errors.Join(cause,
 			fmt.Errorf("nothing was rolled back, because the agents do not serve load balancers\n%s", advice))
 	}
 
-	b.say("loadbalancer: stopping the migration, because: %v", cause)
+	b.logf("loadbalancer: stopping the migration, because: %v", cause)
 	var err error
 	if len(nodes) > 0 {
-		err = b.give(ctx, e, nodes, back)
+		err = b.handOver(ctx, e, nodes, opposite)
 	}
 
 	e.Down = nil // the next run looks again
-	if err := errors.Join(err, b.journal.save(ctx, whole, e)); err != nil {
+	if err := errors.Join(err, b.journal.save(ctx, lbPart, e)); err != nil {
 		return fmt.Errorf("%w\nthe step could not be rolled back either: %w\n%s", cause, err, advice)
 	}
 
-	all, err := b.nodes(ctx)
+	allNodes, err := b.listNodes(ctx)
 	if err != nil {
 		return errors.Join(cause, err)
 	}
 
 	var moved []string
-	for _, n := range slices.DeleteFunc(all, func(n corev1.Node) bool {
-		return !preflight.IsNodeReady(&n) || !b.speaks[n.Name]
+	for _, n := range slices.DeleteFunc(allNodes, func(n corev1.Node) bool {
+		return !preflight.IsNodeReady(&n) || !b.hasSpeaker[n.Name]
 	}) {
 		if preflight.IsNodeTakenOver(&n) == (b.Direction == Switch) {
 			moved = append(moved, n.Name)
@@ -201,10 +201,10 @@ func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause
 
 	if len(moved) > 0 {
 		return fmt.Errorf("the migration has stopped: %w\nthese nodes stay migrated until you run it with --%s: %s\n%s",
-			cause, back,
+			cause, opposite,
 			preflight.AbbreviateList(moved), advice)
 	}
 
-	return errors.Join(fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice), b.finish(ctx, back),
-		b.journal.end(ctx, whole, back == Revert))
+	return errors.Join(fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice), b.finish(ctx, opposite),
+		b.journal.removeEntry(ctx, lbPart, opposite == Revert))
 }

@@ -26,18 +26,18 @@ type AgentClient interface {
 // errSession marks the error of a session that does not come up.
 var errSession = errors.New("a BGP session does not work")
 
-// lasting is how long a connection must stay open to count as a session. A router that refuses one closes it at once.
-const lasting = 2 * time.Second
+// minSessionAge is how long a connection must stay open to count as a session. A router that refuses one closes it at once.
+const minSessionAge = 2 * time.Second
 
-// record finds the sessions that are down before the move. Nobody waits for them later.
-func (b *balancer) record(ctx context.Context, e *entry) error {
+// recordSessions finds the sessions that are down before the move. Nobody waits for them later.
+func (b *lbMigration) recordSessions(ctx context.Context, e *journalEntry) error {
 	if err := b.findSpeakers(ctx); err != nil {
 		return err
 	}
 
-	if b.Agents == nil || !b.agentsWork() {
+	if b.Agents == nil || !b.agentsCanPeer() {
 		b.Agents = nil
-		b.say("warning: BGP sessions are not checked; the migration only waits for pods")
+		b.logf("warning: BGP sessions are not checked; the migration only waits for pods")
 		return nil
 	}
 
@@ -48,23 +48,23 @@ func (b *balancer) record(ctx context.Context, e *entry) error {
 	var mu sync.Mutex
 	down := map[string][]string{}
 	err := inBatches(ctx, readyNodes(b.cluster.Nodes), func(node string) error {
-		if !b.speaks[node] {
+		if !b.hasSpeaker[node] {
 			return nil
 		}
 
-		peers, err := b.unconnected(ctx, node, announce.NodeBGPPeers(b.cluster.LoadBalancers, node))
+		peers, err := b.disconnectedPeers(ctx, node, announce.NodeBGPPeers(b.cluster.LoadBalancers, node))
 		switch {
 		case err != nil && (b.Direction == Switch || ctx.Err() != nil):
 			return fmt.Errorf("ask the agent of %s: %w", node, err)
 		case err != nil: // a broken agent may be the reason for the revert
-			b.say("warning: the BGP sessions of %s are not checked: %v", node, err)
+			b.logf("warning: the BGP sessions of %s are not checked: %v", node, err)
 			for _, p := range announce.NodeBGPPeers(b.cluster.LoadBalancers, node) {
 				peers = append(peers, p.Name)
 			}
 		case len(peers) == 0:
 			return nil
 		default:
-			b.say("warning: %s has no session with BGPPeer %s even before the migration, so the migration does not wait for one",
+			b.logf("warning: %s has no session with BGPPeer %s even before the migration, so the migration does not wait for one",
 				node,
 				strings.Join(peers, ", "))
 		}
@@ -85,22 +85,22 @@ func (b *balancer) record(ctx context.Context, e *entry) error {
 	return nil
 }
 
-// unconnected returns the names of the peers to which no program on a node has a lasting connection. This works for all
+// disconnectedPeers returns the names of the peers to which no program on a node has a lasting connection. This works for all
 // modes and releases of MetalLB, whose own reports differ.
-func (b *balancer) unconnected(ctx context.Context, node string, peers []model.BGPPeer) (names []string, err error) {
+func (b *lbMigration) disconnectedPeers(ctx context.Context, node string, peers []model.BGPPeer) (names []string, err error) {
 	if len(peers) == 0 {
 		return nil, nil
 	}
 
-	var seen [2]map[uint16][]report.Connection
-	for i := range seen {
-		if err := wake.Sleep(ctx, time.Duration(i)*lasting); err != nil {
+	var samples [2]map[uint16][]report.Connection
+	for i := range samples {
+		if err := wake.Sleep(ctx, time.Duration(i)*minSessionAge); err != nil {
 			return nil, err
 		}
-		seen[i] = map[uint16][]report.Connection{}
+		samples[i] = map[uint16][]report.Connection{}
 		for _, p := range peers {
-			if _, asked := seen[i][p.Session.Port]; !asked {
-				if seen[i][p.Session.Port], err = b.Agents.Connections(ctx, node, p.Session.Port); err != nil {
+			if _, asked := samples[i][p.Session.Port]; !asked {
+				if samples[i][p.Session.Port], err = b.Agents.Connections(ctx, node, p.Session.Port); err != nil {
 					return nil, err
 				}
 			}
@@ -109,10 +109,10 @@ func (b *balancer) unconnected(ctx context.Context, node string, peers []model.B
 
 	for _, p := range peers {
 		s := &p.Session
-		if !slices.ContainsFunc(seen[0][s.Port], func(c report.Connection) bool {
+		if !slices.ContainsFunc(samples[0][s.Port], func(c report.Connection) bool {
 			// The address of an unnumbered peer is not known.
 			return (c.Remote == s.Addr.WithZone("") || (s.Interface != "" && c.Remote.IsLinkLocalUnicast())) &&
-				slices.Contains(seen[1][s.Port], c)
+				slices.Contains(samples[1][s.Port], c)
 		}) {
 			names = append(names, p.Name)
 		}
@@ -121,7 +121,7 @@ func (b *balancer) unconnected(ctx context.Context, node string, peers []model.B
 }
 
 // awaitSessions waits until the program that has got a node has the sessions that were up before the move.
-func (b *balancer) awaitSessions(ctx context.Context, e *entry, node string, d Direction) error {
+func (b *lbMigration) awaitSessions(ctx context.Context, e *journalEntry, node string, d Direction) error {
 	peers := slices.DeleteFunc(announce.NodeBGPPeers(b.cluster.LoadBalancers, node),
 		func(p model.BGPPeer) bool { return slices.Contains(e.Down[node], p.Name) })
 	if b.Agents == nil || len(peers) == 0 {
@@ -134,7 +134,7 @@ func (b *balancer) awaitSessions(ctx context.Context, e *entry, node string, d D
 	return b.retry(ctx, "wait for the sessions of "+node, func() error { return check(ctx, node, peers) })
 }
 
-func (b *balancer) checkMetalLB(ctx context.Context, node string, peers []model.BGPPeer) error {
+func (b *lbMigration) checkMetalLB(ctx context.Context, node string, peers []model.BGPPeer) error {
 	r, err := b.Agents.AgentReport(ctx, node)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (b *balancer) checkMetalLB(ctx context.Context, node string, peers []model.
 	if slices.ContainsFunc(r.Sessions, func(s status.BGPSession) bool { return s.Up }) {
 		return errors.New("minato has not closed its sessions")
 	}
-	down, err := b.unconnected(ctx, node, peers)
+	down, err := b.disconnectedPeers(ctx, node, peers)
 	if err == nil && len(down) > 0 {
 		err = fmt.Errorf("%w: MetalLB has no connection to BGPPeer %s; its log has the reason", errSession,
 			strings.Join(down, ", "))
@@ -151,16 +151,16 @@ func (b *balancer) checkMetalLB(ctx context.Context, node string, peers []model.
 }
 
 // checkMinato asks twice, because a router may end a session when it sees the routes.
-func (b *balancer) checkMinato(ctx context.Context, node string, peers []model.BGPPeer) error {
-	first, err := b.upSessions(ctx, node, peers)
+func (b *lbMigration) checkMinato(ctx context.Context, node string, peers []model.BGPPeer) error {
+	first, err := b.establishedSessions(ctx, node, peers)
 	if err == nil {
-		err = wake.Sleep(ctx, lasting)
+		err = wake.Sleep(ctx, minSessionAge)
 	}
 	if err != nil {
 		return err
 	}
 
-	sessions, err := b.upSessions(ctx, node, peers)
+	sessions, err := b.establishedSessions(ctx, node, peers)
 	if err != nil {
 		return err
 	}
@@ -171,8 +171,8 @@ func (b *balancer) checkMinato(ctx context.Context, node string, peers []model.B
 		case !s.Since.Equal(first[i].Since):
 			return fmt.Errorf("%w: BGPPeer %s has closed the session", errSession, s.Peer)
 		case lacksRoutes(s, planned[s.Peer]):
-			if now, err := b.cluster.ReadLoadBalancers(ctx, b.Client); err == nil && now != nil { // Services may have changed
-				b.cluster.LoadBalancers = now
+			if fresh, err := b.cluster.ReadLoadBalancers(ctx, b.Client); err == nil && fresh != nil { // Services may have changed
+				b.cluster.LoadBalancers = fresh
 			}
 			return fmt.Errorf("%w: BGPPeer %s has received %d of %d routes%s", errSession, s.Peer, s.Routes, planned[s.Peer],
 				strings.TrimSuffix("; "+s.Reason, "; "))
@@ -181,9 +181,9 @@ func (b *balancer) checkMinato(ctx context.Context, node string, peers []model.B
 
 	for _, s := range sessions {
 		if s.Reason != "" {
-			b.say("warning: the session of %s with BGPPeer %s: %s", node, s.Peer, s.Reason)
+			b.logf("warning: the session of %s with BGPPeer %s: %s", node, s.Peer, s.Reason)
 		} else if s.BFD == "down" {
-			b.say("warning: the session of %s with BGPPeer %s is up, but BFD is down", node, s.Peer)
+			b.logf("warning: the session of %s with BGPPeer %s is up, but BFD is down", node, s.Peer)
 		}
 	}
 	return nil
@@ -194,8 +194,8 @@ func lacksRoutes(s status.BGPSession, planned int) bool {
 	return s.Routes < planned && (s.Routes == 0 || !s.PeerLacksFamily())
 }
 
-// upSessions returns the agent's session with each of the peers, or an error if one is not up.
-func (b *balancer) upSessions(ctx context.Context, node string,
+// establishedSessions returns the agent's session with each of the peers, or an error if one is not up.
+func (b *lbMigration) establishedSessions(ctx context.Context, node string,
 	peers []model.BGPPeer) (up []status.BGPSession, err error) {
 	r, err := b.Agents.AgentReport(ctx, node)
 	if err != nil {

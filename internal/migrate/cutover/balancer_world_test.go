@@ -62,10 +62,12 @@ const connectTime = 12 * time.Second
 
 func (r *rack) stepRack(pods []corev1.Pod) {
 	r.keepRevisions(pods)
-	rival := slices.ContainsFunc(pods, func(p corev1.Pod) bool { return source.HasMetalLBLabel(p.Labels) && podReady(p) })
+	rival := slices.ContainsFunc(pods, func(p corev1.Pod) bool {
+		return source.HasMetalLBLabel(p.Labels) && isPodReady(p)
+	})
 	runs := func(name, node string) bool {
 		return slices.ContainsFunc(pods, func(p corev1.Pod) bool {
-			return owner(p) == name && p.Spec.NodeName == node && podReady(p)
+			return owner(p) == name && p.Spec.NodeName == node && isPodReady(p)
 		})
 	}
 	_, err := r.api.AppsV1().DaemonSets("metallb-system").Get(background, "frr", metav1.GetOptions{})

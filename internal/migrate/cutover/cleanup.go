@@ -31,26 +31,26 @@ var errNoImage = errors.New("the node cannot pull the image; name another one wi
 // cleaner runs the pods that remove a proxy's rules from nodes, or wait for them.
 type cleaner struct {
 	*env
-	mu   sync.Mutex
-	left []string // the nodes on which a revert could not remove the agents' rules
+	mu             sync.Mutex
+	uncleanedNodes []string // the nodes on which a revert could not remove the agents' rules
 }
 
-// pod returns a pod that runs minato-agent with one flag in the network of a node. It has the namespace and the
+// buildPod returns a pod that runs minato-agent with one flag in the network of a node. It has the namespace and the
 // account of the agents, because the cluster admits such pods there.
-func (c *cleaner) pod(node, flag string) *corev1.Pod {
+func (c *cleaner) buildPod(node, flag string) *corev1.Pod {
 	namespace := preflight.SystemNamespace
-	like := &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
+	agentSpec := &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
 	if agents := c.cluster.Agents(); len(agents) > 0 {
 		namespace = agents[0].Namespace
-		like = &agents[0].Spec.Template.Spec
+		agentSpec = &agents[0].Spec.Template.Spec
 	}
 
-	seLinux := ptr.Deref(like.Containers[0].SecurityContext, corev1.SecurityContext{}).SELinuxOptions
+	seLinux := ptr.Deref(agentSpec.Containers[0].SecurityContext, corev1.SecurityContext{}).SELinuxOptions
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: namespace,
 			Name:      "minato-cleanup-" + rand.String(8),
-			Labels:    map[string]string{preflight.NameLabel: ownName},
+			Labels:    map[string]string{preflight.NameLabel: fieldManager},
 		},
 		Spec: corev1.PodSpec{
 			NodeName:                      node,
@@ -58,9 +58,9 @@ func (c *cleaner) pod(node, flag string) *corev1.Pod {
 			DNSPolicy:                     corev1.DNSDefault,
 			RestartPolicy:                 corev1.RestartPolicyNever,
 			Tolerations:                   []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
-			PriorityClassName:             like.PriorityClassName,
-			ImagePullSecrets:              like.ImagePullSecrets,
-			ServiceAccountName:            like.ServiceAccountName,
+			PriorityClassName:             agentSpec.PriorityClassName,
+			ImagePullSecrets:              agentSpec.ImagePullSecrets,
+			ServiceAccountName:            agentSpec.ServiceAccountName,
 			AutomountServiceAccountToken:  ptr.To(false),
 			EnableServiceLinks:            ptr.To(false),
 			TerminationGracePeriodSeconds: ptr.To[int64](5),
@@ -73,9 +73,9 @@ func (c *cleaner) pod(node, flag string) *corev1.Pod {
 			Containers: []corev1.Container{{
 				VolumeMounts:             []corev1.VolumeMount{{Name: "lock", MountPath: xtablesLock}},
 				Name:                     "cleanup",
-				Image:                    c.image(),
-				Command:                  []string{agentProgram, flag},
-				ImagePullPolicy:          cmp.Or(like.Containers[0].ImagePullPolicy, corev1.PullIfNotPresent),
+				Image:                    c.helperImage(),
+				Command:                  []string{agentBinary, flag},
+				ImagePullPolicy:          cmp.Or(agentSpec.Containers[0].ImagePullPolicy, corev1.PullIfNotPresent),
 				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 				SecurityContext: &corev1.SecurityContext{
 					RunAsUser:                ptr.To[int64](0),
@@ -95,60 +95,60 @@ func (c *cleaner) pod(node, flag string) *corev1.Pod {
 
 // runOn runs minato-agent with a flag on a node, and waits until it has succeeded.
 func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
-	pod := c.pod(node, flag)
+	pod := c.buildPod(node, flag)
 	api := c.Client.CoreV1().Pods(pod.Namespace)
 	action := "run minato-agent " + flag + " on " + node
 	defer func() { _ = c.deletePod(context.WithoutCancel(ctx), pod) }() // or the next run deletes it
 
 	return c.retry(ctx, action, func() error {
-		now, err := api.Get(ctx, pod.Name, metav1.GetOptions{})
+		current, err := api.Get(ctx, pod.Name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
-			now, err = api.Create(ctx, pod, metav1.CreateOptions{})
+			current, err = api.Create(ctx, pod, metav1.CreateOptions{})
 		}
 
 		switch {
-		case err != nil || now.Status.Phase == corev1.PodSucceeded:
+		case err != nil || current.Status.Phase == corev1.PodSucceeded:
 			return err
-		case c.Direction == Revert && kube.DiagnosePod(now).IsImagePullError():
-			err = fmt.Errorf("%w (%w)", errNoImage, notReady(now))
+		case c.Direction == Revert && kube.DiagnosePod(current).IsImagePullError():
+			err = fmt.Errorf("%w (%w)", errNoImage, podNotReadyError(current))
 			if !c.cluster.MinatoPods.HasRunningAgent(node) {
-				return finalError{err} // the revert goes on without this pod
+				return permanentError{err} // the revert goes on without this pod
 			}
 			return err
-		case now.Status.Phase != corev1.PodFailed:
-			return notReady(now)
+		case current.Status.Phase != corev1.PodFailed:
+			return podNotReadyError(current)
 		}
 
-		reason := now.Status.Message
-		for _, status := range now.Status.ContainerStatuses {
+		reason := current.Status.Message
+		for _, status := range current.Status.ContainerStatuses {
 			if t := status.State.Terminated; t != nil {
 				if t.ExitCode == exitUsage {
-					return finalError{errOldImage}
+					return permanentError{errOldImage}
 				}
 				reason = cmp.Or(strings.TrimSpace(t.Message), t.Reason)
 			}
 		}
-		return finalError{fmt.Errorf("the pod failed: %s", reason)}
+		return permanentError{fmt.Errorf("the pod failed: %s", reason)}
 	})
 }
 
-// skip records a node on which the agents' rules cannot be removed, unless it has none.
-func (c *cleaner) skip(node string, cause error) {
+// skipNode records a node on which the agents' rules cannot be removed, unless it has none.
+func (c *cleaner) skipNode(node string, cause error) {
 	if c.cluster.AgentNeverStarted(node) {
-		c.say("proxy: the agent on %s has never started, so it has left no rules", node)
+		c.logf("proxy: the agent on %s has never started, so it has left no rules", node)
 		return
 	}
-	c.say("warning: %v", cause)
+	c.logf("warning: %v", cause)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.left = append(c.left, node)
+	c.uncleanedNodes = append(c.uncleanedNodes, node)
 }
 
-// sweep deletes the pods that a killed run has left. One that starts late would remove rules that are in use.
-func (c *cleaner) sweep(ctx context.Context) error {
-	api := c.Client.CoreV1().Pods(c.pod("", "").Namespace)
+// deleteStalePods deletes the pods that a killed run has left. One that starts late would remove rules that are in use.
+func (c *cleaner) deleteStalePods(ctx context.Context) error {
+	api := c.Client.CoreV1().Pods(c.buildPod("", "").Namespace)
 	return c.retry(ctx, "delete the pods of an earlier run", func() error {
-		list, err := api.List(ctx, metav1.ListOptions{LabelSelector: preflight.NameLabel + "=" + ownName})
+		list, err := api.List(ctx, metav1.ListOptions{LabelSelector: preflight.NameLabel + "=" + fieldManager})
 		for i := 0; err == nil && i < len(list.Items); i++ {
 			err = c.deletePod(ctx, &list.Items[i])
 		}

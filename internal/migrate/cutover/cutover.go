@@ -49,8 +49,8 @@ type Config struct {
 	Progress io.Writer
 }
 
-// mover carries out one run.
-type mover struct {
+// migrator carries out one run.
+type migrator struct {
 	*env
 	journal journal
 	addons  addons
@@ -58,37 +58,37 @@ type mover struct {
 	cleaner *cleaner
 }
 
-// program is one side of a move.
-type program struct {
+// provider is one side of a move.
+type provider struct {
 	name        string
-	serves      bool // before this run
+	wasServing  bool // before this run
 	start, stop func(context.Context) error
 }
 
-// part is moved as a whole: a component, or one class of Ingresses.
-type part struct {
+// migrationUnit is moved as a whole: a component, or one class of Ingresses.
+type migrationUnit struct {
 	component preflight.Component
 	class     string
 }
 
-func (p part) String() string { return strings.TrimSpace(string(p.component) + " " + p.class) }
+func (p migrationUnit) String() string { return strings.TrimSpace(string(p.component) + " " + p.class) }
 
 // plan has the steps of one part.
 type plan struct {
-	from, to program
+	from, to provider
 	// record puts the results of the probes before the move into an entry, and verify compares new ones with them.
-	record func(context.Context, *entry) error
-	verify func(ctx context.Context, e *entry, what string) error
-	// down says that minato's pods cannot take the work back.
-	down bool
-	// try moves one node or pod, and verifies it.
-	try func(context.Context, *entry) error
-	// agents has the routes of the DNS Services that lead to the agents. route sets these, and points all other DNS
+	record func(context.Context, *journalEntry) error
+	verify func(ctx context.Context, e *journalEntry, what string) error
+	// minatoUnavailable says that minato's pods cannot take the work back.
+	minatoUnavailable bool
+	// canary moves one node or pod, and verifies it.
+	canary func(context.Context, *journalEntry) error
+	// agentRoutes has the routes of the DNS Services that lead to the agents. route sets these, and points all other DNS
 	// Services at the pods.
-	agents []route
-	route  func(context.Context, []route) error
-	// byNode, if set, makes the whole move, and undoes only the step that fails.
-	byNode func(context.Context, *entry) error
+	agentRoutes  []dnsRoute
+	setDNSRoutes func(context.Context, []dnsRoute) error
+	// runNodeByNode, if set, makes the whole move, and undoes only the step that fails.
+	runNodeByNode func(context.Context, *journalEntry) error
 	// advice says what the user has to do after the move.
 	advice []string
 }
@@ -97,40 +97,40 @@ type plan struct {
 // nothing is undone.
 func Run(ctx context.Context, cfg Config) error {
 	e := &env{Config: cfg}
-	m := &mover{e, journal{e}, addons{e}, &probes{env: e}, &cleaner{env: e}}
+	m := &migrator{e, journal{e}, addons{e}, &probes{env: e}, &cleaner{env: e}}
 	order := []preflight.Component{preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress}
 	if m.Direction == Revert {
 		slices.Reverse(order) // the agents can only go when they no longer answer queries
 	}
 
 	order = slices.DeleteFunc(order, func(c preflight.Component) bool { return !slices.Contains(m.Components, c) })
-	parts, err := m.preflight(ctx, order)
+	units, err := m.checkPreconditions(ctx, order)
 	if err != nil {
 		return err
 	}
 
-	ctx, unlock, err := lock{e}.take(ctx)
+	ctx, unlock, err := lock{e}.hold(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	defer m.probes.close(ctx)
 
-	for _, part := range parts {
-		if err := m.move(ctx, part); err != nil {
-			return fmt.Errorf("%s %s: %w", m.Direction, part, err)
+	for _, unit := range units {
+		if err := m.migrate(ctx, unit); err != nil {
+			return fmt.Errorf("%s %s: %w", m.Direction, unit, err)
 		}
 	}
 
 	if m.Direction == Revert && slices.Contains(order, preflight.Proxy) && len(m.cluster.Agents()) > 0 {
-		m.say("note: LoadBalancer IPs and Ingresses that minato serves stop working when you uninstall it, although " +
+		m.logf("note: LoadBalancer IPs and Ingresses that minato serves stop working when you uninstall it, although " +
 			`kubectl still shows the IPs; see "Go back" in docs/start/install.md`)
 	}
 	return nil
 }
 
-// preflight refuses a run before it has changed anything, or returns its parts.
-func (m *mover) preflight(ctx context.Context, components []preflight.Component) (parts []part, err error) {
+// checkPreconditions refuses a run before it has changed anything, or returns its parts.
+func (m *migrator) checkPreconditions(ctx context.Context, components []preflight.Component) (units []migrationUnit, err error) {
 	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
 		return nil, err
 	}
@@ -144,11 +144,11 @@ func (m *mover) preflight(ctx context.Context, components []preflight.Component)
 		case f.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, f.Class):
 		case f.Topic == preflight.TopicPods, // the kubelet tries again, and the switch waits for the pods
 			f.Topic == preflight.TopicUnserved: // the switch may be the cure
-			m.say("warning: %s", f)
+			m.logf("warning: %s", f)
 		case f.Level == preflight.Blocks && !m.Force:
 			blockers = append(blockers, fmt.Sprintf("  %s: %s", f.Component, f))
 		default:
-			m.say("%s: %s", f.Level, f)
+			m.logf("%s: %s", f.Level, f)
 		}
 	}
 
@@ -158,7 +158,7 @@ func (m *mover) preflight(ctx context.Context, components []preflight.Component)
 	if _, err := m.probes.chooseNodes(nil); err != nil {
 		return nil, err
 	}
-	if components, err = m.staleRulesFirst(components); err != nil {
+	if components, err = m.reorderForDeadAgents(components); err != nil {
 		return nil, err
 	}
 
@@ -170,123 +170,123 @@ func (m *mover) preflight(ctx context.Context, components []preflight.Component)
 			}
 		}
 		for _, class := range classes {
-			parts = append(parts, part{component, class})
-			if _, err := m.plan(part{component, class}); err != nil {
+			units = append(units, migrationUnit{component, class})
+			if _, err := m.buildPlan(migrationUnit{component, class}); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return parts, nil
+	return units, nil
 }
 
-func (m *mover) plan(of part) (p plan, err error) {
-	switch of.component {
+func (m *migrator) buildPlan(unit migrationUnit) (p plan, err error) {
+	switch unit.component {
 	case preflight.Ingress:
-		return planIngress(m, of.class)
+		return planIngress(m, unit.class)
 	case preflight.LoadBalancer:
-		return planBalancer(m)
+		return planLoadBalancer(m)
 	case preflight.Proxy:
 		p, err = m.planProxy()
 	default:
 		p, err = m.planDNS()
 	}
-	p.record = m.probes.record
+	p.record = m.probes.recordBaseline
 	p.verify = m.probes.verify
 	return p, err
 }
 
-func (m *mover) move(ctx context.Context, part part) (err error) {
+func (m *migrator) migrate(ctx context.Context, unit migrationUnit) (err error) {
 	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
 		return err
 	}
 
-	p, err := m.plan(part)
+	p, err := m.buildPlan(unit)
 	if err != nil {
 		return err
 	}
 
-	e, err := m.journal.begin(ctx, part, p)
+	e, err := m.journal.begin(ctx, unit, p)
 	if err != nil {
 		return err
 	}
 
-	err = m.forward(ctx, part, p, e)
-	again := "`" + preflight.MigrateCommand(string(m.Direction), m.Components, m.Classes) + "`"
-	if err == nil && len(m.cleaner.left) > 0 {
-		slices.Sort(m.cleaner.left)
+	err = m.applyPlan(ctx, unit, p, e)
+	retryCommand := "`" + preflight.MigrateCommand(string(m.Direction), m.Components, m.Classes) + "`"
+	if err == nil && len(m.cleaner.uncleanedNodes) > 0 {
+		slices.Sort(m.cleaner.uncleanedNodes)
 		return errors.Join(fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
 			"connections to old endpoints\nrun %s again with an --image that these nodes can pull, or reboot them",
-			strings.Join(m.cleaner.left, ", "), again), m.journal.end(ctx, part, false))
+			strings.Join(m.cleaner.uncleanedNodes, ", "), retryCommand), m.journal.removeEntry(ctx, unit, false))
 	}
 
 	if err == nil {
-		m.say("%s: done; %s serves", part, p.to.name)
+		m.logf("%s: done; %s serves", unit, p.to.name)
 		for _, text := range p.advice {
-			m.say("%s: now %s", part, text)
+			m.logf("%s: now %s", unit, text)
 		}
-		return m.journal.finish(ctx, part, p, e)
+		return m.journal.finish(ctx, unit, p, e)
 	}
 
 	if ctx.Err() != nil {
-		m.say("%s: the migration is unfinished; resume it with %s", part, again)
+		m.logf("%s: the migration is unfinished; resume it with %s", unit, retryCommand)
 		return context.Cause(ctx)
 	}
-	if p.byNode != nil {
+	if p.runNodeByNode != nil {
 		return err
 	}
-	if m.Direction == Revert && (errors.Is(err, errNoImage) || p.down || m.minatoDown(part.component, e)) {
+	if m.Direction == Revert && (errors.Is(err, errNoImage) || p.minatoUnavailable || m.isMinatoDown(unit.component, e)) {
 		return errors.Join(err, fmt.Errorf("nothing was rolled back, because minato's pods cannot start or are not "+
-			"installed; fix the cause, then run %s again", again))
+			"installed; fix the cause, then run %s again", retryCommand))
 	}
 
-	m.say("%s: rolling back the migration, because: %v", part, err)
-	if undoErr := m.undo(ctx, part.component, p, e); undoErr != nil {
+	m.logf("%s: rolling back the migration, because: %v", unit, err)
+	if undoErr := m.rollBack(ctx, unit.component, p, e); undoErr != nil {
 		return fmt.Errorf("%w\nthe migration could not be rolled back either: %w\nfix the cause, then run %s again, or run "+
-			"the opposite command", err, undoErr, again)
+			"the opposite command", err, undoErr, retryCommand)
 	}
 
 	reverted := m.Direction == Switch && e.FromServed
-	return errors.Join(fmt.Errorf("the migration was rolled back: %w", err), m.journal.end(ctx, part, reverted))
+	return errors.Join(fmt.Errorf("the migration was rolled back: %w", err), m.journal.removeEntry(ctx, unit, reverted))
 }
 
-func (m *mover) forward(ctx context.Context, part part, p plan, e *entry) error {
-	if p.byNode != nil {
-		return p.byNode(ctx, e)
+func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, e *journalEntry) error {
+	if p.runNodeByNode != nil {
+		return p.runNodeByNode(ctx, e)
 	}
-	if err := p.try(ctx, e); err != nil {
+	if err := p.canary(ctx, e); err != nil {
 		return err
 	}
 	if err := p.to.start(ctx); err != nil {
 		return err
 	}
-	if err := p.route(ctx, nil); err != nil {
+	if err := p.setDNSRoutes(ctx, nil); err != nil {
 		return err
 	}
 
 	if err := p.from.stop(ctx); err != nil {
 		return err
 	}
-	if err := p.verify(ctx, e, part.String()+" without "+p.from.name); err != nil {
+	if err := p.verify(ctx, e, unit.String()+" without "+p.from.name); err != nil {
 		return err
 	}
-	return errors.Join(m.addons.relabel(ctx, part.component), m.addons.disable(ctx, part.component, m.Direction == Switch))
+	return errors.Join(m.addons.updateHealthLabels(ctx, unit.component), m.addons.setDisabled(ctx, unit.component, m.Direction == Switch))
 }
 
-// minatoDown reports whether undoing a revert would give the work to pods that do not run.
-func (m *mover) minatoDown(component preflight.Component, e *entry) bool {
+// isMinatoDown reports whether undoing a revert would give the work to pods that do not run.
+func (m *migrator) isMinatoDown(component preflight.Component, e *journalEntry) bool {
 	return ((component == preflight.Proxy || e.Agents != nil) && m.cluster.IsWorkloadDown(preflight.AgentName)) ||
 		(component == preflight.DNS && e.FromServed && m.cluster.IsWorkloadDown(preflight.DNSName))
 }
 
-// undo restores the state from before the move.
-func (m *mover) undo(ctx context.Context, component preflight.Component, p plan, e *entry) error {
+// rollBack restores the state from before the move.
+func (m *migrator) rollBack(ctx context.Context, component preflight.Component, p plan, e *journalEntry) error {
 	if e.FromServed {
 		if err := p.from.start(ctx); err != nil {
 			return err
 		}
 	}
 
-	if err := p.route(ctx, e.Agents); err != nil {
+	if err := p.setDNSRoutes(ctx, e.Agents); err != nil {
 		return err
 	}
 
@@ -295,5 +295,5 @@ func (m *mover) undo(ctx context.Context, component preflight.Component, p plan,
 			return err
 		}
 	}
-	return errors.Join(m.addons.relabel(ctx, component), m.addons.disable(ctx, component, e.AddonDisabled))
+	return errors.Join(m.addons.updateHealthLabels(ctx, component), m.addons.setDisabled(ctx, component, e.AddonDisabled))
 }

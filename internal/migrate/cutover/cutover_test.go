@@ -83,7 +83,7 @@ func TestSwitchAndRevert(t *testing.T) {
 		same(t, w, after, w.state())
 
 		w.run(Revert)
-		if w.created["EndpointSlice "+ownName+"-ipv6"] < 2 {
+		if w.created["EndpointSlice "+fieldManager+"-ipv6"] < 2 {
 			t.Errorf("kube-proxy was not woken after the first node and after the others: %v", w.created)
 		}
 		want := maps.Clone(before)

@@ -18,54 +18,54 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// unfenced is the value of beforeAnnotation on a DaemonSet.
-type unfenced struct {
+// savedPlacement is the value of beforeAnnotation on a DaemonSet.
+type savedPlacement struct {
 	Strategy appsv1.DaemonSetUpdateStrategyType `json:"strategy"`
 	Affinity *corev1.Affinity                   `json:"affinity,omitempty"`
 }
 
-const agentProgram = "/minato-agent"
+const agentBinary = "/minato-agent"
 
-// daemons are the DaemonSets of one program.
-type daemons struct {
-	*mover
-	sets       []*appsv1.DaemonSet // none if it runs in another way, or is uninstalled
-	label, off string              // a label and its value, which keep the program off a node
+// daemonSets are the DaemonSets of one program.
+type daemonSets struct {
+	*migrator
+	sets                           []*appsv1.DaemonSet // none if it runs in another way, or is uninstalled
+	exclusionLabel, exclusionValue string              // a label and its value, which keep the program off a node
 }
 
-// holdPods sets the strategy OnDelete, so that a change of the template restarts no pod.
-func holdPods(d *appsv1.DaemonSet) {
+// disableRollingUpdate sets the strategy OnDelete, so that a change of the template restarts no pod.
+func disableRollingUpdate(d *appsv1.DaemonSet) {
 	pod := &d.Spec.Template.Spec
 	if _, fenced := d.Annotations[beforeAnnotation]; !fenced {
-		before, _ := json.Marshal(unfenced{d.Spec.UpdateStrategy.Type, pod.Affinity})
-		annotate(d, beforeAnnotation, string(before))
+		before, _ := json.Marshal(savedPlacement{d.Spec.UpdateStrategy.Type, pod.Affinity})
+		setAnnotation(d, beforeAnnotation, string(before))
 	}
 	d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
 }
 
 // fence prepares the pods to stop forwarding on single nodes.
-func (p *proxy) fence(d *appsv1.DaemonSet) error {
-	if len(p.keep) == 0 || preflight.IsStopped(d) {
-		return p.daemons.fence(d)
+func (p *proxyWorkload) fence(d *appsv1.DaemonSet) error {
+	if len(p.keptComponents) == 0 || preflight.IsStopped(d) {
+		return p.daemonSets.fence(d)
 	}
-	holdPods(d)
-	overrideComponents(&d.Spec.Template.Spec.Containers[0], p.keep)
+	disableRollingUpdate(d)
+	overrideComponents(&d.Spec.Template.Spec.Containers[0], p.keptComponents)
 	return nil
 }
 
 // fence prepares a DaemonSet to leave single nodes.
-func (p *daemons) fence(d *appsv1.DaemonSet) error {
+func (p *daemonSets) fence(d *appsv1.DaemonSet) error {
 	if preflight.IsStopped(d) {
 		return nil
 	}
 
-	holdPods(d)
+	disableRollingUpdate(d)
 	pod := &d.Spec.Template.Spec
 	pod.Affinity = cmp.Or(pod.Affinity, &corev1.Affinity{})
 	pod.Affinity.NodeAffinity = cmp.Or(pod.Affinity.NodeAffinity, &corev1.NodeAffinity{})
 	required := &pod.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	*required = cmp.Or(*required, &corev1.NodeSelector{NodeSelectorTerms: make([]corev1.NodeSelectorTerm, 1)})
-	off := corev1.NodeSelectorRequirement{Key: p.label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{p.off}}
+	off := corev1.NodeSelectorRequirement{Key: p.exclusionLabel, Operator: corev1.NodeSelectorOpNotIn, Values: []string{p.exclusionValue}}
 	for i, term := range (*required).NodeSelectorTerms { // a node needs to match only one of them
 		if !slices.ContainsFunc(term.MatchExpressions, func(r corev1.NodeSelectorRequirement) bool {
 			return reflect.DeepEqual(r, off)
@@ -81,7 +81,7 @@ func unfence(d *appsv1.DaemonSet) error {
 	if !fenced {
 		return nil
 	}
-	var before unfenced
+	var before savedPlacement
 	if err := json.Unmarshal([]byte(text), &before); err != nil {
 		return fmt.Errorf("read the annotation %s: %w", beforeAnnotation, err)
 	}
@@ -91,9 +91,9 @@ func unfence(d *appsv1.DaemonSet) error {
 	return nil
 }
 
-// resume lets a DaemonSet run on all its nodes again, whether this package or the user has stopped it. The agents also
+// resumeDaemonSet lets a DaemonSet run on all its nodes again, whether this package or the user has stopped it. The agents also
 // get all their components back.
-func resume(d *appsv1.DaemonSet) error {
+func resumeDaemonSet(d *appsv1.DaemonSet) error {
 	pod := &d.Spec.Template.Spec
 	if pod.NodeName == preflight.StoppedNodeName {
 		pod.NodeName = ""
@@ -109,37 +109,37 @@ func resume(d *appsv1.DaemonSet) error {
 
 // overrideComponents limits the jobs of the agents, or ends the limit. It uses the command and not the arguments,
 // because no manifest has that field: an upgrade keeps it.
-func overrideComponents(c *corev1.Container, jobs []preflight.Component) {
+func overrideComponents(c *corev1.Container, components []preflight.Component) {
 	const flag = "--components="
 	if i := len(c.Command) - 1; i > 0 && strings.HasPrefix(c.Command[i], flag) {
 		c.Command = c.Command[:i]
-		if slices.Equal(c.Command, []string{agentProgram}) {
+		if slices.Equal(c.Command, []string{agentBinary}) {
 			c.Command = nil
 		}
 	}
 
-	if len(jobs) == 0 {
+	if len(components) == 0 {
 		return
 	}
 	if len(c.Command) == 0 {
-		c.Command = []string{agentProgram}
+		c.Command = []string{agentBinary}
 	}
-	c.Command = append(c.Command, flag+preflight.JoinComponents(jobs, ","))
+	c.Command = append(c.Command, flag+preflight.JoinComponents(components, ","))
 }
 
-// editSets changes the DaemonSets, and waits until their controller knows it. It could see the labels of nodes first.
-func (p *daemons) editSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
+// patchDaemonSets changes the DaemonSets, and waits until their controller knows it. It could see the labels of nodes first.
+func (p *daemonSets) patchDaemonSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
 	for i, d := range p.sets {
 		api := p.Client.AppsV1().DaemonSets(d.Namespace)
-		changed, err := edit(ctx, p.env, api, d.Name, change)
+		changed, err := patchObject(ctx, p.env, api, d.Name, change)
 		if err != nil {
 			return err
 		}
 
 		p.sets[i] = changed
 		err = p.retry(ctx, "wait for DaemonSet "+d.Name, func() error {
-			now, err := api.Get(ctx, d.Name, metav1.GetOptions{})
-			if err == nil && now.Status.ObservedGeneration < changed.Generation {
+			current, err := api.Get(ctx, d.Name, metav1.GetOptions{})
+			if err == nil && current.Status.ObservedGeneration < changed.Generation {
 				err = errors.New("its controller has not seen the change")
 			}
 			return err
@@ -151,10 +151,10 @@ func (p *daemons) editSets(ctx context.Context, change func(*appsv1.DaemonSet) e
 	return nil
 }
 
-// podsOn returns the program's pods on a node: those with the command of their template, and the others.
-func (p *proxy) podsOn(ctx context.Context, node string) (current, outdated []corev1.Pod, err error) {
+// podsOnNode returns the program's pods on a node: those with the command of their template, and the others.
+func (p *proxyWorkload) podsOnNode(ctx context.Context, node string) (current, outdated []corev1.Pod, err error) {
 	for _, d := range p.sets {
-		pods, err := p.pods(ctx, d.Namespace, d.Spec.Selector, node)
+		pods, err := p.listPods(ctx, d.Namespace, d.Spec.Selector, node)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -171,68 +171,68 @@ func (p *proxy) podsOn(ctx context.Context, node string) (current, outdated []co
 }
 
 // awaitPod waits until the program is ready on a node, if it has a DaemonSet that runs.
-func (p *proxy) awaitPod(ctx context.Context, node string) error {
+func (p *proxyWorkload) awaitPod(ctx context.Context, node string) error {
 	if !preflight.AnyRunning(p.sets) {
 		return nil
 	}
 	return p.retry(ctx, "wait for "+p.name+" on "+node, func() error {
-		pods, _, err := p.podsOn(ctx, node)
+		pods, _, err := p.podsOnNode(ctx, node)
 		switch {
-		case err != nil || slices.ContainsFunc(pods, podReady):
+		case err != nil || slices.ContainsFunc(pods, isPodReady):
 			return err
 		case len(pods) == 0:
 			return errors.New("it has no pod there; check the nodeSelector and the tolerations of its DaemonSet")
 		}
-		return notReady(&pods[0])
+		return podNotReadyError(&pods[0])
 	})
 }
 
-// evict ends the pods that write the program's rules on a node.
-func (p *proxy) evict(ctx context.Context, node string) error {
-	leaves := len(p.keep) == 0
-	if leaves && preflight.AnyRunning(p.sets) {
-		if err := p.keepOff(ctx, node, true); err != nil {
+// evictFromNode ends the pods that write the program's rules on a node.
+func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
+	leavesNode := len(p.keptComponents) == 0
+	if leavesNode && preflight.AnyRunning(p.sets) {
+		if err := p.setExcluded(ctx, node, true); err != nil {
 			return err
 		}
 	}
 
 	return p.retry(ctx, "stop "+p.name+" on "+node, func() error {
-		current, outdated, err := p.podsOn(ctx, node)
-		if leaves {
+		current, outdated, err := p.podsOnNode(ctx, node)
+		if leavesNode {
 			outdated = append(outdated, current...)
 		}
 		if err != nil || len(outdated) == 0 {
 			return err
 		}
-		if !leaves { // otherwise its controller deletes it
+		if !leavesNode { // otherwise its controller deletes it
 			err = p.deletePod(ctx, &outdated[0])
 		}
 		return errors.Join(fmt.Errorf("pod %s still runs", outdated[0].Name), err)
 	})
 }
 
-// keepOff sets or removes the label that keeps the program off a node.
-func (p *daemons) keepOff(ctx context.Context, node string, off bool) error {
-	return amend(ctx, p.env, p.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
-		delete(n.Labels, p.label)
-		if off {
-			metav1.SetMetaDataLabel(&n.ObjectMeta, p.label, p.off)
+// setExcluded sets or removes the label that keeps the program off a node.
+func (p *daemonSets) setExcluded(ctx context.Context, node string, excluded bool) error {
+	return mutateObject(ctx, p.env, p.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
+		delete(n.Labels, p.exclusionLabel)
+		if excluded {
+			metav1.SetMetaDataLabel(&n.ObjectMeta, p.exclusionLabel, p.exclusionValue)
 		}
 	})
 }
 
-func (p *daemons) unlabelNodes(ctx context.Context) error {
-	nodes, err := p.nodes(ctx)
+func (p *daemonSets) unlabelNodes(ctx context.Context) error {
+	nodes, err := p.listNodes(ctx)
 	for _, n := range nodes {
-		if _, labelled := n.Labels[p.label]; labelled && err == nil {
-			err = absentIsFine(p.keepOff(ctx, n.Name, false))
+		if _, labelled := n.Labels[p.exclusionLabel]; labelled && err == nil {
+			err = ignoreNotFound(p.setExcluded(ctx, n.Name, false))
 		}
 	}
 	return err
 }
 
-func (p *daemons) nodes(ctx context.Context) ([]corev1.Node, error) {
-	list, err := fetch(ctx, p.env, "list the Nodes", func() (*corev1.NodeList, error) {
+func (p *daemonSets) listNodes(ctx context.Context) ([]corev1.Node, error) {
+	list, err := retryValue(ctx, p.env, "list the Nodes", func() (*corev1.NodeList, error) {
 		return p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	})
 	if err != nil {

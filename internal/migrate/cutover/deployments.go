@@ -15,11 +15,11 @@ import (
 )
 
 // deployments starts and stops pods.
-type deployments struct{ *mover }
+type deployments struct{ *migrator }
 
 // livePods returns the pods of a workload on nodes that are Ready; the others may never end.
-func (d deployments) livePods(ctx context.Context, namespace string, of *metav1.LabelSelector) ([]corev1.Pod, error) {
-	pods, err := d.pods(ctx, namespace, of, "")
+func (d deployments) livePods(ctx context.Context, namespace string, selector *metav1.LabelSelector) ([]corev1.Pod, error) {
+	pods, err := d.listPods(ctx, namespace, selector, "")
 	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
 		return p.Labels[placeholderLabel] != "" || slices.ContainsFunc(d.cluster.Nodes, func(n corev1.Node) bool {
 			return n.Name == p.Spec.NodeName && !preflight.IsNodeReady(&n)
@@ -27,32 +27,32 @@ func (d deployments) livePods(ctx context.Context, namespace string, of *metav1.
 	}), err
 }
 
-// podsOf returns the live pods of a Deployment. The selector of CoreDNS also matches minato's pods, so those are left
+// deploymentPods returns the live pods of a Deployment. The selector of CoreDNS also matches minato's pods, so those are left
 // out.
-func (d deployments) podsOf(ctx context.Context, o *appsv1.Deployment) ([]corev1.Pod, error) {
-	pods, err := d.livePods(ctx, o.Namespace, o.Spec.Selector)
+func (d deployments) deploymentPods(ctx context.Context, deployment *appsv1.Deployment) ([]corev1.Pod, error) {
+	pods, err := d.livePods(ctx, deployment.Namespace, deployment.Spec.Selector)
 	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
-		return (p.Labels[preflight.NameLabel] == preflight.DNSName) != (o.Name == preflight.DNSName)
+		return (p.Labels[preflight.NameLabel] == preflight.DNSName) != (deployment.Name == preflight.DNSName)
 	}), err
 }
 
-func (d deployments) editDeployment(ctx context.Context, o *appsv1.Deployment,
+func (d deployments) patchDeployment(ctx context.Context, o *appsv1.Deployment,
 	change func(*appsv1.Deployment) error) error {
-	_, err := edit(ctx, d.env, d.Client.AppsV1().Deployments(o.Namespace), o.Name, change)
+	_, err := patchObject(ctx, d.env, d.Client.AppsV1().Deployments(o.Namespace), o.Name, change)
 	return err
 }
 
 // rollOut changes a Deployment, and waits until its pods follow.
 func (d deployments) rollOut(ctx context.Context, o *appsv1.Deployment, change func(*appsv1.Deployment) error) error {
-	if err := d.editDeployment(ctx, o, change); err != nil {
+	if err := d.patchDeployment(ctx, o, change); err != nil {
 		return err
 	}
 	_, err := d.awaitRollout(ctx, o)
 	return err
 }
 
-// current reads a Deployment again. It may stand for a DaemonSet; see preflight.AsDeployment.
-func (d deployments) current(ctx context.Context, o *appsv1.Deployment) (*appsv1.Deployment, error) {
+// reload reads a Deployment again. It may stand for a DaemonSet; see preflight.AsDeployment.
+func (d deployments) reload(ctx context.Context, o *appsv1.Deployment) (*appsv1.Deployment, error) {
 	if o.Kind != "DaemonSet" {
 		return d.Client.AppsV1().Deployments(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
 	}
@@ -66,41 +66,41 @@ func (d deployments) current(ctx context.Context, o *appsv1.Deployment) (*appsv1
 // awaitRollout waits until all pods of a Deployment are new and ready, and returns one. It prefers one that already
 // gets queries.
 func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*corev1.Pod, error) {
-	return fetch(ctx, d.env, "wait for "+cmp.Or(o.Kind, "Deployment")+" "+o.Name, func() (*corev1.Pod, error) {
-		now, err := d.current(ctx, o)
+	return retryValue(ctx, d.env, "wait for "+cmp.Or(o.Kind, "Deployment")+" "+o.Name, func() (*corev1.Pod, error) {
+		current, err := d.reload(ctx, o)
 		if err != nil {
 			return nil, err
 		}
 
-		pods, err := d.podsOf(ctx, now)
+		pods, err := d.deploymentPods(ctx, current)
 		if err != nil {
 			return nil, err
 		}
 
 		pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil })
-		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !podReady(p) }); i >= 0 {
-			return nil, notReady(&pods[i])
+		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !isPodReady(p) }); i >= 0 {
+			return nil, podNotReadyError(&pods[i])
 		}
 
-		n := preflight.Replicas(now)
-		s := now.Status
-		if s.ObservedGeneration < now.Generation || len(pods) == 0 ||
-			s.Replicas != n || s.UpdatedReplicas != n || s.AvailableReplicas != n {
-			return nil, fmt.Errorf("%d of %d pods are new and available", min(s.UpdatedReplicas, s.AvailableReplicas), n)
+		replicas := preflight.Replicas(current)
+		status := current.Status
+		if status.ObservedGeneration < current.Generation || len(pods) == 0 ||
+			status.Replicas != replicas || status.UpdatedReplicas != replicas || status.AvailableReplicas != replicas {
+			return nil, fmt.Errorf("%d of %d pods are new and available", min(status.UpdatedReplicas, status.AvailableReplicas), replicas)
 		}
-		return &pods[max(0, slices.IndexFunc(pods, func(p corev1.Pod) bool { return labelled(p.Labels) }))], nil
+		return &pods[max(0, slices.IndexFunc(pods, func(p corev1.Pod) bool { return hasDNSLabel(p.Labels) }))], nil
 	})
 }
 
 // scaleToZero stops a Deployment, and waits until its pods are gone.
 func (d deployments) scaleToZero(ctx context.Context, o *appsv1.Deployment) error {
-	if err := d.editDeployment(ctx, o, removeReplicas); err != nil {
+	if err := d.patchDeployment(ctx, o, zeroReplicas); err != nil {
 		return err
 	}
-	return d.retry(ctx, "stop Deployment "+o.Name, func() error { return allGone(d.podsOf(ctx, o)) })
+	return d.retry(ctx, "stop Deployment "+o.Name, func() error { return requireNoPods(d.deploymentPods(ctx, o)) })
 }
 
-func removeReplicas(o *appsv1.Deployment) error {
+func zeroReplicas(o *appsv1.Deployment) error {
 	if n := preflight.Replicas(o); n > 0 {
 		rememberReplicas(o, n)
 		o.Spec.Replicas = ptr.To[int32](0)

@@ -20,55 +20,55 @@ import (
 // defaultReplicas is what kubeadm gives CoreDNS. It is used if somebody else has stopped CoreDNS.
 const defaultReplicas = 2
 
-// dns moves the queries of the cluster between CoreDNS and minato's pods. Pods leave the Service by terminating, and
+// dnsMigration moves the queries of the cluster between CoreDNS and minato's pods. Pods leave the Service by terminating, and
 // never by losing their label: proxies drop the answers of an endpoint that has vanished.
-type dns struct {
+type dnsMigration struct {
 	deployments
-	coreDNS []*appsv1.Deployment
-	own     *appsv1.Deployment // nil if it is not installed
+	coreDNS   []*appsv1.Deployment
+	minatoDNS *appsv1.Deployment // nil if it is not installed
 }
 
-func (m *mover) planDNS() (plan, error) {
-	d := dns{deployments{m}, m.cluster.CoreDNS(), m.cluster.MinatoDNS()}
-	p := plan{try: d.tryMinato, route: d.route, advice: d.chartAdvice()}
+func (m *migrator) planDNS() (plan, error) {
+	d := dnsMigration{deployments{m}, m.cluster.CoreDNS(), m.cluster.MinatoDNS()}
+	p := plan{canary: d.canaryMinato, setDNSRoutes: d.setRoutes, advice: d.chartAdvice()}
 	switch {
 	case m.Direction == Switch &&
-		(d.own == nil || (preflight.Replicas(d.own) == 0 && d.own.Annotations[beforeAnnotation] == "")):
+		(d.minatoDNS == nil || (preflight.Replicas(d.minatoDNS) == 0 && d.minatoDNS.Annotations[beforeAnnotation] == "")):
 		return p, errors.New("minato's DNS pods are not installed (Deployment kube-system/minato-dns); " +
 			"install them as in docs/start/install.md")
 	case m.Direction == Revert && len(d.coreDNS) == 0:
 		return p, errors.New("kube-system has no Deployment of CoreDNS to roll back to; install it, on kubeadm with " +
 			"`kubeadm init phase addon coredns`")
 	case m.Direction == Revert:
-		p.try = d.tryCoreDNS
+		p.canary = d.canaryCoreDNS
 	}
 
 	for _, s := range m.cluster.DNSServices() {
 		if preflight.SelectsAgents(s) {
-			p.agents = append(p.agents, route{s.Name, s.Spec.Selector, s.Spec.Ports, s.Spec.TrafficDistribution})
+			p.agentRoutes = append(p.agentRoutes, dnsRoute{s.Name, s.Spec.Selector, s.Spec.Ports, s.Spec.TrafficDistribution})
 		}
 	}
 
 	selected := !slices.ContainsFunc(m.cluster.DNSServices(), m.cluster.NeedsWiderSelector)
-	p.from, p.to = m.orient(
-		program{"CoreDNS", slices.ContainsFunc(d.coreDNS, func(o *appsv1.Deployment) bool {
+	p.from, p.to = m.orderPrograms(
+		provider{"CoreDNS", slices.ContainsFunc(d.coreDNS, func(o *appsv1.Deployment) bool {
 			return preflight.Replicas(o) > 0
 		}),
 			d.startCoreDNS, d.stopCoreDNS},
-		program{preflight.DNSName, selected && m.cluster.MinatoServesDNS(), d.startMinato, d.stopMinato})
+		provider{preflight.DNSName, selected && m.cluster.MinatoServesDNS(), d.startMinato, d.stopMinato})
 	return p, nil
 }
 
-func labelled(labels map[string]string) bool { return labels[model.DNSLabel] == model.DNSLabelValue }
+func hasDNSLabel(labels map[string]string) bool { return labels[model.DNSLabel] == model.DNSLabelValue }
 
-// tryMinato lets one pod get queries, and verifies it. If no policy can depend on the label, the pod is verified before
+// canaryMinato lets one pod get queries, and verifies it. If no policy can depend on the label, the pod is verified before
 // too, so that no client meets a broken one.
-func (d dns) tryMinato(ctx context.Context, e *entry) error {
-	if err := d.editDeployment(ctx, d.own, restoreReplicas); err != nil { // after an interrupted revert
+func (d dnsMigration) canaryMinato(ctx context.Context, e *journalEntry) error {
+	if err := d.patchDeployment(ctx, d.minatoDNS, restoreReplicas); err != nil { // after an interrupted revert
 		return err
 	}
 
-	pod, err := d.awaitRollout(ctx, d.own)
+	pod, err := d.awaitRollout(ctx, d.minatoDNS)
 	if err != nil {
 		return err
 	}
@@ -79,8 +79,8 @@ func (d dns) tryMinato(ctx context.Context, e *entry) error {
 		}
 	}
 
-	d.say("dns: sending queries to pod %s", pod.Name)
-	if err := amend(ctx, d.env, d.Client.CoreV1().Pods(preflight.SystemNamespace), pod.Name, func(p *corev1.Pod) {
+	d.logf("dns: sending queries to pod %s", pod.Name)
+	if err := mutateObject(ctx, d.env, d.Client.CoreV1().Pods(preflight.SystemNamespace), pod.Name, func(p *corev1.Pod) {
 		metav1.SetMetaDataLabel(&p.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
 	}); err != nil {
 		return err
@@ -88,9 +88,9 @@ func (d dns) tryMinato(ctx context.Context, e *entry) error {
 	return d.probes.verifyDNS(ctx, e, pod)
 }
 
-func (d dns) startMinato(ctx context.Context) error {
-	d.say("dns: sending queries to all pods of %s", preflight.DNSName)
-	if err := d.rollOut(ctx, d.own, func(o *appsv1.Deployment) error {
+func (d dnsMigration) startMinato(ctx context.Context) error {
+	d.logf("dns: sending queries to all pods of %s", preflight.DNSName)
+	if err := d.rollOut(ctx, d.minatoDNS, func(o *appsv1.Deployment) error {
 		metav1.SetMetaDataLabel(&o.Spec.Template.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
 		return restoreReplicas(o)
 	}); err != nil {
@@ -101,42 +101,42 @@ func (d dns) startMinato(ctx context.Context) error {
 
 // stopMinato ends the pods that get queries, and only then starts pods without the label. A proxy loses the answers
 // that are under way while it moves UDP flows, and pods that start meanwhile make the answers slow.
-func (d dns) stopMinato(ctx context.Context) error {
-	if d.own == nil {
-		return d.handBack(ctx)
+func (d dnsMigration) stopMinato(ctx context.Context) error {
+	if d.minatoDNS == nil {
+		return d.restoreChartObjects(ctx)
 	}
 
-	pods, err := fetch(ctx, d.env, "list the pods of "+preflight.DNSName, func() ([]corev1.Pod, error) {
-		return d.podsOf(ctx, d.own)
+	pods, err := retryValue(ctx, d.env, "list the pods of "+preflight.DNSName, func() ([]corev1.Pod, error) {
+		return d.deploymentPods(ctx, d.minatoDNS)
 	})
 	if err != nil {
 		return err
 	}
 
-	if slices.ContainsFunc(pods, func(p corev1.Pod) bool { return labelled(p.Labels) }) {
-		d.say("dns: replacing the pods of %s with pods that get no queries", preflight.DNSName)
-		if err := d.scaleToZero(ctx, d.own); err != nil {
+	if slices.ContainsFunc(pods, func(p corev1.Pod) bool { return hasDNSLabel(p.Labels) }) {
+		d.logf("dns: replacing the pods of %s with pods that get no queries", preflight.DNSName)
+		if err := d.scaleToZero(ctx, d.minatoDNS); err != nil {
 			return err
 		}
 	}
 
-	if err := d.editDeployment(ctx, d.own, func(o *appsv1.Deployment) error {
+	if err := d.patchDeployment(ctx, d.minatoDNS, func(o *appsv1.Deployment) error {
 		delete(o.Spec.Template.Labels, model.DNSLabel)
 		return restoreReplicas(o)
 	}); err != nil {
 		return err
 	}
 
-	if err := d.editDeployment(ctx, d.own, disown); err != nil {
+	if err := d.patchDeployment(ctx, d.minatoDNS, releaseManagedFields); err != nil {
 		return err
 	}
-	return d.handBack(ctx)
+	return d.restoreChartObjects(ctx)
 }
 
-// tryCoreDNS starts one pod of CoreDNS, and verifies it.
-func (d dns) tryCoreDNS(ctx context.Context, e *entry) error {
-	d.say("dns: starting one pod of CoreDNS")
-	if err := d.editDeployment(ctx, d.coreDNS[0], func(o *appsv1.Deployment) error {
+// canaryCoreDNS starts one pod of CoreDNS, and verifies it.
+func (d dnsMigration) canaryCoreDNS(ctx context.Context, e *journalEntry) error {
+	d.logf("dns: starting one pod of CoreDNS")
+	if err := d.patchDeployment(ctx, d.coreDNS[0], func(o *appsv1.Deployment) error {
 		if preflight.Replicas(o) == 0 {
 			rememberReplicas(o, defaultReplicas)
 			o.Spec.Replicas = ptr.To[int32](1)
@@ -153,23 +153,23 @@ func (d dns) tryCoreDNS(ctx context.Context, e *entry) error {
 	return d.probes.verifyDNS(ctx, e, pod)
 }
 
-func (d dns) startCoreDNS(ctx context.Context) error {
-	d.say("dns: running all pods of CoreDNS")
+func (d dnsMigration) startCoreDNS(ctx context.Context) error {
+	d.logf("dns: running all pods of CoreDNS")
 	for _, o := range d.coreDNS {
-		if err := d.rollOut(ctx, o, restoreOr(defaultReplicas)); err != nil {
+		if err := d.rollOut(ctx, o, restoreReplicasOr(defaultReplicas)); err != nil {
 			return err
 		}
 	}
 	for _, o := range d.cluster.DNSAutoscalers() {
-		if err := d.editDeployment(ctx, o, restoreReplicas); err != nil {
+		if err := d.patchDeployment(ctx, o, restoreReplicas); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d dns) stopCoreDNS(ctx context.Context) error {
-	services, err := d.services(ctx)
+func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
+	services, err := d.getServices(ctx)
 	if err != nil {
 		return err
 	}
@@ -181,16 +181,16 @@ func (d dns) stopCoreDNS(ctx context.Context) error {
 		}
 	}
 
-	d.say("dns: stopping CoreDNS")
+	d.logf("dns: stopping CoreDNS")
 	// CoreDNS leaves the Services while it still answers. Its lameduck is not enough: until the proxies know that it
 	// has ended, conntrack sends it every query from a port that has asked it before.
 	for _, s := range services {
-		if err := d.reroute(ctx, s.Name, onlyMinato); err != nil {
+		if err := d.reroute(ctx, s.Name, selectOnlyMinato); err != nil {
 			return err
 		}
 	}
 
-	if err := wake.Sleep(ctx, propagation); err != nil {
+	if err := wake.Sleep(ctx, propagationDelay); err != nil {
 		return err
 	}
 
@@ -201,17 +201,17 @@ func (d dns) stopCoreDNS(ctx context.Context) error {
 	}
 
 	for _, s := range services {
-		if err := d.reroute(ctx, s.Name, toPods); err != nil {
+		if err := d.reroute(ctx, s.Name, selectDNSPods); err != nil {
 			return err
 		}
 	}
-	return d.disownReplicas(ctx)
+	return d.releaseReplicaFields(ctx)
 }
 
 // rememberReplicas records a number of replicas, unless an earlier step has.
 func rememberReplicas(o *appsv1.Deployment, n int32) {
 	if _, known := o.Annotations[beforeAnnotation]; !known {
-		annotate(o, beforeAnnotation, fmt.Sprint(n))
+		setAnnotation(o, beforeAnnotation, fmt.Sprint(n))
 	}
 }
 
@@ -229,8 +229,8 @@ func restoreReplicas(o *appsv1.Deployment) error {
 	return nil
 }
 
-// restoreOr is restoreReplicas, but gives n replicas to a Deployment that somebody else has stopped.
-func restoreOr(n int32) func(*appsv1.Deployment) error {
+// restoreReplicasOr is restoreReplicas, but gives n replicas to a Deployment that somebody else has stopped.
+func restoreReplicasOr(n int32) func(*appsv1.Deployment) error {
 	return func(o *appsv1.Deployment) error {
 		if preflight.Replicas(o) == 0 {
 			rememberReplicas(o, n)

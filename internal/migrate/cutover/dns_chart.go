@@ -11,11 +11,11 @@ import (
 )
 
 // widenSelectors lets the Services of CoreDNS's Helm chart select minato's pods too.
-func (d dns) widenSelectors(ctx context.Context) error {
+func (d dnsMigration) widenSelectors(ctx context.Context) error {
 	for _, s := range d.cluster.DNSServices() {
 		if err := d.reroute(ctx, s.Name, func(s *corev1.Service) {
 			if d.cluster.NeedsWiderSelector(s) {
-				annotate(s, beforeAnnotation, labels.Set(s.Spec.Selector).String())
+				setAnnotation(s, beforeAnnotation, labels.Set(s.Spec.Selector).String())
 				s.Spec.Selector = map[string]string{model.DNSLabel: model.DNSLabelValue}
 			}
 		}); err != nil {
@@ -25,32 +25,32 @@ func (d dns) widenSelectors(ctx context.Context) error {
 	return nil
 }
 
-// handBack restores the selectors, and lets Helm change the fields that a move has written. Only CoreDNS has endpoints
+// restoreChartObjects restores the selectors, and lets Helm change the fields that a move has written. Only CoreDNS has endpoints
 // by now, so none leaves.
-func (d dns) handBack(ctx context.Context) error {
+func (d dnsMigration) restoreChartObjects(ctx context.Context) error {
 	if len(d.cluster.CoreDNSCharts()) == 0 {
 		return nil
 	}
 	services := d.Client.CoreV1().Services(preflight.SystemNamespace)
 	for _, s := range d.cluster.DNSServices() {
-		if err := amend(ctx, d.env, services, s.Name, d.restoreSelector); err != nil {
+		if err := mutateObject(ctx, d.env, services, s.Name, d.restoreSelector); err != nil {
 			return err
 		}
-		if _, err := edit(ctx, d.env, services, s.Name, disown); err != nil {
+		if _, err := patchObject(ctx, d.env, services, s.Name, releaseManagedFields); err != nil {
 			return err
 		}
 	}
-	return d.disownReplicas(ctx)
+	return d.releaseReplicaFields(ctx)
 }
 
-// disownReplicas lets Helm start CoreDNS again, which harms nobody. The selector stays ours until a revert, so that
+// releaseReplicaFields lets Helm start CoreDNS again, which harms nobody. The selector stays ours until a revert, so that
 // Helm 4 refuses to narrow it.
-func (d dns) disownReplicas(ctx context.Context) error {
+func (d dnsMigration) releaseReplicaFields(ctx context.Context) error {
 	if len(d.cluster.CoreDNSCharts()) == 0 {
 		return nil
 	}
 	for _, o := range d.coreDNS {
-		if err := d.editDeployment(ctx, o, disown); err != nil {
+		if err := d.patchDeployment(ctx, o, releaseManagedFields); err != nil {
 			return err
 		}
 	}
@@ -58,7 +58,7 @@ func (d dns) disownReplicas(ctx context.Context) error {
 }
 
 // restoreSelector keeps the wide selector if CoreDNS has got other labels since the switch.
-func (d dns) restoreSelector(s *corev1.Service) {
+func (d dnsMigration) restoreSelector(s *corev1.Service) {
 	saved, err := labels.ConvertSelectorToLabelsMap(s.Annotations[beforeAnnotation])
 	if err == nil && d.cluster.SelectsAllCoreDNS(&corev1.Service{Spec: corev1.ServiceSpec{Selector: saved}}) {
 		s.Spec.Selector = saved
@@ -66,13 +66,13 @@ func (d dns) restoreSelector(s *corev1.Service) {
 	delete(s.Annotations, beforeAnnotation)
 }
 
-func (d dns) chartAdvice() (all []string) {
+func (d dnsMigration) chartAdvice() (advice []string) {
 	for _, chart := range d.cluster.CoreDNSCharts() {
 		if d.Direction == Revert {
-			all = append(all, chart.PostRevertAdvice())
+			advice = append(advice, chart.PostRevertAdvice())
 		} else {
-			all = append(all, chart.PostSwitchAdvice()+". `minato migrate cluster` shows how to remove that chart")
+			advice = append(advice, chart.PostSwitchAdvice()+". `minato migrate cluster` shows how to remove that chart")
 		}
 	}
-	return all
+	return advice
 }

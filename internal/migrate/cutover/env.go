@@ -16,16 +16,16 @@ type env struct {
 	mu sync.Mutex // for Progress
 }
 
-// orient returns the programs in the order of the move.
-func (e *env) orient(old, minato program) (from, to program) {
+// orderPrograms returns the programs in the order of the move.
+func (e *env) orderPrograms(old, minato provider) (from, to provider) {
 	if e.Direction == Switch {
 		return old, minato
 	}
 	return minato, old
 }
 
-// image returns the image of the temporary pods, or "" if there is none.
-func (e *env) image() string {
+// helperImage returns the image of the temporary pods, or "" if there is none.
+func (e *env) helperImage() string {
 	installed := ""
 	if agents := e.cluster.Agents(); len(agents) > 0 {
 		installed = agents[0].Spec.Template.Spec.Containers[0].Image
@@ -35,7 +35,7 @@ func (e *env) image() string {
 	return cmp.Or(e.Image, installed, journal{e}.data()[preflight.JournalImageKey])
 }
 
-func (e *env) say(format string, args ...any) {
+func (e *env) logf(format string, args ...any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	fmt.Fprintf(e.Progress, format+"\n", args...)

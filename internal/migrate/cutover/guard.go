@@ -13,33 +13,35 @@ import (
 // guardPolicy is the chart's ValidatingAdmissionPolicy that refuses `helm uninstall` while it has a binding.
 const guardPolicy = "minato-uninstall"
 
-// binding names the binding that says that minato serves a part.
-func (p part) binding() string { return "minato-serves-" + strings.ReplaceAll(p.String(), " ", "-") }
+// bindingName names the binding that says that minato serves a part.
+func (p migrationUnit) bindingName() string {
+	return "minato-serves-" + strings.ReplaceAll(p.String(), " ", "-")
+}
 
-// guard binds the policy. Kubernetes 1.29 has no such objects, and a switch works without the right to them.
-func (j journal) guard(ctx context.Context, p part) error {
-	err := ensure(ctx, j.env, j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings(),
-		&admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: p.binding()}},
+// addUninstallGuard binds the policy. Kubernetes 1.29 has no such objects, and a switch works without the right to them.
+func (j journal) addUninstallGuard(ctx context.Context, p migrationUnit) error {
+	err := createOrPatch(ctx, j.env, j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings(),
+		&admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: p.bindingName()}},
 		func(o *admissionv1.ValidatingAdmissionPolicyBinding) {
 			o.Spec.PolicyName = guardPolicy
 			o.Spec.ValidationActions = []admissionv1.ValidationAction{admissionv1.Deny}
 		})
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
-		j.say("warning: nothing will keep `helm uninstall` from stopping %s: %v", p, err)
+		j.logf("warning: nothing will keep `helm uninstall` from stopping %s: %v", p, err)
 		return nil
 	}
 	return err
 }
 
-// unguard deletes the binding, and the one that the chart makes for the switches of older releases.
-func (j journal) unguard(ctx context.Context, p part) error {
+// removeUninstallGuard deletes the binding, and the one that the chart makes for the switches of older releases.
+func (j journal) removeUninstallGuard(ctx context.Context, p migrationUnit) error {
 	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
-	err := j.retry(ctx, "delete "+p.binding(), func() error {
-		return errors.Join(absentIsFine(api.Delete(ctx, p.binding(), metav1.DeleteOptions{})),
-			absentIsFine(api.Delete(ctx, p.binding()+".chart", metav1.DeleteOptions{})))
+	err := j.retry(ctx, "delete "+p.bindingName(), func() error {
+		return errors.Join(ignoreNotFound(api.Delete(ctx, p.bindingName(), metav1.DeleteOptions{})),
+			ignoreNotFound(api.Delete(ctx, p.bindingName()+".chart", metav1.DeleteOptions{})))
 	})
 	if apierrors.IsForbidden(err) {
-		j.say("warning: `helm uninstall` may need --no-hooks: %v", err)
+		j.logf("warning: `helm uninstall` may need --no-hooks: %v", err)
 		return nil
 	}
 	return err

@@ -143,7 +143,7 @@ func TestSwitchWaitsForPodsThatCannotStartYet(t *testing.T) {
 		time.AfterFunc(20*time.Second, func() {
 			w.set(func() {
 				w.noImage = false
-				w.delete(slices.DeleteFunc(w.pods(), podReady))
+				w.delete(slices.DeleteFunc(w.pods(), isPodReady))
 			})
 		})
 		if w.run(Switch); !strings.Contains(w.log.String(), "cannot start: container main waits (ErrImagePull)") {

@@ -20,24 +20,24 @@ import (
 // With policy Local, a load balancer has to notice that a node has got its first endpoint, or has lost its last one.
 // Clouds need several health checks for that.
 const (
-	balancerTime = 15 * time.Second
-	cloudTime    = time.Minute
+	lbHealthCheckDelay      = 15 * time.Second
+	cloudLBHealthCheckDelay = time.Minute
 )
 
-// ingress moves the clients of one class between ingress-nginx and minato's pods. The Services of ingress-nginx stay,
+// ingressMigration moves the clients of one class between ingress-nginx and minato's pods. The Services of ingress-nginx stay,
 // with their addresses, node ports and source ranges, and only their endpoints change:
 //
 //	ingress-nginx  is found by the selector, as always (ingress_nginx.go)
 //	minato         is in EndpointSlices beside those of the selector, which its leader keeps current (ingress_minato.go)
 //
 // So if a tool starts ingress-nginx again, both serve, and no request fails.
-type ingress struct {
+type ingressMigration struct {
 	deployments
 	*preflight.TakeOver
 }
 
 // chooseClasses returns the classes that a run moves.
-func chooseClasses(m *mover) (classes []string, err error) {
+func chooseClasses(m *migrator) (classes []string, err error) {
 	if len(m.Classes) > 0 {
 		return m.Classes, nil
 	}
@@ -53,40 +53,40 @@ func chooseClasses(m *mover) (classes []string, err error) {
 	return classes, nil
 }
 
-func planIngress(m *mover, class string) (plan, error) {
-	all := m.cluster.TakeOvers()
-	at := slices.IndexFunc(all, func(t *preflight.TakeOver) bool { return t.Class == class })
+func planIngress(m *migrator, class string) (plan, error) {
+	takeOvers := m.cluster.TakeOvers()
+	index := slices.IndexFunc(takeOvers, func(t *preflight.TakeOver) bool { return t.Class == class })
 	switch {
-	case at < 0 || (all[at].Deployment == nil && m.Direction == Switch):
+	case index < 0 || (takeOvers[index].Deployment == nil && m.Direction == Switch):
 		return plan{}, fmt.Errorf("minato has no pods of class %q that take over from ingress-nginx; install the chart "+
 			"with the values that `minato migrate ingress` prints", class)
-	case all[at].Nginx == nil:
+	case takeOvers[index].Nginx == nil:
 		return plan{}, fmt.Errorf("no installation of ingress-nginx has the ConfigMap that class %q names; install it, "+
 			"or correct take-over-configmap", class)
-	case len(all[at].Services) == 0:
+	case len(takeOvers[index].Services) == 0:
 		return plan{}, fmt.Errorf(`the ingress-nginx of class %q has no Service for clients; see "Host ports" in `+
 			"docs/migrate/ingress-nginx.md", class)
 	}
 
-	i := ingress{deployments{m}, all[at]}
-	old := nginxPods{i}
-	own := minatoPods{i}
-	r := requests{ingress: i, from: old.server(), to: own.server()}
+	i := ingressMigration{deployments{m}, takeOvers[index]}
+	nginx := nginxPods{i}
+	minato := minatoPods{i}
+	r := httpComparison{ingressMigration: i, from: nginx.httpServer(), to: minato.httpServer()}
 	p := plan{
-		route: func(context.Context, []route) error { return nil },
-		down:  i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0,
+		setDNSRoutes:      func(context.Context, []dnsRoute) error { return nil },
+		minatoUnavailable: i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0,
 	}
 
-	prepare := own.await
+	prepare := minato.awaitReady
 	if m.Direction == Revert {
-		r.from, r.to, prepare = r.to, r.from, old.startFenced
+		r.from, r.to, prepare = r.to, r.from, nginx.startFenced
 	}
 
-	p.record = r.record
+	p.record = r.recordBaseline
 	p.verify = r.verify
-	p.from, p.to = m.orient(program{"ingress-nginx", !i.Nginx.Stopped, old.start, old.stop},
-		program{"minato", i.SwitchStarted(), own.start, own.stop})
-	p.try = func(ctx context.Context, e *entry) error {
+	p.from, p.to = m.orderPrograms(provider{"ingress-nginx", !i.Nginx.Stopped, nginx.start, nginx.stop},
+		provider{"minato", i.SwitchStarted(), minato.start, minato.stop})
+	p.canary = func(ctx context.Context, e *journalEntry) error {
 		if err := prepare(ctx); err != nil {
 			return err
 		}
@@ -95,8 +95,8 @@ func planIngress(m *mover, class string) (plan, error) {
 	return p, nil
 }
 
-// inTurn runs steps until one fails.
-func inTurn(ctx context.Context, steps ...func(context.Context) error) error {
+// runSteps runs steps until one fails.
+func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return err
@@ -105,45 +105,45 @@ func inTurn(ctx context.Context, steps ...func(context.Context) error) error {
 	return nil
 }
 
-func (i ingress) namespace() string { return i.Nginx.GetNamespace() }
+func (i ingressMigration) namespace() string { return i.Nginx.GetNamespace() }
 
-func (i ingress) tell(format string, args ...any) {
-	i.say("%s: %s", part{preflight.Ingress, i.Class}, fmt.Sprintf(format, args...))
+func (i ingressMigration) logClassf(format string, args ...any) {
+	i.logf("%s: %s", migrationUnit{preflight.Ingress, i.Class}, fmt.Sprintf(format, args...))
 }
 
-// settle waits until proxies and load balancers have followed a change of endpoints.
-func (i ingress) settle(ctx context.Context) error {
-	wait := propagation
+// awaitPropagation waits until proxies and load balancers have followed a change of endpoints.
+func (i ingressMigration) awaitPropagation(ctx context.Context) error {
+	wait := propagationDelay
 	if slices.ContainsFunc(i.Services, preflight.HasLocalTrafficPolicy) {
-		wait = balancerTime
+		wait = lbHealthCheckDelay
 		if i.cluster.MayUseCloudLB() {
-			wait = cloudTime
+			wait = cloudLBHealthCheckDelay
 		}
-		i.tell("waiting %s for the load balancer", wait)
+		i.logClassf("waiting %s for the load balancer", wait)
 	}
 	return wake.Sleep(ctx, wait)
 }
 
 // editServices changes all Services for clients.
-func (i ingress) editServices(ctx context.Context, change func(*corev1.Service)) error {
+func (i ingressMigration) editServices(ctx context.Context, change func(*corev1.Service)) error {
 	for _, s := range i.Services {
-		if err := amend(ctx, i.env, i.Client.CoreV1().Services(s.Namespace), s.Name, change); err != nil {
+		if err := mutateObject(ctx, i.env, i.Client.CoreV1().Services(s.Namespace), s.Name, change); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// withSlices repeats a step for each Service, with its present EndpointSlices, until the step succeeds.
-func (i ingress) withSlices(ctx context.Context, action string,
+// retryWithSlices repeats a step for each Service, with its present EndpointSlices, until the step succeeds.
+func (i ingressMigration) retryWithSlices(ctx context.Context, action string,
 	step func(*corev1.Service, []discoveryv1.EndpointSlice) error) error {
 	for _, s := range i.Services {
 		if err := i.retry(ctx, action+" Service "+s.Name, func() error {
-			all, err := endpointSlices(ctx, i.env, s.Namespace, s.Name)
+			endpointSlices, err := listEndpointSlices(ctx, i.env, s.Namespace, s.Name)
 			if err != nil {
 				return err
 			}
-			return step(s, all)
+			return step(s, endpointSlices)
 		}); err != nil {
 			return err
 		}
@@ -152,12 +152,12 @@ func (i ingress) withSlices(ctx context.Context, action string,
 }
 
 // deleteSlices deletes the EndpointSlices whose names end with one of the suffixes.
-func (i ingress) deleteSlices(ctx context.Context, suffixes ...string) error {
-	return i.withSlices(ctx, "remove endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) (err error) {
+func (i ingressMigration) deleteSlices(ctx context.Context, suffixes ...string) error {
+	return i.retryWithSlices(ctx, "remove endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) (err error) {
 		for _, slice := range all {
-			if ownSlice(slice) &&
+			if isOwnSlice(slice) &&
 				slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(slice.Name, suffix) }) {
-				err = errors.Join(err, absentIsFine(
+				err = errors.Join(err, ignoreNotFound(
 					i.Client.DiscoveryV1().EndpointSlices(s.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})))
 			}
 		}
@@ -165,14 +165,14 @@ func (i ingress) deleteSlices(ctx context.Context, suffixes ...string) error {
 	})
 }
 
-// managedBy returns the slices of one manager.
-func managedBy(all []discoveryv1.EndpointSlice, manager string) []discoveryv1.EndpointSlice {
+// slicesManagedBy returns the slices of one manager.
+func slicesManagedBy(all []discoveryv1.EndpointSlice, manager string) []discoveryv1.EndpointSlice {
 	return slices.DeleteFunc(slices.Clone(all), func(s discoveryv1.EndpointSlice) bool {
 		return s.Labels[discoveryv1.LabelManagedBy] != manager
 	})
 }
 
-func hasReady(s discoveryv1.EndpointSlice) bool {
+func hasReadyEndpoint(s discoveryv1.EndpointSlice) bool {
 	return slices.ContainsFunc(s.Endpoints,
 		func(e discoveryv1.Endpoint) bool { return ptr.Deref(e.Conditions.Ready, true) })
 }

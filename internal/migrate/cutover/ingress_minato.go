@@ -19,28 +19,28 @@ import (
 )
 
 // minatoPods puts minato's Ingress pods into the Services of ingress-nginx, and takes them out.
-type minatoPods struct{ ingress }
+type minatoPods struct{ ingressMigration }
 
-func (p minatoPods) server() server {
+func (p minatoPods) httpServer() httpServer {
 	if p.Deployment == nil {
-		return server{}
+		return httpServer{}
 	}
-	return server{p.Deployment.Namespace, p.Deployment.Spec.Selector, 10080, 10443}
+	return httpServer{p.Deployment.Namespace, p.Deployment.Spec.Selector, 10080, 10443}
 }
 
-func (p minatoPods) await(ctx context.Context) error {
+func (p minatoPods) awaitReady(ctx context.Context) error {
 	_, err := p.awaitRollout(ctx, p.Deployment)
 	return err
 }
 
 func (p minatoPods) start(ctx context.Context) error {
-	p.tell("pointing the Services of ingress-nginx at the pods of %s", p.Deployment.Name)
-	return inTurn(ctx, p.await, p.markUsed, p.grant, p.addSlices, p.settle)
+	p.logClassf("pointing the Services of ingress-nginx at the pods of %s", p.Deployment.Name)
+	return runSteps(ctx, p.awaitReady, p.markUsed, p.createRole, p.addSlices, p.awaitPropagation)
 }
 
 func (p minatoPods) stop(ctx context.Context) error {
-	p.tell("removing minato's pods from the Services")
-	return inTurn(ctx, p.drain, p.revoke, p.unmarkUsed)
+	p.logClassf("removing minato's pods from the Services")
+	return runSteps(ctx, p.drainEndpoints, p.deleteRole, p.unmarkUsed)
 }
 
 // markUsed labels the objects that must outlive ingress-nginx. The Services come first, and lose the label last,
@@ -50,45 +50,45 @@ func (p minatoPods) markUsed(ctx context.Context) error {
 	if err := p.editServices(ctx, func(s *corev1.Service) { mark(&s.ObjectMeta) }); err != nil {
 		return err
 	}
-	return p.editSettings(ctx, mark)
+	return p.patchNamespaceAndConfigMaps(ctx, mark)
 }
 
 func (p minatoPods) unmarkUsed(ctx context.Context) error {
 	unmark := func(o *metav1.ObjectMeta) { delete(o.Labels, preflight.UsedByLabelPrefix+p.Class) }
-	if err := p.editSettings(ctx, unmark); err != nil {
+	if err := p.patchNamespaceAndConfigMaps(ctx, unmark); err != nil {
 		return err
 	}
 	return p.editServices(ctx, func(s *corev1.Service) { unmark(&s.ObjectMeta) })
 }
 
-// editSettings changes the namespace and the ConfigMaps of ingress-nginx.
-func (p minatoPods) editSettings(ctx context.Context, change func(*metav1.ObjectMeta)) error {
+// patchNamespaceAndConfigMaps changes the namespace and the ConfigMaps of ingress-nginx.
+func (p minatoPods) patchNamespaceAndConfigMaps(ctx context.Context, change func(*metav1.ObjectMeta)) error {
 	core := p.Client.CoreV1()
-	err := amend(ctx, p.env, core.Namespaces(), p.namespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
+	err := mutateObject(ctx, p.env, core.Namespaces(), p.namespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
 	for _, flag := range []string{"configmap", "tcp-services-configmap", "udp-services-configmap"} {
 		if name, _ := model.ParseObjectName(p.Nginx.Flags.Value(flag)); name.Name != "" && err == nil {
-			err = absentIsFine(amend(ctx, p.env, core.ConfigMaps(name.Namespace), name.Name,
+			err = ignoreNotFound(mutateObject(ctx, p.env, core.ConfigMaps(name.Namespace), name.Name,
 				func(o *corev1.ConfigMap) { change(&o.ObjectMeta) }))
 		}
 	}
 	return err
 }
 
-// role names the Role and its binding.
-func (p minatoPods) role() string { return "minato-moved-" + p.Class }
+// roleName names the Role and its binding.
+func (p minatoPods) roleName() string { return "minato-moved-" + p.Class }
 
 // sliceSuffix ends the name of the slice that has minato's pods, after that of the Service.
 func sliceSuffix(family corev1.IPFamily) string { return "-minato-" + strings.ToLower(string(family)) }
 
-func familiesOf(s *corev1.Service) []corev1.IPFamily {
+func ipFamilies(s *corev1.Service) []corev1.IPFamily {
 	if len(s.Spec.IPFamilies) == 0 {
 		return []corev1.IPFamily{corev1.IPv4Protocol}
 	}
 	return s.Spec.IPFamilies
 }
 
-// grant lets the pods change their slices, and nothing else.
-func (p minatoPods) grant(ctx context.Context) error {
+// createRole lets the pods change their slices, and nothing else.
+func (p minatoPods) createRole(ctx context.Context) error {
 	rule := rbacv1.PolicyRule{
 		APIGroups: []string{discoveryv1.GroupName},
 		Resources: []string{"endpointslices"},
@@ -96,12 +96,12 @@ func (p minatoPods) grant(ctx context.Context) error {
 	}
 
 	for _, s := range p.Services {
-		for _, family := range familiesOf(s) {
+		for _, family := range ipFamilies(s) {
 			rule.ResourceNames = append(rule.ResourceNames, s.Name+sliceSuffix(family))
 		}
 	}
 
-	meta := metav1.ObjectMeta{Name: p.role()}
+	meta := metav1.ObjectMeta{Name: p.roleName()}
 	api := p.Client.RbacV1()
 	subjects := []rbacv1.Subject{
 		{
@@ -109,38 +109,38 @@ func (p minatoPods) grant(ctx context.Context) error {
 			Namespace: p.Deployment.Namespace,
 			Name:      p.Deployment.Spec.Template.Spec.ServiceAccountName,
 		}}
-	if err := ensure(ctx, p.env, api.Roles(p.namespace()), &rbacv1.Role{ObjectMeta: meta},
+	if err := createOrPatch(ctx, p.env, api.Roles(p.namespace()), &rbacv1.Role{ObjectMeta: meta},
 		func(o *rbacv1.Role) { o.Rules = []rbacv1.PolicyRule{rule} }); err != nil {
 		return err
 	}
 
-	return ensure(ctx, p.env, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{
+	return createOrPatch(ctx, p.env, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{
 		ObjectMeta: meta,
-		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.role()},
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.roleName()},
 	},
 		func(o *rbacv1.RoleBinding) { o.Subjects = subjects })
 }
 
-func (p minatoPods) revoke(ctx context.Context) error {
+func (p minatoPods) deleteRole(ctx context.Context) error {
 	api := p.Client.RbacV1()
-	return p.retry(ctx, "delete Role "+p.role(), func() error {
-		return errors.Join(absentIsFine(api.RoleBindings(p.namespace()).Delete(ctx, p.role(), metav1.DeleteOptions{})),
-			absentIsFine(api.Roles(p.namespace()).Delete(ctx, p.role(), metav1.DeleteOptions{})))
+	return p.retry(ctx, "delete Role "+p.roleName(), func() error {
+		return errors.Join(ignoreNotFound(api.RoleBindings(p.namespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})),
+			ignoreNotFound(api.Roles(p.namespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})))
 	})
 }
 
-// creatable is the client of one kind of object.
-type creatable[T metav1.Object] interface {
-	editable[T]
+// createClient is the client of one kind of object.
+type createClient[T metav1.Object] interface {
+	patchClient[T]
 	Create(context.Context, T, metav1.CreateOptions) (T, error)
 }
 
-// ensure creates an object with a change, or makes that change in the object that exists.
-func ensure[T metav1.Object](ctx context.Context, env *env, api creatable[T], o T, change func(T)) error {
+// createOrPatch creates an object with a change, or makes that change in the object that exists.
+func createOrPatch[T metav1.Object](ctx context.Context, env *env, api createClient[T], o T, change func(T)) error {
 	change(o)
 	exists := false
 	err := env.retry(ctx, "create "+o.GetName(), func() error {
-		_, err := api.Create(ctx, o, metav1.CreateOptions{FieldManager: ownName})
+		_, err := api.Create(ctx, o, metav1.CreateOptions{FieldManager: fieldManager})
 		exists = apierrors.IsAlreadyExists(err)
 		if exists {
 			return nil
@@ -148,7 +148,7 @@ func ensure[T metav1.Object](ctx context.Context, env *env, api creatable[T], o 
 		return err
 	})
 	if exists {
-		return amend(ctx, env, api, o.GetName(), change)
+		return mutateObject(ctx, env, api, o.GetName(), change)
 	}
 	return err
 }
@@ -158,9 +158,9 @@ func ensure[T metav1.Object](ctx context.Context, env *env, api creatable[T], o 
 func (p minatoPods) addSlices(ctx context.Context) error {
 	for _, s := range p.Services {
 		ports, _ := p.MapPorts(s)
-		for _, family := range familiesOf(s) {
-			if err := ensure(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), &discoveryv1.EndpointSlice{
-				ObjectMeta:  sliceOf(s, s.Name+sliceSuffix(family), p.Deployment.Name),
+		for _, family := range ipFamilies(s) {
+			if err := createOrPatch(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), &discoveryv1.EndpointSlice{
+				ObjectMeta:  sliceMeta(s, s.Name+sliceSuffix(family), p.Deployment.Name),
 				AddressType: discoveryv1.AddressType(family),
 			}, func(o *discoveryv1.EndpointSlice) {
 				o.Labels[discoveryv1.LabelManagedBy], o.Ports = p.Deployment.Name, ports
@@ -170,9 +170,9 @@ func (p minatoPods) addSlices(ctx context.Context) error {
 		}
 	}
 
-	return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
-		for _, slice := range managedBy(all, p.Deployment.Name) {
-			if len(slice.Ports) > 0 && !hasReady(slice) {
+	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
+		for _, slice := range slicesManagedBy(all, p.Deployment.Name) {
+			if len(slice.Ports) > 0 && !hasReadyEndpoint(slice) {
 				return fmt.Errorf("the pods of %s have written no ready endpoint into EndpointSlice %s; their log may say why, "+
 					"and their release must match this binary's", p.Deployment.Name, slice.Name)
 			}
@@ -181,20 +181,20 @@ func (p minatoPods) addSlices(ctx context.Context) error {
 	})
 }
 
-// drain takes the slices away from the pods' leader, and deletes them after their endpoints were terminating for a
+// drainEndpoints takes the slices away from the pods' leader, and deletes them after their endpoints were terminating for a
 // while.
-func (p minatoPods) drain(ctx context.Context) error {
+func (p minatoPods) drainEndpoints(ctx context.Context) error {
 	var suffixes []string
 	for _, s := range p.Services {
-		for _, family := range familiesOf(s) {
-			err := amend(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), s.Name+sliceSuffix(family),
+		for _, family := range ipFamilies(s) {
+			err := mutateObject(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), s.Name+sliceSuffix(family),
 				func(o *discoveryv1.EndpointSlice) {
-					metav1.SetMetaDataLabel(&o.ObjectMeta, discoveryv1.LabelManagedBy, ownName)
+					metav1.SetMetaDataLabel(&o.ObjectMeta, discoveryv1.LabelManagedBy, fieldManager)
 					o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e discoveryv1.Endpoint) bool {
 						return !ptr.Deref(e.Conditions.Serving, true) || p.Deployment == nil
 					})
 					for i := range o.Endpoints {
-						o.Endpoints[i].Conditions = terminating()
+						o.Endpoints[i].Conditions = terminatingConditions()
 					}
 				})
 			if err == nil {
@@ -208,7 +208,7 @@ func (p minatoPods) drain(ctx context.Context) error {
 	if len(suffixes) == 0 {
 		return nil
 	}
-	if err := p.settle(ctx); err != nil {
+	if err := p.awaitPropagation(ctx); err != nil {
 		return err
 	}
 	return p.deleteSlices(ctx, suffixes...)

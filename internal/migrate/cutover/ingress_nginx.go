@@ -20,102 +20,102 @@ import (
 )
 
 // nginxPods starts and stops ingress-nginx.
-type nginxPods struct{ ingress }
+type nginxPods struct{ ingressMigration }
 
-func (p nginxPods) server() server {
-	return server{p.namespace(), p.Nginx.Selector, p.Nginx.Flags.Port("http-port", 80),
+func (p nginxPods) httpServer() httpServer {
+	return httpServer{p.namespace(), p.Nginx.Selector, p.Nginx.Flags.Port("http-port", 80),
 		p.Nginx.Flags.Port("https-port", 443)}
 }
 
 // startFenced starts pods that get no connections yet.
 func (p nginxPods) startFenced(ctx context.Context) error {
 	if p.Nginx.Stopped {
-		if err := p.fence(ctx); err != nil {
+		if err := p.fenceServices(ctx); err != nil {
 			return err
 		}
 	}
-	return p.run(ctx)
+	return p.startPods(ctx)
 }
 
 func (p nginxPods) start(ctx context.Context) error {
-	p.tell("pointing the Services at ingress-nginx")
-	return inTurn(ctx, p.run, p.unfence, p.awaitEndpoints, p.deleteLeaving, p.deletePlaceholders,
+	p.logClassf("pointing the Services at ingress-nginx")
+	return runSteps(ctx, p.startPods, p.unfenceServices, p.awaitEndpoints, p.deleteLeavingSlices, p.deletePlaceholders,
 		func(ctx context.Context) error {
-			return webhooks{p.env}.editAdmission(ctx, p.Nginx.IsSelectedBy, enforce)
-		}, p.settle)
+			return webhooks{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, restoreFailurePolicy)
+		}, p.awaitPropagation)
 }
 
 // stop takes the pods out of the Services before it ends them: nginx stops listening at once, while the proxies of the
 // nodes would still send it connections.
 func (p nginxPods) stop(ctx context.Context) error {
-	p.tell("stopping ingress-nginx")
-	return inTurn(ctx,
+	p.logClassf("stopping ingress-nginx")
+	return runSteps(ctx,
 		func(ctx context.Context) error {
-			return webhooks{p.env}.editAdmission(ctx, p.Nginx.IsSelectedBy, tolerate)
+			return webhooks{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, ignoreFailures)
 		},
-		p.drain, p.addPlaceholders, p.halt, p.deletePlaceholders, p.unfence)
+		p.drainEndpoints, p.addPlaceholders, p.stopPods, p.deletePlaceholders, p.unfenceServices)
 }
 
-func (p nginxPods) fence(ctx context.Context) error {
+func (p nginxPods) fenceServices(ctx context.Context) error {
 	return p.editServices(ctx, func(s *corev1.Service) { s.Spec.Selector[preflight.FenceLabel] = "true" })
 }
 
-func (p nginxPods) unfence(ctx context.Context) error {
+func (p nginxPods) unfenceServices(ctx context.Context) error {
 	return p.editServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, preflight.FenceLabel) })
 }
 
-func (p nginxPods) deleteLeaving(ctx context.Context) error {
+func (p nginxPods) deleteLeavingSlices(ctx context.Context) error {
 	return p.deleteSlices(ctx, leavingSuffix)
 }
 
 func (p nginxPods) awaitEndpoints(ctx context.Context) error {
-	return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
-		if !slices.ContainsFunc(managedBy(all, model.SelectorController), hasReady) {
+	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
+		if !slices.ContainsFunc(slicesManagedBy(all, model.SelectorController), hasReadyEndpoint) {
 			return errors.New("no pod of ingress-nginx is a ready endpoint")
 		}
 		return nil
 	})
 }
 
-// drain keeps the endpoints as terminating ones for a while. With policy Local, a node without a pod of minato goes on
+// drainEndpoints keeps the endpoints as terminating ones for a while. With policy Local, a node without a pod of minato goes on
 // using them until the load balancer has left it.
-func (p nginxPods) drain(ctx context.Context) error {
-	used := false
-	err := p.withSlices(ctx, "keep the endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) error {
-		selected := managedBy(all, model.SelectorController)
-		used = used || slices.ContainsFunc(slices.Concat(selected, managedBy(all, ownName)),
+func (p nginxPods) drainEndpoints(ctx context.Context) error {
+	hasEndpoints := false
+	err := p.retryWithSlices(ctx, "keep the endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) error {
+		selected := slicesManagedBy(all, model.SelectorController)
+		hasEndpoints = hasEndpoints || slices.ContainsFunc(slices.Concat(selected, slicesManagedBy(all, fieldManager)),
 			func(s discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
-		return copyLeaving(ctx, p.env, s, selected, func(discoveryv1.Endpoint) bool { return false })
+		return copyLeavingEndpoints(ctx, p.env, s, selected, func(discoveryv1.Endpoint) bool { return false })
 	})
-	if err != nil || !used {
+	if err != nil || !hasEndpoints {
 		return err
 	}
 
-	released := func(ctx context.Context) error {
-		return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
-			if slices.ContainsFunc(managedBy(all, model.SelectorController), hasReady) {
+	awaitDeselected := func(ctx context.Context) error {
+		return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
+			if slices.ContainsFunc(slicesManagedBy(all, model.SelectorController), hasReadyEndpoint) {
 				return errors.New("ingress-nginx is still a ready endpoint; a tool may have restored the selector")
 			}
 			return nil
 		})
 	}
 
-	return inTurn(ctx, p.fence, released, p.settle, p.deleteLeaving,
-		func(ctx context.Context) error { return wake.Sleep(ctx, propagation) })
+	return runSteps(ctx, p.fenceServices, awaitDeselected, p.awaitPropagation, p.deleteLeavingSlices,
+		func(ctx context.Context) error { return wake.Sleep(ctx, propagationDelay) })
 }
 
-// run starts the pods, and waits until they are ready.
-func (p nginxPods) run(ctx context.Context) error {
+// startPods starts the pods, and waits until they are ready.
+func (p nginxPods) startPods(ctx context.Context) error {
 	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
-		if err := p.rollOut(ctx, d, restoreOr(1)); err != nil {
+		if err := p.rollOut(ctx, d, restoreReplicasOr(1)); err != nil {
 			return err
 		}
-		return p.editDeployment(ctx, d, disown)
+		return p.patchDeployment(ctx, d, releaseManagedFields)
 	}
 
 	api := p.Client.AppsV1().DaemonSets(p.namespace())
 	name := p.Nginx.GetName()
-	if _, err := edit(ctx, p.env, api, name, resume); err != nil {
+	if _, err := patchObject(ctx, p.env, api, name, resumeDaemonSet); err != nil {
 		return err
 	}
 
@@ -125,8 +125,8 @@ func (p nginxPods) run(ctx context.Context) error {
 		if err := errors.Join(getErr, err); err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !podReady(p) }); i >= 0 {
-			return notReady(&pods[i])
+		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !isPodReady(p) }); i >= 0 {
+			return podNotReadyError(&pods[i])
 		}
 		if s := d.Status; len(pods) == 0 || s.ObservedGeneration < d.Generation ||
 			s.CurrentNumberScheduled < s.DesiredNumberScheduled {
@@ -136,20 +136,20 @@ func (p nginxPods) run(ctx context.Context) error {
 	})
 }
 
-// halt ends the pods, and waits until they are gone. They may use their whole grace period for open connections.
-func (p nginxPods) halt(ctx context.Context) (err error) {
+// stopPods ends the pods, and waits until they are gone. They may use their whole grace period for open connections.
+func (p nginxPods) stopPods(ctx context.Context) (err error) {
 	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
-		err = p.editDeployment(ctx, d, removeReplicas)
+		err = p.patchDeployment(ctx, d, zeroReplicas)
 	} else {
-		err = amend(ctx, p.env, p.Client.AppsV1().DaemonSets(p.namespace()), p.Nginx.GetName(),
+		err = mutateObject(ctx, p.env, p.Client.AppsV1().DaemonSets(p.namespace()), p.Nginx.GetName(),
 			func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName })
 	}
 	if err != nil {
 		return err
 	}
 	grace := time.Duration(ptr.Deref(p.Nginx.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
-	return retryFor(ctx, p.env, p.Timeout+grace, "stop ingress-nginx", func() error {
-		return allGone(p.livePods(ctx, p.namespace(), p.Nginx.Selector))
+	return retryWithTimeout(ctx, p.env, p.Timeout+grace, "stop ingress-nginx", func() error {
+		return requireNoPods(p.livePods(ctx, p.namespace(), p.Nginx.Selector))
 	})
 }
 
@@ -165,13 +165,13 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 
 	return p.retry(ctx, "create a placeholder for ingress-nginx", func() error {
 		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
-		for _, of := range pods {
+		for _, original := range pods {
 			// With an owner, the pod is not adopted by the workload whose labels it has.
 			pod := &corev1.Pod{
 				Spec: *p.Nginx.Template.Spec.DeepCopy(),
 				ObjectMeta: metav1.ObjectMeta{
-					Name:   of.Name + "-placeholder",
-					Labels: maps.Clone(of.Labels),
+					Name:   original.Name + "-placeholder",
+					Labels: maps.Clone(original.Labels),
 					OwnerReferences: []metav1.OwnerReference{
 						{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
 				},
@@ -180,7 +180,7 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 			pod.Labels[placeholderLabel] = p.Class
 			pod.Spec.NodeName = ""
 			pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: placeholderLabel}}
-			_, err := p.Client.CoreV1().Pods(of.Namespace).Create(ctx, pod, metav1.CreateOptions{})
+			_, err := p.Client.CoreV1().Pods(original.Namespace).Create(ctx, pod, metav1.CreateOptions{})
 			if err != nil && !apierrors.IsAlreadyExists(err) {
 				return err
 			}
@@ -191,7 +191,7 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 
 func (p nginxPods) deletePlaceholders(ctx context.Context) error {
 	return p.retry(ctx, "delete the placeholders", func() error {
-		pods, err := p.pods(ctx, p.namespace(),
+		pods, err := p.listPods(ctx, p.namespace(),
 			&metav1.LabelSelector{MatchLabels: map[string]string{placeholderLabel: p.Class}}, "")
 		for i := range pods {
 			err = errors.Join(err, p.deletePod(ctx, &pods[i]))

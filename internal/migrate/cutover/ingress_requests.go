@@ -23,32 +23,32 @@ import (
 type HTTPProber func(ctx context.Context, pod *corev1.Pod, port int32, url string) (status int, err error)
 
 const (
-	mostPaths   = 100 // that are asked for, each with HTTP and HTTPS
+	maxPaths    = 100 // that are asked for, each with HTTP and HTTPS
 	unknownHost = "minato-migrate.invalid"
 )
 
-// server says where the pods of an HTTP proxy listen.
-type server struct {
+// httpServer says where the pods of an HTTP proxy listen.
+type httpServer struct {
 	namespace   string
 	selector    *metav1.LabelSelector // nil: it is not installed
 	http, https int32
 }
 
-// requests compares the answers of the two HTTP proxies. It asks single pods, so that the new one can be verified
+// httpComparison compares the answers of the two HTTP proxies. It asks single pods, so that the new one can be verified
 // before any client meets it.
-type requests struct {
-	ingress
-	from, to server
+type httpComparison struct {
+	ingressMigration
+	from, to httpServer
 }
 
-// urls returns the first path of each rule. It leaves out the hosts that a forced switch closes.
-func (r requests) urls() (all []string) {
+// probeURLs returns the first path of each rule. It leaves out the hosts that a forced switch closes.
+func (r httpComparison) probeURLs() (urls []string) {
 	var closed []string
-	if outlook := r.cluster.TakeOverChecks[r.Class]; outlook != nil {
-		closed = outlook.FailClosed
+	if check := r.cluster.TakeOverChecks[r.Class]; check != nil {
+		closed = check.FailClosed
 	}
 
-	paths := map[string]string{}
+	hostsByPath := map[string]string{}
 	closedHosts := map[string]bool{}
 	for _, o := range r.cluster.Ingresses {
 		if !r.Serves(&o) {
@@ -64,71 +64,71 @@ func (r requests) urls() (all []string) {
 			if special := strings.IndexAny(path, `\^$*+?()[]{}|%# `); special >= 0 {
 				path = path[:special]
 			}
-			paths[host+"/"+strings.TrimPrefix(path, "/")] = host
+			hostsByPath[host+"/"+strings.TrimPrefix(path, "/")] = host
 			closedHosts[host] = closedHosts[host] || slices.Contains(closed, o.Namespace+"/"+o.Name)
 		}
 	}
 
-	paths[unknownHost+"/"] = "" // so that there is always a request
-	for _, path := range slices.Sorted(maps.Keys(paths)) {
-		if !closedHosts[paths[path]] && len(all) < 2*mostPaths {
-			all = append(all, "http://"+path, "https://"+path)
+	hostsByPath[unknownHost+"/"] = "" // so that there is always a request
+	for _, path := range slices.Sorted(maps.Keys(hostsByPath)) {
+		if !closedHosts[hostsByPath[path]] && len(urls) < 2*maxPaths {
+			urls = append(urls, "http://"+path, "https://"+path)
 		}
 	}
-	return all
+	return urls
 }
 
 var errNoPod = errors.New("no pod is ready")
 
-// ask returns the answers of one pod.
-func (r requests) ask(ctx context.Context, of server, urls []string) (map[string]int, error) {
-	if of.selector == nil {
+// sendRequests returns the answers of one pod.
+func (r httpComparison) sendRequests(ctx context.Context, server httpServer, urls []string) (map[string]int, error) {
+	if server.selector == nil {
 		return nil, errNoPod
 	}
 
-	pods, err := r.livePods(ctx, of.namespace, of.selector)
-	at := slices.IndexFunc(pods, podReady)
-	if at < 0 {
+	pods, err := r.livePods(ctx, server.namespace, server.selector)
+	index := slices.IndexFunc(pods, isPodReady)
+	if index < 0 {
 		return nil, cmp.Or(err, errNoPod)
 	}
 
 	var mu sync.Mutex
-	answers := map[string]int{}
-	asking, ctx := errgroup.WithContext(ctx)
-	asking.SetLimit(4)
+	statuses := map[string]int{}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(4)
 	for _, url := range urls {
-		asking.Go(func() error {
-			port := of.http
+		group.Go(func() error {
+			port := server.http
 			if strings.HasPrefix(url, "https:") {
-				port = of.https
+				port = server.https
 			}
-			status, err := r.ProbeHTTP(ctx, &pods[at], port, url)
+			status, err := r.ProbeHTTP(ctx, &pods[index], port, url)
 			mu.Lock()
 			defer mu.Unlock()
-			answers[url] = status
+			statuses[url] = status
 			return err
 		})
 	}
-	return answers, asking.Wait()
+	return statuses, group.Wait()
 }
 
-// record asks the proxy that is to go. A revert goes on without its answers, because minato may be broken.
-func (r requests) record(ctx context.Context, e *entry) error {
+// recordBaseline asks the proxy that is to go. A revert goes on without its answers, because minato may be broken.
+func (r httpComparison) recordBaseline(ctx context.Context, e *journalEntry) error {
 	if r.ProbeHTTP == nil || e.Answers != nil {
 		return nil
 	}
 
-	answers, err := r.ask(ctx, r.from, r.urls())
-	if err == nil && slices.Max(slices.Collect(maps.Values(answers))) == 0 {
+	statuses, err := r.sendRequests(ctx, r.from, r.probeURLs())
+	if err == nil && slices.Max(slices.Collect(maps.Values(statuses))) == 0 {
 		err = errors.New("no request is answered; with the PROXY protocol, add --skip-verify")
 	}
 
 	switch {
 	case err == nil:
-		e.Answers = answers
-		r.say("before the change: sent %s", plural.Count(len(answers), "request"))
+		e.Answers = statuses
+		r.logf("before the change: sent %s", plural.Count(len(statuses), "request"))
 	case ctx.Err() == nil && (r.Direction == Revert || !e.FromServed):
-		r.say("warning: the %s is not verified: %v", r.Direction, err)
+		r.logf("warning: the %s is not verified: %v", r.Direction, err)
 	default:
 		return fmt.Errorf("ask ingress-nginx before the change: %w", err)
 	}
@@ -136,32 +136,32 @@ func (r requests) record(ctx context.Context, e *entry) error {
 }
 
 // verify asks the proxy that is to serve, and fails if an answer is worse than before the move.
-func (r requests) verify(ctx context.Context, e *entry, what string) error {
+func (r httpComparison) verify(ctx context.Context, e *journalEntry, what string) error {
 	if r.ProbeHTTP == nil || e.Answers == nil {
 		return nil
 	}
 
 	urls := slices.Sorted(maps.Keys(e.Answers))
-	answers, err := r.ask(ctx, r.to, urls)
+	statuses, err := r.sendRequests(ctx, r.to, urls)
 	if err != nil {
 		return fmt.Errorf("verify %s: %w", what, err)
 	}
 
 	var worse []string
 	for _, url := range urls {
-		before, after := e.Answers[url], answers[url]
-		line := fmt.Sprintf("%s: %s before, now %s", url, describe(before), describe(after))
-		if worseAnswer(r.Direction, before, after) {
+		before, after := e.Answers[url], statuses[url]
+		line := fmt.Sprintf("%s: %s before, now %s", url, describeStatus(before), describeStatus(after))
+		if isWorseStatus(r.Direction, before, after) {
 			worse = append(worse, "  "+line)
 		} else if before != after {
-			r.say("differs: %s", line)
+			r.logf("differs: %s", line)
 		}
 	}
-	return r.probes.conclude(what, "request", worse)
+	return r.probes.reportVerification(what, "request", worse)
 }
 
-// worseAnswer counts an answer that is more open too, but only in a switch: on the way back, ingress-nginx is right.
-func worseAnswer(d Direction, before, after int) bool {
+// isWorseStatus counts an answer that is more open too, but only in a switch: on the way back, ingress-nginx is right.
+func isWorseStatus(d Direction, before, after int) bool {
 	failed := func(status int) bool { return status == 0 || status >= http.StatusInternalServerError }
 	switch {
 	case failed(before) || before == after:
@@ -172,7 +172,7 @@ func worseAnswer(d Direction, before, after int) bool {
 	return before >= http.StatusBadRequest || before/100 != after/100
 }
 
-func describe(status int) string {
+func describeStatus(status int) string {
 	if status == 0 {
 		return "no answer"
 	}

@@ -129,7 +129,7 @@ func TestWhichAnswersAreWorse(t *testing.T) {
 		{0, 200, false, false}, {200, 0, true, true}, {404, 502, true, true}, {200, 404, true, false},
 		{302, 200, true, false}, {401, 200, true, false}, {403, 404, true, false},
 	} {
-		if a, b := worseAnswer(Switch, c.before, c.after), worseAnswer(Revert, c.before, c.after); a != c.switched ||
+		if a, b := isWorseStatus(Switch, c.before, c.after), isWorseStatus(Revert, c.before, c.after); a != c.switched ||
 			b != c.revert {
 			t.Errorf("%d after %d is worse in a switch: %t, in a revert: %t", c.after, c.before, a, b)
 		}

@@ -62,7 +62,7 @@ func (e *edge) stepEdge(pods []corev1.Pod) {
 	api := e.api.DiscoveryV1().EndpointSlices("edge")
 	endpoints := func(selector labels.Set) (found []discoveryv1.Endpoint) {
 		for _, p := range pods {
-			if podReady(p) && labels.SelectorFromSet(selector).Matches(labels.Set(p.Labels)) {
+			if isPodReady(p) && labels.SelectorFromSet(selector).Matches(labels.Set(p.Labels)) {
 				found = append(found, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{Name: p.Name}})
 			}
 		}
@@ -70,9 +70,10 @@ func (e *edge) stepEdge(pods []corev1.Pod) {
 	}
 	s := must(e.api.CoreV1().Services("edge").Get(background, "controller", metav1.GetOptions{}))
 	_ = api.Delete(background, "controller-1", metav1.DeleteOptions{})
-	must(api.Create(background, &discoveryv1.EndpointSlice{ObjectMeta: sliceOf(s, "controller-1", model.SelectorController),
-		Endpoints: endpoints(s.Spec.Selector)}, metav1.CreateOptions{}))
-	for _, slice := range managedBy(e.slices(), ownPods) {
+	must(api.Create(background,
+		&discoveryv1.EndpointSlice{ObjectMeta: sliceMeta(s, "controller-1", model.SelectorController),
+			Endpoints: endpoints(s.Spec.Selector)}, metav1.CreateOptions{}))
+	for _, slice := range slicesManagedBy(e.slices(), ownPods) {
 		if e.mayPatch(slice.Name) && !e.noLeader {
 			slice.Endpoints = endpoints(labels.Set{"minato.io/class": "nginx"})
 			must(api.Update(background, &slice, metav1.UpdateOptions{}))
@@ -96,7 +97,7 @@ func (e *edge) checkPods(pods []corev1.Pod) {
 	alike, running := 0, 0
 	for _, p := range pods {
 		if p.Labels["app"] == "nginx" {
-			if alike++; podReady(p) {
+			if alike++; isPodReady(p) {
 				running++
 			}
 		}
@@ -122,7 +123,7 @@ func (e *edge) checkEndpoints() {
 	ready, listed := e.endpoints()
 	for name := range e.listed {
 		if since := time.Since(e.readyUntil[name]); !listed[name] && !e.outage &&
-			(e.readyUntil[name].IsZero() || since < balancerTime-time.Second) {
+			(e.readyUntil[name].IsZero() || since < lbHealthCheckDelay-time.Second) {
 			e.t.Errorf("pod %s leaves the Service without a time for the load balancer", name)
 		}
 	}
@@ -161,7 +162,7 @@ func (e *edge) state() map[string]string {
 		owners[name[:strings.LastIndex(name, "-")]] = true
 	}
 	state["address"] = strings.Join(slices.Sorted(maps.Keys(owners)), "+")
-	for _, slice := range managedBy(e.slices(), ownPods) {
+	for _, slice := range slicesManagedBy(e.slices(), ownPods) {
 		for _, p := range slice.Ports {
 			state["ports"] += fmt.Sprint(*p.Name, ":", *p.Port, " ")
 		}

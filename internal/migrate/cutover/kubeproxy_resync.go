@@ -11,24 +11,24 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// wakeUps are empty EndpointSlices of no Service. kube-proxy syncs each IP family on its own.
-func wakeUps() (all []*discoveryv1.EndpointSlice) {
+// resyncSlices are empty EndpointSlices of no Service. kube-proxy syncs each IP family on its own.
+func resyncSlices() (all []*discoveryv1.EndpointSlice) {
 	for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 		all = append(all, &discoveryv1.EndpointSlice{
 			AddressType: family,
 			ObjectMeta: metav1.ObjectMeta{
-				Name:   ownName + "-" + strings.ToLower(string(family)),
-				Labels: map[string]string{discoveryv1.LabelServiceName: ownName},
+				Name:   fieldManager + "-" + strings.ToLower(string(family)),
+				Labels: map[string]string{discoveryv1.LabelServiceName: fieldManager},
 			},
 		})
 	}
 	return all
 }
 
-// wakeKubeProxy makes kube-proxy open the health check ports that an agent has just closed. It tries them again only
-// after a change of endpoints, so the wakeUps come and go.
-func (p *proxy) wakeKubeProxy(ctx context.Context) error {
-	for _, slice := range wakeUps() {
+// resyncKubeProxy makes kube-proxy open the health check ports that an agent has just closed. It tries them again only
+// after a change of endpoints, so the resyncSlices come and go.
+func (p *proxyWorkload) resyncKubeProxy(ctx context.Context) error {
+	for _, slice := range resyncSlices() {
 		if err := p.retry(ctx, "create EndpointSlice "+slice.Name, func() error {
 			_, err := p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace).Create(ctx, slice, metav1.CreateOptions{})
 			if apierrors.IsAlreadyExists(err) { // for another node; deleting it is a change too
@@ -39,13 +39,13 @@ func (p *proxy) wakeKubeProxy(ctx context.Context) error {
 			return err
 		}
 	}
-	return p.deleteWakeUps(ctx)
+	return p.deleteResyncSlices(ctx)
 }
 
-func (p *proxy) deleteWakeUps(ctx context.Context) error {
-	for _, slice := range wakeUps() {
+func (p *proxyWorkload) deleteResyncSlices(ctx context.Context) error {
+	for _, slice := range resyncSlices() {
 		if err := p.retry(ctx, "delete EndpointSlice "+slice.Name, func() error {
-			return absentIsFine(p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace).Delete(ctx, slice.Name,
+			return ignoreNotFound(p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace).Delete(ctx, slice.Name,
 				metav1.DeleteOptions{}))
 		}); err != nil {
 			return err

@@ -16,29 +16,29 @@ import (
 	"k8s.io/client-go/transport/spdy"
 )
 
-// answerTime is how long a pod may take for the head of a response.
-const answerTime = 15 * time.Second
+// responseTimeout is how long a pod may take for the head of a response.
+const responseTimeout = 15 * time.Second
 
 // NewPortForwardProber returns an Asker that reaches pods as `kubectl port-forward` does. It sends HEAD, which changes
 // nothing in an application, and follows no redirect.
 func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPProber {
 	return func(ctx context.Context, pod *corev1.Pod, port int32, url string) (int, error) {
-		conn, end, err := forwardPort(ctx, cfg, client, pod, port)
+		conn, closeConn, err := forwardPort(ctx, cfg, client, pod, port)
 		if err != nil {
 			return 0, fmt.Errorf("forward port %d of pod %s/%s: %w", port, pod.Namespace, pod.Name, err)
 		}
-		defer end()
+		defer closeConn()
 
-		asking, cancel := context.WithTimeout(ctx, answerTime)
+		requestCtx, cancel := context.WithTimeout(ctx, responseTimeout)
 		defer cancel()
 
-		request, err := http.NewRequestWithContext(asking, http.MethodHead, url, nil)
+		request, err := http.NewRequestWithContext(requestCtx, http.MethodHead, url, nil)
 		if err != nil {
 			return 0, nil // no client can ask for this path
 		}
 
-		request.Header.Set("User-Agent", ownName)
-		answer, err := (&http.Transport{
+		request.Header.Set("User-Agent", fieldManager)
+		response, err := (&http.Transport{
 			DisableKeepAlives: true,
 			DialContext:       func(context.Context, string, string) (net.Conn, error) { return conn, nil },
 			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // the API has vouched for the pod
@@ -46,13 +46,13 @@ func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPPro
 		if err != nil {
 			return 0, ctx.Err()
 		}
-		return answer.StatusCode, answer.Body.Close()
+		return response.StatusCode, response.Body.Close()
 	}
 }
 
 // forwardPort connects to a port of a pod, until end is called.
 func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interface, pod *corev1.Pod,
-	port int32) (conn net.Conn, end func(), err error) {
+	port int32) (conn net.Conn, closeConn func(), err error) {
 	transport, upgrader, err := spdy.RoundTripperFor(cfg)
 	if err != nil {
 		return nil, nil, err
@@ -86,11 +86,11 @@ func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interf
 		}
 	}
 
-	near, far := net.Pipe()
-	go io.Copy(stream, far)
+	local, remote := net.Pipe()
+	go io.Copy(stream, remote)
 	go func() {
-		defer far.Close()
-		_, _ = io.Copy(far, stream) // the request fails if this does
+		defer remote.Close()
+		_, _ = io.Copy(remote, stream) // the request fails if this does
 	}()
-	return near, func() { near.Close(); tunnel.Close() }, nil
+	return local, func() { local.Close(); tunnel.Close() }, nil
 }

@@ -27,12 +27,12 @@ type Prober interface {
 // probes verify the steps of a run. Their pods stay for all its rounds.
 type probes struct {
 	*env
-	running Prober // nil: there are no pods
+	session Prober // nil: there are no pods
 	nodes   []string
 }
 
 // readyNodes returns the names of the nodes that can be moved, workers first.
-func readyNodes(all []corev1.Node) (names []string) {
+func readyNodes(nodes []corev1.Node) (names []string) {
 	rank := func(n corev1.Node) int {
 		if _, control := n.Labels["node-role.kubernetes.io/control-plane"]; control {
 			return 1
@@ -40,7 +40,7 @@ func readyNodes(all []corev1.Node) (names []string) {
 		return 0
 	}
 
-	for _, n := range slices.SortedFunc(slices.Values(all), func(a, b corev1.Node) int {
+	for _, n := range slices.SortedFunc(slices.Values(nodes), func(a, b corev1.Node) int {
 		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name))
 	}) {
 		if preflight.NeedsProxy(&n) && preflight.IsNodeReady(&n) {
@@ -69,55 +69,55 @@ func (v *probes) chooseNodes(earlier []string) (chosen []string, err error) {
 	return chosen, nil
 }
 
-// prober returns the pods for probes on these nodes.
-func (v *probes) prober(ctx context.Context, nodes []string) (Prober, error) {
-	if v.running != nil && slices.Equal(v.nodes, nodes) {
-		return v.running, nil
+// startProber returns the pods for probes on these nodes.
+func (v *probes) startProber(ctx context.Context, nodes []string) (Prober, error) {
+	if v.session != nil && slices.Equal(v.nodes, nodes) {
+		return v.session, nil
 	}
 	v.close(ctx)
-	v.say("starting the probes on %s", strings.Join(nodes, " and "))
-	p, err := v.StartProbes(ctx, v.image(), nodes)
+	v.logf("starting the probes on %s", strings.Join(nodes, " and "))
+	p, err := v.StartProbes(ctx, v.helperImage(), nodes)
 	if err != nil {
 		return nil, fmt.Errorf("start the probes: %w", err)
 	}
-	v.running = p
+	v.session = p
 	v.nodes = nodes
 	return p, nil
 }
 
 func (v *probes) close(ctx context.Context) {
-	if v.running != nil {
-		if err := v.running.Close(ctx); err != nil {
-			v.say("warning: %v", err)
+	if v.session != nil {
+		if err := v.session.Close(ctx); err != nil {
+			v.logf("warning: %v", err)
 		}
 	}
-	v.running, v.nodes = nil, nil
+	v.session, v.nodes = nil, nil
 }
 
-// record gives an entry its nodes and their results, unless it has them from an interrupted run.
-func (v *probes) record(ctx context.Context, e *entry) error {
+// recordBaseline gives an entry its nodes and their results, unless it has them from an interrupted run.
+func (v *probes) recordBaseline(ctx context.Context, e *journalEntry) error {
 	nodes, err := v.chooseNodes(e.Nodes)
 	if err == nil && (e.Before == nil || !slices.Equal(nodes, e.Nodes)) {
 		e.Nodes = nodes
-		e.Before, err = v.baseline(ctx, nodes, !e.FromServed)
+		e.Before, err = v.probeBaseline(ctx, nodes, !e.FromServed)
 	}
 	return err
 }
 
-// baseline returns the results before a move, or nil if the move is not verified. A revert goes on without them,
+// probeBaseline returns the results before a move, or nil if the move is not verified. A revert goes on without them,
 // because the cluster may be too broken for the probes. So does a switch that repairs, after failed ones.
-func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*verify.Report, error) {
+func (v *probes) probeBaseline(ctx context.Context, nodes []string, isRepair bool) (*verify.Report, error) {
 	if v.StartProbes == nil {
 		return nil, nil
 	}
 
 	var r verify.Report
-	p, err := v.prober(ctx, nodes)
+	p, err := v.startProber(ctx, nodes)
 	if err == nil {
 		r, err = p.Probe(ctx)
 	}
 	if err == nil && !r.OK() && v.Direction == Switch { // pods that have just started may be the cause
-		v.say("%s failed before the change; probing again", plural.Count(len(r.WithVerdict(verify.Failed)), "probe"))
+		v.logf("%s failed before the change; probing again", plural.Count(len(r.WithVerdict(verify.Failed)), "probe"))
 		r, err = p.Probe(ctx)
 	}
 
@@ -127,7 +127,7 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 	case err != nil:
 	case len(passed) == 0:
 		err = errors.New("no probe passes; `minato verify` shows why")
-	case len(failed) > 0 && v.Direction == Switch && !v.Force && !repairs:
+	case len(failed) > 0 && v.Direction == Switch && !v.Force && !isRepair:
 		err = fmt.Errorf("%d of %d probes fail already, so they could not show what the switch breaks; the first is %s\n"+
 			"`minato verify` lists them; fix the cause, or switch with --force", len(failed), len(failed)+len(passed),
 			failed[0])
@@ -135,18 +135,18 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 
 	switch {
 	case err != nil && v.Direction == Revert && ctx.Err() == nil:
-		v.say("warning: the revert is not verified: %v", err)
+		v.logf("warning: the revert is not verified: %v", err)
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("probe the cluster before the change: %w", err)
 	}
 
-	v.say("before the change: %s passed, %d failed", plural.Count(len(passed), "probe"), len(failed))
+	v.logf("before the change: %s passed, %d failed", plural.Count(len(passed), "probe"), len(failed))
 	return &r, nil
 }
 
 // verify runs all probes, and fails if one is worse than before the move.
-func (v *probes) verify(ctx context.Context, e *entry, what string) error {
+func (v *probes) verify(ctx context.Context, e *journalEntry, what string) error {
 	return v.compare(ctx, e, what, func(p Prober) ([]verify.Difference, error) {
 		after, err := p.Probe(ctx)
 		return verify.Compare(*e.Before, after), err
@@ -154,7 +154,7 @@ func (v *probes) verify(ctx context.Context, e *entry, what string) error {
 }
 
 // verifyDNS asks one DNS pod directly. Through the Service, the other pods would hide its failure.
-func (v *probes) verifyDNS(ctx context.Context, e *entry, pod *corev1.Pod) error {
+func (v *probes) verifyDNS(ctx context.Context, e *journalEntry, pod *corev1.Pod) error {
 	return v.compare(ctx, e, "pod "+pod.Name, func(p Prober) ([]verify.Difference, error) {
 		addr, err := netip.ParseAddr(pod.Status.PodIP)
 		if err != nil {
@@ -167,15 +167,15 @@ func (v *probes) verifyDNS(ctx context.Context, e *entry, pod *corev1.Pod) error
 	})
 }
 
-func (v *probes) compare(ctx context.Context, e *entry, what string,
+func (v *probes) compare(ctx context.Context, e *journalEntry, what string,
 	run func(Prober) ([]verify.Difference, error)) error {
 	if v.StartProbes == nil || e.Before == nil {
 		return nil
 	}
 
-	p, err := v.prober(ctx, e.Nodes)
+	p, err := v.startProber(ctx, e.Nodes)
 	if err != nil && v.Direction == Revert && ctx.Err() == nil { // they did start before an interruption
-		v.say("warning: the revert is not verified: %v", err)
+		v.logf("warning: the revert is not verified: %v", err)
 		e.Before = nil
 		return nil
 	}
@@ -196,18 +196,18 @@ func (v *probes) compare(ctx context.Context, e *entry, what string,
 		if d.IsRegression() || lostSource {
 			worse = append(worse, "  "+d.String())
 		} else {
-			v.say("differs: %s", d)
+			v.logf("differs: %s", d)
 		}
 	}
-	return v.conclude(what, "probe", worse)
+	return v.reportVerification(what, "probe", worse)
 }
 
-// conclude ends a verification. worse has a line for each probe or request that is worse than before the move.
-func (v *probes) conclude(what, unit string, worse []string) error {
+// reportVerification ends a verification. worse has a line for each probe or request that is worse than before the move.
+func (v *probes) reportVerification(what, unit string, worse []string) error {
 	if len(worse) > 0 {
 		return fmt.Errorf("%s is worse than before in %s:\n%s", what, plural.Count(len(worse), unit),
 			strings.Join(worse, "\n"))
 	}
-	v.say("verified: %s", what)
+	v.logf("verified: %s", what)
 	return nil
 }

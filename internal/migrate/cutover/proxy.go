@@ -18,45 +18,45 @@ import (
 // kubeProxyWarmUp is the time that kube-proxy gets to write all its rules; awaitServing sees only that it has begun.
 const kubeProxyWarmUp = 10 * time.Second
 
-func (m *mover) planProxy() (plan, error) {
+func (m *migrator) planProxy() (plan, error) {
 	c := m.cluster
-	old := &proxy{
-		daemons: daemons{m, c.KubeProxies(), "minato.io/kube-proxy", "off"},
-		name:    "kube-proxy",
-		cleanup: "--cleanup-kube-proxy",
-		warmUp:  kubeProxyWarmUp,
+	kubeProxy := &proxyWorkload{
+		daemonSets:  daemonSets{m, c.KubeProxies(), "minato.io/kube-proxy", "off"},
+		name:        "kube-proxy",
+		cleanupFlag: "--cleanup-kube-proxy",
+		warmUp:      kubeProxyWarmUp,
 	}
 
-	agents := &proxy{daemons: daemons{m, nil, "minato.io/agent", "off"}, name: preflight.AgentName, cleanup: "--cleanup"}
+	agents := &proxyWorkload{daemonSets: daemonSets{m, nil, "minato.io/agent", "off"}, name: preflight.AgentName, cleanupFlag: "--cleanup"}
 	for _, d := range c.Agents() {
 		if slices.Contains(c.AgentComponents(d), preflight.Proxy) {
 			agents.sets = append(agents.sets, d)
 			if !preflight.IsStopped(d) {
-				agents.keep = c.NonProxyComponents(d)
+				agents.keptComponents = c.NonProxyComponents(d)
 			}
 		}
 	}
 
-	old.other, agents.other = agents, old
+	kubeProxy.counterpart, agents.counterpart = agents, kubeProxy
 	if err := m.checkProxy(agents); err != nil {
 		return plan{}, err
 	}
 
-	p := plan{route: func(context.Context, []route) error { return nil }}
-	p.from, p.to = m.orient(
-		program{old.name, preflight.AnyRunning(old.sets) || (len(old.sets) == 0 && m.Direction == Revert),
-			old.start, old.stop},
-		program{agents.name, slices.ContainsFunc(agents.sets, c.AgentsServeProxy), agents.start, agents.stop})
-	leaving := old
+	p := plan{setDNSRoutes: func(context.Context, []dnsRoute) error { return nil }}
+	p.from, p.to = m.orderPrograms(
+		provider{kubeProxy.name, preflight.AnyRunning(kubeProxy.sets) || (len(kubeProxy.sets) == 0 && m.Direction == Revert),
+			kubeProxy.start, kubeProxy.stop},
+		provider{agents.name, slices.ContainsFunc(agents.sets, c.AgentsServeProxy), agents.start, agents.stop})
+	leaving := kubeProxy
 	if m.Direction == Revert {
 		leaving = agents
 	}
 
-	p.try = func(ctx context.Context, e *entry) error {
-		if err := errors.Join(m.cleaner.sweep(ctx), leaving.other.start(ctx)); err != nil {
+	p.canary = func(ctx context.Context, e *journalEntry) error {
+		if err := errors.Join(m.cleaner.deleteStalePods(ctx), leaving.counterpart.start(ctx)); err != nil {
 			return err
 		}
-		if err := leaving.stopOn(ctx, e.Nodes[:1]); err != nil {
+		if err := leaving.stopOnNodes(ctx, e.Nodes[:1]); err != nil {
 			return err
 		}
 		return m.probes.verify(ctx, e, e.Nodes[0]+" without "+leaving.name)
@@ -64,18 +64,18 @@ func (m *mover) planProxy() (plan, error) {
 	return p, nil
 }
 
-// staleRulesFirst lets a revert begin with the proxy if agents are dead. Their rules come before kube-proxy's, and
+// reorderForDeadAgents lets a revert begin with the proxy if agents are dead. Their rules come before kube-proxy's, and
 // would go on sending queries to the DNS pods that the revert replaces.
-func (m *mover) staleRulesFirst(order []preflight.Component) ([]preflight.Component, error) {
+func (m *migrator) reorderForDeadAgents(order []preflight.Component) ([]preflight.Component, error) {
 	c := m.cluster
 	last := len(order) - 1
-	stale := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool { return !m.agentDied(node) })
+	stale := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool { return !m.isAgentDead(node) })
 	switch {
 	case m.Direction == Switch || len(stale) == 0 || c.IsWorkloadDown(preflight.DNSName) ||
 		!slices.Contains(order, preflight.DNS) ||
 		!slices.ContainsFunc(c.Agents(), c.AgentsServeProxy):
 	case order[last] == preflight.Proxy:
-		m.say("no agent is ready on %s, so the proxy is rolled back first", preflight.AbbreviateList(stale))
+		m.logf("no agent is ready on %s, so the proxy is rolled back first", preflight.AbbreviateList(stale))
 		if slices.ContainsFunc(c.NonProxyComponents(c.Agents()[0]), func(job preflight.Component) bool {
 			return slices.Contains(order, job)
 		}) {
@@ -89,15 +89,15 @@ func (m *mover) staleRulesFirst(order []preflight.Component) ([]preflight.Compon
 	return order, nil
 }
 
-// agentDied reports whether a node had no ready agent before this move, but may have the rules of one.
-func (m *mover) agentDied(node string) bool {
+// isAgentDead reports whether a node had no ready agent before this move, but may have the rules of one.
+func (m *migrator) isAgentDead(node string) bool {
 	pods := m.cluster.MinatoPods.AgentsOnNode(node)
 	return (len(pods) > 0 || !preflight.AnyRunning(m.cluster.KubeProxies())) && !m.cluster.AgentNeverStarted(node) &&
-		!slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return podReady(*p) })
+		!slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return isPodReady(*p) })
 }
 
 // checkProxy returns an error if there is no program to move to.
-func (m *mover) checkProxy(agents *proxy) error {
+func (m *migrator) checkProxy(agents *proxyWorkload) error {
 	c := m.cluster
 	if m.Direction == Switch {
 		switch {
@@ -109,15 +109,15 @@ func (m *mover) checkProxy(agents *proxy) error {
 		return nil
 	}
 
-	if m.image() == "" {
+	if m.helperImage() == "" {
 		return errors.New("minato is not installed, so its image for the cleanup is unknown; name it with --image")
 	}
 
-	if len(agents.keep) > 0 {
+	if len(agents.keptComponents) > 0 {
 		container := corev1.Container{Args: agents.sets[0].Spec.Template.Spec.Containers[0].Args}
 		if _, found := preflight.ContainerFlag(&container, "components"); found {
 			return fmt.Errorf("the agents must stay for %s, but their argument --components cannot be overridden; "+
-				"move it into their configuration file", preflight.JoinComponents(agents.keep, " and "))
+				"move it into their configuration file", preflight.JoinComponents(agents.keptComponents, " and "))
 		}
 	}
 
@@ -127,7 +127,7 @@ func (m *mover) checkProxy(agents *proxy) error {
 
 	missing := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool {
 		return slices.ContainsFunc(c.StaticKubeProxies(), func(p *corev1.Pod) bool {
-			return p.Spec.NodeName == node && podReady(*p)
+			return p.Spec.NodeName == node && isPodReady(*p)
 		})
 	})
 	if len(missing) > 0 && !m.Force {
@@ -137,35 +137,35 @@ func (m *mover) checkProxy(agents *proxy) error {
 	return nil
 }
 
-// proxy is kube-proxy or the agents, on all nodes.
-type proxy struct {
-	daemons
-	name    string
-	cleanup string // the flag of minato-agent that removes its rules
-	warmUp  time.Duration
-	keep    []preflight.Component // if there are any, the agents stay for these jobs
-	other   *proxy
+// proxyWorkload is kube-proxy or the agents, on all nodes.
+type proxyWorkload struct {
+	daemonSets
+	name           string
+	cleanupFlag    string // the flag of minato-agent that removes its rules
+	warmUp         time.Duration
+	keptComponents []preflight.Component // if there are any, the agents stay for these jobs
+	counterpart    *proxyWorkload
 
-	started bool
-	stopped map[string]bool // the nodes from which this run has removed it
+	started      bool
+	stoppedNodes map[string]bool // the nodes from which this run has removed it
 }
 
 // start runs the program on all nodes, and waits until it serves.
-func (p *proxy) start(ctx context.Context) error {
+func (p *proxyWorkload) start(ctx context.Context) error {
 	if p.started {
 		return nil
 	}
 
-	p.say("proxy: running %s on all nodes", p.name)
-	p.stopped = nil
-	if err := p.editSets(ctx, resume); err != nil {
+	p.logf("proxy: running %s on all nodes", p.name)
+	p.stoppedNodes = nil
+	if err := p.patchDaemonSets(ctx, resumeDaemonSet); err != nil {
 		return err
 	}
 	if err := p.unlabelNodes(ctx); err != nil {
 		return err
 	}
 
-	nodes, err := p.nodes(ctx)
+	nodes, err := p.listNodes(ctx)
 	if err == nil {
 		err = inBatches(ctx, readyNodes(nodes), func(node string) error { return p.awaitPod(ctx, node) })
 	}
@@ -178,13 +178,13 @@ func (p *proxy) start(ctx context.Context) error {
 }
 
 // stop removes the program and its rules from all nodes, and keeps it off new ones.
-func (p *proxy) stop(ctx context.Context) error {
-	if err := errors.Join(p.stopOnAll(ctx), p.deleteWakeUps(ctx)); err != nil { // a killed run may have left them
+func (p *proxyWorkload) stop(ctx context.Context) error {
+	if err := errors.Join(p.stopOnAllNodes(ctx), p.deleteResyncSlices(ctx)); err != nil { // a killed run may have left them
 		return err
 	}
 
-	err := p.editSets(ctx, func(d *appsv1.DaemonSet) error {
-		if len(p.keep) == 0 {
+	err := p.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error {
+		if len(p.keptComponents) == 0 {
 			d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
 		}
 		return unfence(d)
@@ -192,74 +192,74 @@ func (p *proxy) stop(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(p.unlabelNodes(ctx), p.stopOnAll(ctx)); err != nil { // again, for nodes that have just joined
+	if err := errors.Join(p.unlabelNodes(ctx), p.stopOnAllNodes(ctx)); err != nil { // again, for nodes that have just joined
 		return err
 	}
 
-	if len(p.keep) > 0 {
-		p.say("proxy: the agents stay for %s", preflight.JoinComponents(p.keep, " and "))
+	if len(p.keptComponents) > 0 {
+		p.logf("proxy: the agents stay for %s", preflight.JoinComponents(p.keptComponents, " and "))
 	}
 
 	var down []string
 	for _, n := range p.cluster.Nodes {
-		if preflight.NeedsProxy(&n) && !p.stopped[n.Name] {
+		if preflight.NeedsProxy(&n) && !p.stoppedNodes[n.Name] {
 			down = append(down, n.Name)
 		}
 	}
 
 	if len(down) > 0 {
-		p.say("warning: the rules of %s stay on nodes that are not Ready: %s; reboot them, or repeat this command later",
+		p.logf("warning: the rules of %s stay on nodes that are not Ready: %s; reboot them, or repeat this command later",
 			p.name, preflight.AbbreviateList(down))
 	}
 	return nil
 }
 
-func (p *proxy) stopOnAll(ctx context.Context) error {
-	nodes, err := p.nodes(ctx)
+func (p *proxyWorkload) stopOnAllNodes(ctx context.Context) error {
+	nodes, err := p.listNodes(ctx)
 	if err != nil {
 		return err
 	}
-	return p.stopOn(ctx, slices.DeleteFunc(readyNodes(nodes), func(node string) bool { return p.stopped[node] }))
+	return p.stopOnNodes(ctx, slices.DeleteFunc(readyNodes(nodes), func(node string) bool { return p.stoppedNodes[node] }))
 }
 
-// stopOn removes the program and its rules from some nodes.
-func (p *proxy) stopOn(ctx context.Context, nodes []string) error {
+// stopOnNodes removes the program and its rules from some nodes.
+func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 	if len(nodes) == 0 {
 		return nil
 	}
 
 	p.started = false
-	if err := p.editSets(ctx, p.fence); err != nil {
+	if err := p.patchDaemonSets(ctx, p.fence); err != nil {
 		return err
 	}
 
 	err := inBatches(ctx, nodes, func(node string) error {
-		err := p.other.awaitServing(ctx, node)
+		err := p.counterpart.awaitServing(ctx, node)
 		if err != nil && (!errors.Is(err, errNoImage) || p.cluster.MinatoPods.HasRunningAgent(node)) {
 			return err
 		}
 
 		// Rules without their program go stale, so an interruption waits until they are gone.
 		ctx := context.WithoutCancel(ctx)
-		p.say("proxy: removing %s from %s", strings.Replace(p.name, preflight.AgentName, "minato's proxy", 1), node)
-		if err := p.evict(ctx, node); err != nil {
+		p.logf("proxy: removing %s from %s", strings.Replace(p.name, preflight.AgentName, "minato's proxy", 1), node)
+		if err := p.evictFromNode(ctx, node); err != nil {
 			return err
 		}
 
 		if p.name == preflight.AgentName {
-			if err := p.wakeKubeProxy(ctx); err != nil {
+			if err := p.resyncKubeProxy(ctx); err != nil {
 				return err
 			}
 		}
 
 		if err == nil {
-			err = p.cleaner.runOn(ctx, node, p.cleanup)
+			err = p.cleaner.runOn(ctx, node, p.cleanupFlag)
 		}
 		if errors.Is(err, errNoImage) && p.name == preflight.AgentName {
-			p.cleaner.skip(node, err)
+			p.cleaner.skipNode(node, err)
 			return nil
 		}
-		if err != nil || len(p.keep) == 0 || p.agentDied(node) {
+		if err != nil || len(p.keptComponents) == 0 || p.isAgentDead(node) {
 			return err
 		}
 		return p.awaitPod(ctx, node)
@@ -268,19 +268,19 @@ func (p *proxy) stopOn(ctx context.Context, nodes []string) error {
 		return err
 	}
 
-	if p.stopped == nil {
-		p.stopped = map[string]bool{}
+	if p.stoppedNodes == nil {
+		p.stoppedNodes = map[string]bool{}
 	}
 
 	for _, node := range nodes {
-		p.stopped[node] = true
+		p.stoppedNodes[node] = true
 	}
 	return nil
 }
 
 // awaitServing waits until the program forwards connections on a node. A ready agent does. kube-proxy has no readiness
 // probe, and its health port belongs to the agent, so a pod looks for its rules.
-func (p *proxy) awaitServing(ctx context.Context, node string) error {
+func (p *proxyWorkload) awaitServing(ctx context.Context, node string) error {
 	if err := p.awaitPod(ctx, node); err != nil || p.name == preflight.AgentName {
 		return err
 	}

@@ -21,19 +21,19 @@ import (
 // webhooks are what the API calls in the programs that a move stops.
 type webhooks struct{ *env }
 
-// editAdmission changes the admission webhooks behind some Services. beforeAnnotation lists those that a switch has
+// patchAdmission changes the admission webhooks behind some Services. beforeAnnotation lists those that a switch has
 // changed.
-func (h webhooks) editAdmission(ctx context.Context, behind func(*corev1.Service) bool,
+func (h webhooks) patchAdmission(ctx context.Context, isBackend func(*corev1.Service) bool,
 	change func(w *admissionv1.ValidatingWebhook, changed []string) []string) error {
-	answered := func(w admissionv1.ValidatingWebhook) bool {
+	isAffected := func(w admissionv1.ValidatingWebhook) bool {
 		to := w.ClientConfig.Service
 		return to != nil && slices.ContainsFunc(h.cluster.Services, func(s corev1.Service) bool {
-			return s.Namespace == to.Namespace && s.Name == to.Name && behind(&s)
+			return s.Namespace == to.Namespace && s.Name == to.Name && isBackend(&s)
 		})
 	}
 
 	api := h.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
-	all, err := fetch(ctx, h.env, "list the admission webhooks",
+	configs, err := retryValue(ctx, h.env, "list the admission webhooks",
 		func() (*admissionv1.ValidatingWebhookConfigurationList, error) {
 			return api.List(ctx, metav1.ListOptions{})
 		})
@@ -41,21 +41,21 @@ func (h webhooks) editAdmission(ctx context.Context, behind func(*corev1.Service
 		return err
 	}
 
-	for _, o := range all.Items {
-		if !slices.ContainsFunc(o.Webhooks, answered) {
+	for _, o := range configs.Items {
+		if !slices.ContainsFunc(o.Webhooks, isAffected) {
 			continue
 		}
 
-		if err := amend(ctx, h.env, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) {
+		if err := mutateObject(ctx, h.env, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) {
 			changed := strings.Fields(o.Annotations[beforeAnnotation])
 			for i, w := range o.Webhooks {
-				if answered(w) {
+				if isAffected(w) {
 					changed = change(&o.Webhooks[i], changed)
 				}
 			}
 			delete(o.Annotations, beforeAnnotation)
 			if len(changed) > 0 {
-				annotate(o, beforeAnnotation, strings.Join(changed, " "))
+				setAnnotation(o, beforeAnnotation, strings.Join(changed, " "))
 			}
 		}); err != nil {
 			return fmt.Errorf("change the admission webhook: %w", err)
@@ -64,8 +64,8 @@ func (h webhooks) editAdmission(ctx context.Context, behind func(*corev1.Service
 	return nil
 }
 
-// tolerate lets the API take objects while nobody answers a webhook.
-func tolerate(w *admissionv1.ValidatingWebhook, changed []string) []string {
+// ignoreFailures lets the API take objects while nobody answers a webhook.
+func ignoreFailures(w *admissionv1.ValidatingWebhook, changed []string) []string {
 	if ptr.Deref(w.FailurePolicy, admissionv1.Fail) == admissionv1.Fail {
 		w.FailurePolicy = ptr.To(admissionv1.Ignore)
 		return append(slices.DeleteFunc(changed, func(name string) bool { return name == w.Name }), w.Name)
@@ -73,42 +73,42 @@ func tolerate(w *admissionv1.ValidatingWebhook, changed []string) []string {
 	return changed
 }
 
-// enforce undoes tolerate.
-func enforce(w *admissionv1.ValidatingWebhook, changed []string) []string {
+// restoreFailurePolicy undoes tolerate.
+func restoreFailurePolicy(w *admissionv1.ValidatingWebhook, changed []string) []string {
 	if slices.Contains(changed, w.Name) {
 		w.FailurePolicy = ptr.To(admissionv1.Fail)
 	}
 	return slices.DeleteFunc(changed, func(name string) bool { return name == w.Name })
 }
 
-// untyped makes the client of a custom resource editable.
-type untyped struct{ dynamic.ResourceInterface }
+// dynamicClient makes the client of a custom resource editable.
+type dynamicClient struct{ dynamic.ResourceInterface }
 
-func (u untyped) Get(ctx context.Context, name string, o metav1.GetOptions) (*unstructured.Unstructured, error) {
+func (u dynamicClient) Get(ctx context.Context, name string, o metav1.GetOptions) (*unstructured.Unstructured, error) {
 	return u.ResourceInterface.Get(ctx, name, o)
 }
 
-// editDefinition changes a CustomResourceDefinition, if the cluster has it.
-func (h webhooks) editDefinition(ctx context.Context, name string,
+// patchCRD changes a CustomResourceDefinition, if the cluster has it.
+func (h webhooks) patchCRD(ctx context.Context, name string,
 	change func(*unstructured.Unstructured) error) error {
 	kind := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
-	_, err := edit(ctx, h.env, untyped{kube.DynamicClient(h.Client).Resource(kind)}, name, change)
-	return absentIsFine(err)
+	_, err := patchObject(ctx, h.env, dynamicClient{kube.DynamicClient(h.Client).Resource(kind)}, name, change)
+	return ignoreNotFound(err)
 }
 
-// convertPlainly lets the API serve all versions of a kind without a webhook. They must have the same fields.
-func convertPlainly(crd *unstructured.Unstructured) error {
+// disableConversionWebhook lets the API serve all versions of a kind without a webhook. They must have the same fields.
+func disableConversionWebhook(crd *unstructured.Unstructured) error {
 	if strategy, _, _ := unstructured.NestedString(crd.Object, "spec", "conversion", "strategy"); strategy != "Webhook" {
 		return nil
 	}
 	conversion, _, _ := unstructured.NestedMap(crd.Object, "spec", "conversion")
 	before, _ := json.Marshal(conversion) // it was decoded from JSON
-	annotate(crd, beforeAnnotation, string(before))
+	setAnnotation(crd, beforeAnnotation, string(before))
 	return unstructured.SetNestedStringMap(crd.Object, map[string]string{"strategy": "None"}, "spec", "conversion")
 }
 
-// convertByWebhook undoes convertPlainly.
-func convertByWebhook(crd *unstructured.Unstructured) error {
+// restoreConversionWebhook undoes disableConversionWebhook.
+func restoreConversionWebhook(crd *unstructured.Unstructured) error {
 	text, changed := crd.GetAnnotations()[beforeAnnotation]
 	if !changed {
 		return nil

@@ -145,8 +145,8 @@ func (w *world) client(before func() error) kubernetes.Interface {
 
 // checkQuietExit checks that minato's DNS pods leave the Service before their successors start.
 func (w *world) checkQuietExit(d *appsv1.Deployment) {
-	if d.Name == preflight.DNSName && !labelled(d.Spec.Template.Labels) && preflight.Replicas(d) > 0 &&
-		slices.ContainsFunc(w.pods(), func(p corev1.Pod) bool { return owner(p) == d.Name && labelled(p.Labels) }) {
+	if d.Name == preflight.DNSName && !hasDNSLabel(d.Spec.Template.Labels) && preflight.Replicas(d) > 0 &&
+		slices.ContainsFunc(w.pods(), func(p corev1.Pod) bool { return owner(p) == d.Name && hasDNSLabel(p.Labels) }) {
 		w.t.Error("pods of minato-dns start while others leave the Service")
 	}
 }
@@ -229,7 +229,7 @@ func owner(p corev1.Pod) string { return p.Annotations["owner"] }
 
 // proxying reports whether a pod writes rules.
 func proxying(p corev1.Pod) bool {
-	return (owner(p) == kubeProxy || owner(p) == agent && len(p.Spec.Containers[0].Command) == 0) && podReady(p)
+	return (owner(p) == kubeProxy || owner(p) == agent && len(p.Spec.Containers[0].Command) == 0) && isPodReady(p)
 }
 
 // proxies returns the programs that run on a node and have rules there.
@@ -254,7 +254,7 @@ func (w *world) runPod(p *corev1.Pod, pods []corev1.Pod) {
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "main", State: corev1.ContainerState{
 			Waiting: &corev1.ContainerStateWaiting{Reason: "ErrImagePull", Message: "connection refused"},
 		}}}
-	case p.Status.Phase == "" && p.Labels[preflight.NameLabel] == ownName:
+	case p.Status.Phase == "" && p.Labels[preflight.NameLabel] == fieldManager:
 		p.Status.Phase = corev1.PodSucceeded
 		switch flag := p.Spec.Containers[0].Command[1]; flag {
 		case "--await-kube-proxy":
@@ -338,7 +338,8 @@ func (w *world) syncDaemon(d *appsv1.DaemonSet, template string, n *corev1.Node,
 	case !fits(&d.Spec.Template.Spec, n):
 		w.delete(append(fresh, old...))
 	case len(old) > 0 && strategy.Type == appsv1.OnDeleteDaemonSetStrategyType:
-	case len(old) > 0 && (strategy.RollingUpdate == nil || slices.ContainsFunc(fresh, podReady)): // without surge at once
+	// without surge at once
+	case len(old) > 0 && (strategy.RollingUpdate == nil || slices.ContainsFunc(fresh, isPodReady)):
 		w.delete(old)
 	case len(fresh) == 0:
 		w.create(d, &d.Spec.Template, n.Name)
@@ -354,7 +355,7 @@ func (w *world) syncDeployment(d *appsv1.Deployment, pods []corev1.Pod) {
 	}
 	fresh, old := split(pods, d.Name, "n1", hash(&d.Spec.Template))
 	n := preflight.Replicas(d)
-	ready := int32(len(slices.DeleteFunc(slices.Clone(fresh), func(p corev1.Pod) bool { return !podReady(p) })))
+	ready := int32(len(slices.DeleteFunc(slices.Clone(fresh), func(p corev1.Pod) bool { return !isPodReady(p) })))
 	switch {
 	case len(fresh) < int(n):
 		w.create(d, &d.Spec.Template, "n1")
@@ -376,7 +377,7 @@ func (w *world) syncDeployment(d *appsv1.Deployment, pods []corev1.Pod) {
 func (w *world) dnsServers(pods []corev1.Pod) []corev1.Pod {
 	s := must(w.api.CoreV1().Services(preflight.SystemNamespace).Get(background, "kube-dns", metav1.GetOptions{}))
 	return slices.DeleteFunc(slices.Clone(pods), func(p corev1.Pod) bool {
-		return !podReady(p) || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(p.Labels)) ||
+		return !isPodReady(p) || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(p.Labels)) ||
 			(owner(p) == agent) != (s.Spec.Ports[0].TargetPort.IntVal == 10053)
 	})
 }
@@ -395,7 +396,7 @@ func (w *world) syncEndpoints(pods []corev1.Pod) []corev1.Pod {
 	var before []discoveryv1.Endpoint
 	for _, s := range must(api.List(background, all)).Items {
 		for _, e := range s.Endpoints {
-			if ownSlice(s) {
+			if isOwnSlice(s) {
 				kept[e.TargetRef.Name] = true
 			} else {
 				before = append(before, e)
