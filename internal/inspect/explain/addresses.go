@@ -29,9 +29,9 @@ func (w *World) ServiceByFQDN(name string) *model.Service {
 }
 
 // NodeByPodIP returns the node whose pod range contains a; nil if there is none.
-func (w *World) NodeByPodIP(a netip.Addr) *model.Node {
+func (w *World) NodeByPodIP(addr netip.Addr) *model.Node {
 	for n := range w.Snapshot.Nodes() {
-		if model.PrefixesContain(n.PodCIDRs, a) {
+		if model.PrefixesContain(n.PodCIDRs, addr) {
 			return n
 		}
 	}
@@ -53,10 +53,10 @@ func (w *World) NamespaceFromFQDN(name string) string {
 }
 
 // FindBackend returns the first backend of any Service for which is returns true.
-func (w *World) FindBackend(is func(*model.Backend) bool) *model.Backend {
+func (w *World) FindBackend(match func(*model.Backend) bool) *model.Backend {
 	for s := range w.Snapshot.Services() {
 		for b := range s.AllBackends() {
-			if is(b) {
+			if match(b) {
 				return b
 			}
 		}
@@ -76,17 +76,17 @@ func (w *World) DefaultNode() (first *model.Node) {
 }
 
 // PickAddr returns the first address of the origin's family, or else the first address.
-func (w *World) PickAddr(from Origin, all []netip.Addr) netip.Addr {
+func (w *World) PickAddr(from Origin, addrs []netip.Addr) netip.Addr {
 	ipv6 := from.Addr.Is6()
 	if n := w.Snapshot.NodeByName(from.Node); n != nil && !from.Addr.IsValid() {
 		ipv6 = n.Addr(true).IsValid() && !n.Addr(false).IsValid()
 	}
-	for _, a := range all {
+	for _, a := range addrs {
 		if a.Is6() == ipv6 {
 			return a
 		}
 	}
-	return all[0]
+	return addrs[0]
 }
 
 // IsNamespaceVisible reports whether the Services of a namespace are known.

@@ -23,33 +23,33 @@ func (r *Result) SetDiagnosis(d model.Finding) {
 
 // SetRootCause names the root cause behind the verdict that was just set, if its reason is only a symptom. The first
 // diagnosis stays. Without a code, d keeps that of the verdict; an empty text or fix is left to Settle.
-func (r *Result) SetRootCause(d model.Finding) {
+func (r *Result) SetRootCause(cause model.Finding) {
 	if r.Cause == "" && r.Fix == "" {
-		d.Code = cmp.Or(d.Code, r.Code)
-		d.Cause = cmp.Or(d.Cause, r.Object)
-		r.SetDiagnosis(d)
+		cause.Code = cmp.Or(cause.Code, r.Code)
+		cause.Cause = cmp.Or(cause.Cause, r.Object)
+		r.SetDiagnosis(cause)
 	}
 }
 
 // AddDoubt records a sign that a delivered connection fails all the same. Its fix becomes advice, followed by more. The
 // first doubt stays.
-func (r *Result) AddDoubt(d model.Finding, more ...string) {
-	if d.Fix != "" {
-		r.Advice = append(r.Advice, d.Fix)
+func (r *Result) AddDoubt(doubt model.Finding, moreAdvice ...string) {
+	if doubt.Fix != "" {
+		r.Advice = append(r.Advice, doubt.Fix)
 	}
-	r.Advice = append(r.Advice, more...)
-	d.Fix = cmp.Or(d.Fix, cmp.Or(more...))
-	r.AddDoubtWithoutAdvice(d)
+	r.Advice = append(r.Advice, moreAdvice...)
+	doubt.Fix = cmp.Or(doubt.Fix, cmp.Or(moreAdvice...))
+	r.AddDoubtWithoutAdvice(doubt)
 }
 
 // AddDoubtWithoutAdvice is Suspect for a doubt whose fix is too plain to be listed as advice.
-func (r *Result) AddDoubtWithoutAdvice(d model.Finding) {
-	if r.Doubt != "" || d.Text == "" {
+func (r *Result) AddDoubtWithoutAdvice(doubt model.Finding) {
+	if r.Doubt != "" || doubt.Text == "" {
 		return
 	}
-	r.Doubt = d.Text
+	r.Doubt = doubt.Text
 	if !r.Fails() {
-		r.SetDiagnosis(d)
+		r.SetDiagnosis(doubt)
 	}
 }
 
@@ -58,7 +58,7 @@ func (r *Result) Fails() bool { return r.Verdict != "" && r.Verdict != Delivered
 
 // RecordUnknown records something unknown that could change the verdict. Its fix says how to find out. The first one
 // stays.
-func (r *Result) RecordUnknown(gap model.Finding) { r.Unknown = cmp.Or(r.Unknown, gap) }
+func (r *Result) RecordUnknown(unknown model.Finding) { r.Unknown = cmp.Or(r.Unknown, unknown) }
 
 // ClearUnknown is for a verdict that a real connection has shown. The gap of a delivered connection stays its doubt,
 // because it may be the cause of a failure that the probe has found.
@@ -80,9 +80,9 @@ func (r *Result) Finalize() {
 	r.Certain = r.Doubt == ""
 	switch {
 	case r.Fails():
-		own := r.Advice[min(r.earlierAdvice, len(r.Advice)):]
+		verdictAdvice := r.Advice[min(r.adviceBeforeVerdict, len(r.Advice)):]
 		r.Cause = cmp.Or(r.Cause, r.Reason)
-		r.Fix = cmp.Or(r.Fix, cmp.Or(own...), cmp.Or(r.Advice...))
+		r.Fix = cmp.Or(r.Fix, cmp.Or(verdictAdvice...), cmp.Or(r.Advice...))
 	case r.Doubt != "":
 		r.Cause = cmp.Or(r.Cause, r.Doubt)
 		r.Fix = cmp.Or(r.Fix, cmp.Or(r.Advice...))

@@ -22,20 +22,20 @@ type NodeShare struct {
 func (s NodeShare) String() string { return fmt.Sprintf("%s (%.0f%%)", s.Node, 100*s.Probability) }
 
 // DescribeDSR describes the plan of a port.
-func DescribeDSR(s announce.DSRPort) (d DSR) {
-	shares := s.TrafficShares()
-	for _, m := range s.Members {
-		if shares[m.Node] > 0 {
-			d.Shares = append(d.Shares, NodeShare{m.Node, shares[m.Node]})
+func DescribeDSR(port announce.DSRPort) (dsr DSR) {
+	shares := port.TrafficShares()
+	for _, member := range port.Members {
+		if shares[member.Node] > 0 {
+			dsr.Shares = append(dsr.Shares, NodeShare{member.Node, shares[member.Node]})
 		}
 	}
-	for _, l := range s.SkippedNodes {
-		d.Excluded = append(d.Excluded, ExcludedNode{l.Node, l.Reason.String()})
+	for _, skipped := range port.SkippedNodes {
+		dsr.Excluded = append(dsr.Excluded, ExcludedNode{skipped.Node, skipped.Reason.String()})
 	}
-	if len(d.Shares) == 0 {
-		d.FallbackReason = "no node that takes part has a usable endpoint"
+	if len(dsr.Shares) == 0 {
+		dsr.FallbackReason = "no node that takes part has a usable endpoint"
 	}
-	return d
+	return dsr
 }
 
 // UsesDSR reports whether r.Node passes the connection on unchanged, so that the backend's own node translates it.

@@ -42,11 +42,11 @@ var ErrInvalidQuery = errors.New("question not understood")
 
 // InvalidQueryf returns an ErrInvalidQuery with a text of its own.
 func InvalidQueryf(format string, v ...any) error {
-	return fmt.Errorf("%s%w", redact.Text(fmt.Sprintf(format, v...)), unspoken{ErrInvalidQuery})
+	return fmt.Errorf("%s%w", redact.Text(fmt.Sprintf(format, v...)), silentError{ErrInvalidQuery})
 }
 
-// unspoken wraps an error without adding its text.
-type unspoken struct{ error }
+// silentError wraps an error without adding its text.
+type silentError struct{ error }
 
-func (unspoken) Error() string   { return "" }
-func (u unspoken) Unwrap() error { return u.error }
+func (silentError) Error() string   { return "" }
+func (u silentError) Unwrap() error { return u.error }

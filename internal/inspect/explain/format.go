@@ -43,21 +43,21 @@ func FormatContainerPorts(ports []model.Port) string {
 }
 
 // Join lists values with commas.
-func Join[T fmt.Stringer](all []T) string { return strings.Join(model.Strings(all), ", ") }
+func Join[T fmt.Stringer](values []T) string { return strings.Join(model.Strings(values), ", ") }
 
 // SummarizeAddrs lists addresses, but only the first ones if there are many.
-func SummarizeAddrs(all []netip.Addr) string { return plural.List(model.Strings(all), MaxAddrs) }
+func SummarizeAddrs(addrs []netip.Addr) string { return plural.List(model.Strings(addrs), MaxAddrs) }
 
 // SummarizeList lists texts, but only the first ones if there are many.
-func SummarizeList(all []string) string { return cmp.Or(plural.List(all, MaxAddrs), "none") }
+func SummarizeList(items []string) string { return cmp.Or(plural.List(items, MaxAddrs), "none") }
 
 // JoinFirst joins the first items of a list.
-func JoinFirst(all []string, separator string) string {
-	const most = 3
-	if len(all) <= most {
-		return strings.Join(all, separator)
+func JoinFirst(items []string, separator string) string {
+	const maxItems = 3
+	if len(items) <= maxItems {
+		return strings.Join(items, separator)
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(all[:most], separator), len(all)-most)
+	return fmt.Sprintf("%s and %d more", strings.Join(items[:maxItems], separator), len(items)-maxItems)
 }
 
 // FamilyName names the IP family of an address.

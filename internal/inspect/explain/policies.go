@@ -59,12 +59,12 @@ func (d PolicyDecision) IsUnknown() bool { return d.Verdict == PolicyUnknown }
 
 func (d PolicyDecision) String() string {
 	if d.DeniedPackets == 0 {
-		return d.words()
+		return d.describe()
 	}
-	return d.words() + "; the kernel has counted " + plural.Count(int(d.DeniedPackets), "such packet")
+	return d.describe() + "; the kernel has counted " + plural.Count(int(d.DeniedPackets), "such packet")
 }
 
-func (d PolicyDecision) words() string {
+func (d PolicyDecision) describe() string {
 	to := d.To[0]
 	if len(d.To) > 1 {
 		to += fmt.Sprintf(" and %d more", len(d.To)-1)

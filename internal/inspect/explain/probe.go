@@ -71,9 +71,9 @@ type ClientTarget struct {
 }
 
 // RedirectDestination returns the destination for a URL to which the request is redirected.
-func (a ClientTarget) RedirectDestination(location *url.URL) string {
-	if location.Hostname() == a.URL.Hostname() {
-		return a.GatewayQueryPrefix + location.String()
+func (t ClientTarget) RedirectDestination(location *url.URL) string {
+	if location.Hostname() == t.URL.Hostname() {
+		return t.GatewayQueryPrefix + location.String()
 	}
 	return location.String()
 }

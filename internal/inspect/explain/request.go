@@ -33,13 +33,13 @@ func (f Fault) Code() model.Code {
 }
 
 // FailRequest refuses a request whose connection arrives. Its cure becomes the first advice.
-func (r *Result) FailRequest(f Fault, reason string, d model.Finding) {
-	r.Refuse(f.Code(), "%s", reason)
-	r.Fault = f
+func (r *Result) FailRequest(fault Fault, reason string, cause model.Finding) {
+	r.Refuse(fault.Code(), "%s", reason)
+	r.Fault = fault
 	r.Doubt = ""
-	r.SetRootCause(d)
-	if d.Fix != "" {
-		r.Advice = append([]string{d.Fix}, r.Advice...)
+	r.SetRootCause(cause)
+	if cause.Fix != "" {
+		r.Advice = append([]string{cause.Fix}, r.Advice...)
 	}
 }
 
@@ -83,44 +83,44 @@ type Hop struct {
 
 // MismatchFinding words that a place expects something else than the hop sends. sign says how that is known; it may be
 // empty.
-func (h Hop) MismatchFinding(place string, expects AppProtocol, certain bool, sign string) model.Finding {
+func (h Hop) MismatchFinding(target string, expects AppProtocol, certain bool, evidence string) model.Finding {
 	sender := [...]string{"the client", "the client", "the Ingress proxy", "the Gateway"}[h.Sender]
 	verb := "expects"
 	if !certain {
 		verb = "seems to expect"
 	}
-	cause := fmt.Sprintf("%s sends %s, and %s %s %s", sender, h.Protocol, place, verb, expects)
-	if sign != "" {
-		cause += " (" + sign + ")"
+	cause := fmt.Sprintf("%s sends %s, and %s %s %s", sender, h.Protocol, target, verb, expects)
+	if evidence != "" {
+		cause += " (" + evidence + ")"
 	}
 	return model.BackendProtocol.Finding(cause, h.ProtocolAdvice(expects))
 }
 
 // ProtocolAdvice says how to make the sender use another protocol.
-func (h Hop) ProtocolAdvice(w AppProtocol) string {
+func (h Hop) ProtocolAdvice(want AppProtocol) string {
 	const annotation = "the annotation nginx.ingress.kubernetes.io/backend-protocol"
 	switch {
-	case w == TLS && h.TLSAdvice != "":
+	case want == TLS && h.TLSAdvice != "":
 		return h.TLSAdvice
-	case h.Sender == SenderClient && w == TLS:
+	case h.Sender == SenderClient && want == TLS:
 		return "ask with https://, or use a port for plain HTTP"
-	case h.Sender == SenderClient && w == H2C:
+	case h.Sender == SenderClient && want == H2C:
 		return "use a client for gRPC or HTTP/2"
 	case h.Sender == SenderClient:
 		return "ask with http://, or use a port at which the program has TLS"
 	case h.Sender == SenderPassthrough:
 		return "let the proxy terminate TLS instead of passing it through for " + h.Object + ", or give the backend TLS"
-	case h.Sender == SenderIngress && w == TLS:
+	case h.Sender == SenderIngress && want == TLS:
 		return "add " + annotation + ": HTTPS to " + h.Object
-	case h.Sender == SenderIngress && w == H2C:
+	case h.Sender == SenderIngress && want == H2C:
 		return "set " + annotation + ": GRPC in " + h.Object
 	case h.Sender == SenderIngress:
 		return "remove " + annotation + " from " + h.Object
-	case w == TLS:
+	case want == TLS:
 		return "create a BackendTLSPolicy for the Service"
 	case h.Protocol == TLS:
 		return "remove the BackendTLSPolicy of this port of the Service"
-	case w == H2C:
+	case want == H2C:
 		return "set `appProtocol: kubernetes.io/h2c` in the port of the Service"
 	}
 	return "remove the appProtocol from the port of the Service"
@@ -140,8 +140,8 @@ func CertificateReason(host string, d model.Finding) string {
 }
 
 // ExpiredCertificateFinding words that a certificate is too old.
-func ExpiredCertificateFinding(which string, at time.Time) model.Finding {
-	return model.CertificateExpired.Findingf("%s expired on %s", which, at.UTC().Format(time.DateOnly)).
+func ExpiredCertificateFinding(certificate string, expiredAt time.Time) model.Finding {
+	return model.CertificateExpired.Findingf("%s expired on %s", certificate, expiredAt.UTC().Format(time.DateOnly)).
 		Fixf("renew the certificate")
 }
 
@@ -154,15 +154,15 @@ func TooManyRedirects(chain []string) bool { return len(chain)-1 > maxRedirects 
 // ShortenURL cuts a URL for a sentence, and hides its credentials. The query goes first, since it often holds another
 // URL.
 func ShortenURL(u string) string {
-	const most = 64
+	const maxLen = 64
 	u = redact.URL(u)
-	if len(u) <= most {
+	if len(u) <= maxLen {
 		return u
 	}
-	if page, _, ok := strings.Cut(u, "?"); ok && len(page) < most {
+	if page, _, ok := strings.Cut(u, "?"); ok && len(page) < maxLen {
 		return page + "?..."
 	}
-	return strings.ToValidUTF8(u[:most], "") + "..."
+	return strings.ToValidUTF8(u[:maxLen], "") + "..."
 }
 
 // ResolveRedirect returns the URL to which a header Location leads from another one; nil if that is none of HTTP.
@@ -209,8 +209,8 @@ func (r *Result) FailAfterRedirect(to *url.URL, next Result) {
 }
 
 // HTTPProxyFinding words that the environment of a client sends a request for the cluster to a proxy.
-func (a ClientTarget) HTTPProxyFinding() model.Finding {
-	variable, host := map[bool]string{false: "http_proxy", true: "https_proxy"}[UsesTLS(a.URL)], a.URL.Hostname()
+func (t ClientTarget) HTTPProxyFinding() model.Finding {
+	variable, host := map[bool]string{false: "http_proxy", true: "https_proxy"}[UsesTLS(t.URL)], t.URL.Hostname()
 	return model.HTTPProxyUsed.Findingf("%s of the client sends the request to %s, because no_proxy does not cover %s",
-		variable, a.HTTPProxy.Host, host).Fixf("add %s to no_proxy of the client, or use a name that no_proxy covers", host)
+		variable, t.HTTPProxy.Host, host).Fixf("add %s to no_proxy of the client, or use a name that no_proxy covers", host)
 }

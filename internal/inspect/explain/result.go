@@ -101,7 +101,7 @@ type Result struct {
 	// show.
 	AdviceFromOtherPods []string `json:"-"`
 
-	earlierAdvice int // the length of Advice when the verdict was set
+	adviceBeforeVerdict int // the length of Advice when the verdict was set
 }
 
 // Lookup describes how a name was resolved.
@@ -230,8 +230,8 @@ func (r Result) ArrivalText() string {
 		return "to " + r.Backends[0].Addr.String()
 	}
 	failing := 0
-	for _, c := range r.Backends {
-		if c.Verdict != Delivered {
+	for _, backend := range r.Backends {
+		if backend.Verdict != Delivered {
 			failing++
 		}
 	}
@@ -245,7 +245,7 @@ func (r Result) ArrivalText() string {
 func (r *Result) SetVerdict(v Verdict, code model.Code, reason string, args ...any) {
 	if v != Delivered || r.Fails() {
 		r.Fault = ""
-		r.earlierAdvice = len(r.Advice)
+		r.adviceBeforeVerdict = len(r.Advice)
 		r.SetDiagnosis(model.Finding{Code: code})
 	}
 	r.Verdict, r.Reason = v, fmt.Sprintf(reason, args...)

@@ -18,70 +18,70 @@ import (
 // AmendFunc adds what the caller knows about objects that were not read. It may be nil.
 type AmendFunc func(*explain.Result)
 
-// outcome is a call with its explanation.
-type outcome struct {
+// tracedCall is a call with its explanation.
+type tracedCall struct {
 	*check.Call
-	finding model.Finding
-	advice  []string
-	alarms  bool // it is more than a note
+	finding      model.Finding
+	advice       []string
+	isSuspicious bool // it is more than a note
 }
 
 // AddToReport follows the calls of the workloads in a namespace, and adds them and their findings to a report; ""
 // stands for all namespaces.
-func AddToReport(w explain.World, namespace string, amend AmendFunc, r *check.Report) {
+func AddToReport(w explain.World, namespace string, amend AmendFunc, report *check.Report) {
 	if w.Pods == nil || w.Workloads == nil {
 		return
 	}
 
 	t := tracer{trace.NewTracer(w), amend}
-	settings := map[place][]outcome{}
-	var order []place
+	callsBySetting := map[settingKey][]tracedCall{}
+	var order []settingKey
 	for _, caller := range w.Workloads.Callers(namespace) {
-		for _, o := range t.callsOf(caller) {
-			at := placeOf(o.Call)
-			r.Calls, settings[at] = append(r.Calls, o.Call), append(settings[at], o)
-			if len(settings[at]) == 1 {
-				order = append(order, at)
+		for _, call := range t.traceWorkload(caller) {
+			key := settingKeyOf(call.Call)
+			report.Calls, callsBySetting[key] = append(report.Calls, call.Call), append(callsBySetting[key], call)
+			if len(callsBySetting[key]) == 1 {
+				order = append(order, key)
 			}
 		}
 	}
 
-	for _, at := range order {
-		report(settings[at], r)
+	for _, key := range order {
+		reportSetting(callsBySetting[key], report)
 	}
 
 	if t.SearchBudgetExhausted() {
-		r.NotChecked = append(r.NotChecked, "whether some unknown names are misspelled, because there are too many")
+		report.NotChecked = append(report.NotChecked, "whether some unknown names are misspelled, because there are too many")
 	}
 }
 
-// place is one address in one setting. The workloads that use a ConfigMap share its places.
-type place struct {
-	in model.ObjectRef
-	at facts.Setting
-	to string
+// settingKey is one address in one setting. The workloads that use a ConfigMap share its places.
+type settingKey struct {
+	owner       model.ObjectRef
+	setting     facts.Setting
+	destination string
 }
 
-func placeOf(c *check.Call) place {
-	p := place{c.Workload(), c.SettingRef, c.To}
+func settingKeyOf(c *check.Call) settingKey {
+	key := settingKey{c.Workload(), c.SettingRef, c.To}
 	if c.ConfigMap != "" {
-		p.in.Kind, p.in.Name, p.at.Name = "ConfigMap", c.ConfigMap, ""
+		key.owner.Kind, key.owner.Name, key.setting.Name = "ConfigMap", c.ConfigMap, ""
 	}
-	return p
+	return key
 }
 
-// report adds the findings about one place. If all workloads fail in the same way, the mistake is in their ConfigMap.
+// reportSetting adds the findings about one place. If all workloads fail in the same way, the mistake is in their ConfigMap.
 // If policies let only some of them through, the others probably do not use the setting.
-func report(all []outcome, r *check.Report) {
-	works := slices.ContainsFunc(all, func(o outcome) bool { return o.Verdict == explain.Delivered })
-	first := all[0].finding
-	shared := len(all) > 1 && !slices.ContainsFunc(all, func(o outcome) bool { return o.finding != first })
-	for _, o := range all {
+func reportSetting(calls []tracedCall, report *check.Report) {
+	anyDelivered := slices.ContainsFunc(calls, func(o tracedCall) bool { return o.Verdict == explain.Delivered })
+	first := calls[0].finding
+	shared := len(calls) > 1 && !slices.ContainsFunc(calls, func(o tracedCall) bool { return o.finding != first })
+	for _, o := range calls {
 		if o.finding.Code == "" {
 			continue
 		}
 
-		f := check.Entry{
+		entry := check.Entry{
 			Severity:  check.Doubtful,
 			Code:      o.finding.Code,
 			Kind:      o.Kind,
@@ -96,16 +96,16 @@ func report(all []outcome, r *check.Report) {
 				o.finding.Text),
 		}
 		if shared {
-			f.Kind = "ConfigMap"
-			f.Name = o.ConfigMap
-			f.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", o.Setting, len(all), o.To, o.finding.Text)
+			entry.Kind = "ConfigMap"
+			entry.Name = o.ConfigMap
+			entry.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", o.Setting, len(calls), o.To, o.finding.Text)
 		}
 
-		if !o.alarms || (works && f.Code == model.PolicyBlocks) {
-			f.Severity = check.Note
-			r.Notes = append(r.Notes, f)
+		if !o.isSuspicious || (anyDelivered && entry.Code == model.PolicyBlocks) {
+			entry.Severity = check.Note
+			report.Notes = append(report.Notes, entry)
 		} else {
-			r.Findings = append(r.Findings, f)
+			report.Findings = append(report.Findings, entry)
 		}
 
 		if shared {
