@@ -49,8 +49,8 @@ func StartEventRecorder(client kubernetes.Interface) (recorder record.EventRecor
 // WatchSnapshots calls round with every new complete snapshot, and whenever woken receives. It also calls round after
 // the time that the last round returned, with due; 0 means not to. It ends with ctx, and then returns nil. After a
 // panic, the objects that cause it are set aside, and the next round is due.
-func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
-	round func(s *model.Snapshot, due bool) (again time.Duration)) error {
+func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
+	reconcile func(s *model.Snapshot, due bool) (again time.Duration)) error {
 	changed, cancel := a.Source.Subscribe()
 	defer cancel()
 
@@ -58,13 +58,13 @@ func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
 	timer.Stop()
 	defer timer.Stop()
 
-	var good *model.Snapshot // of the last round without a panic
+	var lastGood *model.Snapshot // of the last round without a panic
 	for due := false; ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-woken:
+		case <-wakeup:
 		case <-timer.C:
 			due = true
 		}
@@ -75,15 +75,15 @@ func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
 			continue
 		}
 
-		if failure := guard.Run(func() { again = round(s, due) }); failure == nil {
-			good = s
+		if failure := guard.Run(func() { again = reconcile(s, due) }); failure == nil {
+			lastGood = s
 			due = false
 		} else {
 			a.Log.Error("a bug in minato interrupted the writing of statuses and Events; trying again", "error", failure)
 			if source, ok := a.Source.(apply.Isolator); ok {
-				source.Isolate(good, dryrun.NewPlanner(dryrun.Config{}))
+				source.Isolate(lastGood, dryrun.NewPlanner(dryrun.Config{}))
 			}
-			again = retryAfter
+			again = retryDelay
 			due = true
 		}
 
@@ -98,8 +98,8 @@ func (a API) newRecorder(onDue func(model.ConfigObject, events.Warning)) *events
 	return events.New(events.Config{Client: a.Client, Events: a.Events, Log: a.Log, OnDue: onDue})
 }
 
-// earlier returns the shorter of two waits, of which 0 means "no wait".
-func earlier(a, b time.Duration) time.Duration {
+// shorterWait returns the shorter of two waits, of which 0 means "no wait".
+func shorterWait(a, b time.Duration) time.Duration {
 	if a == 0 || (b > 0 && b < a) {
 		return b
 	}

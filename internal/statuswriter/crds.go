@@ -31,15 +31,15 @@ func (a API) CreateCRDs(ctx context.Context, manifest string) {
 
 // createCRD applies the object, because only that right to create can be limited to names.
 func (a API) createCRD(ctx context.Context, document string) error {
-	var o unstructured.Unstructured
-	if err := yaml.Unmarshal([]byte(document), &o); err != nil {
+	var crd unstructured.Unstructured
+	if err := yaml.Unmarshal([]byte(document), &crd); err != nil {
 		return fmt.Errorf("read the manifest: %w", err)
 	}
-	api := kube.DynamicClient(a.Client).Resource(
+	crds := kube.DynamicClient(a.Client).Resource(
 		schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
-	_, err := api.Get(ctx, o.GetName(), metav1.GetOptions{})
+	_, err := crds.Get(ctx, crd.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		_, err = api.Apply(ctx, o.GetName(), &o, metav1.ApplyOptions{FieldManager: "minato"})
+		_, err = crds.Apply(ctx, crd.GetName(), &crd, metav1.ApplyOptions{FieldManager: "minato"})
 	}
 	return err
 }

@@ -28,14 +28,14 @@ func (w DNSConfigWriter) Run(ctx context.Context) error {
 			return 0
 		}
 		recorder.Replace("DNS", 0, nil) // each edit gets its Events, also if it has left a problem as it was
-		recorder.Replace("DNS", 0, w.problems(s.DNS))
+		recorder.Replace("DNS", 0, w.findProblems(s.DNS))
 		checked = s.DNS
 		return 0
 	})
 }
 
-func (w DNSConfigWriter) problems(c *model.DNSConfig) events.ProblemsByObject {
-	all := events.ProblemsByObject{}
+func (w DNSConfigWriter) findProblems(c *model.DNSConfig) events.ProblemsByObject {
+	problems := events.ProblemsByObject{}
 	for _, p := range w.Check(c) {
 		reason := "NotSupported"
 		text := p.String()
@@ -47,7 +47,7 @@ func (w DNSConfigWriter) problems(c *model.DNSConfig) events.ProblemsByObject {
 			Namespace: source.DNSConfigNamespace,
 			Name:      cmp.Or(c.ConfigMaps[p.File], source.DNSConfigName),
 		}
-		all.Add(model.ConfigObject{APIVersion: "v1", Kind: "ConfigMap", Name: name}, reason, text)
+		problems.Add(model.ConfigObject{APIVersion: "v1", Kind: "ConfigMap", Name: name}, reason, text)
 	}
-	return all
+	return problems
 }

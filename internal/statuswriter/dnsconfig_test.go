@@ -25,7 +25,7 @@ func TestAnEventIsOnTheConfigMapThatHasTheLine(t *testing.T) {
 		},
 	}
 	on := map[string]string{}
-	for o, all := range w.problems(
+	for o, all := range w.findProblems(
 		&model.DNSConfig{ConfigMaps: map[string]string{"a.server": "coredns-custom", "NodeHosts": "coredns"}}) {
 		for _, p := range all {
 			on[p.Text] += o.String()

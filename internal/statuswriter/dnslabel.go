@@ -17,8 +17,8 @@ import (
 //
 // After an error the pod must not become ready: a rollout would replace the pods that answer by pods that do not.
 func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
-	api := a.Client.CoreV1().Pods(model.DNSService.Namespace)
-	list, err := api.List(ctx, metav1.ListOptions{LabelSelector: model.DNSSelector})
+	pods := a.Client.CoreV1().Pods(model.DNSService.Namespace)
+	list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: model.DNSSelector})
 	if err != nil {
 		return fmt.Errorf("look for other DNS servers: %w", err)
 	}
@@ -35,7 +35,7 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 	}
 
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{%q:%q}}}`, model.DNSLabel, model.DNSLabelValue)
-	_, err = api.Patch(ctx, pod, types.MergePatchType, patch, metav1.PatchOptions{})
+	_, err = pods.Patch(ctx, pod, types.MergePatchType, patch, metav1.PatchOptions{})
 	switch {
 	case err == nil:
 		a.Log.Info("no other program serves the cluster's DNS, so this pod takes its queries")

@@ -15,14 +15,14 @@ import (
 // agentLabel is written as in model.Service.Selector.
 const agentLabel = "app.kubernetes.io/name=minato-agent"
 
-func selects(svc *model.Service, label string) bool {
+func selectsLabel(svc *model.Service, label string) bool {
 	return svc != nil && slices.Contains(strings.Split(svc.Selector, ","), label)
 }
 
 // IsServedByAgents reports whether a Service leads to agents, which then do a job that pods could do too. svc may be
 // nil.
 func IsServedByAgents(svc *model.Service) bool {
-	return selects(svc, agentLabel) && svc.HasReadyBackend()
+	return selectsLabel(svc, agentLabel) && svc.HasReadyBackend()
 }
 
 // DNSOutageWriter records an Event on each Service that should lead to DNS servers and does not. It is for agents with
@@ -45,10 +45,10 @@ func (w DNSOutageWriter) Run(ctx context.Context) error {
 			if c.Name.Namespace != model.DNSService.Namespace {
 				continue
 			}
-			if text := w.outage(c.New); text == "" {
+			if text := w.describeOutage(c.New); text == "" {
 				outages.Forget(events.ServiceObject(c.Name))
 			} else {
-				outages.Set("DNS", events.ServiceObject(c.Name), cmp.Or(w.ReportDelay, settleTime),
+				outages.Set("DNS", events.ServiceObject(c.Name), cmp.Or(w.ReportDelay, defaultReportDelay),
 					events.Warning{Reason: "NoDNSServer", Text: text})
 			}
 		}
@@ -57,8 +57,8 @@ func (w DNSOutageWriter) Run(ctx context.Context) error {
 	})
 }
 
-// outage says why a Service of kube-system does not lead to a DNS server. It is empty if it does, or is not meant to.
-func (w DNSOutageWriter) outage(svc *model.Service) string {
+// describeOutage says why a Service of kube-system does not lead to a DNS server. It is empty if it does, or is not meant to.
+func (w DNSOutageWriter) describeOutage(svc *model.Service) string {
 	isDNS := func(p model.Port) bool { return p.Port == 53 }
 	if svc == nil || !slices.ContainsFunc(svc.Ports, isDNS) {
 		return ""
@@ -66,7 +66,7 @@ func (w DNSOutageWriter) outage(svc *model.Service) string {
 
 	advice := fmt.Sprintf("give it the selector %s and the targetPort %d, or move to the pods minato-dns, which need "+
 		"no change of any Service", agentLabel, w.Port)
-	if selects(svc, model.DNSSelector) && !svc.HasReadyBackend() {
+	if selectsLabel(svc, model.DNSSelector) && !svc.HasReadyBackend() {
 		cause := "NodeLocal DNSCache forwards to such a Service"
 		if svc.Name == model.DNSService {
 			cause = "`kubeadm upgrade` restores this selector"
@@ -77,7 +77,7 @@ func (w DNSOutageWriter) outage(svc *model.Service) string {
 
 	for b := range svc.AllBackends() {
 		port := slices.IndexFunc(svc.Ports, func(p model.Port) bool { return p.Name == b.PortName && isDNS(p) })
-		if port >= 0 && b.Addr.Port() != w.Port && selects(svc, agentLabel) {
+		if port >= 0 && b.Addr.Port() != w.Port && selectsLabel(svc, agentLabel) {
 			return fmt.Sprintf("DNS queries to this Service fail, because they go to port %d of the agents; %s",
 				b.Addr.Port(), advice)
 		}

@@ -15,23 +15,23 @@ import (
 	"minato/internal/text/plural"
 )
 
-// servedElsewhere is the reason of Events about Services that minato leaves to another load balancer.
-const servedElsewhere = "StandingAside"
+// reasonOtherLoadBalancer is the reason of Events about Services that minato leaves to another load balancer.
+const reasonOtherLoadBalancer = "StandingAside"
 
-// yield records on every Service that another load balancer gives it addresses.
-func (w *AddressWriter) yield(s *model.Snapshot) {
+// reportStandby records on every Service that another load balancer gives it addresses.
+func (w *AddressWriter) reportStandby(s *model.Snapshot) {
 	l := s.LoadBalancing
 	if l == nil {
 		return
 	}
-	if w.yielded != nil && w.yielded.LoadBalancing != l {
-		w.yielded = nil
+	if w.standbySnapshot != nil && w.standbySnapshot.LoadBalancing != l {
+		w.standbySnapshot = nil
 	}
 
-	for _, c := range model.Diff(w.yielded, s).Services {
+	for _, c := range model.Diff(w.standbySnapshot, s).Services {
 		if l.Serves(c.New) {
 			w.problems.Set(AddressComponent, events.ServiceObject(c.Name), 0, events.Warning{
-				Reason: servedElsewhere,
+				Reason: reasonOtherLoadBalancer,
 				Text: l.OtherLoadBalancer +
 					" runs in this cluster; while it does, minato neither gives this Service an address nor announces one",
 			})
@@ -40,43 +40,43 @@ func (w *AddressWriter) yield(s *model.Snapshot) {
 		}
 	}
 
-	w.yielded = s
+	w.standbySnapshot = s
 	w.cfg.Board.SetNote("", AddressComponent, "standing aside: "+l.OtherLoadBalancer+" serves load balancers")
 	w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 }
 
-// configRest is how long a configuration must stay unchanged to get Events. The objects of one file arrive one by one,
+// configDebounceDelay is how long a configuration must stay unchanged to get Events. The objects of one file arrive one by one,
 // and each misses the next ones at first.
-const configRest = time.Second
+const configDebounceDelay = time.Second
 
-// seenConfig is a configuration with the time at which it was first seen.
-type seenConfig struct {
+// observedConfig is a configuration with the time at which it was first seen.
+type observedConfig struct {
 	*model.LoadBalancing
-	since time.Time
+	firstSeenAt time.Time
 }
 
-// tellConfig records Events about each object of the configuration, once, until they change. If it is too early for
+// recordConfigEvents records Events about each object of the configuration, once, until they change. If it is too early for
 // that, it returns the time to wait.
-func (w *AddressWriter) tellConfig(l *model.LoadBalancing, notes []model.ConfigNote) (again time.Duration) {
-	if l != w.newest.LoadBalancing {
-		w.newest = seenConfig{l, time.Now()}
+func (w *AddressWriter) recordConfigEvents(l *model.LoadBalancing, notes []model.ConfigNote) (requeueAfter time.Duration) {
+	if l != w.latestConfig.LoadBalancing {
+		w.latestConfig = observedConfig{l, time.Now()}
 	}
-	if wait := configRest - time.Since(w.newest.since); wait > 0 {
+	if wait := configDebounceDelay - time.Since(w.latestConfig.firstSeenAt); wait > 0 {
 		return wait
 	}
 
 	exists := func(o model.ConfigObject) bool { return o.Kind == "" || slices.Contains(l.Objects, o) } // "": the defaults
-	all := events.ProblemsByObject{}
+	problems := events.ProblemsByObject{}
 	for _, n := range notes {
 		if n.Reason == model.InvalidConfig {
-			n.Text += consequence(l)
+			n.Text += invalidConfigEffect(l)
 		}
 		if exists(n.Object) {
-			all.Add(n.Object, n.Reason, n.Text)
+			problems.Add(n.Object, n.Reason, n.Text)
 		}
 	}
 
-	for _, o := range w.problems.Replace("configuration", 0, all) {
+	for _, o := range w.problems.Replace("configuration", 0, problems) {
 		const reason, text = "ConfigLoaded", "The configuration is in force"
 		if !exists(o) {
 			continue
@@ -93,8 +93,8 @@ func (a API) logConfig(o model.ConfigObject, reason, text string) {
 	a.Log.Info("load balancer address pools", "object", o, "reason", reason, "message", text)
 }
 
-// consequence says what is in force while an object of the configuration is invalid.
-func consequence(l *model.LoadBalancing) string {
+// invalidConfigEffect says what is in force while an object of the configuration is invalid.
+func invalidConfigEffect(l *model.LoadBalancing) string {
 	if l.Problem == "" { // the object is about BGP, on which no address depends
 		return ". Its last valid version, if it has one, stays in force"
 	}
@@ -104,33 +104,33 @@ func consequence(l *model.LoadBalancing) string {
 	return ". The earlier configuration stays in force"
 }
 
-// failure returns the error in the configuration, and those of failed writes.
-func (w *AddressWriter) failure(s *model.Snapshot, p *ipam.Plan) error {
-	var all []string
+// collectErrors returns the error in the configuration, and those of failed writes.
+func (w *AddressWriter) collectErrors(s *model.Snapshot, p *ipam.Plan) error {
+	var messages []string
 	if l := s.LoadBalancing; l.Problem != "" {
-		all = append(all, fmt.Sprintf("%s: %s%s", l.Origin, l.Problem, consequence(l)))
+		messages = append(messages, fmt.Sprintf("%s: %s%s", l.Origin, l.Problem, invalidConfigEffect(l)))
 	}
 	for _, d := range p.Decisions {
 		if b, failed := w.backoff[d.Service]; failed && d.Problem.Text == "" {
-			all = append(all, b.err.Error())
+			messages = append(messages, b.err.Error())
 		}
 	}
-	if len(all) == 0 {
+	if len(messages) == 0 {
 		return nil
 	}
-	return errors.New(summary(all))
+	return errors.New(joinFirstFew(messages))
 }
 
-// unmet lists the Services that get no address, or not the one they ask for, each with the reason.
-func unmet(p *ipam.Plan) string {
-	var all []string
+// describeUnmetRequests lists the Services that get no address, or not the one they ask for, each with the reason.
+func describeUnmetRequests(p *ipam.Plan) string {
+	var messages []string
 	for _, d := range p.Decisions {
 		if d.Problem.Text != "" {
-			all = append(all, fmt.Sprintf("%s: %s", d.Service, d.Problem))
+			messages = append(messages, fmt.Sprintf("%s: %s", d.Service, d.Problem))
 		}
 	}
-	return summary(all)
+	return joinFirstFew(messages)
 }
 
-// summary joins the first few of many texts.
-func summary(all []string) string { return strings.Join(plural.Truncate(all, 3), "; ") }
+// joinFirstFew joins the first few of many texts.
+func joinFirstFew(texts []string) string { return strings.Join(plural.Truncate(texts, 3), "; ") }

@@ -18,11 +18,11 @@ func TestObjectsThatArriveTogetherGetNoWarningsAboutEachOther(t *testing.T) {
 		defer w.problems.Start(t.Context())()
 		pool := model.ConfigObject{Kind: "IPAddressPool"}
 		alone := &model.LoadBalancing{Objects: []model.ConfigObject{pool}}
-		w.tellConfig(alone, []model.ConfigNote{{Object: pool, Reason: model.NotAdvertised}})
-		time.Sleep(configRest / 2)
+		w.recordConfigEvents(alone, []model.ConfigNote{{Object: pool, Reason: model.NotAdvertised}})
+		time.Sleep(configDebounceDelay / 2)
 		whole, notes := new(*alone), []model.ConfigNote{{Object: pool, Reason: model.NotServed, Text: "lasting"}}
-		time.Sleep(w.tellConfig(whole, notes))
-		again := w.tellConfig(whole, notes)
+		time.Sleep(w.recordConfigEvents(whole, notes))
+		again := w.recordConfigEvents(whole, notes)
 		if synctest.Wait(); again != 0 || len(events.Events) != 1 {
 			t.Fatalf("%d Events, and another round is due in %s", len(events.Events), again)
 		}

@@ -49,48 +49,48 @@ type IngressConfig struct {
 // about its problems, and with IngressConfig.ProxyPorts also keeps the Service that gives the proxies an address of
 // their own. One process of the cluster runs one.
 type IngressWriter struct {
-	cfg      IngressConfig
-	plan     *routes.Plan
-	problems *events.Recorder
-	wanted   time.Time                           // since when there is an Ingress to serve; zero: there is none
-	classed  bool                                // the IngressClass exists, or is not needed
-	given    map[model.IngressName]ingressStatus // of Ingresses that are or were served here
-	written  ingressState
-	pods     podsState // only with IngressConfig.Pods
-	logged   string    // problem of the default certificate
+	cfg               IngressConfig
+	plan              *routes.Plan
+	problems          *events.Recorder
+	hasIngressesSince time.Time                           // since when there is an Ingress to serve; zero: there is none
+	classEnsured      bool                                // the IngressClass exists, or is not needed
+	assignedStatuses  map[model.IngressName]ingressStatus // of Ingresses that are or were served here
+	writtenState      ingressState
+	pods              podsState // only with IngressConfig.Pods
+	loggedCertProblem string    // problem of the default certificate
 
-	fronts        ingressFronts
-	lostAt        map[string]time.Time  // since when a class lacks its own address
-	classProblems map[classProblem]bool // that were logged
+	services            serviceReconciler
+	noAddressSince      map[string]time.Time  // since when a class lacks its own address
+	loggedClassProblems map[classProblem]bool // that were logged
 }
 
 // ingressState is everything on which the status of Ingresses and the Events about them depend.
 type ingressState struct {
-	version   int // of the plan
-	locations string
+	planVersion int // of the plan
+	locations   string
 }
 
-// proxy is a node whose proxy takes requests.
-type proxy struct {
+// proxyNode is a node whose proxy takes requests.
+type proxyNode struct {
 	*model.Node
-	ports routes.Ports
-	taken bool // a pod has one of the ports as its hostPort
+	ports           routes.Ports
+	hasPortConflict bool // a pod has one of the ports as its hostPort
 }
 
 // NewIngressWriter makes an IngressWriter. It does nothing before Run.
 func NewIngressWriter(cfg IngressConfig) *IngressWriter {
-	cfg.ReportDelay = cmp.Or(cfg.ReportDelay, settleTime)
+	cfg.ReportDelay = cmp.Or(cfg.ReportDelay, defaultReportDelay)
 	return &IngressWriter{
-		cfg:      cfg,
-		plan:     routes.New(model.EmptySnapshot()),
-		problems: cfg.newRecorder(nil),
-		lostAt:   map[string]time.Time{},
-		fronts: ingressFronts{
-			servesTarget: cfg.ListensOnTargetPort,
-			targets:      map[string]routes.Ports{},
+		cfg:            cfg,
+		plan:           routes.New(model.EmptySnapshot()),
+		problems:       cfg.newRecorder(nil),
+		noAddressSince: map[string]time.Time{},
+		services: serviceReconciler{
+			listensOnTargetPort: cfg.ListensOnTargetPort,
+			targetsByClass:      map[string]routes.Ports{},
 			writer: proxyservice.Writer{
 				Client:       cfg.Client,
-				FieldManager: frontManager,
+				FieldManager: ingressFieldManager,
 				RateLimiter:  flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
 			},
 		},
@@ -106,14 +106,14 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 			return 0
 		}
 
-		if problem := s.DefaultCertificateProblem; problem != w.logged {
-			w.logged = problem
+		if problem := s.DefaultCertificateProblem; problem != w.loggedCertProblem {
+			w.loggedCertProblem = problem
 			if problem != "" {
 				w.cfg.Log.Warn("the default certificate of Ingresses is missing", "error", problem)
 			}
 		}
 
-		again, err := w.round(ctx, s, due)
+		requeueAfter, err := w.reconcile(ctx, s, due)
 		if ctx.Err() != nil {
 			return 0
 		}
@@ -121,135 +121,135 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 		w.cfg.Board.Report("", IngressComponent, s.Revision, err)
 		if err != nil {
 			w.cfg.Log.Warn("cannot write the status of Ingresses; trying again", "error", err)
-			return retryAfter
+			return retryDelay
 		}
-		return again
+		return requeueAfter
 	})
 }
 
-// round writes what differs, and returns after which time to look again; 0 means when something changes, or at the time
+// reconcile writes what differs, and returns after which time to look again; 0 means when something changes, or at the time
 // that an earlier round has returned. due says that this time has come.
-func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) (after time.Duration, err error) {
+func (w *IngressWriter) reconcile(ctx context.Context, s *model.Snapshot, due bool) (requeueAfter time.Duration, err error) {
 	w.problems.SetPaused(true) // many statuses take longer than Settle
 	defer w.problems.SetPaused(false)
 
-	w.follow(s)
-	w.logClasses(s)
+	w.updatePlan(s)
+	w.logClassProblems(s)
 	if w.cfg.Pods != nil {
-		return w.roundForPods(ctx, s, due)
+		return w.reconcileForPods(ctx, s, due)
 	}
 
-	nodes := w.leaveOutTaken(listening(s, s.Service(ProxyService), w.cfg.ProxyPorts))
+	nodes := w.excludeConflictingNodes(listeningNodes(s, s.Service(ProxyService), w.cfg.ProxyPorts))
 	var errs []error
 	if w.cfg.ProxyPorts != nil {
 		if err := w.ensureClass(ctx); err != nil {
 			return 0, err
 		}
-		errs = append(errs, w.fronts.reconcileShared(ctx, s, w.plan, nodes))
+		errs = append(errs, w.services.reconcileShared(ctx, s, w.plan, nodes))
 	}
 
 	if w.cfg.ListensOnTargetPort != nil {
-		errs = append(errs, w.fronts.reconcileClasses(ctx, s, w.plan))
+		errs = append(errs, w.services.reconcileClasses(ctx, s, w.plan))
 	}
 
-	at := map[string]location{}
+	locations := map[string]location{}
 	var wait time.Duration
-	at[""], wait = w.locateShared(s, nodes)
+	locations[""], wait = w.locateShared(s, nodes)
 	for _, class := range w.plan.DedicatedClasses() {
 		l, left := w.locateClass(s, class)
-		at[class], wait = l, earlier(wait, left)
+		locations[class], wait = l, shorterWait(wait, left)
 	}
 
-	state := ingressState{w.plan.IngressVersion(), fmt.Sprint(at)}
-	if state == w.written && wait == 0 && !due {
+	state := ingressState{w.plan.IngressVersion(), fmt.Sprint(locations)}
+	if state == w.writtenState && wait == 0 && !due {
 		return 0, errors.Join(errs...) // only endpoints have changed
 	}
 
-	w.written = ingressState{}
-	if err = w.writeStatuses(ctx, s, at); err == nil && wait == 0 {
-		w.written = state
+	w.writtenState = ingressState{}
+	if err = w.writeStatuses(ctx, s, locations); err == nil && wait == 0 {
+		w.writtenState = state
 	}
 
-	w.report(s, at)
+	w.recordProblems(s, locations)
 	return wait, errors.Join(append(errs, err)...)
 }
 
-// follow plans the Ingresses of a snapshot, but not its routes.
-func (w *IngressWriter) follow(s *model.Snapshot) {
-	only := *s
-	only.GatewayAPI.Routes = model.EmptySnapshot().GatewayAPI.Routes
-	w.plan = w.plan.Next(&only)
+// updatePlan plans the Ingresses of a snapshot, but not its routes.
+func (w *IngressWriter) updatePlan(s *model.Snapshot) {
+	withoutRoutes := *s
+	withoutRoutes.GatewayAPI.Routes = model.EmptySnapshot().GatewayAPI.Routes
+	w.plan = w.plan.Next(&withoutRoutes)
 	if w.cfg.ProxyPlan != nil {
 		w.plan = w.plan.ShareIngresses(w.cfg.ProxyPlan())
 	}
 }
 
 // locateShared returns the address that classes share. wait is how long a load balancer still has to give one.
-func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxy) (at location, wait time.Duration) {
-	at.status.addrs, wait = w.addresses(s, nodes)
-	at.keep = wait > 0
+func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxyNode) (loc location, wait time.Duration) {
+	loc.status.addrs, wait = w.sharedAddrs(s, nodes)
+	loc.keepStatus = wait > 0
 	switch {
-	case !at.status.empty() || at.keep:
+	case !loc.status.isEmpty() || loc.keepStatus:
 	case w.cfg.ProxyPorts == nil:
-		at.nowhere = fmt.Sprintf("it has no address, because Service %s has no ready endpoint; install the manifests of "+
+		loc.noAddressReason = fmt.Sprintf("it has no address, because Service %s has no ready endpoint; install the manifests of "+
 			"minato-agent, and see whether its pods are ready", ProxyService)
 	case len(nodes) > 0:
-		at.nowhere = fmt.Sprintf(
+		loc.noAddressReason = fmt.Sprintf(
 			"it has no address: another program has port 80 or 443 of the node, and Service %s has no address of its own; "+
 				"give load balancers a range (minato up --lb-range), or stop that program and start minato again", ProxyService)
 	}
 
-	if f := s.Service(ProxyService); f != nil {
-		if text, stranded := w.cfg.outside(s.LoadBalancing, f.LoadBalancerAddrs); stranded {
-			at.nowhere = "its address " + text
+	if svc := s.Service(ProxyService); svc != nil {
+		if text, stranded := w.cfg.explainOutsideNetwork(s.LoadBalancing, svc.LoadBalancerAddrs); stranded {
+			loc.noAddressReason = "its address " + text
 		}
 	}
-	return at, wait
+	return loc, wait
 }
 
 // writeStatuses gives each Ingress the location of its address.
-func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, at map[string]location) error {
+func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, locations map[string]location) error {
 	var errs []error
-	given := map[model.IngressName]ingressStatus{}
-	for i := range s.Ingresses() {
-		want, has := published(i), statusOf(i)
-		switch had, ours := w.given[i.Name]; {
-		case !i.Served && !ours:
+	assigned := map[model.IngressName]ingressStatus{}
+	for ing := range s.Ingresses() {
+		want, current := statusFromPublishFlag(ing), statusOf(ing)
+		switch had, ours := w.assignedStatuses[ing.Name]; {
+		case !ing.Served && !ours:
 			continue
-		case !i.Served: // its class has changed: what was given is taken back, what others gave is not
-			given[i.Name] = had
-			if !has.equal(had) {
+		case !ing.Served: // its class has changed: what was given is taken back, what others gave is not
+			assigned[ing.Name] = had
+			if !current.equal(had) {
 				continue
 			}
-		case !want.empty():
-			given[i.Name] = want
-		case at[i.DedicatedClass].keep:
-			given[i.Name] = has
+		case !want.isEmpty():
+			assigned[ing.Name] = want
+		case locations[ing.DedicatedClass].keepStatus:
+			assigned[ing.Name] = current
 			continue
 		default:
-			want = at[i.DedicatedClass].status
-			given[i.Name] = want
+			want = locations[ing.DedicatedClass].status
+			assigned[ing.Name] = want
 		}
 
-		if !has.equal(want) {
-			errs = append(errs, w.writeStatus(ctx, i, want))
+		if !current.equal(want) {
+			errs = append(errs, w.writeStatus(ctx, ing, want))
 		}
 	}
 
-	w.given = given
+	w.assignedStatuses = assigned
 	return errors.Join(errs...)
 }
 
 // ensureClass creates the IngressClass, once, where the cluster has none at all: as the default one, so that an
 // Ingress without a class is served.
 func (w *IngressWriter) ensureClass(ctx context.Context) error {
-	if w.classed {
+	if w.classEnsured {
 		return nil
 	}
 
 	classes := w.cfg.Client.NetworkingV1().IngressClasses()
-	all, err := classes.List(ctx, metav1.ListOptions{Limit: 1})
-	if err == nil && len(all.Items) == 0 {
+	existing, err := classes.List(ctx, metav1.ListOptions{Limit: 1})
+	if err == nil && len(existing.Items) == 0 {
 		_, err = classes.Create(ctx, &networkingv1.IngressClass{
 			ObjectMeta: metav1.ObjectMeta{
 				Name:        source.DefaultIngressClass,
@@ -263,34 +263,34 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 		return fmt.Errorf("create the IngressClass: %w", err)
 	}
 
-	w.classed = true
+	w.classEnsured = true
 	return nil
 }
 
-// addresses is where Ingresses are reachable: at the load balancer's address, else at the nodes' whose proxies have the
+// sharedAddrs is where Ingresses are reachable: at the load balancer's address, else at the nodes' whose proxies have the
 // usual ports. A load balancer gets a moment to give one, so that the status does not change twice.
-func (w *IngressWriter) addresses(s *model.Snapshot, nodes []proxy) (addrs []netip.Addr, wait time.Duration) {
+func (w *IngressWriter) sharedAddrs(s *model.Snapshot, nodes []proxyNode) (addrs []netip.Addr, wait time.Duration) {
 	if w.plan.Empty() {
-		w.wanted = time.Time{}
+		w.hasIngressesSince = time.Time{}
 		return nil, 0
 	}
-	if w.wanted.IsZero() {
-		w.wanted = time.Now()
+	if w.hasIngressesSince.IsZero() {
+		w.hasIngressesSince = time.Now()
 	}
 
-	if f := s.Service(ProxyService); f != nil && len(nodes) > 0 {
-		addrs = w.withoutStranded(s, f.LoadBalancerAddrs, f)
+	if svc := s.Service(ProxyService); svc != nil && len(nodes) > 0 {
+		addrs = w.withoutStranded(s, svc.LoadBalancerAddrs, svc)
 		if len(addrs) > 0 {
 			return addrs, 0
 		}
 	}
 
-	if left := w.cfg.ReportDelay - time.Since(w.wanted); left > 0 {
-		return nil, left
+	if remaining := w.cfg.ReportDelay - time.Since(w.hasIngressesSince); remaining > 0 {
+		return nil, remaining
 	}
 
 	for _, n := range nodes {
-		if (n.ports == routes.DefaultPorts && !n.taken) || w.cfg.ProxyPorts == nil {
+		if (n.ports == routes.DefaultPorts && !n.hasPortConflict) || w.cfg.ProxyPorts == nil {
 			addrs = append(addrs, n.Addrs...)
 		}
 	}
@@ -298,36 +298,36 @@ func (w *IngressWriter) addresses(s *model.Snapshot, nodes []proxy) (addrs []net
 }
 
 func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, status ingressStatus) error {
-	all := []networkingv1.IngressLoadBalancerIngress{}
+	entries := []networkingv1.IngressLoadBalancerIngress{}
 	for _, a := range status.addrs {
-		all = append(all, networkingv1.IngressLoadBalancerIngress{IP: a.String()})
+		entries = append(entries, networkingv1.IngressLoadBalancerIngress{IP: a.String()})
 	}
 
 	for _, host := range status.hosts {
-		all = append(all, networkingv1.IngressLoadBalancerIngress{Hostname: host})
+		entries = append(entries, networkingv1.IngressLoadBalancerIngress{Hostname: host})
 	}
 
-	list, _ := json.Marshal(all) // objects of the API can always be encoded
+	list, _ := json.Marshal(entries) // objects of the API can always be encoded
 	patch := fmt.Appendf(nil, `{"status":{"loadBalancer":{"ingress":%s}}}`, list)
 	_, err := w.cfg.Client.NetworkingV1().Ingresses(i.Name.Namespace).Patch(ctx, i.Name.Name, types.MergePatchType, patch,
-		metav1.PatchOptions{FieldManager: frontManager}, "status")
+		metav1.PatchOptions{FieldManager: ingressFieldManager}, "status")
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("write the status of Ingress %s: %w", i.Name, err)
 	}
 	return nil
 }
 
-// report records an Event for every problem that lasts. at has the problem of all Ingresses at each address, if any.
-func (w *IngressWriter) report(s *model.Snapshot, at map[string]location) {
-	all := events.ProblemsByObject{}
+// recordProblems records an Event for every problem that lasts. at has the problem of all Ingresses at each address, if any.
+func (w *IngressWriter) recordProblems(s *model.Snapshot, locations map[string]location) {
+	problems := events.ProblemsByObject{}
 	for i := range s.Ingresses() {
 		o := model.ConfigObject{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Name: i.Name, UID: i.UID}
-		if found := w.plan.Findings(i.Name); len(found) > 0 {
-			all[o] = events.FromFindings(found)
+		if findings := w.plan.Findings(i.Name); len(findings) > 0 {
+			problems[o] = events.FromFindings(findings)
 		}
-		if common := at[i.DedicatedClass].nowhere; common != "" && i.Served && published(i).empty() {
-			all.Add(o, events.NotAsWritten, common)
+		if reason := locations[i.DedicatedClass].noAddressReason; reason != "" && i.Served && statusFromPublishFlag(i).isEmpty() {
+			problems.Add(o, events.NotAsWritten, reason)
 		}
 	}
-	w.problems.Replace("Ingresses", w.cfg.ReportDelay, all)
+	w.problems.Replace("Ingresses", w.cfg.ReportDelay, problems)
 }

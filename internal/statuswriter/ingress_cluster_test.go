@@ -26,8 +26,8 @@ func frontOfManifests() (*corev1.Service, *discoveryv1.EndpointSlice) {
 		ObjectMeta: metav1.ObjectMeta{Namespace: ProxyService.Namespace, Name: ProxyService.Name + "-x7k2p",
 			Labels: map[string]string{discoveryv1.LabelServiceName: ProxyService.Name}}}
 	for i, port := range []int32{int32(ProxyServiceTargetPorts.HTTP), int32(ProxyServiceTargetPorts.HTTPS)} {
-		name := frontPorts[i].name
-		svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{Name: name, Port: frontPorts[i].port})
+		name := httpServicePorts[i].name
+		svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{Name: name, Port: httpServicePorts[i].port})
 		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &name, Port: &port})
 	}
 	for node, ready := range map[string]bool{"node1": true, "node2": false} {

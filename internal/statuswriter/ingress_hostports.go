@@ -45,7 +45,7 @@ func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPortIn
 }
 
 // hostPorts returns the TCP ports that a pod's node forwards to it.
-func hostPorts(pod *corev1.Pod) (all []corev1.ContainerPort) {
+func hostPorts(pod *corev1.Pod) (ports []corev1.ContainerPort) {
 	if pod.Spec.NodeName == "" || pod.Spec.HostNetwork || pod.Status.Phase == corev1.PodSucceeded ||
 		pod.Status.Phase == corev1.PodFailed {
 		return nil
@@ -57,71 +57,71 @@ func hostPorts(pod *corev1.Pod) (all []corev1.ContainerPort) {
 		}
 		for _, p := range c.Ports {
 			if p.HostPort != 0 && p.Protocol == corev1.ProtocolTCP {
-				all = append(all, p)
+				ports = append(ports, p)
 			}
 		}
 	}
-	return all
+	return ports
 }
 
-// takenPort is a port of a node's proxy that a pod has.
-type takenPort struct {
+// hostPortConflict is a port of a node's proxy that a pod has.
+type hostPortConflict struct {
 	pod  model.ConfigObject
 	node string
 	port int32
 }
 
-// of returns the ports of a proxy that pods have. h may be nil.
-func (h *HostPortIndex) of(n proxy) (all []takenPort) {
+// findConflicts returns the ports of a proxy that pods have. h may be nil.
+func (h *HostPortIndex) findConflicts(node proxyNode) (conflicts []hostPortConflict) {
 	if h == nil {
 		return nil
 	}
 
-	pods, _ := h.pods.ByIndex(hostPortIndex, n.Name) // the index exists
+	pods, _ := h.pods.ByIndex(hostPortIndex, node.Name) // the index exists
 	for _, o := range pods {
 		pod := o.(*corev1.Pod)
 		for _, p := range hostPorts(pod) {
 			at, err := netip.ParseAddr(p.HostIP)
-			if (err != nil || at.IsUnspecified() || slices.Contains(n.Addrs, at)) &&
-				(p.HostPort == int32(n.ports.HTTP) || p.HostPort == int32(n.ports.HTTPS)) {
-				all = append(all, takenPort{model.ConfigObject{
+			if (err != nil || at.IsUnspecified() || slices.Contains(node.Addrs, at)) &&
+				(p.HostPort == int32(node.ports.HTTP) || p.HostPort == int32(node.ports.HTTPS)) {
+				conflicts = append(conflicts, hostPortConflict{model.ConfigObject{
 					APIVersion: "v1",
 					Kind:       "Pod",
 					Name:       model.NameOf(pod),
 					UID:        string(pod.UID),
-				}, n.Name, p.HostPort})
+				}, node.Name, p.HostPort})
 			}
 		}
 	}
-	return all
+	return conflicts
 }
 
-// leaveOutTaken removes the nodes on which a pod has a port of the proxy, and records an Event once for each such port.
+// excludeConflictingNodes removes the nodes on which a pod has a port of the proxy, and records an Event once for each such port.
 // If no node would be left, all stay and are marked: a connection that is not sent to another node still works.
-func (w *IngressWriter) leaveOutTaken(nodes []proxy) []proxy {
+func (w *IngressWriter) excludeConflictingNodes(nodes []proxyNode) []proxyNode {
 	if w.plan.Empty() {
 		return nodes
 	}
 
-	var taken []takenPort
+	var conflicts []hostPortConflict
 	for i, n := range nodes {
-		ports := w.cfg.HostPorts.of(n)
-		nodes[i].taken, taken = len(ports) > 0, append(taken, ports...)
+		ports := w.cfg.HostPorts.findConflicts(n)
+		nodes[i].hasPortConflict, conflicts = len(ports) > 0, append(conflicts, ports...)
 	}
 
-	result := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"
-	if slices.ContainsFunc(nodes, func(n proxy) bool { return !n.taken }) {
-		nodes = slices.DeleteFunc(nodes, func(n proxy) bool { return n.taken })
-		result = "the node serves no Ingresses while the pod exists"
+	consequence := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"
+	if slices.ContainsFunc(nodes, func(n proxyNode) bool { return !n.hasPortConflict }) {
+		nodes = slices.DeleteFunc(nodes, func(n proxyNode) bool { return n.hasPortConflict })
+		consequence = "the node serves no Ingresses while the pod exists"
 	}
 
-	all := events.ProblemsByObject{}
-	for _, p := range taken {
-		all.Add(p.pod, "HostPortConflict", fmt.Sprintf(
+	problems := events.ProblemsByObject{}
+	for _, p := range conflicts {
+		problems.Add(p.pod, "HostPortConflict", fmt.Sprintf(
 			"pod %s has hostPort %d of %s, which the Ingress proxy needs: %s; choose another hostPort",
-			p.pod.Name, p.port, p.node, result))
+			p.pod.Name, p.port, p.node, consequence))
 	}
 
-	w.problems.Replace("host ports", 0, all)
+	w.problems.Replace("host ports", 0, problems)
 	return nodes
 }

@@ -33,26 +33,26 @@ type MigratedServiceWriter struct {
 // Run writes until ctx ends, and then returns nil.
 func (w MigratedServiceWriter) Run(ctx context.Context) error {
 	var last *model.Snapshot
-	moved := map[model.ServiceName]bool{}
+	migrated := map[model.ServiceName]bool{}
 	return w.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		if len(s.TakenOverConfigs) == 0 {
 			return 0
 		}
 
 		for _, c := range model.Diff(last, s).Services {
-			delete(moved, c.Name)
+			delete(migrated, c.Name)
 			if hasSliceOf(c.New, w.ProxyService.Name) {
-				moved[c.Name] = true
+				migrated[c.Name] = true
 			}
 		}
 
 		last = s
 		var errs []error
-		for name := range moved {
+		for name := range migrated {
 			// Anybody can make such a slice in a namespace of their own.
 			if slices.ContainsFunc(s.TakenOverConfigs,
 				func(c *model.ProxyConfig) bool { return c.PublishService().Namespace == name.Namespace }) {
-				errs = append(errs, w.follow(ctx, s.Service(name), s.Service(w.ProxyService)))
+				errs = append(errs, w.syncEndpoints(ctx, s.Service(name), s.Service(w.ProxyService)))
 			}
 		}
 
@@ -64,7 +64,7 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 		w.Board.Report("", MigratedServiceComponent, s.Revision, err)
 		if err != nil {
 			w.Log.Warn("cannot lead a Service of ingress-nginx to these pods; trying again", "error", err)
-			return retryAfter
+			return retryDelay
 		}
 		return 0
 	})
@@ -76,14 +76,14 @@ func hasSliceOf(svc *model.Service, manager string) bool {
 		slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.ManagedBy == manager })
 }
 
-// follow writes the slices of a moved Service that differ from own, the front. If own is nil, they stay as they are.
-func (w MigratedServiceWriter) follow(ctx context.Context, moved, own *model.Service) (err error) {
-	for _, slice := range moved.Slices {
-		if own == nil || slice.ManagedBy != w.ProxyService.Name {
+// syncEndpoints writes the slices of a moved Service that differ from own, the front. If own is nil, they stay as they are.
+func (w MigratedServiceWriter) syncEndpoints(ctx context.Context, migrated, proxySvc *model.Service) (err error) {
+	for _, slice := range migrated.Slices {
+		if proxySvc == nil || slice.ManagedBy != w.ProxyService.Name {
 			continue
 		}
 
-		want := proxyservice.Endpoints(slice.IPv6, own.Slices...)
+		want := proxyservice.Endpoints(slice.IPv6, proxySvc.Slices...)
 		if reflect.DeepEqual(want, proxyservice.Endpoints(slice.IPv6, slice)) {
 			continue
 		}
@@ -93,10 +93,10 @@ func (w MigratedServiceWriter) follow(ctx context.Context, moved, own *model.Ser
 		endpoints, _ := json.Marshal(want) // objects of the API can always be encoded
 		patch := fmt.Appendf(nil, `[{"op":"test","path":%q,"value":%q},{"op":"add","path":"/endpoints","value":%s}]`,
 			label, w.ProxyService.Name, endpoints)
-		_, failure := w.Client.DiscoveryV1().EndpointSlices(moved.Name.Namespace).Patch(ctx, slice.Name,
-			types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: frontManager})
-		if failure != nil && !apierrors.IsNotFound(failure) {
-			err = errors.Join(err, fmt.Errorf("write EndpointSlice %s/%s: %w", moved.Name.Namespace, slice.Name, failure))
+		_, patchErr := w.Client.DiscoveryV1().EndpointSlices(migrated.Name.Namespace).Patch(ctx, slice.Name,
+			types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: ingressFieldManager})
+		if patchErr != nil && !apierrors.IsNotFound(patchErr) {
+			err = errors.Join(err, fmt.Errorf("write EndpointSlice %s/%s: %w", migrated.Name.Namespace, slice.Name, patchErr))
 		}
 	}
 	return err

@@ -176,7 +176,7 @@ func TestPodsRepairAStatusLessAndLessOften(t *testing.T) {
 		if rounds < 2 || rounds > 12 {
 			t.Errorf("the status was written %d times", rounds)
 		}
-		time.Sleep(mostRepairPause)
+		time.Sleep(maxRepairDelay)
 		w.expectStatus(map[string]string{"site": "172.30.0.200"})
 	})
 }

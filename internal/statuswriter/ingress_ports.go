@@ -11,70 +11,70 @@ import (
 	"minato/internal/statuswriter/proxyservice"
 )
 
-var frontPorts = []struct {
+var httpServicePorts = []struct {
 	name string
 	port int32
 }{{"http", 80}, {"https", 443}}
 
-// frontPort is a port of a Service in front of the proxies.
-type frontPort struct {
+// servicePort is a port of a Service in front of the proxies.
+type servicePort struct {
 	name         string
 	protocol     model.Protocol
 	port, target uint16
 }
 
-func httpPorts(targets routes.Ports) (all []frontPort) {
+func httpPorts(targets routes.Ports) (ports []servicePort) {
 	for i, target := range []uint16{targets.HTTP, targets.HTTPS} {
-		all = append(all, frontPort{frontPorts[i].name, model.TCP, uint16(frontPorts[i].port), target})
+		ports = append(ports, servicePort{httpServicePorts[i].name, model.TCP, uint16(httpServicePorts[i].port), target})
 	}
-	return all
+	return ports
 }
 
 // http3Port is the UDP port beside that for HTTPS, and has the same target. minato deletes it by this name.
-var http3Port = frontPort{"minato-http3", model.UDP, 443, 443}
+var http3Port = servicePort{"minato-http3", model.UDP, 443, 443}
 
 // streamPorts returns the ports for tcp-services and udp-services of a class, which may be nil.
-func streamPorts(s *model.Snapshot, c *model.ProxyConfig) (all []frontPort) {
+func streamPorts(s *model.Snapshot, c *model.ProxyConfig) (ports []servicePort) {
 	if c == nil {
 		return nil
 	}
 	for _, stream := range c.Streams {
 		if target := model.StreamTargetPort(s.TakenOverConfigs, c.Class, stream, false); target != 0 {
-			all = append(all, frontPort{stream.Name(), stream.Protocol, stream.Port, target})
+			ports = append(ports, servicePort{stream.Name(), stream.Protocol, stream.Port, target})
 		}
 	}
-	return all
+	return ports
 }
 
-// shapePorts returns the ports that the Service should have in place of have. Those that users have added stay, and
+// mergePorts returns the ports that the Service should have in place of have. Those that users have added stay, and
 // so do all of ports 80 and 443 at the shared address, whose targets mean nothing.
-func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort {
-	all := slices.DeleteFunc(slices.Clone(have), func(p corev1.ServicePort) bool {
+func (d desiredService) mergePorts(have []corev1.ServicePort) []corev1.ServicePort {
+	ports := slices.DeleteFunc(slices.Clone(have), func(p corev1.ServicePort) bool {
 		target := p.TargetPort.IntValue()
 		stream := model.FirstStreamTargetPort <= target && target <= model.LastStreamTargetPort
-		return (stream || (f.class == "" && p.Name == http3Port.name)) &&
-			!slices.ContainsFunc(f.ports, func(want frontPort) bool { return want.name == p.Name })
+		return (stream || (d.class == "" && p.Name == http3Port.name)) &&
+			!slices.ContainsFunc(d.ports, func(want servicePort) bool { return want.name == p.Name })
 	})
 
-	for i, want := range f.ports {
-		if f.class == "" && i < len(frontPorts) && len(have) > 0 {
+	for i, want := range d.ports {
+		if d.class == "" && i < len(httpServicePorts) && len(have) > 0 {
 			continue
 		}
 		protocol := proxyservice.APIProtocol(want.protocol)
-		at := slices.IndexFunc(all, func(p corev1.ServicePort) bool {
+		index := slices.IndexFunc(ports, func(p corev1.ServicePort) bool {
 			return p.Name == want.name || (p.Port == int32(want.port) && p.Protocol == protocol)
 		})
-		if at < 0 {
-			at, all = len(all), append(all, corev1.ServicePort{})
+		if index < 0 {
+			index, ports = len(ports), append(ports, corev1.ServicePort{})
 		}
-		p := &all[at]
+		p := &ports[index]
 		p.Name, p.Protocol, p.Port, p.TargetPort = want.name, protocol, int32(want.port), intstr.FromInt32(int32(want.target))
 	}
-	return all
+	return ports
 }
 
-// portsCurrent reports whether shapePorts would leave the ports of a Service as they are.
-func (f ingressFront) portsCurrent(svc *model.Service) bool {
+// portsUpToDate reports whether mergePorts would leave the ports of a Service as they are.
+func (d desiredService) portsUpToDate(svc *model.Service) bool {
 	var have []corev1.ServicePort
 	for _, p := range svc.Ports {
 		have = append(have, corev1.ServicePort{
@@ -84,5 +84,5 @@ func (f ingressFront) portsCurrent(svc *model.Service) bool {
 			TargetPort: intstr.Parse(p.TargetPort),
 		})
 	}
-	return slices.Equal(have, f.shapePorts(have))
+	return slices.Equal(have, d.mergePorts(have))
 }

@@ -24,34 +24,36 @@ var ProxyService = model.IngressService
 // that it leads to the proxies also where another program has port 80 or 443 of a node.
 var ProxyServiceTargetPorts = routes.Ports{HTTP: 10080, HTTPS: 10443}
 
-// frontManager owns what is written here. Its label marks objects that may be deleted again.
-const frontManager = "minato-ingress"
+// ingressFieldManager owns what is written here. Its label marks objects that may be deleted again.
+const ingressFieldManager = "minato-ingress"
 
-const managedBy = "app.kubernetes.io/managed-by"
+const managedByLabel = "app.kubernetes.io/managed-by"
 
-// ingressFront is a front of Ingresses, as it should be.
-type ingressFront struct {
+// desiredService is a front of Ingresses, as it should be.
+type desiredService struct {
 	name  model.ServiceName
-	class string      // empty: the shared address
-	ports []frontPort // frontPorts, and then those of HTTP/3 and of streams
-	nodes []proxy
+	class string        // empty: the shared address
+	ports []servicePort // httpServicePorts, and then those of HTTP/3 and of streams
+	nodes []proxyNode
 }
 
-// owns reports whether a Service with the name of the front may be changed. For a class, users may create it.
-func (f ingressFront) owns(svc *corev1.Service) bool {
-	return createdHere(svc) || (f.class != "" && len(svc.Spec.Selector) == 0)
+// mayModify reports whether a Service with the name of the front may be changed. For a class, users may create it.
+func (d desiredService) mayModify(svc *corev1.Service) bool {
+	return isManagedService(svc) || (d.class != "" && len(svc.Spec.Selector) == 0)
 }
 
-func createdHere(svc *corev1.Service) bool { return svc.Labels[managedBy] == frontManager }
+func isManagedService(svc *corev1.Service) bool {
+	return svc.Labels[managedByLabel] == ingressFieldManager
+}
 
-// initial returns the Service with the fields that are set only once. Policy Local keeps the client's address, since
+// newService returns the Service with the fields that are set only once. Policy Local keeps the client's address, since
 // each node's proxy is that node's own endpoint. It needs no NodePorts, because the proxies have ports of the nodes.
-func (f ingressFront) initial() *corev1.Service {
+func (d desiredService) newService() *corev1.Service {
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
-			Name:        f.name.Name,
-			Namespace:   f.name.Namespace,
-			Labels:      map[string]string{managedBy: frontManager},
+			Name:        d.name.Name,
+			Namespace:   d.name.Namespace,
+			Labels:      map[string]string{managedByLabel: ingressFieldManager},
 			Annotations: map[string]string{model.LastAddressAnnotation: "true"},
 		},
 		Spec: corev1.ServiceSpec{
@@ -63,13 +65,13 @@ func (f ingressFront) initial() *corev1.Service {
 	}
 }
 
-// fill gives an empty slice its ports and endpoints. All nodes have the same ports, because only the one node of
+// fillSlice gives an empty slice its ports and endpoints. All nodes have the same ports, because only the one node of
 // --host can have unusual ones.
-func (f ingressFront) fill(slice *discoveryv1.EndpointSlice) {
-	ports := slices.Clone(f.ports)
-	for _, n := range f.nodes {
+func (d desiredService) fillSlice(slice *discoveryv1.EndpointSlice) {
+	ports := slices.Clone(d.ports)
+	for _, n := range d.nodes {
 		copy(ports, httpPorts(n.ports))
-		if i := slices.Index(f.ports, http3Port); i >= 0 {
+		if i := slices.Index(d.ports, http3Port); i >= 0 {
 			ports[i].target = n.ports.HTTPS
 		}
 		if a := n.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6); a.IsValid() {
@@ -100,84 +102,84 @@ func sliceNames(n model.ServiceName) []string {
 	return []string{n.Name + ".ipv4", n.Name + ".ipv6"}
 }
 
-// ingressFronts decides which fronts the Ingresses need where no manifest has them.
-type ingressFronts struct {
-	writer       proxyservice.Writer
-	servesTarget func(node string, port uint16) (listening, known bool)
-	targets      map[string]routes.Ports // the last ones of each class; the snapshot may lack the Service that has them
+// serviceReconciler decides which fronts the Ingresses need where no manifest has them.
+type serviceReconciler struct {
+	writer              proxyservice.Writer
+	listensOnTargetPort func(node string, port uint16) (listening, known bool)
+	targetsByClass      map[string]routes.Ports // the last ones of each class; the snapshot may lack the Service that has them
 }
 
 // reconcileShared makes the Service of the shared address as it should be, or deletes it.
-func (fs *ingressFronts) reconcileShared(ctx context.Context, s *model.Snapshot, plan *routes.Plan,
-	nodes []proxy) error {
-	have := s.Service(ProxyService)
+func (r *serviceReconciler) reconcileShared(ctx context.Context, s *model.Snapshot, plan *routes.Plan,
+	nodes []proxyNode) error {
+	existing := s.Service(ProxyService)
 	switch {
-	case plan.Empty() && have == nil:
+	case plan.Empty() && existing == nil:
 		return nil
-	case plan.Empty() && !customized(have):
-		return fs.delete(ctx, ProxyService)
+	case plan.Empty() && !isCustomized(existing):
+		return r.deleteService(ctx, ProxyService)
 	}
 
-	f := ingressFront{name: ProxyService, ports: httpPorts(routes.DefaultPorts), nodes: nodes}
+	desired := desiredService{name: ProxyService, ports: httpPorts(routes.DefaultPorts), nodes: nodes}
 	if plan.Port(routes.IngressPort(true)).HTTP3 {
-		f.ports = append(f.ports, http3Port)
+		desired.ports = append(desired.ports, http3Port)
 	}
 
 	for _, c := range s.TakenOverConfigs {
 		if c.Placement != model.AtDedicatedAddress {
-			f.ports = append(f.ports, streamPorts(s, c)...)
+			desired.ports = append(desired.ports, streamPorts(s, c)...)
 		}
 	}
-	return fs.write(ctx, f, have)
+	return r.writeService(ctx, desired, existing)
 }
 
-// customized reports whether a new Service would let more clients in than this one, get another address than the
+// isCustomized reports whether a new Service would let more clients in than this one, get another address than the
 // user has chosen, or lose direct server return.
-func customized(svc *model.Service) bool {
+func isCustomized(svc *model.Service) bool {
 	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != "" || svc.DSR
 }
 
 // reconcileClasses keeps the Services of the classes with their own addresses. They exist also without an Ingress, so
 // that users can choose their addresses first.
-func (fs *ingressFronts) reconcileClasses(ctx context.Context, s *model.Snapshot, plan *routes.Plan) error {
+func (r *serviceReconciler) reconcileClasses(ctx context.Context, s *model.Snapshot, plan *routes.Plan) error {
 	var errs []error
 	for _, class := range plan.DedicatedClasses() {
-		f := ingressFront{name: model.ClassService(class), class: class}
-		have := s.Service(f.name)
-		if have != nil && (have.Selector != "" || have.Type == model.TypeExternalName) {
+		desired := desiredService{name: model.ClassService(class), class: class}
+		existing := s.Service(desired.name)
+		if existing != nil && (existing.Selector != "" || existing.Type == model.TypeExternalName) {
 			continue // it leads to something else
 		}
 
-		at := fs.chooseTargets(s, plan, class)
-		if at == (routes.Ports{}) {
+		targets := r.chooseTargetPorts(s, plan, class)
+		if targets == (routes.Ports{}) {
 			continue // Plan.UnreachableReason says so
 		}
 
-		f.ports = append(httpPorts(at), streamPorts(s, s.TakenOverConfig(class))...)
-		f.nodes = listening(s, have, func(node string) (routes.Ports, bool) {
-			http, known := fs.servesTarget(node, at.HTTP)
-			if https, _ := fs.servesTarget(node, at.HTTPS); !http || !https || at != plan.TargetPorts(class) {
+		desired.ports = append(httpPorts(targets), streamPorts(s, s.TakenOverConfig(class))...)
+		desired.nodes = listeningNodes(s, existing, func(node string) (routes.Ports, bool) {
+			http, known := r.listensOnTargetPort(node, targets.HTTP)
+			if https, _ := r.listensOnTargetPort(node, targets.HTTPS); !http || !https || targets != plan.TargetPorts(class) {
 				return routes.Ports{}, known
 			}
-			return at, known
+			return targets, known
 		})
-		errs = append(errs, fs.write(ctx, f, have))
+		errs = append(errs, r.writeService(ctx, desired, existing))
 	}
 
 	for svc := range s.ClassServices() {
-		if svc.LoadBalancer.Labels[managedBy] == frontManager && s.ClassOfService(svc.Name) == "" && !customized(svc) {
-			errs = append(errs, fs.delete(ctx, svc.Name))
+		if svc.LoadBalancer.Labels[managedByLabel] == ingressFieldManager && s.ClassOfService(svc.Name) == "" && !isCustomized(svc) {
+			errs = append(errs, r.deleteService(ctx, svc.Name))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// chooseTargets returns the target ports that the Service of a class has, or else those that it should get. They are
+// chooseTargetPorts returns the target ports that the Service of a class has, or else those that it should get. They are
 // zero if none are free.
-func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, class string) routes.Ports {
-	if at := plan.TargetPorts(class); at != (routes.Ports{}) {
-		fs.targets[class] = at
-		return at
+func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Plan, class string) routes.Ports {
+	if targets := plan.TargetPorts(class); targets != (routes.Ports{}) {
+		r.targetsByClass[class] = targets
+		return targets
 	}
 
 	used := map[uint16]bool{0: true}
@@ -190,77 +192,77 @@ func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, cla
 		}
 	}
 
-	for other, o := range fs.targets {
+	for other, o := range r.targetsByClass {
 		if other != class {
 			used[o.HTTP], used[o.HTTPS] = true, true
 		}
 	}
 
-	at := fs.targets[class]
-	for next := uint16(model.FirstClassTargetPort); used[at.HTTP] || used[at.HTTPS]; next += 2 {
+	targets := r.targetsByClass[class]
+	for next := uint16(model.FirstClassTargetPort); used[targets.HTTP] || used[targets.HTTPS]; next += 2 {
 		if next >= model.LastClassTargetPort {
 			return routes.Ports{}
 		}
-		at = routes.Ports{HTTP: next, HTTPS: next + 1}
+		targets = routes.Ports{HTTP: next, HTTPS: next + 1}
 	}
 
-	fs.targets[class] = at
-	return at
+	r.targetsByClass[class] = targets
+	return targets
 }
 
-// write writes a front where it differs from have, which may be nil. In an existing Service it changes only the ports,
+// writeService writes a front where it differs from have, which may be nil. In an existing Service it changes only the ports,
 // so that the settings of users stay.
-func (fs *ingressFronts) write(ctx context.Context, f ingressFront, have *model.Service) error {
-	current := have != nil && f.portsCurrent(have)
-	had := fs.writer.ManagedSlices(have)
+func (r *serviceReconciler) writeService(ctx context.Context, desired desiredService, existing *model.Service) error {
+	upToDate := existing != nil && desired.portsUpToDate(existing)
+	existingSlices := r.writer.ManagedSlices(existing)
 	var want []*discoveryv1.EndpointSlice
 	for i, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
-		slice := fs.writer.NewSlice(f.name, sliceNames(f.name)[i], family)
-		f.fill(slice)
-		if len(slice.Endpoints) > 0 || had[slice.Name] != nil {
+		slice := r.writer.NewSlice(desired.name, sliceNames(desired.name)[i], family)
+		desired.fillSlice(slice)
+		if len(slice.Endpoints) > 0 || existingSlices[slice.Name] != nil {
 			want = append(want, slice)
-			current = current && proxyservice.IsSliceUpToDate(had[slice.Name], slice)
+			upToDate = upToDate && proxyservice.IsSliceUpToDate(existingSlices[slice.Name], slice)
 		}
 	}
 
-	if current {
+	if upToDate {
 		return nil
 	}
 
 	owned := false
-	_, err := fs.writer.Write(ctx, f.initial(), func(svc *corev1.Service) bool {
-		owned, svc.Spec.Ports = f.owns(svc), f.shapePorts(svc.Spec.Ports)
+	_, err := r.writer.Write(ctx, desired.newService(), func(svc *corev1.Service) bool {
+		owned, svc.Spec.Ports = desired.mayModify(svc), desired.mergePorts(svc.Spec.Ports)
 		return owned
 	})
-	if owned && (err == nil || have != nil) { // if a new port is refused, the others still need their endpoints
-		err = errors.Join(err, fs.writer.WriteSlices(ctx, have, want))
+	if owned && (err == nil || existing != nil) { // if a new port is refused, the others still need their endpoints
+		err = errors.Join(err, r.writer.WriteSlices(ctx, existing, want))
 	}
 	if err != nil && !proxyservice.IsWriteConflict(err) {
-		return fmt.Errorf("write Service %s: %w", f.name, err)
+		return fmt.Errorf("write Service %s: %w", desired.name, err)
 	}
 	return nil
 }
 
-func (fs *ingressFronts) delete(ctx context.Context, name model.ServiceName) error {
-	if err := fs.writer.Delete(ctx, name, sliceNames(name), createdHere); !proxyservice.IsWriteConflict(err) {
+func (r *serviceReconciler) deleteService(ctx context.Context, name model.ServiceName) error {
+	if err := r.writer.Delete(ctx, name, sliceNames(name), isManagedService); !proxyservice.IsWriteConflict(err) {
 		return err
 	}
 	return nil
 }
 
-// listening returns the nodes whose proxies take the requests for a front. svc and portsOn may be nil.
-func listening(s *model.Snapshot, svc *model.Service, portsOn func(node string) (routes.Ports, bool)) (nodes []proxy) {
+// listeningNodes returns the nodes whose proxies take the requests for a front. svc and portsOn may be nil.
+func listeningNodes(s *model.Snapshot, svc *model.Service, portsOn func(node string) (routes.Ports, bool)) (nodes []proxyNode) {
 	if portsOn == nil {
 		portsOn = func(string) (routes.Ports, bool) { return routes.Ports{}, false }
 	}
-	for _, p := range proxyservice.ProxyNodes(s, frontPortsOf(svc), portsOn) {
-		nodes = append(nodes, proxy{Node: p.Node, ports: p.Ports})
+	for _, p := range proxyservice.ProxyNodes(s, readyPortsByNode(svc), portsOn) {
+		nodes = append(nodes, proxyNode{Node: p.Node, ports: p.Ports})
 	}
 	return nodes
 }
 
-// frontPortsOf returns the ports of each node's proxy that the Service has as ready endpoints; svc may be nil.
-func frontPortsOf(svc *model.Service) map[string]routes.Ports {
+// readyPortsByNode returns the ports of each node's proxy that the Service has as ready endpoints; svc may be nil.
+func readyPortsByNode(svc *model.Service) map[string]routes.Ports {
 	if svc == nil {
 		return nil
 	}
@@ -268,7 +270,7 @@ func frontPortsOf(svc *model.Service) map[string]routes.Ports {
 	byNode := map[string]routes.Ports{}
 	var ports routes.Ports
 	for i, port := range []*uint16{&ports.HTTP, &ports.HTTPS} {
-		for b := range svc.Backends(frontPorts[i].name, model.TCP) {
+		for b := range svc.Backends(httpServicePorts[i].name, model.TCP) {
 			if b.Ready {
 				ports = byNode[b.NodeName]
 				*port = b.Addr.Port()

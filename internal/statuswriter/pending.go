@@ -14,81 +14,81 @@ import (
 )
 
 const (
-	// slowWrite is how long a round waits for a write. An admission webhook can delay one for 30 s.
-	slowWrite = 250 * time.Millisecond
-	// mostPending bounds the writes that wait in the API.
-	mostPending = 32
+	// slowWriteTimeout is how long a round waits for a write. An admission webhook can delay one for 30 s.
+	slowWriteTimeout = 250 * time.Millisecond
+	// maxPendingWrites bounds the writes that wait in the API.
+	maxPendingWrites = 32
 )
 
 // pendingWrites are the writes that have outlasted their round. Only the goroutine of the rounds calls its methods.
 type pendingWrites struct {
-	all     map[model.ServiceName]*pendingWrite
-	ended   wake.Signal
-	running sync.WaitGroup
+	byService     map[model.ServiceName]*pendingWrite
+	writeFinished wake.Signal
+	running       sync.WaitGroup
 }
 
 // pendingWrite is the write of one decision. done and err may be read once ended is closed.
 type pendingWrite struct {
 	ipam.Decision
-	ended chan struct{}
-	done  bool
-	err   error
+	finished chan struct{}
+	applied  bool
+	err      error
 }
 
-// start runs a write, and returns it if it ends soon. Otherwise it returns nil, and a later call of finished has it.
-func (p *pendingWrites) start(ctx context.Context, d ipam.Decision,
+// startWrite runs a write, and returns it if it ends soon. Otherwise it returns nil, and a later call of finished has it.
+func (p *pendingWrites) startWrite(ctx context.Context, d ipam.Decision,
 	write func(*ipam.Decision) (done bool, err error)) *pendingWrite {
-	w := &pendingWrite{Decision: d, ended: make(chan struct{})}
+	w := &pendingWrite{Decision: d, finished: make(chan struct{})}
 	p.running.Go(func() {
-		defer close(w.ended)
-		if failure := guard.Run(func() { w.done, w.err = write(&w.Decision) }); failure != nil {
+		defer close(w.finished)
+		if failure := guard.Run(func() { w.applied, w.err = write(&w.Decision) }); failure != nil {
 			w.err = failure
 		}
 	})
 
-	slow := time.After(slowWrite)
-	if len(p.all) >= mostPending {
+	slow := time.After(slowWriteTimeout)
+	if len(p.byService) >= maxPendingWrites {
 		slow = nil
 	}
 
 	select {
-	case <-w.ended:
+	case <-w.finished:
 		return w
 	case <-slow:
 	case <-ctx.Done():
 	}
 
-	p.all[d.Service] = w
-	p.running.Go(func() { <-w.ended; p.ended.Notify() })
+	p.byService[d.Service] = w
+	p.running.Go(func() { <-w.finished; p.writeFinished.Notify() })
 	return nil
 }
 
-// finished removes the writes that have ended, and returns them.
-func (p *pendingWrites) finished() (ended []*pendingWrite) {
-	for name, w := range p.all {
+// takeFinished removes the writes that have ended, and returns them.
+func (p *pendingWrites) takeFinished() (finished []*pendingWrite) {
+	for name, w := range p.byService {
 		select {
-		case <-w.ended:
-			ended = append(ended, w)
-			delete(p.all, name)
+		case <-w.finished:
+			finished = append(finished, w)
+			delete(p.byService, name)
 		default:
 		}
 	}
-	return ended
+	return finished
 }
 
-// leaving returns the addresses that the writes remove from their Services.
-func (p *pendingWrites) leaving() map[netip.Addr]bool {
-	all := map[netip.Addr]bool{}
-	for _, w := range p.all {
-		addLeaving(all, &w.Decision)
+// releasedAddrs returns the addresses that the writes remove from their Services.
+func (p *pendingWrites) releasedAddrs() map[netip.Addr]bool {
+	released := map[netip.Addr]bool{}
+	for _, w := range p.byService {
+		addReleasedAddrs(released, &w.Decision)
 	}
-	return all
+	return released
 }
 
-func addLeaving(to map[netip.Addr]bool, d *ipam.Decision) {
+func addReleasedAddrs(released map[netip.Addr]bool, d *ipam.Decision) {
 	for _, a := range d.PreviousAddrs {
 		if !slices.Contains(d.Addrs, a) {
-			to[a] = true
+			released[a] = true
 		}
 	}
 }

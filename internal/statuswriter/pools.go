@@ -24,43 +24,43 @@ type poolStatus struct {
 
 // writePools writes the status of the IPAddressPools that have changed. After a failure, it returns after which time to
 // try again.
-func (w *AddressWriter) writePools(ctx context.Context, l *model.LoadBalancing, p *ipam.Plan) (again time.Duration) {
+func (w *AddressWriter) writePools(ctx context.Context, l *model.LoadBalancing, p *ipam.Plan) (requeueAfter time.Duration) {
 	written := map[model.ConfigObject]poolStatus{}
-	for o, status := range poolStatuses(l, p) {
-		last, known := w.pools[o]
+	for pool, status := range poolStatuses(l, p) {
+		last, known := w.writtenPools[pool]
 		if !known || last != status {
-			if err := w.writePool(ctx, o, status); err != nil {
-				w.cfg.Log.Warn("the status of an address pool was not written", "pool", o.Name.Name, "error", err)
-				again = w.cfg.MaxRetryDelay
+			if err := w.writePool(ctx, pool, status); err != nil {
+				w.cfg.Log.Warn("the status of an address pool was not written", "pool", pool.Name.Name, "error", err)
+				requeueAfter = w.cfg.MaxRetryDelay
 				continue
 			}
 		}
-		written[o] = status
+		written[pool] = status
 	}
 
-	w.pools = written
-	return again
+	w.writtenPools = written
+	return requeueAfter
 }
 
-func (w *AddressWriter) writePool(ctx context.Context, o model.ConfigObject, status poolStatus) error {
+func (w *AddressWriter) writePool(ctx context.Context, pool model.ConfigObject, status poolStatus) error {
 	client := kube.DynamicClient(w.cfg.Client)
 	if client == nil {
 		return nil
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": o.UID}, "status": status})
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": pool.UID}, "status": status})
 	if err == nil {
-		_, err = client.Resource(kube.MetalLBResource("ipaddresspools")).Namespace(o.Name.Namespace).Patch(ctx, o.Name.Name,
+		_, err = client.Resource(kube.MetalLBResource("ipaddresspools")).Namespace(pool.Name.Namespace).Patch(ctx, pool.Name.Name,
 			types.MergePatchType, patch, metav1.PatchOptions{}, "status")
 	}
 	if err != nil {
-		return fmt.Errorf("write the status of %s: %w", o, err)
+		return fmt.Errorf("write the status of %s: %w", pool, err)
 	}
 	return nil
 }
 
 // poolStatuses counts the addresses of all IPAddressPools.
 func poolStatuses(l *model.LoadBalancing, p *ipam.Plan) map[model.ConfigObject]poolStatus {
-	all := map[model.ConfigObject]poolStatus{}
+	statuses := map[model.ConfigObject]poolStatus{}
 	for _, pool := range l.Pools {
 		if pool.Object.Kind != "IPAddressPool" {
 			continue
@@ -70,7 +70,7 @@ func poolStatuses(l *model.LoadBalancing, p *ipam.Plan) map[model.ConfigObject]p
 		s.AssignedIPv6 = int64(p.AssignedCounts[ipam.PoolFamily{Object: pool.Object, IPv6: true}])
 		s.AvailableIPv4 = s.AvailableIPv4 - s.AssignedIPv4
 		s.AvailableIPv6 = s.AvailableIPv6 - s.AssignedIPv6
-		all[pool.Object] = s
+		statuses[pool.Object] = s
 	}
-	return all
+	return statuses
 }

@@ -11,35 +11,35 @@ import (
 )
 
 const (
-	settleTime = 2 * time.Second // how long a problem must last before there is an Event about it
-	retryAfter = time.Second     // how soon an error is tried again
+	defaultReportDelay = 2 * time.Second // how long a problem must last before there is an Event about it
+	retryDelay         = time.Second     // how soon an error is tried again
 )
 
 // EventRecorder records Events about problems of Services: fields that cannot be used, addresses that belong to an
 // older Service, and what the nodes report with Warn. Each problem is recorded once, until it is gone. One process of
 // the cluster uses Run. Others, which know only problems of their own node, use RunForNode.
 type EventRecorder struct {
-	api      API
-	settle   time.Duration
-	forNode  bool
-	last     *model.Snapshot
-	problems *events.Recorder
+	api          API
+	reportDelay  time.Duration
+	nodeOnly     bool
+	lastSnapshot *model.Snapshot
+	problems     *events.Recorder
 }
 
 // The reasons of Events about problems in the snapshots. They also name the observers, and no node has such a name.
 const (
-	addressTaken = "AddressTaken"
-	setAside     = "SetAside"
+	reasonAddressTaken = "AddressTaken"
+	reasonQuarantined  = "SetAside"
 )
 
 // NewEventRecorder makes an EventRecorder. settle is how long a problem must last; 0 means 2 s.
-func NewEventRecorder(api API, settle time.Duration) *EventRecorder {
+func NewEventRecorder(api API, reportDelay time.Duration) *EventRecorder {
 	return &EventRecorder{
-		api:    api,
-		settle: cmp.Or(settle, settleTime),
-		last:   model.EmptySnapshot(),
+		api:          api,
+		reportDelay:  cmp.Or(reportDelay, defaultReportDelay),
+		lastSnapshot: model.EmptySnapshot(),
 		problems: api.newRecorder(func(_ model.ConfigObject, p events.Warning) {
-			if p.Reason == setAside {
+			if p.Reason == reasonQuarantined {
 				api.Log.Error("an object is set aside", "error", p.Text)
 			}
 		}),
@@ -55,49 +55,49 @@ func (r *EventRecorder) Warn(node string, service model.ServiceName, reason, tex
 func (r *EventRecorder) Run(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
 	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		r.read(s)
+		r.recordProblems(s)
 		return 0
 	})
 }
 
 // RunForNode is like Run, but records only what was reported with Warn, and the objects that are set aside.
 func (r *EventRecorder) RunForNode(ctx context.Context) error {
-	r.forNode = true
+	r.nodeOnly = true
 	return r.Run(ctx)
 }
 
-// read finds the problems in a snapshot. It looks only at the Services that have changed, and at the conflicts, which
+// recordProblems finds the problems in a snapshot. It looks only at the Services that have changed, and at the conflicts, which
 // are few.
-func (r *EventRecorder) read(s *model.Snapshot) {
-	for _, c := range model.Diff(r.last, s).Services {
+func (r *EventRecorder) recordProblems(s *model.Snapshot) {
+	for _, c := range model.Diff(r.lastSnapshot, s).Services {
 		if c.New == nil {
 			r.problems.Forget(events.ServiceObject(c.Name))
-		} else if !r.forNode {
-			r.problems.Set(events.NotAsWritten, events.ServiceObject(c.Name), r.settle, events.FromFindings(c.New.Findings)...)
+		} else if !r.nodeOnly {
+			r.problems.Set(events.NotAsWritten, events.ServiceObject(c.Name), r.reportDelay, events.FromFindings(c.New.Findings)...)
 		}
 	}
 
-	if !slices.Equal(r.last.Quarantined, s.Quarantined) {
-		r.readSetAside(s.Quarantined)
+	if !slices.Equal(r.lastSnapshot.Quarantined, s.Quarantined) {
+		r.recordQuarantined(s.Quarantined)
 	}
 
-	if !r.forNode && !slices.Equal(r.last.Conflicts(), s.Conflicts()) {
-		all := events.ProblemsByObject{}
+	if !r.nodeOnly && !slices.Equal(r.lastSnapshot.Conflicts(), s.Conflicts()) {
+		conflicts := events.ProblemsByObject{}
 		for _, c := range s.Conflicts() {
-			all.Add(events.ServiceObject(c.Loser), addressTaken,
+			conflicts.Add(events.ServiceObject(c.Loser), reasonAddressTaken,
 				c.String()+", so this Service receives no traffic there; choose another address or port")
 		}
-		r.problems.Replace(addressTaken, r.settle, all)
+		r.problems.Replace(reasonAddressTaken, r.reportDelay, conflicts)
 	}
-	r.last = s
+	r.lastSnapshot = s
 }
 
-// readSetAside reports the objects that are set aside. Every process does this, because a plan may panic on one node
+// recordQuarantined reports the objects that are set aside. Every process does this, because a plan may panic on one node
 // only.
-func (r *EventRecorder) readSetAside(objects []model.QuarantinedObject) {
-	all := events.ProblemsByObject{}
+func (r *EventRecorder) recordQuarantined(objects []model.QuarantinedObject) {
+	problems := events.ProblemsByObject{}
 	for _, a := range objects {
-		all.Add(a.Object, setAside, a.String())
+		problems.Add(a.Object, reasonQuarantined, a.String())
 	}
-	r.problems.Replace(setAside, 0, all)
+	r.problems.Replace(reasonQuarantined, 0, problems)
 }

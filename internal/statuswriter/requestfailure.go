@@ -11,19 +11,19 @@ import (
 // rate.
 func (a API) RecordRequestFailure(f model.BackendFailure) {
 	s := a.Source.Current()
-	about := model.ConfigObject{Kind: f.Route.Kind, Name: f.Route.ObjectName}
+	object := model.ConfigObject{Kind: f.Route.Kind, Name: f.Route.ObjectName}
 	if r := s.GatewayAPI.Route(f.Route); r != nil {
-		about.APIVersion = model.GatewayGroup + "/v1"
-		about.UID = r.UID
-	} else if i := s.Ingress(about.Name); i != nil && about.Kind == "Ingress" {
-		about.APIVersion = "networking.k8s.io/v1"
-		about.UID = i.UID
+		object.APIVersion = model.GatewayGroup + "/v1"
+		object.UID = r.UID
+	} else if i := s.Ingress(object.Name); i != nil && object.Kind == "Ingress" {
+		object.APIVersion = "networking.k8s.io/v1"
+		object.UID = i.UID
 	} else {
 		return
 	}
 
 	backend, _ := f.Backend.MarshalText() // it never fails
-	a.Events.AnnotatedEventf(events.ObjectReference(about),
+	a.Events.AnnotatedEventf(events.ObjectReference(object),
 		map[string]string{model.BackendFailureAnnotation: string(backend)},
 		corev1.EventTypeWarning, model.BackendFailureReason, "%s", f.Text)
 }

@@ -49,33 +49,33 @@ const (
 
 // AddressWriter keeps the status of all Services at what package ipam decides. New makes one; Run runs it.
 type AddressWriter struct {
-	cfg       AddressConfig
-	limit     flowcontrol.RateLimiter
-	last      *model.Snapshot // that concerned has seen
-	yielded   *model.Snapshot // the last one that yield has seen; nil while minato gives the addresses
-	problems  *events.Recorder
-	addresses ipam.IncrementalAllocator
+	cfg             AddressConfig
+	limiter         flowcontrol.RateLimiter
+	lastSnapshot    *model.Snapshot // that concerned has seen
+	standbySnapshot *model.Snapshot // the last one that yield has seen; nil while minato gives the addresses
+	problems        *events.Recorder
+	allocator       ipam.IncrementalAllocator
 	// unfinished has the Services whose last decisions were not carried out, or led to a warning.
 	unfinished ipam.ServiceSet
-	// written has the writes of this process that are in no snapshot yet.
-	written map[model.ServiceName]written
-	pending pendingWrites
-	backoff map[model.ServiceName]backoff
-	edited  map[model.ServiceName]bool        // see ipam.IncrementalAllocator; until the status has followed the edit
-	pools   map[model.ConfigObject]poolStatus // as last written
-	newest  seenConfig
-	settled bool // everything that the last round decided is written
+	// recentWrites has the writes of this process that are in no snapshot yet.
+	recentWrites  map[model.ServiceName]recentWrite
+	pending       pendingWrites
+	backoff       map[model.ServiceName]backoff
+	sharingEdited map[model.ServiceName]bool        // see ipam.IncrementalAllocator; until the status has followed the edit
+	writtenPools  map[model.ConfigObject]poolStatus // as last written
+	latestConfig  observedConfig
+	inSync        bool // everything that the last round decided is written
 }
 
-type written struct {
-	addrs []netip.Addr
-	at    time.Time
+type recentWrite struct {
+	addrs     []netip.Addr
+	writtenAt time.Time
 }
 
 type backoff struct {
-	err   error
-	delay time.Duration
-	until time.Time
+	err     error
+	delay   time.Duration
+	retryAt time.Time
 }
 
 // NewAddressWriter makes a Writer. It does nothing before Run.
@@ -84,12 +84,12 @@ func NewAddressWriter(cfg AddressConfig) *AddressWriter {
 	cfg.MaxRetryDelay = cmp.Or(cfg.MaxRetryDelay, time.Minute)
 	cfg.ObserveTimeout = cmp.Or(cfg.ObserveTimeout, 10*time.Second)
 	return &AddressWriter{
-		cfg:     cfg,
-		limit:   flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
-		written: map[model.ServiceName]written{},
-		backoff: map[model.ServiceName]backoff{},
-		edited:  map[model.ServiceName]bool{},
-		pending: pendingWrites{all: map[model.ServiceName]*pendingWrite{}, ended: wake.New()},
+		cfg:           cfg,
+		limiter:       flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
+		recentWrites:  map[model.ServiceName]recentWrite{},
+		backoff:       map[model.ServiceName]backoff{},
+		sharingEdited: map[model.ServiceName]bool{},
+		pending:       pendingWrites{byService: map[model.ServiceName]*pendingWrite{}, writeFinished: wake.New()},
 		problems: cfg.newRecorder(func(o model.ConfigObject, p events.Warning) {
 			if o.Kind != "Service" {
 				cfg.logConfig(o, p.Reason, p.Text)
@@ -103,29 +103,29 @@ func (w *AddressWriter) Run(ctx context.Context) error {
 	defer w.problems.Start(ctx)()
 	defer w.pending.running.Wait() // the next leader must not begin before they have ended
 
-	return w.cfg.WatchSnapshots(ctx, w.pending.ended, func(s *model.Snapshot, due bool) time.Duration {
-		finished := w.pending.finished()
+	return w.cfg.WatchSnapshots(ctx, w.pending.writeFinished, func(s *model.Snapshot, due bool) time.Duration {
+		finished := w.pending.takeFinished()
 		for _, write := range finished {
-			w.conclude(write)
+			w.recordWriteResult(write)
 		}
-		if w.concerned(s) || due || len(finished) > 0 {
-			return w.round(ctx, s)
+		if w.detectChanges(s) || due || len(finished) > 0 {
+			return w.reconcile(ctx, s)
 		}
-		if w.settled { // the decisions also hold for this revision
+		if w.inSync { // the decisions also hold for this revision
 			w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 		}
 		return 0
 	})
 }
 
-// concerned reports whether anything that matters to addresses has changed since the last snapshot.
-func (w *AddressWriter) concerned(s *model.Snapshot) bool {
-	changes := model.Diff(w.last, s)
-	first := w.last == nil
-	w.last = s
+// detectChanges reports whether anything that matters to addresses has changed since the last snapshot.
+func (w *AddressWriter) detectChanges(s *model.Snapshot) bool {
+	changes := model.Diff(w.lastSnapshot, s)
+	first := w.lastSnapshot == nil
+	w.lastSnapshot = s
 	for _, c := range changes.Services {
 		if ipam.SharingChanged(c.Old, c.New) {
-			w.edited[c.Name] = true
+			w.sharingEdited[c.Name] = true
 		}
 	}
 	return first || ipam.NodeChangesAffectPlan(s.LoadBalancing, changes.NodeChanges) || changes.LoadBalancing ||
@@ -134,168 +134,168 @@ func (w *AddressWriter) concerned(s *model.Snapshot) bool {
 		})
 }
 
-// round writes what differs, and returns after which time to look again; 0 means when something changes.
-func (w *AddressWriter) round(ctx context.Context, s *model.Snapshot) (again time.Duration) {
-	w.forget(s)
-	plan := w.addresses.Next(s, w.given(), w.edited, w.unfinished)
+// reconcile writes what differs, and returns after which time to look again; 0 means when something changes.
+func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (requeueAfter time.Duration) {
+	w.pruneRecords(s)
+	plan := w.allocator.Next(s, w.recentAssignments(), w.sharingEdited, w.unfinished)
 	if plan == nil {
-		w.settled = s.LoadBalancing != nil // another load balancer serves, so nothing is left to do
-		w.observe(nil, nil)
-		w.yield(s)
+		w.inSync = s.LoadBalancing != nil // another load balancer serves, so nothing is left to do
+		w.reportFindings(nil, nil)
+		w.reportStandby(s)
 		return 0
 	}
 
-	w.yielded = nil
-	holdBack(plan.Decisions, w.pending.leaving())
+	w.standbySnapshot = nil
+	withholdReleasedAddrs(plan.Decisions, w.pending.releasedAddrs())
 	now := time.Now()
 	var due []*ipam.Decision
 	w.unfinished = ipam.ServiceSet{}
 	for i := range plan.Decisions {
 		d := &plan.Decisions[i]
 		w.unfinished[d.Service] = true
-		if !d.Changed() && w.pending.all[d.Service] == nil { // that write can still fail
-			delete(w.edited, d.Service)
+		if !d.Changed() && w.pending.byService[d.Service] == nil { // that write can still fail
+			delete(w.sharingEdited, d.Service)
 		}
-		if b, failed := w.backoff[d.Service]; failed && b.until.After(now) {
-			again = earlier(again, b.until.Sub(now))
-		} else if w.pending.all[d.Service] == nil {
+		if b, failed := w.backoff[d.Service]; failed && b.retryAt.After(now) {
+			requeueAfter = shorterWait(requeueAfter, b.retryAt.Sub(now))
+		} else if w.pending.byService[d.Service] == nil {
 			due = append(due, d)
 		}
 	}
 
-	switch claimed, err := w.claimed(ctx, due); {
+	switch claimed, err := w.probeNewAddrs(ctx, due); {
 	case err != nil && ctx.Err() == nil:
-		w.settled = false
+		w.inSync = false
 		w.cfg.Log.Warn("no address is given, because the network could not be asked whether it is free; trying again", "in",
-			askAgain, "error", err)
+			probeRetryDelay, "error", err)
 		w.cfg.Board.Report("", AddressComponent, s.Revision,
 			fmt.Errorf("ask the network whether addresses are free: %w", err))
-		return askAgain
+		return probeRetryDelay
 	case err != nil, claimed:
-		w.settled = false
+		w.inSync = false
 		return 0 // the next snapshot has the claimed addresses
 	}
 
 	problems := w.cfg.addressProblems(s.LoadBalancing, plan.Decisions)
 	for _, d := range due {
-		finished := w.carryOut(ctx, s, d)
+		finished := w.applyDecision(ctx, s, d)
 		if ctx.Err() != nil {
 			return 0
 		}
-		if b, failed := w.backoff[d.Service]; failed && w.pending.all[d.Service] == nil {
-			again = earlier(again, b.delay)
+		if b, failed := w.backoff[d.Service]; failed && w.pending.byService[d.Service] == nil {
+			requeueAfter = shorterWait(requeueAfter, b.delay)
 		} else if finished && problems[events.ServiceObject(d.Service)] == nil {
 			delete(w.unfinished, d.Service)
 		}
 	}
 
-	if len(w.written) > 0 {
-		again = earlier(again, w.cfg.ObserveTimeout) // a write that is not in a snapshot by then was undone
+	if len(w.recentWrites) > 0 {
+		requeueAfter = shorterWait(requeueAfter, w.cfg.ObserveTimeout) // a write that is not in a snapshot by then was undone
 	}
 
 	w.problems.Replace(AddressComponent, 0, problems)
-	w.observe(s.LoadBalancing, plan.Decisions)
-	again = earlier(again, w.tellConfig(s.LoadBalancing, plan.Warnings))
-	again = earlier(again, w.writePools(ctx, s.LoadBalancing, plan))
-	err := w.failure(s, plan)
-	w.settled = err == nil && len(w.pending.all) == 0
-	w.cfg.Board.SetNote("", AddressComponent, unmet(plan))
-	if w.settled || err != nil {
+	w.reportFindings(s.LoadBalancing, plan.Decisions)
+	requeueAfter = shorterWait(requeueAfter, w.recordConfigEvents(s.LoadBalancing, plan.Warnings))
+	requeueAfter = shorterWait(requeueAfter, w.writePools(ctx, s.LoadBalancing, plan))
+	err := w.collectErrors(s, plan)
+	w.inSync = err == nil && len(w.pending.byService) == 0
+	w.cfg.Board.SetNote("", AddressComponent, describeUnmetRequests(plan))
+	if w.inSync || err != nil {
 		w.cfg.Board.Report("", AddressComponent, s.Revision, err)
 	}
-	return again
+	return requeueAfter
 }
 
-// askAgain is how soon a network that could not be asked is asked again.
-const askAgain = 2 * time.Second
+// probeRetryDelay is how soon a network that could not be asked is asked again.
+const probeRetryDelay = 2 * time.Second
 
-// claimed reports whether another machine has one of the addresses that are about to be given.
-func (w *AddressWriter) claimed(ctx context.Context, decisions []*ipam.Decision) (bool, error) {
+// probeNewAddrs reports whether another machine has one of the addresses that are about to be given.
+func (w *AddressWriter) probeNewAddrs(ctx context.Context, decisions []*ipam.Decision) (bool, error) {
 	if w.cfg.ProbeAddrs == nil {
 		return false, nil
 	}
 
-	var asked []netip.Addr
+	var newAddrs []netip.Addr
 	for _, d := range decisions {
 		for _, a := range d.Addrs {
 			if !slices.Contains(d.PreviousAddrs, a) {
-				asked = append(asked, a)
+				newAddrs = append(newAddrs, a)
 			}
 		}
 	}
 
-	if len(asked) == 0 {
+	if len(newAddrs) == 0 {
 		return false, nil
 	}
 
-	claimed, err := w.cfg.ProbeAddrs(ctx, asked)
-	return len(claimed) > 0, err
+	inUse, err := w.cfg.ProbeAddrs(ctx, newAddrs)
+	return len(inUse) > 0, err
 }
 
-// carryOut writes a decision if it differs from the status. It reports false if the write is still under way.
-func (w *AddressWriter) carryOut(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (finished bool) {
+// applyDecision writes a decision if it differs from the status. It reports false if the write is still under way.
+func (w *AddressWriter) applyDecision(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (finished bool) {
 	if !d.Changed() {
 		delete(w.backoff, d.Service)
 		return true
 	}
-	if w.limit.Wait(ctx) != nil {
+	if w.limiter.Wait(ctx) != nil {
 		return false
 	}
 
-	write := w.pending.start(ctx, *d, func(d *ipam.Decision) (done bool, err error) {
+	write := w.pending.startWrite(ctx, *d, func(d *ipam.Decision) (done bool, err error) {
 		// Conflicts are normal with a new Service, because other controllers write to it too.
 		err = retry.RetryOnConflict(retry.DefaultRetry, func() (err error) {
-			done, err = w.write(ctx, s, d)
+			done, err = w.writeDecision(ctx, s, d)
 			return err
 		})
 		return done, err
 	})
 	if write != nil && ctx.Err() == nil {
-		w.conclude(write)
+		w.recordWriteResult(write)
 	}
 	return write != nil
 }
 
-// conclude records how a write has ended.
-func (w *AddressWriter) conclude(write *pendingWrite) {
-	n := write.Service
-	if write.done {
-		w.written[n] = written{write.Addrs, time.Now()}
+// recordWriteResult records how a write has ended.
+func (w *AddressWriter) recordWriteResult(write *pendingWrite) {
+	name := write.Service
+	if write.applied {
+		w.recentWrites[name] = recentWrite{write.Addrs, time.Now()}
 	}
 	if write.err == nil {
-		delete(w.backoff, n)
+		delete(w.backoff, name)
 		return
 	}
 
-	b := w.backoff[n]
+	b := w.backoff[name]
 	b.err = write.err
 	b.delay = min(max(2*b.delay, w.cfg.MinRetryDelay), w.cfg.MaxRetryDelay)
-	b.until = time.Now().Add(b.delay)
-	w.backoff[n] = b
-	w.cfg.Log.Warn("the addresses of a Service were not written; trying again", "service", n, "in", b.delay,
+	b.retryAt = time.Now().Add(b.delay)
+	w.backoff[name] = b
+	w.cfg.Log.Warn("the addresses of a Service were not written; trying again", "service", name, "in", b.delay,
 		"error", write.err)
 }
 
-// forget drops the records of Services that are gone, and of writes that the snapshot has.
-func (w *AddressWriter) forget(s *model.Snapshot) {
-	for n, last := range w.written {
+// pruneRecords drops the records of Services that are gone, and of writes that the snapshot has.
+func (w *AddressWriter) pruneRecords(s *model.Snapshot) {
+	for n, last := range w.recentWrites {
 		if svc := s.Service(n); svc == nil || slices.Equal(svc.LoadBalancerAddrs, last.addrs) ||
-			time.Since(last.at) >= w.cfg.ObserveTimeout {
-			delete(w.written, n)
+			time.Since(last.writtenAt) >= w.cfg.ObserveTimeout {
+			delete(w.recentWrites, n)
 		}
 	}
 	gone := func(n model.ServiceName) bool { return !s.LoadBalancing.Serves(s.Service(n)) }
-	maps.DeleteFunc(w.edited, func(n model.ServiceName, _ bool) bool { return gone(n) })
+	maps.DeleteFunc(w.sharingEdited, func(n model.ServiceName, _ bool) bool { return gone(n) })
 	maps.DeleteFunc(w.backoff, func(n model.ServiceName, _ backoff) bool { return gone(n) })
 }
 
-func (w *AddressWriter) given() ipam.RecentAssignments {
-	g := ipam.RecentAssignments{}
-	for n, last := range w.written {
-		g[n] = last.addrs
+func (w *AddressWriter) recentAssignments() ipam.RecentAssignments {
+	assignments := ipam.RecentAssignments{}
+	for n, last := range w.recentWrites {
+		assignments[n] = last.addrs
 	}
-	for n, write := range w.pending.all {
-		g[n] = write.Addrs
+	for n, write := range w.pending.byService {
+		assignments[n] = write.Addrs
 	}
-	return g
+	return assignments
 }

@@ -11,59 +11,59 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// outsideNetwork is the reason of Events about addresses for which no machine on the LAN asks.
-const outsideNetwork = "AddressOutsideNetwork"
+// reasonOutsideNetwork is the reason of Events about addresses for which no machine on the LAN asks.
+const reasonOutsideNetwork = "AddressOutsideNetwork"
 
-// outside says which of the addresses are outside the nodes' network; see ipam.ExplainOutsideSubnet.
-func (a API) outside(l *model.LoadBalancing, addrs []netip.Addr) (text string, stranded bool) {
-	var all []string
+// explainOutsideNetwork says which of the addresses are outside the nodes' network; see ipam.ExplainOutsideSubnet.
+func (a API) explainOutsideNetwork(l *model.LoadBalancing, addrs []netip.Addr) (text string, stranded bool) {
+	var parts []string
 	for _, addr := range addrs {
 		if why, advice, moved := ipam.ExplainOutsideSubnet(l, a.FormerNetworks, addr); why != "" {
-			all = append(all, why, advice)
+			parts = append(parts, why, advice)
 			stranded = stranded || moved
 		}
 	}
-	return strings.Join(all, "; "), stranded
+	return strings.Join(parts, "; "), stranded
 }
 
 // addressProblems finds the Services that lack an address, or whose address is outside the nodes' network.
 func (a API) addressProblems(l *model.LoadBalancing, decisions []ipam.Decision) events.ProblemsByObject {
-	all := events.ProblemsByObject{}
+	problems := events.ProblemsByObject{}
 	for _, d := range decisions {
 		svc := events.ServiceObject(d.Service)
-		switch outside, _ := a.outside(l, d.Addrs); {
+		switch outside, _ := a.explainOutsideNetwork(l, d.Addrs); {
 		case d.Problem.Text != "" && d.OwnedByOtherLoadBalancer:
-			all.Add(svc, servedElsewhere, d.Problem.String())
+			problems.Add(svc, reasonOtherLoadBalancer, d.Problem.String())
 		case d.Problem.Text != "":
-			all.Add(svc, "AllocationFailed", fmt.Sprintf("Failed to allocate IP for %q: %s", d.Service, d.Problem))
+			problems.Add(svc, "AllocationFailed", fmt.Sprintf("Failed to allocate IP for %q: %s", d.Service, d.Problem))
 		case outside != "" && !d.OwnedByOtherLoadBalancer:
-			all.Add(svc, outsideNetwork, outside)
+			problems.Add(svc, reasonOutsideNetwork, outside)
 		}
 	}
-	return all
+	return problems
 }
 
-// observe tells the board which Services have addresses outside the nodes' network, and what is wrong with the objects
+// reportFindings tells the board which Services have addresses outside the nodes' network, and what is wrong with the objects
 // for BGP. l may be nil.
-func (w *AddressWriter) observe(l *model.LoadBalancing, decisions []ipam.Decision) {
+func (w *AddressWriter) reportFindings(l *model.LoadBalancing, decisions []ipam.Decision) {
 	byStranded := map[bool][]string{}
 	for _, d := range decisions {
-		if text, stranded := w.cfg.outside(l, d.Addrs); text != "" {
+		if text, stranded := w.cfg.explainOutsideNetwork(l, d.Addrs); text != "" {
 			byStranded[stranded] = append(byStranded[stranded], "Service "+d.Service.String()+": "+text)
 		}
 	}
 
-	var found []status.Observation
+	var findings []status.Observation
 	for _, stranded := range []bool{true, false} {
-		if all := byStranded[stranded]; len(all) > 0 {
-			found = append(found, status.Observation{Part: "load balancers", Text: summary(all), Broken: stranded})
+		if texts := byStranded[stranded]; len(texts) > 0 {
+			findings = append(findings, status.Observation{Part: "load balancers", Text: joinFirstFew(texts), Broken: stranded})
 		}
 	}
 
 	if l != nil {
-		if text := summary(l.BGPNotes()); text != "" {
-			found = append(found, status.Observation{Part: "BGP", Text: text})
+		if text := joinFirstFew(l.BGPNotes()); text != "" {
+			findings = append(findings, status.Observation{Part: "BGP", Text: text})
 		}
 	}
-	w.cfg.Board.SetFindings(AddressComponent, found...)
+	w.cfg.Board.SetFindings(AddressComponent, findings...)
 }

@@ -11,30 +11,30 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// noTraffic is the reason of the Event about a Service whose address is announced by a node without its pods.
-const noTraffic = "NoTraffic"
+// reasonNoTraffic is the reason of the Event about a Service whose address is announced by a node without its pods.
+const reasonNoTraffic = "NoTraffic"
 
 // UnreachableRecorder records an Event for each Service that announce.Announcement.Unreached has a finding about.
 type UnreachableRecorder struct {
-	api      API
-	settle   time.Duration
-	problems *events.Recorder
+	api         API
+	reportDelay time.Duration
+	problems    *events.Recorder
 
-	last   *model.Snapshot
-	atRisk map[model.ServiceName]bool
-	plan   *announce.Plan // empty while no Service is at risk, so that it takes no memory then
+	lastSnapshot *model.Snapshot
+	atRisk       map[model.ServiceName]bool
+	plan         *announce.Plan // empty while no Service is at risk, so that it takes no memory then
 }
 
 // NewUnreachableRecorder makes an UnreachableRecorder. The snapshots of api must say which nodes are heard. settle is
 // how long a problem must last; 0 means 2 s.
-func NewUnreachableRecorder(api API, settle time.Duration) *UnreachableRecorder {
+func NewUnreachableRecorder(api API, reportDelay time.Duration) *UnreachableRecorder {
 	return &UnreachableRecorder{
-		api:      api,
-		settle:   cmp.Or(settle, settleTime),
-		problems: api.newRecorder(nil),
-		last:     model.EmptySnapshot(),
-		atRisk:   map[model.ServiceName]bool{},
-		plan:     &announce.Plan{},
+		api:          api,
+		reportDelay:  cmp.Or(reportDelay, defaultReportDelay),
+		problems:     api.newRecorder(nil),
+		lastSnapshot: model.EmptySnapshot(),
+		atRisk:       map[model.ServiceName]bool{},
+		plan:         &announce.Plan{},
 	}
 }
 
@@ -42,17 +42,17 @@ func NewUnreachableRecorder(api API, settle time.Duration) *UnreachableRecorder 
 func (r *UnreachableRecorder) Run(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
 	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		r.read(s)
+		r.recordProblems(s)
 		return 0
 	})
 }
 
-func (r *UnreachableRecorder) read(s *model.Snapshot) {
-	review := map[model.ServiceName]bool{}
-	for _, c := range model.Diff(r.last, s).Services {
+func (r *UnreachableRecorder) recordProblems(s *model.Snapshot) {
+	toCheck := map[model.ServiceName]bool{}
+	for _, c := range model.Diff(r.lastSnapshot, s).Services {
 		if isAtRisk(c.New) {
 			r.atRisk[c.Name] = true
-			review[c.Name] = true
+			toCheck[c.Name] = true
 		} else if r.atRisk[c.Name] {
 			delete(r.atRisk, c.Name)
 			r.problems.Forget(events.ServiceObject(c.Name))
@@ -67,19 +67,19 @@ func (r *UnreachableRecorder) read(s *model.Snapshot) {
 				return
 			}
 			for _, name := range now.Services {
-				review[name] = r.atRisk[name]
+				toCheck[name] = r.atRisk[name]
 			}
 		})
 	}
 
-	for name, atRisk := range review {
+	for name, atRisk := range toCheck {
 		if atRisk {
-			r.problems.Set(noTraffic, events.ServiceObject(name), r.settle, unreached(plan, s.Service(name))...)
+			r.problems.Set(reasonNoTraffic, events.ServiceObject(name), r.reportDelay, unreachableWarnings(plan, s.Service(name))...)
 		}
 	}
 
 	// last, so that the next call repeats the work after a panic
-	r.last = s
+	r.lastSnapshot = s
 	r.plan = plan
 }
 
@@ -88,15 +88,15 @@ func isAtRisk(s *model.Service) bool {
 	return s != nil && s.ExternalTrafficPolicy == model.Local && (s.LoadBalancer.SharingKey != "" || s.DSR)
 }
 
-func unreached(plan *announce.Plan, s *model.Service) (all []events.Warning) {
-	for _, addr := range s.LoadBalancerAddrs {
+func unreachableWarnings(plan *announce.Plan, svc *model.Service) (warnings []events.Warning) {
+	for _, addr := range svc.LoadBalancerAddrs {
 		a := plan.Lookup(addr)
 		if a == nil {
 			continue
 		}
-		if f := a.UnreachableFinding(s); f.Text != "" {
-			all = append(all, events.Warning{Reason: noTraffic, Text: f.String()})
+		if f := a.UnreachableFinding(svc); f.Text != "" {
+			warnings = append(warnings, events.Warning{Reason: reasonNoTraffic, Text: f.String()})
 		}
 	}
-	return all
+	return warnings
 }

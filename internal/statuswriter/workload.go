@@ -27,7 +27,7 @@ func (a API) RunWriters(ctx context.Context, writers ...func(context.Context) er
 func (r *EventRecorder) RunForWorkload(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
 	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		r.readSetAside(slices.DeleteFunc(slices.Clone(s.Quarantined), func(a model.QuarantinedObject) bool {
+		r.recordQuarantined(slices.DeleteFunc(slices.Clone(s.Quarantined), func(a model.QuarantinedObject) bool {
 			return slices.Contains([]string{"Service", "EndpointSlice", "Node", "Namespace"}, a.Object.Kind)
 		}))
 		return 0

@@ -20,11 +20,11 @@ import (
 // FieldManager owns the addresses that a Writer gave.
 const FieldManager = source.AddressFieldManager
 
-// write writes a decision into the status of a Service, and reports whether the status has its addresses now. The
+// writeDecision writes a decision into the status of a Service, and reports whether the status has its addresses now. The
 // decision was made for the version in s; when the API has a newer one, the next snapshot brings a new decision. It
 // may run beside a round, so it changes no field of the Writer.
-func (w *AddressWriter) write(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (done bool, err error) {
-	api, err := w.cfg.Client.CoreV1().Services(d.Service.Namespace).Get(ctx, d.Service.Name, metav1.GetOptions{})
+func (w *AddressWriter) writeDecision(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (done bool, err error) {
+	svc, err := w.cfg.Client.CoreV1().Services(d.Service.Namespace).Get(ctx, d.Service.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return false, nil
 	}
@@ -32,7 +32,7 @@ func (w *AddressWriter) write(ctx context.Context, s *model.Snapshot, d *ipam.De
 		return false, fmt.Errorf("read Service %s: %w", d.Service, err)
 	}
 
-	newest := &source.ConvertService(api).Service
+	newest := &source.ConvertService(svc).Service
 	switch {
 	case slices.Equal(newest.LoadBalancerAddrs, d.Addrs):
 		return true, nil // the snapshot is older than our last write
@@ -42,7 +42,7 @@ func (w *AddressWriter) write(ctx context.Context, s *model.Snapshot, d *ipam.De
 		return false, nil
 	}
 
-	err = w.setStatus(ctx, api, d.Addrs)
+	err = w.setStatus(ctx, svc, d.Addrs)
 	if apierrors.IsNotFound(err) {
 		return false, nil
 	}
@@ -50,45 +50,45 @@ func (w *AddressWriter) write(ctx context.Context, s *model.Snapshot, d *ipam.De
 		return false, fmt.Errorf("write the status of Service %s: %w", d.Service, err)
 	}
 
-	w.tellGiven(api, d)
+	w.recordAssignment(svc, d)
 	return true, nil
 }
 
 // setStatus replaces the addresses of a Service, unless the API has a newer version of it.
-func (w *AddressWriter) setStatus(ctx context.Context, api *corev1.Service, addrs []netip.Addr) (err error) {
-	services := w.cfg.Client.CoreV1().Services(api.Namespace)
+func (w *AddressWriter) setStatus(ctx context.Context, svc *corev1.Service, addrs []netip.Addr) (err error) {
+	services := w.cfg.Client.CoreV1().Services(svc.Namespace)
 	if len(addrs) == 0 { // server-side apply would leave the addresses that MetalLB has written
 		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"resourceVersion":%q},"status":{"loadBalancer":{"ingress":null}}}`,
-			api.UID, api.ResourceVersion)
-		_, err = services.Patch(ctx, api.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: FieldManager},
+			svc.UID, svc.ResourceVersion)
+		_, err = services.Patch(ctx, svc.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: FieldManager},
 			"status")
 		return err
 	}
-	patch := applycorev1.Service(api.Name, api.Namespace).WithUID(api.UID).WithResourceVersion(api.ResourceVersion)
+	patch := applycorev1.Service(svc.Name, svc.Namespace).WithUID(svc.UID).WithResourceVersion(svc.ResourceVersion)
 	patch.WithStatus(applycorev1.ServiceStatus().WithLoadBalancer(
-		applycorev1.LoadBalancerStatus().WithIngress(ingress(addrs)...)))
+		applycorev1.LoadBalancerStatus().WithIngress(loadBalancerIngress(addrs)...)))
 	_, err = services.ApplyStatus(ctx, patch, metav1.ApplyOptions{FieldManager: FieldManager, Force: true})
 	return err
 }
 
-func (w *AddressWriter) tellGiven(api *corev1.Service, d *ipam.Decision) {
+func (w *AddressWriter) recordAssignment(svc *corev1.Service, d *ipam.Decision) {
 	if d.ReleaseReason != "" {
-		w.cfg.Events.Eventf(api, corev1.EventTypeNormal, "ClearAssignment", "Removed %q: %s",
+		w.cfg.Events.Eventf(svc, corev1.EventTypeNormal, "ClearAssignment", "Removed %q: %s",
 			d.PreviousAddrs, d.ReleaseReason)
 	}
 	if len(d.Addrs) > 0 {
-		w.cfg.Events.Eventf(api, corev1.EventTypeNormal, "IPAllocated", "Assigned IP %q", d.Addrs)
+		w.cfg.Events.Eventf(svc, corev1.EventTypeNormal, "IPAllocated", "Assigned IP %q", d.Addrs)
 	}
 	w.cfg.Log.Info("wrote the addresses of a Service", "service", d.Service, "addresses",
 		d.Addrs, "before", d.PreviousAddrs,
 		"reason", d.ReleaseReason)
 }
 
-// ingress lists the addresses with mode VIP. It means that packets arrive with the address as their destination, so
+// loadBalancerIngress lists the addresses with mode VIP. It means that packets arrive with the address as their destination, so
 // nodes may translate it themselves (KEP-1860).
-func ingress(addrs []netip.Addr) (all []*applycorev1.LoadBalancerIngressApplyConfiguration) {
+func loadBalancerIngress(addrs []netip.Addr) (entries []*applycorev1.LoadBalancerIngressApplyConfiguration) {
 	for _, a := range addrs {
-		all = append(all, applycorev1.LoadBalancerIngress().WithIP(a.String()).WithIPMode(corev1.LoadBalancerIPModeVIP))
+		entries = append(entries, applycorev1.LoadBalancerIngress().WithIP(a.String()).WithIPMode(corev1.LoadBalancerIPModeVIP))
 	}
-	return all
+	return entries
 }

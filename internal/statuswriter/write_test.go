@@ -45,7 +45,7 @@ func TestAStatusThatIsNewerThanTheSnapshotIsNotOverwritten(t *testing.T) {
 		web.Status.LoadBalancer.Ingress = c.newest
 		client := fake.NewClientset(web)
 		NewAddressWriter(AddressConfig{API: API{Client: client, Board: new(status.Board), Log: slog.New(slog.DiscardHandler),
-			Events: new(record.FakeRecorder)}}).round(t.Context(), s)
+			Events: new(record.FakeRecorder)}}).reconcile(t.Context(), s)
 		writes := 0
 		for _, a := range client.Actions() {
 			if patch, ok := a.(clienttesting.PatchAction); ok {
@@ -63,9 +63,9 @@ func TestAStatusThatIsNewerThanTheSnapshotIsNotOverwritten(t *testing.T) {
 func TestOnlyANodeInAPoolMakesTheWriterDecideAgain(t *testing.T) {
 	for addr, want := range map[string]bool{"192.0.2.1": true, "198.51.100.1": false} {
 		w, s := NewAddressWriter(AddressConfig{}), withPool()
-		w.concerned(s)
+		w.detectChanges(s)
 		node := &model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr)}}
-		if got := w.concerned(s.Edit(func(e *model.Editor) { e.SetNode(node) })); got != want {
+		if got := w.detectChanges(s.Edit(func(e *model.Editor) { e.SetNode(node) })); got != want {
 			t.Errorf("a new node at %s: %t", addr, got)
 		}
 	}
