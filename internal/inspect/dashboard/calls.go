@@ -11,22 +11,22 @@ import (
 
 // withCallers adds the pods that stand for the workloads with calls to those that the flows have named.
 func withCallers(known map[string]model.ObjectRef, calls []*check.Call) map[string]model.ObjectRef {
-	all := map[string]model.ObjectRef{}
-	maps.Copy(all, known)
+	workloads := map[string]model.ObjectRef{}
+	maps.Copy(workloads, known)
 	for _, c := range calls {
-		all[c.Pod.String()] = c.Workload()
+		workloads[c.Pod.String()] = c.Workload()
 	}
-	return all
+	return workloads
 }
 
 // addCall draws a call that a workload is configured to make, if it is meant for a Service. The setting may be unused,
 // so its own mistake is only a doubt.
 func (g *graph) addCall(c *check.Call) {
-	f, doubtful := g.found.doubtful[c]
+	finding, doubtful := g.findings.findingsByCall[c]
 	name := explain.ParseObjectName(c.Service)
 	e := Edge{Outcome: Passes}
-	if c.Service == "" && f.Cause.Kind == "Service" {
-		name = f.Cause.ObjectName
+	if c.Service == "" && finding.Cause.Kind == "Service" {
+		name = finding.Cause.ObjectName
 	}
 
 	s := g.snapshot.Service(name)
@@ -36,17 +36,17 @@ func (g *graph) addCall(c *check.Call) {
 		return
 	}
 
-	to := g.end(serviceRef(name))
+	to := g.resolveBox(serviceRef(name))
 	if s == nil {
 		to.Detail = "not found"
 	} else if i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Port == c.Port }); i >= 0 {
-		e = g.toPort(s, i, false)
+		e = g.edgeToPort(s, i, false)
 		label = portText(s.Ports[i])
 	}
 
 	if doubtful && e.Outcome == Passes {
 		e.Outcome = Doubtful
-		e.Reason = f.Reason
+		e.Reason = finding.Reason
 	}
 
 	e.Query = Query{From: "pod/" + c.Pod.String(), To: c.Address, Namespace: c.Namespace}

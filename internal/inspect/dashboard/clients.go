@@ -22,25 +22,25 @@ type client struct {
 	origin   string // as explain.Query.From
 }
 
-// directory finds the workload behind an address or a pod. It belongs to one list of connections.
-type directory struct {
-	snapshot  *model.Snapshot
-	pods      map[netip.Addr]client
-	workloads map[string]model.ObjectRef // by "namespace/name" of the pod
-	running   map[model.ObjectRef]string // the origin of one pod
+// clientIndex finds the workload behind an address or a pod. It belongs to one list of connections.
+type clientIndex struct {
+	snapshot         *model.Snapshot
+	pods             map[netip.Addr]client
+	workloads        map[string]model.ObjectRef // by "namespace/name" of the pod
+	originByWorkload map[model.ObjectRef]string // the origin of one pod
 	// The kernel remembers connections for longer than their pods live. So used has the pods that connections have named,
 	// and the next directory gets them as earlier.
-	used, earlier map[netip.Addr]client
+	used, previous map[netip.Addr]client
 }
 
-func newDirectory(s *model.Snapshot, pods []model.Pod, earlier map[netip.Addr]client) *directory {
-	d := &directory{
-		snapshot:  s,
-		pods:      map[netip.Addr]client{},
-		workloads: map[string]model.ObjectRef{},
-		running:   map[model.ObjectRef]string{},
-		used:      map[netip.Addr]client{},
-		earlier:   earlier,
+func newClientIndex(s *model.Snapshot, pods []model.Pod, previous map[netip.Addr]client) *clientIndex {
+	d := &clientIndex{
+		snapshot:         s,
+		pods:             map[netip.Addr]client{},
+		workloads:        map[string]model.ObjectRef{},
+		originByWorkload: map[model.ObjectRef]string{},
+		used:             map[netip.Addr]client{},
+		previous:         previous,
 	}
 
 	for i := range pods {
@@ -51,8 +51,8 @@ func newDirectory(s *model.Snapshot, pods []model.Pod, earlier map[netip.Addr]cl
 		if p.HostNetwork || !p.Addr.IsValid() {
 			continue
 		}
-		if other := d.running[c.workload]; !p.IsTerminated() && (other == "" || c.origin < other) {
-			d.running[c.workload] = c.origin
+		if other := d.originByWorkload[c.workload]; !p.IsTerminated() && (other == "" || c.origin < other) {
+			d.originByWorkload[c.workload] = c.origin
 		}
 
 		for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
@@ -65,7 +65,7 @@ func newDirectory(s *model.Snapshot, pods []model.Pod, earlier map[netip.Addr]cl
 }
 
 // addProxies adds the addresses from which the proxies of `minato up` connect while there are NetworkPolicies.
-func (d *directory) addProxies() {
+func (d *clientIndex) addProxies() {
 	for n := range d.snapshot.Nodes() {
 		for _, cidr := range n.PodCIDRs {
 			a := netpol.ProxySourceAddr(cidr)
@@ -74,11 +74,11 @@ func (d *directory) addProxies() {
 	}
 }
 
-// at returns the client at an address. pod is its "namespace/name" if the flow has that.
-func (d *directory) at(a netip.Addr, pod string) client {
+// clientAt returns the client at an address. pod is its "namespace/name" if the flow has that.
+func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 	c, known := d.pods[a]
 	if !known {
-		c, known = d.earlier[a]
+		c, known = d.previous[a]
 	}
 	if known {
 		d.used[a] = c
@@ -95,11 +95,11 @@ func (d *directory) at(a netip.Addr, pod string) client {
 	return client{model.ObjectRef{Kind: kindUnknown, ObjectName: model.ObjectName{Namespace: namespace}}, a.String()}
 }
 
-// origin returns the origin of a client, or another pod of its workload if that pod is gone. It is empty if no pod is
+// liveOrigin returns the origin of a client, or another pod of its workload if that pod is gone. It is empty if no pod is
 // left.
-func (d *directory) origin(c client) string {
-	if pod, is := strings.CutPrefix(c.origin, "pod/"); is && d.workloads[pod] != c.workload {
-		return d.running[c.workload]
+func (d *clientIndex) liveOrigin(c client) string {
+	if pod, ok := strings.CutPrefix(c.origin, "pod/"); ok && d.workloads[pod] != c.workload {
+		return d.originByWorkload[c.workload]
 	}
 	return c.origin
 }

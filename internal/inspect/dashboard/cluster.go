@@ -33,25 +33,25 @@ type Cluster struct {
 func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	c := &cluster{Cluster: target, ctx: ctx}
 	m := target.Mirror
-	c.reads.read = c.read
+	c.reads.read = c.readView
 	c.reads.maxAge = mirror.MaxAge
 	c.pings.read = func(ctx context.Context) (struct{}, error) { return struct{}{}, m.Ping(ctx) }
 	c.pings.maxAge = pingInterval
 	c.reads.refresh(context.WithoutCancel(ctx), m.Generation())
-	if err := c.outage(); err != nil {
+	if err := c.outageError(); err != nil {
 		return Config{}, err
 	}
 
 	return Config{
 		Instance:    c.Name,
 		Source:      c,
-		Explain:     c.explain,
-		Check:       c.check,
-		Pods:        c.pods,
+		Explain:     c.explainConnection,
+		Check:       c.runCheck,
+		Pods:        c.listPods,
 		Refresh:     c.refresh,
-		Outage:      c.outage,
-		AgentStatus: c.agents,
-		Flows:       c.flows,
+		Outage:      c.outageError,
+		AgentStatus: c.readAgentStatus,
+		Flows:       c.writeFlows,
 	}, nil
 }
 
@@ -60,13 +60,13 @@ type cluster struct {
 	Cluster
 	ctx context.Context // of all requests to the API, because all pages share their results
 
-	reads, pings recent[struct{}]
+	reads, pings throttledReader[struct{}]
 	revision     uint64
-	current      atomic.Pointer[moment] // of the last read that has succeeded
+	current      atomic.Pointer[clusterView] // of the last read that has succeeded
 }
 
-// moment is the cluster at one time.
-type moment struct {
+// clusterView is the cluster at one time.
+type clusterView struct {
 	snapshot *model.Snapshot
 
 	mu sync.Mutex // a remote.Cluster is for one goroutine
@@ -74,40 +74,40 @@ type moment struct {
 	attached bool // it has what minato's pods know; only explanations need that
 }
 
-func (c *cluster) read(context.Context) (struct{}, error) {
-	read, err := remote.Read(c.ctx, c.Mirror.Client(), c.FallbackNamespace)
+func (c *cluster) readView(context.Context) (struct{}, error) {
+	state, err := remote.Read(c.ctx, c.Mirror.Client(), c.FallbackNamespace)
 	if err == nil {
-		snapshot := *read.World.Snapshot
+		snapshot := *state.World.Snapshot
 		c.revision++
 		snapshot.Revision = c.revision
-		c.current.Store(&moment{snapshot: &snapshot, Cluster: read})
+		c.current.Store(&clusterView{snapshot: &snapshot, Cluster: state})
 	}
 	return struct{}{}, err
 }
 
 func (c *cluster) refresh(ctx context.Context) {
 	c.pings.refresh(ctx, 0)
-	if c.pings.err() == nil {
+	if c.pings.lastError() == nil {
 		c.reads.refresh(ctx, c.Mirror.Generation())
 	}
 }
 
-func (c *cluster) outage() error { return cmp.Or(c.pings.err(), c.reads.err()) }
+func (c *cluster) outageError() error { return cmp.Or(c.pings.lastError(), c.reads.lastError()) }
 
 func (c *cluster) Current() *model.Snapshot { return c.current.Load().snapshot }
 
 // Subscribe returns no channel, because the snapshot changes only in refresh.
 func (c *cluster) Subscribe() (<-chan struct{}, func()) { return nil, func() {} }
 
-// locked returns the newest moment. The caller must unlock it.
-func (c *cluster) locked() *moment {
+// lockCurrentView returns the newest moment. The caller must unlock it.
+func (c *cluster) lockCurrentView() *clusterView {
 	m := c.current.Load()
 	m.mu.Lock()
 	return m
 }
 
-func (c *cluster) explain(_ context.Context, q explain.Query) (explain.Result, error) {
-	m := c.locked()
+func (c *cluster) explainConnection(_ context.Context, q explain.Query) (explain.Result, error) {
+	m := c.lockCurrentView()
 	defer m.mu.Unlock()
 	if !m.attached {
 		m.Attach(c.ctx, c.Installed)
@@ -116,8 +116,8 @@ func (c *cluster) explain(_ context.Context, q explain.Query) (explain.Result, e
 	return m.Explain(q)
 }
 
-func (c *cluster) check(context.Context) (check.Report, error) {
-	m := c.locked()
+func (c *cluster) runCheck(context.Context) (check.Report, error) {
+	m := c.lockCurrentView()
 	defer m.mu.Unlock()
 	r := m.Check(c.NamespaceFilter)
 	for _, objects := range c.Mirror.Unwatched() {
@@ -126,14 +126,14 @@ func (c *cluster) check(context.Context) (check.Report, error) {
 	return r, nil
 }
 
-func (c *cluster) pods(context.Context) ([]model.Pod, error) {
-	pods := podlookup.Lookup{Ctx: c.ctx, Client: c.Mirror.Client()}
-	found, known := pods.SelectedPods(c.NamespaceFilter, "")
+func (c *cluster) listPods(context.Context) ([]model.Pod, error) {
+	lookup := podlookup.Lookup{Ctx: c.ctx, Client: c.Mirror.Client()}
+	selected, known := lookup.SelectedPods(c.NamespaceFilter, "")
 	if !known {
-		found, known = pods.SelectedPods(c.FallbackNamespace, "")
+		selected, known = lookup.SelectedPods(c.FallbackNamespace, "")
 	}
-	if !known && pods.Err() == nil {
+	if !known && lookup.Err() == nil {
 		return nil, fmt.Errorf("this account may not list the pods in namespace %s", c.FallbackNamespace)
 	}
-	return found, pods.Err()
+	return selected, lookup.Err()
 }

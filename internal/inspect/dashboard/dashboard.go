@@ -76,7 +76,7 @@ type Config struct {
 	AgentStatus func(context.Context) (AgentStatus, error)
 }
 
-func (c Config) remote() bool { return c.Outage != nil }
+func (c Config) isRemote() bool { return c.Outage != nil }
 
 // Explanation is the explanation of a connection.
 type Explanation struct {
@@ -95,8 +95,8 @@ type Explanation struct {
 }
 
 const (
-	updatePause  = 250 * time.Millisecond // the shortest time between two updates of a page
-	pollInterval = time.Second            // for changes that make no new snapshot
+	minUpdateInterval = 250 * time.Millisecond // the shortest time between two updates of a page
+	pollInterval      = time.Second            // for changes that make no new snapshot
 	// checkInterval is the time after which an unchanged snapshot is checked again, because findings also depend on
 	// pods, their sockets and NetworkPolicies.
 	checkInterval  = 30 * time.Second
@@ -108,9 +108,9 @@ const (
 // server answers the requests of all open pages.
 type server struct {
 	Config
-	findings recent[findings]
-	agents   recent[AgentStatus]
-	traffic  recent[traffic]
+	findings throttledReader[findings]
+	agents   throttledReader[AgentStatus]
+	traffic  throttledReader[traffic]
 	recorder recorder
 }
 
@@ -123,23 +123,23 @@ func Handler(c Config) http.Handler {
 	}
 
 	s := &server{Config: c}
-	s.findings.read = s.check
+	s.findings.read = s.runCheck
 	s.findings.maxAge = checkInterval
 	s.agents.read = c.AgentStatus
 	s.agents.maxAge = agentsInterval
-	s.recorder.Config, s.recorder.onCure = c, func() { s.findings.stale.Store(true) }
-	s.traffic.read = s.recorder.read
+	s.recorder.Config, s.recorder.onAllowed = c, func() { s.findings.stale.Store(true) }
+	s.traffic.read = s.recorder.readTraffic
 	s.traffic.maxAge = flowsInterval
-	if c.remote() {
+	if c.isRemote() {
 		s.traffic.maxAge = agentsInterval
 	}
 
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(page))
-	mux.HandleFunc("GET /state", s.state)
-	mux.HandleFunc("GET /events", s.events)
-	mux.HandleFunc("GET /pods", s.pods)
-	mux.HandleFunc("GET /explain", s.explain)
+	mux.HandleFunc("GET /state", s.serveState)
+	mux.HandleFunc("GET /events", s.serveEvents)
+	mux.HandleFunc("GET /pods", s.servePods)
+	mux.HandleFunc("GET /explain", s.serveExplain)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Security-Policy", "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; "+
 			"form-action 'none'; require-trusted-types-for 'script'")
@@ -154,18 +154,18 @@ func Handler(c Config) http.Handler {
 }
 
 // refreshers returns the slow reads that a State depends on.
-func (s *server) refreshers() (all []func(context.Context)) {
+func (s *server) refreshers() (refreshers []func(context.Context)) {
 	if s.Refresh != nil {
-		all = append(all, s.Refresh)
+		refreshers = append(refreshers, s.Refresh)
 	}
-	all = append(all, func(ctx context.Context) { s.findings.refresh(ctx, s.Source.Current().Revision) })
+	refreshers = append(refreshers, func(ctx context.Context) { s.findings.refresh(ctx, s.Source.Current().Revision) })
 	if s.AgentStatus != nil {
-		all = append(all, func(ctx context.Context) { s.agents.refresh(ctx, 0) })
+		refreshers = append(refreshers, func(ctx context.Context) { s.agents.refresh(ctx, 0) })
 	}
 	if s.Flows != nil {
-		all = append(all, func(ctx context.Context) { s.traffic.refresh(ctx, 0) })
+		refreshers = append(refreshers, func(ctx context.Context) { s.traffic.refresh(ctx, 0) })
 	}
-	return all
+	return refreshers
 }
 
 // FilterNamespace returns a page that lists one namespace, or all if namespace is empty. It is a filter and no
@@ -182,49 +182,51 @@ func FilterNamespace(namespace string, page http.Handler) http.Handler {
 
 // filter selects what a page lists.
 type filter struct {
-	only      string // the namespace of the command line; empty: all
-	namespace string // only, or else the one that the page has chosen
-	text      string // in lower case
+	fixedNamespace string // the namespace of the command line; empty: all
+	namespace      string // only, or else the one that the page has chosen
+	text           string // in lower case
 }
 
-func filterOf(r *http.Request) filter {
+func parseFilter(r *http.Request) filter {
 	q := r.URL.Query()
 	return filter{q.Get("only"), cmp.Or(q.Get("only"), q.Get("in")), strings.ToLower(strings.TrimSpace(q.Get("text")))}
 }
 
-func (f filter) covers(namespace string) bool { return f.namespace == "" || namespace == f.namespace }
+func (f filter) includesNamespace(namespace string) bool {
+	return f.namespace == "" || namespace == f.namespace
+}
 
-func (s *server) state(w http.ResponseWriter, r *http.Request) {
+func (s *server) serveState(w http.ResponseWriter, r *http.Request) {
 	for _, refresh := range s.refreshers() {
 		refresh(r.Context())
 	}
-	reply(w, s.take(filterOf(r)))
+	writeJSON(w, s.buildState(parseFilter(r)))
 }
 
-func reply[T any](w http.ResponseWriter, value T) {
+func writeJSON[T any](w http.ResponseWriter, value T) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(value) // an error means that the client has gone
 }
 
-// events sends every change of the state as a server-sent event (HTML, section 9.2), until the client disconnects. The
+// serveEvents sends every change of the state as a server-sent event (HTML, section 9.2), until the client disconnects. The
 // slow reads run beside it, so they delay no update.
-func (s *server) events(w http.ResponseWriter, r *http.Request) {
+func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	changed, unsubscribe := s.Source.Subscribe()
 	defer unsubscribe()
 
 	ctx, cancel := context.WithCancel(r.Context())
-	var reading sync.WaitGroup
-	defer reading.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
 
 	refreshed := wake.New()
 	work := s.refreshers()
-	if s.Flows != nil && !s.remote() { // agents would send every connection of the cluster through its API server
-		work = append(work, s.recorder.watch)
+	if s.Flows != nil && !s.isRemote() { // agents would send every connection of the cluster through its API server
+		work = append(work, s.recorder.watchNewFlows)
 	}
 
 	for _, refresh := range work {
-		reading.Go(func() {
+		wg.Go(func() {
 			for open := true; open; open = wake.Sleep(ctx, pollInterval) == nil {
 				refresh(ctx)
 				refreshed.Notify()
@@ -233,18 +235,18 @@ func (s *server) events(w http.ResponseWriter, r *http.Request) {
 	}
 
 	w.Header().Set("Content-Type", "text/event-stream")
-	var last []byte
-	for open := true; open; open = wake.Sleep(ctx, updatePause) == nil {
-		now, err := json.Marshal(s.take(filterOf(r)))
+	var lastSent []byte
+	for open := true; open; open = wake.Sleep(ctx, minUpdateInterval) == nil {
+		stateJSON, err := json.Marshal(s.buildState(parseFilter(r)))
 		if err != nil {
 			panic(err) // cannot happen: strings, numbers and addresses only
 		}
 
-		if !bytes.Equal(now, last) {
-			if _, err := fmt.Fprintf(w, "data: %s\n\n", now); err != nil || http.NewResponseController(w).Flush() != nil {
+		if !bytes.Equal(stateJSON, lastSent) {
+			if _, err := fmt.Fprintf(w, "data: %s\n\n", stateJSON); err != nil || http.NewResponseController(w).Flush() != nil {
 				return
 			}
-			last = now
+			lastSent = stateJSON
 		}
 
 		select {
@@ -256,23 +258,23 @@ func (s *server) events(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *server) pods(w http.ResponseWriter, r *http.Request) {
+func (s *server) servePods(w http.ResponseWriter, r *http.Request) {
 	pods, err := s.Pods(r.Context())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 		return
 	}
-	reply(w, clientsOf(s.Source.Current(), pods, filterOf(r)))
+	writeJSON(w, listClientPods(s.Source.Current(), pods, parseFilter(r)))
 }
 
-func (s *server) explain(w http.ResponseWriter, r *http.Request) {
+func (s *server) serveExplain(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	result, err := s.Explain(r.Context(),
 		explain.Query{
 			To:        q.Get("to"),
 			From:      q.Get("from"),
 			Protocol:  q.Get("protocol"),
-			Namespace: cmp.Or(q.Get("namespace"), filterOf(r).namespace),
+			Namespace: cmp.Or(q.Get("namespace"), parseFilter(r).namespace),
 		})
 
 	var text strings.Builder
@@ -284,13 +286,13 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	a := Explanation{
+	explanation := Explanation{
 		Verdict:        string(result.Verdict),
 		Text:           text.String(),
 		Service:        result.Service,
 		BackendService: result.Service,
 		Addrs:          []string{},
-		Path:           wayOf(result, s.Source.Current()),
+		Path:           buildPath(result, s.Source.Current()),
 		Cause:          result.Cause,
 		Fix:            result.Fix,
 		NotChecked:     result.NotChecked.Texts(),
@@ -303,13 +305,13 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 
 	reached := result.Backends
 	if result.HTTP != nil {
-		a.BackendService, reached = result.HTTP.Service, slices.Concat(reached, result.HTTP.Backends)
+		explanation.BackendService, reached = result.HTTP.Service, slices.Concat(reached, result.HTTP.Backends)
 	}
 
 	for _, b := range reached {
 		if b.Verdict == explain.Delivered {
-			a.Addrs = append(a.Addrs, b.Addr.Addr().String())
+			explanation.Addrs = append(explanation.Addrs, b.Addr.Addr().String())
 		}
 	}
-	reply(w, a)
+	writeJSON(w, explanation)
 }

@@ -12,8 +12,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// gatewayOf returns a Gateway with the listeners that have the text. found is false if the text is nowhere in it.
-func gatewayOf(s *model.Snapshot, g *model.Gateway, text string) (out Ingress, found bool) {
+// searchGateway returns a Gateway with the listeners that have the text. found is false if the text is nowhere in it.
+func searchGateway(s *model.Snapshot, g *model.Gateway, text string) (out Ingress, found bool) {
 	out = Ingress{
 		Kind:      g.Ref.Kind,
 		Namespace: g.Ref.Namespace,
@@ -23,33 +23,33 @@ func gatewayOf(s *model.Snapshot, g *model.Gateway, text string) (out Ingress, f
 		Addrs:     append([]string{}, cause.GatewayAddresses(s, g)...),
 	}
 
-	whole := contains(text, g.Ref.String(), g.Class) || contains(text, out.Addrs...)
+	matchesGateway := anyContains(text, g.Ref.String(), g.Class) || anyContains(text, out.Addrs...)
 	for _, l := range g.AllListeners() {
 		attached, _ := s.GatewayAPI.AttachedRoutes.Get(l.Ref)
-		if name := route.DescribeListener(l); whole || contains(text, name) {
-			out.add(func() Route {
+		if name := route.DescribeListener(l); matchesGateway || anyContains(text, name) {
+			out.addRoute(func() Route {
 				return Route{name, plural.Count(attached, "route"), "gateway/" + g.Ref.ObjectName.String() + ":" + l.Ref.Name}
 			})
 		}
 	}
-	return out, whole || len(out.Routes) > 0
+	return out, matchesGateway || len(out.Routes) > 0
 }
 
-// routeOf does the same for a route and its rules.
-func routeOf(s *model.Snapshot, r *model.Route, text string) (out Ingress, found bool) {
+// searchRoute does the same for a route and its rules.
+func searchRoute(s *model.Snapshot, r *model.Route, text string) (out Ingress, found bool) {
 	out = Ingress{Kind: r.Ref.Kind, Namespace: r.Ref.Namespace, Name: r.Ref.Name, Routes: []Route{}, Addrs: []string{}}
 	for _, p := range r.Parents {
 		out.Addrs = append(out.Addrs, p.Ref.String())
 	}
-	whole := contains(text, r.Ref.String()) || contains(text, out.Addrs...) || contains(text, r.Hostnames...)
+	matchesRoute := anyContains(text, r.Ref.String()) || anyContains(text, out.Addrs...) || anyContains(text, r.Hostnames...)
 	for i := range r.Rules {
 		rule := ruleText(r, i)
 		target := route.DescribeTarget(&r.Rules[i])
-		if whole || contains(text, rule, target) {
-			out.add(func() Route { return Route{rule, target, query.ExampleDestination(s, r, i)} })
+		if matchesRoute || anyContains(text, rule, target) {
+			out.addRoute(func() Route { return Route{rule, target, query.ExampleDestination(s, r, i)} })
 		}
 	}
-	return out, whole || len(out.Routes) > 0
+	return out, matchesRoute || len(out.Routes) > 0
 }
 
 // ruleText returns the first hostname of a route with the first match of one of its rules.
@@ -65,18 +65,18 @@ func ruleText(r *model.Route, rule int) string {
 	return text
 }
 
-func (i *Ingress) add(r func() Route) {
+func (i *Ingress) addRoute(newRoute func() Route) {
 	if len(i.Routes) == MaxRoutes {
 		i.OmittedRoutes++
 		return
 	}
-	i.Routes = append(i.Routes, r())
+	i.Routes = append(i.Routes, newRoute())
 }
 
 // addGateways adds the Gateways and the routes, which the page shows like Ingresses.
-func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
-	add := func(o model.ObjectRef, listed Ingress, matches bool) {
-		listed.Health = found.gateways[o]
+func addGateways(out *State, s *model.Snapshot, checked findings, f filter) {
+	add := func(ref model.ObjectRef, listed Ingress, matches bool) {
+		listed.Health = checked.gateways[ref]
 		if listed.Broken {
 			out.Broken++
 		}
@@ -86,39 +86,39 @@ func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
 	}
 
 	for g := range s.GatewayAPI.Gateways.Values() {
-		if f.covers(g.Ref.Namespace) && g.Class != "" { // one without a class is made up
-			listed, matches := gatewayOf(s, g, f.text)
+		if f.includesNamespace(g.Ref.Namespace) && g.Class != "" { // one without a class is made up
+			listed, matches := searchGateway(s, g, f.text)
 			add(g.Ref, listed, matches)
 			for _, set := range g.ListenerSets {
-				if len(found.gateways[set.Ref].Findings) > 0 {
+				if len(checked.gateways[set.Ref].Findings) > 0 {
 					add(set.Ref, Ingress{
 						Kind:      set.Ref.Kind,
 						Namespace: set.Ref.Namespace,
 						Name:      set.Ref.Name,
 						Routes:    []Route{},
 						Addrs:     []string{g.Ref.String()},
-					}, contains(f.text, set.Ref.String()))
+					}, anyContains(f.text, set.Ref.String()))
 				}
 			}
 		}
 	}
 
 	for r := range s.GatewayAPI.Routes.Values() {
-		if f.covers(r.Ref.Namespace) {
-			listed, matches := routeOf(s, r, f.text)
+		if f.includesNamespace(r.Ref.Namespace) {
+			listed, matches := searchRoute(s, r, f.text)
 			add(r.Ref, listed, matches)
 		}
 	}
 
 	for p := range s.GatewayAPI.BackendTLSPolicies.Values() {
-		if f.covers(p.Ref.Namespace) && len(found.gateways[p.Ref].Findings) > 0 {
+		if f.includesNamespace(p.Ref.Namespace) && len(checked.gateways[p.Ref].Findings) > 0 {
 			add(p.Ref, Ingress{
 				Kind:      p.Ref.Kind,
 				Namespace: p.Ref.Namespace,
 				Name:      p.Ref.Name,
 				Routes:    []Route{},
 				Addrs:     []string{},
-			}, contains(f.text, p.Ref.String()))
+			}, anyContains(f.text, p.Ref.String()))
 		}
 	}
 }

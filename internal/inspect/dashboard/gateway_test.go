@@ -53,7 +53,7 @@ func TestGatewaysAndRoutesAreListedAndDrawn(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			lines = append(lines, fmt.Sprint(i.Kind, " ", i.Broken, " ", i.Routes), strings.Join(sketch(wayOf(r, s)), " "))
+			lines = append(lines, fmt.Sprint(i.Kind, " ", i.Broken, " ", i.Routes), strings.Join(sketch(buildPath(r, s)), " "))
 		}
 		return lines
 	}

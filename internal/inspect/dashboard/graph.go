@@ -22,7 +22,7 @@ const maxLabels = 4
 // graph has all boxes and edges of a cluster. Their outcomes come from the last check and from the flows.
 type graph struct {
 	snapshot *model.Snapshot
-	found    findings
+	findings findings
 	filter   filter
 	boxes    map[string]*Box
 	edges    map[[2]string]*Edge
@@ -32,15 +32,15 @@ type graph struct {
 	routes  *route.Plan // nil until canaryPaths needs it
 }
 
-func newGraph(s *model.Snapshot, found findings, f filter, seen traffic) *graph {
-	g := &graph{s, found, f, map[string]*Box{}, map[[2]string]*Edge{}, map[model.ObjectRef]*Box{}, nil}
+func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *graph {
+	g := &graph{s, checked, f, map[string]*Box{}, map[[2]string]*Edge{}, map[model.ObjectRef]*Box{}, nil}
 	for gateway := range s.GatewayAPI.Gateways.Values() {
 		if gateway.Class != "" { // one without a class is made up
 			g.addGateway(gateway)
 		}
 	}
 
-	workloads := withCallers(seen.workloads, found.calls)
+	workloads := withCallers(recorded.workloads, checked.calls)
 	for svc := range s.Services() {
 		if svc.GatewayUID == "" || g.aliases[serviceRef(svc.Name)] == nil {
 			g.addService(svc, workloads)
@@ -55,80 +55,80 @@ func newGraph(s *model.Snapshot, found findings, f filter, seen traffic) *graph 
 		g.addRoute(r)
 	}
 
-	for _, c := range found.calls {
+	for _, c := range checked.calls {
 		g.addCall(c)
 	}
 
 	newest := map[[2]model.ObjectRef]time.Time{}
-	for _, l := range seen.links {
-		if ends := [2]model.ObjectRef{l.from, l.to}; l.seen.After(newest[ends]) {
-			newest[ends] = l.seen
+	for _, l := range recorded.links {
+		if ends := [2]model.ObjectRef{l.from, l.to}; l.seenAt.After(newest[ends]) {
+			newest[ends] = l.seenAt
 		}
 	}
 
-	for _, l := range seen.links {
-		if g.vanished(l) != "" && (l.origin == "" || l.seen.Before(newest[[2]model.ObjectRef{l.from, l.to}])) {
+	for _, l := range recorded.links {
+		if g.missingTargetReason(l) != "" && (l.origin == "" || l.seenAt.Before(newest[[2]model.ObjectRef{l.from, l.to}])) {
 			continue // the client is gone too, or has moved on to another port
 		}
-		g.addLink(l, seen.at.Sub(l.deniedAt) < denialFresh)
+		g.addLink(l, recorded.listedAt.Sub(l.deniedAt) < maxDenialAge)
 	}
 	return g
 }
 
-// box returns the Box of an object, and makes it if necessary.
-func (g *graph) box(o model.ObjectRef, h Health) *Box {
-	id := strings.TrimSpace(o.String())
+// ensureBox returns the Box of an object, and makes it if necessary.
+func (g *graph) ensureBox(ref model.ObjectRef, h Health) *Box {
+	id := strings.TrimSpace(ref.String())
 	if g.boxes[id] == nil {
 		g.boxes[id] = &Box{
 			ID:        id,
-			Kind:      o.Kind,
-			Namespace: o.Namespace,
-			Name:      cmp.Or(o.Name, o.Kind),
+			Kind:      ref.Kind,
+			Namespace: ref.Namespace,
+			Name:      cmp.Or(ref.Name, ref.Kind),
 			Outcome:   h.outcome(),
-			Reason:    h.reason(),
+			Reason:    h.worstReason(),
 			rank:      h.Rank,
 		}
-		g.boxes[id].matches = o.Name != "" && g.filter.covers(o.Namespace) && contains(g.filter.text, o.ObjectName.String())
+		g.boxes[id].matches = ref.Name != "" && g.filter.includesNamespace(ref.Namespace) && anyContains(g.filter.text, ref.ObjectName.String())
 	}
 	return g.boxes[id]
 }
 
-// finds lets a Box pass the filter if the lists find its object by more than its name.
-func (g *graph) finds(b *Box, found func() bool) {
-	b.matches = b.matches || (g.filter.covers(b.Namespace) && found())
+// extendMatch lets a Box pass the filter if the lists find its object by more than its name.
+func (g *graph) extendMatch(b *Box, matches func() bool) {
+	b.matches = b.matches || (g.filter.includesNamespace(b.Namespace) && matches())
 }
 
-// connect adds one port or path to the Edge between two boxes.
-func (g *graph) connect(from, to *Box, label string, e Edge) {
+// addEdge adds one port or path to the Edge between two boxes.
+func (g *graph) addEdge(from, to *Box, label string, e Edge) {
 	key := [2]string{from.ID, to.ID}
-	sum := g.edges[key]
-	if sum == nil {
-		sum = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Outcome: Passes, Query: e.Query}
-		g.edges[key] = sum
+	merged := g.edges[key]
+	if merged == nil {
+		merged = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Outcome: Passes, Query: e.Query}
+		g.edges[key] = merged
 	}
 
-	if worse := e.Outcome.compare(sum.Outcome); worse < 0 || (worse == 0 && e.Observed && !sum.Observed) {
-		sum.Outcome = e.Outcome
-		sum.Reason = e.Reason
-		sum.Query = e.Query
+	if worse := e.Outcome.compare(merged.Outcome); worse < 0 || (worse == 0 && e.Observed && !merged.Observed) {
+		merged.Outcome = e.Outcome
+		merged.Reason = e.Reason
+		merged.Query = e.Query
 	}
 
-	sum.Observed = sum.Observed || e.Observed
-	sum.Connections = sum.Connections + e.Connections
-	if label != "" && len(sum.Labels) < maxLabels && !slices.Contains(sum.Labels, label) {
-		sum.Labels = append(sum.Labels, label)
+	merged.Observed = merged.Observed || e.Observed
+	merged.Connections = merged.Connections + e.Connections
+	if label != "" && len(merged.Labels) < maxLabels && !slices.Contains(merged.Labels, label) {
+		merged.Labels = append(merged.Labels, label)
 	}
 }
 
-func (g *graph) outside() *Box { return g.box(model.ObjectRef{Kind: kindOutside}, Health{}) }
+func (g *graph) outsideBox() *Box { return g.ensureBox(model.ObjectRef{Kind: kindOutside}, Health{}) }
 
-// toPort returns the Edge to a port of a Service, without its origin.
-func (g *graph) toPort(s *model.Service, index int, external bool) Edge {
-	h := g.found.of(s).at(s, index, external)
+// edgeToPort returns the Edge to a port of a Service, without its origin.
+func (g *graph) edgeToPort(s *model.Service, index int, external bool) Edge {
+	h := g.findings.serviceHealth(s).forPort(s, index, external)
 	p := s.Ports[index]
 	e := Edge{
 		Outcome: h.outcome(),
-		Reason:  h.reason(),
+		Reason:  h.worstReason(),
 		Query:   Query{To: fmt.Sprintf("%s.%s:%d", s.Name.Name, s.Name.Namespace, p.Port), Namespace: s.Name.Namespace},
 	}
 	if p.Protocol != model.TCP {
@@ -141,9 +141,9 @@ func (g *graph) toPort(s *model.Service, index int, external bool) Edge {
 }
 
 func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRef) {
-	b := g.box(serviceRef(s.Name), g.found.of(s))
+	b := g.ensureBox(serviceRef(s.Name), g.findings.serviceHealth(s))
 	b.service = s
-	g.finds(b, func() bool { return matches(s, g.filter.text) })
+	g.extendMatch(b, func() bool { return serviceMatches(s, g.filter.text) })
 	for backend := range s.AllBackends() {
 		if w, known := workloads[backend.Pod]; known {
 			b.Workload = cmp.Or(b.Workload, w.Kind+" "+w.Name)
@@ -156,47 +156,47 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 	if s.Type == model.TypeLoadBalancer || s.Type == model.TypeNodePort ||
 		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP }) {
 		for i, p := range s.Ports {
-			e := g.toPort(s, i, true)
+			e := g.edgeToPort(s, i, true)
 			e.Query.From = explain.FromLAN
-			g.connect(g.outside(), b, portText(p), e)
+			g.addEdge(g.outsideBox(), b, portText(p), e)
 		}
 	}
 }
 
-// describe completes the Box of a Service. Only the boxes that a page gets are worth the work.
-func (g *graph) describe(b *Box, own bool) {
-	s, r := b.service, readinessOf(b.service)
+// describeService completes the Box of a Service. Only the boxes that a page gets are worth the work.
+func (g *graph) describeService(b *Box, nodeLocal bool) {
+	s, r := b.service, serviceReadiness(b.service)
 	switch {
 	case s.Type == model.TypeExternalName:
 		b.Detail = "alias"
-	case own:
+	case nodeLocal:
 		b.Detail = "every node"
-	case r.known == 0:
+	case r.total == 0:
 		b.Detail = "no endpoints"
 	case r.ready > 0 && b.Outcome == Fails:
 		b.Detail = "broken"
-	case r.ready == 0 || r.complete():
-		b.Detail = fmt.Sprintf("%d/%d ready", r.ready, r.known)
+	case r.ready == 0 || r.allPortsReady():
+		b.Detail = fmt.Sprintf("%d/%d ready", r.ready, r.total)
 	}
 
 	b.Query = Query{To: s.Name.Name + "." + s.Name.Namespace, Namespace: s.Name.Namespace}
 	var worst Outcome
 	for i := range s.Ports {
-		if e := g.toPort(s, i, false); i == 0 || e.Outcome.compare(worst) < 0 {
+		if e := g.edgeToPort(s, i, false); i == 0 || e.Outcome.compare(worst) < 0 {
 			b.Query = e.Query
 			worst = e.Outcome
 		}
 	}
 }
 
-// toBackend connects an Ingress, a Gateway or a route to a Service. problem says why the reference cannot be used.
-func (g *graph) toBackend(from *Box, label string, name model.ServiceName, port *model.Port, problem *model.Finding,
-	ask Query) Outcome {
+// connectBackend connects an Ingress, a Gateway or a route to a Service. problem says why the reference cannot be used.
+func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, port *model.Port, problem *model.Finding,
+	clickQuery Query) Outcome {
 	s := g.snapshot.Service(name)
 	e := Edge{Outcome: Passes}
-	to := g.end(serviceRef(name))
+	to := g.resolveBox(serviceRef(name))
 	if s != nil && port != nil {
-		e = g.toPort(s, slices.Index(s.Ports, *port), false)
+		e = g.edgeToPort(s, slices.Index(s.Ports, *port), false)
 	}
 
 	// Whether a problem matters depends on the controller, so the check decides.
@@ -212,19 +212,19 @@ func (g *graph) toBackend(from *Box, label string, name model.ServiceName, port 
 		to.rank = from.rank
 	}
 
-	e.Query = ask
-	g.connect(from, to, label, e)
+	e.Query = clickQuery
+	g.addEdge(from, to, label, e)
 	return e.Outcome
 }
 
-// enter connects a Box to the one before it. The Edge has the Box's trouble, unless a backend is to blame for that.
-func (g *graph) enter(from, b *Box, backends Outcome, ask Query) {
-	e := Edge{Outcome: Passes, Query: ask}
+// connectParent connects a Box to the one before it. The Edge has the Box's trouble, unless a backend is to blame for that.
+func (g *graph) connectParent(from, b *Box, backends Outcome, clickQuery Query) {
+	e := Edge{Outcome: Passes, Query: clickQuery}
 	if b.Outcome.compare(backends) < 0 {
 		e.Outcome = b.Outcome
 		e.Reason = b.Reason
 	}
-	g.connect(from, b, "", e)
+	g.addEdge(from, b, "", e)
 }
 
 // canaryPaths asks the route plan about a canary. Planning is expensive, so a cluster without canaries is spared it.
@@ -239,11 +239,11 @@ func (g *graph) canaryPaths(i *model.Ingress) []ingress.CanaryPath {
 }
 
 func (g *graph) addIngress(i *model.Ingress) {
-	b := g.box(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, g.found.ingresses[i.Name])
-	g.finds(b, func() bool { _, found := ingressOf(i, g.filter.text); return found })
+	b := g.ensureBox(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, g.findings.ingresses[i.Name])
+	g.extendMatch(b, func() bool { _, found := searchIngress(i, g.filter.text); return found })
 	worst := Passes
 	b.Query = Query{From: explain.FromLAN, To: "ingress/" + i.Name.String()}
-	eachPath(i, g.canaryPaths(i), func(rule, host, path string, backend model.IngressBackend) {
+	forEachPath(i, g.canaryPaths(i), func(rule, host, path string, backend model.IngressBackend) {
 		if backend.Service == "" || backend.PortName == cause.UseAnnotationPort {
 			return
 		}
@@ -253,20 +253,20 @@ func (g *graph) addIngress(i *model.Ingress) {
 			problem = route.BackendProblem(g.snapshot, i, backend)
 		}
 
-		ask := Query{From: explain.FromLAN, To: example(i, host, path), Namespace: i.Name.Namespace}
-		outcome := g.toBackend(b, rule, model.ServiceName{Namespace: i.Name.Namespace, Name: backend.Service},
-			route.BackendPort(g.snapshot, i, backend), problem, ask)
+		clickQuery := Query{From: explain.FromLAN, To: exampleURL(i, host, path), Namespace: i.Name.Namespace}
+		outcome := g.connectBackend(b, rule, model.ServiceName{Namespace: i.Name.Namespace, Name: backend.Service},
+			route.BackendPort(g.snapshot, i, backend), problem, clickQuery)
 		if outcome.compare(worst) < 0 {
 			worst = outcome
-			b.Query = ask
+			b.Query = clickQuery
 		}
 	})
-	g.enter(g.outside(), b, worst, b.Query)
+	g.connectParent(g.outsideBox(), b, worst, b.Query)
 }
 
 func (g *graph) addGateway(gateway *model.Gateway) {
-	b := g.box(gateway.Ref, g.found.gateways[gateway.Ref])
-	g.finds(b, func() bool { _, found := gatewayOf(g.snapshot, gateway, g.filter.text); return found })
+	b := g.ensureBox(gateway.Ref, g.findings.gateways[gateway.Ref])
+	g.extendMatch(b, func() bool { _, found := searchGateway(g.snapshot, gateway, g.filter.text); return found })
 	b.Query = Query{From: explain.FromLAN, To: "gateway/" + gateway.Ref.ObjectName.String()}
 	if listeners := gateway.AllListeners(); len(listeners) > 0 {
 		b.Query.To += ":" + listeners[0].Ref.Name
@@ -276,12 +276,12 @@ func (g *graph) addGateway(gateway *model.Gateway) {
 		b.Query.From = "" // any pod
 		return
 	}
-	g.enter(g.outside(), b, Passes, b.Query)
+	g.connectParent(g.outsideBox(), b, Passes, b.Query)
 }
 
 func (g *graph) addRoute(r *model.Route) {
-	b := g.box(r.Ref, g.found.gateways[r.Ref])
-	g.finds(b, func() bool { _, found := routeOf(g.snapshot, r, g.filter.text); return found })
+	b := g.ensureBox(r.Ref, g.findings.gateways[r.Ref])
+	g.extendMatch(b, func() bool { _, found := searchRoute(g.snapshot, r, g.filter.text); return found })
 	worst := Passes
 	from := explain.FromLAN
 	if len(r.Parents) > 0 && g.snapshot.GatewayAPI.Gateway(r.Parents[0].Gateway).IsInternal() {
@@ -290,29 +290,29 @@ func (g *graph) addRoute(r *model.Route) {
 
 	b.Query = Query{From: from, To: strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()}
 	for i, rule := range r.Rules {
-		ask := Query{From: from, To: query.ExampleDestination(g.snapshot, r, i), Namespace: r.Ref.Namespace}
+		clickQuery := Query{From: from, To: query.ExampleDestination(g.snapshot, r, i), Namespace: r.Ref.Namespace}
 		for _, backend := range rule.Backends {
 			if backend.Kind != "Service" || backend.Weight == 0 {
 				continue
 			}
-			outcome := g.toBackend(b, ruleText(r, i), backend.Service, route.RouteBackendPort(g.snapshot, backend),
-				backend.Problem, ask)
+			outcome := g.connectBackend(b, ruleText(r, i), backend.Service, route.RouteBackendPort(g.snapshot, backend),
+				backend.Problem, clickQuery)
 			if outcome.compare(worst) < 0 {
 				worst = outcome
-				b.Query = ask
+				b.Query = clickQuery
 			}
 		}
 	}
 
 	for _, p := range r.Parents {
 		if gateway := g.boxes[model.ObjectRef{Kind: model.KindGateway, ObjectName: p.Gateway}.String()]; gateway != nil {
-			g.enter(gateway, b, worst, b.Query)
+			g.connectParent(gateway, b, worst, b.Query)
 		}
 	}
 }
 
 // addLink adds connections that the nodes have seen. fresh says that its denials are.
-func (g *graph) addLink(l link, fresh bool) {
+func (g *graph) addLink(l link, deniedRecently bool) {
 	e := Edge{Outcome: Passes, Query: Query{To: l.addr.String(), Protocol: l.protocol}}
 	label := fmt.Sprintf("%d/%s", l.port, l.protocol)
 	if l.protocol == "icmp" { // explain knows only connections to ports
@@ -320,10 +320,10 @@ func (g *graph) addLink(l link, fresh bool) {
 	}
 
 	if l.to.Kind == "Service" {
-		if s, i := g.portOf(l); i >= 0 {
-			e = g.toPort(s, i, l.external)
+		if s, i := g.findServicePort(l); i >= 0 {
+			e = g.edgeToPort(s, i, l.external)
 			label = portText(s.Ports[i])
-		} else if why := g.vanished(l); why != "" {
+		} else if why := g.missingTargetReason(l); why != "" {
 			e.Outcome, e.Reason, e.Query.To = Fails, why, fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
 		}
 		if l.external || l.from.Namespace == "" { // only pods resolve the names of Services
@@ -331,7 +331,7 @@ func (g *graph) addLink(l link, fresh bool) {
 		}
 	}
 
-	if outcome, reason := l.outcome(fresh); outcome != Passes && outcome.compare(e.Outcome) <= 0 {
+	if outcome, reason := l.outcome(deniedRecently); outcome != Passes && outcome.compare(e.Outcome) <= 0 {
 		e.Outcome = outcome
 		e.Reason = reason
 	}
@@ -345,15 +345,15 @@ func (g *graph) addLink(l link, fresh bool) {
 	e.Connections = l.count
 	e.Query.From = l.origin
 	e.Query.Namespace = cmp.Or(l.from.Namespace, e.Query.Namespace)
-	to := g.end(l.to)
+	to := g.resolveBox(l.to)
 	if l.to.Kind == "Service" && g.snapshot.Service(l.to.ObjectName) == nil {
-		to.Detail, to.Outcome, to.Reason = "not found", Fails, g.vanished(l)
+		to.Detail, to.Outcome, to.Reason = "not found", Fails, g.missingTargetReason(l)
 	}
 	g.connectClient(l.from, to, label, e)
 }
 
-// portOf returns the Service of a link, and the index of its port; -1 if there is none.
-func (g *graph) portOf(l link) (*model.Service, int) {
+// findServicePort returns the Service of a link, and the index of its port; -1 if there is none.
+func (g *graph) findServicePort(l link) (*model.Service, int) {
 	s := g.snapshot.Service(l.to.ObjectName)
 	if s == nil {
 		return nil, -1
@@ -363,10 +363,10 @@ func (g *graph) portOf(l link) (*model.Service, int) {
 	})
 }
 
-// vanished says so if the Service or the port of a link no longer exists; empty otherwise. Such connections are refused
+// missingTargetReason says so if the Service or the port of a link no longer exists; empty otherwise. Such connections are refused
 // at once, so no list of the nodes shows them.
-func (g *graph) vanished(l link) string {
-	switch s, i := g.portOf(l); {
+func (g *graph) missingTargetReason(l link) string {
+	switch s, i := g.findServicePort(l); {
 	case l.to.Kind != "Service" || i >= 0:
 		return ""
 	case s == nil:
@@ -377,29 +377,29 @@ func (g *graph) vanished(l link) string {
 
 // connectClient adds an Edge that starts at a workload.
 func (g *graph) connectClient(client model.ObjectRef, to *Box, label string, e Edge) {
-	from := g.end(client)
+	from := g.resolveBox(client)
 	if from == to && e.Outcome != Passes { // a failing connection to a workload's own Service needs two boxes
-		from = g.box(client, Health{})
+		from = g.ensureBox(client, Health{})
 	}
 	if from != to {
-		g.connect(from, to, label, e)
+		g.addEdge(from, to, label, e)
 	}
 }
 
-// end returns the Box at one end of a link.
-func (g *graph) end(o model.ObjectRef) *Box {
-	if b := g.aliases[o]; b != nil {
+// resolveBox returns the Box at one end of a link.
+func (g *graph) resolveBox(ref model.ObjectRef) *Box {
+	if b := g.aliases[ref]; b != nil {
 		return b
 	}
-	return g.box(o, Health{})
+	return g.ensureBox(ref, Health{})
 }
 
-func (l link) outcome(fresh bool) (o Outcome, reason string) {
+func (l link) outcome(deniedRecently bool) (o Outcome, reason string) {
 	switch {
-	case l.cured:
-	case l.denied > 0 && fresh:
+	case l.nowAllowed:
+	case l.deniedPackets > 0 && deniedRecently:
 		return Fails, "a NetworkPolicy denies it"
-	case l.denied > 0:
+	case l.deniedPackets > 0:
 		return Doubtful, "a NetworkPolicy has denied it earlier"
 	case l.unanswered > 0 && l.unanswered == l.count:
 		return Fails, plural.Count(l.count, "connection") + " got no answer"

@@ -45,18 +45,18 @@ func (h Health) outcome() Outcome {
 	return Passes
 }
 
-// reason returns the worst finding.
-func (h Health) reason() string {
+// worstReason returns the worst finding.
+func (h Health) worstReason() string {
 	if len(h.Findings) == 0 {
 		return ""
 	}
 	return h.Findings[0].Reason
 }
 
-// at returns the part of a Service's Health that concerns the connections to one of its ports. external says that they
+// forPort returns the part of a Service's Health that concerns the connections to one of its ports. external says that they
 // do not go to its ClusterIP.
-func (h Health) at(s *model.Service, port int, external bool) Health {
-	return h.without(func(f Cause) bool {
+func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health {
+	return h.withoutFindings(func(f Cause) bool {
 		if f.code == model.AddressMissing || f.code == model.AddressUnreachable || f.code == model.AddressConflict {
 			return !external
 		}
@@ -65,11 +65,11 @@ func (h Health) at(s *model.Service, port int, external bool) Health {
 		}
 		var index int
 		_, err := fmt.Sscanf(f.field, "spec.ports[%d]", &index)
-		return err == nil && index != port && s.HasReadyBackend()
+		return err == nil && index != portIndex && svc.HasReadyBackend()
 	})
 }
 
-func (h Health) without(drop func(Cause) bool) Health {
+func (h Health) withoutFindings(drop func(Cause) bool) Health {
 	if !slices.ContainsFunc(h.Findings, drop) {
 		return h
 	}
@@ -87,42 +87,42 @@ type findings struct {
 	gateways            map[model.ObjectRef]Health // and routes
 	notChecked          []string
 	calls               []*check.Call
-	doubtful            map[*check.Call]check.Entry // those of the calls that have a finding
+	findingsByCall      map[*check.Call]check.Entry // those of the calls that have a finding
 }
 
-// of returns the Health of a Service. A check is older than the snapshot, so it may miss endpoints that the page shows.
-func (f findings) of(s *model.Service) Health {
-	return f.services[s.Name].without(func(f Cause) bool {
-		return f.code == model.NoEndpoints && readinessOf(s).complete()
+// serviceHealth returns the Health of a Service. A check is older than the snapshot, so it may miss endpoints that the page shows.
+func (f findings) serviceHealth(s *model.Service) Health {
+	return f.services[s.Name].withoutFindings(func(f Cause) bool {
+		return f.code == model.NoEndpoints && serviceReadiness(s).allPortsReady()
 	})
 }
 
-func (s *server) check(ctx context.Context) (findings, error) {
+func (s *server) runCheck(ctx context.Context) (findings, error) {
 	report, err := s.Check(ctx)
 	if err != nil {
 		return findings{}, err
 	}
 
 	unchecked := slices.Concat(report.Errors, report.NotChecked)
-	out := findings{map[model.ObjectName]Health{}, map[model.ObjectName]Health{}, map[model.ObjectRef]Health{},
+	result := findings{map[model.ObjectName]Health{}, map[model.ObjectName]Health{}, map[model.ObjectRef]Health{},
 		unchecked[:min(len(unchecked), maxFindings)], report.Calls, map[*check.Call]check.Entry{}}
 	for i, f := range report.Findings {
-		o := model.ObjectRef{Kind: f.Kind, ObjectName: model.ObjectName{Namespace: f.Namespace, Name: f.Name}}
+		ref := model.ObjectRef{Kind: f.Kind, ObjectName: model.ObjectName{Namespace: f.Namespace, Name: f.Name}}
 		switch {
 		case f.Call != nil:
-			out.doubtful[f.Call] = f
+			result.findingsByCall[f.Call] = f
 		case f.Kind == "Service":
-			out.services[o.ObjectName] = out.services[o.ObjectName].with(f, i+1)
+			result.services[ref.ObjectName] = result.services[ref.ObjectName].withFinding(f, i+1)
 		case f.Kind == "Ingress":
-			out.ingresses[o.ObjectName] = out.ingresses[o.ObjectName].with(f, i+1)
+			result.ingresses[ref.ObjectName] = result.ingresses[ref.ObjectName].withFinding(f, i+1)
 		default:
-			out.gateways[o] = out.gateways[o].with(f, i+1)
+			result.gateways[ref] = result.gateways[ref].withFinding(f, i+1)
 		}
 	}
-	return out, nil
+	return result, nil
 }
 
-func (h Health) with(f check.Entry, rank int) Health {
+func (h Health) withFinding(f check.Entry, rank int) Health {
 	broken := f.Severity == check.Broken
 	h.Rank = cmp.Or(h.Rank, rank)
 	h.Broken = h.Broken || broken

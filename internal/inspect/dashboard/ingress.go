@@ -30,30 +30,30 @@ type Route struct {
 	URL     string `json:"url"`     // a request that the rule is meant for
 }
 
-// ingressOf returns an Ingress with the routes that have the text. found is false if the text is nowhere in it.
-func ingressOf(i *model.Ingress, text string) (out Ingress, found bool) {
-	out = Ingress{Namespace: i.Name.Namespace, Name: i.Name.Name, Class: i.Class, Addrs: []string{}, Routes: []Route{}}
-	for _, a := range i.Addrs {
+// searchIngress returns an Ingress with the routes that have the text. found is false if the text is nowhere in it.
+func searchIngress(ing *model.Ingress, text string) (out Ingress, found bool) {
+	out = Ingress{Namespace: ing.Name.Namespace, Name: ing.Name.Name, Class: ing.Class, Addrs: []string{}, Routes: []Route{}}
+	for _, a := range ing.Addrs {
 		out.Addrs = append(out.Addrs, a.String())
 	}
 
-	out.Addrs = append(out.Addrs, i.Hostnames...)
-	whole := contains(text, i.Name.String(), i.Class) || contains(text, out.Addrs...)
-	eachPath(i, nil, func(rule, host, path string, b model.IngressBackend) {
+	out.Addrs = append(out.Addrs, ing.Hostnames...)
+	matchesIngress := anyContains(text, ing.Name.String(), ing.Class) || anyContains(text, out.Addrs...)
+	forEachPath(ing, nil, func(rule, host, path string, b model.IngressBackend) {
 		switch {
-		case !whole && !contains(text, rule, b.String()):
+		case !matchesIngress && !anyContains(text, rule, b.String()):
 		case len(out.Routes) == MaxRoutes:
 			out.OmittedRoutes++
 		default:
-			out.Routes = append(out.Routes, Route{rule, b.String(), example(i, host, path)})
+			out.Routes = append(out.Routes, Route{rule, b.String(), exampleURL(ing, host, path)})
 		}
 	})
-	return out, whole || len(out.Routes) > 0
+	return out, matchesIngress || len(out.Routes) > 0
 }
 
-// eachPath calls add for the paths of an Ingress, and for its default backend. Given the paths of a canary, it skips
+// forEachPath calls add for the paths of an Ingress, and for its default backend. Given the paths of a canary, it skips
 // the parts that are only copied from the main Ingress.
-func eachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
+func forEachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
 	add func(rule, host, path string, b model.IngressBackend)) {
 	for _, r := range i.Rules {
 		for _, p := range r.Paths {
@@ -72,9 +72,9 @@ func eachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
 	}
 }
 
-// example returns a URL for a host and a path of an Ingress. It uses HTTPS if the host has TLS, because plain HTTP
+// exampleURL returns a URL for a host and a path of an Ingress. It uses HTTPS if the host has TLS, because plain HTTP
 // would usually end at a redirect.
-func example(i *model.Ingress, host, path string) string {
+func exampleURL(i *model.Ingress, host, path string) string {
 	u := url.URL{Scheme: "http", Host: strings.Replace(host, "*", "any", 1), Path: query.ExamplePath(i, path)}
 	if slices.ContainsFunc(i.TLS, func(t model.IngressTLS) bool {
 		return len(t.Hosts) == 0 || slices.Contains(t.Hosts, host)

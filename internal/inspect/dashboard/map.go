@@ -79,50 +79,50 @@ func (o Outcome) compare(other Outcome) int {
 	return slices.Index(order, o) - slices.Index(order, other)
 }
 
-func (s *server) mapOf(snapshot *model.Snapshot, found findings, f filter) Map {
+func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) Map {
 	m := Map{Basis: MapFromObjects}
-	seen := traffic{}
+	recorded := traffic{}
 	if last := s.traffic.last.Load(); last != nil {
-		seen = last.value
+		recorded = last.value
 		m.Problem = last.value.problem
-		if seen.observed {
+		if recorded.observed {
 			m.Basis = MapFromFlows
 		}
 	} else if s.Flows != nil {
 		m.Basis = MapLoading
 	}
 
-	g := newGraph(snapshot, found, f, seen)
-	m.choose(g)
+	g := newGraph(snapshot, checked, f, recorded)
+	m.selectFromGraph(g)
 	for _, b := range m.Boxes {
 		if b.service != nil {
-			g.describe(b, s.NodeLocalServices[b.service.Name])
+			g.describeService(b, s.NodeLocalServices[b.service.Name])
 		}
 	}
 	return m
 }
 
-// choose takes the boxes that pass the filter and their neighbors, up to the limits: failures, then doubts, then other
+// selectFromGraph takes the boxes that pass the filter and their neighbors, up to the limits: failures, then doubts, then other
 // connections, and then the boxes without any. The choice depends on no count, so it stays while the traffic varies.
-func (m *Map) choose(g *graph) {
+func (m *Map) selectFromGraph(g *graph) {
 	edges := slices.DeleteFunc(slices.Collect(maps.Values(g.edges)),
 		func(e *Edge) bool { return !g.boxes[e.From].matches && !g.boxes[e.To].matches })
 	slices.SortFunc(edges, func(a, b *Edge) int {
 		return cmp.Or(a.Outcome.compare(b.Outcome), model.CompareBool(b.Observed, a.Observed), compareEdges(a, b))
 	})
 
-	touching := map[string][]*Edge{}
+	edgesByBox := map[string][]*Edge{}
 	for _, e := range edges {
-		touching[e.From], touching[e.To] = append(touching[e.From], e), append(touching[e.To], e)
+		edgesByBox[e.From], edgesByBox[e.To] = append(edgesByBox[e.From], e), append(edgesByBox[e.To], e)
 	}
 
 	boxes := slices.DeleteFunc(slices.Collect(maps.Values(g.boxes)),
-		func(b *Box) bool { return !b.matches && touching[b.ID] == nil })
+		func(b *Box) bool { return !b.matches && edgesByBox[b.ID] == nil })
 	slices.SortFunc(boxes, func(a, b *Box) int {
 		return cmp.Or(a.Outcome.compare(b.Outcome), cmp.Compare(a.rank, b.rank), cmp.Compare(a.ID, b.ID))
 	})
 
-	chosen := choice{g, touching, map[string]*Box{}}
+	chosen := boxSelection{g, edgesByBox, map[string]*Box{}}
 	for _, outcome := range []Outcome{Fails, Doubtful} {
 		for _, b := range boxes {
 			if b.Outcome == outcome {
@@ -137,7 +137,7 @@ func (m *Map) choose(g *graph) {
 		}
 
 		for _, b := range boxes {
-			for _, e := range touching[b.ID][:min(len(touching[b.ID]), maxNeighbors)] {
+			for _, e := range edgesByBox[b.ID][:min(len(edgesByBox[b.ID]), maxNeighbors)] {
 				if e.Outcome == outcome || b.Outcome == outcome {
 					chosen.add(e.From, e.To)
 				}
@@ -146,11 +146,11 @@ func (m *Map) choose(g *graph) {
 	}
 
 	for _, e := range edges {
-		chosen.follow(e)
+		chosen.addWithDownstream(e)
 	}
 
 	for _, b := range boxes {
-		if touching[b.ID] == nil {
+		if edgesByBox[b.ID] == nil {
 			chosen.add(b.ID)
 		}
 	}
@@ -173,15 +173,15 @@ func compareEdges(a, b *Edge) int {
 	return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
 }
 
-// choice collects the boxes of a Map.
-type choice struct {
-	graph    *graph
-	touching map[string][]*Edge
-	boxes    map[string]*Box
+// boxSelection collects the boxes of a Map.
+type boxSelection struct {
+	graph      *graph
+	edgesByBox map[string][]*Edge
+	boxes      map[string]*Box
 }
 
 // add adds all these boxes, or none if there is no room for all.
-func (c choice) add(ids ...string) bool {
+func (c boxSelection) add(ids ...string) bool {
 	ids = slices.DeleteFunc(ids, func(id string) bool { return c.boxes[id] != nil })
 	if len(c.boxes)+len(ids) > MaxBoxes {
 		return false
@@ -192,13 +192,13 @@ func (c choice) add(ids ...string) bool {
 	return true
 }
 
-// follow adds an edge, and the edges that lead on from a new box. So a full map shows whole ways, and not only the
+// addWithDownstream adds an edge, and the edges that lead on from a new box. So a full map shows whole ways, and not only the
 // first step of each.
-func (c choice) follow(e *Edge) {
+func (c boxSelection) addWithDownstream(e *Edge) {
 	if known := c.boxes[e.To] != nil; c.add(e.From, e.To) && !known {
-		for _, next := range c.touching[e.To] {
+		for _, next := range c.edgesByBox[e.To] {
 			if next.From == e.To {
-				c.follow(next)
+				c.addWithDownstream(next)
 			}
 		}
 	}

@@ -53,122 +53,122 @@ type Stop struct {
 	node string
 }
 
-func stop(outcome Outcome, title string, details ...string) Stop {
+func newStop(outcome Outcome, title string, details ...string) Stop {
 	details = slices.DeleteFunc(append([]string{}, details...), func(line string) bool { return line == "" })
 	return Stop{Title: title, Details: details, Outcome: outcome}
 }
 
-func (s Stop) on(node string) Stop {
+func (s Stop) onNode(node string) Stop {
 	s.node = node
 	return s
 }
 
-// way collects the Steps of a connection. It decides nothing: every fact comes from the explanation.
-type way struct {
+// pathBuilder collects the Steps of a connection. It decides nothing: every fact comes from the explanation.
+type pathBuilder struct {
 	snapshot *model.Snapshot
 	steps    []Step
 	nodes    []string // on which the connection may be after the last Step; empty if it is on none, or if that is unknown
 }
 
-// wayOf draws an explanation.
-func wayOf(r explain.Result, s *model.Snapshot) []Step {
-	w := way{snapshot: s}
-	w.add("source", stop(Passes, r.From.ClientName(), r.From.Location()).on(r.From.Node))
+// buildPath draws an explanation.
+func buildPath(r explain.Result, s *model.Snapshot) []Step {
+	b := pathBuilder{snapshot: s}
+	b.addStep("source", newStop(Passes, r.From.ClientName(), r.From.Location()).onNode(r.From.Node))
 	if l := r.Lookup; l != nil {
-		w.add("name", stop(Passes, l.Name, join(l.Addrs)))
+		b.addStep("name", newStop(Passes, l.Name, formatAddrs(l.Addrs)))
 	}
 	if r.Verdict != explain.NoSuchName {
-		w.connection(r, r.HTTP != nil || r.Service == model.IngressService.String())
+		b.addConnection(r, r.HTTP != nil || r.Service == model.IngressService.String())
 	}
 
-	switch last := len(w.steps) - 1; {
+	switch last := len(b.steps) - 1; {
 	case r.Verdict != explain.Delivered:
-		unused := !slices.ContainsFunc(w.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
-		w.add("end", stop(Fails, string(r.Verdict), r.Reason))
+		unused := !slices.ContainsFunc(b.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
+		b.addStep("end", newStop(Fails, string(r.Verdict), r.Reason))
 		if unused { // the connection ends before these endpoints
-			w.steps[last], w.steps[last+1] = w.steps[last+1], w.steps[last]
+			b.steps[last], b.steps[last+1] = b.steps[last+1], b.steps[last]
 		}
 	case r.Doubt != "":
-		w.add("end", stop(Doubtful, "doubtful", r.Doubt))
+		b.addStep("end", newStop(Doubtful, "doubtful", r.Doubt))
 	case len(r.Backends) == 0 && (r.HTTP == nil || len(r.HTTP.Backends) == 0):
-		w.add("end", stop(Passes, string(r.Verdict), r.Reason))
+		b.addStep("end", newStop(Passes, string(r.Verdict), r.Reason))
 	}
-	return w.steps
+	return b.steps
 }
 
-func (w *way) connection(r explain.Result, toProxy bool) {
+func (b *pathBuilder) addConnection(r explain.Result, toProxy bool) {
 	if r.Node != "" {
-		w.add("entry node", entryStop(r))
+		b.addStep("entry node", entryStop(r))
 	} else if r.Addr.IsValid() && len(r.Backends) == 0 {
-		w.add("address", stop(Passes, explain.FormatAddrPort(r.Addr), model.PrefixIfNotEmpty("Service ", r.Service)))
+		b.addStep("address", newStop(Passes, explain.FormatAddrPort(r.Addr), model.PrefixIfNotEmpty("Service ", r.Service)))
 	}
 
 	if r.Gateway != nil {
-		w.gateway(r)
+		b.addGateway(r)
 		return
 	}
 	if !toProxy {
-		w.spread("backend", endpointStops(r.Backends, r.Excluded, false, r.Pinned))
+		b.addStepByNode("backend", endpointStops(r.Backends, r.Excluded, false, r.Pinned))
 		return
 	}
 
-	w.spread("Ingress proxy", endpointStops(r.Backends, r.Excluded, true, r.Pinned))
-	q := r.HTTP
-	if q == nil {
+	b.addStepByNode("Ingress proxy", endpointStops(r.Backends, r.Excluded, true, r.Pinned))
+	request := r.HTTP
+	if request == nil {
 		return
 	}
 	if len(r.Backends) == 0 {
-		w.spread("Ingress proxy", w.proxyStops(r))
+		b.addStepByNode("Ingress proxy", b.proxyStops(r))
 	}
-	if q.Route != "" {
-		w.add("route", stop(Passes, q.Host+q.Path, q.Route))
+	if request.Route != "" {
+		b.addStep("route", newStop(Passes, request.Host+request.Path, request.Route))
 	}
-	w.spread("backend", endpointStops(q.Backends, q.Excluded, false, nil))
+	b.addStepByNode("backend", endpointStops(request.Backends, request.Excluded, false, nil))
 }
 
-// gateway adds the Steps from the listener of a Gateway on.
-func (w *way) gateway(r explain.Result) {
+// addGateway adds the Steps from the listener of a Gateway on.
+func (b *pathBuilder) addGateway(r explain.Result) {
 	g := r.Gateway
 	backends := r.Backends
 	unused := r.Excluded
 	if r.HTTP != nil {
-		w.spread("proxy", endpointStops(backends, unused, false, r.Pinned))
+		b.addStepByNode("proxy", endpointStops(backends, unused, false, r.Pinned))
 		backends = r.HTTP.Backends
 		unused = r.HTTP.Excluded
 	}
 
 	if g.Name != "" {
-		w.add("Gateway", stop(Passes, g.Name, model.PrefixIfNotEmpty("listener ", g.ListenerText),
+		b.addStep("Gateway", newStop(Passes, g.Name, model.PrefixIfNotEmpty("listener ", g.ListenerText),
 			model.PrefixIfNotEmpty("class ", g.Class)))
 	}
 	if g.Route != "" {
-		w.add("route", stop(Passes, g.Route, append([]string{fmt.Sprintf("rules[%d]", *g.Rule)}, g.Filters...)...))
+		b.addStep("route", newStop(Passes, g.Route, append([]string{fmt.Sprintf("rules[%d]", *g.Rule)}, g.Filters...)...))
 	}
 	if g.Route != "" || r.Verdict == explain.Delivered {
-		w.spread("backend", endpointStops(backends, unused, false, nil))
+		b.addStepByNode("backend", endpointStops(backends, unused, false, nil))
 	}
 }
 
-// add adds a Step with one Stop.
-func (w *way) add(role string, s Stop) {
+// addStep adds a Step with one Stop.
+func (b *pathBuilder) addStep(role string, s Stop) {
 	p := Place{Outcome: s.Outcome, Stops: []Stop{s}}
 	if s.node != "" {
-		p.Hop = w.leaves(s.node)
+		p.Hop = b.needsHop(s.node)
 		if p.Hop {
 			p.Caption = "hop to " + s.node
 		}
-		w.nodes = []string{s.node}
+		b.nodes = []string{s.node}
 	}
-	w.steps = append(w.steps, Step{Role: role, Places: []Place{p}})
+	b.steps = append(b.steps, Step{Role: role, Places: []Place{p}})
 }
 
-// leaves reports whether the connection may have to leave its node to reach this one.
-func (w *way) leaves(node string) bool {
-	return slices.ContainsFunc(w.nodes, func(n string) bool { return n != node })
+// needsHop reports whether the connection may have to leave its node to reach this one.
+func (b *pathBuilder) needsHop(node string) bool {
+	return slices.ContainsFunc(b.nodes, func(n string) bool { return n != node })
 }
 
-// spread adds a Step with a Place for each node. Failures come first, so that the limits never hide them.
-func (w *way) spread(role string, stops []Stop) {
+// addStepByNode adds a Step with a Place for each node. Failures come first, so that the limits never hide them.
+func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 	if len(stops) == 0 {
 		return
 	}
@@ -192,14 +192,14 @@ func (w *way) spread(role string, stops []Stop) {
 
 	step := Step{Role: role, OmittedPlaces: max(0, len(nodes)-maxPlaces)}
 	for _, node := range slices.Sorted(slices.Values(nodes[:len(nodes)-step.OmittedPlaces])) {
-		step.Places = append(step.Places, w.place(node, byNode[node]))
+		step.Places = append(step.Places, b.newPlace(node, byNode[node]))
 	}
 
-	w.steps = append(w.steps, step)
-	w.nodes = reached
+	b.steps = append(b.steps, step)
+	b.nodes = reached
 }
 
-func (w *way) place(node string, stops []Stop) Place {
+func (b *pathBuilder) newPlace(node string, stops []Stop) Place {
 	p := Place{
 		Outcome:      stops[0].Outcome,
 		Stops:        stops[:min(len(stops), maxStops)],
@@ -209,14 +209,14 @@ func (w *way) place(node string, stops []Stop) Place {
 		p.Outcome = Passes
 	}
 
-	p.Hop = node != "" && p.Outcome != Excluded && w.leaves(node)
+	p.Hop = node != "" && p.Outcome != Excluded && b.needsHop(node)
 	switch {
 	case node == "":
-	case p.Outcome == Excluded || len(w.nodes) == 0:
+	case p.Outcome == Excluded || len(b.nodes) == 0:
 		p.Caption = "on " + node
 	case !p.Hop:
 		p.Caption = "stays on " + node
-	case slices.Contains(w.nodes, node):
+	case slices.Contains(b.nodes, node):
 		p.Caption = "stays on or hops to " + node
 	default:
 		p.Caption = "hop to " + node
@@ -233,13 +233,13 @@ func entryStop(r explain.Result) Stop {
 	if r.HasMultipleEntryNodes() && !r.BGP.OnLAN {
 		service += "; the router may choose another node that advertises the address"
 	}
-	return stop(Passes, r.Node, explain.FormatAddrPort(r.Addr)+"/"+r.Protocol, service).on(r.Node)
+	return newStop(Passes, r.Node, explain.FormatAddrPort(r.Addr)+"/"+r.Protocol, service).onNode(r.Node)
 }
 
 // proxyStops returns the Ingress proxies if the explanation does not reach them through a Service.
-func (w *way) proxyStops(r explain.Result) (all []Stop) {
+func (w *pathBuilder) proxyStops(r explain.Result) (stops []Stop) {
 	if r.Node != "" {
-		return []Stop{stop(Passes, "Ingress proxy of "+r.Node).on(r.Node)}
+		return []Stop{newStop(Passes, "Ingress proxy of "+r.Node).onNode(r.Node)}
 	}
 
 	class := ""
@@ -247,56 +247,56 @@ func (w *way) proxyStops(r explain.Result) (all []Stop) {
 		class = i.Class
 	}
 	if len(r.HTTP.Proxies) == 0 {
-		return []Stop{stop(Passes, "the Ingress controller"+model.PrefixIfNotEmpty(" of class ", class))}
+		return []Stop{newStop(Passes, "the Ingress controller"+model.PrefixIfNotEmpty(" of class ", class))}
 	}
 
 	namespace, _, _ := strings.Cut(r.HTTP.Proxies[0], "/")
 	nodeOf := map[string]string{}
 	for s := range w.snapshot.ServicesInNamespace(namespace) {
-		for b := range s.AllBackends() {
-			nodeOf[b.Pod] = b.NodeName
+		for backend := range s.AllBackends() {
+			nodeOf[backend.Pod] = backend.NodeName
 		}
 	}
 
 	for _, pod := range r.HTTP.Proxies {
-		all = append(all, stop(Passes, pod, model.PrefixIfNotEmpty("class ", class)).on(nodeOf[pod]))
+		stops = append(stops, newStop(Passes, pod, model.PrefixIfNotEmpty("class ", class)).onNode(nodeOf[pod]))
 	}
-	return all
+	return stops
 }
 
 func endpointStops(
 	used []explain.Backend, unused []explain.ExcludedBackend, proxies bool, pin *explain.AffinityPin,
-) (all []Stop) {
-	add := func(outcome Outcome, addr netip.AddrPort, pod, node, share, why string) {
-		s := stop(outcome, pod, explain.FormatAddrPort(addr)+share, why)
+) (stops []Stop) {
+	add := func(outcome Outcome, addr netip.AddrPort, pod, node, share, reason string) {
+		s := newStop(outcome, pod, explain.FormatAddrPort(addr)+share, reason)
 		switch {
 		case pod == "" && proxies && node != "":
 			s.Title = "Ingress proxy of " + node
 		case pod == "":
-			s = stop(outcome, explain.FormatAddrPort(addr), strings.Trim(share, " ()"), why)
+			s = newStop(outcome, explain.FormatAddrPort(addr), strings.Trim(share, " ()"), reason)
 		}
-		all = append(all, s.on(node))
+		stops = append(stops, s.onNode(node))
 	}
 
-	for _, c := range used {
-		share := fmt.Sprintf(" (%.3g%%)", 100*c.Probability)
+	for _, backend := range used {
+		share := fmt.Sprintf(" (%.3g%%)", 100*backend.Probability)
 		switch {
-		case pin != nil && pin.Backend != c.Addr:
-			add(Excluded, c.Addr, c.Pod, c.Node, "", "session affinity keeps the client elsewhere")
-		case c.Verdict == explain.Delivered:
-			add(Passes, c.Addr, c.Pod, c.Node, share, c.OnwardPath)
+		case pin != nil && pin.Backend != backend.Addr:
+			add(Excluded, backend.Addr, backend.Pod, backend.Node, "", "session affinity keeps the client elsewhere")
+		case backend.Verdict == explain.Delivered:
+			add(Passes, backend.Addr, backend.Pod, backend.Node, share, backend.OnwardPath)
 		default:
-			add(Fails, c.Addr, c.Pod, c.Node, share, string(c.Verdict)+model.PrefixIfNotEmpty(": ", c.OnwardPath))
+			add(Fails, backend.Addr, backend.Pod, backend.Node, share, string(backend.Verdict)+model.PrefixIfNotEmpty(": ", backend.OnwardPath))
 		}
 	}
 
-	for _, l := range unused {
-		add(Excluded, l.Addr, l.Pod, l.Node, "", l.Reason)
+	for _, excluded := range unused {
+		add(Excluded, excluded.Addr, excluded.Pod, excluded.Node, "", excluded.Reason)
 	}
-	return all
+	return stops
 }
 
-// join lists the first addresses of a name.
-func join(addrs []netip.Addr) string {
+// formatAddrs lists the first addresses of a name.
+func formatAddrs(addrs []netip.Addr) string {
 	return strings.Join(plural.Truncate(model.Strings(addrs), maxStops), ", ")
 }

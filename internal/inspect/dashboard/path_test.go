@@ -91,7 +91,7 @@ func TestTheWayOfAConnection(t *testing.T) {
 			[]string{"source: [the LAN]", "Ingress proxy: on node3[edge/traefik-1]", "route: [shop/]",
 				"backend: hop to node1[a] stays on node3[c]"}},
 	} {
-		if diff := cmp.Diff(c.want, sketch(wayOf(c.r, snapshot))); diff != "" {
+		if diff := cmp.Diff(c.want, sketch(buildPath(c.r, snapshot))); diff != "" {
 			t.Errorf("%s:\n%s", c.name, diff)
 		}
 	}

@@ -20,9 +20,9 @@ type Pod struct {
 	Node      string `json:"node"`
 }
 
-// clientsOf returns the running pods that have the text in their namespace, name, address, node or a label. Pods that
+// listClientPods returns the running pods that have the text in their namespace, name, address, node or a label. Pods that
 // are no endpoints come first, because the page shows them nowhere else. Those of the system come last.
-func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
+func listClientPods(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 	endpoints := map[string]bool{}
 	for svc := range s.Services() {
 		for b := range svc.AllBackends() {
@@ -33,8 +33,8 @@ func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 	var ranks [3][]Pod
 	for _, p := range pods {
 		name := p.Namespace + "/" + p.Name
-		if !p.Addr.IsValid() || p.IsTerminated() || !f.covers(p.Namespace) ||
-			(!contains(f.text, name, p.Addr.String(), p.Node) && !hasLabel(p, f.text)) {
+		if !p.Addr.IsValid() || p.IsTerminated() || !f.includesNamespace(p.Namespace) ||
+			(!anyContains(f.text, name, p.Addr.String(), p.Node) && !hasLabel(p, f.text)) {
 			continue
 		}
 		rank := 0
@@ -46,19 +46,19 @@ func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 		ranks[rank] = append(ranks[rank], Pod{p.Namespace, p.Name, p.Node})
 	}
 
-	all := []Pod{}
+	sorted := []Pod{}
 	for _, rank := range ranks {
 		slices.SortFunc(rank, func(a, b Pod) int {
 			return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 		})
-		all = append(all, rank...)
+		sorted = append(sorted, rank...)
 	}
-	return ClientPods{all[:min(len(all), MaxPods)], len(all)}
+	return ClientPods{sorted[:min(len(sorted), MaxPods)], len(sorted)}
 }
 
 func hasLabel(p model.Pod, text string) bool {
 	for key, value := range p.Labels {
-		if contains(text, key+"="+value) {
+		if anyContains(text, key+"="+value) {
 			return true
 		}
 	}

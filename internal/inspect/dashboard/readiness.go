@@ -12,11 +12,11 @@ import (
 
 // readiness counts the endpoints of a Service. A pod counts once, whatever ports and addresses it has.
 type readiness struct {
-	ready, known     int
+	ready, total     int
 	served, unserved []string // the ports with and without a ready endpoint
 }
 
-func readinessOf(s *model.Service) (r readiness) {
+func serviceReadiness(s *model.Service) (r readiness) {
 	ready := map[string]bool{}
 	for b := range s.AllBackends() {
 		owner := cmp.Or(b.Pod, b.Addr.Addr().String())
@@ -26,7 +26,7 @@ func readinessOf(s *model.Service) (r readiness) {
 		ready[owner] = ready[owner] || b.Ready
 	}
 
-	r.known = len(ready)
+	r.total = len(ready)
 	for _, p := range s.Ports {
 		if slices.ContainsFunc(slices.Collect(s.ReachableBackends(p.Name, p.Protocol)),
 			func(b *model.Backend) bool { return b.Ready && b.Addr.Port() != 0 }) {
@@ -40,19 +40,19 @@ func readinessOf(s *model.Service) (r readiness) {
 
 func portText(p model.Port) string { return fmt.Sprintf("%d/%s", p.Port, p.Protocol) }
 
-// complete reports whether every port has a ready endpoint.
-func (r readiness) complete() bool { return r.ready > 0 && len(r.unserved) == 0 }
+// allPortsReady reports whether every port has a ready endpoint.
+func (r readiness) allPortsReady() bool { return r.ready > 0 && len(r.unserved) == 0 }
 
 // String never calls an endpoint ready without naming the ports that it does not serve.
 func (r readiness) String() string {
-	count := fmt.Sprintf("%d of %d endpoints ready", r.ready, r.known)
+	count := fmt.Sprintf("%d of %d endpoints ready", r.ready, r.total)
 	switch {
-	case r.known == 0:
+	case r.total == 0:
 		return ""
-	case r.ready == 0 || r.complete():
+	case r.ready == 0 || r.allPortsReady():
 		return count
 	case len(r.served) == 0:
-		return plural.Count(r.known, "endpoint") + ", but none for port " + strings.Join(r.unserved, ", ")
+		return plural.Count(r.total, "endpoint") + ", but none for port " + strings.Join(r.unserved, ", ")
 	}
 	return "endpoints only for port " + strings.Join(r.served, ", ")
 }

@@ -107,9 +107,9 @@ type Component struct {
 	Behind          bool   `json:"behind,omitempty"` // it works, but has not applied the newest revision
 }
 
-// take makes a State from the current snapshot, the status and the last check. It lists the Services and Ingresses
+// buildState makes a State from the current snapshot, the status and the last check. It lists the Services and Ingresses
 // that pass the filter, with the worst findings first.
-func (s *server) take(f filter) State {
+func (s *server) buildState(f filter) State {
 	snapshot := s.Source.Current()
 	out := State{
 		Instance:   s.Instance,
@@ -117,34 +117,34 @@ func (s *server) take(f filter) State {
 		Services:   []Service{},
 		Ingresses:  []Ingress{},
 		NotChecked: []string{},
-		Remote:     s.remote(),
+		Remote:     s.isRemote(),
 		Namespace:  f.namespace,
 	}
 
-	out.NamespaceFixed = f.only != ""
+	out.NamespaceFixed = f.fixedNamespace != ""
 	if out.Remote {
 		if err := s.Outage(); err != nil {
 			out.Outage = err.Error()
 		}
 	}
 
-	var found findings
+	var checked findings
 	if last := s.findings.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "all Services and Ingresses: "+last.err.Error())
 	} else if last != nil {
-		found = last.value
+		checked = last.value
 		out.Checked = true
-		out.NotChecked = append(out.NotChecked, found.notChecked...)
+		out.NotChecked = append(out.NotChecked, checked.notChecked...)
 	}
 
-	s.addServices(&out, snapshot, found, f)
-	addIngresses(&out, snapshot, found, f)
+	s.addServices(&out, snapshot, checked, f)
+	addIngresses(&out, snapshot, checked, f)
 	s.addNodes(&out, snapshot)
-	out.Map, out.Namespaces = s.mapOf(snapshot, found, f), namespacesOf(snapshot, found, f.only)
+	out.Map, out.Namespaces = s.buildMap(snapshot, checked, f), listNamespaces(snapshot, checked, f.fixedNamespace)
 	return out
 }
 
-func namespacesOf(snapshot *model.Snapshot, found findings, only string) []Namespace {
+func listNamespaces(snapshot *model.Snapshot, checked findings, only string) []Namespace {
 	byName := map[string]Namespace{}
 	add := func(name string, services int, h Health) {
 		n := byName[name]
@@ -159,37 +159,37 @@ func namespacesOf(snapshot *model.Snapshot, found findings, only string) []Names
 	}
 
 	for s := range snapshot.Services() {
-		add(s.Name.Namespace, 1, found.of(s))
+		add(s.Name.Namespace, 1, checked.serviceHealth(s))
 	}
 
-	for name, h := range found.ingresses {
+	for name, h := range checked.ingresses {
 		add(name.Namespace, 0, h)
 	}
 
-	for ref, h := range found.gateways {
+	for ref, h := range checked.gateways {
 		add(ref.Namespace, 0, h)
 	}
 
-	all := slices.AppendSeq([]Namespace{}, maps.Values(byName))
-	slices.SortFunc(all, func(a, b Namespace) int { return cmp.Compare(a.Name, b.Name) })
-	return all
+	namespaces := slices.AppendSeq([]Namespace{}, maps.Values(byName))
+	slices.SortFunc(namespaces, func(a, b Namespace) int { return cmp.Compare(a.Name, b.Name) })
+	return namespaces
 }
 
-func (s *server) addServices(out *State, snapshot *model.Snapshot, found findings, f filter) {
+func (s *server) addServices(out *State, snapshot *model.Snapshot, checked findings, f filter) {
 	var matching []*model.Service
 	health := map[*model.Service]Health{}
 	for svc := range snapshot.Services() {
-		if !f.covers(svc.Name.Namespace) {
+		if !f.includesNamespace(svc.Name.Namespace) {
 			continue
 		}
 		out.TotalServices++
-		if h := found.of(svc); h.Rank != 0 {
+		if h := checked.serviceHealth(svc); h.Rank != 0 {
 			health[svc] = h
 			if h.Broken {
 				out.Broken++
 			}
 		}
-		if matches(svc, f.text) {
+		if serviceMatches(svc, f.text) {
 			matching = append(matching, svc)
 		}
 	}
@@ -198,124 +198,124 @@ func (s *server) addServices(out *State, snapshot *model.Snapshot, found finding
 		return health[a].compare(health[b])
 	})
 
-	lost := map[model.ServiceName][]string{}
+	conflicts := map[model.ServiceName][]string{}
 	for _, c := range snapshot.Conflicts() {
-		lost[c.Loser] = append(lost[c.Loser], c.String())
+		conflicts[c.Loser] = append(conflicts[c.Loser], c.String())
 	}
 
 	out.MatchingServices = len(matching)
 	for _, svc := range matching[:min(len(matching), MaxServices)] {
-		listed := s.service(svc, lost[svc.Name])
+		listed := s.describeService(svc, conflicts[svc.Name])
 		listed.Health = health[svc]
 		listed.Working = listed.Working && !listed.Broken
 		out.Services = append(out.Services, listed)
 	}
 }
 
-func addIngresses(out *State, snapshot *model.Snapshot, found findings, f filter) {
+func addIngresses(out *State, snapshot *model.Snapshot, checked findings, f filter) {
 	for i := range snapshot.Ingresses() {
-		if !f.covers(i.Name.Namespace) {
+		if !f.includesNamespace(i.Name.Namespace) {
 			continue
 		}
-		health := found.ingresses[i.Name]
+		health := checked.ingresses[i.Name]
 		if health.Broken {
 			out.Broken++
 		}
-		if listed, ok := ingressOf(i, f.text); ok {
+		if listed, ok := searchIngress(i, f.text); ok {
 			listed.Health = health
 			out.Ingresses = append(out.Ingresses, listed)
 		}
 	}
 
-	addGateways(out, snapshot, found, f)
+	addGateways(out, snapshot, checked, f)
 	slices.SortStableFunc(out.Ingresses, func(a, b Ingress) int { return a.compare(b.Health) })
 	out.MatchingIngresses = len(out.Ingresses)
 	out.Ingresses = out.Ingresses[:min(len(out.Ingresses), MaxIngresses)]
 }
 
 func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
-	of := map[string][]Component{}
+	byNode := map[string][]Component{}
 	if s.Board != nil {
 		for _, e := range s.Board.Entries() {
-			of[e.Node] = append(of[e.Node], componentOf(e, e.Applied < snapshot.Revision))
+			byNode[e.Node] = append(byNode[e.Node], newComponent(e, e.Applied < snapshot.Revision))
 		}
 	}
 
 	if last := s.agents.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "the status of minato's pods: "+last.err.Error())
 	} else if last != nil {
-		of, out.NotChecked = last.value.Components, append(out.NotChecked, last.value.NotChecked...)
+		byNode, out.NotChecked = last.value.Components, append(out.NotChecked, last.value.NotChecked...)
 	}
 
-	out.ClusterComponents = append([]Component{}, of[""]...)
+	out.ClusterComponents = append([]Component{}, byNode[""]...)
 	out.Nodes = []Node{}
 	for n := range snapshot.Nodes() {
 		out.Nodes = append(out.Nodes, Node{n.Name, append([]netip.Addr{}, n.Addrs...), n.Ready,
-			append([]Component{}, of[n.Name]...)})
+			append([]Component{}, byNode[n.Name]...)})
 	}
 	slices.SortFunc(out.Nodes, func(a, b Node) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-func componentOf(e status.Entry, behind bool) Component {
+func newComponent(e status.Entry, behind bool) Component {
 	return Component{e.Component, e.Applied, e.Seen, e.Error, e.Note, e.Since.Unix(), behind && e.Error == ""}
 }
 
-func matches(s *model.Service, text string) bool {
-	return text == "" || contains(text, s.Name.String(), s.Selector) ||
-		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return contains(text, f.Addr.String()) })
+func serviceMatches(s *model.Service, text string) bool {
+	return text == "" || anyContains(text, s.Name.String(), s.Selector) ||
+		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return anyContains(text, f.Addr.String()) })
 }
 
-// contains reports whether one of the values has the text, which is in lower case.
-func contains(text string, values ...string) bool {
+// anyContains reports whether one of the values has the text, which is in lower case.
+func anyContains(text string, values ...string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return strings.Contains(strings.ToLower(v), text) })
 }
 
-func (c Config) service(s *model.Service, lost []string) Service {
+func (c Config) describeService(svc *model.Service, conflicts []string) Service {
 	out := Service{
-		Namespace:    s.Name.Namespace,
-		Name:         s.Name.Name,
-		Type:         s.Type.String(),
-		Selector:     s.Selector,
-		ExternalName: s.ExternalName,
+		Namespace:    svc.Name.Namespace,
+		Name:         svc.Name.Name,
+		Type:         svc.Type.String(),
+		Selector:     svc.Selector,
+		ExternalName: svc.ExternalName,
 		Ports:        []string{},
 		Frontends:    []Frontend{},
 		Backends:     []Backend{},
-		NodeLocal:    c.NodeLocalServices[s.Name],
-		Problems:     append(s.Findings.Texts(), lost...),
+		NodeLocal:    c.NodeLocalServices[svc.Name],
+		Problems:     append(svc.Findings.Texts(), conflicts...),
 	}
 
-	r := readinessOf(s)
-	out.Readiness, out.Working = r.String(), r.complete()
+	r := serviceReadiness(svc)
+	out.Readiness, out.Working = r.String(), r.allPortsReady()
 	if out.NodeLocal {
 		out.Readiness = "answered by every node itself"
 		out.Working = true
 	}
-	if s.Headless {
+	if svc.Headless {
 		out.Type = "headless"
 	}
 
-	for _, p := range s.Ports {
+	for _, p := range svc.Ports {
 		out.Ports = append(out.Ports, portText(p))
 	}
 
-	for _, f := range s.Frontends {
+	for _, f := range svc.Frontends {
 		out.Frontends = append(out.Frontends, Frontend{f.Addr, f.Protocol.String(), f.Kind.String()})
 	}
 
-	at := map[netip.Addr]int{}
-	for b := range s.AllBackends() {
-		i, listed := at[b.Addr.Addr()]
+	indexByAddr := map[netip.Addr]int{}
+	for b := range svc.AllBackends() {
+		i, listed := indexByAddr[b.Addr.Addr()]
 		if !listed {
-			i = len(at)
-			at[b.Addr.Addr()] = i
+			i = len(indexByAddr)
+			indexByAddr[b.Addr.Addr()] = i
 			if i < MaxBackends {
 				out.Backends = append(out.Backends, Backend{
 					Addr:  b.Addr.Addr(),
 					Ports: []uint16{},
 					Pod:   b.Pod,
 					Node:  b.NodeName,
-					State: state(b),
-					Proxy: s.Name == model.IngressService || s.GatewayUID != "",
+					State: backendState(b),
+					Proxy: svc.Name == model.IngressService || svc.GatewayUID != "",
 				})
 			}
 		}
@@ -325,14 +325,14 @@ func (c Config) service(s *model.Service, lost []string) Service {
 		}
 	}
 
-	out.OmittedBackends = max(0, len(at)-MaxBackends)
-	if len(at) == 0 && !out.NodeLocal && len(s.Shares) == 0 && s.Type != model.TypeExternalName {
+	out.OmittedBackends = max(0, len(indexByAddr)-MaxBackends)
+	if len(indexByAddr) == 0 && !out.NodeLocal && len(svc.Shares) == 0 && svc.Type != model.TypeExternalName {
 		out.Problems = append(out.Problems, "no endpoints")
 	}
 	return out
 }
 
-func state(b *model.Backend) string {
+func backendState(b *model.Backend) string {
 	switch {
 	case b.Terminating:
 		return "terminating"

@@ -7,40 +7,40 @@ import (
 	"time"
 )
 
-// After a read, recent rests for restFactor times as long as the read took, and at least for minRest. So a cluster that
+// After a read, recent rests for cooldownFactor times as long as the read took, and at least for minCooldown. So a cluster that
 // changes all the time costs a fifth of one CPU at most.
 const (
-	restFactor = 4
-	minRest    = time.Second
+	cooldownFactor = 4
+	minCooldown    = time.Second
 )
 
-// recent holds the result of an expensive read, for all open pages together. It reads only while somebody calls
+// throttledReader holds the result of an expensive read, for all open pages together. It reads only while somebody calls
 // refresh.
-type recent[T any] struct {
+type throttledReader[T any] struct {
 	read   func(context.Context) (T, error)
 	maxAge time.Duration // after which it reads again although the revision is the same
 
-	stale   atomic.Bool // the last read counts as older than maxAge
-	reading sync.Mutex
-	last    atomic.Pointer[reading[T]] // nil before the first read
+	stale  atomic.Bool // the last read counts as older than maxAge
+	readMu sync.Mutex
+	last   atomic.Pointer[readResult[T]] // nil before the first read
 }
 
-type reading[T any] struct {
-	value    T
-	err      error
-	revision uint64
-	ended    time.Time
-	rest     time.Duration
+type readResult[T any] struct {
+	value      T
+	err        error
+	revision   uint64
+	finishedAt time.Time
+	cooldown   time.Duration
 }
 
 // refresh reads again if that is due.
-func (r *recent[T]) refresh(ctx context.Context, revision uint64) {
-	r.reading.Lock()
-	defer r.reading.Unlock()
+func (r *throttledReader[T]) refresh(ctx context.Context, revision uint64) {
+	r.readMu.Lock()
+	defer r.readMu.Unlock()
 
 	if last := r.last.Load(); last != nil {
-		age := time.Since(last.ended)
-		if age < last.rest || (!r.stale.Swap(false) && last.err == nil && last.revision == revision && age < r.maxAge) {
+		age := time.Since(last.finishedAt)
+		if age < last.cooldown || (!r.stale.Swap(false) && last.err == nil && last.revision == revision && age < r.maxAge) {
 			return
 		}
 	}
@@ -54,11 +54,11 @@ func (r *recent[T]) refresh(ctx context.Context, revision uint64) {
 	if ctx.Err() != nil { // the page was closed, so the result may be incomplete
 		return
 	}
-	r.last.Store(&reading[T]{value, err, revision, time.Now(), max(minRest, restFactor*time.Since(start))})
+	r.last.Store(&readResult[T]{value, err, revision, time.Now(), max(minCooldown, cooldownFactor*time.Since(start))})
 }
 
-// err returns the error of the last read.
-func (r *recent[T]) err() error {
+// lastError returns the error of the last read.
+func (r *throttledReader[T]) lastError() error {
 	if last := r.last.Load(); last != nil {
 		return last.err
 	}

@@ -27,8 +27,8 @@ const (
 	// maxPending limits the connections that wait for the next list: new ones, and those without an answer.
 	maxPending = 5000
 
-	linkLife    = 10 * time.Minute // after the last connection
-	denialFresh = time.Minute      // nodes list a denial for longer, although the policy may have been fixed
+	linkTTL      = 10 * time.Minute // after the last connection
+	maxDenialAge = time.Minute      // nodes list a denial for longer, although the policy may have been fixed
 )
 
 // errNoFlows is the error of Config.Flows for a cluster in which nothing reports connections.
@@ -46,51 +46,51 @@ type linkKey struct {
 // link is what the last list with such connections has shown.
 type link struct {
 	linkKey
-	origin     string         // of one of the connections, if possible a failing one
-	addr       netip.AddrPort // its destination
-	external   bool           // that is no ClusterIP
-	count      int
-	unanswered int
-	denied     uint64    // packets
-	deniedAt   time.Time // when they last became more
-	askedAt    time.Time // when explain was last asked whether they are still denied
-	cured      bool      // it has said no since then
-	seen       time.Time
+	origin        string         // of one of the connections, if possible a failing one
+	addr          netip.AddrPort // its destination
+	external      bool           // that is no ClusterIP
+	count         int
+	unanswered    int
+	deniedPackets uint64    // packets
+	deniedAt      time.Time // when they last became more
+	recheckedAt   time.Time // when explain was last asked whether they are still denied
+	nowAllowed    bool      // it has said no since then
+	seenAt        time.Time
 }
 
-func (l *link) failing() bool { return l.denied > 0 || l.unanswered > 0 }
+func (l *link) isFailing() bool { return l.deniedPackets > 0 || l.unanswered > 0 }
 
 // traffic says who has connected to whom.
 type traffic struct {
-	at        time.Time
+	listedAt  time.Time
 	observed  bool // the nodes have reported their connections at least once
 	links     []link
 	workloads map[string]model.ObjectRef // by "namespace/name" of the pod
 	problem   string                     // why connections may be missing
 }
 
-// attempt names a connection that has no answer yet.
-type attempt struct{ client, frontend netip.AddrPort }
+// handshakeKey names a connection that has no answer yet.
+type handshakeKey struct{ client, frontend netip.AddrPort }
 
 // recorder condenses connections into links. Its memory does not grow with the number of connections.
 type recorder struct {
 	Config
-	onCure func() // may be nil
+	onAllowed func() // may be nil
 
 	// Only read uses these, and recent never runs it twice at a time.
-	links    map[linkKey]*link
-	waiting  map[attempt]bool
-	earlier  map[netip.Addr]client
-	observed bool
+	links             map[linkKey]*link
+	pendingHandshakes map[handshakeKey]bool
+	previousClients   map[netip.Addr]client
+	observed          bool
 
-	watching sync.Mutex // one page watches for all
-	mu       sync.Mutex // guards the fields below
-	begun    map[beginning]flows.Flow
-	missed   bool
+	watchMu      sync.Mutex // one page watches for all
+	mu           sync.Mutex // guards the fields below
+	newFlows     map[newFlowKey]flows.Flow
+	missedEvents bool
 }
 
-// beginning names the new connections from one address to another.
-type beginning struct {
+// newFlowKey names the new connections from one address to another.
+type newFlowKey struct {
 	client   netip.Addr
 	frontend netip.AddrPort
 	protocol string
@@ -98,169 +98,169 @@ type beginning struct {
 
 // flowWriter decodes the output of `minato flows -o json`.
 type flowWriter struct {
-	yield func(flows.Flow)
-	rest  []byte // of an unfinished line
+	yield       func(flows.Flow)
+	partialLine []byte // of an unfinished line
 }
 
 func (w *flowWriter) Write(p []byte) (int, error) {
 	for line := range bytes.Lines(p) {
-		w.rest = append(w.rest, line...)
+		w.partialLine = append(w.partialLine, line...)
 		if line[len(line)-1] != '\n' {
 			break
 		}
 		var f flows.Flow
-		if err := json.Unmarshal(w.rest, &f); err != nil {
+		if err := json.Unmarshal(w.partialLine, &f); err != nil {
 			return 0, fmt.Errorf("read a connection: %w", err)
 		}
-		w.rest = w.rest[:0]
+		w.partialLine = w.partialLine[:0]
 		w.yield(f)
 	}
 	return len(p), nil
 }
 
-// watch notes new connections until ctx ends. A list misses those that a backend refuses, because the kernel forgets
+// watchNewFlows notes new connections until ctx ends. A list misses those that a backend refuses, because the kernel forgets
 // them at once. It returns immediately if another page watches.
-func (r *recorder) watch(ctx context.Context) {
-	if !r.watching.TryLock() {
+func (r *recorder) watchNewFlows(ctx context.Context) {
+	if !r.watchMu.TryLock() {
 		return
 	}
-	defer r.watching.Unlock()
+	defer r.watchMu.Unlock()
 
-	note := func(f flows.Flow) {
+	record := func(f flows.Flow) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		switch {
-		case f.Event == printer.EventMissed || len(r.begun) == maxPending:
-			r.missed = true
+		case f.Event == printer.EventMissed || len(r.newFlows) == maxPending:
+			r.missedEvents = true
 		case f.Event == "new" && f.Service != "":
-			if r.begun == nil {
-				r.begun = map[beginning]flows.Flow{}
+			if r.newFlows == nil {
+				r.newFlows = map[newFlowKey]flows.Flow{}
 			}
-			r.begun[beginning{f.Client.Addr(), f.Frontend, f.Protocol}] = f
+			r.newFlows[newFlowKey{f.Client.Addr(), f.Frontend, f.Protocol}] = f
 		}
 	}
 
-	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON, Watch: true}, &flowWriter{yield: note})
+	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON, Watch: true}, &flowWriter{yield: record})
 	if err != nil && ctx.Err() == nil {
-		note(flows.Flow{Event: printer.EventMissed})
+		record(flows.Flow{Event: printer.EventMissed})
 	}
 }
 
-// read lists the connections of all nodes, and adds them to the links. Its problems are part of the result, so that a
+// readTraffic lists the connections of all nodes, and adds them to the links. Its problems are part of the result, so that a
 // missing right is not tried again every second.
-func (r *recorder) read(ctx context.Context) (traffic, error) {
+func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	r.mu.Lock()
-	begun := r.begun
-	missed := r.missed
-	r.begun = nil
-	r.missed = false
+	newFlows := r.newFlows
+	missed := r.missedEvents
+	r.newFlows = nil
+	r.missedEvents = false
 	r.mu.Unlock()
 
 	var podsErr error
-	t := &tally{
-		recorder: r,
-		found:    map[linkKey]*link{},
-		attempts: map[attempt]bool{},
-		missed:   missed,
-		directory: sync.OnceValue(func() *directory { // a cluster without flows needs no pods
+	counter := &linkCounter{
+		recorder:     r,
+		currentLinks: map[linkKey]*link{},
+		handshakes:   map[handshakeKey]bool{},
+		incomplete:   missed,
+		clients: sync.OnceValue(func() *clientIndex { // a cluster without flows needs no pods
 			var pods []model.Pod
 			pods, podsErr = r.Pods(ctx)
-			d := newDirectory(r.Source.Current(), pods, r.earlier)
-			if !r.remote() {
+			d := newClientIndex(r.Source.Current(), pods, r.previousClients)
+			if !r.isRemote() {
 				d.addProxies()
 			}
 			return d
 		}),
 	}
 
-	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowWriter{yield: t.add})
+	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowWriter{yield: counter.countFlow})
 	if errors.Is(err, errNoFlows) {
 		r.links = nil
 		r.observed = false
 		return traffic{}, nil
 	}
 
-	for _, f := range begun {
-		t.add(f)
+	for _, f := range newFlows {
+		counter.countFlow(f)
 	}
 
-	r.observed = r.observed || err == nil || len(t.found) > 0
-	r.waiting = t.attempts
-	out := traffic{at: time.Now(), observed: r.observed}
-	r.remember(t, out.at)
+	r.observed = r.observed || err == nil || len(counter.currentLinks) > 0
+	r.pendingHandshakes = counter.handshakes
+	result := traffic{listedAt: time.Now(), observed: r.observed}
+	r.mergeLinks(counter, result.listedAt)
 	if len(r.links) > 0 {
-		d := t.directory()
-		out.workloads = d.workloads
-		r.earlier = d.used
+		d := counter.clients()
+		result.workloads = d.workloads
+		r.previousClients = d.used
 		for _, l := range r.links {
-			l.origin = d.origin(client{l.from, l.origin})
+			l.origin = d.liveOrigin(client{l.from, l.origin})
 		}
 
-		r.findCured(ctx, out.at)
+		r.recheckDenials(ctx, result.listedAt)
 		for _, l := range r.links {
-			out.links = append(out.links, *l)
+			result.links = append(result.links, *l)
 		}
 
-		slices.SortFunc(out.links, func(a, b link) int {
+		slices.SortFunc(result.links, func(a, b link) int {
 			return cmp.Or(a.from.Compare(b.from), a.to.Compare(b.to), cmp.Compare(a.port, b.port),
 				cmp.Compare(a.protocol, b.protocol))
 		})
 	}
 
 	if err := cmp.Or(err, podsErr); err != nil {
-		out.problem = err.Error()
-	} else if t.missed {
-		out.problem = "events were lost, or there are too many to record"
+		result.problem = err.Error()
+	} else if counter.incomplete {
+		result.problem = "events were lost, or there are too many to record"
 	}
-	return out, nil
+	return result, nil
 }
 
-// remember replaces the links that a list has, and forgets old ones.
-func (r *recorder) remember(t *tally, now time.Time) {
-	for key, l := range t.found {
-		l.seen, l.deniedAt = now, now
-		if old := r.links[key]; old != nil && l.denied <= old.denied {
+// mergeLinks replaces the links that a list has, and forgets old ones.
+func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
+	for key, l := range counter.currentLinks {
+		l.seenAt, l.deniedAt = now, now
+		if old := r.links[key]; old != nil && l.deniedPackets <= old.deniedPackets {
 			l.deniedAt = old.deniedAt
-			l.askedAt = old.askedAt
-			l.cured = old.cured && l.denied > 0
+			l.recheckedAt = old.recheckedAt
+			l.nowAllowed = old.nowAllowed && l.deniedPackets > 0
 		}
 	}
 
-	for _, old := range slices.SortedFunc(maps.Values(r.links), func(a, b *link) int { return b.seen.Compare(a.seen) }) {
-		if t.found[old.linkKey] == nil && now.Sub(old.seen) < linkLife && len(t.found) < MaxLinks {
+	for _, old := range slices.SortedFunc(maps.Values(r.links), func(a, b *link) int { return b.seenAt.Compare(a.seenAt) }) {
+		if counter.currentLinks[old.linkKey] == nil && now.Sub(old.seenAt) < linkTTL && len(counter.currentLinks) < MaxLinks {
 			old.count = old.unanswered
-			t.found[old.linkKey] = old
+			counter.currentLinks[old.linkKey] = old
 		}
 	}
-	r.links = t.found
+	r.links = counter.currentLinks
 }
 
-// findCured asks whether the policies now allow the links whose denials have stopped. It takes a few of them in turn.
-func (r *recorder) findCured(ctx context.Context, now time.Time) {
-	const most = 4
+// recheckDenials asks whether the policies now allow the links whose denials have stopped. It takes a few of them in turn.
+func (r *recorder) recheckDenials(ctx context.Context, now time.Time) {
+	const maxRechecks = 4
 	due := slices.DeleteFunc(slices.Collect(maps.Values(r.links)),
-		func(l *link) bool { return l.denied == 0 || l.cured || l.deniedAt == now || l.origin == "" })
-	slices.SortFunc(due, func(a, b *link) int { return a.askedAt.Compare(b.askedAt) })
-	for _, l := range due[:min(len(due), most)] {
+		func(l *link) bool { return l.deniedPackets == 0 || l.nowAllowed || l.deniedAt == now || l.origin == "" })
+	slices.SortFunc(due, func(a, b *link) int { return a.recheckedAt.Compare(b.recheckedAt) })
+	for _, l := range due[:min(len(due), maxRechecks)] {
 		answer, err := r.Explain(ctx, explain.Query{To: l.addr.String(), From: l.origin, Protocol: l.protocol})
 		policies := cmp.Or(answer.NetworkPolicies, new(explain.PolicyReport))
-		l.askedAt, l.cured = now, err == nil && answer.Verdict == explain.Delivered &&
+		l.recheckedAt, l.nowAllowed = now, err == nil && answer.Verdict == explain.Delivered &&
 			!slices.ContainsFunc(policies.Decisions,
 				func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed })
-		if l.cured && r.onCure != nil {
-			r.onCure()
+		if l.nowAllowed && r.onAllowed != nil {
+			r.onAllowed()
 		}
 	}
 }
 
-// tally counts the connections of one list.
-type tally struct {
+// linkCounter counts the connections of one list.
+type linkCounter struct {
 	*recorder
-	directory func() *directory
-	found     map[linkKey]*link
-	attempts  map[attempt]bool
-	missed    bool
-	ports     map[backendPort]linkKey // nil until the first denial
+	clients        func() *clientIndex
+	currentLinks   map[linkKey]*link
+	handshakes     map[handshakeKey]bool
+	incomplete     bool
+	linksByBackend map[backendPort]linkKey // nil until the first denial
 }
 
 type backendPort struct {
@@ -268,9 +268,9 @@ type backendPort struct {
 	protocol string
 }
 
-func (t *tally) add(f flows.Flow) {
+func (c *linkCounter) countFlow(f flows.Flow) {
 	denied := f.State == flows.Denied
-	t.missed = t.missed || f.Event == printer.EventMissed
+	c.incomplete = c.incomplete || f.Event == printer.EventMissed
 	if (f.Service == "" && !denied) || f.State == flows.Ended {
 		return
 	}
@@ -279,37 +279,37 @@ func (t *tally) add(f flows.Flow) {
 	addr := f.Frontend
 	unanswered := false
 	if denied {
-		key = t.target(f)
+		key = c.denialTarget(f)
 		addr = f.Backend
 	} else if f.State == "syn sent" && f.Event == "" { // a handshake is under way, unless the last list had it too
-		a := attempt{f.Client, f.Frontend}
-		unanswered = t.waiting[a]
-		if len(t.attempts) < maxPending {
-			t.attempts[a] = true
+		a := handshakeKey{f.Client, f.Frontend}
+		unanswered = c.pendingHandshakes[a]
+		if len(c.handshakes) < maxPending {
+			c.handshakes[a] = true
 		}
 	}
 
-	from := t.directory().at(f.Client.Addr(), f.ClientPod)
+	from := c.clients().clientAt(f.Client.Addr(), f.ClientPod)
 	key.from = from.workload
-	l := t.found[key]
+	l := c.currentLinks[key]
 	fails := denied || unanswered
 	if l == nil {
-		if n := len(t.found); (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5 {
-			t.missed = true
+		if n := len(c.currentLinks); (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5 {
+			c.incomplete = true
 			return
 		}
 		l = &link{linkKey: key}
-		t.found[key] = l
+		c.currentLinks[key] = l
 	}
 
 	// The smallest origin is taken, so that the order of the list changes nothing.
-	if l.origin == "" || (fails && !l.failing()) || (fails == l.failing() && from.origin < l.origin) {
+	if l.origin == "" || (fails && !l.isFailing()) || (fails == l.isFailing() && from.origin < l.origin) {
 		l.origin, l.addr, l.external = from.origin, addr, !denied && f.Kind != model.ClusterIP.String()
 	}
 
 	switch {
 	case denied:
-		l.denied += f.Packets
+		l.deniedPackets += f.Packets
 	case unanswered:
 		l.count, l.unanswered = l.count+1, l.unanswered+1
 	case f.Event == "":
@@ -317,27 +317,27 @@ func (t *tally) add(f flows.Flow) {
 	}
 }
 
-// target returns the destination of a denial, which has only the address after translation.
-func (t *tally) target(f flows.Flow) linkKey {
-	d := t.directory()
-	if t.ports == nil {
-		t.ports = map[backendPort]linkKey{}
+// denialTarget returns the destination of a denial, which has only the address after translation.
+func (c *linkCounter) denialTarget(f flows.Flow) linkKey {
+	d := c.clients()
+	if c.linksByBackend == nil {
+		c.linksByBackend = map[backendPort]linkKey{}
 		for s := range d.snapshot.Services() {
 			for _, p := range s.Ports {
 				for b := range s.Backends(p.Name, p.Protocol) {
-					at := backendPort{b.Addr, p.Protocol.String()}
-					if _, taken := t.ports[at]; !taken {
-						t.ports[at] = linkKey{to: serviceRef(s.Name), port: p.Port, protocol: at.protocol}
+					backend := backendPort{b.Addr, p.Protocol.String()}
+					if _, taken := c.linksByBackend[backend]; !taken {
+						c.linksByBackend[backend] = linkKey{to: serviceRef(s.Name), port: p.Port, protocol: backend.protocol}
 					}
 				}
 			}
 		}
 	}
 
-	if key, is := t.ports[backendPort{f.Backend, f.Protocol}]; is {
+	if key, ok := c.linksByBackend[backendPort{f.Backend, f.Protocol}]; ok {
 		return key
 	}
-	return linkKey{to: d.at(f.Backend.Addr(), f.BackendPod).workload, port: f.Backend.Port(), protocol: f.Protocol}
+	return linkKey{to: d.clientAt(f.Backend.Addr(), f.BackendPod).workload, port: f.Backend.Port(), protocol: f.Protocol}
 }
 
 func serviceRef(n model.ServiceName) model.ObjectRef {

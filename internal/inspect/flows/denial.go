@@ -43,12 +43,12 @@ func FromDenial(d netpol.Denial, mode netpol.Mode) Flow {
 		verb = "would be denied"
 	}
 
-	by := "NetworkPolicy " + strings.Join(plural.Truncate(d.Policies, 3), ", ")
+	deniedBy := "NetworkPolicy " + strings.Join(plural.Truncate(d.Policies, 3), ", ")
 	if len(d.Policies) == 0 {
-		by = "earlier policies, or for a pod that is gone"
+		deniedBy = "earlier policies, or for a pod that is gone"
 	}
 
-	f.Reason = fmt.Sprintf("%s %s by %s; %s", d.Direction, verb, by, plural.Count(int(d.Packets), "packet"))
+	f.Reason = fmt.Sprintf("%s %s by %s; %s", d.Direction, verb, deniedBy, plural.Count(int(d.Packets), "packet"))
 	return f
 }
 

@@ -68,14 +68,14 @@ type Flow struct {
 // Index finds the Service of a connection. It belongs to one snapshot and remembers earlier choices, so only one
 // goroutine may use it.
 type Index struct {
-	except    map[model.ServiceName]bool
-	frontends map[address]frontend
+	nodeLocal map[model.ServiceName]bool
+	frontends map[frontendKey]frontend
 	pods      map[netip.Addr]string
 	backends  map[netip.Addr]*model.Backend // backends that are pods
-	chosen    map[selection]*choice
+	choices   map[choiceKey]*backendChoice
 }
 
-type address struct {
+type frontendKey struct {
 	addr     netip.AddrPort // unspecified for a NodePort
 	protocol model.Protocol
 }
@@ -85,30 +85,30 @@ type frontend struct {
 	model.Frontend
 }
 
-type selection struct {
+type choiceKey struct {
 	service *model.Service
 	model.Frontend
 	node  string
 	scope model.Scope
 }
 
-type choice struct {
-	reason   string
-	backends map[netip.AddrPort]bool
-	left     map[netip.AddrPort]model.ExclusionReason
-	clients  []netip.Prefix // ranges of admitted clients; empty: everyone
+type backendChoice struct {
+	reason       string
+	backends     map[netip.AddrPort]bool
+	excluded     map[netip.AddrPort]model.ExclusionReason
+	sourceRanges []netip.Prefix // ranges of admitted clients; empty: everyone
 }
 
 // NewIndex indexes the Services of a snapshot. If only is not the zero name, it indexes only that Service. The Services
 // in except are answered by the node itself. pods maps addresses to "namespace/name", to name the clients.
-func NewIndex(s *model.Snapshot, only model.ServiceName, except map[model.ServiceName]bool,
+func NewIndex(s *model.Snapshot, only model.ServiceName, nodeLocal map[model.ServiceName]bool,
 	pods map[netip.Addr]string) *Index {
 	x := &Index{
-		except:    except,
-		frontends: map[address]frontend{},
+		nodeLocal: nodeLocal,
+		frontends: map[frontendKey]frontend{},
 		pods:      pods,
 		backends:  map[netip.Addr]*model.Backend{},
-		chosen:    map[selection]*choice{},
+		choices:   map[choiceKey]*backendChoice{},
 	}
 
 	for svc := range s.Services() {
@@ -121,65 +121,65 @@ func NewIndex(s *model.Snapshot, only model.ServiceName, except map[model.Servic
 			continue
 		}
 		for _, f := range svc.Frontends {
-			x.frontends[address{f.Addr, f.Protocol}] = frontend{svc, f}
+			x.frontends[frontendKey{f.Addr, f.Protocol}] = frontend{svc, f}
 		}
 	}
 	return x
 }
 
 // Lookup explains a connection that node n tracks. ok is false if the connection belongs to no indexed Service.
-func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
-	f, ok := x.frontends[address{t.To, t.Protocol}]
-	if !ok && slices.Contains(n.Addrs, t.To.Addr()) {
-		any := netip.IPv4Unspecified()
-		if t.To.Addr().Is6() {
-			any = netip.IPv6Unspecified()
+func (x *Index) Lookup(n *model.Node, entry ConntrackEntry) (flow Flow, ok bool) {
+	f, ok := x.frontends[frontendKey{entry.To, entry.Protocol}]
+	if !ok && slices.Contains(n.Addrs, entry.To.Addr()) {
+		wildcard := netip.IPv4Unspecified()
+		if entry.To.Addr().Is6() {
+			wildcard = netip.IPv6Unspecified()
 		}
-		f, ok = x.frontends[address{netip.AddrPortFrom(any, t.To.Port()), t.Protocol}]
-		ok = ok && !f.service.IsNodePortShadowed(t.To, t.Protocol) // the index may lack the other Service
+		f, ok = x.frontends[frontendKey{netip.AddrPortFrom(wildcard, entry.To.Port()), entry.Protocol}]
+		ok = ok && !f.service.IsNodePortShadowed(entry.To, entry.Protocol) // the index may lack the other Service
 	}
 
-	if !ok || (t.State == Ended && t.Service != f.service.Name) {
+	if !ok || (entry.State == Ended && entry.Service != f.service.Name) {
 		return Flow{}, false
 	}
 
 	flow = Flow{
 		Node:       n.Name,
-		Protocol:   t.Protocol.String(),
-		Client:     t.Client,
+		Protocol:   entry.Protocol.String(),
+		Client:     entry.Client,
 		Service:    f.service.Name.String(),
 		Kind:       f.Kind.String(),
-		Frontend:   t.To,
-		SeenAs:     t.SeenAs.Addr(),
-		State:      t.State,
-		TTLSeconds: t.TTLSeconds,
+		Frontend:   entry.To,
+		SeenAs:     entry.SeenAs.Addr(),
+		State:      entry.State,
+		TTLSeconds: entry.TTLSeconds,
 	}
 
-	flow.ClientPod = x.pods[t.Client.Addr()]
+	flow.ClientPod = x.pods[entry.Client.Addr()]
 	switch {
-	case t.Backend == t.To && x.except[f.service.Name]:
+	case entry.Backend == entry.To && x.nodeLocal[f.service.Name]:
 		flow.Reason = n.Name + " itself answers"
 		return flow, true
-	case t.Backend == t.To:
+	case entry.Backend == entry.To:
 		flow.Reason = "not translated, because it began before the node had rules for the Service"
 		return flow, true
 	}
 
-	flow.Backend = t.Backend
+	flow.Backend = entry.Backend
 	scope := model.Outside
-	if n.IsLocal(t.Client.Addr()) {
+	if n.IsLocal(entry.Client.Addr()) {
 		scope = model.Inside
 	}
-	if b := x.backends[t.Backend.Addr()]; b != nil {
+	if b := x.backends[entry.Backend.Addr()]; b != nil {
 		flow.BackendPod, flow.BackendNode = b.Pod, b.NodeName
 	}
 
-	flow.Reason = x.reason(f, n, scope, t)
+	flow.Reason = x.explainBackend(f, n, scope, entry)
 	flow.Connection = model.Connection{
 		Service:          f.service.Name,
 		Via:              f.Frontend,
-		TranslatedClient: t.SeenAs,
-		BackendKey:       model.BackendKey{Backend: t.Backend, Protocol: t.Protocol},
+		TranslatedClient: entry.SeenAs,
+		BackendKey:       model.BackendKey{Backend: entry.Backend, Protocol: entry.Protocol},
 	}
 	return flow, true
 }
@@ -195,26 +195,26 @@ func (f *Flow) SetEnding(e model.ScheduledClose, now time.Time) {
 	}
 }
 
-// reason says why the connection goes to its backend.
-func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t ConntrackEntry) string {
-	key := selection{f.service, f.Frontend, n.Name, scope}
-	c := x.chosen[key]
+// explainBackend says why the connection goes to its backend.
+func (x *Index) explainBackend(f frontend, n *model.Node, scope model.Scope, entry ConntrackEntry) string {
+	key := choiceKey{f.service, f.Frontend, n.Name, scope}
+	c := x.choices[key]
 	if c == nil {
-		c = choose(f, n, scope)
-		x.chosen[key] = c
+		c = chooseBackends(f, n, scope)
+		x.choices[key] = c
 	}
 
 	state := "still open, but"
-	if t.Closed {
+	if entry.Closed {
 		state = "closed, and"
 	}
 
-	switch why, left := c.left[t.Backend]; {
-	case len(c.clients) > 0 && !model.PrefixesContain(c.clients, t.Client.Addr()):
+	switch why, left := c.excluded[entry.Backend]; {
+	case len(c.sourceRanges) > 0 && !model.PrefixesContain(c.sourceRanges, entry.Client.Addr()):
 		return state + " spec.loadBalancerSourceRanges now excludes the client"
-	case c.backends[t.Backend] && t.DSR && scope == model.Outside:
+	case c.backends[entry.Backend] && entry.DSR && scope == model.Outside:
 		return c.reason + "; direct server return"
-	case c.backends[t.Backend]:
+	case c.backends[entry.Backend]:
 		return c.reason
 	case left:
 		return state + " its backend is " + why.String()
@@ -222,12 +222,12 @@ func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t Conntrack
 	return state + " its backend is no longer an endpoint"
 }
 
-func choose(f frontend, n *model.Node, scope model.Scope) *choice {
+func chooseBackends(f frontend, n *model.Node, scope model.Scope) *backendChoice {
 	sel := model.Select(f.service, f.Frontend, n, scope)
-	c := &choice{
-		backends: map[netip.AddrPort]bool{},
-		left:     map[netip.AddrPort]model.ExclusionReason{},
-		clients:  f.service.AllowedSourceRanges(f.Frontend, n),
+	c := &backendChoice{
+		backends:     map[netip.AddrPort]bool{},
+		excluded:     map[netip.AddrPort]model.ExclusionReason{},
+		sourceRanges: f.service.AllowedSourceRanges(f.Frontend, n),
 	}
 
 	for _, b := range sel.Backends {
@@ -236,7 +236,7 @@ func choose(f frontend, n *model.Node, scope model.Scope) *choice {
 
 	for _, l := range sel.Excluded {
 		if l.Reason != model.Duplicate {
-			c.left[l.Backend.Addr] = l.Reason
+			c.excluded[l.Backend.Addr] = l.Reason
 		}
 	}
 

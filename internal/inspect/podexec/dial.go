@@ -16,39 +16,39 @@ import (
 
 // Dial starts the command, and returns its input and output once it has written a greeting. ctx limits only this wait.
 func (c Command) Dial(ctx context.Context, greeting string) (conn net.Conn, err error) {
-	err = c.connect(ctx, true, func(e remotecommand.Executor) (err error) {
-		conn, err = start(ctx, e, greeting)
+	err = c.withExecutor(ctx, true, func(e remotecommand.Executor) (err error) {
+		conn, err = startProcess(ctx, e, greeting)
 		return err
 	})
 	return conn, err
 }
 
-// exited is the first line of the error of a process that has run in a pod.
-type exited string
+// processError is the first line of the error of a process that has run in a pod.
+type processError string
 
-func (e exited) Error() string { return string(e) }
+func (e processError) Error() string { return string(e) }
 
-func start(ctx context.Context, e remotecommand.Executor, want string) (net.Conn, error) {
-	near, far := net.Pipe()
+func startProcess(ctx context.Context, e remotecommand.Executor, want string) (net.Conn, error) {
+	local, remote := net.Pipe()
 	// client-go would log each stream that is closed early.
-	running, stop := context.WithCancel(klog.NewContext(context.Background(), klog.Logger{}))
-	conn := process{near, stop}
-	ended := make(chan error, 1)
+	streamCtx, stop := context.WithCancel(klog.NewContext(context.Background(), klog.Logger{}))
+	conn := processConn{local, stop}
+	done := make(chan error, 1)
 	go func() { // ended by stop, or by the process
-		problem := head{limit: 1024}
-		err := e.StreamWithContext(running, remotecommand.StreamOptions{Stdin: far, Stdout: far, Stderr: &problem})
+		stderr := limitedBuffer{limit: 1024}
+		err := e.StreamWithContext(streamCtx, remotecommand.StreamOptions{Stdin: remote, Stdout: remote, Stderr: &stderr})
 		if errors.As(err, new(exec.CodeExitError)) {
-			line, _, _ := strings.Cut(problem.String(), "\n")
-			err = exited(cmp.Or(line, err.Error()))
+			line, _, _ := strings.Cut(stderr.String(), "\n")
+			err = processError(cmp.Or(line, err.Error()))
 		}
-		ended <- err
-		far.Close()
+		done <- err
+		remote.Close()
 	}()
 
-	interrupt := context.AfterFunc(ctx, func() { conn.Close() })
+	stopCloseOnCancel := context.AfterFunc(ctx, func() { conn.Close() })
 	greeting := make([]byte, len(want))
 	_, err := io.ReadFull(conn, greeting)
-	if !interrupt() {
+	if !stopCloseOnCancel() {
 		return nil, ctx.Err()
 	}
 	if err == nil && string(greeting) == want {
@@ -57,21 +57,21 @@ func start(ctx context.Context, e remotecommand.Executor, want string) (net.Conn
 	defer conn.Close()
 
 	if err == nil {
-		return nil, exited(fmt.Sprintf("the pod greets with %q, which this program does not know; update it", greeting))
+		return nil, processError(fmt.Sprintf("the pod greets with %q, which this program does not know; update it", greeting))
 	}
-	if err := <-ended; err != nil {
+	if err := <-done; err != nil {
 		return nil, err
 	}
-	return nil, exited("the process in the pod has ended without an answer")
+	return nil, processError("the process in the pod has ended without an answer")
 }
 
-// process is the input and output of a process in a pod. The process ends when its input is closed.
-type process struct {
+// processConn is the input and output of a process in a pod. The process ends when its input is closed.
+type processConn struct {
 	net.Conn
 	stop func()
 }
 
-func (p process) Close() error {
+func (p processConn) Close() error {
 	p.stop()
 	return p.Conn.Close()
 }

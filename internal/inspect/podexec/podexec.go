@@ -32,24 +32,24 @@ type Command struct {
 // Output runs the command, and returns the first limit bytes of its output. stdin may be nil. An error includes the
 // command's error output.
 func (c Command) Output(ctx context.Context, stdin []byte, limit int) (output string, err error) {
-	err = c.connect(ctx, stdin != nil, func(e remotecommand.Executor) error {
-		out, problem := &head{limit: limit}, &head{limit: limit}
-		streams := remotecommand.StreamOptions{Stdout: out, Stderr: problem}
+	err = c.withExecutor(ctx, stdin != nil, func(e remotecommand.Executor) error {
+		stdout, stderr := &limitedBuffer{limit: limit}, &limitedBuffer{limit: limit}
+		streams := remotecommand.StreamOptions{Stdout: stdout, Stderr: stderr}
 		if stdin != nil {
 			streams.Stdin = bytes.NewReader(stdin)
 		}
 		if err := e.StreamWithContext(ctx, streams); err != nil {
-			return cmp.Or(ctx.Err(), fmt.Errorf("%w%s", err, strings.TrimRight(": "+problem.String(), ": \n")))
+			return cmp.Or(ctx.Err(), fmt.Errorf("%w%s", err, strings.TrimRight(": "+stderr.String(), ": \n")))
 		}
-		output = out.String()
+		output = stdout.String()
 		return nil
 	})
 	return output, err
 }
 
-// connect calls run for WebSockets, and then for SPDY if the command could not be run. Some proxies before the API
+// withExecutor calls run for WebSockets, and then for SPDY if the command could not be run. Some proxies before the API
 // pass only WebSockets. Old API servers have none, and they need the verb get.
-func (c Command) connect(ctx context.Context, stdin bool, run func(remotecommand.Executor) error) error {
+func (c Command) withExecutor(ctx context.Context, stdin bool, run func(remotecommand.Executor) error) error {
 	url := c.API.CoreV1().RESTClient().Post().Namespace(c.Namespace).Resource("pods").Name(c.Pod).SubResource("exec").
 		VersionedParams(&corev1.PodExecOptions{
 			Container: c.Container,
@@ -63,7 +63,7 @@ func (c Command) connect(ctx context.Context, stdin bool, run func(remotecommand
 	if err == nil {
 		err = run(e)
 	}
-	if err == nil || ctx.Err() != nil || errors.As(err, new(exited)) || errors.As(err, new(exec.CodeExitError)) {
+	if err == nil || ctx.Err() != nil || errors.As(err, new(processError)) || errors.As(err, new(exec.CodeExitError)) {
 		return err
 	}
 	if e, err = remotecommand.NewSPDYExecutor(c.REST, http.MethodPost, url); err != nil {
@@ -72,22 +72,22 @@ func (c Command) connect(ctx context.Context, stdin bool, run func(remotecommand
 	return run(e)
 }
 
-// head keeps the first bytes that are written to it. A stream may still write after its context has ended.
-type head struct {
+// limitedBuffer keeps the first bytes that are written to it. A stream may still write after its context has ended.
+type limitedBuffer struct {
 	limit int
 	mu    sync.Mutex
 	text  []byte
 }
 
-func (h *head) Write(p []byte) (int, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.text = append(h.text, p[:min(len(p), h.limit-len(h.text))]...)
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.text = append(b.text, p[:min(len(p), b.limit-len(b.text))]...)
 	return len(p), nil
 }
 
-func (h *head) String() string {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return string(h.text)
+func (b *limitedBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return string(b.text)
 }

@@ -46,12 +46,12 @@ type Config struct {
 type printer struct {
 	Config
 
-	mu      sync.Mutex // guards the fields below: all nodes are watched at the same time
-	out     *Writer
-	err     error // of out: the reader has gone
-	index   *flows.Index
-	of      *model.Snapshot // of index
-	indexed time.Time
+	mu              sync.Mutex // guards the fields below: all nodes are watched at the same time
+	out             *Writer
+	err             error // of out: the reader has gone
+	index           *flows.Index
+	indexedSnapshot *model.Snapshot // of index
+	indexedAt       time.Time
 }
 
 // Print writes the connections to w.
@@ -62,17 +62,17 @@ func Print(ctx context.Context, w io.Writer, cfg Config) error {
 	}
 
 	for _, n := range cfg.Nodes {
-		if err := n.Flows(ctx, func(t flows.ConntrackEntry) error { return p.print(n, "", t) }); err != nil {
+		if err := n.Flows(ctx, func(t flows.ConntrackEntry) error { return p.printEntry(n, "", t) }); err != nil {
 			return err
 		}
 		for _, t := range n.Ended() {
-			if err := p.print(n, "", t); err != nil {
+			if err := p.printEntry(n, "", t); err != nil {
 				return err
 			}
 		}
 	}
 
-	denials, missed := p.denials()
+	denials, missed := p.listDenials()
 	if err := p.printDenials("", denials, missed); err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func EmptyListMessage(svc *model.Service) string {
 
 // watch prints what begins and ends.
 func (p *printer) watch(ctx context.Context) error {
-	earlier, _ := p.denials()
+	earlier, _ := p.listDenials()
 	if err := p.out.Begin(); err != nil {
 		return err
 	}
@@ -102,29 +102,29 @@ func (p *printer) watch(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 
-	var nodes sync.WaitGroup
+	var wg sync.WaitGroup
 	if p.Denials != nil {
-		nodes.Go(func() {
+		wg.Go(func() {
 			p.watchDenials(ctx, earlier)
 			stop(nil)
 		})
 	}
 
 	for _, n := range p.Nodes {
-		nodes.Go(func() { p.watchEnded(ctx, n) })
-		nodes.Go(func() {
+		wg.Go(func() { p.watchEnded(ctx, n) })
+		wg.Go(func() {
 			err := n.WatchFlows(ctx, func(event string, t flows.ConntrackEntry) {
-				if p.print(n, event, t) != nil {
+				if p.printEntry(n, event, t) != nil {
 					stop(nil)
 				}
-			}, func() { p.missed(n) })
+			}, func() { p.printMissed(n) })
 			if err != nil {
 				stop(err)
 			}
 		})
 	}
 
-	nodes.Wait()
+	wg.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
 	}
@@ -133,18 +133,18 @@ func (p *printer) watch(ctx context.Context) error {
 
 // watchEnded prints the connections that minato ends. The kernel's own event does not have the reason.
 func (p *printer) watchEnded(ctx context.Context, n Node) {
-	for last := time.Now(); wake.Sleep(ctx, denialPause) == nil; {
+	for last := time.Now(); wake.Sleep(ctx, pollInterval) == nil; {
 		printed := last
 		for _, t := range n.Ended() {
-			if t.Ending.At.After(printed) && p.print(n, "end", t) == nil {
+			if t.Ending.At.After(printed) && p.printEntry(n, "end", t) == nil {
 				last = t.Ending.At
 			}
 		}
 	}
 }
 
-// print writes a connection, unless it belongs to no Service. It returns an error if the reader has gone.
-func (p *printer) print(by Node, event string, t flows.ConntrackEntry) error {
+// printEntry writes a connection, unless it belongs to no Service. It returns an error if the reader has gone.
+func (p *printer) printEntry(node Node, event string, entry flows.ConntrackEntry) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -152,20 +152,20 @@ func (p *printer) print(by Node, event string, t flows.ConntrackEntry) error {
 		return p.err
 	}
 
-	n := p.current().NodeByName(by.Name())
+	n := p.refreshIndex().NodeByName(node.Name())
 	if n == nil {
-		n = by.Snapshot().Node
+		n = node.Snapshot().Node
 	}
 
-	flow, ok := p.index.Lookup(n, t)
+	flow, ok := p.index.Lookup(n, entry)
 	if !ok {
 		return nil
 	}
-	if t.State != flows.Ended && !t.Closed && event == "" {
-		t.Ending = by.Ending(flow.Connection)
+	if entry.State != flows.Ended && !entry.Closed && event == "" {
+		entry.Ending = node.Ending(flow.Connection)
 	}
-	if t.Ending.Reason != "" {
-		flow.SetEnding(t.Ending, time.Now())
+	if entry.Ending.Reason != "" {
+		flow.SetEnding(entry.Ending, time.Now())
 	}
 
 	flow.Event = event
@@ -173,17 +173,17 @@ func (p *printer) print(by Node, event string, t flows.ConntrackEntry) error {
 	return p.err
 }
 
-// current brings the index to the newest snapshot, at most once a second, because that takes a loop over all Services.
-func (p *printer) current() *model.Snapshot {
-	if newest := p.Snapshot(); newest != p.of && time.Since(p.indexed) > time.Second {
-		p.of, p.index, p.indexed = newest, flows.NewIndex(newest, p.ServiceFilter, p.NodeLocalServices,
+// refreshIndex brings the index to the newest snapshot, at most once a second, because that takes a loop over all Services.
+func (p *printer) refreshIndex() *model.Snapshot {
+	if newest := p.Snapshot(); newest != p.indexedSnapshot && time.Since(p.indexedAt) > time.Second {
+		p.indexedSnapshot, p.index, p.indexedAt = newest, flows.NewIndex(newest, p.ServiceFilter, p.NodeLocalServices,
 			p.PodNames), time.Now()
 	}
-	return p.of
+	return p.indexedSnapshot
 }
 
-// missed reports that events of a node were lost.
-func (p *printer) missed(n Node) {
+// printMissed reports that events of a node were lost.
+func (p *printer) printMissed(n Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.err = p.out.WriteMissed(n.Name())

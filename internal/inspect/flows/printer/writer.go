@@ -16,58 +16,58 @@ const EventMissed = "missed"
 type Writer struct {
 	w      io.Writer
 	output string
-	text   *flows.TableWriter // writes to w; nil: objects are written
+	table  *flows.TableWriter // writes to w; nil: objects are written
 }
 
 // NewWriter makes a Writer for a format of controlsocket.
 func NewWriter(w io.Writer, output string, watch bool) *Writer {
 	out := &Writer{w: w, output: output}
 	if output == controlsocket.OutputText {
-		out.text = flows.NewTableWriter(w, watch)
+		out.table = flows.NewTableWriter(w, watch)
 	}
 	return out
 }
 
 // Begin starts a watch.
 func (w *Writer) Begin() error {
-	if w.text == nil {
+	if w.table == nil {
 		return nil
 	}
-	return w.text.Flush()
+	return w.table.Flush()
 }
 
 // WriteFlow writes a connection.
 func (w *Writer) WriteFlow(f flows.Flow) error {
-	if w.text != nil {
-		return w.text.Print(f)
+	if w.table != nil {
+		return w.table.Print(f)
 	}
-	return w.object(f)
+	return w.writeObject(f)
 }
 
 // WriteMissed reports that events of a node were lost.
 func (w *Writer) WriteMissed(node string) error {
 	const text = "events were lost; this list is incomplete"
-	if w.text != nil {
+	if w.table != nil {
 		_, err := fmt.Fprintf(w.w, "%s: %s\n", node, text)
 		return err
 	}
-	return w.object(map[string]string{"event": EventMissed, "node": node, "reason": text})
+	return w.writeObject(map[string]string{"event": EventMissed, "node": node, "reason": text})
 }
 
 // End ends a list. If the table would be empty, it writes the sentence none instead, unless that is empty too.
-func (w *Writer) End(none string) error {
+func (w *Writer) End(emptyMessage string) error {
 	switch {
-	case w.text == nil, w.text.IsEmpty() && none == "":
+	case w.table == nil, w.table.IsEmpty() && emptyMessage == "":
 		return nil
-	case w.text.IsEmpty():
-		_, err := fmt.Fprintln(w.w, none)
+	case w.table.IsEmpty():
+		_, err := fmt.Fprintln(w.w, emptyMessage)
 		return err
 	}
-	return w.text.Flush()
+	return w.table.Flush()
 }
 
-// object writes a value on one line; in YAML, the line is an item of a list.
-func (w *Writer) object(v any) error {
+// writeObject writes a value on one line; in YAML, the line is an item of a list.
+func (w *Writer) writeObject(v any) error {
 	if w.output == controlsocket.OutputYAML {
 		if _, err := io.WriteString(w.w, "- "); err != nil {
 			return err
