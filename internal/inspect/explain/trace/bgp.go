@@ -10,45 +10,45 @@ import (
 	"minato/internal/model"
 )
 
-// routed returns the node at which a connection arrives for an address with routes. It returns nil and true if the
+// bgpEntryNode returns the node at which a connection arrives for an address with routes. It returns nil and true if the
 // explanation has ended, and nil and false if that node is not known.
-func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcement) (n *model.Node, known bool) {
-	r := t.r.BGP
-	why, advice := t.LoadBalancers().DiagnoseUnadvertised(s, a.Addr, r)
-	t.r.Advice = append(t.r.Advice, advice...)
-	usable := r.UsableEntries()
-	r.OnLAN = t.LoadBalancers().ReachesLAN(s, a) || (a.Node != "" && len(usable) == 0)
-	if r.OnLAN {
-		n = t.announcer(s, f, a)
+func (t *trace) bgpEntryNode(svc *model.Service, f model.Frontend, announcement *announce.Announcement) (n *model.Node, known bool) {
+	routing := t.result.BGP
+	why, advice := t.LoadBalancers().DiagnoseUnadvertised(svc, announcement.Addr, routing)
+	t.result.Advice = append(t.result.Advice, advice...)
+	usable := routing.UsableEntries()
+	routing.OnLAN = t.LoadBalancers().ReachesLAN(svc, announcement) || (announcement.Node != "" && len(usable) == 0)
+	if routing.OnLAN {
+		n = t.announcingNode(svc, f, announcement)
 		if why != "" {
-			t.r.AddDoubtWithoutAdvice(model.AddressUnreachable.Finding("only clients on the nodes' LAN get there: "+why,
+			t.result.AddDoubtWithoutAdvice(model.AddressUnreachable.Finding("only clients on the nodes' LAN get there: "+why,
 				cmp.Or(advice...)))
 		}
 		return n, true
 	}
 
-	if a.UsesLayer2() {
-		cause, _, _ := t.LoadBalancers().DiagnoseUnreachable(s, a)
-		t.r.Notef("an L2Advertisement selects the address too, but %s",
-			cmp.Or(cause, a.Addr.String()+" is outside the nodes' network"))
+	if announcement.UsesLayer2() {
+		cause, _, _ := t.LoadBalancers().DiagnoseUnreachable(svc, announcement)
+		t.result.Notef("an L2Advertisement selects the address too, but %s",
+			cmp.Or(cause, announcement.Addr.String()+" is outside the nodes' network"))
 	}
 
 	switch {
 	case why != "":
-		t.r.Drop(model.AddressUnreachable, "%s", why)
-		if len(r.Entries) > 0 && slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, restartsGracefully) {
-			t.r.Uncheckedf("whether a router still keeps the routes, as it does for a while with graceful restart")
+		t.result.Drop(model.AddressUnreachable, "%s", why)
+		if len(routing.Entries) > 0 && slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, restartsGracefully) {
+			t.result.Uncheckedf("whether a router still keeps the routes, as it does for a while with graceful restart")
 		}
 		return nil, true
 	case len(usable) == 0:
-		t.r.BGP = nil
-		t.r.Uncheckedf("which nodes advertise %s by BGP", a.Addr)
+		t.result.BGP = nil
+		t.result.Uncheckedf("which nodes advertise %s by BGP", announcement.Addr)
 		return nil, false
 	}
 
-	e := slices.MinFunc(usable, func(x, y explain.EntryNode) int { return t.entryRank(x) - t.entryRank(y) })
-	t.doubtRouter(a.Addr, e)
-	return t.Snapshot.NodeByName(e.Node), true
+	entry := slices.MinFunc(usable, func(x, y explain.EntryNode) int { return t.entryRank(x) - t.entryRank(y) })
+	t.checkRouterPath(announcement.Addr, entry)
+	return t.Snapshot.NodeByName(entry.Node), true
 }
 
 func restartsGracefully(p model.BGPPeer) bool { return p.Session.GracefulRestart }
@@ -64,24 +64,24 @@ func (t *trace) entryRank(e explain.EntryNode) (rank int) {
 	return rank
 }
 
-// doubtRouter says what is not known about the way from the client to an entry node.
-func (t *trace) doubtRouter(a netip.Addr, e explain.EntryNode) {
+// checkRouterPath says what is not known about the way from the client to an entry node.
+func (t *trace) checkRouterPath(a netip.Addr, e explain.EntryNode) {
 	if !e.HasSession(explain.SessionUp) {
-		t.r.Uncheckedf("whether the BGP sessions are up")
+		t.result.Uncheckedf("whether the BGP sessions are up")
 	}
 
-	t.r.Uncheckedf("whether the router accepts the route for %s, and the client's packets pass that router", a)
-	if t.routesKnown() {
+	t.result.Uncheckedf("whether the router accepts the route for %s, and the client's packets pass that router", a)
+	if t.knowsClientRoutes() {
 		hop := t.LANClient.NextHop(a)
 		isHop := func(p model.BGPPeer) bool { return p.Session.Addr == hop }
 		if !hop.IsValid() || !slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, isHop) {
-			t.r.AddDoubt(model.AddressUnreachable.Findingf("this machine has no route to %s through a node or a BGP peer", a).
+			t.result.AddDoubt(model.AddressUnreachable.Findingf("this machine has no route to %s through a node or a BGP peer", a).
 				Fixf("connect from a machine behind the router, or route %s to the router", a))
 		}
 	}
 
 	if t.APIOnly && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeByName(e.Node).NoLoadBalancers {
-		t.r.AddDoubt(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
+		t.result.AddDoubt(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
 			announce.ExcludedByLabel, a).
 			Fixf("remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"))
 	}

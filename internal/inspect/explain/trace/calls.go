@@ -11,7 +11,7 @@ import (
 // looks up no name outside the cluster, and lets a few backends of a Service stand for all.
 type Tracer struct {
 	*cause.Cluster
-	facts *policy.Evaluator
+	evaluator *policy.Evaluator
 }
 
 // NewTracer needs a World with Pods.
@@ -23,22 +23,22 @@ func NewTracer(w explain.World) Tracer {
 }
 
 // Trace explains a connection from a pod, to a destination with a name or an address.
-func (all Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, error) {
+func (tr Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, error) {
 	r := explain.Result{From: explain.PodOrigin(from), Protocol: to.Protocol.String()}
 	t := &trace{
-		Cluster:  all.Cluster,
-		facts:    all.facts,
-		to:       to,
-		r:        &r,
-		followed: map[hop]outcome{},
-		from:     client{Origin: r.From, world: all.Cluster, indirect: true},
+		Cluster:    tr.Cluster,
+		evaluator:  tr.evaluator,
+		to:         to,
+		result:     &r,
+		hopResults: map[nodeHop]hopResult{},
+		from:       client{Origin: r.From, cluster: tr.Cluster, indirect: true},
 	}
 
 	var err error
 	if to.Name != "" {
-		err = t.name()
+		err = t.followName()
 	} else {
-		err = t.address(to.Addr)
+		err = t.followAddress(to.Addr)
 	}
 
 	if err != nil {
@@ -46,8 +46,8 @@ func (all Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result,
 	}
 
 	t.applyPolicies()
-	if t.translating == nil { // otherwise the Service has chosen the port, and has that finding
-		t.checkPrograms()
+	if t.targetPortService == nil { // otherwise the Service has chosen the port, and has that finding
+		t.checkBackendPorts()
 	}
 
 	r.Finalize()
@@ -56,10 +56,10 @@ func (all Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result,
 
 const sampleSize = 3
 
-// sample returns the first, the middle and the last backend, which are likely to differ if any do.
-func sample(all []*model.Backend) []*model.Backend {
-	if len(all) <= sampleSize {
-		return all
+// sampleBackends returns the first, the middle and the last backend, which are likely to differ if any do.
+func sampleBackends(backends []*model.Backend) []*model.Backend {
+	if len(backends) <= sampleSize {
+		return backends
 	}
-	return []*model.Backend{all[0], all[len(all)/2], all[len(all)-1]}
+	return []*model.Backend{backends[0], backends[len(backends)/2], backends[len(backends)-1]}
 }

@@ -13,147 +13,147 @@ import (
 	"minato/internal/route"
 )
 
-// forward follows the connection through a frontend of a Service.
-func (t *trace) forward(s *model.Service, f model.Frontend) {
-	t.r.Service, t.r.Kind, t.r.Port = s.Name.String(), f.Kind.String(), f.PortName
-	t.endpoints = t.ServiceEndpoints(s, t.r)
-	t.addShareEndpoints(s, f)
-	t.unallocated(s)
-	if f.Kind == model.ClusterIP && t.from.unrouted() {
-		t.endUnrouted("a ClusterIP")
-		adviseOutside(t.r, s)
+// followFrontend follows the connection through a frontend of a Service.
+func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
+	t.result.Service, t.result.Kind, t.result.Port = svc.Name.String(), f.Kind.String(), f.PortName
+	t.endpoints = t.ServiceEndpoints(svc, t.result)
+	t.addShareEndpoints(svc, f)
+	t.notePendingAddress(svc)
+	if f.Kind == model.ClusterIP && t.from.isUnrouted() {
+		t.failUnrouted("a ClusterIP")
+		adviseExternalAddresses(t.result, svc)
 		return
 	}
 
-	if t.FromManifests && s.IsInternalGatewayService() {
-		t.toPlannedGateway(s, f)
+	if t.FromManifests && svc.IsInternalGatewayService() {
+		t.followPlannedGateway(svc, f)
 		return
 	}
 
-	if t.LocalDNS && s.Name == t.DNSService && (t.from.Node != "" || t.from.enters != nil) {
-		t.r.Node = t.from.Node
-		if t.r.Node == "" {
-			t.r.Node = t.from.enters.Name
+	if t.LocalDNS && svc.Name == t.DNSService && (t.from.Node != "" || t.from.entryNode != nil) {
+		t.result.Node = t.from.Node
+		if t.result.Node == "" {
+			t.result.Node = t.from.entryNode.Name
 		}
-		t.r.Deliver("%s itself answers at this address, nothing is translated", t.r.Node)
+		t.result.Deliver("%s itself answers at this address, nothing is translated", t.result.Node)
 		return
 	}
 
-	t.noteAgents(f)
-	n := t.translatingNode(s, f)
-	if n == nil {
-		if t.r.Verdict == "" {
-			t.r.Drop(model.NodeUnavailable, "no node is known that would answer at %s", t.r.Addr)
-			t.r.Advise("%s", t.KubectlAdvice("`kubectl get nodes` shows all nodes"))
+	t.noteNodesWithoutAgent(f)
+	node := t.translatingNode(svc, f)
+	if node == nil {
+		if t.result.Verdict == "" {
+			t.result.Drop(model.NodeUnavailable, "no node is known that would answer at %s", t.result.Addr)
+			t.result.Advise("%s", t.KubectlAdvice("`kubectl get nodes` shows all nodes"))
 		}
-		t.throughGateway(s, f)
+		t.followGatewayService(svc, f)
 		return
 	}
 
-	if !t.APIOnly && t.Snapshot.LacksAgent(n.Name) { // on a cluster, another proxy may run there
-		t.r.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there", n.Name)
-		t.r.Advise("use one of the nodes that `minato node list` shows")
+	if !t.APIOnly && t.Snapshot.LacksAgent(node.Name) { // on a cluster, another proxy may run there
+		t.result.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there", node.Name)
+		t.result.Advise("use one of the nodes that `minato node list` shows")
 		return
 	}
 
 	scope := model.Outside
-	if t.from.startsOn(n) {
+	if t.from.startsOn(node) {
 		scope = model.Inside
 	}
 
-	t.r.Node, t.r.Scope = n.Name, scope.String()
-	if !t.allowed(s, f) {
+	t.result.Node, t.result.Scope = node.Name, scope.String()
+	if !t.passesSourceRanges(svc, f) {
 		return
 	}
 
-	t.askDirect(s, f, n)
-	if t.r.UsesDSR() {
-		t.spread(s, f)
+	t.queryDSR(svc, f, node)
+	if t.result.UsesDSR() {
+		t.followDSRShares(svc, f)
 	} else {
-		t.choose(s, f, n, scope)
-		t.compareKernel(s, f, n, scope)
+		t.selectBackends(svc, f, node, scope)
+		t.compareKernel(svc, f, node, scope)
 	}
 
-	t.translating = translator(s, f)
-	if t.Brief || t.throughGateway(s, f) || !t.Ingresses().IsProxyService(s) {
+	t.targetPortService = targetPortService(svc, f)
+	if t.Brief || t.followGatewayService(svc, f) || !t.Ingresses().IsProxyService(svc) {
 		return
 	}
 
-	t.through = s
-	masqueraded := slices.ContainsFunc(t.r.Backends,
+	t.reachedProxyService = svc
+	masqueraded := slices.ContainsFunc(t.result.Backends,
 		func(c explain.Backend) bool { return c.SourceReason != explain.SourceUnchanged })
-	if f.Kind == model.LoadBalancer || masqueraded || t.r.Verdict != explain.Delivered ||
-		t.from.passesProxyRanges(t.r, t.class()) {
-		if !t.followStream(s, f) {
+	if f.Kind == model.LoadBalancer || masqueraded || t.result.Verdict != explain.Delivered ||
+		t.from.passesProxyRanges(t.result, t.reachedClass()) {
+		if !t.followStream(svc, f) {
 			t.followRequest()
 		}
 	}
 }
 
-// choose selects the backends with the same function as the dataplane of every node.
-func (t *trace) choose(s *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
-	sel := model.Select(s, f, n, scope)
-	t.r.Policy = sel.Policy.String()
+// selectBackends selects the backends with the same function as the dataplane of every node.
+func (t *trace) selectBackends(svc *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
+	sel := model.Select(svc, f, n, scope)
+	t.result.Policy = sel.Policy.String()
 	if t.Brief {
-		sel.Backends = sample(sel.Backends)
+		sel.Backends = sampleBackends(sel.Backends)
 		sel.Excluded = nil
 	}
 
 	for _, b := range sel.Backends {
-		c := t.endpoints.DescribeBackend(b.Addr, b)
-		c.Source, c.SourceReason = t.from.source(s, f, n, b.Addr.Addr())
-		c.Verdict, c.OnwardPath = t.onward(n, b, c.SourceReason == explain.SourceUnchanged)
-		c.ForwardsToService = c.Verdict == explain.Delivered && c.OnwardPath != ""
+		backend := t.endpoints.DescribeBackend(b.Addr, b)
+		backend.Source, backend.SourceReason = t.from.sourceAtBackend(svc, f, n, b.Addr.Addr())
+		backend.Verdict, backend.OnwardPath = t.followEndpoint(n, b, backend.SourceReason == explain.SourceUnchanged)
+		backend.ForwardsToService = backend.Verdict == explain.Delivered && backend.OnwardPath != ""
 		if a := b.Addr.Addr(); t.from.Kind == explain.FromPod && a == t.from.Addr &&
-			c.SourceReason == explain.SourceUnchanged {
-			c.Verdict, c.OnwardPath = explain.Dropped, fmt.Sprintf("it is the client itself, and drops packets from its own "+
+			backend.SourceReason == explain.SourceUnchanged {
+			backend.Verdict, backend.OnwardPath = explain.Dropped, fmt.Sprintf("it is the client itself, and drops packets from its own "+
 				"address; "+
 				"%s masquerades them only for its own endpoints", n.Name)
-			t.r.Notef("kube-proxy's nftables mode drops a pod's connection to itself here too; its iptables mode delivers it")
-			t.r.Advise("set `nodeName: %s` for %s in EndpointSlice %s", t.from.Node, a, c.Slice)
+			t.result.Notef("kube-proxy's nftables mode drops a pod's connection to itself here too; its iptables mode delivers it")
+			t.result.Advise("set `nodeName: %s` for %s in EndpointSlice %s", t.from.Node, a, backend.Slice)
 		}
-		t.r.Backends = append(t.r.Backends, c)
+		t.result.Backends = append(t.result.Backends, backend)
 	}
 
-	t.r.EqualizeProbabilities()
+	t.result.EqualizeProbabilities()
 	for _, l := range sel.Excluded {
-		t.r.Excluded = append(t.r.Excluded, t.endpoints.DescribeExcluded(l))
+		t.result.Excluded = append(t.result.Excluded, t.endpoints.DescribeExcluded(l))
 	}
 
-	for _, node := range s.DeadNodes {
+	for _, node := range svc.DeadNodes {
 		if slices.ContainsFunc(sel.Backends, func(b *model.Backend) bool { return b.NodeName == node }) {
-			t.r.Notef("no heartbeats come from %s, so its backends may not answer", node)
+			t.result.Notef("no heartbeats come from %s, so its backends may not answer", node)
 		}
 	}
 
 	if sel.Fallback {
-		t.r.Notef("no backend is ready, so terminating backends that still serve are used")
+		t.result.Notef("no backend is ready, so terminating backends that still serve are used")
 	}
-	if s.HasShares(f.PortName) {
-		t.concludeShares(s, f, n)
+	if svc.HasShares(f.PortName) {
+		t.setWeightedVerdict(svc, f, n)
 		return
 	}
-	t.concludeBackends(s, f, n, sel)
+	t.setSelectionVerdict(svc, f, n, sel)
 }
 
-func (t *trace) concludeBackends(s *model.Service, f model.Frontend, n *model.Node, sel model.Selection) {
+func (t *trace) setSelectionVerdict(s *model.Service, f model.Frontend, n *model.Node, sel model.Selection) {
 	switch sel.Verdict {
 	case model.Forward:
-		t.r.Verdict = explain.Delivered
-		t.r.FailIfNoBackendAnswers()
+		t.result.Verdict = explain.Delivered
+		t.result.FailIfNoBackendAnswers()
 	case model.Reject:
-		t.r.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, t.r.Addr.Port(), f.Protocol)
-		t.r.SetRootCause(t.DiagnoseNoBackends(s, &f, t.endpoints, t.r))
+		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, t.result.Addr.Port(), f.Protocol)
+		t.result.SetRootCause(t.DiagnoseNoBackends(s, &f, t.endpoints, t.result))
 	case model.Drop:
 		field := "internalTrafficPolicy"
 		if f.Kind.IsExternal() {
 			field = "externalTrafficPolicy"
 		}
-		t.r.Drop(model.NoLocalEndpoint, "%s is Local, and no backend is on %s", field, n.Name)
-		if where := nodesOf(sel.Excluded); len(where) > 0 && f.Kind.IsExternal() {
-			t.r.Advise("connect to a node that has one: %s", strings.Join(where, ", "))
+		t.result.Drop(model.NoLocalEndpoint, "%s is Local, and no backend is on %s", field, n.Name)
+		if where := otherNodesWithBackends(sel.Excluded); len(where) > 0 && f.Kind.IsExternal() {
+			t.result.Advise("connect to a node that has one: %s", strings.Join(where, ", "))
 		}
-		t.r.Advise("set %s: Cluster, to use the backends of all nodes", field)
+		t.result.Advise("set %s: Cluster, to use the backends of all nodes", field)
 	}
 }
 
@@ -162,33 +162,33 @@ func (t *trace) concludeBackends(s *model.Service, f model.Frontend, n *model.No
 // untranslated.
 func (t *trace) translatingNode(s *model.Service, f model.Frontend) *model.Node {
 	if t.from.Kind == explain.FromLAN && f.Kind == model.LoadBalancer {
-		t.r.BGP = t.LoadBalancers().BGPRouting(t.AnnouncePlan().Lookup(f.Addr.Addr()))
+		t.result.BGP = t.LoadBalancers().BGPRouting(t.AnnouncePlan().Lookup(f.Addr.Addr()))
 	}
-	if t.from.enters != nil {
-		return t.from.enters
+	if t.from.entryNode != nil {
+		return t.from.entryNode
 	}
 
-	owner := t.Snapshot.NodeByAddr(t.r.Addr.Addr())
+	owner := t.Snapshot.NodeByAddr(t.result.Addr.Addr())
 	if f.Kind == model.NodePort || (owner != nil && t.from.Kind == explain.FromLAN) {
 		return owner
 	}
 	if t.from.Node != "" {
 		return t.Snapshot.NodeByName(t.from.Node)
 	}
-	return t.arrival(s, f)
+	return t.arrivalNode(s, f)
 }
 
-// allowed applies loadBalancerSourceRanges. They protect load balancer addresses only, but from all clients, inside and
+// passesSourceRanges applies loadBalancerSourceRanges. They protect load balancer addresses only, but from all clients, inside and
 // outside.
-func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
+func (t *trace) passesSourceRanges(s *model.Service, f model.Frontend) bool {
 	ranges := s.AllowedSourceRanges(f, nil)
 	if len(ranges) == 0 {
 		return true
 	}
 
-	from := t.from.own(f.Addr.Addr().Is6())
+	from := t.from.ownAddr(f.Addr.Addr().Is6())
 	if !from.IsValid() {
-		t.r.Notef("spec.loadBalancerSourceRanges lets only %s in: --from ADDRESS says whether somebody is",
+		t.result.Notef("spec.loadBalancerSourceRanges lets only %s in: --from ADDRESS says whether somebody is",
 			explain.Join(ranges))
 		return true
 	}
@@ -197,46 +197,46 @@ func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
 		return true
 	}
 
-	t.r.Drop(model.SourceDenied, "spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
+	t.result.Drop(model.SourceDenied, "spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
 		s.Name,
 		explain.Join(ranges), from)
-	t.r.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
+	t.result.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
 	if s.GatewayUID != "" {
-		t.r.Advise("if its Gateway has the annotation load-balancer-source-ranges, add it there instead")
+		t.result.Advise("if its Gateway has the annotation load-balancer-source-ranges, add it there instead")
 	}
 	return false
 }
 
-// direct adds a backend that is reached without a frontend of its own Service. If its address belongs to no pod, direct
+// addDirectBackend adds a backend that is reached without a frontend of its own Service. If its address belongs to no pod, direct
 // follows the connection further, since another Service may answer there.
-func (t *trace) direct(a netip.AddrPort, b *model.Backend) {
-	c := t.endpoints.DescribeBackend(a, b)
-	c.Source = t.from.address(a.Addr().Is6())
-	c.SourceReason = explain.SourceUnchanged
+func (t *trace) addDirectBackend(a netip.AddrPort, b *model.Backend) {
+	backend := t.endpoints.DescribeBackend(a, b)
+	backend.Source = t.from.describeAddr(a.Addr().Is6())
+	backend.SourceReason = explain.SourceUnchanged
 	if !t.InPodRange(a.Addr()) && a.Port() != 0 && t.hops == 0 {
-		seen, _ := t.Nodes.CanReadSockets()
-		if r, err := t.next(client{Origin: t.from.Origin, world: t.Cluster}, a, t.to.Protocol); err == nil &&
-			(b.Pod == "" || r.Service != "" || seen) { // else only a guess about a pod in its node's network
-			c.Verdict = r.Verdict
-			c.OnwardPath = r.Reason
-			if r.Service == "" && c.Verdict == explain.Delivered && (b.Pod != "" || t.IsOutsideCluster(a.Addr())) {
-				c.OnwardPath = ""
+		canReadSockets, _ := t.Nodes.CanReadSockets()
+		if r, err := t.traceNextConnection(client{Origin: t.from.Origin, cluster: t.Cluster}, a, t.to.Protocol); err == nil &&
+			(b.Pod == "" || r.Service != "" || canReadSockets) { // else only a guess about a pod in its node's network
+			backend.Verdict = r.Verdict
+			backend.OnwardPath = r.Reason
+			if r.Service == "" && backend.Verdict == explain.Delivered && (b.Pod != "" || t.IsOutsideCluster(a.Addr())) {
+				backend.OnwardPath = ""
 			}
-			if r.Service != "" && c.Verdict == explain.Delivered {
-				c.ForwardsToService, c.OnwardPath = true, "goes on through Service "+r.Service+", "+r.ArrivalText()
+			if r.Service != "" && backend.Verdict == explain.Delivered {
+				backend.ForwardsToService, backend.OnwardPath = true, "goes on through Service "+r.Service+", "+r.ArrivalText()
 			}
 		}
 
 		if n := t.Snapshot.NodeByName(t.from.Node); n != nil && t.IsOutsideCluster(a.Addr()) {
-			c.Source, c.SourceReason = t.from.outward(n, a.Addr())
+			backend.Source, backend.SourceReason = t.from.sourceOutsideCluster(n, a.Addr())
 		}
 	}
-	t.r.Backends = append(t.r.Backends, c)
+	t.result.Backends = append(t.result.Backends, backend)
 }
 
-func nodesOf(left []model.ExcludedBackend) []string {
+func otherNodesWithBackends(excluded []model.ExcludedBackend) []string {
 	var names []string
-	for _, l := range left {
+	for _, l := range excluded {
 		if l.Reason == model.OtherNode && l.Backend.Ready && !slices.Contains(names, l.Backend.NodeName) {
 			names = append(names, l.Backend.NodeName)
 		}
@@ -245,10 +245,10 @@ func nodesOf(left []model.ExcludedBackend) []string {
 	return names
 }
 
-// adviseOutside lists the addresses at which a Service can be reached from outside the cluster.
-func adviseOutside(r *explain.Result, s *model.Service) {
+// adviseExternalAddresses lists the addresses at which a Service can be reached from outside the cluster.
+func adviseExternalAddresses(r *explain.Result, s *model.Service) {
 	if s.IsInternalGatewayService() {
-		adviseInternal(r)
+		adviseInternalGateway(r)
 		return
 	}
 
@@ -271,18 +271,18 @@ func (t *trace) addShareEndpoints(s *model.Service, f model.Frontend) {
 	for _, share := range s.Shares[f.PortName] {
 		if share.Target != nil {
 			t.endpoints = maps.Clone(t.endpoints) // other questions may have them too
-			maps.Copy(t.endpoints, t.ServiceEndpoints(share.Target, t.r))
+			maps.Copy(t.endpoints, t.ServiceEndpoints(share.Target, t.result))
 		}
 	}
 }
 
-// concludeShares weighs the backends of such a port, and gives the verdict.
-func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node) {
-	r := t.r
-	failed := 0.0
-	first := ""
+// setWeightedVerdict weighs the backends of such a port, and gives the verdict.
+func (t *trace) setWeightedVerdict(s *model.Service, f model.Frontend, n *model.Node) {
+	r := t.result
+	failedFraction := 0.0
+	firstProblem := ""
 	probability := map[string]float64{}
-	var root model.Finding
+	var rootCause model.Finding
 	for _, share := range model.SelectShares(s, f, n) {
 		for _, b := range share.Backends {
 			probability[b.Addr.String()] += share.Fraction / float64(len(share.Backends))
@@ -292,22 +292,22 @@ func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node
 			continue
 		}
 
-		failed += share.Fraction
+		failedFraction += share.Fraction
 		if share.Target == nil {
-			first = cmp.Or(first, share.Problem)
+			firstProblem = cmp.Or(firstProblem, share.Problem)
 			continue
 		}
 
-		first = cmp.Or(first, fmt.Sprintf("Service %s has no ready backend", share.Service))
+		firstProblem = cmp.Or(firstProblem, fmt.Sprintf("Service %s has no ready backend", share.Service))
 		port := &model.Frontend{PortName: share.PortName, Protocol: f.Protocol}
-		root = cmp.Or(root, t.DiagnoseNoBackends(share.Target, port, t.endpoints, t.r))
+		rootCause = cmp.Or(rootCause, t.DiagnoseNoBackends(share.Target, port, t.endpoints, t.result))
 	}
 
 	for i, c := range r.Backends {
 		r.Backends[i].Probability = probability[c.Addr.String()]
 	}
 
-	switch why := cmp.Or(first, "no backend has a weight"); {
+	switch why := cmp.Or(firstProblem, "no backend has a weight"); {
 	case len(r.Backends) == 0 && model.NoBackendVerdict(f.Protocol) == model.Reject:
 		r.Refuse(model.NoEndpoints, "%s", why)
 	case len(r.Backends) == 0:
@@ -315,16 +315,16 @@ func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node
 	default:
 		r.Verdict = explain.Delivered
 		r.FailIfNoBackendAnswers()
-		if failed > 0 {
-			r.Doubt = fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failed), first)
-			root.Code = cmp.Or(root.Code, model.BackendInvalid)
+		if failedFraction > 0 {
+			r.Doubt = fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failedFraction), firstProblem)
+			rootCause.Code = cmp.Or(rootCause.Code, model.BackendInvalid)
 		}
 	}
-	r.SetRootCause(root)
+	r.SetRootCause(rootCause)
 }
 
-// translator returns the Service whose targetPort has chosen the port of a frontend's backends.
-func translator(s *model.Service, f model.Frontend) *model.Service {
+// targetPortService returns the Service whose targetPort has chosen the port of a frontend's backends.
+func targetPortService(s *model.Service, f model.Frontend) *model.Service {
 	for _, share := range s.Shares[f.PortName] {
 		if share.Target != nil && share.Weight > 0 {
 			return share.Target

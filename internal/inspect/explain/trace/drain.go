@@ -10,25 +10,25 @@ import (
 )
 
 // noteDraining says what becomes of the connections that a node has forwarded to earlier backends of a Service.
-func (t *trace) noteDraining(s *model.Service, node string, old []model.DrainingBackend) {
+func (t *trace) noteDraining(s *model.Service, node string, draining []model.DrainingBackend) {
 	if s.DrainTimeout != nil {
-		t.r.Notef("%s: minato ends a connection %s after its backend stops getting new ones", model.DrainAnnotation,
+		t.result.Notef("%s: minato ends a connection %s after its backend stops getting new ones", model.DrainAnnotation,
 			s.DrainTimeout)
 	}
 
 	var lines []string
-	for _, b := range old {
-		what := fmt.Sprintf("%s to %s%s", plural.Count(b.Open+b.Closed, "connection"), b.Addr,
+	for _, b := range draining {
+		conns := fmt.Sprintf("%s to %s%s", plural.Count(b.Open+b.Closed, "connection"), b.Addr,
 			model.PrefixIfNotEmpty(" of pod ", b.Pod))
 		fate := "the annotation " + model.DrainAnnotation + " would end such connections"
 		if b.Reason != "" {
 			fate = fmt.Sprintf("this ends in %s %s", b.TimeLeft.Round(time.Second), b.Reason.Description())
 		}
 		if b.Closed > 0 {
-			lines = append(lines, fmt.Sprintf("%s has recently ended %s %s", node, what, b.Reason.Description()))
+			lines = append(lines, fmt.Sprintf("%s has recently ended %s %s", node, conns, b.Reason.Description()))
 		} else {
-			lines = append(lines, fmt.Sprintf("%s still forwards %s, which gets no new ones; %s", node, what, fate))
+			lines = append(lines, fmt.Sprintf("%s still forwards %s, which gets no new ones; %s", node, conns, fate))
 		}
 	}
-	t.r.Notes = append(t.r.Notes, plural.Truncate(lines, explain.MaxLines)...)
+	t.result.Notes = append(t.result.Notes, plural.Truncate(lines, explain.MaxLines)...)
 }

@@ -9,14 +9,14 @@ import (
 	"minato/internal/route/ingress"
 )
 
-// recentFailure is a little longer than client-go holds back an Event that keeps coming.
-const recentFailure = 6 * time.Minute
+// maxFailureAge is a little longer than client-go holds back an Event that keeps coming.
+const maxFailureAge = 6 * time.Minute
 
-// reportedFailures doubts a delivery if a proxy has lately got no response from one of its backends.
-func (t *trace) reportedFailures() {
-	r := t.r
+// checkReportedFailures doubts a delivery if a proxy has lately got no response from one of its backends.
+func (t *trace) checkReportedFailures() {
+	r := t.result
 	source := model.ObjectRef{}
-	backends := t.r.Backends
+	backends := t.result.Backends
 	if r.HTTP != nil {
 		source = ingress.Ref(r.HTTP.Ingress)
 		backends = r.HTTP.Backends
@@ -24,13 +24,13 @@ func (t *trace) reportedFailures() {
 	if r.Gateway != nil {
 		source = r.Gateway.Source
 	}
-	if source.Name == "" || r.Verdict != explain.Delivered || t.location != "" {
+	if source.Name == "" || r.Verdict != explain.Delivered || t.redirectLocation != "" {
 		return
 	}
 
 	for _, f := range t.Workloads.Failures(source) {
 		same := func(c explain.Backend) bool { return c.Addr == f.Backend }
-		if age := t.Now.Sub(f.At); age < recentFailure &&
+		if age := t.Now.Sub(f.At); age < maxFailureAge &&
 			(!f.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, same)) {
 			if r.Doubt != "" { // a report comes before a guess
 				r.Notef("%s", r.Doubt)

@@ -9,16 +9,16 @@ import (
 	"minato/internal/model"
 )
 
-// checkFix asks again in a world that has the suggested changes, and records what stops the connection there.
-func checkFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
+// checkSuggestedFix asks again in a world that has the suggested changes, and records what stops the connection there.
+func checkSuggestedFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
 	if fix == nil || fix.SuggestedYAML+fix.NeedsLocalPolicy == "" {
 		return
 	}
 
-	w.Pods = withPolicies{w.Pods, fix.SuggestedPolicies}
+	w.Pods = podsWithExtraPolicies{w.Pods, fix.SuggestedPolicies}
 	w.PoliciesEnforced = true
 	w.Denials = nil
-	w.Nodes = unprogrammed{cause.New(w).Nodes}
+	w.Nodes = nodesWithoutKernelState{cause.New(w).Nodes}
 	w.Workloads = nil
 	if s := w.Snapshot.Service(explain.ParseObjectName(fix.NeedsLocalPolicy)); s != nil {
 		local := *s
@@ -26,7 +26,7 @@ func checkFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
 		w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) { e.SetService(&local) })
 	}
 
-	switch r, err := answer(w, q); {
+	switch r, err := answerQuery(w, q); {
 	case err != nil:
 		fix.NextObstacle = err.Error()
 	case r.Fails():
@@ -36,20 +36,20 @@ func checkFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
 	}
 }
 
-// withPolicies is a cluster with further NetworkPolicies.
-type withPolicies struct {
+// podsWithExtraPolicies is a cluster with further NetworkPolicies.
+type podsWithExtraPolicies struct {
 	explain.PodSource
-	more []model.NetworkPolicy
+	extra []model.NetworkPolicy
 }
 
-func (w withPolicies) NetworkPolicies(namespace string) []model.NetworkPolicy {
-	return slices.DeleteFunc(slices.Concat(w.PodSource.NetworkPolicies(namespace), w.more),
+func (w podsWithExtraPolicies) NetworkPolicies(namespace string) []model.NetworkPolicy {
+	return slices.DeleteFunc(slices.Concat(w.PodSource.NetworkPolicies(namespace), w.extra),
 		func(p model.NetworkPolicy) bool { return p.Namespace != namespace })
 }
 
-// unprogrammed hides the kernels of nodes, which do not have the changes.
-type unprogrammed struct{ explain.NodeSource }
+// nodesWithoutKernelState hides the kernels of nodes, which do not have the changes.
+type nodesWithoutKernelState struct{ explain.NodeSource }
 
-func (unprogrammed) KernelState(string, explain.Frontend, netip.Addr) (explain.KernelState, error) {
+func (nodesWithoutKernelState) KernelState(string, explain.Frontend, netip.Addr) (explain.KernelState, error) {
 	return explain.KernelState{}, explain.ErrNotVisible
 }

@@ -14,349 +14,349 @@ import (
 	"minato/internal/route"
 )
 
-// part has the backends that belong to one Service.
-type part struct {
-	service  *model.Service
-	from, to int // in the list of all backends
-	hop      explain.Hop
+// backendGroup has the backends that belong to one Service.
+type backendGroup struct {
+	service    *model.Service
+	start, end int // in the list of all backends
+	hop        explain.Hop
 }
 
-// passage follows a connection through one Gateway.
-type passage struct {
+// gatewayTrace follows a connection through one Gateway.
+type gatewayTrace struct {
 	*trace
-	api  cause.Conditions
-	g    *model.Gateway
-	l    *model.Listener // nil if none has the port and the host
-	path *explain.GatewayPath
+	conditions cause.Conditions
+	gateway    *model.Gateway
+	listener   *model.Listener // nil if none has the port and the host
+	path       *explain.GatewayPath
 }
 
 // followGateway follows a connection from the port of a Gateway. If a proxy takes it, the verdict is then that of the
 // request.
 func (t *trace) followGateway(g *model.Gateway, port uint16) {
-	p := passage{t, t.Conditions(), g, t.Gateways().FindListener(g, port, t.to.Protocol, t.to.Host()),
+	gt := gatewayTrace{t, t.Conditions(), g, t.Gateways().FindListener(g, port, t.to.Protocol, t.to.Host()),
 		&explain.GatewayPath{Name: g.Ref.ObjectName.String(), Class: g.Class, Controller: g.Controller}}
-	t.r.Gateway = p.path
-	defer p.notAttached()
+	t.result.Gateway = gt.path
+	defer gt.listUnattachedRoutes()
 
-	p.assumptions(g.Ref)
-	if p.l != nil {
-		p.path.Listener, p.path.ListenerText = p.l.Ref.Name, route.DescribeListener(p.l)
+	gt.addAssumptions(g.Ref)
+	if gt.listener != nil {
+		gt.path.Listener, gt.path.ListenerText = gt.listener.Ref.Name, route.DescribeListener(gt.listener)
 	}
 
-	byKernel := p.l != nil && !p.l.Protocol.IsProxied() && p.api.IsManaged(g) && t.r.Addr.IsValid() && t.r.Kind != ""
-	p.path.Proxied = !byKernel
+	byKernel := gt.listener != nil && !gt.listener.Protocol.IsProxied() && gt.conditions.IsManaged(g) && t.result.Addr.IsValid() && t.result.Kind != ""
+	gt.path.Proxied = !byKernel
 
 	// so its Service has no endpoints
-	if t.r.Verdict != explain.Delivered && p.l != nil && !p.l.Valid && p.api.IsManaged(g) {
-		why, advice, refused := p.api.DiagnoseGatewayStatus(g)
+	if t.result.Verdict != explain.Delivered && gt.listener != nil && !gt.listener.Valid && gt.conditions.IsManaged(g) {
+		why, advice, refused := gt.conditions.DiagnoseGatewayStatus(g)
 		if !refused {
-			why, advice = p.api.DiagnoseListener(g, p.l)
+			why, advice = gt.conditions.DiagnoseListener(g, gt.listener)
 		}
-		t.r.SetVerdict(t.r.Verdict, model.ListenerInvalid, "%s", why)
-		t.r.Advice = advice
-		t.r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
+		t.result.SetVerdict(t.result.Verdict, model.ListenerInvalid, "%s", why)
+		t.result.Advice = advice
+		t.result.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+gt.listener.Ref.String())})
 		return
 	}
 
-	if (t.r.Verdict != explain.Delivered && !byKernel) || !p.accepted() || !p.listens(port) || p.endDisplaced() {
+	if (t.result.Verdict != explain.Delivered && !byKernel) || !gt.checkAccepted() || !gt.checkListener(port) || gt.failIfRouteDisplaced() {
 		return
 	}
 
 	u := cmp.Or(t.to.URL, &url.URL{Host: t.to.Host()})
 	node := t.proxyNode()
-	e := t.RoutePlan(node).ExplainGateway(g, p.l, u, t.to.IsGRPC())
-	if e.Rule != nil {
-		p.path.Source, p.path.Route, p.path.Rule = e.Rule.Source, e.Rule.Source.String(), &e.Rule.Index
-		p.path.Filters, p.path.Location, p.path.Path = route.DescribeFilters(e.Rule.Spec), e.Location, e.Path
-		p.assumptions(e.Rule.Source)
+	match := t.RoutePlan(node).ExplainGateway(g, gt.listener, u, t.to.IsGRPC())
+	if match.Rule != nil {
+		gt.path.Source, gt.path.Route, gt.path.Rule = match.Rule.Source, match.Rule.Source.String(), &match.Rule.Index
+		gt.path.Filters, gt.path.Location, gt.path.Path = route.DescribeFilters(match.Rule.Spec), match.Location, match.Path
+		gt.addAssumptions(match.Rule.Source)
 	}
 
 	if byKernel {
-		p.forwarded(e)
+		gt.addKernelRoute(match)
 		return
 	}
 
-	t.r.HTTP = &explain.Request{Host: t.to.Host(), Path: u.EscapedPath(), UnusedRules: e.OtherRules, RewrittenPath: e.Path}
+	t.result.HTTP = &explain.Request{Host: t.to.Host(), Path: u.EscapedPath(), UnusedRules: match.OtherRules, RewrittenPath: match.Path}
 	if c := g.Parameters; c != nil && c.TrustedProxies.ProxyProtocol {
-		t.r.Uncheckedf("whether the client is one of %v; these must begin with the PROXY protocol", c.TrustedProxies.Ranges)
+		t.result.Uncheckedf("whether the client is one of %v; these must begin with the PROXY protocol", c.TrustedProxies.Ranges)
 	}
 
-	p.certificate()
-	p.answer(e, node)
-	if e.Rule != nil {
-		p.routeReported(p.api.All.Route(e.Rule.Source))
+	gt.checkCertificate()
+	gt.applyRule(match, node)
+	if match.Rule != nil {
+		gt.checkRouteStatus(gt.conditions.All.Route(match.Rule.Source))
 	}
 
-	t.location = e.Location
-	if e.Rule != nil && t.to.URL != nil {
-		t.hop.Object = e.Rule.Source.String()
-		t.literalPatterns(e.Rules, e.Rule.Rule)
-	} else if t.to.URL != nil && e.Status == 404 {
-		t.literalPatterns(e.Rules, nil)
+	t.redirectLocation = match.Location
+	if match.Rule != nil && t.to.URL != nil {
+		t.hop.Object = match.Rule.Source.String()
+		t.checkLiteralPatterns(match.Rules, match.Rule.Rule)
+	} else if t.to.URL != nil && match.Status == 404 {
+		t.checkLiteralPatterns(match.Rules, nil)
 	}
 }
 
-// listens ends the explanation and returns false unless a valid listener can read what the client sends.
-func (p passage) listens(port uint16) bool {
-	r, all, host := p.r, cause.ListenersOnPort(p.g, port, p.to.Protocol), p.to.Host()
-	readsRequests := p.l != nil && p.l.Valid && slices.Contains(p.l.Protocol.RouteKinds(), model.KindHTTPRoute)
+// checkListener ends the explanation and returns false unless a valid listener can read what the client sends.
+func (gt gatewayTrace) checkListener(port uint16) bool {
+	r, listeners, host := gt.result, cause.ListenersOnPort(gt.gateway, port, gt.to.Protocol), gt.to.Host()
+	readsRequests := gt.listener != nil && gt.listener.Valid && slices.Contains(gt.listener.Protocol.RouteKinds(), model.KindHTTPRoute)
 	switch {
-	case p.to.Protocol == model.UDP &&
-		slices.ContainsFunc(p.g.Ports, func(at model.GatewayPort) bool { return at.HTTP3 && at.Number == port }):
-		p.path.HasListener = true
-		r.Reason = fmt.Sprintf("%s answers HTTP/3 at port %d, with the routes of HTTPS", p.g.Ref, port)
-	case len(all) == 0:
-		r.Refuse(model.ListenerMissing, "%s has no listener for port %d/%s", p.g.Ref, port, r.Protocol)
-		r.Advise("its listeners are %s", cause.FormatListeners(p.g))
-		r.SetRootCause(model.Finding{Fix: "add a listener for the port, or use one of " + cause.FormatListeners(p.g)})
-	case p.to.URL == nil && all[0].Valid && all[0].Protocol.IsProxied() && (p.l == nil || host == "" || readsRequests):
-		p.path.HasListener = true
-		r.Reason = fmt.Sprintf("%s answers at port %d", p.g.Ref, port)
-		r.Notef("`minato explain gateway/%s=URL` follows a request on to its backends", p.g.Ref.ObjectName)
-	case p.l == nil:
+	case gt.to.Protocol == model.UDP &&
+		slices.ContainsFunc(gt.gateway.Ports, func(at model.GatewayPort) bool { return at.HTTP3 && at.Number == port }):
+		gt.path.HasListener = true
+		r.Reason = fmt.Sprintf("%s answers HTTP/3 at port %d, with the routes of HTTPS", gt.gateway.Ref, port)
+	case len(listeners) == 0:
+		r.Refuse(model.ListenerMissing, "%s has no listener for port %d/%s", gt.gateway.Ref, port, r.Protocol)
+		r.Advise("its listeners are %s", cause.FormatListeners(gt.gateway))
+		r.SetRootCause(model.Finding{Fix: "add a listener for the port, or use one of " + cause.FormatListeners(gt.gateway)})
+	case gt.to.URL == nil && listeners[0].Valid && listeners[0].Protocol.IsProxied() && (gt.listener == nil || host == "" || readsRequests):
+		gt.path.HasListener = true
+		r.Reason = fmt.Sprintf("%s answers at port %d", gt.gateway.Ref, port)
+		r.Notef("`minato explain gateway/%s=URL` follows a request on to its backends", gt.gateway.Ref.ObjectName)
+	case gt.listener == nil:
 		failure := "error 404"
-		if all[0].Protocol != model.ListenHTTP {
+		if listeners[0].Protocol != model.ListenHTTP {
 			failure = "the TLS handshake fails"
 		}
-		r.Refuse(model.ListenerMissing, "%s: no listener of %s at port %d is for host %s", failure, p.g.Ref, port,
+		r.Refuse(model.ListenerMissing, "%s: no listener of %s at port %d is for host %s", failure, gt.gateway.Ref, port,
 			cmp.Or(host, "(none)"))
-		r.Advise("its listeners are %s", cause.FormatListeners(p.g))
-		r.SetRootCause(model.Finding{Fix: "add a listener for the host; there are only " + cause.FormatListeners(p.g)})
-	case !p.l.Valid && p.api.IsThirdPartyListener(p.g, p.l):
-		r.Deliver("%s has the protocol %s, which only its controller knows", p.l.Ref, p.l.Protocol)
+		r.Advise("its listeners are %s", cause.FormatListeners(gt.gateway))
+		r.SetRootCause(model.Finding{Fix: "add a listener for the host; there are only " + cause.FormatListeners(gt.gateway)})
+	case !gt.listener.Valid && gt.conditions.IsThirdPartyListener(gt.gateway, gt.listener):
+		r.Deliver("%s has the protocol %s, which only its controller knows", gt.listener.Ref, gt.listener.Protocol)
 		r.Uncheckedf("the routes of that listener")
-	case !p.l.Valid:
-		why, advice := p.api.DiagnoseListener(p.g, p.l)
+	case !gt.listener.Valid:
+		why, advice := gt.conditions.DiagnoseListener(gt.gateway, gt.listener)
 		r.Refuse(model.ListenerInvalid, "%s", why)
 		r.Advice = append(r.Advice, advice...)
-		r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
-	case p.to.URL != nil && p.l.Protocol.IsProxied() && p.to.UsesTLS() == (p.l.Protocol == model.ListenHTTP):
-		scheme := map[bool]string{true: "http", false: "https"}[p.to.UsesTLS()]
-		r.Refuse(model.BackendProtocol, "%s expects %s, not %s", p.l.Ref, p.l.Protocol, strings.ToUpper(p.to.URL.Scheme))
-		r.Advise("ask for %s://%s:%d%s", scheme, host, port, p.to.URL.EscapedPath())
+		r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+gt.listener.Ref.String())})
+	case gt.to.URL != nil && gt.listener.Protocol.IsProxied() && gt.to.UsesTLS() == (gt.listener.Protocol == model.ListenHTTP):
+		scheme := map[bool]string{true: "http", false: "https"}[gt.to.UsesTLS()]
+		r.Refuse(model.BackendProtocol, "%s expects %s, not %s", gt.listener.Ref, gt.listener.Protocol, strings.ToUpper(gt.to.URL.Scheme))
+		r.Advise("ask for %s://%s:%d%s", scheme, host, port, gt.to.URL.EscapedPath())
 		r.Fault = explain.FaultProtocol
 	default:
-		p.path.HasListener = true
+		gt.path.HasListener = true
 		return true
 	}
 	return false
 }
 
-// certificate describes what a client of TLS gets to see, and what it must show.
-func (p passage) certificate() {
-	q := p.r.HTTP
-	if c := p.l.ClientValidation; c != nil && !c.Optional {
-		p.path.ClientCertificate = true
-		p.r.Uncheckedf("whether the client has a certificate that %s accepts", p.l.Ref)
+// checkCertificate describes what a client of TLS gets to see, and what it must show.
+func (gt gatewayTrace) checkCertificate() {
+	req := gt.result.HTTP
+	if c := gt.listener.ClientValidation; c != nil && !c.Optional {
+		gt.path.ClientCertificate = true
+		gt.result.Uncheckedf("whether the client has a certificate that %s accepts", gt.listener.Ref)
 	}
 
-	covers := func(c *model.Certificate) bool { return c.Covers(q.Host) }
-	switch i := slices.IndexFunc(p.l.Certificates, covers); {
-	case p.l.Protocol != model.ListenHTTPS && p.l.Protocol != model.ListenTLS:
-	case p.l.Passthrough:
-		q.Certificate = "that of the backend, which terminates TLS itself"
-	case p.APIOnly || len(p.l.Certificates) == 0:
-		p.r.Uncheckedf("the certificate for %s, because explain reads no Secrets", q.Host)
-		p.assumptions(facts.ListenerAssumptionKey(p.l.Ref))
+	covers := func(c *model.Certificate) bool { return c.Covers(req.Host) }
+	switch i := slices.IndexFunc(gt.listener.Certificates, covers); {
+	case gt.listener.Protocol != model.ListenHTTPS && gt.listener.Protocol != model.ListenTLS:
+	case gt.listener.Passthrough:
+		req.Certificate = "that of the backend, which terminates TLS itself"
+	case gt.APIOnly || len(gt.listener.Certificates) == 0:
+		gt.result.Uncheckedf("the certificate for %s, because explain reads no Secrets", req.Host)
+		gt.addAssumptions(facts.ListenerAssumptionKey(gt.listener.Ref))
 	default:
-		q.Certificate = "a certificate for " + strings.Join(p.l.Certificates[max(i, 0)].Names, ", ")
+		req.Certificate = "a certificate for " + strings.Join(gt.listener.Certificates[max(i, 0)].Names, ", ")
 		switch {
 		case i >= 0:
-			p.trace.certificate = p.DiagnoseExpiry(p.l.Certificates[i], "the certificate of "+p.l.Ref.String())
-		case p.to.Name != "": // the question may have no host, or an address
-			p.trace.certificate = model.Finding{
-				Text: fmt.Sprintf("%s has only %s", p.l.Ref, q.Certificate),
-				Fix:  fmt.Sprintf("add a Secret with a certificate for %s to tls.certificateRefs of the listener", q.Host),
+			gt.trace.certificateProblem = gt.DiagnoseExpiry(gt.listener.Certificates[i], "the certificate of "+gt.listener.Ref.String())
+		case gt.to.Name != "": // the question may have no host, or an address
+			gt.trace.certificateProblem = model.Finding{
+				Text: fmt.Sprintf("%s has only %s", gt.listener.Ref, req.Certificate),
+				Fix:  fmt.Sprintf("add a Secret with a certificate for %s to tls.certificateRefs of the listener", req.Host),
 			}
 		}
 	}
 }
 
-// fail ends with the error that the client gets in place of a backend.
-func (p passage) fail(code model.Code, status int, why string) {
-	switch p.l.Protocol {
+// failWithoutBackend ends with the error that the client gets in place of a backend.
+func (gt gatewayTrace) failWithoutBackend(code model.Code, status int, why string) {
+	switch gt.listener.Protocol {
 	case model.ListenHTTP, model.ListenHTTPS:
-		p.r.Refuse(code, "the Gateway answers: error %d: %s", status, why)
+		gt.result.Refuse(code, "the Gateway answers: error %d: %s", status, why)
 	case model.ListenUDP:
-		p.r.Drop(code, "the Gateway drops the packets: %s", why)
+		gt.result.Drop(code, "the Gateway drops the packets: %s", why)
 	default:
-		p.r.Refuse(code, "the Gateway closes the connection: %s", why)
+		gt.result.Refuse(code, "the Gateway closes the connection: %s", why)
 	}
 }
 
-// answer says what a proxy does with the request.
-func (p passage) answer(e route.GatewayExplanation, node string) {
-	r := p.r
+// applyRule says what a proxy does with the request.
+func (gt gatewayTrace) applyRule(match route.GatewayExplanation, node string) {
+	r := gt.result
 	switch {
-	case e.Rule == nil && e.Status != 0:
-		p.fail(model.RouteMissing, e.Status, e.Failure)
+	case match.Rule == nil && match.Status != 0:
+		gt.failWithoutBackend(model.RouteMissing, match.Status, match.Failure)
 		return
-	case e.Rule == nil:
-		p.fail(model.RouteMissing, 0, "no route of listener "+p.l.Ref.Name+" takes it")
+	case match.Rule == nil:
+		gt.failWithoutBackend(model.RouteMissing, 0, "no route of listener "+gt.listener.Ref.Name+" takes it")
 		return
 	}
 
-	r.HTTP.Route = e.Rule.String()
+	r.HTTP.Route = match.Rule.String()
 	switch {
-	case e.Location != "":
-		r.Deliver("the Gateway answers: redirected (%d) to %s by %s", e.Rule.Spec.Policy.Redirect.Status,
-			e.Location, e.Rule.Name())
-		r.Advise("ask for %s to see where that goes", e.Location)
-	case e.Rule.Spec.Problem != "" && !p.api.IsManaged(p.g):
-		r.Deliver("the Gateway's controller decides what %s does", e.Rule.Name())
-		r.AddDoubtWithoutAdvice(model.RuleInvalid.Finding("minato could not apply that rule: "+e.Failure,
+	case match.Location != "":
+		r.Deliver("the Gateway answers: redirected (%d) to %s by %s", match.Rule.Spec.Policy.Redirect.Status,
+			match.Location, match.Rule.Name())
+		r.Advise("ask for %s to see where that goes", match.Location)
+	case match.Rule.Spec.Problem != "" && !gt.conditions.IsManaged(gt.gateway):
+		r.Deliver("the Gateway's controller decides what %s does", match.Rule.Name())
+		r.AddDoubtWithoutAdvice(model.RuleInvalid.Finding("minato could not apply that rule: "+match.Failure,
 			"check that the controller supports the rule"))
-	case e.Failure != "":
-		p.fail(model.RuleInvalid, 500, e.Rule.Name()+": "+e.Failure)
-		if spec := e.Rule.Spec; spec.Problem == "" && p.RoutePlan(node).AuthFailure(spec) != "" {
+	case match.Failure != "":
+		gt.failWithoutBackend(model.RuleInvalid, 500, match.Rule.Name()+": "+match.Failure)
+		if spec := match.Rule.Spec; spec.Problem == "" && gt.RoutePlan(node).AuthFailure(spec) != "" {
 			r.Code = model.AuthUnreachable
 			r.Advise("`minato explain %s.%s:%d` says why", spec.Auth.Service.Name, spec.Auth.Service.Namespace, spec.Auth.Port)
 		} else {
-			r.Advise("correct the rule in %s", e.Rule.Source)
+			r.Advise("correct the rule in %s", match.Rule.Source)
 		}
 	default:
-		p.divide(e, node)
-		for _, s := range e.Shares {
-			p.backendPolicies(s.RouteBackend)
+		gt.addWeightedBackends(match, node)
+		for _, s := range match.Shares {
+			gt.checkBackendTLSPolicies(s.RouteBackend)
 		}
 	}
 }
 
-// divide adds the backends of all shares. A proxy connects to them directly, not through the Services' addresses.
-func (p passage) divide(e route.GatewayExplanation, node string) {
-	r := p.r
-	q := p.r.HTTP
-	failed := 0.0
+// addWeightedBackends adds the backends of all shares. A proxy connects to them directly, not through the Services' addresses.
+func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node string) {
+	r := gt.result
+	req := gt.result.HTTP
+	failedFraction := 0.0
 	status := 503
-	elsewhere := ""
-	var first string
-	var root model.Finding
-	for _, s := range e.Shares {
+	uncheckedBackend := ""
+	var firstProblem string
+	var rootCause model.Finding
+	for _, s := range match.Shares {
 		share := explain.BackendShare{
 			Backend:     route.BackendName(s.RouteBackend),
 			Weight:      s.Weight,
 			Probability: s.Fraction,
 			Invalid:     s.Problem,
 		}
-		if why := p.api.UnknownBackendReason(p.api.IsManaged(p.g), s.RouteBackend); why != "" {
-			elsewhere = share.Backend
+		if why := gt.conditions.UnknownBackendReason(gt.conditions.IsManaged(gt.gateway), s.RouteBackend); why != "" {
+			uncheckedBackend = share.Backend
 			r.Uncheckedf("backend %s: %s", share.Backend, why)
-		} else if problem, d := p.addBackends(e.Rule.Source, s, node); problem != "" {
+		} else if problem, d := gt.addBackends(match.Rule.Source, s, node); problem != "" {
 			share.Problem = problem
-			root = cmp.Or(root, d)
-			failed += s.Fraction
-			if first == "" && s.Pool == nil {
+			rootCause = cmp.Or(rootCause, d)
+			failedFraction += s.Fraction
+			if firstProblem == "" && s.Pool == nil {
 				status = 500
 			}
-			first = cmp.Or(first, share.Problem)
+			firstProblem = cmp.Or(firstProblem, share.Problem)
 		}
 
-		if q.Service == "" && s.Kind == "Service" {
-			q.Service = s.Service.String()
+		if req.Service == "" && s.Kind == "Service" {
+			req.Service = s.Service.String()
 		}
-		p.path.Shares = append(p.path.Shares, share)
+		gt.path.Shares = append(gt.path.Shares, share)
 	}
 
-	to := fmt.Sprintf("one of %d backends", len(q.Backends))
+	to := fmt.Sprintf("one of %d backends", len(req.Backends))
 	switch {
-	case len(q.Backends) == 0 && elsewhere == "":
-		p.fail(model.BackendInvalid, status, e.Rule.Name()+": "+first)
-		r.SetRootCause(root)
+	case len(req.Backends) == 0 && uncheckedBackend == "":
+		gt.failWithoutBackend(model.BackendInvalid, status, match.Rule.Name()+": "+firstProblem)
+		r.SetRootCause(rootCause)
 		return
-	case len(q.Backends) == 0:
-		to = elsewhere
-	case len(q.Backends) == 1 && elsewhere == "":
-		to = q.Backends[0].Addr.String()
+	case len(req.Backends) == 0:
+		to = uncheckedBackend
+	case len(req.Backends) == 1 && uncheckedBackend == "":
+		to = req.Backends[0].Addr.String()
 	}
 
-	r.Deliver("the Gateway forwards it by %s, to %s%s", e.Rule.Name(), to, model.PrefixIfNotEmpty(", as ", e.Path))
-	if failed > 0 {
-		r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failed), first))
-		r.SetRootCause(root)
+	r.Deliver("the Gateway forwards it by %s, to %s%s", match.Rule.Name(), to, model.PrefixIfNotEmpty(", as ", match.Path))
+	if failedFraction > 0 {
+		r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failedFraction), firstProblem))
+		r.SetRootCause(rootCause)
 	}
-	if e.Path == "" && e.Rule.Type == model.PathPrefix && e.Rule.Path != "" && e.Rule.Source.Kind == model.KindHTTPRoute {
+	if match.Path == "" && match.Rule.Type == model.PathPrefix && match.Rule.Path != "" && match.Rule.Source.Kind == model.KindHTTPRoute {
 		r.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
-			"with the prefix", q.Path))
+			"with the prefix", req.Path))
 	}
 }
 
 // addBackends adds the endpoints of one share. If it has none, it advises, and returns the reason.
-func (p passage) addBackends(
-	source model.ObjectRef, s route.BackendShare, node string,
-) (problem string, d model.Finding) {
-	if s.Pool == nil {
-		why, advice := p.api.DiagnoseBackend(source, s.RouteBackend)
-		p.r.Advice = append(p.r.Advice, advice...)
-		return why, invalidBackend(source, s.RouteBackend, why, advice)
+func (gt gatewayTrace) addBackends(
+	source model.ObjectRef, share route.BackendShare, node string,
+) (problem string, finding model.Finding) {
+	if share.Pool == nil {
+		why, advice := gt.conditions.DiagnoseBackend(source, share.RouteBackend)
+		gt.result.Advice = append(gt.result.Advice, advice...)
+		return why, invalidBackendFinding(source, share.RouteBackend, why, advice)
 	}
 
-	service := p.Snapshot.Service(s.Service)
-	if s.Pool.Problem != nil || service == nil {
-		return s.Pool.Problem.OrZero().String(), model.Finding{Code: model.BackendInvalid}
+	service := gt.Snapshot.Service(share.Service)
+	if share.Pool.Problem != nil || service == nil {
+		return share.Pool.Problem.OrZero().String(), model.Finding{Code: model.BackendInvalid}
 	}
 
-	q, endpoints := p.r.HTTP, p.ServiceEndpoints(service, p.r)
-	p.parts = append(p.parts, part{service, len(q.Backends), len(q.Backends) + len(s.Pool.Backends), p.hopTo(source, s)})
-	p.hop = p.parts[0].hop
-	for _, b := range s.Pool.Backends {
-		c := endpoints.DescribeBackend(b.Addr, b)
-		c.Probability = s.Fraction / float64(len(s.Pool.Backends))
-		c.Source = "an address of the Gateway"
-		c.SourceReason = "replaced"
-		if proxy := p.Snapshot.NodeByName(node); proxy != nil && !p.APIOnly {
-			c.Source = proxy.Addr(b.Addr.Addr().Is6()).String()
-			c.SourceReason = "replaced by the proxy of " + proxy.Name
+	req, endpoints := gt.result.HTTP, gt.ServiceEndpoints(service, gt.result)
+	gt.backendGroups = append(gt.backendGroups, backendGroup{service, len(req.Backends), len(req.Backends) + len(share.Pool.Backends), gt.hopTo(source, share)})
+	gt.hop = gt.backendGroups[0].hop
+	for _, b := range share.Pool.Backends {
+		backend := endpoints.DescribeBackend(b.Addr, b)
+		backend.Probability = share.Fraction / float64(len(share.Pool.Backends))
+		backend.Source = "an address of the Gateway"
+		backend.SourceReason = "replaced"
+		if proxy := gt.Snapshot.NodeByName(node); proxy != nil && !gt.APIOnly {
+			backend.Source = proxy.Addr(b.Addr.Addr().Is6()).String()
+			backend.SourceReason = "replaced by the proxy of " + proxy.Name
 		}
-		q.Backends = append(q.Backends, c)
+		req.Backends = append(req.Backends, backend)
 	}
 
-	for _, l := range s.Pool.Excluded {
-		q.Excluded = append(q.Excluded, endpoints.DescribeExcluded(l))
+	for _, l := range share.Pool.Excluded {
+		req.Excluded = append(req.Excluded, endpoints.DescribeExcluded(l))
 	}
 
-	if len(s.Pool.Backends) > 0 {
-		return "", d
+	if len(share.Pool.Backends) > 0 {
+		return "", finding
 	}
 
-	d = p.DiagnoseNoBackends(service, s.Pool.Frontend(service), endpoints, p.r)
-	return fmt.Sprintf("Service %s has no ready backend", s.Service), d
+	finding = gt.DiagnoseNoBackends(service, share.Pool.Frontend(service), endpoints, gt.result)
+	return fmt.Sprintf("Service %s has no ready backend", share.Service), finding
 }
 
 // hopTo describes the connections to the backends of a share. It is the zero value if they carry no HTTP.
-func (p passage) hopTo(source model.ObjectRef, s route.BackendShare) explain.Hop {
+func (gt gatewayTrace) hopTo(source model.ObjectRef, s route.BackendShare) explain.Hop {
 	switch {
-	case p.l.Passthrough:
+	case gt.listener.Passthrough:
 		return explain.Hop{Sender: explain.SenderPassthrough, Protocol: explain.TLS, Object: source.String()}
-	case p.l.Protocol != model.ListenHTTP && p.l.Protocol != model.ListenHTTPS:
+	case gt.listener.Protocol != model.ListenHTTP && gt.listener.Protocol != model.ListenHTTPS:
 		return explain.Hop{}
 	}
 	return explain.Hop{
 		Sender:    explain.SenderGateway,
 		Protocol:  cause.UpstreamProtocol(s.Upstream),
 		Object:    source.String(),
-		Uncertain: !p.api.IsManaged(p.g),
+		Uncertain: !gt.conditions.IsManaged(gt.gateway),
 	}
 }
 
-// forwarded adds the route to a connection that the kernel has forwarded.
-func (p passage) forwarded(e route.GatewayExplanation) {
-	if e.Rule == nil {
-		p.r.Advice = nil
-		p.r.SetVerdict(p.r.Verdict, model.RouteMissing, "no route is attached to %s", p.l.Ref)
+// addKernelRoute adds the route to a connection that the kernel has forwarded.
+func (gt gatewayTrace) addKernelRoute(match route.GatewayExplanation) {
+	if match.Rule == nil {
+		gt.result.Advice = nil
+		gt.result.SetVerdict(gt.result.Verdict, model.RouteMissing, "no route is attached to %s", gt.listener.Ref)
 		return
 	}
 
-	if e.Rule.Spec.Problem != "" {
-		p.r.Advice = nil
-		p.r.SetVerdict(p.r.Verdict, model.RuleInvalid, "%s: %s", e.Rule.Name(), e.Failure)
-		p.r.SetRootCause(model.Finding{Fix: "correct the rule in " + e.Rule.Source.String()})
+	if match.Rule.Spec.Problem != "" {
+		gt.result.Advice = nil
+		gt.result.SetVerdict(gt.result.Verdict, model.RuleInvalid, "%s: %s", match.Rule.Name(), match.Failure)
+		gt.result.SetRootCause(model.Finding{Fix: "correct the rule in " + match.Rule.Source.String()})
 	}
 
-	for _, other := range e.OtherRules {
-		p.r.Notef("not used: %s", other)
+	for _, other := range match.OtherRules {
+		gt.result.Notef("not used: %s", other)
 	}
 
-	for _, s := range e.Shares {
+	for _, s := range match.Shares {
 		share := explain.BackendShare{
 			Backend:     route.BackendName(s.RouteBackend),
 			Weight:      s.Weight,
@@ -365,19 +365,19 @@ func (p passage) forwarded(e route.GatewayExplanation) {
 		}
 		if s.Pool == nil {
 			var advice []string
-			share.Problem, advice = p.api.DiagnoseBackend(e.Rule.Source, s.RouteBackend)
-			p.r.Advice = append(p.r.Advice, advice...)
-			if p.r.Fails() {
-				p.r.SetRootCause(invalidBackend(e.Rule.Source, s.RouteBackend, share.Problem, advice))
+			share.Problem, advice = gt.conditions.DiagnoseBackend(match.Rule.Source, s.RouteBackend)
+			gt.result.Advice = append(gt.result.Advice, advice...)
+			if gt.result.Fails() {
+				gt.result.SetRootCause(invalidBackendFinding(match.Rule.Source, s.RouteBackend, share.Problem, advice))
 			}
 		}
-		p.path.Shares = append(p.path.Shares, share)
+		gt.path.Shares = append(gt.path.Shares, share)
 	}
 }
 
-// invalidBackend is the diagnosis for a backend whose reference cannot be used.
-func invalidBackend(route model.ObjectRef, b model.RouteBackend, why string, advice []string) model.Finding {
-	d := b.Problem.OrZero()
-	d.Text, d.Fix = why, cmp.Or(cmp.Or(advice...), "correct the backendRef in "+route.String())
-	return d
+// invalidBackendFinding is the diagnosis for a backend whose reference cannot be used.
+func invalidBackendFinding(route model.ObjectRef, b model.RouteBackend, why string, advice []string) model.Finding {
+	finding := b.Problem.OrZero()
+	finding.Text, finding.Fix = why, cmp.Or(cmp.Or(advice...), "correct the backendRef in "+route.String())
+	return finding
 }

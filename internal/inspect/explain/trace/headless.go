@@ -9,85 +9,85 @@ import (
 	"minato/internal/text/plural"
 )
 
-// headless lists the endpoints to which the name of a headless Service resolves. Ports are not translated there: a
+// followHeadless lists the endpoints to which the name of a headless Service resolves. Ports are not translated there: a
 // connection goes to the port that the client asks for.
-func (t *trace) headless(s *model.Service) {
-	t.r.Service = s.Name.String()
-	t.endpoints = t.ServiceEndpoints(s, t.r)
+func (t *trace) followHeadless(svc *model.Service) {
+	t.result.Service = svc.Name.String()
+	t.endpoints = t.ServiceEndpoints(svc, t.result)
 	routed := false
-	for b := range s.AllBackends() {
-		routed = routed || t.entry(b.Addr.Addr()) != nil
+	for b := range svc.AllBackends() {
+		routed = routed || t.routedEntryNode(b.Addr.Addr()) != nil
 	}
 
 	if t.from.Kind == explain.FromLAN && !routed {
-		t.r.Drop(model.AddressInternal,
+		t.result.Drop(model.AddressInternal,
 			"a headless Service has only the addresses of its pods, which only pods and nodes of the "+
 				"cluster can reach")
-		t.r.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` with the same selector")
+		t.result.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` with the same selector")
 		return
 	}
 
 	port := explain.ParsePort(t.to.Port)
-	named := t.to.Port
+	portName := t.to.Port
 	ready := map[netip.Addr]*model.Backend{}
-	all := 0
-	unheard := s.DeadNodeFilter(nil, s.AllBackends())
-	for b := range s.AllBackends() {
+	total := 0
+	isOnDeadNode := svc.DeadNodeFilter(nil, svc.AllBackends())
+	for b := range svc.AllBackends() {
 		a := b.Addr.Addr()
-		if old := ready[a]; b.Ready && !unheard(b) && (old == nil || (old.PortName != named && b.PortName == named)) {
+		if old := ready[a]; b.Ready && !isOnDeadNode(b) && (old == nil || (old.PortName != portName && b.PortName == portName)) {
 			ready[a] = b
 		}
 	}
 
-	shown := map[netip.Addr]bool{}
+	listed := map[netip.Addr]bool{}
 	declared := false
-	for b := range s.AllBackends() {
+	for b := range svc.AllBackends() {
 		a := b.Addr.Addr()
 		declared = declared || b.Addr.Port() == port
-		if shown[a] {
+		if listed[a] {
 			continue
 		}
 
-		shown[a] = true
-		all++
+		listed[a] = true
+		total++
 		if r := ready[a]; r != nil {
-			if !t.Brief || len(t.r.Backends) < sampleSize {
-				t.direct(netip.AddrPortFrom(a, cmp.Or(port, r.Addr.Port())), r)
+			if !t.Brief || len(t.result.Backends) < sampleSize {
+				t.addDirectBackend(netip.AddrPortFrom(a, cmp.Or(port, r.Addr.Port())), r)
 			}
 			continue
 		}
 
-		l := t.endpoints.DescribeExcluded(model.ExcludedBackend{Backend: b, Reason: model.NotReady})
+		excluded := t.endpoints.DescribeExcluded(model.ExcludedBackend{Backend: b, Reason: model.NotReady})
 		switch {
 		case b.Ready:
-			l.Reason = model.NodeDead.String()
+			excluded.Reason = model.NodeDead.String()
 		case b.Terminating:
-			l.Reason = "terminating, and names resolve only to ready endpoints"
+			excluded.Reason = "terminating, and names resolve only to ready endpoints"
 		}
-		t.r.Excluded = append(t.r.Excluded, l)
+		t.result.Excluded = append(t.result.Excluded, excluded)
 	}
 
-	t.r.EqualizeProbabilities()
-	if len(t.r.Backends) == 0 {
-		t.r.FailLookup(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address", s.Name, readiness(all))
-		t.r.SetRootCause(t.DiagnoseNoBackends(s, nil, t.endpoints, t.r))
-		if all > 0 && !s.PublishNotReady {
-			t.r.Advise("set publishNotReadyAddresses: true if the name must resolve before the pods are ready")
+	t.result.EqualizeProbabilities()
+	if len(t.result.Backends) == 0 {
+		t.result.FailLookup(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address", svc.Name, describeUnready(total))
+		t.result.SetRootCause(t.DiagnoseNoBackends(svc, nil, t.endpoints, t.result))
+		if total > 0 && !svc.PublishNotReady {
+			t.result.Advise("set publishNotReadyAddresses: true if the name must resolve before the pods are ready")
 		}
 		return
 	}
 
-	if port != 0 && !declared && len(s.Ports) > 0 {
-		t.r.Notef("no endpoint has port %d: a headless Service does not translate ports, so clients must use the port "+
+	if port != 0 && !declared && len(svc.Ports) > 0 {
+		t.result.Notef("no endpoint has port %d: a headless Service does not translate ports, so clients must use the port "+
 			"of the pods", port)
 	}
 
-	t.r.Deliver("a headless Service has no address of its own; its name resolves to its pods, and ports are " +
+	t.result.Deliver("a headless Service has no address of its own; its name resolves to its pods, and ports are " +
 		"not translated")
-	t.r.FailIfNoBackendAnswers()
+	t.result.FailIfNoBackendAnswers()
 }
 
-func readiness(n int) string {
+func describeUnready(n int) string {
 	if n == 0 {
 		return "has no endpoint"
 	}

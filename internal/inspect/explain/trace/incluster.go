@@ -9,13 +9,13 @@ import (
 	"minato/internal/model"
 )
 
-// staysInside computes explain.ClientTarget.Inside. Whatever is not known to be the cluster's counts as outside.
-func (t *trace) staysInside() bool {
-	r := t.r
+// staysInCluster computes explain.ClientTarget.Inside. Whatever is not known to be the cluster's counts as outside.
+func (t *trace) staysInCluster() bool {
+	r := t.result
 	if q := r.HTTP; q != nil {
 		// Without backends, a proxy that neither fails nor redirects may forward to an ExternalName.
-		open := len(q.Backends) == 0 && t.to.URL != nil && !r.Fails() && t.location == ""
-		if open || !t.arePods(q.Backends, t.translating, true) {
+		mayLeaveCluster := len(q.Backends) == 0 && t.to.URL != nil && !r.Fails() && t.redirectLocation == ""
+		if mayLeaveCluster || !t.arePods(q.Backends, t.targetPortService, true) {
 			return false
 		}
 	}
@@ -27,7 +27,7 @@ func (t *trace) staysInside() bool {
 	case !a.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
 	case len(r.Backends) == 0:
-		return r.Kind == "" && t.Snapshot.NodeByAddr(a) != nil && t.toProxy(r.Addr.Port())
+		return r.Kind == "" && t.Snapshot.NodeByAddr(a) != nil && t.isIngressProxyPort(r.Addr.Port())
 	}
 
 	backends := r.Backends
@@ -44,20 +44,20 @@ func (t *trace) staysInside() bool {
 
 // arePods asks the API whether each backend has the address of its pod, because an EndpointSlice can name any pod. A
 // pod in its node's network counts only if a Service selects it and has chosen the port. s may be nil.
-func (t *trace) arePods(all []explain.Backend, s *model.Service, portOfService bool) bool {
-	if len(all) == 0 {
+func (t *trace) arePods(backends []explain.Backend, s *model.Service, portFromService bool) bool {
+	if len(backends) == 0 {
 		return true
 	}
 	pods := t.PodLookup(s)
-	return !slices.ContainsFunc(all, func(c explain.Backend) bool {
+	return !slices.ContainsFunc(backends, func(c explain.Backend) bool {
 		p, ok := pods(c.Pod)
 		a := c.Addr.Addr()
-		selected := portOfService && s != nil && s.Selector != "" && p.Matches(s.Selector)
+		selected := portFromService && s != nil && s.Selector != "" && p.Matches(s.Selector)
 		return !ok || p.AddrOfFamily(a.Is6()) != a || (p.HostNetwork && !selected)
 	})
 }
 
-// knows is explain.ClientTarget.Knows.
-func (t *trace) knows(host string) bool {
-	return cause.IsAddress(host) || t.hasRules(host) || lookup.ResolvesInCluster(t.Cluster, t.from.Origin, host)
+// isKnownHost is explain.ClientTarget.Knows.
+func (t *trace) isKnownHost(host string) bool {
+	return cause.IsAddress(host) || t.hasHostRules(host) || lookup.ResolvesInCluster(t.Cluster, t.from.Origin, host)
 }

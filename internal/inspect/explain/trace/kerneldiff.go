@@ -16,55 +16,55 @@ import (
 // compareKernel reads the kernel's rules for this connection. If they differ from the plan, the verdict follows the
 // kernel, because the packets do too.
 func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
-	client := t.from.own(t.r.Addr.Addr().Is6())
+	client := t.from.ownAddr(t.result.Addr.Addr().Is6())
 	nodePort := f.Kind == model.NodePort
-	held := explain.KernelState{}
+	kernel := explain.KernelState{}
 	err := explain.ErrNotVisible
 	if !t.from.indirect {
-		at := explain.Frontend{Service: s.Name, Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol, NodePort: nodePort}
-		held, err = t.Nodes.KernelState(n.Name, at, client)
+		at := explain.Frontend{Service: s.Name, Scope: scope, Addr: t.result.Addr, Protocol: f.Protocol, NodePort: nodePort}
+		kernel, err = t.Nodes.KernelState(n.Name, at, client)
 	}
 
-	t.kernelAsked = !errors.Is(err, explain.ErrNotVisible)
-	if t.kernelAsked && err != nil {
-		t.r.Uncheckedf("the rules in the kernel of %s: %v", n.Name, err)
+	t.kernelQueried = !errors.Is(err, explain.ErrNotVisible)
+	if t.kernelQueried && err != nil {
+		t.result.Uncheckedf("the rules in the kernel of %s: %v", n.Name, err)
 		return
 	}
 
-	if t.kernelAsked {
-		key := nftables.Key{Scope: scope, Addr: t.r.Addr.Addr(), Protocol: f.Protocol, Port: t.r.Addr.Port()}
-		n = cmp.Or(held.Node, n)
+	if t.kernelQueried {
+		key := nftables.Key{Scope: scope, Addr: t.result.Addr.Addr(), Protocol: f.Protocol, Port: t.result.Addr.Port()}
+		n = cmp.Or(kernel.Node, n)
 		if nodePort && n.KubeProxy != nil {
 			key = key.WithUnspecifiedAddr()
 		}
-		if held.Found {
-			t.r.Counters = &held.Counted
+		if kernel.Found {
+			t.result.Counters = &kernel.Counted
 		}
 		if plan, pool, ok := nftables.PlanService(s, n, false).Frontend(key); ok {
-			differences(t.r, n.Name, plan, pool, held)
+			addKernelDifferences(t.result, n.Name, plan, pool, kernel)
 		}
 	}
 
-	t.noteDraining(s, n.Name, held.Old)
-	if s.SessionAffinity > 0 && t.r.Verdict == explain.Delivered {
-		affinity(t.r, s, client, held.Pin, t.kernelAsked)
+	t.noteDraining(s, n.Name, kernel.Old)
+	if s.SessionAffinity > 0 && t.result.Verdict == explain.Delivered {
+		applySessionAffinity(t.result, s, client, kernel.Pin, t.kernelQueried)
 	}
 }
 
-// differences notes where a node's kernel differs from the plan.
-func differences(
-	r *explain.Result, node string, plan nftables.Frontend, pool *nftables.Pool, held explain.KernelState,
+// addKernelDifferences notes where a node's kernel differs from the plan.
+func addKernelDifferences(
+	r *explain.Result, node string, plan nftables.Frontend, pool *nftables.Pool, kernel explain.KernelState,
 ) {
-	all := held.Diff(plan, pool)
-	if len(all) == 0 {
+	diffs := kernel.Diff(plan, pool)
+	if len(diffs) == 0 {
 		return
 	}
 
-	for i, d := range all {
-		all[i] = "that of " + node + " " + d
+	for i, d := range diffs {
+		diffs[i] = "that of " + node + " " + d
 	}
 
-	r.KernelDifferences = append(r.KernelDifferences, plural.Truncate(all, explain.MaxLines)...)
+	r.KernelDifferences = append(r.KernelDifferences, plural.Truncate(diffs, explain.MaxLines)...)
 	verdicts := map[model.Verdict]explain.Verdict{
 		model.Forward: explain.Delivered,
 		model.Reject:  explain.Refused,
@@ -72,19 +72,19 @@ func differences(
 	}
 
 	switch {
-	case !held.Found:
+	case !kernel.Found:
 		r.Drop(model.KernelDiffers, "the kernel of %s lacks this address, so nothing is translated", node)
-	case held.Verdict != pool.Class.Verdict:
-		r.SetVerdict(verdicts[held.Verdict], model.KernelDiffers, "the kernel of %s differs from the expected rules", node)
+	case kernel.Verdict != pool.Class.Verdict:
+		r.SetVerdict(verdicts[kernel.Verdict], model.KernelDiffers, "the kernel of %s differs from the expected rules", node)
 	}
 
 	r.Advise("wait two seconds and ask again, because differences are repaired; if it stays, see `minato status` and "+
 		"`minato diff --node %s`", node)
 }
 
-// affinity names the backend at which session affinity keeps the client. If there is none yet, it says that the client
+// applySessionAffinity names the backend at which session affinity keeps the client. If there is none yet, it says that the client
 // will keep the first one that it gets. known says that pin was read from the kernel.
-func affinity(r *explain.Result, s *model.Service, client netip.Addr, pin explain.AffinityPin, known bool) {
+func applySessionAffinity(r *explain.Result, s *model.Service, client netip.Addr, pin explain.AffinityPin, kernelQueried bool) {
 	i := slices.IndexFunc(r.Backends, func(c explain.Backend) bool { return c.Addr == pin.Backend })
 	switch {
 	case i >= 0:
@@ -104,7 +104,7 @@ func affinity(r *explain.Result, s *model.Service, client netip.Addr, pin explai
 		r.FailIfNoBackendAnswers()
 		r.Notef("session affinity: %s keeps %s for %s more, and for %s after each new connection",
 			client, pin.Backend, pin.TTL.Round(time.Second), s.SessionAffinity)
-	case known && client.IsValid():
+	case kernelQueried && client.IsValid():
 		r.Notef("session affinity: %s has no backend yet; it keeps the one that it gets until %s after its last connection",
 			client, s.SessionAffinity)
 	default:

@@ -10,17 +10,17 @@ import (
 	"minato/internal/model"
 )
 
-// network judges the links and proxies on the path of a result.
-type network struct {
+// networkCheck judges the links and proxies on the path of a result.
+type networkCheck struct {
 	*cause.Cluster
-	r           *explain.Result
-	kernelAsked bool // the node that chooses the backend was asked for its rules
+	result        *explain.Result
+	kernelQueried bool // the node that chooses the backend was asked for its rules
 }
 
-// doubt says what lies between the client and the backends of a delivered connection, and cannot be seen from the API.
-func (nw network) doubt() {
-	r := nw.r
-	if r.Verdict != explain.Delivered || !nw.APIOnly || nw.FromManifests {
+// run says what lies between the client and the backends of a delivered connection, and cannot be seen from the API.
+func (nc networkCheck) run() {
+	r := nc.result
+	if r.Verdict != explain.Delivered || !nc.APIOnly || nc.FromManifests {
 		return
 	}
 
@@ -32,8 +32,8 @@ func (nw network) doubt() {
 		r.Uncheckedf("whether the client can reach %s at all: firewalls, security groups, or nodes inside Docker or a VM "+
 			"(kind, minikube)", r.Addr)
 	}
-	if r.Policy != "" && !nw.kernelAsked {
-		nw.kubeProxy(r.Node)
+	if r.Policy != "" && !nc.kernelQueried {
+		nc.checkKubeProxy(r.Node)
 		r.Uncheckedf("whether the proxy of %s has programmed these rules", r.Node)
 	}
 
@@ -45,12 +45,12 @@ func (nw network) doubt() {
 		r.Uncheckedf("whether the pod network carries packets between the nodes")
 	}
 
-	if r.Policy != "" && r.From.Kind == explain.FromPod && !nw.LocalDNS {
-		nw.ownNode(backends)
+	if r.Policy != "" && r.From.Kind == explain.FromPod && !nc.LocalDNS {
+		nc.noteBridgeRequirements(backends)
 	}
 
-	if r.From.Kind == explain.FromNode && r.Kind == model.ClusterIP.String() && nw.ProxySettings != nil &&
-		len(nw.ProxySettings.ClusterCIDRs) > 0 {
+	if r.From.Kind == explain.FromNode && r.Kind == model.ClusterIP.String() && nc.ProxySettings != nil &&
+		len(nc.ProxySettings.ClusterCIDRs) > 0 {
 		r.Notef("the proxy masquerades the connections of nodes, so the backend may see the node's address in the pod " +
 			"network")
 	}
@@ -60,54 +60,54 @@ func (nw network) doubt() {
 	}
 
 	for _, c := range append([]explain.Backend{{Node: start}}, backends...) {
-		if n := nw.Snapshot.NodeByName(c.Node); n != nil && !n.Ready {
+		if n := nc.Snapshot.NodeByName(c.Node); n != nil && !n.Ready {
 			r.AddDoubtWithoutAdvice(model.NodeUnavailable.Findingf("node %s is not Ready", n.Name).Fixf("%s",
 				"run `kubectl describe node "+n.Name+"` to see why"))
 		}
 	}
 }
 
-// ownNode says what a bridge between the pods of the client's node needs for a connection through a Service.
-func (nw network) ownNode(backends []explain.Backend) {
+// noteBridgeRequirements says what a bridge between the pods of the client's node needs for a connection through a Service.
+func (nc networkCheck) noteBridgeRequirements(backends []explain.Backend) {
 	for _, c := range backends {
-		if c.Addr.Addr() == nw.r.From.Addr {
-			nw.r.Uncheckedf("whether the pod can reach itself through the Service, which needs hairpin mode in a bridge")
-		} else if c.Pod != "" && c.Node == nw.r.From.Node {
-			nw.r.Uncheckedf("whether replies from pods on the same node pass the proxy, which needs br_netfilter in a bridge")
+		if c.Addr.Addr() == nc.result.From.Addr {
+			nc.result.Uncheckedf("whether the pod can reach itself through the Service, which needs hairpin mode in a bridge")
+		} else if c.Pod != "" && c.Node == nc.result.From.Node {
+			nc.result.Uncheckedf("whether replies from pods on the same node pass the proxy, which needs br_netfilter in a bridge")
 		}
 	}
 }
 
-// kubeProxy doubts the verdict if the cluster has pods of kube-proxy, and that of a node does not work.
-func (nw network) kubeProxy(node string) {
-	if nw.Pods == nil || nw.VisibleNamespaces != nil || nw.Snapshot.AgentsKnown() {
+// checkKubeProxy doubts the verdict if the cluster has pods of kube-proxy, and that of a node does not work.
+func (nc networkCheck) checkKubeProxy(node string) {
+	if nc.Pods == nil || nc.VisibleNamespaces != nil || nc.Snapshot.AgentsKnown() {
 		return
 	}
 
-	pods, _ := nw.Pods.SelectedPods("kube-system", "k8s-app=kube-proxy")
-	own := slices.DeleteFunc(slices.Clone(pods), func(p model.Pod) bool { return p.Node != node })
+	pods, _ := nc.Pods.SelectedPods("kube-system", "k8s-app=kube-proxy")
+	onNode := slices.DeleteFunc(slices.Clone(pods), func(p model.Pod) bool { return p.Node != node })
 	switch {
-	case len(pods) == 0 || slices.ContainsFunc(own, func(p model.Pod) bool { return p.NotReadyReason == "" }):
-	case len(own) == 0:
-		nw.r.AddDoubt(model.NodeUnavailable.Finding(node+" has no pod of kube-proxy, unlike other nodes",
+	case len(pods) == 0 || slices.ContainsFunc(onNode, func(p model.Pod) bool { return p.NotReadyReason == "" }):
+	case len(onNode) == 0:
+		nc.result.AddDoubt(model.NodeUnavailable.Finding(node+" has no pod of kube-proxy, unlike other nodes",
 			"`kubectl -n kube-system describe daemonset kube-proxy` shows its node selector and its tolerations"))
 	default:
-		nw.r.AddDoubt(model.NodeUnavailable.Findingf("kube-proxy does not work on %s: %s", node, own[0].NotReadyReason).
-			Fixf("run `kubectl -n kube-system logs %s` to see why", own[0].Name))
+		nc.result.AddDoubt(model.NodeUnavailable.Findingf("kube-proxy does not work on %s: %s", node, onNode[0].NotReadyReason).
+			Fixf("run `kubectl -n kube-system logs %s` to see why", onNode[0].Name))
 	}
 }
 
-// shortcut returns the NodePort on a node with a backend, if a connection from outside enters at a node without one.
-func (t *trace) shortcut() (at netip.AddrPort) {
-	if t.from.Kind != explain.FromLAN || t.r.Kind != model.NodePort.String() {
-		return at
+// alternateNodePort returns the NodePort on a node with a backend, if a connection from outside enters at a node without one.
+func (t *trace) alternateNodePort() (nodePort netip.AddrPort) {
+	if t.from.Kind != explain.FromLAN || t.result.Kind != model.NodePort.String() {
+		return nodePort
 	}
-	for _, c := range t.r.Backends {
-		if c.Node == t.r.Node {
+	for _, c := range t.result.Backends {
+		if c.Node == t.result.Node {
 			return netip.AddrPort{}
 		} else if n := t.Snapshot.NodeByName(c.Node); n != nil {
-			at = netip.AddrPortFrom(n.Addr(t.r.Addr.Addr().Is6()), t.r.Addr.Port())
+			nodePort = netip.AddrPortFrom(n.Addr(t.result.Addr.Addr().Is6()), t.result.Addr.Port())
 		}
 	}
-	return at
+	return nodePort
 }

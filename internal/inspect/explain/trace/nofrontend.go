@@ -12,100 +12,100 @@ import (
 	"minato/internal/text/typo"
 )
 
-// unserved ends a connection to an address and port at which no Service answers.
-func (t *trace) unserved() {
-	a := t.r.Addr
-	if s := t.ServiceByAddr(a.Addr()); s != nil && t.ofService(s) {
+// followWithoutFrontend ends a connection to an address and port at which no Service answers.
+func (t *trace) followWithoutFrontend() {
+	addr := t.result.Addr
+	if s := t.ServiceByAddr(addr.Addr()); s != nil && t.failAtServiceAddress(s) {
 		return
 	}
-	if a.Addr().IsLoopback() {
-		t.atLoopback()
+	if addr.Addr().IsLoopback() {
+		t.followLoopback()
 		return
 	}
-	if n := t.Snapshot.NodeByAddr(a.Addr()); n != nil {
-		t.onNode(n)
-		return
-	}
-
-	if t.toPod(a) {
+	if n := t.Snapshot.NodeByAddr(addr.Addr()); n != nil {
+		t.followNodeAddress(n)
 		return
 	}
 
-	if t.InServiceRange(a.Addr()) {
-		t.r.Drop(model.AddressUnused, "no Service has the address %s", a.Addr())
-		t.madeUpAddress()
-		if t.from.unrouted() {
-			t.endUnrouted("in the range of ClusterIPs, though no Service has it")
+	if t.followPodIP(addr) {
+		return
+	}
+
+	if t.InServiceRange(addr.Addr()) {
+		t.result.Drop(model.AddressUnused, "no Service has the address %s", addr.Addr())
+		t.recordUnknownAllocation()
+		if t.from.isUnrouted() {
+			t.failUnrouted("in the range of ClusterIPs, though no Service has it")
 		}
-		t.r.Advise("%sa Service that was created again has a new address but the same name",
+		t.result.Advise("%sa Service that was created again has a new address but the same name",
 			t.KubectlAdvice("`kubectl get services -A` lists all Services; "))
 		return
 	}
-	t.toOutside()
+	t.followOutsideAddress()
 }
 
-// ofService ends at the address of a Service that does not have the requested port. It returns false for an externalIP,
+// failAtServiceAddress ends at the address of a Service that does not have the requested port. It returns false for an externalIP,
 // because its other ports do not belong to the Service.
-func (t *trace) ofService(s *model.Service) bool {
-	a := t.r.Addr
+func (t *trace) failAtServiceAddress(s *model.Service) bool {
+	addr := t.result.Addr
 	switch {
 	case !s.Proxied:
-		t.r.Drop(model.ClassUnserved,
+		t.result.Drop(model.ClassUnserved,
 			"Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", s.Name)
-		t.r.Advise("remove the label, and minato serves it")
-	case slices.Contains(s.ClusterIPs, a.Addr()) && t.from.unrouted():
-		t.endUnrouted("a ClusterIP")
-		adviseOutside(t.r, s)
-	case slices.Contains(s.ClusterIPs, a.Addr()):
-		t.r.Refuse(model.PortMissing, "Service %s has no port %d/%s", s.Name, a.Port(), t.r.Protocol)
+		t.result.Advise("remove the label, and minato serves it")
+	case slices.Contains(s.ClusterIPs, addr.Addr()) && t.from.isUnrouted():
+		t.failUnrouted("a ClusterIP")
+		adviseExternalAddresses(t.result, s)
+	case slices.Contains(s.ClusterIPs, addr.Addr()):
+		t.result.Refuse(model.PortMissing, "Service %s has no port %d/%s", s.Name, addr.Port(), t.result.Protocol)
 		if t.IPTables { // it has rules only for the ports, and other packets follow the default route
-			t.r.Verdict = explain.Dropped
+			t.result.Verdict = explain.Dropped
 		}
-		advisePort(t.r, s, a.Port())
+		advisePort(t.result, s, addr.Port())
 	case slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
-		return f.Kind == model.LoadBalancer && !f.SharedWithHost && f.Addr.Addr() == a.Addr()
+		return f.Kind == model.LoadBalancer && !f.SharedWithHost && f.Addr.Addr() == addr.Addr()
 	}):
-		t.r.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", s.Name, a.Port(),
-			t.r.Protocol)
-		if slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Foreign && f.Addr.Addr() == a.Addr() }) {
-			t.r.Notef("the address is in no pool of minato, so another program may answer at its other ports")
+		t.result.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", s.Name, addr.Port(),
+			t.result.Protocol)
+		if slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Foreign && f.Addr.Addr() == addr.Addr() }) {
+			t.result.Notef("the address is in no pool of minato, so another program may answer at its other ports")
 		}
-		advisePort(t.r, s, a.Port())
+		advisePort(t.result, s, addr.Port())
 	default:
 		return false
 	}
 
-	t.r.Service = s.Name.String()
+	t.result.Service = s.Name.String()
 	return true
 }
 
 // advisePort lists the ports, and recognizes two common mistakes: the wrong protocol, and the pods' port.
 func advisePort(r *explain.Result, s *model.Service, port uint16) {
 	r.Advise("its ports are %s", explain.FormatPorts(s))
-	d := model.Finding{
+	finding := model.Finding{
 		Text: fmt.Sprintf("Service %s has only %s", s.Name, explain.FormatPorts(s)),
 		Fix:  fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port),
 	}
 
 	r.Object = explain.ServiceRef(s.Name)
-	defer func() { r.SetRootCause(d) }()
+	defer func() { r.SetRootCause(finding) }()
 
 	for _, p := range s.Ports {
 		if p.NodePort == port {
-			d = model.Finding{
+			finding = model.Finding{
 				Text: fmt.Sprintf("%d is its NodePort, which answers only at the addresses of nodes", port),
 				Fix:  fmt.Sprintf("connect to port %d", p.Port),
 			}
-			r.Advise("%s: here the port is %d", d.Text, p.Port)
+			r.Advise("%s: here the port is %d", finding.Text, p.Port)
 			return
 		}
 
 		if p.Port == port {
 			r.Advise("it has %d/%s: --protocol %s asks for that", p.Port, p.Protocol, p.Protocol)
 			if r.Protocol != p.Protocol.String() {
-				d.Fix = fmt.Sprintf("if the program expects %s, add `protocol: %s` to the port", r.Protocol,
+				finding.Fix = fmt.Sprintf("if the program expects %s, add `protocol: %s` to the port", r.Protocol,
 					strings.ToUpper(r.Protocol))
-				r.Advise("%s", d.Fix)
+				r.Advise("%s", finding.Fix)
 			}
 			return
 		}
@@ -116,7 +116,7 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 			for _, p := range s.Ports {
 				if p.Name == b.PortName {
 					r.Advise("%d is the pods' port (targetPort): the Service's is %d", port, p.Port)
-					d = model.Finding{Text: r.Advice[len(r.Advice)-1], Fix: fmt.Sprintf("connect to port %d", p.Port)}
+					finding = model.Finding{Text: r.Advice[len(r.Advice)-1], Fix: fmt.Sprintf("connect to port %d", p.Port)}
 				}
 			}
 			return
@@ -124,78 +124,78 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 	}
 }
 
-// toMachine adds the machine that has the address as the only backend, with the client address that it sees.
-func (t *trace) toMachine(source, why string) {
-	c := explain.Backend{Addr: t.r.Addr, Probability: 1, Source: source, SourceReason: why, Verdict: explain.Delivered}
-	if n := t.Snapshot.NodeByAddr(t.r.Addr.Addr()); n != nil {
+// setHostBackend adds the machine that has the address as the only backend, with the client address that it sees.
+func (t *trace) setHostBackend(source, why string) {
+	c := explain.Backend{Addr: t.result.Addr, Probability: 1, Source: source, SourceReason: why, Verdict: explain.Delivered}
+	if n := t.Snapshot.NodeByAddr(t.result.Addr.Addr()); n != nil {
 		c.Node = n.Name
 	}
-	t.r.Backends = []explain.Backend{c}
+	t.result.Backends = []explain.Backend{c}
 }
 
-// toPod ends at a pod's own address, without a Service. It returns false if the address belongs to no pod.
-func (t *trace) toPod(a netip.AddrPort) bool {
+// followPodIP ends at a pod's own address, without a Service. It returns false if the address belongs to no pod.
+func (t *trace) followPodIP(a netip.AddrPort) bool {
 	node := t.NodeByPodIP(a.Addr())
 	b := t.BackendAt(a.Addr())
 	if b == nil || (node == nil && b.Pod == "") {
-		b = t.podBehindNothing(a, node)
+		b = t.podWithoutService(a, node)
 	}
 
 	switch {
 	case b == nil && node == nil:
 		return false
 	case b == nil:
-		t.r.Refuse(model.AddressUnused, "no pod has the address %s: %s, which has the range, says unreachable", a.Addr(),
+		t.result.Refuse(model.AddressUnused, "no pod has the address %s: %s, which has the range, says unreachable", a.Addr(),
 			node.Name)
-		t.madeUpAddress()
-		t.r.Advise("a pod that was created again has a new address; connect to a Service, whose address does not change")
+		t.recordUnknownAllocation()
+		t.result.Advise("a pod that was created again has a new address; connect to a Service, whose address does not change")
 		return true
-	case t.from.unrouted():
-		t.endUnrouted("a pod's address")
-		t.r.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` for the pod, or use `minato kubectl " +
+	case t.from.isUnrouted():
+		t.failUnrouted("a pod's address")
+		t.result.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` for the pod, or use `minato kubectl " +
 			"port-forward`")
 		return true
 	}
 
-	t.direct(a, b)
-	t.r.EqualizeProbabilities()
-	t.r.Deliver("%s is a pod's own address; no Service is involved", a.Addr())
+	t.addDirectBackend(a, b)
+	t.result.EqualizeProbabilities()
+	t.result.Deliver("%s is a pod's own address; no Service is involved", a.Addr())
 	return true
 }
 
-// toOutside ends at an address outside the cluster. The node can reach it only if it has an address of the same family.
-func (t *trace) toOutside() {
-	a := t.r.Addr.Addr()
+// followOutsideAddress ends at an address outside the cluster. The node can reach it only if it has an address of the same family.
+func (t *trace) followOutsideAddress() {
+	a := t.result.Addr.Addr()
 	n := t.Snapshot.NodeByName(t.from.Node)
 	if n != nil && len(n.Addrs) > 0 && !n.Addr(a.Is6()).IsValid() {
-		t.r.Refuse(model.AddressUnreachable,
+		t.result.Refuse(model.AddressUnreachable,
 			"%s is outside the cluster, and %s has no address of %s to go there: the network is unreachable", a,
 			n.Name, explain.FamilyName(a))
-		t.r.SetRootCause(model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
+		t.result.SetRootCause(model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
 		return
 	}
 
-	t.r.Deliver("%s is outside the cluster: no Service has it", a)
+	t.result.Deliver("%s is outside the cluster: no Service has it", a)
 	if t.VisibleNamespaces != nil && a.IsPrivate() {
-		t.r.Reason = "no Service that this account may read has the address " + a.String()
-		t.r.Uncheckedf("whether a Service or a pod of another namespace has the address")
+		t.result.Reason = "no Service that this account may read has the address " + a.String()
+		t.result.Uncheckedf("whether a Service or a pod of another namespace has the address")
 	}
 
 	if n != nil {
-		t.toMachine(t.from.outward(n, a))
+		t.setHostBackend(t.from.sourceOutsideCluster(n, a))
 	} else {
-		t.r.Uncheckedf(machineAnswers)
+		t.result.Uncheckedf(uncheckedHostPort)
 	}
 
 	if t.APIOnly && t.from.Kind == explain.FromLAN {
-		t.adviseAddresses(t.r.Addr)
-		t.adviseNodePorts(t.r.Addr.Port())
+		t.adviseSimilarAddresses(t.result.Addr)
+		t.adviseNodePorts(t.result.Addr.Port())
 	}
 }
 
-// podBehindNothing returns the pod with this address although it is not a backend of any Service. If the API cannot be
+// podWithoutService returns the pod with this address although it is not a backend of any Service. If the API cannot be
 // asked, every address in the node's pod range counts as a pod.
-func (t *trace) podBehindNothing(a netip.AddrPort, node *model.Node) *model.Backend {
+func (t *trace) podWithoutService(a netip.AddrPort, node *model.Node) *model.Backend {
 	b := &model.Backend{Addr: a, Ready: true, Serving: true}
 	switch {
 	case node == nil && !t.APIOnly:
@@ -224,37 +224,37 @@ func (t *trace) podBehindNothing(a netip.AddrPort, node *model.Node) *model.Back
 	return b
 }
 
-// adviseInnerServices says so if no Service of the question's namespace can be reached from outside.
-func (t *trace) adviseInnerServices() {
-	if t.onlyInnerServices() {
-		t.r.Advise("no Service of namespace %s has a NodePort: to let others in, set `type: NodePort`", t.to.Namespace)
+// adviseExposingService says so if no Service of the question's namespace can be reached from outside.
+func (t *trace) adviseExposingService() {
+	if t.hasOnlyInternalServices() {
+		t.result.Advise("no Service of namespace %s has a NodePort: to let others in, set `type: NodePort`", t.to.Namespace)
 	}
 }
 
-// onlyInnerServices reports whether the question's namespace has Services of its own, but none for outside clients.
-func (t *trace) onlyInnerServices() (some bool) {
+// hasOnlyInternalServices reports whether the question's namespace has Services of its own, but none for outside clients.
+func (t *trace) hasOnlyInternalServices() (hasServices bool) {
 	for s := range t.Snapshot.ServicesInNamespace(t.to.Namespace) {
 		if s.Type == model.TypeNodePort || s.Type == model.TypeLoadBalancer {
 			return false
 		}
-		some = some || s.Name.String() != "default/kubernetes"
+		hasServices = hasServices || s.Name.String() != "default/kubernetes"
 	}
-	return some
+	return hasServices
 }
 
-// adviseAddresses suggests Services that have this port at a similar address.
-func (t *trace) adviseAddresses(a netip.AddrPort) {
+// adviseSimilarAddresses suggests Services that have this port at a similar address.
+func (t *trace) adviseSimilarAddresses(a netip.AddrPort) {
 	for s := range t.Snapshot.Services() {
 		for _, f := range s.Frontends {
-			if f.Kind.IsExternal() && f.Addr.Port() == a.Port() && len(t.r.Advice) < explain.MaxAdvice &&
+			if f.Kind.IsExternal() && f.Addr.Port() == a.Port() && len(t.result.Advice) < explain.MaxAdvice &&
 				typo.IsSimilar(f.Addr.Addr().String(), a.Addr().String()) {
-				t.r.Advise("did you mean %s, which Service %s has?", f.Addr, s.Name)
+				t.result.Advise("did you mean %s, which Service %s has?", f.Addr, s.Name)
 			}
 		}
 	}
 }
 
-func ownAddresses(s *model.Service) string {
+func describeServiceAddresses(s *model.Service) string {
 	switch {
 	case s.Type != model.TypeLoadBalancer:
 		return "its ClusterIP"
@@ -267,36 +267,36 @@ func ownAddresses(s *model.Service) string {
 // adviseNodePorts suggests Services that have this port number at another address.
 // Those of the question's namespace come first, and hide the others.
 func (t *trace) adviseNodePorts(port uint16) {
-	before := len(t.r.Advice)
+	before := len(t.result.Advice)
 	for _, services := range []iter.Seq[*model.Service]{t.Snapshot.ServicesInNamespace(t.to.Namespace),
 		t.Snapshot.Services()} {
 		for s := range services {
 			for _, p := range s.Ports {
-				if len(t.r.Advice) < explain.MaxAdvice && p.NodePort != 0 && (p.Port == port || p.NodePort == port ||
+				if len(t.result.Advice) < explain.MaxAdvice && p.NodePort != 0 && (p.Port == port || p.NodePort == port ||
 					(t.APIOnly && explain.ParsePort(p.TargetPort) == port)) {
-					t.r.Advise("Service %s has port %d and NodePort %d/%s", s.Name, p.Port, p.NodePort, p.Protocol)
-					t.unallocated(s)
-					if p.Port == port && p.NodePort != port && !t.r.Addr.Addr().IsLoopback() {
-						t.r.SetRootCause(model.Finding{
+					t.result.Advise("Service %s has port %d and NodePort %d/%s", s.Name, p.Port, p.NodePort, p.Protocol)
+					t.notePendingAddress(s)
+					if p.Port == port && p.NodePort != port && !t.result.Addr.Addr().IsLoopback() {
+						t.result.SetRootCause(model.Finding{
 							Fix: fmt.Sprintf("connect to port %d of a node", p.NodePort),
 							Text: fmt.Sprintf("port %d of Service %s is only at %s; the nodes have its NodePort %d", port, s.Name,
-								ownAddresses(s), p.NodePort),
+								describeServiceAddresses(s), p.NodePort),
 						})
 					}
 				}
 			}
 		}
 
-		if len(t.r.Advice) > before {
+		if len(t.result.Advice) > before {
 			return
 		}
 	}
 }
 
-// madeUpAddress is for an address that nothing has, in a range whose addresses only a cluster gives out.
-func (t *trace) madeUpAddress() {
+// recordUnknownAllocation is for an address that nothing has, in a range whose addresses only a cluster gives out.
+func (t *trace) recordUnknownAllocation() {
 	if t.FromManifests {
-		t.r.RecordUnknown(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",
-			t.r.Addr.Addr()).Fixf("use a name, or ask the cluster with --context"))
+		t.result.RecordUnknown(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",
+			t.result.Addr.Addr()).Fixf("use a name, or ask the cluster with --context"))
 	}
 }

@@ -19,166 +19,166 @@ func releaseLabel(p model.Pod) string {
 	return usual
 }
 
-// programs judges what listens in the backends of a result.
-type programs struct {
+// backendPortCheck judges what listens in the backends of a result.
+type backendPortCheck struct {
 	*cause.Cluster
-	r        *explain.Result
+	result   *explain.Result
 	protocol model.Protocol
 	h2c      bool // its answer for explain.ClientTarget
 }
 
-// checkPrograms follows the connection into the pods that it is delivered to.
-func (t *trace) checkPrograms() {
-	all := t.r.Backends
-	parts := t.parts
-	if t.r.HTTP != nil {
-		all = t.r.HTTP.Backends
+// checkBackendPorts follows the connection into the pods that it is delivered to.
+func (t *trace) checkBackendPorts() {
+	backends := t.result.Backends
+	groups := t.backendGroups
+	if t.result.HTTP != nil {
+		backends = t.result.HTTP.Backends
 	}
 
-	if len(parts) == 0 {
-		if t.to.URL != nil && t.r.HTTP == nil && (t.r.Gateway == nil || !t.r.Gateway.Proxied) {
+	if len(groups) == 0 {
+		if t.to.URL != nil && t.result.HTTP == nil && (t.result.Gateway == nil || !t.result.Gateway.Proxied) {
 			t.hop = explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
 		}
-		parts = []part{{t.translating, 0, len(all), t.hop}}
+		groups = []backendGroup{{t.targetPortService, 0, len(backends), t.hop}}
 	}
 
-	inPods := programs{Cluster: t.Cluster, r: t.r, protocol: t.to.Protocol}
-	for _, p := range parts {
-		if t.r.Verdict == explain.Delivered {
-			inPods.checkPart(p, all)
+	check := backendPortCheck{Cluster: t.Cluster, result: t.result, protocol: t.to.Protocol}
+	for _, p := range groups {
+		if t.result.Verdict == explain.Delivered {
+			check.checkGroup(p, backends)
 		}
 	}
-	t.h2c = inPods.h2c
+	t.h2c = check.h2c
 }
 
-// checkPart checks those of all backends whose port a Service has chosen. The Service is nil if the client has.
-func (ps *programs) checkPart(of part, all []explain.Backend) {
-	service := of.service
-	backends := all[of.from:of.to]
-	l := cause.PortCheck{
+// checkGroup checks those of all backends whose port a Service has chosen. The Service is nil if the client has.
+func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain.Backend) {
+	service := group.service
+	backends := allBackends[group.start:group.end]
+	check := cause.PortCheck{
 		Service:          service,
-		RequestedService: ps.Snapshot.Service(explain.ParseObjectName(ps.r.Service)),
-		Protocol:         ps.protocol,
+		RequestedService: pc.Snapshot.Service(explain.ParseObjectName(pc.result.Service)),
+		Protocol:         pc.protocol,
 	}
 
-	pods := ps.PodLookup(cmp.Or(service, l.RequestedService))
+	pods := pc.PodLookup(cmp.Or(service, check.RequestedService))
 	machines := 0
-	seen, _ := ps.Nodes.CanReadSockets()
+	canReadSockets, _ := pc.Nodes.CanReadSockets()
 	var owners, releases []string
-	var label, declaring, portless string // the last two are workloads
+	var label, ownerWithPort, ownerWithoutPorts string // the last two are workloads
 	for i := range backends {
-		c := &backends[i]
-		if c.Verdict != explain.Delivered || c.Addr.Port() == 0 || c.OnwardPath != "" {
+		backend := &backends[i]
+		if backend.Verdict != explain.Delivered || backend.Addr.Port() == 0 || backend.OnwardPath != "" {
 			continue
 		}
 
-		p, ok := pods(c.Pod)
+		pod, ok := pods(backend.Pod)
 		switch {
 		case ok:
-			if p.Owner != "" && !slices.Contains(owners, p.Owner) {
-				owners = append(owners, p.Owner)
+			if pod.Owner != "" && !slices.Contains(owners, pod.Owner) {
+				owners = append(owners, pod.Owner)
 			}
-			if release := p.Labels[releaseLabel(p)]; release != "" && !slices.Contains(releases, release) {
+			if release := pod.Labels[releaseLabel(pod)]; release != "" && !slices.Contains(releases, release) {
 				releases = append(releases, release)
-				label = releaseLabel(p)
+				label = releaseLabel(pod)
 			}
 
-			if one := l.Add(ps.Cluster, p, c.Addr); one.RefusalReason != "" {
-				c.Verdict = explain.Refused
-				c.OnwardPath = one.RefusalReason
-			} else if slices.ContainsFunc(p.Ports, func(port model.Port) bool { return port.Port == c.Addr.Port() }) {
-				declaring = p.Owner
-			} else if !one.Listening && len(p.Ports) == 0 && !p.HasProbeOnPort(c.Addr.Port()) {
-				portless = p.Owner
+			if state := check.Add(pc.Cluster, pod, backend.Addr); state.RefusalReason != "" {
+				backend.Verdict = explain.Refused
+				backend.OnwardPath = state.RefusalReason
+			} else if slices.ContainsFunc(pod.Ports, func(port model.Port) bool { return port.Port == backend.Addr.Port() }) {
+				ownerWithPort = pod.Owner
+			} else if !state.Listening && len(pod.Ports) == 0 && !pod.HasProbeOnPort(backend.Addr.Port()) {
+				ownerWithoutPorts = pod.Owner
 			}
-		case c.Pod != "":
-			l.Pods, l.UnverifiedPods = l.Pods+1, l.UnverifiedPods+1
-		case !seen || ps.Snapshot.NodeByAddr(c.Addr.Addr()) == nil:
+		case backend.Pod != "":
+			check.Pods, check.UnverifiedPods = check.Pods+1, check.UnverifiedPods+1
+		case !canReadSockets || pc.Snapshot.NodeByAddr(backend.Addr.Addr()) == nil:
 			machines++
 		}
 	}
 
 	if s := service; s != nil && s.Selector != "" && len(owners) > 1 {
-		ps.r.Notef("selector %s matches the pods of %d workloads: %s", s.Selector, len(owners),
+		pc.result.Notef("selector %s matches the pods of %d workloads: %s", s.Selector, len(owners),
 			strings.Join(owners[:min(len(owners), explain.MaxAddrs)], ", "))
 		if len(releases) > 1 {
-			ps.r.AddDoubt(model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
+			pc.result.AddDoubt(model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
 				s.Selector, label,
 				explain.JoinFirst(releases, " or ")).Fixf("%s", "add "+label+" to the selector, unless they share the Service"))
-		} else if declaring != "" && portless != "" && declaring != portless && len(l.SuspectPods) == 0 {
-			ps.r.AddDoubt(model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
-				s.Selector, portless,
-				declaring).Fixf("add a label that it lacks to the selector, unless they share the Service"))
+		} else if ownerWithPort != "" && ownerWithoutPorts != "" && ownerWithPort != ownerWithoutPorts && len(check.SuspectPods) == 0 {
+			pc.result.AddDoubt(model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
+				s.Selector, ownerWithoutPorts,
+				ownerWithPort).Fixf("add a label that it lacks to the selector, unless they share the Service"))
 		}
 	}
 
 	if machines > 0 {
-		ps.r.Uncheckedf(machineAnswers)
+		pc.result.Uncheckedf(uncheckedHostPort)
 	}
-	if l.UnverifiedPods > 0 {
-		ps.r.Uncheckedf("whether a program listens at this port in the pod, and not only at 127.0.0.1%s",
-			probeHint(ps.FromManifests))
+	if check.UnverifiedPods > 0 {
+		pc.result.Uncheckedf("whether a program listens at this port in the pod, and not only at 127.0.0.1%s",
+			probeHint(pc.FromManifests))
 	}
-	if len(l.SuspectPods) > 0 {
-		ps.concludeListening(&l, all)
+	if len(check.SuspectPods) > 0 {
+		pc.reportClosedPorts(&check, allBackends)
 	}
-	if ps.r.Verdict == explain.Delivered && of.hop.Protocol != "" && (service != nil || machines == 0) {
-		ps.protocols(of.hop, service, backends, len(backends) == len(all), pods)
+	if pc.result.Verdict == explain.Delivered && group.hop.Protocol != "" && (service != nil || machines == 0) {
+		pc.checkProtocol(group.hop, service, backends, len(backends) == len(allBackends), pods)
 	}
 }
 
-const machineAnswers = "whether the machine answers at this port, and whether a firewall is on the way"
+const uncheckedHostPort = "whether the machine answers at this port, and whether a firewall is on the way"
 
-func probeHint(planned bool) string {
-	if planned {
+func probeHint(fromManifests bool) string {
+	if fromManifests {
 		return ""
 	}
 	return explain.ProbeHint
 }
 
-func (ps *programs) concludeListening(l *cause.PortCheck, backends []explain.Backend) {
-	answers := slices.ContainsFunc(backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered })
+func (pc *backendPortCheck) reportClosedPorts(check *cause.PortCheck, backends []explain.Backend) {
+	anyDelivered := slices.ContainsFunc(backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered })
 	switch {
-	case answers:
-		ps.r.Doubt = l.Problem()
-		ps.r.SetDiagnosis(model.Finding{Code: l.Code()})
-	case ps.r.HTTP != nil:
-		ps.r.Refuse(l.Code(), "%s answers with error 502: %s", ps.r.ProxyName(), l.Problem())
+	case anyDelivered:
+		pc.result.Doubt = check.Problem()
+		pc.result.SetDiagnosis(model.Finding{Code: check.Code()})
+	case pc.result.HTTP != nil:
+		pc.result.Refuse(check.Code(), "%s answers with error 502: %s", pc.result.ProxyName(), check.Problem())
 	default:
-		ps.r.Refuse(l.Code(), "%s", l.Problem())
+		pc.result.Refuse(check.Code(), "%s", check.Problem())
 	}
 
-	if s := l.Service; s != nil && s.Selector != "" && len(l.SuspectPods) == l.Pods && !l.FirstSuspect.LoopbackOnly {
-		ps.unselected(s, l.Port)
+	if s := check.Service; s != nil && s.Selector != "" && len(check.SuspectPods) == check.Pods && !check.FirstSuspect.LoopbackOnly {
+		pc.adviseUnselectedPod(s, check.Port)
 	}
 
-	ps.r.Advise("%s", l.Advice())
-	if l.UsesOtherObjects() {
-		ps.r.AdviceFromOtherPods = append(ps.r.AdviceFromOtherPods, l.Advice())
+	pc.result.Advise("%s", check.Advice())
+	if check.UsesOtherObjects() {
+		pc.result.AdviceFromOtherPods = append(pc.result.AdviceFromOtherPods, check.Advice())
 	}
-	if l.Service != nil {
-		ps.r.Object = cmp.Or(ps.r.Object, explain.ServiceRef(l.Service.Name))
+	if check.Service != nil {
+		pc.result.Object = cmp.Or(pc.result.Object, explain.ServiceRef(check.Service.Name))
 	}
-	ps.r.SetRootCause(model.Finding{Text: l.Problem(), Fix: cmp.Or(cmp.Or(ps.r.AdviceFromOtherPods...), l.Advice())})
+	pc.result.SetRootCause(model.Finding{Text: check.Problem(), Fix: cmp.Or(cmp.Or(pc.result.AdviceFromOtherPods...), check.Advice())})
 }
 
-// unselected names pods that declare the targetPort of a Service, and that no Service selects. They may be meant.
-func (ps *programs) unselected(s *model.Service, port uint16) {
-	services := slices.Collect(ps.Snapshot.ServicesInNamespace(s.Name.Namespace))
-	for _, p := range ps.Pods.PodsInNamespace(s.Name.Namespace) {
+// adviseUnselectedPod names pods that declare the targetPort of a Service, and that no Service selects. They may be meant.
+func (pc *backendPortCheck) adviseUnselectedPod(s *model.Service, port uint16) {
+	services := slices.Collect(pc.Snapshot.ServicesInNamespace(s.Name.Namespace))
+	for _, p := range pc.Pods.PodsInNamespace(s.Name.Namespace) {
 		declares := slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == port })
 		selects := func(s *model.Service) bool { return s.Selector != "" && p.Matches(s.Selector) }
 		if declares && !slices.ContainsFunc(services, selects) {
-			ps.r.Advise("%s declares port %d, and no Service selects it: if it is meant, change selector %s",
+			pc.result.Advise("%s declares port %d, and no Service selects it: if it is meant, change selector %s",
 				cmp.Or(p.Owner, "pod "+p.Name), port, s.Selector)
-			ps.r.AdviceFromOtherPods = append(ps.r.AdviceFromOtherPods, ps.r.Advice[len(ps.r.Advice)-1])
+			pc.result.AdviceFromOtherPods = append(pc.result.AdviceFromOtherPods, pc.result.Advice[len(pc.result.Advice)-1])
 			return
 		}
 	}
 }
 
-// protocols compares what a hop sends with what its backends expect. whole says that there are no other backends.
-func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explain.Backend, whole bool,
+// checkProtocol compares what a hop sends with what its backends expect. whole says that there are no other backends.
+func (pc *backendPortCheck) checkProtocol(h explain.Hop, s *model.Service, backends []explain.Backend, affectsAll bool,
 	pods func(string) (model.Pod, bool)) {
 	var first model.Finding
 	for _, c := range backends {
@@ -189,15 +189,15 @@ func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explai
 		if p, ok := pods(c.Pod); ok {
 			pod = &p
 		}
-		ps.h2c = ps.h2c || (h == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(s, pod, c.Addr.Port()))
+		pc.h2c = pc.h2c || (h == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(s, pod, c.Addr.Port()))
 		d, certain := cause.DiagnoseProtocol(h, s, pod, c.Addr.Port())
 		first = cmp.Or(first, d)
-		whole = whole && certain
+		affectsAll = affectsAll && certain
 	}
 
-	if first.Text != "" && whole {
-		ps.r.FailRequest(explain.FaultProtocol, explain.ProtocolReason(first), first)
+	if first.Text != "" && affectsAll {
+		pc.result.FailRequest(explain.FaultProtocol, explain.ProtocolReason(first), first)
 	} else if first.Text != "" {
-		ps.r.AddDoubt(first)
+		pc.result.AddDoubt(first)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // that of the request, not of the connection.
 func (t *trace) followRequest() {
 	to := t.to
-	r := t.r
+	r := t.result
 	if r.Verdict != explain.Delivered {
 		return
 	}
@@ -29,43 +29,43 @@ func (t *trace) followRequest() {
 		return
 	}
 
-	if !t.fitsProxy() || t.followTraefik() {
+	if !t.checkProxyScheme() || t.followTraefik() {
 		return
 	}
 
 	node := t.proxyNode()
 	host := to.URL.Hostname()
 	path := to.URL.EscapedPath()
-	plan := t.RoutePlan(node).ClassView(t.class())
-	e := plan.Explain(host, path, to.UsesTLS())
-	t.noteOtherClasses(t.class(), e.Host != "")
-	q := &explain.Request{Host: host, Path: path, UnusedRules: e.OtherRules}
-	r.HTTP = q
+	plan := t.RoutePlan(node).ClassView(t.reachedClass())
+	match := plan.Explain(host, path, to.UsesTLS())
+	t.noteOtherClasses(t.reachedClass(), match.Host != "")
+	req := &explain.Request{Host: host, Path: path, UnusedRules: match.OtherRules}
+	r.HTTP = req
 	if to.UsesTLS() && t.APIOnly {
 		r.Uncheckedf("the certificate for %s, because explain reads no Secrets", host)
 	} else if to.UsesTLS() {
-		q.Certificate = certificate(e, plan.DefaultCertificate(host))
+		req.Certificate = describeCertificate(match, plan.DefaultCertificate(host))
 	}
 
-	t.describeHop(plan, e)
+	t.recordProxyHop(plan, match)
 	var service *model.Service
 	var endpoints cause.Endpoints
-	if e.Rule != nil {
-		pool := e.EffectiveRule.MainBackend().Pool
-		q.Route, service = e.EffectiveRule.String(), t.Snapshot.Service(pool.Service)
-		q.Ingress, q.Service = e.Rule.Source.ObjectName, pool.Service.String()
+	if match.Rule != nil {
+		pool := match.EffectiveRule.MainBackend().Pool
+		req.Route, service = match.EffectiveRule.String(), t.Snapshot.Service(pool.Service)
+		req.Ingress, req.Service = match.Rule.Source.ObjectName, pool.Service.String()
 		if pool.Host != "" {
-			q.Service = ""
+			req.Service = ""
 		}
-		t.rivals(e.Rule)
-		if t.APIOnly && !t.controller(e.Rule) {
+		t.noteConflictingIngresses(match.Rule)
+		if t.APIOnly && !t.checkController(match.Rule) {
 			return
 		}
 	}
 
-	t.translating = service
-	if t.APIOnly && e.Rule != nil && e.Rule.FirstPool().PortName == cause.UseAnnotationPort {
-		r.Deliver("the Ingress controller does what an annotation says about %s", e.Rule.FirstPool().Service.Name)
+	t.targetPortService = service
+	if t.APIOnly && match.Rule != nil && match.Rule.FirstPool().PortName == cause.UseAnnotationPort {
+		r.Deliver("the Ingress controller does what an annotation says about %s", match.Rule.FirstPool().Service.Name)
 		r.Uncheckedf("the action in that annotation")
 		return
 	}
@@ -77,158 +77,158 @@ func (t *trace) followRequest() {
 		return
 	}
 
-	if e.Pool != nil && !e.RedirectsToHTTPS {
+	if match.Pool != nil && !match.RedirectsToHTTPS {
 		if service != nil {
 			endpoints = t.ServiceEndpoints(service, r)
 		}
-		at := t.Snapshot.NodeByName(node)
+		proxyNode := t.Snapshot.NodeByName(node)
 		if t.APIOnly { // it runs in pods
-			at = nil
+			proxyNode = nil
 		}
-		addPool(q, e, endpoints, at)
+		addPoolBackends(req, match, endpoints, proxyNode)
 	}
 
 	verdict := explain.Refused
-	if e.RedirectsToHTTPS || e.DirectResponse || len(q.Backends) > 0 {
+	if match.RedirectsToHTTPS || match.DirectResponse || len(req.Backends) > 0 {
 		verdict = explain.Delivered
-	} else if e.Pool != nil && e.Pool.Ready() {
+	} else if match.Pool != nil && match.Pool.Ready() {
 		verdict = explain.Delivered
-		if run := e.Rule.SnippetResult; run != nil && run.OmitProxyHeaders {
-			host = e.Rule.Policy.Host.String()
+		if run := match.Rule.SnippetResult; run != nil && run.OmitProxyHeaders {
+			host = match.Rule.Policy.Host.String()
 		}
-		r.Uncheckedf("whether %s answers, also with the header Host: %s", e.Pool.External, host)
+		r.Uncheckedf("whether %s answers, also with the header Host: %s", match.Pool.External, host)
 	}
 
-	if e.Pool != nil && !e.RedirectsToHTTPS && t.Ingresses().AuthFailure(e.Rule.Policy) != "" {
-		q.Backends = nil
-		r.Refuse(model.AuthUnreachable, "the Ingress proxy answers: error 500 by %s: %s", e.Rule,
-			t.Ingresses().AuthFailure(e.Rule.Policy))
-		r.SetRootCause(model.Finding{Fix: "start that server, or correct auth-url in " + e.Rule.Source.String()})
+	if match.Pool != nil && !match.RedirectsToHTTPS && t.Ingresses().AuthFailure(match.Rule.Policy) != "" {
+		req.Backends = nil
+		r.Refuse(model.AuthUnreachable, "the Ingress proxy answers: error 500 by %s: %s", match.Rule,
+			t.Ingresses().AuthFailure(match.Rule.Policy))
+		r.SetRootCause(model.Finding{Fix: "start that server, or correct auth-url in " + match.Rule.Source.String()})
 		return
 	}
 
-	r.SetVerdict(verdict, model.RouteMissing, "the Ingress proxy answers: %s", e.Outcome)
-	r.Advice = append(r.Advice, e.Advice...)
+	r.SetVerdict(verdict, model.RouteMissing, "the Ingress proxy answers: %s", match.Outcome)
+	r.Advice = append(r.Advice, match.Advice...)
 	switch {
-	case len(q.Backends) > 0 && service != nil:
-		t.notePrefix(e.Rule)
-		t.signInLoop = cause.DiagnoseSignInLoop(plan, e.Rule, to.URL)
+	case len(req.Backends) > 0 && service != nil:
+		t.recordBackendPath(match.Rule)
+		t.signInLoop = cause.DiagnoseSignInLoop(plan, match.Rule, to.URL)
 		if t.signInLoop.Text != "" {
 			r.AddDoubt(t.signInLoop)
 		}
-	case verdict == explain.Refused && e.Rule != nil && service == nil && !e.Rule.FailsClosed():
-		name := e.Rule.FirstPool().Service
-		meant := t.Ingresses().MissingBackendAdvice(name, model.Port{
-			Port: e.Rule.FirstPool().Port,
-			Name: e.Rule.FirstPool().PortName,
+	case verdict == explain.Refused && match.Rule != nil && service == nil && !match.Rule.FailsClosed():
+		name := match.Rule.FirstPool().Service
+		advice := t.Ingresses().MissingBackendAdvice(name, model.Port{
+			Port: match.Rule.FirstPool().Port,
+			Name: match.Rule.FirstPool().PortName,
 		})
-		r.Advice = append(r.Advice, meant...)
+		r.Advice = append(r.Advice, advice...)
 		r.SetRootCause(model.BackendMissing.Findingf("there is no Service %s, so requests for it get error 503", name).
 			CausedBy("Service", name).
-			Fixf("%s", cmp.Or(cmp.Or(meant...), fmt.Sprintf("create Service %s, or name another one in %s", name,
-				e.Rule.Source))))
+			Fixf("%s", cmp.Or(cmp.Or(advice...), fmt.Sprintf("create Service %s, or name another one in %s", name,
+				match.Rule.Source))))
 	case verdict == explain.Delivered:
-	case len(e.Unserved) > 0:
-		r.SetRootCause(e.Unserved[0])
-	case len(e.Advice) > 0: // the plan's advice names the cause
-		r.SetRootCause(t.ruleFault(e, service))
-	case e.AmbiguousPath:
+	case len(match.Unserved) > 0:
+		r.SetRootCause(match.Unserved[0])
+	case len(match.Advice) > 0: // the plan's advice names the cause
+		r.SetRootCause(t.diagnoseRule(match, service))
+	case match.AmbiguousPath:
 		r.Advise(`remove control characters and hidden ".." from the path, in the URL or in the redirect that leads to it`)
-	case e.Rule == nil:
+	case match.Rule == nil:
 		r.Advise("%s", t.KubectlAdvice("`kubectl get ingresses -A` lists the hosts of all Ingresses"))
-		r.SetRootCause(cmp.Or(t.meantElsewhere(e), t.Ingresses().DiagnoseUnrouted(plan, e, t.to.URL)))
+		r.SetRootCause(cmp.Or(t.diagnoseWrongDestination(match), t.Ingresses().DiagnoseUnrouted(plan, match, t.to.URL)))
 	case service != nil:
-		r.SetRootCause(t.DiagnoseNoBackends(service, e.Pool.Frontend(service), endpoints, r))
+		r.SetRootCause(t.DiagnoseNoBackends(service, match.Pool.Frontend(service), endpoints, r))
 	}
 
-	t.literalIngressPaths(plan, e)
-	if e.Rule != nil && !e.RedirectsToHTTPS && !e.DirectResponse && !e.Rule.Passthrough {
-		t.admitted(e.Rule)
+	t.checkLiteralIngressPaths(plan, match)
+	if match.Rule != nil && !match.RedirectsToHTTPS && !match.DirectResponse && !match.Rule.Passthrough {
+		t.checkAccess(match.Rule)
 	}
 }
 
-// ruleFault is the diagnosis for a request that the plan has advice on. service may be nil.
-func (t *trace) ruleFault(e route.Explanation, service *model.Service) model.Finding {
-	d := model.Closed.Finding(e.Advice[0], "correct the Ingress; `minato explain --all` lists its faults")
-	if e.Pool != nil && e.Pool.Problem != nil {
-		d.Code = e.Pool.Problem.Code
-		d.Cause = e.Pool.Problem.Cause
+// diagnoseRule is the diagnosis for a request that the plan has advice on. service may be nil.
+func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) model.Finding {
+	finding := model.Closed.Finding(match.Advice[0], "correct the Ingress; `minato explain --all` lists its faults")
+	if match.Pool != nil && match.Pool.Problem != nil {
+		finding.Code = match.Pool.Problem.Code
+		finding.Cause = match.Pool.Problem.Cause
 	}
-	if e.Rule == nil {
-		return d
+	if match.Rule == nil {
+		return finding
 	}
 
-	switch i := t.Snapshot.Ingress(e.Rule.Source.ObjectName); {
-	case d.Code == model.BackendPortMissing:
-		return d.Fixf("in %s, name a port of the Service: %s", e.Rule.Source, explain.FormatPorts(service))
-	case e.Rule.Controller != nil && !e.Rule.Controller.IsTakenOver() && len(e.Rule.Controller.FailClosedSettings) > 0:
-		d.Fix = cause.InvalidParametersFix
-	case e.Rule.FailsClosed() && i != nil && len(i.Protection().Annotations) > 0 &&
-		len(i.Protection().ConfigMapReasons) == 0:
-		d = ingress.FailClosedFinding(i.Protection(), e.Rule.Passthrough)
-		return d.Fixf("correct these annotations of %s, or %s", e.Rule.Source, d.Fix)
+	switch ing := t.Snapshot.Ingress(match.Rule.Source.ObjectName); {
+	case finding.Code == model.BackendPortMissing:
+		return finding.Fixf("in %s, name a port of the Service: %s", match.Rule.Source, explain.FormatPorts(service))
+	case match.Rule.Controller != nil && !match.Rule.Controller.IsTakenOver() && len(match.Rule.Controller.FailClosedSettings) > 0:
+		finding.Fix = cause.InvalidParametersFix
+	case match.Rule.FailsClosed() && ing != nil && len(ing.Protection().Annotations) > 0 &&
+		len(ing.Protection().ConfigMapReasons) == 0:
+		finding = ingress.FailClosedFinding(ing.Protection(), match.Rule.Passthrough)
+		return finding.Fixf("correct these annotations of %s, or %s", match.Rule.Source, finding.Fix)
 	}
-	return d
+	return finding
 }
 
-// meantElsewhere says so if a request for which no Ingress has a host seems to be meant for a Gateway or a Service.
-func (t *trace) meantElsewhere(e route.Explanation) (d model.Finding) {
+// diagnoseWrongDestination says so if a request for which no Ingress has a host seems to be meant for a Gateway or a Service.
+func (t *trace) diagnoseWrongDestination(e route.Explanation) (finding model.Finding) {
 	host := t.to.Host()
-	if all := t.Gateways().ByHost(t.to, cause.MatchRoute); len(all) > 0 && e.Host == "" && t.hasRoute(host) {
-		at := cmp.Or(strings.Join(t.Gateways().Addresses(all[0]), " or "), "the address of the Gateway")
+	if gateways := t.Gateways().ByHost(t.to, cause.MatchRoute); len(gateways) > 0 && e.Host == "" && t.hasRoute(host) {
+		at := cmp.Or(strings.Join(t.Gateways().Addresses(gateways[0]), " or "), "the address of the Gateway")
 		return model.Finding{
-			Text: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, all[0].Ref),
+			Text: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, gateways[0].Ref),
 			Fix:  fmt.Sprintf("point %s at %s, or create an Ingress for it", host, at),
 		}
 	}
 
 	for i := range t.Snapshot.Ingresses() {
 		if i.Name.Namespace == t.to.Namespace {
-			return d
+			return finding
 		}
 	}
 
-	if t.to.Addr.IsValid() && t.onlyInnerServices() {
-		d.Text = fmt.Sprintf("namespace %s has no Ingress, and its Services can be reached only from within the cluster",
+	if t.to.Addr.IsValid() && t.hasOnlyInternalServices() {
+		finding.Text = fmt.Sprintf("namespace %s has no Ingress, and its Services can be reached only from within the cluster",
 			t.to.Namespace)
-		d.Fix = "create an Ingress, or give the Service `type: NodePort` or `type: LoadBalancer`"
+		finding.Fix = "create an Ingress, or give the Service `type: NodePort` or `type: LoadBalancer`"
 	}
-	return d
+	return finding
 }
 
-// describeHop records what the stages above TCP need: the certificate, the redirect, and the protocol for the backends.
-func (t *trace) describeHop(plan *route.Plan, e route.Explanation) {
-	var i *model.Ingress
-	t.location = e.Location
-	if e.Rule != nil {
-		i = t.Snapshot.Ingress(e.Rule.Source.ObjectName)
+// recordProxyHop records what the stages above TCP need: the certificate, the redirect, and the protocol for the backends.
+func (t *trace) recordProxyHop(plan *route.Plan, match route.Explanation) {
+	var ing *model.Ingress
+	t.redirectLocation = match.Location
+	if match.Rule != nil {
+		ing = t.Snapshot.Ingress(match.Rule.Source.ObjectName)
 	}
 
 	switch {
-	case i == nil:
-	case e.Rule.Passthrough:
+	case ing == nil:
+	case match.Rule.Passthrough:
 		t.hop = explain.Hop{
 			Sender:    explain.SenderPassthrough,
 			Protocol:  explain.TLS,
-			Object:    e.Rule.Source.String(),
+			Object:    match.Rule.Source.String(),
 			Uncertain: t.APIOnly,
 		}
 		return
-	case e.Pool != nil:
-		t.hop = t.Ingresses().BackendHop(i, e.Pool.Name.Upstream)
+	case match.Pool != nil:
+		t.hop = t.Ingresses().BackendHop(ing, match.Pool.Name.Upstream)
 	default:
-		t.hop.Object = e.Rule.Source.String()
+		t.hop.Object = match.Rule.Source.String()
 	}
 
 	host := t.to.Host()
 	if t.to.UsesTLS() && !t.APIOnly {
-		t.certificate = t.Ingresses().DiagnoseCertificate(host, e.TLS, plan.DefaultCertificate(host), i)
+		t.certificateProblem = t.Ingresses().DiagnoseCertificate(host, match.TLS, plan.DefaultCertificate(host), ing)
 	}
 }
 
-// literalIngressPaths looks at the paths of the host's rules, as far as their controller is known to take them
+// checkLiteralIngressPaths looks at the paths of the host's rules, as far as their controller is known to take them
 // literally.
-func (t *trace) literalIngressPaths(plan *route.Plan, e route.Explanation) {
+func (t *trace) checkLiteralIngressPaths(plan *route.Plan, e route.Explanation) {
 	h := plan.Port(route.IngressPort(t.to.UsesTLS())).Host(t.to.Host())
 	if h == nil || (e.Rule == nil && !e.NotFound) {
 		return
@@ -241,11 +241,11 @@ func (t *trace) literalIngressPaths(plan *route.Plan, e route.Explanation) {
 		_, likely := t.Ingresses().IsNginxCompatible(i)
 		return !likely && r.Type == model.PathStringPrefix // other controllers are free to read this type as they like
 	})
-	t.literalPatterns(rules, e.Rule)
+	t.checkLiteralPatterns(rules, e.Rule)
 }
 
-// addPool adds the backends of a route. The proxy connects to them directly, not through the Service's address.
-func addPool(q *explain.Request, e route.Explanation, endpoints cause.Endpoints, proxy *model.Node) {
+// addPoolBackends adds the backends of a route. The proxy connects to them directly, not through the Service's address.
+func addPoolBackends(q *explain.Request, e route.Explanation, endpoints cause.Endpoints, proxy *model.Node) {
 	pool := e.Pool
 	forwarded := "passes the client's address on in X-Forwarded-For"
 	if e.Rule.Passthrough {
@@ -269,43 +269,43 @@ func addPool(q *explain.Request, e route.Explanation, endpoints cause.Endpoints,
 	}
 }
 
-func certificate(e route.Explanation, byDefault *model.Certificate) string {
+func describeCertificate(e route.Explanation, defaultCert *model.Certificate) string {
 	c := e.TLS
-	other := "the default certificate, which clients do not trust"
-	if byDefault != nil {
-		other = "the default certificate, for " + strings.Join(byDefault.Names, ", ")
+	fallback := "the default certificate, which clients do not trust"
+	if defaultCert != nil {
+		fallback = "the default certificate, for " + strings.Join(defaultCert.Names, ", ")
 	}
 
 	switch {
 	case e.Rule != nil && e.Rule.Passthrough:
 		return "that of the backend, which ends TLS itself"
 	case c == nil:
-		return other + ": no Ingress has TLS for the host"
+		return fallback + ": no Ingress has TLS for the host"
 	case c.Certificate == nil && c.Secret != "":
-		return fmt.Sprintf("%s: Secret %s has none for the host", other, c.Secret)
+		return fmt.Sprintf("%s: Secret %s has none for the host", fallback, c.Secret)
 	case c.Certificate == nil:
-		return fmt.Sprintf("%s: %s names no Secret", other, c.Source)
+		return fmt.Sprintf("%s: %s names no Secret", fallback, c.Source)
 	}
 	return fmt.Sprintf("the certificate of Secret %s, for %s", c.Secret, strings.Join(c.Certificate.Names, ", "))
 }
 
 // followStream follows a connection on from the Ingress proxy, if a frontend of the Service in front of it is a port of
 // tcp-services or udp-services. It reports whether that is so.
-func (t *trace) followStream(front *model.Service, f model.Frontend) bool {
-	r, streams := t.r, t.RoutePlan(t.proxyNode()).Streams(nil)
-	at := slices.IndexFunc(streams, func(s *route.Stream) bool {
-		own := ""
+func (t *trace) followStream(proxySvc *model.Service, f model.Frontend) bool {
+	r, streams := t.result, t.RoutePlan(t.proxyNode()).Streams(nil)
+	i := slices.IndexFunc(streams, func(s *route.Stream) bool {
+		class := ""
 		if s.Class.Placement == model.AtDedicatedAddress {
-			own = s.Class.Class
+			class = s.Class.Class
 		}
-		return own == t.Snapshot.ClassOfService(front.Name) && s.Protocol == f.Protocol &&
-			slices.ContainsFunc(front.Ports, func(p model.Port) bool { return p.Name == f.PortName && p.Port == s.Port })
+		return class == t.Snapshot.ClassOfService(proxySvc.Name) && s.Protocol == f.Protocol &&
+			slices.ContainsFunc(proxySvc.Ports, func(p model.Port) bool { return p.Name == f.PortName && p.Port == s.Port })
 	})
-	if at < 0 || r.Verdict != explain.Delivered {
-		return at >= 0
+	if i < 0 || r.Verdict != explain.Delivered {
+		return i >= 0
 	}
 
-	s := streams[at]
+	s := streams[i]
 	switch pool := s.Pool; {
 	case pool.Problem != nil:
 		r.Refuse(pool.Problem.Code, "the Ingress proxy has no backend for %s", s)

@@ -16,14 +16,14 @@ import (
 	"minato/internal/text/redact"
 )
 
-// fitsProxy compares the URL's scheme with the port at which it has reached an Ingress proxy. It returns false if the
+// checkProxyScheme compares the URL's scheme with the port at which it has reached an Ingress proxy. It returns false if the
 // explanation has ended.
-func (t *trace) fitsProxy() bool {
-	asked := cmp.Or(t.r.Addr.Port(), explain.ParsePort(t.to.Port))
-	port := asked
-	if t.through != nil {
-		if i := slices.IndexFunc(t.through.Ports, func(p model.Port) bool { return p.Name == t.r.Port }); i >= 0 {
-			port = t.through.Ports[i].Port
+func (t *trace) checkProxyScheme() bool {
+	requestedPort := cmp.Or(t.result.Addr.Port(), explain.ParsePort(t.to.Port))
+	port := requestedPort
+	if t.reachedProxyService != nil {
+		if i := slices.IndexFunc(t.reachedProxyService.Ports, func(p model.Port) bool { return p.Name == t.result.Port }); i >= 0 {
+			port = t.reachedProxyService.Ports[i].Port
 		}
 	}
 
@@ -33,48 +33,48 @@ func (t *trace) fitsProxy() bool {
 		return true
 	}
 
-	d := h.MismatchFinding(fmt.Sprintf("port %d of the Ingress proxy", asked), expects, !t.APIOnly, "")
+	finding := h.MismatchFinding(fmt.Sprintf("port %d of the Ingress proxy", requestedPort), expects, !t.APIOnly, "")
 	if t.APIOnly { // a load balancer may terminate TLS
-		t.r.AddDoubt(d)
+		t.result.AddDoubt(finding)
 		return true
 	}
 
-	t.r.FailRequest(explain.FaultProtocol, explain.ProtocolReason(d), d)
+	t.result.FailRequest(explain.FaultProtocol, explain.ProtocolReason(finding), finding)
 	return false
 }
 
-// literalPatterns blames a rule that was meant for the request, and whose path is no pattern. used may be nil.
-func (t *trace) literalPatterns(rules []*table.Rule, used *table.Rule) {
+// checkLiteralPatterns blames a rule that was meant for the request, and whose path is no pattern. used may be nil.
+func (t *trace) checkLiteralPatterns(rules []*table.Rule, used *table.Rule) {
 	path := t.to.URL.Path
 	for _, r := range rules {
-		d, start := cause.DiagnoseLiteralPattern(r.Source, cmp.Or(r.OriginalPath, r.Path), r.Type)
+		finding, start := cause.DiagnoseLiteralPattern(r.Source, cmp.Or(r.OriginalPath, r.Path), r.Type)
 		switch {
-		case d.Text == "" || !strings.HasPrefix(path+"/", start):
+		case finding.Text == "" || !strings.HasPrefix(path+"/", start):
 		case used == nil:
-			t.r.SetDiagnosis(d)
-			t.r.Advice = append([]string{d.String()}, t.r.Advice...)
+			t.result.SetDiagnosis(finding)
+			t.result.Advice = append([]string{finding.String()}, t.result.Advice...)
 			return
 		case used == r || len(used.Path) < len(strings.TrimSuffix(start, "/")) || used.IsDefault:
-			t.r.AddDoubt(d)
+			t.result.AddDoubt(finding)
 			return
 		}
 	}
 }
 
-// detour says so if the client's environment sends the request to a proxy. Not all programs read these variables, so
+// checkHTTPProxyEnv says so if the client's environment sends the request to a proxy. Not all programs read these variables, so
 // it is no verdict.
-func (t *trace) detour() {
-	r := t.r
+func (t *trace) checkHTTPProxyEnv() {
+	r := t.result
 	u := t.to.URL
-	p := t.from.Pod
+	pod := t.from.Pod
 	if u == nil || r.Verdict != explain.Delivered {
 		return
 	}
 
 	where := "the pod"
 	proxy := (*url.URL)(nil)
-	if p != nil {
-		settings := httpproxy.Config{HTTPProxy: p.HTTPProxy, HTTPSProxy: p.HTTPSProxy, NoProxy: p.NoProxy}
+	if pod != nil {
+		settings := httpproxy.Config{HTTPProxy: pod.HTTPProxy, HTTPSProxy: pod.HTTPSProxy, NoProxy: pod.NoProxy}
 		proxy, _ = settings.ProxyFunc()(u) // nil also for a value that is no URL
 	} else {
 		where = "this shell"
@@ -84,14 +84,14 @@ func (t *trace) detour() {
 		}
 	}
 
-	inside := r.Kind == model.ClusterIP.String() || (r.Kind == "" && r.HTTP == nil &&
+	isClusterInternal := r.Kind == model.ClusterIP.String() || (r.Kind == "" && r.HTTP == nil &&
 		slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Pod != "" }))
 	switch {
-	case proxy != nil && inside:
+	case proxy != nil && isClusterInternal:
 		r.Target.HTTPProxy = &url.URL{Scheme: proxy.Scheme, Host: proxy.Host}
 		d := r.Target.HTTPProxyFinding()
 		r.AddDoubt(d)
-	case proxy != nil || p == nil:
+	case proxy != nil || pod == nil:
 		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether the client uses http_proxy of %s, which sends its "+
 			"request to a proxy: if so, add %s to no_proxy", where, u.Hostname()))
 	}
@@ -99,42 +99,42 @@ func (t *trace) detour() {
 
 // followRedirects follows the proxy's own redirects while they stay in the cluster.
 func (t *trace) followRedirects(w explain.World, q explain.Query) {
-	r := t.r
+	r := t.result
 	last := t
 	if r.Target.RedirectURL == nil {
 		return
 	}
 
 	chain := []string{cmp.Or(explain.ResolveRedirect(t.to.URL, t.to.URL.String()), t.to.URL).String()}
-	for last.r.Verdict == explain.Delivered && last.r.Target.RedirectURL != nil {
-		to := last.r.Target.RedirectURL
-		asked := last.r.Target
+	for last.result.Verdict == explain.Delivered && last.result.Target.RedirectURL != nil {
+		to := last.result.Target.RedirectURL
+		previous := last.result.Target
 		loops := slices.Contains(chain, to.String())
 		chain = append(chain, to.String())
 		r.Redirects = redact.Texts(chain[1:])
 		if loops || explain.TooManyRedirects(chain) {
-			t.loop(chain, last)
+			t.failRedirectLoop(chain, last)
 			return
 		}
-		if to.Hostname() != asked.URL.Hostname() && !t.hasRules(to.Hostname()) {
+		if to.Hostname() != previous.URL.Hostname() && !t.hasHostRules(to.Hostname()) {
 			r.Uncheckedf("whether %s answers, to which the client is redirected", to)
 			return
 		}
 
-		q.To = asked.RedirectDestination(to)
-		next, err := run(w, q)
+		q.To = previous.RedirectDestination(to)
+		next, err := runStages(w, q)
 		if err != nil {
 			r.Uncheckedf("the redirect to %s: %v", to, err)
 			return
 		}
 
 		last = next
-		if last.r.Target.RedirectURL == nil || last.certificate.Text != "" {
-			last.conclude()
+		if last.result.Target.RedirectURL == nil || last.certificateProblem.Text != "" {
+			last.finalize()
 		}
 	}
 
-	switch end := last.r; {
+	switch end := last.result; {
 	case last == t:
 	case end.Fails():
 		r.FailAfterRedirect(last.to.URL, *end)
@@ -149,30 +149,30 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 	}
 }
 
-// loop ends redirects that run in a circle. last has made the last one.
-func (t *trace) loop(chain []string, last *trace) {
-	d := model.Finding{
+// failRedirectLoop ends redirects that run in a circle. last has made the last one.
+func (t *trace) failRedirectLoop(chain []string, last *trace) {
+	finding := model.Finding{
 		Text: fmt.Sprintf("%s redirects to %s, and also takes the requests for that URL", last.hop.Object,
 			explain.ShortenURL(chain[len(chain)-1])),
 		Fix: "let the redirect lead to a host or a path that another rule serves",
 	}
 
-	switch g := last.r.Gateway; {
+	switch g := last.result.Gateway; {
 	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooManyRedirects(chain):
-		d.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.ShortenURL(chain[len(chain)-1]))
-		d.Fix = "remove one of the redirects"
+		finding.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.ShortenURL(chain[len(chain)-1]))
+		finding.Fix = "remove one of the redirects"
 	case g != nil && last.to.UsesTLS():
-		d.Text = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads", g.Route, g.Listener)
-		d.Fix = "attach the redirect only to the listener for HTTP, with sectionName in its parentRefs"
+		finding.Text = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads", g.Route, g.Listener)
+		finding.Fix = "attach the redirect only to the listener for HTTP, with sectionName in its parentRefs"
 	}
 
-	t.r.Advice = nil
-	t.r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), d)
+	t.result.Advice = nil
+	t.result.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), finding)
 }
 
-// hasRules reports whether an Ingress or a route names a host. Rules for all hosts do not count, because a redirect
+// hasHostRules reports whether an Ingress or a route names a host. Rules for all hosts do not count, because a redirect
 // usually leads to another machine then.
-func (t *trace) hasRules(host string) bool {
+func (t *trace) hasHostRules(host string) bool {
 	_, parent, _ := strings.Cut(host, ".")
 	names := func(r model.IngressRule) bool { return r.Host == host || r.Host == "*."+parent }
 	for i := range t.Snapshot.Ingresses() {
@@ -193,20 +193,20 @@ func (t *trace) hasRoute(host string) bool {
 	return false
 }
 
-// conclude judges the certificate, and completes the diagnosis. A failure behind the certificate comes first, because
+// finalize judges the certificate, and completes the diagnosis. A failure behind the certificate comes first, because
 // it also hits the clients that do not verify.
-func (t *trace) conclude() {
-	r := t.r
-	d := t.certificate
+func (t *trace) finalize() {
+	r := t.result
+	finding := t.certificateProblem
 	switch {
-	case d.Text == "":
+	case finding.Text == "":
 	case r.Fails():
-		r.Notef("%s", explain.CertificateReason(t.to.Host(), d))
+		r.Notef("%s", explain.CertificateReason(t.to.Host(), finding))
 	default:
 		if r.Doubt != "" {
 			r.Notef("%s", r.Doubt)
 		}
-		r.FailRequest(explain.FaultCertificate, explain.CertificateReason(t.to.Host(), d), d)
+		r.FailRequest(explain.FaultCertificate, explain.CertificateReason(t.to.Host(), finding), finding)
 	}
 	r.Finalize()
 }
