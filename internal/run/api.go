@@ -20,8 +20,8 @@ import (
 )
 
 // startAPI starts the Kubernetes API, for this machine and for the nodes.
-func (u *up) startAPI() error {
-	forNodes, err := u.listenAPI(u.apiAddr().Addr().String())
+func (u *runner) startAPI() error {
+	nodeListener, err := u.listenAPI(u.apiAddr().Addr().String())
 	if err != nil {
 		return fmt.Errorf("%w; choose a free --api-port", err)
 	}
@@ -30,14 +30,14 @@ func (u *up) startAPI() error {
 	gateways := gatewayapi.Installer{Bundle: bundle.Embedded(), Disabled: u.cfg.NoGatewayAPI, Notify: warn}
 	api, err := apiserver.Start(u.Context(), apiserver.Config{
 		Dir:                 u.inst.StateDir,
-		Listeners:           append([]net.Listener{u.apiLoopback, forNodes}, u.published.APIListeners...),
+		Listeners:           append([]net.Listener{u.apiLoopback, nodeListener}, u.published.APIListeners...),
 		AdvertiseAddr:       u.apiAddr(),
 		ServiceCIDRs:        u.cfg.ServiceCIDRs(),
 		DNSAddrs:            u.cfg.DNSAddrs(),
 		ClusterDomain:       u.cfg.ClusterDomain,
 		MachineAddrs:        u.machineAddrs,
 		NodePortRange:       apiserver.PortRange{First: 30000, Last: 32767},
-		Dial:                u.dial,
+		Dial:                u.dialFromAPI,
 		Log:                 u.opt.Log,
 		CertificateLifetime: u.cfg.CertificateLifetime,
 		EventTTL:            u.cfg.EventTTL,
@@ -52,9 +52,9 @@ func (u *up) startAPI() error {
 	}
 
 	u.api.Store(api)
-	u.Run("size of the store", func(ctx context.Context) error { return reportStore(ctx, u.board, api.CheckQuota) })
+	u.Run("size of the store", func(ctx context.Context) error { return reportStoreQuota(ctx, u.board, api.CheckQuota) })
 	u.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
-	ctx, cancel := busy.WithTimeout(u.Context(), waitLimit, os.Getpid())
+	ctx, cancel := busy.WithTimeout(u.Context(), startupTimeout, os.Getpid())
 	defer cancel()
 
 	if err := api.WaitReady(ctx); err != nil || u.cfg.NoGatewayAPI {
@@ -70,7 +70,7 @@ func (u *up) startAPI() error {
 
 // chooseAPIPort opens the API's port on loopback. It comes before the network, whose filter contains the port. If the
 // port is taken and no flag asked for it, the instance uses the next free one from now on.
-func (u *up) chooseAPIPort() (err error) {
+func (u *runner) chooseAPIPort() (err error) {
 	const attempts = 100
 	for range attempts {
 		if u.apiLoopback, err = u.listenAPI("127.0.0.1"); err == nil {
@@ -86,15 +86,15 @@ func (u *up) chooseAPIPort() (err error) {
 }
 
 // listenAPI opens the API's port at an address, never at all addresses.
-func (u *up) listenAPI(addr string) (net.Listener, error) {
-	at := net.JoinHostPort(addr, strconv.Itoa(int(u.cfg.APIPort)))
-	return u.sockets.Listener("api/"+at, func() (net.Listener, error) {
-		return new(net.ListenConfig).Listen(u.Context(), "tcp", at)
+func (u *runner) listenAPI(addr string) (net.Listener, error) {
+	hostPort := net.JoinHostPort(addr, strconv.Itoa(int(u.cfg.APIPort)))
+	return u.sockets.Listener("api/"+hostPort, func() (net.Listener, error) {
+		return new(net.ListenConfig).Listen(u.Context(), "tcp", hostPort)
 	})
 }
 
 // apiAddr is where pods and nodes reach the API.
-func (u *up) apiAddr() netip.AddrPort {
+func (u *runner) apiAddr() netip.AddrPort {
 	if u.cfg.HostIsNode {
 		return netip.AddrPortFrom(u.cfg.Nodes[0].Addrs[0], u.cfg.APIPort)
 	}
@@ -102,16 +102,16 @@ func (u *up) apiAddr() netip.AddrPort {
 }
 
 // dialAPI connects to the API from the namespace of a node.
-func (u *up) dialAPI(ctx context.Context, from netns.NS) (net.Conn, error) {
-	at := u.apiAddr()
+func (u *runner) dialAPI(ctx context.Context, from netns.NS) (net.Conn, error) {
+	addr := u.apiAddr()
 	if u.cfg.HostIsNode { // this machine may lose its address for a while, for example with a wireless link
-		at = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), at.Port())
+		addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), addr.Port())
 	}
-	return from.DialContext(ctx, "tcp", at.String())
+	return from.DialContext(ctx, "tcp", addr.String())
 }
 
-// dial connects the API to kubelets from this machine, and to pods and Services from a node.
-func (u *up) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+// dialFromAPI connects the API to kubelets from this machine, and to pods and Services from a node.
+func (u *runner) dialFromAPI(ctx context.Context, network, addr string) (net.Conn, error) {
 	if to, err := netip.ParseAddrPort(addr); err == nil && model.PrefixesContain(u.cfg.NodeCIDRs(), to.Addr()) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
@@ -119,7 +119,7 @@ func (u *up) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 }
 
 // writeKubeconfig writes the instance's own kubeconfig and adds the cluster to the user's.
-func (u *up) writeKubeconfig() error {
+func (u *runner) writeKubeconfig() error {
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(int(u.cfg.APIPort)))
 	data, err := u.api.Load().Kubeconfig(u.inst.KubeContext(), address)
 	if err != nil {

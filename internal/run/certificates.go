@@ -10,21 +10,21 @@ import (
 	"minato/internal/cluster/kubeconfig"
 )
 
-// followCertificates puts renewed certificates into the kubeconfigs, and tells the board about unusable ones.
-func (u *up) followCertificates(ctx context.Context) error {
+// watchCertificates puts renewed certificates into the kubeconfigs, and tells the board about unusable ones.
+func (u *runner) watchCertificates(ctx context.Context) error {
 	api := u.api.Load()
 	var written []byte
 	for {
-		var found []status.Observation
+		var findings []status.Observation
 		pause := time.Second
 		if warning, err := api.CheckCertificates(); err != nil {
-			found = append(found, status.Observation{Part: "certificates", Text: err.Error(), Broken: true})
+			findings = append(findings, status.Observation{Part: "certificates", Text: err.Error(), Broken: true})
 		} else if warning != "" {
-			found = append(found, status.Observation{Part: "certificates", Text: warning})
+			findings = append(findings, status.Observation{Part: "certificates", Text: warning})
 		}
 
 		for _, warning := range api.ClientExpiryWarnings() {
-			found = append(found, status.Observation{Part: "certificates", Text: warning})
+			findings = append(findings, status.Observation{Part: "certificates", Text: warning})
 		}
 
 		if cert, key := api.AdminKeyPair(); !bytes.Equal(cert, written) {
@@ -36,14 +36,14 @@ func (u *up) followCertificates(ctx context.Context) error {
 				written = cert
 			} else {
 				pause = 10 * time.Second
-				found = append(found, status.Observation{
+				findings = append(findings, status.Observation{
 					Part: "certificates",
 					Text: "a kubeconfig lacks the renewed certificate: " + err.Error(),
 				})
 			}
 		}
 
-		u.board.SetFindings("certificates", found...)
+		u.board.SetFindings("certificates", findings...)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -40,7 +40,7 @@ import (
 )
 
 // startCluster starts everything that watches the API.
-func (u *up) startCluster() error {
+func (u *runner) startCluster() error {
 	api := u.api.Load()
 	agentConfig, err := api.AgentConfig()
 	if err != nil {
@@ -52,7 +52,7 @@ func (u *up) startCluster() error {
 		return err
 	}
 
-	u.builder.Update(u.policy)
+	u.builder.Update(u.applyRestrictions)
 	u.Run("revisions", func(ctx context.Context) error { return u.board.Follow(ctx, u.builder) })
 	u.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, u.builder, kube.WatchAll) })
 	events, stop := statuswriter.StartEventRecorder(client)
@@ -65,7 +65,7 @@ func (u *up) startCluster() error {
 		Events:         events,
 		FormerNetworks: u.cfg.Nodes[0].PreviousAddrs,
 	}
-	if err := u.openPolicies(writers); err != nil {
+	if err := u.createEnforcer(writers); err != nil {
 		return err
 	}
 
@@ -86,7 +86,7 @@ func (u *up) startCluster() error {
 			SigningCAFile:  api.CAFile(),
 			TokenGenerator: api.SecretTokenGenerator(),
 			VolumeDir:      localpv.Dir(u.inst.VolumesDir()),
-			IsNodeAlive:    u.nodeAlive,
+			IsNodeAlive:    u.isNodeAlive,
 		})
 	})
 
@@ -99,19 +99,19 @@ func (u *up) startCluster() error {
 		return scheduler.Run(ctx, scheduler.Config{RESTConfig: schedulerConfig, Informers: api.Informers()})
 	})
 
-	return u.startControl(func(ctx context.Context) *podlookup.Lookup {
+	return u.startControlSocket(func(ctx context.Context) *podlookup.Lookup {
 		return &podlookup.Lookup{Ctx: ctx, Client: client}
 	})
 }
 
-// nodeAlive reports whether a node of this process could renew its Lease, given the time.
-func (u *up) nodeAlive(name string) bool {
+// isNodeAlive reports whether a node of this process could renew its Lease, given the time.
+func (u *runner) isNodeAlive(name string) bool {
 	n, err := u.fleet.LookupNode(name)
 	return err == nil && !n.IsPartitioned() && u.network.CanReachAPI(u.Context(), name)
 }
 
-// policy sets what the API does not know of this instance.
-func (u *up) policy(b *source.Batch) {
+// applyRestrictions sets what the API does not know of this instance.
+func (u *runner) applyRestrictions(b *source.Batch) {
 	machines := u.cfg.HostAddrs()
 	for _, n := range u.cfg.Nodes {
 		machines = append(machines, n.Addrs...)
@@ -135,12 +135,12 @@ func (u *up) policy(b *source.Batch) {
 }
 
 // startServices starts the Service layer of every node, and the writers that do its work for the cluster as a whole.
-func (u *up) startServices(api statuswriter.API) error {
+func (u *runner) startServices(api statuswriter.API) error {
 	events := statuswriter.NewEventRecorder(api, 0)
-	proxies, targets := wake.New(), wake.New()
+	proxiesChanged, targetPortsChanged := wake.New(), wake.New()
 	proxyChanged := func() {
-		proxies.Notify()
-		targets.Notify()
+		proxiesChanged.Notify()
+		targetPortsChanged.Notify()
 	}
 
 	for _, n := range u.fleet.Nodes {
@@ -151,19 +151,19 @@ func (u *up) startServices(api statuswriter.API) error {
 		u.OnClose(n.Services.Close)
 	}
 
-	if err := u.startRanges(); err != nil {
+	if err := u.startServiceRanges(); err != nil {
 		return err
 	}
 
 	u.fleet.Start(u.Run)
 	for _, n := range u.fleet.Nodes {
-		n.Services.Start(u.of(n, u.Run), u.of(n, u.Serve))
+		n.Services.Start(u.withNodeName(n, u.Run), u.withNodeName(n, u.Serve))
 	}
 
 	u.Run("events about Services", events.Run)
 	addresses := statuswriter.AddressConfig{API: api}
 	if u.cfg.HostIsNode {
-		u.network.WatchIngress(u.hostIngress)
+		u.network.WatchIngress(u.hostIngressExposure)
 		addresses.ProbeAddrs = u.neighbours.Probe
 		u.Run("other machines on the LAN", u.neighbours.Run)
 		u.Run("address of this machine", func(ctx context.Context) error {
@@ -172,7 +172,7 @@ func (u *up) startServices(api statuswriter.API) error {
 	}
 
 	u.Run("load balancer addresses", statuswriter.NewAddressWriter(addresses).Run)
-	u.startAnnounced(api)
+	u.startAnnouncementWriters(api)
 	u.Run("events about the DNS configuration",
 		statuswriter.DNSConfigWriter{API: api, Check: u.fleet.Nodes[0].DNS.ValidateCorefile}.Run)
 	var err error
@@ -180,14 +180,14 @@ func (u *up) startServices(api statuswriter.API) error {
 		return err
 	}
 
-	hostPorts, err := statuswriter.WatchHostPorts(u.api.Load().Informers().Core().V1().Pods().Informer(), proxies.Notify)
+	hostPorts, err := statuswriter.WatchHostPorts(u.api.Load().Informers().Core().V1().Pods().Informer(), proxiesChanged.Notify)
 	if err != nil {
 		return err
 	}
 
 	ingresses := statuswriter.NewIngressWriter(statuswriter.IngressConfig{
 		API:       api,
-		Changed:   proxies,
+		Changed:   proxiesChanged,
 		HostPorts: hostPorts,
 		ProxyPorts: func(name string) (ports route.Ports, known bool) {
 			n, err := u.fleet.LookupNode(name)
@@ -196,18 +196,18 @@ func (u *up) startServices(api statuswriter.API) error {
 			}
 			return n.Services.IngressPorts()
 		},
-		ListensOnTargetPort: u.servesTarget,
+		ListensOnTargetPort: u.servesTargetPort,
 		ProxyPlan:           u.fleet.Nodes[0].Services.RoutePlan,
 	})
 
 	u.Run("ingress status", ingresses.Run)
 	u.Run("gateway status",
-		gateway.New(gateway.Config{API: api, ListensOnTargetPort: u.servesTarget, Changed: targets}).Run)
+		gateway.New(gateway.Config{API: api, ListensOnTargetPort: u.servesTargetPort, Changed: targetPortsChanged}).Run)
 	return nil
 }
 
-// hostIngress says how other machines reach the Ingresses of a node that is this machine.
-func (u *up) hostIngress() nodes.IngressExposure {
+// hostIngressExposure says how other machines reach the Ingresses of a node that is this machine.
+func (u *runner) hostIngressExposure() nodes.IngressExposure {
 	ports, _ := u.fleet.Nodes[0].Services.IngressPorts()
 	if ports != route.DefaultPorts { // no client connects to other ports directly
 		return nodes.IngressExposure{}
@@ -219,8 +219,8 @@ func (u *up) hostIngress() nodes.IngressExposure {
 	}
 }
 
-// servesTarget reports whether the proxy of a node listens at a target port of Gateways.
-func (u *up) servesTarget(name string, port uint16) (listening, known bool) {
+// servesTargetPort reports whether the proxy of a node listens at a target port of Gateways.
+func (u *runner) servesTargetPort(name string, port uint16) (listening, known bool) {
 	n, err := u.fleet.LookupNode(name)
 	if err != nil {
 		return false, true
@@ -229,9 +229,9 @@ func (u *up) servesTarget(name string, port uint16) (listening, known bool) {
 }
 
 // nodeConfig is the Service layer of a node.
-func (u *up) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswriter.EventRecorder,
+func (u *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswriter.EventRecorder,
 	proxyChanged func()) node.Config {
-	c := node.Config{
+	cfg := node.Config{
 		Node: n.Node,
 
 		Source: n.View,
@@ -272,22 +272,22 @@ func (u *up) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswrite
 		},
 	}
 	if u.cfg.NetworkPolicy != netpol.Off {
-		c.Ingress.Dial = u.policies.Dialer(netns.FromPath(n.Netns))
+		cfg.Ingress.Dial = u.policies.Dialer(netns.FromPath(n.Netns))
 	}
 
 	if n.Heartbeat != nil {
-		c.Collectors, c.LoadBalancer.SetSupportsDSR = append(c.Collectors, n.Heartbeat), n.Heartbeat.SetSupportsDSR
+		cfg.Collectors, cfg.LoadBalancer.SetSupportsDSR = append(cfg.Collectors, n.Heartbeat), n.Heartbeat.SetSupportsDSR
 	}
 	if u.cfg.HostIsNode { // metrics need no password, and others use the machine's network
-		c.MetricsAddrs = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}
+		cfg.MetricsAddrs = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}
 	}
-	return c
+	return cfg
 }
 
 // leaseInterval is how often nodes report that they are alive. The controllers wait 8 s for it.
 const leaseInterval = 2 * time.Second
 
-func (u *up) startKubelets() error {
+func (u *runner) startKubelets() error {
 	evictor, err := u.startEvictor()
 	if err != nil {
 		return err
@@ -301,7 +301,7 @@ func (u *up) startKubelets() error {
 	return nil
 }
 
-func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
+func (u *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	api := u.api.Load()
 	ns := netns.FromPath(n.Netns)
 	cfg, err := api.NodeConfig(n.Name)
@@ -318,7 +318,7 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		return err
 	}
 
-	serving := func() *tls.Certificate { return api.CurrentKubeletCert(n.Name) }
+	servingCert := func() *tls.Certificate { return api.CurrentKubeletCert(n.Name) }
 	runtime, images, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return err
@@ -353,7 +353,7 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		WaitDataplaneSynced: u.fleet.AwaitApplied,
 		ClusterDNS:          u.cfg.DNSAddrs()[:1],
 		ClusterDomain:       u.cfg.ClusterDomain,
-		ServingCert:         serving,
+		ServingCert:         servingCert,
 		ClientCA:            api.ClientCA(),
 		VolumeDir:           localpv.Dir(u.inst.VolumesDir()),
 		StateDir:            dir,
@@ -361,7 +361,7 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		SeccompDir:          filepath.Join(u.inst.StateDir, "seccomp"),
 		CgroupRoot:          u.inst.CgroupRoot(),
 		Evictor:             evictor,
-		OnStartCheck:        func(err error) { u.reportStarts(n.Name, err) },
+		OnStartCheck:        func(err error) { u.reportPodStartError(n.Name, err) },
 		RuntimeDirs:         u.containerd.PodDirs(),
 		RuntimeBinaries:     u.containerd.PodBinaries(),
 		LeaseInterval:       leaseInterval,
@@ -376,21 +376,21 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	return nil
 }
 
-// reportStarts tells the board why no pod can start on a node; nil means that pods can.
-func (u *up) reportStarts(node string, cause error) {
-	var found []status.Observation
+// reportPodStartError tells the board why no pod can start on a node; nil means that pods can.
+func (u *runner) reportPodStartError(node string, cause error) {
+	var findings []status.Observation
 	if cause != nil {
-		found = append(found, status.Observation{
+		findings = append(findings, status.Observation{
 			Part:   "pods",
 			Broken: true,
 			Text:   "no pod can start on " + node + ": " + strings.Join(strings.Fields(cause.Error()), " "),
 		})
 	}
-	u.board.SetFindings("pods of "+node, found...)
+	u.board.SetFindings("pods of "+node, findings...)
 }
 
-// startControl starts the socket through which commands and the dashboard ask.
-func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
+// startControlSocket starts the socket through which commands and the dashboard ask.
+func (u *runner) startControlSocket(newPodLookup func(context.Context) *podlookup.Lookup) error {
 	runtime, unpacked, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return err
@@ -413,7 +413,7 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 		return err
 	}
 
-	answers := control.NewBackend(control.Config{
+	backend := control.NewBackend(control.Config{
 		Instance:         u.inst,
 		Settings:         u.cfg,
 		Source:           u.builder,
@@ -421,26 +421,26 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 		Fleet:            u.fleet,
 		Network:          u.network,
 		ExcludedServices: map[model.ServiceName]bool{model.DNSService: true},
-		Pods:             pods,
+		Pods:             newPodLookup,
 		Policies:         u.policies.Enforcer,
 		Log:              u.opt.Log,
 	})
 
-	answers.PausePodSync = u.holdKubelets
-	answers.Images = loader.ListImages
-	answers.LoadImages = loader.Load
-	answers.RemoveImage = imagegc.Remover{
+	backend.PausePodSync = u.pauseKubelets
+	backend.Images = loader.ListImages
+	backend.LoadImages = loader.Load
+	backend.RemoveImage = imagegc.Remover{
 		Store:   u.images,
 		Runtime: runtime,
 		Images:  unpacked,
 		Untag:   u.containerd.Untag,
 	}.Remove
 
-	answers.Backup = func(ctx context.Context, w io.Writer) error {
+	backend.Backup = func(ctx context.Context, w io.Writer) error {
 		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().DumpObjects(ctx))
 	}
 
-	u.gate.SetHandler(answers.ReadOnlyMux())
+	u.gate.SetHandler(backend.ReadOnlyMux())
 	socket, err := u.sockets.Listener("control", func() (net.Listener, error) {
 		return controlsocket.Listen(u.inst.ControlSocket(), u.opt.Owner.UID)
 	})
@@ -448,6 +448,6 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 		return err
 	}
 
-	u.Run("control socket", func(ctx context.Context) error { return controlsocket.Serve(ctx, socket, answers) })
+	u.Run("control socket", func(ctx context.Context) error { return controlsocket.Serve(ctx, socket, backend) })
 	return nil
 }

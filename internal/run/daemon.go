@@ -11,9 +11,9 @@ import (
 	"minato/internal/sys/systemd"
 )
 
-// becomeService prepares the instance for a lack of memory, a logout and a shutdown. It comes before the start of
+// setUpDaemon prepares the instance for a lack of memory, a logout and a shutdown. It comes before the start of
 // containerd, which inherits the OOM score and the scope. The cluster works without them, so no failure ends the start.
-func (u *up) becomeService() {
+func (u *runner) setUpDaemon() {
 	if err := containerd.LowerOOMScores(u.containerdConfig()); err != nil {
 		u.opt.Log.Info("cannot lower the OOM score; without memory, the kernel may kill minato before a pod", "error", err)
 	}
@@ -40,12 +40,12 @@ func (u *up) becomeService() {
 	}
 }
 
-// holdKubelets is controlsocket.Backend.Hold.
-func (u *up) holdKubelets(ctx context.Context, held func()) {
+// pauseKubelets is controlsocket.Backend.Hold.
+func (u *runner) pauseKubelets(ctx context.Context, onPaused func()) {
 	for _, n := range u.fleet.Nodes {
 		n.Kubelet.PauseSync(ctx)
 	}
-	held()
+	onPaused()
 	select {
 	case <-ctx.Done():
 	case <-u.Context().Done():

@@ -11,9 +11,9 @@ import (
 // loadBalancerDefaults holds while no ConfigMap has pools. A network of the instance's own has room for one. On the
 // host's network every address may be another machine's, so there it has to be said which ones are free.
 func loadBalancerDefaults(c instance.Config) source.LoadBalancerDefaults {
-	d := source.LoadBalancerDefaults{NodeNetworks: c.NodeCIDRs(), ReservedAddrs: map[netip.Addr]string{}}
+	defaults := source.LoadBalancerDefaults{NodeNetworks: c.NodeCIDRs(), ReservedAddrs: map[netip.Addr]string{}}
 	for _, a := range c.HostAddrs() {
-		d.ReservedAddrs[a] = "this machine"
+		defaults.ReservedAddrs[a] = "this machine"
 	}
 
 	ranges := c.LoadBalancerRanges
@@ -25,11 +25,11 @@ func loadBalancerDefaults(c instance.Config) source.LoadBalancerDefaults {
 	}
 
 	if c.HostIsNode {
-		d.NoPoolHint = "choose some of your network that your router does not give out, " +
+		defaults.NoPoolHint = "choose some of your network that your router does not give out, " +
 			"and start with `minato up --host --lb-range FIRST-LAST`, or name them in an IPAddressPool"
 	}
 	if len(ranges) > 0 {
-		d.Pools = []model.Pool{{Name: "default", AutoAssign: true, Ranges: ranges}}
+		defaults.Pools = []model.Pool{{Name: "default", AutoAssign: true, Ranges: ranges}}
 	}
-	return d
+	return defaults
 }

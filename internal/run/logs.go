@@ -10,12 +10,12 @@ import (
 	"minato/internal/sys/logfile"
 )
 
-// logPeriod is how often the sizes of the logs are checked. An access log can grow by megabytes in a second.
-const logPeriod = time.Second
+// logCheckInterval is how often the sizes of the logs are checked. An access log can grow by megabytes in a second.
+const logCheckInterval = time.Second
 
 // rotateLogs limits minato's log and containerd's, which has the output of the shims too, until ctx ends.
-func (u *up) rotateLogs(ctx context.Context) error {
-	tick := time.NewTicker(logPeriod)
+func (u *runner) rotateLogs(ctx context.Context) error {
+	tick := time.NewTicker(logCheckInterval)
 	defer tick.Stop()
 
 	failing := false

@@ -11,33 +11,33 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// startAnnounced starts the writers of ServiceL2Status, ServiceBGPStatus and the Events about announcements.
-func (u *up) startAnnounced(api statuswriter.API) {
-	api.Source = heard{u.fleet}
+// startAnnouncementWriters starts the writers of ServiceL2Status, ServiceBGPStatus and the Events about announcements.
+func (u *runner) startAnnouncementWriters(api statuswriter.API) {
+	api.Source = heartbeatSource{u.fleet}
 	cfg := metallbstatus.Config{API: api, Namespace: loadBalancerDefaults(u.cfg).Namespace()}
 	u.Run("status of announcements", metallbstatus.New(cfg).Run)
 	u.Run("events of announcements", statuswriter.NewUnreachableRecorder(api, 0).Run)
 }
 
-// heard is the source of the snapshots that a working node has. Unlike those of the API, they say which nodes send
+// heartbeatSource is the source of the snapshots that a working node has. Unlike those of the API, they say which nodes send
 // heartbeats, and so which node announces an address.
-type heard struct{ fleet *fleet.Fleet }
+type heartbeatSource struct{ fleet *fleet.Fleet }
 
-func (h heard) Current() *model.Snapshot { return h.fleet.ReachableNode().View.Current() }
+func (h heartbeatSource) Current() *model.Snapshot { return h.fleet.ReachableNode().View.Current() }
 
-func (h heard) Subscribe() (<-chan struct{}, func()) {
+func (h heartbeatSource) Subscribe() (<-chan struct{}, func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	changed := wake.New()
 	for _, n := range h.fleet.Nodes {
 		running.Go(func() {
-			own, unsubscribe := n.View.Subscribe()
+			viewChanged, unsubscribe := n.View.Subscribe()
 			defer unsubscribe()
 			for {
 				select {
 				case <-ctx.Done():
 					return
-				case <-own:
+				case <-viewChanged:
 					changed.Notify()
 				}
 			}

@@ -26,18 +26,18 @@ import (
 )
 
 // startNetwork starts the nodes' network, and DNS on each node: pods may run already, and ask.
-func (u *up) startNetwork() error {
+func (u *runner) startNetwork() error {
 	conditions, err := u.inst.LoadNodeConditions()
 	if err != nil {
 		return err
 	}
 
 	c := NetworkConfig(u.inst, u.cfg, u.opt.Log)
-	c.PolicyDenies = u.policies.denies
+	c.PolicyDenies = u.policies.deniesEgress
 	for i, n := range c.Nodes {
-		if was := conditions[n.Name]; was != "" {
-			u.Printf("  node %s is %s; bring it back with `minato node start %s`", n.Name, was, n.Name)
-			c.Nodes[i].Disconnected = !fleet.IsLinkUp(was)
+		if condition := conditions[n.Name]; condition != "" {
+			u.Printf("  node %s is %s; bring it back with `minato node start %s`", n.Name, condition, n.Name)
+			c.Nodes[i].Disconnected = !fleet.IsLinkUp(condition)
 		}
 	}
 
@@ -46,24 +46,24 @@ func (u *up) startNetwork() error {
 	}
 
 	u.OnClose(u.network.Close)
-	u.Run("host", func(ctx context.Context) error { return u.network.Run(ctx, u.reportHost) })
+	u.Run("host", func(ctx context.Context) error { return u.network.Run(ctx, u.reportHostProblems) })
 	for _, n := range u.network.Notices {
 		u.Printf("  %s; run: %s", strings.TrimSuffix(n.Problem, "."), n.Command)
 	}
 
-	hidden, err := u.network.FindOverlaps(u.Context())
+	overlaps, err := u.network.FindOverlaps(u.Context())
 	if err != nil {
 		return err
 	}
 
-	for _, f := range hidden {
+	for _, f := range overlaps {
 		u.Printf("  warning: %s", f.Text)
 	}
 
 	if err := u.saveConfig(); err != nil { // now that the ranges are known to be free
 		return err
 	}
-	if err := u.makeFleet(conditions); err != nil {
+	if err := u.createFleet(conditions); err != nil {
 		return err
 	}
 
@@ -71,23 +71,23 @@ func (u *up) startNetwork() error {
 		if n.DNS, err = node.NewDNS(u.dnsConfig(n)); err != nil {
 			return fmt.Errorf("node %s: %w", n.Name, err)
 		}
-		n.DNS.Start(u.of(n, u.Run), u.of(n, u.Serve))
+		n.DNS.Start(u.withNodeName(n, u.Run), u.withNodeName(n, u.Serve))
 	}
 	return nil
 }
 
-// reportHost tells the board what was found on the host.
-func (u *up) reportHost(found []nodes.HostProblem) {
-	var all []status.Observation
-	for _, f := range found {
-		all = append(all, status.Observation{Part: "host", Text: f.Text, Broken: f.Broken})
+// reportHostProblems tells the board what was found on the host.
+func (u *runner) reportHostProblems(problems []nodes.HostProblem) {
+	var findings []status.Observation
+	for _, f := range problems {
+		findings = append(findings, status.Observation{Part: "host", Text: f.Text, Broken: f.Broken})
 	}
-	u.board.SetFindings("host", all...)
+	u.board.SetFindings("host", findings...)
 }
 
 // saveConfig saves the configuration. If it has another kubeconfig than before, the old one loses the cluster's
 // context.
-func (u *up) saveConfig() error {
+func (u *runner) saveConfig() error {
 	old, _, err := u.inst.LoadConfig()
 	if err != nil {
 		return err
@@ -100,12 +100,12 @@ func (u *up) saveConfig() error {
 	return u.inst.SaveConfig(u.cfg)
 }
 
-// of adds the name of a node to the names of components.
-func (u *up) of(n *fleet.Node, start node.StartFunc) node.StartFunc {
+// withNodeName adds the name of a node to the names of components.
+func (u *runner) withNodeName(n *fleet.Node, start node.StartFunc) node.StartFunc {
 	return func(name string, f func(context.Context) error) { start(name+" of "+n.Name, f) }
 }
 
-func (u *up) makeFleet(conditions map[string]string) error {
+func (u *runner) createFleet(conditions map[string]string) error {
 	c := fleet.Config{
 		Source:         u.builder,
 		Board:          u.board,
@@ -123,22 +123,22 @@ func (u *up) makeFleet(conditions map[string]string) error {
 		return err
 	}
 
-	var all []model.Node
+	var fleetNodes []model.Node
 	for i, n := range u.cfg.Nodes {
 		ns, err := u.network.Netns(n.Name)
 		if err != nil {
 			return err
 		}
-		all = append(all, model.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: u.cfg.NodePodCIDRs(i), Netns: ns.Path()})
+		fleetNodes = append(fleetNodes, model.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: u.cfg.NodePodCIDRs(i), Netns: ns.Path()})
 	}
 
-	u.fleet, u.machineAddrs = fleet.New(c, all), u.findMachine()
+	u.fleet, u.machineAddrs = fleet.New(c, fleetNodes), u.findMachineAddrs()
 	return nil
 }
 
-// findMachine returns the addresses at which pods reach the user's machine. A container without --publish, such as a CI
+// findMachineAddrs returns the addresses at which pods reach the user's machine. A container without --publish, such as a CI
 // job, counts as that machine itself.
-func (u *up) findMachine() []netip.Addr {
+func (u *runner) findMachineAddrs() []netip.Addr {
 	if u.cfg.HostIsNode {
 		return u.cfg.Nodes[0].Addrs
 	}
@@ -155,7 +155,7 @@ func (u *up) findMachine() []netip.Addr {
 }
 
 // dnsConfig is the DNS of a node. Until there is an API, no pods are known.
-func (u *up) dnsConfig(n *fleet.Node) node.DNSConfig {
+func (u *runner) dnsConfig(n *fleet.Node) node.DNSConfig {
 	return node.DNSConfig{
 		Node:    n.Node,
 		Sockets: u.sockets,
@@ -179,15 +179,15 @@ func (u *up) dnsConfig(n *fleet.Node) node.DNSConfig {
 	}
 }
 
-// probe finds the addresses for load balancers that other machines have.
-func (u *up) probe() error {
+// probeLANAddrs finds the addresses for load balancers that other machines have.
+func (u *runner) probeLANAddrs() error {
 	if !u.cfg.HostIsNode {
 		return nil
 	}
-	taken := func(all map[netip.Addr]string) {
-		u.builder.Update(func(b *source.Batch) { b.LoadBalancing.ReservedAddrs = all })
+	reserve := func(inUse map[netip.Addr]string) {
+		u.builder.Update(func(b *source.Batch) { b.LoadBalancing.ReservedAddrs = inUse })
 	}
-	u.neighbours = machine.NewNeighbors(u.cfg.Nodes[0].Addrs, taken, u.opt.Log)
+	u.neighbours = machine.NewNeighbors(u.cfg.Nodes[0].Addrs, reserve, u.opt.Log)
 	return machine.ProbeAddressConflicts(u.Context(), u.neighbours, u.cfg.LoadBalancerRanges, u.Reporter)
 }
 
@@ -199,8 +199,8 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		HostPorts:   []uint16{cfg.APIPort},
 		LANAccess:   cfg.LANAccess,
 		Log:         log,
-		RangesFixed: established(inst, cfg),
-		Resolvers:   resolvers(cfg),
+		RangesFixed: existsWithSameRanges(inst, cfg),
+		Resolvers:   resolverAddrs(cfg),
 	}
 
 	_, c.DNSZonePort = cfg.Zone()

@@ -12,7 +12,7 @@ import (
 
 func TestTheContextLeavesTheKubeconfigThatIsNoLongerUsed(t *testing.T) {
 	dir := t.TempDir()
-	u := up{inst: instance.Instance{Name: "moved", StateDir: dir}}
+	u := runner{inst: instance.Instance{Name: "moved", StateDir: dir}}
 	for _, name := range []string{"one", "two"} {
 		file := filepath.Join(dir, name)
 		u.cfg = instance.Config{Families: make([]instance.Family, 1), Kubeconfig: file}

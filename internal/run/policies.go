@@ -19,14 +19,14 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// enforcer lets the CNI plugin and the API, which start earlier, use the policies.Enforcer.
-type enforcer struct {
+// lazyEnforcer lets the CNI plugin and the API, which start earlier, use the policies.Enforcer.
+type lazyEnforcer struct {
 	*policies.Enforcer
 	ready   chan struct{} // closed when the Enforcer may be used
 	warning atomic.Pointer[string]
 }
 
-func (e *enforcer) await(ctx context.Context) (*policies.Enforcer, error) {
+func (e *lazyEnforcer) waitUntilReady(ctx context.Context) (*policies.Enforcer, error) {
 	select {
 	case <-e.ready:
 	case <-ctx.Done():
@@ -40,15 +40,15 @@ func (e *enforcer) await(ctx context.Context) (*policies.Enforcer, error) {
 }
 
 // policyWarning is apiserver.Config.PolicyWarning.
-func (e *enforcer) policyWarning() string {
+func (e *lazyEnforcer) policyWarning() string {
 	if text := e.warning.Load(); text != nil {
 		return *text
 	}
 	return ""
 }
 
-// denies is nodes.Config.PolicyDenies. At the start, the rules of an earlier process may be in force.
-func (e *enforcer) denies(pod netip.Addr, to netip.AddrPort) bool {
+// deniesEgress is nodes.Config.PolicyDenies. At the start, the rules of an earlier process may be in force.
+func (e *lazyEnforcer) deniesEgress(pod netip.Addr, to netip.AddrPort) bool {
 	select {
 	case <-e.ready:
 		return e.DeniesEgress(pod, to)
@@ -57,19 +57,19 @@ func (e *enforcer) denies(pod netip.Addr, to netip.AddrPort) bool {
 	}
 }
 
-// openPolicies chooses the mode for NetworkPolicies, if the instance has none yet, and makes the Enforcer.
-func (u *up) openPolicies(writers statuswriter.API) (err error) {
+// createEnforcer chooses the mode for NetworkPolicies, if the instance has none yet, and makes the Enforcer.
+func (u *runner) createEnforcer(writers statuswriter.API) (err error) {
 	api := u.api.Load()
 	if writers.Client, err = kube.NewClient(api.PrivilegedConfig()); err != nil {
 		return err
 	}
 
 	if u.cfg.NetworkPolicy == "" {
-		stored, err := kube.HasPolicies(u.Context(), writers.Client)
+		hasPolicies, err := kube.HasPolicies(u.Context(), writers.Client)
 		if err != nil {
 			return err
 		}
-		u.cfg.NetworkPolicy = netpol.InitialMode(stored)
+		u.cfg.NetworkPolicy = netpol.InitialMode(hasPolicies)
 		if err := u.inst.SaveConfig(u.cfg); err != nil {
 			return err
 		}
@@ -100,26 +100,26 @@ func (u *up) openPolicies(writers statuswriter.API) (err error) {
 	return err
 }
 
-func policyFamilies(pods []netip.Prefix, dns []netip.Addr) (all []kernel.Family) {
+func policyFamilies(pods []netip.Prefix, dns []netip.Addr) (families []kernel.Family) {
 	for i := range pods {
-		all = append(all, kernel.Family{PodCIDR: pods[i], ClusterDNS: dns[i]})
+		families = append(families, kernel.Family{PodCIDR: pods[i], ClusterDNS: dns[i]})
 	}
-	return all
+	return families
 }
 
 // start needs the Service layer of every node.
-func (e *enforcer) start(p *lifecycle.Process) {
+func (e *lazyEnforcer) start(p *lifecycle.Process) {
 	p.OnClose(e.Close)
 	close(e.ready)
 	p.Run("network policies", e.Run)
 }
 
-// awaitStored waits until the stored policies are in force, and says so if they are not.
-func (e *enforcer) awaitStored(ctx context.Context, user *progress.Reporter) {
+// awaitInitialSync waits until the stored policies are in force, and says so if they are not.
+func (e *lazyEnforcer) awaitInitialSync(ctx context.Context, reporter *progress.Reporter) {
 	if err := e.Sync(ctx); err != nil {
-		user.Printf("  problem: the NetworkPolicies are not in force: %v", err)
+		reporter.Printf("  problem: the NetworkPolicies are not in force: %v", err)
 	}
 	if text := e.Warning(); text != "" {
-		user.Printf("  warning: %s", text)
+		reporter.Printf("  warning: %s", text)
 	}
 }

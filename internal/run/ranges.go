@@ -15,9 +15,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// resolvers returns the addresses of the DNS servers that this machine and the cluster ask, also those behind
+// resolverAddrs returns the addresses of the DNS servers that this machine and the cluster ask, also those behind
 // systemd-resolved.
-func resolvers(cfg instance.Config) (all []netip.Addr) {
+func resolverAddrs(cfg instance.Config) (addrs []netip.Addr) {
 	servers := slices.Clone(cfg.UpstreamDNS)
 	for _, file := range []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"} {
 		if b, err := os.ReadFile(file); err == nil {
@@ -25,24 +25,24 @@ func resolvers(cfg instance.Config) (all []netip.Addr) {
 		}
 	}
 	for _, s := range servers {
-		all = append(all, s.Addr().Unmap())
+		addrs = append(addrs, s.Addr().Unmap())
 	}
-	slices.SortFunc(all, netip.Addr.Compare)
-	return slices.Compact(all)
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return slices.Compact(addrs)
 }
 
-// established reports whether the instance exists with these ranges, so that only `minato delete` can change them.
-func established(inst instance.Instance, cfg instance.Config) bool {
+// existsWithSameRanges reports whether the instance exists with these ranges, so that only `minato delete` can change them.
+func existsWithSameRanges(inst instance.Instance, cfg instance.Config) bool {
 	saved, ok, err := inst.LoadConfig()
 	return ok && err == nil && saved.ChangedImmutableFlag(cfg) == ""
 }
 
-// rangesInterval is how often the DNS servers of this machine are read again.
-const rangesInterval = 2 * time.Second
+// resolverPollInterval is how often the DNS servers of this machine are read again.
+const resolverPollInterval = 2 * time.Second
 
-// startRanges keeps the host and the data paths in line with the ServiceCIDR objects, the ClusterIPs and the DNS
+// startServiceRanges keeps the host and the data paths in line with the ServiceCIDR objects, the ClusterIPs and the DNS
 // servers of this machine. It runs before the data paths start, so that a restart leaves no added range unguarded.
-func (u *up) startRanges() error {
+func (u *runner) startServiceRanges() error {
 	changed := wake.New()
 	serviceCIDRs, err := u.api.Load().WatchServiceCIDRs(changed.Notify)
 	if err != nil {
@@ -52,11 +52,11 @@ func (u *up) startRanges() error {
 	var services, guarded []netip.Prefix
 	var servers []netip.Addr
 	update := func(ctx context.Context) {
-		now := serviceCIDRs()
-		asked := resolvers(u.cfg)
-		if !slices.Equal(now, services) || !slices.Equal(asked, servers) {
-			services = now
-			servers = asked
+		currentCIDRs := serviceCIDRs()
+		currentServers := resolverAddrs(u.cfg)
+		if !slices.Equal(currentCIDRs, services) || !slices.Equal(currentServers, servers) {
+			services = currentCIDRs
+			servers = currentServers
 			u.network.SetServiceRanges(ctx, services, servers)
 		}
 		if wanted := u.network.ServiceRanges(); !slices.Equal(wanted, guarded) {
@@ -66,7 +66,7 @@ func (u *up) startRanges() error {
 
 	update(u.Context())
 	u.Run("Service ranges", func(ctx context.Context) error {
-		tick := time.NewTicker(rangesInterval)
+		tick := time.NewTicker(resolverPollInterval)
 		defer tick.Stop()
 		for {
 			select {
@@ -79,12 +79,12 @@ func (u *up) startRanges() error {
 		}
 	})
 
-	u.Run("ClusterIPs on the host", u.followClusterIPs)
+	u.Run("ClusterIPs on the host", u.watchClusterIPs)
 	return nil
 }
 
 // guardServiceRanges gives the ranges to the data path of every node. It returns them, or nil after a failure.
-func (u *up) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
+func (u *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 	var failed []status.Observation
 	for _, n := range u.fleet.Nodes {
 		if err := n.Services.SetServiceCIDRs(ranges); err != nil {
@@ -103,27 +103,27 @@ func (u *up) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 	return ranges
 }
 
-// followClusterIPs tells the network which addresses Services have.
-func (u *up) followClusterIPs(ctx context.Context) error {
+// watchClusterIPs tells the network which addresses Services have.
+func (u *runner) watchClusterIPs(ctx context.Context) error {
 	changed, cancel := u.builder.Subscribe()
 	defer cancel()
 
-	for seen := model.EmptySnapshot(); ; {
+	for prev := model.EmptySnapshot(); ; {
 		next := u.builder.Current()
 		var removed []netip.Addr
 		added := map[netip.Addr]string{}
-		for _, c := range model.Diff(seen, next).Services {
-			before := seen.Service(c.Name).ClusterAddrs()
-			now := next.Service(c.Name).ClusterAddrs()
-			if !slices.Equal(before, now) {
+		for _, c := range model.Diff(prev, next).Services {
+			before := prev.Service(c.Name).ClusterAddrs()
+			after := next.Service(c.Name).ClusterAddrs()
+			if !slices.Equal(before, after) {
 				removed = append(removed, before...)
-				for _, a := range now {
+				for _, a := range after {
 					added[a] = c.Name.String()
 				}
 			}
 		}
 
-		seen = next
+		prev = next
 		if len(removed)+len(added) > 0 {
 			u.network.UpdateClusterIPs(removed, added)
 		}

@@ -8,8 +8,8 @@ import (
 	"minato/internal/apply/status"
 )
 
-// followRegistries reports broken registry settings. The kubelets also read the settings before each pull.
-func (u *up) followRegistries() {
+// watchRegistries reports broken registry settings. The kubelets also read the settings before each pull.
+func (u *runner) watchRegistries() {
 	const period = 5 * time.Second
 	if u.cfg.RegistryHostsDir == "" {
 		return

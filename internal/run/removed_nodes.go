@@ -11,26 +11,26 @@ import (
 	"minato/internal/source/kube"
 )
 
-// formerGrace limits the time that the last pods of a removed node get to stop. They no longer have a network.
-const formerGrace = 10 * time.Second
+// removedNodeGracePeriod limits the time that the last pods of a removed node get to stop. They no longer have a network.
+const removedNodeGracePeriod = 10 * time.Second
 
-// clearFormerNodes removes what is left of nodes that the configuration no longer has. The cluster works without that,
+// cleanUpRemovedNodes removes what is left of nodes that the configuration no longer has. The cluster works without that,
 // and the next start tries again, so no failure ends the start.
-func (u *up) clearFormerNodes() {
-	former, err := u.inst.RemovedNodes(u.cfg)
+func (u *runner) cleanUpRemovedNodes() {
+	removed, err := u.inst.RemovedNodes(u.cfg)
 	if err != nil {
 		u.Printf("  warning: %v", err)
 	}
-	for _, name := range former {
-		if err := u.Step("remains of node "+name, func() error { return u.clearNode(name) }); err != nil {
+	for _, name := range removed {
+		if err := u.Step("remains of node "+name, func() error { return u.cleanUpNode(name) }); err != nil {
 			u.Printf("  warning: the next start tries again to clear node %s: %v", name, err)
 		}
 	}
 }
 
-// clearNode removes the folder last, because the next start finds the node by it.
-func (u *up) clearNode(name string) error {
-	ctx, cancel := context.WithTimeout(u.Context(), waitLimit)
+// cleanUpNode removes the folder last, because the next start finds the node by it.
+func (u *runner) cleanUpNode(name string) error {
+	ctx, cancel := context.WithTimeout(u.Context(), startupTimeout)
 	defer cancel()
 
 	runtime, _, err := u.containerd.ConnectCRI(ctx)
@@ -38,7 +38,7 @@ func (u *up) clearNode(name string) error {
 		return err
 	}
 
-	pods := kubelet.Shutdown{NodeName: name, Runtime: runtime, MaxGracePeriod: formerGrace}
+	pods := kubelet.Shutdown{NodeName: name, Runtime: runtime, MaxGracePeriod: removedNodeGracePeriod}
 	if err := teardown.StopRemovedNodePods(ctx, u.inst, pods, u.Reporter); err != nil {
 		return err
 	}

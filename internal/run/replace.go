@@ -14,8 +14,8 @@ import (
 	"minato/internal/sys/handover"
 )
 
-// acquire takes the instance's lock. If a process runs that is to be replaced, it takes over the sockets first.
-func (u *up) acquire(ctx context.Context) (unlock func(), replaced bool, err error) {
+// acquireInstance takes the instance's lock. If a process runs that is to be replaced, it takes over the sockets first.
+func (u *runner) acquireInstance(ctx context.Context) (unlock func(), replaced bool, err error) {
 	u.sockets = handover.New()
 	unlock, err = u.inst.Lock()
 	switch {
@@ -51,10 +51,10 @@ func (u *up) acquire(ctx context.Context) (unlock func(), replaced bool, err err
 	return unlock, true, err
 }
 
-// succeed lets the replaced process end, once everything that it served is served here. A node that learns nothing new
+// completeHandover lets the replaced process end, once everything that it served is served here. A node that learns nothing new
 // does not count.
-func (u *up) succeed() error {
-	late, cancel := busy.WithTimeout(context.Background(), waitLimit, os.Getpid())
+func (u *runner) completeHandover() error {
+	deadline, cancel := busy.WithTimeout(context.Background(), startupTimeout, os.Getpid())
 	defer cancel()
 
 	for _, n := range u.fleet.Nodes {
@@ -62,8 +62,8 @@ func (u *up) succeed() error {
 			select {
 			case <-u.Context().Done():
 				return context.Cause(u.Context())
-			case <-late.Done():
-				return fmt.Errorf("gave up waiting for the Ingress proxy of node %s after %v; see %s", n.Name, waitLimit,
+			case <-deadline.Done():
+				return fmt.Errorf("gave up waiting for the Ingress proxy of node %s after %v; see %s", n.Name, startupTimeout,
 					u.inst.LogFile())
 			case <-time.After(10 * time.Millisecond):
 			}

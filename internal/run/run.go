@@ -47,8 +47,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// waitLimit ends a wait of the start that should take seconds, even on a slow board.
-const waitLimit = 5 * time.Minute
+// startupTimeout ends a wait of the start that should take seconds, even on a slow board.
+const startupTimeout = 5 * time.Minute
 
 // Owner is the user to whom the control socket and the kubeconfig belong.
 type Owner struct{ UID, GID int }
@@ -84,8 +84,8 @@ func (r *RunningInstance) Wait() error {
 	return r.err
 }
 
-// up is one run of an instance. Its fields are set in this order.
-type up struct {
+// runner is one run of an instance. Its fields are set in this order.
+type runner struct {
 	inst instance.Instance
 	cfg  instance.Config
 	opt  Options
@@ -108,7 +108,7 @@ type up struct {
 	images       *images.Store
 	gate         *publish.Gate
 	api          atomic.Pointer[apiserver.Server]
-	policies     enforcer
+	policies     lazyEnforcer
 }
 
 // Up starts the instance, and returns when its nodes are ready. The instance ends with ctx. After an error, pods that
@@ -120,7 +120,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		return nil, err
 	}
 
-	u := &up{
+	u := &runner{
 		inst:     inst,
 		cfg:      cfg,
 		opt:      opt,
@@ -133,7 +133,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	u.policies.ready = make(chan struct{})
 	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.SpareFiles}, opt.Log)
 	u.Printf("minato: instance %s, %s, state in %s", inst.Name, plural.Count(len(cfg.Nodes), "node"), inst.StateDir)
-	unlock, replaced, err := u.acquire(ctx)
+	unlock, replaced, err := u.acquireInstance(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 
 		failed = true
 		u.Stop()
-		if late := progress.RunWithTimeout("the cleanup", waitLimit, func() error { u.Shutdown(); return nil }); late != nil {
+		if late := progress.RunWithTimeout("the cleanup", startupTimeout, func() error { u.Shutdown(); return nil }); late != nil {
 			return nil, fmt.Errorf("%w; then %w, so run `minato down --name %s`", err, late, inst.Name)
 		}
 
@@ -190,7 +190,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 
 // start starts the parts in the order of their needs: the network first, then the API and containerd at the same time,
 // then everything that watches the API.
-func (u *up) start() error {
+func (u *runner) start() error {
 	if err := u.chooseAPIPort(); err != nil {
 		return err
 	}
@@ -211,19 +211,21 @@ func (u *up) start() error {
 	}
 
 	u.gate = publish.NewGate(u.Context(), lan)
-	others := make(chan error, 2)
-	go func() { others <- u.Step("containerd", u.startRuntime) }()
-	go func() { others <- progress.RunWithTimeout("the search for used LAN addresses", waitLimit, u.probe) }()
+	results := make(chan error, 2)
+	go func() { results <- u.Step("containerd", u.startRuntime) }()
+	go func() {
+		results <- progress.RunWithTimeout("the search for used LAN addresses", startupTimeout, u.probeLANAddrs)
+	}()
 	err := u.Step("Kubernetes API", u.startAPI)
-	if err := errors.Join(err, <-others, <-others); err != nil {
+	if err := errors.Join(err, <-results, <-results); err != nil {
 		return err
 	}
-	if err := progress.RunWithTimeout("the kubelets and controllers to start", waitLimit, u.startCluster); err != nil {
+	if err := progress.RunWithTimeout("the kubelets and controllers to start", startupTimeout, u.startCluster); err != nil {
 		return err
 	}
 
 	u.published.Forward(lan)
-	names := zone.Server{
+	zoneServer := zone.Server{
 		Instance: u.inst,
 		Settings: u.cfg,
 		Source:   u.builder,
@@ -231,7 +233,7 @@ func (u *up) start() error {
 		Board:    u.board,
 		Log:      u.opt.Log,
 	}
-	if err := names.Start(u.Process, waitLimit); err != nil {
+	if err := zoneServer.Start(u.Process, startupTimeout); err != nil {
 		return err
 	}
 
@@ -243,7 +245,7 @@ func (u *up) start() error {
 		return err
 	}
 
-	u.policies.awaitStored(u.Context(), u.Reporter)
+	u.policies.awaitInitialSync(u.Context(), u.Reporter)
 	for _, f := range u.board.Findings() {
 		if f.Broken {
 			u.Printf("  problem: %s", f.Text)
@@ -251,20 +253,20 @@ func (u *up) start() error {
 	}
 
 	u.Run("free memory", heap.ReleaseWhenIdle)
-	if err := progress.RunWithTimeout("the kubeconfig to be written", waitLimit, u.writeKubeconfig); err != nil {
+	if err := progress.RunWithTimeout("the kubeconfig to be written", startupTimeout, u.writeKubeconfig); err != nil {
 		return err
 	}
 	if warning, _ := u.api.Load().CheckCertificates(); warning != "" {
 		u.Printf("  warning: %s", warning)
 	}
 
-	u.Run("certificates", u.followCertificates)
-	if err := u.succeed(); err != nil {
+	u.Run("certificates", u.watchCertificates)
+	if err := u.completeHandover(); err != nil {
 		return err
 	}
 
 	u.gate.Open()
-	u.clearFormerNodes()
+	u.cleanUpRemovedNodes()
 	return nil
 }
 

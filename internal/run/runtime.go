@@ -23,12 +23,12 @@ import (
 )
 
 // startRuntime starts what runs pods: the mirror for loaded images, the socket of the CNI plugin, and containerd.
-func (u *up) startRuntime() (err error) {
+func (u *runner) startRuntime() (err error) {
 	if err := container.DelegateCgroup(); err != nil {
 		return err
 	}
 
-	u.becomeService()
+	u.setUpDaemon()
 	if u.images, err = images.Open(u.inst.ImagesDir(), u.opt.Log); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (u *up) startRuntime() (err error) {
 
 	authorization := "Bearer " + hex.EncodeToString(key)
 	u.runHTTP("image mirror", mirror, u.images.MirrorHandler(authorization))
-	socket, err := u.sockets.Listener("cni", func() (net.Listener, error) { return listenRoot(u.inst.CNISocket()) })
+	socket, err := u.sockets.Listener("cni", func() (net.Listener, error) { return listenRootOnly(u.inst.CNISocket()) })
 	if err != nil {
 		return err
 	}
@@ -60,26 +60,26 @@ func (u *up) startRuntime() (err error) {
 			APIAddr:         u.apiAddr(),
 			HostIsNode:      u.cfg.HostIsNode,
 			ServiceRanges:   u.cfg.ServiceCIDRs(),
-			WaitForEnforcer: u.policies.await,
+			WaitForEnforcer: u.policies.waitUntilReady,
 		}, u.opt.Log))
 
-	c := u.containerdConfig()
-	c.RegistryHostsDir = u.cfg.RegistryHostsDir
-	c.MirrorURL = "http://" + mirror.Addr().String()
-	c.MirrorAuth = authorization
-	if err := cni.Install(c.CNIBinDir(), c.CNIConfDir(), "minato-"+u.inst.Name, u.inst.CNISocket()); err != nil {
+	runtimeCfg := u.containerdConfig()
+	runtimeCfg.RegistryHostsDir = u.cfg.RegistryHostsDir
+	runtimeCfg.MirrorURL = "http://" + mirror.Addr().String()
+	runtimeCfg.MirrorAuth = authorization
+	if err := cni.Install(runtimeCfg.CNIBinDir(), runtimeCfg.CNIConfDir(), "minato-"+u.inst.Name, u.inst.CNISocket()); err != nil {
 		return err
 	}
-	if u.containerd, err = containerd.Start(u.Context(), c); err != nil {
+	if u.containerd, err = containerd.Start(u.Context(), runtimeCfg); err != nil {
 		return err
 	}
 
 	u.OnClose(u.containerd.Close)
-	u.followRegistries()
+	u.watchRegistries()
 	return nil
 }
 
-func (u *up) containerdConfig() containerd.Config {
+func (u *runner) containerdConfig() containerd.Config {
 	return containerd.Config{
 		Dir:        u.inst.ContainerdDir(),
 		RunDir:     u.inst.ContainerdRunDir(),
@@ -90,7 +90,7 @@ func (u *up) containerdConfig() containerd.Config {
 }
 
 // startRegistry starts the image registry for development tools, if there is one, and announces it.
-func (u *up) startRegistry(loader *unpack.Loader) error {
+func (u *runner) startRegistry(loader *unpack.Loader) error {
 	api := u.api.Load()
 	client, err := kube.NewClient(api.PrivilegedConfig())
 	if err != nil {
@@ -119,15 +119,15 @@ func (u *up) startRegistry(loader *unpack.Loader) error {
 }
 
 // runHTTP serves until the instance ends, and then waits a moment for requests in progress.
-func (u *up) runHTTP(name string, l net.Listener, h http.Handler) {
+func (u *runner) runHTTP(name string, l net.Listener, h http.Handler) {
 	const grace = 2 * time.Second
 	u.Run(name, func(ctx context.Context) error {
 		return graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, grace)
 	})
 }
 
-// listenRoot opens a unix socket that only root can use.
-func listenRoot(path string) (net.Listener, error) {
+// listenRootOnly opens a unix socket that only root can use.
+func listenRootOnly(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("remove the old socket: %w", err)
 	}
@@ -144,7 +144,7 @@ func listenRoot(path string) (net.Listener, error) {
 
 // startEvictor starts what frees the disk when it fills up: unused images go first, then pods. Loaded images stay, and
 // so does the pause image, which counts as loaded.
-func (u *up) startEvictor() (*kubelet.Evictor, error) {
+func (u *runner) startEvictor() (*kubelet.Evictor, error) {
 	runtime, unpacked, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return nil, err

@@ -7,11 +7,11 @@ import (
 	"minato/internal/apply/status"
 )
 
-// reportStore shows in `minato status` whether the store is full, until ctx ends.
-func reportStore(ctx context.Context, board *status.Board, full func() error) error {
+// reportStoreQuota shows in `minato status` whether the store is full, until ctx ends.
+func reportStoreQuota(ctx context.Context, board *status.Board, checkQuota func() error) error {
 	for {
 		var findings []status.Observation
-		if err := full(); err != nil {
+		if err := checkQuota(); err != nil {
 			findings = append(findings, status.Observation{Part: "store", Text: err.Error(), Broken: true})
 		}
 		board.SetFindings("store", findings...)

@@ -28,7 +28,7 @@ func TestAFullStoreIsAProblemUntilObjectsAreDeleted(t *testing.T) {
 		}
 	}
 	var board status.Board
-	go reportStore(t.Context(), &board, s.CheckQuota)
+	go reportStoreQuota(t.Context(), &board, s.CheckQuota)
 
 	write(clientv3.OpPut("large", strings.Repeat("x", 1200<<10)))
 	apiservertest.Eventually(t, func(context.Context) string {

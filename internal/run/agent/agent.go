@@ -88,7 +88,7 @@ type Config struct {
 	// MetricsAddr.
 	LocalhostExplicit, MetricsAddrExplicit bool
 
-	inherited inheritance
+	kubeProxy kubeProxyConfig
 	readOnly  bool // nothing can be written to StateDir
 	restarted bool // see restart
 	control   *podcontrol.Server
@@ -103,20 +103,20 @@ type agent struct {
 	limits  *connlimit.Limits // of connections to the sockets
 	*lifecycle.Process
 
-	servers   kube.APIServers
-	memory    memory
-	state     state
-	ranges    serviceRanges
-	ownNode   *ownNode
-	api       statuswriter.API
-	warnings  *statuswriter.EventRecorder // of this node
-	dns       *node.DNS                   // nil without this component
-	heartbeat *heartbeat.Heartbeat        // nil without a key
-	heard     apply.Source                // its snapshots say which nodes send heartbeats
-	services  *node.Node
-	leading   atomic.Bool
-	listening atomic.Pointer[route.Ports] // when ingressChanged last looked
-	targets   wake.Signal                 // the HTTP proxy has opened or closed a port
+	servers            kube.APIServers
+	saved              savedState
+	initialSync        syncState
+	ranges             serviceRanges
+	nodeWatch          *nodeWatchScope
+	api                statuswriter.API
+	warnings           *statuswriter.EventRecorder // of this node
+	dns                *node.DNS                   // nil without this component
+	heartbeat          *heartbeat.Heartbeat        // nil without a key
+	heartbeatSource    apply.Source                // its snapshots say which nodes send heartbeats
+	services           *node.Node
+	leading            atomic.Bool
+	ingressPorts       atomic.Pointer[route.Ports] // when onIngressPortsChange last looked
+	targetPortsChanged wake.Signal                 // the HTTP proxy has opened or closed a port
 }
 
 // start starts everything. If nothing is known of the node yet, it waits a moment for the API.
@@ -127,12 +127,12 @@ func (a *agent) start() (err error) {
 
 	a.servers.Log = a.Log
 	a.servers.ExtraServers = agentsecret.Dir(a.ControllerDir).ReadAPIServers
-	a.servers.OnConnect = func(at netip.AddrPort) {
-		a.builder.Update(func(b *source.Batch) { b.ReserveAPIAddr(at) })
-		a.connecting(at.Addr().Unmap())
+	a.servers.OnConnect = func(addr netip.AddrPort) {
+		a.builder.Update(func(b *source.Batch) { b.ReserveAPIAddr(addr) })
+		a.unblockAPIServer(addr.Addr().Unmap())
 	}
 
-	a.recall()
+	a.loadSavedState()
 	client, err := a.servers.NewClient(a.Kubeconfig)
 	if err != nil {
 		return err
@@ -157,17 +157,17 @@ func (a *agent) start() (err error) {
 	})
 
 	if a.Components.DNS {
-		a.builder.Update(a.reserveDNS)
+		a.builder.Update(a.reserveDNSPort)
 	}
 
 	components := a.Components
 	needsAddrs := components != Components{Proxy: true} || key != nil // the data path takes them from snapshots
-	a.ownNode = newOwnNode(a.api, !needsAddrs)
-	if err := a.guardRanges(); err != nil {
+	a.nodeWatch = newNodeWatchScope(a.api, !needsAddrs)
+	if err := a.startServiceRanges(); err != nil {
 		return err
 	}
 
-	a.inherit()
+	a.applyKubeProxyDefaults()
 	if s := a.Proxy.Settings; s != nil {
 		a.builder.Update(func(b *source.Batch) {
 			b.Restrictions.ProxySettings = s
@@ -178,15 +178,15 @@ func (a *agent) start() (err error) {
 	}
 
 	a.Run("source", func(ctx context.Context) error {
-		if err := a.confirmInheritance(ctx); err != nil {
+		if err := a.confirmKubeProxyConfig(ctx); err != nil {
 			return err
 		}
 
-		kinds := components.kinds()
+		kinds := components.watchOptions()
 		kinds.Gateways = components.Ingress && a.EnableGatewayAPI
-		if a.ownNode.suffices(ctx, a.ranges.flagged) {
+		if a.nodeWatch.canWatchLocalOnly(ctx, a.ranges.fromFlag) {
 			kinds.LocalNode = a.NodeName
-			kinds.AllNodesNeeded = a.ownNode.outgrown
+			kinds.AllNodesNeeded = a.nodeWatch.allNodesNeeded
 		}
 
 		api := kube.APIAddrResolver{
@@ -194,49 +194,49 @@ func (a *agent) start() (err error) {
 			Builder:            a.builder,
 			ExtraHosts:         a.APIServers,
 			Log:                a.Log,
-			FirstLookupTimeout: nodeTime / 2,
+			FirstLookupTimeout: nodeLookupTimeout / 2,
 		}
 		return api.Run(ctx, kinds)
 	})
 
 	if !a.ComponentsExplicit {
-		a.Run("rights", func(ctx context.Context) error { return a.checkRights(ctx, components) })
+		a.Run("rights", func(ctx context.Context) error { return a.checkPermissions(ctx, components) })
 	}
 
-	a.followState()
+	a.watchInitialSync()
 	a.reportWaiting()
-	if err := a.acquire(); err != nil {
+	if err := a.acquireNode(); err != nil {
 		return err
 	}
 	if components.Proxy {
-		a.keepInheritance()
+		a.saveKubeProxyConfig()
 		a.Run("leftovers", a.watchLeftovers)
 	}
 
 	self := model.Node{Name: a.NodeName}
-	var standIns []netip.Addr
+	var fallbackAddrs []netip.Addr
 	if needsAddrs {
-		if self, err = a.self(); err != nil {
+		if self, err = a.lookupLocalNode(); err != nil {
 			return err
 		}
 		if len(self.Addrs) == 0 {
-			standIns = standInAddrs()
-			a.Components = Components{Proxy: components.Proxy, LoadBalancer: components.LoadBalancer && len(standIns) > 0}
+			fallbackAddrs = fallbackNodeAddrs()
+			a.Components = Components{Proxy: components.Proxy, LoadBalancer: components.LoadBalancer && len(fallbackAddrs) > 0}
 			key = nil
 		}
 	}
 
-	a.Run("node", func(ctx context.Context) error { return a.awaitNode(ctx, needsAddrs, self.Addrs) })
+	a.Run("node", func(ctx context.Context) error { return a.watchNodeAddrs(ctx, needsAddrs, self.Addrs) })
 	if a.Components.DNS {
 		if err := a.startDNS(self); err != nil {
 			return err
 		}
 	}
 
-	a.heard = a.startHeartbeats(self, key)
-	config := a.nodeConfig(self, a.heard)
+	a.heartbeatSource = a.startHeartbeats(self, key)
+	config := a.nodeConfig(self, a.heartbeatSource)
 	if a.Components.LoadBalancer && len(self.Addrs) == 0 {
-		config.Node.Addrs = standIns
+		config.Node.Addrs = fallbackAddrs
 	}
 	if a.services, err = node.New(config); err != nil {
 		return err
@@ -245,13 +245,13 @@ func (a *agent) start() (err error) {
 	a.OnClose(a.services.Close)
 	a.services.Start(a.Run, a.Serve)
 	a.reportServing()
-	a.Run("memory", func(ctx context.Context) error { return a.remember(ctx, self) })
+	a.Run("memory", func(ctx context.Context) error { return a.keepStateSaved(ctx, self) })
 	a.startLeader()
 	return nil
 }
 
-// drainTime is how long requests of Ingresses may go on when the agent ends. Kubernetes kills a pod after 30 s.
-const drainTime = 20 * time.Second
+// ingressDrainTimeout is how long requests of Ingresses may go on when the agent ends. Kubernetes kills a pod after 30 s.
+const ingressDrainTimeout = 20 * time.Second
 
 // nodeConfig is the Service layer of this node.
 func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config {
@@ -263,10 +263,10 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 		Log:                 a.Log,
 		Collectors:          []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
 		MetricsAddrs:        []netip.Addr{a.MetricsAddr},
-		RecordWarning:       a.warn,
+		RecordWarning:       a.recordWarning,
 		DNS:                 a.dns,
 		HealthOnAllAddrs:    true,
-		CheckReady:          a.state.err,
+		CheckReady:          a.initialSync.checkComplete,
 		HealthPort:          a.HealthPort,
 		KeepDeadConnections: a.KeepDeadConnections,
 	}
@@ -283,7 +283,7 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 			WarnOffSubnet:     true,
 			ForwardsAfterExit: true,
 			OnSessionChange:   a.warnings.RecordBGPSession,
-			AwaitTurn:         a.awaitTurn,
+			AwaitTurn:         a.acquireBGPReset,
 		}
 		if a.heartbeat != nil {
 			c.LoadBalancer.SetSupportsDSR = a.heartbeat.SetSupportsDSR
@@ -296,8 +296,8 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 			Settings:               a.Ingress,
 			SharedNetns:            true,
 			ProxyServicePorts:      statuswriter.ProxyServiceTargetPorts,
-			GracePeriod:            drainTime,
-			OnListenChange:         a.ingressChanged,
+			GracePeriod:            ingressDrainTimeout,
+			OnListenChange:         a.onIngressPortsChange,
 			DefaultCertificateFile: a.stateFile("ingress-default.pem"),
 			ClusterDomain:          a.DNS.Domain,
 			Spool:                  spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.SpareFiles}, c.Log),
@@ -308,34 +308,34 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 	return c
 }
 
-func (a *agent) warn(service model.ServiceName, reason, text string) {
+func (a *agent) recordWarning(service model.ServiceName, reason, text string) {
 	a.warnings.Warn(a.NodeName, service, reason, text)
 }
 
-// ingressChanged warns if another program has the usual ports of the HTTP proxy.
-func (a *agent) ingressChanged() {
-	a.targets.Notify()
-	at, known := a.services.IngressPorts()
+// onIngressPortsChange warns if another program has the usual ports of the HTTP proxy.
+func (a *agent) onIngressPortsChange() {
+	a.targetPortsChanged.Notify()
+	ports, known := a.services.IngressPorts()
 	if !known {
 		return
 	}
-	before := a.listening.Swap(&at) // the same if only the port of a Gateway has changed
-	if at == (route.Ports{}) || at == route.DefaultPorts || (before != nil && *before == at) {
+	before := a.ingressPorts.Swap(&ports) // the same if only the port of a Gateway has changed
+	if ports == (route.Ports{}) || ports == route.DefaultPorts || (before != nil && *before == ports) {
 		return
 	}
 	text := fmt.Sprintf("another program has port 80 or 443 of node %s; Ingresses are served there only at the address of "+
 		"Service %s", a.NodeName, statuswriter.ProxyService)
 	a.Log.Warn(text)
-	a.warn(statuswriter.ProxyService, "PortTaken", text)
+	a.recordWarning(statuswriter.ProxyService, "PortTaken", text)
 }
 
-// settle lets the heap grow as usual once the first revision is in the kernel, and then waits for the HTTP proxy to
+// awaitFirstApply lets the heap grow as usual once the first revision is in the kernel, and then waits for the HTTP proxy to
 // take over its ports. It waits no longer than a minute, because the API may be out of reach.
-func (a *agent) settle(usual func()) {
+func (a *agent) awaitFirstApply(restoreGC func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
 	defer cancel()
 	_ = a.board.Wait(ctx, status.NodeAttempted(a.NodeName))
-	usual()
+	restoreGC()
 	for ctx.Err() == nil && !a.services.IngressPortsKnown() {
 		select {
 		case <-ctx.Done():
@@ -348,21 +348,21 @@ func (a *agent) settle(usual func()) {
 func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	sockets := handover.New()
 	a := &agent{
-		Config:  cfg,
-		builder: source.NewBuilder(),
-		board:   new(status.Board),
-		sockets: sockets,
-		limits:  connlimit.New(cfg.Log, node.BaseMemory),
-		targets: wake.New(),
+		Config:             cfg,
+		builder:            source.NewBuilder(),
+		board:              new(status.Board),
+		sockets:            sockets,
+		limits:             connlimit.New(cfg.Log, node.BaseMemory),
+		targetPortsChanged: wake.New(),
 	}
 
 	sockets.WrapListeners(a.limits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
-	usual := sync.OnceFunc(heap.TightenGCForStartup())
-	defer time.AfterFunc(time.Minute, usual).Stop() // the start may wait for ever beside another agent
+	restoreGC := sync.OnceFunc(heap.TightenGCForStartup())
+	defer time.AfterFunc(time.Minute, restoreGC).Stop() // the start may wait for ever beside another agent
 
 	if err := a.start(); err != nil {
-		usual()
+		restoreGC()
 		a.Stop()
 		a.Shutdown()
 		sockets.Close()
@@ -371,7 +371,7 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 
 	cfg.Log.Info("minato-agent runs", "node", cfg.NodeName, "components", a.Components)
 	if sockets.HasPredecessor() { // an agent without a predecessor may lack its state, and must make way for a better one
-		a.settle(usual)
+		a.awaitFirstApply(restoreGC)
 	}
 	if err := sockets.NotifyReady(); err != nil {
 		cfg.Log.Warn("the replaced agent was not told to end", "error", err)
@@ -379,8 +379,8 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 
 	a.Run("free memory", heap.ReleaseAfterBursts)
 	a.Run("startup probe", func(ctx context.Context) error {
-		a.settle(usual)
-		return a.answerProbes(ctx)
+		a.awaitFirstApply(restoreGC)
+		return a.serveStartupProbe(ctx)
 	})
 
 	err = a.Wait(cfg.handoverSocket(), a.services.WaitForRelease)

@@ -27,12 +27,12 @@ var AllComponents = Components{Proxy: true, DNS: true, LoadBalancer: true, Ingre
 
 // component is a field of Components.
 type component struct {
-	name string
-	on   *bool
+	name    string
+	enabled *bool
 }
 
-// all lists the components in the order that String writes.
-func (c *Components) all() []component {
+// fields lists the components in the order that String writes.
+func (c *Components) fields() []component {
 	return []component{{"proxy", &c.Proxy}, {"dns", &c.DNS}, {"loadbalancer", &c.LoadBalancer}, {"ingress", &c.Ingress}}
 }
 
@@ -40,16 +40,16 @@ func (c *Components) all() []component {
 func (c *Components) Set(list string) error {
 	*c = Components{}
 	var known []string
-	all := c.all()
-	for _, n := range all {
+	fields := c.fields()
+	for _, n := range fields {
 		known = append(known, n.name)
 	}
 
 next:
 	for name := range strings.SplitSeq(list, ",") {
-		for _, n := range all {
+		for _, n := range fields {
 			if n.name == strings.TrimSpace(name) {
-				*n.on = true
+				*n.enabled = true
 				continue next
 			}
 		}
@@ -60,16 +60,16 @@ next:
 
 func (c Components) String() string { return strings.Join(c.names(), ",") }
 
-func (c Components) names() (on []string) {
-	for _, n := range c.all() {
-		if *n.on {
-			on = append(on, n.name)
+func (c Components) names() (names []string) {
+	for _, n := range c.fields() {
+		if *n.enabled {
+			names = append(names, n.name)
 		}
 	}
-	return on
+	return names
 }
 
-// kinds are the objects that the components need.
-func (c Components) kinds() kube.WatchOptions {
+// watchOptions are the objects that the components need.
+func (c Components) watchOptions() kube.WatchOptions {
 	return kube.WatchOptions{DNS: c.DNS, LoadBalancing: c.LoadBalancer, Ingresses: c.Ingress}
 }

@@ -7,23 +7,23 @@ import (
 	"minato/internal/source"
 )
 
-// process is what the control socket can tell before the agent serves its node.
-func (a *agent) process() podcontrol.Process {
+// baseProcess is what the control socket can tell before the agent serves its node.
+func (a *agent) baseProcess() podcontrol.Process {
 	return podcontrol.Process{
 		Components:   a.Components.names(),
 		IngressClass: source.DefaultIngressClass,
-		CheckReady:   a.state.err,
+		CheckReady:   a.initialSync.checkComplete,
 		APIDenials:   &a.servers.Errors,
 	}
 }
 
 // reportWaiting tells the control socket that the agent does not serve its node yet. Another agent may still do so.
-func (a *agent) reportWaiting() { a.control.SetProcess(a.process()) }
+func (a *agent) reportWaiting() { a.control.SetProcess(a.baseProcess()) }
 
 // reportServing lets the control socket read the node, until the agent ends or hands the node over.
 func (a *agent) reportServing() {
-	p := a.process()
-	jobs := a.Components.names()
+	p := a.baseProcess()
+	components := a.Components.names()
 	p.Node = a.services
 	p.Board = a.board
 	p.IsLeader = &a.leading
@@ -32,11 +32,11 @@ func (a *agent) reportServing() {
 		p.Proxy = a.Proxy.Settings
 	}
 	if a.heartbeat != nil {
-		members := a.members()
+		members := a.newMemberLister()
 		p.SendsHeartbeats = func() bool { return len(members()) > 0 }
 	}
 
 	a.Run("revisions", func(ctx context.Context) error { return a.board.Follow(ctx, a.builder) })
 	a.control.SetProcess(p)
-	a.OnClose(func() { a.control.SetProcess(podcontrol.Process{Components: jobs}) })
+	a.OnClose(func() { a.control.SetProcess(podcontrol.Process{Components: components}) })
 }

@@ -15,67 +15,69 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// restart ends one run of the agent, so that the next one in the same process starts with other parts. The rules stay
+// restartError ends one run of the agent, so that the next one in the same process starts with other parts. The rules stay
 // in the kernel meanwhile.
-type restart struct {
-	allowed   *Components // nil: as before
-	inherited inheritance // zero: ask again
+type restartError struct {
+	components *Components     // nil: as before
+	kubeProxy  kubeProxyConfig // zero: ask again
 }
 
-func (restart) Error() string { return "the agent starts again" }
+func (restartError) Error() string { return "the agent starts again" }
 
-// nodeTime is how long a start waits for the first snapshot, and then for the Node alone. No health check is answered
+// nodeLookupTimeout is how long a start waits for the first snapshot, and then for the Node alone. No health check is answered
 // meanwhile.
-const nodeTime = 2 * time.Second
+const nodeLookupTimeout = 2 * time.Second
 
-// self returns this machine's Node, for the parts that open sockets at its addresses. It has only those that are
+// lookupLocalNode returns this machine's Node, for the parts that open sockets at its addresses. It has only those that are
 // known, and usable.
-func (a *agent) self() (model.Node, error) {
+func (a *agent) lookupLocalNode() (model.Node, error) {
 	self := model.Node{Name: a.NodeName}
-	if !a.builder.Current().Complete && len(a.memory.Addrs) > 0 &&
-		slices.Equal(usable(a.memory.Addrs), a.memory.Addrs) { // the machine may have got others while no agent ran
-		self.Addrs = a.memory.Addrs
-		self.PodCIDRs = a.memory.PodCIDRs
+	if !a.builder.Current().Complete && len(a.saved.Addrs) > 0 &&
+		slices.Equal(usableAddrs(a.saved.Addrs), a.saved.Addrs) { // the machine may have got others while no agent ran
+		self.Addrs = a.saved.Addrs
+		self.PodCIDRs = a.saved.PodCIDRs
 		return self, nil
 	}
 
-	ctx, cancel := context.WithTimeout(a.Context(), nodeTime)
+	ctx, cancel := context.WithTimeout(a.Context(), nodeLookupTimeout)
 	defer cancel()
 
-	a.awaitCluster(ctx)
+	a.awaitClusterSynced(ctx)
 	s := a.builder.Current()
 	n := s.NodeByName(a.NodeName)
 	if !s.Complete { // the cluster may just be large
-		ctx, cancel := context.WithTimeout(a.Context(), nodeTime)
+		ctx, cancel := context.WithTimeout(a.Context(), nodeLookupTimeout)
 		defer cancel()
 		n = kube.GetNode(ctx, a.api.Client, a.NodeName)
 	}
 
 	if n != nil {
-		self.Addrs = usable(n.Addrs)
+		self.Addrs = usableAddrs(n.Addrs)
 		self.PodCIDRs = n.PodCIDRs
 	}
 	return self, context.Cause(a.Context())
 }
 
-// usable returns the addresses of a Node that this machine has. It returns none without the first one, because other
+// usableAddrs returns the addresses of a Node that this machine has. It returns none without the first one, because other
 // agents know the node by that.
-func usable(addrs []netip.Addr) []netip.Addr {
-	own, _ := netns.HostAddrs()
-	if len(addrs) == 0 || !slices.Contains(own, addrs[0]) {
+func usableAddrs(addrs []netip.Addr) []netip.Addr {
+	hostAddrs, _ := netns.HostAddrs()
+	if len(addrs) == 0 || !slices.Contains(hostAddrs, addrs[0]) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !slices.Contains(own, a) })
+	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !slices.Contains(hostAddrs, a) })
 }
 
-// standInAddrs returns addresses of this machine for the load balancer, if it has none of its Node. Other agents cannot
+// fallbackNodeAddrs returns addresses of this machine for the load balancer, if it has none of its Node. Other agents cannot
 // know that, and expect this one to announce its share of the addresses.
-func standInAddrs() []netip.Addr { return slices.DeleteFunc(networkAddrs(), netip.Addr.IsLoopback) }
+func fallbackNodeAddrs() []netip.Addr {
+	return slices.DeleteFunc(networkAddrs(), netip.Addr.IsLoopback)
+}
 
-// awaitNode warns if the cluster does not have this machine's Node, or the machine does not have the Node's addresses.
+// watchNodeAddrs warns if the cluster does not have this machine's Node, or the machine does not have the Node's addresses.
 // If parts of the agent need the addresses, it restarts the agent when more of them are usable than those that it has.
-func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) error {
-	if needed && len(has) == 0 {
+func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []netip.Addr) error {
+	if needsAddrs && len(current) == 0 {
 		a.Log.Warn("the node's addresses are not known yet; dns, ingress and heartbeats wait for them",
 			"node", a.NodeName)
 	}
@@ -87,19 +89,19 @@ func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) er
 		s := a.builder.Current()
 		problem := "the cluster has no Node of this name with an address; check --node-name"
 		next := changed
-		links := (<-chan time.Time)(nil)
+		recheck := (<-chan time.Time)(nil)
 		if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
-			now := usable(n.Addrs)
-			if needed && len(now) > len(has) {
-				return restart{}
+			usable := usableAddrs(n.Addrs)
+			if needsAddrs && len(usable) > len(current) {
+				return restartError{}
 			}
-			if !needed || len(now) == len(n.Addrs) {
+			if !needsAddrs || len(usable) == len(n.Addrs) {
 				<-ctx.Done()
 				return nil
 			}
 			problem = fmt.Sprintf("the links of this machine do not have all addresses of its Node, %v", n.Addrs)
 			next = nil
-			links = time.After(time.Second)
+			recheck = time.After(time.Second)
 		}
 
 		if s.Complete && problem != warned {
@@ -111,17 +113,17 @@ func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) er
 		case <-ctx.Done():
 			return nil
 		case <-next:
-		case <-links:
+		case <-recheck:
 		}
 	}
 }
 
-// checkRights restarts the agent without the components whose objects it may not read. So an account with only the
+// checkPermissions restarts the agent without the components whose objects it may not read. So an account with only the
 // rights of kube-proxy is enough, unless the administrator asks for more.
-func (a *agent) checkRights(ctx context.Context, have Components) error {
-	pools := a.LoadBalancerDefaults.Namespace()
-	kinds, err := kube.AllowedKinds(ctx, a.api.Client, pools)
-	for ; err != nil; kinds, err = kube.AllowedKinds(ctx, a.api.Client, pools) { // the client logs the error
+func (a *agent) checkPermissions(ctx context.Context, enabled Components) error {
+	poolNamespace := a.LoadBalancerDefaults.Namespace()
+	kinds, err := kube.AllowedKinds(ctx, a.api.Client, poolNamespace)
+	for ; err != nil; kinds, err = kube.AllowedKinds(ctx, a.api.Client, poolNamespace) { // the client logs the error
 		select {
 		case <-ctx.Done():
 			return nil
@@ -130,15 +132,15 @@ func (a *agent) checkRights(ctx context.Context, have Components) error {
 	}
 
 	allowed := Components{
-		Proxy:        have.Proxy,
-		DNS:          have.DNS && kinds.DNS,
-		LoadBalancer: have.LoadBalancer && kinds.LoadBalancing,
-		Ingress:      have.Ingress && kinds.Ingresses,
+		Proxy:        enabled.Proxy,
+		DNS:          enabled.DNS && kinds.DNS,
+		LoadBalancer: enabled.LoadBalancer && kinds.LoadBalancing,
+		Ingress:      enabled.Ingress && kinds.Ingresses,
 	}
-	if allowed != have {
+	if allowed != enabled {
 		a.Log.Warn("the account lacks the rights for some components, so they are left out; grant the rights and "+
 			"restart the agent, or choose with --components", "running", allowed)
-		return restart{allowed: &allowed}
+		return restartError{components: &allowed}
 	}
 
 	<-ctx.Done()

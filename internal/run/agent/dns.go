@@ -19,17 +19,17 @@ type DNSConfig struct {
 
 // privateRanges are the ranges that are not routed on the Internet (RFC 6890). They include 100.64.0.0/10,
 // 198.18.0.0/15 and 240.0.0.0/4, which are reserved for other purposes, because some clusters use them for pods.
-func privateRanges() (all []netip.Prefix) {
+func privateRanges() (ranges []netip.Prefix) {
 	for _, r := range []string{"10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "169.254.0.0/16", "fc00::/7",
 		"fe80::/10", "100.64.0.0/10", "198.18.0.0/15", "240.0.0.0/4"} {
-		all = append(all, netip.MustParsePrefix(r))
+		ranges = append(ranges, netip.MustParsePrefix(r))
 	}
-	return all
+	return ranges
 }
 
-// reserveDNS keeps Services from the port of DNS at the nodes' addresses: questions from nodes without an agent come
+// reserveDNSPort keeps Services from the port of DNS at the nodes' addresses: questions from nodes without an agent come
 // there.
-func (a *agent) reserveDNS(b *source.Batch) {
+func (a *agent) reserveDNSPort(b *source.Batch) {
 	for _, p := range []model.Protocol{model.UDP, model.TCP} {
 		b.Restrictions.SystemPorts = append(b.Restrictions.SystemPorts,
 			model.SystemPort{Protocol: p, Port: a.DNS.Port, Owner: "DNS"})

@@ -30,9 +30,9 @@ func (c Config) HeartbeatKey() ([]byte, error) {
 		return nil, nil
 	}
 
-	const shortest = 16
-	if err == nil && len(key) < shortest {
-		err = fmt.Errorf("%s has %d bytes, and needs at least %d", c.HeartbeatKeyFile, len(key), shortest)
+	const minKeyLen = 16
+	if err == nil && len(key) < minKeyLen {
+		err = fmt.Errorf("%s has %d bytes, and needs at least %d", c.HeartbeatKeyFile, len(key), minKeyLen)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the key of the heartbeats: %w", err)
@@ -59,7 +59,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	a.heartbeat = heartbeat.New(heartbeat.Config{
 		Self:    heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
 		Key:     key,
-		Members: a.members(),
+		Members: a.newMemberLister(),
 		OnChange: func(m heartbeat.Membership) {
 			view.SetPeers(m.Peers)
 			publisher.SetMembership(m)
@@ -70,14 +70,14 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	a.Run("peers", view.Run)
 	if a.Components.LoadBalancer {
 		a.Run("links", func(ctx context.Context) error {
-			return lan.WatchLinks(ctx, netns.NS{}, self.Addrs, func(all []lan.Link) {
-				a.heartbeat.SetLinks(lan.LinkStates(all))
+			return lan.WatchLinks(ctx, netns.NS{}, self.Addrs, func(links []lan.Link) {
+				a.heartbeat.SetLinks(lan.LinkStates(links))
 			})
 		})
 	}
 
 	a.Serve("heartbeats", func(ctx context.Context) error { // until the next agent on this node sends its own
-		a.state.await(ctx) // until then, the closed port tells other agents that this one cannot announce anything
+		a.initialSync.awaitComplete(ctx) // until then, the closed port tells other agents that this one cannot announce anything
 		if err := a.heartbeat.Run(ctx); err != nil {
 			a.Log.Warn("there are no heartbeats", "error", err)
 			<-ctx.Done()
@@ -87,8 +87,8 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	return view
 }
 
-// awaitCluster waits until the API has been read.
-func (a *agent) awaitCluster(ctx context.Context) {
+// awaitClusterSynced waits until the API has been read.
+func (a *agent) awaitClusterSynced(ctx context.Context) {
 	changed, cancel := a.builder.Subscribe()
 	defer cancel()
 	for !a.builder.Current().Complete {
@@ -100,9 +100,9 @@ func (a *agent) awaitCluster(ctx context.Context) {
 	}
 }
 
-// members returns a function that lists all agents. It is called for every heartbeat, so it makes a new list only for a
+// newMemberLister returns a function that lists all agents. It is called for every heartbeat, so it makes a new list only for a
 // new snapshot.
-func (a *agent) members() func() []heartbeat.Member {
+func (a *agent) newMemberLister() func() []heartbeat.Member {
 	type list struct {
 		of  *model.Snapshot
 		all []heartbeat.Member

@@ -13,7 +13,7 @@ import (
 
 func TestOnlyClustersOfUpToAHundredNodesHaveHeartbeats(t *testing.T) {
 	a := newAgent(t, "172.30.0.11", netip.MustParseAddrPort("172.30.0.10:6443"))
-	members := a.members()
+	members := a.newMemberLister()
 	if all := members(); len(all) != 1 || all[0].Name != "node1" || !all[0].KnownDown {
 		t.Errorf("the only node, which is not Ready: %+v", all)
 	}

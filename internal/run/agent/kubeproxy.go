@@ -17,44 +17,44 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// inheritance is kube-proxy's configuration, which has the defaults of the agent's flags.
-type inheritance struct {
+// kubeProxyConfig is kube-proxy's configuration, which has the defaults of the agent's flags.
+type kubeProxyConfig struct {
 	text      string // empty: there is none
 	confirmed bool   // by the API; otherwise it is what the last agent has left
 }
 
-func (c Config) inheritanceFile() string { return filepath.Join(c.StateDir, "kube-proxy.yaml") }
+func (c Config) kubeProxyConfigFile() string { return filepath.Join(c.StateDir, "kube-proxy.yaml") }
 
-// inherit fills the settings that no flag has set. It waits only a moment for the API; see confirmInheritance.
-func (a *agent) inherit() {
+// applyKubeProxyDefaults fills the settings that no flag has set. It waits only a moment for the API; see confirmKubeProxyConfig.
+func (a *agent) applyKubeProxyDefaults() {
 	if !a.Components.Proxy {
-		a.inherited.confirmed = true
+		a.kubeProxy.confirmed = true
 		return
 	}
 
-	if !a.inherited.confirmed {
-		text, err := os.ReadFile(a.inheritanceFile())
+	if !a.kubeProxy.confirmed {
+		text, err := os.ReadFile(a.kubeProxyConfigFile())
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !a.readOnly {
 			a.Log.Warn("cannot read the last agent's copy of kube-proxy's configuration", "error", err)
 		}
-		a.inherited.text = string(text)
+		a.kubeProxy.text = string(text)
 		ctx, cancel := context.WithCancel(a.Context())
 		defer time.AfterFunc(time.Second, cancel).Stop() // unlike a deadline, this is not logged as a fault of the API
-		a.inherited = a.askKubeProxy(ctx)
+		a.kubeProxy = a.refreshKubeProxyConfig(ctx)
 		cancel()
 	}
 
-	if a.inherited.text == "" {
+	if a.kubeProxy.text == "" {
 		return
 	}
 
-	c, err := kubeproxy.ParseConfig(a.inherited.text)
+	c, err := kubeproxy.ParseConfig(a.kubeProxy.text)
 	if err != nil {
-		a.Log.Warn("the copy of kube-proxy's configuration is damaged", "file", a.inheritanceFile(), "error", err)
+		a.Log.Warn("the copy of kube-proxy's configuration is damaged", "file", a.kubeProxyConfigFile(), "error", err)
 		return
 	}
 
-	a.Log.Info("kube-proxy's configuration has the defaults of the flags", "copy", a.inheritanceFile())
+	a.Log.Info("kube-proxy's configuration has the defaults of the flags", "copy", a.kubeProxyConfigFile())
 	a.Proxy.Settings = new(a.Proxy.Settings.WithDefaults(c.Proxy))
 	a.Proxy.Conntrack = new(a.Proxy.Conntrack.WithDefaults(c.Conntrack))
 	if !a.LocalhostExplicit {
@@ -77,16 +77,16 @@ func (a *agent) readKubeProxyConfig(ctx context.Context) (string, error) {
 	return kubeproxy.AddVersionDefaults(text, n.Status.NodeInfo.KubeletVersion), err
 }
 
-// askKubeProxy returns kube-proxy's configuration. If that is gone or unusable, the known one stays.
-func (a *agent) askKubeProxy(ctx context.Context) inheritance {
-	kept := inheritance{a.inherited.text, true}
+// refreshKubeProxyConfig returns kube-proxy's configuration. If that is gone or unusable, the known one stays.
+func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
+	kept := kubeProxyConfig{a.kubeProxy.text, true}
 	text, err := a.readKubeProxyConfig(ctx)
 	switch {
 	case errors.Is(err, kube.ErrKubeProxyConfigUnreadable):
 		a.Log.Warn("the flags get no new defaults from kube-proxy", "error", err)
 		return kept
 	case err != nil:
-		return a.inherited // the client logs the error
+		return a.kubeProxy // the client logs the error
 	case text == "":
 		return kept
 	}
@@ -102,34 +102,34 @@ func (a *agent) askKubeProxy(ctx context.Context) inheritance {
 		a.api.RecordNodeWarning(a.NodeName, "KubeProxySettingIgnored",
 			"minato does not follow these settings of kube-proxy: "+strings.Join(c.Ignored, "; "))
 	}
-	return inheritance{text, true}
+	return kubeProxyConfig{text, true}
 }
 
-// confirmInheritance waits until the API has answered, and restarts the agent if kube-proxy's configuration is not the
+// confirmKubeProxyConfig waits until the API has answered, and restarts the agent if kube-proxy's configuration is not the
 // one that it has started with. The cluster is read afterwards, so no rule is written with the wrong settings.
-func (a *agent) confirmInheritance(ctx context.Context) error {
-	now := a.inherited
-	for wait := lookAgain; !now.confirmed; wait = min(2*wait, 5*time.Second) {
+func (a *agent) confirmKubeProxyConfig(ctx context.Context) error {
+	latest := a.kubeProxy
+	for wait := pollInterval; !latest.confirmed; wait = min(2*wait, 5*time.Second) {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(wait):
 		}
-		now = a.askKubeProxy(ctx)
+		latest = a.refreshKubeProxyConfig(ctx)
 	}
-	if now.text != a.inherited.text {
-		return restart{inherited: now}
+	if latest.text != a.kubeProxy.text {
+		return restartError{kubeProxy: latest}
 	}
 	return nil
 }
 
-// keepInheritance writes the configuration to disk, because the ConfigMap is usually deleted with kube-proxy.
-func (a *agent) keepInheritance() {
-	old, _ := os.ReadFile(a.inheritanceFile())
-	if a.readOnly || a.inherited.text == "" || string(old) == a.inherited.text {
+// saveKubeProxyConfig writes the configuration to disk, because the ConfigMap is usually deleted with kube-proxy.
+func (a *agent) saveKubeProxyConfig() {
+	old, _ := os.ReadFile(a.kubeProxyConfigFile())
+	if a.readOnly || a.kubeProxy.text == "" || string(old) == a.kubeProxy.text {
 		return
 	}
-	if err := atomicfile.Write(a.inheritanceFile(), []byte(a.inherited.text)); err != nil {
+	if err := atomicfile.Write(a.kubeProxyConfigFile(), []byte(a.kubeProxy.text)); err != nil {
 		a.Log.Warn("kube-proxy's configuration is not on disk for the next agent", "error", err)
 	}
 }
@@ -137,8 +137,8 @@ func (a *agent) keepInheritance() {
 // watchLeftovers warns if kube-proxy has ended and left its rules. They go on translating connections, to endpoints
 // that may be long gone.
 func (a *agent) watchLeftovers(ctx context.Context) error {
-	const soon, rarely = 5 * time.Second, time.Minute // soon is longer than a restart of kube-proxy
-	a.state.await(ctx)                                // the Event needs the API
+	const shortInterval, longInterval = 5 * time.Second, time.Minute // soon is longer than a restart of kube-proxy
+	a.initialSync.awaitComplete(ctx)                                 // the Event needs the API
 	var suspected, warned bool
 	for wait := time.Duration(0); ; {
 		select {
@@ -147,14 +147,14 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 		case <-time.After(wait):
 		}
 
-		wait = soon
+		wait = shortInterval
 		if kubeproxy.DetectRunning(ctx, netns.NS{}) != "" {
 			suspected, warned = false, false
 			continue
 		}
 
 		places, err := kubeproxy.FindLeftovers(netns.NS{})
-		wait = rarely
+		wait = longInterval
 		switch {
 		case err != nil:
 			a.Log.Debug("cannot look for rules of kube-proxy", "error", err)
@@ -162,7 +162,7 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 			suspected, warned = false, false
 		case !suspected:
 			suspected = true
-			wait = soon
+			wait = shortInterval
 		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName): // it may run without its ports
 			warned = true
 			a.api.RecordNodeWarning(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+

@@ -17,15 +17,15 @@ func (a *agent) startLeader() {
 			Client:         a.api.Client,
 			Lease:          allocator.LeaseName(),
 			Identity:       a.NodeName,
-			CandidateCount: a.candidates,
+			CandidateCount: a.candidateCount,
 		}
-		a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.lead) })
+		a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.runAsLeader) })
 	}
 }
 
-// candidates is the number of agents that stand for election, or 0 if this one does not. An agent that has not read the
+// candidateCount is the number of agents that stand for election, or 0 if this one does not. An agent that has not read the
 // cluster could do no work, and does not know how large the cluster is.
-func (a *agent) candidates() int {
+func (a *agent) candidateCount() int {
 	s := a.builder.Current()
 	if !s.Complete || !s.IsLeaderCandidate(a.NodeName) {
 		return 0
@@ -43,8 +43,8 @@ func countNodes(s *model.Snapshot) (n int) {
 	return n
 }
 
-// awaitTurn lets the agents reset their BGP sessions one after the other.
-func (a *agent) awaitTurn(ctx context.Context) (done func()) {
+// acquireBGPReset lets the agents reset their BGP sessions one after the other.
+func (a *agent) acquireBGPReset(ctx context.Context) (done func()) {
 	nodes := countNodes(a.builder.Current())
 	done, err := leader.Election{
 		Client:         a.api.Client,
@@ -59,37 +59,37 @@ func (a *agent) awaitTurn(ctx context.Context) (done func()) {
 	return done
 }
 
-// lead does the work for the whole cluster until ctx ends.
-func (a *agent) lead(ctx context.Context) {
+// runAsLeader does the work for the whole cluster until ctx ends.
+func (a *agent) runAsLeader(ctx context.Context) {
 	a.Log.Info("this agent is the leader")
 	a.leading.Store(true)
 	defer a.leading.Store(false)
 
-	services := allocator.Allocator{API: a.api, Builder: a.builder, HeartbeatSource: a.heard, NodeName: a.NodeName}
+	services := allocator.Allocator{API: a.api, Builder: a.builder, HeartbeatSource: a.heartbeatSource, NodeName: a.NodeName}
 	if a.Components.LoadBalancer {
 		services.Pools = &a.LoadBalancerDefaults
 	}
 
-	work := services.Writers()
+	writers := services.Writers()
 	if a.Components.Ingress {
-		work = append(work,
+		writers = append(writers,
 			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api, ProxyPlan: a.services.RoutePlan}).Run)
 	}
 	if a.Components.Ingress && a.EnableGatewayAPI {
-		work = append(work, a.writeGateways)
+		writers = append(writers, a.writeGateways)
 	}
 	if a.Components.DNS {
-		work = append(work, statuswriter.DNSConfigWriter{API: a.api, Check: a.dns.ValidateCorefile}.Run,
+		writers = append(writers, statuswriter.DNSConfigWriter{API: a.api, Check: a.dns.ValidateCorefile}.Run,
 			statuswriter.DNSOutageWriter{API: a.api, Port: a.DNS.Port}.Run)
 	}
-	a.api.RunWriters(ctx, work...)
+	a.api.RunWriters(ctx, writers...)
 }
 
 func (a *agent) writeGateways(ctx context.Context) error {
 	return gateway.New(gateway.Config{
 		API:                 a.api,
 		GatewayClass:        model.DefaultGatewayClass,
-		Changed:             a.targets,
+		Changed:             a.targetPortsChanged,
 		ProxyService:        model.ServiceName{Namespace: a.AgentNamespace, Name: statuswriter.ProxyService.Name},
 		HasServiceProxy:     func(*model.Snapshot) bool { return a.Components.Proxy },
 		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return a.services.ServesTargetPort(port) },

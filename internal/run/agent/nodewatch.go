@@ -13,45 +13,45 @@ import (
 )
 
 const (
-	// fewNodes cost too little to give up watching them for the guard of the Service ranges.
-	fewNodes = 100
-	// listLimit keeps an API that does not answer from delaying the start.
-	listLimit = 20 * time.Second
+	// maxSmallClusterNodes cost too little to give up watching them for the guard of the Service ranges.
+	maxSmallClusterNodes = 100
+	// nodeListTimeout keeps an API that does not answer from delaying the start.
+	nodeListTimeout = 20 * time.Second
 )
 
-// ownNode decides whether a proxy can watch only its own Node, as kube-proxy does. The guard of the Service ranges
+// nodeWatchScope decides whether a proxy can watch only its own Node, as kube-proxy does. The guard of the Service ranges
 // needs the other Nodes. In a large cluster, it is content with one list of them for each new range.
-type ownNode struct {
-	api      statuswriter.API
-	outgrown chan struct{} // closed when the agent needs all Nodes
+type nodeWatchScope struct {
+	api            statuswriter.API
+	allNodesNeeded chan struct{} // closed when the agent needs all Nodes
 
-	mu      sync.Mutex
-	enough  bool
-	checked []netip.Prefix // held no Node
+	mu        sync.Mutex
+	localOnly bool
+	checked   []netip.Prefix // held no Node
 }
 
-func newOwnNode(api statuswriter.API, enough bool) *ownNode {
-	return &ownNode{api: api, outgrown: make(chan struct{}), enough: enough}
+func newNodeWatchScope(api statuswriter.API, localOnly bool) *nodeWatchScope {
+	return &nodeWatchScope{api: api, allNodesNeeded: make(chan struct{}), localOnly: localOnly}
 }
 
-// suffices reports whether the own Node is still enough with these ranges. After the first no, it never is again.
-func (o *ownNode) suffices(ctx context.Context, ranges []netip.Prefix) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+// canWatchLocalOnly reports whether the own Node is still enough with these ranges. After the first no, it never is again.
+func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.Prefix) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	if !o.enough || !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return !slices.Contains(o.checked, p) }) {
-		return o.enough
+	if !s.localOnly || !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return !slices.Contains(s.checked, p) }) {
+		return s.localOnly
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, listLimit)
+	ctx, cancel := context.WithTimeout(ctx, nodeListTimeout)
 	defer cancel()
 
-	all, held, err := kube.CountNodes(ctx, o.api.Client, func(n *model.Node) bool { return holds(ranges, n) })
-	o.enough = err == nil && all > fewNodes && held == 0
-	if !o.enough { // the watch reports an error itself
-		close(o.outgrown)
+	total, overlapping, err := kube.CountNodes(ctx, s.api.Client, func(n *model.Node) bool { return rangesOverlapNode(ranges, n) })
+	s.localOnly = err == nil && total > maxSmallClusterNodes && overlapping == 0
+	if !s.localOnly { // the watch reports an error itself
+		close(s.allNodesNeeded)
 	}
 
-	o.checked = append(o.checked, ranges...)
-	return o.enough
+	s.checked = append(s.checked, ranges...)
+	return s.localOnly
 }

@@ -16,7 +16,7 @@ import (
 
 func (c Config) handoverSocket() string { return filepath.Join(c.StateDir, "handover.sock") }
 
-const lookAgain = 200 * time.Millisecond // whether the other agent on the node is still there
+const pollInterval = 200 * time.Millisecond // whether the other agent on the node is still there
 
 // Run works until ctx ends. The rules stay in the kernel then, and go on working; Cleanup removes them.
 //
@@ -32,23 +32,23 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	cfg.control = podcontrol.Start(cfg.Log)
 	defer cfg.control.Stop()
-	err := cfg.runInTurn(ctx)
-	if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.As(err, new(restart))) {
+	err := cfg.runOrStandBy(ctx)
+	if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.As(err, new(restartError))) {
 		return nil
 	}
 	return err
 }
 
-// runInTurn runs the agent whenever no newer one runs on the node.
-func (c Config) runInTurn(ctx context.Context) error {
+// runOrStandBy runs the agent whenever no newer one runs on the node.
+func (c Config) runOrStandBy(ctx context.Context) error {
 	for {
 		replaced, err := run(ctx, c)
-		c.inherited = inheritance{}
-		if again := (restart{}); errors.As(err, &again) && ctx.Err() == nil {
+		c.kubeProxy = kubeProxyConfig{}
+		if again := (restartError{}); errors.As(err, &again) && ctx.Err() == nil {
 			c.restarted = true
-			c.inherited = again.inherited
-			if again.allowed != nil {
-				c.Components = *again.allowed
+			c.kubeProxy = again.kubeProxy
+			if again.components != nil {
+				c.Components = *again.components
 				c.ComponentsExplicit = true
 			}
 			continue
@@ -60,7 +60,7 @@ func (c Config) runInTurn(ctx context.Context) error {
 
 		c.Log.Info("another agent has taken over this node; standing by")
 		c.control.SetProcess(podcontrol.Process{Components: c.Components.names(), Standby: true})
-		unlock, err := c.lock(ctx, func() error { return nil })
+		unlock, err := c.waitForNodeLock(ctx, func() error { return nil })
 		if err != nil {
 			return err
 		}
@@ -70,13 +70,13 @@ func (c Config) runInTurn(ctx context.Context) error {
 	}
 }
 
-// acquire takes the lock of the node, until the agent ends. If another agent has it, acquire takes over its sockets
+// acquireNode takes the lock of the node, until the agent ends. If another agent has it, acquire takes over its sockets
 // first. That cannot be undone without a gap, so it waits until this agent has a complete state.
-func (a *agent) acquire() error {
+func (a *agent) acquireNode() error {
 	ctx := a.Context()
-	unlock, err := a.lock(ctx, func() error {
-		a.state.beside.Store(true)
-		if a.sockets.HasPredecessor() || a.state.err() != nil {
+	unlock, err := a.waitForNodeLock(ctx, func() error {
+		a.initialSync.otherAgentServing.Store(true)
+		if a.sockets.HasPredecessor() || a.initialSync.checkComplete() != nil {
 			return nil
 		}
 		err := a.sockets.Inherit(ctx, a.handoverSocket())
@@ -86,43 +86,43 @@ func (a *agent) acquire() error {
 		return cmp.Or(context.Cause(ctx), err)
 	})
 	if err == nil {
-		a.state.beside.Store(false)
+		a.initialSync.otherAgentServing.Store(false)
 		a.OnClose(unlock)
 	}
 	return err
 }
 
-// lock waits for the lock of the node. Meanwhile it calls takeOver, which may make the other agent release the lock.
-func (c Config) lock(ctx context.Context, takeOver func() error) (unlock func(), err error) {
+// waitForNodeLock waits for the lock of the node. Meanwhile it calls takeOver, which may make the other agent release the lock.
+func (c Config) waitForNodeLock(ctx context.Context, takeOver func() error) (unlock func(), err error) {
 	for {
-		if unlock, err = c.lockInTurn(takeOver); err != nil || unlock != nil {
+		if unlock, err = c.tryNodeLock(takeOver); err != nil || unlock != nil {
 			return unlock, err
 		}
-		if err := wake.Sleep(ctx, lookAgain); err != nil {
+		if err := wake.Sleep(ctx, pollInterval); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// lockInTurn makes one attempt. Agents take turns, because the lock is free for a moment during a handover, and a third
+// tryNodeLock makes one attempt. Agents take turns, because the lock is free for a moment during a handover, and a third
 // agent must not get it then.
-func (c Config) lockInTurn(takeOver func() error) (unlock func(), err error) {
+func (c Config) tryNodeLock(takeOver func() error) (unlock func(), err error) {
 	endTurn, err := c.tryLock("turn.lock")
 	if endTurn == nil {
 		return nil, err
 	}
 	defer endTurn()
-	if unlock, err = c.tryLock(nodeLock); err != nil || unlock != nil {
+	if unlock, err = c.tryLock(nodeLockFile); err != nil || unlock != nil {
 		return unlock, err
 	}
 	if err := takeOver(); err != nil {
 		return nil, err
 	}
-	return c.tryLock(nodeLock)
+	return c.tryLock(nodeLockFile)
 }
 
-// nodeLock is the file that the agent which serves the node keeps locked.
-const nodeLock = "lock"
+// nodeLockFile is the file that the agent which serves the node keeps locked.
+const nodeLockFile = "lock"
 
 // tryLock locks a file of the state folder, or returns nil if another agent has done so.
 func (c Config) tryLock(name string) (unlock func(), err error) {

@@ -63,11 +63,11 @@ func TestTheNextAgentUsesTheAPIServersOfTheLastOne(t *testing.T) {
 	last := newAgent(t, "172.30.0.11", netip.MustParseAddrPort(api.Listener.Addr().String()))
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := last.remember(ended, model.Node{Name: "node1"}); err != nil {
+	if err := last.keepStateSaved(ended, model.Node{Name: "node1"}); err != nil {
 		t.Fatal(err)
 	}
 
-	m, err := recall(last.memoryFile())
+	m, err := readSavedState(last.savedStateFile())
 	if err != nil || !slices.Equal(m.Addrs, []netip.Addr{netip.MustParseAddr("172.30.0.11")}) {
 		t.Fatalf("remembered: %+v, %v", m, err)
 	}
@@ -92,27 +92,27 @@ func TestAnAgentEndsWhenItsNodeHasAnotherAddress(t *testing.T) {
 	defer cancel()
 	self := model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}}
 	ended := make(chan error, 1)
-	go func() { ended <- a.remember(t.Context(), self) }()
+	go func() { ended <- a.keepStateSaved(t.Context(), self) }()
 	a.builder.Update(func(b *source.Batch) { b.Nodes.Replace([]*model.Node{source.ConvertNode(apiNode("172.30.0.12"))}) })
 	<-changed
 	const want = "the addresses of node node1 have changed from [172.30.0.11] to [172.30.0.12]"
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %s", err, want)
 	}
-	if m, err := recall(a.memoryFile()); err != nil || m.Addrs[0] != netip.MustParseAddr("172.30.0.12") {
+	if m, err := readSavedState(a.savedStateFile()); err != nil || m.Addrs[0] != netip.MustParseAddr("172.30.0.12") {
 		t.Errorf("the next agent starts with %+v, %v", m, err)
 	}
 }
 
 func TestABrokenMemoryIsAnError(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "agent.json")
-	if m, err := recall(file); err != nil || len(m.Servers) > 0 {
+	if m, err := readSavedState(file); err != nil || len(m.Servers) > 0 {
 		t.Errorf("of no file: %+v, %v", m, err)
 	}
 	if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := recall(file); err == nil || !strings.Contains(err.Error(), file) {
+	if _, err := readSavedState(file); err == nil || !strings.Contains(err.Error(), file) {
 		t.Errorf("of a broken file: %v", err)
 	}
 }

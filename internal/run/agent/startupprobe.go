@@ -17,17 +17,17 @@ import (
 // startedSocket is where an agent listens once it serves the node.
 func (c Config) startedSocket() string { return filepath.Join(c.StateDir, "started.sock") }
 
-// probeSocket takes the place of startedSocket if the state folder cannot be written. The name is abstract, so it needs
+// abstractProbeSocket takes the place of startedSocket if the state folder cannot be written. The name is abstract, so it needs
 // no file, and differs for each container.
-func probeSocket() string {
+func abstractProbeSocket() string {
 	container, _ := os.Readlink("/proc/self/ns/pid")
 	return "@minato-agent/" + container
 }
 
-// answerProbes lets Started succeed from the moment at which the agent is ready, until ctx ends.
-func (a *agent) answerProbes(ctx context.Context) error {
-	for a.services.Ready() != nil && !a.outage() {
-		if wake.Sleep(ctx, lookAgain) != nil {
+// serveStartupProbe lets Started succeed from the moment at which the agent is ready, until ctx ends.
+func (a *agent) serveStartupProbe(ctx context.Context) error {
+	for a.services.Ready() != nil && !a.isServingThroughOutage() {
+		if wake.Sleep(ctx, pollInterval) != nil {
 			return nil
 		}
 	}
@@ -36,13 +36,13 @@ func (a *agent) answerProbes(ctx context.Context) error {
 		return nil
 	}
 
-	at := &net.UnixAddr{Net: "unixpacket", Name: probeSocket()}
+	addr := &net.UnixAddr{Net: "unixpacket", Name: abstractProbeSocket()}
 	if !a.readOnly {
-		at.Name = a.startedSocket()
-		_ = os.Remove(at.Name) // that of the last agent
+		addr.Name = a.startedSocket()
+		_ = os.Remove(addr.Name) // that of the last agent
 	}
 
-	l, err := net.ListenUnix(at.Net, at)
+	l, err := net.ListenUnix(addr.Net, addr)
 	if err != nil {
 		a.Log.Warn("--started cannot find this agent", "error", err)
 		<-ctx.Done()
@@ -55,16 +55,16 @@ func (a *agent) answerProbes(ctx context.Context) error {
 		if conn, err := l.Accept(); err == nil {
 			conn.Close()
 		} else {
-			_ = wake.Sleep(ctx, lookAgain)
+			_ = wake.Sleep(ctx, pollInterval)
 		}
 	}
 	return nil
 }
 
-// outage reports whether the agent serves what an earlier one left, because the API has been out of reach for a minute.
+// isServingThroughOutage reports whether the agent serves what an earlier one left, because the API has been out of reach for a minute.
 // It counts as started then, or the kubelet would end it again and again while it answers DNS queries.
-func (a *agent) outage() bool {
-	return a.state.recalled && time.Since(a.state.since) >= time.Minute && !a.builder.Current().Complete &&
+func (a *agent) isServingThroughOutage() bool {
+	return a.initialSync.hasSavedState && time.Since(a.initialSync.startedAt) >= time.Minute && !a.builder.Current().Complete &&
 		a.servers.Errors.Err() == nil
 }
 
@@ -72,15 +72,15 @@ func (a *agent) outage() bool {
 // not tell that: it may come from the agent that is to be replaced. So Started asks the kernel which process listens at
 // a socket. Processes of other containers have the id 0 here.
 func CheckStarted(stateDir string) error {
-	err := listensHere(Config{StateDir: stateDir}.startedSocket())
-	if err != nil && listensHere(probeSocket()) == nil { // second, because any program of the node can take this name
+	err := checkListenerInContainer(Config{StateDir: stateDir}.startedSocket())
+	if err != nil && checkListenerInContainer(abstractProbeSocket()) == nil { // second, because any program of the node can take this name
 		return nil
 	}
 	return err
 }
 
-// listensHere returns an error unless a process of this container listens at the socket.
-func listensHere(socket string) error {
+// checkListenerInContainer returns an error unless a process of this container listens at the socket.
+func checkListenerInContainer(socket string) error {
 	conn, err := net.Dial("unixpacket", socket)
 	if err != nil {
 		return fmt.Errorf("the agent does not serve this node yet; its log says why: %w", err)
@@ -92,15 +92,15 @@ func listensHere(socket string) error {
 		return fmt.Errorf("find the agent of this node: %w", err)
 	}
 
-	var agent *unix.Ucred
-	var asked error
+	var peer *unix.Ucred
+	var sockoptErr error
 	err = raw.Control(func(fd uintptr) {
-		agent, asked = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+		peer, sockoptErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
 	})
-	if err := errors.Join(err, asked); err != nil {
+	if err := errors.Join(err, sockoptErr); err != nil {
 		return fmt.Errorf("find the agent of this node: %w", err)
 	}
-	if agent.Pid == 0 {
+	if peer.Pid == 0 {
 		return errors.New("the agent of another container serves this node; this container's log says why")
 	}
 	return nil

@@ -28,25 +28,25 @@ type Allocator struct {
 
 // Writers returns the parts of the work, for statuswriter.API.RunAll.
 func (a Allocator) Writers() []func(context.Context) error {
-	all := []func(context.Context) error{statuswriter.NewEventRecorder(a.API, 0).Run}
+	writers := []func(context.Context) error{statuswriter.NewEventRecorder(a.API, 0).Run}
 	if a.Pools == nil {
-		return all
+		return writers
 	}
 	statuses := metallbstatus.Config{API: a.API, Namespace: a.Pools.Namespace()}
 	statuses.Source = a.HeartbeatSource
-	return append(all, statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: a.API}).Run,
-		a.followLinks, metallbstatus.New(statuses).Run,
+	return append(writers, statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: a.API}).Run,
+		a.watchLinks, metallbstatus.New(statuses).Run,
 		statuswriter.NewUnreachableRecorder(statuses.API, 0).Run)
 }
 
-// followLinks keeps the networks of this node's links in the snapshots until ctx ends. The pools are compared with
+// watchLinks keeps the networks of this node's links in the snapshots until ctx ends. The pools are compared with
 // them.
-func (a Allocator) followLinks(ctx context.Context) error {
-	var own []netip.Addr
+func (a Allocator) watchLinks(ctx context.Context) error {
+	var nodeAddrs []netip.Addr
 	if n := a.Builder.Current().NodeByName(a.NodeName); n != nil {
-		own = n.Addrs
+		nodeAddrs = n.Addrs
 	}
-	return lan.WatchLinks(ctx, netns.NS{}, own, func(links []lan.Link) {
+	return lan.WatchLinks(ctx, netns.NS{}, nodeAddrs, func(links []lan.Link) {
 		a.Builder.Update(func(b *source.Batch) {
 			b.LoadBalancing.Links = &model.NodeNetworks{Node: a.NodeName, Networks: lan.Networks(links)}
 		})

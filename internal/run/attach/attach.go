@@ -33,40 +33,40 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 	}
 
 	for _, p := range req.Ports {
-		if owner := a.owner(p); owner != "" {
+		if owner := a.portOwner(p); owner != "" {
 			return nil, fmt.Errorf("hostPort %d/%s belongs to %s; choose another port or hostIP", p.HostPort,
 				model.Protocol(p.Protocol), owner)
 		}
 	}
 
-	got, err := a.Network.Attach(ctx, req)
+	attached, err := a.Network.Attach(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	if err := a.isolate(ctx, r, got); err != nil {
+	if err := a.applyPolicies(ctx, r, attached); err != nil {
 		return nil, errors.Join(err, a.Detach(ctx, r))
 	}
 
-	name := got.IfName
+	name := attached.IfName
 	if name == "" {
 		name = r.IfName // hostNetwork: CNI wants an interface for its addresses
 	}
 
-	result := &cni.Result{Interfaces: []cni.Interface{{Name: name, Mac: got.MAC, Sandbox: r.Netns}}}
+	result := &cni.Result{Interfaces: []cni.Interface{{Name: name, Mac: attached.MAC, Sandbox: r.Netns}}}
 	first := 0
-	for i, addr := range got.Addrs {
+	for i, addr := range attached.Addrs {
 		ip := cni.IP{Address: addr.String(), Interface: &first}
-		if i < len(got.Gateways) {
-			ip.Gateway = got.Gateways[i].String()
-			result.Routes = append(result.Routes, cni.Route{Dst: anywhere(addr.Addr()), GW: ip.Gateway})
+		if i < len(attached.Gateways) {
+			ip.Gateway = attached.Gateways[i].String()
+			result.Routes = append(result.Routes, cni.Route{Dst: defaultRouteDst(addr.Addr()), GW: ip.Gateway})
 		}
 		result.IPs = append(result.IPs, ip)
 	}
 	return result, nil
 }
 
-// isolate applies the NetworkPolicies to a sandbox, in which no process runs yet.
-func (a Attacher) isolate(ctx context.Context, r cni.Request, got nodes.AttachResult) error {
+// applyPolicies applies the NetworkPolicies to a sandbox, in which no process runs yet.
+func (a Attacher) applyPolicies(ctx context.Context, r cni.Request, attached nodes.AttachResult) error {
 	if r.HostNetwork {
 		return nil
 	}
@@ -82,14 +82,14 @@ func (a Attacher) isolate(ctx context.Context, r cni.Request, got nodes.AttachRe
 		Pod: model.ObjectName{Namespace: r.PodNamespace, Name: r.PodName},
 	}
 
-	for _, addr := range got.Addrs {
+	for _, addr := range attached.Addrs {
 		s.Addrs = append(s.Addrs, addr.Addr())
 	}
 	return enforcer.Attach(ctx, s)
 }
 
-// owner returns the part of the cluster that uses a port of a node; if it is empty, a pod can have the port.
-func (a Attacher) owner(p nodes.PortMapping) string {
+// portOwner returns the part of the cluster that uses a port of a node; if it is empty, a pod can have the port.
+func (a Attacher) portOwner(p nodes.PortMapping) string {
 	for _, s := range model.SystemPorts() {
 		if p.Protocol == uint8(s.Protocol) && p.HostPort == s.Port {
 			return "the cluster itself, for " + s.Owner
@@ -112,9 +112,9 @@ func (a Attacher) Detach(ctx context.Context, r cni.Request) error {
 	if err := a.Network.Detach(ctx, attachRequest(r)); err != nil {
 		return err
 	}
-	now, cancel := context.WithCancel(ctx)
+	noWait, cancel := context.WithCancel(ctx)
 	cancel() // containerd removes sandboxes during its own start, before there is an Enforcer
-	if enforcer, err := a.WaitForEnforcer(now); err == nil {
+	if enforcer, err := a.WaitForEnforcer(noWait); err == nil {
 		enforcer.Detach(r.ContainerID)
 	}
 	return nil
@@ -130,7 +130,7 @@ func attachRequest(r cni.Request) nodes.AttachRequest {
 	}
 }
 
-func portMappings(ports []cni.PortMapping) (all []nodes.PortMapping, err error) {
+func portMappings(ports []cni.PortMapping) (mappings []nodes.PortMapping, err error) {
 	protocols := map[string]uint8{"tcp": uint8(model.TCP), "udp": uint8(model.UDP), "sctp": uint8(model.SCTP)}
 	for _, p := range ports {
 		m := nodes.PortMapping{Protocol: protocols[p.Protocol], HostPort: p.HostPort, PodPort: p.ContainerPort}
@@ -142,12 +142,12 @@ func portMappings(ports []cni.PortMapping) (all []nodes.PortMapping, err error) 
 				return nil, fmt.Errorf("hostPort %d: %w", p.HostPort, err)
 			}
 		}
-		all = append(all, m)
+		mappings = append(mappings, m)
 	}
-	return all, nil
+	return mappings, nil
 }
 
-func anywhere(a netip.Addr) string {
+func defaultRouteDst(a netip.Addr) string {
 	if a.Is6() {
 		return "::/0"
 	}

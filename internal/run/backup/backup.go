@@ -25,8 +25,8 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// format is the version of the file format.
-const format = 1
+// formatVersion is the version of the file format.
+const formatVersion = 1
 
 // Header is the first line of a backup.
 type Header struct {
@@ -40,8 +40,8 @@ type Header struct {
 	EmptyVolumes []string `json:"-"`                 // set by Restore: those that the instance did not have yet
 }
 
-// end is the last line.
-type end struct {
+// trailer is the last line.
+type trailer struct {
 	End     bool `json:"end"`
 	Objects int  `json:"objects"`
 }
@@ -52,8 +52,8 @@ var (
 	ErrExists  = errors.New("the instance already exists")
 )
 
-// files are the patterns of the files, besides the store, without which the cluster would be a different one.
-var files = []string{"pki/*", "ingress-default.pem", "nodes/*/manifests/*"}
+// filePatterns are the patterns of the files, besides the store, without which the cluster would be a different one.
+var filePatterns = []string{"pki/*", "ingress-default.pem", "nodes/*/manifests/*"}
 
 // Write writes the state of an instance that does not run. It fails if the store is in use.
 func Write(ctx context.Context, inst instance.Instance, w io.Writer) error {
@@ -86,7 +86,7 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	objects iter.Seq2[store.Object, error]) error {
 	cfg.Version = cfg.MinStateVersion()
 	head := Header{
-		Format:    format,
+		Format:    formatVersion,
 		Name:      inst.Name,
 		CreatedAt: time.Now().UTC().Truncate(time.Second),
 		Config:    cfg,
@@ -94,7 +94,7 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	}
 
 	state := os.DirFS(inst.StateDir)
-	for _, pattern := range files {
+	for _, pattern := range filePatterns {
 		names, err := fs.Glob(state, pattern)
 		if err != nil {
 			return err
@@ -118,24 +118,24 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 		head.Volumes = append(head.Volumes, v.Name())
 	}
 
-	z := gzip.NewWriter(w)
-	e := json.NewEncoder(z)
-	if err := e.Encode(head); err != nil {
+	gz := gzip.NewWriter(w)
+	enc := json.NewEncoder(gz)
+	if err := enc.Encode(head); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
 
-	last := end{End: true}
+	last := trailer{End: true}
 	for o, err := range objects {
 		if err != nil {
 			return err
 		}
-		if err := e.Encode(o); err != nil {
+		if err := enc.Encode(o); err != nil {
 			return fmt.Errorf("write the backup: %w", err)
 		}
 		last.Objects++
 	}
 
-	if err := errors.Join(e.Encode(last), z.Close()); err != nil {
+	if err := errors.Join(enc.Encode(last), gz.Close()); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
 	return nil
@@ -143,19 +143,19 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 
 // Read reads the head of a backup. objects then yields the objects, and an ErrInvalid at the end if some are missing.
 func Read(r io.Reader) (head Header, objects iter.Seq2[store.Object, error], err error) {
-	z, err := gzip.NewReader(bufio.NewReader(r))
+	gz, err := gzip.NewReader(bufio.NewReader(r))
 	if err != nil {
 		return head, nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 
-	d := json.NewDecoder(z)
-	if err := d.Decode(&head); err != nil {
+	dec := json.NewDecoder(gz)
+	if err := dec.Decode(&head); err != nil {
 		return head, nil, fmt.Errorf("%w: invalid first line: %w", ErrInvalid, err)
 	}
 	if head.Format <= 0 {
 		return head, nil, fmt.Errorf("%w: its first line has no version of the format", ErrInvalid)
 	}
-	if head.Format > format || head.Config.Version > instance.StateVersion {
+	if head.Format > formatVersion || head.Config.Version > instance.StateVersion {
 		return head, nil, fmt.Errorf("%w; use a newer minato", instance.ErrStateTooNew)
 	}
 	if len(head.Config.Nodes) == 0 || len(head.Config.Families) == 0 {
@@ -166,10 +166,10 @@ func Read(r io.Reader) (head Header, objects iter.Seq2[store.Object, error], err
 		for n := 0; ; n++ {
 			var line struct {
 				store.Object
-				end
+				trailer
 			}
 
-			err := d.Decode(&line)
+			err := dec.Decode(&line)
 			switch {
 			case err != nil:
 				yield(store.Object{}, fmt.Errorf("%w: it ends after %d objects: %w", ErrInvalid, n, err))
@@ -178,7 +178,7 @@ func Read(r io.Reader) (head Header, objects iter.Seq2[store.Object, error], err
 				yield(store.Object{}, fmt.Errorf("%w: it has %d of %d objects", ErrInvalid, n, line.Objects))
 				return
 			case line.End:
-				if _, err := d.Token(); err == nil {
+				if _, err := dec.Token(); err == nil {
 					yield(store.Object{}, fmt.Errorf("%w: more data follows its end", ErrInvalid))
 				} else if !errors.Is(err, io.EOF) { // the checksum comes last
 					yield(store.Object{}, fmt.Errorf("%w: the end is damaged: %w", ErrInvalid, err))
@@ -215,16 +215,16 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	}
 	defer unlock()
 
-	beside := instance.Instance{Name: inst.Name, StateDir: filepath.Join(inst.StateDir, "restoring"), RunDir: inst.RunDir}
-	if err := os.RemoveAll(beside.StateDir); err != nil {
+	staging := instance.Instance{Name: inst.Name, StateDir: filepath.Join(inst.StateDir, "restoring"), RunDir: inst.RunDir}
+	if err := os.RemoveAll(staging.StateDir); err != nil {
 		return head, fmt.Errorf("remove the files of an earlier restore: %w", err)
 	}
-	defer os.RemoveAll(beside.StateDir)
+	defer os.RemoveAll(staging.StateDir)
 
-	if err := fill(ctx, beside, head, objects); err != nil {
+	if err := populateStateDir(ctx, staging, head, objects); err != nil {
 		return head, err
 	}
-	if err := beside.SaveConfig(head.Config); err != nil {
+	if err := staging.SaveConfig(head.Config); err != nil {
 		return head, err
 	}
 	if err := atomicfile.SyncFilesystem(inst.StateDir); err != nil { // before the old state is removed
@@ -237,7 +237,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	}
 
 	for _, name := range names {
-		if err := exchange(filepath.Join(beside.StateDir, name), filepath.Join(inst.StateDir, name)); err != nil {
+		if err := replacePath(filepath.Join(staging.StateDir, name), filepath.Join(inst.StateDir, name)); err != nil {
 			return head, fmt.Errorf("put %s in its place: %w", name, err)
 		}
 	}
@@ -246,8 +246,8 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	return head, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
 
-// fill writes a backup into an empty state folder.
-func fill(ctx context.Context, inst instance.Instance, head Header, objects iter.Seq2[store.Object, error]) error {
+// populateStateDir writes a backup into an empty state folder.
+func populateStateDir(ctx context.Context, inst instance.Instance, head Header, objects iter.Seq2[store.Object, error]) error {
 	for name, content := range head.Files {
 		if !filepath.IsLocal(name) {
 			return fmt.Errorf("%w: it contains a file %q", ErrInvalid, name)
@@ -273,8 +273,8 @@ func fill(ctx context.Context, inst instance.Instance, head Header, objects iter
 	return store.Restore(ctx, client, objects)
 }
 
-// exchange puts a file or folder in the place of another, which is removed.
-func exchange(from, to string) error {
+// replacePath puts a file or folder in the place of another, which is removed.
+func replacePath(from, to string) error {
 	if _, err := os.Stat(from); errors.Is(err, os.ErrNotExist) {
 		return os.RemoveAll(to)
 	}

@@ -24,7 +24,7 @@ func DelegateCgroup() error {
 	const attempts = 100 // a process that starts meanwhile is in the root again
 	var err error
 	for range attempts {
-		if err = delegate(); !errors.Is(err, unix.EBUSY) {
+		if err = enableSubtreeControllers(); !errors.Is(err, unix.EBUSY) {
 			break
 		}
 	}
@@ -38,7 +38,7 @@ func DelegateCgroup() error {
 	return nil
 }
 
-func delegate() error {
+func enableSubtreeControllers() error {
 	pids, err := os.ReadFile(filepath.Join(cgroupRoot, "cgroup.procs"))
 	if err != nil {
 		return err
@@ -63,6 +63,6 @@ func delegate() error {
 		return err
 	}
 
-	all := "+" + strings.Join(strings.Fields(string(controllers)), " +")
-	return os.WriteFile(filepath.Join(cgroupRoot, "cgroup.subtree_control"), []byte(all), 0)
+	enableAll := "+" + strings.Join(strings.Fields(string(controllers)), " +")
+	return os.WriteFile(filepath.Join(cgroupRoot, "cgroup.subtree_control"), []byte(enableAll), 0)
 }

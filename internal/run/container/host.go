@@ -34,9 +34,9 @@ func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 	}
 
 	if len(addrs) == 0 && !idmap.Read(idmap.UIDMapFile).IsPartial() {
-		_, four := netns.NS{}.Uplink(false)
-		_, six := netns.NS{}.Uplink(true)
-		addrs = []netip.Addr{four, six}
+		_, gateway4 := netns.NS{}.Uplink(false)
+		_, gateway6 := netns.NS{}.Uplink(true)
+		addrs = []netip.Addr{gateway4, gateway6}
 	}
 
 	for i := range addrs {

@@ -39,8 +39,8 @@ func IsMainProcess() bool {
 	return slices.Contains([]string{"docker-init", "podman-init", "init"}, strings.TrimSpace(string(parent)))
 }
 
-// handoverTime is how long the instance's lock may be without a holder, before a successor or `minato down` has it.
-const handoverTime = time.Second
+// handoverTimeout is how long the instance's lock may be without a holder, before a successor or `minato down` has it.
+const handoverTimeout = time.Second
 
 // RunInit runs this program again as a child with args, and returns an exit code when no process holds the instance any
 // more. It reaps the orphans of containerd, which the child cannot do without taking the results of its own commands.
@@ -61,10 +61,10 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 		return 0, fmt.Errorf("adopt orphans: %w", err)
 	}
 
-	stops := make(chan os.Signal, 2)
-	ends := make(chan os.Signal, 1)
-	signal.Notify(stops, syscall.SIGTERM, os.Interrupt)
-	signal.Notify(ends, syscall.SIGCHLD)
+	stopSignals := make(chan os.Signal, 2)
+	childExits := make(chan os.Signal, 1)
+	signal.Notify(stopSignals, syscall.SIGTERM, os.Interrupt)
+	signal.Notify(childExits, syscall.SIGCHLD)
 	if ctx.Err() != nil {
 		return 0, nil
 	}
@@ -76,8 +76,8 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	}
 
 	// In a session of its own, the child gets Ctrl-C only from here. A second signal would end it without its cleanup.
-	f := follower{inst: inst}
-	f.pid, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
+	sup := supervisor{inst: inst}
+	sup.holderPID, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
 		Env:   os.Environ(),
 		Files: []uintptr{0, 1, 2},
 		Sys:   &syscall.SysProcAttr{Setsid: true},
@@ -86,80 +86,80 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 		return 0, fmt.Errorf("start minato below the container's first process: %w", err)
 	}
 
-	f.child = f.pid
-	for tick := time.Tick(handoverTime / 4); f.update(); {
+	sup.childPID = sup.holderPID
+	for tick := time.Tick(handoverTimeout / 4); sup.update(); {
 		select {
-		case <-stops:
-			f.update()
-			f.stopped = nil // a second signal of the user skips the cleanup
-			f.stop()
-		case <-ends:
+		case <-stopSignals:
+			sup.update()
+			sup.signaled = nil // a second signal of the user skips the cleanup
+			sup.stop()
+		case <-childExits:
 		case <-tick: // a process of `docker exec` is no child
 		}
 	}
-	return f.code, nil
+	return sup.exitCode, nil
 }
 
-// follower follows the process that holds an instance.
-type follower struct {
-	inst    instance.Instance
-	pid     int
-	child   int // 0 after its end; during `minato node add`, it lets go of the instance and takes it back
-	code    int // of the last holder that was reaped
-	stopped []int
-	gone    time.Time // since when there is no holder; zero if there is one
+// supervisor follows the process that holds an instance.
+type supervisor struct {
+	inst          instance.Instance
+	holderPID     int
+	childPID      int // 0 after its end; during `minato node add`, it lets go of the instance and takes it back
+	exitCode      int // of the last holder that was reaped
+	signaled      []int
+	noHolderSince time.Time // since when there is no holder; zero if there is one
 }
 
 // stop asks the holder and the child to end, each only once.
-func (f *follower) stop() {
-	f.code = 0
-	for _, pid := range []int{f.pid, f.child} {
-		if pid != 0 && !slices.Contains(f.stopped, pid) {
-			f.stopped = append(f.stopped, pid)
+func (s *supervisor) stop() {
+	s.exitCode = 0
+	for _, pid := range []int{s.holderPID, s.childPID} {
+		if pid != 0 && !slices.Contains(s.signaled, pid) {
+			s.signaled = append(s.signaled, pid)
 			_ = unix.Kill(pid, unix.SIGINT) // it may have ended
 		}
 	}
 }
 
 // update reaps all children that have ended, and reports whether the container should go on.
-func (f *follower) update() bool {
+func (s *supervisor) update() bool {
 	for {
 		var status unix.WaitStatus
 		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
-		if pid == f.pid {
-			f.code = exitCode(status)
+		if pid == s.holderPID {
+			s.exitCode = exitCode(status)
 		}
-		if pid == f.child {
-			f.child = 0
+		if pid == s.childPID {
+			s.childPID = 0
 		}
 		if pid <= 0 && !errors.Is(err, unix.EINTR) {
 			break
 		}
 	}
 
-	if holder, err := f.inst.LockHolder(); err == nil && holder != f.pid && alive(holder) {
+	if holder, err := s.inst.LockHolder(); err == nil && holder != s.holderPID && isAlive(holder) {
 		// Only a child tells its exit code. Another `up` that nobody has stopped counts as failed, but `down` does not.
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", holder))
-		f.code = 0
+		s.exitCode = 0
 		if bytes.Contains(args, []byte("\x00up\x00")) {
-			f.code = 1
+			s.exitCode = 1
 		}
-		f.pid = holder
-		if len(f.stopped) > 0 {
-			f.stop()
+		s.holderPID = holder
+		if len(s.signaled) > 0 {
+			s.stop()
 		}
 	}
 
 	switch {
-	case f.child != 0 || alive(f.pid):
-		f.gone = time.Time{}
-	case f.gone.IsZero():
-		f.gone = time.Now()
+	case s.childPID != 0 || isAlive(s.holderPID):
+		s.noHolderSince = time.Time{}
+	case s.noHolderSince.IsZero():
+		s.noHolderSince = time.Now()
 	}
-	return f.gone.IsZero() || time.Since(f.gone) < handoverTime
+	return s.noHolderSince.IsZero() || time.Since(s.noHolderSince) < handoverTimeout
 }
 
-func alive(pid int) bool { return unix.Kill(pid, 0) == nil }
+func isAlive(pid int) bool { return unix.Kill(pid, 0) == nil }
 
 // exitCode counts an end on request as a success, so that a restart policy for failures leaves the container alone.
 func exitCode(s unix.WaitStatus) int {

@@ -43,28 +43,28 @@ type control struct{ Config }
 func NewBackend(cfg Config) controlsocket.Backend {
 	c := control{cfg}
 	return controlsocket.Backend{
-		Status:       c.status,
-		Nodes:        c.nodes,
+		Status:       c.handleStatus,
+		Nodes:        c.listNodes,
 		ChangeNode:   cfg.Fleet.ChangeNode,
-		Show:         c.show,
-		Diff:         c.diff,
-		Flows:        c.flows,
-		Check:        c.check,
-		Probe:        c.probe,
-		Explain:      c.explain,
-		ServiceURLs:  c.service,
-		ServiceNames: c.services,
-		Dashboard:    c.page(),
+		Show:         c.handleShow,
+		Diff:         c.handleDiff,
+		Flows:        c.handleFlows,
+		Check:        c.handleCheck,
+		Probe:        c.handleProbe,
+		Explain:      c.handleExplain,
+		ServiceURLs:  c.listServiceURLs,
+		ServiceNames: c.listServiceNames,
+		Dashboard:    c.dashboardHandler(),
 	}
 }
 
-// nodes lists the nodes of the instance.
-func (c control) nodes(context.Context) ([]controlsocket.Node, error) {
+// listNodes lists the nodes of the instance.
+func (c control) listNodes(context.Context) ([]controlsocket.Node, error) {
 	snapshot := c.Source.Current()
-	var all []controlsocket.Node
+	var result []controlsocket.Node
 	for _, n := range c.Fleet.Nodes {
 		api := snapshot.NodeByName(n.Name)
-		all = append(all, controlsocket.Node{
+		result = append(result, controlsocket.Node{
 			Name:      n.Name,
 			Addr:      n.Addrs[0].String(),
 			Netns:     n.Netns,
@@ -72,11 +72,11 @@ func (c control) nodes(context.Context) ([]controlsocket.Node, error) {
 			Condition: n.Condition(),
 		})
 	}
-	return all, nil
+	return result, nil
 }
 
-// show prints how Services are programmed on a node.
-func (c control) show(_ context.Context, view string, q controlsocket.Query, w io.Writer) error {
+// handleShow prints how Services are programmed on a node.
+func (c control) handleShow(_ context.Context, view string, q controlsocket.Query, w io.Writer) error {
 	n, err := c.Fleet.LookupNode(q.Node)
 	if err != nil {
 		return err
@@ -84,37 +84,37 @@ func (c control) show(_ context.Context, view string, q controlsocket.Query, w i
 	return n.Services.WriteView(w, view, q)
 }
 
-// diff compares the kernel of one node, or of all, with the plan.
-func (c control) diff(ctx context.Context, q controlsocket.Query, w io.Writer) (exit int, err error) {
-	all := []report.Difference{}
+// handleDiff compares the kernel of one node, or of all, with the plan.
+func (c control) handleDiff(ctx context.Context, q controlsocket.Query, w io.Writer) (exit int, err error) {
+	differences := []report.Difference{}
 	for _, n := range c.Fleet.Nodes {
 		if q.Node != "" && q.Node != n.Name {
 			continue
 		}
-		found, err := n.Services.Diff(ctx)
+		texts, err := n.Services.Diff(ctx)
 		if err != nil {
 			return 0, fmt.Errorf("read the kernel of node %s: %w", n.Name, err)
 		}
-		for _, d := range found {
-			all = append(all, report.Difference{Node: n.Name, Text: d})
+		for _, d := range texts {
+			differences = append(differences, report.Difference{Node: n.Name, Text: d})
 		}
 	}
 
 	for node, text := range c.Policies.Diff() {
 		if q.Node == "" || q.Node == node {
-			all = append(all, report.Difference{Node: node, Text: text})
+			differences = append(differences, report.Difference{Node: node, Text: text})
 		}
 	}
 
-	if len(all) > 0 {
+	if len(differences) > 0 {
 		exit = 1
 	}
-	return exit, report.WriteDifferences(w, q.Output, all)
+	return exit, report.WriteDifferences(w, q.Output, differences)
 }
 
-// flows prints the connections of Services. The names of client pods are those at the start.
-func (c control) flows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
-	only, err := show.ResolveService(c.Source.Current(), q)
+// handleFlows prints the connections of Services. The names of client pods are those at the start.
+func (c control) handleFlows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
+	filter, err := show.ResolveService(c.Source.Current(), q)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (c control) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	cfg := printer.Config{
 		Snapshot:          c.Source.Current,
 		NodeLocalServices: c.ExcludedServices,
-		ServiceFilter:     only,
+		ServiceFilter:     filter,
 		Output:            q.Output,
 		Watch:             q.Watch,
 		PodNames:          map[netip.Addr]string{},

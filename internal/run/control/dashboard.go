@@ -9,16 +9,16 @@ import (
 	"minato/internal/model"
 )
 
-// page is the dashboard.
-func (c control) page() http.Handler {
+// dashboardHandler is the dashboard.
+func (c control) dashboardHandler() http.Handler {
 	return dashboard.Handler(dashboard.Config{
 		Instance:          c.Instance.Name,
 		Source:            c.Source,
 		Board:             c.Board,
 		NodeLocalServices: c.ExcludedServices,
-		Explain:           c.explanation,
-		Flows:             c.flows,
-		Check:             func(ctx context.Context) (check.Report, error) { return c.report(ctx, "") },
+		Explain:           c.explainQuery,
+		Flows:             c.handleFlows,
+		Check:             func(ctx context.Context) (check.Report, error) { return c.runChecks(ctx, "") },
 		Pods: func(ctx context.Context) ([]model.Pod, error) {
 			api := c.Pods(ctx)
 			pods := api.PodsInNamespace("")

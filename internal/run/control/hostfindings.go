@@ -8,15 +8,15 @@ import (
 	"minato/internal/model"
 )
 
-// applyFindings corrects an explanation whose connection takes a way through the host that was observed to be broken.
-func (c control) applyFindings(r *explain.Result) {
+// applyHostFindings corrects an explanation whose connection takes a way through the host that was observed to be broken.
+func (c control) applyHostFindings(r *explain.Result) {
 	if r.Verdict != explain.Delivered {
 		return
 	}
 
-	way := c.wayOf(r)
+	path := c.trafficPath(r)
 	for _, f := range c.Network.Findings() {
-		if f.Broken && f.BlockedPaths&way != 0 {
+		if f.Broken && f.BlockedPaths&path != 0 {
 			r.Drop(model.HostBlocks, "%s", f.Text)
 			r.SetRootCause(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
 			r.Doubt = ""
@@ -30,8 +30,8 @@ func (c control) applyFindings(r *explain.Result) {
 	}
 }
 
-// wayOf returns the way through the host that a connection takes, or 0 if it stays among the nodes.
-func (c control) wayOf(r *explain.Result) nodes.TrafficPath {
+// trafficPath returns the way through the host that a connection takes, or 0 if it stays among the nodes.
+func (c control) trafficPath(r *explain.Result) nodes.TrafficPath {
 	s := c.Settings
 	to := r.Addr.Addr()
 	port := r.Addr.Port()

@@ -33,7 +33,7 @@ const connectTimeout = 10 * time.Second
 
 // Dial connects to a port of a Service. It chooses the address anew each time.
 func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
-	to, err := l.view().address(t)
+	to, err := l.currentView().resolveTarget(t)
 	if err != nil {
 		return nil, err
 	}
@@ -49,21 +49,21 @@ func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) 
 	c, err := dialer.DialContext(ctx, t.Protocol, to.String())
 	if err != nil {
 		return nil, fmt.Errorf("%w; to learn why, run `kubectl minato explain %s --protocol %s --from %s`", err, to,
-			t.Protocol, l.source(to.Addr()))
+			t.Protocol, l.sourceAddr(to.Addr()))
 	}
 	return c, nil
 }
 
-// source returns this machine's address for a destination in the nodes' network.
-func (l LANDialer) source(to netip.Addr) netip.Addr {
-	own := l.Settings.HostAddrs()
-	return own[slices.IndexFunc(own, func(a netip.Addr) bool { return a.Is6() == to.Is6() })]
+// sourceAddr returns this machine's address for a destination in the nodes' network.
+func (l LANDialer) sourceAddr(to netip.Addr) netip.Addr {
+	hostAddrs := l.Settings.HostAddrs()
+	return hostAddrs[slices.IndexFunc(hostAddrs, func(a netip.Addr) bool { return a.Is6() == to.Is6() })]
 }
 
 // Ports lists the ports of a Service, each with its present address or its problem.
-func (l LANDialer) Ports(t tunnel.Target) ([]tunnel.Port, error) { return l.view().ports(t) }
+func (l LANDialer) Ports(t tunnel.Target) ([]tunnel.Port, error) { return l.currentView().listPorts(t) }
 
-func (l LANDialer) view() lanView {
+func (l LANDialer) currentView() lanView {
 	v := lanView{settings: l.Settings, snapshot: l.Source.Current()}
 	for _, n := range l.Fleet.Nodes {
 		v.nodes = append(v.nodes, lanNode{n.Name, n.Addrs, n.IsPartitioned(), n.View.Current()})
@@ -80,13 +80,13 @@ type lanView struct {
 
 // lanNode is a real node. Its addresses come from the instance, because a Node object can claim any.
 type lanNode struct {
-	name   string
-	addrs  []netip.Addr
-	cutOff bool
-	knows  *model.Snapshot // old while its agent is paused
+	name        string
+	addrs       []netip.Addr
+	partitioned bool
+	snapshot    *model.Snapshot // old while its agent is paused
 }
 
-func (v lanView) service(t tunnel.Target) (*model.Service, error) {
+func (v lanView) lookupService(t tunnel.Target) (*model.Service, error) {
 	name := model.ServiceName{Namespace: t.Namespace, Name: t.Service}
 	svc := v.snapshot.Service(name)
 	switch {
@@ -98,59 +98,59 @@ func (v lanView) service(t tunnel.Target) (*model.Service, error) {
 	case svc == nil: // without hints, which would show the Services of other namespaces
 		return nil, fmt.Errorf("%w %s; check its name and -n", tunnel.ErrNoService, name)
 	case svc.Type != model.TypeNodePort && svc.Type != model.TypeLoadBalancer:
-		return nil, fmt.Errorf("no local port for Service %s: %s", name, onlyInside(svc))
+		return nil, fmt.Errorf("no local port for Service %s: %s", name, internalOnlyReason(svc))
 	case t.Node != "" && !slices.ContainsFunc(v.nodes, func(n lanNode) bool { return n.name == t.Node }):
 		return nil, fmt.Errorf("the instance has no node %s; choose another --node", t.Node)
 	}
 	return svc, nil
 }
 
-func (v lanView) ports(t tunnel.Target) (all []tunnel.Port, _ error) {
-	svc, err := v.service(t)
+func (v lanView) listPorts(t tunnel.Target) (ports []tunnel.Port, _ error) {
+	svc, err := v.lookupService(t)
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range svc.Ports {
-		port := tunnel.Port{Name: p.Name, Port: p.Port, Protocol: p.Protocol.String(), Scheme: scheme(p)}
-		if port.Address, err = v.choose(svc, p, t.Node); err != nil {
+		port := tunnel.Port{Name: p.Name, Port: p.Port, Protocol: p.Protocol.String(), Scheme: guessScheme(p)}
+		if port.Address, err = v.chooseAddr(svc, p, t.Node); err != nil {
 			port.Problem = err.Error()
 		}
-		all = append(all, port)
+		ports = append(ports, port)
 	}
-	return all, nil
+	return ports, nil
 }
 
-func (v lanView) address(t tunnel.Target) (netip.AddrPort, error) {
-	svc, err := v.service(t)
+func (v lanView) resolveTarget(t tunnel.Target) (netip.AddrPort, error) {
+	svc, err := v.lookupService(t)
 	if err != nil {
 		return netip.AddrPort{}, err
 	}
 	for _, p := range svc.Ports {
 		if p.Port == t.Port && p.Protocol.String() == t.Protocol {
-			return v.choose(svc, p, t.Node)
+			return v.chooseAddr(svc, p, t.Node)
 		}
 	}
 	return netip.AddrPort{}, fmt.Errorf("the Service %s has no port %d/%s", svc.Name, t.Port, t.Protocol)
 }
 
-// choose returns the address of a port: that of the load balancer, or else a NodePort. With a node, only the latter.
+// chooseAddr returns the address of a port: that of the load balancer, or else a NodePort. With a node, only the latter.
 // The Service's frontends lack those that another Service holds.
-func (v lanView) choose(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
+func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
 	restricted := len(svc.SourceRanges) > 0 // NodePorts ignore the ranges
-	own := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
-		return !((f.Kind == model.NodePort && !restricted) || (node == "" && v.allocated(svc, f)))
+	frontends := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
+		return !((f.Kind == model.NodePort && !restricted) || (node == "" && v.isAllocated(svc, f)))
 	})
 
-	f, at := outside(svc, p, own, slices.Values(v.entries(svc, p, node)))
+	f, addr := externalFrontend(svc, p, frontends, slices.Values(v.nodePortNodes(svc, p, node)))
 	switch clients := svc.AllowedSourceRanges(f, nil); {
 	case p.Protocol == model.SCTP:
 		return none, errors.New("only TCP and UDP can be forwarded, not SCTP")
-	case at.IsValid() && len(clients) > 0 &&
+	case addr.IsValid() && len(clients) > 0 &&
 		!slices.ContainsFunc(v.settings.HostAddrs(), func(a netip.Addr) bool { return model.PrefixesContain(clients, a) }):
 		return none, fmt.Errorf("the loadBalancerSourceRanges of Service %s exclude %v, from where the connection would "+
 			"come; add a range for it", svc.Name, v.settings.HostAddrs())
-	case at.IsValid():
-		return at, nil
+	case addr.IsValid():
+		return addr, nil
 	case restricted && node != "":
 		return none, fmt.Errorf("a NodePort would bypass the loadBalancerSourceRanges of Service %s; leave out --node",
 			svc.Name)
@@ -163,32 +163,32 @@ func (v lanView) choose(svc *model.Service, p model.Port, node string) (none net
 		svc.Name.Name)
 }
 
-// allocated reports whether a frontend has an address that minato gives to this Service, on the nodes' network.
-func (v lanView) allocated(svc *model.Service, f model.Frontend) bool {
-	l := v.snapshot.LoadBalancing
+// isAllocated reports whether a frontend has an address that minato gives to this Service, on the nodes' network.
+func (v lanView) isAllocated(svc *model.Service, f model.Frontend) bool {
+	lb := v.snapshot.LoadBalancing
 	addr := f.Addr.Addr()
-	pool := l.PoolByAddr(addr)
+	pool := lb.PoolByAddr(addr)
 	return f.Kind == model.LoadBalancer && !f.SharedWithHost && pool != nil &&
-		pool.RefusalReason(svc) == "" && l.Serves(svc) &&
+		pool.RefusalReason(svc) == "" && lb.Serves(svc) &&
 		(!pool.Advertised || len(pool.Advertisements) > 0) && // otherwise no node answers for it on the LAN
-		!l.HasForeignStatus(svc) && model.PrefixesContain(v.settings.NodeCIDRs(), addr)
+		!lb.HasForeignStatus(svc) && model.PrefixesContain(v.settings.NodeCIDRs(), addr)
 }
 
-// entries returns the nodes at which the NodePort leads to this Service. Elsewhere it could reach a program on the
+// nodePortNodes returns the nodes at which the NodePort leads to this Service. Elsewhere it could reach a program on the
 // node, or the Service that had the port before.
-func (v lanView) entries(svc *model.Service, p model.Port, only string) (nodes []*model.Node) {
-	holds := func(f model.Frontend) bool {
+func (v lanView) nodePortNodes(svc *model.Service, p model.Port, onlyNode string) (nodes []*model.Node) {
+	isNodePort := func(f model.Frontend) bool {
 		return f.Kind == model.NodePort && f.Addr.Port() == p.NodePort && f.Protocol == p.Protocol
 	}
 
 	for _, n := range v.nodes {
 		api := v.snapshot.NodeByName(n.name)
-		known := n.knows.Service(svc.Name)
-		if (only != "" && only != n.name) || api == nil || known == nil || !slices.ContainsFunc(known.Frontends, holds) {
+		known := n.snapshot.Service(svc.Name)
+		if (onlyNode != "" && onlyNode != n.name) || api == nil || known == nil || !slices.ContainsFunc(known.Frontends, isNodePort) {
 			continue
 		}
 		node := *api
-		node.Ready = api.Ready && !n.cutOff
+		node.Ready = api.Ready && !n.partitioned
 		node.Addrs = slices.DeleteFunc(slices.Clone(n.addrs), func(a netip.Addr) bool {
 			return !api.ServesNodePortsAt(a) || known.IsNodePortShadowed(netip.AddrPortFrom(a, p.NodePort), p.Protocol)
 		})

@@ -61,10 +61,10 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 		"no Node that is only an object": {frontends: port, view: setNode("a", "192.0.2.7"), want: "172.30.0.11:30080"},
 		"also not by its name":           {frontends: port, view: setNode("a", "192.0.2.7"), node: "a", want: "no node a"},
 		"no address that a Node claims":  {frontends: port, view: setNode("node1", "192.0.2.7"), want: "172.30.0.11:30080"},
-		"no node that is cut off": {frontends: port, view: func(v *lanView) { v.nodes[0].cutOff = true },
+		"no node that is cut off": {frontends: port, view: func(v *lanView) { v.nodes[0].partitioned = true },
 			want: "172.30.0.12:30080"},
 		"no node that does not know the port": {frontends: port, node: "node1", want: "node1 has no NodePort",
-			view: func(v *lanView) { v.nodes[0].knows = model.EmptySnapshot() }},
+			view: func(v *lanView) { v.nodes[0].snapshot = model.EmptySnapshot() }},
 		"within the source ranges":     {frontends: both, service: ranges("172.30.0.1/32"), want: "172.30.0.200:80"},
 		"outside the source ranges":    {frontends: both, service: ranges("10.0.0.0/8"), want: "exclude [172.30.0.1]"},
 		"no NodePort with such ranges": {frontends: port, service: ranges("172.30.0.1/32"), want: none},
@@ -87,12 +87,13 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 			v := lanView{snapshot: exposed(svc).Edit(func(e *model.Editor) { e.SetLoadBalancing(pools); e.SetComplete() }),
 				settings: instance.Config{Families: []instance.Family{{NodeCIDR: netip.MustParsePrefix("172.30.0.0/24")}}}}
 			for n := range v.snapshot.Nodes() {
-				v.nodes = append(v.nodes, lanNode{name: n.Name, addrs: n.Addrs, knows: v.snapshot})
+				v.nodes = append(v.nodes, lanNode{name: n.Name, addrs: n.Addrs, snapshot: v.snapshot})
 			}
 			if c.view != nil {
 				c.view(&v)
 			}
-			got, err := v.address(tunnel.Target{Namespace: "default", Service: "web", Port: 80, Protocol: "tcp", Node: c.node})
+			got, err := v.resolveTarget(tunnel.Target{Namespace: "default", Service: "web", Port: 80,
+				Protocol: "tcp", Node: c.node})
 			if want, notAddr := netip.ParseAddrPort(c.want); got != want ||
 				notAddr != nil && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("got %v and the error %v, want %s", got, err, c.want)

@@ -17,44 +17,44 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// probe is explain with the real connection, which this process makes from the client's network namespace.
-func (c control) probe(ctx context.Context, to string, q controlsocket.Query, say func(string),
+// handleProbe is explain with the real connection, which this process makes from the client's network namespace.
+func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Query, notify func(string),
 	w io.Writer) (exit int, err error) {
-	question := explain.Query{To: to, From: q.From, Protocol: q.Protocol, Namespace: q.Namespace}
-	r, err := c.explanation(ctx, question)
+	query := explain.Query{To: to, From: q.From, Protocol: q.Protocol, Namespace: q.Namespace}
+	r, err := c.explainQuery(ctx, query)
 	if err != nil {
 		return 0, err
 	}
 
 	if r.From.Assumed {
-		if pod := c.anyPod(ctx, r); pod != "" { // its node and labels may give another answer
-			say("using pod " + pod + " as the client (change with --from)")
-			question.From = "pod/" + pod
-			if r, err = c.explanation(ctx, question); err != nil {
+		if pod := c.pickClientPod(ctx, r); pod != "" { // its node and labels may give another answer
+			notify("using pod " + pod + " as the client (change with --from)")
+			query.From = "pod/" + pod
+			if r, err = c.explainQuery(ctx, query); err != nil {
 				return 0, err
 			}
 		}
 	}
 
-	prober, err := c.prober(ctx, r.From)
-	prober.Notify = say
+	prober, err := c.newProber(ctx, r.From)
+	prober.Notify = notify
 	if err != nil {
 		err = liveprobe.RecordFailure(&r, err)
 	} else {
 		err = liveprobe.Probe(ctx, &r, prober, func(to string) (explain.Result, error) {
-			question.To = to
-			return c.explanation(ctx, question)
+			query.To = to
+			return c.explainQuery(ctx, query)
 		})
 	}
 
 	if q.Output != controlsocket.OutputText {
 		return r.ExitCode(q.Strict), errors.Join(err, controlsocket.Encode(w, q.Output, r))
 	}
-	return r.ExitCode(q.Strict), errors.Join(err, printer.WriteResult(w, r, layoutOf(q)))
+	return r.ExitCode(q.Strict), errors.Join(err, printer.WriteResult(w, r, queryLayout(q)))
 }
 
-// anyPod returns an ordinary running pod of the origin's namespace, if possible one that is not a backend.
-func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
+// pickClientPod returns an ordinary running pod of the origin's namespace, if possible one that is not a backend.
+func (c control) pickClientPod(ctx context.Context, r explain.Result) (name string) {
 	best := -1
 	for _, p := range c.Pods(ctx).PodsInNamespace(r.From.Namespace) {
 		if p.Phase != "Running" || p.HostNetwork || !p.Addr.IsValid() || c.Fleet.IsFrozen(p.Node) {
@@ -77,41 +77,41 @@ func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 	return name
 }
 
-// prober returns a prober in the network namespace of an origin. Nodes use the resolver of this machine.
-func (c control) prober(ctx context.Context, from explain.Origin) (liveprobe.LocalProber, error) {
-	d := liveprobe.LocalProber{
+// newProber returns a prober in the network namespace of an origin. Nodes use the resolver of this machine.
+func (c control) newProber(ctx context.Context, from explain.Origin) (liveprobe.LocalProber, error) {
+	prober := liveprobe.LocalProber{
 		From:             "this machine",
 		Dial:             netns.NS{}.DialContext,
-		ReadSocketTables: c.socketTables,
+		ReadSocketTables: c.readPodSocketTables,
 		DialInPod:        c.dialInPod,
 	}
 
 	switch {
 	case from.Assumed:
-		return d, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)
+		return prober, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)
 	case strings.Contains(from.Name, "/"):
-		network, err := c.podNetwork(ctx, from.Name)
+		network, err := c.podNetworkByName(ctx, from.Name)
 		if err != nil {
-			return d, err
+			return prober, err
 		}
-		d.From, d.Dial = "the network namespace of pod "+from.Name, netns.FromPath(network.Netns).DialContext
-		resolvConf, resolvErr := readBeginning(network.ResolvConf)
-		hosts, hostsErr := readBeginning(network.Hosts)
-		d.ResolverFiles = &liveprobe.ResolverFiles{ResolvConf: resolvConf, Hosts: hosts}
-		return d, cmp.Or(resolvErr, hostsErr)
+		prober.From, prober.Dial = "the network namespace of pod "+from.Name, netns.FromPath(network.Netns).DialContext
+		resolvConf, resolvErr := readFileLimited(network.ResolvConf)
+		hosts, hostsErr := readFileLimited(network.Hosts)
+		prober.ResolverFiles = &liveprobe.ResolverFiles{ResolvConf: resolvConf, Hosts: hosts}
+		return prober, cmp.Or(resolvErr, hostsErr)
 	case from.Kind == "node":
 		n, err := c.Fleet.LookupNode(from.Node)
 		if err != nil {
-			return d, err
+			return prober, err
 		}
-		d.From, d.Dial = "the network namespace of "+n.Name, netns.FromPath(n.Netns).DialContext
+		prober.From, prober.Dial = "the network namespace of "+n.Name, netns.FromPath(n.Netns).DialContext
 	}
-	return d, nil
+	return prober, nil
 }
 
 // dialInPod connects from the network namespace of a pod, which is NAMESPACE/NAME.
 func (c control) dialInPod(ctx context.Context, pod, protocol, address string) (net.Conn, error) {
-	network, err := c.podNetwork(ctx, pod)
+	network, err := c.podNetworkByName(ctx, pod)
 	if err != nil {
 		return nil, err
 	}

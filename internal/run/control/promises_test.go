@@ -10,7 +10,7 @@ import (
 
 func TestPromisesOfJSON(t *testing.T) {
 	today := promises.Set{}
-	today.AddJSON("status", reflect.TypeFor[state]())
+	today.AddJSON("status", reflect.TypeFor[clusterStatus]())
 	today.AddJSON("diff", reflect.TypeFor[[]report.Difference]())
 	promises.Keep(t, "json-status", today)
 }

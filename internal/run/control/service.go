@@ -12,13 +12,13 @@ import (
 	"minato/internal/model"
 )
 
-// service lists the URLs at which the host reaches a Service.
-func (c control) service(_ context.Context, namespace, name string) ([]string, error) {
+// listServiceURLs lists the URLs at which the host reaches a Service.
+func (c control) listServiceURLs(_ context.Context, namespace, name string) ([]string, error) {
 	return serviceURLs(c.Source.Current(), model.ServiceName{Namespace: namespace, Name: name})
 }
 
-// services lists the Services of a namespace.
-func (c control) services(_ context.Context, namespace string) []string {
+// listServiceNames lists the Services of a namespace.
+func (c control) listServiceNames(_ context.Context, namespace string) []string {
 	names := []string{}
 	for svc := range c.Source.Current().Services() {
 		if svc.Name.Namespace == namespace {
@@ -38,19 +38,19 @@ func serviceURLs(s *model.Snapshot, name model.ServiceName) ([]string, error) {
 	var urls []string
 	nodes := slices.DeleteFunc(slices.Collect(s.Nodes()), func(n *model.Node) bool { return s.LacksAgent(n.Name) })
 	for _, p := range svc.Ports {
-		if _, at := outside(svc, p, svc.Frontends, slices.Values(nodes)); at.IsValid() {
-			urls = append(urls, scheme(p)+"://"+at.String())
+		if _, at := externalFrontend(svc, p, svc.Frontends, slices.Values(nodes)); at.IsValid() {
+			urls = append(urls, guessScheme(p)+"://"+at.String())
 		}
 	}
 
 	if len(urls) > 0 {
 		return urls, nil
 	}
-	return nil, fmt.Errorf("no URL for Service %s: %s", name, onlyInside(svc))
+	return nil, fmt.Errorf("no URL for Service %s: %s", name, internalOnlyReason(svc))
 }
 
-// onlyInside says why a Service has no address for a client on the LAN.
-func onlyInside(svc *model.Service) string {
+// internalOnlyReason says why a Service has no address for a client on the LAN.
+func internalOnlyReason(svc *model.Service) string {
 	switch {
 	case svc.Type == model.TypeExternalName:
 		return "it is only another name for " + svc.ExternalName
@@ -64,9 +64,9 @@ func onlyInside(svc *model.Service) string {
 		"(kubectl -n %[1]s port-forward service/%[2]s 8080:%[3]d)", svc.Name.Namespace, svc.Name.Name, svc.Ports[0].Port)
 }
 
-// outside returns the best of the frontends of a port for a client on the LAN, and its address. For a NodePort, that is
+// externalFrontend returns the best of the frontends of a port for a client on the LAN, and its address. For a NodePort, that is
 // the address of one of the nodes. It is invalid if there is none.
-func outside(svc *model.Service, p model.Port, frontends []model.Frontend,
+func externalFrontend(svc *model.Service, p model.Port, frontends []model.Frontend,
 	nodes iter.Seq[*model.Node]) (model.Frontend, netip.AddrPort) {
 	preference := []model.FrontendKind{model.LoadBalancer, model.ExternalIP, model.NodePort}
 	frontends = slices.DeleteFunc(slices.Clone(frontends), func(f model.Frontend) bool {
@@ -109,8 +109,8 @@ func servingNode(nodes iter.Seq[*model.Node], svc *model.Service, f model.Fronte
 	return first
 }
 
-// scheme guesses the protocol, since a Service need not name it.
-func scheme(p model.Port) string {
+// guessScheme guesses the protocol, since a Service need not name it.
+func guessScheme(p model.Port) string {
 	switch {
 	case p.Protocol != model.TCP:
 		return p.Protocol.String()

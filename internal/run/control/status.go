@@ -17,11 +17,11 @@ import (
 	"minato/internal/text/plural"
 )
 
-// statusPause is how often `status --watch` looks.
-const statusPause = time.Second
+// statusWatchInterval is how often `status --watch` looks.
+const statusWatchInterval = time.Second
 
-// state is what `minato status` says.
-type state struct {
+// clusterStatus is what `minato status` says.
+type clusterStatus struct {
 	Revision   uint64                   `json:"revision"`
 	Services   int                      `json:"services"`
 	Healthy    bool                     `json:"healthy"`
@@ -31,8 +31,8 @@ type state struct {
 	Sessions   []status.BGPSession      `json:"sessions,omitempty"` // of BGP
 	Policies   *policyState             `json:"networkPolicies,omitempty"`
 
-	nodes      int
-	port       uint16 // of the API
+	nodeCount  int
+	apiPort    uint16 // of the API
 	conditions string // a line for each node with which something is not as usual
 }
 
@@ -44,14 +44,14 @@ type policyState struct {
 
 func (p policyState) String() string { return fmt.Sprintf("%d in the mode %s", p.Count, p.Mode) }
 
-// state reads what every component has reached by now.
-func (c control) state(now time.Time) state {
+// currentStatus reads what every component has reached by now.
+func (c control) currentStatus(now time.Time) clusterStatus {
 	snapshot := c.Source.Current()
-	s := state{
+	s := clusterStatus{
 		Revision:   snapshot.Revision,
 		Services:   snapshot.ServiceCount(),
-		nodes:      len(c.Fleet.Nodes),
-		port:       c.Settings.APIPort,
+		nodeCount:  len(c.Fleet.Nodes),
+		apiPort:    c.Settings.APIPort,
 		conditions: c.Fleet.DescribeConditions(),
 		Components: report.ComponentStatuses(c.Board, snapshot),
 	}
@@ -72,39 +72,39 @@ func (c control) state(now time.Time) state {
 	}
 
 	s.setSessions(c.Board.BGPSessions())
-	s.Healthy = s.healthy(now)
+	s.Healthy = s.isHealthy(now)
 	return s
 }
 
-func (s *state) setSessions(all []status.BGPSession) {
-	s.Sessions = all
-	for _, text := range report.SessionWarnings(all) {
+func (s *clusterStatus) setSessions(sessions []status.BGPSession) {
+	s.Sessions = sessions
+	for _, text := range report.SessionWarnings(sessions) {
 		s.Warnings = append(s.Warnings, report.ComponentError{Part: "bgp", Error: text})
 	}
 }
 
-// healthy reports whether every node has, or is about to have, what the API says.
-func (s state) healthy(now time.Time) bool {
+// isHealthy reports whether every node has, or is about to have, what the API says.
+func (s clusterStatus) isHealthy(now time.Time) bool {
 	faulty := slices.ContainsFunc(s.Components, func(c report.ComponentStatus) bool { return c.Fault(now) != "" })
-	return !faulty && s.silentNodes() <= 0 && len(s.Problems) == 0 && s.conditions == ""
+	return !faulty && s.countUnreportedNodes() <= 0 && len(s.Problems) == 0 && s.conditions == ""
 }
 
-// silentNodes counts the nodes of which no component has reported yet.
-func (s state) silentNodes() int {
+// countUnreportedNodes counts the nodes of which no component has reported yet.
+func (s clusterStatus) countUnreportedNodes() int {
 	reporting := map[string]bool{}
 	for _, c := range s.Components {
 		if c.Node != "" {
 			reporting[c.Node] = true
 		}
 	}
-	return s.nodes - len(reporting)
+	return s.nodeCount - len(reporting)
 }
 
-func (s state) api() string { return fmt.Sprintf("https://127.0.0.1:%d", s.port) }
+func (s clusterStatus) apiURL() string { return fmt.Sprintf("https://127.0.0.1:%d", s.apiPort) }
 
-func (s state) writeText(w io.Writer, now time.Time) error {
+func (s clusterStatus) writeText(w io.Writer, now time.Time) error {
 	fmt.Fprintf(w, "revision %d, %s, %s; API %s\n\n", s.Revision,
-		plural.Count(s.Services, "Service"), plural.Count(s.nodes, "node"), s.api())
+		plural.Count(s.Services, "Service"), plural.Count(s.nodeCount, "node"), s.apiURL())
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "NODE\tCOMPONENT\tAPPLIED\tLAG\tSINCE\tSTATE")
 	for _, c := range s.Components {
@@ -142,10 +142,10 @@ func (s state) writeText(w io.Writer, now time.Time) error {
 	return err
 }
 
-// status prints the state, and with watch again whenever it has changed, until ctx ends. Exit is 1 if not healthy.
-func (c control) status(ctx context.Context, q controlsocket.Query, w io.Writer) (exit int, err error) {
+// handleStatus prints the state, and with watch again whenever it has changed, until ctx ends. Exit is 1 if not healthy.
+func (c control) handleStatus(ctx context.Context, q controlsocket.Query, w io.Writer) (exit int, err error) {
 	now := time.Now()
-	last := c.state(now)
+	last := c.currentStatus(now)
 	if err := last.write(w, q, now); err != nil || !q.Watch {
 		if !last.Healthy {
 			exit = 1
@@ -153,7 +153,7 @@ func (c control) status(ctx context.Context, q controlsocket.Query, w io.Writer)
 		return exit, err
 	}
 
-	tick := time.NewTicker(statusPause)
+	tick := time.NewTicker(statusWatchInterval)
 	defer tick.Stop()
 
 	for {
@@ -163,7 +163,7 @@ func (c control) status(ctx context.Context, q controlsocket.Query, w io.Writer)
 		case now = <-tick.C:
 		}
 
-		s := c.state(now)
+		s := c.currentStatus(now)
 		if reflect.DeepEqual(s, last) {
 			continue
 		}
@@ -177,11 +177,11 @@ func (c control) status(ctx context.Context, q controlsocket.Query, w io.Writer)
 	}
 }
 
-func (s state) write(w io.Writer, q controlsocket.Query, now time.Time) error {
+func (s clusterStatus) write(w io.Writer, q controlsocket.Query, now time.Time) error {
 	if q.Output != controlsocket.OutputText {
 		return controlsocket.Encode(w, q.Output, s)
 	}
-	if l := layoutOf(q); l.IsCompact() {
+	if l := queryLayout(q); l.IsCompact() {
 		return s.summary(now).Write(w, l)
 	}
 	return s.writeText(w, now)

@@ -36,7 +36,7 @@ func TestStatusShowsHowFarAndForHowLongAComponentIsBehind(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			tt.of.Node, tt.of.Component = "node1", "dns"
-			s := state{Revision: 9, Components: []report.ComponentStatus{tt.of}, conditions: tt.frozen}
+			s := clusterStatus{Revision: 9, Components: []report.ComponentStatus{tt.of}, conditions: tt.frozen}
 			var b strings.Builder
 			if err := s.writeText(&b, now); err != nil {
 				t.Fatal(err)
@@ -45,7 +45,7 @@ func TestStatusShowsHowFarAndForHowLongAComponentIsBehind(t *testing.T) {
 			if want := "node1 dns " + tt.row; row != want || !strings.HasSuffix(b.String(), tt.frozen) {
 				t.Errorf("got row %q, want %q, in\n%s", row, want, b.String())
 			}
-			if s.healthy(now) != tt.healthy {
+			if s.isHealthy(now) != tt.healthy {
 				t.Errorf("healthy: %t", !tt.healthy)
 			}
 		})
@@ -53,32 +53,33 @@ func TestStatusShowsHowFarAndForHowLongAComponentIsBehind(t *testing.T) {
 }
 
 func TestAProblemOfAPartIsNotHealthy(t *testing.T) {
-	s := state{Problems: []report.ComponentError{{Node: "node1", Part: "ingress proxy", Error: "port 80 is taken"}}}
+	s := clusterStatus{Problems: []report.ComponentError{{Node: "node1", Part: "ingress proxy",
+		Error: "port 80 is taken"}}}
 	var b strings.Builder
 	if err := s.writeText(&b, time.Now()); err != nil || !strings.Contains(b.String(), "port 80 is taken") ||
-		s.healthy(time.Now()) {
-		t.Errorf("healthy %t, %v:\n%s", s.healthy(time.Now()), err, b.String())
+		s.isHealthy(time.Now()) {
+		t.Errorf("healthy %t, %v:\n%s", s.isHealthy(time.Now()), err, b.String())
 	}
 }
 
 func TestANodeThatHasReportedNothingYetIsNotHealthy(t *testing.T) {
-	s := state{nodes: 2, Components: []report.ComponentStatus{{Entry: status.Entry{Component: "addresses"}},
+	s := clusterStatus{nodeCount: 2, Components: []report.ComponentStatus{{Entry: status.Entry{Component: "addresses"}},
 		{Entry: status.Entry{Node: "node1"}}}}
-	if s.healthy(time.Now()) {
+	if s.isHealthy(time.Now()) {
 		t.Error("healthy with node1 alone of 2")
 	}
 	s.Components = append(s.Components, report.ComponentStatus{Entry: status.Entry{Node: "node2"}})
-	if !s.healthy(time.Now()) {
+	if !s.isHealthy(time.Now()) {
 		t.Error("not healthy with both")
 	}
 }
 
 func TestASessionThatIsDownIsOnlyAWarning(t *testing.T) {
-	var s state
+	var s clusterStatus
 	s.setSessions([]status.BGPSession{{Node: "node1", Peer: "tor", Reason: "connection refused"}})
 	var b strings.Builder
-	if err := s.writeText(&b, time.Now()); err != nil || !s.healthy(time.Now()) || len(s.Warnings) != 1 ||
+	if err := s.writeText(&b, time.Now()); err != nil || !s.isHealthy(time.Now()) || len(s.Warnings) != 1 ||
 		!strings.Contains(b.String(), "warning: down: connection refused") {
-		t.Errorf("healthy %t, %v:\n%s", s.healthy(time.Now()), err, b.String())
+		t.Errorf("healthy %t, %v:\n%s", s.isHealthy(time.Now()), err, b.String())
 	}
 }

@@ -11,12 +11,12 @@ import (
 )
 
 // summary is the state in a few lines, for a terminal.
-func (s state) summary(now time.Time) report.Summary {
+func (s clusterStatus) summary(now time.Time) report.Summary {
 	sum := report.Summary{
-		Healthy:  s.healthy(now),
+		Healthy:  s.isHealthy(now),
 		Sessions: s.Sessions,
-		API:      s.api(),
-		Headline: fmt.Sprintf("%s, %s, revision %d", plural.Count(s.nodes, "node"), plural.Count(s.Services, "Service"),
+		API:      s.apiURL(),
+		Headline: fmt.Sprintf("%s, %s, revision %d", plural.Count(s.nodeCount, "node"), plural.Count(s.Services, "Service"),
 			s.Revision),
 	}
 
@@ -26,11 +26,11 @@ func (s state) summary(now time.Time) report.Summary {
 		}
 	}
 
-	ok := 0
+	okCount := 0
 	for _, c := range s.Components {
 		switch fault := c.Fault(now); {
 		case fault == "":
-			ok++
+			okCount++
 		case c.Error != "":
 			sum.Problems.Add(c.Node, c.Component+": "+fault)
 		case !c.Frozen || !strings.Contains(s.conditions, "\n"+c.Node+": "): // a condition says why a node is frozen
@@ -41,8 +41,8 @@ func (s state) summary(now time.Time) report.Summary {
 		}
 	}
 
-	if silent := s.silentNodes(); silent > 0 {
-		sum.Problems.Add("", "no report yet from "+plural.Count(silent, "node"))
+	if unreported := s.countUnreportedNodes(); unreported > 0 {
+		sum.Problems.Add("", "no report yet from "+plural.Count(unreported, "node"))
 	}
 
 	for _, p := range s.Problems {
@@ -55,7 +55,7 @@ func (s state) summary(now time.Time) report.Summary {
 
 	sum.Lines = []report.SummaryLine{{
 		Label: "checked",
-		Text:  report.FormatCount(ok, len(s.Components), "component", "ok"),
+		Text:  report.FormatCount(okCount, len(s.Components), "component", "ok"),
 	}}
 	if p := s.Policies; p != nil {
 		sum.Lines = append(sum.Lines, report.SummaryLine{Label: "policies", Text: p.String()})

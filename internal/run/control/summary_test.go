@@ -12,8 +12,8 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-func twoNodes() state {
-	s := state{Revision: 9, Services: 4, nodes: 2, port: 6443}
+func twoNodes() clusterStatus {
+	s := clusterStatus{Revision: 9, Services: 4, nodeCount: 2, apiPort: 6443}
 	for _, node := range []string{"node1", "node2"} {
 		for _, name := range []string{"dns", "nftables"} {
 			s.Components = append(s.Components, report.ComponentStatus{Entry: status.Entry{Node: node, Component: name}})
@@ -22,7 +22,7 @@ func twoNodes() state {
 	return s
 }
 
-func written(t *testing.T, s state, q controlsocket.Query) string {
+func written(t *testing.T, s clusterStatus, q controlsocket.Query) string {
 	t.Helper()
 	var b strings.Builder
 	if err := s.write(&b, q, time.Unix(1000, 0)); err != nil {
@@ -33,16 +33,16 @@ func written(t *testing.T, s state, q controlsocket.Query) string {
 
 func TestATerminalGetsASummaryWithTheProblemsFirst(t *testing.T) {
 	for name, tt := range map[string]struct {
-		change func(*state)
+		change func(*clusterStatus)
 		want   string
 	}{
-		"healthy": {func(*state) {}, `
+		"healthy": {func(*clusterStatus) {}, `
 healthy  2 nodes, 4 Services, revision 9
 checked  4 components ok
 api      https://127.0.0.1:6443
 more     -v shows the full tables
 `},
-		"warnings": {func(s *state) {
+		"warnings": {func(s *clusterStatus) {
 			s.Components[0].Note, s.Policies = "the Corefile is ignored", &policyState{2, "enforce"}
 			s.setSessions([]status.BGPSession{{Node: "node1", Peer: "tor", Up: true}, {Node: "node2", Peer: "tor"}})
 		}, `
@@ -56,10 +56,10 @@ bgp       1 of 2 sessions up
 api       https://127.0.0.1:6443
 more      -v shows the full tables
 `},
-		"faults": {func(s *state) {
+		"faults": {func(s *clusterStatus) {
 			s.Components[1].Error, s.Components[3].Error = "no room\x1b", "no room\x1b"
 			s.Components[2].RevisionsBehind, s.Components[2].BehindSince = 1, time.Unix(900, 0)
-			s.nodes, s.Problems = 3, []report.ComponentError{{Part: "set aside", Error: "Service a/b"}}
+			s.nodeCount, s.Problems = 3, []report.ComponentError{{Part: "set aside", Error: "Service a/b"}}
 		}, `
 unhealthy  3 nodes, 4 Services, revision 9
 problem    node1, node2: nftables: no room\x1b
@@ -70,7 +70,7 @@ checked    1 of 4 components ok
 api        https://127.0.0.1:6443
 more       -v shows the full tables
 `},
-		"a stopped node": {func(s *state) {
+		"a stopped node": {func(s *clusterStatus) {
 			s.Components[0].Frozen, s.Components[2].Frozen, s.Components[3].Frozen = true, true, true
 			s.conditions = "\nnode2: stopped; it receives no updates until `minato node start node2`\n"
 		}, `

@@ -17,28 +17,28 @@ import (
 type condition string
 
 const (
-	running condition = ""
-	stopped condition = "stopped" // its pods and addresses were withdrawn, then its link went down
-	killed  condition = "killed"  // its link went down
-	paused  condition = "paused"  // its agent applies nothing, and does not speak to other nodes
+	conditionRunning condition = ""
+	conditionStopped condition = "stopped" // its pods and addresses were withdrawn, then its link went down
+	conditionKilled  condition = "killed"  // its link went down
+	conditionPaused  condition = "paused"  // its agent applies nothing, and does not speak to other nodes
 )
 
-// conditions maps the commands of `minato node` to the condition that they lead to.
-var conditions = map[string]condition{"stop": stopped, "kill": killed, "pause-agent": paused, "start": running}
+// conditionsByCommand maps the commands of `minato node` to the condition that they lead to.
+var conditionsByCommand = map[string]condition{"stop": conditionStopped, "kill": conditionKilled, "pause-agent": conditionPaused, "start": conditionRunning}
 
 // changeTimeout is how long a change of a node may take to reach all nodes.
 const changeTimeout = 30 * time.Second
 
-func (c condition) linked() bool { return c == running || c == paused }
+func (c condition) isLinkUp() bool { return c == conditionRunning || c == conditionPaused }
 
 // IsLinkUp reports whether a node's link is up in this condition, as Config.SaveConditions gets it.
-func IsLinkUp(c string) bool { return condition(c).linked() }
+func IsLinkUp(c string) bool { return condition(c).isLinkUp() }
 
 func (c condition) String() string {
 	switch c {
-	case running:
+	case conditionRunning:
 		return "back"
-	case paused:
+	case conditionPaused:
 		return "paused: its agent applies nothing"
 	}
 	return string(c)
@@ -52,23 +52,23 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 		return "", err
 	}
 
-	to, known := conditions[command]
+	to, known := conditionsByCommand[command]
 	if !known {
 		return "", fmt.Errorf("unknown command %q; use stop, kill, pause-agent or start: %w",
 			command, controlsocket.ErrNotFound)
 	}
 
-	f.changing.Lock() // one node after the other
-	defer f.changing.Unlock()
+	f.changeMu.Lock() // one node after the other
+	defer f.changeMu.Unlock()
 
 	from := n.condition()
 	switch {
-	case from == to && to == running:
+	case from == to && to == conditionRunning:
 		return "", fmt.Errorf("node %s is running", name)
-	case from != running && to != running:
+	case from != conditionRunning && to != conditionRunning:
 		return "", fmt.Errorf("node %s is already %s; bring it back first with `minato node start %s`", name, string(from),
 			name)
-	case !f.cfg.WitnessAddr.IsValid() && !to.linked():
+	case !f.cfg.WitnessAddr.IsValid() && !to.isLinkUp():
 		return "", fmt.Errorf("node %s is this machine itself; stop the cluster with `minato down` instead", name)
 	}
 
@@ -77,12 +77,12 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	defer cancel()
 
 	switch to {
-	case stopped:
-		err = f.stop(ctx, n, grace)
-	case running:
-		err = f.start(ctx, n)
+	case conditionStopped:
+		err = f.stopNode(ctx, n, grace)
+	case conditionRunning:
+		err = f.startNode(ctx, n)
 	default:
-		err = f.set(ctx, n, to)
+		err = f.applyCondition(ctx, n, to)
 	}
 
 	if err != nil {
@@ -93,38 +93,38 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 
 // SaveConditions saves the conditions of the nodes, which drops those of removed nodes.
 func (f *Fleet) SaveConditions() error {
-	f.changing.Lock()
-	defer f.changing.Unlock()
+	f.changeMu.Lock()
+	defer f.changeMu.Unlock()
 	return f.cfg.SaveConditions(f.conditionsByName())
 }
 
 func (f *Fleet) conditionsByName() map[string]string {
-	all := map[string]string{}
+	conditions := map[string]string{}
 	for _, n := range f.Nodes {
-		all[n.Name] = string(n.condition())
+		conditions[n.Name] = string(n.condition())
 	}
-	return all
+	return conditions
 }
 
-// set saves the condition of a node, and then puts it into effect.
-func (f *Fleet) set(ctx context.Context, n *Node, c condition) error {
-	all := f.conditionsByName()
-	all[n.Name] = string(c)
-	if err := f.cfg.SaveConditions(all); err != nil {
+// applyCondition saves the condition of a node, and then puts it into effect.
+func (f *Fleet) applyCondition(ctx context.Context, n *Node, c condition) error {
+	conditions := f.conditionsByName()
+	conditions[n.Name] = string(c)
+	if err := f.cfg.SaveConditions(conditions); err != nil {
 		return err
 	}
-	if before := n.setCondition(c); before.linked() != c.linked() {
-		return f.cfg.SetLinkUp(ctx, n.Name, c.linked())
+	if before := n.setCondition(c); before.isLinkUp() != c.isLinkUp() {
+		return f.cfg.SetLinkUp(ctx, n.Name, c.isLinkUp())
 	}
 	return nil
 }
 
-// stop lets all nodes withdraw the endpoints and addresses of a node before it goes.
-func (f *Fleet) stop(ctx context.Context, n *Node, grace time.Duration) error {
+// stopNode lets all nodes withdraw the endpoints and addresses of a node before it goes.
+func (f *Fleet) stopNode(ctx context.Context, n *Node, grace time.Duration) error {
 	n.Kubelet.SetShuttingDown(true)
-	s, err := f.until(ctx, "its pods are still endpoints", func(s *model.Snapshot) bool { return !receives(s, n.Name) })
+	s, err := f.awaitSnapshot(ctx, "its pods are still endpoints", func(s *model.Snapshot) bool { return !mayReceiveTraffic(s, n.Name) })
 	if err == nil {
-		err = f.reached(ctx, s)
+		err = f.awaitRevision(ctx, s)
 	}
 	if err == nil {
 		n.Services.SetLeaving(true)
@@ -136,12 +136,12 @@ func (f *Fleet) stop(ctx context.Context, n *Node, grace time.Duration) error {
 		n.Kubelet.SetShuttingDown(false)
 		return fmt.Errorf("node %s did not stop: %w; to stop it at once, use `minato node kill %s`", n.Name, err, n.Name)
 	}
-	return f.set(ctx, n, stopped)
+	return f.applyCondition(ctx, n, conditionStopped)
 }
 
-// receives reports whether a node may still get new connections or addresses. Endpoints whose readiness nobody judges
+// mayReceiveTraffic reports whether a node may still get new connections or addresses. Endpoints whose readiness nobody judges
 // do not count: those of Services without selector, or with publishNotReadyAddresses.
-func receives(s *model.Snapshot, node string) bool {
+func mayReceiveTraffic(s *model.Snapshot, node string) bool {
 	if n := s.NodeByName(node); n != nil && n.Ready {
 		return true
 	}
@@ -159,10 +159,10 @@ func receives(s *model.Snapshot, node string) bool {
 	return false
 }
 
-// start brings a node back, and waits until it has caught up.
-func (f *Fleet) start(ctx context.Context, n *Node) error {
+// startNode brings a node back, and waits until it has caught up.
+func (f *Fleet) startNode(ctx context.Context, n *Node) error {
 	n.Kubelet.SetShuttingDown(false)
-	if err := f.set(ctx, n, running); err != nil {
+	if err := f.applyCondition(ctx, n, conditionRunning); err != nil {
 		return err
 	}
 
@@ -170,34 +170,34 @@ func (f *Fleet) start(ctx context.Context, n *Node) error {
 	changed, cancel := n.View.Subscribe()
 	defer cancel()
 
-	for !f.ready(n) || n.View.IsFrozen() {
+	for !f.isReady(n) || n.View.IsFrozen() {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("node %s is started, but not Ready yet (see `minato status`): %w", n.Name, context.Cause(ctx))
 		case <-changed:
 		}
 	}
-	return f.reached(ctx, f.source.Current())
+	return f.awaitRevision(ctx, f.source.Current())
 }
 
 func (n *Node) condition() condition {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.is
+	return n.cond
 }
 
 // setCondition puts a condition into effect for all parts of the node but its link.
 func (n *Node) setCondition(c condition) (before condition) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	before = n.is
-	n.is = c
-	n.waking = before == paused && n.Heartbeat != nil // until it knows which node announces which address by now
-	n.Services.SetMuted(c == paused)
+	before = n.cond
+	n.cond = c
+	n.resuming = before == conditionPaused && n.Heartbeat != nil // until it knows which node announces which address by now
+	n.Services.SetMuted(c == conditionPaused)
 	if n.Heartbeat != nil {
-		n.Heartbeat.SetPaused(c == paused)
+		n.Heartbeat.SetPaused(c == conditionPaused)
 	}
-	n.connect()
+	n.updateConnectivity()
 	return before
 }
 
@@ -209,12 +209,12 @@ func (n *Node) Condition() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
-	case n.is == paused:
+	case n.cond == conditionPaused:
 		return AgentPaused
-	case n.is == running && n.lost:
+	case n.cond == conditionRunning && n.hostLost:
 		return "cut off"
 	}
-	return string(n.is)
+	return string(n.cond)
 }
 
 // DescribeConditions has a line for each node with an unusual condition.
@@ -222,7 +222,7 @@ func (f *Fleet) DescribeConditions() string {
 	var b strings.Builder
 	for _, n := range f.Nodes {
 		switch text := n.Condition(); {
-		case n.condition() != running:
+		case n.condition() != conditionRunning:
 			fmt.Fprintf(&b, "\n%s: %s; it receives no updates until `minato node start %s`", n.Name, text, n.Name)
 		case text != "":
 			fmt.Fprintf(&b, "\n%s: %s; it cannot reach the host, and receives no updates", n.Name, text)

@@ -26,7 +26,7 @@ func TestANodeIsTurnedAwayFromWhenNobodyIsSentThere(t *testing.T) {
 				e.SetNode(c.node)
 				e.SetService(&c.svc)
 			})
-			if got := receives(s, "node2"); got != c.want {
+			if got := mayReceiveTraffic(s, "node2"); got != c.want {
 				t.Errorf("receives: %t, want %t", got, c.want)
 			}
 		})

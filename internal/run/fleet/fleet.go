@@ -45,11 +45,11 @@ type Config struct {
 
 // Fleet is all nodes of an instance. Its methods may be called from any goroutine.
 type Fleet struct {
-	cfg      Config
-	source   apply.Source  // cfg.Source, or that of a test
-	Nodes    []*Node       // never changes
-	changing sync.Mutex    // held while a node changes its condition
-	turn     chan struct{} // full while a node resets its BGP sessions
+	cfg          Config
+	source       apply.Source  // cfg.Source, or that of a test
+	Nodes        []*Node       // never changes
+	changeMu     sync.Mutex    // held while a node changes its condition
+	bgpResetSlot chan struct{} // full while a node resets its BGP sessions
 }
 
 // Node is a virtual node. DNS, Services and Kubelet are set by the creator of the Fleet, before they are needed.
@@ -62,21 +62,21 @@ type Node struct {
 	Kubelet    *kubelet.Kubelet
 	uplink     *uplink
 
-	mu     sync.Mutex // guards the fields below
-	is     condition
-	lost   bool // no heartbeats come from the host
-	waking bool // no heartbeats have been judged since the agent was paused
+	mu       sync.Mutex // guards the fields below
+	cond     condition
+	hostLost bool // no heartbeats come from the host
+	resuming bool // no heartbeats have been judged since the agent was paused
 }
 
 // New makes a Fleet, and starts nothing of it.
 func New(cfg Config, nodes []model.Node) *Fleet {
-	f := &Fleet{cfg: cfg, source: cfg.Source, turn: make(chan struct{}, 1)}
+	f := &Fleet{cfg: cfg, source: cfg.Source, bgpResetSlot: make(chan struct{}, 1)}
 	for _, n := range nodes {
 		ns := netns.FromPath(n.Netns)
 		node := &Node{
 			Node:   n,
 			View:   source.NewNodeView(cfg.Source, n.Name),
-			is:     condition(cfg.Conditions[n.Name]),
+			cond:   condition(cfg.Conditions[n.Name]),
 			uplink: newUplink(func(ctx context.Context) (net.Conn, error) { return cfg.DialAPI(ctx, ns) }),
 		}
 		if cfg.WitnessAddr.IsValid() {
@@ -84,14 +84,14 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 				Self:     heartbeat.Member{Name: n.Name, Addr: n.Addrs[0]},
 				Key:      cfg.HeartbeatKey,
 				Netns:    ns,
-				Witness:  f.witness(),
-				Members:  func() []heartbeat.Member { return f.members(node.View.Current()) },
+				Witness:  f.witnessMember(),
+				Members:  func() []heartbeat.Member { return f.heartbeatMembers(node.View.Current()) },
 				OnChange: node.setMembership,
 			})
-			node.Heartbeat.SetPaused(node.is == paused)
+			node.Heartbeat.SetPaused(node.cond == conditionPaused)
 		}
 
-		node.connect()
+		node.updateConnectivity()
 		f.Nodes = append(f.Nodes, node)
 	}
 	return f
@@ -100,8 +100,8 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 // AcquireBGPReset lets the nodes reset their BGP sessions one after the other; see bgp.Config.
 func (f *Fleet) AcquireBGPReset(ctx context.Context) (done func()) {
 	select {
-	case f.turn <- struct{}{}:
-		return func() { <-f.turn }
+	case f.bgpResetSlot <- struct{}{}:
+		return func() { <-f.bgpResetSlot }
 	case <-ctx.Done():
 		return func() {}
 	}
@@ -111,7 +111,7 @@ func (f *Fleet) AcquireBGPReset(ctx context.Context) (done func()) {
 func (f *Fleet) Start(run node.StartFunc) {
 	var heartbeats []*heartbeat.Heartbeat
 	for _, n := range f.Nodes {
-		n.Services.SetMuted(n.condition() == paused)
+		n.Services.SetMuted(n.condition() == conditionPaused)
 		run("view of "+n.Name, n.View.Run)
 		if n.Heartbeat != nil {
 			heartbeats = append(heartbeats, n.Heartbeat)
@@ -120,26 +120,26 @@ func (f *Fleet) Start(run node.StartFunc) {
 
 	if f.cfg.WitnessAddr.IsValid() {
 		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{
-			Self:    f.witness(),
+			Self:    f.witnessMember(),
 			Key:     f.cfg.HeartbeatKey,
-			Members: func() []heartbeat.Member { return f.members(f.source.Current()) },
+			Members: func() []heartbeat.Member { return f.heartbeatMembers(f.source.Current()) },
 		}))
 		run("heartbeats", func(ctx context.Context) error { return heartbeat.RunInLockstep(ctx, heartbeats...) })
 	}
 }
 
-// witness is the host. No node may have the name.
-func (f *Fleet) witness() heartbeat.Member {
+// witnessMember is the host. No node may have the name.
+func (f *Fleet) witnessMember() heartbeat.Member {
 	return heartbeat.Member{Name: "lan", Addr: f.cfg.WitnessAddr}
 }
 
-func (f *Fleet) members(s *model.Snapshot) []heartbeat.Member {
-	all := make([]heartbeat.Member, 0, len(f.Nodes))
+func (f *Fleet) heartbeatMembers(s *model.Snapshot) []heartbeat.Member {
+	members := make([]heartbeat.Member, 0, len(f.Nodes))
 	for _, n := range f.Nodes {
 		api := s.NodeByName(n.Name)
-		all = append(all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], KnownDown: api != nil && !api.Ready})
+		members = append(members, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], KnownDown: api != nil && !api.Ready})
 	}
-	return all
+	return members
 }
 
 // setMembership applies what the heartbeats say.
@@ -147,23 +147,23 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.View.SetPeers(m.Peers)
-	n.lost = !m.WitnessReachable
-	n.waking = false
-	n.connect()
+	n.hostLost = !m.WitnessReachable
+	n.resuming = false
+	n.updateConnectivity()
 }
 
-// connect opens or closes the node's connections to the API. The mutex is held.
-func (n *Node) connect() {
-	cut := n.lost || !n.is.linked()
-	n.View.SetFrozen(cut || n.waking || n.is == paused)
-	n.uplink.cut(cut)
+// updateConnectivity opens or closes the node's connections to the API. The mutex is held.
+func (n *Node) updateConnectivity() {
+	cut := n.hostLost || !n.cond.isLinkUp()
+	n.View.SetFrozen(cut || n.resuming || n.cond == conditionPaused)
+	n.uplink.setPartitioned(cut)
 }
 
 // DialAPI connects to the API over the node's link. While the node is cut off, it waits.
 func (n *Node) DialAPI(ctx context.Context) (net.Conn, error) { return n.uplink.dial(ctx) }
 
 // IsPartitioned reports whether the node is known to have lost its link or the host.
-func (n *Node) IsPartitioned() bool { return n.uplink.isCut() }
+func (n *Node) IsPartitioned() bool { return n.uplink.isPartitioned() }
 
 // LookupNode finds a node. If the name is empty, it returns a node that knows the newest snapshot, if there is one.
 func (f *Fleet) LookupNode(name string) (*Node, error) {

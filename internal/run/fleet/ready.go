@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	reportEvery  = 5 * time.Second  // how often AwaitReady says what it waits for
-	readyTimeout = 2 * time.Minute  // without progress, until the nodes are Ready; after that, AwaitReady fails
-	errorTimeout = 30 * time.Second // until the components have no errors; after that, AwaitReady only reports them
+	reportInterval = 5 * time.Second  // how often AwaitReady says what it waits for
+	readyTimeout   = 2 * time.Minute  // without progress, until the nodes are Ready; after that, AwaitReady fails
+	errorTimeout   = 30 * time.Second // until the components have no errors; after that, AwaitReady only reports them
 )
 
 // ErrNotReady means that the nodes did not become Ready in time.
@@ -31,88 +31,88 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 	reported := make(chan struct{})
 	go func() { // ended below
 		defer close(reported)
-		for wake.Sleep(reporting, reportEvery) == nil {
-			p.Printf("  waiting for %s", f.awaited())
+		for wake.Sleep(reporting, reportInterval) == nil {
+			p.Printf("  waiting for %s", f.describePending())
 		}
 	}()
 	defer func() { stop(); <-reported }()
 
-	limited, cancel := busy.WithTimeout(ctx, readyTimeout, os.Getpid())
+	waitCtx, cancel := busy.WithTimeout(ctx, readyTimeout, os.Getpid())
 	defer cancel()
 
 	for _, n := range f.Nodes {
-		if n.condition() != running {
+		if n.condition() != conditionRunning {
 			continue
 		}
 		select {
-		case <-limited.Done():
-			return f.late(limited)
+		case <-waitCtx.Done():
+			return f.notReadyError(waitCtx)
 		case <-n.Kubelet.Registered(): // before that, the API may have the state of an earlier run
 		}
 	}
 
-	_, err := f.until(limited, f.awaited(), func(*model.Snapshot) bool { return len(f.notReady()) == 0 })
+	_, err := f.awaitSnapshot(waitCtx, f.describePending(), func(*model.Snapshot) bool { return len(f.describeUnreadyNodes()) == 0 })
 	if err != nil {
-		return f.late(limited)
+		return f.notReadyError(waitCtx)
 	}
 
-	_ = f.AwaitApplied(limited) // a component without a result is reported below
-	limited, cancel = context.WithTimeout(ctx, errorTimeout)
+	_ = f.AwaitApplied(waitCtx) // a component without a result is reported below
+	waitCtx, cancel = context.WithTimeout(ctx, errorTimeout)
 	defer cancel()
 
-	err = f.cfg.Board.Wait(limited, f.every(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
+	err = f.cfg.Board.Wait(waitCtx, f.allComponents(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
 	if err != nil && ctx.Err() == nil {
-		p.Printf("  some components have errors (see `minato status`): %s", f.awaited())
+		p.Printf("  some components have errors (see `minato status`): %s", f.describePending())
 		return nil
 	}
 	return err
 }
 
-func (f *Fleet) late(ctx context.Context) error {
+func (f *Fleet) notReadyError(ctx context.Context) error {
 	err := context.Cause(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = fmt.Errorf("%w: %s", ErrNotReady, f.awaited())
+		err = fmt.Errorf("%w: %s", ErrNotReady, f.describePending())
 	}
 	return err
 }
 
-// ready reports whether the API calls a node Ready.
-func (f *Fleet) ready(n *Node) bool {
+// isReady reports whether the API calls a node Ready.
+func (f *Fleet) isReady(n *Node) bool {
 	api := f.source.Current().NodeByName(n.Name)
 	return api != nil && api.Ready
 }
 
-func (f *Fleet) notReady() (all []string) {
+func (f *Fleet) describeUnreadyNodes() (pending []string) {
 	for _, n := range f.Nodes {
-		if n.condition() == running && !f.ready(n) {
-			all = append(all, "node "+n.Name+" to be Ready")
+		if n.condition() == conditionRunning && !f.isReady(n) {
+			pending = append(pending, "node "+n.Name+" to be Ready")
 		}
 	}
-	return all
+	return pending
 }
 
-// awaited describes what AwaitReady waits for: nodes that are not Ready, components with errors or without a
+// describePending describes what AwaitReady waits for: nodes that are not Ready, components with errors or without a
 // result, and broken parts that may be the cause.
-func (f *Fleet) awaited() string {
-	all := f.notReady()
+func (f *Fleet) describePending() string {
+	pending := f.describeUnreadyNodes()
 	for _, e := range f.cfg.Board.Entries() {
 		switch {
 		case e.Node == "" || f.IsFrozen(e.Node):
 		case e.Error != "":
-			all = append(all, fmt.Sprintf("%s of node %s: %s", e.Component, e.Node, e.Error))
+			pending = append(pending, fmt.Sprintf("%s of node %s: %s", e.Component, e.Node, e.Error))
 		case e.Applied == 0:
-			all = append(all, fmt.Sprintf("%s of node %s", e.Component, e.Node))
+			pending = append(pending, fmt.Sprintf("%s of node %s", e.Component, e.Node))
 		}
 	}
 
-	for _, found := range f.cfg.Board.Findings() {
-		if found.Broken {
-			all = append(all, found.Part+": "+found.Text)
+	for _, finding := range f.cfg.Board.Findings() {
+		if finding.Broken {
+			pending = append(pending, finding.Part+": "+finding.Text)
 		}
 	}
 
-	if len(all) == 0 {
+	if len(pending) == 0 {
 		return "the data path"
 	}
-	return strings.Join(all, "; ")
+	return strings.Join(pending, "; ")
 }

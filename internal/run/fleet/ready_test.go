@@ -53,7 +53,7 @@ func TestUpNamesABrokenHostWhileItWaits(t *testing.T) {
 	board := new(status.Board)
 	board.SetFindings("host", status.Observation{Part: "host", Text: "a chain drops", Broken: true},
 		status.Observation{Part: "host", Text: "a range overlaps"})
-	if got := fleetOn(newFeed(), board).awaited(); !strings.Contains(got, "a chain drops") ||
+	if got := fleetOn(newFeed(), board).describePending(); !strings.Contains(got, "a chain drops") ||
 		strings.Contains(got, "overlaps") {
 		t.Errorf("it waits for %q", got)
 	}

@@ -11,28 +11,28 @@ import (
 type uplink struct {
 	connect func(context.Context) (net.Conn, error)
 
-	mu    sync.Mutex
-	up    context.Context // ends when the node is cut off
-	down  context.CancelFunc
-	back  chan struct{} // closed when the node is joined again; nil while it is not cut off
-	conns map[*uplinkConn]bool
+	mu         sync.Mutex
+	linkCtx    context.Context // ends when the node is cut off
+	cancelLink context.CancelFunc
+	restored   chan struct{} // closed when the node is joined again; nil while it is not cut off
+	conns      map[*uplinkConn]bool
 }
 
 func newUplink(connect func(context.Context) (net.Conn, error)) *uplink {
 	u := &uplink{connect: connect, conns: map[*uplinkConn]bool{}}
-	u.up, u.down = context.WithCancel(context.Background())
+	u.linkCtx, u.cancelLink = context.WithCancel(context.Background())
 	return u
 }
 
 func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 	for {
 		u.mu.Lock()
-		up := u.up
-		back := u.back
+		linkCtx := u.linkCtx
+		restored := u.restored
 		u.mu.Unlock()
-		if back == nil {
-			c, err := u.connectWhile(ctx, up)
-			if up.Err() == nil || ctx.Err() != nil {
+		if restored == nil {
+			c, err := u.connectWhileUp(ctx, linkCtx)
+			if linkCtx.Err() == nil || ctx.Err() != nil {
 				return c, err
 			}
 			continue
@@ -41,16 +41,16 @@ func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-back:
+		case <-restored:
 		}
 	}
 }
 
-// connectWhile connects, unless the node is cut off before.
-func (u *uplink) connectWhile(ctx, up context.Context) (net.Conn, error) {
+// connectWhileUp connects, unless the node is cut off before.
+func (u *uplink) connectWhileUp(ctx, linkCtx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(up, cancel)()
+	defer context.AfterFunc(linkCtx, cancel)()
 
 	c, err := u.connect(ctx)
 	if err != nil {
@@ -60,50 +60,50 @@ func (u *uplink) connectWhile(ctx, up context.Context) (net.Conn, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	if up.Err() != nil {
+	if linkCtx.Err() != nil {
 		c.Close()
-		return nil, up.Err()
+		return nil, linkCtx.Err()
 	}
 
-	conn := &uplinkConn{Conn: c, of: u}
+	conn := &uplinkConn{Conn: c, uplink: u}
 	u.conns[conn] = true
 	return conn, nil
 }
 
-func (u *uplink) isCut() bool {
+func (u *uplink) isPartitioned() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.back != nil
+	return u.restored != nil
 }
 
-// cut cuts the node off, or joins it again.
-func (u *uplink) cut(cut bool) {
+// setPartitioned cuts the node off, or joins it again.
+func (u *uplink) setPartitioned(partitioned bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
 	switch {
-	case cut && u.back == nil:
-		u.down()
-		u.back = make(chan struct{})
+	case partitioned && u.restored == nil:
+		u.cancelLink()
+		u.restored = make(chan struct{})
 		for c := range u.conns {
 			c.Conn.Close()
 		}
 		clear(u.conns)
-	case !cut && u.back != nil:
-		u.up, u.down = context.WithCancel(context.Background())
-		close(u.back)
-		u.back = nil
+	case !partitioned && u.restored != nil:
+		u.linkCtx, u.cancelLink = context.WithCancel(context.Background())
+		close(u.restored)
+		u.restored = nil
 	}
 }
 
 type uplinkConn struct {
 	net.Conn
-	of *uplink
+	uplink *uplink
 }
 
 func (c *uplinkConn) Close() error {
-	c.of.mu.Lock()
-	delete(c.of.conns, c)
-	c.of.mu.Unlock()
+	c.uplink.mu.Lock()
+	delete(c.uplink.conns, c)
+	c.uplink.mu.Unlock()
 	return c.Conn.Close()
 }

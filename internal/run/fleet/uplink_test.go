@@ -27,7 +27,7 @@ func TestACutEndsConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u.cut(true)
+	u.setPartitioned(true)
 	if _, err := (<-far).Read(make([]byte, 1)); err == nil {
 		t.Error("the connection goes on")
 	}
@@ -39,7 +39,7 @@ func TestACutEndsConnections(t *testing.T) {
 func TestWhileCutOffADialWaitsAndThenGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u, far := wires()
-		u.cut(true)
+		u.setPartitioned(true)
 		done := make(chan error, 1)
 		go func() {
 			c, err := u.dial(t.Context())
@@ -52,7 +52,7 @@ func TestWhileCutOffADialWaitsAndThenGoesOn(t *testing.T) {
 		if len(done) > 0 || len(far) > 0 {
 			t.Fatal("did not wait")
 		}
-		u.cut(false)
+		u.setPartitioned(false)
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
@@ -75,9 +75,9 @@ func TestACutEndsADialThatIsUnderWay(t *testing.T) {
 			done <- err
 		}()
 		synctest.Wait()
-		u.cut(true)
+		u.setPartitioned(true)
 		synctest.Wait()
-		u.cut(false)
+		u.setPartitioned(false)
 		if err := <-done; err == nil || err.Error() != "the second try" {
 			t.Errorf("got %v", err)
 		}
@@ -86,7 +86,7 @@ func TestACutEndsADialThatIsUnderWay(t *testing.T) {
 
 func TestADialThatWaitsEndsWithItsContext(t *testing.T) {
 	u, _ := wires()
-	u.cut(true)
+	u.setPartitioned(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := u.dial(ctx); !errors.Is(err, context.Canceled) {

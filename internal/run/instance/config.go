@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 )
 
-// The defaults: three nodes on a network of their own. Family.complete has the default address ranges.
+// The defaults: three nodes on a network of their own. Family.withDefaults has the default address ranges.
 const (
 	DefaultNodes               = 3
 	DefaultClusterDomain       = "cluster.local"
@@ -42,7 +42,7 @@ func (c Config) Complete(numNodes int) (Config, error) {
 		c.Families = []Family{{}}
 	}
 
-	c.Families = collect(c, Family.complete)
+	c.Families = mapFamilies(c, Family.withDefaults)
 	if n := cmp.Or(len(c.Nodes), numNodes); n > MaxNodes {
 		return c, fmt.Errorf("a cluster can have at most %d nodes, not %d", MaxNodes, n)
 	}
@@ -56,14 +56,14 @@ func (c Config) Complete(numNodes int) (Config, error) {
 	if err := cmp.Or(c.ValidateTakeOver(), c.checkRanges(), c.checkZone()); err != nil {
 		return c, err
 	}
-	if err := c.address(); err != nil {
+	if err := c.assignNodeAddrs(); err != nil {
 		return c, err
 	}
 	return c, c.checkNodes()
 }
 
-// address gives every node one address of each family, in the order of the families.
-func (c *Config) address() error {
+// assignNodeAddrs gives every node one address of each family, in the order of the families.
+func (c *Config) assignNodeAddrs() error {
 	given := make([][]netip.Addr, len(c.Nodes))
 	for i := range c.Nodes {
 		given[i], c.Nodes[i].Addrs = c.Nodes[i].Addrs, nil
@@ -75,12 +75,12 @@ func (c *Config) address() error {
 			used = append(used, addrs...)
 		}
 
-		free := f.firstNode()
+		free := f.firstNodeAddr()
 		for i := range c.Nodes {
-			own := slices.IndexFunc(given[i], func(a netip.Addr) bool { return a.Is6() == f.IPv6 })
-			if own >= 0 {
-				c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, given[i][own])
-				given[i] = slices.Delete(slices.Clone(given[i]), own, own+1)
+			match := slices.IndexFunc(given[i], func(a netip.Addr) bool { return a.Is6() == f.IPv6 })
+			if match >= 0 {
+				c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, given[i][match])
+				given[i] = slices.Delete(slices.Clone(given[i]), match, match+1)
 				continue
 			}
 			for slices.Contains(used, free) {
@@ -114,7 +114,7 @@ func (c Config) checkRanges() error {
 	}
 
 	for _, f := range c.Families {
-		if err := f.check(len(c.Nodes), c.HostIsNode); err != nil {
+		if err := f.checkRanges(len(c.Nodes), c.HostIsNode); err != nil {
 			return err
 		}
 	}
@@ -129,7 +129,7 @@ func (c Config) checkNodes() error {
 	}
 
 	for _, n := range c.Nodes {
-		if !validNodeName(n.Name) {
+		if !isValidNodeName(n.Name) {
 			return fmt.Errorf("invalid node name %q; use lower-case letters, digits, dashes and dots", n.Name)
 		}
 		if names[n.Name] {
@@ -150,7 +150,7 @@ func (c Config) checkNodes() error {
 	return nil
 }
 
-func validNodeName(s string) bool {
+func isValidNodeName(s string) bool {
 	if s == "" || len(s) > 63 {
 		return false
 	}
@@ -209,7 +209,7 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 func (c Config) ChangedImmutableFlag(want Config) string {
 	ipv6 := func(f Family) bool { return f.IPv6 }
 	switch {
-	case !slices.Equal(collect(c, ipv6), collect(want, ipv6)):
+	case !slices.Equal(mapFamilies(c, ipv6), mapFamilies(want, ipv6)):
 		return "--ip-family"
 	case c.HostIsNode != want.HostIsNode:
 		return "--host"

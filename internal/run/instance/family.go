@@ -30,14 +30,14 @@ var (
 	}
 )
 
-// limits holds the longest allowed prefix of each range, and the prefix length of a single node's pod range.
-type limits struct{ node, pods, service, nodePods int }
+// prefixLimits holds the longest allowed prefix of each range, and the prefix length of a single node's pod range.
+type prefixLimits struct{ node, pods, service, nodePods int }
 
-func (f Family) limits() limits {
+func (f Family) prefixLimits() prefixLimits {
 	if f.IPv6 {
-		return limits{node: 116, pods: 64, service: 125, nodePods: 64}
+		return prefixLimits{node: 116, pods: 64, service: 125, nodePods: 64}
 	}
-	return limits{node: 28, pods: 24, service: 29, nodePods: 24}
+	return prefixLimits{node: 28, pods: 24, service: 29, nodePods: 24}
 }
 
 // name returns the name of the family for messages.
@@ -80,8 +80,8 @@ func SetRanges(families []Family, flag string, given []netip.Prefix, field func(
 	return nil
 }
 
-// complete fills in missing ranges with the defaults.
-func (f Family) complete() Family {
+// withDefaults fills in missing ranges with the defaults.
+func (f Family) withDefaults() Family {
 	defaults := defaults4
 	if f.IPv6 {
 		defaults = defaults6
@@ -97,11 +97,11 @@ func (f Family) complete() Family {
 	return f
 }
 
-// check reports problems with the ranges. With host, the size of the node network is not limited, because the machine's
+// checkRanges reports problems with the ranges. With host, the size of the node network is not limited, because the machine's
 // network already exists.
-func (f Family) check(nodes int, host bool) error {
-	l := f.limits()
-	if host {
+func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
+	l := f.prefixLimits()
+	if hostIsNode {
 		l.node = f.NodeCIDR.Addr().BitLen()
 	}
 
@@ -115,17 +115,17 @@ func (f Family) check(nodes int, host bool) error {
 		if r.prefix.Addr().Is6() != f.IPv6 || r.prefix.Bits() > r.max {
 			return fmt.Errorf("%s %s does not fit; it has to be an %s range of /%d or larger", r.flag, r.prefix, f.name(), r.max)
 		}
-		for _, o := range ranges[:i] {
-			if r.prefix.Overlaps(o.prefix) {
-				return fmt.Errorf("%s %s overlaps %s %s; choose ranges that do not overlap", o.flag, o.prefix, r.flag, r.prefix)
+		for _, other := range ranges[:i] {
+			if r.prefix.Overlaps(other.prefix) {
+				return fmt.Errorf("%s %s overlaps %s %s; choose ranges that do not overlap", other.flag, other.prefix, r.flag, r.prefix)
 			}
 		}
 	}
 
-	room := 1 << min(l.nodePods-f.PodCIDR.Bits(), 16)
-	if (nodes >= room && f.PodCIDR.Bits() < l.nodePods) || nodes > room {
+	capacity := 1 << min(l.nodePods-f.PodCIDR.Bits(), 16)
+	if (nodeCount >= capacity && f.PodCIDR.Bits() < l.nodePods) || nodeCount > capacity {
 		return fmt.Errorf("--pod-cidr %s has no /%d for each of %d nodes; choose a larger range", f.PodCIDR,
-			l.nodePods, nodes)
+			l.nodePods, nodeCount)
 	}
 	return nil
 }
@@ -133,30 +133,30 @@ func (f Family) check(nodes int, host bool) error {
 // HostAddr returns the host's address on the node network, which is the first one.
 func (f Family) HostAddr() netip.Addr { return f.NodeCIDR.Addr().Next() }
 
-// firstNode returns the address of node1: .11, or ::11.
-func (f Family) firstNode() netip.Addr {
+// firstNodeAddr returns the address of node1: .11, or ::11.
+func (f Family) firstNodeAddr() netip.Addr {
 	if f.IPv6 {
-		return add(f.NodeCIDR.Addr(), 0x11, 0)
+		return offsetAddr(f.NodeCIDR.Addr(), 0x11, 0)
 	}
-	return add(f.NodeCIDR.Addr(), 11, 0)
+	return offsetAddr(f.NodeCIDR.Addr(), 11, 0)
 }
 
 // NodePodCIDR returns the i-th pod range for a node, counted from 0.
 func (f Family) NodePodCIDR(i int) netip.Prefix {
-	bits := f.limits().nodePods
+	bits := f.prefixLimits().nodePods
 	if f.PodCIDR.Bits() == bits {
 		return f.PodCIDR
 	}
-	return netip.PrefixFrom(add(f.PodCIDR.Addr(), i+1, f.PodCIDR.Addr().BitLen()-bits), bits)
+	return netip.PrefixFrom(offsetAddr(f.PodCIDR.Addr(), i+1, f.PodCIDR.Addr().BitLen()-bits), bits)
 }
 
 // DNSAddr returns the address of Service kube-system/kube-dns, the tenth in the service range. In the smallest range
 // that Kubernetes accepts, which has eight addresses, it is the sixth: the last one before IPv4's broadcast address.
 func (f Family) DNSAddr() netip.Addr {
-	if tenth := add(f.ServiceCIDR.Addr(), 10, 0); f.ServiceCIDR.Contains(tenth) {
+	if tenth := offsetAddr(f.ServiceCIDR.Addr(), 10, 0); f.ServiceCIDR.Contains(tenth) {
 		return tenth
 	}
-	return add(f.ServiceCIDR.Addr(), 6, 0)
+	return offsetAddr(f.ServiceCIDR.Addr(), 6, 0)
 }
 
 // LoadBalancerRange returns the default addresses for LoadBalancer Services: .200 to .250, or ::200 to ::250. If the
@@ -169,11 +169,11 @@ func (f Family) LoadBalancerRange() (first, last netip.Addr) {
 	if bits := f.NodeCIDR.Addr().BitLen() - f.NodeCIDR.Bits(); bits < 16 && to >= 1<<bits {
 		from, to = 1<<bits*3/4, 1<<bits-2
 	}
-	return add(f.NodeCIDR.Addr(), from, 0), add(f.NodeCIDR.Addr(), to, 0)
+	return offsetAddr(f.NodeCIDR.Addr(), from, 0), offsetAddr(f.NodeCIDR.Addr(), to, 0)
 }
 
-// add returns a + n<<shift. shift must be a multiple of 8.
-func add(a netip.Addr, n, shift int) netip.Addr {
+// offsetAddr returns a + n<<shift. shift must be a multiple of 8.
+func offsetAddr(a netip.Addr, n, shift int) netip.Addr {
 	b := a.AsSlice()
 	for i := len(b) - 1 - shift/8; i >= 0 && n > 0; i-- {
 		n += int(b[i])
@@ -184,23 +184,23 @@ func add(a netip.Addr, n, shift int) netip.Addr {
 	return sum
 }
 
-// collect calls of for every family and returns the results in the same order.
-func collect[T any](c Config, of func(Family) T) (all []T) {
+// mapFamilies calls of for every family and returns the results in the same order.
+func mapFamilies[T any](c Config, fn func(Family) T) (results []T) {
 	for _, f := range c.Families {
-		all = append(all, of(f))
+		results = append(results, fn(f))
 	}
-	return all
+	return results
 }
 
 // NodeCIDRs, PodCIDRs and ServiceCIDRs return the ranges of all families, in their order.
 func (c Config) NodeCIDRs() []netip.Prefix {
-	return collect(c, func(f Family) netip.Prefix { return f.NodeCIDR })
+	return mapFamilies(c, func(f Family) netip.Prefix { return f.NodeCIDR })
 }
 func (c Config) PodCIDRs() []netip.Prefix {
-	return collect(c, func(f Family) netip.Prefix { return f.PodCIDR })
+	return mapFamilies(c, func(f Family) netip.Prefix { return f.PodCIDR })
 }
 func (c Config) ServiceCIDRs() []netip.Prefix {
-	return collect(c, func(f Family) netip.Prefix { return f.ServiceCIDR })
+	return mapFamilies(c, func(f Family) netip.Prefix { return f.ServiceCIDR })
 }
 
 // HostAddrs returns the host's addresses on the node network. There are none if the host itself is the node.
@@ -208,15 +208,15 @@ func (c Config) HostAddrs() []netip.Addr {
 	if c.HostIsNode {
 		return nil
 	}
-	return collect(c, Family.HostAddr)
+	return mapFamilies(c, Family.HostAddr)
 }
 
 // DNSAddrs returns the addresses of Service kube-system/kube-dns.
-func (c Config) DNSAddrs() []netip.Addr { return collect(c, Family.DNSAddr) }
+func (c Config) DNSAddrs() []netip.Addr { return mapFamilies(c, Family.DNSAddr) }
 
 // NodePodCIDRs returns the pod ranges of the i-th node.
 func (c Config) NodePodCIDRs(i int) []netip.Prefix {
-	return collect(c, func(f Family) netip.Prefix { return f.NodePodCIDR(c.podRange(i) - 1) })
+	return mapFamilies(c, func(f Family) netip.Prefix { return f.NodePodCIDR(c.podRangeIndex(i) - 1) })
 }
 
 // HasIPv6 reports whether one of the families is IPv6.

@@ -63,13 +63,13 @@ func New(name, stateDir string) (Instance, error) {
 	}
 
 	i := Instance{Name: name, RunDir: filepath.Join(runDir, name)}
-	switch known, err := os.ReadFile(i.inRun(stateDirFile)); {
+	switch known, err := os.ReadFile(i.runPath(stateDirFile)); {
 	case stateDir != "":
 		abs, err := filepath.Abs(stateDir)
 		if err != nil {
 			return Instance{}, fmt.Errorf("find --state-dir: %w", err)
 		}
-		i.StateDir = i.usualPath(abs)
+		i.StateDir = i.preferLastPath(abs)
 	case err == nil:
 		i.StateDir = string(known)
 	default:
@@ -84,35 +84,35 @@ const (
 	lockFile       = "lock"                 // in the run folder
 	configFile     = "instance.json"        // in the state folder
 	conditionsFile = "node-conditions.json" // in the state folder
-	marker         = ".minato"              // marks the state folder, so that delete never removes one of another program
+	markerFile     = ".minato"              // marks the state folder, so that delete never removes one of another program
 )
 
-func (i Instance) inState(file string) string { return filepath.Join(i.StateDir, file) }
-func (i Instance) inRun(file string) string   { return filepath.Join(i.RunDir, file) }
+func (i Instance) statePath(file string) string { return filepath.Join(i.StateDir, file) }
+func (i Instance) runPath(file string) string   { return filepath.Join(i.RunDir, file) }
 
 // ControlSocket is the unix socket at which the running instance serves HTTP.
-func (i Instance) ControlSocket() string { return i.inRun("control.sock") }
+func (i Instance) ControlSocket() string { return i.runPath("control.sock") }
 
 // KubeconfigPath is the instance's own copy. --kubeconfig sets the path of a second one.
-func (i Instance) KubeconfigPath() string { return i.inState("kubeconfig") }
+func (i Instance) KubeconfigPath() string { return i.statePath("kubeconfig") }
 
 // LogFile is the log of an instance that runs in the background.
-func (i Instance) LogFile() string { return i.inState("minato.log") }
+func (i Instance) LogFile() string { return i.statePath("minato.log") }
 
 // ContainerdDir and ContainerdRunDir hold the data and the sockets of the instance's own containerd.
-func (i Instance) ContainerdDir() string    { return i.inState("containerd") }
-func (i Instance) ContainerdRunDir() string { return i.inRun("containerd") }
+func (i Instance) ContainerdDir() string    { return i.statePath("containerd") }
+func (i Instance) ContainerdRunDir() string { return i.runPath("containerd") }
 
 // UpgradeBackupPath is the backup from before the first start with a minor version of Kubernetes.
 func (i Instance) UpgradeBackupPath(minor string) string {
-	return i.inState("before-" + minor + ".backup")
+	return i.statePath("before-" + minor + ".backup")
 }
 
 // ImagesDir holds loaded images.
-func (i Instance) ImagesDir() string { return i.inState("images") }
+func (i Instance) ImagesDir() string { return i.statePath("images") }
 
 // VolumesDir holds the data of persistent volumes.
-func (i Instance) VolumesDir() string { return i.inState("volumes") }
+func (i Instance) VolumesDir() string { return i.statePath("volumes") }
 
 // NodeDir holds the state of one node. DNSNamesFile holds the names that the node's DNS last served.
 func (i Instance) NodeDir(node string) string      { return filepath.Join(i.StateDir, "nodes", node) }
@@ -139,7 +139,7 @@ func (i Instance) MakeDirs() error {
 		return fmt.Errorf("make the state folder: %w", err)
 	}
 
-	if _, err := os.Stat(i.inState(marker)); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(i.statePath(markerFile)); errors.Is(err, fs.ErrNotExist) {
 		entries, err := os.ReadDir(i.StateDir)
 		if err != nil {
 			return fmt.Errorf("look into the state folder: %w", err)
@@ -148,7 +148,7 @@ func (i Instance) MakeDirs() error {
 			return fmt.Errorf("%s contains %s, which is not minato's; choose another --state-dir", i.StateDir, entries[0].Name())
 		}
 		// Only the name of the marker matters. After a power cut, it must be there if any other file is.
-		err = os.WriteFile(i.inState(marker), []byte(i.Name+"\n"), 0o600)
+		err = os.WriteFile(i.statePath(markerFile), []byte(i.Name+"\n"), 0o600)
 		if err := errors.Join(err, atomicfile.SyncDir(i.StateDir)); err != nil {
 			return fmt.Errorf("mark the state folder: %w", err)
 		}
@@ -157,7 +157,7 @@ func (i Instance) MakeDirs() error {
 	if err := os.MkdirAll(i.RunDir, 0o755); err != nil {
 		return fmt.Errorf("make the run folder: %w", err)
 	}
-	if err := os.WriteFile(i.inRun(stateDirFile), []byte(i.StateDir), 0o644); err != nil {
+	if err := os.WriteFile(i.runPath(stateDirFile), []byte(i.StateDir), 0o644); err != nil {
 		return fmt.Errorf("remember the state folder: %w", err)
 	}
 	return nil
@@ -166,15 +166,15 @@ func (i Instance) MakeDirs() error {
 // CheckStateDir fails if the instance's process or its pods run with another state folder. podsRun may be nil.
 func (i Instance) CheckStateDir(podsRun func(name string) bool) error {
 	path, same := i.lastStateDir(i.StateDir)
-	if path == "" || same || (!i.locked() && (podsRun == nil || !podsRun(i.Name))) {
+	if path == "" || same || (!i.isLocked() && (podsRun == nil || !podsRun(i.Name))) {
 		return nil
 	}
 	return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,
 		ErrAlreadyRunning, path)
 }
 
-// usualPath returns the path of the last start if dir is the same folder, because containerd is found by that path.
-func (i Instance) usualPath(dir string) string {
+// preferLastPath returns the path of the last start if dir is the same folder, because containerd is found by that path.
+func (i Instance) preferLastPath(dir string) string {
 	if path, same := i.lastStateDir(dir); same {
 		return path
 	}
@@ -183,32 +183,32 @@ func (i Instance) usualPath(dir string) string {
 
 // lastStateDir returns the state folder of the last start, unless it is gone, and whether dir is that folder.
 func (i Instance) lastStateDir(dir string) (path string, same bool) {
-	record, _ := os.ReadFile(i.inRun(stateDirFile))
+	record, _ := os.ReadFile(i.runPath(stateDirFile))
 	last, err := os.Stat(string(record))
 	if err != nil {
 		return "", false
 	}
-	folder, _ := os.Stat(dir)
-	return string(record), os.SameFile(last, folder)
+	info, _ := os.Stat(dir)
+	return string(record), os.SameFile(last, info)
 }
 
-func (i Instance) locked() bool {
-	lock, err := lockfile.LockExisting(i.inRun(lockFile))
+func (i Instance) isLocked() bool {
+	lock, err := lockfile.LockExisting(i.runPath(lockFile))
 	lock.Close()
 	return errors.Is(err, lockfile.ErrLocked)
 }
 
 // CNISocket receives the requests of the CNI plugin. Only root may use it, because a request names a namespace path
 // that the instance enters as root.
-func (i Instance) CNISocket() string { return i.inRun("cni.sock") }
+func (i Instance) CNISocket() string { return i.runPath("cni.sock") }
 
 // HandoverSocket passes the sockets of the running process to its replacement. Only root may use it.
-func (i Instance) HandoverSocket() string { return i.inRun("handover.sock") }
+func (i Instance) HandoverSocket() string { return i.runPath("handover.sock") }
 
 // RemoveStateDir deletes the state folder, or all of it but the paths to keep. It refuses a folder without minato's
 // marker.
 func (i Instance) RemoveStateDir(keep ...string) error {
-	switch _, err := os.Stat(i.inState(marker)); {
+	switch _, err := os.Stat(i.statePath(markerFile)); {
 	case err == nil:
 	case !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("look into the state folder: %w", err)
@@ -220,7 +220,7 @@ func (i Instance) RemoveStateDir(keep ...string) error {
 	}
 
 	// The marker goes last, so that a removal can be repeated, and the folder stays locked.
-	err := removeExcept(i.StateDir, append(keep, i.inState(marker)))
+	err := removeExcept(i.StateDir, append(keep, i.statePath(markerFile)))
 	if err == nil && len(keep) == 0 {
 		err = os.RemoveAll(i.StateDir)
 	}
@@ -309,7 +309,7 @@ var ErrStateTooNew = errors.New("the state is newer than this program")
 
 // LoadConfig reads the saved configuration of the instance. ok is false if there is none.
 func (i Instance) LoadConfig() (c Config, ok bool, err error) {
-	b, err := os.ReadFile(i.inState(configFile))
+	b, err := os.ReadFile(i.statePath(configFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return Config{}, false, nil
 	}
@@ -323,7 +323,7 @@ func (i Instance) LoadConfig() (c Config, ok bool, err error) {
 	if err := json.Unmarshal(b, &c); err != nil {
 		return Config{}, false,
 			fmt.Errorf("the instance's configuration %s is damaged; delete the instance with `minato delete --name %s`: %w",
-				i.inState(configFile), i.Name, err)
+				i.statePath(configFile), i.Name, err)
 	}
 
 	if c.Version > StateVersion {
@@ -340,12 +340,12 @@ func (i Instance) LoadConfig() (c Config, ok bool, err error) {
 // SaveConfig writes the configuration atomically.
 func (i Instance) SaveConfig(c Config) error {
 	c.Version = c.MinStateVersion()
-	return save(i.inState(configFile), c)
+	return writeJSON(i.statePath(configFile), c)
 }
 
 // LoadNodeConditions reads the conditions that SaveNodeConditions last wrote; nil if there are none.
 func (i Instance) LoadNodeConditions() (conditions map[string]string, err error) {
-	b, err := os.ReadFile(i.inState(conditionsFile))
+	b, err := os.ReadFile(i.statePath(conditionsFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -353,14 +353,14 @@ func (i Instance) LoadNodeConditions() (conditions map[string]string, err error)
 		return nil, fmt.Errorf("read the conditions of the nodes: %w", err)
 	}
 	if err := json.Unmarshal(b, &conditions); err != nil {
-		return nil, fmt.Errorf("%s is damaged; remove it, and all nodes start as healthy: %w", i.inState(conditionsFile), err)
+		return nil, fmt.Errorf("%s is damaged; remove it, and all nodes start as healthy: %w", i.statePath(conditionsFile), err)
 	}
 	return conditions, nil
 }
 
 // SaveNodeConditions saves the conditions of the nodes, such as "stopped", by name for the next start.
 func (i Instance) SaveNodeConditions(conditions map[string]string) error {
-	return save(i.inState(conditionsFile), conditions)
+	return writeJSON(i.statePath(conditionsFile), conditions)
 }
 
 // keyLen is the length of a key for HMAC-SHA256.
@@ -368,14 +368,14 @@ const keyLen = 32
 
 // HeartbeatKey returns the key with which agents sign their heartbeats. All agents of an instance get it from here when
 // they start.
-func (i Instance) HeartbeatKey() ([]byte, error) { return i.key("heartbeat") }
+func (i Instance) HeartbeatKey() ([]byte, error) { return i.loadOrCreateKey("heartbeat") }
 
 // MirrorKey returns the key that containerd shows to the mirror of loaded images, which any local user can connect to.
-func (i Instance) MirrorKey() ([]byte, error) { return i.key("mirror") }
+func (i Instance) MirrorKey() ([]byte, error) { return i.loadOrCreateKey("mirror") }
 
-// key returns the key for a purpose from the instance's state. If the key is missing or damaged, key makes a new one.
-func (i Instance) key(purpose string) ([]byte, error) {
-	file := i.inState(purpose + ".key")
+// loadOrCreateKey returns the key for a purpose from the instance's state. If the key is missing or damaged, key makes a new one.
+func (i Instance) loadOrCreateKey(purpose string) ([]byte, error) {
+	file := i.statePath(purpose + ".key")
 	key, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the %s key: %w", purpose, err)
@@ -388,8 +388,8 @@ func (i Instance) key(purpose string) ([]byte, error) {
 	return key, atomicfile.Write(file, key)
 }
 
-// save writes v as JSON, atomically.
-func save(file string, v any) error {
+// writeJSON writes v as JSON, atomically.
+func writeJSON(file string, v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", filepath.Base(file), err)

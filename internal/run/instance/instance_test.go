@@ -209,7 +209,7 @@ func TestConfigurationSurvives(t *testing.T) {
 func TestStateOfANewerProgramIsRefused(t *testing.T) {
 	i := Instance{Name: "x", StateDir: t.TempDir()}
 	newer := fmt.Sprintf(`{"version": %d, "somethingNew": true}`, StateVersion+1)
-	if err := os.WriteFile(i.inState(configFile), []byte(newer), 0o600); err != nil {
+	if err := os.WriteFile(i.statePath(configFile), []byte(newer), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := i.LoadConfig(); !errors.Is(err, ErrStateTooNew) ||
@@ -220,7 +220,7 @@ func TestStateOfANewerProgramIsRefused(t *testing.T) {
 
 func TestAStateThatMayNotBeReadNeedsRoot(t *testing.T) {
 	i := Instance{Name: "x", StateDir: t.TempDir()}
-	if err := os.WriteFile(i.inState(configFile), nil, 0); err != nil {
+	if err := os.WriteFile(i.statePath(configFile), nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	if os.Geteuid() == 0 { // root may read every file, so this thread opens files as another user
@@ -295,7 +295,7 @@ func TestOneContainerAtATimeHasAStateFolder(t *testing.T) {
 
 func TestOtherUsersCannotHoldTheLock(t *testing.T) {
 	i := temp(t)
-	if err := os.WriteFile(i.inRun(lockFile), nil, 0o644); err != nil { // as created by earlier versions
+	if err := os.WriteFile(i.runPath(lockFile), nil, 0o644); err != nil { // as created by earlier versions
 		t.Fatal(err)
 	}
 	unlock, err := i.Lock()
@@ -303,7 +303,7 @@ func TestOtherUsersCannotHoldTheLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unlock()
-	info, err := os.Stat(i.inRun(lockFile))
+	info, err := os.Stat(i.runPath(lockFile))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -334,7 +334,7 @@ func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
 	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.CheckStateDir(podsRun)); err != nil {
 		t.Fatal(err)
 	}
-	if got := i.usualPath(linked.StateDir); got != i.StateDir {
+	if got := i.preferLastPath(linked.StateDir); got != i.StateDir {
 		t.Errorf("a link to the folder becomes %s", got)
 	}
 	if err := linked.MakeDirs(); err != nil {

@@ -18,7 +18,7 @@ var ErrAlreadyRunning = errors.New("already running")
 
 // LockHolder returns the process that holds the lock, or held it last.
 func (i Instance) LockHolder() (pid int, err error) {
-	b, err := os.ReadFile(i.inRun(lockFile))
+	b, err := os.ReadFile(i.runPath(lockFile))
 	if err != nil {
 		return 0, fmt.Errorf("read the lock: %w", err)
 	}
@@ -31,7 +31,7 @@ func (i Instance) LockHolder() (pid int, err error) {
 // Lock locks the instance until the returned function is called or the process ends. It fails with ErrAlreadyRunning if
 // another process holds the lock.
 func (i Instance) Lock() (unlock func(), err error) {
-	f, err := lockfile.Lock(i.inRun(lockFile))
+	f, err := lockfile.Lock(i.runPath(lockFile))
 	if errors.Is(err, lockfile.ErrLocked) {
 		return nil, fmt.Errorf("instance %s: %w", i.Name, ErrAlreadyRunning)
 	}
@@ -46,7 +46,7 @@ func (i Instance) Lock() (unlock func(), err error) {
 		return nil, fmt.Errorf("write the lock: %w", err)
 	}
 
-	state, err := i.lockState()
+	state, err := i.lockStateDir()
 	if err != nil {
 		f.Close()
 		return nil, err
@@ -54,12 +54,12 @@ func (i Instance) Lock() (unlock func(), err error) {
 	return func() { state.Close(); f.Close() }, nil
 }
 
-// lockState keeps two containers from using one state folder, since each has a run folder of its own. The result is nil
+// lockStateDir keeps two containers from using one state folder, since each has a run folder of its own. The result is nil
 // if there is no folder yet.
-func (i Instance) lockState() (*os.File, error) {
+func (i Instance) lockStateDir() (*os.File, error) {
 	const attempts, pause = 50, 20 * time.Millisecond // the last holder's child has its locks until it runs its program
 	for attempt := range attempts {
-		f, err := lockfile.LockExisting(i.inState(marker)) // unlike the folder, no other user can open it
+		f, err := lockfile.LockExisting(i.statePath(markerFile)) // unlike the folder, no other user can open it
 		if errors.Is(err, fs.ErrNotExist) && attempt == 0 {
 			return nil, nil
 		} else if !errors.Is(err, lockfile.ErrLocked) {
@@ -67,7 +67,7 @@ func (i Instance) lockState() (*os.File, error) {
 		}
 		time.Sleep(pause)
 	}
-	return nil, i.sharedError()
+	return nil, i.stateDirInUseError()
 }
 
 // ReserveStateDir keeps other containers from the state folder until this process ends or calls release. Lock cannot do
@@ -78,11 +78,11 @@ func (i Instance) ReserveStateDir() (release func(), err error) {
 	}
 	f, err := lockfile.Lock(i.StateDir + ".lock")
 	if errors.Is(err, lockfile.ErrLocked) {
-		return nil, i.sharedError()
+		return nil, i.stateDirInUseError()
 	}
 	return func() { f.Close() }, err
 }
 
-func (i Instance) sharedError() error {
+func (i Instance) stateDirInUseError() error {
 	return fmt.Errorf("another container or instance uses %s; stop it first", i.StateDir)
 }

@@ -19,8 +19,8 @@ func (c Config) NodeNames() (names []string) {
 	return names
 }
 
-// podRange returns which part of the pod range the i-th node has, from 1 on. Config.Nodes is sorted by it.
-func (c Config) podRange(i int) int { return cmp.Or(c.Nodes[i].PodRangeIndex, i+1) }
+// podRangeIndex returns which part of the pod range the i-th node has, from 1 on. Config.Nodes is sorted by it.
+func (c Config) podRangeIndex(i int) int { return cmp.Or(c.Nodes[i].PodRangeIndex, i+1) }
 
 // MinStateVersion returns the lowest StateVersion that can hold c, so that older programs refuse only what they would
 // misread.
@@ -35,7 +35,7 @@ func (c Config) MinStateVersion() int {
 func (c Config) editNodes(edit func([]Node) []Node) Config {
 	nodes := slices.Clone(c.Nodes)
 	for i := range nodes {
-		nodes[i].PodRangeIndex = c.podRange(i)
+		nodes[i].PodRangeIndex = c.podRangeIndex(i)
 	}
 	c.Nodes = edit(nodes)
 	c.NodesChanged = true
@@ -66,7 +66,7 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 	}
 
 	free := 0
-	for free < len(c.Nodes) && c.podRange(free) == free+1 {
+	for free < len(c.Nodes) && c.podRangeIndex(free) == free+1 {
 		free++
 	}
 
@@ -102,18 +102,18 @@ func (c Config) WithoutNode(name string) (Config, error) {
 }
 
 // RemovedNodes returns the nodes that still have a folder, although c does not have them.
-func (i Instance) RemovedNodes(c Config) (former []string, err error) {
+func (i Instance) RemovedNodes(c Config) (removed []string, err error) {
 	entries, err := os.ReadDir(i.NodeDir(""))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the folders of the nodes: %w", err)
 	}
 	names := c.NodeNames()
 	for _, e := range entries {
-		if e.IsDir() && validNodeName(e.Name()) && !slices.Contains(names, e.Name()) {
-			former = append(former, e.Name())
+		if e.IsDir() && isValidNodeName(e.Name()) && !slices.Contains(names, e.Name()) {
+			removed = append(removed, e.Name())
 		}
 	}
-	return former, nil
+	return removed, nil
 }
 
 // ErrNodesChanging means that another process holds LockNodes.
@@ -121,7 +121,7 @@ var ErrNodesChanging = errors.New("another `minato node add` or `remove` is at w
 
 // LockNodes lets one command at a time add or remove a node, until it calls unlock or ends.
 func (i Instance) LockNodes() (unlock func(), err error) {
-	f, err := lockfile.Lock(i.inRun("nodes.lock"))
+	f, err := lockfile.Lock(i.runPath("nodes.lock"))
 	if errors.Is(err, lockfile.ErrLocked) {
 		return nil, ErrNodesChanging
 	}

@@ -12,4 +12,4 @@ func ShutdownUnit(i Instance) string { return "minato-pods-" + i.Name + ".servic
 func ScopeUnit(i Instance, pid int) string { return fmt.Sprintf("minato-%s-%d.scope", i.Name, pid) }
 
 // BinarySymlink points to the program that ShutdownUnit runs. deploy/package/clusters reads it too.
-func BinarySymlink(i Instance) string { return i.inRun("minato") }
+func BinarySymlink(i Instance) string { return i.runPath("minato") }

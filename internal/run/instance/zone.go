@@ -59,7 +59,7 @@ const zoneFile = "lan-zone.json"
 
 // LoadZoneOwners reads what SaveZoneOwners last wrote; nil if there is nothing.
 func (i Instance) LoadZoneOwners() (owners map[string]string, err error) {
-	b, err := os.ReadFile(i.inState(zoneFile))
+	b, err := os.ReadFile(i.statePath(zoneFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -71,5 +71,5 @@ func (i Instance) LoadZoneOwners() (owners map[string]string, err error) {
 
 // SaveZoneOwners saves the namespace of each contested name of the zone for the next start.
 func (i Instance) SaveZoneOwners(owners map[string]string) error {
-	return save(i.inState(zoneFile), owners)
+	return writeJSON(i.statePath(zoneFile), owners)
 }

@@ -16,25 +16,25 @@ import (
 
 // Process is what runs in this process. Run and Serve may be called from any goroutine, until Finish.
 type Process struct {
-	ctx        context.Context // of what Run starts
-	cancel     context.CancelCauseFunc
-	servingCtx context.Context // of what Serve starts
-	endServing context.CancelFunc
-	sockets    *handover.Set
-	log        *slog.Logger
+	ctx         context.Context // of what Run starts
+	cancel      context.CancelCauseFunc
+	servingCtx  context.Context // of what Serve starts
+	stopServing context.CancelFunc
+	sockets     *handover.Set
+	log         *slog.Logger
 
 	work, serving sync.WaitGroup
-	closes        []func()
+	closers       []func()
 }
 
 // New makes a Process that ends with ctx, or with the first component that ends by itself.
 func New(ctx context.Context, sockets *handover.Set, log *slog.Logger) *Process {
 	p := &Process{sockets: sockets, log: log}
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
-	p.servingCtx, p.endServing = context.WithCancel(context.WithoutCancel(ctx))
+	p.servingCtx, p.stopServing = context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(p.ctx, func() {
 		if !sockets.HasSuccessor() {
-			p.endServing()
+			p.stopServing()
 		}
 	})
 	return p
@@ -45,16 +45,16 @@ func (p *Process) Context() context.Context { return p.ctx }
 
 // Run runs f until the process is to end.
 func (p *Process) Run(name string, f func(context.Context) error) {
-	p.work.Go(func() { p.component(p.ctx, name, f) })
+	p.work.Go(func() { p.runComponent(p.ctx, name, f) })
 }
 
 // Serve is like Run for a component that serves clients. It must listen on sockets of the handover.Set only, because
 // the next process has them at the same time.
 func (p *Process) Serve(name string, f func(context.Context) error) {
-	p.serving.Go(func() { p.component(p.servingCtx, name, f) })
+	p.serving.Go(func() { p.runComponent(p.servingCtx, name, f) })
 }
 
-func (p *Process) component(ctx context.Context, name string, f func(context.Context) error) {
+func (p *Process) runComponent(ctx context.Context, name string, f func(context.Context) error) {
 	err := f(ctx)
 	if ctx.Err() == nil {
 		if err == nil {
@@ -67,7 +67,7 @@ func (p *Process) component(ctx context.Context, name string, f func(context.Con
 }
 
 // OnClose adds a function that Finish calls.
-func (p *Process) OnClose(f func()) { p.closes = append(p.closes, f) }
+func (p *Process) OnClose(f func()) { p.closers = append(p.closers, f) }
 
 // Stop ends the process.
 func (p *Process) Stop() { p.cancel(nil) }
@@ -87,28 +87,28 @@ func (p *Process) Shutdown() {
 	if !p.sockets.HasSuccessor() {
 		p.serving.Wait()
 	}
-	for i := len(p.closes) - 1; i >= 0; i-- {
-		p.closes[i]()
+	for i := len(p.closers) - 1; i >= 0; i-- {
+		p.closers[i]()
 	}
 }
 
 // Wait returns when the process has ended, with the error of the component that ended it, if any. If a process comes to
 // path to take over, this one gives up everything but its clients. It serves them, with what it knew last, until the
 // next process is ready and released returns.
-func (p *Process) Wait(path string, released func()) error {
-	handed, err := p.sockets.AwaitSuccessor(p.ctx, path, func() {
+func (p *Process) Wait(path string, awaitRelease func()) error {
+	handedOver, err := p.sockets.AwaitSuccessor(p.ctx, path, func() {
 		p.Stop()
 		p.Shutdown()
 	}, func() {
-		p.endServing()
-		released()
+		p.stopServing()
+		awaitRelease()
 	})
 	if err != nil {
 		p.log.Warn("handing over to another process failed", "error", err)
 	}
 
-	if handed {
-		p.endServing()
+	if handedOver {
+		p.stopServing()
 		p.serving.Wait()
 		return nil
 	}

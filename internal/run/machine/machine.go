@@ -55,39 +55,39 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 
 	var routers []netip.Addr
 	for i, f := range families {
-		p := preference(cfg, node, i)
-		found, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, p)
+		p := addrPreference(cfg, node, i)
+		network, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, p)
 		if err != nil {
 			return cfg, nil, err
 		}
 
-		addr := found.Addr.Addr()
+		addr := network.Addr.Addr()
 		if back := slices.IndexFunc(next.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr }); back >= 0 {
 			next.PreviousAddrs = slices.Delete(next.PreviousAddrs, back, back+1)
 		} else if addr != p.Addr && p.Interface != "" {
 			next.PreviousAddrs = slices.Insert(next.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
 		}
 
-		if found.IsVirtual && found.Interface != p.Interface {
-			found.Interface = ""
+		if network.IsVirtual && network.Interface != p.Interface {
+			network.Interface = ""
 		}
 
-		families[i].NodeCIDR = found.Addr.Masked()
-		next.Addrs, next.Interfaces = append(next.Addrs, addr), append(next.Interfaces, found.Interface)
-		routers = append(routers, found.Routers...)
+		families[i].NodeCIDR = network.Addr.Masked()
+		next.Addrs, next.Interfaces = append(next.Addrs, addr), append(next.Interfaces, network.Interface)
+		routers = append(routers, network.Routers...)
 	}
 
-	next.PreviousAddrs = next.PreviousAddrs[:min(len(next.PreviousAddrs), maxFormer)]
+	next.PreviousAddrs = next.PreviousAddrs[:min(len(next.PreviousAddrs), maxPreviousAddrs)]
 	cfg.Nodes = []instance.Node{next}
 	cfg.Families = families
 	return cfg, routers, nil
 }
 
-// maxFormer limits the addresses that a node remembers.
-const maxFormer = 8
+// maxPreviousAddrs limits the addresses that a node remembers.
+const maxPreviousAddrs = 8
 
-// preference returns where the node was so far in the IP family of an index.
-func preference(cfg instance.Config, node instance.Node, family int) nodes.AddrPreference {
+// addrPreference returns where the node was so far in the IP family of an index.
+func addrPreference(cfg instance.Config, node instance.Node, family int) nodes.AddrPreference {
 	p := nodes.AddrPreference{PreviousAddrs: node.PreviousAddrs}
 	for _, a := range node.Addrs {
 		if a.Is6() == cfg.Families[family].IPv6 {
@@ -106,9 +106,9 @@ func preference(cfg instance.Config, node instance.Node, family int) nodes.AddrP
 // ErrAddressChanged means that the machine has another address, so its node has to start again. Pods continue to run.
 var ErrAddressChanged = errors.New("this machine has another address")
 
-// moveTimeout is how long an address may be gone, for example that of a lost wireless link, before another address of
+// addrChangeTimeout is how long an address may be gone, for example that of a lost wireless link, before another address of
 // the machine replaces it.
-const moveTimeout = 10 * time.Second
+const addrChangeTimeout = 10 * time.Second
 
 // WatchAddresses watches the machine's addresses until ctx ends, and tells the board while the node has none. If the
 // node has to take another address, for example from DHCP, it returns ErrAddressChanged.
@@ -122,67 +122,67 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 	defer cancel()
 
 	watching.Go(func() { failed <- nodes.WatchMachine(ctx, changed.Notify) })
-	own := cfg.Nodes[0]
-	var gone time.Time // since when the node's address is missing
-	later := time.NewTimer(moveTimeout)
-	later.Stop()
-	defer later.Stop()
+	node := cfg.Nodes[0]
+	var missingSince time.Time // since when the node's address is missing
+	recheck := time.NewTimer(addrChangeTimeout)
+	recheck.Stop()
+	defer recheck.Stop()
 
 	for {
 		select {
 		case err := <-failed:
 			return err
 		case <-changed:
-		case <-later.C:
+		case <-recheck.C:
 		}
 
-		now, _, err := ConfigureHostNode(cfg)
-		if err == nil && slices.Equal(now.Nodes[0].Addrs, own.Addrs) && slices.Equal(now.Nodes[0].Interfaces,
-			own.Interfaces) {
-			gone = time.Time{}
+		current, _, err := ConfigureHostNode(cfg)
+		if err == nil && slices.Equal(current.Nodes[0].Addrs, node.Addrs) && slices.Equal(current.Nodes[0].Interfaces,
+			node.Interfaces) {
+			missingSince = time.Time{}
 			board.SetFindings("machine")
 			continue
 		}
 
 		if err == nil {
-			err = fmt.Errorf("%w: %v instead of %v", ErrAddressChanged, now.Nodes[0].Addrs, own.Addrs)
+			err = fmt.Errorf("%w: %v instead of %v", ErrAddressChanged, current.Nodes[0].Addrs, node.Addrs)
 		}
 
-		if gone.IsZero() {
-			log.Warn("this machine has lost its address", "address", own.Addrs, "error", err)
-			gone = time.Now()
-			later.Reset(moveTimeout)
-		} else if errors.Is(err, ErrAddressChanged) && time.Since(gone) >= moveTimeout {
+		if missingSince.IsZero() {
+			log.Warn("this machine has lost its address", "address", node.Addrs, "error", err)
+			missingSince = time.Now()
+			recheck.Reset(addrChangeTimeout)
+		} else if errors.Is(err, ErrAddressChanged) && time.Since(missingSince) >= addrChangeTimeout {
 			return err
 		}
 
 		board.SetFindings("machine", status.Observation{
 			Part:   "network",
 			Broken: true,
-			Text:   fmt.Sprintf("the node waits for its address %v: %v", own.Addrs, err),
+			Text:   fmt.Sprintf("the node waits for its address %v: %v", node.Addrs, err),
 		})
 	}
 }
 
 // NewNeighbors finds the other machines on the network that has these addresses of this machine. It calls taken with
 // the addresses of the others.
-func NewNeighbors(own []netip.Addr, taken func(map[netip.Addr]string), log *slog.Logger) *neighbours.Prober {
+func NewNeighbors(hostAddrs []netip.Addr, onChange func(map[netip.Addr]string), log *slog.Logger) *neighbours.Prober {
 	return neighbours.New(neighbours.Config{
-		OnChange: taken,
+		OnChange: onChange,
 		Log:      log,
 		Probe: func(ctx context.Context, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
-			return owners(ctx, own, addrs)
+			return probeOwners(ctx, hostAddrs, addrs)
 		},
 	})
 }
 
-// owners asks the links of the machine's own addresses for the owners of addrs, once for each IP family.
-func owners(ctx context.Context, mine, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
-	all := map[netip.Addr]lan.MAC{}
-	for _, own := range mine {
+// probeOwners asks the links of the machine's own addresses for the owners of addrs, once for each IP family.
+func probeOwners(ctx context.Context, hostAddrs, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
+	ownersByAddr := map[netip.Addr]lan.MAC{}
+	for _, hostAddr := range hostAddrs {
 		var family []netip.Addr
 		for _, a := range addrs {
-			if a.Is6() == own.Is6() {
+			if a.Is6() == hostAddr.Is6() {
 				family = append(family, a)
 			}
 		}
@@ -191,7 +191,7 @@ func owners(ctx context.Context, mine, addrs []netip.Addr) (map[netip.Addr]lan.M
 			continue
 		}
 
-		link, err := lan.Open(netns.NS{}, own)
+		link, err := lan.Open(netns.NS{}, hostAddr)
 		if err != nil {
 			return nil, err
 		}
@@ -200,14 +200,14 @@ func owners(ctx context.Context, mine, addrs []netip.Addr) (map[netip.Addr]lan.M
 		if err != nil {
 			return nil, err
 		}
-		maps.Copy(all, owners)
+		maps.Copy(ownersByAddr, owners)
 	}
-	return all, nil
+	return ownersByAddr, nil
 }
 
-// maxProbed is the largest number of addresses that are probed at the start. In larger ranges, each address is probed
+// maxProbedAddrs is the largest number of addresses that are probed at the start. In larger ranges, each address is probed
 // when a Service is about to get it.
-const maxProbed = 1024
+const maxProbedAddrs = 1024
 
 // ProbeAddressConflicts reports which addresses of --lb-range belong to other machines, so that no Service gets them.
 // It fails if all do.
@@ -216,12 +216,12 @@ func ProbeAddressConflicts(
 ) error {
 	var addrs []netip.Addr
 	for _, r := range ranges {
-		for a := r.First; r.Contains(a) && len(addrs) <= maxProbed; a = a.Next() {
+		for a := r.First; r.Contains(a) && len(addrs) <= maxProbedAddrs; a = a.Next() {
 			addrs = append(addrs, a)
 		}
 	}
 
-	if len(addrs) == 0 || len(addrs) > maxProbed {
+	if len(addrs) == 0 || len(addrs) > maxProbedAddrs {
 		return nil
 	}
 

@@ -25,9 +25,9 @@ func BypassProxy(cfg instance.Config) error {
 	// containerd inherits the shorter list, so that it still pulls from a company's registry through the proxy.
 	inherited := strings.FieldsFunc(cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
 		func(r rune) bool { return r == ',' })
-	own := []string{privateRanges, ".svc", "." + cfg.ClusterDomain}
+	clusterEntries := []string{privateRanges, ".svc", "." + cfg.ClusterDomain}
 	for i, f := range cfg.Families {
-		own = append(own, f.PodCIDR.String(), f.ServiceCIDR.String())
+		clusterEntries = append(clusterEntries, f.PodCIDR.String(), f.ServiceCIDR.String())
 		nodes := f.NodeCIDR.String()
 		if cfg.HostIsNode { // the rest of the network is not the cluster's
 			nodes = cfg.Nodes[0].Addrs[i].String()
@@ -37,7 +37,7 @@ func BypassProxy(cfg instance.Config) error {
 		}
 	}
 
-	if err := os.Setenv("NO_PROXY", strings.Join(slices.Concat(inherited, own), ",")); err != nil {
+	if err := os.Setenv("NO_PROXY", strings.Join(slices.Concat(inherited, clusterEntries), ",")); err != nil {
 		return fmt.Errorf("set NO_PROXY: %w", err)
 	}
 

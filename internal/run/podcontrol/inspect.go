@@ -17,44 +17,44 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// inspect writes one fact about the node as JSON; package report lists them.
-func (s *Server) inspect(_ context.Context, what string, v url.Values, w io.Writer) error {
+// handleInspect writes one fact about the node as JSON; package report lists them.
+func (s *Server) handleInspect(_ context.Context, subject string, v url.Values, w io.Writer) error {
 	out := json.NewEncoder(w)
-	if what == report.InspectPools {
-		return out.Encode(s.process.Load().pools(v.Has("bgp")))
+	if subject == report.InspectPools {
+		return out.Encode(s.process.Load().poolConfig(v.Has("bgp")))
 	}
-	if what == report.InspectConnections {
-		all, err := s.process.Load().connections(v.Get("port"))
-		return errors.Join(err, out.Encode(all))
+	if subject == report.InspectConnections {
+		conns, err := s.process.Load().listConnections(v.Get("port"))
+		return errors.Join(err, out.Encode(conns))
 	}
 
-	p, err := s.proxy()
+	p, err := s.proxyProcess()
 	if err != nil {
 		return err
 	}
-	if what == report.InspectMachine {
-		m, err := p.machine()
+	if subject == report.InspectMachine {
+		m, err := p.readKernelSettings()
 		return errors.Join(err, out.Encode(m))
 	}
-	if what != report.InspectKernel && what != report.InspectListens {
-		return fmt.Errorf("this agent cannot inspect %q; update minato: %w", what, controlsocket.ErrNotFound)
+	if subject != report.InspectKernel && subject != report.InspectListens {
+		return fmt.Errorf("this agent cannot inspect %q; update minato: %w", subject, controlsocket.ErrNotFound)
 	}
 
-	f, client, err := parameters(v)
+	f, client, err := parseFrontendParams(v)
 	if err != nil {
 		return fmt.Errorf("read the parameters: %w", err)
 	}
-	if what == report.InspectListens {
-		yes, err := p.Node.Netns().IsListening(f.Addr, uint8(f.Protocol))
-		return errors.Join(err, out.Encode(yes))
+	if subject == report.InspectListens {
+		listening, err := p.Node.Netns().IsListening(f.Addr, uint8(f.Protocol))
+		return errors.Join(err, out.Encode(listening))
 	}
 
-	held, err := p.Node.ReadFrontend(f, client)
-	return errors.Join(err, out.Encode(held))
+	kernelState, err := p.Node.ReadFrontend(f, client)
+	return errors.Join(err, out.Encode(kernelState))
 }
 
-// parameters reads a frontend, and a client if there is one.
-func parameters(v url.Values) (f explain.Frontend, client netip.Addr, err error) {
+// parseFrontendParams reads a frontend, and a client if there is one.
+func parseFrontendParams(v url.Values) (f explain.Frontend, client netip.Addr, err error) {
 	f.Service = explain.ParseObjectName(v.Get("service"))
 	if v.Get("scope") == model.Inside.String() {
 		f.Scope = model.Inside
@@ -79,8 +79,8 @@ func parameters(v url.Values) (f explain.Frontend, client netip.Addr, err error)
 	return f, client, err
 }
 
-// pools returns the configuration of load balancers, unless a client can read it from the custom resources.
-func (p *Process) pools(bgp bool) *report.Pools {
+// poolConfig returns the configuration of load balancers, unless a client can read it from the custom resources.
+func (p *Process) poolConfig(bgp bool) *report.Pools {
 	if p.Node == nil {
 		return nil
 	}
@@ -101,8 +101,8 @@ func (p *Process) pools(bgp bool) *report.Pools {
 	return pools
 }
 
-// connections lists the TCP connections from the node to a port.
-func (p *Process) connections(port string) (all []report.Connection, err error) {
+// listConnections lists the TCP connections from the node to a port.
+func (p *Process) listConnections(port string) (conns []report.Connection, err error) {
 	number, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
 		return nil, fmt.Errorf("read the port: %w", err)
@@ -111,7 +111,7 @@ func (p *Process) connections(port string) (all []report.Connection, err error) 
 		return nil, errNotServing
 	}
 	err = p.Node.Netns().ForEachConnection(uint16(number), func(local uint16, remote netip.Addr) {
-		all = append(all, report.Connection{LocalPort: local, Remote: remote})
+		conns = append(conns, report.Connection{LocalPort: local, Remote: remote})
 	})
-	return all, err
+	return conns, err
 }

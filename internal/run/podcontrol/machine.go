@@ -16,8 +16,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// machine reads the settings of the node's kernel on which Services depend.
-func (p *Process) machine() (m report.Machine, err error) {
+// readKernelSettings reads the settings of the node's kernel on which Services depend.
+func (p *Process) readKernelSettings() (m report.Machine, err error) {
 	m.Proxy = *p.Proxy
 	if m.KubeProxyRules, err = kubeproxy.FindLeftovers(p.Node.Netns()); err != nil {
 		return m, fmt.Errorf("look for rules of kube-proxy: %w", err)
@@ -27,47 +27,47 @@ func (p *Process) machine() (m report.Machine, err error) {
 	}
 
 	for _, a := range p.Node.AnnouncedAddrs() {
-		if link := strictSideLink(a.Addr); link != "" && !slices.Contains(m.StrictRPFilterInterfaces, link) {
+		if link := strictRPFilterInterface(a.Addr); link != "" && !slices.Contains(m.StrictRPFilterInterfaces, link) {
 			m.StrictRPFilterInterfaces = append(m.StrictRPFilterInterfaces, link)
 		}
 	}
 
 	self := p.Node.Snapshot().Node
 	for i, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
-		if value, ok := sysctl(name); ok && value == 0 && self.Addr(i == 1).IsValid() {
+		if value, ok := readSysctl(name); ok && value == 0 && self.Addr(i == 1).IsValid() {
 			m.DisabledForwardingSysctls = append(m.DisabledForwardingSysctls, name)
 		}
 	}
 
-	m.ConntrackCount, _ = sysctl("net.netfilter.nf_conntrack_count")
-	m.ConntrackMax, _ = sysctl("net.netfilter.nf_conntrack_max")
+	m.ConntrackCount, _ = readSysctl("net.netfilter.nf_conntrack_count")
+	m.ConntrackMax, _ = readSysctl("net.netfilter.nf_conntrack_max")
 	return m, nil
 }
 
-// strictSideLink returns the link to an address if rp_filter drops the packets of routed clients there, because the
+// strictRPFilterInterface returns the link to an address if rp_filter drops the packets of routed clients there, because the
 // default route has another link.
-func strictSideLink(a netip.Addr) string {
-	near, err := netlink.RouteGet(a.AsSlice())
-	far, _ := netns.NS{}.Uplink(false)
-	if a.Is6() || err != nil || far == 0 || near[0].LinkIndex == far {
+func strictRPFilterInterface(a netip.Addr) string {
+	routes, err := netlink.RouteGet(a.AsSlice())
+	uplinkIndex, _ := netns.NS{}.Uplink(false)
+	if a.Is6() || err != nil || uplinkIndex == 0 || routes[0].LinkIndex == uplinkIndex {
 		return ""
 	}
 
-	link, err := netlink.LinkByIndex(near[0].LinkIndex)
+	link, err := netlink.LinkByIndex(routes[0].LinkIndex)
 	if err != nil {
 		return ""
 	}
 
-	all, _ := sysctl("net.ipv4.conf.all.rp_filter")
-	own, _ := sysctl("net.ipv4.conf." + strings.ReplaceAll(link.Attrs().Name, ".", "/") + ".rp_filter")
-	if max(all, own) != 1 {
+	globalMode, _ := readSysctl("net.ipv4.conf.all.rp_filter")
+	linkMode, _ := readSysctl("net.ipv4.conf." + strings.ReplaceAll(link.Attrs().Name, ".", "/") + ".rp_filter")
+	if max(globalMode, linkMode) != 1 {
 		return ""
 	}
 	return link.Attrs().Name
 }
 
-// sysctl reads a parameter. As for the program, a slash in its name stands for a dot.
-func sysctl(name string) (value int, ok bool) {
+// readSysctl reads a parameter. As for the program, a slash in its name stands for a dot.
+func readSysctl(name string) (value int, ok bool) {
 	text, _ := os.ReadFile("/proc/sys/" + strings.NewReplacer(".", "/", "/", ".").Replace(name))
 	value, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	return value, err == nil

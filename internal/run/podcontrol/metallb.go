@@ -8,25 +8,25 @@ import (
 	"minato/internal/model"
 )
 
-// metalLB adds the metrics that MetalLB's alerts and dashboards ask for.
-func (g gauges) metalLB(r report.Pod, s *model.Snapshot) {
-	l := s.LoadBalancing
-	stale := l != nil && l.Problem != ""
+// writeMetalLB adds the metrics that MetalLB's alerts and dashboards ask for.
+func (g gaugeWriter) writeMetalLB(r report.Pod, s *model.Snapshot) {
+	lb := s.LoadBalancing
+	stale := lb != nil && lb.Problem != ""
 	g.set("metallb_k8s_client_config_loaded_bool", "1 if a configuration is in force.",
-		number(l != nil && (!stale || len(l.Pools) > 0)))
-	g.set("metallb_k8s_client_config_stale_bool", "1 if the newest configuration is invalid.", number(stale))
-	g.metalLBPools(r.Allocation.Pools)
+		boolToFloat(lb != nil && (!stale || len(lb.Pools) > 0)))
+	g.set("metallb_k8s_client_config_stale_bool", "1 if the newest configuration is invalid.", boolToFloat(stale))
+	g.writeMetalLBPools(r.Allocation.Pools)
 	seen := map[string]bool{} // two BGPPeers can have the same address
 	for _, session := range r.Sessions {
 		if seen[session.Address] {
 			continue
 		}
 		seen[session.Address] = true
-		g.set("metallb_bgp_session_up", "1 if the BGP session is established.", number(session.Up), "peer", session.Address)
+		g.set("metallb_bgp_session_up", "1 if the BGP session is established.", boolToFloat(session.Up), "peer", session.Address)
 		g.set("metallb_bgp_announced_prefixes_total", "Routes that the peer has been sent.", float64(session.Routes),
 			"peer", session.Address)
 		if session.BFD != "" {
-			g.set("metallb_bfd_session_up", "1 if BFD is up.", number(session.BFD == "up"), "peer", session.Address)
+			g.set("metallb_bfd_session_up", "1 if BFD is up.", boolToFloat(session.BFD == "up"), "peer", session.Address)
 		}
 	}
 
@@ -44,8 +44,8 @@ func (g gauges) metalLB(r report.Pod, s *model.Snapshot) {
 	}
 }
 
-// metalLBPools counts each pool as a whole, and by IP family.
-func (g gauges) metalLBPools(pools []report.Pool) {
+// writeMetalLBPools counts each pool as a whole, and by IP family.
+func (g gaugeWriter) writeMetalLBPools(pools []report.Pool) {
 	type series struct{ pool, prefix string }
 	size, used := map[series]float64{}, map[series]float64{}
 	for _, p := range pools {

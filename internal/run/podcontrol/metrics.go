@@ -14,65 +14,65 @@ import (
 
 // Metrics exports what `minato status` judges, so that alerts and commands agree. With metalLB, it also uses the names
 // of MetalLB.
-func (s *Server) Metrics(metalLB bool) prometheus.Collector { return metrics{s, metalLB} }
+func (s *Server) Metrics(metalLB bool) prometheus.Collector { return collector{s, metalLB} }
 
-type metrics struct {
+type collector struct {
 	server  *Server
 	metalLB bool
 }
 
 // Describe names no metric, because they depend on the jobs and on the election.
-func (metrics) Describe(chan<- *prometheus.Desc) {}
+func (collector) Describe(chan<- *prometheus.Desc) {}
 
-func (m metrics) Collect(out chan<- prometheus.Metric) {
+func (m collector) Collect(out chan<- prometheus.Metric) {
 	p := m.server.process.Load()
 	if p.Node == nil {
 		return
 	}
 
-	r := p.report()
+	r := p.buildReport()
 	s := p.Node.Snapshot()
-	g := gauges(out)
-	g.health(r, p.IngressClass)
-	g.dns(s)
+	g := gaugeWriter(out)
+	g.writeHealth(r, p.IngressClass)
+	g.writeDNS(s)
 	if p.ProxyService != (model.ServiceName{}) && s.Complete {
 		g.set("minato_ingress_service_endpoints", "Endpoints of the Service in front of the pods of a class.",
-			serving(s.Service(p.ProxyService), model.TCP), "class", p.IngressClass)
+			countServingAddrs(s.Service(p.ProxyService), model.TCP), "class", p.IngressClass)
 	}
 
-	g.addresses(r)
+	g.writeAddresses(r)
 	if r.Leader && (r.Serves(report.ComponentController) || r.Serves(report.ComponentProxy) ||
 		r.Serves(report.ComponentLoadBalancer)) {
-		g.agents(s)
+		g.writeAgents(s)
 	}
 	if r.Leader && r.Serves(report.ComponentIngress) {
-		g.certificates(s)
+		g.writeCertificates(s)
 	}
 	if m.metalLB && r.Serves(report.ComponentLoadBalancer) {
-		g.metalLB(r, s)
+		g.writeMetalLB(r, s)
 	}
 }
 
-// gauges takes the metrics of one scrape.
-type gauges chan<- prometheus.Metric
+// gaugeWriter takes the metrics of one scrape.
+type gaugeWriter chan<- prometheus.Metric
 
 // set adds a gauge. labels has names and values in turn.
-func (g gauges) set(name, help string, value float64, labels ...string) {
-	all := prometheus.Labels{}
+func (g gaugeWriter) set(name, help string, value float64, labels ...string) {
+	labelSet := prometheus.Labels{}
 	for pair := range slices.Chunk(labels, 2) {
-		all[pair[0]] = strings.ToValidUTF8(pair[1], "?")
+		labelSet[pair[0]] = strings.ToValidUTF8(pair[1], "?")
 	}
-	g <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, all), prometheus.GaugeValue, value)
+	g <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labelSet), prometheus.GaugeValue, value)
 }
 
-func number(yes bool) float64 {
-	if yes {
+func boolToFloat(b bool) float64 {
+	if b {
 		return 1
 	}
 	return 0
 }
 
-func (g gauges) health(r report.Pod, class string) {
+func (g gaugeWriter) writeHealth(r report.Pod, class string) {
 	faults := map[string]bool{}
 	for _, f := range r.Faults() {
 		faults[f.Part] = true
@@ -82,17 +82,17 @@ func (g gauges) health(r report.Pod, class string) {
 		g.set("minato_fault", "1 for each part that `minato status` shows as failing.", 1, "part", part)
 	}
 
-	for _, job := range r.EnabledComponents {
-		of := ""
-		if job == report.ComponentIngress {
-			of = class
+	for _, component := range r.EnabledComponents {
+		classLabel := ""
+		if component == report.ComponentIngress {
+			classLabel = class
 		}
-		if job != report.ComponentLoadBalancer || !r.Serves(report.ComponentController) { // the controller announces nothing
-			g.set("minato_serving", "1 if the process is ready for a job.", number(!faults[notReady]),
-				"component", job, "class", of)
+		if component != report.ComponentLoadBalancer || !r.Serves(report.ComponentController) { // the controller announces nothing
+			g.set("minato_serving", "1 if the process is ready for a job.", boolToFloat(!faults[partNotReady]),
+				"component", component, "class", classLabel)
 		}
-		g.set("minato_leader", "1 if the process does a job's work for the whole cluster.", number(r.Leader),
-			"component", job, "class", of)
+		g.set("minato_leader", "1 if the process does a job's work for the whole cluster.", boolToFloat(r.Leader),
+			"component", component, "class", classLabel)
 	}
 
 	for _, c := range r.Components {
@@ -101,8 +101,8 @@ func (g gauges) health(r report.Pod, class string) {
 	}
 }
 
-// dns counts the servers of the cluster's DNS, whichever program they run. RKE2 has another name for their Service.
-func (g gauges) dns(s *model.Snapshot) {
+// writeDNS counts the servers of the cluster's DNS, whichever program they run. RKE2 has another name for their Service.
+func (g gaugeWriter) writeDNS(s *model.Snapshot) {
 	svc := s.Service(model.DNSService)
 	for other := range s.ServicesInNamespace(model.DNSService.Namespace) {
 		if svc == nil && slices.ContainsFunc(other.Frontends, func(f model.Frontend) bool { return f.Addr.Port() == 53 }) {
@@ -111,26 +111,26 @@ func (g gauges) dns(s *model.Snapshot) {
 	}
 	if svc != nil && s.Complete {
 		g.set("minato_dns_service_endpoints", "Endpoints of the cluster's DNS Service that answer queries.",
-			serving(svc, model.UDP))
+			countServingAddrs(svc, model.UDP))
 	}
 }
 
-// serving counts the addresses that answer for a Service, which may be nil.
-func serving(svc *model.Service, protocol model.Protocol) float64 {
+// countServingAddrs counts the addresses that answer for a Service, which may be nil.
+func countServingAddrs(svc *model.Service, protocol model.Protocol) float64 {
 	if svc == nil {
 		return 0
 	}
-	all := map[netip.Addr]bool{}
+	addrs := map[netip.Addr]bool{}
 	for b := range svc.AllBackends() {
 		if b.Protocol == protocol && (b.Ready || b.Serving) {
-			all[b.Addr.Addr()] = true
+			addrs[b.Addr.Addr()] = true
 		}
 	}
-	return float64(len(all))
+	return float64(len(addrs))
 }
 
-// agents goes by the API, because agents cannot be scraped while kube-proxy has their port.
-func (g gauges) agents(s *model.Snapshot) {
+// writeAgents goes by the API, because agents cannot be scraped while kube-proxy has their port.
+func (g gaugeWriter) writeAgents(s *model.Snapshot) {
 	ready := 0
 	for n := range s.Nodes() {
 		if lacks := s.LacksAgent(n.Name); lacks && n.Ready {
@@ -142,7 +142,7 @@ func (g gauges) agents(s *model.Snapshot) {
 	g.set("minato_ready_agents", "Nodes that have a ready agent.", float64(ready))
 }
 
-func (g gauges) addresses(r report.Pod) {
+func (g gaugeWriter) writeAddresses(r report.Pod) {
 	for _, a := range r.Addresses {
 		if a.IsCertainlyUnannounced() {
 			g.set("minato_address_unannounced", "1 for each load balancer address that no node can announce.", 1,
@@ -158,8 +158,8 @@ func (g gauges) addresses(r report.Pod) {
 	}
 }
 
-// certificates exports the earliest end of the certificates of each object.
-func (g gauges) certificates(s *model.Snapshot) {
+// writeCertificates exports the earliest end of the certificates of each object.
+func (g gaugeWriter) writeCertificates(s *model.Snapshot) {
 	type object struct{ kind, namespace, name string }
 	earliest := map[object]time.Time{}
 	add := func(o object, certificates ...*model.Certificate) {

@@ -57,7 +57,7 @@ func Start(log *slog.Logger) *Server {
 	s := &Server{Stop: func() { cancel(); serving.Wait() }}
 	s.SetProcess(Process{})
 	serving.Go(func() {
-		b := controlsocket.Backend{Status: s.status, Show: s.show, Diff: s.diff, Flows: s.flows, Inspect: s.inspect}
+		b := controlsocket.Backend{Status: s.handleStatus, Show: s.handleShow, Diff: s.handleDiff, Flows: s.handleFlows, Inspect: s.handleInspect}
 		for first := true; ; first = false {
 			if err := controlsocket.ServeInContainer(ctx, b); err != nil && first {
 				log.Warn("minato status cannot ask this pod; trying again", "error", err)
@@ -75,8 +75,8 @@ func (s *Server) SetProcess(p Process) { s.process.Store(&p) }
 
 var errNotServing = errors.New("the agent does not serve its node now; `minato status` says why")
 
-// proxy returns the process if it programs the node's kernel.
-func (s *Server) proxy() (*Process, error) {
+// proxyProcess returns the process if it programs the node's kernel.
+func (s *Server) proxyProcess() (*Process, error) {
 	switch p := s.process.Load(); {
 	case p.Node == nil:
 		return nil, errNotServing
@@ -87,11 +87,11 @@ func (s *Server) proxy() (*Process, error) {
 	}
 }
 
-func (s *Server) status(_ context.Context, _ controlsocket.Query, w io.Writer) (int, error) {
-	return 0, json.NewEncoder(w).Encode(s.process.Load().report())
+func (s *Server) handleStatus(_ context.Context, _ controlsocket.Query, w io.Writer) (int, error) {
+	return 0, json.NewEncoder(w).Encode(s.process.Load().buildReport())
 }
 
-func (s *Server) show(_ context.Context, view string, q controlsocket.Query, w io.Writer) error {
+func (s *Server) handleShow(_ context.Context, view string, q controlsocket.Query, w io.Writer) error {
 	p := s.process.Load()
 	if p.Node == nil {
 		return errNotServing
@@ -99,27 +99,27 @@ func (s *Server) show(_ context.Context, view string, q controlsocket.Query, w i
 	return p.Node.WriteView(w, view, q)
 }
 
-// diff writes a list of sentences.
-func (s *Server) diff(ctx context.Context, _ controlsocket.Query, w io.Writer) (int, error) {
-	p, err := s.proxy()
+// handleDiff writes a list of sentences.
+func (s *Server) handleDiff(ctx context.Context, _ controlsocket.Query, w io.Writer) (int, error) {
+	p, err := s.proxyProcess()
 	if err != nil {
 		return 0, err
 	}
-	found, err := p.Node.Diff(ctx)
+	differences, err := p.Node.Diff(ctx)
 	if err != nil {
 		return 0, err
 	}
-	return 0, json.NewEncoder(w).Encode(found)
+	return 0, json.NewEncoder(w).Encode(differences)
 }
 
-// flows writes objects, one a line. The client adds the names of client pods, because agents may not read pods.
-func (s *Server) flows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
-	p, err := s.proxy()
+// handleFlows writes objects, one a line. The client adds the names of client pods, because agents may not read pods.
+func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
+	p, err := s.proxyProcess()
 	if err != nil {
 		return err
 	}
 
-	only, err := show.ResolveService(p.Node.Snapshot(), q)
+	filter, err := show.ResolveService(p.Node.Snapshot(), q)
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (s *Server) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	err = printer.Print(ctx, w, printer.Config{
 		Nodes:         []printer.Node{p.Node},
 		Snapshot:      p.Node.Snapshot,
-		ServiceFilter: only,
+		ServiceFilter: filter,
 		Output:        controlsocket.OutputJSON,
 		Watch:         q.Watch,
 	})
@@ -142,5 +142,5 @@ func (s *Server) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	}
 
 	return json.NewEncoder(w).Encode(
-		flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(p.Node.Snapshot().Service(only))})
+		flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(p.Node.Snapshot().Service(filter))})
 }

@@ -16,11 +16,11 @@ import (
 	"minato/internal/sys/version"
 )
 
-// notReady is the part that has the error of Process.CheckReady.
-const notReady = "not ready"
+// partNotReady is the part that has the error of Process.CheckReady.
+const partNotReady = "not ready"
 
-// report reads the state of the process.
-func (p *Process) report() report.Pod {
+// buildReport reads the state of the process.
+func (p *Process) buildReport() report.Pod {
 	r := report.Pod{
 		Version:           version.Release,
 		Time:              time.Now(),
@@ -35,22 +35,22 @@ func (p *Process) report() report.Pod {
 		}
 	}
 
-	var unready error
+	var readyErr error
 	if p.CheckReady != nil {
-		unready = p.CheckReady()
+		readyErr = p.CheckReady()
 	}
 
-	add(notReady, unready)
+	add(partNotReady, readyErr)
 	if p.APIDenials != nil {
 		add("no connection to the API", p.APIDenials.UnreachableErr())
-		rejected := p.APIDenials.AuthErr()
-		refusal := p.APIDenials.Err()
+		authErr := p.APIDenials.AuthErr()
+		apiErr := p.APIDenials.Err()
 		switch {
-		case unready != nil: // a fault already
-		case rejected != nil:
-			add("API", fmt.Errorf("%w, so the pod serves its last state; a new pod gets new credentials", rejected))
-		case refusal != nil:
-			r.Warnings = append(r.Warnings, report.ComponentError{Part: "API", Error: refusal.Error()})
+		case readyErr != nil: // a fault already
+		case authErr != nil:
+			add("API", fmt.Errorf("%w, so the pod serves its last state; a new pod gets new credentials", authErr))
+		case apiErr != nil:
+			r.Warnings = append(r.Warnings, report.ComponentError{Part: "API", Error: apiErr.Error()})
 		}
 	}
 
@@ -62,7 +62,7 @@ func (p *Process) report() report.Pod {
 	r.Leader, r.HasController, r.Revision, r.Services = p.IsLeader.Load(), p.UsesController, s.Revision, s.ServiceCount()
 	for _, c := range report.ComponentStatuses(p.Board, s) {
 		switch {
-		case !r.Leader && isLeaderWork(c.Component): // a former leader keeps its last entries
+		case !r.Leader && isLeaderComponent(c.Component): // a former leader keeps its last entries
 		case p.waitsForKubeProxy(c):
 			r.Warnings = append(r.Warnings, report.ComponentError{
 				Node:  c.Node,
@@ -83,10 +83,10 @@ func (p *Process) report() report.Pod {
 	}
 	if p.SendsHeartbeats != nil && p.SendsHeartbeats() {
 		r.SendsHeartbeats, r.Heartbeats = true, report.HeartbeatsFromPeers(s.Peers)
-		r.Warnings = append(r.Warnings, unpluggedPools(s, p.Node.Name())...)
+		r.Warnings = append(r.Warnings, linkDownWarnings(s, p.Node.Name())...)
 	}
 
-	r.Addresses, r.Sessions = p.addresses(), p.Board.BGPSessions()
+	r.Addresses, r.Sessions = p.announcedAddresses(), p.Board.BGPSessions()
 	if r.Leader && r.Serves(report.ComponentLoadBalancer) {
 		plan := announce.New(s)
 		r.Addresses, r.Allocation = report.MergePlannedAddresses(r.Addresses, plan), report.CountAllocation(s, plan)
@@ -94,8 +94,8 @@ func (p *Process) report() report.Pod {
 	return r
 }
 
-// unpluggedPools names the links whose loss has moved the addresses of a pool away from a node.
-func unpluggedPools(s *model.Snapshot, node string) (all []report.ComponentError) {
+// linkDownWarnings names the links whose loss has moved the addresses of a pool away from a node.
+func linkDownWarnings(s *model.Snapshot, node string) (warnings []report.ComponentError) {
 	i := slices.IndexFunc(s.Peers, func(p model.Peer) bool { return p.NodeName == node })
 	if i < 0 || s.LoadBalancing == nil {
 		return nil
@@ -104,7 +104,7 @@ func unpluggedPools(s *model.Snapshot, node string) (all []report.ComponentError
 	for _, pool := range s.LoadBalancing.Pools {
 		for _, r := range pool.Ranges {
 			if link := s.Peers[i].Interfaces.DownInterface(r.First, nil); link != "" {
-				all = append(all, report.ComponentError{
+				warnings = append(warnings, report.ComponentError{
 					Node:  node,
 					Part:  "link " + link,
 					Error: fmt.Sprintf("no carrier, so the node cannot announce %s of pool %q", r, pool.Name),
@@ -112,7 +112,7 @@ func unpluggedPools(s *model.Snapshot, node string) (all []report.ComponentError
 			}
 		}
 	}
-	return all
+	return warnings
 }
 
 // waitsForKubeProxy reports whether a component fails as expected between the installation and the switch: kube-proxy
@@ -125,13 +125,13 @@ func (p *Process) waitsForKubeProxy(c report.ComponentStatus) bool {
 	return len(places) > 0
 }
 
-func isLeaderWork(component string) bool {
+func isLeaderComponent(component string) bool {
 	return component == statuswriter.AddressComponent || component == statuswriter.IngressComponent ||
 		component == statuswriter.MigratedServiceComponent
 }
 
-// addresses lists those for which the node is chosen on the LAN.
-func (p *Process) addresses() (rows []report.Address) {
+// announcedAddresses lists those for which the node is chosen on the LAN.
+func (p *Process) announcedAddresses() (rows []report.Address) {
 	for _, a := range p.Node.AnnouncedAddrs() {
 		rows = append(rows, report.Address{
 			Address:   a.Addr,

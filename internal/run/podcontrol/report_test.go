@@ -35,8 +35,9 @@ func TestRejectedCredentialsAreAFaultOfAPodThatStaysReady(t *testing.T) {
 	}{{http.StatusUnauthorized, 1, 0}, {http.StatusForbidden, 0, 1}, {http.StatusOK, 0, 0}} {
 		status.Store(step.status)
 		client.CoreV1().RESTClient().Get().Resource("services").Do(t.Context())
-		r := p.report()
-		if f := r.Faults(); len(f) != step.faults || len(r.Warnings) != step.warnings || len(f) > 0 && f[0].Part == notReady {
+		r := p.buildReport()
+		if f := r.Faults(); len(f) != step.faults || len(r.Warnings) != step.warnings ||
+			len(f) > 0 && f[0].Part == partNotReady {
 			t.Errorf("after status %d: got the faults %v and the warnings %v", step.status, f, r.Warnings)
 		}
 	}

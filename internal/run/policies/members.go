@@ -18,13 +18,13 @@ type sandbox struct {
 	pod *kube.PolicySubject // nil while it is unknown
 }
 
-// members knows who has each address.
-type members struct {
+// memberIndex knows who has each address.
+type memberIndex struct {
 	pods, namespaces *kube.Tracker[kube.PolicySubject] // nil without policies
 
-	dns     []netip.Addr
-	proxies map[netip.Addr]string // with the names of their nodes
-	proxy   []netpol.VirtualPod   // as last given out
+	dnsAddrs         []netip.Addr
+	nodesByProxyAddr map[netip.Addr]string // with the names of their nodes
+	proxyPods        []netpol.VirtualPod   // as last given out
 
 	byID   map[string]*sandbox
 	byPod  map[model.ObjectName][]*sandbox
@@ -32,35 +32,35 @@ type members struct {
 	stale  map[netip.Addr]bool
 }
 
-func newMembers(nodes []kernel.Node) *members {
-	m := &members{
-		byID:    map[string]*sandbox{},
-		byPod:   map[model.ObjectName][]*sandbox{},
-		byAddr:  map[netip.Addr]*sandbox{},
-		stale:   map[netip.Addr]bool{},
-		proxies: map[netip.Addr]string{},
+func newMemberIndex(nodes []kernel.Node) *memberIndex {
+	m := &memberIndex{
+		byID:             map[string]*sandbox{},
+		byPod:            map[model.ObjectName][]*sandbox{},
+		byAddr:           map[netip.Addr]*sandbox{},
+		stale:            map[netip.Addr]bool{},
+		nodesByProxyAddr: map[netip.Addr]string{},
 	}
 
 	for _, f := range nodes[0].Families {
-		m.dns = append(m.dns, f.ClusterDNS)
+		m.dnsAddrs = append(m.dnsAddrs, f.ClusterDNS)
 	}
 
 	for _, n := range nodes {
 		for _, f := range n.Families {
-			m.proxies[netpol.ProxySourceAddr(f.PodCIDR)] = n.Name
+			m.nodesByProxyAddr[netpol.ProxySourceAddr(f.PodCIDR)] = n.Name
 		}
 	}
 	return m
 }
 
-// follow sets the trackers. The first changes of new ones have all objects.
-func (m *members) follow(pods, namespaces *kube.Tracker[kube.PolicySubject]) {
+// setTrackers sets the trackers. The first changes of new ones have all objects.
+func (m *memberIndex) setTrackers(pods, namespaces *kube.Tracker[kube.PolicySubject]) {
 	m.pods = pods
 	m.namespaces = namespaces
-	m.proxy = nil
+	m.proxyPods = nil
 }
 
-func (m *members) attach(s model.Sandbox) {
+func (m *memberIndex) attach(s model.Sandbox) {
 	m.detach(s.ID)
 	next := &sandbox{Sandbox: s}
 	m.byID[s.ID], m.byPod[s.Pod] = next, append(m.byPod[s.Pod], next)
@@ -72,7 +72,7 @@ func (m *members) attach(s model.Sandbox) {
 	}
 }
 
-func (m *members) detach(id string) {
+func (m *memberIndex) detach(id string) {
 	s := m.byID[id]
 	if s == nil {
 		return
@@ -88,42 +88,42 @@ func (m *members) detach(id string) {
 	}
 }
 
-func (m *members) knows(id string) bool { return m.byID[id].pod != nil }
+func (m *memberIndex) isPodKnown(id string) bool { return m.byID[id].pod != nil }
 
-// changes returns the members that have changed since the last call. Without trackers, it returns only deletions.
-func (m *members) changes(proxy []netpol.VirtualPod) map[netip.Addr]*policy.Member {
-	all := map[netip.Addr]*policy.Member{}
+// takeChanges returns the members that have changed since the last call. Without trackers, it returns only deletions.
+func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]*policy.Member {
+	changes := map[netip.Addr]*policy.Member{}
 	if m.pods != nil {
 		for name := range m.pods.TakeChanges() {
-			m.touch(m.byPod[name])
+			m.markStale(m.byPod[name])
 		}
 
 		namespaces := m.namespaces.TakeChanges()
 		if len(namespaces) > 0 {
 			for name, sandboxes := range m.byPod {
 				if namespaces[model.ObjectName{Name: name.Namespace}] != nil {
-					m.touch(sandboxes)
+					m.markStale(sandboxes)
 				}
 			}
 		}
 
-		if len(namespaces) > 0 || !reflect.DeepEqual(proxy, m.proxy) {
-			m.proxy = proxy
-			m.addStandIns(all)
+		if len(namespaces) > 0 || !reflect.DeepEqual(proxyPods, m.proxyPods) {
+			m.proxyPods = proxyPods
+			m.addVirtualPods(changes)
 		}
 	}
 
 	for a := range m.stale {
-		all[a] = m.member(m.byAddr[a])
+		changes[a] = m.memberFor(m.byAddr[a])
 	}
 
 	if len(m.stale) > 0 {
 		m.stale = map[netip.Addr]bool{}
 	}
-	return all
+	return changes
 }
 
-func (m *members) touch(sandboxes []*sandbox) {
+func (m *memberIndex) markStale(sandboxes []*sandbox) {
 	for _, s := range sandboxes {
 		for _, a := range s.Addrs {
 			m.stale[a] = true
@@ -131,14 +131,14 @@ func (m *members) touch(sandboxes []*sandbox) {
 	}
 }
 
-// member returns nil for a sandbox that is gone, or whose pod is unknown.
-func (m *members) member(s *sandbox) *policy.Member {
+// memberFor returns nil for a sandbox that is gone, or whose pod is unknown.
+func (m *memberIndex) memberFor(s *sandbox) *policy.Member {
 	if s == nil || m.pods == nil {
 		return nil
 	}
-	if now := m.pods.Get(s.Pod); now != nil && (s.UID == "" || s.UID == now.UID) {
-		s.pod = now
-		s.UID = now.UID
+	if current := m.pods.Get(s.Pod); current != nil && (s.UID == "" || s.UID == current.UID) {
+		s.pod = current
+		s.UID = current.UID
 	}
 	if s.pod == nil {
 		return nil
@@ -146,26 +146,26 @@ func (m *members) member(s *sandbox) *policy.Member {
 
 	return &policy.Member{
 		Name: s.Pod.String(),
-		Pod:  netpol.NewPod(s.Pod.Namespace, m.labelsOf(s.Pod.Namespace), s.pod.Labels, s.pod.Ports),
+		Pod:  netpol.NewPod(s.Pod.Namespace, m.namespaceLabels(s.Pod.Namespace), s.pod.Labels, s.pod.Ports),
 	}
 }
 
-func (m *members) labelsOf(namespace string) map[string]string {
+func (m *memberIndex) namespaceLabels(namespace string) map[string]string {
 	if n := m.namespaces.Get(model.ObjectName{Name: namespace}); n != nil {
 		return n.Labels
 	}
 	return nil
 }
 
-func (m *members) addStandIns(all map[netip.Addr]*policy.Member) {
-	pod := func(s netpol.VirtualPod) *netpol.Pod { return s.Pod(m.labelsOf(s.Namespace)) }
-	for _, a := range m.dns {
-		all[a] = &policy.Member{Name: "DNS", Pod: pod(netpol.DNSPod()), IsPlaceholder: true}
+func (m *memberIndex) addVirtualPods(changes map[netip.Addr]*policy.Member) {
+	pod := func(s netpol.VirtualPod) *netpol.Pod { return s.Pod(m.namespaceLabels(s.Namespace)) }
+	for _, a := range m.dnsAddrs {
+		changes[a] = &policy.Member{Name: "DNS", Pod: pod(netpol.DNSPod()), IsPlaceholder: true}
 	}
-	for a, node := range m.proxies {
-		all[a] = &policy.Member{Name: "proxy of " + node, Pod: pod(m.proxy[0]), IsPlaceholder: true}
-		for _, s := range m.proxy[1:] {
-			all[a].OtherPods = append(all[a].OtherPods, pod(s))
+	for a, node := range m.nodesByProxyAddr {
+		changes[a] = &policy.Member{Name: "proxy of " + node, Pod: pod(m.proxyPods[0]), IsPlaceholder: true}
+		for _, s := range m.proxyPods[1:] {
+			changes[a].OtherPods = append(changes[a].OtherPods, pod(s))
 		}
 	}
 }

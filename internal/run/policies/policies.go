@@ -44,17 +44,17 @@ type Enforcer struct {
 	changed  wake.Signal // there is something to program
 	applied  wake.Signal // there is something to tend or to report
 	reported wake.Signal // the Engine may have changed
-	life     context.Context
-	end      context.CancelFunc
+	ctx      context.Context
+	cancel   context.CancelFunc
 	watches  sync.WaitGroup
 
-	mu        sync.Mutex
-	known     map[model.ObjectName]*model.NetworkPolicy // as they are written
-	entrances netpol.ProxyListeners
-	pending   map[model.ObjectName]*model.NetworkPolicy // changes that the Applier has not got yet
-	members   *members
-	unwatch   context.CancelFunc // of pods and namespaces; nil while they are not watched
-	failure   error              // of the last attempt
+	mu             sync.Mutex
+	known          map[model.ObjectName]*model.NetworkPolicy // as they are written
+	proxyListeners netpol.ProxyListeners
+	pending        map[model.ObjectName]*model.NetworkPolicy // changes that the Applier has not got yet
+	members        *memberIndex
+	stopPodWatches context.CancelFunc // of pods and namespaces; nil while they are not watched
+	syncErr        error              // of the last attempt
 }
 
 // New starts to watch the policies, but changes nothing in the kernel.
@@ -72,16 +72,16 @@ func New(cfg Config) (*Enforcer, error) {
 		reported: wake.New(),
 		known:    map[model.ObjectName]*model.NetworkPolicy{},
 		pending:  map[model.ObjectName]*model.NetworkPolicy{},
-		members:  newMembers(cfg.Nodes),
+		members:  newMemberIndex(cfg.Nodes),
 	}
 
-	e.life, e.end = context.WithCancel(context.Background())
+	e.ctx, e.cancel = context.WithCancel(context.Background())
 	for _, s := range cfg.Sandboxes {
 		e.members.attach(s)
 	}
 
 	e.policies = kube.TrackPolicies(e.changed.Notify)
-	e.watches.Go(func() { e.policies.Run(e.life, cfg.Client) })
+	e.watches.Go(func() { e.policies.Run(e.ctx, cfg.Client) })
 	return e, nil
 }
 
@@ -89,7 +89,7 @@ func New(cfg Config) (*Enforcer, error) {
 func (e *Enforcer) Close() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.end()
+	e.cancel()
 	e.watches.Wait()
 	e.Applier.Close()
 }
@@ -98,10 +98,10 @@ func (e *Enforcer) Close() {
 // the sandbox has no network until it does: the mirror of a static pod comes a moment later, and a trial has none.
 func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 	const attempts, pause = 20, 100 * time.Millisecond
-	known, err := e.attach(ctx, s)
+	known, err := e.attachAndSync(ctx, s)
 	for i := 0; i < attempts && !known && err == nil; i++ {
 		if err = wake.Sleep(ctx, pause); err == nil {
-			known, err = e.attach(ctx, s)
+			known, err = e.attachAndSync(ctx, s)
 		}
 	}
 	if err == nil || e.cfg.Mode != netpol.Enforce {
@@ -110,12 +110,12 @@ func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 	return fmt.Errorf("apply the NetworkPolicies: %w", err)
 }
 
-func (e *Enforcer) attach(ctx context.Context, s model.Sandbox) (known bool, err error) {
+func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (known bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.members.attach(s)
-	err = e.sync(ctx)
-	return e.unwatch == nil || e.members.knows(s.ID), err
+	err = e.syncLocked(ctx)
+	return e.stopPodWatches == nil || e.members.isPodKnown(s.ID), err
 }
 
 // Detach forgets a sandbox whose link is gone.
@@ -130,21 +130,21 @@ func (e *Enforcer) Detach(id string) {
 func (e *Enforcer) Sync(ctx context.Context) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.sync(ctx)
+	return e.syncLocked(ctx)
 }
 
-// patience limits the wait for the watches.
-const patience = time.Minute
+// syncTimeout limits the wait for the watches.
+const syncTimeout = time.Minute
 
-func (e *Enforcer) sync(ctx context.Context) (err error) {
-	if err := e.life.Err(); err != nil {
+func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
+	if err := e.ctx.Err(); err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	defer func() {
-		e.failure = err
+		e.syncErr = err
 		e.applied.Notify()
 	}()
 
@@ -170,52 +170,52 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 		if err := e.awaitMembers(ctx); err != nil {
 			return err
 		}
-		e.expand()
-	} else if e.unwatch != nil {
-		e.unwatch()
-		e.unwatch = nil
-		e.members.follow(nil, nil)
+		e.expandProxyRules()
+	} else if e.stopPodWatches != nil {
+		e.stopPodWatches()
+		e.stopPodWatches = nil
+		e.members.setTrackers(nil, nil)
 	}
 
 	c := policy.Changes{
 		Policies: e.pending,
-		Members:  e.members.changes(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs)),
+		Members:  e.members.takeChanges(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs)),
 	}
 
 	e.pending = map[model.ObjectName]*model.NetworkPolicy{}
 	return e.Update(c)
 }
 
-// expand gives the pending policies their rules for the proxy. If its addresses have changed, the policies with such
+// expandProxyRules gives the pending policies their rules for the proxy. If its addresses have changed, the policies with such
 // rules are pending too.
-func (e *Enforcer) expand() {
-	now := netpol.NewProxyListeners(netpol.ProxyPodsWithListeners(e.cfg.Source.Current()), e.members.labelsOf)
-	if !reflect.DeepEqual(now, e.entrances) {
+func (e *Enforcer) expandProxyRules() {
+	listeners := netpol.NewProxyListeners(netpol.ProxyPodsWithListeners(e.cfg.Source.Current()), e.members.namespaceLabels)
+	if !reflect.DeepEqual(listeners, e.proxyListeners) {
 		for name, p := range e.known {
-			if !reflect.DeepEqual(now.Expand(*p), e.entrances.Expand(*p)) {
+			if !reflect.DeepEqual(listeners.Expand(*p), e.proxyListeners.Expand(*p)) {
 				e.pending[name] = p
 			}
 		}
-		e.entrances = now
+		e.proxyListeners = listeners
 	}
 
 	for name, p := range e.pending {
 		if p != nil {
-			e.pending[name] = new(now.Expand(*p))
+			e.pending[name] = new(listeners.Expand(*p))
 		}
 	}
 }
 
 // awaitMembers watches pods and namespaces, and waits until they and the snapshot are up to date.
 func (e *Enforcer) awaitMembers(ctx context.Context) error {
-	if e.unwatch == nil {
+	if e.stopPodWatches == nil {
 		pods := kube.TrackPods(e.changed.Notify)
 		namespaces := kube.TrackNamespaces(e.changed.Notify)
-		watching, stop := context.WithCancel(e.life)
+		watching, stop := context.WithCancel(e.ctx)
 		e.watches.Go(func() { pods.Run(watching, e.cfg.Client) })
 		e.watches.Go(func() { namespaces.Run(watching, e.cfg.Client) })
-		e.unwatch = stop
-		e.members.follow(pods, namespaces)
+		e.stopPodWatches = stop
+		e.members.setTrackers(pods, namespaces)
 	}
 
 	if err := e.members.pods.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
@@ -235,10 +235,10 @@ func (e *Enforcer) awaitMembers(ctx context.Context) error {
 
 // Run programs each change until ctx ends.
 func (e *Enforcer) Run(ctx context.Context) error {
-	var tending sync.WaitGroup
-	defer tending.Wait()
-	tending.Go(func() { e.tend(ctx) })
-	tending.Go(func() { e.announce(ctx) })
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { e.runMaintenance(ctx) })
+	wg.Go(func() { e.publishEngineState(ctx) })
 	for {
 		_ = e.Sync(ctx) // tend reports an error, and asks for another attempt
 		select {
@@ -249,8 +249,8 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	}
 }
 
-// tend does the work that no pod should wait for. While there are policies, it looks every second.
-func (e *Enforcer) tend(ctx context.Context) {
+// runMaintenance does the work that no pod should wait for. While there are policies, it looks every second.
+func (e *Enforcer) runMaintenance(ctx context.Context) {
 	r := newReporter(e)
 	defer r.events.Start(ctx)()
 
@@ -268,11 +268,11 @@ func (e *Enforcer) tend(ctx context.Context) {
 		}
 
 		began := time.Now()
-		failure := e.ResetDeniedConnections()
+		resetErr := e.ResetDeniedConnections()
 		if err == nil {
-			err = failure
+			err = resetErr
 		}
-		if quiet := r.report(ctx, err); !quiet && due == nil {
+		if idle := r.report(ctx, err); !idle && due == nil {
 			due = time.After(time.Second)
 		}
 		_ = wake.Sleep(ctx, min(4*time.Since(began), time.Second)) // many changes must not keep a CPU busy

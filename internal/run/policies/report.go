@@ -16,8 +16,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// part names the Enforcer in `minato status`.
-const part = "network policies"
+// statusPart names the Enforcer in `minato status`.
+const statusPart = "network policies"
 
 // Engine returns what explain needs to know.
 func (e *Enforcer) Engine() *netpol.EngineState {
@@ -43,8 +43,8 @@ func (e *Enforcer) Warning() string {
 // reporter tells the board and the API.
 type reporter struct {
 	*Enforcer
-	events *events.Recorder
-	logged string // the last error
+	events        *events.Recorder
+	lastLoggedErr string // the last error
 }
 
 func newReporter(e *Enforcer) *reporter {
@@ -59,41 +59,41 @@ func newReporter(e *Enforcer) *reporter {
 }
 
 // report returns true if nothing is left to do until the next change.
-func (r *reporter) report(ctx context.Context, err error) (quiet bool) {
+func (r *reporter) report(ctx context.Context, err error) (idle bool) {
 	r.mu.Lock()
-	err = cmp.Or(r.failure, err)
+	err = cmp.Or(r.syncErr, err)
 	r.mu.Unlock()
 	if ctx.Err() != nil {
 		return true
 	}
 
-	var found []status.Observation
+	var findings []status.Observation
 	if err == nil {
-		r.logged = ""
+		r.lastLoggedErr = ""
 	} else {
-		found = append(found, status.Observation{
-			Part:   part,
+		findings = append(findings, status.Observation{
+			Part:   statusPart,
 			Broken: true,
 			Text: "cannot apply the changes: " + err.Error() +
 				"; to do without NetworkPolicies, run `minato up --replace --network-policy off`",
 		})
-		if r.logged != err.Error() {
-			r.logged = err.Error()
+		if r.lastLoggedErr != err.Error() {
+			r.lastLoggedErr = err.Error()
 			r.cfg.Log.Error("applying the NetworkPolicies failed; trying again", "error", err)
 		}
 	}
 
 	if text := r.Warning(); text != "" {
-		found = append(found, status.Observation{Part: part, Text: text})
+		findings = append(findings, status.Observation{Part: statusPart, Text: text})
 	}
 
-	r.cfg.Board.SetFindings(part, append(found, r.closed()...)...)
+	r.cfg.Board.SetFindings(statusPart, append(findings, r.reportQuarantined()...)...)
 	r.reported.Notify()
 	return err == nil && r.policies.Len() == 0
 }
 
-// closed records the Events of the policies that grant nothing.
-func (r *reporter) closed() (found []status.Observation) {
+// reportQuarantined records the Events of the policies that grant nothing.
+func (r *reporter) reportQuarantined() (findings []status.Observation) {
 	problems := events.ProblemsByObject{}
 	var texts []string
 	for name, reason := range r.QuarantinedPolicies() {
@@ -105,24 +105,24 @@ func (r *reporter) closed() (found []status.Observation) {
 		}
 	}
 
-	r.events.Replace(part, 0, problems)
+	r.events.Replace(statusPart, 0, problems)
 	slices.Sort(texts)
 	for _, text := range plural.Truncate(texts, 3) {
-		found = append(found, status.Observation{Part: part, Text: text})
+		findings = append(findings, status.Observation{Part: statusPart, Text: text})
 	}
-	return found
+	return findings
 }
 
-// announce keeps the annotation of the DNS Service up to date, until ctx ends. A webhook may delay that write.
-func (e *Enforcer) announce(ctx context.Context) {
-	var announced *netpol.EngineState
-	var at *model.Service // it changes if the Service is made anew
-	for again := (<-chan time.Time)(nil); ; {
+// publishEngineState keeps the annotation of the DNS Service up to date, until ctx ends. A webhook may delay that write.
+func (e *Enforcer) publishEngineState(ctx context.Context) {
+	var published *netpol.EngineState
+	var publishedOn *model.Service // it changes if the Service is made anew
+	for retry := (<-chan time.Time)(nil); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-e.reported:
-		case <-again:
+		case <-retry:
 		}
 
 		var engine *netpol.EngineState
@@ -130,16 +130,16 @@ func (e *Enforcer) announce(ctx context.Context) {
 			engine = e.Engine()
 		}
 
-		now := e.cfg.Source.Current().Service(model.DNSService)
-		if at != nil && reflect.DeepEqual(engine, announced) && (now == at || engine == nil) {
+		dnsService := e.cfg.Source.Current().Service(model.DNSService)
+		if publishedOn != nil && reflect.DeepEqual(engine, published) && (dnsService == publishedOn || engine == nil) {
 			continue
 		}
 
-		if now != nil && e.cfg.PublishPolicyEngine(ctx, engine) == nil {
-			announced = engine
-			at = now
+		if dnsService != nil && e.cfg.PublishPolicyEngine(ctx, engine) == nil {
+			published = engine
+			publishedOn = dnsService
 		} else {
-			again = time.After(5 * time.Second)
+			retry = time.After(5 * time.Second)
 		}
 	}
 }

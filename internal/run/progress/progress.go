@@ -12,18 +12,18 @@ import (
 	"minato/internal/sys/busy"
 )
 
-// patience is how long a step may take before the user is told about it.
-const patience = time.Second
+// slowStepDelay is how long a step may take before the user is told about it.
+const slowStepDelay = time.Second
 
-// stepLimit ends a step that hangs. Waits that know their cause have shorter limits of their own.
-const stepLimit = 15 * time.Minute
+// defaultStepTimeout ends a step that hangs. Waits that know their cause have shorter limits of their own.
+const defaultStepTimeout = 15 * time.Minute
 
 // Reporter writes lines of text. Its methods are safe for concurrent use.
 type Reporter struct {
-	mu    sync.Mutex
-	w     io.Writer
-	start time.Time
-	limit time.Duration // of a step
+	mu          sync.Mutex
+	w           io.Writer
+	start       time.Time
+	stepTimeout time.Duration // of a step
 }
 
 // New makes a Progress that writes to w; nil: it writes nothing.
@@ -31,7 +31,7 @@ func New(w io.Writer) *Reporter {
 	if w == nil {
 		w = io.Discard
 	}
-	return &Reporter{w: w, start: time.Now(), limit: stepLimit}
+	return &Reporter{w: w, start: time.Now(), stepTimeout: defaultStepTimeout}
 }
 
 // Printf writes a line.
@@ -45,8 +45,8 @@ func (p *Reporter) Printf(format string, a ...any) {
 // error and leaves f running, so the caller must end the command.
 func (p *Reporter) Step(name string, f func() error) error {
 	start := time.Now()
-	slow := time.AfterFunc(patience, func() { p.Printf("  waiting for %s ...", name) })
-	err := RunWithTimeout(name, p.limit, f)
+	slow := time.AfterFunc(slowStepDelay, func() { p.Printf("  waiting for %s ...", name) })
+	err := RunWithTimeout(name, p.stepTimeout, f)
 	slow.Stop()
 	if err == nil {
 		p.ReportDuration(name, start)

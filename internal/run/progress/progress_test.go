@@ -8,7 +8,7 @@ import (
 
 func TestStepThatHangsEndsWithItsName(t *testing.T) {
 	p := New(nil)
-	p.limit = time.Millisecond
+	p.stepTimeout = time.Millisecond
 	err := p.Step("volumes", func() error { <-t.Context().Done(); return nil })
 	if err == nil || !strings.Contains(err.Error(), "waiting for volumes") {
 		t.Errorf("got %v", err)

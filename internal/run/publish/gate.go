@@ -14,24 +14,24 @@ import (
 // connections until the start has finished, so that a replacement of the process delays them and does not refuse them.
 type Gate struct {
 	services tunnel.ServiceDialer
-	answers  atomic.Pointer[http.ServeMux]
+	handler  atomic.Pointer[http.ServeMux]
 	open     chan struct{}
-	ended    <-chan struct{}
+	stopped  <-chan struct{}
 }
 
 // NewGate returns a closed Gate. If it is still closed when ctx ends, it refuses.
 func NewGate(ctx context.Context, services tunnel.ServiceDialer) *Gate {
-	return &Gate{services: services, open: make(chan struct{}), ended: ctx.Done()}
+	return &Gate{services: services, open: make(chan struct{}), stopped: ctx.Done()}
 }
 
 // Open lets connections pass. Call it once, when the instance knows all Services and pools.
 func (g *Gate) Open() { close(g.open) }
 
-func (g *Gate) await(ctx context.Context) error {
+func (g *Gate) awaitOpen(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case <-g.open:
-	case <-g.ended:
+	case <-g.stopped:
 	}
 	select {
 	case <-g.open: // a process that is being replaced still connects its last clients
@@ -43,7 +43,7 @@ func (g *Gate) await(ctx context.Context) error {
 
 // Ports implements tunnel.ServiceDialer.
 func (g *Gate) Ports(t tunnel.Target) ([]tunnel.Port, error) {
-	if err := g.await(context.Background()); err != nil {
+	if err := g.awaitOpen(context.Background()); err != nil {
 		return nil, err
 	}
 	return g.services.Ports(t)
@@ -51,18 +51,18 @@ func (g *Gate) Ports(t tunnel.Target) ([]tunnel.Port, error) {
 
 // Dial implements tunnel.ServiceDialer.
 func (g *Gate) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
-	if err := g.await(ctx); err != nil {
+	if err := g.awaitOpen(ctx); err != nil {
 		return nil, err
 	}
 	return g.services.Dial(ctx, t)
 }
 
 // SetHandler sets the answers that the API gives in place of the control socket.
-func (g *Gate) SetHandler(answers *http.ServeMux) { g.answers.Store(answers) }
+func (g *Gate) SetHandler(handler *http.ServeMux) { g.handler.Store(handler) }
 
 func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if answers := g.answers.Load(); answers != nil {
-		answers.ServeHTTP(w, r)
+	if handler := g.handler.Load(); handler != nil {
+		handler.ServeHTTP(w, r)
 	} else {
 		http.Error(w, "the cluster is starting; try again in a moment", http.StatusServiceUnavailable)
 	}

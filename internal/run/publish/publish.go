@@ -48,9 +48,9 @@ func (p *Ports) Open(cfg instance.Config) error {
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	cluster := slices.Concat(cfg.NodeCIDRs(), cfg.PodCIDRs(), cfg.ServiceCIDRs())
 	listen := func(name string, a netip.Addr, port uint16) (net.Listener, error) {
-		at := netip.AddrPortFrom(a, port).String()
-		return p.Sockets.Listener(name+at, func() (net.Listener, error) {
-			return new(net.ListenConfig).Listen(p.Process.Context(), "tcp", at)
+		addr := netip.AddrPortFrom(a, port).String()
+		return p.Sockets.Listener(name+addr, func() (net.Listener, error) {
+			return new(net.ListenConfig).Listen(p.Process.Context(), "tcp", addr)
 		})
 	}
 
@@ -75,23 +75,23 @@ func (p *Ports) Open(cfg instance.Config) error {
 			}
 			p.Process.Serve("published port "+l.Addr().String(),
 				func(ctx context.Context) error { <-ctx.Done(); return l.Close() })
-			p.ingress = append(p.ingress, forOutside{l, cluster})
+			p.ingress = append(p.ingress, externalOnlyListener{l, cluster})
 		}
 	}
 	return nil
 }
 
-// forOutside refuses clients in the cluster's ranges. They would reach Ingresses with this machine's address, past the
+// externalOnlyListener refuses clients in the cluster's ranges. They would reach Ingresses with this machine's address, past the
 // NetworkPolicies and allowlists that apply to their own.
-type forOutside struct {
+type externalOnlyListener struct {
 	net.Listener
-	cluster []netip.Prefix
+	clusterRanges []netip.Prefix
 }
 
-func (l forOutside) Accept() (net.Conn, error) {
+func (l externalOnlyListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
-		if err != nil || !model.PrefixesContain(l.cluster, c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
+		if err != nil || !model.PrefixesContain(l.clusterRanges, c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
 			return c, err
 		}
 		c.Close()
@@ -104,42 +104,42 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 		return
 	}
 
-	var last atomic.Value
-	failed := func(at net.Addr, err error) {
-		if text := err.Error(); last.Swap(text) != text { // a browser tries again and again
+	var lastErr atomic.Value
+	logFailure := func(at net.Addr, err error) {
+		if text := err.Error(); lastErr.Swap(text) != text { // a browser tries again and again
 			p.Log.Warn("a connection to a published port reached no Ingress", "address", at, "error", err)
 		}
 	}
 
 	var failing atomic.Bool
 	report := func(err error) {
-		var found []status.Observation
+		var findings []status.Observation
 		if err != nil {
-			found = append(found, status.Observation{
+			findings = append(findings, status.Observation{
 				Part: "host",
 				Text: "the last connection to a published port reached no Ingress: " + err.Error(),
 			})
 		}
 		if failing.Swap(err != nil) != (err != nil) {
-			p.Board.SetFindings("published ports", found...)
+			p.Board.SetFindings("published ports", findings...)
 		}
 	}
 
 	p.Process.Serve("published ports", func(ctx context.Context) error {
-		if alone := p.Sockets.PredecessorDone(); alone != nil { // until then, this process may not know the front
+		if predecessorDone := p.Sockets.PredecessorDone(); predecessorDone != nil { // until then, this process may not know the front
 			select {
-			case <-alone:
+			case <-predecessorDone:
 			case <-ctx.Done():
 			}
 		}
 
 		forwarder := portforward.New(portforward.Config{
-			OnError:          failed,
+			OnError:          logFailure,
 			HalfCloseTimeout: portforward.UntrustedHalfCloseTimeout,
 		})
 
 		for _, l := range p.ingress {
-			front := tunnel.Target{
+			target := tunnel.Target{
 				Namespace: model.IngressService.Namespace,
 				Service:   model.IngressService.Name,
 				Port:      l.Addr().(*net.TCPAddr).AddrPort().Port(),
@@ -147,14 +147,14 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 			}
 
 			forwarder.ServeTCP(l, func(ctx context.Context) (net.Conn, error) {
-				c, err := lan.Dial(ctx, front)
+				c, err := lan.Dial(ctx, target)
 				if errors.Is(err, tunnel.ErrNoService) {
-					failed(l.Addr(), errors.New("the cluster has no Ingress; create one"))
+					logFailure(l.Addr(), errors.New("the cluster has no Ingress; create one"))
 					report(nil)
 				} else {
 					report(err)
 					if err != nil {
-						failed(l.Addr(), err)
+						logFailure(l.Addr(), err)
 					}
 				}
 				return c, err

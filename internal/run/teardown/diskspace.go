@@ -20,14 +20,14 @@ import (
 
 // FreeDiskSpace frees disk space until least bytes are available, if no process runs the instance. It removes all
 // containers, and then the emptyDir volumes of pods, the largest first. Pods start again with the instance.
-func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, out io.Writer) error {
+func FreeDiskSpace(ctx context.Context, inst instance.Instance, minFree uint64, out io.Writer) error {
 	cfg, exists, err := inst.LoadConfig()
 	if err != nil || !exists {
 		return err
 	}
 
 	disk, err := imagegc.StatDisk(inst.StateDir)
-	if err != nil || disk.Available >= least {
+	if err != nil || disk.Available >= minFree {
 		return err
 	}
 	if err := os.MkdirAll(inst.RunDir, 0o755); err != nil {
@@ -53,7 +53,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 
 	if disk, err = imagegc.StatDisk(inst.StateDir); err != nil {
 		return err
-	} else if disk.Available >= least {
+	} else if disk.Available >= minFree {
 		p.Printf("  shortened the logs of minato and containerd, which was enough")
 		return nil
 	}
@@ -71,16 +71,16 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 	var leftovers []kubelet.EmptyDirUsage
 	for _, n := range cfg.Nodes {
 		dir := inst.NodeDir(n.Name)
-		of, err := kubelet.ListEmptyDirUsage(dir, filepath.Join(dir, "logs"))
+		usage, err := kubelet.ListEmptyDirUsage(dir, filepath.Join(dir, "logs"))
 		if err != nil {
 			return fmt.Errorf("look for volumes of pods: %w", err)
 		}
-		leftovers = append(leftovers, of...)
+		leftovers = append(leftovers, usage...)
 	}
 
 	slices.SortFunc(leftovers, func(a, b kubelet.EmptyDirUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	for _, l := range leftovers {
-		if disk, err = imagegc.StatDisk(inst.StateDir); err != nil || disk.Available >= least {
+		if disk, err = imagegc.StatDisk(inst.StateDir); err != nil || disk.Available >= minFree {
 			return err
 		}
 		if err := l.RemoveVolumes(); err != nil {

@@ -17,7 +17,7 @@ import (
 )
 
 // stopPods stops the containers of all pods at once, with their hooks. It fails only if it cannot begin.
-func stopPods(ctx context.Context, inst instance.Instance, limit time.Duration, p *progress.Reporter) error {
+func stopPods(ctx context.Context, inst instance.Instance, maxGrace time.Duration, p *progress.Reporter) error {
 	cfg, _, err := inst.LoadConfig()
 	if err != nil {
 		return err
@@ -31,11 +31,11 @@ func stopPods(ctx context.Context, inst instance.Instance, limit time.Duration, 
 
 	var pods []kubelet.RunningPod
 	for _, n := range cfg.Nodes {
-		node := complete(kubelet.Shutdown{
+		node := fillShutdown(kubelet.Shutdown{
 			NodeName:       n.Name,
 			Address:        n.Addrs[0],
 			Runtime:        runtime,
-			MaxGracePeriod: limit,
+			MaxGracePeriod: maxGrace,
 		}, inst, p)
 		if !cfg.HostIsNode {
 			node.Netns = netns.FromPath(nodes.NetnsPath(inst.Name, n.Name))
@@ -61,23 +61,23 @@ func stopPods(ctx context.Context, inst instance.Instance, limit time.Duration, 
 func StopRemovedNodePods(ctx context.Context, inst instance.Instance, node kubelet.Shutdown,
 	p *progress.Reporter) error {
 	node.Netns = netns.FromPath(nodes.NetnsPath(inst.Name, node.NodeName))
-	pods, err := complete(node, inst, p).RunningPods(ctx)
+	pods, err := fillShutdown(node, inst, p).RunningPods(ctx)
 	if len(pods) > 0 {
 		stopWithProgress(ctx, pods, p)
 	}
 	return err
 }
 
-func complete(node kubelet.Shutdown, inst instance.Instance, p *progress.Reporter) kubelet.Shutdown {
+func fillShutdown(node kubelet.Shutdown, inst instance.Instance, p *progress.Reporter) kubelet.Shutdown {
 	node.StateDir = inst.NodeDir(node.NodeName)
 	node.Warn = func(pod, message string) { p.Printf("  warning: pod %s: %s", pod, message) }
 	return node
 }
 
-// reportInterval is how often the user learns which pods are still stopping. reportedPods of them are named.
+// reportInterval is how often the user learns which pods are still stopping. maxReportedPods of them are named.
 const (
-	reportInterval = 5 * time.Second
-	reportedPods   = 3
+	reportInterval  = 5 * time.Second
+	maxReportedPods = 3
 )
 
 func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progress.Reporter) {
@@ -110,7 +110,7 @@ func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progres
 
 func describeWait(pods []kubelet.RunningPod, waited time.Duration) string {
 	var names []string
-	for _, pod := range pods[:min(len(pods), reportedPods)] {
+	for _, pod := range pods[:min(len(pods), maxReportedPods)] {
 		names = append(names, pod.Name)
 	}
 	return fmt.Sprintf("waiting for %s: %s (%v of grace left)", plural.Count(len(pods), "pod"), strings.Join(names, ", "),

@@ -12,8 +12,8 @@ import (
 	"minato/internal/sys/systemd"
 )
 
-// cleanupTime is how long a shutdown of the machine waits for Down, in addition to the grace of the pods.
-const cleanupTime = 2 * time.Minute
+// cleanupTimeout is how long a shutdown of the machine waits for Down, in addition to the grace of the pods.
+const cleanupTimeout = 2 * time.Minute
 
 // InstallShutdownUnit makes systemd run `minato down` when the machine shuts down, whether or not this process still
 // runs then. The caller holds the lock.
@@ -33,7 +33,7 @@ func InstallShutdownUnit(ctx context.Context, inst instance.Instance, grace time
 		Name:           instance.ShutdownUnit(inst),
 		Description:    "pods of the minato instance " + inst.Name,
 		Script:         shutdownScript(inst, grace),
-		Timeout:        grace + cleanupTime,
+		Timeout:        grace + cleanupTimeout,
 		RequiredMounts: []string{inst.StateDir, program},
 		PIDs:           append(containerd.PIDs(containerdConfig(inst)), os.Getpid()),
 	}.Start(ctx)

@@ -27,8 +27,8 @@ import (
 	"minato/internal/sys/systemd"
 )
 
-// stopPatience is how long a process may take to end after it was asked to.
-const stopPatience = 20 * time.Second
+// stopTimeout is how long a process may take to end after it was asked to.
+const stopTimeout = 20 * time.Second
 
 // UnlimitedGracePeriod is the limit that leaves every pod its own grace period.
 const UnlimitedGracePeriod time.Duration = math.MaxInt64
@@ -41,13 +41,13 @@ func Down(ctx context.Context, inst instance.Instance, grace time.Duration, out 
 
 // DownInProcess is Down for the process that runs the instance. It calls end when the instance has to end and release
 // its lock.
-func DownInProcess(ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer, end func()) error {
+func DownInProcess(ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer, stopInstance func()) error {
 	ctx, p := containerd.WithoutLogging(ctx), progress.New(out)
 	graceful := grace > 0 && len(containerd.PIDs(containerdConfig(inst))) > 0
 	if graceful {
 		// The process serves DNS and the API while the pods stop. If it cannot hold its kubelets, because it is starting,
 		// hangs or is too old, it has to end first.
-		if release, err := controlsocket.NewClient(inst.ControlSocket()).PausePodSync(ctx, stopPatience); err == nil {
+		if release, err := controlsocket.NewClient(inst.ControlSocket()).PausePodSync(ctx, stopTimeout); err == nil {
 			defer release()
 			_ = stopPods(ctx, inst, grace, p) // the second pass reports an error that lasts
 		} else if ctx.Err() == nil && !errors.Is(err, controlsocket.ErrNotRunning) {
@@ -59,7 +59,7 @@ func DownInProcess(ctx context.Context, inst instance.Instance, grace time.Durat
 		return err
 	}
 
-	end()
+	stopInstance()
 	unlock, err := stopWithoutRestart(ctx, inst, p)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func DownInProcess(ctx context.Context, inst instance.Instance, grace time.Durat
 // First it says which persistent volumes it removes.
 func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io.Writer) error {
 	p := progress.New(out)
-	if err := announceVolumes(inst, p); err != nil {
+	if err := printVolumes(inst, p); err != nil {
 		return err
 	}
 
@@ -117,7 +117,7 @@ func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io
 	})
 }
 
-func announceVolumes(inst instance.Instance, p *progress.Reporter) error {
+func printVolumes(inst instance.Instance, p *progress.Reporter) error {
 	entries, err := os.ReadDir(inst.VolumesDir())
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("list the persistent volumes: %w", err)
@@ -173,11 +173,11 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Report
 	}
 
 	err = p.Step(fmt.Sprintf("process %d to end", pid), func() error {
-		if err := terminate(ctx, pid, p); err != nil && !errors.Is(err, unix.ESRCH) {
+		if err := terminateProcess(ctx, pid, p); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("stop process %d: %w", pid, err)
 		}
 
-		deadline := time.Now().Add(stopPatience)
+		deadline := time.Now().Add(stopTimeout)
 		for {
 			if unlock, err = inst.Lock(); !errors.Is(err, instance.ErrAlreadyRunning) {
 				return err
@@ -187,7 +187,7 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Report
 				if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 					return fmt.Errorf("kill process %d: %w", pid, err)
 				}
-				deadline = deadline.Add(stopPatience)
+				deadline = deadline.Add(stopTimeout)
 			}
 
 			select {
@@ -200,9 +200,9 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Report
 	return unlock, err
 }
 
-// terminate sends SIGTERM, through systemd if that runs the process. Otherwise systemd would start the cluster again
+// terminateProcess sends SIGTERM, through systemd if that runs the process. Otherwise systemd would start the cluster again
 // after an error or a kill. It sends only one signal, because a second one ends minato without its cleanup.
-func terminate(ctx context.Context, pid int, p *progress.Reporter) error {
+func terminateProcess(ctx context.Context, pid int, p *progress.Reporter) error {
 	if systemd.Available() {
 		if stopping, err := systemd.StopServiceByPID(ctx, pid); stopping {
 			return nil

@@ -27,11 +27,11 @@ type ControllerConfig struct {
 // addController returns the jobs of the controller, and the kinds that it reads.
 func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 	pools := w.Controller.Pools
-	jobs := []string{report.ComponentController}
+	components := []string{report.ComponentController}
 	w.builder.Update(func(b *source.Batch) {
 		b.Restrictions.AgentService = model.ServiceName{Namespace: w.AgentNamespace, Name: model.AgentServiceName}
 		if pools != nil {
-			b.LoadBalancing, jobs = *pools, append(jobs, report.ComponentLoadBalancer)
+			b.LoadBalancing, components = *pools, append(components, report.ComponentLoadBalancer)
 		}
 	})
 
@@ -50,7 +50,7 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 		Pools:           pools,
 	}
 
-	w.arrivals = func() uint64 { return 0 }
+	w.arrivalCount = func() uint64 { return 0 }
 	w.Run("shared values",
 		(&agentsecret.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}).Run)
 	if crds := w.Controller.CRDManifest; crds != "" {
@@ -60,5 +60,5 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 			return nil
 		})
 	}
-	return jobs, kube.WatchOptions{LoadBalancing: pools != nil}
+	return components, kube.WatchOptions{LoadBalancing: pools != nil}
 }

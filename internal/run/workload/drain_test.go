@@ -16,18 +16,19 @@ func TestHowLongAPodDrains(t *testing.T) {
 		local                       bool
 		want                        time.Duration
 	}{
-		"all proxies follow at once":     {want: proxyTime},
-		"the EndpointSlice follows late": {readyFor: 4 * s, want: 4*s + proxyTime},
-		"a proxy follows late":           {busyFor: 12 * s, want: 12*s + quietTime},
+		"all proxies follow at once":     {want: proxyUpdateDelay},
+		"the EndpointSlice follows late": {readyFor: 4 * s, want: 4*s + proxyUpdateDelay},
+		"a proxy follows late":           {busyFor: 12 * s, want: 12*s + quietPeriod},
 		"a lameduck":                     {lameduck: 9 * s, want: 9 * s},
-		"a load balancer checks health":  {local: true, want: balancerTime},
-		"it needs longer":                {local: true, busyFor: 26 * s, want: 26*s + quietTime},
-		"clients never stop":             {busyFor: time.Hour, want: longestDrain},
-		"the API cannot be reached":      {readyFor: time.Hour, want: longestDrain},
+		"a load balancer checks health":  {local: true, want: loadBalancerDelay},
+		"it needs longer":                {local: true, busyFor: 26 * s, want: 26*s + quietPeriod},
+		"clients never stop":             {busyFor: time.Hour, want: maxDrainTime},
+		"the API cannot be reached":      {readyFor: time.Hour, want: maxDrainTime},
 	} {
 		began, took := time.Now(), time.Duration(0)
-		d := drainer{began: began, ready: began, busy: began, least: c.lameduck}
-		for !d.update(began.Add(took), endpoints{ready: took <= c.readyFor, local: c.local}, uint64(min(took, c.busyFor))) {
+		d := drainer{startedAt: began, lastReadyAt: began, lastArrivalAt: began, minDuration: c.lameduck}
+		for !d.update(began.Add(took), endpointState{ready: took <= c.readyFor, lastOnNode: c.local},
+			uint64(min(took, c.busyFor))) {
 			took += s
 		}
 		if took != c.want {
@@ -67,12 +68,12 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 		if c.balanced {
 			svc.Type, svc.ExternalTrafficPolicy = model.TypeLoadBalancer, model.Local
 		}
-		e := findEndpoints(model.EmptySnapshot().Edit(func(e *model.Editor) {
+		e := findEndpointState(model.EmptySnapshot().Edit(func(e *model.Editor) {
 			e.SetService(svc)
 			e.SetTakenOverConfigs([]*model.ProxyConfig{{Streams: []model.Stream{{Port: 28015, Protocol: model.UDP}}}})
 		}), []netip.Addr{self})
-		if !e.listed || e.turnUnready() != c.unready || e.local != c.local {
-			t.Errorf("%s: %+v, unready: %t", name, e, e.turnUnready())
+		if !e.listed || e.shouldFailReadiness() != c.unready || e.lastOnNode != c.local {
+			t.Errorf("%s: %+v, unready: %t", name, e, e.shouldFailReadiness())
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"minato/internal/statuswriter/leader"
 )
 
-// lease names the pod that leads this workload.
-func (w *workload) lease() model.ObjectName {
+// leaseName names the pod that leads this workload.
+func (w *workload) leaseName() model.ObjectName {
 	if w.Controller != nil {
 		return allocator.LeaseName()
 	}
@@ -22,13 +22,13 @@ func (w *workload) lease() model.ObjectName {
 }
 
 // startLeader takes part in elections until until ends.
-func (w *workload) startLeader(until context.Context) {
-	election := leader.Election{Client: w.api.Client, Lease: w.lease(), Identity: w.PodName, CandidateCount: w.candidates}
+func (w *workload) startLeader(stopCtx context.Context) {
+	election := leader.Election{Client: w.api.Client, Lease: w.leaseName(), Identity: w.PodName, CandidateCount: w.candidateCount}
 	w.Run("leader election", func(ctx context.Context) error {
-		standing, stop := context.WithCancel(ctx)
+		electionCtx, stop := context.WithCancel(ctx)
 		defer stop()
-		defer context.AfterFunc(until, stop)()
-		if err := election.Run(standing, w.lead); err != nil {
+		defer context.AfterFunc(stopCtx, stop)()
+		if err := election.Run(electionCtx, w.runAsLeader); err != nil {
 			return err
 		}
 		<-ctx.Done()
@@ -36,16 +36,16 @@ func (w *workload) startLeader(until context.Context) {
 	})
 }
 
-// candidates is 0 until the pod has read all that a leader needs. A Deployment has few pods, so all of them stand.
-func (w *workload) candidates() int {
+// candidateCount is 0 until the pod has read all that a leader needs. A Deployment has few pods, so all of them stand.
+func (w *workload) candidateCount() int {
 	if s := w.builder.Current(); s.DNSSynced || s.IngressesSynced || (w.Controller != nil && w.pod.Ready() == nil) {
 		return 1
 	}
 	return 0
 }
 
-// lead does the work for the whole cluster until ctx ends.
-func (w *workload) lead(ctx context.Context) {
+// runAsLeader does the work for the whole cluster until ctx ends.
+func (w *workload) runAsLeader(ctx context.Context) {
 	w.Log.Info("this pod is the leader")
 	w.leading.Store(true)
 	defer w.leading.Store(false)
@@ -55,9 +55,9 @@ func (w *workload) lead(ctx context.Context) {
 		return
 	}
 
-	work := []func(context.Context) error{statuswriter.NewEventRecorder(w.api, 0).RunForWorkload}
+	writers := []func(context.Context) error{statuswriter.NewEventRecorder(w.api, 0).RunForWorkload}
 	if w.Ingress != nil {
-		work = append(work,
+		writers = append(writers,
 			statuswriter.NewIngressWriter(statuswriter.IngressConfig{
 				API:       w.api,
 				Pods:      &w.Ingress.IngressPods,
@@ -65,13 +65,13 @@ func (w *workload) lead(ctx context.Context) {
 			}).Run,
 			statuswriter.MigratedServiceWriter{API: w.api, ProxyService: w.Ingress.Service}.Run)
 	} else {
-		work = append(work, statuswriter.DNSConfigWriter{API: w.api, Check: w.dns.ValidateCorefile, InDNSPod: true}.Run)
+		writers = append(writers, statuswriter.DNSConfigWriter{API: w.api, Check: w.dns.ValidateCorefile, InDNSPod: true}.Run)
 	}
 
 	if w.Ingress != nil && w.Ingress.EnableGatewayAPI {
-		work = append(work, w.writeGateways)
+		writers = append(writers, w.writeGateways)
 	}
-	w.api.RunWriters(ctx, work...)
+	w.api.RunWriters(ctx, writers...)
 }
 
 // writeGateways leaves the Gateways to the agents while the Service of the class leads to them.
@@ -80,7 +80,7 @@ func (w *workload) writeGateways(ctx context.Context) error {
 		API:                 w.api,
 		GatewayClass:        w.Ingress.Class,
 		ProxyService:        w.Ingress.Service,
-		Changed:             w.targets,
+		Changed:             w.targetPortsChanged,
 		HasServiceProxy:     gateway.AgentsProxyServices(w.AgentNamespace),
 		LoadBalancerClass:   w.Ingress.LoadBalancerClass,
 		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return w.pod.Node().ServesTargetPort(port) },

@@ -90,9 +90,9 @@ type workload struct {
 	allocator allocator.Allocator // only in the controller
 	pod       *node.Pod
 
-	leading  atomic.Bool
-	targets  wake.Signal   // the proxy has opened or closed a port
-	arrivals func() uint64 // grows as long as proxies send new clients
+	leading            atomic.Bool
+	targetPortsChanged wake.Signal   // the proxy has opened or closed a port
+	arrivalCount       func() uint64 // grows as long as proxies send new clients
 }
 
 // Run serves until ctx ends, and then drains.
@@ -100,10 +100,10 @@ func Run(ctx context.Context, cfg Config) error {
 	kube.SetClientLogger(cfg.Log)
 	sockets := handover.New()
 	w := &workload{
-		Config:  cfg,
-		builder: source.NewBuilder(),
-		targets: wake.New(),
-		Process: lifecycle.New(context.WithoutCancel(ctx), sockets, cfg.Log),
+		Config:             cfg,
+		builder:            source.NewBuilder(),
+		targetPortsChanged: wake.New(),
+		Process:            lifecycle.New(context.WithoutCancel(ctx), sockets, cfg.Log),
 	}
 	defer w.Shutdown()
 	defer w.Stop()
@@ -147,7 +147,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	w.OnClose(control.Stop)
 	c := node.Config{
 		Node:                model.Node{Addrs: addrs},
-		Source:              w.followSilentNodes(),
+		Source:              w.watchDeadNodes(),
 		Board:               w.api.Board,
 		Sockets:             sockets,
 		Log:                 w.Log,
@@ -202,13 +202,13 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	process.CheckReady = w.pod.Ready
 	control.SetProcess(process)
 	w.startLeader(ctx)
-	w.Log.Info("minato-agent runs", "pod", w.PodName, "addresses", addrs, "lease", w.lease())
+	w.Log.Info("minato-agent runs", "pod", w.PodName, "addresses", addrs, "lease", w.leaseName())
 	return nil
 }
 
-// followSilentNodes returns the source from which the pod serves: it leaves out the endpoints on nodes that the agents
+// watchDeadNodes returns the source from which the pod serves: it leaves out the endpoints on nodes that the agents
 // no longer hear.
-func (w *workload) followSilentNodes() apply.Source {
+func (w *workload) watchDeadNodes() apply.Source {
 	view := source.NewNodeView(w.builder, "")
 	w.Run("peers", view.Run)
 	w.Run("silent nodes", func(ctx context.Context) error {
@@ -224,26 +224,26 @@ func (w *workload) listenAddrs() ([]netip.Addr, error) {
 		return nil, nil
 	}
 
-	own, err := netns.HostAddrs()
+	ifaceAddrs, err := netns.HostAddrs()
 	if err != nil {
 		return nil, fmt.Errorf("read the addresses of the pod: %w", err)
 	}
 	if len(w.PodAddrs) == 0 {
-		w.PodAddrs = slices.DeleteFunc(slices.Clone(own), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
+		w.PodAddrs = slices.DeleteFunc(slices.Clone(ifaceAddrs), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 	}
 	if len(w.PodAddrs) == 0 {
 		return nil, errors.New("the pod has no address; set the variable POD_IPS from status.podIPs")
 	}
 
 	for _, a := range w.PodAddrs {
-		if !slices.Contains(own, a) {
+		if !slices.Contains(ifaceAddrs, a) {
 			return nil, fmt.Errorf("the variable POD_IPS has %s, but no link of the pod has this address", a)
 		}
 		awaitAddr(a)
 	}
 
 	loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	if slices.Contains(own, loopback) && !slices.Contains(w.PodAddrs, loopback) {
+	if slices.Contains(ifaceAddrs, loopback) && !slices.Contains(w.PodAddrs, loopback) {
 		return append(slices.Clip(w.PodAddrs), loopback), nil
 	}
 	return w.PodAddrs, nil
@@ -282,7 +282,7 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 
 	w.dns, err = node.NewDNS(cfg)
 	c.DNS = w.dns
-	w.arrivals = w.dns.RequestCount
+	w.arrivalCount = w.dns.RequestCount
 	if w.DNS.ClaimQueries {
 		c.CheckReady = w.claimQueries()
 	}
@@ -290,7 +290,7 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 }
 
 // claimQueries tries until it is clear whether the pod is to get queries. Until then, ready returns the reason.
-func (w *workload) claimQueries() (ready func() error) {
+func (w *workload) claimQueries() (checkReady func() error) {
 	var last atomic.Pointer[error]
 	last.Store(new(errors.New("it is not known yet whether another program serves the cluster's DNS")))
 	w.Run("label", func(ctx context.Context) error {
@@ -308,30 +308,30 @@ func (w *workload) claimQueries() (ready func() error) {
 }
 
 func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
-	i := w.Ingress
+	ingress := w.Ingress
 	w.builder.Update(func(b *source.Batch) {
-		b.Restrictions.IngressPolicy, b.Restrictions.IngressClass, b.Restrictions.TrustsProxies = i.IngressPolicy,
-			i.Class, i.TrustsProxies()
-		b.Restrictions.GatewayClass = i.Class
-		b.Restrictions.ProxyProtocol = len(i.ProxyProtocol) > 0
+		b.Restrictions.IngressPolicy, b.Restrictions.IngressClass, b.Restrictions.TrustsProxies = ingress.IngressPolicy,
+			ingress.Class, ingress.TrustsProxies()
+		b.Restrictions.GatewayClass = ingress.Class
+		b.Restrictions.ProxyProtocol = len(ingress.ProxyProtocol) > 0
 	})
 
 	c.Ingress = &node.IngressConfig{
-		Settings:          i.Settings,
+		Settings:          ingress.Settings,
 		ClusterDomain:     w.ClusterDomain,
 		ProxyServicePorts: statuswriter.ProxyServiceTargetPorts,
-		GracePeriod:       lastRequests,
-		Pod:               &proxy.PodConfig{ProxyService: i.Service},
-		OnListenChange:    w.targets.Notify,
+		GracePeriod:       requestGracePeriod,
+		Pod:               &proxy.PodConfig{ProxyService: ingress.Service},
+		OnListenChange:    w.targetPortsChanged.Notify,
 		Budget:            limits.Budget,
 		OnFailure:         w.api.RecordRequestFailure,
 	}
-	if i.UseHostPorts {
-		c.Ingress.Pod.SourceRangesService = i.Service
+	if ingress.UseHostPorts {
+		c.Ingress.Pod.SourceRangesService = ingress.Service
 	}
 
 	accepted := new(atomic.Uint64)
-	w.arrivals = accepted.Load
+	w.arrivalCount = accepted.Load
 	c.Sockets.WrapListeners(func(name string, l net.Listener) net.Listener {
 		if strings.HasPrefix(name, "ingress/") { // and not a probe
 			l = countingListener{l, accepted}

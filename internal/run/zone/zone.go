@@ -40,13 +40,13 @@ type Server struct {
 	Board    *status.Board
 	Log      *slog.Logger
 
-	zone    atomic.Pointer[lanzone.Zone]
-	serving map[netip.Addr]func() // each function stops the server at its address
+	zone       atomic.Pointer[lanzone.Zone]
+	stopByAddr map[netip.Addr]func() // each function stops the server at its address
 }
 
 // Start returns when the zone is served, or the board says why not. A taken port does not end the start: the cluster
 // works without the zone.
-func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
+func (z *Server) Start(p *lifecycle.Process, timeout time.Duration) error {
 	name, _ := z.Settings.Zone()
 	if name == "" {
 		return nil
@@ -62,10 +62,10 @@ func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
 		return err
 	}
 
-	z.serving = map[netip.Addr]func(){}
-	known, tried := make(chan struct{}), make(chan struct{})
+	z.stopByAddr = map[netip.Addr]func(){}
+	synced, attempted := make(chan struct{}), make(chan struct{})
 	await := func(done chan struct{}) error {
-		return progress.RunWithTimeout("the names of --lan-zone", waitLimit, func() error {
+		return progress.RunWithTimeout("the names of --lan-zone", timeout, func() error {
 			select {
 			case <-done:
 				return nil
@@ -76,19 +76,19 @@ func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
 	}
 
 	p.Run("names of the LAN zone", func(ctx context.Context) error {
-		return z.follow(ctx, zone, sync.OnceFunc(func() { close(known) }))
+		return z.watchNames(ctx, zone, sync.OnceFunc(func() { close(synced) }))
 	})
 
-	if err := await(known); err != nil { // until then, a replaced process answers alone
+	if err := await(synced); err != nil { // until then, a replaced process answers alone
 		return err
 	}
 
-	p.Serve("LAN zone", func(ctx context.Context) error { return z.serve(ctx, sync.OnceFunc(func() { close(tried) })) })
-	return await(tried)
+	p.Serve("LAN zone", func(ctx context.Context) error { return z.serve(ctx, sync.OnceFunc(func() { close(attempted) })) })
+	return await(attempted)
 }
 
-// follow keeps the names up to date, and calls known whenever they are.
-func (z *Server) follow(ctx context.Context, zone *lanzone.Zone, known func()) error {
+// watchNames keeps the names up to date, and calls known whenever they are.
+func (z *Server) watchNames(ctx context.Context, zone *lanzone.Zone, onSynced func()) error {
 	changed, unsubscribe := z.Source.Subscribe()
 	defer unsubscribe()
 
@@ -100,7 +100,7 @@ func (z *Server) follow(ctx context.Context, zone *lanzone.Zone, known func()) e
 				z.recordContested(zone.ContestedOwners())
 			}
 			z.zone.Store(zone)
-			known()
+			onSynced()
 		}
 
 		select {
@@ -117,47 +117,47 @@ func (z *Server) recordContested(owners map[string]string) {
 	if err := z.Instance.SaveZoneOwners(owners); err != nil {
 		z.Log.Warn("cannot save the owners of names in the LAN zone", "error", err)
 	}
-	var found []status.Observation
+	var findings []status.Observation
 	if len(owners) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(owners)))
-		found = append(found, status.Observation{
+		findings = append(findings, status.Observation{
 			Part: "dns",
 			Text: fmt.Sprintf("several namespaces ask for the name %s, "+
 				"and DNS answers for namespace %s; choose another name in the others", name, owners[name]),
 		})
 	}
-	z.Board.SetFindings("names of the LAN zone", found...)
+	z.Board.SetFindings("names of the LAN zone", findings...)
 }
 
 // serve keeps a server at each address of the zone, and calls tried after each attempt.
-func (z *Server) serve(ctx context.Context, tried func()) error {
+func (z *Server) serve(ctx context.Context, onAttempt func()) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 
-	moved := wake.New()
+	addrsChanged := wake.New()
 	if z.Settings.LANAccess && !z.Settings.HostIsNode { // a Host node starts again when it moves
-		watching.Go(func() { fail(nodes.WatchMachine(ctx, moved.Notify)) })
+		watching.Go(func() { fail(nodes.WatchMachine(ctx, addrsChanged.Notify)) })
 	}
 
 	for ctx.Err() == nil {
 		var retry <-chan time.Time
-		problems := z.listen(ctx, fail)
+		problems := z.reconcileListeners(ctx, fail)
 		if len(problems) > 0 {
 			retry = time.After(retryInterval)
 		}
 		z.Board.SetFindings("LAN zone", problems...)
-		tried()
+		onAttempt()
 		select {
 		case <-ctx.Done():
-		case <-moved:
+		case <-addrsChanged:
 		case <-retry:
 		}
 	}
 
-	for _, stop := range z.serving {
+	for _, stop := range z.stopByAddr {
 		stop()
 	}
 
@@ -167,20 +167,20 @@ func (z *Server) serve(ctx context.Context, tried func()) error {
 	return nil
 }
 
-// listen starts the servers that are missing, and stops those at addresses that the machine has lost.
-func (z *Server) listen(ctx context.Context, fail func(error)) (problems []status.Observation) {
+// reconcileListeners starts the servers that are missing, and stops those at addresses that the machine has lost.
+func (z *Server) reconcileListeners(ctx context.Context, fail func(error)) (problems []status.Observation) {
 	name, port := z.Settings.Zone()
-	addrs := z.addrs()
-	for a, stop := range z.serving {
+	addrs := z.listenAddrs()
+	for a, stop := range z.stopByAddr {
 		if !slices.Contains(addrs, a) {
 			stop()
-			delete(z.serving, a)
+			delete(z.stopByAddr, a)
 		}
 	}
 
-	answer := server.Authority(func(q directive.Query) *directive.Reply { return z.zone.Load().Answer(q) })
+	authority := server.Authority(func(q directive.Query) *directive.Reply { return z.zone.Load().Answer(q) })
 	for _, a := range addrs {
-		if z.serving[a] != nil {
+		if z.stopByAddr[a] != nil {
 			continue
 		}
 
@@ -206,36 +206,36 @@ func (z *Server) listen(ctx context.Context, fail func(error)) (problems []statu
 			continue
 		}
 
-		own, cancel := context.WithCancel(ctx)
+		serveCtx, cancel := context.WithCancel(ctx)
 		var running sync.WaitGroup
 		running.Go(func() {
-			if err := errors.Join(answer.Serve(own, socks, z.Log), socks.Close()); err != nil {
+			if err := errors.Join(authority.Serve(serveCtx, socks, z.Log), socks.Close()); err != nil {
 				fail(err)
 			}
 		})
 
-		z.serving[a] = func() { cancel(); running.Wait() }
+		z.stopByAddr[a] = func() { cancel(); running.Wait() }
 		z.Log.Info("dns: serving the LAN zone", "zone", name, "address", a, "port", port)
 	}
 	return problems
 }
 
-// addrs returns the addresses at which clients reach this machine.
-func (z *Server) addrs() []netip.Addr {
+// listenAddrs returns the addresses at which clients reach this machine.
+func (z *Server) listenAddrs() []netip.Addr {
 	if z.Settings.HostIsNode {
 		return z.Settings.Nodes[0].Addrs
 	}
 
-	all := z.Settings.HostAddrs()
+	addrs := z.Settings.HostAddrs()
 	if !z.Settings.LANAccess {
-		return all
+		return addrs
 	}
 
 	for _, f := range z.Settings.Families {
 		// An error means that the machine is offline in this family. WatchMachine says when that changes.
 		if lan, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, nodes.AddrPreference{}); err == nil {
-			all = append(all, lan.Addr.Addr())
+			addrs = append(addrs, lan.Addr.Addr())
 		}
 	}
-	return all
+	return addrs
 }
