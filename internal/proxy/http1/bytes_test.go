@@ -14,8 +14,8 @@ func TestEveryByteIsCheckedAtEveryPlaceOfANameOrValue(t *testing.T) {
 				b := bytes.Repeat([]byte("a"), length)
 				b[at] = byte(c)
 				if s := string(b); isToken(s) != httpguts.ValidHeaderFieldName(s) ||
-					isText(s) != httpguts.ValidHeaderFieldValue(s) {
-					t.Fatalf("%q: a token: %t, a text: %t", s, isToken(s), isText(s))
+					isFieldValue(s) != httpguts.ValidHeaderFieldValue(s) {
+					t.Fatalf("%q: a token: %t, a text: %t", s, isToken(s), isFieldValue(s))
 				}
 			}
 		}

@@ -39,7 +39,7 @@ func answering(t *testing.T, answer string) *Client {
 }
 
 // kept counts the idle connections.
-func (i *idleConns) kept() int {
+func (i *idleConnPool) kept() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return len(i.conns)
@@ -136,15 +136,15 @@ func TestAnAnswerBeforeItsRequestIsDropped(t *testing.T) {
 		t.Fatal(err, acceptErr)
 	}
 	defer backend.Close()
-	idle, c, scratch := idleConns{limit: wait}, &backendConn{Conn: top, socket: socket}, make([]byte, 1)
-	if idle.keep(c); idle.take(scratch) != c {
+	idle, c, scratch := idleConnPool{idleTimeout: wait}, &backendConn{Conn: top, socket: socket}, make([]byte, 1)
+	if idle.put(c); idle.get(scratch) != c {
 		t.Error("a silent connection is not used again")
 	}
 	io.WriteString(backend, hello)
 	if _, err := top.Read(scratch); err != nil { // so the rest has arrived, too
 		t.Fatal(err)
 	}
-	if idle.keep(c); idle.take(scratch) != nil {
+	if idle.put(c); idle.get(scratch) != nil {
 		t.Error("the connection is used again")
 	}
 }
@@ -171,10 +171,10 @@ func TestControlCharactersReachNoBackend(t *testing.T) {
 
 func TestIdleConnectionsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		idle := idleConns{limit: time.Minute}
+		idle := idleConnPool{idleTimeout: time.Minute}
 		for range 2 {
 			ours, _ := net.Pipe()
-			idle.keep(&backendConn{socket: &wire.BackendConn{Conn: &wire.Conn{Conn: ours}}})
+			idle.put(&backendConn{socket: &wire.BackendConn{Conn: &wire.Conn{Conn: ours}}})
 			time.Sleep(40 * time.Second)
 		}
 		for _, want := range []int{1, 0} { // after 80 s and 120 s

@@ -8,52 +8,52 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// watch is the context of a connection's requests. It ends when the client goes away.
+// disconnectWatcher is the context of a connection's requests. It ends when the client goes away.
 //
 // Only a read shows that, and a read needs a goroutine. So the watch begins when somebody asks for Done, which most
 // requests never do, and not before the request's body has been read.
-type watch struct {
+type disconnectWatcher struct {
 	context.Context
 	cancel context.CancelFunc
 	conn   *conn
 
-	mu      sync.Mutex
-	wanted  bool
-	allowed bool
-	reading chan struct{} // closed when the read has ended; nil if none has begun
+	mu            sync.Mutex
+	doneRequested bool
+	readAllowed   bool
+	readDone      chan struct{} // closed when the read has ended; nil if none has begun
 }
 
-func (w *watch) init(parent context.Context, c *conn) {
+func (w *disconnectWatcher) init(parent context.Context, c *conn) {
 	w.Context, w.cancel = context.WithCancel(parent)
 	w.conn = c
 }
 
 // Done is for context.Context.
-func (w *watch) Done() <-chan struct{} {
+func (w *disconnectWatcher) Done() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.wanted = true
-	w.start()
+	w.doneRequested = true
+	w.startIfNeeded()
 	return w.Context.Done()
 }
 
-// allow says that nothing else reads the connection until stop.
-func (w *watch) allow() {
+// allowRead says that nothing else reads the connection until stop.
+func (w *disconnectWatcher) allowRead() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.allowed = true
-	w.start()
+	w.readAllowed = true
+	w.startIfNeeded()
 }
 
-func (w *watch) start() {
-	if !w.wanted || !w.allowed || w.reading != nil {
+func (w *disconnectWatcher) startIfNeeded() {
+	if !w.doneRequested || !w.readAllowed || w.readDone != nil {
 		return
 	}
 	done := make(chan struct{})
-	w.reading = done
+	w.readDone = done
 	_ = w.conn.SetReadDeadline(time.Time{}) // an error shows in the read
 	go func() {
-		err := w.conn.readEarly()
+		err := w.conn.peekByte()
 		close(done) // before cancel, which may lead to Done
 		if err != nil && !wire.IsTimeout(err) {
 			w.cancel()
@@ -62,15 +62,15 @@ func (w *watch) start() {
 }
 
 // stop returns when the watch no longer reads the connection.
-func (w *watch) stop() {
+func (w *disconnectWatcher) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.reading != nil {
+	if w.readDone != nil {
 		// an error says that the connection is gone, which ends the read too
 		_ = w.conn.SetReadDeadline(wire.ExpiredDeadline())
-		<-w.reading
+		<-w.readDone
 	}
-	w.wanted = false
-	w.allowed = false
-	w.reading = nil
+	w.doneRequested = false
+	w.readAllowed = false
+	w.readDone = nil
 }

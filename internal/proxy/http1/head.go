@@ -31,48 +31,48 @@ var (
 	errMalformed = errors.New("the message is malformed")
 )
 
-// head has the lines of one message. The strings of the message point into it.
-type head struct {
-	text []byte
-	left int // bytes that may still be read
+// headBuffer has the lines of one message. The strings of the message point into it.
+type headBuffer struct {
+	text      []byte
+	remaining int // bytes that may still be read
 }
 
 // reset forgets the message. It erases the text, so that a string that was kept by mistake shows no secret of it.
-func (h *head) reset(limit int) {
+func (h *headBuffer) reset(limit int) {
 	clear(h.text)
 	h.text = h.text[:0]
-	h.left = limit
+	h.remaining = limit
 	if cap(h.text) > 16<<10 {
 		h.text = nil
 	}
 }
 
-// line reads a line, and returns it without its end. crlf is false if that was a line feed alone.
-func (h *head) line(r *bufio.Reader) (line string, crlf bool, err error) {
+// readLine reads a line, and returns it without its end. crlf is false if that was a line feed alone.
+func (h *headBuffer) readLine(r *bufio.Reader) (line string, crlf bool, err error) {
 	start := len(h.text)
 	for err = bufio.ErrBufferFull; err == bufio.ErrBufferFull; {
 		var part []byte
 		part, err = r.ReadSlice('\n')
-		h.left -= len(part)
-		if h.left < 0 {
+		h.remaining -= len(part)
+		if h.remaining < 0 {
 			return "", false, errTooLarge
 		}
 		h.text = append(h.text, part...)
 	}
 
 	if err != nil {
-		return "", false, unexpected(err)
+		return "", false, noEOF(err)
 	}
 
 	line, crlf = strings.CutSuffix(message.UnsafeString(h.text[start:len(h.text)-1]), "\r")
 	return line, crlf, nil
 }
 
-// unfoldedLine reads a line of a header together with the indented lines that continue it. Each fold becomes one space
+// readUnfoldedLine reads a line of a header together with the indented lines that continue it. Each fold becomes one space
 // (RFC 9112, section 5.2).
-func (h *head) unfoldedLine(r *bufio.Reader) (string, error) {
+func (h *headBuffer) readUnfoldedLine(r *bufio.Reader) (string, error) {
 	start := len(h.text)
-	line, _, err := h.line(r)
+	line, _, err := h.readLine(r)
 	if err != nil || strings.IndexByte(line, ':') < 0 { // only a value can be continued
 		return line, err
 	}
@@ -86,7 +86,7 @@ func (h *head) unfoldedLine(r *bufio.Reader) (string, error) {
 		}
 		h.text = append(h.text[:start+len(strings.TrimRight(line, " \t"))], ' ')
 		joint := len(h.text)
-		if line, _, err = h.line(r); err != nil {
+		if line, _, err = h.readLine(r); err != nil {
 			return "", err
 		}
 		line = message.UnsafeString(h.text[start : joint+len(line)])
@@ -94,11 +94,11 @@ func (h *head) unfoldedLine(r *bufio.Reader) (string, error) {
 }
 
 // skipIndent drops the spaces and tabs at the start of a line, and reports whether there were any.
-func (h *head) skipIndent(r *bufio.Reader) (indented bool, err error) {
-	for ; h.left > 0; h.left-- {
+func (h *headBuffer) skipIndent(r *bufio.Reader) (indented bool, err error) {
+	for ; h.remaining > 0; h.remaining-- {
 		next, err := r.Peek(1)
 		if err != nil || (next[0] != ' ' && next[0] != '\t') {
-			return indented, unexpected(err)
+			return indented, noEOF(err)
 		}
 		_, _ = r.Discard(1) // it is there
 		indented = true
@@ -106,17 +106,17 @@ func (h *head) skipIndent(r *bufio.Reader) (indented bool, err error) {
 	return indented, errTooLarge
 }
 
-// unexpected returns the error for a message that has not ended.
-func unexpected(err error) error {
+// noEOF returns the error for a message that has not ended.
+func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
 	}
 	return err
 }
 
-// field divides a line into its name and its value. The value keeps tabs at its ends, because they make a length
+// parseField divides a line into its name and its value. The value keeps tabs at its ends, because they make a length
 // ambiguous.
-func field(line string) (f message.Field, ok bool) {
+func parseField(line string) (f message.Field, ok bool) {
 	colon := strings.IndexByte(line, ':')
 	if colon < 0 {
 		return f, false
@@ -125,10 +125,10 @@ func field(line string) (f message.Field, ok bool) {
 	if n := len(f.Value); n > 0 && (f.Value[0] == ' ' || f.Value[n-1] == ' ') { // rare, and Trim takes long
 		f.Value = strings.Trim(f.Value, " ")
 	}
-	return f, isToken(f.Name) && isText(f.Value)
+	return f, isToken(f.Name) && isFieldValue(f.Value)
 }
 
-func trim(value string) string {
+func trimWhitespace(value string) string {
 	if n := len(value); n == 0 || (value[0] > ' ' && value[n-1] > ' ') {
 		return value
 	}
@@ -155,15 +155,15 @@ func isToken(s string) bool {
 	return s != ""
 }
 
-// isText reports whether a value is free of control characters other than the tab.
-func isText(s string) bool {
-	plain := func(eight string) bool { // no byte is below a space, or DEL
+// isFieldValue reports whether a value is free of control characters other than the tab.
+func isFieldValue(s string) bool {
+	noControlBytes := func(eight string) bool { // no byte is below a space, or DEL
 		const ones, highs = 0x0101010101010101, 0x8080808080808080
 		word := binary.LittleEndian.Uint64([]byte(eight))
 		return ((word-' '*ones)|((word^(0x7f*ones))-ones))&^word&highs == 0
 	}
-	if len(s) >= 8 && plain(s[len(s)-8:]) { // the last eight bytes may overlap the others
-		for len(s) > 8 && plain(s[:8]) {
+	if len(s) >= 8 && noControlBytes(s[len(s)-8:]) { // the last eight bytes may overlap the others
+		for len(s) > 8 && noControlBytes(s[:8]) {
 			s = s[8:]
 		}
 		if len(s) <= 8 {
@@ -179,8 +179,8 @@ func isText(s string) bool {
 	return true
 }
 
-// isWord reports whether a part of the request line is free of spaces and control characters.
-func isWord(s string) bool {
+// isVisibleText reports whether a part of the request line is free of spaces and control characters.
+func isVisibleText(s string) bool {
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] == 0x7f {
 			return false
@@ -189,14 +189,14 @@ func isWord(s string) bool {
 	return true
 }
 
-// persists reports whether the sender of a message keeps its connection open afterwards.
-func persists(protocol string, h message.Header) bool {
+// isKeepAlive reports whether the sender of a message keeps its connection open afterwards.
+func isKeepAlive(protocol string, h message.Header) bool {
 	return !h.HasToken("Connection", "close") && (protocol != http10 || h.HasToken("Connection", "keep-alive"))
 }
 
-// announcesFraming reports whether a header promises a trailer with a field that is needed before the content
+// declaresFramingTrailer reports whether a header promises a trailer with a field that is needed before the content
 // (RFC 9110, section 6.5.1). net/http refuses such a message if it has chunks.
-func announcesFraming(h message.Header) bool {
+func declaresFramingTrailer(h message.Header) bool {
 	return h.HasToken("Trailer", "Content-Length") || h.HasToken("Trailer", "Transfer-Encoding") ||
 		h.HasToken("Trailer", "Trailer")
 }
@@ -213,7 +213,7 @@ func appendField(b []byte, name, value string) []byte {
 	return append(b, "\r\n"...)
 }
 
-func appendLength(b []byte, length int64) []byte {
+func appendContentLength(b []byte, length int64) []byte {
 	b = append(b, "Content-Length: "...)
 	return append(strconv.AppendInt(b, length, 10), "\r\n"...)
 }
@@ -224,4 +224,4 @@ const (
 	smallBlockSize = 4 << 10
 )
 
-var blocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
+var blockPool = sync.Pool{New: func() any { return new([blockSize]byte) }}

@@ -17,18 +17,18 @@ type backendConn struct {
 	idleSince time.Time
 }
 
-// idleConns keeps the connections to one backend between requests.
-type idleConns struct {
-	limit time.Duration
+// idleConnPool keeps the connections to one backend between requests.
+type idleConnPool struct {
+	idleTimeout time.Duration
 
-	mu       sync.Mutex
-	conns    []*backendConn // sorted by idleSince
-	expiring bool           // closeExpired will be called
+	mu              sync.Mutex
+	conns           []*backendConn // sorted by idleSince
+	expiryScheduled bool           // closeExpired will be called
 }
 
-// take returns the connection that was used last, because the others may then expire. It is nil if there is none. It
+// get returns the connection that was used last, because the others may then expire. It is nil if there is none. It
 // drops connections on which something has arrived, because that would be taken for the response to the next client.
-func (i *idleConns) take(scratch []byte) *backendConn {
+func (i *idleConnPool) get(scratch []byte) *backendConn {
 	for {
 		i.mu.Lock()
 		last := len(i.conns) - 1
@@ -46,7 +46,7 @@ func (i *idleConns) take(scratch []byte) *backendConn {
 	}
 }
 
-func (i *idleConns) keep(c *backendConn) {
+func (i *idleConnPool) put(c *backendConn) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if len(i.conns) == message.MaxIdleConns {
@@ -55,27 +55,27 @@ func (i *idleConns) keep(c *backendConn) {
 	}
 	c.idleSince = time.Now()
 	i.conns = append(i.conns, c)
-	if !i.expiring {
-		i.expiring = true
-		time.AfterFunc(i.limit, i.closeExpired)
+	if !i.expiryScheduled {
+		i.expiryScheduled = true
+		time.AfterFunc(i.idleTimeout, i.closeExpired)
 	}
 }
 
-func (i *idleConns) closeExpired() {
+func (i *idleConnPool) closeExpired() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for len(i.conns) > 0 {
-		if left := i.limit - time.Since(i.conns[0].idleSince); left > 0 {
+		if left := i.idleTimeout - time.Since(i.conns[0].idleSince); left > 0 {
 			time.AfterFunc(left, i.closeExpired)
 			return
 		}
 		i.conns[0].socket.Close()
 		i.conns = slices.Delete(i.conns, 0, 1)
 	}
-	i.expiring = false
+	i.expiryScheduled = false
 }
 
-func (i *idleConns) closeAll() {
+func (i *idleConnPool) closeAll() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for _, c := range i.conns {

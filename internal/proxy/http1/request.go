@@ -14,14 +14,14 @@ import (
 )
 
 var (
-	errVersion     = errors.New("the version of HTTP is not supported")
-	errExpectation = errors.New("the expectation is unknown")
-	errFirstLine   = fmt.Errorf("%w: its request line", errMalformed)
-	errHost        = fmt.Errorf("%w: its host", errMalformed)
+	errVersion        = errors.New("the version of HTTP is not supported")
+	errExpectation    = errors.New("the expectation is unknown")
+	errBadRequestLine = fmt.Errorf("%w: its request line", errMalformed)
+	errHost           = fmt.Errorf("%w: its host", errMalformed)
 )
 
-// statusFor returns the status that answers an error of readRequest. It is 0 if the connection has failed.
-func statusFor(err error) int {
+// statusForError returns the status that answers an error of readRequest. It is 0 if the connection has failed.
+func statusForError(err error) int {
 	switch {
 	case errors.Is(err, errTooLarge):
 		return http.StatusRequestHeaderFieldsTooLarge
@@ -35,10 +35,10 @@ func statusFor(err error) int {
 	return 0
 }
 
-// faultOf classifies an error that has a status.
-func faultOf(err error) message.RejectReason {
+// rejectReasonForError classifies an error that has a status.
+func rejectReasonForError(err error) message.RejectReason {
 	switch err {
-	case errFirstLine:
+	case errBadRequestLine:
 		return message.BadRequestLine
 	case errHost:
 		return message.BadHost
@@ -47,16 +47,16 @@ func faultOf(err error) message.RejectReason {
 	case message.ErrAmbiguousFraming:
 		return message.BadLength
 	}
-	return message.RejectReasonForStatus(statusFor(err))
+	return message.RejectReasonForStatus(statusForError(err))
 }
 
 // readRequest reads the head of the next request, and opens its body.
 func (x *exchange) readRequest() error {
 	x.head.reset(message.MaxRequestHead)
-	x.request = message.Request{Header: x.request.Header.Reset(), Conn: x.conn.about}
+	x.request = message.Request{Header: x.request.Header.Reset(), Conn: x.conn.info}
 	r := &x.request
 	if err := x.readRequestLine(); err == errMalformed {
-		return errFirstLine
+		return errBadRequestLine
 	} else if err != nil {
 		return err
 	}
@@ -70,9 +70,9 @@ func (x *exchange) readRequest() error {
 		return errExpectation
 	}
 
-	x.last = !persists(r.Protocol, r.Header)
-	x.expects = expects && r.Protocol == http11 && r.Body.Length != 0
-	x.upload.open(x.in, r.Body.Length, r.Body.Length == message.UnknownLength)
+	x.closeAfterResponse = !isKeepAlive(r.Protocol, r.Header)
+	x.expectsContinue = expects && r.Protocol == http11 && r.Body.Length != 0
+	x.body.reset(x.in, r.Body.Length, r.Body.Length == message.UnknownLength)
 	if r.Body.Length != 0 {
 		r.Body.Stream = (*requestBody)(x)
 	}
@@ -89,7 +89,7 @@ func (x *exchange) readRequestLine() (err error) {
 		if first, _ := x.in.Peek(1); len(first) > 0 && !tokenBytes[first[0]] && first[0] != '\r' && first[0] != '\n' {
 			return errMalformed
 		}
-		if line, _, err = x.head.line(x.in); err != nil {
+		if line, _, err = x.head.readLine(x.in); err != nil {
 			return err
 		}
 	}
@@ -98,7 +98,7 @@ func (x *exchange) readRequestLine() (err error) {
 	r.Method, line, _ = strings.Cut(line, " ")
 	r.Target, r.Protocol, _ = strings.Cut(line, " ")
 	switch p := r.Protocol; {
-	case !isToken(r.Method) || !isWord(r.Target):
+	case !isToken(r.Method) || !isVisibleText(r.Target):
 		return errMalformed
 	case p == http11, p == http10:
 		return parseTarget(r)
@@ -164,7 +164,7 @@ func (x *exchange) readFields() error {
 	r := &x.request
 	hosts, framings := 0, 0
 	for {
-		line, _, err := x.head.line(x.in)
+		line, _, err := x.head.readLine(x.in)
 		if err != nil {
 			return err
 		}
@@ -172,7 +172,7 @@ func (x *exchange) readFields() error {
 			break
 		}
 
-		f, ok := field(line)
+		f, ok := parseField(line)
 		switch {
 		case !ok:
 			return errMalformed
@@ -199,13 +199,13 @@ func (x *exchange) readFields() error {
 		if !ok || framings > 1 {
 			return message.ErrAmbiguousFraming
 		}
-		r.Header.Add(f.Name, trim(f.Value))
+		r.Header.Add(f.Name, trimWhitespace(f.Value))
 	}
 
 	if hosts > 1 || (hosts == 0 && r.Protocol == http11) || !httpguts.ValidHostHeader(r.Host) {
 		return errHost
 	}
-	if r.Body.Length == message.UnknownLength && announcesFraming(r.Header) {
+	if r.Body.Length == message.UnknownLength && declaresFramingTrailer(r.Header) {
 		return message.ErrAmbiguousFraming
 	}
 	return nil
@@ -216,18 +216,18 @@ type requestBody exchange
 
 func (b *requestBody) Read(p []byte) (int, error) {
 	x := (*exchange)(b)
-	if x.progress.CompareAndSwap(untouched, begun) {
+	if x.bodyState.CompareAndSwap(bodyUnread, bodyReading) {
 		x.sendContinue()
 	}
-	n, err := x.upload.Read(p)
-	if err == io.EOF && x.progress.CompareAndSwap(begun, ended) {
-		x.conn.watch.allow()
+	n, err := x.body.Read(p)
+	if err == io.EOF && x.bodyState.CompareAndSwap(bodyReading, bodyDone) {
+		x.conn.watcher.allowRead()
 	} else if err == message.ErrAmbiguousFraming || err == errTooLarge {
-		x.conn.server.Rejections.Inc(faultOf(err))
+		x.conn.server.Rejections.Inc(rejectReasonForError(err))
 	}
 	return n, err
 }
 
-func (b *requestBody) Ready() bool             { return b.upload.Ready() }
+func (b *requestBody) Ready() bool             { return b.body.Ready() }
 func (b *requestBody) Trailer() message.Header { return nil }
 func (b *requestBody) Close() error            { return nil }

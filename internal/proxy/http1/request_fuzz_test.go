@@ -45,9 +45,9 @@ func forward(t *testing.T, input string, pieces []byte) (requests []accepted, to
 		if a.Skipped = err != nil || a.Header["Skip"] != nil; !a.Skipped {
 			backend.Write(out)
 			if r.Body.Stream != nil {
-				block, body := blocks.Get().(*[blockSize]byte), &recorded{Stream: r.Body.Stream}
+				block, body := blockPool.Get().(*[blockSize]byte), &recorded{Stream: r.Body.Stream}
 				_, err = copyBody(backend, block[:0], body, r.Body.Length, r.Body.Length == message.UnknownLength)
-				blocks.Put(block)
+				blockPool.Put(block)
 				a.Body, a.Broken = string(body.content), err != nil
 			}
 			if !a.Broken {

@@ -40,8 +40,8 @@ var requestCases = []struct{ name, input, want string }{
 		chunks + strings.Repeat(padded("1;", 1<<10, "\r\nx\r\n"), 17) + "0\r\n\r\n", "200 broken"},
 	{"extensions with as much content",
 		chunks + strings.Repeat(padded("400;", 1<<10, "\r\n")+padded("", 1<<10+2, "\r\n"), 80) + "0\r\n\r\n", "200 200"},
-	{"the largest trailer", chunks + "0\r\n" + padded("A: ", maxTrailer, "\r\n\r\n"), "200 200"},
-	{"a larger trailer", chunks + "0\r\n" + padded("A: ", maxTrailer+1, "\r\n\r\n"), "200 broken"},
+	{"the largest trailer", chunks + "0\r\n" + padded("A: ", maxTrailerBytes, "\r\n\r\n"), "200 200"},
+	{"a larger trailer", chunks + "0\r\n" + padded("A: ", maxTrailerBytes+1, "\r\n\r\n"), "200 broken"},
 	{"a trailer that ends with a line feed", chunks + "0\r\nA: b\n\r\n", "200 broken"},
 	{"chunk sizes with zeros and spaces", chunks + "01 \r\nx\r\n00\r\n\r\n", "200 200"},
 	{"a body that ends early", post + "Content-Length: 999\r\n\r\n", "200 broken"},
@@ -66,8 +66,8 @@ var requestCases = []struct{ name, input, want string }{
 
 	{"an unread body that looks like a request",
 		post + "Skip: 1\r\nContent-Length: 27\r\n\r\n" + get + "\r\n", "200 200"},
-	{"the largest unread body", withLength(post+"Skip: 1\r\n", maxDiscard), "200 200"},
-	{"a larger unread body", withLength(post+"Skip: 1\r\n", maxDiscard+1), "200"},
+	{"the largest unread body", withLength(post+"Skip: 1\r\n", maxDiscardBytes), "200 200"},
+	{"a larger unread body", withLength(post+"Skip: 1\r\n", maxDiscardBytes+1), "200"},
 	{"unread chunks", post + "Skip: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", "200"},
 
 	{"an absolute target", "GET HTTPS://[::1]:1?a/b HTTP/1.1\r\nHost: x\r\n\r\n", "200 200"},

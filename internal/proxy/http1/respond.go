@@ -19,40 +19,40 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 	if x.request.Protocol == http10 { // it knows no such responses
 		return
 	}
-	x.writing.Lock()
-	defer x.writing.Unlock()
-	_, _ = x.conn.Write(append(appendFields(appendStatus(nil, status, ""), h), "\r\n"...)) // an error shows in Respond
+	x.writeMu.Lock()
+	defer x.writeMu.Unlock()
+	_, _ = x.conn.Write(append(appendFields(appendStatusLine(nil, status, ""), h), "\r\n"...)) // an error shows in Respond
 }
 
 // sendContinue asks for the body, if the client waits for that.
 func (x *exchange) sendContinue() {
-	x.writing.Lock()
-	defer x.writing.Unlock()
-	if x.expects {
-		x.expects = false
+	x.writeMu.Lock()
+	defer x.writeMu.Unlock()
+	if x.expectsContinue {
+		x.expectsContinue = false
 		_, _ = x.conn.Write([]byte("HTTP/1.1 100 Continue\r\n\r\n")) // an error shows in the read
 	}
 }
 
 // Respond is for message.Responder.
 func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
-	x.writing.Lock()
-	withheld := x.expects // the client may or may not send its body now
-	x.expects = false
-	x.writing.Unlock()
+	x.writeMu.Lock()
+	bodyWithheld := x.expectsContinue // the client may or may not send its body now
+	x.expectsContinue = false
+	x.writeMu.Unlock()
 	if r.Tunnel != nil {
 		return 0, x.switchProtocols(r)
 	}
 
 	hasBody := message.HasBody(x.request.Method, r.Status)
-	endless := hasBody && r.Body.Length == message.UnknownLength
-	chunked := endless && x.request.Protocol == http11
-	x.last = x.last || r.CloseConn || x.conn.server.Draining() || (endless && !chunked) || withheld || !x.findsNext()
+	unknownLength := hasBody && r.Body.Length == message.UnknownLength
+	chunked := unknownLength && x.request.Protocol == http11
+	x.closeAfterResponse = x.closeAfterResponse || r.CloseConn || x.conn.server.Draining() || (unknownLength && !chunked) || bodyWithheld || !x.canFindNextRequest()
 
 	out := x.out[:0]
-	if hasBody && (endless || r.Body.Length > smallBlockSize/2) {
-		block := blocks.Get().(*[blockSize]byte)
-		defer blocks.Put(block)
+	if hasBody && (unknownLength || r.Body.Length > smallBlockSize/2) {
+		block := blockPool.Get().(*[blockSize]byte)
+		defer blockPool.Put(block)
 		out = block[:0]
 	}
 
@@ -67,19 +67,19 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		_, err = x.conn.Write(out)
 	}
 
-	x.complete = err == nil
+	x.responseSent = err == nil
 	return sent, err
 }
 
-// findsNext reports whether the start of the next request can be found. What follows a body that was read in part must
+// canFindNextRequest reports whether the start of the next request can be found. What follows a body that was read in part must
 // never be taken for a request.
-func (x *exchange) findsNext() bool {
+func (x *exchange) canFindNextRequest() bool {
 	length := x.request.Body.Length
-	return x.progress.Load() == ended || (0 < length && length <= maxDiscard && x.progress.Load() == untouched)
+	return x.bodyState.Load() == bodyDone || (0 < length && length <= maxDiscardBytes && x.bodyState.Load() == bodyUnread)
 }
 
 func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byte {
-	b = appendFields(appendStatus(b, r.Status, r.Reason), r.Header)
+	b = appendFields(appendStatusLine(b, r.Status, r.Reason), r.Header)
 	if _, dated := r.Header.Lookup("Date"); !dated {
 		b = append(time.Now().UTC().AppendFormat(append(b, "Date: "...), http.TimeFormat), "\r\n"...)
 	}
@@ -88,11 +88,11 @@ func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byt
 	case chunked:
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)
 	case r.Body.Length >= 0 && message.HasBody(http.MethodGet, r.Status):
-		b = appendLength(b, r.Body.Length)
+		b = appendContentLength(b, r.Body.Length)
 	}
 
 	switch {
-	case x.last:
+	case x.closeAfterResponse:
 		b = append(b, "Connection: close\r\n"...)
 	case x.request.Protocol == http10:
 		b = append(b, "Connection: keep-alive\r\n"...)
@@ -100,9 +100,9 @@ func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byt
 	return append(b, "\r\n"...)
 }
 
-func appendStatus(b []byte, status int, reason string) []byte {
+func appendStatusLine(b []byte, status int, reason string) []byte {
 	b = strconv.AppendInt(append(b, "HTTP/1.1 "...), int64(status), 10)
-	if reason == "" || !isText(reason) {
+	if reason == "" || !isFieldValue(reason) {
 		reason = http.StatusText(status)
 	}
 	b = append(append(b, ' '), reason...)
@@ -111,13 +111,13 @@ func appendStatus(b []byte, status int, reason string) []byte {
 
 // switchProtocols joins the client and the backend until one of them ends.
 func (x *exchange) switchProtocols(r *message.Response) error {
-	if x.progress.Load() != ended {
+	if x.bodyState.Load() != bodyDone {
 		return message.ErrAmbiguousFraming
 	}
 
 	c := x.conn
-	c.watch.stop()
-	out := appendFields(appendStatus(x.out[:0], r.Status, r.Reason), r.Header)
+	c.watcher.stop()
+	out := appendFields(appendStatusLine(x.out[:0], r.Status, r.Reason), r.Header)
 	out = appendField(appendField(out, "Connection", "Upgrade"), "Upgrade", r.Upgrade)
 	if _, err := c.Write(append(out, "\r\n"...)); err != nil {
 		return err
@@ -125,18 +125,18 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 
 	buffered, _ := x.in.Peek(x.in.Buffered())
 	early := bytes.Clone(buffered)
-	if c.early {
-		early = append(early, c.first[0])
+	if c.hasPeekedByte {
+		early = append(early, c.peekedByte[0])
 	}
 
-	wire.CopyBidirectional(c.life, wire.WithPrefix(c.Conn, early), r.Tunnel, c.server.IOTimeout)
+	wire.CopyBidirectional(c.ctx, wire.WithPrefix(c.Conn, early), r.Tunnel, c.server.IOTimeout)
 	return nil
 }
 
-// refuse answers a request that cannot be read.
-func (x *exchange) refuse(status int) error {
+// writeRejection answers a request that cannot be read.
+func (x *exchange) writeRejection(status int) error {
 	text := fmt.Sprintf("%d %s\n", status, http.StatusText(status))
-	x.last = true
+	x.closeAfterResponse = true
 	out := x.appendHead(x.out[:0], &message.Response{
 		Status: status,
 		Body:   message.BytesBody([]byte(text)),

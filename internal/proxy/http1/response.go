@@ -10,15 +10,15 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// receive reads the head of the response, and opens its body.
-func (x *call) receive(req *message.Request, res *message.Response) error {
+// readResponse reads the head of the response, and opens its body.
+func (x *roundTrip) readResponse(req *message.Request, res *message.Response) error {
 	for range message.MaxInterimResponses + 1 {
 		protocol, err := x.readHead(res)
 		if err != nil {
-			return x.upload.explain(err)
+			return x.upload.rootCause(err)
 		}
 
-		length, chunked, ok := framing(protocol, res.Header)
+		length, chunked, ok := parseFraming(protocol, res.Header)
 		switch {
 		case !ok:
 			return errMalformed
@@ -35,9 +35,9 @@ func (x *call) receive(req *message.Request, res *message.Response) error {
 	return message.ErrTooManyInterim
 }
 
-func (x *call) readHead(res *message.Response) (protocol string, err error) {
+func (x *roundTrip) readHead(res *message.Response) (protocol string, err error) {
 	x.head.reset(message.MaxResponseHead)
-	line, _, err := x.head.line(x.in)
+	line, _, err := x.head.readLine(x.in)
 	if err != nil {
 		return "", err
 	}
@@ -45,29 +45,29 @@ func (x *call) readHead(res *message.Response) (protocol string, err error) {
 	protocol, line, _ = strings.Cut(line, " ")
 	code, reason, _ := strings.Cut(strings.TrimLeft(line, " "), " ")
 	status, ok := message.ParseNumber(code, 10)
-	if (protocol != http11 && protocol != http10) || !ok || len(code) != 3 || status < 100 || !isText(reason) {
+	if (protocol != http11 && protocol != http10) || !ok || len(code) != 3 || status < 100 || !isFieldValue(reason) {
 		return "", errMalformed
 	}
 
 	*res = message.Response{Status: int(status), Reason: reason, Header: res.Header.Reset()}
 	for {
-		if line, err = x.head.unfoldedLine(x.in); err != nil || line == "" {
+		if line, err = x.head.readUnfoldedLine(x.in); err != nil || line == "" {
 			return protocol, err
 		}
-		if f, ok := field(line); ok {
-			res.Header.Add(f.Name, trim(f.Value))
+		if f, ok := parseField(line); ok {
+			res.Header.Add(f.Name, trimWhitespace(f.Value))
 		} else {
-			x.sloppy = true
-			if mayFrame(line) {
+			x.sawMalformedLine = true
+			if mayAffectFraming(line) {
 				return "", errMalformed
 			}
 		}
 	}
 }
 
-// mayFrame reports whether some reader could take a malformed line for one that says where the head or the body ends.
+// mayAffectFraming reports whether some reader could take a malformed line for one that says where the head or the body ends.
 // Other malformed lines are dropped, because small devices send them.
-func mayFrame(line string) bool {
+func mayAffectFraming(line string) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(line, ":"), ":")
 	letters := strings.Map(func(r rune) rune {
 		if r < 'A' || r > 'Z' {
@@ -75,12 +75,12 @@ func mayFrame(line string) bool {
 		}
 		return r
 	}, strings.ToUpper(name))
-	return line[0] <= ' ' || !isText(line) || strings.HasPrefix(letters, "CONTENTLENGTH") ||
+	return line[0] <= ' ' || !isFieldValue(line) || strings.HasPrefix(letters, "CONTENTLENGTH") ||
 		strings.HasPrefix(letters, "TRANSFERENCODING")
 }
 
-// framing returns what the header of a response says about its body. ok is false if that is ambiguous.
-func framing(protocol string, h message.Header) (length int64, chunked, ok bool) {
+// parseFraming returns what the header of a response says about its body. ok is false if that is ambiguous.
+func parseFraming(protocol string, h message.Header) (length int64, chunked, ok bool) {
 	length = int64(message.UnknownLength)
 	digits := ""
 	for _, f := range h {
@@ -91,7 +91,7 @@ func framing(protocol string, h message.Header) (length int64, chunked, ok bool)
 			}
 			digits = f.Value
 		case f.Is("Transfer-Encoding"):
-			if chunked || protocol != http11 || !(message.Field{Name: f.Value}).Is("chunked") || announcesFraming(h) {
+			if chunked || protocol != http11 || !(message.Field{Name: f.Value}).Is("chunked") || declaresFramingTrailer(h) {
 				return 0, false, false
 			}
 			chunked = true
@@ -100,13 +100,13 @@ func framing(protocol string, h message.Header) (length int64, chunked, ok bool)
 	return length, chunked, true
 }
 
-func (x *call) openBody(req *message.Request, res *message.Response, protocol string, length int64, chunked bool) {
-	x.upload.answered()
-	if length == message.UnknownLength && announcesFraming(res.Header) { // the client may get the body in chunks
+func (x *roundTrip) openBody(req *message.Request, res *message.Response, protocol string, length int64, chunked bool) {
+	x.upload.onResponseStarted()
+	if length == message.UnknownLength && declaresFramingTrailer(res.Header) { // the client may get the body in chunks
 		res.Header.Del("Trailer")
 	}
 
-	x.reusable = !req.CloseConn && !x.sloppy && persists(protocol, res.Header) && !(chunked && length >= 0)
+	x.reusable = !req.CloseConn && !x.sawMalformedLine && isKeepAlive(protocol, res.Header) && !(chunked && length >= 0)
 	if chunked {
 		length = message.UnknownLength
 	}
@@ -121,14 +121,14 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 	}
 
 	x.reusable = x.reusable && (chunked || length >= 0)
-	x.open(x.in, length, chunked)
+	x.reset(x.in, length, chunked)
 	if length == 0 {
-		x.release(true)
+		x.releaseConn(true)
 	}
 }
 
-func (x *call) openTunnel(req *message.Request, res *message.Response) error {
-	if !res.AcceptUpgrade(req) || !x.upload.succeeds() {
+func (x *roundTrip) openTunnel(req *message.Request, res *message.Response) error {
+	if !res.AcceptUpgrade(req) || !x.upload.awaitSuccess() {
 		return message.ErrUnexpectedUpgrade
 	}
 	x.conn.socket.UnwatchContext()
@@ -136,16 +136,16 @@ func (x *call) openTunnel(req *message.Request, res *message.Response) error {
 	buffered, _ := x.in.Peek(x.in.Buffered())
 	res.Tunnel = wire.WithPrefix(x.conn.Conn, bytes.Clone(buffered))
 	x.reusable = false
-	x.open(x.in, 0, false)
+	x.reset(x.in, 0, false)
 	res.Body = message.Body{Stream: x}
 	return nil
 }
 
 // Read is for message.Stream. The connection is free for the next request as soon as the last bytes have been read.
-func (x *call) Read(p []byte) (int, error) {
-	n, err := x.body.Read(p)
+func (x *roundTrip) Read(p []byte) (int, error) {
+	n, err := x.bodyReader.Read(p)
 	if err != nil {
-		x.release(err == io.EOF)
+		x.releaseConn(err == io.EOF)
 	}
 	return n, err
 }

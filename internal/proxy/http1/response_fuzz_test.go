@@ -53,7 +53,7 @@ func relay(t *testing.T, answer string, pieces []byte, s situation) relayed {
 	c := NewClient(func(context.Context) (net.Conn, *wire.BackendConn, error) {
 		return backend, &wire.BackendConn{Conn: &wire.Conn{Conn: backend}}, nil
 	}, wait)
-	c.idle.expiring = true // or each run would leave a timer
+	c.idle.expiryScheduled = true // or each run would leave a timer
 	client, outcome := &script{text: s.method() + " / HTTP/1.1\r\nHost: x\r\n\r\n"}, "refused"
 	if s&askedInHTTP10 != 0 {
 		client.text = s.method() + " / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n"

@@ -70,7 +70,8 @@ type reference struct {
 
 func newReference(text string, end error) reference {
 	source := &script{text: text, end: end}
-	return reference{bufio.NewReaderSize(source, min(len(text), 2*maxTrailer)+maxChunkLine), source} // for any trailer
+	// for any trailer
+	return reference{bufio.NewReaderSize(source, min(len(text), 2*maxTrailerBytes)+maxChunkLine), source}
 }
 
 func (r reference) offset() int  { return r.source.offset - r.Buffered() }

@@ -32,47 +32,47 @@ type Server struct {
 // conn is the connection of a client.
 type conn struct {
 	net.Conn
-	server *Server
-	about  *message.Conn
-	life   context.Context
-	ended  func()
-	state  atomic.Int32
-	watch  watch
-	first  [1]byte // of a request, if it was read before its time
-	early  bool    // first has such a byte
+	server        *Server
+	info          *message.Conn
+	ctx           context.Context
+	onClosed      func()
+	state         atomic.Int32
+	watcher       disconnectWatcher
+	peekedByte    [1]byte // of a request, if it was read before its time
+	hasPeekedByte bool    // first has such a byte
 
-	headBegins bool // the time for a head starts with the next read; most heads have arrived whole, and need none
+	needsHeaderDeadline bool // the time for a head starts with the next read; most heads have arrived whole, and need none
 }
 
 // The values of conn.state.
 const (
-	fresh = iota // before the first request
-	active
-	idle   // between two requests
-	closed // by Shutdown
+	stateNew = iota // before the first request
+	stateActive
+	stateIdle   // between two requests
+	stateClosed // by Shutdown
 )
 
 func (c *conn) Read(p []byte) (int, error) {
-	if c.early && len(p) > 0 {
-		p[0], c.early = c.first[0], false
+	if c.hasPeekedByte && len(p) > 0 {
+		p[0], c.hasPeekedByte = c.peekedByte[0], false
 		return 1, nil
 	}
-	if c.headBegins {
-		c.headBegins = false
+	if c.needsHeaderDeadline {
+		c.needsHeaderDeadline = false
 		// an error shows in Read
 		_ = c.SetReadDeadline(time.Now().Add(cmp.Or(c.server.ReadHeaderTimeout, c.server.IOTimeout)))
 	}
 	return c.Conn.Read(p)
 }
 
-// readEarly waits for the first byte of the next request.
-func (c *conn) readEarly() error {
-	if c.early {
+// peekByte waits for the first byte of the next request.
+func (c *conn) peekByte() error {
+	if c.hasPeekedByte {
 		return nil
 	}
-	n, err := c.Conn.Read(c.first[:])
-	c.early = n > 0
-	if c.early {
+	n, err := c.Conn.Read(c.peekedByte[:])
+	c.hasPeekedByte = n > 0
+	if c.hasPeekedByte {
 		return nil
 	}
 	return err
@@ -82,77 +82,77 @@ func (c *conn) readEarly() error {
 type exchange struct {
 	conn    *conn
 	in      *bufio.Reader
-	head    head
+	head    headBuffer
 	request message.Request
-	upload  body
+	body    bodyReader
 	out     [smallBlockSize]byte
 
-	progress atomic.Int32 // of the request's body
-	last     bool         // the connection ends after the response
-	complete bool         // the whole response was sent
+	bodyState          atomic.Int32 // of the request's body
+	closeAfterResponse bool         // the connection ends after the response
+	responseSent       bool         // the whole response was sent
 
-	writing sync.Mutex // of expects, and of writes before the response
-	expects bool       // the client waits for 100 Continue
+	writeMu         sync.Mutex // of expects, and of writes before the response
+	expectsContinue bool       // the client waits for 100 Continue
 }
 
-// The values of exchange.progress.
+// The values of exchange.bodyState.
 const (
-	untouched = iota
-	begun
-	ended
+	bodyUnread = iota
+	bodyReading
+	bodyDone
 )
 
-var exchanges = sync.Pool{New: func() any { return &exchange{in: bufio.NewReaderSize(nil, smallBlockSize)} }}
+var exchangePool = sync.Pool{New: func() any { return &exchange{in: bufio.NewReaderSize(nil, smallBlockSize)} }}
 
 // Serve answers the requests of a connection until it ends, closes it, and calls ended. It returns earlier if the
 // connection goes idle. Requests are cancelled when ctx ends.
-func (s *Server) Serve(ctx context.Context, socket net.Conn, about *message.Conn, ended func()) {
-	c := &conn{Conn: socket, server: s, about: about, life: ctx, ended: ended}
-	c.watch.init(ctx, c)
+func (s *Server) Serve(ctx context.Context, socket net.Conn, info *message.Conn, onClosed func()) {
+	c := &conn{Conn: socket, server: s, info: info, ctx: ctx, onClosed: onClosed}
+	c.watcher.init(ctx, c)
 	s.Add(c)
 	c.serve(cmp.Or(s.ReadHeaderTimeout, s.IOTimeout))
 }
 
 // serve waits for a request, and serves its burst. A new goroutine waits for the next one, because the stack of this
 // one has grown to several times the size that waiting needs.
-func (c *conn) serve(limit time.Duration) {
+func (c *conn) serve(timeout time.Duration) {
 	open := false
 	defer func() {
 		if p := recover(); p != nil {
 			c.server.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
 		}
 		if open {
-			go c.serve(c.server.IdleTimeout - c.server.busyTime())
+			go c.serve(c.server.IdleTimeout - c.server.bufferHoldTimeout())
 			return
 		}
-		c.watch.cancel()
+		c.watcher.cancel()
 		c.Close()
 		c.server.Remove(c)
-		c.ended()
+		c.onClosed()
 	}()
 
-	open = c.await(limit) && c.serveBurst()
+	open = c.awaitFirstByte(timeout) && c.serveBurst()
 }
 
-// busyTime is how long a connection keeps its memory between requests.
-func (s *Server) busyTime() time.Duration { return min(time.Second, s.IdleTimeout/2) }
+// bufferHoldTimeout is how long a connection keeps its memory between requests.
+func (s *Server) bufferHoldTimeout() time.Duration { return min(time.Second, s.IdleTimeout/2) }
 
-// await waits for the first byte of a request, without a buffer.
-func (c *conn) await(limit time.Duration) bool {
-	return c.SetReadDeadline(time.Now().Add(limit)) == nil && c.readEarly() == nil
+// awaitFirstByte waits for the first byte of a request, without a buffer.
+func (c *conn) awaitFirstByte(timeout time.Duration) bool {
+	return c.SetReadDeadline(time.Now().Add(timeout)) == nil && c.peekByte() == nil
 }
 
 // serveBurst serves requests as long as they follow each other closely. It reports whether the connection stays open.
 func (c *conn) serveBurst() (open bool) {
-	x := exchanges.Get().(*exchange)
+	x := exchangePool.Get().(*exchange)
 	x.conn = c
 	x.in.Reset(c)
 	for {
-		open = c.wake() && x.serve() && c.rest()
+		open = c.markActive() && x.serveRequest() && c.markIdle()
 		if !open {
 			break
 		}
-		if err := x.awaitNext(); err != nil {
+		if err := x.awaitNextRequest(); err != nil {
 			open = wire.IsTimeout(err)
 			break
 		}
@@ -161,23 +161,23 @@ func (c *conn) serveBurst() (open bool) {
 	x.head.reset(0)
 	x.in.Reset(nil)
 	x.conn, x.request = nil, message.Request{Header: x.request.Header.Reset()}
-	exchanges.Put(x) // not after a panic, when another goroutine may still use it
+	exchangePool.Put(x) // not after a panic, when another goroutine may still use it
 	return open
 }
 
-// wake marks the connection as active, unless Shutdown is closing it: no backend may get a request whose client cannot
+// markActive marks the connection as active, unless Shutdown is closing it: no backend may get a request whose client cannot
 // get the response.
-func (c *conn) wake() bool { return c.state.Swap(active) != closed }
+func (c *conn) markActive() bool { return c.state.Swap(stateActive) != stateClosed }
 
-// rest marks the connection as idle, and reports whether it may wait for another request.
-func (c *conn) rest() bool {
-	c.state.Store(idle)
+// markIdle marks the connection as idle, and reports whether it may wait for another request.
+func (c *conn) markIdle() bool {
+	c.state.Store(stateIdle)
 	return !c.server.Closing()
 }
 
-// awaitNext waits until another request begins. The empty line that some clients send after a body begins none.
-func (x *exchange) awaitNext() error {
-	if err := x.conn.SetReadDeadline(time.Now().Add(x.conn.server.busyTime())); err != nil {
+// awaitNextRequest waits until another request begins. The empty line that some clients send after a body begins none.
+func (x *exchange) awaitNextRequest() error {
+	if err := x.conn.SetReadDeadline(time.Now().Add(x.conn.server.bufferHoldTimeout())); err != nil {
 		return err
 	}
 	for range len("\r\n\r\n") {
@@ -189,50 +189,50 @@ func (x *exchange) awaitNext() error {
 	return nil
 }
 
-// serve answers one request, and reports whether another one may follow.
-func (x *exchange) serve() bool {
+// serveRequest answers one request, and reports whether another one may follow.
+func (x *exchange) serveRequest() bool {
 	c := x.conn
-	c.headBegins = true
+	c.needsHeaderDeadline = true
 	err := x.readRequest()
-	c.headBegins = false
+	c.needsHeaderDeadline = false
 	if err != nil {
-		if status := statusFor(err); status != 0 {
-			c.server.Rejections.Inc(faultOf(err))
-			if x.refuse(status) == nil {
+		if status := statusForError(err); status != 0 {
+			c.server.Rejections.Inc(rejectReasonForError(err))
+			if x.writeRejection(status) == nil {
 				wire.Linger(c.Conn)
 			}
 		}
 		return false
 	}
 
-	x.complete = false
-	x.progress.Store(untouched)
+	x.responseSent = false
+	x.bodyState.Store(bodyUnread)
 	if x.request.Body.Stream == nil {
-		x.progress.Store(ended)
-		c.watch.allow()
+		x.bodyState.Store(bodyDone)
+		c.watcher.allowRead()
 	}
 
-	c.server.Handler.Serve(&c.watch, &x.request, x)
-	c.watch.stop()
+	c.server.Handler.Serve(&c.watcher, &x.request, x)
+	c.watcher.stop()
 	switch {
-	case !x.complete:
+	case !x.responseSent:
 		return false
-	case !x.last:
-		return x.progress.Load() == ended || x.discardBody()
-	case x.progress.Load() != ended || x.in.Buffered() > 0 || c.early:
+	case !x.closeAfterResponse:
+		return x.bodyState.Load() == bodyDone || x.discardBody()
+	case x.bodyState.Load() != bodyDone || x.in.Buffered() > 0 || c.hasPeekedByte:
 		wire.Linger(c.Conn)
 	}
 	return false
 }
 
-// maxDiscard is the largest body that is read for nothing, so that its connection can be kept.
-const maxDiscard = 256 << 10
+// maxDiscardBytes is the largest body that is read for nothing, so that its connection can be kept.
+const maxDiscardBytes = 256 << 10
 
 func (x *exchange) discardBody() bool {
 	if err := x.conn.SetReadDeadline(time.Now().Add(x.conn.server.IOTimeout)); err != nil {
 		return false
 	}
-	_, err := io.Copy(io.Discard, &x.upload)
+	_, err := io.Copy(io.Discard, &x.body)
 	if err != nil && !wire.IsTimeout(err) {
 		wire.Linger(x.conn.Conn)
 	}
@@ -241,11 +241,11 @@ func (x *exchange) discardBody() bool {
 
 // CloseWhenIdle is for wire.TrackedConn. An active connection ends by itself, after its response.
 func (c *conn) CloseWhenIdle(unused bool) {
-	waiting := int32(idle)
+	waiting := int32(stateIdle)
 	if unused {
-		waiting = fresh
+		waiting = stateNew
 	}
-	if c.state.CompareAndSwap(waiting, closed) {
+	if c.state.CompareAndSwap(waiting, stateClosed) {
 		go c.Close() // that of TLS writes, and may have to wait
 	}
 }

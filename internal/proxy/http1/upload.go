@@ -14,21 +14,21 @@ import (
 // Its methods may be called on nil, which stands for a request that was sent as a whole.
 type upload struct {
 	message.Stream
-	resume  func() // starts the clock for the response
-	drained atomic.Bool
-	done    chan struct{}
-	readErr error // this and err are set before done is closed
-	err     error
+	resumeReadTimeout func() // starts the clock for the response
+	drained           atomic.Bool
+	done              chan struct{}
+	readErr           error // this and err are set before done is closed
+	err               error
 }
 
 func startUpload(c *backendConn, b message.Body) *upload {
-	u := &upload{Stream: b.Open(), resume: sync.OnceFunc(c.socket.ResumeReadTimeout), done: make(chan struct{})}
+	u := &upload{Stream: b.Open(), resumeReadTimeout: sync.OnceFunc(c.socket.ResumeReadTimeout), done: make(chan struct{})}
 	c.socket.PauseReadTimeout()
 	go func() {
-		block := blocks.Get().(*[blockSize]byte)
-		defer blocks.Put(block)
+		block := blockPool.Get().(*[blockSize]byte)
+		defer blockPool.Put(block)
 		_, u.err = copyBody(c, block[:0], u, b.Length, b.Length == message.UnknownLength)
-		u.resume()
+		u.resumeReadTimeout()
 		// After other errors, the backend has closed the connection, and may have sent a response before.
 		abort := u.err != nil && (u.readErr != nil || u.err == errMalformed || wire.IsTimeout(u.err))
 		close(u.done)
@@ -49,16 +49,16 @@ func (u *upload) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// answered says that the response has begun. From then on, the backend's silence counts.
-func (u *upload) answered() {
+// onResponseStarted says that the response has begun. From then on, the backend's silence counts.
+func (u *upload) onResponseStarted() {
 	if u != nil {
-		u.resume()
+		u.resumeReadTimeout()
 	}
 }
 
-// succeeds reports whether the backend has got the whole request. It waits a moment if only the last write is missing,
+// awaitSuccess reports whether the backend has got the whole request. It waits a moment if only the last write is missing,
 // because the response to that write may arrive before the write returns.
-func (u *upload) succeeds() bool {
+func (u *upload) awaitSuccess() bool {
 	if u == nil || !u.drained.Load() {
 		return u == nil
 	}
@@ -70,8 +70,8 @@ func (u *upload) succeeds() bool {
 	}
 }
 
-// explain returns the upload's error if that has caused an error of the response.
-func (u *upload) explain(err error) error {
+// rootCause returns the upload's error if that has caused an error of the response.
+func (u *upload) rootCause(err error) error {
 	if u != nil && err != nil {
 		select {
 		case <-u.done:

@@ -52,7 +52,7 @@ func connected(t *testing.T, f func(*client)) {
 			Window: connlimit.FlowControlWindow{StreamBytes: 128 << 10, MaxStreams: 2}, Log: slog.New(slog.DiscardHandler)}
 		ended := make(chan struct{})
 		c.server.Serve(far, new(message.Conn), func() { close(ended) })
-		defer func() { near.Close(); <-ended; time.Sleep(workerTime) }() // synctest fails if a goroutine is left
+		defer func() { near.Close(); <-ended; time.Sleep(workerIdleTimeout) }() // synctest fails if a goroutine is left
 		c.FrameClient = proxytest.NewFrameClient(near, near)
 		go c.collect()
 		c.expect("0 SETTINGS", "0 WINDOW_UPDATE 196609", "0 SETTINGS")

@@ -12,10 +12,10 @@ func TestShutdownServesTheRequestsThatCrossGOAWAY(t *testing.T) {
 	connected(t, func(c *client) {
 		c.post(1, "/")
 		c.server.Shutdown(c.t.Context(), 0, time.Hour)
-		time.Sleep(2 * roundTrip) // as behind a download
+		time.Sleep(2 * roundTripTimeout) // as behind a download
 		c.get(3, "/")
 		c.expect(leaveNow, "0 PING", served(3))
-		c.WritePing(true, [8]byte([]byte(leavePing)))
+		c.WritePing(true, [8]byte([]byte(drainPingData)))
 		c.get(5, "/")
 		time.Sleep(time.Minute)
 		c.expect("0 GOAWAY 3 NO_ERROR")
@@ -29,7 +29,7 @@ func TestShutdownGivesANewConnectionTimeForItsRequest(t *testing.T) {
 	connected(t, func(c *client) {
 		c.server.Shutdown(c.t.Context(), 0, time.Hour)
 		c.expect()
-		time.Sleep(roundTrip)
+		time.Sleep(roundTripTimeout)
 		c.expect(leaveNow, "0 PING")
 	})
 }
@@ -42,13 +42,13 @@ func TestOnlyRequestsKeepAConnection(t *testing.T) {
 		time.Sleep(idleTime - 1)
 		c.WritePing(false, [8]byte{})
 		c.expect(served(1), "0 PING")
-		time.Sleep(1 + roundTrip)
+		time.Sleep(1 + roundTripTimeout)
 		c.expect(leaveNow, "0 PING", "0 GOAWAY 1 NO_ERROR")
 	})
 }
 
 func TestShutdownWaitsASecondForAPause(t *testing.T) {
-	for requests, want := range map[int]time.Duration{1: 2 * pause, 3: 4 * pause, 99: roundTrip} {
+	for requests, want := range map[int]time.Duration{1: 2 * quietInterval, 3: 4 * quietInterval, 99: roundTripTimeout} {
 		connected(t, func(c *client) {
 			start := time.Now()
 			c.server.Shutdown(c.t.Context(), 0, time.Hour)
@@ -56,7 +56,7 @@ func TestShutdownWaitsASecondForAPause(t *testing.T) {
 				if n < requests {
 					c.get(uint32(2*n+1), "/")
 				}
-				time.Sleep(pause)
+				time.Sleep(quietInterval)
 			}
 			if got := time.Since(start); got != want {
 				c.t.Errorf("with %d requests, GOAWAY comes after %s, want %s", requests, got, want)

@@ -18,11 +18,11 @@ type decoder struct {
 }
 
 func (d *decoder) init() {
-	d.hpack = hpack.NewDecoder(headerTable, d.add)
-	d.hpack.SetMaxStringLength(maxBlock)
+	d.hpack = hpack.NewDecoder(headerTableSize, d.addField)
+	d.hpack.SetMaxStringLength(maxHeaderBlockSize)
 }
 
-func (d *decoder) add(f hpack.HeaderField) {
+func (d *decoder) addField(f hpack.HeaderField) {
 	d.size += f.Size()
 	if d.size > message.MaxRequestHead {
 		d.block.Truncated = true
@@ -32,14 +32,14 @@ func (d *decoder) add(f hpack.HeaderField) {
 	d.block.Fields = append(d.block.Fields, f)
 }
 
-// read returns the block that begins with a frame. Its fields are not checked, and are valid until reset.
-func (d *decoder) read(first *h2.HeadersFrame, framer *h2.Framer) (*h2.MetaHeadersFrame, error) {
+// readHeaderBlock returns the block that begins with a frame. Its fields are not checked, and are valid until reset.
+func (d *decoder) readHeaderBlock(first *h2.HeadersFrame, framer *h2.Framer) (*h2.MetaHeadersFrame, error) {
 	d.block.HeadersFrame = first
 	fragment := first.HeaderBlockFragment()
 	last := first.HeadersEnded()
 	for frames, size := 1, 0; ; frames++ {
 		size += len(fragment)
-		if size > maxBlock || frames > maxFragments {
+		if size > maxHeaderBlockSize || frames > maxHeaderFragments {
 			return nil, errFlood
 		}
 		if _, err := d.hpack.Write(fragment); err != nil || (last && d.hpack.Close() != nil) {

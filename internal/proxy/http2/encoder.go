@@ -22,78 +22,78 @@ type encoder struct {
 
 	// recent has the fields of the last block. HPACK keeps the strings that it gets, so it needs copies of those in a
 	// message, and most responses can use the copies of the one before.
-	recent []message.Field
-	number [20]byte
+	recent    []message.Field
+	numberBuf [20]byte
 }
 
 // The limits of encoder.recent.
 const (
-	maxRecent     = 24
-	maxRecentSize = 128
+	maxRecentFields    = 24
+	maxRecentFieldSize = 128
 )
 
-func (e *encoder) head(status int, h message.Header, length int64) []byte {
-	e.addNumber(":status", int64(status))
-	dated := status < http.StatusOK
+func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byte {
+	e.writeNumberField(":status", int64(status))
+	hasDate := status < http.StatusOK
 	for _, f := range h {
-		dated = dated || f.Is("Date")
-		if allowed(f) {
-			e.add(f)
+		hasDate = hasDate || f.Is("Date")
+		if isValidResponseField(f) {
+			e.writeField(f)
 		}
 	}
 
 	if length >= 0 && message.HasBody(http.MethodGet, status) {
-		e.addNumber("content-length", length)
+		e.writeNumberField("content-length", length)
 	}
-	if !dated {
-		e.add(message.Field{Name: "date", Value: time.Now().UTC().Format(http.TimeFormat)})
+	if !hasDate {
+		e.writeField(message.Field{Name: "date", Value: time.Now().UTC().Format(http.TimeFormat)})
 	}
-	return e.end()
+	return e.finishBlock()
 }
 
-func (e *encoder) trailer(h message.Header) []byte {
-	e.count = maxRecent // the next head has more use for the recent fields
+func (e *encoder) encodeTrailer(h message.Header) []byte {
+	e.count = maxRecentFields // the next head has more use for the recent fields
 	for _, f := range h {
-		if allowed(f) {
-			e.add(f)
+		if isValidResponseField(f) {
+			e.writeField(f)
 		}
 	}
-	return e.end()
+	return e.finishBlock()
 }
 
-// allowed reports whether a response may have a field. A policy can make it from anything that a client has sent.
-func allowed(f message.Field) bool {
+// isValidResponseField reports whether a response may have a field. A policy can make it from anything that a client has sent.
+func isValidResponseField(f message.Field) bool {
 	return httpguts.ValidHeaderFieldName(f.Name) && httpguts.ValidHeaderFieldValue(f.Value) &&
-		!message.IsFramingHeader(f.Name) && !ofConnection.Has(f.Name)
+		!message.IsFramingHeader(f.Name) && !connectionHeaders.Has(f.Name)
 }
 
-func (e *encoder) addNumber(name string, n int64) {
-	e.add(message.Field{Name: name, Value: message.UnsafeString(strconv.AppendInt(e.number[:0], n, 10))})
+func (e *encoder) writeNumberField(name string, n int64) {
+	e.writeField(message.Field{Name: name, Value: message.UnsafeString(strconv.AppendInt(e.numberBuf[:0], n, 10))})
 }
 
-func (e *encoder) add(f message.Field) {
-	own := new(message.Field)
-	if e.count < maxRecent && len(f.Name)+len(f.Value) <= maxRecentSize {
+func (e *encoder) writeField(f message.Field) {
+	copied := new(message.Field)
+	if e.count < maxRecentFields && len(f.Name)+len(f.Value) <= maxRecentFieldSize {
 		if e.count == len(e.recent) {
 			e.recent = append(e.recent, message.Field{})
 		}
-		own = &e.recent[e.count]
+		copied = &e.recent[e.count]
 		e.count++
 	}
 
-	if !own.Is(f.Name) {
-		own.Name = strings.Clone(strings.ToLower(f.Name))
+	if !copied.Is(f.Name) {
+		copied.Name = strings.Clone(strings.ToLower(f.Name))
 	}
-	if value := textproto.TrimString(f.Value); own.Value != value {
-		own.Value = strings.Clone(value)
+	if value := textproto.TrimString(f.Value); copied.Value != value {
+		copied.Value = strings.Clone(value)
 	}
-	_ = e.hpack.WriteField(hpack.HeaderField{Name: own.Name, Value: own.Value}) // a Buffer takes everything
+	_ = e.hpack.WriteField(hpack.HeaderField{Name: copied.Name, Value: copied.Value}) // a Buffer takes everything
 }
 
-func (e *encoder) end() []byte {
+func (e *encoder) finishBlock() []byte {
 	block := e.block.Bytes()
 	e.block.Reset()
-	if e.block.Cap() > headerTable {
+	if e.block.Cap() > headerTableSize {
 		e.block = bytes.Buffer{}
 	}
 	e.count = 0

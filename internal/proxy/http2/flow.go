@@ -10,48 +10,48 @@ import (
 
 // inflow is the window of a stream or a connection for DATA from the client. All in this file needs the mutex.
 type inflow struct {
-	left  int64 // as the client knows it
-	freed int64 // and not yet granted again
+	available int64 // as the client knows it
+	freed     int64 // and not yet granted again
 }
 
-// take reports whether a frame fits the window.
-func (f *inflow) take(n int64) bool {
-	f.left -= n
-	return f.left >= 0
+// consume reports whether a frame fits the window.
+func (f *inflow) consume(n int64) bool {
+	f.available -= n
+	return f.available >= 0
 }
 
-// grant returns the increment for WINDOW_UPDATE. It is 0 while that is below least and the client has enough left.
-func (f *inflow) grant(least int64) (increment int64) {
-	if f.freed >= min(least, f.left) {
+// takeIncrement returns the increment for WINDOW_UPDATE. It is 0 while that is below least and the client has enough left.
+func (f *inflow) takeIncrement(minIncrement int64) (increment int64) {
+	if f.freed >= min(minIncrement, f.available) {
 		increment = f.freed
-		f.left = f.left + f.freed
+		f.available = f.available + f.freed
 		f.freed = 0
 	}
 	return increment
 }
 
-// free lets the client send n more bytes over the connection.
-func (c *conn) free(n int64) {
+// returnConnWindow lets the client send n more bytes over the connection.
+func (c *conn) returnConnWindow(n int64) {
 	c.inflow.freed += n
-	c.widen(0, c.inflow.grant(c.server.Window.StreamBytes/2))
+	c.sendWindowUpdate(0, c.inflow.takeIncrement(c.server.Window.StreamBytes/2))
 }
 
-func (c *conn) widen(id uint32, increment int64) {
-	if increment > 0 && c.phase != finished {
+func (c *conn) sendWindowUpdate(id uint32, increment int64) {
+	if increment > 0 && c.phase != phaseFinished {
 		_ = c.framer.WriteWindowUpdate(id, uint32(increment))
 	}
 }
 
 // outflow lets the streams take turns at the connection's window, and at the room in its output.
 type outflow struct {
-	window  int64     // of the connection
-	initial int64     // of each stream
-	sending int       // streams that have a part of their response for the client
-	waiting []*stream // those of them that wait for their turn, in their order
+	window              int64     // of the connection
+	initialStreamWindow int64     // of each stream
+	sending             int       // streams that have a part of their response for the client
+	waiting             []*stream // those of them that wait for their turn, in their order
 }
 
-// next returns the first waiting stream that can go on; nil if none can.
-func (f *outflow) next() *stream {
+// nextSender returns the first waiting stream that can go on; nil if none can.
+func (f *outflow) nextSender() *stream {
 	for _, s := range f.waiting {
 		if s.canSend() {
 			return s
@@ -60,49 +60,53 @@ func (f *outflow) next() *stream {
 	return nil
 }
 
-// wake is called whenever the result of next may have changed.
-func (f *outflow) wake() {
-	if s := f.next(); s != nil {
+// wakeNextSender is called whenever the result of next may have changed.
+func (f *outflow) wakeNextSender() {
+	if s := f.nextSender(); s != nil {
 		s.changed.Broadcast()
 	}
 }
 
-// window returns how many bytes of content the stream may send. SETTINGS can make that negative.
-func (s *stream) window() int64 { return min(s.conn.outflow.window, s.conn.outflow.initial+s.credit) }
-
-func (s *stream) canSend() bool { return s.conn.out.hasRoom() && (!s.needsWindow || s.window() > 0) }
-
-// stall is the time that one part of a response has waited.
-type stall struct {
-	since   time.Time
-	streams int // the most that were sending meanwhile. A slow client may have asked for many responses at once
+// sendWindow returns how many bytes of content the stream may send. SETTINGS can make that negative.
+func (s *stream) sendWindow() int64 {
+	return min(s.conn.outflow.window, s.conn.outflow.initialStreamWindow+s.windowDelta)
 }
 
-// awaitTurn returns when the stream may queue frames. The caller must then call outflow.wake.
-func (s *stream) awaitTurn(needsWindow bool, waited *stall) error {
+func (s *stream) canSend() bool {
+	return s.conn.out.hasRoom() && (!s.needsWindow || s.sendWindow() > 0)
+}
+
+// turnWait is the time that one part of a response has waited.
+type turnWait struct {
+	since      time.Time
+	maxSenders int // the most that were sending meanwhile. A slow client may have asked for many responses at once
+}
+
+// awaitTurn returns when the stream may queue frames. The caller must then call outflow.wakeNextSender.
+func (s *stream) awaitTurn(needsWindow bool, waited *turnWait) error {
 	c := s.conn
 	f := &s.conn.outflow
 	s.needsWindow = needsWindow
-	if s.err != nil || (s.canSend() && f.next() == nil) {
+	if s.err != nil || (s.canSend() && f.nextSender() == nil) {
 		return s.err
 	}
-	if err := c.out.flush(s.queued, false); err != nil { // the client may need these frames to go on
+	if err := c.out.flush(s.queuedOffset, false); err != nil { // the client may need these frames to go on
 		return err
 	}
 
-	s.waited = true
+	s.waitedForTurn = true
 	if waited.since.IsZero() {
 		waited.since = time.Now()
 	}
 
-	for f.waiting = append(f.waiting, s); s.err == nil && f.next() != s; {
-		waited.streams = max(waited.streams, f.sending)
-		if !wait(&s.changed, waited.since.Add(time.Duration(waited.streams)*c.server.WriteTimeout)) {
+	for f.waiting = append(f.waiting, s); s.err == nil && f.nextSender() != s; {
+		waited.maxSenders = max(waited.maxSenders, f.sending)
+		if !waitUntil(&s.changed, waited.since.Add(time.Duration(waited.maxSenders)*c.server.WriteTimeout)) {
 			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded)
 		}
 	}
 
 	f.waiting = slices.DeleteFunc(f.waiting, func(other *stream) bool { return other == s })
-	f.wake()
+	f.wakeNextSender()
 	return s.err
 }

@@ -54,17 +54,17 @@ func TestAClientMustKeepToItsWindows(t *testing.T) {
 		fill := func(id uint32) {
 			c.post(id, "/wait")
 			for range 8 {
-				c.WriteData(id, false, make([]byte, maxFrame))
+				c.WriteData(id, false, make([]byte, maxFrameSize))
 			}
 			c.expect()
 		}
 		fill(1)
-		c.WriteData(1, false, make([]byte, maxFrame))
+		c.WriteData(1, false, make([]byte, maxFrameSize))
 		c.expect("1 RST_STREAM FLOW_CONTROL_ERROR", "0 WINDOW_UPDATE 131072")
 		fill(3)
 		c.post(5, "/wait")
 		for range 9 {
-			c.WriteData(5, false, make([]byte, maxFrame))
+			c.WriteData(5, false, make([]byte, maxFrameSize))
 		}
 		c.expect("0 WINDOW_UPDATE 16384", "0 GOAWAY 5 FLOW_CONTROL_ERROR")
 	})
@@ -94,7 +94,7 @@ func TestEveryByteOfAnUploadReturnsToTheWindow(t *testing.T) {
 }
 
 func TestQueuesThatShareChunksActLikeBuffers(t *testing.T) {
-	var queues [3]queue
+	var queues [3]byteQueue
 	var buffers [3]bytes.Buffer
 	source := rand.NewChaCha8([32]byte{})
 	for random, n := rand.New(source), 0; n < 3000; n++ {

@@ -55,7 +55,7 @@ func TestAFloodEndsItsConnection(t *testing.T) {
 func TestWorkAndTimePayForFrames(t *testing.T) {
 	for name, pay := range map[string]func(*client, uint32){
 		"work": func(c *client, id uint32) { c.get(id, "/") },
-		"time": func(*client, uint32) { time.Sleep(refillTime) },
+		"time": func(*client, uint32) { time.Sleep(refillInterval) },
 	} {
 		connected(t, func(c *client) {
 			for id := uint32(1); id < 4*2200; id += 4 {
@@ -72,7 +72,7 @@ func TestWorkAndTimePayForFrames(t *testing.T) {
 }
 
 func TestAHeaderBlockMustEnd(t *testing.T) {
-	for size, frames := range map[int]int{0: 128, 1: 128, maxFrame: 5} {
+	for size, frames := range map[int]int{0: 128, 1: 128, maxFrameSize: 5} {
 		connected(t, func(c *client) {
 			c.WriteHeaders(h2.HeadersFrameParam{StreamID: 1})
 			for range frames {
@@ -83,7 +83,7 @@ func TestAHeaderBlockMustEnd(t *testing.T) {
 	}
 	connected(t, func(c *client) {
 		c.WriteHeaders(h2.HeadersFrameParam{StreamID: 1})
-		time.Sleep(headTime + roundTrip)
+		time.Sleep(headTime + roundTripTimeout)
 		c.expect("closed")
 	})
 }
@@ -102,7 +102,7 @@ func TestAResetStreamCountsUntilItsWorkHasEnded(t *testing.T) {
 
 		c.get(259, "/stuck")
 		c.get(261, "/")
-		time.Sleep(placeTimeout)
+		time.Sleep(handlerSlotTimeout)
 		c.get(263, "/")
 		c.expect("261 RST_STREAM REFUSED_STREAM", "263 RST_STREAM REFUSED_STREAM")
 	})
@@ -113,7 +113,7 @@ func TestAClientThatReadsNoAnswersIsNotRead(t *testing.T) {
 		defer c.stopReading()()
 		c.socket.SetWriteDeadline(time.Now().Add(time.Second))
 		for n := 0; c.WritePing(false, [8]byte{}) == nil; n++ {
-			if n > 2*maxAnswers+1 {
+			if n > 2*maxPendingControlFrames+1 {
 				c.t.Fatalf("the server has taken %d frames", n)
 			}
 		}
@@ -126,14 +126,14 @@ func TestLittleOfAnUploadIsReadBeforeABudgetCountsIt(t *testing.T) {
 		var sent atomic.Int64
 		go func() {
 			for range 8 {
-				c.WriteData(1, false, make([]byte, maxFrame))
-				sent.Add(maxFrame)
+				c.WriteData(1, false, make([]byte, maxFrameSize))
+				sent.Add(maxFrameSize)
 			}
 		}()
 		c.expect()
 		early := sent.Load()
 		close(c.release)
-		if c.expect(); early > maxUnclaimed || sent.Load() != 8*maxFrame {
+		if c.expect(); early > maxUnaccountedBytes || sent.Load() != 8*maxFrameSize {
 			c.t.Errorf("the server has taken %d bytes before, and %d in all", early, sent.Load())
 		}
 	})

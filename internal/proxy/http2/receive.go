@@ -18,14 +18,14 @@ const (
 	errFlood       = h2.ConnectionError(h2.ErrCodeEnhanceYourCalm)
 )
 
-// receive acts on the result of the Framer. As all functions in this file, it needs the mutex, and returns only errors
+// handleFrame acts on the result of the Framer. As all functions in this file, it needs the mutex, and returns only errors
 // that end the connection.
-func (c *conn) receive(head h2.FrameHeader, frame h2.Frame, err error) error {
+func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error {
 	switch broken, ofStream := errors.AsType[h2.StreamError](err); {
 	case ofStream && head.Type == h2.FrameHeaders: // later blocks would be decoded with the wrong table
 		return errProtocol
 	case ofStream:
-		return c.refuse(head.StreamID, broken.Code, nil)
+		return c.rejectStream(head.StreamID, broken.Code, nil)
 	case err != nil:
 		return err
 	}
@@ -44,15 +44,15 @@ func (c *conn) receive(head h2.FrameHeader, frame h2.Frame, err error) error {
 	case *h2.PingFrame:
 		if !f.IsAck() {
 			_ = c.framer.WritePing(true, f.Data)
-		} else if c.phase == leaving && string(f.Data[:]) == leavePing {
-			c.finish()
+		} else if c.phase == phaseDraining && string(f.Data[:]) == drainPingData {
+			c.stopAccepting()
 		}
 	case *h2.PriorityFrame: // has no effect: streams take turns
 		if f.StreamDep == f.StreamID {
-			err = c.refuse(f.StreamID, h2.ErrCodeProtocol, errDependency)
+			err = c.rejectStream(f.StreamID, h2.ErrCodeProtocol, errDependency)
 		}
 	case *h2.GoAwayFrame:
-		c.leave()
+		c.startDraining()
 	case *h2.PushPromiseFrame:
 		err = errProtocol
 	}
@@ -60,53 +60,53 @@ func (c *conn) receive(head h2.FrameHeader, frame h2.Frame, err error) error {
 	if err != nil {
 		return err
 	}
-	return c.spend(&c.frames, 1)
+	return c.chargeAllowance(&c.frameAllowance, 1)
 }
 
-// spend first only asks a client to use a new connection, so that one that is merely unusual loses no request.
-func (c *conn) spend(from *allowance, n int) error {
-	switch overdrawn := from.spend(n); {
-	case overdrawn > burst:
+// chargeAllowance first only asks a client to use a new connection, so that one that is merely unusual loses no request.
+func (c *conn) chargeAllowance(bucket *allowance, n int) error {
+	switch overdrawn := bucket.spend(n); {
+	case overdrawn > allowanceBurst:
 		return errFlood
 	case overdrawn > 0:
-		c.leave()
+		c.startDraining()
 	}
 	return nil
 }
 
-// unused reports whether a stream has never been opened, which RFC 9113 calls idle.
-func (c *conn) unused(id uint32) bool { return id > c.lastID || id%2 == 0 }
+// isIdleStream reports whether a stream has never been opened, which RFC 9113 calls idle.
+func (c *conn) isIdleStream(id uint32) bool { return id > c.lastStreamID || id%2 == 0 }
 
-// refuse resets a stream on which the client has broken a rule. cause may be nil.
-func (c *conn) refuse(id uint32, code h2.ErrCode, cause error) error {
+// rejectStream resets a stream on which the client has broken a rule. cause may be nil.
+func (c *conn) rejectStream(id uint32, code h2.ErrCode, cause error) error {
 	switch s := c.streams[id]; {
-	case c.unused(id):
+	case c.isIdleStream(id):
 		return errProtocol
 	case s != nil:
 		s.reset(code, message.ErrAmbiguousFraming)
-	case id > c.lastReset && id <= c.lastTaken:
+	case id > c.lastResetID && id <= c.lastAcceptedID:
 		c.sendReset(id, code)
 	}
 	if code == h2.ErrCodeProtocol {
-		c.server.Rejections.Inc(faultOf(cause))
+		c.server.Rejections.Inc(rejectReasonForError(cause))
 	}
-	c.server.Log.Debug("ingress: stream refused", "client", c.about.Peer, "code", code, "error", cause)
-	return c.spend(&c.resets, 1)
+	c.server.Log.Debug("ingress: stream refused", "client", c.info.Peer, "code", code, "error", cause)
+	return c.chargeAllowance(&c.resetAllowance, 1)
 }
 
 func (c *conn) sendReset(id uint32, code h2.ErrCode) {
-	c.lastReset = max(c.lastReset, id)
+	c.lastResetID = max(c.lastResetID, id)
 	_ = c.framer.WriteRSTStream(id, code)
 }
 
-// begin reports whether a header block opens a stream, and records that.
-func (c *conn) begin(id uint32) bool {
-	if id <= c.lastID || id%2 == 0 {
+// recordNewStream reports whether a header block opens a stream, and records that.
+func (c *conn) recordNewStream(id uint32) bool {
+	if id <= c.lastStreamID || id%2 == 0 {
 		return false
 	}
-	c.lastID = id
-	if c.phase < finishing {
-		c.lastTaken = id
+	c.lastStreamID = id
+	if c.phase < phaseFinishing {
+		c.lastAcceptedID = id
 	}
 	return true
 }
@@ -114,35 +114,35 @@ func (c *conn) begin(id uint32) bool {
 func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	id := f.StreamID
 	switch {
-	case !c.begin(id):
+	case !c.recordNewStream(id):
 		return c.receiveTrailer(f)
-	case id > c.lastTaken:
-		return c.spend(&c.resets, 1)
+	case id > c.lastAcceptedID:
+		return c.chargeAllowance(&c.resetAllowance, 1)
 	case len(c.streams) == message.MaxStreams:
-		return c.refuse(id, h2.ErrCodeRefusedStream, nil)
+		return c.rejectStream(id, h2.ErrCodeRefusedStream, nil)
 	case f.Truncated || len(f.RegularFields()) > message.MaxHeaderFields:
 		c.server.Rejections.Inc(message.HeaderTooLarge)
-		c.out.head(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, true)
+		c.out.queueHeader(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, true)
 		c.out.flushSoon()
 		if !f.StreamEnded() {
 			c.sendReset(id, h2.ErrCodeNo)
 		}
-		return c.spend(&c.resets, 1)
+		return c.chargeAllowance(&c.resetAllowance, 1)
 	}
 
-	s := streams.Get().(*stream)
+	s := streamPool.Get().(*stream)
 	s.conn = c
 	s.id = id
 	if err := readRequest(&s.request, f); err != nil {
-		return c.refuse(id, h2.ErrCodeProtocol, err)
+		return c.rejectStream(id, h2.ErrCodeProtocol, err)
 	}
 
-	c.frames.earn(earnedByRequest)
+	c.frameAllowance.earn(tokensPerRequest)
 	if c.server.conns.Draining() {
-		c.dismiss()
+		c.scheduleShutdown()
 	}
-	if !c.awaitPlace() {
-		return c.refuse(id, h2.ErrCodeRefusedStream, nil)
+	if !c.acquireHandlerSlot() {
+		return c.rejectStream(id, h2.ErrCodeRefusedStream, nil)
 	}
 
 	s.start(f.StreamEnded())
@@ -155,61 +155,61 @@ func (c *conn) receiveTrailer(f *h2.MetaHeadersFrame) error {
 	switch err := checkTrailer(f); {
 	case s == nil && len(f.PseudoFields()) > 0: // a new request must have a new number
 		return errProtocol
-	case s == nil || s.upload.complete():
-		return c.refuse(f.StreamID, h2.ErrCodeStreamClosed, nil)
+	case s == nil || s.upload.isComplete():
+		return c.rejectStream(f.StreamID, h2.ErrCodeStreamClosed, nil)
 	case err != nil:
-		return c.refuse(s.id, h2.ErrCodeProtocol, err)
-	case !s.upload.add(nil, true):
-		return c.refuse(s.id, h2.ErrCodeProtocol, errLength)
+		return c.rejectStream(s.id, h2.ErrCodeProtocol, err)
+	case !s.upload.addData(nil, true):
+		return c.rejectStream(s.id, h2.ErrCodeProtocol, errLength)
 	}
 	return nil
 }
 
 func (c *conn) receiveData(f *h2.DataFrame) error {
 	id, size, content := f.StreamID, int64(f.Length), f.Data()
-	if c.unused(id) {
+	if c.isIdleStream(id) {
 		return errProtocol
 	}
-	if !c.inflow.take(size) {
+	if !c.inflow.consume(size) {
 		return errFlowControl
 	}
 
 	var err error
 	switch s := c.streams[id]; {
-	case s == nil && (id <= c.lastReset || id > c.lastTaken): // the client may not know yet
-	case s == nil || s.upload.complete():
-		err = c.refuse(id, h2.ErrCodeStreamClosed, nil)
-	case !s.upload.inflow.take(size):
-		err = c.refuse(id, h2.ErrCodeFlowControl, nil)
-	case !s.upload.add(content, f.StreamEnded()):
-		err = c.refuse(id, h2.ErrCodeProtocol, errLength)
+	case s == nil && (id <= c.lastResetID || id > c.lastAcceptedID): // the client may not know yet
+	case s == nil || s.upload.isComplete():
+		err = c.rejectStream(id, h2.ErrCodeStreamClosed, nil)
+	case !s.upload.inflow.consume(size):
+		err = c.rejectStream(id, h2.ErrCodeFlowControl, nil)
+	case !s.upload.addData(content, f.StreamEnded()):
+		err = c.rejectStream(id, h2.ErrCodeProtocol, errLength)
 	default:
-		s.upload.free(size - int64(len(content)))
+		s.upload.returnWindow(size - int64(len(content)))
 		if len(content) == 0 { // the padding
-			return c.spend(&c.frames, 1)
+			return c.chargeAllowance(&c.frameAllowance, 1)
 		}
-		c.frames.earn(1)
+		c.frameAllowance.earn(1)
 		return nil
 	}
 
-	c.free(size)
-	if c.crossing > 0 && len(content) > 0 {
-		c.crossing--
+	c.returnConnWindow(size)
+	if c.freeDataFrames > 0 && len(content) > 0 {
+		c.freeDataFrames--
 		return err
 	}
-	return cmp.Or(err, c.spend(&c.frames, 1))
+	return cmp.Or(err, c.chargeAllowance(&c.frameAllowance, 1))
 }
 
 func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {
-	if c.unused(f.StreamID) {
+	if c.isIdleStream(f.StreamID) {
 		return errProtocol
 	}
 	s := c.streams[f.StreamID]
 	if s == nil {
-		return c.spend(&c.frames, 1)
+		return c.chargeAllowance(&c.frameAllowance, 1)
 	}
 	s.abort(io.ErrUnexpectedEOF)
-	return c.spend(&c.resets, 1)
+	return c.chargeAllowance(&c.resetAllowance, 1)
 }
 
 func (c *conn) receiveWindowUpdate(f *h2.WindowUpdateFrame) error {
@@ -219,41 +219,41 @@ func (c *conn) receiveWindowUpdate(f *h2.WindowUpdateFrame) error {
 		if c.outflow.window > maxWindow {
 			return errFlowControl
 		}
-	case c.unused(f.StreamID):
+	case c.isIdleStream(f.StreamID):
 		return errProtocol
 	case s != nil:
-		s.credit += int64(f.Increment)
-		if c.outflow.initial+s.credit > maxWindow {
-			return c.refuse(s.id, h2.ErrCodeFlowControl, nil)
+		s.windowDelta += int64(f.Increment)
+		if c.outflow.initialStreamWindow+s.windowDelta > maxWindow {
+			return c.rejectStream(s.id, h2.ErrCodeFlowControl, nil)
 		}
 	}
 
-	c.outflow.wake()
+	c.outflow.wakeNextSender()
 	return nil
 }
 
 func (c *conn) receiveSettings(f *h2.SettingsFrame) error {
-	if err := c.spend(&c.frames, 1+f.NumSettings()); err != nil || f.IsAck() {
+	if err := c.chargeAllowance(&c.frameAllowance, 1+f.NumSettings()); err != nil || f.IsAck() {
 		return err
 	}
 	if err := f.ForeachSetting(c.applySetting); err != nil {
 		return err
 	}
-	c.outflow.wake()
+	c.outflow.wakeNextSender()
 	return c.framer.WriteSettingsAck()
 }
 
 func (c *conn) applySetting(setting h2.Setting) error {
 	switch setting.ID {
 	case h2.SettingHeaderTableSize:
-		c.out.encoder.hpack.SetMaxDynamicTableSize(setting.Val) // it never grows beyond headerTable
+		c.out.encoder.hpack.SetMaxDynamicTableSize(setting.Val) // it never grows beyond headerTableSize
 	case h2.SettingInitialWindowSize:
 		for _, s := range c.streams {
-			if int64(setting.Val)+s.credit > maxWindow {
+			if int64(setting.Val)+s.windowDelta > maxWindow {
 				return errFlowControl
 			}
 		}
-		c.outflow.initial = int64(setting.Val)
+		c.outflow.initialStreamWindow = int64(setting.Val)
 	}
 	return setting.Valid()
 }

@@ -26,8 +26,8 @@ var (
 	errDependency = errors.New("the stream depends on itself")
 )
 
-// faultOf classifies the cause of a refusal, which may be nil.
-func faultOf(cause error) message.RejectReason {
+// rejectReasonForError classifies the cause of a refusal, which may be nil.
+func rejectReasonForError(cause error) message.RejectReason {
 	switch cause {
 	case errCharacter, errConnection, errTrailer:
 		return message.BadHeader
@@ -41,15 +41,15 @@ func faultOf(cause error) message.RejectReason {
 	return message.BadFrame
 }
 
-// ofConnection are the fields that HTTP/2 forbids (section 8.2.2).
-var ofConnection = message.NewNameSet("Connection", "Keep-Alive", "Proxy-Connection", "TE", "Transfer-Encoding",
+// connectionHeaders are the fields that HTTP/2 forbids (section 8.2.2).
+var connectionHeaders = message.NewNameSet("Connection", "Keep-Alive", "Proxy-Connection", "TE", "Transfer-Encoding",
 	"Upgrade")
 
 // readRequest fills all of a request but its Conn and its Stream.
 func readRequest(r *message.Request, f *h2.MetaHeadersFrame) error {
 	r.Protocol = "HTTP/2.0"
 	r.Body.Length = message.UnknownLength
-	err := cmp.Or(checkBlock(f), readTarget(r, f.PseudoFields()), readFields(r, f))
+	err := cmp.Or(checkHeaderBlock(f), readTarget(r, f.PseudoFields()), readFields(r, f))
 	if f.StreamEnded() {
 		if r.Body.Length > 0 {
 			return errLength
@@ -63,11 +63,11 @@ func checkTrailer(f *h2.MetaHeadersFrame) error {
 	if !f.StreamEnded() || f.Truncated || len(f.PseudoFields()) > 0 {
 		return errTrailer
 	}
-	return checkBlock(f)
+	return checkHeaderBlock(f)
 }
 
-// checkBlock has the rules for both a header and a trailer.
-func checkBlock(f *h2.MetaHeadersFrame) error {
+// checkHeaderBlock has the rules for both a header and a trailer.
+func checkHeaderBlock(f *h2.MetaHeadersFrame) error {
 	if f.Priority.StreamDep == f.StreamID {
 		return errDependency
 	}
@@ -81,7 +81,7 @@ func checkBlock(f *h2.MetaHeadersFrame) error {
 		case i < pseudo && textproto.TrimString(field.Value) != field.Value:
 			return errTarget
 		case field.Name == "te" && message.Field{Name: textproto.TrimString(field.Value)}.Is("trailers"):
-		case ofConnection.Has(field.Name):
+		case connectionHeaders.Has(field.Name):
 			return errConnection
 		}
 	}
@@ -92,22 +92,22 @@ func checkBlock(f *h2.MetaHeadersFrame) error {
 func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	scheme := ""
 	for _, f := range pseudo {
-		var to *string
+		var dst *string
 		switch f.Name {
 		case ":method":
-			to = &r.Method
+			dst = &r.Method
 		case ":scheme":
-			to = &scheme
+			dst = &scheme
 		case ":authority":
-			to = &r.Host
+			dst = &r.Host
 		case ":path":
-			to = &r.Target
+			dst = &r.Target
 		}
 
-		if to == nil || *to != "" || f.Value == "" {
+		if dst == nil || *dst != "" || f.Value == "" {
 			return errTarget
 		}
-		*to = f.Value
+		*dst = f.Value
 	}
 
 	r.SetTarget(r.Target)

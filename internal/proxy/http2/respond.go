@@ -15,18 +15,18 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// A frame with dataSize bytes fills a record of TLS, and a block fills a wire.BatchConn.
+// A frame with maxDataPayload bytes fills a record of TLS, and a block fills a wire.BatchConn.
 const (
-	dataSize  = maxFrame - frameHead
-	blockSize = 4 * dataSize
+	maxDataPayload = maxFrameSize - frameHeaderSize
+	blockSize      = 4 * maxDataPayload
 )
 
-var blocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
+var blockPool = sync.Pool{New: func() any { return new([blockSize]byte) }}
 
 var errResponseLength = errors.New("the body of the response differs from its length")
 
-// part is as much of a response as is there at one time.
-type part struct {
+// responsePart is as much of a response as is there at one time.
+type responsePart struct {
 	head    *message.Response // nil if it was sent before
 	content []byte            // a block at most
 	trailer message.Header
@@ -36,19 +36,19 @@ type part struct {
 
 // WriteInterim is for message.Responder.
 func (s *stream) WriteInterim(status int, h message.Header) {
-	_ = s.send(part{head: &message.Response{Status: status, Header: h}, flush: true}) // an error shows in Respond
+	_ = s.sendPart(responsePart{head: &message.Response{Status: status, Header: h}, flush: true}) // an error shows in Respond
 }
 
 // Respond is for message.Responder. It returns when the socket has the stream's last frame, even after a reset. So the
 // budget of the request also covers its frames.
 func (s *stream) Respond(r *message.Response) (sent int64, err error) {
-	if r.CloseConn && s.endConn(r) {
+	if r.CloseConn && s.closeConnAfterResponse(r) {
 		return 0, nil
 	}
 
 	switch {
 	case !message.HasBody(s.request.Method, r.Status):
-		err = s.send(part{head: r, last: true})
+		err = s.sendPart(responsePart{head: r, last: true})
 	case r.Body.Stream == nil:
 		sent, err = s.sendBytes(r)
 	default:
@@ -61,17 +61,17 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-// endConn ends the connection after its streams, and reports whether it has queued the response. A refusal for lack
+// closeConnAfterResponse ends the connection after its streams, and reports whether it has queued the response. A refusal for lack
 // of room has no body, and must not wait for the client, because no budget counts its stream.
-func (s *stream) endConn(r *message.Response) (queued bool) {
+func (s *stream) closeConnAfterResponse(r *message.Response) (queued bool) {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s.err != nil || r.Body.Stream != nil || len(r.Body.Bytes) > 0 {
-		c.leave()
+		c.startDraining()
 		return false
 	}
-	c.finish()
+	c.stopAccepting()
 	s.queueHead(r, true)
 	c.out.flushSoon()
 	return true
@@ -81,15 +81,15 @@ func (s *stream) endConn(r *message.Response) (queued bool) {
 func (s *stream) delayReset() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
-	for end := time.Now().Add(wire.SlowPathDelay); !s.closed() && wait(&s.changed, end); {
+	for end := time.Now().Add(wire.SlowPathDelay); !s.isClosed() && waitUntil(&s.changed, end); {
 	}
 }
 
 func (s *stream) sendBytes(r *message.Response) (sent int64, err error) {
-	for p, rest := (part{head: r}), r.Body.Bytes; !p.last; p.head = nil {
+	for p, rest := (responsePart{head: r}), r.Body.Bytes; !p.last; p.head = nil {
 		n := min(len(rest), blockSize)
 		p.content, rest, p.last = rest[:n], rest[n:], n == len(rest)
-		if err := s.send(p); err != nil {
+		if err := s.sendPart(p); err != nil {
 			return sent, err
 		}
 		sent += int64(n)
@@ -100,26 +100,26 @@ func (s *stream) sendBytes(r *message.Response) (sent int64, err error) {
 // sendStream collects what is ready, and flushes before it has to wait. So a short response takes one write, and the
 // head of an empty one ends the stream, as gRPC needs it for an error.
 func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
-	block := blocks.Get().(*[blockSize]byte)
-	defer blocks.Put(block)
+	block := blockPool.Get().(*[blockSize]byte)
+	defer blockPool.Put(block)
 
-	from := r.Body.Stream
+	src := r.Body.Stream
 	length := r.Body.Length
-	for p := (part{head: r}); err == nil; p.head = nil {
+	for p := (responsePart{head: r}); err == nil; p.head = nil {
 		n := 0
-		if p.head == nil || from.Ready() {
-			n, err = from.Read(block[:])
+		if p.head == nil || src.Ready() {
+			n, err = src.Read(block[:])
 		}
 		if total := sent + int64(n); length >= 0 && (total > length || (err == io.EOF && total < length)) {
 			n = 0
 			err = errResponseLength
 		}
 
-		p.content, p.last, p.flush = block[:n], err == io.EOF, err != nil || !from.Ready()
+		p.content, p.last, p.flush = block[:n], err == io.EOF, err != nil || !src.Ready()
 		if p.last {
-			p.trailer = from.Trailer()
+			p.trailer = src.Trailer()
 		}
-		if err := s.send(p); err != nil {
+		if err := s.sendPart(p); err != nil {
 			return sent, err
 		}
 		sent += int64(n)
@@ -131,39 +131,39 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-func (s *stream) send(p part) error {
+func (s *stream) sendPart(p responsePart) error {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.outflow.sending++
-	err := s.queue(p)
+	err := s.queuePart(p)
 	if p.flush || p.last || err != nil || !c.out.hasRoom() {
-		err = cmp.Or(err, c.out.flush(s.queued, c.working > 1))
+		err = cmp.Or(err, c.out.flush(s.queuedOffset, c.activeHandlers > 1))
 	}
 	c.outflow.sending--
 	return err
 }
 
-// queue and the following functions need the mutex.
-func (s *stream) queue(p part) error {
-	var waited stall
-	hasTrailer := slices.ContainsFunc(p.trailer, allowed)
-	ends := p.last && !hasTrailer
-	for p.head != nil || len(p.content) > 0 || (p.last && !s.answered) {
+// queuePart and the following functions need the mutex.
+func (s *stream) queuePart(p responsePart) error {
+	var waited turnWait
+	hasTrailer := slices.ContainsFunc(p.trailer, isValidResponseField)
+	endsWithoutTrailer := p.last && !hasTrailer
+	for p.head != nil || len(p.content) > 0 || (p.last && !s.responseQueued) {
 		if err := s.awaitTurn(p.head == nil && len(p.content) > 0, &waited); err != nil {
 			return err
 		}
 
-		s.conn.out.reserve()
+		s.conn.out.reserveBuffer()
 		switch {
 		case p.head != nil:
-			s.queueHead(p.head, ends && len(p.content) == 0)
+			s.queueHead(p.head, endsWithoutTrailer && len(p.content) == 0)
 			p.head = nil
-		case len(p.content) > 0 || ends:
-			p.content = s.queueData(p.content, ends)
+		case len(p.content) > 0 || endsWithoutTrailer:
+			p.content = s.queueData(p.content, endsWithoutTrailer)
 		default:
-			s.conn.out.trailer(s.id, p.trailer)
-			s.record(true)
+			s.conn.out.queueTrailer(s.id, p.trailer)
+			s.endTurn(true)
 		}
 	}
 	return s.err
@@ -171,42 +171,42 @@ func (s *stream) queue(p part) error {
 
 func (s *stream) queueHead(r *message.Response, end bool) {
 	if r.Status >= http.StatusOK {
-		s.conn.resets.refund()
+		s.conn.resetAllowance.refund()
 		if s.upload != nil {
-			s.upload.expects = false
+			s.upload.expectsContinue = false
 		}
 	}
-	s.conn.out.head(s.id, r.Status, r.Header, r.Body.Length, end)
-	s.record(end)
+	s.conn.out.queueHeader(s.id, r.Status, r.Header, r.Body.Length, end)
+	s.endTurn(end)
 }
 
 // queueData takes as much as the windows allow, and returns the rest.
 func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	c := s.conn
-	n := int(min(int64(len(content)), max(s.window(), 0)))
+	n := int(min(int64(len(content)), max(s.sendWindow(), 0)))
 	content, rest = content[:n], content[n:]
-	s.credit = s.credit - int64(n)
+	s.windowDelta = s.windowDelta - int64(n)
 	c.outflow.window = c.outflow.window - int64(n)
 	end = end && len(rest) == 0
-	if n >= tinyWindow || len(rest) == 0 {
-		c.frames.earn(earnedByFrame + n/bytesPerEarned)
+	if n >= minUsefulWindow || len(rest) == 0 {
+		c.frameAllowance.earn(tokensPerDataFrame + n/bytesPerToken)
 	}
 
-	for ; len(content) > dataSize; content = content[dataSize:] {
-		c.out.frame(h2.FrameData, 0, s.id, content[:dataSize])
+	for ; len(content) > maxDataPayload; content = content[maxDataPayload:] {
+		c.out.queueFrame(h2.FrameData, 0, s.id, content[:maxDataPayload])
 	}
 
-	c.out.frame(h2.FrameData, flagIf(end, h2.FlagDataEndStream), s.id, content)
-	s.record(end)
+	c.out.queueFrame(h2.FrameData, flagIf(end, h2.FlagDataEndStream), s.id, content)
+	s.endTurn(end)
 	return rest
 }
 
-// record ends the stream's turn.
-func (s *stream) record(answered bool) {
-	s.queued = s.conn.out.queued
-	s.answered = answered
-	if answered {
-		s.update()
+// endTurn ends the stream's turn.
+func (s *stream) endTurn(endStream bool) {
+	s.queuedOffset = s.conn.out.queued
+	s.responseQueued = endStream
+	if endStream {
+		s.notifyChanged()
 	}
-	s.conn.outflow.wake()
+	s.conn.outflow.wakeNextSender()
 }

@@ -40,28 +40,28 @@ type Server struct {
 	Rejections *message.RejectionCounter // may be nil
 
 	conns   wire.ConnTracker
-	workers workers
+	workers workerPool
 }
 
 // Serve takes over a connection, and returns at once. It calls ended when the connection is closed and no request is
 // left. Closing the socket cancels the requests.
-func (s *Server) Serve(socket net.Conn, about *message.Conn, ended func()) {
-	c := newConn(s, socket, about)
+func (s *Server) Serve(socket net.Conn, info *message.Conn, onClosed func()) {
+	c := newConn(s, socket, info)
 	s.conns.Add(c)
 	if s.conns.Closing() {
 		c.CloseWhenIdle(true)
 	}
 	go func() { // the caller's stack has grown in the handshake of TLS
-		defer ended()
+		defer onClosed()
 		defer s.conns.Remove(c)
-		c.close(c.read())
+		c.close(c.readLoop())
 	}()
 }
 
 // Shutdown tells each client to leave: after its next request, or else as wire.ConnTracker.Shutdown says.
-func (s *Server) Shutdown(ctx context.Context, linger, first time.Duration) {
+func (s *Server) Shutdown(ctx context.Context, linger, firstRequestTimeout time.Duration) {
 	s.workers.stop()
-	s.conns.Shutdown(ctx, linger, first)
+	s.conns.Shutdown(ctx, linger, firstRequestTimeout)
 }
 
 // logPanic must be deferred.

@@ -20,29 +20,29 @@ type stream struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 
-	changed   sync.Cond // wakes the goroutines that read the upload and that send the response
-	err       error     // why it was reset
-	unclaimed int       // its part of conn.unclaimed; 0 once a budget counts it
-	answered  bool      // the whole response is queued
+	changed          sync.Cond // wakes the goroutines that read the upload and that send the response
+	err              error     // why it was reset
+	unaccountedBytes int       // its part of conn.unaccountedBytes; 0 once a budget counts it
+	responseQueued   bool      // the whole response is queued
 
-	credit      int64  // its window for DATA, less outflow.initial
-	needsWindow bool   // it is about to send content
-	waited      bool   // for its turn
-	queued      uint64 // the end of its last frame in the output
+	windowDelta   int64  // its window for DATA, less outflow.initialStreamWindow
+	needsWindow   bool   // it is about to send content
+	waitedForTurn bool   // for its turn
+	queuedOffset  uint64 // the end of its last frame in the output
 }
 
-var streams = sync.Pool{New: func() any { return new(stream) }}
+var streamPool = sync.Pool{New: func() any { return new(stream) }}
 
-// awaitPlace counts a new stream as working, and reports whether there is room for it. Otherwise some of the others
+// acquireHandlerSlot counts a new stream as working, and reports whether there is room for it. Otherwise some of the others
 // are closed, and end soon without further frames. A queue would hold memory that no budget counts, and an immediate
 // refusal would hit browsers that leave one page for the next. The caller has the mutex.
-func (c *conn) awaitPlace() bool {
-	for c.working++; c.working > message.MaxStreams; {
+func (c *conn) acquireHandlerSlot() bool {
+	for c.activeHandlers++; c.activeHandlers > message.MaxStreams; {
 		if c.fullSince.IsZero() {
 			c.fullSince = time.Now()
 		}
-		if !wait(&c.relieved, c.fullSince.Add(placeTimeout)) {
-			c.working--
+		if !waitUntil(&c.capacityFreed, c.fullSince.Add(handlerSlotTimeout)) {
+			c.activeHandlers--
 			return false
 		}
 	}
@@ -51,29 +51,29 @@ func (c *conn) awaitPlace() bool {
 }
 
 // start opens the stream, and lets a worker serve it. The caller has the mutex.
-func (s *stream) start(ended bool) {
+func (s *stream) start(endStream bool) {
 	c := s.conn
 	r := &s.request
-	r.Conn = c.about
+	r.Conn = c.info
 	s.changed.L = &c.mu
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	if !ended {
+	if !endStream {
 		s.upload = newUpload(s)
 		r.Body.Stream = s.upload
 	}
-	s.hold(streamMemory + r.HeadSize())
+	s.addUnaccounted(streamOverheadBytes + r.HeadSize())
 	c.streams[s.id] = s
-	c.server.workers.start(s)
+	c.server.workers.dispatch(s)
 }
 
-// hold counts memory until a budget does; see maxUnclaimed.
-func (s *stream) hold(size int) {
-	s.unclaimed += size
-	s.conn.unclaimed += size
+// addUnaccounted counts memory until a budget does; see maxUnaccountedBytes.
+func (s *stream) addUnaccounted(size int) {
+	s.unaccountedBytes += size
+	s.conn.unaccountedBytes += size
 }
 
 func (s *stream) serve() {
-	defer s.end()
+	defer s.release()
 	defer s.conn.server.logPanic()
 	if s.ctx.Err() == nil { // the client still wants a response
 		s.conn.server.Handler.Serve(s.ctx, &s.request, s)
@@ -84,52 +84,52 @@ func (s *stream) serve() {
 func (s *stream) MarkCounted() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
-	s.hold(-s.unclaimed)
-	s.conn.relieved.Signal()
+	s.addUnaccounted(-s.unaccountedBytes)
+	s.conn.capacityFreed.Signal()
 }
 
-// end frees the stream's place after its Handler.
-func (s *stream) end() {
+// release frees the stream's place after its Handler.
+func (s *stream) release() {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	code := h2.ErrCodeInternal
-	if s.answered {
+	if s.responseQueued {
 		code = h2.ErrCodeNo // the rest of the upload is not needed (section 8.1)
 	}
-	if s.err == nil && !s.upload.complete() {
-		c.crossing = burst
+	if s.err == nil && !s.upload.isComplete() {
+		c.freeDataFrames = allowanceBurst
 	}
 
 	s.reset(code, io.ErrClosedPipe)
-	s.hold(-s.unclaimed)
-	c.relieved.Signal()
-	c.working--
-	if c.working == 0 {
+	s.addUnaccounted(-s.unaccountedBytes)
+	c.capacityFreed.Signal()
+	c.activeHandlers--
+	if c.activeHandlers == 0 {
 		c.idleSince = time.Now()
 		c.finishIfIdle()
 	}
-	if s.answered && s.upload == nil && !s.waited { // so no timer and no other goroutine can have it
+	if s.responseQueued && s.upload == nil && !s.waitedForTurn { // so no timer and no other goroutine can have it
 		*s = stream{request: message.Request{Header: s.request.Header.Reset()}}
-		streams.Put(s)
+		streamPool.Put(s)
 	}
 }
 
-// closed and the following functions need the mutex.
-func (s *stream) closed() bool { return s.err != nil || (s.answered && s.upload.complete()) }
+// isClosed and the following functions need the mutex.
+func (s *stream) isClosed() bool { return s.err != nil || (s.responseQueued && s.upload.isComplete()) }
 
-// update is called after each change of the stream's state.
-func (s *stream) update() {
+// notifyChanged is called after each change of the stream's state.
+func (s *stream) notifyChanged() {
 	s.changed.Broadcast()
-	if s.closed() {
+	if s.isClosed() {
 		delete(s.conn.streams, s.id)
 	}
 }
 
 // reset aborts the stream, and tells the client unless it is closed already.
 func (s *stream) reset(code h2.ErrCode, cause error) {
-	if !s.closed() {
+	if !s.isClosed() {
 		s.conn.sendReset(s.id, code)
 	}
 	s.abort(cause)
@@ -140,13 +140,13 @@ func (s *stream) abort(cause error) {
 	if s.err == nil {
 		s.err = cause
 		s.cancel()
-		s.upload.drop()
-		s.update()
+		s.upload.discardBuffered()
+		s.notifyChanged()
 	}
 }
 
-// wait returns after a change, or at the deadline, which may be zero. It returns false if the deadline had passed.
-func wait(changed *sync.Cond, deadline time.Time) bool {
+// waitUntil returns after a change, or at the deadline, which may be zero. It returns false if the deadline had passed.
+func waitUntil(changed *sync.Cond, deadline time.Time) bool {
 	if !deadline.IsZero() {
 		left := time.Until(deadline)
 		if left <= 0 {

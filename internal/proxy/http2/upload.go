@@ -13,75 +13,75 @@ import (
 // upload is the body of a request, as far as it has arrived and is not read yet. The exported methods are those of
 // message.Stream, and the others need the mutex.
 type upload struct {
-	stream   *stream
-	content  queue
-	inflow   inflow
-	missing  int64 // of the length that the header names; message.UnknownLength if it names none
-	ended    bool
-	expects  bool // the client waits for 100 Continue
-	deadline time.Time
+	stream          *stream
+	content         byteQueue
+	inflow          inflow
+	remaining       int64 // of the length that the header names; message.UnknownLength if it names none
+	ended           bool
+	expectsContinue bool // the client waits for 100 Continue
+	deadline        time.Time
 }
 
 func newUpload(s *stream) *upload {
 	return &upload{
-		stream:  s,
-		inflow:  inflow{left: s.conn.server.Window.StreamBytes},
-		missing: s.request.Body.Length,
-		expects: s.request.Header.HasToken("Expect", "100-continue"),
+		stream:          s,
+		inflow:          inflow{available: s.conn.server.Window.StreamBytes},
+		remaining:       s.request.Body.Length,
+		expectsContinue: s.request.Header.HasToken("Expect", "100-continue"),
 	}
 }
 
-// complete reports whether the client has sent its whole request. It may be called on nil.
-func (u *upload) complete() bool { return u == nil || u.ended }
+// isComplete reports whether the client has sent its whole request. It may be called on nil.
+func (u *upload) isComplete() bool { return u == nil || u.ended }
 
-// add takes content from the client. It returns false if that does not fit the length.
-func (u *upload) add(content []byte, end bool) bool {
+// addData takes content from the client. It returns false if that does not fit the length.
+func (u *upload) addData(content []byte, end bool) bool {
 	n := int64(len(content))
-	if u.missing != message.UnknownLength {
-		if n > u.missing || (end && n < u.missing) {
+	if u.remaining != message.UnknownLength {
+		if n > u.remaining || (end && n < u.remaining) {
 			return false
 		}
-		u.missing -= n
+		u.remaining -= n
 	}
 
 	grown := u.content.write(content)
-	if u.stream.unclaimed > 0 {
-		u.stream.hold(grown)
+	if u.stream.unaccountedBytes > 0 {
+		u.stream.addUnaccounted(grown)
 	}
 
 	u.ended = end
-	u.stream.update()
+	u.stream.notifyChanged()
 	return true
 }
 
-// free lets the client send n more bytes.
-func (u *upload) free(n int64) {
+// returnWindow lets the client send n more bytes.
+func (u *upload) returnWindow(n int64) {
 	c := u.stream.conn
-	c.free(n)
+	c.returnConnWindow(n)
 	u.inflow.freed += n
-	if !u.ended && (u.missing == message.UnknownLength || u.inflow.left-maxFrame < u.missing) { // or the window is enough
-		c.widen(u.stream.id, u.inflow.grant(maxFrame/4))
+	if !u.ended && (u.remaining == message.UnknownLength || u.inflow.available-maxFrameSize < u.remaining) { // or the window is enough
+		c.sendWindowUpdate(u.stream.id, u.inflow.takeIncrement(maxFrameSize/4))
 	}
 }
 
-// drop frees the content. It may be called on nil.
-func (u *upload) drop() {
+// discardBuffered frees the content. It may be called on nil.
+func (u *upload) discardBuffered() {
 	if u != nil {
-		u.stream.conn.free(int64(u.content.size))
+		u.stream.conn.returnConnWindow(int64(u.content.size))
 		u.content.discard(u.content.size)
 	}
 }
 
-// readable holds the last byte back until the stream has ended. So no backend gets the whole of a request whose length
+// readableBytes holds the last byte back until the stream has ended. So no backend gets the whole of a request whose length
 // turns out to be wrong.
-func (u *upload) readable() int {
-	if u.missing == 0 && !u.ended {
+func (u *upload) readableBytes() int {
+	if u.remaining == 0 && !u.ended {
 		return max(u.content.size-1, 0)
 	}
 	return u.content.size
 }
 
-func (u *upload) ready() bool { return u.readable() > 0 || u.ended || u.stream.err != nil }
+func (u *upload) readyLocked() bool { return u.readableBytes() > 0 || u.ended || u.stream.err != nil }
 
 func (u *upload) Read(p []byte) (n int, err error) {
 	s := u.stream
@@ -89,14 +89,14 @@ func (u *upload) Read(p []byte) (n int, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if u.expects && s.err == nil {
-		u.expects = false
-		c.out.head(s.id, http.StatusContinue, nil, message.UnknownLength, false)
+	if u.expectsContinue && s.err == nil {
+		u.expectsContinue = false
+		c.out.queueHeader(s.id, http.StatusContinue, nil, message.UnknownLength, false)
 		c.out.flushSoon()
 	}
 
-	for !u.ready() {
-		if !wait(&s.changed, u.deadline) {
+	for !u.readyLocked() {
+		if !waitUntil(&s.changed, u.deadline) {
 			return 0, os.ErrDeadlineExceeded
 		}
 	}
@@ -105,9 +105,9 @@ func (u *upload) Read(p []byte) (n int, err error) {
 		return 0, s.err
 	}
 
-	n = min(len(p), u.readable())
+	n = min(len(p), u.readableBytes())
 	u.content.read(p[:n])
-	u.free(int64(n))
+	u.returnWindow(int64(n))
 	if u.ended && u.content.size == 0 {
 		err = io.EOF
 	}
@@ -117,7 +117,7 @@ func (u *upload) Read(p []byte) (n int, err error) {
 func (u *upload) Ready() bool {
 	u.stream.conn.mu.Lock()
 	defer u.stream.conn.mu.Unlock()
-	return u.ready()
+	return u.readyLocked()
 }
 
 func (*upload) Trailer() message.Header { return nil }
@@ -134,25 +134,25 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// queue keeps bytes in full chunks, so that tiny frames need no more memory than large ones.
-type queue struct {
+// byteQueue keeps bytes in full chunks, so that tiny frames need no more memory than large ones.
+type byteQueue struct {
 	first, last *chunk
 	size        int
 }
 
 type chunk struct {
-	next     *chunk
-	from, to int
-	bytes    [16<<10 - 64]byte // with the other fields, it fits a size class of the allocator
+	next       *chunk
+	start, end int
+	bytes      [16<<10 - 64]byte // with the other fields, it fits a size class of the allocator
 }
 
-var chunks = sync.Pool{New: func() any { return new(chunk) }}
+var chunkPool = sync.Pool{New: func() any { return new(chunk) }}
 
 // write returns by how much the memory has grown.
-func (q *queue) write(p []byte) (grown int) {
+func (q *byteQueue) write(p []byte) (grown int) {
 	for len(p) > 0 {
-		if q.first == nil || q.last.to == len(q.last.bytes) {
-			c := chunks.Get().(*chunk)
+		if q.first == nil || q.last.end == len(q.last.bytes) {
+			c := chunkPool.Get().(*chunk)
 			if q.first == nil {
 				q.first = c
 			} else {
@@ -162,8 +162,8 @@ func (q *queue) write(p []byte) (grown int) {
 			grown = grown + len(c.bytes)
 		}
 
-		n := copy(q.last.bytes[q.last.to:], p)
-		q.last.to = q.last.to + n
+		n := copy(q.last.bytes[q.last.end:], p)
+		q.last.end = q.last.end + n
 		q.size = q.size + n
 		p = p[n:]
 	}
@@ -171,25 +171,25 @@ func (q *queue) write(p []byte) (grown int) {
 }
 
 // read fills p, which is no longer than the content.
-func (q *queue) read(p []byte) {
+func (q *byteQueue) read(p []byte) {
 	for len(p) > 0 {
-		n := copy(p, q.first.bytes[q.first.from:q.first.to])
+		n := copy(p, q.first.bytes[q.first.start:q.first.end])
 		q.discard(n)
 		p = p[n:]
 	}
 }
 
-func (q *queue) discard(n int) {
+func (q *byteQueue) discard(n int) {
 	for q.size -= n; n > 0; {
 		c := q.first
-		part := min(n, c.to-c.from)
-		c.from, n = c.from+part, n-part
-		if c.from == c.to {
+		part := min(n, c.end-c.start)
+		c.start, n = c.start+part, n-part
+		if c.start == c.end {
 			q.first = c.next
 			c.next = nil
-			c.from = 0
-			c.to = 0
-			chunks.Put(c)
+			c.start = 0
+			c.end = 0
+			chunkPool.Put(c)
 		}
 	}
 

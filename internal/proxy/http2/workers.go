@@ -5,22 +5,22 @@ import (
 	"time"
 )
 
-// At most maxIdleWorkers wait for another stream, and for workerTime at most.
+// At most maxIdleWorkers wait for another stream, and for workerIdleTimeout at most.
 const (
-	maxIdleWorkers = 256
-	workerTime     = time.Second
+	maxIdleWorkers    = 256
+	workerIdleTimeout = time.Second
 )
 
-// workers uses goroutines again, because growing the stack of a new one is a large part of a small request's cost.
-type workers struct {
-	mu       sync.Mutex
-	idle     []chan *stream // the last one is used first, since its stack is still in the CPU's cache
-	expiring bool           // a timer will call dismiss
-	stopped  bool
+// workerPool uses goroutines again, because growing the stack of a new one is a large part of a small request's cost.
+type workerPool struct {
+	mu              sync.Mutex
+	idle            []chan *stream // the last one is used first, since its stack is still in the CPU's cache
+	expiryScheduled bool           // a timer will call dismiss
+	stopped         bool
 }
 
-// start serves a stream in another goroutine.
-func (w *workers) start(s *stream) {
+// dispatch serves a stream in another goroutine.
+func (w *workerPool) dispatch(s *stream) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if last := len(w.idle) - 1; last >= 0 {
@@ -28,10 +28,10 @@ func (w *workers) start(s *stream) {
 		w.idle = w.idle[:last]
 		return
 	}
-	go w.work(s)
+	go w.runWorker(s)
 }
 
-func (w *workers) work(s *stream) {
+func (w *workerPool) runWorker(s *stream) {
 	for next := make(chan *stream, 1); s != nil; s = <-next {
 		s.serve()
 		if !w.park(next) {
@@ -41,34 +41,34 @@ func (w *workers) work(s *stream) {
 }
 
 // park reports whether a worker may wait for another stream.
-func (w *workers) park(next chan *stream) bool {
+func (w *workerPool) park(next chan *stream) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stopped || len(w.idle) == maxIdleWorkers {
 		return false
 	}
 	w.idle = append(w.idle, next)
-	if !w.expiring {
-		w.expiring = true
-		time.AfterFunc(workerTime, w.dismiss)
+	if !w.expiryScheduled {
+		w.expiryScheduled = true
+		time.AfterFunc(workerIdleTimeout, w.stopIdleWorkers)
 	}
 	return true
 }
 
-func (w *workers) dismiss() {
+func (w *workerPool) stopIdleWorkers() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, next := range w.idle {
 		close(next)
 	}
 	w.idle = nil
-	w.expiring = false
+	w.expiryScheduled = false
 }
 
 // stop makes each worker end with its stream.
-func (w *workers) stop() {
+func (w *workerPool) stop() {
 	w.mu.Lock()
 	w.stopped = true
 	w.mu.Unlock()
-	w.dismiss()
+	w.stopIdleWorkers()
 }

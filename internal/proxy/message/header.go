@@ -117,19 +117,19 @@ func (h Header) Reset() Header {
 
 // BasicAuth returns the user and the password in the field Authorization.
 func (h Header) BasicAuth() (user, password string, ok bool) {
-	return h.only("Authorization").BasicAuth()
+	return h.requestWithField("Authorization").BasicAuth()
 }
 
 // Cookie returns the value of the first cookie with this name; empty if there is none.
 func (h Header) Cookie(name string) string {
-	if all := h.only("Cookie").CookiesNamed(name); len(all) > 0 {
-		return all[0].Value
+	if cookies := h.requestWithField("Cookie").CookiesNamed(name); len(cookies) > 0 {
+		return cookies[0].Value
 	}
 	return ""
 }
 
-// only returns a request with the fields of one name, for the parsers of net/http.
-func (h Header) only(name string) *http.Request {
+// requestWithField returns a request with the fields of one name, for the parsers of net/http.
+func (h Header) requestWithField(name string) *http.Request {
 	return &http.Request{Header: http.Header{name: slices.Collect(h.Values(name))}}
 }
 
@@ -147,7 +147,7 @@ func (h *Header) DelHopByHop() {
 	for value := range h.Values("Connection") {
 		for name := range strings.SplitSeq(value, ",") {
 			name = strings.Trim(name, " \t")
-			if !hopByHop.Has(name) && !strings.EqualFold(name, "close") {
+			if !hopByHopHeaders.Has(name) && !strings.EqualFold(name, "close") {
 				if named == nil {
 					named = map[string]bool{}
 				}
@@ -157,18 +157,18 @@ func (h *Header) DelHopByHop() {
 	}
 
 	*h = slices.DeleteFunc(*h, func(f Field) bool {
-		return hopByHop.Has(f.Name) || (named != nil && named[strings.ToLower(f.Name)])
+		return hopByHopHeaders.Has(f.Name) || (named != nil && named[strings.ToLower(f.Name)])
 	})
 }
 
 var (
-	framing  = NewNameSet("Connection", "Content-Length", "Transfer-Encoding", "Upgrade")
-	hopByHop = framing.With("Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "TE")
+	framingHeaders  = NewNameSet("Connection", "Content-Length", "Transfer-Encoding", "Upgrade")
+	hopByHopHeaders = framingHeaders.With("Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "TE")
 )
 
 // IsFramingHeader reports whether only an engine may write a field with this name, because it says where a message
 // ends.
-func IsFramingHeader(name string) bool { return framing.Has(name) }
+func IsFramingHeader(name string) bool { return framingHeaders.Has(name) }
 
 // NameSet is a set of field names. They are sorted by length, which excludes most names without a comparison.
 type NameSet [32][]string
@@ -178,11 +178,11 @@ func NewNameSet(names ...string) *NameSet { return new(NameSet).With(names...) }
 
 // With returns a set that also has these names.
 func (n *NameSet) With(names ...string) *NameSet {
-	more := *n
+	extended := *n
 	for _, name := range names {
-		more[len(name)] = append(slices.Clip(more[len(name)]), name)
+		extended[len(name)] = append(slices.Clip(extended[len(name)]), name)
 	}
-	return &more
+	return &extended
 }
 
 // Has reports whether the set has the name, in any case.
@@ -190,8 +190,8 @@ func (n *NameSet) Has(name string) bool {
 	if len(name) >= len(n) {
 		return false
 	}
-	for _, have := range n[len(name)] {
-		if have[0]|0x20 == name[0]|0x20 && strings.EqualFold(have, name) {
+	for _, member := range n[len(name)] {
+		if member[0]|0x20 == name[0]|0x20 && strings.EqualFold(member, name) {
 			return true
 		}
 	}

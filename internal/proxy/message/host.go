@@ -18,11 +18,11 @@ func ValidHost(host string) bool {
 			return false
 		}
 	}
-	special := ":[]"
+	forbidden := ":[]"
 	if len(name) > 2 && name[0] == '[' && name[len(name)-1] == ']' {
 		name = name[1 : len(name)-1]
-		special = "%[]"
+		forbidden = "%[]"
 	}
-	return name != "" && name != "." && httpguts.ValidHostHeader(name) && !strings.ContainsAny(name, special) &&
+	return name != "" && name != "." && httpguts.ValidHostHeader(name) && !strings.ContainsAny(name, forbidden) &&
 		!strings.Contains(name, "..")
 }

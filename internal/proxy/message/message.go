@@ -125,24 +125,24 @@ type Conn struct {
 	// Postgres says that the backend of a TLS connection must be asked for TLS, as PostgreSQL wants it.
 	Postgres bool
 
-	ended atomic.Bool
-	atEnd atomic.Pointer[func(*Conn)]
+	closed  atomic.Bool
+	onClose atomic.Pointer[func(*Conn)]
 }
 
 // OnClose sets the one function that End calls. It returns false if the connection has ended already.
 func (c *Conn) OnClose(f func(*Conn)) bool {
-	c.atEnd.Store(&f)
-	return !c.ended.Load()
+	c.onClose.Store(&f)
+	return !c.closed.Load()
 }
 
 // HasOnClose reports whether OnClose was called.
-func (c *Conn) HasOnClose() bool { return c.atEnd.Load() != nil }
+func (c *Conn) HasOnClose() bool { return c.onClose.Load() != nil }
 
 // MarkClosed says that the connection brings no more requests.
 func (c *Conn) MarkClosed() {
-	c.ended.Store(true)
+	c.closed.Store(true)
 	if c.HasOnClose() {
-		(*c.atEnd.Load())(c)
+		(*c.onClose.Load())(c)
 	}
 }
 

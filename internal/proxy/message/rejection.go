@@ -20,7 +20,7 @@ const (
 	BadFrame
 )
 
-var faultNames = [...]string{
+var rejectReasonNames = [...]string{
 	OtherReason:    "other",
 	BadRequestLine: "request_line",
 	BadHost:        "host",
@@ -45,21 +45,21 @@ func RejectReasonForStatus(status int) RejectReason {
 
 // RejectionCounter counts the requests that engines refuse as malformed. Most of them never reach a Handler.
 type RejectionCounter struct {
-	byFault [len(faultNames)]atomic.Uint64
+	byReason [len(rejectReasonNames)]atomic.Uint64
 }
 
 // Inc may be called on nil.
-func (r *RejectionCounter) Inc(f RejectReason) {
+func (r *RejectionCounter) Inc(reason RejectReason) {
 	if r != nil {
-		r.byFault[f].Add(1)
+		r.byReason[reason].Add(1)
 	}
 }
 
 // All returns the name of each fault with its count.
 func (r *RejectionCounter) All() iter.Seq2[string, uint64] {
 	return func(yield func(string, uint64) bool) {
-		for f, name := range faultNames {
-			if !yield(name, r.byFault[f].Load()) {
+		for reason, name := range rejectReasonNames {
+			if !yield(name, r.byReason[reason].Load()) {
 				return
 			}
 		}

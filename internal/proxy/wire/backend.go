@@ -24,21 +24,21 @@ type BackendConn struct {
 	// read.
 	IgnoreCloseOnWrite bool
 
-	epoch   time.Time
-	active  atomic.Int64 // when the last write or pause has ended, since epoch
-	pauses  atomic.Int32
-	probing bool
-	acking  int64         // the value of active for which acknowledge was called
-	armed   time.Duration // the deadline for reads, since epoch
+	epoch          time.Time
+	lastActiveAt   atomic.Int64 // when the last write or pause has ended, since epoch
+	pauses         atomic.Int32
+	probing        bool
+	quickAckAt     int64         // the value of active for which acknowledge was called
+	readDeadlineAt time.Duration // the deadline for reads, since epoch
 
-	request context.Context // not yet watched; see WatchContext
-	unwatch func() bool
+	pendingCtx context.Context // not yet watched; see WatchContext
+	unwatch    func() bool
 }
 
 // NewBackendConn takes over a TCP connection. The backend may send nothing for read, and take nothing for write.
-func NewBackendConn(c net.Conn, read, write time.Duration) (*BackendConn, error) {
-	conn, err := New(c, write)
-	return &BackendConn{Conn: conn, ReadTimeout: read, AckTimeout: time.Minute, epoch: time.Now()}, err
+func NewBackendConn(c net.Conn, readTimeout, writeTimeout time.Duration) (*BackendConn, error) {
+	conn, err := New(c, writeTimeout)
+	return &BackendConn{Conn: conn, ReadTimeout: readTimeout, AckTimeout: time.Minute, epoch: time.Now()}, err
 }
 
 func (b *BackendConn) Read(p []byte) (int, error) {
@@ -47,60 +47,60 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 	}
 
 	now := time.Since(b.epoch)
-	if len(b.ahead) > 0 {
-		b.active.Store(int64(now))
+	if len(b.deferredWrite) > 0 {
+		b.lastActiveAt.Store(int64(now))
 	}
 
-	peer := liveness{due: now + b.AckTimeout}
-	for end := now + b.ReadTimeout; ; {
-		next := min(end, peer.due)
-		if b.request != nil {
-			if watchAt := time.Duration(b.active.Load()) + SlowPathDelay; watchAt > now {
-				next = min(next, watchAt)
+	peer := livenessCheck{nextCheckAt: now + b.AckTimeout}
+	for timeoutAt := now + b.ReadTimeout; ; {
+		wakeAt := min(timeoutAt, peer.nextCheckAt)
+		if b.pendingCtx != nil {
+			if watchAt := time.Duration(b.lastActiveAt.Load()) + SlowPathDelay; watchAt > now {
+				wakeAt = min(wakeAt, watchAt)
 			} else {
-				b.watch()
+				b.startWatching()
 			}
 		}
 
-		if b.armed < now+SlowPathDelay/2 || b.armed > next { // one that comes a little early only costs another turn
-			if err := b.SetReadDeadline(b.epoch.Add(next)); err != nil {
+		if b.readDeadlineAt < now+SlowPathDelay/2 || b.readDeadlineAt > wakeAt { // one that comes a little early only costs another turn
+			if err := b.SetReadDeadline(b.epoch.Add(wakeAt)); err != nil {
 				return 0, err
 			}
-			b.armed = next
+			b.readDeadlineAt = wakeAt
 		}
 
 		n, err := b.Conn.Read(p)
 		if !IsTimeout(err) {
-			if n > largeRead {
-				b.acknowledge()
+			if n > largeReadSize {
+				b.enableQuickAck()
 			}
 			return n, err
 		}
 
 		now = time.Since(b.epoch)
 		if b.pauses.Load() > 0 {
-			end = now + b.ReadTimeout
+			timeoutAt = now + b.ReadTimeout
 		} else {
-			end = max(end, time.Duration(b.active.Load())+b.ReadTimeout)
-			if end <= now {
+			timeoutAt = max(timeoutAt, time.Duration(b.lastActiveAt.Load())+b.ReadTimeout)
+			if timeoutAt <= now {
 				return 0, err
 			}
 		}
 
-		if peer.lost(b, now) {
-			return 0, b.failure("read", unix.ETIMEDOUT)
+		if peer.isPeerDead(b, now) {
+			return 0, b.opError("read", unix.ETIMEDOUT)
 		}
 	}
 }
 
-// largeRead is the size from which a response counts as a transfer.
-const largeRead = 8 << 10
+// largeReadSize is the size from which a response counts as a transfer.
+const largeReadSize = 8 << 10
 
-// acknowledge stops the delay of ACKs until the next request. Linux delays them on a connection that takes turns. A
+// enableQuickAck stops the delay of ACKs until the next request. Linux delays them on a connection that takes turns. A
 // backend with BBR takes that delay for a slow path, and then paces its responses down to a few MB/s.
-func (b *BackendConn) acknowledge() {
-	if asked := b.active.Load(); asked != b.acking {
-		b.acking = asked
+func (b *BackendConn) enableQuickAck() {
+	if activeAt := b.lastActiveAt.Load(); activeAt != b.quickAckAt {
+		b.quickAckAt = activeAt
 		_ = b.raw.Control(func(fd uintptr) { // an error shows in the next Read
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1)
 		})
@@ -109,7 +109,7 @@ func (b *BackendConn) acknowledge() {
 
 func (b *BackendConn) Write(p []byte) (int, error) {
 	n, err := b.Conn.Write(p)
-	b.active.Store(int64(time.Since(b.epoch)))
+	b.lastActiveAt.Store(int64(time.Since(b.epoch)))
 	if b.IgnoreCloseOnWrite && (errors.Is(err, unix.EPIPE) || errors.Is(err, unix.ECONNRESET)) {
 		return len(p), nil
 	}
@@ -119,7 +119,7 @@ func (b *BackendConn) Write(p []byte) (int, error) {
 // WriteOnNextRead makes the next Read send a request first. That Read then knows that no response can be there yet, and
 // waits for it without the system call that would find nothing. Only the goroutine that reads may call it, and not
 // below TLS.
-func (b *BackendConn) WriteOnNextRead(request []byte) { b.ahead = request }
+func (b *BackendConn) WriteOnNextRead(request []byte) { b.deferredWrite = request }
 
 // PauseReadTimeout stops the clock for reads until Resume. A backend may be silent while it waits for the rest of a
 // request.
@@ -127,29 +127,29 @@ func (b *BackendConn) PauseReadTimeout() { b.pauses.Add(1) }
 
 // ResumeReadTimeout ends one Pause.
 func (b *BackendConn) ResumeReadTimeout() {
-	b.active.Store(int64(time.Since(b.epoch)))
+	b.lastActiveAt.Store(int64(time.Since(b.epoch)))
 	b.pauses.Add(-1)
 }
 
 // WatchContext closes the connection if the context of a request ends, until Release. Reads begin to watch the context
 // when the last write is longer ago than Patience, or at once if it has a deadline. Only the goroutine that reads may
 // call these two methods.
-func (b *BackendConn) WatchContext(request context.Context) {
-	b.request = request
-	if _, limited := request.Deadline(); limited {
-		b.watch()
+func (b *BackendConn) WatchContext(ctx context.Context) {
+	b.pendingCtx = ctx
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		b.startWatching()
 	}
 }
 
-func (b *BackendConn) watch() {
-	b.unwatch = context.AfterFunc(b.request, func() { b.Close() })
-	b.request = nil
+func (b *BackendConn) startWatching() {
+	b.unwatch = context.AfterFunc(b.pendingCtx, func() { b.Close() })
+	b.pendingCtx = nil
 }
 
 // UnwatchContext undoes WatchContext, and reports whether the connection is still open.
 func (b *BackendConn) UnwatchContext() bool {
 	open := b.unwatch == nil || b.unwatch()
-	b.request, b.unwatch = nil, nil
+	b.pendingCtx, b.unwatch = nil, nil
 	return open
 }
 

@@ -6,37 +6,37 @@ import (
 	"time"
 )
 
-// maxBatch is how much a Batch collects before the writer has to wait for the client.
-const maxBatch = 64 << 10
+// maxBatchSize is how much a Batch collects before the writer has to wait for the client.
+const maxBatchSize = 64 << 10
 
-var batches = sync.Pool{New: func() any { return new(make([]byte, 0, maxBatch+17<<10)) }} // room for one more record
+var batchPool = sync.Pool{New: func() any { return new(make([]byte, 0, maxBatchSize+17<<10)) }} // room for one more record
 
 // BatchConn is a connection below TLS that sends several records with one system call. crypto/tls writes each record of
 // 16 KB by itself, and net/http writes the head and the body of an HTTP/2 response as two records. Each write costs a
 // pass through the kernel's network stack.
 type BatchConn struct {
 	net.Conn
-	sending sync.Mutex // keeps the batches in their order
+	flushMu sync.Mutex // keeps the batches in their order
 
 	mu      sync.Mutex
 	pending *[]byte // nil if there is nothing
-	held    bool    // see Collect
-	behind  bool    // see EnableAsyncWrites
+	corked  bool    // see Collect
+	async   bool    // see EnableAsyncWrites
 	err     error   // of an earlier write
 }
 
 // WrapTLS returns top, the TLS on this connection, such that all records of one Write go out together.
-func (b *BatchConn) WrapTLS(top net.Conn) net.Conn { return &collected{top, b} }
+func (b *BatchConn) WrapTLS(top net.Conn) net.Conn { return &batchedTLSConn{top, b} }
 
-type collected struct {
+type batchedTLSConn struct {
 	net.Conn
 	batch *BatchConn
 }
 
-func (c *collected) Write(p []byte) (int, error) {
-	c.batch.hold(true)
+func (c *batchedTLSConn) Write(p []byte) (int, error) {
+	c.batch.setCorked(true)
 	n, err := c.Conn.Write(p)
-	c.batch.hold(false)
+	c.batch.setCorked(false)
 	if err == nil {
 		err = c.batch.flush()
 	}
@@ -44,15 +44,15 @@ func (c *collected) Write(p []byte) (int, error) {
 }
 
 // CloseWrite ends the direction of TLS, and that of TCP, which clients without TLS's own signal wait for.
-func (c *collected) CloseWrite() error {
+func (c *batchedTLSConn) CloseWrite() error {
 	_ = CloseWrite(c.Conn) // the next line fails too
 	return c.batch.CloseWrite()
 }
 
-func (b *BatchConn) hold(held bool) {
+func (b *BatchConn) setCorked(corked bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.held = held
+	b.corked = corked
 }
 
 // EnableAsyncWrites leaves all further writes to another goroutine. Whatever is written until that one runs goes out
@@ -60,26 +60,26 @@ func (b *BatchConn) hold(held bool) {
 func (b *BatchConn) EnableAsyncWrites() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.behind = true
+	b.async = true
 }
 
 func (b *BatchConn) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	first := b.pending == nil
 	if first {
-		b.pending = batches.Get().(*[]byte)
+		b.pending = batchPool.Get().(*[]byte)
 	}
 
 	*b.pending = append(*b.pending, p...)
-	now := len(*b.pending) > maxBatch || (!b.held && !b.behind)
-	behind := b.behind
+	flushNow := len(*b.pending) > maxBatchSize || (!b.corked && !b.async)
+	async := b.async
 	err := b.err
 	b.mu.Unlock()
 	switch {
-	case now || err != nil:
+	case flushNow || err != nil:
 		err = b.flush()
-	case first && behind:
-		go b.flushBehind()
+	case first && async:
+		go b.flushOrClose()
 	}
 
 	if err != nil {
@@ -89,8 +89,8 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 }
 
 func (b *BatchConn) flush() error {
-	b.sending.Lock()
-	defer b.sending.Unlock()
+	b.flushMu.Lock()
+	defer b.flushMu.Unlock()
 
 	b.mu.Lock()
 	pending := b.pending
@@ -108,25 +108,25 @@ func (b *BatchConn) flush() error {
 	}
 
 	*pending = (*pending)[:0]
-	batches.Put(pending)
+	batchPool.Put(pending)
 	return err
 }
 
-func (b *BatchConn) flushBehind() {
+func (b *BatchConn) flushOrClose() {
 	if b.flush() != nil {
 		b.Conn.Close() // the writer may be waiting for an answer to these bytes
 	}
 }
 
-func (b *BatchConn) isBehind() bool {
+func (b *BatchConn) isAsync() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.behind
+	return b.async
 }
 
 // SetWriteDeadline has no effect after EnableAsyncWrites, because it would hit earlier writes.
 func (b *BatchConn) SetWriteDeadline(t time.Time) error {
-	if b.isBehind() {
+	if b.isAsync() {
 		return nil
 	}
 	return b.Conn.SetWriteDeadline(t)
@@ -142,7 +142,7 @@ func (b *BatchConn) CloseWrite() error {
 
 // Close lets writes that are behind go out first, and does not wait for that.
 func (b *BatchConn) Close() error {
-	if !b.isBehind() {
+	if !b.isAsync() {
 		return b.Conn.Close()
 	}
 	go func() {

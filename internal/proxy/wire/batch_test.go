@@ -46,8 +46,8 @@ func TestTheRecordsOfOneWriteGoOutTogether(t *testing.T) {
 	top := b.WrapTLS(records{b})
 	io.WriteString(top, "abc")
 	io.WriteString(b, "alert")
-	io.WriteString(top, strings.Repeat("x", maxBatch+2))
-	if want := []string{"abc", "alert", strings.Repeat("x", maxBatch+1), "x"}; !slices.Equal(socket.events, want) {
+	io.WriteString(top, strings.Repeat("x", maxBatchSize+2))
+	if want := []string{"abc", "alert", strings.Repeat("x", maxBatchSize+1), "x"}; !slices.Equal(socket.events, want) {
 		t.Errorf("%.10q", socket.events)
 	}
 }

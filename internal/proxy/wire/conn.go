@@ -23,19 +23,19 @@ import (
 // write that lasts more than 20 µs for a blocked one, and wake another thread for nothing.
 type Conn struct {
 	net.Conn
-	raw      syscall.RawConn
-	stall    time.Duration
-	deadline atomic.Bool // the user has set one for writes, which counts instead of stall
+	raw              syscall.RawConn
+	writeTimeout     time.Duration
+	hasWriteDeadline atomic.Bool // the user has set one for writes, which counts instead of stall
 
-	in, out transfer
-	ahead   []byte           // goes out with the next Read
-	once    func(fd uintptr) // tries to receive; like transfer.attempt, it is made only once
+	in, out       transfer
+	deferredWrite []byte           // goes out with the next Read
+	recvOnce      func(fd uintptr) // tries to receive; like transfer.attempt, it is made only once
 }
 
 // transfer is the state of one Read or Write. It is no local variable, because that would need an allocation each time.
 type transfer struct {
 	mu      sync.Mutex
-	rest    []byte
+	buf     []byte
 	n       int
 	errno   syscall.Errno
 	waited  bool
@@ -43,7 +43,7 @@ type transfer struct {
 }
 
 // New takes over a TCP connection. stall is how long the other side may take nothing.
-func New(c net.Conn, stall time.Duration) (*Conn, error) {
+func New(c net.Conn, writeTimeout time.Duration) (*Conn, error) {
 	socket, ok := c.(syscall.Conn)
 	if !ok {
 		return nil, errors.New("the connection is no socket")
@@ -52,9 +52,9 @@ func New(c net.Conn, stall time.Duration) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &Conn{Conn: c, raw: raw, stall: stall}
-	w.in.attempt, w.out.attempt = w.receive, w.send
-	w.once = func(fd uintptr) { w.receive(fd) }
+	w := &Conn{Conn: c, raw: raw, writeTimeout: writeTimeout}
+	w.in.attempt, w.out.attempt = w.tryRecv, w.trySend
+	w.recvOnce = func(fd uintptr) { w.tryRecv(fd) }
 	return w, nil
 }
 
@@ -70,15 +70,15 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		return 0, nil
 	}
 
-	t.rest = p
+	t.buf = p
 	if noWait {
-		err = c.raw.Control(c.once)
+		err = c.raw.Control(c.recvOnce)
 	} else {
 		err = c.raw.Read(t.attempt)
 	}
 
-	if rest := c.ahead; len(rest) > 0 { // Write can wait for room, and names an error
-		c.ahead = nil
+	if rest := c.deferredWrite; len(rest) > 0 { // Write can wait for room, and names an error
+		c.deferredWrite = nil
 		if err == nil || IsTimeout(err) {
 			_, err = c.Write(rest)
 		}
@@ -87,36 +87,36 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		}
 	}
 
-	c.ahead = nil
-	t.rest = nil
+	c.deferredWrite = nil
+	t.buf = nil
 	switch {
 	case err != nil:
 		return 0, err
 	case t.errno == unix.EAGAIN:
 		return 0, os.ErrDeadlineExceeded
 	case t.errno != 0:
-		return 0, c.failure("read", t.errno)
+		return 0, c.opError("read", t.errno)
 	case t.n == 0:
 		return 0, io.EOF
 	}
 	return t.n, nil
 }
 
-func (c *Conn) receive(fd uintptr) (done bool) {
+func (c *Conn) tryRecv(fd uintptr) (done bool) {
 	t := &c.in
-	if len(c.ahead) > 0 {
-		return c.sendAhead(fd)
+	if len(c.deferredWrite) > 0 {
+		return c.trySendDeferred(fd)
 	}
-	t.n, t.errno = call(unix.SYS_RECVFROM, fd, t.rest, 0)
+	t.n, t.errno = socketSyscall(unix.SYS_RECVFROM, fd, t.buf, 0)
 	return t.errno != unix.EAGAIN
 }
 
-// sendAhead begins a Read by sending, and reports whether something is left; see Backend.WriteOnNextRead.
-func (c *Conn) sendAhead(fd uintptr) (left bool) {
-	if n, errno := call(unix.SYS_SENDTO, fd, c.ahead, unix.MSG_NOSIGNAL); errno == 0 {
-		c.ahead = c.ahead[n:]
+// trySendDeferred begins a Read by sending, and reports whether something is left; see Backend.WriteOnNextRead.
+func (c *Conn) trySendDeferred(fd uintptr) (incomplete bool) {
+	if n, errno := socketSyscall(unix.SYS_SENDTO, fd, c.deferredWrite, unix.MSG_NOSIGNAL); errno == 0 {
+		c.deferredWrite = c.deferredWrite[n:]
 	}
-	return len(c.ahead) > 0
+	return len(c.deferredWrite) > 0
 }
 
 func (c *Conn) Write(p []byte) (int, error) {
@@ -124,30 +124,30 @@ func (c *Conn) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	t.rest = p
+	t.buf = p
 	t.errno = 0
 	t.waited = false
 	err := c.raw.Write(t.attempt)
-	n := len(p) - len(t.rest)
-	t.rest = nil
+	n := len(p) - len(t.buf)
+	t.buf = nil
 	if err == nil && t.errno != 0 {
-		err = c.failure("write", t.errno)
+		err = c.opError("write", t.errno)
 	}
-	if err == nil && t.waited && !c.deadline.Load() {
+	if err == nil && t.waited && !c.hasWriteDeadline.Load() {
 		err = c.Conn.SetWriteDeadline(time.Time{})
 	}
 	return n, err
 }
 
-// send sets a deadline only when it has to wait, which most writes never do.
-func (c *Conn) send(fd uintptr) (done bool) {
+// trySend sets a deadline only when it has to wait, which most writes never do.
+func (c *Conn) trySend(fd uintptr) (done bool) {
 	t := &c.out
-	for progress := false; len(t.rest) > 0; progress = true {
-		n, errno := call(unix.SYS_SENDTO, fd, t.rest, unix.MSG_NOSIGNAL)
+	for progress := false; len(t.buf) > 0; progress = true {
+		n, errno := socketSyscall(unix.SYS_SENDTO, fd, t.buf, unix.MSG_NOSIGNAL)
 		if errno == unix.EAGAIN {
-			if (progress || !t.waited) && !c.deadline.Load() {
+			if (progress || !t.waited) && !c.hasWriteDeadline.Load() {
 				t.waited = true
-				_ = c.Conn.SetWriteDeadline(time.Now().Add(c.stall)) // an error ends the wait as well
+				_ = c.Conn.SetWriteDeadline(time.Now().Add(c.writeTimeout)) // an error ends the wait as well
 			}
 			return false
 		}
@@ -155,13 +155,13 @@ func (c *Conn) send(fd uintptr) (done bool) {
 		if errno != 0 {
 			break
 		}
-		t.rest = t.rest[n:]
+		t.buf = t.buf[n:]
 	}
 	return true
 }
 
-// call makes the system call recvfrom or sendto.
-func call(trap, fd uintptr, p []byte, flags uintptr) (int, syscall.Errno) {
+// socketSyscall makes the system call recvfrom or sendto.
+func socketSyscall(trap, fd uintptr, p []byte, flags uintptr) (int, syscall.Errno) {
 	for {
 		n, _, errno := syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)), flags, 0, 0)
 		if errno != unix.EINTR {
@@ -170,7 +170,7 @@ func call(trap, fd uintptr, p []byte, flags uintptr) (int, syscall.Errno) {
 	}
 }
 
-func (c *Conn) failure(op string, errno syscall.Errno) error {
+func (c *Conn) opError(op string, errno syscall.Errno) error {
 	return &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: errno}
 }
 
@@ -181,7 +181,7 @@ func (c *Conn) SetDeadline(t time.Time) error {
 
 // SetWriteDeadline is for net.Conn.
 func (c *Conn) SetWriteDeadline(t time.Time) error {
-	c.deadline.Store(!t.IsZero())
+	c.hasWriteDeadline.Store(!t.IsZero())
 	return c.Conn.SetWriteDeadline(t)
 }
 
@@ -200,6 +200,6 @@ func ToAddrPort(a net.Addr) netip.AddrPort {
 	if !ok {
 		return netip.AddrPort{}
 	}
-	at := ip.AddrPort()
-	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
+	addrPort := ip.AddrPort()
+	return netip.AddrPortFrom(addrPort.Addr().Unmap(), addrPort.Port())
 }

@@ -162,7 +162,7 @@ func TestALargeResponseIsAcknowledgedWithoutDelay(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.raw.Control(func(fd uintptr) { quick, _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK) })
-		if size > largeRead && quick != 1 {
+		if size > largeReadSize && quick != 1 {
 			t.Errorf("after %d bytes, ACKs are still delayed", size)
 		}
 	}

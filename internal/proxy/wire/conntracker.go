@@ -47,18 +47,18 @@ func (r *ConnTracker) Closing() bool { return r.closing.Load() }
 
 // Shutdown begins to drain. After linger, or when ctx ends, it dismisses the connections and returns. Requests under
 // way go on, and a connection has at most the time first to begin its first one.
-func (r *ConnTracker) Shutdown(ctx context.Context, linger, first time.Duration) {
+func (r *ConnTracker) Shutdown(ctx context.Context, linger, firstRequestTimeout time.Duration) {
 	r.draining.Store(true)
-	time.AfterFunc(first, func() { r.dismiss(true) })
+	time.AfterFunc(firstRequestTimeout, func() { r.closeAllWhenIdle(true) })
 	select {
 	case <-ctx.Done():
 	case <-time.After(linger):
 	}
 	r.closing.Store(true)
-	r.dismiss(false)
+	r.closeAllWhenIdle(false)
 }
 
-func (r *ConnTracker) dismiss(unused bool) {
+func (r *ConnTracker) closeAllWhenIdle(unused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for c := range r.conns {

@@ -6,27 +6,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// liveness finds out during one Read whether the other machine is gone. Silence cannot tell, because each write of
+// livenessCheck finds out during one Read whether the other machine is gone. Silence cannot tell, because each write of
 // another stream prolongs it. gRPC servers punish frequent pings, and TCP_USER_TIMEOUT also ends a living peer whose
 // window stays closed. So it asks the kernel whether retransmissions and keepalive probes get an ACK.
-type liveness struct {
-	due     time.Duration // the next check, since the Backend's epoch
-	suspect bool
+type livenessCheck struct {
+	nextCheckAt time.Duration // the next check, since the Backend's epoch
+	suspect     bool
 }
 
-// lost needs two checks to say yes, because an ACK may be on its way.
-func (l *liveness) lost(b *BackendConn, now time.Duration) bool {
-	if now < l.due {
+// isPeerDead needs two checks to say yes, because an ACK may be on its way.
+func (l *livenessCheck) isPeerDead(b *BackendConn, now time.Duration) bool {
+	if now < l.nextCheckAt {
 		return false
 	}
 	tcp := b.tcpState()
-	left := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
+	remaining := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
 	// The probes of a closed window are up to two minutes apart, so one that is lost proves nothing.
 	unanswered := tcp.Probes > 1 || (tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv)
-	before := l.suspect
-	l.suspect = left <= 0 && unanswered
-	l.due = now + max(left, b.AckTimeout/30)
-	return before && l.suspect
+	wasSuspect := l.suspect
+	l.suspect = remaining <= 0 && unanswered
+	l.nextCheckAt = now + max(remaining, b.AckTimeout/30)
+	return wasSuspect && l.suspect
 }
 
 // Stalled reports whether a segment and its first retransmission have got no ACK.

@@ -21,15 +21,15 @@ func WithPrefix(c net.Conn, prefix []byte) net.Conn {
 	if len(prefix) == 0 {
 		return c
 	}
-	return &prefixed{c, prefix}
+	return &prefixedConn{c, prefix}
 }
 
-type prefixed struct {
+type prefixedConn struct {
 	net.Conn
 	prefix []byte
 }
 
-func (c *prefixed) Read(p []byte) (int, error) {
+func (c *prefixedConn) Read(p []byte) (int, error) {
 	if c.prefix == nil {
 		return c.Conn.Read(p)
 	}
@@ -41,12 +41,12 @@ func (c *prefixed) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (c *prefixed) CloseWrite() error { return CloseWrite(c.Conn) }
+func (c *prefixedConn) CloseWrite() error { return CloseWrite(c.Conn) }
 
 // The limits for Linger are those of nginx.
 const (
-	lingerSilence = 5 * time.Second
-	lingerTime    = 30 * time.Second
+	lingerReadTimeout  = 5 * time.Second
+	lingerTotalTimeout = 30 * time.Second
 )
 
 // Linger prepares the close of a connection whose client may still be sending. Closing it at once would send a reset,
@@ -54,8 +54,8 @@ const (
 func Linger(c net.Conn) {
 	_ = CloseWrite(c) // an error shows in Read
 	dropped := make([]byte, 4<<10)
-	for begin := time.Now(); time.Since(begin) < lingerTime; {
-		_ = c.SetReadDeadline(time.Now().Add(lingerSilence))
+	for begin := time.Now(); time.Since(begin) < lingerTotalTimeout; {
+		_ = c.SetReadDeadline(time.Now().Add(lingerReadTimeout))
 		if _, err := c.Read(dropped); err != nil {
 			return
 		}
@@ -64,7 +64,7 @@ func Linger(c net.Conn) {
 
 // CopyBidirectional copies between a client and a backend until both directions have ended, or until ctx ends. After
 // the backend's end, the client has the time last for its own.
-func CopyBidirectional(ctx context.Context, client, backend net.Conn, last time.Duration) {
+func CopyBidirectional(ctx context.Context, client, backend net.Conn, halfCloseTimeout time.Duration) {
 	abort := func() {
 		client.Close()
 		backend.Close()
@@ -83,6 +83,6 @@ func CopyBidirectional(ctx context.Context, client, backend net.Conn, last time.
 	var upload sync.WaitGroup
 	upload.Go(func() { forward(backend, client) })
 	forward(client, backend)
-	_ = client.SetReadDeadline(time.Now().Add(last))
+	_ = client.SetReadDeadline(time.Now().Add(halfCloseTimeout))
 	upload.Wait()
 }

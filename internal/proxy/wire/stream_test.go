@@ -38,7 +38,8 @@ func TestLingerLetsAClientFinishAndReadTheResponse(t *testing.T) {
 }
 
 func TestLingerEnds(t *testing.T) {
-	for pause, want := range map[time.Duration]time.Duration{time.Hour: lingerSilence, time.Second: lingerTime} {
+	for pause, want := range map[time.Duration]time.Duration{time.Hour: lingerReadTimeout,
+		time.Second: lingerTotalTimeout} {
 		synctest.Test(t, func(t *testing.T) {
 			ours, client := net.Pipe()
 			go func() {
