@@ -30,34 +30,34 @@ func Main(args []string) int {
 	}
 
 	logs.GlogSetter(cmd.GetLogVerbosity(os.Args)) //nolint:errcheck // as upstream's main does
-	code := 0
-	if err := cli.RunNoErrOutput(command(args)); err != nil {
+	exitCode := 0
+	if err := cli.RunNoErrOutput(newRootCommand(args)); err != nil {
 		util.BehaviorOnFatal(func(msg string, c int) {
 			if msg != "" {
 				fmt.Fprintln(os.Stderr, strings.TrimSuffix(msg, "\n"))
 			}
-			code = c
+			exitCode = c
 		})
 		util.CheckErr(err)
 	}
-	return code
+	return exitCode
 }
 
-func command(args []string) *cobra.Command {
+func newRootCommand(args []string) *cobra.Command {
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50)
 	return cmd.NewDefaultKubectlCommandWithArgs(cmd.KubectlOptions{
-		PluginHandler: plugins{cmd.NewDefaultPluginHandler(plugin.ValidPluginFilenamePrefixes)},
+		PluginHandler: pluginHandler{cmd.NewDefaultPluginHandler(plugin.ValidPluginFilenamePrefixes)},
 		Arguments:     append([]string{"kubectl"}, args...),
 		ConfigFlags:   flags,
 		IOStreams:     genericiooptions.IOStreams{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr},
 	})
 }
 
-// plugins withholds KUBECTL_PATH. It would name minato's file, which is kubectl only under that name.
-type plugins struct{ cmd.PluginHandler }
+// pluginHandler withholds KUBECTL_PATH. It would name minato's file, which is kubectl only under that name.
+type pluginHandler struct{ cmd.PluginHandler }
 
-func (p plugins) Execute(program string, args, environment []string) error {
-	return p.PluginHandler.Execute(program, args,
+func (p pluginHandler) Execute(executable string, args, environment []string) error {
+	return p.PluginHandler.Execute(executable, args,
 		slices.DeleteFunc(environment, func(v string) bool { return strings.HasPrefix(v, "KUBECTL_PATH=") }))
 }

@@ -38,28 +38,28 @@ type Op struct {
 // Step is one transaction.
 type Step []Op
 
-// output collects the next step, and gives out ids.
-type output struct {
+// stepBuilder collects the next step, and gives out ids.
+type stepBuilder struct {
 	step   Step
 	lastID uint32
 	size   int // see MaxElements
 	work   int // of the current Update or Reap; see maxWork
 }
 
-func (o *output) newID() uint32 {
+func (o *stepBuilder) newID() uint32 {
 	o.lastID++
 	return o.lastID
 }
 
-func (o *output) add(e Element)    { o.step = append(o.step, Op{e, false}) }
-func (o *output) remove(e Element) { o.step = append(o.step, Op{e, true}) }
-func (o *output) full() bool       { return o.size > MaxElements || o.work > maxWork }
+func (o *stepBuilder) add(e Element)    { o.step = append(o.step, Op{e, false}) }
+func (o *stepBuilder) remove(e Element) { o.step = append(o.step, Op{e, true}) }
+func (o *stepBuilder) overLimit() bool  { return o.size > MaxElements || o.work > maxWork }
 
-func (o *output) take() (s Step) {
+func (o *stepBuilder) takeStep() (s Step) {
 	s = o.step
 	o.step = nil
 	return s
 }
 
-// spend records work that a policy has caused.
-func (o *output) spend(by *policy, work int) { o.work, by.work = o.work+work, by.work+work }
+// chargeWork records work that a policy has caused.
+func (o *stepBuilder) chargeWork(p *policy, work int) { o.work, p.work = o.work+work, p.work+work }

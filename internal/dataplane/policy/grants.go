@@ -5,23 +5,25 @@ import (
 	"slices"
 )
 
-// list has the ports of some grants.
-type list struct {
-	id    uint32
-	text  string
-	ports ports
-	users int
+// sharedPortList has the ports of some grants.
+type sharedPortList struct {
+	id       uint32
+	key      string
+	ports    portList
+	refCount int
 }
 
-// grants keeps the elements of Grant, and makes each list once.
-type grants struct {
-	out   *output
-	lists map[string]*list
+// grantTable keeps the elements of Grant, and makes each list once.
+type grantTable struct {
+	out   *stepBuilder
+	lists map[string]*sharedPortList
 }
 
-func newGrants(out *output) *grants { return &grants{out, map[string]*list{}} }
+func newGrantTable(out *stepBuilder) *grantTable {
+	return &grantTable{out, map[string]*sharedPortList{}}
+}
 
-func grantElement(s *subject, c *class, l *list) Element {
+func grantElement(s *subject, c *class, l *sharedPortList) Element {
 	e := Element{Set: SetGrant, Key: [2]uint32{s.id}, Value: [2]uint32{l.id}}
 	if c != nil {
 		e.Key[1] = c.id
@@ -30,54 +32,54 @@ func grantElement(s *subject, c *class, l *list) Element {
 }
 
 // add makes the grant of a subject for a class, or for anyone. A class that gets no more than anyone needs none.
-func (g *grants) add(s *subject, c *class) {
-	if s.grants[c] != nil || g.out.full() {
+func (g *grantTable) add(s *subject, c *class) {
+	if s.grants[c] != nil || g.out.overLimit() {
 		return
 	}
 
-	open, by := s.ports(c)
-	for r := range by {
-		g.out.spend(r.of, 1+len(r.ports))
+	allowed, rules := s.allowedPorts(c)
+	for r := range rules {
+		g.out.chargeWork(r.owner, 1+len(r.ports))
 	}
 
-	if anyone := s.grants[nil]; len(open) == 0 || (anyone != nil && slices.Equal(anyone.ports, open)) {
+	if anyone := s.grants[nil]; len(allowed) == 0 || (anyone != nil && slices.Equal(anyone.ports, allowed)) {
 		return
 	}
 
-	l := g.list(open)
-	for r := range by {
-		if l.users == 0 {
-			r.of.cost += countPorts(r.ports)
+	list := g.internPortList(allowed)
+	for r := range rules {
+		if list.refCount == 0 {
+			r.owner.elementCount += countPortElements(r.ports)
 		}
 		if c == nil {
-			r.of.cost++
+			r.owner.elementCount++
 		}
 	}
 
 	if c != nil { // the rarest term has made this class differ from the others
-		slices.MinFunc(c.terms, func(a, b *term) int { return len(a.classes) - len(b.classes) }).owner.cost++
+		slices.MinFunc(c.terms, func(a, b *term) int { return len(a.classes) - len(b.classes) }).owner.elementCount++
 	}
 
-	l.users++
-	s.grants[c] = l
-	g.out.add(grantElement(s, c, l))
+	list.refCount++
+	s.grants[c] = list
+	g.out.add(grantElement(s, c, list))
 	g.out.size++
 }
 
-func (g *grants) list(open ports) *list {
-	var text []byte
-	for _, s := range open {
-		text = binary.BigEndian.AppendUint64(text, uint64(s.first)<<32|uint64(s.last))
+func (g *grantTable) internPortList(allowed portList) *sharedPortList {
+	var key []byte
+	for _, s := range allowed {
+		key = binary.BigEndian.AppendUint64(key, uint64(s.first)<<32|uint64(s.last))
 	}
 
-	l := g.lists[string(text)]
+	l := g.lists[string(key)]
 	if l == nil {
-		l = &list{id: AllPorts, text: string(text), ports: open}
-		if !slices.Equal(open, allPorts()) {
+		l = &sharedPortList{id: AllPorts, key: string(key), ports: allowed}
+		if !slices.Equal(allowed, allPorts()) {
 			l.id = g.out.newID()
 		}
-		g.lists[l.text] = l
-		for e := range open.elements(l.id) {
+		g.lists[l.key] = l
+		for e := range allowed.elements(l.id) {
 			g.out.add(e)
 			g.out.size++
 		}
@@ -85,7 +87,7 @@ func (g *grants) list(open ports) *list {
 	return l
 }
 
-func (g *grants) remove(s *subject, c *class) {
+func (g *grantTable) remove(s *subject, c *class) {
 	l := s.grants[c]
 	if l == nil {
 		return
@@ -94,9 +96,9 @@ func (g *grants) remove(s *subject, c *class) {
 	delete(s.grants, c)
 	g.out.remove(grantElement(s, c, l))
 	g.out.size--
-	l.users--
-	if l.users == 0 {
-		delete(g.lists, l.text)
+	l.refCount--
+	if l.refCount == 0 {
+		delete(g.lists, l.key)
 		for e := range l.ports.elements(l.id) {
 			g.out.remove(e)
 			g.out.size--

@@ -38,8 +38,8 @@ func (x index[T]) remove(keys []string, item T) {
 	}
 }
 
-// under yields the items with one of the keys, some of them twice.
-func (x index[T]) under(keys []string) iter.Seq[T] {
+// itemsWithKeys yields the items with one of the keys, some of them twice.
+func (x index[T]) itemsWithKeys(keys []string) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for _, key := range keys {
 			for item := range x[key] {
@@ -53,8 +53,8 @@ func (x index[T]) under(keys []string) iter.Seq[T] {
 
 // The scopes of labels, besides the names of namespaces.
 const (
-	anywhere    = "*" // of a pod in any namespace
-	ofNamespace = "^"
+	scopeAnyPod    = "*" // of a pod in any namespace
+	scopeNamespace = "^"
 )
 
 func labelKey(scope, label, value string) string { return scope + " " + label + "=" + value }
@@ -74,19 +74,19 @@ func rangeKey(a netip.Addr, bits int) string {
 }
 
 // selectorKeys returns the keys of a peer. It chooses the requirement whose keys are the least crowded.
-func selectorKeys(p model.PolicyPeer, namespace string, crowd func(key string) int) []string {
-	if p.CIDR.IsValid() {
-		return []string{rangeKey(p.CIDR.Addr(), p.CIDR.Bits())}
+func selectorKeys(peer model.PolicyPeer, namespace string, countEntries func(key string) int) []string {
+	if peer.CIDR.IsValid() {
+		return []string{rangeKey(peer.CIDR.Addr(), peer.CIDR.Bits())}
 	}
 
-	selectors := map[string]model.Selector{namespace: p.Pods}
-	if p.Namespaces != nil {
-		namespace = anywhere
-		selectors = map[string]model.Selector{anywhere: p.Pods, ofNamespace: *p.Namespaces}
+	selectors := map[string]model.Selector{namespace: peer.Pods}
+	if peer.Namespaces != nil {
+		namespace = scopeAnyPod
+		selectors = map[string]model.Selector{scopeAnyPod: peer.Pods, scopeNamespace: *peer.Namespaces}
 	}
 
 	best := []string{namespace}
-	least := -1
+	bestCount := -1
 	for scope, selector := range selectors {
 		for _, r := range selector {
 			if r.Not || len(r.Values) == 0 {
@@ -96,11 +96,11 @@ func selectorKeys(p model.PolicyPeer, namespace string, crowd func(key string) i
 			n := 0
 			for i, value := range r.Values {
 				keys[i] = labelKey(scope, r.Key, value)
-				n += crowd(keys[i])
+				n += countEntries(keys[i])
 			}
-			if least < 0 || n < least {
+			if bestCount < 0 || n < bestCount {
 				best = keys
-				least = n
+				bestCount = n
 			}
 		}
 	}

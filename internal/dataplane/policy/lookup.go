@@ -20,7 +20,7 @@ func (p *Plan) Elements() iter.Seq[Element] {
 			}
 		}
 
-		for _, s := range p.subjects.all {
+		for _, s := range p.subjects.byKey {
 			for c, l := range s.grants {
 				if !yield(grantElement(s, c, l)) {
 					return
@@ -38,7 +38,7 @@ func (p *Plan) Elements() iter.Seq[Element] {
 
 // HasPod reports whether a pod has an address.
 func (p *Plan) HasPod(addr netip.Addr) bool {
-	a := p.peers.at(addr)
+	a := p.peers.lookupAddr(addr)
 	return a != nil && a.isPod
 }
 
@@ -48,28 +48,28 @@ func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.P
 		return false
 	}
 
-	s := p.peers.at(pod).subjects.of(d)
+	s := p.peers.lookupAddr(pod).subjects.forDirection(d)
 	if s == nil || pod == peer {
 		return true
 	}
 
-	open := s.grants[nil]
+	ports := s.grants[nil]
 	for bits := peer.BitLen(); bits >= 0; bits -= PrefixStride {
 		if other := p.peers.addresses[netip.PrefixFrom(peer, bits).Masked()]; other != nil {
-			if own := s.grants[other.class]; own != nil {
-				open = own
+			if classPorts := s.grants[other.class]; classPorts != nil {
+				ports = classPorts
 			}
 			break
 		}
 	}
-	return open != nil && open.ports.has(portNumber(protocol, port))
+	return ports != nil && ports.ports.contains(portKey(protocol, port))
 }
 
 // IsolatingPolicies returns the policies that isolate a pod, as NAMESPACE/NAME.
 func (p *Plan) IsolatingPolicies(d netpol.Direction, pod netip.Addr) (names []string) {
-	if a := p.peers.at(pod); a != nil && a.subjects.of(d) != nil {
-		for _, by := range a.subjects.of(d).sides[0].policies {
-			names = append(names, by.Namespace+"/"+by.Name)
+	if a := p.peers.lookupAddr(pod); a != nil && a.subjects.forDirection(d) != nil {
+		for _, pol := range a.subjects.forDirection(d).ruleSets[0].policies {
+			names = append(names, pol.Namespace+"/"+pol.Name)
 		}
 	}
 	slices.Sort(names)

@@ -14,16 +14,16 @@ import (
 
 // address is an element of Peer: the address of a member, a part of an ipBlock, or both.
 type address struct {
-	prefix netip.Prefix
-	member *Member
-	blocks int // how often terms need it
-	class  *class
+	prefix      netip.Prefix
+	member      *Member
+	ipBlockRefs int // how often terms need it
+	class       *class
 
 	isPod    bool // it has an element in Pod too
-	subjects pair
+	subjects subjectPair
 }
 
-func (a *address) end() netpol.Endpoint {
+func (a *address) asEndpoint() netpol.Endpoint {
 	e := netpol.Endpoint{Addrs: a.prefix, OutsideNarrowerBlocks: true}
 	if a.member != nil {
 		e.Pod = a.member.Pod
@@ -32,21 +32,21 @@ func (a *address) end() netpol.Endpoint {
 	return e
 }
 
-func (a *address) keys() (keys []string) {
+func (a *address) indexKeys() (keys []string) {
 	for bits := 0; bits <= a.prefix.Bits(); bits += PrefixStride {
 		keys = append(keys, rangeKey(a.prefix.Addr(), bits))
 	}
 	if m := a.member; m != nil {
 		for _, pod := range append([]*netpol.Pod{m.Pod}, m.OtherPods...) {
-			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known), labelKeys(anywhere, pod.Labels.Known),
-				labelKeys(ofNamespace, pod.NamespaceLabels.Known)[1:])
+			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known), labelKeys(scopeAnyPod, pod.Labels.Known),
+				labelKeys(scopeNamespace, pod.NamespaceLabels.Known)[1:])
 		}
 	}
 	return keys
 }
 
 func (a *address) podElement() Element {
-	return Element{Set: SetPod, Addrs: a.prefix, Value: [2]uint32{a.subjects[0].number(), a.subjects[1].number()}}
+	return Element{Set: SetPod, Addrs: a.prefix, Value: [2]uint32{a.subjects[0].idOrZero(), a.subjects[1].idOrZero()}}
 }
 
 func (a *address) peerElement() Element {
@@ -55,150 +55,150 @@ func (a *address) peerElement() Element {
 
 // term is a peer in the rules of some subjects.
 type term struct {
-	id       uint32
-	text     string
-	peer     model.PolicyPeer
-	owner    *policy // the first that has needed it
-	keys     []string
-	subjects set[*subject]
-	classes  set[*class]
+	id        uint32
+	key       string
+	peer      model.PolicyPeer
+	owner     *policy // the first that has needed it
+	indexKeys []string
+	subjects  set[*subject]
+	classes   set[*class]
 }
 
 // class stands for the addresses that match the same terms, and have the same named ports.
 type class struct {
-	id     uint32
-	text   string
-	terms  []*term
-	server *netpol.Pod // has the named ports
-	users  int
+	id       uint32
+	key      string
+	terms    []*term
+	server   *netpol.Pod // has the named ports
+	refCount int
 }
 
-// peers keeps each address in its class.
-type peers struct {
-	out       *output
-	grants    *grants
-	addresses map[netip.Prefix]*address
-	index     index[*address]
-	terms     map[string]*term
-	termIndex index[*term]
-	classes   map[string]*class
-	stale     set[*address] // their class may be wrong
-	unused    set[*class]
+// peerTable keeps each address in its class.
+type peerTable struct {
+	out          *stepBuilder
+	grants       *grantTable
+	addresses    map[netip.Prefix]*address
+	addressIndex index[*address]
+	terms        map[string]*term
+	termIndex    index[*term]
+	classes      map[string]*class
+	stale        set[*address] // their class may be wrong
+	unused       set[*class]
 }
 
-func newPeers(out *output, g *grants) *peers {
-	return &peers{
-		out:       out,
-		grants:    g,
-		addresses: map[netip.Prefix]*address{},
-		index:     index[*address]{},
-		terms:     map[string]*term{},
-		termIndex: index[*term]{},
-		classes:   map[string]*class{},
-		stale:     set[*address]{},
-		unused:    set[*class]{},
+func newPeerTable(out *stepBuilder, g *grantTable) *peerTable {
+	return &peerTable{
+		out:          out,
+		grants:       g,
+		addresses:    map[netip.Prefix]*address{},
+		addressIndex: index[*address]{},
+		terms:        map[string]*term{},
+		termIndex:    index[*term]{},
+		classes:      map[string]*class{},
+		stale:        set[*address]{},
+		unused:       set[*class]{},
 	}
 }
 
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-func (p *peers) at(a netip.Addr) *address { return p.addresses[single(a)] }
+func (p *peerTable) lookupAddr(a netip.Addr) *address { return p.addresses[hostPrefix(a)] }
 
-// edit changes an address, which it creates if necessary. classify removes those that nothing needs.
-func (p *peers) edit(prefix netip.Prefix, change func(*address)) *address {
+// updateAddress changes an address, which it creates if necessary. classify removes those that nothing needs.
+func (p *peerTable) updateAddress(prefix netip.Prefix, change func(*address)) *address {
 	a := p.addresses[prefix]
 	if a == nil {
 		a = &address{prefix: prefix}
 		p.addresses[prefix] = a
 	} else {
-		p.index.remove(a.keys(), a)
+		p.addressIndex.remove(a.indexKeys(), a)
 	}
 	change(a)
-	p.index.add(a.keys(), a)
+	p.addressIndex.add(a.indexKeys(), a)
 	p.stale.add(a)
 	return a
 }
 
-func (p *peers) setMember(addr netip.Addr, m *Member) *address {
-	return p.edit(single(addr), func(a *address) { a.member = m })
+func (p *peerTable) setMember(addr netip.Addr, m *Member) *address {
+	return p.updateAddress(hostPrefix(addr), func(a *address) { a.member = m })
 }
 
-// term returns the term for a peer of a policy. Equal peers of different policies share one.
-func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
-	text := fmt.Sprintf("%s %#v", of.Namespace, peer.Pods)
+// internTerm returns the term for a peer of a policy. Equal peers of different policies share one.
+func (p *peerTable) internTerm(peer model.PolicyPeer, owner *policy) *term {
+	key := fmt.Sprintf("%s %#v", owner.Namespace, peer.Pods)
 	if peer.CIDR.IsValid() {
-		text = fmt.Sprint(peer.CIDR, peer.Except)
+		key = fmt.Sprint(peer.CIDR, peer.Except)
 	} else if peer.Namespaces != nil {
-		text = fmt.Sprintf("%#v %#v", *peer.Namespaces, peer.Pods)
+		key = fmt.Sprintf("%#v %#v", *peer.Namespaces, peer.Pods)
 	}
 
-	t := p.terms[text]
+	t := p.terms[key]
 	if t == nil {
 		t = &term{
 			id:       p.out.newID(),
-			text:     text,
+			key:      key,
 			peer:     peer,
-			owner:    of,
+			owner:    owner,
 			subjects: set[*subject]{},
 			classes:  set[*class]{},
 		}
 
-		t.keys = selectorKeys(peer, of.Namespace,
-			func(key string) int { return len(p.index[key]) + len(p.termIndex[key]) })
-		p.terms[text] = t
-		p.termIndex.add(t.keys, t)
-		p.count(t, 1)
-		of.cost += countPieces(peer)
+		t.indexKeys = selectorKeys(peer, owner.Namespace,
+			func(key string) int { return len(p.addressIndex[key]) + len(p.termIndex[key]) })
+		p.terms[key] = t
+		p.termIndex.add(t.indexKeys, t)
+		p.applyTermChange(t, 1)
+		owner.elementCount += countAlignedPrefixes(peer)
 	}
 	return t
 }
 
-// release removes a subject from the users of a term.
-func (p *peers) release(t *term, s *subject) {
+// releaseTerm removes a subject from the users of a term.
+func (p *peerTable) releaseTerm(t *term, s *subject) {
 	delete(t.subjects, s)
 	if len(t.subjects) == 0 {
-		delete(p.terms, t.text)
-		p.termIndex.remove(t.keys, t)
-		p.count(t, -1)
+		delete(p.terms, t.key)
+		p.termIndex.remove(t.indexKeys, t)
+		p.applyTermChange(t, -1)
 	}
 }
 
-// count follows a term that has come or gone.
-func (p *peers) count(t *term, by int) {
-	if p.out.full() {
+// applyTermChange follows a term that has come or gone.
+func (p *peerTable) applyTermChange(t *term, delta int) {
+	if p.out.overLimit() {
 		return
 	}
-	for prefix := range pieces(t.peer) {
-		p.edit(prefix, func(a *address) { a.blocks += by })
-		p.out.size += by
+	for prefix := range alignedPrefixes(t.peer) {
+		p.updateAddress(prefix, func(a *address) { a.ipBlockRefs += delta })
+		p.out.size += delta
 	}
-	for a := range p.index.under(t.keys) {
-		if p.matches(t, a) {
+	for a := range p.addressIndex.itemsWithKeys(t.indexKeys) {
+		if p.termMatches(t, a) {
 			p.stale.add(a)
 		}
 	}
 }
 
-func (p *peers) matches(t *term, a *address) bool {
-	p.out.spend(t.owner, 1+len(t.peer.Except))
-	return !p.out.full() && a.end().MatchesPeer(t.peer, t.owner.Namespace) == netpol.Yes
+func (p *peerTable) termMatches(t *term, a *address) bool {
+	p.out.chargeWork(t.owner, 1+len(t.peer.Except))
+	return !p.out.overLimit() && a.asEndpoint().MatchesPeer(t.peer, t.owner.Namespace) == netpol.Yes
 }
 
-// pieces yields the ranges of an ipBlock and of its exceptions, divided into ranges that Peer can have.
-func pieces(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
+// alignedPrefixes yields the ranges of an ipBlock and of its exceptions, divided into ranges that Peer can have.
+func alignedPrefixes(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 	return func(yield func(netip.Prefix) bool) {
 		if !peer.CIDR.IsValid() {
 			return
 		}
 
 		for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
-			free := -r.Bits() & (PrefixStride - 1)
+			extraBits := -r.Bits() & (PrefixStride - 1)
 			bytes := r.Masked().Addr().AsSlice()
-			for i := range 1 << free {
+			for i := range 1 << extraBits {
 				if i > 0 {
 					bytes[r.Bits()/8]++
 				}
-				if a, _ := netip.AddrFromSlice(bytes); !yield(netip.PrefixFrom(a, r.Bits()+free)) {
+				if a, _ := netip.AddrFromSlice(bytes); !yield(netip.PrefixFrom(a, r.Bits()+extraBits)) {
 					return
 				}
 			}
@@ -206,7 +206,7 @@ func pieces(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 	}
 }
 
-func countPieces(peer model.PolicyPeer) (n int) {
+func countAlignedPrefixes(peer model.PolicyPeer) (n int) {
 	for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
 		if r.IsValid() {
 			n += 1 << (-r.Bits() & (PrefixStride - 1))
@@ -215,22 +215,22 @@ func countPieces(peer model.PolicyPeer) (n int) {
 	return n
 }
 
-// classify gives the stale addresses their classes.
-func (p *peers) classify() {
+// reclassifyStale gives the stale addresses their classes.
+func (p *peerTable) reclassifyStale() {
 	if len(p.stale) == 0 {
 		return
 	}
 
 	for a := range p.stale {
-		if p.out.full() {
+		if p.out.overLimit() {
 			return
 		}
 
 		var next *class
-		if a.member != nil || a.blocks > 0 {
+		if a.member != nil || a.ipBlockRefs > 0 {
 			next = p.classOf(a)
 		} else {
-			p.index.remove(a.keys(), a)
+			p.addressIndex.remove(a.indexKeys(), a)
 			delete(p.addresses, a.prefix)
 		}
 
@@ -240,50 +240,50 @@ func (p *peers) classify() {
 
 		if a.class != nil {
 			p.out.remove(a.peerElement())
-			a.class.users--
-			if a.class.users == 0 {
+			a.class.refCount--
+			if a.class.refCount == 0 {
 				p.unused.add(a.class)
 			}
 		}
 
 		a.class = next
 		if next != nil {
-			next.users++
+			next.refCount++
 			p.out.add(a.peerElement())
 		}
 	}
 	p.stale = set[*address]{}
 }
 
-func (p *peers) classOf(a *address) *class {
+func (p *peerTable) classOf(a *address) *class {
 	var terms []*term
-	for t := range p.termIndex.under(a.keys()) {
-		if p.matches(t, a) {
+	for t := range p.termIndex.itemsWithKeys(a.indexKeys()) {
+		if p.termMatches(t, a) {
 			terms = append(terms, t)
 		}
 	}
 
 	slices.SortFunc(terms, func(a, b *term) int { return int(a.id) - int(b.id) })
 	terms = slices.Compact(terms)
-	server := a.end().Pod
-	text := []byte(nil)
+	server := a.asEndpoint().Pod
+	key := []byte(nil)
 	if len(terms) > 0 {
-		text = []byte(namedPorts(server))
+		key = []byte(namedPortsKey(server))
 	}
 
 	for _, t := range terms {
-		text = binary.BigEndian.AppendUint32(text, t.id)
+		key = binary.BigEndian.AppendUint32(key, t.id)
 	}
 
-	c := p.classes[string(text)]
+	c := p.classes[string(key)]
 	if c == nil {
-		c = &class{id: p.out.newID(), text: string(text), terms: terms, server: server}
-		p.classes[c.text] = c
+		c = &class{id: p.out.newID(), key: string(key), terms: terms, server: server}
+		p.classes[c.key] = c
 		subjects := set[*subject]{}
 		for _, t := range terms {
 			t.classes.add(c)
 			maps.Copy(subjects, t.subjects)
-			p.out.spend(t.owner, memberWork+len(t.subjects))
+			p.out.chargeWork(t.owner, setEntryWork+len(t.subjects))
 		}
 		for s := range subjects {
 			p.grants.add(s, c)
@@ -292,24 +292,24 @@ func (p *peers) classOf(a *address) *class {
 	return c
 }
 
-// namedPorts is the same for pods that give the same numbers to names. It ends with a character that no name has.
-func namedPorts(pod *netpol.Pod) (text string) {
+// namedPortsKey is the same for pods that give the same numbers to names. It ends with a character that no name has.
+func namedPortsKey(pod *netpol.Pod) (key string) {
 	if pod != nil {
 		for _, port := range pod.Ports {
 			if port.Name != "" {
-				text += fmt.Sprintf("%s %d %d,", port.Name, port.Protocol, port.Port)
+				key += fmt.Sprintf("%s %d %d,", port.Name, port.Protocol, port.Port)
 			}
 		}
 	}
-	return text + ";"
+	return key + ";"
 }
 
-func (p *peers) reap() {
+func (p *peerTable) removeUnused() {
 	for c := range p.unused {
-		if c.users > 0 {
+		if c.refCount > 0 {
 			continue
 		}
-		delete(p.classes, c.text)
+		delete(p.classes, c.key)
 		for _, t := range c.terms {
 			delete(t.classes, c)
 			for s := range t.subjects {

@@ -39,52 +39,52 @@ type Changes struct {
 
 // Plan follows the policies and members. The work is proportional to the change. Only one goroutine may use it.
 type Plan struct {
-	out      *output
-	policies map[model.ObjectName]*policy
-	selects  index[*policy]
-	peers    *peers
-	subjects *subjects
+	out         *stepBuilder
+	policies    map[model.ObjectName]*policy
+	policyIndex index[*policy]
+	peers       *peerTable
+	subjects    *subjectTable
 }
 
 // policy is one version of a NetworkPolicy.
 type policy struct {
 	*model.NetworkPolicy
-	id   uint32
-	keys []string
-	cost int // elements that were made for it
-	work int // that was spent on it
+	id           uint32
+	indexKeys    []string
+	elementCount int // elements that were made for it
+	work         int // that was spent on it
 }
 
 // New returns a Plan without policies and members.
 func New() *Plan {
-	out := &output{lastID: AllPorts}
-	grants := newGrants(out)
-	peers := newPeers(out, grants)
+	out := &stepBuilder{lastID: AllPorts}
+	grants := newGrantTable(out)
+	peers := newPeerTable(out, grants)
 	return &Plan{
-		out:      out,
-		policies: map[model.ObjectName]*policy{},
-		selects:  index[*policy]{},
-		peers:    peers,
-		subjects: &subjects{out: out, peers: peers, grants: grants, all: map[string]*subject{}, unused: set[*subject]{}},
+		out:         out,
+		policies:    map[model.ObjectName]*policy{},
+		policyIndex: index[*policy]{},
+		peers:       peers,
+		subjects:    &subjectTable{out: out, peers: peers, grants: grants, byKey: map[string]*subject{}, unused: set[*subject]{}},
 	}
 }
 
 // Update returns the steps that lead to the new plan. All nodes must finish a step before any begins the next. The
 // egress and the ingress of a connection may be on different nodes, so a pod first gets only what both its old and its
 // new policies allow.
-func (p *Plan) Update(c Changes) (steps []Step, err error) {
+func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 	p.out.work = 0
-	next := func() {
-		p.peers.classify()
+	finishStep := func() {
+		p.peers.reclassifyStale()
 		if len(p.out.step) > 0 {
-			steps = append(steps, p.out.take())
+			steps = append(steps, p.out.takeStep())
 		}
 	}
 
 	// Nothing that exists changes its verdict in the first step.
-	affected := p.setPolicies(c.Policies)
-	for addr, m := range c.Members {
-		if a := p.peers.at(addr); a != nil && a.member != nil {
+	affected := p.setPolicies(changes.Policies)
+	for addr, m := range changes.Members {
+		if a := p.peers.lookupAddr(addr); a != nil && a.member != nil {
 			affected[a] = m
 		} else if m != nil {
 			a = p.peers.setMember(addr, m)
@@ -92,19 +92,19 @@ func (p *Plan) Update(c Changes) (steps []Step, err error) {
 		}
 	}
 
-	final := map[*address]pair{}
+	final := map[*address]subjectPair{}
 	for a, m := range affected {
 		if m != nil {
 			final[a] = p.subjectsOf(m)
 		}
 	}
 
-	next()
+	finishStep()
 	for a, to := range final {
-		p.setSubjects(a, pair{p.subjects.both(a.subjects[0], to[0]), p.subjects.both(a.subjects[1], to[1])})
+		p.setSubjects(a, subjectPair{p.subjects.intersect(a.subjects[0], to[0]), p.subjects.intersect(a.subjects[1], to[1])})
 	}
 
-	next()
+	finishStep()
 	for a, m := range affected {
 		if m == nil {
 			p.removePod(a)
@@ -114,13 +114,13 @@ func (p *Plan) Update(c Changes) (steps []Step, err error) {
 		}
 	}
 
-	next()
+	finishStep()
 	for a, to := range final {
 		p.setSubjects(a, to)
 	}
 
-	next()
-	if p.out.full() {
+	finishStep()
+	if p.out.overLimit() {
 		return nil, ErrTooLarge
 	}
 	return steps, nil
@@ -129,9 +129,9 @@ func (p *Plan) Update(c Changes) (steps []Step, err error) {
 // setPolicies returns the members that the old or the new versions select.
 func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) map[*address]*Member {
 	affected := map[*address]*Member{}
-	mark := func(by *policy) {
-		for a := range p.peers.index.under(by.keys) {
-			if affected[a] == nil && by.selects(a.member) {
+	markSelected := func(pol *policy) {
+		for a := range p.peers.addressIndex.itemsWithKeys(pol.indexKeys) {
+			if affected[a] == nil && pol.selectsMember(a.member) {
 				affected[a] = a.member
 			}
 		}
@@ -139,66 +139,66 @@ func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) ma
 
 	for name, spec := range changed {
 		if old := p.policies[name]; old != nil {
-			mark(old)
-			p.selects.remove(old.keys, old)
+			markSelected(old)
+			p.policyIndex.remove(old.indexKeys, old)
 			delete(p.policies, name)
 		}
 		if spec != nil {
 			next := &policy{NetworkPolicy: spec, id: p.out.newID()}
-			next.keys = selectorKeys(model.PolicyPeer{Pods: spec.Pods}, spec.Namespace,
-				func(key string) int { return len(p.selects[key]) + len(p.peers.index[key]) })
-			p.selects.add(next.keys, next)
+			next.indexKeys = selectorKeys(model.PolicyPeer{Pods: spec.Pods}, spec.Namespace,
+				func(key string) int { return len(p.policyIndex[key]) + len(p.peers.addressIndex[key]) })
+			p.policyIndex.add(next.indexKeys, next)
 			p.policies[name] = next
-			mark(next)
+			markSelected(next)
 		}
 	}
 	return affected
 }
 
-func (p *policy) selects(m *Member) bool {
+func (p *policy) selectsMember(m *Member) bool {
 	return !m.IsPlaceholder && netpol.Endpoint{Pod: m.Pod}.SelectedBy(*p.NetworkPolicy) == netpol.Yes
 }
 
-// pair has the subjects of a pod, in the order of netpol.Directions. nil: the pod is not isolated.
-type pair [2]*subject
+// subjectPair has the subjects of a pod, in the order of netpol.Directions. nil: the pod is not isolated.
+type subjectPair [2]*subject
 
-func (p pair) of(d netpol.Direction) *subject {
+func (p subjectPair) forDirection(d netpol.Direction) *subject {
 	if d == netpol.Egress {
 		return p[0]
 	}
 	return p[1]
 }
 
-func (p *Plan) subjectsOf(m *Member) (both pair) {
+func (p *Plan) subjectsOf(m *Member) (subjects subjectPair) {
 	selecting := set[*policy]{}
-	for candidate := range p.selects.under(labelKeys(m.Pod.Namespace, m.Pod.Labels.Known)) {
-		if candidate.selects(m) {
+	for candidate := range p.policyIndex.itemsWithKeys(labelKeys(m.Pod.Namespace, m.Pod.Labels.Known)) {
+		if candidate.selectsMember(m) {
 			selecting.add(candidate)
 		}
 	}
 	for i, d := range netpol.Directions() {
-		both[i] = p.subjects.of(d, selecting, m.Pod)
+		subjects[i] = p.subjects.subjectFor(d, selecting, m.Pod)
 	}
-	return both
+	return subjects
 }
 
-func (p *Plan) setSubjects(a *address, to pair) {
+func (p *Plan) setSubjects(a *address, to subjectPair) {
 	if (a.isPod && a.subjects == to) || a.member.IsPlaceholder {
 		return
 	}
 	p.removePod(a)
 	a.isPod = true
 	a.subjects = to
-	p.subjects.use(to, 1)
+	p.subjects.addRefs(to, 1)
 	p.out.add(a.podElement())
 }
 
 func (p *Plan) removePod(a *address) {
 	if a.isPod {
 		p.out.remove(a.podElement())
-		p.subjects.use(a.subjects, -1)
+		p.subjects.addRefs(a.subjects, -1)
 		a.isPod = false
-		a.subjects = pair{}
+		a.subjects = subjectPair{}
 	}
 }
 
@@ -208,11 +208,11 @@ func (p *Plan) HasUnused() bool { return len(p.subjects.unused)+len(p.peers.unus
 // Reap removes the unused ids. No packet may still be under way that has seen an element from before the last step.
 func (p *Plan) Reap() ([]Step, error) {
 	p.out.work = 0
-	p.peers.reap()
-	p.subjects.reap()
-	p.peers.classify()
-	if p.out.full() {
+	p.peers.removeUnused()
+	p.subjects.removeUnused()
+	p.peers.reclassifyStale()
+	if p.out.overLimit() {
 		return nil, ErrTooLarge
 	}
-	return []Step{p.out.take()}, nil
+	return []Step{p.out.takeStep()}, nil
 }

@@ -11,32 +11,32 @@ import (
 // pageSize is the number of ports behind an element of Page.
 const pageSize = 256
 
-// span is a range of ports, with their protocol in the third byte.
-type span struct{ first, last uint32 }
+// portRange is a range of ports, with their protocol in the third byte.
+type portRange struct{ first, last uint32 }
 
-func portNumber(p model.Protocol, port uint16) uint32 { return uint32(p)<<16 | uint32(port) }
+func portKey(p model.Protocol, port uint16) uint32 { return uint32(p)<<16 | uint32(port) }
 
-// ports are sorted and apart after merged.
-type ports []span
+// portList are sorted and apart after merged.
+type portList []portRange
 
-func allPorts() ports { return ports{{0, 1<<24 - 1}} }
+func allPorts() portList { return portList{{0, 1<<24 - 1}} }
 
-// with adds the ports of a rule.
-func (all ports) with(rule []model.PolicyPort, server *netpol.Pod) ports {
+// appendRulePorts adds the ports of a rule.
+func (ps portList) appendRulePorts(rule []model.PolicyPort, server *netpol.Pod) portList {
 	if len(rule) == 0 {
-		return append(all, allPorts()...)
+		return append(ps, allPorts()...)
 	}
 	for _, p := range rule {
 		for _, r := range netpol.ResolvePort(p, server) {
-			all = append(all, span{portNumber(r.Protocol, r.First), portNumber(r.Protocol, r.Last)})
+			ps = append(ps, portRange{portKey(r.Protocol, r.First), portKey(r.Protocol, r.Last)})
 		}
 	}
-	return all
+	return ps
 }
 
-func (all ports) merged() (out ports) {
-	slices.SortFunc(all, func(a, b span) int { return int(a.first) - int(b.first) })
-	for _, s := range all {
+func (ps portList) sortAndMerge() (out portList) {
+	slices.SortFunc(ps, func(a, b portRange) int { return int(a.first) - int(b.first) })
+	for _, s := range ps {
 		if n := len(out) - 1; n >= 0 && s.first <= out[n].last+1 {
 			out[n].last = max(out[n].last, s.last)
 		} else {
@@ -46,14 +46,14 @@ func (all ports) merged() (out ports) {
 	return out
 }
 
-// and returns the ports that are in both.
-func (all ports) and(other ports) (out ports) {
-	for len(all) > 0 && len(other) > 0 {
-		if s := (span{max(all[0].first, other[0].first), min(all[0].last, other[0].last)}); s.first <= s.last {
+// intersect returns the ports that are in both.
+func (ps portList) intersect(other portList) (out portList) {
+	for len(ps) > 0 && len(other) > 0 {
+		if s := (portRange{max(ps[0].first, other[0].first), min(ps[0].last, other[0].last)}); s.first <= s.last {
 			out = append(out, s)
 		}
-		if all[0].last < other[0].last {
-			all = all[1:]
+		if ps[0].last < other[0].last {
+			ps = ps[1:]
 		} else {
 			other = other[1:]
 		}
@@ -61,18 +61,18 @@ func (all ports) and(other ports) (out ports) {
 	return out
 }
 
-func (all ports) has(number uint32) bool {
-	return slices.ContainsFunc(all, func(s span) bool { return s.first <= number && number <= s.last })
+func (ps portList) contains(number uint32) bool {
+	return slices.ContainsFunc(ps, func(s portRange) bool { return s.first <= number && number <= s.last })
 }
 
 // elements yields the elements of the list with an id.
-func (all ports) elements(id uint32) iter.Seq[Element] {
+func (ps portList) elements(id uint32) iter.Seq[Element] {
 	return func(yield func(Element) bool) {
-		if slices.Equal(all, allPorts()) {
+		if slices.Equal(ps, allPorts()) {
 			return
 		}
 
-		for _, s := range all {
+		for _, s := range ps {
 			for n := s.first; n <= s.last; n++ {
 				e := Element{Set: SetPort, Key: [2]uint32{id, n}}
 				if n%pageSize == 0 && n+pageSize-1 <= s.last {
@@ -87,9 +87,9 @@ func (all ports) elements(id uint32) iter.Seq[Element] {
 	}
 }
 
-// countPorts returns the number of elements for the numbers in a rule.
-func countPorts(rule []model.PolicyPort) (n int) {
-	for range ports(nil).with(rule, nil).merged().elements(0) {
+// countPortElements returns the number of elements for the numbers in a rule.
+func countPortElements(rule []model.PolicyPort) (n int) {
+	for range portList(nil).appendRulePorts(rule, nil).sortAndMerge().elements(0) {
 		n++
 	}
 	return n

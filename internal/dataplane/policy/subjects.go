@@ -12,38 +12,38 @@ import (
 
 // subject stands for the pods that the same policies isolate in one direction, and that have the same named ports.
 type subject struct {
-	id     uint32
-	text   string
-	sides  []*side // each must allow a connection; there are two while its pods change their policies
-	grants map[*class]*list
-	users  int
+	id       uint32
+	key      string
+	ruleSets []*ruleSet // each must allow a connection; there are two while its pods change their policies
+	grants   map[*class]*sharedPortList
+	refCount int
 }
 
-func (s *subject) number() uint32 {
+func (s *subject) idOrZero() uint32 {
 	if s == nil {
 		return 0
 	}
 	return s.id
 }
 
-// side has the rules of some policies in one direction.
-type side struct {
-	policies []*policy
-	server   *netpol.Pod       // has the named ports; nil for egress, where the peer has them
-	rules    map[*term][]*rule // those without peers are at nil
+// ruleSet has the rules of some policies in one direction.
+type ruleSet struct {
+	policies    []*policy
+	server      *netpol.Pod       // has the named ports; nil for egress, where the peer has them
+	rulesByTerm map[*term][]*rule // those without peers are at nil
 }
 
 // rule is a rule of a policy, without its peers.
 type rule struct {
-	of    *policy
+	owner *policy
 	ports []model.PolicyPort
 }
 
-// ports returns the ports that the subject opens for a class, or for anyone if that is nil, and the rules that do so.
-func (s *subject) ports(c *class) (open ports, by set[*rule]) {
-	open, by = allPorts(), set[*rule]{}
-	for _, side := range s.sides {
-		server := side.server
+// allowedPorts returns the ports that the subject opens for a class, or for anyone if that is nil, and the rules that do so.
+func (s *subject) allowedPorts(c *class) (allowed portList, contributing set[*rule]) {
+	allowed, contributing = allPorts(), set[*rule]{}
+	for _, rs := range s.ruleSets {
+		server := rs.server
 		terms := []*term{nil}
 		rules := set[*rule]{}
 		if c != nil {
@@ -52,32 +52,32 @@ func (s *subject) ports(c *class) (open ports, by set[*rule]) {
 		}
 
 		for _, t := range terms {
-			for _, r := range side.rules[t] {
+			for _, r := range rs.rulesByTerm[t] {
 				rules.add(r)
 			}
 		}
 
-		var own ports
+		var setPorts portList
 		for r := range rules {
-			own = own.with(r.ports, server)
-			by.add(r)
+			setPorts = setPorts.appendRulePorts(r.ports, server)
+			contributing.add(r)
 		}
-		open = open.and(own.merged())
+		allowed = allowed.intersect(setPorts.sortAndMerge())
 	}
-	return open, by
+	return allowed, contributing
 }
 
-// subjects makes each subject once.
-type subjects struct {
-	out    *output
-	peers  *peers
-	grants *grants
-	all    map[string]*subject
+// subjectTable makes each subject once.
+type subjectTable struct {
+	out    *stepBuilder
+	peers  *peerTable
+	grants *grantTable
+	byKey  map[string]*subject
 	unused set[*subject]
 }
 
-// of returns the subject of a pod that some policies select; nil if none of them isolates it in this direction.
-func (x *subjects) of(d netpol.Direction, selecting set[*policy], pod *netpol.Pod) *subject {
+// subjectFor returns the subject of a pod that some policies select; nil if none of them isolates it in this direction.
+func (x *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], pod *netpol.Pod) *subject {
 	var policies []*policy
 	var ids []uint32
 	for p := range selecting {
@@ -96,44 +96,44 @@ func (x *subjects) of(d netpol.Direction, selecting set[*policy], pod *netpol.Po
 		pod = nil
 	}
 
-	text := fmt.Sprint(d, ids, namedPorts(pod))
-	if s := x.all[text]; s != nil {
+	key := fmt.Sprint(d, ids, namedPortsKey(pod))
+	if s := x.byKey[key]; s != nil {
 		return s
 	}
-	return x.create(text, x.side(d, policies, pod))
+	return x.newSubject(key, x.newRuleSet(d, policies, pod))
 }
 
-func (x *subjects) side(d netpol.Direction, policies []*policy, server *netpol.Pod) *side {
-	s := &side{policies: policies, server: server, rules: map[*term][]*rule{}}
+func (x *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, server *netpol.Pod) *ruleSet {
+	s := &ruleSet{policies: policies, server: server, rulesByTerm: map[*term][]*rule{}}
 	for _, p := range policies {
 		rules, _ := d.Rules(*p.NetworkPolicy)
 		for _, r := range rules {
-			x.out.spend(p, memberWork*len(r.Peers))
+			x.out.chargeWork(p, setEntryWork*len(r.Peers))
 			if x.out.work > maxWork {
 				break
 			}
 
-			own := &rule{p, r.Ports}
+			planned := &rule{p, r.Ports}
 			if len(r.Peers) == 0 {
-				s.rules[nil] = append(s.rules[nil], own)
+				s.rulesByTerm[nil] = append(s.rulesByTerm[nil], planned)
 				if server == nil && slices.ContainsFunc(r.Ports, func(p model.PolicyPort) bool { return p.Name != "" }) {
 					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}} // any pod may have the name
 				}
 			}
 
 			for _, peer := range r.Peers {
-				t := x.peers.term(peer, p)
-				s.rules[t] = append(s.rules[t], own)
+				t := x.peers.internTerm(peer, p)
+				s.rulesByTerm[t] = append(s.rulesByTerm[t], planned)
 			}
 		}
 	}
 	return s
 }
 
-// terms yields the terms of the subject, some of them twice.
-func (s *subject) terms(yield func(*term) bool) {
-	for _, side := range s.sides {
-		for t := range side.rules {
+// allTerms yields the terms of the subject, some of them twice.
+func (s *subject) allTerms(yield func(*term) bool) {
+	for _, rs := range s.ruleSets {
+		for t := range rs.rulesByTerm {
 			if t != nil && !yield(t) {
 				return
 			}
@@ -141,30 +141,30 @@ func (s *subject) terms(yield func(*term) bool) {
 	}
 }
 
-// both returns the subject that allows only what two others allow.
-func (x *subjects) both(a, b *subject) *subject {
+// intersect returns the subject that allows only what two others allow.
+func (x *subjectTable) intersect(a, b *subject) *subject {
 	switch {
 	case a == nil || a == b:
 		return b
 	case b == nil:
 		return a
 	}
-	text := fmt.Sprint(a.id, "&", b.id)
-	if s := x.all[text]; s != nil {
+	key := fmt.Sprint(a.id, "&", b.id)
+	if s := x.byKey[key]; s != nil {
 		return s
 	}
-	return x.create(text, slices.Concat(a.sides, b.sides)...)
+	return x.newSubject(key, slices.Concat(a.ruleSets, b.ruleSets)...)
 }
 
-func (x *subjects) create(text string, sides ...*side) *subject {
-	s := &subject{id: x.out.newID(), text: text, sides: sides, grants: map[*class]*list{}}
-	x.all[text] = s
+func (x *subjectTable) newSubject(key string, ruleSets ...*ruleSet) *subject {
+	s := &subject{id: x.out.newID(), key: key, ruleSets: ruleSets, grants: map[*class]*sharedPortList{}}
+	x.byKey[key] = s
 	x.grants.add(s, nil)
 	classes := set[*class]{}
-	for t := range s.terms {
+	for t := range s.allTerms {
 		t.subjects.add(s)
-		x.out.spend(t.owner, memberWork+len(t.classes))
-		if !x.out.full() {
+		x.out.chargeWork(t.owner, setEntryWork+len(t.classes))
+		if !x.out.overLimit() {
 			maps.Copy(classes, t.classes)
 		}
 	}
@@ -175,30 +175,30 @@ func (x *subjects) create(text string, sides ...*side) *subject {
 	return s
 }
 
-func (x *subjects) use(both pair, by int) {
-	for _, s := range both {
+func (x *subjectTable) addRefs(subjects subjectPair, delta int) {
+	for _, s := range subjects {
 		if s == nil {
 			continue
 		}
-		s.users += by
-		if s.users == 0 {
+		s.refCount += delta
+		if s.refCount == 0 {
 			x.unused.add(s)
 		}
 	}
 }
 
-func (x *subjects) reap() {
+func (x *subjectTable) removeUnused() {
 	for s := range x.unused {
-		if s.users > 0 {
+		if s.refCount > 0 {
 			continue
 		}
-		delete(x.all, s.text)
+		delete(x.byKey, s.key)
 		for c := range s.grants {
 			x.grants.remove(s, c)
 		}
-		for t := range s.terms {
+		for t := range s.allTerms {
 			if _, uses := t.subjects[s]; uses {
-				x.peers.release(t, s)
+				x.peers.releaseTerm(t, s)
 			}
 		}
 	}

@@ -30,21 +30,21 @@ type Check struct {
 type Plan struct {
 	Checks map[model.ServiceName]Check
 
-	of *model.Snapshot
+	snapshot *model.Snapshot
 }
 
 // Next returns the plan of a snapshot. It recalculates only the Services that differ from the snapshot of p, or all if
 // the node has changed.
 func (p *Plan) Next(s *model.Snapshot) *Plan {
-	next := &Plan{Checks: map[model.ServiceName]Check{}, of: s}
+	next := &Plan{Checks: map[model.ServiceName]Check{}, snapshot: s}
 	var before *model.Snapshot
-	if p != nil && p.of != nil && nodeName(p.of) == nodeName(s) {
-		before = p.of
+	if p != nil && p.snapshot != nil && nodeName(p.snapshot) == nodeName(s) {
+		before = p.snapshot
 		maps.Copy(next.Checks, p.Checks)
 	}
 
 	for _, c := range model.Diff(before, s).Services {
-		if check, ok := of(c.New, s.Node); ok {
+		if check, ok := planService(c.New, s.Node); ok {
 			next.Checks[c.Name] = check
 		} else {
 			delete(next.Checks, c.Name)
@@ -60,49 +60,49 @@ func nodeName(s *model.Snapshot) string {
 	return s.Node.Name
 }
 
-// of plans one Service. ok is false if the Service has no healthCheckNodePort.
-func of(s *model.Service, n *model.Node) (c Check, ok bool) {
-	if s == nil || n == nil || !s.Proxied || s.Type != model.TypeLoadBalancer || s.HealthCheckNodePort == 0 ||
-		s.ExternalTrafficPolicy != model.Local {
+// planService plans one Service. ok is false if the Service has no healthCheckNodePort.
+func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
+	if svc == nil || node == nil || !svc.Proxied || svc.Type != model.TypeLoadBalancer || svc.HealthCheckNodePort == 0 ||
+		svc.ExternalTrafficPolicy != model.Local {
 		return Check{}, false
 	}
 
 	addrs := map[netip.Addr]bool{}
-	for _, p := range s.Ports {
-		if s.HasShares(p.Name) && len(s.Shares) < len(s.Ports) {
+	for _, port := range svc.Ports {
+		if svc.HasShares(port.Name) && len(svc.Shares) < len(svc.Ports) {
 			continue // every node serves this port, so the others decide
 		}
 
-		for _, ip := range s.ClusterIPs {
-			f := model.Frontend{
-				Addr:     netip.AddrPortFrom(ip, p.Port),
-				Protocol: p.Protocol,
+		for _, ip := range svc.ClusterIPs {
+			frontend := model.Frontend{
+				Addr:     netip.AddrPortFrom(ip, port.Port),
+				Protocol: port.Protocol,
 				Kind:     model.LoadBalancer,
-				PortName: p.Name,
+				PortName: port.Name,
 			}
-			sel := model.Select(s, f, n, model.Outside)
-			for _, b := range sel.Backends {
-				if !sel.Fallback {
+			selection := model.Select(svc, frontend, node, model.Outside)
+			for _, b := range selection.Backends {
+				if !selection.Fallback {
 					addrs[b.Addr.Addr()] = true
 				}
 			}
 		}
 	}
 
-	c = Check{Service: s.Name, Port: s.HealthCheckNodePort}
+	check = Check{Service: svc.Name, Port: svc.HealthCheckNodePort}
 	for a := range addrs {
 		if a.Is6() {
-			c.IPv6++
+			check.IPv6++
 		} else {
-			c.IPv4++
+			check.IPv4++
 		}
 	}
-	return c, true
+	return check, true
 }
 
 // Min combines two Checks, with the smaller number of endpoints for each family.
-func (c Check) Min(o Check) Check {
-	c.IPv4, c.IPv6 = min(c.IPv4, o.IPv4), min(c.IPv6, o.IPv6)
+func (c Check) Min(other Check) Check {
+	c.IPv4, c.IPv6 = min(c.IPv4, other.IPv4), min(c.IPv6, other.IPv6)
 	return c
 }
 
@@ -116,16 +116,16 @@ type Response struct {
 // Response returns the response at an address of the family. If healthy is false, the node rejects all traffic, because
 // its data path may be out of date.
 func (c Check) Response(ipv6, healthy bool) Response {
-	n := c.IPv4
+	endpoints := c.IPv4
 	if ipv6 {
-		n = c.IPv6
+		endpoints = c.IPv6
 	}
-	a := Response{Status: 503, Weight: strconv.Itoa(n)}
-	if n > 0 && healthy {
-		a.Status = 200
+	resp := Response{Status: 503, Weight: strconv.Itoa(endpoints)}
+	if endpoints > 0 && healthy {
+		resp.Status = 200
 	}
-	a.Body = fmt.Sprintf(
+	resp.Body = fmt.Sprintf(
 		"{\n\t\"service\": {\n\t\t\"namespace\": %q,\n\t\t\"name\": %q\n\t},\n\t\"localEndpoints\": %d,\n\t\"serviceProxyHealthy\": %t\n}",
-		c.Service.Namespace, c.Service.Name, n, healthy)
-	return a
+		c.Service.Namespace, c.Service.Name, endpoints, healthy)
+	return resp
 }

@@ -12,43 +12,43 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// tables returns the tables that are in force, by node.
-func (a *Applier) tables() map[*node][]layout {
+// activeTables returns the tables that are in force, by node.
+func (a *Applier) activeTables() map[*node][]tableLayout {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	all := map[*node][]layout{}
+	tables := map[*node][]tableLayout{}
 	for _, n := range a.nodes {
 		if a.plan != nil {
-			all[n] = n.layouts()[:len(n.Families)] // without the fence
+			tables[n] = n.tableLayouts()[:len(n.Families)] // without the fence
 		}
 	}
-	return all
+	return tables
 }
 
 // Denials returns what the nodes have denied lately, in no order. missed names the nodes whose list is incomplete.
-func (a *Applier) Denials() (all []netpol.Denial, missed []string) {
-	for n, tables := range a.tables() {
-		whole := true
+func (a *Applier) Denials() (denials []netpol.Denial, incompleteNodes []string) {
+	for n, tables := range a.activeTables() {
+		complete := true
 		for _, l := range tables {
 			for _, d := range netpol.Directions() {
-				first := len(all)
-				err := n.conn.Elements(l.id(), l.name, denied(d), func() { all = all[:first] },
-					func(e nfnl.Element) { all = append(all, decodeDenial(n.Name, d, e)) })
-				whole = whole && err == nil && len(all)-first < MaxDenials
+				first := len(denials)
+				err := n.conn.Elements(l.nftFamily(), l.name, deniedName(d), func() { denials = denials[:first] },
+					func(e nfnl.Element) { denials = append(denials, decodeDenial(n.Name, d, e)) })
+				complete = complete && err == nil && len(denials)-first < MaxDenials
 			}
 		}
-		if !whole {
-			missed = append(missed, n.Name)
+		if !complete {
+			incompleteNodes = append(incompleteNodes, n.Name)
 		}
 	}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	for i := range all {
-		a.describe(&all[i])
+	for i := range denials {
+		a.annotateDenial(&denials[i])
 	}
-	return all, missed
+	return denials, incompleteNodes
 }
 
 func decodeDenial(node string, d netpol.Direction, e nfnl.Element) netpol.Denial {
@@ -66,7 +66,7 @@ func decodeDenial(node string, d netpol.Direction, e nfnl.Element) netpol.Denial
 	}
 }
 
-func (a *Applier) describe(d *netpol.Denial) {
+func (a *Applier) annotateDenial(d *netpol.Denial) {
 	if m := a.members[d.From]; m != nil {
 		d.FromPod = m.Name
 	}
@@ -87,14 +87,14 @@ func (a *Applier) describe(d *netpol.Denial) {
 // DeniedPackets returns how many packets a node has denied in each direction, since its tables were made.
 func (a *Applier) DeniedPackets(name string) (packets map[netpol.Direction]uint64, err error) {
 	packets = map[netpol.Direction]uint64{netpol.Egress: 0, netpol.Ingress: 0}
-	for n, tables := range a.tables() {
+	for n, tables := range a.activeTables() {
 		for i := 0; n.Name == name && i < len(tables); i++ {
 			for d := range packets {
-				rules, failure := n.conn.Rules(tables[i].id(), tables[i].name, denied(d))
+				rules, listErr := n.conn.Rules(tables[i].nftFamily(), tables[i].name, deniedName(d))
 				for _, r := range rules {
 					packets[d] += r.Packets()
 				}
-				err = errors.Join(err, failure)
+				err = errors.Join(err, listErr)
 			}
 		}
 	}

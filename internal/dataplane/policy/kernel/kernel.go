@@ -43,15 +43,15 @@ type Applier struct {
 	cfg   Config
 	nodes []*node
 
-	mu       sync.Mutex
-	policies map[model.ObjectName]*model.NetworkPolicy // closed if they are too large by themselves
-	members  map[netip.Addr]*policy.Member
-	tooLarge map[model.ObjectName]string // with the reason; see netpol.FailClosed
-	crowded  map[model.ObjectName]string // the same for those that do not fit beside the others
-	plan     *policy.Plan                // nil if there are no policies, or if the kernel may differ
-	settled  bool                        // the kernel has the plan, or rightly has no table
-	narrowed bool                        // open connections may be forbidden by now
-	compared time.Time                   // when all elements were last known to be right
+	mu             sync.Mutex
+	policies       map[model.ObjectName]*model.NetworkPolicy // closed if they are too large by themselves
+	members        map[netip.Addr]*policy.Member
+	tooLarge       map[model.ObjectName]string // with the reason; see netpol.FailClosed
+	overBudget     map[model.ObjectName]string // the same for those that do not fit beside the others
+	plan           *policy.Plan                // nil if there are no policies, or if the kernel may differ
+	inSync         bool                        // the kernel has the plan, or rightly has no table
+	needsConnReset bool                        // open connections may be forbidden by now
+	comparedAt     time.Time                   // when all elements were last known to be right
 }
 
 // Open changes nothing yet, so the tables of an earlier process stay in force until the first Update.
@@ -86,29 +86,29 @@ func (a *Applier) Close() {
 }
 
 // Update returns when the changes are in force on all nodes. After an error, the next call tries again.
-func (a *Applier) Update(c policy.Changes) error {
+func (a *Applier) Update(changes policy.Changes) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	c.Policies = maps.Clone(c.Policies)
+	changes.Policies = maps.Clone(changes.Policies)
 	mayFit := false
-	for name, p := range c.Policies {
-		a.narrowed = true
-		mayFit = mayFit || (len(a.crowded) > 0 && a.policies[name] != nil)
+	for name, p := range changes.Policies {
+		a.needsConnReset = true
+		mayFit = mayFit || (len(a.overBudget) > 0 && a.policies[name] != nil)
 		delete(a.tooLarge, name)
-		delete(a.crowded, name)
+		delete(a.overBudget, name)
 		if p == nil {
 			delete(a.policies, name)
 			continue
 		}
 		if reason := policy.TooLargeReason(p); reason != "" {
-			a.tooLarge[name], c.Policies[name] = reason, new(netpol.FailClosed(*p))
+			a.tooLarge[name], changes.Policies[name] = reason, new(netpol.FailClosed(*p))
 		}
-		a.policies[name] = c.Policies[name]
+		a.policies[name] = changes.Policies[name]
 	}
 
-	for addr, m := range c.Members {
-		a.narrowed = a.narrowed || a.members[addr] != nil
+	for addr, m := range changes.Members {
+		a.needsConnReset = a.needsConnReset || a.members[addr] != nil
 		a.members[addr] = m
 		if m == nil {
 			delete(a.members, addr)
@@ -116,16 +116,16 @@ func (a *Applier) Update(c policy.Changes) error {
 	}
 
 	switch {
-	case a.plan == nil && a.settled && len(a.policies) == 0:
+	case a.plan == nil && a.inSync && len(a.policies) == 0:
 		return nil
 	case a.plan == nil || len(a.policies) == 0 || mayFit:
-		return guarded(a.rebuild)
+		return catchPanic(a.rebuild)
 	}
-	return a.repair(guarded(func() error { return a.apply(a.plan.Update(c)) }))
+	return a.rebuildOnError(catchPanic(func() error { return a.applySteps(a.plan.Update(changes)) }))
 }
 
-// guarded returns a panic as an error. After any error, the plan is discarded.
-func guarded(f func() error) (err error) {
+// catchPanic returns a panic as an error. After any error, the plan is discarded.
+func catchPanic(f func() error) (err error) {
 	if p := guard.Run(func() { err = f() }); p != nil {
 		return p
 	}
@@ -136,9 +136,9 @@ func guarded(f func() error) (err error) {
 func (a *Applier) QuarantinedPolicies() map[model.ObjectName]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	all := maps.Clone(a.tooLarge)
-	maps.Copy(all, a.crowded)
-	return all
+	reasons := maps.Clone(a.tooLarge)
+	maps.Copy(reasons, a.overBudget)
+	return reasons
 }
 
 // DeniesEgress reports whether the policies deny a pod's TCP connection, or whether that is not known.
@@ -146,22 +146,22 @@ func (a *Applier) DeniesEgress(pod netip.Addr, to netip.AddrPort) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.plan == nil {
-		return !a.settled
+		return !a.inSync
 	}
 	return !a.plan.Allows(netpol.Egress, pod, to.Addr(), model.TCP, to.Port())
 }
 
-func (a *Applier) apply(steps []policy.Step, err error) error {
+func (a *Applier) applySteps(steps []policy.Step, err error) error {
 	for i := 0; i < len(steps) && err == nil; i++ {
 		if i > 0 {
-			awaitPackets()
+			waitForInFlightPackets()
 		}
-		err = a.each(func(n *node) error { return n.apply(steps[i]) })
+		err = a.forEachNode(func(n *node) error { return n.applyStep(steps[i]) })
 	}
 	return err
 }
 
-func (a *Applier) each(do func(*node) error) error {
+func (a *Applier) forEachNode(do func(*node) error) error {
 	for _, n := range a.nodes {
 		if err := do(n); err != nil {
 			return fmt.Errorf("node %s: %w", n.Name, err)
@@ -170,77 +170,77 @@ func (a *Applier) each(do func(*node) error) error {
 	return nil
 }
 
-// awaitPackets returns when the kernel has finished all packets that it was working on: the barrier waits for a grace
+// waitForInFlightPackets returns when the kernel has finished all packets that it was working on: the barrier waits for a grace
 // period of RCU.
-func awaitPackets() {
+func waitForInFlightPackets() {
 	const global = 1 // MEMBARRIER_CMD_GLOBAL, which a kernel with nohz_full refuses
 	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0); errno != 0 {
 		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// repair replaces the tables if there is a cause.
-func (a *Applier) repair(cause error) error {
+// rebuildOnError replaces the tables if there is a cause.
+func (a *Applier) rebuildOnError(cause error) error {
 	if cause == nil {
 		return nil
 	}
 	a.cfg.Log.Warn("replacing the tables for NetworkPolicies", "error", cause)
-	return guarded(a.rebuild)
+	return catchPanic(a.rebuild)
 }
 
 // rebuild plans everything again. While the old and the new tables are both in force, they allow what both allow.
 func (a *Applier) rebuild() error {
-	wereCrowded := a.crowded
+	wasOverBudget := a.overBudget
 	a.plan = nil
-	a.settled = false
-	a.crowded = nil
+	a.inSync = false
+	a.overBudget = nil
 	var plan *policy.Plan
 	if len(a.policies) > 0 {
 		var err error
-		if plan, err = a.prepare(wereCrowded); err != nil {
+		if plan, err = a.prepareTables(wasOverBudget); err != nil {
 			return err
 		}
-		awaitPackets() // until every proxy uses its address
-		if err := a.each((*node).activate); err != nil {
+		waitForInFlightPackets() // until every proxy uses its address
+		if err := a.forEachNode((*node).activateTable); err != nil {
 			return err
 		}
 	}
 
-	others := map[*node][]nfnl.Table{}
-	found := false
-	err := a.each(func(n *node) (err error) {
+	stale := map[*node][]nfnl.Table{}
+	hasStale := false
+	err := a.forEachNode(func(n *node) (err error) {
 		if plan == nil {
 			n.table = ""
 		}
-		others[n], err = n.others()
-		if len(others[n]) > 0 && !found {
-			found = true
-			awaitPackets()
+		stale[n], err = n.staleTables()
+		if len(stale[n]) > 0 && !hasStale {
+			hasStale = true
+			waitForInFlightPackets()
 		}
-		return errors.Join(err, n.deactivate(others[n]))
+		return errors.Join(err, n.deactivateTables(stale[n]))
 	})
-	if err == nil && found {
-		awaitPackets()
-		err = a.each(func(n *node) error { return n.delete(others[n]) })
+	if err == nil && hasStale {
+		waitForInFlightPackets()
+		err = a.forEachNode(func(n *node) error { return n.deleteTables(stale[n]) })
 	}
 
 	if err == nil {
 		a.plan = plan
-		a.settled = true
-		a.narrowed = true
-		a.compared = time.Now()
+		a.inSync = true
+		a.needsConnReset = true
+		a.comparedAt = time.Now()
 	}
 	return err
 }
 
-// harmless is the number of elements up to which a policy is not the reason why the kernel has no room.
-const harmless = 1000
+// maxSmallPolicyElements is the number of elements up to which a policy is not the reason why the kernel has no room.
+const maxSmallPolicyElements = 1000
 
-// prepare closes the heaviest policies until the others fit into the plan and into the kernel. It begins with
+// prepareTables closes the heaviest policies until the others fit into the plan and into the kernel. It begins with
 // those that were closed before, so that no working policy takes their place by chance.
-func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan, error) {
+func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*policy.Plan, error) {
 	policies := maps.Clone(a.policies)
-	crowded := map[model.ObjectName]string{}
+	overBudget := map[model.ObjectName]string{}
 	for round := 1; ; round++ {
 		plan := policy.New()
 		_, err := plan.Update(policy.Changes{Policies: policies, Members: a.members})
@@ -248,40 +248,40 @@ func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan
 			policy.MaxElements)
 		fits := err == nil
 		if fits {
-			err = a.each(func(n *node) error { return n.prepare(plan) })
+			err = a.forEachNode(func(n *node) error { return n.prepareTable(plan) })
 			if err == nil {
-				a.crowded = crowded
+				a.overBudget = overBudget
 				return plan, nil
 			}
 			reason = "the kernel has no room for it: " + err.Error()
 		}
 
-		heaviest, most := plan.LargestPolicies(round)
-		if len(heaviest) == 0 ||
-			(fits && (most <= harmless || (!errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)))) {
+		largest, maxElements := plan.LargestPolicies(round)
+		if len(largest) == 0 ||
+			(fits && (maxElements <= maxSmallPolicyElements || (!errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)))) {
 			return nil, err
 		}
 
-		var again []*model.NetworkPolicy
-		for name := range wereCrowded {
+		var previous []*model.NetworkPolicy
+		for name := range wasOverBudget {
 			if p := policies[name]; p != nil && round == 1 {
-				again = append(again, p)
+				previous = append(previous, p)
 			}
 		}
 
-		if len(again) > 0 {
-			heaviest = again
+		if len(previous) > 0 {
+			largest = previous
 		}
 
-		for _, p := range heaviest {
+		for _, p := range largest {
 			name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}
-			policies[name], crowded[name] = new(netpol.FailClosed(*p)), reason
+			policies[name], overBudget[name] = new(netpol.FailClosed(*p)), reason
 		}
 	}
 }
 
-// compareEvery is how often Tend compares all elements.
-const compareEvery = 5 * time.Minute
+// compareInterval is how often Tend compares all elements.
+const compareInterval = 5 * time.Minute
 
 // Reconcile removes unused elements, and repairs what other programs have changed. Call it every second.
 func (a *Applier) Reconcile() error {
@@ -292,26 +292,26 @@ func (a *Applier) Reconcile() error {
 		return nil
 	}
 
-	err := a.each((*node).checkRules)
+	err := a.forEachNode((*node).checkRules)
 	if err == nil && a.plan.HasUnused() {
-		awaitPackets()
-		err = guarded(func() error { return a.apply(a.plan.Reap()) })
+		waitForInFlightPackets()
+		err = catchPanic(func() error { return a.applySteps(a.plan.Reap()) })
 	}
-	if err == nil && time.Since(a.compared) > compareEvery {
-		a.compared, err = time.Now(), a.each(func(n *node) error { return n.compare(a.plan) })
+	if err == nil && time.Since(a.comparedAt) > compareInterval {
+		a.comparedAt, err = time.Now(), a.forEachNode(func(n *node) error { return n.compareWithPlan(a.plan) })
 	}
-	return a.repair(err)
+	return a.rebuildOnError(err)
 }
 
 // Diff says how the kernel differs from the plan, by node.
 func (a *Applier) Diff() map[string]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	all := map[string]string{}
+	diffs := map[string]string{}
 	for i := 0; a.plan != nil && i < len(a.nodes); i++ {
-		if err := a.nodes[i].compare(a.plan); err != nil {
-			all[a.nodes[i].Name], a.compared = err.Error(), time.Time{}
+		if err := a.nodes[i].compareWithPlan(a.plan); err != nil {
+			diffs[a.nodes[i].Name], a.comparedAt = err.Error(), time.Time{}
 		}
 	}
-	return all
+	return diffs
 }

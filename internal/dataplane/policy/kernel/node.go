@@ -28,24 +28,24 @@ type node struct {
 	Node
 	conn       *nfnl.Conn
 	audit      bool
-	fenced     bool   // see layout.fence
+	fenced     bool   // see layout.isFence
 	table      string // the one in use; empty if there is none
 	generation uint32 // of the ruleset at the last check
 }
 
-// layouts describes the table in use, for each IP family.
-func (n *node) layouts() (all []layout) {
+// tableLayouts describes the table in use, for each IP family.
+func (n *node) tableLayouts() (layouts []tableLayout) {
 	for _, f := range n.Families {
-		all = append(all, layout{Family: f, name: n.table, audit: n.audit})
+		layouts = append(layouts, tableLayout{Family: f, name: n.table, audit: n.audit})
 	}
 	if n.fenced {
-		all = append(all, layout{Family: Family{ClusterDNS: netip.IPv6Unspecified()}, name: n.table, fence: true})
+		layouts = append(layouts, tableLayout{Family: Family{ClusterDNS: netip.IPv6Unspecified()}, name: n.table, isFence: true})
 	}
-	return all
+	return layouts
 }
 
-// prepare adds a table with all elements of a plan, which drops nothing yet. It spares a table that is in force.
-func (n *node) prepare(plan *policy.Plan) error {
+// prepareTable adds a table with all elements of a plan, which drops nothing yet. It spares a table that is in force.
+func (n *node) prepareTable(plan *policy.Plan) error {
 	for _, n.table = range TableNames() {
 		rules, err := n.conn.Rules(nfnl.FamilyOf(n.Families[0].ClusterDNS), n.table, chainForward)
 		if err != nil {
@@ -57,70 +57,70 @@ func (n *node) prepare(plan *policy.Plan) error {
 	}
 
 	b := nfnl.NewBatch()
-	for _, l := range n.layouts() {
-		table := nfnl.Table{Family: l.id(), Name: l.name, Comment: "minato NetworkPolicies"}
-		b.AddTable(nfnl.Table{Family: l.id(), Name: l.name}) // so that it can be deleted
-		b.DeleteTable(l.id(), l.name)
+	for _, l := range n.tableLayouts() {
+		table := nfnl.Table{Family: l.nftFamily(), Name: l.name, Comment: "minato NetworkPolicies"}
+		b.AddTable(nfnl.Table{Family: l.nftFamily(), Name: l.name}) // so that it can be deleted
+		b.DeleteTable(l.nftFamily(), l.name)
 		b.AddTable(table)
-		for _, s := range l.sets() {
+		for _, s := range l.buildSets() {
 			b.AddSet(s)
 		}
 
-		chains := l.chains()
+		chains := l.buildChains()
 		for _, c := range chains {
 			b.AddChain(c.Chain)
 		}
 
 		for _, c := range chains {
-			if !c.isGate() {
-				c.add(b)
+			if !c.isFilterBase() {
+				c.addRules(b)
 			}
 		}
 
-		for set, elements := range l.elements(plan.Elements()) {
-			b.AddElements(l.id(), l.name, set, elements...)
+		for set, elements := range l.elementsBySet(plan.Elements()) {
+			b.AddElements(l.nftFamily(), l.name, set, elements...)
 		}
 	}
 	return n.Commit(b)
 }
 
-// activate puts the prepared table into force.
-func (n *node) activate() error {
+// activateTable puts the prepared table into force.
+func (n *node) activateTable() error {
 	b := nfnl.NewBatch()
-	for _, l := range n.layouts() {
-		for _, c := range l.chains() {
-			if c.isGate() {
-				c.add(b)
+	for _, l := range n.tableLayouts() {
+		for _, c := range l.buildChains() {
+			if c.isFilterBase() {
+				c.addRules(b)
 			}
 		}
 	}
 	return n.Commit(b)
 }
 
-// others returns the tables that are not in use. They may be those of another release.
-func (n *node) others() (all []nfnl.Table, err error) {
+// staleTables returns the tables that are not in use. They may be those of another release.
+func (n *node) staleTables() (stale []nfnl.Table, err error) {
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		tables, err := n.conn.Tables(family)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, slices.DeleteFunc(tables,
+		stale = append(stale, slices.DeleteFunc(tables,
 			func(t nfnl.Table) bool { return t.Name == n.table || !slices.Contains(TableNames(), t.Name) })...)
 	}
-	return all, nil
+	return stale, nil
 }
 
-// deactivate makes the other tables let everything pass. A packet that is under way in a table while that is deleted
+// deactivateTables makes the other tables let everything pass. A packet that is under way in a table while that is deleted
 // would find no element, and be dropped.
-func (n *node) deactivate(others []nfnl.Table) error {
+func (n *node) deactivateTables(tables []nfnl.Table) error {
 	b := nfnl.NewBatch()
-	for _, t := range others {
+	for _, t := range tables {
 		chains, err := n.conn.Chains(t.Family, t.Name)
 		if err != nil {
 			return err
 		}
 		for _, c := range chains {
-			if (chain{Chain: c}).isGate() {
+			if (chain{Chain: c}).isFilterBase() {
 				b.FlushChain(c.Family, c.Table, c.Name)
 			}
 		}
@@ -128,23 +128,23 @@ func (n *node) deactivate(others []nfnl.Table) error {
 	return n.Commit(b)
 }
 
-func (n *node) delete(others []nfnl.Table) error {
+func (n *node) deleteTables(tables []nfnl.Table) error {
 	b := nfnl.NewBatch()
-	for _, t := range others {
+	for _, t := range tables {
 		b.DeleteTable(t.Family, t.Name)
 	}
 	return n.Commit(b)
 }
 
-func (n *node) apply(step policy.Step) error {
+func (n *node) applyStep(step policy.Step) error {
 	b := nfnl.NewBatch()
-	for _, l := range n.layouts() {
+	for _, l := range n.tableLayouts() {
 		for _, op := range step {
-			for set, e := range l.encode(op.Element) {
+			for set, e := range l.encodeElement(op.Element) {
 				if op.Delete {
-					b.DeleteElements(l.id(), l.name, set, e)
+					b.DeleteElements(l.nftFamily(), l.name, set, e)
 				} else {
-					b.AddElements(l.id(), l.name, set, e)
+					b.AddElements(l.nftFamily(), l.name, set, e)
 				}
 			}
 		}
@@ -152,10 +152,10 @@ func (n *node) apply(step policy.Step) error {
 	return n.Commit(b)
 }
 
-// encode yields the elements of this table that stand for one of the plan, each with its set.
-func (l layout) encode(e policy.Element) iter.Seq2[string, nfnl.Element] {
+// encodeElement yields the elements of this table that stand for one of the plan, each with its set.
+func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Element] {
 	return func(yield func(string, nfnl.Element) bool) {
-		if l.fence || (e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6()) {
+		if l.isFence || (e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6()) {
 			return
 		}
 
@@ -180,10 +180,10 @@ func (l layout) encode(e policy.Element) iter.Seq2[string, nfnl.Element] {
 	}
 }
 
-func (l layout) elements(all iter.Seq[policy.Element]) map[string][]nfnl.Element {
+func (l tableLayout) elementsBySet(elements iter.Seq[policy.Element]) map[string][]nfnl.Element {
 	bySet := map[string][]nfnl.Element{}
-	for planned := range all {
-		for set, e := range l.encode(planned) {
+	for planned := range elements {
+		for set, e := range l.encodeElement(planned) {
 			bySet[set] = append(bySet[set], e)
 		}
 	}
@@ -197,25 +197,25 @@ func (n *node) checkRules() error {
 		return err
 	}
 
-	for _, l := range n.layouts() {
-		rules, err := n.conn.Rules(l.id(), l.name, "")
+	for _, l := range n.tableLayouts() {
+		rules, err := n.conn.Rules(l.nftFamily(), l.name, "")
 		if err != nil {
 			return err
 		}
 
-		tables, err := n.conn.Tables(l.id())
+		tables, err := n.conn.Tables(l.nftFamily())
 		if err != nil {
 			return err
 		}
 
 		want := 0
-		for _, c := range l.chains() {
+		for _, c := range l.buildChains() {
 			want += len(c.rules)
 		}
 
 		dormant := slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == l.name && t.Dormant })
 		if len(rules) != want || dormant {
-			return fmt.Errorf("another program has changed table %s %s", l.id(), l.name)
+			return fmt.Errorf("another program has changed table %s %s", l.nftFamily(), l.name)
 		}
 	}
 
@@ -223,15 +223,15 @@ func (n *node) checkRules() error {
 	return nil
 }
 
-// compare is checkRules for the elements too.
-func (n *node) compare(plan *policy.Plan) error {
+// compareWithPlan is checkRules for the elements too.
+func (n *node) compareWithPlan(plan *policy.Plan) error {
 	if err := n.checkRules(); err != nil {
 		return err
 	}
 
-	for _, l := range n.layouts() {
-		planned := l.elements(plan.Elements())
-		for _, s := range l.sets() {
+	for _, l := range n.tableLayouts() {
+		planned := l.elementsBySet(plan.Elements())
+		for _, s := range l.buildSets() {
 			if s.Flags&nfnl.Dynamic != 0 {
 				continue
 			}
@@ -241,13 +241,13 @@ func (n *node) compare(plan *policy.Plan) error {
 				want[string(e.Key)] = string(e.Data)
 			}
 
-			err := n.conn.Elements(l.id(), l.name, s.Name, func() { clear(got) },
+			err := n.conn.Elements(l.nftFamily(), l.name, s.Name, func() { clear(got) },
 				func(e nfnl.Element) { got[string(e.Key)] = string(e.Data) })
 			if err != nil {
 				return err
 			}
 			if !maps.Equal(want, got) {
-				return fmt.Errorf("another program has changed set %s of table %s %s", s.Name, l.id(), l.name)
+				return fmt.Errorf("another program has changed set %s of table %s %s", s.Name, l.nftFamily(), l.name)
 			}
 		}
 	}

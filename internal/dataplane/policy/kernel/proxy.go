@@ -19,20 +19,20 @@ import (
 
 // proxyMark tells the sockets of the proxy from the others of its node. The rules of Services use higher bits.
 const (
-	proxyMark = 0x00b7
-	markBits  = 0x3fff
+	proxyMark     = 0x00b7
+	proxyMarkMask = 0x3fff
 )
 
 // ProxyConnTracker makes the connections of the Ingress proxies to their backends. It remembers them, because those
 // from before the first policy look like any connection of their node. The zero value is ready.
 type ProxyConnTracker struct {
-	mu      sync.Mutex
-	sockets map[tuple]socket
-	open    int // sockets, when they were last counted
+	mu              sync.Mutex
+	sockets         map[connKey]socket
+	openAtLastPrune int // sockets, when they were last counted
 }
 
-// tuple identifies a connection.
-type tuple struct {
+// connKey identifies a connection.
+type connKey struct {
 	protocol model.Protocol
 	from, to netip.AddrPort
 }
@@ -53,57 +53,57 @@ func (p *ProxyConnTracker) Dialer(ns netns.NS) func(ctx context.Context, network
 		if err := ns.Do(func() error { c, err = dialer.DialContext(ctx, network, address); return err }); err != nil {
 			return nil, err
 		}
-		p.add(c)
+		p.trackConn(c)
 		return c, nil
 	}
 }
 
-func (p *ProxyConnTracker) add(c net.Conn) {
+func (p *ProxyConnTracker) trackConn(c net.Conn) {
 	type endpoint interface{ AddrPort() netip.AddrPort }
-	plain := func(a net.Addr) netip.AddrPort {
-		at := a.(endpoint).AddrPort()
-		return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
+	toAddrPort := func(a net.Addr) netip.AddrPort {
+		addrPort := a.(endpoint).AddrPort()
+		return netip.AddrPortFrom(addrPort.Addr().Unmap(), addrPort.Port())
 	}
 
-	t := tuple{model.TCP, plain(c.LocalAddr()), plain(c.RemoteAddr())}
+	key := connKey{model.TCP, toAddrPort(c.LocalAddr()), toAddrPort(c.RemoteAddr())}
 	if _, ok := c.(*net.UDPConn); ok {
-		t.protocol = model.UDP
+		key.protocol = model.UDP
 	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	if p.sockets == nil {
-		p.sockets = map[tuple]socket{}
+		p.sockets = map[connKey]socket{}
 	}
 
-	p.sockets[t] = c.(socket)
-	if len(p.sockets) > 2*p.open+64 {
-		maps.DeleteFunc(p.sockets, func(_ tuple, s socket) bool { return !control(s, func(int) {}) })
-		p.open = len(p.sockets)
+	p.sockets[key] = c.(socket)
+	if len(p.sockets) > 2*p.openAtLastPrune+64 {
+		maps.DeleteFunc(p.sockets, func(_ connKey, s socket) bool { return !withFD(s, func(int) {}) })
+		p.openAtLastPrune = len(p.sockets)
 	}
 }
 
-// control calls f with the descriptor of a socket. It returns false if the socket is closed.
-func control(s socket, f func(fd int)) bool {
+// withFD calls f with the descriptor of a socket. It returns false if the socket is closed.
+func withFD(s socket, f func(fd int)) bool {
 	raw, err := s.SyscallConn()
 	return err == nil && raw.Control(func(fd uintptr) { f(int(fd)) }) == nil
 }
 
-// socketOf returns nil unless the proxy has this connection open.
-func (p *ProxyConnTracker) socketOf(t tuple) socket {
+// lookupSocket returns nil unless the proxy has this connection open.
+func (p *ProxyConnTracker) lookupSocket(t connKey) socket {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.sockets[t]; s != nil && control(s, func(int) {}) {
+	if s := p.sockets[t]; s != nil && withFD(s, func(int) {}) {
 		return s
 	}
 	return nil
 }
 
-// hangUp ends a connection. For the proxy, it looks as if the backend had done so.
-func hangUp(s socket) {
+// shutdownSocket ends a connection. For the proxy, it looks as if the backend had done so.
+func shutdownSocket(s socket) {
 	if _, ok := s.(*net.UDPConn); ok {
 		s.Close()
 	}
-	control(s, func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }) // it fails if the connection has just ended
+	withFD(s, func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }) // it fails if the connection has just ended
 }

@@ -20,9 +20,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// family is the status of one IP family. Both families always have the same status here, because they are applied
+// familyHealth is the status of one IP family. Both families always have the same status here, because they are applied
 // together.
-type family struct {
+type familyHealth struct {
 	LastUpdated time.Time `json:"lastUpdated"`
 	Healthy     bool      `json:"healthy"`
 }
@@ -30,19 +30,19 @@ type family struct {
 // nodeHealth is the body of /healthz and /livez, in the format of
 // k8s.io/kubernetes/pkg/proxy/healthcheck/proxy_health.go.
 type nodeHealth struct {
-	LastUpdated  time.Time         `json:"lastUpdated"`
-	CurrentTime  time.Time         `json:"currentTime"`
-	NodeEligible *bool             `json:"nodeEligible,omitempty"` // /healthz only
-	Healthy      bool              `json:"healthy"`
-	Status       map[string]family `json:"status,omitempty"`
+	LastUpdated  time.Time               `json:"lastUpdated"`
+	CurrentTime  time.Time               `json:"currentTime"`
+	NodeEligible *bool                   `json:"nodeEligible,omitempty"` // /healthz only
+	Healthy      bool                    `json:"healthy"`
+	Status       map[string]familyHealth `json:"status,omitempty"`
 }
 
 // HealthHandler serves /healthz, /livez and /readyz. Load balancers ask /healthz for Services with
 // externalTrafficPolicy Cluster (KEP-3836). The others ignore whether the node is being deleted.
 func (s *Server) HealthHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { s.answerNode(w, true) })
-	mux.HandleFunc("/livez", func(w http.ResponseWriter, _ *http.Request) { s.answerNode(w, false) })
+	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { s.serveNodeHealth(w, true) })
+	mux.HandleFunc("/livez", func(w http.ResponseWriter, _ *http.Request) { s.serveNodeHealth(w, false) })
 	mux.HandleFunc("/readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if err := s.CheckReady(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -60,7 +60,7 @@ func (s *Server) CheckReady() error {
 			return err
 		}
 	}
-	switch healthy, updated := s.proxy(time.Now()); {
+	switch healthy, updated := s.proxyHealth(time.Now()); {
 	case updated.IsZero():
 		return errors.New("no state of the cluster has been applied yet")
 	case !healthy:
@@ -69,14 +69,14 @@ func (s *Server) CheckReady() error {
 	return nil
 }
 
-// figures are the Server's own metrics, under the names of kube-proxy (pkg/proxy/metrics).
-type figures struct {
+// serverMetrics are the Server's own metrics, under the names of kube-proxy (pkg/proxy/metrics).
+type serverMetrics struct {
 	healthz, livez *prometheus.CounterVec // responses by status code
-	queued         prometheus.Collector
+	lastQueued     prometheus.Collector
 }
 
-func newFigures(p *apply.Progress) figures {
-	answers := func(path string) *prometheus.CounterVec {
+func newServerMetrics(progress *apply.Progress) serverMetrics {
+	newResponseCounter := func(path string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: "kubeproxy",
 			Name:      "proxy_" + path + "_total",
@@ -84,34 +84,34 @@ func newFigures(p *apply.Progress) figures {
 		}, []string{"code"})
 	}
 
-	return figures{answers("healthz"), answers("livez"),
+	return serverMetrics{newResponseCounter("healthz"), newResponseCounter("livez"),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Namespace: "kubeproxy",
 			Name:      "sync_proxy_rules_last_queued_timestamp_seconds",
 			Help:      "When something was last there to be programmed.",
 		},
 			func() float64 {
-				if at := p.QueuedAt(); !at.IsZero() {
+				if at := progress.QueuedAt(); !at.IsZero() {
 					return float64(at.UnixNano()) / 1e9
 				}
 				return 0
 			})}
 }
 
-// mostScrapes limits the requests for /metrics at a time. The data path cannot be programmed while its counters are
+// maxConcurrentScrapes limits the requests for /metrics at a time. The data path cannot be programmed while its counters are
 // read, so many requests would delay it.
-const mostScrapes = 4
+const maxConcurrentScrapes = 4
 
-// metrics serves the paths of kube-proxy's metrics port. If a collector fails, only its own metrics are missing.
-func (s *Server) metrics() http.Handler {
-	r := prometheus.NewRegistry()
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r.MustRegister(s.figures.healthz, s.figures.livez, s.figures.queued)
-	r.MustRegister(s.cfg.Collectors...)
+// metricsHandler serves the paths of kube-proxy's metrics port. If a collector fails, only its own metrics are missing.
+func (s *Server) metricsHandler() http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(s.metrics.healthz, s.metrics.livez, s.metrics.lastQueued)
+	registry.MustRegister(s.cfg.Collectors...)
 	mux := http.NewServeMux()
-	mux.Handle("/metrics", promhttp.HandlerFor(r, promhttp.HandlerOpts{
+	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorHandling:       promhttp.ContinueOnError,
-		MaxRequestsInFlight: mostScrapes,
+		MaxRequestsInFlight: maxConcurrentScrapes,
 	}))
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })
 	mux.HandleFunc("/proxyMode", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "nftables") })
@@ -120,111 +120,111 @@ func (s *Server) metrics() http.Handler {
 
 // withLoopback adds the loopback addresses of the same IP families, because programs on the node ask kube-proxy there.
 func withLoopback(addrs []netip.Addr) []netip.Addr {
-	all := slices.Clone(addrs)
+	result := slices.Clone(addrs)
 	for _, loopback := range []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()} {
 		sameFamily := func(a netip.Addr) bool { return a.Is6() == loopback.Is6() }
 		if slices.ContainsFunc(addrs, sameFamily) && !slices.Contains(addrs, loopback) {
-			all = append(all, loopback)
+			result = append(result, loopback)
 		}
 	}
-	return all
+	return result
 }
 
-// keep serves h at a port of the addresses until ctx ends, and retries after errors. Without addresses, it listens on
+// serveWithRetry serves h at a port of the addresses until ctx ends, and retries after errors. Without addresses, it listens on
 // all.
-func (s *Server) keep(ctx context.Context, addrs []netip.Addr, port uint16, h http.Handler) {
+func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port uint16, h http.Handler) {
 	if len(addrs) == 0 {
 		addrs = []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	}
 
-	pause := 10 * time.Second
-	warn := time.Now()
+	retryDelay := 10 * time.Second
+	nextWarnAt := time.Now()
 	if s.cfg.Sockets.HasPredecessor() { // the last process may have the port at other addresses, and frees it soon
-		pause, warn = 20*time.Millisecond, warn.Add(pause)
+		retryDelay, nextWarnAt = 20*time.Millisecond, nextWarnAt.Add(retryDelay)
 	}
 
 	for {
-		err := s.serve(ctx, addrs, port, h)
+		err := s.serveOnce(ctx, addrs, port, h)
 		if ctx.Err() != nil {
 			return
 		}
-		if !time.Now().Before(warn) {
+		if !time.Now().Before(nextWarnAt) {
 			s.cfg.Log.Warn("the node's health or metrics cannot be asked for; trying again", "port", port, "error", err)
-			warn = time.Now().Add(time.Minute)
+			nextWarnAt = time.Now().Add(time.Minute)
 		}
-		if s.awaits(err) {
-			s.vacancies.await(ctx)
+		if s.shouldWaitForPort(err) {
+			s.portWaiter.waitForTurn(ctx)
 			continue
 		}
 
-		if wake.Sleep(ctx, pause) != nil {
+		if wake.Sleep(ctx, retryDelay) != nil {
 			return
 		}
 	}
 }
 
-// serve returns when ctx ends or a listener fails.
-func (s *Server) serve(ctx context.Context, addrs []netip.Addr, port uint16, h http.Handler) error {
-	listeners, err := s.listen(ctx, addrs, port)
+// serveOnce returns when ctx ends or a listener fails.
+func (s *Server) serveOnce(ctx context.Context, addrs []netip.Addr, port uint16, h http.Handler) error {
+	listeners, err := s.listenAll(ctx, addrs, port)
 	if err != nil {
 		return err
 	}
 
-	s.vacancies.wakeAll()
-	server := newHTTP(h)
-	ended := make(chan error, len(listeners))
+	s.portWaiter.wakeAll()
+	server := newHTTPServer(h)
+	serveErrs := make(chan error, len(listeners))
 	for _, l := range listeners {
-		s.serves.Go(func() { ended <- server.Serve(l) })
+		s.goroutines.Go(func() { serveErrs <- server.Serve(l) })
 	}
 	defer server.Close()
 
 	select {
 	case <-ctx.Done():
 		return nil
-	case err := <-ended:
+	case err := <-serveErrs:
 		return err
 	}
 }
 
-func (s *Server) answerNode(w http.ResponseWriter, withNode bool) {
+func (s *Server) serveNodeHealth(w http.ResponseWriter, checkEligibility bool) {
 	now := time.Now()
-	healthy, updated := s.proxy(now)
-	h := nodeHealth{LastUpdated: updated, CurrentTime: now, Healthy: healthy, Status: map[string]family{}}
+	healthy, updated := s.proxyHealth(now)
+	report := nodeHealth{LastUpdated: updated, CurrentTime: now, Healthy: healthy, Status: map[string]familyHealth{}}
 	if n := s.node.Load(); n != nil && !updated.IsZero() {
 		for name, a := range map[string]bool{"IPv4": n.Addr(false).IsValid(), "IPv6": n.Addr(true).IsValid()} {
 			if a {
-				h.Status[name] = family{updated, healthy}
+				report.Status[name] = familyHealth{updated, healthy}
 			}
 		}
 	}
 
 	ok := healthy
-	if withNode {
-		eligible := s.eligible()
-		h.NodeEligible = &eligible
+	if checkEligibility {
+		eligible := s.isNodeEligible()
+		report.NodeEligible = &eligible
 		ok = ok && eligible
 	}
 
 	status := http.StatusServiceUnavailable
-	answers := s.figures.livez
-	if withNode {
-		answers = s.figures.healthz
+	counter := s.metrics.livez
+	if checkEligibility {
+		counter = s.metrics.healthz
 	}
 	if ok {
 		status = http.StatusOK
-		h.LastUpdated = now
+		report.LastUpdated = now
 	}
 
-	answers.WithLabelValues(strconv.Itoa(status)).Inc()
-	body, err := json.Marshal(h)
+	counter.WithLabelValues(strconv.Itoa(status)).Inc()
+	body, err := json.Marshal(report)
 	if err != nil {
 		panic(err) // cannot happen: times and booleans only
 	}
-	write(w, status, string(body))
+	writeJSON(w, status, string(body))
 }
 
-// eligible reports whether the node exists and is not being deleted.
-func (s *Server) eligible() bool {
+// isNodeEligible reports whether the node exists and is not being deleted.
+func (s *Server) isNodeEligible() bool {
 	n := s.node.Load()
 	return n != nil && !n.Terminating
 }

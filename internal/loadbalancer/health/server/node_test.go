@@ -28,14 +28,14 @@ func (s slow) Collect(chan<- prometheus.Metric) {
 
 func TestManyScrapesAtATimeAreRefused(t *testing.T) {
 	figures := slow{make(chan struct{}), make(chan struct{})}
-	metrics := New(Config{Progress: &apply.Progress{}, Collectors: []prometheus.Collector{figures}}).metrics()
+	metrics := New(Config{Progress: &apply.Progress{}, Collectors: []prometheus.Collector{figures}}).metricsHandler()
 	scrape := func() int {
 		answer := httptest.NewRecorder()
 		metrics.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 		return answer.Code
 	}
 	var scrapes sync.WaitGroup
-	for range mostScrapes {
+	for range maxConcurrentScrapes {
 		scrapes.Go(func() {
 			if code := scrape(); code != http.StatusOK {
 				t.Errorf("got %d, want 200", code)
@@ -71,7 +71,7 @@ func TestAClientThatReadsNothingIsDisconnected(t *testing.T) {
 		l <- conn
 		close(l)
 		ended := make(chan error, 1)
-		server := newHTTP(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		server := newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, err := w.Write(make([]byte, 1<<20))
 			ended <- err
 		}))

@@ -65,25 +65,25 @@ type Config struct {
 
 // Server serves the ports of one node. Withdraw and Publish may be called before and during Run.
 type Server struct {
-	cfg       Config
-	figures   figures
-	node      atomic.Pointer[model.Node]
-	vacancies *vacancies
+	cfg        Config
+	metrics    serverMetrics
+	node       atomic.Pointer[model.Node]
+	portWaiter *portWaiter
 
-	mu     sync.Mutex // guards all fields below
-	closed bool
-	plan   *health.Plan
-	addrs  []netip.Addr
-	ports  map[model.ServiceName]*port
-	serves sync.WaitGroup
+	mu         sync.Mutex // guards all fields below
+	closed     bool
+	plan       *health.Plan
+	addrs      []netip.Addr
+	ports      map[model.ServiceName]*servicePort
+	goroutines sync.WaitGroup
 }
 
-// port is a healthCheckNodePort that is open, or waits to be.
-type port struct {
-	number uint16
-	check  atomic.Pointer[health.Check]
-	http   *http.Server
-	taken  error // why it is not open yet; guarded by Server.mu
+// servicePort is a healthCheckNodePort that is open, or waits to be.
+type servicePort struct {
+	number    uint16
+	check     atomic.Pointer[health.Check]
+	server    *http.Server
+	listenErr error // why it is not open yet; guarded by Server.mu
 }
 
 // New makes a Server without open ports.
@@ -99,11 +99,11 @@ func New(cfg Config) *Server {
 	}
 
 	return &Server{
-		cfg:       cfg,
-		figures:   newFigures(cfg.Progress),
-		addrs:     withLoopback(cfg.Addrs),
-		ports:     map[model.ServiceName]*port{},
-		vacancies: newVacancies(),
+		cfg:        cfg,
+		metrics:    newServerMetrics(cfg.Progress),
+		addrs:      withLoopback(cfg.Addrs),
+		ports:      map[model.ServiceName]*servicePort{},
+		portWaiter: newPortWaiter(),
 	}
 }
 
@@ -119,23 +119,23 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 		return err
 	}
 
-	s.take(next)
+	s.updatePlan(next)
 	for name, p := range s.ports {
-		c, ok := s.plan.Checks[name]
-		if !ok || c.Port != p.number {
-			s.close(name)
+		check, ok := s.plan.Checks[name]
+		if !ok || check.Port != p.number {
+			s.closePort(name)
 			continue
 		}
-		least := c.Min(*p.check.Load())
-		p.check.Store(&least)
+		lowered := check.Min(*p.check.Load())
+		p.check.Store(&lowered)
 	}
 	return nil
 }
 
-// take plans next. If the node's NodePort addresses have changed, it closes all ports, so that Publish opens them at
+// updatePlan plans next. If the node's NodePort addresses have changed, it closes all ports, so that Publish opens them at
 // the new addresses. Like kube-proxy, it answers health checks at the same addresses as NodePorts, which include the
 // loopback unless --nodeport-addresses excludes it.
-func (s *Server) take(next *model.Snapshot) {
+func (s *Server) updatePlan(next *model.Snapshot) {
 	s.plan = s.plan.Next(next)
 	s.node.Store(next.Node)
 	if len(s.plan.Checks) == 0 || next.Node == nil || (len(next.Node.Addrs) == 0 && next.Node.KubeProxy == nil) {
@@ -147,26 +147,26 @@ func (s *Server) take(next *model.Snapshot) {
 	}
 	s.addrs = addrs
 	for name := range maps.Clone(s.ports) {
-		s.close(name)
+		s.closePort(name)
 	}
 }
 
 // nodePortAddrs returns the addresses at which a node answers NodePorts. For an agent, these are all of the machine,
 // whatever the Node says.
 func (s *Server) nodePortAddrs(n *model.Node) []netip.Addr {
-	all := withLoopback(n.Addrs)
+	addrs := withLoopback(n.Addrs)
 	switch {
 	case n.KubeProxy == nil:
 	case len(n.NodePortRanges()) == 0:
 		return []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	default:
-		if err := s.cfg.Netns.Do(func() (err error) { all, err = netns.HostAddrs(); return err }); err != nil {
+		if err := s.cfg.Netns.Do(func() (err error) { addrs, err = netns.HostAddrs(); return err }); err != nil {
 			return s.addrs
 		}
-		slices.SortFunc(all, netip.Addr.Compare)
-		all = slices.DeleteFunc(slices.Compact(all), func(a netip.Addr) bool { return a.Is6() && a.IsLinkLocalUnicast() })
+		slices.SortFunc(addrs, netip.Addr.Compare)
+		addrs = slices.DeleteFunc(slices.Compact(addrs), func(a netip.Addr) bool { return a.Is6() && a.IsLinkLocalUnicast() })
 	}
-	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !n.ServesNodePortsAt(a) })
+	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !n.ServesNodePortsAt(a) })
 }
 
 // Publish opens the ports in next and updates the responses, except for Services that are held. If a port cannot be
@@ -179,50 +179,50 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 		return err
 	}
 
-	s.take(next)
+	s.updatePlan(next)
 	if s.cfg.SkipServicePorts {
 		return nil
 	}
 
 	var errs []error
 	for _, name := range slices.SortedFunc(maps.Keys(s.plan.Checks), model.ServiceName.Compare) {
-		c := s.plan.Checks[name]
+		check := s.plan.Checks[name]
 		p := s.ports[name]
 		if held(name) {
 			if p != nil {
 				continue
 			}
-			c.IPv4, c.IPv6 = 0, 0
+			check.IPv4, check.IPv6 = 0, 0
 		}
 
 		if p == nil {
-			p = s.add(name, c.Port)
+			p = s.addPort(name, check.Port)
 		}
 
-		p.check.Store(&c)
-		if p.taken != nil {
-			s.cfg.OnListenError(name, c.Port, p.taken)
+		p.check.Store(&check)
+		if p.listenErr != nil {
+			s.cfg.OnListenError(name, check.Port, p.listenErr)
 			errs = append(errs, fmt.Errorf("no health check of Service %s for load balancers (%w): %w", name,
-				apply.ErrWithdrawn, p.taken))
+				apply.ErrWithdrawn, p.listenErr))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// add opens the port of a Service. If that fails, the next Publish calls add again, unless the port waits in s.ports
+// addPort opens the port of a Service. If that fails, the next Publish calls add again, unless the port waits in s.ports
 // for another program to free it.
-func (s *Server) add(name model.ServiceName, number uint16) *port {
-	p := &port{number: number}
+func (s *Server) addPort(name model.ServiceName, number uint16) *servicePort {
+	p := &servicePort{number: number}
 	p.check.Store(new(health.Check))
-	p.http = newHTTP(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, p.check.Load()) }))
-	s.open(p)
-	if s.awaits(p.taken) {
-		s.serves.Go(func() {
-			for s.vacancies.await(context.Background()); s.reopen(name, p); {
-				s.vacancies.await(context.Background())
+	p.server = newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveServiceCheck(w, r, p.check.Load()) }))
+	s.openPort(p)
+	if s.shouldWaitForPort(p.listenErr) {
+		s.goroutines.Go(func() {
+			for s.portWaiter.waitForTurn(context.Background()); s.retryOpen(name, p); {
+				s.portWaiter.waitForTurn(context.Background())
 			}
 		})
-	} else if p.taken != nil {
+	} else if p.listenErr != nil {
 		return p
 	}
 
@@ -230,52 +230,52 @@ func (s *Server) add(name model.ServiceName, number uint16) *port {
 	return p
 }
 
-// awaits reports whether a port that has failed with an error is to be opened as soon as it is free.
-func (s *Server) awaits(err error) bool {
+// shouldWaitForPort reports whether a port that has failed with an error is to be opened as soon as it is free.
+func (s *Server) shouldWaitForPort(err error) bool {
 	return s.cfg.BindEagerly && errors.Is(err, syscall.EADDRINUSE)
 }
 
-// reopen tries a port that was taken, and reports whether it has to be tried again.
-func (s *Server) reopen(name model.ServiceName, p *port) (again bool) {
+// retryOpen tries a port that was taken, and reports whether it has to be tried again.
+func (s *Server) retryOpen(name model.ServiceName, p *servicePort) (again bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ports[name] != p {
 		return false
 	}
-	s.open(p)
-	if p.taken == nil {
-		s.vacancies.wakeAll()
+	s.openPort(p)
+	if p.listenErr == nil {
+		s.portWaiter.wakeAll()
 	}
-	return p.taken != nil
+	return p.listenErr != nil
 }
 
-// open listens on all addresses, or on none.
-func (s *Server) open(p *port) {
+// openPort listens on all addresses, or on none.
+func (s *Server) openPort(p *servicePort) {
 	var listeners []net.Listener
-	listeners, p.taken = s.listen(context.Background(), s.addrs, p.number)
+	listeners, p.listenErr = s.listenAll(context.Background(), s.addrs, p.number)
 	for _, l := range listeners {
-		s.serves.Go(func() { _ = p.http.Serve(l) }) // ends with close
+		s.goroutines.Go(func() { _ = p.server.Serve(l) }) // ends with close
 	}
 }
 
-func (s *Server) listen(ctx context.Context, addrs []netip.Addr, number uint16) (out []net.Listener, err error) {
+func (s *Server) listenAll(ctx context.Context, addrs []netip.Addr, number uint16) (listeners []net.Listener, err error) {
 	for _, a := range addrs {
-		at := netip.AddrPortFrom(a, number).String()
-		l, err := s.cfg.Sockets.Listener("health/"+s.cfg.Netns.String()+"/"+at, func() (net.Listener, error) {
-			return s.cfg.Netns.Listen(ctx, "tcp", at)
+		hostPort := netip.AddrPortFrom(a, number).String()
+		l, err := s.cfg.Sockets.Listener("health/"+s.cfg.Netns.String()+"/"+hostPort, func() (net.Listener, error) {
+			return s.cfg.Netns.Listen(ctx, "tcp", hostPort)
 		})
 		if err != nil {
-			for _, l := range out {
+			for _, l := range listeners {
 				l.Close()
 			}
 			return nil, err
 		}
-		out = append(out, l)
+		listeners = append(listeners, l)
 	}
-	return out, nil
+	return listeners, nil
 }
 
-func newHTTP(h http.Handler) *http.Server {
+func newHTTPServer(h http.Handler) *http.Server {
 	return &http.Server{
 		Handler:           h,
 		MaxHeaderBytes:    1 << 16,
@@ -286,42 +286,42 @@ func newHTTP(h http.Handler) *http.Server {
 	} // do not log probes that disconnect
 }
 
-func (s *Server) close(name model.ServiceName) {
-	_ = s.ports[name].http.Close()
+func (s *Server) closePort(name model.ServiceName) {
+	_ = s.ports[name].server.Close()
 	delete(s.ports, name)
 }
 
-// answer gives the same response for every path.
-func (s *Server) answer(w http.ResponseWriter, r *http.Request, c *health.Check) {
+// serveServiceCheck gives the same response for every path.
+func (s *Server) serveServiceCheck(w http.ResponseWriter, r *http.Request, check *health.Check) {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	healthy, _ := s.proxy(time.Now())
-	a := c.Response(local != nil && local.IP.To4() == nil, healthy)
-	w.Header().Set("X-Load-Balancing-Endpoint-Weight", a.Weight)
-	write(w, a.Status, a.Body)
+	healthy, _ := s.proxyHealth(time.Now())
+	resp := check.Response(local != nil && local.IP.To4() == nil, healthy)
+	w.Header().Set("X-Load-Balancing-Endpoint-Weight", resp.Weight)
+	writeJSON(w, resp.Status, resp.Body)
 }
 
-func write(w http.ResponseWriter, status int, body string) {
+func writeJSON(w http.ResponseWriter, status int, body string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, body) // an error means that the client has gone
 }
 
-// proxy reports whether the data path is up to date, and when it last was. Until the first snapshot is applied, it
+// proxyHealth reports whether the data path is up to date, and when it last was. Until the first snapshot is applied, it
 // counts as healthy.
-func (s *Server) proxy(now time.Time) (healthy bool, updated time.Time) {
-	waiting, reached := s.cfg.Progress.Times()
-	return reached.IsZero() || waiting.IsZero() || now.Sub(waiting) < s.cfg.SyncTimeout, reached
+func (s *Server) proxyHealth(now time.Time) (healthy bool, updated time.Time) {
+	waitingSince, appliedAt := s.cfg.Progress.Times()
+	return appliedAt.IsZero() || waitingSince.IsZero() || now.Sub(waitingSince) < s.cfg.SyncTimeout, appliedAt
 }
 
 // Run serves the ports of the node itself until ctx ends, and then closes all ports.
 func (s *Server) Run(ctx context.Context) error {
-	defer s.serves.Wait()
+	defer s.goroutines.Wait()
 	defer s.closeAll()
-	var always sync.WaitGroup
-	always.Go(func() { s.keep(ctx, withLoopback(s.cfg.Addrs), s.cfg.Port, s.HealthHandler()) })
-	always.Go(func() { s.keep(ctx, s.cfg.MetricsAddrs, s.cfg.MetricsPort, s.metrics()) })
-	always.Wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { s.serveWithRetry(ctx, withLoopback(s.cfg.Addrs), s.cfg.Port, s.HealthHandler()) })
+	wg.Go(func() { s.serveWithRetry(ctx, s.cfg.MetricsAddrs, s.cfg.MetricsPort, s.metricsHandler()) })
+	wg.Wait()
 	return nil
 }
 
@@ -330,7 +330,7 @@ func (s *Server) closeAll() {
 	defer s.mu.Unlock()
 	s.closed = true
 	for name := range maps.Clone(s.ports) {
-		s.close(name)
+		s.closePort(name)
 	}
-	s.vacancies.wakeAll()
+	s.portWaiter.wakeAll()
 }
