@@ -20,37 +20,39 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// SnapshotSource has the newest snapshot; source.Builder is one.
+// SnapshotSource provides the latest snapshot and signals changes. source.Builder implements it.
 type SnapshotSource interface {
 	Current() *model.Snapshot
 	Subscribe() (changed <-chan struct{}, cancel func())
 }
 
-// API is what all writers work with. All but FormerNetworks must be set.
+// API holds the dependencies that all writers share. Every field except FormerNetworks is required.
 type API struct {
 	Client kubernetes.Interface
 	Source SnapshotSource
 	Board  *status.Board
 	Log    *slog.Logger
 	Events record.EventRecorder // see StartEventRecorder
-	// FormerNetworks are those that the nodes have left; see ipam.ExplainOutsideSubnet.
+	// FormerNetworks are the subnets that the nodes used to be in; see ipam.ExplainOutsideSubnet.
 	FormerNetworks []netip.Prefix
 }
 
-// StartEventRecorder makes an EventRecorder that sends Events to the API, until stop is called.
+// StartEventRecorder returns a recorder that sends Events to the API server until stop is called.
 func StartEventRecorder(client kubernetes.Interface) (recorder record.EventRecorder, stop func()) {
-	// To count repetitions, upstream keeps 4,096 Events for ever, and each one keeps pages of the heap. A problem that
-	// lasts is not repeated here.
+	// To count repeats, client-go caches 4,096 Events forever by default, and each one pins heap pages. minato does not
+	// repeat the Event for a lasting problem, so a small cache is enough.
 	b := record.NewBroadcaster(record.WithCorrelatorOptions(record.CorrelatorOptions{LRUCacheSize: 32}))
 	b.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")})
 	return b.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "minato"}), b.Shutdown
 }
 
-// WatchSnapshots calls round with every new complete snapshot, and whenever woken receives. It also calls round after
-// the time that the last round returned, with due; 0 means not to. It ends with ctx, and then returns nil. After a
-// panic, the objects that cause it are set aside, and the next round is due.
+// WatchSnapshots calls reconcile for every new complete snapshot, and whenever wakeup receives. If reconcile returns a
+// positive delay, it is called again after that delay with due set to true.
+//
+// If reconcile panics, the objects that caused the panic are quarantined, and the next call has due set. WatchSnapshots
+// returns nil when ctx is canceled.
 func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
-	reconcile func(s *model.Snapshot, due bool) (again time.Duration)) error {
+	reconcile func(s *model.Snapshot, due bool) (requeueAfter time.Duration)) error {
 	changed, cancel := a.Source.Subscribe()
 	defer cancel()
 
@@ -58,8 +60,9 @@ func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 	timer.Stop()
 	defer timer.Stop()
 
-	var lastGood *model.Snapshot // of the last round without a panic
-	for due := false; ; {
+	var lastGood *model.Snapshot // the last snapshot that was reconciled without a panic
+	due := false
+	for {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -70,12 +73,13 @@ func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 		}
 
 		s := a.Source.Current()
-		again := time.Duration(0)
 		if !s.Complete {
 			continue
 		}
 
-		if failure := guard.Run(func() { again = reconcile(s, due) }); failure == nil {
+		var requeueAfter time.Duration
+		failure := guard.Run(func() { requeueAfter = reconcile(s, due) })
+		if failure == nil {
 			lastGood = s
 			due = false
 		} else {
@@ -83,22 +87,22 @@ func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 			if source, ok := a.Source.(apply.Isolator); ok {
 				source.Isolate(lastGood, dryrun.NewPlanner(dryrun.Config{}))
 			}
-			again = retryDelay
+			requeueAfter = retryDelay
 			due = true
 		}
 
-		if again > 0 {
-			timer.Reset(again)
+		if requeueAfter > 0 {
+			timer.Reset(requeueAfter)
 		}
 	}
 }
 
-// newRecorder makes the recorder for the problems that one writer finds. onDue may be nil.
+// newRecorder returns an Event recorder for the problems that one writer finds. onDue may be nil.
 func (a API) newRecorder(onDue func(model.ConfigObject, events.Warning)) *events.Recorder {
 	return events.New(events.Config{Client: a.Client, Events: a.Events, Log: a.Log, OnDue: onDue})
 }
 
-// shorterWait returns the shorter of two waits, of which 0 means "no wait".
+// shorterWait returns the shorter of two delays. A delay of 0 counts as unset.
 func shorterWait(a, b time.Duration) time.Duration {
 	if a == 0 || (b > 0 && b < a) {
 		return b

@@ -10,7 +10,8 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// RecordBGPSession records an Event on the object that configures a BGP peer. It does not block.
+// RecordBGPSession records the state of a BGP session as an Event on the object that configures the peer. It does not
+// block.
 func (r *EventRecorder) RecordBGPSession(peer model.ConfigObject, s status.BGPSession) {
 	kind := corev1.EventTypeWarning
 	reason := "BGPSessionDown"

@@ -16,11 +16,16 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// CreateCRDs creates those CustomResourceDefinitions of a manifest that the cluster lacks, and changes no other. It
-// tries until it has succeeded, or ctx ends.
+// CreateCRDs creates each CustomResourceDefinition in manifest that the cluster lacks, and leaves existing ones
+// unchanged. It retries until it succeeds or ctx is canceled.
 func (a API) CreateCRDs(ctx context.Context, manifest string) {
 	for document := range strings.SplitSeq(manifest, "\n---\n") {
-		for err := a.createCRD(ctx, document); err != nil; err = a.createCRD(ctx, document) {
+		for {
+			err := a.createCRD(ctx, document)
+			if err == nil {
+				break
+			}
+
 			a.Log.Warn("cannot create a CRD of the pools; trying again", "error", err)
 			if wake.Sleep(ctx, 10*time.Second) != nil {
 				return
@@ -29,12 +34,14 @@ func (a API) CreateCRDs(ctx context.Context, manifest string) {
 	}
 }
 
-// createCRD applies the object, because only that right to create can be limited to names.
+// createCRD creates a CRD unless it exists. It uses server-side apply, because RBAC can restrict that to resource
+// names, but not a plain create.
 func (a API) createCRD(ctx context.Context, document string) error {
 	var crd unstructured.Unstructured
 	if err := yaml.Unmarshal([]byte(document), &crd); err != nil {
 		return fmt.Errorf("read the manifest: %w", err)
 	}
+
 	crds := kube.DynamicClient(a.Client).Resource(
 		schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
 	_, err := crds.Get(ctx, crd.GetName(), metav1.GetOptions{})

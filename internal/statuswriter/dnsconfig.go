@@ -10,30 +10,33 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// DNSConfigWriter records Events about the lines in CoreDNS' ConfigMaps that are not in force, each on the ConfigMap
-// that has the line. One process of the cluster runs one.
+// DNSConfigWriter records an Event for each unsupported or invalid line of the CoreDNS configuration, on the ConfigMap
+// that contains the line. Only the leader runs it.
 type DNSConfigWriter struct {
 	API
 	Check    func(*model.DNSConfig) []model.DNSProblem
-	InDNSPod bool // it runs in a DNS pod, and so records nothing while agents are the cluster's DNS servers
+	InDNSPod bool // running in a DNS pod: record nothing while agents serve the cluster's DNS
 }
 
-// Run works until ctx ends, and then returns nil.
+// Run records Events until ctx is canceled. It always returns nil.
 func (w DNSConfigWriter) Run(ctx context.Context) error {
 	var checked *model.DNSConfig
 	recorder := w.newRecorder(nil)
 	defer recorder.Start(ctx)()
+
 	return w.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		if s.DNS == checked || (w.InDNSPod && IsServedByAgents(s.Service(model.DNSService))) {
 			return 0
 		}
-		recorder.Replace("DNS", 0, nil) // each edit gets its Events, also if it has left a problem as it was
+
+		recorder.Replace("DNS", 0, nil) // clear first, so that every edit repeats the Events of unchanged problems
 		recorder.Replace("DNS", 0, w.findProblems(s.DNS))
 		checked = s.DNS
 		return 0
 	})
 }
 
+// findProblems checks a DNS configuration, and groups its problems by ConfigMap.
 func (w DNSConfigWriter) findProblems(c *model.DNSConfig) events.ProblemsByObject {
 	problems := events.ProblemsByObject{}
 	for _, p := range w.Check(c) {
@@ -43,6 +46,7 @@ func (w DNSConfigWriter) findProblems(c *model.DNSConfig) events.ProblemsByObjec
 			reason = "InvalidCorefile"
 			text = p.Text + ". The earlier DNS settings stay in force"
 		}
+
 		name := model.ObjectName{
 			Namespace: source.DNSConfigNamespace,
 			Name:      cmp.Or(c.ConfigMaps[p.File], source.DNSConfigName),

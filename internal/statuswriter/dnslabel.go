@@ -12,10 +12,11 @@ import (
 	"minato/internal/model"
 )
 
-// EnsureDNSPodLabel gives a DNS pod the label by which the cluster's DNS Service selects pods, unless a pod of another
-// program has it. A switch puts the label into the template of the pods, where applying the chart can remove it again.
+// EnsureDNSPodLabel adds the label that the cluster's DNS Service selects to a DNS pod, unless another DNS server's pod
+// has it. The migration puts this label into the pod template, but applying the chart can remove it again.
 //
-// After an error the pod must not become ready: a rollout would replace the pods that answer by pods that do not.
+// If it returns an error, the pod must not become ready. Otherwise a rollout would replace pods that receive queries
+// with pods that do not.
 func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 	pods := a.Client.CoreV1().Pods(model.DNSService.Namespace)
 	list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: model.DNSSelector})
@@ -27,11 +28,18 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 		return p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded
 	})
 
-	switched := slices.ContainsFunc(servers, isMinatoDNS) // then a CoreDNS that cannot start does not count
-	if slices.ContainsFunc(servers, func(p corev1.Pod) bool {
-		return p.Name == pod || (!isMinatoDNS(p) && (!switched || slices.ContainsFunc(p.Status.Conditions, isReady)))
-	}) {
-		return nil
+	// Once a minato pod has the label, a CoreDNS pod counts only if it is ready.
+	switched := slices.ContainsFunc(servers, isMinatoDNS)
+	for _, server := range servers {
+		if server.Name == pod {
+			return nil // already labeled
+		}
+		if isMinatoDNS(server) {
+			continue
+		}
+		if !switched || slices.ContainsFunc(server.Status.Conditions, isReady) {
+			return nil // another DNS server is in use
+		}
 	}
 
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{%q:%q}}}`, model.DNSLabel, model.DNSLabelValue)

@@ -12,29 +12,30 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// agentLabel is written as in model.Service.Selector.
+// agentLabel is the label of the agent pods, in the format of model.Service.Selector.
 const agentLabel = "app.kubernetes.io/name=minato-agent"
 
+// selectsLabel reports whether the selector of svc includes label, given as "key=value". svc may be nil.
 func selectsLabel(svc *model.Service, label string) bool {
 	return svc != nil && slices.Contains(strings.Split(svc.Selector, ","), label)
 }
 
-// IsServedByAgents reports whether a Service leads to agents, which then do a job that pods could do too. svc may be
-// nil.
+// IsServedByAgents reports whether svc selects the agents, rather than dedicated DNS or Ingress pods, and has a ready
+// endpoint. svc may be nil.
 func IsServedByAgents(svc *model.Service) bool {
 	return selectsLabel(svc, agentLabel) && svc.HasReadyBackend()
 }
 
-// DNSOutageWriter records an Event on each Service that should lead to DNS servers and does not. It is for agents with
-// the component dns: they lack the label and the port of CoreDNS, which other tools take for granted. One process of
-// the cluster runs one.
+// DNSOutageWriter records an Event on each DNS Service that does not reach a DNS server. It is used when the agents run
+// the dns component: they have neither the label nor the port of CoreDNS, which other tools assume. Only the leader
+// runs it.
 type DNSOutageWriter struct {
 	API
-	Port        uint16        // of the agents' DNS servers
-	ReportDelay time.Duration // how long a problem must last before it is reported; 2 s if left out
+	Port        uint16        // port on which the agents serve DNS
+	ReportDelay time.Duration // how long a problem must last before it is reported; default 2 s
 }
 
-// Run works until ctx ends, and then returns nil.
+// Run records Events until ctx is canceled. It always returns nil.
 func (w DNSOutageWriter) Run(ctx context.Context) error {
 	var last *model.Snapshot
 	outages := w.newRecorder(func(o model.ConfigObject, p events.Warning) { w.Log.Warn(p.Text, "service", o.Name) })
@@ -45,6 +46,7 @@ func (w DNSOutageWriter) Run(ctx context.Context) error {
 			if c.Name.Namespace != model.DNSService.Namespace {
 				continue
 			}
+
 			if text := w.describeOutage(c.New); text == "" {
 				outages.Forget(events.ServiceObject(c.Name))
 			} else {
@@ -52,12 +54,14 @@ func (w DNSOutageWriter) Run(ctx context.Context) error {
 					events.Warning{Reason: "NoDNSServer", Text: text})
 			}
 		}
+
 		last = s
 		return 0
 	})
 }
 
-// describeOutage says why a Service of kube-system does not lead to a DNS server. It is empty if it does, or is not meant to.
+// describeOutage explains why a Service in kube-system does not reach a DNS server. It returns "" if the Service works,
+// or is not a DNS Service.
 func (w DNSOutageWriter) describeOutage(svc *model.Service) string {
 	isDNS := func(p model.Port) bool { return p.Port == 53 }
 	if svc == nil || !slices.ContainsFunc(svc.Ports, isDNS) {

@@ -15,10 +15,11 @@ import (
 	"minato/internal/text/plural"
 )
 
-// reasonOtherLoadBalancer is the reason of Events about Services that minato leaves to another load balancer.
+// reasonOtherLoadBalancer is the Event reason for a Service that minato leaves to another load balancer.
 const reasonOtherLoadBalancer = "StandingAside"
 
-// reportStandby records on every Service that another load balancer gives it addresses.
+// reportStandby records an Event on each LoadBalancer Service, and a note on the status board, to say that another load
+// balancer assigns the addresses.
 func (w *AddressWriter) reportStandby(s *model.Snapshot) {
 	l := s.LoadBalancing
 	if l == nil {
@@ -45,27 +46,30 @@ func (w *AddressWriter) reportStandby(s *model.Snapshot) {
 	w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 }
 
-// configDebounceDelay is how long a configuration must stay unchanged to get Events. The objects of one file arrive one by one,
-// and each misses the next ones at first.
+// configDebounceDelay is how long the pool configuration must stay unchanged before Events are recorded about it. The
+// objects of one manifest arrive one by one, so at first they refer to objects that are still missing.
 const configDebounceDelay = time.Second
 
-// observedConfig is a configuration with the time at which it was first seen.
+// observedConfig is a load balancer configuration and the time when it was first seen.
 type observedConfig struct {
 	*model.LoadBalancing
 	firstSeenAt time.Time
 }
 
-// recordConfigEvents records Events about each object of the configuration, once, until they change. If it is too early for
-// that, it returns the time to wait.
-func (w *AddressWriter) recordConfigEvents(l *model.LoadBalancing, notes []model.ConfigNote) (requeueAfter time.Duration) {
+// recordConfigEvents records Events about the objects of the load balancer configuration, once per change. If the
+// configuration changed too recently, it records nothing and returns the time to wait.
+func (w *AddressWriter) recordConfigEvents(
+	l *model.LoadBalancing, notes []model.ConfigNote,
+) (requeueAfter time.Duration) {
 	if l != w.latestConfig.LoadBalancing {
-		w.latestConfig = observedConfig{l, time.Now()}
+		w.latestConfig = observedConfig{LoadBalancing: l, firstSeenAt: time.Now()}
 	}
 	if wait := configDebounceDelay - time.Since(w.latestConfig.firstSeenAt); wait > 0 {
 		return wait
 	}
 
-	exists := func(o model.ConfigObject) bool { return o.Kind == "" || slices.Contains(l.Objects, o) } // "": the defaults
+	// An object without a kind represents the default configuration.
+	exists := func(o model.ConfigObject) bool { return o.Kind == "" || slices.Contains(l.Objects, o) }
 	problems := events.ProblemsByObject{}
 	for _, n := range notes {
 		if n.Reason == model.InvalidConfig {
@@ -76,8 +80,9 @@ func (w *AddressWriter) recordConfigEvents(l *model.LoadBalancing, notes []model
 		}
 	}
 
-	for _, o := range w.problems.Replace("configuration", 0, problems) {
-		const reason, text = "ConfigLoaded", "The configuration is in force"
+	const reason, text = "ConfigLoaded", "The configuration is in force"
+	resolved := w.problems.Replace("configuration", 0, problems)
+	for _, o := range resolved {
 		if !exists(o) {
 			continue
 		}
@@ -93,9 +98,10 @@ func (a API) logConfig(o model.ConfigObject, reason, text string) {
 	a.Log.Info("load balancer address pools", "object", o, "reason", reason, "message", text)
 }
 
-// invalidConfigEffect says what is in force while an object of the configuration is invalid.
+// invalidConfigEffect returns a sentence to append to the message about an invalid object. It tells the user which
+// configuration applies in the meantime.
 func invalidConfigEffect(l *model.LoadBalancing) string {
-	if l.Problem == "" { // the object is about BGP, on which no address depends
+	if l.Problem == "" { // the invalid object configures BGP, which does not affect allocation
 		return ". Its last valid version, if it has one, stays in force"
 	}
 	if len(l.Pools) == 0 {
@@ -104,7 +110,7 @@ func invalidConfigEffect(l *model.LoadBalancing) string {
 	return ". The earlier configuration stays in force"
 }
 
-// collectErrors returns the error in the configuration, and those of failed writes.
+// collectErrors combines the configuration error and the errors of failed writes. It returns nil if there are none.
 func (w *AddressWriter) collectErrors(s *model.Snapshot, p *ipam.Plan) error {
 	var messages []string
 	if l := s.LoadBalancing; l.Problem != "" {
@@ -115,13 +121,14 @@ func (w *AddressWriter) collectErrors(s *model.Snapshot, p *ipam.Plan) error {
 			messages = append(messages, b.err.Error())
 		}
 	}
+
 	if len(messages) == 0 {
 		return nil
 	}
 	return errors.New(joinFirstFew(messages))
 }
 
-// describeUnmetRequests lists the Services that get no address, or not the one they ask for, each with the reason.
+// describeUnmetRequests lists the Services that did not get an address, or not the requested one, with the reasons.
 func describeUnmetRequests(p *ipam.Plan) string {
 	var messages []string
 	for _, d := range p.Decisions {
@@ -132,5 +139,7 @@ func describeUnmetRequests(p *ipam.Plan) string {
 	return joinFirstFew(messages)
 }
 
-// joinFirstFew joins the first few of many texts.
-func joinFirstFew(texts []string) string { return strings.Join(plural.Truncate(texts, 3), "; ") }
+// joinFirstFew joins texts with semicolons, and truncates a long list.
+func joinFirstFew(texts []string) string {
+	return strings.Join(plural.Truncate(texts, 3), "; ")
+}

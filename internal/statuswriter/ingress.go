@@ -23,61 +23,64 @@ import (
 	"minato/internal/statuswriter/proxyservice"
 )
 
-// IngressComponent is the name under which an IngressWriter reports; it belongs to no node.
+// IngressComponent is the cluster-wide component name under which an IngressWriter reports to the status board.
 const IngressComponent = "ingress status"
 
-// IngressConfig is what an IngressWriter works with. Settle may be left out.
+// IngressConfig configures an IngressWriter.
 type IngressConfig struct {
-	API // with Listening, its Client may create IngressClasses, Services and EndpointSlices
-	// ProxyPorts returns the ports of a node's proxy; known is false while the proxy has only just started.
+	// API must be permitted to create IngressClasses, Services and EndpointSlices if ProxyPorts is set.
+	API
+	// ProxyPorts returns the ports on which a node's proxy listens. known is false while the proxy is starting.
 	//
-	// nil: the proxies run on a cluster, whose manifests have the IngressClass and the Service in front,
-	// whose selector makes Kubernetes keep the endpoints. Then the writer only writes the status of Ingresses.
+	// ProxyPorts is nil if manifests provide the IngressClass and the proxy Service, whose endpoints Kubernetes then
+	// manages by selector. In that case the writer only writes the status of Ingresses.
 	ProxyPorts func(node string) (ports routes.Ports, known bool)
-	// ListensOnTargetPort is Listening for a target port of a class with its own address. nil: their Services are not
-	// written.
+	// ListensOnTargetPort reports whether a node's proxy listens on a target port of a class with a dedicated address. If
+	// it is nil, the Services of such classes are not written.
 	ListensOnTargetPort func(node string, port uint16) (listening, known bool)
-	HostPorts           *HostPortIndex  // nil: no pod has a port of a proxy
-	Changed             <-chan struct{} // receives when a result of Listening or HostPorts has changed
-	Pods                *IngressPods    // nil: the proxies run in the namespaces of the nodes
-	ReportDelay         time.Duration   // how long a problem must last before it is reported; 2 s if left out
-	// ProxyPlan returns the plan of a proxy in this process, with which the writer shares memory. It may be nil.
+	HostPorts           *HostPortIndex  // nil disables the check for hostPort conflicts
+	Changed             <-chan struct{} // signals that a result of ProxyPorts or HostPorts has changed
+	Pods                *IngressPods    // nil if the proxies run in the nodes' network namespaces
+	ReportDelay         time.Duration   // how long a problem must last before it is reported; default 2 s
+	// ProxyPlan returns the routing plan of a proxy in this process, so that the writer can share its memory. It may be
+	// nil.
 	ProxyPlan func() *routes.Plan
 }
 
-// IngressWriter writes the addresses of the HTTP proxies into the status of every Ingress of minato, records Events
-// about its problems, and with IngressConfig.ProxyPorts also keeps the Service that gives the proxies an address of
-// their own. One process of the cluster runs one.
+// IngressWriter writes the addresses of the HTTP proxies into the status of every Ingress that minato serves, and
+// records Events about problems with these Ingresses. If IngressConfig.ProxyPorts is set, it also manages the Service
+// that exposes the proxies. Only the leader runs it.
 type IngressWriter struct {
 	cfg               IngressConfig
 	plan              *routes.Plan
 	problems          *events.Recorder
-	hasIngressesSince time.Time                           // since when there is an Ingress to serve; zero: there is none
+	hasIngressesSince time.Time                           // zero while there is no Ingress to serve
 	classEnsured      bool                                // the IngressClass exists, or is not needed
-	assignedStatuses  map[model.IngressName]ingressStatus // of Ingresses that are or were served here
+	assignedStatuses  map[model.IngressName]ingressStatus // for Ingresses that minato serves or used to serve
 	writtenState      ingressState
 	pods              podsState // only with IngressConfig.Pods
-	loggedCertProblem string    // problem of the default certificate
+	loggedCertProblem string    // last logged problem with the default certificate
 
 	services            serviceReconciler
-	noAddressSince      map[string]time.Time  // since when a class lacks its own address
-	loggedClassProblems map[classProblem]bool // that were logged
+	noAddressSince      map[string]time.Time // by class with a dedicated address
+	loggedClassProblems map[classProblem]bool
 }
 
-// ingressState is everything on which the status of Ingresses and the Events about them depend.
+// ingressState summarizes the inputs of the Ingress statuses and Events. While it is unchanged, nothing needs to be
+// written.
 type ingressState struct {
-	planVersion int // of the plan
+	planVersion int
 	locations   string
 }
 
-// proxyNode is a node whose proxy takes requests.
+// proxyNode is a node whose Ingress proxy accepts requests.
 type proxyNode struct {
 	*model.Node
 	ports           routes.Ports
-	hasPortConflict bool // a pod has one of the ports as its hostPort
+	hasPortConflict bool // a pod uses one of the ports as its hostPort
 }
 
-// NewIngressWriter makes an IngressWriter. It does nothing before Run.
+// NewIngressWriter returns an IngressWriter. Call Run to start it.
 func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 	cfg.ReportDelay = cmp.Or(cfg.ReportDelay, defaultReportDelay)
 	return &IngressWriter{
@@ -97,7 +100,7 @@ func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 	}
 }
 
-// Run writes until ctx ends, and then returns nil.
+// Run reconciles Ingresses until ctx is canceled. It always returns nil.
 func (w *IngressWriter) Run(ctx context.Context) error {
 	defer w.problems.Start(ctx)()
 
@@ -127,10 +130,12 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 	})
 }
 
-// reconcile writes what differs, and returns after which time to look again; 0 means when something changes, or at the time
-// that an earlier round has returned. due says that this time has come.
-func (w *IngressWriter) reconcile(ctx context.Context, s *model.Snapshot, due bool) (requeueAfter time.Duration, err error) {
-	w.problems.SetPaused(true) // many statuses take longer than Settle
+// reconcile updates the proxy Services, the Ingress statuses and the Events to match a snapshot. due is true if an
+// earlier requeue delay has expired. It returns the delay until the next reconcile; 0 leaves an earlier delay in place.
+func (w *IngressWriter) reconcile(
+	ctx context.Context, s *model.Snapshot, due bool,
+) (requeueAfter time.Duration, err error) {
+	w.problems.SetPaused(true) // writing many statuses can take longer than ReportDelay
 	defer w.problems.SetPaused(false)
 
 	w.updatePlan(s)
@@ -139,7 +144,9 @@ func (w *IngressWriter) reconcile(ctx context.Context, s *model.Snapshot, due bo
 		return w.reconcileForPods(ctx, s, due)
 	}
 
-	nodes := w.excludeConflictingNodes(listeningNodes(s, s.Service(ProxyService), w.cfg.ProxyPorts))
+	nodes := listeningNodes(s, s.Service(ProxyService), w.cfg.ProxyPorts)
+	nodes = w.excludeConflictingNodes(nodes)
+
 	var errs []error
 	if w.cfg.ProxyPorts != nil {
 		if err := w.ensureClass(ctx); err != nil {
@@ -152,21 +159,22 @@ func (w *IngressWriter) reconcile(ctx context.Context, s *model.Snapshot, due bo
 		errs = append(errs, w.services.reconcileClasses(ctx, s, w.plan))
 	}
 
-	locations := map[string]location{}
-	var wait time.Duration
-	locations[""], wait = w.locateShared(s, nodes)
+	shared, wait := w.locateShared(s, nodes)
+	locations := map[string]location{"": shared}
 	for _, class := range w.plan.DedicatedClasses() {
-		l, left := w.locateClass(s, class)
-		locations[class], wait = l, shorterWait(wait, left)
+		loc, classWait := w.locateClass(s, class)
+		locations[class] = loc
+		wait = shorterWait(wait, classWait)
 	}
 
-	state := ingressState{w.plan.IngressVersion(), fmt.Sprint(locations)}
+	state := ingressState{planVersion: w.plan.IngressVersion(), locations: fmt.Sprint(locations)}
 	if state == w.writtenState && wait == 0 && !due {
 		return 0, errors.Join(errs...) // only endpoints have changed
 	}
 
 	w.writtenState = ingressState{}
-	if err = w.writeStatuses(ctx, s, locations); err == nil && wait == 0 {
+	err = w.writeStatuses(ctx, s, locations)
+	if err == nil && wait == 0 {
 		w.writtenState = state
 	}
 
@@ -174,7 +182,7 @@ func (w *IngressWriter) reconcile(ctx context.Context, s *model.Snapshot, due bo
 	return wait, errors.Join(append(errs, err)...)
 }
 
-// updatePlan plans the Ingresses of a snapshot, but not its routes.
+// updatePlan updates the routing plan from the Ingresses in a snapshot. It ignores Gateway API routes.
 func (w *IngressWriter) updatePlan(s *model.Snapshot) {
 	withoutRoutes := *s
 	withoutRoutes.GatewayAPI.Routes = model.EmptySnapshot().GatewayAPI.Routes
@@ -184,15 +192,18 @@ func (w *IngressWriter) updatePlan(s *model.Snapshot) {
 	}
 }
 
-// locateShared returns the address that classes share. wait is how long a load balancer still has to give one.
+// locateShared returns the location of the Ingresses whose class has no dedicated address. wait is the time that the
+// load balancer has left to assign an address.
 func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxyNode) (loc location, wait time.Duration) {
 	loc.status.addrs, wait = w.sharedAddrs(s, nodes)
 	loc.keepStatus = wait > 0
 	switch {
 	case !loc.status.isEmpty() || loc.keepStatus:
+		// There is no problem to report.
 	case w.cfg.ProxyPorts == nil:
-		loc.noAddressReason = fmt.Sprintf("it has no address, because Service %s has no ready endpoint; install the manifests of "+
-			"minato-agent, and see whether its pods are ready", ProxyService)
+		loc.noAddressReason = fmt.Sprintf(
+			"it has no address, because Service %s has no ready endpoint; install the manifests of "+
+				"minato-agent, and see whether its pods are ready", ProxyService)
 	case len(nodes) > 0:
 		loc.noAddressReason = fmt.Sprintf(
 			"it has no address: another program has port 80 or 443 of the node, and Service %s has no address of its own; "+
@@ -207,18 +218,22 @@ func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxyNode) (loc 
 	return loc, wait
 }
 
-// writeStatuses gives each Ingress the location of its address.
+// writeStatuses updates the status of each Ingress from locations, which is keyed by dedicated class ("" for the shared
+// address).
 func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, locations map[string]location) error {
 	var errs []error
 	assigned := map[model.IngressName]ingressStatus{}
 	for ing := range s.Ingresses() {
-		want, current := statusFromPublishFlag(ing), statusOf(ing)
-		switch had, ours := w.assignedStatuses[ing.Name]; {
-		case !ing.Served && !ours:
+		want := statusFromPublishFlag(ing)
+		current := statusOf(ing)
+		previous, wasAssigned := w.assignedStatuses[ing.Name]
+
+		switch {
+		case !ing.Served && !wasAssigned:
 			continue
-		case !ing.Served: // its class has changed: what was given is taken back, what others gave is not
-			assigned[ing.Name] = had
-			if !current.equal(had) {
+		case !ing.Served: // its class has changed: clear the status, unless another controller has written it
+			assigned[ing.Name] = previous
+			if !current.equal(previous) {
 				continue
 			}
 		case !want.isEmpty():
@@ -240,8 +255,8 @@ func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, lo
 	return errors.Join(errs...)
 }
 
-// ensureClass creates the IngressClass, once, where the cluster has none at all: as the default one, so that an
-// Ingress without a class is served.
+// ensureClass creates minato's IngressClass if the cluster has no IngressClass at all. The class is the default one, so
+// that Ingresses without a class are served. After the first success, ensureClass does nothing.
 func (w *IngressWriter) ensureClass(ctx context.Context) error {
 	if w.classEnsured {
 		return nil
@@ -258,7 +273,6 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 			Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName},
 		}, metav1.CreateOptions{})
 	}
-
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create the IngressClass: %w", err)
 	}
@@ -267,8 +281,9 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 	return nil
 }
 
-// sharedAddrs is where Ingresses are reachable: at the load balancer's address, else at the nodes' whose proxies have the
-// usual ports. A load balancer gets a moment to give one, so that the status does not change twice.
+// sharedAddrs returns the load balancer addresses of the proxy Service. If there are none, it falls back to the
+// addresses of the nodes whose proxies use the default ports. Before that it returns a time to wait for the load
+// balancer, so that the status does not change twice.
 func (w *IngressWriter) sharedAddrs(s *model.Snapshot, nodes []proxyNode) (addrs []netip.Addr, wait time.Duration) {
 	if w.plan.Empty() {
 		w.hasIngressesSince = time.Time{}
@@ -302,12 +317,11 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 	for _, a := range status.addrs {
 		entries = append(entries, networkingv1.IngressLoadBalancerIngress{IP: a.String()})
 	}
-
 	for _, host := range status.hosts {
 		entries = append(entries, networkingv1.IngressLoadBalancerIngress{Hostname: host})
 	}
 
-	list, _ := json.Marshal(entries) // objects of the API can always be encoded
+	list, _ := json.Marshal(entries) // API objects always marshal
 	patch := fmt.Appendf(nil, `{"status":{"loadBalancer":{"ingress":%s}}}`, list)
 	_, err := w.cfg.Client.NetworkingV1().Ingresses(i.Name.Namespace).Patch(ctx, i.Name.Name, types.MergePatchType, patch,
 		metav1.PatchOptions{FieldManager: ingressFieldManager}, "status")
@@ -317,7 +331,8 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 	return nil
 }
 
-// recordProblems records an Event for every problem that lasts. at has the problem of all Ingresses at each address, if any.
+// recordProblems records an Event for each Ingress problem that lasts for ReportDelay. A location without an address is
+// a problem for every Ingress that uses it.
 func (w *IngressWriter) recordProblems(s *model.Snapshot, locations map[string]location) {
 	problems := events.ProblemsByObject{}
 	for i := range s.Ingresses() {
@@ -325,9 +340,11 @@ func (w *IngressWriter) recordProblems(s *model.Snapshot, locations map[string]l
 		if findings := w.plan.Findings(i.Name); len(findings) > 0 {
 			problems[o] = events.FromFindings(findings)
 		}
-		if reason := locations[i.DedicatedClass].noAddressReason; reason != "" && i.Served && statusFromPublishFlag(i).isEmpty() {
+		reason := locations[i.DedicatedClass].noAddressReason
+		if reason != "" && i.Served && statusFromPublishFlag(i).isEmpty() {
 			problems.Add(o, events.NotAsWritten, reason)
 		}
 	}
+
 	w.problems.Replace("Ingresses", w.cfg.ReportDelay, problems)
 }

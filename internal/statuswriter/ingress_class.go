@@ -10,21 +10,21 @@ import (
 	"minato/internal/model"
 )
 
-// location is what the Ingresses at one address get.
+// location is the status for all Ingresses that share one address.
 type location struct {
 	status          ingressStatus
-	keepStatus      bool   // their status stays as it is
-	noAddressReason string // why they have no address
+	keepStatus      bool   // leave their current status unchanged
+	noAddressReason string // why they have no address, if that is a problem
 }
 
-// locateClass returns the own address of a class. The addresses of nodes never replace it. wait is how long its
-// Service still has to get one.
+// locateClass returns the location of a class with a dedicated address. It never falls back to node addresses. wait is
+// the time that the class's Service has left to get an address.
 func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (loc location, wait time.Duration) {
 	name := model.ClassService(class)
 	svc := s.Service(name)
 	loc.noAddressReason = w.plan.UnreachableReason(class)
 	if loc.noAddressReason != "" {
-		loc.keepStatus = svc != nil // it may lead to Ingress pods, which write the status
+		loc.keepStatus = svc != nil // the Service may point at Ingress pods, which write the status themselves
 	} else if svc.HasReadyBackend() {
 		loc.status = (&IngressPods{Service: name}).desiredStatus(s)
 		loc.status.addrs = w.withoutStranded(s, loc.status.addrs, svc)
@@ -49,7 +49,8 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (loc locati
 	return loc, 0
 }
 
-// withoutStranded leaves out the load balancer addresses of a Service that are in a network which the nodes have left.
+// withoutStranded returns addrs without the load balancer addresses of svc that are in a network that the nodes have
+// left.
 func (w *IngressWriter) withoutStranded(s *model.Snapshot, addrs []netip.Addr, svc *model.Service) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, w.cfg.FormerNetworks, a)
@@ -57,11 +58,13 @@ func (w *IngressWriter) withoutStranded(s *model.Snapshot, addrs []netip.Addr, s
 	})
 }
 
-// statusFromPublishFlag returns the status that --publish-status-address of its class gives to an Ingress; empty without the flag.
+// statusFromPublishFlag returns the status that --publish-status-address sets for the class of an Ingress. It is empty
+// if the flag is not set.
 func statusFromPublishFlag(i *model.Ingress) (status ingressStatus) {
 	if i.TakenOverConfig == nil {
 		return status
 	}
+
 	for _, text := range i.TakenOverConfig.Flags.PublishAddresses {
 		if a, err := netip.ParseAddr(text); err == nil {
 			status.addrs = append(status.addrs, a)
@@ -72,13 +75,13 @@ func statusFromPublishFlag(i *model.Ingress) (status ingressStatus) {
 	return status
 }
 
-// logClassProblems logs each problem of a class when it appears. Only the administrator can solve it, so Ingresses get no
-// Event.
+// logClassProblems logs each new problem with the settings of a class. It records no Events on Ingresses, because only
+// the administrator can fix these problems.
 func (w *IngressWriter) logClassProblems(s *model.Snapshot) {
 	current := map[classProblem]bool{}
 	for _, c := range s.TakenOverConfigs {
 		for _, text := range w.plan.ClassProblems(c).Texts() {
-			p := classProblem{c.Class, text}
+			p := classProblem{class: c.Class, text: text}
 			current[p] = true
 			if !w.loggedClassProblems[p] {
 				w.cfg.Log.Warn("a setting of ingress-nginx does not work as it is written", "class", c.Class, "error", text)

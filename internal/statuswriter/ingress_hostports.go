@@ -12,42 +12,48 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// A hostPort comes before the proxy for all connections that arrive at a node's address. These include the connections
-// to the Service in front that another node has sent there. So a node with such a pod is left out.
+// A pod's hostPort takes precedence over the Ingress proxy for all connections to the node's address. That includes
+// connections to the proxy Service that another node has forwarded. A node with such a pod is therefore removed from
+// the Service's endpoints.
 
-// HostPortIndex finds the pods that have TCP ports of nodes. Its methods are safe for concurrent use.
+// HostPortIndex finds the pods that use TCP hostPorts, by node. It is safe for concurrent use.
 type HostPortIndex struct{ pods cache.Indexer }
 
 const hostPortIndex = "pods with hostPorts by node"
 
-// WatchHostPorts adds an index to an informer of pods. It calls changed when a pod with a hostPort has changed.
+// WatchHostPorts adds a HostPortIndex to a pod informer. It calls changed when a pod with a hostPort appears or goes
+// away.
 func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPortIndex, error) {
-	err := pods.AddIndexers(cache.Indexers{hostPortIndex: func(o any) ([]string, error) {
+	indexByNode := func(o any) ([]string, error) {
 		if pod, ok := o.(*corev1.Pod); ok && len(hostPorts(pod)) > 0 {
 			return []string{pod.Spec.NodeName}, nil
 		}
 		return nil, nil
-	}})
+	}
+
+	err := pods.AddIndexers(cache.Indexers{hostPortIndex: indexByNode})
 	if err == nil {
 		_, err = pods.AddEventHandler(cache.FilteringResourceEventHandler{
 			FilterFunc: func(o any) bool {
 				pod, ok := o.(*corev1.Pod)
 				return !ok || len(hostPorts(pod)) > 0 // not ok: the informer has missed a deletion
 			},
-			Handler: cache.ResourceEventHandlerFuncs{AddFunc: func(any) { changed() }, DeleteFunc: func(any) { changed() }},
+			Handler: cache.ResourceEventHandlerFuncs{
+				AddFunc:    func(any) { changed() },
+				DeleteFunc: func(any) { changed() },
+			},
 		})
 	}
-
 	if err != nil {
 		return nil, fmt.Errorf("watch the hostPorts of pods: %w", err)
 	}
 	return &HostPortIndex{pods.GetIndexer()}, nil
 }
 
-// hostPorts returns the TCP ports that a pod's node forwards to it.
+// hostPorts returns the TCP hostPorts of a scheduled pod's containers and sidecars.
 func hostPorts(pod *corev1.Pod) (ports []corev1.ContainerPort) {
-	if pod.Spec.NodeName == "" || pod.Spec.HostNetwork || pod.Status.Phase == corev1.PodSucceeded ||
-		pod.Status.Phase == corev1.PodFailed {
+	terminated := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+	if pod.Spec.NodeName == "" || pod.Spec.HostNetwork || terminated {
 		return nil
 	}
 
@@ -64,14 +70,14 @@ func hostPorts(pod *corev1.Pod) (ports []corev1.ContainerPort) {
 	return ports
 }
 
-// hostPortConflict is a port of a node's proxy that a pod has.
+// hostPortConflict is a pod's hostPort that collides with a port of the Ingress proxy on its node.
 type hostPortConflict struct {
 	pod  model.ConfigObject
 	node string
 	port int32
 }
 
-// findConflicts returns the ports of a proxy that pods have. h may be nil.
+// findConflicts returns the hostPorts that collide with the ports of the proxy on a node. h may be nil.
 func (h *HostPortIndex) findConflicts(node proxyNode) (conflicts []hostPortConflict) {
 	if h == nil {
 		return nil
@@ -81,23 +87,26 @@ func (h *HostPortIndex) findConflicts(node proxyNode) (conflicts []hostPortConfl
 	for _, o := range pods {
 		pod := o.(*corev1.Pod)
 		for _, p := range hostPorts(pod) {
-			at, err := netip.ParseAddr(p.HostIP)
-			if (err != nil || at.IsUnspecified() || slices.Contains(node.Addrs, at)) &&
-				(p.HostPort == int32(node.ports.HTTP) || p.HostPort == int32(node.ports.HTTPS)) {
-				conflicts = append(conflicts, hostPortConflict{model.ConfigObject{
-					APIVersion: "v1",
-					Kind:       "Pod",
-					Name:       model.NameOf(pod),
-					UID:        string(pod.UID),
-				}, node.Name, p.HostPort})
+			hostIP, err := netip.ParseAddr(p.HostIP)
+			onNodeAddr := err != nil || hostIP.IsUnspecified() || slices.Contains(node.Addrs, hostIP)
+			isProxyPort := p.HostPort == int32(node.ports.HTTP) || p.HostPort == int32(node.ports.HTTPS)
+			if !onNodeAddr || !isProxyPort {
+				continue
 			}
+
+			conflicts = append(conflicts, hostPortConflict{
+				pod:  model.ConfigObject{APIVersion: "v1", Kind: "Pod", Name: model.NameOf(pod), UID: string(pod.UID)},
+				node: node.Name,
+				port: p.HostPort,
+			})
 		}
 	}
 	return conflicts
 }
 
-// excludeConflictingNodes removes the nodes on which a pod has a port of the proxy, and records an Event once for each such port.
-// If no node would be left, all stay and are marked: a connection that is not sent to another node still works.
+// excludeConflictingNodes removes the nodes on which a pod's hostPort collides with the proxy, and records one Event
+// per conflict. If every node has a conflict, it keeps them all and only marks them, because connections that are not
+// forwarded to another node still work.
 func (w *IngressWriter) excludeConflictingNodes(nodes []proxyNode) []proxyNode {
 	if w.plan.Empty() {
 		return nodes
@@ -106,7 +115,8 @@ func (w *IngressWriter) excludeConflictingNodes(nodes []proxyNode) []proxyNode {
 	var conflicts []hostPortConflict
 	for i, n := range nodes {
 		ports := w.cfg.HostPorts.findConflicts(n)
-		nodes[i].hasPortConflict, conflicts = len(ports) > 0, append(conflicts, ports...)
+		nodes[i].hasPortConflict = len(ports) > 0
+		conflicts = append(conflicts, ports...)
 	}
 
 	consequence := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"

@@ -19,18 +19,21 @@ import (
 	"minato/internal/statuswriter/proxyservice"
 )
 
-// MigratedServiceComponent is the name under which a MigratedServiceWriter reports; it belongs to no node.
+// MigratedServiceComponent is the cluster-wide component name under which a MigratedServiceWriter reports to the status
+// board.
 const MigratedServiceComponent = "moved addresses"
 
-// MigratedServiceWriter leads the Services of ingress-nginx to the Ingress pods, after `minato migrate cluster` has
-// moved them. A selector cannot reach into another namespace. So that command gives each Service EndpointSlices whose
-// manager is the name of Front, and the writer copies the endpoints of Front into them. It creates and deletes nothing.
+// MigratedServiceWriter points the Services of ingress-nginx at minato's Ingress pods after `minato migrate cluster`.
+//
+// A selector cannot match pods in another namespace. The command therefore gives each Service EndpointSlices whose
+// managed-by label is the name of ProxyService, and the writer copies the endpoints of ProxyService into them. It never
+// creates or deletes objects.
 type MigratedServiceWriter struct {
 	API
-	ProxyService model.ServiceName // the Service of the pods themselves
+	ProxyService model.ServiceName // the Service that selects the Ingress pods
 }
 
-// Run writes until ctx ends, and then returns nil.
+// Run keeps the EndpointSlices up to date until ctx is canceled. It always returns nil.
 func (w MigratedServiceWriter) Run(ctx context.Context) error {
 	var last *model.Snapshot
 	migrated := map[model.ServiceName]bool{}
@@ -45,13 +48,13 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 				migrated[c.Name] = true
 			}
 		}
-
 		last = s
+
 		var errs []error
 		for name := range migrated {
-			// Anybody can make such a slice in a namespace of their own.
-			if slices.ContainsFunc(s.TakenOverConfigs,
-				func(c *model.ProxyConfig) bool { return c.PublishService().Namespace == name.Namespace }) {
+			// Check the namespace, because any user can create such a slice in their own one.
+			inNamespace := func(c *model.ProxyConfig) bool { return c.PublishService().Namespace == name.Namespace }
+			if slices.ContainsFunc(s.TakenOverConfigs, inNamespace) {
 				errs = append(errs, w.syncEndpoints(ctx, s.Service(name), s.Service(w.ProxyService)))
 			}
 		}
@@ -70,13 +73,14 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 	})
 }
 
-// hasSliceOf reports whether a Service, which may be nil, has an EndpointSlice of a manager.
+// hasSliceOf reports whether svc has an EndpointSlice whose managed-by label is manager. svc may be nil.
 func hasSliceOf(svc *model.Service, manager string) bool {
 	return svc != nil &&
 		slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.ManagedBy == manager })
 }
 
-// syncEndpoints writes the slices of a moved Service that differ from own, the front. If own is nil, they stay as they are.
+// syncEndpoints copies the endpoints of proxySvc into the EndpointSlices of a migrated Service, where they differ. It
+// does nothing if proxySvc is nil.
 func (w MigratedServiceWriter) syncEndpoints(ctx context.Context, migrated, proxySvc *model.Service) (err error) {
 	for _, slice := range migrated.Slices {
 		if proxySvc == nil || slice.ManagedBy != w.ProxyService.Name {
@@ -88,11 +92,12 @@ func (w MigratedServiceWriter) syncEndpoints(ctx context.Context, migrated, prox
 			continue
 		}
 
-		// A revert takes a slice back by its label. The test keeps a late write from undoing that.
+		// A rollback reclaims a slice by changing its label. The "test" operation keeps a late write from undoing that.
 		label := "/metadata/labels/" + strings.ReplaceAll(discoveryv1.LabelManagedBy, "/", "~1")
-		endpoints, _ := json.Marshal(want) // objects of the API can always be encoded
+		endpoints, _ := json.Marshal(want) // API objects always marshal
 		patch := fmt.Appendf(nil, `[{"op":"test","path":%q,"value":%q},{"op":"add","path":"/endpoints","value":%s}]`,
 			label, w.ProxyService.Name, endpoints)
+
 		_, patchErr := w.Client.DiscoveryV1().EndpointSlices(migrated.Name.Namespace).Patch(ctx, slice.Name,
 			types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: ingressFieldManager})
 		if patchErr != nil && !apierrors.IsNotFound(patchErr) {

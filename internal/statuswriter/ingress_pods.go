@@ -11,10 +11,10 @@ import (
 	"minato/internal/model"
 )
 
-// IngressPods says that the proxies are ordinary pods, which serve only some classes.
+// IngressPods describes Ingress proxies that run as ordinary pods and serve only some classes.
 type IngressPods struct {
-	Service      model.ServiceName // in front of them
-	UseHostPorts bool              // they also have ports 80 and 443 of their nodes
+	Service      model.ServiceName // the Service that exposes the pods
+	UseHostPorts bool              // the pods also bind ports 80 and 443 of their nodes
 }
 
 // ingressStatus is status.loadBalancer of an Ingress.
@@ -23,7 +23,9 @@ type ingressStatus struct {
 	hosts []string
 }
 
-func statusOf(i *model.Ingress) ingressStatus { return ingressStatus{i.Addrs, i.Hostnames} }
+func statusOf(i *model.Ingress) ingressStatus {
+	return ingressStatus{addrs: i.Addrs, hosts: i.Hostnames}
+}
 
 func (s ingressStatus) isEmpty() bool { return len(s.addrs)+len(s.hosts) == 0 }
 
@@ -31,23 +33,25 @@ func (s ingressStatus) equal(o ingressStatus) bool {
 	return slices.Equal(s.addrs, o.addrs) && slices.Equal(s.hosts, o.hosts)
 }
 
-// desiredStatus returns where the pods are reachable. It is what ingress-nginx takes from its Service (--publish-service), but
-// host ports come before a ClusterIP.
+// desiredStatus returns the addresses at which the pods are reachable. It follows the rules of ingress-nginx's
+// --publish-service, except that it prefers host ports to a ClusterIP.
 func (p *IngressPods) desiredStatus(s *model.Snapshot) (status ingressStatus) {
 	svc := s.Service(p.Service)
 	if svc == nil {
 		return status
 	}
 
-	status = ingressStatus{slices.Clone(svc.LoadBalancerAddrs), svc.LoadBalancerHosts}
+	status = ingressStatus{addrs: slices.Clone(svc.LoadBalancerAddrs), hosts: svc.LoadBalancerHosts}
 	for _, f := range svc.Frontends {
 		if f.Kind == model.ExternalIP && !slices.Contains(status.addrs, f.Addr.Addr()) {
 			status.addrs = append(status.addrs, f.Addr.Addr())
 		}
 	}
+	if !status.isEmpty() {
+		return status
+	}
 
 	switch {
-	case !status.isEmpty():
 	case p.UseHostPorts:
 		status.addrs = readyNodeAddrs(s, svc)
 	case svc.Type != model.TypeLoadBalancer:
@@ -56,7 +60,7 @@ func (p *IngressPods) desiredStatus(s *model.Snapshot) (status ingressStatus) {
 	return status
 }
 
-// readyNodeAddrs returns the addresses of the nodes with ready endpoints of a Service, in the order of the nodes' names.
+// readyNodeAddrs returns the addresses of the nodes on which svc has ready endpoints, sorted by node name.
 func readyNodeAddrs(s *model.Snapshot, svc *model.Service) (addrs []netip.Addr) {
 	var names []string
 	for b := range svc.AllBackends() {
@@ -65,6 +69,7 @@ func readyNodeAddrs(s *model.Snapshot, svc *model.Service) (addrs []netip.Addr) 
 		}
 	}
 	slices.Sort(names)
+
 	for _, name := range slices.Compact(names) {
 		if n := s.NodeByName(name); n != nil {
 			addrs = append(addrs, n.Addrs...)
@@ -73,31 +78,31 @@ func readyNodeAddrs(s *model.Snapshot, svc *model.Service) (addrs []netip.Addr) 
 	return addrs
 }
 
-// If another controller overwrites a status again and again, the pauses between repairs grow from the first of these
-// times to the second.
+// Bounds of the backoff between repairs of a status that another controller keeps overwriting.
 const (
 	minRepairDelay = 5 * time.Second
 	maxRepairDelay = 2 * time.Minute
 )
 
-// podsState is what an IngressWriter remembers with IngressPods.
+// podsState is the state that an IngressWriter keeps between reconciles if the proxies are IngressPods.
 type podsState struct {
-	owned            map[model.IngressName]*ownedStatus // of the Ingresses that are served here
-	yieldingToAgents bool                               // to agents
+	owned            map[model.IngressName]*ownedStatus // Ingresses that the pods serve
+	yieldingToAgents bool                               // agents still serve Ingresses
 	predecessors     predecessorTracker
-	noAddressSince   time.Time // since when the pods have no address; zero: they have one
+	noAddressSince   time.Time // zero while the pods have an address
 }
 
-// ownedStatus is the status that the pods have given to an Ingress.
+// ownedStatus tracks the status that the Ingress pods have assigned to one Ingress.
 type ownedStatus struct {
 	uid         string
 	status      ingressStatus
-	replaced    *model.Ingress // the version that the last write replaced
-	writtenAt   time.Time      // of the last write; zero: there was none
-	repairDelay time.Duration  // before the same status is written again
+	replaced    *model.Ingress // version of the Ingress that the last write replaced
+	writtenAt   time.Time      // zero before the first write
+	repairDelay time.Duration  // backoff before the same status is written again
 }
 
-// reconcileForPods is round for IngressPods.
+// reconcileForPods writes the status of Ingresses when the proxies are IngressPods. It leaves a status alone while
+// agents or ingress-nginx still write it. See reconcile for due and the results.
 func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 	due bool) (requeueAfter time.Duration, err error) {
 	proxySvc := w.cfg.Pods.Service
@@ -108,27 +113,34 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 	}
 
 	want := w.cfg.Pods.desiredStatus(s)
-	noAddressReason := ""
 	if !want.isEmpty() {
 		w.pods.noAddressSince = time.Time{}
 	} else if w.pods.noAddressSince.IsZero() {
 		w.pods.noAddressSince = time.Now()
 	}
 
-	// The status stays for a moment without an address, so that a rollout with host ports does not empty it.
+	// Keep the old status for a moment after the address is lost, so that a rollout with host ports does not clear it.
 	wait := max(w.cfg.ReportDelay-time.Since(w.pods.noAddressSince), 0)
 	inherited, recheckAfter := w.pods.predecessors.statusesByClass(s, proxySvc)
+	noAddressReason := ""
 	if want.isEmpty() && wait == 0 && len(inherited) == 0 {
-		noAddressReason = fmt.Sprintf("it has no address, because Service %s has none; see `kubectl -n %s describe service %s`",
+		noAddressReason = fmt.Sprintf(
+			"it has no address, because Service %s has none; see `kubectl -n %s describe service %s`",
 			proxySvc, proxySvc.Namespace, proxySvc.Name)
 	}
 
-	state := ingressState{w.plan.IngressVersion(), fmt.Sprint(want, inherited, recheckAfter > 0, agentsServe, noAddressReason)}
+	state := ingressState{
+		planVersion: w.plan.IngressVersion(),
+		locations:   fmt.Sprint(want, inherited, recheckAfter > 0, agentsServe, noAddressReason),
+	}
 	if state == w.writtenState && !due {
 		return 0, nil // only endpoints have changed
 	}
 
-	w.writtenState, w.pods.yieldingToAgents, requeueAfter = ingressState{}, agentsServe, shorterWait(wait, recheckAfter)
+	w.writtenState = ingressState{}
+	w.pods.yieldingToAgents = agentsServe
+	requeueAfter = shorterWait(wait, recheckAfter)
+
 	var errs []error
 	owned := map[model.IngressName]*ownedStatus{}
 	for ing := range s.Ingresses() {
@@ -137,22 +149,24 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 			record = &ownedStatus{uid: ing.UID}
 		}
 
-		switch theirs, inherits := inherited.forIngress(ing); {
+		inheritedStatus, inherits := inherited.forIngress(ing)
+		switch {
 		case !ing.Served:
 			if !record.status.isEmpty() && record.status.equal(statusOf(ing)) { // its class has changed
 				owned[ing.Name] = record
 				errs = append(errs, w.writeStatus(ctx, ing, ingressStatus{}))
 			}
-		case wait > 0, agentsServe && writtenByAgents(s, ing), inherits && theirs.isEmpty():
-			owned[ing.Name] = record
+		case wait > 0, agentsServe && writtenByAgents(s, ing), inherits && inheritedStatus.isEmpty():
+			owned[ing.Name] = record // leave the status as it is
 		default:
 			owned[ing.Name] = record
 			status := statusFromPublishFlag(ing)
 			if status.isEmpty() && inherits {
-				status = theirs
+				status = inheritedStatus
 			} else if status.isEmpty() {
 				status = want
 			}
+
 			pause, err := w.enforceStatus(ctx, ing, record, status)
 			requeueAfter = shorterWait(requeueAfter, pause)
 			errs = append(errs, err)
@@ -163,28 +177,37 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 	if err = errors.Join(errs...); err == nil {
 		w.writtenState = state
 	}
+
 	if !agentsServe { // otherwise the agents report the problems
 		w.recordProblems(s, map[string]location{"": {noAddressReason: noAddressReason}})
 	}
 	return requeueAfter, err
 }
 
-// writtenByAgents reports whether agents that serve Ingresses write the status of this one. They serve all of minato's
-// own classes. Only the status tells whether they have taken over another class.
+// writtenByAgents reports whether the agents write the status of an Ingress, given that they serve Ingresses at all.
+// Agents serve all of minato's own classes. For a class that was taken over, only the current status shows whether they
+// do.
 func writtenByAgents(s *model.Snapshot, i *model.Ingress) bool {
 	svc := s.Service(ProxyService)
-	return !i.TakenOver ||
-		(len(i.Addrs) > 0 && (slices.Equal(i.Addrs, svc.LoadBalancerAddrs) || slices.Equal(i.Addrs, readyNodeAddrs(s, svc))))
+	if !i.TakenOver {
+		return true
+	}
+	if len(i.Addrs) == 0 {
+		return false
+	}
+	return slices.Equal(i.Addrs, svc.LoadBalancerAddrs) || slices.Equal(i.Addrs, readyNodeAddrs(s, svc))
 }
 
-// enforceStatus gives an Ingress its status, or returns the time until it may try again.
+// enforceStatus writes the wanted status to an Ingress, and backs off if another controller keeps overwriting it. It
+// returns the time after which to check again, or 0 if the status is correct.
 func (w *IngressWriter) enforceStatus(ctx context.Context, ing *model.Ingress, owned *ownedStatus,
 	want ingressStatus) (requeueAfter time.Duration, err error) {
 	if !owned.status.equal(want) {
 		*owned = ownedStatus{uid: owned.uid, status: want}
 	}
 
-	switch since := time.Since(owned.writtenAt); {
+	since := time.Since(owned.writtenAt)
+	switch {
 	case want.equal(statusOf(ing)):
 		return 0, nil
 	case owned.replaced == ing && since < minRepairDelay: // the last write is in no snapshot yet
@@ -205,5 +228,5 @@ func (w *IngressWriter) enforceStatus(ctx context.Context, ing *model.Ingress, o
 
 	owned.replaced = ing
 	owned.writtenAt = time.Now()
-	return minRepairDelay, nil // if the write is undone at once, no snapshot may show it
+	return minRepairDelay, nil // check again: a write that is undone at once may never show in a snapshot
 }

@@ -11,69 +11,89 @@ import (
 	"minato/internal/statuswriter/proxyservice"
 )
 
+// httpServicePorts are the first two ports of every proxy Service.
 var httpServicePorts = []struct {
 	name string
 	port int32
 }{{"http", 80}, {"https", 443}}
 
-// servicePort is a port of a Service in front of the proxies.
+// servicePort is a port of a Service that exposes the Ingress proxies.
 type servicePort struct {
 	name         string
 	protocol     model.Protocol
 	port, target uint16
 }
 
+// httpPorts returns the HTTP and HTTPS ports of a proxy Service, with the given target ports.
 func httpPorts(targets routes.Ports) (ports []servicePort) {
 	for i, target := range []uint16{targets.HTTP, targets.HTTPS} {
-		ports = append(ports, servicePort{httpServicePorts[i].name, model.TCP, uint16(httpServicePorts[i].port), target})
+		p := httpServicePorts[i]
+		ports = append(ports, servicePort{name: p.name, protocol: model.TCP, port: uint16(p.port), target: target})
 	}
 	return ports
 }
 
-// http3Port is the UDP port beside that for HTTPS, and has the same target. minato deletes it by this name.
-var http3Port = servicePort{"minato-http3", model.UDP, 443, 443}
+// http3Port is the UDP counterpart of the HTTPS port, with the same target. minato recognizes it by name when it
+// has to be removed.
+var http3Port = servicePort{name: "minato-http3", protocol: model.UDP, port: 443, target: 443}
 
-// streamPorts returns the ports for tcp-services and udp-services of a class, which may be nil.
+// streamPorts returns the Service ports for the tcp-services and udp-services of a class. c may be nil.
 func streamPorts(s *model.Snapshot, c *model.ProxyConfig) (ports []servicePort) {
 	if c == nil {
 		return nil
 	}
+
 	for _, stream := range c.Streams {
 		if target := model.StreamTargetPort(s.TakenOverConfigs, c.Class, stream, false); target != 0 {
-			ports = append(ports, servicePort{stream.Name(), stream.Protocol, stream.Port, target})
+			ports = append(ports, servicePort{
+				name:     stream.Name(),
+				protocol: stream.Protocol,
+				port:     stream.Port,
+				target:   target,
+			})
 		}
 	}
 	return ports
 }
 
-// mergePorts returns the ports that the Service should have in place of have. Those that users have added stay, and
-// so do all of ports 80 and 443 at the shared address, whose targets mean nothing.
+// mergePorts merges the desired ports into the ports that a Service has. It keeps ports that users have added. For the
+// shared address it also leaves ports 80 and 443 unchanged, because their target ports have no effect.
 func (d desiredService) mergePorts(have []corev1.ServicePort) []corev1.ServicePort {
-	ports := slices.DeleteFunc(slices.Clone(have), func(p corev1.ServicePort) bool {
+	isObsolete := func(p corev1.ServicePort) bool {
 		target := p.TargetPort.IntValue()
-		stream := model.FirstStreamTargetPort <= target && target <= model.LastStreamTargetPort
-		return (stream || (d.class == "" && p.Name == http3Port.name)) &&
-			!slices.ContainsFunc(d.ports, func(want servicePort) bool { return want.name == p.Name })
-	})
+		isStream := model.FirstStreamTargetPort <= target && target <= model.LastStreamTargetPort
+		isHTTP3 := d.class == "" && p.Name == http3Port.name
+		if !isStream && !isHTTP3 {
+			return false
+		}
+		return !slices.ContainsFunc(d.ports, func(want servicePort) bool { return want.name == p.Name })
+	}
+	ports := slices.DeleteFunc(slices.Clone(have), isObsolete)
 
 	for i, want := range d.ports {
 		if d.class == "" && i < len(httpServicePorts) && len(have) > 0 {
 			continue
 		}
+
 		protocol := proxyservice.APIProtocol(want.protocol)
 		index := slices.IndexFunc(ports, func(p corev1.ServicePort) bool {
 			return p.Name == want.name || (p.Port == int32(want.port) && p.Protocol == protocol)
 		})
 		if index < 0 {
-			index, ports = len(ports), append(ports, corev1.ServicePort{})
+			index = len(ports)
+			ports = append(ports, corev1.ServicePort{})
 		}
-		p := &ports[index]
-		p.Name, p.Protocol, p.Port, p.TargetPort = want.name, protocol, int32(want.port), intstr.FromInt32(int32(want.target))
+
+		port := &ports[index]
+		port.Name = want.name
+		port.Protocol = protocol
+		port.Port = int32(want.port)
+		port.TargetPort = intstr.FromInt32(int32(want.target))
 	}
 	return ports
 }
 
-// portsUpToDate reports whether mergePorts would leave the ports of a Service as they are.
+// portsUpToDate reports whether mergePorts would leave the ports of svc unchanged.
 func (d desiredService) portsUpToDate(svc *model.Service) bool {
 	var have []corev1.ServicePort
 	for _, p := range svc.Ports {

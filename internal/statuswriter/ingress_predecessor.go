@@ -7,21 +7,22 @@ import (
 	"minato/internal/model"
 )
 
-// predecessorRestartTimeout is how long ingress-nginx may be without a pod before its Ingresses get the address of minato's Service.
+// predecessorRestartTimeout is how long ingress-nginx may be without pods before its Ingresses get the address of
+// minato's Service.
 const predecessorRestartTimeout = 2 * time.Minute
 
-// predecessorTracker follows the installations of ingress-nginx whose classes are taken over.
+// predecessorTracker tracks the ingress-nginx installations whose classes minato has taken over.
 type predecessorTracker struct {
-	// noBackendsSince says, by class, since when the Service of ingress-nginx leads nowhere; zero: it still leads to pods. It
-	// lacks the classes whose Service has never done so.
+	// noBackendsSince maps a class to the time when its ingress-nginx Service lost its last pod. The time is zero while
+	// the Service has pods. A class whose Service never had pods has no entry.
 	noBackendsSince map[string]time.Time
 }
 
-// inheritedStatuses has the status of each class whose clients use the address of ingress-nginx. An empty one is not to be
-// written, because ingress-nginx writes it.
+// inheritedStatuses maps each class whose clients still use the address of ingress-nginx to its Ingress status. An
+// empty status means that ingress-nginx writes the status, so minato must not.
 type inheritedStatuses map[string]ingressStatus
 
-// forIngress returns the status that an Ingress inherits, if it does.
+// forIngress returns the status that an Ingress inherits from ingress-nginx, and whether it inherits one.
 func (is inheritedStatuses) forIngress(i *model.Ingress) (status ingressStatus, ok bool) {
 	if i.TakenOverConfig != nil {
 		status, ok = is[i.TakenOverConfig.Class]
@@ -29,43 +30,53 @@ func (is inheritedStatuses) forIngress(i *model.Ingress) (status ingressStatus, 
 	return status, ok
 }
 
-// statusesByClass looks at the Services of ingress-nginx. again is the time after which the result changes by itself.
-func (p *predecessorTracker) statusesByClass(s *model.Snapshot, proxySvc model.ServiceName) (byClass inheritedStatuses, requeueAfter time.Duration) {
-	byClass = (inheritedStatuses{})
+// statusesByClass derives the inherited statuses from the Services of ingress-nginx. proxySvc is minato's own Service.
+// requeueAfter is the time until a restart timeout expires and changes the result.
+func (p *predecessorTracker) statusesByClass(
+	s *model.Snapshot, proxySvc model.ServiceName,
+) (byClass inheritedStatuses, requeueAfter time.Duration) {
+	byClass = inheritedStatuses{}
 	if p.noBackendsSince == nil {
 		p.noBackendsSince = map[string]time.Time{}
 	}
 
 	for _, c := range s.TakenOverConfigs {
 		publishSvc := s.Service(c.PublishService())
-		// In the host's network, ingress-nginx may have no other Service than that of its webhook.
+		// With hostNetwork, the webhook's Service may be the only one that ingress-nginx has.
 		webhook := s.Service(model.ServiceName{Namespace: c.ConfigMap.Namespace, Name: c.ConfigMap.Name + "-admission"})
-		switch lost, seen := p.noBackendsSince[c.Class]; {
+		lostAt, hadBackends := p.noBackendsSince[c.Class]
+
+		switch {
 		case c.PublishService() == proxySvc:
+			// The class already publishes minato's own address.
 		case selectsPods(publishSvc) || selectsPods(webhook):
-			p.noBackendsSince[c.Class], byClass[c.Class] = time.Time{}, ingressStatus{}
+			p.noBackendsSince[c.Class] = time.Time{}
+			byClass[c.Class] = ingressStatus{}
 		case hasSliceOf(publishSvc, proxySvc.Name):
-			p.noBackendsSince[c.Class], byClass[c.Class] = time.Time{}, statusFromPublishService(s, publishSvc)
-		case seen:
-			if lost.IsZero() {
+			p.noBackendsSince[c.Class] = time.Time{}
+			byClass[c.Class] = statusFromPublishService(s, publishSvc)
+		case hadBackends:
+			if lostAt.IsZero() {
 				p.noBackendsSince[c.Class] = time.Now()
 			}
-			if left := predecessorRestartTimeout - time.Since(p.noBackendsSince[c.Class]); left > 0 {
-				byClass[c.Class], requeueAfter = ingressStatus{}, shorterWait(requeueAfter, left)
+			remaining := predecessorRestartTimeout - time.Since(p.noBackendsSince[c.Class])
+			if remaining > 0 {
+				byClass[c.Class] = ingressStatus{}
+				requeueAfter = shorterWait(requeueAfter, remaining)
 			}
 		}
 	}
 	return byClass, requeueAfter
 }
 
-// selectsPods reports whether the selector of a Service, which may be nil, finds a pod, ready or not.
+// selectsPods reports whether the selector of svc matches any pod, ready or not. svc may be nil.
 func selectsPods(svc *model.Service) bool {
 	return svc != nil && slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool {
 		return s.ManagedBy == model.SelectorController && len(s.Backends) > 0
 	})
 }
 
-// statusFromPublishService returns the status that ingress-nginx takes from its Service.
+// statusFromPublishService returns the Ingress status that ingress-nginx would derive from svc, its --publish-service.
 func statusFromPublishService(s *model.Snapshot, svc *model.Service) ingressStatus {
 	status := (&IngressPods{Service: svc.Name}).desiredStatus(s)
 	if len(svc.ClusterIPs) > 0 && (svc.Type == model.TypeClusterIP || slices.Equal(status.addrs, svc.ClusterIPs)) {

@@ -16,28 +16,30 @@ import (
 	"minato/internal/statuswriter/proxyservice"
 )
 
-// ProxyService is the Service of type LoadBalancer in front of the proxies. It exists while there is an Ingress to
-// serve, so that it takes no address before.
+// ProxyService names the LoadBalancer Service that exposes the Ingress proxies. It is created only when there is an
+// Ingress to serve, so that it does not use up an address before then.
 var ProxyService = model.IngressService
 
-// ProxyServiceTargetPorts are the target ports of the Service if manifests have it. They differ from its own ports, so
-// that it leads to the proxies also where another program has port 80 or 443 of a node.
+// ProxyServiceTargetPorts are the target ports of ProxyService when it is installed from manifests. They are not 80 and
+// 443, so that the Service works even if another process has bound those ports on a node.
 var ProxyServiceTargetPorts = routes.Ports{HTTP: 10080, HTTPS: 10443}
 
-// ingressFieldManager owns what is written here. Its label marks objects that may be deleted again.
+// ingressFieldManager is the field manager for Ingress statuses and proxy Services. It is also the value of
+// managedByLabel on the objects that minato created and may delete.
 const ingressFieldManager = "minato-ingress"
 
 const managedByLabel = "app.kubernetes.io/managed-by"
 
-// desiredService is a front of Ingresses, as it should be.
+// desiredService is the desired state of a Service that exposes the Ingress proxies.
 type desiredService struct {
 	name  model.ServiceName
-	class string        // empty: the shared address
-	ports []servicePort // httpServicePorts, and then those of HTTP/3 and of streams
+	class string        // empty for the shared address
+	ports []servicePort // HTTP and HTTPS first, then HTTP/3 and stream ports
 	nodes []proxyNode
 }
 
-// mayModify reports whether a Service with the name of the front may be changed. For a class, users may create it.
+// mayModify reports whether minato may change an existing Service of this name. That is true if minato created it, or
+// if a user created the Service of a class without a selector.
 func (d desiredService) mayModify(svc *corev1.Service) bool {
 	return isManagedService(svc) || (d.class != "" && len(svc.Spec.Selector) == 0)
 }
@@ -46,8 +48,9 @@ func isManagedService(svc *corev1.Service) bool {
 	return svc.Labels[managedByLabel] == ingressFieldManager
 }
 
-// newService returns the Service with the fields that are set only once. Policy Local keeps the client's address, since
-// each node's proxy is that node's own endpoint. It needs no NodePorts, because the proxies have ports of the nodes.
+// newService returns the Service with the fields that are set only on creation. Traffic policy Local preserves the
+// client IP, because each node's proxy is a local endpoint. NodePorts are not needed, because the proxies listen on the
+// nodes directly.
 func (d desiredService) newService() *corev1.Service {
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
@@ -65,8 +68,8 @@ func (d desiredService) newService() *corev1.Service {
 	}
 }
 
-// fillSlice gives an empty slice its ports and endpoints. All nodes have the same ports, because only the one node of
-// --host can have unusual ones.
+// fillSlice adds the ports and endpoints to an empty EndpointSlice. One set of ports fits all nodes, because only the
+// single node of --host can have non-default ports.
 func (d desiredService) fillSlice(slice *discoveryv1.EndpointSlice) {
 	ports := slices.Clone(d.ports)
 	for _, n := range d.nodes {
@@ -84,17 +87,16 @@ func (d desiredService) fillSlice(slice *discoveryv1.EndpointSlice) {
 	}
 
 	for _, p := range ports {
-		slice.Ports = append(slice.Ports,
-			discoveryv1.EndpointPort{
-				Name:     &p.name,
-				Port:     new(int32(p.target)),
-				Protocol: new(proxyservice.APIProtocol(p.protocol)),
-			})
+		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{
+			Name:     &p.name,
+			Port:     new(int32(p.target)),
+			Protocol: new(proxyservice.APIProtocol(p.protocol)),
+		})
 	}
 }
 
-// sliceNames returns the names of a front's EndpointSlices for IPv4 and IPv6. Those of classes have a dot, so no class
-// has the name of another's.
+// sliceNames returns the names of the IPv4 and IPv6 EndpointSlices of a proxy Service. The names for a class contain a
+// dot, so they cannot collide with the names for another class.
 func sliceNames(n model.ServiceName) []string {
 	if n == ProxyService {
 		return []string{n.Name, n.Name + "-ipv6"}
@@ -102,14 +104,15 @@ func sliceNames(n model.ServiceName) []string {
 	return []string{n.Name + ".ipv4", n.Name + ".ipv6"}
 }
 
-// serviceReconciler decides which fronts the Ingresses need where no manifest has them.
+// serviceReconciler creates, updates and deletes the Ingress proxy Services that no manifest provides.
 type serviceReconciler struct {
 	writer              proxyservice.Writer
 	listensOnTargetPort func(node string, port uint16) (listening, known bool)
-	targetsByClass      map[string]routes.Ports // the last ones of each class; the snapshot may lack the Service that has them
+	targetsByClass      map[string]routes.Ports // last chosen target ports; the snapshot may not show the Service yet
 }
 
-// reconcileShared makes the Service of the shared address as it should be, or deletes it.
+// reconcileShared creates or updates the Service for the shared address. If there are no Ingresses, it deletes the
+// Service, unless the user has customized it.
 func (r *serviceReconciler) reconcileShared(ctx context.Context, s *model.Snapshot, plan *routes.Plan,
 	nodes []proxyNode) error {
 	existing := s.Service(ProxyService)
@@ -133,32 +136,33 @@ func (r *serviceReconciler) reconcileShared(ctx context.Context, s *model.Snapsh
 	return r.writeService(ctx, desired, existing)
 }
 
-// isCustomized reports whether a new Service would let more clients in than this one, get another address than the
-// user has chosen, or lose direct server return.
+// isCustomized reports whether svc has user settings that deleting it would lose: source ranges, a requested address or
+// pool, or direct server return.
 func isCustomized(svc *model.Service) bool {
 	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != "" || svc.DSR
 }
 
-// reconcileClasses keeps the Services of the classes with their own addresses. They exist also without an Ingress, so
-// that users can choose their addresses first.
+// reconcileClasses manages the Services of the classes that have a dedicated address. These Services exist even without
+// an Ingress, so that users can choose their addresses in advance.
 func (r *serviceReconciler) reconcileClasses(ctx context.Context, s *model.Snapshot, plan *routes.Plan) error {
 	var errs []error
 	for _, class := range plan.DedicatedClasses() {
 		desired := desiredService{name: model.ClassService(class), class: class}
 		existing := s.Service(desired.name)
 		if existing != nil && (existing.Selector != "" || existing.Type == model.TypeExternalName) {
-			continue // it leads to something else
+			continue // the Service points at something else
 		}
 
 		targets := r.chooseTargetPorts(s, plan, class)
 		if targets == (routes.Ports{}) {
-			continue // Plan.UnreachableReason says so
+			continue // Plan.UnreachableReason reports this
 		}
 
 		desired.ports = append(httpPorts(targets), streamPorts(s, s.TakenOverConfig(class))...)
 		desired.nodes = listeningNodes(s, existing, func(node string) (routes.Ports, bool) {
-			http, known := r.listensOnTargetPort(node, targets.HTTP)
-			if https, _ := r.listensOnTargetPort(node, targets.HTTPS); !http || !https || targets != plan.TargetPorts(class) {
+			httpListening, known := r.listensOnTargetPort(node, targets.HTTP)
+			httpsListening, _ := r.listensOnTargetPort(node, targets.HTTPS)
+			if !httpListening || !httpsListening || targets != plan.TargetPorts(class) {
 				return routes.Ports{}, known
 			}
 			return targets, known
@@ -167,15 +171,16 @@ func (r *serviceReconciler) reconcileClasses(ctx context.Context, s *model.Snaps
 	}
 
 	for svc := range s.ClassServices() {
-		if svc.LoadBalancer.Labels[managedByLabel] == ingressFieldManager && s.ClassOfService(svc.Name) == "" && !isCustomized(svc) {
+		managed := svc.LoadBalancer.Labels[managedByLabel] == ingressFieldManager
+		if managed && s.ClassOfService(svc.Name) == "" && !isCustomized(svc) {
 			errs = append(errs, r.deleteService(ctx, svc.Name))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// chooseTargetPorts returns the target ports that the Service of a class has, or else those that it should get. They are
-// zero if none are free.
+// chooseTargetPorts returns the current target ports of a class's Service, or picks a free pair if it has none. It
+// returns zero ports if no pair is free.
 func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Plan, class string) routes.Ports {
 	if targets := plan.TargetPorts(class); targets != (routes.Ports{}) {
 		r.targetsByClass[class] = targets
@@ -210,8 +215,8 @@ func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Pl
 	return targets
 }
 
-// writeService writes a front where it differs from have, which may be nil. In an existing Service it changes only the ports,
-// so that the settings of users stay.
+// writeService creates or updates a proxy Service and its EndpointSlices, unless they are up to date. existing may be
+// nil. Only the ports of an existing Service are changed, so that user settings are preserved.
 func (r *serviceReconciler) writeService(ctx context.Context, desired desiredService, existing *model.Service) error {
 	upToDate := existing != nil && desired.portsUpToDate(existing)
 	existingSlices := r.writer.ManagedSlices(existing)
@@ -224,17 +229,17 @@ func (r *serviceReconciler) writeService(ctx context.Context, desired desiredSer
 			upToDate = upToDate && proxyservice.IsSliceUpToDate(existingSlices[slice.Name], slice)
 		}
 	}
-
 	if upToDate {
 		return nil
 	}
 
 	owned := false
 	_, err := r.writer.Write(ctx, desired.newService(), func(svc *corev1.Service) bool {
-		owned, svc.Spec.Ports = desired.mayModify(svc), desired.mergePorts(svc.Spec.Ports)
+		owned = desired.mayModify(svc)
+		svc.Spec.Ports = desired.mergePorts(svc.Spec.Ports)
 		return owned
 	})
-	if owned && (err == nil || existing != nil) { // if a new port is refused, the others still need their endpoints
+	if owned && (err == nil || existing != nil) { // even if a new port is rejected, the other ports need endpoints
 		err = errors.Join(err, r.writer.WriteSlices(ctx, existing, want))
 	}
 	if err != nil && !proxyservice.IsWriteConflict(err) {
@@ -250,8 +255,10 @@ func (r *serviceReconciler) deleteService(ctx context.Context, name model.Servic
 	return nil
 }
 
-// listeningNodes returns the nodes whose proxies take the requests for a front. svc and portsOn may be nil.
-func listeningNodes(s *model.Snapshot, svc *model.Service, portsOn func(node string) (routes.Ports, bool)) (nodes []proxyNode) {
+// listeningNodes returns the nodes whose proxies accept requests for a proxy Service. svc and portsOn may be nil.
+func listeningNodes(
+	s *model.Snapshot, svc *model.Service, portsOn func(node string) (routes.Ports, bool),
+) (nodes []proxyNode) {
 	if portsOn == nil {
 		portsOn = func(string) (routes.Ports, bool) { return routes.Ports{}, false }
 	}
@@ -261,7 +268,7 @@ func listeningNodes(s *model.Snapshot, svc *model.Service, portsOn func(node str
 	return nodes
 }
 
-// readyPortsByNode returns the ports of each node's proxy that the Service has as ready endpoints; svc may be nil.
+// readyPortsByNode returns the HTTP and HTTPS ports of the ready endpoints of svc, by node name. svc may be nil.
 func readyPortsByNode(svc *model.Service) map[string]routes.Ports {
 	if svc == nil {
 		return nil

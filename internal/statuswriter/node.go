@@ -8,7 +8,7 @@ import (
 // RecordNodeWarning logs a problem of a node, and records it as an Event about the Node. It does not block.
 func (a API) RecordNodeWarning(node, reason, text string) {
 	a.Log.Warn(text)
-	// The kubelet gives its Events the name as UID too, and kubectl describe looks for that.
+	// Like the kubelet, use the node name as the UID, because that is what kubectl describe looks for.
 	a.Events.Event(&corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)},
 		corev1.EventTypeWarning, reason, text)
 }

@@ -14,20 +14,22 @@ import (
 )
 
 const (
-	// slowWriteTimeout is how long a round waits for a write. An admission webhook can delay one for 30 s.
+	// slowWriteTimeout is how long a reconcile waits for a write before it moves on. An admission webhook can delay a
+	// write for 30 s.
 	slowWriteTimeout = 250 * time.Millisecond
-	// maxPendingWrites bounds the writes that wait in the API.
+	// maxPendingWrites limits the slow writes that are in flight at once.
 	maxPendingWrites = 32
 )
 
-// pendingWrites are the writes that have outlasted their round. Only the goroutine of the rounds calls its methods.
+// pendingWrites tracks status writes that were too slow to wait for and continue in the background. Only the reconcile
+// goroutine may call its methods.
 type pendingWrites struct {
 	byService     map[model.ServiceName]*pendingWrite
 	writeFinished wake.Signal
 	running       sync.WaitGroup
 }
 
-// pendingWrite is the write of one decision. done and err may be read once ended is closed.
+// pendingWrite is the status write for one decision. applied and err are valid once finished is closed.
 type pendingWrite struct {
 	ipam.Decision
 	finished chan struct{}
@@ -35,7 +37,9 @@ type pendingWrite struct {
 	err      error
 }
 
-// startWrite runs a write, and returns it if it ends soon. Otherwise it returns nil, and a later call of finished has it.
+// startWrite runs write in a goroutine, and returns its result if it finishes within slowWriteTimeout. Otherwise it
+// returns nil, and a later call to takeFinished returns the result. With maxPendingWrites in flight, it waits without a
+// timeout.
 func (p *pendingWrites) startWrite(ctx context.Context, d ipam.Decision,
 	write func(*ipam.Decision) (done bool, err error)) *pendingWrite {
 	w := &pendingWrite{Decision: d, finished: make(chan struct{})}
@@ -59,11 +63,14 @@ func (p *pendingWrites) startWrite(ctx context.Context, d ipam.Decision,
 	}
 
 	p.byService[d.Service] = w
-	p.running.Go(func() { <-w.finished; p.writeFinished.Notify() })
+	p.running.Go(func() {
+		<-w.finished
+		p.writeFinished.Notify()
+	})
 	return nil
 }
 
-// takeFinished removes the writes that have ended, and returns them.
+// takeFinished removes the finished writes from p and returns them.
 func (p *pendingWrites) takeFinished() (finished []*pendingWrite) {
 	for name, w := range p.byService {
 		select {
@@ -76,7 +83,7 @@ func (p *pendingWrites) takeFinished() (finished []*pendingWrite) {
 	return finished
 }
 
-// releasedAddrs returns the addresses that the writes remove from their Services.
+// releasedAddrs returns the addresses that the pending writes are removing from their Services.
 func (p *pendingWrites) releasedAddrs() map[netip.Addr]bool {
 	released := map[netip.Addr]bool{}
 	for _, w := range p.byService {
@@ -85,6 +92,7 @@ func (p *pendingWrites) releasedAddrs() map[netip.Addr]bool {
 	return released
 }
 
+// addReleasedAddrs adds the addresses that a decision takes away from its Service to released.
 func addReleasedAddrs(released map[netip.Addr]bool, d *ipam.Decision) {
 	for _, a := range d.PreviousAddrs {
 		if !slices.Contains(d.Addrs, a) {

@@ -12,14 +12,15 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// PublishPolicyEngine tells the clients that only have the API what becomes of NetworkPolicies. nil removes the
-// annotation.
+// PublishPolicyEngine stores the state of NetworkPolicy enforcement in an annotation of the DNS Service, for clients
+// that can reach only the Kubernetes API. A nil state removes the annotation.
 func (a API) PublishPolicyEngine(ctx context.Context, e *netpol.EngineState) error {
 	var value *string
 	if e != nil {
-		text, _ := json.Marshal(e) // it has only texts
+		text, _ := json.Marshal(e) // cannot fail: it holds only strings
 		value = new(string(text))
 	}
+
 	patch, _ := json.Marshal(map[string]map[string]map[string]*string{
 		"metadata": {"annotations": {netpol.EngineAnnotation: value}}})
 	_, err := a.Client.CoreV1().Services(model.DNSService.Namespace).Patch(ctx, model.DNSService.Name,

@@ -14,7 +14,7 @@ import (
 	"minato/internal/source/kube"
 )
 
-// poolStatus is the status of an IPAddressPool: how many addresses Services have, and how many are left.
+// poolStatus is the status of an IPAddressPool: how many of its addresses are assigned, and how many are free.
 type poolStatus struct {
 	AssignedIPv4  int64 `json:"assignedIPv4"`
 	AssignedIPv6  int64 `json:"assignedIPv6"`
@@ -22,9 +22,11 @@ type poolStatus struct {
 	AvailableIPv6 int64 `json:"availableIPv6"`
 }
 
-// writePools writes the status of the IPAddressPools that have changed. After a failure, it returns after which time to
-// try again.
-func (w *AddressWriter) writePools(ctx context.Context, l *model.LoadBalancing, p *ipam.Plan) (requeueAfter time.Duration) {
+// writePools updates the status of each IPAddressPool whose counts have changed. It returns the delay before a retry,
+// or 0 if no write failed.
+func (w *AddressWriter) writePools(
+	ctx context.Context, l *model.LoadBalancing, p *ipam.Plan,
+) (requeueAfter time.Duration) {
 	written := map[model.ConfigObject]poolStatus{}
 	for pool, status := range poolStatuses(l, p) {
 		last, known := w.writtenPools[pool]
@@ -47,9 +49,11 @@ func (w *AddressWriter) writePool(ctx context.Context, pool model.ConfigObject, 
 	if client == nil {
 		return nil
 	}
+
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": pool.UID}, "status": status})
 	if err == nil {
-		_, err = client.Resource(kube.MetalLBResource("ipaddresspools")).Namespace(pool.Name.Namespace).Patch(ctx, pool.Name.Name,
+		_, err = client.Resource(kube.MetalLBResource("ipaddresspools")).Namespace(pool.Name.Namespace).Patch(ctx,
+			pool.Name.Name,
 			types.MergePatchType, patch, metav1.PatchOptions{}, "status")
 	}
 	if err != nil {
@@ -58,18 +62,19 @@ func (w *AddressWriter) writePool(ctx context.Context, pool model.ConfigObject, 
 	return nil
 }
 
-// poolStatuses counts the addresses of all IPAddressPools.
+// poolStatuses counts the assigned and the free addresses of each IPAddressPool.
 func poolStatuses(l *model.LoadBalancing, p *ipam.Plan) map[model.ConfigObject]poolStatus {
 	statuses := map[model.ConfigObject]poolStatus{}
 	for _, pool := range l.Pools {
 		if pool.Object.Kind != "IPAddressPool" {
 			continue
 		}
+
 		s := poolStatus{AvailableIPv4: pool.Size(false), AvailableIPv6: pool.Size(true)}
 		s.AssignedIPv4 = int64(p.AssignedCounts[ipam.PoolFamily{Object: pool.Object}])
 		s.AssignedIPv6 = int64(p.AssignedCounts[ipam.PoolFamily{Object: pool.Object, IPv6: true}])
-		s.AvailableIPv4 = s.AvailableIPv4 - s.AssignedIPv4
-		s.AvailableIPv6 = s.AvailableIPv6 - s.AssignedIPv6
+		s.AvailableIPv4 -= s.AssignedIPv4
+		s.AvailableIPv6 -= s.AssignedIPv6
 		statuses[pool.Object] = s
 	}
 	return statuses

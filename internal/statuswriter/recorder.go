@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	defaultReportDelay = 2 * time.Second // how long a problem must last before there is an Event about it
-	retryDelay         = time.Second     // how soon an error is tried again
+	defaultReportDelay = 2 * time.Second // how long a problem must last before an Event is recorded
+	retryDelay         = time.Second     // how long to wait before retrying after an error
 )
 
-// EventRecorder records Events about problems of Services: fields that cannot be used, addresses that belong to an
-// older Service, and what the nodes report with Warn. Each problem is recorded once, until it is gone. One process of
-// the cluster uses Run. Others, which know only problems of their own node, use RunForNode.
+// EventRecorder records Events about problems with Services: unusable fields, addresses that belong to an older
+// Service, and problems that nodes report with Warn. Each problem is recorded once for as long as it lasts.
+//
+// The leader calls Run. Other processes know only the problems of their own node, and call RunForNode.
 type EventRecorder struct {
 	api          API
 	reportDelay  time.Duration
@@ -26,13 +27,14 @@ type EventRecorder struct {
 	problems     *events.Recorder
 }
 
-// The reasons of Events about problems in the snapshots. They also name the observers, and no node has such a name.
+// Event reasons for problems found in snapshots. They double as observer names in the events.Recorder, where they
+// cannot collide with a node name.
 const (
 	reasonAddressTaken = "AddressTaken"
 	reasonQuarantined  = "SetAside"
 )
 
-// NewEventRecorder makes an EventRecorder. settle is how long a problem must last; 0 means 2 s.
+// NewEventRecorder returns an EventRecorder that reports a problem once it has lasted for reportDelay (2 s if zero).
 func NewEventRecorder(api API, reportDelay time.Duration) *EventRecorder {
 	return &EventRecorder{
 		api:          api,
@@ -46,12 +48,13 @@ func NewEventRecorder(api API, reportDelay time.Duration) *EventRecorder {
 	}
 }
 
-// Warn records an Event about a Service at once, but only one as long as the Service exists. It does not block.
+// Warn records an Event about a Service without delay. It does not repeat the Event as long as the Service exists, and
+// it does not block.
 func (r *EventRecorder) Warn(node string, service model.ServiceName, reason, text string) {
 	r.problems.Add(node, events.ServiceObject(service), events.Warning{Reason: reason, Text: text})
 }
 
-// Run records until ctx ends, and then returns nil.
+// Run records Events until ctx is canceled. It always returns nil.
 func (r *EventRecorder) Run(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
 	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
@@ -60,20 +63,21 @@ func (r *EventRecorder) Run(ctx context.Context) error {
 	})
 }
 
-// RunForNode is like Run, but records only what was reported with Warn, and the objects that are set aside.
+// RunForNode is like Run, but records only the problems reported with Warn, and quarantined objects.
 func (r *EventRecorder) RunForNode(ctx context.Context) error {
 	r.nodeOnly = true
 	return r.Run(ctx)
 }
 
-// recordProblems finds the problems in a snapshot. It looks only at the Services that have changed, and at the conflicts, which
-// are few.
+// recordProblems passes the problems in a snapshot to the recorder. To stay cheap, it checks only the Services that
+// have changed, and the address conflicts, which are few.
 func (r *EventRecorder) recordProblems(s *model.Snapshot) {
 	for _, c := range model.Diff(r.lastSnapshot, s).Services {
 		if c.New == nil {
 			r.problems.Forget(events.ServiceObject(c.Name))
 		} else if !r.nodeOnly {
-			r.problems.Set(events.NotAsWritten, events.ServiceObject(c.Name), r.reportDelay, events.FromFindings(c.New.Findings)...)
+			r.problems.Set(events.NotAsWritten, events.ServiceObject(c.Name), r.reportDelay,
+				events.FromFindings(c.New.Findings)...)
 		}
 	}
 
@@ -89,11 +93,12 @@ func (r *EventRecorder) recordProblems(s *model.Snapshot) {
 		}
 		r.problems.Replace(reasonAddressTaken, r.reportDelay, conflicts)
 	}
+
 	r.lastSnapshot = s
 }
 
-// recordQuarantined reports the objects that are set aside. Every process does this, because a plan may panic on one node
-// only.
+// recordQuarantined records an Event for each quarantined object. Every process does this, because an object may cause
+// a panic on one node only.
 func (r *EventRecorder) recordQuarantined(objects []model.QuarantinedObject) {
 	problems := events.ProblemsByObject{}
 	for _, a := range objects {

@@ -7,8 +7,8 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// RecordRequestFailure records an Event about the route of a failed request. It does not block. The proxy limits the
-// rate.
+// RecordRequestFailure records an Event on the Ingress or Gateway API route of a failed request. It does not block. It
+// has no rate limit, because the proxy already applies one.
 func (a API) RecordRequestFailure(f model.BackendFailure) {
 	s := a.Source.Current()
 	object := model.ConfigObject{Kind: f.Route.Kind, Name: f.Route.ObjectName}

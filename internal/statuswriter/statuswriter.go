@@ -1,12 +1,11 @@
-// Package statuswriter writes the addresses that package ipam has decided into the status of Services of type
-// LoadBalancer, and records Events about them. It is the only way back from minato's plans to the API.
+// Package statuswriter writes the results of minato's plans back to the Kubernetes API, as statuses and Events.
 //
-// One process of the cluster runs a Writer. It writes with a field manager of its own, by which snapshots tell its
-// addresses from those of other programs. It sends the resource version that it has read, so a change in between makes
-// it decide again. A failed write is tried again with back-off, and a slow one is left running, while other
-// Services go on.
+// The leader runs an AddressWriter, which writes the addresses that package ipam has allocated into the status of
+// LoadBalancer Services. It uses its own field manager, so that snapshots can tell its addresses from those of other
+// controllers. Each write carries the resource version that was read, so a concurrent change leads to a new decision. A
+// failed write is retried with backoff and a slow one continues in the background, so neither delays other Services.
 //
-// It decides nothing about addresses, and announces none.
+// The package neither allocates nor announces addresses.
 package statuswriter
 
 import (
@@ -27,62 +26,67 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// AddressComponent is the name under which a Writer reports; it belongs to no node.
+// AddressComponent is the cluster-wide component name under which an AddressWriter reports to the status board.
 const AddressComponent = "addresses"
 
-// AddressConfig is what a Writer works with. All but API may be left out.
+// AddressConfig configures an AddressWriter. Only API is required.
 type AddressConfig struct {
 	API
-	// ProbeAddrs asks the network, before addresses are given, which of them another machine has. These will be in the
-	// LoadBalancing.TakenAddrs of a later snapshot. nil: there is no other machine.
+	// ProbeAddrs probes the network before addresses are assigned, and returns the ones that another host uses. These
+	// appear in LoadBalancing.TakenAddrs of a later snapshot. It is nil if there are no other hosts.
 	ProbeAddrs func(context.Context, []netip.Addr) ([]netip.Addr, error)
 
-	MinRetryDelay, MaxRetryDelay time.Duration // back-off of one Service: 200 ms doubling to 1 min
-	ObserveTimeout               time.Duration // time until a write must be in a snapshot: 10 s
+	MinRetryDelay, MaxRetryDelay time.Duration // per-Service backoff; by default it doubles from 200 ms to 1 min
+	ObserveTimeout               time.Duration // how long a write may take to show in a snapshot; default 10 s
 }
 
-// writesPerSecond keeps thousands of new Services from overloading the API.
+// The rate limit for writes, which keeps thousands of new Services from overloading the API server.
 const (
 	writesPerSecond = 50
 	writesBurst     = 100
 )
 
-// AddressWriter keeps the status of all Services at what package ipam decides. New makes one; Run runs it.
+// AddressWriter keeps the status of LoadBalancer Services in sync with the allocations of package ipam. Create one with
+// NewAddressWriter.
 type AddressWriter struct {
 	cfg             AddressConfig
 	limiter         flowcontrol.RateLimiter
-	lastSnapshot    *model.Snapshot // that concerned has seen
-	standbySnapshot *model.Snapshot // the last one that yield has seen; nil while minato gives the addresses
+	lastSnapshot    *model.Snapshot // last snapshot passed to detectChanges
+	standbySnapshot *model.Snapshot // last snapshot passed to reportStandby; nil while minato assigns addresses
 	problems        *events.Recorder
 	allocator       ipam.IncrementalAllocator
-	// unfinished has the Services whose last decisions were not carried out, or led to a warning.
+	// unfinished holds the Services whose last decision was not applied, or caused a warning.
 	unfinished ipam.ServiceSet
-	// recentWrites has the writes of this process that are in no snapshot yet.
-	recentWrites  map[model.ServiceName]recentWrite
-	pending       pendingWrites
-	backoff       map[model.ServiceName]backoff
-	sharingEdited map[model.ServiceName]bool        // see ipam.IncrementalAllocator; until the status has followed the edit
-	writtenPools  map[model.ConfigObject]poolStatus // as last written
+	// recentWrites holds the writes of this process that no snapshot shows yet.
+	recentWrites map[model.ServiceName]recentWrite
+	pending      pendingWrites
+	backoff      map[model.ServiceName]backoff
+	// sharing settings changed, status not yet updated; see ipam.IncrementalAllocator
+	sharingEdited map[model.ServiceName]bool
+	writtenPools  map[model.ConfigObject]poolStatus
 	latestConfig  observedConfig
-	inSync        bool // everything that the last round decided is written
+	inSync        bool // all decisions of the last reconcile are written
 }
 
+// recentWrite is a successful status write that no snapshot shows yet.
 type recentWrite struct {
 	addrs     []netip.Addr
 	writtenAt time.Time
 }
 
+// backoff is the retry state of a Service whose last status write failed.
 type backoff struct {
 	err     error
 	delay   time.Duration
 	retryAt time.Time
 }
 
-// NewAddressWriter makes a Writer. It does nothing before Run.
+// NewAddressWriter returns an AddressWriter. Call Run to start it.
 func NewAddressWriter(cfg AddressConfig) *AddressWriter {
 	cfg.MinRetryDelay = cmp.Or(cfg.MinRetryDelay, 200*time.Millisecond)
 	cfg.MaxRetryDelay = cmp.Or(cfg.MaxRetryDelay, time.Minute)
 	cfg.ObserveTimeout = cmp.Or(cfg.ObserveTimeout, 10*time.Second)
+
 	return &AddressWriter{
 		cfg:           cfg,
 		limiter:       flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
@@ -98,19 +102,21 @@ func NewAddressWriter(cfg AddressConfig) *AddressWriter {
 	}
 }
 
-// Run writes until ctx ends, and then returns nil.
+// Run reconciles Services until ctx is canceled. It always returns nil.
 func (w *AddressWriter) Run(ctx context.Context) error {
 	defer w.problems.Start(ctx)()
-	defer w.pending.running.Wait() // the next leader must not begin before they have ended
+	defer w.pending.running.Wait() // the next leader must not start while writes are in flight
 
 	return w.cfg.WatchSnapshots(ctx, w.pending.writeFinished, func(s *model.Snapshot, due bool) time.Duration {
 		finished := w.pending.takeFinished()
 		for _, write := range finished {
 			w.recordWriteResult(write)
 		}
+
 		if w.detectChanges(s) || due || len(finished) > 0 {
 			return w.reconcile(ctx, s)
 		}
+
 		if w.inSync { // the decisions also hold for this revision
 			w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 		}
@@ -118,7 +124,8 @@ func (w *AddressWriter) Run(ctx context.Context) error {
 	})
 }
 
-// detectChanges reports whether anything that matters to addresses has changed since the last snapshot.
+// detectChanges compares s with the previous snapshot, and reports whether anything that affects address allocation has
+// changed. It also records the Services whose sharing settings were edited.
 func (w *AddressWriter) detectChanges(s *model.Snapshot) bool {
 	changes := model.Diff(w.lastSnapshot, s)
 	first := w.lastSnapshot == nil
@@ -128,13 +135,14 @@ func (w *AddressWriter) detectChanges(s *model.Snapshot) bool {
 			w.sharingEdited[c.Name] = true
 		}
 	}
+
+	affectsAllocation := func(c model.ServiceChange) bool { return !ipam.SameAllocationInputs(c.Old, c.New) }
 	return first || ipam.NodeChangesAffectPlan(s.LoadBalancing, changes.NodeChanges) || changes.LoadBalancing ||
-		slices.ContainsFunc(changes.Services, func(c model.ServiceChange) bool {
-			return !ipam.SameAllocationInputs(c.Old, c.New)
-		})
+		slices.ContainsFunc(changes.Services, affectsAllocation)
 }
 
-// reconcile writes what differs, and returns after which time to look again; 0 means when something changes.
+// reconcile allocates addresses for a snapshot, writes the statuses that differ, and reports the outcome. It returns
+// the delay until the next reconcile, or 0 to wait for a change.
 func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (requeueAfter time.Duration) {
 	w.pruneRecords(s)
 	plan := w.allocator.Next(s, w.recentAssignments(), w.sharingEdited, w.unfinished)
@@ -147,13 +155,14 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 
 	w.standbySnapshot = nil
 	withholdReleasedAddrs(plan.Decisions, w.pending.releasedAddrs())
+
 	now := time.Now()
 	var due []*ipam.Decision
 	w.unfinished = ipam.ServiceSet{}
 	for i := range plan.Decisions {
 		d := &plan.Decisions[i]
 		w.unfinished[d.Service] = true
-		if !d.Changed() && w.pending.byService[d.Service] == nil { // that write can still fail
+		if !d.Changed() && w.pending.byService[d.Service] == nil { // a pending write can still fail
 			delete(w.sharingEdited, d.Service)
 		}
 		if b, failed := w.backoff[d.Service]; failed && b.retryAt.After(now) {
@@ -163,17 +172,18 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 		}
 	}
 
-	switch claimed, err := w.probeNewAddrs(ctx, due); {
+	inUse, err := w.probeNewAddrs(ctx, due)
+	switch {
 	case err != nil && ctx.Err() == nil:
 		w.inSync = false
-		w.cfg.Log.Warn("no address is given, because the network could not be asked whether it is free; trying again", "in",
-			probeRetryDelay, "error", err)
+		w.cfg.Log.Warn("no address is given, because the network could not be asked whether it is free; trying again",
+			"in", probeRetryDelay, "error", err)
 		w.cfg.Board.Report("", AddressComponent, s.Revision,
 			fmt.Errorf("ask the network whether addresses are free: %w", err))
 		return probeRetryDelay
-	case err != nil, claimed:
+	case err != nil, inUse:
 		w.inSync = false
-		return 0 // the next snapshot has the claimed addresses
+		return 0 // the next snapshot lists the addresses that are in use
 	}
 
 	problems := w.cfg.addressProblems(s.LoadBalancing, plan.Decisions)
@@ -197,7 +207,8 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	w.reportFindings(s.LoadBalancing, plan.Decisions)
 	requeueAfter = shorterWait(requeueAfter, w.recordConfigEvents(s.LoadBalancing, plan.Warnings))
 	requeueAfter = shorterWait(requeueAfter, w.writePools(ctx, s.LoadBalancing, plan))
-	err := w.collectErrors(s, plan)
+
+	err = w.collectErrors(s, plan)
 	w.inSync = err == nil && len(w.pending.byService) == 0
 	w.cfg.Board.SetNote("", AddressComponent, describeUnmetRequests(plan))
 	if w.inSync || err != nil {
@@ -206,10 +217,10 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	return requeueAfter
 }
 
-// probeRetryDelay is how soon a network that could not be asked is asked again.
+// probeRetryDelay is how long to wait after probing the network for address conflicts has failed.
 const probeRetryDelay = 2 * time.Second
 
-// probeNewAddrs reports whether another machine has one of the addresses that are about to be given.
+// probeNewAddrs reports whether another host on the network uses any address that the decisions newly assign.
 func (w *AddressWriter) probeNewAddrs(ctx context.Context, decisions []*ipam.Decision) (bool, error) {
 	if w.cfg.ProbeAddrs == nil {
 		return false, nil
@@ -223,7 +234,6 @@ func (w *AddressWriter) probeNewAddrs(ctx context.Context, decisions []*ipam.Dec
 			}
 		}
 	}
-
 	if len(newAddrs) == 0 {
 		return false, nil
 	}
@@ -232,7 +242,8 @@ func (w *AddressWriter) probeNewAddrs(ctx context.Context, decisions []*ipam.Dec
 	return len(inUse) > 0, err
 }
 
-// applyDecision writes a decision if it differs from the status. It reports false if the write is still under way.
+// applyDecision writes a decision to the Service's status if it changes the addresses. It returns false if the write
+// has not finished yet.
 func (w *AddressWriter) applyDecision(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (finished bool) {
 	if !d.Changed() {
 		delete(w.backoff, d.Service)
@@ -256,11 +267,12 @@ func (w *AddressWriter) applyDecision(ctx context.Context, s *model.Snapshot, d 
 	return write != nil
 }
 
-// recordWriteResult records how a write has ended.
+// recordWriteResult remembers a finished write until a snapshot shows it. If the write failed, it doubles the Service's
+// backoff.
 func (w *AddressWriter) recordWriteResult(write *pendingWrite) {
 	name := write.Service
 	if write.applied {
-		w.recentWrites[name] = recentWrite{write.Addrs, time.Now()}
+		w.recentWrites[name] = recentWrite{addrs: write.Addrs, writtenAt: time.Now()}
 	}
 	if write.err == nil {
 		delete(w.backoff, name)
@@ -276,19 +288,23 @@ func (w *AddressWriter) recordWriteResult(write *pendingWrite) {
 		"error", write.err)
 }
 
-// pruneRecords drops the records of Services that are gone, and of writes that the snapshot has.
+// pruneRecords drops the state of Services that are gone or no longer served, and the recent writes that the snapshot
+// shows or that have timed out.
 func (w *AddressWriter) pruneRecords(s *model.Snapshot) {
 	for n, last := range w.recentWrites {
-		if svc := s.Service(n); svc == nil || slices.Equal(svc.LoadBalancerAddrs, last.addrs) ||
-			time.Since(last.writtenAt) >= w.cfg.ObserveTimeout {
+		svc := s.Service(n)
+		observed := svc == nil || slices.Equal(svc.LoadBalancerAddrs, last.addrs)
+		if observed || time.Since(last.writtenAt) >= w.cfg.ObserveTimeout {
 			delete(w.recentWrites, n)
 		}
 	}
+
 	gone := func(n model.ServiceName) bool { return !s.LoadBalancing.Serves(s.Service(n)) }
 	maps.DeleteFunc(w.sharingEdited, func(n model.ServiceName, _ bool) bool { return gone(n) })
 	maps.DeleteFunc(w.backoff, func(n model.ServiceName, _ backoff) bool { return gone(n) })
 }
 
+// recentAssignments returns the addresses that were or are being written, but that no snapshot shows yet.
 func (w *AddressWriter) recentAssignments() ipam.RecentAssignments {
 	assignments := ipam.RecentAssignments{}
 	for n, last := range w.recentWrites {

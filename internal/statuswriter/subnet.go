@@ -11,10 +11,12 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// reasonOutsideNetwork is the reason of Events about addresses for which no machine on the LAN asks.
+// reasonOutsideNetwork is the Event reason for an address outside the nodes' subnet, which no host on the LAN will try
+// to resolve.
 const reasonOutsideNetwork = "AddressOutsideNetwork"
 
-// explainOutsideNetwork says which of the addresses are outside the nodes' network; see ipam.ExplainOutsideSubnet.
+// explainOutsideNetwork returns a message about the addresses that are outside the nodes' subnet, or "" if there are
+// none. stranded reports whether one of them is in a network that the nodes have left. See ipam.ExplainOutsideSubnet.
 func (a API) explainOutsideNetwork(l *model.LoadBalancing, addrs []netip.Addr) (text string, stranded bool) {
 	var parts []string
 	for _, addr := range addrs {
@@ -31,7 +33,8 @@ func (a API) addressProblems(l *model.LoadBalancing, decisions []ipam.Decision) 
 	problems := events.ProblemsByObject{}
 	for _, d := range decisions {
 		svc := events.ServiceObject(d.Service)
-		switch outside, _ := a.explainOutsideNetwork(l, d.Addrs); {
+		outside, _ := a.explainOutsideNetwork(l, d.Addrs)
+		switch {
 		case d.Problem.Text != "" && d.OwnedByOtherLoadBalancer:
 			problems.Add(svc, reasonOtherLoadBalancer, d.Problem.String())
 		case d.Problem.Text != "":
@@ -43,8 +46,8 @@ func (a API) addressProblems(l *model.LoadBalancing, decisions []ipam.Decision) 
 	return problems
 }
 
-// reportFindings tells the board which Services have addresses outside the nodes' network, and what is wrong with the objects
-// for BGP. l may be nil.
+// reportFindings publishes two kinds of findings on the status board: Services with addresses outside the nodes'
+// network, and problems in the BGP configuration. l may be nil.
 func (w *AddressWriter) reportFindings(l *model.LoadBalancing, decisions []ipam.Decision) {
 	byStranded := map[bool][]string{}
 	for _, d := range decisions {
@@ -65,5 +68,6 @@ func (w *AddressWriter) reportFindings(l *model.LoadBalancing, decisions []ipam.
 			findings = append(findings, status.Observation{Part: "BGP", Text: text})
 		}
 	}
+
 	w.cfg.Board.SetFindings(AddressComponent, findings...)
 }

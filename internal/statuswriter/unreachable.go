@@ -11,10 +11,11 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// reasonNoTraffic is the reason of the Event about a Service whose address is announced by a node without its pods.
+// reasonNoTraffic is the Event reason for a Service whose address is announced by a node that runs none of its pods.
 const reasonNoTraffic = "NoTraffic"
 
-// UnreachableRecorder records an Event for each Service that announce.Announcement.Unreached has a finding about.
+// UnreachableRecorder records an Event for each Service that receives no traffic at an announced address; see
+// announce.Announcement.UnreachableFinding.
 type UnreachableRecorder struct {
 	api         API
 	reportDelay time.Duration
@@ -22,11 +23,11 @@ type UnreachableRecorder struct {
 
 	lastSnapshot *model.Snapshot
 	atRisk       map[model.ServiceName]bool
-	plan         *announce.Plan // empty while no Service is at risk, so that it takes no memory then
+	plan         *announce.Plan // empty while no Service is at risk, to save memory
 }
 
-// NewUnreachableRecorder makes an UnreachableRecorder. The snapshots of api must say which nodes are heard. settle is
-// how long a problem must last; 0 means 2 s.
+// NewUnreachableRecorder returns an UnreachableRecorder that reports a problem once it has lasted for reportDelay (2 s
+// if zero). The snapshots from api must include which nodes send heartbeats.
 func NewUnreachableRecorder(api API, reportDelay time.Duration) *UnreachableRecorder {
 	return &UnreachableRecorder{
 		api:          api,
@@ -38,7 +39,7 @@ func NewUnreachableRecorder(api API, reportDelay time.Duration) *UnreachableReco
 	}
 }
 
-// Run records until ctx ends, and then returns nil.
+// Run records Events until ctx is canceled. It always returns nil.
 func (r *UnreachableRecorder) Run(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
 	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
@@ -47,6 +48,7 @@ func (r *UnreachableRecorder) Run(ctx context.Context) error {
 	})
 }
 
+// recordProblems rechecks each at-risk Service that has changed, or whose announcement has changed.
 func (r *UnreachableRecorder) recordProblems(s *model.Snapshot) {
 	toCheck := map[model.ServiceName]bool{}
 	for _, c := range model.Diff(r.lastSnapshot, s).Services {
@@ -74,20 +76,22 @@ func (r *UnreachableRecorder) recordProblems(s *model.Snapshot) {
 
 	for name, atRisk := range toCheck {
 		if atRisk {
-			r.problems.Set(reasonNoTraffic, events.ServiceObject(name), r.reportDelay, unreachableWarnings(plan, s.Service(name))...)
+			r.problems.Set(reasonNoTraffic, events.ServiceObject(name), r.reportDelay,
+				unreachableWarnings(plan, s.Service(name))...)
 		}
 	}
 
-	// last, so that the next call repeats the work after a panic
+	// Update the state last, so that the next call repeats the work after a panic.
 	r.lastSnapshot = s
 	r.plan = plan
 }
 
-// isAtRisk reports whether a node without the pods of a Service may announce its address. s may be nil.
+// isAtRisk reports whether a Service's address may be announced by a node that runs none of its pods. s may be nil.
 func isAtRisk(s *model.Service) bool {
 	return s != nil && s.ExternalTrafficPolicy == model.Local && (s.LoadBalancer.SharingKey != "" || s.DSR)
 }
 
+// unreachableWarnings returns a warning for each announced address at which svc receives no traffic.
 func unreachableWarnings(plan *announce.Plan, svc *model.Service) (warnings []events.Warning) {
 	for _, addr := range svc.LoadBalancerAddrs {
 		a := plan.Lookup(addr)

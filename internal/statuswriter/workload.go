@@ -9,7 +9,7 @@ import (
 	"minato/internal/model"
 )
 
-// RunWriters runs the writers of a leader until all have ended, and logs their errors.
+// RunWriters runs the leader's writers concurrently, logs their errors, and waits until all have returned.
 func (a API) RunWriters(ctx context.Context, writers ...func(context.Context) error) {
 	var running sync.WaitGroup
 	for _, run := range writers {
@@ -22,14 +22,16 @@ func (a API) RunWriters(ctx context.Context, writers ...func(context.Context) er
 	running.Wait()
 }
 
-// RunForWorkload is like Run for the leader of DNS or Ingress pods. It records only the objects that are set aside, and
-// leaves those that agents read too to the agents.
+// RunForWorkload is like Run, for the leader of the DNS or Ingress pods. It records only quarantined objects, and skips
+// the kinds that the agents also read and report.
 func (r *EventRecorder) RunForWorkload(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
+
+	reportedByAgents := func(q model.QuarantinedObject) bool {
+		return slices.Contains([]string{"Service", "EndpointSlice", "Node", "Namespace"}, q.Object.Kind)
+	}
 	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		r.recordQuarantined(slices.DeleteFunc(slices.Clone(s.Quarantined), func(a model.QuarantinedObject) bool {
-			return slices.Contains([]string{"Service", "EndpointSlice", "Node", "Namespace"}, a.Object.Kind)
-		}))
+		r.recordQuarantined(slices.DeleteFunc(slices.Clone(s.Quarantined), reportedByAgents))
 		return 0
 	})
 }

@@ -17,12 +17,14 @@ import (
 	"minato/internal/source"
 )
 
-// FieldManager owns the addresses that a Writer gave.
+// FieldManager is the field manager with which an AddressWriter writes load balancer addresses.
 const FieldManager = source.AddressFieldManager
 
-// writeDecision writes a decision into the status of a Service, and reports whether the status has its addresses now. The
-// decision was made for the version in s; when the API has a newer one, the next snapshot brings a new decision. It
-// may run beside a round, so it changes no field of the Writer.
+// writeDecision writes the decided addresses into the status of a Service, and reports whether the status now has them.
+// If the Service's addresses have changed since snapshot s, it writes nothing, because the next snapshot leads to a new
+// decision.
+//
+// It may run concurrently with reconcile, so it must not modify w.
 func (w *AddressWriter) writeDecision(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (done bool, err error) {
 	svc, err := w.cfg.Client.CoreV1().Services(d.Service.Namespace).Get(ctx, d.Service.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -54,7 +56,8 @@ func (w *AddressWriter) writeDecision(ctx context.Context, s *model.Snapshot, d 
 	return true, nil
 }
 
-// setStatus replaces the addresses of a Service, unless the API has a newer version of it.
+// setStatus replaces the load balancer addresses of svc. It fails with a conflict if the API server has a newer
+// version.
 func (w *AddressWriter) setStatus(ctx context.Context, svc *corev1.Service, addrs []netip.Addr) (err error) {
 	services := w.cfg.Client.CoreV1().Services(svc.Namespace)
 	if len(addrs) == 0 { // server-side apply would leave the addresses that MetalLB has written
@@ -64,6 +67,7 @@ func (w *AddressWriter) setStatus(ctx context.Context, svc *corev1.Service, addr
 			"status")
 		return err
 	}
+
 	patch := applycorev1.Service(svc.Name, svc.Namespace).WithUID(svc.UID).WithResourceVersion(svc.ResourceVersion)
 	patch.WithStatus(applycorev1.ServiceStatus().WithLoadBalancer(
 		applycorev1.LoadBalancerStatus().WithIngress(loadBalancerIngress(addrs)...)))
@@ -71,6 +75,7 @@ func (w *AddressWriter) setStatus(ctx context.Context, svc *corev1.Service, addr
 	return err
 }
 
+// recordAssignment records Events and logs that the addresses of a Service were assigned or released.
 func (w *AddressWriter) recordAssignment(svc *corev1.Service, d *ipam.Decision) {
 	if d.ReleaseReason != "" {
 		w.cfg.Events.Eventf(svc, corev1.EventTypeNormal, "ClearAssignment", "Removed %q: %s",
@@ -79,16 +84,17 @@ func (w *AddressWriter) recordAssignment(svc *corev1.Service, d *ipam.Decision) 
 	if len(d.Addrs) > 0 {
 		w.cfg.Events.Eventf(svc, corev1.EventTypeNormal, "IPAllocated", "Assigned IP %q", d.Addrs)
 	}
-	w.cfg.Log.Info("wrote the addresses of a Service", "service", d.Service, "addresses",
-		d.Addrs, "before", d.PreviousAddrs,
-		"reason", d.ReleaseReason)
+
+	w.cfg.Log.Info("wrote the addresses of a Service",
+		"service", d.Service, "addresses", d.Addrs, "before", d.PreviousAddrs, "reason", d.ReleaseReason)
 }
 
-// loadBalancerIngress lists the addresses with mode VIP. It means that packets arrive with the address as their destination, so
-// nodes may translate it themselves (KEP-1860).
+// loadBalancerIngress converts addresses to status entries with ipMode VIP. That mode says that packets arrive with the
+// address as their destination, so nodes may translate it themselves (KEP-1860).
 func loadBalancerIngress(addrs []netip.Addr) (entries []*applycorev1.LoadBalancerIngressApplyConfiguration) {
 	for _, a := range addrs {
-		entries = append(entries, applycorev1.LoadBalancerIngress().WithIP(a.String()).WithIPMode(corev1.LoadBalancerIPModeVIP))
+		entries = append(entries,
+			applycorev1.LoadBalancerIngress().WithIP(a.String()).WithIPMode(corev1.LoadBalancerIPModeVIP))
 	}
 	return entries
 }
