@@ -13,11 +13,11 @@ import (
 
 // AgentStatus is the status of minato's pods in a cluster.
 type AgentStatus struct {
-	Components map[string][]Component // by node; those of the whole cluster have none
+	Components map[string][]Component // by node name; the key "" holds the cluster-wide components
 	NotChecked []string
 }
 
-// readAgentStatus asks the pods of minato. It sends no request to a cluster without the Service of the agents.
+// readAgentStatus collects the status of minato's pods. It sends no request if the agents' Service does not exist.
 func (c *cluster) readAgentStatus(ctx context.Context) (AgentStatus, error) {
 	if source.FindAgentService(c.Current()).Name == "" {
 		return AgentStatus{}, nil
@@ -46,14 +46,16 @@ func (c *cluster) readAgentStatus(ctx context.Context) (AgentStatus, error) {
 			byNode[""] = append(byNode[""], Component{Name: a.Address.String(), Note: problem})
 		}
 	}
-	return AgentStatus{byNode, status.NotChecked}, err
+
+	return AgentStatus{Components: byNode, NotChecked: status.NotChecked}, err
 }
 
-// writeFlows asks the agents for their connections.
+// writeFlows writes the connections that the agents report to w. It returns errNoFlows if there are no agents.
 func (c *cluster) writeFlows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
 	if source.FindAgentService(c.Current()).Name == "" {
 		return errNoFlows
 	}
+
 	err := c.Installed.Flows(ctx, q, w, func(error) {})
 	if errors.Is(err, installed.ErrNotInstalled) {
 		return errNoFlows
@@ -61,7 +63,8 @@ func (c *cluster) writeFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 	return err
 }
 
-// podComponents returns nothing for a pod that is Ready but was not asked, so the page claims nothing about it.
+// podComponents returns the components and problems that a pod reports. It returns nothing for a Ready pod that was not
+// queried, so the page claims nothing about that pod.
 func podComponents(p installed.PodStatus) (components []Component) {
 	if r := p.Report; r != nil {
 		for _, c := range r.Components {
@@ -77,7 +80,8 @@ func podComponents(p installed.PodStatus) (components []Component) {
 		}
 	}
 
-	if !p.Healthy && !slices.ContainsFunc(components, func(c Component) bool { return c.Error != "" }) {
+	hasError := func(c Component) bool { return c.Error != "" }
+	if !p.Healthy && !slices.ContainsFunc(components, hasError) {
 		components = append(components, Component{Name: p.Workload, Error: p.String() + ": " + p.State})
 	}
 	return components

@@ -9,7 +9,7 @@ import (
 	"minato/internal/model"
 )
 
-// withCallers adds the pods that stand for the workloads with calls to those that the flows have named.
+// withCallers returns a copy of known, a map from pod name to workload, with the calling pod of each call added.
 func withCallers(known map[string]model.ObjectRef, calls []*check.Call) map[string]model.ObjectRef {
 	workloads := map[string]model.ObjectRef{}
 	maps.Copy(workloads, known)
@@ -19,8 +19,8 @@ func withCallers(known map[string]model.ObjectRef, calls []*check.Call) map[stri
 	return workloads
 }
 
-// addCall draws a call that a workload is configured to make, if it is meant for a Service. The setting may be unused,
-// so its own mistake is only a doubt.
+// addCall adds an Edge for a call to a Service that was found in a workload's configuration. The setting may be unused,
+// so a mistake in it only makes the Edge doubtful.
 func (g *graph) addCall(c *check.Call) {
 	finding, doubtful := g.findings.findingsByCall[c]
 	name := explain.ParseObjectName(c.Service)
@@ -31,8 +31,9 @@ func (g *graph) addCall(c *check.Call) {
 
 	s := g.snapshot.Service(name)
 	label := c.To
-	if (s == nil && (!doubtful || name.Name == "")) || (c.Verdict != explain.Delivered && !doubtful &&
-		c.Code != model.NoEndpoints) {
+	unknownTarget := s == nil && (!doubtful || name.Name == "")
+	failsWithoutFinding := c.Verdict != explain.Delivered && !doubtful && c.Code != model.NoEndpoints
+	if unknownTarget || failsWithoutFinding {
 		return
 	}
 
@@ -40,7 +41,7 @@ func (g *graph) addCall(c *check.Call) {
 	if s == nil {
 		to.Detail = "not found"
 	} else if i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Port == c.Port }); i >= 0 {
-		e = g.edgeToPort(s, i, false)
+		e = g.edgeToPort(s, i, viaClusterIP)
 		label = portText(s.Ports[i])
 	}
 

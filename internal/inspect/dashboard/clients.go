@@ -8,28 +8,28 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// The kinds of clients that are no workloads.
+// The kinds of clients that are not workloads.
 const (
 	kindOutside = "outside"
 	kindNodes   = "nodes"
 	kindProxy   = "Ingress proxy"
-	kindUnknown = "other pods" // which are gone, or which the account may not read
+	kindUnknown = "other pods" // pods that are gone, or that the account may not read
 )
 
 // client is one end of a connection.
 type client struct {
 	workload model.ObjectRef
-	origin   string // as explain.Query.From
+	origin   string // in the format of explain.Query.From
 }
 
-// clientIndex finds the workload behind an address or a pod. It belongs to one list of connections.
+// clientIndex maps addresses and pods to their workloads. It is built anew for each listing of connections.
 type clientIndex struct {
 	snapshot         *model.Snapshot
 	pods             map[netip.Addr]client
 	workloads        map[string]model.ObjectRef // by "namespace/name" of the pod
-	originByWorkload map[model.ObjectRef]string // the origin of one pod
-	// The kernel remembers connections for longer than their pods live. So used has the pods that connections have named,
-	// and the next directory gets them as earlier.
+	originByWorkload map[model.ObjectRef]string // the origin of one running pod
+	// The kernel tracks connections for longer than their pods live. So used records the pods that were looked up, and the
+	// next clientIndex receives them as previous.
 	used, previous map[netip.Addr]client
 }
 
@@ -51,12 +51,14 @@ func newClientIndex(s *model.Snapshot, pods []model.Pod, previous map[netip.Addr
 		if p.HostNetwork || !p.Addr.IsValid() {
 			continue
 		}
-		if other := d.originByWorkload[c.workload]; !p.IsTerminated() && (other == "" || c.origin < other) {
+		current := d.originByWorkload[c.workload]
+		if !p.IsTerminated() && (current == "" || c.origin < current) {
 			d.originByWorkload[c.workload] = c.origin
 		}
 
 		for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
-			if _, taken := d.pods[a]; a.IsValid() && !(taken && p.IsTerminated()) {
+			_, taken := d.pods[a]
+			if a.IsValid() && (!taken || !p.IsTerminated()) {
 				d.pods[a] = c
 			}
 		}
@@ -74,7 +76,7 @@ func (d *clientIndex) addProxies() {
 	}
 }
 
-// clientAt returns the client at an address. pod is its "namespace/name" if the flow has that.
+// clientAt returns the client at an address. pod is its "namespace/name" if the flow reports one.
 func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 	c, known := d.pods[a]
 	if !known {
@@ -84,6 +86,7 @@ func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 		d.used[a] = c
 		return c
 	}
+
 	if n := d.snapshot.NodeByAddr(a); n != nil {
 		return client{model.ObjectRef{Kind: kindNodes}, "node/" + n.Name}
 	}
@@ -95,8 +98,8 @@ func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 	return client{model.ObjectRef{Kind: kindUnknown, ObjectName: model.ObjectName{Namespace: namespace}}, a.String()}
 }
 
-// liveOrigin returns the origin of a client, or another pod of its workload if that pod is gone. It is empty if no pod is
-// left.
+// liveOrigin returns the origin of a client. If the client's pod is gone, it returns another pod of the same workload,
+// or "" if none is left.
 func (d *clientIndex) liveOrigin(c client) string {
 	if pod, ok := strings.CutPrefix(c.origin, "pod/"); ok && d.workloads[pod] != c.workload {
 		return d.originByWorkload[c.workload]

@@ -17,19 +17,19 @@ import (
 	"minato/internal/model"
 )
 
-// pingInterval is the time between two checks that the API answers.
+// pingInterval is how often the dashboard checks that the API server is reachable.
 const pingInterval = 3 * time.Second
 
-// Cluster is any cluster; minato need not run there.
+// Cluster describes a cluster that the dashboard reads through its API. minato need not be installed in it.
 type Cluster struct {
 	Name              string
 	Mirror            *mirror.Mirror
-	Installed         *installed.Cluster // for the pods of minato; needed only if the cluster has them
-	FallbackNamespace string             // which is read if the account has no rights for the whole cluster
+	Installed         *installed.Cluster // queries minato's pods; needed only if the cluster has them
+	FallbackNamespace string             // read if the account lacks cluster-wide permissions
 	NamespaceFilter   string             // the namespace to check; empty: all that the account may read
 }
 
-// NewClusterConfig returns the configuration of the page for a cluster. The error says why the first read has failed.
+// NewClusterConfig reads the cluster once and returns a dashboard Config for it. It fails if that first read fails.
 func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	c := &cluster{Cluster: target, ctx: ctx}
 	m := target.Mirror
@@ -37,6 +37,7 @@ func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	c.reads.maxAge = mirror.MaxAge
 	c.pings.read = func(ctx context.Context) (struct{}, error) { return struct{}{}, m.Ping(ctx) }
 	c.pings.maxAge = pingInterval
+
 	c.reads.refresh(context.WithoutCancel(ctx), m.Generation())
 	if err := c.outageError(); err != nil {
 		return Config{}, err
@@ -55,36 +56,40 @@ func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	}, nil
 }
 
-// cluster is a Source that computes the cluster anew from a mirror when that has changed.
+// cluster is a Source that rebuilds its snapshot whenever the mirror of the API objects has changed.
 type cluster struct {
 	Cluster
-	ctx context.Context // of all requests to the API, because all pages share their results
+	ctx context.Context // used for all API requests, because all pages share their results
 
 	reads, pings throttledReader[struct{}]
 	revision     uint64
-	current      atomic.Pointer[clusterView] // of the last read that has succeeded
+	current      atomic.Pointer[clusterView] // from the last successful read
 }
 
-// clusterView is the cluster at one time.
+// clusterView is the state of the cluster at one point in time.
 type clusterView struct {
 	snapshot *model.Snapshot
 
-	mu sync.Mutex // a remote.Cluster is for one goroutine
+	mu sync.Mutex // remote.Cluster is not safe for concurrent use
 	*remote.Cluster
-	attached bool // it has what minato's pods know; only explanations need that
+	attached bool // the state of minato's pods was loaded; only explanations need it
 }
 
+// readView reads the cluster from the mirror and makes the result the current view.
 func (c *cluster) readView(context.Context) (struct{}, error) {
 	state, err := remote.Read(c.ctx, c.Mirror.Client(), c.FallbackNamespace)
-	if err == nil {
-		snapshot := *state.World.Snapshot
-		c.revision++
-		snapshot.Revision = c.revision
-		c.current.Store(&clusterView{snapshot: &snapshot, Cluster: state})
+	if err != nil {
+		return struct{}{}, err
 	}
-	return struct{}{}, err
+
+	snapshot := *state.World.Snapshot
+	c.revision++
+	snapshot.Revision = c.revision
+	c.current.Store(&clusterView{snapshot: &snapshot, Cluster: state})
+	return struct{}{}, nil
 }
 
+// refresh pings the API server and, if it is reachable, brings the current view up to date.
 func (c *cluster) refresh(ctx context.Context) {
 	c.pings.refresh(ctx, 0)
 	if c.pings.lastError() == nil {
@@ -99,7 +104,7 @@ func (c *cluster) Current() *model.Snapshot { return c.current.Load().snapshot }
 // Subscribe returns no channel, because the snapshot changes only in refresh.
 func (c *cluster) Subscribe() (<-chan struct{}, func()) { return nil, func() {} }
 
-// lockCurrentView returns the newest moment. The caller must unlock it.
+// lockCurrentView locks and returns the newest view. The caller must unlock it.
 func (c *cluster) lockCurrentView() *clusterView {
 	m := c.current.Load()
 	m.mu.Lock()
@@ -109,6 +114,7 @@ func (c *cluster) lockCurrentView() *clusterView {
 func (c *cluster) explainConnection(_ context.Context, q explain.Query) (explain.Result, error) {
 	m := c.lockCurrentView()
 	defer m.mu.Unlock()
+
 	if !m.attached {
 		m.Attach(c.ctx, c.Installed)
 		m.attached = true
@@ -119,6 +125,7 @@ func (c *cluster) explainConnection(_ context.Context, q explain.Query) (explain
 func (c *cluster) runCheck(context.Context) (check.Report, error) {
 	m := c.lockCurrentView()
 	defer m.mu.Unlock()
+
 	r := m.Check(c.NamespaceFilter)
 	for _, objects := range c.Mirror.Unwatched() {
 		r.NotChecked = append(r.NotChecked, "the last minute's changes of "+objects+": this account may not watch them")
@@ -126,6 +133,7 @@ func (c *cluster) runCheck(context.Context) (check.Report, error) {
 	return r, nil
 }
 
+// listPods lists the pods that pass the namespace filter. If that is not possible, it tries the fallback namespace.
 func (c *cluster) listPods(context.Context) ([]model.Pod, error) {
 	lookup := podlookup.Lookup{Ctx: c.ctx, Client: c.Mirror.Client()}
 	selected, known := lookup.SelectedPods(c.NamespaceFilter, "")

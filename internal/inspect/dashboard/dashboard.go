@@ -1,21 +1,21 @@
-// Package dashboard is the web page of `minato dashboard`. It shows a live map of who connects to whom, lists nodes,
-// Services, Ingresses and backends with the broken ones first, and draws the way of a connection between any two.
+// Package dashboard is the web page of `minato dashboard`. It shows a live map of the connections between workloads,
+// lists nodes, Services, Ingresses and backends with the broken ones first, and draws the path of any connection.
 //
-// The page consists of plain files without a build step, and works offline. Its data is a State, made from a snapshot,
-// the status and the findings of check.Run. Explanations come from package explain too.
+// The page consists of plain files without a build step, and works offline. Its data is a State, built from a snapshot,
+// the component status and the findings of check.Run. Explanations come from package explain.
 //
-// The package changes nothing, opens no port and does not authenticate: the control socket and `minato dashboard` do.
+// The package is read-only and opens no port. Authentication is left to the control socket and `minato dashboard`.
 //
-//	dashboard.go  answers the page's requests
-//	state.go      makes the State, with ingress.go, gateway.go, readiness.go and health.go (what is broken)
-//	traffic.go    records who connects to whom, with clients.go (the workload behind an address)
-//	graph.go      joins these connections with those that the objects declare
-//	calls.go      adds those that the settings of workloads name
-//	map.go        chooses the part of the graph that a page gets
+//	dashboard.go  serves the page's requests
+//	state.go      builds the State, with ingress.go, gateway.go, readiness.go and health.go (findings)
+//	traffic.go    records observed connections, with clients.go (maps addresses to workloads)
+//	graph.go      merges the observed connections with the ones that Services, Ingresses and routes declare
+//	calls.go      adds the connections found in the configuration of workloads
+//	map.go        selects the part of the graph that is sent to a page
 //	pods.go       finds the pods that can be sources
-//	path.go        turns an explanation into the steps that the page draws
-//	cluster.go    follows a cluster through its API, with agents.go (minato's pods there)
-//	throttle.go     keeps expensive reads rare
+//	path.go       turns an explanation into the steps that the page draws
+//	cluster.go    watches a cluster through its API, with agents.go (the status of minato's pods)
+//	throttle.go   rate-limits expensive reads
 package dashboard
 
 import (
@@ -61,8 +61,8 @@ type Config struct {
 	// Check checks all Services and Ingresses. It is called only while a page is open, and never twice at a time.
 	Check func(context.Context) (check.Report, error)
 	Pods  func(context.Context) ([]model.Pod, error)
-	// Flows prints the output of `minato flows`. It is called like Check. Without it, the map has only what the objects
-	// declare.
+	// Flows prints the output of `minato flows`. It is called like Check. If it is nil, the map shows only the connections
+	// that objects declare.
 	Flows func(context.Context, controlsocket.Query, io.Writer) error
 
 	NodeLocalServices map[model.ServiceName]bool // Services that every node answers itself
@@ -76,17 +76,18 @@ type Config struct {
 	AgentStatus func(context.Context) (AgentStatus, error)
 }
 
+// isRemote reports whether the cluster is read through a kubeconfig.
 func (c Config) isRemote() bool { return c.Outage != nil }
 
-// Explanation is the explanation of a connection.
+// Explanation is the response of /explain: where a connection goes, and why.
 type Explanation struct {
 	Verdict        string   `json:"verdict"`
-	Doubtful       bool     `json:"doubtful,omitempty"` // it is delivered, but may fail all the same
+	Doubtful       bool     `json:"doubtful,omitempty"` // the connection is delivered, but may still fail
 	Unknown        string   `json:"unknown,omitempty"`  // what could change the verdict, and how to find out
-	Cause          string   `json:"cause,omitempty"`    // of a failure or a doubt
+	Cause          string   `json:"cause,omitempty"`    // why the connection fails or is doubtful
 	Fix            string   `json:"cure,omitempty"`
 	Text           string   `json:"text"`
-	Service        string   `json:"service,omitempty"`        // "namespace/name"
+	Service        string   `json:"service,omitempty"`        // same as Service, or the backend of the Ingress path
 	BackendService string   `json:"backendService,omitempty"` // Service, or the one behind the path of an Ingress
 	Addrs          []string `json:"addrs"`                    // proxies and backends that may receive the connection
 	Path           []Step   `json:"way"`
@@ -96,12 +97,12 @@ type Explanation struct {
 
 const (
 	minUpdateInterval = 250 * time.Millisecond // the shortest time between two updates of a page
-	pollInterval      = time.Second            // for changes that make no new snapshot
+	pollInterval      = time.Second            // catches changes that produce no new snapshot
 	// checkInterval is the time after which an unchanged snapshot is checked again, because findings also depend on
 	// pods, their sockets and NetworkPolicies.
 	checkInterval  = 30 * time.Second
 	agentsInterval = 15 * time.Second
-	// flowsInterval is the time between two lists of an instance's connections. Agents are asked at agentsInterval.
+	// flowsInterval is how often the connections of a local instance are listed. Remote clusters use agentsInterval.
 	flowsInterval = 3 * time.Second
 )
 
@@ -119,7 +120,7 @@ type server struct {
 func Handler(c Config) http.Handler {
 	page, err := fs.Sub(files, "page")
 	if err != nil {
-		panic(err) // the folder is embedded
+		panic(err) // the directory is embedded
 	}
 
 	s := &server{Config: c}
@@ -127,7 +128,8 @@ func Handler(c Config) http.Handler {
 	s.findings.maxAge = checkInterval
 	s.agents.read = c.AgentStatus
 	s.agents.maxAge = agentsInterval
-	s.recorder.Config, s.recorder.onAllowed = c, func() { s.findings.stale.Store(true) }
+	s.recorder.Config = c
+	s.recorder.onAllowed = func() { s.findings.stale.Store(true) }
 	s.traffic.read = s.recorder.readTraffic
 	s.traffic.maxAge = flowsInterval
 	if c.isRemote() {
@@ -140,6 +142,7 @@ func Handler(c Config) http.Handler {
 	mux.HandleFunc("GET /events", s.serveEvents)
 	mux.HandleFunc("GET /pods", s.servePods)
 	mux.HandleFunc("GET /explain", s.serveExplain)
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Security-Policy", "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; "+
 			"form-action 'none'; require-trusted-types-for 'script'")
@@ -168,8 +171,8 @@ func (s *server) refreshers() (refreshers []func(context.Context)) {
 	return refreshers
 }
 
-// FilterNamespace returns a page that lists one namespace, or all if namespace is empty. It is a filter and no
-// protection: explanations still cover the whole cluster.
+// FilterNamespace restricts a dashboard handler to listing one namespace, or all if namespace is empty. This is not
+// access control: explanations still cover the whole cluster.
 func FilterNamespace(namespace string, page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.Clone(r.Context())
@@ -182,14 +185,18 @@ func FilterNamespace(namespace string, page http.Handler) http.Handler {
 
 // filter selects what a page lists.
 type filter struct {
-	fixedNamespace string // the namespace of the command line; empty: all
-	namespace      string // only, or else the one that the page has chosen
-	text           string // in lower case
+	fixedNamespace string // set on the command line; empty means all
+	namespace      string // fixedNamespace if set, otherwise the one chosen on the page
+	text           string // search text, in lower case
 }
 
 func parseFilter(r *http.Request) filter {
 	q := r.URL.Query()
-	return filter{q.Get("only"), cmp.Or(q.Get("only"), q.Get("in")), strings.ToLower(strings.TrimSpace(q.Get("text")))}
+	return filter{
+		fixedNamespace: q.Get("only"),
+		namespace:      cmp.Or(q.Get("only"), q.Get("in")),
+		text:           strings.ToLower(strings.TrimSpace(q.Get("text"))),
+	}
 }
 
 func (f filter) includesNamespace(namespace string) bool {
@@ -208,8 +215,8 @@ func writeJSON[T any](w http.ResponseWriter, value T) {
 	_ = json.NewEncoder(w).Encode(value) // an error means that the client has gone
 }
 
-// serveEvents sends every change of the state as a server-sent event (HTML, section 9.2), until the client disconnects. The
-// slow reads run beside it, so they delay no update.
+// serveEvents streams every change of the state as a server-sent event (HTML, section 9.2) until the client
+// disconnects. The slow reads run in their own goroutines, so they do not delay updates.
 func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	changed, unsubscribe := s.Source.Subscribe()
 	defer unsubscribe()
@@ -227,23 +234,29 @@ func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 
 	for _, refresh := range work {
 		wg.Go(func() {
-			for open := true; open; open = wake.Sleep(ctx, pollInterval) == nil {
+			for {
 				refresh(ctx)
 				refreshed.Notify()
+				if wake.Sleep(ctx, pollInterval) != nil {
+					return
+				}
 			}
 		})
 	}
 
 	w.Header().Set("Content-Type", "text/event-stream")
 	var lastSent []byte
-	for open := true; open; open = wake.Sleep(ctx, minUpdateInterval) == nil {
+	for {
 		stateJSON, err := json.Marshal(s.buildState(parseFilter(r)))
 		if err != nil {
 			panic(err) // cannot happen: strings, numbers and addresses only
 		}
 
 		if !bytes.Equal(stateJSON, lastSent) {
-			if _, err := fmt.Fprintf(w, "data: %s\n\n", stateJSON); err != nil || http.NewResponseController(w).Flush() != nil {
+			if _, err := fmt.Fprintf(w, "data: %s\n\n", stateJSON); err != nil {
+				return
+			}
+			if err := http.NewResponseController(w).Flush(); err != nil {
 				return
 			}
 			lastSent = stateJSON
@@ -254,6 +267,10 @@ func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 		case <-changed:
 		case <-refreshed:
 		case <-time.After(pollInterval):
+		}
+
+		if wake.Sleep(ctx, minUpdateInterval) != nil {
+			return
 		}
 	}
 }

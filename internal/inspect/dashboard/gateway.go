@@ -12,7 +12,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// searchGateway returns a Gateway with the listeners that have the text. found is false if the text is nowhere in it.
+// searchGateway returns a Gateway with the listeners that match the search text. found is false if neither the Gateway
+// nor a listener matches.
 func searchGateway(s *model.Snapshot, g *model.Gateway, text string) (out Ingress, found bool) {
 	out = Ingress{
 		Kind:      g.Ref.Kind,
@@ -28,25 +29,32 @@ func searchGateway(s *model.Snapshot, g *model.Gateway, text string) (out Ingres
 		attached, _ := s.GatewayAPI.AttachedRoutes.Get(l.Ref)
 		if name := route.DescribeListener(l); matchesGateway || anyContains(text, name) {
 			out.addRoute(func() Route {
-				return Route{name, plural.Count(attached, "route"), "gateway/" + g.Ref.ObjectName.String() + ":" + l.Ref.Name}
+				return Route{
+					Rule:    name,
+					Backend: plural.Count(attached, "route"),
+					URL:     "gateway/" + g.Ref.ObjectName.String() + ":" + l.Ref.Name,
+				}
 			})
 		}
 	}
 	return out, matchesGateway || len(out.Routes) > 0
 }
 
-// searchRoute does the same for a route and its rules.
+// searchRoute returns a Gateway API route with the rules that match the search text. found is false if neither the
+// route nor a rule matches.
 func searchRoute(s *model.Snapshot, r *model.Route, text string) (out Ingress, found bool) {
 	out = Ingress{Kind: r.Ref.Kind, Namespace: r.Ref.Namespace, Name: r.Ref.Name, Routes: []Route{}, Addrs: []string{}}
 	for _, p := range r.Parents {
 		out.Addrs = append(out.Addrs, p.Ref.String())
 	}
-	matchesRoute := anyContains(text, r.Ref.String()) || anyContains(text, out.Addrs...) || anyContains(text, r.Hostnames...)
+
+	matchesRoute := anyContains(text, r.Ref.String()) || anyContains(text, out.Addrs...) ||
+		anyContains(text, r.Hostnames...)
 	for i := range r.Rules {
 		rule := ruleText(r, i)
 		target := route.DescribeTarget(&r.Rules[i])
 		if matchesRoute || anyContains(text, rule, target) {
-			out.addRoute(func() Route { return Route{rule, target, query.ExampleDestination(s, r, i)} })
+			out.addRoute(func() Route { return Route{Rule: rule, Backend: target, URL: query.ExampleDestination(s, r, i)} })
 		}
 	}
 	return out, matchesRoute || len(out.Routes) > 0
@@ -65,6 +73,7 @@ func ruleText(r *model.Route, rule int) string {
 	return text
 }
 
+// addRoute appends the result of newRoute. Beyond MaxRoutes, it only counts the route and does not call newRoute.
 func (i *Ingress) addRoute(newRoute func() Route) {
 	if len(i.Routes) == MaxRoutes {
 		i.OmittedRoutes++
@@ -86,19 +95,22 @@ func addGateways(out *State, s *model.Snapshot, checked findings, f filter) {
 	}
 
 	for g := range s.GatewayAPI.Gateways.Values() {
-		if f.includesNamespace(g.Ref.Namespace) && g.Class != "" { // one without a class is made up
-			listed, matches := searchGateway(s, g, f.text)
-			add(g.Ref, listed, matches)
-			for _, set := range g.ListenerSets {
-				if len(checked.gateways[set.Ref].Findings) > 0 {
-					add(set.Ref, Ingress{
-						Kind:      set.Ref.Kind,
-						Namespace: set.Ref.Namespace,
-						Name:      set.Ref.Name,
-						Routes:    []Route{},
-						Addrs:     []string{g.Ref.String()},
-					}, anyContains(f.text, set.Ref.String()))
-				}
+		if !f.includesNamespace(g.Ref.Namespace) || g.Class == "" { // a Gateway without a class is synthetic
+			continue
+		}
+
+		listed, matches := searchGateway(s, g, f.text)
+		add(g.Ref, listed, matches)
+
+		for _, set := range g.ListenerSets {
+			if len(checked.gateways[set.Ref].Findings) > 0 {
+				add(set.Ref, Ingress{
+					Kind:      set.Ref.Kind,
+					Namespace: set.Ref.Namespace,
+					Name:      set.Ref.Name,
+					Routes:    []Route{},
+					Addrs:     []string{g.Ref.String()},
+				}, anyContains(f.text, set.Ref.String()))
 			}
 		}
 	}

@@ -33,9 +33,17 @@ type graph struct {
 }
 
 func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *graph {
-	g := &graph{s, checked, f, map[string]*Box{}, map[[2]string]*Edge{}, map[model.ObjectRef]*Box{}, nil}
+	g := &graph{
+		snapshot: s,
+		findings: checked,
+		filter:   f,
+		boxes:    map[string]*Box{},
+		edges:    map[[2]string]*Edge{},
+		aliases:  map[model.ObjectRef]*Box{},
+	}
+
 	for gateway := range s.GatewayAPI.Gateways.Values() {
-		if gateway.Class != "" { // one without a class is made up
+		if gateway.Class != "" { // a Gateway without a class is synthetic
 			g.addGateway(gateway)
 		}
 	}
@@ -59,23 +67,33 @@ func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *
 		g.addCall(c)
 	}
 
-	newest := map[[2]model.ObjectRef]time.Time{}
-	for _, l := range recorded.links {
-		if ends := [2]model.ObjectRef{l.from, l.to}; l.seenAt.After(newest[ends]) {
-			newest[ends] = l.seenAt
-		}
-	}
-
-	for _, l := range recorded.links {
-		if g.missingTargetReason(l) != "" && (l.origin == "" || l.seenAt.Before(newest[[2]model.ObjectRef{l.from, l.to}])) {
-			continue // the client is gone too, or has moved on to another port
-		}
-		g.addLink(l, recorded.listedAt.Sub(l.deniedAt) < maxDenialAge)
-	}
+	g.addTraffic(recorded)
 	return g
 }
 
-// ensureBox returns the Box of an object, and makes it if necessary.
+// addTraffic adds the recorded links. It skips a link to a deleted Service or port if the client is gone too, or has
+// since moved to another port.
+func (g *graph) addTraffic(recorded traffic) {
+	lastSeen := map[[2]model.ObjectRef]time.Time{}
+	for _, l := range recorded.links {
+		pair := [2]model.ObjectRef{l.from, l.to}
+		if l.seenAt.After(lastSeen[pair]) {
+			lastSeen[pair] = l.seenAt
+		}
+	}
+
+	for _, l := range recorded.links {
+		superseded := l.seenAt.Before(lastSeen[[2]model.ObjectRef{l.from, l.to}])
+		if g.missingTargetReason(l) != "" && (l.origin == "" || superseded) {
+			continue
+		}
+
+		deniedRecently := recorded.listedAt.Sub(l.deniedAt) < maxDenialAge
+		g.addLink(l, deniedRecently)
+	}
+}
+
+// ensureBox returns the Box of an object, and creates it if necessary.
 func (g *graph) ensureBox(ref model.ObjectRef, h Health) *Box {
 	id := strings.TrimSpace(ref.String())
 	if g.boxes[id] == nil {
@@ -88,17 +106,19 @@ func (g *graph) ensureBox(ref model.ObjectRef, h Health) *Box {
 			Reason:    h.worstReason(),
 			rank:      h.Rank,
 		}
-		g.boxes[id].matches = ref.Name != "" && g.filter.includesNamespace(ref.Namespace) && anyContains(g.filter.text, ref.ObjectName.String())
+		g.boxes[id].matches = ref.Name != "" && g.filter.includesNamespace(ref.Namespace) &&
+			anyContains(g.filter.text, ref.ObjectName.String())
 	}
 	return g.boxes[id]
 }
 
-// extendMatch lets a Box pass the filter if the lists find its object by more than its name.
+// extendMatch lets a Box pass the filter if matches returns true. The lists search more than an object's name, and this
+// makes the map find the same objects.
 func (g *graph) extendMatch(b *Box, matches func() bool) {
 	b.matches = b.matches || (g.filter.includesNamespace(b.Namespace) && matches())
 }
 
-// addEdge adds one port or path to the Edge between two boxes.
+// addEdge merges e, which covers one port or path, into the Edge between two boxes. The worst outcome wins.
 func (g *graph) addEdge(from, to *Box, label string, e Edge) {
 	key := [2]string{from.ID, to.ID}
 	merged := g.edges[key]
@@ -107,14 +127,16 @@ func (g *graph) addEdge(from, to *Box, label string, e Edge) {
 		g.edges[key] = merged
 	}
 
-	if worse := e.Outcome.compare(merged.Outcome); worse < 0 || (worse == 0 && e.Observed && !merged.Observed) {
+	order := e.Outcome.compare(merged.Outcome)
+	firstObserved := e.Observed && !merged.Observed
+	if order < 0 || (order == 0 && firstObserved) {
 		merged.Outcome = e.Outcome
 		merged.Reason = e.Reason
 		merged.Query = e.Query
 	}
 
 	merged.Observed = merged.Observed || e.Observed
-	merged.Connections = merged.Connections + e.Connections
+	merged.Connections += e.Connections
 	if label != "" && len(merged.Labels) < maxLabels && !slices.Contains(merged.Labels, label) {
 		merged.Labels = append(merged.Labels, label)
 	}
@@ -122,7 +144,13 @@ func (g *graph) addEdge(from, to *Box, label string, e Edge) {
 
 func (g *graph) outsideBox() *Box { return g.ensureBox(model.ObjectRef{Kind: kindOutside}, Health{}) }
 
-// edgeToPort returns the Edge to a port of a Service, without its origin.
+// Values for the external argument of edgeToPort.
+const (
+	viaClusterIP    = false
+	viaExternalAddr = true
+)
+
+// edgeToPort returns an Edge with the outcome and the query for one port of a Service. The caller sets the source.
 func (g *graph) edgeToPort(s *model.Service, index int, external bool) Edge {
 	h := g.findings.serviceHealth(s).forPort(s, index, external)
 	p := s.Ports[index]
@@ -144,6 +172,7 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 	b := g.ensureBox(serviceRef(s.Name), g.findings.serviceHealth(s))
 	b.service = s
 	g.extendMatch(b, func() bool { return serviceMatches(s, g.filter.text) })
+
 	for backend := range s.AllBackends() {
 		if w, known := workloads[backend.Pod]; known {
 			b.Workload = cmp.Or(b.Workload, w.Kind+" "+w.Name)
@@ -153,19 +182,21 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 		}
 	}
 
-	if s.Type == model.TypeLoadBalancer || s.Type == model.TypeNodePort ||
-		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP }) {
+	hasExternalIP := slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP })
+	if s.Type == model.TypeLoadBalancer || s.Type == model.TypeNodePort || hasExternalIP {
 		for i, p := range s.Ports {
-			e := g.edgeToPort(s, i, true)
+			e := g.edgeToPort(s, i, viaExternalAddr)
 			e.Query.From = explain.FromLAN
 			g.addEdge(g.outsideBox(), b, portText(p), e)
 		}
 	}
 }
 
-// describeService completes the Box of a Service. Only the boxes that a page gets are worth the work.
+// describeService sets the Detail and Query of a Service's Box. To save work, it runs only for boxes that are sent to a
+// page.
 func (g *graph) describeService(b *Box, nodeLocal bool) {
-	s, r := b.service, serviceReadiness(b.service)
+	s := b.service
+	r := serviceReadiness(s)
 	switch {
 	case s.Type == model.TypeExternalName:
 		b.Detail = "alias"
@@ -182,21 +213,24 @@ func (g *graph) describeService(b *Box, nodeLocal bool) {
 	b.Query = Query{To: s.Name.Name + "." + s.Name.Namespace, Namespace: s.Name.Namespace}
 	var worst Outcome
 	for i := range s.Ports {
-		if e := g.edgeToPort(s, i, false); i == 0 || e.Outcome.compare(worst) < 0 {
+		e := g.edgeToPort(s, i, viaClusterIP)
+		if i == 0 || e.Outcome.compare(worst) < 0 {
 			b.Query = e.Query
 			worst = e.Outcome
 		}
 	}
 }
 
-// connectBackend connects an Ingress, a Gateway or a route to a Service. problem says why the reference cannot be used.
-func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, port *model.Port, problem *model.Finding,
+// connectBackend connects an Ingress, a Gateway or a route to a backend Service, and returns the outcome. problem, if
+// not nil, says why the backend reference cannot be used.
+func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, port *model.Port,
+	problem *model.Finding,
 	clickQuery Query) Outcome {
 	s := g.snapshot.Service(name)
 	e := Edge{Outcome: Passes}
 	to := g.resolveBox(serviceRef(name))
 	if s != nil && port != nil {
-		e = g.edgeToPort(s, slices.Index(s.Ports, *port), false)
+		e = g.edgeToPort(s, slices.Index(s.Ports, *port), viaClusterIP)
 	}
 
 	// Whether a problem matters depends on the controller, so the check decides.
@@ -217,7 +251,8 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 	return e.Outcome
 }
 
-// connectParent connects a Box to the one before it. The Edge has the Box's trouble, unless a backend is to blame for that.
+// connectParent adds the Edge that leads into b. The Edge takes b's outcome only if that is worse than the outcome of
+// b's backends, which have their own edges.
 func (g *graph) connectParent(from, b *Box, backends Outcome, clickQuery Query) {
 	e := Edge{Outcome: Passes, Query: clickQuery}
 	if b.Outcome.compare(backends) < 0 {
@@ -227,7 +262,8 @@ func (g *graph) connectParent(from, b *Box, backends Outcome, clickQuery Query) 
 	g.addEdge(from, b, "", e)
 }
 
-// canaryPaths asks the route plan about a canary. Planning is expensive, so a cluster without canaries is spared it.
+// canaryPaths returns the paths of a canary Ingress, or nil for any other Ingress. The route plan is expensive, so it
+// is built only when the first canary needs it.
 func (g *graph) canaryPaths(i *model.Ingress) []ingress.CanaryPath {
 	if i.Canary == nil {
 		return nil
@@ -240,7 +276,11 @@ func (g *graph) canaryPaths(i *model.Ingress) []ingress.CanaryPath {
 
 func (g *graph) addIngress(i *model.Ingress) {
 	b := g.ensureBox(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, g.findings.ingresses[i.Name])
-	g.extendMatch(b, func() bool { _, found := searchIngress(i, g.filter.text); return found })
+	g.extendMatch(b, func() bool {
+		_, found := searchIngress(i, g.filter.text)
+		return found
+	})
+
 	worst := Passes
 	b.Query = Query{From: explain.FromLAN, To: "ingress/" + i.Name.String()}
 	forEachPath(i, g.canaryPaths(i), func(rule, host, path string, backend model.IngressBackend) {
@@ -254,23 +294,30 @@ func (g *graph) addIngress(i *model.Ingress) {
 		}
 
 		clickQuery := Query{From: explain.FromLAN, To: exampleURL(i, host, path), Namespace: i.Name.Namespace}
-		outcome := g.connectBackend(b, rule, model.ServiceName{Namespace: i.Name.Namespace, Name: backend.Service},
-			route.BackendPort(g.snapshot, i, backend), problem, clickQuery)
+		service := model.ServiceName{Namespace: i.Name.Namespace, Name: backend.Service}
+		port := route.BackendPort(g.snapshot, i, backend)
+		outcome := g.connectBackend(b, rule, service, port, problem, clickQuery)
 		if outcome.compare(worst) < 0 {
 			worst = outcome
 			b.Query = clickQuery
 		}
 	})
+
 	g.connectParent(g.outsideBox(), b, worst, b.Query)
 }
 
 func (g *graph) addGateway(gateway *model.Gateway) {
 	b := g.ensureBox(gateway.Ref, g.findings.gateways[gateway.Ref])
-	g.extendMatch(b, func() bool { _, found := searchGateway(g.snapshot, gateway, g.filter.text); return found })
+	g.extendMatch(b, func() bool {
+		_, found := searchGateway(g.snapshot, gateway, g.filter.text)
+		return found
+	})
+
 	b.Query = Query{From: explain.FromLAN, To: "gateway/" + gateway.Ref.ObjectName.String()}
 	if listeners := gateway.AllListeners(); len(listeners) > 0 {
 		b.Query.To += ":" + listeners[0].Ref.Name
 	}
+
 	g.aliases[serviceRef(model.GatewayService(gateway.Ref.ObjectName))] = b
 	if gateway.IsInternal() {
 		b.Query.From = "" // any pod
@@ -281,7 +328,11 @@ func (g *graph) addGateway(gateway *model.Gateway) {
 
 func (g *graph) addRoute(r *model.Route) {
 	b := g.ensureBox(r.Ref, g.findings.gateways[r.Ref])
-	g.extendMatch(b, func() bool { _, found := searchRoute(g.snapshot, r, g.filter.text); return found })
+	g.extendMatch(b, func() bool {
+		_, found := searchRoute(g.snapshot, r, g.filter.text)
+		return found
+	})
+
 	worst := Passes
 	from := explain.FromLAN
 	if len(r.Parents) > 0 && g.snapshot.GatewayAPI.Gateway(r.Parents[0].Gateway).IsInternal() {
@@ -305,13 +356,14 @@ func (g *graph) addRoute(r *model.Route) {
 	}
 
 	for _, p := range r.Parents {
-		if gateway := g.boxes[model.ObjectRef{Kind: model.KindGateway, ObjectName: p.Gateway}.String()]; gateway != nil {
+		parent := model.ObjectRef{Kind: model.KindGateway, ObjectName: p.Gateway}
+		if gateway := g.boxes[parent.String()]; gateway != nil {
 			g.connectParent(gateway, b, worst, b.Query)
 		}
 	}
 }
 
-// addLink adds connections that the nodes have seen. fresh says that its denials are.
+// addLink adds an Edge for connections that the nodes have observed.
 func (g *graph) addLink(l link, deniedRecently bool) {
 	e := Edge{Outcome: Passes, Query: Query{To: l.addr.String(), Protocol: l.protocol}}
 	label := fmt.Sprintf("%d/%s", l.port, l.protocol)
@@ -324,7 +376,9 @@ func (g *graph) addLink(l link, deniedRecently bool) {
 			e = g.edgeToPort(s, i, l.external)
 			label = portText(s.Ports[i])
 		} else if why := g.missingTargetReason(l); why != "" {
-			e.Outcome, e.Reason, e.Query.To = Fails, why, fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
+			e.Outcome = Fails
+			e.Reason = why
+			e.Query.To = fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
 		}
 		if l.external || l.from.Namespace == "" { // only pods resolve the names of Services
 			e.Query.To = l.addr.String()
@@ -336,8 +390,9 @@ func (g *graph) addLink(l link, deniedRecently bool) {
 		e.Reason = reason
 	}
 
-	// Every pod asks the cluster's DNS, and these edges would hide all others.
-	if e.Outcome == Passes && l.port == 53 && l.to.Namespace == "kube-system" && g.filter.namespace != l.to.Namespace {
+	// Every pod queries the cluster DNS, and these edges would hide all others.
+	isClusterDNS := l.port == 53 && l.to.Namespace == "kube-system"
+	if e.Outcome == Passes && isClusterDNS && g.filter.namespace != l.to.Namespace {
 		return
 	}
 
@@ -345,14 +400,18 @@ func (g *graph) addLink(l link, deniedRecently bool) {
 	e.Connections = l.count
 	e.Query.From = l.origin
 	e.Query.Namespace = cmp.Or(l.from.Namespace, e.Query.Namespace)
+
 	to := g.resolveBox(l.to)
 	if l.to.Kind == "Service" && g.snapshot.Service(l.to.ObjectName) == nil {
-		to.Detail, to.Outcome, to.Reason = "not found", Fails, g.missingTargetReason(l)
+		to.Detail = "not found"
+		to.Outcome = Fails
+		to.Reason = g.missingTargetReason(l)
 	}
 	g.connectClient(l.from, to, label, e)
 }
 
-// findServicePort returns the Service of a link, and the index of its port; -1 if there is none.
+// findServicePort returns the destination Service of a link and the index of the port. The index is -1 if the Service
+// or the port does not exist.
 func (g *graph) findServicePort(l link) (*model.Service, int) {
 	s := g.snapshot.Service(l.to.ObjectName)
 	if s == nil {
@@ -363,10 +422,11 @@ func (g *graph) findServicePort(l link) (*model.Service, int) {
 	})
 }
 
-// missingTargetReason says so if the Service or the port of a link no longer exists; empty otherwise. Such connections are refused
-// at once, so no list of the nodes shows them.
+// missingTargetReason returns a message if the Service or the port of a link no longer exists, and "" otherwise.
+// Connections to such a port are refused at once, so the nodes never list them.
 func (g *graph) missingTargetReason(l link) string {
-	switch s, i := g.findServicePort(l); {
+	s, i := g.findServicePort(l)
+	switch {
 	case l.to.Kind != "Service" || i >= 0:
 		return ""
 	case s == nil:
@@ -386,7 +446,7 @@ func (g *graph) connectClient(client model.ObjectRef, to *Box, label string, e E
 	}
 }
 
-// resolveBox returns the Box at one end of a link.
+// resolveBox returns the Box that represents an object. That is another object's Box if the object has an alias.
 func (g *graph) resolveBox(ref model.ObjectRef) *Box {
 	if b := g.aliases[ref]; b != nil {
 		return b

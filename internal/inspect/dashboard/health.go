@@ -10,27 +10,27 @@ import (
 	"minato/internal/model"
 )
 
-// maxFindings limits the findings of one object, and the lines about what was not checked.
+// maxFindings limits the findings listed per object, and the length of the "not checked" list.
 const maxFindings = 10
 
-// Health is what the last check has found about an object.
+// Health holds the findings of the last check for one object.
 type Health struct {
 	Broken   bool    `json:"broken,omitempty"`
 	Rank     int     `json:"rank,omitempty"` // 1 for the object with the worst finding; 0 if it has none
 	Findings []Cause `json:"findings,omitempty"`
 }
 
-// Cause is one cause. If it is not Broken, it looks like a mistake but may work.
+// Cause is one finding about an object. If Broken is false, the configuration looks like a mistake but may work.
 type Cause struct {
 	Reason string `json:"reason"`
-	Advice string `json:"advice,omitempty"` // the first one
+	Advice string `json:"advice,omitempty"` // the check's first suggestion
 	Broken bool   `json:"broken,omitempty"`
 
 	code  model.Code
 	field string
 }
 
-// compare puts the worse one first.
+// compare orders objects by their worst finding. Objects without findings come last.
 func (h Health) compare(other Health) int {
 	return cmp.Or(model.CompareBool(h.Rank == 0, other.Rank == 0), cmp.Compare(h.Rank, other.Rank))
 }
@@ -45,7 +45,7 @@ func (h Health) outcome() Outcome {
 	return Passes
 }
 
-// worstReason returns the worst finding.
+// worstReason returns the reason of the worst finding, or "" if there are no findings.
 func (h Health) worstReason() string {
 	if len(h.Findings) == 0 {
 		return ""
@@ -53,8 +53,8 @@ func (h Health) worstReason() string {
 	return h.Findings[0].Reason
 }
 
-// forPort returns the part of a Service's Health that concerns the connections to one of its ports. external says that they
-// do not go to its ClusterIP.
+// forPort narrows a Service's Health to the findings that affect connections to one port. external is true for
+// connections to an address other than the ClusterIP.
 func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health {
 	return h.withoutFindings(func(f Cause) bool {
 		if f.code == model.AddressMissing || f.code == model.AddressUnreachable || f.code == model.AddressConflict {
@@ -63,20 +63,24 @@ func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health
 		if f.code == model.PolicyBlocksOutside && !external {
 			return true
 		}
+
 		var index int
 		_, err := fmt.Sscanf(f.field, "spec.ports[%d]", &index)
 		return err == nil && index != portIndex && svc.HasReadyBackend()
 	})
 }
 
+// withoutFindings returns a copy of h without the findings for which drop returns true.
 func (h Health) withoutFindings(drop func(Cause) bool) Health {
 	if !slices.ContainsFunc(h.Findings, drop) {
 		return h
 	}
+
 	h.Findings = slices.DeleteFunc(slices.Clone(h.Findings), drop)
 	if len(h.Findings) == 0 {
 		return Health{}
 	}
+
 	h.Broken = slices.ContainsFunc(h.Findings, func(f Cause) bool { return f.Broken })
 	return h
 }
@@ -84,19 +88,21 @@ func (h Health) withoutFindings(drop func(Cause) bool) Health {
 // findings is the result of a check, by object.
 type findings struct {
 	services, ingresses map[model.ObjectName]Health
-	gateways            map[model.ObjectRef]Health // and routes
+	gateways            map[model.ObjectRef]Health // Gateways, routes and all other kinds
 	notChecked          []string
 	calls               []*check.Call
-	findingsByCall      map[*check.Call]check.Entry // those of the calls that have a finding
+	findingsByCall      map[*check.Call]check.Entry // only calls that have a finding
 }
 
-// serviceHealth returns the Health of a Service. A check is older than the snapshot, so it may miss endpoints that the page shows.
+// serviceHealth returns the Health of a Service. The check may be older than the snapshot, so a "no endpoints" finding
+// is dropped if every port has a ready endpoint by now.
 func (f findings) serviceHealth(s *model.Service) Health {
 	return f.services[s.Name].withoutFindings(func(f Cause) bool {
 		return f.code == model.NoEndpoints && serviceReadiness(s).allPortsReady()
 	})
 }
 
+// runCheck checks the cluster and groups the findings by object.
 func (s *server) runCheck(ctx context.Context) (findings, error) {
 	report, err := s.Check(ctx)
 	if err != nil {
@@ -104,8 +110,15 @@ func (s *server) runCheck(ctx context.Context) (findings, error) {
 	}
 
 	unchecked := slices.Concat(report.Errors, report.NotChecked)
-	result := findings{map[model.ObjectName]Health{}, map[model.ObjectName]Health{}, map[model.ObjectRef]Health{},
-		unchecked[:min(len(unchecked), maxFindings)], report.Calls, map[*check.Call]check.Entry{}}
+	result := findings{
+		services:       map[model.ObjectName]Health{},
+		ingresses:      map[model.ObjectName]Health{},
+		gateways:       map[model.ObjectRef]Health{},
+		notChecked:     unchecked[:min(len(unchecked), maxFindings)],
+		calls:          report.Calls,
+		findingsByCall: map[*check.Call]check.Entry{},
+	}
+
 	for i, f := range report.Findings {
 		ref := model.ObjectRef{Kind: f.Kind, ObjectName: model.ObjectName{Namespace: f.Namespace, Name: f.Name}}
 		switch {
@@ -122,12 +135,19 @@ func (s *server) runCheck(ctx context.Context) (findings, error) {
 	return result, nil
 }
 
+// withFinding returns h with the finding added. rank is the finding's position in the report, starting at 1.
 func (h Health) withFinding(f check.Entry, rank int) Health {
 	broken := f.Severity == check.Broken
 	h.Rank = cmp.Or(h.Rank, rank)
 	h.Broken = h.Broken || broken
 	if len(h.Findings) < maxFindings {
-		h.Findings = append(h.Findings, Cause{f.Reason, cmp.Or(f.Advice...), broken, f.Code, f.Field})
+		h.Findings = append(h.Findings, Cause{
+			Reason: f.Reason,
+			Advice: cmp.Or(f.Advice...),
+			Broken: broken,
+			code:   f.Code,
+			field:  f.Field,
+		})
 	}
 	return h
 }

@@ -13,9 +13,10 @@ import (
 
 // Ingress is one Ingress with its paths, a Gateway with its listeners, or a route with its rules.
 type Ingress struct {
-	Kind          string   `json:"kind,omitempty"` // empty for an Ingress
-	Namespace     string   `json:"namespace"`
-	Name          string   `json:"name"`
+	Kind      string `json:"kind,omitempty"` // empty for an Ingress
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	// addresses and hostnames from the status; for a route, its parents
 	Class         string   `json:"class,omitempty"`
 	Addrs         []string `json:"addrs"` // addresses and host names of its status; the parents of a route
 	Routes        []Route  `json:"routes"`
@@ -27,17 +28,24 @@ type Ingress struct {
 type Route struct {
 	Rule    string `json:"rule"`    // host and path, as they are written
 	Backend string `json:"backend"` // "web:80"
-	URL     string `json:"url"`     // a request that the rule is meant for
+	URL     string `json:"url"`     // an example request that matches the rule
 }
 
-// searchIngress returns an Ingress with the routes that have the text. found is false if the text is nowhere in it.
+// searchIngress returns an Ingress with the routes that match the search text. If its name, class or an address
+// matches, all routes do. found is false if nothing matches.
 func searchIngress(ing *model.Ingress, text string) (out Ingress, found bool) {
-	out = Ingress{Namespace: ing.Name.Namespace, Name: ing.Name.Name, Class: ing.Class, Addrs: []string{}, Routes: []Route{}}
+	out = Ingress{
+		Namespace: ing.Name.Namespace,
+		Name:      ing.Name.Name,
+		Class:     ing.Class,
+		Addrs:     []string{},
+		Routes:    []Route{},
+	}
 	for _, a := range ing.Addrs {
 		out.Addrs = append(out.Addrs, a.String())
 	}
-
 	out.Addrs = append(out.Addrs, ing.Hostnames...)
+
 	matchesIngress := anyContains(text, ing.Name.String(), ing.Class) || anyContains(text, out.Addrs...)
 	forEachPath(ing, nil, func(rule, host, path string, b model.IngressBackend) {
 		switch {
@@ -45,14 +53,14 @@ func searchIngress(ing *model.Ingress, text string) (out Ingress, found bool) {
 		case len(out.Routes) == MaxRoutes:
 			out.OmittedRoutes++
 		default:
-			out.Routes = append(out.Routes, Route{rule, b.String(), exampleURL(ing, host, path)})
+			out.Routes = append(out.Routes, Route{Rule: rule, Backend: b.String(), URL: exampleURL(ing, host, path)})
 		}
 	})
 	return out, matchesIngress || len(out.Routes) > 0
 }
 
-// forEachPath calls add for the paths of an Ingress, and for its default backend. Given the paths of a canary, it skips
-// the parts that are only copied from the main Ingress.
+// forEachPath calls add for each path of an Ingress, and for its default backend. For a canary, pass canaryPaths to
+// skip the parts that are only copied from the main Ingress.
 func forEachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
 	add func(rule, host, path string, b model.IngressBackend)) {
 	for _, r := range i.Rules {
@@ -73,12 +81,11 @@ func forEachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
 }
 
 // exampleURL returns a URL for a host and a path of an Ingress. It uses HTTPS if the host has TLS, because plain HTTP
-// would usually end at a redirect.
+// would usually just be redirected.
 func exampleURL(i *model.Ingress, host, path string) string {
 	u := url.URL{Scheme: "http", Host: strings.Replace(host, "*", "any", 1), Path: query.ExamplePath(i, path)}
-	if slices.ContainsFunc(i.TLS, func(t model.IngressTLS) bool {
-		return len(t.Hosts) == 0 || slices.Contains(t.Hosts, host)
-	}) {
+	coversHost := func(t model.IngressTLS) bool { return len(t.Hosts) == 0 || slices.Contains(t.Hosts, host) }
+	if slices.ContainsFunc(i.TLS, coversHost) {
 		u.Scheme = "https"
 	}
 	if host == "" {

@@ -12,60 +12,61 @@ import (
 const (
 	MaxBoxes = 60
 	MaxEdges = 120
-	// maxNeighbors limits the boxes that one box brings along, so that a popular one leaves room for other failures.
+	// maxNeighbors limits the neighbors added for one box, so that a popular box leaves room for other failures.
 	maxNeighbors = 3
 )
 
 // MapSource says where the edges of a Map come from.
 type MapSource string
 
-// The bases. The edges that objects declare are part of every Map.
+// The sources of a Map. Edges that objects declare are included whatever the source.
 const (
 	MapLoading     MapSource = "reading" // the nodes have not answered yet
 	MapFromFlows   MapSource = "flows"
 	MapFromObjects MapSource = "objects"
 )
 
-// Map shows who connects to whom. Its lists are sorted by ID.
+// Map is the graph of connections that a page draws. Its lists are sorted by ID.
 type Map struct {
 	Basis        MapSource `json:"basis"`
 	Problem      string    `json:"problem,omitempty"` // why connections may be missing
 	Boxes        []*Box    `json:"boxes"`
 	Edges        []*Edge   `json:"edges"`
-	OmittedBoxes int       `json:"moreBoxes,omitempty"` // that pass the filter, but are beyond the limit
+	OmittedBoxes int       `json:"moreBoxes,omitempty"` // boxes that pass the filter but exceed the limit
 	OmittedEdges int       `json:"moreEdges,omitempty"`
 }
 
-// Box is the outside, an Ingress, a Gateway, a workload, or a Service together with the workload behind it.
+// Box is a vertex of a Map: the external clients, an Ingress, a Gateway, a workload, or a Service together with its
+// workload.
 type Box struct {
 	ID        string  `json:"id"` // such as "Service shop/web"
 	Kind      string  `json:"kind"`
 	Namespace string  `json:"namespace,omitempty"`
 	Name      string  `json:"name"`
 	Workload  string  `json:"workload,omitempty"` // behind a Service, such as "Deployment web"; may be unknown
-	Detail    string  `json:"detail,omitempty"`   // a few words
+	Detail    string  `json:"detail,omitempty"`   // short status, such as "2/3 ready"
 	Outcome   Outcome `json:"outcome"`
 	Reason    string  `json:"reason,omitempty"`  // for an Outcome other than Passes
-	Query     Query   `json:"question,omitzero"` // zero: that of its worst edge
+	Query     Query   `json:"question,omitzero"` // if zero, the query of its worst edge applies
 
 	rank    int  // as in Health
-	matches bool // it passes the filter
+	matches bool // the box passes the filter
 	service *model.Service
 }
 
-// Edge stands for all connections from one Box to another.
+// Edge summarizes all connections from one Box to another.
 type Edge struct {
 	From        string   `json:"from"`
 	To          string   `json:"to"`
-	Observed    bool     `json:"observed,omitempty"`    // the nodes have seen it; otherwise an object declares it
-	Connections int      `json:"connections,omitempty"` // that the nodes track now
+	Observed    bool     `json:"observed,omitempty"`    // seen by the nodes, rather than only declared by an object
+	Connections int      `json:"connections,omitempty"` // number of connections that the nodes track now
 	Labels      []string `json:"labels"`                // its first ports or paths
 	Outcome     Outcome  `json:"outcome"`               // the worst one
 	Reason      string   `json:"reason,omitempty"`
-	Query       Query    `json:"question"` // about a connection with this Outcome
+	Query       Query    `json:"question"` // explains a connection that has this Outcome
 }
 
-// Query is the explain.Query that a click asks.
+// Query is the explain.Query that the page sends when a Box or an Edge is clicked.
 type Query struct {
 	From      string `json:"from,omitempty"`
 	To        string `json:"to,omitempty"`
@@ -73,12 +74,13 @@ type Query struct {
 	Protocol  string `json:"protocol,omitempty"`
 }
 
-// compare puts the worse one first.
+// compare orders outcomes from worst to best.
 func (o Outcome) compare(other Outcome) int {
 	order := []Outcome{Fails, Doubtful, Passes}
 	return slices.Index(order, o) - slices.Index(order, other)
 }
 
+// buildMap builds the cluster's graph and returns the part of it that passes the filter and fits the limits.
 func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) Map {
 	m := Map{Basis: MapFromObjects}
 	recorded := traffic{}
@@ -102,8 +104,9 @@ func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) 
 	return m
 }
 
-// selectFromGraph takes the boxes that pass the filter and their neighbors, up to the limits: failures, then doubts, then other
-// connections, and then the boxes without any. The choice depends on no count, so it stays while the traffic varies.
+// selectFromGraph fills m with the boxes that pass the filter and their neighbors, up to the limits. Failures have
+// priority, then doubtful connections, then working ones, then unconnected boxes. Connection counts play no role, so
+// the selection is stable while traffic varies.
 func (m *Map) selectFromGraph(g *graph) {
 	edges := slices.DeleteFunc(slices.Collect(maps.Values(g.edges)),
 		func(e *Edge) bool { return !g.boxes[e.From].matches && !g.boxes[e.To].matches })
@@ -122,29 +125,9 @@ func (m *Map) selectFromGraph(g *graph) {
 		return cmp.Or(a.Outcome.compare(b.Outcome), cmp.Compare(a.rank, b.rank), cmp.Compare(a.ID, b.ID))
 	})
 
-	chosen := boxSelection{g, edgesByBox, map[string]*Box{}}
-	for _, outcome := range []Outcome{Fails, Doubtful} {
-		for _, b := range boxes {
-			if b.Outcome == outcome {
-				chosen.add(b.ID)
-			}
-		}
-
-		for _, e := range edges {
-			if e.Outcome == outcome && chosen.boxes[e.To] == nil {
-				chosen.add(e.From, e.To)
-			}
-		}
-
-		for _, b := range boxes {
-			for _, e := range edgesByBox[b.ID][:min(len(edgesByBox[b.ID]), maxNeighbors)] {
-				if e.Outcome == outcome || b.Outcome == outcome {
-					chosen.add(e.From, e.To)
-				}
-			}
-		}
-	}
-
+	chosen := boxSelection{graph: g, edgesByBox: edgesByBox, boxes: map[string]*Box{}}
+	chosen.addByOutcome(Fails, boxes, edges)
+	chosen.addByOutcome(Doubtful, boxes, edges)
 	for _, e := range edges {
 		chosen.addWithDownstream(e)
 	}
@@ -173,14 +156,38 @@ func compareEdges(a, b *Edge) int {
 	return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
 }
 
-// boxSelection collects the boxes of a Map.
+// boxSelection collects the boxes of a Map, up to MaxBoxes.
 type boxSelection struct {
 	graph      *graph
 	edgesByBox map[string][]*Edge
 	boxes      map[string]*Box
 }
 
-// add adds all these boxes, or none if there is no room for all.
+// addByOutcome adds the boxes that have the given outcome, then the edges that have it, and then a few neighbors.
+func (c boxSelection) addByOutcome(outcome Outcome, boxes []*Box, edges []*Edge) {
+	for _, b := range boxes {
+		if b.Outcome == outcome {
+			c.add(b.ID)
+		}
+	}
+
+	for _, e := range edges {
+		if e.Outcome == outcome && c.boxes[e.To] == nil {
+			c.add(e.From, e.To)
+		}
+	}
+
+	for _, b := range boxes {
+		adjacent := c.edgesByBox[b.ID]
+		for _, e := range adjacent[:min(len(adjacent), maxNeighbors)] {
+			if e.Outcome == outcome || b.Outcome == outcome {
+				c.add(e.From, e.To)
+			}
+		}
+	}
+}
+
+// add selects all the given boxes. If they do not all fit, it selects none and returns false.
 func (c boxSelection) add(ids ...string) bool {
 	ids = slices.DeleteFunc(ids, func(id string) bool { return c.boxes[id] != nil })
 	if len(c.boxes)+len(ids) > MaxBoxes {
@@ -192,14 +199,18 @@ func (c boxSelection) add(ids ...string) bool {
 	return true
 }
 
-// addWithDownstream adds an edge, and the edges that lead on from a new box. So a full map shows whole ways, and not only the
-// first step of each.
+// addWithDownstream selects both ends of an edge and, if its target is new, follows the target's outgoing edges. So a
+// map at its size limit shows whole paths instead of only the first hop of each.
 func (c boxSelection) addWithDownstream(e *Edge) {
-	if known := c.boxes[e.To] != nil; c.add(e.From, e.To) && !known {
-		for _, next := range c.edgesByBox[e.To] {
-			if next.From == e.To {
-				c.addWithDownstream(next)
-			}
+	alreadySelected := c.boxes[e.To] != nil
+	added := c.add(e.From, e.To)
+	if !added || alreadySelected {
+		return
+	}
+
+	for _, next := range c.edgesByBox[e.To] {
+		if next.From == e.To {
+			c.addWithDownstream(next)
 		}
 	}
 }

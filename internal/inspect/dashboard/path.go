@@ -11,7 +11,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// The limits of one Step. The text of the Answer has the rest.
+// The limits of one Step. Explanation.Text has the complete lists.
 const (
 	maxPlaces = 3
 	maxStops  = 3 // per Place
@@ -44,7 +44,7 @@ type Place struct {
 	OmittedStops int     `json:"more,omitempty"` // number of Stops that are not listed
 }
 
-// Stop is one thing that a connection may pass, such as a pod.
+// Stop is one element that a connection may pass through, such as a pod or a route.
 type Stop struct {
 	Title   string   `json:"title"`
 	Details []string `json:"details"`
@@ -53,6 +53,7 @@ type Stop struct {
 	node string
 }
 
+// newStop returns a Stop with the non-empty details.
 func newStop(outcome Outcome, title string, details ...string) Stop {
 	details = slices.DeleteFunc(append([]string{}, details...), func(line string) bool { return line == "" })
 	return Stop{Title: title, Details: details, Outcome: outcome}
@@ -67,10 +68,10 @@ func (s Stop) onNode(node string) Stop {
 type pathBuilder struct {
 	snapshot *model.Snapshot
 	steps    []Step
-	nodes    []string // on which the connection may be after the last Step; empty if it is on none, or if that is unknown
+	nodes    []string // where the connection may be after the last Step; empty if it is on no node or if that is unknown
 }
 
-// buildPath draws an explanation.
+// buildPath converts an explanation into the Steps that the page draws.
 func buildPath(r explain.Result, s *model.Snapshot) []Step {
 	b := pathBuilder{snapshot: s}
 	b.addStep("source", newStop(Passes, r.From.ClientName(), r.From.Location()).onNode(r.From.Node))
@@ -78,10 +79,12 @@ func buildPath(r explain.Result, s *model.Snapshot) []Step {
 		b.addStep("name", newStop(Passes, l.Name, formatAddrs(l.Addrs)))
 	}
 	if r.Verdict != explain.NoSuchName {
-		b.addConnection(r, r.HTTP != nil || r.Service == model.IngressService.String())
+		toProxy := r.HTTP != nil || r.Service == model.IngressService.String()
+		b.addConnection(r, toProxy)
 	}
 
-	switch last := len(b.steps) - 1; {
+	last := len(b.steps) - 1
+	switch {
 	case r.Verdict != explain.Delivered:
 		unused := !slices.ContainsFunc(b.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
 		b.addStep("end", newStop(Fails, string(r.Verdict), r.Reason))
@@ -96,6 +99,8 @@ func buildPath(r explain.Result, s *model.Snapshot) []Step {
 	return b.steps
 }
 
+// addConnection adds the Steps from the entry node to the backends. toProxy is true if the connection goes through an
+// Ingress proxy.
 func (b *pathBuilder) addConnection(r explain.Result, toProxy bool) {
 	if r.Node != "" {
 		b.addStep("entry node", entryStop(r))
@@ -108,31 +113,32 @@ func (b *pathBuilder) addConnection(r explain.Result, toProxy bool) {
 		return
 	}
 	if !toProxy {
-		b.addStepByNode("backend", endpointStops(r.Backends, r.Excluded, false, r.Pinned))
+		b.addStepByNode("backend", endpointStops(r.Backends, r.Excluded, plainEndpoints, r.Pinned))
 		return
 	}
 
-	b.addStepByNode("Ingress proxy", endpointStops(r.Backends, r.Excluded, true, r.Pinned))
+	b.addStepByNode("Ingress proxy", endpointStops(r.Backends, r.Excluded, proxyEndpoints, r.Pinned))
 	request := r.HTTP
 	if request == nil {
 		return
 	}
+
 	if len(r.Backends) == 0 {
 		b.addStepByNode("Ingress proxy", b.proxyStops(r))
 	}
 	if request.Route != "" {
 		b.addStep("route", newStop(Passes, request.Host+request.Path, request.Route))
 	}
-	b.addStepByNode("backend", endpointStops(request.Backends, request.Excluded, false, nil))
+	b.addStepByNode("backend", endpointStops(request.Backends, request.Excluded, plainEndpoints, nil))
 }
 
-// addGateway adds the Steps from the listener of a Gateway on.
+// addGateway adds the Steps of a connection through a Gateway: proxy, listener, route and backends.
 func (b *pathBuilder) addGateway(r explain.Result) {
 	g := r.Gateway
 	backends := r.Backends
 	unused := r.Excluded
 	if r.HTTP != nil {
-		b.addStepByNode("proxy", endpointStops(backends, unused, false, r.Pinned))
+		b.addStepByNode("proxy", endpointStops(backends, unused, plainEndpoints, r.Pinned))
 		backends = r.HTTP.Backends
 		unused = r.HTTP.Excluded
 	}
@@ -142,14 +148,15 @@ func (b *pathBuilder) addGateway(r explain.Result) {
 			model.PrefixIfNotEmpty("class ", g.Class)))
 	}
 	if g.Route != "" {
-		b.addStep("route", newStop(Passes, g.Route, append([]string{fmt.Sprintf("rules[%d]", *g.Rule)}, g.Filters...)...))
+		details := append([]string{fmt.Sprintf("rules[%d]", *g.Rule)}, g.Filters...)
+		b.addStep("route", newStop(Passes, g.Route, details...))
 	}
 	if g.Route != "" || r.Verdict == explain.Delivered {
-		b.addStepByNode("backend", endpointStops(backends, unused, false, nil))
+		b.addStepByNode("backend", endpointStops(backends, unused, plainEndpoints, nil))
 	}
 }
 
-// addStep adds a Step with one Stop.
+// addStep adds a Step with a single Stop.
 func (b *pathBuilder) addStep(role string, s Stop) {
 	p := Place{Outcome: s.Outcome, Stops: []Stop{s}}
 	if s.node != "" {
@@ -162,12 +169,12 @@ func (b *pathBuilder) addStep(role string, s Stop) {
 	b.steps = append(b.steps, Step{Role: role, Places: []Place{p}})
 }
 
-// needsHop reports whether the connection may have to leave its node to reach this one.
+// needsHop reports whether the connection may have to leave its current node to reach the given node.
 func (b *pathBuilder) needsHop(node string) bool {
 	return slices.ContainsFunc(b.nodes, func(n string) bool { return n != node })
 }
 
-// addStepByNode adds a Step with a Place for each node. Failures come first, so that the limits never hide them.
+// addStepByNode adds a Step that groups the stops by node. Failures come first, so that the limits never hide them.
 func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 	if len(stops) == 0 {
 		return
@@ -191,7 +198,8 @@ func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 	}
 
 	step := Step{Role: role, OmittedPlaces: max(0, len(nodes)-maxPlaces)}
-	for _, node := range slices.Sorted(slices.Values(nodes[:len(nodes)-step.OmittedPlaces])) {
+	listed := nodes[:len(nodes)-step.OmittedPlaces]
+	for _, node := range slices.Sorted(slices.Values(listed)) {
 		step.Places = append(step.Places, b.newPlace(node, byNode[node]))
 	}
 
@@ -199,6 +207,7 @@ func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 	b.nodes = reached
 }
 
+// newPlace groups the stops on one node. Its caption says whether the connection stays on the node or hops to it.
 func (b *pathBuilder) newPlace(node string, stops []Stop) Place {
 	p := Place{
 		Outcome:      stops[0].Outcome,
@@ -224,6 +233,7 @@ func (b *pathBuilder) newPlace(node string, stops []Stop) Place {
 	return p
 }
 
+// entryStop describes the node at which the connection enters the Service.
 func entryStop(r explain.Result) Stop {
 	service := model.PrefixIfNotEmpty("Service ", r.Service) + model.PrefixIfNotEmpty(", its ", r.Kind) +
 		model.PrefixIfNotEmpty(", policy ", r.Policy)
@@ -264,13 +274,23 @@ func (w *pathBuilder) proxyStops(r explain.Result) (stops []Stop) {
 	return stops
 }
 
+// endpointKind says whether the endpoints of a Step are Ingress proxies.
+type endpointKind int
+
+const (
+	plainEndpoints endpointKind = iota
+	proxyEndpoints
+)
+
+// endpointStops returns a Stop for each used and each excluded endpoint. If pin is set, session affinity excludes all
+// endpoints but the pinned one.
 func endpointStops(
-	used []explain.Backend, unused []explain.ExcludedBackend, proxies bool, pin *explain.AffinityPin,
+	used []explain.Backend, unused []explain.ExcludedBackend, kind endpointKind, pin *explain.AffinityPin,
 ) (stops []Stop) {
 	add := func(outcome Outcome, addr netip.AddrPort, pod, node, share, reason string) {
 		s := newStop(outcome, pod, explain.FormatAddrPort(addr)+share, reason)
 		switch {
-		case pod == "" && proxies && node != "":
+		case pod == "" && kind == proxyEndpoints && node != "":
 			s.Title = "Ingress proxy of " + node
 		case pod == "":
 			s = newStop(outcome, explain.FormatAddrPort(addr), strings.Trim(share, " ()"), reason)
@@ -286,7 +306,8 @@ func endpointStops(
 		case backend.Verdict == explain.Delivered:
 			add(Passes, backend.Addr, backend.Pod, backend.Node, share, backend.OnwardPath)
 		default:
-			add(Fails, backend.Addr, backend.Pod, backend.Node, share, string(backend.Verdict)+model.PrefixIfNotEmpty(": ", backend.OnwardPath))
+			add(Fails, backend.Addr, backend.Pod, backend.Node, share,
+				string(backend.Verdict)+model.PrefixIfNotEmpty(": ", backend.OnwardPath))
 		}
 	}
 
@@ -296,7 +317,7 @@ func endpointStops(
 	return stops
 }
 
-// formatAddrs lists the first addresses of a name.
+// formatAddrs joins the first few addresses with commas.
 func formatAddrs(addrs []netip.Addr) string {
 	return strings.Join(plural.Truncate(model.Strings(addrs), maxStops), ", ")
 }

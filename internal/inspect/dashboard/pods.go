@@ -20,8 +20,9 @@ type Pod struct {
 	Node      string `json:"node"`
 }
 
-// listClientPods returns the running pods that have the text in their namespace, name, address, node or a label. Pods that
-// are no endpoints come first, because the page shows them nowhere else. Those of the system come last.
+// listClientPods returns the running pods whose namespace, name, address, node or labels contain the search text. Pods
+// that are not endpoints come first, because the page shows them nowhere else. Pods in kube-system or on the host
+// network come last.
 func listClientPods(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 	endpoints := map[string]bool{}
 	for svc := range s.Services() {
@@ -33,10 +34,13 @@ func listClientPods(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 	var ranks [3][]Pod
 	for _, p := range pods {
 		name := p.Namespace + "/" + p.Name
-		if !p.Addr.IsValid() || p.IsTerminated() || !f.includesNamespace(p.Namespace) ||
-			(!anyContains(f.text, name, p.Addr.String(), p.Node) && !hasLabel(p, f.text)) {
+		if !p.Addr.IsValid() || p.IsTerminated() || !f.includesNamespace(p.Namespace) {
 			continue
 		}
+		if !anyContains(f.text, name, p.Addr.String(), p.Node) && !hasLabel(p, f.text) {
+			continue
+		}
+
 		rank := 0
 		if p.Namespace == "kube-system" || p.HostNetwork {
 			rank = 2
@@ -53,9 +57,10 @@ func listClientPods(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 		})
 		sorted = append(sorted, rank...)
 	}
-	return ClientPods{sorted[:min(len(sorted), MaxPods)], len(sorted)}
+	return ClientPods{Pods: sorted[:min(len(sorted), MaxPods)], Matching: len(sorted)}
 }
 
+// hasLabel reports whether one of the pod's labels, written as "key=value", contains text.
 func hasLabel(p model.Pod, text string) bool {
 	for key, value := range p.Labels {
 		if anyContains(text, key+"="+value) {

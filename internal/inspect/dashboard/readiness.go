@@ -28,8 +28,8 @@ func serviceReadiness(s *model.Service) (r readiness) {
 
 	r.total = len(ready)
 	for _, p := range s.Ports {
-		if slices.ContainsFunc(slices.Collect(s.ReachableBackends(p.Name, p.Protocol)),
-			func(b *model.Backend) bool { return b.Ready && b.Addr.Port() != 0 }) {
+		backends := slices.Collect(s.ReachableBackends(p.Name, p.Protocol))
+		if slices.ContainsFunc(backends, func(b *model.Backend) bool { return b.Ready && b.Addr.Port() != 0 }) {
 			r.served = append(r.served, portText(p))
 		} else {
 			r.unserved = append(r.unserved, portText(p))
@@ -43,7 +43,8 @@ func portText(p model.Port) string { return fmt.Sprintf("%d/%s", p.Port, p.Proto
 // allPortsReady reports whether every port has a ready endpoint.
 func (r readiness) allPortsReady() bool { return r.ready > 0 && len(r.unserved) == 0 }
 
-// String never calls an endpoint ready without naming the ports that it does not serve.
+// String summarizes the readiness. If ready endpoints serve only some ports or none, it names the ports instead of
+// counting ready endpoints.
 func (r readiness) String() string {
 	count := fmt.Sprintf("%d of %d endpoints ready", r.ready, r.total)
 	switch {

@@ -34,23 +34,23 @@ type State struct {
 
 	Ingresses         []Ingress `json:"ingresses"`
 	MatchingIngresses int       `json:"matchingIngresses"`   // at most MaxIngresses are listed
-	Checked           bool      `json:"checked"`             // the first check has ended
+	Checked           bool      `json:"checked"`             // the first check has finished
 	Broken            int       `json:"broken"`              // number of broken Services and Ingresses
 	NotChecked        []string  `json:"notChecked"`          // what the check could not see
 	Remote            bool      `json:"remote,omitempty"`    // the cluster is read through a kubeconfig
-	Namespace         string    `json:"namespace,omitempty"` // the only one that is listed
+	Namespace         string    `json:"namespace,omitempty"` // if set, only this namespace is listed
 	Outage            string    `json:"outage,omitempty"`    // why the State may be out of date
 
-	NamespaceFixed bool        `json:"fixed,omitempty"` // the command line has chosen Namespace
+	NamespaceFixed bool        `json:"fixed,omitempty"` // Namespace was set on the command line
 	Map            Map         `json:"map"`
-	Namespaces     []Namespace `json:"namespaces"` // that the page may choose
+	Namespaces     []Namespace `json:"namespaces"` // the choices for the page's namespace filter
 }
 
-// Namespace is a namespace that has Services, or something broken.
+// Namespace summarizes a namespace that has Services or broken objects.
 type Namespace struct {
 	Name     string `json:"name"`
 	Services int    `json:"services"`
-	Broken   int    `json:"broken,omitempty"` // objects of any kind
+	Broken   int    `json:"broken,omitempty"` // number of broken objects of any kind
 }
 
 // Service is one Service with its addresses and endpoints.
@@ -107,8 +107,8 @@ type Component struct {
 	Behind          bool   `json:"behind,omitempty"` // it works, but has not applied the newest revision
 }
 
-// buildState makes a State from the current snapshot, the status and the last check. It lists the Services and Ingresses
-// that pass the filter, with the worst findings first.
+// buildState builds a State from the current snapshot, the component status and the last check. It lists the Services
+// and Ingresses that pass the filter, with the worst findings first.
 func (s *server) buildState(f filter) State {
 	snapshot := s.Source.Current()
 	out := State{
@@ -140,17 +140,19 @@ func (s *server) buildState(f filter) State {
 	s.addServices(&out, snapshot, checked, f)
 	addIngresses(&out, snapshot, checked, f)
 	s.addNodes(&out, snapshot)
-	out.Map, out.Namespaces = s.buildMap(snapshot, checked, f), listNamespaces(snapshot, checked, f.fixedNamespace)
+	out.Map = s.buildMap(snapshot, checked, f)
+	out.Namespaces = listNamespaces(snapshot, checked, f.fixedNamespace)
 	return out
 }
 
+// listNamespaces counts the Services and broken objects per namespace. If only is set, it skips all other namespaces.
 func listNamespaces(snapshot *model.Snapshot, checked findings, only string) []Namespace {
 	byName := map[string]Namespace{}
 	add := func(name string, services int, h Health) {
 		n := byName[name]
 		if (only == "" || name == only) && (services > 0 || h.Broken) {
 			n.Name = name
-			n.Services = n.Services + services
+			n.Services += services
 			if h.Broken {
 				n.Broken++
 			}
@@ -161,11 +163,9 @@ func listNamespaces(snapshot *model.Snapshot, checked findings, only string) []N
 	for s := range snapshot.Services() {
 		add(s.Name.Namespace, 1, checked.serviceHealth(s))
 	}
-
 	for name, h := range checked.ingresses {
 		add(name.Namespace, 0, h)
 	}
-
 	for ref, h := range checked.gateways {
 		add(ref.Namespace, 0, h)
 	}
@@ -182,6 +182,7 @@ func (s *server) addServices(out *State, snapshot *model.Snapshot, checked findi
 		if !f.includesNamespace(svc.Name.Namespace) {
 			continue
 		}
+
 		out.TotalServices++
 		if h := checked.serviceHealth(svc); h.Rank != 0 {
 			health[svc] = h
@@ -189,6 +190,7 @@ func (s *server) addServices(out *State, snapshot *model.Snapshot, checked findi
 				out.Broken++
 			}
 		}
+
 		if serviceMatches(svc, f.text) {
 			matching = append(matching, svc)
 		}
@@ -244,32 +246,47 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 	if last := s.agents.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "the status of minato's pods: "+last.err.Error())
 	} else if last != nil {
-		byNode, out.NotChecked = last.value.Components, append(out.NotChecked, last.value.NotChecked...)
+		byNode = last.value.Components
+		out.NotChecked = append(out.NotChecked, last.value.NotChecked...)
 	}
 
 	out.ClusterComponents = append([]Component{}, byNode[""]...)
 	out.Nodes = []Node{}
 	for n := range snapshot.Nodes() {
-		out.Nodes = append(out.Nodes, Node{n.Name, append([]netip.Addr{}, n.Addrs...), n.Ready,
-			append([]Component{}, byNode[n.Name]...)})
+		out.Nodes = append(out.Nodes, Node{
+			Name:       n.Name,
+			Addrs:      append([]netip.Addr{}, n.Addrs...),
+			Ready:      n.Ready,
+			Components: append([]Component{}, byNode[n.Name]...),
+		})
 	}
 	slices.SortFunc(out.Nodes, func(a, b Node) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 func newComponent(e status.Entry, behind bool) Component {
-	return Component{e.Component, e.Applied, e.Seen, e.Error, e.Note, e.Since.Unix(), behind && e.Error == ""}
+	return Component{
+		Name:            e.Component,
+		AppliedRevision: e.Applied,
+		SeenRevision:    e.Seen,
+		Error:           e.Error,
+		Note:            e.Note,
+		Since:           e.Since.Unix(),
+		Behind:          behind && e.Error == "",
+	}
 }
 
+// serviceMatches reports whether the Service's name, selector or one of its addresses contains the search text.
 func serviceMatches(s *model.Service, text string) bool {
 	return text == "" || anyContains(text, s.Name.String(), s.Selector) ||
 		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return anyContains(text, f.Addr.String()) })
 }
 
-// anyContains reports whether one of the values has the text, which is in lower case.
+// anyContains reports whether any of the values contains text, ignoring their case. text must be in lower case.
 func anyContains(text string, values ...string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return strings.Contains(strings.ToLower(v), text) })
 }
 
+// describeService converts a Service for the page. conflicts describes the address conflicts that it has lost.
 func (c Config) describeService(svc *model.Service, conflicts []string) Service {
 	out := Service{
 		Namespace:    svc.Name.Namespace,
@@ -285,7 +302,8 @@ func (c Config) describeService(svc *model.Service, conflicts []string) Service 
 	}
 
 	r := serviceReadiness(svc)
-	out.Readiness, out.Working = r.String(), r.allPortsReady()
+	out.Readiness = r.String()
+	out.Working = r.allPortsReady()
 	if out.NodeLocal {
 		out.Readiness = "answered by every node itself"
 		out.Working = true
@@ -326,7 +344,8 @@ func (c Config) describeService(svc *model.Service, conflicts []string) Service 
 	}
 
 	out.OmittedBackends = max(0, len(indexByAddr)-MaxBackends)
-	if len(indexByAddr) == 0 && !out.NodeLocal && len(svc.Shares) == 0 && svc.Type != model.TypeExternalName {
+	needsEndpoints := !out.NodeLocal && len(svc.Shares) == 0 && svc.Type != model.TypeExternalName
+	if len(indexByAddr) == 0 && needsEndpoints {
 		out.Problems = append(out.Problems, "no endpoints")
 	}
 	return out

@@ -7,24 +7,25 @@ import (
 	"time"
 )
 
-// After a read, recent rests for cooldownFactor times as long as the read took, and at least for minCooldown. So a cluster that
-// changes all the time costs a fifth of one CPU at most.
+// After each read, a throttledReader waits cooldownFactor times as long as the read took, and at least minCooldown. So
+// a cluster that changes constantly costs at most a fifth of one CPU.
 const (
 	cooldownFactor = 4
 	minCooldown    = time.Second
 )
 
-// throttledReader holds the result of an expensive read, for all open pages together. It reads only while somebody calls
-// refresh.
+// throttledReader caches the result of an expensive read and shares it among all open pages. It reads only when refresh
+// is called.
 type throttledReader[T any] struct {
 	read   func(context.Context) (T, error)
-	maxAge time.Duration // after which it reads again although the revision is the same
+	maxAge time.Duration // an older result is read again even if the revision is unchanged
 
-	stale  atomic.Bool // the last read counts as older than maxAge
+	stale  atomic.Bool // set to treat the last result as older than maxAge
 	readMu sync.Mutex
 	last   atomic.Pointer[readResult[T]] // nil before the first read
 }
 
+// readResult is the outcome of one read by a throttledReader.
 type readResult[T any] struct {
 	value      T
 	err        error
@@ -33,14 +34,20 @@ type readResult[T any] struct {
 	cooldown   time.Duration
 }
 
-// refresh reads again if that is due.
+// refresh repeats the read if the last result failed or is out of date, unless the cooldown is still running.
 func (r *throttledReader[T]) refresh(ctx context.Context, revision uint64) {
 	r.readMu.Lock()
 	defer r.readMu.Unlock()
 
 	if last := r.last.Load(); last != nil {
 		age := time.Since(last.finishedAt)
-		if age < last.cooldown || (!r.stale.Swap(false) && last.err == nil && last.revision == revision && age < r.maxAge) {
+		if age < last.cooldown {
+			return
+		}
+
+		stale := r.stale.Swap(false)
+		upToDate := !stale && last.err == nil && last.revision == revision && age < r.maxAge
+		if upToDate {
 			return
 		}
 	}
@@ -54,7 +61,14 @@ func (r *throttledReader[T]) refresh(ctx context.Context, revision uint64) {
 	if ctx.Err() != nil { // the page was closed, so the result may be incomplete
 		return
 	}
-	r.last.Store(&readResult[T]{value, err, revision, time.Now(), max(minCooldown, cooldownFactor*time.Since(start))})
+
+	r.last.Store(&readResult[T]{
+		value:      value,
+		err:        err,
+		revision:   revision,
+		finishedAt: time.Now(),
+		cooldown:   max(minCooldown, cooldownFactor*time.Since(start)),
+	})
 }
 
 // lastError returns the error of the last read.

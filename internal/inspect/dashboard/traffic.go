@@ -22,45 +22,47 @@ import (
 
 // The limits of the recorder.
 const (
-	// MaxLinks is the number of pairs of a workload and a port that are remembered. Failing ones may add a fifth to it.
+	// MaxLinks limits how many pairs of client workload and destination port are remembered. Failing links may exceed it
+	// by a fifth.
 	MaxLinks = 5000
-	// maxPending limits the connections that wait for the next list: new ones, and those without an answer.
+	// maxPending limits the new connections, and the unanswered ones, that are kept until the next listing.
 	maxPending = 5000
 
-	linkTTL      = 10 * time.Minute // after the last connection
-	maxDenialAge = time.Minute      // nodes list a denial for longer, although the policy may have been fixed
+	linkTTL      = 10 * time.Minute // how long a link is kept after its last connection
+	maxDenialAge = time.Minute      // nodes list a denial for longer, even if the policy has been fixed since
 )
 
-// errNoFlows is the error of Config.Flows for a cluster in which nothing reports connections.
+// errNoFlows is returned by Config.Flows if the cluster has no agents to report connections.
 var errNoFlows = errors.New("the cluster has no agents")
 
-// linkKey names the connections from one workload to one port.
+// linkKey identifies the connections from one workload to one port.
 type linkKey struct {
 	from model.ObjectRef
-	// to is a Service. It is a client if NetworkPolicies have denied a connection to another address.
+	// to is the destination Service. For a denied connection to an address outside any Service, it is the workload at that
+	// address.
 	to       model.ObjectRef
-	port     uint16 // a NodePort, or a port of to
+	port     uint16 // a NodePort, or a port of the destination
 	protocol string
 }
 
-// link is what the last list with such connections has shown.
+// link summarizes the connections from one workload to one port, as of the last listing that contained any.
 type link struct {
 	linkKey
-	origin        string         // of one of the connections, if possible a failing one
-	addr          netip.AddrPort // its destination
-	external      bool           // that is no ClusterIP
+	origin        string         // source of a sample connection, preferably a failing one
+	addr          netip.AddrPort // destination of the sample connection
+	external      bool           // addr is not a ClusterIP
 	count         int
 	unanswered    int
-	deniedPackets uint64    // packets
-	deniedAt      time.Time // when they last became more
-	recheckedAt   time.Time // when explain was last asked whether they are still denied
-	nowAllowed    bool      // it has said no since then
+	deniedPackets uint64
+	deniedAt      time.Time // when deniedPackets last increased
+	recheckedAt   time.Time // when recheckDenials last evaluated the policies
+	nowAllowed    bool      // the policies allowed the connection at that recheck
 	seenAt        time.Time
 }
 
 func (l *link) isFailing() bool { return l.deniedPackets > 0 || l.unanswered > 0 }
 
-// traffic says who has connected to whom.
+// traffic holds the recorded connections between workloads.
 type traffic struct {
 	listedAt  time.Time
 	observed  bool // the nodes have reported their connections at least once
@@ -69,27 +71,27 @@ type traffic struct {
 	problem   string                     // why connections may be missing
 }
 
-// handshakeKey names a connection that has no answer yet.
+// handshakeKey identifies a TCP connection whose SYN has not been answered yet.
 type handshakeKey struct{ client, frontend netip.AddrPort }
 
 // recorder condenses connections into links. Its memory does not grow with the number of connections.
 type recorder struct {
 	Config
-	onAllowed func() // may be nil
+	onAllowed func() // called when a denied link turns out to be allowed now; may be nil
 
-	// Only read uses these, and recent never runs it twice at a time.
+	// Only readTraffic uses these fields, and throttledReader never runs it concurrently.
 	links             map[linkKey]*link
 	pendingHandshakes map[handshakeKey]bool
 	previousClients   map[netip.Addr]client
 	observed          bool
 
-	watchMu      sync.Mutex // one page watches for all
+	watchMu      sync.Mutex // held by the one page that watches on behalf of all
 	mu           sync.Mutex // guards the fields below
 	newFlows     map[newFlowKey]flows.Flow
 	missedEvents bool
 }
 
-// newFlowKey names the new connections from one address to another.
+// newFlowKey groups new connections by client address, frontend and protocol.
 type newFlowKey struct {
 	client   netip.Addr
 	frontend netip.AddrPort
@@ -99,7 +101,7 @@ type newFlowKey struct {
 // flowWriter decodes the output of `minato flows -o json`.
 type flowWriter struct {
 	yield       func(flows.Flow)
-	partialLine []byte // of an unfinished line
+	partialLine []byte // buffered until its newline arrives
 }
 
 func (w *flowWriter) Write(p []byte) (int, error) {
@@ -108,6 +110,7 @@ func (w *flowWriter) Write(p []byte) (int, error) {
 		if line[len(line)-1] != '\n' {
 			break
 		}
+
 		var f flows.Flow
 		if err := json.Unmarshal(w.partialLine, &f); err != nil {
 			return 0, fmt.Errorf("read a connection: %w", err)
@@ -118,8 +121,8 @@ func (w *flowWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// watchNewFlows notes new connections until ctx ends. A list misses those that a backend refuses, because the kernel forgets
-// them at once. It returns immediately if another page watches.
+// watchNewFlows records new connections until ctx is done. Listing alone would miss the connections that a backend
+// refuses, because the kernel forgets them at once. It returns immediately if another page is already watching.
 func (r *recorder) watchNewFlows(ctx context.Context) {
 	if !r.watchMu.TryLock() {
 		return
@@ -146,8 +149,8 @@ func (r *recorder) watchNewFlows(ctx context.Context) {
 	}
 }
 
-// readTraffic lists the connections of all nodes, and adds them to the links. Its problems are part of the result, so that a
-// missing right is not tried again every second.
+// readTraffic lists the connections of all nodes and merges them into the links. Failures are reported in the result
+// instead of as an error, so that a missing permission is not retried every second.
 func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	r.mu.Lock()
 	newFlows := r.newFlows
@@ -193,7 +196,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 		result.workloads = d.workloads
 		r.previousClients = d.used
 		for _, l := range r.links {
-			l.origin = d.liveOrigin(client{l.from, l.origin})
+			l.origin = d.liveOrigin(client{workload: l.from, origin: l.origin})
 		}
 
 		r.recheckDenials(ctx, result.listedAt)
@@ -215,7 +218,8 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	return result, nil
 }
 
-// mergeLinks replaces the links that a list has, and forgets old ones.
+// mergeLinks replaces the recorded links with the newly counted ones. Links that are missing from the new listing are
+// kept for linkTTL, newest first, as long as there is room.
 func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 	for key, l := range counter.currentLinks {
 		l.seenAt, l.deniedAt = now, now
@@ -226,8 +230,10 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 		}
 	}
 
-	for _, old := range slices.SortedFunc(maps.Values(r.links), func(a, b *link) int { return b.seenAt.Compare(a.seenAt) }) {
-		if counter.currentLinks[old.linkKey] == nil && now.Sub(old.seenAt) < linkTTL && len(counter.currentLinks) < MaxLinks {
+	newestFirst := slices.SortedFunc(maps.Values(r.links), func(a, b *link) int { return b.seenAt.Compare(a.seenAt) })
+	for _, old := range newestFirst {
+		expired := now.Sub(old.seenAt) >= linkTTL
+		if counter.currentLinks[old.linkKey] == nil && !expired && len(counter.currentLinks) < MaxLinks {
 			old.count = old.unanswered
 			counter.currentLinks[old.linkKey] = old
 		}
@@ -235,25 +241,30 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 	r.links = counter.currentLinks
 }
 
-// recheckDenials asks whether the policies now allow the links whose denials have stopped. It takes a few of them in turn.
+// recheckDenials checks whether NetworkPolicies now allow the links that have had no new denials. Each call handles
+// only a few links, starting with the least recently checked.
 func (r *recorder) recheckDenials(ctx context.Context, now time.Time) {
 	const maxRechecks = 4
+
 	due := slices.DeleteFunc(slices.Collect(maps.Values(r.links)),
 		func(l *link) bool { return l.deniedPackets == 0 || l.nowAllowed || l.deniedAt == now || l.origin == "" })
 	slices.SortFunc(due, func(a, b *link) int { return a.recheckedAt.Compare(b.recheckedAt) })
+
 	for _, l := range due[:min(len(due), maxRechecks)] {
 		answer, err := r.Explain(ctx, explain.Query{To: l.addr.String(), From: l.origin, Protocol: l.protocol})
 		policies := cmp.Or(answer.NetworkPolicies, new(explain.PolicyReport))
-		l.recheckedAt, l.nowAllowed = now, err == nil && answer.Verdict == explain.Delivered &&
-			!slices.ContainsFunc(policies.Decisions,
-				func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed })
+		notAllowed := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
+		delivered := err == nil && answer.Verdict == explain.Delivered
+
+		l.recheckedAt = now
+		l.nowAllowed = delivered && !slices.ContainsFunc(policies.Decisions, notAllowed)
 		if l.nowAllowed && r.onAllowed != nil {
 			r.onAllowed()
 		}
 	}
 }
 
-// linkCounter counts the connections of one list.
+// linkCounter groups the connections of one listing into links.
 type linkCounter struct {
 	*recorder
 	clients        func() *clientIndex
@@ -268,6 +279,7 @@ type backendPort struct {
 	protocol string
 }
 
+// countFlow adds a connection to the counters of its link, and creates the link if there is room.
 func (c *linkCounter) countFlow(f flows.Flow) {
 	denied := f.State == flows.Denied
 	c.incomplete = c.incomplete || f.Event == printer.EventMissed
@@ -281,7 +293,8 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	if denied {
 		key = c.denialTarget(f)
 		addr = f.Backend
-	} else if f.State == "syn sent" && f.Event == "" { // a handshake is under way, unless the last list had it too
+	} else if f.State == "syn sent" && f.Event == "" {
+		// A handshake counts as unanswered only if the previous listing had it too.
 		a := handshakeKey{f.Client, f.Frontend}
 		unanswered = c.pendingHandshakes[a]
 		if len(c.handshakes) < maxPending {
@@ -294,7 +307,9 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	l := c.currentLinks[key]
 	fails := denied || unanswered
 	if l == nil {
-		if n := len(c.currentLinks); (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5 {
+		n := len(c.currentLinks)
+		full := (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5
+		if full {
 			c.incomplete = true
 			return
 		}
@@ -302,22 +317,29 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 		c.currentLinks[key] = l
 	}
 
-	// The smallest origin is taken, so that the order of the list changes nothing.
-	if l.origin == "" || (fails && !l.isFailing()) || (fails == l.isFailing() && from.origin < l.origin) {
-		l.origin, l.addr, l.external = from.origin, addr, !denied && f.Kind != model.ClusterIP.String()
+	// Prefer a failing connection as the sample. Among equals, take the smallest origin, so that the order of the
+	// listing does not matter.
+	firstFailure := fails && !l.isFailing()
+	sortsFirst := fails == l.isFailing() && from.origin < l.origin
+	if l.origin == "" || firstFailure || sortsFirst {
+		l.origin = from.origin
+		l.addr = addr
+		l.external = !denied && f.Kind != model.ClusterIP.String()
 	}
 
 	switch {
 	case denied:
 		l.deniedPackets += f.Packets
 	case unanswered:
-		l.count, l.unanswered = l.count+1, l.unanswered+1
+		l.count++
+		l.unanswered++
 	case f.Event == "":
 		l.count++
 	}
 }
 
-// denialTarget returns the destination of a denial, which has only the address after translation.
+// denialTarget returns the destination of a denied connection. A denial has only the address after DNAT, so the Service
+// is looked up by its backend.
 func (c *linkCounter) denialTarget(f flows.Flow) linkKey {
 	d := c.clients()
 	if c.linksByBackend == nil {
@@ -337,7 +359,9 @@ func (c *linkCounter) denialTarget(f flows.Flow) linkKey {
 	if key, ok := c.linksByBackend[backendPort{f.Backend, f.Protocol}]; ok {
 		return key
 	}
-	return linkKey{to: d.clientAt(f.Backend.Addr(), f.BackendPod).workload, port: f.Backend.Port(), protocol: f.Protocol}
+
+	target := d.clientAt(f.Backend.Addr(), f.BackendPod)
+	return linkKey{to: target.workload, port: f.Backend.Port(), protocol: f.Protocol}
 }
 
 func serviceRef(n model.ServiceName) model.ObjectRef {

@@ -14,7 +14,7 @@ import (
 // The states of a Flow that NetworkPolicies deny.
 const (
 	Denied  = "denied"
-	Audited = "audited" // it has passed all the same
+	Audited = "audited" // would be denied, but passed because policies are in audit mode
 )
 
 // FromDenial returns a denial as a Flow. The kernel keeps neither the client's port nor the address before translation.
@@ -52,7 +52,7 @@ func FromDenial(d netpol.Denial, mode netpol.Mode) Flow {
 	return f
 }
 
-// DenialAffectsService reports whether a denial is about a backend or a ClusterIP of a Service.
+// DenialAffectsService reports whether the destination of a denial is a backend or a ClusterIP of the Service.
 func DenialAffectsService(d netpol.Denial, s *model.Service) bool {
 	for b := range s.AllBackends() {
 		if b.Addr == d.To && b.Protocol == d.Protocol {

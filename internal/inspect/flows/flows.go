@@ -21,20 +21,20 @@ import (
 // ConntrackEntry is a connection in the kernel's connection tracking.
 type ConntrackEntry struct {
 	Protocol   model.Protocol
-	Client, To netip.AddrPort // of the first packet
+	Client, To netip.AddrPort // source and destination of the first packet
 	Backend    netip.AddrPort // source of the replies
 	SeenAs     netip.AddrPort // the client, as the backend sees it
 	State      string
 	TTLSeconds int
-	Closed     bool // by its own ends
+	Closed     bool // closed by the client or the backend
 	DSR        bool // the node has direct server return for To
 
-	// These are set in the state Ended. Another Service may have the address by now.
+	// Service and Ending are set only in the state Ended, because another Service may have the address by now.
 	Service model.ServiceName
 	Ending  model.ScheduledClose
 }
 
-// Ended is the state of a connection that minato has ended. The kernel no longer tracks it.
+// Ended is the state of a connection that minato has closed. The kernel no longer tracks it.
 const Ended = "ended"
 
 // Flow is a connection to a Service. Its JSON is the output of `minato flows -o json`.
@@ -55,9 +55,9 @@ type Flow struct {
 	TTLSeconds  int            `json:"leftSeconds"` // until the kernel forgets the connection, if no more packets come
 	Reason      string         `json:"reason"`
 
-	EndReason model.CloseReason `json:"endReason,omitempty"` // why minato has ended it, or is about to
+	EndReason model.CloseReason `json:"endReason,omitempty"` // why minato has closed the connection, or is about to
 
-	Connection model.Connection `json:"-"` // as far as drain.Timers needs it
+	Connection model.Connection `json:"-"` // only the fields that drain.Timers needs
 
 	// These are set if NetworkPolicies deny the connection; see FromDenial.
 	Direction string   `json:"direction,omitempty"`
@@ -65,8 +65,8 @@ type Flow struct {
 	Packets   uint64   `json:"packets,omitempty"`
 }
 
-// Index finds the Service of a connection. It belongs to one snapshot and remembers earlier choices, so only one
-// goroutine may use it.
+// Index finds the Service of a connection. It belongs to one snapshot and caches backend selections, so it is not safe
+// for concurrent use.
 type Index struct {
 	nodeLocal map[model.ServiceName]bool
 	frontends map[frontendKey]frontend
@@ -85,6 +85,7 @@ type frontend struct {
 	model.Frontend
 }
 
+// choiceKey holds the inputs of a backend selection.
 type choiceKey struct {
 	service *model.Service
 	model.Frontend
@@ -92,15 +93,16 @@ type choiceKey struct {
 	scope model.Scope
 }
 
+// backendChoice describes the backends that a new connection could get, and why the others are excluded.
 type backendChoice struct {
 	reason       string
 	backends     map[netip.AddrPort]bool
 	excluded     map[netip.AddrPort]model.ExclusionReason
-	sourceRanges []netip.Prefix // ranges of admitted clients; empty: everyone
+	sourceRanges []netip.Prefix // allowed client ranges; empty allows everyone
 }
 
 // NewIndex indexes the Services of a snapshot. If only is not the zero name, it indexes only that Service. The Services
-// in except are answered by the node itself. pods maps addresses to "namespace/name", to name the clients.
+// in nodeLocal are answered by the node itself. pods maps addresses to "namespace/name", to name the clients.
 func NewIndex(s *model.Snapshot, only model.ServiceName, nodeLocal map[model.ServiceName]bool,
 	pods map[netip.Addr]string) *Index {
 	x := &Index{
@@ -184,7 +186,7 @@ func (x *Index) Lookup(n *model.Node, entry ConntrackEntry) (flow Flow, ok bool)
 	return flow, true
 }
 
-// SetEnding adds that minato has ended the connection, or when it will.
+// SetEnding records in the flow when and why minato closed the connection, or will close it.
 func (f *Flow) SetEnding(e model.ScheduledClose, now time.Time) {
 	f.EndReason = e.Reason
 	f.BackendPod = cmp.Or(e.Pod, f.BackendPod)
@@ -195,7 +197,7 @@ func (f *Flow) SetEnding(e model.ScheduledClose, now time.Time) {
 	}
 }
 
-// explainBackend says why the connection goes to its backend.
+// explainBackend says why the connection goes to its backend, or why a new connection no longer would.
 func (x *Index) explainBackend(f frontend, n *model.Node, scope model.Scope, entry ConntrackEntry) string {
 	key := choiceKey{f.service, f.Frontend, n.Name, scope}
 	c := x.choices[key]
@@ -209,19 +211,21 @@ func (x *Index) explainBackend(f frontend, n *model.Node, scope model.Scope, ent
 		state = "closed, and"
 	}
 
-	switch why, left := c.excluded[entry.Backend]; {
+	why, excluded := c.excluded[entry.Backend]
+	switch {
 	case len(c.sourceRanges) > 0 && !model.PrefixesContain(c.sourceRanges, entry.Client.Addr()):
 		return state + " spec.loadBalancerSourceRanges now excludes the client"
 	case c.backends[entry.Backend] && entry.DSR && scope == model.Outside:
 		return c.reason + "; direct server return"
 	case c.backends[entry.Backend]:
 		return c.reason
-	case left:
+	case excluded:
 		return state + " its backend is " + why.String()
 	}
 	return state + " its backend is no longer an endpoint"
 }
 
+// chooseBackends selects the backends for a new connection to a frontend on node n.
 func chooseBackends(f frontend, n *model.Node, scope model.Scope) *backendChoice {
 	sel := model.Select(f.service, f.Frontend, n, scope)
 	c := &backendChoice{

@@ -17,18 +17,17 @@ type row struct {
 	reason string
 }
 
-// headerRow is the header row.
 var headerRow = row{
 	cells:  [numColumns]string{"NODE", "PROTO", "CLIENT", "SERVICE", "BACKEND", "STATE", "LEFT"},
 	reason: "REASON",
 }
 
-// watchColumnWidths are column widths for a watch, whose rows are not known in advance. They fit IPv4 addresses and pods of
-// Deployments with short names.
+// watchColumnWidths are the initial widths for a watch, whose rows are not known in advance. They fit IPv4 addresses
+// and pods of Deployments with short names.
 var watchColumnWidths = [numColumns]int{8, 5, 46, 36, 46, 11, 6}
 
-// maxBufferedRows is the number of rows that Text collects to measure the columns of a list before it prints the first row. A
-// list may have hundreds of thousands of rows.
+// maxBufferedRows is how many rows a TableWriter buffers to measure the columns before it starts printing. A list may
+// have hundreds of thousands of rows.
 const maxBufferedRows = 256
 
 // TableWriter prints flows as a table. In a list, it holds back the first rows to find the widths of the columns. In a
@@ -38,10 +37,10 @@ type TableWriter struct {
 	watch         bool
 	widths        [numColumns]int
 	buffered      []row
-	headerPrinted bool // the header has been printed
+	headerPrinted bool
 }
 
-// NewTableWriter makes a Text that writes to w.
+// NewTableWriter returns a TableWriter that writes to w.
 func NewTableWriter(w io.Writer, watch bool) *TableWriter {
 	t := &TableWriter{w: w, watch: watch}
 	t.widenColumns(headerRow)
@@ -76,6 +75,7 @@ func (t *TableWriter) Flush() error {
 			return err
 		}
 	}
+
 	for _, r := range t.buffered {
 		if err := t.writeRow(r); err != nil {
 			return err
@@ -91,7 +91,7 @@ func (t *TableWriter) widenColumns(r row) {
 	}
 }
 
-// writeRow prints a row. LEFT is a number, so it is aligned to the right.
+// writeRow prints a row. The last column (LEFT) is a number, so it is aligned to the right.
 func (t *TableWriter) writeRow(r row) error {
 	var b strings.Builder
 	if t.watch {
@@ -113,11 +113,23 @@ func (f Flow) tableRow() row {
 	if f.Backend.IsValid() && f.SeenAs != f.Client.Addr() {
 		reason += "; seen as " + f.SeenAs.String()
 	}
-	return row{f.Event, [numColumns]string{f.Node, f.Protocol, formatPeer(f.Client, f.ClientPod),
-		strings.TrimSpace(f.Service + " " + formatPeer(f.Frontend, "")),
-		formatPeer(f.Backend, f.BackendPod), cmp.Or(f.State, "-"), fmt.Sprintf("%ds", f.TTLSeconds)}, reason}
+
+	return row{
+		event: f.Event,
+		cells: [numColumns]string{
+			f.Node,
+			f.Protocol,
+			formatPeer(f.Client, f.ClientPod),
+			strings.TrimSpace(f.Service + " " + formatPeer(f.Frontend, "")),
+			formatPeer(f.Backend, f.BackendPod),
+			cmp.Or(f.State, "-"),
+			fmt.Sprintf("%ds", f.TTLSeconds),
+		},
+		reason: reason,
+	}
 }
 
+// formatPeer returns an address followed by its pod's name. It omits port 0, and returns "-" for an invalid address.
 func formatPeer(a netip.AddrPort, pod string) string {
 	switch {
 	case !a.IsValid():

@@ -14,7 +14,8 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Dial starts the command, and returns its input and output once it has written a greeting. ctx limits only this wait.
+// Dial starts the command, waits until it writes greeting, and returns a connection to its stdin and stdout. ctx limits
+// only the wait.
 func (c Command) Dial(ctx context.Context, greeting string) (conn net.Conn, err error) {
 	err = c.withExecutor(ctx, true, func(e remotecommand.Executor) (err error) {
 		conn, err = startProcess(ctx, e, greeting)
@@ -23,18 +24,20 @@ func (c Command) Dial(ctx context.Context, greeting string) (conn net.Conn, err 
 	return conn, err
 }
 
-// processError is the first line of the error of a process that has run in a pod.
+// processError is a one-line error from a process that did start in the pod, as opposed to a failure to connect.
 type processError string
 
 func (e processError) Error() string { return string(e) }
 
+// startProcess starts streaming with e and waits for the process to write the greeting want.
 func startProcess(ctx context.Context, e remotecommand.Executor, want string) (net.Conn, error) {
 	local, remote := net.Pipe()
 	// client-go would log each stream that is closed early.
 	streamCtx, stop := context.WithCancel(klog.NewContext(context.Background(), klog.Logger{}))
 	conn := processConn{local, stop}
+
 	done := make(chan error, 1)
-	go func() { // ended by stop, or by the process
+	go func() { // runs until stop is called or the process exits
 		stderr := limitedBuffer{limit: 1024}
 		err := e.StreamWithContext(streamCtx, remotecommand.StreamOptions{Stdin: remote, Stdout: remote, Stderr: &stderr})
 		if errors.As(err, new(exec.CodeExitError)) {
@@ -65,7 +68,8 @@ func startProcess(ctx context.Context, e remotecommand.Executor, want string) (n
 	return nil, processError("the process in the pod has ended without an answer")
 }
 
-// processConn is the input and output of a process in a pod. The process ends when its input is closed.
+// processConn is a connection to the stdin and stdout of a process in a pod. The process exits when its stdin is
+// closed.
 type processConn struct {
 	net.Conn
 	stop func()

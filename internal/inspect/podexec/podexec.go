@@ -1,5 +1,5 @@
-// Package podexec runs a command in a pod. The connection leads through the API server and the kubelet, so it depends
-// on no Service, and the API checks the user's rights.
+// Package podexec runs a command in a pod. The connection goes through the API server and the kubelet, so it depends on
+// no Service, and the API server checks the user's permissions.
 package podexec
 
 import (
@@ -20,10 +20,10 @@ import (
 	"k8s.io/client-go/util/exec"
 )
 
-// Command is a program in a container of a cluster.
+// Command is a command to run in a container of a pod.
 type Command struct {
 	API  kubernetes.Interface
-	REST *rest.Config // of API
+	REST *rest.Config // the configuration behind API
 
 	Namespace, Pod, Container string
 	Argv                      []string
@@ -38,6 +38,7 @@ func (c Command) Output(ctx context.Context, stdin []byte, limit int) (output st
 		if stdin != nil {
 			streams.Stdin = bytes.NewReader(stdin)
 		}
+
 		if err := e.StreamWithContext(ctx, streams); err != nil {
 			return cmp.Or(ctx.Err(), fmt.Errorf("%w%s", err, strings.TrimRight(": "+stderr.String(), ": \n")))
 		}
@@ -47,8 +48,9 @@ func (c Command) Output(ctx context.Context, stdin []byte, limit int) (output st
 	return output, err
 }
 
-// withExecutor calls run for WebSockets, and then for SPDY if the command could not be run. Some proxies before the API
-// pass only WebSockets. Old API servers have none, and they need the verb get.
+// withExecutor calls run with a WebSocket executor, and falls back to SPDY if the command could not be started. Some
+// proxies in front of the API server pass only WebSockets. But old API servers do not support WebSockets, and
+// WebSockets need the RBAC verb get.
 func (c Command) withExecutor(ctx context.Context, stdin bool, run func(remotecommand.Executor) error) error {
 	url := c.API.CoreV1().RESTClient().Post().Namespace(c.Namespace).Resource("pods").Name(c.Pod).SubResource("exec").
 		VersionedParams(&corev1.PodExecOptions{
@@ -63,16 +65,22 @@ func (c Command) withExecutor(ctx context.Context, stdin bool, run func(remoteco
 	if err == nil {
 		err = run(e)
 	}
-	if err == nil || ctx.Err() != nil || errors.As(err, new(processError)) || errors.As(err, new(exec.CodeExitError)) {
+	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	if e, err = remotecommand.NewSPDYExecutor(c.REST, http.MethodPost, url); err != nil {
+	if errors.As(err, new(processError)) || errors.As(err, new(exec.CodeExitError)) {
+		return err // the command did run
+	}
+
+	e, err = remotecommand.NewSPDYExecutor(c.REST, http.MethodPost, url)
+	if err != nil {
 		return err
 	}
 	return run(e)
 }
 
-// limitedBuffer keeps the first bytes that are written to it. A stream may still write after its context has ended.
+// limitedBuffer keeps the first limit bytes written to it and discards the rest. It has a lock because a stream may
+// still write after its context is done.
 type limitedBuffer struct {
 	limit int
 	mu    sync.Mutex

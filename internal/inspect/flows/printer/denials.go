@@ -13,13 +13,13 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// A watch looks for denials twice a second, and prints at most maxDenialsPerPoll each time.
+// A watch polls for denials twice a second, and prints at most maxDenialsPerPoll each time.
 const (
 	pollInterval      = 500 * time.Millisecond
 	maxDenialsPerPoll = 50
 )
 
-// listDenials returns those that were asked for, sorted, and the nodes that have lost some.
+// listDenials returns the sorted denials for the selected nodes and Service, and the nodes whose list is incomplete.
 func (p *printer) listDenials() (denials []netpol.Denial, missed []string) {
 	if p.Denials == nil {
 		return nil, nil
@@ -32,8 +32,11 @@ func (p *printer) listDenials() (denials []netpol.Denial, missed []string) {
 	svc := p.Snapshot().Service(p.ServiceFilter)
 	denials, missed = p.Denials()
 	denials = slices.DeleteFunc(denials, func(d netpol.Denial) bool {
-		return isOtherNode(d.Node) ||
-			(p.ServiceFilter != model.ServiceName{} && (svc == nil || !flows.DenialAffectsService(d, svc)))
+		if isOtherNode(d.Node) {
+			return true
+		}
+		filtered := p.ServiceFilter != model.ServiceName{}
+		return filtered && (svc == nil || !flows.DenialAffectsService(d, svc))
 	})
 
 	slices.SortFunc(denials, func(a, b netpol.Denial) int {
@@ -45,6 +48,7 @@ func (p *printer) listDenials() (denials []netpol.Denial, missed []string) {
 func (p *printer) printDenials(event string, denials []netpol.Denial, missed []string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for i := 0; i < len(denials) && p.err == nil; i++ {
 		f := flows.FromDenial(denials[i], p.PolicyMode)
 		f.Event = event
@@ -56,7 +60,8 @@ func (p *printer) printDenials(event string, denials []netpol.Denial, missed []s
 	return p.err
 }
 
-// watchDenials prints the denials whose packets have become more, until ctx ends or the reader has gone.
+// watchDenials prints each denial whose packet count has changed, until ctx is done or the reader has gone. denials is
+// the list from before the watch began.
 func (p *printer) watchDenials(ctx context.Context, denials []netpol.Denial) {
 	type key struct {
 		node      string
@@ -76,13 +81,18 @@ func (p *printer) watchDenials(ctx context.Context, denials []netpol.Denial) {
 
 		wasIncomplete := incomplete
 		denials, incomplete = p.listDenials()
-		missed := slices.DeleteFunc(slices.Clone(incomplete), func(node string) bool { return slices.Contains(wasIncomplete, node) })
-		fresh := slices.DeleteFunc(slices.Clone(denials), func(d netpol.Denial) bool { return packetsBefore[keyOf(d)] == d.Packets })
+		missed := slices.DeleteFunc(slices.Clone(incomplete), func(node string) bool {
+			return slices.Contains(wasIncomplete, node)
+		})
+		fresh := slices.DeleteFunc(slices.Clone(denials), func(d netpol.Denial) bool {
+			return packetsBefore[keyOf(d)] == d.Packets
+		})
 		for _, d := range fresh[min(len(fresh), maxDenialsPerPoll):] {
 			missed = append(missed, d.Node)
 		}
 
-		if p.printDenials("new", fresh[:min(len(fresh), maxDenialsPerPoll)], slices.Compact(missed)) != nil {
+		fresh = fresh[:min(len(fresh), maxDenialsPerPoll)]
+		if err := p.printDenials("new", fresh, slices.Compact(missed)); err != nil {
 			return
 		}
 	}

@@ -1,5 +1,5 @@
-// Package printer prints the connections to Services that nodes track. It reads them from the nodes' kernels when it is
-// asked, and keeps none.
+// Package printer prints the connections to Services that nodes track. It reads them from the nodes' kernels on demand
+// and stores nothing.
 package printer
 
 import (
@@ -23,18 +23,18 @@ type Node interface {
 	Flows(ctx context.Context, yield func(flows.ConntrackEntry) error) error
 	WatchFlows(ctx context.Context, yield func(event string, t flows.ConntrackEntry), missed func()) error
 	Ending(model.Connection) model.ScheduledClose
-	Ended() []flows.ConntrackEntry // by minato, the oldest first
+	Ended() []flows.ConntrackEntry // connections that minato closed, oldest first
 }
 
 // Config says what to print.
 type Config struct {
 	Nodes             []Node
-	Snapshot          func() *model.Snapshot     // the newest
+	Snapshot          func() *model.Snapshot     // returns the newest snapshot
 	NodeLocalServices map[model.ServiceName]bool // Services that the nodes answer by themselves
-	ServiceFilter     model.ServiceName          // the zero name: all
+	ServiceFilter     model.ServiceName          // the zero name selects all Services
 	PodNames          map[netip.Addr]string      // names of pods that are clients
-	Output            string                     // controlsocket.OutputText, or a format of objects, one a line
-	// print connections as they begin and end, until the context ends or writing fails
+	Output            string                     // controlsocket.OutputText, or a format that prints one object per line
+	// Watch prints connections as they begin and end, until the context is done or writing fails.
 	Watch bool
 
 	// Denials returns what NetworkPolicies have denied lately, and the nodes whose list is incomplete. It may be nil.
@@ -48,9 +48,9 @@ type printer struct {
 
 	mu              sync.Mutex // guards the fields below: all nodes are watched at the same time
 	out             *Writer
-	err             error // of out: the reader has gone
+	err             error // the last write error; it means that the reader has gone
 	index           *flows.Index
-	indexedSnapshot *model.Snapshot // of index
+	indexedSnapshot *model.Snapshot // the snapshot that index was built from
 	indexedAt       time.Time
 }
 
@@ -92,7 +92,7 @@ func EmptyListMessage(svc *model.Service) string {
 	return "no connection to " + svc.Name.String() + " is open or remembered"
 }
 
-// watch prints what begins and ends.
+// watch prints connections and denials as they occur, until ctx is done, writing fails or a node's watch fails.
 func (p *printer) watch(ctx context.Context) error {
 	earlier, _ := p.listDenials()
 	if err := p.out.Begin(); err != nil {
@@ -113,11 +113,12 @@ func (p *printer) watch(ctx context.Context) error {
 	for _, n := range p.Nodes {
 		wg.Go(func() { p.watchEnded(ctx, n) })
 		wg.Go(func() {
-			err := n.WatchFlows(ctx, func(event string, t flows.ConntrackEntry) {
-				if p.printEntry(n, event, t) != nil {
+			onEvent := func(event string, entry flows.ConntrackEntry) {
+				if err := p.printEntry(n, event, entry); err != nil {
 					stop(nil)
 				}
-			}, func() { p.printMissed(n) })
+			}
+			err := n.WatchFlows(ctx, onEvent, func() { p.printMissed(n) })
 			if err != nil {
 				stop(err)
 			}
@@ -131,12 +132,16 @@ func (p *printer) watch(ctx context.Context) error {
 	return nil
 }
 
-// watchEnded prints the connections that minato ends. The kernel's own event does not have the reason.
+// watchEnded polls for connections that minato has closed and prints them. The kernel's own event lacks the reason.
 func (p *printer) watchEnded(ctx context.Context, n Node) {
-	for last := time.Now(); wake.Sleep(ctx, pollInterval) == nil; {
+	last := time.Now()
+	for wake.Sleep(ctx, pollInterval) == nil {
 		printed := last
 		for _, t := range n.Ended() {
-			if t.Ending.At.After(printed) && p.printEntry(n, "end", t) == nil {
+			if !t.Ending.At.After(printed) {
+				continue
+			}
+			if err := p.printEntry(n, "end", t); err == nil {
 				last = t.Ending.At
 			}
 		}
@@ -161,6 +166,7 @@ func (p *printer) printEntry(node Node, event string, entry flows.ConntrackEntry
 	if !ok {
 		return nil
 	}
+
 	if entry.State != flows.Ended && !entry.Closed && event == "" {
 		entry.Ending = node.Ending(flow.Connection)
 	}
@@ -173,11 +179,14 @@ func (p *printer) printEntry(node Node, event string, entry flows.ConntrackEntry
 	return p.err
 }
 
-// refreshIndex brings the index to the newest snapshot, at most once a second, because that takes a loop over all Services.
+// refreshIndex rebuilds the index if the snapshot has changed, and returns the indexed snapshot. It rebuilds at most
+// once a second, because that loops over all Services.
 func (p *printer) refreshIndex() *model.Snapshot {
-	if newest := p.Snapshot(); newest != p.indexedSnapshot && time.Since(p.indexedAt) > time.Second {
-		p.indexedSnapshot, p.index, p.indexedAt = newest, flows.NewIndex(newest, p.ServiceFilter, p.NodeLocalServices,
-			p.PodNames), time.Now()
+	newest := p.Snapshot()
+	if newest != p.indexedSnapshot && time.Since(p.indexedAt) > time.Second {
+		p.index = flows.NewIndex(newest, p.ServiceFilter, p.NodeLocalServices, p.PodNames)
+		p.indexedSnapshot = newest
+		p.indexedAt = time.Now()
 	}
 	return p.indexedSnapshot
 }

@@ -9,17 +9,17 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// EventMissed is the event of an object which says that a node has lost events.
+// EventMissed is the event type which reports that a node has lost events.
 const EventMissed = "missed"
 
-// Writer writes connections as a table, or as objects, one a line. Only one goroutine may use it.
+// Writer writes connections as a table, or as one object per line. It is not safe for concurrent use.
 type Writer struct {
 	w      io.Writer
 	output string
-	table  *flows.TableWriter // writes to w; nil: objects are written
+	table  *flows.TableWriter // writes to w; nil if the output is JSON or YAML
 }
 
-// NewWriter makes a Writer for a format of controlsocket.
+// NewWriter returns a Writer for one of controlsocket's output formats.
 func NewWriter(w io.Writer, output string, watch bool) *Writer {
 	out := &Writer{w: w, output: output}
 	if output == controlsocket.OutputText {
@@ -28,7 +28,7 @@ func NewWriter(w io.Writer, output string, watch bool) *Writer {
 	return out
 }
 
-// Begin starts a watch.
+// Begin starts a watch by printing the table header, if the format has one.
 func (w *Writer) Begin() error {
 	if w.table == nil {
 		return nil
@@ -54,7 +54,7 @@ func (w *Writer) WriteMissed(node string) error {
 	return w.writeObject(map[string]string{"event": EventMissed, "node": node, "reason": text})
 }
 
-// End ends a list. If the table would be empty, it writes the sentence none instead, unless that is empty too.
+// End finishes a list. If the table has no rows, it prints emptyMessage instead, or nothing if that is "".
 func (w *Writer) End(emptyMessage string) error {
 	switch {
 	case w.table == nil, w.table.IsEmpty() && emptyMessage == "":
@@ -66,7 +66,7 @@ func (w *Writer) End(emptyMessage string) error {
 	return w.table.Flush()
 }
 
-// writeObject writes a value on one line; in YAML, the line is an item of a list.
+// writeObject writes a value on one line. In YAML, the line is an item of a list.
 func (w *Writer) writeObject(v any) error {
 	if w.output == controlsocket.OutputYAML {
 		if _, err := io.WriteString(w.w, "- "); err != nil {
