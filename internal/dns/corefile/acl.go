@@ -30,11 +30,11 @@ type acls []acl
 // acl says which clients may ask about the names in some zones.
 type acl struct {
 	Zones    directive.Zones
-	Policies []aclPolicy2
+	Policies []aclPolicy
 }
 
-// aclPolicy2 is a line of an acl.
-type aclPolicy2 struct {
+// aclPolicy is a line of an acl.
+type aclPolicy struct {
 	Action  directive.Action
 	Types   []uint16       // empty: all
 	Clients []netip.Prefix // empty: all
@@ -93,7 +93,7 @@ func (r *reader) parseACL(l *line) error {
 }
 
 // parseACLPolicy reads "ACTION [type QTYPE...] [net SOURCE...]".
-func parseACLPolicy(option *line) (p aclPolicy2, err error) {
+func parseACLPolicy(option *line) (p aclPolicy, err error) {
 	var ok bool
 	if p.Action, ok = aclActions[strings.ToLower(option.words[0])]; !ok {
 		return p, option.errorf("acl: %q is not allow, block, filter or drop", option.words[0])

@@ -11,7 +11,7 @@ import (
 	"minato/internal/model"
 )
 
-// The methods in this file say who has an address.
+// The methods in this file map names and addresses to the objects that own them.
 
 // ServiceFQDN returns the fully qualified name of a Service, without its final dot.
 func (w *World) ServiceFQDN(n model.ServiceName) string {
@@ -28,7 +28,7 @@ func (w *World) ServiceByFQDN(name string) *model.Service {
 	return w.Snapshot.Service(model.ServiceName{Namespace: labels[1], Name: labels[0]})
 }
 
-// NodeByPodIP returns the node whose pod range contains a; nil if there is none.
+// NodeByPodIP returns the node whose pod CIDR contains addr, or nil.
 func (w *World) NodeByPodIP(addr netip.Addr) *model.Node {
 	for n := range w.Snapshot.Nodes() {
 		if model.PrefixesContain(n.PodCIDRs, addr) {
@@ -52,7 +52,7 @@ func (w *World) NamespaceFromFQDN(name string) string {
 	return short[strings.LastIndexByte(short, '.')+1:]
 }
 
-// FindBackend returns the first backend of any Service for which is returns true.
+// FindBackend returns the first backend of any Service that satisfies match, or nil.
 func (w *World) FindBackend(match func(*model.Backend) bool) *model.Backend {
 	for s := range w.Snapshot.Services() {
 		for b := range s.AllBackends() {
@@ -64,7 +64,8 @@ func (w *World) FindBackend(match func(*model.Backend) bool) *model.Backend {
 	return nil
 }
 
-// DefaultNode returns the first node that is ready and lacks no agent, or else the first one; nil if there is none.
+// DefaultNode returns the first node that is ready and is not missing its agent. It falls back to the first node, and
+// returns nil if there are no nodes.
 func (w *World) DefaultNode() (first *model.Node) {
 	for n := range w.Snapshot.Nodes() {
 		if n.Ready && !w.Snapshot.LacksAgent(n.Name) {
@@ -75,12 +76,13 @@ func (w *World) DefaultNode() (first *model.Node) {
 	return first
 }
 
-// PickAddr returns the first address of the origin's family, or else the first address.
+// PickAddr returns the first of addrs in the client's IP family, or else the first address. addrs must not be empty.
 func (w *World) PickAddr(from Origin, addrs []netip.Addr) netip.Addr {
 	ipv6 := from.Addr.Is6()
 	if n := w.Snapshot.NodeByName(from.Node); n != nil && !from.Addr.IsValid() {
 		ipv6 = n.Addr(true).IsValid() && !n.Addr(false).IsValid()
 	}
+
 	for _, a := range addrs {
 		if a.Is6() == ipv6 {
 			return a
@@ -94,7 +96,7 @@ func (w *World) IsNamespaceVisible(namespace string) bool {
 	return w.VisibleNamespaces == nil || namespace == "" || slices.Contains(w.VisibleNamespaces, namespace)
 }
 
-// HiddenNamespaceError is the error for a connection into a namespace that is not Visible.
+// HiddenNamespaceError returns the error for a connection into a namespace whose Services the account cannot list.
 func HiddenNamespaceError(namespace string) error {
 	return InvalidQueryf("this account may not list the services and endpointslices in namespace %s, where the connection "+
 		"goes; use an account that may", namespace)
@@ -105,9 +107,10 @@ func IsLocalName(name string) bool {
 	return slices.Contains(localDomains, name[strings.LastIndexByte(name, '.')+1:])
 }
 
-var localDomains = []string{"lan", "local", "localdomain", "localhost", "home", "homelab", "lab", "internal",
-	"intranet",
-	"corp", "private", "arpa", "test", "example", "invalid", "consul", "docker"}
+var localDomains = []string{
+	"lan", "local", "localdomain", "localhost", "home", "homelab", "lab", "internal", "intranet",
+	"corp", "private", "arpa", "test", "example", "invalid", "consul", "docker",
+}
 
 // IsTopLevelDomain reports whether a label is a top-level domain, on the internet or in local networks.
 func IsTopLevelDomain(label string) bool {

@@ -10,7 +10,7 @@ import (
 type BGPRouting struct {
 	Entries  []EntryNode    `json:"entries"`
 	Excluded []ExcludedNode `json:"notBy,omitempty"`
-	// OnLAN says that the explanation follows the node that also announces the address on the LAN.
+	// OnLAN is true if the traced node also announces the address on the LAN (layer 2).
 	OnLAN bool `json:"onLAN,omitempty"`
 }
 
@@ -18,7 +18,7 @@ type BGPRouting struct {
 type EntryNode struct {
 	Node     string    `json:"node"`
 	Sessions []Session `json:"sessions"`
-	Draining bool      `json:"draining,omitempty"` // it will soon withdraw the route
+	Draining bool      `json:"draining,omitempty"` // the node will soon withdraw the route
 }
 
 // ExcludedNode is a node that does not advertise an address, or gets no share of its connections.
@@ -48,12 +48,12 @@ const (
 	SessionUnknown SessionState = "unknown"
 )
 
-// HasSession reports whether one of the sessions is in a state.
+// HasSession reports whether any of the node's BGP sessions is in the given state.
 func (e EntryNode) HasSession(state SessionState) bool {
 	return slices.ContainsFunc(e.Sessions, func(s Session) bool { return s.State == state })
 }
 
-// UsableEntries returns the entries that have a session that is not known to be down. r may be nil.
+// UsableEntries returns the entry nodes with at least one session that is up or in an unknown state. r may be nil.
 func (r *BGPRouting) UsableEntries() []EntryNode {
 	if r == nil {
 		return nil
@@ -63,12 +63,12 @@ func (r *BGPRouting) UsableEntries() []EntryNode {
 	})
 }
 
-// HasMultipleEntryNodes reports whether a router may send the connection to another node than r.Node.
+// HasMultipleEntryNodes reports whether a router may send the connection to a node other than r.Node.
 func (r *Result) HasMultipleEntryNodes() bool {
 	return slices.ContainsFunc(r.BGP.UsableEntries(), func(e EntryNode) bool { return e.Node != r.Node })
 }
 
-// DependsOnEntryNode reports whether the connection gets other backends if the router chooses another node than r.Node.
+// DependsOnEntryNode reports whether the set of backends depends on which node the router chooses.
 func (r *Result) DependsOnEntryNode() bool {
 	return r.Policy == model.Local.String() && r.HasMultipleEntryNodes() && !r.UsesDSR()
 }

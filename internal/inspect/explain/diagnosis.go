@@ -21,8 +21,9 @@ func (r *Result) SetDiagnosis(d model.Finding) {
 	r.Fix = d.Fix
 }
 
-// SetRootCause names the root cause behind the verdict that was just set, if its reason is only a symptom. The first
-// diagnosis stays. Without a code, d keeps that of the verdict; an empty text or fix is left to Settle.
+// SetRootCause records the root cause of the verdict that was just set. Use it when the verdict's reason is only a
+// symptom. Only the first root cause is kept. An empty code or object is taken from the verdict, and Finalize fills in
+// an empty text or fix.
 func (r *Result) SetRootCause(cause model.Finding) {
 	if r.Cause == "" && r.Fix == "" {
 		cause.Code = cmp.Or(cause.Code, r.Code)
@@ -31,8 +32,8 @@ func (r *Result) SetRootCause(cause model.Finding) {
 	}
 }
 
-// AddDoubt records a sign that a delivered connection fails all the same. Its fix becomes advice, followed by more. The
-// first doubt stays.
+// AddDoubt records evidence that a connection may fail although its verdict is "delivered". The doubt's fix and
+// moreAdvice are appended to Advice. Only the first doubt is kept.
 func (r *Result) AddDoubt(doubt model.Finding, moreAdvice ...string) {
 	if doubt.Fix != "" {
 		r.Advice = append(r.Advice, doubt.Fix)
@@ -42,7 +43,7 @@ func (r *Result) AddDoubt(doubt model.Finding, moreAdvice ...string) {
 	r.AddDoubtWithoutAdvice(doubt)
 }
 
-// AddDoubtWithoutAdvice is Suspect for a doubt whose fix is too plain to be listed as advice.
+// AddDoubtWithoutAdvice is like AddDoubt, but leaves Advice unchanged. Use it when the fix is too obvious to list.
 func (r *Result) AddDoubtWithoutAdvice(doubt model.Finding) {
 	if r.Doubt != "" || doubt.Text == "" {
 		return
@@ -56,12 +57,12 @@ func (r *Result) AddDoubtWithoutAdvice(doubt model.Finding) {
 // Fails reports whether the verdict is known, and is a failure.
 func (r *Result) Fails() bool { return r.Verdict != "" && r.Verdict != Delivered }
 
-// RecordUnknown records something unknown that could change the verdict. Its fix says how to find out. The first one
-// stays.
+// RecordUnknown records a missing fact that could change the verdict. The finding's fix tells the user how to check it.
+// Only the first one is kept.
 func (r *Result) RecordUnknown(unknown model.Finding) { r.Unknown = cmp.Or(r.Unknown, unknown) }
 
-// ClearUnknown is for a verdict that a real connection has shown. The gap of a delivered connection stays its doubt,
-// because it may be the cause of a failure that the probe has found.
+// ClearUnknown forgets the missing fact once a real connection has established the verdict. If the verdict is
+// "delivered", the fact remains in Doubt, because it may explain a failure that the probe found.
 func (r *Result) ClearUnknown() {
 	if r.Fix == r.Unknown.Fix {
 		r.Fix = ""
@@ -72,12 +73,14 @@ func (r *Result) ClearUnknown() {
 	r.Unknown = model.Finding{}
 }
 
-// Finalize completes the diagnosis and Certain. A failure that has blamed nothing else has its cause in the reason, and
-// its cure in the first advice that was given with it. Every answer ends here, so Settle also hides credentials.
+// Finalize fills in Certain and the missing parts of the diagnosis. For a failure, Cause defaults to Reason, and Fix to
+// the first advice added after the verdict was set. Every result passes through Finalize, so it also redacts
+// credentials.
 func (r *Result) Finalize() {
 	r.AddDoubtWithoutAdvice(r.Unknown)
 	r.Doubt = cmp.Or(r.Unknown.Text, r.Doubt)
 	r.Certain = r.Doubt == ""
+
 	switch {
 	case r.Fails():
 		verdictAdvice := r.Advice[min(r.adviceBeforeVerdict, len(r.Advice)):]
@@ -89,13 +92,15 @@ func (r *Result) Finalize() {
 	default:
 		r.SetDiagnosis(model.Finding{})
 	}
+
 	r.hideCredentials()
 }
 
-// hideCredentials covers the texts that may quote a URL. Asked keeps the real URL, which a probe sends.
+// hideCredentials redacts every text that may quote a URL. Target keeps the real URL, because the probe requests it.
 func (r *Result) hideCredentials() {
 	r.To = redact.URL(r.To)
-	r.Notes, r.Advice = redact.Texts(r.Notes), redact.Texts(r.Advice)
+	r.Notes = redact.Texts(r.Notes)
+	r.Advice = redact.Texts(r.Advice)
 
 	texts := []*string{&r.Reason, &r.Doubt, &r.Cause, &r.Fix, &r.Unknown.Text, &r.Unknown.Fix}
 	r.NotChecked = slices.Clone(r.NotChecked)
@@ -117,7 +122,7 @@ func (r *Result) hideCredentials() {
 	}
 }
 
-// ServiceRef returns a Service as the Cause of a finding.
+// ServiceRef returns a reference to a Service, for use as the Cause of a finding.
 func ServiceRef(n model.ServiceName) model.ObjectRef {
 	return model.ObjectRef{Kind: "Service", ObjectName: n}
 }

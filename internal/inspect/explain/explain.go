@@ -1,4 +1,4 @@
-// Package explain has the terms of `minato explain`: the Query, the World in which it is answered, and the Result.
+// Package explain defines the types of `minato explain`: the Query, the World it is evaluated in, and the Result.
 //
 // An explanation follows one connection through a snapshot in the order in which packets do: the name, the frontend,
 // the traffic policy, every backend with its probability, every unused backend with the reason, and the client address
@@ -6,19 +6,19 @@
 // the same functions as the dataplane, DNS and Ingress: model.Select chooses the backends, the DNS plan resolves names,
 // and the proxy's plan routes URLs.
 //
-// The packages below do the work. Each of them imports only those after it:
+// The subpackages do the work. Each imports only those listed below it:
 //
 //	printer   prints results and reports
-//	calls     follows the connections that workloads are configured to make
-//	trace     follows one connection; trace/explain.go lists the stages
-//	check     looks at all Services, Ingresses, Gateways and routes at once
-//	policy    applies NetworkPolicies
+//	calls     traces the connections that workloads are configured to open
+//	trace     traces one connection; trace/explain.go lists the stages
+//	check     checks all Services, Ingresses, Gateways and routes at once
+//	policy    evaluates NetworkPolicies
 //	lookup    resolves a name as the client does
-//	question  reads where a connection starts, and where it goes
-//	cause     says why an object does not work, for trace and check alike
+//	query     parses the origin and destination of a connection
+//	cause     diagnoses why an object does not work, for both trace and check
 //
-// They are pure except for the sources of World, and send no packets. A fact that no source can see, such as the
-// sockets of pods in another cluster, goes into Result.NotChecked.
+// They send no packets, and do no I/O except through the sources in World. A fact that no source can provide, such as
+// the sockets of pods in a remote cluster, is listed in Result.NotChecked.
 package explain
 
 import (
@@ -28,7 +28,7 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Query is the question of `minato explain`.
+// Query describes the connection to explain, as given on the command line.
 type Query struct {
 	To        string // name:port, address:port, URL, name, svc/NAME, svc/NAMESPACE/NAME
 	From      string // pod/NAMESPACE/NAME, node/NAME, lan, an address; empty: any pod in Namespace
@@ -36,11 +36,12 @@ type Query struct {
 	Namespace string // used for svc/NAME, and for the pod if From is empty; empty: default
 }
 
-// ErrInvalidQuery is wrapped by every error of trace.Explain. It means that the question cannot be parsed, or that its
-// starting point does not exist.
+// ErrInvalidQuery is wrapped by every error of trace.Explain. It means that the query cannot be parsed, or that its
+// origin does not exist.
 var ErrInvalidQuery = errors.New("question not understood")
 
-// InvalidQueryf returns an ErrInvalidQuery with a text of its own.
+// InvalidQueryf returns an error that wraps ErrInvalidQuery. Its message is the formatted text with credentials
+// redacted.
 func InvalidQueryf(format string, v ...any) error {
 	return fmt.Errorf("%s%w", redact.Text(fmt.Sprintf(format, v...)), silentError{ErrInvalidQuery})
 }

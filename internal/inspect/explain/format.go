@@ -14,7 +14,7 @@ import (
 // MaxAdvice limits the number of suggestions of one kind.
 const MaxAdvice = 3
 
-// Above these limits, the text gives numbers instead of lists. JSON and YAML are always complete.
+// Above these limits, the text output prints counts instead of lists. JSON and YAML are always complete.
 const (
 	MaxEndpoints = 30
 	MaxLines     = 20
@@ -42,16 +42,16 @@ func FormatContainerPorts(ports []model.Port) string {
 	return FormatPorts(&model.Service{Ports: ports})
 }
 
-// Join lists values with commas.
+// Join formats values as a comma-separated list.
 func Join[T fmt.Stringer](values []T) string { return strings.Join(model.Strings(values), ", ") }
 
-// SummarizeAddrs lists addresses, but only the first ones if there are many.
+// SummarizeAddrs formats a list of addresses, truncated to MaxAddrs entries.
 func SummarizeAddrs(addrs []netip.Addr) string { return plural.List(model.Strings(addrs), MaxAddrs) }
 
-// SummarizeList lists texts, but only the first ones if there are many.
+// SummarizeList formats a list, truncated to MaxAddrs entries. It returns "none" for an empty list.
 func SummarizeList(items []string) string { return cmp.Or(plural.List(items, MaxAddrs), "none") }
 
-// JoinFirst joins the first items of a list.
+// JoinFirst joins the first three items and counts the rest, as in "a, b, c and 2 more".
 func JoinFirst(items []string, separator string) string {
 	const maxItems = 3
 	if len(items) <= maxItems {
@@ -60,7 +60,7 @@ func JoinFirst(items []string, separator string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(items[:maxItems], separator), len(items)-maxItems)
 }
 
-// FamilyName names the IP family of an address.
+// FamilyName returns "IPv4" or "IPv6".
 func FamilyName(a netip.Addr) string {
 	if a.Is6() {
 		return "IPv6"
@@ -68,7 +68,7 @@ func FamilyName(a netip.Addr) string {
 	return "IPv4"
 }
 
-// ParseObjectName reads NAMESPACE/NAME.
+// ParseObjectName parses "NAMESPACE/NAME".
 func ParseObjectName(text string) model.ObjectName {
 	namespace, name, _ := strings.Cut(text, "/")
 	return model.ObjectName{Namespace: namespace, Name: name}
@@ -80,7 +80,7 @@ func ParsePort(port string) uint16 {
 	return uint16(n)
 }
 
-// FormatAddrPort formats an address without its port if the port is 0, as for a headless Service without ports.
+// FormatAddrPort formats an address and port. It omits port 0, which a headless Service without ports has.
 func FormatAddrPort(a netip.AddrPort) string {
 	if a.Port() == 0 {
 		return a.Addr().String()

@@ -7,39 +7,39 @@ type GatewayPath struct {
 	Name       string         `json:"name,omitempty"` // "namespace/name"; empty if the routes for the host have no Gateway
 	Class      string         `json:"class,omitempty"`
 	Controller string         `json:"controller,omitempty"`
-	Listener   string         `json:"listener,omitempty"` // its name
+	Listener   string         `json:"listener,omitempty"` // the listener's name
 	Route      string         `json:"route,omitempty"`    // such as "HTTPRoute default/shop"
 	Rule       *int           `json:"rule,omitempty"`     // the index in spec.rules
 	Filters    []string       `json:"filters,omitempty"`
-	Location   string         `json:"location,omitempty"` // of a redirect
-	Path       string         `json:"path,omitempty"`     // that the backends get, if the rule changes it
+	Location   string         `json:"location,omitempty"` // the target of a redirect
+	Path       string         `json:"path,omitempty"`     // the path sent to backends, if the rule rewrites it
 	Shares     []BackendShare `json:"shares,omitempty"`
-	// ClientCertificate says that the listener lets in only clients with a certificate.
+	// ClientCertificate is true if the listener requires a client certificate (mTLS).
 	ClientCertificate bool `json:"clientCertificate,omitempty"`
-	// NotAttached are the routes that the user may have meant, and that no listener has taken.
+	// NotAttached lists routes that the user may have meant, but that are not attached to any listener.
 	NotAttached        []UnattachedRoute `json:"notAttached,omitempty"`
-	ReportedConditions []string          `json:"reported,omitempty"` // conditions, as another controller has written them
+	ReportedConditions []string          `json:"reported,omitempty"` // status conditions written by another controller
 
 	ListenerText string          `json:"-"`
-	Source       model.ObjectRef `json:"-"` // Route, for the position in a manifest
+	Source       model.ObjectRef `json:"-"` // the route, used to locate it in a manifest
 
-	Proxied     bool `json:"-"` // a proxy takes the connection, and not the kernel
-	HasListener bool `json:"-"` // a valid listener has the port and the host
+	Proxied     bool `json:"-"` // a proxy handles the connection, not the kernel
+	HasListener bool `json:"-"` // a valid listener matches the port and the host
 }
 
-// BackendShare is the part of the requests or connections that one backend of a rule gets.
+// BackendShare is the fraction of requests or connections that one backend of a rule receives.
 type BackendShare struct {
 	Backend     string  `json:"backend"` // such as "default/web:80"
 	Weight      int     `json:"weight"`
 	Probability float64 `json:"probability"`
-	Problem     string  `json:"problem,omitempty"` // why this part fails
+	Problem     string  `json:"problem,omitempty"` // why traffic to this backend fails
 
-	Invalid *model.Finding `json:"-"` // of the reference to the backend
+	Invalid *model.Finding `json:"-"` // set if the backendRef is invalid
 }
 
-// UnattachedRoute is a route that no listener of one of its parents has taken.
+// UnattachedRoute is a route that could not attach to any listener of one of its parents.
 type UnattachedRoute struct {
 	Route  string `json:"route"`            // such as "HTTPRoute default/shop"
-	Parent string `json:"parent,omitempty"` // empty if it names none
+	Parent string `json:"parent,omitempty"` // empty if the route has no parentRefs
 	Reason string `json:"reason"`
 }

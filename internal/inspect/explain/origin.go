@@ -27,11 +27,11 @@ type Origin struct {
 	Addr    netip.Addr `json:"address,omitzero"`
 	Node    string     `json:"node,omitempty"` // the node whose dataplane handles the connection first; empty on the LAN
 	Assumed bool       `json:"assumed,omitempty"`
-	// APIServer says that the API server connects from here. Without a Name, it runs outside of the cluster.
+	// APIServer is true if the client is the API server. If Name is empty, it runs outside the cluster.
 	APIServer bool `json:"apiServer,omitempty"`
 
-	Namespace string     `json:"-"` // of a pod
-	Pod       *model.Pod `json:"-"` // if the API was asked for it
+	Namespace string     `json:"-"` // the pod's namespace
+	Pod       *model.Pod `json:"-"` // set if the pod was read from the API
 }
 
 // PodOrigin returns a pod as an Origin. With hostNetwork, it counts as its node.
@@ -62,12 +62,12 @@ func (o Origin) String() string {
 	return o.ShortString()
 }
 
-// ShortString is String without advice.
+// ShortString is like String, but omits the hint about --from.
 func (o Origin) ShortString() string {
 	return o.ClientName() + model.PrefixIfNotEmpty(", ", o.Location())
 }
 
-// ClientName names the client.
+// ClientName describes the client for use in a sentence, such as "pod default/web" or "the LAN".
 func (o Origin) ClientName() string {
 	switch {
 	case o.APIServer:
@@ -86,7 +86,7 @@ func (o Origin) ClientName() string {
 	return "a " + o.Kind
 }
 
-// Location returns the address and the node of the client, as far as Who lacks them.
+// Location describes the client's address and node, omitting whatever ClientName already says.
 func (o Origin) Location() string {
 	var parts []string
 	switch {
@@ -122,26 +122,26 @@ func (o Origin) FlagValue() string {
 
 // Destination is a parsed Query.To.
 type Destination struct {
-	Namespace       string            // of the question
+	Namespace       string            // the query's namespace
 	Service         model.ServiceName // from svc/NAME; otherwise empty
 	Name            string            // name to resolve; otherwise empty
-	Addr            netip.Addr        // otherwise invalid
+	Addr            netip.Addr        // invalid unless the user gave an address
 	Port            string            // number or name; empty if not given
 	Protocol        model.Protocol
 	ProtocolGuessed bool           // the user gave no protocol
 	URL             *url.URL       // an HTTP or WebSocket URL; otherwise nil
-	Ingress         *model.Ingress // from which the URL is made; may be nil
-	Gateway         *model.Gateway // that gets the connection, whatever the name resolves to; may be nil
-	Route           *model.Route   // from which the URL is made; may be nil
+	Ingress         *model.Ingress // the Ingress that URL was derived from; may be nil
+	Gateway         *model.Gateway // receives the connection, whatever the name resolves to; may be nil
+	Route           *model.Route   // the route that URL was derived from; may be nil
 }
 
 // UsesTLS reports whether the destination is a URL that uses TLS.
 func (d Destination) UsesTLS() bool { return UsesTLS(d.URL) }
 
-// UsesTLS reports whether a URL, which may be nil, begins with a TLS handshake.
+// UsesTLS reports whether u has the scheme https or wss. u may be nil.
 func UsesTLS(u *url.URL) bool { return u != nil && (u.Scheme == "https" || u.Scheme == "wss") }
 
-// Host returns the name that the client sends as its server name or in the header Host.
+// Host returns the name that the client sends as SNI or in the Host header.
 func (d Destination) Host() string {
 	if d.URL != nil {
 		return table.NormalizeHost(d.URL.Host)
@@ -149,5 +149,5 @@ func (d Destination) Host() string {
 	return strings.TrimSuffix(d.Name, ".")
 }
 
-// IsGRPC reports whether the question names a GRPCRoute, so that the request is one of gRPC.
+// IsGRPC reports whether the query names a GRPCRoute, which implies a gRPC request.
 func (d Destination) IsGRPC() bool { return d.Route != nil && d.Route.Ref.Kind == model.KindGRPCRoute }

@@ -14,19 +14,19 @@ const (
 	StepProxy      = "proxy"
 )
 
-// PolicyReport holds the decisions of the NetworkPolicies that select an end of the connection.
+// PolicyReport holds the decisions of the NetworkPolicies that select the client or the backend.
 type PolicyReport struct {
 	Enforced      bool             `json:"enforced"` // false: the decisions do not change the verdict
 	Decisions     []PolicyDecision `json:"decisions"`
 	SuggestedYAML string           `json:"allow,omitempty"` // NetworkPolicies that would allow the connection, as YAML
-	// NeedsLocalPolicy is a Service that also needs externalTrafficPolicy: Local.
+	// NeedsLocalPolicy names a Service that needs externalTrafficPolicy: Local in addition to the suggested policies.
 	NeedsLocalPolicy string `json:"localTrafficPolicy,omitempty"`
-	// NextObstacle is the obstacle that remains after these changes.
+	// NextObstacle describes what would still block the connection after the suggested changes.
 	NextObstacle string `json:"next,omitempty"`
 	// NoFixReason says why no policy is suggested for a denied connection.
 	NoFixReason string `json:"noFix,omitempty"`
 
-	SuggestedPolicies []model.NetworkPolicy `json:"-"` // has the effect of Allow
+	SuggestedPolicies []model.NetworkPolicy `json:"-"` // equivalent to SuggestedYAML
 }
 
 // The verdicts of a PolicyDecision.
@@ -36,21 +36,21 @@ const (
 	PolicyUnknown = "unknown"
 )
 
-// PolicyDecision is the result of one direction of one step.
+// PolicyDecision is the NetworkPolicy verdict for one step of a connection in one direction.
 type PolicyDecision struct {
 	Step      string   `json:"step"`      // dns, connection or proxy
 	Direction string   `json:"direction"` // egress or ingress
-	From      string   `json:"from"`      // the source, as the engine sees it
+	From      string   `json:"from"`      // the source, as the policy engine sees it
 	To        []string `json:"to"`
 	Port      uint16   `json:"port"`
 	Protocol  string   `json:"protocol"`
 	Verdict   string   `json:"verdict"` // allowed, denied or unknown
-	// the one that allows the connection, or else those that isolate the pod
+	// Policies holds the policy that allows the connection, or else the policies that isolate the pod.
 	Policies     []string `json:"policies"`
-	PoliciesText string   `json:"-"`                // these, with their kind
-	Rules        []string `json:"rules,omitempty"`  // of these policies, in words
-	Doubts       []string `json:"doubts,omitempty"` // cases in which an engine decides otherwise
-	// DeniedPackets is how many such packets the kernel has denied lately; only in `minato up`.
+	PoliciesText string   `json:"-"`                // Policies with their kind, for use in a sentence
+	Rules        []string `json:"rules,omitempty"`  // the rules of Policies, in words
+	Doubts       []string `json:"doubts,omitempty"` // cases in which a policy engine may decide differently
+	// DeniedPackets counts the matching packets that the kernel recently denied. It is only set under `minato up`.
 	DeniedPackets uint64 `json:"deniedPackets,omitempty"`
 }
 

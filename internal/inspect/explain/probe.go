@@ -8,18 +8,18 @@ import (
 	"minato/internal/model"
 )
 
-// Probe is the record of real connections from the client. Package liveprobe makes them, and corrects the Result.
+// Probe records real connections from the client. Package liveprobe opens them and corrects the Result.
 type Probe struct {
 	From            string      `json:"from,omitempty"` // where the connections started
 	Steps           []ProbeStep `json:"steps,omitempty"`
-	UntriedBackends int         `json:"untried,omitempty"` // number of backends that got no connection of their own
+	UntriedBackends int         `json:"untried,omitempty"` // number of backends that were not probed individually
 	// CalculatedVerdict and CalculatedReason are set if the probe has changed the verdict.
 	CalculatedVerdict Verdict `json:"calculated,omitempty"`
 	CalculatedReason  string  `json:"calculatedReason,omitempty"`
 	Error             string  `json:"error,omitempty"` // why the probe could not run
 }
 
-// HasHTTPStatus reports whether a request has got a status. p may be nil.
+// HasHTTPStatus reports whether any step received an HTTP response. p may be nil.
 func (p *Probe) HasHTTPStatus() bool {
 	return p != nil && slices.ContainsFunc(p.Steps, func(s ProbeStep) bool { return s.Status != 0 })
 }
@@ -32,45 +32,47 @@ type ProbeStep struct {
 	Node    string `json:"node,omitempty"`
 	Outcome string `json:"outcome"`
 	Detail  string `json:"detail,omitempty"`
-	Status  int    `json:"status,omitempty"`  // of HTTP
-	Differs bool   `json:"differs,omitempty"` // from the calculation
-	// Listening has the sockets of a pod that refused. It is nil if they were not read.
+	Status  int    `json:"status,omitempty"`  // the HTTP status code
+	Differs bool   `json:"differs,omitempty"` // the outcome contradicts the calculated one
+	// Listening lists the listening sockets of a pod that refused the connection. It is nil if they were not read.
 	Listening []netip.AddrPort `json:"listening,omitzero"`
 }
 
-// ClientTarget is the destination as a client program gets it. Each field may be empty.
+// ClientTarget is the destination from the client's point of view, with everything that a probe needs to reach it. Any
+// field may be empty.
 type ClientTarget struct {
-	Name string   // to resolve
+	Name string   // the name to resolve
 	Port string   // a number or a name
-	URL  *url.URL // if it is one of HTTP
-	// AlternateNodePort is the same NodePort on a node with a backend, if the node that was asked for has none.
+	URL  *url.URL // set for HTTP requests
+	// AlternateNodePort is the same NodePort on a node with a backend. It is set if the requested node has no backend.
 	AlternateNodePort netip.AddrPort
-	DNSServers        []netip.Addr // of the cluster's DNS, if the client should ask it
-	// GatewayAddr is the address of the Gateway that the question names. It takes the place of the name's address.
+	DNSServers        []netip.Addr // the cluster's DNS servers, if the client should use them
+	// GatewayAddr is the address of the Gateway named in the query. It overrides the address that Name resolves to.
 	GatewayAddr netip.Addr
-	// GatewayQueryPrefix makes a question of a URL for that Gateway; empty without one.
+	// GatewayQueryPrefix is prepended to a URL to form a query for that Gateway. It is empty without a Gateway.
 	GatewayQueryPrefix string
-	LastHop            Hop      // the last one of a request; its Sends is empty if that is not known
-	RedirectURL        *url.URL // to which the proxy redirects the request; nil if it does not
-	// to which the client pod's environment sends a request for the cluster; without a password
+	LastHop            Hop      // the hop to the backend; its Protocol is empty if unknown
+	RedirectURL        *url.URL // where the proxy redirects the request; nil if it does not
+	// HTTPProxy is the proxy to which the client pod's environment sends an in-cluster request. The password is removed.
 	HTTPProxy  *url.URL
-	IsInstance bool // the cluster is one of `minato up`, which has no kube-proxy and no cloud around it
+	IsInstance bool // the cluster was started by `minato up`, so it has no kube-proxy and no cloud provider
 	H2C        bool // the port that the client connects to is declared for gRPC or HTTP/2 without TLS
-	// SignInLoop is set if the proxy sends clients to a page for signing in that it protects in the same way.
+	// SignInLoop is set if the proxy redirects clients to a sign-in page that itself requires signing in.
 	SignInLoop model.Finding
-	// Forbidden is set if the source ranges of the rule may be the cause of error 403.
+	// Forbidden is set if the rule's source ranges may cause a 403 response.
 	Forbidden model.Finding
-	// TLSRedirectIngress returns the Ingress that redirects the URL to HTTPS if it arrives as plain HTTP, or "". It may be
-	// nil.
+	// TLSRedirectIngress returns the Ingress that redirects plain HTTP requests for the URL to HTTPS, or "". The field may
+	// be nil.
 	TLSRedirectIngress func() string
 	// IsInCluster reports whether the address, if there is one, and all backends are known to belong to the cluster.
 	IsInCluster func() bool
-	// IsKnownHost reports whether a host is an address, or a name for which the cluster has a record or a rule. It sends
-	// no query. It is nil without a URL.
+	// IsKnownHost reports whether a host is an address, or a name for which the cluster has a DNS record or a rule. It
+	// sends no DNS query. The field is nil if URL is nil.
 	IsKnownHost func(host string) bool
 }
 
-// RedirectDestination returns the destination for a URL to which the request is redirected.
+// RedirectDestination returns the Query.To that follows a redirect to location. A redirect to the same host stays on
+// the same Gateway.
 func (t ClientTarget) RedirectDestination(location *url.URL) string {
 	if location.Hostname() == t.URL.Hostname() {
 		return t.GatewayQueryPrefix + location.String()
@@ -78,5 +80,5 @@ func (t ClientTarget) RedirectDestination(location *url.URL) string {
 	return location.String()
 }
 
-// ProbeHint ends the entries of Result.NotChecked that a real connection can settle.
+// ProbeHint is appended to the entries of Result.NotChecked that a real connection can verify.
 const ProbeHint = " (--probe tries it)"

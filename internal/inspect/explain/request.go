@@ -15,13 +15,13 @@ type Fault string
 
 // The faults.
 const (
-	FaultProtocol    Fault = "protocol"    // the two ends of a hop speak different protocols
-	FaultCertificate Fault = "certificate" // a client that verifies it rejects it
-	FaultRedirect    Fault = "redirect"    // redirects run in a circle, or lead to a failure
-	FaultHTTPProxy   Fault = "httpProxy"   // the proxy in the client's environment does not pass the request on
+	FaultProtocol    Fault = "protocol"    // the two sides of a hop speak different protocols
+	FaultCertificate Fault = "certificate" // clients that verify the certificate reject it
+	FaultRedirect    Fault = "redirect"    // redirects loop, or lead to a failure
+	FaultHTTPProxy   Fault = "httpProxy"   // the client's HTTP proxy does not forward the request
 )
 
-// Code returns the code of a failure whose diagnosis has none. Without a fault, only a probe has seen the failure.
+// Code returns the default finding code for the fault. The empty fault means that only a probe saw the failure.
 func (f Fault) Code() model.Code {
 	return map[Fault]model.Code{
 		FaultProtocol:    model.BackendProtocol,
@@ -32,7 +32,8 @@ func (f Fault) Code() model.Code {
 	}[f]
 }
 
-// FailRequest refuses a request whose connection arrives. Its cure becomes the first advice.
+// FailRequest records that the connection is established but the request fails. The fix of cause becomes the first
+// advice.
 func (r *Result) FailRequest(fault Fault, reason string, cause model.Finding) {
 	r.Refuse(fault.Code(), "%s", reason)
 	r.Fault = fault
@@ -43,17 +44,17 @@ func (r *Result) FailRequest(fault Fault, reason string, cause model.Finding) {
 	}
 }
 
-// AppProtocol is what one end of a hop sends or expects first.
+// AppProtocol is the protocol that one side of a hop sends or expects at the start of a connection.
 type AppProtocol string
 
-// The wires.
+// The application protocols.
 const (
 	PlainHTTP AppProtocol = "plain HTTP"
 	TLS       AppProtocol = "TLS"
 	H2C       AppProtocol = "HTTP/2 without TLS"
 )
 
-// URLProtocol returns what a client sends for a URL.
+// URLProtocol returns the protocol that a client uses for a URL.
 func URLProtocol(u *url.URL) AppProtocol {
 	if UsesTLS(u) {
 		return TLS
@@ -61,34 +62,35 @@ func URLProtocol(u *url.URL) AppProtocol {
 	return PlainHTTP
 }
 
-// Sender is the program that chooses the protocol of a hop.
+// Sender identifies the component that opens a hop and chooses its protocol.
 type Sender uint8
 
 // The senders.
 const (
 	SenderClient      Sender = iota
-	SenderPassthrough        // the client, through a proxy that leaves TLS alone
+	SenderPassthrough        // the client, through a proxy with TLS passthrough
 	SenderIngress            // a proxy that reads the annotations of ingress-nginx
 	SenderGateway
 )
 
-// Hop is one connection on the way of a request.
+// Hop is one connection on the path of a request, such as from a proxy to a backend.
 type Hop struct {
 	Sender    Sender
 	Protocol  AppProtocol
 	Object    string // the Ingress or the route that configures the sender
 	Uncertain bool   // the sender may have settings that explain does not read
-	TLSAdvice string // how to get TLS to the backend, if the object asks for it in another way than the usual one
+	TLSAdvice string // how to enable TLS to the backend, if Object needs a non-standard setting for it
 }
 
-// MismatchFinding words that a place expects something else than the hop sends. sign says how that is known; it may be
-// empty.
+// MismatchFinding returns a finding that target expects a different protocol than the hop sends. evidence says how that
+// is known, and may be empty.
 func (h Hop) MismatchFinding(target string, expects AppProtocol, certain bool, evidence string) model.Finding {
 	sender := [...]string{"the client", "the client", "the Ingress proxy", "the Gateway"}[h.Sender]
 	verb := "expects"
 	if !certain {
 		verb = "seems to expect"
 	}
+
 	cause := fmt.Sprintf("%s sends %s, and %s %s %s", sender, h.Protocol, target, verb, expects)
 	if evidence != "" {
 		cause += " (" + evidence + ")"
@@ -96,7 +98,7 @@ func (h Hop) MismatchFinding(target string, expects AppProtocol, certain bool, e
 	return model.BackendProtocol.Finding(cause, h.ProtocolAdvice(expects))
 }
 
-// ProtocolAdvice says how to make the sender use another protocol.
+// ProtocolAdvice returns advice on how to switch the sender to the protocol want.
 func (h Hop) ProtocolAdvice(want AppProtocol) string {
 	const annotation = "the annotation nginx.ingress.kubernetes.io/backend-protocol"
 	switch {
@@ -126,20 +128,20 @@ func (h Hop) ProtocolAdvice(want AppProtocol) string {
 	return "remove the appProtocol from the port of the Service"
 }
 
-// ProtocolReason is the reason of a FaultProtocol.
+// ProtocolReason returns the Result.Reason for a FaultProtocol.
 func ProtocolReason(d model.Finding) string { return "the protocols differ: " + d.Text }
 
-// ForbiddenReason is the reason for a request that source ranges keep out.
+// ForbiddenReason returns the Result.Reason for a request that source ranges block.
 func ForbiddenReason(d model.Finding) string {
 	return "the Ingress proxy answers: error 403: " + d.Text
 }
 
-// CertificateReason is the reason of a FaultCertificate.
+// CertificateReason returns the Result.Reason for a FaultCertificate.
 func CertificateReason(host string, d model.Finding) string {
 	return fmt.Sprintf("clients reject the certificate for %s: %s", host, d.Text)
 }
 
-// ExpiredCertificateFinding words that a certificate is too old.
+// ExpiredCertificateFinding returns the finding for an expired certificate.
 func ExpiredCertificateFinding(certificate string, expiredAt time.Time) model.Finding {
 	return model.CertificateExpired.Findingf("%s expired on %s", certificate, expiredAt.UTC().Format(time.DateOnly)).
 		Fixf("renew the certificate")
@@ -148,11 +150,11 @@ func ExpiredCertificateFinding(certificate string, expiredAt time.Time) model.Fi
 // maxRedirects is the number of redirects that browsers follow.
 const maxRedirects = 20
 
-// TooManyRedirects reports whether browsers give up on a chain of URLs, which begins with the one that was asked for.
+// TooManyRedirects reports whether browsers give up on a redirect chain. The chain starts with the original URL.
 func TooManyRedirects(chain []string) bool { return len(chain)-1 > maxRedirects }
 
-// ShortenURL cuts a URL for a sentence, and hides its credentials. The query goes first, since it often holds another
-// URL.
+// ShortenURL redacts and truncates a URL for use in a sentence. It drops the query string first, since that often holds
+// another URL.
 func ShortenURL(u string) string {
 	const maxLen = 64
 	u = redact.URL(u)
@@ -165,29 +167,39 @@ func ShortenURL(u string) string {
 	return strings.ToValidUTF8(u[:maxLen], "") + "..."
 }
 
-// ResolveRedirect returns the URL to which a header Location leads from another one; nil if that is none of HTTP.
+// ResolveRedirect resolves a Location header against the request URL and normalizes the result. It returns nil unless
+// the result is an HTTP or HTTPS URL.
 func ResolveRedirect(from *url.URL, location string) *url.URL {
 	to, err := from.Parse(location)
-	if err != nil || location == "" || to.Hostname() == "" || (to.Scheme != "http" && to.Scheme != "https") {
+	if err != nil || location == "" || to.Hostname() == "" {
 		return nil
 	}
+	if to.Scheme != "http" && to.Scheme != "https" {
+		return nil
+	}
+
+	defaultPort := ":80"
+	if UsesTLS(to) {
+		defaultPort = ":443"
+	}
+
 	to.User = nil
 	to.Fragment = ""
 	to.RawFragment = ""
-	to.Host = strings.ToLower(to.Host)
-	to.Host = strings.TrimSuffix(to.Host, map[bool]string{false: ":80", true: ":443"}[UsesTLS(to)])
+	to.Host = strings.TrimSuffix(strings.ToLower(to.Host), defaultPort)
 	if to.Path == "" {
 		to.Path = "/"
 	}
 	return to
 }
 
-// RedirectLoopReason is the reason for redirects that do not end. chain begins with the URL that was asked for.
+// RedirectLoopReason returns the Result.Reason for endless redirects. The chain starts with the original URL.
 func RedirectLoopReason(chain []string) string {
 	if TooManyRedirects(chain) {
 		return fmt.Sprintf("too many redirects: browsers give up after %d, from %s to %s and on", maxRedirects,
 			ShortenURL(chain[0]), ShortenURL(chain[1]))
 	}
+
 	text := "a redirect loop: " + ShortenURL(chain[0])
 	for _, u := range chain[1:] {
 		text += " -> " + ShortenURL(u)
@@ -195,7 +207,7 @@ func RedirectLoopReason(chain []string) string {
 	return text
 }
 
-// FailAfterRedirect gives a request the failure of the one to which it is redirected.
+// FailAfterRedirect copies the failure from next, which is the result of following the redirect.
 func (r *Result) FailAfterRedirect(to *url.URL, next Result) {
 	r.SetVerdict(next.Verdict, next.Code, "after the redirect to %s: %s", ShortenURL(to.String()), next.Reason)
 	r.Fault = FaultRedirect
@@ -208,9 +220,14 @@ func (r *Result) FailAfterRedirect(to *url.URL, next Result) {
 	}
 }
 
-// HTTPProxyFinding words that the environment of a client sends a request for the cluster to a proxy.
+// HTTPProxyFinding returns a finding that the client's environment sends an in-cluster request to an HTTP proxy.
 func (t ClientTarget) HTTPProxyFinding() model.Finding {
-	variable, host := map[bool]string{false: "http_proxy", true: "https_proxy"}[UsesTLS(t.URL)], t.URL.Hostname()
+	variable := "http_proxy"
+	if UsesTLS(t.URL) {
+		variable = "https_proxy"
+	}
+
+	host := t.URL.Hostname()
 	return model.HTTPProxyUsed.Findingf("%s of the client sends the request to %s, because no_proxy does not cover %s",
 		variable, t.HTTPProxy.Host, host).Fixf("add %s to no_proxy of the client, or use a name that no_proxy covers", host)
 }

@@ -53,31 +53,31 @@ type Result struct {
 	Lookup   *Lookup        `json:"lookup,omitempty"`
 	Addr     netip.AddrPort `json:"address,omitzero"`
 	Service  string         `json:"service,omitempty"`
-	Kind     string         `json:"kind,omitempty"` // of the frontend
+	Kind     string         `json:"kind,omitempty"` // the kind of frontend
 	Port     string         `json:"port,omitempty"` // name of the Service's port
-	// the node that chooses the backend and translates the addresses
+	// Node is the node that chooses the backend and performs NAT.
 	Node     string            `json:"node,omitempty"`
 	Scope    string            `json:"scope,omitempty"`
 	Policy   string            `json:"policy,omitempty"`
-	BGP      *BGPRouting       `json:"bgp,omitempty"` // for a connection from outside to an address with routes
+	BGP      *BGPRouting       `json:"bgp,omitempty"` // set for external connections to an address advertised by BGP
 	Backends []Backend         `json:"backends,omitempty"`
-	Pinned   *AffinityPin      `json:"pinned,omitempty"` // by session affinity
+	Pinned   *AffinityPin      `json:"pinned,omitempty"` // set if session affinity fixes the backend
 	Excluded []ExcludedBackend `json:"leftOut,omitempty"`
-	HTTP     *Request          `json:"http,omitempty"`    // for what the proxy of an Ingress or a Gateway serves
-	Gateway  *GatewayPath      `json:"gateway,omitempty"` // for what reaches a Gateway, or is meant for a route
-	Counters *Counters         `json:"counted,omitempty"` // by the node's kernel
-	// differences between the node's kernel and the intended state
+	HTTP     *Request          `json:"http,omitempty"`    // set if an Ingress or Gateway proxy serves the request
+	Gateway  *GatewayPath      `json:"gateway,omitempty"` // set if the connection reaches a Gateway or targets a route
+	Counters *Counters         `json:"counted,omitempty"` // from the node's kernel
+	// KernelDifferences lists where the node's kernel state differs from the desired state.
 	KernelDifferences []string     `json:"kernel,omitempty"`
 	Notes             []string     `json:"notes,omitempty"`
 	Target            ClientTarget `json:"-"`
 	Probe             *Probe       `json:"probe,omitempty"` // with --probe
-	// DSR is set for a connection from outside to a Service that asks for direct server return.
+	// DSR is set for external connections to a Service that uses direct server return.
 	DSR *DSR `json:"directServerReturn,omitempty"`
-	// NetworkPolicies is nil if none selects an end of the connection.
+	// NetworkPolicies is nil if no policy selects the client or the backend.
 	NetworkPolicies *PolicyReport `json:"networkPolicies,omitempty"`
 	// Doubt says why the real connection may differ from the verdict, or does so for some backends.
 	Doubt string `json:"doubt,omitempty"`
-	// Unknown is the Doubt if that is about something unknown, such as an object that was not read. It may be zero.
+	// Unknown is set if the Doubt is caused by a missing fact, such as an object that was not read.
 	Unknown model.Finding `json:"-"`
 	Certain bool          `json:"certain"` // there is no Doubt
 	// NotChecked lists what could still make the real connection differ from the verdict.
@@ -86,9 +86,9 @@ type Result struct {
 	Reason     string         `json:"reason,omitempty"` // why the connection is not delivered, or what is unusual about it
 	// Fault is set for a failure above TCP: the connection arrives, and the request fails.
 	Fault Fault `json:"fault,omitempty"`
-	// Redirects are the URLs to which the client is sent, in their order.
+	// Redirects lists the URLs to which the client is redirected, in order.
 	Redirects []string `json:"redirects,omitempty"`
-	// Code is the kind of the Cause, and Object is the object that it is about, if a caller needs that.
+	// Code classifies the Cause. Object is the object at fault, and is only set where a caller needs it.
 	Code   model.Code      `json:"code,omitempty"`
 	Object model.ObjectRef `json:"-"`
 	// Cause is the root cause of a failure or of the Doubt, in one short sentence. It equals Reason or Doubt if that
@@ -97,8 +97,8 @@ type Result struct {
 	// Fix is the change that most likely removes the Cause.
 	Fix    string   `json:"cure,omitempty"`
 	Advice []string `json:"advice,omitempty"` // changes that would help
-	// AdviceFromOtherPods is the part of Advice that comes from other pods and Services, which a probe's sockets do not
-	// show.
+	// AdviceFromOtherPods is the subset of Advice derived from other pods and Services. The sockets that a probe reads do
+	// not provide this information.
 	AdviceFromOtherPods []string `json:"-"`
 
 	adviceBeforeVerdict int // the length of Advice when the verdict was set
@@ -112,7 +112,7 @@ type Lookup struct {
 	CNAME      string       `json:"cname,omitempty"`
 	AnsweredBy string       `json:"by,omitempty"` // the hosts file or a directive of the Corefile, if one has answered
 	Addrs      []netip.Addr `json:"addresses,omitempty"`
-	// ExternalName is the name that is left to servers which were not asked. It is empty if the answer is known.
+	// ExternalName is set if the answer depends on upstream servers that were not queried. It holds the name to query.
 	ExternalName string     `json:"-"`
 	DNSDown      bool       `json:"-"` // the cluster's DNS has no ready backend
 	Chosen       netip.Addr `json:"chosen,omitzero"`
@@ -146,14 +146,15 @@ type Backend struct {
 	Pod          string         `json:"pod,omitempty"`
 	Node         string         `json:"node,omitempty"`
 	Probability  float64        `json:"probability"`
-	Source       string         `json:"source"`           // the client address that the backend sees
-	SourceReason string         `json:"sourceWhy"`        // "unchanged", or why the address was replaced
-	Condition    string         `json:"condition"`        // of the endpoint
-	Slice        string         `json:"slice,omitempty"`  // name of its EndpointSlice
-	Verdict      Verdict        `json:"verdict"`          // outcome of connections to this backend
-	OnwardPath   string         `json:"beyond,omitempty"` // where the backend passes them on, or why they get no answer
+	Source       string         `json:"source"`          // the client address that the backend sees
+	SourceReason string         `json:"sourceWhy"`       // "unchanged", or why the address was replaced
+	Condition    string         `json:"condition"`       // of the endpoint
+	Slice        string         `json:"slice,omitempty"` // name of its EndpointSlice
+	Verdict      Verdict        `json:"verdict"`         // outcome of connections to this backend
+	// where the backend forwards connections, or why they get no answer
+	OnwardPath string `json:"beyond,omitempty"`
 
-	ForwardsToService bool `json:"-"` // to another Service
+	ForwardsToService bool `json:"-"` // the backend forwards connections to another Service
 }
 
 // ExcludedBackend is a backend that is not used, with the reason.
@@ -171,23 +172,23 @@ type Request struct {
 	Path        string `json:"path"`
 	Certificate string `json:"certificate,omitempty"` // description of the certificate that clients see; HTTPS only
 	Route       string `json:"route,omitempty"`
-	Service     string `json:"-"` // of the route, as "namespace/name"
+	Service     string `json:"-"` // the route's backend Service, as "namespace/name"
 	// Proxies are the pods of another Ingress controller, as "namespace/name", if they are known.
 	Proxies  []string          `json:"proxies,omitempty"`
 	Backends []Backend         `json:"backends,omitempty"`
 	Excluded []ExcludedBackend `json:"leftOut,omitempty"`
-	// rules that the user may have meant, and why they do not apply
+	// UnusedRules lists rules that the user may have meant, and why they do not apply.
 	UnusedRules []string `json:"notUsed,omitempty"`
 
-	RewrittenPath string            `json:"-"` // the path that the backends get, if the rule changes it
-	Ingress       model.IngressName `json:"-"` // of Route, for the dashboard
+	RewrittenPath string            `json:"-"` // the path sent to backends, if the rule rewrites it
+	Ingress       model.IngressName `json:"-"` // the Ingress that defines Route, for the dashboard
 	Traefik       bool              `json:"-"`
-	// Source and Field are the place of Route, if it is one of Traefik.
+	// Source and Field locate Route in its manifest. They are only set for Traefik routes.
 	Source model.ObjectRef `json:"-"`
 	Field  string          `json:"-"`
 }
 
-// ProxyName names the program that passes a request on, for a sentence.
+// ProxyName names the proxy that forwards the request, for use in a sentence.
 func (r Result) ProxyName() string {
 	if r.Gateway != nil {
 		return "the Gateway"
@@ -209,12 +210,13 @@ func (r Result) Headline() string {
 	return r.CalculatedHeadline()
 }
 
-// CalculatedHeadline is Headline without doubts.
+// CalculatedHeadline is like Headline, but ignores Doubt and Unknown.
 func (r Result) CalculatedHeadline() string {
 	if r.DependsOnEntryNode() && !r.BGP.OnLAN && r.Probe == nil {
 		r.BGP = nil
 		return r.CalculatedHeadline() + ", if the router chooses " + r.Node
 	}
+
 	switch {
 	case r.Reason != "":
 		return string(r.Verdict) + ": " + r.Reason
@@ -229,6 +231,7 @@ func (r Result) ArrivalText() string {
 	if len(r.Backends) == 1 {
 		return "to " + r.Backends[0].Addr.String()
 	}
+
 	failing := 0
 	for _, backend := range r.Backends {
 		if backend.Verdict != Delivered {
@@ -241,14 +244,15 @@ func (r Result) ArrivalText() string {
 	return fmt.Sprintf("to one of %d backends", len(r.Backends))
 }
 
-// SetVerdict sets the verdict and its reason. A failure takes the place of an earlier diagnosis.
+// SetVerdict sets the verdict and its reason. It resets the diagnosis if the old or the new verdict is a failure.
 func (r *Result) SetVerdict(v Verdict, code model.Code, reason string, args ...any) {
 	if v != Delivered || r.Fails() {
 		r.Fault = ""
 		r.adviceBeforeVerdict = len(r.Advice)
 		r.SetDiagnosis(model.Finding{Code: code})
 	}
-	r.Verdict, r.Reason = v, fmt.Sprintf(reason, args...)
+	r.Verdict = v
+	r.Reason = fmt.Sprintf(reason, args...)
 }
 
 // Notef adds a fact that does not change the verdict.
@@ -284,28 +288,39 @@ func (r *Result) FailIfNoBackendAnswers() {
 
 	first := r.Backends[0]
 	r.SetVerdict(first.Verdict, model.EndpointUnreachable, "%s, the endpoint of Service %s, does not answer: %s",
-		first.Addr,
-		r.Service, first.OnwardPath)
+		first.Addr, r.Service, first.OnwardPath)
 	if len(r.Backends) > 1 {
 		r.SetVerdict(first.Verdict, model.EndpointUnreachable, "none of the %d endpoints of Service %s answers; %s: %s",
 			len(r.Backends), r.Service, first.Addr, first.OnwardPath)
 	}
-	if first.Addr.Addr() != r.From.Addr || r.From.Kind != FromPod { // a pod that gets itself has its own advice
+
+	connectsToItself := first.Addr.Addr() == r.From.Addr && r.From.Kind == FromPod
+	if !connectsToItself { // hairpin connections get separate advice
 		r.Advise("use addresses of pods or machines in EndpointSlice %s", first.Slice)
 	}
 }
 
-// Deliver, Refuse, Drop and FailLookup are End for each verdict.
-func (r *Result) Deliver(reason string, v ...any) { r.SetVerdict(Delivered, "", reason, v...) }
+// Deliver sets the verdict to Delivered.
+func (r *Result) Deliver(reason string, v ...any) {
+	r.SetVerdict(Delivered, "", reason, v...)
+}
+
+// Refuse sets the verdict to Refused.
 func (r *Result) Refuse(c model.Code, reason string, v ...any) {
 	r.SetVerdict(Refused, c, reason, v...)
 }
-func (r *Result) Drop(c model.Code, reason string, v ...any) { r.SetVerdict(Dropped, c, reason, v...) }
+
+// Drop sets the verdict to Dropped.
+func (r *Result) Drop(c model.Code, reason string, v ...any) {
+	r.SetVerdict(Dropped, c, reason, v...)
+}
+
+// FailLookup sets the verdict to NoSuchName.
 func (r *Result) FailLookup(c model.Code, reason string, v ...any) {
 	r.SetVerdict(NoSuchName, c, reason, v...)
 }
 
-// Two values of Choice.SourceReason.
+// Common values of Backend.SourceReason.
 const (
 	SourceUnchanged     = "unchanged"
 	SourceLeavesCluster = "masqueraded because the backend is outside the cluster"

@@ -11,59 +11,62 @@ import (
 	"minato/internal/model"
 )
 
-// ErrNotVisible says that a source cannot see a fact at all. Any other error means that it has tried, and failed.
+// ErrNotVisible means that a source has no access to a fact. Any other error means that it tried to read the fact and
+// failed.
 var ErrNotVisible = errors.New("not visible from here")
 
-// NodeSource knows the state of the nodes that is not in the API.
+// NodeSource provides node state that is not available from the API.
 type NodeSource interface {
 	// KernelState reads a node's kernel state for one scope of a frontend and one client.
 	KernelState(node string, f Frontend, client netip.Addr) (KernelState, error)
-	// DSR asks a node about direct server return for a frontend. The result is zero if it has no rules for that.
+	// DSR returns a node's direct server return state for a frontend. It is zero if the node has no such rules.
 	DSR(node string, f Frontend) (DSR, error)
-	// IsListening reports whether a program on a node listens at one of its addresses.
+	// IsListening reports whether a process on a node listens on the given address.
 	IsListening(node string, at netip.AddrPort, p model.Protocol) (bool, error)
 	// Sockets lists the listening sockets in the network namespace of a pod.
 	Sockets(*model.Pod) ([]model.Socket, error)
-	// CanReadSockets reports whether Listens and Sockets can answer.
+	// CanReadSockets reports whether IsListening (for nodes) and Sockets (for pods) are supported.
 	CanReadSockets() (ofNodes, ofPods bool)
-	// NodeWithAddr returns the node that has an address on one of its links; empty if none has.
+	// NodeWithAddr returns the node that has the address on one of its interfaces, or "".
 	NodeWithAddr(netip.Addr) (string, error)
-	// UnannouncedReason says why the node that is chosen for an address cannot announce it; empty if it can.
+	// UnannouncedReason says why the node elected for an address cannot announce it. It returns "" if the node can.
 	UnannouncedReason(node string, a netip.Addr) string
-	// Sessions returns the BGP sessions of some nodes, as far as they are known. It may return more.
+	// Sessions returns the known BGP sessions of the given nodes. It may include sessions of other nodes.
 	Sessions(nodes []string) []Session
 	// EgressAddr returns the source address of the nodes' connections to an address outside the cluster. It returns an
 	// invalid address if that is the node's own.
 	EgressAddr(to netip.Addr) netip.Addr
 }
 
-// LANClient knows the machine that asks, which is a client on the LAN.
+// LANClient describes the machine on which explain runs, in its role as a client on the LAN.
 type LANClient interface {
 	// Refuses reports whether the machine refuses connections to the address of a pod or Service.
 	Refuses(netip.Addr) (bool, error)
 	// NextHop returns the next hop of its route to an address, if there is one.
 	NextHop(to netip.Addr) netip.Addr
-	// BlocksClient reports whether it drops the connections of another machine to the nodes.
+	// BlocksClient reports whether the machine drops connections from another machine to the nodes.
 	BlocksClient(client, to netip.Addr) bool
 	// UsesHTTPProxy reports whether its environment sends a request to a proxy.
 	UsesHTTPProxy(to *url.URL) bool
 }
 
-// WorkloadSource knows why pods and addresses are missing, and what pods are configured to call.
+// WorkloadSource provides evidence of why pods and addresses are missing, and the addresses that pods are configured to
+// call.
 type WorkloadSource interface {
-	// Warnings returns what controllers have reported about an object by Events.
+	// Warnings returns the warning Events that controllers have recorded for an object.
 	Warnings(kind string, name model.ObjectName) []string
-	// Failures returns what proxies have reported about the backends of a route, the newest first.
+	// Failures returns the backend failures that proxies have reported for a route, newest first.
 	Failures(route model.ObjectRef) []model.BackendFailure
-	// Symptoms returns what its log and its Events say about a pod that is not ready.
+	// Symptoms returns hints from the log and the Events of a pod that is not ready.
 	Symptoms(*model.Pod) []string
-	// PlaceholderPods returns a stand-in for the pods of each workload of a namespace that has none.
+	// PlaceholderPods returns a placeholder pod for each workload in the namespace that has no pods.
 	PlaceholderPods(namespace string) []model.Pod
-	// Callers returns the workloads of a namespace whose settings have addresses; "" stands for all.
+	// Callers returns the workloads in a namespace whose configuration contains addresses. "" means all namespaces.
 	Callers(namespace string) []facts.Caller
 }
 
-// NopSource is a Nodes, an Outside and a Workloads that sees nothing. A source that sees only some facts embeds it.
+// NopSource implements NodeSource, LANClient and WorkloadSource without providing any facts. Embed it to implement only
+// some of the methods.
 type NopSource struct{}
 
 func (NopSource) KernelState(string, Frontend, netip.Addr) (KernelState, error) {
@@ -103,20 +106,20 @@ type KernelState struct {
 	nftables.ObservedFrontend
 	Pin     AffinityPin             `json:"Pin"` // its Backend is invalid if there is no affinity
 	Counted Counters                `json:"Counted"`
-	Old     []model.DrainingBackend `json:"Old,omitempty"` // of the whole Service
-	// as its agent in a cluster sees it, with the settings of the proxy; nil in `minato up`
+	Old     []model.DrainingBackend `json:"Old,omitempty"` // draining backends of the whole Service
+	// Node is the node as its in-cluster agent sees it, including the proxy settings. It is nil under `minato up`.
 	Node   *model.Node `json:"Node"`
-	Direct *DSR        `json:"Direct,omitempty"` // nil from an agent that does not know direct server return
+	Direct *DSR        `json:"Direct,omitempty"` // nil if the agent does not support direct server return
 }
 
-// Counters holds the kernel's counts of new connections to the port of the Service with the same policy.
+// Counters holds the kernel's counts of new connections for one Service port and traffic policy.
 type Counters struct {
 	Forwarded uint64 `json:"forwarded"`
 	Refused   uint64 `json:"refused"`
 	Dropped   uint64 `json:"dropped"`
 }
 
-// AffinityPin is the backend at which session affinity keeps a client.
+// AffinityPin is the backend to which session affinity binds a client.
 type AffinityPin struct {
 	Backend netip.AddrPort `json:"backend"`
 	TTL     time.Duration  `json:"left"` // until it expires, if the client does not return; nanoseconds in JSON

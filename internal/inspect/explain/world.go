@@ -11,82 +11,83 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// World is the input of an explanation. Snapshot is required, and so is Names if the question contains a name.
+// World is the input of an explanation. Snapshot is required. Names is required if the query contains a name.
 type World struct {
 	Snapshot *model.Snapshot
 	Pods     PodSource // may be nil; then only pods that are backends are known
-	// A nil source stands for Unseen.
+	// A nil Nodes, LANClient or Workloads is treated as NopSource.
 	Nodes     NodeSource
 	LANClient LANClient
 	Workloads WorkloadSource
 
-	// Now is the time at which certificates must be valid; zero: it is not known.
+	// Now is the time at which certificates must be valid. It is zero if unknown.
 	Now time.Time
 
-	// APIOnly says that explain looks at the cluster from outside, through its API alone.
+	// APIOnly is true if explain runs outside the cluster and can only use its API.
 	APIOnly bool
-	// FromManifests says that the objects come from manifests: pods stand for templates, and all addresses are made up.
+	// FromManifests is true if the objects come from manifests. Pods then represent pod templates, and all addresses are
+	// placeholders.
 	FromManifests bool
-	// VisibleNamespaces has the namespaces whose Services are known; nil: all.
+	// VisibleNamespaces lists the namespaces whose Services are known. nil means all.
 	VisibleNamespaces []string
-	// NodesUnreadable says that the account may not read the nodes, whose labels decide which ones advertise an address.
+	// NodesUnreadable is true if the account cannot read Nodes. Their labels decide which nodes advertise an address.
 	NodesUnreadable bool
-	// AgentsAnnounce says that Nodes knows whether a load balancer address fits a link of its node.
+	// AgentsAnnounce is true if Nodes can tell whether a load balancer address matches an interface of its node.
 	AgentsAnnounce bool
-	// UnreadReason says why an object may exist although it was not read; for manifests, it knows only Namespaces. It may
+	// UnreadReason says why an object may exist although it was not read. For manifests, it only covers Namespaces. It may
 	// be nil.
 	UnreadReason func(model.ObjectRef) (why string)
-	// Assumptions says what the reader has taken for granted about Gateways and routes.
+	// Assumptions holds what was assumed about Gateways and routes while reading them.
 	Assumptions map[model.ObjectRef]facts.Assumption
 
 	Names          NameResolver
 	Zone           dns.Zone          // the cluster's DNS zone; its Domain defaults to cluster.local
 	DNSService     model.ServiceName // Service of the cluster's DNS
-	LocalDNS       bool              // every node answers at the addresses of DNS itself
+	LocalDNS       bool              // every node answers queries to the DNS Service locally
 	NodeSearchPath []string          // search path of the nodes' resolv.conf, which pods append to the cluster's
 	Corefile       Corefile
-	// ResolveUpstream asks the cluster's DNS, as a pod does, for a name that upstream servers know. If it returns neither
-	// an address nor an error, the name does not exist. If Resolve is nil, no such name exists.
+	// ResolveUpstream resolves an external name through the cluster's DNS, as a pod would. If it returns neither an
+	// address nor an error, the name does not exist. If the field is nil, no external name exists.
 	ResolveUpstream func(name string) ([]netip.Addr, error)
 
 	ServiceCIDRs []netip.Prefix
 	PodCIDRs     []netip.Prefix // of all nodes, including deleted ones
-	// FormerNetworks are those that the nodes have left; see ipam.ExplainOutsideSubnet.
+	// FormerNetworks are subnets that the nodes no longer use; see ipam.ExplainOutsideSubnet.
 	FormerNetworks []netip.Prefix
-	// LANAddrs has the addresses of the machine that Outside describes, one of each family. If it is empty, "lan" stands
-	// for any machine.
+	// LANAddrs holds the addresses of the LANClient machine, one per IP family. If it is empty, "lan" means any machine.
 	LANAddrs []netip.Addr
-	// NodeAddrByExternalIP maps the external addresses of nodes to their own.
+	// NodeAddrByExternalIP maps each node's external IP to its internal address.
 	NodeAddrByExternalIP map[netip.Addr]netip.Addr
-	// ProxySettings has the settings of the nodes' proxy; nil: those of `minato up`.
+	// ProxySettings configures the service proxy on the nodes. nil means the settings of `minato up`.
 	ProxySettings *model.KubeProxySettings
-	// IPTables says that the proxy is kube-proxy in its iptables mode.
+	// IPTables is true if the service proxy is kube-proxy in iptables mode.
 	IPTables bool
 
 	// ProxyService is the Service of the Ingress proxies, which also answer at ports 80 and 443 of nodes. If it is empty,
 	// another controller serves the Ingresses.
 	ProxyService model.ServiceName
-	// ProxiesInPods says that the proxies behind Front are ordinary pods, which do not answer at the ports of nodes.
+	// ProxiesInPods is true if the proxies behind ProxyService are ordinary pods, which do not listen on the nodes' ports.
 	ProxiesInPods bool
 	// IngressClasses are the IngressClasses of other controllers by name; nil if they are not known.
 	IngressClasses map[string]model.IngressClass
 
-	// PoliciesEnforced says that the cluster is taken to enforce NetworkPolicies.
+	// PoliciesEnforced is true if the cluster is assumed to enforce NetworkPolicies.
 	PoliciesEnforced bool
-	// PolicyEngine is that of `minato up`; nil: another one, whose details are not known.
+	// PolicyEngine is the state of the policy engine of `minato up`. nil means another engine, whose details are unknown.
 	PolicyEngine *netpol.EngineState
-	// Denials returns what the Engine has denied lately. It may be nil.
+	// Denials returns the connections that PolicyEngine recently denied. It may be nil.
 	Denials    func() (all []netpol.Denial, missed []string)
 	ThirdParty facts.ThirdPartyObjects
-	// IsInstance says that the cluster is one of `minato up`, where no other controller enforces policies.
+	// IsInstance is true if the cluster was started by `minato up`, where no other controller enforces policies.
 	IsInstance bool
-	// FlannelVXLAN has the nodes that are known to reach the pods of other nodes through this tunnel.
+	// FlannelVXLAN is the set of nodes known to reach pods on other nodes through Flannel's VXLAN tunnel.
 	FlannelVXLAN map[string]bool
-	// CalicoTunnels has the addresses of each node's tunnels, the likeliest first. Within a subnet, they may be unused.
+	// CalicoTunnels holds each node's tunnel addresses, most likely first. Traffic within a subnet may bypass the tunnels.
 	CalicoTunnels map[string][]netip.Addr
 }
 
-// SetPolicyEngine describes `minato up`. The engine is nil for a release that enforces nothing, and without policies.
+// SetPolicyEngine marks the cluster as started by `minato up` and records its policy engine. e is nil if there are no
+// policies, or if the running release does not enforce them.
 func (w *World) SetPolicyEngine(e *netpol.EngineState) {
 	w.IsInstance = true
 	w.PolicyEngine = e
@@ -98,38 +99,39 @@ func (w *World) MasqueradesAll() bool {
 	return w.ProxySettings != nil && w.ProxySettings.MasqueradeAll != nil && *w.ProxySettings.MasqueradeAll
 }
 
-// NameResolver resolves a fully qualified name, without its final dot, as the cluster's DNS does. A dns.View is one.
+// NameResolver resolves a fully qualified name, without its final dot, as the cluster's DNS does. dns.View implements
+// it.
 type NameResolver interface {
 	Resolve(name string) dns.Resolution
 }
 
-// Corefile has the directives of the cluster's DNS. The zero value stands for the usual ones.
+// Corefile represents the configuration of the cluster's DNS. The zero value means the default configuration.
 type Corefile struct {
-	// Resolve applies them to a client's query. cluster answers for the names of Services and pods.
+	// Resolve applies the directives to a client's query. cluster resolves the names of Services and pods.
 	Resolve     func(cluster func(string) dns.Resolution, name string, client netip.Addr) dns.Resolution
 	Unsupported []string // parts that minato cannot evaluate
 }
 
-// PodSource asks the API about pods. After a failed request it finds nothing; the creator of the World reports the
-// error.
+// PodSource reads pods and related objects from the API. After a failed request its methods return nothing, and the
+// creator of the World reports the error.
 type PodSource interface {
 	Pod(namespace, name string) (model.Pod, bool)
-	PodByIP(netip.Addr) (model.Pod, bool)         // the pod with this address that is not in its node's network
-	PodsInNamespace(namespace string) []model.Pod // all pods of a namespace
-	PodsMatching(selector string) []model.Pod     // pods of all namespaces
+	PodByIP(netip.Addr) (model.Pod, bool) // ignores hostNetwork pods
+	PodsInNamespace(namespace string) []model.Pod
+	PodsMatching(selector string) []model.Pod // searches all namespaces
 	// SelectedPods returns the pods of a namespace that a Service's selector matches. known is false if they cannot be
 	// read.
 	SelectedPods(namespace, selector string) (pods []model.Pod, known bool)
-	PodsOnNode(node string) []model.Pod // all pods on a node
+	PodsOnNode(node string) []model.Pod
 	// SliceOwners maps the EndpointSlices of a namespace to the Services that their labels name.
 	SliceOwners(namespace string) map[string]string
-	NetworkPolicies(namespace string) []model.NetworkPolicy // "" stands for all
+	NetworkPolicies(namespace string) []model.NetworkPolicy // "" means all namespaces
 	Webhooks(model.ServiceName) []facts.Webhook
 	// NamespaceLabels returns the labels of a namespace. known is false if they cannot be read.
 	NamespaceLabels(namespace string) (labels map[string]string, known bool)
 }
 
-// KubectlAdvice returns advice on how to look at the cluster. It is empty for manifests, which have none.
+// KubectlAdvice formats advice that suggests a kubectl command. It returns "" for manifests, where there is no cluster.
 func (w *World) KubectlAdvice(format string, v ...any) string {
 	if w.FromManifests {
 		return ""

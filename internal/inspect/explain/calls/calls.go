@@ -1,7 +1,7 @@
-// Package calls follows the connections that workloads are configured to make, for `minato explain --all`.
+// Package calls traces the connections that workloads are configured to open, for `minato explain --all`.
 //
-// A setting may be unused, or may be an address to listen at. So a call that fails is at most doubtful, and only a note
-// unless something like its destination exists.
+// An address in a setting may be unused, or may be a listen address. A failing call is therefore at most doubtful, and
+// is only a note unless something similar to its destination exists.
 package calls
 
 import (
@@ -15,19 +15,19 @@ import (
 	"minato/internal/model"
 )
 
-// AmendFunc adds what the caller knows about objects that were not read. It may be nil.
+// AmendFunc adds to a result what the caller knows about objects that were not read. It may be nil.
 type AmendFunc func(*explain.Result)
 
-// tracedCall is a call with its explanation.
+// tracedCall is a configured call with its diagnosis.
 type tracedCall struct {
 	*check.Call
 	finding      model.Finding
 	advice       []string
-	isSuspicious bool // it is more than a note
+	isSuspicious bool // report the finding as doubtful, not as a note
 }
 
-// AddToReport follows the calls of the workloads in a namespace, and adds them and their findings to a report; ""
-// stands for all namespaces.
+// AddToReport traces the calls of the workloads in a namespace, and adds the calls and their findings to report. An
+// empty namespace means all namespaces.
 func AddToReport(w explain.World, namespace string, amend AmendFunc, report *check.Report) {
 	if w.Pods == nil || w.Workloads == nil {
 		return
@@ -39,7 +39,8 @@ func AddToReport(w explain.World, namespace string, amend AmendFunc, report *che
 	for _, caller := range w.Workloads.Callers(namespace) {
 		for _, call := range t.traceWorkload(caller) {
 			key := settingKeyOf(call.Call)
-			report.Calls, callsBySetting[key] = append(report.Calls, call.Call), append(callsBySetting[key], call)
+			report.Calls = append(report.Calls, call.Call)
+			callsBySetting[key] = append(callsBySetting[key], call)
 			if len(callsBySetting[key]) == 1 {
 				order = append(order, key)
 			}
@@ -55,7 +56,8 @@ func AddToReport(w explain.World, namespace string, amend AmendFunc, report *che
 	}
 }
 
-// settingKey is one address in one setting. The workloads that use a ConfigMap share its places.
+// settingKey identifies one address in one setting. Workloads that read the setting from the same ConfigMap have the
+// same key.
 type settingKey struct {
 	owner       model.ObjectRef
 	setting     facts.Setting
@@ -63,19 +65,23 @@ type settingKey struct {
 }
 
 func settingKeyOf(c *check.Call) settingKey {
-	key := settingKey{c.Workload(), c.SettingRef, c.To}
+	key := settingKey{owner: c.Workload(), setting: c.SettingRef, destination: c.To}
 	if c.ConfigMap != "" {
-		key.owner.Kind, key.owner.Name, key.setting.Name = "ConfigMap", c.ConfigMap, ""
+		key.owner.Kind = "ConfigMap"
+		key.owner.Name = c.ConfigMap
+		key.setting.Name = ""
 	}
 	return key
 }
 
-// reportSetting adds the findings about one place. If all workloads fail in the same way, the mistake is in their ConfigMap.
-// If policies let only some of them through, the others probably do not use the setting.
+// reportSetting adds the findings for calls that share one setting. If all workloads fail in the same way, it reports
+// their ConfigMap once. If NetworkPolicies block only some workloads, these probably do not use the setting, so they
+// only get a note.
 func reportSetting(calls []tracedCall, report *check.Report) {
 	anyDelivered := slices.ContainsFunc(calls, func(o tracedCall) bool { return o.Verdict == explain.Delivered })
 	first := calls[0].finding
 	shared := len(calls) > 1 && !slices.ContainsFunc(calls, func(o tracedCall) bool { return o.finding != first })
+
 	for _, o := range calls {
 		if o.finding.Code == "" {
 			continue

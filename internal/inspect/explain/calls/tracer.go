@@ -19,7 +19,8 @@ type tracer struct {
 	amend AmendFunc
 }
 
-// traceWorkload follows the calls of one workload. If it cannot resolve names at all, only the first call has that finding.
+// traceWorkload traces the calls of one workload. If the workload cannot use DNS at all, that is reported only for the
+// first call.
 func (t tracer) traceWorkload(caller facts.Caller) (calls []tracedCall) {
 	pod, workload := caller.Pod, caller.Pod.Workload()
 	reported := map[model.Code]bool{}
@@ -64,10 +65,11 @@ func (t tracer) traceWorkload(caller facts.Caller) (calls []tracedCall) {
 	return calls
 }
 
-// maxPorts limits the ports of a Service that are tried for a host without one.
+// maxPorts limits how many Service ports are tried for a call that has no port.
 const maxPorts = 8
 
-// traceCall returns false for a text that turns out to be no address, or one that cannot be judged.
+// traceCall explains one call from a pod. ok is false if the setting turns out not to be an address, or cannot be
+// evaluated.
 func (t tracer) traceCall(from model.Pod, call facts.Call) (result explain.Result, ok bool) {
 	to := explain.Destination{Namespace: from.Namespace, Protocol: model.TCP, ProtocolGuessed: call.Scheme == ""}
 	if call.Scheme == "udp" {
@@ -86,16 +88,17 @@ func (t tracer) traceCall(from model.Pod, call facts.Call) (result explain.Resul
 	}
 
 	result, err := t.Trace(from, to)
-	if s := t.Snapshot.Service(explain.ParseObjectName(result.Service)); call.Port == 0 && s != nil {
-		for _, p := range s.Ports[:min(len(s.Ports), maxPorts)] {
+	svc := t.Snapshot.Service(explain.ParseObjectName(result.Service))
+	if call.Port == 0 && svc != nil {
+		for _, p := range svc.Ports[:min(len(svc.Ports), maxPorts)] {
 			to.Port = cmp.Or(p.Name, to.Port)
-			if result.Fails() && !s.Headless {
+			if result.Fails() && !svc.Headless {
 				result, err = t.Trace(from, to)
 			}
 		}
 	}
 
-	if err != nil { // it leads to a namespace that the account may not read, which the report says
+	if err != nil { // the destination is in an unreadable namespace, which the report already mentions
 		return result, false
 	}
 	if t.amend != nil {
@@ -106,31 +109,42 @@ func (t tracer) traceCall(from model.Pod, call facts.Call) (result explain.Resul
 	return result, !call.Guessed || inCluster || (result.Code == model.NameMistaken && call.Port != 0)
 }
 
-// isPlaceholderAddr reports whether only a cluster could say who has an address.
+// isPlaceholderAddr reports whether an address would be assigned by the cluster, so that manifests cannot tell who owns
+// it.
 func (t tracer) isPlaceholderAddr(a netip.Addr) bool {
 	s := t.ServiceByAddr(a)
-	return t.FromManifests && (t.InServiceRange(a) || t.InPodRange(a) ||
-		(s != nil && !slices.Contains(s.LoadBalancer.Addrs, a)))
+	if !t.FromManifests {
+		return false
+	}
+	if t.InServiceRange(a) || t.InPodRange(a) {
+		return true
+	}
+	return s != nil && !slices.Contains(s.LoadBalancer.Addrs, a)
 }
 
-// diagnoseCall gives an outcome its finding, if the mistake may be in the call. A Service that is broken has its own.
+// diagnoseCall sets the finding and advice of a call if the caller's configuration may be at fault. A broken Service is
+// reported separately.
 func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explain.Result) {
 	if result.Unknown.Text != "" || result.Code == "" {
 		return
 	}
 
 	svc := t.Snapshot.Service(explain.ParseObjectName(result.Service))
-	callsItself := svc != nil && svc.Selector != "" && svc.Name.Namespace == traced.Namespace && result.From.Pod.Matches(svc.Selector)
-	leavesCluster := result.Service == "" && !slices.ContainsFunc(result.Backends, func(b explain.Backend) bool { return b.Pod != "" })
+	callsItself := svc != nil && svc.Selector != "" && svc.Name.Namespace == traced.Namespace &&
+		result.From.Pod.Matches(svc.Selector)
+	leavesCluster := result.Service == "" && !slices.ContainsFunc(result.Backends,
+		func(b explain.Backend) bool { return b.Pod != "" })
+
 	switch result.Code {
 	case model.NameMissing, model.NameOutside, model.AddressUnused, model.NameOverridden:
-	case model.NameMistaken: // a setting with the workload's own name usually tells it what it is called
+	case model.NameMistaken: // a setting that holds the workload's own name is usually its identity, not a destination
 		first, _, _ := strings.Cut(call.Host, ".")
 		traced.isSuspicious = first != traced.Name
 	case model.DNSUnused, model.PortMissing, model.PolicyMismatch, model.NamespaceLabelMissing,
 		model.SourceDenied, model.SettingIgnored:
 		traced.isSuspicious = true
-	case model.PolicyBlocks, model.PolicyBlocksDNS: // its own address and those outside are often only shown to users
+	// a workload's own address and external addresses are often only displayed
+	case model.PolicyBlocks, model.PolicyBlocksDNS:
 		traced.isSuspicious = !callsItself && !leavesCluster
 		if !result.Fails() {
 			return
@@ -147,12 +161,14 @@ func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explai
 	traced.finding = result.Diagnosis()
 	traced.advice = []string{result.Fix}
 	if traced.finding.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
-		traced.advice = append(traced.advice, fmt.Sprintf("`minato explain %s --from %s/%s/%s` shows the rules", traced.Address,
-			strings.ToLower(traced.Kind), traced.Namespace, traced.Name))
+		traced.advice = append(traced.advice,
+			fmt.Sprintf("`minato explain %s --from %s/%s/%s` shows the rules", traced.Address,
+				strings.ToLower(traced.Kind), traced.Namespace, traced.Name))
 	}
 	traced.advice = slices.DeleteFunc(traced.advice, func(text string) bool { return text == "" })
 }
 
+// hasBackendOnPort reports whether any backend of s uses port. Port 0 always matches.
 func hasBackendOnPort(s *model.Service, port uint16) bool {
 	for b := range s.AllBackends() {
 		if b.Addr.Port() == port {
