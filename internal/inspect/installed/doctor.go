@@ -22,24 +22,24 @@ import (
 type findings []checklist.Result
 
 // add records one finding for each line, and reports whether there is one.
-func (f *findings) add(check string, level checklist.Level, do string, lines ...string) bool {
-	const most = 10
-	if len(lines) > most {
-		lines = append(lines[:most-1:most-1], fmt.Sprintf("and %d more", len(lines)-most+1))
+func (f *findings) add(check string, level checklist.Level, fix string, lines ...string) bool {
+	const maxLines = 10
+	if len(lines) > maxLines {
+		lines = append(lines[:maxLines-1:maxLines-1], fmt.Sprintf("and %d more", len(lines)-maxLines+1))
 	}
 	for i, line := range lines {
 		*f = append(*f, checklist.Result{Check: check, Level: level, Message: line})
 		if i == len(lines)-1 {
-			(*f)[len(*f)-1].Fix = do
+			(*f)[len(*f)-1].Fix = fix
 		}
 	}
 	return len(lines) > 0
 }
 
-// check is add, but records that all is well if there are no lines.
-func (f *findings) check(check, well string, level checklist.Level, do string, lines ...string) {
-	if !f.add(check, level, do, lines...) {
-		f.add(check, checklist.OK, "", well)
+// addOrOK is add, but records that all is well if there are no lines.
+func (f *findings) addOrOK(check, okMessage string, level checklist.Level, fix string, lines ...string) {
+	if !f.add(check, level, fix, lines...) {
+		f.add(check, checklist.OK, "", okMessage)
 	}
 }
 
@@ -51,9 +51,9 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	}
 
 	var f findings
-	f.checkServed(s)
+	f.checkComponents(s)
 	f.checkPods(s)
-	f.checkJobs(s)
+	f.checkCoordination(s)
 	f.checkSpread(s)
 	var proxies []Pod
 	for _, p := range s.Pods {
@@ -65,7 +65,7 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	if slices.ContainsFunc(s.Pods, func(p PodStatus) bool { return isAgent(p.Pod) }) {
 		c.checkCoverage(ctx, &f, s)
 	}
-	if nodes := nodesOf(proxies); len(nodes) > 0 {
+	if nodes := groupAgentsByNode(proxies); len(nodes) > 0 {
 		c.checkNodes(ctx, &f, nodes)
 	}
 
@@ -73,19 +73,19 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	return f, ctx.Err()
 }
 
-// checkServed says who serves each job, and what the installation lacks.
-func (f *findings) checkServed(s Status) {
-	for _, j := range s.Components {
-		for _, outage := range j.Outages {
-			f.add("jobs", checklist.Fail, outage.Advice, j.Name+": "+outage.Text)
+// checkComponents says who serves each job, and what the installation lacks.
+func (f *findings) checkComponents(s Status) {
+	for _, component := range s.Components {
+		for _, outage := range component.Outages {
+			f.add("jobs", checklist.Fail, outage.Advice, component.Name+": "+outage.Text)
 		}
-		if len(j.Outages) == 0 {
+		if len(component.Outages) == 0 {
 			f.add("jobs", checklist.OK, "",
-				j.Name+": "+cmp.Or(strings.Join(j.ServedBy, ", "), strings.TrimPrefix(j.State(), "ok; ")))
+				component.Name+": "+cmp.Or(strings.Join(component.ServedBy, ", "), strings.TrimPrefix(component.State(), "ok; ")))
 		}
 	}
 
-	for _, doubt := range s.doubts {
+	for _, doubt := range s.componentWarnings {
 		f.add("jobs", checklist.Warn, doubt.Advice, doubt.Text)
 	}
 
@@ -99,12 +99,12 @@ func (f *findings) checkServed(s Status) {
 }
 
 func (f *findings) checkPods(s Status) {
-	broken := grouped{}
-	warned := grouped{}
-	images := grouped{}
+	broken := namesByMessage{}
+	warned := namesByMessage{}
+	images := namesByMessage{}
 	example := ""
 	for _, p := range s.Pods {
-		faults := p.faults()
+		faults := p.faultLines()
 		if !p.Healthy && len(faults) == 0 {
 			faults = []string{p.State}
 		}
@@ -112,13 +112,13 @@ func (f *findings) checkPods(s Status) {
 			broken.add(text, p.Name)
 			example = "-n " + p.Namespace + " " + p.Name
 		}
-		for _, text := range p.warnings() {
+		for _, text := range p.warningLines() {
 			warned.add(text, p.Name)
 		}
 		images.add(p.Image, p.Name)
 	}
 
-	f.check("pods", "no fault in "+plural.Count(len(s.Pods), "pod"), checklist.Fail,
+	f.addOrOK("pods", "no fault in "+plural.Count(len(s.Pods), "pod"), checklist.Fail,
 		"see `kubectl describe pod "+example+"` and `kubectl logs "+example+"`", broken.lines()...)
 	f.add("pods", checklist.Warn, "", warned.lines()...)
 	switch versions := s.versions(); {
@@ -135,8 +135,8 @@ func (f *findings) checkPods(s Status) {
 	}
 }
 
-// checkJobs examines what the pods do together.
-func (f *findings) checkJobs(s Status) {
+// checkCoordination examines what the pods do together.
+func (f *findings) checkCoordination(s Status) {
 	var leaders, unannounced []string
 	var agents, dns, servingDNS int
 	for _, p := range s.Pods {
@@ -154,15 +154,15 @@ func (f *findings) checkJobs(s Status) {
 		}
 	}
 
-	if len(leaders)+len(s.leaderless) > 0 {
-		f.check("leaders", few(leaders), checklist.Fail, "if this persists, see the logs of these pods", s.leaderless...)
+	if len(leaders)+len(s.leaderProblems) > 0 {
+		f.addOrOK("leaders", joinTruncated(leaders), checklist.Fail, "if this persists, see the logs of these pods", s.leaderProblems...)
 	}
 
-	switch sending := senders(s.Pods); {
+	switch sending := heartbeatSenders(s.Pods); {
 	case len(sending) > 0:
-		f.check("heartbeats", "all are received, among "+plural.Count(len(sending), "agent"), checklist.Warn,
+		f.addOrOK("heartbeats", "all are received, among "+plural.Count(len(sending), "agent"), checklist.Warn,
 			fmt.Sprintf("check the nodes, that UDP port %d is open between them, and that all agents have the same key",
-				model.HeartbeatPort), unheard(s.Pods)...)
+				model.HeartbeatPort), heartbeatWarnings(s.Pods)...)
 	case agents > 1 && agents <= model.MaxHeartbeatNodes:
 		f.add("heartbeats", checklist.Warn,
 			"with up to 100 nodes, create the Secret minato-heartbeat; see docs/guides/loadbalancer.md",
@@ -171,17 +171,17 @@ func (f *findings) checkJobs(s Status) {
 
 	for _, a := range s.Addresses {
 		if problem := a.Problem(); problem != "" {
-			unannounced = append(unannounced, fmt.Sprintf("%s of %s: %s", a.Address, few(a.Services), problem))
+			unannounced = append(unannounced, fmt.Sprintf("%s of %s: %s", a.Address, joinTruncated(a.Services), problem))
 		}
 	}
 
 	if len(s.Addresses) > 0 {
-		f.check("addresses", fmt.Sprint(len(s.Addresses), " announced"), checklist.Warn,
-			"`minato explain ADDRESS:PORT --from lan` says what to change", append(unannounced, s.duplicates...)...)
+		f.addOrOK("addresses", fmt.Sprint(len(s.Addresses), " announced"), checklist.Warn,
+			"`minato explain ADDRESS:PORT --from lan` says what to change", append(unannounced, s.duplicateAnnouncements...)...)
 	}
 
 	if len(s.Sessions) > 0 {
-		f.check("bgp", plural.Count(len(s.Sessions), "session")+" up", checklist.Warn,
+		f.addOrOK("bgp", plural.Count(len(s.Sessions), "session")+" up", checklist.Warn,
 			"compare the BGPPeer with the router's configuration; `minato status` shows all sessions",
 			report.SessionWarnings(s.Sessions)...)
 	}
@@ -212,9 +212,9 @@ func (f *findings) checkSpread(s Status) {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(replicas)) {
-		all := replicas[name]
+		pods := replicas[name]
 		first := replicas[name][0]
-		if len(nodes) > 1 && len(all) > 1 && !slices.ContainsFunc(all, func(p Pod) bool { return p.Node != first.Node }) {
+		if len(nodes) > 1 && len(pods) > 1 && !slices.ContainsFunc(pods, func(p Pod) bool { return p.Node != first.Node }) {
 			f.add("spread", checklist.Warn,
 				fmt.Sprintf("if another node can run the pod, run `kubectl delete pod -n %s %s`", first.Namespace, first.Name),
 				fmt.Sprintf("all ready pods of %s run on %s, so they fail together", name, first.Node))
@@ -234,33 +234,33 @@ func (c *Cluster) checkCoverage(ctx context.Context, f *findings, s Status) {
 	}
 
 	covered := map[string]bool{}
-	bare := grouped{}
+	uncovered := namesByMessage{}
 	for _, p := range s.Pods {
 		covered[p.Node] = covered[p.Node] || isAgent(p.Pod)
 	}
 
 	for _, n := range list.Items {
 		if !covered[n.Name] && n.Labels[corev1.LabelOSStable] != "windows" {
-			bare.add("no agent, so Services work there only with another proxy", n.Name)
+			uncovered.add("no agent, so Services work there only with another proxy", n.Name)
 		}
 	}
 
-	f.check("nodes", "every node has an agent", checklist.Warn,
-		"check the label minato.io/agent of these nodes, and the DaemonSet's nodeSelector and tolerations", bare.lines()...)
+	f.addOrOK("nodes", "every node has an agent", checklist.Warn,
+		"check the label minato.io/agent of these nodes, and the DaemonSet's nodeSelector and tolerations", uncovered.lines()...)
 }
 
 // checkNodes examines the kernels of the nodes whose agents have answered.
 func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
-	differences, errs := c.diff(ctx, nodes)
+	differences, errs := c.diffNodes(ctx, nodes)
 	machines := make([]report.Machine, len(nodes))
 	machineErrs := make([]error, len(nodes))
-	each(len(nodes), func(i int) { machines[i], machineErrs[i] = c.machine(ctx, nodes[i]) })
-	different := grouped{}
-	failed := grouped{}
-	leftovers := grouped{}
-	unforwarded := grouped{}
-	full := grouped{}
-	closed, strict := grouped{}, grouped{}
+	forEachParallel(len(nodes), func(i int) { machines[i], machineErrs[i] = c.fetchMachineReport(ctx, nodes[i]) })
+	different := namesByMessage{}
+	failed := namesByMessage{}
+	leftovers := namesByMessage{}
+	forwardingOff := namesByMessage{}
+	conntrackFull := namesByMessage{}
+	closedChains, strictRPFilter := namesByMessage{}, namesByMessage{}
 	for _, d := range differences {
 		different.add("the rules in the kernel differ from the expected ones", d.Node)
 	}
@@ -275,24 +275,24 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 		}
 
 		for _, sysctl := range m.DisabledForwardingSysctls {
-			unforwarded.add(sysctl+" is 0", name)
+			forwardingOff.add(sysctl+" is 0", name)
 		}
 
 		for _, chain := range m.ClosedChains {
-			closed.add("the nftables chain "+chain+" drops forwarded packets unless a rule accepts them", name)
+			closedChains.add("the nftables chain "+chain+" drops forwarded packets unless a rule accepts them", name)
 		}
 
 		for _, link := range m.StrictRPFilterInterfaces {
-			strict.add(link+" has a strict rp_filter and no default route, so its load balancers drop clients from other "+
+			strictRPFilter.add(link+" has a strict rp_filter and no default route, so its load balancers drop clients from other "+
 				"subnets", name)
 		}
 
 		if m.ConntrackMax > 0 && m.ConntrackCount >= m.ConntrackMax/10*9 {
-			full.add("the table is at least 90 % full; a full one drops new connections", name)
+			conntrackFull.add("the table is at least 90 % full; a full one drops new connections", name)
 		}
 	}
 
-	f.add("kernel", checklist.Warn, "", prefixed("cannot be checked on ", failed.lines())...)
+	f.add("kernel", checklist.Warn, "", prefixLines("cannot be checked on ", failed.lines())...)
 	checked := len(nodes)
 	for _, names := range failed {
 		checked -= len(names)
@@ -302,25 +302,25 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 		return
 	}
 
-	on := " on " + plural.Count(checked, "node")
-	f.check("kernel", "the rules are as expected"+on, checklist.Fail,
+	onNodes := " on " + plural.Count(checked, "node")
+	f.addOrOK("kernel", "the rules are as expected"+onNodes, checklist.Fail,
 		"differences are repaired within seconds; if they persist, see `minato diff`", different.lines()...)
-	f.check("kube-proxy", "no leftover rules"+on, checklist.Warn,
+	f.addOrOK("kube-proxy", "no leftover rules"+onNodes, checklist.Warn,
 		"finish the migration with `minato migrate cluster --switch proxy`", leftovers.lines()...)
-	f.check("forwarding", "enabled"+on, checklist.Fail,
-		"set it to 1 there; the CNI plugin usually does that", unforwarded.lines()...)
+	f.addOrOK("forwarding", "enabled"+onNodes, checklist.Fail,
+		"set it to 1 there; the CNI plugin usually does that", forwardingOff.lines()...)
 	f.add("firewall", checklist.Warn, "let it accept `ct status dnat` and the pod CIDR, then run `minato verify`",
-		closed.lines()...)
-	f.add("rp_filter", checklist.Warn, "set net.ipv4.conf.all.rp_filter to 2 there", strict.lines()...)
-	f.check("conntrack", "the table has room"+on, checklist.Warn,
-		"raise net.netfilter.nf_conntrack_max there", full.lines()...)
+		closedChains.lines()...)
+	f.add("rp_filter", checklist.Warn, "set net.ipv4.conf.all.rp_filter to 2 there", strictRPFilter.lines()...)
+	f.addOrOK("conntrack", "the table has room"+onNodes, checklist.Warn,
+		"raise net.netfilter.nf_conntrack_max there", conntrackFull.lines()...)
 }
 
-func (c *Cluster) machine(ctx context.Context, n node) (report.Machine, error) {
-	return askNode[report.Machine](ctx, c, n, "/inspect/"+report.InspectMachine, nil, c.Timeout)
+func (c *Cluster) fetchMachineReport(ctx context.Context, n node) (report.Machine, error) {
+	return getNodeJSON[report.Machine](ctx, c, n, "/inspect/"+report.InspectMachine, nil, c.Timeout)
 }
 
-func prefixed(prefix string, lines []string) []string {
+func prefixLines(prefix string, lines []string) []string {
 	for i := range lines {
 		lines[i] = prefix + lines[i]
 	}

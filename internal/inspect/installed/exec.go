@@ -10,22 +10,22 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// unchecked is an error which says nothing about the health of a pod. Its text is the same for many pods.
-type unchecked struct{ text string }
+// uncheckedError is an error which says nothing about the health of a pod. Its text is the same for many pods.
+type uncheckedError struct{ text string }
 
-func (e unchecked) Error() string { return e.text }
+func (e uncheckedError) Error() string { return e.text }
 
-var errOld = unchecked{"this release of minato is too old to be queried; upgrade it"}
+var errTooOld = uncheckedError{"this release of minato is too old to be queried; upgrade it"}
 
-// host names a pod's container in the URLs of requests to it. Only the pod's name may have dots.
-func (p Pod) host() string { return p.Workload + "." + p.Namespace + "." + p.Name }
+// urlHost names a pod's container in the URLs of requests to it. Only the pod's name may have dots.
+func (p Pod) urlHost() string { return p.Workload + "." + p.Namespace + "." + p.Name }
 
-// dial connects to the control socket of the pod whose host is in address.
-func (c *Cluster) dial(ctx context.Context, _, address string) (net.Conn, error) {
+// dialPod connects to the control socket of the pod whose host is in address.
+func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, error) {
 	host, _, _ := strings.Cut(address, ":")
 	container, rest, _ := strings.Cut(host, ".")
 	namespace, name, _ := strings.Cut(rest, ".")
-	if err, ok := c.denied.Load(namespace); ok {
+	if err, ok := c.execDenied.Load(namespace); ok {
 		return nil, err.(error)
 	}
 
@@ -48,13 +48,13 @@ func (c *Cluster) dial(ctx context.Context, _, address string) (net.Conn, error)
 	text := strings.NewReplacer("unable to upgrade connection: ", "", `pods "`+name+`"`, "the pod").Replace(err.Error())
 	switch {
 	case strings.Contains(text, "flag provided but not defined: -"+controlsocket.PodFlag):
-		return nil, errOld
+		return nil, errTooOld
 	case strings.Contains(text, `cannot create resource "pods/exec"`):
-		err = unchecked{"this account lacks the permission `create pods/exec` in namespace " + namespace}
-		c.denied.Store(namespace, err)
+		err = uncheckedError{"this account lacks the permission `create pods/exec` in namespace " + namespace}
+		c.execDenied.Store(namespace, err)
 		return nil, err
 	case strings.Contains(text, " is forbidden: "), strings.Contains(text, " denied the request"): // by a policy
-		return nil, unchecked{"the API does not allow pods/exec: " + text}
+		return nil, uncheckedError{"the API does not allow pods/exec: " + text}
 	}
 	return nil, errors.New(strings.TrimPrefix(text, "minato-agent: "))
 }

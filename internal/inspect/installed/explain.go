@@ -21,8 +21,8 @@ type AgentNotes struct {
 	// one.
 	IsServiceProxy bool
 
-	notes     []string
-	unchecked string // why no agent was asked
+	notes           []string
+	uncheckedReason string // why no agent was asked
 }
 
 // Annotate adds the lines about the agents to an explanation that passes the proxy of a node.
@@ -31,9 +31,9 @@ func (a AgentNotes) Annotate(r *explain.Result) {
 		return
 	}
 	r.Notes = append(r.Notes, a.notes...)
-	if a.unchecked != "" {
+	if a.uncheckedReason != "" {
 		r.NotChecked.Add(model.Unchecked.Findingf("the kernel and the heartbeats, which only minato's agents can report: %s",
-			a.unchecked))
+			a.uncheckedReason))
 	}
 }
 
@@ -41,15 +41,15 @@ func (a AgentNotes) Annotate(r *explain.Result) {
 // of the proxy. The explain.NodeSource that it adds asks a node for each call, until ctx ends. Attach cannot fail:
 // without an answer, the World stays as it is.
 func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
-	pods, _, err := c.find(ctx, "")
+	pods, _, err := c.findPods(ctx, "")
 	if errors.Is(err, ErrNotInstalled) {
 		return AgentNotes{}
 	} else if err != nil {
-		return AgentNotes{unchecked: err.Error()}
+		return AgentNotes{uncheckedReason: err.Error()}
 	}
 
-	if i := slices.IndexFunc(pods, func(p Pod) bool {
-		return p.Workload == WorkloadIngress && p.Class == "minato"
+	if i := slices.IndexFunc(pods, func(agent Pod) bool {
+		return agent.Workload == WorkloadIngress && agent.Class == "minato"
 	}); i >= 0 {
 		w.ProxyService = model.ServiceName{
 			Namespace: pods[i].Namespace,
@@ -58,73 +58,73 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		w.ProxiesInPods = true
 	}
 
-	p, r, err := c.withJob(ctx, where(pods, isAgent), "")
-	if errors.Is(err, errNoJob) {
+	agent, agentReport, err := c.findServingPod(ctx, filter(pods, isAgent), "")
+	if errors.Is(err, errNoComponent) {
 		return AgentNotes{}
 	} else if err != nil {
-		return AgentNotes{IsServiceProxy: true, unchecked: err.Error()}
+		return AgentNotes{IsServiceProxy: true, uncheckedReason: err.Error()}
 	}
 
-	var a AgentNotes
-	n := &nodeReader{
-		Cluster: c,
-		ctx:     ctx,
-		nodes:   map[string]node{},
-		failed:  map[string]error{},
-		reports: map[string]*report.Pod{p.Node: r},
+	var notes AgentNotes
+	reader := &nodeReader{
+		Cluster:    c,
+		ctx:        ctx,
+		nodes:      map[string]node{},
+		errsByNode: map[string]error{},
+		reports:    map[string]*report.Pod{agent.Node: agentReport},
 	}
 
-	for _, one := range nodesOf(pods) {
-		n.nodes[one.name] = one
+	for _, n := range groupAgentsByNode(pods) {
+		reader.nodes[n.name] = n
 	}
 
-	if r.SendsHeartbeats {
-		peers := report.PeersFromHeartbeats(r.Heartbeats)
-		silent := model.DeadNodes(p.Node, peers)
-		w.Snapshot = w.Snapshot.WithPeers(peers).WithDeadNodes(silent, model.EmptySnapshot())
-		for _, name := range silent {
-			n.failed[name] = errors.New("no heartbeats come from the node") // so it would only time out
+	if agentReport.SendsHeartbeats {
+		peers := report.PeersFromHeartbeats(agentReport.Heartbeats)
+		deadNodes := model.DeadNodes(agent.Node, peers)
+		w.Snapshot = w.Snapshot.WithPeers(peers).WithDeadNodes(deadNodes, model.EmptySnapshot())
+		for _, name := range deadNodes {
+			reader.errsByNode[name] = errors.New("no heartbeats come from the node") // so it would only time out
 		}
-		a.notes = append(a.notes, heartbeatNote(p.Node, r.Heartbeats))
+		notes.notes = append(notes.notes, heartbeatNote(agent.Node, agentReport.Heartbeats))
 	}
 
-	if r.Serves(report.ComponentIngress) {
+	if agentReport.Serves(report.ComponentIngress) {
 		w.ProxyService = model.IngressService
 		w.ProxiesInPods = false
 	}
 
-	if r.Serves(report.ComponentLoadBalancer) {
-		w.Nodes = n
-		n.announces = true
+	if agentReport.Serves(report.ComponentLoadBalancer) {
+		w.Nodes = reader
+		reader.runsLoadBalancer = true
 		w.AgentsAnnounce = true
-		l, _ := ask[*report.Pools](ctx, c, p, "/inspect/"+report.InspectPools, url.Values{"bgp": {"true"}}, c.Timeout)
-		if l != nil { // otherwise explain goes by the custom resources, or says that it does not know the announcer
-			w.Snapshot = withPools(w.Snapshot, l)
+		pools, _ := getJSON[*report.Pools](ctx, c, agent, "/inspect/"+report.InspectPools, url.Values{"bgp": {"true"}}, c.Timeout)
+		if pools != nil { // otherwise explain goes by the custom resources, or says that it does not know the announcer
+			w.Snapshot = withPools(w.Snapshot, pools)
 		}
 	}
 
-	a.IsServiceProxy = r.Serves(report.ComponentProxy)
-	if !a.IsServiceProxy {
-		return a
+	notes.IsServiceProxy = agentReport.Serves(report.ComponentProxy)
+	if !notes.IsServiceProxy {
+		return notes
 	}
 
-	w.Nodes = n
-	n.forwards = true
+	w.Nodes = reader
+	reader.runsProxy = true
 	w.IPTables = false
-	if m, err := c.machine(ctx, node{p.Node, []Pod{p}}); err == nil && len(m.KubeProxyRules) > 0 {
-		a.notes = append(a.notes, fmt.Sprintf("kube-proxy has rules on %s too; if they see a connection first, they "+
-			"translate it, and minato does not count it", p.Node))
+	if m, err := c.fetchMachineReport(ctx, node{agent.Node, []Pod{agent}}); err == nil && len(m.KubeProxyRules) > 0 {
+		notes.notes = append(notes.notes, fmt.Sprintf("kube-proxy has rules on %s too; if they see a connection first, they "+
+			"translate it, and minato does not count it", agent.Node))
 	} else if err == nil {
 		w.ProxySettings = &m.Proxy
 	}
-	return a
+	return notes
 }
 
 // withPools puts the configuration of an agent into a snapshot. The nodes of a snapshot have only the labels that its
 // own configuration selects by.
-func withPools(s *model.Snapshot, p *report.Pools) *model.Snapshot {
-	with := s.Edit(func(e *model.Editor) {
-		for name, labels := range p.NodeLabels {
+func withPools(s *model.Snapshot, pools *report.Pools) *model.Snapshot {
+	updated := s.Edit(func(e *model.Editor) {
+		for name, labels := range pools.NodeLabels {
 			if n := s.NodeByName(name); n != nil {
 				labelled := *n
 				labelled.Labels = labels
@@ -132,26 +132,26 @@ func withPools(s *model.Snapshot, p *report.Pools) *model.Snapshot {
 			}
 		}
 	})
-	with.LoadBalancing = &p.LoadBalancing
-	with.Revision = s.Revision
-	return with
+	updated.LoadBalancing = &pools.LoadBalancing
+	updated.Revision = s.Revision
+	return updated
 }
 
 func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
-	var heard, unheard []string
+	var alive, stopped []string
 	for _, h := range heartbeats {
 		switch {
 		case h.Node == self:
 		case h.State == report.HeartbeatDead || h.State == report.HeartbeatStopped:
-			unheard = append(unheard, h.Node)
+			stopped = append(stopped, h.Node)
 		default:
-			heard = append(heard, h.Node)
+			alive = append(alive, h.Node)
 		}
 	}
 
-	text := fmt.Sprintf("the agent of %s receives heartbeats from %s", self, cmp.Or(few(heard), "no other node"))
-	if len(unheard) > 0 {
-		text += "; those from " + few(unheard) + " have stopped"
+	text := fmt.Sprintf("the agent of %s receives heartbeats from %s", self, cmp.Or(joinTruncated(alive), "no other node"))
+	if len(stopped) > 0 {
+		text += "; those from " + joinTruncated(stopped) + " have stopped"
 	}
 	return text
 }
@@ -161,85 +161,85 @@ func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
 type nodeReader struct {
 	explain.NopSource
 	*Cluster
-	ctx                 context.Context
-	nodes               map[string]node
-	forwards, announces bool // the jobs of the agents
+	ctx                         context.Context
+	nodes                       map[string]node
+	runsProxy, runsLoadBalancer bool // the jobs of the agents
 
-	mu      sync.Mutex // guards the fields below
-	failed  map[string]error
-	reports map[string]*report.Pod
+	mu         sync.Mutex // guards the fields below
+	errsByNode map[string]error
+	reports    map[string]*report.Pod
 }
 
-// read calls f for the agent that serves a node.
-func (n *nodeReader) read(name string, f func(Pod) error) error {
+// withAgent calls f for the agent that serves a node.
+func (n *nodeReader) withAgent(name string, f func(Pod) error) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if _, ok := n.nodes[name]; !ok {
 		return errors.New("the node has no agent")
 	}
-	if n.failed[name] == nil {
-		n.failed[name] = n.nodes[name].first(f)
+	if n.errsByNode[name] == nil {
+		n.errsByNode[name] = n.nodes[name].tryAgents(f)
 	}
-	return n.failed[name]
+	return n.errsByNode[name]
 }
 
-func parameters(at netip.AddrPort, p model.Protocol) url.Values {
-	return url.Values{"address": {at.String()}, "protocol": {fmt.Sprint(uint8(p))}}
+func addressParams(addr netip.AddrPort, p model.Protocol) url.Values {
+	return url.Values{"address": {addr.String()}, "protocol": {fmt.Sprint(uint8(p))}}
 }
 
 func (n *nodeReader) KernelState(
 	node string, f explain.Frontend, client netip.Addr,
-) (held explain.KernelState, err error) {
-	if !n.forwards {
-		return held, explain.ErrNotVisible
+) (state explain.KernelState, err error) {
+	if !n.runsProxy {
+		return state, explain.ErrNotVisible
 	}
 
-	v := parameters(f.Addr, f.Protocol)
-	v.Set("service", f.Service.String())
-	v.Set("scope", f.Scope.String())
-	v.Set("nodePort", fmt.Sprint(f.NodePort))
+	params := addressParams(f.Addr, f.Protocol)
+	params.Set("service", f.Service.String())
+	params.Set("scope", f.Scope.String())
+	params.Set("nodePort", fmt.Sprint(f.NodePort))
 	if client.IsValid() {
-		v.Set("client", client.String())
+		params.Set("client", client.String())
 	}
 
-	err = n.read(node, func(p Pod) (err error) {
-		held, err = ask[explain.KernelState](n.ctx, n.Cluster, p, "/inspect/"+report.InspectKernel, v, n.Timeout)
+	err = n.withAgent(node, func(p Pod) (err error) {
+		state, err = getJSON[explain.KernelState](n.ctx, n.Cluster, p, "/inspect/"+report.InspectKernel, params, n.Timeout)
 		return err
 	})
-	return held, err
+	return state, err
 }
 
 func (n *nodeReader) DSR(node string, f explain.Frontend) (explain.DSR, error) {
-	if !n.forwards || !n.announces {
+	if !n.runsProxy || !n.runsLoadBalancer {
 		return explain.DSR{FallbackReason: "its agent does not run both of the components proxy and loadbalancer"}, nil
 	}
-	held, err := n.KernelState(node, f, netip.Addr{})
-	return *cmp.Or(held.Direct, &explain.DSR{FallbackReason: "its agent is too old"}), err
+	state, err := n.KernelState(node, f, netip.Addr{})
+	return *cmp.Or(state.Direct, &explain.DSR{FallbackReason: "its agent is too old"}), err
 }
 
-func (n *nodeReader) CanReadSockets() (ofNodes, ofPods bool) { return n.forwards, false }
+func (n *nodeReader) CanReadSockets() (ofNodes, ofPods bool) { return n.runsProxy, false }
 
-func (n *nodeReader) IsListening(node string, at netip.AddrPort, protocol model.Protocol) (yes bool, err error) {
-	if !n.forwards {
+func (n *nodeReader) IsListening(node string, addr netip.AddrPort, protocol model.Protocol) (listening bool, err error) {
+	if !n.runsProxy {
 		return false, explain.ErrNotVisible
 	}
 	if protocol == model.SCTP {
 		return false, errors.New("sockets of SCTP cannot be listed")
 	}
-	err = n.read(node, func(p Pod) (err error) {
-		yes, err = ask[bool](n.ctx, n.Cluster, p, "/inspect/"+report.InspectListens, parameters(at, protocol), n.Timeout)
+	err = n.withAgent(node, func(p Pod) (err error) {
+		listening, err = getJSON[bool](n.ctx, n.Cluster, p, "/inspect/"+report.InspectListens, addressParams(addr, protocol), n.Timeout)
 		return err
 	})
-	return yes, err
+	return listening, err
 }
 
 // UnannouncedReason returns nothing for a node that does not answer. The line about its kernel says that.
-func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (why string) {
-	if !n.announces {
+func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (reason string) {
+	if !n.runsLoadBalancer {
 		return ""
 	}
 
-	_ = n.read(node, func(p Pod) error {
+	_ = n.withAgent(node, func(p Pod) error {
 		if n.reports[node] == nil {
 			r, err := n.servingReport(p)
 			if err != nil {
@@ -249,10 +249,10 @@ func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (why string
 		}
 		for _, a := range n.reports[node].Addresses {
 			if a.Address == addr && a.Node == node && !a.Announced {
-				why = a.Reason
+				reason = a.Reason
 			}
 		}
 		return nil
 	})
-	return why
+	return reason
 }

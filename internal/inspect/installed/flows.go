@@ -28,20 +28,20 @@ type flowList struct {
 	watch bool
 	stop  context.CancelCauseFunc // ends all nodes, because the reader has gone
 
-	mu   sync.Mutex // guards the fields below
-	out  *printer.Writer
-	none string // explains an empty list
+	mu          sync.Mutex // guards the fields below
+	out         *printer.Writer
+	emptyReason string // explains an empty list
 }
 
 // Flows prints the connections of q.Node, or of all nodes. With q.Watch it goes on until ctx ends or no node is left,
 // and calls lost for each node that stops answering. The error names the nodes whose connections are missing.
 func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer, lost func(error)) error {
-	nodes, err := c.nodes(ctx, q.Node)
+	nodes, err := c.listAgentNodes(ctx, q.Node)
 	if err != nil {
 		return err
 	}
-	if q.Watch && len(nodes) > parallel {
-		return fmt.Errorf("--watch follows at most %d nodes, and this cluster has %d; choose one with --node", parallel,
+	if q.Watch && len(nodes) > maxParallelRequests {
+		return fmt.Errorf("--watch follows at most %d nodes, and this cluster has %d; choose one with --node", maxParallelRequests,
 			len(nodes))
 	}
 
@@ -65,7 +65,7 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 		turns[i] = make(chan struct{})
 	}
 
-	each(len(nodes), func(i int) {
+	forEachParallel(len(nodes), func(i int) {
 		defer close(turns[i])
 		body, clients, err := l.openNode(ctx, nodes[i])
 		if !q.Watch && i > 0 {
@@ -73,18 +73,18 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 		}
 		if err == nil {
 			defer body.Close()
-			err = l.copy(body, clients)
+			err = l.printFlows(body, clients)
 		}
 		errs[i] = err
-		if q.Watch && ctx.Err() == nil && !errors.As(err, new(notFound)) {
-			l.write(func() error { lost(incomplete(nodes[i:i+1], errs[i:i+1])); return nil })
+		if q.Watch && ctx.Err() == nil && !errors.As(err, new(notFoundError)) {
+			l.withOutput(func() error { lost(incompleteError(nodes[i:i+1], errs[i:i+1])); return nil })
 		}
 	})
-	return l.end(ctx, nodes, errs)
+	return l.finish(ctx, nodes, errs)
 }
 
-// end finishes the output, and returns the error of the command.
-func (l *flowList) end(ctx context.Context, nodes []node, errs []error) error {
+// finish finishes the output, and returns the error of the command.
+func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error {
 	if err := context.Cause(ctx); err != nil {
 		if l.watch && errors.Is(err, context.Canceled) {
 			return nil
@@ -92,7 +92,7 @@ func (l *flowList) end(ctx context.Context, nodes []node, errs []error) error {
 		return err
 	}
 
-	if i := slices.IndexFunc(errs, func(err error) bool { return errors.As(err, new(notFound)) }); i >= 0 &&
+	if i := slices.IndexFunc(errs, func(err error) bool { return errors.As(err, new(notFoundError)) }); i >= 0 &&
 		!slices.Contains(errs, nil) {
 		return errs[i]
 	}
@@ -100,19 +100,19 @@ func (l *flowList) end(ctx context.Context, nodes []node, errs []error) error {
 		return errors.New("no node is left to watch")
 	}
 
-	missing := incomplete(nodes, errs)
+	missing := incompleteError(nodes, errs)
 	if missing != nil {
-		l.none = "" // the other nodes may have connections
+		l.emptyReason = "" // the other nodes may have connections
 	}
-	return errors.Join(l.out.End(l.none), missing)
+	return errors.Join(l.out.End(l.emptyReason), missing)
 }
 
 // openNode asks a node for its connections. clients are the names of its pods; there are none without the right to list
 // the pods of all namespaces.
 func (l *flowList) openNode(ctx context.Context, n node) (body io.ReadCloser, clients map[netip.Addr]string,
 	err error) {
-	err = n.first(func(p Pod) (err error) {
-		body, err = l.open(ctx, p, "/flows", l.query, l.longTimeout())
+	err = n.tryAgents(func(p Pod) (err error) {
+		body, err = l.sendRequest(ctx, p, "/flows", l.query, l.longTimeout())
 		return err
 	})
 	if err != nil {
@@ -139,10 +139,10 @@ func (l *flowList) openNode(ctx context.Context, n node) (body io.ReadCloser, cl
 	return body, clients, nil
 }
 
-// copy prints the connections that a node sends. It returns nil at the end of a complete list.
-func (l *flowList) copy(body io.Reader, clients map[netip.Addr]string) error {
+// printFlows prints the connections that a node sends. It returns nil at the end of a complete list.
+func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) error {
 	if l.watch {
-		l.write(l.out.Begin)
+		l.withOutput(l.out.Begin)
 	}
 
 	for objects := json.NewDecoder(body); ; {
@@ -160,19 +160,19 @@ func (l *flowList) copy(body io.Reader, clients map[netip.Addr]string) error {
 
 		switch f.Event {
 		case report.EventEnd:
-			l.write(func() error { l.none = f.Reason; return nil })
+			l.withOutput(func() error { l.emptyReason = f.Reason; return nil })
 			return nil
 		case printer.EventMissed:
-			l.write(func() error { return l.out.WriteMissed(f.Node) })
+			l.withOutput(func() error { return l.out.WriteMissed(f.Node) })
 		default:
 			f.ClientPod = clients[f.Client.Addr()]
-			l.write(func() error { return l.out.WriteFlow(f) })
+			l.withOutput(func() error { return l.out.WriteFlow(f) })
 		}
 	}
 }
 
-// write calls f while no other node prints.
-func (l *flowList) write(f func() error) {
+// withOutput calls f while no other node prints.
+func (l *flowList) withOutput(f func() error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := f(); err != nil {

@@ -39,11 +39,11 @@ type Cluster struct {
 	// ReadOverview reads who serves the jobs, also among other programs. If it is nil, only minato's pods are judged.
 	ReadOverview func(context.Context, kubernetes.Interface) (report.Overview, error)
 
-	rest      *rest.Config
-	api       kubernetes.Interface
-	namespace string
-	pods      *http.Transport
-	denied    sync.Map // the error of each namespace in which exec is not allowed, since the pods were listed
+	rest         *rest.Config
+	api          kubernetes.Interface
+	namespace    string
+	podTransport *http.Transport
+	execDenied   sync.Map // the error of each namespace in which exec is not allowed, since the pods were listed
 }
 
 // Open returns the cluster of a kubeconfig's context; empty ones select those of kubectl. namespace is that of the
@@ -65,7 +65,7 @@ func New(cfg *rest.Config, namespace string) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{Timeout: 15 * time.Second, rest: cfg, api: api, namespace: namespace}
-	c.pods = &http.Transport{DialContext: c.dial, MaxIdleConns: parallel, IdleConnTimeout: 30 * time.Second}
+	c.podTransport = &http.Transport{DialContext: c.dialPod, MaxIdleConns: maxParallelRequests, IdleConnTimeout: 30 * time.Second}
 	return c, nil
 }
 
@@ -78,7 +78,7 @@ func ParseNamespace(name string) (string, error) {
 }
 
 // Close ends the processes that the Cluster has left running in pods for further questions.
-func (c *Cluster) Close() { c.pods.CloseIdleConnections() }
+func (c *Cluster) Close() { c.podTransport.CloseIdleConnections() }
 
 // The workloads. Their pods have the label nameLabel with "minato-" before this name, and a container of this name.
 const (
@@ -102,7 +102,7 @@ type Pod struct {
 	Terminating      bool   `json:"terminating,omitempty"`
 	NotRunningReason string `json:"notRunning,omitempty"` // why its container does not run, such as ImagePullBackOff
 
-	created     time.Time
+	createdAt   time.Time
 	hostNetwork bool
 	servesDNS   bool // the Service kube-dns selects it
 }
@@ -112,69 +112,69 @@ func (p Pod) String() string { return "pod " + p.Namespace + "/" + p.Name }
 // ErrNotInstalled means that the cluster has no pod of minato.
 var ErrNotInstalled = errors.New("minato is not installed in this cluster")
 
-// find lists the pods of minato: agents first, by node, and the newest pod of a node first. With node, it lists only
+// findPods lists the pods of minato: agents first, by node, and the newest pod of a node first. With node, it lists only
 // those of this node. forbidden are the namespaces in which it may not look.
 //
 // Anybody who may create pods can give them minato's labels. So pods count only in the usual namespaces and in the one
 // that the user names. If these have no agent, a single other namespace with agents in the host's network counts too.
-func (c *Cluster) find(ctx context.Context, node string) (all []Pod, forbidden []string, err error) {
-	c.denied.Clear()
+func (c *Cluster) findPods(ctx context.Context, node string) (result []Pod, forbidden []string, err error) {
+	c.execDenied.Clear()
 	for _, namespace := range slices.Compact([]string{cmp.Or(c.namespace, kube.InstallNamespace), "kube-system"}) {
-		pods, err := c.list(ctx, namespace)
+		listed, err := c.listPods(ctx, namespace)
 		if apierrors.IsForbidden(err) {
 			forbidden = append(forbidden, namespace)
 		} else if err != nil {
 			return nil, nil, err
 		}
-		all = append(all, pods...)
+		result = append(result, listed...)
 	}
 
-	if c.namespace == "" && !slices.ContainsFunc(all, isAgent) {
-		more, err := c.findElsewhere(ctx)
+	if c.namespace == "" && !slices.ContainsFunc(result, isAgent) {
+		elsewhere, err := c.findInOtherNamespaces(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
-		all = append(all, more...)
+		result = append(result, elsewhere...)
 	}
 
-	if len(all) == 0 && len(forbidden) > 0 {
+	if len(result) == 0 && len(forbidden) > 0 {
 		return nil, nil, fmt.Errorf("this account may not list pods in namespace %s, so it cannot find minato; ask for the "+
 			"permission `list pods` there, or name minato's namespace with --agent-namespace", strings.Join(forbidden, " and "))
 	}
-	if len(all) == 0 {
+	if len(result) == 0 {
 		return nil, nil, ErrNotInstalled
 	}
 
-	slices.SortFunc(all, func(a, b Pod) int {
+	slices.SortFunc(result, func(a, b Pod) int {
 		return cmp.Or(cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Class, b.Class), cmp.Compare(a.Node, b.Node),
-			b.created.Compare(a.created), cmp.Compare(a.Name, b.Name))
+			b.createdAt.Compare(a.createdAt), cmp.Compare(a.Name, b.Name))
 	})
 
-	all = where(all, func(p Pod) bool { return node == "" || p.Node == node })
-	if len(all) == 0 {
+	result = filter(result, func(p Pod) bool { return node == "" || p.Node == node })
+	if len(result) == 0 {
 		return nil, nil, fmt.Errorf("no pod of minato is on a node named %q; `minato status` lists the nodes", node)
 	}
-	return all, forbidden, nil
+	return result, forbidden, nil
 }
 
-// findElsewhere lists the pods of an installation in an unusual namespace.
-func (c *Cluster) findElsewhere(ctx context.Context) ([]Pod, error) {
-	all, err := c.list(ctx, metav1.NamespaceAll)
+// findInOtherNamespaces lists the pods of an installation in an unusual namespace.
+func (c *Cluster) findInOtherNamespaces(ctx context.Context) ([]Pod, error) {
+	pods, err := c.listPods(ctx, metav1.NamespaceAll)
 	if err != nil && !apierrors.IsForbidden(err) {
 		return nil, err
 	}
 	namespaces := map[string]bool{}
-	for _, p := range where(all, func(p Pod) bool { return isAgent(p) && p.hostNetwork }) {
+	for _, p := range filter(pods, func(p Pod) bool { return isAgent(p) && p.hostNetwork }) {
 		namespaces[p.Namespace] = true
 	}
 	if len(namespaces) > 1 {
 		return nil, fmt.Errorf("the namespaces %s all have agents; choose one with --agent-namespace",
 			strings.Join(slices.Sorted(maps.Keys(namespaces)), ", "))
 	}
-	return where(all, func(p Pod) bool { return namespaces[p.Namespace] }), nil
+	return filter(pods, func(p Pod) bool { return namespaces[p.Namespace] }), nil
 }
 
-func (c *Cluster) list(ctx context.Context, namespace string) (all []Pod, err error) {
+func (c *Cluster) listPods(ctx context.Context, namespace string) (pods []Pod, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.longTimeout())
 	defer cancel()
 	list, err := c.api.CoreV1().Pods(namespace).List(ctx,
@@ -183,43 +183,43 @@ func (c *Cluster) list(ctx context.Context, namespace string) (all []Pod, err er
 		return nil, fmt.Errorf("look for the pods of minato: %w", err)
 	}
 	for i := range list.Items {
-		if p, ok := convert(&list.Items[i]); ok {
-			all = append(all, p)
+		if p, ok := convertPod(&list.Items[i]); ok {
+			pods = append(pods, p)
 		}
 	}
-	return all, nil
+	return pods, nil
 }
 
-// convert reports false for a pod that is not minato's, or that has ended and was replaced, as after an eviction.
-func convert(o *corev1.Pod) (Pod, bool) {
-	workload, named := strings.CutPrefix(o.Labels[nameLabel], "minato-")
-	i := slices.IndexFunc(o.Spec.Containers, func(c corev1.Container) bool { return c.Name == workload })
-	if !named || i < 0 || kube.IsPodFinished(o) {
+// convertPod reports false for a pod that is not minato's, or that has ended and was replaced, as after an eviction.
+func convertPod(pod *corev1.Pod) (Pod, bool) {
+	workload, hasPrefix := strings.CutPrefix(pod.Labels[nameLabel], "minato-")
+	i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == workload })
+	if !hasPrefix || i < 0 || kube.IsPodFinished(pod) {
 		return Pod{}, false
 	}
 
 	p := Pod{
-		Namespace:        o.Namespace,
-		Name:             o.Name,
-		Node:             o.Spec.NodeName,
+		Namespace:        pod.Namespace,
+		Name:             pod.Name,
+		Node:             pod.Spec.NodeName,
 		Workload:         workload,
-		Class:            o.Labels["minato.io/class"],
-		Image:            o.Spec.Containers[i].Image,
-		Terminating:      o.DeletionTimestamp != nil,
+		Class:            pod.Labels["minato.io/class"],
+		Image:            pod.Spec.Containers[i].Image,
+		Terminating:      pod.DeletionTimestamp != nil,
 		NotRunningReason: string(corev1.PodPending),
-		created:          o.CreationTimestamp.Time,
-		hostNetwork:      o.Spec.HostNetwork,
-		servesDNS:        o.Labels[model.DNSLabel] == model.DNSLabelValue,
+		createdAt:        pod.CreationTimestamp.Time,
+		hostNetwork:      pod.Spec.HostNetwork,
+		servesDNS:        pod.Labels[model.DNSLabel] == model.DNSLabelValue,
 	}
 
-	for _, c := range o.Status.Conditions {
+	for _, c := range pod.Status.Conditions {
 		p.Ready = p.Ready || (c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue)
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
 			p.NotRunningReason = cmp.Or(c.Message, c.Reason, p.NotRunningReason)
 		}
 	}
 
-	for _, c := range o.Status.ContainerStatuses {
+	for _, c := range pod.Status.ContainerStatuses {
 		switch s := c.State; {
 		case c.Name != workload:
 		case s.Running != nil:
@@ -235,16 +235,16 @@ func convert(o *corev1.Pod) (Pod, bool) {
 
 func isAgent(p Pod) bool { return p.Workload == WorkloadAgent }
 
-// where returns the elements that keep accepts.
-func where[T any](all []T, keep func(T) bool) []T {
-	return slices.DeleteFunc(slices.Clone(all), func(e T) bool { return !keep(e) })
+// filter returns the elements that keep accepts.
+func filter[T any](items []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(items), func(e T) bool { return !keep(e) })
 }
 
-// few joins words with commas. It names only the first ones of a long list.
-func few(words []string) string {
-	const named = 5
-	if len(words) > named+1 {
-		return fmt.Sprintf("%s and %d more", strings.Join(words[:named], ", "), len(words)-named)
+// joinTruncated joins words with commas. It names only the first ones of a long list.
+func joinTruncated(words []string) string {
+	const maxNamed = 5
+	if len(words) > maxNamed+1 {
+		return fmt.Sprintf("%s and %d more", strings.Join(words[:maxNamed], ", "), len(words)-maxNamed)
 	}
 	return strings.Join(words, ", ")
 }

@@ -69,7 +69,7 @@ func TestPodsCountOnlyInTheNamespacesOfAnInstallation(t *testing.T) {
 			for _, p := range tt.pods {
 				w.Add(p, nil)
 			}
-			pods, _, err := w.open(tt.flag).find(t.Context(), "")
+			pods, _, err := w.open(tt.flag).findPods(t.Context(), "")
 			var got []string
 			for _, p := range pods {
 				got = append(got, p.Namespace)
@@ -106,7 +106,7 @@ func TestStatusNamesTheFaultOfEachPod(t *testing.T) {
 	w.Add(podapi.Pod(WorkloadIngress, "minato-system", "ingress", "node1"),
 		reporting(report.Pod{Version: "v2", EnabledComponents: []string{"ingress"}, Serving: true}, nil))
 	s := w.status()
-	expectText(t, s.text(), `minato v2 and v3, 7 pods, agents on 5 nodes
+	expectText(t, s.formatVerbose(), `minato v2 and v3, 7 pods, agents on 5 nodes
 
 NODE POD VERSION JOBS LEADER SERVICES STATE
 node1 agent-node1 v2 proxy - 7 ok
@@ -120,7 +120,7 @@ node1 ingress v2 ingress - 0 ok
 problem: the Ingress pods of class minato have no leader, so they write no status and no Events; an election takes up to 20 s
 not checked: agent-node3: this release of minato is too old to be queried; upgrade it`)
 	var healthy []string
-	for _, p := range where(s.Pods, func(p PodStatus) bool { return p.Healthy }) {
+	for _, p := range filter(s.Pods, func(p PodStatus) bool { return p.Healthy }) {
 		healthy = append(healthy, p.Name)
 	}
 	if want := []string{"agent-node1", "agent-node3", "ingress"}; s.Healthy || !slices.Equal(healthy, want) {
@@ -143,7 +143,7 @@ func TestStatusTakesTheWordOfTheNodeThatAnnounces(t *testing.T) {
 	w.agent("node2", balancer(false, "node2", address(1, "node2", true, ""), address(2, "node2", false,
 		"no such interface"),
 		address(4, "node2", true, "")))
-	_, got, _ := strings.Cut(w.status().text(), "\nADDRESS")
+	_, got, _ := strings.Cut(w.status().formatVerbose(), "\nADDRESS")
 	expectText(t, got, `SERVICES ANNOUNCED BY
 192.0.2.1 default/web node2
 192.0.2.2 default/web no node: no such interface
@@ -197,11 +197,11 @@ func TestANodeThatHangsTimesOut(t *testing.T) {
 			w := newWorld(t)
 			w.agent("node1", hang(sent))
 			c := w.open("")
-			pods, _, err := c.find(t.Context(), "")
+			pods, _, err := c.findPods(t.Context(), "")
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = ask[report.Pod](t.Context(), c, pods[0], "/status", nil, 50*time.Millisecond)
+			_, err = getJSON[report.Pod](t.Context(), c, pods[0], "/status", nil, 50*time.Millisecond)
 			if fmt.Sprint(err) != "no answer within 50ms" {
 				t.Error(err)
 			}
@@ -214,16 +214,16 @@ func TestManyNodesAreAskedAFewAtATime(t *testing.T) {
 	w := newWorld(t)
 	var now, asked atomic.Int32
 	var full, rest sync.WaitGroup
-	full.Add(parallel)
+	full.Add(maxParallelRequests)
 	rest.Add(nodes - 1)
 	answer, _ := json.Marshal(proxy)
 	for i := range nodes {
 		w.agent(fmt.Sprintf("node%04d", i), serving(func(string) string {
 			defer now.Add(-1)
-			if now.Add(1) > parallel {
+			if now.Add(1) > maxParallelRequests {
 				t.Error("too many pods are asked at a time")
 			}
-			if asked.Add(1) <= parallel { // the first ones answer only if they are all asked together
+			if asked.Add(1) <= maxParallelRequests { // the first ones answer only if they are all asked together
 				full.Done()
 				full.Wait()
 			}
@@ -235,7 +235,7 @@ func TestManyNodesAreAskedAFewAtATime(t *testing.T) {
 			return string(answer)
 		}))
 	}
-	expectText(t, w.status().text(), `minato v2, 200 pods, agents on 200 nodes
+	expectText(t, w.status().formatVerbose(), `minato v2, 200 pods, agents on 200 nodes
 
 NODE POD VERSION JOBS LEADER SERVICES STATE
 node0000 agent-node0000 (image v1) - - - no answer: read the answer: invalid character '?' looking for beginning of value
@@ -260,7 +260,7 @@ func TestAMissingRightIsNamedOnceAndNotTriedForEachPod(t *testing.T) {
 	if !s.Healthy || !slices.Equal(s.NotChecked, want) || s.Pods[500].Report == nil {
 		t.Errorf("healthy: %t; not checked: %q", s.Healthy, s.NotChecked)
 	}
-	if most := 2*parallel + 2; w.Execs() > most { // each attempt has two protocols
+	if most := 2*maxParallelRequests + 2; w.Execs() > most { // each attempt has two protocols
 		t.Errorf("%d requests for pods/exec, want at most %d", w.Execs(), most)
 	}
 
@@ -356,8 +356,8 @@ func TestStatusFailsIfItCannotFindOutWhoServesUnlessThatIsForbidden(t *testing.T
 			return report.Overview{}, err
 		}
 		s, failure := c.Status(t.Context(), "")
-		if failure != nil || s.Healthy != apierrors.IsForbidden(err) || !strings.Contains(s.text(), words) {
-			t.Errorf("after %v, the cluster is healthy: %t, %v\n%s", err, s.Healthy, failure, s.text())
+		if failure != nil || s.Healthy != apierrors.IsForbidden(err) || !strings.Contains(s.formatVerbose(), words) {
+			t.Errorf("after %v, the cluster is healthy: %t, %v\n%s", err, s.Healthy, failure, s.formatVerbose())
 		}
 	}
 }

@@ -41,7 +41,7 @@ func TestStatusJudgesRoutesByTheSessions(t *testing.T) {
 		address(3, "", "", 0, "node2", "node3"), address(4, "", "node1: no peer", 0), address(5, "node1", "", 0, "node1"),
 		address(6, "node1", "", 0, "node2"), address(7, "", "", 40, "node1", "node2"))
 	s := w.status()
-	_, got, _ := strings.Cut(s.text(), "\nADDRESS")
+	_, got, _ := strings.Cut(s.formatVerbose(), "\nADDRESS")
 	expectText(t, got, `SERVICES ANNOUNCED BY
 192.0.2.1 default/web BGP: node1
 192.0.2.2 default/web BGP: no node: all BGP sessions for it are down
@@ -70,7 +70,7 @@ func TestOfTwoAgentsOnANodeTheOneWithTheSessionCounts(t *testing.T) {
 	pod := func(up bool) PodStatus {
 		return PodStatus{Report: &report.Pod{Sessions: []status.BGPSession{{Node: "node1", Peer: "tor", Up: up}}}}
 	}
-	if all := joinSessions([]PodStatus{pod(false), pod(true), {}}); len(all) != 1 || !all[0].Up {
+	if all := mergeSessions([]PodStatus{pod(false), pod(true), {}}); len(all) != 1 || !all[0].Up {
 		t.Error(all)
 	}
 }

@@ -30,8 +30,8 @@ type Status struct {
 	NotChecked []string                  `json:"notChecked,omitempty"`
 
 	// These are parts of Problems and Warnings.
-	duplicates, leaderless []string
-	faults, hints, doubts  []report.Fault
+	duplicateAnnouncements, leaderProblems []string
+	faults, hints, componentWarnings       []report.Fault
 }
 
 // PodStatus is the state of one pod.
@@ -47,39 +47,39 @@ type PodStatus struct {
 // Status asks all pods, or those of one node. The error is ErrNotInstalled if the cluster has none.
 func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	var overview report.Overview
-	var unsurveyed error
+	var overviewErr error
 	if c.ReadOverview != nil && node == "" {
-		brief, cancel := context.WithTimeout(ctx, c.longTimeout())
-		overview, unsurveyed = c.ReadOverview(brief, c.api)
+		overviewCtx, cancel := context.WithTimeout(ctx, c.longTimeout())
+		overview, overviewErr = c.ReadOverview(overviewCtx, c.api)
 		cancel()
 	}
 
-	if unsurveyed != nil && !apierrors.IsForbidden(unsurveyed) && !apierrors.IsNotFound(unsurveyed) {
+	if overviewErr != nil && !apierrors.IsForbidden(overviewErr) && !apierrors.IsNotFound(overviewErr) {
 		overview.Faults = append(overview.Faults, report.Fault{
 			Advice: "try again, and check the API servers",
-			Text:   "cannot check whether the components are up: " + oneLine(unsurveyed.Error()),
+			Text:   "cannot check whether the components are up: " + oneLine(overviewErr.Error()),
 		})
-		unsurveyed = nil
+		overviewErr = nil
 	}
 
-	pods, forbidden, err := c.find(ctx, node)
+	pods, forbidden, err := c.findPods(ctx, node)
 	if err != nil && (!errors.Is(err, ErrNotInstalled) || !overview.Installed) {
 		return Status{}, err
 	}
 
-	all := make([]PodStatus, len(pods))
-	each(len(pods), func(i int) {
-		all[i].Pod = pods[i]
-		all[i].Report, all[i].err = c.report(ctx, pods[i])
+	statuses := make([]PodStatus, len(pods))
+	forEachParallel(len(pods), func(i int) {
+		statuses[i].Pod = pods[i]
+		statuses[i].Report, statuses[i].err = c.fetchReport(ctx, pods[i])
 	})
 
-	s := summarize(all, node == "")
+	s := buildStatus(statuses, node == "")
 	s.API = c.rest.Host
 	if node == "" {
 		s.addOverview(overview)
 	}
-	if unsurveyed != nil {
-		reason, _, _ := strings.Cut(unsurveyed.Error(), "\n")
+	if overviewErr != nil {
+		reason, _, _ := strings.Cut(overviewErr.Error(), "\n")
 		s.NotChecked = append(s.NotChecked, "whether the components are up: "+reason)
 	}
 
@@ -89,34 +89,34 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	return s, ctx.Err()
 }
 
-// summarize judges the answers. whole says that they are those of all nodes.
-func summarize(pods []PodStatus, whole bool) Status {
+// buildStatus judges the answers. whole says that they are those of all nodes.
+func buildStatus(pods []PodStatus, allNodes bool) Status {
 	s := Status{Pods: pods, Healthy: true}
 	served := map[string]bool{}
-	reduced := grouped{}
+	notChecked := namesByMessage{}
 	for _, p := range pods {
-		if isAgent(p.Pod) && ((p.Report != nil && p.Report.Serving) || (p.unchecked() && p.Ready)) {
+		if isAgent(p.Pod) && ((p.Report != nil && p.Report.Serving) || (p.isUnchecked() && p.Ready)) {
 			served[p.Node] = true
 		}
 	}
 
 	for i := range pods {
 		p := &pods[i]
-		p.State, p.Healthy = p.judge(served[p.Node])
+		p.State, p.Healthy = p.evaluateHealth(served[p.Node])
 		s.Healthy = s.Healthy && p.Healthy
-		if p.unchecked() {
-			reduced.add(p.err.Error(), p.Name)
+		if p.isUnchecked() {
+			notChecked.add(p.err.Error(), p.Name)
 		}
 	}
 
-	s.NotChecked = reduced.lines()
-	s.Sessions = joinSessions(pods)
-	s.joinAddresses()
-	s.Warnings = slices.Concat(s.duplicates, report.SessionWarnings(s.Sessions))
-	if whole {
-		s.leaderless = leaderless(pods)
-		s.Problems = slices.Clone(s.leaderless)
-		s.Warnings = append(s.Warnings, unheard(pods)...)
+	s.NotChecked = notChecked.lines()
+	s.Sessions = mergeSessions(pods)
+	s.mergeAddresses()
+	s.Warnings = slices.Concat(s.duplicateAnnouncements, report.SessionWarnings(s.Sessions))
+	if allNodes {
+		s.leaderProblems = missingLeaderProblems(pods)
+		s.Problems = slices.Clone(s.leaderProblems)
+		s.Warnings = append(s.Warnings, heartbeatWarnings(pods)...)
 	}
 
 	s.Healthy = s.Healthy && len(s.Problems) == 0
@@ -124,7 +124,7 @@ func summarize(pods []PodStatus, whole bool) Status {
 }
 
 // addOverview joins what the API says about the jobs with what the pods say about the addresses.
-func (s *Status) addOverview(o report.Overview) {
+func (s *Status) addOverview(overview report.Overview) {
 	var allocation report.Allocation
 	for _, p := range s.Pods {
 		if p.Report.Serves(report.ComponentLoadBalancer) && p.Report.Leader {
@@ -132,41 +132,41 @@ func (s *Status) addOverview(o report.Overview) {
 		}
 	}
 
-	o.AddAddressOutages(s.Addresses, allocation)
-	s.Components = o.Components
-	s.faults = o.Faults
-	s.hints = o.Hints
-	s.doubts = o.Warnings
-	for _, j := range s.Components {
-		for _, f := range j.Outages {
-			s.Problems = append(s.Problems, j.Name+": "+f.Text)
+	overview.AddAddressOutages(s.Addresses, allocation)
+	s.Components = overview.Components
+	s.faults = overview.Faults
+	s.hints = overview.Hints
+	s.componentWarnings = overview.Warnings
+	for _, component := range s.Components {
+		for _, f := range component.Outages {
+			s.Problems = append(s.Problems, component.Name+": "+f.Text)
 		}
 	}
 
-	for _, f := range o.Faults {
+	for _, f := range overview.Faults {
 		s.Problems = append(s.Problems, f.Text)
 	}
 	s.Healthy = s.Healthy && len(s.Problems) == 0
 }
 
-func (p PodStatus) unchecked() bool { return errors.As(p.err, new(unchecked)) }
+func (p PodStatus) isUnchecked() bool { return errors.As(p.err, new(uncheckedError)) }
 
-// judge describes a pod. served says that an agent serves its node.
-func (p PodStatus) judge(served bool) (state string, healthy bool) {
+// evaluateHealth describes a pod. served says that an agent serves its node.
+func (p PodStatus) evaluateHealth(nodeServed bool) (state string, healthy bool) {
 	switch r := p.Report; {
-	case p.Terminating && (served || !isAgent(p.Pod)):
+	case p.Terminating && (nodeServed || !isAgent(p.Pod)):
 		return "ok; terminating", true
 	case p.NotRunningReason != "":
 		return "not running: " + p.NotRunningReason, false
-	case p.unchecked() && p.Ready:
+	case p.isUnchecked() && p.Ready:
 		return "ok; Ready, but not asked", true
-	case p.unchecked():
+	case p.isUnchecked():
 		return "not Ready, and not asked", false
 	case r == nil:
 		return "no answer: " + p.err.Error(), false
 	case len(r.Faults()) > 0:
 		return "failing", false
-	case !r.Serving && !served:
+	case !r.Serving && !nodeServed:
 		return "starting", false
 	case r.Standby:
 		return "ok; replaced by a newer agent", true
@@ -178,9 +178,9 @@ func (p PodStatus) judge(served bool) (state string, healthy bool) {
 	return "ok", true
 }
 
-// election names the pods among which a pod stands for election. It is empty for an agent that is only a proxy.
+// electionGroup names the pods among which a pod stands for election. It is empty for an agent that is only a proxy.
 // With a controller, the agents depend on its election.
-func (p PodStatus) election(controlled bool) string {
+func (p PodStatus) electionGroup(hasController bool) string {
 	switch {
 	case p.Workload == WorkloadDNS:
 		return "the DNS pods"
@@ -188,21 +188,21 @@ func (p PodStatus) election(controlled bool) string {
 		return "the Ingress pods of class " + p.Class
 	case p.Report != nil && slices.Equal(p.Report.EnabledComponents, []string{report.ComponentProxy}):
 		return ""
-	case controlled:
+	case hasController:
 		return "the pods of minato-controller"
 	}
 	return "the agents"
 }
 
-// leaderless names the workloads of which all pods have answered, and none leads.
-func leaderless(pods []PodStatus) (problems []string) {
+// missingLeaderProblems names the workloads of which all pods have answered, and none leads.
+func missingLeaderProblems(pods []PodStatus) (problems []string) {
 	mayLead := map[string]bool{}
-	controlled := slices.ContainsFunc(pods, func(p PodStatus) bool {
+	hasController := slices.ContainsFunc(pods, func(p PodStatus) bool {
 		return p.Workload == WorkloadController || (p.Report != nil && p.Report.HasController)
 	})
 
 	for _, p := range pods {
-		if e := p.election(controlled); e != "" && p.NotRunningReason == "" {
+		if e := p.electionGroup(hasController); e != "" && p.NotRunningReason == "" {
 			mayLead[e] = mayLead[e] || p.Report == nil || p.Report.Leader
 		}
 	}
@@ -215,15 +215,15 @@ func leaderless(pods []PodStatus) (problems []string) {
 	return problems
 }
 
-// senders returns the agents that send heartbeats.
-func senders(pods []PodStatus) []PodStatus {
-	return where(pods, func(p PodStatus) bool { return p.Report != nil && p.Report.SendsHeartbeats })
+// heartbeatSenders returns the agents that send heartbeats.
+func heartbeatSenders(pods []PodStatus) []PodStatus {
+	return filter(pods, func(p PodStatus) bool { return p.Report != nil && p.Report.SendsHeartbeats })
 }
 
-// unheard names the nodes whose heartbeats do not reach all agents.
-func unheard(pods []PodStatus) (warnings []string) {
-	agents := senders(pods)
-	deaf := grouped{}
+// heartbeatWarnings names the nodes whose heartbeats do not reach all agents.
+func heartbeatWarnings(pods []PodStatus) (warnings []string) {
+	agents := heartbeatSenders(pods)
+	missedBy := namesByMessage{}
 	for _, p := range agents {
 		states := map[string]string{}
 		for _, other := range agents {
@@ -234,23 +234,23 @@ func unheard(pods []PodStatus) (warnings []string) {
 		}
 		for node, state := range states {
 			if node != p.Node && state == report.HeartbeatDead {
-				deaf.add(node, p.Node)
+				missedBy.add(node, p.Node)
 			}
 		}
 	}
 
-	for _, node := range slices.Sorted(maps.Keys(deaf)) {
-		warnings = append(warnings, fmt.Sprintf("no heartbeats from %s reach %s", node, few(deaf[node])))
+	for _, node := range slices.Sorted(maps.Keys(missedBy)) {
+		warnings = append(warnings, fmt.Sprintf("no heartbeats from %s reach %s", node, joinTruncated(missedBy[node])))
 	}
 	return warnings
 }
 
-// joinAddresses lists each address once. The word of the node that announces it counts more than the leader's plan.
-func (s *Status) joinAddresses() {
+// mergeAddresses lists each address once. The word of the node that announces it counts more than the leader's plan.
+func (s *Status) mergeAddresses() {
 	rows := map[netip.Addr]report.Address{}
 	answered := map[string]bool{}
 	routed := map[netip.Addr]*report.BGPRouting{}
-	states := statesOf(s.Sessions)
+	states := newSessionStates(s.Sessions)
 	rank := func(a report.Address) int {
 		if a.Announced {
 			return 2
@@ -266,11 +266,11 @@ func (s *Status) joinAddresses() {
 		answered[p.Node] = answered[p.Node] || isAgent(p.Pod)
 		for _, a := range p.Report.Addresses {
 			if a.BGP != nil {
-				routed[a.Address] = states.judge(*a.BGP)
+				routed[a.Address] = states.applyTo(*a.BGP)
 			}
 			old, known := rows[a.Address]
 			if old.Announced && a.Announced && old.Node != a.Node && old.Node != "" && a.Node != "" {
-				s.duplicates = append(s.duplicates, fmt.Sprintf("both %s and %s announce %s", old.Node, a.Node, a.Address))
+				s.duplicateAnnouncements = append(s.duplicateAnnouncements, fmt.Sprintf("both %s and %s announce %s", old.Node, a.Node, a.Address))
 			}
 			if !known || rank(a) > rank(old) {
 				rows[a.Address] = a
@@ -298,11 +298,11 @@ func (s *Status) joinAddresses() {
 
 // versions lists the releases of the pods that have answered.
 func (s Status) versions() []string {
-	all := map[string]bool{}
+	versions := map[string]bool{}
 	for _, p := range s.Pods {
 		if p.Report != nil {
-			all[p.Report.Version] = true
+			versions[p.Report.Version] = true
 		}
 	}
-	return slices.Sorted(maps.Keys(all))
+	return slices.Sorted(maps.Keys(versions))
 }

@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// summary is the status in a few lines, for a terminal.
-func (s Status) summary() report.Summary {
+// buildSummary is the status in a few lines, for a terminal.
+func (s Status) buildSummary() report.Summary {
 	sum := report.Summary{
 		Healthy:    s.Healthy,
 		Headline:   s.headline(),
@@ -27,46 +27,46 @@ func (s Status) summary() report.Summary {
 	}
 
 	s.summarizePods(&sum)
-	s.summarizeJobs(&sum)
+	s.summarizeComponents(&sum)
 	s.summarizeAddresses(&sum)
 	return sum
 }
 
 func (s Status) summarizePods(sum *report.Summary) {
-	ok := 0
+	healthy := 0
 	for _, p := range s.Pods {
-		place, faults := p.Name+model.PrefixIfNotEmpty(" on ", p.Node), p.faults()
+		place, faults := p.Name+model.PrefixIfNotEmpty(" on ", p.Node), p.faultLines()
 		if p.Healthy {
-			ok++
+			healthy++
 		} else if len(faults) == 0 {
 			faults = []string{p.State}
 		}
 		for _, text := range faults {
 			sum.Problems.Add(place, text)
 		}
-		for _, text := range p.warnings() {
+		for _, text := range p.warningLines() {
 			sum.Warnings.Add(place, text)
 		}
 	}
 
 	sum.Lines = append(sum.Lines, report.SummaryLine{
 		Label: "pods",
-		Text:  report.FormatCount(ok, len(s.Pods), "pod", "ok"),
+		Text:  report.FormatCount(healthy, len(s.Pods), "pod", "ok"),
 	})
 }
 
-// summarizeJobs names the jobs that are served, and their programs unless these are minato's. The others are among
+// summarizeComponents names the jobs that are served, and their programs unless these are minato's. The others are among
 // the problems, or not needed.
-func (s Status) summarizeJobs(sum *report.Summary) {
-	other := func(program string) bool { return !strings.HasPrefix(program, "minato") }
+func (s Status) summarizeComponents(sum *report.Summary) {
+	isThirdParty := func(program string) bool { return !strings.HasPrefix(program, "minato") }
 	var served []string
-	for _, j := range s.Components {
+	for _, component := range s.Components {
 		switch {
-		case len(j.Outages) > 0 || len(j.ServedBy) == 0:
-		case slices.ContainsFunc(j.ServedBy, other):
-			served = append(served, j.Name+" (by "+strings.Join(j.ServedBy, " and ")+")")
+		case len(component.Outages) > 0 || len(component.ServedBy) == 0:
+		case slices.ContainsFunc(component.ServedBy, isThirdParty):
+			served = append(served, component.Name+" (by "+strings.Join(component.ServedBy, " and ")+")")
 		default:
-			served = append(served, j.Name)
+			served = append(served, component.Name)
 		}
 	}
 

@@ -22,7 +22,7 @@ func TestAHealthyClusterIsAFewLinesOnATerminal(t *testing.T) {
 	s.API, s.Components = "https://api",
 		[]report.ClusterComponent{{Name: report.ComponentProxy, ServedBy: []string{"minato-agent"}},
 			{Name: report.ComponentDNS, ServedBy: []string{"CoreDNS"}}, {Name: report.ComponentIngress}}
-	expectText(t, s.textFor(layout.Layout{Width: 80}), `healthy minato v2, 2 pods, agents on 2 nodes
+	expectText(t, s.formatForLayout(layout.Layout{Width: 80}), `healthy minato v2, 2 pods, agents on 2 nodes
 pods 2 pods ok
 served proxy, dns (by CoreDNS)
 addresses 1 of 2 LoadBalancer IPs announced
@@ -55,7 +55,7 @@ func TestTheSummaryBeginsWithWhatIsWrong(t *testing.T) {
 		Problems: []report.ComponentError{{Part: "not ready", Error: "no Node"}}}, nil))
 	s := w.status()
 	s.API, s.Problems = "https://api", []string{"dns: no ready endpoint"}
-	expectText(t, s.textFor(layout.Layout{Width: 80}), `unhealthy minato v2, 5 pods, agents on 5 nodes
+	expectText(t, s.formatForLayout(layout.Layout{Width: 80}), `unhealthy minato v2, 5 pods, agents on 5 nodes
 problem dns: no ready endpoint
 problem agent-node2 on node2, agent-node3 on node3: no answer: no socket
 problem agent-node5 on node5: not ready: no Node

@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// manyPods is the longest table that has all pods. A longer one has only leaders, and pods that are not just ok.
-	manyPods = 50
-	// watchPause is the shortest pause between two rounds of `status --watch`.
-	watchPause = 2 * time.Second
+	// maxPodRows is the longest table that has all pods. A longer one has only leaders, and pods that are not just ok.
+	maxPodRows = 50
+	// minWatchInterval is the shortest pause between two rounds of `status --watch`.
+	minWatchInterval = 2 * time.Second
 )
 
 // WriteStatus prints the Status for q.Node. With q.Watch, it prints it again after every change, until ctx ends.
@@ -33,7 +33,7 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 			return false, err
 		}
 
-		if text := s.textFor(layout.Layout{Width: q.Width, Verbose: q.Verbose}); text != last {
+		if text := s.formatForLayout(layout.Layout{Width: q.Width, Verbose: q.Verbose}); text != last {
 			if last != "" {
 				fmt.Fprintln(w)
 			}
@@ -48,18 +48,18 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 		if err != nil || !q.Watch {
 			return s.Healthy, err
 		}
-		if wake.Sleep(ctx, max(watchPause, 2*time.Since(begin))) != nil { // a large cluster is asked less often
+		if wake.Sleep(ctx, max(minWatchInterval, 2*time.Since(begin))) != nil { // a large cluster is asked less often
 			return true, nil
 		}
 	}
 }
 
-func (s Status) textFor(l layout.Layout) string {
+func (s Status) formatForLayout(l layout.Layout) string {
 	if !l.IsCompact() {
-		return s.text()
+		return s.formatVerbose()
 	}
 	var b strings.Builder
-	_ = s.summary().Write(&b, l) // a Builder takes everything
+	_ = s.buildSummary().Write(&b, l) // a Builder takes everything
 	return b.String()
 }
 
@@ -69,10 +69,10 @@ func (s Status) headline() string {
 		pods[i] = p.Pod
 	}
 	return fmt.Sprintf("%s, %s, agents on %s", strings.TrimSpace("minato "+strings.Join(s.versions(), " and ")),
-		plural.Count(len(pods), "pod"), plural.Count(len(nodesOf(pods)), "node"))
+		plural.Count(len(pods), "pod"), plural.Count(len(groupAgentsByNode(pods)), "node"))
 }
 
-func (s Status) text() string {
+func (s Status) formatVerbose() string {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s; API %s\n\n", s.headline(), s.API)
 	s.writePods(&b)
@@ -82,7 +82,7 @@ func (s Status) text() string {
 		t := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
 		fmt.Fprintln(t, "ADDRESS\tSERVICES\tANNOUNCED BY")
 		for _, a := range s.Addresses {
-			fmt.Fprintf(t, "%s\t%s\t%s\n", a.Address, strings.Join(a.Services, ","), announcers(a))
+			fmt.Fprintf(t, "%s\t%s\t%s\n", a.Address, strings.Join(a.Services, ","), formatAnnouncers(a))
 		}
 		t.Flush()
 	}
@@ -100,8 +100,8 @@ func (s Status) text() string {
 	return b.String()
 }
 
-// announcers returns the column ANNOUNCED BY.
-func announcers(a report.Address) string {
+// formatAnnouncers returns the column ANNOUNCED BY.
+func formatAnnouncers(a report.Address) string {
 	onLAN := "no node: " + a.Reason
 	if a.Announced {
 		onLAN = strings.TrimSuffix(a.Node+"; "+a.Reason, "; ")
@@ -112,7 +112,7 @@ func announcers(a report.Address) string {
 
 	byBGP := "BGP: no node: " + a.BGP.Reason
 	if a.BGP.Advertised {
-		byBGP = advertisers(a.BGP)
+		byBGP = formatAdvertisers(a.BGP)
 	}
 	if a.BGP.BGPOnly {
 		return byBGP
@@ -125,14 +125,14 @@ func (s Status) writePods(b *bytes.Buffer) {
 	fmt.Fprintln(t, "NODE\tPOD\tVERSION\tJOBS\tLEADER\tSERVICES\tSTATE")
 	omitted := 0
 	for _, p := range s.Pods {
-		states := p.states()
+		states := p.stateLines()
 		version := imageTag(p.Image)
-		jobs := "-"
+		components := "-"
 		leader := "-"
 		services := "-"
 		if r := p.Report; r != nil {
 			version = r.Version
-			jobs = cmp.Or(strings.Join(r.EnabledComponents, ","), "-")
+			components = cmp.Or(strings.Join(r.EnabledComponents, ","), "-")
 			if r.Serving {
 				services = fmt.Sprint(r.Services)
 			}
@@ -141,12 +141,12 @@ func (s Status) writePods(b *bytes.Buffer) {
 			}
 		}
 
-		if len(s.Pods) > manyPods && p.Healthy && len(states) == 1 && leader == "-" {
+		if len(s.Pods) > maxPodRows && p.Healthy && len(states) == 1 && leader == "-" {
 			omitted++
 			continue
 		}
 
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(p.Node, "-"), p.Name, version, jobs, leader, services,
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(p.Node, "-"), p.Name, version, components, leader, services,
 			states[0])
 		for _, state := range states[1:] {
 			fmt.Fprintf(t, "\t\t\t\t\t\t%s\n", state)
@@ -159,43 +159,43 @@ func (s Status) writePods(b *bytes.Buffer) {
 	}
 }
 
-// states returns the lines of the column STATE.
-func (p PodStatus) states() []string {
-	lines := p.faults()
+// stateLines returns the lines of the column STATE.
+func (p PodStatus) stateLines() []string {
+	lines := p.faultLines()
 	if len(lines) == 0 {
 		lines = []string{p.State}
 	}
-	for _, warning := range p.warnings() {
+	for _, warning := range p.warningLines() {
 		lines = append(lines, "warning: "+warning)
 	}
 	return lines
 }
 
-// faults lists what the pod says is wrong with it, unless that no longer matters.
-func (p PodStatus) faults() (all []string) {
+// faultLines lists what the pod says is wrong with it, unless that no longer matters.
+func (p PodStatus) faultLines() (lines []string) {
 	if p.Report == nil || p.Healthy {
 		return nil
 	}
 	for _, f := range p.Report.Faults() {
-		all = append(all, oneLine(f.Part+": "+f.Error))
+		lines = append(lines, oneLine(f.Part+": "+f.Error))
 	}
-	return all
+	return lines
 }
 
-// warnings lists the pod's warnings, and the requests that its components cannot fulfil.
-func (p PodStatus) warnings() (all []string) {
+// warningLines lists the pod's warnings, and the requests that its components cannot fulfil.
+func (p PodStatus) warningLines() (lines []string) {
 	if p.Report == nil {
 		return nil
 	}
 	for _, w := range p.Report.Warnings {
-		all = append(all, oneLine(w.Part+": "+w.Error))
+		lines = append(lines, oneLine(w.Part+": "+w.Error))
 	}
 	for _, c := range p.Report.Components {
 		if c.Note != "" {
-			all = append(all, oneLine(c.Component+": "+c.Note))
+			lines = append(lines, oneLine(c.Component+": "+c.Note))
 		}
 	}
-	return all
+	return lines
 }
 
 func oneLine(text string) string { return strings.NewReplacer("\n", "; ", "\t", " ").Replace(text) }
