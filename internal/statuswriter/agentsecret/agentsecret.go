@@ -27,16 +27,16 @@ import (
 
 // The Secret and its keys.
 const (
-	name = "minato-shared"
+	secretName = "minato-shared"
 
-	heartbeatKey = "heartbeat-key"
-	apiServers   = "api-servers" // the endpoints of default/kubernetes, one a line
-	apiNames     = "api-names"   // see kube.APIServerHosts
+	heartbeatKey  = "heartbeat-key"
+	apiServersKey = "api-servers" // the endpoints of default/kubernetes, one a line
+	apiNamesKey   = "api-names"   // see kube.APIServerHosts
 )
 
 const (
-	retryAfter = time.Second
-	namesLast  = 5 * time.Minute // then they are read again
+	retryDelay  = time.Second
+	apiNamesTTL = 5 * time.Minute // then they are read again
 )
 
 // Dir is the folder in which the Secret is mounted; empty if there is none.
@@ -44,10 +44,10 @@ type Dir string
 
 // ReadAPIServers reads the hosts with ports by which the API can be reached.
 func (d Dir) ReadAPIServers() (servers, names []string) {
-	return d.lines(apiServers), d.lines(apiNames)
+	return d.readLines(apiServersKey), d.readLines(apiNamesKey)
 }
 
-func (d Dir) lines(file string) []string {
+func (d Dir) readLines(file string) []string {
 	if d == "" {
 		return nil
 	}
@@ -73,66 +73,66 @@ type Writer struct {
 	Namespace    string
 	HeartbeatKey []byte // for the heartbeats, if the installation has one; otherwise that of the Secret stays
 
-	known   map[string]string // what the Secret is to have
-	namesAt time.Time
+	desired     map[string]string // what the Secret is to have
+	namesReadAt time.Time
 }
 
 // Run keeps the Secret until ctx ends, and then returns nil.
-func (k *Writer) Run(ctx context.Context) error {
+func (w *Writer) Run(ctx context.Context) error {
 	var secret atomic.Pointer[corev1.Secret]
 	changed := wake.New()
 	var watching sync.WaitGroup
 	defer watching.Wait()
 
 	watching.Go(func() {
-		kube.WatchSecret(ctx, k.Client, model.ObjectName{Namespace: k.Namespace, Name: name},
+		kube.WatchSecret(ctx, w.Client, model.ObjectName{Namespace: w.Namespace, Name: secretName},
 			func(o *corev1.Secret) { secret.Store(o); changed.Notify() },
-			func(err error) { k.Log.Warn("the account may not watch the Secret "+name, "error", err) })
+			func(err error) { w.Log.Warn("the account may not watch the Secret "+secretName, "error", err) })
 	})
 
-	k.known = map[string]string{}
-	return k.WatchSnapshots(ctx, changed, func(s *model.Snapshot, _ bool) time.Duration {
+	w.desired = map[string]string{}
+	return w.WatchSnapshots(ctx, changed, func(s *model.Snapshot, _ bool) time.Duration {
 		if o := secret.Load(); o != nil {
-			if err := k.fill(ctx, o, s); err != nil {
-				k.Log.Warn("cannot write the Secret "+name+"; trying again", "error", err)
-				return retryAfter
+			if err := w.updateSecret(ctx, o, s); err != nil {
+				w.Log.Warn("cannot write the Secret "+secretName+"; trying again", "error", err)
+				return retryDelay
 			}
 		}
-		return namesLast
+		return apiNamesTTL
 	})
 }
 
-// fill updates the Secret if it differs. A value that is no longer found stays.
-func (k *Writer) fill(ctx context.Context, o *corev1.Secret, s *model.Snapshot) error {
-	found := map[string]string{heartbeatKey: string(k.HeartbeatKey), apiServers: strings.Join(APIServers(s), "\n")}
-	if time.Since(k.namesAt) >= namesLast {
-		names, err := kube.APIServerHosts(ctx, k.Client)
+// updateSecret updates the Secret if it differs. A value that is no longer found stays.
+func (w *Writer) updateSecret(ctx context.Context, secret *corev1.Secret, s *model.Snapshot) error {
+	discovered := map[string]string{heartbeatKey: string(w.HeartbeatKey), apiServersKey: strings.Join(APIServers(s), "\n")}
+	if time.Since(w.namesReadAt) >= apiNamesTTL {
+		names, err := kube.APIServerHosts(ctx, w.Client)
 		if err != nil {
-			k.Log.Warn("cannot read the name by which kube-proxy reaches the API", "error", err)
+			w.Log.Warn("cannot read the name by which kube-proxy reaches the API", "error", err)
 			names = nil
 		}
-		found[apiNames], k.namesAt = strings.Join(names, "\n"), time.Now()
+		discovered[apiNamesKey], w.namesReadAt = strings.Join(names, "\n"), time.Now()
 	}
 
 	have := map[string]string{}
-	for _, key := range []string{heartbeatKey, apiServers, apiNames} {
-		have[key] = string(o.Data[key])
-		k.known[key] = cmp.Or(found[key], have[key], k.known[key])
+	for _, key := range []string{heartbeatKey, apiServersKey, apiNamesKey} {
+		have[key] = string(secret.Data[key])
+		w.desired[key] = cmp.Or(discovered[key], have[key], w.desired[key])
 	}
 
-	if k.known[heartbeatKey] == "" {
-		k.known[heartbeatKey] = rand.Text() + rand.Text()
+	if w.desired[heartbeatKey] == "" {
+		w.desired[heartbeatKey] = rand.Text() + rand.Text()
 	}
-	if maps.Equal(have, k.known) {
+	if maps.Equal(have, w.desired) {
 		return nil
 	}
 
-	o = o.DeepCopy()
-	o.Data = map[string][]byte{}
-	for key, value := range k.known {
-		o.Data[key] = []byte(value)
+	secret = secret.DeepCopy()
+	secret.Data = map[string][]byte{}
+	for key, value := range w.desired {
+		secret.Data[key] = []byte(value)
 	}
 
-	_, err := k.Client.CoreV1().Secrets(k.Namespace).Update(ctx, o, metav1.UpdateOptions{})
+	_, err := w.Client.CoreV1().Secrets(w.Namespace).Update(ctx, secret, metav1.UpdateOptions{})
 	return err
 }

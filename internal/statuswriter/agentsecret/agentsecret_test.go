@@ -40,7 +40,7 @@ func TestTheSecretGetsItsValuesAndKeepsThemWhenItIsReplaced(t *testing.T) {
 					return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: name},
 						Data: map[string]string{key: text}}
 				}
-				meta := metav1.ObjectMeta{Namespace: "own", Name: name}
+				meta := metav1.ObjectMeta{Namespace: "own", Name: secretName}
 				client := fake.NewClientset(&corev1.Secret{ObjectMeta: meta,
 					Data: map[string][]byte{heartbeatKey: []byte(c.stored)}},
 					system("kubeadm-config", "ClusterConfiguration", "controlPlaneEndpoint: api.test\r\n"),
@@ -53,10 +53,10 @@ func TestTheSecretGetsItsValuesAndKeepsThemWhenItIsReplaced(t *testing.T) {
 				go func() { _ = k.Run(ctx) }()
 				mount := func() (key string, names []string) {
 					synctest.Wait()
-					o, err := client.CoreV1().Secrets("own").Get(ctx, name, metav1.GetOptions{})
+					o, err := client.CoreV1().Secrets("own").Get(ctx, secretName, metav1.GetOptions{})
 					dir := t.TempDir()
 					if err == nil {
-						err = os.WriteFile(filepath.Join(dir, apiNames), o.Data[apiNames], 0o600)
+						err = os.WriteFile(filepath.Join(dir, apiNamesKey), o.Data[apiNamesKey], 0o600)
 					}
 					if err != nil {
 						t.Fatal(err)

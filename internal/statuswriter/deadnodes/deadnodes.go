@@ -37,9 +37,9 @@ const (
 )
 
 const (
-	lifetime = 90 * time.Second // of an entry, from when a process first sees it
+	entryTTL = 90 * time.Second // of an entry, from when a process first sees it
 	// A process that starts cannot know how long it has missed the entries. It compares clocks only then, generously.
-	abandoned = 5 * time.Minute
+	abandonedLeaseAge = 5 * time.Minute
 )
 
 // Config says where the Lease is.
@@ -49,60 +49,60 @@ type Config struct {
 	Log       *slog.Logger
 }
 
-// record is the Lease as one process knows it. It is safe for concurrent use.
-type record struct {
+// leaseState is the Lease as one process knows it. It is safe for concurrent use.
+type leaseState struct {
 	changed wake.Signal
 
-	mu    sync.Mutex
-	lease *coordinationv1.Lease // nil if there is none
-	since map[string]time.Time  // when each listed node was first seen there; nil until the Lease has been read
+	mu          sync.Mutex
+	lease       *coordinationv1.Lease // nil if there is none
+	listedSince map[string]time.Time  // when each listed node was first seen there; nil until the Lease has been read
 }
 
-func newRecord() *record { return &record{changed: wake.New()} }
+func newLeaseState() *leaseState { return &leaseState{changed: wake.New()} }
 
 // watch keeps the record up to date until ctx ends.
-func (r *record) watch(ctx context.Context, cfg Config) {
+func (r *leaseState) watch(ctx context.Context, cfg Config) {
 	name := model.ObjectName{Namespace: cfg.Namespace, Name: LeaseName}
-	kube.WatchLease(ctx, cfg.Client, name, r.set, func(err error) { cfg.warnOfRights("list and watch", err) })
+	kube.WatchLease(ctx, cfg.Client, name, r.set, func(err error) { cfg.warnForbidden("list and watch", err) })
 }
 
-func (c Config) warnOfRights(verbs string, err error) {
+func (c Config) warnForbidden(verbs string, err error) {
 	c.Log.Warn("the account may not "+verbs+" the Lease of the silent nodes, so DNS and Ingress pods leave out a dead "+
 		"node only when it becomes NotReady", "lease", c.Namespace+"/"+LeaseName, "error", err)
 }
 
-func (r *record) set(lease *coordinationv1.Lease) {
+func (r *leaseState) set(lease *coordinationv1.Lease) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	since := map[string]time.Time{}
-	seen := time.Now()
+	firstSeenAt := time.Now()
 	if lease != nil {
-		if at := lease.Spec.RenewTime; r.since == nil && at != nil && time.Since(at.Time) > abandoned {
-			seen = seen.Add(-lifetime)
+		if at := lease.Spec.RenewTime; r.listedSince == nil && at != nil && time.Since(at.Time) > abandonedLeaseAge {
+			firstSeenAt = firstSeenAt.Add(-entryTTL)
 		}
 		for _, node := range strings.Fields(strings.ReplaceAll(lease.Annotations[Annotation], ",", " ")) {
-			since[node] = r.since[node]
+			since[node] = r.listedSince[node]
 			if since[node].IsZero() {
-				since[node] = seen
+				since[node] = firstSeenAt
 			}
 		}
 	}
 
 	r.lease = lease
-	r.since = since
+	r.listedSince = since
 	r.changed.Notify()
 }
 
 // get returns the fields of the record. The caller must not change them.
-func (r *record) get() (*coordinationv1.Lease, map[string]time.Time) {
+func (r *leaseState) get() (*coordinationv1.Lease, map[string]time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.lease, r.since
+	return r.lease, r.listedSince
 }
 
-// reaches returns a channel that fires when the next entry reaches one of the ages; nil if none will.
-func reaches(since map[string]time.Time, now time.Time, ages ...time.Duration) <-chan time.Time {
+// nextAgeTimer returns a channel that fires when the next entry reaches one of the ages; nil if none will.
+func nextAgeTimer(since map[string]time.Time, now time.Time, ages ...time.Duration) <-chan time.Time {
 	var waits []time.Duration
 	for _, at := range since {
 		for _, age := range ages {
@@ -120,7 +120,7 @@ func reaches(since map[string]time.Time, now time.Time, ages ...time.Duration) <
 // Watch calls changed with the silent nodes whenever they change, until ctx ends. Without the Lease, or without the
 // right to read it, no node is silent.
 func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
-	r := newRecord()
+	r := newLeaseState()
 	var watching sync.WaitGroup
 	defer watching.Wait()
 
@@ -132,7 +132,7 @@ func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 		var peers []model.Peer
 		var nodes []string
 		for _, node := range slices.Sorted(maps.Keys(since)) {
-			if now.Sub(since[node]) < lifetime {
+			if now.Sub(since[node]) < entryTTL {
 				peers = append(peers, model.Peer{NodeName: node, State: model.PeerDead})
 				nodes = append(nodes, node)
 			}
@@ -148,7 +148,7 @@ func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 		case <-ctx.Done():
 			return
 		case <-r.changed:
-		case <-reaches(since, now, lifetime):
+		case <-nextAgeTimer(since, now, entryTTL):
 		}
 	}
 }

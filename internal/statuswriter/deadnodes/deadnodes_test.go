@@ -142,7 +142,7 @@ func TestAgentsPublishSilentNodes(t *testing.T) {
 	inCluster(t, "two agents disagree", func(c *cluster) {
 		c.hear("b c", "a b c")
 		c.hear("a", "a b c:silent")
-		c.after(objection+moment, "", 2)
+		c.after(objectionDelay+moment, "", 2)
 		c.after(time.Hour, "", 2)
 	})
 	inCluster(t, "a write is not repeated while the watch is behind", func(c *cluster) {
@@ -150,7 +150,7 @@ func TestAgentsPublishSilentNodes(t *testing.T) {
 		c.after(moment, "", 1)
 		c.hear("a", "a b:new c:silent")
 		c.after(moment, "", 1)
-		c.after(retryMin, "", 2)
+		c.after(minRetryDelay, "", 2)
 	}, func(client *fake.Clientset) {
 		client.PrependReactor("create", "leases", func(clienttesting.Action) (bool, runtime.Object, error) {
 			return true, nil, nil
@@ -158,7 +158,7 @@ func TestAgentsPublishSilentNodes(t *testing.T) {
 	})
 	inCluster(t, "a node stays dead", func(c *cluster) {
 		c.hear("a b", "a b c:silent")
-		c.after(lifetime+moment, "", 2)
+		c.after(entryTTL+moment, "", 2)
 		c.after(time.Hour, "", 2)
 	})
 }
@@ -173,12 +173,12 @@ func TestAStaleRecordEnds(t *testing.T) {
 	}
 	inCluster(t, "without agents", func(c *cluster) {
 		c.after(moment, "b c", 0)
-		c.after(lifetime, "", 0)
+		c.after(entryTTL, "", 0)
 	}, written(0))
 	inCluster(t, "from long before the start", func(c *cluster) { c.after(moment, "", 0) }, written(time.Hour))
 	inCluster(t, "when an agent hears the nodes", func(c *cluster) {
 		c.hear("c", "b c")
-		c.after(objection+moment, "", 1)
+		c.after(objectionDelay+moment, "", 1)
 	}, written(0))
 }
 

@@ -20,43 +20,43 @@ import (
 
 const (
 	// An agent may notice a silence later than the one that has written it, but not this much later.
-	objection = time.Second
+	objectionDelay = time.Second
 	// Agents write in the order of their names, so that the first one usually spares the others a conflict.
-	turn, lastTurn = 20 * time.Millisecond, 8
+	staggerInterval, maxStaggerSteps = 20 * time.Millisecond, 8
 	// Pauses after failed writes, and the time for one.
-	retryMin, retryMax = 200 * time.Millisecond, 30 * time.Second
-	writeTime          = 2 * time.Second
+	minRetryDelay, maxRetryDelay = 200 * time.Millisecond, 30 * time.Second
+	writeTimeout                 = 2 * time.Second
 )
 
 // Publisher writes the nodes that one agent finds silent.
 type Publisher struct {
-	cfg    Config
-	self   string
-	ready  func(node string) bool
-	record *record
-	heard  atomic.Pointer[heartbeat.Membership]
+	cfg         Config
+	nodeName    string
+	isNodeReady func(node string) bool
+	state       *leaseState
+	membership  atomic.Pointer[heartbeat.Membership]
 
 	reported map[string]bool // silent nodes that were in the Lease during this silence
 }
 
-// attempt is a write. The same one would only conflict with it, so it is not repeated before repeatAt.
-type attempt struct {
-	read     *coordinationv1.Lease
-	nodes    []string
-	repeatAt time.Time
+// writeAttempt is a write. The same one would only conflict with it, so it is not repeated before repeatAt.
+type writeAttempt struct {
+	baseLease *coordinationv1.Lease
+	nodes     []string
+	repeatAt  time.Time
 }
 
 // NewPublisher makes the Publisher of a node. ready reports whether the API takes a node for working.
 func NewPublisher(cfg Config, node string, ready func(node string) bool) *Publisher {
-	p := &Publisher{cfg: cfg, self: node, ready: ready, record: newRecord(), reported: map[string]bool{}}
-	p.heard.Store(&heartbeat.Membership{})
+	p := &Publisher{cfg: cfg, nodeName: node, isNodeReady: ready, state: newLeaseState(), reported: map[string]bool{}}
+	p.membership.Store(&heartbeat.Membership{})
 	return p
 }
 
 // SetMembership tells the Publisher which agents are alive. It does not block, and may be called from any goroutine.
 func (p *Publisher) SetMembership(m heartbeat.Membership) {
-	p.heard.Store(&m)
-	p.record.changed.Notify()
+	p.membership.Store(&m)
+	p.state.changed.Notify()
 }
 
 // Run writes until ctx ends, and then returns nil. An agent that has never heard another one sends no request.
@@ -64,72 +64,72 @@ func (p *Publisher) Run(ctx context.Context) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 
-	watch := sync.OnceFunc(func() { watching.Go(func() { p.record.watch(ctx, p.cfg) }) })
-	var retry time.Duration
-	var last attempt
+	startWatch := sync.OnceFunc(func() { watching.Go(func() { p.state.watch(ctx, p.cfg) }) })
+	var retryDelay time.Duration
+	var last writeAttempt
 	for waited, warned := false, false; ; {
-		m := p.heard.Load()
+		m := p.membership.Load()
 		now := time.Now()
 		if len(m.Peers) > 1 {
-			watch()
+			startWatch()
 		}
 
-		lease, since := p.record.get()
-		wanted := p.wanted(m, since, now)
-		changed, again := p.record.changed, reaches(since, now, objection, lifetime)
+		lease, since := p.state.get()
+		wanted := p.desiredNodes(m, since, now)
+		changed, timer := p.state.changed, nextAgeTimer(since, now, objectionDelay, entryTTL)
 		switch {
 		case since == nil || slices.Equal(wanted, slices.Sorted(maps.Keys(since))):
 			waited = false
-			retry = 0
+			retryDelay = 0
 		case !waited:
 			waited = true
 			changed = nil
-			again = time.After(p.turn(m))
-		case lease == last.read && slices.Equal(wanted, last.nodes) && now.Before(last.repeatAt):
-			again = time.After(last.repeatAt.Sub(now))
+			timer = time.After(p.staggerDelay(m))
+		case lease == last.baseLease && slices.Equal(wanted, last.nodes) && now.Before(last.repeatAt):
+			timer = time.After(last.repeatAt.Sub(now))
 		default:
-			err := p.write(ctx, lease, wanted)
+			err := p.writeLease(ctx, lease, wanted)
 			if apierrors.IsForbidden(err) && !warned {
-				p.cfg.warnOfRights("write", err)
+				p.cfg.warnForbidden("write", err)
 				warned = true
 			}
-			retry = min(max(2*retry, retryMin), retryMax) // also after a success, in case the watch is behind
-			last = attempt{lease, wanted, time.Now().Add(retry)}
-			again = time.After(retry)
+			retryDelay = min(max(2*retryDelay, minRetryDelay), maxRetryDelay) // also after a success, in case the watch is behind
+			last = writeAttempt{lease, wanted, time.Now().Add(retryDelay)}
+			timer = time.After(retryDelay)
 		}
 
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-again:
+		case <-timer:
 		}
 	}
 }
 
-// wanted returns the nodes that the Lease should list, sorted.
-func (p *Publisher) wanted(m *heartbeat.Membership, since map[string]time.Time, now time.Time) (nodes []string) {
+// desiredNodes returns the nodes that the Lease should list, sorted.
+func (p *Publisher) desiredNodes(m *heartbeat.Membership, since map[string]time.Time, now time.Time) (nodes []string) {
 	states := map[string]model.PeerState{}
 	for _, peer := range m.Peers {
 		states[peer.NodeName] = peer.State
 	}
 
 	maps.DeleteFunc(p.reported, func(node string, _ bool) bool { return states[node] != model.PeerDead })
-	for node, at := range since {
+	for node, listedAt := range since {
 		state, known := states[node]
 		if state == model.PeerDead {
 			p.reported[node] = true
 		}
-		works := known && state != model.PeerDead && state != model.PeerPartitioned && states[p.self] != model.PeerPartitioned
-		if age := now.Sub(at); age < lifetime && (!works || age < objection) {
+		reachable := known && state != model.PeerDead && state != model.PeerPartitioned && states[p.nodeName] != model.PeerPartitioned
+		if age := now.Sub(listedAt); age < entryTTL && (!reachable || age < objectionDelay) {
 			nodes = append(nodes, node)
 		}
 	}
 
 	// An agent that has just come back hears the others again one by one.
-	if states[p.self] == model.PeerHealthy && !m.SuspectsLocalFault {
+	if states[p.nodeName] == model.PeerHealthy && !m.SuspectsLocalFault {
 		for node, state := range states {
-			if state == model.PeerDead && !p.reported[node] && p.ready(node) {
+			if state == model.PeerDead && !p.reported[node] && p.isNodeReady(node) {
 				nodes = append(nodes, node)
 			}
 		}
@@ -139,31 +139,31 @@ func (p *Publisher) wanted(m *heartbeat.Membership, since map[string]time.Time, 
 	return nodes
 }
 
-// turn returns how long this agent leaves a write to those before it.
-func (p *Publisher) turn(m *heartbeat.Membership) time.Duration {
+// staggerDelay returns how long this agent leaves a write to those before it.
+func (p *Publisher) staggerDelay(m *heartbeat.Membership) time.Duration {
 	before := 0
 	for _, peer := range m.Peers {
-		if peer.NodeName < p.self && peer.State == model.PeerHealthy {
+		if peer.NodeName < p.nodeName && peer.State == model.PeerHealthy {
 			before++
 		}
 	}
-	return turn * time.Duration(min(before, lastTurn))
+	return staggerInterval * time.Duration(min(before, maxStaggerSteps))
 }
 
-// write fails if another agent has written since the Lease was read.
-func (p *Publisher) write(ctx context.Context, read *coordinationv1.Lease, nodes []string) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, writeTime)
+// writeLease fails if another agent has written since the Lease was read.
+func (p *Publisher) writeLease(ctx context.Context, base *coordinationv1.Lease, nodes []string) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: p.cfg.Namespace, Name: LeaseName}}
-	if read != nil {
-		lease = read.DeepCopy()
+	if base != nil {
+		lease = base.DeepCopy()
 	}
 
 	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, Annotation, strings.Join(nodes, ","))
-	lease.Spec.HolderIdentity, lease.Spec.RenewTime = &p.self, new(metav1.NowMicro())
+	lease.Spec.HolderIdentity, lease.Spec.RenewTime = &p.nodeName, new(metav1.NowMicro())
 	leases := leader.NewLeaseClient(p.cfg.Client).Leases(p.cfg.Namespace)
-	if read == nil {
+	if base == nil {
 		_, err = leases.Create(ctx, lease, metav1.CreateOptions{})
 	} else {
 		_, err = leases.Update(ctx, lease, metav1.UpdateOptions{})

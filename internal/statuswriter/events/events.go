@@ -26,19 +26,19 @@ type Warning struct{ Reason, Text string }
 const NotAsWritten = "NotAsWritten"
 
 // FromFindings returns the problems for the findings of an object.
-func FromFindings(findings model.Findings) (all []Warning) {
+func FromFindings(findings model.Findings) (warnings []Warning) {
 	for _, f := range findings {
-		all = append(all, Warning{NotAsWritten, f.Text})
+		warnings = append(warnings, Warning{NotAsWritten, f.Text})
 	}
-	return all
+	return warnings
 }
 
 // ProblemsByObject has the problems of several objects.
 type ProblemsByObject map[model.ConfigObject][]Warning
 
 // Add appends a problem of an object.
-func (all ProblemsByObject) Add(about model.ConfigObject, reason, text string) {
-	all[about] = append(all[about], Warning{reason, text})
+func (p ProblemsByObject) Add(about model.ConfigObject, reason, text string) {
+	p[about] = append(p[about], Warning{reason, text})
 }
 
 // Config is what a Recorder works with. OnDue may be left out.
@@ -52,68 +52,68 @@ type Config struct {
 
 // Recorder remembers the problems that observers see. Its methods are safe for concurrent use, and do not block.
 type Recorder struct {
-	cfg    Config
-	queued wake.Signal
+	cfg          Config
+	queueChanged wake.Signal
 
-	mu       sync.Mutex
-	seen     map[string]map[model.ConfigObject][]*entry // by observer
-	queue    []*entry                                   // the unrecorded ones, in the order of due
-	pausedAt time.Time                                  // zero: not paused
+	mu                sync.Mutex
+	entriesByObserver map[string]map[model.ConfigObject][]*entry // by observer
+	queue             []*entry                                   // the unrecorded ones, in the order of due
+	pausedAt          time.Time                                  // zero: not paused
 }
 
 // entry is one appearance of a problem.
 type entry struct {
 	Warning
 	observer string
-	about    model.ConfigObject
-	due      time.Time
+	object   model.ConfigObject
+	dueAt    time.Time
 	retried  bool
 }
 
 // New makes a Recorder. It records nothing before Start.
 func New(cfg Config) *Recorder {
-	return &Recorder{cfg: cfg, queued: wake.New(), seen: map[string]map[model.ConfigObject][]*entry{}}
+	return &Recorder{cfg: cfg, queueChanged: wake.New(), entriesByObserver: map[string]map[model.ConfigObject][]*entry{}}
 }
 
 // Set replaces what one observer knows about one object. A new problem is recorded once it has lasted for settle.
-func (r *Recorder) Set(observer string, about model.ConfigObject, settle time.Duration, all ...Warning) {
+func (r *Recorder) Set(observer string, about model.ConfigObject, delay time.Duration, warnings ...Warning) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.set(observer, about, settle, all)
+	r.setLocked(observer, about, delay, warnings)
 }
 
 // Replace is Set for all objects. It returns those whose last problem has gone.
-func (r *Recorder) Replace(observer string, settle time.Duration, all ProblemsByObject) (solved []model.ConfigObject) {
+func (r *Recorder) Replace(observer string, delay time.Duration, byObject ProblemsByObject) (solved []model.ConfigObject) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for about := range r.seen[observer] {
-		if len(all[about]) == 0 {
-			delete(r.seen[observer], about)
+	for about := range r.entriesByObserver[observer] {
+		if len(byObject[about]) == 0 {
+			delete(r.entriesByObserver[observer], about)
 			solved = append(solved, about)
 		}
 	}
-	for about, problems := range all {
-		r.set(observer, about, settle, problems)
+	for about, problems := range byObject {
+		r.setLocked(observer, about, delay, problems)
 	}
 	return solved
 }
 
 // Add records a problem at once, for an observer that never learns when problems end. It lasts until Forget.
-func (r *Recorder) Add(observer string, about model.ConfigObject, p Warning) {
+func (r *Recorder) Add(observer string, about model.ConfigObject, warning Warning) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := []Warning{p}
-	for _, e := range r.seen[observer][about] {
-		all = append(all, e.Warning)
+	warnings := []Warning{warning}
+	for _, e := range r.entriesByObserver[observer][about] {
+		warnings = append(warnings, e.Warning)
 	}
-	r.set(observer, about, 0, all)
+	r.setLocked(observer, about, 0, warnings)
 }
 
 // Forget drops what all observers know about an object.
 func (r *Recorder) Forget(about model.ConfigObject) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, objects := range r.seen {
+	for _, objects := range r.entriesByObserver {
 		delete(objects, about)
 	}
 }
@@ -127,58 +127,58 @@ func (r *Recorder) SetPaused(paused bool) {
 	if paused {
 		r.pausedAt = time.Now()
 	}
-	r.queued.Notify()
+	r.queueChanged.Notify()
 }
 
-func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Duration, all []Warning) {
-	if len(all) == 0 {
-		delete(r.seen[observer], about)
+func (r *Recorder) setLocked(observer string, about model.ConfigObject, delay time.Duration, warnings []Warning) {
+	if len(warnings) == 0 {
+		delete(r.entriesByObserver[observer], about)
 		return
 	}
-	if r.seen[observer] == nil {
-		r.seen[observer] = map[model.ConfigObject][]*entry{}
+	if r.entriesByObserver[observer] == nil {
+		r.entriesByObserver[observer] = map[model.ConfigObject][]*entry{}
 	}
 
 	old := map[Warning]*entry{}
 	seen := map[Warning]bool{}
-	for _, e := range r.seen[observer][about] {
+	for _, e := range r.entriesByObserver[observer][about] {
 		old[e.Warning] = e
 	}
 
 	var entries []*entry
-	for _, p := range all {
-		if seen[p] {
+	for _, warning := range warnings {
+		if seen[warning] {
 			continue
 		}
-		e := old[p]
+		e := old[warning]
 		if e == nil {
-			e = &entry{Warning: p, observer: observer, about: about}
-			r.enqueue(e, settle)
+			e = &entry{Warning: warning, observer: observer, object: about}
+			r.enqueueLocked(e, delay)
 		}
-		entries, seen[p] = append(entries, e), true
+		entries, seen[warning] = append(entries, e), true
 	}
-	r.seen[observer][about] = entries
+	r.entriesByObserver[observer][about] = entries
 }
 
-// enqueue puts an entry behind all that are due no later. The caller holds mu.
-func (r *Recorder) enqueue(e *entry, wait time.Duration) {
-	e.due = time.Now().Add(wait)
-	at, _ := slices.BinarySearchFunc(r.queue, e, func(a, b *entry) int { return cmp.Or(a.due.Compare(b.due), -1) })
-	r.queue = slices.Insert(r.queue, at, e)
-	r.queued.Notify()
+// enqueueLocked puts an entry behind all that are due no later. The caller holds mu.
+func (r *Recorder) enqueueLocked(e *entry, wait time.Duration) {
+	e.dueAt = time.Now().Add(wait)
+	i, _ := slices.BinarySearchFunc(r.queue, e, func(a, b *entry) int { return cmp.Or(a.dueAt.Compare(b.dueAt), -1) })
+	r.queue = slices.Insert(r.queue, i, e)
+	r.queueChanged.Notify()
 }
 
-// next takes the first entry that is due and still lasts. Without one, it returns the time to wait; 0: for ever.
-func (r *Recorder) next() (e *entry, wait time.Duration) {
+// popDue takes the first entry that is due and still lasts. Without one, it returns the time to wait; 0: for ever.
+func (r *Recorder) popDue() (e *entry, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for len(r.queue) > 0 && (r.pausedAt.IsZero() || !r.queue[0].due.After(r.pausedAt)) {
-		wait = time.Until(r.queue[0].due)
+	for len(r.queue) > 0 && (r.pausedAt.IsZero() || !r.queue[0].dueAt.After(r.pausedAt)) {
+		wait = time.Until(r.queue[0].dueAt)
 		if wait > 0 {
 			return nil, wait
 		}
 		e, r.queue[0], r.queue = r.queue[0], nil, r.queue[1:] // the array would keep it
-		if slices.Contains(r.seen[e.observer][e.about], e) {
+		if slices.Contains(r.entriesByObserver[e.observer][e.object], e) {
 			return e, 0
 		}
 	}

@@ -116,7 +116,7 @@ func TestAnObjectThatCannotBeReadStopsNoOtherEvent(t *testing.T) {
 			r.Set("plan", ServiceObject(model.ServiceName{Name: name}), 0, Warning{Text: name})
 		}
 		r.Set("plan", model.ConfigObject{}, 0, Warning{Text: "only logged"})
-		expect(retryAfter, ":forbidden", "uid:web")
+		expect(retryDelay, ":forbidden", "uid:web")
 		if expect(time.Hour, "uid:failing"); logged != 5 {
 			t.Errorf("5 problems were logged %d times", logged)
 		}

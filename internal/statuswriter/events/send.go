@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	perSecond, burst = 50, 100
-	retryAfter       = time.Second
+	eventsPerSecond, eventsBurst = 50, 100
+	retryDelay                   = time.Second
 )
 
 // Start records Events in the background, until ctx ends or stop is called. stop waits for the end.
@@ -30,19 +30,19 @@ func (r *Recorder) Start(ctx context.Context) (stop func()) {
 }
 
 func (r *Recorder) run(ctx context.Context) {
-	limit := flowcontrol.NewTokenBucketRateLimiter(perSecond, burst)
+	limit := flowcontrol.NewTokenBucketRateLimiter(eventsPerSecond, eventsBurst)
 	for ctx.Err() == nil {
-		if e, wait := r.next(); e == nil {
-			sleep(ctx, wait, r.queued)
+		if e, wait := r.popDue(); e == nil {
+			sleep(ctx, wait, r.queueChanged)
 		} else if err := r.send(ctx, e); err == nil {
 			_ = limit.Wait(ctx) // it fails only at the end
 		} else if ctx.Err() == nil {
-			r.cfg.Log.Warn("cannot send an Event; trying again", "object", e.about, "error", err)
+			r.cfg.Log.Warn("cannot send an Event; trying again", "object", e.object, "error", err)
 			r.mu.Lock()
 			e.retried = true
-			r.enqueue(e, retryAfter)
+			r.enqueueLocked(e, retryDelay)
 			r.mu.Unlock()
-			sleep(ctx, retryAfter, nil) // the next object would probably fail too
+			sleep(ctx, retryDelay, nil) // the next object would probably fail too
 		}
 	}
 }
@@ -62,10 +62,10 @@ func sleep(ctx context.Context, d time.Duration, woken <-chan struct{}) {
 
 func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
 	if r.cfg.OnDue != nil && !e.retried {
-		r.cfg.OnDue(e.about, e.Warning)
+		r.cfg.OnDue(e.object, e.Warning)
 	}
 
-	ref := ObjectReference(e.about)
+	ref := ObjectReference(e.object)
 	if ref.UID == "" {
 		ref.UID, err = r.lookUpUID(ctx, ref)
 	}
@@ -83,17 +83,17 @@ func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
 // lookUpUID returns the UID by which `kubectl describe` finds the Events of an object. Snapshots lack it for Services
 // and for the ConfigMaps of DNS.
 func (r *Recorder) lookUpUID(ctx context.Context, ref *corev1.ObjectReference) (uid types.UID, err error) {
-	var found metav1.Object
+	var obj metav1.Object
 	switch ref.Kind {
 	case "Service":
-		found, err = r.cfg.Client.CoreV1().Services(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+		obj, err = r.cfg.Client.CoreV1().Services(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	case "ConfigMap":
-		found, err = r.cfg.Client.CoreV1().ConfigMaps(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+		obj, err = r.cfg.Client.CoreV1().ConfigMaps(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	}
-	if found == nil || err != nil {
+	if obj == nil || err != nil {
 		return "", err
 	}
-	return found.GetUID(), nil
+	return obj.GetUID(), nil
 }
 
 // ServiceObject returns a Service as the object of a problem.

@@ -21,8 +21,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// retryForbidden is how often the writer tries to create its class if the account may not.
-const retryForbidden = time.Minute
+// forbiddenRetryDelay is how often the writer tries to create its class if the account may not.
+const forbiddenRetryDelay = time.Minute
 
 // classWriter creates the GatewayClass of this process, and writes the status and the finalizer of minato's classes.
 type classWriter struct {
@@ -58,11 +58,11 @@ func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref 
 		errs = append(errs, w.writeFinalizer(ctx, api, class))
 	}
 
-	names := supportedFeatures()
-	if !conditionsCurrent(have.Conditions, class.Conditions, class.Generation) || !slices.Equal(have.Features, names) {
-		err := w.writeClass(ctx, api, class, names)
+	featureNames := supportedFeatures()
+	if !conditionsUpToDate(have.Conditions, class.Conditions, class.Generation) || !slices.Equal(have.Features, featureNames) {
+		err := w.writeClassStatus(ctx, api, class, featureNames)
 		if apierrors.IsInvalid(err) { // before v1.2, the experimental CRDs have the features in another form
-			err = w.writeClass(ctx, api, class, nil)
+			err = w.writeClassStatus(ctx, api, class, nil)
 		}
 		errs = append(errs, err)
 	}
@@ -92,16 +92,16 @@ func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, 
 	})
 }
 
-func (w *classWriter) writeClass(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
-	names []string) error {
+func (w *classWriter) writeClassStatus(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
+	featureNames []string) error {
 	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) (err error) {
 		status.Conditions = mergeConditions(status.Conditions, c.Conditions, c.Generation)
-		var all []gatewayv1.SupportedFeature
-		for _, name := range names {
-			all = append(all, gatewayv1.SupportedFeature{Name: gatewayv1.FeatureName(name)})
+		var supported []gatewayv1.SupportedFeature
+		for _, name := range featureNames {
+			supported = append(supported, gatewayv1.SupportedFeature{Name: gatewayv1.FeatureName(name)})
 		}
-		if all != nil {
-			status.SupportedFeatures, err = json.Marshal(all)
+		if supported != nil {
+			status.SupportedFeatures, err = json.Marshal(supported)
 		}
 		return err
 	})
@@ -110,13 +110,13 @@ func (w *classWriter) writeClass(ctx context.Context, api *model.GatewayAPI, c *
 func (w *classWriter) writeFinalizer(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass) error {
 	const finalizer = gatewayv1.GatewayClassFinalizerGatewaysExist
 	return w.queue.patch(ctx, api, c.ObjectMeta, func(live *unstructured.Unstructured) (*mergePatch, error) {
-		all := append([]string{}, live.GetFinalizers()...)
+		finalizers := append([]string{}, live.GetFinalizers()...)
 		var patch mergePatch
-		switch has := slices.Contains(all, finalizer); {
+		switch has := slices.Contains(finalizers, finalizer); {
 		case has && !c.InUse:
-			patch.Metadata.Finalizers = slices.DeleteFunc(all, func(f string) bool { return f == finalizer })
+			patch.Metadata.Finalizers = slices.DeleteFunc(finalizers, func(f string) bool { return f == finalizer })
 		case !has && c.InUse && live.GetDeletionTimestamp() == nil:
-			patch.Metadata.Finalizers = append(all, finalizer)
+			patch.Metadata.Finalizers = append(finalizers, finalizer)
 		default:
 			return nil, nil
 		}
@@ -133,12 +133,12 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 		"spec":       map[string]any{"controllerName": model.GatewayController},
 	}}
 
-	_, err := w.classes().Create(ctx, class, metav1.CreateOptions{FieldManager: manager})
+	_, err := w.classClient().Create(ctx, class, metav1.CreateOptions{FieldManager: fieldManager})
 	switch {
 	case apierrors.IsNotFound(err):
 		w.kindMissing.Notify()
 	case apierrors.IsForbidden(err): // the manifests are older than the program, which package kube reports
-		w.queue.AddAfter(ref, retryForbidden)
+		w.queue.AddAfter(ref, forbiddenRetryDelay)
 	case err != nil && !apierrors.IsAlreadyExists(err):
 		return fmt.Errorf("create the class: %w", err)
 	}
@@ -153,8 +153,8 @@ func (w *classWriter) awaitClassKind(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-w.kindMissing:
-			kube.WaitForKind(ctx, w.cfg.Client, resourceOf(ref.Kind, gatewayv1.GroupVersion.Version))
-			w.queue.AddAfter(ref, coalesce)
+			kube.WaitForKind(ctx, w.cfg.Client, resourceForKind(ref.Kind, gatewayv1.GroupVersion.Version))
+			w.queue.AddAfter(ref, coalesceDelay)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (w *classWriter) awaitClassKind(ctx context.Context) {
 // confirmMissing returns an error unless the API itself says that a class does not exist. The snapshot may lack a class
 // that was only just created, and a Gateway must not lose its address because of that.
 func (w *classWriter) confirmMissing(ctx context.Context, class string) error {
-	_, err := w.classes().Get(ctx, class, metav1.GetOptions{})
+	_, err := w.classClient().Get(ctx, class, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
 		return nil
@@ -172,6 +172,6 @@ func (w *classWriter) confirmMissing(ctx context.Context, class string) error {
 	return fmt.Errorf("read GatewayClass %s: %w", class, err)
 }
 
-func (w *classWriter) classes() dynamic.ResourceInterface {
-	return kube.DynamicClient(w.cfg.Client).Resource(resourceOf(model.KindGatewayClass, gatewayv1.GroupVersion.Version))
+func (w *classWriter) classClient() dynamic.ResourceInterface {
+	return kube.DynamicClient(w.cfg.Client).Resource(resourceForKind(model.KindGatewayClass, gatewayv1.GroupVersion.Version))
 }

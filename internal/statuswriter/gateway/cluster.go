@@ -9,15 +9,15 @@ import (
 	"minato/internal/model"
 )
 
-// proxyPort is the name of a port that the agents' Service has only if they run the component proxy.
-const proxyPort = "proxy"
+// proxyPortName is the name of a port that the agents' Service has only if they run the component proxy.
+const proxyPortName = "proxy"
 
 // AgentsProxyServices returns Config.HasServiceProxy for pods: some agent in a namespace is live, and has the component
 // proxy.
 func AgentsProxyServices(namespace string) func(*model.Snapshot) bool {
 	return func(s *model.Snapshot) bool {
 		svc := s.Service(model.ServiceName{Namespace: namespace, Name: model.AgentServiceName})
-		if svc == nil || !slices.ContainsFunc(svc.Ports, func(p model.Port) bool { return p.Name == proxyPort }) {
+		if svc == nil || !slices.ContainsFunc(svc.Ports, func(p model.Port) bool { return p.Name == proxyPortName }) {
 			return false
 		}
 		for b := range svc.AllBackends() {
@@ -42,9 +42,9 @@ func RunUnlessStandby(ctx context.Context, cfg Config, standby func(*model.Snaps
 			running.Wait()
 			stop = nil
 		case !wait && stop == nil:
-			term, cancel := context.WithCancel(ctx)
+			writerCtx, cancel := context.WithCancel(ctx)
 			stop = cancel
-			running.Go(func() { _ = New(cfg).Run(term) }) // it returns only nil
+			running.Go(func() { _ = New(cfg).Run(writerCtx) }) // it returns only nil
 		}
 		return 0
 	})

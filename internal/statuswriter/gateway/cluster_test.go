@@ -219,8 +219,8 @@ func checkPolicy(w *world, account kubernetes.Interface) {
 }
 
 func TestAGatewayBehindANodePortGetsTheConfiguredClass(t *testing.T) {
-	fs := &fronts{cfg: Config{ProxyService: name("proxies"), LoadBalancerClass: "example.com/lan"}}
-	class := fs.initial(new(model.Snapshot), new(model.Gateway)).Spec.LoadBalancerClass
+	fs := &serviceReconciler{cfg: Config{ProxyService: name("proxies"), LoadBalancerClass: "example.com/lan"}}
+	class := fs.initialService(new(model.Snapshot), new(model.Gateway)).Spec.LoadBalancerClass
 	if class == nil || *class != "example.com/lan" {
 		t.Errorf("got the class %v", class)
 	}

@@ -17,26 +17,26 @@ import (
 // maxEndpoints is the API's limit for one EndpointSlice.
 const maxEndpoints = 1000
 
-// slicesOf returns the EndpointSlices that the Service of a Gateway should have. Each port has its own, so a port that
+// desiredSlices returns the EndpointSlices that the Service of a Gateway should have. Each port has its own, so a port that
 // comes or goes never moves the endpoints of another one.
-func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
-	have *model.Service) (all []*discoveryv1.EndpointSlice) {
-	add := func(suffix string, family discoveryv1.AddressType) *discoveryv1.EndpointSlice {
+func (fs *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, state *serviceState,
+	have *model.Service) (result []*discoveryv1.EndpointSlice) {
+	addSlice := func(suffix string, family discoveryv1.AddressType) *discoveryv1.EndpointSlice {
 		slice := fs.writer.NewSlice(have.Name, have.Name.Name+"-"+suffix, family)
-		maps.Copy(slice.Labels, labelsOf(g))
-		slice.OwnerReferences, all = ownedBy(g), append(all, slice)
+		maps.Copy(slice.Labels, gatewayLabels(g))
+		slice.OwnerReferences, result = ownerReferences(g), append(result, slice)
 		return slice
 	}
 
-	for _, p := range f.ports {
+	for _, p := range state.ports {
 		if !p.Proxied || p.TargetPort == 0 {
 			continue
 		}
 
 		for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
-			chunks := slices.Chunk(fs.proxies(s, have, p, family == discoveryv1.AddressTypeIPv6), maxEndpoints)
+			chunks := slices.Chunk(fs.proxyEndpoints(s, have, p, family == discoveryv1.AddressTypeIPv6), maxEndpoints)
 			for i, endpoints := range slices.Collect(chunks) {
-				slice := add(fmt.Sprintf("%s-%s-%d", p.Name(), strings.ToLower(string(family)), i), family)
+				slice := addSlice(fmt.Sprintf("%s-%s-%d", p.Name(), strings.ToLower(string(family)), i), family)
 				slice.Endpoints = endpoints
 				if g.IsInternal() {
 					preferSameNode(slice.Endpoints)
@@ -52,10 +52,10 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 		}
 	}
 
-	if shares := source.EncodeShares(f.ports); shares != "" {
-		add("shares", discoveryv1.AddressTypeIPv4).Annotations = map[string]string{source.SharesAnnotation: shares}
+	if shares := source.EncodeShares(state.ports); shares != "" {
+		addSlice("shares", discoveryv1.AddressTypeIPv4).Annotations = map[string]string{source.SharesAnnotation: shares}
 	}
-	return all
+	return result
 }
 
 // preferSameNode hints each proxy for its own node, so that a client does not depend on a third node. Nodes without a
@@ -69,23 +69,23 @@ func preferSameNode(endpoints []discoveryv1.Endpoint) {
 	}
 }
 
-// proxies returns the endpoints of one IP family for a port.
-func (fs *fronts) proxies(s *model.Snapshot, have *model.Service, p model.GatewayPort,
+// proxyEndpoints returns the endpoints of one IP family for a port.
+func (fs *serviceReconciler) proxyEndpoints(s *model.Snapshot, have *model.Service, p model.GatewayPort,
 	ipv6 bool) []discoveryv1.Endpoint {
 	if fs.cfg.ProxyService != (model.ServiceName{}) {
-		if own := s.Service(fs.cfg.ProxyService); own != nil {
-			return proxyservice.Endpoints(ipv6, own.Slices...)
+		if proxySvc := s.Service(fs.cfg.ProxyService); proxySvc != nil {
+			return proxyservice.Endpoints(ipv6, proxySvc.Slices...)
 		}
 		return nil
 	}
 
-	had := map[string]bool{}
+	wasReadyByNode := map[string]bool{}
 	for b := range have.Backends(p.Name(), model.TCP) {
-		had[b.NodeName] = had[b.NodeName] || (b.Ready && b.Addr.Port() == p.TargetPort)
+		wasReadyByNode[b.NodeName] = wasReadyByNode[b.NodeName] || (b.Ready && b.Addr.Port() == p.TargetPort)
 	}
 
 	nodes := new(model.BackendSlice)
-	for _, n := range proxyservice.ProxyNodes(s, had, func(node string) (bool, bool) {
+	for _, n := range proxyservice.ProxyNodes(s, wasReadyByNode, func(node string) (bool, bool) {
 		return fs.cfg.ListensOnTargetPort(node, p.TargetPort)
 	}) {
 		if a := n.Addr(ipv6); a.IsValid() {

@@ -16,8 +16,8 @@ import (
 // maxAddresses is the API's limit for status.addresses.
 const maxAddresses = 16
 
-// retryExhausted is how often a Gateway looks for a free target port.
-const retryExhausted = 10 * time.Second
+// exhaustedRetryDelay is how often a Gateway looks for a free target port.
+const exhaustedRetryDelay = 10 * time.Second
 
 // listenerOwner is a Gateway or a ListenerSet with the status that it should have.
 type listenerOwner struct {
@@ -25,99 +25,99 @@ type listenerOwner struct {
 	want model.ReportedStatus
 }
 
-func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, n model.ObjectName) error {
+func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, name model.ObjectName) error {
 	api := &s.GatewayAPI
-	g := api.Gateway(n)
-	if err := w.release(ctx, s, n, g); err != nil || g == nil || !g.Served {
+	g := api.Gateway(name)
+	if err := w.releaseGateway(ctx, s, name, g); err != nil || g == nil || !g.Served {
 		return err
 	}
 
-	f := w.fronts.states[n]
-	if f == nil {
-		f = &frontState{uid: g.UID}
-		w.fronts.states[n] = f
+	state := w.services.states[name]
+	if state == nil {
+		state = &serviceState{gatewayUID: g.UID}
+		w.services.states[name] = state
 	}
 
-	frontErr := w.fronts.reconcile(ctx, s, g, f)
-	if apierrors.HasStatusCause(frontErr, "NamespaceTerminating") {
+	serviceErr := w.services.reconcile(ctx, s, g, state)
+	if apierrors.HasStatusCause(serviceErr, "NamespaceTerminating") {
 		return nil
 	}
 
-	r := w.fronts.readinessOf(s, g, f)
-	if f.exhausted {
-		r.again = retryExhausted
+	ready := w.services.evaluateReadiness(s, g, state)
+	if state.targetsExhausted {
+		ready.recheckDelay = exhaustedRetryDelay
 	}
-	if r.again > 0 {
-		w.gateways.AddAfter(g.Ref, r.again)
+	if ready.recheckDelay > 0 {
+		w.gatewayQueue.AddAfter(g.Ref, ready.recheckDelay)
 	}
 
-	own := newOwner(api, g.ObjectMeta, g.Conditions, r.gateway, g.Listeners, r)
-	own.want.Addresses = r.addresses
-	f.sets = g.ListenerSets
+	owner := newListenerOwner(api, g.ObjectMeta, g.Conditions, ready.gateway, g.Listeners, ready)
+	owner.want.Addresses = ready.addresses
+	state.listenerSets = g.ListenerSets
 	for _, set := range g.ListenerSets {
 		if set.Conditions.IsTrue(model.Accepted) {
-			own.want.AttachedListenerSets++
+			owner.want.AttachedListenerSets++
 		}
-		w.enqueueSet(api, newOwner(api, set.ObjectMeta, set.Conditions, r.ofSet(set), set.Listeners, r))
+		w.enqueueListenerSet(api, newListenerOwner(api, set.ObjectMeta, set.Conditions, ready.listenerSetCondition(set), set.Listeners, ready))
 	}
-	return errors.Join(frontErr, w.writeOwner(ctx, w.gateways, api, own))
+	return errors.Join(serviceErr, w.writeOwnerStatus(ctx, w.gatewayQueue, api, owner))
 }
 
-// release deletes the Service of a Gateway that is gone, or is no longer minato's. g may be nil.
-func (w *Writer) release(ctx context.Context, s *model.Snapshot, n model.ObjectName, g *model.Gateway) error {
-	f, name := w.fronts.states[n], model.GatewayService(n)
+// releaseGateway deletes the Service of a Gateway that is gone, or is no longer minato's. g may be nil.
+func (w *Writer) releaseGateway(ctx context.Context, s *model.Snapshot, n model.ObjectName, g *model.Gateway) error {
+	state, name := w.services.states[n], model.GatewayService(n)
 	have := s.Service(name)
 	switch {
-	case f != nil && (g == nil || g.UID != f.uid): // the garbage collector would do it too, but later
-		if err := w.fronts.delete(ctx, have, name, f.uid); err != nil {
+	case state != nil && (g == nil || g.UID != state.gatewayUID): // the garbage collector would do it too, but later
+		if err := w.services.deleteService(ctx, have, name, state.gatewayUID); err != nil {
 			return err
 		}
 	case g == nil, g.Served:
 		return nil
 	case !g.IsDelegated() && have != nil && have.GatewayUID == g.UID:
 		if g.Controller == "" {
-			if err := w.abandon(ctx, &s.GatewayAPI, g); err != nil {
+			if err := w.withdrawStatus(ctx, &s.GatewayAPI, g); err != nil {
 				return err
 			}
 		}
-		if err := w.fronts.delete(ctx, have, name, g.UID); err != nil {
+		if err := w.services.deleteService(ctx, have, name, g.UID); err != nil {
 			return err
 		}
 	}
 
-	if f != nil {
-		w.fronts.hold(f, nil)
-		delete(w.fronts.states, n)
+	if state != nil {
+		w.services.recordTargets(state, nil)
+		delete(w.services.states, n)
 	}
 
-	if f != nil && (g == nil || g.Controller == "") {
-		for _, set := range f.sets {
-			w.enqueueSet(&s.GatewayAPI, withdrawn(set.ObjectMeta, notProgrammed(
+	if state != nil && (g == nil || g.Controller == "") {
+		for _, set := range state.listenerSets {
+			w.enqueueListenerSet(&s.GatewayAPI, withdrawnStatus(set.ObjectMeta, notProgrammed(
 				gatewayv1.GatewayConditionReason(gatewayv1.ListenerSetReasonParentNotAccepted), "Gateway %s is not served", n)))
 		}
 	}
 	return nil
 }
 
-// withdrawn returns the status of an object that nobody serves any more.
-func withdrawn(o model.ObjectMeta, programmed model.Condition) *listenerOwner {
+// withdrawnStatus returns the status of an object that nobody serves any more.
+func withdrawnStatus(o model.ObjectMeta, programmed model.Condition) *listenerOwner {
 	accepted := programmed
 	accepted.Type = model.Accepted
 	return &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: model.Conditions{accepted, programmed}}}
 }
 
-// abandon takes back the status of a Gateway whose class does not exist, because no other controller will replace it.
-func (w *Writer) abandon(ctx context.Context, api *model.GatewayAPI, g *model.Gateway) error {
+// withdrawStatus takes back the status of a Gateway whose class does not exist, because no other controller will replace it.
+func (w *Writer) withdrawStatus(ctx context.Context, api *model.GatewayAPI, g *model.Gateway) error {
 	if err := w.classes.confirmMissing(ctx, g.Class); err != nil {
 		return err
 	}
 	pending := notProgrammed(gatewayv1.GatewayReasonPending, "there is no GatewayClass %s", g.Class)
-	return w.writeOwner(ctx, w.gateways, api, withdrawn(g.ObjectMeta, pending))
+	return w.writeOwnerStatus(ctx, w.gatewayQueue, api, withdrawnStatus(g.ObjectMeta, pending))
 }
 
-func newOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Conditions, programmed model.Condition,
+func newListenerOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Conditions, programmed model.Condition,
 	listeners []*model.Listener, r *readiness) *listenerOwner {
-	complete := func(all model.Conditions, programmed model.Condition) model.Conditions {
+	withProgrammed := func(all model.Conditions, programmed model.Condition) model.Conditions {
 		if _, decided := all.Get(model.Programmed); decided {
 			return all
 		}
@@ -125,77 +125,77 @@ func newOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Condit
 		return append(slices.Clip(all), programmed)
 	}
 
-	owner := &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: complete(conditions, programmed)}}
+	owner := &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: withProgrammed(conditions, programmed)}}
 	for _, l := range listeners {
 		attached, _ := api.AttachedRoutes.Get(l.Ref)
 		owner.want.Listeners = append(owner.want.Listeners, model.ReportedListener{
 			Name:           l.Ref.Name,
 			Kinds:          l.RouteKinds,
 			AttachedRoutes: attached,
-			Conditions:     complete(l.Conditions, r.ofListener(l)),
+			Conditions:     withProgrammed(l.Conditions, r.listenerCondition(l)),
 		})
 	}
 	return owner
 }
 
-// enqueueSet leaves a ListenerSet to the queue bulk, because a Gateway can have thousands.
-func (w *Writer) enqueueSet(api *model.GatewayAPI, set *listenerOwner) {
+// enqueueListenerSet leaves a ListenerSet to the queue bulk, because a Gateway can have thousands.
+func (w *Writer) enqueueListenerSet(api *model.GatewayAPI, set *listenerOwner) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if set.current(api) {
-		delete(w.sets, set.Ref)
+	if set.isUpToDate(api) {
+		delete(w.pendingSets, set.Ref)
 		return
 	}
-	w.sets[set.Ref] = set
-	w.bulk.Add(set.Ref)
+	w.pendingSets[set.Ref] = set
+	w.bulkQueue.Add(set.Ref)
 }
 
-func (w *Writer) reconcileSet(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
+func (w *Writer) reconcileListenerSet(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
 	w.mu.Lock()
-	set := w.sets[ref]
+	set := w.pendingSets[ref]
 	w.mu.Unlock()
 	if set == nil {
 		return nil
 	}
-	err := w.writeOwner(ctx, w.bulk, api, set)
+	err := w.writeOwnerStatus(ctx, w.bulkQueue, api, set)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err == nil && w.sets[ref] == set {
-		delete(w.sets, ref)
+	if err == nil && w.pendingSets[ref] == set {
+		delete(w.pendingSets, ref)
 	}
 	return err
 }
 
-// current reports whether there is nothing to write.
-func (o *listenerOwner) current(api *model.GatewayAPI) bool {
+// isUpToDate reports whether there is nothing to write.
+func (o *listenerOwner) isUpToDate(api *model.GatewayAPI) bool {
 	have, _ := api.Reported.Get(o.Ref)
-	return have == nil || (conditionsCurrent(have.Conditions, o.want.Conditions, o.Generation) &&
+	return have == nil || (conditionsUpToDate(have.Conditions, o.want.Conditions, o.Generation) &&
 		slices.Equal(have.Addresses, o.want.Addresses) && have.AttachedListenerSets == o.want.AttachedListenerSets &&
 		slices.EqualFunc(have.Listeners, o.want.Listeners, func(a, b model.ReportedListener) bool {
 			return a.Name == b.Name && a.AttachedRoutes == b.AttachedRoutes && slices.Equal(a.Kinds, b.Kinds) &&
-				conditionsCurrent(a.Conditions, b.Conditions, o.Generation)
+				conditionsUpToDate(a.Conditions, b.Conditions, o.Generation)
 		}))
 }
 
-func (w *Writer) writeOwner(ctx context.Context, q *queue, api *model.GatewayAPI, o *listenerOwner) error {
-	if o.current(api) {
+func (w *Writer) writeOwnerStatus(ctx context.Context, q *queue, api *model.GatewayAPI, owner *listenerOwner) error {
+	if owner.isUpToDate(api) {
 		return nil
 	}
 
-	return q.patchStatus(ctx, api, o.ObjectMeta, func(status *apiStatus) error {
-		status.Conditions = mergeConditions(status.Conditions, o.want.Conditions, o.Generation)
+	return q.patchStatus(ctx, api, owner.ObjectMeta, func(status *apiStatus) error {
+		status.Conditions = mergeConditions(status.Conditions, owner.want.Conditions, owner.Generation)
 		old := status.Listeners
-		status.Listeners = emptied(old)
-		for _, l := range o.want.Listeners {
-			status.Listeners = append(status.Listeners, listenerStatus(old, l, o.Generation))
+		status.Listeners = clearedList(old)
+		for _, l := range owner.want.Listeners {
+			status.Listeners = append(status.Listeners, listenerStatus(old, l, owner.Generation))
 		}
 
-		if o.Ref.Kind != model.KindGateway {
+		if owner.Ref.Kind != model.KindGateway {
 			return nil
 		}
 
-		status.AttachedListenerSets, status.Addresses = new(o.want.AttachedListenerSets), emptied(status.Addresses)
-		for _, text := range o.want.Addresses {
+		status.AttachedListenerSets, status.Addresses = new(owner.want.AttachedListenerSets), clearedList(status.Addresses)
+		for _, text := range owner.want.Addresses {
 			kind := gatewayv1.IPAddressType
 			if _, err := netip.ParseAddr(text); err != nil {
 				kind = gatewayv1.HostnameAddressType

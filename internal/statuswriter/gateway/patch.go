@@ -34,15 +34,15 @@ type apiStatus struct {
 	Ancestors         []json.RawMessage `json:"ancestors,omitzero"`
 }
 
-// emptied returns an empty list that a patch has only if the field exists.
-func emptied[T any](list []T) []T {
+// clearedList returns an empty list that a patch has only if the field exists.
+func clearedList[T any](list []T) []T {
 	if list == nil {
 		return nil
 	}
 	return []T{}
 }
 
-func resourceOf(kind, version string) schema.GroupVersionResource {
+func resourceForKind(kind, version string) schema.GroupVersionResource {
 	kinds := sourcegateway.Kinds()
 	return kinds[slices.IndexFunc(kinds, func(k sourcegateway.Kind) bool {
 		return k.Name == kind
@@ -57,11 +57,11 @@ func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.Object
 	if reported == nil {
 		return nil
 	}
-	if err := q.limit.Wait(ctx); err != nil {
+	if err := q.limiter.Wait(ctx); err != nil {
 		return err
 	}
 
-	client := kube.DynamicClient(q.api.Client).Resource(resourceOf(o.Ref.Kind, path.Base(reported.APIVersion))).
+	client := kube.DynamicClient(q.api.Client).Resource(resourceForKind(o.Ref.Kind, path.Base(reported.APIVersion))).
 		Namespace(o.Ref.Namespace)
 	live, err := client.Get(ctx, o.Ref.Name, metav1.GetOptions{})
 	switch {
@@ -82,7 +82,7 @@ func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.Object
 	body, err := json.Marshal(patch)
 	if err == nil {
 		_, err = client.Patch(ctx, o.Ref.Name, types.MergePatchType, body,
-			metav1.PatchOptions{FieldManager: manager, FieldValidation: metav1.FieldValidationIgnore}, subresource...)
+			metav1.PatchOptions{FieldManager: fieldManager, FieldValidation: metav1.FieldValidationIgnore}, subresource...)
 	}
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("write the object: %w", err)
@@ -124,8 +124,8 @@ func (q *queue) patchStatus(ctx context.Context, api *model.GatewayAPI, o model.
 	}, "status")
 }
 
-// ownType reports whether minato writes conditions of a type, and so removes them when they no longer hold.
-func ownType(kind string) bool {
+// isManagedConditionType reports whether minato writes conditions of a type, and so removes them when they no longer hold.
+func isManagedConditionType(kind string) bool {
 	switch kind {
 	case model.Accepted, model.Programmed, model.ResolvedRefs, "Conflicted", "OverlappingTLSConfig", "PartiallyInvalid",
 		"InsecureFrontendValidationMode", "SupportedVersion":
@@ -134,41 +134,41 @@ func ownType(kind string) bool {
 	return false
 }
 
-// maxMessage is the API's limit for the message of a condition.
-const maxMessage = 32768
+// maxMessageLength is the API's limit for the message of a condition.
+const maxMessageLength = 32768
 
-func message(c model.Condition) string {
-	if len(c.Message) <= maxMessage {
+func truncatedMessage(c model.Condition) string {
+	if len(c.Message) <= maxMessageLength {
 		return c.Message
 	}
-	return strings.ToValidUTF8(c.Message[:maxMessage], "")
+	return strings.ToValidUTF8(c.Message[:maxMessageLength], "")
 }
 
-// conditionsCurrent reports whether mergeConditions would change nothing.
-func conditionsCurrent(have, want model.Conditions, generation int64) bool {
+// conditionsUpToDate reports whether mergeConditions would change nothing.
+func conditionsUpToDate(have, want model.Conditions, generation int64) bool {
 	for _, c := range want {
-		c.Generation, c.Message = generation, message(c)
+		c.Generation, c.Message = generation, truncatedMessage(c)
 		if has, _ := have.Get(c.Type); has != c && has.Generation <= generation {
 			return false
 		}
 	}
 	return !slices.ContainsFunc(have,
-		func(c model.Condition) bool { return stale(c.Type, c.Generation, want, generation) })
+		func(c model.Condition) bool { return isStaleCondition(c.Type, c.Generation, want, generation) })
 }
 
-func stale(kind string, observed int64, want model.Conditions, generation int64) bool {
+func isStaleCondition(kind string, observed int64, want model.Conditions, generation int64) bool {
 	_, wanted := want.Get(kind)
-	return !wanted && ownType(kind) && observed <= generation
+	return !wanted && isManagedConditionType(kind) && observed <= generation
 }
 
 // mergeConditions sets the wanted conditions. Those of other types, and of later generations, stay as they are.
 func mergeConditions(have []metav1.Condition, want model.Conditions, generation int64) []metav1.Condition {
-	all := slices.DeleteFunc(slices.Clone(have), func(c metav1.Condition) bool {
-		return stale(c.Type, c.ObservedGeneration, want, generation)
+	merged := slices.DeleteFunc(slices.Clone(have), func(c metav1.Condition) bool {
+		return isStaleCondition(c.Type, c.ObservedGeneration, want, generation)
 	})
 
 	for _, c := range want {
-		if has := meta.FindStatusCondition(all, c.Type); has != nil && has.ObservedGeneration > generation {
+		if has := meta.FindStatusCondition(merged, c.Type); has != nil && has.ObservedGeneration > generation {
 			continue
 		}
 
@@ -177,13 +177,13 @@ func mergeConditions(have []metav1.Condition, want model.Conditions, generation 
 			status = metav1.ConditionTrue
 		}
 
-		meta.SetStatusCondition(&all, metav1.Condition{
+		meta.SetStatusCondition(&merged, metav1.Condition{
 			Type:               c.Type,
 			Status:             status,
 			Reason:             c.Reason,
-			Message:            message(c),
+			Message:            truncatedMessage(c),
 			ObservedGeneration: generation,
 		})
 	}
-	return all
+	return merged
 }

@@ -13,16 +13,16 @@ import (
 	"minato/internal/model"
 )
 
-// patience is how long a load balancer may take for a requested address, before that counts as not usable.
-const patience = 5 * time.Second
+// addressAssignmentTimeout is how long a load balancer may take for a requested address, before that counts as not usable.
+const addressAssignmentTimeout = 5 * time.Second
 
 // readiness has the conditions Programmed of a Gateway and of its ports.
 type readiness struct {
-	addresses []string // IP addresses, then host names
-	address   model.Condition
-	ports     map[model.Port]model.Condition // by protocol and number
-	gateway   model.Condition
-	again     time.Duration // after which the conditions change by themselves; 0: never
+	addresses    []string // IP addresses, then host names
+	address      model.Condition
+	ports        map[model.Port]model.Condition // by protocol and number
+	gateway      model.Condition
+	recheckDelay time.Duration // after which the conditions change by themselves; 0: never
 }
 
 func programmed() model.Condition {
@@ -33,18 +33,18 @@ func notProgrammed(reason gatewayv1.GatewayConditionReason, format string, v ...
 	return model.Condition{Type: model.Programmed, Reason: string(reason), Message: fmt.Sprintf(format, v...)}
 }
 
-// readinessOf judges by the snapshot, so a Gateway is programmed only after the API has all that was written for it.
-func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState) *readiness {
+// evaluateReadiness judges by the snapshot, so a Gateway is programmed only after the API has all that was written for it.
+func (fs *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gateway, state *serviceState) *readiness {
 	svc := s.Service(model.GatewayService(g.Ref.ObjectName))
 	if svc == nil || svc.GatewayUID != g.UID {
 		svc = &model.Service{Name: model.GatewayService(g.Ref.ObjectName)}
 	}
 
 	r := &readiness{ports: map[model.Port]model.Condition{}}
-	r.address = fs.judgeAddresses(s, g, f, svc, r)
+	r.address = fs.checkAddresses(s, g, state, svc, r)
 	r.gateway = r.address
-	for _, p := range f.ports {
-		c := fs.judgePort(s, f, svc, p)
+	for _, p := range state.ports {
+		c := fs.checkPort(s, state, svc, p)
 		r.ports[model.Port{Protocol: p.Protocol, Port: p.Number}] = c
 		if r.gateway.True || c.Reason == string(gatewayv1.GatewayReasonNoResources) {
 			r.gateway = c
@@ -52,16 +52,16 @@ func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState
 	}
 
 	switch {
-	case len(f.ports) == 0:
+	case len(state.ports) == 0:
 		r.gateway = notProgrammed(gatewayv1.GatewayReasonInvalid, "it has no valid listener")
-	case f.problem != "":
-		r.gateway = notProgrammed(gatewayv1.GatewayReasonNoResources, "%s", f.problem)
+	case state.problem != "":
+		r.gateway = notProgrammed(gatewayv1.GatewayReasonNoResources, "%s", state.problem)
 	}
 	return r
 }
 
-// judgeAddresses fills r.addresses, and says whether the Gateway has all that it asks for.
-func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontState, svc *model.Service,
+// checkAddresses fills r.addresses, and says whether the Gateway has all that it asks for.
+func (fs *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway, state *serviceState, svc *model.Service,
 	r *readiness) model.Condition {
 	if g.IsInternal() {
 		if !svc.IsInternalGatewayService() {
@@ -71,34 +71,34 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 		return programmed()
 	}
 
-	given := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
+	assigned := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, fs.cfg.FormerNetworks, a)
 		return stranded || (len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a))
 	})
 
-	r.addresses = model.Strings(given)
+	r.addresses = model.Strings(assigned)
 	if len(g.Addresses) == 0 {
 		r.addresses = append(r.addresses, svc.LoadBalancerHosts...)
 	}
 
 	r.addresses = r.addresses[:min(len(r.addresses), maxAddresses)]
 	hint := fmt.Sprintf("see `kubectl -n %s describe service %s`", svc.Name.Namespace, svc.Name.Name)
-	missing := slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool { return slices.Contains(given, a) })
+	missing := slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool { return slices.Contains(assigned, a) })
 	families := map[bool]bool{}
 	for _, a := range g.Addresses {
 		families[a.Is6()] = true
 	}
 
-	left := patience - time.Since(f.written)
+	remaining := addressAssignmentTimeout - time.Since(state.writtenAt)
 	switch {
 	case len(families) < len(g.Addresses):
 		return notProgrammed(gatewayv1.GatewayReasonAddressNotUsable,
 			"it asks for %s, but can have only one address of each IP family", strings.Join(model.Strings(g.Addresses), ", "))
-	case len(missing) > 0 && left <= 0:
+	case len(missing) > 0 && remaining <= 0:
 		return notProgrammed(gatewayv1.GatewayReasonAddressNotUsable, "the load balancer has not given it %s; %s",
 			strings.Join(model.Strings(missing), " and "), hint)
 	case len(missing) > 0:
-		r.again = left
+		r.recheckDelay = remaining
 	case len(r.addresses) > 0:
 		return programmed()
 	}
@@ -107,34 +107,34 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 		hint)
 }
 
-func (fs *fronts) judgePort(s *model.Snapshot, f *frontState, svc *model.Service, p model.GatewayPort) model.Condition {
+func (fs *serviceReconciler) checkPort(s *model.Snapshot, state *serviceState, svc *model.Service, p model.GatewayPort) model.Condition {
 	inService := slices.ContainsFunc(svc.Ports, func(has model.Port) bool { return has.Name == p.Name() })
 	switch {
-	case !p.Proxied && !fs.cfg.forwards(s):
+	case !p.Proxied && !fs.cfg.serviceProxyRuns(s):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d/%s needs minato's proxy component on the nodes, "+
 			"which does not run; another service proxy cannot forward TCPRoutes and UDPRoutes", p.Number, p.Protocol)
-	case lacksTarget(p) && f.exhausted:
+	case lacksTarget(p) && state.targetsExhausted:
 		return notProgrammed(gatewayv1.GatewayReasonNoResources, "port %d needs one of the proxies' ports %d to %d, and "+
 			"other Gateways use all of them", p.Number, model.FirstGatewayTargetPort, model.LastGatewayTargetPort)
-	case !inService, !p.Proxied && len(p.Shares) > 0 && !sharesWritten(svc, p):
+	case !inService, !p.Proxied && len(p.Shares) > 0 && !hasSharesForPort(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d is not yet in Service %s", p.Number, svc.Name)
-	case p.Proxied && !fs.proxyReady(svc, p):
+	case p.Proxied && !fs.hasReadyProxy(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "no proxy is ready for port %d", p.Number)
 	}
 	return programmed()
 }
 
-// sharesWritten reports whether a Service has shares for a port. Older ones count too, so that the edit of a route
+// hasSharesForPort reports whether a Service has shares for a port. Older ones count too, so that the edit of a route
 // does not change the status of its Gateway.
-func sharesWritten(svc *model.Service, p model.GatewayPort) bool {
+func hasSharesForPort(svc *model.Service, p model.GatewayPort) bool {
 	return slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool {
 		return strings.Contains(s.Shares, `"`+p.Name()+`"`)
 	})
 }
 
-// proxyReady reports whether a port has a ready endpoint. On a cluster, the endpoints do not say whether their proxies
+// hasReadyProxy reports whether a port has a ready endpoint. On a cluster, the endpoints do not say whether their proxies
 // have opened the port, so the proxy of this process stands for all of them.
-func (fs *fronts) proxyReady(svc *model.Service, p model.GatewayPort) bool {
+func (fs *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPort) bool {
 	if fs.cfg.ProxyService != (model.ServiceName{}) {
 		if listening, known := fs.cfg.ListensOnTargetPort("", p.TargetPort); known && !listening {
 			return false
@@ -148,8 +148,8 @@ func (fs *fronts) proxyReady(svc *model.Service, p model.GatewayPort) bool {
 	return false
 }
 
-// ofListener returns the condition of a listener. The API has only two reasons for one that is false.
-func (r *readiness) ofListener(l *model.Listener) model.Condition {
+// listenerCondition returns the condition of a listener. The API has only two reasons for one that is false.
+func (r *readiness) listenerCondition(l *model.Listener) model.Condition {
 	c, open := r.ports[model.Port{Protocol: l.Protocol.Transport(), Port: l.Port}]
 	if !l.Valid || !open {
 		return notProgrammed(gatewayv1.GatewayReasonInvalid, "the listener or its Gateway is not valid")
@@ -163,14 +163,14 @@ func (r *readiness) ofListener(l *model.Listener) model.Condition {
 	return c
 }
 
-// ofSet returns the condition of a ListenerSet: that of its first valid listener that does not work, if any.
-func (r *readiness) ofSet(set *model.ListenerSet) model.Condition {
+// listenerSetCondition returns the condition of a ListenerSet: that of its first valid listener that does not work, if any.
+func (r *readiness) listenerSetCondition(set *model.ListenerSet) model.Condition {
 	c := notProgrammed(gatewayv1.GatewayReasonListenersNotValid, "it has no valid listener")
 	for _, l := range set.Listeners {
 		if !l.Valid {
 			continue
 		}
-		c = r.ofListener(l)
+		c = r.listenerCondition(l)
 		if !c.True {
 			break
 		}

@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// manager is the field manager, and the value of the labels managed-by.
-	manager        = model.GatewayManager
+	// fieldManager is the field manager, and the value of the labels managed-by.
+	fieldManager   = model.GatewayManager
 	managedByLabel = model.ManagedByLabel
 	// These annotations list the keys that were set for the Gateway, so that they can be removed again.
 	labelsAnnotation      = "minato.io/gateway-labels"
@@ -34,55 +34,55 @@ const (
 	addressesAnnotation = "metallb.io/loadBalancerIPs"
 )
 
-// fronts decides what the fronts of all Gateways contain, and whether they work.
-type fronts struct {
-	cfg     Config
-	writer  proxyservice.Writer
-	states  map[model.ObjectName]*frontState // by Gateway
-	targets targets
+// serviceReconciler decides what the fronts of all Gateways contain, and whether they work.
+type serviceReconciler struct {
+	cfg         Config
+	writer      proxyservice.Writer
+	states      map[model.ObjectName]*serviceState // by Gateway
+	targetPorts targetPortAllocator
 }
 
-func newFronts(cfg Config, limit flowcontrol.RateLimiter) *fronts {
-	return &fronts{
+func newServiceReconciler(cfg Config, limit flowcontrol.RateLimiter) *serviceReconciler {
+	return &serviceReconciler{
 		cfg:    cfg,
-		writer: proxyservice.Writer{Client: cfg.Client, FieldManager: manager, RateLimiter: limit},
-		states: map[model.ObjectName]*frontState{},
+		writer: proxyservice.Writer{Client: cfg.Client, FieldManager: fieldManager, RateLimiter: limit},
+		states: map[model.ObjectName]*serviceState{},
 	}
 }
 
-// frontState is what the writer remembers of the front of a Gateway.
-type frontState struct {
-	uid     string              // of the Gateway
-	ports   []model.GatewayPort // with the targets that the Service has now
-	targets map[string]uint16   // of the Service, by the names of its ports; nil: unknown
-	written time.Time           // when the Service was last written
-	problem string              // why the Service cannot be as it should
-	// exhausted says that a port got no target, because none was free.
-	exhausted bool
-	// refusal is the first error of the writes that are failing. If each attempt put its own text into the status, that
+// serviceState is what the writer remembers of the front of a Gateway.
+type serviceState struct {
+	gatewayUID        string              // of the Gateway
+	ports             []model.GatewayPort // with the targets that the Service has now
+	targetsByPortName map[string]uint16   // of the Service, by the names of its ports; nil: unknown
+	writtenAt         time.Time           // when the Service was last written
+	problem           string              // why the Service cannot be as it should
+	// targetsExhausted says that a port got no target, because none was free.
+	targetsExhausted bool
+	// writeFailure is the first error of the writes that are failing. If each attempt put its own text into the status, that
 	// change would cause the next attempt.
-	refusal model.Condition
-	sets    []*model.ListenerSet // whose status says that the Gateway exists
+	writeFailure model.Condition
+	listenerSets []*model.ListenerSet // whose status says that the Gateway exists
 }
 
 // reconcile creates, repairs or deletes the Service of a served Gateway, and its EndpointSlices.
-func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
+func (fs *serviceReconciler) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState) error {
 	name := model.GatewayService(g.Ref.ObjectName)
 	have := s.Service(name)
-	f.ports = slices.Clone(g.Ports)
-	f.problem = ""
-	f.exhausted = false
-	refusal := f.refusal
-	f.refusal = model.Condition{}
+	state.ports = slices.Clone(g.Ports)
+	state.problem = ""
+	state.targetsExhausted = false
+	previousFailure := state.writeFailure
+	state.writeFailure = model.Condition{}
 	accepted, _ := g.Conditions.Get(model.Accepted)
 	switch {
-	case have != nil && have.GatewayUID != g.UID && !(have.GatewayUID == "" && madeFor(g, have.LoadBalancer.Labels)):
-		f.problem = nameTaken(name)
-		fs.hold(f, nil)
+	case have != nil && have.GatewayUID != g.UID && !(have.GatewayUID == "" && hasGatewayLabels(g, have.LoadBalancer.Labels)):
+		state.problem = nameTakenMessage(name)
+		fs.recordTargets(state, nil)
 		return fs.writer.WriteSlices(ctx, have, nil)
 	case g.IsInternal() && have != nil && slices.ContainsFunc(have.Frontends, isExternalIP):
 		// The chart's admission policy does not let minato remove them.
-		f.problem = fmt.Sprintf("the Gateway is internal, but Service %s has externalIPs; remove them", name)
+		state.problem = fmt.Sprintf("the Gateway is internal, but Service %s has externalIPs; remove them", name)
 		return fs.writer.WriteSlices(ctx, have, nil)
 	case len(g.Ports) > 0:
 	case have == nil:
@@ -92,25 +92,25 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		// The Service keeps its address and what the user has added, but leads nowhere.
 		return fs.writer.WriteSlices(ctx, have, nil)
 	default:
-		fs.hold(f, nil)
-		return fs.delete(ctx, have, name, g.UID)
+		fs.recordTargets(state, nil)
+		return fs.deleteService(ctx, have, name, g.UID)
 	}
 
-	if have != nil && frontCurrent(have, g) {
-		fs.hold(f, targetsOf(have))
-	} else if err := fs.write(ctx, s, g, f); err != nil {
+	if have != nil && isServiceUpToDate(have, g) {
+		fs.recordTargets(state, targetPortsByName(have))
+	} else if err := fs.writeService(ctx, s, g, state); err != nil {
 		if !proxyservice.IsWriteConflict(err) {
-			f.refusal = refusal
-			if refusal.Generation != g.Generation {
-				f.refusal = model.Condition{
+			state.writeFailure = previousFailure
+			if previousFailure.Generation != g.Generation {
+				state.writeFailure = model.Condition{
 					Generation: g.Generation,
 					Message:    fmt.Sprintf("Service %s cannot be written: %v", name, err),
 				}
 			}
-			f.problem = f.refusal.Message
+			state.problem = state.writeFailure.Message
 		}
 
-		f.ports = slices.Clone(g.Ports)
+		state.ports = slices.Clone(g.Ports)
 		switch {
 		case have == nil:
 		case g.IsInternal() && have.Type != model.TypeClusterIP: // its external address must lead nowhere
@@ -118,7 +118,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 				_ = fs.writer.WriteSlices(ctx, have, nil) // tried again with the Service
 			}
 		default: // the ports that it has go on working
-			_ = fs.writer.WriteSlices(ctx, have, fs.slicesOf(s, g, f, have)) // tried again with the Service
+			_ = fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have)) // tried again with the Service
 		}
 		return fmt.Errorf("write Service %s: %w", name, err)
 	}
@@ -126,23 +126,23 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 	if have == nil { // only a snapshot with the Service shows which slices it has
 		return nil
 	}
-	return fs.writer.WriteSlices(ctx, have, fs.slicesOf(s, g, f, have))
+	return fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have))
 }
 
 func isExternalIP(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 
-// madeFor reports whether the labels of a Service are those that minato gives the front of a Gateway. If such a Service
+// hasGatewayLabels reports whether the labels of a Service are those that minato gives the front of a Gateway. If such a Service
 // has no owner, a backup has brought it back, and the Gateway adopts it.
-func madeFor(g *model.Gateway, labels map[string]string) bool {
-	return labels[managedByLabel] == manager && labels[gatewayv1.GatewayNameLabelKey] == labelValue(g.Ref.Name)
+func hasGatewayLabels(g *model.Gateway, labels map[string]string) bool {
+	return labels[managedByLabel] == fieldManager && labels[gatewayv1.GatewayNameLabelKey] == labelValue(g.Ref.Name)
 }
 
-func nameTaken(n model.ServiceName) string {
+func nameTakenMessage(n model.ServiceName) string {
 	return fmt.Sprintf("Service %s exists, but does not belong to this Gateway; delete that Service", n)
 }
 
-// frontCurrent reports whether a Service is as shapeFront would make it.
-func frontCurrent(have *model.Service, g *model.Gateway) bool {
+// isServiceUpToDate reports whether a Service is as applyGatewayToService would make it.
+func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
 	if slices.ContainsFunc(g.Ports, lacksTarget) {
 		return false
 	}
@@ -154,7 +154,7 @@ func frontCurrent(have *model.Service, g *model.Gateway) bool {
 
 	svc.Spec.ClusterIPs = model.Strings(have.ClusterIPs)
 	svc.Spec.LoadBalancerSourceRanges = model.Strings(have.SourceRanges)
-	shapeFront(svc, g, g.Ports)
+	applyGatewayToService(svc, g, g.Ports)
 	want := source.ConvertService(svc)
 	return have.Type == want.Type && have.Selector == "" && have.ExternalTrafficPolicy == want.ExternalTrafficPolicy &&
 		maps.Equal(have.LoadBalancer.Labels, svc.Labels) && maps.Equal(have.GatewayAnnotations, svc.Annotations) &&
@@ -164,26 +164,26 @@ func frontCurrent(have *model.Service, g *model.Gateway) bool {
 
 func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.TargetPort == 0 }
 
-func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
+func (fs *serviceReconciler) writeService(ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState) error {
 	var shaped *corev1.Service
-	initial := fs.initial(s, g)
+	initial := fs.initialService(s, g)
 	sent, err := fs.writer.Write(ctx, initial, func(svc *corev1.Service) bool {
-		if metav1.GetControllerOfNoCopy(svc) == nil && madeFor(g, svc.Labels) {
-			svc.OwnerReferences = append(svc.OwnerReferences, ownedBy(g)...)
+		if metav1.GetControllerOfNoCopy(svc) == nil && hasGatewayLabels(g, svc.Labels) {
+			svc.OwnerReferences = append(svc.OwnerReferences, ownerReferences(g)...)
 		}
 
-		has := source.ConvertService(svc)
-		if has.GatewayUID != g.UID {
-			f.problem = nameTaken(has.Name)
+		live := source.ConvertService(svc)
+		if live.GatewayUID != g.UID {
+			state.problem = nameTakenMessage(live.Name)
 			return false
 		}
 
-		fs.assignTargets(s, g, f, targetsOf(&has.Service))
+		fs.assignTargets(s, g, state, targetPortsByName(&live.Service))
 		if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
-			restoreBalancer(&svc.Spec, &initial.Spec)
+			restoreLoadBalancerFields(&svc.Spec, &initial.Spec)
 		}
 
-		shapeFront(svc, g, slices.DeleteFunc(slices.Clone(f.ports), lacksTarget))
+		applyGatewayToService(svc, g, slices.DeleteFunc(slices.Clone(state.ports), lacksTarget))
 		if len(svc.Spec.Ports) == 0 { // no target is free, and a Service needs a port
 			return false
 		}
@@ -192,35 +192,35 @@ func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway
 		return true
 	})
 	if sent {
-		f.written = time.Now()
+		state.writtenAt = time.Now()
 	}
 
 	if err == nil && shaped != nil {
-		fs.hold(f, targetsOf(&source.ConvertService(shaped).Service))
+		fs.recordTargets(state, targetPortsByName(&source.ConvertService(shaped).Service))
 	}
 	return err
 }
 
-// initial returns a Service with the fields that are set only once. On a cluster, it asks for the same load balancer
+// initialService returns a Service with the fields that are set only once. On a cluster, it asks for the same load balancer
 // as the Service of the proxies. Only minato and MetalLB are known to need no NodePorts.
-func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
+func (fs *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	name := model.GatewayService(g.Ref.ObjectName)
-	nodePorts := fs.cfg.ProxyService != model.ServiceName{}
+	needsNodePorts := fs.cfg.ProxyService != model.ServiceName{}
 	class := fs.cfg.LoadBalancerClass
 	if class == "" && s.LoadBalancing != nil {
 		class = s.LoadBalancing.Class
 	}
 
-	if own := s.Service(fs.cfg.ProxyService); own != nil && own.Type == model.TypeLoadBalancer {
-		author := own.LoadBalancer.StatusAuthor
-		nodePorts = len(own.LoadBalancerAddrs) == 0 || (author != model.AuthorMinato && author != model.AuthorMetalLB)
-		class = own.LoadBalancer.Class
+	if proxySvc := s.Service(fs.cfg.ProxyService); proxySvc != nil && proxySvc.Type == model.TypeLoadBalancer {
+		author := proxySvc.LoadBalancer.StatusAuthor
+		needsNodePorts = len(proxySvc.LoadBalancerAddrs) == 0 || (author != model.AuthorMinato && author != model.AuthorMetalLB)
+		class = proxySvc.LoadBalancer.Class
 	}
 
 	svc := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name, OwnerReferences: ownedBy(g)},
+		ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name, OwnerReferences: ownerReferences(g)},
 		Spec: corev1.ServiceSpec{
-			AllocateLoadBalancerNodePorts: &nodePorts,
+			AllocateLoadBalancerNodePorts: &needsNodePorts,
 			IPFamilyPolicy:                new(corev1.IPFamilyPolicyPreferDualStack),
 		},
 	}
@@ -230,9 +230,9 @@ func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	return svc
 }
 
-// restoreBalancer sets the fields again that the API has dropped with the type LoadBalancer. Their defaults would open
+// restoreLoadBalancerFields sets the fields again that the API has dropped with the type LoadBalancer. Their defaults would open
 // NodePorts, to which no source ranges apply.
-func restoreBalancer(spec, initial *corev1.ServiceSpec) {
+func restoreLoadBalancerFields(spec, initial *corev1.ServiceSpec) {
 	spec.LoadBalancerClass = initial.LoadBalancerClass
 	spec.AllocateLoadBalancerNodePorts = initial.AllocateLoadBalancerNodePorts
 	if spec.IPFamilyPolicy == nil { // after the type ExternalName
@@ -243,7 +243,7 @@ func restoreBalancer(spec, initial *corev1.ServiceSpec) {
 	}
 }
 
-func ownedBy(g *model.Gateway) []metav1.OwnerReference {
+func ownerReferences(g *model.Gateway) []metav1.OwnerReference {
 	return []metav1.OwnerReference{{
 		APIVersion: gatewayv1.GroupVersion.String(),
 		Kind:       model.KindGateway,
@@ -253,8 +253,8 @@ func ownedBy(g *model.Gateway) []metav1.OwnerReference {
 	}}
 }
 
-// shapeFront sets the fields of a Service that follow from its Gateway, and leaves all others as they are.
-func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort) {
+// applyGatewayToService sets the fields of a Service that follow from its Gateway, and leaves all others as they are.
+func applyGatewayToService(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort) {
 	labels := map[string]string{}
 	annotations := map[string]string{model.LastAddressAnnotation: "true", model.LastResortAnnotation: "true"}
 	maps.Copy(labels, g.Labels)
@@ -263,36 +263,36 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 		annotations[addressesAnnotation] = strings.Join(model.Strings(g.Addresses), ",")
 	}
 
-	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	delete(annotations, ranges)
+	const rangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
+	delete(annotations, rangesKey)
 	if len(g.SourceRanges) > 0 && !g.IsInternal() {
-		annotations[ranges] = strings.Join(model.Strings(g.SourceRanges), ",")
-		svc.Spec.LoadBalancerSourceRanges = model.Strings(forAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
-	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), ranges) {
+		annotations[rangesKey] = strings.Join(model.Strings(g.SourceRanges), ",")
+		svc.Spec.LoadBalancerSourceRanges = model.Strings(coverAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
+	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), rangesKey) {
 		svc.Spec.LoadBalancerSourceRanges = nil
 	}
 
-	maps.Copy(labels, labelsOf(g))
-	keys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
+	maps.Copy(labels, gatewayLabels(g))
+	joinKeys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
 	oldLabels := svc.Annotations[labelsAnnotation]
 	oldAnnotations := svc.Annotations[annotationsAnnotation]
-	annotations[labelsAnnotation], annotations[annotationsAnnotation] = keys(labels), keys(annotations)
+	annotations[labelsAnnotation], annotations[annotationsAnnotation] = joinKeys(labels), joinKeys(annotations)
 	svc.Labels = replaceKeys(svc.Labels, oldLabels, labels)
 	svc.Annotations = replaceKeys(svc.Annotations, oldAnnotations, annotations)
 
 	spec := &svc.Spec
-	old := svc.Spec.Ports
+	oldPorts := svc.Spec.Ports
 	spec.Type = corev1.ServiceTypeLoadBalancer
 	spec.Selector = nil
 	spec.ExternalName = ""
 	spec.Ports = nil
 	spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster
-	var all []model.GatewayPort
+	var withHTTP3 []model.GatewayPort
 	for _, p := range ports {
-		all = append(all, p.WithHTTP3Port()...)
+		withHTTP3 = append(withHTTP3, p.WithHTTP3Port()...)
 	}
 
-	for _, p := range all {
+	for _, p := range withHTTP3 {
 		port := corev1.ServicePort{
 			Name:       p.Name(),
 			Port:       int32(p.Number),
@@ -303,8 +303,8 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 			port.TargetPort = intstr.FromInt32(int32(p.TargetPort))
 			spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 		}
-		if i := slices.IndexFunc(old, func(o corev1.ServicePort) bool { return o.Name == port.Name }); i >= 0 {
-			port.NodePort = old[i].NodePort
+		if i := slices.IndexFunc(oldPorts, func(o corev1.ServicePort) bool { return o.Name == port.Name }); i >= 0 {
+			port.NodePort = oldPorts[i].NodePort
 		}
 		spec.Ports = append(spec.Ports, port)
 	}
@@ -313,12 +313,12 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 		spec.HealthCheckNodePort = 0
 	}
 	if g.IsInternal() {
-		removeBalancer(svc)
+		convertToClusterIP(svc)
 	}
 }
 
-// removeBalancer gives a Service the type ClusterIP, and clears the fields that the API forbids for that type.
-func removeBalancer(svc *corev1.Service) {
+// convertToClusterIP gives a Service the type ClusterIP, and clears the fields that the API forbids for that type.
+func convertToClusterIP(svc *corev1.Service) {
 	spec := &svc.Spec
 	spec.Type = corev1.ServiceTypeClusterIP
 	spec.ExternalTrafficPolicy = ""
@@ -332,36 +332,36 @@ func removeBalancer(svc *corev1.Service) {
 	}
 }
 
-// forAllFamilies adds a range without clients for each IP family of a Service that has none, and would be open.
-func forAllFamilies(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix {
+// coverAllFamilies adds a range without clients for each IP family of a Service that has none, and would be open.
+func coverAllFamilies(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix {
 	for _, ip := range clusterIPs {
-		nobody := netip.PrefixFrom(netip.IPv4Unspecified(), 32)
+		matchesNoClient := netip.PrefixFrom(netip.IPv4Unspecified(), 32)
 		if strings.Contains(ip, ":") {
-			nobody = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
+			matchesNoClient = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
 		}
-		if !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is6() == nobody.Addr().Is6() }) {
-			ranges = append(slices.Clip(ranges), nobody)
+		if !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is6() == matchesNoClient.Addr().Is6() }) {
+			ranges = append(slices.Clip(ranges), matchesNoClient)
 		}
 	}
 	return ranges
 }
 
 // replaceKeys removes the keys in the list old from a map, and adds those of want.
-func replaceKeys(have map[string]string, old string, want map[string]string) map[string]string {
+func replaceKeys(have map[string]string, oldKeys string, want map[string]string) map[string]string {
 	if have == nil {
 		return want
 	}
-	for key := range strings.SplitSeq(old, ",") {
+	for key := range strings.SplitSeq(oldKeys, ",") {
 		delete(have, key)
 	}
 	maps.Copy(have, want)
 	return have
 }
 
-// labelsOf returns the labels of every object that is made for a Gateway.
-func labelsOf(g *model.Gateway) map[string]string {
+// gatewayLabels returns the labels of every object that is made for a Gateway.
+func gatewayLabels(g *model.Gateway) map[string]string {
 	return map[string]string{
-		managedByLabel:                     manager,
+		managedByLabel:                     fieldManager,
 		gatewayv1.GatewayNameLabelKey:      labelValue(g.Ref.Name),
 		gatewayv1.GatewayClassNameLabelKey: labelValue(g.Class),
 	}
@@ -375,9 +375,9 @@ func labelValue(name string) string {
 	return fmt.Sprintf("%s-%08x", name[:validation.LabelValueMaxLength-9], crc32.ChecksumIEEE([]byte(name)))
 }
 
-// delete deletes the Service of the Gateway with a UID, and its slices. have is the Service in the snapshot, and
+// deleteService deletes the Service of the Gateway with a UID, and its slices. have is the Service in the snapshot, and
 // may be nil.
-func (fs *fronts) delete(ctx context.Context, have *model.Service, name model.ServiceName, uid string) error {
+func (fs *serviceReconciler) deleteService(ctx context.Context, have *model.Service, name model.ServiceName, uid string) error {
 	return fs.writer.Delete(ctx, name, slices.Collect(maps.Keys(fs.writer.ManagedSlices(have))),
 		func(svc *corev1.Service) bool { return source.ConvertService(svc).GatewayUID == uid })
 }

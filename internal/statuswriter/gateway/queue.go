@@ -21,22 +21,22 @@ const (
 	objectsBurst     = 200
 
 	bulkWorkers = 4
-	// timeout keeps an object whose requests hang, as behind a webhook, from stopping the others for long.
-	timeout = 30 * time.Second
-	// quietFailures is how often an object may fail without a report. Conflicts are normal while an object is new.
-	quietFailures = 4
+	// reconcileTimeout keeps an object whose requests hang, as behind a webhook, from stopping the others for long.
+	reconcileTimeout = 30 * time.Second
+	// maxUnreportedFailures is how often an object may fail without a report. Conflicts are normal while an object is new.
+	maxUnreportedFailures = 4
 )
 
 // queue has the objects to reconcile. An object that fails comes back after a pause, which doubles up to a minute.
 type queue struct {
 	workqueue.TypedRateLimitingInterface[model.ObjectRef]
-	name  string
-	api   statuswriter.API
-	limit flowcontrol.RateLimiter
+	name    string
+	api     statuswriter.API
+	limiter flowcontrol.RateLimiter
 
-	mu     sync.Mutex
-	failed map[model.ObjectRef]error
-	shown  model.ObjectRef // the failure that the board has
+	mu           sync.Mutex
+	failures     map[model.ObjectRef]error
+	shownFailure model.ObjectRef // the failure that the board has
 }
 
 func newQueue(name string, api statuswriter.API) *queue {
@@ -45,8 +45,8 @@ func newQueue(name string, api statuswriter.API) *queue {
 		TypedRateLimitingInterface: workqueue.NewTypedRateLimitingQueue(backoff),
 		name:                       name,
 		api:                        api,
-		limit:                      flowcontrol.NewTokenBucketRateLimiter(objectsPerSecond, objectsBurst),
-		failed:                     map[model.ObjectRef]error{},
+		limiter:                    flowcontrol.NewTokenBucketRateLimiter(objectsPerSecond, objectsBurst),
+		failures:                   map[model.ObjectRef]error{},
 	}
 }
 
@@ -56,7 +56,7 @@ func (q *queue) run(ctx context.Context, workers int, reconcile func(context.Con
 	for range workers {
 		running.Go(func() {
 			for ref, ended := q.Get(); !ended && ctx.Err() == nil; ref, ended = q.Get() {
-				q.attempt(ctx, ref, reconcile)
+				q.processItem(ctx, ref, reconcile)
 			}
 		})
 	}
@@ -66,15 +66,15 @@ func (q *queue) run(ctx context.Context, workers int, reconcile func(context.Con
 	q.api.Board.SetFindings("status of " + q.name) // another process leads now
 }
 
-func (q *queue) attempt(ctx context.Context, ref model.ObjectRef,
+func (q *queue) processItem(ctx context.Context, ref model.ObjectRef,
 	reconcile func(context.Context, model.ObjectRef) error) {
 	defer q.Done(ref)
 
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	timeoutCtx, cancel := context.WithTimeout(ctx, reconcileTimeout)
 	defer cancel()
 
 	var err error
-	if failure := guard.Run(func() { err = reconcile(limited, ref) }); failure != nil {
+	if failure := guard.Run(func() { err = reconcile(timeoutCtx, ref) }); failure != nil {
 		err = failure
 	}
 
@@ -82,45 +82,45 @@ func (q *queue) attempt(ctx context.Context, ref model.ObjectRef,
 	case ctx.Err() != nil:
 	case err == nil:
 		q.Forget(ref)
-		q.report(ref, nil)
+		q.recordResult(ref, nil)
 	default:
 		q.AddRateLimited(ref)
-		if q.NumRequeues(ref) > quietFailures {
-			q.report(ref, err)
+		if q.NumRequeues(ref) > maxUnreportedFailures {
+			q.recordResult(ref, err)
 		}
 	}
 }
 
-// report logs each failure once, and shows one of them on the board.
-func (q *queue) report(ref model.ObjectRef, err error) {
+// recordResult logs each failure once, and shows one of them on the board.
+func (q *queue) recordResult(ref model.ObjectRef, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	switch _, known := q.failed[ref]; {
+	switch _, known := q.failures[ref]; {
 	case err == nil && !known:
 		return
 	case err == nil:
-		delete(q.failed, ref)
+		delete(q.failures, ref)
 	default:
-		q.failed[ref] = err
+		q.failures[ref] = err
 		if !known {
 			q.api.Log.Warn("cannot write an object of the Gateway API; trying again", "object", ref, "error", err)
 		}
 	}
 
-	if q.failed[q.shown] == nil {
-		for q.shown = range q.failed {
+	if q.failures[q.shownFailure] == nil {
+		for q.shownFailure = range q.failures {
 			break
 		}
 	}
 
-	var found []status.Observation
-	if err := q.failed[q.shown]; err != nil {
-		text := fmt.Sprintf("%s: %v", q.shown, err)
-		if len(q.failed) > 1 {
-			text += fmt.Sprintf("; and %d more", len(q.failed)-1)
+	var findings []status.Observation
+	if err := q.failures[q.shownFailure]; err != nil {
+		text := fmt.Sprintf("%s: %v", q.shownFailure, err)
+		if len(q.failures) > 1 {
+			text += fmt.Sprintf("; and %d more", len(q.failures)-1)
 		}
-		found = append(found, status.Observation{Part: q.name, Text: text})
+		findings = append(findings, status.Observation{Part: q.name, Text: text})
 	}
-	q.api.Board.SetFindings("status of "+q.name, found...)
+	q.api.Board.SetFindings("status of "+q.name, findings...)
 }

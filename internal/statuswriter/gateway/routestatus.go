@@ -19,12 +19,12 @@ const (
 	maxAncestors = 16
 )
 
-// entries are the parents of a route, or the ancestors of a policy, as they should be.
-type entries struct {
+// parentStatuses are the parents of a route, or the ancestors of a policy, as they should be.
+type parentStatuses struct {
 	model.ObjectMeta
 	want []model.ReportedParent
-	// delegated reports whether other pods of minato write the entry for a parent.
-	delegated func(model.ParentRef) bool
+	// isDelegated reports whether other pods of minato write the entry for a parent.
+	isDelegated func(model.ParentRef) bool
 }
 
 func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
@@ -33,9 +33,9 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 		return nil
 	}
 
-	e := entries{
+	e := parentStatuses{
 		ObjectMeta: route.ObjectMeta,
-		delegated: func(parent model.ParentRef) bool {
+		isDelegated: func(parent model.ParentRef) bool {
 			if i := slices.IndexFunc(route.Parents, func(p model.RouteParent) bool { return p.Ref == parent }); i >= 0 {
 				return api.Gateway(route.Parents[i].Gateway).IsDelegated()
 			}
@@ -44,11 +44,11 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 	}
 
 	for _, p := range route.Parents {
-		if p.Served && e.find(p.Ref) < 0 { // a parent may be named with and without its namespace
+		if p.Served && e.indexOf(p.Ref) < 0 { // a parent may be named with and without its namespace
 			e.want = append(e.want, model.ReportedParent{Ref: p.Ref, Conditions: p.Conditions})
 		}
 	}
-	return w.writeEntries(ctx, api, e)
+	return w.writeParentStatuses(ctx, api, e)
 }
 
 func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
@@ -57,9 +57,9 @@ func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref
 		return nil
 	}
 
-	e := entries{
-		ObjectMeta: policy.ObjectMeta,
-		delegated:  func(parent model.ParentRef) bool { return api.Gateway(parent.ObjectName).IsDelegated() },
+	e := parentStatuses{
+		ObjectMeta:  policy.ObjectMeta,
+		isDelegated: func(parent model.ParentRef) bool { return api.Gateway(parent.ObjectName).IsDelegated() },
 	}
 
 	for _, n := range policy.Ancestors {
@@ -68,14 +68,14 @@ func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref
 			Ref:        model.ParentRef{Group: model.GatewayGroup, ObjectRef: gatewayRef(n)},
 		})
 	}
-	return w.writeEntries(ctx, api, e)
+	return w.writeParentStatuses(ctx, api, e)
 }
 
-func (w *Writer) writeEntries(ctx context.Context, api *model.GatewayAPI, e entries) error {
-	if have, _ := api.Reported.Get(e.Ref); have == nil || e.current(have.Parents) {
+func (w *Writer) writeParentStatuses(ctx context.Context, api *model.GatewayAPI, e parentStatuses) error {
+	if have, _ := api.Reported.Get(e.Ref); have == nil || e.isUpToDate(have.Parents) {
 		return nil
 	}
-	return w.bulk.patchStatus(ctx, api, e.ObjectMeta, func(status *apiStatus) (err error) {
+	return w.bulkQueue.patchStatus(ctx, api, e.ObjectMeta, func(status *apiStatus) (err error) {
 		list := &status.Parents
 		if e.Ref.Kind == model.KindBackendTLSPolicy {
 			list = &status.Ancestors
@@ -85,31 +85,31 @@ func (w *Writer) writeEntries(ctx context.Context, api *model.GatewayAPI, e entr
 	})
 }
 
-func (e *entries) find(parent model.ParentRef) int {
+func (e *parentStatuses) indexOf(parent model.ParentRef) int {
 	return slices.IndexFunc(e.want, func(p model.ReportedParent) bool { return p.Ref == parent })
 }
 
-func (e *entries) limit() int {
+func (e *parentStatuses) maxEntries() int {
 	if e.Ref.Kind == model.KindBackendTLSPolicy {
 		return maxAncestors
 	}
 	return maxParents
 }
 
-// current reports whether merge would change nothing.
-func (e *entries) current(have []model.ReportedParent) bool {
+// isUpToDate reports whether merge would change nothing.
+func (e *parentStatuses) isUpToDate(have []model.ReportedParent) bool {
 	found := make([]bool, len(e.want))
 	for _, p := range have {
-		if p.Controller != model.GatewayController || e.delegated(p.Ref) {
+		if p.Controller != model.GatewayController || e.isDelegated(p.Ref) {
 			continue
 		}
-		i := e.find(p.Ref)
-		if i < 0 || found[i] || !conditionsCurrent(p.Conditions, e.want[i].Conditions, e.Generation) {
+		i := e.indexOf(p.Ref)
+		if i < 0 || found[i] || !conditionsUpToDate(p.Conditions, e.want[i].Conditions, e.Generation) {
 			return false
 		}
 		found[i] = true
 	}
-	return len(have) >= e.limit() || !slices.Contains(found, false)
+	return len(have) >= e.maxEntries() || !slices.Contains(found, false)
 }
 
 // apiEntry is an entry of status.parents or status.ancestors.
@@ -130,8 +130,8 @@ type apiParent struct {
 }
 
 // merge updates minato's entries in their places, deletes the stale ones, and adds new ones as long as there is room.
-func (e *entries) merge(have []json.RawMessage) ([]json.RawMessage, error) {
-	all := emptied(have)
+func (e *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, error) {
+	merged := clearedList(have)
 	found := make([]bool, len(e.want))
 	for _, text := range have {
 		var entry apiEntry
@@ -149,29 +149,29 @@ func (e *entries) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 				ObjectName: model.ObjectName{Namespace: cmp.Or(p.Namespace, e.Ref.Namespace), Name: p.Name},
 			},
 		}
-		if entry.Controller == model.GatewayController && !e.delegated(parent) {
-			i := e.find(parent)
+		if entry.Controller == model.GatewayController && !e.isDelegated(parent) {
+			i := e.indexOf(parent)
 			if i < 0 || found[i] {
 				continue
 			}
 			found[i] = true
 			merged := mergeConditions(entry.Conditions, e.want[i].Conditions, e.Generation)
 			if !reflect.DeepEqual(merged, entry.Conditions) {
-				text = e.encode(parent, merged)
+				text = e.encodeEntry(parent, merged)
 			}
 		}
-		all = append(all, text)
+		merged = append(merged, text)
 	}
 
 	for i, p := range e.want {
-		if !found[i] && len(all) < e.limit() {
-			all = append(all, e.encode(p.Ref, mergeConditions(nil, p.Conditions, e.Generation)))
+		if !found[i] && len(merged) < e.maxEntries() {
+			merged = append(merged, e.encodeEntry(p.Ref, mergeConditions(nil, p.Conditions, e.Generation)))
 		}
 	}
-	return all, nil
+	return merged, nil
 }
 
-func (e *entries) encode(p model.ParentRef, conditions []metav1.Condition) json.RawMessage {
+func (e *parentStatuses) encodeEntry(p model.ParentRef, conditions []metav1.Condition) json.RawMessage {
 	entry := apiEntry{
 		Controller: model.GatewayController,
 		Conditions: conditions,

@@ -42,8 +42,8 @@ func TestAConditionKeepsItsTimeAndIsNotWrittenOverALaterOne(t *testing.T) {
 }
 
 func TestAFullStatusGetsNoMoreEntries(t *testing.T) {
-	e := entries{ObjectMeta: model.ObjectMeta{Ref: model.ObjectRef{Kind: model.KindBackendTLSPolicy}},
-		delegated: func(model.ParentRef) bool { return false }}
+	e := parentStatuses{ObjectMeta: model.ObjectMeta{Ref: model.ObjectRef{Kind: model.KindBackendTLSPolicy}},
+		isDelegated: func(model.ParentRef) bool { return false }}
 	for i := range maxAncestors + 1 {
 		e.want = append(e.want, model.ReportedParent{Controller: model.GatewayController,
 			Ref: model.ParentRef{ObjectRef: gatewayRef(name(fmt.Sprint("g", i)))}})
@@ -51,16 +51,16 @@ func TestAFullStatusGetsNoMoreEntries(t *testing.T) {
 	if all, err := e.merge(nil); len(all) != maxAncestors || err != nil {
 		t.Errorf("got %d entries and the error %v", len(all), err)
 	}
-	if !e.current(e.want[:maxAncestors]) || e.current(e.want[:maxAncestors-1]) {
+	if !e.isUpToDate(e.want[:maxAncestors]) || e.isUpToDate(e.want[:maxAncestors-1]) {
 		t.Error("a full status must count as current, and no other")
 	}
 }
 
 func TestAGatewayWithoutAFreeTargetSaysSo(t *testing.T) {
-	w := newFronts(Config{ListensOnTargetPort: func(string, uint16) (bool, bool) { return false, true }}, nil)
-	greedy, late := &frontState{targets: map[string]uint16{}}, &frontState{}
+	w := newServiceReconciler(Config{ListensOnTargetPort: func(string, uint16) (bool, bool) { return false, true }}, nil)
+	greedy, late := &serviceState{targetsByPortName: map[string]uint16{}}, &serviceState{}
 	for port := uint16(model.FirstGatewayTargetPort); port <= model.LastGatewayTargetPort; port++ {
-		greedy.targets[fmt.Sprint(port)] = port
+		greedy.targetsByPortName[fmt.Sprint(port)] = port
 	}
 	w.states[name("greedy")] = greedy
 	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
@@ -69,30 +69,30 @@ func TestAGatewayWithoutAFreeTargetSaysSo(t *testing.T) {
 	g := &model.Gateway{ObjectMeta: model.ObjectMeta{Ref: gatewayRef(name("late"))}}
 	late.ports = []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true}}
 	w.assignTargets(s, g, late, nil)
-	if c := w.readinessOf(s, g, late).gateway; c.True || c.Reason != "NoResources" {
+	if c := w.evaluateReadiness(s, g, late).gateway; c.True || c.Reason != "NoResources" {
 		t.Errorf("got %s", c)
 	}
 	for _, port := range []uint16{28500, 28100} {
-		delete(greedy.targets, fmt.Sprint(port))
-		w.targets.free(port)
+		delete(greedy.targetsByPortName, fmt.Sprint(port))
+		w.targetPorts.free(port)
 	}
-	if w.assignTargets(s, g, late, nil); late.ports[0].TargetPort != 28500 || late.exhausted {
+	if w.assignTargets(s, g, late, nil); late.ports[0].TargetPort != 28500 || late.targetsExhausted {
 		t.Errorf("it gets %d, want the port that was freed first", late.ports[0].TargetPort)
 	}
 }
 
 func TestAContestedTargetStaysWithTheGatewayThatHadItFirst(t *testing.T) {
-	w, live := newFronts(Config{}, nil), map[string]uint16{"tcp-80": 28000}
+	w, live := newServiceReconciler(Config{}, nil), map[string]uint16{"tcp-80": 28000}
 	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for _, n := range []string{"first", "second"} {
 			g := &model.Gateway{ObjectMeta: model.ObjectMeta{Ref: gatewayRef(name(n)), UID: n}}
 			e.GatewayAPI().Gateways = e.GatewayAPI().Gateways.Set(name(n), g)
 			e.SetService(&model.Service{Name: model.GatewayService(name(n)), GatewayUID: n,
 				Ports: []model.Port{{Name: "tcp-80", Protocol: model.TCP, TargetPort: "28000"}}})
-			w.states[name(n)] = &frontState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true}}}
+			w.states[name(n)] = &serviceState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true}}}
 		}
 	})
-	w.states[name("first")].targets = live
+	w.states[name("first")].targetsByPortName = live
 	for n, want := range map[string]uint16{"first": 28000, "second": 28001} {
 		f := w.states[name(n)]
 		if w.assignTargets(s, s.GatewayAPI.Gateway(name(n)), f, live); f.ports[0].TargetPort != want {
@@ -109,9 +109,10 @@ func TestManyProxiesAreSpreadOverSlices(t *testing.T) {
 	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetService(&model.Service{Name: name("proxies"), Slices: []*model.BackendSlice{proxies}})
 	})
-	f := &frontState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true, TargetPort: 28000}}}
+	f := &serviceState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true, TargetPort: 28000}}}
 	got := ""
-	for _, slice := range newFronts(Config{ProxyService: name("proxies")}, nil).slicesOf(s, &model.Gateway{}, f,
+	for _, slice := range newServiceReconciler(Config{ProxyService: name("proxies")}, nil).desiredSlices(s,
+		&model.Gateway{}, f,
 		&model.Service{Name: name("g")}) {
 		got += fmt.Sprintln(slice.Name, slice.AddressType, len(slice.Endpoints))
 	}
@@ -137,7 +138,7 @@ func TestAFailingObjectIsReportedAndRetriedAndStopsNoOther(t *testing.T) {
 					panic("a bug")
 				}
 				defer done.Add(1)
-				return q.limit.Wait(ctx)
+				return q.limiter.Wait(ctx)
 			})
 		})
 		for i := range 1002 {
@@ -159,7 +160,7 @@ func TestAFailingObjectIsReportedAndRetriedAndStopsNoOther(t *testing.T) {
 
 func TestTheServiceFollowsTheSourceRangesOfItsGateway(t *testing.T) {
 	g := &model.Gateway{ObjectMeta: model.ObjectMeta{Ref: gatewayRef(name("g")), UID: "g"}}
-	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{OwnerReferences: ownedBy(g)}, Spec: corev1.ServiceSpec{
+	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{OwnerReferences: ownerReferences(g)}, Spec: corev1.ServiceSpec{
 		ClusterIPs: []string{"10.96.0.9", "fd00::9"}, LoadBalancerSourceRanges: []string{"192.0.2.0/24"}}}
 	for _, step := range []struct{ ranges, want string }{
 		{"", "[192.0.2.0/24]"}, {"10.0.0.0/8", "[10.0.0.0/8 ::/128]"}, {"::/0", "[::/0 0.0.0.0/32]"}, {"", "[]"},
@@ -167,9 +168,9 @@ func TestTheServiceFollowsTheSourceRangesOfItsGateway(t *testing.T) {
 		if g.SourceRanges = nil; step.ranges != "" {
 			g.SourceRanges = []netip.Prefix{netip.MustParsePrefix(step.ranges)}
 		}
-		before := frontCurrent(&source.ConvertService(svc).Service, g)
-		shapeFront(svc, g, nil)
-		after := frontCurrent(&source.ConvertService(svc).Service, g)
+		before := isServiceUpToDate(&source.ConvertService(svc).Service, g)
+		applyGatewayToService(svc, g, nil)
+		after := isServiceUpToDate(&source.ConvertService(svc).Service, g)
 		if got := fmt.Sprint(svc.Spec.LoadBalancerSourceRanges); got != step.want || before || !after {
 			t.Errorf("for %q it has %s; current before: %t, after: %t", step.ranges, got, before, after)
 		}

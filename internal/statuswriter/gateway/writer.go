@@ -45,44 +45,44 @@ type Config struct {
 	GatewayClass string
 }
 
-// coalesce is how long the changes of attachedRoutes are collected.
-const coalesce = 250 * time.Millisecond
+// coalesceDelay is how long the changes of attachedRoutes are collected.
+const coalesceDelay = 250 * time.Millisecond
 
 // Writer keeps the objects of the Gateway API as the snapshots say. New makes one; Run runs it once.
 type Writer struct {
-	cfg            Config
-	gateways, bulk *queue
-	classes        *classWriter
-	fronts         *fronts // only the worker of the queue gateways uses them
+	cfg                     Config
+	gatewayQueue, bulkQueue *queue
+	classes                 *classWriter
+	services                *serviceReconciler // only the worker of the queue gateways uses them
 
 	// Only the goroutine that follows the snapshots uses these.
-	last    *model.Snapshot
-	parents map[model.ObjectRef]model.ObjectName // the Gateway of each Service in front, and of each ListenerSet
+	lastSnapshot    *model.Snapshot
+	gatewayByObject map[model.ObjectRef]model.ObjectName // the Gateway of each Service in front, and of each ListenerSet
 
-	mu   sync.Mutex
-	sets map[model.ObjectRef]*listenerOwner // the ListenerSets that wait in the queue bulk
+	mu          sync.Mutex
+	pendingSets map[model.ObjectRef]*listenerOwner // the ListenerSets that wait in the queue bulk
 }
 
 // New makes a Writer. It does nothing before Run.
 func New(cfg Config) *Writer {
 	return &Writer{
-		cfg:     cfg,
-		last:    model.EmptySnapshot(),
-		parents: map[model.ObjectRef]model.ObjectName{},
-		sets:    map[model.ObjectRef]*listenerOwner{},
+		cfg:             cfg,
+		lastSnapshot:    model.EmptySnapshot(),
+		gatewayByObject: map[model.ObjectRef]model.ObjectName{},
+		pendingSets:     map[model.ObjectRef]*listenerOwner{},
 	}
 }
 
 // Run writes until ctx ends, and then returns nil.
 func (w *Writer) Run(ctx context.Context) error {
-	w.gateways, w.bulk = newQueue("gateways", w.cfg.API), newQueue("routes", w.cfg.API)
-	w.classes = &classWriter{cfg: w.cfg, queue: w.gateways, kindMissing: wake.New()}
-	w.fronts = newFronts(w.cfg, w.gateways.limit)
+	w.gatewayQueue, w.bulkQueue = newQueue("gateways", w.cfg.API), newQueue("routes", w.cfg.API)
+	w.classes = &classWriter{cfg: w.cfg, queue: w.gatewayQueue, kindMissing: wake.New()}
+	w.services = newServiceReconciler(w.cfg, w.gatewayQueue.limiter)
 	var workers sync.WaitGroup
 	defer workers.Wait()
 
-	workers.Go(func() { w.gateways.run(ctx, 1, w.reconcile) })
-	workers.Go(func() { w.bulk.run(ctx, bulkWorkers, w.reconcile) })
+	workers.Go(func() { w.gatewayQueue.run(ctx, 1, w.reconcile) })
+	workers.Go(func() { w.bulkQueue.run(ctx, bulkWorkers, w.reconcile) })
 	workers.Go(func() { w.classes.awaitClassKind(ctx) })
 	workers.Go(func() {
 		for {
@@ -98,8 +98,8 @@ func (w *Writer) Run(ctx context.Context) error {
 	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		if s.GatewayAPI.Synced {
 			w.enqueueGateways(s)
-			w.enqueueStatuses(&w.last.GatewayAPI, &s.GatewayAPI)
-			w.last = s
+			w.enqueueStatuses(&w.lastSnapshot.GatewayAPI, &s.GatewayAPI)
+			w.lastSnapshot = s
 		}
 		return 0
 	})
@@ -113,7 +113,7 @@ func (w *Writer) reconcile(ctx context.Context, ref model.ObjectRef) error {
 	case model.KindGateway:
 		return w.reconcileGateway(ctx, s, ref.ObjectName)
 	case model.KindListenerSet:
-		return w.reconcileSet(ctx, &s.GatewayAPI, ref)
+		return w.reconcileListenerSet(ctx, &s.GatewayAPI, ref)
 	case model.KindBackendTLSPolicy:
 		return w.reconcilePolicy(ctx, &s.GatewayAPI, ref)
 	}
@@ -134,26 +134,26 @@ func serviceRef(n model.ServiceName) model.ObjectRef {
 
 // enqueueGateways finds the Gateways that have changed, or whose Service or proxies have.
 func (w *Writer) enqueueGateways(s *model.Snapshot) {
-	s.GatewayAPI.Gateways.Diff(w.last.GatewayAPI.Gateways, func(n model.ObjectName, old, g *model.Gateway) {
-		w.index(n, old, g)
-		w.gateways.Add(gatewayRef(n))
+	s.GatewayAPI.Gateways.Diff(w.lastSnapshot.GatewayAPI.Gateways, func(n model.ObjectName, old, g *model.Gateway) {
+		w.indexGateway(n, old, g)
+		w.gatewayQueue.Add(gatewayRef(n))
 	})
 
-	if len(w.parents) == 0 {
+	if len(w.gatewayByObject) == 0 {
 		return
 	}
 
-	changes := model.Diff(w.last, s)
-	all := changes.LoadBalancing || w.cfg.forwards(w.last) != w.cfg.forwards(s) ||
+	changes := model.Diff(w.lastSnapshot, s)
+	affectsAll := changes.LoadBalancing || w.cfg.serviceProxyRuns(w.lastSnapshot) != w.cfg.serviceProxyRuns(s) ||
 		(changes.Nodes && w.cfg.ProxyService == model.ServiceName{})
 	for _, c := range changes.Services {
-		all = all || c.Name == w.cfg.ProxyService
-		if n, ok := w.parents[serviceRef(c.Name)]; ok {
-			w.gateways.Add(gatewayRef(n))
+		affectsAll = affectsAll || c.Name == w.cfg.ProxyService
+		if n, ok := w.gatewayByObject[serviceRef(c.Name)]; ok {
+			w.gatewayQueue.Add(gatewayRef(n))
 		}
 	}
 
-	if all {
+	if affectsAll {
 		w.enqueueServed(s)
 	}
 }
@@ -161,63 +161,63 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 func (w *Writer) enqueueServed(s *model.Snapshot) {
 	for n, g := range s.GatewayAPI.Gateways.All() {
 		if g.Served && s.Complete && s.GatewayAPI.Synced {
-			w.gateways.Add(gatewayRef(n))
+			w.gatewayQueue.Add(gatewayRef(n))
 		}
 	}
 }
 
-// index records which objects belong to a Gateway. old and g may be nil.
-func (w *Writer) index(n model.ObjectName, old, g *model.Gateway) {
+// indexGateway records which objects belong to a Gateway. old and g may be nil.
+func (w *Writer) indexGateway(n model.ObjectName, old, g *model.Gateway) {
 	if old != nil {
-		delete(w.parents, serviceRef(model.GatewayService(n)))
+		delete(w.gatewayByObject, serviceRef(model.GatewayService(n)))
 		for _, set := range old.ListenerSets {
-			if w.parents[set.Ref] == n { // it may have moved to a Gateway that was indexed before this one
-				delete(w.parents, set.Ref)
+			if w.gatewayByObject[set.Ref] == n { // it may have moved to a Gateway that was indexed before this one
+				delete(w.gatewayByObject, set.Ref)
 			}
 		}
 	}
 
 	if g != nil {
-		w.parents[serviceRef(model.GatewayService(n))] = n
+		w.gatewayByObject[serviceRef(model.GatewayService(n))] = n
 		for _, set := range g.ListenerSets {
-			w.parents[set.Ref] = n
+			w.gatewayByObject[set.Ref] = n
 		}
 	}
 }
 
 // enqueueStatuses finds the other objects that have changed, and all whose status has.
 func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
-	later := func(owner model.ObjectRef) {
-		if n, ok := w.parents[owner]; ok {
+	enqueueGatewayOf := func(owner model.ObjectRef) {
+		if n, ok := w.gatewayByObject[owner]; ok {
 			owner = gatewayRef(n)
 		}
 		if owner.Kind == model.KindGateway {
-			w.gateways.AddAfter(owner, coalesce)
+			w.gatewayQueue.AddAfter(owner, coalesceDelay)
 		}
 	}
 	if !old.Synced && w.cfg.GatewayClass != "" {
-		w.gateways.Add(classRef(w.cfg.GatewayClass))
+		w.gatewayQueue.Add(classRef(w.cfg.GatewayClass))
 	}
 
-	api.Classes.Diff(old.Classes, func(name string, _, _ *model.GatewayClass) { w.gateways.Add(classRef(name)) })
-	api.AttachedRoutes.Diff(old.AttachedRoutes, func(l model.ListenerRef, _, _ int) { later(l.Owner) })
-	api.Routes.Diff(old.Routes, func(ref model.ObjectRef, _, _ *model.Route) { w.bulk.Add(ref) })
+	api.Classes.Diff(old.Classes, func(name string, _, _ *model.GatewayClass) { w.gatewayQueue.Add(classRef(name)) })
+	api.AttachedRoutes.Diff(old.AttachedRoutes, func(l model.ListenerRef, _, _ int) { enqueueGatewayOf(l.Owner) })
+	api.Routes.Diff(old.Routes, func(ref model.ObjectRef, _, _ *model.Route) { w.bulkQueue.Add(ref) })
 	api.BackendTLSPolicies.Diff(old.BackendTLSPolicies, func(n model.ObjectName, _, _ *model.BackendTLSPolicy) {
-		w.bulk.Add(model.ObjectRef{Kind: model.KindBackendTLSPolicy, ObjectName: n})
+		w.bulkQueue.Add(model.ObjectRef{Kind: model.KindBackendTLSPolicy, ObjectName: n})
 	})
 
 	api.Reported.Diff(old.Reported, func(ref model.ObjectRef, _, _ *model.ReportedStatus) {
 		switch ref.Kind {
 		case model.KindGatewayClass:
-			w.gateways.Add(ref)
+			w.gatewayQueue.Add(ref)
 		case model.KindGateway, model.KindListenerSet:
-			later(ref)
+			enqueueGatewayOf(ref)
 		default:
-			w.bulk.Add(ref)
+			w.bulkQueue.Add(ref)
 		}
 	})
 }
 
-func (c Config) forwards(s *model.Snapshot) bool {
+func (c Config) serviceProxyRuns(s *model.Snapshot) bool {
 	return c.HasServiceProxy == nil || c.HasServiceProxy(s)
 }

@@ -21,12 +21,12 @@ import (
 // after one pause. If its node fails, this takes leaseDuration and two pauses, which is just under 20 s. These times
 // hold for up to crowd candidates. They grow with more candidates, so that the API gets no more requests.
 const (
-	crowd         = 100
-	leaseDuration = 11 * time.Second
-	renewDeadline = 7 * time.Second // a leader without the API stops after this and retryPeriod
-	retryPeriod   = 2 * time.Second
+	candidatesPerStep = 100
+	leaseDuration     = 11 * time.Second
+	renewDeadline     = 7 * time.Second // a leader without the API stops after this and retryPeriod
+	retryPeriod       = 2 * time.Second
 
-	lookAgain = 250 * time.Millisecond // whether a process that does not stand has become a candidate
+	candidacyPollInterval = 250 * time.Millisecond // whether a process that does not stand has become a candidate
 )
 
 // Election is one job for the whole cluster. All fields must be set.
@@ -43,25 +43,25 @@ type Election struct {
 // its context ends.
 func (e Election) Run(ctx context.Context, lead func(context.Context)) error {
 	for ctx.Err() == nil {
-		if slower := e.slower(); slower > 0 {
-			if err := e.elect(ctx, slower, lead); err != nil {
+		if scale := e.timeScale(); scale > 0 {
+			if err := e.runElection(ctx, scale, lead); err != nil {
 				return err
 			}
 			continue
 		}
-		_ = wake.Sleep(ctx, lookAgain) // the loop sees whether ctx has ended
+		_ = wake.Sleep(ctx, candidacyPollInterval) // the loop sees whether ctx has ended
 	}
 	return nil
 }
 
-// slower is the factor for all times; 0 if this process does not stand.
-func (e Election) slower() time.Duration {
-	return time.Duration((e.CandidateCount() + crowd - 1) / crowd)
+// timeScale is the factor for all times; 0 if this process does not stand.
+func (e Election) timeScale() time.Duration {
+	return time.Duration((e.CandidateCount() + candidatesPerStep - 1) / candidatesPerStep)
 }
 
-// elect waits until this process is the leader, and then leads until it loses the lease or ctx ends. It stops waiting
+// runElection waits until this process is the leader, and then leads until it loses the lease or ctx ends. It stops waiting
 // when the factor slower changes.
-func (e Election) elect(ctx context.Context, slower time.Duration, lead func(context.Context)) error {
+func (e Election) runElection(ctx context.Context, scale time.Duration, lead func(context.Context)) error {
 	lock := &resourcelock.LeaseLock{
 		Client:     NewLeaseClient(e.Client),
 		LeaseMeta:  metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name},
@@ -71,9 +71,9 @@ func (e Election) elect(ctx context.Context, slower time.Duration, lead func(con
 	leading := make(chan context.Context, 1)
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 		Lock:          lock,
-		LeaseDuration: slower * leaseDuration,
-		RenewDeadline: slower * renewDeadline,
-		RetryPeriod:   slower * retryPeriod,
+		LeaseDuration: scale * leaseDuration,
+		RenewDeadline: scale * renewDeadline,
+		RetryPeriod:   scale * retryPeriod,
 		Callbacks: leaderelection.LeaderCallbacks{
 			OnStartedLeading: func(ctx context.Context) { leading <- ctx },
 			OnStoppedLeading: func() {},
@@ -84,31 +84,31 @@ func (e Election) elect(ctx context.Context, slower time.Duration, lead func(con
 	}
 
 	// The lease is renewed until the work has ended, so that no two agents do it.
-	renewing, end := context.WithCancel(context.WithoutCancel(ctx))
-	ended := make(chan struct{})
+	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
+	electorDone := make(chan struct{})
 	go func() { // ended by end, waited for below
-		defer close(ended)
-		elector.Run(renewing)
+		defer close(electorDone)
+		elector.Run(renewCtx)
 	}()
 
-	if lease := e.await(ctx, slower, leading); lease != nil {
-		work, stop := context.WithCancel(ctx)
-		context.AfterFunc(lease, stop)
+	if leaseCtx := e.awaitLeadership(ctx, scale, leading); leaseCtx != nil {
+		workCtx, stop := context.WithCancel(ctx)
+		context.AfterFunc(leaseCtx, stop)
 		var watching sync.WaitGroup
-		watching.Go(func() { e.resignIfSlow(work, slower, stop) })
-		lead(work)
+		watching.Go(func() { e.resignIfLeaseTooLong(workCtx, scale, stop) })
+		lead(workCtx)
 		stop()
 		watching.Wait()
 	}
 
-	end()
-	<-ended
-	release(lock)
+	stopRenewing()
+	<-electorDone
+	releaseLease(lock)
 	return nil
 }
 
-// await returns the context of the lease once this process has won it, or nil if it stops waiting.
-func (e Election) await(ctx context.Context, slower time.Duration, leading <-chan context.Context) context.Context {
+// awaitLeadership returns the context of the lease once this process has won it, or nil if it stops waiting.
+func (e Election) awaitLeadership(ctx context.Context, scale time.Duration, leading <-chan context.Context) context.Context {
 	for {
 		select {
 		case <-ctx.Done():
@@ -116,28 +116,28 @@ func (e Election) await(ctx context.Context, slower time.Duration, leading <-cha
 		case lease := <-leading:
 			return lease
 		case <-time.After(retryPeriod):
-			if e.slower() != slower {
+			if e.timeScale() != scale {
 				return nil
 			}
 		}
 	}
 }
 
-// resignIfSlow calls resign when fewer processes stand than at the election. If this leader's node failed, they would
+// resignIfLeaseTooLong calls resign when fewer processes stand than at the election. If this leader's node failed, they would
 // have to wait for its long lease to expire.
-func (e Election) resignIfSlow(ctx context.Context, slower time.Duration, resign func()) {
-	for slower > 1 && wake.Sleep(ctx, retryPeriod) == nil {
-		if e.slower() < slower {
+func (e Election) resignIfLeaseTooLong(ctx context.Context, scale time.Duration, resign func()) {
+	for scale > 1 && wake.Sleep(ctx, retryPeriod) == nil {
+		if e.timeScale() < scale {
 			resign()
 			return
 		}
 	}
 }
 
-// release gives up the lease if this agent has it, so that another one follows at once. If that fails, the lease
+// releaseLease gives up the lease if this agent has it, so that another one follows at once. If that fails, the lease
 // expires. The elector could do the same (ReleaseOnCancel). But while the API does not answer, it would let the work go
 // on until the release has failed, and another agent would have the lease by then.
-func release(lock resourcelock.Interface) {
+func releaseLease(lock resourcelock.Interface) {
 	ctx, cancel := context.WithTimeout(context.Background(), retryPeriod)
 	defer cancel()
 	record, _, err := lock.Get(ctx)

@@ -15,20 +15,20 @@ import (
 // NewLeaseClient returns a client that creates Leases also with a right that is limited to their names. Argo CD does
 // not apply those of the chart.
 func NewLeaseClient(client kubernetes.Interface) typed.LeasesGetter {
-	return namedLeases{client.CoordinationV1()}
+	return fallbackLeasesGetter{client.CoordinationV1()}
 }
 
-type namedLeases struct{ typed.LeasesGetter }
+type fallbackLeasesGetter struct{ typed.LeasesGetter }
 
-func (n namedLeases) Leases(namespace string) typed.LeaseInterface {
-	return createByName{n.LeasesGetter.Leases(namespace)}
+func (n fallbackLeasesGetter) Leases(namespace string) typed.LeaseInterface {
+	return fallbackLeaseClient{n.LeasesGetter.Leases(namespace)}
 }
 
-type createByName struct{ typed.LeaseInterface }
+type fallbackLeaseClient struct{ typed.LeaseInterface }
 
 // Create falls back to an update, which has the name in its path. Without a resourceVersion, the API takes it only for
 // a Lease that does not exist.
-func (c createByName) Create(ctx context.Context, l *coordinationv1.Lease,
+func (c fallbackLeaseClient) Create(ctx context.Context, l *coordinationv1.Lease,
 	o metav1.CreateOptions) (*coordinationv1.Lease, error) {
 	created, err := c.LeaseInterface.Create(kube.MarkOptional(ctx), l, o)
 	if apierrors.IsForbidden(err) {

@@ -27,12 +27,12 @@ func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
 		}
 	}
 
-	standing, resign := context.WithCancel(context.WithoutCancel(ctx))
+	electionCtx, resign := context.WithCancel(context.WithoutCancel(ctx))
 	won, win := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
 		defer win()
-		_ = e.Run(standing, func(leading context.Context) { win(); <-leading.Done() }) // it only fails for wrong times
+		_ = e.Run(electionCtx, func(leading context.Context) { win(); <-leading.Done() }) // it only fails for wrong times
 	})
 
 	<-won.Done()

@@ -18,28 +18,28 @@ import (
 )
 
 const (
-	timeout  = 30 * time.Second
-	pageSize = 200 // so that a list takes little memory
+	requestTimeout = 30 * time.Second
+	pageSize       = 200 // so that a list takes little memory
 )
 
-func (t *table) resource() dynamic.ResourceInterface {
+func (t *kindWriter) resourceClient() dynamic.ResourceInterface {
 	return kube.DynamicClient(t.cfg.Client).Resource(kube.MetalLBResource(t.plural)).Namespace(t.cfg.Namespace)
 }
 
-// each calls yield for every object that minato or MetalLB has written.
-func (t *table) each(ctx context.Context, yield func(object)) error {
+// forEachObject calls yield for every object that minato or MetalLB has written.
+func (t *kindWriter) forEachObject(ctx context.Context, yield func(statusObject)) error {
 	for options := (metav1.ListOptions{LabelSelector: nameLabel, Limit: pageSize}); ; {
-		limited, cancel := context.WithTimeout(ctx, timeout)
-		page, err := t.resource().List(limited, options)
+		timeoutCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+		page, err := t.resourceClient().List(timeoutCtx, options)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("list them: %w", err)
 		}
 
 		for _, u := range page.Items {
-			var o object
+			var o statusObject
 			if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &o) != nil {
-				o = object{Metadata: metadata{Name: u.GetName()}} // so it counts as stale
+				o = statusObject{Metadata: metadata{Name: u.GetName()}} // so it counts as stale
 			}
 			yield(o)
 		}
@@ -52,33 +52,33 @@ func (t *table) each(ctx context.Context, yield func(object)) error {
 }
 
 // create makes an object without a status, which the API takes only in a request of its own.
-func (t *table) create(ctx context.Context, o object) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (t *kindWriter) create(ctx context.Context, o statusObject) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	u := &unstructured.Unstructured{}
 	u.SetAPIVersion(metallb.APIVersion)
 	u.SetKind(t.name)
 	u.SetName(o.Metadata.Name)
 	u.SetLabels(o.Metadata.Labels)
-	if _, err := t.resource().Create(ctx, u, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
+	if _, err := t.resourceClient().Create(ctx, u, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create %s: %w", o.Metadata.Name, err)
 	}
 	return nil
 }
 
-func (t *table) setStatus(ctx context.Context, o object) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (t *kindWriter) setStatus(ctx context.Context, o statusObject) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	type operation struct {
-		Op    string  `json:"op"`
-		Path  string  `json:"path"`
-		Value content `json:"value"`
+		Op    string       `json:"op"`
+		Path  string       `json:"path"`
+		Value objectStatus `json:"value"`
 	}
 
 	patch, err := json.Marshal([]operation{{"add", "/status", o.Status}}) // replaces the whole status
 	if err == nil {
-		_, err = t.resource().Patch(ctx, o.Metadata.Name, types.JSONPatchType, patch, metav1.PatchOptions{}, "status")
+		_, err = t.resourceClient().Patch(ctx, o.Metadata.Name, types.JSONPatchType, patch, metav1.PatchOptions{}, "status")
 	}
 	if err != nil {
 		return fmt.Errorf("write the status of %s: %w", o.Metadata.Name, err)
@@ -86,10 +86,10 @@ func (t *table) setStatus(ctx context.Context, o object) error {
 	return nil
 }
 
-func (t *table) delete(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (t *kindWriter) delete(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if err := t.resource().Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+	if err := t.resourceClient().Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
 	return nil

@@ -32,11 +32,11 @@ func BenchmarkMemory(b *testing.B) {
 	}
 	for b.Loop() {
 		before, w := heap(), New(Config{})
-		w.bgp.have = map[model.ServiceName][]written{}
-		w.follow(s)
+		w.bgp.objectsByService = map[model.ServiceName][]knownObject{}
+		w.updatePlan(s)
 		for svc := range s.Services() {
-			for node, peers := range w.bgp.nodes(s, w.bgp.addresses(svc, w.plan)) {
-				w.bgp.have[svc.Name] = append(w.bgp.have[svc.Name], written{node, digestOf(peers)})
+			for node, peers := range w.bgp.announcingNodes(s, w.bgp.announcementsOf(svc, w.plan)) {
+				w.bgp.objectsByService[svc.Name] = append(w.bgp.objectsByService[svc.Name], knownObject{node, digestOf(peers)})
 			}
 		}
 		b.ReportMetric(heap()-before, "MB")

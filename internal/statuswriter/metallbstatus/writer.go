@@ -34,10 +34,10 @@ type Config struct {
 // Writer keeps the objects of both kinds at what package announce plans.
 type Writer struct {
 	cfg     Config
-	l2, bgp *table
-	// last and plan are nil while no kind can be written, so that they take no memory then.
-	last *model.Snapshot
-	plan *announce.Plan
+	l2, bgp *kindWriter
+	// lastSnapshot and plan are nil while no kind can be written, so that they take no memory then.
+	lastSnapshot *model.Snapshot
+	plan         *announce.Plan
 }
 
 // New makes a Writer. It does nothing before Run.
@@ -47,7 +47,7 @@ func New(cfg Config) *Writer {
 	cfg.RetryDelay = cmp.Or(cfg.RetryDelay, time.Second)
 	cfg.RelistInterval = cmp.Or(cfg.RelistInterval, 30*time.Minute)
 	limit := rate.NewLimiter(rate.Limit(cfg.WritesPerSecond), 2*cfg.WritesPerSecond)
-	return &Writer{cfg: cfg, l2: newTable(layer2(), cfg, limit), bgp: newTable(bgp(), cfg, limit)}
+	return &Writer{cfg: cfg, l2: newKindWriter(layer2Kind(), cfg, limit), bgp: newKindWriter(bgpKind(), cfg, limit)}
 }
 
 // Run writes until ctx ends, and then returns nil.
@@ -55,58 +55,58 @@ func (w *Writer) Run(ctx context.Context) error {
 	if kube.DynamicClient(w.cfg.Client) == nil {
 		return nil
 	}
-	defer w.forget()
+	defer w.reset()
 
 	ctx = kube.MarkOptional(ctx)
-	turn := []*table{w.l2, w.bgp}
+	kinds := []*kindWriter{w.l2, w.bgp}
 	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		if l := s.LoadBalancing; l == nil || l.OtherLoadBalancer != "" { // MetalLB writes these objects itself
-			w.forget()
+			w.reset()
 			return 0
 		}
-		slices.Reverse(turn) // the kinds share the rate
-		for _, t := range turn {
-			t.list(ctx, s)
+		slices.Reverse(kinds) // the kinds share the rate
+		for _, t := range kinds {
+			t.relistIfDue(ctx, s)
 		}
-		w.follow(s)
-		return min(turn[0].write(ctx, s, w.plan), turn[1].write(ctx, s, w.plan))
+		w.updatePlan(s)
+		return min(kinds[0].processQueue(ctx, s, w.plan), kinds[1].processQueue(ctx, s, w.plan))
 	})
 }
 
-func (w *Writer) forget() {
-	w.last, w.plan = nil, nil
-	w.l2.forget()
-	w.bgp.forget()
+func (w *Writer) reset() {
+	w.lastSnapshot, w.plan = nil, nil
+	w.l2.reset()
+	w.bgp.reset()
 }
 
-// follow plans a snapshot, and queues the Services whose objects may differ now.
-func (w *Writer) follow(s *model.Snapshot) {
-	last := w.last
-	before := w.plan
+// updatePlan plans a snapshot, and queues the Services whose objects may differ now.
+func (w *Writer) updatePlan(s *model.Snapshot) {
+	last := w.lastSnapshot
+	oldPlan := w.plan
 	switch {
-	case w.l2.have == nil && w.bgp.have == nil:
-		w.last, w.plan = nil, nil
+	case w.l2.objectsByService == nil && w.bgp.objectsByService == nil:
+		w.lastSnapshot, w.plan = nil, nil
 		return
-	case before == nil: // table.list has queued all Services
-		w.last, w.plan = s, announce.New(s)
+	case oldPlan == nil: // table.relistIfDue has queued all Services
+		w.lastSnapshot, w.plan = s, announce.New(s)
 		return
 	}
 
-	w.last, w.plan = s, before.Next(s)
-	w.plan.Diff(before, func(_ netip.Addr, old, new *announce.Announcement) {
+	w.lastSnapshot, w.plan = s, oldPlan.Next(s)
+	w.plan.Diff(oldPlan, func(_ netip.Addr, old, new *announce.Announcement) {
 		if old == nil || new == nil || old.Node != new.Node || !slices.Equal(old.Interfaces, new.Interfaces) ||
 			!slices.Equal(old.Services, new.Services) {
-			w.l2.queueUsers(old, new)
+			w.l2.enqueueServicesOf(old, new)
 		}
 	})
 
-	w.plan.DiffRoutes(before, "", func(a netip.Addr, new *announce.Announcement) {
-		if old := before.Lookup(a); !new.SameAdvertisers(old) {
-			w.bgp.queueUsers(old, new)
+	w.plan.DiffRoutes(oldPlan, "", func(a netip.Addr, new *announce.Announcement) {
+		if old := oldPlan.Lookup(a); !new.SameAdvertisers(old) {
+			w.bgp.enqueueServicesOf(old, new)
 		}
 	})
 
-	if w.bgp.have == nil || len(s.LoadBalancing.Peers) == 0 {
+	if w.bgp.objectsByService == nil || len(s.LoadBalancing.Peers) == 0 {
 		return
 	}
 
@@ -119,6 +119,6 @@ func (w *Writer) follow(s *model.Snapshot) {
 	}
 
 	for _, node := range nodes {
-		w.bgp.queueChangedOn(node, s, w.plan)
+		w.bgp.enqueueChangedOnNode(node, s, w.plan)
 	}
 }

@@ -46,7 +46,7 @@ func (w *world) Subscribe() (<-chan struct{}, func()) { return w.changed, func()
 
 func newWorld(t *testing.T) *world {
 	lists := map[schema.GroupVersionResource]string{}
-	for _, k := range []kind{layer2(), bgp()} {
+	for _, k := range []statusKind{layer2Kind(), bgpKind()} {
 		lists[kube.MetalLBResource(k.plural)] = k.name + "List"
 	}
 	w := &world{t: t, changed: make(chan struct{}, 1),
@@ -141,14 +141,14 @@ func (w *world) set(all ...*model.Service) (verbs string) {
 
 // objects describes each object by its labels and its status.
 func (w *world) objects() (all []string) {
-	for _, k := range []kind{layer2(), bgp()} {
+	for _, k := range []statusKind{layer2Kind(), bgpKind()} {
 		resource := kube.MetalLBResource(k.plural)
 		list, err := w.api.Tracker().List(resource, resource.GroupVersion().WithKind(k.name), "pools")
 		if err != nil {
 			w.t.Fatal(err)
 		}
 		for _, u := range list.(*unstructured.UnstructuredList).Items {
-			var o object
+			var o statusObject
 			if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &o); err != nil {
 				w.t.Fatal(err)
 			}
@@ -208,7 +208,7 @@ func TestARestartDeletesWhatIsStaleAndKeepsTheRest(t *testing.T) {
 			"status": {"node": "node2", "serviceName": "kept", "serviceNamespace": "shop"}}`)); err != nil {
 			t.Fatal(err)
 		}
-		objects := w.api.Resource(kube.MetalLBResource(bgp().plural)).Namespace("pools")
+		objects := w.api.Resource(kube.MetalLBResource(bgpKind().plural)).Namespace("pools")
 		if _, err := objects.Create(t.Context(), left, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -222,7 +222,7 @@ func TestARestartDeletesWhatIsStaleAndKeepsTheRest(t *testing.T) {
 		w.expect("after the restart", "", "", "bgp-kept node2 [core] []")
 
 		w.refusal.Store(nil)
-		name := bgp().objectName(service("kept", 0, "").Name, "node2")
+		name := bgpKind().objectName(service("kept", 0, "").Name, "node2")
 		if err := objects.Delete(t.Context(), name, metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}

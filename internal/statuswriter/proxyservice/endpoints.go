@@ -21,14 +21,14 @@ type ProxyNode[P comparable] struct {
 //
 // While a proxy starts, its ports are not known, and it keeps those in had. Otherwise the front would lose all its
 // endpoints at every start, and its address would go from node to node.
-func ProxyNodes[P comparable](s *model.Snapshot, had map[string]P,
+func ProxyNodes[P comparable](s *model.Snapshot, previous map[string]P,
 	listens func(node string) (ports P, known bool)) []ProxyNode[P] {
 	var none P
 	byReady := map[bool][]ProxyNode[P]{}
 	for n := range s.Nodes() {
 		ports, known := listens(n.Name)
 		if !known {
-			ports = had[n.Name]
+			ports = previous[n.Name]
 		}
 		if len(n.Addrs) > 0 && ports != none {
 			byReady[n.Ready] = append(byReady[n.Ready], ProxyNode[P]{n, ports})
@@ -45,15 +45,15 @@ func Endpoints(ipv6 bool, from ...*model.BackendSlice) []discoveryv1.Endpoint {
 	}
 	backends = slices.DeleteFunc(backends, func(b model.Backend) bool { return b.Addr.Addr().Is6() != ipv6 })
 	slices.SortStableFunc(backends, func(a, b model.Backend) int { return a.Addr.Addr().Compare(b.Addr.Addr()) })
-	all := []discoveryv1.Endpoint{}
+	endpoints := []discoveryv1.Endpoint{}
 	for _, b := range slices.CompactFunc(backends,
 		func(a, b model.Backend) bool { return a.Addr.Addr() == b.Addr.Addr() }) {
-		all = append(all, endpointOf(b))
+		endpoints = append(endpoints, toEndpoint(b))
 	}
-	return all
+	return endpoints
 }
 
-func endpointOf(b model.Backend) discoveryv1.Endpoint {
+func toEndpoint(b model.Backend) discoveryv1.Endpoint {
 	e := discoveryv1.Endpoint{
 		Addresses:  []string{b.Addr.Addr().String()},
 		Conditions: discoveryv1.EndpointConditions{Ready: &b.Ready, Serving: &b.Serving, Terminating: &b.Terminating},

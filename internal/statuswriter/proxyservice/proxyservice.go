@@ -30,7 +30,7 @@ type Writer struct {
 // Write reads the Service with the name of initial, lets shape change it, and writes it if it differs. A missing
 // Service starts as initial. If shape returns false, nothing is written. sent reports whether a write was attempted.
 func (w Writer) Write(ctx context.Context, initial *corev1.Service,
-	shape func(*corev1.Service) bool) (sent bool, err error) {
+	mutate func(*corev1.Service) bool) (sent bool, err error) {
 	if err := w.RateLimiter.Wait(ctx); err != nil {
 		return false, err
 	}
@@ -45,7 +45,7 @@ func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 	}
 
 	switch svc := live.DeepCopy(); {
-	case !shape(svc), !missing && reflect.DeepEqual(svc, live):
+	case !mutate(svc), !missing && reflect.DeepEqual(svc, live):
 		return false, nil
 	case missing:
 		_, err = services.Create(ctx, svc, metav1.CreateOptions{FieldManager: w.FieldManager})

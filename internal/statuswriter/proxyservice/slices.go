@@ -17,13 +17,13 @@ import (
 )
 
 // NewSlice returns an EndpointSlice of a front, without ports and endpoints.
-func (w Writer) NewSlice(of model.ServiceName, name string, family discoveryv1.AddressType) *discoveryv1.EndpointSlice {
+func (w Writer) NewSlice(service model.ServiceName, name string, family discoveryv1.AddressType) *discoveryv1.EndpointSlice {
 	return &discoveryv1.EndpointSlice{
 		AddressType: family,
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: of.Namespace,
+			Namespace: service.Namespace,
 			Name:      name,
-			Labels:    map[string]string{discoveryv1.LabelServiceName: of.Name, discoveryv1.LabelManagedBy: w.FieldManager},
+			Labels:    map[string]string{discoveryv1.LabelServiceName: service.Name, discoveryv1.LabelManagedBy: w.FieldManager},
 		},
 	}
 }
@@ -33,13 +33,13 @@ func (w Writer) ManagedSlices(svc *model.Service) map[string]*model.BackendSlice
 	if svc == nil {
 		return nil
 	}
-	own := map[string]*model.BackendSlice{}
+	managed := map[string]*model.BackendSlice{}
 	for _, slice := range svc.Slices {
 		if slice.ManagedBy == w.FieldManager {
-			own[slice.Name] = slice
+			managed[slice.Name] = slice
 		}
 	}
-	return own
+	return managed
 }
 
 // WriteSlices writes the wanted slices of a Service, and then deletes the others that it has from this Writer. have
@@ -62,14 +62,14 @@ func (w Writer) WriteSlices(ctx context.Context, have *model.Service, want []*di
 
 // IsSliceUpToDate reports whether a slice, which may be nil, sends connections where the wanted one does.
 func IsSliceUpToDate(have *model.BackendSlice, want *discoveryv1.EndpointSlice) bool {
-	o, _ := source.ConvertEndpointSlice(want) // NewSlice has named its Service
-	return have != nil && have.Shares == o.Slice.Shares && have.ManagedBy == o.Slice.ManagedBy &&
-		slices.EqualFunc(have.Backends, o.Slice.Backends, backendCurrent)
+	converted, _ := source.ConvertEndpointSlice(want) // NewSlice has named its Service
+	return have != nil && have.Shares == converted.Slice.Shares && have.ManagedBy == converted.Slice.ManagedBy &&
+		slices.EqualFunc(have.Backends, converted.Slice.Backends, isBackendUpToDate)
 }
 
-// backendCurrent reports whether a backend is as wanted, as far as the API can store it. An API server that does not
+// isBackendUpToDate reports whether a backend is as wanted, as far as the API can store it. An API server that does not
 // know hints for nodes leaves the hints empty, and writing them again would change nothing.
-func backendCurrent(have, want model.Backend) bool {
+func isBackendUpToDate(have, want model.Backend) bool {
 	hintsDropped := have.Hints != nil && len(have.ForNodes()) == 0 && len(have.ForZones()) == 0
 	if hintsDropped && want.Hints != nil {
 		have.Hints = want.Hints
