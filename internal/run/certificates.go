@@ -13,10 +13,10 @@ import (
 // watchCertificates puts renewed certificates into the kubeconfigs, and tells the board about unusable ones.
 func (u *runner) watchCertificates(ctx context.Context) error {
 	api := u.api.Load()
-	var written []byte
+	var writtenCert []byte
 	for {
 		var findings []status.Observation
-		pause := time.Second
+		interval := time.Second
 		if warning, err := api.CheckCertificates(); err != nil {
 			findings = append(findings, status.Observation{Part: "certificates", Text: err.Error(), Broken: true})
 		} else if warning != "" {
@@ -27,15 +27,15 @@ func (u *runner) watchCertificates(ctx context.Context) error {
 			findings = append(findings, status.Observation{Part: "certificates", Text: warning})
 		}
 
-		if cert, key := api.AdminKeyPair(); !bytes.Equal(cert, written) {
+		if cert, key := api.AdminKeyPair(); !bytes.Equal(cert, writtenCert) {
 			err := kubeconfig.UpdateClientCert(u.inst.KubeconfigPath(), u.inst.KubeContext(), cert, key)
 			if u.cfg.Kubeconfig != "" {
 				err = errors.Join(err, kubeconfig.UpdateClientCert(u.cfg.Kubeconfig, u.inst.KubeContext(), cert, key))
 			}
 			if err == nil {
-				written = cert
+				writtenCert = cert
 			} else {
-				pause = 10 * time.Second
+				interval = 10 * time.Second
 				findings = append(findings, status.Observation{
 					Part: "certificates",
 					Text: "a kubeconfig lacks the renewed certificate: " + err.Error(),
@@ -47,7 +47,7 @@ func (u *runner) watchCertificates(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(pause):
+		case <-time.After(interval):
 		}
 	}
 }

@@ -212,10 +212,10 @@ func (u *runner) hostIngressExposure() nodes.IngressExposure {
 	if ports != route.DefaultPorts { // no client connects to other ports directly
 		return nodes.IngressExposure{}
 	}
-	front := u.builder.Current().Service(model.IngressService)
+	ingressService := u.builder.Current().Service(model.IngressService)
 	return nodes.IngressExposure{
 		Ports:           [2]uint16{ports.HTTP, ports.HTTPS},
-		HasLoadBalancer: front != nil && len(front.LoadBalancerAddrs) > 0,
+		HasLoadBalancer: ingressService != nil && len(ingressService.LoadBalancerAddrs) > 0,
 	}
 }
 
@@ -391,14 +391,14 @@ func (u *runner) reportPodStartError(node string, cause error) {
 
 // startControlSocket starts the socket through which commands and the dashboard ask.
 func (u *runner) startControlSocket(newPodLookup func(context.Context) *podlookup.Lookup) error {
-	runtime, unpacked, err := u.containerd.ConnectCRI(u.Context())
+	runtime, imageService, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return err
 	}
 
 	loader := &unpack.Loader{
 		Store:               u.images,
-		Runtime:             unpacked,
+		Runtime:             imageService,
 		Log:                 u.opt.Log,
 		RemoveCorruptImages: u.containerd.RemoveCorruptImages,
 		OnLoad: func(refs []string) {
@@ -432,7 +432,7 @@ func (u *runner) startControlSocket(newPodLookup func(context.Context) *podlooku
 	backend.RemoveImage = imagegc.Remover{
 		Store:   u.images,
 		Runtime: runtime,
-		Images:  unpacked,
+		Images:  imageService,
 		Untag:   u.containerd.Untag,
 	}.Remove
 

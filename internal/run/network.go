@@ -32,16 +32,16 @@ func (u *runner) startNetwork() error {
 		return err
 	}
 
-	c := NetworkConfig(u.inst, u.cfg, u.opt.Log)
-	c.PolicyDenies = u.policies.deniesEgress
-	for i, n := range c.Nodes {
+	networkCfg := NetworkConfig(u.inst, u.cfg, u.opt.Log)
+	networkCfg.PolicyDenies = u.policies.deniesEgress
+	for i, n := range networkCfg.Nodes {
 		if condition := conditions[n.Name]; condition != "" {
 			u.Printf("  node %s is %s; bring it back with `minato node start %s`", n.Name, condition, n.Name)
-			c.Nodes[i].Disconnected = !fleet.IsLinkUp(condition)
+			networkCfg.Nodes[i].Disconnected = !fleet.IsLinkUp(condition)
 		}
 	}
 
-	if u.network, err = nodes.Up(u.Context(), c); err != nil {
+	if u.network, err = nodes.Up(u.Context(), networkCfg); err != nil {
 		return err
 	}
 
@@ -106,7 +106,7 @@ func (u *runner) withNodeName(n *fleet.Node, start node.StartFunc) node.StartFun
 }
 
 func (u *runner) createFleet(conditions map[string]string) error {
-	c := fleet.Config{
+	fleetCfg := fleet.Config{
 		Source:         u.builder,
 		Board:          u.board,
 		Conditions:     conditions,
@@ -115,11 +115,11 @@ func (u *runner) createFleet(conditions map[string]string) error {
 		DialAPI:        u.dialAPI,
 	}
 	if !u.cfg.HostIsNode {
-		c.WitnessAddr = u.cfg.HostAddrs()[0]
+		fleetCfg.WitnessAddr = u.cfg.HostAddrs()[0]
 	}
 
 	var err error
-	if c.HeartbeatKey, err = u.inst.HeartbeatKey(); err != nil {
+	if fleetCfg.HeartbeatKey, err = u.inst.HeartbeatKey(); err != nil {
 		return err
 	}
 
@@ -132,7 +132,7 @@ func (u *runner) createFleet(conditions map[string]string) error {
 		fleetNodes = append(fleetNodes, model.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: u.cfg.NodePodCIDRs(i), Netns: ns.Path()})
 	}
 
-	u.fleet, u.machineAddrs = fleet.New(c, fleetNodes), u.findMachineAddrs()
+	u.fleet, u.machineAddrs = fleet.New(fleetCfg, fleetNodes), u.findMachineAddrs()
 	return nil
 }
 
@@ -193,7 +193,7 @@ func (u *runner) probeLANAddrs() error {
 
 // NetworkConfig is the network of an instance.
 func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger) nodes.Config {
-	c := nodes.Config{
+	networkCfg := nodes.Config{
 		Name:        inst.Name,
 		StateDir:    inst.StateDir,
 		HostPorts:   []uint16{cfg.APIPort},
@@ -203,17 +203,17 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		Resolvers:   resolverAddrs(cfg),
 	}
 
-	_, c.DNSZonePort = cfg.Zone()
+	_, networkCfg.DNSZonePort = cfg.Zone()
 	for _, f := range cfg.Families {
 		family := nodes.Family{NodeCIDR: f.NodeCIDR, PodCIDR: f.PodCIDR, ServiceCIDR: f.ServiceCIDR}
 		if !cfg.HostIsNode {
 			family.HostAddr = f.HostAddr()
 		}
-		c.Families = append(c.Families, family)
+		networkCfg.Families = append(networkCfg.Families, family)
 	}
 
 	if cfg.HostIsNode {
-		c.DataPath = nodes.DataPath{
+		networkCfg.DataPath = nodes.DataPath{
 			Addrs: cfg.DNSAddrs(),
 			Tables: append([]string{kernel.DefaultTable, listen.RedirectTable, reset.TableName, reset.InheritedTableName},
 				policykernel.TableNames()...),
@@ -221,12 +221,12 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 	}
 
 	for i, n := range cfg.Nodes {
-		c.Nodes = append(c.Nodes, nodes.Node{
+		networkCfg.Nodes = append(networkCfg.Nodes, nodes.Node{
 			Name:     n.Name,
 			Addrs:    n.Addrs,
 			PodCIDRs: cfg.NodePodCIDRs(i),
 			IsHost:   cfg.HostIsNode,
 		})
 	}
-	return c
+	return networkCfg
 }

@@ -76,19 +76,19 @@ func (u *runner) createEnforcer(writers statuswriter.API) (err error) {
 	}
 
 	u.policies.warning.Store(new(u.cfg.NetworkPolicy.Warning()))
-	c := policies.Config{API: writers, Mode: u.cfg.NetworkPolicy, LastWriteVersion: api.LastWriteRevision}
-	if c.Sandboxes, err = u.containerd.ListSandboxes(u.Context()); err != nil {
+	cfg := policies.Config{API: writers, Mode: u.cfg.NetworkPolicy, LastWriteVersion: api.LastWriteRevision}
+	if cfg.Sandboxes, err = u.containerd.ListSandboxes(u.Context()); err != nil {
 		return err
 	}
 
-	c.Sandboxes = slices.DeleteFunc(c.Sandboxes, func(s model.Sandbox) bool { // with hostNetwork, or of a removed node
+	cfg.Sandboxes = slices.DeleteFunc(cfg.Sandboxes, func(s model.Sandbox) bool { // with hostNetwork, or of a removed node
 		return !slices.ContainsFunc(u.fleet.Nodes, func(n *fleet.Node) bool {
 			return model.PrefixesContain(n.PodCIDRs, s.Addrs[0])
 		})
 	})
 
 	for _, n := range u.fleet.Nodes {
-		c.Nodes = append(c.Nodes, kernel.Node{
+		cfg.Nodes = append(cfg.Nodes, kernel.Node{
 			Name:     n.Name,
 			Netns:    netns.FromPath(n.Netns),
 			Families: policyFamilies(n.PodCIDRs, u.cfg.DNSAddrs()),
@@ -96,7 +96,7 @@ func (u *runner) createEnforcer(writers statuswriter.API) (err error) {
 		})
 	}
 
-	u.policies.Enforcer, err = policies.New(c)
+	u.policies.Enforcer, err = policies.New(cfg)
 	return err
 }
 

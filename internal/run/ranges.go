@@ -49,15 +49,15 @@ func (u *runner) startServiceRanges() error {
 		return err
 	}
 
-	var services, guarded []netip.Prefix
-	var servers []netip.Addr
+	var knownCIDRs, guarded []netip.Prefix
+	var knownServers []netip.Addr
 	update := func(ctx context.Context) {
 		currentCIDRs := serviceCIDRs()
 		currentServers := resolverAddrs(u.cfg)
-		if !slices.Equal(currentCIDRs, services) || !slices.Equal(currentServers, servers) {
-			services = currentCIDRs
-			servers = currentServers
-			u.network.SetServiceRanges(ctx, services, servers)
+		if !slices.Equal(currentCIDRs, knownCIDRs) || !slices.Equal(currentServers, knownServers) {
+			knownCIDRs = currentCIDRs
+			knownServers = currentServers
+			u.network.SetServiceRanges(ctx, knownCIDRs, knownServers)
 		}
 		if wanted := u.network.ServiceRanges(); !slices.Equal(wanted, guarded) {
 			guarded = u.guardServiceRanges(wanted)
@@ -85,10 +85,10 @@ func (u *runner) startServiceRanges() error {
 
 // guardServiceRanges gives the ranges to the data path of every node. It returns them, or nil after a failure.
 func (u *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
-	var failed []status.Observation
+	var findings []status.Observation
 	for _, n := range u.fleet.Nodes {
 		if err := n.Services.SetServiceCIDRs(ranges); err != nil {
-			failed = append(failed, status.Observation{
+			findings = append(findings, status.Observation{
 				Part:   "host",
 				Broken: true,
 				Text:   fmt.Sprintf("cannot guard the Service ranges on node %s: %v", n.Name, err),
@@ -96,8 +96,8 @@ func (u *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 		}
 	}
 
-	u.board.SetFindings("Service ranges", failed...)
-	if len(failed) > 0 {
+	u.board.SetFindings("Service ranges", findings...)
+	if len(findings) > 0 {
 		return nil
 	}
 	return ranges

@@ -145,14 +145,14 @@ func listenRootOnly(path string) (net.Listener, error) {
 // startEvictor starts what frees the disk when it fills up: unused images go first, then pods. Loaded images stay, and
 // so does the pause image, which counts as loaded.
 func (u *runner) startEvictor() (*kubelet.Evictor, error) {
-	runtime, unpacked, err := u.containerd.ConnectCRI(u.Context())
+	runtime, imageService, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return nil, err
 	}
 
 	collector := &imagegc.Collector{
 		Runtime:    runtime,
-		Images:     unpacked,
+		Images:     imageService,
 		Log:        u.opt.Log,
 		PinnedRefs: u.images.PinnedRefs,
 		OnRemove:   u.images.Remove,

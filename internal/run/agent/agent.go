@@ -114,7 +114,7 @@ type agent struct {
 	heartbeat          *heartbeat.Heartbeat        // nil without a key
 	heartbeatSource    apply.Source                // its snapshots say which nodes send heartbeats
 	services           *node.Node
-	leading            atomic.Bool
+	isLeader           atomic.Bool
 	ingressPorts       atomic.Pointer[route.Ports] // when onIngressPortsChange last looked
 	targetPortsChanged wake.Signal                 // the HTTP proxy has opened or closed a port
 }
@@ -182,11 +182,11 @@ func (a *agent) start() (err error) {
 			return err
 		}
 
-		kinds := components.watchOptions()
-		kinds.Gateways = components.Ingress && a.EnableGatewayAPI
+		watchOpts := components.watchOptions()
+		watchOpts.Gateways = components.Ingress && a.EnableGatewayAPI
 		if a.nodeWatch.canWatchLocalOnly(ctx, a.ranges.fromFlag) {
-			kinds.LocalNode = a.NodeName
-			kinds.AllNodesNeeded = a.nodeWatch.allNodesNeeded
+			watchOpts.LocalNode = a.NodeName
+			watchOpts.AllNodesNeeded = a.nodeWatch.allNodesNeeded
 		}
 
 		api := kube.APIAddrResolver{
@@ -196,7 +196,7 @@ func (a *agent) start() (err error) {
 			Log:                a.Log,
 			FirstLookupTimeout: nodeLookupTimeout / 2,
 		}
-		return api.Run(ctx, kinds)
+		return api.Run(ctx, watchOpts)
 	})
 
 	if !a.ComponentsExplicit {
@@ -255,7 +255,7 @@ const ingressDrainTimeout = 20 * time.Second
 
 // nodeConfig is the Service layer of this node.
 func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config {
-	c := node.Config{
+	cfg := node.Config{
 		Node:                self,
 		Source:              snapshots,
 		Board:               a.board,
@@ -271,28 +271,28 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 		KeepDeadConnections: a.KeepDeadConnections,
 	}
 	if a.heartbeat != nil {
-		c.Collectors = append(c.Collectors, a.heartbeat)
+		cfg.Collectors = append(cfg.Collectors, a.heartbeat)
 	}
 
 	if a.Components.Proxy {
-		c.Dataplane = &a.Proxy
+		cfg.Dataplane = &a.Proxy
 	}
 
 	if a.Components.LoadBalancer {
-		c.LoadBalancer = &node.LoadBalancerConfig{
+		cfg.LoadBalancer = &node.LoadBalancerConfig{
 			WarnOffSubnet:     true,
 			ForwardsAfterExit: true,
 			OnSessionChange:   a.warnings.RecordBGPSession,
 			AwaitTurn:         a.acquireBGPReset,
 		}
 		if a.heartbeat != nil {
-			c.LoadBalancer.SetSupportsDSR = a.heartbeat.SetSupportsDSR
-			c.LoadBalancer.MayHaveFailedOver = a.heartbeat.MayHaveFailedOver
+			cfg.LoadBalancer.SetSupportsDSR = a.heartbeat.SetSupportsDSR
+			cfg.LoadBalancer.MayHaveFailedOver = a.heartbeat.MayHaveFailedOver
 		}
 	}
 
 	if a.Components.Ingress {
-		c.Ingress = &node.IngressConfig{
+		cfg.Ingress = &node.IngressConfig{
 			Settings:               a.Ingress,
 			SharedNetns:            true,
 			ProxyServicePorts:      statuswriter.ProxyServiceTargetPorts,
@@ -300,12 +300,12 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 			OnListenChange:         a.onIngressPortsChange,
 			DefaultCertificateFile: a.stateFile("ingress-default.pem"),
 			ClusterDomain:          a.DNS.Domain,
-			Spool:                  spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.SpareFiles}, c.Log),
+			Spool:                  spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.SpareFiles}, cfg.Log),
 			Budget:                 a.limits.Budget,
 			OnFailure:              a.api.RecordRequestFailure,
 		}
 	}
-	return c
+	return cfg
 }
 
 func (a *agent) recordWarning(service model.ServiceName, reason, text string) {

@@ -26,7 +26,7 @@ func (a *agent) reportServing() {
 	components := a.Components.names()
 	p.Node = a.services
 	p.Board = a.board
-	p.IsLeader = &a.leading
+	p.IsLeader = &a.isLeader
 	p.UsesController = a.ControllerDir != ""
 	if a.Components.Proxy {
 		p.Proxy = a.Proxy.Settings

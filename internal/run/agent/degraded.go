@@ -85,12 +85,12 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []n
 	changed, cancel := a.builder.Subscribe()
 	defer cancel()
 
-	for warned := ""; ; {
-		s := a.builder.Current()
+	for lastProblem := ""; ; {
+		snapshot := a.builder.Current()
 		problem := "the cluster has no Node of this name with an address; check --node-name"
 		next := changed
 		recheck := (<-chan time.Time)(nil)
-		if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
+		if n := snapshot.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
 			usable := usableAddrs(n.Addrs)
 			if needsAddrs && len(usable) > len(current) {
 				return restartError{}
@@ -104,9 +104,9 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []n
 			recheck = time.After(time.Second)
 		}
 
-		if s.Complete && problem != warned {
+		if snapshot.Complete && problem != lastProblem {
 			a.Log.Warn(problem, "node", a.NodeName)
-			warned = problem
+			lastProblem = problem
 		}
 
 		select {

@@ -18,7 +18,7 @@ type syncState struct {
 	builder       *source.Builder
 	apiErrors     *kube.APIErrors
 	components    Components
-	node          string
+	nodeName      string
 	startedAt     time.Time // the agent has been reading
 	hasSavedState bool      // an earlier agent on this node has reached the API
 
@@ -56,8 +56,8 @@ func (s *syncState) describeMissing() string {
 		return "the Ingresses and their Secrets have not been read"
 	case s.apiErrors.IsWatchForbidden():
 		return "changes of the cluster cannot be followed"
-	case snapshot.NodeByName(s.node) == nil:
-		return "the cluster has no Node " + s.node
+	case snapshot.NodeByName(s.nodeName) == nil:
+		return "the cluster has no Node " + s.nodeName
 	}
 	return ""
 }
@@ -82,7 +82,7 @@ func (a *agent) watchInitialSync() {
 	s.builder = a.builder
 	s.apiErrors = &a.servers.Errors
 	s.components = a.Components
-	s.node = a.NodeName
+	s.nodeName = a.NodeName
 	s.startedAt = time.Now()
 	s.hasSavedState = len(a.saved.Addrs) > 0
 	a.Run("state", func(ctx context.Context) error {
@@ -96,9 +96,9 @@ func (a *agent) watchInitialSync() {
 				<-ctx.Done()
 				return nil
 			case s.otherAgentServing.Load() && (s.apiErrors.Err() != nil || s.builder.Current().Complete || wait == time.Minute):
-				a.api.RecordNodeWarning(s.node, "AgentNotReady", "the new agent does not replace the running one: "+err.Error())
+				a.api.RecordNodeWarning(s.nodeName, "AgentNotReady", "the new agent does not replace the running one: "+err.Error())
 			case s.apiErrors.Err() != nil:
-				a.api.RecordNodeWarning(s.node, "AgentNotReady", "the agent is not ready: "+err.Error())
+				a.api.RecordNodeWarning(s.nodeName, "AgentNotReady", "the agent is not ready: "+err.Error())
 			default:
 				continue
 			}

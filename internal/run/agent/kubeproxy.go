@@ -79,23 +79,23 @@ func (a *agent) readKubeProxyConfig(ctx context.Context) (string, error) {
 
 // refreshKubeProxyConfig returns kube-proxy's configuration. If that is gone or unusable, the known one stays.
 func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
-	kept := kubeProxyConfig{a.kubeProxy.text, true}
+	unchanged := kubeProxyConfig{a.kubeProxy.text, true}
 	text, err := a.readKubeProxyConfig(ctx)
 	switch {
 	case errors.Is(err, kube.ErrKubeProxyConfigUnreadable):
 		a.Log.Warn("the flags get no new defaults from kube-proxy", "error", err)
-		return kept
+		return unchanged
 	case err != nil:
 		return a.kubeProxy // the client logs the error
 	case text == "":
-		return kept
+		return unchanged
 	}
 
 	c, err := kubeproxy.ParseConfig(text)
 	if err != nil {
 		a.api.RecordNodeWarning(a.NodeName, "KubeProxySettingIgnored",
 			fmt.Sprintf("the configuration in kube-proxy's ConfigMap cannot be read, so minato does not follow it: %v", err))
-		return kept
+		return unchanged
 	}
 
 	if len(c.Ignored) > 0 {
@@ -153,12 +153,12 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 			continue
 		}
 
-		places, err := kubeproxy.FindLeftovers(netns.NS{})
+		leftovers, err := kubeproxy.FindLeftovers(netns.NS{})
 		wait = longInterval
 		switch {
 		case err != nil:
 			a.Log.Debug("cannot look for rules of kube-proxy", "error", err)
-		case len(places) == 0:
+		case len(leftovers) == 0:
 			suspected, warned = false, false
 		case !suspected:
 			suspected = true
@@ -167,7 +167,7 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 			warned = true
 			a.api.RecordNodeWarning(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+
 				"and has left rules that send connections to outdated endpoints (%s); remove them with "+
-				"minato-agent --cleanup-kube-proxy", strings.Join(places, ", ")))
+				"minato-agent --cleanup-kube-proxy", strings.Join(leftovers, ", ")))
 		}
 	}
 }

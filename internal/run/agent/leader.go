@@ -62,15 +62,15 @@ func (a *agent) acquireBGPReset(ctx context.Context) (done func()) {
 // runAsLeader does the work for the whole cluster until ctx ends.
 func (a *agent) runAsLeader(ctx context.Context) {
 	a.Log.Info("this agent is the leader")
-	a.leading.Store(true)
-	defer a.leading.Store(false)
+	a.isLeader.Store(true)
+	defer a.isLeader.Store(false)
 
-	services := allocator.Allocator{API: a.api, Builder: a.builder, HeartbeatSource: a.heartbeatSource, NodeName: a.NodeName}
+	alloc := allocator.Allocator{API: a.api, Builder: a.builder, HeartbeatSource: a.heartbeatSource, NodeName: a.NodeName}
 	if a.Components.LoadBalancer {
-		services.Pools = &a.LoadBalancerDefaults
+		alloc.Pools = &a.LoadBalancerDefaults
 	}
 
-	writers := services.Writers()
+	writers := alloc.Writers()
 	if a.Components.Ingress {
 		writers = append(writers,
 			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api, ProxyPlan: a.services.RoutePlan}).Run)

@@ -25,9 +25,9 @@ type nodeWatchScope struct {
 	api            statuswriter.API
 	allNodesNeeded chan struct{} // closed when the agent needs all Nodes
 
-	mu        sync.Mutex
-	localOnly bool
-	checked   []netip.Prefix // held no Node
+	mu            sync.Mutex
+	localOnly     bool
+	checkedRanges []netip.Prefix // held no Node
 }
 
 func newNodeWatchScope(api statuswriter.API, localOnly bool) *nodeWatchScope {
@@ -39,7 +39,7 @@ func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.P
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if !s.localOnly || !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return !slices.Contains(s.checked, p) }) {
+	if !s.localOnly || !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return !slices.Contains(s.checkedRanges, p) }) {
 		return s.localOnly
 	}
 
@@ -52,6 +52,6 @@ func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.P
 		close(s.allNodesNeeded)
 	}
 
-	s.checked = append(s.checked, ranges...)
+	s.checkedRanges = append(s.checkedRanges, ranges...)
 	return s.localOnly
 }

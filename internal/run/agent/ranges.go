@@ -19,9 +19,9 @@ import (
 // The data path drops new connections to all other addresses in a range. So a range that holds a node, a pod or an API
 // server is refused, for as long as it does. The Services in it work all the same.
 type serviceRanges struct {
-	fromFlag []netip.Prefix
-	write    func([]netip.Prefix) error // to the data path
-	warn     func(text string)
+	fromFlag    []netip.Prefix
+	writeRanges func([]netip.Prefix) error // to the data path
+	warn        func(text string)
 
 	mu            sync.Mutex
 	fromObjects   map[string][]netip.Prefix
@@ -66,7 +66,7 @@ func (r *serviceRanges) update(change func() bool) {
 
 	r.refused = refused
 	if !r.written || !slices.Equal(accepted, r.applied) {
-		r.applied, r.written = accepted, r.write(accepted) == nil // after an error, the next snapshot tries again
+		r.applied, r.written = accepted, r.writeRanges(accepted) == nil // after an error, the next snapshot tries again
 	}
 }
 
@@ -149,7 +149,7 @@ func (a *agent) startServiceRanges() error {
 
 	r := &a.ranges
 	r.fromFlag = a.Proxy.ServiceCIDRs
-	r.write = func(ranges []netip.Prefix) error { return a.services.SetServiceCIDRs(ranges) }
+	r.writeRanges = func(ranges []netip.Prefix) error { return a.services.SetServiceCIDRs(ranges) }
 	r.warn = func(text string) { a.api.RecordNodeWarning(a.NodeName, "ServiceRangeRefused", text) }
 	a.Proxy.BeforeProgram = r.setSnapshot
 	if err := a.unblockAddrs(append(networkAddrs(), a.saved.Addrs...)...); err != nil {
@@ -170,7 +170,7 @@ func (a *agent) startServiceRanges() error {
 // still runs writes its ranges again within a second.
 func (a *agent) unblockAPIServer(server netip.Addr) {
 	r := &a.ranges
-	if r.write == nil || a.Context().Err() != nil { // the data path may be that of the next agent
+	if r.writeRanges == nil || a.Context().Err() != nil { // the data path may be that of the next agent
 		return
 	}
 	r.update(func() bool {

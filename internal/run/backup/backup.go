@@ -85,7 +85,7 @@ func openStore(ctx context.Context, inst instance.Instance) (*store.Store, error
 func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	objects iter.Seq2[store.Object, error]) error {
 	cfg.Version = cfg.MinStateVersion()
-	head := Header{
+	header := Header{
 		Format:    formatVersion,
 		Name:      inst.Name,
 		CreatedAt: time.Now().UTC().Truncate(time.Second),
@@ -103,7 +103,7 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 			if fi, err := fs.Stat(state, name); err != nil || !fi.Mode().IsRegular() {
 				continue // it was just removed, or is not ours
 			}
-			if head.Files[name], err = fs.ReadFile(state, name); err != nil {
+			if header.Files[name], err = fs.ReadFile(state, name); err != nil {
 				return fmt.Errorf("back up %s: %w", name, err)
 			}
 		}
@@ -115,12 +115,12 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	}
 
 	for _, v := range volumes {
-		head.Volumes = append(head.Volumes, v.Name())
+		header.Volumes = append(header.Volumes, v.Name())
 	}
 
 	gz := gzip.NewWriter(w)
 	enc := json.NewEncoder(gz)
-	if err := enc.Encode(head); err != nil {
+	if err := enc.Encode(header); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
 
@@ -142,27 +142,27 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 }
 
 // Read reads the head of a backup. objects then yields the objects, and an ErrInvalid at the end if some are missing.
-func Read(r io.Reader) (head Header, objects iter.Seq2[store.Object, error], err error) {
+func Read(r io.Reader) (header Header, objects iter.Seq2[store.Object, error], err error) {
 	gz, err := gzip.NewReader(bufio.NewReader(r))
 	if err != nil {
-		return head, nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+		return header, nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 
 	dec := json.NewDecoder(gz)
-	if err := dec.Decode(&head); err != nil {
-		return head, nil, fmt.Errorf("%w: invalid first line: %w", ErrInvalid, err)
+	if err := dec.Decode(&header); err != nil {
+		return header, nil, fmt.Errorf("%w: invalid first line: %w", ErrInvalid, err)
 	}
-	if head.Format <= 0 {
-		return head, nil, fmt.Errorf("%w: its first line has no version of the format", ErrInvalid)
+	if header.Format <= 0 {
+		return header, nil, fmt.Errorf("%w: its first line has no version of the format", ErrInvalid)
 	}
-	if head.Format > formatVersion || head.Config.Version > instance.StateVersion {
-		return head, nil, fmt.Errorf("%w; use a newer minato", instance.ErrStateTooNew)
+	if header.Format > formatVersion || header.Config.Version > instance.StateVersion {
+		return header, nil, fmt.Errorf("%w; use a newer minato", instance.ErrStateTooNew)
 	}
-	if len(head.Config.Nodes) == 0 || len(head.Config.Families) == 0 {
-		return head, nil, fmt.Errorf("%w: its first line has no nodes or no IP families", ErrInvalid)
+	if len(header.Config.Nodes) == 0 || len(header.Config.Families) == 0 {
+		return header, nil, fmt.Errorf("%w: its first line has no nodes or no IP families", ErrInvalid)
 	}
 
-	return head, func(yield func(store.Object, error) bool) {
+	return header, func(yield func(store.Object, error) bool) {
 		for n := 0; ; n++ {
 			var line struct {
 				store.Object
@@ -194,61 +194,61 @@ func Read(r io.Reader) (head Header, objects iter.Seq2[store.Object, error], err
 // Restore makes an instance from a backup, under the name of inst, which must not run. It replaces an existing instance
 // only with force, and only after the whole backup has been written beside it.
 func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force bool) (Header, error) {
-	head, objects, err := Read(r)
+	header, objects, err := Read(r)
 	if err != nil {
-		return head, err
+		return header, err
 	}
 	if _, err := os.Stat(filepath.Join(inst.StateDir, "etcd")); err == nil && !force {
-		return head, fmt.Errorf("%w; choose another --name, or replace the state in %s with --force",
+		return header, fmt.Errorf("%w; choose another --name, or replace the state in %s with --force",
 			ErrExists, inst.StateDir)
 	}
 	if err := inst.MakeDirs(); err != nil {
-		return head, err
+		return header, err
 	}
 
 	unlock, err := inst.Lock()
 	if errors.Is(err, instance.ErrAlreadyRunning) {
-		return head, fmt.Errorf("%w; stop it with `minato down --name %s`", err, inst.Name)
+		return header, fmt.Errorf("%w; stop it with `minato down --name %s`", err, inst.Name)
 	}
 	if err != nil {
-		return head, err
+		return header, err
 	}
 	defer unlock()
 
 	staging := instance.Instance{Name: inst.Name, StateDir: filepath.Join(inst.StateDir, "restoring"), RunDir: inst.RunDir}
 	if err := os.RemoveAll(staging.StateDir); err != nil {
-		return head, fmt.Errorf("remove the files of an earlier restore: %w", err)
+		return header, fmt.Errorf("remove the files of an earlier restore: %w", err)
 	}
 	defer os.RemoveAll(staging.StateDir)
 
-	if err := populateStateDir(ctx, staging, head, objects); err != nil {
-		return head, err
+	if err := populateStateDir(ctx, staging, header, objects); err != nil {
+		return header, err
 	}
-	if err := staging.SaveConfig(head.Config); err != nil {
-		return head, err
+	if err := staging.SaveConfig(header.Config); err != nil {
+		return header, err
 	}
 	if err := atomicfile.SyncFilesystem(inst.StateDir); err != nil { // before the old state is removed
-		return head, err
+		return header, err
 	}
 
 	names := []string{"etcd", "pki", "ingress-default.pem", "instance.json"}
-	for _, n := range head.Config.Nodes {
+	for _, n := range header.Config.Nodes {
 		names = append(names, filepath.Join("nodes", n.Name, "manifests"))
 	}
 
 	for _, name := range names {
 		if err := replacePath(filepath.Join(staging.StateDir, name), filepath.Join(inst.StateDir, name)); err != nil {
-			return head, fmt.Errorf("put %s in its place: %w", name, err)
+			return header, fmt.Errorf("put %s in its place: %w", name, err)
 		}
 	}
 
-	head.EmptyVolumes, err = localpv.Dir(inst.VolumesDir()).CreateMissing(head.Volumes)
-	return head, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
+	header.EmptyVolumes, err = localpv.Dir(inst.VolumesDir()).CreateMissing(header.Volumes)
+	return header, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
 
 // populateStateDir writes a backup into an empty state folder.
-func populateStateDir(ctx context.Context, inst instance.Instance, head Header, objects iter.Seq2[store.Object, error]) error {
-	for name, content := range head.Files {
+func populateStateDir(ctx context.Context, inst instance.Instance, header Header, objects iter.Seq2[store.Object, error]) error {
+	for name, content := range header.Files {
 		if !filepath.IsLocal(name) {
 			return fmt.Errorf("%w: it contains a file %q", ErrInvalid, name)
 		}

@@ -91,7 +91,7 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 		select {
 		case <-stopSignals:
 			sup.update()
-			sup.signaled = nil // a second signal of the user skips the cleanup
+			sup.signaledPIDs = nil // a second signal of the user skips the cleanup
 			sup.stop()
 		case <-childExits:
 		case <-tick: // a process of `docker exec` is no child
@@ -106,7 +106,7 @@ type supervisor struct {
 	holderPID     int
 	childPID      int // 0 after its end; during `minato node add`, it lets go of the instance and takes it back
 	exitCode      int // of the last holder that was reaped
-	signaled      []int
+	signaledPIDs  []int
 	noHolderSince time.Time // since when there is no holder; zero if there is one
 }
 
@@ -114,8 +114,8 @@ type supervisor struct {
 func (s *supervisor) stop() {
 	s.exitCode = 0
 	for _, pid := range []int{s.holderPID, s.childPID} {
-		if pid != 0 && !slices.Contains(s.signaled, pid) {
-			s.signaled = append(s.signaled, pid)
+		if pid != 0 && !slices.Contains(s.signaledPIDs, pid) {
+			s.signaledPIDs = append(s.signaledPIDs, pid)
 			_ = unix.Kill(pid, unix.SIGINT) // it may have ended
 		}
 	}
@@ -145,7 +145,7 @@ func (s *supervisor) update() bool {
 			s.exitCode = 1
 		}
 		s.holderPID = holder
-		if len(s.signaled) > 0 {
+		if len(s.signaledPIDs) > 0 {
 			s.stop()
 		}
 	}

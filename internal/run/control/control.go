@@ -63,12 +63,12 @@ func (c control) listNodes(context.Context) ([]controlsocket.Node, error) {
 	snapshot := c.Source.Current()
 	var result []controlsocket.Node
 	for _, n := range c.Fleet.Nodes {
-		api := snapshot.NodeByName(n.Name)
+		apiNode := snapshot.NodeByName(n.Name)
 		result = append(result, controlsocket.Node{
 			Name:      n.Name,
 			Addr:      n.Addrs[0].String(),
 			Netns:     n.Netns,
-			Ready:     api != nil && api.Ready,
+			Ready:     apiNode != nil && apiNode.Ready,
 			Condition: n.Condition(),
 		})
 	}

@@ -29,21 +29,21 @@ func queryLayout(q controlsocket.Query) layout.Layout {
 
 // handleExplain prints where a connection goes, and why.
 func (c control) handleExplain(ctx context.Context, to string, q controlsocket.Query, w io.Writer) (exit int, err error) {
-	r, err := c.explainQuery(ctx, explain.Query{To: to, From: q.From, Protocol: q.Protocol, Namespace: q.Namespace})
+	result, err := c.explainQuery(ctx, explain.Query{To: to, From: q.From, Protocol: q.Protocol, Namespace: q.Namespace})
 	if err != nil {
 		return 0, err
 	}
 	if q.Output != controlsocket.OutputText {
-		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
+		return result.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, result)
 	}
-	return r.ExitCode(q.Strict), printer.WriteResult(w, r, queryLayout(q))
+	return result.ExitCode(q.Strict), printer.WriteResult(w, result, queryLayout(q))
 }
 
 func (c control) explainQuery(ctx context.Context, q explain.Query) (explain.Result, error) {
 	pods := c.Pods(ctx)
-	r, err := trace.Explain(c.buildWorld(ctx, pods), q)
-	c.applyHostFindings(&r)
-	return r, errors.Join(pods.Err(), err)
+	result, err := trace.Explain(c.buildWorld(ctx, pods), q)
+	c.applyHostFindings(&result)
+	return result, errors.Join(pods.Err(), err)
 }
 
 // handleCheck prints the broken Services and Ingresses.
@@ -77,14 +77,14 @@ func (c control) runChecks(ctx context.Context, namespace string) (check.Report,
 func (c control) buildWorld(ctx context.Context, pods *podlookup.Lookup) explain.World {
 	settings := c.Settings
 	node := c.Fleet.ReachableNode()
-	w := node.Services.ExplainInput()
-	w.Pods, w.PodCIDRs, w.ServiceCIDRs = pods, settings.PodCIDRs(), c.Network.ServiceRanges()
-	w.SetPolicyEngine(c.Policies.Engine())
-	w.Denials = c.Policies.Denials
-	w.ThirdParty = thirdparty.Convert(thirdparty.List(ctx, pods.Client, nil), thirdparty.Services{Snapshot: w.Snapshot})
-	w.FormerNetworks = settings.Nodes[0].PreviousAddrs
+	world := node.Services.ExplainInput()
+	world.Pods, world.PodCIDRs, world.ServiceCIDRs = pods, settings.PodCIDRs(), c.Network.ServiceRanges()
+	world.SetPolicyEngine(c.Policies.Engine())
+	world.Denials = c.Policies.Denials
+	world.ThirdParty = thirdparty.Convert(thirdparty.List(ctx, pods.Client, nil), thirdparty.Services{Snapshot: world.Snapshot})
+	world.FormerNetworks = settings.Nodes[0].PreviousAddrs
 	if node.View.IsFrozen() { // no node knows the newest snapshot
-		w.Snapshot = c.Source.Current()
+		world.Snapshot = c.Source.Current()
 	}
 
 	sessions := report.ToExplainSessions(c.Board.BGPSessions())
@@ -94,31 +94,31 @@ func (c control) buildWorld(ctx context.Context, pods *podlookup.Lookup) explain
 		}
 	}
 
-	w.Nodes = nodeSource{c, sessions, c.newSocketLister(ctx)}
-	w.Workloads = pods
+	world.Nodes = nodeSource{c, sessions, c.newSocketLister(ctx)}
+	world.Workloads = pods
 	if !settings.HostIsNode {
-		w.LANAddrs = settings.HostAddrs()
-		w.LANClient = hostClient{c: c}
+		world.LANAddrs = settings.HostAddrs()
+		world.LANClient = hostClient{control: c}
 	}
-	return w
+	return world
 }
 
 // nodeSource is the explain.NodeSource of an instance.
 type nodeSource struct {
-	c        control
-	sessions []explain.Session
-	sockets  func(*model.Pod) ([]model.Socket, error)
+	control     control
+	sessions    []explain.Session
+	listSockets func(*model.Pod) ([]model.Socket, error)
 }
 
-func (n nodeSource) Sockets(p *model.Pod) ([]model.Socket, error) { return n.sockets(p) }
+func (n nodeSource) Sockets(p *model.Pod) ([]model.Socket, error) { return n.listSockets(p) }
 func (nodeSource) CanReadSockets() (ofNodes, ofPods bool)         { return true, true }
 func (n nodeSource) NodeWithAddr(a netip.Addr) (string, error) {
-	return n.c.Network.NodeWithAddr(a), nil
+	return n.control.Network.NodeWithAddr(a), nil
 }
 func (n nodeSource) Sessions([]string) []explain.Session { return n.sessions }
 
 func (n nodeSource) KernelState(node string, f explain.Frontend, client netip.Addr) (explain.KernelState, error) {
-	fleetNode, err := n.c.Fleet.LookupNode(node)
+	fleetNode, err := n.control.Fleet.LookupNode(node)
 	if err != nil {
 		return explain.KernelState{}, err
 	}
@@ -126,19 +126,19 @@ func (n nodeSource) KernelState(node string, f explain.Frontend, client netip.Ad
 }
 
 func (n nodeSource) DSR(node string, f explain.Frontend) (explain.DSR, error) {
-	fleetNode, err := n.c.Fleet.LookupNode(node)
+	fleetNode, err := n.control.Fleet.LookupNode(node)
 	if err != nil {
 		return explain.DSR{}, err
 	}
 	return fleetNode.Services.DSRStatus(f.Addr), nil
 }
 
-func (n nodeSource) IsListening(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
-	return n.c.Network.HasListener(node, at, uint8(p))
+func (n nodeSource) IsListening(node string, addr netip.AddrPort, p model.Protocol) (bool, error) {
+	return n.control.Network.HasListener(node, addr, uint8(p))
 }
 
 func (n nodeSource) UnannouncedReason(node string, a netip.Addr) string {
-	fleetNode, err := n.c.Fleet.LookupNode(node)
+	fleetNode, err := n.control.Fleet.LookupNode(node)
 	if err != nil { // a Node object that the user has made
 		return ""
 	}
@@ -146,9 +146,9 @@ func (n nodeSource) UnannouncedReason(node string, a netip.Addr) string {
 }
 
 func (n nodeSource) EgressAddr(to netip.Addr) netip.Addr {
-	a, err := n.c.Network.EgressAddr(to)
+	a, err := n.control.Network.EgressAddr(to)
 	if err != nil {
-		n.c.Log.Warn("explain shows the node's own address for connections to the outside", "error", err)
+		n.control.Log.Warn("explain shows the node's own address for connections to the outside", "error", err)
 	}
 	return a
 }
@@ -156,17 +156,17 @@ func (n nodeSource) EgressAddr(to netip.Addr) netip.Addr {
 // hostClient is the explain.LANClient of an instance whose nodes are behind the host.
 type hostClient struct {
 	explain.NopSource
-	c control
+	control control
 }
 
-func (m hostClient) Refuses(a netip.Addr) (bool, error) { return m.c.Network.HostRejects(a), nil }
-func (m hostClient) NextHop(to netip.Addr) netip.Addr   { return m.c.Network.NextHop(to) }
+func (m hostClient) Refuses(a netip.Addr) (bool, error) { return m.control.Network.HostRejects(a), nil }
+func (m hostClient) NextHop(to netip.Addr) netip.Addr   { return m.control.Network.NextHop(to) }
 
 // BlocksClient reports whether this machine's filter drops what a client sends to an address, see
 // nodes.Config.LANAccess.
 func (m hostClient) BlocksClient(client, to netip.Addr) bool {
-	inNodeNetwork := func(a netip.Addr) bool { return model.PrefixesContain(m.c.Settings.NodeCIDRs(), a) }
-	if m.c.Settings.LANAccess || !inNodeNetwork(to) || inNodeNetwork(client) {
+	inNodeNetwork := func(a netip.Addr) bool { return model.PrefixesContain(m.control.Settings.NodeCIDRs(), a) }
+	if m.control.Settings.LANAccess || !inNodeNetwork(to) || inNodeNetwork(client) {
 		return false
 	}
 	hostAddrs, err := netns.HostAddrs()

@@ -32,7 +32,7 @@ func (c control) applyHostFindings(r *explain.Result) {
 
 // trafficPath returns the way through the host that a connection takes, or 0 if it stays among the nodes.
 func (c control) trafficPath(r *explain.Result) nodes.TrafficPath {
-	s := c.Settings
+	settings := c.Settings
 	to := r.Addr.Addr()
 	port := r.Addr.Port()
 	if len(r.Backends) > 0 {
@@ -41,22 +41,22 @@ func (c control) trafficPath(r *explain.Result) nodes.TrafficPath {
 	}
 
 	switch {
-	case r.From.Kind == "lan" && s.HostIsNode:
-		if model.PrefixesContain(s.PodCIDRs(), to) {
+	case r.From.Kind == "lan" && settings.HostIsNode:
+		if model.PrefixesContain(settings.PodCIDRs(), to) {
 			return nodes.LANToServices
 		}
 	case r.From.Kind == "lan":
 		return nodes.HostToNodes
-	case s.HostIsNode && r.From.Kind == "node", !to.IsValid():
-	case s.HostIsNode && model.PrefixesContain(s.PodCIDRs(), to):
+	case settings.HostIsNode && r.From.Kind == "node", !to.IsValid():
+	case settings.HostIsNode && model.PrefixesContain(settings.PodCIDRs(), to):
 		return nodes.PodsToPods
-	case s.HostIsNode && slices.Contains(s.DNSAddrs(), r.Addr.Addr()) && r.Addr.Port() == 53:
+	case settings.HostIsNode && slices.Contains(settings.DNSAddrs(), r.Addr.Addr()) && r.Addr.Port() == 53:
 		return nodes.PodsToDNS
-	case s.HostIsNode && slices.Contains(s.Nodes[0].Addrs, to) && port == s.APIPort:
+	case settings.HostIsNode && slices.Contains(settings.Nodes[0].Addrs, to) && port == settings.APIPort:
 		return nodes.PodsToHost
-	case !s.HostIsNode && slices.Contains(s.HostAddrs(), to):
+	case !settings.HostIsNode && slices.Contains(settings.HostAddrs(), to):
 		return nodes.PodsToHost
-	case !model.PrefixesContain(slices.Concat(s.PodCIDRs(), s.NodeCIDRs(), s.ServiceCIDRs()), to):
+	case !model.PrefixesContain(slices.Concat(settings.PodCIDRs(), settings.NodeCIDRs(), settings.ServiceCIDRs()), to):
 		return nodes.PodsToOutside
 	}
 	return 0

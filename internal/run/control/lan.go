@@ -182,15 +182,15 @@ func (v lanView) nodePortNodes(svc *model.Service, p model.Port, onlyNode string
 	}
 
 	for _, n := range v.nodes {
-		api := v.snapshot.NodeByName(n.name)
-		known := n.snapshot.Service(svc.Name)
-		if (onlyNode != "" && onlyNode != n.name) || api == nil || known == nil || !slices.ContainsFunc(known.Frontends, isNodePort) {
+		apiNode := v.snapshot.NodeByName(n.name)
+		nodeSvc := n.snapshot.Service(svc.Name)
+		if (onlyNode != "" && onlyNode != n.name) || apiNode == nil || nodeSvc == nil || !slices.ContainsFunc(nodeSvc.Frontends, isNodePort) {
 			continue
 		}
-		node := *api
-		node.Ready = api.Ready && !n.partitioned
+		node := *apiNode
+		node.Ready = apiNode.Ready && !n.partitioned
 		node.Addrs = slices.DeleteFunc(slices.Clone(n.addrs), func(a netip.Addr) bool {
-			return !api.ServesNodePortsAt(a) || known.IsNodePortShadowed(netip.AddrPortFrom(a, p.NodePort), p.Protocol)
+			return !apiNode.ServesNodePortsAt(a) || nodeSvc.IsNodePortShadowed(netip.AddrPortFrom(a, p.NodePort), p.Protocol)
 		})
 		nodes = append(nodes, &node)
 	}

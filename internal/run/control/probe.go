@@ -21,57 +21,57 @@ import (
 func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Query, notify func(string),
 	w io.Writer) (exit int, err error) {
 	query := explain.Query{To: to, From: q.From, Protocol: q.Protocol, Namespace: q.Namespace}
-	r, err := c.explainQuery(ctx, query)
+	result, err := c.explainQuery(ctx, query)
 	if err != nil {
 		return 0, err
 	}
 
-	if r.From.Assumed {
-		if pod := c.pickClientPod(ctx, r); pod != "" { // its node and labels may give another answer
+	if result.From.Assumed {
+		if pod := c.pickClientPod(ctx, result); pod != "" { // its node and labels may give another answer
 			notify("using pod " + pod + " as the client (change with --from)")
 			query.From = "pod/" + pod
-			if r, err = c.explainQuery(ctx, query); err != nil {
+			if result, err = c.explainQuery(ctx, query); err != nil {
 				return 0, err
 			}
 		}
 	}
 
-	prober, err := c.newProber(ctx, r.From)
+	prober, err := c.newProber(ctx, result.From)
 	prober.Notify = notify
 	if err != nil {
-		err = liveprobe.RecordFailure(&r, err)
+		err = liveprobe.RecordFailure(&result, err)
 	} else {
-		err = liveprobe.Probe(ctx, &r, prober, func(to string) (explain.Result, error) {
+		err = liveprobe.Probe(ctx, &result, prober, func(to string) (explain.Result, error) {
 			query.To = to
 			return c.explainQuery(ctx, query)
 		})
 	}
 
 	if q.Output != controlsocket.OutputText {
-		return r.ExitCode(q.Strict), errors.Join(err, controlsocket.Encode(w, q.Output, r))
+		return result.ExitCode(q.Strict), errors.Join(err, controlsocket.Encode(w, q.Output, result))
 	}
-	return r.ExitCode(q.Strict), errors.Join(err, printer.WriteResult(w, r, queryLayout(q)))
+	return result.ExitCode(q.Strict), errors.Join(err, printer.WriteResult(w, result, queryLayout(q)))
 }
 
 // pickClientPod returns an ordinary running pod of the origin's namespace, if possible one that is not a backend.
 func (c control) pickClientPod(ctx context.Context, r explain.Result) (name string) {
-	best := -1
+	bestRank := -1
 	for _, p := range c.Pods(ctx).PodsInNamespace(r.From.Namespace) {
 		if p.Phase != "Running" || p.HostNetwork || !p.Addr.IsValid() || c.Fleet.IsFrozen(p.Node) {
 			continue
 		}
 
 		rank := 0
-		full := p.Namespace + "/" + p.Name
+		qualifiedName := p.Namespace + "/" + p.Name
 		if strings.HasPrefix(p.DNSPolicy, "ClusterFirst") {
 			rank += 2
 		}
-		if !slices.ContainsFunc(r.Backends, func(b explain.Backend) bool { return b.Pod == full }) {
+		if !slices.ContainsFunc(r.Backends, func(b explain.Backend) bool { return b.Pod == qualifiedName }) {
 			rank++
 		}
-		if rank > best {
-			best = rank
-			name = full
+		if rank > bestRank {
+			bestRank = rank
+			name = qualifiedName
 		}
 	}
 	return name

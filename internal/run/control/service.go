@@ -38,8 +38,8 @@ func serviceURLs(s *model.Snapshot, name model.ServiceName) ([]string, error) {
 	var urls []string
 	nodes := slices.DeleteFunc(slices.Collect(s.Nodes()), func(n *model.Node) bool { return s.LacksAgent(n.Name) })
 	for _, p := range svc.Ports {
-		if _, at := externalFrontend(svc, p, svc.Frontends, slices.Values(nodes)); at.IsValid() {
-			urls = append(urls, guessScheme(p)+"://"+at.String())
+		if _, addr := externalFrontend(svc, p, svc.Frontends, slices.Values(nodes)); addr.IsValid() {
+			urls = append(urls, guessScheme(p)+"://"+addr.String())
 		}
 	}
 

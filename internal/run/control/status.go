@@ -182,7 +182,7 @@ func (s clusterStatus) write(w io.Writer, q controlsocket.Query, now time.Time) 
 		return controlsocket.Encode(w, q.Output, s)
 	}
 	if l := queryLayout(q); l.IsCompact() {
-		return s.summary(now).Write(w, l)
+		return s.buildSummary(now).Write(w, l)
 	}
 	return s.writeText(w, now)
 }

@@ -10,9 +10,9 @@ import (
 	"minato/internal/text/plural"
 )
 
-// summary is the state in a few lines, for a terminal.
-func (s clusterStatus) summary(now time.Time) report.Summary {
-	sum := report.Summary{
+// buildSummary is the state in a few lines, for a terminal.
+func (s clusterStatus) buildSummary(now time.Time) report.Summary {
+	summary := report.Summary{
 		Healthy:  s.isHealthy(now),
 		Sessions: s.Sessions,
 		API:      s.apiURL(),
@@ -22,7 +22,7 @@ func (s clusterStatus) summary(now time.Time) report.Summary {
 
 	for line := range strings.SplitSeq(s.conditions, "\n") {
 		if line != "" {
-			sum.Problems.Add("", line)
+			summary.Problems.Add("", line)
 		}
 	}
 
@@ -32,33 +32,33 @@ func (s clusterStatus) summary(now time.Time) report.Summary {
 		case fault == "":
 			okCount++
 		case c.Error != "":
-			sum.Problems.Add(c.Node, c.Component+": "+fault)
+			summary.Problems.Add(c.Node, c.Component+": "+fault)
 		case !c.Frozen || !strings.Contains(s.conditions, "\n"+c.Node+": "): // a condition says why a node is frozen
-			sum.Problems.Add(c.Node, c.Component+" is "+fault)
+			summary.Problems.Add(c.Node, c.Component+" is "+fault)
 		}
 		if c.Note != "" {
-			sum.Warnings.Add(c.Node, c.Component+": "+c.Note)
+			summary.Warnings.Add(c.Node, c.Component+": "+c.Note)
 		}
 	}
 
 	if unreported := s.countUnreportedNodes(); unreported > 0 {
-		sum.Problems.Add("", "no report yet from "+plural.Count(unreported, "node"))
+		summary.Problems.Add("", "no report yet from "+plural.Count(unreported, "node"))
 	}
 
 	for _, p := range s.Problems {
-		sum.Problems.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
+		summary.Problems.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
 	}
 
 	for _, p := range s.Warnings {
-		sum.Warnings.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
+		summary.Warnings.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
 	}
 
-	sum.Lines = []report.SummaryLine{{
+	summary.Lines = []report.SummaryLine{{
 		Label: "checked",
 		Text:  report.FormatCount(okCount, len(s.Components), "component", "ok"),
 	}}
 	if p := s.Policies; p != nil {
-		sum.Lines = append(sum.Lines, report.SummaryLine{Label: "policies", Text: p.String()})
+		summary.Lines = append(summary.Lines, report.SummaryLine{Label: "policies", Text: p.String()})
 	}
-	return sum
+	return summary
 }

@@ -61,7 +61,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	f.changeMu.Lock() // one node after the other
 	defer f.changeMu.Unlock()
 
-	from := n.condition()
+	from := n.currentCondition()
 	switch {
 	case from == to && to == conditionRunning:
 		return "", fmt.Errorf("node %s is running", name)
@@ -72,7 +72,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 		return "", fmt.Errorf("node %s is this machine itself; stop the cluster with `minato down` instead", name)
 	}
 
-	began := time.Now()
+	start := time.Now()
 	ctx, cancel := busy.WithTimeout(ctx, changeTimeout+grace, os.Getpid())
 	defer cancel()
 
@@ -88,7 +88,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("node %s is %s, after %s\n", name, to, time.Since(began).Round(time.Millisecond)), nil
+	return fmt.Sprintf("node %s is %s, after %s\n", name, to, time.Since(start).Round(time.Millisecond)), nil
 }
 
 // SaveConditions saves the conditions of the nodes, which drops those of removed nodes.
@@ -101,7 +101,7 @@ func (f *Fleet) SaveConditions() error {
 func (f *Fleet) conditionsByName() map[string]string {
 	conditions := map[string]string{}
 	for _, n := range f.Nodes {
-		conditions[n.Name] = string(n.condition())
+		conditions[n.Name] = string(n.currentCondition())
 	}
 	return conditions
 }
@@ -180,7 +180,7 @@ func (f *Fleet) startNode(ctx context.Context, n *Node) error {
 	return f.awaitRevision(ctx, f.source.Current())
 }
 
-func (n *Node) condition() condition {
+func (n *Node) currentCondition() condition {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.cond
@@ -222,7 +222,7 @@ func (f *Fleet) DescribeConditions() string {
 	var b strings.Builder
 	for _, n := range f.Nodes {
 		switch text := n.Condition(); {
-		case n.condition() != conditionRunning:
+		case n.currentCondition() != conditionRunning:
 			fmt.Fprintf(&b, "\n%s: %s; it receives no updates until `minato node start %s`", n.Name, text, n.Name)
 		case text != "":
 			fmt.Fprintf(&b, "\n%s: %s; it cannot reach the host, and receives no updates", n.Name, text)

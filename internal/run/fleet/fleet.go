@@ -111,7 +111,7 @@ func (f *Fleet) AcquireBGPReset(ctx context.Context) (done func()) {
 func (f *Fleet) Start(run node.StartFunc) {
 	var heartbeats []*heartbeat.Heartbeat
 	for _, n := range f.Nodes {
-		n.Services.SetMuted(n.condition() == conditionPaused)
+		n.Services.SetMuted(n.currentCondition() == conditionPaused)
 		run("view of "+n.Name, n.View.Run)
 		if n.Heartbeat != nil {
 			heartbeats = append(heartbeats, n.Heartbeat)
@@ -136,8 +136,8 @@ func (f *Fleet) witnessMember() heartbeat.Member {
 func (f *Fleet) heartbeatMembers(s *model.Snapshot) []heartbeat.Member {
 	members := make([]heartbeat.Member, 0, len(f.Nodes))
 	for _, n := range f.Nodes {
-		api := s.NodeByName(n.Name)
-		members = append(members, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], KnownDown: api != nil && !api.Ready})
+		apiNode := s.NodeByName(n.Name)
+		members = append(members, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], KnownDown: apiNode != nil && !apiNode.Ready})
 	}
 	return members
 }
@@ -154,9 +154,9 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 
 // updateConnectivity opens or closes the node's connections to the API. The mutex is held.
 func (n *Node) updateConnectivity() {
-	cut := n.hostLost || !n.cond.isLinkUp()
-	n.View.SetFrozen(cut || n.resuming || n.cond == conditionPaused)
-	n.uplink.setPartitioned(cut)
+	partitioned := n.hostLost || !n.cond.isLinkUp()
+	n.View.SetFrozen(partitioned || n.resuming || n.cond == conditionPaused)
+	n.uplink.setPartitioned(partitioned)
 }
 
 // DialAPI connects to the API over the node's link. While the node is cut off, it waits.

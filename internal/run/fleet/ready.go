@@ -41,7 +41,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 	defer cancel()
 
 	for _, n := range f.Nodes {
-		if n.condition() != conditionRunning {
+		if n.currentCondition() != conditionRunning {
 			continue
 		}
 		select {
@@ -78,13 +78,13 @@ func (f *Fleet) notReadyError(ctx context.Context) error {
 
 // isReady reports whether the API calls a node Ready.
 func (f *Fleet) isReady(n *Node) bool {
-	api := f.source.Current().NodeByName(n.Name)
-	return api != nil && api.Ready
+	apiNode := f.source.Current().NodeByName(n.Name)
+	return apiNode != nil && apiNode.Ready
 }
 
 func (f *Fleet) describeUnreadyNodes() (pending []string) {
 	for _, n := range f.Nodes {
-		if n.condition() == conditionRunning && !f.isReady(n) {
+		if n.currentCondition() == conditionRunning && !f.isReady(n) {
 			pending = append(pending, "node "+n.Name+" to be Ready")
 		}
 	}

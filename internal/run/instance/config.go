@@ -75,7 +75,7 @@ func (c *Config) assignNodeAddrs() error {
 			used = append(used, addrs...)
 		}
 
-		free := f.firstNodeAddr()
+		nextAddr := f.firstNodeAddr()
 		for i := range c.Nodes {
 			match := slices.IndexFunc(given[i], func(a netip.Addr) bool { return a.Is6() == f.IPv6 })
 			if match >= 0 {
@@ -83,11 +83,11 @@ func (c *Config) assignNodeAddrs() error {
 				given[i] = slices.Delete(slices.Clone(given[i]), match, match+1)
 				continue
 			}
-			for slices.Contains(used, free) {
-				free = free.Next()
+			for slices.Contains(used, nextAddr) {
+				nextAddr = nextAddr.Next()
 			}
-			used = append(used, free)
-			c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, free)
+			used = append(used, nextAddr)
+			c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, nextAddr)
 		}
 	}
 

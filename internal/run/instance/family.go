@@ -40,8 +40,8 @@ func (f Family) prefixLimits() prefixLimits {
 	return prefixLimits{node: 28, pods: 24, service: 29, nodePods: 24}
 }
 
-// name returns the name of the family for messages.
-func (f Family) name() string {
+// displayName returns the name of the family for messages.
+func (f Family) displayName() string {
 	if f.IPv6 {
 		return "IPv6"
 	}
@@ -100,20 +100,20 @@ func (f Family) withDefaults() Family {
 // checkRanges reports problems with the ranges. With host, the size of the node network is not limited, because the machine's
 // network already exists.
 func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
-	l := f.prefixLimits()
+	limits := f.prefixLimits()
 	if hostIsNode {
-		l.node = f.NodeCIDR.Addr().BitLen()
+		limits.node = f.NodeCIDR.Addr().BitLen()
 	}
 
 	ranges := []struct {
 		flag   string
 		prefix netip.Prefix
 		max    int
-	}{{"--node-cidr", f.NodeCIDR, l.node}, {"--pod-cidr", f.PodCIDR, l.pods}, {"--service-cidr", f.ServiceCIDR, l.service}}
+	}{{"--node-cidr", f.NodeCIDR, limits.node}, {"--pod-cidr", f.PodCIDR, limits.pods}, {"--service-cidr", f.ServiceCIDR, limits.service}}
 
 	for i, r := range ranges {
 		if r.prefix.Addr().Is6() != f.IPv6 || r.prefix.Bits() > r.max {
-			return fmt.Errorf("%s %s does not fit; it has to be an %s range of /%d or larger", r.flag, r.prefix, f.name(), r.max)
+			return fmt.Errorf("%s %s does not fit; it has to be an %s range of /%d or larger", r.flag, r.prefix, f.displayName(), r.max)
 		}
 		for _, other := range ranges[:i] {
 			if r.prefix.Overlaps(other.prefix) {
@@ -122,10 +122,10 @@ func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 		}
 	}
 
-	capacity := 1 << min(l.nodePods-f.PodCIDR.Bits(), 16)
-	if (nodeCount >= capacity && f.PodCIDR.Bits() < l.nodePods) || nodeCount > capacity {
+	capacity := 1 << min(limits.nodePods-f.PodCIDR.Bits(), 16)
+	if (nodeCount >= capacity && f.PodCIDR.Bits() < limits.nodePods) || nodeCount > capacity {
 		return fmt.Errorf("--pod-cidr %s has no /%d for each of %d nodes; choose a larger range", f.PodCIDR,
-			l.nodePods, nodeCount)
+			limits.nodePods, nodeCount)
 	}
 	return nil
 }

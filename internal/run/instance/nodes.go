@@ -65,17 +65,17 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 		}
 	}
 
-	free := 0
-	for free < len(c.Nodes) && c.podRangeIndex(free) == free+1 {
-		free++
+	freeIndex := 0
+	for freeIndex < len(c.Nodes) && c.podRangeIndex(freeIndex) == freeIndex+1 {
+		freeIndex++
 	}
 
-	c, err = c.editNodes(func(nodes []Node) []Node { return slices.Insert(nodes, free, n) }).Complete(0)
+	c, err = c.editNodes(func(nodes []Node) []Node { return slices.Insert(nodes, freeIndex, n) }).Complete(0)
 	if err != nil {
 		return c, n, err
 	}
 
-	added = c.Nodes[free]
+	added = c.Nodes[freeIndex]
 	for i, a := range added.Addrs {
 		if network := c.Families[i].NodeCIDR; a == network.Addr() || (a.Is4() && !network.Contains(a.Next())) {
 			return c, n, fmt.Errorf("%s stands for the whole network %s; give node %s another address, as NAME=ADDRESS", a,

@@ -62,8 +62,8 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		}
 
 		addr := network.Addr.Addr()
-		if back := slices.IndexFunc(next.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr }); back >= 0 {
-			next.PreviousAddrs = slices.Delete(next.PreviousAddrs, back, back+1)
+		if known := slices.IndexFunc(next.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr }); known >= 0 {
+			next.PreviousAddrs = slices.Delete(next.PreviousAddrs, known, known+1)
 		} else if addr != p.Addr && p.Interface != "" {
 			next.PreviousAddrs = slices.Insert(next.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
 		}

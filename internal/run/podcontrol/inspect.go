@@ -18,13 +18,13 @@ import (
 )
 
 // handleInspect writes one fact about the node as JSON; package report lists them.
-func (s *Server) handleInspect(_ context.Context, subject string, v url.Values, w io.Writer) error {
+func (s *Server) handleInspect(_ context.Context, subject string, params url.Values, w io.Writer) error {
 	out := json.NewEncoder(w)
 	if subject == report.InspectPools {
-		return out.Encode(s.process.Load().poolConfig(v.Has("bgp")))
+		return out.Encode(s.process.Load().poolConfig(params.Has("bgp")))
 	}
 	if subject == report.InspectConnections {
-		conns, err := s.process.Load().listConnections(v.Get("port"))
+		conns, err := s.process.Load().listConnections(params.Get("port"))
 		return errors.Join(err, out.Encode(conns))
 	}
 
@@ -40,7 +40,7 @@ func (s *Server) handleInspect(_ context.Context, subject string, v url.Values, 
 		return fmt.Errorf("this agent cannot inspect %q; update minato: %w", subject, controlsocket.ErrNotFound)
 	}
 
-	f, client, err := parseFrontendParams(v)
+	f, client, err := parseFrontendParams(params)
 	if err != nil {
 		return fmt.Errorf("read the parameters: %w", err)
 	}
@@ -54,25 +54,25 @@ func (s *Server) handleInspect(_ context.Context, subject string, v url.Values, 
 }
 
 // parseFrontendParams reads a frontend, and a client if there is one.
-func parseFrontendParams(v url.Values) (f explain.Frontend, client netip.Addr, err error) {
-	f.Service = explain.ParseObjectName(v.Get("service"))
-	if v.Get("scope") == model.Inside.String() {
+func parseFrontendParams(params url.Values) (f explain.Frontend, client netip.Addr, err error) {
+	f.Service = explain.ParseObjectName(params.Get("service"))
+	if params.Get("scope") == model.Inside.String() {
 		f.Scope = model.Inside
 	} else {
 		f.Scope = model.Outside
 	}
 
-	protocol, err := strconv.ParseUint(v.Get("protocol"), 10, 8)
+	protocol, err := strconv.ParseUint(params.Get("protocol"), 10, 8)
 	if err != nil {
 		return f, client, err
 	}
 
-	f.Protocol, f.NodePort = model.Protocol(protocol), v.Get("nodePort") == "true"
-	if f.Addr, err = netip.ParseAddrPort(v.Get("address")); err != nil {
+	f.Protocol, f.NodePort = model.Protocol(protocol), params.Get("nodePort") == "true"
+	if f.Addr, err = netip.ParseAddrPort(params.Get("address")); err != nil {
 		return f, client, err
 	}
 
-	err = client.UnmarshalText([]byte(v.Get("client")))
+	err = client.UnmarshalText([]byte(params.Get("client")))
 	if client.IsValid() && client.Is6() != f.Addr.Addr().Is6() {
 		err = errors.New("the client and the address have different IP families")
 	}
@@ -80,19 +80,19 @@ func parseFrontendParams(v url.Values) (f explain.Frontend, client netip.Addr, e
 }
 
 // poolConfig returns the configuration of load balancers, unless a client can read it from the custom resources.
-func (p *Process) poolConfig(bgp bool) *report.Pools {
+func (p *Process) poolConfig(includeBGP bool) *report.Pools {
 	if p.Node == nil {
 		return nil
 	}
 
 	s := p.Node.Snapshot()
-	withheld := func(p model.Pool) bool { return p.Object.Kind == "IPAddressPool" || (p.Advertised && !bgp) }
-	l := s.LoadBalancing
-	if l == nil || len(l.Pools) == 0 || slices.ContainsFunc(l.Pools, withheld) {
+	withheld := func(p model.Pool) bool { return p.Object.Kind == "IPAddressPool" || (p.Advertised && !includeBGP) }
+	lb := s.LoadBalancing
+	if lb == nil || len(lb.Pools) == 0 || slices.ContainsFunc(lb.Pools, withheld) {
 		return nil
 	}
 
-	pools := &report.Pools{LoadBalancing: *l, NodeLabels: map[string]map[string]string{}}
+	pools := &report.Pools{LoadBalancing: *lb, NodeLabels: map[string]map[string]string{}}
 	for n := range s.Nodes() {
 		if len(n.Labels) > 0 {
 			pools.NodeLabels[n.Name] = n.Labels

@@ -17,31 +17,31 @@ import (
 )
 
 // readKernelSettings reads the settings of the node's kernel on which Services depend.
-func (p *Process) readKernelSettings() (m report.Machine, err error) {
-	m.Proxy = *p.Proxy
-	if m.KubeProxyRules, err = kubeproxy.FindLeftovers(p.Node.Netns()); err != nil {
-		return m, fmt.Errorf("look for rules of kube-proxy: %w", err)
+func (p *Process) readKernelSettings() (settings report.Machine, err error) {
+	settings.Proxy = *p.Proxy
+	if settings.KubeProxyRules, err = kubeproxy.FindLeftovers(p.Node.Netns()); err != nil {
+		return settings, fmt.Errorf("look for rules of kube-proxy: %w", err)
 	}
-	if m.ClosedChains, err = firewall.ListBlockingChains(p.Node.Netns()); err != nil {
-		return m, fmt.Errorf("look for firewalls: %w", err)
+	if settings.ClosedChains, err = firewall.ListBlockingChains(p.Node.Netns()); err != nil {
+		return settings, fmt.Errorf("look for firewalls: %w", err)
 	}
 
 	for _, a := range p.Node.AnnouncedAddrs() {
-		if link := strictRPFilterInterface(a.Addr); link != "" && !slices.Contains(m.StrictRPFilterInterfaces, link) {
-			m.StrictRPFilterInterfaces = append(m.StrictRPFilterInterfaces, link)
+		if link := strictRPFilterInterface(a.Addr); link != "" && !slices.Contains(settings.StrictRPFilterInterfaces, link) {
+			settings.StrictRPFilterInterfaces = append(settings.StrictRPFilterInterfaces, link)
 		}
 	}
 
 	self := p.Node.Snapshot().Node
 	for i, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
 		if value, ok := readSysctl(name); ok && value == 0 && self.Addr(i == 1).IsValid() {
-			m.DisabledForwardingSysctls = append(m.DisabledForwardingSysctls, name)
+			settings.DisabledForwardingSysctls = append(settings.DisabledForwardingSysctls, name)
 		}
 	}
 
-	m.ConntrackCount, _ = readSysctl("net.netfilter.nf_conntrack_count")
-	m.ConntrackMax, _ = readSysctl("net.netfilter.nf_conntrack_max")
-	return m, nil
+	settings.ConntrackCount, _ = readSysctl("net.netfilter.nf_conntrack_count")
+	settings.ConntrackMax, _ = readSysctl("net.netfilter.nf_conntrack_max")
+	return settings, nil
 }
 
 // strictRPFilterInterface returns the link to an address if rp_filter drops the packets of routed clients there, because the

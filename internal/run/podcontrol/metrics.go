@@ -31,25 +31,25 @@ func (m collector) Collect(out chan<- prometheus.Metric) {
 	}
 
 	r := p.buildReport()
-	s := p.Node.Snapshot()
+	snapshot := p.Node.Snapshot()
 	g := gaugeWriter(out)
 	g.writeHealth(r, p.IngressClass)
-	g.writeDNS(s)
-	if p.ProxyService != (model.ServiceName{}) && s.Complete {
+	g.writeDNS(snapshot)
+	if p.ProxyService != (model.ServiceName{}) && snapshot.Complete {
 		g.set("minato_ingress_service_endpoints", "Endpoints of the Service in front of the pods of a class.",
-			countServingAddrs(s.Service(p.ProxyService), model.TCP), "class", p.IngressClass)
+			countServingAddrs(snapshot.Service(p.ProxyService), model.TCP), "class", p.IngressClass)
 	}
 
 	g.writeAddresses(r)
 	if r.Leader && (r.Serves(report.ComponentController) || r.Serves(report.ComponentProxy) ||
 		r.Serves(report.ComponentLoadBalancer)) {
-		g.writeAgents(s)
+		g.writeAgents(snapshot)
 	}
 	if r.Leader && r.Serves(report.ComponentIngress) {
-		g.writeCertificates(s)
+		g.writeCertificates(snapshot)
 	}
 	if m.metalLB && r.Serves(report.ComponentLoadBalancer) {
-		g.writeMetalLB(r, s)
+		g.writeMetalLB(r, snapshot)
 	}
 }
 

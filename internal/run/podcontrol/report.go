@@ -29,7 +29,7 @@ func (p *Process) buildReport() report.Pod {
 		Standby:           p.Standby,
 	}
 
-	add := func(part string, err error) {
+	addProblem := func(part string, err error) {
 		if err != nil {
 			r.Problems = append(r.Problems, report.ComponentError{Part: part, Error: err.Error()})
 		}
@@ -40,15 +40,15 @@ func (p *Process) buildReport() report.Pod {
 		readyErr = p.CheckReady()
 	}
 
-	add(partNotReady, readyErr)
+	addProblem(partNotReady, readyErr)
 	if p.APIDenials != nil {
-		add("no connection to the API", p.APIDenials.UnreachableErr())
+		addProblem("no connection to the API", p.APIDenials.UnreachableErr())
 		authErr := p.APIDenials.AuthErr()
 		apiErr := p.APIDenials.Err()
 		switch {
 		case readyErr != nil: // a fault already
 		case authErr != nil:
-			add("API", fmt.Errorf("%w, so the pod serves its last state; a new pod gets new credentials", authErr))
+			addProblem("API", fmt.Errorf("%w, so the pod serves its last state; a new pod gets new credentials", authErr))
 		case apiErr != nil:
 			r.Warnings = append(r.Warnings, report.ComponentError{Part: "API", Error: apiErr.Error()})
 		}
@@ -58,9 +58,9 @@ func (p *Process) buildReport() report.Pod {
 		return r
 	}
 
-	s := p.Node.Snapshot()
-	r.Leader, r.HasController, r.Revision, r.Services = p.IsLeader.Load(), p.UsesController, s.Revision, s.ServiceCount()
-	for _, c := range report.ComponentStatuses(p.Board, s) {
+	snapshot := p.Node.Snapshot()
+	r.Leader, r.HasController, r.Revision, r.Services = p.IsLeader.Load(), p.UsesController, snapshot.Revision, snapshot.ServiceCount()
+	for _, c := range report.ComponentStatuses(p.Board, snapshot) {
 		switch {
 		case !r.Leader && isLeaderComponent(c.Component): // a former leader keeps its last entries
 		case p.waitsForKubeProxy(c):
@@ -76,20 +76,20 @@ func (p *Process) buildReport() report.Pod {
 
 	r.Problems = append(r.Problems, p.Node.Problems()...)
 
-	problems, warnings := report.Findings(p.Board, s)
+	problems, warnings := report.Findings(p.Board, snapshot)
 	r.Problems = append(r.Problems, problems...)
 	if r.Leader { // only its work has findings
 		r.Warnings = append(r.Warnings, warnings...)
 	}
 	if p.SendsHeartbeats != nil && p.SendsHeartbeats() {
-		r.SendsHeartbeats, r.Heartbeats = true, report.HeartbeatsFromPeers(s.Peers)
-		r.Warnings = append(r.Warnings, linkDownWarnings(s, p.Node.Name())...)
+		r.SendsHeartbeats, r.Heartbeats = true, report.HeartbeatsFromPeers(snapshot.Peers)
+		r.Warnings = append(r.Warnings, linkDownWarnings(snapshot, p.Node.Name())...)
 	}
 
 	r.Addresses, r.Sessions = p.announcedAddresses(), p.Board.BGPSessions()
 	if r.Leader && r.Serves(report.ComponentLoadBalancer) {
-		plan := announce.New(s)
-		r.Addresses, r.Allocation = report.MergePlannedAddresses(r.Addresses, plan), report.CountAllocation(s, plan)
+		plan := announce.New(snapshot)
+		r.Addresses, r.Allocation = report.MergePlannedAddresses(r.Addresses, plan), report.CountAllocation(snapshot, plan)
 	}
 	return r
 }

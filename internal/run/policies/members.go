@@ -26,10 +26,10 @@ type memberIndex struct {
 	nodesByProxyAddr map[netip.Addr]string // with the names of their nodes
 	proxyPods        []netpol.VirtualPod   // as last given out
 
-	byID   map[string]*sandbox
-	byPod  map[model.ObjectName][]*sandbox
-	byAddr map[netip.Addr]*sandbox
-	stale  map[netip.Addr]bool
+	byID       map[string]*sandbox
+	byPod      map[model.ObjectName][]*sandbox
+	byAddr     map[netip.Addr]*sandbox
+	staleAddrs map[netip.Addr]bool
 }
 
 func newMemberIndex(nodes []kernel.Node) *memberIndex {
@@ -37,7 +37,7 @@ func newMemberIndex(nodes []kernel.Node) *memberIndex {
 		byID:             map[string]*sandbox{},
 		byPod:            map[model.ObjectName][]*sandbox{},
 		byAddr:           map[netip.Addr]*sandbox{},
-		stale:            map[netip.Addr]bool{},
+		staleAddrs:       map[netip.Addr]bool{},
 		nodesByProxyAddr: map[netip.Addr]string{},
 	}
 
@@ -68,7 +68,7 @@ func (m *memberIndex) attach(s model.Sandbox) {
 		if former := m.byAddr[a]; former != nil {
 			m.detach(former.ID)
 		}
-		m.byAddr[a], m.stale[a] = next, true
+		m.byAddr[a], m.staleAddrs[a] = next, true
 	}
 }
 
@@ -84,7 +84,7 @@ func (m *memberIndex) detach(id string) {
 	}
 	for _, a := range s.Addrs {
 		delete(m.byAddr, a)
-		m.stale[a] = true
+		m.staleAddrs[a] = true
 	}
 }
 
@@ -113,12 +113,12 @@ func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]
 		}
 	}
 
-	for a := range m.stale {
+	for a := range m.staleAddrs {
 		changes[a] = m.memberFor(m.byAddr[a])
 	}
 
-	if len(m.stale) > 0 {
-		m.stale = map[netip.Addr]bool{}
+	if len(m.staleAddrs) > 0 {
+		m.staleAddrs = map[netip.Addr]bool{}
 	}
 	return changes
 }
@@ -126,7 +126,7 @@ func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]
 func (m *memberIndex) markStale(sandboxes []*sandbox) {
 	for _, s := range sandboxes {
 		for _, a := range s.Addrs {
-			m.stale[a] = true
+			m.staleAddrs[a] = true
 		}
 	}
 }

@@ -48,13 +48,13 @@ type Enforcer struct {
 	cancel   context.CancelFunc
 	watches  sync.WaitGroup
 
-	mu             sync.Mutex
-	known          map[model.ObjectName]*model.NetworkPolicy // as they are written
-	proxyListeners netpol.ProxyListeners
-	pending        map[model.ObjectName]*model.NetworkPolicy // changes that the Applier has not got yet
-	members        *memberIndex
-	stopPodWatches context.CancelFunc // of pods and namespaces; nil while they are not watched
-	syncErr        error              // of the last attempt
+	mu              sync.Mutex
+	knownPolicies   map[model.ObjectName]*model.NetworkPolicy // as they are written
+	proxyListeners  netpol.ProxyListeners
+	pendingPolicies map[model.ObjectName]*model.NetworkPolicy // changes that the Applier has not got yet
+	members         *memberIndex
+	stopPodWatches  context.CancelFunc // of pods and namespaces; nil while they are not watched
+	syncErr         error              // of the last attempt
 }
 
 // New starts to watch the policies, but changes nothing in the kernel.
@@ -65,14 +65,14 @@ func New(cfg Config) (*Enforcer, error) {
 	}
 
 	e := &Enforcer{
-		Applier:  applier,
-		cfg:      cfg,
-		changed:  wake.New(),
-		applied:  wake.New(),
-		reported: wake.New(),
-		known:    map[model.ObjectName]*model.NetworkPolicy{},
-		pending:  map[model.ObjectName]*model.NetworkPolicy{},
-		members:  newMemberIndex(cfg.Nodes),
+		Applier:         applier,
+		cfg:             cfg,
+		changed:         wake.New(),
+		applied:         wake.New(),
+		reported:        wake.New(),
+		knownPolicies:   map[model.ObjectName]*model.NetworkPolicy{},
+		pendingPolicies: map[model.ObjectName]*model.NetworkPolicy{},
+		members:         newMemberIndex(cfg.Nodes),
 	}
 
 	e.ctx, e.cancel = context.WithCancel(context.Background())
@@ -158,15 +158,15 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 	}
 
 	for name, p := range changed {
-		e.pending[name] = nil
+		e.pendingPolicies[name] = nil
 		if p == nil {
-			delete(e.known, name)
+			delete(e.knownPolicies, name)
 		} else {
-			e.known[name], e.pending[name] = &p.NetworkPolicy, &p.NetworkPolicy
+			e.knownPolicies[name], e.pendingPolicies[name] = &p.NetworkPolicy, &p.NetworkPolicy
 		}
 	}
 
-	if len(e.known) > 0 {
+	if len(e.knownPolicies) > 0 {
 		if err := e.awaitMembers(ctx); err != nil {
 			return err
 		}
@@ -177,13 +177,13 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 		e.members.setTrackers(nil, nil)
 	}
 
-	c := policy.Changes{
-		Policies: e.pending,
+	changes := policy.Changes{
+		Policies: e.pendingPolicies,
 		Members:  e.members.takeChanges(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs)),
 	}
 
-	e.pending = map[model.ObjectName]*model.NetworkPolicy{}
-	return e.Update(c)
+	e.pendingPolicies = map[model.ObjectName]*model.NetworkPolicy{}
+	return e.Update(changes)
 }
 
 // expandProxyRules gives the pending policies their rules for the proxy. If its addresses have changed, the policies with such
@@ -191,17 +191,17 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 func (e *Enforcer) expandProxyRules() {
 	listeners := netpol.NewProxyListeners(netpol.ProxyPodsWithListeners(e.cfg.Source.Current()), e.members.namespaceLabels)
 	if !reflect.DeepEqual(listeners, e.proxyListeners) {
-		for name, p := range e.known {
+		for name, p := range e.knownPolicies {
 			if !reflect.DeepEqual(listeners.Expand(*p), e.proxyListeners.Expand(*p)) {
-				e.pending[name] = p
+				e.pendingPolicies[name] = p
 			}
 		}
 		e.proxyListeners = listeners
 	}
 
-	for name, p := range e.pending {
+	for name, p := range e.pendingPolicies {
 		if p != nil {
-			e.pending[name] = new(listeners.Expand(*p))
+			e.pendingPolicies[name] = new(listeners.Expand(*p))
 		}
 	}
 }
@@ -254,27 +254,27 @@ func (e *Enforcer) runMaintenance(ctx context.Context) {
 	r := newReporter(e)
 	defer r.events.Start(ctx)()
 
-	var due <-chan time.Time
+	var reconcileTimer <-chan time.Time
 	for {
 		var err error
 		select {
 		case <-ctx.Done():
 			return
 		case <-e.applied:
-		case <-due:
-			due = nil
+		case <-reconcileTimer:
+			reconcileTimer = nil
 			err = e.Reconcile()
 			e.changed.Notify() // to try again, and to see new classes of Ingresses
 		}
 
-		began := time.Now()
+		start := time.Now()
 		resetErr := e.ResetDeniedConnections()
 		if err == nil {
 			err = resetErr
 		}
-		if idle := r.report(ctx, err); !idle && due == nil {
-			due = time.After(time.Second)
+		if idle := r.report(ctx, err); !idle && reconcileTimer == nil {
+			reconcileTimer = time.After(time.Second)
 		}
-		_ = wake.Sleep(ctx, min(4*time.Since(began), time.Second)) // many changes must not keep a CPU busy
+		_ = wake.Sleep(ctx, min(4*time.Since(start), time.Second)) // many changes must not keep a CPU busy
 	}
 }

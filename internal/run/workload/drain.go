@@ -31,25 +31,25 @@ const (
 // drain returns when nobody sends new clients to the pod any more, or after maxDrainTime.
 func (w *workload) drain() {
 	snapshot := w.builder.Current()
-	e := findEndpointState(snapshot, w.PodAddrs)
-	if !e.listed && w.arrivalCount() == 0 { // it has never been in use
+	state := findEndpointState(snapshot, w.PodAddrs)
+	if !state.listed && w.arrivalCount() == 0 { // it has never been in use
 		return
 	}
 
 	w.Log.Info("draining: the pod serves until no new clients come")
-	began := time.Now()
-	d := drainer{startedAt: began, lastReadyAt: began, lastArrivalAt: began, minDuration: w.pod.Lameduck()}
-	for !d.update(time.Now(), e, w.arrivalCount()) {
+	start := time.Now()
+	d := drainer{startedAt: start, lastReadyAt: start, lastArrivalAt: start, minDuration: w.pod.Lameduck()}
+	for !d.update(time.Now(), state, w.arrivalCount()) {
 		if s := w.builder.Current(); s != snapshot {
 			snapshot = s
-			e = findEndpointState(s, w.PodAddrs)
+			state = findEndpointState(s, w.PodAddrs)
 		}
-		w.pod.SetUnready(e.shouldFailReadiness())
+		w.pod.SetUnready(state.shouldFailReadiness())
 		if wake.Sleep(w.Context(), 100*time.Millisecond) != nil {
 			return
 		}
 	}
-	w.Log.Info("drained; closing connections", "after", time.Since(began).Round(time.Millisecond))
+	w.Log.Info("drained; closing connections", "after", time.Since(start).Round(time.Millisecond))
 }
 
 // endpointState is what the EndpointSlices say about the pod.
@@ -73,14 +73,14 @@ func (e endpointState) shouldFailReadiness() bool {
 }
 
 // findEndpointState looks for the pod in all Services, because anybody can add one, as NodeLocal DNSCache does.
-func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (e endpointState) {
+func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpointState) {
 	for svc := range s.Services() {
 		for b := range svc.AllBackends() {
 			if !slices.Contains(podAddrs, b.Addr.Addr()) {
 				continue
 			}
 
-			e.listed = true
+			state.listed = true
 			if !svc.Proxied || (!b.Ready && !b.Serving) {
 				continue
 			}
@@ -93,13 +93,13 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (e endpointStat
 				}
 			}
 
-			e.ready = e.ready || (b.Ready && !svc.PublishNotReady)
-			e.lastInService = e.lastInService || !otherReady
-			e.servesUDP = e.servesUDP || (b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port()))
-			e.lastOnNode = e.lastOnNode || (!otherReadyOnNode && svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local)
+			state.ready = state.ready || (b.Ready && !svc.PublishNotReady)
+			state.lastInService = state.lastInService || !otherReady
+			state.servesUDP = state.servesUDP || (b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port()))
+			state.lastOnNode = state.lastOnNode || (!otherReadyOnNode && svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local)
 		}
 	}
-	return e
+	return state
 }
 
 // isHTTP3Port reports whether a UDP port of the pod is one for HTTP/3. Those flows must last until the proxy has finished

@@ -47,8 +47,8 @@ func (w *workload) candidateCount() int {
 // runAsLeader does the work for the whole cluster until ctx ends.
 func (w *workload) runAsLeader(ctx context.Context) {
 	w.Log.Info("this pod is the leader")
-	w.leading.Store(true)
-	defer w.leading.Store(false)
+	w.isLeader.Store(true)
+	defer w.isLeader.Store(false)
 
 	if w.Controller != nil {
 		w.api.RunWriters(ctx, w.allocator.Writers()...)

@@ -90,7 +90,7 @@ type workload struct {
 	allocator allocator.Allocator // only in the controller
 	pod       *node.Pod
 
-	leading            atomic.Bool
+	isLeader           atomic.Bool
 	targetPortsChanged wake.Signal   // the proxy has opened or closed a port
 	arrivalCount       func() uint64 // grows as long as proxies send new clients
 }
@@ -145,7 +145,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	sockets.WrapListeners(limits.Listener)
 	control := podcontrol.Start(w.Log)
 	w.OnClose(control.Stop)
-	c := node.Config{
+	nodeCfg := node.Config{
 		Node:                model.Node{Addrs: addrs},
 		Source:              w.watchDeadNodes(),
 		Board:               w.api.Board,
@@ -157,33 +157,33 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 			control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)},
 	}
 
-	var kinds kube.WatchOptions
-	process := podcontrol.Process{Board: w.api.Board, APIDenials: &servers.Errors, IsLeader: &w.leading}
+	var watchOpts kube.WatchOptions
+	process := podcontrol.Process{Board: w.api.Board, APIDenials: &servers.Errors, IsLeader: &w.isLeader}
 	switch {
 	case w.Controller != nil:
-		process.Components, kinds = w.addController(&c)
+		process.Components, watchOpts = w.addController(&nodeCfg)
 	case w.DNS != nil:
 		process.Components = []string{report.ComponentDNS}
-		kinds = kube.WatchOptions{DNS: true, SkipNodes: len(w.DNS.AllowedClients) == 0}
-		err = w.addDNS(&c)
+		watchOpts = kube.WatchOptions{DNS: true, SkipNodes: len(w.DNS.AllowedClients) == 0}
+		err = w.addDNS(&nodeCfg)
 	default:
 		process.Components = []string{report.ComponentIngress}
 		process.IngressClass = w.Ingress.Class
 		process.ProxyService = w.Ingress.Service
-		kinds = kube.WatchOptions{Ingresses: true, Gateways: w.Ingress.EnableGatewayAPI, SkipNodes: !w.Ingress.UseHostPorts}
-		w.addIngress(&c, limits)
+		watchOpts = kube.WatchOptions{Ingresses: true, Gateways: w.Ingress.EnableGatewayAPI, SkipNodes: !w.Ingress.UseHostPorts}
+		w.addIngress(&nodeCfg, limits)
 		w.Run("free memory", heap.ReleaseWhenIdle) // reading thousands of routes leaves as much garbage as they need
 	}
 
 	if err == nil {
-		w.pod, err = node.NewPod(c)
+		w.pod, err = node.NewPod(nodeCfg)
 	}
 	if err != nil {
 		return err
 	}
 
 	w.Run("source", func(ctx context.Context) error {
-		if kinds.LoadBalancing {
+		if watchOpts.LoadBalancing {
 			api := kube.APIAddrResolver{
 				Client:             client,
 				Builder:            w.builder,
@@ -191,9 +191,9 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 				Log:                w.Log,
 				FirstLookupTimeout: kube.LongLookupTimeout,
 			}
-			return api.Run(ctx, kinds)
+			return api.Run(ctx, watchOpts)
 		}
-		return kube.Run(ctx, client, w.builder, kinds)
+		return kube.Run(ctx, client, w.builder, watchOpts)
 	})
 
 	w.pod.Start(w.Run, w.Serve)
