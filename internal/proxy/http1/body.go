@@ -12,7 +12,7 @@ import (
 
 // The limits for chunks. Extensions are dropped, so they must not be a way to send bytes without end.
 const (
-	maxChunkLine      = 4 << 10 // the size and its extensions
+	maxChunkLineBytes = 4 << 10 // the size and its extensions
 	maxExtensionBytes = 16 << 10
 	maxTrailerBytes   = 8 << 10
 )
@@ -43,7 +43,7 @@ func (b *bodyReader) reset(r *bufio.Reader, length int64, chunked bool) {
 // Read returns io.EOF with the last bytes if it can, so that the connection is free before they are passed on.
 func (b *bodyReader) Read(p []byte) (n int, err error) {
 	if b.err == nil && b.chunked && b.remaining == 0 {
-		b.err = b.nextChunk()
+		b.err = b.readChunkHeader()
 	}
 	if b.err != nil || len(p) == 0 {
 		return 0, b.err
@@ -62,7 +62,7 @@ func (b *bodyReader) Read(p []byte) (n int, err error) {
 	case err != nil:
 		b.err = noEOF(err)
 	case b.remaining == 0 && b.Ready():
-		b.err = b.nextChunk()
+		b.err = b.readChunkHeader()
 	}
 	return n, b.err
 }
@@ -83,8 +83,8 @@ func (b *bodyReader) Ready() bool {
 // Trailer is for message.Stream.
 func (b *bodyReader) Trailer() message.Header { return b.trailer }
 
-// nextChunk reads up to the content of the next chunk. It returns io.EOF after the last one.
-func (b *bodyReader) nextChunk() error {
+// readChunkHeader reads up to the content of the next chunk. It returns io.EOF after the last one.
+func (b *bodyReader) readChunkHeader() error {
 	if b.inChunk {
 		if end, err := b.r.Peek(2); err != nil {
 			return noEOF(err)
@@ -107,7 +107,7 @@ func (b *bodyReader) nextChunk() error {
 
 	size, ok := message.ParseNumber(digits, 16)
 	b.extensionBytes += max(0, len(line)-16)
-	if !crlf || !ok || len(digits) > 16 || !isFieldValue(extension) || len(raw) >= maxChunkLine ||
+	if !crlf || !ok || len(digits) > 16 || !isFieldValue(extension) || len(raw) >= maxChunkLineBytes ||
 		b.extensionBytes > maxExtensionBytes {
 		return message.ErrAmbiguousFraming
 	}
@@ -150,7 +150,7 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 			out = out[:0]
 		}
 
-		before := len(out)
+		lenBeforeRead := len(out)
 		n := 0
 		err := error(nil)
 		if chunked {
@@ -162,7 +162,7 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 
 		if length >= 0 && (sent+int64(n) > length || (err == io.EOF && sent+int64(n) < length)) {
 			// the receiver would take other bytes for the next message
-			out = out[:before]
+			out = out[:lenBeforeRead]
 			n = 0
 			err = errMalformed
 		}

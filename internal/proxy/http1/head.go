@@ -27,8 +27,8 @@ import (
 )
 
 var (
-	errTooLarge  = errors.New("the header is too large")
-	errMalformed = errors.New("the message is malformed")
+	errHeaderTooLarge = errors.New("the header is too large")
+	errMalformed      = errors.New("the message is malformed")
 )
 
 // headBuffer has the lines of one message. The strings of the message point into it.
@@ -55,7 +55,7 @@ func (h *headBuffer) readLine(r *bufio.Reader) (line string, crlf bool, err erro
 		part, err = r.ReadSlice('\n')
 		h.remaining -= len(part)
 		if h.remaining < 0 {
-			return "", false, errTooLarge
+			return "", false, errHeaderTooLarge
 		}
 		h.text = append(h.text, part...)
 	}
@@ -85,11 +85,11 @@ func (h *headBuffer) readUnfoldedLine(r *bufio.Reader) (string, error) {
 			return "", errMalformed
 		}
 		h.text = append(h.text[:start+len(strings.TrimRight(line, " \t"))], ' ')
-		joint := len(h.text)
+		continuationStart := len(h.text)
 		if line, _, err = h.readLine(r); err != nil {
 			return "", err
 		}
-		line = message.UnsafeString(h.text[start : joint+len(line)])
+		line = message.UnsafeString(h.text[start : continuationStart+len(line)])
 	}
 }
 
@@ -103,7 +103,7 @@ func (h *headBuffer) skipIndent(r *bufio.Reader) (indented bool, err error) {
 		_, _ = r.Discard(1) // it is there
 		indented = true
 	}
-	return indented, errTooLarge
+	return indented, errHeaderTooLarge
 }
 
 // noEOF returns the error for a message that has not ended.

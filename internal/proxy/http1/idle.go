@@ -65,8 +65,8 @@ func (i *idleConnPool) closeExpired() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for len(i.conns) > 0 {
-		if left := i.idleTimeout - time.Since(i.conns[0].idleSince); left > 0 {
-			time.AfterFunc(left, i.closeExpired)
+		if remaining := i.idleTimeout - time.Since(i.conns[0].idleSince); remaining > 0 {
+			time.AfterFunc(remaining, i.closeExpired)
 			return
 		}
 		i.conns[0].socket.Close()

@@ -14,20 +14,20 @@ import (
 )
 
 var (
-	errVersion        = errors.New("the version of HTTP is not supported")
-	errExpectation    = errors.New("the expectation is unknown")
-	errBadRequestLine = fmt.Errorf("%w: its request line", errMalformed)
-	errHost           = fmt.Errorf("%w: its host", errMalformed)
+	errUnsupportedVersion = errors.New("the version of HTTP is not supported")
+	errUnknownExpectation = errors.New("the expectation is unknown")
+	errBadRequestLine     = fmt.Errorf("%w: its request line", errMalformed)
+	errBadHost            = fmt.Errorf("%w: its host", errMalformed)
 )
 
 // statusForError returns the status that answers an error of readRequest. It is 0 if the connection has failed.
 func statusForError(err error) int {
 	switch {
-	case errors.Is(err, errTooLarge):
+	case errors.Is(err, errHeaderTooLarge):
 		return http.StatusRequestHeaderFieldsTooLarge
-	case errors.Is(err, errVersion):
+	case errors.Is(err, errUnsupportedVersion):
 		return http.StatusHTTPVersionNotSupported
-	case errors.Is(err, errExpectation):
+	case errors.Is(err, errUnknownExpectation):
 		return http.StatusExpectationFailed
 	case errors.Is(err, errMalformed), errors.Is(err, message.ErrAmbiguousFraming):
 		return http.StatusBadRequest
@@ -40,7 +40,7 @@ func rejectReasonForError(err error) message.RejectReason {
 	switch err {
 	case errBadRequestLine:
 		return message.BadRequestLine
-	case errHost:
+	case errBadHost:
 		return message.BadHost
 	case errMalformed:
 		return message.BadHeader
@@ -67,7 +67,7 @@ func (x *exchange) readRequest() error {
 
 	expect, expects := r.Header.Lookup("Expect")
 	if expects && !strings.EqualFold(expect, "100-continue") {
-		return errExpectation
+		return errUnknownExpectation
 	}
 
 	x.closeAfterResponse = !isKeepAlive(r.Protocol, r.Header)
@@ -103,7 +103,7 @@ func (x *exchange) readRequestLine() (err error) {
 	case p == http11, p == http10:
 		return parseTarget(r)
 	case len(p) == len(http11) && strings.HasPrefix(p, "HTTP/") && '2' <= p[5] && p[5] <= '9':
-		return errVersion
+		return errUnsupportedVersion
 	}
 	return errMalformed
 }
@@ -177,12 +177,12 @@ func (x *exchange) readFields() error {
 		case !ok:
 			return errMalformed
 		case len(r.Header) == message.MaxHeaderFields:
-			return errTooLarge
+			return errHeaderTooLarge
 		case f.Is("Host"):
 			// A filter checks the host that counts, but never sees this one beside an absolute target.
 			hosts++
 			if f.Value == "" || (r.Host != "" && !message.ValidHost(f.Value)) {
-				return errHost
+				return errBadHost
 			}
 			if r.Host == "" { // that of the target comes first
 				r.Host = f.Value
@@ -203,7 +203,7 @@ func (x *exchange) readFields() error {
 	}
 
 	if hosts > 1 || (hosts == 0 && r.Protocol == http11) || !httpguts.ValidHostHeader(r.Host) {
-		return errHost
+		return errBadHost
 	}
 	if r.Body.Length == message.UnknownLength && declaresFramingTrailer(r.Header) {
 		return message.ErrAmbiguousFraming
@@ -222,7 +222,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := x.body.Read(p)
 	if err == io.EOF && x.bodyState.CompareAndSwap(bodyReading, bodyDone) {
 		x.conn.watcher.allowRead()
-	} else if err == message.ErrAmbiguousFraming || err == errTooLarge {
+	} else if err == message.ErrAmbiguousFraming || err == errHeaderTooLarge {
 		x.conn.server.Rejections.Inc(rejectReasonForError(err))
 	}
 	return n, err

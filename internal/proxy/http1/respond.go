@@ -35,34 +35,34 @@ func (x *exchange) sendContinue() {
 }
 
 // Respond is for message.Responder.
-func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
+func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 	x.writeMu.Lock()
 	bodyWithheld := x.expectsContinue // the client may or may not send its body now
 	x.expectsContinue = false
 	x.writeMu.Unlock()
-	if r.Tunnel != nil {
-		return 0, x.switchProtocols(r)
+	if res.Tunnel != nil {
+		return 0, x.switchProtocols(res)
 	}
 
-	hasBody := message.HasBody(x.request.Method, r.Status)
-	unknownLength := hasBody && r.Body.Length == message.UnknownLength
+	hasBody := message.HasBody(x.request.Method, res.Status)
+	unknownLength := hasBody && res.Body.Length == message.UnknownLength
 	chunked := unknownLength && x.request.Protocol == http11
-	x.closeAfterResponse = x.closeAfterResponse || r.CloseConn || x.conn.server.Draining() || (unknownLength && !chunked) || bodyWithheld || !x.canFindNextRequest()
+	x.closeAfterResponse = x.closeAfterResponse || res.CloseConn || x.conn.server.Draining() || (unknownLength && !chunked) || bodyWithheld || !x.canFindNextRequest()
 
 	out := x.out[:0]
-	if hasBody && (unknownLength || r.Body.Length > smallBlockSize/2) {
+	if hasBody && (unknownLength || res.Body.Length > smallBlockSize/2) {
 		block := blockPool.Get().(*[blockSize]byte)
 		defer blockPool.Put(block)
 		out = block[:0]
 	}
 
-	out = x.appendHead(out, r, chunked)
-	if hasBody && r.Body.Stream != nil {
-		sent, err = copyBody(x.conn, out, r.Body.Stream, r.Body.Length, chunked)
+	out = x.appendHead(out, res, chunked)
+	if hasBody && res.Body.Stream != nil {
+		sent, err = copyBody(x.conn, out, res.Body.Stream, res.Body.Length, chunked)
 	} else {
 		if hasBody {
-			out = append(out, r.Body.Bytes...)
-			sent = int64(len(r.Body.Bytes))
+			out = append(out, res.Body.Bytes...)
+			sent = int64(len(res.Body.Bytes))
 		}
 		_, err = x.conn.Write(out)
 	}
@@ -80,7 +80,7 @@ func (x *exchange) canFindNextRequest() bool {
 
 func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byte {
 	b = appendFields(appendStatusLine(b, r.Status, r.Reason), r.Header)
-	if _, dated := r.Header.Lookup("Date"); !dated {
+	if _, hasDate := r.Header.Lookup("Date"); !hasDate {
 		b = append(time.Now().UTC().AppendFormat(append(b, "Date: "...), http.TimeFormat), "\r\n"...)
 	}
 

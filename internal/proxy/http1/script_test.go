@@ -71,7 +71,7 @@ type reference struct {
 func newReference(text string, end error) reference {
 	source := &script{text: text, end: end}
 	// for any trailer
-	return reference{bufio.NewReaderSize(source, min(len(text), 2*maxTrailerBytes)+maxChunkLine), source}
+	return reference{bufio.NewReaderSize(source, min(len(text), 2*maxTrailerBytes)+maxChunkLineBytes), source}
 }
 
 func (r reference) offset() int  { return r.source.offset - r.Buffered() }

@@ -116,12 +116,12 @@ func (s *Server) Serve(ctx context.Context, socket net.Conn, info *message.Conn,
 // serve waits for a request, and serves its burst. A new goroutine waits for the next one, because the stack of this
 // one has grown to several times the size that waiting needs.
 func (c *conn) serve(timeout time.Duration) {
-	open := false
+	keepOpen := false
 	defer func() {
 		if p := recover(); p != nil {
 			c.server.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
 		}
-		if open {
+		if keepOpen {
 			go c.serve(c.server.IdleTimeout - c.server.bufferHoldTimeout())
 			return
 		}
@@ -131,7 +131,7 @@ func (c *conn) serve(timeout time.Duration) {
 		c.onClosed()
 	}()
 
-	open = c.awaitFirstByte(timeout) && c.serveBurst()
+	keepOpen = c.awaitFirstByte(timeout) && c.serveBurst()
 }
 
 // bufferHoldTimeout is how long a connection keeps its memory between requests.
@@ -241,11 +241,11 @@ func (x *exchange) discardBody() bool {
 
 // CloseWhenIdle is for wire.TrackedConn. An active connection ends by itself, after its response.
 func (c *conn) CloseWhenIdle(unused bool) {
-	waiting := int32(stateIdle)
+	closableState := int32(stateIdle)
 	if unused {
-		waiting = stateNew
+		closableState = stateNew
 	}
-	if c.state.CompareAndSwap(waiting, stateClosed) {
+	if c.state.CompareAndSwap(closableState, stateClosed) {
 		go c.Close() // that of TLS writes, and may have to wait
 	}
 }

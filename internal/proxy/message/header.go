@@ -51,14 +51,14 @@ func (h Header) Join(name string) string { return h.JoinWith(name, ", ") }
 
 // JoinWith is Join with another separator.
 func (h Header) JoinWith(name, separator string) string {
-	first := ""
+	only := ""
 	n := 0
 	for value := range h.Values(name) {
-		first = value
+		only = value
 		n = n + 1
 	}
 	if n < 2 {
-		return first
+		return only
 	}
 	return strings.Join(slices.Collect(h.Values(name)), separator)
 }
@@ -143,21 +143,21 @@ func (h Header) Upgrade() string {
 
 // DelHopByHop removes the fields that are only for one connection (RFC 9110, section 7.6.1), and those of the framing.
 func (h *Header) DelHopByHop() {
-	var named map[string]bool // a map, so that many names in many fields do not cost their product
+	var listedInConnection map[string]bool // a map, so that many names in many fields do not cost their product
 	for value := range h.Values("Connection") {
 		for name := range strings.SplitSeq(value, ",") {
 			name = strings.Trim(name, " \t")
 			if !hopByHopHeaders.Has(name) && !strings.EqualFold(name, "close") {
-				if named == nil {
-					named = map[string]bool{}
+				if listedInConnection == nil {
+					listedInConnection = map[string]bool{}
 				}
-				named[strings.ToLower(name)] = true
+				listedInConnection[strings.ToLower(name)] = true
 			}
 		}
 	}
 
 	*h = slices.DeleteFunc(*h, func(f Field) bool {
-		return hopByHopHeaders.Has(f.Name) || (named != nil && named[strings.ToLower(f.Name)])
+		return hopByHopHeaders.Has(f.Name) || (listedInConnection != nil && listedInConnection[strings.ToLower(f.Name)])
 	})
 }
 
