@@ -31,32 +31,32 @@ type ProbeResponse struct {
 
 // HandleRequest carries out an Order from this process, and writes the Reply.
 func HandleRequest(ctx context.Context, text string, out io.Writer) error {
-	var o ProbeRequest
-	if err := json.Unmarshal([]byte(text), &o); err != nil {
+	var req ProbeRequest
+	if err := json.Unmarshal([]byte(text), &req); err != nil {
 		return fmt.Errorf("read the order: %w", err)
 	}
 
-	err := wake.Sleep(ctx, o.Delay)
-	var r ProbeResponse
-	if o.Steps != nil && err == nil {
-		r.Observations, err = LocalProber{
+	err := wake.Sleep(ctx, req.Delay)
+	var resp ProbeResponse
+	if req.Steps != nil && err == nil {
+		resp.Observations, err = LocalProber{
 			Notify:        func(string) {},
 			Dial:          new(net.Dialer).DialContext,
-			ResolverFiles: &ResolverFiles{ResolvConf: beginning("/etc/resolv.conf"), Hosts: beginning("/etc/hosts")},
-		}.Run(ctx, *o.Steps)
+			ResolverFiles: &ResolverFiles{ResolvConf: readFileHead("/etc/resolv.conf"), Hosts: readFileHead("/etc/hosts")},
+		}.Run(ctx, *req.Steps)
 	}
 
 	if err != nil {
 		return err
 	}
-	if o.Protocol == "tcp" || o.Protocol == "udp" {
-		r.Tables = beginning("/proc/net/"+o.Protocol) + "\n" + beginning("/proc/net/"+o.Protocol+"6")
+	if req.Protocol == "tcp" || req.Protocol == "udp" {
+		resp.Tables = readFileHead("/proc/net/"+req.Protocol) + "\n" + readFileHead("/proc/net/"+req.Protocol+"6")
 	}
-	return json.NewEncoder(out).Encode(r)
+	return json.NewEncoder(out).Encode(resp)
 }
 
-// beginning returns the first part of a file; nothing if it cannot be read. TCP lists its listening sockets first.
-func beginning(name string) string {
+// readFileHead returns the first part of a file; nothing if it cannot be read. TCP lists its listening sockets first.
+func readFileHead(name string) string {
 	file, err := os.Open(name)
 	if err != nil {
 		return ""

@@ -15,32 +15,32 @@ import (
 
 // policiesMayBlock reports whether NetworkPolicies can be the cause of a failure. For `minato up`, the calculation
 // knows their decisions; other engines may differ from it wherever a policy selects an end.
-func (j *judge) policiesMayBlock() bool {
+func (j *evaluator) policiesMayBlock() bool {
 	undecided := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
-	p := j.r.NetworkPolicies
-	return j.r.NotChecked.Has(model.UncheckedPolicy) ||
-		(p != nil && p.Enforced && (!j.r.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided)))
+	p := j.result.NetworkPolicies
+	return j.result.NotChecked.Has(model.UncheckedPolicy) ||
+		(p != nil && p.Enforced && (!j.result.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided)))
 }
 
 // ifPolicies returns a part of a sentence about NetworkPolicies, or nothing if they cannot be the cause.
-func (j *judge) ifPolicies(text string) string {
+func (j *evaluator) ifPolicies(text string) string {
 	if j.policiesMayBlock() {
 		return text
 	}
 	return ""
 }
 
-// nameFailure names the cause if the name does not resolve. rest is the verdict for the calculated address.
-func (j *judge) nameFailure(rest finding) finding {
+// diagnoseDNSFailure names the cause if the name does not resolve. rest is the verdict for the calculated address.
+func (j *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 	f := finding{verdict: explain.NoSuchName}
-	o := j.seen.Name
-	outside := j.r.HTTP != nil || j.r.From.Kind != "pod"
+	lookup := j.observed.Name
+	outside := j.result.HTTP != nil || j.result.From.Kind != "pod"
 	switch {
-	case o.Outcome == NoAnswer:
+	case lookup.Outcome == NoAnswer:
 		f.reason = "the client's DNS server does not answer"
 		f.advice = []string{"`minato explain svc/kube-system/kube-dns:53 --protocol udp --probe`, with the same --from, " +
 			"tests the way to the cluster's DNS" + j.ifPolicies("; a NetworkPolicy must allow egress to port 53")}
-		if j.r.From.Kind != "pod" {
+		if j.result.From.Kind != "pod" {
 			f.advice = []string{"check the name servers of the machine"}
 		}
 	case outside:
@@ -51,32 +51,32 @@ func (j *judge) nameFailure(rest finding) finding {
 		f.advice = []string{"check the spelling, the pod's /etc/resolv.conf, the Corefile, and the log of the DNS pods"}
 	}
 
-	if o.Detail != "" {
-		f.reason += " (" + o.Detail + ")"
+	if lookup.Detail != "" {
+		f.reason += " (" + lookup.Detail + ")"
 	}
 
-	if asked := o.server; asked.IsValid() && !asked.IsLinkLocalUnicast() &&
-		len(j.r.Target.DNSServers) > 0 && !slices.Contains(j.r.Target.DNSServers, asked) {
-		f.reason += ", which is not the cluster's DNS at " + few(j.r.Target.DNSServers)
-		f.advice = []string{"set clusterDNS in the configuration of the kubelet on " + j.r.From.Node +
+	if asked := lookup.server; asked.IsValid() && !asked.IsLinkLocalUnicast() &&
+		len(j.result.Target.DNSServers) > 0 && !slices.Contains(j.result.Target.DNSServers, asked) {
+		f.reason += ", which is not the cluster's DNS at " + joinTruncated(j.result.Target.DNSServers)
+		f.advice = []string{"set clusterDNS in the configuration of the kubelet on " + j.result.From.Node +
 			", and create the pod again"}
-	} else if rest.verdict == explain.Delivered && j.seen.Addr.IsValid() {
-		f.reason += "; the address " + j.addr().String() + " works"
-	} else if o.Outcome == NoAnswer && rest.verdict == explain.Dropped {
+	} else if addrFinding.verdict == explain.Delivered && j.observed.Addr.IsValid() {
+		f.reason += "; the address " + j.targetAddr().String() + " works"
+	} else if lookup.Outcome == NoAnswer && addrFinding.verdict == explain.Dropped {
 		// the queries most likely fail for the same reason
-		f.reason = f.reason + ", and without the name, " + rest.reason
-		f.advice = rest.advice
+		f.reason = f.reason + ", and without the name, " + addrFinding.reason
+		f.advice = addrFinding.advice
 	}
 	return f
 }
 
-// addressFailure names the cause if connections to the address fail, and no backend is known to be broken.
-func (j *judge) addressFailure(o Observation, failed int) (f finding) {
-	r := j.r
+// diagnoseAddressFailure names the cause if connections to the address fail, and no backend is known to be broken.
+func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding) {
+	r := j.result
 	f.verdict = o.Outcome.verdict()
-	f.reason = j.addr().String() + " " + happened(o, 1)
-	if failed < len(j.seen.Tries) {
-		f.reason += fmt.Sprintf(" %d of %d times", failed, len(j.seen.Tries))
+	f.reason = j.targetAddr().String() + " " + describeFailure(o, 1)
+	if failed < len(j.observed.Tries) {
+		f.reason += fmt.Sprintf(" %d of %d times", failed, len(j.observed.Tries))
 	}
 
 	node := cmp.Or(r.Node, "the node")
@@ -86,20 +86,20 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 		}()
 	}
 
-	working := slices.DeleteFunc(slices.Clone(j.backends), func(b backend) bool { return !b.Outcome.works() })
+	working := slices.DeleteFunc(slices.Clone(j.backends), func(b backend) bool { return !b.Outcome.isSuccess() })
 	switch {
-	case r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !j.elsewhere() && r.BGP == nil && j.untried == 0 &&
+	case r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !j.resolvedElsewhere() && r.BGP == nil && j.untried == 0 &&
 		!j.policiesMayBlock(): // it has no kube-proxy, no bridge and no cloud
 		if len(working) > 0 && r.HTTP == nil {
 			f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
 		}
 		f.advice = []string{"`minato status` and `minato diff` show what is wrong on " + node}
-	case r.UsesDSR() && o.Outcome == TimedOut && !j.elsewhere():
+	case r.UsesDSR() && o.Outcome == TimedOut && !j.resolvedElsewhere():
 		f.advice = []string{"check the firewalls on the way, and that switches and hypervisors let every node reply from " +
-			j.addr().Addr().String() + "; if they do not, remove the annotation " + model.DSRAnnotation}
-	case r.HTTP != nil && j.elsewhere():
+			j.targetAddr().Addr().String() + "; if they do not, remove the annotation " + model.DSRAnnotation}
+	case r.HTTP != nil && j.resolvedElsewhere():
 		f.reason += ", so the request does not reach " + r.ProxyName()
-		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", j.steps.Name, j.seen.Addr, r.ProxyName(), j.steps.Addr)
+		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", j.steps.Name, j.observed.Addr, r.ProxyName(), j.steps.Addr)
 		f.advice = []string{"point " + j.steps.Name + " at " + j.steps.Addr.String() + ", in DNS or in /etc/hosts"}
 	case r.HTTP != nil:
 		f.reason += ", so the request does not reach " + r.ProxyName()
@@ -107,12 +107,12 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 		if r.Gateway != nil {
 			f.advice = []string{"check that the Gateway's proxies run and have this address, and the firewalls on the way"}
 		}
-	case r.Kind == "" || j.elsewhere():
+	case r.Kind == "" || j.resolvedElsewhere():
 		f.advice = []string{"check that a program listens there, and the firewalls on the way"}
-		if r.Service == "" && r.Reason != "" && !j.elsewhere() {
+		if r.Service == "" && r.Reason != "" && !j.resolvedElsewhere() {
 			f.reason, f.advice = f.reason+"; "+r.Reason, slices.Concat(r.Advice, f.advice)
 		}
-	case r.From.Kind == "lan" && j.shortcut.Outcome.works():
+	case r.From.Kind == "lan" && j.alternateNodePort.Outcome.isSuccess():
 		f.reason += fmt.Sprintf(", but %s on a node with a backend answers, so %s does not forward packets to other nodes",
 			r.Target.AlternateNodePort, node)
 		f.advice = []string{"on " + node + ", check the policy and the rules of the FORWARD chain, and " +
@@ -127,22 +127,22 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 			"if the nodes run in Docker or a VM (kind, minikube), publish the port; on the nodes, check the FORWARD chain"}
 	case r.BGP != nil && !r.BGP.OnLAN:
 		f.advice = []string{"check that this machine's packets pass the router, the router's routes for " +
-			j.addr().Addr().String() + ", and each node to which they lead"}
+			j.targetAddr().Addr().String() + ", and each node to which they lead"}
 	case r.From.Kind == "lan":
 		f.advice = []string{"check the routes and firewalls between this machine and the nodes, and those of " + node}
 	case len(working) == 0:
 		f.advice = []string{"check the Service proxy of " + node +
 			j.ifPolicies(", and the NetworkPolicies of the client and the backends")}
 	case slices.ContainsFunc(working, func(b backend) bool { return b.Addr.Addr() == r.From.Addr }) &&
-		r.From.Kind == "pod" && o.Outcome == TimedOut && (len(working) == 1 || failed < len(j.seen.Tries)):
+		r.From.Kind == "pod" && o.Outcome == TimedOut && (len(working) == 1 || failed < len(j.observed.Tries)):
 		f.reason += ", but its backends answer; the client is one of them, and probably cannot reach itself this way"
 		f.advice = []string{"turn on hairpin mode in the pod network of " + node}
-	case r.From.Kind == "pod" && o.Outcome == TimedOut && j.onlyNeighboursFail(working, failed):
+	case r.From.Kind == "pod" && o.Outcome == TimedOut && j.onlySameNodeBackendsFail(working, failed):
 		f.reason += ", but its backends answer; those on the client's own node probably reply past the proxy, because " +
 			"the bridge of " + node + " does not pass packets to netfilter"
 		f.advice = []string{"on " + node + ", run `modprobe br_netfilter` and set net.bridge.bridge-nf-call-iptables=1; " +
 			"if that is so already, check its Service proxy"}
-	case j.untried > 0 && failed < len(j.seen.Tries):
+	case j.untried > 0 && failed < len(j.observed.Tries):
 		f.reason += fmt.Sprintf(": one of the %d backends that were not tried may be broken", j.untried)
 		f.advice = []string{"probe single backends by their addresses, and check the Service proxy of " + node}
 	default:
@@ -156,113 +156,113 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 	return f
 }
 
-// onlyNeighboursFail reports whether the proxy works in general, as DNS or other connections show, and the failed
+// onlySameNodeBackendsFail reports whether the proxy works in general, as DNS or other connections show, and the failed
 // connections may be those to backends on the client's node.
-func (j *judge) onlyNeighboursFail(working []backend, failed int) bool {
-	near := func(b backend) bool { return b.Node == j.r.From.Node }
-	allNear := !slices.ContainsFunc(working, func(b backend) bool { return !near(b) })
-	return slices.ContainsFunc(working, near) && (failed < len(j.seen.Tries) || (allNear && j.seen.Name.Outcome.works()))
+func (j *evaluator) onlySameNodeBackendsFail(working []backend, failed int) bool {
+	onClientNode := func(b backend) bool { return b.Node == j.result.From.Node }
+	allOnClientNode := !slices.ContainsFunc(working, func(b backend) bool { return !onClientNode(b) })
+	return slices.ContainsFunc(working, onClientNode) && (failed < len(j.observed.Tries) || (allOnClientNode && j.observed.Name.Outcome.isSuccess()))
 }
 
-// statusDoubt says what an HTTP status of the backend may mean, and what to change; empty for a usual one.
-func (j *judge) statusDoubt() (doubt, advice string) {
-	prefixed := j.r.NotChecked.Has(model.UncheckedPath)
+// interpretHTTPStatus says what an HTTP status of the backend may mean, and what to change; empty for a usual one.
+func (j *evaluator) interpretHTTPStatus() (doubt, advice string) {
+	prefixed := j.result.NotChecked.Has(model.UncheckedPath)
 	switch {
-	case j.seen.RejectsHost:
+	case j.observed.RejectsHost:
 		host := j.steps.URL.Hostname()
-		return fmt.Sprintf("the program answers with status %d, because it does not accept the host %s", j.seen.Status,
+		return fmt.Sprintf("the program answers with status %d, because it does not accept the host %s", j.observed.Status,
 			host), "add " + host + " to the allowed hosts in the program's settings"
-	case j.seen.Status == 500 && len(j.backends) > 0:
+	case j.observed.Status == 500 && len(j.backends) > 0:
 		return "the request arrives, and the program itself probably answers with error 500",
-			"read the log of " + j.backends[0].title()
-	case j.r.HTTP == nil:
-	case j.seen.Status == 404 && prefixed && j.r.Gateway != nil:
+			"read the log of " + j.backends[0].displayName()
+	case j.result.HTTP == nil:
+	case j.observed.Status == 404 && prefixed && j.result.Gateway != nil:
 		return "the backend gets the whole path, with the prefix of the rule, and seems not to know it",
 			"remove the prefix with a URLRewrite filter, or give the program that base path"
-	case j.seen.Status == 404 && j.r.HTTP.RewrittenPath != "":
-		return "the rule rewrites the path to " + j.r.HTTP.RewrittenPath + ", and the backend seems not to know that",
-			"correct the rewrite in " + cmp.Or(j.r.Target.LastHop.Object, "the rule") + ", or let the program serve that path"
+	case j.observed.Status == 404 && j.result.HTTP.RewrittenPath != "":
+		return "the rule rewrites the path to " + j.result.HTTP.RewrittenPath + ", and the backend seems not to know that",
+			"correct the rewrite in " + cmp.Or(j.result.Target.LastHop.Object, "the rule") + ", or let the program serve that path"
 	// the proxy has the rule, so this is the program's own answer
-	case j.seen.Status == 404 && j.r.Target.IsInstance && !prefixed:
-	case j.seen.Status == 404 && j.r.Gateway != nil:
+	case j.observed.Status == 404 && j.result.Target.IsInstance && !prefixed:
+	case j.observed.Status == 404 && j.result.Gateway != nil:
 		return "either the backend does not know the path, or the Gateway does not have the route yet",
-			"read the status of " + j.r.Gateway.Route
-	case j.seen.Status == 404 && prefixed:
+			"read the status of " + j.result.Gateway.Route
+	case j.observed.Status == 404 && prefixed:
 		return "the backend gets the whole path, with the prefix of the Ingress, and seems not to know it",
 			"remove the prefix (ingress-nginx: annotation rewrite-target), or give the program that base path"
-	case j.seen.Status == 404:
+	case j.observed.Status == 404:
 		return "either the backend does not know the path, or the controller has not taken the Ingress",
 			"read the log of the controller"
-	case j.seen.Status == 400 && j.seen.Expects == "" && j.r.Target.LastHop.Protocol != explain.TLS:
+	case j.observed.Status == 400 && j.observed.Expects == "" && j.result.Target.LastHop.Protocol != explain.TLS:
 		return "a backend answers so if it expects TLS and gets plain HTTP", "tell the controller the backend's protocol"
 	}
 	return "", ""
 }
 
-// gatewayFailure names the cause if a proxy answers 502, 503 or 504.
-func (j *judge) gatewayFailure(broken []backend) finding {
+// diagnoseGatewayError names the cause if a proxy answers 502, 503 or 504.
+func (j *evaluator) diagnoseGatewayError(broken []backend) finding {
 	f := finding{advice: []string{"read the logs of the proxy and the backend" +
 		j.ifPolicies(", and check that NetworkPolicies let the proxy reach the backends")}}
 
 	// Other failures of the client's own connections say nothing about those of the proxy.
 	broken = slices.DeleteFunc(broken, func(b backend) bool { return b.Outcome != Refused })
 	if len(broken) > 0 {
-		f = j.backendFailure(broken)
+		f = j.diagnoseBackendFailure(broken)
 		f.reason = ": " + f.reason
-	} else if j.seen.Status == 503 && j.r.Verdict == explain.Delivered && j.seen.Sidecar == "" && len(j.backends) > 0 &&
-		!slices.ContainsFunc(j.backends, func(b backend) bool { return b.Outcome.fails() }) && !j.policiesMayBlock() {
+	} else if j.observed.Status == 503 && j.result.Verdict == explain.Delivered && j.observed.Sidecar == "" && len(j.backends) > 0 &&
+		!slices.ContainsFunc(j.backends, func(b backend) bool { return b.Outcome.isFailure() }) && !j.policiesMayBlock() {
 		return finding{
 			verdict: explain.Refused,
 			reason:  "the request gets HTTP status 503",
-			cause:   "the backend probably sends the 503 itself, because " + j.r.ProxyName() + " has a ready one for this rule",
-			advice: []string{"read the log of " + j.backends[0].title() +
+			cause:   "the backend probably sends the 503 itself, because " + j.result.ProxyName() + " has a ready one for this rule",
+			advice: []string{"read the log of " + j.backends[0].displayName() +
 				"; if it has no such request, read that of the proxy"},
 		}
 	}
 
-	f.verdict, f.reason = explain.Refused, fmt.Sprintf("the proxy answers with HTTP status %d%s", j.seen.Status, f.reason)
+	f.verdict, f.reason = explain.Refused, fmt.Sprintf("the proxy answers with HTTP status %d%s", j.observed.Status, f.reason)
 	return f
 }
 
-// backendFailure names the cause if backends fail. It describes a refusal first, because its cause is best known.
-func (j *judge) backendFailure(broken []backend) finding {
+// diagnoseBackendFailure names the cause if backends fail. It describes a refusal first, because its cause is best known.
+func (j *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	b := broken[max(0, slices.IndexFunc(broken, func(b backend) bool { return b.Outcome == Refused }))]
 	same := slices.DeleteFunc(slices.Clone(broken), func(o backend) bool { return o.Outcome != b.Outcome })
-	f := j.silence(same)
+	f := j.diagnoseUnreachable(same)
 	if b.Outcome == Refused {
-		f = j.refusal(b)
+		f = j.diagnoseRefusal(b)
 	}
 
 	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.certain { // the calculation knows the cause
 		f.reason = b.OnwardPath
-		f.cause = j.r.Cause
-		f.advice = j.r.Advice
+		f.cause = j.result.Cause
+		f.advice = j.result.Advice
 	}
 
-	who := "backend " + b.Addr.String()
+	subject := "backend " + b.Addr.String()
 	n := 1
-	all := len(j.backends)
+	total := len(j.backends)
 	if j.untried > 0 && len(j.steps.Backends) == 0 {
-		who = b.Addr.String() // from outside, only a few backends were looked at
+		subject = b.Addr.String() // from outside, only a few backends were looked at
 	} else if j.untried > 0 {
-		who = fmt.Sprintf("%d of %d tried backends", len(same), all)
+		subject = fmt.Sprintf("%d of %d tried backends", len(same), total)
 		n = len(same)
-	} else if all > 1 {
-		who = fmt.Sprintf("%d of %d backends", len(same), all)
+	} else if total > 1 {
+		subject = fmt.Sprintf("%d of %d backends", len(same), total)
 		n = len(same)
 	}
 
-	if b.Addr == j.addr() && len(j.backends) == 1 {
-		who = b.Addr.String()
+	if b.Addr == j.targetAddr() && len(j.backends) == 1 {
+		subject = b.Addr.String()
 	}
 
 	f.cause = cmp.Or(f.cause, f.reason)
-	f.verdict, f.reason = b.Outcome.verdict(), who+" "+happened(b.Observation, n)+": "+f.reason
+	f.verdict, f.reason = b.Outcome.verdict(), subject+" "+describeFailure(b.Observation, n)+": "+f.reason
 	return f
 }
 
-// happened describes the failure of n targets.
-func happened(o Observation, n int) string {
+// describeFailure describes the failure of n targets.
+func describeFailure(o Observation, n int) string {
 	verbs := map[Outcome][2]string{
 		Refused:     {"refuses", "refuse"},
 		TimedOut:    {"times out", "time out"},
@@ -271,33 +271,33 @@ func happened(o Observation, n int) string {
 	return verbs[o.Outcome][min(n-1, 1)]
 }
 
-func (b backend) title() string {
+func (b backend) displayName() string {
 	return cmp.Or(model.PrefixIfNotEmpty("pod ", b.Pod), b.Addr.String())
 }
 
-// lateBackend names the cause if a proxy has taken the request, and has given no answer in time.
-func (j *judge) lateBackend() finding {
-	b := j.backends[0].title()
+// diagnoseSlowBackend names the cause if a proxy has taken the request, and has given no answer in time.
+func (j *evaluator) diagnoseSlowBackend() finding {
+	b := j.backends[0].displayName()
 	timeout := "the proxy's timeout (ingress-nginx: annotation proxy-read-timeout)"
-	if j.r.Gateway != nil {
+	if j.result.Gateway != nil {
 		timeout = "`timeouts.request` of the route"
 	}
 	return finding{
 		verdict: explain.Dropped,
 		reason:  fmt.Sprintf("the request gets no answer within %v", HTTPTimeout),
 		cause: fmt.Sprintf("%s waits for its backend, %s, which is slow or drops the packets; after its timeout, the "+
-			"client gets error 504", j.r.ProxyName(), b),
+			"client gets error 504", j.result.ProxyName(), b),
 		advice: []string{"read the log of " + b + "; if the program needs so long, raise " + timeout +
 			j.ifPolicies("; NetworkPolicies must let the proxy reach the backend")},
 	}
 }
 
-func (b backend) listens() bool {
-	return slices.ContainsFunc(b.sockets, func(s netip.AddrPort) bool { return accepts(s, b.Addr) })
+func (b backend) isListening() bool {
+	return slices.ContainsFunc(b.sockets, func(s netip.AddrPort) bool { return socketAccepts(s, b.Addr) })
 }
 
-// refusal says why a backend refuses.
-func (j *judge) refusal(b backend) finding {
+// diagnoseRefusal says why a backend refuses.
+func (j *evaluator) diagnoseRefusal(b backend) finding {
 	port := b.Addr.Port()
 	where := "there"
 	if b.Pod != "" {
@@ -305,13 +305,13 @@ func (j *judge) refusal(b backend) finding {
 	}
 
 	var samePort []netip.AddrPort
-	var ports []string
+	var otherPorts []string
 	for _, s := range b.sockets {
 		text := strconv.Itoa(int(s.Port()))
 		if s.Port() == port {
 			samePort = append(samePort, s)
-		} else if !s.Addr().IsLoopback() && !slices.Contains(ports, text) && len(ports) < 8 {
-			ports = append(ports, text)
+		} else if !s.Addr().IsLoopback() && !slices.Contains(otherPorts, text) && len(otherPorts) < 8 {
+			otherPorts = append(otherPorts, text)
 		}
 	}
 
@@ -319,9 +319,9 @@ func (j *judge) refusal(b backend) finding {
 	case b.sockets == nil:
 		return finding{
 			reason: fmt.Sprintf("probably nothing listens at port %d %s, or only at 127.0.0.1", port, where),
-			advice: []string{j.changePort(b, "the port of the program"), "let the program listen at all addresses"},
+			advice: []string{j.portAdvice(b, "the port of the program"), "let the program listen at all addresses"},
 		}
-	case b.listens():
+	case b.isListening():
 		return finding{
 			reason: fmt.Sprintf("a program listens at port %d %s, so a filter on the way rejects the connection",
 				port, where),
@@ -331,16 +331,16 @@ func (j *judge) refusal(b backend) finding {
 	case len(samePort) > 0:
 		everywhere := map[bool]string{false: "0.0.0.0", true: "[::]"}[b.Addr.Addr().Is6()]
 		return finding{
-			certain: true,
-			local:   true,
-			reason:  fmt.Sprintf("the program %s listens only at %s", where, few(samePort)),
-			advice:  []string{fmt.Sprintf("let the program listen at %s:%d", everywhere, port)},
+			certain:       true,
+			wrongBindAddr: true,
+			reason:        fmt.Sprintf("the program %s listens only at %s", where, joinTruncated(samePort)),
+			advice:        []string{fmt.Sprintf("let the program listen at %s:%d", everywhere, port)},
 		}
-	case len(ports) > 0:
+	case len(otherPorts) > 0:
 		return finding{
 			certain: true,
-			reason:  fmt.Sprintf("nothing listens at port %d %s, only at %s", port, where, list(ports)),
-			advice:  []string{j.changePort(b, "port "+strings.Join(ports, " or "))},
+			reason:  fmt.Sprintf("nothing listens at port %d %s, only at %s", port, where, joinWithAnd(otherPorts)),
+			advice:  []string{j.portAdvice(b, "port "+strings.Join(otherPorts, " or "))},
 		}
 	}
 
@@ -349,27 +349,27 @@ func (j *judge) refusal(b backend) finding {
 		reason:  fmt.Sprintf("nothing listens at port %d/%s %s", port, j.steps.Protocol, where),
 		advice:  []string{"read the pod's log; with a readinessProbe, it gets no connections until its program listens"},
 	}
-	if slices.ContainsFunc(j.backends, func(o backend) bool { return o.Outcome.works() }) {
-		f.advice = append([]string{j.changePort(b, "the port of the program")}, f.advice...)
+	if slices.ContainsFunc(j.backends, func(o backend) bool { return o.Outcome.isSuccess() }) {
+		f.advice = append([]string{j.portAdvice(b, "the port of the program")}, f.advice...)
 	}
 	return f
 }
 
-// changePort says how to lead connections to another port of a backend.
-func (j *judge) changePort(b backend, to string) string {
+// portAdvice says how to lead connections to another port of a backend.
+func (j *evaluator) portAdvice(b backend, to string) string {
 	switch {
-	case j.r.Kind == "" && j.r.HTTP == nil:
+	case j.result.Kind == "" && j.result.HTTP == nil:
 		return "connect to " + to + ": no Service translates the port of this address"
-	case slices.ContainsFunc(j.backends, func(o backend) bool { return o.Outcome.works() }):
+	case slices.ContainsFunc(j.backends, func(o backend) bool { return o.Outcome.isSuccess() }):
 		return fmt.Sprintf("other backends answer at port %d: make %s listen there too, or keep it out of the Service's "+
 			"selector", b.Addr.Port(), cmp.Or(b.Pod, b.Addr.Addr().String()))
 	}
 	return "set the Service's targetPort to " + to
 }
 
-// silence says why backends time out or are unreachable, by the nodes on which they are.
-func (j *judge) silence(broken []backend) finding {
-	own := j.r.From.Node
+// diagnoseUnreachable says why backends time out or are unreachable, by the nodes on which they are.
+func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
+	clientNode := j.result.From.Node
 	failing := map[string]bool{}
 	working := map[string]bool{}
 	for _, b := range broken {
@@ -378,7 +378,7 @@ func (j *judge) silence(broken []backend) finding {
 
 	mixed := false // a node has backends of both kinds
 	for _, b := range j.backends {
-		if b.Outcome.works() || b.Outcome == Refused {
+		if b.Outcome.isSuccess() || b.Outcome == Refused {
 			working[b.Node], mixed = true, mixed || failing[b.Node]
 		}
 	}
@@ -386,7 +386,7 @@ func (j *judge) silence(broken []backend) finding {
 	const policies = "check the NetworkPolicies of the client and the backends"
 	network := "check the pods of the network plugin, its routes and net.ipv4.ip_forward=1 on the nodes, and " +
 		"that firewalls let the plugin's traffic pass between them"
-	if j.r.Target.IsInstance { // it has no plugin in pods
+	if j.result.Target.IsInstance { // it has no plugin in pods
 		network = "`minato status` shows the nodes, and the firewalls and routes that are in their way"
 	}
 
@@ -397,16 +397,16 @@ func (j *judge) silence(broken []backend) finding {
 			advice: []string{"check the address and the firewalls on the way" +
 				j.ifPolicies(", and the egress NetworkPolicies of the client")},
 		}
-	case !j.policiesMayBlock() && (mixed || failing[own] || own == ""):
+	case !j.policiesMayBlock() && (mixed || failing[clientNode] || clientNode == ""):
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall probably drops the packets",
 			advice: []string{"check the firewalls of the nodes and in the pod"},
 		}
-	case mixed || failing[own] || own == "":
+	case mixed || failing[clientNode] || clientNode == "":
 		return finding{reason: "a NetworkPolicy or a firewall probably drops the packets", advice: []string{policies}}
-	case len(working) == 1 && working[own]:
+	case len(working) == 1 && working[clientNode]:
 		return finding{
-			reason: "only the backends on the client's node " + own + " answer, so the pod network between " +
+			reason: "only the backends on the client's node " + clientNode + " answer, so the pod network between " +
 				"the nodes is probably broken",
 			advice: []string{network},
 		}
@@ -417,7 +417,7 @@ func (j *judge) silence(broken []backend) finding {
 		}
 	}
 
-	if !j.policiesMayBlock() && j.r.Target.IsInstance {
+	if !j.policiesMayBlock() && j.result.Target.IsInstance {
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall or a route between the nodes probably drops the " +
 				"packets",
@@ -426,7 +426,7 @@ func (j *judge) silence(broken []backend) finding {
 	} else if !j.policiesMayBlock() {
 		return finding{
 			reason: fmt.Sprintf("no NetworkPolicy applies, so the pod network from %s to %s is probably broken",
-				own, plural.Count(len(failing), "other node")),
+				clientNode, plural.Count(len(failing), "other node")),
 			advice: []string{network + " (for VXLAN, UDP port 8472 or 4789)",
 				"a firewall may also block only this port, or the route of a VPN may cover the addresses of pods"},
 		}
@@ -434,7 +434,7 @@ func (j *judge) silence(broken []backend) finding {
 
 	return finding{
 		reason: fmt.Sprintf("a NetworkPolicy drops the packets, or the pod network from %s to %s is broken",
-			own, plural.Count(len(failing), "other node")),
+			clientNode, plural.Count(len(failing), "other node")),
 		advice: []string{policies, "probe again from a pod on " + broken[0].Node + ": if that works, " + network},
 	}
 }

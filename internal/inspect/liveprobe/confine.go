@@ -8,25 +8,25 @@ import (
 	"minato/internal/inspect/explain"
 )
 
-var errOutside = errors.New("the address is not known to belong to the cluster")
+var errOutsideCluster = errors.New("the address is not known to belong to the cluster")
 
-// confined is the Prober for the requests after a redirect. A backend has chosen their URLs, so it must not get the
+// confinedProber is the Prober for the requests after a redirect. A backend has chosen their URLs, so it must not get the
 // probe to connect outside the cluster with the client's address and rights.
-type confined struct {
+type confinedProber struct {
 	follower
-	first    netip.AddrPort          // that the first request has connected to
-	host     string                  // of the first request
-	resolved map[string]Observations // by name
-	next     *explain.Result         // the calculation for the current request
+	firstAddr netip.AddrPort          // that the first request has connected to
+	firstHost string                  // of the first request
+	resolved  map[string]Observations // by name
+	current   *explain.Result         // the calculation for the current request
 }
 
 // Run resolves the name in a run of its own, and then connects to the address that it has checked. The prober gets no
 // name for that, so a second answer of DNS cannot lead it elsewhere.
-func (c confined) Run(ctx context.Context, s Steps) (Observations, error) {
-	inside := isInside(*c.next)
-	again := s.URL != nil && s.URL.Hostname() == c.host
-	if !inside && !again {
-		return Observations{}, errOutside
+func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) {
+	inside := isInCluster(*c.current)
+	sameHost := s.URL != nil && s.URL.Hostname() == c.firstHost
+	if !inside && !sameHost {
+		return Observations{}, errOutsideCluster
 	}
 
 	name, known := c.resolved[s.Name]
@@ -39,34 +39,34 @@ func (c confined) Run(ctx context.Context, s Steps) (Observations, error) {
 	}
 
 	s.Name, s.Addr = "", s.ChooseAddr(name.Addrs)
-	if again && c.first.IsValid() {
-		s.Addr = c.first.Addr()
+	if sameHost && c.firstAddr.IsValid() {
+		s.Addr = c.firstAddr.Addr()
 	}
-	if at := netip.AddrPortFrom(s.Addr, s.Port); s.Addr.IsValid() && at != c.first && !(inside && c.owns(at)) {
-		return Observations{}, errOutside
+	if at := netip.AddrPortFrom(s.Addr, s.Port); s.Addr.IsValid() && at != c.firstAddr && !(inside && c.isClusterAddr(at)) {
+		return Observations{}, errOutsideCluster
 	}
 	if !inside {
 		s.Backends = nil
 		s.Behind = netip.AddrPort{}
 	}
 
-	seen, err := c.Prober.Run(ctx, s)
-	seen.Name = name.Name
-	seen.Addrs = name.Addrs
-	return seen, err
+	observed, err := c.Prober.Run(ctx, s)
+	observed.Name = name.Name
+	observed.Addrs = name.Addrs
+	return observed, err
 }
 
-// owns reports whether an address and port lead only to pods or proxies of the cluster.
-func (c confined) owns(at netip.AddrPort) bool {
-	if !at.Addr().IsGlobalUnicast() || at.Port() == 0 {
+// isClusterAddr reports whether an address and port lead only to pods or proxies of the cluster.
+func (c confinedProber) isClusterAddr(addr netip.AddrPort) bool {
+	if !addr.Addr().IsGlobalUnicast() || addr.Port() == 0 {
 		return false
 	}
-	r := *c.next
+	r := *c.current
 	err := error(nil)
-	if at != r.Addr {
-		r, err = c.explainer(at.String())
+	if addr != r.Addr {
+		r, err = c.explainer(addr.String())
 	}
-	return err == nil && isInside(r)
+	return err == nil && isInCluster(r)
 }
 
-func isInside(r explain.Result) bool { return r.Target.IsInCluster != nil && r.Target.IsInCluster() }
+func isInCluster(r explain.Result) bool { return r.Target.IsInCluster != nil && r.Target.IsInCluster() }

@@ -67,7 +67,7 @@ func TestAfterARedirectTheProbeStaysInTheCluster(t *testing.T) {
 		}
 		r, _ := calculate("http://web/")
 		err := Probe(t.Context(), &r, d, calculate)
-		open := strings.Contains(strings.Join(r.NotChecked.Texts(), " "), errOutside.Error())
+		open := strings.Contains(strings.Join(r.NotChecked.Texts(), " "), errOutsideCluster.Error())
 		if err != nil || r.Fails() || strings.Contains(r.Reason, "status 200") != followed || open == followed {
 			t.Errorf("%s: %s; %v, %v", location, r.Headline(), r.NotChecked, err)
 		}

@@ -9,28 +9,28 @@ import (
 	"minato/internal/model"
 )
 
-// surprise returns the calculation for the address that the name really has, if that is another Service's.
-func (j *judge) surprise(explainer Explainer) (explain.Result, bool) {
-	if !j.elsewhere() {
+// explainResolvedAddr returns the calculation for the address that the name really has, if that is another Service's.
+func (j *evaluator) explainResolvedAddr(explainer Explainer) (explain.Result, bool) {
+	if !j.resolvedElsewhere() {
 		return explain.Result{}, false
 	}
-	to := j.seen.Addr.String()
-	if port := j.r.Target.Port; port != "" {
+	to := j.observed.Addr.String()
+	if port := j.result.Target.Port; port != "" {
 		to = net.JoinHostPort(to, port)
 	}
 	next, err := explainer(to)
-	return next, err == nil && next.Service != "" && len(next.Backends) > 0 && j.r.HTTP == nil &&
-		(j.r.Protocol == "tcp" || next.Protocol == j.r.Protocol)
+	return next, err == nil && next.Service != "" && len(next.Backends) > 0 && j.result.HTTP == nil &&
+		(j.result.Protocol == "tcp" || next.Protocol == j.result.Protocol)
 }
 
 // continueWith replaces the result by the probed one for the real address. It keeps the steps that need the name.
-func (j *judge) continueWith(next explain.Result) {
-	r, own := j.r, j.record()
+func (j *evaluator) continueWith(next explain.Result) {
+	r, own := j.result, j.buildProbeSteps()
 	next.Probe.Steps = slices.Insert(next.Probe.Steps, 0, own[0])
 	if last := own[len(own)-1]; last.Step == "http" {
 		next.Probe.Steps = append(next.Probe.Steps, last)
-		if next.Verdict == explain.Delivered && j.gatewayError() {
-			f := j.gatewayFailure(nil)
+		if next.Verdict == explain.Delivered && j.isGatewayError() {
+			f := j.diagnoseGatewayError(nil)
 			next.Verdict = f.verdict
 			next.Reason = f.reason
 			next.Advice = f.advice

@@ -45,81 +45,81 @@ type Certificate struct {
 
 // The limits of what the probe reads and passes on.
 const (
-	maxHead    = 64 << 10
-	maxBody    = 2 << 10
-	maxCookies = 16
-	maxCookie  = 4 << 10 // as in browsers
+	maxHeaderBytes = 64 << 10
+	maxBodyBytes   = 2 << 10
+	maxCookies     = 16
+	maxCookieBytes = 4 << 10 // as in browsers
 )
 
-// request sends the HTTP request, and reads the head of the answer.
-func (d LocalProber) request(
+// sendHTTPRequest sends the HTTP request, and reads the head of the answer.
+func (d LocalProber) sendHTTPRequest(
 	ctx context.Context, s Steps, to netip.AddrPort,
-) (status int, o Observation, a HTTPResponse) {
+) (status int, o Observation, resp HTTPResponse) {
 	ctx, cancel := context.WithTimeout(ctx, HTTPTimeout)
 	defer cancel()
 
-	c, err := d.open(ctx, "tcp", to)
+	conn, err := d.dialWithTimeout(ctx, "tcp", to)
 	if err != nil {
-		return 0, failure(err), a
+		return 0, classifyDialError(err), resp
 	}
 
 	if s.UsesTLS() {
-		secure := s.secure(c)
-		c, err = secure, secure.Handshake()
+		tlsConn := s.newTLSClient(conn)
+		conn, err = tlsConn, tlsConn.Handshake()
 		if err == nil {
-			a.Certificate = describe(secure.ConnectionState().PeerCertificates[0], s.URL.Hostname())
+			resp.Certificate = describeCertificate(tlsConn.ConnectionState().PeerCertificates[0], s.URL.Hostname())
 		} else {
-			a.Expects = wireAfter(err)
-			if a.Expects == explain.TLS {
-				a.Expects = ""
+			resp.Expects = protocolFromHandshake(err)
+			if resp.Expects == explain.TLS {
+				resp.Expects = ""
 			}
 		}
 	}
 
 	if err == nil {
-		_, err = io.WriteString(c, s.HTTPRequest())
+		_, err = io.WriteString(conn, s.HTTPRequest())
 	}
 
 	var line string
-	text := bufio.NewReader(io.LimitReader(c, maxHead))
+	reader := bufio.NewReader(io.LimitReader(conn, maxHeaderBytes))
 	if err == nil {
-		line, err = text.ReadString('\n')
+		line, err = reader.ReadString('\n')
 	}
 
-	for err == nil && interim.MatchString(line) {
+	for err == nil && interimStatusLine.MatchString(line) {
 		for err == nil && strings.TrimSpace(line) != "" {
-			line, err = text.ReadString('\n')
+			line, err = reader.ReadString('\n')
 		}
-		line, err = text.ReadString('\n')
+		line, err = reader.ReadString('\n')
 	}
 
 	if line == "" && ctx.Err() == nil {
-		return 0, closed(err), a
+		return 0, classifyEarlyClose(err), resp
 	}
 	if status, o = ParseStatus(line); status == 0 {
-		return 0, o, a
+		return 0, o, resp
 	}
 
 	for err == nil && strings.TrimSpace(line) != "" {
-		line, err = text.ReadString('\n')
-		a.ParseHeader(line)
+		line, err = reader.ReadString('\n')
+		resp.ParseHeader(line)
 	}
 
 	if slices.Contains([]int{http.StatusBadRequest, http.StatusForbidden, http.StatusMisdirectedRequest}, status) {
-		_ = c.SetReadDeadline(time.Now().Add(time.Second)) // without it, the request's own limit applies
-		body, _ := io.ReadAll(io.LimitReader(text, maxBody))
-		a.ParseErrorBody(string(body))
+		_ = conn.SetReadDeadline(time.Now().Add(time.Second)) // without it, the request's own limit applies
+		body, _ := io.ReadAll(io.LimitReader(reader, maxBodyBytes))
+		resp.ParseErrorBody(string(body))
 	}
-	return status, o, a
+	return status, o, resp
 }
 
-// secure accepts any certificate: the request has no secret, and those of most Services are from private authorities.
-func (s Steps) secure(c net.Conn) *tls.Conn {
+// newTLSClient accepts any certificate: the request has no secret, and those of most Services are from private authorities.
+func (s Steps) newTLSClient(c net.Conn) *tls.Conn {
 	return tls.Client(c, &tls.Config{ServerName: s.URL.Hostname(), InsecureSkipVerify: true})
 }
 
-// closed describes a connection that the server has ended before its answer.
-func closed(err error) Observation {
+// classifyEarlyClose describes a connection that the server has ended before its answer.
+func classifyEarlyClose(err error) Observation {
 	switch text := err.Error(); {
 	case strings.Contains(text, "certificate required"), strings.Contains(text, "tls: bad certificate"):
 		return Observation{Outcome: Unknown, Detail: "the server demands a client certificate, and the probe has none"}
@@ -130,7 +130,7 @@ func closed(err error) Observation {
 	}
 }
 
-func describe(leaf *x509.Certificate, host string) *Certificate {
+func describeCertificate(leaf *x509.Certificate, host string) *Certificate {
 	c := &Certificate{
 		Covers:    leaf.VerifyHostname(host) == nil,
 		NotBefore: leaf.NotBefore,
@@ -151,8 +151,8 @@ func describe(leaf *x509.Certificate, host string) *Certificate {
 
 var statusLine = regexp.MustCompile(`^HTTP/1\.[01] ([1-9]\d\d)\b`)
 
-// interim matches the answers that come before the real one, such as 103 Early Hints. 101 ends HTTP instead.
-var interim = regexp.MustCompile(`^HTTP/1\.[01] 1(0[02-9]|[1-9]\d)\b`)
+// interimStatusLine matches the answers that come before the real one, such as 103 Early Hints. 101 ends HTTP instead.
+var interimStatusLine = regexp.MustCompile(`^HTTP/1\.[01] 1(0[02-9]|[1-9]\d)\b`)
 
 // ParseStatus reads the first line of the answer to an HTTP request.
 func ParseStatus(line string) (int, Observation) {
@@ -166,30 +166,30 @@ func ParseStatus(line string) (int, Observation) {
 }
 
 // ParseHeader reads one line of the head of an answer.
-func (a *HTTPResponse) ParseHeader(line string) {
+func (r *HTTPResponse) ParseHeader(line string) {
 	switch name, value, _ := strings.Cut(StripControlChars(line), ":"); strings.ToLower(name) {
 	case "location":
-		a.Location = strings.TrimSpace(value)
+		r.Location = strings.TrimSpace(value)
 	case "set-cookie":
-		if len(value) <= maxCookie && len(a.Cookies) < maxCookies {
-			a.Cookies = append(a.Cookies, strings.TrimSpace(value))
+		if len(value) <= maxCookieBytes && len(r.Cookies) < maxCookies {
+			r.Cookies = append(r.Cookies, strings.TrimSpace(value))
 		}
 	}
 }
 
-// wantsTLS matches what nginx, Go, Apache and Tomcat answer to plain HTTP at a port for TLS.
-var wantsTLS = regexp.MustCompile(`(?i)sent to HTTPS port|HTTP request to an HTTPS server|plain HTTP to an SSL|` +
+// wantsTLSPattern matches what nginx, Go, Apache and Tomcat answer to plain HTTP at a port for TLS.
+var wantsTLSPattern = regexp.MustCompile(`(?i)sent to HTTPS port|HTTP request to an HTTPS server|plain HTTP to an SSL|` +
 	`requires TLS`)
 
-// wrongHost matches what programs with a list of allowed hosts answer, such as Django, Rails, Vite and Nextcloud.
-var wrongHost = regexp.MustCompile(`(?i)(invalid|blocked|disallowed|untrusted|unknown|unauthorized) ?(http_)?` +
+// wrongHostPattern matches what programs with a list of allowed hosts answer, such as Django, Rails, Vite and Nextcloud.
+var wrongHostPattern = regexp.MustCompile(`(?i)(invalid|blocked|disallowed|untrusted|unknown|unauthorized) ?(http_)?` +
 	`(host|domain)|host(name)?\b[^<]{0,120}\bnot (allowed|trusted|permitted)|allowed_?hosts|host validation failed`)
 
 // ParseErrorBody reads the body of an answer with status 400, 403 or 421.
-func (a *HTTPResponse) ParseErrorBody(body string) {
-	a.RejectsHost = a.RejectsHost || wrongHost.MatchString(body)
-	if wantsTLS.MatchString(body) {
-		a.Expects = explain.TLS
+func (r *HTTPResponse) ParseErrorBody(body string) {
+	r.RejectsHost = r.RejectsHost || wrongHostPattern.MatchString(body)
+	if wantsTLSPattern.MatchString(body) {
+		r.Expects = explain.TLS
 	}
 }
 
@@ -198,15 +198,15 @@ func StripControlChars(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }
 
-// askForProtocol begins a TLS handshake with the program whose protocol may be the reason why a request has failed.
+// detectProtocol begins a TLS handshake with the program whose protocol may be the reason why a request has failed.
 // Programs that do not speak TLS answer that with an error in their own protocol.
-func (d LocalProber) askForProtocol(ctx context.Context, s Steps, seen *Observations) {
-	to := netip.AddrPortFrom(seen.Addr, s.Port)
-	unanswered := seen.HTTP.Outcome == NoAnswer
+func (d LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Observations) {
+	to := netip.AddrPortFrom(observed.Addr, s.Port)
+	unanswered := observed.HTTP.Outcome == NoAnswer
 	switch behind := s.Behind.IsValid(); {
-	case seen.Expects != "" || s.ViaProxy:
+	case observed.Expects != "" || s.ViaProxy:
 		return
-	case behind && slices.Contains([]int{400, 502, 503}, seen.Status):
+	case behind && slices.Contains([]int{400, 502, 503}, observed.Status):
 		to = s.Behind
 		if d.DialInPod != nil && s.BehindPod != "" {
 			d.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -215,7 +215,7 @@ func (d LocalProber) askForProtocol(ctx context.Context, s Steps, seen *Observat
 		} else if !slices.Contains(s.Backends, to) { // the client is outside the cluster
 			return
 		}
-	case behind || (!unanswered && seen.Status != http.StatusBadRequest) || s.UsesTLS():
+	case behind || (!unanswered && observed.Status != http.StatusBadRequest) || s.UsesTLS():
 		return
 	}
 
@@ -223,14 +223,14 @@ func (d LocalProber) askForProtocol(ctx context.Context, s Steps, seen *Observat
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 
-	if c, err := d.open(ctx, "tcp", to); err == nil {
-		seen.Expects = wireAfter(s.secure(c).Handshake())
+	if c, err := d.dialWithTimeout(ctx, "tcp", to); err == nil {
+		observed.Expects = protocolFromHandshake(s.newTLSClient(c).Handshake())
 	}
 
-	if seen.Expects == "" && ctx.Err() == nil {
+	if observed.Expects == "" && ctx.Err() == nil {
 		d.Notify("will begin HTTP/2 with " + to.String() + ", to learn its protocol")
-		if c, err := d.open(ctx, "tcp", to); err == nil && speaksH2C(c) {
-			seen.Expects = explain.H2C
+		if c, err := d.dialWithTimeout(ctx, "tcp", to); err == nil && speaksH2C(c) {
+			observed.Expects = explain.H2C
 		}
 	}
 }
@@ -248,16 +248,16 @@ func speaksH2C(c net.Conn) bool {
 	return err == nil && head[0] == 0 && head[3] == settingsFrame
 }
 
-// wireAfter returns the protocol that the outcome of a TLS handshake shows; empty if it shows none.
-func wireAfter(err error) explain.AppProtocol {
-	var other tls.RecordHeaderError
+// protocolFromHandshake returns the protocol that the outcome of a TLS handshake shows; empty if it shows none.
+func protocolFromHandshake(err error) explain.AppProtocol {
+	var recordErr tls.RecordHeaderError
 	var alert *net.OpError
-	switch isOther := errors.As(err, &other); {
+	switch notTLS := errors.As(err, &recordErr); {
 	case err == nil, errors.As(err, &alert) && alert.Op == "remote error":
 		return explain.TLS
-	case isOther && (string(other.RecordHeader[:]) == "HTTP/" || other.RecordHeader[0] == '<'): // Python sends only a page
+	case notTLS && (string(recordErr.RecordHeader[:]) == "HTTP/" || recordErr.RecordHeader[0] == '<'): // Python sends only a page
 		return explain.PlainHTTP
-	case isOther && other.RecordHeader[0] == 0 && other.RecordHeader[3] == settingsFrame:
+	case notTLS && recordErr.RecordHeader[0] == 0 && recordErr.RecordHeader[3] == settingsFrame:
 		return explain.H2C
 	}
 	return ""

@@ -34,11 +34,11 @@ import (
 
 // The limits of one probe. All connections are made at the same time.
 const (
-	ConnectTimeout = 4 * time.Second // long enough for the second retransmission of a SYN
-	HTTPTimeout    = 10 * time.Second
-	maxBackends    = 16
-	balancedTries  = 4 // connections to an address with several backends
-	maxInspected   = 2 // pods whose sockets are read
+	ConnectTimeout   = 4 * time.Second // long enough for the second retransmission of a SYN
+	HTTPTimeout      = 10 * time.Second
+	maxBackends      = 16
+	balancedTries    = 4 // connections to an address with several backends
+	maxInspectedPods = 2 // pods whose sockets are read
 )
 
 // Prober acts where the client is. It tells the user beforehand what it runs or creates.
@@ -83,7 +83,7 @@ const (
 	Unknown     Outcome = "unknown"   // the prober cannot do this step
 )
 
-func (o Outcome) works() bool { return o == Resolved || o == Connected || o == Answered }
+func (o Outcome) isSuccess() bool { return o == Resolved || o == Connected || o == Answered }
 
 // verdict returns the verdict for the outcome of a connection. It is empty if the outcome proves nothing.
 func (o Outcome) verdict() explain.Verdict {
@@ -96,7 +96,7 @@ func (o Outcome) verdict() explain.Verdict {
 	}[o]
 }
 
-func (o Outcome) fails() bool { return o.verdict() != "" && !o.works() }
+func (o Outcome) isFailure() bool { return o.verdict() != "" && !o.isSuccess() }
 
 // Observation is the outcome of a step, with the words of the system if they say more.
 type Observation struct {
@@ -134,24 +134,24 @@ func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer
 	defer r.Finalize()
 
 	calculated := *r
-	reopen(r)
-	seen, err := connect(ctx, r, p, explainer)
-	settled := false
-	if err == nil && seen != nil {
-		if settled, err = (follower{p, explainer}).finish(ctx, r, *seen, calculated.Fault); err != nil {
+	clearCalculatedFault(r)
+	observed, err := probeFirstConnection(ctx, r, p, explainer)
+	conclusive := false
+	if err == nil && observed != nil {
+		if conclusive, err = (follower{p, explainer}).probeAboveTCP(ctx, r, *observed, calculated.Fault); err != nil {
 			err = RecordFailure(r, err)
 		}
 	}
 
 	if calculated.Fault != "" {
-		reconcile(r, calculated, settled)
+		reconcileFault(r, calculated, conclusive)
 	}
 	return err
 }
 
-// connect makes the first connection. It returns nil if there was nothing to try.
-func connect(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) (*Observations, error) {
-	j, err := observe(ctx, r, p, nil)
+// probeFirstConnection makes the first connection. It returns nil if there was nothing to try.
+func probeFirstConnection(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) (*Observations, error) {
+	j, err := runSteps(ctx, r, p, nil)
 	if errors.Is(err, errNothingToTry) && (r.Verdict != explain.Delivered || r.Fault != "") { // the verdict says why
 		r.NotChecked.Add(model.Unchecked.Findingf("the real connection: %v", err))
 		return nil, nil
@@ -160,59 +160,59 @@ func connect(ctx context.Context, r *explain.Result, p Prober, explainer Explain
 	}
 
 	// The name may lead to a Service that the calculation has not reached. Only its backends give the whole answer.
-	if next, ok := j.surprise(explainer); ok {
-		rest, err := observe(ctx, &next, p, nil)
+	if next, ok := j.explainResolvedAddr(explainer); ok {
+		nextEval, err := runSteps(ctx, &next, p, nil)
 		if err != nil {
 			return nil, RecordFailure(r, err)
 		}
-		rest.conclude()
+		nextEval.updateResult()
 		j.continueWith(next)
-		return &j.seen, nil
+		return &j.observed, nil
 	}
 
-	j.conclude()
-	return &j.seen, nil
+	j.updateResult()
+	return &j.observed, nil
 }
 
-// observe carries out the steps for a result.
-func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string) (*judge, error) {
+// runSteps carries out the steps for a result.
+func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string) (*evaluator, error) {
 	steps, backends, untried, err := stepsFor(r)
 	if err != nil {
 		return nil, err
 	}
 
 	steps.Cookies = cookies
-	seen, err := p.Run(ctx, steps)
+	observed, err := p.Run(ctx, steps)
 	if err = cmp.Or(ctx.Err(), err); err != nil { // a cancelled connection looks like a failed one
 		return nil, err
 	}
-	if seen.HTTP.Outcome.fails() { // the request has a connection of its own, perhaps to another backend
-		seen.Tries = append(seen.Tries, seen.HTTP)
+	if observed.HTTP.Outcome.isFailure() { // the request has a connection of its own, perhaps to another backend
+		observed.Tries = append(observed.Tries, observed.HTTP)
 	}
-	if steps.H2C && seen.HTTP.Outcome == NoAnswer && seen.Expects == explain.H2C {
-		seen.HTTP = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}
-		seen.Expects = ""
+	if steps.H2C && observed.HTTP.Outcome == NoAnswer && observed.Expects == explain.H2C {
+		observed.HTTP = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}
+		observed.Expects = ""
 	}
 
-	j := &judge{r: r, steps: steps, seen: seen, untried: untried}
+	j := &evaluator{result: r, steps: steps, observed: observed, untried: untried}
 	for i, c := range backends {
 		j.backends = append(j.backends, backend{Backend: c})
-		if i < len(seen.Backends) {
-			j.backends[i].Observation = seen.Backends[i]
+		if i < len(observed.Backends) {
+			j.backends[i].Observation = observed.Backends[i]
 		}
 	}
 
-	if first, _ := j.failedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
-		at := r.Target.AlternateNodePort
-		other, err := p.Run(ctx, Steps{Addr: at.Addr(), Port: at.Port(), Protocol: steps.Protocol, Tries: 1})
+	if first, _ := j.firstFailedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
+		nodePort := r.Target.AlternateNodePort
+		other, err := p.Run(ctx, Steps{Addr: nodePort.Addr(), Port: nodePort.Port(), Protocol: steps.Protocol, Tries: 1})
 		if err == nil {
-			j.shortcut = other.Tries[0]
-		} else if !errors.Is(err, errOutside) {
+			j.alternateNodePort = other.Tries[0]
+		} else if !errors.Is(err, errOutsideCluster) {
 			return nil, err
 		}
 	}
 
-	j.inspect(ctx, p)
+	j.readBackendSockets(ctx, p)
 	return j, ctx.Err()
 }
 
@@ -226,7 +226,7 @@ func RecordFailure(r *explain.Result, err error) error {
 
 var errNothingToTry = errors.New("the destination has no name and no address to try")
 
-var hostName = regexp.MustCompile(`^(\w[\w.-]*)?$`)
+var hostNamePattern = regexp.MustCompile(`^(\w[\w.-]*)?$`)
 
 // stepsFor returns the steps for a result, the backends among which the cause may be, and the number of other backends.
 func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried int, err error) {
@@ -244,7 +244,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	s.Port = uint16(port)
 	s.URL = r.Target.URL
 	s.H2C = r.Target.H2C
-	if !hostName.MatchString(s.Name) { // a program could take it for an option
+	if !hostNamePattern.MatchString(s.Name) { // a program could take it for an option
 		return s, nil, 0, fmt.Errorf("%q is not a valid host name", s.Name)
 	}
 	if a := r.Target.GatewayAddr; a.IsValid() {
@@ -252,24 +252,24 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 		s.Addr = cmp.Or(s.Addr, a)
 	}
 
-	all := r.Backends
+	candidates := r.Backends
 	if r.HTTP != nil {
-		all = r.HTTP.Backends
+		candidates = r.HTTP.Backends
 	}
 	if len(r.Backends) > 1 || r.HasMultipleEntryNodes() {
 		s.Tries = balancedTries
 	}
 
-	all = slices.DeleteFunc(slices.Clone(all), func(c explain.Backend) bool { return c.Addr.Port() == 0 })
+	candidates = slices.DeleteFunc(slices.Clone(candidates), func(c explain.Backend) bool { return c.Addr.Port() == 0 })
 	s.Port = cmp.Or(r.Addr.Port(), s.Port)
-	if s.Port == 0 && len(all) > 0 {
-		s.Port = all[0].Addr.Port() // of a headless Service
+	if s.Port == 0 && len(candidates) > 0 {
+		s.Port = candidates[0].Addr.Port() // of a headless Service
 	}
 	if s.URL != nil && !s.Addr.IsValid() { // the calculation does not need the address of another Ingress controller
 		s.Addr, _ = netip.ParseAddr(s.URL.Hostname())
 	}
 
-	backends = sample(all, r.From.Node)
+	backends = sampleBackends(candidates, r.From.Node)
 	if r.HTTP != nil && len(backends) > 0 {
 		s.Behind = backends[0].Addr
 		s.BehindPod = backends[0].Pod
@@ -277,7 +277,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 
 	// Outside the cluster, the addresses of pods may belong to other machines. A headless Service has no other ones.
 	if r.From.Kind == "lan" && (s.Addr.IsValid() || s.Name != "") {
-		return s, backends, len(all), nil
+		return s, backends, len(candidates), nil
 	}
 
 	for _, c := range backends {
@@ -287,22 +287,22 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	if s.Name == "" && !s.Addr.IsValid() && len(s.Backends) == 0 {
 		err = errNothingToTry
 	}
-	return s, backends, len(all) - len(backends), err
+	return s, backends, len(candidates) - len(backends), err
 }
 
-// sample returns up to maxBackends backends from as many nodes as possible, among them the client's own.
-func sample(all []explain.Backend, own string) []explain.Backend {
-	if len(all) <= maxBackends {
-		return all
+// sampleBackends returns up to maxBackends backends from as many nodes as possible, among them the client's own.
+func sampleBackends(backends []explain.Backend, clientNode string) []explain.Backend {
+	if len(backends) <= maxBackends {
+		return backends
 	}
 	rank := map[netip.AddrPort]int{}
-	onNode := map[string]int{own: -1}
-	for _, c := range all {
+	onNode := map[string]int{clientNode: -1}
+	for _, c := range backends {
 		rank[c.Addr] = onNode[c.Node]
 		onNode[c.Node]++
 	}
-	slices.SortStableFunc(all, func(a, b explain.Backend) int { return cmp.Compare(rank[a.Addr], rank[b.Addr]) })
-	return all[:maxBackends]
+	slices.SortStableFunc(backends, func(a, b explain.Backend) int { return cmp.Compare(rank[a.Addr], rank[b.Addr]) })
+	return backends[:maxBackends]
 }
 
 // ChooseAddr returns the address to try. That is the calculated one, unless the name resolves to other addresses.
@@ -339,7 +339,7 @@ func (s Steps) String() string {
 	} else if s.URL != nil {
 		parts = append(parts, "send GET "+explain.ShortenURL(s.URL.RequestURI()))
 	}
-	return list(parts)
+	return joinWithAnd(parts)
 }
 
 // UsesTLS reports whether the request needs TLS.
@@ -358,8 +358,8 @@ func (s Steps) HTTPRequest() string {
 		"\r\nUser-Agent: minato-probe\r\nConnection: close\r\n\r\n"
 }
 
-// list joins items as in "a, b and c".
-func list(items []string) string {
+// joinWithAnd joins items as in "a, b and c".
+func joinWithAnd(items []string) string {
 	if len(items) < 2 {
 		return strings.Join(items, "")
 	}

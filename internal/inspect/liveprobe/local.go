@@ -34,35 +34,35 @@ func (d LocalProber) Sockets(ctx context.Context, pod, protocol string) (string,
 // Run carries out the steps.
 func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 	d.Notify("will " + s.String() + ", from " + d.From)
-	seen := Observations{From: d.From, Backends: make([]Observation, len(s.Backends))}
+	observed := Observations{From: d.From, Backends: make([]Observation, len(s.Backends))}
 	if s.Name != "" {
-		seen.Addrs, seen.Name = d.resolve(ctx, s.Name)
+		observed.Addrs, observed.Name = d.resolveName(ctx, s.Name)
 	}
 
 	var wg sync.WaitGroup
-	seen.Addr = s.ChooseAddr(seen.Addrs)
-	if seen.Addr.IsValid() && s.Port != 0 {
-		to := netip.AddrPortFrom(seen.Addr, s.Port)
-		seen.Tries = make([]Observation, s.Tries)
-		for i := range seen.Tries {
-			wg.Go(func() { seen.Tries[i] = d.connect(ctx, s.Protocol, to) })
+	observed.Addr = s.ChooseAddr(observed.Addrs)
+	if observed.Addr.IsValid() && s.Port != 0 {
+		to := netip.AddrPortFrom(observed.Addr, s.Port)
+		observed.Tries = make([]Observation, s.Tries)
+		for i := range observed.Tries {
+			wg.Go(func() { observed.Tries[i] = d.tryConnect(ctx, s.Protocol, to) })
 		}
 		if s.URL != nil {
-			wg.Go(func() { seen.Status, seen.HTTP, seen.HTTPResponse = d.request(ctx, s, to) })
+			wg.Go(func() { observed.Status, observed.HTTP, observed.HTTPResponse = d.sendHTTPRequest(ctx, s, to) })
 		}
 	}
 
 	for i, to := range s.Backends {
-		wg.Go(func() { seen.Backends[i] = d.connect(ctx, s.Protocol, to) })
+		wg.Go(func() { observed.Backends[i] = d.tryConnect(ctx, s.Protocol, to) })
 	}
 
 	wg.Wait()
-	d.askForProtocol(ctx, s, &seen)
-	return seen, nil
+	d.detectProtocol(ctx, s, &observed)
+	return observed, nil
 }
 
-// open connects, and closes the connection when ctx ends.
-func (d LocalProber) open(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
+// dialWithTimeout connects, and closes the connection when ctx ends.
+func (d LocalProber) dialWithTimeout(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
 	dialing, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 	c, err := d.Dial(dialing, protocol, to.String())
@@ -72,14 +72,14 @@ func (d LocalProber) open(ctx context.Context, protocol string, to netip.AddrPor
 	return c, err
 }
 
-func (d LocalProber) connect(ctx context.Context, protocol string, to netip.AddrPort) Observation {
+func (d LocalProber) tryConnect(ctx context.Context, protocol string, to netip.AddrPort) Observation {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	c, err := d.open(ctx, protocol, to)
+	c, err := d.dialWithTimeout(ctx, protocol, to)
 	switch {
 	case err != nil:
-		return failure(err)
+		return classifyDialError(err)
 	case protocol == "tcp":
 		return Observation{Outcome: Connected}
 	}
@@ -92,14 +92,14 @@ func (d LocalProber) connect(ctx context.Context, protocol string, to netip.Addr
 
 	if err == nil {
 		return Observation{Outcome: Answered}
-	} else if o := failure(err); o.Outcome != TimedOut {
+	} else if o := classifyDialError(err); o.Outcome != TimedOut {
 		return o
 	}
 	return Observation{Outcome: NoAnswer}
 }
 
-// failure classifies the error of a connection.
-func failure(err error) Observation {
+// classifyDialError classifies the error of a connection.
+func classifyDialError(err error) Observation {
 	switch {
 	case neterr.IsTimeout(err):
 		return Observation{Outcome: TimedOut}

@@ -55,14 +55,14 @@ func TestNamesAreResolvedWithTheFilesOfThePod(t *testing.T) {
 		"web": "resolved [10.96.0.1]", "web.shop": "resolved [10.96.0.1]", "web.shop.": "resolved [192.0.2.1]",
 		"a.b.c": "resolved [192.0.2.2]", "alias": "resolved [10.0.0.2]", "wbe": "not found []",
 	} {
-		if addrs, o := d.resolve(t.Context(), name); fmt.Sprint(o.Outcome, " ", addrs) != want {
+		if addrs, o := d.resolveName(t.Context(), name); fmt.Sprint(o.Outcome, " ", addrs) != want {
 			t.Errorf("%s: %v %v, want %s", name, o, addrs, want)
 		}
 	}
-	if o := d.connect(t.Context(), "udp", netip.MustParseAddrPort("10.96.0.10:53")); o.Outcome != Answered {
+	if o := d.tryConnect(t.Context(), "udp", netip.MustParseAddrPort("10.96.0.10:53")); o.Outcome != Answered {
 		t.Errorf("UDP to the server: %v", o)
 	}
-	if _, o := redirected(nil, d.ResolverFiles).resolve(t.Context(), "web"); o.Outcome != NoAnswer {
+	if _, o := redirected(nil, d.ResolverFiles).resolveName(t.Context(), "web"); o.Outcome != NoAnswer {
 		t.Errorf("without a server: %v", o)
 	}
 }

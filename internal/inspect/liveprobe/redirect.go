@@ -17,32 +17,32 @@ import (
 	"minato/internal/text/redact"
 )
 
-// redirects follows redirects within the cluster. ended says that it has seen their end, with all certificates on the
+// followRedirects follows redirects within the cluster. ended says that it has seen their end, with all certificates on the
 // way.
-func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observations) (ended bool, err error) {
+func (f follower) followRedirects(ctx context.Context, r *explain.Result, observed Observations) (ended bool, err error) {
 	last := *r
-	asked := r.Target
-	p := confined{
-		follower: f,
-		host:     strings.ToLower(asked.URL.Hostname()),
-		resolved: map[string]Observations{asked.Name: seen},
-		first:    netip.AddrPortFrom(seen.Addr, cmp.Or(r.Addr.Port(), explain.ParsePort(asked.Port))),
+	target := r.Target
+	p := confinedProber{
+		follower:  f,
+		firstHost: strings.ToLower(target.URL.Hostname()),
+		resolved:  map[string]Observations{target.Name: observed},
+		firstAddr: netip.AddrPortFrom(observed.Addr, cmp.Or(r.Addr.Port(), explain.ParsePort(target.Port))),
 	}
 
 	p.resolved[""] = Observations{}
 	jar, _ := cookiejar.New(nil) // it has no errors
-	chain := []string{cmp.Or(explain.ResolveRedirect(asked.URL, asked.URL.String()), asked.URL).String()}
+	chain := []string{cmp.Or(explain.ResolveRedirect(target.URL, target.URL.String()), target.URL).String()}
 	visited := map[string]bool{chain[0] + " ": true}
-	blind := false
-	for !r.Fails() && slices.Contains([]int{301, 302, 303, 307, 308}, seen.Status) {
+	missedCertificate := false
+	for !r.Fails() && slices.Contains([]int{301, 302, 303, 307, 308}, observed.Status) {
 		from := last.Target.URL
-		to := explain.ResolveRedirect(from, seen.Location)
+		to := explain.ResolveRedirect(from, observed.Location)
 		if to == nil {
 			r.Uncheckedf("where the redirect of %s leads", explain.ShortenURL(from.String()))
 			return false, nil
 		}
 
-		cookies := exchange(jar, from, seen.Cookies, to)
+		cookies := exchangeCookies(jar, from, observed.Cookies, to)
 		short := explain.ShortenURL(to.String())
 		visit := to.String() + " " + strings.Join(cookies, ";") // with other cookies, a URL may give another answer
 		chain = append(chain, to.String())
@@ -50,24 +50,24 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 		if visited[visit] || explain.TooManyRedirects(chain) {
 			r.Advice = nil
 			r.Probe.CalculatedVerdict = explain.Delivered
-			r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), loopCause(last, seen, to, chain))
+			r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), diagnoseRedirectLoop(last, observed, to, chain))
 			return true, nil
 		}
 
 		visited[visit] = true
 		var next explain.Result
-		err := errOutside
+		err := errOutsideCluster
 
 		// Even the calculation would send a query for an unknown name to the upstream servers.
-		if host := to.Hostname(); host == p.host || (asked.IsKnownHost != nil && asked.IsKnownHost(host)) {
-			if calculated, unclear := f.explainer(last.Target.RedirectDestination(to)); unclear == nil {
+		if host := to.Hostname(); host == p.firstHost || (target.IsKnownHost != nil && target.IsKnownHost(host)) {
+			if calculated, explainErr := f.explainer(last.Target.RedirectDestination(to)); explainErr == nil {
 				next = calculated
-				p.next = &calculated
-				seen, err = again(ctx, p, &next, cookies)
+				p.current = &calculated
+				observed, err = probeRedirectTarget(ctx, p, &next, cookies)
 			}
 		}
 
-		if errors.Is(err, errOutside) {
+		if errors.Is(err, errOutsideCluster) {
 			r.Uncheckedf("whether %s answers, to which the client is redirected: %v", short, err)
 			return false, nil
 		} else if err != nil {
@@ -82,7 +82,7 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 		}
 
 		if next.Fails() {
-			blameOwnPort(last, &next)
+			diagnoseLeakedPort(last, &next)
 			r.FailAfterRedirect(to, next)
 			r.Probe.CalculatedVerdict = explain.Delivered
 		} else if next.Reason != "" {
@@ -92,14 +92,14 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 			r.SetDiagnosis(next.Diagnosis())
 		}
 
-		last, blind = next, blind || (explain.UsesTLS(to) && seen.Certificate == nil)
+		last, missedCertificate = next, missedCertificate || (explain.UsesTLS(to) && observed.Certificate == nil)
 		r.NotChecked.Add(next.NotChecked...)
 	}
-	return seen.Status != 0 && !blind, nil
+	return observed.Status != 0 && !missedCertificate, nil
 }
 
-// exchange stores the cookies that one URL has set, and returns those for the next one as NAME=VALUE.
-func exchange(jar http.CookieJar, from *url.URL, set []string, to *url.URL) (send []string) {
+// exchangeCookies stores the cookies that one URL has set, and returns those for the next one as NAME=VALUE.
+func exchangeCookies(jar http.CookieJar, from *url.URL, set []string, to *url.URL) (send []string) {
 	jar.SetCookies(from, parseCookies(set))
 	for _, c := range jar.Cookies(to) {
 		send = append(send, c.String())
@@ -107,32 +107,32 @@ func exchange(jar http.CookieJar, from *url.URL, set []string, to *url.URL) (sen
 	return send[:min(len(send), maxCookies)]
 }
 
-// again probes the request after a redirect. It leaves further redirects to the caller.
-func again(ctx context.Context, p confined, r *explain.Result, cookies []string) (Observations, error) {
+// probeRedirectTarget probes the request after a redirect. It leaves further redirects to the caller.
+func probeRedirectTarget(ctx context.Context, p confinedProber, r *explain.Result, cookies []string) (Observations, error) {
 	defer r.Finalize()
 
 	calculated := *r
-	reopen(r)
-	j, err := observe(ctx, r, p, cookies)
-	if errors.Is(err, errOutside) && r.Verdict == explain.Refused && r.Service != "" && len(r.Backends) == 0 {
+	clearCalculatedFault(r)
+	j, err := runSteps(ctx, r, p, cookies)
+	if errors.Is(err, errOutsideCluster) && r.Verdict == explain.Refused && r.Service != "" && len(r.Backends) == 0 {
 		r.Probe = new(explain.Probe) // the Service has no such port or no backend, which needs no connection to tell
 		return Observations{}, nil
 	} else if errors.Is(err, errNothingToTry) {
-		return Observations{}, errOutside
+		return Observations{}, errOutsideCluster
 	} else if err != nil {
 		return Observations{}, err
 	}
 
-	j.conclude()
-	judgeCertificate(r, j.seen.Certificate)
+	j.updateResult()
+	checkCertificate(r, j.observed.Certificate)
 	if r.Fails() && calculated.Fault != "" && calculated.Fault != explain.FaultRedirect {
-		reconcile(r, calculated, true)
+		reconcileFault(r, calculated, true)
 	}
-	return j.seen, nil
+	return j.observed, nil
 }
 
-// blameOwnPort corrects the diagnosis of next if the backend of r has redirected to the port at which it listens.
-func blameOwnPort(r explain.Result, next *explain.Result) {
+// diagnoseLeakedPort corrects the diagnosis of next if the backend of r has redirected to the port at which it listens.
+func diagnoseLeakedPort(r explain.Result, next *explain.Result) {
 	from := r.Target.URL
 	to := next.Target.URL
 	backends := r.Backends
@@ -140,9 +140,9 @@ func blameOwnPort(r explain.Result, next *explain.Result) {
 		backends = r.HTTP.Backends
 	}
 
-	own := func(c explain.Backend) bool { return c.Addr.Port() == explain.ParsePort(to.Port()) }
+	listensOnPort := func(c explain.Backend) bool { return c.Addr.Port() == explain.ParsePort(to.Port()) }
 	if r.Target.RedirectURL == nil && to.Hostname() == from.Hostname() && to.Port() != from.Port() &&
-		!next.Probe.HasHTTPStatus() && slices.ContainsFunc(backends, own) {
+		!next.Probe.HasHTTPStatus() && slices.ContainsFunc(backends, listensOnPort) {
 		next.Cause = fmt.Sprintf("the backend puts its own port %s into the redirect, but clients reach it at %s://%s",
 			to.Port(), from.Scheme, from.Host)
 		next.Fix = "let the program send relative redirects (nginx: `absolute_redirect off`), or give it the URL that " +
@@ -151,19 +151,19 @@ func blameOwnPort(r explain.Result, next *explain.Result) {
 	}
 }
 
-// loopCause says why redirects do not end. The request of r has got the last one, which ends the chain.
-func loopCause(r explain.Result, seen Observations, to *url.URL, chain []string) model.Finding {
-	from, h, short := r.Target.URL, r.Target.LastHop, explain.ShortenURL(to.String())
-	page := from.Hostname() == to.Hostname() && from.Path == to.Path
+// diagnoseRedirectLoop says why redirects do not end. The request of r has got the last one, which ends the chain.
+func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, chain []string) model.Finding {
+	from, hop, short := r.Target.URL, r.Target.LastHop, explain.ShortenURL(to.String())
+	samePage := from.Hostname() == to.Hostname() && from.Path == to.Path
 	secure := func(c *http.Cookie) bool { return c.Secure }
-	toHTTPS := page && explain.UsesTLS(from) && explain.UsesTLS(to)
+	toHTTPS := samePage && explain.UsesTLS(from) && explain.UsesTLS(to)
 	forcedBy := ""
 	if toHTTPS && r.HTTP == nil && r.Target.TLSRedirectIngress != nil {
 		forcedBy = r.Target.TLSRedirectIngress()
 	}
 
 	switch {
-	case page && r.Target.SignInLoop.Text != "":
+	case samePage && r.Target.SignInLoop.Text != "":
 		return r.Target.SignInLoop
 	case r.Target.RedirectURL != nil && r.Target.RedirectURL.String() == to.String():
 		return model.Finding{
@@ -171,27 +171,27 @@ func loopCause(r explain.Result, seen Observations, to *url.URL, chain []string)
 				r.ProxyName(), short),
 			Fix: "remove one of the redirects, or give the program the URL that its clients use",
 		}
-	case !explain.UsesTLS(to) && slices.ContainsFunc(parseCookies(seen.Cookies), secure):
+	case !explain.UsesTLS(to) && slices.ContainsFunc(parseCookies(observed.Cookies), secure):
 		return model.Finding{
 			Text: "the backend sets a cookie with the attribute Secure, which clients do not send " +
 				"back over plain HTTP",
 			Fix: "serve the host over HTTPS, or turn off secure cookies in the program",
 		}
-	case r.HTTP != nil && toHTTPS && from.RawQuery == to.RawQuery && h.Sender != explain.SenderPassthrough &&
-		h.Protocol != explain.TLS && strings.HasPrefix(seen.Location, "https:"):
-		cure := "turn off the program's own redirect to HTTPS, or let it trust X-Forwarded-Proto"
-		if h.Protocol != "" {
-			cure += "; if it has a port for TLS, use that and " + h.ProtocolAdvice(explain.TLS)
+	case r.HTTP != nil && toHTTPS && from.RawQuery == to.RawQuery && hop.Sender != explain.SenderPassthrough &&
+		hop.Protocol != explain.TLS && strings.HasPrefix(observed.Location, "https:"):
+		fix := "turn off the program's own redirect to HTTPS, or let it trust X-Forwarded-Proto"
+		if hop.Protocol != "" {
+			fix += "; if it has a port for TLS, use that and " + hop.ProtocolAdvice(explain.TLS)
 		}
 		return model.Finding{
 			Text: "the backend redirects to HTTPS again and again, because " + r.ProxyName() +
 				" terminates TLS and sends it plain HTTP",
-			Fix: cure,
+			Fix: fix,
 		}
 	case forcedBy != "":
 		return model.Finding{
 			Text: fmt.Sprintf("%s probably terminates TLS and sends plain HTTP to the Ingress proxy, "+
-				"so %s redirects to HTTPS again and again", seen.Addr, forcedBy),
+				"so %s redirects to HTTPS again and again", observed.Addr, forcedBy),
 			Fix: "turn off ssl-redirect and force-ssl-redirect there, or let the load balancer send X-Forwarded-Proto " +
 				"and the proxy trust it",
 		}
@@ -199,7 +199,7 @@ func loopCause(r explain.Result, seen Observations, to *url.URL, chain []string)
 		return model.Finding{
 			Text: fmt.Sprintf("the backend redirects to %s, and %s rewrites the path to %s again",
 				explain.ShortenURL(to.EscapedPath()), r.ProxyName(), explain.ShortenURL(r.HTTP.RewrittenPath)),
-			Fix: "remove the rewrite from " + h.Object + ", or let it keep the rest of the path",
+			Fix: "remove the rewrite from " + hop.Object + ", or let it keep the rest of the path",
 		}
 	}
 

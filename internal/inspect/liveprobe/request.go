@@ -13,8 +13,8 @@ import (
 	"minato/internal/model"
 )
 
-// reopen takes back a calculated failure above TCP, so that the probe can judge the connection below it.
-func reopen(r *explain.Result) {
+// clearCalculatedFault takes back a calculated failure above TCP, so that the probe can judge the connection below it.
+func clearCalculatedFault(r *explain.Result) {
 	if r.Fault != "" {
 		r.Verdict = explain.Delivered
 		r.Reason = ""
@@ -25,14 +25,14 @@ func reopen(r *explain.Result) {
 	}
 }
 
-// reconcile compares a calculated failure above TCP with the probe. settled says that the probe would have seen it.
-func reconcile(r *explain.Result, calculated explain.Result, settled bool) {
+// reconcileFault compares a calculated failure above TCP with the probe. settled says that the probe would have seen it.
+func reconcileFault(r *explain.Result, calculated explain.Result, conclusive bool) {
 	switch {
 	case r.Fails() && r.Fault != calculated.Fault && !(r.Fault == "" && calculated.Fault == explain.FaultProtocol &&
 		r.Verdict == explain.Refused && r.Probe.HasHTTPStatus()):
 		r.Notef("the calculation also says: %s", calculated.Reason)
 	case r.Fails() && r.Fault == explain.FaultRedirect && !slices.Equal(r.Redirects, calculated.Redirects):
-	case r.Fails() || !settled: // the calculation knows which object to change
+	case r.Fails() || !conclusive: // the calculation knows which object to change
 		r.Verdict = calculated.Verdict
 		r.Reason = calculated.Reason
 		r.Doubt = ""
@@ -55,53 +55,53 @@ func reconcile(r *explain.Result, calculated explain.Result, settled bool) {
 	}
 }
 
-// mismatch returns the failure if a program expects another protocol than it gets. Its verdict is empty otherwise.
-func (j *judge) mismatch() (f finding) {
-	h, expects, place := j.r.Target.LastHop, j.seen.Expects, j.addr().String()
+// diagnoseProtocolMismatch returns the failure if a program expects another protocol than it gets. Its verdict is empty otherwise.
+func (j *evaluator) diagnoseProtocolMismatch() (f finding) {
+	hop, expects, place := j.result.Target.LastHop, j.observed.Expects, j.targetAddr().String()
 	switch {
 	case expects == "" || j.steps.URL == nil:
 		return f
-	case j.r.HTTP == nil || (j.seen.Status == 0 && h.Sender != explain.SenderPassthrough):
-		h = explain.Hop{Protocol: explain.URLProtocol(j.steps.URL)}
+	case j.result.HTTP == nil || (j.observed.Status == 0 && hop.Sender != explain.SenderPassthrough):
+		hop = explain.Hop{Protocol: explain.URLProtocol(j.steps.URL)}
 	case !j.steps.Behind.IsValid():
 	default:
 		place = "the backend " + j.steps.Behind.String()
 	}
 
-	if h.Protocol == "" && expects == explain.TLS && j.seen.Status == http.StatusBadRequest {
+	if hop.Protocol == "" && expects == explain.TLS && j.observed.Status == http.StatusBadRequest {
 		return finding{
 			verdict: explain.Refused,
 			fault:   explain.FaultProtocol,
 			certain: true,
-			reason:  j.r.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
+			reason:  j.result.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
 			advice:  []string{"tell the controller that the backend speaks HTTPS"},
 		}
 	}
 
 	// Behind a sidecar, the probe does not talk to the backend itself.
-	if h.Protocol == "" || h.Protocol == expects || (j.seen.Sidecar != "" && j.r.HTTP != nil) {
+	if hop.Protocol == "" || hop.Protocol == expects || (j.observed.Sidecar != "" && j.result.HTTP != nil) {
 		return f
 	}
 
-	d := h.MismatchFinding(place, expects, true, "")
-	if b := j.backends; j.r.HTTP == nil && j.r.Kind != "" && j.steps.Port == 443 && expects == explain.PlainHTTP &&
+	diagnosis := hop.MismatchFinding(place, expects, true, "")
+	if b := j.backends; j.result.HTTP == nil && j.result.Kind != "" && j.steps.Port == 443 && expects == explain.PlainHTTP &&
 		len(b) > 0 && b[0].Addr.Port() != 443 {
-		d.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.r.Service, b[0].Addr.Port())
-		d.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
+		diagnosis.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.result.Service, b[0].Addr.Port())
+		diagnosis.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
 	}
 
 	return finding{
 		verdict: explain.Refused,
 		fault:   explain.FaultProtocol,
 		certain: true,
-		reason:  explain.ProtocolReason(d),
-		cause:   d.Text,
-		advice:  []string{d.Fix},
+		reason:  explain.ProtocolReason(diagnosis),
+		cause:   diagnosis.Text,
+		advice:  []string{diagnosis.Fix},
 	}
 }
 
-// rejection says why a client rejects a certificate even if it trusts the issuer; the cause is empty if it does not.
-func (c *Certificate) rejection(host string) (d model.Finding) {
+// rejectionReason says why a client rejects a certificate even if it trusts the issuer; the cause is empty if it does not.
+func (c *Certificate) rejectionReason(host string) (d model.Finding) {
 	switch {
 	case c == nil:
 	case !c.Covers && !c.ByCommonName:
@@ -128,38 +128,38 @@ type follower struct {
 	explainer Explainer
 }
 
-// finish judges what is left above TCP. It reports whether the probe has seen enough to rule out a calculated fault.
-func (f follower) finish(ctx context.Context, r *explain.Result, seen Observations, fault explain.Fault) (bool, error) {
+// probeAboveTCP judges what is left above TCP. It reports whether the probe has seen enough to rule out a calculated fault.
+func (f follower) probeAboveTCP(ctx context.Context, r *explain.Result, observed Observations, fault explain.Fault) (bool, error) {
 	if r.Target.URL == nil {
 		return false, nil
 	}
 
-	ended, err := f.redirects(ctx, r, seen)
+	ended, err := f.followRedirects(ctx, r, observed)
 	if err != nil {
 		return false, err
 	}
 
-	judgeCertificate(r, seen.Certificate)
+	checkCertificate(r, observed.Certificate)
 	if r.Target.HTTPProxy != nil && !r.Fails() {
-		err = f.detour(ctx, r, seen)
+		err = f.probeViaHTTPProxy(ctx, r, observed)
 	}
 
 	return map[explain.Fault]bool{
-		explain.FaultCertificate: seen.Certificate != nil,
+		explain.FaultCertificate: observed.Certificate != nil,
 		explain.FaultRedirect:    ended,
-		explain.FaultProtocol:    seen.Status != 0 && seen.Status != http.StatusBadRequest,
+		explain.FaultProtocol:    observed.Status != 0 && observed.Status != http.StatusBadRequest,
 	}[fault], err
 }
 
-// judgeCertificate fails a request whose certificate is wrong. A failure behind it comes first, because that also hits
+// checkCertificate fails a request whose certificate is wrong. A failure behind it comes first, because that also hits
 // the clients that do not verify.
-func judgeCertificate(r *explain.Result, c *Certificate) {
+func checkCertificate(r *explain.Result, c *Certificate) {
 	host := r.Target.URL.Hostname()
 	if _, notAddr := netip.ParseAddr(host); notAddr != nil && r.Target.Name == "" {
 		return // the question names a Gateway for all hosts, so the host is made up
 	}
 
-	switch d := c.rejection(host); {
+	switch d := c.rejectionReason(host); {
 	case d.Text != "" && !r.Fails():
 		if r.Doubt != "" {
 			r.Notef("%s", r.Doubt)
@@ -173,9 +173,9 @@ func judgeCertificate(r *explain.Result, c *Certificate) {
 	}
 }
 
-// detour sends the request once more, to the proxy that the client's environment names. direct is what it got without.
-func (f follower) detour(ctx context.Context, r *explain.Result, direct Observations) error {
-	proxy, d := r.Target.HTTPProxy, r.Target.HTTPProxyFinding()
+// probeViaHTTPProxy sends the request once more, to the proxy that the client's environment names. direct is what it got without.
+func (f follower) probeViaHTTPProxy(ctx context.Context, r *explain.Result, direct Observations) error {
+	proxy, diagnosis := r.Target.HTTPProxy, r.Target.HTTPProxyFinding()
 	s := Steps{
 		Name:     proxy.Hostname(),
 		IPv6:     r.From.Addr.Is6(),
@@ -190,49 +190,49 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Observat
 		s.Addr = a
 	}
 
-	if proxy.Scheme != "http" || !hostName.MatchString(s.Name) {
-		r.AddDoubt(d)
+	if proxy.Scheme != "http" || !hostNamePattern.MatchString(s.Name) {
+		r.AddDoubt(diagnosis)
 		return nil
 	}
 
-	seen, err := f.Run(ctx, s)
+	observed, err := f.Run(ctx, s)
 	if err = cmp.Or(ctx.Err(), err); err != nil {
 		return err
 	}
 
-	o := cmp.Or(seen.HTTP, seen.Name)
+	o := cmp.Or(observed.HTTP, observed.Name)
 	r.Probe.Steps = append(r.Probe.Steps, explain.ProbeStep{
 		Step:    "proxy",
 		Target:  proxy.Host,
 		Outcome: string(o.Outcome),
 		Detail:  o.Detail,
-		Status:  seen.Status,
+		Status:  observed.Status,
 	})
 
 	verdict := explain.Refused
-	what := ""
-	switch status := seen.Status; {
+	failure := ""
+	switch status := observed.Status; {
 	case status != 0 && (status == direct.Status || status < 400):
 		r.Notef("the request also works through %s, the client's HTTP proxy", proxy.Host)
 		return nil
 	case status >= 500 || status == http.StatusForbidden || status == http.StatusNotFound:
-		what = fmt.Sprintf("answers with status %d", status)
-	case o.Outcome.fails():
+		failure = fmt.Sprintf("answers with status %d", status)
+	case o.Outcome.isFailure():
 		verdict = o.Outcome.verdict()
-		what = happened(o, 1)
+		failure = describeFailure(o, 1)
 	case o.Outcome == NotFound:
 		verdict = explain.NoSuchName
-		what = "has no address"
+		failure = "has no address"
 	default: // it may want the password, which the probe does not send
 		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether %s passes the client's request on", proxy.Host))
-		r.AddDoubt(d)
+		r.AddDoubt(diagnosis)
 		return nil
 	}
 
 	r.Advice = nil
 	r.Probe.CalculatedVerdict = explain.Delivered
 	r.FailRequest(explain.FaultHTTPProxy,
-		fmt.Sprintf("the client's HTTP proxy %s %s; without it, the request arrives", proxy.Host, what), d)
+		fmt.Sprintf("the client's HTTP proxy %s %s; without it, the request arrives", proxy.Host, failure), diagnosis)
 	r.Verdict = verdict
 	return nil
 }

@@ -233,10 +233,10 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 func TestAProxyThatGivesNoAnswerWaitsForItsBackend(t *testing.T) {
 	r := delivered("node1")
 	r.HTTP, r.Backends = &explain.Request{Backends: r.Backends}, nil
-	j := judge{r: &r, steps: Steps{URL: &url.URL{Scheme: "http", Host: "web"}},
-		seen:     Observations{Tries: []Observation{{Outcome: Connected}}, HTTP: Observation{Outcome: NoAnswer}},
+	j := evaluator{result: &r, steps: Steps{URL: &url.URL{Scheme: "http", Host: "web"}},
+		observed: Observations{Tries: []Observation{{Outcome: Connected}}, HTTP: Observation{Outcome: NoAnswer}},
 		backends: []backend{{Backend: r.HTTP.Backends[0]}}}
-	if f := j.find(); f.verdict != explain.Dropped || !strings.Contains(f.cause, "waits for its backend, pod ") {
+	if f := j.overallFinding(); f.verdict != explain.Dropped || !strings.Contains(f.cause, "waits for its backend, pod ") {
 		t.Errorf("%+v", f)
 	}
 }

@@ -15,13 +15,13 @@ import (
 // ResolverFiles holds the content of a pod's /etc/resolv.conf and /etc/hosts.
 type ResolverFiles struct{ ResolvConf, Hosts string }
 
-// resolve looks a name up as the C library does: in the hosts file, then along the search path. It stops at the first
+// resolveName looks a name up as the C library does: in the hosts file, then along the search path. It stops at the first
 // name for which no server answers.
-func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Observation) {
+func (d LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr, Observation) {
 	if d.ResolverFiles == nil {
-		return resolveHere(ctx, name)
+		return resolveLocally(ctx, name)
 	}
-	if addrs := inHosts(d.ResolverFiles.Hosts, name); len(addrs) > 0 {
+	if addrs := lookupHostsFile(d.ResolverFiles.Hosts, name); len(addrs) > 0 {
 		return addrs, Observation{Outcome: Resolved, Detail: "by /etc/hosts"}
 	}
 
@@ -31,10 +31,10 @@ func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Ob
 	}
 
 	missing := Observation{Outcome: NotFound}
-	for _, full := range conf.NameList(name) {
+	for _, fqdn := range conf.NameList(name) {
 		var addrs []netip.Addr
-		for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA} {
-			answer := d.query(ctx, conf.Servers, new(dns.Msg).SetQuestion(full, kind))
+		for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
+			answer := d.queryServers(ctx, conf.Servers, new(dns.Msg).SetQuestion(fqdn, qtype))
 			if answer == nil && len(addrs) == 0 {
 				return nil, DNSTimeoutObservation(conf.Servers)
 			} else if answer == nil {
@@ -42,11 +42,11 @@ func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Ob
 			}
 
 			if answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
-				missing.Detail = dns.RcodeToString[answer.Rcode] + " for " + strings.TrimSuffix(full, ".")
+				missing.Detail = dns.RcodeToString[answer.Rcode] + " for " + strings.TrimSuffix(fqdn, ".")
 			}
 
 			for _, record := range answer.Answer {
-				if record.Header().Rrtype != kind {
+				if record.Header().Rrtype != qtype {
 					continue
 				}
 				if a, err := netip.ParseAddr(dns.Field(record, 1)); err == nil {
@@ -62,8 +62,8 @@ func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Ob
 	return nil, missing
 }
 
-// query returns the answer of the first server that gives one, or nil.
-func (d LocalProber) query(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
+// queryServers returns the answer of the first server that gives one, or nil.
+func (d LocalProber) queryServers(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -75,7 +75,7 @@ func (d LocalProber) query(ctx context.Context, servers []string, q *dns.Msg) *d
 		}
 
 		for _, protocol := range []string{"udp", "tcp"} {
-			c, err := d.open(ctx, protocol, netip.AddrPortFrom(a, 53))
+			c, err := d.dialWithTimeout(ctx, protocol, netip.AddrPortFrom(a, 53))
 			if err != nil {
 				break
 			}
@@ -90,7 +90,7 @@ func (d LocalProber) query(ctx context.Context, servers []string, q *dns.Msg) *d
 	return nil
 }
 
-func inHosts(hosts, name string) (addrs []netip.Addr) {
+func lookupHostsFile(hosts, name string) (addrs []netip.Addr) {
 	for line := range strings.Lines(strings.ToLower(hosts)) {
 		line, _, _ = strings.Cut(line, "#")
 		if f := strings.Fields(line); len(f) > 1 && slices.Contains(f[1:], name) {
@@ -102,8 +102,8 @@ func inHosts(hosts, name string) (addrs []netip.Addr) {
 	return addrs
 }
 
-// resolveHere asks the resolver of this machine.
-func resolveHere(ctx context.Context, name string) ([]netip.Addr, Observation) {
+// resolveLocally asks the resolver of this machine.
+func resolveLocally(ctx context.Context, name string) ([]netip.Addr, Observation) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", name)

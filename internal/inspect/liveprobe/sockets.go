@@ -11,38 +11,38 @@ import (
 )
 
 // ParseListeningSockets returns the listening sockets in the tables of /proc/net for a protocol.
-func ParseListeningSockets(tables string, p model.Protocol) (all []model.Socket) {
-	for _, a := range listening(tables, p.String()) {
-		all = append(all, model.Socket{Addr: a, Protocol: p})
+func ParseListeningSockets(tables string, p model.Protocol) (sockets []model.Socket) {
+	for _, a := range parseListeners(tables, p.String()) {
+		sockets = append(sockets, model.Socket{Addr: a, Protocol: p})
 	}
-	return all
+	return sockets
 }
 
-// listening returns the listening sockets in the tables of /proc/net, sorted. It never returns nil.
-func listening(tables, protocol string) []netip.AddrPort {
+// parseListeners returns the listening sockets in the tables of /proc/net, sorted. It never returns nil.
+func parseListeners(tables, protocol string) []netip.AddrPort {
 	state := map[string]string{"tcp": "0A", "udp": "07"}[protocol] // LISTEN; not connected
-	all := []netip.AddrPort{}
+	listeners := []netip.AddrPort{}
 	for line := range strings.Lines(tables) {
-		f := strings.Fields(line)
-		if len(f) < 4 || f[3] != state {
+		fields := strings.Fields(line)
+		if len(fields) < 4 || fields[3] != state {
 			continue
 		}
-		host, service, _ := strings.Cut(f[1], ":")
+		host, hexPort, _ := strings.Cut(fields[1], ":")
 		raw, _ := hex.DecodeString(host)
 		for word := range slices.Chunk(raw, 4) { // in the byte order of the node, which is taken to be little-endian
 			slices.Reverse(word)
 		}
 		a, ok := netip.AddrFromSlice(raw)
-		if port, err := strconv.ParseUint(service, 16, 16); ok && err == nil {
-			all = append(all, netip.AddrPortFrom(a.Unmap(), uint16(port)))
+		if port, err := strconv.ParseUint(hexPort, 16, 16); ok && err == nil {
+			listeners = append(listeners, netip.AddrPortFrom(a.Unmap(), uint16(port)))
 		}
 	}
 
-	slices.SortFunc(all, netip.AddrPort.Compare)
-	return slices.Compact(all)
+	slices.SortFunc(listeners, netip.AddrPort.Compare)
+	return slices.Compact(listeners)
 }
 
-// accepts reports whether a socket gets the connections to an address. A socket at [::] usually also accepts IPv4.
-func accepts(socket, to netip.AddrPort) bool {
+// socketAccepts reports whether a socket gets the connections to an address. A socket at [::] usually also accepts IPv4.
+func socketAccepts(socket, to netip.AddrPort) bool {
 	return model.Socket{Addr: socket}.Accepts(to, 0)
 }

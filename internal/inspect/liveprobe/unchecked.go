@@ -14,16 +14,16 @@ import (
 // updateUnchecked lists what is still open after the probe. A real verdict settles the doubts of the calculation, since
 // the packets have passed everything that it could not see. Only a mesh can accept a connection in place of a backend,
 // and the probe uses no HTTP proxy.
-func (j *judge) updateUnchecked(f finding) {
-	r := j.r
-	seen := j.seen
-	silent := func(o Observation) bool { return o.Outcome == NoAnswer }
-	unanswered := slices.ContainsFunc(seen.Backends, silent) || slices.ContainsFunc(seen.Tries, silent)
+func (j *evaluator) updateUnchecked(f finding) {
+	r := j.result
+	observed := j.observed
+	noAnswer := func(o Observation) bool { return o.Outcome == NoAnswer }
+	unanswered := slices.ContainsFunc(observed.Backends, noAnswer) || slices.ContainsFunc(observed.Tries, noAnswer)
 	failed := f.verdict != "" && f.verdict != explain.Delivered
 	if failed || (f.verdict != "" && !unanswered) {
 		r.ClearUnknown()
 		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(f model.Finding) bool {
-			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || seen.Status != http.StatusNotFound)
+			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || observed.Status != http.StatusNotFound)
 		})
 	}
 
@@ -40,36 +40,36 @@ func (j *judge) updateUnchecked(f finding) {
 		open = append(open, "whether the datagrams arrived: UDP without an answer proves nothing")
 	}
 
-	if seen.Name.Outcome == Unknown {
-		open = append(open, "the name: "+seen.Name.Detail)
+	if observed.Name.Outcome == Unknown {
+		open = append(open, "the name: "+observed.Name.Detail)
 	}
 
-	if seen.HTTP.Outcome == Unknown {
-		open = append(open, "the HTTP status: "+seen.HTTP.Detail)
+	if observed.HTTP.Outcome == Unknown {
+		open = append(open, "the HTTP status: "+observed.HTTP.Detail)
 	} else if j.lacksCertificate() {
 		open = append(open, "the HTTP status: the listener demands a client certificate, and the probe has none; "+
 			"try `curl --cert FILE --key FILE`")
-	} else if seen.Status != 0 && j.steps.UsesTLS() {
+	} else if observed.Status != 0 && j.steps.UsesTLS() {
 		open = append(open, map[bool]string{
 			false: "the certificate, which this probe cannot read",
 			true:  "whether the client trusts the issuer of the certificate",
-		}[seen.Certificate != nil])
+		}[observed.Certificate != nil])
 	}
 
-	if seen.Sidecar != "" && seen.Status == 0 && !failed {
-		open = append(open, "the way behind the client's sidecar "+seen.Sidecar+", which accepts connections itself; "+
+	if observed.Sidecar != "" && observed.Status == 0 && !failed {
+		open = append(open, "the way behind the client's sidecar "+observed.Sidecar+", which accepts connections itself; "+
 			"probe a URL to get an answer from a backend")
 	}
 
-	if r.HTTP != nil && len(j.backends) > 1 && seen.Status != 0 && !failed {
+	if r.HTTP != nil && len(j.backends) > 1 && observed.Status != 0 && !failed {
 		open = append(open, "the way from "+r.ProxyName()+" to each backend: the request has reached only one")
-	} else if j.untried > 0 && !j.elsewhere() && (j.untried > 1 || len(j.backends) > 1) {
+	} else if j.untried > 0 && !j.resolvedElsewhere() && (j.untried > 1 || len(j.backends) > 1) {
 		open = append(open, plural.Count(j.untried, "backend")+" to which the probe has not connected directly")
 	}
 
 	for _, b := range j.backends {
-		if b.unread != nil {
-			open = append(open, fmt.Sprintf("where pod %s listens: %v", b.Pod, b.unread))
+		if b.socketsErr != nil {
+			open = append(open, fmt.Sprintf("where pod %s listens: %v", b.Pod, b.socketsErr))
 		}
 	}
 	r.NotChecked.Add(model.Unchecked.Findings(open...)...)

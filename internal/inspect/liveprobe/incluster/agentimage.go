@@ -16,12 +16,12 @@ type imageError string
 
 func (e imageError) Error() string { return string(e) + "; " + imageAdvice }
 
-// image returns the image of the next container.
-func (p *prober) image() string { return cmp.Or(p.AgentImage, p.Image) }
+// currentImage returns the image of the next container.
+func (p *prober) currentImage() string { return cmp.Or(p.AgentImage, p.Image) }
 
-// fallsBack reports whether minato's image has failed, and changes to busybox then. That image may be too old, or need
+// fallBackToBusybox reports whether minato's image has failed, and changes to busybox then. That image may be too old, or need
 // a pull secret that the client's namespace lacks.
-func (p *prober) fallsBack(err error) bool {
+func (p *prober) fallBackToBusybox(err error) bool {
 	cause, failed := errors.AsType[imageError](err)
 	if !failed || p.AgentImage == "" {
 		return false
@@ -31,18 +31,18 @@ func (p *prober) fallsBack(err error) bool {
 	return true
 }
 
-func order(o liveprobe.ProbeRequest) []string {
+func agentArgv(o liveprobe.ProbeRequest) []string {
 	text, _ := json.Marshal(o) // all its fields can be encoded
 	return []string{controlsocket.PodBinary, "--" + liveprobe.RequestFlag + "=" + string(text)}
 }
 
-// ownCommand is command for minato's image.
-func ownCommand(s liveprobe.Steps, delay time.Duration) []string {
-	return order(liveprobe.ProbeRequest{Steps: &s, Delay: delay})
+// agentCommand is command for minato's image.
+func agentCommand(s liveprobe.Steps, delay time.Duration) []string {
+	return agentArgv(liveprobe.ProbeRequest{Steps: &s, Delay: delay})
 }
 
-// parseReply is parse for minato's image.
-func parseReply(s liveprobe.Steps, output string) (liveprobe.Observations, error) {
+// parseAgentOutput is parse for minato's image.
+func parseAgentOutput(s liveprobe.Steps, output string) (liveprobe.Observations, error) {
 	var r liveprobe.ProbeResponse
 	if json.Unmarshal([]byte(output), &r) != nil || len(r.Backends) != len(s.Backends) {
 		return liveprobe.Observations{}, fmt.Errorf("the probe printed %.200q", liveprobe.StripControlChars(output))

@@ -24,15 +24,15 @@ import (
 )
 
 const (
-	requestLimit = 20 * time.Second
-	runLimit     = 2 * time.Minute // for pulling the image and running the command
-	pollEvery    = 300 * time.Millisecond
-	maxOutput    = 1 << 20
-	imageAdvice  = "use --probe-image to name an image with busybox that the cluster can pull"
+	requestTimeout = 20 * time.Second
+	runTimeout     = 2 * time.Minute // for pulling the image and running the command
+	pollInterval   = 300 * time.Millisecond
+	maxOutputBytes = 1 << 20
+	imageAdvice    = "use --probe-image to name an image with busybox that the cluster can pull"
 )
 
-// container returns a container that the Pod Security level "restricted" allows.
-func (p *prober) container(argv []string) corev1.Container {
+// newContainer returns a container that the Pod Security level "restricted" allows.
+func (p *prober) newContainer(argv []string) corev1.Container {
 	argv = slices.Clone(argv)
 	for i := range argv { // the kubelet expands $(NAME), and turns $$ into $
 		argv[i] = strings.ReplaceAll(argv[i], "$", "$$")
@@ -40,7 +40,7 @@ func (p *prober) container(argv []string) corev1.Container {
 
 	return corev1.Container{
 		Name:            "minato-probe-" + rand.String(5),
-		Image:           p.image(),
+		Image:           p.currentImage(),
 		ImagePullPolicy: corev1.PullIfNotPresent,
 		Command:         argv,
 		SecurityContext: &corev1.SecurityContext{
@@ -55,17 +55,17 @@ func (p *prober) container(argv []string) corev1.Container {
 	}
 }
 
-// temporaryPod returns a pod that stands for any pod of a namespace, or for a node.
-func (p *prober) temporaryPod(argv []string) *corev1.Pod {
-	c := p.container(argv)
-	small := corev1.ResourceList{
+// newTemporaryPod returns a pod that stands for any pod of a namespace, or for a node.
+func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
+	c := p.newContainer(argv)
+	limits := corev1.ResourceList{
 		corev1.ResourceCPU:    resource.MustParse("200m"),
 		corev1.ResourceMemory: resource.MustParse("64Mi"),
 	}
 
 	// A ResourceQuota demands both. Requests of zero fit on a full node.
 	c.Resources = corev1.ResourceRequirements{
-		Limits:   small,
+		Limits:   limits,
 		Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}},
 	}
 
@@ -85,7 +85,7 @@ func (p *prober) temporaryPod(argv []string) *corev1.Pod {
 			AutomountServiceAccountToken:  new(false),
 			EnableServiceLinks:            new(false),
 			TerminationGracePeriodSeconds: new(int64(1)),
-			ActiveDeadlineSeconds:         new(int64(runLimit.Seconds())),
+			ActiveDeadlineSeconds:         new(int64(runTimeout.Seconds())),
 		},
 	}
 	if p.from.Kind == "node" {
@@ -101,9 +101,9 @@ func (p *prober) temporaryPod(argv []string) *corev1.Pod {
 	return pod
 }
 
-// inTemporary creates a pod, and returns its output. It deletes the pod also if ctx ends.
-func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose string) (output string, err error) {
-	if err := p.allowed(ctx, pod, "create pods", "get pods", "get pods/log", "delete pods"); err != nil {
+// runInTemporaryPod creates a pod, and returns its output. It deletes the pod also if ctx ends.
+func (p *prober) runInTemporaryPod(ctx context.Context, pod *corev1.Pod, purpose string) (output string, err error) {
+	if err := p.checkPermissions(ctx, pod, "create pods", "get pods", "get pods/log", "delete pods"); err != nil {
 		return "", err
 	}
 
@@ -114,13 +114,13 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 	}
 
 	p.Notify(fmt.Sprintf("will create pod %s/%s (image %s) %s%s, and delete it afterwards; it will %s", pod.Namespace,
-		pod.Name, p.image(), where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
+		pod.Name, p.currentImage(), where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
 
 	// A cancelled request might create the pod after the request that deletes it.
-	creating, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
+	createCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
 
-	_, err = pods.Create(creating, pod, metav1.CreateOptions{})
+	_, err = pods.Create(createCtx, pod, metav1.CreateOptions{})
 	if apierrors.IsForbidden(err) && pod.Spec.HostNetwork {
 		return "", fmt.Errorf("create a pod in the node's network: %w; choose a namespace that allows it with -n", err)
 	} else if apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsNotFound(err) ||
@@ -128,9 +128,9 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 		return "", fmt.Errorf("create a pod: %w", err)
 	}
 	defer func() {
-		deleting, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
+		deleteCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 		defer cancel()
-		if err := pods.Delete(deleting, pod.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+		if err := pods.Delete(deleteCtx, pod.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 			p.Notify(fmt.Sprintf("could not delete the pod (%v); run `kubectl -n %s delete pod %s`",
 				err, pod.Namespace, pod.Name))
 		}
@@ -139,16 +139,16 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 	if err != nil {
 		return "", fmt.Errorf("create a pod: %w", err)
 	}
-	return p.output(ctx, pod, pod.Name)
+	return p.waitForOutput(ctx, pod, pod.Name)
 }
 
-// inEphemeral adds an ephemeral container to a pod, and returns its output.
-func (p *prober) inEphemeral(ctx context.Context, pod *corev1.Pod, purpose string, argv []string) (string, error) {
-	if err := p.allowed(ctx, pod, "patch pods/ephemeralcontainers", "get pods/log"); err != nil {
+// runInEphemeralContainer adds an ephemeral container to a pod, and returns its output.
+func (p *prober) runInEphemeralContainer(ctx context.Context, pod *corev1.Pod, purpose string, argv []string) (string, error) {
+	if err := p.checkPermissions(ctx, pod, "patch pods/ephemeralcontainers", "get pods/log"); err != nil {
 		return "", err
 	}
 
-	c := p.container(argv)
+	c := p.newContainer(argv)
 	p.Notify(fmt.Sprintf("will add the ephemeral container %s (image %s) to pod %s/%s; it will %s. It ends by itself, but "+
 		"stays listed in the pod", c.Name, c.Image, pod.Namespace, pod.Name, purpose))
 	patch, err := json.Marshal(map[string]map[string][]corev1.Container{"spec": {"ephemeralContainers": {c}}})
@@ -156,25 +156,25 @@ func (p *prober) inEphemeral(ctx context.Context, pod *corev1.Pod, purpose strin
 		return "", err
 	}
 
-	patching, cancel := context.WithTimeout(ctx, requestLimit)
+	patchCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	if _, err := p.api.CoreV1().Pods(pod.Namespace).Patch(patching, pod.Name, types.StrategicMergePatchType, patch,
+	if _, err := p.api.CoreV1().Pods(pod.Namespace).Patch(patchCtx, pod.Name, types.StrategicMergePatchType, patch,
 		metav1.PatchOptions{}, "ephemeralcontainers"); err != nil {
 		return "", fmt.Errorf("add an ephemeral container to pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
-	return p.output(ctx, pod, c.Name)
+	return p.waitForOutput(ctx, pod, c.Name)
 }
 
-// allowed checks rights such as "get pods/log" before anything is created. If the API does not answer the question, the
+// checkPermissions checks rights such as "get pods/log" before anything is created. If the API does not answer the question, the
 // later requests decide.
-func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+func (p *prober) checkPermissions(ctx context.Context, pod *corev1.Pod, permissions ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	var missing []string
-	for _, right := range rights {
-		verb, path, _ := strings.Cut(right, " ")
+	for _, permission := range permissions {
+		verb, path, _ := strings.Cut(permission, " ")
 		kind, subresource, _ := strings.Cut(path, "/")
 		review, err := p.api.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx,
 			&authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{
@@ -186,7 +186,7 @@ func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string)
 					Subresource: subresource,
 				}}}, metav1.CreateOptions{})
 		if err == nil && !review.Status.Allowed {
-			missing = append(missing, right)
+			missing = append(missing, permission)
 		}
 	}
 
@@ -196,24 +196,24 @@ func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string)
 	return ctx.Err()
 }
 
-// output waits until a container has ended, and returns its log.
-func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, runLimit)
+// waitForOutput waits until a container has ended, and returns its log.
+func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 
 	pods := p.api.CoreV1().Pods(pod.Namespace)
 	state := "its node has not started it"
-	for hint := time.Now().Add(requestLimit); ; {
-		if !hint.IsZero() && time.Now().After(hint) {
+	for notifyAt := time.Now().Add(requestTimeout); ; {
+		if !notifyAt.IsZero() && time.Now().After(notifyAt) {
 			p.Notify("waiting for container " + container + ": " + state)
-			hint = time.Time{}
+			notifyAt = time.Time{}
 		}
 
-		now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
+		current, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
 		if err != nil && ctx.Err() == nil {
 			return "", fmt.Errorf("wait for the probe: %w", err)
 		} else if err == nil {
-			ended, err := progress(now, container, &state)
+			ended, err := checkContainer(current, container, &state)
 			if err != nil {
 				return "", err
 			} else if ended {
@@ -221,12 +221,12 @@ func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) 
 			}
 		}
 
-		if wake.Sleep(ctx, pollEvery) != nil {
-			return "", fmt.Errorf("container %s has not ended after %s: %s", container, runLimit, state)
+		if wake.Sleep(ctx, pollInterval) != nil {
+			return "", fmt.Errorf("container %s has not ended after %s: %s", container, runTimeout, state)
 		}
 	}
 
-	log, err := pods.GetLogs(pod.Name, &corev1.PodLogOptions{Container: container, LimitBytes: new(int64(maxOutput))}).
+	log, err := pods.GetLogs(pod.Name, &corev1.PodLogOptions{Container: container, LimitBytes: new(int64(maxOutputBytes))}).
 		DoRaw(ctx)
 	if err != nil {
 		return "", fmt.Errorf("read the log of container %s: %w", container, err)
@@ -234,25 +234,25 @@ func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) 
 	return string(log), nil
 }
 
-// progress reports whether a container has ended well, or why waiting is useless. It describes other states in state.
-func progress(pod *corev1.Pod, container string, state *string) (ended bool, err error) {
+// checkContainer reports whether a container has ended well, or why waiting is useless. It describes other states in state.
+func checkContainer(pod *corev1.Pod, container string, state *string) (ended bool, err error) {
 	for _, c := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
-		t := c.State.Terminated
-		w := c.State.Waiting
+		terminated := c.State.Terminated
+		waiting := c.State.Waiting
 		switch {
 		case c.Name != container:
-		case t != nil && t.ExitCode == 0:
+		case terminated != nil && terminated.ExitCode == 0:
 			return true, nil
-		case t != nil:
-			return false, imageError(fmt.Sprintf("the image %s ended with exit code %d: %s", c.Image, t.ExitCode,
-				liveprobe.StripControlChars(cmp.Or(t.Message, t.Reason))))
-		case w == nil:
+		case terminated != nil:
+			return false, imageError(fmt.Sprintf("the image %s ended with exit code %d: %s", c.Image, terminated.ExitCode,
+				liveprobe.StripControlChars(cmp.Or(terminated.Message, terminated.Reason))))
+		case waiting == nil:
 			*state = "it still runs"
-		case w.Reason == "" || w.Reason == "ContainerCreating" || w.Reason == "PodInitializing":
+		case waiting.Reason == "" || waiting.Reason == "ContainerCreating" || waiting.Reason == "PodInitializing":
 			*state = "it is still being created; `kubectl describe pod` shows why"
 		default:
-			return false, imageError(fmt.Sprintf("the image %s does not start: %s: %s", c.Image, w.Reason,
-				liveprobe.StripControlChars(w.Message)))
+			return false, imageError(fmt.Sprintf("the image %s does not start: %s: %s", c.Image, waiting.Reason,
+				liveprobe.StripControlChars(waiting.Message)))
 		}
 	}
 

@@ -73,54 +73,54 @@ type prober struct {
 // Run carries out the steps where the client is.
 func (p *prober) Run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
 	for {
-		seen, err := p.run(ctx, s)
-		if !p.fallsBack(err) {
+		seen, err := p.runOnce(ctx, s)
+		if !p.fallBackToBusybox(err) {
 			return seen, err
 		}
 	}
 }
 
-func (p *prober) run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
-	command := command
-	parse := parse
+func (p *prober) runOnce(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
+	command := scriptCommand
+	parse := parseScriptOutput
 	if p.AgentImage != "" {
-		command = ownCommand
-		parse = parseReply
+		command = agentCommand
+		parse = parseAgentOutput
 	}
 
 	var output, from, sidecar string
 	var err error
 	if namespace, name, isPod := strings.Cut(p.from.Name, "/"); isPod {
 		var pod *corev1.Pod
-		if pod, err = p.running(ctx, namespace, name); err == nil {
+		if pod, err = p.getRunningPod(ctx, namespace, name); err == nil {
 			from, sidecar = "an ephemeral container in pod "+p.from.Name, sidecarOf(pod)
-			output, err = p.inEphemeral(ctx, pod, s.String(), command(s, 0))
+			output, err = p.runInEphemeralContainer(ctx, pod, s.String(), command(s, 0))
 		}
 	} else {
 		// The engines for NetworkPolicies need a moment to learn of a new pod.
-		pod := p.temporaryPod(command(s, 2*time.Second))
+		pod := p.newTemporaryPod(command(s, 2*time.Second))
 		from = "a temporary pod in namespace " + pod.Namespace + ", on " + p.from.Node
 		if pod.Spec.HostNetwork {
 			from = "a temporary pod in the network of " + p.from.Node
 		}
-		output, err = p.inTemporary(ctx, pod, s.String())
+		output, err = p.runInTemporaryPod(ctx, pod, s.String())
 	}
 
 	if err != nil {
 		return liveprobe.Observations{}, err
 	}
 
-	seen, err := parse(s, output)
+	observed, err := parse(s, output)
 	if err != nil {
-		return seen, fmt.Errorf("%w; %s", err, imageAdvice)
+		return observed, fmt.Errorf("%w; %s", err, imageAdvice)
 	}
 
-	seen.From, seen.Sidecar = from, sidecar
-	return seen, nil
+	observed.From, observed.Sidecar = from, sidecar
+	return observed, nil
 }
 
-func (p *prober) running(ctx context.Context, namespace, name string) (*corev1.Pod, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+func (p *prober) getRunningPod(ctx context.Context, namespace, name string) (*corev1.Pod, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	pod, err := p.api.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	switch {
@@ -145,7 +145,7 @@ func sidecarOf(pod *corev1.Pod) string {
 // Sockets reads the socket tables of a pod with its own cat. If that fails, it adds an ephemeral container.
 func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, error) {
 	namespace, short, _ := strings.Cut(name, "/")
-	pod, err := p.running(ctx, namespace, short)
+	pod, err := p.getRunningPod(ctx, namespace, short)
 	if err != nil {
 		return "", err
 	}
@@ -155,7 +155,7 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	files := []string{"/proc/net/" + protocol, "/proc/net/" + protocol + "6"}
 	p.Notify(fmt.Sprintf("will run cat for %s in pod %s, to see where it listens", strings.Join(files, " and "), name))
 	for _, file := range files {
-		table, err := p.exec(ctx, pod, "cat", file)
+		table, err := p.execInPod(ctx, pod, "cat", file)
 		tables += table + "\n"
 		if table == "" && (err == nil || !strings.Contains(err.Error(), "No such file")) {
 			tables = ""
@@ -164,7 +164,7 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	}
 
 	if !strings.Contains(tables, "local_address") && ctx.Err() == nil {
-		for tables, err = p.readTables(ctx, pod, protocol, files); p.fallsBack(err); {
+		for tables, err = p.readTables(ctx, pod, protocol, files); p.fallBackToBusybox(err); {
 			tables, err = p.readTables(ctx, pod, protocol, files)
 		}
 	}
@@ -179,21 +179,21 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol string, files []string) (string, error) {
 	const purpose = "read these files, because cat could not be run there"
 	if p.AgentImage == "" {
-		return p.inEphemeral(ctx, pod, purpose, append(
+		return p.runInEphemeralContainer(ctx, pod, purpose, append(
 			[]string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"},
 			files...))
 	}
 	var r liveprobe.ProbeResponse
-	output, err := p.inEphemeral(ctx, pod, purpose, order(liveprobe.ProbeRequest{Protocol: protocol}))
+	output, err := p.runInEphemeralContainer(ctx, pod, purpose, agentArgv(liveprobe.ProbeRequest{Protocol: protocol}))
 	if err == nil {
 		err = json.Unmarshal([]byte(output), &r)
 	}
 	return r.Tables, err
 }
 
-// exec runs a program in the first running container of a pod, and returns the beginning of its output.
-func (p *prober) exec(ctx context.Context, pod *corev1.Pod, argv ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+// execInPod runs a program in the first running container of a pod, and returns the beginning of its output.
+func (p *prober) execInPod(ctx context.Context, pod *corev1.Pod, argv ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	i := slices.IndexFunc(pod.Status.ContainerStatuses,
@@ -209,5 +209,5 @@ func (p *prober) exec(ctx context.Context, pod *corev1.Pod, argv ...string) (str
 		Pod:       pod.Name,
 		Container: pod.Status.ContainerStatuses[i].Name,
 		Argv:      argv,
-	}.Output(ctx, nil, maxOutput)
+	}.Output(ctx, nil, maxOutputBytes)
 }

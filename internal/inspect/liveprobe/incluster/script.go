@@ -15,8 +15,8 @@ import (
 //go:embed probe.sh
 var script string
 
-// command returns the command line for the steps. All values are arguments, so the shell never reads them as code.
-func command(s liveprobe.Steps, delay time.Duration) []string {
+// scriptCommand returns the command line for the steps. All values are arguments, so the shell never reads them as code.
+func scriptCommand(s liveprobe.Steps, delay time.Duration) []string {
 	var addr, request, sni string
 	if s.Addr.IsValid() {
 		addr = s.Addr.String()
@@ -39,11 +39,11 @@ func command(s liveprobe.Steps, delay time.Duration) []string {
 	return argv
 }
 
-// parse reads the output of the script. Anything unexpected is an error, so that a wrong image gives no wrong verdict.
-func parse(s liveprobe.Steps, output string) (seen liveprobe.Observations, err error) {
-	seen.Backends = make([]liveprobe.Observation, len(s.Backends))
+// parseScriptOutput reads the output of the script. Anything unexpected is an error, so that a wrong image gives no wrong verdict.
+func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Observations, err error) {
+	observed.Backends = make([]liveprobe.Observation, len(s.Backends))
 	if s.Name != "" {
-		seen.Name.Outcome = liveprobe.NotFound
+		observed.Name.Outcome = liveprobe.NotFound
 	}
 
 	ended := false
@@ -52,37 +52,37 @@ func parse(s liveprobe.Steps, output string) (seen liveprobe.Observations, err e
 		backend := slices.IndexFunc(s.Backends, func(b netip.AddrPort) bool { return b.String() == label })
 		switch {
 		case label == "hosts":
-			seen.Name.Detail = "by /etc/hosts"
+			observed.Name.Detail = "by /etc/hosts"
 		case label == "rcode":
-			seen.Name.Detail = text
+			observed.Name.Detail = text
 		case label == "silent":
-			seen.Name = liveprobe.DNSTimeoutObservation(strings.Fields(text))
+			observed.Name = liveprobe.DNSTimeoutObservation(strings.Fields(text))
 		case label == "resolved":
 			var a netip.Addr
 			a, err = netip.ParseAddr(text)
-			seen.Addrs, seen.Name.Outcome = append(seen.Addrs, a), liveprobe.Resolved
+			observed.Addrs, observed.Name.Outcome = append(observed.Addrs, a), liveprobe.Resolved
 		case label == "try":
-			seen.Tries = append(seen.Tries, liveprobe.Observation{})
-			seen.Tries[len(seen.Tries)-1], err = connection(s.Protocol, text)
+			observed.Tries = append(observed.Tries, liveprobe.Observation{})
+			observed.Tries[len(observed.Tries)-1], err = parseConnectResult(s.Protocol, text)
 		case backend >= 0:
-			o, e := connection(s.Protocol, text)
+			o, e := parseConnectResult(s.Protocol, text)
 			for i, b := range s.Backends { // two EndpointSlices may have the same address
 				if b == s.Backends[backend] {
-					seen.Backends[i] = o
+					observed.Backends[i] = o
 					err = e
 				}
 			}
 		case label == "http":
-			seen.Status, seen.HTTP = liveprobe.ParseStatus(text)
+			observed.Status, observed.HTTP = liveprobe.ParseStatus(text)
 			if text == "" && s.UsesTLS() {
-				seen.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox supports only some kinds of TLS"}
-			} else if seen.Status == 0 && s.H2C {
-				seen.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox does not speak HTTP/2"}
+				observed.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox supports only some kinds of TLS"}
+			} else if observed.Status == 0 && s.H2C {
+				observed.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox does not speak HTTP/2"}
 			}
 		case label == "header":
-			seen.ParseHeader(text)
+			observed.ParseHeader(text)
 		case label == "body":
-			seen.ParseErrorBody(text)
+			observed.ParseErrorBody(text)
 		case label == "end":
 			ended = true
 		case label == "Terminated": // the shell reports that timeout has ended a program
@@ -91,31 +91,31 @@ func parse(s liveprobe.Steps, output string) (seen liveprobe.Observations, err e
 		}
 
 		if err != nil {
-			return seen, err
+			return observed, err
 		}
 	}
 
-	if !ended || slices.Contains(seen.Backends, liveprobe.Observation{}) {
-		return seen, fmt.Errorf("the probe ended early, after %q",
+	if !ended || slices.Contains(observed.Backends, liveprobe.Observation{}) {
+		return observed, fmt.Errorf("the probe ended early, after %q",
 			liveprobe.StripControlChars(output[max(0, len(output)-200):]))
 	}
-	if seen.Name.Outcome == liveprobe.Resolved && seen.Name.Detail != "by /etc/hosts" {
-		seen.Name.Detail = "" // an error for an earlier name of the search path
+	if observed.Name.Outcome == liveprobe.Resolved && observed.Name.Detail != "by /etc/hosts" {
+		observed.Name.Detail = "" // an error for an earlier name of the search path
 	}
 
 	// nslookup does not ask again over TCP if the answer for a headless Service is too large for UDP.
-	if seen.Name.Outcome == liveprobe.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
-		seen.Name = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "the answer may be too large for busybox"}
+	if observed.Name.Outcome == liveprobe.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
+		observed.Name = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "the answer may be too large for busybox"}
 	}
 
-	seen.Addr = s.ChooseAddr(seen.Addrs)
-	return seen, nil
+	observed.Addr = s.ChooseAddr(observed.Addrs)
+	return observed, nil
 }
 
-// connection reads the exit code and the messages of nc, or of nslookup for UDP.
-func connection(protocol, text string) (liveprobe.Observation, error) {
-	code, said, _ := strings.Cut(text, " ")
-	has := func(part string) bool { return strings.Contains(said, part) }
+// parseConnectResult reads the exit code and the messages of nc, or of nslookup for UDP.
+func parseConnectResult(protocol, text string) (liveprobe.Observation, error) {
+	code, message, _ := strings.Cut(text, " ")
+	has := func(part string) bool { return strings.Contains(message, part) }
 	switch {
 	case protocol == "udp" && has("Server:"):
 		return liveprobe.Observation{Outcome: liveprobe.Answered}, nil
@@ -138,5 +138,5 @@ func connection(protocol, text string) (liveprobe.Observation, error) {
 	case has("timed out"):
 		return liveprobe.Observation{Outcome: liveprobe.TimedOut}, nil
 	}
-	return liveprobe.Observation{}, fmt.Errorf("a connection ended with exit code %s and %q", code, said)
+	return liveprobe.Observation{}, fmt.Errorf("a connection ended with exit code %s and %q", code, message)
 }

@@ -19,7 +19,7 @@ func TestTheScriptSkipsInterimAnswersAndKeepsLongCookies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seen, err := parse(liveprobe.Steps{URL: &url.URL{Scheme: "http"}}, string(output))
+	seen, err := parseScriptOutput(liveprobe.Steps{URL: &url.URL{Scheme: "http"}}, string(output))
 	if err != nil || seen.Status != 302 || seen.Location != "/next" || strings.Join(seen.Cookies, "") != cookie {
 		t.Errorf("got %+v, %v", seen, err)
 	}

@@ -28,7 +28,7 @@ func TestTheMessagesOfBusyboxGiveOutcomes(t *testing.T) {
 		"tcp 127 nc: applet not found": "",
 	} {
 		protocol, text, _ := strings.Cut(line, " ")
-		if got, err := connection(protocol, text); got.Outcome != want || (err != nil) != (want == "") {
+		if got, err := parseConnectResult(protocol, text); got.Outcome != want || (err != nil) != (want == "") {
 			t.Errorf("%s: %v, %v; want %q", line, got, err, want)
 		}
 	}
@@ -38,7 +38,7 @@ func TestIncompleteOrForeignOutputIsAnError(t *testing.T) {
 	s := liveprobe.Steps{Name: "web", Protocol: "tcp", Port: 80, Tries: 1,
 		Backends: []netip.AddrPort{netip.MustParseAddrPort("[fd00::2]:80")}}
 	const good = "rcode SERVFAIL for web.a\nresolved 10.96.0.7\ntry 0 \nTerminated\n[fd00::2]:80 1 nc: timed out\nend\n"
-	seen, err := parse(s, good)
+	seen, err := parseScriptOutput(s, good)
 	if err != nil || seen.Addr.String() != "10.96.0.7" ||
 		seen.Name != (liveprobe.Observation{Outcome: liveprobe.Resolved}) ||
 		seen.Tries[0].Outcome != liveprobe.Connected || seen.Backends[0].Outcome != liveprobe.TimedOut {
@@ -46,7 +46,7 @@ func TestIncompleteOrForeignOutputIsAnError(t *testing.T) {
 	}
 	for _, bad := range []string{"", "end\n", strings.TrimSuffix(good, "end\n"), "sh: awk: not found\n" + good,
 		"resolved \x1b[2J\n" + good, "failed nslookup: applet not found\n" + good} {
-		if _, err := parse(s, bad); err == nil || strings.Contains(err.Error(), "\x1b") {
+		if _, err := parseScriptOutput(s, bad); err == nil || strings.Contains(err.Error(), "\x1b") {
 			t.Errorf("%q gives %v", bad, err)
 		}
 	}
@@ -54,12 +54,13 @@ func TestIncompleteOrForeignOutputIsAnError(t *testing.T) {
 
 func TestTheHeadOfAnAnswerIsRead(t *testing.T) {
 	u, _ := url.Parse("http://web/")
-	seen, err := parse(liveprobe.Steps{URL: u},
+	seen, err := parseScriptOutput(liveprobe.Steps{URL: u},
 		"http HTTP/1.1 302 Found \nheader Location: /next\x1b \nheader set-cookie: id=1; Path=/\nend\n")
 	if err != nil || seen.Status != 302 || seen.Location != "/next" || !slices.Equal(seen.Cookies, []string{"id=1; Path=/"}) {
 		t.Errorf("got %+v, %v", seen, err)
 	}
-	seen, err = parse(liveprobe.Steps{URL: u}, "http HTTP/1.1 400 No\nbody a plain request was sent to HTTPS port\nend\n")
+	seen, err = parseScriptOutput(liveprobe.Steps{URL: u},
+		"http HTTP/1.1 400 No\nbody a plain request was sent to HTTPS port\nend\n")
 	if err != nil || seen.Expects != explain.TLS {
 		t.Errorf("got %+v, %v", seen, err)
 	}
@@ -67,7 +68,7 @@ func TestTheHeadOfAnAnswerIsRead(t *testing.T) {
 
 func TestValuesAreArgumentsThatTheKubeletLeavesAlone(t *testing.T) {
 	u, _ := url.Parse("http://web/?$(HOME)';id")
-	argv := (&prober{}).container(command(liveprobe.Steps{Name: "web", URL: u}, 0)).Command
+	argv := (&prober{}).newContainer(scriptCommand(liveprobe.Steps{Name: "web", URL: u}, 0)).Command
 	if argv[3] != strings.ReplaceAll(script, "$", "$$") ||
 		!slices.ContainsFunc(argv[4:], func(s string) bool { return strings.HasPrefix(s, "GET /?$$(HOME)';id HTTP/1.1") }) {
 		t.Errorf("the arguments are %q", argv[4:])
