@@ -12,7 +12,7 @@ import (
 
 var aclPlugin = plugin{
 	name:       "acl",
-	parse:      (*reader).parseACL,
+	parse:      (*parser).parseACL,
 	takesZones: true,
 	doc:        "all actions, but no metrics or extended errors",
 }
@@ -24,11 +24,11 @@ var aclActions = map[string]directive.Action{
 	"drop":   &directive.Denial{Drop: true},
 }
 
-// acls are those of a server block. The first policy that matches counts.
-type acls []acl
+// aclRules are those of a server block. The first policy that matches counts.
+type aclRules []aclRule
 
-// acl says which clients may ask about the names in some zones.
-type acl struct {
+// aclRule says which clients may ask about the names in some zones.
+type aclRule struct {
 	Zones    directive.Zones
 	Policies []aclPolicy
 }
@@ -41,9 +41,9 @@ type aclPolicy struct {
 }
 
 // Compile is for directive.Plugin.
-func (as acls) Compile() (directive.Handler, error) { return as.actionFor, nil }
+func (as aclRules) Compile() (directive.Handler, error) { return as.actionFor, nil }
 
-func (as acls) actionFor(q *directive.Query) directive.Action {
+func (as aclRules) actionFor(q *directive.Query) directive.Action {
 	client := q.Client.WithZone("").Unmap()
 	containsClient := func(p netip.Prefix) bool { return p.Contains(client) }
 	for _, a := range as {
@@ -61,8 +61,8 @@ func (as acls) actionFor(q *directive.Query) directive.Action {
 }
 
 // parseACL reads which clients may ask.
-func (r *reader) parseACL(l *line) error {
-	var rule acl
+func (r *parser) parseACL(l *line) error {
+	var rule aclRule
 	zones, err := r.directiveZones(l, l.words[1:])
 	policies := l.block
 	if v := l.firstEnvVar(); v != "" {
@@ -87,16 +87,16 @@ func (r *reader) parseACL(l *line) error {
 		rule.Policies = append(rule.Policies, p)
 	}
 
-	rules := pluginConfig(r, "acl", new(acls))
+	rules := pluginConfig(r, "acl", new(aclRules))
 	*rules = append(*rules, rule)
 	return nil
 }
 
 // parseACLPolicy reads "ACTION [type QTYPE...] [net SOURCE...]".
-func parseACLPolicy(option *line) (p aclPolicy, err error) {
+func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 	var ok bool
-	if p.Action, ok = aclActions[strings.ToLower(option.words[0])]; !ok {
-		return p, option.errorf("acl: %q is not allow, block, filter or drop", option.words[0])
+	if policy.Action, ok = aclActions[strings.ToLower(option.words[0])]; !ok {
+		return policy, option.errorf("acl: %q is not allow, block, filter or drop", option.words[0])
 	}
 
 	isSection := func(w string) bool { return strings.EqualFold(w, "type") || strings.EqualFold(w, "net") }
@@ -104,11 +104,11 @@ func parseACLPolicy(option *line) (p aclPolicy, err error) {
 	for i, section := 1, ""; i < len(option.words); i++ {
 		switch w := option.words[i]; {
 		case !isSection(w) && section == "":
-			return p, option.errorf("acl: %q is neither type nor net", w)
+			return policy, option.errorf("acl: %q is neither type nor net", w)
 		case !isSection(w):
 			values[section] = append(values[section], w)
 		case i+1 == len(option.words) || isSection(option.words[i+1]):
-			return p, option.errorf("acl: %s needs a value", w)
+			return policy, option.errorf("acl: %s needs a value", w)
 		default:
 			section = strings.ToLower(w)
 		}
@@ -123,9 +123,9 @@ func parseACLPolicy(option *line) (p aclPolicy, err error) {
 	for _, w := range values["type"] {
 		t, ok := mdns.StringToType[w]
 		if !ok {
-			return p, option.errorf("acl: %q is not a record type", w)
+			return policy, option.errorf("acl: %q is not a record type", w)
 		}
-		p.Types = append(p.Types, t)
+		policy.Types = append(policy.Types, t)
 	}
 
 	for _, w := range values["net"] {
@@ -133,9 +133,9 @@ func parseACLPolicy(option *line) (p aclPolicy, err error) {
 		if a, errAddr := netip.ParseAddr(w); errAddr == nil && a.Zone() == "" {
 			prefix = netip.PrefixFrom(a, a.BitLen())
 		} else if err != nil {
-			return p, option.errorf("acl: %q is neither an address nor a range of addresses", w)
+			return policy, option.errorf("acl: %q is neither an address nor a range of addresses", w)
 		}
-		p.Clients = append(p.Clients, prefix)
+		policy.Clients = append(policy.Clients, prefix)
 	}
-	return p, nil
+	return policy, nil
 }

@@ -161,11 +161,11 @@ func summarizeProblems(problems []model.DNSProblem) string {
 }
 
 // Validate lists what is wrong with a configuration, for its author. A nil configuration has no problems.
-func Validate(c *model.DNSConfig, env Environment) []model.DNSProblem {
-	if c == nil {
+func Validate(config *model.DNSConfig, env Environment) []model.DNSProblem {
+	if config == nil {
 		return nil
 	}
-	parsed, err := Parse(c.Corefile, c.Custom, env)
+	parsed, err := Parse(config.Corefile, config.Custom, env)
 	if err != nil {
 		p := model.DNSProblem{File: "Corefile", Text: err.Error(), Invalid: true}
 		if at := new(caddytree.Error); errors.As(err, &at) {

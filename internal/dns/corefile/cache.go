@@ -11,8 +11,8 @@ import (
 
 var cachePlugin = plugin{
 	name:       "cache",
-	parse:      (*reader).parseCache,
-	repetition: repeatOverrides,
+	parse:      (*parser).parseCache,
+	onRepeat:   repeatOverrides,
 	takesZones: true,
 	doc:        "all options, but [the capacity is fixed](#the-cache)",
 }
@@ -21,7 +21,7 @@ var cachePlugin = plugin{
 const maxFailureTTL = 5 * time.Minute
 
 // currentCache returns the cache of the server block being read. Without a cache directive, it caches nothing.
-func (r *reader) currentCache() *forward.CacheConfig {
+func (r *parser) currentCache() *forward.CacheConfig {
 	server := r.currentBlock()
 	if server.Cache == nil {
 		server.Cache = new(forward.CacheConfig)
@@ -30,7 +30,7 @@ func (r *reader) currentCache() *forward.CacheConfig {
 }
 
 // parseCache reads "cache [TTL] [ZONES]" and its options, for the server block being read.
-func (r *reader) parseCache(l *line) error {
+func (r *parser) parseCache(l *line) error {
 	cache := r.currentCache()
 	if cache.Zones == nil { // CoreDNS's defaults
 		*cache = forward.CacheConfig{
@@ -66,7 +66,7 @@ func (r *reader) parseCache(l *line) error {
 	return nil
 }
 
-func (r *reader) parseCacheOption(option *line, cache *forward.CacheConfig) (err error) {
+func (r *parser) parseCacheOption(option *line, cache *forward.CacheConfig) (err error) {
 	limitsByKind := map[string]*forward.TTLLimits{"success": &cache.Success, "denial": &cache.Denial}
 	name := option.words[0]
 	args := option.words[1:]
@@ -108,7 +108,7 @@ func (r *reader) parseCacheOption(option *line, cache *forward.CacheConfig) (err
 
 // parseTTLLimits reads "success CAPACITY [TTL [MINTTL]]", or the same for denial. minato limits the bytes of the cache, and
 // not the number of answers.
-func (r *reader) parseTTLLimits(option *line, limits *forward.TTLLimits) (err error) {
+func (r *parser) parseTTLLimits(option *line, limits *forward.TTLLimits) (err error) {
 	args := option.words[1:]
 	if len(args) == 0 || !isNumber(args[0]) {
 		return option.errorf("%s needs the number of answers to keep", option.words[0])
@@ -126,7 +126,7 @@ func (r *reader) parseTTLLimits(option *line, limits *forward.TTLLimits) (err er
 	return err
 }
 
-func (r *reader) parseMaxTTL(l *line, word string) (time.Duration, error) {
+func (r *parser) parseMaxTTL(l *line, word string) (time.Duration, error) {
 	ttl, err := parseSeconds(l, word)
 	if err == nil && ttl == 0 {
 		r.warn(l, "with a TTL of 0, minato caches no such answers, but CoreDNS refuses such a Corefile")
@@ -148,30 +148,30 @@ func isNumber(word string) bool {
 }
 
 // parsePrefetch reads "prefetch AMOUNT [DURATION [PERCENTAGE%]]".
-func parsePrefetch(option *line) (p forward.Prefetch, err error) {
+func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 	args := option.words[1:]
 	if len(args) == 0 || len(args) > 3 {
-		return p, option.errorf("prefetch needs a number, which a duration and a percentage may follow")
+		return prefetch, option.errorf("prefetch needs a number, which a duration and a percentage may follow")
 	}
 
-	p = forward.Prefetch{MaxHitInterval: time.Minute, Percent: 10}
-	if p.MinHits, err = strconv.Atoi(args[0]); err != nil || p.MinHits < 0 {
-		return p, option.errorf("prefetch: %q is not a number of questions", args[0])
+	prefetch = forward.Prefetch{MaxHitInterval: time.Minute, Percent: 10}
+	if prefetch.MinHits, err = strconv.Atoi(args[0]); err != nil || prefetch.MinHits < 0 {
+		return prefetch, option.errorf("prefetch: %q is not a number of questions", args[0])
 	}
 
 	if len(args) > 1 {
-		if p.MaxHitInterval, err = parseDuration(option, args[1]); err != nil {
-			return p, err
+		if prefetch.MaxHitInterval, err = parseDuration(option, args[1]); err != nil {
+			return prefetch, err
 		}
 	}
 
 	if len(args) > 2 {
 		digits, ok := strings.CutSuffix(args[2], "%")
-		if p.Percent, err = strconv.Atoi(digits); !ok || err != nil || p.Percent < 10 || p.Percent > 90 {
-			return p, option.errorf("prefetch needs a percentage from 10%% to 90%%, not %q", args[2])
+		if prefetch.Percent, err = strconv.Atoi(digits); !ok || err != nil || prefetch.Percent < 10 || prefetch.Percent > 90 {
+			return prefetch, option.errorf("prefetch needs a percentage from 10%% to 90%%, not %q", args[2])
 		}
 	}
-	return p, nil
+	return prefetch, nil
 }
 
 // parseServeStale reads "serve_stale [DURATION [immediate [TTL [RECHECK]] | verify [TIMEOUT [TTL [RECHECK]]]]]".

@@ -54,7 +54,7 @@ import *.server
 // Parse reads a Corefile and the other files of the ConfigMaps, which are keyed by name. If there are only such files,
 // the built-in settings import them.
 func Parse(text string, custom map[string]string, env Environment) (*Config, error) {
-	r := &reader{env: env, files: custom, reported: map[model.DNSProblem]bool{}, usesDefault: text == "" && len(custom) > 0}
+	r := &parser{env: env, files: custom, reportedProblems: map[model.DNSProblem]bool{}, usesDefault: text == "" && len(custom) > 0}
 	r.env.Domain = strings.ToLower(strings.Trim(env.Domain, "."))
 	if env.CoreDNSHasFile == nil {
 		r.env.CoreDNSHasFile = func(string) bool { return false }
@@ -94,14 +94,14 @@ func Parse(text string, custom map[string]string, env Environment) (*Config, err
 	return &r.config, nil
 }
 
-// reader builds a Config.
-type reader struct {
+// parser builds a Config.
+type parser struct {
 	env              Environment
 	files            map[string]string // of the ConfigMaps, by their names
 	usesDefault      bool              // nobody has written the Corefile
 	hasClusterDomain bool              // a kubernetes directive has the cluster domain
 	config           Config            // Server has the settings of the port being read
-	work             int               // words read so far
+	workUsed         int               // words read so far
 
 	serverIndex map[string]int               // index in c.Server.Servers, by zone
 	steps       map[stepKey]directive.Plugin // those in c.Server.Steps
@@ -111,7 +111,7 @@ type reader struct {
 	seenDirectives   map[string]bool // directives of this server block so far
 	firstKubeOptions *string         // the options of the first kubernetes directive
 	clusterTTL       *int            // the lowest so far
-	reported         map[model.DNSProblem]bool
+	reportedProblems map[model.DNSProblem]bool
 }
 
 // maxWork limits the words of all server blocks, each counted once for each of its zones. Together with the limit on
@@ -124,16 +124,16 @@ const (
 )
 
 // parseServerBlock reads one server block, for each of its zones.
-func (r *reader) parseServerBlock(b serverBlock) error {
+func (r *parser) parseServerBlock(b serverBlock) error {
 	r.blockZones = b.zones
 	if i := slices.IndexFunc(b.block, func(l *line) bool { return l.words[0] == viewPlugin.name }); i >= 0 {
 		return viewPlugin.parse(r, b.block[i])
 	}
 
 	directives := r.lintLines(b.block, "")
-	size := max(b.weight(), len(directives)*minDirectiveWork)
+	cost := max(b.parseCost(), len(directives)*minDirectiveWork)
 	for _, r.zone = range r.blockZones {
-		if err := r.chargeWork(b.line, size); err != nil {
+		if err := r.chargeWork(b.line, cost); err != nil {
 			return err
 		}
 
@@ -158,9 +158,9 @@ func (r *reader) parseServerBlock(b serverBlock) error {
 }
 
 // chargeWork counts words against maxWork.
-func (r *reader) chargeWork(l *line, words int) error {
-	r.work += words
-	if r.work > maxWork {
+func (r *parser) chargeWork(l *line, words int) error {
+	r.workUsed += words
+	if r.workUsed > maxWork {
 		return l.errorf("the Corefile is too large: it has more than %d zones and directives or %d words, "+
 			"counted once for each zone of their server block", maxDirectives, maxWork)
 	}
@@ -168,12 +168,12 @@ func (r *reader) chargeWork(l *line, words int) error {
 }
 
 // currentBlock returns the settings of the server block being read.
-func (r *reader) currentBlock() *directive.BlockSettings {
+func (r *parser) currentBlock() *directive.BlockSettings {
 	return &r.config.Server.Servers[r.serverIndex[r.zone]]
 }
 
 // directiveZones reads the zones of a directive. Without any, they are those of the server block.
-func (r *reader) directiveZones(l *line, words []string) ([]string, error) {
+func (r *parser) directiveZones(l *line, words []string) ([]string, error) {
 	if len(words) == 0 {
 		return r.blockZones, r.chargeWork(l, len(r.blockZones))
 	}

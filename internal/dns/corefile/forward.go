@@ -13,18 +13,18 @@ import (
 
 var forwardPlugin = plugin{
 	name:  "forward",
-	parse: (*reader).parseForward,
+	parse: (*parser).parseForward,
 	doc: "all options except `resolver` and `doh_method`. [Upstreams](#upstreams) can use `tls://`, but not " +
 		"`https://`, `quic://` or host names",
 }
 
 var proxyPlugin = plugin{
 	name:  "proxy",
-	parse: (*reader).parseProxy,
+	parse: (*parser).parseProxy,
 	doc:   "like `forward`, without options",
 }
 
-func (r *reader) parseProxy(l *line) error {
+func (r *parser) parseProxy(l *line) error {
 	if len(l.block) > 0 || r.parseForward(l) != nil { // its options and its kinds of upstreams were not those of forward
 		return r.warnUnsupported(l)
 	}
@@ -35,15 +35,15 @@ func (r *reader) parseProxy(l *line) error {
 // maxUpstreams limits the upstream servers of one forward. CoreDNS allows 15.
 const maxUpstreams = 100
 
-// forwardReader reads one forward.
-type forwardReader struct {
-	*reader
+// forwardParser reads one forward.
+type forwardParser struct {
+	*parser
 	rule forward.Rule
 	tls  forward.TLSConfig // of all upstreams that use TLS
 }
 
 // parseForward reads the upstream servers of a zone.
-func (r *reader) parseForward(l *line) error {
+func (r *parser) parseForward(l *line) error {
 	if len(l.words) < 3 {
 		return l.errorf("forward needs a zone and an upstream server")
 	}
@@ -60,7 +60,7 @@ func (r *reader) parseForward(l *line) error {
 			l.words[1], len(zones), zones[0])
 	}
 
-	f := &forwardReader{reader: r, rule: forward.Rule{ServerZone: r.zone, Zone: zones[0], Cache: r.currentCache()}}
+	f := &forwardParser{parser: r, rule: forward.Rule{ServerZone: r.zone, Zone: zones[0], Cache: r.currentCache()}}
 	if err := f.parseOptions(l); err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (r *reader) parseForward(l *line) error {
 }
 
 // isShadowed reports whether an earlier forward of the server block takes all questions of a rule.
-func (r *reader) isShadowed(rule *forward.Rule) bool {
+func (r *parser) isShadowed(rule *forward.Rule) bool {
 	for i := range r.config.Server.Forward {
 		earlier := &r.config.Server.Forward[i]
 		if earlier.ServerZone != rule.ServerZone || len(earlier.Except)+len(earlier.NextRcodes) > 0 || earlier.NextOnNoData {
@@ -100,11 +100,11 @@ func (r *reader) isShadowed(rule *forward.Rule) bool {
 }
 
 // parseUpstream adds an upstream server, or those of a file in the format of resolv.conf.
-func (f *forwardReader) parseUpstream(l *line, to string) error {
-	scheme, rest, ok := strings.Cut(to, "://")
+func (f *forwardParser) parseUpstream(l *line, upstream string) error {
+	scheme, rest, ok := strings.Cut(upstream, "://")
 	if !ok {
 		scheme = "dns"
-		rest = to
+		rest = upstream
 	}
 
 	switch scheme {
@@ -115,19 +115,19 @@ func (f *forwardReader) parseUpstream(l *line, to string) error {
 		}
 		return f.addUpstreamsFromFile(l, rest)
 	case "tls":
-		return f.parseTLSUpstream(l, to, rest)
+		return f.parseTLSUpstream(l, upstream, rest)
 	}
 
-	f.warn(l, "%s has no effect, because upstream servers are asked over UDP, TCP or TLS only", to)
+	f.warn(l, "%s has no effect, because upstream servers are asked over UDP, TCP or TLS only", upstream)
 	return nil
 }
 
 // parseTLSUpstream adds ADDRESS, ADDRESS:PORT, ADDRESS%NAME, ADDRESS%NAME:PORT or [ADDRESS%NAME]:PORT.
-func (f *forwardReader) parseTLSUpstream(l *line, to, addr string) error {
+func (f *forwardParser) parseTLSUpstream(l *line, upstream, addr string) error {
 	settings := f.tls
 	if host, name, ok := strings.Cut(addr, "%"); ok {
 		if settings.ServerName != "" {
-			return l.errorf("forward: %s has a name of its own, so tls_servername is not allowed", to)
+			return l.errorf("forward: %s has a name of its own, so tls_servername is not allowed", upstream)
 		}
 		name, port, _ := strings.Cut(name, ":")
 		settings.ServerName = strings.TrimSuffix(name, "]")
@@ -142,15 +142,15 @@ func (f *forwardReader) parseTLSUpstream(l *line, to, addr string) error {
 
 	a, ok := parseAddrPort(addr, 853)
 	if !ok {
-		return notAnAddressError(l, to)
+		return notAnAddressError(l, upstream)
 	}
 
 	f.addUpstream(l, a, &settings)
 	return nil
 }
 
-func notAnAddressError(l *line, to string) error {
-	return l.errorf("forward: %q is not an address; minato does not look up the names of upstream servers", to)
+func notAnAddressError(l *line, upstream string) error {
+	return l.errorf("forward: %q is not an address; minato does not look up the names of upstream servers", upstream)
 }
 
 // parseAddrPort reads an address with or without a port.
@@ -163,7 +163,7 @@ func parseAddrPort(s string, defaultPort uint16) (netip.AddrPort, bool) {
 }
 
 // addUpstream adds an upstream server once. secure is nil for one without TLS.
-func (f *forwardReader) addUpstream(l *line, addr netip.AddrPort, tlsConfig *forward.TLSConfig) {
+func (f *forwardParser) addUpstream(l *line, addr netip.AddrPort, tlsConfig *forward.TLSConfig) {
 	if slices.Contains(f.rule.Upstreams, addr) {
 		first, hadTLS := f.rule.TLS[addr]
 		if hadTLS != (tlsConfig != nil) || (hadTLS && !strings.EqualFold(first.ServerName, tlsConfig.ServerName)) {
@@ -182,7 +182,7 @@ func (f *forwardReader) addUpstream(l *line, addr netip.AddrPort, tlsConfig *for
 }
 
 // addUpstreamsFromFile adds the upstream servers of the host's resolv.conf, or of a file in the ConfigMaps.
-func (f *forwardReader) addUpstreamsFromFile(l *line, name string) error {
+func (f *forwardParser) addUpstreamsFromFile(l *line, name string) error {
 	var addrs []netip.AddrPort
 	switch text, found := f.files[path.Base(name)]; {
 	case path.Clean(name) == "/etc/resolv.conf":
@@ -214,7 +214,7 @@ func (f *forwardReader) addUpstreamsFromFile(l *line, name string) error {
 }
 
 // parseTLSOption reads "tls", "tls CA", "tls CERT KEY" or "tls CERT KEY CA". The files are keys of the ConfigMaps.
-func (f *forwardReader) parseTLSOption(option *line) error {
+func (f *forwardParser) parseTLSOption(option *line) error {
 	args := option.words[1:]
 	if len(args) > 3 {
 		return option.errorf("tls takes at most three files: a certificate, its key, and the certificate authorities")

@@ -30,7 +30,7 @@ var upstreamOrderOptions = []string{"policy", "failover", "max_fails", "max_conn
 
 // parseOptions reads the block of a forward. CoreDNS's default policy is random, so without any of the upstreamOrderOptions, every
 // upstream may get every question, and forward.Fastest is allowed.
-func (f *forwardReader) parseOptions(l *line) error {
+func (f *forwardParser) parseOptions(l *line) error {
 	for _, s := range l.block {
 		for words := s.words; len(words) > 0; {
 			option := *s
@@ -50,17 +50,17 @@ func (f *forwardReader) parseOptions(l *line) error {
 	return nil
 }
 
-func (f *forwardReader) parseOption(option *line) (err error) {
+func (f *forwardParser) parseOption(option *line) (err error) {
 	rule := &f.rule
 	name := option.words[0]
 	args := option.words[1:]
-	switches := map[string]*bool{
+	boolOptions := map[string]*bool{
 		"force_tcp":                        &rule.ForceTCP,
 		"prefer_udp":                       &rule.PreferUDP,
 		"next_on_nodata":                   &rule.NextOnNoData,
 		"failfast_all_unhealthy_upstreams": &rule.Retries.FailFast,
 	}
-	if on := switches[name]; on != nil {
+	if on := boolOptions[name]; on != nil {
 		*on = true
 		return checkNoArgs(option)
 	}

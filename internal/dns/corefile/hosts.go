@@ -17,8 +17,8 @@ import (
 
 var hostsPlugin = plugin{
 	name:       "hosts",
-	parse:      (*reader).parseHosts,
-	repetition: repeatMerged,
+	parse:      (*parser).parseHosts,
+	onRepeat:   repeatMerged,
 	takesZones: true,
 	doc: "`ttl`, `fallthrough`, `fallthrough_unsupported`, `no_reverse`, wildcards, and files from the " +
 		"ConfigMaps. `/etc/hosts` is not read",
@@ -26,7 +26,7 @@ var hostsPlugin = plugin{
 
 // parseHosts reads names with their addresses. CoreDNS allows one list in a server block. minato joins several, so that a
 // list in coredns-custom works beside the one that a distribution ships.
-func (r *reader) parseHosts(l *line) error {
+func (r *parser) parseHosts(l *line) error {
 	files := l.words[1:min(2, len(l.words))] // the first argument is a file, even if it looks like a zone
 	zones, err := l.parseZones(l.words[1+len(files):])
 	if err != nil {
@@ -59,11 +59,11 @@ func (r *reader) parseHosts(l *line) error {
 	for _, s := range l.block {
 		switch w := s.words; w[0] {
 		case "fallthrough":
-			through, err := s.fallthroughZones()
+			optionZones, err := s.fallthroughZones()
 			if err != nil {
 				return err
 			}
-			list.Fallthrough = append(list.Fallthrough, through...)
+			list.Fallthrough = append(list.Fallthrough, optionZones...)
 			afterFallthrough = true
 		case "fallthrough_unsupported":
 			list.OnlyAddrs = true
@@ -91,9 +91,9 @@ func (r *reader) parseHosts(l *line) error {
 const DefaultHostsFile = "/etc/hosts"
 
 // warnMissingHostsFile reports a file that minato cannot read. People name one that does not exist, so that zones can follow.
-func (r *reader) warnMissingHostsFile(l *line, file string) {
+func (r *parser) warnMissingHostsFile(l *line, file string) {
 	p := model.DNSProblem{
-		Code: hostsFileMissing,
+		Code: codeHostsFileMissing,
 		Text: "hosts: file " + file + " is in none of the ConfigMaps, so only the lines in the block count",
 	}
 	if r.env.CoreDNSHasFile(file) {
@@ -105,7 +105,7 @@ func (r *reader) warnMissingHostsFile(l *line, file string) {
 }
 
 // hostsListFor finds the list of this server block for zones, or adds one.
-func (r *reader) hostsListFor(zones []string) *Hosts {
+func (r *parser) hostsListFor(zones []string) *Hosts {
 	lists := pluginConfig(r, "hosts", new(HostsLists))
 	i := slices.IndexFunc(*lists, func(h Hosts) bool { return slices.Equal(h.Zones, zones) })
 	if i < 0 {
@@ -116,7 +116,7 @@ func (r *reader) hostsListFor(zones []string) *Hosts {
 }
 
 // addHostsEntry adds the names of one line. It reports whether the words are an address followed by names.
-func addHostsEntry(h *Hosts, words []string) bool {
+func addHostsEntry(hosts *Hosts, words []string) bool {
 	if len(words) < 2 {
 		return false
 	}
@@ -138,11 +138,11 @@ func addHostsEntry(h *Hosts, words []string) bool {
 		if name != "." {
 			name = strings.TrimSuffix(name, ".")
 		}
-		if h.Addrs[name] == nil {
-			h.Order = append(h.Order, name)
+		if hosts.Addrs[name] == nil {
+			hosts.Order = append(hosts.Order, name)
 		}
-		if len(h.Addrs[name]) > maxDedupAddrs || !slices.Contains(h.Addrs[name], addr) {
-			h.Addrs[name] = append(h.Addrs[name], addr)
+		if len(hosts.Addrs[name]) > maxDedupAddrs || !slices.Contains(hosts.Addrs[name], addr) {
+			hosts.Addrs[name] = append(hosts.Addrs[name], addr)
 		}
 	}
 	return valid
@@ -190,18 +190,18 @@ func (lists HostsLists) HostsEntries() (n int) {
 	return n
 }
 
-func (h Hosts) compile() (out *compiledHosts, err error) {
-	out = &compiledHosts{
+func (h Hosts) compile() (compiled *compiledHosts, err error) {
+	compiled = &compiledHosts{
 		addrs:          map[string][]netip.Addr{},
 		wildcards:      map[string][]netip.Addr{},
 		namesByReverse: map[string][]string{},
 		ttl:            uint32(h.TTL),
 		onlyAddrs:      h.OnlyAddrs,
 	}
-	if out.zones, err = directive.ParseZones(h.Zones); err != nil {
+	if compiled.zones, err = directive.ParseZones(h.Zones); err != nil {
 		return nil, fmt.Errorf("hosts: %w", err)
 	}
-	if out.fallthroughZones, err = directive.ParseZones(h.Fallthrough); err != nil {
+	if compiled.fallthroughZones, err = directive.ParseZones(h.Fallthrough); err != nil {
 		return nil, fmt.Errorf("hosts: fallthrough: %w", err)
 	}
 
@@ -215,23 +215,23 @@ func (h Hosts) compile() (out *compiledHosts, err error) {
 		if !ok {
 			return nil, fmt.Errorf("hosts: %q is not a domain name", name)
 		}
-		if !out.coversName([]byte(wire)) {
+		if !compiled.coversName([]byte(wire)) {
 			continue // as with CoreDNS, also for the name of an address
 		}
 		if parent, ok := strings.CutPrefix(wire, "\x01*"); ok {
-			out.wildcards[parent] = addrs
+			compiled.wildcards[parent] = addrs
 			continue
 		}
 
-		out.addrs[wire] = addrs
+		compiled.addrs[wire] = addrs
 		for _, a := range addrs {
 			if !h.NoReverse {
 				reverse := dns.ReverseName(a)
-				out.namesByReverse[reverse] = append(out.namesByReverse[reverse], mdns.Fqdn(strings.ToLower(name)))
+				compiled.namesByReverse[reverse] = append(compiled.namesByReverse[reverse], mdns.Fqdn(strings.ToLower(name)))
 			}
 		}
 	}
-	return out, nil
+	return compiled, nil
 }
 
 // coversName reports whether the list is for names like this one.
@@ -243,7 +243,7 @@ func (h *compiledHosts) coversName(name []byte) bool {
 func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
 	reverse := q.Type == mdns.TypePTR
-	responsible, through := false, reverse
+	covered, fallsThrough := false, reverse
 	for _, h := range lists {
 		if !h.coversName(wire) && !reverse {
 			continue
@@ -253,11 +253,11 @@ func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Actio
 		if (reverse && names != nil) || (!reverse && !passed && (own != nil || wild != nil)) {
 			return h.buildReply(q, own, wild, names)
 		}
-		responsible = true
-		through = through || h.fallthroughZones.Contains(wire)
+		covered = true
+		fallsThrough = fallsThrough || h.fallthroughZones.Contains(wire)
 	}
 
-	if !responsible || through {
+	if !covered || fallsThrough {
 		return nil
 	}
 	return &directive.Reply{Rcode: mdns.RcodeServerFailure}
@@ -269,16 +269,16 @@ func parentName(wire []byte) []byte { return wire[1+int(wire[0]):] }
 // buildReply answers a question about a name with addresses of its own, those of a wildcard, and the names of an address. A
 // wildcard counts where the name itself has no address of that family.
 func (h *compiledHosts) buildReply(q *directive.Query, exact, wildcard []netip.Addr, names []string) *directive.Reply {
-	out := &directive.Reply{}
-	out.AddAddrs(q, h.ttl, exact)
-	if len(out.Answer) == 0 {
-		out.AddAddrs(q, h.ttl, wildcard)
+	reply := &directive.Reply{}
+	reply.AddAddrs(q, h.ttl, exact)
+	if len(reply.Answer) == 0 {
+		reply.AddAddrs(q, h.ttl, wildcard)
 	}
 	if q.Type == mdns.TypePTR {
 		header := mdns.RR_Header{Name: q.Name.String(), Rrtype: q.Type, Class: mdns.ClassINET, Ttl: h.ttl}
 		for _, n := range names {
-			out.Answer = append(out.Answer, &mdns.PTR{Hdr: header, Ptr: n})
+			reply.Answer = append(reply.Answer, &mdns.PTR{Hdr: header, Ptr: n})
 		}
 	}
-	return out
+	return reply
 }

@@ -14,18 +14,18 @@ func notSupportedText(l *line) string {
 	return fmt.Sprintf("directive %q is not supported, so it has no effect", l.words[0])
 }
 
-func (r *reader) warnUnsupported(l *line) error {
+func (r *parser) warnUnsupported(l *line) error {
 	r.warn(l, "%s", notSupportedText(l))
 	return nil
 }
 
 // noopPlugin is a plugin that needs no work: minato always does what it asks for, or only CoreDNS needs it.
-func noopPlugin(name string, onRepeat repetition) plugin {
+func noopPlugin(name string, onRepeat repeatPolicy) plugin {
 	return plugin{
-		name:       name,
-		repetition: onRepeat,
-		parse:      func(*reader, *line) error { return nil },
-		doc:        "always on, or not needed",
+		name:     name,
+		onRepeat: onRepeat,
+		parse:    func(*parser, *line) error { return nil },
+		doc:      "always on, or not needed",
 	}
 }
 
@@ -34,8 +34,8 @@ func diagnosticPlugin(name string) plugin {
 	return plugin{
 		name: name,
 		doc:  "ignored, with an Event",
-		parse: func(r *reader, l *line) error {
-			r.warnProblem(l, model.DNSProblem{Code: diagnosticsIgnored, Text: notSupportedText(l)})
+		parse: func(r *parser, l *line) error {
+			r.warnProblem(l, model.DNSProblem{Code: codeDiagnosticsIgnored, Text: notSupportedText(l)})
 			return nil
 		},
 	}
@@ -44,7 +44,7 @@ func diagnosticPlugin(name string) plugin {
 var bufsizePlugin = plugin{
 	name: "bufsize",
 	doc:  "only 1232",
-	parse: func(r *reader, l *line) error {
+	parse: func(r *parser, l *line) error {
 		if args := strings.Join(l.words[1:], " "); args != "" && args != "1232" {
 			r.warn(l, "bufsize %s has no effect, because minato's limit is always 1232 bytes", args)
 		}
@@ -54,17 +54,17 @@ var bufsizePlugin = plugin{
 
 var autopathPlugin = plugin{
 	name:  "autopath",
-	parse: (*reader).parseAutopath,
+	parse: (*parser).parseAutopath,
 	doc:   "[ignored](#autopath-and-ndots)",
 }
 
 // parseAutopath is harmless only with the pods' own search path. That of a file may have domains that clients do not try.
-func (r *reader) parseAutopath(l *line) error {
+func (r *parser) parseAutopath(l *line) error {
 	if l.words[len(l.words)-1] != "@kubernetes" {
 		return r.warnUnsupported(l)
 	}
 	r.warnProblem(l, model.DNSProblem{
-		Code:   autopathIgnored,
+		Code:   codeAutopathIgnored,
 		Text:   "autopath has no effect: clients try their search domains by themselves, with more queries",
 		Advice: `to save queries, give pods ndots: 2 with dnsConfig: {options: [{name: ndots, value: "2"}]}`,
 	})
@@ -76,7 +76,7 @@ func externalZonePlugin(name string, firstZone int) plugin {
 	return plugin{
 		name: name,
 		doc:  "not supported; [keep the zone on a CoreDNS](../migrate/coredns.md#keep-a-zone-on-coredns)",
-		parse: func(r *reader, l *line) error {
+		parse: func(r *parser, l *line) error {
 			zones, _ := r.directiveZones(l, l.words[min(firstZone, len(l.words)):]) // without zones, there is no advice
 			r.warnProblem(l, model.DNSProblem{Text: notSupportedText(l), Advice: r.delegationAdvice(zones)})
 			return nil
@@ -85,7 +85,7 @@ func externalZonePlugin(name string, firstZone int) plugin {
 }
 
 // delegationAdvice says how to keep zones on a CoreDNS. It is empty if that would take the cluster's names along.
-func (r *reader) delegationAdvice(zones []string) string {
+func (r *parser) delegationAdvice(zones []string) string {
 	if len(zones) == 0 || slices.ContainsFunc(zones, func(zone string) bool { return isInZone(r.env.Domain, zone) }) {
 		return ""
 	}
@@ -96,12 +96,12 @@ func (r *reader) delegationAdvice(zones []string) string {
 
 var viewPlugin = plugin{
 	name:  "view",
-	parse: (*reader).parseView,
+	parse: (*parser).parseView,
 	doc:   "not supported; the whole server block is skipped",
 }
 
 // parseView is the only directive of its server block that is read.
-func (r *reader) parseView(l *line) error {
+func (r *parser) parseView(l *line) error {
 	problem := model.DNSProblem{
 		Advice: r.delegationAdvice(r.blockZones),
 		Text: "minato cannot evaluate a view, so the server block " +

@@ -16,8 +16,8 @@ import (
 
 var kubernetesPlugin = plugin{
 	name:       "kubernetes",
-	parse:      (*reader).parseKubernetes,
-	repetition: repeatOverrides,
+	parse:      (*parser).parseKubernetes,
+	onRepeat:   repeatOverrides,
 	takesZones: true,
 	doc: "zones and `fallthrough` apply to their own server block. [`pods`](#pods-verified), `ttl`, " +
 		"`endpoint_pod_names`, `noendpoints`, `namespaces` and `ignore empty_service` apply to all blocks",
@@ -31,7 +31,7 @@ type clusterZones struct {
 	TTL         int // seconds
 }
 
-func (r *reader) currentClusterZones() *clusterZones {
+func (r *parser) currentClusterZones() *clusterZones {
 	return pluginConfig(r, "kubernetes", &clusterZones{TTL: dns.DefaultTTL})
 }
 
@@ -53,7 +53,7 @@ func (c *clusterZones) Compile() (directive.Handler, error) {
 
 // parseKubernetes reads the options of the cluster zone. It does not support "labels": the DNS server does not track the
 // labels of Services, so that changing them causes no work.
-func (r *reader) parseKubernetes(l *line) error {
+func (r *parser) parseKubernetes(l *line) error {
 	zones, err := r.directiveZones(l, l.words[1:])
 	if err != nil {
 		return err
@@ -135,7 +135,7 @@ func (r *reader) parseKubernetes(l *line) error {
 const maxExtraDomains = 256
 
 // recordClusterDomains records the forward zones of a kubernetes directive. PTR records point into the first one.
-func (r *reader) recordClusterDomains(l *line, zones []string) error {
+func (r *parser) recordClusterDomains(l *line, zones []string) error {
 	cluster, block := &r.config.Cluster, r.currentClusterZones()
 	for _, zone := range zones {
 		if isReverseZone(zone) {
@@ -163,7 +163,7 @@ func isReverseZone(zone string) bool {
 func isInZone(name, zone string) bool { return mdns.IsSubDomain(mdns.Fqdn(zone), mdns.Fqdn(name)) }
 
 // servesClusterDomain reports whether a server block has a kubernetes directive for the cluster domain.
-func (r *reader) servesClusterDomain(b serverBlock) bool {
+func (r *parser) servesClusterDomain(b serverBlock) bool {
 	hasDomain := func(zone string) bool { return isInZone(r.env.Domain, zone) }
 	return slices.ContainsFunc(b.zones, hasDomain) && slices.ContainsFunc(b.block, func(l *line) bool {
 		zones, _ := l.parseZones(l.words[1:]) // an error is reported when the directive is read
@@ -180,7 +180,7 @@ var sharedOptions = []string{"pods", "endpoint_pod_names", "noendpoints", "names
 
 // warnIfOptionsDiffer warns if a kubernetes directive has other options than an earlier one, because there is only one table
 // of names.
-func (r *reader) warnIfOptionsDiffer(l *line) {
+func (r *parser) warnIfOptionsDiffer(l *line) {
 	var options []string
 	for _, s := range l.block {
 		if slices.Contains(sharedOptions, s.words[0]) {
@@ -202,7 +202,7 @@ func (r *reader) warnIfOptionsDiffer(l *line) {
 
 // updateClusterTTL gives the cluster's names the lowest TTL that a server block has for them. They are never cached, but
 // clients get the TTL that CoreDNS's cache would give them.
-func (r *reader) updateClusterTTL(blockLine *line) {
+func (r *parser) updateClusterTTL(blockLine *line) {
 	if !r.seenDirectives["kubernetes"] {
 		return
 	}
@@ -234,7 +234,7 @@ func (r *reader) updateClusterTTL(blockLine *line) {
 	if r.clusterTTL != nil && *r.clusterTTL != lowest {
 		lowest = min(lowest, *r.clusterTTL)
 		r.warnProblem(blockLine, model.DNSProblem{
-			Code: clusterTTLShared,
+			Code: codeClusterTTLShared,
 			Text: "an earlier kubernetes has another TTL: minato uses the lowest in all server blocks",
 		})
 	}
@@ -245,7 +245,7 @@ func (r *reader) updateClusterTTL(blockLine *line) {
 
 // completeServers decides who answers the cluster's names on a port. As with CoreDNS, only blocks with a kubernetes
 // directive do. If the Corefile has none, clients get these names anyway, except from a block below the cluster domain.
-func (r *reader) completeServers(blocks []serverBlock, forClients bool) {
+func (r *parser) completeServers(blocks []serverBlock, forClients bool) {
 	servers := &r.config.Server.Servers
 	if _, ok := r.serverIndex["."]; !ok {
 		*servers = append(*servers, directive.BlockSettings{Zone: ".", Empty: true})

@@ -26,7 +26,7 @@ var zoneListOptions = []string{"disable", "except", "fallthrough"}
 
 // lintLines returns the lines without those that have an environment variable: the variables of this process are not
 // CoreDNS's, and may be secrets. It warns about these lines, and about layouts that CoreDNS reads differently.
-func (r *reader) lintLines(lines []*line, parent string) (usable []*line) {
+func (r *parser) lintLines(lines []*line, parent string) (usable []*line) {
 	for _, l := range lines {
 		name := strings.TrimSpace(parent + " " + l.words[0])
 		if v := caddytree.FirstEnvVar(l.words...); v != "" && !strings.HasPrefix(name, "acl") {
@@ -54,7 +54,7 @@ func (r *reader) lintLines(lines []*line, parent string) (usable []*line) {
 }
 
 // lintImports warns about imports without a file, and about files of coredns-custom without an import.
-func (r *reader) lintImports(tree *caddytree.Tree) {
+func (r *parser) lintImports(tree *caddytree.Tree) {
 	imported := map[string]bool{}
 	for _, imp := range tree.Imports {
 		l := &line{file: imp.File, number: imp.LineNumber}

@@ -4,12 +4,12 @@ import "strings"
 
 var loadbalancePlugin = plugin{
 	name:  "loadbalance",
-	parse: (*reader).parseLoadbalance,
+	parse: (*parser).parseLoadbalance,
 	doc:   "without options",
 }
 
 // parseLoadbalance shuffles the addresses in answers. Those of the cluster's names always rotate.
-func (r *reader) parseLoadbalance(l *line) error {
+func (r *parser) parseLoadbalance(l *line) error {
 	if args := strings.Join(l.words[1:], " "); (args != "" && args != "round_robin") || len(l.block) > 0 {
 		r.warn(l, "the options of loadbalance are not supported, so they have no effect")
 	}

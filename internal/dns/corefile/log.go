@@ -13,20 +13,20 @@ import (
 )
 
 var errorsPlugin = plugin{
-	name:       "errors",
-	parse:      (*reader).parseErrors,
-	repetition: repeatMerged,
-	doc:        "logs queries that no upstream answered",
+	name:     "errors",
+	parse:    (*parser).parseErrors,
+	onRepeat: repeatMerged,
+	doc:      "logs queries that no upstream answered",
 }
 
-func (r *reader) parseErrors(*line) error {
+func (r *parser) parseErrors(*line) error {
 	r.config.Server.LogErrors = true
 	return nil
 }
 
 var logPlugin = plugin{
 	name:  "log",
-	parse: (*reader).parseLog,
+	parse: (*parser).parseLog,
 	doc:   "names and `class`, but no custom format",
 }
 
@@ -39,10 +39,10 @@ type logRule struct {
 }
 
 // parseLog reads "log [NAMES...] [FORMAT]". As with CoreDNS, a single argument is a name.
-func (r *reader) parseLog(l *line) error {
+func (r *parser) parseLog(l *line) error {
 	names := l.words[1:]
 	if last := len(names) - 1; last >= 0 && strings.Contains(names[last], "{") {
-		r.warnProblem(l, model.DNSProblem{Code: logFormatIgnored, Text: "the format of log has no effect: minato has its own"})
+		r.warnProblem(l, model.DNSProblem{Code: codeLogFormatIgnored, Text: "the format of log has no effect: minato has its own"})
 		names = names[:max(last, 1)]
 	} else if last < 0 {
 		names = []string{"."}

@@ -46,19 +46,19 @@ var plugins = []plugin{
 // plugin describes a directive. One that acts on queries fills in pluginConfig when it reads a line.
 type plugin struct {
 	name       string
-	parse      func(*reader, *line) error
-	repetition repetition
+	parse      func(*parser, *line) error
+	onRepeat   repeatPolicy
 	takesZones bool
 	doc        string // for the reference
 }
 
-// repetition says what a second directive of the same name in a server block means.
-type repetition uint8
+// repeatPolicy says what a second directive of the same name in a server block means.
+type repeatPolicy uint8
 
 const (
-	repeatAllowed   repetition = iota
-	repeatMerged               // CoreDNS refuses it, and minato loses nothing
-	repeatOverrides            // CoreDNS refuses it, and its options replace earlier ones
+	repeatAllowed   repeatPolicy = iota
+	repeatMerged                 // CoreDNS refuses it, and minato loses nothing
+	repeatOverrides              // CoreDNS refuses it, and its options replace earlier ones
 )
 
 // pluginIndex returns the index of a plugin, or -1.
@@ -70,7 +70,7 @@ func lookupPlugin(name string) plugin {
 	if i := pluginIndex(name); i >= 0 {
 		return plugins[i]
 	}
-	return plugin{name: name, parse: (*reader).warnUnsupported}
+	return plugin{name: name, parse: (*parser).warnUnsupported}
 }
 
 // PluginOrder returns the names of the plugins.
@@ -81,13 +81,13 @@ func PluginOrder() (names []string) {
 	return names
 }
 
-func (r *reader) parseDirective(l *line) error {
+func (r *parser) parseDirective(l *line) error {
 	p := lookupPlugin(l.words[0])
 	switch {
-	case r.seenDirectives[p.name] && p.repetition == repeatOverrides:
+	case r.seenDirectives[p.name] && p.onRepeat == repeatOverrides:
 		r.warn(l, "this server block already has a %s: minato uses the options of the last one, "+
 			"but CoreDNS refuses such a Corefile", p.name)
-	case r.seenDirectives[p.name] && p.repetition == repeatMerged:
+	case r.seenDirectives[p.name] && p.onRepeat == repeatMerged:
 		r.noteDifference(l, "this server block already has a %s: minato accepts both, but CoreDNS refuses such a Corefile", p.name)
 	}
 	r.seenDirectives[p.name] = true
@@ -98,7 +98,7 @@ func (r *reader) parseDirective(l *line) error {
 type stepKey struct{ zone, plugin string }
 
 // pluginConfig returns the settings of a plugin in the server block being read. The first call adds it to the chain.
-func pluginConfig[T directive.Plugin](r *reader, name string, empty T) T {
+func pluginConfig[T directive.Plugin](r *parser, name string, empty T) T {
 	key := stepKey{r.zone, name}
 	if r.steps[key] == nil {
 		r.steps[key] = empty

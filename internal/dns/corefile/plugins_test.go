@@ -58,13 +58,13 @@ func TestOnlyListedWarningsAreHarmless(t *testing.T) {
 		code   model.DNSCode // "": it blocks
 		advice string
 	}{
-		"autopath @kubernetes":           {autopathIgnored, "ndots: 2"},
+		"autopath @kubernetes":           {codeAutopathIgnored, "ndots: 2"},
 		"autopath my-resolv.conf":        {},
-		"log . {combined}":               {code: logFormatIgnored},
-		"trace zipkin a:1 {; every 9; }": {code: diagnosticsIgnored},
+		"log . {combined}":               {code: codeLogFormatIgnored},
+		"trace zipkin a:1 {; every 9; }": {code: codeDiagnosticsIgnored},
 		"dnstap":                         {},
 		"proxy . 192.0.2.1 {; spray; }":  {},
-		"hosts dummy.hosts corp.test":    {code: hostsFileMissing},
+		"hosts dummy.hosts corp.test":    {code: codeHostsFileMissing},
 		"hosts /mounted corp.test":       {advice: "copy them"},
 		"file db corp.test":              {advice: "server block `corp.test` the line `forward . CLUSTER-IP`"},
 		"file db":                        {},
@@ -74,7 +74,7 @@ func TestOnlyListedWarningsAreHarmless(t *testing.T) {
 		"}; corp {; view v {; expr type() == 'A'; }":                             {advice: "`corp`"},
 		"}; corp {; view v {; expr incidr(client_ip(), '10.0.0.0/8'); }":         {advice: "stay with CoreDNS"},
 		"kubernetes cluster.local {; pods verified; }":                           {advice: "dns.watchPods=true"},
-		"kubernetes cluster.local; }; corp {; kubernetes {; ttl 60; upstream; }": {code: clusterTTLShared},
+		"kubernetes cluster.local; }; corp {; kubernetes {; ttl 60; upstream; }": {code: codeClusterTTLShared},
 		"kubernetes cluster.local; }; corp {; kubernetes {; noendpoints; }":      {advice: "this one {noendpoints}"},
 	} {
 		c, err := Parse(strings.ReplaceAll(". {; "+lines+"; }", "; ", "\n"), nil, mounting)

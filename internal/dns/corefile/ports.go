@@ -25,7 +25,7 @@ func (l *line) hasDirective(name string) bool {
 }
 
 // parseBlockKeys reads the zones and ports of a server block, and warns about those that cannot be served.
-func (r *reader) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
+func (r *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 	for _, key := range b.words {
 		scheme, rest, ok := strings.Cut(strings.ToLower(key), "://")
 		if !ok {
@@ -80,7 +80,7 @@ func guessClientPort(blocks []serverBlock) uint16 {
 const maxPorts = 16
 
 // parsePorts reads the server blocks that clients reach, and those on other ports to which forwards lead.
-func (r *reader) parsePorts(blocks []serverBlock) error {
+func (r *parser) parsePorts(blocks []serverBlock) error {
 	byPort := map[uint16][]serverBlock{}
 	clientPort := guessClientPort(blocks)
 	for _, b := range blocks {
@@ -133,7 +133,7 @@ func (r *reader) parsePorts(blocks []serverBlock) error {
 // resolveLocalUpstreams returns the Corefile's own ports to which the forwards of a port lead, and gives them one spelling. A
 // forward to the same port counts only after a rewrite. Otherwise it would be a loop, and must mean a resolver of the
 // host.
-func (r *reader) resolveLocalUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
+func (r *parser) resolveLocalUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
 	localhost := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	for _, rule := range r.config.Server.Forward {
 		rewrites := r.steps[stepKey{rule.ServerZone, rewritePlugin.name}] != nil

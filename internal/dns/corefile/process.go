@@ -18,22 +18,22 @@ const MaxLameduck = 30 * time.Second
 
 var (
 	healthPlugin = plugin{name: "health", parse: httpDirectiveParser(":8080"), doc: probesDoc}
-	readyPlugin  = plugin{name: "ready", parse: httpDirectiveParser(":8181"), repetition: repeatMerged, doc: probesDoc}
+	readyPlugin  = plugin{name: "ready", parse: httpDirectiveParser(":8181"), onRepeat: repeatMerged, doc: probesDoc}
 )
 
 const probesDoc = "served by DNS pods, with `lameduck` up to 30 seconds. Agents ignore both, and `minato up` ignores " +
 	"their addresses"
 
 var prometheusPlugin = plugin{
-	name:       "prometheus",
-	parse:      httpDirectiveParser("localhost:9153"),
-	repetition: repeatMerged,
-	doc:        "always on, at port 9153 (agents: 10249). DNS pods also use the directive's address",
+	name:     "prometheus",
+	parse:    httpDirectiveParser("localhost:9153"),
+	onRepeat: repeatMerged,
+	doc:      "always on, at port 9153 (agents: 10249). DNS pods also use the directive's address",
 }
 
 // httpDirectiveParser reads a directive with an HTTP address. fallback is CoreDNS's default.
-func httpDirectiveParser(defaultAddr string) func(*reader, *line) error {
-	return func(r *reader, l *line) error {
+func httpDirectiveParser(defaultAddr string) func(*parser, *line) error {
+	return func(r *parser, l *line) error {
 		if r.env.InPod {
 			r.parseHTTPDirective(l, defaultAddr)
 		}
@@ -41,7 +41,7 @@ func httpDirectiveParser(defaultAddr string) func(*reader, *line) error {
 	}
 }
 
-func (r *reader) parseHTTPDirective(l *line, defaultAddr string) {
+func (r *parser) parseHTTPDirective(l *line, defaultAddr string) {
 	name := l.words[0]
 	process := &r.config.Process
 	address := defaultAddr
@@ -65,7 +65,7 @@ func (r *reader) parseHTTPDirective(l *line, defaultAddr string) {
 	}
 }
 
-func (r *reader) parseLameduck(l *line) {
+func (r *parser) parseLameduck(l *line) {
 	d, err := time.ParseDuration(l.words[len(l.words)-1])
 	switch {
 	case err != nil || len(l.words) != 2:

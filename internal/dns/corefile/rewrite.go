@@ -10,7 +10,7 @@ import (
 
 var rewritePlugin = plugin{
 	name:  "rewrite",
-	parse: (*reader).parseRewrite,
+	parse: (*parser).parseRewrite,
 	doc:   "`name`, `type`, `ttl` and `rcode` rules, but not `edns0`, `class` or `cname`",
 }
 
@@ -23,7 +23,7 @@ var matchKinds = map[string]MatchKind{
 }
 
 // parseRewrite reads a rule. As with CoreDNS, its words may also be in a block, on any number of lines.
-func (r *reader) parseRewrite(l *line) error {
+func (r *parser) parseRewrite(l *line) error {
 	words := slices.Clone(l.words[1:])
 	for _, s := range l.block {
 		words = append(words, s.words...)
@@ -68,7 +68,7 @@ func (r *reader) parseRewrite(l *line) error {
 }
 
 // parseRewriteRule reads what is replaced, and by what; ok is false for a rule that is not supported, about which it warns.
-func (r *reader) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bool, err error) {
+func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bool, err error) {
 	argCounts := map[string]int{"name": 2, "type": 2, "ttl": 2, "rcode": 3} // arguments after the kind of match
 	fields := map[string]RewriteField{
 		"name":  RewriteName,

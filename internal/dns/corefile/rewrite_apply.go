@@ -70,21 +70,21 @@ type matcher struct {
 	regex *regexp.Regexp
 }
 
-func (m Match) compile() (out matcher, err error) {
-	out = matcher{kind: m.Kind, text: strings.ToLower(m.Text)}
+func (m Match) compile() (compiled matcher, err error) {
+	compiled = matcher{kind: m.Kind, text: strings.ToLower(m.Text)}
 	switch m.Kind {
 	case MatchExact, MatchSuffix:
-		out.text = mdns.Fqdn(out.text)
+		compiled.text = mdns.Fqdn(compiled.text)
 	case MatchRegex:
-		if out.regex, err = regexp.Compile(m.Text); err != nil {
-			return out, fmt.Errorf("rewrite: %w", err)
+		if compiled.regex, err = regexp.Compile(m.Text); err != nil {
+			return compiled, fmt.Errorf("rewrite: %w", err)
 		}
 	}
-	return out, nil
+	return compiled, nil
 }
 
-// replace returns the new name; ok is false when the name does not match.
-func (m *matcher) replace(name, to string) (out string, ok bool) {
+// replaceName returns the new name; ok is false when the name does not match.
+func (m *matcher) replaceName(name, to string) (out string, ok bool) {
 	switch m.kind {
 	case MatchExact:
 		return to, name == m.text
@@ -116,8 +116,8 @@ type compiledRewrite struct {
 
 type compiledAnswerRewrite struct {
 	matcher
-	to    string
-	value bool
+	to             string
+	rewritesTarget bool
 }
 
 // Rewrites are those of a server block. The first one that matches counts, and after one with Continue the next too.
@@ -128,16 +128,16 @@ func (rules Rewrites) Compile() (directive.Handler, error) {
 	return compileRules(rules, Rewrite.compile, applyRewrites)
 }
 
-func (r Rewrite) compile() (out *compiledRewrite, err error) {
-	out = &compiledRewrite{Rewrite: r, to: strings.ToLower(r.To)}
-	if out.match, err = r.Match.compile(); err != nil {
+func (r Rewrite) compile() (compiled *compiledRewrite, err error) {
+	compiled = &compiledRewrite{Rewrite: r, to: strings.ToLower(r.To)}
+	if compiled.match, err = r.Match.compile(); err != nil {
 		return nil, err
 	}
 
 	switch r.Field {
 	case RewriteName:
 		if r.Match.Kind != MatchPrefix && r.Match.Kind != MatchSubstring {
-			out.to = mdns.Fqdn(out.to)
+			compiled.to = mdns.Fqdn(compiled.to)
 		}
 	case RewriteType:
 		from, ok := mdns.StringToType[strings.ToUpper(r.From)]
@@ -145,11 +145,11 @@ func (r Rewrite) compile() (out *compiledRewrite, err error) {
 		if !ok || !okTo {
 			return nil, fmt.Errorf("rewrite type %s %s: there is no such record type", r.From, r.To)
 		}
-		out.fromCode, out.toCode = int(from), int(to)
+		compiled.fromCode, compiled.toCode = int(from), int(to)
 	case RewriteRcode:
 		var errTo error
-		out.fromCode, err = parseRcode(r.From)
-		out.toCode, errTo = parseRcode(r.To)
+		compiled.fromCode, err = parseRcode(r.From)
+		compiled.toCode, errTo = parseRcode(r.To)
 		if err := cmp.Or(err, errTo); err != nil {
 			return nil, fmt.Errorf("rewrite rcode: %w", err)
 		}
@@ -160,9 +160,9 @@ func (r Rewrite) compile() (out *compiledRewrite, err error) {
 		if err != nil {
 			return nil, err
 		}
-		out.answers = append(out.answers, compiledAnswerRewrite{m, strings.ToLower(a.To), a.Value})
+		compiled.answers = append(compiled.answers, compiledAnswerRewrite{m, strings.ToLower(a.To), a.Value})
 	}
-	return out, nil
+	return compiled, nil
 }
 
 type appliedRewrites []appliedRewrite
@@ -170,7 +170,7 @@ type appliedRewrites []appliedRewrite
 // appliedRewrite is a rewrite that matched a question, with the names before and after it.
 type appliedRewrite struct {
 	*compiledRewrite
-	before, after string
+	oldName, newName string
 }
 
 // applyRewrites returns nil if no rule matches.
@@ -179,7 +179,7 @@ func applyRewrites(rules []*compiledRewrite, q *directive.Query) directive.Actio
 	var applied appliedRewrites
 	for _, r := range rules {
 		before := query.Name
-		if !r.apply(&query) {
+		if !r.rewriteQuery(&query) {
 			continue
 		}
 		applied = append(applied, appliedRewrite{r, before, query.Name})
@@ -194,7 +194,7 @@ func applyRewrites(rules []*compiledRewrite, q *directive.Query) directive.Actio
 	return &directive.QueryRewrite{Name: query.Name, Type: query.Type, RestoreReply: applied.restoreReply}
 }
 
-func (r *compiledRewrite) apply(q *directive.QueryRewrite) bool {
+func (r *compiledRewrite) rewriteQuery(q *directive.QueryRewrite) bool {
 	if r.Field == RewriteType {
 		matches := int(q.Type) == r.fromCode
 		if matches {
@@ -202,7 +202,7 @@ func (r *compiledRewrite) apply(q *directive.QueryRewrite) bool {
 		}
 		return matches
 	}
-	to, ok := r.match.replace(q.Name, r.to)
+	to, ok := r.match.replaceName(q.Name, r.to)
 	if ok && r.Field == RewriteName {
 		q.Name = to
 	}
@@ -243,24 +243,24 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 		h.Ttl = min(max(h.Ttl, uint32(r.TTLRange[0])), uint32(r.TTLRange[1]))
 	}
 
-	value := recordTarget(rr)
+	target := recordTarget(rr)
 	for _, a := range slices.Backward(r.answers) {
 		name := &h.Name
-		if a.value {
-			name = value
+		if a.rewritesTarget {
+			name = target
 		}
 		if name == nil {
 			continue
 		}
-		if to, ok := a.replace(strings.ToLower(*name), a.to); ok {
+		if to, ok := a.replaceName(strings.ToLower(*name), a.to); ok {
 			*name = mdns.Fqdn(to)
 		}
 	}
 
 	if r.Field == RewriteName && (r.AnswerAuto || r.match.kind == MatchExact) {
 		r.restoreName(&h.Name)
-		if value != nil {
-			r.restoreName(value)
+		if target != nil {
+			r.restoreName(target)
 		}
 	}
 }
@@ -268,7 +268,7 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 // restoreName changes a name in a reply back, if it is the rewritten name or below it, or for MatchSuffix if it has the new
 // suffix.
 func (r *appliedRewrite) restoreName(name *string) {
-	before, after := r.before, r.after
+	before, after := r.oldName, r.newName
 	if r.match.kind == MatchSuffix {
 		before, after = r.match.text, r.to
 	}

@@ -15,7 +15,7 @@ import (
 
 var templatePlugin = plugin{
 	name:       "template",
-	parse:      (*reader).parseTemplate,
+	parse:      (*parser).parseTemplate,
 	takesZones: true,
 	doc: "all options except `ederror`, `expr` and `var`. Templates can use only `.Name`, `.Zone`, `.Class`, " +
 		"`.Type`, `.Match`, `.Group` and `.Remote`",
@@ -25,7 +25,7 @@ var templatePlugin = plugin{
 var unsupportedFieldPattern = regexp.MustCompile(`\{\{(?:[^}]*[\s(|])?\.(Regex|Message|Question|Meta)\b`)
 
 // parseTemplate reads how answers are made from questions.
-func (r *reader) parseTemplate(l *line) error {
+func (r *parser) parseTemplate(l *line) error {
 	words := l.words[1:]
 	if len(words) < 2 {
 		return l.errorf("template needs a class and a type, which zones may follow")
@@ -120,25 +120,25 @@ func (templates Templates) Compile() (directive.Handler, error) {
 	return handle, nil
 }
 
-func (t Template) compile() (out *compiledTemplate, err error) {
-	out = &compiledTemplate{}
-	if out.zones, err = directive.ParseZones(t.Zones); err != nil {
+func (t Template) compile() (compiled *compiledTemplate, err error) {
+	compiled = &compiledTemplate{}
+	if compiled.zones, err = directive.ParseZones(t.Zones); err != nil {
 		return nil, err
 	}
-	if len(out.zones) == 0 {
-		out.zones = []string{"\x00"}
+	if len(compiled.zones) == 0 {
+		compiled.zones = []string{"\x00"}
 	}
-	if out.fallthroughZones, err = directive.ParseZones(t.Fallthrough); err != nil {
+	if compiled.fallthroughZones, err = directive.ParseZones(t.Fallthrough); err != nil {
 		return nil, err
 	}
 
 	var ok bool
-	if out.qtype, ok = mdns.StringToType[strings.ToUpper(t.Type)]; !ok {
+	if compiled.qtype, ok = mdns.StringToType[strings.ToUpper(t.Type)]; !ok {
 		return nil, fmt.Errorf("%q is not a record type", t.Type)
 	}
 
 	if t.Rcode != "" {
-		if out.rcode, err = parseRcode(t.Rcode); err != nil {
+		if compiled.rcode, err = parseRcode(t.Rcode); err != nil {
 			return nil, err
 		}
 	}
@@ -148,11 +148,11 @@ func (t Template) compile() (out *compiledTemplate, err error) {
 		if err != nil {
 			return nil, err
 		}
-		out.patterns = append(out.patterns, r)
+		compiled.patterns = append(compiled.patterns, r)
 	}
 
-	if len(out.patterns) == 0 {
-		out.patterns = []*regexp.Regexp{regexp.MustCompile(".*")}
+	if len(compiled.patterns) == 0 {
+		compiled.patterns = []*regexp.Regexp{regexp.MustCompile(".*")}
 	}
 
 	for i, texts := range [3][]string{t.Answers, t.Authority, t.Additional} {
@@ -161,10 +161,10 @@ func (t Template) compile() (out *compiledTemplate, err error) {
 			if err != nil {
 				return nil, err
 			}
-			out.sections[i] = append(out.sections[i], parsed)
+			compiled.sections[i] = append(compiled.sections[i], parsed)
 		}
 	}
-	return out, nil
+	return compiled, nil
 }
 
 // parseRcode reads the name or number of a response code that fits into the header of a message.

@@ -26,9 +26,9 @@ func convertLines(from []*caddytree.Line) (out []*line) {
 	return out
 }
 
-// weight is the number of words in a line and its block. A range of addresses counts for all of its zones, and a long
+// parseCost is the number of words in a line and its block. A range of addresses counts for all of its zones, and a long
 // word, such as an expression, for several.
-func (l *line) weight() (n int) {
+func (l *line) parseCost() (n int) {
 	for _, w := range l.words {
 		n += 1 + len(w)/16
 		if p, err := netip.ParsePrefix(w); err == nil {
@@ -36,7 +36,7 @@ func (l *line) weight() (n int) {
 		}
 	}
 	for _, s := range l.block {
-		n += s.weight()
+		n += s.parseCost()
 	}
 	return n
 }
