@@ -9,16 +9,16 @@ import (
 
 // APIServerOrigins returns the places from which the API server connects to Services, such as those of webhooks. The
 // likeliest comes first.
-func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
-	first := c.DefaultNode()
-	if first == nil {
+func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
+	defaultNode := c.DefaultNode()
+	if defaultNode == nil {
 		return nil
 	}
 
 	add := func(o explain.Origin) {
 		o.APIServer = true
-		if !slices.Contains(all, o) {
-			all = append(all, o)
+		if !slices.Contains(origins, o) {
+			origins = append(origins, o)
 		}
 	}
 	if c.PolicyEngine != nil || (c.LocalDNS && !c.Snapshot.AgentsKnown()) { // `minato up` uses the first node that runs
@@ -36,12 +36,12 @@ func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
 		}
 	}
 
-	if len(all) > 0 {
-		return all
+	if len(origins) > 0 {
+		return origins
 	}
 
 	// The node of an API server outside of the cluster only stands in for the choice of a backend.
-	outside := explain.Origin{Kind: explain.FromNode, Node: first.Name}
+	outside := explain.Origin{Kind: explain.FromNode, Node: defaultNode.Name}
 	if s := c.Snapshot.Service(model.ServiceName{Namespace: "default", Name: "kubernetes"}); s != nil && !c.FromManifests {
 		for b := range s.AllBackends() {
 			if n := c.Snapshot.NodeByAddr(b.Addr.Addr()); n != nil {
@@ -50,8 +50,8 @@ func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
 		}
 	}
 
-	if len(all) == 0 {
+	if len(origins) == 0 {
 		add(outside)
 	}
-	return all
+	return origins
 }

@@ -28,48 +28,48 @@ func IsMeshParent(p model.RouteParent) bool {
 }
 
 // DiagnoseAttachment says why a parent has not taken a route; empty if it has.
-func (a Conditions) DiagnoseAttachment(r *model.Route, p model.RouteParent) (why string, advice []string) {
-	g := a.All.Gateway(p.Gateway)
-	if g != nil {
-		if why, advice = a.DiagnoseMissingClass(g); why != "" {
-			return why, advice
+func (a Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent) (reason string, advice []string) {
+	gateway := a.All.Gateway(parent.Gateway)
+	if gateway != nil {
+		if reason, advice = a.DiagnoseMissingClass(gateway); reason != "" {
+			return reason, advice
 		}
 	}
 
 	switch {
-	case len(p.Attachments) > 0:
+	case len(parent.Attachments) > 0:
 		return "", nil
-	case g == nil && p.Ref.Kind == model.KindGateway && !IsMeshParent(p):
-		return "there is no " + p.Ref.ObjectRef.String(), a.missingGateway(p.Ref.ObjectName)
-	case !p.Served || g == nil:
-		return p.UnservedReason, nil
+	case gateway == nil && parent.Ref.Kind == model.KindGateway && !IsMeshParent(parent):
+		return "there is no " + parent.Ref.ObjectRef.String(), a.missingGatewayAdvice(parent.Ref.ObjectName)
+	case !parent.Served || gateway == nil:
+		return parent.UnservedReason, nil
 	}
 
-	c, _ := p.Conditions.Get(model.Accepted)
-	why = fmt.Sprintf("%s (%s)", c.Message, c.Reason)
+	accepted, _ := parent.Conditions.Get(model.Accepted)
+	reason = fmt.Sprintf("%s (%s)", accepted.Message, accepted.Reason)
 	switch {
-	case c.Reason == "NoMatchingParent":
+	case accepted.Reason == "NoMatchingParent":
 		advice = []string{fmt.Sprintf("correct sectionName or port in the parentRefs of %s", r.Ref)}
-	case p.NamespaceRefused:
+	case parent.NamespaceRefused:
 		advice = []string{fmt.Sprintf("let namespace %s in with allowedRoutes.namespaces of the listener in %s: "+
-			"`from: All`, or `from: Selector` with a label that the namespace has", r.Ref.Namespace, p.Ref.ObjectRef)}
-	case c.Reason == "NotAllowedByListeners":
+			"`from: All`, or `from: Selector` with a label that the namespace has", r.Ref.Namespace, parent.Ref.ObjectRef)}
+	case accepted.Reason == "NotAllowedByListeners":
 		advice = []string{fmt.Sprintf("use a listener whose protocol and allowedRoutes.kinds take the kind %s; "+
-			"%s has %s", r.Ref.Kind, g.Ref, FormatListeners(g))}
-	case c.Reason == "NoMatchingListenerHostname":
+			"%s has %s", r.Ref.Kind, gateway.Ref, FormatListeners(gateway))}
+	case accepted.Reason == "NoMatchingListenerHostname":
 		advice = []string{fmt.Sprintf("change the hostnames of %s (%s), or that of the listener", r.Ref,
 			explain.SummarizeList(r.Hostnames))}
 	}
-	return why, advice
+	return reason, advice
 }
 
 // DiagnoseMissingClass says so if the class of a Gateway does not exist.
-func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (why string, advice []string) {
+func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advice []string) {
 	if _, ok := a.All.Classes.Get(g.Class); ok || a.Assumptions[g.Ref].Synthesized {
 		return "", nil
 	}
 
-	why = fmt.Sprintf("there is no GatewayClass %q, which %s names", g.Class, g.Ref)
+	reason = fmt.Sprintf("there is no GatewayClass %q, which %s names", g.Class, g.Ref)
 	var names []string
 	for name := range a.All.Classes.All() {
 		if !a.Assumptions[model.ObjectRef{
@@ -81,12 +81,12 @@ func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (why string, advice [
 	}
 
 	if len(names) == 0 {
-		return why, []string{"install an implementation of the Gateway API: Kubernetes has none of its own"}
+		return reason, []string{"install an implementation of the Gateway API: Kubernetes has none of its own"}
 	}
-	return why, []string{"set spec.gatewayClassName to " + strings.Join(names, " or ")}
+	return reason, []string{"set spec.gatewayClassName to " + strings.Join(names, " or ")}
 }
 
-func (a Conditions) missingGateway(n model.ObjectName) []string {
+func (a Conditions) missingGatewayAdvice(n model.ObjectName) []string {
 	var names []string
 	for other := range a.All.Gateways.All() {
 		switch {
@@ -111,7 +111,7 @@ func (a Conditions) IsThirdPartyListener(g *model.Gateway, l *model.Listener) bo
 }
 
 // DiagnoseListener says why a listener serves nothing.
-func (a Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (why string, advice []string) {
+func (a Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reason string, advice []string) {
 	c, _ := route.ListenerProblem(g, l)
 	switch c.Reason {
 	case "InvalidCertificateRef":
@@ -128,23 +128,23 @@ func (a Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (why s
 }
 
 // UnknownBackendReason says why nothing is known about a backend that may well work; empty for other backends.
-func (a Conditions) UnknownBackendReason(own bool, b model.RouteBackend) string {
+func (a Conditions) UnknownBackendReason(managed bool, b model.RouteBackend) string {
 	switch s := a.Snapshot.Service(b.Service); {
 	case b.Problem.Is(model.BackendNotPermitted):
-	case b.Kind != "Service" && !own:
+	case b.Kind != "Service" && !managed:
 		return "only the Gateway's controller knows this kind"
 	case b.Kind == "Service" && !a.IsNamespaceVisible(b.Service.Namespace):
 		return "this account may not list the Services of its namespace"
-	case b.Kind == "Service" && !own && s != nil && s.Type == model.TypeExternalName:
+	case b.Kind == "Service" && !managed && s != nil && s.Type == model.TypeExternalName:
 		return "only some controllers follow an ExternalName, here to " + s.ExternalName
-	case b.Kind == "Service" && !own && b.Problem.Is(model.BackendInvalid):
+	case b.Kind == "Service" && !managed && b.Problem.Is(model.BackendInvalid):
 		return "minato could not use it, but the Gateway's controller may: " + b.Problem.Text
 	}
 	return ""
 }
 
 // DiagnoseBackend says why a backend of a route cannot be used.
-func (a Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (why string, advice []string) {
+func (a Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (reason string, advice []string) {
 	switch s := a.Snapshot.Service(b.Service); {
 	case b.Kind != "Service":
 	case b.Problem.Is(model.BackendNotPermitted):
@@ -174,25 +174,25 @@ func (a Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (wh
 
 // DiagnoseListenerConflict says so if an older route gets the connections of a TCP or UDP listener; empty if none does.
 // r may be nil.
-func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listener) (why, advice string) {
-	to := g.ForwardingRoute(l)
-	if r == nil || to.Name == "" || to == r.Ref || to.Kind != r.Ref.Kind {
+func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listener) (reason, advice string) {
+	winner := g.ForwardingRoute(l)
+	if r == nil || winner.Name == "" || winner == r.Ref || winner.Kind != r.Ref.Kind {
 		return "", ""
 	}
-	return fmt.Sprintf("gets no connections from %s: they all go to the older %s", l.Ref, to),
+	return fmt.Sprintf("gets no connections from %s: they all go to the older %s", l.Ref, winner),
 		"give each route a listener of its own, or list all backends with weights in one route"
 }
 
 // DiagnoseBackendPolicy says why a BackendTLSPolicy is not accepted, or which reference is unresolved; empty if all is
 // well.
-func (a Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (why, field string, advice []string) {
+func (a Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (reason, field string, advice []string) {
 	c, refused := FindFalseCondition(p.Conditions, model.Accepted, 0)
-	why, field = "is not accepted", "spec.validation"
+	reason, field = "is not accepted", "spec.validation"
 	if !refused {
 		if c, refused = FindFalseCondition(p.Conditions, model.ResolvedRefs, 0); !refused {
 			return "", "", nil
 		}
-		why = "has an unresolved reference"
+		reason = "has an unresolved reference"
 	}
 
 	if c.Reason == "TargetNotFound" || c.Reason == "Conflicted" {
@@ -200,16 +200,16 @@ func (a Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (why, field
 	}
 
 	for _, t := range p.Targets {
-		if a.lacksSection(t) {
+		if a.targetsUnknownPort(t) {
 			advice = append(advice, fmt.Sprintf("in %s, set sectionName to the name of a port, or remove it; the ports of "+
 				"Service %s are %s", p.Ref, t.Service, explain.FormatPorts(a.Snapshot.Service(t.Service))))
 		}
 	}
-	return fmt.Sprintf("%s: %s (%s)", why, c.Message, c.Reason), field, advice
+	return fmt.Sprintf("%s: %s (%s)", reason, c.Message, c.Reason), field, advice
 }
 
-// lacksSection reports whether a target names a port that its Service does not have.
-func (a Conditions) lacksSection(t model.PolicyTarget) bool {
+// targetsUnknownPort reports whether a target names a port that its Service does not have.
+func (a Conditions) targetsUnknownPort(t model.PolicyTarget) bool {
 	s := a.Snapshot.Service(t.Service)
 	return s != nil && t.Section != "" &&
 		!slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Name == t.Section })
@@ -221,6 +221,6 @@ func (a Conditions) PolicyTargetsBackend(p *model.BackendTLSPolicy, b model.Rout
 	s := a.Snapshot.Service(b.Service)
 	return s != nil && b.Kind == "Service" && slices.ContainsFunc(p.Targets, func(t model.PolicyTarget) bool {
 		named := func(port model.Port) bool { return port.Port == b.Port && port.Name == t.Section }
-		return t.Service == b.Service && (t.Section == "" || a.lacksSection(t) || slices.ContainsFunc(s.Ports, named))
+		return t.Service == b.Service && (t.Section == "" || a.targetsUnknownPort(t) || slices.ContainsFunc(s.Ports, named))
 	})
 }

@@ -12,9 +12,9 @@ import (
 )
 
 // DiagnoseExpiry says so if a certificate is no longer valid; the cause is empty otherwise.
-func (c *Cluster) DiagnoseExpiry(certificate *model.Certificate, which string) (d model.Finding) {
+func (c *Cluster) DiagnoseExpiry(certificate *model.Certificate, description string) (d model.Finding) {
 	if c.Now.After(certificate.NotAfter) && !certificate.NotAfter.IsZero() {
-		return explain.ExpiredCertificateFinding(which, certificate.NotAfter)
+		return explain.ExpiredCertificateFinding(description, certificate.NotAfter)
 	}
 	return d
 }
@@ -27,76 +27,76 @@ func IsAddress(host string) bool {
 
 // DiagnoseCertificate says why clients reject what the Ingress proxy shows for a host; the cause is empty if they may
 // accept it. t, byDefault and the Ingress with the rule may be nil.
-func (in Ingresses) DiagnoseCertificate(host string, t *table.TLSEntry, byDefault *model.Certificate,
-	i *model.Ingress) (d model.Finding) {
+func (in Ingresses) DiagnoseCertificate(host string, entry *table.TLSEntry, defaultCert *model.Certificate,
+	ing *model.Ingress) (finding model.Finding) {
 	switch {
-	case t != nil && t.Certificate != nil && (t.Certificate.Covers(host) || IsAddress(host)):
-		return in.DiagnoseExpiry(t.Certificate, "the certificate in Secret "+t.Secret)
-	case t != nil && t.Certificate != nil:
-		return wrongSecret(t.Secret, t.Certificate, host)
-	case byDefault != nil && (byDefault.Covers(host) || IsAddress(host)):
-		return in.DiagnoseExpiry(byDefault, "the default certificate")
-	case (t == nil || t.Secret == "") && passthroughCure(i) != "":
-		d = model.Finding{Text: "TLS for " + host + " is not passed through to the backend", Fix: passthroughCure(i)}
-	case t == nil:
-		d = model.Finding{
+	case entry != nil && entry.Certificate != nil && (entry.Certificate.Covers(host) || IsAddress(host)):
+		return in.DiagnoseExpiry(entry.Certificate, "the certificate in Secret "+entry.Secret)
+	case entry != nil && entry.Certificate != nil:
+		return wrongHostFinding(entry.Secret, entry.Certificate, host)
+	case defaultCert != nil && (defaultCert.Covers(host) || IsAddress(host)):
+		return in.DiagnoseExpiry(defaultCert, "the default certificate")
+	case (entry == nil || entry.Secret == "") && passthroughFix(ing) != "":
+		finding = model.Finding{Text: "TLS for " + host + " is not passed through to the backend", Fix: passthroughFix(ing)}
+	case entry == nil:
+		finding = model.Finding{
 			Text: "no Ingress has TLS for " + host,
 			Fix:  "add " + host + " to spec.tls of the Ingress, with a Secret that has a certificate for it",
 		}
-		if i != nil && len(i.TLS) > 0 && len(i.TLS[0].Hosts) > 0 {
-			d.Text = fmt.Sprintf("spec.tls of Ingress %s names %s, not %s", i.Name,
-				explain.JoinFirst(i.TLS[0].Hosts, ", "), host)
+		if ing != nil && len(ing.TLS) > 0 && len(ing.TLS[0].Hosts) > 0 {
+			finding.Text = fmt.Sprintf("spec.tls of Ingress %s names %s, not %s", ing.Name,
+				explain.JoinFirst(ing.TLS[0].Hosts, ", "), host)
 		}
-	case t.Secret == "":
-		d = model.Finding{
-			Text: fmt.Sprintf("spec.tls of %s names no Secret", t.Source),
+	case entry.Secret == "":
+		finding = model.Finding{
+			Text: fmt.Sprintf("spec.tls of %s names no Secret", entry.Source),
 			Fix:  "set secretName to a Secret with a certificate for " + host,
 		}
-		d = cmp.Or(in.splitEntry(t, host), d)
+		finding = cmp.Or(in.diagnoseSplitTLSEntry(entry, host), finding)
 	default:
-		d = in.unusableSecret(t, host)
+		finding = in.diagnoseUnusableSecret(entry, host)
 	}
 
-	d.Text += ", so the proxy shows its default certificate"
-	return d
+	finding.Text += ", so the proxy shows its default certificate"
+	return finding
 }
 
-// splitEntry recognizes an entry of spec.tls that a stray dash has cut into its hosts and its Secret.
-func (in Ingresses) splitEntry(t *table.TLSEntry, host string) (d model.Finding) {
-	i := in.Snapshot.Ingress(t.Source.ObjectName)
-	if i == nil {
-		return d
+// diagnoseSplitTLSEntry recognizes an entry of spec.tls that a stray dash has cut into its hosts and its Secret.
+func (in Ingresses) diagnoseSplitTLSEntry(t *table.TLSEntry, host string) (finding model.Finding) {
+	ing := in.Snapshot.Ingress(t.Source.ObjectName)
+	if ing == nil {
+		return finding
 	}
-	at := slices.IndexFunc(i.TLS, func(e model.IngressTLS) bool { return len(e.Hosts) == 0 && e.Secret != "" })
-	if at >= 0 {
-		d.Text = fmt.Sprintf("spec.tls of %s has %s and Secret %s in two separate entries", t.Source, host,
-			i.TLS[at].Secret)
-		d.Fix = "remove the stray dash, so that hosts and secretName are in one entry"
+	index := slices.IndexFunc(ing.TLS, func(e model.IngressTLS) bool { return len(e.Hosts) == 0 && e.Secret != "" })
+	if index >= 0 {
+		finding.Text = fmt.Sprintf("spec.tls of %s has %s and Secret %s in two separate entries", t.Source, host,
+			ing.TLS[index].Secret)
+		finding.Fix = "remove the stray dash, so that hosts and secretName are in one entry"
 	}
-	return d
+	return finding
 }
 
-func wrongSecret(name string, c *model.Certificate, host string) model.Finding {
+func wrongHostFinding(name string, c *model.Certificate, host string) model.Finding {
 	return model.Finding{
 		Text: fmt.Sprintf("the certificate in Secret %s is for %s, not for %s", name, explain.SummarizeList(c.Names), host),
 		Fix:  "put a certificate for " + host + " into that Secret",
 	}
 }
 
-// unusableSecret says why the Secret that an Ingress names gives no certificate for a host.
-func (in Ingresses) unusableSecret(t *table.TLSEntry, host string) model.Finding {
+// diagnoseUnusableSecret says why the Secret that an Ingress names gives no certificate for a host.
+func (in Ingresses) diagnoseUnusableSecret(t *table.TLSEntry, host string) model.Finding {
 	name := explain.ParseObjectName(t.Secret)
-	d := model.Finding{
+	finding := model.Finding{
 		Code: model.CertificateMissing,
 		Text: fmt.Sprintf("Secret %s is missing, or has no usable certificate", name),
 		Fix: fmt.Sprintf("create Secret %s of type kubernetes.io/tls in namespace %s, that of the Ingress", name.Name,
 			name.Namespace),
 	}
-	if i := in.Snapshot.Ingress(t.Source.ObjectName); i != nil {
-		at := slices.IndexFunc(i.TLS, func(e model.IngressTLS) bool { return e.Secret == name.Name && e.Certificate != nil })
-		if at >= 0 {
-			return wrongSecret(t.Secret, i.TLS[at].Certificate, host)
+	if ing := in.Snapshot.Ingress(t.Source.ObjectName); ing != nil {
+		index := slices.IndexFunc(ing.TLS, func(e model.IngressTLS) bool { return e.Secret == name.Name && e.Certificate != nil })
+		if index >= 0 {
+			return wrongHostFinding(t.Secret, ing.TLS[index].Certificate, host)
 		}
 	}
-	return d
+	return finding
 }

@@ -19,15 +19,15 @@ type Cluster struct {
 	// symptoms of pods, and looks up no name outside the cluster.
 	Brief bool
 
-	announce  *announce.Plan
-	plans     map[string]*route.Plan
-	children  map[model.ObjectName][]*model.Route // the routes that ask for each Gateway
-	problems  map[model.ServiceName]model.Finding
-	addresses *addresses
-	backends  map[netip.Addr]*model.Backend
-	podsOf    map[*model.Service]selection
-	endpoints map[*model.Service]Endpoints
-	compared  int // objects that a search for similar ones has looked at
+	announcePlan     *announce.Plan
+	routePlansByNode map[string]*route.Plan
+	routesByGateway  map[model.ObjectName][]*model.Route // the routes that ask for each Gateway
+	allocProblems    map[model.ServiceName]model.Finding
+	addresses        *addressIndex
+	backendsByAddr   map[netip.Addr]*model.Backend
+	podsByService    map[*model.Service]podSelection
+	endpoints        map[*model.Service]Endpoints
+	searchedObjects  int // objects that a search for similar ones has looked at
 }
 
 // New gives a World its defaults.
@@ -37,78 +37,78 @@ func New(w explain.World) *Cluster {
 		cmp.Or[explain.LANClient](w.LANClient, explain.NopSource{})
 	w.Workloads = cmp.Or[explain.WorkloadSource](w.Workloads, explain.NopSource{})
 	return &Cluster{
-		World:     &w,
-		plans:     map[string]*route.Plan{},
-		podsOf:    map[*model.Service]selection{},
-		endpoints: map[*model.Service]Endpoints{},
+		World:            &w,
+		routePlansByNode: map[string]*route.Plan{},
+		podsByService:    map[*model.Service]podSelection{},
+		endpoints:        map[*model.Service]Endpoints{},
 	}
 }
 
 // SelectedPods returns the pods that a Service selects, as far as they are known.
 func (c *Cluster) SelectedPods(s *model.Service) []model.Pod {
-	return c.selection(s).pods
+	return c.selectPods(s).pods
 }
 
-// selection is the pods of a Service.
-type selection struct {
-	pods   []model.Pod
-	byName map[string]*model.Pod // by "namespace/name"
-	hidden bool                  // they cannot be read
+// podSelection is the pods of a Service.
+type podSelection struct {
+	pods       []model.Pod
+	byName     map[string]*model.Pod // by "namespace/name"
+	unreadable bool                  // they cannot be read
 }
 
-// selection asks once for each Service. s may be nil.
-func (c *Cluster) selection(s *model.Service) selection {
-	found, asked := c.podsOf[s]
-	if asked || c.Pods == nil || s == nil || s.Selector == "" {
-		return found
+// selectPods asks once for each Service. s may be nil.
+func (c *Cluster) selectPods(s *model.Service) podSelection {
+	selected, cached := c.podsByService[s]
+	if cached || c.Pods == nil || s == nil || s.Selector == "" {
+		return selected
 	}
 	pods, known := c.Pods.SelectedPods(s.Name.Namespace, s.Selector)
-	found = selection{pods, make(map[string]*model.Pod, len(pods)), !known}
+	selected = podSelection{pods, make(map[string]*model.Pod, len(pods)), !known}
 	for i, p := range pods {
-		found.byName[p.Namespace+"/"+p.Name] = &pods[i]
+		selected.byName[p.Namespace+"/"+p.Name] = &pods[i]
 	}
-	c.podsOf[s] = found
-	return found
+	c.podsByService[s] = selected
+	return selected
 }
 
 // SelectedPod returns the pod NAMESPACE/NAME if a Service selects it, and otherwise nil. s may be nil.
 func (c *Cluster) SelectedPod(s *model.Service, name string) *model.Pod {
-	return c.selection(s).byName[name]
+	return c.selectPods(s).byName[name]
 }
 
-// maxCompared limits the searches for similar objects, which would cost `explain --all` all objects for each mistake.
-const maxCompared = 200_000
+// maxSearchedObjects limits the searches for similar objects, which would cost `explain --all` all objects for each mistake.
+const maxSearchedObjects = 200_000
 
 // ChargeSearchBudget counts the objects that such a search looks at.
-func (c *Cluster) ChargeSearchBudget(objects int) { c.compared += objects }
+func (c *Cluster) ChargeSearchBudget(objects int) { c.searchedObjects += objects }
 
 // SearchBudgetExhausted reports whether further searches must be left out.
-func (c *Cluster) SearchBudgetExhausted() bool { return c.compared > maxCompared }
+func (c *Cluster) SearchBudgetExhausted() bool { return c.searchedObjects > maxSearchedObjects }
 
 // AnnouncePlan returns the plan that says which nodes announce each address.
 func (c *Cluster) AnnouncePlan() *announce.Plan {
-	if c.announce == nil {
-		c.announce = announce.New(c.Snapshot)
+	if c.announcePlan == nil {
+		c.announcePlan = announce.New(c.Snapshot)
 	}
-	return c.announce
+	return c.announcePlan
 }
 
 // RoutePlan returns the plan of a node's Ingress proxy.
 func (c *Cluster) RoutePlan(node string) *route.Plan {
-	if c.plans[node] == nil {
+	if c.routePlansByNode[node] == nil {
 		n := c.Snapshot.NodeByName(node)
 		if c.APIOnly { // a controller in pods uses the backends of all nodes
 			n = &model.Node{}
 		}
-		c.plans[node] = route.New(c.Snapshot.ForNode(n))
+		c.routePlansByNode[node] = route.New(c.Snapshot.ForNode(n))
 	}
-	return c.plans[node]
+	return c.routePlansByNode[node]
 }
 
 // InPodRange reports whether an address lies in a pod range.
 func (c *Cluster) InPodRange(a netip.Addr) bool {
 	if c.APIOnly { // some networks give pods addresses that are not in the ranges of the Node objects
-		if b := c.BackendAt(a); b != nil && b.Pod != "" && c.index().nodes[a] == nil {
+		if b := c.BackendAt(a); b != nil && b.Pod != "" && c.indexAddresses().nodes[a] == nil {
 			return true
 		}
 	}

@@ -14,45 +14,45 @@ type Endpoints map[*model.Backend]string
 // ServiceEndpoints returns the endpoints of a Service. It notes EndpointSlices that cannot be used, and those that no
 // controller keeps up to date.
 func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoints {
-	all := c.endpoints[s]
-	if all != nil {
-		return all
+	endpoints := c.endpoints[s]
+	if endpoints != nil {
+		return endpoints
 	}
 
-	all = (Endpoints{})
+	endpoints = (Endpoints{})
 	if c.Brief { // only the first question gets the notes
-		c.endpoints[s] = all
+		c.endpoints[s] = endpoints
 	}
 
-	for _, sl := range s.Slices {
-		for i := range sl.Backends {
-			all[&sl.Backends[i]] = sl.Name
+	for _, slice := range s.Slices {
+		for i := range slice.Backends {
+			endpoints[&slice.Backends[i]] = slice.Name
 		}
-		if why := unmaintained(s, sl); why != "" && s.Name != c.ProxyService && s.GatewayUID == "" &&
+		if why := unmaintainedReason(s, slice); why != "" && s.Name != c.ProxyService && s.GatewayUID == "" &&
 			c.Snapshot.ClassOfService(s.Name) == "" { // minato maintains these
-			r.Notef("EndpointSlice %s %s", sl.Name, why)
+			r.Notef("EndpointSlice %s %s", slice.Name, why)
 		}
 	}
 
 	r.Notes = append(r.Notes, s.Findings.Texts()...)
-	return all
+	return endpoints
 }
 
-// unmaintained says why the endpoints of a slice may be out of date. The result is empty if a controller updates them.
-func unmaintained(s *model.Service, sl *model.BackendSlice) string {
-	follows := s.Selector != "" && s.Type != model.TypeExternalName
-	switch by := sl.ManagedBy; {
-	case by == model.SelectorController && !follows:
+// unmaintainedReason says why the endpoints of a slice may be out of date. The result is empty if a controller updates them.
+func unmaintainedReason(s *model.Service, sl *model.BackendSlice) string {
+	usesSelector := s.Selector != "" && s.Type != model.TypeExternalName
+	switch manager := sl.ManagedBy; {
+	case manager == model.SelectorController && !usesSelector:
 		return "was left when the Service lost its selector: no controller updates it any more, so delete it or keep it up " +
 			"to date by hand"
-	case by == model.SelectorController, by == model.ManagedByEndpointsReader, by == model.MirroringController && !follows:
+	case manager == model.SelectorController, manager == model.ManagedByEndpointsReader, manager == model.MirroringController && !usesSelector:
 		return ""
-	case by == model.MirroringController:
+	case manager == model.MirroringController:
 		return "was copied from an Endpoints object before the Service had a selector: no controller updates it any more, " +
 			"so delete it"
-	case by != "":
-		return fmt.Sprintf("is managed by %s, as its label says: if that no longer runs, nobody updates the slice", by)
-	case follows:
+	case manager != "":
+		return fmt.Sprintf("is managed by %s, as its label says: if that no longer runs, nobody updates the slice", manager)
+	case usesSelector:
 		return "was written by hand: the selector of the Service does not change it"
 	}
 	return ""

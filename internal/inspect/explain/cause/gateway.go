@@ -34,11 +34,11 @@ func (a Gateways) ReportedStatus(o model.ObjectRef) *model.ReportedStatus {
 
 // Addresses returns the addresses and host names of a Gateway.
 func (a Gateways) Addresses(g *model.Gateway) []string {
-	all := slices.Clone(a.ReportedStatus(g.Ref).Addresses)
-	if s := a.Snapshot.Service(model.GatewayService(g.Ref.ObjectName)); s != nil && len(all) == 0 {
-		all = append(all, model.Strings(ProxyServiceAddrs(s))...)
+	addrs := slices.Clone(a.ReportedStatus(g.Ref).Addresses)
+	if s := a.Snapshot.Service(model.GatewayService(g.Ref.ObjectName)); s != nil && len(addrs) == 0 {
+		addrs = append(addrs, model.Strings(ProxyServiceAddrs(s))...)
 	}
-	return all
+	return addrs
 }
 
 // ProxyServiceAddrs returns the addresses that a Service gives to its Gateway.
@@ -54,8 +54,8 @@ func GatewayAddresses(s *model.Snapshot, g *model.Gateway) []string {
 	return New(explain.World{Snapshot: s}).Gateways().Addresses(g)
 }
 
-// fronts reports whether a Service leads to the proxies of a Gateway.
-func (a Gateways) fronts(s *model.Service, g *model.Gateway) bool {
+// isProxyServiceOf reports whether a Service leads to the proxies of a Gateway.
+func (a Gateways) isProxyServiceOf(s *model.Service, g *model.Gateway) bool {
 	if s.Name == model.GatewayService(g.Ref.ObjectName) || a.IsManaged(g) {
 		return s.Name == model.GatewayService(g.Ref.ObjectName)
 	}
@@ -71,44 +71,44 @@ func (a Gateways) ProxyService(g *model.Gateway) *model.Service {
 	if a.IsManaged(g) {
 		return a.Snapshot.Service(model.GatewayService(g.Ref.ObjectName))
 	}
-	var found *model.Service
+	var proxySvc *model.Service
 	for s := range a.Snapshot.Services() {
 		listens := func(p model.Port) bool { return len(ListenersOnPort(g, p.Port, p.Protocol)) > 0 }
-		if a.fronts(s, g) && (found == nil || slices.ContainsFunc(s.Ports, listens)) {
-			found = s
+		if a.isProxyServiceOf(s, g) && (proxySvc == nil || slices.ContainsFunc(s.Ports, listens)) {
+			proxySvc = s
 		}
 	}
-	return found
+	return proxySvc
 }
 
-// where returns the served Gateways that pass a test.
-func (a Gateways) where(is func(*model.Gateway) bool) (all []*model.Gateway) {
+// filterServed returns the served Gateways that pass a test.
+func (a Gateways) filterServed(keep func(*model.Gateway) bool) (gateways []*model.Gateway) {
 	for g := range a.All.Gateways.Values() {
-		if g.Served && is(g) {
-			all = append(all, g)
+		if g.Served && keep(g) {
+			gateways = append(gateways, g)
 		}
 	}
-	return all
+	return gateways
 }
 
 // ByProxyService returns the Gateways that a Service leads to. Some implementations have one Service for all.
 func (a Gateways) ByProxyService(s *model.Service) []*model.Gateway {
-	return a.where(func(g *model.Gateway) bool { return a.fronts(s, g) })
+	return a.filterServed(func(g *model.Gateway) bool { return a.isProxyServiceOf(s, g) })
 }
 
 // ByAddress returns the Gateways that have an address or a host name.
 func (a Gateways) ByAddress(address string) []*model.Gateway {
-	return a.where(func(g *model.Gateway) bool { return slices.Contains(a.Addresses(g), address) })
+	return a.filterServed(func(g *model.Gateway) bool { return slices.Contains(a.Addresses(g), address) })
 }
 
 // ListenersOnPort returns the listeners of a port: the valid ones first, and then by how specific their hostnames are.
 func ListenersOnPort(g *model.Gateway, port uint16, p model.Protocol) []*model.Listener {
-	all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
+	listeners := slices.DeleteFunc(slices.Clone(g.AllListeners()),
 		func(l *model.Listener) bool { return l.Port != port || l.Protocol.Transport() != p })
-	slices.SortStableFunc(all, func(a, b *model.Listener) int {
+	slices.SortStableFunc(listeners, func(a, b *model.Listener) int {
 		return cmp.Or(model.CompareBool(b.Valid, a.Valid), route.CompareHostnames(a.Hostname, b.Hostname))
 	})
-	return all
+	return listeners
 }
 
 // FindListener returns the listener that gets the connections for a host, or else an invalid one that was meant to; nil
@@ -137,97 +137,97 @@ const (
 	MatchNone     = iota
 	MatchAnyHost  // it has a route for every host at the port
 	MatchHostname // a listener or a route that asks for it has the host
-	fitsListener  // the same, and it has a listener for the port
+	matchListener // the same, and it has a listener for the port
 	MatchRoute    // a route is attached there for the host
-	fitsRule      // a rule of that route matches
+	matchRule     // a rule of that route matches
 )
 
 // MatchScore says how well a Gateway fits a destination; see MatchNone.
-func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (fit int) {
+func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score int) {
 	host := to.Host()
 	l := a.FindListener(g, explain.ParsePort(to.Port), to.Protocol, host)
-	named := slices.ContainsFunc(g.AllListeners(),
+	namesHost := slices.ContainsFunc(g.AllListeners(),
 		func(l *model.Listener) bool { return l.Hostname != "" && model.HostnameCovers(l.Hostname, host) })
 	attached := false
 	for _, r := range a.ChildRoutes(g.Ref.ObjectName) {
-		named = named || HasHost(r, host)
+		namesHost = namesHost || HasHost(r, host)
 		attached = attached || (l != nil && route.IsAttached(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host)))
 	}
 
 	switch {
-	case !named && attached:
+	case !namesHost && attached:
 		return MatchAnyHost
-	case !named:
+	case !namesHost:
 		return MatchNone
 	case l == nil:
 		return MatchHostname
 	case !attached:
-		return fitsListener
+		return matchListener
 	case to.URL != nil && l.Valid && a.RoutePlan("").ExplainGateway(g, l, to.URL, to.IsGRPC()).Rule != nil:
-		return fitsRule
+		return matchRule
 	}
 	return MatchRoute
 }
 
 // ChildRoutes returns the routes that ask for a Gateway, or for one of its ListenerSets.
 func (a Gateways) ChildRoutes(g model.ObjectName) []*model.Route {
-	if a.children == nil {
-		a.children = map[model.ObjectName][]*model.Route{}
+	if a.routesByGateway == nil {
+		a.routesByGateway = map[model.ObjectName][]*model.Route{}
 		for r := range a.All.Routes.Values() {
 			for _, p := range r.Parents {
-				if all := a.children[p.Gateway]; len(all) == 0 || all[len(all)-1] != r {
-					a.children[p.Gateway] = append(all, r)
+				if routes := a.routesByGateway[p.Gateway]; len(routes) == 0 || routes[len(routes)-1] != r {
+					a.routesByGateway[p.Gateway] = append(routes, r)
 				}
 			}
 		}
 	}
-	return a.children[g]
+	return a.routesByGateway[g]
 }
 
 // RankByMatch returns those of some Gateways that fit at least so well, the best first.
-func (a Gateways) RankByMatch(some []*model.Gateway, to explain.Destination, least int) []*model.Gateway {
-	fits := map[*model.Gateway]int{}
-	for _, g := range some {
-		fits[g] = a.MatchScore(g, to)
+func (a Gateways) RankByMatch(gateways []*model.Gateway, to explain.Destination, minScore int) []*model.Gateway {
+	scores := map[*model.Gateway]int{}
+	for _, g := range gateways {
+		scores[g] = a.MatchScore(g, to)
 	}
-	some = slices.DeleteFunc(slices.Clone(some), func(g *model.Gateway) bool { return fits[g] < least })
-	slices.SortStableFunc(some, func(g, h *model.Gateway) int { // a public name rarely means an internal Gateway
-		return cmp.Or(cmp.Compare(fits[h], fits[g]), model.CompareBool(g.IsInternal(), h.IsInternal()))
+	gateways = slices.DeleteFunc(slices.Clone(gateways), func(g *model.Gateway) bool { return scores[g] < minScore })
+	slices.SortStableFunc(gateways, func(g, h *model.Gateway) int { // a public name rarely means an internal Gateway
+		return cmp.Or(cmp.Compare(scores[h], scores[g]), model.CompareBool(g.IsInternal(), h.IsInternal()))
 	})
-	return some
+	return gateways
 }
 
 // ByHost returns the Gateways that the host of a destination may mean, the best first.
-func (a Gateways) ByHost(to explain.Destination, least int) []*model.Gateway {
+func (a Gateways) ByHost(to explain.Destination, minScore int) []*model.Gateway {
 	if to.Name == "" || a.All.Gateways.Len() == 0 {
 		return nil
 	}
-	return a.RankByMatch(slices.Collect(a.All.Gateways.Values()), to, least)
+	return a.RankByMatch(slices.Collect(a.All.Gateways.Values()), to, minScore)
 }
 
 // Hostnames returns the hostnames of all routes, with a hint for each one that resembles a host.
-func (a Gateways) Hostnames(host string) (all, hints []string) {
+func (a Gateways) Hostnames(host string) (hostnames, hints []string) {
 	for r := range a.All.Routes.Values() {
 		for _, h := range r.Hostnames {
-			all = append(all, h)
+			hostnames = append(hostnames, h)
 			if typo.IsSimilar(h, host) || h == "*."+host {
 				hints = append(hints, fmt.Sprintf("%s has the similar hostname %s", r.Ref, h))
 			}
 		}
 	}
-	slices.Sort(all)
-	return slices.Compact(all), hints[:min(len(hints), explain.MaxAdvice)]
+	slices.Sort(hostnames)
+	return slices.Compact(hostnames), hints[:min(len(hints), explain.MaxAdvice)]
 }
 
 // DiagnoseMissingAddress says why a Gateway has no address; empty if it has one, or if that is not known.
-func (a Gateways) DiagnoseMissingAddress(g *model.Gateway) (why string, advice []string) {
+func (a Gateways) DiagnoseMissingAddress(g *model.Gateway) (reason string, advice []string) {
 	if len(a.Addresses(g)) > 0 || a.FromManifests || a.Assumptions[g.Ref].Synthesized {
 		return "", nil
 	}
 	if s := a.ProxyService(g); s != nil {
 		return a.LoadBalancers().DiagnosePending(s)
 	}
-	if c, ok := a.ReportedStatus(g.Ref).Conditions.Get(model.Programmed); ok && !c.True && c.Reason != pending {
+	if c, ok := a.ReportedStatus(g.Ref).Conditions.Get(model.Programmed); ok && !c.True && c.Reason != reasonPending {
 		return "its controller reports " + c.String(), nil
 	}
 	return "no controller has given it one", []string{fmt.Sprintf("check that the controller %s runs",
@@ -236,11 +236,11 @@ func (a Gateways) DiagnoseMissingAddress(g *model.Gateway) (why string, advice [
 
 // FormatListeners lists the listeners of a Gateway.
 func FormatListeners(g *model.Gateway) string {
-	var all []string
+	var descriptions []string
 	for _, l := range g.AllListeners() {
-		all = append(all, route.DescribeListener(l))
+		descriptions = append(descriptions, route.DescribeListener(l))
 	}
-	return explain.SummarizeList(all)
+	return explain.SummarizeList(descriptions)
 }
 
 // UnmanagedGatewayAdvice says how to ask about a Gateway that this process does not serve.

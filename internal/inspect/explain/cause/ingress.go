@@ -28,21 +28,21 @@ const UseAnnotationPort = "use-annotation"
 
 // DiagnoseUnclaimed says why no controller seems to serve an Ingress; empty if one does. A controller writes its
 // address into the status, but some do so only with a flag.
-func (in Ingresses) DiagnoseUnclaimed(i *model.Ingress) (why string, advice []string, certain bool) {
-	if in.FromManifests || len(i.Addrs)+len(i.Hostnames) > 0 || (!in.APIOnly && i.Served) {
+func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice []string, certain bool) {
+	if in.FromManifests || len(ing.Addrs)+len(ing.Hostnames) > 0 || (!in.APIOnly && ing.Served) {
 		return "", nil, false
 	}
 	if !in.APIOnly {
-		return fmt.Sprintf("minato does not serve its class %q, and no other controller has given it an address", i.Class),
-			i.Findings.Texts(), true
+		return fmt.Sprintf("minato does not serve its class %q, and no other controller has given it an address", ing.Class),
+			ing.Findings.Texts(), true
 	}
 
-	advice = in.Workloads.Warnings("Ingress", i.Name)
+	advice = in.Workloads.Warnings("Ingress", ing.Name)
 	names := strings.Join(slices.Sorted(maps.Keys(in.IngressClasses)), " or ")
-	class, exists := in.IngressClasses[i.Class]
-	byDefault := false
+	class, exists := in.IngressClasses[ing.Class]
+	hasDefaultClass := false
 	for _, c := range in.IngressClasses {
-		byDefault = byDefault || c.Default
+		hasDefaultClass = hasDefaultClass || c.Default
 	}
 
 	switch {
@@ -52,11 +52,11 @@ func (in Ingresses) DiagnoseUnclaimed(i *model.Ingress) (why string, advice []st
 	case len(in.IngressClasses) == 0:
 		return "the cluster has no IngressClass, and no controller has given it an address",
 			[]string{"install an Ingress controller: Kubernetes has none of its own"}, true
-	case i.Class == "" && !byDefault:
+	case ing.Class == "" && !hasDefaultClass:
 		return "it has no class, no IngressClass is the default, and no controller has given it an address",
 			[]string{"set spec.ingressClassName to " + names}, true
-	case i.Class != "" && !exists:
-		return fmt.Sprintf("there is no IngressClass %q, and no controller has given it an address", i.Class),
+	case ing.Class != "" && !exists:
+		return fmt.Sprintf("there is no IngressClass %q, and no controller has given it an address", ing.Class),
 			[]string{"set spec.ingressClassName to " + names}, true
 	}
 
@@ -71,30 +71,30 @@ func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot 
 		return in.Snapshot
 	}
 
-	meant := to.Ingress
+	target := to.Ingress
 	hasHost := func(r model.IngressRule) bool { return r.Host == to.URL.Hostname() }
 	for i := range in.Snapshot.Ingresses() {
-		if meant == nil && len(i.Addrs)+len(i.Hostnames) > 0 && slices.ContainsFunc(i.Rules, hasHost) {
-			meant = i
+		if target == nil && len(i.Addrs)+len(i.Hostnames) > 0 && slices.ContainsFunc(i.Rules, hasHost) {
+			target = i
 		}
 	}
 
-	if meant == nil || meant.Class == "" {
+	if target == nil || target.Class == "" {
 		return in.Snapshot
 	}
 
-	s := in.Snapshot.Edit(func(e *model.Editor) {
+	snapshot := in.Snapshot.Edit(func(e *model.Editor) {
 		for i := range in.Snapshot.Ingresses() {
 			// With an address, it may be for another path at a controller of its own.
 			served := to.Ingress == nil && len(i.Addrs)+len(i.Hostnames) > 0
-			if i.Class != meant.Class && i.Class != "" && !served {
+			if i.Class != target.Class && i.Class != "" && !served {
 				e.DeleteIngress(i.Name)
 			}
 		}
 	})
 
-	s.Revision = in.Snapshot.Revision
-	return s
+	snapshot.Revision = in.Snapshot.Revision
+	return snapshot
 }
 
 // MissingBackendAdvice advises on a Service that an Ingress names, and that does not exist. port has the number or
@@ -122,28 +122,28 @@ func (c *Cluster) FindServiceNamespace(service string) string {
 
 // SimilarBackendAdvice advises on the Services that may be meant in place of a missing one; empty if there is none.
 func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port) string {
-	var longer, withPort []string
-	isMeant := func(p model.Port) bool { return p.Port == port.Port || (port.Name != "" && p.Name == port.Name) }
+	var candidates, withPort []string
+	matchesPort := func(p model.Port) bool { return p.Port == port.Port || (port.Name != "" && p.Name == port.Name) }
 	for s := range in.Snapshot.ServicesInNamespace(name.Namespace) {
 		if typo.IsSimilar(s.Name.Name, name.Name) {
 			return fmt.Sprintf("did you mean Service %s?", s.Name.Name)
 		} else if typo.ContainsWords(s.Name.Name, name.Name) || typo.ContainsWords(name.Name, s.Name.Name) {
-			longer = append(longer, s.Name.Name)
-			if slices.ContainsFunc(s.Ports, isMeant) {
+			candidates = append(candidates, s.Name.Name)
+			if slices.ContainsFunc(s.Ports, matchesPort) {
 				withPort = append(withPort, s.Name.Name)
 			}
 		}
 	}
 
 	if len(withPort) > 0 {
-		longer = withPort
+		candidates = withPort
 	}
-	if len(longer) == 0 {
+	if len(candidates) == 0 {
 		return ""
 	}
 
 	return fmt.Sprintf("name Service %s as the backend, or create Service %s",
-		explain.JoinFirst(longer, " or "), name.Name)
+		explain.JoinFirst(candidates, " or "), name.Name)
 }
 
 // HasPassthroughAnnotation reports whether an Ingress has the annotation ssl-passthrough, even if that has no effect.
@@ -155,8 +155,8 @@ func HasPassthroughAnnotation(i *model.Ingress) bool {
 	return on
 }
 
-// passthroughCure says how a client gets TLS to the backend of an Ingress that asks for that; empty for other ones.
-func passthroughCure(i *model.Ingress) string {
+// passthroughFix says how a client gets TLS to the backend of an Ingress that asks for that; empty for other ones.
+func passthroughFix(i *model.Ingress) string {
 	switch {
 	case i == nil || !HasPassthroughAnnotation(i):
 		return ""
@@ -179,8 +179,8 @@ var controllerLabels = map[string]string{
 
 // IsControllerService reports whether a Service is the one in front of the controller of an Ingress.
 func (in Ingresses) IsControllerService(s *model.Service, i *model.Ingress) bool {
-	web := func(p model.Port) bool { return p.Port == 80 }
-	if s.Selector == "" || !slices.ContainsFunc(s.Ports, web) {
+	isHTTPPort := func(p model.Port) bool { return p.Port == 80 }
+	if s.Selector == "" || !slices.ContainsFunc(s.Ports, isHTTPPort) {
 		return false
 	}
 	for part, label := range controllerLabels {
@@ -212,24 +212,24 @@ func (in Ingresses) IsProxyService(s *model.Service) bool {
 }
 
 // UnreadDependencies lists the objects that an Ingress needs, and that a view from outside has not read.
-func (in Ingresses) UnreadDependencies(i *model.Ingress) (all model.Findings) {
-	a := cmp.Or(i.Policy().Access, new(model.AccessControl))
-	if in.APIOnly && (len(i.Policy().TLS.Secrets()) > 0 || a.Basic != nil ||
-		(a.External != nil && a.External.HeadersConfigMap.Name != "")) {
-		all.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
+func (in Ingresses) UnreadDependencies(ing *model.Ingress) (findings model.Findings) {
+	access := cmp.Or(ing.Policy().Access, new(model.AccessControl))
+	if in.APIOnly && (len(ing.Policy().TLS.Secrets()) > 0 || access.Basic != nil ||
+		(access.External != nil && access.External.HeadersConfigMap.Name != "")) {
+		findings.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
 			"with an invalid one, all requests are refused"))
 	}
 
-	for _, f := range i.Findings {
+	for _, f := range ing.Findings {
 		if f.Code == model.UncheckedObject {
-			all.Add(f)
+			findings.Add(f)
 		}
 	}
 
-	if _, known := in.IngressClasses[i.Class]; in.FromManifests && !known && i.TakenOver && i.Class != "" {
-		all.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files", i.Class))
+	if _, known := in.IngressClasses[ing.Class]; in.FromManifests && !known && ing.TakenOver && ing.Class != "" {
+		findings.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files", ing.Class))
 	}
-	return all
+	return findings
 }
 
 // AuthFailure says so if every request needs a server of auth-url that the cluster lacks; empty otherwise.
@@ -248,19 +248,19 @@ func (in Ingresses) AuthFailure(p *model.RoutePolicy) string {
 
 // ClassesServingHost returns the addresses at which Ingresses have rules for the host of a URL: "" for the shared one,
 // and then the classes with their own.
-func (in Ingresses) ClassesServingHost(to explain.Destination) (all []string) {
+func (in Ingresses) ClassesServingHost(to explain.Destination) (classes []string) {
 	plan := in.RoutePlan("")
 	for _, class := range append([]string{""}, plan.DedicatedClasses()...) {
 		if to.URL != nil && plan.ClassView(class).Port(route.IngressPort(to.UsesTLS())).ServesHost(
 			table.NormalizeHost(to.URL.Hostname())) {
-			all = append(all, class)
+			classes = append(classes, class)
 		}
 	}
-	return all
+	return classes
 }
 
 // DiagnoseUnrouted says why no rule takes a request. The cause is empty if the outcome says all that is known.
-func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *url.URL) (d model.Finding) {
+func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *url.URL) (finding model.Finding) {
 	var hosts, paths []string
 	name := table.NormalizeHost(u.Host)
 	used := plan.Port(route.IngressPort(explain.UsesTLS(u))).Host(name)
@@ -272,10 +272,10 @@ func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *u
 			}
 		}
 
-		d.Fix = "add a rule for host " + name + " to an Ingress"
+		finding.Fix = "add a rule for host " + name + " to an Ingress"
 		if IsAddress(name) {
-			d.Fix = "add a rule without a host to an Ingress"
-			d.Text = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
+			finding.Fix = "add a rule without a host to an Ingress"
+			finding.Text = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
 		}
 
 		if len(hosts) > 0 {
@@ -284,9 +284,9 @@ func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *u
 				return len(slices.DeleteFunc(strings.Split(host, "."), func(l string) bool { return !slices.Contains(labels, l) }))
 			}
 			slices.SortStableFunc(hosts, func(a, b string) int { return shared(b) - shared(a) })
-			d.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.JoinFirst(hosts, ", "), d.Fix)
+			finding.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.JoinFirst(hosts, ", "), finding.Fix)
 		}
-		return d
+		return finding
 	}
 
 	for _, r := range used.AllRules() {
@@ -296,13 +296,13 @@ func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *u
 	}
 
 	if len(paths) > 0 && e.NotFound {
-		d.Text = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
+		finding.Text = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
 			explain.JoinFirst(paths, ", "))
-		d.Fix = "add a rule with `pathType: Prefix` that covers the path, or ask for one that has a rule"
+		finding.Fix = "add a rule with `pathType: Prefix` that covers the path, or ask for one that has a rule"
 		if slices.ContainsFunc(used.AllRules(), func(r *table.Rule) bool { return len(r.Rewrite) > 0 }) {
-			d.Text += ", with a rewrite, so the program's own links and redirects lack the prefix"
-			d.Fix = "give the program that prefix as its base path and remove the rewrite, or " + d.Fix
+			finding.Text += ", with a rewrite, so the program's own links and redirects lack the prefix"
+			finding.Fix = "give the program that prefix as its base path and remove the rewrite, or " + finding.Fix
 		}
 	}
-	return d
+	return finding
 }

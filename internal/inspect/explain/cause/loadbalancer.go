@@ -20,7 +20,7 @@ type LoadBalancers struct{ *Cluster }
 func (c *Cluster) LoadBalancers() LoadBalancers { return LoadBalancers{c} }
 
 // DiagnosePending says why a Service of type LoadBalancer has no address.
-func (lb LoadBalancers) DiagnosePending(s *model.Service) (why string, advice []string) {
+func (lb LoadBalancers) DiagnosePending(s *model.Service) (reason string, advice []string) {
 	if lb.APIOnly {
 		if reports := lb.Workloads.Warnings("Service", s.Name); len(reports) > 0 {
 			return reports[0], reports[1:]
@@ -31,11 +31,11 @@ func (lb LoadBalancers) DiagnosePending(s *model.Service) (why string, advice []
 		return problem.Text, slices.DeleteFunc([]string{problem.Fix}, func(fix string) bool { return fix == "" })
 	}
 
-	switch l := lb.Snapshot.LoadBalancing; {
-	case s.LoadBalancer.Class != "" && !l.Serves(s):
+	switch config := lb.Snapshot.LoadBalancing; {
+	case s.LoadBalancer.Class != "" && !config.Serves(s):
 		return fmt.Sprintf("no controller of loadBalancerClass %q has given it one", s.LoadBalancer.Class),
 			[]string{"run that controller, or create the Service again without the class"}
-	case l != nil && len(l.Pools) > 0:
+	case config != nil && len(config.Pools) > 0:
 		return "a pool has a free address, but no controller has assigned it",
 			[]string{"check that the load balancer's controller runs, and watches the namespace of the pools"}
 	}
@@ -46,15 +46,15 @@ func (lb LoadBalancers) DiagnosePending(s *model.Service) (why string, advice []
 
 // allocationProblems says why Services get no address from the pools.
 func (lb LoadBalancers) allocationProblems() map[model.ServiceName]model.Finding {
-	if lb.problems == nil {
-		lb.problems = map[model.ServiceName]model.Finding{}
+	if lb.allocProblems == nil {
+		lb.allocProblems = map[model.ServiceName]model.Finding{}
 		if p := ipam.Allocate(lb.Snapshot, nil); p != nil {
 			for _, d := range p.Decisions {
-				lb.problems[d.Service] = d.Problem
+				lb.allocProblems[d.Service] = d.Problem
 			}
 		}
 	}
-	return lb.problems
+	return lb.allocProblems
 }
 
 // IsAnnouncedExternally reports whether an address is left to a program whose choice of a node cannot be computed.
@@ -65,21 +65,21 @@ func IsAnnouncedExternally(a *announce.Announcement) bool {
 
 // DiagnoseUnreachable says why machines on the LAN do not get to a node for an address; empty if they do. It is not
 // certain if a route could help.
-func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announcement) (why string, advice []string,
+func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announcement) (reason string, advice []string,
 	certain bool) {
-	cause, cure, stranded := ipam.ExplainOutsideSubnet(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
+	cause, fix, stranded := ipam.ExplainOutsideSubnet(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
 	switch {
 	case stranded:
-		return cause, []string{cure}, true
+		return cause, []string{fix}, true
 	case a.Node == "":
-		return lb.unannounced(s, a)
+		return lb.diagnoseUnannounced(s, a)
 	}
 
 	if reported := lb.Nodes.UnannouncedReason(a.Node, a.Addr); reported != "" { // in the node's words, which include a fix
 		return reported, []string{"check the interfaces of " + a.Node + ", and those in the L2Advertisement"}, true
 	}
 	if cause != "" {
-		return cause, []string{cure}, false
+		return cause, []string{fix}, false
 	}
 	if lb.APIOnly && !lb.LocalDNS && !lb.Snapshot.AgentsKnown() && lb.Snapshot.NodeByName(a.Node).NoLoadBalancers {
 		return fmt.Sprintf("all nodes have the %s, so MetalLB does not announce %s", announce.ExcludedByLabel, a.Addr),
@@ -89,7 +89,7 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 	// An agent knows the links of its node, and has just said that one of them fits.
 	if own := lb.Snapshot.NodeByName(a.Node).Addr(false); lb.APIOnly && !lb.FromManifests && !lb.AgentsAnnounce &&
 		own.IsValid() && a.Addr.Is4() &&
-		!netip.PrefixFrom(own, usualLAN).Contains(a.Addr) {
+		!netip.PrefixFrom(own, assumedLANPrefixBits).Contains(a.Addr) {
 		return fmt.Sprintf("%s may be outside the network of %s, which has the address %s", a.Addr, a.Node, own),
 			[]string{fmt.Sprintf("give pool %q addresses of the nodes' network, or route them to a node", a.Pool)}, false
 	}
@@ -113,10 +113,10 @@ func (lb LoadBalancers) IsDSRStateKnown(s *model.Service) bool {
 	return !s.DSR || len(lb.Snapshot.Peers) > 0
 }
 
-// usualLAN is the length of most prefixes of IPv4. The API does not have those of the nodes.
-const usualLAN = 24
+// assumedLANPrefixBits is the length of most prefixes of IPv4. The API does not have those of the nodes.
+const assumedLANPrefixBits = 24
 
-func (lb LoadBalancers) unannounced(s *model.Service, a *announce.Announcement) (why string, advice []string,
+func (lb LoadBalancers) diagnoseUnannounced(s *model.Service, a *announce.Announcement) (reason string, advice []string,
 	certain bool) {
 	reasons := model.Strings(a.SkippedNodes())
 	l := lb.Snapshot.LoadBalancing
@@ -125,7 +125,7 @@ func (lb LoadBalancers) unannounced(s *model.Service, a *announce.Announcement) 
 		advice = append(advice, "let the serviceSelectors of a BGPAdvertisement of the pool select the Service")
 	case a.Reason == announce.NoAdvertisement && len(pool.Advertisements) == 0 && len(l.Peers)+len(l.BGPNotes()) > 0:
 		advice = append([]string{fmt.Sprintf("pool %s needs a valid BGPAdvertisement in its namespace, or an "+
-			"L2Advertisement for clients on the LAN", a.Pool)}, orBGPNotes(l)...)
+			"L2Advertisement for clients on the LAN", a.Pool)}, bgpNotesOr(l)...)
 	case a.Reason == announce.NoAdvertisement:
 		advice = append(advice, fmt.Sprintf("create an L2Advertisement with `ipAddressPools: [%s]` in the namespace of "+
 			"the pool", a.Pool))
@@ -161,18 +161,18 @@ func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting
 		return nil
 	}
 
-	entries, leftOut := a.BGPAdvertisers()
-	r := &explain.BGPRouting{Entries: []explain.EntryNode{}}
-	for _, l := range leftOut {
-		r.Excluded = append(r.Excluded, explain.ExcludedNode{Node: l.Node, Reason: l.Reason.String()})
+	entries, excluded := a.BGPAdvertisers()
+	routing := &explain.BGPRouting{Entries: []explain.EntryNode{}}
+	for _, l := range excluded {
+		routing.Excluded = append(routing.Excluded, explain.ExcludedNode{Node: l.Node, Reason: l.Reason.String()})
 	}
 
-	known := lb.sessionsOf(entries)
+	sessions := lb.sessionsByNodeAndPeer(entries)
 	for _, e := range entries {
 		entry := explain.EntryNode{Node: e.Node, Draining: e.Draining}
 		for _, p := range lb.Snapshot.LoadBalancing.Peers {
 			if slices.Contains(e.Peers, p.Name) {
-				s := known[[2]string{e.Node, p.Name}]
+				s := sessions[[2]string{e.Node, p.Name}]
 				entry.Sessions = append(entry.Sessions, explain.Session{
 					Node:    e.Node,
 					Peer:    p.Name,
@@ -182,67 +182,67 @@ func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting
 				})
 			}
 		}
-		r.Entries = append(r.Entries, entry)
+		routing.Entries = append(routing.Entries, entry)
 	}
-	return r
+	return routing
 }
 
-// sessionsOf returns the known sessions by node and peer.
-func (lb LoadBalancers) sessionsOf(entries []announce.BGPAdvertiser) map[[2]string]explain.Session {
+// sessionsByNodeAndPeer returns the known sessions by node and peer.
+func (lb LoadBalancers) sessionsByNodeAndPeer(entries []announce.BGPAdvertiser) map[[2]string]explain.Session {
 	var nodes []string
 	for _, e := range entries {
 		nodes = append(nodes, e.Node)
 	}
-	known := map[[2]string]explain.Session{}
+	sessions := map[[2]string]explain.Session{}
 	for _, s := range lb.Nodes.Sessions(nodes) {
-		known[[2]string{s.Node, s.Peer}] = s
+		sessions[[2]string{s.Node, s.Peer}] = s
 	}
-	return known
+	return sessions
 }
 
 // DiagnoseUnadvertised says why no router has a route for an address. why is empty if one may have it.
 func (lb LoadBalancers) DiagnoseUnadvertised(
-	s *model.Service, a netip.Addr, r *explain.BGPRouting,
-) (why string, advice []string) {
-	l := lb.Snapshot.LoadBalancing
+	s *model.Service, addr netip.Addr, routing *explain.BGPRouting,
+) (reason string, advice []string) {
+	config := lb.Snapshot.LoadBalancing
 	switch {
-	case len(r.UsableEntries()) > 0, l.OtherLoadBalancer != "", lb.NodesUnreadable:
+	case len(routing.UsableEntries()) > 0, config.OtherLoadBalancer != "", lb.NodesUnreadable:
 		return "", nil
-	case len(r.Entries) > 0:
-		first := r.Entries[0].Sessions[0]
-		return fmt.Sprintf("no router gets a route for %s, because all BGP sessions for it are down; %s with %s", a,
+	case len(routing.Entries) > 0:
+		first := routing.Entries[0].Sessions[0]
+		return fmt.Sprintf("no router gets a route for %s, because all BGP sessions for it are down; %s with %s", addr,
 				first.Node, strings.TrimSuffix(first.Peer+": "+first.Reason, ": ")),
 			[]string{"compare the BGPPeer with the router's configuration; `minato status` shows all sessions"}
-	case len(l.Peers) == 0:
-		return fmt.Sprintf("no node advertises %s by BGP, because there is no valid BGPPeer", a),
-			orBGPNotes(l, "create a BGPPeer for the router, in the namespace of the pool")
+	case len(config.Peers) == 0:
+		return fmt.Sprintf("no node advertises %s by BGP, because there is no valid BGPPeer", addr),
+			bgpNotesOr(config, "create a BGPPeer for the router, in the namespace of the pool")
 	}
 
 	var reasons []string
-	for _, n := range r.Excluded[:min(len(r.Excluded), explain.MaxAddrs)] {
+	for _, n := range routing.Excluded[:min(len(routing.Excluded), explain.MaxAddrs)] {
 		reasons = append(reasons, n.Node+": "+n.Reason)
 	}
 
 	advice = []string{"check the nodeSelectors of the BGPAdvertisement and the BGPPeers, and the advertisement's peers"}
-	if !slices.ContainsFunc(l.Peers, func(p model.BGPPeer) bool { return p.Session.CarriesFamily(a.Is6()) }) {
+	if !slices.ContainsFunc(config.Peers, func(p model.BGPPeer) bool { return p.Session.CarriesFamily(addr.Is6()) }) {
 		advice = []string{"add a BGPPeer with an address of this IP family, or set dualStackAddressFamily in one"}
 	}
 
-	advice = append(advice, orBGPNotes(l)...)
+	advice = append(advice, bgpNotesOr(config)...)
 	if s.ExternalTrafficPolicy == model.Local {
 		advice = append(advice, "set externalTrafficPolicy: Cluster, so that nodes without an endpoint advertise it too")
 	}
 
-	return fmt.Sprintf("no node advertises %s by BGP: %s", a, cmp.Or(strings.Join(reasons, "; "), "there is no node")),
+	return fmt.Sprintf("no node advertises %s by BGP: %s", addr, cmp.Or(strings.Join(reasons, "; "), "there is no node")),
 		advice
 }
 
-// orBGPNotes returns what is wrong with the first few objects for BGP, or else other advice.
-func orBGPNotes(l *model.LoadBalancing, other ...string) []string {
+// bgpNotesOr returns what is wrong with the first few objects for BGP, or else other advice.
+func bgpNotesOr(l *model.LoadBalancing, fallback ...string) []string {
 	if notes := l.BGPNotes(); len(notes) > 0 {
 		return notes[:min(len(notes), explain.MaxAddrs)]
 	}
-	return other
+	return fallback
 }
 
 // ReachesLAN reports whether a node announces an address that also has routes, and machines on the LAN ask for it.

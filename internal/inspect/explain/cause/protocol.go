@@ -10,36 +10,36 @@ import (
 	"minato/internal/model"
 )
 
-// expectation is one sign of the protocol at a port.
-type expectation struct {
-	wire    explain.AppProtocol
-	sign    string
-	certain bool // the port takes nothing else
+// protocolHint is one sign of the protocol at a port.
+type protocolHint struct {
+	protocol explain.AppProtocol
+	evidence string
+	certain  bool // the port takes nothing else
 }
 
 // DiagnoseProtocol says so if a backend's port expects another protocol than a hop sends; the cause is empty otherwise.
 // s and p may be nil.
-func DiagnoseProtocol(h explain.Hop, s *model.Service, p *model.Pod, port uint16) (d model.Finding, certain bool) {
-	ports := portsTo(s, port)
-	all := slices.Concat(ofProgram(p, port), declared(ports))
-	usual := byConvention(ports, p, port)
-	if len(all) == 0 || all[0].wire != explain.H2C { // a number or a name does not tell HTTP from gRPC
-		all = append(all, usual...)
+func DiagnoseProtocol(hop explain.Hop, s *model.Service, p *model.Pod, port uint16) (finding model.Finding, certain bool) {
+	ports := servicePortsForTarget(s, port)
+	hints := slices.Concat(hintsFromPod(p, port), hintsFromAppProtocol(ports))
+	conventional := hintsFromConvention(ports, p, port)
+	if len(hints) == 0 || hints[0].protocol != explain.H2C { // a number or a name does not tell HTTP from gRPC
+		hints = append(hints, conventional...)
 	}
-	if len(all) == 0 || h.Protocol == "" {
-		return d, false
+	if len(hints) == 0 || hop.Protocol == "" {
+		return finding, false
 	}
 
 	// Some programs take several protocols at one port, so any sign for the one that is sent is enough. Only TLS tells a
 	// client's HTTP from gRPC, and many servers of HTTP/1 also speak HTTP/2.
-	fits := func(e expectation) bool {
-		return e.wire == h.Protocol || (e.wire != explain.TLS && (h.Protocol == explain.H2C ||
-			(h.Protocol == explain.PlainHTTP && h.Sender == explain.SenderClient)))
+	isCompatible := func(e protocolHint) bool {
+		return e.protocol == hop.Protocol || (e.protocol != explain.TLS && (hop.Protocol == explain.H2C ||
+			(hop.Protocol == explain.PlainHTTP && hop.Sender == explain.SenderClient)))
 	}
 
-	e := all[0]
-	if fits(e) || (!e.certain && slices.ContainsFunc(all, fits)) {
-		return d, false
+	e := hints[0]
+	if isCompatible(e) || (!e.certain && slices.ContainsFunc(hints, isCompatible)) {
+		return finding, false
 	}
 
 	place := fmt.Sprintf("port %d of the backend", port)
@@ -47,36 +47,36 @@ func DiagnoseProtocol(h explain.Hop, s *model.Service, p *model.Pod, port uint16
 		place = fmt.Sprintf("port %d behind Service %s", port, s.Name)
 	}
 
-	certain = e.certain && !h.Uncertain
-	return h.MismatchFinding(place, e.wire, certain, e.sign), certain
+	certain = e.certain && !hop.Uncertain
+	return hop.MismatchFinding(place, e.protocol, certain, e.evidence), certain
 }
 
 // DeclaresH2C reports whether a backend's port is declared for gRPC or HTTP/2 without TLS. s and p may be nil.
 func DeclaresH2C(s *model.Service, p *model.Pod, port uint16) bool {
-	ports := portsTo(s, port)
-	return slices.ContainsFunc(slices.Concat(ofProgram(p, port), declared(ports)),
-		func(e expectation) bool { return e.wire == explain.H2C }) ||
+	ports := servicePortsForTarget(s, port)
+	return slices.ContainsFunc(slices.Concat(hintsFromPod(p, port), hintsFromAppProtocol(ports)),
+		func(e protocolHint) bool { return e.protocol == explain.H2C }) ||
 		slices.ContainsFunc(ports, func(p model.Port) bool { return p.Name == "grpc" || p.Name == "h2c" })
 }
 
-// portsTo returns the ports of a Service that lead to a port of its backends.
-func portsTo(s *model.Service, target uint16) (all []model.Port) {
+// servicePortsForTarget returns the ports of a Service that lead to a port of its backends.
+func servicePortsForTarget(s *model.Service, target uint16) (ports []model.Port) {
 	if s == nil {
 		return nil
 	}
 	for _, p := range s.Ports {
 		for b := range s.Backends(p.Name, model.TCP) {
 			if p.Protocol == model.TCP && b.Addr.Port() == target {
-				all = append(all, p)
+				ports = append(ports, p)
 				break
 			}
 		}
 	}
-	return all
+	return ports
 }
 
-// ofProgram returns what the probes and the image of a pod show. A port that passes a plain probe may take TLS too.
-func ofProgram(p *model.Pod, port uint16) (all []expectation) {
+// hintsFromPod returns what the probes and the image of a pod show. A port that passes a plain probe may take TLS too.
+func hintsFromPod(p *model.Pod, port uint16) (hints []protocolHint) {
 	if p == nil {
 		return nil
 	}
@@ -85,18 +85,18 @@ func ofProgram(p *model.Pod, port uint16) (all []expectation) {
 		switch {
 		case probe.Port != port:
 		case probe.Kind == model.ProbeHTTPS:
-			all = append(all, expectation{explain.TLS, "the pod's probe uses HTTPS", true})
+			hints = append(hints, protocolHint{explain.TLS, "the pod's probe uses HTTPS", true})
 		case probe.Kind == model.ProbeHTTP:
-			return []expectation{{explain.PlainHTTP, "the pod's probe uses HTTP", false}}
+			return []protocolHint{{explain.PlainHTTP, "the pod's probe uses HTTP", false}}
 		case probe.Kind == model.ProbeGRPC:
-			all = append(all, expectation{explain.H2C, "the pod's probe uses gRPC", false})
+			hints = append(hints, protocolHint{explain.H2C, "the pod's probe uses gRPC", false})
 		}
 	}
 
-	if port == 80 && stockPorts[p.StockImage] == port {
-		all = append(all, expectation{explain.PlainHTTP, "the image " + p.StockImage + " has no TLS there", true})
+	if port == 80 && defaultPortByImage[p.StockImage] == port {
+		hints = append(hints, protocolHint{explain.PlainHTTP, "the image " + p.StockImage + " has no TLS there", true})
 	}
-	return all
+	return hints
 }
 
 var appProtocols = map[string]explain.AppProtocol{
@@ -109,42 +109,42 @@ var appProtocols = map[string]explain.AppProtocol{
 	"grpc":              explain.H2C,
 }
 
-// declared returns what the appProtocols say. gRPC may come with TLS, so only the others are certain, if all agree.
-func declared(ports []model.Port) (all []expectation) {
+// hintsFromAppProtocol returns what the appProtocols say. gRPC may come with TLS, so only the others are certain, if all agree.
+func hintsFromAppProtocol(ports []model.Port) (hints []protocolHint) {
 	for _, p := range ports {
-		if w := appProtocols[strings.ToLower(p.AppProtocol)]; w != "" {
-			all = append(all, expectation{w, "appProtocol " + p.AppProtocol, w != explain.H2C && len(ports) == 1})
+		if protocol := appProtocols[strings.ToLower(p.AppProtocol)]; protocol != "" {
+			hints = append(hints, protocolHint{protocol, "appProtocol " + p.AppProtocol, protocol != explain.H2C && len(ports) == 1})
 		}
 		if strings.EqualFold(p.AppProtocol, "grpc") {
-			all = append(all, expectation{wire: explain.TLS})
+			hints = append(hints, protocolHint{protocol: explain.TLS})
 		}
 	}
-	return all
+	return hints
 }
 
-// byConvention returns what the numbers and the names of the ports suggest. Those of the pod hide those of the Service.
-func byConvention(ports []model.Port, p *model.Pod, port uint16) (all []expectation) {
+// hintsFromConvention returns what the numbers and the names of the ports suggest. Those of the pod hide those of the Service.
+func hintsFromConvention(ports []model.Port, p *model.Pod, port uint16) (hints []protocolHint) {
 	numbers := map[uint16]explain.AppProtocol{80: explain.PlainHTTP, 443: explain.TLS, 8443: explain.TLS}
 	names := map[string]explain.AppProtocol{"http": explain.PlainHTTP, "https": explain.TLS}
 	if w := numbers[port]; w != "" {
-		return []expectation{{wire: w, sign: "by its number"}}
+		return []protocolHint{{protocol: w, evidence: "by its number"}}
 	}
 
 	if p != nil {
 		if i := slices.IndexFunc(p.Ports, func(c model.Port) bool { return c.Port == port && c.Name == "https" }); i >= 0 {
-			return []expectation{{wire: explain.TLS, sign: "the pod names it https"}}
+			return []protocolHint{{protocol: explain.TLS, evidence: "the pod names it https"}}
 		}
 	}
 
 	for _, p := range ports {
 		if w := cmp.Or(names[p.Name], numbers[p.Port]); w != "" {
-			all = append(all, expectation{
-				wire: w,
-				sign: "the Service's port is " + explain.FormatContainerPorts([]model.Port{p}),
+			hints = append(hints, protocolHint{
+				protocol: w,
+				evidence: "the Service's port is " + explain.FormatContainerPorts([]model.Port{p}),
 			})
 		}
 	}
-	return all
+	return hints
 }
 
 // UpstreamProtocol returns what a proxy sends to backends with these settings.
@@ -172,7 +172,7 @@ func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 		Protocol:  UpstreamProtocol(u),
 		Object:    "Ingress " + i.Name.String(),
 		Uncertain: !known || unread,
-		TLSAdvice: passthroughCure(i),
+		TLSAdvice: passthroughFix(i),
 	}
 }
 

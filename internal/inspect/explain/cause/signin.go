@@ -12,36 +12,36 @@ import (
 
 // DiagnoseSignInLoop says so if a rule sends clients to a page for signing in, whose own rule sends them to that page
 // again. That is no certain failure, since the server of auth-url may let everybody see the page.
-func DiagnoseSignInLoop(plan *route.Plan, rule *table.Rule, asked *url.URL) (d model.Finding) {
-	page := signInPage(rule, asked)
+func DiagnoseSignInLoop(plan *route.Plan, rule *table.Rule, requestURL *url.URL) (finding model.Finding) {
+	page := signInPage(rule, requestURL)
 	if page == nil {
-		return d
+		return finding
 	}
 
-	e := plan.Explain(page.Hostname(), page.EscapedPath(), explain.UsesTLS(page))
-	if e.DirectResponse || (e.Host == "" && page.Hostname() != asked.Hostname()) {
-		return d
+	match := plan.Explain(page.Hostname(), page.EscapedPath(), explain.UsesTLS(page))
+	if match.DirectResponse || (match.Host == "" && page.Hostname() != requestURL.Hostname()) {
+		return finding
 	}
 
-	if next := signInPage(e.Rule, page); next != nil && next.Host == page.Host && next.Path == page.Path {
-		d = model.RedirectLoop.Findingf("auth-signin leads to %s, which auth-url of %s protects too, so the proxy redirects "+
-			"that page to itself", explain.ShortenURL(page.String()), e.Rule.Source)
-		d.Fix = "serve the sign-in page by an Ingress of its own, without auth-url and auth-signin"
+	if next := signInPage(match.Rule, page); next != nil && next.Host == page.Host && next.Path == page.Path {
+		finding = model.RedirectLoop.Findingf("auth-signin leads to %s, which auth-url of %s protects too, so the proxy redirects "+
+			"that page to itself", explain.ShortenURL(page.String()), match.Rule.Source)
+		finding.Fix = "serve the sign-in page by an Ingress of its own, without auth-url and auth-signin"
 	}
-	return d
+	return finding
 }
 
 // signInPage returns the URL of auth-signin without its query; nil if a rule has none, or if it depends on more than
 // the host and the scheme. rule may be nil.
-func signInPage(rule *table.Rule, asked *url.URL) *url.URL {
+func signInPage(rule *table.Rule, requestURL *url.URL) *url.URL {
 	if rule == nil || rule.Policy == nil || rule.Policy.Access == nil || rule.Policy.Access.External == nil {
 		return nil
 	}
-	values := strings.NewReplacer("${host}", asked.Hostname(), "${http_host}", asked.Host, "${best_http_host}", asked.Host,
-		"${scheme}", asked.Scheme, "${pass_access_scheme}", asked.Scheme)
+	values := strings.NewReplacer("${host}", requestURL.Hostname(), "${http_host}", requestURL.Host, "${best_http_host}", requestURL.Host,
+		"${scheme}", requestURL.Scheme, "${pass_access_scheme}", requestURL.Scheme)
 	page, _, _ := strings.Cut(values.Replace(rule.Policy.Access.External.SignInURL.String()), "?")
 	if strings.Contains(page, "${") {
 		return nil
 	}
-	return explain.ResolveRedirect(asked, page)
+	return explain.ResolveRedirect(requestURL, page)
 }

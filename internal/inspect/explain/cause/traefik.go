@@ -53,60 +53,60 @@ type TraefikCandidate struct {
 
 // Candidates returns the routes that may match a URL, in the order in which Traefik tries them. Of two equal rules in
 // one object, the later one counts.
-func (t Traefik) Candidates(u *url.URL) (all []TraefikCandidate) {
-	q := traefikRequest{host: table.NormalizeHost(u.Host), path: traefikPath(u.EscapedPath())}
+func (t Traefik) Candidates(u *url.URL) (candidates []TraefikCandidate) {
+	req := traefikRequest{host: table.NormalizeHost(u.Host), path: normalizeTraefikPath(u.EscapedPath())}
 	for _, r := range slices.Backward(t.ThirdParty.Routes) {
-		c := TraefikCandidate{r, q.matches(r.Match), "minato evaluates only Host, Path and PathPrefix"}
+		c := TraefikCandidate{r, req.evaluateMatcher(r.Match), "minato evaluates only Host, Path and PathPrefix"}
 		if r.Ref.Kind != facts.KindIngressRoute {
-			c.Matches = min(netpol.Unknown, netpol.FromBool(t.takesConnection(r, u, q.host)))
+			c.Matches = min(netpol.Unknown, netpol.FromBool(t.tcpRouteTakesConnection(r, u, req.host)))
 			c.UnknownReason = "it may take the connection before HTTP"
 		}
-		if entry := atEntryPoint(r, u); entry < c.Matches {
+		if entry := matchesEntryPoint(r, u); entry < c.Matches {
 			c.Matches = entry
 			c.UnknownReason = "the ports of its entry points are not known"
 		}
 		if c.Matches != netpol.No {
-			all = append(all, c)
+			candidates = append(candidates, c)
 		}
 	}
 
-	slices.SortStableFunc(all, func(a, b TraefikCandidate) int {
+	slices.SortStableFunc(candidates, func(a, b TraefikCandidate) int {
 		return cmp.Or(cmp.Compare(b.Ref.Kind, a.Ref.Kind), cmp.Compare(b.Priority, a.Priority))
 	})
-	return all
+	return candidates
 }
 
-// takesConnection reports whether a route for TCP may come before those for HTTP. One for all hosts usually has an
+// tcpRouteTakesConnection reports whether a route for TCP may come before those for HTTP. One for all hosts usually has an
 // entry point of its own, and with TLS, it comes after the routes that name the host.
-func (t Traefik) takesConnection(r *facts.TraefikRoute, u *url.URL, host string) bool {
-	if slices.Contains(hostsOf(r.Match), "*") && atEntryPoint(r, u) == netpol.Yes {
+func (t Traefik) tcpRouteTakesConnection(r *facts.TraefikRoute, u *url.URL, host string) bool {
+	if slices.Contains(matcherHosts(r.Match), "*") && matchesEntryPoint(r, u) == netpol.Yes {
 		return r.TLS == explain.UsesTLS(u) && (!r.TLS || len(t.RoutesByHost(host)) == 0)
 	}
 	return explain.UsesTLS(u) && MatcherHasHost(r.Match, host)
 }
 
-// atEntryPoint knows the entry points of Traefik's chart, which has TLS for all routes of websecure.
-func atEntryPoint(r *facts.TraefikRoute, u *url.URL) (a netpol.Tristate) {
-	own, port := "web", "80"
+// matchesEntryPoint knows the entry points of Traefik's chart, which has TLS for all routes of websecure.
+func matchesEntryPoint(r *facts.TraefikRoute, u *url.URL) (result netpol.Tristate) {
+	entryPoint, port := "web", "80"
 	if explain.UsesTLS(u) {
-		own, port = "websecure", "443"
+		entryPoint, port = "websecure", "443"
 	} else if r.TLS {
 		return netpol.No
 	}
 
 	for _, name := range r.EntryPoints {
-		if name == own && cmp.Or(u.Port(), port) == port {
+		if name == entryPoint && cmp.Or(u.Port(), port) == port {
 			return netpol.Yes
-		} else if name == own || (name != "web" && name != "websecure") {
-			a = netpol.Unknown
+		} else if name == entryPoint || (name != "web" && name != "websecure") {
+			result = netpol.Unknown
 		}
 	}
-	return max(a, netpol.FromBool(len(r.EntryPoints) == 0))
+	return max(result, netpol.FromBool(len(r.EntryPoints) == 0))
 }
 
-// traefikPath decodes and cleans a path as Traefik 3 does. Reserved characters stay escaped.
-func traefikPath(escaped string) string {
-	decoded := escape.ReplaceAllStringFunc(escaped, func(code string) string {
+// normalizeTraefikPath decodes and cleans a path as Traefik 3 does. Reserved characters stay escaped.
+func normalizeTraefikPath(escaped string) string {
+	decoded := percentEscapePattern.ReplaceAllStringFunc(escaped, func(code string) string {
 		if c, _ := url.PathUnescape(code); !strings.ContainsAny(c, ":/?#[]@!$&'()*+,;=%") { // the pattern makes it valid
 			return c
 		}
@@ -119,36 +119,36 @@ func traefikPath(escaped string) string {
 	return clean
 }
 
-var escape = regexp.MustCompile(`%[0-9a-fA-F]{2}`)
+var percentEscapePattern = regexp.MustCompile(`%[0-9a-fA-F]{2}`)
 
 type traefikRequest struct{ host, path string }
 
-func (q traefikRequest) matches(m facts.TraefikMatcher) netpol.Tristate {
+func (q traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate {
 	switch m.Name {
 	case "!":
-		return netpol.Yes - q.matches(m.Parts[0])
+		return netpol.Yes - q.evaluateMatcher(m.Parts[0])
 	case "&&":
-		return min(q.matches(m.Parts[0]), q.matches(m.Parts[1]))
+		return min(q.evaluateMatcher(m.Parts[0]), q.evaluateMatcher(m.Parts[1]))
 	}
 
-	a := netpol.No
+	result := netpol.No
 	for _, part := range m.Parts {
-		a = max(a, q.matches(part))
+		result = max(result, q.evaluateMatcher(part))
 	}
 
 	for _, value := range m.Args {
-		a = max(a, q.has(m.Name, value))
+		result = max(result, q.evaluateFunction(m.Name, value))
 	}
-	return a
+	return result
 }
 
-// has applies a function to one value. An expression only rules a request out: Traefik 2 reads it in another way, and
+// evaluateFunction applies a function to one value. An expression only rules a request out: Traefik 2 reads it in another way, and
 // has templates in braces.
-func (q traefikRequest) has(function, value string) netpol.Tristate {
+func (q traefikRequest) evaluateFunction(function, value string) netpol.Tristate {
 	switch {
-	case template.MatchString(value), value == "*":
+	case traefikTemplatePattern.MatchString(value), value == "*":
 	case function == "host":
-		return netpol.FromBool(isHost(value, q.host))
+		return netpol.FromBool(matchesTraefikHost(value, q.host))
 	case function == "path":
 		return netpol.FromBool(q.path == value)
 	case function == "pathprefix":
@@ -162,30 +162,30 @@ func (q traefikRequest) has(function, value string) netpol.Tristate {
 	return netpol.Unknown
 }
 
-var template = regexp.MustCompile(`\{[A-Za-z_]\w*[:}]`)
+var traefikTemplatePattern = regexp.MustCompile(`\{[A-Za-z_]\w*[:}]`)
 
-func isHost(value, host string) bool {
+func matchesTraefikHost(value, host string) bool {
 	value = strings.ToLower(strings.TrimSuffix(value, "."))
 	_, parent, _ := strings.Cut(host, ".")
 	return value == host || value == "*."+parent
 }
 
-// hostsOf returns the hosts that a rule asks for by name.
-func hostsOf(m facts.TraefikMatcher) (all []string) {
+// matcherHosts returns the hosts that a rule asks for by name.
+func matcherHosts(m facts.TraefikMatcher) (hosts []string) {
 	if m.Name == "host" || m.Name == "hostsni" {
 		return m.Args
 	}
 	for _, part := range m.Parts {
 		if m.Name != "!" {
-			all = append(all, hostsOf(part)...)
+			hosts = append(hosts, matcherHosts(part)...)
 		}
 	}
-	return all
+	return hosts
 }
 
 // MatcherHasHost reports whether a rule asks for a host by name.
 func MatcherHasHost(m facts.TraefikMatcher, host string) bool {
-	return slices.ContainsFunc(hostsOf(m), func(value string) bool { return isHost(value, host) })
+	return slices.ContainsFunc(matcherHosts(m), func(value string) bool { return matchesTraefikHost(value, host) })
 }
 
 // RoutesByHost returns the routes that name a host.
@@ -197,7 +197,7 @@ func (t Traefik) RoutesByHost(host string) []*facts.TraefikRoute {
 // SimilarHost returns a host of some route that may be meant; empty if there is none.
 func (t Traefik) SimilarHost(host string) string {
 	for _, r := range t.ThirdParty.Routes {
-		for _, other := range hostsOf(r.Match) {
+		for _, other := range matcherHosts(r.Match) {
 			if typo.IsSimilar(other, host) {
 				return other
 			}
@@ -251,11 +251,11 @@ func (t Traefik) BackendPort(
 
 // Problems returns all reasons for which Traefik skips a route for HTTP, or a backend of another one.
 func (t Traefik) Problems(r *facts.TraefikRoute) []facts.ThirdPartyProblem {
-	all := slices.Clone(r.Problems)
+	problems := slices.Clone(r.Problems)
 	for _, b := range r.Backends {
 		if _, problem := t.BackendPort(r, b); problem.Text != "" {
-			all = append(all, problem)
+			problems = append(problems, problem)
 		}
 	}
-	return all
+	return problems
 }

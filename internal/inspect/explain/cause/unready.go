@@ -9,61 +9,61 @@ import (
 	"minato/internal/model"
 )
 
-// troubles passes on why pods are not ready, once for each reason.
-func (d diagnosis) troubles(pods []model.Pod) {
-	seen := map[string]bool{"": true}
+// reportUnreadyPods passes on why pods are not ready, once for each reason.
+func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
+	seenReasons := map[string]bool{"": true}
 	for _, p := range pods {
-		if seen[p.NotReadyReason] || len(seen) > explain.MaxAdvice {
+		if seenReasons[p.NotReadyReason] || len(seenReasons) > explain.MaxAdvice {
 			continue
 		}
 
-		seen[p.NotReadyReason] = true
+		seenReasons[p.NotReadyReason] = true
 		var symptoms []string
 		cause := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.NotReadyReason)
-		cure := ""
-		if !d.Brief && len(seen) == 2 {
+		fix := ""
+		if !d.Brief && len(seenReasons) == 2 {
 			symptoms = d.Workloads.Symptoms(&p)
-			if probe := d.probeMistake(&p); probe.Text != "" {
+			if probe := d.diagnoseProbePort(&p); probe.Text != "" {
 				symptoms = append([]string{probe.Text}, symptoms...)
-				cure = probe.Fix
+				fix = probe.Fix
 			}
 		}
 
 		switch {
-		case cure != "":
+		case fix != "":
 		case p.CrashedContainer != "":
-			cure = fmt.Sprintf("run `kubectl -n %s logs %s -c %s` to see why", p.Namespace, p.Name, p.CrashedContainer)
+			fix = fmt.Sprintf("run `kubectl -n %s logs %s -c %s` to see why", p.Namespace, p.Name, p.CrashedContainer)
 		case p.FailingProbe.Path != "":
-			cure = "give the probe a path, a scheme and a port at which the program answers with a status below 400; if " +
+			fix = "give the probe a path, a scheme and a port at which the program answers with a status below 400; if " +
 				"it has them, read the pod's log"
 		default:
-			cure = d.describePods()
+			fix = d.describePodsAdvice()
 		}
 
-		d.blame(cause+model.PrefixIfNotEmpty("; ", cmp.Or(symptoms...)), cure)
-		d.r.Advice = append(append(d.r.Advice, cause), symptoms...)
+		d.setRootCause(cause+model.PrefixIfNotEmpty("; ", cmp.Or(symptoms...)), fix)
+		d.result.Advice = append(append(d.result.Advice, cause), symptoms...)
 	}
 }
 
-// probeMistake compares the probe that a pod does not pass with the sockets of the pod. The cause is empty if they
+// diagnoseProbePort compares the probe that a pod does not pass with the sockets of the pod. The cause is empty if they
 // agree, or cannot be read.
-func (c *Cluster) probeMistake(p *model.Pod) model.Finding {
+func (c *Cluster) diagnoseProbePort(p *model.Pod) model.Finding {
 	if p.FailingProbe.Port == 0 {
 		return model.Finding{}
 	}
 
-	program := c.InspectPodPort(p, netip.AddrPortFrom(p.Addr, p.FailingProbe.Port), model.TCP)
-	d := model.Finding{Text: program.RefusalReason}
-	switch ports := program.otherPorts(); {
-	case program.LoopbackOnly:
-		d.Fix = listenEverywhere
+	state := c.InspectPodPort(p, netip.AddrPortFrom(p.Addr, p.FailingProbe.Port), model.TCP)
+	finding := model.Finding{Text: state.RefusalReason}
+	switch ports := state.sortedAlternativePorts(); {
+	case state.LoopbackOnly:
+		finding.Fix = loopbackOnlyFix
 	case len(ports) == 1:
-		d.Fix = fmt.Sprintf("change the port of the probe to %d, or let the program listen at port %d", ports[0],
+		finding.Fix = fmt.Sprintf("change the port of the probe to %d, or let the program listen at port %d", ports[0],
 			p.FailingProbe.Port)
 	case len(ports) > 1:
-		d.Fix = "change the port of the probe to one at which the program listens"
+		finding.Fix = "change the port of the probe to one at which the program listens"
 	case p.CrashedContainer == "":
-		d.Fix = fmt.Sprintf("run `kubectl -n %s logs %s` to see why the program does not listen", p.Namespace, p.Name)
+		finding.Fix = fmt.Sprintf("run `kubectl -n %s logs %s` to see why the program does not listen", p.Namespace, p.Name)
 	}
-	return d
+	return finding
 }
