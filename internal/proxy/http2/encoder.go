@@ -16,9 +16,9 @@ import (
 
 // encoder makes the header blocks of a connection, which must be sent in that order. Each is valid until the next one.
 type encoder struct {
-	hpack *hpack.Encoder // writes to block
-	block bytes.Buffer
-	count int // of the fields in the block
+	hpack      *hpack.Encoder // writes to block
+	block      bytes.Buffer
+	fieldCount int // of the fields in the block
 
 	// recent has the fields of the last block. HPACK keeps the strings that it gets, so it needs copies of those in a
 	// message, and most responses can use the copies of the one before.
@@ -52,7 +52,7 @@ func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byt
 }
 
 func (e *encoder) encodeTrailer(h message.Header) []byte {
-	e.count = maxRecentFields // the next head has more use for the recent fields
+	e.fieldCount = maxRecentFields // the next head has more use for the recent fields
 	for _, f := range h {
 		if isValidResponseField(f) {
 			e.writeField(f)
@@ -73,12 +73,12 @@ func (e *encoder) writeNumberField(name string, n int64) {
 
 func (e *encoder) writeField(f message.Field) {
 	copied := new(message.Field)
-	if e.count < maxRecentFields && len(f.Name)+len(f.Value) <= maxRecentFieldSize {
-		if e.count == len(e.recent) {
+	if e.fieldCount < maxRecentFields && len(f.Name)+len(f.Value) <= maxRecentFieldSize {
+		if e.fieldCount == len(e.recent) {
 			e.recent = append(e.recent, message.Field{})
 		}
-		copied = &e.recent[e.count]
-		e.count++
+		copied = &e.recent[e.fieldCount]
+		e.fieldCount++
 	}
 
 	if !copied.Is(f.Name) {
@@ -96,6 +96,6 @@ func (e *encoder) finishBlock() []byte {
 	if e.block.Cap() > headerTableSize {
 		e.block = bytes.Buffer{}
 	}
-	e.count = 0
+	e.fieldCount = 0
 	return block
 }

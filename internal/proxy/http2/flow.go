@@ -46,7 +46,7 @@ func (c *conn) sendWindowUpdate(id uint32, increment int64) {
 type outflow struct {
 	window              int64     // of the connection
 	initialStreamWindow int64     // of each stream
-	sending             int       // streams that have a part of their response for the client
+	activeSenders       int       // streams that have a part of their response for the client
 	waiting             []*stream // those of them that wait for their turn, in their order
 }
 
@@ -83,11 +83,11 @@ type turnWait struct {
 }
 
 // awaitTurn returns when the stream may queue frames. The caller must then call outflow.wakeNextSender.
-func (s *stream) awaitTurn(needsWindow bool, waited *turnWait) error {
+func (s *stream) awaitTurn(needsWindow bool, wait *turnWait) error {
 	c := s.conn
-	f := &s.conn.outflow
+	flow := &s.conn.outflow
 	s.needsWindow = needsWindow
-	if s.err != nil || (s.canSend() && f.nextSender() == nil) {
+	if s.err != nil || (s.canSend() && flow.nextSender() == nil) {
 		return s.err
 	}
 	if err := c.out.flush(s.queuedOffset, false); err != nil { // the client may need these frames to go on
@@ -95,18 +95,18 @@ func (s *stream) awaitTurn(needsWindow bool, waited *turnWait) error {
 	}
 
 	s.waitedForTurn = true
-	if waited.since.IsZero() {
-		waited.since = time.Now()
+	if wait.since.IsZero() {
+		wait.since = time.Now()
 	}
 
-	for f.waiting = append(f.waiting, s); s.err == nil && f.nextSender() != s; {
-		waited.maxSenders = max(waited.maxSenders, f.sending)
-		if !waitUntil(&s.changed, waited.since.Add(time.Duration(waited.maxSenders)*c.server.WriteTimeout)) {
+	for flow.waiting = append(flow.waiting, s); s.err == nil && flow.nextSender() != s; {
+		wait.maxSenders = max(wait.maxSenders, flow.activeSenders)
+		if !waitUntil(&s.changed, wait.since.Add(time.Duration(wait.maxSenders)*c.server.WriteTimeout)) {
 			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded)
 		}
 	}
 
-	f.waiting = slices.DeleteFunc(f.waiting, func(other *stream) bool { return other == s })
-	f.wakeNextSender()
+	flow.waiting = slices.DeleteFunc(flow.waiting, func(other *stream) bool { return other == s })
+	flow.wakeNextSender()
 	return s.err
 }

@@ -58,13 +58,13 @@ type allowance struct {
 	refilledAt time.Time
 }
 
-func (a *allowance) earn(n int) { a.spent -= int64(n) }
+func (a *allowance) addTokens(n int) { a.spent -= int64(n) }
 
-// refund takes back one, and saves nothing.
-func (a *allowance) refund() { a.spent = max(a.spent-1, 0) }
+// refundToken takes back one, and saves nothing.
+func (a *allowance) refundToken() { a.spent = max(a.spent-1, 0) }
 
-// spend returns by how much the allowance is overdrawn.
-func (a *allowance) spend(n int) (overdrawn int64) {
+// spendTokens returns by how much the allowance is overdrawn.
+func (a *allowance) spendTokens(n int) (overdrawn int64) {
 	if a.spent <= 0 {
 		a.refilledAt = time.Now()
 	} else if refill := time.Since(a.refilledAt) / refillInterval; refill > 0 {

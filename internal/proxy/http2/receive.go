@@ -49,7 +49,7 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 		}
 	case *h2.PriorityFrame: // has no effect: streams take turns
 		if f.StreamDep == f.StreamID {
-			err = c.rejectStream(f.StreamID, h2.ErrCodeProtocol, errDependency)
+			err = c.rejectStream(f.StreamID, h2.ErrCodeProtocol, errSelfDependency)
 		}
 	case *h2.GoAwayFrame:
 		c.startDraining()
@@ -65,7 +65,7 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 
 // chargeAllowance first only asks a client to use a new connection, so that one that is merely unusual loses no request.
 func (c *conn) chargeAllowance(bucket *allowance, n int) error {
-	switch overdrawn := bucket.spend(n); {
+	switch overdrawn := bucket.spendTokens(n); {
 	case overdrawn > allowanceBurst:
 		return errFlood
 	case overdrawn > 0:
@@ -137,7 +137,7 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 		return c.rejectStream(id, h2.ErrCodeProtocol, err)
 	}
 
-	c.frameAllowance.earn(tokensPerRequest)
+	c.frameAllowance.addTokens(tokensPerRequest)
 	if c.server.conns.Draining() {
 		c.scheduleShutdown()
 	}
@@ -160,7 +160,7 @@ func (c *conn) receiveTrailer(f *h2.MetaHeadersFrame) error {
 	case err != nil:
 		return c.rejectStream(s.id, h2.ErrCodeProtocol, err)
 	case !s.upload.addData(nil, true):
-		return c.rejectStream(s.id, h2.ErrCodeProtocol, errLength)
+		return c.rejectStream(s.id, h2.ErrCodeProtocol, errContentLength)
 	}
 	return nil
 }
@@ -182,13 +182,13 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	case !s.upload.inflow.consume(size):
 		err = c.rejectStream(id, h2.ErrCodeFlowControl, nil)
 	case !s.upload.addData(content, f.StreamEnded()):
-		err = c.rejectStream(id, h2.ErrCodeProtocol, errLength)
+		err = c.rejectStream(id, h2.ErrCodeProtocol, errContentLength)
 	default:
 		s.upload.returnWindow(size - int64(len(content)))
 		if len(content) == 0 { // the padding
 			return c.chargeAllowance(&c.frameAllowance, 1)
 		}
-		c.frameAllowance.earn(1)
+		c.frameAllowance.addTokens(1)
 		return nil
 	}
 

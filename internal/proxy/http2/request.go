@@ -17,25 +17,25 @@ import (
 
 // Why a request is malformed (section 8).
 var (
-	errCharacter  = errors.New("a name or a value has a forbidden character, or a pseudo-header comes late")
-	errTarget     = errors.New("the method, the scheme or the path is missing, repeated or malformed")
-	errHost       = errors.New("the header Host differs from the authority, or appears twice")
-	errConnection = errors.New("a header is for a connection of HTTP/1.1")
-	errLength     = errors.New("the header Content-Length is malformed, appears twice, or differs from the content")
-	errTrailer    = errors.New("the trailer is too large, has a pseudo-header, or does not end the stream")
-	errDependency = errors.New("the stream depends on itself")
+	errInvalidCharacter = errors.New("a name or a value has a forbidden character, or a pseudo-header comes late")
+	errBadTarget        = errors.New("the method, the scheme or the path is missing, repeated or malformed")
+	errBadHost          = errors.New("the header Host differs from the authority, or appears twice")
+	errConnectionHeader = errors.New("a header is for a connection of HTTP/1.1")
+	errContentLength    = errors.New("the header Content-Length is malformed, appears twice, or differs from the content")
+	errBadTrailer       = errors.New("the trailer is too large, has a pseudo-header, or does not end the stream")
+	errSelfDependency   = errors.New("the stream depends on itself")
 )
 
 // rejectReasonForError classifies the cause of a refusal, which may be nil.
 func rejectReasonForError(cause error) message.RejectReason {
 	switch cause {
-	case errCharacter, errConnection, errTrailer:
+	case errInvalidCharacter, errConnectionHeader, errBadTrailer:
 		return message.BadHeader
-	case errTarget:
+	case errBadTarget:
 		return message.BadRequestLine
-	case errHost:
+	case errBadHost:
 		return message.BadHost
-	case errLength:
+	case errContentLength:
 		return message.BadLength
 	}
 	return message.BadFrame
@@ -52,7 +52,7 @@ func readRequest(r *message.Request, f *h2.MetaHeadersFrame) error {
 	err := cmp.Or(checkHeaderBlock(f), readTarget(r, f.PseudoFields()), readFields(r, f))
 	if f.StreamEnded() {
 		if r.Body.Length > 0 {
-			return errLength
+			return errContentLength
 		}
 		r.Body.Length = 0
 	}
@@ -61,7 +61,7 @@ func readRequest(r *message.Request, f *h2.MetaHeadersFrame) error {
 
 func checkTrailer(f *h2.MetaHeadersFrame) error {
 	if !f.StreamEnded() || f.Truncated || len(f.PseudoFields()) > 0 {
-		return errTrailer
+		return errBadTrailer
 	}
 	return checkHeaderBlock(f)
 }
@@ -69,7 +69,7 @@ func checkTrailer(f *h2.MetaHeadersFrame) error {
 // checkHeaderBlock has the rules for both a header and a trailer.
 func checkHeaderBlock(f *h2.MetaHeadersFrame) error {
 	if f.Priority.StreamDep == f.StreamID {
-		return errDependency
+		return errSelfDependency
 	}
 
 	pseudo := len(f.PseudoFields())
@@ -77,12 +77,12 @@ func checkHeaderBlock(f *h2.MetaHeadersFrame) error {
 		switch {
 		case !httpguts.ValidHeaderFieldValue(field.Value),
 			i >= pseudo && (!httpguts.ValidHeaderFieldName(field.Name) || strings.ToLower(field.Name) != field.Name):
-			return errCharacter
+			return errInvalidCharacter
 		case i < pseudo && textproto.TrimString(field.Value) != field.Value:
-			return errTarget
+			return errBadTarget
 		case field.Name == "te" && message.Field{Name: textproto.TrimString(field.Value)}.Is("trailers"):
 		case connectionHeaders.Has(field.Name):
-			return errConnection
+			return errConnectionHeader
 		}
 	}
 	return nil
@@ -105,7 +105,7 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 		}
 
 		if dst == nil || *dst != "" || f.Value == "" {
-			return errTarget
+			return errBadTarget
 		}
 		*dst = f.Value
 	}
@@ -118,7 +118,7 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 		r.Target = r.Host
 	}
 	if !valid {
-		return errTarget
+		return errBadTarget
 	}
 	return nil
 }
@@ -135,13 +135,13 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 			r.Host = cmp.Or(r.Host, f.Value)
 			hosts++
 			if hosts > 1 || !sameHost(f.Value, r.Host, frame.PseudoValue("scheme")) {
-				return errHost
+				return errBadHost
 			}
 			continue
 		case "content-length":
 			length, ok := message.ParseNumber(f.Value, 10)
 			if !ok || r.Body.Length != message.UnknownLength {
-				return errLength
+				return errContentLength
 			}
 			r.Body.Length = length
 		case "cookie":

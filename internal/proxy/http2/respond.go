@@ -135,22 +135,22 @@ func (s *stream) sendPart(p responsePart) error {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.outflow.sending++
+	c.outflow.activeSenders++
 	err := s.queuePart(p)
 	if p.flush || p.last || err != nil || !c.out.hasRoom() {
 		err = cmp.Or(err, c.out.flush(s.queuedOffset, c.activeHandlers > 1))
 	}
-	c.outflow.sending--
+	c.outflow.activeSenders--
 	return err
 }
 
 // queuePart and the following functions need the mutex.
 func (s *stream) queuePart(p responsePart) error {
-	var waited turnWait
+	var wait turnWait
 	hasTrailer := slices.ContainsFunc(p.trailer, isValidResponseField)
 	endsWithoutTrailer := p.last && !hasTrailer
 	for p.head != nil || len(p.content) > 0 || (p.last && !s.responseQueued) {
-		if err := s.awaitTurn(p.head == nil && len(p.content) > 0, &waited); err != nil {
+		if err := s.awaitTurn(p.head == nil && len(p.content) > 0, &wait); err != nil {
 			return err
 		}
 
@@ -171,7 +171,7 @@ func (s *stream) queuePart(p responsePart) error {
 
 func (s *stream) queueHead(r *message.Response, end bool) {
 	if r.Status >= http.StatusOK {
-		s.conn.resetAllowance.refund()
+		s.conn.resetAllowance.refundToken()
 		if s.upload != nil {
 			s.upload.expectsContinue = false
 		}
@@ -189,7 +189,7 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	c.outflow.window = c.outflow.window - int64(n)
 	end = end && len(rest) == 0
 	if n >= minUsefulWindow || len(rest) == 0 {
-		c.frameAllowance.earn(tokensPerDataFrame + n/bytesPerToken)
+		c.frameAllowance.addTokens(tokensPerDataFrame + n/bytesPerToken)
 	}
 
 	for ; len(content) > maxDataPayload; content = content[maxDataPayload:] {

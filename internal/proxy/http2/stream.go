@@ -148,11 +148,11 @@ func (s *stream) abort(cause error) {
 // waitUntil returns after a change, or at the deadline, which may be zero. It returns false if the deadline had passed.
 func waitUntil(changed *sync.Cond, deadline time.Time) bool {
 	if !deadline.IsZero() {
-		left := time.Until(deadline)
-		if left <= 0 {
+		remaining := time.Until(deadline)
+		if remaining <= 0 {
 			return false
 		}
-		defer time.AfterFunc(left, func() {
+		defer time.AfterFunc(remaining, func() {
 			changed.L.Lock()
 			defer changed.L.Unlock()
 			changed.Broadcast()

@@ -13,13 +13,13 @@ import (
 // upload is the body of a request, as far as it has arrived and is not read yet. The exported methods are those of
 // message.Stream, and the others need the mutex.
 type upload struct {
-	stream          *stream
-	content         byteQueue
-	inflow          inflow
-	remaining       int64 // of the length that the header names; message.UnknownLength if it names none
-	ended           bool
-	expectsContinue bool // the client waits for 100 Continue
-	deadline        time.Time
+	stream            *stream
+	content           byteQueue
+	inflow            inflow
+	remaining         int64 // of the length that the header names; message.UnknownLength if it names none
+	endStreamReceived bool
+	expectsContinue   bool // the client waits for 100 Continue
+	deadline          time.Time
 }
 
 func newUpload(s *stream) *upload {
@@ -32,7 +32,7 @@ func newUpload(s *stream) *upload {
 }
 
 // isComplete reports whether the client has sent its whole request. It may be called on nil.
-func (u *upload) isComplete() bool { return u == nil || u.ended }
+func (u *upload) isComplete() bool { return u == nil || u.endStreamReceived }
 
 // addData takes content from the client. It returns false if that does not fit the length.
 func (u *upload) addData(content []byte, end bool) bool {
@@ -49,7 +49,7 @@ func (u *upload) addData(content []byte, end bool) bool {
 		u.stream.addUnaccounted(grown)
 	}
 
-	u.ended = end
+	u.endStreamReceived = end
 	u.stream.notifyChanged()
 	return true
 }
@@ -59,7 +59,7 @@ func (u *upload) returnWindow(n int64) {
 	c := u.stream.conn
 	c.returnConnWindow(n)
 	u.inflow.freed += n
-	if !u.ended && (u.remaining == message.UnknownLength || u.inflow.available-maxFrameSize < u.remaining) { // or the window is enough
+	if !u.endStreamReceived && (u.remaining == message.UnknownLength || u.inflow.available-maxFrameSize < u.remaining) { // or the window is enough
 		c.sendWindowUpdate(u.stream.id, u.inflow.takeIncrement(maxFrameSize/4))
 	}
 }
@@ -75,13 +75,15 @@ func (u *upload) discardBuffered() {
 // readableBytes holds the last byte back until the stream has ended. So no backend gets the whole of a request whose length
 // turns out to be wrong.
 func (u *upload) readableBytes() int {
-	if u.remaining == 0 && !u.ended {
+	if u.remaining == 0 && !u.endStreamReceived {
 		return max(u.content.size-1, 0)
 	}
 	return u.content.size
 }
 
-func (u *upload) readyLocked() bool { return u.readableBytes() > 0 || u.ended || u.stream.err != nil }
+func (u *upload) readyLocked() bool {
+	return u.readableBytes() > 0 || u.endStreamReceived || u.stream.err != nil
+}
 
 func (u *upload) Read(p []byte) (n int, err error) {
 	s := u.stream
@@ -108,7 +110,7 @@ func (u *upload) Read(p []byte) (n int, err error) {
 	n = min(len(p), u.readableBytes())
 	u.content.read(p[:n])
 	u.returnWindow(int64(n))
-	if u.ended && u.content.size == 0 {
+	if u.endStreamReceived && u.content.size == 0 {
 		err = io.EOF
 	}
 	return n, err

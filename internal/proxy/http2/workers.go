@@ -34,14 +34,14 @@ func (w *workerPool) dispatch(s *stream) {
 func (w *workerPool) runWorker(s *stream) {
 	for next := make(chan *stream, 1); s != nil; s = <-next {
 		s.serve()
-		if !w.park(next) {
+		if !w.parkWorker(next) {
 			return
 		}
 	}
 }
 
-// park reports whether a worker may wait for another stream.
-func (w *workerPool) park(next chan *stream) bool {
+// parkWorker reports whether a worker may wait for another stream.
+func (w *workerPool) parkWorker(next chan *stream) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stopped || len(w.idle) == maxIdleWorkers {

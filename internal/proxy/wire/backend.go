@@ -24,12 +24,12 @@ type BackendConn struct {
 	// read.
 	IgnoreCloseOnWrite bool
 
-	epoch          time.Time
-	lastActiveAt   atomic.Int64 // when the last write or pause has ended, since epoch
-	pauses         atomic.Int32
-	probing        bool
-	quickAckAt     int64         // the value of active for which acknowledge was called
-	readDeadlineAt time.Duration // the deadline for reads, since epoch
+	epoch           time.Time
+	lastActiveAt    atomic.Int64 // when the last write or pause has ended, since epoch
+	pauseCount      atomic.Int32
+	nonBlockingRead bool
+	quickAckAt      int64         // the value of active for which acknowledge was called
+	readDeadlineAt  time.Duration // the deadline for reads, since epoch
 
 	pendingCtx context.Context // not yet watched; see WatchContext
 	unwatch    func() bool
@@ -42,7 +42,7 @@ func NewBackendConn(c net.Conn, readTimeout, writeTimeout time.Duration) (*Backe
 }
 
 func (b *BackendConn) Read(p []byte) (int, error) {
-	if b.probing {
+	if b.nonBlockingRead {
 		return b.read(p, true)
 	}
 
@@ -78,7 +78,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 		}
 
 		now = time.Since(b.epoch)
-		if b.pauses.Load() > 0 {
+		if b.pauseCount.Load() > 0 {
 			timeoutAt = now + b.ReadTimeout
 		} else {
 			timeoutAt = max(timeoutAt, time.Duration(b.lastActiveAt.Load())+b.ReadTimeout)
@@ -123,12 +123,12 @@ func (b *BackendConn) WriteOnNextRead(request []byte) { b.deferredWrite = reques
 
 // PauseReadTimeout stops the clock for reads until Resume. A backend may be silent while it waits for the rest of a
 // request.
-func (b *BackendConn) PauseReadTimeout() { b.pauses.Add(1) }
+func (b *BackendConn) PauseReadTimeout() { b.pauseCount.Add(1) }
 
 // ResumeReadTimeout ends one Pause.
 func (b *BackendConn) ResumeReadTimeout() {
 	b.lastActiveAt.Store(int64(time.Since(b.epoch)))
-	b.pauses.Add(-1)
+	b.pauseCount.Add(-1)
 }
 
 // WatchContext closes the connection if the context of a request ends, until Release. Reads begin to watch the context
@@ -156,8 +156,8 @@ func (b *BackendConn) UnwatchContext() bool {
 // IsReusable reports whether the backend has neither closed the connection nor sent anything that is not read yet. top
 // is the connection itself, or TLS on top of it. The connection is of no use after a negative answer.
 func (b *BackendConn) IsReusable(top net.Conn, scratch []byte) bool {
-	b.probing = true
+	b.nonBlockingRead = true
 	n, err := top.Read(scratch)
-	b.probing = false
+	b.nonBlockingRead = false
 	return n == 0 && IsTimeout(err)
 }

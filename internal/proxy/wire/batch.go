@@ -65,8 +65,8 @@ func (b *BatchConn) EnableAsyncWrites() {
 
 func (b *BatchConn) Write(p []byte) (int, error) {
 	b.mu.Lock()
-	first := b.pending == nil
-	if first {
+	startsBatch := b.pending == nil
+	if startsBatch {
 		b.pending = batchPool.Get().(*[]byte)
 	}
 
@@ -78,7 +78,7 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 	switch {
 	case flushNow || err != nil:
 		err = b.flush()
-	case first && async:
+	case startsBatch && async:
 		go b.flushOrClose()
 	}
 

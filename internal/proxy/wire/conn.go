@@ -27,19 +27,19 @@ type Conn struct {
 	writeTimeout     time.Duration
 	hasWriteDeadline atomic.Bool // the user has set one for writes, which counts instead of stall
 
-	in, out       transfer
+	in, out       ioState
 	deferredWrite []byte           // goes out with the next Read
-	recvOnce      func(fd uintptr) // tries to receive; like transfer.attempt, it is made only once
+	recvOnce      func(fd uintptr) // tries to receive; like transfer.trySyscall, it is made only once
 }
 
-// transfer is the state of one Read or Write. It is no local variable, because that would need an allocation each time.
-type transfer struct {
-	mu      sync.Mutex
-	buf     []byte
-	n       int
-	errno   syscall.Errno
-	waited  bool
-	attempt func(fd uintptr) (done bool)
+// ioState is the state of one Read or Write. It is no local variable, because that would need an allocation each time.
+type ioState struct {
+	mu         sync.Mutex
+	buf        []byte
+	n          int
+	errno      syscall.Errno
+	waited     bool
+	trySyscall func(fd uintptr) (done bool)
 }
 
 // New takes over a TCP connection. stall is how long the other side may take nothing.
@@ -53,7 +53,7 @@ func New(c net.Conn, writeTimeout time.Duration) (*Conn, error) {
 		return nil, err
 	}
 	w := &Conn{Conn: c, raw: raw, writeTimeout: writeTimeout}
-	w.in.attempt, w.out.attempt = w.tryRecv, w.trySend
+	w.in.trySyscall, w.out.trySyscall = w.tryRecv, w.trySend
 	w.recvOnce = func(fd uintptr) { w.tryRecv(fd) }
 	return w, nil
 }
@@ -74,7 +74,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 	if noWait {
 		err = c.raw.Control(c.recvOnce)
 	} else {
-		err = c.raw.Read(t.attempt)
+		err = c.raw.Read(t.trySyscall)
 	}
 
 	if rest := c.deferredWrite; len(rest) > 0 { // Write can wait for room, and names an error
@@ -83,7 +83,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 			_, err = c.Write(rest)
 		}
 		if err == nil {
-			err = c.raw.Read(t.attempt)
+			err = c.raw.Read(t.trySyscall)
 		}
 	}
 
@@ -127,7 +127,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	t.buf = p
 	t.errno = 0
 	t.waited = false
-	err := c.raw.Write(t.attempt)
+	err := c.raw.Write(t.trySyscall)
 	n := len(p) - len(t.buf)
 	t.buf = nil
 	if err == nil && t.errno != 0 {

@@ -19,7 +19,7 @@ func (l *livenessCheck) isPeerDead(b *BackendConn, now time.Duration) bool {
 	if now < l.nextCheckAt {
 		return false
 	}
-	tcp := b.tcpState()
+	tcp := b.tcpInfo()
 	remaining := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
 	// The probes of a closed window are up to two minutes apart, so one that is lost proves nothing.
 	unanswered := tcp.Probes > 1 || (tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv)
@@ -30,9 +30,9 @@ func (l *livenessCheck) isPeerDead(b *BackendConn, now time.Duration) bool {
 }
 
 // Stalled reports whether a segment and its first retransmission have got no ACK.
-func (b *BackendConn) Stalled() bool { return b.tcpState().Retransmits > 1 }
+func (b *BackendConn) Stalled() bool { return b.tcpInfo().Retransmits > 1 }
 
-func (b *BackendConn) tcpState() *unix.TCPInfo {
+func (b *BackendConn) tcpInfo() *unix.TCPInfo {
 	tcp := new(unix.TCPInfo)
 	_ = b.raw.Control(func(fd uintptr) { // an error shows in the next read
 		if state, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {

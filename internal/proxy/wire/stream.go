@@ -53,10 +53,10 @@ const (
 // and the client would then lose the response. So Linger ends its own direction, and drops what arrives for a while.
 func Linger(c net.Conn) {
 	_ = CloseWrite(c) // an error shows in Read
-	dropped := make([]byte, 4<<10)
-	for begin := time.Now(); time.Since(begin) < lingerTotalTimeout; {
+	discardBuf := make([]byte, 4<<10)
+	for start := time.Now(); time.Since(start) < lingerTotalTimeout; {
 		_ = c.SetReadDeadline(time.Now().Add(lingerReadTimeout))
-		if _, err := c.Read(dropped); err != nil {
+		if _, err := c.Read(discardBuf); err != nil {
 			return
 		}
 	}
