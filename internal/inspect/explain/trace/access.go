@@ -11,10 +11,10 @@ import (
 	"minato/internal/route/table"
 )
 
-// clientSource is an address, or a range of them, that a proxy may see for the client.
+// clientSource is the address, or the range of addresses, that a proxy may see as the client's.
 type clientSource struct {
 	netip.Prefix
-	reason string // as in explain.Backend
+	reason string // why the proxy sees this address; see explain.Backend.SourceReason
 }
 
 func (s clientSource) String() string {
@@ -24,21 +24,28 @@ func (s clientSource) String() string {
 	return s.Prefix.String()
 }
 
-// isDeniedBy reports whether the lists keep out all of its addresses.
+// isDeniedBy reports whether the allowlist and denylist reject every address of s.
 func (s clientSource) isDeniedBy(access *model.AccessControl) bool {
-	return s.IsValid() && !access.Admits(s.Addr()) && !slices.ContainsFunc(slices.Concat(access.Allow, access.Deny),
-		func(p netip.Prefix) bool { return p.Bits() > s.Bits() && p.Overlaps(s.Prefix) })
+	if !s.IsValid() || access.Admits(s.Addr()) {
+		return false
+	}
+
+	// An entry for only a part of the range may admit some of its addresses.
+	coversPart := func(p netip.Prefix) bool { return p.Bits() > s.Bits() && p.Overlaps(s.Prefix) }
+	return !slices.ContainsFunc(slices.Concat(access.Allow, access.Deny), coversPart)
 }
 
-// sourcesAtProxy returns one source for each proxy. An unknown one is invalid.
+// sourcesAtProxy returns the client address as each proxy sees it. An unknown address is an invalid prefix.
 func (t *trace) sourcesAtProxy() (sources []clientSource) {
 	hostPrefix := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 	ipv6 := cmp.Or(t.result.Addr.Addr(), t.from.Addr).Is6()
 	unchanged := clientSource{hostPrefix(t.from.ownAddr(ipv6)), explain.SourceUnchanged}
 	n := t.Snapshot.NodeByName(t.from.Node)
+
 	if t.FromManifests && t.from.Kind != explain.FromLAN {
 		return []clientSource{{}}
-	} else if n != nil && t.from.Assumed && (!t.APIOnly || t.LocalDNS) {
+	}
+	if n != nil && t.from.Assumed && (!t.APIOnly || t.LocalDNS) {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Addr().Is6() == ipv6 {
 				unchanged.Prefix = cidr
@@ -47,25 +54,30 @@ func (t *trace) sourcesAtProxy() (sources []clientSource) {
 	}
 
 	for _, c := range t.result.Backends {
-		if seen, _ := netip.ParseAddr(c.Source); c.SourceReason == explain.SourceUnchanged && !seen.IsValid() {
+		seen, _ := netip.ParseAddr(c.Source)
+		if c.SourceReason == explain.SourceUnchanged && !seen.IsValid() {
 			sources = append(sources, unchanged)
 		} else {
 			sources = append(sources, clientSource{hostPrefix(seen), c.SourceReason})
 		}
 	}
 
-	switch s, n := t.controllerService, t.DefaultNode(); {
-	case len(sources) > 0:
+	if len(sources) > 0 {
 		return sources
-	case s != nil && n != nil && s.ExternalTrafficPolicy == model.Cluster && s.Type == model.TypeLoadBalancer &&
-		!t.FromManifests:
-		return []clientSource{{hostPrefix(n.Addr(ipv6)), "masqueraded because externalTrafficPolicy of Service " + s.Name.String() +
-			" is Cluster"}}
+	}
+
+	svc := t.controllerService
+	node := t.DefaultNode()
+	masquerades := svc != nil && svc.ExternalTrafficPolicy == model.Cluster && svc.Type == model.TypeLoadBalancer
+	if masquerades && node != nil && !t.FromManifests {
+		reason := "masqueraded because externalTrafficPolicy of Service " + svc.Name.String() + " is Cluster"
+		return []clientSource{{Prefix: hostPrefix(node.Addr(ipv6)), reason: reason}}
 	}
 	return []clientSource{unchanged}
 }
 
-// checkAccess applies the address lists of a rule to the client, as the proxies see it, and notes the other conditions.
+// checkAccess applies a rule's allowlist and denylist to the client address that the proxies see. It also notes whether
+// clients must log in.
 func (t *trace) checkAccess(rule *table.Rule) {
 	access := rule.Policy.Access
 	r := t.result
@@ -73,7 +85,8 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		return
 	}
 
-	needsLogin, sources := access.Basic != nil || access.External != nil, t.sourcesAtProxy()
+	needsLogin := access.Basic != nil || access.External != nil
+	sources := t.sourcesAtProxy()
 	denied := slices.DeleteFunc(slices.Clone(sources), func(s clientSource) bool { return !s.isDeniedBy(access) })
 	lists := "the denylist has " + explain.Join(access.Deny)
 	if len(access.Allow) > 0 && (len(denied) == 0 || !model.PrefixesContain(access.Deny, denied[0].Addr())) {
@@ -113,12 +126,13 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		finding.Fix = "keep the client's address with externalTrafficPolicy: Local"
 	}
 
-	trusted := cmp.Or(rule.Controller, new(model.ProxyConfig)).TrustedProxies
-	// Behind a load balancer that explain does not see, the proxy may get another address.
 	t.forbidden = finding
-	if len(denied) < len(sources) || trusted.ProxyProtocol ||
-		(t.APIOnly && denied[0].reason != explain.SourceUnchanged && (trusted.UseRealIP || (t.controllerService != nil &&
-			len(t.controllerService.LoadBalancerHosts) > 0))) {
+
+	// Behind a load balancer that explain cannot see, the proxy may get a different client address.
+	trusted := cmp.Or(rule.Controller, new(model.ProxyConfig)).TrustedProxies
+	hasBalancerHost := t.controllerService != nil && len(t.controllerService.LoadBalancerHosts) > 0
+	sourceUncertain := t.APIOnly && denied[0].reason != explain.SourceUnchanged && (trusted.UseRealIP || hasBalancerHost)
+	if len(denied) < len(sources) || trusted.ProxyProtocol || sourceUncertain {
 		r.AddDoubt(finding)
 		return
 	}

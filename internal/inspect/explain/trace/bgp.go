@@ -10,12 +10,15 @@ import (
 	"minato/internal/model"
 )
 
-// bgpEntryNode returns the node at which a connection arrives for an address with routes. It returns nil and true if the
-// explanation has ended, and nil and false if that node is not known.
-func (t *trace) bgpEntryNode(svc *model.Service, f model.Frontend, announcement *announce.Announcement) (n *model.Node, known bool) {
+// bgpEntryNode returns the node that receives connections to an address advertised over BGP. It returns nil and true if
+// the connection fails before any node, and nil and false if the node is unknown.
+func (t *trace) bgpEntryNode(
+	svc *model.Service, f model.Frontend, announcement *announce.Announcement,
+) (n *model.Node, known bool) {
 	routing := t.result.BGP
 	why, advice := t.LoadBalancers().DiagnoseUnadvertised(svc, announcement.Addr, routing)
 	t.result.Advice = append(t.result.Advice, advice...)
+
 	usable := routing.UsableEntries()
 	routing.OnLAN = t.LoadBalancers().ReachesLAN(svc, announcement) || (announcement.Node != "" && len(usable) == 0)
 	if routing.OnLAN {
@@ -53,7 +56,8 @@ func (t *trace) bgpEntryNode(svc *model.Service, f model.Frontend, announcement 
 
 func restartsGracefully(p model.BGPPeer) bool { return p.Session.GracefulRestart }
 
-// entryRank is lowest for the entries to which a router most likely sends connections.
+// entryRank ranks an entry node; a router most likely uses the node with the lowest rank. An established session counts
+// most, then a Ready node, then a node that is not draining.
 func (t *trace) entryRank(e explain.EntryNode) (rank int) {
 	for _, worse := range []bool{!e.HasSession(explain.SessionUp), !t.Snapshot.NodeByName(e.Node).Ready, e.Draining} {
 		rank *= 2
@@ -64,7 +68,8 @@ func (t *trace) entryRank(e explain.EntryNode) (rank int) {
 	return rank
 }
 
-// checkRouterPath says what is not known about the way from the client to an entry node.
+// checkRouterPath records doubts and unchecked assumptions about the path from the client through the router to an
+// entry node.
 func (t *trace) checkRouterPath(a netip.Addr, e explain.EntryNode) {
 	if !e.HasSession(explain.SessionUp) {
 		t.result.Uncheckedf("whether the BGP sessions are up")
@@ -75,7 +80,8 @@ func (t *trace) checkRouterPath(a netip.Addr, e explain.EntryNode) {
 		hop := t.LANClient.NextHop(a)
 		isHop := func(p model.BGPPeer) bool { return p.Session.Addr == hop }
 		if !hop.IsValid() || !slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, isHop) {
-			t.result.AddDoubt(model.AddressUnreachable.Findingf("this machine has no route to %s through a node or a BGP peer", a).
+			t.result.AddDoubt(model.AddressUnreachable.Findingf("this machine has no route to %s through a node or a BGP peer",
+				a).
 				Fixf("connect from a machine behind the router, or route %s to the router", a))
 		}
 	}

@@ -7,22 +7,23 @@ import (
 	"minato/internal/model"
 )
 
-// Tracer follows many connections of pods in one World. It gives only their verdicts and diagnoses: it asks no node,
-// looks up no name outside the cluster, and lets a few backends of a Service stand for all.
+// Tracer traces many connections from pods in one World, and returns only verdicts and diagnoses. It queries no node,
+// resolves no name outside the cluster, and checks only a sample of each Service's backends.
 type Tracer struct {
 	*cause.Cluster
 	evaluator *policy.Evaluator
 }
 
-// NewTracer needs a World with Pods.
+// NewTracer returns a Tracer for w, whose Pods must be set.
 func NewTracer(w explain.World) Tracer {
-	w.ResolveUpstream, w.Denials = nil, nil
+	w.ResolveUpstream = nil
+	w.Denials = nil
 	c := cause.New(w)
 	c.Brief = true
-	return Tracer{c, policy.NewEvaluator(c)}
+	return Tracer{Cluster: c, evaluator: policy.NewEvaluator(c)}
 }
 
-// Trace explains a connection from a pod, to a destination with a name or an address.
+// Trace explains a connection from a pod to a destination given by name or by address.
 func (tr Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, error) {
 	r := explain.Result{From: explain.PodOrigin(from), Protocol: to.Protocol.String()}
 	t := &trace{
@@ -40,13 +41,12 @@ func (tr Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, 
 	} else {
 		err = t.followAddress(to.Addr)
 	}
-
 	if err != nil {
 		return r, err
 	}
 
 	t.applyPolicies()
-	if t.targetPortService == nil { // otherwise the Service has chosen the port, and has that finding
+	if t.targetPortService == nil { // a wrong targetPort is reported once, for its Service
 		t.checkBackendPorts()
 	}
 
@@ -54,6 +54,7 @@ func (tr Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, 
 	return r, nil
 }
 
+// sampleSize is the number of backends per Service that a Tracer checks.
 const sampleSize = 3
 
 // sampleBackends returns the first, the middle and the last backend, which are likely to differ if any do.

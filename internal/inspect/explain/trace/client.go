@@ -11,12 +11,14 @@ import (
 	"minato/internal/model"
 )
 
-// client is the source of a connection, as the node sees it that handles the connection.
+// client is the source of a connection, as seen by the node that handles the connection.
 type client struct {
 	explain.Origin
-	cluster   *cause.Cluster
-	entryNode *model.Node // the node that the connection enters from another node or by a route; nil: it starts at Origin
-	// indirect says that the question is about another connection, so no kernel is asked about this one.
+	cluster *cause.Cluster
+	// entryNode is the node that receives the connection from another node or through a route. It is nil if the
+	// connection starts at Origin.
+	entryNode *model.Node
+	// indirect is set if the user asked about a different connection. No kernel state is read for this one.
 	indirect bool
 }
 
@@ -26,7 +28,7 @@ func (c client) startsOn(n *model.Node) bool { return c.entryNode == nil && c.No
 // isUnrouted reports whether the connection comes from the LAN, and no route leads it to a node.
 func (c client) isUnrouted() bool { return c.Kind == explain.FromLAN && c.entryNode == nil }
 
-// ownAddr returns the origin's address of a family, invalid if unknown.
+// ownAddr returns the client's IPv4 or IPv6 address. The result is invalid if the address is unknown.
 func (c client) ownAddr(ipv6 bool) netip.Addr {
 	if c.Kind == explain.FromNode {
 		if n := c.cluster.Snapshot.NodeByName(c.Node); n != nil {
@@ -47,9 +49,11 @@ func (c client) ownAddr(ipv6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// sourceAtBackend returns the client address that a backend sees, and the reason if it differs from the client's own. It follows
-// kube-proxy's masquerade rules, and the masquerading of connections that leave the cluster.
-func (c client) sourceAtBackend(svc *model.Service, f model.Frontend, node *model.Node, backend netip.Addr) (addr, why string) {
+// sourceAtBackend returns the client address that a backend sees, and the reason if it differs from the client's own.
+// It follows kube-proxy's masquerade rules, and the masquerading of connections that leave the cluster.
+func (c client) sourceAtBackend(
+	svc *model.Service, f model.Frontend, node *model.Node, backend netip.Addr,
+) (addr, why string) {
 	ownAddr := c.ownAddr(backend.Is6())
 	local := c.startsOn(node)
 	switch {
@@ -86,8 +90,8 @@ func (c client) sourceAtBackend(svc *model.Service, f model.Frontend, node *mode
 	return nodeAddr.String(), why
 }
 
-// masqueradesHairpin reports whether a node masquerades the connections of an endpoint to itself. The node has one set of such
-// addresses, so the endpoint of any Service counts.
+// masqueradesHairpin reports whether a node masquerades connections from the endpoint addr to itself. A node keeps one
+// set of hairpin addresses for all Services, so every Service counts; likely is checked first.
 func (c client) masqueradesHairpin(likely *model.Service, n *model.Node, addr netip.Addr) bool {
 	hasHairpinIP := func(s *model.Service) bool {
 		for b := range s.AllBackends() {
@@ -103,16 +107,18 @@ func (c client) masqueradesHairpin(likely *model.Service, n *model.Node, addr ne
 
 // describeAddr returns the client's own address of a family, or a description if it is unknown.
 func (c client) describeAddr(ipv6 bool) string {
-	switch own := c.ownAddr(ipv6); {
-	case own.IsValid():
-		return own.String()
+	addr := c.ownAddr(ipv6)
+	switch {
+	case addr.IsValid():
+		return addr.String()
 	case c.Kind == explain.FromPod:
 		return "the pod's own address"
 	}
 	return "the client's own address"
 }
 
-// sourceOutsideCluster returns the client address that a machine outside the cluster sees in this connection, with the reason.
+// sourceOutsideCluster returns the client address that a machine outside the cluster sees in this connection, with the
+// reason.
 func (c client) sourceOutsideCluster(n *model.Node, to netip.Addr) (addr, why string) {
 	exit := c.egressAddr(n, to)
 	if c.Kind == explain.FromNode && exit == n.Addr(to.Is6()) {
@@ -126,8 +132,8 @@ func (c client) egressAddr(n *model.Node, to netip.Addr) netip.Addr {
 	return cmp.Or(c.cluster.Nodes.EgressAddr(to), n.Addr(to.Is6()))
 }
 
-// passesProxyRanges applies the source ranges of the Service in front to a client whose own address an Ingress proxy
-// sees. It ends the result and returns false if the proxy refuses the client.
+// passesProxyRanges applies the loadBalancerSourceRanges of the Ingress proxy's Service to a client that reaches the
+// proxy with its own address. If the proxy refuses the client, it sets the verdict and returns false.
 func (c client) passesProxyRanges(r *explain.Result, class string) bool {
 	s := c.cluster.Snapshot.Service(model.ClassService(class))
 	if s == nil || len(s.SourceRanges) == 0 {

@@ -11,7 +11,7 @@ import (
 	"minato/internal/route/table"
 )
 
-// followRequestAtPod follows a request on if the pod that gets it belongs to an Ingress controller.
+// followRequestAtPod traces the HTTP request further if the pod that receives it belongs to an Ingress controller.
 func (t *trace) followRequestAtPod(p model.Pod) {
 	for s := range t.Snapshot.ServicesInNamespace(p.Namespace) {
 		if t.APIOnly && t.to.URL != nil && s.Selector != "" && p.Matches(s.Selector) && t.Ingresses().IsProxyService(s) {
@@ -21,16 +21,18 @@ func (t *trace) followRequestAtPod(p model.Pod) {
 	}
 }
 
-// failIfNoController ends a request at a port where nothing listens, if it is meant for an Ingress that nothing serves. It
-// returns false for other connections.
+// failIfNoController handles a request to a port where nothing listens. If the request matches an Ingress that no
+// controller serves, it sets the verdict and returns true.
 func (t *trace) failIfNoController() bool {
 	if !t.APIOnly || t.to.URL == nil || t.to.URL.Port() != "" {
 		return false
 	}
+
 	e := t.RoutePlan("").Explain(t.to.URL.Hostname(), t.to.URL.EscapedPath(), t.to.UsesTLS())
 	if e.Rule == nil {
 		return false
 	}
+
 	why, advice, _ := t.Ingresses().DiagnoseUnclaimed(t.Snapshot.Ingress(e.Rule.Source.ObjectName))
 	if why != "" {
 		t.result.Refuse(model.ClassUnserved, "nothing serves Ingress %s at this address: %s", e.Rule.Source.ObjectName, why)
@@ -39,12 +41,13 @@ func (t *trace) failIfNoController() bool {
 	return why != ""
 }
 
-// failIfUnclaimed ends a request for an Ingress that minato does not serve, and no other controller either. It returns
-// false for other connections.
+// failIfUnclaimed refuses a request for an Ingress that neither minato nor another controller serves. It reports
+// whether it has set the verdict.
 func (t *trace) failIfUnclaimed() bool {
 	if t.APIOnly || t.to.Ingress == nil {
 		return false
 	}
+
 	why, advice, certain := t.Ingresses().DiagnoseUnclaimed(t.to.Ingress)
 	if certain {
 		t.result.Refuse(model.ClassUnserved, "nothing serves Ingress %s: %s", t.to.Ingress.Name, why)
@@ -53,21 +56,25 @@ func (t *trace) failIfUnclaimed() bool {
 	return certain
 }
 
-// checkController checks the way to the controller that has a route. It returns false if the explanation has ended.
+// checkController checks that a controller serves the rule's Ingress, and that the client can reach it. It returns
+// false if the request fails before the controller.
 func (t *trace) checkController(rule *table.Rule) bool {
 	ing := t.Snapshot.Ingress(rule.Source.ObjectName)
-	if why, advice, certain := t.Ingresses().DiagnoseUnclaimed(ing); certain {
+	why, advice, certain := t.Ingresses().DiagnoseUnclaimed(ing)
+	if certain {
 		t.result.Refuse(model.ClassUnserved, "nothing serves Ingress %s: %s", ing.Name, why)
 		t.result.Advice = append(t.result.Advice, advice...)
 		t.result.Uncheckedf("whether a controller serves it all the same, without writing its status")
 		return false
-	} else if why != "" {
+	}
+	if why != "" {
 		t.result.AddDoubt(model.ClassUnserved.Findingf("Ingress %s may not be served: %s", ing.Name, why), advice...)
 	}
 
 	t.result.NotChecked.Add(t.Ingresses().UnreadDependencies(ing)...)
 	if rule.Host == "" && strings.HasPrefix(t.IngressClasses[ing.Class].Controller, "nginx.org/") {
-		t.result.AddDoubt(model.RuleInvalid.Finding("the controller of nginx.org rejects an Ingress with a rule that has no host",
+		t.result.AddDoubt(model.RuleInvalid.Finding(
+			"the controller of nginx.org rejects an Ingress with a rule that has no host",
 			"add a host to each rule of Ingress "+ing.Name.String()))
 	}
 
@@ -95,10 +102,12 @@ func (t *trace) checkController(rule *table.Rule) bool {
 	return true
 }
 
-// recordProxyPods records the pods of a controller. It ends the explanation and returns false if none is ready.
+// recordProxyPods adds the ready pods behind a proxy's Service to the result. If no proxy is ready, it refuses the
+// connection and returns false.
 func (t *trace) recordProxyPods(proxySvc *model.Service) (ready bool) {
 	for b := range proxySvc.AllBackends() {
-		ready = ready || (b.Ready && (b.Pod != "" || proxySvc.GatewayUID != "")) // the proxies of `minato up` are no pods
+		// the proxies of `minato up` do not run in pods
+		ready = ready || (b.Ready && (b.Pod != "" || proxySvc.GatewayUID != ""))
 		if b.Ready && b.Pod != "" && !slices.Contains(t.result.HTTP.Proxies, b.Pod) {
 			t.result.HTTP.Proxies = append(t.result.HTTP.Proxies, b.Pod)
 		}
@@ -107,7 +116,9 @@ func (t *trace) recordProxyPods(proxySvc *model.Service) (ready bool) {
 	if !ready {
 		proxyName := "the Ingress controller"
 		if t.result.Gateway != nil {
-			proxyName, t.result.HTTP.Backends, t.backendGroups = t.result.ProxyName(), nil, nil
+			proxyName = t.result.ProxyName()
+			t.result.HTTP.Backends = nil
+			t.backendGroups = nil
 		}
 		t.result.Refuse(model.NoEndpoints, "%s has no ready pod behind Service %s", proxyName, proxySvc.Name)
 		t.result.SetRootCause(t.DiagnoseNoBackends(proxySvc, nil, t.ServiceEndpoints(proxySvc, t.result), t.result))
@@ -115,7 +126,8 @@ func (t *trace) recordProxyPods(proxySvc *model.Service) (ready bool) {
 	return ready
 }
 
-// checkPathToController compares the address of the URL with that of the controller. front may be nil.
+// checkPathToController checks that the controller has an external address, and that the URL's host resolves to the
+// address of the Ingress. proxySvc may be nil.
 func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Service) {
 	if t.FromManifests {
 		return
@@ -123,12 +135,14 @@ func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Servic
 
 	host := t.to.URL.Hostname()
 	t.result.Uncheckedf("the way from the client to the Ingress controller: DNS for %s, load balancer and firewalls", host)
-	if proxySvc != nil && len(proxySvc.LoadBalancerAddrs)+len(proxySvc.LoadBalancerHosts) == 0 && t.from.Kind == explain.FromLAN {
+	lacksAddress := proxySvc != nil && len(proxySvc.LoadBalancerAddrs)+len(proxySvc.LoadBalancerHosts) == 0
+	if lacksAddress && t.from.Kind == explain.FromLAN {
 		p := proxySvc.Ports[slices.IndexFunc(proxySvc.Ports, func(p model.Port) bool { return p.Port == 80 })]
 		pods, _ := t.Pods.SelectedPods(proxySvc.Name.Namespace, proxySvc.Selector)
 		onNodes := func(p model.Pod) bool { return p.HostNetwork || len(p.HostPorts) > 0 }
 		external := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
-		if t.to.URL.Port() == "" && !slices.ContainsFunc(pods, onNodes) && !slices.ContainsFunc(proxySvc.Frontends, external) {
+		if t.to.URL.Port() == "" && !slices.ContainsFunc(pods, onNodes) &&
+			!slices.ContainsFunc(proxySvc.Frontends, external) {
 			t.result.Doubt = "" // this is why the Ingress has no address
 			t.result.AddDoubt(model.AddressMissing.Findingf(
 				"Service %s of the controller has no load balancer address, so it answers only at "+
@@ -141,12 +155,15 @@ func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Servic
 		return
 	}
 
-	switch addrs, err := t.ResolveUpstream(host); {
+	addrs, err := t.ResolveUpstream(host)
+	switch {
 	case err != nil:
 	case len(addrs) == 0:
 		t.result.AddDoubt(model.NameOutside.Findingf("DNS has no address for %s on this machine", host).
 			Fixf("point %s at the address of the Ingress, in DNS or in /etc/hosts", host))
-	case len(ing.Addrs) > 0 && !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return slices.Contains(ing.Addrs, a) }):
+	case len(ing.Addrs) > 0 && !slices.ContainsFunc(addrs, func(a netip.Addr) bool {
+		return slices.Contains(ing.Addrs, a)
+	}):
 		t.result.Notef("%s is %s on this machine, but the Ingress has the address %s", host, explain.SummarizeAddrs(addrs),
 			explain.SummarizeAddrs(ing.Addrs))
 	}
@@ -156,39 +173,51 @@ func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Servic
 func (t *trace) noteConflictingIngresses(winner *table.Rule) {
 	for ing := range t.Snapshot.Ingresses() {
 		for _, rule := range ing.Rules {
-			at := slices.IndexFunc(rule.Paths, func(p model.IngressPath) bool { return p.Path == winner.OriginalPath })
-			if ing.Name != winner.Source.ObjectName && ing.Served && ing.Canary == nil && rule.Host == winner.Host && at >= 0 &&
-				ing.DedicatedClass == t.reachedClass() {
+			i := slices.IndexFunc(rule.Paths, func(p model.IngressPath) bool { return p.Path == winner.OriginalPath })
+			competes := ing.Name != winner.Source.ObjectName && ing.Served && ing.Canary == nil
+			if competes && rule.Host == winner.Host && i >= 0 && ing.DedicatedClass == t.reachedClass() {
 				t.result.Notef("Ingress %s has the same host and path, for %s, but %s comes first: delete one of them",
-					ing.Name, rule.Paths[at].Backend, winner.Source)
+					ing.Name, rule.Paths[i].Backend, winner.Source)
 			}
 		}
 	}
 }
 
-// recordBackendPath records the path that the backend gets, and says so if that still has the prefix of the rule.
-func (t *trace) recordBackendPath(r *table.Rule) {
-	if path, err := table.ParsePath(t.to.URL.EscapedPath()); err == nil {
-		if to, err := r.RewritePath(path); err == nil && to.Escaped != path.Escaped {
-			t.result.HTTP.RewrittenPath = to.Escaped
-		} else if err == nil && r.Path != "" && r.Path != "/" {
-			t.result.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
+// recordBackendPath records the path that the backend receives if the rule rewrites it. Otherwise it warns that the
+// path still includes the rule's prefix.
+func (t *trace) recordBackendPath(rule *table.Rule) {
+	path, err := table.ParsePath(t.to.URL.EscapedPath())
+	if err != nil {
+		return
+	}
+	rewritten, err := rule.RewritePath(path)
+	if err != nil {
+		return
+	}
+
+	if rewritten.Escaped != path.Escaped {
+		t.result.HTTP.RewrittenPath = rewritten.Escaped
+	} else if rule.Path != "" && rule.Path != "/" {
+		t.result.NotChecked.Add(
+			model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
 				"with the prefix", path.Escaped))
-		}
 	}
 }
 
-// noteOtherClasses says where else the host of a request is served than at the address of class.
+// noteOtherClasses names the Services of other IngressClasses that serve the request's host. This is a note if class
+// serves the host too, and advice otherwise.
 func (t *trace) noteOtherClasses(class string, hostServed bool) {
 	for _, other := range t.Ingresses().ClassesServingHost(t.to) {
 		if other == class {
 			continue
 		}
+
 		name := model.ClassService(other)
 		where := "Service " + name.String()
 		if s := t.Snapshot.Service(name); s != nil && len(s.LoadBalancerAddrs) > 0 {
 			where += " (" + explain.SummarizeAddrs(s.LoadBalancerAddrs) + ")"
 		}
+
 		if hostServed {
 			t.result.Notef("another class has its own rules for %s, at %s", t.to.URL.Hostname(), where)
 		} else {
@@ -197,10 +226,14 @@ func (t *trace) noteOtherClasses(class string, hostServed bool) {
 	}
 }
 
-// checkIngressAddress is for a view from outside, which does not know the classes of a proxy. It doubts that a request
-// reaches an Ingress whose status names another Service than the one that the request has come through.
+// checkIngressAddress adds a doubt if the Ingress has the address of proxySvc, but the request came through a different
+// Service. With API access alone, the address is the only hint at which classes a proxy serves.
 func (t *trace) checkIngressAddress(ing *model.Ingress, proxySvc *model.Service) {
-	if t.reachedProxyService != nil && proxySvc != nil && cause.SharesAddress(proxySvc, ing) && !cause.SharesAddress(t.reachedProxyService, ing) {
+	if t.reachedProxyService == nil || proxySvc == nil {
+		return
+	}
+
+	if cause.SharesAddress(proxySvc, ing) && !cause.SharesAddress(t.reachedProxyService, ing) {
 		t.result.AddDoubtWithoutAdvice(
 			model.ClassUnserved.Findingf("Ingress %s has the address of Service %s, so its class is probably "+
 				"not served behind Service %s", ing.Name, proxySvc.Name, t.reachedProxyService.Name).
@@ -208,7 +241,8 @@ func (t *trace) checkIngressAddress(ing *model.Ingress, proxySvc *model.Service)
 	}
 }
 
-// reachedClass returns the class whose own address the connection has reached; empty for the shared address.
+// reachedClass returns the IngressClass whose dedicated address the connection has reached, or "" for the shared
+// address.
 func (t *trace) reachedClass() string {
 	if t.reachedProxyService == nil {
 		return ""

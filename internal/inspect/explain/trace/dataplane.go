@@ -15,10 +15,13 @@ import (
 
 // followFrontend follows the connection through a frontend of a Service.
 func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
-	t.result.Service, t.result.Kind, t.result.Port = svc.Name.String(), f.Kind.String(), f.PortName
+	t.result.Service = svc.Name.String()
+	t.result.Kind = f.Kind.String()
+	t.result.Port = f.PortName
 	t.endpoints = t.ServiceEndpoints(svc, t.result)
 	t.addShareEndpoints(svc, f)
 	t.notePendingAddress(svc)
+
 	if f.Kind == model.ClusterIP && t.from.isUnrouted() {
 		t.failUnrouted("a ClusterIP")
 		adviseExternalAddresses(t.result, svc)
@@ -51,7 +54,8 @@ func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
 	}
 
 	if !t.APIOnly && t.Snapshot.LacksAgent(node.Name) { // on a cluster, another proxy may run there
-		t.result.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there", node.Name)
+		t.result.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there",
+			node.Name)
 		t.result.Advise("use one of the nodes that `minato node list` shows")
 		return
 	}
@@ -61,7 +65,8 @@ func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
 		scope = model.Inside
 	}
 
-	t.result.Node, t.result.Scope = node.Name, scope.String()
+	t.result.Node = node.Name
+	t.result.Scope = scope.String()
 	if !t.passesSourceRanges(svc, f) {
 		return
 	}
@@ -82,15 +87,18 @@ func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
 	t.reachedProxyService = svc
 	masqueraded := slices.ContainsFunc(t.result.Backends,
 		func(c explain.Backend) bool { return c.SourceReason != explain.SourceUnchanged })
-	if f.Kind == model.LoadBalancer || masqueraded || t.result.Verdict != explain.Delivered ||
-		t.from.passesProxyRanges(t.result, t.reachedClass()) {
-		if !t.followStream(svc, f) {
-			t.followRequest()
-		}
+	// For load balancer addresses, passesSourceRanges has applied the source ranges already.
+	proxyChecksSource := f.Kind != model.LoadBalancer && !masqueraded && t.result.Verdict == explain.Delivered
+	if proxyChecksSource && !t.from.passesProxyRanges(t.result, t.reachedClass()) {
+		return
+	}
+	if !t.followStream(svc, f) {
+		t.followRequest()
 	}
 }
 
-// selectBackends selects the backends with the same function as the dataplane of every node.
+// selectBackends adds the backends that node n chooses from, and sets the verdict. It uses model.Select, as the
+// dataplane does.
 func (t *trace) selectBackends(svc *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
 	sel := model.Select(svc, f, n, scope)
 	t.result.Policy = sel.Policy.String()
@@ -104,13 +112,18 @@ func (t *trace) selectBackends(svc *model.Service, f model.Frontend, n *model.No
 		backend.Source, backend.SourceReason = t.from.sourceAtBackend(svc, f, n, b.Addr.Addr())
 		backend.Verdict, backend.OnwardPath = t.followEndpoint(n, b, backend.SourceReason == explain.SourceUnchanged)
 		backend.ForwardsToService = backend.Verdict == explain.Delivered && backend.OnwardPath != ""
-		if a := b.Addr.Addr(); t.from.Kind == explain.FromPod && a == t.from.Addr &&
-			backend.SourceReason == explain.SourceUnchanged {
-			backend.Verdict, backend.OnwardPath = explain.Dropped, fmt.Sprintf("it is the client itself, and drops packets from its own "+
-				"address; "+
-				"%s masquerades them only for its own endpoints", n.Name)
-			t.result.Notef("kube-proxy's nftables mode drops a pod's connection to itself here too; its iptables mode delivers it")
-			t.result.Advise("set `nodeName: %s` for %s in EndpointSlice %s", t.from.Node, a, backend.Slice)
+
+		addr := b.Addr.Addr()
+		isClient := t.from.Kind == explain.FromPod && addr == t.from.Addr
+		if isClient && backend.SourceReason == explain.SourceUnchanged {
+			backend.Verdict = explain.Dropped
+			backend.OnwardPath = fmt.Sprintf(
+				"it is the client itself, and drops packets from its own "+
+					"address; "+
+					"%s masquerades them only for its own endpoints", n.Name)
+			t.result.Notef(
+				"kube-proxy's nftables mode drops a pod's connection to itself here too; its iptables mode delivers it")
+			t.result.Advise("set `nodeName: %s` for %s in EndpointSlice %s", t.from.Node, addr, backend.Slice)
 		}
 		t.result.Backends = append(t.result.Backends, backend)
 	}
@@ -136,13 +149,15 @@ func (t *trace) selectBackends(svc *model.Service, f model.Frontend, n *model.No
 	t.setSelectionVerdict(svc, f, n, sel)
 }
 
+// setSelectionVerdict turns the dataplane's verdict for a frontend into the verdict of the result, with advice.
 func (t *trace) setSelectionVerdict(s *model.Service, f model.Frontend, n *model.Node, sel model.Selection) {
 	switch sel.Verdict {
 	case model.Forward:
 		t.result.Verdict = explain.Delivered
 		t.result.FailIfNoBackendAnswers()
 	case model.Reject:
-		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, t.result.Addr.Port(), f.Protocol)
+		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s",
+			s.Name, t.result.Addr.Port(), f.Protocol)
 		t.result.SetRootCause(t.DiagnoseNoBackends(s, &f, t.endpoints, t.result))
 	case model.Drop:
 		field := "internalTrafficPolicy"
@@ -178,8 +193,8 @@ func (t *trace) translatingNode(s *model.Service, f model.Frontend) *model.Node 
 	return t.arrivalNode(s, f)
 }
 
-// passesSourceRanges applies loadBalancerSourceRanges. They protect load balancer addresses only, but from all clients, inside and
-// outside.
+// passesSourceRanges applies loadBalancerSourceRanges, and drops the connection if they exclude the client. The ranges
+// apply only to load balancer addresses, but also to clients inside the cluster.
 func (t *trace) passesSourceRanges(s *model.Service, f model.Frontend) bool {
 	ranges := s.AllowedSourceRanges(f, nil)
 	if len(ranges) == 0 {
@@ -197,7 +212,8 @@ func (t *trace) passesSourceRanges(s *model.Service, f model.Frontend) bool {
 		return true
 	}
 
-	t.result.Drop(model.SourceDenied, "spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
+	t.result.Drop(model.SourceDenied,
+		"spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
 		s.Name,
 		explain.Join(ranges), from)
 	t.result.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
@@ -207,23 +223,27 @@ func (t *trace) passesSourceRanges(s *model.Service, f model.Frontend) bool {
 	return false
 }
 
-// addDirectBackend adds a backend that is reached without a frontend of its own Service. If its address belongs to no pod, direct
-// follows the connection further, since another Service may answer there.
+// addDirectBackend adds a backend that the client reaches without passing a frontend of its Service. If the address is
+// outside the pod ranges, the connection is traced further, because another Service may answer there.
 func (t *trace) addDirectBackend(a netip.AddrPort, b *model.Backend) {
 	backend := t.endpoints.DescribeBackend(a, b)
 	backend.Source = t.from.describeAddr(a.Addr().Is6())
 	backend.SourceReason = explain.SourceUnchanged
+
 	if !t.InPodRange(a.Addr()) && a.Port() != 0 && t.hops == 0 {
 		canReadSockets, _ := t.Nodes.CanReadSockets()
-		if r, err := t.traceNextConnection(client{Origin: t.from.Origin, cluster: t.Cluster}, a, t.to.Protocol); err == nil &&
-			(b.Pod == "" || r.Service != "" || canReadSockets) { // else only a guess about a pod in its node's network
-			backend.Verdict = r.Verdict
-			backend.OnwardPath = r.Reason
-			if r.Service == "" && backend.Verdict == explain.Delivered && (b.Pod != "" || t.IsOutsideCluster(a.Addr())) {
+		next, err := t.traceNextConnection(client{Origin: t.from.Origin, cluster: t.Cluster}, a, t.to.Protocol)
+		// Without the node's sockets, the verdict for a hostNetwork pod would only be a guess.
+		if err == nil && (b.Pod == "" || next.Service != "" || canReadSockets) {
+			backend.Verdict = next.Verdict
+			backend.OnwardPath = next.Reason
+			delivered := backend.Verdict == explain.Delivered
+			if delivered && next.Service == "" && (b.Pod != "" || t.IsOutsideCluster(a.Addr())) {
 				backend.OnwardPath = ""
 			}
-			if r.Service != "" && backend.Verdict == explain.Delivered {
-				backend.ForwardsToService, backend.OnwardPath = true, "goes on through Service "+r.Service+", "+r.ArrivalText()
+			if delivered && next.Service != "" {
+				backend.ForwardsToService = true
+				backend.OnwardPath = "goes on through Service " + next.Service + ", " + next.ArrivalText()
 			}
 		}
 
@@ -231,9 +251,11 @@ func (t *trace) addDirectBackend(a netip.AddrPort, b *model.Backend) {
 			backend.Source, backend.SourceReason = t.from.sourceOutsideCluster(n, a.Addr())
 		}
 	}
+
 	t.result.Backends = append(t.result.Backends, backend)
 }
 
+// otherNodesWithBackends returns the sorted names of the nodes whose ready backends were excluded for not being local.
 func otherNodesWithBackends(excluded []model.ExcludedBackend) []string {
 	var names []string
 	for _, l := range excluded {
@@ -270,13 +292,14 @@ func adviseExternalAddresses(r *explain.Result, s *model.Service) {
 func (t *trace) addShareEndpoints(s *model.Service, f model.Frontend) {
 	for _, share := range s.Shares[f.PortName] {
 		if share.Target != nil {
-			t.endpoints = maps.Clone(t.endpoints) // other questions may have them too
+			t.endpoints = maps.Clone(t.endpoints) // the map may be shared with other queries
 			maps.Copy(t.endpoints, t.ServiceEndpoints(share.Target, t.result))
 		}
 	}
 }
 
-// setWeightedVerdict weighs the backends of such a port, and gives the verdict.
+// setWeightedVerdict sets the verdict for a Gateway port whose traffic the kernel splits by weight, and the probability
+// of each backend.
 func (t *trace) setWeightedVerdict(s *model.Service, f model.Frontend, n *model.Node) {
 	r := t.result
 	failedFraction := 0.0
@@ -307,7 +330,8 @@ func (t *trace) setWeightedVerdict(s *model.Service, f model.Frontend, n *model.
 		r.Backends[i].Probability = probability[c.Addr.String()]
 	}
 
-	switch why := cmp.Or(firstProblem, "no backend has a weight"); {
+	why := cmp.Or(firstProblem, "no backend has a weight")
+	switch {
 	case len(r.Backends) == 0 && model.NoBackendVerdict(f.Protocol) == model.Reject:
 		r.Refuse(model.NoEndpoints, "%s", why)
 	case len(r.Backends) == 0:
@@ -323,7 +347,8 @@ func (t *trace) setWeightedVerdict(s *model.Service, f model.Frontend, n *model.
 	r.SetRootCause(rootCause)
 }
 
-// targetPortService returns the Service whose targetPort has chosen the port of a frontend's backends.
+// targetPortService returns the Service whose targetPort determines the port of a frontend's backends. For a Gateway
+// port, this is the first backend Service with a weight.
 func targetPortService(s *model.Service, f model.Frontend) *model.Service {
 	for _, share := range s.Shares[f.PortName] {
 		if share.Target != nil && share.Weight > 0 {

@@ -9,7 +9,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// noteDraining says what becomes of the connections that a node has forwarded to earlier backends of a Service.
+// noteDraining describes the connections that a node still forwards, or has recently closed, to former backends of a
+// Service.
 func (t *trace) noteDraining(s *model.Service, node string, draining []model.DrainingBackend) {
 	if s.DrainTimeout != nil {
 		t.result.Notef("%s: minato ends a connection %s after its backend stops getting new ones", model.DrainAnnotation,
@@ -24,6 +25,7 @@ func (t *trace) noteDraining(s *model.Service, node string, draining []model.Dra
 		if b.Reason != "" {
 			fate = fmt.Sprintf("this ends in %s %s", b.TimeLeft.Round(time.Second), b.Reason.Description())
 		}
+
 		if b.Closed > 0 {
 			lines = append(lines, fmt.Sprintf("%s has recently ended %s %s", node, conns, b.Reason.Description()))
 		} else {

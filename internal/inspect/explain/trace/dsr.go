@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// queryDSR asks the node at which a connection from outside arrives about direct server return. Only that node knows
-// its kernel, its links and the heartbeats that it hears.
+// queryDSR asks the node that receives an external connection for its direct server return (DSR) state. That state
+// depends on the node's kernel, interfaces and received heartbeats, so only the node knows it.
 func (t *trace) queryDSR(s *model.Service, f model.Frontend, n *model.Node) {
 	if !s.DSR || f.Kind != model.LoadBalancer || t.from.Kind != explain.FromLAN {
 		return
@@ -37,13 +37,15 @@ func (t *trace) queryDSR(s *model.Service, f model.Frontend, n *model.Node) {
 	}
 }
 
-// followDSRShares follows the connection to each node with a share, which treats it as with plain Local.
+// followDSRShares traces the connection on each node that gets a DSR share. Each of them selects backends as with
+// externalTrafficPolicy Local.
 func (t *trace) followDSRShares(s *model.Service, f model.Frontend) {
 	r := t.result
 	r.Policy = model.Local.String()
 	r.Verdict = explain.Delivered
 	r.Counters = &explain.Counters{}
 	t.kernelQueried = true
+
 	var failed *explain.Result
 	for i, share := range r.DSR.Shares {
 		n := cmp.Or(t.Snapshot.NodeByName(share.Node), &model.Node{Name: share.Node})
@@ -55,6 +57,7 @@ func (t *trace) followDSRShares(s *model.Service, f model.Frontend) {
 		} else {
 			r.Uncheckedf("the kernels of more than %d nodes; `minato diff` compares all", explain.MaxLines)
 		}
+
 		mergeNodeResult(r, nodeTrace.result, share.Probability)
 		if nodeTrace.result.Fails() {
 			failed = nodeTrace.result
@@ -76,7 +79,7 @@ func (t *trace) followDSRShares(s *model.Service, f model.Frontend) {
 	}
 }
 
-// mergeNodeResult adds the result of one node, which gets a fraction of the connections.
+// mergeNodeResult merges into r the result of one node, which receives the given fraction of the connections.
 func mergeNodeResult(r, node *explain.Result, fraction float64) {
 	for _, c := range node.Backends {
 		c.Probability *= fraction
@@ -88,9 +91,10 @@ func mergeNodeResult(r, node *explain.Result, fraction float64) {
 	}
 
 	isDuplicate := func(note string) bool { return slices.Contains(r.Notes, note) }
-	r.Notes, r.KernelDifferences = append(r.Notes, slices.DeleteFunc(node.Notes, isDuplicate)...),
-		append(r.KernelDifferences, node.KernelDifferences...)
+	r.Notes = append(r.Notes, slices.DeleteFunc(node.Notes, isDuplicate)...)
+	r.KernelDifferences = append(r.KernelDifferences, node.KernelDifferences...)
 	r.NotChecked.Add(node.NotChecked...)
+
 	if r.Counters == nil || node.Counters == nil { // a partial sum would mislead
 		r.Counters = nil
 		return
@@ -101,11 +105,13 @@ func mergeNodeResult(r, node *explain.Result, fraction float64) {
 	r.Counters.Dropped += node.Counters.Dropped
 }
 
-// addDSRExclusions lists the endpoints that no node has chosen. Policy Local is no longer a reason for that.
+// addDSRExclusions lists the endpoints that no node has selected. With DSR, being on another node does not exclude an
+// endpoint, so it reports the real reason instead.
 func (t *trace) addDSRExclusions(s *model.Service, f model.Frontend) {
 	for _, l := range model.Select(s, f, nil, model.Outside).Excluded {
 		excluded := t.endpoints.DescribeExcluded(l)
-		switch i := slices.IndexFunc(t.result.DSR.Excluded, func(n explain.ExcludedNode) bool { return n.Node == excluded.Node }); {
+		i := slices.IndexFunc(t.result.DSR.Excluded, func(n explain.ExcludedNode) bool { return n.Node == excluded.Node })
+		switch {
 		case slices.ContainsFunc(t.result.Backends, func(c explain.Backend) bool { return c.Addr == excluded.Addr }):
 			continue
 		case l.Reason != model.OtherNode:
@@ -122,19 +128,24 @@ func (t *trace) addDSRExclusions(s *model.Service, f model.Frontend) {
 	}
 }
 
-// suggestDSR names the setting for direct server return if that would bring connections to idle endpoints. It is a
-// note, because advice would become the fix of a failure that a probe finds.
+// suggestDSR suggests direct server return if it would send connections to endpoints that get none now. The suggestion
+// is a note and not advice, because advice would be shown as the fix if a probe then fails.
 func (t *trace) suggestDSR() {
 	r := t.result
-	if r.From.Kind != explain.FromLAN || r.Kind != model.LoadBalancer.String() || r.Fails() || r.Doubt != "" ||
-		r.BGP != nil || (t.APIOnly && !(t.AgentsAnnounce && t.kernelQueried)) {
+	fromLANToBalancer := r.From.Kind == explain.FromLAN && r.Kind == model.LoadBalancer.String()
+	announcedByMinato := !t.APIOnly || (t.AgentsAnnounce && t.kernelQueried)
+	if !fromLANToBalancer || r.Fails() || r.Doubt != "" || r.BGP != nil || !announcedByMinato {
 		return
 	}
 
 	svc, f, ok := t.FrontendAt(r.Addr, t.to.Protocol)
 	announcement := t.AnnouncePlan().Lookup(r.Addr.Addr())
-	if !ok || announcement == nil || svc.DSR || !svc.PortSupportsDSR(f) || svc.DSRBlocker().Text != "" ||
-		!slices.ContainsFunc(otherNodesWithBackends(model.Select(svc, f, nil, model.Outside).Excluded), announcement.CanForward) {
+	if !ok || announcement == nil || svc.DSR || !svc.PortSupportsDSR(f) || svc.DSRBlocker().Text != "" {
+		return
+	}
+
+	backendNodes := otherNodesWithBackends(model.Select(svc, f, nil, model.Outside).Excluded)
+	if !slices.ContainsFunc(backendNodes, announcement.CanForward) {
 		return
 	}
 
@@ -144,7 +155,8 @@ func (t *trace) suggestDSR() {
 	case svc.GatewayUID != "":
 		idle = "proxies"
 		how = "add " + model.DSRAnnotation + `: "true" to the Gateway's spec.infrastructure.annotations`
-	case t.reachedProxyService == svc && strings.HasPrefix(svc.Name.Name, model.IngressService.Name): // also of a further class
+	// the prefix also matches dedicated classes
+	case t.reachedProxyService == svc && strings.HasPrefix(svc.Name.Name, model.IngressService.Name):
 		idle = "proxies"
 		if t.APIOnly {
 			how = "set the Helm value ingress.service.directServerReturn=true"

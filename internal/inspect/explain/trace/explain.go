@@ -1,7 +1,8 @@
-// Package trace follows one connection through a snapshot, and says where it ends.
+// Package trace follows one connection through a snapshot, and reports where it is delivered or why it fails.
 //
-// The snapshot holds the intended state. explain.NodeSource reads the node's kernel for the connection in question.
-// This shows differences from the intended state, and the backend at which session affinity keeps the client.
+// The snapshot holds the intended state. The node's kernel rules for the connection are read through
+// explain.NodeSource. They reveal differences from the intended state, and the backend that session affinity has
+// chosen.
 package trace
 
 import (
@@ -15,7 +16,7 @@ import (
 	"minato/internal/model"
 )
 
-// stages run in this order, until one of them finds a mistake in the question.
+// stages are the steps of a trace. They run in order, until one of them finds the query invalid and sets trace.err.
 var stages = [...]func(*trace){
 	func(t *trace) { t.err = t.followConnection() },
 	(*trace).noteOtherRoutes,
@@ -23,24 +24,28 @@ var stages = [...]func(*trace){
 	(*trace).applyPolicies,
 	(*trace).checkBackendPorts,
 	(*trace).checkReportedFailures,
-	func(t *trace) { networkCheck{t.Cluster, t.result, t.kernelQueried}.run() },
+	func(t *trace) {
+		networkCheck{Cluster: t.Cluster, result: t.result, kernelQueried: t.kernelQueried}.run()
+	},
 	(*trace).describeClient,
 	(*trace).checkHTTPProxyEnv,
 }
 
-// Explain answers q. An error always wraps explain.ErrInvalidQuery and asks the user to correct the question. Every
-// other outcome is a Result.
+// Explain traces the connection that q describes. An error always wraps explain.ErrInvalidQuery and tells the user how
+// to correct the query. A connection that fails is not an error, but a Result.
 func Explain(w explain.World, q explain.Query) (explain.Result, error) {
 	r, err := answerQuery(w, q)
 	checkSuggestedFix(w, q, r.NetworkPolicies)
 	return r, err
 }
 
+// answerQuery traces the connection and its HTTP redirects, and completes the result.
 func answerQuery(w explain.World, q explain.Query) (explain.Result, error) {
 	t, err := runStages(w, q)
 	if err != nil {
 		return explain.Result{}, err
 	}
+
 	t.followRedirects(w, q)
 	t.finalize()
 	t.suggestDSR()
@@ -58,7 +63,14 @@ func runStages(w explain.World, q explain.Query) (*trace, error) {
 	r := explain.Result{To: q.To, From: from, Protocol: to.Protocol.String(), Revision: w.Snapshot.Revision}
 	w.Snapshot = c.Ingresses().SingleClassSnapshot(to)
 	c = cause.New(w)
-	t := &trace{Cluster: c, from: client{Origin: from, cluster: c}, to: to, result: &r, hopResults: map[nodeHop]hopResult{}}
+	t := &trace{
+		Cluster:    c,
+		from:       client{Origin: from, cluster: c},
+		to:         to,
+		result:     &r,
+		hopResults: map[nodeHop]hopResult{},
+	}
+
 	for _, stage := range stages {
 		stage(t)
 		if t.err != nil {
@@ -72,7 +84,7 @@ func runStages(w explain.World, q explain.Query) (*trace, error) {
 	return t, nil
 }
 
-// followConnection takes the connection from its start to the backends, or to the place where it fails.
+// followConnection traces the connection from the client to the backends, or to the point where it fails.
 func (t *trace) followConnection() error {
 	if t.startAtTraefik() {
 		return nil
@@ -84,12 +96,7 @@ func (t *trace) followConnection() error {
 	switch {
 	case t.failIfUnclaimed():
 		return nil
-	case t.to.Ingress != nil && t.to.Ingress.Served && t.to.Ingress.Canary != nil &&
-		len(t.Ingresses().ClassesServingHost(t.to)) == 0,
-		(t.ProxyService.Name == "" || t.APIOnly) && t.to.URL != nil &&
-			(t.to.Ingress != nil ||
-				(t.FromManifests && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.namesService()) ||
-				t.RoutePlan("").Explain(t.to.URL.Hostname(), "/", t.to.UsesTLS()).Host != ""):
+	case t.startsAtIngressController():
 		t.result.Verdict = explain.Delivered // to the Ingress controller, wherever it runs
 		t.followRequest()
 		return nil
@@ -101,11 +108,33 @@ func (t *trace) followConnection() error {
 	return t.followAddress(t.to.Addr)
 }
 
-// applyPolicies gives package policy the Services whose pods are backends, and a means to follow the queries for DNS.
+// startsAtIngressController reports whether the trace skips name resolution and the dataplane, and assumes that the
+// request reaches an Ingress controller.
+func (t *trace) startsAtIngressController() bool {
+	ing := t.to.Ingress
+	if ing != nil && ing.Served && ing.Canary != nil && len(t.Ingresses().ClassesServingHost(t.to)) == 0 {
+		return true // a canary without a main Ingress
+	}
+
+	canTraceToProxy := t.ProxyService.Name != "" && !t.APIOnly
+	if canTraceToProxy || t.to.URL == nil {
+		return false
+	}
+	if ing != nil {
+		return true
+	}
+	if t.FromManifests && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.namesService() {
+		return true
+	}
+	return t.RoutePlan("").Explain(t.to.URL.Hostname(), "/", t.to.UsesTLS()).Host != ""
+}
+
+// applyPolicies applies the NetworkPolicies to the result. Package policy needs the Services of the backends, and a
+// function that traces the client's DNS queries.
 func (t *trace) applyPolicies() {
 	services := []*model.Service{t.Snapshot.Service(explain.ParseObjectName(t.result.Service)), t.targetPortService}
-	for _, part := range t.backendGroups {
-		services = append(services, part.service)
+	for _, group := range t.backendGroups {
+		services = append(services, group.service)
 	}
 
 	follow := func(to netip.AddrPort, p model.Protocol) (*explain.Result, error) {
@@ -120,7 +149,7 @@ func (t *trace) applyPolicies() {
 	}
 }
 
-// describeClient records what a real client would ask for, so that a probe can do the same.
+// describeClient records what a real client would request, so that a probe can do the same.
 func (t *trace) describeClient() {
 	r := t.result
 	r.Target = explain.ClientTarget{
@@ -135,8 +164,10 @@ func (t *trace) describeClient() {
 		H2C:               t.h2c,
 		Forbidden:         t.forbidden,
 	}
+
 	if t.to.URL != nil {
-		r.Target.RedirectURL, r.Target.IsKnownHost = explain.ResolveRedirect(t.to.URL, t.redirectLocation), t.isKnownHost
+		r.Target.RedirectURL = explain.ResolveRedirect(t.to.URL, t.redirectLocation)
+		r.Target.IsKnownHost = t.isKnownHost
 		r.Target.TLSRedirectIngress = func() string {
 			if e := t.RoutePlan("").Explain(t.to.URL.Hostname(), t.to.URL.EscapedPath(), false); e.RedirectsToHTTPS {
 				return e.Rule.Source.String()
@@ -147,7 +178,8 @@ func (t *trace) describeClient() {
 
 	if g := t.to.Gateway; g != nil {
 		r.Target.GatewayQueryPrefix = "gateway/" + g.Ref.ObjectName.String() + "="
-		r.Target.GatewayAddr, _ = netip.ParseAddr(cmp.Or(t.Gateways().Addresses(g)...)) // it may be a host name, or none
+		// invalid if the Gateway has a host name or no address
+		r.Target.GatewayAddr, _ = netip.ParseAddr(cmp.Or(t.Gateways().Addresses(g)...))
 	}
 	if s := t.Snapshot.Service(t.DNSService); s != nil && r.Lookup != nil && r.Lookup.Resolver != "" {
 		r.Target.DNSServers = s.ClusterIPs

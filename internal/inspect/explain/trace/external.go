@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 )
 
-// notePendingAddress notes why a Service that wants a load balancer address has none.
+// notePendingAddress notes why a LoadBalancer Service has no address yet.
 func (t *trace) notePendingAddress(s *model.Service) {
 	if s.Type == model.TypeLoadBalancer && len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 && !t.FromManifests {
 		why, _ := t.LoadBalancers().DiagnosePending(s)
@@ -20,8 +20,8 @@ func (t *trace) notePendingAddress(s *model.Service) {
 	}
 }
 
-// followExternalAddress continues at the address of a Service that is meant for clients outside the cluster. It returns false if
-// the Service has none.
+// followExternalAddress continues at a Service's load balancer address, external IP or NodePort, in this order of
+// preference. It returns false if the Service has none of them.
 func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 	if (svc.Type != model.TypeLoadBalancer && svc.Type != model.TypeNodePort) || t.usedExternalAddress {
 		return false, nil
@@ -41,7 +41,8 @@ func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 		return true, nil
 	}
 
-	t.to.Protocol, t.result.Protocol = p.Protocol, p.Protocol.String()
+	t.to.Protocol = p.Protocol
+	t.result.Protocol = p.Protocol.String()
 	for _, kind := range []model.FrontendKind{model.LoadBalancer, model.ExternalIP} {
 		i := slices.IndexFunc(svc.Frontends, func(f model.Frontend) bool { return f.Kind == kind })
 		if i >= 0 && p.Port == port {
@@ -78,8 +79,8 @@ func (t *trace) findExternalPort(s *model.Service, number uint16) (found model.P
 	return found, ok
 }
 
-// followExternalBalancer follows a connection to a load balancer with machines of its own. It returns true if these connect to
-// a NodePort, and false if the explanation has ended.
+// followExternalBalancer traces a connection through a load balancer that runs outside the cluster. It returns true if
+// the trace continues at a NodePort, and false if the verdict is set.
 func (t *trace) followExternalBalancer(s *model.Service, p model.Port) bool {
 	t.result.Service = s.Name.String()
 	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
@@ -111,7 +112,8 @@ func (t *trace) followExternalBalancer(s *model.Service, p model.Port) bool {
 	t.result.Deliver("Service %s has no NodePort, so its load balancer connects to the pods themselves", s.Name)
 	if len(t.result.Backends) == 0 {
 		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, p.Port, p.Protocol)
-		t.result.SetRootCause(t.DiagnoseNoBackends(s, &model.Frontend{PortName: p.Name, Protocol: p.Protocol}, t.endpoints, t.result))
+		t.result.SetRootCause(t.DiagnoseNoBackends(s, &model.Frontend{PortName: p.Name, Protocol: p.Protocol},
+			t.endpoints, t.result))
 	}
 	return false
 }
@@ -126,8 +128,8 @@ func (t *trace) nodeWithBackend(s *model.Service) *model.Node {
 	return t.DefaultNode()
 }
 
-// arrivalNode returns the node at which a connection from the LAN arrives for an address that no Node object has. If it
-// returns nil, the explanation has ended.
+// arrivalNode returns the node that receives a connection from the LAN to an address that is not a node's own. It
+// returns nil if the connection reaches no node.
 func (t *trace) arrivalNode(s *model.Service, f model.Frontend) *model.Node {
 	addr := f.Addr.Addr()
 	announcement := t.AnnouncePlan().Lookup(addr)
@@ -169,10 +171,11 @@ func (t *trace) arrivalNode(s *model.Service, f model.Frontend) *model.Node {
 	return n
 }
 
-// knowsClientRoutes reports whether the client is the machine whose routes explain can see.
+// knowsClientRoutes reports whether the client is the local machine, whose routing table explain can read.
 func (t *trace) knowsClientRoutes() bool { return slices.Contains(t.LANAddrs, t.from.Addr) }
 
-// announcingNode returns the node that answers on the LAN for a load balancer address, nil if there is none.
+// announcingNode returns the node that answers ARP or NDP for a load balancer address. If the address is unreachable,
+// it drops the connection and returns nil.
 func (t *trace) announcingNode(s *model.Service, f model.Frontend, announcement *announce.Announcement) *model.Node {
 	if announcement.Node == "" {
 		for _, l := range model.Select(s, f, nil, model.Outside).Excluded {
@@ -203,7 +206,8 @@ func (t *trace) announcingNode(s *model.Service, f model.Frontend, announcement 
 		t.result.AddDoubt(model.AddressUnreachable.Finding(why, ""), advice...)
 		t.result.Uncheckedf("whether packets for %s get to a node all the same", announcement.Addr)
 	case t.APIOnly && !t.FromManifests:
-		t.result.Uncheckedf("whether the ARP or NDP answers of %s reach the client, which must be in the same network", announcement.Node)
+		t.result.Uncheckedf("whether the ARP or NDP answers of %s reach the client, which must be in the same network",
+			announcement.Node)
 	}
 
 	only := ""
@@ -211,7 +215,8 @@ func (t *trace) announcingNode(s *model.Service, f model.Frontend, announcement 
 		only = ", only at its interface " + strings.Join(announcement.Interfaces, " or ")
 	}
 	if n := t.Snapshot.NodeByName(announcement.Node); why == "" || !n.NoLoadBalancers {
-		t.result.Notef("%s announces %s on the LAN (pool %s)%s", announcement.Node, announcement.Addr, announcement.Pool, only)
+		t.result.Notef("%s announces %s on the LAN (pool %s)%s", announcement.Node, announcement.Addr,
+			announcement.Pool, only)
 	}
 	if t.APIOnly {
 		outdated := func(text string) bool { return strings.Contains(text, "AllocationFailed") }
@@ -222,7 +227,8 @@ func (t *trace) announcingNode(s *model.Service, f model.Frontend, announcement 
 
 // unroutedVerdict returns the outcome of a connection to a virtual address that no machine has.
 func (t *trace) unroutedVerdict(a netip.Addr) (v explain.Verdict, how string) {
-	switch refuses, err := t.LANClient.Refuses(a); {
+	refuses, err := t.LANClient.Refuses(a)
+	switch {
 	case err != nil:
 		return explain.Dropped, "nothing there answers"
 	case refuses:
@@ -231,7 +237,8 @@ func (t *trace) unroutedVerdict(a netip.Addr) (v explain.Verdict, how string) {
 	return explain.Dropped, "this machine treats it as an address outside the cluster"
 }
 
-// routedEntryNode returns the node to which the machine on the LAN routes an address of a pod or Service; nil if there is none.
+// routedEntryNode returns the node through which the local machine routes a pod or Service address, or nil if there is
+// no such route.
 func (t *trace) routedEntryNode(a netip.Addr) *model.Node {
 	if t.from.Kind != explain.FromLAN || !t.knowsClientRoutes() {
 		return nil
@@ -245,13 +252,13 @@ func (t *trace) routedEntryNode(a netip.Addr) *model.Node {
 	return nil
 }
 
-// failUnrouted ends a connection from the LAN to an address that can be reached only from within the cluster.
+// failUnrouted fails a connection from the LAN to a cluster-internal address. The description of the address, such as
+// "a ClusterIP", becomes part of the reason.
 func (t *trace) failUnrouted(what string) {
 	a := t.result.Addr.Addr()
 	verdict, how := t.unroutedVerdict(a)
-	t.result.SetVerdict(verdict, model.AddressInternal, "%s is %s: only pods and nodes of the cluster can reach it, and %s",
-		a, what,
-		how)
+	t.result.SetVerdict(verdict, model.AddressInternal,
+		"%s is %s: only pods and nodes of the cluster can reach it, and %s", a, what, how)
 }
 
 // noteNodesWithoutAgent names the nodes that cannot announce a load balancer address because they have no agent.

@@ -9,13 +9,15 @@ import (
 	"minato/internal/route/ingress"
 )
 
-// maxFailureAge is a little longer than client-go holds back an Event that keeps coming.
+// maxFailureAge is how long a reported failure counts as current. It is slightly longer than the time for which
+// client-go rate-limits a repeating Event.
 const maxFailureAge = 6 * time.Minute
 
-// checkReportedFailures doubts a delivery if a proxy has lately got no response from one of its backends.
+// checkReportedFailures adds a doubt to a delivered request if a proxy recently reported that one of its backends did
+// not respond.
 func (t *trace) checkReportedFailures() {
 	r := t.result
-	source := model.ObjectRef{}
+	var source model.ObjectRef
 	backends := t.result.Backends
 	if r.HTTP != nil {
 		source = ingress.Ref(r.HTTP.Ingress)
@@ -29,16 +31,19 @@ func (t *trace) checkReportedFailures() {
 	}
 
 	for _, f := range t.Workloads.Failures(source) {
-		same := func(c explain.Backend) bool { return c.Addr == f.Backend }
-		if age := t.Now.Sub(f.At); age < maxFailureAge &&
-			(!f.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, same)) {
-			if r.Doubt != "" { // a report comes before a guess
-				r.Notef("%s", r.Doubt)
-				r.Doubt = ""
-			}
-			r.AddDoubt(model.BackendFailing.Findingf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text).
-				Fixf("%s", "correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails"))
-			return
+		age := t.Now.Sub(f.At)
+		isFailedBackend := func(c explain.Backend) bool { return c.Addr == f.Backend }
+		relevant := !f.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, isFailedBackend)
+		if age >= maxFailureAge || !relevant {
+			continue
 		}
+
+		if r.Doubt != "" { // an observed failure outranks a suspected one
+			r.Notef("%s", r.Doubt)
+			r.Doubt = ""
+		}
+		r.AddDoubt(model.BackendFailing.Findingf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text).
+			Fixf("%s", "correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails"))
+		return
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"minato/internal/model"
 )
 
-// checkSuggestedFix asks again in a world that has the suggested changes, and records what stops the connection there.
+// checkSuggestedFix repeats the query as if the suggested changes were applied. If the connection would still fail, it
+// records the reason in fix.NextObstacle.
 func checkSuggestedFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
 	if fix == nil || fix.SuggestedYAML+fix.NeedsLocalPolicy == "" {
 		return
@@ -26,17 +27,18 @@ func checkSuggestedFix(w explain.World, q explain.Query, fix *explain.PolicyRepo
 		w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) { e.SetService(&local) })
 	}
 
-	switch r, err := answerQuery(w, q); {
+	r, err := answerQuery(w, q)
+	switch {
 	case err != nil:
 		fix.NextObstacle = err.Error()
 	case r.Fails():
 		fix.NextObstacle = string(r.Verdict) + ": " + r.Cause
-	case r.Doubt != "" && r.Cause != r.Unknown.Text: // the answer has that gap already
+	case r.Doubt != "" && r.Cause != r.Unknown.Text: // the original result already reports what is unknown
 		fix.NextObstacle = "doubtful: " + r.Cause
 	}
 }
 
-// podsWithExtraPolicies is a cluster with further NetworkPolicies.
+// podsWithExtraPolicies is a PodSource that adds NetworkPolicies to the ones in the cluster.
 type podsWithExtraPolicies struct {
 	explain.PodSource
 	extra []model.NetworkPolicy
@@ -47,7 +49,8 @@ func (w podsWithExtraPolicies) NetworkPolicies(namespace string) []model.Network
 		func(p model.NetworkPolicy) bool { return p.Namespace != namespace })
 }
 
-// nodesWithoutKernelState hides the kernels of nodes, which do not have the changes.
+// nodesWithoutKernelState is a NodeSource that hides the nodes' kernel rules, which do not reflect the suggested
+// changes.
 type nodesWithoutKernelState struct{ explain.NodeSource }
 
 func (nodesWithoutKernelState) KernelState(string, explain.Frontend, netip.Addr) (explain.KernelState, error) {

@@ -14,10 +14,10 @@ import (
 	"minato/internal/route"
 )
 
-// backendGroup has the backends that belong to one Service.
+// backendGroup is a run of consecutive backends in a result that belong to the same Service.
 type backendGroup struct {
 	service    *model.Service
-	start, end int // in the list of all backends
+	start, end int // indexes into the result's backends; end is exclusive
 	hop        explain.Hop
 }
 
@@ -26,27 +26,34 @@ type gatewayTrace struct {
 	*trace
 	conditions cause.Conditions
 	gateway    *model.Gateway
-	listener   *model.Listener // nil if none has the port and the host
+	listener   *model.Listener // nil if no listener matches the port and the host
 	path       *explain.GatewayPath
 }
 
-// followGateway follows a connection from the port of a Gateway. If a proxy takes it, the verdict is then that of the
-// request.
+// followGateway traces a connection that has arrived at a port of a Gateway. If a proxy handles the connection, the
+// verdict describes the request from then on.
 func (t *trace) followGateway(g *model.Gateway, port uint16) {
-	gt := gatewayTrace{t, t.Conditions(), g, t.Gateways().FindListener(g, port, t.to.Protocol, t.to.Host()),
-		&explain.GatewayPath{Name: g.Ref.ObjectName.String(), Class: g.Class, Controller: g.Controller}}
+	gt := gatewayTrace{
+		trace:      t,
+		conditions: t.Conditions(),
+		gateway:    g,
+		listener:   t.Gateways().FindListener(g, port, t.to.Protocol, t.to.Host()),
+		path:       &explain.GatewayPath{Name: g.Ref.ObjectName.String(), Class: g.Class, Controller: g.Controller},
+	}
 	t.result.Gateway = gt.path
 	defer gt.listUnattachedRoutes()
 
 	gt.addAssumptions(g.Ref)
 	if gt.listener != nil {
-		gt.path.Listener, gt.path.ListenerText = gt.listener.Ref.Name, route.DescribeListener(gt.listener)
+		gt.path.Listener = gt.listener.Ref.Name
+		gt.path.ListenerText = route.DescribeListener(gt.listener)
 	}
 
-	byKernel := gt.listener != nil && !gt.listener.Protocol.IsProxied() && gt.conditions.IsManaged(g) && t.result.Addr.IsValid() && t.result.Kind != ""
+	passedFrontend := t.result.Addr.IsValid() && t.result.Kind != ""
+	byKernel := gt.listener != nil && !gt.listener.Protocol.IsProxied() && gt.conditions.IsManaged(g) && passedFrontend
 	gt.path.Proxied = !byKernel
 
-	// so its Service has no endpoints
+	// An invalid listener leaves the Gateway's Service without endpoints, so the listener is the real cause.
 	if t.result.Verdict != explain.Delivered && gt.listener != nil && !gt.listener.Valid && gt.conditions.IsManaged(g) {
 		why, advice, refused := gt.conditions.DiagnoseGatewayStatus(g)
 		if !refused {
@@ -58,7 +65,10 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		return
 	}
 
-	if (t.result.Verdict != explain.Delivered && !byKernel) || !gt.checkAccepted() || !gt.checkListener(port) || gt.failIfRouteDisplaced() {
+	if t.result.Verdict != explain.Delivered && !byKernel {
+		return
+	}
+	if !gt.checkAccepted() || !gt.checkListener(port) || gt.failIfRouteDisplaced() {
 		return
 	}
 
@@ -66,8 +76,12 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	node := t.proxyNode()
 	match := t.RoutePlan(node).ExplainGateway(g, gt.listener, u, t.to.IsGRPC())
 	if match.Rule != nil {
-		gt.path.Source, gt.path.Route, gt.path.Rule = match.Rule.Source, match.Rule.Source.String(), &match.Rule.Index
-		gt.path.Filters, gt.path.Location, gt.path.Path = route.DescribeFilters(match.Rule.Spec), match.Location, match.Path
+		gt.path.Source = match.Rule.Source
+		gt.path.Route = match.Rule.Source.String()
+		gt.path.Rule = &match.Rule.Index
+		gt.path.Filters = route.DescribeFilters(match.Rule.Spec)
+		gt.path.Location = match.Location
+		gt.path.Path = match.Path
 		gt.addAssumptions(match.Rule.Source)
 	}
 
@@ -76,9 +90,15 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		return
 	}
 
-	t.result.HTTP = &explain.Request{Host: t.to.Host(), Path: u.EscapedPath(), UnusedRules: match.OtherRules, RewrittenPath: match.Path}
+	t.result.HTTP = &explain.Request{
+		Host:          t.to.Host(),
+		Path:          u.EscapedPath(),
+		UnusedRules:   match.OtherRules,
+		RewrittenPath: match.Path,
+	}
 	if c := g.Parameters; c != nil && c.TrustedProxies.ProxyProtocol {
-		t.result.Uncheckedf("whether the client is one of %v; these must begin with the PROXY protocol", c.TrustedProxies.Ranges)
+		t.result.Uncheckedf("whether the client is one of %v; these must begin with the PROXY protocol",
+			c.TrustedProxies.Ranges)
 	}
 
 	gt.checkCertificate()
@@ -96,20 +116,26 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	}
 }
 
-// checkListener ends the explanation and returns false unless a valid listener can read what the client sends.
+// checkListener reports whether the trace can continue to the routes. That needs a valid listener for the client's
+// port, host and protocol. Otherwise it records why the trace stops at the listener.
 func (gt gatewayTrace) checkListener(port uint16) bool {
-	r, listeners, host := gt.result, cause.ListenersOnPort(gt.gateway, port, gt.to.Protocol), gt.to.Host()
-	readsRequests := gt.listener != nil && gt.listener.Valid && slices.Contains(gt.listener.Protocol.RouteKinds(), model.KindHTTPRoute)
+	r := gt.result
+	listeners := cause.ListenersOnPort(gt.gateway, port, gt.to.Protocol)
+	host := gt.to.Host()
+	readsRequests := gt.listener != nil && gt.listener.Valid && slices.Contains(gt.listener.Protocol.RouteKinds(),
+		model.KindHTTPRoute)
+	servesHTTP3 := func(p model.GatewayPort) bool { return p.HTTP3 && p.Number == port }
+	needsURL := gt.listener == nil || host == "" || readsRequests
+
 	switch {
-	case gt.to.Protocol == model.UDP &&
-		slices.ContainsFunc(gt.gateway.Ports, func(at model.GatewayPort) bool { return at.HTTP3 && at.Number == port }):
+	case gt.to.Protocol == model.UDP && slices.ContainsFunc(gt.gateway.Ports, servesHTTP3):
 		gt.path.HasListener = true
 		r.Reason = fmt.Sprintf("%s answers HTTP/3 at port %d, with the routes of HTTPS", gt.gateway.Ref, port)
 	case len(listeners) == 0:
 		r.Refuse(model.ListenerMissing, "%s has no listener for port %d/%s", gt.gateway.Ref, port, r.Protocol)
 		r.Advise("its listeners are %s", cause.FormatListeners(gt.gateway))
 		r.SetRootCause(model.Finding{Fix: "add a listener for the port, or use one of " + cause.FormatListeners(gt.gateway)})
-	case gt.to.URL == nil && listeners[0].Valid && listeners[0].Protocol.IsProxied() && (gt.listener == nil || host == "" || readsRequests):
+	case gt.to.URL == nil && listeners[0].Valid && listeners[0].Protocol.IsProxied() && needsURL:
 		gt.path.HasListener = true
 		r.Reason = fmt.Sprintf("%s answers at port %d", gt.gateway.Ref, port)
 		r.Notef("`minato explain gateway/%s=URL` follows a request on to its backends", gt.gateway.Ref.ObjectName)
@@ -130,9 +156,14 @@ func (gt gatewayTrace) checkListener(port uint16) bool {
 		r.Refuse(model.ListenerInvalid, "%s", why)
 		r.Advice = append(r.Advice, advice...)
 		r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+gt.listener.Ref.String())})
-	case gt.to.URL != nil && gt.listener.Protocol.IsProxied() && gt.to.UsesTLS() == (gt.listener.Protocol == model.ListenHTTP):
-		scheme := map[bool]string{true: "http", false: "https"}[gt.to.UsesTLS()]
-		r.Refuse(model.BackendProtocol, "%s expects %s, not %s", gt.listener.Ref, gt.listener.Protocol, strings.ToUpper(gt.to.URL.Scheme))
+	case gt.to.URL != nil && gt.listener.Protocol.IsProxied() &&
+		gt.to.UsesTLS() == (gt.listener.Protocol == model.ListenHTTP):
+		scheme := "https"
+		if gt.to.UsesTLS() {
+			scheme = "http"
+		}
+		r.Refuse(model.BackendProtocol, "%s expects %s, not %s", gt.listener.Ref, gt.listener.Protocol,
+			strings.ToUpper(gt.to.URL.Scheme))
 		r.Advise("ask for %s://%s:%d%s", scheme, host, port, gt.to.URL.EscapedPath())
 		r.Fault = explain.FaultProtocol
 	default:
@@ -142,7 +173,8 @@ func (gt gatewayTrace) checkListener(port uint16) bool {
 	return false
 }
 
-// checkCertificate describes what a client of TLS gets to see, and what it must show.
+// checkCertificate records the certificate that a TLS client receives, and whether it must present a client
+// certificate.
 func (gt gatewayTrace) checkCertificate() {
 	req := gt.result.HTTP
 	if c := gt.listener.ClientValidation; c != nil && !c.Optional {
@@ -151,7 +183,8 @@ func (gt gatewayTrace) checkCertificate() {
 	}
 
 	covers := func(c *model.Certificate) bool { return c.Covers(req.Host) }
-	switch i := slices.IndexFunc(gt.listener.Certificates, covers); {
+	i := slices.IndexFunc(gt.listener.Certificates, covers)
+	switch {
 	case gt.listener.Protocol != model.ListenHTTPS && gt.listener.Protocol != model.ListenTLS:
 	case gt.listener.Passthrough:
 		req.Certificate = "that of the backend, which terminates TLS itself"
@@ -162,8 +195,9 @@ func (gt gatewayTrace) checkCertificate() {
 		req.Certificate = "a certificate for " + strings.Join(gt.listener.Certificates[max(i, 0)].Names, ", ")
 		switch {
 		case i >= 0:
-			gt.trace.certificateProblem = gt.DiagnoseExpiry(gt.listener.Certificates[i], "the certificate of "+gt.listener.Ref.String())
-		case gt.to.Name != "": // the question may have no host, or an address
+			gt.trace.certificateProblem = gt.DiagnoseExpiry(gt.listener.Certificates[i],
+				"the certificate of "+gt.listener.Ref.String())
+		case gt.to.Name != "": // a query by address, or without a host, has no name to match
 			gt.trace.certificateProblem = model.Finding{
 				Text: fmt.Sprintf("%s has only %s", gt.listener.Ref, req.Certificate),
 				Fix:  fmt.Sprintf("add a Secret with a certificate for %s to tls.certificateRefs of the listener", req.Host),
@@ -172,7 +206,8 @@ func (gt gatewayTrace) checkCertificate() {
 	}
 }
 
-// failWithoutBackend ends with the error that the client gets in place of a backend.
+// failWithoutBackend fails the connection as the listener's protocol would: with an HTTP error, by dropping packets, or
+// by closing the connection.
 func (gt gatewayTrace) failWithoutBackend(code model.Code, status int, why string) {
 	switch gt.listener.Protocol {
 	case model.ListenHTTP, model.ListenHTTPS:
@@ -184,7 +219,7 @@ func (gt gatewayTrace) failWithoutBackend(code model.Code, status int, why strin
 	}
 }
 
-// applyRule says what a proxy does with the request.
+// applyRule sets the verdict from the matched rule, which redirects, fails or forwards the request.
 func (gt gatewayTrace) applyRule(match route.GatewayExplanation, node string) {
 	r := gt.result
 	switch {
@@ -222,7 +257,8 @@ func (gt gatewayTrace) applyRule(match route.GatewayExplanation, node string) {
 	}
 }
 
-// addWeightedBackends adds the backends of all shares. A proxy connects to them directly, not through the Services' addresses.
+// addWeightedBackends adds the endpoints of all backendRefs of the matched rule, and sets the verdict. A proxy connects
+// to the endpoints directly, not through the Services' addresses.
 func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node string) {
 	r := gt.result
 	req := gt.result.HTTP
@@ -231,6 +267,7 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 	uncheckedBackend := ""
 	var firstProblem string
 	var rootCause model.Finding
+
 	for _, s := range match.Shares {
 		share := explain.BackendShare{
 			Backend:     route.BackendName(s.RouteBackend),
@@ -271,16 +308,19 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 
 	r.Deliver("the Gateway forwards it by %s, to %s%s", match.Rule.Name(), to, model.PrefixIfNotEmpty(", as ", match.Path))
 	if failedFraction > 0 {
-		r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failedFraction), firstProblem))
+		r.Doubt = cmp.Or(r.Doubt,
+			fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failedFraction), firstProblem))
 		r.SetRootCause(rootCause)
 	}
-	if match.Path == "" && match.Rule.Type == model.PathPrefix && match.Rule.Path != "" && match.Rule.Source.Kind == model.KindHTTPRoute {
+	if match.Path == "" && match.Rule.Type == model.PathPrefix && match.Rule.Path != "" &&
+		match.Rule.Source.Kind == model.KindHTTPRoute {
 		r.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
 			"with the prefix", req.Path))
 	}
 }
 
-// addBackends adds the endpoints of one share. If it has none, it advises, and returns the reason.
+// addBackends adds the endpoints of one backendRef. If there are none, it adds advice and returns the reason and its
+// diagnosis.
 func (gt gatewayTrace) addBackends(
 	source model.ObjectRef, share route.BackendShare, node string,
 ) (problem string, finding model.Finding) {
@@ -295,9 +335,16 @@ func (gt gatewayTrace) addBackends(
 		return share.Pool.Problem.OrZero().String(), model.Finding{Code: model.BackendInvalid}
 	}
 
-	req, endpoints := gt.result.HTTP, gt.ServiceEndpoints(service, gt.result)
-	gt.backendGroups = append(gt.backendGroups, backendGroup{service, len(req.Backends), len(req.Backends) + len(share.Pool.Backends), gt.hopTo(source, share)})
+	req := gt.result.HTTP
+	endpoints := gt.ServiceEndpoints(service, gt.result)
+	gt.backendGroups = append(gt.backendGroups, backendGroup{
+		service: service,
+		start:   len(req.Backends),
+		end:     len(req.Backends) + len(share.Pool.Backends),
+		hop:     gt.hopTo(source, share),
+	})
 	gt.hop = gt.backendGroups[0].hop
+
 	for _, b := range share.Pool.Backends {
 		backend := endpoints.DescribeBackend(b.Addr, b)
 		backend.Probability = share.Fraction / float64(len(share.Pool.Backends))
@@ -322,7 +369,8 @@ func (gt gatewayTrace) addBackends(
 	return fmt.Sprintf("Service %s has no ready backend", share.Service), finding
 }
 
-// hopTo describes the connections to the backends of a share. It is the zero value if they carry no HTTP.
+// hopTo describes the proxy's connections to the endpoints of one backendRef. It returns the zero Hop unless they carry
+// HTTP or passed-through TLS.
 func (gt gatewayTrace) hopTo(source model.ObjectRef, s route.BackendShare) explain.Hop {
 	switch {
 	case gt.listener.Passthrough:
@@ -338,7 +386,7 @@ func (gt gatewayTrace) hopTo(source model.ObjectRef, s route.BackendShare) expla
 	}
 }
 
-// addKernelRoute adds the route to a connection that the kernel has forwarded.
+// addKernelRoute adds the matched route to the result of a connection that the kernel forwards without a proxy.
 func (gt gatewayTrace) addKernelRoute(match route.GatewayExplanation) {
 	if match.Rule == nil {
 		gt.result.Advice = nil
@@ -375,9 +423,10 @@ func (gt gatewayTrace) addKernelRoute(match route.GatewayExplanation) {
 	}
 }
 
-// invalidBackendFinding is the diagnosis for a backend whose reference cannot be used.
+// invalidBackendFinding returns the diagnosis for a backendRef that cannot be resolved.
 func invalidBackendFinding(route model.ObjectRef, b model.RouteBackend, why string, advice []string) model.Finding {
 	finding := b.Problem.OrZero()
-	finding.Text, finding.Fix = why, cmp.Or(cmp.Or(advice...), "correct the backendRef in "+route.String())
+	finding.Text = why
+	finding.Fix = cmp.Or(cmp.Or(advice...), "correct the backendRef in "+route.String())
 	return finding
 }

@@ -13,8 +13,8 @@ import (
 	"minato/internal/model"
 )
 
-// startAtGateway starts at the Gateway that the question names, or that its host means. It returns false if the connection
-// must be followed from its name or address.
+// startAtGateway starts the trace at the Gateway that the query names, or that serves the query's host. It returns
+// false if the connection must be traced from its name or address instead.
 func (t *trace) startAtGateway() (done bool, err error) {
 	gateways := t.Gateways()
 	if t.to.Route != nil && (t.to.Gateway == nil || !t.to.Gateway.Served) {
@@ -24,9 +24,9 @@ func (t *trace) startAtGateway() (done bool, err error) {
 		return true, t.enterGateway(g)
 	}
 
-	// With minato's own DNS at hand, the look-up decides. Other names than URLs and those from outside may be Services.
-	if !t.APIOnly || t.to.Ingress != nil || t.to.Name == "" || t.hasClusterName() ||
-		(t.to.URL == nil && t.from.Kind != explain.FromLAN) {
+	// If minato's own DNS is available, the lookup decides. A plain name from inside the cluster may be a Service.
+	mayBeService := t.to.URL == nil && t.from.Kind != explain.FromLAN
+	if !t.APIOnly || t.to.Ingress != nil || t.to.Name == "" || t.hasClusterName() || mayBeService {
 		return false, nil
 	}
 
@@ -56,8 +56,8 @@ func (t *trace) startAtGateway() (done bool, err error) {
 	return t.failIfRoutesOrphaned(), nil
 }
 
-// needsClusterDNS reports whether a client in the cluster means an internal Gateway. No outside DNS leads there, so
-// assuming that the name resolves would hide a missing or wrong ExternalName Service.
+// needsClusterDNS reports whether a client in the cluster targets an internal Gateway. No external DNS points at such a
+// Gateway, so assuming that the name resolves would hide a missing or wrong ExternalName Service.
 func (t *trace) needsClusterDNS(candidates []*model.Gateway) bool {
 	return len(candidates) > 0 && candidates[0].IsInternal() && t.from.Kind != explain.FromLAN
 }
@@ -68,11 +68,10 @@ func (t *trace) hasClusterName() bool {
 	return strings.HasSuffix(host, "."+t.Zone.Domain) || strings.HasSuffix(host, ".svc") || t.NamespaceFromFQDN(host) != ""
 }
 
-// namesService reports whether the destination is the name of a Service, as the pods of the question's namespace
-// write it.
+// namesService reports whether the destination is the name of a Service, as seen from the query's namespace.
 func (t *trace) namesService() bool { return lookup.IntendedService(t.World, t.to) != nil }
 
-// fallBackToGateway continues at a Gateway if the name has no address, and a route has it.
+// fallBackToGateway continues at a Gateway if the name does not resolve but is the host name of a route.
 func (t *trace) fallBackToGateway() error {
 	dnsUnreachable := t.result.Lookup.Resolver != "" && len(t.result.Lookup.Steps) == 0 // the client cannot reach its DNS
 	if t.result.Verdict != explain.NoSuchName || t.result.Service != "" || dnsUnreachable || t.hasClusterName() {
@@ -111,14 +110,15 @@ func (t *trace) fallBackToGateway() error {
 	return nil
 }
 
-// enterGateway follows a connection that is taken to arrive at a Gateway.
+// enterGateway traces a connection that is assumed to reach Gateway g. Where possible, it starts at the address of the
+// Gateway's Service.
 func (t *trace) enterGateway(g *model.Gateway) error {
 	gateways := t.Gateways()
 	port := explain.ParsePort(t.to.Port)
 	t.to.Gateway = g
-	if t.to.ProtocolGuessed && len(cause.ListenersOnPort(g, port, model.TCP)) == 0 &&
-		len(cause.ListenersOnPort(g, port, model.UDP)) > 0 {
-		t.to.Protocol, t.result.Protocol = model.UDP, model.UDP.String()
+	if t.to.ProtocolGuessed && listensOnlyOnUDP(g, port) {
+		t.to.Protocol = model.UDP
+		t.result.Protocol = model.UDP.String()
 	}
 	if port == 0 {
 		return explain.InvalidQueryf("give the number of a port: %s has the listeners %s", g.Ref, cause.FormatListeners(g))
@@ -151,13 +151,17 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 	return nil
 }
 
+func listensOnlyOnUDP(g *model.Gateway, port uint16) bool {
+	return len(cause.ListenersOnPort(g, port, model.TCP)) == 0 && len(cause.ListenersOnPort(g, port, model.UDP)) > 0
+}
+
 func adviseInternalGateway(r *explain.Result) {
 	r.Advise("the parameter %s makes the Gateway internal; remove it, or attach the route to another Gateway too",
 		model.InternalParameter)
 }
 
-// followPlannedGateway goes from the made-up Service of a Gateway straight to its listener, because manifests do not say
-// where the proxies run.
+// followPlannedGateway skips from the synthetic Service of a Gateway straight to its listener, because manifests do not
+// say where the proxies run.
 func (t *trace) followPlannedGateway(s *model.Service, f model.Frontend) {
 	t.result.Kind = "" // no kernel has chosen a backend
 	t.result.Deliver("Service %s leads to its Gateway", s.Name)
@@ -166,7 +170,8 @@ func (t *trace) followPlannedGateway(s *model.Service, f model.Frontend) {
 	}
 }
 
-// checkPathToGateway checks the way to a Gateway that the connection was not followed to. front may be nil.
+// checkPathToGateway checks the address, the proxy pods and the DNS name of a Gateway, for a trace that started
+// directly at the Gateway. proxySvc may be nil.
 func (t *trace) checkPathToGateway(g *model.Gateway, proxySvc *model.Service) {
 	gateways := t.Gateways()
 	host := t.to.Host()
@@ -190,19 +195,20 @@ func (t *trace) checkPathToGateway(g *model.Gateway, proxySvc *model.Service) {
 	}
 
 	_, parseErr := netip.ParseAddr(addresses[0])
-	switch addrs, err := t.ResolveUpstream(host); {
+	isGatewayAddr := func(addr netip.Addr) bool { return slices.Contains(addresses, addr.String()) }
+	addrs, err := t.ResolveUpstream(host)
+	switch {
 	case err != nil:
 	case len(addrs) == 0:
 		t.result.AddDoubt(model.NameOutside.Findingf("DNS has no address for %s on this machine", host).
 			Fixf("point %s at %s, in DNS or in /etc/hosts", host, addresses[0]))
-	case parseErr == nil &&
-		!slices.ContainsFunc(addrs, func(addr netip.Addr) bool { return slices.Contains(addresses, addr.String()) }):
+	case parseErr == nil && !slices.ContainsFunc(addrs, isGatewayAddr):
 		t.result.Notef("%s is %s on this machine, but %s has the address %s", host, explain.SummarizeAddrs(addrs), g.Ref,
 			strings.Join(addresses, ", "))
 	}
 }
 
-// followGatewayService follows a connection on if the Service that has it belongs to a Gateway, and reports whether it does.
+// followGatewayService continues at a Gateway if the Service belongs to one, and reports whether it did.
 func (t *trace) followGatewayService(s *model.Service, f model.Frontend) bool {
 	gateways := t.Gateways()
 	i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Name == f.PortName && p.Protocol == f.Protocol })
@@ -215,23 +221,22 @@ func (t *trace) followGatewayService(s *model.Service, f model.Frontend) bool {
 	to.Port = fmt.Sprint(s.Ports[i].Port)
 	g := t.chooseGateway(candidates, to)
 
-	// one program serves both APIs
+	// A proxy may serve both Ingresses and Gateways. An Ingress for the host wins unless a route matches too.
 	if t.Ingresses().IsProxyService(s) && gateways.MatchScore(g, to) < cause.MatchRoute && t.hasIngress(to) {
 		return false
 	}
 
 	port := s.Ports[i].Port
 	target := explain.ParsePort(s.Ports[i].TargetPort)
-	if !gateways.IsManaged(g) &&
-		len(cause.ListenersOnPort(g, port, f.Protocol)) == 0 {
-		// The listeners of some implementations have the ports of their pods, which the Service may give by name.
+	if !gateways.IsManaged(g) && len(cause.ListenersOnPort(g, port, f.Protocol)) == 0 {
+		// In some implementations, a listener has the port of the proxy pods. The Service may refer to it by name.
 		for b := range s.Backends(f.PortName, f.Protocol) {
 			target = b.Addr.Port()
 		}
-		if len(cause.ListenersOnPort(g, target, f.Protocol)) == 0 && to.URL == nil {
-			return false
-		} else if len(cause.ListenersOnPort(g, target, f.Protocol)) > 0 {
+		if len(cause.ListenersOnPort(g, target, f.Protocol)) > 0 {
 			port = target
+		} else if to.URL == nil {
+			return false
 		}
 	}
 
@@ -239,6 +244,7 @@ func (t *trace) followGatewayService(s *model.Service, f model.Frontend) bool {
 	return true
 }
 
+// chooseGateway returns the candidate that the query names, or else the one that matches the destination best.
 func (t *trace) chooseGateway(candidates []*model.Gateway, to explain.Destination) *model.Gateway {
 	if slices.Contains(candidates, t.to.Gateway) {
 		return t.to.Gateway
@@ -246,7 +252,8 @@ func (t *trace) chooseGateway(candidates []*model.Gateway, to explain.Destinatio
 	return t.Gateways().RankByMatch(candidates, to, cause.MatchNone)[0]
 }
 
-// followGatewayAddress explains an address of a Gateway at which no Service has the port.
+// followGatewayAddress handles a connection to a Gateway's address at a port that no Service has. It returns false if
+// the address is not a Gateway's.
 func (t *trace) followGatewayAddress() (done bool) {
 	gateways := t.Gateways()
 	addr := t.result.Addr
@@ -264,7 +271,7 @@ func (t *trace) followGatewayAddress() (done bool) {
 	switch {
 	case s == nil && !listens && t.Snapshot.NodeByAddr(addr.Addr()) != nil:
 		return false
-	case s == nil: // a load balancer outside the cluster, or proxies in the network of the nodes
+	case s == nil: // an external load balancer, or hostNetwork proxies
 		t.result.Verdict = explain.Delivered
 		t.followGateway(g, addr.Port())
 		t.result.Uncheckedf("the way from the client to %s: no Service has its address", g.Ref)
@@ -288,11 +295,11 @@ func (t *trace) followGatewayAddress() (done bool) {
 		t.result.SetDiagnosis(original.Diagnosis())
 	}
 
-	t.result.Verdict = original.Verdict // no program gets the connection, so none can refuse it
+	t.result.Verdict = original.Verdict // the connection never reaches a proxy that could refuse it
 	return true
 }
 
-// noteOtherRoutes notes the Gateways and Ingresses that have the host too, and that the connection does not go to.
+// noteOtherRoutes notes the Gateways and Ingresses that also serve the host, but that the connection does not reach.
 func (t *trace) noteOtherRoutes() {
 	gateways := t.Gateways()
 	if (t.result.Gateway == nil && t.result.HTTP == nil && t.result.Service != "") || gateways.All.Gateways.Len() == 0 {
@@ -318,14 +325,17 @@ func (t *trace) hasIngress(to explain.Destination) bool {
 	return len(t.Ingresses().ClassesServingHost(to)) > 0
 }
 
-// recordUnroutedHost says for which host no rule was found, so that a caller can look for it among what was not read.
+// recordUnroutedHost records the host for which no rule was found, so that a caller can search for it in objects that
+// were not read.
 func (t *trace) recordUnroutedHost() {
 	if t.result.Code != model.RouteMissing {
 		return
 	}
+
 	t.result.Object = model.ObjectRef{Kind: "host", ObjectName: model.ObjectName{Name: t.to.Host()}}
 	if kinds := t.ThirdParty.UnreadRoutes; len(kinds) > 0 {
-		t.result.RecordUnknown(model.UncheckedObject.Findingf("this account may not list %s, which may have a route", kinds[0]).
+		t.result.RecordUnknown(model.UncheckedObject.Findingf("this account may not list %s, which may have a route",
+			kinds[0]).
 			Fixf("use an account that may, or try --probe"))
 	}
 }

@@ -14,10 +14,12 @@ import (
 
 const readControllerLogAdvice = "read the log of the Gateway's controller"
 
-// checkAccepted ends the explanation and returns false if the Gateway or the listener is certainly not served.
+// checkAccepted checks the status of the Gateway and the listener. If one of them is certainly not served, it refuses
+// the connection and returns false.
 func (gt gatewayTrace) checkAccepted() bool {
 	if gt.conditions.UsesReportedStatus(gt.gateway) {
-		gt.recordConditions(gt.gateway.Ref, gt.conditions.ReportedStatus(gt.gateway.Ref).Conditions, gt.gateway.Generation, model.Accepted, model.Programmed)
+		reported := gt.conditions.ReportedStatus(gt.gateway.Ref).Conditions
+		gt.recordConditions(gt.gateway.Ref, reported, gt.gateway.Generation, model.Accepted, model.Programmed)
 	}
 
 	why, advice, certain := gt.conditions.DiagnoseGatewayStatus(gt.gateway)
@@ -38,22 +40,28 @@ func (gt gatewayTrace) checkAccepted() bool {
 
 	conditions, generation := gt.conditions.ListenerConditions(gt.gateway, gt.listener)
 	for _, kind := range []string{model.Accepted, model.ResolvedRefs, model.Programmed} {
-		if c, refused := cause.FindFalseCondition(conditions, kind, generation); refused {
-			gt.recordConditions(gt.listener.Ref, conditions, generation, kind)
-			why := fmt.Sprintf("the controller of %s reports %s", gt.listener.Ref, cause.FormatCondition(c, 0))
-			if kind == model.Accepted || (kind == model.ResolvedRefs && !conditions.IsTrue(model.Programmed)) {
-				gt.result.Refuse(model.ListenerInvalid, "%s", why)
-				gt.result.SetRootCause(model.Finding{Fix: "correct " + gt.listener.Ref.String()})
-				return false
-			}
-			gt.result.AddDoubtWithoutAdvice(model.ListenerInvalid.Finding(why, readControllerLogAdvice))
+		c, refused := cause.FindFalseCondition(conditions, kind, generation)
+		if !refused {
+			continue
 		}
+
+		gt.recordConditions(gt.listener.Ref, conditions, generation, kind)
+		why := fmt.Sprintf("the controller of %s reports %s", gt.listener.Ref, cause.FormatCondition(c, 0))
+		if kind == model.Accepted || (kind == model.ResolvedRefs && !conditions.IsTrue(model.Programmed)) {
+			gt.result.Refuse(model.ListenerInvalid, "%s", why)
+			gt.result.SetRootCause(model.Finding{Fix: "correct " + gt.listener.Ref.String()})
+			return false
+		}
+		gt.result.AddDoubtWithoutAdvice(model.ListenerInvalid.Finding(why, readControllerLogAdvice))
 	}
 	return true
 }
 
-// recordConditions adds the conditions that decide whether an object works.
-func (gt gatewayTrace) recordConditions(object fmt.Stringer, conditions model.Conditions, generation int64, kinds ...string) {
+// recordConditions adds an object's conditions of the given kinds to the result. Accepted is always added, the others
+// only if they are not true or are out of date.
+func (gt gatewayTrace) recordConditions(
+	object fmt.Stringer, conditions model.Conditions, generation int64, kinds ...string,
+) {
 	for _, kind := range kinds {
 		if c, ok := conditions.Get(kind); ok && (!c.True || kind == model.Accepted || !cause.IsCurrent(c, generation)) {
 			gt.path.ReportedConditions = append(gt.path.ReportedConditions,
@@ -62,7 +70,8 @@ func (gt gatewayTrace) recordConditions(object fmt.Stringer, conditions model.Co
 	}
 }
 
-// checkRouteStatus compares the calculation with the status of the route that has the rule.
+// checkRouteStatus checks the status that the controller reports for the matched route. If the controller has rejected
+// the route, that overrides the computed verdict.
 func (gt gatewayTrace) checkRouteStatus(r *model.Route) {
 	if !gt.conditions.UsesReportedStatus(gt.gateway) {
 		return
@@ -75,7 +84,8 @@ func (gt gatewayTrace) checkRouteStatus(r *model.Route) {
 
 		conditions := gt.conditions.ParentConditions(r, parent)
 		gt.recordConditions(r.Ref, conditions, r.Generation, model.Accepted, model.ResolvedRefs)
-		switch why, certain := gt.conditions.DiagnoseRouteStatus(r, parent); {
+		why, certain := gt.conditions.DiagnoseRouteStatus(r, parent)
+		switch {
 		case certain:
 			gt.result.Refuse(model.RouteDetached, "%s: %s", r.Ref, why)
 			gt.result.SetRootCause(model.Finding{Fix: "correct " + r.Ref.String()})
@@ -89,9 +99,10 @@ func (gt gatewayTrace) checkRouteStatus(r *model.Route) {
 	}
 }
 
-// checkBackendTLSPolicies adds the faulty BackendTLSPolicies that are meant for a backend.
+// checkBackendTLSPolicies adds a doubt for each faulty BackendTLSPolicy that targets a backend.
 func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
-	if gt.listener.Passthrough || !gt.listener.Protocol.IsProxied() || b.Problem != nil { // the backend's problem names an invalid policy
+	// If a policy makes the backend invalid, b.Problem already names it.
+	if gt.listener.Passthrough || !gt.listener.Protocol.IsProxied() || b.Problem != nil {
 		return
 	}
 
@@ -106,8 +117,8 @@ func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
 			why = fmt.Sprintf("%s gets the traffic without TLS, because %s", route.BackendName(b), why)
 		}
 
-		gt.result.AddDoubt(model.PolicyInvalid.Finding(why, ""), slices.DeleteFunc(advice,
-			func(text string) bool { return slices.Contains(gt.result.Advice, text) })...)
+		isDuplicate := func(text string) bool { return slices.Contains(gt.result.Advice, text) }
+		gt.result.AddDoubt(model.PolicyInvalid.Finding(why, ""), slices.DeleteFunc(advice, isDuplicate)...)
 		if gt.result.Doubt == why && !gt.result.Fails() {
 			gt.result.Fix = cmp.Or(gt.result.Fix, "correct "+policy.Ref.String())
 		} else if gt.result.Doubt != why && !slices.Contains(gt.result.Notes, why) {
@@ -116,14 +127,16 @@ func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
 	}
 }
 
-// failIfRouteDisplaced ends the explanation and returns true if the question names a route that gets no connections.
+// failIfRouteDisplaced refuses the connection and returns true if the query names a route that loses its listener to an
+// older route.
 func (gt gatewayTrace) failIfRouteDisplaced() bool {
 	why, advice := cause.DiagnoseListenerConflict(gt.to.Route, gt.gateway, gt.listener)
 	if why == "" {
 		return false
 	}
+
 	gt.result.Refuse(model.PathTaken, "%s %s", gt.to.Route.Ref, why)
-	// those were of the older route
+	// The backends found so far belong to the older route.
 	gt.result.Backends = nil
 	gt.result.Excluded = nil
 	gt.result.Doubt = ""
@@ -131,19 +144,23 @@ func (gt gatewayTrace) failIfRouteDisplaced() bool {
 	return true
 }
 
-// listUnattachedRoutes lists the routes that may be meant for the connection, and that the listener does not have.
+// listUnattachedRoutes lists the routes that may be meant for the connection but are not attached to its listener.
 func (gt gatewayTrace) listUnattachedRoutes() {
 	host := gt.to.Host()
 	for r := range gt.conditions.All.Routes.Values() {
 		if gt.listener != nil && route.IsAttached(r, gt.listener.Ref) {
 			continue
 		}
+
 		named := cause.HasHost(r, host) || r == gt.to.Route
-		if !named && (len(r.Hostnames) > 0 || (gt.listener != nil && !slices.Contains(gt.listener.Protocol.RouteKinds(), r.Ref.Kind))) {
+		wrongKind := gt.listener != nil && !slices.Contains(gt.listener.Protocol.RouteKinds(), r.Ref.Kind)
+		if !named && (len(r.Hostnames) > 0 || wrongKind) {
 			continue
 		}
+
 		gt.addUnattachedRoute(r, func(parent model.RouteParent) bool {
-			return named || parent.Gateway == gt.gateway.Ref.ObjectName || (!parent.Served && parent.Ref.Name == gt.gateway.Ref.Name)
+			return named || parent.Gateway == gt.gateway.Ref.ObjectName ||
+				(!parent.Served && parent.Ref.Name == gt.gateway.Ref.Name)
 		})
 		if gt.path.Route == "" && named {
 			gt.adviseOtherListeners(r)
@@ -159,11 +176,13 @@ func (gt gatewayTrace) listUnattachedRoutes() {
 	}
 }
 
+// routeResourceNames returns the route kinds of a listener protocol as an argument for kubectl get, such as
+// "httproutes,grpcroutes".
 func routeResourceNames(p model.ListenerProtocol) string {
 	return strings.ToLower(strings.Join(p.RouteKinds(), "s,")) + "s"
 }
 
-// adviseOtherListeners advises on a route for the host that other listeners of the Gateway have.
+// adviseOtherListeners names the other listeners of the Gateway to which the route is attached.
 func (gt gatewayTrace) adviseOtherListeners(r *model.Route) {
 	var others []string
 	for _, l := range gt.gateway.AllListeners() {
@@ -171,16 +190,19 @@ func (gt gatewayTrace) adviseOtherListeners(r *model.Route) {
 			others = append(others, route.DescribeListener(l))
 		}
 	}
+
 	if len(others) > 0 && len(gt.result.Advice) < explain.MaxAdvice {
 		cause := fmt.Sprintf("%s is attached only to the listener %s", r.Ref, strings.Join(others, " and "))
 		gt.result.Advise("%s", cause)
 		if gt.result.Fails() {
-			gt.result.SetRootCause(model.RouteDetached.Finding(cause, "connect to that listener, or add this one to the parentRefs"))
+			gt.result.SetRootCause(model.RouteDetached.Finding(cause,
+				"connect to that listener, or add this one to the parentRefs"))
 		}
 	}
 }
 
-// addUnattachedRoute adds those parents of a route that have not taken it, and that the user may have meant.
+// addUnattachedRoute records why a route is not attached to its parents. It considers only the parents that isRelevant
+// accepts.
 func (t *trace) addUnattachedRoute(r *model.Route, isRelevant func(model.RouteParent) bool) {
 	path := t.result.Gateway
 	add := func(parent, why string, advice ...string) {
@@ -190,7 +212,8 @@ func (t *trace) addUnattachedRoute(r *model.Route, isRelevant func(model.RoutePa
 			Reason: why,
 		})
 		if t.result.Fails() && path.Route == "" && (path.HasListener || path.Name == "") {
-			t.result.SetRootCause(model.RouteDetached.Findingf("%s is not attached: %s", r.Ref, why).Fixf("%s", cmp.Or(advice...)))
+			t.result.SetRootCause(model.RouteDetached.Findingf("%s is not attached: %s", r.Ref, why).Fixf("%s",
+				cmp.Or(advice...)))
 		}
 		for _, text := range advice {
 			if !slices.Contains(t.result.Advice, text) && len(path.NotAttached) <= explain.MaxAdvice {
@@ -198,26 +221,31 @@ func (t *trace) addUnattachedRoute(r *model.Route, isRelevant func(model.RoutePa
 			}
 		}
 	}
+
 	if len(r.Parents) == 0 && isRelevant(model.RouteParent{}) {
 		add("", cause.NoParentsReason, cause.NoParentsAdvice)
 	}
 
 	for _, parent := range r.Parents {
-		if why, advice := t.Conditions().DiagnoseAttachment(r, parent); why != "" && isRelevant(parent) {
-			add(parent.Ref.String(), why, advice...)
-			t.addAssumptions(parent.Ref.ObjectRef)
-			if c, ok := t.Conditions().ParentConditions(r, parent).Get(model.Accepted); ok && t.APIOnly {
-				path.ReportedConditions = append(path.ReportedConditions,
-					fmt.Sprintf("%s: %s", r.Ref, cause.FormatCondition(c, r.Generation)))
-				if c.True {
-					t.contradiction = fmt.Sprintf("the controller reports that it has accepted %s", r.Ref)
-				}
+		why, advice := t.Conditions().DiagnoseAttachment(r, parent)
+		if why == "" || !isRelevant(parent) {
+			continue
+		}
+
+		add(parent.Ref.String(), why, advice...)
+		t.addAssumptions(parent.Ref.ObjectRef)
+		if c, ok := t.Conditions().ParentConditions(r, parent).Get(model.Accepted); ok && t.APIOnly {
+			path.ReportedConditions = append(path.ReportedConditions,
+				fmt.Sprintf("%s: %s", r.Ref, cause.FormatCondition(c, r.Generation)))
+			if c.True {
+				t.contradiction = fmt.Sprintf("the controller reports that it has accepted %s", r.Ref)
 			}
 		}
 	}
 }
 
-// failIfRoutesOrphaned ends a connection that is meant for routes without a served Gateway. It returns false if there are none.
+// failIfRoutesOrphaned refuses a connection whose routes are not attached to any served Gateway. It returns false if
+// there are no such routes.
 func (t *trace) failIfRoutesOrphaned() bool {
 	t.result.Gateway = &explain.GatewayPath{}
 	for r := range t.Snapshot.GatewayAPI.Routes.Values() {
@@ -225,6 +253,7 @@ func (t *trace) failIfRoutesOrphaned() bool {
 			t.addUnattachedRoute(r, func(p model.RouteParent) bool { return r == t.to.Route || !cause.IsMeshParent(p) })
 		}
 	}
+
 	unattached := t.result.Gateway.NotAttached
 	if len(unattached) == 0 {
 		t.result.Gateway = nil

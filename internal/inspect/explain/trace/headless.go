@@ -9,8 +9,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// followHeadless lists the endpoints to which the name of a headless Service resolves. Ports are not translated there: a
-// connection goes to the port that the client asks for.
+// followHeadless lists the endpoints to which the name of a headless Service resolves. Ports are not translated there:
+// a connection goes to the port that the client asks for.
 func (t *trace) followHeadless(svc *model.Service) {
 	t.result.Service = svc.Name.String()
 	t.endpoints = t.ServiceEndpoints(svc, t.result)
@@ -30,16 +30,18 @@ func (t *trace) followHeadless(svc *model.Service) {
 	port := explain.ParsePort(t.to.Port)
 	portName := t.to.Port
 	ready := map[netip.Addr]*model.Backend{}
-	total := 0
 	isOnDeadNode := svc.DeadNodeFilter(nil, svc.AllBackends())
 	for b := range svc.AllBackends() {
 		a := b.Addr.Addr()
-		if old := ready[a]; b.Ready && !isOnDeadNode(b) && (old == nil || (old.PortName != portName && b.PortName == portName)) {
+		old := ready[a]
+		preferred := old == nil || (old.PortName != portName && b.PortName == portName)
+		if b.Ready && !isOnDeadNode(b) && preferred {
 			ready[a] = b
 		}
 	}
 
 	listed := map[netip.Addr]bool{}
+	var total int
 	declared := false
 	for b := range svc.AllBackends() {
 		a := b.Addr.Addr()
@@ -69,7 +71,8 @@ func (t *trace) followHeadless(svc *model.Service) {
 
 	t.result.EqualizeProbabilities()
 	if len(t.result.Backends) == 0 {
-		t.result.FailLookup(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address", svc.Name, describeUnready(total))
+		t.result.FailLookup(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address",
+			svc.Name, describeUnready(total))
 		t.result.SetRootCause(t.DiagnoseNoBackends(svc, nil, t.endpoints, t.result))
 		if total > 0 && !svc.PublishNotReady {
 			t.result.Advise("set publishNotReadyAddresses: true if the name must resolve before the pods are ready")

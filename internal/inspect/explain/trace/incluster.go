@@ -9,21 +9,24 @@ import (
 	"minato/internal/model"
 )
 
-// staysInCluster computes explain.ClientTarget.Inside. Whatever is not known to be the cluster's counts as outside.
+// staysInCluster reports whether the connection is known to end inside the cluster. An address that is not known to
+// belong to the cluster counts as outside. It implements explain.ClientTarget.IsInCluster.
 func (t *trace) staysInCluster() bool {
 	r := t.result
 	if q := r.HTTP; q != nil {
 		// Without backends, a proxy that neither fails nor redirects may forward to an ExternalName.
 		mayLeaveCluster := len(q.Backends) == 0 && t.to.URL != nil && !r.Fails() && t.redirectLocation == ""
-		if mayLeaveCluster || !t.arePods(q.Backends, t.targetPortService, true) {
+		if mayLeaveCluster || !t.arePods(q.Backends, t.targetPortService, portChosenByService) {
 			return false
 		}
 	}
 
 	s := t.Snapshot.Service(explain.ParseObjectName(r.Service))
-	switch a := r.Addr.Addr(); {
+	a := r.Addr.Addr()
+	switch {
 	case !a.IsValid():
-		return (r.HTTP != nil && len(r.Backends) == 0) || (len(r.Backends) > 0 && t.arePods(r.Backends, s, false))
+		return (r.HTTP != nil && len(r.Backends) == 0) ||
+			(len(r.Backends) > 0 && t.arePods(r.Backends, s, portChosenByClient))
 	case !a.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
 	case len(r.Backends) == 0:
@@ -32,8 +35,8 @@ func (t *trace) staysInCluster() bool {
 
 	backends := r.Backends
 	proxied := r.Gateway != nil && r.Gateway.Proxied // the kernel forwards other listeners to the backends of a route
-	if r.Kind != "" && s != nil &&
-		(s.Name == t.ProxyService || (s.GatewayUID != "" && proxied) || t.Snapshot.ClassOfService(s.Name) != "") {
+	if r.Kind != "" && s != nil && (s.Name == t.ProxyService || (s.GatewayUID != "" && proxied) ||
+		t.Snapshot.ClassOfService(s.Name) != "") {
 		// minato's proxies run on the nodes.
 		backends = slices.DeleteFunc(slices.Clone(backends), func(c explain.Backend) bool {
 			return !c.ForwardsToService && t.Snapshot.NodeByAddr(c.Addr.Addr()) != nil
@@ -42,12 +45,20 @@ func (t *trace) staysInCluster() bool {
 	return t.arePods(backends, s, r.Kind != "")
 }
 
-// arePods asks the API whether each backend has the address of its pod, because an EndpointSlice can name any pod. A
-// pod in its node's network counts only if a Service selects it and has chosen the port. s may be nil.
+// Values for the portFromService argument of arePods.
+const (
+	portChosenByService = true
+	portChosenByClient  = false
+)
+
+// arePods reports whether every backend has the address of the pod that it names. This needs checking because an
+// EndpointSlice can name any pod. A hostNetwork pod counts only if the Service selects it and has chosen the port. The
+// Service may be nil.
 func (t *trace) arePods(backends []explain.Backend, s *model.Service, portFromService bool) bool {
 	if len(backends) == 0 {
 		return true
 	}
+
 	pods := t.PodLookup(s)
 	return !slices.ContainsFunc(backends, func(c explain.Backend) bool {
 		p, ok := pods(c.Pod)
@@ -57,7 +68,7 @@ func (t *trace) arePods(backends []explain.Backend, s *model.Service, portFromSe
 	})
 }
 
-// isKnownHost is explain.ClientTarget.Knows.
+// isKnownHost reports whether host is an IP address, has an Ingress rule or a route, or resolves in the cluster's DNS.
 func (t *trace) isKnownHost(host string) bool {
 	return cause.IsAddress(host) || t.hasHostRules(host) || lookup.ResolvesInCluster(t.Cluster, t.from.Origin, host)
 }

@@ -18,7 +18,8 @@ import (
 func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
 	client := t.from.ownAddr(t.result.Addr.Addr().Is6())
 	nodePort := f.Kind == model.NodePort
-	kernel := explain.KernelState{}
+
+	var kernel explain.KernelState
 	err := explain.ErrNotVisible
 	if !t.from.indirect {
 		at := explain.Frontend{Service: s.Name, Scope: scope, Addr: t.result.Addr, Protocol: f.Protocol, NodePort: nodePort}
@@ -82,9 +83,11 @@ func addKernelDifferences(
 		"`minato diff --node %s`", node)
 }
 
-// applySessionAffinity names the backend at which session affinity keeps the client. If there is none yet, it says that the client
-// will keep the first one that it gets. known says that pin was read from the kernel.
-func applySessionAffinity(r *explain.Result, s *model.Service, client netip.Addr, pin explain.AffinityPin, kernelQueried bool) {
+// applySessionAffinity narrows the result to the backend that session affinity has pinned the client to. If there is no
+// pin, it only adds a note. kernelQueried tells whether pin was read from the kernel.
+func applySessionAffinity(
+	r *explain.Result, s *model.Service, client netip.Addr, pin explain.AffinityPin, kernelQueried bool,
+) {
 	i := slices.IndexFunc(r.Backends, func(c explain.Backend) bool { return c.Addr == pin.Backend })
 	switch {
 	case i >= 0:

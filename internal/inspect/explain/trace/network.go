@@ -10,14 +10,15 @@ import (
 	"minato/internal/model"
 )
 
-// networkCheck judges the links and proxies on the path of a result.
+// networkCheck reports possible problems with the network and the proxies between a client and its backends.
 type networkCheck struct {
 	*cause.Cluster
 	result        *explain.Result
-	kernelQueried bool // the node that chooses the backend was asked for its rules
+	kernelQueried bool // the rules were read from the node that selects the backend
 }
 
-// run says what lies between the client and the backends of a delivered connection, and cannot be seen from the API.
+// run lists the parts of a delivered connection's path that the API does not show. It adds doubts for nodes that are
+// not Ready or lack a working kube-proxy.
 func (nc networkCheck) run() {
 	r := nc.result
 	if r.Verdict != explain.Delivered || !nc.APIOnly || nc.FromManifests {
@@ -28,6 +29,7 @@ func (nc networkCheck) run() {
 	if r.HTTP != nil && len(backends) == 0 {
 		backends = r.HTTP.Backends
 	}
+
 	if r.From.Kind == explain.FromLAN && r.Kind == model.NodePort.String() {
 		r.Uncheckedf("whether the client can reach %s at all: firewalls, security groups, or nodes inside Docker or a VM "+
 			"(kind, minikube)", r.Addr)
@@ -38,10 +40,10 @@ func (nc networkCheck) run() {
 	}
 
 	start := cmp.Or(r.Node, r.From.Node)
-	if slices.ContainsFunc(backends, func(c explain.Backend) bool {
-		return c.Pod != "" && !r.UsesDSR() &&
-			(c.Node != start || r.From.Assumed)
-	}) {
+	mayCrossNodes := func(c explain.Backend) bool {
+		return c.Pod != "" && !r.UsesDSR() && (c.Node != start || r.From.Assumed)
+	}
+	if slices.ContainsFunc(backends, mayCrossNodes) {
 		r.Uncheckedf("whether the pod network carries packets between the nodes")
 	}
 
@@ -49,8 +51,8 @@ func (nc networkCheck) run() {
 		nc.noteBridgeRequirements(backends)
 	}
 
-	if r.From.Kind == explain.FromNode && r.Kind == model.ClusterIP.String() && nc.ProxySettings != nil &&
-		len(nc.ProxySettings.ClusterCIDRs) > 0 {
+	hasClusterCIDRs := nc.ProxySettings != nil && len(nc.ProxySettings.ClusterCIDRs) > 0
+	if r.From.Kind == explain.FromNode && r.Kind == model.ClusterIP.String() && hasClusterCIDRs {
 		r.Notef("the proxy masquerades the connections of nodes, so the backend may see the node's address in the pod " +
 			"network")
 	}
@@ -67,18 +69,20 @@ func (nc networkCheck) run() {
 	}
 }
 
-// noteBridgeRequirements says what a bridge between the pods of the client's node needs for a connection through a Service.
+// noteBridgeRequirements lists the bridge settings (hairpin mode, br_netfilter) that the connection needs if a backend
+// is on the client's node.
 func (nc networkCheck) noteBridgeRequirements(backends []explain.Backend) {
 	for _, c := range backends {
 		if c.Addr.Addr() == nc.result.From.Addr {
 			nc.result.Uncheckedf("whether the pod can reach itself through the Service, which needs hairpin mode in a bridge")
 		} else if c.Pod != "" && c.Node == nc.result.From.Node {
-			nc.result.Uncheckedf("whether replies from pods on the same node pass the proxy, which needs br_netfilter in a bridge")
+			nc.result.Uncheckedf(
+				"whether replies from pods on the same node pass the proxy, which needs br_netfilter in a bridge")
 		}
 	}
 }
 
-// checkKubeProxy doubts the verdict if the cluster has pods of kube-proxy, and that of a node does not work.
+// checkKubeProxy adds a doubt if the cluster runs kube-proxy, but the node has no ready kube-proxy pod.
 func (nc networkCheck) checkKubeProxy(node string) {
 	if nc.Pods == nil || nc.VisibleNamespaces != nil || nc.Snapshot.AgentsKnown() {
 		return
@@ -92,20 +96,24 @@ func (nc networkCheck) checkKubeProxy(node string) {
 		nc.result.AddDoubt(model.NodeUnavailable.Finding(node+" has no pod of kube-proxy, unlike other nodes",
 			"`kubectl -n kube-system describe daemonset kube-proxy` shows its node selector and its tolerations"))
 	default:
-		nc.result.AddDoubt(model.NodeUnavailable.Findingf("kube-proxy does not work on %s: %s", node, onNode[0].NotReadyReason).
+		nc.result.AddDoubt(model.NodeUnavailable.Findingf("kube-proxy does not work on %s: %s",
+			node, onNode[0].NotReadyReason).
 			Fixf("run `kubectl -n kube-system logs %s` to see why", onNode[0].Name))
 	}
 }
 
-// alternateNodePort returns the NodePort on a node with a backend, if a connection from outside enters at a node without one.
+// alternateNodePort returns the same NodePort on a node that has a backend, if an external connection enters at a node
+// without one. Otherwise the result is invalid.
 func (t *trace) alternateNodePort() (nodePort netip.AddrPort) {
 	if t.from.Kind != explain.FromLAN || t.result.Kind != model.NodePort.String() {
 		return nodePort
 	}
+
 	for _, c := range t.result.Backends {
 		if c.Node == t.result.Node {
 			return netip.AddrPort{}
-		} else if n := t.Snapshot.NodeByName(c.Node); n != nil {
+		}
+		if n := t.Snapshot.NodeByName(c.Node); n != nil {
 			nodePort = netip.AddrPortFrom(n.Addr(t.result.Addr.Addr().Is6()), t.result.Addr.Port())
 		}
 	}

@@ -12,13 +12,16 @@ import (
 // maxHops is the number of nodes after which a connection counts as a loop.
 const maxHops = 4
 
-// followEndpoint follows a connection after node n has translated it to endpoint a. The kernel translates a connection only
-// once, so the other Services of n no longer apply. kept says that the endpoint sees the client's own address.
-func (t *trace) followEndpoint(node *model.Node, b *model.Backend, sourcePreserved bool) (v explain.Verdict, why string) {
+// followEndpoint returns the verdict for a connection that node has translated to backend b. The kernel translates a
+// connection only once, so the node's other Services no longer apply. sourcePreserved tells whether the backend sees
+// the client's own address.
+func (t *trace) followEndpoint(
+	node *model.Node, b *model.Backend, sourcePreserved bool,
+) (v explain.Verdict, why string) {
 	endpoint := b.Addr
 	to := b.Addr.Addr()
 
-	// Many pod networks ignore the ranges of the Node objects.
+	// Many CNI plugins ignore the podCIDRs of the Node objects.
 	local := node.IsLocal(to) || (t.APIOnly && b.NodeName == node.Name && b.Pod != "")
 	if sourcePreserved && !local && (!t.APIOnly || b.NodeName == node.Name) && !t.from.startsOn(node) {
 		return explain.Dropped, fmt.Sprintf("it is not on %s, and its replies do not come back through there, because "+
@@ -28,7 +31,8 @@ func (t *trace) followEndpoint(node *model.Node, b *model.Backend, sourcePreserv
 		return explain.Delivered, ""
 	}
 
-	switch m := t.Snapshot.NodeByAddr(to); {
+	m := t.Snapshot.NodeByAddr(to)
+	switch {
 	case m == node:
 		listens, known := t.nodeListens(node, endpoint)
 		if s, _, ok := t.FrontendAt(endpoint, t.to.Protocol); ok && !listens {
@@ -43,11 +47,13 @@ func (t *trace) followEndpoint(node *model.Node, b *model.Backend, sourcePreserv
 		return t.followNodeHop(node, m, endpoint)
 	}
 
-	switch owner := t.ServiceByAddr(to); {
+	owner := t.ServiceByAddr(to)
+	switch {
 	case owner != nil && slices.Contains(owner.LoadBalancerAddrs, to):
 		// Nodes do not forward to such an address. Only a connection that starts on the node itself can reach the node that
 		// announces it.
-		if announcement := t.AnnouncePlan().Lookup(to); announcement != nil && t.from.Kind == explain.FromNode && t.from.Node == node.Name {
+		announcement := t.AnnouncePlan().Lookup(to)
+		if announcement != nil && t.from.Kind == explain.FromNode && t.from.Node == node.Name {
 			if m := t.Snapshot.NodeByName(announcement.Node); m != nil && m != node {
 				return t.followNodeHop(node, m, endpoint)
 			}
@@ -76,32 +82,38 @@ func (t *trace) followEndpoint(node *model.Node, b *model.Backend, sourcePreserv
 
 // nodeHop is a connection from one node to another.
 type nodeHop struct {
+	// node names
 	from, into string
 	to         netip.AddrPort
 	depth      int // number of earlier hops
 }
 
-// hopResult is the result of a hop.
+// hopResult is the cached outcome of a nodeHop.
 type hopResult struct {
 	verdict explain.Verdict
 	reason  string
 }
 
-// followNodeHop follows a connection to another node, which applies its own Services. Each hop is followed only once: if the
-// endpoints of a Service are its own NodePorts, the number of paths multiplies with every hop.
+// followNodeHop follows a connection to another node, which applies its own Services. Each hop is followed only once:
+// if the endpoints of a Service are its own NodePorts, the number of paths multiplies with every hop.
 func (t *trace) followNodeHop(from, into *model.Node, a netip.AddrPort) (v explain.Verdict, why string) {
 	if t.hops >= maxHops {
 		return explain.Dropped, "the connection runs in a circle, because endpoints of Services lead back to the Services"
 	}
 
-	h := nodeHop{from.Name, into.Name, a, t.hops}
-	if o, ok := t.hopResults[h]; ok {
-		return o.verdict, o.reason
+	hop := nodeHop{from: from.Name, into: into.Name, to: a, depth: t.hops}
+	if cached, ok := t.hopResults[hop]; ok {
+		return cached.verdict, cached.reason
 	}
-	defer func() { t.hopResults[h] = hopResult{v, why} }()
+	defer func() { t.hopResults[hop] = hopResult{verdict: v, reason: why} }()
 
 	origin := explain.Origin{Kind: explain.FromNode, Name: from.Name, Node: from.Name, Addr: from.Addr(a.Addr().Is6())}
-	r, err := t.traceNextConnection(client{Origin: origin, cluster: t.Cluster, entryNode: into, indirect: true}, a, t.to.Protocol)
+	r, err := t.traceNextConnection(client{
+		Origin:    origin,
+		cluster:   t.Cluster,
+		entryNode: into,
+		indirect:  true,
+	}, a, t.to.Protocol)
 	if err != nil {
 		return explain.Dropped, err.Error()
 	}

@@ -10,10 +10,15 @@ import (
 
 const kubeletPort = 10250
 
+// followNodeAddress handles a connection to a node's address at a port that is not a NodePort. A hostPort, the Ingress
+// proxy or a process on the node may answer there.
 func (t *trace) followNodeAddress(node *model.Node) {
 	addr := t.result.Addr
 	t.result.Node = node.Name
-	if t.followHostPort(node) || (model.IsClassTargetPort(int(addr.Port())) && t.followClassPort(node)) {
+	if t.followHostPort(node) {
+		return
+	}
+	if model.IsClassTargetPort(int(addr.Port())) && t.followClassPort(node) {
 		return
 	}
 
@@ -48,7 +53,8 @@ func (t *trace) followNodeAddress(node *model.Node) {
 			return
 		}
 	case addr.Port() == kubeletPort || t.FindBackend(func(b *model.Backend) bool { return b.Addr == addr }) != nil:
-		t.result.Deliver("no Service has NodePort %d/%s, but it is a port of %s itself", addr.Port(), t.result.Protocol, node.Name)
+		t.result.Deliver("no Service has NodePort %d/%s, but it is a port of %s itself",
+			addr.Port(), t.result.Protocol, node.Name)
 		t.setHostBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
 		return
 	case t.noteHostNetworkPods(node):
@@ -74,8 +80,8 @@ func (t *trace) followNodeAddress(node *model.Node) {
 	}
 }
 
-// followHostPort ends at a pod that has the node's port through the followHostPort of a container. It returns false if there is no
-// such pod.
+// followHostPort delivers the connection to the pod that has the node's port as a hostPort. It returns false if there
+// is no such pod.
 func (t *trace) followHostPort(n *model.Node) bool {
 	if t.Pods == nil {
 		return false
@@ -111,15 +117,17 @@ func (t *trace) followHostPort(n *model.Node) bool {
 	return false
 }
 
-// noteHostNetworkPods notes the pods in the node's own network that declare the port, and reports whether there is one.
+// noteHostNetworkPods notes the node's hostNetwork pods that declare the port, and reports whether there are any.
 func (t *trace) noteHostNetworkPods(n *model.Node) (found bool) {
 	if t.Pods == nil {
 		return false
 	}
+
 	for _, p := range t.Pods.PodsOnNode(n.Name) {
 		declares := func(c model.Port) bool { return c.Port == t.result.Addr.Port() && c.Protocol == t.to.Protocol }
 		if p.HostNetwork && slices.ContainsFunc(p.Ports, declares) {
-			t.result.Notef("pod %s/%s is in the network of %s and declares port %d", p.Namespace, p.Name, n.Name, t.result.Addr.Port())
+			t.result.Notef("pod %s/%s is in the network of %s and declares port %d", p.Namespace,
+				p.Name, n.Name, t.result.Addr.Port())
 			found = true
 		}
 	}
@@ -134,11 +142,11 @@ func (t *trace) isIngressProxyPort(port uint16) bool {
 	return !t.RoutePlan("").Empty()
 }
 
-// followLoopback ends a connection of the client to itself.
+// followLoopback sets the verdict for a connection to a loopback address, which means the client itself.
 func (t *trace) followLoopback() {
 	a := t.result.Addr
 	if n := t.Snapshot.NodeByName(t.from.Node); n != nil && t.from.Kind == explain.FromNode {
-		if a.Addr().Is4() && t.followHostPort(n) { // the kernel routes ::1 nowhere else
+		if a.Addr().Is4() && t.followHostPort(n) { // only IPv4 loopback traffic can be routed to a pod
 			return
 		}
 		if listens, _ := t.nodeListens(n, a); listens {
@@ -160,7 +168,8 @@ func (t *trace) followLoopback() {
 	}
 }
 
-// deliverToOwnPod ends at a program in the client's own pod. It returns false if there seems to be none.
+// deliverToOwnPod delivers a loopback connection to a container of the client's own pod. It returns false if no
+// container seems to listen on the port.
 func (t *trace) deliverToOwnPod() bool {
 	pod := t.from.Pod
 	addr := t.result.Addr
@@ -170,11 +179,13 @@ func (t *trace) deliverToOwnPod() bool {
 
 	declares := func(c model.Port) bool { return c.Port == addr.Port() && c.Protocol == t.to.Protocol }
 	state := t.InspectPodPort(pod, addr, t.to.Protocol)
-	if state.LoopbackOnly && t.to.Name != "" { // the name has an address of each family
+	if state.LoopbackOnly && t.to.Name != "" { // the name resolves to both 127.0.0.1 and ::1
 		state = t.InspectPodPort(pod, netip.AddrPortFrom(netip.IPv6Loopback(), addr.Port()), t.to.Protocol)
 	}
+
 	if !state.Listening && state.RefusalReason == "" {
-		t.result.Uncheckedf("whether a program in the pod itself listens at port %d%s", addr.Port(), probeHint(t.FromManifests))
+		t.result.Uncheckedf("whether a program in the pod itself listens at port %d%s", addr.Port(),
+			probeHint(t.FromManifests))
 	}
 	if !state.Listening && (state.RefusalReason != "" || !slices.ContainsFunc(pod.Ports, declares)) {
 		return false
@@ -184,13 +195,14 @@ func (t *trace) deliverToOwnPod() bool {
 	return true
 }
 
-// followClassPort explains a connection to the port at which the proxy of a node listens for a class. It returns false for
-// other ports.
+// followClassPort handles a connection to a port on which a node's proxy listens for an IngressClass with a dedicated
+// address. It returns false for other ports.
 func (t *trace) followClassPort(n *model.Node) bool {
 	plan := t.RoutePlan("")
 	port := t.result.Addr.Port()
 	for _, class := range plan.DedicatedClasses() {
-		if ports := plan.TargetPorts(class); t.to.Protocol != model.TCP || (port != ports.HTTP && port != ports.HTTPS) {
+		ports := plan.TargetPorts(class)
+		if t.to.Protocol != model.TCP || (port != ports.HTTP && port != ports.HTTPS) {
 			continue
 		}
 
@@ -211,8 +223,8 @@ func (t *trace) followClassPort(n *model.Node) bool {
 	return false
 }
 
-// diagnoseLoopbackOnly blames a program that has the port on a node, but at another address. A pod in the node's network
-// shows the node's sockets.
+// diagnoseLoopbackOnly reports whether a process on the node listens on the port, but not at the requested address, and
+// records that as the root cause. It reads the node's sockets through any hostNetwork pod.
 func (t *trace) diagnoseLoopbackOnly(n *model.Node) bool {
 	if t.Pods == nil {
 		return false

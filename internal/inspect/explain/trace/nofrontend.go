@@ -12,7 +12,7 @@ import (
 	"minato/internal/text/typo"
 )
 
-// followWithoutFrontend ends a connection to an address and port at which no Service answers.
+// followWithoutFrontend sets the verdict for an address and port that match no Service frontend.
 func (t *trace) followWithoutFrontend() {
 	addr := t.result.Addr
 	if s := t.ServiceByAddr(addr.Addr()); s != nil && t.failAtServiceAddress(s) {
@@ -26,7 +26,6 @@ func (t *trace) followWithoutFrontend() {
 		t.followNodeAddress(n)
 		return
 	}
-
 	if t.followPodIP(addr) {
 		return
 	}
@@ -41,13 +40,18 @@ func (t *trace) followWithoutFrontend() {
 			t.KubectlAdvice("`kubectl get services -A` lists all Services; "))
 		return
 	}
+
 	t.followOutsideAddress()
 }
 
-// failAtServiceAddress ends at the address of a Service that does not have the requested port. It returns false for an externalIP,
-// because its other ports do not belong to the Service.
+// failAtServiceAddress fails a connection to a Service's address at a port that is not served there. It returns false
+// for an externalIP, because its other ports do not belong to the Service.
 func (t *trace) failAtServiceAddress(s *model.Service) bool {
 	addr := t.result.Addr
+	isBalancerAddr := func(f model.Frontend) bool {
+		return f.Kind == model.LoadBalancer && !f.SharedWithHost && f.Addr.Addr() == addr.Addr()
+	}
+
 	switch {
 	case !s.Proxied:
 		t.result.Drop(model.ClassUnserved,
@@ -58,16 +62,16 @@ func (t *trace) failAtServiceAddress(s *model.Service) bool {
 		adviseExternalAddresses(t.result, s)
 	case slices.Contains(s.ClusterIPs, addr.Addr()):
 		t.result.Refuse(model.PortMissing, "Service %s has no port %d/%s", s.Name, addr.Port(), t.result.Protocol)
-		if t.IPTables { // it has rules only for the ports, and other packets follow the default route
+		if t.IPTables { // iptables mode has rules only for the Service's ports; other packets take the default route
 			t.result.Verdict = explain.Dropped
 		}
 		advisePort(t.result, s, addr.Port())
-	case slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
-		return f.Kind == model.LoadBalancer && !f.SharedWithHost && f.Addr.Addr() == addr.Addr()
-	}):
+	case slices.ContainsFunc(s.Frontends, isBalancerAddr):
 		t.result.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", s.Name, addr.Port(),
 			t.result.Protocol)
-		if slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Foreign && f.Addr.Addr() == addr.Addr() }) {
+		if slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
+			return f.Foreign && f.Addr.Addr() == addr.Addr()
+		}) {
 			t.result.Notef("the address is in no pool of minato, so another program may answer at its other ports")
 		}
 		advisePort(t.result, s, addr.Port())
@@ -79,7 +83,8 @@ func (t *trace) failAtServiceAddress(s *model.Service) bool {
 	return true
 }
 
-// advisePort lists the ports, and recognizes two common mistakes: the wrong protocol, and the pods' port.
+// advisePort lists the ports of a Service that lacks the requested one. It recognizes three common mistakes: using the
+// NodePort, the wrong protocol, or the targetPort.
 func advisePort(r *explain.Result, s *model.Service, port uint16) {
 	r.Advise("its ports are %s", explain.FormatPorts(s))
 	finding := model.Finding{
@@ -124,16 +129,24 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 	}
 }
 
-// setHostBackend adds the machine that has the address as the only backend, with the client address that it sees.
+// setHostBackend makes the machine at the destination address the only backend. source is the client address that the
+// machine sees, and why is the reason for it.
 func (t *trace) setHostBackend(source, why string) {
-	c := explain.Backend{Addr: t.result.Addr, Probability: 1, Source: source, SourceReason: why, Verdict: explain.Delivered}
+	c := explain.Backend{
+		Addr:         t.result.Addr,
+		Probability:  1,
+		Source:       source,
+		SourceReason: why,
+		Verdict:      explain.Delivered,
+	}
 	if n := t.Snapshot.NodeByAddr(t.result.Addr.Addr()); n != nil {
 		c.Node = n.Name
 	}
 	t.result.Backends = []explain.Backend{c}
 }
 
-// followPodIP ends at a pod's own address, without a Service. It returns false if the address belongs to no pod.
+// followPodIP sets the verdict for a connection straight to a pod's address. It returns false if the address belongs to
+// no pod and to no node's pod range.
 func (t *trace) followPodIP(a netip.AddrPort) bool {
 	node := t.NodeByPodIP(a.Addr())
 	b := t.BackendAt(a.Addr())
@@ -163,7 +176,8 @@ func (t *trace) followPodIP(a netip.AddrPort) bool {
 	return true
 }
 
-// followOutsideAddress ends at an address outside the cluster. The node can reach it only if it has an address of the same family.
+// followOutsideAddress sets the verdict for an address outside the cluster. A node can reach it only if the node has an
+// address of the same IP family.
 func (t *trace) followOutsideAddress() {
 	a := t.result.Addr.Addr()
 	n := t.Snapshot.NodeByName(t.from.Node)
@@ -171,7 +185,8 @@ func (t *trace) followOutsideAddress() {
 		t.result.Refuse(model.AddressUnreachable,
 			"%s is outside the cluster, and %s has no address of %s to go there: the network is unreachable", a,
 			n.Name, explain.FamilyName(a))
-		t.result.SetRootCause(model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
+		t.result.SetRootCause(
+			model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
 		return
 	}
 
@@ -193,8 +208,8 @@ func (t *trace) followOutsideAddress() {
 	}
 }
 
-// podWithoutService returns the pod with this address although it is not a backend of any Service. If the API cannot be
-// asked, every address in the node's pod range counts as a pod.
+// podWithoutService returns a backend for the pod with this address, for a pod that no Service selects. It returns nil
+// if there is no such pod. If pods cannot be read, every address in the node's pod range counts as a pod.
 func (t *trace) podWithoutService(a netip.AddrPort, node *model.Node) *model.Backend {
 	b := &model.Backend{Addr: a, Ready: true, Serving: true}
 	switch {
@@ -214,7 +229,6 @@ func (t *trace) podWithoutService(a netip.AddrPort, node *model.Node) *model.Bac
 			}
 		}
 	}
-
 	if !ok {
 		return nil
 	}
@@ -224,14 +238,15 @@ func (t *trace) podWithoutService(a netip.AddrPort, node *model.Node) *model.Bac
 	return b
 }
 
-// adviseExposingService says so if no Service of the question's namespace can be reached from outside.
+// adviseExposingService suggests a NodePort if no Service in the query's namespace is reachable from outside.
 func (t *trace) adviseExposingService() {
 	if t.hasOnlyInternalServices() {
 		t.result.Advise("no Service of namespace %s has a NodePort: to let others in, set `type: NodePort`", t.to.Namespace)
 	}
 }
 
-// hasOnlyInternalServices reports whether the question's namespace has Services of its own, but none for outside clients.
+// hasOnlyInternalServices reports whether the query's namespace has Services, but none of type NodePort or
+// LoadBalancer. The Service default/kubernetes does not count.
 func (t *trace) hasOnlyInternalServices() (hasServices bool) {
 	for s := range t.Snapshot.ServicesInNamespace(t.to.Namespace) {
 		if s.Type == model.TypeNodePort || s.Type == model.TypeLoadBalancer {
@@ -246,8 +261,9 @@ func (t *trace) hasOnlyInternalServices() (hasServices bool) {
 func (t *trace) adviseSimilarAddresses(a netip.AddrPort) {
 	for s := range t.Snapshot.Services() {
 		for _, f := range s.Frontends {
-			if f.Kind.IsExternal() && f.Addr.Port() == a.Port() && len(t.result.Advice) < explain.MaxAdvice &&
-				typo.IsSimilar(f.Addr.Addr().String(), a.Addr().String()) {
+			samePort := f.Kind.IsExternal() && f.Addr.Port() == a.Port()
+			if samePort && len(t.result.Advice) < explain.MaxAdvice && typo.IsSimilar(f.Addr.Addr().String(),
+				a.Addr().String()) {
 				t.result.Advise("did you mean %s, which Service %s has?", f.Addr, s.Name)
 			}
 		}
@@ -264,36 +280,43 @@ func describeServiceAddresses(s *model.Service) string {
 	return "its ClusterIP and its load balancer address"
 }
 
-// adviseNodePorts suggests Services that have this port number at another address.
-// Those of the question's namespace come first, and hide the others.
+// adviseNodePorts suggests Services with a NodePort that use this port number. It searches other namespaces only if the
+// query's namespace has no such Service.
 func (t *trace) adviseNodePorts(port uint16) {
 	before := len(t.result.Advice)
-	for _, services := range []iter.Seq[*model.Service]{t.Snapshot.ServicesInNamespace(t.to.Namespace),
-		t.Snapshot.Services()} {
-		for s := range services {
-			for _, p := range s.Ports {
-				if len(t.result.Advice) < explain.MaxAdvice && p.NodePort != 0 && (p.Port == port || p.NodePort == port ||
-					(t.APIOnly && explain.ParsePort(p.TargetPort) == port)) {
-					t.result.Advise("Service %s has port %d and NodePort %d/%s", s.Name, p.Port, p.NodePort, p.Protocol)
-					t.notePendingAddress(s)
-					if p.Port == port && p.NodePort != port && !t.result.Addr.Addr().IsLoopback() {
-						t.result.SetRootCause(model.Finding{
-							Fix: fmt.Sprintf("connect to port %d of a node", p.NodePort),
-							Text: fmt.Sprintf("port %d of Service %s is only at %s; the nodes have its NodePort %d", port, s.Name,
-								describeServiceAddresses(s), p.NodePort),
-						})
-					}
-				}
-			}
+	scopes := []iter.Seq[*model.Service]{t.Snapshot.ServicesInNamespace(t.to.Namespace), t.Snapshot.Services()}
+	for _, services := range scopes {
+		for svc := range services {
+			t.adviseServiceNodePorts(svc, port)
 		}
-
 		if len(t.result.Advice) > before {
 			return
 		}
 	}
 }
 
-// recordUnknownAllocation is for an address that nothing has, in a range whose addresses only a cluster gives out.
+// adviseServiceNodePorts suggests the NodePorts of one Service whose port, nodePort or targetPort is the given number.
+func (t *trace) adviseServiceNodePorts(svc *model.Service, port uint16) {
+	for _, p := range svc.Ports {
+		matches := p.Port == port || p.NodePort == port || (t.APIOnly && explain.ParsePort(p.TargetPort) == port)
+		if !matches || p.NodePort == 0 || len(t.result.Advice) >= explain.MaxAdvice {
+			continue
+		}
+
+		t.result.Advise("Service %s has port %d and NodePort %d/%s", svc.Name, p.Port, p.NodePort, p.Protocol)
+		t.notePendingAddress(svc)
+		if p.Port == port && p.NodePort != port && !t.result.Addr.Addr().IsLoopback() {
+			t.result.SetRootCause(model.Finding{
+				Fix: fmt.Sprintf("connect to port %d of a node", p.NodePort),
+				Text: fmt.Sprintf("port %d of Service %s is only at %s; the nodes have its NodePort %d", port, svc.Name,
+					describeServiceAddresses(svc), p.NodePort),
+			})
+		}
+	}
+}
+
+// recordUnknownAllocation marks the verdict for an unused Service or pod address as uncertain if the input is
+// manifests. Only a running cluster allocates these addresses.
 func (t *trace) recordUnknownAllocation() {
 	if t.FromManifests {
 		t.result.RecordUnknown(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",

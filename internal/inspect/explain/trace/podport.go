@@ -10,7 +10,7 @@ import (
 	"minato/internal/model"
 )
 
-// releaseLabel returns the label that tells two installations of a pod's chart apart. Older charts have a shorter one.
+// releaseLabel returns the key of the pod label that holds the Helm release name. Older charts use "release".
 func releaseLabel(p model.Pod) string {
 	const usual = "app.kubernetes.io/instance"
 	if p.Labels[usual] == "" && p.Labels["release"] != "" {
@@ -19,15 +19,15 @@ func releaseLabel(p model.Pod) string {
 	return usual
 }
 
-// backendPortCheck judges what listens in the backends of a result.
+// backendPortCheck checks that the backends of a result listen on their port and speak the expected protocol.
 type backendPortCheck struct {
 	*cause.Cluster
 	result   *explain.Result
 	protocol model.Protocol
-	h2c      bool // its answer for explain.ClientTarget
+	h2c      bool // set if a backend declares cleartext HTTP/2; copied to explain.ClientTarget
 }
 
-// checkBackendPorts follows the connection into the pods that it is delivered to.
+// checkBackendPorts checks that the pods that receive the connection listen on the port and expect its protocol.
 func (t *trace) checkBackendPorts() {
 	backends := t.result.Backends
 	groups := t.backendGroups
@@ -39,19 +39,19 @@ func (t *trace) checkBackendPorts() {
 		if t.to.URL != nil && t.result.HTTP == nil && (t.result.Gateway == nil || !t.result.Gateway.Proxied) {
 			t.hop = explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
 		}
-		groups = []backendGroup{{t.targetPortService, 0, len(backends), t.hop}}
+		groups = []backendGroup{{service: t.targetPortService, end: len(backends), hop: t.hop}}
 	}
 
 	check := backendPortCheck{Cluster: t.Cluster, result: t.result, protocol: t.to.Protocol}
-	for _, p := range groups {
+	for _, group := range groups {
 		if t.result.Verdict == explain.Delivered {
-			check.checkGroup(p, backends)
+			check.checkGroup(group, backends)
 		}
 	}
 	t.h2c = check.h2c
 }
 
-// checkGroup checks those of all backends whose port a Service has chosen. The Service is nil if the client has.
+// checkGroup checks the backends of one group. The group's Service is nil if the client has chosen the port itself.
 func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain.Backend) {
 	service := group.service
 	backends := allBackends[group.start:group.end]
@@ -62,10 +62,9 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 	}
 
 	pods := pc.PodLookup(cmp.Or(service, check.RequestedService))
-	machines := 0
 	canReadSockets, _ := pc.Nodes.CanReadSockets()
-	var owners, releases []string
-	var label, ownerWithPort, ownerWithoutPorts string // the last two are workloads
+	var machines int // backends that are not pods, and whose sockets cannot be read
+	var selected selectedWorkloads
 	for i := range backends {
 		backend := &backends[i]
 		if backend.Verdict != explain.Delivered || backend.Addr.Port() == 0 || backend.OnwardPath != "" {
@@ -75,41 +74,25 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 		pod, ok := pods(backend.Pod)
 		switch {
 		case ok:
-			if pod.Owner != "" && !slices.Contains(owners, pod.Owner) {
-				owners = append(owners, pod.Owner)
-			}
-			if release := pod.Labels[releaseLabel(pod)]; release != "" && !slices.Contains(releases, release) {
-				releases = append(releases, release)
-				label = releaseLabel(pod)
-			}
-
+			selected.addPod(pod)
 			if state := check.Add(pc.Cluster, pod, backend.Addr); state.RefusalReason != "" {
 				backend.Verdict = explain.Refused
 				backend.OnwardPath = state.RefusalReason
 			} else if slices.ContainsFunc(pod.Ports, func(port model.Port) bool { return port.Port == backend.Addr.Port() }) {
-				ownerWithPort = pod.Owner
+				selected.ownerWithPort = pod.Owner
 			} else if !state.Listening && len(pod.Ports) == 0 && !pod.HasProbeOnPort(backend.Addr.Port()) {
-				ownerWithoutPorts = pod.Owner
+				selected.ownerWithoutPorts = pod.Owner
 			}
 		case backend.Pod != "":
-			check.Pods, check.UnverifiedPods = check.Pods+1, check.UnverifiedPods+1
+			check.Pods++
+			check.UnverifiedPods++
 		case !canReadSockets || pc.Snapshot.NodeByAddr(backend.Addr.Addr()) == nil:
 			machines++
 		}
 	}
 
-	if s := service; s != nil && s.Selector != "" && len(owners) > 1 {
-		pc.result.Notef("selector %s matches the pods of %d workloads: %s", s.Selector, len(owners),
-			strings.Join(owners[:min(len(owners), explain.MaxAddrs)], ", "))
-		if len(releases) > 1 {
-			pc.result.AddDoubt(model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
-				s.Selector, label,
-				explain.JoinFirst(releases, " or ")).Fixf("%s", "add "+label+" to the selector, unless they share the Service"))
-		} else if ownerWithPort != "" && ownerWithoutPorts != "" && ownerWithPort != ownerWithoutPorts && len(check.SuspectPods) == 0 {
-			pc.result.AddDoubt(model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
-				s.Selector, ownerWithoutPorts,
-				ownerWithPort).Fixf("add a label that it lacks to the selector, unless they share the Service"))
-		}
+	if service != nil && service.Selector != "" && len(selected.owners) > 1 {
+		pc.reportWideSelector(service, selected, &check)
 	}
 
 	if machines > 0 {
@@ -123,12 +106,52 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 		pc.reportClosedPorts(&check, allBackends)
 	}
 	if pc.result.Verdict == explain.Delivered && group.hop.Protocol != "" && (service != nil || machines == 0) {
-		pc.checkProtocol(group.hop, service, backends, len(backends) == len(allBackends), pods)
+		affectsAll := len(backends) == len(allBackends)
+		pc.checkProtocol(group.hop, service, backends, affectsAll, pods)
+	}
+}
+
+// selectedWorkloads summarizes the pods behind a Service, to detect a selector that matches too much.
+type selectedWorkloads struct {
+	owners            []string
+	releases          []string // names of Helm releases
+	releaseLabel      string   // the label that holds the release name
+	ownerWithPort     string   // a workload that declares the backend port
+	ownerWithoutPorts string   // a workload that declares no port, and is not known to listen
+}
+
+// addPod records the workload and the Helm release of a pod.
+func (w *selectedWorkloads) addPod(pod model.Pod) {
+	if pod.Owner != "" && !slices.Contains(w.owners, pod.Owner) {
+		w.owners = append(w.owners, pod.Owner)
+	}
+	if release := pod.Labels[releaseLabel(pod)]; release != "" && !slices.Contains(w.releases, release) {
+		w.releases = append(w.releases, release)
+		w.releaseLabel = releaseLabel(pod)
+	}
+}
+
+// reportWideSelector notes that a Service selects several workloads, and adds a doubt if that looks unintended.
+func (pc *backendPortCheck) reportWideSelector(svc *model.Service, w selectedWorkloads, check *cause.PortCheck) {
+	pc.result.Notef("selector %s matches the pods of %d workloads: %s", svc.Selector, len(w.owners),
+		strings.Join(w.owners[:min(len(w.owners), explain.MaxAddrs)], ", "))
+
+	portsDiffer := w.ownerWithPort != "" && w.ownerWithoutPorts != "" && w.ownerWithPort != w.ownerWithoutPorts
+	switch {
+	case len(w.releases) > 1:
+		finding := model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
+			svc.Selector, w.releaseLabel, explain.JoinFirst(w.releases, " or "))
+		pc.result.AddDoubt(finding.Fixf("%s", "add "+w.releaseLabel+" to the selector, unless they share the Service"))
+	case portsDiffer && len(check.SuspectPods) == 0:
+		finding := model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
+			svc.Selector, w.ownerWithoutPorts, w.ownerWithPort)
+		pc.result.AddDoubt(finding.Fixf("add a label that it lacks to the selector, unless they share the Service"))
 	}
 }
 
 const uncheckedHostPort = "whether the machine answers at this port, and whether a firewall is on the way"
 
+// probeHint returns the text that suggests --probe. It is empty for manifests, which cannot be probed.
 func probeHint(fromManifests bool) string {
 	if fromManifests {
 		return ""
@@ -136,6 +159,8 @@ func probeHint(fromManifests bool) string {
 	return explain.ProbeHint
 }
 
+// reportClosedPorts reports the pods that do not seem to listen on the port. The connection is refused if no backend
+// remains, and doubtful otherwise.
 func (pc *backendPortCheck) reportClosedPorts(check *cause.PortCheck, backends []explain.Backend) {
 	anyDelivered := slices.ContainsFunc(backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered })
 	switch {
@@ -148,7 +173,8 @@ func (pc *backendPortCheck) reportClosedPorts(check *cause.PortCheck, backends [
 		pc.result.Refuse(check.Code(), "%s", check.Problem())
 	}
 
-	if s := check.Service; s != nil && s.Selector != "" && len(check.SuspectPods) == check.Pods && !check.FirstSuspect.LoopbackOnly {
+	allSuspect := len(check.SuspectPods) == check.Pods
+	if s := check.Service; s != nil && s.Selector != "" && allSuspect && !check.FirstSuspect.LoopbackOnly {
 		pc.adviseUnselectedPod(s, check.Port)
 	}
 
@@ -159,10 +185,14 @@ func (pc *backendPortCheck) reportClosedPorts(check *cause.PortCheck, backends [
 	if check.Service != nil {
 		pc.result.Object = cmp.Or(pc.result.Object, explain.ServiceRef(check.Service.Name))
 	}
-	pc.result.SetRootCause(model.Finding{Text: check.Problem(), Fix: cmp.Or(cmp.Or(pc.result.AdviceFromOtherPods...), check.Advice())})
+	pc.result.SetRootCause(model.Finding{
+		Text: check.Problem(),
+		Fix:  cmp.Or(cmp.Or(pc.result.AdviceFromOtherPods...), check.Advice()),
+	})
 }
 
-// adviseUnselectedPod names pods that declare the targetPort of a Service, and that no Service selects. They may be meant.
+// adviseUnselectedPod suggests a pod that declares the Service's targetPort but that no Service selects. The selector
+// may be meant for that pod.
 func (pc *backendPortCheck) adviseUnselectedPod(s *model.Service, port uint16) {
 	services := slices.Collect(pc.Snapshot.ServicesInNamespace(s.Name.Namespace))
 	for _, p := range pc.Pods.PodsInNamespace(s.Name.Namespace) {
@@ -177,7 +207,8 @@ func (pc *backendPortCheck) adviseUnselectedPod(s *model.Service, port uint16) {
 	}
 }
 
-// checkProtocol compares what a hop sends with what its backends expect. whole says that there are no other backends.
+// checkProtocol compares the protocol that a hop sends with the one that its backends expect. A certain mismatch fails
+// the request if affectsAll is set, which means that there are no other backends.
 func (pc *backendPortCheck) checkProtocol(h explain.Hop, s *model.Service, backends []explain.Backend, affectsAll bool,
 	pods func(string) (model.Pod, bool)) {
 	var first model.Finding
@@ -185,10 +216,12 @@ func (pc *backendPortCheck) checkProtocol(h explain.Hop, s *model.Service, backe
 		if c.Verdict != explain.Delivered || c.ForwardsToService {
 			continue
 		}
+
 		var pod *model.Pod
 		if p, ok := pods(c.Pod); ok {
 			pod = &p
 		}
+
 		pc.h2c = pc.h2c || (h == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(s, pod, c.Addr.Port()))
 		d, certain := cause.DiagnoseProtocol(h, s, pod, c.Addr.Port())
 		first = cmp.Or(first, d)

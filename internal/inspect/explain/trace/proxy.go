@@ -14,8 +14,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// followRequest follows an HTTP request from the Ingress proxy that the connection has reached. The verdict is then
-// that of the request, not of the connection.
+// followRequest traces an HTTP request from the Ingress proxy that the connection has reached. From then on, the
+// verdict describes the request, not the connection.
 func (t *trace) followRequest() {
 	to := t.to
 	r := t.result
@@ -39,6 +39,7 @@ func (t *trace) followRequest() {
 	plan := t.RoutePlan(node).ClassView(t.reachedClass())
 	match := plan.Explain(host, path, to.UsesTLS())
 	t.noteOtherClasses(t.reachedClass(), match.Host != "")
+
 	req := &explain.Request{Host: host, Path: path, UnusedRules: match.OtherRules}
 	r.HTTP = req
 	if to.UsesTLS() && t.APIOnly {
@@ -52,8 +53,10 @@ func (t *trace) followRequest() {
 	var endpoints cause.Endpoints
 	if match.Rule != nil {
 		pool := match.EffectiveRule.MainBackend().Pool
-		req.Route, service = match.EffectiveRule.String(), t.Snapshot.Service(pool.Service)
-		req.Ingress, req.Service = match.Rule.Source.ObjectName, pool.Service.String()
+		service = t.Snapshot.Service(pool.Service)
+		req.Route = match.EffectiveRule.String()
+		req.Ingress = match.Rule.Source.ObjectName
+		req.Service = pool.Service.String()
 		if pool.Host != "" {
 			req.Service = ""
 		}
@@ -82,7 +85,7 @@ func (t *trace) followRequest() {
 			endpoints = t.ServiceEndpoints(service, r)
 		}
 		proxyNode := t.Snapshot.NodeByName(node)
-		if t.APIOnly { // it runs in pods
+		if t.APIOnly { // the proxy runs in a pod, so backends do not see the node's address
 			proxyNode = nil
 		}
 		addPoolBackends(req, match, endpoints, proxyNode)
@@ -117,16 +120,7 @@ func (t *trace) followRequest() {
 			r.AddDoubt(t.signInLoop)
 		}
 	case verdict == explain.Refused && match.Rule != nil && service == nil && !match.Rule.FailsClosed():
-		name := match.Rule.FirstPool().Service
-		advice := t.Ingresses().MissingBackendAdvice(name, model.Port{
-			Port: match.Rule.FirstPool().Port,
-			Name: match.Rule.FirstPool().PortName,
-		})
-		r.Advice = append(r.Advice, advice...)
-		r.SetRootCause(model.BackendMissing.Findingf("there is no Service %s, so requests for it get error 503", name).
-			CausedBy("Service", name).
-			Fixf("%s", cmp.Or(cmp.Or(advice...), fmt.Sprintf("create Service %s, or name another one in %s", name,
-				match.Rule.Source))))
+		t.diagnoseMissingService(match.Rule)
 	case verdict == explain.Delivered:
 	case len(match.Unserved) > 0:
 		r.SetRootCause(match.Unserved[0])
@@ -147,7 +141,19 @@ func (t *trace) followRequest() {
 	}
 }
 
-// diagnoseRule is the diagnosis for a request that the plan has advice on. service may be nil.
+// diagnoseMissingService records as the root cause that the backend Service of a rule does not exist.
+func (t *trace) diagnoseMissingService(rule *table.Rule) {
+	pool := rule.FirstPool()
+	name := pool.Service
+	advice := t.Ingresses().MissingBackendAdvice(name, model.Port{Port: pool.Port, Name: pool.PortName})
+	t.result.Advice = append(t.result.Advice, advice...)
+
+	fix := cmp.Or(cmp.Or(advice...), fmt.Sprintf("create Service %s, or name another one in %s", name, rule.Source))
+	finding := model.BackendMissing.Findingf("there is no Service %s, so requests for it get error 503", name)
+	t.result.SetRootCause(finding.CausedBy("Service", name).Fixf("%s", fix))
+}
+
+// diagnoseRule turns the route plan's advice on a failed request into a finding. service may be nil.
 func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) model.Finding {
 	finding := model.Closed.Finding(match.Advice[0], "correct the Ingress; `minato explain --all` lists its faults")
 	if match.Pool != nil && match.Pool.Problem != nil {
@@ -158,10 +164,12 @@ func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) mo
 		return finding
 	}
 
-	switch ing := t.Snapshot.Ingress(match.Rule.Source.ObjectName); {
+	ing := t.Snapshot.Ingress(match.Rule.Source.ObjectName)
+	switch {
 	case finding.Code == model.BackendPortMissing:
 		return finding.Fixf("in %s, name a port of the Service: %s", match.Rule.Source, explain.FormatPorts(service))
-	case match.Rule.Controller != nil && !match.Rule.Controller.IsTakenOver() && len(match.Rule.Controller.FailClosedSettings) > 0:
+	case match.Rule.Controller != nil && !match.Rule.Controller.IsTakenOver() &&
+		len(match.Rule.Controller.FailClosedSettings) > 0:
 		finding.Fix = cause.InvalidParametersFix
 	case match.Rule.FailsClosed() && ing != nil && len(ing.Protection().Annotations) > 0 &&
 		len(ing.Protection().ConfigMapReasons) == 0:
@@ -171,10 +179,12 @@ func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) mo
 	return finding
 }
 
-// diagnoseWrongDestination says so if a request for which no Ingress has a host seems to be meant for a Gateway or a Service.
+// diagnoseWrongDestination returns a finding if a request that matches no Ingress seems to be meant for a Gateway or a
+// Service.
 func (t *trace) diagnoseWrongDestination(e route.Explanation) (finding model.Finding) {
 	host := t.to.Host()
-	if gateways := t.Gateways().ByHost(t.to, cause.MatchRoute); len(gateways) > 0 && e.Host == "" && t.hasRoute(host) {
+	gateways := t.Gateways().ByHost(t.to, cause.MatchRoute)
+	if len(gateways) > 0 && e.Host == "" && t.hasRoute(host) {
 		at := cmp.Or(strings.Join(t.Gateways().Addresses(gateways[0]), " or "), "the address of the Gateway")
 		return model.Finding{
 			Text: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, gateways[0].Ref),
@@ -189,14 +199,16 @@ func (t *trace) diagnoseWrongDestination(e route.Explanation) (finding model.Fin
 	}
 
 	if t.to.Addr.IsValid() && t.hasOnlyInternalServices() {
-		finding.Text = fmt.Sprintf("namespace %s has no Ingress, and its Services can be reached only from within the cluster",
+		finding.Text = fmt.Sprintf(
+			"namespace %s has no Ingress, and its Services can be reached only from within the cluster",
 			t.to.Namespace)
 		finding.Fix = "create an Ingress, or give the Service `type: NodePort` or `type: LoadBalancer`"
 	}
 	return finding
 }
 
-// recordProxyHop records what the stages above TCP need: the certificate, the redirect, and the protocol for the backends.
+// recordProxyHop records the redirect, the protocol to the backends and any certificate problem, for later stages to
+// check.
 func (t *trace) recordProxyHop(plan *route.Plan, match route.Explanation) {
 	var ing *model.Ingress
 	t.redirectLocation = match.Location
@@ -226,13 +238,14 @@ func (t *trace) recordProxyHop(plan *route.Plan, match route.Explanation) {
 	}
 }
 
-// checkLiteralIngressPaths looks at the paths of the host's rules, as far as their controller is known to take them
-// literally.
+// checkLiteralIngressPaths looks for Ingress paths of the host that are written as patterns but matched literally. It
+// skips paths that their controller may interpret differently.
 func (t *trace) checkLiteralIngressPaths(plan *route.Plan, e route.Explanation) {
 	h := plan.Port(route.IngressPort(t.to.UsesTLS())).Host(t.to.Host())
 	if h == nil || (e.Rule == nil && !e.NotFound) {
 		return
 	}
+
 	rules := slices.DeleteFunc(slices.Clone(h.AllRules()), func(r *table.Rule) bool {
 		i := t.Snapshot.Ingress(r.Source.ObjectName)
 		if i == nil {
@@ -269,6 +282,8 @@ func addPoolBackends(q *explain.Request, e route.Explanation, endpoints cause.En
 	}
 }
 
+// describeCertificate describes the certificate that the Ingress proxy presents, and why it falls back to the default
+// one.
 func describeCertificate(e route.Explanation, defaultCert *model.Certificate) string {
 	c := e.TLS
 	fallback := "the default certificate, which clients do not trust"
@@ -289,10 +304,11 @@ func describeCertificate(e route.Explanation, defaultCert *model.Certificate) st
 	return fmt.Sprintf("the certificate of Secret %s, for %s", c.Secret, strings.Join(c.Certificate.Names, ", "))
 }
 
-// followStream follows a connection on from the Ingress proxy, if a frontend of the Service in front of it is a port of
-// tcp-services or udp-services. It reports whether that is so.
+// followStream continues behind the Ingress proxy if the frontend is a port from the tcp-services or udp-services
+// ConfigMap. It reports whether the frontend is such a port.
 func (t *trace) followStream(proxySvc *model.Service, f model.Frontend) bool {
-	r, streams := t.result, t.RoutePlan(t.proxyNode()).Streams(nil)
+	r := t.result
+	streams := t.RoutePlan(t.proxyNode()).Streams(nil)
 	i := slices.IndexFunc(streams, func(s *route.Stream) bool {
 		class := ""
 		if s.Class.Placement == model.AtDedicatedAddress {
@@ -306,7 +322,8 @@ func (t *trace) followStream(proxySvc *model.Service, f model.Frontend) bool {
 	}
 
 	s := streams[i]
-	switch pool := s.Pool; {
+	pool := s.Pool
+	switch {
 	case pool.Problem != nil:
 		r.Refuse(pool.Problem.Code, "the Ingress proxy has no backend for %s", s)
 		r.Advise("%s", pool.Problem)

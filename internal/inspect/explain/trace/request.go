@@ -16,13 +16,14 @@ import (
 	"minato/internal/text/redact"
 )
 
-// checkProxyScheme compares the URL's scheme with the port at which it has reached an Ingress proxy. It returns false if the
-// explanation has ended.
+// checkProxyScheme checks that the URL's scheme fits the Ingress proxy's port: HTTP on 80, TLS on 443. It returns false
+// if it has failed the request.
 func (t *trace) checkProxyScheme() bool {
 	requestedPort := cmp.Or(t.result.Addr.Port(), explain.ParsePort(t.to.Port))
 	port := requestedPort
 	if t.reachedProxyService != nil {
-		if i := slices.IndexFunc(t.reachedProxyService.Ports, func(p model.Port) bool { return p.Name == t.result.Port }); i >= 0 {
+		i := slices.IndexFunc(t.reachedProxyService.Ports, func(p model.Port) bool { return p.Name == t.result.Port })
+		if i >= 0 {
 			port = t.reachedProxyService.Ports[i].Port
 		}
 	}
@@ -43,7 +44,8 @@ func (t *trace) checkProxyScheme() bool {
 	return false
 }
 
-// checkLiteralPatterns blames a rule that was meant for the request, and whose path is no pattern. used may be nil.
+// checkLiteralPatterns looks for a rule whose path is written as a pattern for this request, but is matched literally.
+// used is the rule that matched, or nil.
 func (t *trace) checkLiteralPatterns(rules []*table.Rule, used *table.Rule) {
 	path := t.to.URL.Path
 	for _, r := range rules {
@@ -61,8 +63,8 @@ func (t *trace) checkLiteralPatterns(rules []*table.Rule, used *table.Rule) {
 	}
 }
 
-// checkHTTPProxyEnv says so if the client's environment sends the request to a proxy. Not all programs read these variables, so
-// it is no verdict.
+// checkHTTPProxyEnv warns if the client's http_proxy variables send the request to a proxy. It leaves the verdict
+// alone, because not all programs read these variables.
 func (t *trace) checkHTTPProxyEnv() {
 	r := t.result
 	u := t.to.URL
@@ -72,14 +74,14 @@ func (t *trace) checkHTTPProxyEnv() {
 	}
 
 	where := "the pod"
-	proxy := (*url.URL)(nil)
+	var proxy *url.URL
 	if pod != nil {
 		settings := httpproxy.Config{HTTPProxy: pod.HTTPProxy, HTTPSProxy: pod.HTTPSProxy, NoProxy: pod.NoProxy}
 		proxy, _ = settings.ProxyFunc()(u) // nil also for a value that is no URL
 	} else {
 		where = "this shell"
-		if t.FromManifests || (t.from.Name != explain.FromLAN && t.from.Kind != explain.FromNode) ||
-			!t.LANClient.UsesHTTPProxy(u) {
+		usesLocalShell := t.from.Name == explain.FromLAN || t.from.Kind == explain.FromNode
+		if t.FromManifests || !usesLocalShell || !t.LANClient.UsesHTTPProxy(u) {
 			return
 		}
 	}
@@ -89,8 +91,7 @@ func (t *trace) checkHTTPProxyEnv() {
 	switch {
 	case proxy != nil && isClusterInternal:
 		r.Target.HTTPProxy = &url.URL{Scheme: proxy.Scheme, Host: proxy.Host}
-		d := r.Target.HTTPProxyFinding()
-		r.AddDoubt(d)
+		r.AddDoubt(r.Target.HTTPProxyFinding())
 	case proxy != nil || pod == nil:
 		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether the client uses http_proxy of %s, which sends its "+
 			"request to a proxy: if so, add %s to no_proxy", where, u.Hostname()))
@@ -134,7 +135,8 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		}
 	}
 
-	switch end := last.result; {
+	end := last.result
+	switch {
 	case last == t:
 	case end.Fails():
 		r.FailAfterRedirect(last.to.URL, *end)
@@ -142,14 +144,16 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		r.Notef("after the redirect to %s: %s", last.to.URL, cmp.Or(end.Reason, end.ArrivalText()))
 		r.NotChecked.Add(end.NotChecked...)
 		if end.Doubt != "" && r.Doubt == "" {
-			r.Doubt, r.Advice = end.Doubt, append(r.Advice, end.Advice...)
+			r.Doubt = end.Doubt
+			r.Advice = append(r.Advice, end.Advice...)
 			r.SetDiagnosis(end.Diagnosis())
 		}
 		r.RecordUnknown(end.Unknown)
 	}
 }
 
-// failRedirectLoop ends redirects that run in a circle. last has made the last one.
+// failRedirectLoop fails the request because of a redirect loop. last is the trace that produced the final redirect of
+// chain.
 func (t *trace) failRedirectLoop(chain []string, last *trace) {
 	finding := model.Finding{
 		Text: fmt.Sprintf("%s redirects to %s, and also takes the requests for that URL", last.hop.Object,
@@ -157,12 +161,14 @@ func (t *trace) failRedirectLoop(chain []string, last *trace) {
 		Fix: "let the redirect lead to a host or a path that another rule serves",
 	}
 
-	switch g := last.result.Gateway; {
+	g := last.result.Gateway
+	switch {
 	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooManyRedirects(chain):
 		finding.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.ShortenURL(chain[len(chain)-1]))
 		finding.Fix = "remove one of the redirects"
 	case g != nil && last.to.UsesTLS():
-		finding.Text = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads", g.Route, g.Listener)
+		finding.Text = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads",
+			g.Route, g.Listener)
 		finding.Fix = "attach the redirect only to the listener for HTTP, with sectionName in its parentRefs"
 	}
 
@@ -193,8 +199,8 @@ func (t *trace) hasRoute(host string) bool {
 	return false
 }
 
-// finalize judges the certificate, and completes the diagnosis. A failure behind the certificate comes first, because
-// it also hits the clients that do not verify.
+// finalize applies any certificate problem to the verdict, and completes the diagnosis. Other failures take precedence,
+// because they also affect clients that skip certificate verification.
 func (t *trace) finalize() {
 	r := t.result
 	finding := t.certificateProblem

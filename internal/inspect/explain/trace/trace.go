@@ -20,32 +20,36 @@ type trace struct {
 	from      client
 	to        explain.Destination
 	result    *explain.Result
-	endpoints cause.Endpoints // of the current Service
-	// targetPortService is the Service whose targetPort has chosen the port of the backends; nil if the client has.
+	endpoints cause.Endpoints // endpoints of the Service that is being traced
+
+	// targetPortService is the Service whose targetPort determines the backends' port. It is nil if the client connects
+	// to the backends directly.
 	targetPortService   *model.Service
-	usedExternalAddress bool           // followExternalAddress has chosen the address
-	reachedProxyService *model.Service // in front of the Ingress proxy that the connection has reached; may be nil
-	controllerService   *model.Service // of another controller, if the path to it was not followed; may be nil
-	// backendGroups takes the place of translating if the rule of a Gateway has chosen the Services.
+	usedExternalAddress bool           // followExternalAddress has run, and must not run again
+	reachedProxyService *model.Service // Service through which the connection reached an Ingress proxy; may be nil
+	controllerService   *model.Service // Service of an Ingress controller that the trace started at; may be nil
+	// backendGroups replaces targetPortService if a Gateway or Traefik route has chosen the Services.
 	backendGroups []backendGroup
-	// contradiction is a sign that a connection that fails by the calculation works all the same.
+	// contradiction describes evidence that the connection works although the trace says that it fails.
 	contradiction      string
-	hop                explain.Hop   // from the proxy to its backends, unless the parts have their own
-	redirectLocation   string        // to which the proxy redirects
-	certificateProblem model.Finding // why clients reject that of the proxy
-	signInLoop         model.Finding // see explain.ClientTarget
-	forbidden          model.Finding // the same
-	h2c                bool          // the same
+	hop                explain.Hop   // connection from the proxy to its backends, unless backendGroups is set
+	redirectLocation   string        // Location header of the proxy's redirect, if any
+	certificateProblem model.Finding // why clients reject the proxy's certificate
 
-	err           error // a mistake in the question
-	kernelQueried bool  // the node that chooses the backend was asked for its rules
+	// describeClient copies these fields to explain.ClientTarget.
+	signInLoop model.Finding
+	forbidden  model.Finding
+	h2c        bool
 
-	evaluator  *policy.Evaluator     // nil until they are needed
+	err           error // set if the query is invalid
+	kernelQueried bool  // the rules were read from the node that selects the backend
+
+	evaluator  *policy.Evaluator     // created on first use
 	hops       int                   // number of nodes that the connection has passed already
-	hopResults map[nodeHop]hopResult // shared by all traces of a question
+	hopResults map[nodeHop]hopResult // shared by all traces of a query
 }
 
-// traceNextConnection follows a further connection to an address.
+// traceNextConnection traces a follow-up connection, such as the hop to another node, and returns its separate result.
 func (t *trace) traceNextConnection(from client, to netip.AddrPort, p model.Protocol) (*explain.Result, error) {
 	next := &trace{
 		Cluster:    t.Cluster,
@@ -58,7 +62,8 @@ func (t *trace) traceNextConnection(from client, to netip.AddrPort, p model.Prot
 	return next.result, next.followAddress(to.Addr())
 }
 
-// followName continues where the name leads.
+// followName resolves the destination's name and continues at its address. For an external client, a load balancer host
+// name leads to its Service.
 func (t *trace) followName() error {
 	for s := range t.Snapshot.Services() {
 		if t.from.Kind != explain.FromLAN {
@@ -86,23 +91,26 @@ func (t *trace) followName() error {
 	return nil
 }
 
-// checkExternalNamePorts says that an ExternalName Service does not translate the port, if it seems to be meant to. s may be nil.
+// checkExternalNamePorts adds a doubt if an ExternalName Service maps the port to a different targetPort, which has no
+// effect. The Service may be nil.
 func (t *trace) checkExternalNamePorts(s *model.Service) {
 	if s == nil || s.Type != model.TypeExternalName {
 		return
 	}
+
 	for _, p := range s.Ports {
-		if target := explain.ParsePort(p.TargetPort); p.Port == explain.ParsePort(t.to.Port) &&
-			target != 0 && target != p.Port {
-			t.result.AddDoubt(model.SettingIgnored.Findingf(
-				"the targetPort of Service %s has no effect, so the connection goes to port %d", s.Name,
-				p.Port).Fixf("an ExternalName Service is only an alias in DNS, and translates no ports: connect to "+
-				"port %d", target))
+		target := explain.ParsePort(p.TargetPort)
+		if p.Port == explain.ParsePort(t.to.Port) && target != 0 && target != p.Port {
+			finding := model.SettingIgnored.Findingf(
+				"the targetPort of Service %s has no effect, so the connection goes to port %d", s.Name, p.Port)
+			t.result.AddDoubt(finding.Fixf(
+				"an ExternalName Service is only an alias in DNS, and translates no ports: connect to "+
+					"port %d", target))
 		}
 	}
 }
 
-// followService starts from svc/NAME, without a DNS lookup.
+// followService traces a destination of the form svc/NAME, which needs no DNS lookup.
 func (t *trace) followService() error {
 	svc := t.Snapshot.Service(t.to.Service)
 	why, broken := dns.Explain(t.Snapshot, t.Zone, t.ServiceFQDN(t.to.Service))
@@ -111,13 +119,14 @@ func (t *trace) followService() error {
 		return explain.HiddenNamespaceError(t.to.Service.Namespace)
 	case svc == nil:
 		t.result.FailLookup(model.NameMissing, "there is no Service %s", t.to.Service)
-		t.result.Object, t.result.Advice = explain.ServiceRef(t.to.Service), why.Advice
+		t.result.Object = explain.ServiceRef(t.to.Service)
+		t.result.Advice = why.Advice
 		if len(t.result.Advice) > 0 {
 			t.result.Code = model.NameMistaken
 		} else {
 			t.result.Advise("%s", t.KubectlAdvice("`kubectl get services -A` lists all Services"))
 		}
-	case svc.Type == model.TypeExternalName && lookup.UsesClusterDNS(t.World, t.from.Origin): // it has only its name
+	case svc.Type == model.TypeExternalName && lookup.UsesClusterDNS(t.World, t.from.Origin): // reachable only through DNS
 		t.result.Service = svc.Name.String()
 		t.to.Name = t.ServiceFQDN(svc.Name) + "."
 		return t.followName()
@@ -126,7 +135,8 @@ func (t *trace) followService() error {
 		t.result.Deliver("an ExternalName Service is only a name for %s", svc.ExternalName)
 		if broken {
 			t.result.FailLookup(model.AliasBroken, "%s", why.Text)
-			t.result.Object, t.result.Advice = explain.ServiceRef(why.MissingService), why.Advice
+			t.result.Object = explain.ServiceRef(why.MissingService)
+			t.result.Advice = why.Advice
 		}
 	case svc.Headless:
 		t.followHeadless(svc)
@@ -144,12 +154,13 @@ func (t *trace) followService() error {
 	return nil
 }
 
-// followAddress continues at an address. The port may still be a name, or missing.
+// followAddress traces the connection to an IP address. The destination's port may still be a name, or missing.
 func (t *trace) followAddress(addr netip.Addr) error {
 	port, err := t.resolvePort(addr)
 	if err != nil {
 		return err
 	}
+
 	if internalAddr, ok := t.NodeAddrByExternalIP[addr]; ok && t.ServiceByAddr(addr) == nil {
 		t.result.Notef("%s is the external address of the node with the address %s", addr, internalAddr)
 		addr = internalAddr
@@ -162,7 +173,8 @@ func (t *trace) followAddress(addr netip.Addr) error {
 		return nil
 	}
 
-	if origin := t.from; origin.Kind == explain.FromLAN && origin.Addr.IsValid() && t.LANClient.BlocksClient(origin.Addr, addr) {
+	origin := t.from
+	if origin.Kind == explain.FromLAN && origin.Addr.IsValid() && t.LANClient.BlocksClient(origin.Addr, addr) {
 		t.result.Drop(model.HostBlocks,
 			"the machine that runs minato lets only itself connect to the cluster, and %s is another one", origin.Addr)
 		t.result.Advise("let other machines in: `minato up --replace --lan-access`")
@@ -173,7 +185,8 @@ func (t *trace) followAddress(addr netip.Addr) error {
 		t.from.entryNode = n
 		t.result.Notef("this machine has a route to %s through %s", addr, n.Name)
 	}
-	if addr.IsLoopback() && t.from.Kind != explain.FromLAN { // `minikube tunnel` gives this address to Services
+	// for external clients, `minikube tunnel` gives this address to Services
+	if addr.IsLoopback() && t.from.Kind != explain.FromLAN {
 		t.followLoopback()
 		return nil
 	}
@@ -186,8 +199,9 @@ func (t *trace) followAddress(addr netip.Addr) error {
 		}
 	}
 
-	if owner := t.ServiceByAddr(addr); !ok && t.APIOnly && t.hops == 0 && owner != nil &&
-		owner.Proxied && isProxyModeAddress(owner, addr) {
+	owner := t.ServiceByAddr(addr)
+	behindExternalBalancer := owner != nil && owner.Proxied && isProxyModeAddress(owner, addr)
+	if !ok && t.APIOnly && t.hops == 0 && behindExternalBalancer {
 		if done, err := t.followExternalAddress(owner); done {
 			return err
 		}
@@ -209,14 +223,15 @@ func isProxyModeAddress(s *model.Service, a netip.Addr) bool {
 		!slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.LoadBalancer })
 }
 
-// translateLoopbackNodePort translates a loopback address that serves a NodePort to the node's own address. It returns other addresses
-// unchanged.
+// translateLoopbackNodePort translates a loopback address that serves a NodePort to the node's own address. It returns
+// other addresses unchanged.
 func (t *trace) translateLoopbackNodePort(a netip.Addr, port uint16) netip.Addr {
 	n := t.Snapshot.NodeByName(t.from.Node)
-	if !a.IsLoopback() || t.from.Kind != explain.FromNode || n == nil || t.to.Protocol != model.TCP ||
-		!n.ServesNodePortsAt(a) {
+	onNodeLoopback := a.IsLoopback() && t.from.Kind == explain.FromNode && n != nil
+	if !onNodeLoopback || t.to.Protocol != model.TCP || !n.ServesNodePortsAt(a) {
 		return a
 	}
+
 	for _, nodeAddr := range n.NodePortAddrs(a.Is6()) {
 		if _, f, ok := t.FrontendAt(netip.AddrPortFrom(nodeAddr, port), model.TCP); ok && f.Kind == model.NodePort {
 			t.result.Notef("what answers at the loopback of %s passes the connection on to %s", n.Name, nodeAddr)
@@ -238,7 +253,8 @@ func (t *trace) noteAddressConflicts(s *model.Service) {
 	}
 }
 
-// resolvePort returns the port number. If the port is a name or missing, it comes from the Service that has the address.
+// resolvePort returns the port number. If the port is a name or missing, it comes from the Service that has the
+// address.
 func (t *trace) resolvePort(a netip.Addr) (uint16, error) {
 	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
@@ -268,11 +284,14 @@ func (t *trace) resolveServicePort(s *model.Service) (uint16, error) {
 
 	if t.to.Port == "" {
 		matchesProtocol := func(p model.Port) bool { return t.to.ProtocolGuessed || p.Protocol == t.to.Protocol }
-		if !slices.ContainsFunc(s.Ports, matchesProtocol) {
+		i := slices.IndexFunc(s.Ports, matchesProtocol)
+		if i < 0 {
 			return s.Ports[0].Port, nil
 		}
-		p := s.Ports[slices.IndexFunc(s.Ports, matchesProtocol)]
-		t.to.Protocol, t.result.Protocol = p.Protocol, p.Protocol.String()
+
+		p := s.Ports[i]
+		t.to.Protocol = p.Protocol
+		t.result.Protocol = p.Protocol.String()
 		if len(s.Ports) > 1 {
 			t.result.Notef("no port was given: this is the first of %s", explain.FormatPorts(s))
 		}
@@ -282,7 +301,8 @@ func (t *trace) resolveServicePort(s *model.Service) (uint16, error) {
 	for _, p := range s.Ports {
 		if p.Name == t.to.Port {
 			if t.to.ProtocolGuessed {
-				t.to.Protocol, t.result.Protocol = p.Protocol, p.Protocol.String()
+				t.to.Protocol = p.Protocol
+				t.result.Protocol = p.Protocol.String()
 			}
 			return p.Port, nil
 		}
@@ -300,13 +320,13 @@ func (t *trace) proxyNode() string {
 	return t.result.Node
 }
 
-// addAssumptions lists what the reader of the cluster has taken for granted about an object.
+// addAssumptions lists as unchecked the assumptions that were made about an object when the cluster was read.
 func (t *trace) addAssumptions(o model.ObjectRef) {
 	t.result.NotChecked.Add(model.Unchecked.Findings(t.Assumptions[o].Unchecked...)...)
 }
 
-// nodeListens reports whether a program on a node listens at one of its addresses. known is false if that cannot be
-// determined.
+// nodeListens reports whether a process on a node listens at one of the node's addresses. known is false if the node's
+// sockets cannot be read.
 func (t *trace) nodeListens(n *model.Node, a netip.AddrPort) (listens, known bool) {
 	listens, err := t.Nodes.IsListening(n.Name, a, t.to.Protocol)
 	if err != nil && !errors.Is(err, explain.ErrNotVisible) {

@@ -13,17 +13,21 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// startAtTraefik starts at Traefik if one of its routes names the host of a URL. It returns false for other connections.
+// startAtTraefik starts at Traefik if one of its routes names the host of a URL. It returns false for other
+// connections.
 func (t *trace) startAtTraefik() bool {
-	if t.to.URL == nil || t.to.Gateway != nil || t.to.Ingress != nil || t.to.Route != nil ||
-		(t.from.Kind != explain.FromLAN && t.namesService()) {
+	if t.to.URL == nil || t.to.Gateway != nil || t.to.Ingress != nil || t.to.Route != nil {
+		return false
+	}
+	if t.from.Kind != explain.FromLAN && t.namesService() {
 		return false
 	}
 
 	routes := t.Traefik().RoutesByHost(t.to.Host())
 	if len(routes) == 0 {
 		return false
-	} else if t.Traefik().IsAbsent() {
+	}
+	if t.Traefik().IsAbsent() {
 		t.result.Notef("%s", cause.UnservedRouteReason(routes[0].Ref))
 		return false
 	}
@@ -42,18 +46,23 @@ func (t *trace) startAtTraefik() bool {
 // followTraefik follows a request through Traefik's routes. It returns false if an Ingress or a Gateway is more likely
 // to take it.
 func (t *trace) followTraefik() bool {
-	if len(t.ThirdParty.Routes) == 0 || t.to.Ingress != nil || (t.reachedProxyService != nil && t.reachedProxyService.Selector == "") ||
-		t.Traefik().IsAbsent() {
+	reachedOtherProxy := t.reachedProxyService != nil && t.reachedProxyService.Selector == ""
+	if len(t.ThirdParty.Routes) == 0 || t.to.Ingress != nil || reachedOtherProxy || t.Traefik().IsAbsent() {
 		return false
 	}
 
-	r, u, host := t.result, t.to.URL, t.to.Host()
+	r := t.result
+	u := t.to.URL
+	host := t.to.Host()
 	candidates := t.Traefik().Candidates(u)
 	hostRoutes := t.Traefik().RoutesByHost(host)
 	ingressMatch := t.RoutePlan("").Explain(host, u.EscapedPath(), t.to.UsesTLS())
 	served := ingressMatch.Rule != nil || t.hasRoute(host)
-	if (!slices.ContainsFunc(candidates, func(c cause.TraefikCandidate) bool { return c.Matches == netpol.Yes }) && served) ||
-		(len(candidates)+len(hostRoutes) == 0 && t.hasIngresses()) {
+	traefikMatches := slices.ContainsFunc(candidates, func(c cause.TraefikCandidate) bool {
+		return c.Matches == netpol.Yes
+	})
+	unknownToTraefik := len(candidates)+len(hostRoutes) == 0
+	if (served && !traefikMatches) || (unknownToTraefik && t.hasIngresses()) {
 		t.recordUncertainRoute(candidates)
 		return false
 	}
@@ -84,18 +93,22 @@ func (t *trace) hasIngresses() bool {
 	return false
 }
 
-// recordUncertainRoute records the first route whose match is unknown.
+// recordUncertainRoute records that the first candidate, whose rule could not be evaluated, may take the request.
 func (t *trace) recordUncertainRoute(candidates []cause.TraefikCandidate) {
 	if len(candidates) > 0 {
-		t.result.RecordUnknown(facts.TraefikCaveatf("%s may take the request: %s", candidates[0], candidates[0].UnknownReason))
+		t.result.RecordUnknown(facts.TraefikCaveatf("%s may take the request: %s", candidates[0],
+			candidates[0].UnknownReason))
 	}
 }
 
-// chooseTraefikRoute returns the first valid route that matches, or else one that may. skipped is about the first one before
-// it that is invalid.
-func (t *trace) chooseTraefikRoute(candidates []cause.TraefikCandidate) (chosen *facts.TraefikRoute, skipped model.Finding) {
+// chooseTraefikRoute returns the first valid route that matches, or else the first that may match. skipped describes
+// the first invalid route that Traefik passes over.
+func (t *trace) chooseTraefikRoute(
+	candidates []cause.TraefikCandidate,
+) (chosen *facts.TraefikRoute, skipped model.Finding) {
 	for i, c := range candidates {
-		switch problems := t.Traefik().Problems(c.TraefikRoute); {
+		problems := t.Traefik().Problems(c.TraefikRoute)
+		switch {
 		case len(problems) > 0 && skipped.Text == "":
 			skipped = problems[0].Finding
 			skipped.Text = fmt.Sprintf("Traefik skips %s: %s", c, skipped.Text)
@@ -104,8 +117,10 @@ func (t *trace) chooseTraefikRoute(candidates []cause.TraefikCandidate) (chosen 
 			t.recordUncertainRoute(candidates[i:])
 			chosen = cmp.Or(chosen, c.TraefikRoute)
 		default:
-			if next := candidates[min(i+1, len(candidates)-1)]; next.Priority == c.Priority && (next.Ref != c.Ref || next.Rule != c.Rule) {
-				t.result.RecordUnknown(facts.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either", next, c))
+			next := candidates[min(i+1, len(candidates)-1)]
+			if next.Priority == c.Priority && (next.Ref != c.Ref || next.Rule != c.Rule) {
+				t.result.RecordUnknown(facts.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either",
+					next, c))
 			}
 			return c.TraefikRoute, skipped
 		}
@@ -113,9 +128,11 @@ func (t *trace) chooseTraefikRoute(candidates []cause.TraefikCandidate) (chosen 
 	return chosen, skipped
 }
 
-// failWithTraefik404 ends a request that no route takes. named are the routes for its host.
+// failWithTraefik404 fails a request that matches no Traefik route, and looks for the likely reason. hostRoutes are the
+// routes for the request's host.
 func (t *trace) failWithTraefik404(hostRoutes []*facts.TraefikRoute, skipped model.Finding) {
-	r, host := t.result, t.to.Host()
+	r := t.result
+	host := t.to.Host()
 	r.Refuse(model.RouteMissing, "Traefik answers: error 404: no route matches the request")
 	for _, route := range hostRoutes {
 		r.HTTP.UnusedRules = append(r.HTTP.UnusedRules, fmt.Sprintf("%s: %s%s", route, route.Rule,
@@ -124,7 +141,8 @@ func (t *trace) failWithTraefik404(hostRoutes []*facts.TraefikRoute, skipped mod
 
 	secure := *t.to.URL
 	secure.Scheme = "https"
-	switch similar := t.Traefik().SimilarHost(host); {
+	similar := t.Traefik().SimilarHost(host)
+	switch {
 	case skipped.Text != "":
 		r.SetRootCause(skipped)
 	case !t.to.UsesTLS() && len(t.Traefik().Candidates(&secure)) > 0:
@@ -140,19 +158,24 @@ func (t *trace) failWithTraefik404(hostRoutes []*facts.TraefikRoute, skipped mod
 	}
 }
 
-// followTraefikRoute adds the backends of a route. Traefik connects to them directly, not through the Services' addresses.
+// followTraefikRoute adds the backends of a route. Traefik connects to them directly, not through the Services'
+// addresses.
 func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 	r := t.result
 	req := t.result.HTTP
-	req.Route, req.Source, req.Field = fmt.Sprintf("%s: %s", route, route.Rule), route.Ref, route.Field()
+	req.Route = fmt.Sprintf("%s: %s", route, route.Rule)
+	req.Source = route.Ref
+	req.Field = route.Field()
 	r.NotChecked.Add(model.Unchecked.Findings(route.Unchecked...)...)
 	r.RecordUnknown(cmp.Or(route.Caveats...))
+
 	uncheckedBackend := route.Provider
 	failedFraction := 0.0
 	var rootCause model.Finding
 	for _, b := range route.Backends {
 		port, _ := t.Traefik().BackendPort(route, b)
-		switch s := t.Snapshot.Service(b.Service); {
+		s := t.Snapshot.Service(b.Service)
+		switch {
 		case b.Share == 0:
 		case s == nil:
 			uncheckedBackend = "Service " + b.Service.String()
@@ -166,13 +189,14 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 			r.Uncheckedf("whether %s answers", uncheckedBackend)
 		default:
 			if d := t.addTraefikBackends(s, port, b.Share); d.Code != "" {
-				failedFraction = failedFraction + b.Share
+				failedFraction += b.Share
 				rootCause = cmp.Or(rootCause, d)
 			}
 		}
 	}
 
-	switch to := fmt.Sprintf("one of %d backends", len(req.Backends)); {
+	to := fmt.Sprintf("one of %d backends", len(req.Backends))
+	switch {
 	case len(req.Backends) == 0 && uncheckedBackend == "":
 		r.Refuse(model.BackendInvalid, "Traefik answers: error 503 by %s: no backend is ready", route)
 		r.Advise("%s", cmp.Or(rootCause.Fix, "name a Service in "+route.Ref.String()))
@@ -190,13 +214,17 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 	}
 }
 
-// addTraefikBackends adds the endpoints of a port. If there is none, it returns the diagnosis.
+// addTraefikBackends adds the serving endpoints of a Service port, all of one IP family. If there are none, it returns
+// the diagnosis.
 func (t *trace) addTraefikBackends(s *model.Service, port *model.Port, share float64) (finding model.Finding) {
-	req, endpoints := t.result.HTTP, t.ServiceEndpoints(s, t.result)
+	req := t.result.HTTP
+	endpoints := t.ServiceEndpoints(s, t.result)
 	req.Service = cmp.Or(req.Service, s.Name.String())
+
 	var serving []*model.Backend
 	for b := range s.Backends(port.Name, port.Protocol) {
-		if b.Serving && b.Addr.Port() != 0 && (len(serving) == 0 || b.Addr.Addr().Is6() == serving[0].Addr.Addr().Is6()) {
+		sameFamily := len(serving) == 0 || b.Addr.Addr().Is6() == serving[0].Addr.Addr().Is6()
+		if b.Serving && b.Addr.Port() != 0 && sameFamily {
 			serving = append(serving, b)
 		}
 	}
@@ -205,7 +233,11 @@ func (t *trace) addTraefikBackends(s *model.Service, port *model.Port, share flo
 		return t.DiagnoseNoBackends(s, &model.Frontend{PortName: port.Name, Protocol: port.Protocol}, endpoints, t.result)
 	}
 
-	t.backendGroups = append(t.backendGroups, backendGroup{service: s, start: len(req.Backends), end: len(req.Backends) + len(serving)})
+	t.backendGroups = append(t.backendGroups, backendGroup{
+		service: s,
+		start:   len(req.Backends),
+		end:     len(req.Backends) + len(serving),
+	})
 	for _, b := range serving {
 		c := endpoints.DescribeBackend(b.Addr, b)
 		c.Probability = share / float64(len(serving))
