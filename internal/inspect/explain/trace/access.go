@@ -53,12 +53,12 @@ func (t *trace) sourcesAtProxy() (sources []clientSource) {
 		}
 	}
 
-	for _, c := range t.result.Backends {
-		seen, _ := netip.ParseAddr(c.Source)
-		if c.SourceReason == explain.SourceUnchanged && !seen.IsValid() {
+	for _, backend := range t.result.Backends {
+		seen, _ := netip.ParseAddr(backend.Source)
+		if backend.SourceReason == explain.SourceUnchanged && !seen.IsValid() {
 			sources = append(sources, unchanged)
 		} else {
-			sources = append(sources, clientSource{hostPrefix(seen), c.SourceReason})
+			sources = append(sources, clientSource{hostPrefix(seen), backend.SourceReason})
 		}
 	}
 

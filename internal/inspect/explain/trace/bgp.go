@@ -13,8 +13,8 @@ import (
 // bgpEntryNode returns the node that receives connections to an address advertised over BGP. It returns nil and true if
 // the connection fails before any node, and nil and false if the node is unknown.
 func (t *trace) bgpEntryNode(
-	svc *model.Service, f model.Frontend, announcement *announce.Announcement,
-) (n *model.Node, known bool) {
+	svc *model.Service, frontend model.Frontend, announcement *announce.Announcement,
+) (node *model.Node, known bool) {
 	routing := t.result.BGP
 	why, advice := t.LoadBalancers().DiagnoseUnadvertised(svc, announcement.Addr, routing)
 	t.result.Advice = append(t.result.Advice, advice...)
@@ -22,12 +22,12 @@ func (t *trace) bgpEntryNode(
 	usable := routing.UsableEntries()
 	routing.OnLAN = t.LoadBalancers().ReachesLAN(svc, announcement) || (announcement.Node != "" && len(usable) == 0)
 	if routing.OnLAN {
-		n = t.announcingNode(svc, f, announcement)
+		node = t.announcingNode(svc, frontend, announcement)
 		if why != "" {
 			t.result.AddDoubtWithoutAdvice(model.AddressUnreachable.Finding("only clients on the nodes' LAN get there: "+why,
 				cmp.Or(advice...)))
 		}
-		return n, true
+		return node, true
 	}
 
 	if announcement.UsesLayer2() {
@@ -70,25 +70,25 @@ func (t *trace) entryRank(e explain.EntryNode) (rank int) {
 
 // checkRouterPath records doubts and unchecked assumptions about the path from the client through the router to an
 // entry node.
-func (t *trace) checkRouterPath(a netip.Addr, e explain.EntryNode) {
-	if !e.HasSession(explain.SessionUp) {
+func (t *trace) checkRouterPath(addr netip.Addr, entry explain.EntryNode) {
+	if !entry.HasSession(explain.SessionUp) {
 		t.result.Uncheckedf("whether the BGP sessions are up")
 	}
 
-	t.result.Uncheckedf("whether the router accepts the route for %s, and the client's packets pass that router", a)
+	t.result.Uncheckedf("whether the router accepts the route for %s, and the client's packets pass that router", addr)
 	if t.knowsClientRoutes() {
-		hop := t.LANClient.NextHop(a)
+		hop := t.LANClient.NextHop(addr)
 		isHop := func(p model.BGPPeer) bool { return p.Session.Addr == hop }
 		if !hop.IsValid() || !slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, isHop) {
 			t.result.AddDoubt(model.AddressUnreachable.Findingf("this machine has no route to %s through a node or a BGP peer",
-				a).
-				Fixf("connect from a machine behind the router, or route %s to the router", a))
+				addr).
+				Fixf("connect from a machine behind the router, or route %s to the router", addr))
 		}
 	}
 
-	if t.APIOnly && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeByName(e.Node).NoLoadBalancers {
+	if t.APIOnly && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeByName(entry.Node).NoLoadBalancers {
 		t.result.AddDoubt(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
-			announce.ExcludedByLabel, a).
+			announce.ExcludedByLabel, addr).
 			Fixf("remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"))
 	}
 }

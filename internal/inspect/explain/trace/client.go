@@ -135,23 +135,23 @@ func (c client) egressAddr(n *model.Node, to netip.Addr) netip.Addr {
 // passesProxyRanges applies the loadBalancerSourceRanges of the Ingress proxy's Service to a client that reaches the
 // proxy with its own address. If the proxy refuses the client, it sets the verdict and returns false.
 func (c client) passesProxyRanges(r *explain.Result, class string) bool {
-	s := c.cluster.Snapshot.Service(model.ClassService(class))
-	if s == nil || len(s.SourceRanges) == 0 {
+	svc := c.cluster.Snapshot.Service(model.ClassService(class))
+	if svc == nil || len(svc.SourceRanges) == 0 {
 		return true
 	}
 
 	from := c.ownAddr(r.Addr.Addr().Is6())
 	if !from.IsValid() && c.Kind == explain.FromLAN {
 		r.Notef("spec.loadBalancerSourceRanges of Service %s lets only %s in: --from ADDRESS says whether somebody is",
-			s.Name, explain.Join(s.SourceRanges))
+			svc.Name, explain.Join(svc.SourceRanges))
 	}
-	if !from.IsValid() || c.cluster.Snapshot.ProxyServiceAdmits(s.Name, from) {
+	if !from.IsValid() || c.cluster.Snapshot.ProxyServiceAdmits(svc.Name, from) {
 		return true
 	}
 
 	r.Refuse(model.SourceDenied,
 		"the Ingress proxy closes the connection: spec.loadBalancerSourceRanges of Service %s lets only %s "+
-			"in, and %s is not in there", s.Name, explain.Join(s.SourceRanges), from)
+			"in, and %s is not in there", svc.Name, explain.Join(svc.SourceRanges), from)
 	r.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
 	return false
 }

@@ -28,14 +28,14 @@ func (t *trace) failIfNoController() bool {
 		return false
 	}
 
-	e := t.RoutePlan("").Explain(t.to.URL.Hostname(), t.to.URL.EscapedPath(), t.to.UsesTLS())
-	if e.Rule == nil {
+	match := t.RoutePlan("").Explain(t.to.URL.Hostname(), t.to.URL.EscapedPath(), t.to.UsesTLS())
+	if match.Rule == nil {
 		return false
 	}
 
-	why, advice, _ := t.Ingresses().DiagnoseUnclaimed(t.Snapshot.Ingress(e.Rule.Source.ObjectName))
+	why, advice, _ := t.Ingresses().DiagnoseUnclaimed(t.Snapshot.Ingress(match.Rule.Source.ObjectName))
 	if why != "" {
-		t.result.Refuse(model.ClassUnserved, "nothing serves Ingress %s at this address: %s", e.Rule.Source.ObjectName, why)
+		t.result.Refuse(model.ClassUnserved, "nothing serves Ingress %s at this address: %s", match.Rule.Source.ObjectName, why)
 		t.result.Advice = append(t.result.Advice, advice...)
 	}
 	return why != ""

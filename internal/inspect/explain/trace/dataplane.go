@@ -14,22 +14,22 @@ import (
 )
 
 // followFrontend follows the connection through a frontend of a Service.
-func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
+func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 	t.result.Service = svc.Name.String()
-	t.result.Kind = f.Kind.String()
-	t.result.Port = f.PortName
+	t.result.Kind = frontend.Kind.String()
+	t.result.Port = frontend.PortName
 	t.endpoints = t.ServiceEndpoints(svc, t.result)
-	t.addShareEndpoints(svc, f)
+	t.addShareEndpoints(svc, frontend)
 	t.notePendingAddress(svc)
 
-	if f.Kind == model.ClusterIP && t.from.isUnrouted() {
+	if frontend.Kind == model.ClusterIP && t.from.isUnrouted() {
 		t.failUnrouted("a ClusterIP")
 		adviseExternalAddresses(t.result, svc)
 		return
 	}
 
 	if t.FromManifests && svc.IsInternalGatewayService() {
-		t.followPlannedGateway(svc, f)
+		t.followPlannedGateway(svc, frontend)
 		return
 	}
 
@@ -42,14 +42,14 @@ func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
 		return
 	}
 
-	t.noteNodesWithoutAgent(f)
-	node := t.translatingNode(svc, f)
+	t.noteNodesWithoutAgent(frontend)
+	node := t.translatingNode(svc, frontend)
 	if node == nil {
 		if t.result.Verdict == "" {
 			t.result.Drop(model.NodeUnavailable, "no node is known that would answer at %s", t.result.Addr)
 			t.result.Advise("%s", t.KubectlAdvice("`kubectl get nodes` shows all nodes"))
 		}
-		t.followGatewayService(svc, f)
+		t.followGatewayService(svc, frontend)
 		return
 	}
 
@@ -67,20 +67,20 @@ func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
 
 	t.result.Node = node.Name
 	t.result.Scope = scope.String()
-	if !t.passesSourceRanges(svc, f) {
+	if !t.passesSourceRanges(svc, frontend) {
 		return
 	}
 
-	t.queryDSR(svc, f, node)
+	t.queryDSR(svc, frontend, node)
 	if t.result.UsesDSR() {
-		t.followDSRShares(svc, f)
+		t.followDSRShares(svc, frontend)
 	} else {
-		t.selectBackends(svc, f, node, scope)
-		t.compareKernel(svc, f, node, scope)
+		t.selectBackends(svc, frontend, node, scope)
+		t.compareKernel(svc, frontend, node, scope)
 	}
 
-	t.targetPortService = targetPortService(svc, f)
-	if t.Brief || t.followGatewayService(svc, f) || !t.Ingresses().IsProxyService(svc) {
+	t.targetPortService = targetPortService(svc, frontend)
+	if t.Brief || t.followGatewayService(svc, frontend) || !t.Ingresses().IsProxyService(svc) {
 		return
 	}
 
@@ -88,19 +88,19 @@ func (t *trace) followFrontend(svc *model.Service, f model.Frontend) {
 	masqueraded := slices.ContainsFunc(t.result.Backends,
 		func(c explain.Backend) bool { return c.SourceReason != explain.SourceUnchanged })
 	// For load balancer addresses, passesSourceRanges has applied the source ranges already.
-	proxyChecksSource := f.Kind != model.LoadBalancer && !masqueraded && t.result.Verdict == explain.Delivered
+	proxyChecksSource := frontend.Kind != model.LoadBalancer && !masqueraded && t.result.Verdict == explain.Delivered
 	if proxyChecksSource && !t.from.passesProxyRanges(t.result, t.reachedClass()) {
 		return
 	}
-	if !t.followStream(svc, f) {
+	if !t.followStream(svc, frontend) {
 		t.followRequest()
 	}
 }
 
 // selectBackends adds the backends that node n chooses from, and sets the verdict. It uses model.Select, as the
 // dataplane does.
-func (t *trace) selectBackends(svc *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
-	sel := model.Select(svc, f, n, scope)
+func (t *trace) selectBackends(svc *model.Service, frontend model.Frontend, n *model.Node, scope model.Scope) {
+	sel := model.Select(svc, frontend, n, scope)
 	t.result.Policy = sel.Policy.String()
 	if t.Brief {
 		sel.Backends = sampleBackends(sel.Backends)
@@ -109,7 +109,7 @@ func (t *trace) selectBackends(svc *model.Service, f model.Frontend, n *model.No
 
 	for _, b := range sel.Backends {
 		backend := t.endpoints.DescribeBackend(b.Addr, b)
-		backend.Source, backend.SourceReason = t.from.sourceAtBackend(svc, f, n, b.Addr.Addr())
+		backend.Source, backend.SourceReason = t.from.sourceAtBackend(svc, frontend, n, b.Addr.Addr())
 		backend.Verdict, backend.OnwardPath = t.followEndpoint(n, b, backend.SourceReason == explain.SourceUnchanged)
 		backend.ForwardsToService = backend.Verdict == explain.Delivered && backend.OnwardPath != ""
 
@@ -129,8 +129,8 @@ func (t *trace) selectBackends(svc *model.Service, f model.Frontend, n *model.No
 	}
 
 	t.result.EqualizeProbabilities()
-	for _, l := range sel.Excluded {
-		t.result.Excluded = append(t.result.Excluded, t.endpoints.DescribeExcluded(l))
+	for _, excluded := range sel.Excluded {
+		t.result.Excluded = append(t.result.Excluded, t.endpoints.DescribeExcluded(excluded))
 	}
 
 	for _, node := range svc.DeadNodes {
@@ -142,29 +142,29 @@ func (t *trace) selectBackends(svc *model.Service, f model.Frontend, n *model.No
 	if sel.Fallback {
 		t.result.Notef("no backend is ready, so terminating backends that still serve are used")
 	}
-	if svc.HasShares(f.PortName) {
-		t.setWeightedVerdict(svc, f, n)
+	if svc.HasShares(frontend.PortName) {
+		t.setWeightedVerdict(svc, frontend, n)
 		return
 	}
-	t.setSelectionVerdict(svc, f, n, sel)
+	t.setSelectionVerdict(svc, frontend, n, sel)
 }
 
 // setSelectionVerdict turns the dataplane's verdict for a frontend into the verdict of the result, with advice.
-func (t *trace) setSelectionVerdict(s *model.Service, f model.Frontend, n *model.Node, sel model.Selection) {
+func (t *trace) setSelectionVerdict(svc *model.Service, f model.Frontend, node *model.Node, sel model.Selection) {
 	switch sel.Verdict {
 	case model.Forward:
 		t.result.Verdict = explain.Delivered
 		t.result.FailIfNoBackendAnswers()
 	case model.Reject:
 		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s",
-			s.Name, t.result.Addr.Port(), f.Protocol)
-		t.result.SetRootCause(t.DiagnoseNoBackends(s, &f, t.endpoints, t.result))
+			svc.Name, t.result.Addr.Port(), f.Protocol)
+		t.result.SetRootCause(t.DiagnoseNoBackends(svc, &f, t.endpoints, t.result))
 	case model.Drop:
 		field := "internalTrafficPolicy"
 		if f.Kind.IsExternal() {
 			field = "externalTrafficPolicy"
 		}
-		t.result.Drop(model.NoLocalEndpoint, "%s is Local, and no backend is on %s", field, n.Name)
+		t.result.Drop(model.NoLocalEndpoint, "%s is Local, and no backend is on %s", field, node.Name)
 		if where := otherNodesWithBackends(sel.Excluded); len(where) > 0 && f.Kind.IsExternal() {
 			t.result.Advise("connect to a node that has one: %s", strings.Join(where, ", "))
 		}
@@ -175,7 +175,7 @@ func (t *trace) setSelectionVerdict(s *model.Service, f model.Frontend, n *model
 // translatingNode returns the node that chooses the backend. For a connection from inside the cluster this is the
 // origin's own node. Only a NodePort at another node's address is different: the packet travels to that node
 // untranslated.
-func (t *trace) translatingNode(s *model.Service, f model.Frontend) *model.Node {
+func (t *trace) translatingNode(svc *model.Service, f model.Frontend) *model.Node {
 	if t.from.Kind == explain.FromLAN && f.Kind == model.LoadBalancer {
 		t.result.BGP = t.LoadBalancers().BGPRouting(t.AnnouncePlan().Lookup(f.Addr.Addr()))
 	}
@@ -190,13 +190,13 @@ func (t *trace) translatingNode(s *model.Service, f model.Frontend) *model.Node 
 	if t.from.Node != "" {
 		return t.Snapshot.NodeByName(t.from.Node)
 	}
-	return t.arrivalNode(s, f)
+	return t.arrivalNode(svc, f)
 }
 
 // passesSourceRanges applies loadBalancerSourceRanges, and drops the connection if they exclude the client. The ranges
 // apply only to load balancer addresses, but also to clients inside the cluster.
-func (t *trace) passesSourceRanges(s *model.Service, f model.Frontend) bool {
-	ranges := s.AllowedSourceRanges(f, nil)
+func (t *trace) passesSourceRanges(svc *model.Service, f model.Frontend) bool {
+	ranges := svc.AllowedSourceRanges(f, nil)
 	if len(ranges) == 0 {
 		return true
 	}
@@ -214,10 +214,10 @@ func (t *trace) passesSourceRanges(s *model.Service, f model.Frontend) bool {
 
 	t.result.Drop(model.SourceDenied,
 		"spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
-		s.Name,
+		svc.Name,
 		explain.Join(ranges), from)
 	t.result.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
-	if s.GatewayUID != "" {
+	if svc.GatewayUID != "" {
 		t.result.Advise("if its Gateway has the annotation load-balancer-source-ranges, add it there instead")
 	}
 	return false
@@ -225,20 +225,20 @@ func (t *trace) passesSourceRanges(s *model.Service, f model.Frontend) bool {
 
 // addDirectBackend adds a backend that the client reaches without passing a frontend of its Service. If the address is
 // outside the pod ranges, the connection is traced further, because another Service may answer there.
-func (t *trace) addDirectBackend(a netip.AddrPort, b *model.Backend) {
-	backend := t.endpoints.DescribeBackend(a, b)
-	backend.Source = t.from.describeAddr(a.Addr().Is6())
+func (t *trace) addDirectBackend(addr netip.AddrPort, b *model.Backend) {
+	backend := t.endpoints.DescribeBackend(addr, b)
+	backend.Source = t.from.describeAddr(addr.Addr().Is6())
 	backend.SourceReason = explain.SourceUnchanged
 
-	if !t.InPodRange(a.Addr()) && a.Port() != 0 && t.hops == 0 {
+	if !t.InPodRange(addr.Addr()) && addr.Port() != 0 && t.hops == 0 {
 		canReadSockets, _ := t.Nodes.CanReadSockets()
-		next, err := t.traceNextConnection(client{Origin: t.from.Origin, cluster: t.Cluster}, a, t.to.Protocol)
+		next, err := t.traceNextConnection(client{Origin: t.from.Origin, cluster: t.Cluster}, addr, t.to.Protocol)
 		// Without the node's sockets, the verdict for a hostNetwork pod would only be a guess.
 		if err == nil && (b.Pod == "" || next.Service != "" || canReadSockets) {
 			backend.Verdict = next.Verdict
 			backend.OnwardPath = next.Reason
 			delivered := backend.Verdict == explain.Delivered
-			if delivered && next.Service == "" && (b.Pod != "" || t.IsOutsideCluster(a.Addr())) {
+			if delivered && next.Service == "" && (b.Pod != "" || t.IsOutsideCluster(addr.Addr())) {
 				backend.OnwardPath = ""
 			}
 			if delivered && next.Service != "" {
@@ -247,8 +247,8 @@ func (t *trace) addDirectBackend(a netip.AddrPort, b *model.Backend) {
 			}
 		}
 
-		if n := t.Snapshot.NodeByName(t.from.Node); n != nil && t.IsOutsideCluster(a.Addr()) {
-			backend.Source, backend.SourceReason = t.from.sourceOutsideCluster(n, a.Addr())
+		if n := t.Snapshot.NodeByName(t.from.Node); n != nil && t.IsOutsideCluster(addr.Addr()) {
+			backend.Source, backend.SourceReason = t.from.sourceOutsideCluster(n, addr.Addr())
 		}
 	}
 
@@ -258,9 +258,9 @@ func (t *trace) addDirectBackend(a netip.AddrPort, b *model.Backend) {
 // otherNodesWithBackends returns the sorted names of the nodes whose ready backends were excluded for not being local.
 func otherNodesWithBackends(excluded []model.ExcludedBackend) []string {
 	var names []string
-	for _, l := range excluded {
-		if l.Reason == model.OtherNode && l.Backend.Ready && !slices.Contains(names, l.Backend.NodeName) {
-			names = append(names, l.Backend.NodeName)
+	for _, e := range excluded {
+		if e.Reason == model.OtherNode && e.Backend.Ready && !slices.Contains(names, e.Backend.NodeName) {
+			names = append(names, e.Backend.NodeName)
 		}
 	}
 	slices.Sort(names)
@@ -300,13 +300,13 @@ func (t *trace) addShareEndpoints(s *model.Service, f model.Frontend) {
 
 // setWeightedVerdict sets the verdict for a Gateway port whose traffic the kernel splits by weight, and the probability
 // of each backend.
-func (t *trace) setWeightedVerdict(s *model.Service, f model.Frontend, n *model.Node) {
+func (t *trace) setWeightedVerdict(svc *model.Service, f model.Frontend, node *model.Node) {
 	r := t.result
 	failedFraction := 0.0
 	firstProblem := ""
 	probability := map[string]float64{}
 	var rootCause model.Finding
-	for _, share := range model.SelectShares(s, f, n) {
+	for _, share := range model.SelectShares(svc, f, node) {
 		for _, b := range share.Backends {
 			probability[b.Addr.String()] += share.Fraction / float64(len(share.Backends))
 		}
@@ -326,8 +326,8 @@ func (t *trace) setWeightedVerdict(s *model.Service, f model.Frontend, n *model.
 		rootCause = cmp.Or(rootCause, t.DiagnoseNoBackends(share.Target, port, t.endpoints, t.result))
 	}
 
-	for i, c := range r.Backends {
-		r.Backends[i].Probability = probability[c.Addr.String()]
+	for i, backend := range r.Backends {
+		r.Backends[i].Probability = probability[backend.Addr.String()]
 	}
 
 	why := cmp.Or(firstProblem, "no backend has a weight")

@@ -12,23 +12,23 @@ import (
 
 // queryDSR asks the node that receives an external connection for its direct server return (DSR) state. That state
 // depends on the node's kernel, interfaces and received heartbeats, so only the node knows it.
-func (t *trace) queryDSR(s *model.Service, f model.Frontend, n *model.Node) {
-	if !s.DSR || f.Kind != model.LoadBalancer || t.from.Kind != explain.FromLAN {
+func (t *trace) queryDSR(svc *model.Service, f model.Frontend, node *model.Node) {
+	if !svc.DSR || f.Kind != model.LoadBalancer || t.from.Kind != explain.FromLAN {
 		return
 	}
-	if !s.PortSupportsDSR(f) {
+	if !svc.PortSupportsDSR(f) {
 		t.result.Notef("direct server return does not apply to this port: it is not for UDP, SCTP or TCPRoutes")
 		return
 	}
 
-	dsr, err := t.Nodes.DSR(n.Name,
-		explain.Frontend{Service: s.Name, Scope: model.Outside, Addr: f.Addr, Protocol: f.Protocol})
+	dsr, err := t.Nodes.DSR(node.Name,
+		explain.Frontend{Service: svc.Name, Scope: model.Outside, Addr: f.Addr, Protocol: f.Protocol})
 	switch {
 	case errors.Is(err, explain.ErrNotVisible):
 		t.result.Uncheckedf("direct server return: if minato announces the address on layer 2, the pods of other nodes get " +
 			"connections too")
 	case err != nil:
-		t.result.Uncheckedf("direct server return, with which %s may pass the connection to another node: %v", n.Name, err)
+		t.result.Uncheckedf("direct server return, with which %s may pass the connection to another node: %v", node.Name, err)
 	default:
 		if len(dsr.Shares) == 0 {
 			dsr.FallbackReason = cmp.Or(dsr.FallbackReason, "it has not applied the annotation yet")
@@ -39,7 +39,7 @@ func (t *trace) queryDSR(s *model.Service, f model.Frontend, n *model.Node) {
 
 // followDSRShares traces the connection on each node that gets a DSR share. Each of them selects backends as with
 // externalTrafficPolicy Local.
-func (t *trace) followDSRShares(s *model.Service, f model.Frontend) {
+func (t *trace) followDSRShares(svc *model.Service, f model.Frontend) {
 	r := t.result
 	r.Policy = model.Local.String()
 	r.Verdict = explain.Delivered
@@ -48,12 +48,12 @@ func (t *trace) followDSRShares(s *model.Service, f model.Frontend) {
 
 	var failed *explain.Result
 	for i, share := range r.DSR.Shares {
-		n := cmp.Or(t.Snapshot.NodeByName(share.Node), &model.Node{Name: share.Node})
+		node := cmp.Or(t.Snapshot.NodeByName(share.Node), &model.Node{Name: share.Node})
 		nodeTrace := *t
 		nodeTrace.result = &explain.Result{From: r.From, Addr: r.Addr, Service: r.Service}
-		nodeTrace.selectBackends(s, f, n, model.Outside)
+		nodeTrace.selectBackends(svc, f, node, model.Outside)
 		if i < explain.MaxLines { // on a cluster, each node costs a request
-			nodeTrace.compareKernel(s, f, n, model.Outside)
+			nodeTrace.compareKernel(svc, f, node, model.Outside)
 		} else {
 			r.Uncheckedf("the kernels of more than %d nodes; `minato diff` compares all", explain.MaxLines)
 		}
@@ -64,7 +64,7 @@ func (t *trace) followDSRShares(s *model.Service, f model.Frontend) {
 		}
 	}
 
-	t.addDSRExclusions(s, f)
+	t.addDSRExclusions(svc, f)
 	if t.APIOnly {
 		r.Uncheckedf("whether switches and hypervisors let all these nodes reply from %s", f.Addr.Addr())
 	}
@@ -81,13 +81,13 @@ func (t *trace) followDSRShares(s *model.Service, f model.Frontend) {
 
 // mergeNodeResult merges into r the result of one node, which receives the given fraction of the connections.
 func mergeNodeResult(r, node *explain.Result, fraction float64) {
-	for _, c := range node.Backends {
-		c.Probability *= fraction
-		if node.Fails() && c.Verdict == explain.Delivered {
-			c.Verdict = node.Verdict
-			c.OnwardPath = node.Reason
+	for _, backend := range node.Backends {
+		backend.Probability *= fraction
+		if node.Fails() && backend.Verdict == explain.Delivered {
+			backend.Verdict = node.Verdict
+			backend.OnwardPath = node.Reason
 		}
-		r.Backends = append(r.Backends, c)
+		r.Backends = append(r.Backends, backend)
 	}
 
 	isDuplicate := func(note string) bool { return slices.Contains(r.Notes, note) }
@@ -107,17 +107,17 @@ func mergeNodeResult(r, node *explain.Result, fraction float64) {
 
 // addDSRExclusions lists the endpoints that no node has selected. With DSR, being on another node does not exclude an
 // endpoint, so it reports the real reason instead.
-func (t *trace) addDSRExclusions(s *model.Service, f model.Frontend) {
-	for _, l := range model.Select(s, f, nil, model.Outside).Excluded {
-		excluded := t.endpoints.DescribeExcluded(l)
+func (t *trace) addDSRExclusions(svc *model.Service, f model.Frontend) {
+	for _, endpoint := range model.Select(svc, f, nil, model.Outside).Excluded {
+		excluded := t.endpoints.DescribeExcluded(endpoint)
 		i := slices.IndexFunc(t.result.DSR.Excluded, func(n explain.ExcludedNode) bool { return n.Node == excluded.Node })
 		switch {
 		case slices.ContainsFunc(t.result.Backends, func(c explain.Backend) bool { return c.Addr == excluded.Addr }):
 			continue
-		case l.Reason != model.OtherNode:
-		case l.Backend.Terminating:
+		case endpoint.Reason != model.OtherNode:
+		case endpoint.Backend.Terminating:
 			excluded.Reason = model.Terminating.String()
-		case !l.Backend.Ready:
+		case !endpoint.Backend.Ready:
 			excluded.Reason = model.NotReady.String()
 		case i >= 0:
 			excluded.Reason = "its node gets no share: " + t.result.DSR.Excluded[i].Reason

@@ -65,54 +65,54 @@ func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 }
 
 // findExternalPort finds the port of a Service by its number or its NodePort.
-func (t *trace) findExternalPort(s *model.Service, number uint16) (found model.Port, ok bool) {
+func (t *trace) findExternalPort(s *model.Service, number uint16) (port model.Port, ok bool) {
 	for _, p := range s.Ports {
 		switch {
 		case p.Port != number && p.NodePort != number:
 		case p.Protocol == t.to.Protocol:
 			return p, true
 		case t.to.ProtocolGuessed:
-			found = p
+			port = p
 			ok = true
 		}
 	}
-	return found, ok
+	return port, ok
 }
 
 // followExternalBalancer traces a connection through a load balancer that runs outside the cluster. It returns true if
 // the trace continues at a NodePort, and false if the verdict is set.
-func (t *trace) followExternalBalancer(s *model.Service, p model.Port) bool {
-	t.result.Service = s.Name.String()
-	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
-		why, advice := t.LoadBalancers().DiagnosePending(s)
+func (t *trace) followExternalBalancer(svc *model.Service, port model.Port) bool {
+	t.result.Service = svc.Name.String()
+	if len(svc.LoadBalancerAddrs)+len(svc.LoadBalancerHosts) == 0 {
+		why, advice := t.LoadBalancers().DiagnosePending(svc)
 		t.result.Advice = nil
-		t.result.Drop(model.AddressMissing, "Service %s has no load balancer address: %s", s.Name, why)
+		t.result.Drop(model.AddressMissing, "Service %s has no load balancer address: %s", svc.Name, why)
 		t.result.Advice = advice
 		if len(advice) == 0 {
 			t.result.Advise("fix that in the Service, or in the settings of the load balancer")
 		}
-		adviseExternalAddresses(t.result, s)
+		adviseExternalAddresses(t.result, svc)
 		return false
 	}
 
 	t.result.Uncheckedf("the load balancer in front of the nodes: its health checks, listeners and security groups")
-	if p.NodePort != 0 {
+	if port.NodePort != 0 {
 		return true
 	}
 
-	t.endpoints = t.ServiceEndpoints(s, t.result)
-	t.targetPortService = s
-	for b := range s.Backends(p.Name, p.Protocol) {
+	t.endpoints = t.ServiceEndpoints(svc, t.result)
+	t.targetPortService = svc
+	for b := range svc.Backends(port.Name, port.Protocol) {
 		if b.Ready {
 			t.addDirectBackend(b.Addr, b)
 		}
 	}
 
 	t.result.EqualizeProbabilities()
-	t.result.Deliver("Service %s has no NodePort, so its load balancer connects to the pods themselves", s.Name)
+	t.result.Deliver("Service %s has no NodePort, so its load balancer connects to the pods themselves", svc.Name)
 	if len(t.result.Backends) == 0 {
-		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, p.Port, p.Protocol)
-		t.result.SetRootCause(t.DiagnoseNoBackends(s, &model.Frontend{PortName: p.Name, Protocol: p.Protocol},
+		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", svc.Name, port.Port, port.Protocol)
+		t.result.SetRootCause(t.DiagnoseNoBackends(svc, &model.Frontend{PortName: port.Name, Protocol: port.Protocol},
 			t.endpoints, t.result))
 	}
 	return false
@@ -130,15 +130,15 @@ func (t *trace) nodeWithBackend(s *model.Service) *model.Node {
 
 // arrivalNode returns the node that receives a connection from the LAN to an address that is not a node's own. It
 // returns nil if the connection reaches no node.
-func (t *trace) arrivalNode(s *model.Service, f model.Frontend) *model.Node {
+func (t *trace) arrivalNode(svc *model.Service, f model.Frontend) *model.Node {
 	addr := f.Addr.Addr()
 	announcement := t.AnnouncePlan().Lookup(addr)
 	if t.result.BGP != nil {
-		if n, known := t.bgpEntryNode(s, f, announcement); known {
+		if n, known := t.bgpEntryNode(svc, f, announcement); known {
 			return n
 		}
 	} else if announcement != nil && !cause.IsAnnouncedExternally(announcement) {
-		return t.announcingNode(s, f, announcement)
+		return t.announcingNode(svc, f, announcement)
 	}
 
 	if holder, err := t.Nodes.NodeWithAddr(addr); err == nil {
@@ -154,7 +154,7 @@ func (t *trace) arrivalNode(s *model.Service, f model.Frontend) *model.Node {
 		}
 	}
 
-	n := t.nodeWithBackend(s)
+	n := t.nodeWithBackend(svc)
 	if n == nil {
 		return nil
 	}
@@ -176,27 +176,27 @@ func (t *trace) knowsClientRoutes() bool { return slices.Contains(t.LANAddrs, t.
 
 // announcingNode returns the node that answers ARP or NDP for a load balancer address. If the address is unreachable,
 // it drops the connection and returns nil.
-func (t *trace) announcingNode(s *model.Service, f model.Frontend, announcement *announce.Announcement) *model.Node {
+func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcement *announce.Announcement) *model.Node {
 	if announcement.Node == "" {
-		for _, l := range model.Select(s, f, nil, model.Outside).Excluded {
-			t.result.Excluded = append(t.result.Excluded, t.endpoints.DescribeExcluded(l))
+		for _, excluded := range model.Select(svc, f, nil, model.Outside).Excluded {
+			t.result.Excluded = append(t.result.Excluded, t.endpoints.DescribeExcluded(excluded))
 		}
 	}
 
 	if announcement.Reason == announce.NoEndpoint {
 		t.result.Drop(model.NoEndpoints, "%s, because Service %s has no ready backend",
-			t.LoadBalancers().UnannouncedPrefix(announcement), s.Name)
-		t.result.SetRootCause(t.DiagnoseNoBackends(s, &f, t.endpoints, t.result))
+			t.LoadBalancers().UnannouncedPrefix(announcement), svc.Name)
+		t.result.SetRootCause(t.DiagnoseNoBackends(svc, &f, t.endpoints, t.result))
 		return nil
 	}
 
-	if finding := t.LoadBalancers().DiagnoseSharedAddress(s, f, announcement); finding.Text != "" {
+	if finding := t.LoadBalancers().DiagnoseSharedAddress(svc, f, announcement); finding.Text != "" {
 		t.result.Drop(finding.Code, "%s", finding.Text)
 		t.result.Advice = append(t.result.Advice, finding.Fix)
 		return nil
 	}
 
-	why, advice, certain := t.LoadBalancers().DiagnoseUnreachable(s, announcement)
+	why, advice, certain := t.LoadBalancers().DiagnoseUnreachable(svc, announcement)
 	switch {
 	case certain || (why != "" && t.knowsClientRoutes()):
 		t.result.Drop(model.AddressUnreachable, "%s", why)
@@ -210,17 +210,17 @@ func (t *trace) announcingNode(s *model.Service, f model.Frontend, announcement 
 			announcement.Node)
 	}
 
-	only := ""
+	interfaceNote := ""
 	if announcement.Interfaces != nil {
-		only = ", only at its interface " + strings.Join(announcement.Interfaces, " or ")
+		interfaceNote = ", only at its interface " + strings.Join(announcement.Interfaces, " or ")
 	}
 	if n := t.Snapshot.NodeByName(announcement.Node); why == "" || !n.NoLoadBalancers {
 		t.result.Notef("%s announces %s on the LAN (pool %s)%s", announcement.Node, announcement.Addr,
-			announcement.Pool, only)
+			announcement.Pool, interfaceNote)
 	}
 	if t.APIOnly {
 		outdated := func(text string) bool { return strings.Contains(text, "AllocationFailed") }
-		t.result.Notes = append(t.result.Notes, slices.DeleteFunc(t.Workloads.Warnings("Service", s.Name), outdated)...)
+		t.result.Notes = append(t.result.Notes, slices.DeleteFunc(t.Workloads.Warnings("Service", svc.Name), outdated)...)
 	}
 	return t.Snapshot.NodeByName(announcement.Node)
 }
@@ -254,11 +254,11 @@ func (t *trace) routedEntryNode(a netip.Addr) *model.Node {
 
 // failUnrouted fails a connection from the LAN to a cluster-internal address. The description of the address, such as
 // "a ClusterIP", becomes part of the reason.
-func (t *trace) failUnrouted(what string) {
-	a := t.result.Addr.Addr()
-	verdict, how := t.unroutedVerdict(a)
+func (t *trace) failUnrouted(description string) {
+	addr := t.result.Addr.Addr()
+	verdict, how := t.unroutedVerdict(addr)
 	t.result.SetVerdict(verdict, model.AddressInternal,
-		"%s is %s: only pods and nodes of the cluster can reach it, and %s", a, what, how)
+		"%s is %s: only pods and nodes of the cluster can reach it, and %s", addr, description, how)
 }
 
 // noteNodesWithoutAgent names the nodes that cannot announce a load balancer address because they have no agent.

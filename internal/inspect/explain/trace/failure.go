@@ -30,10 +30,10 @@ func (t *trace) checkReportedFailures() {
 		return
 	}
 
-	for _, f := range t.Workloads.Failures(source) {
-		age := t.Now.Sub(f.At)
-		isFailedBackend := func(c explain.Backend) bool { return c.Addr == f.Backend }
-		relevant := !f.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, isFailedBackend)
+	for _, failure := range t.Workloads.Failures(source) {
+		age := t.Now.Sub(failure.At)
+		isFailedBackend := func(c explain.Backend) bool { return c.Addr == failure.Backend }
+		relevant := !failure.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, isFailedBackend)
 		if age >= maxFailureAge || !relevant {
 			continue
 		}
@@ -42,7 +42,7 @@ func (t *trace) checkReportedFailures() {
 			r.Notef("%s", r.Doubt)
 			r.Doubt = ""
 		}
-		r.AddDoubt(model.BackendFailing.Findingf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text).
+		r.AddDoubt(model.BackendFailing.Findingf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), failure.Text).
 			Fixf("%s", "correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails"))
 		return
 	}

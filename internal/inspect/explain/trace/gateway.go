@@ -278,9 +278,9 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 		if why := gt.conditions.UnknownBackendReason(gt.conditions.IsManaged(gt.gateway), s.RouteBackend); why != "" {
 			uncheckedBackend = share.Backend
 			r.Uncheckedf("backend %s: %s", share.Backend, why)
-		} else if problem, d := gt.addBackends(match.Rule.Source, s, node); problem != "" {
+		} else if problem, finding := gt.addBackends(match.Rule.Source, s, node); problem != "" {
 			share.Problem = problem
-			rootCause = cmp.Or(rootCause, d)
+			rootCause = cmp.Or(rootCause, finding)
 			failedFraction += s.Fraction
 			if firstProblem == "" && s.Pool == nil {
 				status = 500
@@ -357,8 +357,8 @@ func (gt gatewayTrace) addBackends(
 		req.Backends = append(req.Backends, backend)
 	}
 
-	for _, l := range share.Pool.Excluded {
-		req.Excluded = append(req.Excluded, endpoints.DescribeExcluded(l))
+	for _, excluded := range share.Pool.Excluded {
+		req.Excluded = append(req.Excluded, endpoints.DescribeExcluded(excluded))
 	}
 
 	if len(share.Pool.Backends) > 0 {

@@ -125,8 +125,8 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 	}
 
 	proxySvc := gateways.ProxyService(g)
-	l := gateways.FindListener(g, port, t.to.Protocol, t.to.Host())
-	byKernel := l != nil && !l.Protocol.IsProxied()
+	listener := gateways.FindListener(g, port, t.to.Protocol, t.to.Host())
+	byKernel := listener != nil && !listener.Protocol.IsProxied()
 	if g.IsInternal() && proxySvc == nil && t.from.Kind == explain.FromLAN {
 		t.result.Drop(model.AddressInternal, "%s has only a ClusterIP, which only pods and nodes can reach", g.Ref)
 		adviseInternalGateway(t.result)
@@ -209,28 +209,28 @@ func (t *trace) checkPathToGateway(g *model.Gateway, proxySvc *model.Service) {
 }
 
 // followGatewayService continues at a Gateway if the Service belongs to one, and reports whether it did.
-func (t *trace) followGatewayService(s *model.Service, f model.Frontend) bool {
+func (t *trace) followGatewayService(svc *model.Service, f model.Frontend) bool {
 	gateways := t.Gateways()
-	i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Name == f.PortName && p.Protocol == f.Protocol })
-	candidates := gateways.ByProxyService(s)
+	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool { return p.Name == f.PortName && p.Protocol == f.Protocol })
+	candidates := gateways.ByProxyService(svc)
 	if len(candidates) == 0 || i < 0 {
 		return false
 	}
 
 	to := t.to
-	to.Port = fmt.Sprint(s.Ports[i].Port)
+	to.Port = fmt.Sprint(svc.Ports[i].Port)
 	g := t.chooseGateway(candidates, to)
 
 	// A proxy may serve both Ingresses and Gateways. An Ingress for the host wins unless a route matches too.
-	if t.Ingresses().IsProxyService(s) && gateways.MatchScore(g, to) < cause.MatchRoute && t.hasIngress(to) {
+	if t.Ingresses().IsProxyService(svc) && gateways.MatchScore(g, to) < cause.MatchRoute && t.hasIngress(to) {
 		return false
 	}
 
-	port := s.Ports[i].Port
-	target := explain.ParsePort(s.Ports[i].TargetPort)
+	port := svc.Ports[i].Port
+	target := explain.ParsePort(svc.Ports[i].TargetPort)
 	if !gateways.IsManaged(g) && len(cause.ListenersOnPort(g, port, f.Protocol)) == 0 {
 		// In some implementations, a listener has the port of the proxy pods. The Service may refer to it by name.
-		for b := range s.Backends(f.PortName, f.Protocol) {
+		for b := range svc.Backends(f.PortName, f.Protocol) {
 			target = b.Addr.Port()
 		}
 		if len(cause.ListenersOnPort(g, target, f.Protocol)) > 0 {
@@ -258,9 +258,9 @@ func (t *trace) followGatewayAddress() (done bool) {
 	gateways := t.Gateways()
 	addr := t.result.Addr
 	candidates := gateways.ByAddress(addr.Addr().String())
-	s := t.ServiceByAddr(addr.Addr())
-	if s != nil {
-		candidates = gateways.ByProxyService(s)
+	svc := t.ServiceByAddr(addr.Addr())
+	if svc != nil {
+		candidates = gateways.ByProxyService(svc)
 	}
 	if len(candidates) == 0 || t.hops > 0 {
 		return false
@@ -269,9 +269,9 @@ func (t *trace) followGatewayAddress() (done bool) {
 	g := t.chooseGateway(candidates, t.to)
 	listens := len(cause.ListenersOnPort(g, addr.Port(), t.to.Protocol)) > 0
 	switch {
-	case s == nil && !listens && t.Snapshot.NodeByAddr(addr.Addr()) != nil:
+	case svc == nil && !listens && t.Snapshot.NodeByAddr(addr.Addr()) != nil:
 		return false
-	case s == nil: // an external load balancer, or hostNetwork proxies
+	case svc == nil: // an external load balancer, or hostNetwork proxies
 		t.result.Verdict = explain.Delivered
 		t.followGateway(g, addr.Port())
 		t.result.Uncheckedf("the way from the client to %s: no Service has its address", g.Ref)
@@ -308,9 +308,9 @@ func (t *trace) noteOtherRoutes() {
 
 	for i, g := range gateways.ByHost(t.to, cause.MatchRoute) {
 		if i < explain.MaxAdvice && (t.result.Gateway == nil || t.result.Gateway.Name != g.Ref.ObjectName.String()) {
-			at := strings.Join(gateways.Addresses(g), ", ")
+			addresses := strings.Join(gateways.Addresses(g), ", ")
 			t.result.Notef("%s has a route for %s too%s, and the address of the name decides: "+
-				"`minato explain gateway/%s=URL` asks it", g.Ref, t.to.Host(), model.PrefixIfNotEmpty(", at ", at),
+				"`minato explain gateway/%s=URL` asks it", g.Ref, t.to.Host(), model.PrefixIfNotEmpty(", at ", addresses),
 				g.Ref.ObjectName)
 		}
 	}

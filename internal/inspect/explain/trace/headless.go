@@ -32,11 +32,11 @@ func (t *trace) followHeadless(svc *model.Service) {
 	ready := map[netip.Addr]*model.Backend{}
 	isOnDeadNode := svc.DeadNodeFilter(nil, svc.AllBackends())
 	for b := range svc.AllBackends() {
-		a := b.Addr.Addr()
-		old := ready[a]
+		addr := b.Addr.Addr()
+		old := ready[addr]
 		preferred := old == nil || (old.PortName != portName && b.PortName == portName)
 		if b.Ready && !isOnDeadNode(b) && preferred {
-			ready[a] = b
+			ready[addr] = b
 		}
 	}
 
@@ -44,17 +44,17 @@ func (t *trace) followHeadless(svc *model.Service) {
 	var total int
 	declared := false
 	for b := range svc.AllBackends() {
-		a := b.Addr.Addr()
+		addr := b.Addr.Addr()
 		declared = declared || b.Addr.Port() == port
-		if listed[a] {
+		if listed[addr] {
 			continue
 		}
 
-		listed[a] = true
+		listed[addr] = true
 		total++
-		if r := ready[a]; r != nil {
+		if r := ready[addr]; r != nil {
 			if !t.Brief || len(t.result.Backends) < sampleSize {
-				t.addDirectBackend(netip.AddrPortFrom(a, cmp.Or(port, r.Addr.Port())), r)
+				t.addDirectBackend(netip.AddrPortFrom(addr, cmp.Or(port, r.Addr.Port())), r)
 			}
 			continue
 		}

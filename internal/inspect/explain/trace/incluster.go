@@ -13,36 +13,36 @@ import (
 // belong to the cluster counts as outside. It implements explain.ClientTarget.IsInCluster.
 func (t *trace) staysInCluster() bool {
 	r := t.result
-	if q := r.HTTP; q != nil {
+	if req := r.HTTP; req != nil {
 		// Without backends, a proxy that neither fails nor redirects may forward to an ExternalName.
-		mayLeaveCluster := len(q.Backends) == 0 && t.to.URL != nil && !r.Fails() && t.redirectLocation == ""
-		if mayLeaveCluster || !t.arePods(q.Backends, t.targetPortService, portChosenByService) {
+		mayLeaveCluster := len(req.Backends) == 0 && t.to.URL != nil && !r.Fails() && t.redirectLocation == ""
+		if mayLeaveCluster || !t.arePods(req.Backends, t.targetPortService, portChosenByService) {
 			return false
 		}
 	}
 
-	s := t.Snapshot.Service(explain.ParseObjectName(r.Service))
-	a := r.Addr.Addr()
+	svc := t.Snapshot.Service(explain.ParseObjectName(r.Service))
+	addr := r.Addr.Addr()
 	switch {
-	case !a.IsValid():
+	case !addr.IsValid():
 		return (r.HTTP != nil && len(r.Backends) == 0) ||
-			(len(r.Backends) > 0 && t.arePods(r.Backends, s, portChosenByClient))
-	case !a.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
+			(len(r.Backends) > 0 && t.arePods(r.Backends, svc, portChosenByClient))
+	case !addr.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
 	case len(r.Backends) == 0:
-		return r.Kind == "" && t.Snapshot.NodeByAddr(a) != nil && t.isIngressProxyPort(r.Addr.Port())
+		return r.Kind == "" && t.Snapshot.NodeByAddr(addr) != nil && t.isIngressProxyPort(r.Addr.Port())
 	}
 
 	backends := r.Backends
 	proxied := r.Gateway != nil && r.Gateway.Proxied // the kernel forwards other listeners to the backends of a route
-	if r.Kind != "" && s != nil && (s.Name == t.ProxyService || (s.GatewayUID != "" && proxied) ||
-		t.Snapshot.ClassOfService(s.Name) != "") {
+	if r.Kind != "" && svc != nil && (svc.Name == t.ProxyService || (svc.GatewayUID != "" && proxied) ||
+		t.Snapshot.ClassOfService(svc.Name) != "") {
 		// minato's proxies run on the nodes.
 		backends = slices.DeleteFunc(slices.Clone(backends), func(c explain.Backend) bool {
 			return !c.ForwardsToService && t.Snapshot.NodeByAddr(c.Addr.Addr()) != nil
 		})
 	}
-	return t.arePods(backends, s, r.Kind != "")
+	return t.arePods(backends, svc, r.Kind != "")
 }
 
 // Values for the portFromService argument of arePods.
@@ -54,16 +54,16 @@ const (
 // arePods reports whether every backend has the address of the pod that it names. This needs checking because an
 // EndpointSlice can name any pod. A hostNetwork pod counts only if the Service selects it and has chosen the port. The
 // Service may be nil.
-func (t *trace) arePods(backends []explain.Backend, s *model.Service, portFromService bool) bool {
+func (t *trace) arePods(backends []explain.Backend, svc *model.Service, portFromService bool) bool {
 	if len(backends) == 0 {
 		return true
 	}
 
-	pods := t.PodLookup(s)
-	return !slices.ContainsFunc(backends, func(c explain.Backend) bool {
-		p, ok := pods(c.Pod)
-		a := c.Addr.Addr()
-		selected := portFromService && s != nil && s.Selector != "" && p.Matches(s.Selector)
+	pods := t.PodLookup(svc)
+	return !slices.ContainsFunc(backends, func(backend explain.Backend) bool {
+		p, ok := pods(backend.Pod)
+		a := backend.Addr.Addr()
+		selected := portFromService && svc != nil && svc.Selector != "" && p.Matches(svc.Selector)
 		return !ok || p.AddrOfFamily(a.Is6()) != a || (p.HostNetwork && !selected)
 	})
 }

@@ -15,40 +15,40 @@ import (
 
 // compareKernel reads the kernel's rules for this connection. If they differ from the plan, the verdict follows the
 // kernel, because the packets do too.
-func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
+func (t *trace) compareKernel(svc *model.Service, f model.Frontend, node *model.Node, scope model.Scope) {
 	client := t.from.ownAddr(t.result.Addr.Addr().Is6())
 	nodePort := f.Kind == model.NodePort
 
 	var kernel explain.KernelState
 	err := explain.ErrNotVisible
 	if !t.from.indirect {
-		at := explain.Frontend{Service: s.Name, Scope: scope, Addr: t.result.Addr, Protocol: f.Protocol, NodePort: nodePort}
-		kernel, err = t.Nodes.KernelState(n.Name, at, client)
+		frontend := explain.Frontend{Service: svc.Name, Scope: scope, Addr: t.result.Addr, Protocol: f.Protocol, NodePort: nodePort}
+		kernel, err = t.Nodes.KernelState(node.Name, frontend, client)
 	}
 
 	t.kernelQueried = !errors.Is(err, explain.ErrNotVisible)
 	if t.kernelQueried && err != nil {
-		t.result.Uncheckedf("the rules in the kernel of %s: %v", n.Name, err)
+		t.result.Uncheckedf("the rules in the kernel of %s: %v", node.Name, err)
 		return
 	}
 
 	if t.kernelQueried {
 		key := nftables.Key{Scope: scope, Addr: t.result.Addr.Addr(), Protocol: f.Protocol, Port: t.result.Addr.Port()}
-		n = cmp.Or(kernel.Node, n)
-		if nodePort && n.KubeProxy != nil {
+		node = cmp.Or(kernel.Node, node)
+		if nodePort && node.KubeProxy != nil {
 			key = key.WithUnspecifiedAddr()
 		}
 		if kernel.Found {
 			t.result.Counters = &kernel.Counted
 		}
-		if plan, pool, ok := nftables.PlanService(s, n, false).Frontend(key); ok {
-			addKernelDifferences(t.result, n.Name, plan, pool, kernel)
+		if plan, pool, ok := nftables.PlanService(svc, node, false).Frontend(key); ok {
+			addKernelDifferences(t.result, node.Name, plan, pool, kernel)
 		}
 	}
 
-	t.noteDraining(s, n.Name, kernel.Old)
-	if s.SessionAffinity > 0 && t.result.Verdict == explain.Delivered {
-		applySessionAffinity(t.result, s, client, kernel.Pin, t.kernelQueried)
+	t.noteDraining(svc, node.Name, kernel.Old)
+	if svc.SessionAffinity > 0 && t.result.Verdict == explain.Delivered {
+		applySessionAffinity(t.result, svc, client, kernel.Pin, t.kernelQueried)
 	}
 }
 
@@ -86,7 +86,7 @@ func addKernelDifferences(
 // applySessionAffinity narrows the result to the backend that session affinity has pinned the client to. If there is no
 // pin, it only adds a note. kernelQueried tells whether pin was read from the kernel.
 func applySessionAffinity(
-	r *explain.Result, s *model.Service, client netip.Addr, pin explain.AffinityPin, kernelQueried bool,
+	r *explain.Result, svc *model.Service, client netip.Addr, pin explain.AffinityPin, kernelQueried bool,
 ) {
 	i := slices.IndexFunc(r.Backends, func(c explain.Backend) bool { return c.Addr == pin.Backend })
 	switch {
@@ -106,12 +106,12 @@ func applySessionAffinity(
 		r.EqualizeProbabilities()
 		r.FailIfNoBackendAnswers()
 		r.Notef("session affinity: %s keeps %s for %s more, and for %s after each new connection",
-			client, pin.Backend, pin.TTL.Round(time.Second), s.SessionAffinity)
+			client, pin.Backend, pin.TTL.Round(time.Second), svc.SessionAffinity)
 	case kernelQueried && client.IsValid():
 		r.Notef("session affinity: %s has no backend yet; it keeps the one that it gets until %s after its last connection",
-			client, s.SessionAffinity)
+			client, svc.SessionAffinity)
 	default:
 		r.Notef("session affinity: a client that returns within %s reaches the same backend; --from ADDRESS says which",
-			s.SessionAffinity)
+			svc.SessionAffinity)
 	}
 }

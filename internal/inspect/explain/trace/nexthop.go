@@ -31,9 +31,9 @@ func (t *trace) followEndpoint(
 		return explain.Delivered, ""
 	}
 
-	m := t.Snapshot.NodeByAddr(to)
+	endpointNode := t.Snapshot.NodeByAddr(to)
 	switch {
-	case m == node:
+	case endpointNode == node:
 		listens, known := t.nodeListens(node, endpoint)
 		if s, _, ok := t.FrontendAt(endpoint, t.to.Protocol); ok && !listens {
 			return explain.Refused, fmt.Sprintf("it is an address of Service %s on %s, which translates a connection only once",
@@ -43,8 +43,8 @@ func (t *trace) followEndpoint(
 			return explain.Refused, fmt.Sprintf("no program on %s listens at port %d", node.Name, endpoint.Port())
 		}
 		return explain.Delivered, ""
-	case m != nil:
-		return t.followNodeHop(node, m, endpoint)
+	case endpointNode != nil:
+		return t.followNodeHop(node, endpointNode, endpoint)
 	}
 
 	owner := t.ServiceByAddr(to)
@@ -54,8 +54,8 @@ func (t *trace) followEndpoint(
 		// announces it.
 		announcement := t.AnnouncePlan().Lookup(to)
 		if announcement != nil && t.from.Kind == explain.FromNode && t.from.Node == node.Name {
-			if m := t.Snapshot.NodeByName(announcement.Node); m != nil && m != node {
-				return t.followNodeHop(node, m, endpoint)
+			if endpointNode := t.Snapshot.NodeByName(announcement.Node); endpointNode != nil && endpointNode != node {
+				return t.followNodeHop(node, endpointNode, endpoint)
 			}
 			for _, e := range t.LoadBalancers().BGPRouting(announcement).UsableEntries() {
 				if announcement.Node == "" && e.Node != node.Name { // through the router
@@ -96,30 +96,30 @@ type hopResult struct {
 
 // followNodeHop follows a connection to another node, which applies its own Services. Each hop is followed only once:
 // if the endpoints of a Service are its own NodePorts, the number of paths multiplies with every hop.
-func (t *trace) followNodeHop(from, into *model.Node, a netip.AddrPort) (v explain.Verdict, why string) {
+func (t *trace) followNodeHop(from, into *model.Node, addr netip.AddrPort) (v explain.Verdict, why string) {
 	if t.hops >= maxHops {
 		return explain.Dropped, "the connection runs in a circle, because endpoints of Services lead back to the Services"
 	}
 
-	hop := nodeHop{from: from.Name, into: into.Name, to: a, depth: t.hops}
+	hop := nodeHop{from: from.Name, into: into.Name, to: addr, depth: t.hops}
 	if cached, ok := t.hopResults[hop]; ok {
 		return cached.verdict, cached.reason
 	}
 	defer func() { t.hopResults[hop] = hopResult{verdict: v, reason: why} }()
 
-	origin := explain.Origin{Kind: explain.FromNode, Name: from.Name, Node: from.Name, Addr: from.Addr(a.Addr().Is6())}
+	origin := explain.Origin{Kind: explain.FromNode, Name: from.Name, Node: from.Name, Addr: from.Addr(addr.Addr().Is6())}
 	r, err := t.traceNextConnection(client{
 		Origin:    origin,
 		cluster:   t.Cluster,
 		entryNode: into,
 		indirect:  true,
-	}, a, t.to.Protocol)
+	}, addr, t.to.Protocol)
 	if err != nil {
 		return explain.Dropped, err.Error()
 	}
 
 	if r.Service == "" {
-		if _, known := t.nodeListens(into, a); !known || r.Verdict == explain.Delivered {
+		if _, known := t.nodeListens(into, addr); !known || r.Verdict == explain.Delivered {
 			return explain.Delivered, ""
 		}
 		return r.Verdict, r.Reason

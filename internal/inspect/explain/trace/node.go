@@ -89,13 +89,13 @@ func (t *trace) followHostPort(n *model.Node) bool {
 
 	addr := t.result.Addr
 	for _, pod := range t.Pods.PodsOnNode(n.Name) {
-		for _, h := range pod.HostPorts {
-			addrMatches := !h.Addr.IsValid() || h.Addr.IsUnspecified() || h.Addr == addr.Addr()
-			if pod.HostNetwork || !pod.Addr.IsValid() || !addrMatches || h.Port != addr.Port() || h.Protocol != t.to.Protocol {
+		for _, hostPort := range pod.HostPorts {
+			addrMatches := !hostPort.Addr.IsValid() || hostPort.Addr.IsUnspecified() || hostPort.Addr == addr.Addr()
+			if pod.HostNetwork || !pod.Addr.IsValid() || !addrMatches || hostPort.Port != addr.Port() || hostPort.Protocol != t.to.Protocol {
 				continue
 			}
 
-			t.addDirectBackend(netip.AddrPortFrom(pod.AddrOfFamily(addr.Addr().Is6()), h.PodPort), &model.Backend{
+			t.addDirectBackend(netip.AddrPortFrom(pod.AddrOfFamily(addr.Addr().Is6()), hostPort.PodPort), &model.Backend{
 				Addr:     addr,
 				NodeName: n.Name,
 				Pod:      pod.Namespace + "/" + pod.Name,
@@ -103,13 +103,13 @@ func (t *trace) followHostPort(n *model.Node) bool {
 				Serving:  true,
 			})
 
-			if c := &t.result.Backends[0]; c.Addr.Addr() == t.from.ownAddr(addr.Addr().Is6()) {
-				c.Source = n.Addr(addr.Addr().Is6()).String()
-				c.SourceReason = "masqueraded because the pod reaches itself through a port of its node"
+			if backend := &t.result.Backends[0]; backend.Addr.Addr() == t.from.ownAddr(addr.Addr().Is6()) {
+				backend.Source = n.Addr(addr.Addr().Is6()).String()
+				backend.SourceReason = "masqueraded because the pod reaches itself through a port of its node"
 			}
 
 			t.result.EqualizeProbabilities()
-			t.result.Deliver("pod %s/%s has port %d of %s, by its hostPort", pod.Namespace, pod.Name, h.Port, n.Name)
+			t.result.Deliver("pod %s/%s has port %d of %s, by its hostPort", pod.Namespace, pod.Name, hostPort.Port, n.Name)
 			t.followRequestAtPod(pod)
 			return true
 		}
@@ -144,14 +144,14 @@ func (t *trace) isIngressProxyPort(port uint16) bool {
 
 // followLoopback sets the verdict for a connection to a loopback address, which means the client itself.
 func (t *trace) followLoopback() {
-	a := t.result.Addr
+	addr := t.result.Addr
 	if n := t.Snapshot.NodeByName(t.from.Node); n != nil && t.from.Kind == explain.FromNode {
-		if a.Addr().Is4() && t.followHostPort(n) { // only IPv4 loopback traffic can be routed to a pod
+		if addr.Addr().Is4() && t.followHostPort(n) { // only IPv4 loopback traffic can be routed to a pod
 			return
 		}
-		if listens, _ := t.nodeListens(n, a); listens {
+		if listens, _ := t.nodeListens(n, addr); listens {
 			t.result.Deliver("a program on %s itself listens there", n.Name)
-			t.setHostBackend(a.Addr().String(), explain.SourceUnchanged)
+			t.setHostBackend(addr.Addr().String(), explain.SourceUnchanged)
 			return
 		}
 	}
@@ -161,8 +161,8 @@ func (t *trace) followLoopback() {
 	}
 
 	t.result.Refuse(model.PortClosed,
-		"%s always means the client itself, and the client refuses unless a program listens there", a.Addr())
-	t.adviseNodePorts(a.Port())
+		"%s always means the client itself, and the client refuses unless a program listens there", addr.Addr())
+	t.adviseNodePorts(addr.Port())
 	if t.from.Kind == explain.FromPod {
 		t.result.Advise("to reach another pod, use the name of its Service")
 	}
@@ -232,12 +232,12 @@ func (t *trace) diagnoseLoopbackOnly(n *model.Node) bool {
 
 	for _, p := range t.Pods.PodsOnNode(n.Name) {
 		if p.HostNetwork && !p.IsTerminated() {
-			program := t.InspectPodPort(&p, t.result.Addr, t.to.Protocol)
-			if program.LoopbackOnly {
+			state := t.InspectPodPort(&p, t.result.Addr, t.to.Protocol)
+			if state.LoopbackOnly {
 				t.result.Advise("let the program listen at all addresses (0.0.0.0 or ::), or at that of the node")
-				t.result.SetRootCause(model.Finding{Code: model.PortClosed, Text: "on " + n.Name + ", " + program.RefusalReason})
+				t.result.SetRootCause(model.Finding{Code: model.PortClosed, Text: "on " + n.Name + ", " + state.RefusalReason})
 			}
-			return program.LoopbackOnly
+			return state.LoopbackOnly
 		}
 	}
 	return false

@@ -46,56 +46,56 @@ func (t *trace) followWithoutFrontend() {
 
 // failAtServiceAddress fails a connection to a Service's address at a port that is not served there. It returns false
 // for an externalIP, because its other ports do not belong to the Service.
-func (t *trace) failAtServiceAddress(s *model.Service) bool {
+func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 	addr := t.result.Addr
 	isBalancerAddr := func(f model.Frontend) bool {
 		return f.Kind == model.LoadBalancer && !f.SharedWithHost && f.Addr.Addr() == addr.Addr()
 	}
 
 	switch {
-	case !s.Proxied:
+	case !svc.Proxied:
 		t.result.Drop(model.ClassUnserved,
-			"Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", s.Name)
+			"Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", svc.Name)
 		t.result.Advise("remove the label, and minato serves it")
-	case slices.Contains(s.ClusterIPs, addr.Addr()) && t.from.isUnrouted():
+	case slices.Contains(svc.ClusterIPs, addr.Addr()) && t.from.isUnrouted():
 		t.failUnrouted("a ClusterIP")
-		adviseExternalAddresses(t.result, s)
-	case slices.Contains(s.ClusterIPs, addr.Addr()):
-		t.result.Refuse(model.PortMissing, "Service %s has no port %d/%s", s.Name, addr.Port(), t.result.Protocol)
+		adviseExternalAddresses(t.result, svc)
+	case slices.Contains(svc.ClusterIPs, addr.Addr()):
+		t.result.Refuse(model.PortMissing, "Service %s has no port %d/%s", svc.Name, addr.Port(), t.result.Protocol)
 		if t.IPTables { // iptables mode has rules only for the Service's ports; other packets take the default route
 			t.result.Verdict = explain.Dropped
 		}
-		advisePort(t.result, s, addr.Port())
-	case slices.ContainsFunc(s.Frontends, isBalancerAddr):
-		t.result.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", s.Name, addr.Port(),
+		advisePort(t.result, svc, addr.Port())
+	case slices.ContainsFunc(svc.Frontends, isBalancerAddr):
+		t.result.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", svc.Name, addr.Port(),
 			t.result.Protocol)
-		if slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
+		if slices.ContainsFunc(svc.Frontends, func(f model.Frontend) bool {
 			return f.Foreign && f.Addr.Addr() == addr.Addr()
 		}) {
 			t.result.Notef("the address is in no pool of minato, so another program may answer at its other ports")
 		}
-		advisePort(t.result, s, addr.Port())
+		advisePort(t.result, svc, addr.Port())
 	default:
 		return false
 	}
 
-	t.result.Service = s.Name.String()
+	t.result.Service = svc.Name.String()
 	return true
 }
 
 // advisePort lists the ports of a Service that lacks the requested one. It recognizes three common mistakes: using the
 // NodePort, the wrong protocol, or the targetPort.
-func advisePort(r *explain.Result, s *model.Service, port uint16) {
-	r.Advise("its ports are %s", explain.FormatPorts(s))
+func advisePort(r *explain.Result, svc *model.Service, port uint16) {
+	r.Advise("its ports are %s", explain.FormatPorts(svc))
 	finding := model.Finding{
-		Text: fmt.Sprintf("Service %s has only %s", s.Name, explain.FormatPorts(s)),
+		Text: fmt.Sprintf("Service %s has only %s", svc.Name, explain.FormatPorts(svc)),
 		Fix:  fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port),
 	}
 
-	r.Object = explain.ServiceRef(s.Name)
+	r.Object = explain.ServiceRef(svc.Name)
 	defer func() { r.SetRootCause(finding) }()
 
-	for _, p := range s.Ports {
+	for _, p := range svc.Ports {
 		if p.NodePort == port {
 			finding = model.Finding{
 				Text: fmt.Sprintf("%d is its NodePort, which answers only at the addresses of nodes", port),
@@ -116,9 +116,9 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 		}
 	}
 
-	for b := range s.AllBackends() {
+	for b := range svc.AllBackends() {
 		if b.Addr.Port() == port {
-			for _, p := range s.Ports {
+			for _, p := range svc.Ports {
 				if p.Name == b.PortName {
 					r.Advise("%d is the pods' port (targetPort): the Service's is %d", port, p.Port)
 					finding = model.Finding{Text: r.Advice[len(r.Advice)-1], Fix: fmt.Sprintf("connect to port %d", p.Port)}
@@ -132,7 +132,7 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 // setHostBackend makes the machine at the destination address the only backend. source is the client address that the
 // machine sees, and why is the reason for it.
 func (t *trace) setHostBackend(source, why string) {
-	c := explain.Backend{
+	backend := explain.Backend{
 		Addr:         t.result.Addr,
 		Probability:  1,
 		Source:       source,
@@ -140,25 +140,25 @@ func (t *trace) setHostBackend(source, why string) {
 		Verdict:      explain.Delivered,
 	}
 	if n := t.Snapshot.NodeByAddr(t.result.Addr.Addr()); n != nil {
-		c.Node = n.Name
+		backend.Node = n.Name
 	}
-	t.result.Backends = []explain.Backend{c}
+	t.result.Backends = []explain.Backend{backend}
 }
 
 // followPodIP sets the verdict for a connection straight to a pod's address. It returns false if the address belongs to
 // no pod and to no node's pod range.
-func (t *trace) followPodIP(a netip.AddrPort) bool {
-	node := t.NodeByPodIP(a.Addr())
-	b := t.BackendAt(a.Addr())
-	if b == nil || (node == nil && b.Pod == "") {
-		b = t.podWithoutService(a, node)
+func (t *trace) followPodIP(addr netip.AddrPort) bool {
+	node := t.NodeByPodIP(addr.Addr())
+	backend := t.BackendAt(addr.Addr())
+	if backend == nil || (node == nil && backend.Pod == "") {
+		backend = t.podWithoutService(addr, node)
 	}
 
 	switch {
-	case b == nil && node == nil:
+	case backend == nil && node == nil:
 		return false
-	case b == nil:
-		t.result.Refuse(model.AddressUnused, "no pod has the address %s: %s, which has the range, says unreachable", a.Addr(),
+	case backend == nil:
+		t.result.Refuse(model.AddressUnused, "no pod has the address %s: %s, which has the range, says unreachable", addr.Addr(),
 			node.Name)
 		t.recordUnknownAllocation()
 		t.result.Advise("a pod that was created again has a new address; connect to a Service, whose address does not change")
@@ -170,34 +170,34 @@ func (t *trace) followPodIP(a netip.AddrPort) bool {
 		return true
 	}
 
-	t.addDirectBackend(a, b)
+	t.addDirectBackend(addr, backend)
 	t.result.EqualizeProbabilities()
-	t.result.Deliver("%s is a pod's own address; no Service is involved", a.Addr())
+	t.result.Deliver("%s is a pod's own address; no Service is involved", addr.Addr())
 	return true
 }
 
 // followOutsideAddress sets the verdict for an address outside the cluster. A node can reach it only if the node has an
 // address of the same IP family.
 func (t *trace) followOutsideAddress() {
-	a := t.result.Addr.Addr()
-	n := t.Snapshot.NodeByName(t.from.Node)
-	if n != nil && len(n.Addrs) > 0 && !n.Addr(a.Is6()).IsValid() {
+	addr := t.result.Addr.Addr()
+	node := t.Snapshot.NodeByName(t.from.Node)
+	if node != nil && len(node.Addrs) > 0 && !node.Addr(addr.Is6()).IsValid() {
 		t.result.Refuse(model.AddressUnreachable,
-			"%s is outside the cluster, and %s has no address of %s to go there: the network is unreachable", a,
-			n.Name, explain.FamilyName(a))
+			"%s is outside the cluster, and %s has no address of %s to go there: the network is unreachable", addr,
+			node.Name, explain.FamilyName(addr))
 		t.result.SetRootCause(
 			model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
 		return
 	}
 
-	t.result.Deliver("%s is outside the cluster: no Service has it", a)
-	if t.VisibleNamespaces != nil && a.IsPrivate() {
-		t.result.Reason = "no Service that this account may read has the address " + a.String()
+	t.result.Deliver("%s is outside the cluster: no Service has it", addr)
+	if t.VisibleNamespaces != nil && addr.IsPrivate() {
+		t.result.Reason = "no Service that this account may read has the address " + addr.String()
 		t.result.Uncheckedf("whether a Service or a pod of another namespace has the address")
 	}
 
-	if n != nil {
-		t.setHostBackend(t.from.sourceOutsideCluster(n, a))
+	if node != nil {
+		t.setHostBackend(t.from.sourceOutsideCluster(node, addr))
 	} else {
 		t.result.Uncheckedf(uncheckedHostPort)
 	}
@@ -210,8 +210,8 @@ func (t *trace) followOutsideAddress() {
 
 // podWithoutService returns a backend for the pod with this address, for a pod that no Service selects. It returns nil
 // if there is no such pod. If pods cannot be read, every address in the node's pod range counts as a pod.
-func (t *trace) podWithoutService(a netip.AddrPort, node *model.Node) *model.Backend {
-	b := &model.Backend{Addr: a, Ready: true, Serving: true}
+func (t *trace) podWithoutService(addr netip.AddrPort, node *model.Node) *model.Backend {
+	b := &model.Backend{Addr: addr, Ready: true, Serving: true}
 	switch {
 	case node == nil && !t.APIOnly:
 		return nil
@@ -220,11 +220,11 @@ func (t *trace) podWithoutService(a netip.AddrPort, node *model.Node) *model.Bac
 		return b
 	}
 
-	p, ok := t.Pods.PodByIP(a.Addr())
+	pod, ok := t.Pods.PodByIP(addr.Addr())
 	if !ok && node != nil { // the API finds pods only by their first address
 		for _, other := range t.Pods.PodsOnNode(node.Name) {
-			if other.SecondaryAddr == a.Addr() {
-				p = other
+			if other.SecondaryAddr == addr.Addr() {
+				pod = other
 				ok = true
 			}
 		}
@@ -233,8 +233,8 @@ func (t *trace) podWithoutService(a netip.AddrPort, node *model.Node) *model.Bac
 		return nil
 	}
 
-	b.NodeName = p.Node
-	b.Pod = p.Namespace + "/" + p.Name
+	b.NodeName = pod.Node
+	b.Pod = pod.Namespace + "/" + pod.Name
 	return b
 }
 

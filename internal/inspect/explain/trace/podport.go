@@ -209,22 +209,22 @@ func (pc *backendPortCheck) adviseUnselectedPod(s *model.Service, port uint16) {
 
 // checkProtocol compares the protocol that a hop sends with the one that its backends expect. A certain mismatch fails
 // the request if affectsAll is set, which means that there are no other backends.
-func (pc *backendPortCheck) checkProtocol(h explain.Hop, s *model.Service, backends []explain.Backend, affectsAll bool,
+func (pc *backendPortCheck) checkProtocol(hop explain.Hop, svc *model.Service, backends []explain.Backend, affectsAll bool,
 	pods func(string) (model.Pod, bool)) {
 	var first model.Finding
-	for _, c := range backends {
-		if c.Verdict != explain.Delivered || c.ForwardsToService {
+	for _, backend := range backends {
+		if backend.Verdict != explain.Delivered || backend.ForwardsToService {
 			continue
 		}
 
 		var pod *model.Pod
-		if p, ok := pods(c.Pod); ok {
+		if p, ok := pods(backend.Pod); ok {
 			pod = &p
 		}
 
-		pc.h2c = pc.h2c || (h == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(s, pod, c.Addr.Port()))
-		d, certain := cause.DiagnoseProtocol(h, s, pod, c.Addr.Port())
-		first = cmp.Or(first, d)
+		pc.h2c = pc.h2c || (hop == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(svc, pod, backend.Addr.Port()))
+		finding, certain := cause.DiagnoseProtocol(hop, svc, pod, backend.Addr.Port())
+		first = cmp.Or(first, finding)
 		affectsAll = affectsAll && certain
 	}
 

@@ -181,19 +181,19 @@ func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) mo
 
 // diagnoseWrongDestination returns a finding if a request that matches no Ingress seems to be meant for a Gateway or a
 // Service.
-func (t *trace) diagnoseWrongDestination(e route.Explanation) (finding model.Finding) {
+func (t *trace) diagnoseWrongDestination(match route.Explanation) (finding model.Finding) {
 	host := t.to.Host()
 	gateways := t.Gateways().ByHost(t.to, cause.MatchRoute)
-	if len(gateways) > 0 && e.Host == "" && t.hasRoute(host) {
-		at := cmp.Or(strings.Join(t.Gateways().Addresses(gateways[0]), " or "), "the address of the Gateway")
+	if len(gateways) > 0 && match.Host == "" && t.hasRoute(host) {
+		addresses := cmp.Or(strings.Join(t.Gateways().Addresses(gateways[0]), " or "), "the address of the Gateway")
 		return model.Finding{
 			Text: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, gateways[0].Ref),
-			Fix:  fmt.Sprintf("point %s at %s, or create an Ingress for it", host, at),
+			Fix:  fmt.Sprintf("point %s at %s, or create an Ingress for it", host, addresses),
 		}
 	}
 
-	for i := range t.Snapshot.Ingresses() {
-		if i.Name.Namespace == t.to.Namespace {
+	for ing := range t.Snapshot.Ingresses() {
+		if ing.Name.Namespace == t.to.Namespace {
 			return finding
 		}
 	}
@@ -240,68 +240,68 @@ func (t *trace) recordProxyHop(plan *route.Plan, match route.Explanation) {
 
 // checkLiteralIngressPaths looks for Ingress paths of the host that are written as patterns but matched literally. It
 // skips paths that their controller may interpret differently.
-func (t *trace) checkLiteralIngressPaths(plan *route.Plan, e route.Explanation) {
-	h := plan.Port(route.IngressPort(t.to.UsesTLS())).Host(t.to.Host())
-	if h == nil || (e.Rule == nil && !e.NotFound) {
+func (t *trace) checkLiteralIngressPaths(plan *route.Plan, match route.Explanation) {
+	host := plan.Port(route.IngressPort(t.to.UsesTLS())).Host(t.to.Host())
+	if host == nil || (match.Rule == nil && !match.NotFound) {
 		return
 	}
 
-	rules := slices.DeleteFunc(slices.Clone(h.AllRules()), func(r *table.Rule) bool {
-		i := t.Snapshot.Ingress(r.Source.ObjectName)
-		if i == nil {
+	rules := slices.DeleteFunc(slices.Clone(host.AllRules()), func(r *table.Rule) bool {
+		ing := t.Snapshot.Ingress(r.Source.ObjectName)
+		if ing == nil {
 			return true
 		}
-		_, likely := t.Ingresses().IsNginxCompatible(i)
+		_, likely := t.Ingresses().IsNginxCompatible(ing)
 		return !likely && r.Type == model.PathStringPrefix // other controllers are free to read this type as they like
 	})
-	t.checkLiteralPatterns(rules, e.Rule)
+	t.checkLiteralPatterns(rules, match.Rule)
 }
 
 // addPoolBackends adds the backends of a route. The proxy connects to them directly, not through the Service's address.
-func addPoolBackends(q *explain.Request, e route.Explanation, endpoints cause.Endpoints, proxy *model.Node) {
-	pool := e.Pool
+func addPoolBackends(req *explain.Request, match route.Explanation, endpoints cause.Endpoints, proxy *model.Node) {
+	pool := match.Pool
 	forwarded := "passes the client's address on in X-Forwarded-For"
-	if e.Rule.Passthrough {
+	if match.Rule.Passthrough {
 		forwarded = "cannot pass the client's address on, because the backend ends TLS"
 	}
 
 	for _, b := range pool.Backends {
-		c := endpoints.DescribeBackend(b.Addr, b)
-		c.Probability = 1 / float64(len(pool.Backends))
-		c.Source = "the address of the Ingress controller"
-		c.SourceReason = "replaced"
+		backend := endpoints.DescribeBackend(b.Addr, b)
+		backend.Probability = 1 / float64(len(pool.Backends))
+		backend.Source = "the address of the Ingress controller"
+		backend.SourceReason = "replaced"
 		if proxy != nil {
-			c.Source = proxy.Addr(b.Addr.Addr().Is6()).String()
-			c.SourceReason = fmt.Sprintf("replaced by the Ingress proxy of %s, which %s", proxy.Name, forwarded)
+			backend.Source = proxy.Addr(b.Addr.Addr().Is6()).String()
+			backend.SourceReason = fmt.Sprintf("replaced by the Ingress proxy of %s, which %s", proxy.Name, forwarded)
 		}
-		q.Backends = append(q.Backends, c)
+		req.Backends = append(req.Backends, backend)
 	}
 
-	for _, l := range pool.Excluded {
-		q.Excluded = append(q.Excluded, endpoints.DescribeExcluded(l))
+	for _, excluded := range pool.Excluded {
+		req.Excluded = append(req.Excluded, endpoints.DescribeExcluded(excluded))
 	}
 }
 
 // describeCertificate describes the certificate that the Ingress proxy presents, and why it falls back to the default
 // one.
-func describeCertificate(e route.Explanation, defaultCert *model.Certificate) string {
-	c := e.TLS
+func describeCertificate(match route.Explanation, defaultCert *model.Certificate) string {
+	hostTLS := match.TLS
 	fallback := "the default certificate, which clients do not trust"
 	if defaultCert != nil {
 		fallback = "the default certificate, for " + strings.Join(defaultCert.Names, ", ")
 	}
 
 	switch {
-	case e.Rule != nil && e.Rule.Passthrough:
+	case match.Rule != nil && match.Rule.Passthrough:
 		return "that of the backend, which ends TLS itself"
-	case c == nil:
+	case hostTLS == nil:
 		return fallback + ": no Ingress has TLS for the host"
-	case c.Certificate == nil && c.Secret != "":
-		return fmt.Sprintf("%s: Secret %s has none for the host", fallback, c.Secret)
-	case c.Certificate == nil:
-		return fmt.Sprintf("%s: %s names no Secret", fallback, c.Source)
+	case hostTLS.Certificate == nil && hostTLS.Secret != "":
+		return fmt.Sprintf("%s: Secret %s has none for the host", fallback, hostTLS.Secret)
+	case hostTLS.Certificate == nil:
+		return fmt.Sprintf("%s: %s names no Secret", fallback, hostTLS.Source)
 	}
-	return fmt.Sprintf("the certificate of Secret %s, for %s", c.Secret, strings.Join(c.Certificate.Names, ", "))
+	return fmt.Sprintf("the certificate of Secret %s, for %s", hostTLS.Secret, strings.Join(hostTLS.Certificate.Names, ", "))
 }
 
 // followStream continues behind the Ingress proxy if the frontend is a port from the tcp-services or udp-services

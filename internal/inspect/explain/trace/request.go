@@ -28,13 +28,13 @@ func (t *trace) checkProxyScheme() bool {
 		}
 	}
 
-	h := explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
+	hop := explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
 	expects := map[uint16]explain.AppProtocol{80: explain.PlainHTTP, 443: explain.TLS}[port]
-	if expects == "" || expects == h.Protocol {
+	if expects == "" || expects == hop.Protocol {
 		return true
 	}
 
-	finding := h.MismatchFinding(fmt.Sprintf("port %d of the Ingress proxy", requestedPort), expects, !t.APIOnly, "")
+	finding := hop.MismatchFinding(fmt.Sprintf("port %d of the Ingress proxy", requestedPort), expects, !t.APIOnly, "")
 	if t.APIOnly { // a load balancer may terminate TLS
 		t.result.AddDoubt(finding)
 		return true
@@ -180,9 +180,9 @@ func (t *trace) failRedirectLoop(chain []string, last *trace) {
 // usually leads to another machine then.
 func (t *trace) hasHostRules(host string) bool {
 	_, parent, _ := strings.Cut(host, ".")
-	names := func(r model.IngressRule) bool { return r.Host == host || r.Host == "*."+parent }
-	for i := range t.Snapshot.Ingresses() {
-		if slices.ContainsFunc(i.Rules, names) {
+	matchesHost := func(r model.IngressRule) bool { return r.Host == host || r.Host == "*."+parent }
+	for ing := range t.Snapshot.Ingresses() {
+		if slices.ContainsFunc(ing.Rules, matchesHost) {
 			return true
 		}
 	}

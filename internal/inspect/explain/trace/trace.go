@@ -191,9 +191,9 @@ func (t *trace) followAddress(addr netip.Addr) error {
 		return nil
 	}
 
-	s, f, ok := t.FrontendAt(t.result.Addr, t.to.Protocol)
+	svc, frontend, ok := t.FrontendAt(t.result.Addr, t.to.Protocol)
 	if !ok && t.to.ProtocolGuessed {
-		if s, f, ok = t.FrontendAt(t.result.Addr, model.UDP); ok {
+		if svc, frontend, ok = t.FrontendAt(t.result.Addr, model.UDP); ok {
 			t.to.Protocol = model.UDP
 			t.result.Protocol = "udp"
 		}
@@ -208,12 +208,12 @@ func (t *trace) followAddress(addr netip.Addr) error {
 	}
 
 	if ok {
-		t.followFrontend(s, f)
+		t.followFrontend(svc, frontend)
 	} else if !t.followGatewayAddress() {
 		t.followWithoutFrontend()
 	}
 
-	t.noteAddressConflicts(s)
+	t.noteAddressConflicts(svc)
 	return nil
 }
 
@@ -255,50 +255,50 @@ func (t *trace) noteAddressConflicts(s *model.Service) {
 
 // resolvePort returns the port number. If the port is a name or missing, it comes from the Service that has the
 // address.
-func (t *trace) resolvePort(a netip.Addr) (uint16, error) {
+func (t *trace) resolvePort(addr netip.Addr) (uint16, error) {
 	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
 	}
 
-	s := t.ServiceByAddr(a)
-	if s == nil || len(s.Ports) == 0 {
+	svc := t.ServiceByAddr(addr)
+	if svc == nil || len(svc.Ports) == 0 {
 		if t.to.Port == "" && t.to.Name != "" {
 			return 0, nil
 		}
 		if t.to.Port != "" {
-			return 0, explain.InvalidQueryf("no Service has the address %s, so a port can only be a number there, not %q", a,
+			return 0, explain.InvalidQueryf("no Service has the address %s, so a port can only be a number there, not %q", addr,
 				t.to.Port)
 		}
 		return 0, explain.InvalidQueryf(
 			"give a port, as in %s: no Service has the address %s, so there is none to take it from",
-			netip.AddrPortFrom(a, 80), a)
+			netip.AddrPortFrom(addr, 80), addr)
 	}
-	return t.resolveServicePort(s)
+	return t.resolveServicePort(svc)
 }
 
 // resolveServicePort returns the number of the destination's port in a Service that has ports.
-func (t *trace) resolveServicePort(s *model.Service) (uint16, error) {
+func (t *trace) resolveServicePort(svc *model.Service) (uint16, error) {
 	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
 	}
 
 	if t.to.Port == "" {
 		matchesProtocol := func(p model.Port) bool { return t.to.ProtocolGuessed || p.Protocol == t.to.Protocol }
-		i := slices.IndexFunc(s.Ports, matchesProtocol)
+		i := slices.IndexFunc(svc.Ports, matchesProtocol)
 		if i < 0 {
-			return s.Ports[0].Port, nil
+			return svc.Ports[0].Port, nil
 		}
 
-		p := s.Ports[i]
+		p := svc.Ports[i]
 		t.to.Protocol = p.Protocol
 		t.result.Protocol = p.Protocol.String()
-		if len(s.Ports) > 1 {
-			t.result.Notef("no port was given: this is the first of %s", explain.FormatPorts(s))
+		if len(svc.Ports) > 1 {
+			t.result.Notef("no port was given: this is the first of %s", explain.FormatPorts(svc))
 		}
 		return p.Port, nil
 	}
 
-	for _, p := range s.Ports {
+	for _, p := range svc.Ports {
 		if p.Name == t.to.Port {
 			if t.to.ProtocolGuessed {
 				t.to.Protocol = p.Protocol
@@ -308,8 +308,8 @@ func (t *trace) resolveServicePort(s *model.Service) (uint16, error) {
 		}
 	}
 
-	return 0, explain.InvalidQueryf("Service %s has no port named %q: it has %s", s.Name,
-		t.to.Port, explain.FormatPorts(s))
+	return 0, explain.InvalidQueryf("Service %s has no port named %q: it has %s", svc.Name,
+		t.to.Port, explain.FormatPorts(svc))
 }
 
 // proxyNode returns the node whose proxy the connection has reached.

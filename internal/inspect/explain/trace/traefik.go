@@ -188,9 +188,9 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 			}
 			r.Uncheckedf("whether %s answers", uncheckedBackend)
 		default:
-			if d := t.addTraefikBackends(s, port, b.Share); d.Code != "" {
+			if finding := t.addTraefikBackends(s, port, b.Share); finding.Code != "" {
 				failedFraction += b.Share
-				rootCause = cmp.Or(rootCause, d)
+				rootCause = cmp.Or(rootCause, finding)
 			}
 		}
 	}
@@ -216,13 +216,13 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 
 // addTraefikBackends adds the serving endpoints of a Service port, all of one IP family. If there are none, it returns
 // the diagnosis.
-func (t *trace) addTraefikBackends(s *model.Service, port *model.Port, share float64) (finding model.Finding) {
+func (t *trace) addTraefikBackends(svc *model.Service, port *model.Port, share float64) (finding model.Finding) {
 	req := t.result.HTTP
-	endpoints := t.ServiceEndpoints(s, t.result)
-	req.Service = cmp.Or(req.Service, s.Name.String())
+	endpoints := t.ServiceEndpoints(svc, t.result)
+	req.Service = cmp.Or(req.Service, svc.Name.String())
 
 	var serving []*model.Backend
-	for b := range s.Backends(port.Name, port.Protocol) {
+	for b := range svc.Backends(port.Name, port.Protocol) {
 		sameFamily := len(serving) == 0 || b.Addr.Addr().Is6() == serving[0].Addr.Addr().Is6()
 		if b.Serving && b.Addr.Port() != 0 && sameFamily {
 			serving = append(serving, b)
@@ -230,20 +230,20 @@ func (t *trace) addTraefikBackends(s *model.Service, port *model.Port, share flo
 	}
 
 	if len(serving) == 0 {
-		return t.DiagnoseNoBackends(s, &model.Frontend{PortName: port.Name, Protocol: port.Protocol}, endpoints, t.result)
+		return t.DiagnoseNoBackends(svc, &model.Frontend{PortName: port.Name, Protocol: port.Protocol}, endpoints, t.result)
 	}
 
 	t.backendGroups = append(t.backendGroups, backendGroup{
-		service: s,
+		service: svc,
 		start:   len(req.Backends),
 		end:     len(req.Backends) + len(serving),
 	})
 	for _, b := range serving {
-		c := endpoints.DescribeBackend(b.Addr, b)
-		c.Probability = share / float64(len(serving))
-		c.Source = "the address of Traefik"
-		c.SourceReason = "replaced"
-		req.Backends = append(req.Backends, c)
+		backend := endpoints.DescribeBackend(b.Addr, b)
+		backend.Probability = share / float64(len(serving))
+		backend.Source = "the address of Traefik"
+		backend.SourceReason = "replaced"
+		req.Backends = append(req.Backends, backend)
 	}
 	return finding
 }
