@@ -10,26 +10,26 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// The limits for chunks. Extensions are dropped, so they must not be a way to send bytes without end.
+// Limits for chunked encoding. Chunk extensions are discarded, so without a limit a peer could send them endlessly.
 const (
 	maxChunkLineBytes = 4 << 10 // the size and its extensions
 	maxExtensionBytes = 16 << 10
 	maxTrailerBytes   = 8 << 10
 )
 
-// bodyReader reads the content of one message, and nothing behind it.
+// bodyReader reads the body of one HTTP/1.x message and decodes chunks. It never consumes bytes of the next message.
 type bodyReader struct {
 	r              *bufio.Reader
-	remaining      int64 // of the content or the chunk; message.UnknownLength: until the connection ends
+	remaining      int64 // bytes left in the body or chunk; message.UnknownLength reads until EOF
 	chunked        bool
-	inChunk        bool // the end of a chunk comes before the next size
-	extensionBytes int  // their bytes, less those of the content
+	inChunk        bool // a chunk has started, so a CRLF precedes the next chunk size
+	extensionBytes int  // bytes of chunk extensions read, minus the bytes of content read
 	err            error
 	trailerLines   headBuffer
 	trailer        message.Header
 }
 
-// reset begins a body. A length of message.UnknownLength without chunks ends with the connection.
+// reset prepares the reader for a new body. An unchunked body of message.UnknownLength ends when the connection closes.
 func (b *bodyReader) reset(r *bufio.Reader, length int64, chunked bool) {
 	b.trailerLines.reset(maxTrailerBytes)
 	*b = bodyReader{r: r, remaining: length, chunked: chunked, trailerLines: b.trailerLines, trailer: b.trailer.Reset()}
@@ -40,7 +40,8 @@ func (b *bodyReader) reset(r *bufio.Reader, length int64, chunked bool) {
 	}
 }
 
-// Read returns io.EOF with the last bytes if it can, so that the connection is free before they are passed on.
+// Read implements io.Reader. It returns io.EOF together with the last bytes when it can, so that the connection can be
+// released before those bytes are forwarded.
 func (b *bodyReader) Read(p []byte) (n int, err error) {
 	if b.err == nil && b.chunked && b.remaining == 0 {
 		b.err = b.readChunkHeader()
@@ -72,6 +73,7 @@ func (b *bodyReader) Ready() bool {
 	if b.err != nil || !b.chunked || b.remaining > 0 {
 		return b.err != nil || b.r.Buffered() > 0
 	}
+
 	buffered, _ := b.r.Peek(b.r.Buffered())
 	line, rest, lineComplete := bytes.Cut(bytes.TrimPrefix(buffered, []byte("\r\n")), []byte("\n"))
 	if lineComplete && bytes.HasPrefix(line, []byte("0")) { // perhaps the last chunk, which ends with an empty line
@@ -80,18 +82,21 @@ func (b *bodyReader) Ready() bool {
 	return len(rest) > 0
 }
 
-// Trailer is for message.Stream.
+// Trailer implements message.Stream.
 func (b *bodyReader) Trailer() message.Header { return b.trailer }
 
-// readChunkHeader reads up to the content of the next chunk. It returns io.EOF after the last one.
+// readChunkHeader consumes everything before the next chunk's data. After the last chunk it reads the trailer and
+// returns io.EOF.
 func (b *bodyReader) readChunkHeader() error {
 	if b.inChunk {
-		if end, err := b.r.Peek(2); err != nil {
+		end, err := b.r.Peek(2)
+		if err != nil {
 			return noEOF(err)
-		} else if string(end) != "\r\n" {
+		}
+		if string(end) != "\r\n" {
 			return message.ErrAmbiguousFraming
 		}
-		_, _ = b.r.Discard(2) // they are there
+		_, _ = b.r.Discard(2) // cannot fail after Peek
 	}
 
 	raw, err := b.r.ReadSlice('\n')
@@ -107,8 +112,9 @@ func (b *bodyReader) readChunkHeader() error {
 
 	size, ok := message.ParseNumber(digits, 16)
 	b.extensionBytes += max(0, len(line)-16)
-	if !crlf || !ok || len(digits) > 16 || !isFieldValue(extension) || len(raw) >= maxChunkLineBytes ||
-		b.extensionBytes > maxExtensionBytes {
+	wellFormed := crlf && ok && len(digits) <= 16 && isFieldValue(extension)
+	tooLong := len(raw) >= maxChunkLineBytes || b.extensionBytes > maxExtensionBytes
+	if !wellFormed || tooLong {
 		return message.ErrAmbiguousFraming
 	}
 
@@ -120,6 +126,7 @@ func (b *bodyReader) readChunkHeader() error {
 	return b.readTrailer()
 }
 
+// readTrailer reads the fields after the last chunk. It returns io.EOF on success, because the body has then ended.
 func (b *bodyReader) readTrailer() error {
 	for {
 		line, crlf, err := b.trailerLines.readLine(b.r)
@@ -136,11 +143,12 @@ func (b *bodyReader) readTrailer() error {
 	}
 }
 
-// maxChunkOverhead is the most that the framing adds to a chunk of a block: four digits and two ends of lines.
+// maxChunkOverhead is the most that chunked encoding adds to one block of data: four hex digits and two CRLFs.
 const maxChunkOverhead = 8
 
-// copyBody writes the bytes in out, and then a stream. It collects what is ready, and writes before it has to wait. So
-// a short message takes one write, and no byte is held back. The memory of out must have room for some content.
+// copyBody writes the bytes already in out, followed by the body from src. It batches the data that is ready and
+// flushes before a read would block, so a short message takes one write and no byte is delayed. out is also the copy
+// buffer and must have spare capacity.
 func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked bool) (sent int64, err error) {
 	for {
 		if len(out) > 0 && (!src.Ready() || cap(out)-len(out) <= 2*maxChunkOverhead) {
@@ -151,8 +159,8 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 		}
 
 		lenBeforeRead := len(out)
-		n := 0
-		err := error(nil)
+		var n int
+		var err error
 		if chunked {
 			out, n, err = appendChunk(out, src)
 		} else {
@@ -160,8 +168,10 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 			out = out[:len(out)+n]
 		}
 
-		if length >= 0 && (sent+int64(n) > length || (err == io.EOF && sent+int64(n) < length)) {
-			// the receiver would take other bytes for the next message
+		total := sent + int64(n)
+		wrongLength := length >= 0 && (total > length || (err == io.EOF && total < length))
+		if wrongLength {
+			// The receiver would look for the next message in the wrong place.
 			out = out[:lenBeforeRead]
 			n = 0
 			err = errMalformed
@@ -175,7 +185,9 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 		if err == io.EOF {
 			err = nil
 			if chunked {
-				out = append(appendFields(append(out, "0\r\n"...), src.Trailer()), "\r\n"...)
+				out = append(out, "0\r\n"...)
+				out = appendFields(out, src.Trailer())
+				out = append(out, "\r\n"...)
 			}
 		}
 
@@ -187,24 +199,28 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 	}
 }
 
-// appendChunk reads once, into the free memory of out.
+// appendChunk reads once from src into the spare capacity of out, and encodes the data as one chunk. It returns the
+// extended buffer and the result of the read.
 func appendChunk(out []byte, src io.Reader) ([]byte, int, error) {
 	content := out[len(out)+maxChunkOverhead-2 : min(cap(out), len(out)+blockSize)-2]
 	n, err := src.Read(content)
 	if n > 0 {
-		out = append(strconv.AppendInt(out, int64(n), 16), "\r\n"...)
-		out = append(append(out, content[:n]...), "\r\n"...)
+		out = strconv.AppendInt(out, int64(n), 16)
+		out = append(out, "\r\n"...)
+		out = append(out, content[:n]...)
+		out = append(out, "\r\n"...)
 	}
 	return out, n, err
 }
 
-// appendFields writes the fields of a response. A policy can make them from anything that a client has sent, so
-// control characters become spaces.
+// appendFields appends header or trailer fields to b, skipping framing headers and invalid names. A policy can build
+// values from client input, so control characters are replaced with spaces.
 func appendFields(b []byte, h message.Header) []byte {
 	for _, f := range h {
 		if message.IsFramingHeader(f.Name) || !isToken(f.Name) {
 			continue
 		}
+
 		b = appendField(b, f.Name, f.Value)
 		if !isFieldValue(f.Value) {
 			value := b[len(b)-2-len(f.Value) : len(b)-2]

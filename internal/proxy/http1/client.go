@@ -22,22 +22,22 @@ type Client struct {
 	idle idleConnPool
 }
 
-// NewClient returns a Client that keeps a connection for the time idle after a response.
+// NewClient returns a Client that keeps idle connections open for idleTimeout.
 func NewClient(dial message.DialFunc, idleTimeout time.Duration) *Client {
 	return &Client{dial: dial, idle: idleConnPool{idleTimeout: idleTimeout}}
 }
 
-// CloseIdle is for message.Transport.
+// CloseIdle implements message.Transport.
 func (c *Client) CloseIdle() { c.idle.closeAll() }
 
-// roundTrip has the memory for one request to a backend. It is also the Stream of the response.
+// roundTrip holds the state and buffers of one request to a backend. It is also the Stream of the response body.
 type roundTrip struct {
 	client           *Client
 	conn             *backendConn // nil once the response has been read
 	upload           *upload      // nil unless the request has a Stream
 	reusable         bool         // the connection may be kept after the response
 	sawMalformedLine bool         // the response had a malformed line
-	out              []byte       // the request, as far as it is in memory
+	out              []byte       // the encoded request, except for a streamed body
 	in               *bufio.Reader
 	head             headBuffer
 	bodyReader
@@ -46,14 +46,17 @@ type roundTrip struct {
 
 var roundTripPool = sync.Pool{New: func() any { return &roundTrip{in: bufio.NewReaderSize(nil, smallBlockSize)} }}
 
-// RoundTrip is for message.Transport. A backend may close a kept connection just when a request is sent over it. If the
-// request is repeatable, RoundTrip then sends it once more, over a new connection.
+// RoundTrip implements message.Transport. A backend may close an idle connection just as a request is sent on it. If
+// the request is replayable, RoundTrip then retries once on a new connection.
 func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) (err error) {
 	x := roundTripPool.Get().(*roundTrip)
 	x.client = c
 	x.sawMalformedLine = false
-	if x.out, err = appendRequest(x.out, req); err == nil {
-		err = x.sendRequest(ctx, req, c.idle.get(x.scratch[:]))
+
+	x.out, err = appendRequest(x.out, req)
+	if err == nil {
+		idleConn := c.idle.get(x.scratch[:])
+		err = x.sendRequest(ctx, req, idleConn)
 	}
 	if err == nil {
 		err = x.readResponse(req, res)
@@ -65,7 +68,7 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 	return err
 }
 
-// sendRequest writes the request, and waits until the response begins. kept may be nil.
+// sendRequest writes the request and waits for the first byte of the response. It dials if idleConn is nil.
 func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleConn *backendConn) error {
 	x.conn = idleConn
 	if idleConn == nil {
@@ -78,18 +81,23 @@ func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleC
 
 	x.conn.socket.WatchContext(ctx)
 	x.in.Reset(x.conn.Conn)
-	var err error
-	if req.Body.Stream == nil && x.conn.Conn == net.Conn(x.conn.socket) && idleConn != nil {
-		x.conn.socket.WriteOnNextRead(x.out)
-	} else if _, err = x.conn.Write(x.out); err == nil && req.Body.Stream != nil {
-		x.upload = startUpload(x.conn, req.Body)
-	}
 
+	var err error
+	plaintext := x.conn.Conn == net.Conn(x.conn.socket)
+	if req.Body.Stream == nil && plaintext && idleConn != nil {
+		x.conn.socket.WriteOnNextRead(x.out)
+	} else {
+		_, err = x.conn.Write(x.out)
+		if err == nil && req.Body.Stream != nil {
+			x.upload = startUpload(x.conn, req.Body)
+		}
+	}
 	if err == nil {
 		_, err = x.in.Peek(1)
 	}
 
-	if err != nil && idleConn != nil && req.IsReplayable() && !wire.IsTimeout(err) && ctx.Err() == nil {
+	idleConnBroken := err != nil && idleConn != nil && !wire.IsTimeout(err)
+	if idleConnBroken && req.IsReplayable() && ctx.Err() == nil {
 		x.releaseConn(false)
 		x.upload = nil
 		return x.sendRequest(ctx, req, nil)
@@ -99,16 +107,21 @@ func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleC
 
 var errUnsafeRequestLine = errors.New("the request line or the host has spaces or control characters")
 
-// appendRequest writes all of a request but its Stream. A policy can make the parts from anything that a client has
-// sent, so they are checked again.
+// appendRequest appends the encoded request to b, except for a streamed body. A policy can build any part of the
+// request from client input, so the parts are validated again.
 func appendRequest(b []byte, r *message.Request) ([]byte, error) {
-	if !isToken(r.Method) || r.Path == "" || !isVisibleText(r.Path) || !isVisibleText(r.Query) || !httpguts.ValidHostHeader(r.Host) {
+	validTarget := r.Path != "" && isVisibleText(r.Path) && isVisibleText(r.Query)
+	if !isToken(r.Method) || !validTarget || !httpguts.ValidHostHeader(r.Host) {
 		return b, errUnsafeRequestLine
 	}
 
-	b = append(append(b, r.Method...), ' ')
-	b = append(append(b, r.Path...), r.Query...)
-	b = appendField(append(b, " HTTP/1.1\r\n"...), "Host", r.Host)
+	b = append(b, r.Method...)
+	b = append(b, ' ')
+	b = append(b, r.Path...)
+	b = append(b, r.Query...)
+	b = append(b, " HTTP/1.1\r\n"...)
+
+	b = appendField(b, "Host", r.Host)
 	for _, f := range r.Header {
 		if !isToken(f.Name) || !isFieldValue(f.Value) {
 			return b, fmt.Errorf("header %q has control characters", f.Name)
@@ -119,7 +132,8 @@ func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 	}
 
 	if r.Upgrade != "" {
-		b = appendField(appendField(b, "Connection", "Upgrade"), "Upgrade", r.Upgrade)
+		b = appendField(b, "Connection", "Upgrade")
+		b = appendField(b, "Upgrade", r.Upgrade)
 	} else if r.CloseConn {
 		b = appendField(b, "Connection", "close")
 	}
@@ -130,16 +144,23 @@ func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 	case r.Body.Length > 0, m == http.MethodPost, m == http.MethodPut, m == http.MethodPatch:
 		b = appendContentLength(b, r.Body.Length)
 	}
-	return append(append(b, "\r\n"...), r.Body.Bytes...), nil
+
+	b = append(b, "\r\n"...)
+	return append(b, r.Body.Bytes...), nil
 }
 
-// releaseConn keeps the connection if its next bytes belong to the next response, and closes it otherwise.
+// releaseConn returns the connection to the idle pool if the request and response are both complete and nothing else
+// has arrived. Otherwise it closes the connection.
 func (x *roundTrip) releaseConn(bodyComplete bool) {
 	c := x.conn
 	if c == nil {
 		return
 	}
-	keep := c.socket.UnwatchContext() && bodyComplete && x.reusable && x.in.Buffered() == 0 && x.upload.awaitSuccess()
+
+	stillOpen := c.socket.UnwatchContext()
+	responseClean := bodyComplete && x.reusable && x.in.Buffered() == 0
+	keep := stillOpen && responseClean && x.upload.awaitSuccess()
+
 	x.conn = nil
 	if keep {
 		x.client.idle.put(c)
@@ -148,9 +169,9 @@ func (x *roundTrip) releaseConn(bodyComplete bool) {
 	}
 }
 
-// Close ends the connection unless the response was read to its end.
+// Close returns x to its pool. It closes the connection unless the response was read completely.
 func (x *roundTrip) Close() error {
-	if x.client == nil { // or two requests would get the same call
+	if x.client == nil { // already closed; pooling x twice would hand it to two requests
 		return nil
 	}
 

@@ -8,10 +8,10 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// disconnectWatcher is the context of a connection's requests. It ends when the client goes away.
+// disconnectWatcher is the context for the requests of one connection. It is cancelled when the client disconnects.
 //
-// Only a read shows that, and a read needs a goroutine. So the watch begins when somebody asks for Done, which most
-// requests never do, and not before the request's body has been read.
+// Detecting a disconnect takes a blocking read, and so a goroutine. That read starts only once Done has been called,
+// which most requests never do, and the request body has been consumed.
 type disconnectWatcher struct {
 	context.Context
 	cancel context.CancelFunc
@@ -20,7 +20,7 @@ type disconnectWatcher struct {
 	mu            sync.Mutex
 	doneRequested bool
 	readAllowed   bool
-	readDone      chan struct{} // closed when the read has ended; nil if none has begun
+	readDone      chan struct{} // closed when the background read returns; nil if none was started
 }
 
 func (w *disconnectWatcher) init(parent context.Context, c *conn) {
@@ -28,7 +28,7 @@ func (w *disconnectWatcher) init(parent context.Context, c *conn) {
 	w.conn = c
 }
 
-// Done is for context.Context.
+// Done implements context.Context. It also enables the detection of a disconnect.
 func (w *disconnectWatcher) Done() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -37,7 +37,7 @@ func (w *disconnectWatcher) Done() <-chan struct{} {
 	return w.Context.Done()
 }
 
-// allowRead says that nothing else reads the connection until stop.
+// allowRead permits the background read. Nothing else may read the connection until stop is called.
 func (w *disconnectWatcher) allowRead() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -45,13 +45,15 @@ func (w *disconnectWatcher) allowRead() {
 	w.startIfNeeded()
 }
 
+// startIfNeeded starts the background read once it is both requested and allowed. The caller holds w.mu.
 func (w *disconnectWatcher) startIfNeeded() {
 	if !w.doneRequested || !w.readAllowed || w.readDone != nil {
 		return
 	}
+
 	done := make(chan struct{})
 	w.readDone = done
-	_ = w.conn.SetReadDeadline(time.Time{}) // an error shows in the read
+	_ = w.conn.SetReadDeadline(time.Time{}) // the read reports any error
 	go func() {
 		err := w.conn.peekByte()
 		close(done) // before cancel, which may lead to Done
@@ -61,15 +63,16 @@ func (w *disconnectWatcher) startIfNeeded() {
 	}()
 }
 
-// stop returns when the watch no longer reads the connection.
+// stop interrupts the background read, waits for it to return, and resets the watcher for the next request.
 func (w *disconnectWatcher) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.readDone != nil {
-		// an error says that the connection is gone, which ends the read too
+		// An error means that the connection is closed, which also ends the read.
 		_ = w.conn.SetReadDeadline(wire.ExpiredDeadline())
 		<-w.readDone
 	}
+
 	w.doneRequested = false
 	w.readAllowed = false
 	w.readDone = nil

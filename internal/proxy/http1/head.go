@@ -1,17 +1,18 @@
-// Package http1 is minato's own engine for HTTP/1.1, as server and as client. One goroutine reads a request, writes it
-// to the backend, and passes the response on. A plain request needs no allocation.
+// Package http1 is minato's own HTTP/1.1 server and client. One goroutine reads a request, writes it to the backend,
+// and forwards the response. A plain request needs no allocation.
 //
-// It never forwards framing: it reads each message into fields and content, and writes a new one. Requests are read
-// at least as strictly as by nginx. Responses may have the habits of small devices, unless their framing is in doubt.
+// Framing is never forwarded: each message is parsed into header fields and a body, and encoded again. Requests are
+// parsed at least as strictly as in nginx. Responses may have the quirks of embedded devices, unless these make the
+// framing ambiguous.
 //
 // The files, in reading order:
 //
-//	server.go    the connections of clients, from one request to the next
-//	request.go   reads a request; head.go and body.go have what it shares with responses
-//	respond.go   writes the response
-//	disconnect.go     notices that a client has gone away
-//	client.go    sends a request to a backend, over a connection from idle.go; upload.go sends its body
-//	response.go  reads the response
+//	server.go      serves client connections, one request after another
+//	request.go     reads a request; head.go and body.go hold the parsing shared with responses
+//	respond.go     writes the response
+//	disconnect.go  detects that a client has disconnected
+//	client.go      sends a request to a backend, over a connection from idle.go; upload.go sends its body
+//	response.go    reads the backend's response
 package http1
 
 import (
@@ -31,13 +32,14 @@ var (
 	errMalformed      = errors.New("the message is malformed")
 )
 
-// headBuffer has the lines of one message. The strings of the message point into it.
+// headBuffer stores the start line and header lines of one message. The parsed strings point into this buffer.
 type headBuffer struct {
 	text      []byte
 	remaining int // bytes that may still be read
 }
 
-// reset forgets the message. It erases the text, so that a string that was kept by mistake shows no secret of it.
+// reset empties the buffer and sets the size limit for the next message. It zeroes the old text, so that a string
+// retained by mistake cannot leak a secret.
 func (h *headBuffer) reset(limit int) {
 	clear(h.text)
 	h.text = h.text[:0]
@@ -47,7 +49,7 @@ func (h *headBuffer) reset(limit int) {
 	}
 }
 
-// readLine reads a line, and returns it without its end. crlf is false if that was a line feed alone.
+// readLine reads one line and returns it without the line ending. crlf is false if the line ended with a bare LF.
 func (h *headBuffer) readLine(r *bufio.Reader) (line string, crlf bool, err error) {
 	start := len(h.text)
 	for err = bufio.ErrBufferFull; err == bufio.ErrBufferFull; {
@@ -59,7 +61,6 @@ func (h *headBuffer) readLine(r *bufio.Reader) (line string, crlf bool, err erro
 		}
 		h.text = append(h.text, part...)
 	}
-
 	if err != nil {
 		return "", false, noEOF(err)
 	}
@@ -68,7 +69,7 @@ func (h *headBuffer) readLine(r *bufio.Reader) (line string, crlf bool, err erro
 	return line, crlf, nil
 }
 
-// readUnfoldedLine reads a line of a header together with the indented lines that continue it. Each fold becomes one space
+// readUnfoldedLine reads a header line together with the indented lines that continue it. Each fold becomes one space
 // (RFC 9112, section 5.2).
 func (h *headBuffer) readUnfoldedLine(r *bufio.Reader) (string, error) {
 	start := len(h.text)
@@ -81,12 +82,16 @@ func (h *headBuffer) readUnfoldedLine(r *bufio.Reader) (string, error) {
 		if folded, err := h.skipIndent(r); err != nil || !folded {
 			return line, err
 		}
-		if name, _, _ := strings.Cut(line, ":"); message.IsFramingHeader(name) { // readers disagree about such a value
+		name, _, _ := strings.Cut(line, ":")
+		if message.IsFramingHeader(name) { // parsers disagree about folded framing headers
 			return "", errMalformed
 		}
-		h.text = append(h.text[:start+len(strings.TrimRight(line, " \t"))], ' ')
+
+		trimmed := strings.TrimRight(line, " \t")
+		h.text = append(h.text[:start+len(trimmed)], ' ')
 		continuationStart := len(h.text)
-		if line, _, err = h.readLine(r); err != nil {
+		line, _, err = h.readLine(r)
+		if err != nil {
 			return "", err
 		}
 		line = message.UnsafeString(h.text[start : continuationStart+len(line)])
@@ -100,13 +105,13 @@ func (h *headBuffer) skipIndent(r *bufio.Reader) (indented bool, err error) {
 		if err != nil || (next[0] != ' ' && next[0] != '\t') {
 			return indented, noEOF(err)
 		}
-		_, _ = r.Discard(1) // it is there
+		_, _ = r.Discard(1) // cannot fail after Peek
 		indented = true
 	}
 	return indented, errHeaderTooLarge
 }
 
-// noEOF returns the error for a message that has not ended.
+// noEOF converts io.EOF to io.ErrUnexpectedEOF, for reads in the middle of a message.
 func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
@@ -114,15 +119,16 @@ func noEOF(err error) error {
 	return err
 }
 
-// parseField divides a line into its name and its value. The value keeps tabs at its ends, because they make a length
-// ambiguous.
+// parseField splits a header line into name and value. It trims spaces but not tabs, so that a Content-Length
+// surrounded by tabs can be rejected as ambiguous.
 func parseField(line string) (f message.Field, ok bool) {
 	colon := strings.IndexByte(line, ':')
 	if colon < 0 {
 		return f, false
 	}
+
 	f = message.Field{Name: line[:colon], Value: strings.TrimPrefix(line[colon+1:], " ")}
-	if n := len(f.Value); n > 0 && (f.Value[0] == ' ' || f.Value[n-1] == ' ') { // rare, and Trim takes long
+	if n := len(f.Value); n > 0 && (f.Value[0] == ' ' || f.Value[n-1] == ' ') { // Trim is slow and rarely needed
 		f.Value = strings.Trim(f.Value, " ")
 	}
 	return f, isToken(f.Name) && isFieldValue(f.Value)
@@ -135,6 +141,7 @@ func trimWhitespace(value string) string {
 	return strings.Trim(value, " \t")
 }
 
+// tokenBytes marks the bytes that are valid in an HTTP token, such as a method or a header name.
 var tokenBytes = func() (is [256]bool) {
 	for _, c := range "!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ" {
 		is[c] = true
@@ -142,10 +149,12 @@ var tokenBytes = func() (is [256]bool) {
 	return is
 }()
 
+// isToken reports whether s is a non-empty HTTP token. It checks four bytes at a time, because every header name is
+// checked both when it is read and when it is written.
 func isToken(s string) bool {
 	rest := s
 	for len(rest) >= 4 && tokenBytes[rest[0]] && tokenBytes[rest[1]] && tokenBytes[rest[2]] && tokenBytes[rest[3]] {
-		rest = rest[4:] // four bytes at a time, because each name is checked when it is read and when it is written
+		rest = rest[4:]
 	}
 	for i := range len(rest) {
 		if !tokenBytes[rest[i]] {
@@ -157,7 +166,7 @@ func isToken(s string) bool {
 
 // isFieldValue reports whether a value is free of control characters other than the tab.
 func isFieldValue(s string) bool {
-	noControlBytes := func(eight string) bool { // no byte is below a space, or DEL
+	noControlBytes := func(eight string) bool { // tests eight bytes at once for DEL and bytes below a space
 		const ones, highs = 0x0101010101010101, 0x8080808080808080
 		word := binary.LittleEndian.Uint64([]byte(eight))
 		return ((word-' '*ones)|((word^(0x7f*ones))-ones))&^word&highs == 0
@@ -194,8 +203,8 @@ func isKeepAlive(protocol string, h message.Header) bool {
 	return !h.HasToken("Connection", "close") && (protocol != http10 || h.HasToken("Connection", "keep-alive"))
 }
 
-// declaresFramingTrailer reports whether a header promises a trailer with a field that is needed before the content
-// (RFC 9110, section 6.5.1). net/http refuses such a message if it has chunks.
+// declaresFramingTrailer reports whether the Trailer header announces a field that must precede the body (RFC 9110,
+// section 6.5.1). net/http rejects such a message if it is chunked.
 func declaresFramingTrailer(h message.Header) bool {
 	return h.HasToken("Trailer", "Content-Length") || h.HasToken("Trailer", "Transfer-Encoding") ||
 		h.HasToken("Trailer", "Trailer")
@@ -215,10 +224,11 @@ func appendField(b []byte, name, value string) []byte {
 
 func appendContentLength(b []byte, length int64) []byte {
 	b = append(b, "Content-Length: "...)
-	return append(strconv.AppendInt(b, length, 10), "\r\n"...)
+	b = strconv.AppendInt(b, length, 10)
+	return append(b, "\r\n"...)
 }
 
-// blockSize is how much of a body is read and written at once. Most heads and small bodies need only a small block.
+// Buffer sizes. Bodies are copied blockSize bytes at a time. Most headers and small bodies fit in smallBlockSize.
 const (
 	blockSize      = 64 << 10
 	smallBlockSize = 4 << 10

@@ -13,7 +13,7 @@ import (
 // backendConn is a connection that carries one request at a time. It has no buffer and no goroutine while it is idle.
 type backendConn struct {
 	net.Conn
-	socket    *wire.BackendConn // below TLS, or the same
+	socket    *wire.BackendConn // the socket under TLS; the same as Conn without TLS
 	idleSince time.Time
 }
 
@@ -26,8 +26,8 @@ type idleConnPool struct {
 	expiryScheduled bool           // closeExpired will be called
 }
 
-// get returns the connection that was used last, because the others may then expire. It is nil if there is none. It
-// drops connections on which something has arrived, because that would be taken for the response to the next client.
+// get returns the most recently used connection, which lets the older ones expire, or nil if the pool is empty. It
+// closes connections that received data while idle, because that data would be mistaken for the next response.
 func (i *idleConnPool) get(scratch []byte) *backendConn {
 	for {
 		i.mu.Lock()
@@ -39,6 +39,7 @@ func (i *idleConnPool) get(scratch []byte) *backendConn {
 		c := i.conns[last]
 		i.conns = slices.Delete(i.conns, last, last+1)
 		i.mu.Unlock()
+
 		if c.socket.IsReusable(c.Conn, scratch) {
 			return c
 		}
@@ -46,6 +47,7 @@ func (i *idleConnPool) get(scratch []byte) *backendConn {
 	}
 }
 
+// put adds a connection to the pool, or closes it if the pool is full.
 func (i *idleConnPool) put(c *backendConn) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -53,6 +55,7 @@ func (i *idleConnPool) put(c *backendConn) {
 		c.socket.Close()
 		return
 	}
+
 	c.idleSince = time.Now()
 	i.conns = append(i.conns, c)
 	if !i.expiryScheduled {
@@ -61,6 +64,7 @@ func (i *idleConnPool) put(c *backendConn) {
 	}
 }
 
+// closeExpired closes the connections that have been idle for too long, and schedules itself for the next expiry.
 func (i *idleConnPool) closeExpired() {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -20,7 +20,7 @@ var (
 	errBadHost            = fmt.Errorf("%w: its host", errMalformed)
 )
 
-// statusForError returns the status that answers an error of readRequest. It is 0 if the connection has failed.
+// statusForError returns the HTTP status for an error from readRequest, or 0 if the connection itself has failed.
 func statusForError(err error) int {
 	switch {
 	case errors.Is(err, errHeaderTooLarge):
@@ -35,7 +35,7 @@ func statusForError(err error) int {
 	return 0
 }
 
-// rejectReasonForError classifies an error that has a status.
+// rejectReasonForError returns the reason under which a request parsing error is counted in the metrics.
 func rejectReasonForError(err error) message.RejectReason {
 	switch err {
 	case errBadRequestLine:
@@ -50,14 +50,17 @@ func rejectReasonForError(err error) message.RejectReason {
 	return message.RejectReasonForStatus(statusForError(err))
 }
 
-// readRequest reads the head of the next request, and opens its body.
+// readRequest reads the request line and header of the next request, and prepares its body for reading.
 func (x *exchange) readRequest() error {
 	x.head.reset(message.MaxRequestHead)
 	x.request = message.Request{Header: x.request.Header.Reset(), Conn: x.conn.info}
 	r := &x.request
-	if err := x.readRequestLine(); err == errMalformed {
+
+	err := x.readRequestLine()
+	if err == errMalformed {
 		return errBadRequestLine
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 
@@ -85,8 +88,9 @@ func (x *exchange) readRequest() error {
 func (x *exchange) readRequestLine() (err error) {
 	line := ""
 	for line == "" { // empty lines may come before a request (RFC 9112, section 2.2)
-		// Another protocol, such as TLS, may never send the end of a line.
-		if first, _ := x.in.Peek(1); len(first) > 0 && !tokenBytes[first[0]] && first[0] != '\r' && first[0] != '\n' {
+		// Fail early: another protocol, such as TLS, may never send a line ending.
+		first, _ := x.in.Peek(1)
+		if len(first) > 0 && !canStartRequest(first[0]) {
 			return errMalformed
 		}
 		if line, _, err = x.head.readLine(x.in); err != nil {
@@ -108,7 +112,12 @@ func (x *exchange) readRequestLine() (err error) {
 	return errMalformed
 }
 
-// parseTarget reads the forms of RFC 9112, section 3.2.
+// canStartRequest reports whether c can be the first byte of a method, or of an empty line before it.
+func canStartRequest(c byte) bool {
+	return tokenBytes[c] || c == '\r' || c == '\n'
+}
+
+// parseTarget parses a request target in authority, origin or absolute form (RFC 9112, section 3.2).
 func parseTarget(r *message.Request) error {
 	if r.Method == http.MethodConnect && !strings.HasPrefix(r.Target, "/") {
 		r.Host = r.Target
@@ -126,16 +135,18 @@ func parseTarget(r *message.Request) error {
 	if slash := strings.IndexByte(rest, '/'); slash >= 0 {
 		r.Host, r.Path = rest[:slash], rest[slash:]
 	}
+
 	if !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") {
 		return errMalformed
 	}
-	if strings.ContainsAny(r.Host, "_~!$&'()*+,;=") { // nginx accepts these only in the header
+	if strings.ContainsAny(r.Host, "_~!$&'()*+,;=") { // nginx accepts these characters only in the Host header
 		return errMalformed
 	}
 	return checkURL(r.Target, r.Host)
 }
 
-// checkURL also refuses escapes in the host, because other parsers decode them.
+// checkURL returns errMalformed unless address is a valid URL with a host and without user info. It also rejects
+// percent-escapes in the host, because other parsers decode them.
 func checkURL(address, host string) error {
 	if host == "" || strings.Contains(host, "%") {
 		return errMalformed
@@ -146,6 +157,7 @@ func checkURL(address, host string) error {
 	return nil
 }
 
+// checkEscapes returns errMalformed unless every "%" in path is followed by two hex digits.
 func checkEscapes(path string) error {
 	for {
 		_, rest, escaped := strings.Cut(path, "%")
@@ -159,7 +171,7 @@ func checkEscapes(path string) error {
 	}
 }
 
-// readFields reads the header, and takes the host and the length of the body from it.
+// readFields reads the request's header fields, and sets the host and the body length from them.
 func (x *exchange) readFields() error {
 	r := &x.request
 	hosts, framings := 0, 0
@@ -179,12 +191,12 @@ func (x *exchange) readFields() error {
 		case len(r.Header) == message.MaxHeaderFields:
 			return errHeaderTooLarge
 		case f.Is("Host"):
-			// A filter checks the host that counts, but never sees this one beside an absolute target.
+			// An absolute target overrides the Host header. Filters then never see this value, so validate it here.
 			hosts++
 			if f.Value == "" || (r.Host != "" && !message.ValidHost(f.Value)) {
 				return errBadHost
 			}
-			if r.Host == "" { // that of the target comes first
+			if r.Host == "" { // the target's host takes precedence
 				r.Host = f.Value
 			}
 			continue
@@ -192,7 +204,8 @@ func (x *exchange) readFields() error {
 			r.Body.Length, ok = message.ParseNumber(f.Value, 10)
 			framings++
 		case f.Is("Transfer-Encoding"):
-			r.Body.Length, ok = message.UnknownLength, r.Protocol == http11 && message.Field{Name: f.Value}.Is("chunked")
+			r.Body.Length = message.UnknownLength
+			ok = r.Protocol == http11 && message.Field{Name: f.Value}.Is("chunked")
 			framings++
 		}
 
@@ -202,7 +215,8 @@ func (x *exchange) readFields() error {
 		r.Header.Add(f.Name, trimWhitespace(f.Value))
 	}
 
-	if hosts > 1 || (hosts == 0 && r.Protocol == http11) || !httpguts.ValidHostHeader(r.Host) {
+	wrongHostCount := hosts > 1 || (hosts == 0 && r.Protocol == http11)
+	if wrongHostCount || !httpguts.ValidHostHeader(r.Host) {
 		return errBadHost
 	}
 	if r.Body.Length == message.UnknownLength && declaresFramingTrailer(r.Header) {
@@ -211,7 +225,8 @@ func (x *exchange) readFields() error {
 	return nil
 }
 
-// requestBody is the exchange as the Stream of its request. Another goroutine may read it while the response is sent.
+// requestBody exposes an exchange as the message.Stream of its request body. Another goroutine may read it while the
+// response is being sent.
 type requestBody exchange
 
 func (b *requestBody) Read(p []byte) (int, error) {
@@ -219,6 +234,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if x.bodyState.CompareAndSwap(bodyUnread, bodyReading) {
 		x.sendContinue()
 	}
+
 	n, err := x.body.Read(p)
 	if err == io.EOF && x.bodyState.CompareAndSwap(bodyReading, bodyDone) {
 		x.conn.watcher.allowRead()

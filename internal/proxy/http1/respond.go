@@ -11,35 +11,41 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// SetReadDeadline is for message.Responder.
+// SetReadDeadline implements message.Responder.
 func (x *exchange) SetReadDeadline(t time.Time) error { return x.conn.SetReadDeadline(t) }
 
-// WriteInterim is for message.Responder.
+// WriteInterim implements message.Responder.
 func (x *exchange) WriteInterim(status int, h message.Header) {
-	if x.request.Protocol == http10 { // it knows no such responses
+	if x.request.Protocol == http10 { // HTTP/1.0 has no 1xx responses
 		return
 	}
+
 	x.writeMu.Lock()
 	defer x.writeMu.Unlock()
-	_, _ = x.conn.Write(append(appendFields(appendStatusLine(nil, status, ""), h), "\r\n"...)) // an error shows in Respond
+
+	out := appendStatusLine(nil, status, "")
+	out = appendFields(out, h)
+	out = append(out, "\r\n"...)
+	_, _ = x.conn.Write(out) // Respond reports any error
 }
 
-// sendContinue asks for the body, if the client waits for that.
+// sendContinue sends "100 Continue" if the client is waiting for it before sending the body.
 func (x *exchange) sendContinue() {
 	x.writeMu.Lock()
 	defer x.writeMu.Unlock()
 	if x.expectsContinue {
 		x.expectsContinue = false
-		_, _ = x.conn.Write([]byte("HTTP/1.1 100 Continue\r\n\r\n")) // an error shows in the read
+		_, _ = x.conn.Write([]byte("HTTP/1.1 100 Continue\r\n\r\n")) // the next read reports any error
 	}
 }
 
-// Respond is for message.Responder.
+// Respond implements message.Responder.
 func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 	x.writeMu.Lock()
 	bodyWithheld := x.expectsContinue // the client may or may not send its body now
 	x.expectsContinue = false
 	x.writeMu.Unlock()
+
 	if res.Tunnel != nil {
 		return 0, x.switchProtocols(res)
 	}
@@ -47,7 +53,9 @@ func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 	hasBody := message.HasBody(x.request.Method, res.Status)
 	unknownLength := hasBody && res.Body.Length == message.UnknownLength
 	chunked := unknownLength && x.request.Protocol == http11
-	x.closeAfterResponse = x.closeAfterResponse || res.CloseConn || x.conn.server.Draining() || (unknownLength && !chunked) || bodyWithheld || !x.canFindNextRequest()
+	closeRequested := x.closeAfterResponse || res.CloseConn || x.conn.server.Draining()
+	bodyEndsAtClose := unknownLength && !chunked
+	x.closeAfterResponse = closeRequested || bodyEndsAtClose || bodyWithheld || !x.canFindNextRequest()
 
 	out := x.out[:0]
 	if hasBody && (unknownLength || res.Body.Length > smallBlockSize/2) {
@@ -71,17 +79,22 @@ func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-// canFindNextRequest reports whether the start of the next request can be found. What follows a body that was read in part must
-// never be taken for a request.
+// canFindNextRequest reports whether the request body was read completely, or is unread and small enough to discard.
+// The remainder of a partly read body must never be parsed as a request.
 func (x *exchange) canFindNextRequest() bool {
 	length := x.request.Body.Length
-	return x.bodyState.Load() == bodyDone || (0 < length && length <= maxDiscardBytes && x.bodyState.Load() == bodyUnread)
+	discardable := 0 < length && length <= maxDiscardBytes
+	return x.bodyState.Load() == bodyDone || (discardable && x.bodyState.Load() == bodyUnread)
 }
 
+// appendHead appends the response's status line and header to b, adding the Date, framing and Connection fields.
 func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byte {
-	b = appendFields(appendStatusLine(b, r.Status, r.Reason), r.Header)
+	b = appendStatusLine(b, r.Status, r.Reason)
+	b = appendFields(b, r.Header)
 	if _, hasDate := r.Header.Lookup("Date"); !hasDate {
-		b = append(time.Now().UTC().AppendFormat(append(b, "Date: "...), http.TimeFormat), "\r\n"...)
+		b = append(b, "Date: "...)
+		b = time.Now().UTC().AppendFormat(b, http.TimeFormat)
+		b = append(b, "\r\n"...)
 	}
 
 	switch {
@@ -101,15 +114,18 @@ func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byt
 }
 
 func appendStatusLine(b []byte, status int, reason string) []byte {
-	b = strconv.AppendInt(append(b, "HTTP/1.1 "...), int64(status), 10)
 	if reason == "" || !isFieldValue(reason) {
 		reason = http.StatusText(status)
 	}
-	b = append(append(b, ' '), reason...)
+
+	b = append(b, "HTTP/1.1 "...)
+	b = strconv.AppendInt(b, int64(status), 10)
+	b = append(b, ' ')
+	b = append(b, reason...)
 	return append(b, "\r\n"...)
 }
 
-// switchProtocols joins the client and the backend until one of them ends.
+// switchProtocols sends the 101 response, then copies data between client and backend until the tunnel closes.
 func (x *exchange) switchProtocols(r *message.Response) error {
 	if x.bodyState.Load() != bodyDone {
 		return message.ErrAmbiguousFraming
@@ -117,9 +133,13 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 
 	c := x.conn
 	c.watcher.stop()
-	out := appendFields(appendStatusLine(x.out[:0], r.Status, r.Reason), r.Header)
-	out = appendField(appendField(out, "Connection", "Upgrade"), "Upgrade", r.Upgrade)
-	if _, err := c.Write(append(out, "\r\n"...)); err != nil {
+
+	out := appendStatusLine(x.out[:0], r.Status, r.Reason)
+	out = appendFields(out, r.Header)
+	out = appendField(out, "Connection", "Upgrade")
+	out = appendField(out, "Upgrade", r.Upgrade)
+	out = append(out, "\r\n"...)
+	if _, err := c.Write(out); err != nil {
 		return err
 	}
 
@@ -133,18 +153,22 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	return nil
 }
 
-// writeRejection answers a request that cannot be read.
+// writeRejection sends a plain-text error response for a request that could not be parsed.
 func (x *exchange) writeRejection(status int) error {
 	text := fmt.Sprintf("%d %s\n", status, http.StatusText(status))
 	x.closeAfterResponse = true
-	out := x.appendHead(x.out[:0], &message.Response{
+
+	res := &message.Response{
 		Status: status,
 		Body:   message.BytesBody([]byte(text)),
 		Header: message.Header{{Name: "Content-Type", Value: "text/plain; charset=utf-8"}},
-	}, false)
+	}
+	const chunked = false
+	out := x.appendHead(x.out[:0], res, chunked)
 	if x.request.Method != http.MethodHead {
 		out = append(out, text...)
 	}
+
 	_, err := x.conn.Write(out)
 	return err
 }

@@ -10,7 +10,8 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// readResponse reads the head of the response, and opens its body.
+// readResponse reads the final response's header and prepares its body for reading. It forwards 1xx responses that come
+// first.
 func (x *roundTrip) readResponse(req *message.Request, res *message.Response) error {
 	for range message.MaxInterimResponses + 1 {
 		protocol, err := x.readHead(res)
@@ -27,7 +28,7 @@ func (x *roundTrip) readResponse(req *message.Request, res *message.Response) er
 			return nil
 		case res.Status == http.StatusSwitchingProtocols:
 			return x.openTunnel(req, res)
-		case res.Status != http.StatusContinue && req.InterimWriter != nil: // the client's engine sends its own 100
+		case res.Status != http.StatusContinue && req.InterimWriter != nil: // the server side sends its own 100
 			res.Header.DelHopByHop()
 			req.InterimWriter.WriteInterim(res.Status, res.Header)
 		}
@@ -35,6 +36,7 @@ func (x *roundTrip) readResponse(req *message.Request, res *message.Response) er
 	return message.ErrTooManyInterim
 }
 
+// readHead parses one status line and header into res, and returns the HTTP version.
 func (x *roundTrip) readHead(res *message.Response) (protocol string, err error) {
 	x.head.reset(message.MaxResponseHead)
 	line, _, err := x.head.readLine(x.in)
@@ -45,28 +47,32 @@ func (x *roundTrip) readHead(res *message.Response) (protocol string, err error)
 	protocol, line, _ = strings.Cut(line, " ")
 	code, reason, _ := strings.Cut(strings.TrimLeft(line, " "), " ")
 	status, ok := message.ParseNumber(code, 10)
-	if (protocol != http11 && protocol != http10) || !ok || len(code) != 3 || status < 100 || !isFieldValue(reason) {
+	validVersion := protocol == http11 || protocol == http10
+	validStatus := ok && len(code) == 3 && status >= 100
+	if !validVersion || !validStatus || !isFieldValue(reason) {
 		return "", errMalformed
 	}
 
 	*res = message.Response{Status: int(status), Reason: reason, Header: res.Header.Reset()}
 	for {
-		if line, err = x.head.readUnfoldedLine(x.in); err != nil || line == "" {
+		line, err = x.head.readUnfoldedLine(x.in)
+		if err != nil || line == "" {
 			return protocol, err
 		}
+
 		if f, ok := parseField(line); ok {
 			res.Header.Add(f.Name, trimWhitespace(f.Value))
-		} else {
-			x.sawMalformedLine = true
-			if mayAffectFraming(line) {
-				return "", errMalformed
-			}
+			continue
+		}
+		x.sawMalformedLine = true
+		if mayAffectFraming(line) {
+			return "", errMalformed
 		}
 	}
 }
 
-// mayAffectFraming reports whether some reader could take a malformed line for one that says where the head or the body ends.
-// Other malformed lines are dropped, because small devices send them.
+// mayAffectFraming reports whether a lenient parser could read a malformed line as the end of the header, a
+// Content-Length or a Transfer-Encoding. Other malformed lines are only dropped, because embedded devices send them.
 func mayAffectFraming(line string) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(line, ":"), ":")
 	letters := strings.Map(func(r rune) rune {
@@ -75,23 +81,27 @@ func mayAffectFraming(line string) bool {
 		}
 		return r
 	}, strings.ToUpper(name))
-	return line[0] <= ' ' || !isFieldValue(line) || strings.HasPrefix(letters, "CONTENTLENGTH") ||
-		strings.HasPrefix(letters, "TRANSFERENCODING")
+
+	resemblesFraming := strings.HasPrefix(letters, "CONTENTLENGTH") || strings.HasPrefix(letters, "TRANSFERENCODING")
+	return line[0] <= ' ' || !isFieldValue(line) || resemblesFraming
 }
 
-// parseFraming returns what the header of a response says about its body. ok is false if that is ambiguous.
+// parseFraming returns a response's Content-Length and whether it is chunked. ok is false if the header is ambiguous.
 func parseFraming(protocol string, h message.Header) (length int64, chunked, ok bool) {
 	length = int64(message.UnknownLength)
 	digits := ""
 	for _, f := range h {
 		switch {
 		case f.Is("Content-Length"):
-			if length, ok = message.ParseNumber(f.Value, 10); !ok || (digits != "" && f.Value != digits) {
+			length, ok = message.ParseNumber(f.Value, 10)
+			conflicts := digits != "" && f.Value != digits
+			if !ok || conflicts {
 				return 0, false, false
 			}
 			digits = f.Value
 		case f.Is("Transfer-Encoding"):
-			if chunked || protocol != http11 || !(message.Field{Name: f.Value}).Is("chunked") || declaresFramingTrailer(h) {
+			valid := protocol == http11 && message.Field{Name: f.Value}.Is("chunked")
+			if chunked || !valid || declaresFramingTrailer(h) {
 				return 0, false, false
 			}
 			chunked = true
@@ -100,13 +110,15 @@ func parseFraming(protocol string, h message.Header) (length int64, chunked, ok 
 	return length, chunked, true
 }
 
+// openBody sets up res.Body for reading, and decides whether the connection can be reused afterwards.
 func (x *roundTrip) openBody(req *message.Request, res *message.Response, protocol string, length int64, chunked bool) {
 	x.upload.onResponseStarted()
 	if length == message.UnknownLength && declaresFramingTrailer(res.Header) { // the client may get the body in chunks
 		res.Header.Del("Trailer")
 	}
 
-	x.reusable = !req.CloseConn && !x.sawMalformedLine && isKeepAlive(protocol, res.Header) && !(chunked && length >= 0)
+	conflictingFraming := chunked && length >= 0
+	x.reusable = !req.CloseConn && !x.sawMalformedLine && isKeepAlive(protocol, res.Header) && !conflictingFraming
 	if chunked {
 		length = message.UnknownLength
 	}
@@ -114,7 +126,7 @@ func (x *roundTrip) openBody(req *message.Request, res *message.Response, protoc
 	res.Header.DelHopByHop()
 	res.Body = message.Body{Length: length, Stream: x}
 	if !message.HasBody(req.Method, res.Status) {
-		// A backend that announces a body where none may be is likely to send it, too.
+		// A backend that declares a body for a 204 response is likely to send one, too.
 		x.reusable = x.reusable && (res.Status != http.StatusNoContent || (length <= 0 && !chunked))
 		length = 0
 		chunked = false
@@ -127,21 +139,24 @@ func (x *roundTrip) openBody(req *message.Request, res *message.Response, protoc
 	}
 }
 
+// openTunnel handles a 101 response by handing the backend connection to the caller as res.Tunnel.
 func (x *roundTrip) openTunnel(req *message.Request, res *message.Response) error {
 	if !res.AcceptUpgrade(req) || !x.upload.awaitSuccess() {
 		return message.ErrUnexpectedUpgrade
 	}
+
 	x.conn.socket.UnwatchContext()
 	res.Header.DelHopByHop()
 	buffered, _ := x.in.Peek(x.in.Buffered())
 	res.Tunnel = wire.WithPrefix(x.conn.Conn, bytes.Clone(buffered))
+
 	x.reusable = false
 	x.reset(x.in, 0, false)
 	res.Body = message.Body{Stream: x}
 	return nil
 }
 
-// Read is for message.Stream. The connection is free for the next request as soon as the last bytes have been read.
+// Read implements message.Stream. It releases the connection as soon as the last bytes have been read.
 func (x *roundTrip) Read(p []byte) (int, error) {
 	n, err := x.bodyReader.Read(p)
 	if err != nil {

@@ -16,12 +16,12 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// Server serves the connections of clients. Its fields must not change after the first call.
+// Server serves HTTP/1.x client connections. Its fields must not change after the first call to Serve.
 type Server struct {
 	Handler           message.Handler
-	ReadHeaderTimeout time.Duration // for the whole head of a request; 0: Silence
-	IOTimeout         time.Duration // in which a client sends or takes nothing
-	IdleTimeout       time.Duration // between requests
+	ReadHeaderTimeout time.Duration // limit for reading a request's header; 0 means IOTimeout
+	IOTimeout         time.Duration // how long a client may stall while sending or receiving
+	IdleTimeout       time.Duration // how long a connection may be idle between requests
 	Log               *slog.Logger
 
 	Rejections *message.RejectionCounter // may be nil
@@ -29,7 +29,7 @@ type Server struct {
 	wire.ConnTracker
 }
 
-// conn is the connection of a client.
+// conn is an HTTP/1.x connection from a client.
 type conn struct {
 	net.Conn
 	server        *Server
@@ -38,10 +38,12 @@ type conn struct {
 	onClosed      func()
 	state         atomic.Int32
 	watcher       disconnectWatcher
-	peekedByte    [1]byte // of a request, if it was read before its time
-	hasPeekedByte bool    // first has such a byte
+	peekedByte    [1]byte // first byte of the next request, read ahead by peekByte
+	hasPeekedByte bool    // peekedByte has not been consumed yet
 
-	needsHeaderDeadline bool // the time for a head starts with the next read; most heads have arrived whole, and need none
+	// needsHeaderDeadline makes the next read start the header timeout. Most headers are already buffered completely,
+	// and so never need a deadline.
+	needsHeaderDeadline bool
 }
 
 // The values of conn.state.
@@ -49,18 +51,20 @@ const (
 	stateNew = iota // before the first request
 	stateActive
 	stateIdle   // between two requests
-	stateClosed // by Shutdown
+	stateClosed // closed by Shutdown
 )
 
 func (c *conn) Read(p []byte) (int, error) {
 	if c.hasPeekedByte && len(p) > 0 {
-		p[0], c.hasPeekedByte = c.peekedByte[0], false
+		p[0] = c.peekedByte[0]
+		c.hasPeekedByte = false
 		return 1, nil
 	}
+
 	if c.needsHeaderDeadline {
 		c.needsHeaderDeadline = false
-		// an error shows in Read
-		_ = c.SetReadDeadline(time.Now().Add(cmp.Or(c.server.ReadHeaderTimeout, c.server.IOTimeout)))
+		timeout := cmp.Or(c.server.ReadHeaderTimeout, c.server.IOTimeout)
+		_ = c.SetReadDeadline(time.Now().Add(timeout)) // the read reports any error
 	}
 	return c.Conn.Read(p)
 }
@@ -70,6 +74,7 @@ func (c *conn) peekByte() error {
 	if c.hasPeekedByte {
 		return nil
 	}
+
 	n, err := c.Conn.Read(c.peekedByte[:])
 	c.hasPeekedByte = n > 0
 	if c.hasPeekedByte {
@@ -78,7 +83,8 @@ func (c *conn) peekByte() error {
 	return err
 }
 
-// exchange has the memory for one request after the other. A connection that is idle for long gives it back.
+// exchange holds the state and buffers for serving consecutive requests on one connection. An idle connection returns
+// it to exchangePool.
 type exchange struct {
 	conn    *conn
 	in      *bufio.Reader
@@ -87,11 +93,11 @@ type exchange struct {
 	body    bodyReader
 	out     [smallBlockSize]byte
 
-	bodyState          atomic.Int32 // of the request's body
+	bodyState          atomic.Int32 // bodyUnread, bodyReading or bodyDone
 	closeAfterResponse bool         // the connection ends after the response
 	responseSent       bool         // the whole response was sent
 
-	writeMu         sync.Mutex // of expects, and of writes before the response
+	writeMu         sync.Mutex // guards expectsContinue, and writes before the final response
 	expectsContinue bool       // the client waits for 100 Continue
 }
 
@@ -104,8 +110,8 @@ const (
 
 var exchangePool = sync.Pool{New: func() any { return &exchange{in: bufio.NewReaderSize(nil, smallBlockSize)} }}
 
-// Serve answers the requests of a connection until it ends, closes it, and calls ended. It returns earlier if the
-// connection goes idle. Requests are cancelled when ctx ends.
+// Serve serves the requests on a connection, then closes it and calls onClosed. If the connection goes idle, Serve
+// returns early and another goroutine takes over. Cancelling ctx cancels the requests.
 func (s *Server) Serve(ctx context.Context, socket net.Conn, info *message.Conn, onClosed func()) {
 	c := &conn{Conn: socket, server: s, info: info, ctx: ctx, onClosed: onClosed}
 	c.watcher.init(ctx, c)
@@ -113,8 +119,8 @@ func (s *Server) Serve(ctx context.Context, socket net.Conn, info *message.Conn,
 	c.serve(cmp.Or(s.ReadHeaderTimeout, s.IOTimeout))
 }
 
-// serve waits for a request, and serves its burst. A new goroutine waits for the next one, because the stack of this
-// one has grown to several times the size that waiting needs.
+// serve waits up to timeout for a request, then serves it and any that follow closely. It leaves the next wait to a new
+// goroutine, because its own stack has by then grown to several times the size that waiting needs.
 func (c *conn) serve(timeout time.Duration) {
 	keepOpen := false
 	defer func() {
@@ -125,6 +131,7 @@ func (c *conn) serve(timeout time.Duration) {
 			go c.serve(c.server.IdleTimeout - c.server.bufferHoldTimeout())
 			return
 		}
+
 		c.watcher.cancel()
 		c.Close()
 		c.server.Remove(c)
@@ -134,12 +141,15 @@ func (c *conn) serve(timeout time.Duration) {
 	keepOpen = c.awaitFirstByte(timeout) && c.serveBurst()
 }
 
-// bufferHoldTimeout is how long a connection keeps its memory between requests.
+// bufferHoldTimeout returns how long an idle connection keeps its buffers before returning them to the pool.
 func (s *Server) bufferHoldTimeout() time.Duration { return min(time.Second, s.IdleTimeout/2) }
 
-// awaitFirstByte waits for the first byte of a request, without a buffer.
+// awaitFirstByte waits for a request without holding a buffer, and reports whether one started within timeout.
 func (c *conn) awaitFirstByte(timeout time.Duration) bool {
-	return c.SetReadDeadline(time.Now().Add(timeout)) == nil && c.peekByte() == nil
+	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
+		return false
+	}
+	return c.peekByte() == nil
 }
 
 // serveBurst serves requests as long as they follow each other closely. It reports whether the connection stays open.
@@ -147,6 +157,7 @@ func (c *conn) serveBurst() (open bool) {
 	x := exchangePool.Get().(*exchange)
 	x.conn = c
 	x.in.Reset(c)
+
 	for {
 		open = c.markActive() && x.serveRequest() && c.markIdle()
 		if !open {
@@ -160,13 +171,14 @@ func (c *conn) serveBurst() (open bool) {
 
 	x.head.reset(0)
 	x.in.Reset(nil)
-	x.conn, x.request = nil, message.Request{Header: x.request.Header.Reset()}
-	exchangePool.Put(x) // not after a panic, when another goroutine may still use it
+	x.conn = nil
+	x.request = message.Request{Header: x.request.Header.Reset()}
+	exchangePool.Put(x) // not deferred: after a panic, another goroutine may still use x
 	return open
 }
 
-// markActive marks the connection as active, unless Shutdown is closing it: no backend may get a request whose client cannot
-// get the response.
+// markActive marks the connection as active. It returns false if Shutdown is already closing the connection, so that no
+// request reaches a backend when the client cannot receive the response.
 func (c *conn) markActive() bool { return c.state.Swap(stateActive) != stateClosed }
 
 // markIdle marks the connection as idle, and reports whether it may wait for another request.
@@ -175,16 +187,19 @@ func (c *conn) markIdle() bool {
 	return !c.server.Closing()
 }
 
-// awaitNextRequest waits until another request begins. The empty line that some clients send after a body begins none.
+// awaitNextRequest waits briefly for another request to start. It skips the empty lines that some clients send after a
+// body.
 func (x *exchange) awaitNextRequest() error {
-	if err := x.conn.SetReadDeadline(time.Now().Add(x.conn.server.bufferHoldTimeout())); err != nil {
+	timeout := x.conn.server.bufferHoldTimeout()
+	if err := x.conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}
+
 	for range len("\r\n\r\n") {
 		if first, err := x.in.Peek(1); err != nil || (first[0] != '\r' && first[0] != '\n') {
 			return err
 		}
-		_, _ = x.in.Discard(1) // it is there
+		_, _ = x.in.Discard(1) // cannot fail after Peek
 	}
 	return nil
 }
@@ -214,6 +229,7 @@ func (x *exchange) serveRequest() bool {
 
 	c.server.Handler.Serve(&c.watcher, &x.request, x)
 	c.watcher.stop()
+
 	switch {
 	case !x.responseSent:
 		return false
@@ -225,9 +241,10 @@ func (x *exchange) serveRequest() bool {
 	return false
 }
 
-// maxDiscardBytes is the largest body that is read for nothing, so that its connection can be kept.
+// maxDiscardBytes is the largest unread request body that is drained to keep the connection alive.
 const maxDiscardBytes = 256 << 10
 
+// discardBody drains the unread request body, and reports whether that succeeded.
 func (x *exchange) discardBody() bool {
 	if err := x.conn.SetReadDeadline(time.Now().Add(x.conn.server.IOTimeout)); err != nil {
 		return false
@@ -239,13 +256,13 @@ func (x *exchange) discardBody() bool {
 	return err == nil
 }
 
-// CloseWhenIdle is for wire.TrackedConn. An active connection ends by itself, after its response.
+// CloseWhenIdle implements wire.TrackedConn. An active connection closes itself after its response.
 func (c *conn) CloseWhenIdle(unused bool) {
 	closableState := int32(stateIdle)
 	if unused {
 		closableState = stateNew
 	}
 	if c.state.CompareAndSwap(closableState, stateClosed) {
-		go c.Close() // that of TLS writes, and may have to wait
+		go c.Close() // closing a TLS connection writes, and so may block
 	}
 }

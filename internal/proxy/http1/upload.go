@@ -10,26 +10,33 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// upload sends the Stream of a request in a goroutine of its own, because a backend may answer before it has all of it.
-// Its methods may be called on nil, which stands for a request that was sent as a whole.
+// upload sends a streamed request body from its own goroutine, because a backend may respond before it has received the
+// whole body. A nil *upload represents a request that was sent in one write.
 type upload struct {
 	message.Stream
-	resumeReadTimeout func() // starts the clock for the response
+	resumeReadTimeout func() // starts the response timeout
 	drained           atomic.Bool
 	done              chan struct{}
-	readErr           error // this and err are set before done is closed
+	readErr           error // readErr and err are set before done is closed
 	err               error
 }
 
 func startUpload(c *backendConn, b message.Body) *upload {
-	u := &upload{Stream: b.Open(), resumeReadTimeout: sync.OnceFunc(c.socket.ResumeReadTimeout), done: make(chan struct{})}
+	u := &upload{
+		Stream:            b.Open(),
+		resumeReadTimeout: sync.OnceFunc(c.socket.ResumeReadTimeout),
+		done:              make(chan struct{}),
+	}
 	c.socket.PauseReadTimeout()
+
 	go func() {
 		block := blockPool.Get().(*[blockSize]byte)
 		defer blockPool.Put(block)
+
 		_, u.err = copyBody(c, block[:0], u, b.Length, b.Length == message.UnknownLength)
 		u.resumeReadTimeout()
-		// After other errors, the backend has closed the connection, and may have sent a response before.
+
+		// Any other error means that the backend closed the connection, possibly after sending a response.
 		abort := u.err != nil && (u.readErr != nil || u.err == errMalformed || wire.IsTimeout(u.err))
 		close(u.done)
 		if abort {
@@ -49,19 +56,23 @@ func (u *upload) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// onResponseStarted says that the response has begun. From then on, the backend's silence counts.
+// onResponseStarted resumes the backend's read timeout, which is paused during the upload.
 func (u *upload) onResponseStarted() {
 	if u != nil {
 		u.resumeReadTimeout()
 	}
 }
 
-// awaitSuccess reports whether the backend has got the whole request. It waits a moment if only the last write is missing,
-// because the response to that write may arrive before the write returns.
+// awaitSuccess reports whether the whole request was sent. If only the last write is outstanding it waits briefly,
+// because the response can arrive before that write returns.
 func (u *upload) awaitSuccess() bool {
-	if u == nil || !u.drained.Load() {
-		return u == nil
+	if u == nil {
+		return true
 	}
+	if !u.drained.Load() {
+		return false
+	}
+
 	select {
 	case <-u.done:
 		return u.err == nil
@@ -70,16 +81,19 @@ func (u *upload) awaitSuccess() bool {
 	}
 }
 
-// rootCause returns the upload's error if that has caused an error of the response.
+// rootCause explains an error in reading the response. It returns the upload's error if the upload has already failed,
+// and err otherwise.
 func (u *upload) rootCause(err error) error {
-	if u != nil && err != nil {
-		select {
-		case <-u.done:
-			if u.err != nil {
-				return u.err
-			}
-		default:
+	if u == nil || err == nil {
+		return err
+	}
+
+	select {
+	case <-u.done:
+		if u.err != nil {
+			return u.err
 		}
+	default:
 	}
 	return err
 }

@@ -2,7 +2,6 @@ package http2
 
 import (
 	"bufio"
-	"cmp"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -17,58 +16,60 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// conn is the connection of a client.
+// conn is an HTTP/2 connection from a client.
 type conn struct {
 	server  *Server
 	socket  net.Conn
 	info    *message.Conn
 	in      io.Reader
 	decoder decoder
-	framer  *h2.Framer // reads without the mutex, and writes to out with it, which never fails
+	framer  *h2.Framer // reads without mu; writes to out with mu held, and those writes never fail
 
 	mu                sync.Mutex
 	phase             phase
-	timer             *time.Timer // ends the phases serving and leaving
+	timer             *time.Timer // ends phaseServing and phaseDraining
 	idleSince         time.Time
 	shutdownScheduled bool
 
-	streams          map[uint32]*stream // those that are not closed
-	lastStreamID     uint32             // of a stream that the client has begun
-	lastAcceptedID   uint32             // the same, before the phase finishing
-	lastResetID      uint32             // the highest stream for which frames may cross a reset
-	activeHandlers   int                // streams whose Handler has not returned, closed or not
+	streams          map[uint32]*stream // open streams by ID
+	lastStreamID     uint32             // highest stream ID that the client has opened
+	lastAcceptedID   uint32             // highest stream ID opened before phaseFinishing
+	lastResetID      uint32             // highest stream ID we reset; its frames may still be in flight
+	activeHandlers   int                // running Handlers, including those of closed streams
 	unaccountedBytes int                // see maxUnaccountedBytes
 	fullSince        time.Time          // see acquireHandlerSlot
-	capacityFreed    sync.Cond          // working or unclaimed has fallen
+	capacityFreed    sync.Cond          // signalled when activeHandlers or unaccountedBytes drops
 
 	frameAllowance, resetAllowance allowance
-	freeDataFrames                 int // frames of DATA that may still cross the reset of an upload, and cost nothing
+	freeDataFrames                 int // DATA frames still tolerated for free after we reset an upload
 	inflow                         inflow
 	outflow                        outflow
 	out                            output
 }
 
-// phase says how near a connection is to its end.
+// phase is the stage of a connection's graceful shutdown.
 type phase uint8
 
 const (
 	phaseServing   phase = iota
-	phaseDraining        // the client is told to begin no more streams, but those on their way are served
+	phaseDraining        // GOAWAY was sent, but streams already in flight are still served
 	phaseFinishing       // new streams are ignored
 	phaseFinished        // nothing more is read
 )
 
-// A client has the time roundTripTimeout to react, and busyRoundTripTimeout if responses may be ahead in the socket.
+// A client gets roundTripTimeout to react to a frame, or busyRoundTripTimeout if response data may be queued ahead of
+// that frame in the socket.
 const (
 	roundTripTimeout     = time.Second
 	busyRoundTripTimeout = 10 * time.Second
 )
 
-// quietInterval is how long a client has begun no request when it counts as quiet.
+// quietInterval is how long a client must start no request to count as quiet.
 const quietInterval = 100 * time.Millisecond
 
 var errFinished = errors.New("the connection has served its last request")
 
+// newConn sets up a connection and queues the server's initial SETTINGS and WINDOW_UPDATE frames.
 func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 	c := &conn{
 		server:    s,
@@ -84,7 +85,7 @@ func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 	c.decoder.init()
 	c.out.init(socket, &c.mu, c.outflow.wakeNextSender)
 	c.in = socket
-	if !info.TLS { // TLS has a buffer
+	if !info.TLS { // TLS already buffers
 		c.in = bufio.NewReaderSize(socket, 2<<10)
 	}
 
@@ -96,14 +97,16 @@ func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 	defer c.mu.Unlock()
 
 	c.timer = time.AfterFunc(s.IdleTimeout, c.onTimer)
-	_ = c.framer.WriteSettings(h2.Setting{ID: h2.SettingMaxConcurrentStreams, Val: message.MaxStreams},
+	_ = c.framer.WriteSettings(
+		h2.Setting{ID: h2.SettingMaxConcurrentStreams, Val: message.MaxStreams},
 		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.StreamBytes)},
-		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHead})
+		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHead},
+	)
 	c.sendWindowUpdate(0, c.inflow.available-initialWindow)
 	return c
 }
 
-// readLoop takes the client's frames, and returns why there are no more; nil after a panic.
+// readLoop handles the client's frames until an error occurs, and returns that error. It returns nil after a panic.
 func (c *conn) readLoop() error {
 	defer c.server.logPanic()
 	err := c.readPreface()
@@ -113,19 +116,30 @@ func (c *conn) readLoop() error {
 	return err
 }
 
+// readPreface checks the connection's TLS parameters and reads the client preface.
 func (c *conn) readPreface() error {
-	if s := c.info.Session; s != nil &&
-		(s.Version < tls.VersionTLS12 || strings.Contains(tls.CipherSuiteName(s.CipherSuite), "_CBC_")) { // section 9.2
+	if session := c.info.Session; session != nil && isInadequateTLS(session) {
 		return h2.ConnectionError(h2.ErrCodeInadequateSecurity)
 	}
+
 	c.setReadDeadline(time.Now().Add(c.server.ReadHeaderTimeout))
 	preface := make([]byte, len(h2.ClientPreface))
-	if _, err := io.ReadFull(c.in, preface); err != nil || string(preface) != h2.ClientPreface {
-		return cmp.Or[error](err, errProtocol)
+	if _, err := io.ReadFull(c.in, preface); err != nil {
+		return err
+	}
+	if string(preface) != h2.ClientPreface {
+		return errProtocol
 	}
 	return nil
 }
 
+// isInadequateTLS reports whether HTTP/2 forbids the session's TLS version or cipher suite (RFC 9113, section 9.2).
+func isInadequateTLS(session *message.TLSSession) bool {
+	return session.Version < tls.VersionTLS12 || strings.Contains(tls.CipherSuiteName(session.CipherSuite), "_CBC_")
+}
+
+// readFrame reads and handles one frame, or one complete header block. The first frame must be SETTINGS. It blocks
+// while the connection holds too much unaccounted memory or too many unsent control frames.
 func (c *conn) readFrame(first bool) error {
 	head, err := c.framer.ReadFrameHeader()
 	switch {
@@ -162,24 +176,25 @@ func (c *conn) readFrame(first bool) error {
 	return c.out.throttleControlFrames()
 }
 
-// setReadDeadline bounds the reads, but never undoes finishIfIdle.
+// setReadDeadline sets the socket's read deadline, unless finishIfIdle has expired it to stop the read loop.
 func (c *conn) setReadDeadline(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.phase != phaseFinished {
-		_ = c.socket.SetReadDeadline(t) // an error shows in the read
+		_ = c.socket.SetReadDeadline(t) // the next read reports any error
 	}
 }
 
-// CloseWhenIdle is for wire.TrackedConn.
+// CloseWhenIdle implements wire.TrackedConn.
 func (c *conn) CloseWhenIdle(bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.scheduleShutdown()
 }
 
-// scheduleShutdown leaves in a pause between requests, because Chromium fails a request that it prepares just when GOAWAY
-// arrives. A client that makes no pause, or no first request, gets the time roundTripTimeout.
+// scheduleShutdown starts draining at the next pause between requests, because Chromium fails a request that it is
+// preparing just as GOAWAY arrives. If the client never pauses or has sent no request, draining starts after
+// roundTripTimeout.
 func (c *conn) scheduleShutdown() {
 	if !c.shutdownScheduled {
 		c.shutdownScheduled = true
@@ -187,12 +202,15 @@ func (c *conn) scheduleShutdown() {
 	}
 }
 
+// drainWhenQuiet starts draining once no stream has been opened for quietInterval, or when remaining runs out.
 func (c *conn) drainWhenQuiet(remaining time.Duration) {
 	previousID := c.lastStreamID
 	time.AfterFunc(quietInterval, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if remaining <= quietInterval || (c.lastStreamID == previousID && previousID != 0 && c.fullSince.IsZero()) {
+
+		quiet := c.lastStreamID == previousID && previousID != 0 && c.fullSince.IsZero()
+		if quiet || remaining <= quietInterval {
 			c.startDraining()
 		} else {
 			c.drainWhenQuiet(remaining - quietInterval)
@@ -200,23 +218,28 @@ func (c *conn) drainWhenQuiet(remaining time.Duration) {
 	})
 }
 
-// drainPingData follows the first GOAWAY. After its answer, no more streams are on their way (section 6.8).
+// drainPingData is the payload of the PING that follows the first GOAWAY. Once the client acknowledges it, no more new
+// streams are in flight (RFC 9113, section 6.8).
 const drainPingData = "farewell"
 
-// startDraining ends the connection in two steps, because not every client repeats a request that GOAWAY has excluded.
+// startDraining sends the first of two GOAWAY frames, which excludes no stream; stopAccepting sends the second. Two
+// steps are needed because not every client retries a request that GOAWAY has excluded.
 func (c *conn) startDraining() {
-	if c.phase == phaseServing {
-		c.phase = phaseDraining
-		_ = c.framer.WriteGoAway(maxStreamID, h2.ErrCodeNo, nil)
-		_ = c.framer.WritePing(false, [8]byte([]byte(drainPingData)))
-		c.timer.Reset(roundTripTimeout)
-		if c.activeHandlers > 0 || time.Since(c.idleSince) < busyRoundTripTimeout {
-			c.timer.Reset(busyRoundTripTimeout)
-		}
+	if c.phase != phaseServing {
+		return
+	}
+
+	c.phase = phaseDraining
+	_ = c.framer.WriteGoAway(maxStreamID, h2.ErrCodeNo, nil)
+	_ = c.framer.WritePing(false, [8]byte([]byte(drainPingData)))
+
+	c.timer.Reset(roundTripTimeout)
+	if c.activeHandlers > 0 || time.Since(c.idleSince) < busyRoundTripTimeout {
+		c.timer.Reset(busyRoundTripTimeout)
 	}
 }
 
-// stopAccepting takes no more streams, and ends the connection after those that it has.
+// stopAccepting sends the final GOAWAY. New streams are then ignored, and the connection closes after the open ones.
 func (c *conn) stopAccepting() {
 	if c.phase < phaseFinishing {
 		c.phase = phaseFinishing
@@ -225,6 +248,7 @@ func (c *conn) stopAccepting() {
 	}
 }
 
+// finishIfIdle interrupts the read loop if the final GOAWAY was sent and no Handler is running.
 func (c *conn) finishIfIdle() {
 	if c.phase == phaseFinishing && c.activeHandlers == 0 {
 		c.phase = phaseFinished
@@ -232,23 +256,26 @@ func (c *conn) finishIfIdle() {
 	}
 }
 
-// onTimer is called by the timer, which requests do not touch.
+// onTimer handles the idle and drain timeouts. Requests do not reset the timer, so it may fire early and is then set
+// again.
 func (c *conn) onTimer() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch left := c.server.IdleTimeout - time.Since(c.idleSince); {
+
+	remaining := c.server.IdleTimeout - time.Since(c.idleSince)
+	switch {
 	case c.phase != phaseServing:
 		c.stopAccepting()
 	case c.activeHandlers > 0:
 		c.timer.Reset(c.server.IdleTimeout)
-	case left > 0:
-		c.timer.Reset(left)
+	case remaining > 0:
+		c.timer.Reset(remaining)
 	default:
 		c.startDraining()
 	}
 }
 
-// close ends the connection after the last read, and waits for its requests.
+// close flushes and closes the connection after the read loop has ended, and waits for its Handlers to return.
 func (c *conn) close(cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -256,27 +283,28 @@ func (c *conn) close(cause error) {
 	c.timer.Stop()
 	if c.phase != phaseFinished {
 		c.phase = phaseFinished
-		defer time.AfterFunc(roundTripTimeout, func() {
-			_ = c.socket.SetWriteDeadline(wire.ExpiredDeadline()) // or the alert of TLS waits for a blocked write
+		forceClose := time.AfterFunc(roundTripTimeout, func() {
+			_ = c.socket.SetWriteDeadline(wire.ExpiredDeadline()) // or the TLS alert waits behind a blocked write
 			c.socket.Close()
-		}).Stop()
+		})
+		defer forceClose.Stop()
 		c.abortStreams(cause)
 	}
 
-	err := c.out.flush(c.out.queued, false)
+	err := c.out.flush(c.out.queued, writeNow)
 	c.mu.Unlock()
 	if err == nil {
 		wire.Linger(c.socket)
 	}
-
 	c.socket.Close()
+
 	c.mu.Lock()
 	for c.activeHandlers > 0 {
 		c.capacityFreed.Wait()
 	}
 }
 
-// abortStreams cancels all requests, and tells the client if it has broken a rule.
+// abortStreams cancels all requests, and sends GOAWAY if cause is a protocol violation by the client.
 func (c *conn) abortStreams(cause error) {
 	for _, s := range c.streams {
 		s.abort(io.ErrUnexpectedEOF)
@@ -287,7 +315,7 @@ func (c *conn) abortStreams(cause error) {
 		code = h2.ConnectionError(h2.ErrCodeFrameSize)
 		isViolation = true
 	}
-	if isViolation && cause != io.ErrUnexpectedEOF { // which is also how a client goes away
+	if isViolation && cause != io.ErrUnexpectedEOF { // a disconnect also causes ErrUnexpectedEOF
 		c.server.Rejections.Inc(message.BadFrame)
 	}
 

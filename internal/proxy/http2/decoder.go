@@ -9,12 +9,12 @@ import (
 
 const errCompression = h2.ConnectionError(h2.ErrCodeCompression)
 
-// decoder collects the fields of a header block. The Framer can do that too, but it takes empty frames without end, and
-// leaves more garbage than all the rest of a request.
+// decoder collects the fields of a header block. The Framer can do this too, but it accepts any number of empty
+// CONTINUATION frames, and allocates more than the rest of a request put together.
 type decoder struct {
 	hpack *hpack.Decoder
 	block h2.MetaHeadersFrame
-	size  uint32 // of the block's fields, as section 6.5.2 counts it
+	size  uint32 // total size of the fields, as defined in RFC 9113, section 6.5.2
 }
 
 func (d *decoder) init() {
@@ -26,13 +26,14 @@ func (d *decoder) addField(f hpack.HeaderField) {
 	d.size += f.Size()
 	if d.size > message.MaxRequestHead {
 		d.block.Truncated = true
-		d.hpack.SetEmitEnabled(false) // the rest still changes the table
+		d.hpack.SetEmitEnabled(false) // keep decoding, because later fields still update the HPACK table
 		return
 	}
 	d.block.Fields = append(d.block.Fields, f)
 }
 
-// readHeaderBlock returns the block that begins with a frame. Its fields are not checked, and are valid until reset.
+// readHeaderBlock decodes a HEADERS frame and its CONTINUATION frames. The returned fields are not yet validated, and
+// may be used only until reset.
 func (d *decoder) readHeaderBlock(first *h2.HeadersFrame, framer *h2.Framer) (*h2.MetaHeadersFrame, error) {
 	d.block.HeadersFrame = first
 	fragment := first.HeaderBlockFragment()
@@ -42,7 +43,11 @@ func (d *decoder) readHeaderBlock(first *h2.HeadersFrame, framer *h2.Framer) (*h
 		if size > maxHeaderBlockSize || frames > maxHeaderFragments {
 			return nil, errFlood
 		}
-		if _, err := d.hpack.Write(fragment); err != nil || (last && d.hpack.Close() != nil) {
+
+		if _, err := d.hpack.Write(fragment); err != nil {
+			return nil, errCompression
+		}
+		if last && d.hpack.Close() != nil {
 			return nil, errCompression
 		}
 		if last {
@@ -54,19 +59,20 @@ func (d *decoder) readHeaderBlock(first *h2.HeadersFrame, framer *h2.Framer) (*h
 			return nil, err
 		}
 
-		next := frame.(*h2.ContinuationFrame) // the Framer allows no other
+		next := frame.(*h2.ContinuationFrame) // the Framer allows no other frame type here
 		fragment = next.HeaderBlockFragment()
 		last = next.HeadersEnded()
 	}
 }
 
-// reset keeps the memory for the fields of a usual request.
+// reset prepares for the next header block. It keeps the field slice unless that has grown unusually large.
 func (d *decoder) reset() {
 	fields := d.block.Fields
 	clear(fields)
 	if cap(fields) > 40 {
 		fields = nil
 	}
+
 	d.block = h2.MetaHeadersFrame{Fields: fields[:0]}
 	d.size = 0
 	d.hpack.SetEmitEnabled(true)

@@ -14,14 +14,15 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// encoder makes the header blocks of a connection, which must be sent in that order. Each is valid until the next one.
+// encoder HPACK-encodes the header blocks of one connection. Blocks must be sent in the order in which they were
+// encoded, and each is valid only until the next is encoded.
 type encoder struct {
 	hpack      *hpack.Encoder // writes to block
 	block      bytes.Buffer
-	fieldCount int // of the fields in the block
+	fieldCount int // fields written to the current block
 
-	// recent has the fields of the last block. HPACK keeps the strings that it gets, so it needs copies of those in a
-	// message, and most responses can use the copies of the one before.
+	// recent holds copies of the previous block's fields. HPACK retains the strings it is given, so a message's strings
+	// must be copied. Most responses can reuse the copies made for the previous one.
 	recent    []message.Field
 	numberBuf [20]byte
 }
@@ -32,6 +33,8 @@ const (
 	maxRecentFieldSize = 128
 )
 
+// encodeHeader encodes a response header. It adds Content-Length if the length is known, and Date if it is missing from
+// a final response.
 func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byte {
 	e.writeNumberField(":status", int64(status))
 	hasDate := status < http.StatusOK
@@ -52,7 +55,7 @@ func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byt
 }
 
 func (e *encoder) encodeTrailer(h message.Header) []byte {
-	e.fieldCount = maxRecentFields // the next head has more use for the recent fields
+	e.fieldCount = maxRecentFields // keep trailers out of recent, which the next header can use better
 	for _, f := range h {
 		if isValidResponseField(f) {
 			e.writeField(f)
@@ -61,16 +64,19 @@ func (e *encoder) encodeTrailer(h message.Header) []byte {
 	return e.finishBlock()
 }
 
-// isValidResponseField reports whether a response may have a field. A policy can make it from anything that a client has sent.
+// isValidResponseField reports whether f may be sent in an HTTP/2 response. The check is needed because a policy can
+// build fields from client input.
 func isValidResponseField(f message.Field) bool {
 	return httpguts.ValidHeaderFieldName(f.Name) && httpguts.ValidHeaderFieldValue(f.Value) &&
 		!message.IsFramingHeader(f.Name) && !connectionHeaders.Has(f.Name)
 }
 
 func (e *encoder) writeNumberField(name string, n int64) {
-	e.writeField(message.Field{Name: name, Value: message.UnsafeString(strconv.AppendInt(e.numberBuf[:0], n, 10))})
+	digits := strconv.AppendInt(e.numberBuf[:0], n, 10)
+	e.writeField(message.Field{Name: name, Value: message.UnsafeString(digits)})
 }
 
+// writeField adds a field to the current block. It reuses the strings at the same position in e.recent if they match.
 func (e *encoder) writeField(f message.Field) {
 	copied := new(message.Field)
 	if e.fieldCount < maxRecentFields && len(f.Name)+len(f.Value) <= maxRecentFieldSize {
@@ -87,9 +93,10 @@ func (e *encoder) writeField(f message.Field) {
 	if value := textproto.TrimString(f.Value); copied.Value != value {
 		copied.Value = strings.Clone(value)
 	}
-	_ = e.hpack.WriteField(hpack.HeaderField{Name: copied.Name, Value: copied.Value}) // a Buffer takes everything
+	_ = e.hpack.WriteField(hpack.HeaderField{Name: copied.Name, Value: copied.Value}) // a bytes.Buffer never fails
 }
 
+// finishBlock returns the encoded block and prepares for the next one.
 func (e *encoder) finishBlock() []byte {
 	block := e.block.Bytes()
 	e.block.Reset()

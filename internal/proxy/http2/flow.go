@@ -8,23 +8,24 @@ import (
 	h2 "golang.org/x/net/http2"
 )
 
-// inflow is the window of a stream or a connection for DATA from the client. All in this file needs the mutex.
+// inflow is the receive window of a stream or a connection. Every function in this file requires conn.mu.
 type inflow struct {
-	available int64 // as the client knows it
-	freed     int64 // and not yet granted again
+	available int64 // bytes that the client may still send
+	freed     int64 // bytes consumed but not yet returned with WINDOW_UPDATE
 }
 
-// consume reports whether a frame fits the window.
+// consume subtracts n bytes from the window, and reports whether they fit.
 func (f *inflow) consume(n int64) bool {
 	f.available -= n
 	return f.available >= 0
 }
 
-// takeIncrement returns the increment for WINDOW_UPDATE. It is 0 while that is below least and the client has enough left.
+// takeIncrement returns the freed bytes to the window, and returns the increment to send in WINDOW_UPDATE. It returns 0
+// while the increment would be below minIncrement and the client still has enough window.
 func (f *inflow) takeIncrement(minIncrement int64) (increment int64) {
 	if f.freed >= min(minIncrement, f.available) {
 		increment = f.freed
-		f.available = f.available + f.freed
+		f.available += f.freed
 		f.freed = 0
 	}
 	return increment
@@ -42,15 +43,15 @@ func (c *conn) sendWindowUpdate(id uint32, increment int64) {
 	}
 }
 
-// outflow lets the streams take turns at the connection's window, and at the room in its output.
+// outflow tracks the send windows, and makes streams take turns at the connection's window and output buffer.
 type outflow struct {
-	window              int64     // of the connection
-	initialStreamWindow int64     // of each stream
-	activeSenders       int       // streams that have a part of their response for the client
-	waiting             []*stream // those of them that wait for their turn, in their order
+	window              int64     // the connection's send window
+	initialStreamWindow int64     // the client's SETTINGS_INITIAL_WINDOW_SIZE
+	activeSenders       int       // streams currently inside sendPart
+	waiting             []*stream // senders waiting for their turn, oldest first
 }
 
-// nextSender returns the first waiting stream that can go on; nil if none can.
+// nextSender returns the first waiting stream that is able to send, or nil.
 func (f *outflow) nextSender() *stream {
 	for _, s := range f.waiting {
 		if s.canSend() {
@@ -60,14 +61,14 @@ func (f *outflow) nextSender() *stream {
 	return nil
 }
 
-// wakeNextSender is called whenever the result of next may have changed.
+// wakeNextSender wakes the stream whose turn it is. Call it whenever the result of nextSender may have changed.
 func (f *outflow) wakeNextSender() {
 	if s := f.nextSender(); s != nil {
 		s.changed.Broadcast()
 	}
 }
 
-// sendWindow returns how many bytes of content the stream may send. SETTINGS can make that negative.
+// sendWindow returns how many body bytes the stream may send. A SETTINGS frame can make the result negative.
 func (s *stream) sendWindow() int64 {
 	return min(s.conn.outflow.window, s.conn.outflow.initialStreamWindow+s.windowDelta)
 }
@@ -76,13 +77,15 @@ func (s *stream) canSend() bool {
 	return s.conn.out.hasRoom() && (!s.needsWindow || s.sendWindow() > 0)
 }
 
-// turnWait is the time that one part of a response has waited.
+// turnWait tracks how long one part of a response has waited to be sent.
 type turnWait struct {
-	since      time.Time
-	maxSenders int // the most that were sending meanwhile. A slow client may have asked for many responses at once
+	since time.Time
+	// maxSenders is the peak number of concurrent senders during the wait. It multiplies the write timeout, because a
+	// slow client may have requested many responses at once.
+	maxSenders int
 }
 
-// awaitTurn returns when the stream may queue frames. The caller must then call outflow.wakeNextSender.
+// awaitTurn blocks until the stream may queue frames. The caller must call outflow.wakeNextSender afterwards.
 func (s *stream) awaitTurn(needsWindow bool, wait *turnWait) error {
 	c := s.conn
 	flow := &s.conn.outflow
@@ -90,7 +93,9 @@ func (s *stream) awaitTurn(needsWindow bool, wait *turnWait) error {
 	if s.err != nil || (s.canSend() && flow.nextSender() == nil) {
 		return s.err
 	}
-	if err := c.out.flush(s.queuedOffset, false); err != nil { // the client may need these frames to go on
+
+	// The client may need the frames queued so far before it opens its window.
+	if err := c.out.flush(s.queuedOffset, writeNow); err != nil {
 		return err
 	}
 
@@ -99,9 +104,11 @@ func (s *stream) awaitTurn(needsWindow bool, wait *turnWait) error {
 		wait.since = time.Now()
 	}
 
-	for flow.waiting = append(flow.waiting, s); s.err == nil && flow.nextSender() != s; {
+	flow.waiting = append(flow.waiting, s)
+	for s.err == nil && flow.nextSender() != s {
 		wait.maxSenders = max(wait.maxSenders, flow.activeSenders)
-		if !waitUntil(&s.changed, wait.since.Add(time.Duration(wait.maxSenders)*c.server.WriteTimeout)) {
+		deadline := wait.since.Add(time.Duration(wait.maxSenders) * c.server.WriteTimeout)
+		if !waitUntil(&s.changed, deadline) {
 			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded)
 		}
 	}

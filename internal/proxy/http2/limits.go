@@ -6,7 +6,7 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// The values of RFC 9113 that hold until SETTINGS change them.
+// Protocol constants from RFC 9113, and its defaults for values that SETTINGS can change.
 const (
 	frameHeaderSize = 9
 	maxFrameSize    = 16 << 10
@@ -16,54 +16,56 @@ const (
 	headerTableSize = 4 << 10
 )
 
-// The limits of one connection.
+// Per-connection limits.
 const (
 	// A header block has at most maxHeaderBlockSize bytes in maxHeaderFragments frames.
 	maxHeaderBlockSize = 2 * message.MaxRequestHead
 	maxHeaderFragments = 128
 
-	// maxPendingControlFrames is how many control frames may wait for a client before no more of its frames are read.
+	// maxPendingControlFrames is how many control frames may be queued before the server stops reading from the client.
 	maxPendingControlFrames = 512
 
-	// maxUnaccountedBytes bounds the memory of the streams that no budget counts yet. A stream needs streamOverheadBytes beside its
-	// header and its body.
+	// maxUnaccountedBytes limits the memory of streams that have not yet been charged to a memory budget. Each stream
+	// counts as streamOverheadBytes plus its header and buffered body.
 	maxUnaccountedBytes = 64 << 10
 	streamOverheadBytes = 4 << 10
 
-	// minUsefulWindow is the size below which a window only serves to make many frames of few bytes.
+	// minUsefulWindow is the smallest window that counts as progress. A smaller one only forces many tiny DATA frames.
 	minUsefulWindow = 64
 
-	// handlerSlotTimeout is how long a new stream waits for the work of closed ones, while no other frames are read.
+	// handlerSlotTimeout is how long a new stream waits for the Handlers of closed streams to return. No frames are read
+	// meanwhile.
 	handlerSlotTimeout = time.Second
 )
 
-// An allowance begins with burst, and time refills it to that level. Each setting of a SETTINGS frame counts as a
-// frame, and as many as burst DATA frames may cross the reset of an upload for free.
+// An allowance starts with allowanceBurst tokens, and refills to that level over time. Each setting in a SETTINGS frame
+// costs as much as a frame. After an upload is reset, allowanceBurst DATA frames still in flight are free.
 const (
 	allowanceBurst = 1000
-	refillInterval = 10 * time.Millisecond // for one
+	refillInterval = 10 * time.Millisecond // per token
 )
 
-// What useful work adds to the allowance of frames. Clients answer DATA with WINDOW_UPDATE for the stream and the
-// connection, some after each small read, and gRPC measures the path with PING.
+// Tokens that useful work adds to the frame allowance. Clients respond to DATA with WINDOW_UPDATE for both stream and
+// connection, some after every small read, and gRPC measures the bandwidth with PING.
 const (
 	tokensPerRequest   = 8
 	tokensPerDataFrame = 4
 	bytesPerToken      = 256
 )
 
-// allowance limits something that is normal beside useful work, and a flood without it. The zero value is full.
+// allowance is a token bucket for frames that are normal alongside requests, but a flood without them. The zero value
+// is full.
 type allowance struct {
-	spent      int64 // negative: saved from work, since a client may react to a whole window at once
+	spent      int64 // negative when tokens were saved up, since a client may react to a whole window at once
 	refilledAt time.Time
 }
 
 func (a *allowance) addTokens(n int) { a.spent -= int64(n) }
 
-// refundToken takes back one, and saves nothing.
+// refundToken returns one spent token, but never saves up beyond a full bucket.
 func (a *allowance) refundToken() { a.spent = max(a.spent-1, 0) }
 
-// spendTokens returns by how much the allowance is overdrawn.
+// spendTokens refills the bucket, takes n tokens, and returns by how many tokens it is overdrawn.
 func (a *allowance) spendTokens(n int) (overdrawn int64) {
 	if a.spent <= 0 {
 		a.refilledAt = time.Now()
@@ -71,6 +73,7 @@ func (a *allowance) spendTokens(n int) (overdrawn int64) {
 		a.spent = max(a.spent-int64(refill), 0)
 		a.refilledAt = a.refilledAt.Add(refill * refillInterval)
 	}
+
 	a.spent += int64(n)
 	return max(a.spent-allowanceBurst, 0)
 }

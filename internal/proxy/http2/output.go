@@ -12,7 +12,7 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// maxPendingBytes is how much may be pending when a stream adds its frames. A buffer has room for a block more.
+// A stream may add frames while fewer than maxPendingBytes are pending. bufferSize leaves room for one more block.
 const (
 	maxPendingBytes = 15 << 10
 	bufferSize      = 80 << 10
@@ -20,20 +20,23 @@ const (
 
 var bufferPool = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-// output has the frames that wait for the socket. Whoever finds no write under way writes those of all streams. Its
-// methods need the connection's mutex.
+// writeNow is the yield argument of output.flush that writes without letting other streams add frames first.
+const writeNow = false
+
+// output queues frames for the socket. A goroutine that needs to flush and finds no write in progress writes the frames
+// of all streams. All methods require conn.mu.
 type output struct {
 	socket    net.Conn
 	encoder   encoder
 	onEmptied func()    // called when there is room again
-	writeDone sync.Cond // a write has ended
+	writeDone sync.Cond // signalled after each write to the socket
 
 	pending       []byte
-	buffer        *[bufferSize]byte // behind pending; nil while that has only control frames, which no budget counts
-	controlFrames int               // the number of these
+	buffer        *[bufferSize]byte // backs pending; nil while that holds only control frames, which no budget covers
+	controlFrames int               // control frames in pending
 
-	queued, written  uint64 // bytes since the start
-	asyncFlushOffset uint64 // up to here, a goroutine of flushSoon writes; 0 if there is none
+	queued, written  uint64 // total bytes over the connection's lifetime
+	asyncFlushOffset uint64 // offset up to which flushSoon's goroutine writes; 0 if it is not running
 	writing          bool
 	err              error
 }
@@ -47,7 +50,7 @@ func (o *output) init(socket net.Conn, mu *sync.Mutex, onEmptied func()) {
 
 func (o *output) hasRoom() bool { return len(o.pending) < maxPendingBytes }
 
-// reserveBuffer prepares for the frames of a response.
+// reserveBuffer moves the pending frames to a pooled buffer with room for response frames.
 func (o *output) reserveBuffer() {
 	if o.buffer == nil {
 		o.buffer = bufferPool.Get().(*[bufferSize]byte)
@@ -55,20 +58,22 @@ func (o *output) reserveBuffer() {
 	}
 }
 
-// Write takes a control frame from the Framer.
+// Write queues a control frame from the Framer. It never blocks or fails.
 func (o *output) Write(frame []byte) (int, error) {
 	o.pending = append(o.pending, frame...)
-	o.queued = o.queued + uint64(len(frame))
+	o.queued += uint64(len(frame))
 	o.flushSoon()
 	return len(frame), nil
 }
 
-// queueFrame queues a frame of a response. The Framer would copy it once more, and keep a buffer of its size.
+// queueFrame queues a response frame. It bypasses the Framer, which would copy the payload again and retain a buffer of
+// that size.
 func (o *output) queueFrame(kind h2.FrameType, flags h2.Flags, id uint32, payload []byte) {
 	b := binary.BigEndian.AppendUint32(o.pending, uint32(len(payload))<<8|uint32(kind))
-	b = binary.BigEndian.AppendUint32(append(b, byte(flags)), id)
+	b = append(b, byte(flags))
+	b = binary.BigEndian.AppendUint32(b, id)
 	o.pending = append(b, payload...)
-	o.queued = o.queued + uint64(frameHeaderSize+len(payload))
+	o.queued += uint64(frameHeaderSize + len(payload))
 }
 
 func flagIf(set bool, flag h2.Flags) h2.Flags {
@@ -83,9 +88,11 @@ func (o *output) queueHeader(id uint32, status int, h message.Header, length int
 }
 
 func (o *output) queueTrailer(id uint32, h message.Header) {
-	o.queueHeaderBlock(id, o.encoder.encodeTrailer(h), true)
+	const endStream = true
+	o.queueHeaderBlock(id, o.encoder.encodeTrailer(h), endStream)
 }
 
+// queueHeaderBlock queues an encoded block as a HEADERS frame, followed by CONTINUATION frames if it is too large.
 func (o *output) queueHeaderBlock(id uint32, block []byte, end bool) {
 	kind := h2.FrameHeaders
 	flags := flagIf(end, h2.FlagHeadersEndStream)
@@ -97,7 +104,8 @@ func (o *output) queueHeaderBlock(id uint32, block []byte, end bool) {
 	o.queueFrame(kind, flags|h2.FlagHeadersEndHeaders, id, block)
 }
 
-// flush returns when the socket has the bytes up to end. With join, other goroutines can add their frames first.
+// flush blocks until all bytes up to offset end are written to the socket. With yield, other goroutines first get a
+// chance to add their frames to the same write.
 func (o *output) flush(end uint64, yield bool) error {
 	for o.written < end {
 		switch {
@@ -112,6 +120,7 @@ func (o *output) flush(end uint64, yield bool) error {
 	return nil
 }
 
+// writePending writes all pending frames in one call. It releases conn.mu during the write.
 func (o *output) writePending(yield bool) {
 	mu := o.writeDone.L
 	o.writing = true
@@ -131,12 +140,11 @@ func (o *output) writePending(yield bool) {
 	mu.Unlock()
 	_, err := o.socket.Write(frames)
 	if err != nil {
-		o.socket.Close() // so that the reader ends the streams
+		o.socket.Close() // makes the read loop abort the streams
 	}
 	if buffer != nil {
 		bufferPool.Put(buffer)
 	}
-
 	mu.Lock()
 
 	o.writing = false
@@ -147,13 +155,17 @@ func (o *output) writePending(yield bool) {
 	o.writeDone.Broadcast()
 }
 
-// flushSoon leaves the last frame to another goroutine, because its sender must not wait for the client.
+// flushSoon flushes from another goroutine, for callers that must not block on the client. It counts the last queued
+// frame as a control frame.
 func (o *output) flushSoon() {
 	if o.asyncFlushOffset == 0 {
 		go func() {
 			o.writeDone.L.Lock()
 			defer o.writeDone.L.Unlock()
-			for o.written < o.asyncFlushOffset && o.flush(o.asyncFlushOffset, false) == nil {
+			for o.written < o.asyncFlushOffset {
+				if err := o.flush(o.asyncFlushOffset, writeNow); err != nil {
+					break
+				}
 			}
 			o.asyncFlushOffset = 0
 		}()
@@ -162,10 +174,10 @@ func (o *output) flushSoon() {
 	o.controlFrames++
 }
 
-// throttleControlFrames waits while the client causes control frames faster than it takes them.
+// throttleControlFrames blocks if the client triggers control frames faster than it reads them.
 func (o *output) throttleControlFrames() error {
 	if o.controlFrames < maxPendingControlFrames {
 		return o.err
 	}
-	return o.flush(o.queued, false)
+	return o.flush(o.queued, writeNow)
 }

@@ -18,14 +18,15 @@ const (
 	errFlood       = h2.ConnectionError(h2.ErrCodeEnhanceYourCalm)
 )
 
-// handleFrame acts on the result of the Framer. As all functions in this file, it needs the mutex, and returns only errors
-// that end the connection.
+// handleFrame processes a frame, or the error that the Framer returned for it. Like every function in this file, it
+// requires conn.mu and returns only errors that are fatal for the connection.
 func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error {
-	switch broken, ofStream := errors.AsType[h2.StreamError](err); {
-	case ofStream && head.Type == h2.FrameHeaders: // later blocks would be decoded with the wrong table
+	streamErr, isStreamErr := errors.AsType[h2.StreamError](err)
+	switch {
+	case isStreamErr && head.Type == h2.FrameHeaders: // later blocks would be decoded with the wrong HPACK table
 		return errProtocol
-	case ofStream:
-		return c.rejectStream(head.StreamID, broken.Code, nil)
+	case isStreamErr:
+		return c.rejectStream(head.StreamID, streamErr.Code, nil)
 	case err != nil:
 		return err
 	}
@@ -47,7 +48,7 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 		} else if c.phase == phaseDraining && string(f.Data[:]) == drainPingData {
 			c.stopAccepting()
 		}
-	case *h2.PriorityFrame: // has no effect: streams take turns
+	case *h2.PriorityFrame: // priorities are ignored, because streams take turns
 		if f.StreamDep == f.StreamID {
 			err = c.rejectStream(f.StreamID, h2.ErrCodeProtocol, errSelfDependency)
 		}
@@ -63,9 +64,11 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 	return c.chargeAllowance(&c.frameAllowance, 1)
 }
 
-// chargeAllowance first only asks a client to use a new connection, so that one that is merely unusual loses no request.
+// chargeAllowance takes n tokens from bucket. A small overdraft only drains the connection, so that a client that is
+// merely unusual loses no request. A large overdraft is treated as a flood.
 func (c *conn) chargeAllowance(bucket *allowance, n int) error {
-	switch overdrawn := bucket.spendTokens(n); {
+	overdrawn := bucket.spendTokens(n)
+	switch {
 	case overdrawn > allowanceBurst:
 		return errFlood
 	case overdrawn > 0:
@@ -77,9 +80,10 @@ func (c *conn) chargeAllowance(bucket *allowance, n int) error {
 // isIdleStream reports whether a stream has never been opened, which RFC 9113 calls idle.
 func (c *conn) isIdleStream(id uint32) bool { return id > c.lastStreamID || id%2 == 0 }
 
-// rejectStream resets a stream on which the client has broken a rule. cause may be nil.
+// rejectStream resets a stream on which the client violated the protocol or a limit. cause may be nil.
 func (c *conn) rejectStream(id uint32, code h2.ErrCode, cause error) error {
-	switch s := c.streams[id]; {
+	s := c.streams[id]
+	switch {
 	case c.isIdleStream(id):
 		return errProtocol
 	case s != nil:
@@ -87,6 +91,7 @@ func (c *conn) rejectStream(id uint32, code h2.ErrCode, cause error) error {
 	case id > c.lastResetID && id <= c.lastAcceptedID:
 		c.sendReset(id, code)
 	}
+
 	if code == h2.ErrCodeProtocol {
 		c.server.Rejections.Inc(rejectReasonForError(cause))
 	}
@@ -99,11 +104,12 @@ func (c *conn) sendReset(id uint32, code h2.ErrCode) {
 	_ = c.framer.WriteRSTStream(id, code)
 }
 
-// recordNewStream reports whether a header block opens a stream, and records that.
+// recordNewStream reports whether id opens a new client stream, and if so records it as the latest.
 func (c *conn) recordNewStream(id uint32) bool {
 	if id <= c.lastStreamID || id%2 == 0 {
 		return false
 	}
+
 	c.lastStreamID = id
 	if c.phase < phaseFinishing {
 		c.lastAcceptedID = id
@@ -111,6 +117,7 @@ func (c *conn) recordNewStream(id uint32) bool {
 	return true
 }
 
+// receiveHeaders starts a new request, or passes a block on an existing stream to receiveTrailer.
 func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	id := f.StreamID
 	switch {
@@ -149,11 +156,12 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	return nil
 }
 
-// receiveTrailer drops the fields, as nginx does.
+// receiveTrailer validates a request trailer and ends the upload. The fields are dropped, as in nginx.
 func (c *conn) receiveTrailer(f *h2.MetaHeadersFrame) error {
 	s := c.streams[f.StreamID]
-	switch err := checkTrailer(f); {
-	case s == nil && len(f.PseudoFields()) > 0: // a new request must have a new number
+	err := checkTrailer(f)
+	switch {
+	case s == nil && len(f.PseudoFields()) > 0: // a new request needs a new stream ID
 		return errProtocol
 	case s == nil || s.upload.isComplete():
 		return c.rejectStream(f.StreamID, h2.ErrCodeStreamClosed, nil)
@@ -165,8 +173,12 @@ func (c *conn) receiveTrailer(f *h2.MetaHeadersFrame) error {
 	return nil
 }
 
+// receiveData adds a DATA frame to its stream's upload. If the frame is discarded instead, its size is returned to the
+// connection's window.
 func (c *conn) receiveData(f *h2.DataFrame) error {
-	id, size, content := f.StreamID, int64(f.Length), f.Data()
+	id := f.StreamID
+	size := int64(f.Length)
+	content := f.Data()
 	if c.isIdleStream(id) {
 		return errProtocol
 	}
@@ -175,8 +187,10 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	}
 
 	var err error
-	switch s := c.streams[id]; {
-	case s == nil && (id <= c.lastResetID || id > c.lastAcceptedID): // the client may not know yet
+	s := c.streams[id]
+	switch {
+	case s == nil && (id <= c.lastResetID || id > c.lastAcceptedID):
+		// The client may not have seen our RST_STREAM or GOAWAY yet.
 	case s == nil || s.upload.isComplete():
 		err = c.rejectStream(id, h2.ErrCodeStreamClosed, nil)
 	case !s.upload.inflow.consume(size):
@@ -184,8 +198,9 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	case !s.upload.addData(content, f.StreamEnded()):
 		err = c.rejectStream(id, h2.ErrCodeProtocol, errContentLength)
 	default:
-		s.upload.returnWindow(size - int64(len(content)))
-		if len(content) == 0 { // the padding
+		padding := size - int64(len(content))
+		s.upload.returnWindow(padding)
+		if len(content) == 0 {
 			return c.chargeAllowance(&c.frameAllowance, 1)
 		}
 		c.frameAllowance.addTokens(1)
@@ -204,6 +219,7 @@ func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {
 	if c.isIdleStream(f.StreamID) {
 		return errProtocol
 	}
+
 	s := c.streams[f.StreamID]
 	if s == nil {
 		return c.chargeAllowance(&c.frameAllowance, 1)
@@ -213,7 +229,8 @@ func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {
 }
 
 func (c *conn) receiveWindowUpdate(f *h2.WindowUpdateFrame) error {
-	switch s := c.streams[f.StreamID]; {
+	s := c.streams[f.StreamID]
+	switch {
 	case f.StreamID == 0:
 		c.outflow.window += int64(f.Increment)
 		if c.outflow.window > maxWindow {

@@ -15,7 +15,7 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// Why a request is malformed (section 8).
+// The reasons why a request is malformed (RFC 9113, section 8).
 var (
 	errInvalidCharacter = errors.New("a name or a value has a forbidden character, or a pseudo-header comes late")
 	errBadTarget        = errors.New("the method, the scheme or the path is missing, repeated or malformed")
@@ -26,7 +26,7 @@ var (
 	errSelfDependency   = errors.New("the stream depends on itself")
 )
 
-// rejectReasonForError classifies the cause of a refusal, which may be nil.
+// rejectReasonForError returns the reason under which a rejected stream is counted in the metrics. cause may be nil.
 func rejectReasonForError(cause error) message.RejectReason {
 	switch cause {
 	case errInvalidCharacter, errConnectionHeader, errBadTrailer:
@@ -41,11 +41,11 @@ func rejectReasonForError(cause error) message.RejectReason {
 	return message.BadFrame
 }
 
-// connectionHeaders are the fields that HTTP/2 forbids (section 8.2.2).
+// connectionHeaders are the connection-specific headers that HTTP/2 forbids (RFC 9113, section 8.2.2).
 var connectionHeaders = message.NewNameSet("Connection", "Keep-Alive", "Proxy-Connection", "TE", "Transfer-Encoding",
 	"Upgrade")
 
-// readRequest fills all of a request but its Conn and its Stream.
+// readRequest validates a header block and fills in r, except for its Conn and its body Stream.
 func readRequest(r *message.Request, f *h2.MetaHeadersFrame) error {
 	r.Protocol = "HTTP/2.0"
 	r.Body.Length = message.UnknownLength
@@ -66,21 +66,24 @@ func checkTrailer(f *h2.MetaHeadersFrame) error {
 	return checkHeaderBlock(f)
 }
 
-// checkHeaderBlock has the rules for both a header and a trailer.
+// checkHeaderBlock applies the validation that is common to headers and trailers.
 func checkHeaderBlock(f *h2.MetaHeadersFrame) error {
 	if f.Priority.StreamDep == f.StreamID {
 		return errSelfDependency
 	}
 
-	pseudo := len(f.PseudoFields())
+	pseudoCount := len(f.PseudoFields())
 	for i, field := range f.Fields {
+		isPseudo := i < pseudoCount
 		switch {
-		case !httpguts.ValidHeaderFieldValue(field.Value),
-			i >= pseudo && (!httpguts.ValidHeaderFieldName(field.Name) || strings.ToLower(field.Name) != field.Name):
+		case !httpguts.ValidHeaderFieldValue(field.Value):
 			return errInvalidCharacter
-		case i < pseudo && textproto.TrimString(field.Value) != field.Value:
+		case !isPseudo && (!httpguts.ValidHeaderFieldName(field.Name) || strings.ToLower(field.Name) != field.Name):
+			return errInvalidCharacter
+		case isPseudo && textproto.TrimString(field.Value) != field.Value:
 			return errBadTarget
 		case field.Name == "te" && message.Field{Name: textproto.TrimString(field.Value)}.Is("trailers"):
+			// "TE: trailers" is the only connection header that HTTP/2 allows.
 		case connectionHeaders.Has(field.Name):
 			return errConnectionHeader
 		}
@@ -88,7 +91,8 @@ func checkHeaderBlock(f *h2.MetaHeadersFrame) error {
 	return nil
 }
 
-// readTarget leaves the characters of the method, the host and the query to a filter, as all engines do.
+// readTarget sets the method, host and target from the pseudo-headers. As with all HTTP versions, a filter later
+// validates the characters of the method, host and query.
 func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	scheme := ""
 	for _, f := range pseudo {
@@ -111,8 +115,9 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	}
 
 	r.SetTarget(r.Target)
-	valid := r.Method != "" && (scheme == "https" || scheme == "http") && !strings.ContainsAny(r.Path, " \t") &&
-		(strings.HasPrefix(r.Path, "/") || (r.Target == "*" && r.Method == http.MethodOptions))
+	validScheme := scheme == "https" || scheme == "http"
+	validPath := strings.HasPrefix(r.Path, "/") || (r.Target == "*" && r.Method == http.MethodOptions)
+	valid := r.Method != "" && validScheme && validPath && !strings.ContainsAny(r.Path, " \t")
 	if r.Method == http.MethodConnect {
 		valid = len(pseudo) == 2 && r.Host != ""
 		r.Target = r.Host
@@ -123,8 +128,11 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	return nil
 }
 
-// readFields gives the names their usual case, because some backends know no other. Section 8.2.1 forbids white space
-// around values, but clients send it, and nginx serves them. As there, the host and the length stay strict.
+// readFields copies the regular header fields to r. It canonicalizes the names, because some backends are
+// case-sensitive.
+//
+// RFC 9113, section 8.2.1 forbids whitespace around values, but clients send it and nginx accepts it. As in nginx, it
+// is trimmed, except that Host and Content-Length stay strict.
 func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 	fields := frame.RegularFields()
 	r.Header = slices.Grow(r.Header, len(fields))
@@ -150,16 +158,16 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 		r.Header.Add(textproto.CanonicalMIMEHeaderKey(f.Name), textproto.TrimString(f.Value))
 	}
 
-	if cookies > 1 { // section 8.2.3
+	if cookies > 1 { // RFC 9113, section 8.2.3
 		r.Header.Set("Cookie", r.Header.JoinWith("Cookie", "; "))
-		if cap(r.Header) > 4*len(r.Header) { // no budget would count the room of the crumbs
+		if cap(r.Header) > 4*len(r.Header) { // no budget covers the capacity left by the merged cookies
 			r.Header = slices.Clone(r.Header)
 		}
 	}
 	return nil
 }
 
-// sameHost ignores the case and the scheme's own port (section 8.3.1).
+// sameHost compares two hosts, ignoring case and the scheme's default port (RFC 9113, section 8.3.1).
 func sameHost(a, b, scheme string) bool {
 	port := ":80"
 	if scheme == "https" {

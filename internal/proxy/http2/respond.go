@@ -15,7 +15,7 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// A frame with maxDataPayload bytes fills a record of TLS, and a block fills a wire.BatchConn.
+// A DATA frame with maxDataPayload bytes fills one TLS record, and blockSize bytes fill one wire.BatchConn batch.
 const (
 	maxDataPayload = maxFrameSize - frameHeaderSize
 	blockSize      = 4 * maxDataPayload
@@ -25,22 +25,23 @@ var blockPool = sync.Pool{New: func() any { return new([blockSize]byte) }}
 
 var errResponseLength = errors.New("the body of the response differs from its length")
 
-// responsePart is as much of a response as is there at one time.
+// responsePart is the portion of a response that is available to send at one time.
 type responsePart struct {
-	head    *message.Response // nil if it was sent before
-	content []byte            // a block at most
+	head    *message.Response // nil if the header was already sent
+	content []byte            // at most blockSize bytes
 	trailer message.Header
 	last    bool
 	flush   bool // the next part is not ready
 }
 
-// WriteInterim is for message.Responder.
+// WriteInterim implements message.Responder.
 func (s *stream) WriteInterim(status int, h message.Header) {
-	_ = s.sendPart(responsePart{head: &message.Response{Status: status, Header: h}, flush: true}) // an error shows in Respond
+	interim := &message.Response{Status: status, Header: h}
+	_ = s.sendPart(responsePart{head: interim, flush: true}) // Respond reports any error
 }
 
-// Respond is for message.Responder. It returns when the socket has the stream's last frame, even after a reset. So the
-// budget of the request also covers its frames.
+// Respond implements message.Responder. It returns only once the stream's last frame is written to the socket, even
+// after a reset, so that the request's memory budget also covers its queued frames.
 func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	if r.CloseConn && s.closeConnAfterResponse(r) {
 		return 0, nil
@@ -61,8 +62,9 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-// closeConnAfterResponse ends the connection after its streams, and reports whether it has queued the response. A refusal for lack
-// of room has no body, and must not wait for the client, because no budget counts its stream.
+// closeConnAfterResponse starts a graceful shutdown of the connection, and reports whether it has also queued r. It
+// queues a response without a body, because an overload rejection is not covered by any budget and so must not wait for
+// the client.
 func (s *stream) closeConnAfterResponse(r *message.Response) (queued bool) {
 	c := s.conn
 	c.mu.Lock()
@@ -71,34 +73,47 @@ func (s *stream) closeConnAfterResponse(r *message.Response) (queued bool) {
 		c.startDraining()
 		return false
 	}
+
 	c.stopAccepting()
 	s.queueHead(r, true)
 	c.out.flushSoon()
 	return true
 }
 
-// delayReset lets a client end its upload by itself. curl 7.88 drops a body that arrives together with a reset.
+// delayReset briefly waits for the client to end its upload before the stream is reset. curl 7.88 drops a response body
+// that arrives together with RST_STREAM.
 func (s *stream) delayReset() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
-	for end := time.Now().Add(wire.SlowPathDelay); !s.isClosed() && waitUntil(&s.changed, end); {
+
+	deadline := time.Now().Add(wire.SlowPathDelay)
+	for !s.isClosed() {
+		if !waitUntil(&s.changed, deadline) {
+			return
+		}
 	}
 }
 
+// sendBytes sends a response whose body is in memory, one block at a time.
 func (s *stream) sendBytes(r *message.Response) (sent int64, err error) {
-	for p, rest := (responsePart{head: r}), r.Body.Bytes; !p.last; p.head = nil {
-		n := min(len(rest), blockSize)
-		p.content, rest, p.last = rest[:n], rest[n:], n == len(rest)
-		if err := s.sendPart(p); err != nil {
+	part := responsePart{head: r}
+	unsent := r.Body.Bytes
+	for !part.last {
+		n := min(len(unsent), blockSize)
+		part.content, unsent = unsent[:n], unsent[n:]
+		part.last = len(unsent) == 0
+		if err := s.sendPart(part); err != nil {
 			return sent, err
 		}
 		sent += int64(n)
+		part.head = nil
 	}
 	return sent, nil
 }
 
-// sendStream collects what is ready, and flushes before it has to wait. So a short response takes one write, and the
-// head of an empty one ends the stream, as gRPC needs it for an error.
+// sendStream sends a response with a streamed body. It batches the data that is ready and flushes before a read would
+// block. A short response thus takes one write, and an empty one ends the stream with its header, as gRPC requires for
+// errors.
 func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	block := blockPool.Get().(*[blockSize]byte)
 	defer blockPool.Put(block)
@@ -110,12 +125,16 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 		if p.head == nil || src.Ready() {
 			n, err = src.Read(block[:])
 		}
-		if total := sent + int64(n); length >= 0 && (total > length || (err == io.EOF && total < length)) {
+		total := sent + int64(n)
+		wrongLength := length >= 0 && (total > length || (err == io.EOF && total < length))
+		if wrongLength {
 			n = 0
 			err = errResponseLength
 		}
 
-		p.content, p.last, p.flush = block[:n], err == io.EOF, err != nil || !src.Ready()
+		p.content = block[:n]
+		p.last = err == io.EOF
+		p.flush = err != nil || !src.Ready()
 		if p.last {
 			p.trailer = src.Trailer()
 		}
@@ -131,26 +150,31 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
+// sendPart queues one part of the response, and flushes unless more data is about to follow and fits the buffer.
 func (s *stream) sendPart(p responsePart) error {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.outflow.activeSenders++
 	err := s.queuePart(p)
 	if p.flush || p.last || err != nil || !c.out.hasRoom() {
-		err = cmp.Or(err, c.out.flush(s.queuedOffset, c.activeHandlers > 1))
+		yield := c.activeHandlers > 1 // other streams may have frames to add
+		err = cmp.Or(err, c.out.flush(s.queuedOffset, yield))
 	}
 	c.outflow.activeSenders--
 	return err
 }
 
-// queuePart and the following functions need the mutex.
+// queuePart queues the frames for p, waiting for the stream's turn before each step. It and the functions below require
+// conn.mu.
 func (s *stream) queuePart(p responsePart) error {
 	var wait turnWait
 	hasTrailer := slices.ContainsFunc(p.trailer, isValidResponseField)
 	endsWithoutTrailer := p.last && !hasTrailer
 	for p.head != nil || len(p.content) > 0 || (p.last && !s.responseQueued) {
-		if err := s.awaitTurn(p.head == nil && len(p.content) > 0, &wait); err != nil {
+		needsWindow := p.head == nil && len(p.content) > 0
+		if err := s.awaitTurn(needsWindow, &wait); err != nil {
 			return err
 		}
 
@@ -180,13 +204,13 @@ func (s *stream) queueHead(r *message.Response, end bool) {
 	s.endTurn(end)
 }
 
-// queueData takes as much as the windows allow, and returns the rest.
+// queueData queues as much content as the send windows allow, and returns the remainder.
 func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	c := s.conn
 	n := int(min(int64(len(content)), max(s.sendWindow(), 0)))
 	content, rest = content[:n], content[n:]
-	s.windowDelta = s.windowDelta - int64(n)
-	c.outflow.window = c.outflow.window - int64(n)
+	s.windowDelta -= int64(n)
+	c.outflow.window -= int64(n)
 	end = end && len(rest) == 0
 	if n >= minUsefulWindow || len(rest) == 0 {
 		c.frameAllowance.addTokens(tokensPerDataFrame + n/bytesPerToken)
@@ -195,13 +219,12 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	for ; len(content) > maxDataPayload; content = content[maxDataPayload:] {
 		c.out.queueFrame(h2.FrameData, 0, s.id, content[:maxDataPayload])
 	}
-
 	c.out.queueFrame(h2.FrameData, flagIf(end, h2.FlagDataEndStream), s.id, content)
 	s.endTurn(end)
 	return rest
 }
 
-// endTurn ends the stream's turn.
+// endTurn records where the stream's frames end in the output, and wakes the next sender.
 func (s *stream) endTurn(endStream bool) {
 	s.queuedOffset = s.conn.out.queued
 	s.responseQueued = endStream

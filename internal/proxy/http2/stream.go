@@ -16,28 +16,31 @@ type stream struct {
 	conn    *conn
 	id      uint32
 	request message.Request
-	upload  *upload // nil if the request has ended with its header
+	upload  *upload // nil if the request has no body
 	ctx     context.Context
 	cancel  context.CancelFunc
 
 	changed          sync.Cond // wakes the goroutines that read the upload and that send the response
-	err              error     // why it was reset
-	unaccountedBytes int       // its part of conn.unaccountedBytes; 0 once a budget counts it
+	err              error     // why the stream was reset; nil until then
+	unaccountedBytes int       // share of conn.unaccountedBytes; 0 once charged to a budget
 	responseQueued   bool      // the whole response is queued
 
-	windowDelta   int64  // its window for DATA, less outflow.initialStreamWindow
-	needsWindow   bool   // it is about to send content
-	waitedForTurn bool   // for its turn
-	queuedOffset  uint64 // the end of its last frame in the output
+	windowDelta   int64  // send window minus outflow.initialStreamWindow
+	needsWindow   bool   // the next frame carries body data
+	waitedForTurn bool   // the stream has blocked in awaitTurn
+	queuedOffset  uint64 // output offset at which the stream's last frame ends
 }
 
 var streamPool = sync.Pool{New: func() any { return new(stream) }}
 
-// acquireHandlerSlot counts a new stream as working, and reports whether there is room for it. Otherwise some of the others
-// are closed, and end soon without further frames. A queue would hold memory that no budget counts, and an immediate
-// refusal would hit browsers that leave one page for the next. The caller has the mutex.
+// acquireHandlerSlot reserves one of the connection's Handler slots, and reports whether it got one. The caller holds
+// conn.mu.
+//
+// If all slots are taken, some belong to closed streams whose Handlers will return soon, so it waits briefly. Queueing
+// would hold memory that no budget covers, and refusing at once would hurt browsers that navigate to another page.
 func (c *conn) acquireHandlerSlot() bool {
-	for c.activeHandlers++; c.activeHandlers > message.MaxStreams; {
+	c.activeHandlers++
+	for c.activeHandlers > message.MaxStreams {
 		if c.fullSince.IsZero() {
 			c.fullSince = time.Now()
 		}
@@ -50,7 +53,7 @@ func (c *conn) acquireHandlerSlot() bool {
 	return true
 }
 
-// start opens the stream, and lets a worker serve it. The caller has the mutex.
+// start opens the stream and hands it to a worker. The caller holds conn.mu.
 func (s *stream) start(endStream bool) {
 	c := s.conn
 	r := &s.request
@@ -61,12 +64,13 @@ func (s *stream) start(endStream bool) {
 		s.upload = newUpload(s)
 		r.Body.Stream = s.upload
 	}
+
 	s.addUnaccounted(streamOverheadBytes + r.HeadSize())
 	c.streams[s.id] = s
 	c.server.workers.dispatch(s)
 }
 
-// addUnaccounted counts memory until a budget does; see maxUnaccountedBytes.
+// addUnaccounted tracks memory that is not yet charged to a budget; see maxUnaccountedBytes.
 func (s *stream) addUnaccounted(size int) {
 	s.unaccountedBytes += size
 	s.conn.unaccountedBytes += size
@@ -80,7 +84,7 @@ func (s *stream) serve() {
 	}
 }
 
-// MarkCounted is for message.Pacer.
+// MarkCounted implements message.Pacer.
 func (s *stream) MarkCounted() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -88,7 +92,7 @@ func (s *stream) MarkCounted() {
 	s.conn.capacityFreed.Signal()
 }
 
-// release frees the stream's place after its Handler.
+// release closes the stream and frees its Handler slot after the Handler has returned.
 func (s *stream) release() {
 	c := s.conn
 	c.mu.Lock()
@@ -96,7 +100,7 @@ func (s *stream) release() {
 
 	code := h2.ErrCodeInternal
 	if s.responseQueued {
-		code = h2.ErrCodeNo // the rest of the upload is not needed (section 8.1)
+		code = h2.ErrCodeNo // the rest of the upload is not needed (RFC 9113, section 8.1)
 	}
 	if s.err == nil && !s.upload.isComplete() {
 		c.freeDataFrames = allowanceBurst
@@ -110,16 +114,21 @@ func (s *stream) release() {
 		c.idleSince = time.Now()
 		c.finishIfIdle()
 	}
-	if s.responseQueued && s.upload == nil && !s.waitedForTurn { // so no timer and no other goroutine can have it
+
+	// Reuse the stream only if no timer or other goroutine can still refer to it.
+	if s.responseQueued && s.upload == nil && !s.waitedForTurn {
 		*s = stream{request: message.Request{Header: s.request.Header.Reset()}}
 		streamPool.Put(s)
 	}
 }
 
-// isClosed and the following functions need the mutex.
-func (s *stream) isClosed() bool { return s.err != nil || (s.responseQueued && s.upload.isComplete()) }
+// isClosed reports whether the stream was reset, or has ended in both directions. It and the functions below require
+// conn.mu.
+func (s *stream) isClosed() bool {
+	return s.err != nil || (s.responseQueued && s.upload.isComplete())
+}
 
-// notifyChanged is called after each change of the stream's state.
+// notifyChanged wakes the stream's waiters after a state change, and removes a closed stream from the connection.
 func (s *stream) notifyChanged() {
 	s.changed.Broadcast()
 	if s.isClosed() {
@@ -127,7 +136,7 @@ func (s *stream) notifyChanged() {
 	}
 }
 
-// reset aborts the stream, and tells the client unless it is closed already.
+// reset aborts the stream, and sends RST_STREAM unless the stream is already closed.
 func (s *stream) reset(code h2.ErrCode, cause error) {
 	if !s.isClosed() {
 		s.conn.sendReset(s.id, code)
@@ -145,19 +154,22 @@ func (s *stream) abort(cause error) {
 	}
 }
 
-// waitUntil returns after a change, or at the deadline, which may be zero. It returns false if the deadline had passed.
+// waitUntil waits until changed is signalled or the deadline arrives. A zero deadline means no limit. It returns false,
+// without waiting, if the deadline has already passed.
 func waitUntil(changed *sync.Cond, deadline time.Time) bool {
 	if !deadline.IsZero() {
 		remaining := time.Until(deadline)
 		if remaining <= 0 {
 			return false
 		}
-		defer time.AfterFunc(remaining, func() {
+		timer := time.AfterFunc(remaining, func() {
 			changed.L.Lock()
 			defer changed.L.Unlock()
 			changed.Broadcast()
-		}).Stop()
+		})
+		defer timer.Stop()
 	}
+
 	changed.Wait()
 	return true
 }

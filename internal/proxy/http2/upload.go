@@ -10,13 +10,13 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// upload is the body of a request, as far as it has arrived and is not read yet. The exported methods are those of
-// message.Stream, and the others need the mutex.
+// upload buffers the part of a request body that has arrived but has not been read. The exported methods implement
+// message.Stream; the others require conn.mu.
 type upload struct {
 	stream            *stream
 	content           byteQueue
 	inflow            inflow
-	remaining         int64 // of the length that the header names; message.UnknownLength if it names none
+	remaining         int64 // bytes of Content-Length yet to arrive, or message.UnknownLength
 	endStreamReceived bool
 	expectsContinue   bool // the client waits for 100 Continue
 	deadline          time.Time
@@ -34,7 +34,7 @@ func newUpload(s *stream) *upload {
 // isComplete reports whether the client has sent its whole request. It may be called on nil.
 func (u *upload) isComplete() bool { return u == nil || u.endStreamReceived }
 
-// addData takes content from the client. It returns false if that does not fit the length.
+// addData buffers body data from the client. It returns false if the data contradicts Content-Length.
 func (u *upload) addData(content []byte, end bool) bool {
 	n := int64(len(content))
 	if u.remaining != message.UnknownLength {
@@ -59,12 +59,14 @@ func (u *upload) returnWindow(n int64) {
 	c := u.stream.conn
 	c.returnConnWindow(n)
 	u.inflow.freed += n
-	if !u.endStreamReceived && (u.remaining == message.UnknownLength || u.inflow.available-maxFrameSize < u.remaining) { // or the window is enough
+
+	needsMoreWindow := u.remaining == message.UnknownLength || u.inflow.available-maxFrameSize < u.remaining
+	if !u.endStreamReceived && needsMoreWindow {
 		c.sendWindowUpdate(u.stream.id, u.inflow.takeIncrement(maxFrameSize/4))
 	}
 }
 
-// discardBuffered frees the content. It may be called on nil.
+// discardBuffered drops the unread data and returns it to the connection's window. It may be called on nil.
 func (u *upload) discardBuffered() {
 	if u != nil {
 		u.stream.conn.returnConnWindow(int64(u.content.size))
@@ -72,8 +74,8 @@ func (u *upload) discardBuffered() {
 	}
 }
 
-// readableBytes holds the last byte back until the stream has ended. So no backend gets the whole of a request whose length
-// turns out to be wrong.
+// readableBytes returns how many buffered bytes Read may return. It holds back the last byte until the stream has
+// ended, so that no backend receives a complete request whose Content-Length turns out to be wrong.
 func (u *upload) readableBytes() int {
 	if u.remaining == 0 && !u.endStreamReceived {
 		return max(u.content.size-1, 0)
@@ -102,7 +104,6 @@ func (u *upload) Read(p []byte) (n int, err error) {
 			return 0, os.ErrDeadlineExceeded
 		}
 	}
-
 	if s.err != nil {
 		return 0, s.err
 	}
@@ -125,7 +126,7 @@ func (u *upload) Ready() bool {
 func (*upload) Trailer() message.Header { return nil }
 func (*upload) Close() error            { return nil }
 
-// SetReadDeadline is for message.Responder.
+// SetReadDeadline implements message.Responder.
 func (s *stream) SetReadDeadline(t time.Time) error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -136,7 +137,8 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// byteQueue keeps bytes in full chunks, so that tiny frames need no more memory than large ones.
+// byteQueue is a FIFO buffer that packs bytes into pooled chunks, so that many tiny frames use no more memory than a
+// few large ones.
 type byteQueue struct {
 	first, last *chunk
 	size        int
@@ -145,12 +147,12 @@ type byteQueue struct {
 type chunk struct {
 	next       *chunk
 	start, end int
-	bytes      [16<<10 - 64]byte // with the other fields, it fits a size class of the allocator
+	bytes      [16<<10 - 64]byte // sized so that the whole struct fits an allocator size class
 }
 
 var chunkPool = sync.Pool{New: func() any { return new(chunk) }}
 
-// write returns by how much the memory has grown.
+// write appends p, and returns the size of the chunks that it had to add.
 func (q *byteQueue) write(p []byte) (grown int) {
 	for len(p) > 0 {
 		if q.first == nil || q.last.end == len(q.last.bytes) {
@@ -161,18 +163,18 @@ func (q *byteQueue) write(p []byte) (grown int) {
 				q.last.next = c
 			}
 			q.last = c
-			grown = grown + len(c.bytes)
+			grown += len(c.bytes)
 		}
 
 		n := copy(q.last.bytes[q.last.end:], p)
-		q.last.end = q.last.end + n
-		q.size = q.size + n
+		q.last.end += n
+		q.size += n
 		p = p[n:]
 	}
 	return grown
 }
 
-// read fills p, which is no longer than the content.
+// read fills p from the front of the queue, which must hold at least len(p) bytes.
 func (q *byteQueue) read(p []byte) {
 	for len(p) > 0 {
 		n := copy(p, q.first.bytes[q.first.start:q.first.end])
@@ -181,11 +183,14 @@ func (q *byteQueue) read(p []byte) {
 	}
 }
 
+// discard removes n bytes from the front of the queue, and returns emptied chunks to the pool.
 func (q *byteQueue) discard(n int) {
-	for q.size -= n; n > 0; {
+	q.size -= n
+	for n > 0 {
 		c := q.first
 		part := min(n, c.end-c.start)
-		c.start, n = c.start+part, n-part
+		c.start += part
+		n -= part
 		if c.start == c.end {
 			q.first = c.next
 			c.next = nil

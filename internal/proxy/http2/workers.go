@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// At most maxIdleWorkers wait for another stream, and for workerIdleTimeout at most.
+// At most maxIdleWorkers workers wait for another stream, each for at most workerIdleTimeout.
 const (
 	maxIdleWorkers    = 256
 	workerIdleTimeout = time.Second
 )
 
-// workerPool uses goroutines again, because growing the stack of a new one is a large part of a small request's cost.
+// workerPool reuses goroutines, because growing a new goroutine's stack is a large part of a small request's cost.
 type workerPool struct {
 	mu              sync.Mutex
 	idle            []chan *stream // the last one is used first, since its stack is still in the CPU's cache
-	expiryScheduled bool           // a timer will call dismiss
+	expiryScheduled bool           // a timer will call stopIdleWorkers
 	stopped         bool
 }
 
@@ -32,21 +32,24 @@ func (w *workerPool) dispatch(s *stream) {
 }
 
 func (w *workerPool) runWorker(s *stream) {
-	for next := make(chan *stream, 1); s != nil; s = <-next {
+	next := make(chan *stream, 1)
+	for s != nil {
 		s.serve()
 		if !w.parkWorker(next) {
 			return
 		}
+		s = <-next // nil once stopIdleWorkers has closed the channel
 	}
 }
 
-// parkWorker reports whether a worker may wait for another stream.
+// parkWorker registers a worker as idle. It returns false if the worker should exit instead.
 func (w *workerPool) parkWorker(next chan *stream) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stopped || len(w.idle) == maxIdleWorkers {
 		return false
 	}
+
 	w.idle = append(w.idle, next)
 	if !w.expiryScheduled {
 		w.expiryScheduled = true
@@ -65,7 +68,7 @@ func (w *workerPool) stopIdleWorkers() {
 	w.expiryScheduled = false
 }
 
-// stop makes each worker end with its stream.
+// stop ends the idle workers, and makes busy ones exit after their current stream.
 func (w *workerPool) stop() {
 	w.mu.Lock()
 	w.stopped = true

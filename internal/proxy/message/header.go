@@ -8,15 +8,15 @@ import (
 	"strings"
 )
 
-// Field is one line of a header. Its name is as the sender has written it.
+// Field is one header line. Name keeps the sender's capitalization.
 type Field struct{ Name, Value string }
 
-// Is reports whether the field has this name, in any case.
+// Is reports whether the field has the given name, ignoring case.
 func (f Field) Is(name string) bool {
 	return len(f.Name) == len(name) && (f.Name == name || strings.EqualFold(f.Name, name))
 }
 
-// Header has the fields of a message in their order.
+// Header holds the header fields of a message in their original order.
 type Header []Field
 
 // Lookup returns the value of the first field with this name, and whether there is one.
@@ -49,13 +49,13 @@ func (h Header) Values(name string) iter.Seq[string] {
 // Join returns the values of all fields with this name as one list.
 func (h Header) Join(name string) string { return h.JoinWith(name, ", ") }
 
-// JoinWith is Join with another separator.
+// JoinWith is like Join, but uses the given separator.
 func (h Header) JoinWith(name, separator string) string {
 	only := ""
 	n := 0
 	for value := range h.Values(name) {
 		only = value
-		n = n + 1
+		n++
 	}
 	if n < 2 {
 		return only
@@ -63,7 +63,8 @@ func (h Header) JoinWith(name, separator string) string {
 	return strings.Join(slices.Collect(h.Values(name)), separator)
 }
 
-// HasToken reports whether a field with this name has the token in its list, as "Connection: keep-alive, Upgrade" does.
+// HasToken reports whether the comma-separated list in the named header contains token, ignoring case. For example,
+// "Connection: keep-alive, Upgrade" has the token "upgrade".
 func (h Header) HasToken(name, token string) bool {
 	for value := range h.Values(name) {
 		for part := range strings.SplitSeq(value, ",") {
@@ -98,7 +99,7 @@ func (h Header) Clone() Header {
 	return clone
 }
 
-// Size returns the number of bytes that the fields have in HTTP/1.1, with the empty line after them.
+// Size returns the header's encoded size in HTTP/1.1, including the empty line that ends it.
 func (h Header) Size() (n int) {
 	for _, f := range h {
 		n += len(f.Name) + len(f.Value) + len(": \r\n")
@@ -106,7 +107,7 @@ func (h Header) Size() (n int) {
 	return n + len("\r\n")
 }
 
-// Reset returns an empty header with the same memory, unless that is more than a usual message needs.
+// Reset returns an empty header that reuses the memory of h, or nil if h has grown unusually large.
 func (h Header) Reset() Header {
 	if cap(h) > 128 {
 		return nil
@@ -115,7 +116,7 @@ func (h Header) Reset() Header {
 	return h[:0]
 }
 
-// BasicAuth returns the user and the password in the field Authorization.
+// BasicAuth returns the user and password from the Authorization header.
 func (h Header) BasicAuth() (user, password string, ok bool) {
 	return h.requestWithField("Authorization").BasicAuth()
 }
@@ -128,12 +129,12 @@ func (h Header) Cookie(name string) string {
 	return ""
 }
 
-// requestWithField returns a request with the fields of one name, for the parsers of net/http.
+// requestWithField returns an http.Request that holds only the named header, so that net/http can parse it.
 func (h Header) requestWithField(name string) *http.Request {
 	return &http.Request{Header: http.Header{name: slices.Collect(h.Values(name))}}
 }
 
-// Upgrade returns the protocols that the sender of an HTTP/1.1 message wants to switch to; empty if there are none.
+// Upgrade returns the protocols that an HTTP/1.1 message asks to upgrade to, or "" if there are none.
 func (h Header) Upgrade() string {
 	if protocols := h.Get("Upgrade"); protocols != "" && h.HasToken("Connection", "upgrade") {
 		return protocols
@@ -141,18 +142,19 @@ func (h Header) Upgrade() string {
 	return ""
 }
 
-// DelHopByHop removes the fields that are only for one connection (RFC 9110, section 7.6.1), and those of the framing.
+// DelHopByHop removes the hop-by-hop headers (RFC 9110, section 7.6.1) and the framing headers.
 func (h *Header) DelHopByHop() {
-	var listedInConnection map[string]bool // a map, so that many names in many fields do not cost their product
+	var listedInConnection map[string]bool // a map avoids quadratic time with many names and fields
 	for value := range h.Values("Connection") {
 		for name := range strings.SplitSeq(value, ",") {
 			name = strings.Trim(name, " \t")
-			if !hopByHopHeaders.Has(name) && !strings.EqualFold(name, "close") {
-				if listedInConnection == nil {
-					listedInConnection = map[string]bool{}
-				}
-				listedInConnection[strings.ToLower(name)] = true
+			if hopByHopHeaders.Has(name) || strings.EqualFold(name, "close") {
+				continue
 			}
+			if listedInConnection == nil {
+				listedInConnection = map[string]bool{}
+			}
+			listedInConnection[strings.ToLower(name)] = true
 		}
 	}
 
@@ -163,20 +165,22 @@ func (h *Header) DelHopByHop() {
 
 var (
 	framingHeaders  = NewNameSet("Connection", "Content-Length", "Transfer-Encoding", "Upgrade")
-	hopByHopHeaders = framingHeaders.With("Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "TE")
+	hopByHopHeaders = framingHeaders.With("Keep-Alive", "Proxy-Connection", "Proxy-Authenticate",
+		"Proxy-Authorization", "TE")
 )
 
-// IsFramingHeader reports whether only an engine may write a field with this name, because it says where a message
-// ends.
+// IsFramingHeader reports whether the named header determines where a message ends. Only the protocol implementations
+// may write such headers.
 func IsFramingHeader(name string) bool { return framingHeaders.Has(name) }
 
-// NameSet is a set of field names. They are sorted by length, which excludes most names without a comparison.
+// NameSet is a case-insensitive set of header names. It is indexed by name length, so most lookups need no string
+// comparison.
 type NameSet [32][]string
 
-// NewNameSet returns the set of these names, each of which is shorter than 32 bytes.
+// NewNameSet returns a set of the given names. Each must be shorter than 32 bytes.
 func NewNameSet(names ...string) *NameSet { return new(NameSet).With(names...) }
 
-// With returns a set that also has these names.
+// With returns a copy of the set with the given names added.
 func (n *NameSet) With(names ...string) *NameSet {
 	extended := *n
 	for _, name := range names {
@@ -185,7 +189,7 @@ func (n *NameSet) With(names ...string) *NameSet {
 	return &extended
 }
 
-// Has reports whether the set has the name, in any case.
+// Has reports whether the set contains name, ignoring case.
 func (n *NameSet) Has(name string) bool {
 	if len(name) >= len(n) {
 		return false
@@ -198,7 +202,7 @@ func (n *NameSet) Has(name string) bool {
 	return false
 }
 
-// ParseNumber reads digits and nothing else: no sign, no list, no underscore.
+// ParseNumber parses an unsigned number that consists only of digits: no sign, list or underscore.
 func ParseNumber(s string, base int) (int64, bool) {
 	n, err := strconv.ParseUint(s, base, 63)
 	return int64(n), err == nil

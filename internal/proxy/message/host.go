@@ -9,8 +9,8 @@ import (
 	"minato/internal/model"
 )
 
-// ValidHost accepts a name or an address in brackets, with or without a port. Rules ignore the port, but backends get
-// it and make links with it.
+// ValidHost reports whether host is a host name or a bracketed IP address, with an optional valid port. Routing ignores
+// the port, but backends receive it and build links from it.
 func ValidHost(host string) bool {
 	name, port := model.SplitHost(host)
 	if port != "" {
@@ -18,11 +18,15 @@ func ValidHost(host string) bool {
 			return false
 		}
 	}
+
 	forbidden := ":[]"
 	if len(name) > 2 && name[0] == '[' && name[len(name)-1] == ']' {
 		name = name[1 : len(name)-1]
 		forbidden = "%[]"
 	}
-	return name != "" && name != "." && httpguts.ValidHostHeader(name) && !strings.ContainsAny(name, forbidden) &&
-		!strings.Contains(name, "..")
+
+	if name == "" || name == "." || strings.Contains(name, "..") {
+		return false
+	}
+	return httpguts.ValidHostHeader(name) && !strings.ContainsAny(name, forbidden)
 }

@@ -1,11 +1,11 @@
-// Package message is the seam between the HTTP engines and the filters. An engine reads a Request and gives it to the
-// Handler, which answers through the engine's Responder. A Transport sends a Request to a backend. So every protocol of
-// a client reaches every protocol of a backend.
+// Package message defines the protocol-independent types that connect the HTTP engines (HTTP/1.1, HTTP/2 and HTTP/3) to
+// the filters. An engine reads a Request and passes it to the Handler, which replies through the engine's Responder. A
+// Transport sends a Request to a backend. Any client protocol can therefore reach any backend protocol.
 //
-// Engines do the framing, and nothing else: lengths and chunks, 100 Continue, upgrades, and the life of connections.
+// Engines handle only framing: lengths and chunks, 100 Continue, upgrades, and connection lifetime.
 //
-// The strings of a message may point into a buffer that is used again. Those of a Request are valid until the Handler
-// returns, and those of a backend's Response until its Body is closed. Copy a string to keep it longer.
+// The strings of a message may point into a reused buffer. A Request's strings are valid until the Handler returns, and
+// a backend Response's strings until its Body is closed. Copy a string to keep it longer.
 package message
 
 import (
@@ -25,111 +25,113 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// Handler answers requests. If Serve returns without a response, the client's connection or stream is closed. The
-// context ends when the client has gone away. No read of the request's Body may outlive Serve; a read that waits is
-// ended by Responder.SetReadDeadline.
+// Handler serves requests. If Serve returns without responding, the client's connection or stream is closed. The
+// context is cancelled when the client disconnects. No read of the request body may outlive Serve; use
+// Responder.SetReadDeadline to interrupt a blocked read.
 type Handler interface {
 	Serve(context.Context, *Request, Responder)
 }
 
-// Responder is the engine's side of one request.
+// Responder sends the response to one request back to the client.
 type Responder interface {
 	InterimWriter
 	// Respond sends the response, and returns the number of bytes of its body that were sent. It does not close the body.
 	Respond(*Response) (sent int64, err error)
-	// SetReadDeadline bounds the reads of the request's body. It may be called while one of them waits.
+	// SetReadDeadline sets the deadline for reading the request body. It may be called while a read is blocked.
 	SetReadDeadline(time.Time) error
 }
 
-// Pacer is a Responder that reads little more from its client until a budget counts the request. So a Handler must not
-// wait for anything before it has called Counted.
+// Pacer is implemented by a Responder that throttles reads from its client until the request has been charged to a
+// memory budget. A Handler must therefore call MarkCounted before it blocks on anything.
 type Pacer interface{ MarkCounted() }
 
-// InterimWriter passes on responses with a status 1xx, such as early hints.
+// InterimWriter forwards 1xx responses, such as 103 Early Hints, to the client.
 type InterimWriter interface {
 	WriteInterim(status int, h Header)
 }
 
-// Transport sends requests to one backend, and keeps its connections.
+// Transport sends requests to one backend and pools the connections to it.
 type Transport interface {
-	// RoundTrip fills the response. It appends to the response's Header, so that the caller can supply the memory. The
-	// caller must close the response's Body. The request's Body may still be read afterwards, until its owner refuses
-	// that. RoundTrip closes it only to end a read. After a DialError, another Transport of the same protocol can
-	// send the whole request; for that, RoundTrip may have replaced its Stream.
+	// RoundTrip sends the request and fills in the response. It appends to the response's Header, so that the caller can
+	// supply the memory. The caller must close the response's Body.
+	//
+	// The request's Body may still be read after RoundTrip returns, until its owner refuses further reads. RoundTrip
+	// closes it only to interrupt a read. After a DialError, another Transport of the same protocol can send the whole
+	// request; RoundTrip may have replaced the request's Stream to allow that.
 	RoundTrip(context.Context, *Request, *Response) error
 	CloseIdle()
 }
 
-// DialFunc connects to a backend. top is the connection itself, or TLS on top of it.
+// DialFunc connects to a backend. top is the TLS connection over socket, or socket itself without TLS.
 type DialFunc func(context.Context) (top net.Conn, socket *wire.BackendConn, err error)
 
-// DialError says that a backend could not be reached or takes no requests, so that it has processed nothing.
+// DialError means that a backend was unreachable or not accepting requests, so it has not processed the request.
 type DialError struct{ Err error }
 
 func (e DialError) Error() string { return e.Err.Error() }
 func (e DialError) Unwrap() error { return e.Err }
 
-// ErrUnprocessed says that a backend of HTTP/2 has refused a request, and does not get it again.
+// ErrUnprocessed means that an HTTP/2 backend refused a request, and that the request is not sent to it again.
 var ErrUnprocessed = errors.New("the backend has refused the request with REFUSED_STREAM or GOAWAY")
 
-// ErrAmbiguousFraming says that another reader could divide a client's bytes into other requests (RFC 9112, section
-// 11.2).
+// ErrAmbiguousFraming means that another parser could split the client's bytes into different requests, which allows
+// request smuggling (RFC 9112, section 11.2).
 var ErrAmbiguousFraming = errors.New("ambiguous message framing")
 
-// ErrUnexpectedUpgrade says that a backend has answered with status 101, and the client has not asked for that
-// protocol.
+// ErrUnexpectedUpgrade means that a backend responded with 101 for a protocol that the client did not request.
 var ErrUnexpectedUpgrade = errors.New("the backend has switched to another protocol than was asked for")
 
-// MaxInterimResponses is how many responses with a status 1xx may come before the final one.
+// MaxInterimResponses is how many 1xx responses may precede the final response.
 const MaxInterimResponses = 15
 
-// ErrTooManyInterim says that a backend has sent more.
+// ErrTooManyInterim means that a backend sent more than MaxInterimResponses 1xx responses.
 var ErrTooManyInterim = errors.New("the backend has sent too many responses with a status 1xx")
 
-// AcceptUpgrade sets Upgrade in a response with status 101, and reports whether the request has asked for that
-// protocol.
+// AcceptUpgrade sets r.Upgrade from the header of a 101 response, and reports whether req asked for that protocol.
 func (r *Response) AcceptUpgrade(req *Request) bool {
 	r.Upgrade = r.Header.Upgrade()
 	return req.Upgrade != "" && strings.EqualFold(r.Upgrade, req.Upgrade)
 }
 
-// The limits of the engines.
+// Limits shared by all HTTP versions.
 const (
 	MaxRequestHead    = 36 << 10 // bytes of the request line and the header
-	MaxHeaderFields   = 1000     // of a request, as in nginx
-	MaxStreams        = 128      // of a connection, as in nginx
+	MaxHeaderFields   = 1000     // per request, as in nginx
+	MaxStreams        = 128      // per connection, as in nginx
 	MaxResponseHead   = 1 << 20
-	MaxIdleConns      = 320       // to one backend, as in ingress-nginx
-	BackendWindowSize = 256 << 10 // bytes of a response over HTTP/2 that can wait in the proxy
+	MaxIdleConns      = 320       // per backend, as in ingress-nginx
+	BackendWindowSize = 256 << 10 // bytes of an HTTP/2 response that the proxy may buffer
 )
 
-// Conn describes the connection of a client.
+// Conn describes a client connection.
 type Conn struct {
-	SocketAddr netip.Addr // of the other end of the socket, which no header can change
-	Peer       netip.Addr // after the PROXY protocol
-	PeerString string     // the same
+	SocketAddr netip.Addr // the socket's remote address, which no header can change
+	Peer       netip.Addr // the client's address, from the PROXY header if there is one
+	PeerString string     // Peer as a string
 	PeerPort   uint16     // the peer's source port
 	LocalPort  uint16     // the port to which the peer has connected
-	// TrustsProxyHeader is nil unless these come from a PROXY header. It says whether other settings would believe it too.
+	// TrustsProxyHeader reports whether the given configuration would also trust this connection's PROXY header. It is nil
+	// unless the fields above came from a PROXY header.
 	TrustsProxyHeader func(*model.ProxyConfig) bool
 	TLS               bool
-	ServerName        string      // that the client has asked for (SNI), in lower case
-	ClientCA          []byte      // the CA that has signed the client's certificate, as DER; nil unless that was verified
+	ServerName        string      // the SNI name, in lower case
+	ClientCA          []byte      // the CA that signed the client certificate, as DER; nil if not verified
 	Session           *TLSSession // nil without TLS
 	// Gateway is the port that has accepted the connection; nil for the ports of Ingresses.
 	Gateway *GatewayPort
-	HTTP2   bool // or HTTP/3, whose streams also share a connection and its buffer
+	HTTP2   bool // also true for HTTP/3, whose streams share a connection and its buffer too
 	// HasHTTP3 says whether the same port serves HTTP/3 now; nil if it never does.
 	HasHTTP3  *atomic.Bool
-	LimitSlot *connlimit.Slot // may be closed between requests; nil if its listener has no limit
-	// Postgres says that the backend of a TLS connection must be asked for TLS, as PostgreSQL wants it.
+	LimitSlot *connlimit.Slot // allows closing between requests; nil without a connection limit
+	// Postgres means that the backend must be sent a PostgreSQL SSLRequest before the TLS handshake.
 	Postgres bool
 
 	closed  atomic.Bool
 	onClose atomic.Pointer[func(*Conn)]
 }
 
-// OnClose sets the one function that End calls. It returns false if the connection has ended already.
+// OnClose sets the callback that MarkClosed calls, replacing any earlier one. It returns false if the connection is
+// already closed.
 func (c *Conn) OnClose(f func(*Conn)) bool {
 	c.onClose.Store(&f)
 	return !c.closed.Load()
@@ -138,7 +140,7 @@ func (c *Conn) OnClose(f func(*Conn)) bool {
 // HasOnClose reports whether OnClose was called.
 func (c *Conn) HasOnClose() bool { return c.onClose.Load() != nil }
 
-// MarkClosed says that the connection brings no more requests.
+// MarkClosed records that no more requests will arrive on the connection, and calls the OnClose callback.
 func (c *Conn) MarkClosed() {
 	c.closed.Store(true)
 	if c.HasOnClose() {
@@ -146,9 +148,10 @@ func (c *Conn) MarkClosed() {
 	}
 }
 
-// GatewayPort is a port of a Gateway. Its Target may later belong to another port, but its connections never do.
+// GatewayPort identifies a port of a Gateway. Its Target may later be reassigned to another port, but existing
+// connections stay with this one.
 type GatewayPort struct {
-	Name           model.ObjectName // of the Gateway
+	Name           model.ObjectName // the Gateway's name
 	Target, Public uint16           // where the proxy listens, and where clients connect
 	PublicString   string
 }
@@ -159,23 +162,23 @@ type Request struct {
 	Host   string // with the port, if the client has written one
 	Path   string // escaped, as in the request line
 	Query  string // with the "?" before it; empty if there is none
-	// Header has no field Host. From a client it has all others; a Transport leaves out those of the framing.
+	// Header never contains Host. A client's request has all other fields; a Transport omits the framing headers.
 	Header  Header
 	Body    Body
 	Upgrade string // the protocols that the client wants to switch to
 
-	// Of a client's request:
+	// Set only in a request from a client:
 	Target   string // as in the request line
 	Protocol string // such as "HTTP/1.1"
 	Conn     *Conn
 
-	// Of a request for a backend:
+	// Set only in a request to a backend:
 	InterimWriter InterimWriter // nil: responses with a status 1xx are dropped
 	CloseConn     bool          // the connection ends after the response, unless it is upgraded
 }
 
-// IsReplayable reports whether sending the request twice is possible, and the same as sending it once (RFC 9110,
-// 9.2.2).
+// IsReplayable reports whether the request can safely be sent again: its method is idempotent (RFC 9110, section 9.2.2)
+// and its body is buffered.
 func (r *Request) IsReplayable() bool {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodPut, http.MethodDelete:
@@ -184,7 +187,7 @@ func (r *Request) IsReplayable() bool {
 	return false
 }
 
-// HeadSize returns about how much memory the head of a client's request needs.
+// HeadSize estimates the memory used by a client request's request line and header.
 func (r *Request) HeadSize() int {
 	return len(r.Method) + len(r.Host) + len(r.Target) + r.Header.Size() + len(r.Header)*int(unsafe.Sizeof(Field{}))
 }
@@ -201,13 +204,13 @@ func (r *Request) SetTarget(target string) {
 // Response is the response of a backend, or of a filter.
 type Response struct {
 	Status    int
-	Reason    string // empty: the usual one for the status
-	Header    Header // without the fields that are only for one connection
+	Reason    string // empty means the standard text for Status
+	Header    Header // without hop-by-hop headers
 	Body      Body
-	CloseConn bool // the client shall send no more requests over its connection
-	Flush     bool // Respond also waits for the last bytes of the body, which net/http would send afterwards
-	// Tunnel is the backend's connection after status 101, and Upgrade the protocol that it speaks now. Closing the Body
-	// closes it.
+	CloseConn bool // tells the client to send no more requests on this connection
+	Flush     bool // makes Respond wait for the last body bytes, which net/http would send later
+	// Tunnel is the backend connection after a 101 response, and Upgrade is its new protocol. Closing Body closes the
+	// tunnel.
 	Tunnel  net.Conn
 	Upgrade string
 }
@@ -218,12 +221,12 @@ func HasBody(method string, status int) bool {
 	return method != http.MethodHead && status >= 200 && status != http.StatusNoContent && status != http.StatusNotModified
 }
 
-// UnknownLength is the Length of a body whose end only its Stream knows.
+// UnknownLength is the Length of a streamed body whose size is not known in advance.
 const UnknownLength = -1
 
 // Body is the content of a message. The zero value is empty.
 type Body struct {
-	Length int64  // in a response without a body, that which it would have
+	Length int64  // for a response without a body, such as to HEAD, the length it would have
 	Bytes  []byte // the whole content, unless there is a Stream
 	Stream Stream
 }
@@ -234,21 +237,21 @@ func BytesBody(content []byte) Body { return Body{Length: int64(len(content)), B
 // Close closes the Stream, if there is one.
 func (b *Body) Close() {
 	if b.Stream != nil {
-		_ = b.Stream.Close() // nothing more is needed of it
+		_ = b.Stream.Close() // the stream is no longer needed
 		b.Stream = nil
 	}
 }
 
-// Stream is content that is still arriving. If its length is known, it returns io.EOF with the last bytes at the
-// earliest, and another error if some are missing.
+// Stream is a body that is still arriving. If its length is known, Read returns io.EOF no earlier than with the last
+// bytes, and a different error if the body is truncated.
 type Stream interface {
 	io.ReadCloser
-	// Ready reports whether the next Read is not expected to wait. Otherwise, a writer first sends what it has.
+	// Ready reports whether the next Read is expected to return without blocking. If not, a writer should flush first.
 	Ready() bool
-	// Trailer returns the fields that followed the content of a response, after io.EOF. As in nginx, those of a request
-	// are dropped.
+	// Trailer returns a response's trailer fields once Read has returned io.EOF. Request trailers are dropped, as in
+	// nginx.
 	Trailer() Header
 }
 
-// UnsafeString returns the bytes as a string without copying them. It changes when they do.
+// UnsafeString returns a string that shares memory with b. Modifying b changes the string.
 func UnsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }

@@ -9,7 +9,7 @@ import (
 // RejectReason says which part of a request is malformed.
 type RejectReason uint8
 
-// The faults. OtherReason is for a library that does not name the cause.
+// The reasons for rejecting a request. OtherReason is used when a library does not report the cause.
 const (
 	OtherReason RejectReason = iota
 	BadRequestLine
@@ -30,7 +30,7 @@ var rejectReasonNames = [...]string{
 	BadFrame:       "frame",
 }
 
-// RejectReasonForStatus returns the fault that the status of a refusal stands for.
+// RejectReasonForStatus derives the reason from the HTTP status with which a request was rejected.
 func RejectReasonForStatus(status int) RejectReason {
 	switch status {
 	case http.StatusRequestHeaderFieldsTooLarge:
@@ -48,14 +48,14 @@ type RejectionCounter struct {
 	byReason [len(rejectReasonNames)]atomic.Uint64
 }
 
-// Inc may be called on nil.
+// Inc counts one rejected request. It does nothing on a nil counter.
 func (r *RejectionCounter) Inc(reason RejectReason) {
 	if r != nil {
 		r.byReason[reason].Add(1)
 	}
 }
 
-// All returns the name of each fault with its count.
+// All iterates over the name and count of each reason.
 func (r *RejectionCounter) All() iter.Seq2[string, uint64] {
 	return func(yield func(string, uint64) bool) {
 		for reason, name := range rejectReasonNames {

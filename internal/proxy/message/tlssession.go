@@ -15,8 +15,8 @@ type TLSSession struct {
 	Curve                tls.CurveID
 	Resumed              bool
 	CertRequested        bool                // the client was asked for a certificate
-	PeerCertificates     []*x509.Certificate // that it has sent, its own first; the handshake has not verified them
-	// Verdict is the last one about Certificates. The requests of a connection with HTTP/2 share it.
+	PeerCertificates     []*x509.Certificate // leaf first; not verified by the handshake
+	// Verdict caches the latest verification of PeerCertificates. All requests on an HTTP/2 connection share it.
 	Verdict atomic.Pointer[CertVerdict]
 }
 

@@ -10,40 +10,44 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SlowPathDelay is how long a goroutine simply waits. Only after this time does it prepare for a long wait, for example
-// by watching the client. Most waits end earlier, and save that work.
+// SlowPathDelay is how long a goroutine blocks before it prepares for a long wait, for example by watching for a client
+// disconnect. Most waits end sooner and so avoid that cost.
 const SlowPathDelay = 100 * time.Millisecond
 
-// BackendConn is a connection whose reads fail if nothing was read or written for a time.
+// BackendConn is a connection to a backend. Its reads time out when nothing has been read or written for ReadTimeout.
 type BackendConn struct {
 	*Conn
 	ReadTimeout time.Duration // may be changed before the first Read
-	// AckTimeout is how long the other machine may acknowledge nothing. It may be changed before the first Read.
+	// AckTimeout is how long the backend's host may leave TCP segments unacknowledged. It may be changed before the first
+	// Read.
 	AckTimeout time.Duration
-	// IgnoreCloseOnWrite hides from Write that the backend has closed the connection, so that its last bytes are still
-	// read.
+	// IgnoreCloseOnWrite makes Write succeed after the backend has closed the connection, so that the backend's last bytes
+	// are still read.
 	IgnoreCloseOnWrite bool
 
 	epoch           time.Time
-	lastActiveAt    atomic.Int64 // when the last write or pause has ended, since epoch
+	lastActiveAt    atomic.Int64 // end of the last write or pause, relative to epoch
 	pauseCount      atomic.Int32
 	nonBlockingRead bool
-	quickAckAt      int64         // the value of active for which acknowledge was called
-	readDeadlineAt  time.Duration // the deadline for reads, since epoch
+	quickAckAt      int64         // value of lastActiveAt when enableQuickAck last took effect
+	readDeadlineAt  time.Duration // current read deadline, relative to epoch
 
 	pendingCtx context.Context // not yet watched; see WatchContext
 	unwatch    func() bool
 }
 
-// NewBackendConn takes over a TCP connection. The backend may send nothing for read, and take nothing for write.
+// NewBackendConn wraps a TCP connection. The backend may send nothing for up to readTimeout, and accept no data for up
+// to writeTimeout.
 func NewBackendConn(c net.Conn, readTimeout, writeTimeout time.Duration) (*BackendConn, error) {
 	conn, err := New(c, writeTimeout)
 	return &BackendConn{Conn: conn, ReadTimeout: readTimeout, AckTimeout: time.Minute, epoch: time.Now()}, err
 }
 
+// Read implements net.Conn. While it blocks, it wakes up to start watching the request's context and to check that the
+// backend's host is still alive.
 func (b *BackendConn) Read(p []byte) (int, error) {
 	if b.nonBlockingRead {
-		return b.read(p, true)
+		return b.read(p, readNonBlocking)
 	}
 
 	now := time.Since(b.epoch)
@@ -52,17 +56,20 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 	}
 
 	peer := livenessCheck{nextCheckAt: now + b.AckTimeout}
-	for timeoutAt := now + b.ReadTimeout; ; {
+	timeoutAt := now + b.ReadTimeout
+	for {
 		wakeAt := min(timeoutAt, peer.nextCheckAt)
 		if b.pendingCtx != nil {
-			if watchAt := time.Duration(b.lastActiveAt.Load()) + SlowPathDelay; watchAt > now {
+			watchAt := time.Duration(b.lastActiveAt.Load()) + SlowPathDelay
+			if watchAt > now {
 				wakeAt = min(wakeAt, watchAt)
 			} else {
 				b.startWatching()
 			}
 		}
 
-		if b.readDeadlineAt < now+SlowPathDelay/2 || b.readDeadlineAt > wakeAt { // one that comes a little early only costs another turn
+		// Keep a deadline that fires a little early: it only costs another iteration.
+		if b.readDeadlineAt < now+SlowPathDelay/2 || b.readDeadlineAt > wakeAt {
 			if err := b.SetReadDeadline(b.epoch.Add(wakeAt)); err != nil {
 				return 0, err
 			}
@@ -93,15 +100,15 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 	}
 }
 
-// largeReadSize is the size from which a response counts as a transfer.
+// largeReadSize is the read size above which a response counts as a bulk transfer.
 const largeReadSize = 8 << 10
 
-// enableQuickAck stops the delay of ACKs until the next request. Linux delays them on a connection that takes turns. A
-// backend with BBR takes that delay for a slow path, and then paces its responses down to a few MB/s.
+// enableQuickAck disables delayed ACKs until the next request. Linux delays ACKs on request-response connections. A
+// backend that uses BBR mistakes the delay for a slow path, and paces its responses down to a few MB/s.
 func (b *BackendConn) enableQuickAck() {
 	if activeAt := b.lastActiveAt.Load(); activeAt != b.quickAckAt {
 		b.quickAckAt = activeAt
-		_ = b.raw.Control(func(fd uintptr) { // an error shows in the next Read
+		_ = b.raw.Control(func(fd uintptr) { // the next Read reports any error
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1)
 		})
 	}
@@ -116,24 +123,23 @@ func (b *BackendConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteOnNextRead makes the next Read send a request first. That Read then knows that no response can be there yet, and
-// waits for it without the system call that would find nothing. Only the goroutine that reads may call it, and not
-// below TLS.
+// WriteOnNextRead makes the next Read send request first. That Read knows that no response can have arrived yet, which
+// saves one system call. Only the reading goroutine may call it, and not on a connection that carries TLS.
 func (b *BackendConn) WriteOnNextRead(request []byte) { b.deferredWrite = request }
 
-// PauseReadTimeout stops the clock for reads until Resume. A backend may be silent while it waits for the rest of a
-// request.
+// PauseReadTimeout suspends the read timeout until ResumeReadTimeout. A backend may send nothing while it waits for the
+// rest of a request.
 func (b *BackendConn) PauseReadTimeout() { b.pauseCount.Add(1) }
 
-// ResumeReadTimeout ends one Pause.
+// ResumeReadTimeout undoes one call of PauseReadTimeout.
 func (b *BackendConn) ResumeReadTimeout() {
 	b.lastActiveAt.Store(int64(time.Since(b.epoch)))
 	b.pauseCount.Add(-1)
 }
 
-// WatchContext closes the connection if the context of a request ends, until Release. Reads begin to watch the context
-// when the last write is longer ago than Patience, or at once if it has a deadline. Only the goroutine that reads may
-// call these two methods.
+// WatchContext closes the connection if ctx ends before UnwatchContext is called. Watching starts immediately if ctx
+// has a deadline, and otherwise once a Read is still waiting SlowPathDelay after the last write. Only the reading
+// goroutine may call these two methods.
 func (b *BackendConn) WatchContext(ctx context.Context) {
 	b.pendingCtx = ctx
 	if _, hasDeadline := ctx.Deadline(); hasDeadline {
@@ -149,12 +155,13 @@ func (b *BackendConn) startWatching() {
 // UnwatchContext undoes WatchContext, and reports whether the connection is still open.
 func (b *BackendConn) UnwatchContext() bool {
 	open := b.unwatch == nil || b.unwatch()
-	b.pendingCtx, b.unwatch = nil, nil
+	b.pendingCtx = nil
+	b.unwatch = nil
 	return open
 }
 
-// IsReusable reports whether the backend has neither closed the connection nor sent anything that is not read yet. top
-// is the connection itself, or TLS on top of it. The connection is of no use after a negative answer.
+// IsReusable reports whether an idle connection is still open and has no unread data. top is the TLS connection over b,
+// or b itself. If the result is false, the connection must not be used again.
 func (b *BackendConn) IsReusable(top net.Conn, scratch []byte) bool {
 	b.nonBlockingRead = true
 	n, err := top.Read(scratch)

@@ -6,27 +6,30 @@ import (
 	"time"
 )
 
-// maxBatchSize is how much a Batch collects before the writer has to wait for the client.
+// maxBatchSize is how many bytes a BatchConn buffers before a write blocks on the client.
 const maxBatchSize = 64 << 10
 
-var batchPool = sync.Pool{New: func() any { return new(make([]byte, 0, maxBatchSize+17<<10)) }} // room for one more record
+// batchPool holds buffers with room for a full batch plus one more TLS record.
+var batchPool = sync.Pool{New: func() any { return new(make([]byte, 0, maxBatchSize+17<<10)) }}
 
-// BatchConn is a connection below TLS that sends several records with one system call. crypto/tls writes each record of
-// 16 KB by itself, and net/http writes the head and the body of an HTTP/2 response as two records. Each write costs a
-// pass through the kernel's network stack.
+// BatchConn sits under TLS and sends several TLS records in one system call. crypto/tls writes each 16 KB record
+// separately, and net/http writes an HTTP/2 response's header and body as two records. Each write costs a pass through
+// the kernel's network stack.
 type BatchConn struct {
 	net.Conn
 	flushMu sync.Mutex // keeps the batches in their order
 
 	mu      sync.Mutex
-	pending *[]byte // nil if there is nothing
-	corked  bool    // see Collect
+	pending *[]byte // nil if nothing is buffered
+	corked  bool    // writes are held until the next flush; see WrapTLS
 	async   bool    // see EnableAsyncWrites
-	err     error   // of an earlier write
+	err     error   // error from an earlier write
 }
 
-// WrapTLS returns top, the TLS on this connection, such that all records of one Write go out together.
-func (b *BatchConn) WrapTLS(top net.Conn) net.Conn { return &batchedTLSConn{top, b} }
+// WrapTLS wraps top, the TLS connection over b, so that all records of one Write are sent together.
+func (b *BatchConn) WrapTLS(top net.Conn) net.Conn {
+	return &batchedTLSConn{Conn: top, batch: b}
+}
 
 type batchedTLSConn struct {
 	net.Conn
@@ -43,9 +46,9 @@ func (c *batchedTLSConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// CloseWrite ends the direction of TLS, and that of TCP, which clients without TLS's own signal wait for.
+// CloseWrite half-closes both TLS and TCP. Clients that ignore TLS close_notify wait for the TCP FIN.
 func (c *batchedTLSConn) CloseWrite() error {
-	_ = CloseWrite(c.Conn) // the next line fails too
+	_ = CloseWrite(c.Conn) // on failure, the next call fails too
 	return c.batch.CloseWrite()
 }
 
@@ -55,8 +58,8 @@ func (b *BatchConn) setCorked(corked bool) {
 	b.corked = corked
 }
 
-// EnableAsyncWrites leaves all further writes to another goroutine. Whatever is written until that one runs goes out
-// with them. An error shows in a later Write.
+// EnableAsyncWrites makes later writes flush from another goroutine, together with anything written before that
+// goroutine runs. A later Write reports any error.
 func (b *BatchConn) EnableAsyncWrites() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -69,12 +72,12 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 	if startsBatch {
 		b.pending = batchPool.Get().(*[]byte)
 	}
-
 	*b.pending = append(*b.pending, p...)
 	flushNow := len(*b.pending) > maxBatchSize || (!b.corked && !b.async)
 	async := b.async
 	err := b.err
 	b.mu.Unlock()
+
 	switch {
 	case flushNow || err != nil:
 		err = b.flush()
@@ -114,7 +117,7 @@ func (b *BatchConn) flush() error {
 
 func (b *BatchConn) flushOrClose() {
 	if b.flush() != nil {
-		b.Conn.Close() // the writer may be waiting for an answer to these bytes
+		b.Conn.Close() // the writer may be waiting for a reply to these bytes
 	}
 }
 
@@ -124,7 +127,8 @@ func (b *BatchConn) isAsync() bool {
 	return b.async
 }
 
-// SetWriteDeadline has no effect after EnableAsyncWrites, because it would hit earlier writes.
+// SetWriteDeadline implements net.Conn. It does nothing after EnableAsyncWrites, because the deadline would also apply
+// to earlier writes that are still pending.
 func (b *BatchConn) SetWriteDeadline(t time.Time) error {
 	if b.isAsync() {
 		return nil
@@ -132,7 +136,7 @@ func (b *BatchConn) SetWriteDeadline(t time.Time) error {
 	return b.Conn.SetWriteDeadline(t)
 }
 
-// CloseWrite tells the client that no more comes.
+// CloseWrite flushes and half-closes the connection.
 func (b *BatchConn) CloseWrite() error {
 	if err := b.flush(); err != nil {
 		return err
@@ -140,13 +144,14 @@ func (b *BatchConn) CloseWrite() error {
 	return CloseWrite(b.Conn)
 }
 
-// Close lets writes that are behind go out first, and does not wait for that.
+// Close closes the connection. After EnableAsyncWrites it flushes and closes in the background, and returns
+// immediately.
 func (b *BatchConn) Close() error {
 	if !b.isAsync() {
 		return b.Conn.Close()
 	}
 	go func() {
-		_ = b.flush() // nobody is left to tell
+		_ = b.flush() // no caller is left to report an error to
 		b.Conn.Close()
 	}()
 	return b.SetReadDeadline(ExpiredDeadline())

@@ -1,5 +1,5 @@
-// Package wire has the TCP connections of the proxy, below TLS and below both HTTP engines. They end when the other
-// side is silent for too long, and close without losing the last response.
+// Package wire implements the proxy's TCP connections, underneath TLS and HTTP. They time out when the peer stalls, and
+// close without losing the last response.
 package wire
 
 import (
@@ -17,22 +17,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Conn is a TCP connection whose writes fail if the other side takes nothing for a time.
+// Conn is a TCP connection whose writes fail if the peer accepts no data for a while.
 //
-// It makes its system calls without telling Go's scheduler, because they never block. The scheduler would take a
-// write that lasts more than 20 µs for a blocked one, and wake another thread for nothing.
+// It uses raw system calls that bypass the Go scheduler, which is safe because they never block. The scheduler would
+// treat a write longer than 20 µs as blocked, and needlessly wake another thread.
 type Conn struct {
 	net.Conn
 	raw              syscall.RawConn
 	writeTimeout     time.Duration
-	hasWriteDeadline atomic.Bool // the user has set one for writes, which counts instead of stall
+	hasWriteDeadline atomic.Bool // the caller has set a write deadline, which overrides writeTimeout
 
 	in, out       ioState
-	deferredWrite []byte           // goes out with the next Read
-	recvOnce      func(fd uintptr) // tries to receive; like transfer.trySyscall, it is made only once
+	deferredWrite []byte           // sent at the start of the next Read
+	recvOnce      func(fd uintptr) // calls tryRecv; stored, like ioState.trySyscall, to avoid an allocation
 }
 
-// ioState is the state of one Read or Write. It is no local variable, because that would need an allocation each time.
+// ioState is the state of one Read or Write. It lives in the Conn because a local variable would escape to the heap on
+// every call.
 type ioState struct {
 	mu         sync.Mutex
 	buf        []byte
@@ -42,7 +43,7 @@ type ioState struct {
 	trySyscall func(fd uintptr) (done bool)
 }
 
-// New takes over a TCP connection. stall is how long the other side may take nothing.
+// New wraps a TCP connection. writeTimeout is how long the peer may accept no data.
 func New(c net.Conn, writeTimeout time.Duration) (*Conn, error) {
 	socket, ok := c.(syscall.Conn)
 	if !ok {
@@ -52,15 +53,23 @@ func New(c net.Conn, writeTimeout time.Duration) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	w := &Conn{Conn: c, raw: raw, writeTimeout: writeTimeout}
-	w.in.trySyscall, w.out.trySyscall = w.tryRecv, w.trySend
+	w.in.trySyscall = w.tryRecv
+	w.out.trySyscall = w.trySend
 	w.recvOnce = func(fd uintptr) { w.tryRecv(fd) }
 	return w, nil
 }
 
-func (c *Conn) Read(p []byte) (int, error) { return c.read(p, false) }
+// Values for the noWait argument of Conn.read.
+const (
+	readBlocking    = false
+	readNonBlocking = true
+)
 
-// read returns os.ErrDeadlineExceeded in the place of waiting, if noWait is set.
+func (c *Conn) Read(p []byte) (int, error) { return c.read(p, readBlocking) }
+
+// read sends any deferred write, then reads into p. With noWait it returns os.ErrDeadlineExceeded instead of blocking.
 func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 	t := &c.in
 	t.mu.Lock()
@@ -77,7 +86,8 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		err = c.raw.Read(t.trySyscall)
 	}
 
-	if rest := c.deferredWrite; len(rest) > 0 { // Write can wait for room, and names an error
+	// Write sends the rest of the deferred data, because it can wait for buffer space and reports errors.
+	if rest := c.deferredWrite; len(rest) > 0 {
 		c.deferredWrite = nil
 		if err == nil || IsTimeout(err) {
 			_, err = c.Write(rest)
@@ -102,6 +112,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 	return t.n, nil
 }
 
+// tryRecv is the syscall.RawConn callback for reading. It returns false to wait until the socket is readable.
 func (c *Conn) tryRecv(fd uintptr) (done bool) {
 	t := &c.in
 	if len(c.deferredWrite) > 0 {
@@ -111,7 +122,8 @@ func (c *Conn) tryRecv(fd uintptr) (done bool) {
 	return t.errno != unix.EAGAIN
 }
 
-// trySendDeferred begins a Read by sending, and reports whether something is left; see Backend.WriteOnNextRead.
+// trySendDeferred tries to send the deferred write at the start of a Read, and reports whether part of it is unsent.
+// See BackendConn.WriteOnNextRead.
 func (c *Conn) trySendDeferred(fd uintptr) (incomplete bool) {
 	if n, errno := socketSyscall(unix.SYS_SENDTO, fd, c.deferredWrite, unix.MSG_NOSIGNAL); errno == 0 {
 		c.deferredWrite = c.deferredWrite[n:]
@@ -130,6 +142,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	err := c.raw.Write(t.trySyscall)
 	n := len(p) - len(t.buf)
 	t.buf = nil
+
 	if err == nil && t.errno != 0 {
 		err = c.opError("write", t.errno)
 	}
@@ -139,7 +152,8 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// trySend sets a deadline only when it has to wait, which most writes never do.
+// trySend is the syscall.RawConn callback for writing. It sets the write deadline only when it has to wait, which most
+// writes never do.
 func (c *Conn) trySend(fd uintptr) (done bool) {
 	t := &c.out
 	for progress := false; len(t.buf) > 0; progress = true {
@@ -151,6 +165,7 @@ func (c *Conn) trySend(fd uintptr) (done bool) {
 			}
 			return false
 		}
+
 		t.errno = errno
 		if errno != 0 {
 			break
@@ -160,7 +175,7 @@ func (c *Conn) trySend(fd uintptr) (done bool) {
 	return true
 }
 
-// socketSyscall makes the system call recvfrom or sendto.
+// socketSyscall calls recvfrom or sendto, and retries on EINTR.
 func socketSyscall(trap, fd uintptr, p []byte, flags uintptr) (int, syscall.Errno) {
 	for {
 		n, _, errno := syscall.RawSyscall6(trap, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)), flags, 0, 0)
@@ -174,27 +189,28 @@ func (c *Conn) opError(op string, errno syscall.Errno) error {
 	return &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: errno}
 }
 
-// SetDeadline is for net.Conn.
+// SetDeadline implements net.Conn.
 func (c *Conn) SetDeadline(t time.Time) error {
 	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
 }
 
-// SetWriteDeadline is for net.Conn.
+// SetWriteDeadline implements net.Conn. A non-zero deadline overrides the write timeout.
 func (c *Conn) SetWriteDeadline(t time.Time) error {
 	c.hasWriteDeadline.Store(!t.IsZero())
 	return c.Conn.SetWriteDeadline(t)
 }
 
-// CloseWrite tells the other side that no more comes.
+// CloseWrite half-closes the connection.
 func (c *Conn) CloseWrite() error { return CloseWrite(c.Conn) }
 
-// IsTimeout reports whether an error comes from a deadline.
+// IsTimeout reports whether err was caused by an expired deadline.
 func IsTimeout(err error) bool { return err != nil && errors.Is(err, os.ErrDeadlineExceeded) }
 
-// ExpiredDeadline is a deadline that ends a wait at once.
+// ExpiredDeadline returns a time in the past. Setting it as a deadline interrupts blocked I/O.
 func ExpiredDeadline() time.Time { return time.Unix(1, 0) }
 
-// ToAddrPort returns the address of a TCP or UDP socket, with IPv4 unmapped; the zero value for any other.
+// ToAddrPort converts a TCP or UDP address, and unmaps IPv4-mapped addresses. It returns the zero value for other
+// types.
 func ToAddrPort(a net.Addr) netip.AddrPort {
 	ip, ok := a.(interface{ AddrPort() netip.AddrPort })
 	if !ok {

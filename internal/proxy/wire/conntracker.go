@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// ConnTracker has the connections of an engine, and ends them in steps that lose no request. The zero value is empty.
+// ConnTracker tracks a server's connections, and shuts them down in stages so that no request is lost. The zero value
+// is ready to use.
 type ConnTracker struct {
 	draining, closing atomic.Bool
 
@@ -15,14 +16,14 @@ type ConnTracker struct {
 	conns map[TrackedConn]bool
 }
 
-// TrackedConn is a connection in a Roster.
+// TrackedConn is a connection that a ConnTracker can shut down.
 type TrackedConn interface {
-	// CloseWhenIdle ends the connection once its requests are answered, and does not wait for that. It is called twice:
-	// unused says that the time for a first request is over.
+	// CloseWhenIdle closes the connection once its requests are answered, without blocking. It is called twice during
+	// shutdown; unused is true in the call made when the timeout for a first request expires.
 	CloseWhenIdle(unused bool)
 }
 
-// Add enters a connection.
+// Add starts tracking a connection.
 func (r *ConnTracker) Add(c TrackedConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -32,7 +33,7 @@ func (r *ConnTracker) Add(c TrackedConn) {
 	r.conns[c] = true
 }
 
-// Remove forgets a connection.
+// Remove stops tracking a connection.
 func (r *ConnTracker) Remove(c TrackedConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -45,15 +46,17 @@ func (r *ConnTracker) Draining() bool { return r.draining.Load() }
 // Closing reports whether idle connections should be closed.
 func (r *ConnTracker) Closing() bool { return r.closing.Load() }
 
-// Shutdown begins to drain. After linger, or when ctx ends, it dismisses the connections and returns. Requests under
-// way go on, and a connection has at most the time first to begin its first one.
+// Shutdown starts draining. After linger, or when ctx ends, it tells all connections to close when idle, and returns.
+// Requests in progress continue, and a new connection has up to firstRequestTimeout to start its first request.
 func (r *ConnTracker) Shutdown(ctx context.Context, linger, firstRequestTimeout time.Duration) {
 	r.draining.Store(true)
 	time.AfterFunc(firstRequestTimeout, func() { r.closeAllWhenIdle(true) })
+
 	select {
 	case <-ctx.Done():
 	case <-time.After(linger):
 	}
+
 	r.closing.Store(true)
 	r.closeAllWhenIdle(false)
 }

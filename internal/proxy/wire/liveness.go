@@ -6,35 +6,42 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// livenessCheck finds out during one Read whether the other machine is gone. Silence cannot tell, because each write of
-// another stream prolongs it. gRPC servers punish frequent pings, and TCP_USER_TIMEOUT also ends a living peer whose
-// window stays closed. So it asks the kernel whether retransmissions and keepalive probes get an ACK.
+// livenessCheck detects during one Read that the backend's host is gone, by asking the kernel whether retransmissions
+// and keepalive probes are acknowledged.
+//
+// The alternatives do not work. Every write by another stream extends the read timeout, gRPC servers penalize frequent
+// pings, and TCP_USER_TIMEOUT also drops a live peer whose window stays closed.
 type livenessCheck struct {
-	nextCheckAt time.Duration // the next check, since the Backend's epoch
-	suspect     bool
+	nextCheckAt time.Duration // relative to BackendConn.epoch
+	// the previous check failed
+	suspect bool
 }
 
-// isPeerDead needs two checks to say yes, because an ACK may be on its way.
+// isPeerDead runs the check if it is due. It returns true only after two failures in a row, because an ACK may be in
+// flight.
 func (l *livenessCheck) isPeerDead(b *BackendConn, now time.Duration) bool {
 	if now < l.nextCheckAt {
 		return false
 	}
+
 	tcp := b.tcpInfo()
 	remaining := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
-	// The probes of a closed window are up to two minutes apart, so one that is lost proves nothing.
+	// Zero-window probes are up to two minutes apart, so a single lost probe proves nothing.
 	unanswered := tcp.Probes > 1 || (tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv)
+
 	wasSuspect := l.suspect
 	l.suspect = remaining <= 0 && unanswered
 	l.nextCheckAt = now + max(remaining, b.AckTimeout/30)
 	return wasSuspect && l.suspect
 }
 
-// Stalled reports whether a segment and its first retransmission have got no ACK.
+// Stalled reports whether a segment and its first retransmission both went unacknowledged.
 func (b *BackendConn) Stalled() bool { return b.tcpInfo().Retransmits > 1 }
 
+// tcpInfo returns the socket's TCP_INFO, or zero values on error.
 func (b *BackendConn) tcpInfo() *unix.TCPInfo {
 	tcp := new(unix.TCPInfo)
-	_ = b.raw.Control(func(fd uintptr) { // an error shows in the next read
+	_ = b.raw.Control(func(fd uintptr) { // the next read reports any error
 		if state, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
 			tcp = state
 		}

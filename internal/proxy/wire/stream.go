@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// CloseWrite ends one direction of a TCP connection, or of a wrapper of one.
+// CloseWrite half-closes a TCP connection or a wrapper around one. It returns net.ErrClosed if c does not support that.
 func CloseWrite(c net.Conn) error {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -16,12 +16,13 @@ func CloseWrite(c net.Conn) error {
 	return net.ErrClosed
 }
 
-// WithPrefix returns a connection whose reads first return bytes that were read from it before.
+// WithPrefix returns a connection that reads prefix before reading from c. Use it to put back bytes that were read
+// ahead.
 func WithPrefix(c net.Conn, prefix []byte) net.Conn {
 	if len(prefix) == 0 {
 		return c
 	}
-	return &prefixedConn{c, prefix}
+	return &prefixedConn{Conn: c, prefix: prefix}
 }
 
 type prefixedConn struct {
@@ -33,6 +34,7 @@ func (c *prefixedConn) Read(p []byte) (int, error) {
 	if c.prefix == nil {
 		return c.Conn.Read(p)
 	}
+
 	n := copy(p, c.prefix)
 	c.prefix = c.prefix[n:]
 	if len(c.prefix) == 0 {
@@ -43,16 +45,16 @@ func (c *prefixedConn) Read(p []byte) (int, error) {
 
 func (c *prefixedConn) CloseWrite() error { return CloseWrite(c.Conn) }
 
-// The limits for Linger are those of nginx.
+// The timeouts for Linger match nginx's defaults.
 const (
 	lingerReadTimeout  = 5 * time.Second
 	lingerTotalTimeout = 30 * time.Second
 )
 
-// Linger prepares the close of a connection whose client may still be sending. Closing it at once would send a reset,
-// and the client would then lose the response. So Linger ends its own direction, and drops what arrives for a while.
+// Linger prepares to close a connection whose client may still be sending. Closing it at once would send a TCP reset,
+// and the client would lose the response. Linger therefore half-closes, and discards incoming data for a while.
 func Linger(c net.Conn) {
-	_ = CloseWrite(c) // an error shows in Read
+	_ = CloseWrite(c) // the read reports any error
 	discardBuf := make([]byte, 4<<10)
 	for start := time.Now(); time.Since(start) < lingerTotalTimeout; {
 		_ = c.SetReadDeadline(time.Now().Add(lingerReadTimeout))
@@ -62,21 +64,22 @@ func Linger(c net.Conn) {
 	}
 }
 
-// CopyBidirectional copies between a client and a backend until both directions have ended, or until ctx ends. After
-// the backend's end, the client has the time last for its own.
+// CopyBidirectional copies between a client and a backend until both directions are closed or ctx ends. Once the
+// backend has finished sending, the client has halfCloseTimeout to finish too.
 func CopyBidirectional(ctx context.Context, client, backend net.Conn, halfCloseTimeout time.Duration) {
 	abort := func() {
 		client.Close()
 		backend.Close()
 	}
-	defer context.AfterFunc(ctx, abort)()
+	stopWatching := context.AfterFunc(ctx, abort)
+	defer stopWatching()
 
 	forward := func(to, from net.Conn) {
-		// The size is that of a record of TLS. Tunnels are many and mostly idle.
+		// The buffer holds just one TLS record, because tunnels are numerous and mostly idle.
 		if _, err := io.CopyBuffer(to, from, make([]byte, 16<<10)); err != nil {
 			abort() // neither side may wait for the other
 		}
-		_ = CloseWrite(to) // an error says that the connection is gone
+		_ = CloseWrite(to) // an error means that the connection is already closed
 	}
 
 	_ = client.SetReadDeadline(time.Time{})
