@@ -21,20 +21,20 @@ import (
 
 // Client is a message.Transport for one backend.
 type Client struct {
-	http   *http.Transport // for HTTP/1.1; otherwise nil
-	pool   *connPool       // for HTTP/2; otherwise nil
-	server string          // the beginning of a URL
+	transport *http.Transport // for HTTP/1.1; otherwise nil
+	pool      *connPool       // for HTTP/2; otherwise nil
+	baseURL   string          // the beginning of a URL
 }
 
 // NewClient returns a Client that keeps a connection for the time idle after a response. The backend has the time
 // silence to begin a response.
-func NewClient(dial message.DialFunc, protocol model.UpstreamProtocol, silence, idle time.Duration) *Client {
-	c := &Client{server: "http://backend"}
+func NewClient(dial message.DialFunc, protocol model.UpstreamProtocol, responseHeaderTimeout, idleTimeout time.Duration) *Client {
+	c := &Client{baseURL: "http://backend"}
 	if protocol.UsesTLS() {
-		c.server = "https://backend"
+		c.baseURL = "https://backend"
 	}
 	if protocol.UsesHTTP2() {
-		c.pool = newConnPool(dial, idle)
+		c.pool = newConnPool(dial, idleTimeout)
 		return c
 	}
 
@@ -47,11 +47,11 @@ func NewClient(dial message.DialFunc, protocol model.UpstreamProtocol, silence, 
 		return top, err
 	}
 
-	c.http = newTransport(idle)
-	c.http.Protocols.SetHTTP1(true)
-	c.http.DialContext = connect
-	c.http.DialTLSContext = connect
-	c.http.ResponseHeaderTimeout = silence
+	c.transport = newTransport(idleTimeout)
+	c.transport.Protocols.SetHTTP1(true)
+	c.transport.DialContext = connect
+	c.transport.DialTLSContext = connect
+	c.transport.ResponseHeaderTimeout = responseHeaderTimeout
 	return c
 }
 
@@ -74,7 +74,7 @@ func (c *Client) CloseIdle() {
 	if c.pool != nil {
 		c.pool.closeIdle()
 	} else {
-		c.http.CloseIdleConnections()
+		c.transport.CloseIdleConnections()
 	}
 }
 
@@ -84,73 +84,73 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 	case c.pool != nil:
 		return c.sendUntilProcessed(ctx, req, res)
 	case req.Body.IsBuffered():
-		return c.send(ctx, c.http, req, nil, res)
+		return c.sendOnce(ctx, c.transport, req, nil, res)
 	}
-	return c.send(ctx, c.http, req, req.Body.Stream, res)
+	return c.sendOnce(ctx, c.transport, req, req.Body.Stream, res)
 }
 
-// send makes one attempt. arriving is nil if the proxy has the whole body.
-func (c *Client) send(ctx context.Context, by http.RoundTripper, req *message.Request, arriving io.ReadCloser,
+// sendOnce makes one attempt. arriving is nil if the proxy has the whole body.
+func (c *Client) sendOnce(ctx context.Context, transport http.RoundTripper, req *message.Request, streamedBody io.ReadCloser,
 	res *message.Response) error {
-	call := &call{informer: req.InterimWriter, body: arriving}
-	out, err := call.convert(ctx, c.server, req)
+	state := &callState{interimWriter: req.InterimWriter, body: streamedBody}
+	httpReq, err := state.newHTTPRequest(ctx, c.baseURL, req)
 	if err != nil {
 		return err
 	}
 
-	in, err := by.RoundTrip(out)
-	conn := call.answered()
+	httpRes, err := transport.RoundTrip(httpReq)
+	conn := state.finishRoundTrip()
 	if err != nil {
 		return err
 	}
 
 	*res = message.Response{
-		Status: in.StatusCode,
-		Header: appendHeader(res.Header, in.Header),
-		Body:   message.Body{Length: in.ContentLength, Stream: &responseBody{response: in}},
+		Status: httpRes.StatusCode,
+		Header: appendHeader(res.Header, httpRes.Header),
+		Body:   message.Body{Length: httpRes.ContentLength, Stream: &responseBody{response: httpRes}},
 	}
-	if in.StatusCode == http.StatusSwitchingProtocols {
-		switched, ok := in.Body.(io.ReadWriter)
+	if httpRes.StatusCode == http.StatusSwitchingProtocols {
+		switched, ok := httpRes.Body.(io.ReadWriter)
 		if !ok || !res.AcceptUpgrade(req) {
 			res.Body.Close()
 			*res = message.Response{Header: res.Header.Reset()}
 			return message.ErrUnexpectedUpgrade
 		}
-		res.Tunnel = tunnel{conn, switched}
+		res.Tunnel = tunnelConn{conn, switched}
 	}
 
 	res.Header.DelHopByHop()
-	for name := range in.Trailer { // net/http has taken the announcement out
+	for name := range httpRes.Trailer { // net/http has taken the announcement out
 		res.Header.Add("Trailer", name)
 	}
 	return nil
 }
 
-// call is what the goroutines of a Transport share with that of a request. It is also the Stream of the request.
-type call struct {
+// callState is what the goroutines of a Transport share with that of a request. It is also the Stream of the request.
+type callState struct {
 	body io.ReadCloser // nil unless it is still arriving
 
-	mu       sync.Mutex
-	informer message.InterimWriter // nil once the response has come
-	interim  int                   // how many responses with a status 1xx have come
-	informed chan struct{}         // closed when the client has taken them; nil if there were none
-	conn     net.Conn
-	paused   *wire.BackendConn // whose silence does not count, because it waits for the body
-	reading  bool              // the body has been touched
-	closed   bool
-	done     bool
+	mu               sync.Mutex
+	interimWriter    message.InterimWriter // nil once the response has come
+	interimCount     int                   // how many responses with a status 1xx have come
+	interimDone      chan struct{}         // closed when the client has taken them; nil if there were none
+	conn             net.Conn
+	pausedConn       *wire.BackendConn // whose silence does not count, because it waits for the body
+	bodyWasRead      bool              // the body has been touched
+	bodyClosed       bool
+	responseReceived bool
 }
 
-// convert makes the request for net/http, with strings of its own: a Transport may use them after the response.
-func (c *call) convert(ctx context.Context, server string, req *message.Request) (*http.Request, error) {
-	u, err := url.Parse(server + req.Path)
+// newHTTPRequest makes the request for net/http, with strings of its own: a Transport may use them after the response.
+func (c *callState) newHTTPRequest(ctx context.Context, baseURL string, req *message.Request) (*http.Request, error) {
+	u, err := url.Parse(baseURL + req.Path)
 	if err != nil {
 		return nil, err
 	}
 
-	query, has := strings.CutPrefix(req.Query, "?")
+	query, hasQuery := strings.CutPrefix(req.Query, "?")
 	u.RawQuery = strings.Clone(query)
-	u.ForceQuery = has
+	u.ForceQuery = hasQuery
 	out := &http.Request{
 		Method:        strings.Clone(req.Method),
 		URL:           u,
@@ -166,10 +166,10 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 	}
 	if req.Upgrade != "" {
 		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, []string{strings.Clone(req.Upgrade)}
-		spellWebSocket(out.Header)
+		fixWebSocketHeaderCase(out.Header)
 	}
 
-	markRepeatable(out.Header, req.IsReplayable())
+	markReplayable(out.Header, req.IsReplayable())
 	if c.body != nil {
 		out.Body = c
 	} else if stored, ok := req.Body.Stream.(message.BufferedStream); ok {
@@ -181,82 +181,82 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 	}
 
 	return out.WithContext(httptrace.WithClientTrace(ctx,
-		&httptrace.ClientTrace{GotConn: c.connected, Got1xxResponse: c.inform})), nil
+		&httptrace.ClientTrace{GotConn: c.onGotConn, Got1xxResponse: c.onInterimResponse})), nil
 }
 
-func (c *call) connected(got httptrace.GotConnInfo) {
+func (c *callState) onGotConn(got httptrace.GotConnInfo) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.resume()
+	c.resumeReadTimeout()
 	c.conn = got.Conn
-	below := got.Conn
-	if secure, ok := below.(*tls.Conn); ok {
-		below = secure.NetConn()
+	underlying := got.Conn
+	if tlsConn, ok := underlying.(*tls.Conn); ok {
+		underlying = tlsConn.NetConn()
 	}
-	if socket, ok := below.(*wire.BackendConn); ok && c.body != nil && !c.done {
+	if socket, ok := underlying.(*wire.BackendConn); ok && c.body != nil && !c.responseReceived {
 		socket.PauseReadTimeout()
-		c.paused = socket
+		c.pausedConn = socket
 	}
 }
 
-func (c *call) resume() {
-	if c.paused != nil {
-		c.paused.ResumeReadTimeout()
-		c.paused = nil
+func (c *callState) resumeReadTimeout() {
+	if c.pausedConn != nil {
+		c.pausedConn.ResumeReadTimeout()
+		c.pausedConn = nil
 	}
 }
 
-// inform does not wait for the client, because in HTTP/2 its goroutine reads the responses of other clients too.
-func (c *call) inform(status int, h textproto.MIMEHeader) error {
+// onInterimResponse does not wait for the client, because in HTTP/2 its goroutine reads the responses of other clients too.
+func (c *callState) onInterimResponse(status int, h textproto.MIMEHeader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.interim++
-	if c.interim > message.MaxInterimResponses {
+	c.interimCount++
+	if c.interimCount > message.MaxInterimResponses {
 		return message.ErrTooManyInterim
 	}
 	if status == http.StatusSwitchingProtocols { // only HTTP/2 reports it here, and has no upgrades
 		return message.ErrUnexpectedUpgrade
 	}
-	if c.informer == nil || status == http.StatusContinue { // the client's engine sends its own 100
+	if c.interimWriter == nil || status == http.StatusContinue { // the client's engine sends its own 100
 		return nil
 	}
 
 	fields := appendHeader(nil, http.Header(h))
 	fields.DelHopByHop()
-	informer := c.informer
-	previous := c.informed
+	writer := c.interimWriter
+	previous := c.interimDone
 	done := make(chan struct{})
-	c.informed = done
+	c.interimDone = done
 	go func() {
 		defer close(done)
 		if previous != nil {
 			<-previous
 		}
-		informer.WriteInterim(status, fields)
+		writer.WriteInterim(status, fields)
 	}()
 	return nil
 }
 
-// answered ends the wait for the response, and returns the connection that was used.
-func (c *call) answered() net.Conn {
+// finishRoundTrip ends the wait for the response, and returns the connection that was used.
+func (c *callState) finishRoundTrip() net.Conn {
 	c.mu.Lock()
-	c.resume()
-	c.informer = nil
-	c.done = true
+	c.resumeReadTimeout()
+	c.interimWriter = nil
+	c.responseReceived = true
 	conn := c.conn
-	informed := c.informed
+	interimDone := c.interimDone
 	c.mu.Unlock()
-	if informed != nil {
-		<-informed
+	if interimDone != nil {
+		<-interimDone
 	}
 	return conn
 }
 
-func (c *call) Read(p []byte) (int, error) {
+func (c *callState) Read(p []byte) (int, error) {
 	c.mu.Lock()
-	closed := c.closed
-	c.reading = !closed
+	closed := c.bodyClosed
+	c.bodyWasRead = !closed
 	c.mu.Unlock()
 	if closed {
 		return 0, http.ErrBodyReadAfterClose
@@ -265,12 +265,12 @@ func (c *call) Read(p []byte) (int, error) {
 }
 
 // Close leaves a body that was not touched as it is, so that another backend can get it.
-func (c *call) Close() error {
+func (c *callState) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.resume()
-	c.closed = true
-	if c.reading {
+	c.resumeReadTimeout()
+	c.bodyClosed = true
+	if c.bodyWasRead {
 		return c.body.Close()
 	}
 	return nil
@@ -278,31 +278,31 @@ func (c *call) Close() error {
 
 // responseBody is the Stream of a response.
 type responseBody struct {
-	response *http.Response
-	begun    bool
-	read     int64
+	response    *http.Response
+	readStarted bool
+	bytesRead   int64
 }
 
 func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.response.Body.Read(p)
-	b.begun = true
-	b.read = b.read + int64(n)
+	b.readStarted = true
+	b.bytesRead = b.bytesRead + int64(n)
 	return n, err
 }
 
 // Ready guesses, because net/http does not tell: the first bytes of a body with a length mostly come with the header.
 func (b *responseBody) Ready() bool {
-	return (b.response.ContentLength >= 0 && !b.begun) || b.read == b.response.ContentLength
+	return (b.response.ContentLength >= 0 && !b.readStarted) || b.bytesRead == b.response.ContentLength
 }
 
 func (b *responseBody) Trailer() message.Header { return appendHeader(nil, b.response.Trailer) }
 func (b *responseBody) Close() error            { return b.response.Body.Close() }
 
-// tunnel is a connection whose first bytes net/http has read already.
-type tunnel struct {
+// tunnelConn is a connection whose first bytes net/http has read already.
+type tunnelConn struct {
 	net.Conn
-	switched io.Reader
+	reader io.Reader
 }
 
-func (t tunnel) Read(p []byte) (int, error) { return t.switched.Read(p) }
-func (t tunnel) CloseWrite() error          { return wire.CloseWrite(t.Conn) }
+func (t tunnelConn) Read(p []byte) (int, error) { return t.reader.Read(p) }
+func (t tunnelConn) CloseWrite() error          { return wire.CloseWrite(t.Conn) }

@@ -12,37 +12,37 @@ import (
 // framedConn is a connection of a client, whose HTTP/1 requests are read by framing too.
 type framedConn struct {
 	net.Conn
-	life    context.Context
-	framing framing
-	refused atomic.Bool // what comes is ambiguous, and nothing more is read
-	midway  atomic.Bool // the last read has ended within a request
-	tunnel  atomic.Bool // it carries another protocol by now, such as WebSocket
-	closed  atomic.Bool
+	ctx        context.Context
+	scanner    framingScanner
+	rejected   atomic.Bool // what comes is ambiguous, and nothing more is read
+	midRequest atomic.Bool // the last read has ended within a request
+	upgraded   atomic.Bool // it carries another protocol by now, such as WebSocket
+	closed     atomic.Bool
 
-	handled  atomic.Bool // the current request has reached the handler
-	refusals *message.RejectionCounter
+	reachedHandler atomic.Bool // the current request has reached the handler
+	rejections     *message.RejectionCounter
 }
 
 func (c *framedConn) Read(p []byte) (int, error) {
-	for !c.refused.Load() {
+	for !c.rejected.Load() {
 		if c.closed.Load() {
 			return 0, net.ErrClosed
 		}
 
 		n, err := c.Conn.Read(p)
-		if c.tunnel.Load() {
+		if c.upgraded.Load() {
 			return n, err
 		}
 
-		good, ambiguous := c.framing.scan(p[:n])
-		if ambiguous != nil {
-			c.refused.Store(true)
-			c.refusals.Inc(message.BadLength)
+		validLen, scanErr := c.scanner.scan(p[:n])
+		if scanErr != nil {
+			c.rejected.Store(true)
+			c.rejections.Inc(message.BadLength)
 		}
 
-		c.midway.Store(c.framing.state != beforeRequest)
-		if good > 0 || err != nil {
-			return good, err
+		c.midRequest.Store(c.scanner.state != stateBeforeRequest)
+		if validLen > 0 || err != nil {
+			return validLen, err
 		}
 	}
 	return 0, message.ErrAmbiguousFraming
@@ -56,11 +56,11 @@ func (c *framedConn) Close() error {
 	if c.closed.Swap(true) {
 		return nil
 	}
-	if !c.midway.Load() || c.tunnel.Load() {
+	if !c.midRequest.Load() || c.upgraded.Load() {
 		return c.Conn.Close()
 	}
 	go func() {
-		defer context.AfterFunc(c.life, func() { c.Conn.Close() })()
+		defer context.AfterFunc(c.ctx, func() { c.Conn.Close() })()
 		wire.Linger(c.Conn)
 		c.Conn.Close()
 	}()

@@ -22,33 +22,33 @@ import (
 
 // exchange is one request of a client. It is the request's message.Responder.
 type exchange struct {
-	w        http.ResponseWriter
-	control  http.ResponseController
-	client   *client
-	silence  time.Duration
-	request  message.Request
-	upload   requestBody
-	stall    *stall // nil with HTTP/1.1, where the connection has a limit for writes
-	complete bool
-	fields   [16]message.Field // enough for most requests
+	w            http.ResponseWriter
+	controller   http.ResponseController
+	client       *clientConn
+	ioTimeout    time.Duration
+	request      message.Request
+	upload       requestBody
+	watchdog     *writeWatchdog // nil with HTTP/1.1, where the connection has a limit for writes
+	responseSent bool
+	fields       [16]message.Field // enough for most requests
 }
 
-var exchanges = sync.Pool{New: func() any { return new(exchange) }}
+var exchangePool = sync.Pool{New: func() any { return new(exchange) }}
 
-// serve gives a request of net/http to the handler.
-func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence time.Duration,
-	refusals *message.RejectionCounter) {
+// serveHTTP gives a request of net/http to the handler.
+func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTimeout time.Duration,
+	rejections *message.RejectionCounter) {
 	growStack()
 	if r.ProtoMajor == 2 && r.ContentLength != 0 {
 		defer r.Body.Close() // or its buffer stays, uncounted, while the end of the response waits for the client
 	}
 
-	x := exchanges.Get().(*exchange)
+	x := exchangePool.Get().(*exchange)
 	*x = exchange{
-		w:       w,
-		control: *http.NewResponseController(w),
-		silence: silence,
-		client:  r.Context().Value(clientKey{}).(*client),
+		w:          w,
+		controller: *http.NewResponseController(w),
+		ioTimeout:  ioTimeout,
+		client:     r.Context().Value(clientKey{}).(*clientConn),
 	}
 
 	x.request = message.Request{
@@ -58,22 +58,22 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 		Header:   appendHeader(x.fields[:0], r.Header),
 		Target:   r.RequestURI,
 		Protocol: r.Proto,
-		Conn:     x.client.about,
+		Conn:     x.client.info,
 	}
 	if r.URL.RawQuery != "" || r.URL.ForceQuery {
 		x.request.Query = "?" + r.URL.RawQuery
 	}
 
 	if x.client.framed != nil {
-		x.client.framed.handled.Store(true)
+		x.client.framed.reachedHandler.Store(true)
 	}
 
 	for i, f := range x.request.Header { // the libraries do this only for HTTP/1
 		x.request.Header[i].Value = textproto.TrimString(f.Value)
 	}
 
-	if !validTarget(r.URL) {
-		refusals.Inc(message.BadRequestLine)
+	if !isValidTarget(r.URL) {
+		rejections.Inc(message.BadRequestLine)
 		w.Header().Set("Connection", "close")
 		http.Error(w, "400 Bad Request", http.StatusBadRequest)
 		return
@@ -88,9 +88,9 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	}
 
 	h.Serve(r.Context(), &x.request, x)
-	if !x.complete {
+	if !x.responseSent {
 		if x.client.framed != nil { // or http.Server waits for the rest of the body before it closes the connection
-			_ = x.control.SetReadDeadline(wire.ExpiredDeadline())
+			_ = x.controller.SetReadDeadline(wire.ExpiredDeadline())
 		}
 		panic(http.ErrAbortHandler)
 	}
@@ -100,12 +100,12 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	}
 
 	*x = exchange{}
-	exchanges.Put(x)
+	exchangePool.Put(x)
 }
 
-// validTarget refuses addresses that are not those of HTTP, and those with a user, whom backends could take for the
+// isValidTarget refuses addresses that are not those of HTTP, and those with a user, whom backends could take for the
 // host.
-func validTarget(u *url.URL) bool {
+func isValidTarget(u *url.URL) bool {
 	return u.User == nil && (u.Scheme == "" || (u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")))
 }
 
@@ -114,12 +114,12 @@ func validTarget(u *url.URL) bool {
 //
 //go:noinline
 func growStack() {
-	var room [4 << 10]byte
-	touch(&room)
+	var padding [4 << 10]byte
+	keepOnStack(&padding)
 }
 
 //go:noinline
-func touch(*[4 << 10]byte) {}
+func keepOnStack(*[4 << 10]byte) {}
 
 func (x *exchange) prepareHTTP1(r *http.Request) {
 	if r.ProtoAtLeast(1, 1) {
@@ -127,19 +127,19 @@ func (x *exchange) prepareHTTP1(r *http.Request) {
 	}
 	if r.ContentLength != 0 {
 		// If nobody reads the body, http.Server does so before it answers, however long the client takes.
-		_ = x.control.SetReadDeadline(time.Now().Add(x.silence))
+		_ = x.controller.SetReadDeadline(time.Now().Add(x.ioTimeout))
 	}
 }
 
 // requestBody is the Stream of a request.
 type requestBody struct {
 	io.Reader
-	ended atomic.Bool
+	sawEOF atomic.Bool
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := b.Reader.Read(p)
-	b.ended.Store(errors.Is(err, io.EOF))
+	b.sawEOF.Store(errors.Is(err, io.EOF))
 	return n, err
 }
 
@@ -147,22 +147,22 @@ func (*requestBody) Ready() bool             { return false }
 func (*requestBody) Trailer() message.Header { return nil }
 func (*requestBody) Close() error            { return nil }
 
-func (x *exchange) uploading() bool { return x.request.Body.Stream != nil && !x.upload.ended.Load() }
+func (x *exchange) isUploading() bool { return x.request.Body.Stream != nil && !x.upload.sawEOF.Load() }
 
 // SetReadDeadline is for message.Responder.
-func (x *exchange) SetReadDeadline(t time.Time) error { return x.control.SetReadDeadline(t) }
+func (x *exchange) SetReadDeadline(t time.Time) error { return x.controller.SetReadDeadline(t) }
 
 // WriteInterim is for message.Responder.
 func (x *exchange) WriteInterim(status int, h message.Header) {
 	if x.request.Protocol == "HTTP/1.0" { // it knows no such responses
 		return
 	}
-	if x.client.framed != nil && x.uploading() && x.request.Header.Get("Expect") != "" {
+	if x.client.framed != nil && x.isUploading() && x.request.Header.Get("Expect") != "" {
 		return // the upload may write "100 Continue" now, and net/http has no lock between the two
 	}
 
 	header := x.w.Header()
-	final := maps.Clone(header) // has "Connection: close" while the server stops
+	finalHeader := maps.Clone(header) // has "Connection: close" while the server stops
 	clear(header)
 	copyHeader(header, h)
 	if x.request.Protocol == "HTTP/2.0" {
@@ -170,29 +170,29 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 		header["Content-Length"] = nil
 	}
 
-	x.mayStall() // in HTTP/3, flow control also holds back a head
-	x.stall.begin()
+	x.ensureWatchdog() // in HTTP/3, flow control also holds back a head
+	x.watchdog.beginWrite()
 	x.w.WriteHeader(status)
-	x.stall.end()
+	x.watchdog.endWrite()
 	clear(header)
-	maps.Copy(header, final)
+	maps.Copy(header, finalHeader)
 }
 
 // Respond is for message.Responder.
 func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
-	if x.stall.hasReset() { // in HTTP/3, the response would follow a part of an interim one
+	if x.watchdog.hasReset() { // in HTTP/3, the response would follow a part of an interim one
 		return 0, os.ErrDeadlineExceeded
 	}
 
 	if r.Tunnel != nil {
 		err = x.switchProtocols(r)
-		x.complete = err == nil
+		x.responseSent = err == nil
 		return 0, err
 	}
 
 	h := x.w.Header()
 	copyHeader(h, r.Header)
-	if _, typed := h["Content-Type"]; !typed {
+	if _, hasContentType := h["Content-Type"]; !hasContentType {
 		h["Content-Type"] = nil // or http.Server guesses it, and a browser may run what is only text
 	}
 	if r.Body.Length >= 0 && message.HasBody(http.MethodGet, r.Status) {
@@ -200,13 +200,13 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	}
 
 	// What follows a body that was read in part must never be taken for another request.
-	uploading := x.uploading()
-	partial := uploading && x.client.framed != nil
-	if r.CloseConn || partial {
+	uploading := x.isUploading()
+	partlyReadHTTP1 := uploading && x.client.framed != nil
+	if r.CloseConn || partlyReadHTTP1 {
 		h.Set("Connection", "close")
 	}
-	if partial {
-		_ = x.control.EnableFullDuplex() // or the server reads the rest of the body before it lets the response begin
+	if partlyReadHTTP1 {
+		_ = x.controller.EnableFullDuplex() // or the server reads the rest of the body before it lets the response begin
 	}
 
 	x.w.WriteHeader(r.Status)
@@ -215,49 +215,49 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	case r.Body.Stream != nil:
 		sent, err = x.copyBody(r.Body.Stream)
 	default:
-		if err = x.write(r.Body.Bytes, 0); err == nil {
+		if err = x.writeBody(r.Body.Bytes, 0); err == nil {
 			sent = int64(len(r.Body.Bytes))
 		}
 	}
 
-	if uploading && !partial && r.Status >= http.StatusMultipleChoices && sent > 0 && err == nil {
+	if uploading && !partlyReadHTTP1 && r.Status >= http.StatusMultipleChoices && sent > 0 && err == nil {
 		// net/http resets the stream after the response, and curl 7.88 drops a body that arrives together with the reset.
 		err = x.flush()
 		time.Sleep(wire.SlowPathDelay)
 	}
 
 	if r.Flush && sent > 0 && err == nil {
-		err = x.flushEnd()
+		err = x.flushFinal()
 	}
-	if partial && err == nil { // the server must not wait for the rest of the body
-		err = errors.Join(x.flushEnd(), x.control.SetReadDeadline(wire.ExpiredDeadline()))
+	if partlyReadHTTP1 && err == nil { // the server must not wait for the rest of the body
+		err = errors.Join(x.flushFinal(), x.controller.SetReadDeadline(wire.ExpiredDeadline()))
 	}
 
-	x.complete = err == nil
+	x.responseSent = err == nil
 	return sent, err
 }
 
-// bufferedBody is how much net/http takes of a response without waiting for the client.
-const bufferedBody = 4 << 10
+// responseBufferSize is how much net/http takes of a response without waiting for the client.
+const responseBufferSize = 4 << 10
 
 const blockSize = 64 << 10
 
-var blocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
+var blockPool = sync.Pool{New: func() any { return new([blockSize]byte) }}
 
 // copyBody flushes before it has to wait. So a short response takes one write, and no byte is held back.
-func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
-	block := blocks.Get().(*[blockSize]byte)
-	defer blocks.Put(block)
+func (x *exchange) copyBody(src message.Stream) (sent int64, err error) {
+	block := blockPool.Get().(*[blockSize]byte)
+	defer blockPool.Put(block)
 
 	for err == nil {
-		if !from.Ready() {
+		if !src.Ready() {
 			if err := x.flush(); err != nil {
 				return sent, err
 			}
 		}
 		var n int
-		if n, err = from.Read(block[:]); n > 0 {
-			if err := x.write(block[:n], sent); err != nil {
+		if n, err = src.Read(block[:]); n > 0 {
+			if err := x.writeBody(block[:n], sent); err != nil {
 				return sent, err
 			}
 			sent += int64(n)
@@ -268,61 +268,61 @@ func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
 		_ = x.flush() // the client may have what has come
 		return sent, err
 	}
-	if len(from.Trailer()) == 0 {
+	if len(src.Trailer()) == 0 {
 		return sent, nil
 	}
 
 	err = x.flush() // or a short body gets a length, after which no trailer can follow
-	for _, f := range from.Trailer().Clone() {
+	for _, f := range src.Trailer().Clone() {
 		x.w.Header().Add(http.TrailerPrefix+http.CanonicalHeaderKey(f.Name), f.Value)
 	}
 	return sent, err
 }
 
-func (x *exchange) write(p []byte, before int64) error {
-	if before+int64(len(p)) >= bufferedBody {
-		x.mayStall()
+func (x *exchange) writeBody(p []byte, alreadySent int64) error {
+	if alreadySent+int64(len(p)) >= responseBufferSize {
+		x.ensureWatchdog()
 	}
-	x.stall.begin()
-	defer x.stall.end()
+	x.watchdog.beginWrite()
+	defer x.watchdog.endWrite()
 	_, err := x.w.Write(p)
 	return err
 }
 
-// mayStall prepares for writes that can wait for the client. Most responses are short, and have none.
-func (x *exchange) mayStall() {
-	if x.client.framed == nil && x.stall == nil {
-		x.stall = &stall{
-			limit:   x.silence,
-			writers: &x.client.writers,
-			reset:   func() { _ = x.control.SetWriteDeadline(wire.ExpiredDeadline()) },
+// ensureWatchdog prepares for writes that can wait for the client. Most responses are short, and have none.
+func (x *exchange) ensureWatchdog() {
+	if x.client.framed == nil && x.watchdog == nil {
+		x.watchdog = &writeWatchdog{
+			timeout:       x.ioTimeout,
+			activeWriters: &x.client.activeWriters,
+			resetStream:   func() { _ = x.controller.SetWriteDeadline(wire.ExpiredDeadline()) },
 		} // HTTP/2 supports it
 	}
 }
 
-// flushEnd sends the end of a response, with the limit that the server has if it does so by itself. net/http has none.
-func (x *exchange) flushEnd() error {
+// flushFinal sends the end of a response, with the limit that the server has if it does so by itself. net/http has none.
+func (x *exchange) flushFinal() error {
 	if x.request.Protocol == "HTTP/3.0" {
 		return x.flush()
 	}
-	return x.control.Flush()
+	return x.controller.Flush()
 }
 
 func (x *exchange) flush() error {
-	x.mayStall()
-	x.stall.begin()
-	defer x.stall.end()
-	return x.control.Flush()
+	x.ensureWatchdog()
+	x.watchdog.beginWrite()
+	defer x.watchdog.endWrite()
+	return x.controller.Flush()
 }
 
 // switchProtocols joins the client and the backend until one of them ends.
 func (x *exchange) switchProtocols(r *message.Response) error {
-	if x.uploading() { // the upload and the tunnel would both read from the client
+	if x.isUploading() { // the upload and the tunnel would both read from the client
 		return message.ErrAmbiguousFraming
 	}
 
-	x.client.framed.tunnel.Store(true)
-	c, rw, err := x.control.Hijack()
+	x.client.framed.upgraded.Store(true)
+	c, rw, err := x.controller.Hijack()
 	if err != nil {
 		return err
 	}
@@ -330,7 +330,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 
 	h := http.Header{"Connection": {"Upgrade"}, "Upgrade": {r.Upgrade}}
 	copyHeader(h, r.Header)
-	spellWebSocket(h)
+	fixWebSocketHeaderCase(h)
 	fmt.Fprintf(rw, "HTTP/1.1 %d %s\r\n", r.Status, http.StatusText(r.Status))
 	_ = h.Write(rw) // an error shows in Flush
 	_, _ = rw.WriteString("\r\n")
@@ -339,6 +339,6 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	}
 
 	early, _ := rw.Peek(rw.Reader.Buffered())
-	wire.CopyBidirectional(x.client.framed.life, wire.WithPrefix(c, bytes.Clone(early)), r.Tunnel, x.silence)
+	wire.CopyBidirectional(x.client.framed.ctx, wire.WithPrefix(c, bytes.Clone(early)), r.Tunnel, x.ioTimeout)
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 func TestEarlyHintsLeaveTheHeaderOfTheResponseAsItWas(t *testing.T) {
 	w := httptest.NewRecorder()
 	w.Header().Set("Connection", "close")
-	x := &exchange{client: new(client), silence: time.Minute, w: w, request: message.Request{Protocol: "HTTP/1.1"}}
+	x := &exchange{client: new(clientConn), ioTimeout: time.Minute, w: w, request: message.Request{Protocol: "HTTP/1.1"}}
 	x.WriteInterim(http.StatusEarlyHints, message.Header{{Name: "Link", Value: "</a>"}})
 	if hints := w.Result().Header; len(hints) != 1 || hints.Get("Link") != "</a>" {
 		t.Errorf("the hints have %v", hints)
@@ -27,10 +27,10 @@ func TestEarlyHintsLeaveTheHeaderOfTheResponseAsItWas(t *testing.T) {
 func TestEarlyHintsAreNotWrittenBesideA100Continue(t *testing.T) {
 	for ended, want := range map[bool]int{false: 0, true: http.StatusEarlyHints} {
 		w := new(httptest.ResponseRecorder)
-		x := &exchange{client: &client{framed: new(framedConn)}, w: w}
+		x := &exchange{client: &clientConn{framed: new(framedConn)}, w: w}
 		x.request.Header.Add("Expect", "100-continue")
 		x.request.Body.Stream = &x.upload
-		x.upload.ended.Store(ended)
+		x.upload.sawEOF.Store(ended)
 		if x.WriteInterim(http.StatusEarlyHints, nil); w.Code != want {
 			t.Errorf("the body has ended: %t; the client gets %d", ended, w.Code)
 		}
@@ -39,7 +39,7 @@ func TestEarlyHintsAreNotWrittenBesideA100Continue(t *testing.T) {
 
 func TestAnErrorDuringAnUploadIsSentWellBeforeItsStreamIsReset(t *testing.T) {
 	w := httptest.NewRecorder()
-	x := &exchange{w: w, control: *http.NewResponseController(w), client: new(client), silence: time.Minute}
+	x := &exchange{w: w, controller: *http.NewResponseController(w), client: new(clientConn), ioTimeout: time.Minute}
 	x.request.Body.Stream = &x.upload
 	began := time.Now()
 	_, err := x.Respond(&message.Response{Status: 413, Body: message.BytesBody([]byte("too large"))})
@@ -59,9 +59,9 @@ func (s fullStream) SetWriteDeadline(time.Time) error { close(s.expired); return
 
 func TestNoResponseFollowsEarlyHintsThatWereCut(t *testing.T) {
 	w := fullStream{httptest.NewRecorder(), make(chan struct{})}
-	x := &exchange{client: new(client), silence: time.Millisecond, w: w, control: *http.NewResponseController(w)}
+	x := &exchange{client: new(clientConn), ioTimeout: time.Millisecond, w: w, controller: *http.NewResponseController(w)}
 	x.WriteInterim(http.StatusEarlyHints, nil)
-	if _, err := x.Respond(&message.Response{Status: http.StatusNoContent}); err == nil || x.complete {
+	if _, err := x.Respond(&message.Response{Status: http.StatusNoContent}); err == nil || x.responseSent {
 		t.Errorf("the response counts as sent: %v", err)
 	}
 }

@@ -6,62 +6,62 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// framing follows the requests of an HTTP/1 connection from one to the next and refuses those whose end is a matter of
+// framingScanner follows the requests of an HTTP/1 connection from one to the next and refuses those whose end is a matter of
 // opinion. net/http repairs some of them before a handler can see them: it ignores Content-Length beside
 // Transfer-Encoding, joins folded lines and merges equal lengths. nginx refuses them, and so does this.
-type framing struct {
-	state   framingState
-	line    []byte // the part of a line that has come
-	left    int64  // bytes of the body or of the chunk
-	http11  bool
-	length  bool // Content-Length has come
-	chunked bool // Transfer-Encoding has come
+type framingScanner struct {
+	state            framingState
+	line             []byte // the part of a line that has come
+	remaining        int64  // bytes of the body or of the chunk
+	isHTTP11         bool
+	hasContentLength bool // Content-Length has come
+	chunked          bool // Transfer-Encoding has come
 }
 
 type framingState uint8
 
 const (
-	beforeRequest framingState = iota
-	requestLine
-	headerLine
-	inBody
-	chunkSize
-	inChunk
-	chunkEnd
-	trailerLine
+	stateBeforeRequest framingState = iota
+	stateRequestLine
+	stateHeaderLine
+	stateBody
+	stateChunkSize
+	stateChunkData
+	stateChunkEnd
+	stateTrailerLine
 )
 
-// maxLine bounds what is remembered of a line. net/http ends connections with longer ones.
-const maxLine = 64 << 10
+// maxLineBytes bounds what is remembered of a line. net/http ends connections with longer ones.
+const maxLineBytes = 64 << 10
 
 // scan follows the next bytes. It returns how many of them may be read: it takes out empty lines before a request
 // (RFC 9112, section 2.2), and stops before the end of a line that is refused.
-func (f *framing) scan(p []byte) (int, error) {
+func (f *framingScanner) scan(p []byte) (int, error) {
 	for i := 0; i < len(p); {
 		switch f.state {
-		case beforeRequest:
+		case stateBeforeRequest:
 			rest := bytes.TrimLeft(p[i:], "\r\n")
 			p = p[:i+copy(p[i:], rest)]
 			if len(rest) > 0 {
-				*f = framing{state: requestLine, line: f.line}
+				*f = framingScanner{state: stateRequestLine, line: f.line}
 			}
-		case inBody, inChunk:
-			n := min(f.left, int64(len(p)-i))
+		case stateBody, stateChunkData:
+			n := min(f.remaining, int64(len(p)-i))
 			i += int(n)
-			f.left -= n
-			if f.left > 0 {
+			f.remaining -= n
+			if f.remaining > 0 {
 				break
 			}
-			if f.state == inBody {
-				f.state = beforeRequest
+			if f.state == stateBody {
+				f.state = stateBeforeRequest
 			} else {
-				f.state = chunkEnd
+				f.state = stateChunkEnd
 			}
 		default:
 			n := bytes.IndexByte(p[i:], '\n')
 			if n < 0 {
 				f.line = append(f.line, p[i:]...)
-				if len(f.line) > maxLine {
+				if len(f.line) > maxLineBytes {
 					return i, message.ErrAmbiguousFraming
 				}
 				return len(p), nil
@@ -71,7 +71,7 @@ func (f *framing) scan(p []byte) (int, error) {
 			if len(f.line) > 0 {
 				line = append(f.line, line...)
 			}
-			if !f.endLine(line) {
+			if !f.scanLine(line) {
 				return i, message.ErrAmbiguousFraming
 			}
 
@@ -85,54 +85,54 @@ func (f *framing) scan(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// endLine takes a line without its line feed, and reports whether it is good.
-func (f *framing) endLine(line []byte) bool {
+// scanLine takes a line without its line feed, and reports whether it is good.
+func (f *framingScanner) scanLine(line []byte) bool {
 	text, crlf := bytes.CutSuffix(line, []byte("\r"))
 	switch f.state {
-	case requestLine:
-		f.state = headerLine
-		f.http11 = bytes.HasSuffix(text, []byte(" HTTP/1.1"))
-	case headerLine:
+	case stateRequestLine:
+		f.state = stateHeaderLine
+		f.isHTTP11 = bytes.HasSuffix(text, []byte(" HTTP/1.1"))
+	case stateHeaderLine:
 		if len(text) == 0 {
-			f.endHead()
+			f.startBody()
 			return true
 		}
-		return f.header(text)
-	case chunkSize:
+		return f.scanHeaderLine(text)
+	case stateChunkSize:
 		size, _, _ := bytes.Cut(text, []byte(";"))
 		n, ok := message.ParseNumber(string(bytes.TrimRight(size, " \t")), 16)
-		f.left = n
-		f.state = inChunk
+		f.remaining = n
+		f.state = stateChunkData
 		if n == 0 {
-			f.state = trailerLine
+			f.state = stateTrailerLine
 		}
 		return ok && crlf && bytes.IndexByte(text, '\r') < 0
-	case chunkEnd:
-		f.state = chunkSize
+	case stateChunkEnd:
+		f.state = stateChunkSize
 		return crlf && len(text) == 0
-	case trailerLine:
+	case stateTrailerLine:
 		if len(text) == 0 {
-			f.state = beforeRequest
+			f.state = stateBeforeRequest
 		}
-		return crlf && !folded(text)
+		return crlf && !isFoldedLine(text)
 	}
 	return true
 }
 
-// endHead decides what follows the header.
-func (f *framing) endHead() {
+// startBody decides what follows the header.
+func (f *framingScanner) startBody() {
 	switch {
 	case f.chunked:
-		f.state = chunkSize
-	case f.left > 0:
-		f.state = inBody
+		f.state = stateChunkSize
+	case f.remaining > 0:
+		f.state = stateBody
 	default:
-		f.state = beforeRequest
+		f.state = stateBeforeRequest
 	}
 }
 
-func (f *framing) header(line []byte) bool {
-	if folded(line) {
+func (f *framingScanner) scanHeaderLine(line []byte) bool {
+	if isFoldedLine(line) {
 		return false
 	}
 
@@ -141,13 +141,13 @@ func (f *framing) header(line []byte) bool {
 	switch {
 	case bytes.EqualFold(name, []byte("Content-Length")):
 		n, ok := message.ParseNumber(string(value), 10)
-		if !ok || f.length || f.chunked {
+		if !ok || f.hasContentLength || f.chunked {
 			return false
 		}
-		f.length = true
-		f.left = n
+		f.hasContentLength = true
+		f.remaining = n
 	case bytes.EqualFold(name, []byte("Transfer-Encoding")):
-		if f.length || f.chunked || !f.http11 || !bytes.EqualFold(value, []byte("chunked")) {
+		if f.hasContentLength || f.chunked || !f.isHTTP11 || !bytes.EqualFold(value, []byte("chunked")) {
 			return false
 		}
 		f.chunked = true
@@ -155,4 +155,4 @@ func (f *framing) header(line []byte) bool {
 	return true
 }
 
-func folded(line []byte) bool { return len(line) > 0 && (line[0] == ' ' || line[0] == '\t') }
+func isFoldedLine(line []byte) bool { return len(line) > 0 && (line[0] == ' ' || line[0] == '\t') }

@@ -13,7 +13,7 @@ import (
 )
 
 // scanBy scans requests in pieces of one size, and returns the bytes that net/http would get.
-func (f *framing) scanBy(size int, requests []byte) (read []byte, refused bool) {
+func (f *framingScanner) scanBy(size int, requests []byte) (read []byte, refused bool) {
 	for p := range slices.Chunk(bytes.Clone(requests), size) {
 		n, err := f.scan(p)
 		if read = append(read, p[:n]...); err != nil {
@@ -30,12 +30,12 @@ func FuzzFraming(f *testing.F) {
 		f.Add([]byte(c.Request + proxytest.ClosingRequest))
 	}
 	f.Fuzz(func(t *testing.T, requests []byte) {
-		if len(requests) > maxLine {
+		if len(requests) > maxLineBytes {
 			return // a longer line is left to net/http if it comes in one piece
 		}
-		want, refused := new(framing).scanBy(maxLine, requests)
+		want, refused := new(framingScanner).scanBy(maxLineBytes, requests)
 		for _, size := range []int{1, 2, 3, 7, 50} {
-			if got, r := new(framing).scanBy(size, requests); !bytes.Equal(got, want) || r != refused {
+			if got, r := new(framingScanner).scanBy(size, requests); !bytes.Equal(got, want) || r != refused {
 				t.Errorf("%d at a time: %q %t, want %q %t", size, got, r, want, refused)
 			}
 		}
@@ -48,9 +48,9 @@ func FuzzFraming(f *testing.F) {
 			if err != nil {
 				return
 			}
-			var own framing
+			var own framingScanner
 			whole := want[:len(want)-unread.Len()-in.Buffered()]
-			if own.scanBy(maxLine, whole); own.state != beforeRequest {
+			if own.scanBy(maxLineBytes, whole); own.state != stateBeforeRequest {
 				t.Fatalf("only net/http ends a request after %q", whole)
 			}
 		}
@@ -61,7 +61,7 @@ func FuzzFraming(f *testing.F) {
 func BenchmarkFraming(b *testing.B) {
 	request := []byte("GET /a/b HTTP/1.1\r\nHost: shop.example.com\r\n" +
 		strings.Repeat("X-Some-Header: with a value of usual length\r\n", 12) + "\r\n")
-	var f framing
+	var f framingScanner
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := f.scan(request); err != nil {

@@ -52,39 +52,39 @@ type QUICClient struct {
 // quicConn is a connection from its admission on.
 type quicConn struct {
 	*QUICClient
-	client
-	conn    *quic.Conn
-	abort   context.Context    // ends when the connection must be closed
-	leave   context.CancelFunc // makes it reject further requests, and end after the running ones
-	streams atomic.Int32
-	heads   sync.Map                  // the *connlimit.Claim of each quic.StreamID whose head is being read
-	ended   atomic.Pointer[time.Time] // the last stream
+	clientConn
+	conn              *quic.Conn
+	abortCtx          context.Context    // ends when the connection must be closed
+	startDraining     context.CancelFunc // makes it reject further requests, and end after the running ones
+	activeStreams     atomic.Int32
+	headerClaims      sync.Map                  // the *connlimit.Claim of each quic.StreamID whose head is being read
+	lastStreamEndedAt atomic.Pointer[time.Time] // the last stream
 }
 
-type quicKey struct{}
+type quicConnKey struct{}
 
-// streamMemory is what a stream needs for the largest head, whose buffer doubles, and for its goroutine.
-const streamMemory = 80 << 10
+// streamMemoryBytes is what a stream needs for the largest head, whose buffer doubles, and for its goroutine.
+const streamMemoryBytes = 80 << 10
 
 // Serve accepts clients until stop ends. It then refuses new ones and new requests, and returns when the running
 // requests have ended, or life has. The caller closes the socket afterwards.
-func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) error {
+func (h *HTTP3Server) Serve(abortCtx, drainCtx context.Context, socket net.PacketConn) error {
 	transport := &quic.Transport{
 		Conn:              socket,
 		StatelessResetKey: (*quic.StatelessResetKey)(&h.StatelessResetKey),
 		// As with TCP, a forged address must not count for source ranges, or use up the connections of its owner.
 		VerifySourceAddress: func(net.Addr) bool { return true },
-		ConnContext: func(ctx context.Context, from *quic.ClientInfo) (_ context.Context, err error) {
-			if err := stop.Err(); err != nil {
+		ConnContext: func(ctx context.Context, info *quic.ClientInfo) (_ context.Context, err error) {
+			if err := drainCtx.Err(); err != nil {
 				return nil, err
 			}
-			abort, closeConn := context.WithCancel(life)
+			connCtx, closeConn := context.WithCancel(abortCtx)
 			context.AfterFunc(ctx, closeConn)
-			c := &quicConn{abort: abort}
-			if c.QUICClient, err = h.Admit(ctx, wire.ToAddrPort(from.RemoteAddr), closeConn); err != nil {
+			c := &quicConn{abortCtx: connCtx}
+			if c.QUICClient, err = h.Admit(ctx, wire.ToAddrPort(info.RemoteAddr), closeConn); err != nil {
 				return nil, err
 			}
-			return context.WithValue(c.Context, quicKey{}, c), nil
+			return context.WithValue(c.Context, quicConnKey{}, c), nil
 		},
 	}
 	defer transport.Close()
@@ -106,61 +106,61 @@ func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) e
 		return err
 	}
 
-	var served sync.WaitGroup
-	for stop.Err() == nil && err == nil {
+	var conns sync.WaitGroup
+	for drainCtx.Err() == nil && err == nil {
 		var conn *quic.Conn
-		if conn, err = listener.Accept(stop); err == nil {
-			served.Go(func() { h.serveConn(stop, conn) })
+		if conn, err = listener.Accept(drainCtx); err == nil {
+			conns.Go(func() { h.serveConn(drainCtx, conn) })
 		}
 	}
 
 	// A client that was within its handshake would otherwise wait for an answer that never comes.
-	var late sync.WaitGroup
-	late.Go(func() {
+	var lateAcceptor sync.WaitGroup
+	lateAcceptor.Go(func() {
 		for {
 			conn, err := listener.Accept(context.Background())
 			if err != nil {
 				return
 			}
-			farewell(conn)
+			closeQUICConn(conn)
 		}
 	})
 
-	served.Wait()
+	conns.Wait()
 	listener.Close() // it refuses the handshakes that are left
-	late.Wait()
-	if stop.Err() != nil {
+	lateAcceptor.Wait()
+	if drainCtx.Err() != nil {
 		return nil
 	}
 	return err
 }
 
-func farewell(c *quic.Conn) {
+func closeQUICConn(c *quic.Conn) {
 	_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
 }
 
 // serveConn returns when the connection has ended. Its client is always told so, because UDP has no reset.
-func (h *HTTP3Server) serveConn(stop context.Context, conn *quic.Conn) {
-	c := conn.Context().Value(quicKey{}).(*quicConn)
-	c.conn, c.about = conn, c.DescribeConn(conn.ConnectionState().TLS)
-	defer c.about.MarkClosed()
+func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn) {
+	c := conn.Context().Value(quicConnKey{}).(*quicConn)
+	c.conn, c.info = conn, c.DescribeConn(conn.ConnectionState().TLS)
+	defer c.info.MarkClosed()
 
 	var running sync.WaitGroup
 	defer running.Wait()
-	defer farewell(conn)
+	defer closeQUICConn(conn)
 
-	leaving, leave := context.WithCancel(stop)
-	defer leave()
+	drainCtx, startDraining := context.WithCancel(serverDrainCtx)
+	defer startDraining()
 
-	c.leave = leave
+	c.startDraining = startDraining
 	// No route is known yet. All heads count as one site, so together they leave a quarter of the budget to TCP.
-	holder := connlimit.Holder{Client: c.about.SocketAddr, Namespace: "(HTTP/3)"}
+	holder := connlimit.Holder{Client: c.info.SocketAddr, Namespace: "(HTTP/3)"}
 	server := &http3.Server{
 		MaxHeaderBytes:    message.MaxRequestHead,
 		ReadHeaderTimeout: c.ReadHeaderTimeout,
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
 		ConnContext: func(ctx context.Context, _ *quic.Conn) context.Context {
-			return context.WithValue(ctx, clientKey{}, &c.client)
+			return context.WithValue(ctx, clientKey{}, &c.clientConn)
 		},
 	}
 
@@ -171,52 +171,52 @@ func (h *HTTP3Server) serveConn(stop context.Context, conn *quic.Conn) {
 	}
 
 	running.Go(func() {
-		for s, err := conn.AcceptUniStream(c.abort); err == nil; s, err = conn.AcceptUniStream(c.abort) {
+		for s, err := conn.AcceptUniStream(c.abortCtx); err == nil; s, err = conn.AcceptUniStream(c.abortCtx) {
 			running.Go(func() { raw.HandleUnidirectionalStream(s) })
 		}
 	})
 
 	running.Go(func() {
-		for s, err := conn.AcceptStream(c.abort); err == nil; s, err = conn.AcceptStream(c.abort) {
-			claim, ok := h.Budget.AcquireMemory(holder, streamMemory)
-			if !ok || leaving.Err() != nil {
+		for s, err := conn.AcceptStream(c.abortCtx); err == nil; s, err = conn.AcceptStream(c.abortCtx) {
+			claim, ok := h.Budget.AcquireMemory(holder, streamMemoryBytes)
+			if !ok || drainCtx.Err() != nil {
 				claim.Release()
-				reject(s)
+				rejectStream(s)
 				continue
 			}
 
-			c.streams.Add(1)
-			c.heads.Store(s.StreamID(), &claim)
+			c.activeStreams.Add(1)
+			c.headerClaims.Store(s.StreamID(), &claim)
 			running.Go(func() {
 				raw.HandleRequestStream(s)
-				if c.releaseHead(s.StreamID()) {
-					h.countUnhandled(s)
+				if c.releaseHeaderClaim(s.StreamID()) {
+					h.countUnhandledStream(s)
 				}
-				c.ended.Store(new(time.Now()))
-				c.streams.Add(-1)
+				c.lastStreamEndedAt.Store(new(time.Now()))
+				c.activeStreams.Add(-1)
 			})
 		}
 	})
 
-	c.awaitIdle(leaving)
-	if leaving.Err() == nil && c.IdleTimeout > quietTries*quiet {
+	c.awaitIdle(drainCtx)
+	if drainCtx.Err() == nil && c.IdleTimeout > maxQuietChecks*quietInterval {
 		return // the last response has long arrived, and a client that is rejected would turn to TCP
 	}
 
-	leave()
+	startDraining()
 	c.awaitQuiet()
 }
 
-func (c *quicConn) releaseHead(stream quic.StreamID) (held bool) {
-	claim, held := c.heads.LoadAndDelete(stream)
+func (c *quicConn) releaseHeaderClaim(stream quic.StreamID) (held bool) {
+	claim, held := c.headerClaims.LoadAndDelete(stream)
 	if held {
 		claim.(*connlimit.Claim).Release()
 	}
 	return held
 }
 
-// reject tells the client that nothing was done for a request, so that it may send it again (RFC 9114, section 4.1.1).
-func reject(s *quic.Stream) {
+// rejectStream tells the client that nothing was done for a request, so that it may send it again (RFC 9114, section 4.1.1).
+func rejectStream(s *quic.Stream) {
 	s.ReleaseStreamCredit()
 	s.CancelRead(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 	s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
@@ -224,20 +224,20 @@ func reject(s *quic.Stream) {
 
 // awaitIdle returns when the connection has had no request for too long, or must end. The timer of http3.Server would
 // keep the memory of a closed connection for as long.
-func (c *quicConn) awaitIdle(leaving context.Context) {
-	for left := c.IdleTimeout; left > 0; {
+func (c *quicConn) awaitIdle(drainCtx context.Context) {
+	for remaining := c.IdleTimeout; remaining > 0; {
 		select {
-		case <-leaving.Done():
+		case <-drainCtx.Done():
 			return
-		case <-c.abort.Done():
+		case <-c.abortCtx.Done():
 			return
-		case <-time.After(left):
+		case <-time.After(remaining):
 		}
 
-		if c.streams.Load() > 0 {
-			left = c.IdleTimeout
-		} else if last := c.ended.Load(); last != nil {
-			left = c.IdleTimeout - time.Since(*last)
+		if c.activeStreams.Load() > 0 {
+			remaining = c.IdleTimeout
+		} else if last := c.lastStreamEndedAt.Load(); last != nil {
+			remaining = c.IdleTimeout - time.Since(*last)
 		} else {
 			return
 		}
@@ -245,21 +245,21 @@ func (c *quicConn) awaitIdle(leaving context.Context) {
 }
 
 // A connection that leaves must have sent nothing for the time quiet. QUIC does not say whether the end of the last
-// response has arrived, but it would send a lost one again. A client that keeps it talking gets quietTries.
+// response has arrived, but it would send a lost one again. A client that keeps it talking gets maxQuietChecks.
 const (
-	quiet      = time.Second
-	quietTries = 5
+	quietInterval  = time.Second
+	maxQuietChecks = 5
 )
 
 // awaitQuiet returns when no request is left, and the last response has arrived.
 func (c *quicConn) awaitQuiet() {
-	for tries := 0; tries < quietTries; tries++ {
-		busy := c.streams.Load() > 0
+	for tries := 0; tries < maxQuietChecks; tries++ {
+		busy := c.activeStreams.Load() > 0
 		sent := c.conn.ConnectionStats().PacketsSent
 		switch {
-		case wake.Sleep(c.abort, quiet) != nil:
+		case wake.Sleep(c.abortCtx, quietInterval) != nil:
 			return
-		case busy || c.streams.Load() > 0:
+		case busy || c.activeStreams.Load() > 0:
 			tries = -1
 		case sent == c.conn.ConnectionStats().PacketsSent:
 			return
@@ -269,7 +269,7 @@ func (c *quicConn) awaitQuiet() {
 
 func (h *HTTP3Server) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request) {
 	// QUIC lets a client move, but only one address was admitted.
-	if wire.ToAddrPort(c.conn.RemoteAddr()).Addr() != c.about.Peer {
+	if wire.ToAddrPort(c.conn.RemoteAddr()).Addr() != c.info.Peer {
 		_ = c.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the address has changed")
 		return
 	}
@@ -282,29 +282,29 @@ func (h *HTTP3Server) serveRequest(c *quicConn, w http.ResponseWriter, r *http.R
 	}
 
 	stream := r.Body.(interface{ StreamID() quic.StreamID }).StreamID()
-	findBody(w, r, h.IOTimeout)
-	c.releaseHead(stream) // the request now counts for its own site, so that a slow one cannot stop HTTP/3 for all
-	serve(h.Handler, w, r, h.IOTimeout, h.Rejections)
+	detectEmptyBody(w, r, h.IOTimeout)
+	c.releaseHeaderClaim(stream) // the request now counts for its own site, so that a slow one cannot stop HTTP/3 for all
+	serveHTTP(h.Handler, w, r, h.IOTimeout, h.Rejections)
 
 	// Beside another stream, which may last for hours, it would have to reject all requests for as long.
-	if w.Header().Get("Connection") == "close" && c.streams.Load() == 1 {
-		c.leave()
+	if w.Header().Get("Connection") == "close" && c.activeStreams.Load() == 1 {
+		c.startDraining()
 	}
 
 	// The rest in quic-go's buffer gets the time of a write; see stall.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Duration(1+c.writers.Load()) * h.IOTimeout))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Duration(1+c.activeWriters.Load()) * h.IOTimeout))
 }
 
-// findBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other
+// detectEmptyBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other
 // methods, a client of gRPC may wait for the response before it sends anything.
-func findBody(w http.ResponseWriter, r *http.Request, silence time.Duration) {
+func detectEmptyBody(w http.ResponseWriter, r *http.Request, timeout time.Duration) {
 	if r.ContentLength >= 0 || r.Method == http.MethodPost || r.Method == http.MethodConnect {
 		return
 	}
 
 	control := http.NewResponseController(w)
 	first := make([]byte, 1)
-	_ = control.SetReadDeadline(time.Now().Add(silence)) // an error shows in Read
+	_ = control.SetReadDeadline(time.Now().Add(timeout)) // an error shows in Read
 	switch _, err := io.ReadFull(r.Body, first); err {
 	case io.EOF:
 		r.ContentLength = 0

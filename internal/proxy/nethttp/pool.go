@@ -18,10 +18,10 @@ import (
 // connPool has the connections of HTTP/2 to one backend. The pool of net/http would put 100 requests on a new
 // connection before it knows the backend's limit, and would go on using one whose packets are dropped.
 type connPool struct {
-	dial        message.DialFunc
-	idleTimeout time.Duration
-	limit       atomic.Uint32 // of streams, as the backend has last announced it
-	detached    atomic.Bool   // a dial is running that may outlive its request
+	dial            message.DialFunc
+	idleTimeout     time.Duration
+	maxStreams      atomic.Uint32 // of streams, as the backend has last announced it
+	hasDetachedDial atomic.Bool   // a dial is running that may outlive its request
 
 	mu    sync.Mutex // also guards the fields of each connection
 	conns []*pooledConn
@@ -29,11 +29,11 @@ type connPool struct {
 
 type pooledConn struct {
 	*http.ClientConn
-	socket   *wire.BackendConn
-	requests uint32
-	starting atomic.Int32 // the requests that ClientConn does not count yet, because they have no stream
-	answered bool         // so it knows its limit
-	private  bool         // until the next response, it takes no further request, and ends with its last one
+	socket           *wire.BackendConn
+	activeRequests   uint32
+	startingRequests atomic.Int32 // the requests that ClientConn does not count yet, because they have no stream
+	gotResponse      bool         // so it knows its limit
+	exclusive        bool         // until the next response, it takes no further request, and ends with its last one
 }
 
 // freeStreams returns how many more requests the connection can take, or fewer. The pool's mutex is held.
@@ -41,13 +41,13 @@ type pooledConn struct {
 // ClientConn.Reserve would be exact, but can deadlock: if the backend lowers its limit, one request waits for a free
 // stream, and the others wait behind it with the reservations that keep all streams taken.
 func (c *pooledConn) freeStreams() int {
-	starting := int(c.starting.Load()) // first, so that a request that starts meanwhile counts twice, and never not at all
+	starting := int(c.startingRequests.Load()) // first, so that a request that starts meanwhile counts twice, and never not at all
 	return c.Available() - starting
 }
 
 func newConnPool(dial message.DialFunc, idleTimeout time.Duration) *connPool {
 	p := &connPool{dial: dial, idleTimeout: idleTimeout}
-	p.limit.Store(1)
+	p.maxStreams.Store(1)
 	return p
 }
 
@@ -66,19 +66,19 @@ func newHTTP2Conn(conn net.Conn, idleTimeout time.Duration) (*http.ClientConn, e
 	return client, nil
 }
 
-// lease is the use of a connection by one attempt. It is the attempt's http.RoundTripper, and then its response's body.
-type lease struct {
+// connLease is the use of a connection by one attempt. It is the attempt's http.RoundTripper, and then its response's body.
+type connLease struct {
 	io.ReadCloser
-	pool     *connPool
-	private  bool // it wants a new connection for itself
-	conn     *pooledConn
-	started  atomic.Bool
-	released sync.Once
+	pool        *connPool
+	exclusive   bool // it wants a new connection for itself
+	conn        *pooledConn
+	started     atomic.Bool
+	releaseOnce sync.Once
 }
 
 // RoundTrip returns message.ErrUnprocessed if the request is safe to send again.
-func (l *lease) RoundTrip(r *http.Request) (*http.Response, error) {
-	conn, err := l.pool.acquire(r.Context(), l.private)
+func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
+	conn, err := l.pool.acquireConn(r.Context(), l.exclusive)
 	if err != nil {
 		if r.Body != nil {
 			r.Body.Close()
@@ -94,65 +94,65 @@ func (l *lease) RoundTrip(r *http.Request) (*http.Response, error) {
 	response, err := conn.RoundTrip(r)
 	l.markStarted()
 	if err != nil {
-		l.pool.release(conn, conn.socket.Stalled())
+		l.pool.releaseConn(conn, conn.socket.Stalled())
 		if isUnprocessed(err) {
 			return nil, message.ErrUnprocessed
 		}
 		return nil, err
 	}
 
-	l.pool.confirm(conn)
+	l.pool.recordResponse(conn)
 	l.ReadCloser, response.Body = response.Body, l
 	return response, nil
 }
 
-func (l *lease) markStarted() {
+func (l *connLease) markStarted() {
 	if !l.started.Swap(true) {
-		l.conn.starting.Add(-1)
+		l.conn.startingRequests.Add(-1)
 	}
 }
 
-func (l *lease) Close() error {
-	defer l.released.Do(func() { l.pool.release(l.conn, false) })
+func (l *connLease) Close() error {
+	defer l.releaseOnce.Do(func() { l.pool.releaseConn(l.conn, false) })
 	return l.ReadCloser.Close()
 }
 
-func (p *connPool) acquire(ctx context.Context, private bool) (*pooledConn, error) {
-	if c := p.share(private); c != nil {
+func (p *connPool) acquireConn(ctx context.Context, exclusive bool) (*pooledConn, error) {
+	if c := p.reserveSharedConn(exclusive); c != nil {
 		return c, nil
 	}
-	top, socket, err := p.connect(ctx)
+	top, socket, err := p.dialDetached(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if c := p.share(private); c != nil { // another dial was faster
+	if c := p.reserveSharedConn(exclusive); c != nil { // another dial was faster
 		top.Close()
 		return c, nil
 	}
-	return p.add(top, &pooledConn{socket: socket, requests: 1, private: private})
+	return p.addConn(top, &pooledConn{socket: socket, activeRequests: 1, exclusive: exclusive})
 }
 
-// connect lets one dial at a time outlive its request. Otherwise, deadlines shorter than the handshake would never get
+// dialDetached lets one dial at a time outlive its request. Otherwise, deadlines shorter than the handshake would never get
 // a connection.
-func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
-	if p.detached.Swap(true) {
+func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
+	if p.hasDetachedDial.Swap(true) {
 		return p.dial(ctx)
 	}
 
 	var top net.Conn
 	var socket *wire.BackendConn
 	result := make(chan error)
-	gone := ctx.Done()
-	lasting := context.WithoutCancel(ctx)
+	cancelled := ctx.Done()
+	detachedCtx := context.WithoutCancel(ctx)
 	go func() {
-		defer p.detached.Store(false)
+		defer p.hasDetachedDial.Store(false)
 		var err error
-		top, socket, err = p.dial(lasting)
+		top, socket, err = p.dial(detachedCtx)
 		select {
 		case result <- err:
-		case <-gone:
+		case <-cancelled:
 			if err == nil {
-				_, _ = p.add(top, &pooledConn{socket: socket}) // after an error, the next request dials
+				_, _ = p.addConn(top, &pooledConn{socket: socket}) // after an error, the next request dials
 			}
 		}
 	}()
@@ -160,18 +160,18 @@ func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.BackendConn, er
 	select {
 	case err := <-result:
 		return top, socket, err
-	case <-gone:
+	case <-cancelled:
 		return nil, nil, message.DialError{Err: ctx.Err()}
 	}
 }
 
-func (p *connPool) add(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
+func (p *connPool) addConn(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
 	c.socket.IgnoreCloseOnWrite = true // a GOAWAY may be waiting
 	if c.ClientConn, err = newHTTP2Conn(top, p.idleTimeout); err != nil {
 		return nil, message.DialError{Err: err}
 	}
 
-	c.starting.Store(int32(c.requests))
+	c.startingRequests.Store(int32(c.activeRequests))
 
 	p.mu.Lock()
 	p.conns = append(p.conns, c)
@@ -179,15 +179,15 @@ func (p *connPool) add(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
 
 	c.SetStateHook(func(*http.ClientConn) {
 		if c.Err() != nil {
-			p.remove(c)
+			p.removeConn(c)
 		}
 	})
 	return c, nil
 }
 
-// share takes a stream on the oldest connection with room, so that the others become idle. It may return nil.
-func (p *connPool) share(private bool) *pooledConn {
-	if private {
+// reserveSharedConn takes a stream on the oldest connection with room, so that the others become idle. It may return nil.
+func (p *connPool) reserveSharedConn(exclusive bool) *pooledConn {
+	if exclusive {
 		return nil
 	}
 
@@ -195,43 +195,43 @@ func (p *connPool) share(private bool) *pooledConn {
 	defer p.mu.Unlock()
 
 	for _, c := range p.conns {
-		mayShare := !c.private && (c.answered || c.requests < p.limit.Load())
+		mayShare := !c.exclusive && (c.gotResponse || c.activeRequests < p.maxStreams.Load())
 		if mayShare && c.freeStreams() > 0 {
-			c.requests++
-			c.starting.Add(1)
+			c.activeRequests++
+			c.startingRequests.Add(1)
 			return c
 		}
 	}
 	return nil
 }
 
-// confirm records a response.
-func (p *connPool) confirm(c *pooledConn) {
+// recordResponse records a response.
+func (p *connPool) recordResponse(c *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !c.answered {
-		p.learnLimit(c)
+	if !c.gotResponse {
+		p.updateMaxStreams(c)
 	}
-	c.answered, c.private = true, false
+	c.gotResponse, c.exclusive = true, false
 }
 
-// learnLimit records the backend's limit of streams, or a lower number. The mutex is held.
-func (p *connPool) learnLimit(c *pooledConn) {
+// updateMaxStreams records the backend's limit of streams, or a lower number. The mutex is held.
+func (p *connPool) updateMaxStreams(c *pooledConn) {
 	limit := 1 // a full connection may be over its limit
 	if free := c.freeStreams(); free > 0 {
 		limit = free + c.InFlight()
 	}
-	p.limit.Store(uint32(limit))
+	p.maxStreams.Store(uint32(limit))
 }
 
-func (p *connPool) release(c *pooledConn, stalled bool) {
+func (p *connPool) releaseConn(c *pooledConn, stalled bool) {
 	p.mu.Lock()
-	c.requests--
-	unneeded := c.requests == 0 && (c.Available() == 0 || p.isSpare(c)) // none is available after a GOAWAY
-	c.private = c.private || stalled || unneeded
-	ends := c.private && c.requests == 0
+	c.activeRequests--
+	unneeded := c.activeRequests == 0 && (c.Available() == 0 || p.isSpare(c)) // none is available after a GOAWAY
+	c.exclusive = c.exclusive || stalled || unneeded
+	shouldClose := c.exclusive && c.activeRequests == 0
 	p.mu.Unlock()
-	if ends {
+	if shouldClose {
 		c.Close()
 	}
 	if stalled { // or each of them costs a request
@@ -241,17 +241,17 @@ func (p *connPool) release(c *pooledConn, stalled bool) {
 
 // isSpare reports whether the other idle connections have as much room as is kept for HTTP/1.1. The mutex is held.
 func (p *connPool) isSpare(c *pooledConn) bool {
-	var room int64
+	var idleCapacity int64
 	for _, other := range p.conns {
-		if other != c && other.requests == 0 && !other.private {
-			room += int64(p.limit.Load())
+		if other != c && other.activeRequests == 0 && !other.exclusive {
+			idleCapacity += int64(p.maxStreams.Load())
 		}
 	}
-	return room >= message.MaxIdleConns
+	return idleCapacity >= message.MaxIdleConns
 }
 
-// remove forgets a closed connection.
-func (p *connPool) remove(closed *pooledConn) {
+// removeConn forgets a closed connection.
+func (p *connPool) removeConn(closed *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.conns = slices.DeleteFunc(p.conns, func(c *pooledConn) bool { return c == closed })
@@ -261,8 +261,8 @@ func (p *connPool) closeIdle() {
 	var idle []*pooledConn
 	p.mu.Lock()
 	for _, c := range p.conns {
-		if c.requests == 0 {
-			c.private, idle = true, append(idle, c)
+		if c.activeRequests == 0 {
+			c.exclusive, idle = true, append(idle, c)
 		}
 	}
 	p.mu.Unlock()

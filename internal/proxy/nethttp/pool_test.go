@@ -76,7 +76,7 @@ func TestAColdBurstLeavesFewConnections(t *testing.T) {
 		callers.Go(func() { responses[i], _ = post(t.Context(), c) })
 	}
 	callers.Wait()
-	awaitPool(t, c.pool, func() bool { return c.pool.limit.Load() == 200 && len(c.pool.conns) == len(responses) })
+	awaitPool(t, c.pool, func() bool { return c.pool.maxStreams.Load() == 200 && len(c.pool.conns) == len(responses) })
 	for i := range responses {
 		responses[i].Body.Close()
 	}
@@ -164,7 +164,7 @@ func TestRequestsThatNoBackendHasSeenAreUnprocessed(t *testing.T) {
 	defer used.Close()
 	unused.Close()
 
-	for _, err := range []error{used.provoke(), used.provoke(), unused.provoke()} {
+	for _, err := range []error{used.provokeError(), used.provokeError(), unused.provokeError()} {
 		if !isUnprocessed(err) {
 			t.Errorf("a request is not sent again after: %v", err)
 		}
@@ -200,7 +200,7 @@ func TestNoRequestHangsWhenABackendReturnsWithALowerLimit(t *testing.T) {
 			socket := dialBackend(t, backend.Listener)
 			return socket, socket, nil
 		}, model.GRPC, time.Hour, time.Hour)
-		c.pool.limit.Store(200)
+		c.pool.maxStreams.Store(200)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		var callers sync.WaitGroup

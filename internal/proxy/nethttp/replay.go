@@ -7,71 +7,71 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// maxReplay is how much of a body is kept. The budget has this room for the response, which has not begun yet.
-const maxReplay = message.BackendWindowSize
+// maxReplayBytes is how much of a body is kept. The budget has this room for the response, which has not begun yet.
+const maxReplayBytes = message.BackendWindowSize
 
-// replay keeps the beginning of a body that is still arriving, so that another attempt can send it again. It is read
+// replayBuffer keeps the beginning of a body that is still arriving, so that another attempt can send it again. It is read
 // only through open.
-type replay struct {
+type replayBuffer struct {
 	message.Stream
 
-	mu      sync.Mutex
-	changed sync.Cond
-	kept    []byte
-	end     error // what has followed kept
-	filling bool
-	final   bool // there will be no further attempt
+	mu          sync.Mutex
+	changed     sync.Cond
+	buf         []byte
+	readErr     error // what has followed kept
+	filling     bool
+	lastAttempt bool // there will be no further attempt
 }
 
-func newReplay(body message.Stream) *replay {
-	r := &replay{Stream: body}
+func newReplayBuffer(body message.Stream) *replayBuffer {
+	r := &replayBuffer{Stream: body}
 	r.changed.L = &r.mu
 	return r
 }
 
-// open returns the body for an attempt. That of the previous one must be closed.
-func (r *replay) open() *replayReader { return &replayReader{replay: r} }
+// newReader returns the body for an attempt. That of the previous one must be closed.
+func (r *replayBuffer) newReader() *replayReader { return &replayReader{replayBuffer: r} }
 
-// intact reports whether another attempt would get the whole body.
-func (r *replay) intact() bool {
+// canReplay reports whether another attempt would get the whole body.
+func (r *replayBuffer) canReplay() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !r.final
+	return !r.lastAttempt
 }
 
-var pieces = sync.Pool{New: func() any { return new([16 << 10]byte) }}
+var readBufPool = sync.Pool{New: func() any { return new([16 << 10]byte) }}
 
-// fill keeps the result of one read.
-func (r *replay) fill() {
-	piece := pieces.Get().(*[16 << 10]byte)
-	defer pieces.Put(piece)
-	n, err := r.Stream.Read(piece[:])
+// readMore keeps the result of one read.
+func (r *replayBuffer) readMore() {
+	readBuf := readBufPool.Get().(*[16 << 10]byte)
+	defer readBufPool.Put(readBuf)
+	n, err := r.Stream.Read(readBuf[:])
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.kept = append(r.kept, piece[:n]...)
-	r.end = err
+	r.buf = append(r.buf, readBuf[:n]...)
+	r.readErr = err
 	r.filling = false
 	r.changed.Broadcast()
 }
 
 // replayReader is the body of one attempt.
 type replayReader struct {
-	*replay
+	*replayBuffer
 	offset int // in kept
 	closed bool
 }
 
 func (r *replayReader) Read(p []byte) (n int, err error) {
 	r.mu.Lock()
-	for !r.closed && r.offset == len(r.kept) && r.end == nil {
+	for !r.closed && r.offset == len(r.buf) && r.readErr == nil {
 		if r.filling {
 			r.changed.Wait()
 			continue
 		}
 
-		if r.final || len(r.kept) > maxReplay {
-			r.final = true
-			r.kept = nil
+		if r.lastAttempt || len(r.buf) > maxReplayBytes {
+			r.lastAttempt = true
+			r.buf = nil
 			r.offset = 0
 			r.mu.Unlock()
 			return r.Stream.Read(p)
@@ -80,9 +80,9 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 		r.filling = true
 		r.mu.Unlock()
 		if r.Ready() {
-			r.fill()
+			r.readMore()
 		} else {
-			go r.fill() // Close must end the attempt's wait, but not the client's upload
+			go r.readMore() // Close must end the attempt's wait, but not the client's upload
 		}
 		r.mu.Lock()
 	}
@@ -92,27 +92,27 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 		return 0, http.ErrBodyReadAfterClose
 	}
 
-	n = copy(p, r.kept[r.offset:])
+	n = copy(p, r.buf[r.offset:])
 	r.offset += n
-	if r.offset < len(r.kept) {
+	if r.offset < len(r.buf) {
 		return n, nil
 	}
 
-	r.dropSent()
-	return n, r.end
+	r.freeBufferIfDone()
+	return n, r.readErr
 }
 
-// commit makes this attempt the last one.
-func (r *replayReader) commit() {
+// markLastAttempt makes this attempt the last one.
+func (r *replayReader) markLastAttempt() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.final = true
-	r.dropSent()
+	r.lastAttempt = true
+	r.freeBufferIfDone()
 }
 
-func (r *replayReader) dropSent() {
-	if r.final && (r.closed || r.offset == len(r.kept)) {
-		r.kept = nil
+func (r *replayReader) freeBufferIfDone() {
+	if r.lastAttempt && (r.closed || r.offset == len(r.buf)) {
+		r.buf = nil
 		r.offset = 0
 	}
 }
@@ -125,9 +125,9 @@ func (r *replayReader) Close() error {
 	}
 	r.closed = true
 	r.changed.Broadcast()
-	if !r.final {
+	if !r.lastAttempt {
 		return nil
 	}
-	r.dropSent()
+	r.freeBufferIfDone()
 	return r.Stream.Close()
 }

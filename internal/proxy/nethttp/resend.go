@@ -10,36 +10,36 @@ import (
 // The attempts at one backend. After the shared ones, a request is the first of a new connection, where no limit of
 // streams or requests can stop it.
 const (
-	sharedAttempts = 2
-	maxAttempts    = 4
+	maxSharedAttempts = 2
+	maxAttempts       = 4
 )
 
 // sendUntilProcessed is RoundTrip for HTTP/2.
 func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, res *message.Response) error {
-	kept, _ := req.Body.Stream.(*replay) // from the attempts at another backend
-	if kept == nil && !req.Body.IsBuffered() {
-		kept = newReplay(req.Body.Stream)
-		req.Body.Stream = kept
+	replay, _ := req.Body.Stream.(*replayBuffer) // from the attempts at another backend
+	if replay == nil && !req.Body.IsBuffered() {
+		replay = newReplayBuffer(req.Body.Stream)
+		req.Body.Stream = replay
 	}
 	for attempt := range maxAttempts {
-		err := c.sendKept(ctx, &lease{pool: c.pool, private: attempt >= sharedAttempts}, req, kept, res)
-		if !errors.Is(err, message.ErrUnprocessed) || (kept != nil && !kept.intact()) {
+		err := c.sendWithReplay(ctx, &connLease{pool: c.pool, exclusive: attempt >= maxSharedAttempts}, req, replay, res)
+		if !errors.Is(err, message.ErrUnprocessed) || (replay != nil && !replay.canReplay()) {
 			return err
 		}
 	}
 	return message.DialError{Err: message.ErrUnprocessed}
 }
 
-// sendKept makes one attempt. kept is nil if the proxy has the whole body.
-func (c *Client) sendKept(ctx context.Context, by *lease, req *message.Request, kept *replay,
+// sendWithReplay makes one attempt. kept is nil if the proxy has the whole body.
+func (c *Client) sendWithReplay(ctx context.Context, lease *connLease, req *message.Request, replay *replayBuffer,
 	res *message.Response) error {
-	if kept == nil {
-		return c.send(ctx, by, req, nil, res)
+	if replay == nil {
+		return c.sendOnce(ctx, lease, req, nil, res)
 	}
-	body := kept.open()
-	err := c.send(ctx, by, req, body, res)
+	body := replay.newReader()
+	err := c.sendOnce(ctx, lease, req, body, res)
 	if err == nil {
-		body.commit()
+		body.markLastAttempt()
 	}
 	return err
 }

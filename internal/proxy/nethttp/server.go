@@ -20,40 +20,40 @@ import (
 
 // Server serves the connections of clients.
 type Server struct {
-	life     context.Context
-	http     *graceful.Server
-	queue    chan net.Conn
-	refusals *message.RejectionCounter
-	requests sync.WaitGroup // also tunnels, which http.Server does not know
+	ctx        context.Context
+	httpServer *graceful.Server
+	queue      chan net.Conn
+	rejections *message.RejectionCounter
+	requests   sync.WaitGroup // also tunnels, which http.Server does not know
 
 	mu      sync.Mutex
-	clients map[net.Conn]*client
+	clients map[net.Conn]*clientConn
 }
 
-// client is what the Server knows of a connection.
-type client struct {
-	about   *message.Conn
-	framed  *framedConn  // nil with HTTP/2
-	writers atomic.Int32 // see stall
+// clientConn is what the Server knows of a connection.
+type clientConn struct {
+	info          *message.Conn
+	framed        *framedConn  // nil with HTTP/2
+	activeWriters atomic.Int32 // see stall
 }
 
 type clientKey struct{}
 
 // NewServer starts a Server, which runs until Shutdown. A client has the time head for the head of a request,
 // silence within a body, and idle between requests. Requests and tunnels are cancelled when ctx ends.
-func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.Duration,
+func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTimeout, idleTimeout time.Duration,
 	window connlimit.FlowControlWindow,
-	refusals *message.RejectionCounter, log *slog.Logger) *Server {
-	s := &Server{life: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*client{}, refusals: refusals}
+	rejections *message.RejectionCounter, log *slog.Logger) *Server {
+	s := &Server{ctx: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*clientConn{}, rejections: rejections}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
-	s.http = graceful.New(&http.Server{
+	s.httpServer = graceful.New(&http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s.requests.Add(1)
 			defer s.requests.Done()
-			serve(h, w, r, silence, refusals)
+			serveHTTP(h, w, r, ioTimeout, rejections)
 		}),
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
@@ -62,8 +62,8 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 			return context.WithValue(ctx, clientKey{}, s.clients[c])
 		},
 		ConnState:           s.trackState,
-		ReadHeaderTimeout:   head,
-		IdleTimeout:         idle,
+		ReadHeaderTimeout:   readHeaderTimeout,
+		IdleTimeout:         idleTimeout,
 		MaxHeaderBytes:      message.MaxRequestHead - 4<<10, // it allows 4 KB more
 		MaxHeaderValueCount: message.MaxHeaderFields,
 		Protocols:           protocols,
@@ -72,7 +72,7 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 			MaxReadFrameSize:              16 << 10, // as in nginx
 			MaxReceiveBufferPerStream:     int(window.StreamBytes),
 			MaxReceiveBufferPerConnection: int(window.ConnectionBytes()),
-			CountError:                    s.countHTTP2,
+			CountError:                    s.countHTTP2Error,
 		},
 		TLSConfig: &tls.Config{NextProtos: []string{"h2"}}, // enables HTTP/2
 		ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
@@ -81,14 +81,14 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 	})
 
 	listening := make(chan struct{})
-	go s.http.Serve(&listener{s.queue, sync.OnceFunc(func() { close(listening) })})
+	go s.httpServer.Serve(&queueListener{s.queue, sync.OnceFunc(func() { close(listening) })})
 	<-listening // or Shutdown could come first, and nobody would take the last connections
 	return s
 }
 
 func (s *Server) trackState(c net.Conn, state http.ConnState) {
 	if framed, ok := c.(*framedConn); ok && state == http.StateIdle {
-		framed.handled.Store(false)
+		framed.reachedHandler.Store(false)
 	}
 	if state != http.StateClosed && state != http.StateHijacked {
 		return
@@ -98,15 +98,15 @@ func (s *Server) trackState(c net.Conn, state http.ConnState) {
 	delete(s.clients, c)
 	s.mu.Unlock()
 	if client != nil {
-		client.about.MarkClosed()
+		client.info.MarkClosed()
 	}
 }
 
 // AddConn takes over a connection. With HTTP/2, it is a *tls.Conn that has agreed on that, or one without TLS.
-func (s *Server) AddConn(c net.Conn, about *message.Conn, http2 bool) {
-	client := &client{about: about}
+func (s *Server) AddConn(c net.Conn, info *message.Conn, http2 bool) {
+	client := &clientConn{info: info}
 	if !http2 {
-		client.framed = &framedConn{Conn: c, life: s.life, refusals: s.refusals}
+		client.framed = &framedConn{Conn: c, ctx: s.ctx, rejections: s.rejections}
 		c = client.framed
 	}
 	s.mu.Lock()
@@ -122,25 +122,25 @@ func (s *Server) Shutdown(ctx context.Context, linger time.Duration, awaitAdded 
 		awaitAdded()
 		close(s.queue)
 	}()
-	if s.http.Shutdown(ctx, linger) != nil {
-		s.http.Close()
+	if s.httpServer.Shutdown(ctx, linger) != nil {
+		s.httpServer.Close()
 	}
 	s.requests.Wait()
 }
 
-// listener gives http.Server the connections of a queue. It ends with the queue, and not when it is closed.
-type listener struct {
-	queue   <-chan net.Conn
-	started func()
+// queueListener gives http.Server the connections of a queue. It ends with the queue, and not when it is closed.
+type queueListener struct {
+	queue    <-chan net.Conn
+	onAccept func()
 }
 
-func (l *listener) Accept() (net.Conn, error) {
-	l.started()
+func (l *queueListener) Accept() (net.Conn, error) {
+	l.onAccept()
 	if c, ok := <-l.queue; ok {
 		return c, nil
 	}
 	return nil, net.ErrClosed
 }
 
-func (*listener) Close() error   { return nil }
-func (*listener) Addr() net.Addr { return new(net.TCPAddr) }
+func (*queueListener) Close() error   { return nil }
+func (*queueListener) Addr() net.Addr { return new(net.TCPAddr) }

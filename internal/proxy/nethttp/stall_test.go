@@ -13,12 +13,12 @@ func TestAWriteHasTheLimitOnceForEachStreamThatWaits(t *testing.T) {
 			var writers atomic.Int32
 			writers.Store(streams)
 			reset := make(chan time.Time, 1)
-			s := &stall{limit: time.Minute, writers: &writers, reset: func() { reset <- time.Now() }}
-			s.begin()
-			s.end()
+			s := &writeWatchdog{timeout: time.Minute, activeWriters: &writers, resetStream: func() { reset <- time.Now() }}
+			s.beginWrite()
+			s.endWrite()
 			time.Sleep(time.Hour) // the wait for the backend does not count
 			start := time.Now()
-			s.begin()
+			s.beginWrite()
 			if got, want := (<-reset).Sub(start), time.Duration(streams+1)*time.Minute; got != want {
 				t.Errorf("beside %d streams: reset after %v, want %v", streams, got, want)
 			}

@@ -37,9 +37,9 @@ var unprocessedErrors = sync.OnceValue(func() []error {
 		return nil
 	}
 
-	excludedByGoAway := used.provoke()
+	excludedByGoAway := used.provokeError()
 	used.Close()
-	closedAfterUse := used.provoke()
+	closedAfterUse := used.provokeError()
 
 	unused, err := dialGoingAway()
 	if err != nil {
@@ -47,7 +47,7 @@ var unprocessedErrors = sync.OnceValue(func() []error {
 	}
 
 	unused.Close()
-	closedBeforeUse := unused.provoke()
+	closedBeforeUse := unused.provokeError()
 
 	return []error{excludedByGoAway, closedAfterUse, closedBeforeUse}
 })
@@ -66,8 +66,8 @@ func dialGoingAway() (goingAwayConn, error) {
 	return goingAwayConn{ClientConn: conn, server: server}, err
 }
 
-// provoke sends a request, and returns its error.
-func (c goingAwayConn) provoke() error {
+// provokeError sends a request, and returns its error.
+func (c goingAwayConn) provokeError() error {
 	goAway := func() {
 		frames := http2.NewFramer(c.server, nil)
 		_ = frames.WriteSettings() // a pipe fails only if the client has closed it
