@@ -1,6 +1,6 @@
-// Package agentsecret keeps the Secret minato-shared, in which the controller gives the agents what a chart cannot know
-// without a cluster: a key for the heartbeats, and the way to the API. The kubelet mounts it, so an agent on a new node
-// has both before it can reach the API.
+// Package agentsecret maintains the Secret minato-shared. In it, the controller gives the agents the values that a Helm
+// chart cannot know without a cluster: the heartbeat key and the API server's addresses. The kubelet mounts the Secret,
+// so an agent on a new node has both before it can reach the API.
 package agentsecret
 
 import (
@@ -30,19 +30,19 @@ const (
 	secretName = "minato-shared"
 
 	heartbeatKey  = "heartbeat-key"
-	apiServersKey = "api-servers" // the endpoints of default/kubernetes, one a line
+	apiServersKey = "api-servers" // the endpoints of default/kubernetes, one per line
 	apiNamesKey   = "api-names"   // see kube.APIServerHosts
 )
 
 const (
 	retryDelay  = time.Second
-	apiNamesTTL = 5 * time.Minute // then they are read again
+	apiNamesTTL = 5 * time.Minute // how long the API server's host names are cached
 )
 
-// Dir is the folder in which the Secret is mounted; empty if there is none.
+// Dir is the directory in which the Secret is mounted. It is empty if the Secret is not mounted.
 type Dir string
 
-// ReadAPIServers reads the hosts with ports by which the API can be reached.
+// ReadAPIServers returns the API server's endpoints and host names, with their ports, from the mounted Secret.
 func (d Dir) ReadAPIServers() (servers, names []string) {
 	return d.readLines(apiServersKey), d.readLines(apiNamesKey)
 }
@@ -66,18 +66,18 @@ func APIServers(s *model.Snapshot) (servers []string) {
 	return slices.Compact(servers)
 }
 
-// Writer fills the Secret, and fills it again if applying the chart has emptied it. It cannot create the Secret: with
-// that right, it could make one that gets the token of another account.
+// Writer fills the Secret, and refills it if applying the chart has emptied it. It must not be allowed to create the
+// Secret: with that permission, it could create one that receives the token of another service account.
 type Writer struct {
 	statuswriter.API
 	Namespace    string
-	HeartbeatKey []byte // for the heartbeats, if the installation has one; otherwise that of the Secret stays
+	HeartbeatKey []byte // if empty, the key in the Secret is kept or generated
 
-	desired     map[string]string // what the Secret is to have
+	desired     map[string]string // the data that the Secret should have
 	namesReadAt time.Time
 }
 
-// Run keeps the Secret until ctx ends, and then returns nil.
+// Run keeps the Secret up to date until ctx is canceled, and then returns nil.
 func (w *Writer) Run(ctx context.Context) error {
 	var secret atomic.Pointer[corev1.Secret]
 	changed := wake.New()
@@ -86,7 +86,10 @@ func (w *Writer) Run(ctx context.Context) error {
 
 	watching.Go(func() {
 		kube.WatchSecret(ctx, w.Client, model.ObjectName{Namespace: w.Namespace, Name: secretName},
-			func(o *corev1.Secret) { secret.Store(o); changed.Notify() },
+			func(o *corev1.Secret) {
+				secret.Store(o)
+				changed.Notify()
+			},
 			func(err error) { w.Log.Warn("the account may not watch the Secret "+secretName, "error", err) })
 	})
 
@@ -102,7 +105,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	})
 }
 
-// updateSecret updates the Secret if it differs. A value that is no longer found stays.
+// updateSecret writes the Secret if its data is out of date. A value that can no longer be discovered is kept.
 func (w *Writer) updateSecret(ctx context.Context, secret *corev1.Secret, s *model.Snapshot) error {
 	discovered := map[string]string{heartbeatKey: string(w.HeartbeatKey), apiServersKey: strings.Join(APIServers(s), "\n")}
 	if time.Since(w.namesReadAt) >= apiNamesTTL {
@@ -111,7 +114,8 @@ func (w *Writer) updateSecret(ctx context.Context, secret *corev1.Secret, s *mod
 			w.Log.Warn("cannot read the name by which kube-proxy reaches the API", "error", err)
 			names = nil
 		}
-		discovered[apiNamesKey], w.namesReadAt = strings.Join(names, "\n"), time.Now()
+		discovered[apiNamesKey] = strings.Join(names, "\n")
+		w.namesReadAt = time.Now()
 	}
 
 	have := map[string]string{}

@@ -1,15 +1,16 @@
-// Package deadnodes tells pods that hear no heartbeats which nodes have just died, through one Lease.
+// Package deadnodes uses one Lease to tell DNS and Ingress pods, which receive no heartbeats, which nodes have just
+// failed.
 //
-//	agents ── Publisher ──► Lease minato-nodes ── Follow ──► DNS and Ingress pods
+//	agents ── Publisher ──► Lease minato-nodes ── Watch ──► DNS and Ingress pods
 //
-// Every agent with heartbeats has a Publisher, so the leader's node may die too. The Lease is written only when a node
-// falls silent or is heard again. A wrong entry keeps working pods from their clients, so each rule errs on the side of
-// removing it:
+// Every agent with heartbeats runs a Publisher, so this also works when the leader's node fails. The Lease is written
+// only when a node's heartbeats stop or resume. A wrong entry takes traffic away from healthy pods, so each rule errs
+// on the side of removing it:
 //
-//   - Only an agent that hears most of the others adds a node, and only once for each silence. So agents that disagree
-//     do not write in turns.
-//   - Any agent that still hears the node a second later removes it, and so does the node's own agent.
-//   - After 90 s, the conditions of the Node say whether it is dead. Readers then ignore the entry, even if no agent is
+//   - Only an agent that receives heartbeats from most of the others adds a node, and only once per outage. So agents
+//     that disagree do not keep overwriting each other.
+//   - Any agent that still receives the node's heartbeats a second later removes it, and so does the node's own agent.
+//   - After 90 s, the Node's conditions show whether it is dead. Readers then ignore the entry, even if no agent is
 //     left to remove it.
 package deadnodes
 
@@ -37,8 +38,10 @@ const (
 )
 
 const (
-	entryTTL = 90 * time.Second // of an entry, from when a process first sees it
-	// A process that starts cannot know how long it has missed the entries. It compares clocks only then, generously.
+	// entryTTL is how long an entry is valid, counted from when this process first sees it.
+	entryTTL = 90 * time.Second
+	// abandonedLeaseAge is the age of the Lease above which a starting process treats all entries as expired. This is the
+	// only comparison with another node's clock, so the value is generous.
 	abandonedLeaseAge = 5 * time.Minute
 )
 
@@ -49,18 +52,18 @@ type Config struct {
 	Log       *slog.Logger
 }
 
-// leaseState is the Lease as one process knows it. It is safe for concurrent use.
+// leaseState is this process's view of the Lease. It is safe for concurrent use.
 type leaseState struct {
 	changed wake.Signal
 
 	mu          sync.Mutex
 	lease       *coordinationv1.Lease // nil if there is none
-	listedSince map[string]time.Time  // when each listed node was first seen there; nil until the Lease has been read
+	listedSince map[string]time.Time  // when each node was first seen in the Lease; nil until the first read
 }
 
 func newLeaseState() *leaseState { return &leaseState{changed: wake.New()} }
 
-// watch keeps the record up to date until ctx ends.
+// watch keeps the state up to date until ctx is canceled.
 func (r *leaseState) watch(ctx context.Context, cfg Config) {
 	name := model.ObjectName{Namespace: cfg.Namespace, Name: LeaseName}
 	kube.WatchLease(ctx, cfg.Client, name, r.set, func(err error) { cfg.warnForbidden("list and watch", err) })
@@ -71,6 +74,7 @@ func (c Config) warnForbidden(verbs string, err error) {
 		"node only when it becomes NotReady", "lease", c.Namespace+"/"+LeaseName, "error", err)
 }
 
+// set stores a new version of the Lease, which is nil if it does not exist.
 func (r *leaseState) set(lease *coordinationv1.Lease) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -78,9 +82,12 @@ func (r *leaseState) set(lease *coordinationv1.Lease) {
 	since := map[string]time.Time{}
 	firstSeenAt := time.Now()
 	if lease != nil {
-		if at := lease.Spec.RenewTime; r.listedSince == nil && at != nil && time.Since(at.Time) > abandonedLeaseAge {
+		renewedAt := lease.Spec.RenewTime
+		isFirstRead := r.listedSince == nil
+		if isFirstRead && renewedAt != nil && time.Since(renewedAt.Time) > abandonedLeaseAge {
 			firstSeenAt = firstSeenAt.Add(-entryTTL)
 		}
+
 		for _, node := range strings.Fields(strings.ReplaceAll(lease.Annotations[Annotation], ",", " ")) {
 			since[node] = r.listedSince[node]
 			if since[node].IsZero() {
@@ -94,14 +101,14 @@ func (r *leaseState) set(lease *coordinationv1.Lease) {
 	r.changed.Notify()
 }
 
-// get returns the fields of the record. The caller must not change them.
+// get returns the Lease and the time at which each node was first seen in it. The caller must not modify them.
 func (r *leaseState) get() (*coordinationv1.Lease, map[string]time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.lease, r.listedSince
 }
 
-// nextAgeTimer returns a channel that fires when the next entry reaches one of the ages; nil if none will.
+// nextAgeTimer returns a channel that fires when the next entry reaches one of the ages, or nil if none will.
 func nextAgeTimer(since map[string]time.Time, now time.Time, ages ...time.Duration) <-chan time.Time {
 	var waits []time.Duration
 	for _, at := range since {
@@ -111,14 +118,15 @@ func nextAgeTimer(since map[string]time.Time, now time.Time, ages ...time.Durati
 			}
 		}
 	}
+
 	if len(waits) == 0 {
 		return nil
 	}
 	return time.After(slices.Min(waits))
 }
 
-// Watch calls changed with the silent nodes whenever they change, until ctx ends. Without the Lease, or without the
-// right to read it, no node is silent.
+// Watch calls changed with the dead nodes whenever they change, until ctx is canceled. If the Lease is missing or RBAC
+// denies reading it, no node counts as dead.
 func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 	r := newLeaseState()
 	var watching sync.WaitGroup

@@ -19,16 +19,20 @@ import (
 )
 
 const (
-	// An agent may notice a silence later than the one that has written it, but not this much later.
+	// objectionDelay is how long an agent waits before it removes an entry that it disagrees with. It may just be slower
+	// to notice the failure than the agent that wrote the entry.
 	objectionDelay = time.Second
-	// Agents write in the order of their names, so that the first one usually spares the others a conflict.
-	staggerInterval, maxStaggerSteps = 20 * time.Millisecond, 8
-	// Pauses after failed writes, and the time for one.
-	minRetryDelay, maxRetryDelay = 200 * time.Millisecond, 30 * time.Second
-	writeTimeout                 = 2 * time.Second
+
+	// Agents stagger their writes in the order of their names, so that the first one usually spares the others a conflict.
+	staggerInterval = 20 * time.Millisecond
+	maxStaggerSteps = 8
+
+	minRetryDelay = 200 * time.Millisecond
+	maxRetryDelay = 30 * time.Second
+	writeTimeout  = 2 * time.Second
 )
 
-// Publisher writes the nodes that one agent finds silent.
+// Publisher writes the nodes whose heartbeats one agent misses to the Lease.
 type Publisher struct {
 	cfg         Config
 	nodeName    string
@@ -36,17 +40,17 @@ type Publisher struct {
 	state       *leaseState
 	membership  atomic.Pointer[heartbeat.Membership]
 
-	reported map[string]bool // silent nodes that were in the Lease during this silence
+	reported map[string]bool // dead nodes that were already listed during their current outage
 }
 
-// writeAttempt is a write. The same one would only conflict with it, so it is not repeated before repeatAt.
+// writeAttempt records the last write. An identical write would only conflict with it, so none is sent before repeatAt.
 type writeAttempt struct {
 	baseLease *coordinationv1.Lease
 	nodes     []string
 	repeatAt  time.Time
 }
 
-// NewPublisher makes the Publisher of a node. ready reports whether the API takes a node for working.
+// NewPublisher returns the Publisher for a node. ready reports whether the API considers a node Ready.
 func NewPublisher(cfg Config, node string, ready func(node string) bool) *Publisher {
 	p := &Publisher{cfg: cfg, nodeName: node, isNodeReady: ready, state: newLeaseState(), reported: map[string]bool{}}
 	p.membership.Store(&heartbeat.Membership{})
@@ -59,7 +63,8 @@ func (p *Publisher) SetMembership(m heartbeat.Membership) {
 	p.state.changed.Notify()
 }
 
-// Run writes until ctx ends, and then returns nil. An agent that has never heard another one sends no request.
+// Run updates the Lease until ctx is canceled, and then returns nil. An agent that has never received a heartbeat from
+// another agent sends no API requests.
 func (p *Publisher) Run(ctx context.Context) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -67,7 +72,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 	startWatch := sync.OnceFunc(func() { watching.Go(func() { p.state.watch(ctx, p.cfg) }) })
 	var retryDelay time.Duration
 	var last writeAttempt
-	for waited, warned := false, false; ; {
+	var waited, warned bool
+	for {
 		m := p.membership.Load()
 		now := time.Now()
 		if len(m.Peers) > 1 {
@@ -76,7 +82,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 
 		lease, since := p.state.get()
 		wanted := p.desiredNodes(m, since, now)
-		changed, timer := p.state.changed, nextAgeTimer(since, now, objectionDelay, entryTTL)
+		changed := p.state.changed
+		timer := nextAgeTimer(since, now, objectionDelay, entryTTL)
 		switch {
 		case since == nil || slices.Equal(wanted, slices.Sorted(maps.Keys(since))):
 			waited = false
@@ -93,8 +100,9 @@ func (p *Publisher) Run(ctx context.Context) error {
 				p.cfg.warnForbidden("write", err)
 				warned = true
 			}
-			retryDelay = min(max(2*retryDelay, minRetryDelay), maxRetryDelay) // also after a success, in case the watch is behind
-			last = writeAttempt{lease, wanted, time.Now().Add(retryDelay)}
+			// also after a success, in case the watch is behind
+			retryDelay = min(max(2*retryDelay, minRetryDelay), maxRetryDelay)
+			last = writeAttempt{baseLease: lease, nodes: wanted, repeatAt: time.Now().Add(retryDelay)}
 			timer = time.After(retryDelay)
 		}
 
@@ -120,13 +128,16 @@ func (p *Publisher) desiredNodes(m *heartbeat.Membership, since map[string]time.
 		if state == model.PeerDead {
 			p.reported[node] = true
 		}
-		reachable := known && state != model.PeerDead && state != model.PeerPartitioned && states[p.nodeName] != model.PeerPartitioned
-		if age := now.Sub(listedAt); age < entryTTL && (!reachable || age < objectionDelay) {
+
+		reachable := known && state != model.PeerDead && state != model.PeerPartitioned &&
+			states[p.nodeName] != model.PeerPartitioned
+		age := now.Sub(listedAt)
+		if age < entryTTL && (!reachable || age < objectionDelay) {
 			nodes = append(nodes, node)
 		}
 	}
 
-	// An agent that has just come back hears the others again one by one.
+	// Add nodes only while this agent is healthy. After its own outage, it rediscovers the others one by one.
 	if states[p.nodeName] == model.PeerHealthy && !m.SuspectsLocalFault {
 		for node, state := range states {
 			if state == model.PeerDead && !p.reported[node] && p.isNodeReady(node) {
@@ -139,7 +150,7 @@ func (p *Publisher) desiredNodes(m *heartbeat.Membership, since map[string]time.
 	return nodes
 }
 
-// staggerDelay returns how long this agent leaves a write to those before it.
+// staggerDelay returns how long this agent waits before a write, to let the healthy agents with smaller names go first.
 func (p *Publisher) staggerDelay(m *heartbeat.Membership) time.Duration {
 	before := 0
 	for _, peer := range m.Peers {
@@ -150,7 +161,8 @@ func (p *Publisher) staggerDelay(m *heartbeat.Membership) time.Duration {
 	return staggerInterval * time.Duration(min(before, maxStaggerSteps))
 }
 
-// writeLease fails if another agent has written since the Lease was read.
+// writeLease creates the Lease, or updates base, to list the nodes. It fails if another agent has written the Lease
+// since base was read.
 func (p *Publisher) writeLease(ctx context.Context, base *coordinationv1.Lease, nodes []string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
@@ -161,7 +173,9 @@ func (p *Publisher) writeLease(ctx context.Context, base *coordinationv1.Lease, 
 	}
 
 	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, Annotation, strings.Join(nodes, ","))
-	lease.Spec.HolderIdentity, lease.Spec.RenewTime = &p.nodeName, new(metav1.NowMicro())
+	lease.Spec.HolderIdentity = &p.nodeName
+	lease.Spec.RenewTime = new(metav1.NowMicro())
+
 	leases := leader.NewLeaseClient(p.cfg.Client).Leases(p.cfg.Namespace)
 	if base == nil {
 		_, err = leases.Create(ctx, lease, metav1.CreateOptions{})

@@ -1,8 +1,8 @@
-// Package events records one Event for each problem that lasts. Observers say which problems they see now, and a
-// Recorder does the rest: it waits, limits the rate, looks up the UID and retries.
+// Package events records one Kubernetes Event for each persistent problem. Observers report the problems that they
+// currently see, and a Recorder does the rest: it waits, limits the rate, looks up the UID and retries.
 //
-// A problem that goes away soon gets no Event, as when a file has an Ingress before its Service. A problem that comes
-// back gets another one.
+// A problem that goes away quickly gets no Event, for example when a manifest creates an Ingress before its Service. A
+// problem that comes back gets a new Event.
 package events
 
 import (
@@ -22,10 +22,10 @@ import (
 // Warning is the content of an Event of type Warning.
 type Warning struct{ Reason, Text string }
 
-// NotAsWritten is the reason for the findings of Services and Ingresses, whatever their codes are.
+// NotAsWritten is the Event reason for all findings about Services and Ingresses, regardless of their codes.
 const NotAsWritten = "NotAsWritten"
 
-// FromFindings returns the problems for the findings of an object.
+// FromFindings converts the findings of an object to warnings.
 func FromFindings(findings model.Findings) (warnings []Warning) {
 	for _, f := range findings {
 		warnings = append(warnings, Warning{NotAsWritten, f.Text})
@@ -33,20 +33,21 @@ func FromFindings(findings model.Findings) (warnings []Warning) {
 	return warnings
 }
 
-// ProblemsByObject has the problems of several objects.
+// ProblemsByObject maps objects to their warnings.
 type ProblemsByObject map[model.ConfigObject][]Warning
 
-// Add appends a problem of an object.
+// Add appends a warning for an object.
 func (p ProblemsByObject) Add(about model.ConfigObject, reason, text string) {
 	p[about] = append(p[about], Warning{reason, text})
 }
 
-// Config is what a Recorder works with. OnDue may be left out.
+// Config configures a Recorder. OnDue is optional.
 type Config struct {
 	Client kubernetes.Interface
 	Events record.EventRecorder
 	Log    *slog.Logger
-	// OnDue is called once for each problem that has lasted, even if the API is down or the object is zero.
+	// OnDue is called once for each problem that has outlasted its delay, even if the API is down or the object is the
+	// zero value.
 	OnDue func(model.ConfigObject, Warning)
 }
 
@@ -56,12 +57,12 @@ type Recorder struct {
 	queueChanged wake.Signal
 
 	mu                sync.Mutex
-	entriesByObserver map[string]map[model.ConfigObject][]*entry // by observer
-	queue             []*entry                                   // the unrecorded ones, in the order of due
-	pausedAt          time.Time                                  // zero: not paused
+	entriesByObserver map[string]map[model.ConfigObject][]*entry
+	queue             []*entry  // entries that are not yet recorded, sorted by dueAt
+	pausedAt          time.Time // zero unless paused
 }
 
-// entry is one appearance of a problem.
+// entry is one occurrence of a problem.
 type entry struct {
 	Warning
 	observer string
@@ -70,38 +71,46 @@ type entry struct {
 	retried  bool
 }
 
-// New makes a Recorder. It records nothing before Start.
+// New returns a Recorder. It records nothing until Start is called.
 func New(cfg Config) *Recorder {
 	return &Recorder{cfg: cfg, queueChanged: wake.New(), entriesByObserver: map[string]map[model.ConfigObject][]*entry{}}
 }
 
-// Set replaces what one observer knows about one object. A new problem is recorded once it has lasted for settle.
+// Set replaces the warnings that one observer reports for one object. A new warning is recorded once it has persisted
+// for delay.
 func (r *Recorder) Set(observer string, about model.ConfigObject, delay time.Duration, warnings ...Warning) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.setLocked(observer, about, delay, warnings)
 }
 
-// Replace is Set for all objects. It returns those whose last problem has gone.
-func (r *Recorder) Replace(observer string, delay time.Duration, byObject ProblemsByObject) (solved []model.ConfigObject) {
+// Replace replaces all warnings of one observer, like Set for every object. It returns the objects whose last warning
+// has gone.
+func (r *Recorder) Replace(
+	observer string, delay time.Duration, byObject ProblemsByObject,
+) (solved []model.ConfigObject) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for about := range r.entriesByObserver[observer] {
 		if len(byObject[about]) == 0 {
 			delete(r.entriesByObserver[observer], about)
 			solved = append(solved, about)
 		}
 	}
+
 	for about, problems := range byObject {
 		r.setLocked(observer, about, delay, problems)
 	}
 	return solved
 }
 
-// Add records a problem at once, for an observer that never learns when problems end. It lasts until Forget.
+// Add records a warning without delay. It is for observers that never learn when a problem ends, so the warning is
+// remembered until Forget is called.
 func (r *Recorder) Add(observer string, about model.ConfigObject, warning Warning) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	warnings := []Warning{warning}
 	for _, e := range r.entriesByObserver[observer][about] {
 		warnings = append(warnings, e.Warning)
@@ -109,7 +118,7 @@ func (r *Recorder) Add(observer string, about model.ConfigObject, warning Warnin
 	r.setLocked(observer, about, 0, warnings)
 }
 
-// Forget drops what all observers know about an object.
+// Forget drops the warnings of all observers for an object.
 func (r *Recorder) Forget(about model.ConfigObject) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,17 +128,18 @@ func (r *Recorder) Forget(about model.ConfigObject) {
 }
 
 // SetPaused holds back the Events that become due from now on, or releases them. An observer pauses during slow work,
-// because a problem may be solved before the observer can say so.
+// because a problem may be solved before the observer can report that.
 func (r *Recorder) SetPaused(paused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.pausedAt = (time.Time{})
+	r.pausedAt = time.Time{}
 	if paused {
 		r.pausedAt = time.Now()
 	}
 	r.queueChanged.Notify()
 }
 
+// setLocked implements Set. Warnings that are already known keep their due time. The caller holds mu.
 func (r *Recorder) setLocked(observer string, about model.ConfigObject, delay time.Duration, warnings []Warning) {
 	if len(warnings) == 0 {
 		delete(r.entriesByObserver[observer], about)
@@ -155,12 +165,14 @@ func (r *Recorder) setLocked(observer string, about model.ConfigObject, delay ti
 			e = &entry{Warning: warning, observer: observer, object: about}
 			r.enqueueLocked(e, delay)
 		}
-		entries, seen[warning] = append(entries, e), true
+		entries = append(entries, e)
+		seen[warning] = true
 	}
 	r.entriesByObserver[observer][about] = entries
 }
 
-// enqueueLocked puts an entry behind all that are due no later. The caller holds mu.
+// enqueueLocked schedules an entry to be recorded after wait. Entries with the same due time keep their order. The
+// caller holds mu.
 func (r *Recorder) enqueueLocked(e *entry, wait time.Duration) {
 	e.dueAt = time.Now().Add(wait)
 	i, _ := slices.BinarySearchFunc(r.queue, e, func(a, b *entry) int { return cmp.Or(a.dueAt.Compare(b.dueAt), -1) })
@@ -168,16 +180,21 @@ func (r *Recorder) enqueueLocked(e *entry, wait time.Duration) {
 	r.queueChanged.Notify()
 }
 
-// popDue takes the first entry that is due and still lasts. Without one, it returns the time to wait; 0: for ever.
+// popDue removes and returns the first entry that is due and whose problem still exists. If there is none, it returns
+// how long to wait; 0 means until the queue changes.
 func (r *Recorder) popDue() (e *entry, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for len(r.queue) > 0 && (r.pausedAt.IsZero() || !r.queue[0].dueAt.After(r.pausedAt)) {
 		wait = time.Until(r.queue[0].dueAt)
 		if wait > 0 {
 			return nil, wait
 		}
-		e, r.queue[0], r.queue = r.queue[0], nil, r.queue[1:] // the array would keep it
+
+		e = r.queue[0]
+		r.queue[0] = nil // let the entry be garbage collected
+		r.queue = r.queue[1:]
 		if slices.Contains(r.entriesByObserver[e.observer][e.object], e) {
 			return e, 0
 		}

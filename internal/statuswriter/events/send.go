@@ -17,25 +17,34 @@ import (
 )
 
 const (
-	eventsPerSecond, eventsBurst = 50, 100
-	retryDelay                   = time.Second
+	eventsPerSecond = 50
+	eventsBurst     = 100
+	retryDelay      = time.Second
 )
 
-// Start records Events in the background, until ctx ends or stop is called. stop waits for the end.
+// Start records Events in the background until ctx is canceled or stop is called. stop waits for the goroutine to exit.
 func (r *Recorder) Start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { r.run(ctx) })
-	return func() { cancel(); running.Wait() }
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 func (r *Recorder) run(ctx context.Context) {
 	limit := flowcontrol.NewTokenBucketRateLimiter(eventsPerSecond, eventsBurst)
 	for ctx.Err() == nil {
-		if e, wait := r.popDue(); e == nil {
+		e, wait := r.popDue()
+		if e == nil {
 			sleep(ctx, wait, r.queueChanged)
-		} else if err := r.send(ctx, e); err == nil {
-			_ = limit.Wait(ctx) // it fails only at the end
+			continue
+		}
+
+		err := r.send(ctx, e)
+		if err == nil {
+			_ = limit.Wait(ctx) // fails only at shutdown
 		} else if ctx.Err() == nil {
 			r.cfg.Log.Warn("cannot send an Event; trying again", "object", e.object, "error", err)
 			r.mu.Lock()
@@ -47,7 +56,7 @@ func (r *Recorder) run(ctx context.Context) {
 	}
 }
 
-// sleep ends with ctx, when woken receives, or after a time that is not 0.
+// sleep waits until ctx is canceled, woken receives, or d has passed. A d of 0 means no timeout.
 func sleep(ctx context.Context, d time.Duration, woken <-chan struct{}) {
 	var due <-chan time.Time
 	if d > 0 {
@@ -60,6 +69,7 @@ func sleep(ctx context.Context, d time.Duration, woken <-chan struct{}) {
 	}
 }
 
+// send records the Event for an entry, unless its object no longer exists.
 func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
 	if r.cfg.OnDue != nil && !e.retried {
 		r.cfg.OnDue(e.object, e.Warning)
@@ -96,12 +106,12 @@ func (r *Recorder) lookUpUID(ctx context.Context, ref *corev1.ObjectReference) (
 	return obj.GetUID(), nil
 }
 
-// ServiceObject returns a Service as the object of a problem.
+// ServiceObject returns the ConfigObject that identifies a Service.
 func ServiceObject(name model.ServiceName) model.ConfigObject {
 	return model.ConfigObject{APIVersion: "v1", Kind: "Service", Name: name}
 }
 
-// ObjectReference returns an object as an Event names it.
+// ObjectReference converts a ConfigObject to the reference that an Event needs.
 func ObjectReference(o model.ConfigObject) *corev1.ObjectReference {
 	return &corev1.ObjectReference{
 		APIVersion: o.APIVersion,

@@ -21,17 +21,17 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// forbiddenRetryDelay is how often the writer tries to create its class if the account may not.
+// forbiddenRetryDelay is the delay before the next attempt to create the GatewayClass after RBAC has denied it.
 const forbiddenRetryDelay = time.Minute
 
 // classWriter creates the GatewayClass of this process, and writes the status and the finalizer of minato's classes.
 type classWriter struct {
 	cfg         Config
 	queue       *queue
-	kindMissing wake.Signal // the API has no GatewayClasses
+	kindMissing wake.Signal // signals that the GatewayClass CRD is not installed
 }
 
-// supportedFeatures returns all features but those of meshes, sorted.
+// supportedFeatures returns the sorted names of all Gateway API features except the mesh features.
 func supportedFeatures() (names []string) {
 	for f := range features.AllFeatures.Difference(features.MeshCoreFeatures).Difference(features.MeshExtendedFeatures) {
 		names = append(names, string(f.Name))
@@ -40,6 +40,8 @@ func supportedFeatures() (names []string) {
 	return names
 }
 
+// reconcile creates this process's GatewayClass if it is missing, or updates the finalizer and status of an existing
+// minato class.
 func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
 	class, _ := api.Classes.Get(ref.Name)
 	have, _ := api.Reported.Get(ref)
@@ -59,9 +61,10 @@ func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref 
 	}
 
 	featureNames := supportedFeatures()
-	if !conditionsUpToDate(have.Conditions, class.Conditions, class.Generation) || !slices.Equal(have.Features, featureNames) {
+	if !conditionsUpToDate(have.Conditions, class.Conditions, class.Generation) ||
+		!slices.Equal(have.Features, featureNames) {
 		err := w.writeClassStatus(ctx, api, class, featureNames)
-		if apierrors.IsInvalid(err) { // before v1.2, the experimental CRDs have the features in another form
+		if apierrors.IsInvalid(err) { // before v1.2, the experimental CRDs use another format for the features
 			err = w.writeClassStatus(ctx, api, class, nil)
 		}
 		errs = append(errs, err)
@@ -69,17 +72,19 @@ func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref 
 	return errors.Join(errs...)
 }
 
-// reportPending says why a class of minato waits that this process does not serve. It leaves the status alone once the
-// pods of that class have written it.
+// reportPending marks a minato GatewayClass that this process does not serve as Pending. It leaves the status alone
+// once the pods that serve the class have written it.
 func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
 	have *model.ReportedStatus) error {
 	const pending = string(gatewayv1.GatewayClassReasonPending)
-	if has, ok := have.Conditions.Get(model.Accepted); ok && (has.Reason != pending || has.Generation >= c.Generation) {
+	accepted, ok := have.Conditions.Get(model.Accepted)
+	if ok && (accepted.Reason != pending || accepted.Generation >= c.Generation) {
 		return nil
 	}
 
 	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) error {
-		if has := meta.FindStatusCondition(status.Conditions, model.Accepted); has == nil || has.Reason == pending {
+		current := meta.FindStatusCondition(status.Conditions, model.Accepted)
+		if current == nil || current.Reason == pending {
 			meta.SetStatusCondition(&status.Conditions, metav1.Condition{
 				Type:               model.Accepted,
 				Status:             metav1.ConditionUnknown,
@@ -92,10 +97,13 @@ func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, 
 	})
 }
 
+// writeClassStatus writes the conditions and supported features of a GatewayClass. Without feature names, the existing
+// features are kept.
 func (w *classWriter) writeClassStatus(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
 	featureNames []string) error {
 	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) (err error) {
 		status.Conditions = mergeConditions(status.Conditions, c.Conditions, c.Generation)
+
 		var supported []gatewayv1.SupportedFeature
 		for _, name := range featureNames {
 			supported = append(supported, gatewayv1.SupportedFeature{Name: gatewayv1.FeatureName(name)})
@@ -107,12 +115,15 @@ func (w *classWriter) writeClassStatus(ctx context.Context, api *model.GatewayAP
 	})
 }
 
+// writeFinalizer adds the finalizer to a GatewayClass that Gateways use, and removes it from an unused one.
 func (w *classWriter) writeFinalizer(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass) error {
 	const finalizer = gatewayv1.GatewayClassFinalizerGatewaysExist
 	return w.queue.patch(ctx, api, c.ObjectMeta, func(live *unstructured.Unstructured) (*mergePatch, error) {
 		finalizers := append([]string{}, live.GetFinalizers()...)
+		has := slices.Contains(finalizers, finalizer)
+
 		var patch mergePatch
-		switch has := slices.Contains(finalizers, finalizer); {
+		switch {
 		case has && !c.InUse:
 			patch.Metadata.Finalizers = slices.DeleteFunc(finalizers, func(f string) bool { return f == finalizer })
 		case !has && c.InUse && live.GetDeletionTimestamp() == nil:
@@ -124,7 +135,8 @@ func (w *classWriter) writeFinalizer(ctx context.Context, api *model.GatewayAPI,
 	})
 }
 
-// createClass creates the class of this writer. A manifest cannot have it, because the CRDs may come later.
+// createClass creates this process's GatewayClass. The class cannot be part of the manifests, because the CRDs may be
+// installed later.
 func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) error {
 	class := &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": gatewayv1.GroupVersion.String(),
@@ -137,7 +149,7 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 	switch {
 	case apierrors.IsNotFound(err):
 		w.kindMissing.Notify()
-	case apierrors.IsForbidden(err): // the manifests are older than the program, which package kube reports
+	case apierrors.IsForbidden(err): // the RBAC manifests are older than the binary; package kube reports that
 		w.queue.AddAfter(ref, forbiddenRetryDelay)
 	case err != nil && !apierrors.IsAlreadyExists(err):
 		return fmt.Errorf("create the class: %w", err)
@@ -145,7 +157,8 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 	return nil
 }
 
-// awaitClassKind lets createClass try again whenever the API has got the kind, until ctx ends.
+// awaitClassKind retries creating the GatewayClass each time its missing CRD gets installed. It runs until ctx is
+// canceled.
 func (w *classWriter) awaitClassKind(ctx context.Context) {
 	ref := classRef(w.cfg.GatewayClass)
 	for {
@@ -173,5 +186,6 @@ func (w *classWriter) confirmMissing(ctx context.Context, class string) error {
 }
 
 func (w *classWriter) classClient() dynamic.ResourceInterface {
-	return kube.DynamicClient(w.cfg.Client).Resource(resourceForKind(model.KindGatewayClass, gatewayv1.GroupVersion.Version))
+	return kube.DynamicClient(w.cfg.Client).Resource(resourceForKind(model.KindGatewayClass,
+		gatewayv1.GroupVersion.Version))
 }

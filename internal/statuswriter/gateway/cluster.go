@@ -9,17 +9,19 @@ import (
 	"minato/internal/model"
 )
 
-// proxyPortName is the name of a port that the agents' Service has only if they run the component proxy.
+// proxyPortName names a port that the agents' Service has only if the agents run the proxy component.
 const proxyPortName = "proxy"
 
-// AgentsProxyServices returns Config.HasServiceProxy for pods: some agent in a namespace is live, and has the component
-// proxy.
+// AgentsProxyServices returns a Config.HasServiceProxy function for use in pods. The function reports whether the
+// agents in namespace run the proxy component and at least one of them is serving.
 func AgentsProxyServices(namespace string) func(*model.Snapshot) bool {
 	return func(s *model.Snapshot) bool {
 		svc := s.Service(model.ServiceName{Namespace: namespace, Name: model.AgentServiceName})
-		if svc == nil || !slices.ContainsFunc(svc.Ports, func(p model.Port) bool { return p.Name == proxyPortName }) {
+		isProxyPort := func(p model.Port) bool { return p.Name == proxyPortName }
+		if svc == nil || !slices.ContainsFunc(svc.Ports, isProxyPort) {
 			return false
 		}
+
 		for b := range svc.AllBackends() {
 			if b.Serving {
 				return true
@@ -29,14 +31,16 @@ func AgentsProxyServices(namespace string) func(*model.Snapshot) bool {
 	}
 }
 
-// RunUnlessStandby runs a Writer whenever standby returns false, until ctx ends. Then it returns nil.
+// RunUnlessStandby runs a Writer while standby returns false, and stops it while standby returns true. It returns nil
+// when ctx is canceled.
 func RunUnlessStandby(ctx context.Context, cfg Config, standby func(*model.Snapshot) bool) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 
 	var stop context.CancelFunc // nil while no Writer runs
 	return cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		switch wait := standby(s); {
+		wait := standby(s)
+		switch {
 		case wait && stop != nil:
 			stop()
 			running.Wait()
@@ -44,7 +48,7 @@ func RunUnlessStandby(ctx context.Context, cfg Config, standby func(*model.Snaps
 		case !wait && stop == nil:
 			writerCtx, cancel := context.WithCancel(ctx)
 			stop = cancel
-			running.Go(func() { _ = New(cfg).Run(writerCtx) }) // it returns only nil
+			running.Go(func() { _ = New(cfg).Run(writerCtx) }) // Run always returns nil
 		}
 		return 0
 	})

@@ -17,14 +17,15 @@ import (
 // maxEndpoints is the API's limit for one EndpointSlice.
 const maxEndpoints = 1000
 
-// desiredSlices returns the EndpointSlices that the Service of a Gateway should have. Each port has its own, so a port that
-// comes or goes never moves the endpoints of another one.
+// desiredSlices returns the EndpointSlices that the Service of a Gateway should have. Each port has its own slices, so
+// adding or removing a port never moves the endpoints of another port.
 func (fs *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, state *serviceState,
 	have *model.Service) (result []*discoveryv1.EndpointSlice) {
 	addSlice := func(suffix string, family discoveryv1.AddressType) *discoveryv1.EndpointSlice {
 		slice := fs.writer.NewSlice(have.Name, have.Name.Name+"-"+suffix, family)
 		maps.Copy(slice.Labels, gatewayLabels(g))
-		slice.OwnerReferences, result = ownerReferences(g), append(result, slice)
+		slice.OwnerReferences = ownerReferences(g)
+		result = append(result, slice)
 		return slice
 	}
 
@@ -58,9 +59,11 @@ func (fs *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, 
 	return result
 }
 
-// preferSameNode hints each proxy for its own node, so that a client does not depend on a third node. Nodes without a
-// ready proxy use all others. The Service's trafficDistribution would not do: Kubernetes writes no hints for a Service
-// without a selector, and older API servers reject PreferSameNode, while they only drop these hints.
+// preferSameNode gives each proxy endpoint a hint for its own node, so that a client does not depend on a third node.
+// Nodes without a ready proxy use all endpoints.
+//
+// Setting trafficDistribution on the Service would not work: Kubernetes writes no hints for a Service without a
+// selector. Also, older API servers reject PreferSameNode, whereas they merely drop these hints.
 func preferSameNode(endpoints []discoveryv1.Endpoint) {
 	for i, e := range endpoints {
 		if e.NodeName != nil {
@@ -69,7 +72,8 @@ func preferSameNode(endpoints []discoveryv1.Endpoint) {
 	}
 }
 
-// proxyEndpoints returns the endpoints of one IP family for a port.
+// proxyEndpoints returns the endpoints of the proxies that serve a Gateway port, for one IP family. They come from
+// Config.ProxyService if it is set, and otherwise from the nodes whose proxy listens on the target port.
 func (fs *serviceReconciler) proxyEndpoints(s *model.Snapshot, have *model.Service, p model.GatewayPort,
 	ipv6 bool) []discoveryv1.Endpoint {
 	if fs.cfg.ProxyService != (model.ServiceName{}) {
@@ -84,10 +88,11 @@ func (fs *serviceReconciler) proxyEndpoints(s *model.Snapshot, have *model.Servi
 		wasReadyByNode[b.NodeName] = wasReadyByNode[b.NodeName] || (b.Ready && b.Addr.Port() == p.TargetPort)
 	}
 
-	nodes := new(model.BackendSlice)
-	for _, n := range proxyservice.ProxyNodes(s, wasReadyByNode, func(node string) (bool, bool) {
+	listens := func(node string) (listening, known bool) {
 		return fs.cfg.ListensOnTargetPort(node, p.TargetPort)
-	}) {
+	}
+	nodes := new(model.BackendSlice)
+	for _, n := range proxyservice.ProxyNodes(s, wasReadyByNode, listens) {
 		if a := n.Addr(ipv6); a.IsValid() {
 			nodes.Backends = append(nodes.Backends,
 				model.Backend{Addr: netip.AddrPortFrom(a, p.TargetPort), NodeName: n.Name, Ready: true, Serving: true})

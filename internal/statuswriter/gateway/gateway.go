@@ -16,7 +16,7 @@ import (
 // maxAddresses is the API's limit for status.addresses.
 const maxAddresses = 16
 
-// exhaustedRetryDelay is how often a Gateway looks for a free target port.
+// exhaustedRetryDelay is how long a Gateway waits before it looks for a free target port again.
 const exhaustedRetryDelay = 10 * time.Second
 
 // listenerOwner is a Gateway or a ListenerSet with the status that it should have.
@@ -25,11 +25,15 @@ type listenerOwner struct {
 	want model.ReportedStatus
 }
 
+// reconcileGateway updates the Service and the status of a Gateway, and queues the status of its ListenerSets.
 func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, name model.ObjectName) error {
 	api := &s.GatewayAPI
 	g := api.Gateway(name)
-	if err := w.releaseGateway(ctx, s, name, g); err != nil || g == nil || !g.Served {
+	if err := w.releaseGateway(ctx, s, name, g); err != nil {
 		return err
+	}
+	if g == nil || !g.Served {
+		return nil
 	}
 
 	state := w.services.states[name]
@@ -58,17 +62,20 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, name m
 		if set.Conditions.IsTrue(model.Accepted) {
 			owner.want.AttachedListenerSets++
 		}
-		w.enqueueListenerSet(api, newListenerOwner(api, set.ObjectMeta, set.Conditions, ready.listenerSetCondition(set), set.Listeners, ready))
+		w.enqueueListenerSet(api,
+			newListenerOwner(api, set.ObjectMeta, set.Conditions, ready.listenerSetCondition(set), set.Listeners, ready))
 	}
 	return errors.Join(serviceErr, w.writeOwnerStatus(ctx, w.gatewayQueue, api, owner))
 }
 
-// releaseGateway deletes the Service of a Gateway that is gone, or is no longer minato's. g may be nil.
+// releaseGateway deletes the Service of a Gateway that was deleted or no longer belongs to minato, and frees its target
+// ports. g may be nil.
 func (w *Writer) releaseGateway(ctx context.Context, s *model.Snapshot, n model.ObjectName, g *model.Gateway) error {
-	state, name := w.services.states[n], model.GatewayService(n)
+	state := w.services.states[n]
+	name := model.GatewayService(n)
 	have := s.Service(name)
 	switch {
-	case state != nil && (g == nil || g.UID != state.gatewayUID): // the garbage collector would do it too, but later
+	case state != nil && (g == nil || g.UID != state.gatewayUID): // don't wait for the garbage collector
 		if err := w.services.deleteService(ctx, have, name, state.gatewayUID); err != nil {
 			return err
 		}
@@ -91,22 +98,25 @@ func (w *Writer) releaseGateway(ctx context.Context, s *model.Snapshot, n model.
 	}
 
 	if state != nil && (g == nil || g.Controller == "") {
+		reason := gatewayv1.GatewayConditionReason(gatewayv1.ListenerSetReasonParentNotAccepted)
 		for _, set := range state.listenerSets {
-			w.enqueueListenerSet(&s.GatewayAPI, withdrawnStatus(set.ObjectMeta, notProgrammed(
-				gatewayv1.GatewayConditionReason(gatewayv1.ListenerSetReasonParentNotAccepted), "Gateway %s is not served", n)))
+			notServed := notProgrammed(reason, "Gateway %s is not served", n)
+			w.enqueueListenerSet(&s.GatewayAPI, withdrawnStatus(set.ObjectMeta, notServed))
 		}
 	}
 	return nil
 }
 
-// withdrawnStatus returns the status of an object that nobody serves any more.
+// withdrawnStatus returns the status of a Gateway or ListenerSet that no controller serves any more. Accepted gets the
+// same reason and message as Programmed.
 func withdrawnStatus(o model.ObjectMeta, programmed model.Condition) *listenerOwner {
 	accepted := programmed
 	accepted.Type = model.Accepted
 	return &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: model.Conditions{accepted, programmed}}}
 }
 
-// withdrawStatus takes back the status of a Gateway whose class does not exist, because no other controller will replace it.
+// withdrawStatus resets the status of a Gateway whose class does not exist, because no other controller will overwrite
+// it.
 func (w *Writer) withdrawStatus(ctx context.Context, api *model.GatewayAPI, g *model.Gateway) error {
 	if err := w.classes.confirmMissing(ctx, g.Class); err != nil {
 		return err
@@ -115,7 +125,10 @@ func (w *Writer) withdrawStatus(ctx context.Context, api *model.GatewayAPI, g *m
 	return w.writeOwnerStatus(ctx, w.gatewayQueue, api, withdrawnStatus(g.ObjectMeta, pending))
 }
 
-func newListenerOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Conditions, programmed model.Condition,
+// newListenerOwner builds the desired status of a Gateway or ListenerSet. It adds a Programmed condition to the object
+// and to each listener that does not have one yet.
+func newListenerOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Conditions,
+	programmed model.Condition,
 	listeners []*model.Listener, r *readiness) *listenerOwner {
 	withProgrammed := func(all model.Conditions, programmed model.Condition) model.Conditions {
 		if _, decided := all.Get(model.Programmed); decided {
@@ -138,26 +151,33 @@ func newListenerOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions mode
 	return owner
 }
 
-// enqueueListenerSet leaves a ListenerSet to the queue bulk, because a Gateway can have thousands.
+// enqueueListenerSet schedules the status update of a ListenerSet. It uses the bulk queue, because a Gateway can have
+// thousands of ListenerSets.
 func (w *Writer) enqueueListenerSet(api *model.GatewayAPI, set *listenerOwner) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if set.isUpToDate(api) {
 		delete(w.pendingSets, set.Ref)
 		return
 	}
+
 	w.pendingSets[set.Ref] = set
 	w.bulkQueue.Add(set.Ref)
 }
 
+// reconcileListenerSet writes the status that enqueueListenerSet has stored for a ListenerSet.
 func (w *Writer) reconcileListenerSet(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
 	w.mu.Lock()
 	set := w.pendingSets[ref]
 	w.mu.Unlock()
+
 	if set == nil {
 		return nil
 	}
+
 	err := w.writeOwnerStatus(ctx, w.bulkQueue, api, set)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil && w.pendingSets[ref] == set {
@@ -166,17 +186,24 @@ func (w *Writer) reconcileListenerSet(ctx context.Context, api *model.GatewayAPI
 	return err
 }
 
-// isUpToDate reports whether there is nothing to write.
+// isUpToDate reports whether the status in the snapshot needs no write.
 func (o *listenerOwner) isUpToDate(api *model.GatewayAPI) bool {
 	have, _ := api.Reported.Get(o.Ref)
-	return have == nil || (conditionsUpToDate(have.Conditions, o.want.Conditions, o.Generation) &&
-		slices.Equal(have.Addresses, o.want.Addresses) && have.AttachedListenerSets == o.want.AttachedListenerSets &&
-		slices.EqualFunc(have.Listeners, o.want.Listeners, func(a, b model.ReportedListener) bool {
-			return a.Name == b.Name && a.AttachedRoutes == b.AttachedRoutes && slices.Equal(a.Kinds, b.Kinds) &&
-				conditionsUpToDate(a.Conditions, b.Conditions, o.Generation)
-		}))
+	if have == nil {
+		return true
+	}
+
+	sameListener := func(a, b model.ReportedListener) bool {
+		return a.Name == b.Name && a.AttachedRoutes == b.AttachedRoutes && slices.Equal(a.Kinds, b.Kinds) &&
+			conditionsUpToDate(a.Conditions, b.Conditions, o.Generation)
+	}
+	return conditionsUpToDate(have.Conditions, o.want.Conditions, o.Generation) &&
+		slices.Equal(have.Addresses, o.want.Addresses) &&
+		have.AttachedListenerSets == o.want.AttachedListenerSets &&
+		slices.EqualFunc(have.Listeners, o.want.Listeners, sameListener)
 }
 
+// writeOwnerStatus patches the status of a Gateway or ListenerSet, unless it is up to date.
 func (w *Writer) writeOwnerStatus(ctx context.Context, q *queue, api *model.GatewayAPI, owner *listenerOwner) error {
 	if owner.isUpToDate(api) {
 		return nil
@@ -194,7 +221,8 @@ func (w *Writer) writeOwnerStatus(ctx context.Context, q *queue, api *model.Gate
 			return nil
 		}
 
-		status.AttachedListenerSets, status.Addresses = new(owner.want.AttachedListenerSets), clearedList(status.Addresses)
+		status.AttachedListenerSets = new(owner.want.AttachedListenerSets)
+		status.Addresses = clearedList(status.Addresses)
 		for _, text := range owner.want.Addresses {
 			kind := gatewayv1.IPAddressType
 			if _, err := netip.ParseAddr(text); err != nil {
@@ -206,6 +234,7 @@ func (w *Writer) writeOwnerStatus(ctx context.Context, q *queue, api *model.Gate
 	})
 }
 
+// listenerStatus converts the status of a listener to its API type, and merges its conditions with those in old.
 func listenerStatus(old []gatewayv1.ListenerStatus, l model.ReportedListener,
 	generation int64) gatewayv1.ListenerStatus {
 	status := gatewayv1.ListenerStatus{

@@ -22,19 +22,21 @@ import (
 	"minato/internal/source/kube"
 )
 
-// apiStatus has the fields that minato writes, of all kinds. A merge patch leaves other fields alone.
+// apiStatus holds the status fields that minato writes, for all Gateway API kinds. A merge patch leaves other fields
+// alone.
 type apiStatus struct {
 	Conditions           []metav1.Condition               `json:"conditions,omitzero"`
 	Addresses            []gatewayv1.GatewayStatusAddress `json:"addresses,omitzero"`
 	Listeners            []gatewayv1.ListenerStatus       `json:"listeners,omitzero"`
 	AttachedListenerSets *int                             `json:"attachedListenerSets,omitzero"`
-	// These stay JSON, because other versions of the API have other fields in them.
+	// The following fields stay raw JSON, because their contents differ between API versions.
 	SupportedFeatures json.RawMessage   `json:"supportedFeatures,omitzero"`
 	Parents           []json.RawMessage `json:"parents,omitzero"`
 	Ancestors         []json.RawMessage `json:"ancestors,omitzero"`
 }
 
-// clearedList returns an empty list that a patch has only if the field exists.
+// clearedList returns an empty list, or nil if list is nil. This way a patch clears an existing field but does not add
+// a missing one.
 func clearedList[T any](list []T) []T {
 	if list == nil {
 		return nil
@@ -42,15 +44,15 @@ func clearedList[T any](list []T) []T {
 	return []T{}
 }
 
+// resourceForKind returns the API resource of a Gateway API kind. It panics if the kind is unknown.
 func resourceForKind(kind, version string) schema.GroupVersionResource {
 	kinds := sourcegateway.Kinds()
-	return kinds[slices.IndexFunc(kinds, func(k sourcegateway.Kind) bool {
-		return k.Name == kind
-	})].GroupVersionResource(version)
+	i := slices.IndexFunc(kinds, func(k sourcegateway.Kind) bool { return k.Name == kind })
+	return kinds[i].GroupVersionResource(version)
 }
 
-// patch reads an object, and writes the fields that change returns, if any. It does nothing if the API has another
-// object or generation than the snapshot: a later snapshot will have that one.
+// patch reads an object from the API and applies the merge patch that change returns, if any. It does nothing if the
+// object's UID or generation differs from the snapshot, because a later snapshot will trigger another reconcile.
 func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.ObjectMeta,
 	change func(*unstructured.Unstructured) (*mergePatch, error), subresource ...string) error {
 	reported, _ := api.Reported.Get(o.Ref)
@@ -61,8 +63,8 @@ func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.Object
 		return err
 	}
 
-	client := kube.DynamicClient(q.api.Client).Resource(resourceForKind(o.Ref.Kind, path.Base(reported.APIVersion))).
-		Namespace(o.Ref.Namespace)
+	resource := resourceForKind(o.Ref.Kind, path.Base(reported.APIVersion))
+	client := kube.DynamicClient(q.api.Client).Resource(resource).Namespace(o.Ref.Namespace)
 	live, err := client.Get(ctx, o.Ref.Name, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
@@ -90,6 +92,7 @@ func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.Object
 	return nil
 }
 
+// mergePatch is the body of a JSON merge patch. The resource version makes the patch fail after a concurrent write.
 type mergePatch struct {
 	Metadata struct {
 		ResourceVersion string   `json:"resourceVersion"`
@@ -98,7 +101,7 @@ type mergePatch struct {
 	Status json.RawMessage `json:"status,omitzero"`
 }
 
-// patchStatus writes the status of an object, if change changes it.
+// patchStatus lets change edit the live status of an object, and writes the result if it differs.
 func (q *queue) patchStatus(ctx context.Context, api *model.GatewayAPI, o model.ObjectMeta,
 	change func(*apiStatus) error) error {
 	return q.patch(ctx, api, o, func(live *unstructured.Unstructured) (*mergePatch, error) {
@@ -111,7 +114,7 @@ func (q *queue) patchStatus(ctx context.Context, api *model.GatewayAPI, o model.
 			return nil, fmt.Errorf("decode the status: %w", err)
 		}
 
-		before, _ := json.Marshal(status) // it was just decoded
+		before, _ := json.Marshal(status) // cannot fail: status was just decoded
 		if err := change(&status); err != nil {
 			return nil, err
 		}
@@ -124,7 +127,8 @@ func (q *queue) patchStatus(ctx context.Context, api *model.GatewayAPI, o model.
 	}, "status")
 }
 
-// isManagedConditionType reports whether minato writes conditions of a type, and so removes them when they no longer hold.
+// isManagedConditionType reports whether minato writes conditions of this type, and therefore also removes them when
+// they no longer apply.
 func isManagedConditionType(kind string) bool {
 	switch kind {
 	case model.Accepted, model.Programmed, model.ResolvedRefs, "Conflicted", "OverlappingTLSConfig", "PartiallyInvalid",
@@ -137,6 +141,7 @@ func isManagedConditionType(kind string) bool {
 // maxMessageLength is the API's limit for the message of a condition.
 const maxMessageLength = 32768
 
+// truncatedMessage returns the message of a condition, cut to the API's length limit.
 func truncatedMessage(c model.Condition) string {
 	if len(c.Message) <= maxMessageLength {
 		return c.Message
@@ -147,8 +152,10 @@ func truncatedMessage(c model.Condition) string {
 // conditionsUpToDate reports whether mergeConditions would change nothing.
 func conditionsUpToDate(have, want model.Conditions, generation int64) bool {
 	for _, c := range want {
-		c.Generation, c.Message = generation, truncatedMessage(c)
-		if has, _ := have.Get(c.Type); has != c && has.Generation <= generation {
+		c.Generation = generation
+		c.Message = truncatedMessage(c)
+		current, _ := have.Get(c.Type)
+		if current != c && current.Generation <= generation {
 			return false
 		}
 	}
@@ -156,12 +163,15 @@ func conditionsUpToDate(have, want model.Conditions, generation int64) bool {
 		func(c model.Condition) bool { return isStaleCondition(c.Type, c.Generation, want, generation) })
 }
 
+// isStaleCondition reports whether an existing condition should be removed: minato manages its type, no longer wants
+// it, and it is not from a later generation.
 func isStaleCondition(kind string, observed int64, want model.Conditions, generation int64) bool {
 	_, wanted := want.Get(kind)
 	return !wanted && isManagedConditionType(kind) && observed <= generation
 }
 
-// mergeConditions sets the wanted conditions. Those of other types, and of later generations, stay as they are.
+// mergeConditions returns have with the wanted conditions set and the stale ones removed. Conditions of other
+// controllers and of later generations are kept.
 func mergeConditions(have []metav1.Condition, want model.Conditions, generation int64) []metav1.Condition {
 	merged := slices.DeleteFunc(slices.Clone(have), func(c metav1.Condition) bool {
 		return isStaleCondition(c.Type, c.ObservedGeneration, want, generation)

@@ -13,16 +13,17 @@ import (
 	"minato/internal/model"
 )
 
-// addressAssignmentTimeout is how long a load balancer may take for a requested address, before that counts as not usable.
+// addressAssignmentTimeout is how long a load balancer may take to assign a requested address before the address is
+// reported as not usable.
 const addressAssignmentTimeout = 5 * time.Second
 
-// readiness has the conditions Programmed of a Gateway and of its ports.
+// readiness holds the Programmed conditions of a Gateway and of its ports.
 type readiness struct {
-	addresses    []string // IP addresses, then host names
-	address      model.Condition
+	addresses    []string                       // IP addresses, then host names
+	address      model.Condition                // whether the Gateway has its addresses
 	ports        map[model.Port]model.Condition // by protocol and number
-	gateway      model.Condition
-	recheckDelay time.Duration // after which the conditions change by themselves; 0: never
+	gateway      model.Condition                // the result for the whole Gateway
+	recheckDelay time.Duration                  // when to evaluate again even if nothing changes; 0 means never
 }
 
 func programmed() model.Condition {
@@ -33,7 +34,8 @@ func notProgrammed(reason gatewayv1.GatewayConditionReason, format string, v ...
 	return model.Condition{Type: model.Programmed, Reason: string(reason), Message: fmt.Sprintf(format, v...)}
 }
 
-// evaluateReadiness judges by the snapshot, so a Gateway is programmed only after the API has all that was written for it.
+// evaluateReadiness computes the Programmed conditions of a Gateway. It looks at the snapshot, so a Gateway counts as
+// programmed only after the API has stored its Service and EndpointSlices.
 func (fs *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gateway, state *serviceState) *readiness {
 	svc := s.Service(model.GatewayService(g.Ref.ObjectName))
 	if svc == nil || svc.GatewayUID != g.UID {
@@ -60,8 +62,10 @@ func (fs *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gatew
 	return r
 }
 
-// checkAddresses fills r.addresses, and says whether the Gateway has all that it asks for.
-func (fs *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway, state *serviceState, svc *model.Service,
+// checkAddresses returns a Programmed condition that says whether the Gateway has all addresses that it requests. It
+// also sets r.addresses and r.recheckDelay.
+func (fs *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
+	state *serviceState, svc *model.Service,
 	r *readiness) model.Condition {
 	if g.IsInternal() {
 		if !svc.IsInternalGatewayService() {
@@ -80,10 +84,12 @@ func (fs *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 	if len(g.Addresses) == 0 {
 		r.addresses = append(r.addresses, svc.LoadBalancerHosts...)
 	}
-
 	r.addresses = r.addresses[:min(len(r.addresses), maxAddresses)]
+
 	hint := fmt.Sprintf("see `kubectl -n %s describe service %s`", svc.Name.Namespace, svc.Name.Name)
-	missing := slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool { return slices.Contains(assigned, a) })
+	missing := slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool {
+		return slices.Contains(assigned, a)
+	})
 	families := map[bool]bool{}
 	for _, a := range g.Addresses {
 		families[a.Is6()] = true
@@ -107,7 +113,10 @@ func (fs *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 		hint)
 }
 
-func (fs *serviceReconciler) checkPort(s *model.Snapshot, state *serviceState, svc *model.Service, p model.GatewayPort) model.Condition {
+// checkPort returns the Programmed condition of one port of a Gateway.
+func (fs *serviceReconciler) checkPort(
+	s *model.Snapshot, state *serviceState, svc *model.Service, p model.GatewayPort,
+) model.Condition {
 	inService := slices.ContainsFunc(svc.Ports, func(has model.Port) bool { return has.Name == p.Name() })
 	switch {
 	case !p.Proxied && !fs.cfg.serviceProxyRuns(s):
@@ -124,22 +133,23 @@ func (fs *serviceReconciler) checkPort(s *model.Snapshot, state *serviceState, s
 	return programmed()
 }
 
-// hasSharesForPort reports whether a Service has shares for a port. Older ones count too, so that the edit of a route
-// does not change the status of its Gateway.
+// hasSharesForPort reports whether the EndpointSlices of a Service record backend shares for a port. Outdated shares
+// count too, so that editing a route does not change the status of its Gateway.
 func hasSharesForPort(svc *model.Service, p model.GatewayPort) bool {
 	return slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool {
 		return strings.Contains(s.Shares, `"`+p.Name()+`"`)
 	})
 }
 
-// hasReadyProxy reports whether a port has a ready endpoint. On a cluster, the endpoints do not say whether their proxies
-// have opened the port, so the proxy of this process stands for all of them.
+// hasReadyProxy reports whether a port has a ready endpoint. The endpoints of Config.ProxyService do not show whether
+// their proxies have opened the port, so the proxy in this process is taken as representative.
 func (fs *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPort) bool {
 	if fs.cfg.ProxyService != (model.ServiceName{}) {
 		if listening, known := fs.cfg.ListensOnTargetPort("", p.TargetPort); known && !listening {
 			return false
 		}
 	}
+
 	for b := range svc.Backends(p.Name(), model.TCP) {
 		if b.Ready && b.Addr.Port() == p.TargetPort {
 			return true
@@ -148,12 +158,14 @@ func (fs *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPo
 	return false
 }
 
-// listenerCondition returns the condition of a listener. The API has only two reasons for one that is false.
+// listenerCondition returns the Programmed condition of a listener. If it is false, the API allows only the reasons
+// Invalid and Pending.
 func (r *readiness) listenerCondition(l *model.Listener) model.Condition {
 	c, open := r.ports[model.Port{Protocol: l.Protocol.Transport(), Port: l.Port}]
 	if !l.Valid || !open {
 		return notProgrammed(gatewayv1.GatewayReasonInvalid, "the listener or its Gateway is not valid")
 	}
+
 	if c.True {
 		c = r.address
 	}
@@ -163,7 +175,8 @@ func (r *readiness) listenerCondition(l *model.Listener) model.Condition {
 	return c
 }
 
-// listenerSetCondition returns the condition of a ListenerSet: that of its first valid listener that does not work, if any.
+// listenerSetCondition returns the Programmed condition of a ListenerSet. It is false if the set has no valid listener,
+// or if a valid listener is not programmed.
 func (r *readiness) listenerSetCondition(set *model.ListenerSet) model.Condition {
 	c := notProgrammed(gatewayv1.GatewayReasonListenersNotValid, "it has no valid listener")
 	for _, l := range set.Listeners {

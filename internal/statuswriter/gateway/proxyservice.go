@@ -24,17 +24,19 @@ import (
 )
 
 const (
-	// fieldManager is the field manager, and the value of the labels managed-by.
+	// fieldManager is also the value of the managed-by labels.
 	fieldManager   = model.GatewayManager
 	managedByLabel = model.ManagedByLabel
-	// These annotations list the keys that were set for the Gateway, so that they can be removed again.
+	// These annotations list the label and annotation keys that were set for the Gateway, so that they can be removed
+	// later.
 	labelsAnnotation      = "minato.io/gateway-labels"
 	annotationsAnnotation = "minato.io/gateway-annotations"
 
 	addressesAnnotation = "metallb.io/loadBalancerIPs"
 )
 
-// serviceReconciler decides what the fronts of all Gateways contain, and whether they work.
+// serviceReconciler maintains the Service and the EndpointSlices of each Gateway, and evaluates whether they can carry
+// traffic.
 type serviceReconciler struct {
 	cfg         Config
 	writer      proxyservice.Writer
@@ -50,46 +52,49 @@ func newServiceReconciler(cfg Config, limit flowcontrol.RateLimiter) *serviceRec
 	}
 }
 
-// serviceState is what the writer remembers of the front of a Gateway.
+// serviceState is what the writer remembers about the Service of one Gateway between reconciles.
 type serviceState struct {
-	gatewayUID        string              // of the Gateway
-	ports             []model.GatewayPort // with the targets that the Service has now
-	targetsByPortName map[string]uint16   // of the Service, by the names of its ports; nil: unknown
+	gatewayUID        string
+	ports             []model.GatewayPort // with the target ports that the Service has now
+	targetsByPortName map[string]uint16   // the Service's target ports; nil if unknown
 	writtenAt         time.Time           // when the Service was last written
-	problem           string              // why the Service cannot be as it should
-	// targetsExhausted says that a port got no target, because none was free.
-	targetsExhausted bool
-	// writeFailure is the first error of the writes that are failing. If each attempt put its own text into the status, that
-	// change would cause the next attempt.
+	problem           string              // why the Service cannot reach its desired state
+	targetsExhausted  bool                // a port got no target port, because none was free
+	// writeFailure is the first error in a series of failed writes. If each attempt put its own error into the status,
+	// that status change would trigger the next attempt.
 	writeFailure model.Condition
-	listenerSets []*model.ListenerSet // whose status says that the Gateway exists
+	listenerSets []*model.ListenerSet // their status must be withdrawn when the Gateway goes away
 }
 
 // reconcile creates, repairs or deletes the Service of a served Gateway, and its EndpointSlices.
-func (fs *serviceReconciler) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState) error {
+func (fs *serviceReconciler) reconcile(
+	ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState,
+) error {
 	name := model.GatewayService(g.Ref.ObjectName)
 	have := s.Service(name)
+
 	state.ports = slices.Clone(g.Ports)
 	state.problem = ""
 	state.targetsExhausted = false
 	previousFailure := state.writeFailure
 	state.writeFailure = model.Condition{}
 	accepted, _ := g.Conditions.Get(model.Accepted)
+
 	switch {
-	case have != nil && have.GatewayUID != g.UID && !(have.GatewayUID == "" && hasGatewayLabels(g, have.LoadBalancer.Labels)):
+	case have != nil && isForeignService(have, g):
 		state.problem = nameTakenMessage(name)
 		fs.recordTargets(state, nil)
 		return fs.writer.WriteSlices(ctx, have, nil)
 	case g.IsInternal() && have != nil && slices.ContainsFunc(have.Frontends, isExternalIP):
-		// The chart's admission policy does not let minato remove them.
+		// The chart's admission policy does not let minato remove externalIPs.
 		state.problem = fmt.Sprintf("the Gateway is internal, but Service %s has externalIPs; remove them", name)
 		return fs.writer.WriteSlices(ctx, have, nil)
-	case len(g.Ports) > 0:
+	case len(g.Ports) > 0: // the usual case, handled below
 	case have == nil:
 		return nil
 	case accepted.True, accepted.Reason == string(gatewayv1.GatewayReasonListenersNotValid), len(have.SourceRanges) > 0,
-		g.Parameters != nil: // a typo in a ConfigMap must not cost the address
-		// The Service keeps its address and what the user has added, but leads nowhere.
+		g.Parameters != nil: // a typo in a ConfigMap must not release the address
+		// Keep the Service with its address and the user's additions, but remove its endpoints.
 		return fs.writer.WriteSlices(ctx, have, nil)
 	default:
 		fs.recordTargets(state, nil)
@@ -113,26 +118,34 @@ func (fs *serviceReconciler) reconcile(ctx context.Context, s *model.Snapshot, g
 		state.ports = slices.Clone(g.Ports)
 		switch {
 		case have == nil:
-		case g.IsInternal() && have.Type != model.TypeClusterIP: // its external address must lead nowhere
+		case g.IsInternal() && have.Type != model.TypeClusterIP: // its external address must not receive traffic
 			if !proxyservice.IsWriteConflict(err) {
-				_ = fs.writer.WriteSlices(ctx, have, nil) // tried again with the Service
+				_ = fs.writer.WriteSlices(ctx, have, nil) // retried together with the Service
 			}
-		default: // the ports that it has go on working
-			_ = fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have)) // tried again with the Service
+		default: // keep the existing ports working
+			_ = fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have)) // retried together with the Service
 		}
 		return fmt.Errorf("write Service %s: %w", name, err)
 	}
 
-	if have == nil { // only a snapshot with the Service shows which slices it has
+	if have == nil { // its slices are unknown until the new Service appears in a snapshot
 		return nil
 	}
 	return fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have))
 }
 
+// isForeignService reports whether svc neither belongs to the Gateway nor can be adopted by it.
+func isForeignService(svc *model.Service, g *model.Gateway) bool {
+	if svc.GatewayUID == g.UID {
+		return false
+	}
+	return svc.GatewayUID != "" || !hasGatewayLabels(g, svc.LoadBalancer.Labels)
+}
+
 func isExternalIP(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 
-// hasGatewayLabels reports whether the labels of a Service are those that minato gives the front of a Gateway. If such a Service
-// has no owner, a backup has brought it back, and the Gateway adopts it.
+// hasGatewayLabels reports whether labels mark a Service as created by minato for this Gateway. If such a Service has
+// no owner, it was restored from a backup, and the Gateway adopts it.
 func hasGatewayLabels(g *model.Gateway, labels map[string]string) bool {
 	return labels[managedByLabel] == fieldManager && labels[gatewayv1.GatewayNameLabelKey] == labelValue(g.Ref.Name)
 }
@@ -141,7 +154,7 @@ func nameTakenMessage(n model.ServiceName) string {
 	return fmt.Sprintf("Service %s exists, but does not belong to this Gateway; delete that Service", n)
 }
 
-// isServiceUpToDate reports whether a Service is as applyGatewayToService would make it.
+// isServiceUpToDate reports whether applyGatewayToService would leave a Service unchanged.
 func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
 	if slices.ContainsFunc(g.Ports, lacksTarget) {
 		return false
@@ -151,20 +164,30 @@ func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
 		Labels:      maps.Clone(have.LoadBalancer.Labels),
 		Annotations: maps.Clone(have.GatewayAnnotations),
 	}}
-
 	svc.Spec.ClusterIPs = model.Strings(have.ClusterIPs)
 	svc.Spec.LoadBalancerSourceRanges = model.Strings(have.SourceRanges)
 	applyGatewayToService(svc, g, g.Ports)
 	want := source.ConvertService(svc)
-	return have.Type == want.Type && have.Selector == "" && have.ExternalTrafficPolicy == want.ExternalTrafficPolicy &&
-		maps.Equal(have.LoadBalancer.Labels, svc.Labels) && maps.Equal(have.GatewayAnnotations, svc.Annotations) &&
+
+	samePort := func(a, b model.Port) bool {
+		a.NodePort = 0 // allocated by the API server
+		return a == b
+	}
+	return have.Type == want.Type &&
+		have.Selector == "" &&
+		have.ExternalTrafficPolicy == want.ExternalTrafficPolicy &&
+		maps.Equal(have.LoadBalancer.Labels, svc.Labels) &&
+		maps.Equal(have.GatewayAnnotations, svc.Annotations) &&
 		slices.Equal(have.SourceRanges, want.SourceRanges) &&
-		slices.EqualFunc(have.Ports, want.Ports, func(a, b model.Port) bool { a.NodePort = 0; return a == b })
+		slices.EqualFunc(have.Ports, want.Ports, samePort)
 }
 
 func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.TargetPort == 0 }
 
-func (fs *serviceReconciler) writeService(ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState) error {
+// writeService assigns target ports and creates or updates the Service of a Gateway.
+func (fs *serviceReconciler) writeService(
+	ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState,
+) error {
 	var shaped *corev1.Service
 	initial := fs.initialService(s, g)
 	sent, err := fs.writer.Write(ctx, initial, func(svc *corev1.Service) bool {
@@ -201,8 +224,8 @@ func (fs *serviceReconciler) writeService(ctx context.Context, s *model.Snapshot
 	return err
 }
 
-// initialService returns a Service with the fields that are set only once. On a cluster, it asks for the same load balancer
-// as the Service of the proxies. Only minato and MetalLB are known to need no NodePorts.
+// initialService returns a Service with the fields that are set only at creation. It requests the same load balancer
+// class as Config.ProxyService. Only minato and MetalLB are known to work without NodePorts.
 func (fs *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	name := model.GatewayService(g.Ref.ObjectName)
 	needsNodePorts := fs.cfg.ProxyService != model.ServiceName{}
@@ -213,7 +236,8 @@ func (fs *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway)
 
 	if proxySvc := s.Service(fs.cfg.ProxyService); proxySvc != nil && proxySvc.Type == model.TypeLoadBalancer {
 		author := proxySvc.LoadBalancer.StatusAuthor
-		needsNodePorts = len(proxySvc.LoadBalancerAddrs) == 0 || (author != model.AuthorMinato && author != model.AuthorMetalLB)
+		needsNodePorts = len(proxySvc.LoadBalancerAddrs) == 0 ||
+			(author != model.AuthorMinato && author != model.AuthorMetalLB)
 		class = proxySvc.LoadBalancer.Class
 	}
 
@@ -230,16 +254,16 @@ func (fs *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway)
 	return svc
 }
 
-// restoreLoadBalancerFields sets the fields again that the API has dropped with the type LoadBalancer. Their defaults would open
-// NodePorts, to which no source ranges apply.
+// restoreLoadBalancerFields restores the fields that the API server dropped when the Service stopped being a
+// LoadBalancer. Their defaults would open NodePorts, to which source ranges do not apply.
 func restoreLoadBalancerFields(spec, initial *corev1.ServiceSpec) {
 	spec.LoadBalancerClass = initial.LoadBalancerClass
 	spec.AllocateLoadBalancerNodePorts = initial.AllocateLoadBalancerNodePorts
-	if spec.IPFamilyPolicy == nil { // after the type ExternalName
+	if spec.IPFamilyPolicy == nil { // the Service was of type ExternalName
 		spec.IPFamilyPolicy = initial.IPFamilyPolicy
 	}
 	if !*spec.AllocateLoadBalancerNodePorts {
-		spec.Ports = nil // with the NodePorts of the type NodePort
+		spec.Ports = nil // drop the node ports left over from type NodePort
 	}
 }
 
@@ -253,8 +277,19 @@ func ownerReferences(g *model.Gateway) []metav1.OwnerReference {
 	}}
 }
 
-// applyGatewayToService sets the fields of a Service that follow from its Gateway, and leaves all others as they are.
+// applyGatewayToService sets the fields of a Service that are derived from its Gateway, and leaves all others
+// unchanged.
 func applyGatewayToService(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort) {
+	applyMetadataAndSourceRanges(svc, g)
+	applyTypeAndPorts(svc, ports)
+	if g.IsInternal() {
+		convertToClusterIP(svc)
+	}
+}
+
+// applyMetadataAndSourceRanges copies the labels, annotations and source ranges of a Gateway to its Service. It removes
+// the values that an earlier call set and that the Gateway no longer has.
+func applyMetadataAndSourceRanges(svc *corev1.Service, g *model.Gateway) {
 	labels := map[string]string{}
 	annotations := map[string]string{model.LastAddressAnnotation: "true", model.LastResortAnnotation: "true"}
 	maps.Copy(labels, g.Labels)
@@ -279,7 +314,11 @@ func applyGatewayToService(svc *corev1.Service, g *model.Gateway, ports []model.
 	annotations[labelsAnnotation], annotations[annotationsAnnotation] = joinKeys(labels), joinKeys(annotations)
 	svc.Labels = replaceKeys(svc.Labels, oldLabels, labels)
 	svc.Annotations = replaceKeys(svc.Annotations, oldAnnotations, annotations)
+}
 
+// applyTypeAndPorts turns svc into a LoadBalancer without a selector that has the given ports. Existing ports keep
+// their node ports.
+func applyTypeAndPorts(svc *corev1.Service, ports []model.GatewayPort) {
 	spec := &svc.Spec
 	oldPorts := svc.Spec.Ports
 	spec.Type = corev1.ServiceTypeLoadBalancer
@@ -287,6 +326,7 @@ func applyGatewayToService(svc *corev1.Service, g *model.Gateway, ports []model.
 	spec.ExternalName = ""
 	spec.Ports = nil
 	spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster
+
 	var withHTTP3 []model.GatewayPort
 	for _, p := range ports {
 		withHTTP3 = append(withHTTP3, p.WithHTTP3Port()...)
@@ -299,7 +339,7 @@ func applyGatewayToService(svc *corev1.Service, g *model.Gateway, ports []model.
 			TargetPort: intstr.FromInt32(int32(p.Number)),
 			Protocol:   proxyservice.APIProtocol(p.Protocol),
 		}
-		if p.Proxied { // Local keeps the client's address
+		if p.Proxied { // the Local policy preserves the client's IP
 			port.TargetPort = intstr.FromInt32(int32(p.TargetPort))
 			spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 		}
@@ -311,9 +351,6 @@ func applyGatewayToService(svc *corev1.Service, g *model.Gateway, ports []model.
 
 	if spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyCluster {
 		spec.HealthCheckNodePort = 0
-	}
-	if g.IsInternal() {
-		convertToClusterIP(svc)
 	}
 }
 
@@ -332,7 +369,8 @@ func convertToClusterIP(svc *corev1.Service) {
 	}
 }
 
-// coverAllFamilies adds a range without clients for each IP family of a Service that has none, and would be open.
+// coverAllFamilies adds a source range that matches no client for each IP family of the Service that has no range.
+// Otherwise that family would be open to everyone.
 func coverAllFamilies(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix {
 	for _, ip := range clusterIPs {
 		matchesNoClient := netip.PrefixFrom(netip.IPv4Unspecified(), 32)
@@ -346,7 +384,7 @@ func coverAllFamilies(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix
 	return ranges
 }
 
-// replaceKeys removes the keys in the list old from a map, and adds those of want.
+// replaceKeys deletes the comma-separated oldKeys from have, adds the entries of want, and returns the map.
 func replaceKeys(have map[string]string, oldKeys string, want map[string]string) map[string]string {
 	if have == nil {
 		return want
@@ -358,7 +396,7 @@ func replaceKeys(have map[string]string, oldKeys string, want map[string]string)
 	return have
 }
 
-// gatewayLabels returns the labels of every object that is made for a Gateway.
+// gatewayLabels returns the labels of every object that is created for a Gateway.
 func gatewayLabels(g *model.Gateway) map[string]string {
 	return map[string]string{
 		managedByLabel:                     fieldManager,
@@ -375,9 +413,12 @@ func labelValue(name string) string {
 	return fmt.Sprintf("%s-%08x", name[:validation.LabelValueMaxLength-9], crc32.ChecksumIEEE([]byte(name)))
 }
 
-// deleteService deletes the Service of the Gateway with a UID, and its slices. have is the Service in the snapshot, and
-// may be nil.
-func (fs *serviceReconciler) deleteService(ctx context.Context, have *model.Service, name model.ServiceName, uid string) error {
-	return fs.writer.Delete(ctx, name, slices.Collect(maps.Keys(fs.writer.ManagedSlices(have))),
-		func(svc *corev1.Service) bool { return source.ConvertService(svc).GatewayUID == uid })
+// deleteService deletes a Service and its EndpointSlices if it belongs to the Gateway with the given UID. have is the
+// Service in the snapshot, and may be nil.
+func (fs *serviceReconciler) deleteService(
+	ctx context.Context, have *model.Service, name model.ServiceName, uid string,
+) error {
+	sliceNames := slices.Collect(maps.Keys(fs.writer.ManagedSlices(have)))
+	isOwned := func(svc *corev1.Service) bool { return source.ConvertService(svc).GatewayUID == uid }
+	return fs.writer.Delete(ctx, name, sliceNames, isOwned)
 }

@@ -16,18 +16,19 @@ import (
 )
 
 const (
-	// Each queue reads and writes at most this many objects.
+	// The rate limit of each queue, in objects that are read and written.
 	objectsPerSecond = 100
 	objectsBurst     = 200
 
 	bulkWorkers = 4
-	// reconcileTimeout keeps an object whose requests hang, as behind a webhook, from stopping the others for long.
+	// reconcileTimeout keeps an object whose requests hang, for example in a webhook, from blocking the others for long.
 	reconcileTimeout = 30 * time.Second
-	// maxUnreportedFailures is how often an object may fail without a report. Conflicts are normal while an object is new.
+	// maxUnreportedFailures is how often an object may fail before the failure is reported. Conflicts are normal while an
+	// object is new.
 	maxUnreportedFailures = 4
 )
 
-// queue has the objects to reconcile. An object that fails comes back after a pause, which doubles up to a minute.
+// queue is a work queue of objects to reconcile. A failed object is retried with exponential backoff of up to a minute.
 type queue struct {
 	workqueue.TypedRateLimitingInterface[model.ObjectRef]
 	name    string
@@ -36,7 +37,7 @@ type queue struct {
 
 	mu           sync.Mutex
 	failures     map[model.ObjectRef]error
-	shownFailure model.ObjectRef // the failure that the board has
+	shownFailure model.ObjectRef // the object whose failure is on the status board
 }
 
 func newQueue(name string, api statuswriter.API) *queue {
@@ -55,17 +56,23 @@ func (q *queue) run(ctx context.Context, workers int, reconcile func(context.Con
 	var running sync.WaitGroup
 	for range workers {
 		running.Go(func() {
-			for ref, ended := q.Get(); !ended && ctx.Err() == nil; ref, ended = q.Get() {
+			for {
+				ref, shutDown := q.Get()
+				if shutDown || ctx.Err() != nil {
+					return
+				}
 				q.processItem(ctx, ref, reconcile)
 			}
 		})
 	}
+
 	<-ctx.Done()
 	q.ShutDown()
 	running.Wait()
-	q.api.Board.SetFindings("status of " + q.name) // another process leads now
+	q.api.Board.SetFindings("status of " + q.name) // clear the findings: another process is the leader now
 }
 
+// processItem reconciles one object, and requeues it after an error or a panic.
 func (q *queue) processItem(ctx context.Context, ref model.ObjectRef,
 	reconcile func(context.Context, model.ObjectRef) error) {
 	defer q.Done(ref)
@@ -91,12 +98,14 @@ func (q *queue) processItem(ctx context.Context, ref model.ObjectRef,
 	}
 }
 
-// recordResult logs each failure once, and shows one of them on the board.
+// recordResult records whether reconciling an object has failed. It logs each failing object once, and shows one of the
+// current failures on the status board.
 func (q *queue) recordResult(ref model.ObjectRef, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	switch _, known := q.failures[ref]; {
+	_, known := q.failures[ref]
+	switch {
 	case err == nil && !known:
 		return
 	case err == nil:
@@ -109,7 +118,8 @@ func (q *queue) recordResult(ref model.ObjectRef, err error) {
 	}
 
 	if q.failures[q.shownFailure] == nil {
-		for q.shownFailure = range q.failures {
+		for failed := range q.failures { // pick any
+			q.shownFailure = failed
 			break
 		}
 	}

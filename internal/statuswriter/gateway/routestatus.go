@@ -13,17 +13,17 @@ import (
 	"minato/internal/model"
 )
 
-// The API's limits for the entries of all controllers in a status.
+// The API's limits for status.parents and status.ancestors. The entries of all controllers count.
 const (
 	maxParents   = 32
 	maxAncestors = 16
 )
 
-// parentStatuses are the parents of a route, or the ancestors of a policy, as they should be.
+// parentStatuses is the desired content of a route's status.parents, or of a policy's status.ancestors.
 type parentStatuses struct {
 	model.ObjectMeta
 	want []model.ReportedParent
-	// isDelegated reports whether other pods of minato write the entry for a parent.
+	// isDelegated reports whether other minato pods are responsible for the entry of a parent.
 	isDelegated func(model.ParentRef) bool
 }
 
@@ -71,10 +71,12 @@ func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref
 	return w.writeParentStatuses(ctx, api, e)
 }
 
+// writeParentStatuses patches the status of a route or policy, unless it is up to date.
 func (w *Writer) writeParentStatuses(ctx context.Context, api *model.GatewayAPI, e parentStatuses) error {
 	if have, _ := api.Reported.Get(e.Ref); have == nil || e.isUpToDate(have.Parents) {
 		return nil
 	}
+
 	return w.bulkQueue.patchStatus(ctx, api, e.ObjectMeta, func(status *apiStatus) (err error) {
 		list := &status.Parents
 		if e.Ref.Kind == model.KindBackendTLSPolicy {
@@ -129,7 +131,8 @@ type apiParent struct {
 	Port      uint16 `json:"port,omitempty"`
 }
 
-// merge updates minato's entries in their places, deletes the stale ones, and adds new ones as long as there is room.
+// merge returns have with minato's entries updated in place and its stale entries removed. New entries are appended up
+// to the API's limit.
 func (e *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 	merged := clearedList(have)
 	found := make([]bool, len(e.want))
@@ -175,11 +178,20 @@ func (e *parentStatuses) encodeEntry(p model.ParentRef, conditions []metav1.Cond
 	entry := apiEntry{
 		Controller: model.GatewayController,
 		Conditions: conditions,
-		Parent:     apiParent{p.Group, p.Kind, p.Namespace, p.Name, p.Section, p.Port},
+		Parent: apiParent{
+			Group:     p.Group,
+			Kind:      p.Kind,
+			Namespace: p.Namespace,
+			Name:      p.Name,
+			Section:   p.Section,
+			Port:      p.Port,
+		},
 	}
 	if e.Ref.Kind == model.KindBackendTLSPolicy {
-		entry.Parent, entry.Ancestor = apiParent{}, entry.Parent
+		entry.Ancestor = entry.Parent
+		entry.Parent = apiParent{}
 	}
-	text, _ := json.Marshal(entry) // it has only strings, numbers and times
+
+	text, _ := json.Marshal(entry) // cannot fail: only strings, numbers and times
 	return text
 }

@@ -9,11 +9,11 @@ import (
 
 const targetPortCount = model.LastGatewayTargetPort - model.FirstGatewayTargetPort + 1
 
-// targetPortAllocator remembers the order in which target ports were freed. A node that lags behind may still lead the clients of
-// the last Gateway to such a port, so it is used again as late as possible.
+// targetPortAllocator chooses the proxy ports to which Gateway Services send their traffic. It reuses a freed port as
+// late as possible, because a lagging node may still send the previous Gateway's clients there.
 type targetPortAllocator struct {
-	clock   uint64
-	freedAt [targetPortCount]uint64 // 0: not in this process
+	clock   uint64                  // counts the calls to free
+	freedAt [targetPortCount]uint64 // the clock when each port was freed; 0 if this process never freed it
 }
 
 func (t *targetPortAllocator) free(port uint16) {
@@ -21,8 +21,8 @@ func (t *targetPortAllocator) free(port uint16) {
 	t.freedAt[port-model.FirstGatewayTargetPort] = t.clock
 }
 
-// choose returns the unused port that has been free for the longest time; 0 if all are used. It starts behind the
-// highest port in use, because an earlier process may just have freed the ports below.
+// choose returns the unused port that has been free the longest, or 0 if all are used. The search starts after the
+// highest port in use, because a previous process may have just freed the lower ports.
 func (t *targetPortAllocator) choose(used map[uint16]bool) uint16 {
 	start := 0
 	best := -1
@@ -47,14 +47,15 @@ func (t *targetPortAllocator) choose(used map[uint16]bool) uint16 {
 func targetPortsByName(svc *model.Service) map[string]uint16 {
 	byName := map[string]uint16{}
 	for _, p := range svc.Ports {
-		if port, err := strconv.Atoi(p.TargetPort); err == nil && model.IsGatewayTargetPort(port) && p.Protocol == model.TCP {
+		port, err := strconv.Atoi(p.TargetPort)
+		if err == nil && model.IsGatewayTargetPort(port) && p.Protocol == model.TCP {
 			byName[p.Name] = uint16(port)
 		}
 	}
 	return byName
 }
 
-// recordTargets records the target ports that the Service of a Gateway has now.
+// recordTargets stores the current target ports of a Gateway's Service, and frees the ports that it no longer uses.
 func (fs *serviceReconciler) recordTargets(state *serviceState, byName map[string]uint16) {
 	for name, port := range state.targetsByPortName {
 		if byName[name] != port {
@@ -64,17 +65,26 @@ func (fs *serviceReconciler) recordTargets(state *serviceState, byName map[strin
 	state.targetsByPortName = byName
 }
 
-// targetsOfOtherGateways returns the target ports of all other Gateways, also of other classes, and those among them that this
-// process has recorded. Its records come before the snapshot, which lacks the newest writes and may have a foreign edit
-// that will be undone.
-func (fs *serviceReconciler) targetsOfOtherGateways(s *model.Snapshot, self model.ObjectName) (used, recorded map[uint16]bool) {
+// targetsOfOtherGateways returns the target ports that all Gateways except self use, including Gateways of other
+// classes. recorded is the subset that this process has recorded itself.
+//
+// The records take precedence over the snapshot, which lacks the latest writes and may contain someone else's edit that
+// will be reverted.
+func (fs *serviceReconciler) targetsOfOtherGateways(
+	s *model.Snapshot, self model.ObjectName,
+) (used, recorded map[uint16]bool) {
 	used, recorded = map[uint16]bool{}, map[uint16]bool{}
 	for n, g := range s.GatewayAPI.Gateways.All() {
-		if f := fs.states[n]; n != self && f != nil && f.targetsByPortName != nil {
-			for _, port := range f.targetsByPortName {
-				used[port], recorded[port] = true, true
+		if n == self {
+			continue
+		}
+
+		if state := fs.states[n]; state != nil && state.targetsByPortName != nil {
+			for _, port := range state.targetsByPortName {
+				used[port] = true
+				recorded[port] = true
 			}
-		} else if svc := s.Service(model.GatewayService(n)); n != self && svc != nil && svc.GatewayUID == g.UID {
+		} else if svc := s.Service(model.GatewayService(n)); svc != nil && svc.GatewayUID == g.UID {
 			for _, port := range targetPortsByName(svc) {
 				used[port] = true
 			}
@@ -83,9 +93,12 @@ func (fs *serviceReconciler) targetsOfOtherGateways(s *model.Snapshot, self mode
 	return used, recorded
 }
 
-// assignTargets gives each proxied port a target: the one that the Service has, or else the one that it had, or else a
-// new one. A contested target stays with the Gateway that had it first. Target stays 0 if none is free.
-func (fs *serviceReconciler) assignTargets(s *model.Snapshot, g *model.Gateway, state *serviceState, live map[string]uint16) {
+// assignTargets gives each proxied port a target port. It prefers the one in the live Service, then the one recorded
+// earlier, then a new one. In a conflict, the Gateway that had the port first keeps it. TargetPort stays 0 if no port
+// is free.
+func (fs *serviceReconciler) assignTargets(
+	s *model.Snapshot, g *model.Gateway, state *serviceState, live map[string]uint16,
+) {
 	used, recorded := fs.targetsOfOtherGateways(s, g.Ref.ObjectName)
 	for i := range state.ports {
 		p := &state.ports[i]
@@ -98,18 +111,20 @@ func (fs *serviceReconciler) assignTargets(s *model.Snapshot, g *model.Gateway, 
 
 	assign := func(find func(name string) uint16) {
 		for i := range state.ports {
-			if p := &state.ports[i]; p.Proxied && p.TargetPort == 0 {
-				if port := find(p.Name()); port != 0 && !used[port] {
-					p.TargetPort = port
-					used[port] = true
-				}
+			p := &state.ports[i]
+			if !p.Proxied || p.TargetPort != 0 {
+				continue
+			}
+			if port := find(p.Name()); port != 0 && !used[port] {
+				p.TargetPort = port
+				used[port] = true
 			}
 		}
 	}
 
 	assign(func(name string) uint16 { return live[name] })
 	assign(func(name string) uint16 { return state.targetsByPortName[name] })
-	for _, port := range live { // of ports that this write removes
+	for _, port := range live { // don't reuse the targets of ports that this write removes
 		used[port] = true
 	}
 

@@ -1,21 +1,21 @@
-// Package gateway writes what the Gateway API needs: the Service in front of each Gateway with its EndpointSlices, and
-// the status of all kinds. One process runs a Writer for each class.
+// Package gateway writes the objects that the Gateway API needs: the Service and EndpointSlices of each Gateway, and
+// the status of all Gateway API kinds. For each class, one process runs a Writer.
 //
-// A Writer compares each changed object with the snapshot. Only if they differ, it reads the object from the API, and
-// writes it with the resource version that it has read. Gateways and classes have a queue of their own, so they never
-// wait behind routes.
+// A Writer compares the desired state of each changed object with the snapshot. Only if they differ does it read the
+// object from the API and write it back with that resource version. Gateways and classes have their own queue, so they
+// never wait behind routes.
 //
-//	writer.go      finds the objects that a change concerns
-//	queue.go       reconciles them at a limited rate, and retries
-//	proxyservice.go       the Service of a Gateway, which package proxyservice writes
-//	targetports.go     its target ports
-//	endpoints.go   its EndpointSlices
-//	programmed.go  whether a Gateway and its listeners work
-//	gateway.go     the status of Gateways and ListenerSets
-//	routestatus.go     the status of routes and policies
-//	cluster.go     what differs for pods and agents
-//	class.go       the GatewayClass
-//	patch.go       reads and writes a status
+//	writer.go        finds the objects that a change affects
+//	queue.go         reconciles them at a limited rate, and retries
+//	proxyservice.go  the Service of a Gateway, which package proxyservice writes
+//	targetports.go   its target ports
+//	endpoints.go     its EndpointSlices
+//	programmed.go    the Programmed conditions of a Gateway and its listeners
+//	gateway.go       the status of Gateways and ListenerSets
+//	routestatus.go   the status of routes and policies
+//	cluster.go       support for running in Ingress pods and agents
+//	class.go         the GatewayClass
+//	patch.go         reads and writes a status
 package gateway
 
 import (
@@ -28,42 +28,43 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config is what a Writer works with. All but API and Listens may be left out.
+// Config configures a Writer. Only API and ListensOnTargetPort are required.
 type Config struct {
 	statuswriter.API
-	// ListensOnTargetPort reports whether the proxy of a node listens at a target port; known is false while the proxy has
-	// only just started. With Proxies, node is empty, and the question is about the proxy of this process.
+	// ListensOnTargetPort reports whether the proxy of a node listens on a target port. known is false while that proxy
+	// is starting. If ProxyService is set, node is empty and means the proxy in this process.
 	ListensOnTargetPort func(node string, port uint16) (listening, known bool)
-	Changed             <-chan struct{} // receives when a result of Listens has changed
-	// ProxyService is the Service whose endpoints are the proxies. Zero: every node has a proxy.
+	Changed             <-chan struct{} // signals that a result of ListensOnTargetPort has changed
+	// ProxyService is the Service whose endpoints are the proxies. If it is zero, every node runs a proxy.
 	ProxyService model.ServiceName
-	// HasServiceProxy reports whether minato's proxy component runs, which TCP and UDP listeners need. nil: it does.
+	// HasServiceProxy reports whether minato's proxy component runs, which TCP and UDP listeners need. If it is nil, the
+	// component is assumed to run.
 	HasServiceProxy func(*model.Snapshot) bool
-	// LoadBalancerClass is the loadBalancerClass of new Services if Proxies is no LoadBalancer.
+	// LoadBalancerClass is the loadBalancerClass of new Services, unless ProxyService is of type LoadBalancer.
 	LoadBalancerClass string
-	// GatewayClass is the GatewayClass to create if it is missing; empty: none.
+	// GatewayClass is the GatewayClass to create if it is missing. If it is empty, none is created.
 	GatewayClass string
 }
 
-// coalesceDelay is how long the changes of attachedRoutes are collected.
+// coalesceDelay postpones a reconcile so that a burst of changes, such as to attachedRoutes, causes only one write.
 const coalesceDelay = 250 * time.Millisecond
 
-// Writer keeps the objects of the Gateway API as the snapshots say. New makes one; Run runs it once.
+// Writer reconciles the Gateway API objects with the snapshots. Create it with New, and call Run only once.
 type Writer struct {
 	cfg                     Config
 	gatewayQueue, bulkQueue *queue
 	classes                 *classWriter
-	services                *serviceReconciler // only the worker of the queue gateways uses them
+	services                *serviceReconciler // used only by the worker of gatewayQueue
 
-	// Only the goroutine that follows the snapshots uses these.
+	// These fields are used only by the goroutine that watches the snapshots.
 	lastSnapshot    *model.Snapshot
-	gatewayByObject map[model.ObjectRef]model.ObjectName // the Gateway of each Service in front, and of each ListenerSet
+	gatewayByObject map[model.ObjectRef]model.ObjectName // maps Gateway Services and ListenerSets to their Gateway
 
 	mu          sync.Mutex
-	pendingSets map[model.ObjectRef]*listenerOwner // the ListenerSets that wait in the queue bulk
+	pendingSets map[model.ObjectRef]*listenerOwner // the desired status of the ListenerSets in bulkQueue
 }
 
-// New makes a Writer. It does nothing before Run.
+// New returns a Writer. It does nothing until Run is called.
 func New(cfg Config) *Writer {
 	return &Writer{
 		cfg:             cfg,
@@ -75,9 +76,11 @@ func New(cfg Config) *Writer {
 
 // Run writes until ctx ends, and then returns nil.
 func (w *Writer) Run(ctx context.Context) error {
-	w.gatewayQueue, w.bulkQueue = newQueue("gateways", w.cfg.API), newQueue("routes", w.cfg.API)
+	w.gatewayQueue = newQueue("gateways", w.cfg.API)
+	w.bulkQueue = newQueue("routes", w.cfg.API)
 	w.classes = &classWriter{cfg: w.cfg, queue: w.gatewayQueue, kindMissing: wake.New()}
 	w.services = newServiceReconciler(w.cfg, w.gatewayQueue.limiter)
+
 	var workers sync.WaitGroup
 	defer workers.Wait()
 
@@ -132,7 +135,7 @@ func serviceRef(n model.ServiceName) model.ObjectRef {
 	return model.ObjectRef{Kind: "Service", ObjectName: n}
 }
 
-// enqueueGateways finds the Gateways that have changed, or whose Service or proxies have.
+// enqueueGateways queues each Gateway that has changed, or whose Service or proxies have changed.
 func (w *Writer) enqueueGateways(s *model.Snapshot) {
 	s.GatewayAPI.Gateways.Diff(w.lastSnapshot.GatewayAPI.Gateways, func(n model.ObjectName, old, g *model.Gateway) {
 		w.indexGateway(n, old, g)
@@ -144,8 +147,9 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 	}
 
 	changes := model.Diff(w.lastSnapshot, s)
-	affectsAll := changes.LoadBalancing || w.cfg.serviceProxyRuns(w.lastSnapshot) != w.cfg.serviceProxyRuns(s) ||
-		(changes.Nodes && w.cfg.ProxyService == model.ServiceName{})
+	serviceProxyChanged := w.cfg.serviceProxyRuns(w.lastSnapshot) != w.cfg.serviceProxyRuns(s)
+	proxyNodesChanged := changes.Nodes && w.cfg.ProxyService == model.ServiceName{}
+	affectsAll := changes.LoadBalancing || serviceProxyChanged || proxyNodesChanged
 	for _, c := range changes.Services {
 		affectsAll = affectsAll || c.Name == w.cfg.ProxyService
 		if n, ok := w.gatewayByObject[serviceRef(c.Name)]; ok {
@@ -158,6 +162,7 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 	}
 }
 
+// enqueueServed queues all Gateways that this process serves, once the initial sync has finished.
 func (w *Writer) enqueueServed(s *model.Snapshot) {
 	for n, g := range s.GatewayAPI.Gateways.All() {
 		if g.Served && s.Complete && s.GatewayAPI.Synced {
@@ -185,7 +190,7 @@ func (w *Writer) indexGateway(n model.ObjectName, old, g *model.Gateway) {
 	}
 }
 
-// enqueueStatuses finds the other objects that have changed, and all whose status has.
+// enqueueStatuses queues the classes, routes and policies that have changed, and every object whose status has changed.
 func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 	enqueueGatewayOf := func(owner model.ObjectRef) {
 		if n, ok := w.gatewayByObject[owner]; ok {
@@ -195,6 +200,7 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 			w.gatewayQueue.AddAfter(owner, coalesceDelay)
 		}
 	}
+
 	if !old.Synced && w.cfg.GatewayClass != "" {
 		w.gatewayQueue.Add(classRef(w.cfg.GatewayClass))
 	}

@@ -17,30 +17,32 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// A candidate reads the Lease after pauses of up to 2.2 times retryPeriod. If the leader ends, another process follows
-// after one pause. If its node fails, this takes leaseDuration and two pauses, which is just under 20 s. These times
-// hold for up to crowd candidates. They grow with more candidates, so that the API gets no more requests.
+// A candidate reads the Lease at intervals of up to 2.2 times retryPeriod. If the leader exits, another process takes
+// over after one interval. If the leader's node fails, that takes leaseDuration plus two intervals, just under 20 s.
+//
+// These durations apply for up to candidatesPerStep candidates. With more candidates they are scaled up, so that the
+// load on the API server stays the same.
 const (
 	candidatesPerStep = 100
 	leaseDuration     = 11 * time.Second
-	renewDeadline     = 7 * time.Second // a leader without the API stops after this and retryPeriod
+	renewDeadline     = 7 * time.Second // a leader that cannot reach the API stops after this plus retryPeriod
 	retryPeriod       = 2 * time.Second
 
-	candidacyPollInterval = 250 * time.Millisecond // whether a process that does not stand has become a candidate
+	candidacyPollInterval = 250 * time.Millisecond // how often a non-candidate checks whether it has become one
 )
 
-// Election is one job for the whole cluster. All fields must be set.
+// Election selects one process in the cluster to do a task. All fields are required.
 type Election struct {
 	Client   kubernetes.Interface
-	Lease    model.ObjectName // names the leader
-	Identity string           // of this process in the Lease, such as its node
-	// CandidateCount returns how many processes stand for election, or 0 if this one does not. It is called often. A
-	// leader stays in office, unless it was elected with a longer lease than is needed now.
+	Lease    model.ObjectName // the Lease that records the leader
+	Identity string           // identifies this process in the Lease, such as by its node name
+	// CandidateCount returns the number of candidates, or 0 if this process is not one. It is called often. A change does
+	// not affect the current leader, unless its lease duration is longer than is now needed.
 	CandidateCount func() int
 }
 
-// Run takes part in elections until ctx ends, and then returns nil. While this process is the leader, lead works, until
-// its context ends.
+// Run takes part in elections until ctx is canceled, and then returns nil. Each time this process becomes the leader,
+// Run calls lead, which must return when its context is canceled.
 func (e Election) Run(ctx context.Context, lead func(context.Context)) error {
 	for ctx.Err() == nil {
 		if scale := e.timeScale(); scale > 0 {
@@ -49,18 +51,18 @@ func (e Election) Run(ctx context.Context, lead func(context.Context)) error {
 			}
 			continue
 		}
-		_ = wake.Sleep(ctx, candidacyPollInterval) // the loop sees whether ctx has ended
+		_ = wake.Sleep(ctx, candidacyPollInterval) // the loop condition checks ctx
 	}
 	return nil
 }
 
-// timeScale is the factor for all times; 0 if this process does not stand.
+// timeScale returns the factor by which all election durations are multiplied, or 0 if this process is not a candidate.
 func (e Election) timeScale() time.Duration {
 	return time.Duration((e.CandidateCount() + candidatesPerStep - 1) / candidatesPerStep)
 }
 
-// runElection waits until this process is the leader, and then leads until it loses the lease or ctx ends. It stops waiting
-// when the factor slower changes.
+// runElection waits until this process is the leader, and then calls lead until it loses the lease or ctx is canceled.
+// It stops waiting if timeScale no longer returns scale.
 func (e Election) runElection(ctx context.Context, scale time.Duration, lead func(context.Context)) error {
 	lock := &resourcelock.LeaseLock{
 		Client:     NewLeaseClient(e.Client),
@@ -83,10 +85,10 @@ func (e Election) runElection(ctx context.Context, scale time.Duration, lead fun
 		return fmt.Errorf("prepare the leader election: %w", err)
 	}
 
-	// The lease is renewed until the work has ended, so that no two agents do it.
+	// Keep renewing the lease until lead has returned, so that two processes never do the work at once.
 	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
 	electorDone := make(chan struct{})
-	go func() { // ended by end, waited for below
+	go func() {
 		defer close(electorDone)
 		elector.Run(renewCtx)
 	}()
@@ -107,8 +109,11 @@ func (e Election) runElection(ctx context.Context, scale time.Duration, lead fun
 	return nil
 }
 
-// awaitLeadership returns the context of the lease once this process has won it, or nil if it stops waiting.
-func (e Election) awaitLeadership(ctx context.Context, scale time.Duration, leading <-chan context.Context) context.Context {
+// awaitLeadership waits until this process wins the election, and returns a context that is canceled when it loses the
+// lease. It returns nil if ctx is canceled or the time scale changes.
+func (e Election) awaitLeadership(
+	ctx context.Context, scale time.Duration, leading <-chan context.Context,
+) context.Context {
 	for {
 		select {
 		case <-ctx.Done():
@@ -123,8 +128,8 @@ func (e Election) awaitLeadership(ctx context.Context, scale time.Duration, lead
 	}
 }
 
-// resignIfLeaseTooLong calls resign when fewer processes stand than at the election. If this leader's node failed, they would
-// have to wait for its long lease to expire.
+// resignIfLeaseTooLong calls resign when the time scale drops below its value at the election. Otherwise, if this
+// leader's node failed, the remaining candidates would have to wait for its long lease to expire.
 func (e Election) resignIfLeaseTooLong(ctx context.Context, scale time.Duration, resign func()) {
 	for scale > 1 && wake.Sleep(ctx, retryPeriod) == nil {
 		if e.timeScale() < scale {
@@ -134,16 +139,20 @@ func (e Election) resignIfLeaseTooLong(ctx context.Context, scale time.Duration,
 	}
 }
 
-// releaseLease gives up the lease if this agent has it, so that another one follows at once. If that fails, the lease
-// expires. The elector could do the same (ReleaseOnCancel). But while the API does not answer, it would let the work go
-// on until the release has failed, and another agent would have the lease by then.
+// releaseLease gives up the lease if this process holds it, so that another one can take over at once. If that fails,
+// the lease expires.
+//
+// client-go's ReleaseOnCancel is not safe here: while the API is unreachable, it lets the work continue until the
+// release has failed, and by then another process may hold the lease.
 func releaseLease(lock resourcelock.Interface) {
 	ctx, cancel := context.WithTimeout(context.Background(), retryPeriod)
 	defer cancel()
+
 	record, _, err := lock.Get(ctx)
 	if err != nil || record.HolderIdentity != lock.Identity() {
 		return
 	}
+
 	now := metav1.Now()
 	_ = lock.Update(ctx, resourcelock.LeaderElectionRecord{
 		LeaderTransitions:    record.LeaderTransitions,

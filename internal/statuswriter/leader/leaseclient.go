@@ -12,8 +12,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// NewLeaseClient returns a client that creates Leases also with a right that is limited to their names. Argo CD does
-// not apply those of the chart.
+// NewLeaseClient returns a client that can create Leases even if RBAC limits the account to specific Lease names. This
+// is needed because Argo CD does not apply the Leases in the chart.
 func NewLeaseClient(client kubernetes.Interface) typed.LeasesGetter {
 	return fallbackLeasesGetter{client.CoordinationV1()}
 }
@@ -26,8 +26,8 @@ func (n fallbackLeasesGetter) Leases(namespace string) typed.LeaseInterface {
 
 type fallbackLeaseClient struct{ typed.LeaseInterface }
 
-// Create falls back to an update, which has the name in its path. Without a resourceVersion, the API takes it only for
-// a Lease that does not exist.
+// Create falls back to an update if creating is forbidden, because an update has the name in its URL, where RBAC can
+// match it. Without a resourceVersion, the API accepts the update only if the Lease does not exist.
 func (c fallbackLeaseClient) Create(ctx context.Context, l *coordinationv1.Lease,
 	o metav1.CreateOptions) (*coordinationv1.Lease, error) {
 	created, err := c.LeaseInterface.Create(kube.MarkOptional(ctx), l, o)

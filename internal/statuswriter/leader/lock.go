@@ -11,20 +11,11 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// AcquireLock waits until this process has the Lease, or until ctx ends. It keeps the Lease until done is called. If
-// the Lease may not be read or created, as with older manifests, AwaitTurn returns that error. done is never nil.
+// AcquireLock blocks until this process holds the Lease or ctx is canceled, and keeps the Lease until done is called.
+// It returns an error if the Lease cannot be read or created, as with older RBAC manifests. done is never nil.
 func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
-	for leases := NewLeaseClient(e.Client).Leases(e.Lease.Namespace); ; {
-		if _, err = leases.Get(ctx, e.Lease.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
-			_, err = leases.Create(ctx, &coordinationv1.Lease{
-				ObjectMeta: metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name}}, metav1.CreateOptions{})
-		}
-		if err == nil {
-			break
-		}
-		if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) || wake.Sleep(ctx, retryPeriod) != nil {
-			return func() {}, err
-		}
+	if err := e.ensureLeaseExists(ctx); err != nil {
+		return func() {}, err
 	}
 
 	electionCtx, resign := context.WithCancel(context.WithoutCancel(ctx))
@@ -32,9 +23,35 @@ func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		defer win()
-		_ = e.Run(electionCtx, func(leading context.Context) { win(); <-leading.Done() }) // it only fails for wrong times
+		_ = e.Run(electionCtx, func(leading context.Context) { // fails only for invalid durations
+			win()
+			<-leading.Done()
+		})
 	})
 
 	<-won.Done()
-	return func() { resign(); running.Wait() }, nil
+	return func() {
+		resign()
+		running.Wait()
+	}, nil
+}
+
+// ensureLeaseExists creates the Lease if it is missing. It retries until ctx is canceled, except after a NotFound or
+// Forbidden error.
+func (e Election) ensureLeaseExists(ctx context.Context) error {
+	leases := NewLeaseClient(e.Client).Leases(e.Lease.Namespace)
+	for {
+		_, err := leases.Get(ctx, e.Lease.Name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name}}
+			_, err = leases.Create(ctx, lease, metav1.CreateOptions{})
+		}
+		if err == nil || apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
+			return err
+		}
+
+		if wake.Sleep(ctx, retryPeriod) != nil {
+			return err
+		}
+	}
 }

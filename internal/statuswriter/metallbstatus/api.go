@@ -19,7 +19,7 @@ import (
 
 const (
 	requestTimeout = 30 * time.Second
-	pageSize       = 200 // so that a list takes little memory
+	pageSize       = 200 // limits the memory that a list needs
 )
 
 func (t *kindWriter) resourceClient() dynamic.ResourceInterface {
@@ -28,7 +28,8 @@ func (t *kindWriter) resourceClient() dynamic.ResourceInterface {
 
 // forEachObject calls yield for every object that minato or MetalLB has written.
 func (t *kindWriter) forEachObject(ctx context.Context, yield func(statusObject)) error {
-	for options := (metav1.ListOptions{LabelSelector: nameLabel, Limit: pageSize}); ; {
+	options := metav1.ListOptions{LabelSelector: nameLabel, Limit: pageSize}
+	for {
 		timeoutCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 		page, err := t.resourceClient().List(timeoutCtx, options)
 		cancel()
@@ -39,7 +40,7 @@ func (t *kindWriter) forEachObject(ctx context.Context, yield func(statusObject)
 		for _, u := range page.Items {
 			var o statusObject
 			if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &o) != nil {
-				o = statusObject{Metadata: metadata{Name: u.GetName()}} // so it counts as stale
+				o = statusObject{Metadata: metadata{Name: u.GetName()}} // an object that cannot be decoded counts as stale
 			}
 			yield(o)
 		}
@@ -51,15 +52,17 @@ func (t *kindWriter) forEachObject(ctx context.Context, yield func(statusObject)
 	}
 }
 
-// create makes an object without a status, which the API takes only in a request of its own.
+// create creates an object without its status, which the API accepts only in a separate request.
 func (t *kindWriter) create(ctx context.Context, o statusObject) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	u := &unstructured.Unstructured{}
 	u.SetAPIVersion(metallb.APIVersion)
 	u.SetKind(t.name)
 	u.SetName(o.Metadata.Name)
 	u.SetLabels(o.Metadata.Labels)
+
 	if _, err := t.resourceClient().Create(ctx, u, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create %s: %w", o.Metadata.Name, err)
 	}
@@ -76,7 +79,7 @@ func (t *kindWriter) setStatus(ctx context.Context, o statusObject) error {
 		Value objectStatus `json:"value"`
 	}
 
-	patch, err := json.Marshal([]operation{{"add", "/status", o.Status}}) // replaces the whole status
+	patch, err := json.Marshal([]operation{{Op: "add", Path: "/status", Value: o.Status}}) // replaces the whole status
 	if err == nil {
 		_, err = t.resourceClient().Patch(ctx, o.Metadata.Name, types.JSONPatchType, patch, metav1.PatchOptions{}, "status")
 	}

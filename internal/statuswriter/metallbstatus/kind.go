@@ -21,28 +21,40 @@ const (
 	namespaceLabel = "metallb.io/service-namespace"
 )
 
-// statusKind is one of the two kinds of objects.
+// statusKind describes one of the two kinds that this package writes: ServiceL2Status or ServiceBGPStatus.
 type statusKind struct {
 	name, plural, prefix string
-	// appliesToAddress reports whether an address has objects of this kind.
+	// appliesToAddress reports whether an announced address gets objects of this kind.
 	appliesToAddress func(*announce.Announcement) bool
-	// appliesToPool reports whether a pool may have such addresses.
+	// appliesToPool reports whether the addresses of a pool can get objects of this kind.
 	appliesToPool func(model.Pool) bool
 	// announcingNodes yields each node that announces the addresses of a Service, with its interfaces or its peers.
 	announcingNodes func(*model.Snapshot, []*announce.Announcement) iter.Seq2[string, []string]
 }
 
 func layer2Kind() statusKind {
-	return statusKind{"ServiceL2Status", "servicel2statuses", "l2-",
-		func(a *announce.Announcement) bool { return a.Node != "" },
-		func(p model.Pool) bool { return !p.IsBGPOnly() }, layer2Announcers}
+	return statusKind{
+		name:             "ServiceL2Status",
+		plural:           "servicel2statuses",
+		prefix:           "l2-",
+		appliesToAddress: func(a *announce.Announcement) bool { return a.Node != "" },
+		appliesToPool:    func(p model.Pool) bool { return !p.IsBGPOnly() },
+		announcingNodes:  layer2Announcers,
+	}
 }
 
 func bgpKind() statusKind {
-	return statusKind{"ServiceBGPStatus", "servicebgpstatuses", "bgp-", (*announce.Announcement).UsesBGP,
-		func(p model.Pool) bool { return len(p.BGP) > 0 }, bgpAdvertisers}
+	return statusKind{
+		name:             "ServiceBGPStatus",
+		plural:           "servicebgpstatuses",
+		prefix:           "bgp-",
+		appliesToAddress: (*announce.Announcement).UsesBGP,
+		appliesToPool:    func(p model.Pool) bool { return len(p.BGP) > 0 },
+		announcingNodes:  bgpAdvertisers,
+	}
 }
 
+// layer2Announcers yields each node that announces one of the addresses on layer 2, with its interfaces.
 func layer2Announcers(_ *model.Snapshot, announcements []*announce.Announcement) iter.Seq2[string, []string] {
 	return func(yield func(string, []string) bool) {
 		for i, a := range announcements {
@@ -54,6 +66,7 @@ func layer2Announcers(_ *model.Snapshot, announcements []*announce.Announcement)
 	}
 }
 
+// bgpAdvertisers yields each node that advertises one of the addresses over BGP, with its peers.
 func bgpAdvertisers(s *model.Snapshot, announcements []*announce.Announcement) iter.Seq2[string, []string] {
 	return func(yield func(string, []string) bool) {
 		if len(announcements) == 0 {
@@ -81,7 +94,7 @@ func peersOfNode(s *model.Snapshot, node string, announcements []*announce.Annou
 	return slices.Compact(peers)
 }
 
-// announcementsOf returns those of a Service that have objects of this kind. svc may be nil.
+// announcementsOf returns the announcements of a Service that get objects of this kind. svc may be nil.
 func (k statusKind) announcementsOf(svc *model.Service, plan *announce.Plan) (announcements []*announce.Announcement) {
 	if svc == nil || svc.Type != model.TypeLoadBalancer {
 		return nil
@@ -94,7 +107,8 @@ func (k statusKind) announcementsOf(svc *model.Service, plan *announce.Plan) (an
 	return announcements
 }
 
-// objectName is the same in every process, so that two leaders never make two objects for one Service and node.
+// objectName returns the name of the object for a Service and a node. The name is deterministic, so that two leaders
+// never create duplicates.
 func (k statusKind) objectName(service model.ServiceName, node string) string {
 	sum := sha256.Sum256([]byte(service.String() + "/" + node))
 	return k.prefix + hex.EncodeToString(sum[:10])
@@ -124,13 +138,17 @@ type interfaceInfo struct {
 	Name string `json:"name"`
 }
 
+// newObject returns the object for a Service and a node. details are its BGP peers or its interfaces, depending on the
+// kind.
 func (k statusKind) newObject(service model.ServiceName, node string, details []string) statusObject {
 	o := statusObject{
 		Status: objectStatus{Node: node, ServiceName: service.Name, ServiceNamespace: service.Namespace},
-		Metadata: metadata{k.objectName(service, node),
-			map[string]string{nameLabel: service.Name, namespaceLabel: service.Namespace}},
+		Metadata: metadata{
+			Name:   k.objectName(service, node),
+			Labels: map[string]string{nameLabel: service.Name, namespaceLabel: service.Namespace},
+		},
 	}
-	if len(node) <= validation.LabelValueMaxLength { // the name of a node may be longer
+	if len(node) <= validation.LabelValueMaxLength { // node names can be too long for a label
 		o.Metadata.Labels[nodeLabel] = node
 	}
 	if k.name == bgpKind().name {
@@ -144,7 +162,6 @@ func (k statusKind) newObject(service model.ServiceName, node string, details []
 	return o
 }
 
-// peersOrInterfaces returns the peers or the interfaces.
 func (c objectStatus) peersOrInterfaces() []string {
 	names := c.Peers
 	for _, i := range c.Interfaces {
@@ -153,7 +170,7 @@ func (c objectStatus) peersOrInterfaces() []string {
 	return names
 }
 
-// digest stands for the peers or the interfaces of an object. It is 0 if they are not known.
+// digest is a hash of the peers or interfaces of an object. It is 0 if they are unknown.
 type digest uint64
 
 func digestOf(details []string) digest {

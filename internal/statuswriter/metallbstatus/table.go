@@ -17,25 +17,25 @@ import (
 	"minato/internal/model"
 )
 
-// kindWriter has the objects of one kind.
+// kindWriter tracks and writes the objects of one kind.
 type kindWriter struct {
 	statusKind
 	cfg     Config
 	limiter *rate.Limiter
 
 	objectsByService map[model.ServiceName][]knownObject // nil until the objects were listed
-	objectCount      int                                 // in have
-	staleNames       []string                            // names of objects that are not in have, to be deleted
-	queue            []model.ServiceName                 // whose objects may differ from the plan
+	objectCount      int                                 // number of objects in objectsByService
+	staleNames       []string                            // objects to delete that are not in objectsByService
+	queue            []model.ServiceName                 // Services whose objects may differ from the plan
 	queued           map[model.ServiceName]bool
 	full             bool // an object was left out because of MaxObjects
 
 	listAt, resumeAt time.Time
-	retryDelay       time.Duration                // after the last failure
+	retryDelay       time.Duration                // the current backoff after failures
 	loggedReasons    map[metav1.StatusReason]bool // each kind of failure is logged once
 }
 
-// knownObject is an object in the API.
+// knownObject is what a kindWriter remembers about an object that exists in the API.
 type knownObject struct {
 	node    string
 	details digest
@@ -45,6 +45,7 @@ func newKindWriter(k statusKind, cfg Config, limit *rate.Limiter) *kindWriter {
 	return &kindWriter{statusKind: k, cfg: cfg, limiter: limit, loggedReasons: map[metav1.StatusReason]bool{}}
 }
 
+// reset drops everything known about the objects, so that they are listed again.
 func (t *kindWriter) reset() {
 	t.objectsByService = nil
 	t.objectCount = 0
@@ -55,7 +56,8 @@ func (t *kindWriter) reset() {
 	t.setFull(false)
 }
 
-// relistIfDue reads the objects if that is due, and then queues all Services.
+// relistIfDue lists the objects again once the relist interval has passed, and queues all Services that have objects or
+// addresses.
 func (t *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
 	if now := time.Now(); now.Before(t.listAt) || now.Before(t.resumeAt) {
 		return
@@ -69,7 +71,8 @@ func (t *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
 			t.staleNames = append(t.staleNames, o.Metadata.Name)
 			return
 		}
-		t.objectsByService[service] = append(t.objectsByService[service], knownObject{o.Status.Node, digestOf(o.Status.peersOrInterfaces())})
+		known := knownObject{node: o.Status.Node, details: digestOf(o.Status.peersOrInterfaces())}
+		t.objectsByService[service] = append(t.objectsByService[service], known)
 		t.objectCount++
 		t.enqueue(service)
 	})
@@ -92,11 +95,12 @@ func (t *kindWriter) enqueue(service model.ServiceName) {
 		t.queued = map[model.ServiceName]bool{}
 	}
 	if !t.queued[service] {
-		t.queued[service], t.queue = true, append(t.queue, service)
+		t.queued[service] = true
+		t.queue = append(t.queue, service)
 	}
 }
 
-// enqueueServicesOf queues the Services of announcements, which may be nil.
+// enqueueServicesOf queues the Services that use the announcements. It skips nil announcements.
 func (t *kindWriter) enqueueServicesOf(announcements ...*announce.Announcement) {
 	for _, a := range announcements {
 		if t.objectsByService != nil && a != nil && t.appliesToAddress(a) {
@@ -107,15 +111,17 @@ func (t *kindWriter) enqueueServicesOf(announcements ...*announce.Announcement) 
 	}
 }
 
-// enqueueChangedOnNode queues the Services whose routes at one node differ from their objects. It does not look at the other
-// nodes, so that a change of a node does not cost Services times nodes.
+// enqueueChangedOnNode queues the Services whose routes on one node differ from their objects. It ignores the other
+// nodes, so that a node change does not cost O(Services × nodes).
 func (t *kindWriter) enqueueChangedOnNode(node string, s *model.Snapshot, plan *announce.Plan) {
 	for svc := range s.Services() {
 		i := t.indexOfNode(svc.Name, node)
-		switch peers := peersOfNode(s, node, t.announcementsOf(svc, plan)); {
-		case i < 0 && len(peers) > 0 && t.objectCount >= t.cfg.MaxObjects:
+		peers := peersOfNode(s, node, t.announcementsOf(svc, plan))
+		missing := i < 0 && len(peers) > 0
+		switch {
+		case missing && t.objectCount >= t.cfg.MaxObjects:
 			t.setFull(true)
-		case i < 0 && len(peers) > 0, i >= 0 && t.objectsByService[svc.Name][i].details != digestOf(peers):
+		case missing, i >= 0 && t.objectsByService[svc.Name][i].details != digestOf(peers):
 			t.enqueue(svc.Name)
 		}
 	}
@@ -125,24 +131,27 @@ func (t *kindWriter) indexOfNode(service model.ServiceName, node string) int {
 	return slices.IndexFunc(t.objectsByService[service], func(w knownObject) bool { return w.node == node })
 }
 
-// errWriteDeferred says that the rate allows no more writes now.
+// errWriteDeferred means that a write cannot be sent now, usually because of the rate limit.
 var errWriteDeferred = errors.New("too many writes")
 
-// rateLimitDelay is the time between two rounds while objects wait for the rate.
+// rateLimitDelay is how long to wait before continuing when the rate limit has deferred a write.
 const rateLimitDelay = 200 * time.Millisecond
 
-// processQueue works on the queue as far as the rate allows, and returns the time after which it has more to do.
+// processQueue deletes stale objects and reconciles queued Services as far as the rate limit allows. It returns the
+// delay until it should be called again.
 func (t *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan *announce.Plan) (again time.Duration) {
 	for t.objectsByService != nil && !time.Now().Before(t.resumeAt) {
 		var err error
 		switch {
-		case len(t.staleNames) > 0: // first, because the name of one may be needed again
-			if err = t.writeIfAllowed(ctx, func() error { return t.delete(ctx, t.staleNames[0]) }); err != errWriteDeferred {
+		case len(t.staleNames) > 0: // delete these first, because their names may be needed again
+			err = t.writeIfAllowed(ctx, func() error { return t.delete(ctx, t.staleNames[0]) })
+			if err != errWriteDeferred {
 				t.staleNames = t.staleNames[1:] // after a failure, the next list finds it again
 			}
 		case len(t.queue) > 0:
 			service := t.queue[0]
-			if err = t.reconcile(ctx, s, plan, service); err != errWriteDeferred {
+			err = t.reconcile(ctx, s, plan, service)
+			if err != errWriteDeferred {
 				t.queue = t.queue[1:]
 				delete(t.queued, service)
 			}
@@ -150,7 +159,7 @@ func (t *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan *
 				t.enqueue(service)
 			}
 		default:
-			// frees their memory
+			// All work is done; release the memory of the queues.
 			t.staleNames = nil
 			t.queue = nil
 			t.queued = nil
@@ -159,19 +168,23 @@ func (t *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan *
 
 		if err == errWriteDeferred {
 			return rateLimitDelay
-		} else if err != nil {
+		}
+		if err != nil {
 			t.handleFailure(ctx, s, err)
 		}
 	}
 	return max(time.Until(t.resumeAt), time.Millisecond)
 }
 
-// writeIfAllowed makes a write if the rate allows it. It also stops a round that MetalLB's start has overtaken.
+// writeIfAllowed calls write if the rate limit allows it, and otherwise returns errWriteDeferred. It also defers the
+// write if ctx is canceled, load balancing is off, or MetalLB has started in the meantime.
 func (t *kindWriter) writeIfAllowed(ctx context.Context, write func() error) error {
-	if l := t.cfg.Source.Current().LoadBalancing; ctx.Err() != nil || l == nil ||
-		l.OtherLoadBalancer != "" || !t.limiter.Allow() {
+	lb := t.cfg.Source.Current().LoadBalancing
+	responsible := lb != nil && lb.OtherLoadBalancer == ""
+	if ctx.Err() != nil || !responsible || !t.limiter.Allow() {
 		return errWriteDeferred
 	}
+
 	err := write()
 	if err == nil {
 		t.retryDelay = 0
@@ -179,10 +192,11 @@ func (t *kindWriter) writeIfAllowed(ctx context.Context, write func() error) err
 	return err
 }
 
-// reconcile makes the objects of one Service follow the plan.
+// reconcile creates, updates and deletes the objects of one Service to match the plan.
 func (t *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *announce.Plan,
 	service model.ServiceName) error {
-	wanted := maps.Collect(t.announcingNodes(s, t.announcementsOf(s.Service(service), plan)))
+	announcements := t.announcementsOf(s.Service(service), plan)
+	wanted := maps.Collect(t.announcingNodes(s, announcements))
 	for _, w := range slices.Clone(t.objectsByService[service]) {
 		if _, keep := wanted[w.node]; keep {
 			continue
@@ -194,7 +208,8 @@ func (t *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *ann
 	}
 
 	for node, details := range wanted {
-		switch i := t.indexOfNode(service, node); {
+		i := t.indexOfNode(service, node)
+		switch {
 		case i < 0 && t.objectCount >= t.cfg.MaxObjects:
 			t.setFull(true)
 		case i < 0 || t.objectsByService[service][i].details != digestOf(details):
@@ -206,7 +221,9 @@ func (t *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *ann
 	return nil
 }
 
-func (t *kindWriter) createOrUpdate(ctx context.Context, service model.ServiceName, node string, details []string) error {
+func (t *kindWriter) createOrUpdate(
+	ctx context.Context, service model.ServiceName, node string, details []string,
+) error {
 	o := t.newObject(service, node, details)
 	if t.indexOfNode(service, node) < 0 {
 		if err := t.create(ctx, o); err != nil {
@@ -217,7 +234,8 @@ func (t *kindWriter) createOrUpdate(ctx context.Context, service model.ServiceNa
 	}
 
 	err := t.setStatus(ctx, o)
-	switch w := &t.objectsByService[service][t.indexOfNode(service, node)]; {
+	w := &t.objectsByService[service][t.indexOfNode(service, node)]
+	switch {
 	case apierrors.IsNotFound(err): // somebody has deleted it
 		t.forgetObject(service, node)
 	case err != nil:
@@ -237,7 +255,8 @@ func (t *kindWriter) forgetObject(service model.ServiceName, node string) {
 	t.objectCount--
 }
 
-// handleFailure pauses the work, since the cause most likely concerns all objects. Only an invalid object is skipped instead.
+// handleFailure backs off, because the cause of an error most likely affects all objects. An invalid object is only
+// skipped. Each reason is logged once, and only if a pool uses this kind.
 func (t *kindWriter) handleFailure(ctx context.Context, s *model.Snapshot, err error) {
 	if !apierrors.IsInvalid(err) {
 		t.retryDelay = min(max(2*t.retryDelay, t.cfg.RetryDelay), 60*t.cfg.RetryDelay)
@@ -250,21 +269,23 @@ func (t *kindWriter) handleFailure(ctx context.Context, s *model.Snapshot, err e
 	}
 
 	t.loggedReasons[reason] = true
-	switch text := t.name + " objects are not written"; {
-	case apierrors.IsNotFound(err):
+	text := t.name + " objects are not written"
+	if apierrors.IsNotFound(err) {
 		t.cfg.Log.Info(text+", because their CRD or their namespace is missing; addresses work without them",
 			"namespace", t.cfg.Namespace, "error", err)
-	default:
-		t.cfg.Log.Warn(text+"; addresses work without them", "namespace", t.cfg.Namespace, "error", err)
+		return
 	}
+	t.cfg.Log.Warn(text+"; addresses work without them", "namespace", t.cfg.Namespace, "error", err)
 }
 
+// setFull shows or clears the finding that MaxObjects has been reached.
 func (t *kindWriter) setFull(full bool) {
 	if full == t.full {
 		return
 	}
-	var findings []status.Observation
 	t.full = full
+
+	var findings []status.Observation
 	if full {
 		findings = append(findings, status.Observation{
 			Part: t.name,

@@ -1,8 +1,8 @@
 // Package metallbstatus writes MetalLB's ServiceL2Status and ServiceBGPStatus: one object for each Service and each
 // node that announces it. They show the plan, and not the state of sessions.
 //
-// The objects are only for readers, so nothing waits for them. The writer does not watch them, and remembers only a
-// digest of each one. It lists them at its start and from time to time, to find those that are stale or missing.
+// The objects are purely informational, so nothing waits for them. The writer does not watch them, and remembers only a
+// digest of each one. It lists them at startup and periodically, to find stale and missing objects.
 package metallbstatus
 
 import (
@@ -20,32 +20,33 @@ import (
 	"minato/internal/statuswriter"
 )
 
-// Config is what a Writer works with. API and Namespace must be set.
+// Config configures a Writer. API and Namespace are required.
 type Config struct {
 	statuswriter.API
-	Namespace string // of the pools
+	Namespace string // the namespace of the address pools
 
-	WritesPerSecond int           // objects that are written or deleted: 20, after a burst of twice as many
-	MaxObjects      int           // of each kind: 20,000
-	RetryDelay      time.Duration // first pause after a failure, which doubles up to 60 times as long: 1 s
-	RelistInterval  time.Duration // 30 min
+	WritesPerSecond int           // limits writes and deletions, with a burst of twice as many; default 20
+	MaxObjects      int           // per kind; default 20,000
+	RetryDelay      time.Duration // initial backoff, which doubles up to 60 times this value; default 1 s
+	RelistInterval  time.Duration // default 30 min
 }
 
-// Writer keeps the objects of both kinds at what package announce plans.
+// Writer keeps the objects of both kinds in sync with the plan from package announce.
 type Writer struct {
 	cfg     Config
 	l2, bgp *kindWriter
-	// lastSnapshot and plan are nil while no kind can be written, so that they take no memory then.
+	// lastSnapshot and plan are nil while neither kind can be written, to save memory.
 	lastSnapshot *model.Snapshot
 	plan         *announce.Plan
 }
 
-// New makes a Writer. It does nothing before Run.
+// New returns a Writer. It does nothing until Run is called.
 func New(cfg Config) *Writer {
 	cfg.WritesPerSecond = cmp.Or(cfg.WritesPerSecond, 20)
 	cfg.MaxObjects = cmp.Or(cfg.MaxObjects, 20_000)
 	cfg.RetryDelay = cmp.Or(cfg.RetryDelay, time.Second)
 	cfg.RelistInterval = cmp.Or(cfg.RelistInterval, 30*time.Minute)
+
 	limit := rate.NewLimiter(rate.Limit(cfg.WritesPerSecond), 2*cfg.WritesPerSecond)
 	return &Writer{cfg: cfg, l2: newKindWriter(layer2Kind(), cfg, limit), bgp: newKindWriter(bgpKind(), cfg, limit)}
 }
@@ -64,7 +65,8 @@ func (w *Writer) Run(ctx context.Context) error {
 			w.reset()
 			return 0
 		}
-		slices.Reverse(kinds) // the kinds share the rate
+
+		slices.Reverse(kinds) // alternate the order, because the kinds share the rate limit
 		for _, t := range kinds {
 			t.relistIfDue(ctx, s)
 		}
@@ -79,7 +81,7 @@ func (w *Writer) reset() {
 	w.bgp.reset()
 }
 
-// updatePlan plans a snapshot, and queues the Services whose objects may differ now.
+// updatePlan computes the announcement plan for a snapshot, and queues the Services whose objects may have changed.
 func (w *Writer) updatePlan(s *model.Snapshot) {
 	last := w.lastSnapshot
 	oldPlan := w.plan
@@ -87,15 +89,16 @@ func (w *Writer) updatePlan(s *model.Snapshot) {
 	case w.l2.objectsByService == nil && w.bgp.objectsByService == nil:
 		w.lastSnapshot, w.plan = nil, nil
 		return
-	case oldPlan == nil: // table.relistIfDue has queued all Services
+	case oldPlan == nil: // relistIfDue has already queued all Services
 		w.lastSnapshot, w.plan = s, announce.New(s)
 		return
 	}
 
 	w.lastSnapshot, w.plan = s, oldPlan.Next(s)
 	w.plan.Diff(oldPlan, func(_ netip.Addr, old, new *announce.Announcement) {
-		if old == nil || new == nil || old.Node != new.Node || !slices.Equal(old.Interfaces, new.Interfaces) ||
-			!slices.Equal(old.Services, new.Services) {
+		changed := old == nil || new == nil || old.Node != new.Node ||
+			!slices.Equal(old.Interfaces, new.Interfaces) || !slices.Equal(old.Services, new.Services)
+		if changed {
 			w.l2.enqueueServicesOf(old, new)
 		}
 	})

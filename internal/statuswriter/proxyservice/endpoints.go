@@ -10,17 +10,18 @@ import (
 	"minato/internal/model"
 )
 
-// ProxyNode is a node whose proxy listens for a front.
+// ProxyNode is a node together with the ports on which its proxy listens.
 type ProxyNode[P comparable] struct {
 	*model.Node
 	Ports P
 }
 
-// ProxyNodes returns the nodes behind a front. listens returns the ports of a node's proxy, which are zero if it has
-// none. Nodes that are not Ready count only if none is, as after the machine was suspended.
+// ProxyNodes returns the nodes that should be the endpoints of a proxy Service. listens returns the ports of a node's
+// proxy, or the zero value if it has none. NotReady nodes are used only if no node is Ready, as after the machine was
+// suspended.
 //
-// While a proxy starts, its ports are not known, and it keeps those in had. Otherwise the front would lose all its
-// endpoints at every start, and its address would go from node to node.
+// While a proxy is starting, its ports are unknown and are taken from previous. Otherwise the Service would lose all
+// endpoints at every restart, and its address would move from node to node.
 func ProxyNodes[P comparable](s *model.Snapshot, previous map[string]P,
 	listens func(node string) (ports P, known bool)) []ProxyNode[P] {
 	var none P
@@ -34,20 +35,27 @@ func ProxyNodes[P comparable](s *model.Snapshot, previous map[string]P,
 			byReady[n.Ready] = append(byReady[n.Ready], ProxyNode[P]{n, ports})
 		}
 	}
-	return byReady[len(byReady[true]) > 0]
+
+	if len(byReady[true]) > 0 {
+		return byReady[true]
+	}
+	return byReady[false]
 }
 
-// Endpoints returns the endpoints of one IP family, each once, in the order of their addresses. It is never nil.
+// Endpoints converts the backends of one IP family to endpoints, sorted by address and without duplicates. The result
+// is never nil.
 func Endpoints(ipv6 bool, from ...*model.BackendSlice) []discoveryv1.Endpoint {
 	var backends []model.Backend
 	for _, slice := range from {
 		backends = append(backends, slice.Backends...)
 	}
+
 	backends = slices.DeleteFunc(backends, func(b model.Backend) bool { return b.Addr.Addr().Is6() != ipv6 })
 	slices.SortStableFunc(backends, func(a, b model.Backend) int { return a.Addr.Addr().Compare(b.Addr.Addr()) })
+	backends = slices.CompactFunc(backends, func(a, b model.Backend) bool { return a.Addr.Addr() == b.Addr.Addr() })
+
 	endpoints := []discoveryv1.Endpoint{}
-	for _, b := range slices.CompactFunc(backends,
-		func(a, b model.Backend) bool { return a.Addr.Addr() == b.Addr.Addr() }) {
+	for _, b := range backends {
 		endpoints = append(endpoints, toEndpoint(b))
 	}
 	return endpoints

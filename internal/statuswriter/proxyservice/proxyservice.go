@@ -1,8 +1,8 @@
-// Package proxyservice writes a front, which is a Service before the proxies, and its EndpointSlices. The writers of
-// Ingresses and Gateways decide what their fronts contain.
+// Package proxyservice writes the Services that send traffic to minato's proxies, and their EndpointSlices. The Ingress
+// and Gateway writers decide what these objects contain.
 //
-// Each object is read first, and written with the resource version that was read. So a late snapshot causes no second
-// write, and a change in between is a conflict. This needs the verbs get, create, update and delete.
+// Each object is read first, and written with the resource version that was read. So a stale snapshot causes no second
+// write, and a concurrent change causes a conflict. This needs the RBAC verbs get, create, update and delete.
 package proxyservice
 
 import (
@@ -20,15 +20,16 @@ import (
 	"minato/internal/model"
 )
 
-// Writer writes the fronts of one manager.
+// Writer writes proxy Services and their EndpointSlices under one field manager.
 type Writer struct {
 	Client       kubernetes.Interface
-	FieldManager string                  // the field manager, and the label managed-by of the EndpointSlices
-	RateLimiter  flowcontrol.RateLimiter // counts objects
+	FieldManager string                  // also the value of the EndpointSlices' managed-by label
+	RateLimiter  flowcontrol.RateLimiter // takes one token per object
 }
 
-// Write reads the Service with the name of initial, lets shape change it, and writes it if it differs. A missing
-// Service starts as initial. If shape returns false, nothing is written. sent reports whether a write was attempted.
+// Write reads the Service named like initial, lets mutate change it, and writes it if it differs. If the Service does
+// not exist, mutate gets a copy of initial. If mutate returns false, nothing is written. sent reports whether a write
+// was attempted.
 func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 	mutate func(*corev1.Service) bool) (sent bool, err error) {
 	if err := w.RateLimiter.Wait(ctx); err != nil {
@@ -44,19 +45,24 @@ func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 		return false, err
 	}
 
-	switch svc := live.DeepCopy(); {
-	case !mutate(svc), !missing && reflect.DeepEqual(svc, live):
+	svc := live.DeepCopy()
+	if !mutate(svc) {
 		return false, nil
+	}
+
+	switch {
 	case missing:
 		_, err = services.Create(ctx, svc, metav1.CreateOptions{FieldManager: w.FieldManager})
+	case reflect.DeepEqual(svc, live):
+		return false, nil
 	default:
 		_, err = services.Update(ctx, svc, metav1.UpdateOptions{FieldManager: w.FieldManager})
 	}
 	return true, err
 }
 
-// Delete deletes a Service that the caller owns. Its EndpointSlices go first, because no snapshot would show them
-// without their Service.
+// Delete deletes a Service if owns returns true for it. It deletes the EndpointSlices first, because snapshots do not
+// show slices without their Service.
 func (w Writer) Delete(ctx context.Context, name model.ServiceName, sliceNames []string,
 	owns func(*corev1.Service) bool) error {
 	if err := w.RateLimiter.Wait(ctx); err != nil {
@@ -66,7 +72,8 @@ func (w Writer) Delete(ctx context.Context, name model.ServiceName, sliceNames [
 	services := w.Client.CoreV1().Services(name.Namespace)
 	live, err := services.Get(ctx, name.Name, metav1.GetOptions{})
 	if err == nil && owns(live) {
-		if err = w.deleteSlices(ctx, name.Namespace, sliceNames); err == nil {
+		err = w.deleteSlices(ctx, name.Namespace, sliceNames)
+		if err == nil {
 			err = services.Delete(ctx, name.Name, metav1.DeleteOptions{
 				Preconditions: &metav1.Preconditions{UID: &live.UID, ResourceVersion: &live.ResourceVersion}})
 		}
@@ -83,7 +90,7 @@ func IsWriteConflict(err error) bool {
 	return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err)
 }
 
-// APIProtocol returns a protocol as the API writes it.
+// APIProtocol converts a protocol to its Kubernetes API type.
 func APIProtocol(p model.Protocol) corev1.Protocol {
 	return corev1.Protocol(strings.ToUpper(p.String()))
 }

@@ -16,8 +16,10 @@ import (
 	"minato/internal/source"
 )
 
-// NewSlice returns an EndpointSlice of a front, without ports and endpoints.
-func (w Writer) NewSlice(service model.ServiceName, name string, family discoveryv1.AddressType) *discoveryv1.EndpointSlice {
+// NewSlice returns an EndpointSlice for a Service, without ports and endpoints.
+func (w Writer) NewSlice(
+	service model.ServiceName, name string, family discoveryv1.AddressType,
+) *discoveryv1.EndpointSlice {
 	return &discoveryv1.EndpointSlice{
 		AddressType: family,
 		ObjectMeta: metav1.ObjectMeta{
@@ -28,7 +30,7 @@ func (w Writer) NewSlice(service model.ServiceName, name string, family discover
 	}
 }
 
-// ManagedSlices returns the EndpointSlices that a Service has from this Writer, by name. svc may be nil.
+// ManagedSlices returns the EndpointSlices of a Service that this Writer manages, by name. svc may be nil.
 func (w Writer) ManagedSlices(svc *model.Service) map[string]*model.BackendSlice {
 	if svc == nil {
 		return nil
@@ -42,7 +44,7 @@ func (w Writer) ManagedSlices(svc *model.Service) map[string]*model.BackendSlice
 	return managed
 }
 
-// WriteSlices writes the wanted slices of a Service, and then deletes the others that it has from this Writer. have
+// WriteSlices writes the wanted slices of a Service, and then deletes its other slices that this Writer manages. have
 // may be nil.
 func (w Writer) WriteSlices(ctx context.Context, have *model.Service, want []*discoveryv1.EndpointSlice) (err error) {
 	stale := w.ManagedSlices(have)
@@ -54,21 +56,22 @@ func (w Writer) WriteSlices(ctx context.Context, have *model.Service, want []*di
 		}
 		delete(stale, slice.Name)
 	}
+
 	if len(stale) == 0 {
 		return err
 	}
 	return errors.Join(err, w.deleteSlices(ctx, have.Name.Namespace, slices.Collect(maps.Keys(stale))))
 }
 
-// IsSliceUpToDate reports whether a slice, which may be nil, sends connections where the wanted one does.
+// IsSliceUpToDate reports whether have routes connections the same way as want. have may be nil.
 func IsSliceUpToDate(have *model.BackendSlice, want *discoveryv1.EndpointSlice) bool {
-	converted, _ := source.ConvertEndpointSlice(want) // NewSlice has named its Service
+	converted, _ := source.ConvertEndpointSlice(want) // cannot fail: NewSlice has set the Service label
 	return have != nil && have.Shares == converted.Slice.Shares && have.ManagedBy == converted.Slice.ManagedBy &&
 		slices.EqualFunc(have.Backends, converted.Slice.Backends, isBackendUpToDate)
 }
 
-// isBackendUpToDate reports whether a backend is as wanted, as far as the API can store it. An API server that does not
-// know hints for nodes leaves the hints empty, and writing them again would change nothing.
+// isBackendUpToDate reports whether a backend matches the wanted one, as far as the API can store it. An API server
+// that does not support node hints leaves the hints empty, and writing them again would change nothing.
 func isBackendUpToDate(have, want model.Backend) bool {
 	hintsDropped := have.Hints != nil && len(have.ForNodes()) == 0 && len(have.ForZones()) == 0
 	if hintsDropped && want.Hints != nil {
@@ -92,9 +95,9 @@ func (w Writer) writeSlice(ctx context.Context, slice *discoveryv1.EndpointSlice
 		return err
 	}
 
-	if has, ok := source.ConvertEndpointSlice(live); ok &&
-		has.Service.Name == slice.Labels[discoveryv1.LabelServiceName] &&
-		!has.HiddenFromProxies && IsSliceUpToDate(has.Slice, slice) {
+	current, ok := source.ConvertEndpointSlice(live)
+	attached := ok && current.Service.Name == slice.Labels[discoveryv1.LabelServiceName] && !current.HiddenFromProxies
+	if attached && IsSliceUpToDate(current.Slice, slice) {
 		return nil // the snapshot is older than the last write
 	}
 
