@@ -14,16 +14,16 @@ import (
 
 // Upstream's defaults of the --horizontal-pod-autoscaler flags.
 const (
-	autoscalePeriod    = 15 * time.Second
-	autoscaleDownAfter = 5 * time.Minute
-	autoscaleTolerance = 0.1
-	autoscaleCPUInit   = 5 * time.Minute
-	autoscaleReadiness = 30 * time.Second
+	hpaSyncPeriod              = 15 * time.Second
+	hpaDownscaleStabilization  = 5 * time.Minute
+	hpaTolerance               = 0.1
+	hpaCPUInitializationPeriod = 5 * time.Minute
+	hpaInitialReadinessDelay   = 30 * time.Second
 )
 
-// autoscaler adds the controller of HorizontalPodAutoscalers. It reads the CPU and memory usage of pods from
+// addAutoscaler adds the controller of HorizontalPodAutoscalers. It reads the CPU and memory usage of pods from
 // metrics.k8s.io. Other metrics work if the user has installed an API for them.
-func (b *builder) autoscaler(ctx context.Context) {
+func (b *builder) addAutoscaler(ctx context.Context) {
 	resources, err := resourceclient.NewForConfig(b.cfg.RESTConfig)
 	external, externalErr := external_metrics.NewForConfig(b.cfg.RESTConfig)
 	if err := errors.Join(err, externalErr); err != nil {
@@ -35,8 +35,8 @@ func (b *builder) autoscaler(ctx context.Context) {
 	custom := custom_metrics.NewForConfig(b.cfg.RESTConfig, b.mapper, versions)
 	autoscaler := podautoscaler.NewHorizontalController(ctx, b.client.CoreV1(), b.scales, b.client.AutoscalingV2(),
 		b.mapper, metrics.NewRESTMetricsClient(resources, custom, external),
-		b.inf.Autoscaling().V2().HorizontalPodAutoscalers(), b.inf.Core().V1().Pods(),
-		autoscalePeriod, autoscaleDownAfter, autoscaleTolerance, autoscaleCPUInit, autoscaleReadiness)
+		b.informers.Autoscaling().V2().HorizontalPodAutoscalers(), b.informers.Core().V1().Pods(),
+		hpaSyncPeriod, hpaDownscaleStabilization, hpaTolerance, hpaCPUInitializationPeriod, hpaInitialReadinessDelay)
 	b.add("horizontalpodautoscaler", nil, func(ctx context.Context) { autoscaler.Run(ctx, workers) })
 	b.add("versions of custom metrics", nil, func(ctx context.Context) {
 		custom_metrics.PeriodicallyInvalidate(versions, time.Minute, ctx.Done())

@@ -20,11 +20,11 @@ import (
 // certificateLifetime is the longest lifetime of a signed certificate. It is upstream's default.
 const certificateLifetime = 365 * 24 * time.Hour
 
-// certificates adds the controllers that approve, sign and delete CertificateSigningRequests. They start with the first
+// addCertificateControllers adds the controllers that approve, sign and delete CertificateSigningRequests. They start with the first
 // request, because most clusters have none.
-func (b *builder) certificates() {
-	requests := b.inf.Certificates().V1().CertificateSigningRequests()
-	needs := map[cache.SharedIndexInformer]func(any) bool{requests.Informer(): always}
+func (b *builder) addCertificateControllers() {
+	requests := b.informers.Certificates().V1().CertificateSigningRequests()
+	needs := map[cache.SharedIndexInformer]func(any) bool{requests.Informer(): anyObject}
 	b.addWhenNeeded("certificate requests", needs, func(ctx context.Context) {
 		var running sync.WaitGroup
 		defer running.Wait()
@@ -49,17 +49,17 @@ func (b *builder) certificates() {
 	})
 }
 
-// podCertificates adds the controller that deletes old PodCertificateRequests, with upstream's times.
-func (b *builder) podCertificates() {
-	requests := b.inf.Certificates().V1().PodCertificateRequests()
-	needs := map[cache.SharedIndexInformer]func(any) bool{requests.Informer(): always}
+// addPodCertificateCleaner adds the controller that deletes old PodCertificateRequests, with upstream's times.
+func (b *builder) addPodCertificateCleaner() {
+	requests := b.informers.Certificates().V1().PodCertificateRequests()
+	needs := map[cache.SharedIndexInformer]func(any) bool{requests.Informer(): anyObject}
 	b.addWhenNeeded("pod certificate requests", needs, func(ctx context.Context) {
 		cleaner.NewPCRCleanerController(b.client, requests, clock.RealClock{}, 15*time.Minute, 5*time.Minute).Run(ctx, 1)
 	})
 }
 
-// trustBundle adds the controller that publishes the API's CA as a ClusterTrustBundle.
-func (b *builder) trustBundle() {
+// addTrustBundlePublisher adds the controller that publishes the API's CA as a ClusterTrustBundle.
+func (b *builder) addTrustBundlePublisher() {
 	var bundle publisher.PublisherRunner
 	ca, err := dynamiccertificates.NewStaticCAContent("root-ca", b.cfg.RootCA)
 	if err == nil {

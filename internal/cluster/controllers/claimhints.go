@@ -14,9 +14,9 @@ import (
 	"minato/internal/cluster/localpv"
 )
 
-// advice says what the user can do about a claim that waits, by the reason of upstream's Event. It applies if the
+// hintsByReason says what the user can do about a claim that waits, by the reason of upstream's Event. It applies if the
 // message contains about.
-var advice = map[string]struct{ about, text string }{
+var hintsByReason = map[string]struct{ about, text string }{
 	events.WaitForFirstConsumer: {"", "create a pod that uses this claim"},
 	events.FailedBinding: {"no storage class is set",
 		"create a PersistentVolume of this size, or leave storageClassName out of the claim"},
@@ -27,23 +27,25 @@ var advice = map[string]struct{ about, text string }{
 		"StorageClass with the provisioner " + localpv.Provisioner},
 }
 
-// advising is the client of upstream's volume binder, whose Events say why a claim waits. The client adds the advice.
-type advising struct{ kubernetes.Interface }
+// hintingClient is the client of upstream's volume binder, whose Events say why a claim waits. The client adds the advice.
+type hintingClient struct{ kubernetes.Interface }
 
-func (c advising) CoreV1() clientcorev1.CoreV1Interface { return advisingCore{c.Interface.CoreV1()} }
-
-type advisingCore struct{ clientcorev1.CoreV1Interface }
-
-func (c advisingCore) Events(namespace string) clientcorev1.EventInterface {
-	return advisingEvents{c.CoreV1Interface.Events(namespace)}
+func (c hintingClient) CoreV1() clientcorev1.CoreV1Interface {
+	return hintingCoreV1{c.Interface.CoreV1()}
 }
 
-type advisingEvents struct{ clientcorev1.EventInterface }
+type hintingCoreV1 struct{ clientcorev1.CoreV1Interface }
+
+func (c hintingCoreV1) Events(namespace string) clientcorev1.EventInterface {
+	return hintingEvents{c.CoreV1Interface.Events(namespace)}
+}
+
+type hintingEvents struct{ clientcorev1.EventInterface }
 
 // CreateWithEventNamespace returns the Event with its old message, by which the recorder recognizes a repetition.
-func (e advisingEvents) CreateWithEventNamespace(event *corev1.Event) (*corev1.Event, error) {
+func (e hintingEvents) CreateWithEventNamespace(event *corev1.Event) (*corev1.Event, error) {
 	advised := event.DeepCopy()
-	advised.Message = advise(event)
+	advised.Message = messageWithHint(event)
 	created, err := e.CreateWithEventNamespaceWithContext(context.Background(), advised)
 	if err == nil {
 		created.Message = event.Message
@@ -52,13 +54,13 @@ func (e advisingEvents) CreateWithEventNamespace(event *corev1.Event) (*corev1.E
 }
 
 // PatchWithEventNamespace updates a repeated Event. The patch contains the message.
-func (e advisingEvents) PatchWithEventNamespace(event *corev1.Event, patch []byte) (*corev1.Event, error) {
+func (e hintingEvents) PatchWithEventNamespace(event *corev1.Event, patch []byte) (*corev1.Event, error) {
 	message, err := json.Marshal(event.Message)
 	if err != nil {
 		return nil, err
 	}
 
-	advised, err := json.Marshal(advise(event))
+	advised, err := json.Marshal(messageWithHint(event))
 	if err != nil {
 		return nil, err
 	}
@@ -71,10 +73,10 @@ func (e advisingEvents) PatchWithEventNamespace(event *corev1.Event, patch []byt
 	return patched, err
 }
 
-func advise(event *corev1.Event) string {
-	a, ok := advice[event.Reason]
-	if !ok || !strings.Contains(event.Message, a.about) {
+func messageWithHint(event *corev1.Event) string {
+	hint, ok := hintsByReason[event.Reason]
+	if !ok || !strings.Contains(event.Message, hint.about) {
 		return event.Message
 	}
-	return strings.TrimSuffix(event.Message, ".") + "; " + a.text
+	return strings.TrimSuffix(event.Message, ".") + "; " + hint.text
 }

@@ -51,25 +51,25 @@ type Config struct {
 	IsNodeAlive func(name string) bool
 }
 
-// loop is one controller; run blocks until ctx ends.
-type loop struct {
+// controller is one controller; run blocks until ctx ends.
+type controller struct {
 	name string
 	run  func(ctx context.Context)
 }
 
 // builder creates the controllers and collects the errors of their constructors.
 type builder struct {
-	cfg      Config
-	client   kubernetes.Interface
-	metadata metadata.Interface
-	mapper   *restmapper.DeferredDiscoveryRESTMapper
-	scales   scale.ScalesGetter
-	inf      late
-	objects  informerfactory.InformerFactory // inf, and metadata informers for resources that inf does not know
-	started  chan struct{}                   // closed when the informers are running
+	cfg              Config
+	client           kubernetes.Interface
+	metadata         metadata.Interface
+	mapper           *restmapper.DeferredDiscoveryRESTMapper
+	scales           scale.ScalesGetter
+	informers        deferringFactory
+	genericInformers informerfactory.InformerFactory // inf, and metadata informers for resources that inf does not know
+	informersStarted chan struct{}                   // closed when the informers are running
 
-	loops []loop
-	errs  []error
+	controllers []controller
+	errs        []error
 }
 
 // Run starts all controllers and blocks until ctx ends and they have stopped.
@@ -86,17 +86,17 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 
-	b.workloads(ctx)
-	b.services(ctx)
-	b.housekeeping(ctx)
-	b.quotas()
-	b.certificates()
-	b.podCertificates()
-	b.trustBundle()
-	b.policies()
-	b.balancerFinalizers()
-	b.nodes(ctx)
-	b.volumes()
+	b.addWorkloadControllers(ctx)
+	b.addServiceControllers(ctx)
+	b.addHousekeepingControllers(ctx)
+	b.addQuotaControllerWhenNeeded()
+	b.addCertificateControllers()
+	b.addPodCertificateCleaner()
+	b.addTrustBundlePublisher()
+	b.addAdmissionPolicyController()
+	b.addFinalizerController()
+	b.addNodeControllers(ctx)
+	b.addVolumeControllersWhenNeeded()
 	return b.run(ctx)
 }
 
@@ -105,17 +105,17 @@ func (b *builder) run(ctx context.Context) error {
 	if err := errors.Join(b.errs...); err != nil {
 		return fmt.Errorf("make the controllers: %w", err)
 	}
-	if err := b.inf.gate.open(); err != nil {
+	if err := b.informers.gate.open(); err != nil {
 		return fmt.Errorf("add the controllers' handlers: %w", err)
 	}
 
 	var running sync.WaitGroup
-	for _, l := range b.loops {
+	for _, l := range b.controllers {
 		running.Go(func() { l.run(ctx) })
 	}
 
 	b.cfg.Informers.Start(ctx.Done())
-	close(b.started)
+	close(b.informersStarted)
 	running.Wait()
 	return nil
 }
@@ -125,7 +125,7 @@ func newBuilder(cfg Config) (*builder, error) {
 	api.QPS = -1
 	api.UserAgent = "kube-controller-manager"
 	cfg.RESTConfig = api
-	b := &builder{cfg: cfg, inf: late{cfg.Informers, &gate{}}, started: make(chan struct{})}
+	b := &builder{cfg: cfg, informers: deferringFactory{cfg.Informers, &handlerGate{}}, informersStarted: make(chan struct{})}
 	var err error
 	if b.client, err = kubernetes.NewForConfig(api); err != nil {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
@@ -134,7 +134,7 @@ func newBuilder(cfg Config) (*builder, error) {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
 	}
 
-	b.objects = informerfactory.NewInformerFactory(cfg.Informers, metadatainformer.NewSharedInformerFactory(b.metadata, 0))
+	b.genericInformers = informerfactory.NewInformerFactory(cfg.Informers, metadatainformer.NewSharedInformerFactory(b.metadata, 0))
 	b.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(b.client.Discovery()))
 	if b.scales, err = scale.NewForConfig(api, b.mapper, dynamic.LegacyAPIPathResolverFunc,
 		scale.NewDiscoveryScaleKindResolver(b.client.Discovery())); err != nil {
@@ -149,7 +149,7 @@ func (b *builder) add(name string, err error, run func(ctx context.Context)) {
 		b.errs = append(b.errs, fmt.Errorf("%s: %w", name, err))
 		return
 	}
-	b.loops = append(b.loops, loop{name, run})
+	b.controllers = append(b.controllers, controller{name, run})
 }
 
 // addWhenNeeded registers controllers that start when the first object exists for which a function in needs returns
@@ -157,12 +157,12 @@ func (b *builder) add(name string, err error, run func(ctx context.Context)) {
 func (b *builder) addWhenNeeded(name string, needs map[cache.SharedIndexInformer]func(any) bool,
 	run func(ctx context.Context)) {
 	needed := make(chan struct{})
-	need := sync.OnceFunc(func() { close(needed) })
+	markNeeded := sync.OnceFunc(func() { close(needed) })
 	var errs []error
 	for informer, needs := range needs {
 		_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: func(o any) {
 			if needs(o) {
-				need()
+				markNeeded()
 			}
 		}})
 		errs = append(errs, err)
@@ -182,16 +182,16 @@ func (b *builder) addWhenNeeded(name string, needs map[cache.SharedIndexInformer
 func (b *builder) buildWhenNeeded(name string, needs map[cache.SharedIndexInformer]func(any) bool,
 	build func(*builder, context.Context)) {
 	b.addWhenNeeded(name, needs, func(ctx context.Context) {
-		own := *b
-		own.inf.gate = &gate{}
-		own.loops = nil
-		own.errs = nil
-		own.started = make(chan struct{})
-		build(&own, ctx)
-		if err := own.run(ctx); err != nil {
+		child := *b
+		child.informers.gate = &handlerGate{}
+		child.controllers = nil
+		child.errs = nil
+		child.informersStarted = make(chan struct{})
+		build(&child, ctx)
+		if err := child.run(ctx); err != nil {
 			klog.FromContext(ctx).Error(err, "cannot start controllers", "for", name)
 		}
 	})
 }
 
-func always(any) bool { return true }
+func anyObject(any) bool { return true }

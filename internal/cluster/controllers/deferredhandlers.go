@@ -25,83 +25,83 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// late delays event handlers, because upstream's constructors expect informers that are not running yet. Many
+// deferringFactory delays event handlers, because upstream's constructors expect informers that are not running yet. Many
 // constructors add their handlers first and set the fields that these handlers use afterwards. If the informers were
 // already running, a handler would sometimes panic. So no handler is registered before gate.open.
-type late struct {
+type deferringFactory struct {
 	informers.SharedInformerFactory
-	gate *gate
+	gate *handlerGate
 }
 
-// gate holds the handlers that wait for open.
-type gate struct {
+// handlerGate holds the handlers that wait for open.
+type handlerGate struct {
 	mu      sync.Mutex
 	opened  bool
-	waiting []*registration
+	waiting []*deferredRegistration
 }
 
-func (g *gate) add(register func() (cache.ResourceEventHandlerRegistration, error)) (
+func (g *handlerGate) add(register func() (cache.ResourceEventHandlerRegistration, error)) (
 	cache.ResourceEventHandlerRegistration, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.opened {
 		return register()
 	}
-	r := &registration{gate: g, register: register}
+	r := &deferredRegistration{gate: g, register: register}
 	g.waiting = append(g.waiting, r)
 	return r, nil
 }
 
 // open registers all waiting handlers. Handlers that are added later are registered at once.
-func (g *gate) open() error {
+func (g *handlerGate) open() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.opened = true
 	var errs []error
 	for _, r := range g.waiting {
 		var err error
-		r.real, err = r.register()
+		r.actual, err = r.register()
 		errs = append(errs, err)
 	}
 	g.waiting = nil
 	return errors.Join(errs...)
 }
 
-// registration belongs to a handler that may still be waiting.
-type registration struct {
-	gate     *gate
+// deferredRegistration belongs to a handler that may still be waiting.
+type deferredRegistration struct {
+	gate     *handlerGate
 	register func() (cache.ResourceEventHandlerRegistration, error)
-	real     cache.ResourceEventHandlerRegistration // set by open
+	actual   cache.ResourceEventHandlerRegistration // set by open
 }
 
-func (r *registration) HasSynced() bool {
+func (r *deferredRegistration) HasSynced() bool {
 	r.gate.mu.Lock()
 	defer r.gate.mu.Unlock()
-	return r.real != nil && r.real.HasSynced()
+	return r.actual != nil && r.actual.HasSynced()
 }
 
 // HasSyncedChecker must not be called before open. Constructors do not call it, only running controllers do.
-func (r *registration) HasSyncedChecker() cache.DoneChecker {
+func (r *deferredRegistration) HasSyncedChecker() cache.DoneChecker {
 	r.gate.mu.Lock()
 	defer r.gate.mu.Unlock()
-	return r.real.HasSyncedChecker()
+	return r.actual.HasSyncedChecker()
 }
 
-type lateInformer struct {
+type deferringInformer struct {
 	cache.SharedIndexInformer
-	gate *gate
+	gate *handlerGate
 }
 
-func (i lateInformer) AddEventHandler(h cache.ResourceEventHandler) (cache.ResourceEventHandlerRegistration, error) {
+func (i deferringInformer) AddEventHandler(h cache.ResourceEventHandler) (cache.ResourceEventHandlerRegistration, error) {
 	return i.AddEventHandlerWithOptions(h, cache.HandlerOptions{})
 }
 
-func (i lateInformer) AddEventHandlerWithResyncPeriod(h cache.ResourceEventHandler,
+func (i deferringInformer) AddEventHandlerWithResyncPeriod(h cache.ResourceEventHandler,
 	d time.Duration) (cache.ResourceEventHandlerRegistration, error) {
 	return i.AddEventHandlerWithOptions(h, cache.HandlerOptions{ResyncPeriod: &d})
 }
 
-func (i lateInformer) AddEventHandlerWithOptions(h cache.ResourceEventHandler,
+func (i deferringInformer) AddEventHandlerWithOptions(h cache.ResourceEventHandler,
 	o cache.HandlerOptions) (cache.ResourceEventHandlerRegistration, error) {
 	return i.gate.add(func() (cache.ResourceEventHandlerRegistration, error) {
 		return i.SharedIndexInformer.AddEventHandlerWithOptions(h, o)
@@ -109,30 +109,36 @@ func (i lateInformer) AddEventHandlerWithOptions(h cache.ResourceEventHandler,
 }
 
 // InformerFor provides the informers for the API groups below.
-func (l late) InformerFor(o runtime.Object, make internalinterfaces.NewInformerFunc) cache.SharedIndexInformer {
-	return lateInformer{l.SharedInformerFactory.InformerFor(o, make), l.gate}
+func (l deferringFactory) InformerFor(o runtime.Object, newInformer internalinterfaces.NewInformerFunc) cache.SharedIndexInformer {
+	return deferringInformer{l.SharedInformerFactory.InformerFor(o, newInformer), l.gate}
 }
 
-func (l late) Admissionregistration() admissionregistration.Interface {
+func (l deferringFactory) Admissionregistration() admissionregistration.Interface {
 	return admissionregistration.New(l, metav1.NamespaceAll, nil)
 }
-func (l late) Apps() apps.Interface { return apps.New(l, metav1.NamespaceAll, nil) }
-func (l late) Autoscaling() autoscaling.Interface {
+func (l deferringFactory) Apps() apps.Interface { return apps.New(l, metav1.NamespaceAll, nil) }
+func (l deferringFactory) Autoscaling() autoscaling.Interface {
 	return autoscaling.New(l, metav1.NamespaceAll, nil)
 }
-func (l late) Batch() batch.Interface { return batch.New(l, metav1.NamespaceAll, nil) }
-func (l late) Certificates() certificates.Interface {
+func (l deferringFactory) Batch() batch.Interface { return batch.New(l, metav1.NamespaceAll, nil) }
+func (l deferringFactory) Certificates() certificates.Interface {
 	return certificates.New(l, metav1.NamespaceAll, nil)
 }
-func (l late) Coordination() coordination.Interface {
+func (l deferringFactory) Coordination() coordination.Interface {
 	return coordination.New(l, metav1.NamespaceAll, nil)
 }
-func (l late) Core() core.Interface             { return core.New(l, metav1.NamespaceAll, nil) }
-func (l late) Discovery() discovery.Interface   { return discovery.New(l, metav1.NamespaceAll, nil) }
-func (l late) Networking() networking.Interface { return networking.New(l, metav1.NamespaceAll, nil) }
-func (l late) Policy() policy.Interface         { return policy.New(l, metav1.NamespaceAll, nil) }
-func (l late) Rbac() rbac.Interface             { return rbac.New(l, metav1.NamespaceAll, nil) }
-func (l late) Storage() storage.Interface       { return storage.New(l, metav1.NamespaceAll, nil) }
-func (l late) Storagemigration() storagemigration.Interface {
+func (l deferringFactory) Core() core.Interface { return core.New(l, metav1.NamespaceAll, nil) }
+func (l deferringFactory) Discovery() discovery.Interface {
+	return discovery.New(l, metav1.NamespaceAll, nil)
+}
+func (l deferringFactory) Networking() networking.Interface {
+	return networking.New(l, metav1.NamespaceAll, nil)
+}
+func (l deferringFactory) Policy() policy.Interface { return policy.New(l, metav1.NamespaceAll, nil) }
+func (l deferringFactory) Rbac() rbac.Interface     { return rbac.New(l, metav1.NamespaceAll, nil) }
+func (l deferringFactory) Storage() storage.Interface {
+	return storage.New(l, metav1.NamespaceAll, nil)
+}
+func (l deferringFactory) Storagemigration() storagemigration.Interface {
 	return storagemigration.New(l, metav1.NamespaceAll, nil)
 }

@@ -17,7 +17,7 @@ func TestHandlersOfRunningInformersWaitForTheGate(t *testing.T) {
 	factory.Core().V1().Pods().Informer()
 	factory.Start(t.Context().Done())
 	factory.WaitForCacheSync(t.Context().Done())
-	l := late{factory, &gate{}}
+	l := deferringFactory{factory, &handlerGate{}}
 	seen := make(chan string, 2)
 	add := func() cache.ResourceEventHandlerRegistration {
 		r, err := l.Core().V1().Pods().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{

@@ -14,28 +14,28 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// balancerFinalizer is the finalizer of upstream's service controller (k8s.io/cloud-provider/service/helpers).
-const balancerFinalizer = "service.kubernetes.io/load-balancer-cleanup"
+// loadBalancerFinalizer is the finalizer of upstream's service controller (k8s.io/cloud-provider/service/helpers).
+const loadBalancerFinalizer = "service.kubernetes.io/load-balancer-cleanup"
 
-// Patches that add and remove balancerFinalizer. They leave other finalizers alone.
+// Patches that add and remove loadBalancerFinalizer. They leave other finalizers alone.
 const (
-	addFinalizer    = `{"metadata":{"finalizers":["` + balancerFinalizer + `"]}}`
-	removeFinalizer = `{"metadata":{"$deleteFromPrimitiveList/finalizers":["` + balancerFinalizer + `"]}}`
+	addFinalizerPatch    = `{"metadata":{"finalizers":["` + loadBalancerFinalizer + `"]}}`
+	removeFinalizerPatch = `{"metadata":{"$deleteFromPrimitiveList/finalizers":["` + loadBalancerFinalizer + `"]}}`
 )
 
-// balancerFinalizers does the part of upstream's service controller that other programs can see: it adds the finalizer
+// finalizerController does the part of upstream's service controller that other programs can see: it adds the finalizer
 // to Services of type LoadBalancer, and removes it when they are deleted or get another type. minato itself does not
 // need the finalizer. But a Service may already have it, from a backup or another cluster, and could then never be
 // deleted.
-type balancerFinalizers struct {
-	b        *builder
+type finalizerController struct {
+	builder  *builder
 	services corelisters.ServiceLister
 	queue    workqueue.TypedRateLimitingInterface[cache.ObjectName]
 }
 
-func (b *builder) balancerFinalizers() {
-	informer := b.inf.Core().V1().Services()
-	f := balancerFinalizers{b, informer.Lister(),
+func (b *builder) addFinalizerController() {
+	informer := b.informers.Core().V1().Services()
+	f := finalizerController{b, informer.Lister(),
 		workqueue.NewTypedRateLimitingQueue(workqueue.DefaultTypedControllerRateLimiter[cache.ObjectName]())}
 	enqueue := func(o any) {
 		if s := o.(*corev1.Service); finalizerPatch(s) != "" {
@@ -53,25 +53,25 @@ func (b *builder) balancerFinalizers() {
 func finalizerPatch(s *corev1.Service) string {
 	// Upstream leaves Services with a loadBalancerClass to the controller of that class.
 	wants := s.Spec.Type == corev1.ServiceTypeLoadBalancer && s.DeletionTimestamp == nil
-	has := slices.Contains(s.Finalizers, balancerFinalizer)
+	has := slices.Contains(s.Finalizers, loadBalancerFinalizer)
 	switch {
 	case wants && !has && s.Spec.LoadBalancerClass == nil:
-		return addFinalizer
+		return addFinalizerPatch
 	case !wants && has:
-		return removeFinalizer
+		return removeFinalizerPatch
 	}
 	return ""
 }
 
-func (f balancerFinalizers) run(ctx context.Context) {
+func (f finalizerController) run(ctx context.Context) {
 	defer context.AfterFunc(ctx, f.queue.ShutDown)()
 
 	for {
-		name, ended := f.queue.Get()
-		if ended {
+		name, shutDown := f.queue.Get()
+		if shutDown {
 			return
 		}
-		if err := f.sync(ctx, name); err != nil {
+		if err := f.syncService(ctx, name); err != nil {
 			klog.FromContext(ctx).Error(err, "patch the finalizer of a Service", "service", name)
 			f.queue.AddRateLimited(name)
 		} else {
@@ -81,11 +81,11 @@ func (f balancerFinalizers) run(ctx context.Context) {
 	}
 }
 
-func (f balancerFinalizers) sync(ctx context.Context, name cache.ObjectName) error {
+func (f finalizerController) syncService(ctx context.Context, name cache.ObjectName) error {
 	s, err := f.services.Services(name.Namespace).Get(name.Name)
 	if err == nil {
 		if patch := finalizerPatch(s); patch != "" {
-			_, err = f.b.client.CoreV1().Services(s.Namespace).Patch(ctx, s.Name, types.StrategicMergePatchType, []byte(patch),
+			_, err = f.builder.client.CoreV1().Services(s.Namespace).Patch(ctx, s.Name, types.StrategicMergePatchType, []byte(patch),
 				metav1.PatchOptions{}, "status")
 		}
 	}

@@ -10,21 +10,21 @@ import (
 	listers "k8s.io/client-go/listers/coordination/v1"
 )
 
-// heartbeats shows Leases to the node controller with renewal times that never go back. The controller counts only a
+// heartbeatInformer shows Leases to the node controller with renewal times that never go back. The controller counts only a
 // renewal whose time is later than all before, so a clock that is set back would make every Node unreachable. It uses
 // these times for nothing else.
-type heartbeats struct {
+type heartbeatInformer struct {
 	informers.LeaseInformer
-	renewals *renewals
+	renewals *renewalCounter
 }
 
-func (h heartbeats) Lister() listers.LeaseLister {
+func (h heartbeatInformer) Lister() listers.LeaseLister {
 	return heartbeatLister{h.LeaseInformer.Lister(), h.renewals}
 }
 
 type heartbeatLister struct {
 	listers.LeaseLister
-	renewals *renewals
+	renewals *renewalCounter
 }
 
 func (l heartbeatLister) Leases(namespace string) listers.LeaseNamespaceLister {
@@ -33,7 +33,7 @@ func (l heartbeatLister) Leases(namespace string) listers.LeaseNamespaceLister {
 
 type heartbeatGetter struct {
 	listers.LeaseNamespaceLister
-	renewals *renewals
+	renewals *renewalCounter
 }
 
 // Get returns a Lease whose renewal time is made from the number of renewals.
@@ -43,7 +43,7 @@ func (g heartbeatGetter) Get(name string) (*coordinationv1.Lease, error) {
 	if err == nil { // the first Lease may be late too
 		ordered = *lease
 	}
-	count := g.renewals.count(name, ordered.ResourceVersion)
+	count := g.renewals.observe(name, ordered.ResourceVersion)
 	if count == 0 {
 		return lease, err
 	}
@@ -51,31 +51,31 @@ func (g heartbeatGetter) Get(name string) (*coordinationv1.Lease, error) {
 	return &ordered, nil
 }
 
-// renewals counts the signs of life of each Node.
-type renewals struct {
-	alive func(name string) bool // Config.IsNodeAlive
-	late  time.Duration          // after which alive is asked
+// renewalCounter counts the signs of life of each Node.
+type renewalCounter struct {
+	isNodeAlive  func(name string) bool // Config.IsNodeAlive
+	overdueAfter time.Duration          // after which alive is asked
 
-	mu   sync.Mutex
-	last map[string]renewal
+	mu         sync.Mutex
+	lastByNode map[string]renewal
 }
 
 type renewal struct {
-	count   int64
-	version string // of the Lease; empty without one
-	at      time.Time
+	count           int64
+	resourceVersion string // of the Lease; empty without one
+	renewedAt       time.Time
 }
 
-func (r *renewals) count(name, version string) int64 {
+func (r *renewalCounter) observe(name, version string) int64 {
 	r.mu.Lock()
-	last := r.last[name]
+	last := r.lastByNode[name]
 	r.mu.Unlock()
-	renewed := version != "" && version != last.version
-	if renewed || (r.alive != nil && time.Since(last.at) > r.late && r.alive(name)) {
+	renewed := version != "" && version != last.resourceVersion
+	if renewed || (r.isNodeAlive != nil && time.Since(last.renewedAt) > r.overdueAfter && r.isNodeAlive(name)) {
 		last = renewal{last.count + 1, version, time.Now()}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.last[name] = last
+		r.lastByNode[name] = last
 	}
 	return last.count
 }

@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	// namespaceResync is how often all namespaces are checked again, as in upstream.
-	namespaceResync = 5 * time.Minute
+	// namespaceResyncPeriod is how often all namespaces are checked again, as in upstream.
+	namespaceResyncPeriod = 5 * time.Minute
 	// discoveryPeriod is how often the controllers look for new resources, such as custom resources.
 	discoveryPeriod = 30 * time.Second
-	// finishedPods is how many finished pods are kept. It is upstream's default.
-	finishedPods = 12500
+	// maxTerminatedPods is how many finished pods are kept. It is upstream's default.
+	maxTerminatedPods = 12500
 )
 
-// housekeeping adds the controllers that set up new namespaces, and those that delete objects that are no longer
+// addHousekeepingControllers adds the controllers that set up new namespaces, and those that delete objects that are no longer
 // needed.
-func (b *builder) housekeeping(ctx context.Context) {
-	core := b.inf.Core().V1()
+func (b *builder) addHousekeepingControllers(ctx context.Context) {
+	core := b.informers.Core().V1()
 
 	namespaces := namespace.NewNamespaceController(ctx, b.client, b.metadata,
-		b.client.Discovery().ServerPreferredNamespacedResources, core.Namespaces(), namespaceResync,
+		b.client.Discovery().ServerPreferredNamespacedResources, core.Namespaces(), namespaceResyncPeriod,
 		corev1.FinalizerKubernetes)
 	b.add("namespace", nil, func(ctx context.Context) { namespaces.Run(ctx, workers) })
 
@@ -45,26 +45,26 @@ func (b *builder) housekeeping(ctx context.Context) {
 	rootCA, err := rootcacertpublisher.NewPublisher(core.ConfigMaps(), core.Namespaces(), b.client, b.cfg.RootCA)
 	b.add("root-ca-certificate-publisher", err, func(ctx context.Context) { rootCA.Run(ctx, 1) })
 
-	roles := clusterroleaggregation.NewClusterRoleAggregation(b.inf.Rbac().V1().ClusterRoles(), b.client.RbacV1())
+	roles := clusterroleaggregation.NewClusterRoleAggregation(b.informers.Rbac().V1().ClusterRoles(), b.client.RbacV1())
 	b.add("clusterrole-aggregation", nil, func(ctx context.Context) { roles.Run(ctx, 1) })
 
-	pods := podgc.NewPodGC(ctx, b.client, core.Pods(), core.Nodes(), finishedPods)
+	pods := podgc.NewPodGC(ctx, b.client, core.Pods(), core.Nodes(), maxTerminatedPods)
 	b.add("pod-garbage-collector", nil, pods.Run)
 
-	b.garbage(ctx)
+	b.addGarbageCollector(ctx)
 }
 
-// garbage adds the garbage collector. It watches all resources that discovery lists, including custom resources that
+// addGarbageCollector adds the garbage collector. It watches all resources that discovery lists, including custom resources that
 // are defined later.
-func (b *builder) garbage(ctx context.Context) {
+func (b *builder) addGarbageCollector(ctx context.Context) {
 	ignored := map[schema.GroupResource]struct{}{}
 	for gr := range garbagecollector.DefaultIgnoredResources() {
 		ignored[gr] = struct{}{}
 	}
-	graph := garbagecollector.NewDependencyGraphBuilder(ctx, b.metadata, b.mapper, ignored, b.objects, b.started)
+	graph := garbagecollector.NewDependencyGraphBuilder(ctx, b.metadata, b.mapper, ignored, b.genericInformers, b.informersStarted)
 	gc, err := garbagecollector.NewComposedGarbageCollector(ctx, b.client, b.metadata, b.mapper, graph)
 	b.add("garbage-collector", err, func(ctx context.Context) { gc.Run(ctx, workers, discoveryPeriod) })
 	b.add("garbage-collector-discovery", err,
 		func(ctx context.Context) { gc.Sync(ctx, b.client.Discovery(), discoveryPeriod) })
-	b.migrations(graph)
+	b.addStorageMigrationControllers(graph)
 }

@@ -14,48 +14,48 @@ import (
 	migrator "k8s.io/kubernetes/pkg/controller/storageversionmigrator"
 )
 
-// migrations adds the controllers of StorageVersionMigrations, with the first one. They find the objects to write again
+// addStorageMigrationControllers adds the controllers of StorageVersionMigrations, with the first one. They find the objects to write again
 // in the graph of the garbage collector.
-func (b *builder) migrations(graph *garbagecollector.GraphBuilder) {
+func (b *builder) addStorageMigrationControllers(graph *garbagecollector.GraphBuilder) {
 	b.buildWhenNeeded("storage version migrations", map[cache.SharedIndexInformer]func(any) bool{
-		b.inf.Storagemigration().V1().StorageVersionMigrations().Informer(): always,
+		b.informers.Storagemigration().V1().StorageVersionMigrations().Informer(): anyObject,
 	}, func(b *builder, ctx context.Context) {
 		const name = "storage-version-migrator-controller"
-		all := b.inf.Storagemigration().V1().StorageVersionMigrations()
+		migrations := b.informers.Storagemigration().V1().StorageVersionMigrations()
 		objects, err := dynamic.NewForConfig(b.cfg.RESTConfig)
-		b.add(name, err, migrator.NewSVMController(ctx, b.client, objects, all, name, b.mapper, graph).Run)
+		b.add(name, err, migrator.NewSVMController(ctx, b.client, objects, migrations, name, b.mapper, graph).Run)
 		b.add(name, nil, migrator.NewResourceVersionController(ctx, b.client, b.client.Discovery(),
-			newestWrites{b.metadata}, all, b.mapper).Run)
+			newestVersionClient{b.metadata}, migrations, b.mapper).Run)
 		definitions, err := apiextensions.NewForConfig(b.cfg.RESTConfig)
 		b.add(name, err,
-			migrator.NewCustomResourceController(ctx, b.client, all, definitions.CustomResourceDefinitions()).Run)
+			migrator.NewCustomResourceController(ctx, b.client, migrations, definitions.CustomResourceDefinitions()).Run)
 	})
 }
 
-// newestWrites gives each list the version of the newest object of its kind. A migration waits until an informer has
+// newestVersionClient gives each list the version of the newest object of its kind. A migration waits until an informer has
 // reached that version. It would reach the store's own only with the next bookmark, a minute or two later.
-type newestWrites struct{ metadata.Interface }
+type newestVersionClient struct{ metadata.Interface }
 
-func (n newestWrites) Resource(kind schema.GroupVersionResource) metadata.Getter {
-	return newestWrite{n.Interface.Resource(kind)}
+func (n newestVersionClient) Resource(kind schema.GroupVersionResource) metadata.Getter {
+	return newestVersionGetter{n.Interface.Resource(kind)}
 }
 
-type newestWrite struct{ metadata.Getter }
+type newestVersionGetter struct{ metadata.Getter }
 
-func (n newestWrite) Namespace(string) metadata.ResourceInterface { return n }
+func (n newestVersionGetter) Namespace(string) metadata.ResourceInterface { return n }
 
-func (n newestWrite) List(ctx context.Context, _ metav1.ListOptions) (*metav1.PartialObjectMetadataList, error) {
-	all, err := n.Getter.List(ctx, metav1.ListOptions{})
+func (n newestVersionGetter) List(ctx context.Context, _ metav1.ListOptions) (*metav1.PartialObjectMetadataList, error) {
+	list, err := n.Getter.List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
-	all.ResourceVersion = "1"
-	for _, o := range all.Items {
-		if order, err := resourceversion.CompareResourceVersion(o.ResourceVersion, all.ResourceVersion); err != nil {
+	list.ResourceVersion = "1"
+	for _, o := range list.Items {
+		if order, err := resourceversion.CompareResourceVersion(o.ResourceVersion, list.ResourceVersion); err != nil {
 			return nil, err
 		} else if order > 0 {
-			all.ResourceVersion = o.ResourceVersion
+			list.ResourceVersion = o.ResourceVersion
 		}
 	}
-	return all, nil
+	return list, nil
 }

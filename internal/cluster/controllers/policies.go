@@ -8,14 +8,14 @@ import (
 	"k8s.io/kubernetes/pkg/controller/validatingadmissionpolicystatus"
 )
 
-// policies adds the controller that checks the types in the expressions of ValidatingAdmissionPolicies.
-func (b *builder) policies() {
+// addAdmissionPolicyController adds the controller that checks the types in the expressions of ValidatingAdmissionPolicies.
+func (b *builder) addAdmissionPolicyController() {
 	checker := &validating.TypeChecker{
 		RestMapper:     b.mapper,
 		SchemaResolver: &resolver.ClientDiscoveryResolver{Discovery: b.client.Discovery()},
 	}
 	status, err := validatingadmissionpolicystatus.NewController(
-		b.inf.Admissionregistration().V1().ValidatingAdmissionPolicies(),
+		b.informers.Admissionregistration().V1().ValidatingAdmissionPolicies(),
 		b.client.AdmissionregistrationV1().ValidatingAdmissionPolicies(), checker)
 	b.add("validatingadmissionpolicy-status", err, func(ctx context.Context) { status.Run(ctx, 1) })
 }

@@ -11,26 +11,26 @@ import (
 )
 
 const (
-	// quotaRecount is how often all objects under quota are counted again, as in upstream.
-	quotaRecount = 5 * time.Minute
-	// quotaResync is how often the informers send all objects to the controller again. The controller needs only
+	// quotaRecountPeriod is how often all objects under quota are counted again, as in upstream.
+	quotaRecountPeriod = 5 * time.Minute
+	// quotaResyncPeriod is how often the informers send all objects to the controller again. The controller needs only
 	// changes.
-	quotaResync = 12 * time.Hour
+	quotaResyncPeriod = 12 * time.Hour
 )
 
-// quotas adds the controller of ResourceQuotas when the first one exists, because most clusters have none. It handles
+// addQuotaControllerWhenNeeded adds the controller of ResourceQuotas when the first one exists, because most clusters have none. It handles
 // the events of every kind of object that can be under quota.
-func (b *builder) quotas() {
-	needs := map[cache.SharedIndexInformer]func(any) bool{b.inf.Core().V1().ResourceQuotas().Informer(): always}
-	b.buildWhenNeeded("resource quotas", needs, (*builder).quotaController)
+func (b *builder) addQuotaControllerWhenNeeded() {
+	needs := map[cache.SharedIndexInformer]func(any) bool{b.informers.Core().V1().ResourceQuotas().Informer(): anyObject}
+	b.buildWhenNeeded("resource quotas", needs, (*builder).addQuotaController)
 }
 
-// quotaController adds the controller that updates the status of ResourceQuotas. Admission only increases the recorded
+// addQuotaController adds the controller that updates the status of ResourceQuotas. Admission only increases the recorded
 // usage. This controller subtracts objects that were deleted or have finished. It shares all informers with the garbage
 // collector.
-func (b *builder) quotaController(ctx context.Context) {
-	config, err := quotainstall.NewQuotaConfigurationForControllers(generic.ListerFuncForResourceFunc(b.inf.ForResource),
-		b.inf)
+func (b *builder) addQuotaController(ctx context.Context) {
+	config, err := quotainstall.NewQuotaConfigurationForControllers(generic.ListerFuncForResourceFunc(b.informers.ForResource),
+		b.informers)
 	if err != nil {
 		b.add("resourcequota", err, nil)
 		return
@@ -39,14 +39,14 @@ func (b *builder) quotaController(ctx context.Context) {
 	discover := b.client.Discovery().ServerPreferredNamespacedResources
 	quotas, err := resourcequota.NewController(ctx, &resourcequota.ControllerOptions{
 		QuotaClient:               b.client.CoreV1(),
-		ResourceQuotaInformer:     b.inf.Core().V1().ResourceQuotas(),
-		ResyncPeriod:              every(quotaRecount),
-		ReplenishmentResyncPeriod: every(quotaResync),
+		ResourceQuotaInformer:     b.informers.Core().V1().ResourceQuotas(),
+		ResyncPeriod:              constantPeriod(quotaRecountPeriod),
+		ReplenishmentResyncPeriod: constantPeriod(quotaResyncPeriod),
 		Registry:                  generic.NewRegistry(config.Evaluators()),
 		IgnoredResourcesFunc:      config.IgnoredResources,
 		DiscoveryFunc:             discover,
-		InformersStarted:          b.started,
-		InformerFactory:           b.objects,
+		InformersStarted:          b.informersStarted,
+		InformerFactory:           b.genericInformers,
 		UpdateFilter:              quotainstall.DefaultUpdateFilter(),
 	})
 
@@ -54,4 +54,4 @@ func (b *builder) quotaController(ctx context.Context) {
 	b.add("resourcequota-discovery", err, func(ctx context.Context) { quotas.Sync(ctx, discover, discoveryPeriod) })
 }
 
-func every(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
+func constantPeriod(d time.Duration) func() time.Duration { return func() time.Duration { return d } }

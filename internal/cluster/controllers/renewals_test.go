@@ -8,7 +8,7 @@ import (
 
 func TestALateLeaseCountsAsRenewedOnlyWhileItsNodeIsAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := renewals{late: 4 * time.Second, last: map[string]renewal{}}
+		r := renewalCounter{overdueAfter: 4 * time.Second, lastByNode: map[string]renewal{}}
 		for _, step := range []struct {
 			what    string
 			after   time.Duration
@@ -26,8 +26,8 @@ func TestALateLeaseCountsAsRenewedOnlyWhileItsNodeIsAlive(t *testing.T) {
 			{"back", time.Second, "9", true, 4},
 		} {
 			time.Sleep(step.after)
-			r.alive = func(string) bool { return step.alive }
-			if got := r.count("node1", step.version); got != step.want {
+			r.isNodeAlive = func(string) bool { return step.alive }
+			if got := r.observe("node1", step.version); got != step.want {
 				t.Errorf("%s: %d renewals, want %d", step.what, got, step.want)
 			}
 		}

@@ -11,28 +11,28 @@ import (
 
 // Upstream's defaults of --max-endpoints-per-slice and --mirroring-max-endpoints-per-subset.
 const (
-	endpointsPerSlice  = 100
-	endpointsPerSubset = 1000
+	maxEndpointsPerSlice  = 100
+	maxEndpointsPerSubset = 1000
 )
 
-// services adds the controllers that decide where the traffic of a Service goes. None of them delays updates to batch
+// addServiceControllers adds the controllers that decide where the traffic of a Service goes. None of them delays updates to batch
 // them, so a ready pod becomes an endpoint at once.
-func (b *builder) services(ctx context.Context) {
-	core := b.inf.Core().V1()
-	slices := b.inf.Discovery().V1().EndpointSlices()
+func (b *builder) addServiceControllers(ctx context.Context) {
+	core := b.informers.Core().V1()
+	slices := b.informers.Discovery().V1().EndpointSlices()
 
 	endpoints := endpoint.NewEndpointController(ctx, core.Pods(), core.Services(), core.Endpoints(), b.client, 0)
 	b.add("endpoint", nil, func(ctx context.Context) { endpoints.Run(ctx, workers) })
 
 	endpointSlices := endpointslice.NewController(ctx, core.Pods(), core.Services(), core.Nodes(), slices,
-		endpointsPerSlice, b.client, 0)
+		maxEndpointsPerSlice, b.client, 0)
 	b.add("endpointslice", nil, func(ctx context.Context) { endpointSlices.Run(ctx, workers) })
 
-	mirroring := endpointslicemirroring.NewController(ctx, core.Endpoints(), slices, core.Services(), endpointsPerSubset,
+	mirroring := endpointslicemirroring.NewController(ctx, core.Endpoints(), slices, core.Services(), maxEndpointsPerSubset,
 		b.client, 0)
 	b.add("endpointslicemirroring", nil, func(ctx context.Context) { mirroring.Run(ctx, workers) })
 
-	cidrs := servicecidrs.NewController(ctx, b.inf.Networking().V1().ServiceCIDRs(),
-		b.inf.Networking().V1().IPAddresses(), b.client)
+	cidrs := servicecidrs.NewController(ctx, b.informers.Networking().V1().ServiceCIDRs(),
+		b.informers.Networking().V1().IPAddresses(), b.client)
 	b.add("servicecidr", nil, func(ctx context.Context) { cidrs.Run(ctx, 1) })
 }

@@ -21,39 +21,39 @@ import (
 	"minato/internal/cluster/localpv"
 )
 
-// claimsResync is upstream's default of --pvclaimbinder-sync-period.
-const claimsResync = 15 * time.Second
+// claimSyncPeriod is upstream's default of --pvclaimbinder-sync-period.
+const claimSyncPeriod = 15 * time.Second
 
-// volumes adds the controllers of persistent volumes. They are created when the first object exists that they look
+// addVolumeControllersWhenNeeded adds the controllers of persistent volumes. They are created when the first object exists that they look
 // after, or the first pod that needs a claim of its own, because many clusters have none.
-func (b *builder) volumes() {
-	core := b.inf.Core().V1()
+func (b *builder) addVolumeControllersWhenNeeded() {
+	core := b.informers.Core().V1()
 	b.buildWhenNeeded("persistent volumes", map[cache.SharedIndexInformer]func(any) bool{
-		core.PersistentVolumeClaims().Informer():                  always,
-		core.PersistentVolumes().Informer():                       always,
-		b.inf.Storage().V1().VolumeAttributesClasses().Informer(): always,
-		core.Pods().Informer():                                    hasEphemeralClaim,
-	}, (*builder).volumeControllers)
+		core.PersistentVolumeClaims().Informer():                        anyObject,
+		core.PersistentVolumes().Informer():                             anyObject,
+		b.informers.Storage().V1().VolumeAttributesClasses().Informer(): anyObject,
+		core.Pods().Informer():                                          hasEphemeralClaim,
+	}, (*builder).addVolumeControllers)
 }
 
 func hasEphemeralClaim(pod any) bool {
 	return slices.ContainsFunc(pod.(*corev1.Pod).Spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil })
 }
 
-func (b *builder) volumeControllers(ctx context.Context) {
-	core := b.inf.Core().V1()
+func (b *builder) addVolumeControllers(ctx context.Context) {
+	core := b.informers.Core().V1()
 	plugins := []volume.VolumePlugin{localpv.Plugin{Dir: b.cfg.VolumeDir}}
 	claims := core.PersistentVolumeClaims()
 	volumes := core.PersistentVolumes()
 	pods := core.Pods()
 
 	binder, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{
-		KubeClient:                advising{b.client},
-		SyncPeriod:                claimsResync,
+		KubeClient:                hintingClient{b.client},
+		SyncPeriod:                claimSyncPeriod,
 		VolumePlugins:             plugins,
 		VolumeInformer:            volumes,
 		ClaimInformer:             claims,
-		ClassInformer:             b.inf.Storage().V1().StorageClasses(),
+		ClassInformer:             b.informers.Storage().V1().StorageClasses(),
 		PodInformer:               pods,
 		NodeInformer:              core.Nodes(),
 		EnableDynamicProvisioning: true,
@@ -74,7 +74,7 @@ func (b *builder) volumeControllers(ctx context.Context) {
 	b.add("persistentvolume-protection", err, func(ctx context.Context) { volumeProtection.Run(ctx, 1) })
 
 	classProtection, err := vacprotection.NewVACProtectionController(log, b.client, claims, volumes,
-		b.inf.Storage().V1().VolumeAttributesClasses())
+		b.informers.Storage().V1().VolumeAttributesClasses())
 	b.add("volumeattributesclass-protection", err, func(ctx context.Context) { classProtection.Run(ctx, 1) })
 
 	ephemerals, err := ephemeral.NewController(ctx, b.client, pods, claims)

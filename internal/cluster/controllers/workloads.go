@@ -20,11 +20,11 @@ import (
 // API.
 const workers = 2
 
-// workloads adds the controllers of workloads, such as Deployments and Jobs.
-func (b *builder) workloads(ctx context.Context) {
-	apps := b.inf.Apps().V1()
-	batch := b.inf.Batch().V1()
-	pods := b.inf.Core().V1().Pods()
+// addWorkloadControllers adds the controllers of workloads, such as Deployments and Jobs.
+func (b *builder) addWorkloadControllers(ctx context.Context) {
+	apps := b.informers.Apps().V1()
+	batch := b.informers.Batch().V1()
+	pods := b.informers.Core().V1().Pods()
 
 	deployments, err := deployment.NewDeploymentController(ctx, apps.Deployments(), apps.ReplicaSets(), pods, b.client)
 	b.add("deployment", err, func(ctx context.Context) { deployments.Run(ctx, workers) })
@@ -32,16 +32,16 @@ func (b *builder) workloads(ctx context.Context) {
 	replicaSets := replicaset.NewReplicaSetController(ctx, apps.ReplicaSets(), pods, b.client, replicaset.BurstReplicas)
 	b.add("replicaset", nil, func(ctx context.Context) { replicaSets.Run(ctx, workers) })
 
-	replications := replication.NewReplicationManager(ctx, pods, b.inf.Core().V1().ReplicationControllers(), b.client,
+	replications := replication.NewReplicationManager(ctx, pods, b.informers.Core().V1().ReplicationControllers(), b.client,
 		replication.BurstReplicas)
 	b.add("replicationcontroller", nil, func(ctx context.Context) { replications.Run(ctx, workers) })
 
 	statefulSets := statefulset.NewStatefulSetController(ctx, pods, apps.StatefulSets(),
-		b.inf.Core().V1().PersistentVolumeClaims(), apps.ControllerRevisions(), b.client)
+		b.informers.Core().V1().PersistentVolumeClaims(), apps.ControllerRevisions(), b.client)
 	b.add("statefulset", nil, func(ctx context.Context) { statefulSets.Run(ctx, workers) })
 
 	daemons, err := daemon.NewDaemonSetsController(ctx, apps.DaemonSets(), apps.ControllerRevisions(), pods,
-		b.inf.Core().V1().Nodes(), b.client, flowcontrol.NewBackOff(time.Second, 15*time.Minute))
+		b.informers.Core().V1().Nodes(), b.client, flowcontrol.NewBackOff(time.Second, 15*time.Minute))
 	b.add("daemonset", err, func(ctx context.Context) { daemons.Run(ctx, workers) })
 
 	jobs, err := job.NewController(ctx, b.client, pods, batch.Jobs(), nil, nil)
@@ -53,10 +53,10 @@ func (b *builder) workloads(ctx context.Context) {
 	finished := ttlafterfinished.New(ctx, batch.Jobs(), b.client)
 	b.add("ttl-after-finished", nil, func(ctx context.Context) { finished.Run(ctx, workers) })
 
-	budgets := disruption.NewDisruptionController(ctx, pods, b.inf.Policy().V1().PodDisruptionBudgets(),
-		b.inf.Core().V1().ReplicationControllers(), apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), b.client,
+	budgets := disruption.NewDisruptionController(ctx, pods, b.informers.Policy().V1().PodDisruptionBudgets(),
+		b.informers.Core().V1().ReplicationControllers(), apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), b.client,
 		b.mapper, b.scales, b.client.Discovery())
 	b.add("disruption", nil, func(ctx context.Context) { budgets.Run(ctx, workers) })
 
-	b.autoscaler(ctx)
+	b.addAutoscaler(ctx)
 }

@@ -26,8 +26,8 @@ const Provisioner = "minato.io/folder"
 // Dir is the folder that contains the folders of all volumes. Each is named PERSISTENTVOLUME_NAMESPACE_CLAIM.
 type Dir string
 
-// maxName is the longest file name in Linux' file systems, in bytes.
-const maxName = 255
+// maxFileNameLength is the longest file name in Linux' file systems, in bytes.
+const maxFileNameLength = 255
 
 // VolumePath returns the folder of a volume. ok is false for volumes that Plugin has not created. Users can write
 // PersistentVolumes too. So Path uses only the last element of the path in the object, and only if it begins with the
@@ -41,9 +41,9 @@ func (d Dir) VolumePath(pv *v1.PersistentVolume) (path string, ok bool) {
 }
 
 // ClaimNames returns the claims for which folders were made, as NAMESPACE/NAME. A very long name is cut off.
-func ClaimNames(folders []string) (claims []string) {
-	for _, f := range folders {
-		_, claim, _ := strings.Cut(f, "_")
+func ClaimNames(dirNames []string) (claims []string) {
+	for _, name := range dirNames {
+		_, claim, _ := strings.Cut(name, "_")
 		claims = append(claims, strings.Replace(claim, "_", "/", 1))
 	}
 	return claims
@@ -125,8 +125,8 @@ func (p provisioner) Provision(node *v1.Node, topologies []v1.TopologySelectorTe
 	}
 
 	name := p.PVName + "_" + p.PVC.Namespace + "_" + p.PVC.Name
-	path := filepath.Join(string(p.dir), name[:min(len(name), maxName)])
-	if err := create(path); err != nil {
+	path := filepath.Join(string(p.dir), name[:min(len(name), maxFileNameLength)])
+	if err := createVolumeDir(path); err != nil {
 		return nil, err
 	}
 
@@ -137,13 +137,15 @@ func (p provisioner) Provision(node *v1.Node, topologies []v1.TopologySelectorTe
 			AccessModes:                   claim.AccessModes,
 			Capacity:                      v1.ResourceList{v1.ResourceStorage: claim.Resources.Requests[v1.ResourceStorage]},
 			PersistentVolumeSource:        v1.PersistentVolumeSource{Local: &v1.LocalVolumeSource{Path: path}},
-			NodeAffinity:                  affinity(node, claim.AccessModes),
+			NodeAffinity:                  nodeAffinity(node, claim.AccessModes),
 		},
 	}, nil
 }
 
-// create creates the folder of a volume. Containers of any user can write to it, as in kind and minikube.
-func create(path string) error { return errors.Join(os.MkdirAll(path, 0o700), os.Chmod(path, 0o777)) }
+// createVolumeDir creates the folder of a volume. Containers of any user can write to it, as in kind and minikube.
+func createVolumeDir(path string) error {
+	return errors.Join(os.MkdirAll(path, 0o700), os.Chmod(path, 0o777))
+}
 
 // CreateMissing creates those folders that do not exist, and returns their names.
 func (d Dir) CreateMissing(names []string) (created []string, err error) {
@@ -152,7 +154,7 @@ func (d Dir) CreateMissing(names []string) (created []string, err error) {
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if err := create(path); err != nil {
+		if err := createVolumeDir(path); err != nil {
 			return created, err
 		}
 		created = append(created, name)
@@ -160,17 +162,17 @@ func (d Dir) CreateMissing(names []string) (created []string, err error) {
 	return created, nil
 }
 
-// affinity returns the nodes on which pods can use a volume. This is the node of its first pod, as in a cluster of
+// nodeAffinity returns the nodes on which pods can use a volume. This is the node of its first pod, as in a cluster of
 // several machines. Volumes for several nodes can be used on every node, because all nodes share the disk.
-func affinity(node *v1.Node, modes []v1.PersistentVolumeAccessMode) *v1.VolumeNodeAffinity {
-	where := v1.NodeSelectorRequirement{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpExists}
+func nodeAffinity(node *v1.Node, modes []v1.PersistentVolumeAccessMode) *v1.VolumeNodeAffinity {
+	requirement := v1.NodeSelectorRequirement{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpExists}
 	shared := slices.Contains(modes, v1.ReadWriteMany) || slices.Contains(modes, v1.ReadOnlyMany)
 	if node != nil && !shared {
-		where.Operator = v1.NodeSelectorOpIn
-		where.Values = []string{node.Labels[v1.LabelHostname]}
+		requirement.Operator = v1.NodeSelectorOpIn
+		requirement.Values = []string{node.Labels[v1.LabelHostname]}
 	}
 	return &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{
-		{MatchExpressions: []v1.NodeSelectorRequirement{where}}}}}
+		{MatchExpressions: []v1.NodeSelectorRequirement{requirement}}}}}
 }
 
 // deleter deletes the folder of a volume. Its embedded interface is nil: it has the methods that only a kubelet calls.

@@ -72,22 +72,22 @@ type DrainOptions struct {
 
 // Drain cordons a node and evicts its pods, except those of DaemonSets and static ones. If data would be lost, it
 // changes nothing.
-func (a API) Drain(ctx context.Context, d DrainOptions) error {
-	h := &drain.Helper{
+func (a API) Drain(ctx context.Context, opts DrainOptions) error {
+	helper := &drain.Helper{
 		Ctx:                  ctx,
 		Client:               a.Client,
 		IgnoreAllDaemonSets:  true,
 		GracePeriodSeconds:   -1,
-		Timeout:              d.Timeout,
+		Timeout:              opts.Timeout,
 		EvictErrorRetryDelay: time.Second,
-		Out:                  d.Out,
-		ErrOut:               d.Out,
+		Out:                  opts.Out,
+		ErrOut:               opts.Out,
 	}
 
-	node, err := a.Client.CoreV1().Nodes().Get(ctx, d.Node, metav1.GetOptions{})
+	node, err := a.Client.CoreV1().Nodes().Get(ctx, opts.Node, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) { // the user has deleted the Node first
 		node = &v1.Node{
-			ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{v1.LabelHostname: d.Node}},
+			ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{v1.LabelHostname: opts.Node}},
 			Spec:       v1.NodeSpec{Unschedulable: true},
 		}
 		err = nil
@@ -96,38 +96,38 @@ func (a API) Drain(ctx context.Context, d DrainOptions) error {
 	if err != nil {
 		return fmt.Errorf("read the Node: %w", err)
 	}
-	if err := a.checkVolumes(ctx, d, node); err != nil {
+	if err := a.checkVolumes(ctx, opts, node); err != nil {
 		return err
 	}
-	if _, err := a.podsToEvict(h, d); err != nil {
+	if _, err := a.podsToEvict(helper, opts); err != nil {
 		return err
 	}
-	if err := drain.RunCordonOrUncordon(h, node, true); err != nil {
-		return fmt.Errorf("cordon node %s: %w", d.Node, err)
+	if err := drain.RunCordonOrUncordon(helper, node, true); err != nil {
+		return fmt.Errorf("cordon node %s: %w", opts.Node, err)
 	}
 
-	pods, err := a.podsToEvict(h, d) // again, because the scheduler may have added some
-	if d.NodeUnreachable {
-		h.SkipWaitForDeleteTimeoutSeconds = 1
-		h.GracePeriodSeconds = 1 // the wait counts from the end of the grace period
+	pods, err := a.podsToEvict(helper, opts) // again, because the scheduler may have added some
+	if opts.NodeUnreachable {
+		helper.SkipWaitForDeleteTimeoutSeconds = 1
+		helper.GracePeriodSeconds = 1 // the wait counts from the end of the grace period
 	}
 	if err == nil {
-		err = h.DeleteOrEvictPods(pods)
+		err = helper.DeleteOrEvictPods(pods)
 	}
-	if err = cmp.Or(err, a.checkVolumes(ctx, d, node)); err != nil {
+	if err = cmp.Or(err, a.checkVolumes(ctx, opts, node)); err != nil {
 		return fmt.Errorf("node %s is not drained, and stays cordoned; repeat the command, or run "+
-			"`kubectl uncordon %[1]s`: %w", d.Node, err)
+			"`kubectl uncordon %[1]s`: %w", opts.Node, err)
 	}
 	return nil
 }
 
 // podsToEvict fails if a pod needs Drain.Force. It asks the library with each permission taken away, because its own
 // messages name flags of kubectl.
-func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
+func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, error) {
 	evictable := func(bare, emptyDir bool) ([]v1.Pod, error) {
-		with := *h
+		with := *helper
 		with.Force, with.DeleteEmptyDirData = bare, emptyDir
-		list, errs := with.GetPodsForDeletion(d.Node)
+		list, errs := with.GetPodsForDeletion(opts.Node)
 		if list == nil || (bare && emptyDir && len(errs) > 0) {
 			return nil, fmt.Errorf("list the pods: %w", errors.Join(errs...))
 		}
@@ -135,21 +135,21 @@ func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
 	}
 
 	pods, err := evictable(true, true)
-	if err != nil || d.Force {
+	if err != nil || opts.Force {
 		return pods, err
 	}
 
 	controlled, err1 := evictable(false, true)
 	stateless, err2 := evictable(true, false)
-	all, err3 := a.podsOf(h.Ctx, d.Node)
+	onNode, err3 := a.listPodsOnNode(helper.Ctx, opts.Node)
 	if err := cmp.Or(err1, err2, err3); err != nil {
 		return nil, err
 	}
 
 	var lost []string
 	var checked []v1.Pod // without those that have ended between the lists
-	for _, p := range all {
-		has := func(list []v1.Pod) bool {
+	for _, p := range onNode {
+		isIn := func(list []v1.Pod) bool {
 			return slices.ContainsFunc(list, func(other v1.Pod) bool { return other.UID == p.UID })
 		}
 
@@ -157,29 +157,29 @@ func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
 		if _, static := p.Annotations[v1.MirrorPodAnnotationKey]; static {
 			lost = append(lost, "the manifest of the static pod "+name)
 		}
-		if !has(pods) {
+		if !isIn(pods) {
 			continue
 		}
 
 		checked = append(checked, p)
-		if !has(controlled) {
+		if !isIn(controlled) {
 			lost = append(lost, "a pod with no controller: "+name)
 		}
-		if !has(stateless) {
+		if !isIn(stateless) {
 			lost = append(lost, "a pod with emptyDir volumes: "+name)
 		}
 	}
 
 	slices.Sort(lost)
 	if len(lost) > 0 {
-		return nil, fmt.Errorf("node %s has pods or data that would be lost; to delete them, add --force:\n  %s", d.Node,
+		return nil, fmt.Errorf("node %s has pods or data that would be lost; to delete them, add --force:\n  %s", opts.Node,
 			strings.Join(lost, "\n  "))
 	}
 	return checked, nil
 }
 
 // checkVolumes fails if a persistent volume can be used on the node, and on none of those that stay.
-func (a API) checkVolumes(ctx context.Context, d DrainOptions, node *v1.Node) error {
+func (a API) checkVolumes(ctx context.Context, opts DrainOptions, node *v1.Node) error {
 	volumes, err := a.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list the persistent volumes: %w", err)
@@ -190,27 +190,27 @@ func (a API) checkVolumes(ctx context.Context, d DrainOptions, node *v1.Node) er
 		return fmt.Errorf("list the Nodes: %w", err)
 	}
 
-	others := slices.DeleteFunc(nodes.Items, func(n v1.Node) bool { return !slices.Contains(d.RemainingNodes, n.Name) })
-	var bound []string
+	remaining := slices.DeleteFunc(nodes.Items, func(n v1.Node) bool { return !slices.Contains(opts.RemainingNodes, n.Name) })
+	var stranded []string
 	for _, pv := range volumes.Items {
 		fits := func(n v1.Node) bool { return storagehelpers.CheckNodeAffinity(&pv, n.Labels) == nil }
 		switch claim := pv.Spec.ClaimRef; {
-		case !fits(*node) || slices.ContainsFunc(others, fits):
+		case !fits(*node) || slices.ContainsFunc(remaining, fits):
 		case claim != nil && pv.Status.Phase != v1.VolumeReleased:
-			bound = append(bound, "claim "+claim.Namespace+"/"+claim.Name)
+			stranded = append(stranded, "claim "+claim.Namespace+"/"+claim.Name)
 		default:
-			bound = append(bound, "PersistentVolume "+pv.Name)
+			stranded = append(stranded, "PersistentVolume "+pv.Name)
 		}
 	}
 
-	if len(bound) > 0 {
+	if len(stranded) > 0 {
 		return fmt.Errorf("node %s has persistent volumes that no other node can use; save their data, and delete "+
-			"them first: %s", d.Node, strings.Join(bound, ", "))
+			"them first: %s", opts.Node, strings.Join(stranded, ", "))
 	}
 	return nil
 }
 
-func (a API) podsOf(ctx context.Context, node string) ([]v1.Pod, error) {
+func (a API) listPodsOnNode(ctx context.Context, node string) ([]v1.Pod, error) {
 	list, err := a.Client.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + node})
 	if err != nil {
 		return nil, fmt.Errorf("list the pods: %w", err)
@@ -221,14 +221,14 @@ func (a API) podsOf(ctx context.Context, node string) ([]v1.Pod, error) {
 // DeleteNode deletes the objects of a node whose kubelet and containers have ended. The controllers would delete its
 // pods only after a minute.
 func (a API) DeleteNode(ctx context.Context, node string) error {
-	now := *metav1.NewDeleteOptions(0)
+	immediately := *metav1.NewDeleteOptions(0)
 	errs := []error{ // the Node first, so that no DaemonSet replaces its pod
-		a.Client.CoreV1().Nodes().Delete(ctx, node, now),
-		a.Client.CoordinationV1().Leases(v1.NamespaceNodeLease).Delete(ctx, node, now),
+		a.Client.CoreV1().Nodes().Delete(ctx, node, immediately),
+		a.Client.CoordinationV1().Leases(v1.NamespaceNodeLease).Delete(ctx, node, immediately),
 	}
-	pods, err := a.podsOf(ctx, node)
+	pods, err := a.listPodsOnNode(ctx, node)
 	for _, p := range pods {
-		errs = append(errs, a.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, now))
+		errs = append(errs, a.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, immediately))
 	}
 	return errors.Join(append(slices.DeleteFunc(errs, apierrors.IsNotFound), err)...)
 }

@@ -25,7 +25,7 @@ func UnmountBelow(dirs ...string) error {
 		}
 	}
 
-	below, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
+	mounts, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
 		return !slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(m.Mountpoint, dir+"/") }), false
 	})
 	if err != nil {
@@ -33,7 +33,7 @@ func UnmountBelow(dirs ...string) error {
 	}
 
 	var errs []error
-	for _, m := range slices.Backward(below) {
+	for _, m := range slices.Backward(mounts) {
 		if err := unix.Unmount(m.Mountpoint, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
 			errs = append(errs, fmt.Errorf("unmount %s: %w", m.Mountpoint, err))
 		}

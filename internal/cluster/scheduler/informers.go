@@ -6,27 +6,27 @@ import (
 	corev1 "k8s.io/client-go/informers/core/v1"
 )
 
-// unfinished is the shared factory, but its pods are only those that have not ended: upstream's scheduler subtracts the
+// activePodsFactory is the shared factory, but its pods are only those that have not ended: upstream's scheduler subtracts the
 // requests of every pod that it sees from the resources of the Node.
-type unfinished struct {
+type activePodsFactory struct {
 	informers.SharedInformerFactory
 	pods informers.SharedInformerFactory // used only for pods
 }
 
-func (f unfinished) Core() core.Interface {
-	return unfinishedCore{f.SharedInformerFactory.Core(), f.pods}
+func (f activePodsFactory) Core() core.Interface {
+	return activePodsCore{f.SharedInformerFactory.Core(), f.pods}
 }
 
-type unfinishedCore struct {
+type activePodsCore struct {
 	core.Interface
 	pods informers.SharedInformerFactory
 }
 
-func (c unfinishedCore) V1() corev1.Interface { return unfinishedCoreV1{c.Interface.V1(), c.pods} }
+func (c activePodsCore) V1() corev1.Interface { return activePodsCoreV1{c.Interface.V1(), c.pods} }
 
-type unfinishedCoreV1 struct {
+type activePodsCoreV1 struct {
 	corev1.Interface
 	pods informers.SharedInformerFactory
 }
 
-func (v unfinishedCoreV1) Pods() corev1.TypedPodInformer { return v.pods.Core().V1().Pods() }
+func (v activePodsCoreV1) Pods() corev1.TypedPodInformer { return v.pods.Core().V1().Pods() }

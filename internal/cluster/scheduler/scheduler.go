@@ -25,16 +25,16 @@ type Config struct {
 
 // Run schedules until ctx ends.
 func Run(ctx context.Context, cfg Config) error {
-	api := rest.CopyConfig(cfg.RESTConfig)
-	api.QPS = -1
-	client, err := kubernetes.NewForConfig(api)
+	restConfig := rest.CopyConfig(cfg.RESTConfig)
+	restConfig.QPS = -1
+	client, err := kubernetes.NewForConfig(restConfig)
 	if err != nil {
 		return fmt.Errorf("make the scheduler's client: %w", err)
 	}
 
-	custom := rest.CopyConfig(api)
-	custom.ContentType, custom.AcceptContentTypes = "", "" // the dynamic client speaks JSON
-	dyn, err := dynamic.NewForConfig(custom)
+	dynamicConfig := rest.CopyConfig(restConfig)
+	dynamicConfig.ContentType, dynamicConfig.AcceptContentTypes = "", "" // the dynamic client speaks JSON
+	dynamicClient, err := dynamic.NewForConfig(dynamicConfig)
 	if err != nil {
 		return fmt.Errorf("make the scheduler's client: %w", err)
 	}
@@ -46,22 +46,22 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("record the scheduler's Events: %w", err)
 	}
 
-	inf := unfinished{cfg.Informers, scheduler.NewInformerFactory(client, 0, nil)}
-	dynInf := dynamicinformer.NewDynamicSharedInformerFactory(dyn, 0)
-	s, err := scheduler.New(ctx, client, inf, dynInf, profile.NewRecorderFactory(broadcaster),
-		scheduler.WithKubeConfig(api))
+	factory := activePodsFactory{cfg.Informers, scheduler.NewInformerFactory(client, 0, nil)}
+	dynamicFactory := dynamicinformer.NewDynamicSharedInformerFactory(dynamicClient, 0)
+	s, err := scheduler.New(ctx, client, factory, dynamicFactory, profile.NewRecorderFactory(broadcaster),
+		scheduler.WithKubeConfig(restConfig))
 	if err != nil {
 		return fmt.Errorf("make the scheduler: %w", err)
 	}
 
 	// The API reads the RBAC roles through the shared informers. Until they have synced, it would refuse the scheduler's
 	// requests.
-	inf.Start(ctx.Done())
-	inf.WaitForCacheSync(ctx.Done())
-	inf.pods.Start(ctx.Done())
-	dynInf.Start(ctx.Done())
-	inf.pods.WaitForCacheSync(ctx.Done())
-	dynInf.WaitForCacheSync(ctx.Done())
+	factory.Start(ctx.Done())
+	factory.WaitForCacheSync(ctx.Done())
+	factory.pods.Start(ctx.Done())
+	dynamicFactory.Start(ctx.Done())
+	factory.pods.WaitForCacheSync(ctx.Done())
+	dynamicFactory.WaitForCacheSync(ctx.Done())
 	if err := s.WaitForHandlersSync(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil
@@ -70,7 +70,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 
 	s.Run(ctx)
-	inf.pods.Shutdown()
-	dynInf.Shutdown()
+	factory.pods.Shutdown()
+	dynamicFactory.Shutdown()
 	return nil
 }

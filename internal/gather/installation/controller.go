@@ -43,9 +43,9 @@ type Controller struct {
 type Toleration = corev1.Toleration
 
 func (c *Cluster) findControllers(ctx context.Context) error {
-	slices.SortFunc(c.ingresses,
+	slices.SortFunc(c.apiIngresses,
 		func(a, b *networkingv1.Ingress) int { return model.NameOf(a).Compare(model.NameOf(b)) })
-	for _, o := range c.ingresses {
+	for _, o := range c.apiIngresses {
 		c.Ingresses = append(c.Ingresses, ingress.Convert(o))
 	}
 
@@ -53,79 +53,79 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	slices.SortFunc(c.workloads, byName)
 	slices.SortFunc(c.pods, byName)
 	for _, pod := range c.pods {
-		switch at := slices.IndexFunc(c.workloads, func(w *workload) bool { return w.owns(pod) }); {
-		case at < 0:
+		switch i := slices.IndexFunc(c.workloads, func(w *workload) bool { return w.ownsPod(pod) }); {
+		case i < 0:
 			c.workloads = append(c.workloads, pod)
-		case c.workloads[at].kind == pod.kind:
-			*c.workloads[at].replicas++
+		case c.workloads[i].kind == pod.kind:
+			*c.workloads[i].replicas++
 		}
 	}
 
 	for _, w := range c.workloads {
-		flags, err := c.flags(ctx, w)
+		flags, err := c.resolveFlags(ctx, w)
 		if err != nil {
 			return err
 		}
-		c.Controllers = append(c.Controllers, c.controller(w, flags))
+		c.Controllers = append(c.Controllers, c.newController(w, flags))
 	}
 
 	if len(c.Controllers) == 0 {
 		c.assumeControllers()
 	}
 
-	for _, out := range c.Controllers {
-		out.IngressClasses = slices.DeleteFunc(slices.Clone(out.Classes),
+	for _, ctrl := range c.Controllers {
+		ctrl.IngressClasses = slices.DeleteFunc(slices.Clone(ctrl.Classes),
 			func(n string) bool { return c.classes[n] == nil })
 	}
 	return nil
 }
 
-func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
+func (c *Cluster) newController(w *workload, flags nginx.Flags) *Controller {
 	spec := w.template.Spec
-	out := &Controller{
+	ctrl := &Controller{
 		Workload:     fmt.Sprint(w.kind, " ", w.name),
 		Name:         w.name,
 		Flags:        flags,
 		HostNetwork:  spec.HostNetwork,
 		Replicas:     ptr.Deref(w.replicas, 0),
-		IsDaemonSet:  w.kind == daemonSet,
+		IsDaemonSet:  w.kind == kindDaemonSet,
 		NodeSelector: spec.NodeSelector,
 		Tolerations:  spec.Tolerations,
 	}
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil && w.kind != "Pod" {
-		out.HasNodeAffinity = a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil
+		ctrl.HasNodeAffinity = a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil
 	}
 
-	out.HTTPPort, out.HTTPSPort = out.Flags.Port("http-port", 80), out.Flags.Port("https-port", 443)
+	ctrl.HTTPPort, ctrl.HTTPSPort = ctrl.Flags.Port("http-port", 80), ctrl.Flags.Port("https-port", 443)
 	for _, p := range w.Container.Ports {
 		if p.HostPort != 0 {
-			out.HostPorts = append(out.HostPorts, Port{p.HostPort, p.ContainerPort, p.Protocol == corev1.ProtocolUDP})
+			ctrl.HostPorts = append(ctrl.HostPorts, Port{p.HostPort, p.ContainerPort, p.Protocol == corev1.ProtocolUDP})
 		}
 	}
 
-	out.Services = c.servicesOf(w, out)
-	annotation := cmp.Or(out.Flags.Value("ingress-class"), "nginx")
+	ctrl.Services = c.servicesForWorkload(w, ctrl)
+	annotationClass := cmp.Or(ctrl.Flags.Value("ingress-class"), "nginx")
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
-		if c.ClassController(name) == cmp.Or(out.Flags.Value("controller-class"), "k8s.io/ingress-nginx") ||
-			(name == annotation && out.Flags.HasBool("ingress-class-by-name", true)) {
-			out.Classes = append(out.Classes, name)
+		if c.ClassController(name) == cmp.Or(ctrl.Flags.Value("controller-class"), "k8s.io/ingress-nginx") ||
+			(name == annotationClass && ctrl.Flags.HasBool("ingress-class-by-name", true)) {
+			ctrl.Classes = append(ctrl.Classes, name)
 		}
 	}
 
-	if at := slices.Index(out.Classes, annotation); at > 0 {
-		out.Classes[0], out.Classes[at] = annotation, out.Classes[0]
+	if at := slices.Index(ctrl.Classes, annotationClass); at > 0 {
+		ctrl.Classes[0], ctrl.Classes[at] = annotationClass, ctrl.Classes[0]
 	}
 
-	byField := slices.Clone(out.Classes)
-	if len(out.Classes) == 0 && c.classes[annotation] == nil {
-		out.Classes = []string{annotation}
-		if c.whyUnread == ReasonNotInFiles || c.HasUnread("ingressclasses") {
-			byField = []string{annotation} // its IngressClass may exist
+	specClasses := slices.Clone(ctrl.Classes)
+	if len(ctrl.Classes) == 0 && c.classes[annotationClass] == nil {
+		ctrl.Classes = []string{annotationClass}
+		if c.unreadReason == ReasonNotInFiles || c.HasUnread("ingressclasses") {
+			specClasses = []string{annotationClass} // its IngressClass may exist
 		}
 	}
 
-	c.assignIngresses(out, annotation, byField)
-	return out
+	c.assignIngresses(ctrl, annotationClass, specClasses)
+	return ctrl
 }
 
 // assumeControllers makes up a controller without flags for each class that Ingresses name.
@@ -136,29 +136,29 @@ func (c *Cluster) assumeControllers() {
 	}
 	delete(classes, "")
 	for _, class := range slices.Sorted(maps.Keys(classes)) {
-		out := &Controller{Classes: []string{class}, HTTPPort: 80, HTTPSPort: 443}
-		c.assignIngresses(out, class, []string{class})
-		c.Controllers = append(c.Controllers, out)
+		ctrl := &Controller{Classes: []string{class}, HTTPPort: 80, HTTPSPort: 443}
+		c.assignIngresses(ctrl, class, []string{class})
+		c.Controllers = append(c.Controllers, ctrl)
 	}
 }
 
 // assignIngresses finds the Ingresses of a controller. For ingress-nginx, spec.ingressClassName comes before the
 // annotation, whose value must be that of --ingress-class.
-func (c *Cluster) assignIngresses(to *Controller, annotation string, byField []string) {
-	to.Ingresses = map[model.IngressName]*model.Ingress{}
-	namespace := to.Flags.Value("watch-namespace")
-	for n, i := range c.Ingresses {
-		serves := i.Class == annotation || (i.Class == "" && to.Flags.HasBool("watch-ingress-without-class", true))
-		if field := c.ingresses[n].Spec.IngressClassName; field != nil {
-			serves = slices.Contains(byField, *field)
+func (c *Cluster) assignIngresses(ctrl *Controller, annotationClass string, specClasses []string) {
+	ctrl.Ingresses = map[model.IngressName]*model.Ingress{}
+	namespace := ctrl.Flags.Value("watch-namespace")
+	for n, ing := range c.Ingresses {
+		serves := ing.Class == annotationClass || (ing.Class == "" && ctrl.Flags.HasBool("watch-ingress-without-class", true))
+		if specClass := c.apiIngresses[n].Spec.IngressClassName; specClass != nil {
+			serves = slices.Contains(specClasses, *specClass)
 		}
-		if !serves || (namespace != "" && namespace != i.Name.Namespace) {
+		if !serves || (namespace != "" && namespace != ing.Name.Namespace) {
 			continue
 		}
-		to.Ingresses[i.Name] = i
+		ctrl.Ingresses[ing.Name] = ing
 		// minato follows the annotation. With the class of another controller, it would also take its Ingresses.
-		if i.Class != "" && c.classes[i.Class] == nil && !slices.Contains(to.Classes, i.Class) {
-			to.Classes = append(to.Classes, i.Class)
+		if ing.Class != "" && c.classes[ing.Class] == nil && !slices.Contains(ctrl.Classes, ing.Class) {
+			ctrl.Classes = append(ctrl.Classes, ing.Class)
 		}
 	}
 }

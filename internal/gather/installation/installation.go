@@ -36,35 +36,35 @@ type Cluster struct {
 	// WorkloadsUnreadable says that the account may not list pods, so an ingress-nginx may have been missed.
 	WorkloadsUnreadable bool
 
-	ingresses []*networkingv1.Ingress
-	classes   map[string]*networkingv1.IngressClass
-	services  []*corev1.Service
-	workloads []*workload
-	pods      []*workload
-	listed    source.MemoryReader // the Ingresses, classes and Services again, for Preview
+	apiIngresses  []*networkingv1.Ingress
+	classes       map[string]*networkingv1.IngressClass
+	services      []*corev1.Service
+	workloads     []*workload
+	pods          []*workload
+	listedObjects source.MemoryReader // the Ingresses, classes and Services again, for Preview
 
-	reader    source.Reader // for ConfigMaps and Secrets, which are read only when something names them
-	whyUnread string        // if the reader cannot see an object
+	reader       source.Reader // for ConfigMaps and Secrets, which are read only when something names them
+	unreadReason string        // if the reader cannot see an object
 
-	mu      sync.Mutex
-	notRead map[unreadKind][]string // the names; none if the whole kind was not read
+	mu          sync.Mutex
+	unreadNames map[unreadKind][]string // the names; none if the whole kind was not read
 }
 
-type unreadKind struct{ kind, why string }
+type unreadKind struct{ kind, reason string }
 
 // The reasons for which an object is not read.
 const (
-	forbidden        = "not allowed for this account"
+	reasonForbidden  = "not allowed for this account"
 	ReasonNotInFiles = "not in the files"
 )
 
 func newCluster(r source.Reader, whyUnread string) *Cluster {
 	return &Cluster{
-		reader:    r,
-		whyUnread: whyUnread,
-		classes:   map[string]*networkingv1.IngressClass{},
-		listed:    source.MemoryReader{},
-		notRead:   map[unreadKind][]string{},
+		reader:        r,
+		unreadReason:  whyUnread,
+		classes:       map[string]*networkingv1.IngressClass{},
+		listedObjects: source.MemoryReader{},
+		unreadNames:   map[unreadKind][]string{},
 	}
 }
 
@@ -74,18 +74,18 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
 
-	c := newCluster(kube.ClientReader(client), forbidden)
+	c := newCluster(kube.ClientReader(client), reasonForbidden)
 	var missing []string
 	for _, k := range []source.Kind{source.IngressKind, source.ServiceKind, source.IngressClassKind,
 		source.DeploymentKind, source.DaemonSetKind, source.PodKind} {
-		switch err := c.reader.Each(ctx, k, source.Query{}, func(o source.Object) { c.add(o) }); {
+		switch err := c.reader.Each(ctx, k, source.Query{}, func(o source.Object) { c.addObject(o) }); {
 		case err == nil:
 		case !source.IsUnreadable(err):
 			return nil, fmt.Errorf("read the %s of the cluster: %w", k.Resource, err)
 		case k.IsOneOf(source.IngressKind, source.ServiceKind):
 			missing = append(missing, k.Resource)
 		default:
-			c.notRead[unreadKind{k.Resource, forbidden}] = nil
+			c.unreadNames[unreadKind{k.Resource, reasonForbidden}] = nil
 			c.WorkloadsUnreadable = c.WorkloadsUnreadable || k.IsOneOf(source.PodKind)
 		}
 	}
@@ -100,17 +100,17 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 
 // FromManifests returns the cluster that manifests would make.
 func FromManifests(ctx context.Context, set *manifest.Set) (*Cluster, error) {
-	written := set.DeclaredObjects()
-	c := newCluster(files{source.NewMemoryReader(written)}, ReasonNotInFiles)
-	for _, o := range written {
-		c.add(o)
+	declared := set.DeclaredObjects()
+	c := newCluster(manifestReader{source.NewMemoryReader(declared)}, ReasonNotInFiles)
+	for _, o := range declared {
+		c.addObject(o)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
 		if c.classes[name].Annotations[networkingv1.AnnotationIsDefaultIngressClass] != "true" {
 			continue
 		}
-		for _, i := range c.ingresses { // the API does this only when it creates an Ingress
+		for _, i := range c.apiIngresses { // the API does this only when it creates an Ingress
 			if i.CreationTimestamp.IsZero() && ingress.ClassName(i) == "" {
 				i.Spec.IngressClassName = &name
 			}
@@ -119,41 +119,41 @@ func FromManifests(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 	return c, c.findControllers(ctx)
 }
 
-func (c *Cluster) add(o runtime.Object) {
+func (c *Cluster) addObject(o runtime.Object) {
 	switch o := o.(type) {
 	case *networkingv1.Ingress:
-		c.ingresses = append(c.ingresses, o)
-		c.listed.Put(o)
+		c.apiIngresses = append(c.apiIngresses, o)
+		c.listedObjects.Put(o)
 	case *networkingv1.IngressClass:
 		c.classes[o.Name] = o
-		c.listed.Put(o)
+		c.listedObjects.Put(o)
 	case *corev1.Service:
 		c.services = append(c.services, o)
-		c.listed.Put(o)
+		c.listedObjects.Put(o)
 	case *appsv1.Deployment:
-		c.workloads = appendWorkload(c.workloads, workload{
+		c.workloads = appendIfNginx(c.workloads, workload{
 			kind:     "Deployment",
 			name:     model.NameOf(o),
 			template: o.Spec.Template,
 			replicas: o.Spec.Replicas,
 		})
 	case *appsv1.StatefulSet:
-		c.workloads = appendWorkload(c.workloads, workload{
+		c.workloads = appendIfNginx(c.workloads, workload{
 			kind:     "StatefulSet",
 			name:     model.NameOf(o),
 			template: o.Spec.Template,
 			replicas: o.Spec.Replicas,
 		})
 	case *appsv1.DaemonSet:
-		c.workloads = appendWorkload(c.workloads, workload{
-			kind:     daemonSet,
+		c.workloads = appendIfNginx(c.workloads, workload{
+			kind:     kindDaemonSet,
 			name:     model.NameOf(o),
 			template: o.Spec.Template,
 			replicas: new(o.Status.DesiredNumberScheduled),
 		})
 	case *corev1.Pod:
 		if !kube.IsPodFinished(o) {
-			c.pods = appendWorkload(c.pods, workload{
+			c.pods = appendIfNginx(c.pods, workload{
 				kind:     "Pod",
 				name:     model.NameOf(o),
 				template: corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec},
@@ -180,15 +180,15 @@ type ConfigMap struct {
 
 // ConfigMap reads a ConfigMap.
 func (c *Cluster) ConfigMap(ctx context.Context, name model.ObjectName) (ConfigMap, error) {
-	found, k, q := ConfigMap{Missing: true}, source.ConfigMapKind, source.QueryByName(name)
-	err := c.reader.Each(ctx, k, q, func(o source.Object) { found = ConfigMap{Data: o.(*corev1.ConfigMap).Data} })
+	result, k, q := ConfigMap{Missing: true}, source.ConfigMapKind, source.QueryByName(name)
+	err := c.reader.Each(ctx, k, q, func(o source.Object) { result = ConfigMap{Data: o.(*corev1.ConfigMap).Data} })
 	if source.IsUnreadable(err) {
-		c.MarkUnread(k.Name, name, c.whyUnread)
-		return ConfigMap{UnreadReason: c.whyUnread}, nil
+		c.MarkUnread(k.Name, name, c.unreadReason)
+		return ConfigMap{UnreadReason: c.unreadReason}, nil
 	} else if err != nil {
-		return found, q.WrapError(k, err)
+		return result, q.WrapError(k, err)
 	}
-	return found, nil
+	return result, nil
 }
 
 // MarkUnread adds an object to NotRead.
@@ -196,27 +196,27 @@ func (c *Cluster) MarkUnread(kind string, name model.ObjectName, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := unreadKind{kind, why}
-	c.notRead[k] = append(c.notRead[k], name.String())
+	c.unreadNames[k] = append(c.unreadNames[k], name.String())
 }
 
 // UnreadObjects names the objects that were needed so far and could not be read, with the reasons.
-func (c *Cluster) UnreadObjects() (all []string) {
-	const few = 8
+func (c *Cluster) UnreadObjects() (lines []string) {
+	const maxNames = 8
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for k, names := range c.notRead {
-		names = plural.Truncate(slices.Compact(slices.Sorted(slices.Values(names))), few)
-		all = append(all, strings.TrimSpace(k.kind+" "+strings.Join(names, ", "))+": "+k.why)
+	for k, names := range c.unreadNames {
+		names = plural.Truncate(slices.Compact(slices.Sorted(slices.Values(names))), maxNames)
+		lines = append(lines, strings.TrimSpace(k.kind+" "+strings.Join(names, ", "))+": "+k.reason)
 	}
-	slices.Sort(all)
-	return all
+	slices.Sort(lines)
+	return lines
 }
 
 // HasUnread reports whether NotRead has a whole resource, or one of some objects of a kind.
-func (c *Cluster) HasUnread(kind string, some ...model.ObjectName) bool {
+func (c *Cluster) HasUnread(kind string, objects ...model.ObjectName) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	names, lacks := c.notRead[unreadKind{kind, c.whyUnread}]
-	return (lacks && names == nil) ||
-		slices.ContainsFunc(some, func(n model.ObjectName) bool { return slices.Contains(names, n.String()) })
+	names, recorded := c.unreadNames[unreadKind{kind, c.unreadReason}]
+	return (recorded && names == nil) ||
+		slices.ContainsFunc(objects, func(n model.ObjectName) bool { return slices.Contains(names, n.String()) })
 }

@@ -18,8 +18,8 @@ import (
 // This file makes up the content of Secrets that cannot be read. The results then show what an Ingress asks for, and
 // not that its Secret is unknown. No proxy ever gets them.
 
-// standInUsers returns the data of a Secret with passwords; nil if no Ingress names it for that.
-func (c *Cluster) standInUsers(name model.ObjectName) map[string][]byte {
+// placeholderAuthData returns the data of a Secret with passwords; nil if no Ingress names it for that.
+func (c *Cluster) placeholderAuthData(name model.ObjectName) map[string][]byte {
 	for _, i := range c.Ingresses {
 		a := i.Policy().Access
 		if a == nil || a.Basic == nil || name != (model.ObjectName{Namespace: i.Name.Namespace, Name: a.Basic.Secret}) {
@@ -33,8 +33,8 @@ func (c *Cluster) standInUsers(name model.ObjectName) map[string][]byte {
 	return nil
 }
 
-// standInCertificate returns the data of a Secret with a certificate for all hosts, which is its own authority.
-func (c *Cluster) standInCertificate() (map[string][]byte, error) {
+// placeholderCertificate returns the data of a Secret with a certificate for all hosts, which is its own authority.
+func (c *Cluster) placeholderCertificate() (map[string][]byte, error) {
 	template := &x509.Certificate{
 		NotBefore:             time.Now(),
 		NotAfter:              time.Now().AddDate(1, 0, 0),
@@ -44,10 +44,10 @@ func (c *Cluster) standInCertificate() (map[string][]byte, error) {
 
 	for _, i := range c.Ingresses {
 		for _, r := range i.Rules {
-			template.DNSNames = appendHosts(template.DNSNames, r.Host)
+			template.DNSNames = appendValidHosts(template.DNSNames, r.Host)
 		}
 		for _, t := range i.TLS {
-			template.DNSNames = appendHosts(template.DNSNames, t.Hosts...)
+			template.DNSNames = appendValidHosts(template.DNSNames, t.Hosts...)
 		}
 	}
 
@@ -71,14 +71,14 @@ func (c *Cluster) standInCertificate() (map[string][]byte, error) {
 	}, nil
 }
 
-var hostName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`)
+var hostNamePattern = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`)
 
-// appendHosts leaves out the names that no certificate can have.
-func appendHosts(to []string, hosts ...string) []string {
+// appendValidHosts leaves out the names that no certificate can have.
+func appendValidHosts(names []string, hosts ...string) []string {
 	for _, h := range hosts {
-		if hostName.MatchString(h) {
-			to = append(to, h)
+		if hostNamePattern.MatchString(h) {
+			names = append(names, h)
 		}
 	}
-	return to
+	return names
 }

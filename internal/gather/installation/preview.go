@@ -22,7 +22,7 @@ type Preview struct {
 
 // Preview reads the cluster as an Ingress pod with these flags would. class is its --ingress-class.
 func (c *Cluster) Preview(ctx context.Context, class string, policy model.IngressPolicy) (Preview, error) {
-	r := &previewReader{Cluster: c, certificate: sync.OnceValues(c.standInCertificate)}
+	r := &previewReader{Cluster: c, certificate: sync.OnceValues(c.placeholderCertificate)}
 	s, _, err := source.Load(ctx, r, source.LoadOptions{
 		Components:   source.Components{Ingresses: true},
 		Restrictions: source.AdminRestrictions{IngressClass: class, IngressPolicy: policy},
@@ -31,44 +31,44 @@ func (c *Cluster) Preview(ctx context.Context, class string, policy model.Ingres
 			return in.IsOneOf(source.EndpointSliceKind) || (in.IsOneOf(source.SecretKind) && in.DiffRefs == nil)
 		},
 	})
-	refused, _ := r.refused.Load().(string)
-	return Preview{s, refused}, err
+	searchError, _ := r.searchError.Load().(string)
+	return Preview{s, searchError}, err
 }
 
 // previewReader repeats the lists that a Cluster has read, and makes up the objects that cannot be seen.
 type previewReader struct {
 	*Cluster
 	certificate func() (map[string][]byte, error)
-	refused     atomic.Value // see Preview.ConfigMapSearchError
+	searchError atomic.Value // see Preview.ConfigMapSearchError
 }
 
 func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	if k.IsOneOf(source.IngressKind, source.IngressClassKind, source.ServiceKind) {
-		return r.listed.Each(ctx, k, q, yield)
+		return r.listedObjects.Each(ctx, k, q, yield)
 	}
 
 	switch err := r.reader.Each(ctx, k, q, yield); {
 	case !source.IsUnreadable(err):
 		return err
 	case !q.IsSingleObject():
-		r.refused.Store(err.Error())
+		r.searchError.Store(err.Error())
 		return nil
 	}
 
-	standIn, err := r.standIn(k, model.ObjectName{Namespace: q.Namespace, Name: q.Name})
+	placeholder, err := r.newPlaceholder(k, model.ObjectName{Namespace: q.Namespace, Name: q.Name})
 	if err == nil {
-		r.MarkUnread(k.Name, model.NameOf(standIn), r.whyUnread)
-		yield(standIn)
+		r.MarkUnread(k.Name, model.NameOf(placeholder), r.unreadReason)
+		yield(placeholder)
 	}
 	return err
 }
 
-func (r *previewReader) standIn(k source.Kind, name model.ObjectName) (o source.Object, err error) {
+func (r *previewReader) newPlaceholder(k source.Kind, name model.ObjectName) (o source.Object, err error) {
 	o = k.NewObject()
 	o.SetNamespace(name.Namespace)
 	o.SetName(name.Name)
 	if secret, ok := o.(*corev1.Secret); ok {
-		secret.Data = r.standInUsers(name)
+		secret.Data = r.placeholderAuthData(name)
 		if secret.Data == nil {
 			secret.Data, err = r.certificate()
 		}
@@ -76,12 +76,12 @@ func (r *previewReader) standIn(k source.Kind, name model.ObjectName) (o source.
 	return o, err
 }
 
-// files is a Reader that never says that a named object does not exist: manifests are often only a part of a cluster.
-type files struct{ written source.MemoryReader }
+// manifestReader is a Reader that never says that a named object does not exist: manifests are often only a part of a cluster.
+type manifestReader struct{ declared source.MemoryReader }
 
-func (f files) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+func (f manifestReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	missing := q.IsSingleObject()
-	err := f.written.Each(ctx, k, q, func(o source.Object) { missing = false; yield(o) })
+	err := f.declared.Each(ctx, k, q, func(o source.Object) { missing = false; yield(o) })
 	if missing && err == nil {
 		return &source.UnreadableError{Kind: k, Err: errors.New(ReasonNotInFiles)}
 	}

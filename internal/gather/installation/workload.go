@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	program   = "nginx-ingress-controller"
-	daemonSet = "DaemonSet"
+	nginxBinary   = "nginx-ingress-controller"
+	kindDaemonSet = "DaemonSet"
 )
 
 // workload runs ingress-nginx.
@@ -33,16 +33,16 @@ type NginxContainer struct {
 	args      []string // after the name of the program
 }
 
-// images matches the images of ingress-nginx, also those of Bitnami and Rancher. F5's controller is "nginx-ingress".
-var images = regexp.MustCompile(`(ingress-nginx[/-]controller|` + program + `)(-chroot|-fips)?($|[:@])`)
+// nginxImagePattern matches the images of ingress-nginx, also those of Bitnami and Rancher. F5's controller is "nginx-ingress".
+var nginxImagePattern = regexp.MustCompile(`(ingress-nginx[/-]controller|` + nginxBinary + `)(-chroot|-fips)?($|[:@])`)
 
-// appendWorkload appends w if it runs ingress-nginx.
-func appendWorkload(all []*workload, w workload) []*workload {
+// appendIfNginx appends w if it runs ingress-nginx.
+func appendIfNginx(workloads []*workload, w workload) []*workload {
 	w.NginxContainer = FindNginxContainer(&w.template.Spec)
 	if w.NginxContainer == nil {
-		return all
+		return workloads
 	}
-	return append(all, &w)
+	return append(workloads, &w)
 }
 
 // FindNginxContainer returns nil unless a pod runs ingress-nginx. An installation can have any names and labels.
@@ -54,34 +54,34 @@ func FindNginxContainer(pod *corev1.PodSpec) *NginxContainer {
 			script := strings.Join(words[shell+1:], " ")
 			words = strings.Fields(strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(script))
 		}
-		at := slices.IndexFunc(words, func(word string) bool { return path.Base(word) == program && word[0] == '/' })
-		if at >= 0 || (images.MatchString(c.Image) && (len(c.Command) == 0 || slices.Contains(words, program))) {
-			return &NginxContainer{c, words[at+1:]}
+		binaryIndex := slices.IndexFunc(words, func(word string) bool { return path.Base(word) == nginxBinary && word[0] == '/' })
+		if binaryIndex >= 0 || (nginxImagePattern.MatchString(c.Image) && (len(c.Command) == 0 || slices.Contains(words, nginxBinary))) {
+			return &NginxContainer{c, words[binaryIndex+1:]}
 		}
 	}
 	return nil
 }
 
-// owns reports whether a pod belongs to w. It compares names, because labels change from one version to the next.
-func (w *workload) owns(pod *workload) bool {
+// ownsPod reports whether a pod belongs to w. It compares names, because labels change from one version to the next.
+func (w *workload) ownsPod(pod *workload) bool {
 	if w.name.Namespace != pod.name.Namespace {
 		return false
 	}
 	if w.kind == "Pod" {
 		return slices.Equal(w.args, pod.args)
 	}
-	return strings.HasPrefix(pod.name.Name, w.name.Name[:min(len(w.name.Name), longestPrefix)])
+	return strings.HasPrefix(pod.name.Name, w.name.Name[:min(len(w.name.Name), maxPodNamePrefix)])
 }
 
-// longestPrefix is how much of a workload's name the names of its pods are sure to have.
-const longestPrefix = 47
+// maxPodNamePrefix is how much of a workload's name the names of its pods are sure to have.
+const maxPodNamePrefix = 47
 
-// variable matches $(NAME), the forms of a shell, and the escape $$.
-var variable = regexp.MustCompile(`\$\$|\$\(([\w.-]+)\)|\$\{(\w+)\}|\$([A-Z_]+)`)
+// variablePattern matches $(NAME), the forms of a shell, and the escape $$.
+var variablePattern = regexp.MustCompile(`\$\$|\$\(([\w.-]+)\)|\$\{(\w+)\}|\$([A-Z_]+)`)
 
-// expand resolves variables as the kubelet does: unknown ones stay as they are.
-func expand(text string, env map[string]string) string {
-	return variable.ReplaceAllStringFunc(text, func(reference string) string {
+// expandVariables resolves variables as the kubelet does: unknown ones stay as they are.
+func expandVariables(text string, env map[string]string) string {
+	return variablePattern.ReplaceAllStringFunc(text, func(reference string) string {
 		if reference == "$$" {
 			return "$"
 		}
@@ -92,24 +92,24 @@ func expand(text string, env map[string]string) string {
 	})
 }
 
-// flags returns the flags of a workload.
-func (c *Cluster) flags(ctx context.Context, w *workload) (all nginx.Flags, err error) {
-	all = w.Flags(w.name.Namespace, func(name string) map[string]string {
-		var found ConfigMap
+// resolveFlags returns the flags of a workload.
+func (c *Cluster) resolveFlags(ctx context.Context, w *workload) (flags nginx.Flags, err error) {
+	flags = w.Flags(w.name.Namespace, func(name string) map[string]string {
+		var configMap ConfigMap
 		if err == nil {
-			found, err = c.ConfigMap(ctx, model.ObjectName{Namespace: w.name.Namespace, Name: name})
+			configMap, err = c.ConfigMap(ctx, model.ObjectName{Namespace: w.name.Namespace, Name: name})
 		}
-		return found.Data
+		return configMap.Data
 	})
-	return all, err
+	return flags, err
 }
 
 // Flags resolves the variables that do not depend on the pod or on a Secret. dataOf reads a ConfigMap of the namespace.
-func (p *NginxContainer) Flags(namespace string, dataOf func(name string) map[string]string) nginx.Flags {
+func (p *NginxContainer) Flags(namespace string, configMapData func(name string) map[string]string) nginx.Flags {
 	env := map[string]string{"POD_NAMESPACE": namespace}
 	for _, from := range p.Container.EnvFrom {
 		if from.ConfigMapRef != nil {
-			for key, value := range dataOf(from.ConfigMapRef.Name) {
+			for key, value := range configMapData(from.ConfigMapRef.Name) {
 				env[from.Prefix+key] = value
 			}
 		}
@@ -118,11 +118,11 @@ func (p *NginxContainer) Flags(namespace string, dataOf func(name string) map[st
 	for _, e := range p.Container.Env {
 		switch from := e.ValueFrom; {
 		case from == nil:
-			env[e.Name] = expand(e.Value, env)
+			env[e.Name] = expandVariables(e.Value, env)
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
 			env[e.Name] = namespace
 		case from.ConfigMapKeyRef != nil:
-			if value, ok := dataOf(from.ConfigMapKeyRef.Name)[from.ConfigMapKeyRef.Key]; ok {
+			if value, ok := configMapData(from.ConfigMapKeyRef.Name)[from.ConfigMapKeyRef.Key]; ok {
 				env[e.Name] = value
 			}
 		}
@@ -130,7 +130,7 @@ func (p *NginxContainer) Flags(namespace string, dataOf func(name string) map[st
 
 	var args []string
 	for _, arg := range p.args {
-		args = append(args, expand(arg, env))
+		args = append(args, expandVariables(arg, env))
 	}
 	return nginx.ParseFlags(args)
 }

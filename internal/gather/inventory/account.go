@@ -14,24 +14,24 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// account is a Reader that gets as much from an API as the rights of a user allow. It returns no
+// accountReader is a Reader that gets as much from an API as the rights of a user allow. It returns no
 // source.UnreadableError, and remembers the missing rights instead.
-type account struct {
+type accountReader struct {
 	api        source.Reader
 	namespaces []string // that are tried if a list of the whole cluster is refused
 	usesBGP    func() bool
 
-	mu     sync.Mutex                // guards all below while objects arrive
-	partly map[string][]string       // the resources that were refused, each with the namespaces in which it was read
-	hidden map[model.ObjectName]bool // the ConfigMaps that were refused
+	mu                  sync.Mutex                // guards all below while objects arrive
+	allowedNamespaces   map[string][]string       // the resources that were refused, each with the namespaces in which it was read
+	forbiddenConfigMaps map[model.ObjectName]bool // the ConfigMaps that were refused
 }
 
-func newAccount(ctx context.Context, api source.Reader, namespaces []string) *account {
-	return &account{
-		api:        api,
-		namespaces: namespaces,
-		partly:     map[string][]string{},
-		hidden:     map[model.ObjectName]bool{},
+func newAccountReader(ctx context.Context, api source.Reader, namespaces []string) *accountReader {
+	return &accountReader{
+		api:                 api,
+		namespaces:          namespaces,
+		allowedNamespaces:   map[string][]string{},
+		forbiddenConfigMaps: map[model.ObjectName]bool{},
 		usesBGP: sync.OnceValue(func() (uses bool) {
 			err := api.Each(ctx, source.BGPKinds()[0].Kind, source.Query{}, func(source.Object) { uses = true })
 			return uses || (err != nil && !source.IsUnreadable(err))
@@ -39,10 +39,10 @@ func newAccount(ctx context.Context, api source.Reader, namespaces []string) *ac
 	}
 }
 
-func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	switch {
 	case k.IsOneOf(source.ConfigMapKind):
-		return a.configMaps(ctx, q, yield)
+		return a.eachConfigMap(ctx, q, yield)
 	case k.Group == model.GatewayGroup: // another controller may use older definitions than minato can
 		k.Versions = []string{"v1", "v1beta1", "v1alpha3", "v1alpha2"}
 	case slices.ContainsFunc(source.BGPKinds()[1:], func(b source.BGPKind) bool { return b.IsOneOf(k) }) && !a.usesBGP():
@@ -53,7 +53,7 @@ func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield
 		return err
 	}
 
-	a.refused(k)
+	a.recordForbidden(k)
 	if !k.IsNamespaced() || k.Group == metallb.Group { // a part of the pools is of no use
 		return nil
 	}
@@ -61,10 +61,10 @@ func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield
 	for _, q.Namespace = range a.namespaces {
 		err := a.api.Each(ctx, k, q, yield)
 		if source.IsUnreadable(err) && k.IsOneOf(source.EndpointSliceKind) {
-			err = a.endpoints(ctx, q, yield)
+			err = a.eachEndpointsAsSlice(ctx, q, yield)
 		}
 		if err == nil {
-			a.refused(k, q.Namespace)
+			a.recordForbidden(k, q.Namespace)
 		} else if !source.IsUnreadable(err) {
 			return fmt.Errorf("in namespace %s: %w", q.Namespace, err)
 		}
@@ -72,8 +72,8 @@ func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield
 	return nil
 }
 
-// configMaps misses only the Corefile. Without the right to the other ConfigMaps, the usual defaults count.
-func (a *account) configMaps(ctx context.Context, q source.Query, yield func(source.Object)) error {
+// eachConfigMap misses only the Corefile. Without the right to the other ConfigMaps, the usual defaults count.
+func (a *accountReader) eachConfigMap(ctx context.Context, q source.Query, yield func(source.Object)) error {
 	err := a.api.Each(ctx, source.ConfigMapKind, q, yield)
 	// some roles may list, but not get
 	if source.IsUnreadable(err) && q.IsSingleObject() && q.Namespace != model.DNSService.Namespace {
@@ -81,12 +81,12 @@ func (a *account) configMaps(ctx context.Context, q source.Query, yield func(sou
 			yield)
 	}
 
-	switch main := q.Name == source.DNSConfigName; {
-	case main && source.IsUnreadable(err):
-		a.refused(source.ConfigMapKind)
-	case main && err == nil:
+	switch isMainConfig := q.Name == source.DNSConfigName; {
+	case isMainConfig && source.IsUnreadable(err):
+		a.recordForbidden(source.ConfigMapKind)
+	case isMainConfig && err == nil:
 		q.Name = source.RKE2DNSConfigName
-		return a.configMaps(ctx, q, func(o source.Object) {
+		return a.eachConfigMap(ctx, q, func(o source.Object) {
 			renamed := *o.(*corev1.ConfigMap)
 			renamed.Name = source.DNSConfigName
 			yield(&renamed)
@@ -98,32 +98,32 @@ func (a *account) configMaps(ctx context.Context, q source.Query, yield func(sou
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	a.hidden[model.ObjectName{Namespace: q.Namespace, Name: q.Name}] = true
+	a.forbiddenConfigMaps[model.ObjectName{Namespace: q.Namespace, Name: q.Name}] = true
 	return nil
 }
 
-// refused records that a kind may not be listed in the whole cluster, and the namespaces in which it was.
-func (a *account) refused(k source.Kind, except ...string) {
+// recordForbidden records that a kind may not be listed in the whole cluster, and the namespaces in which it was.
+func (a *accountReader) recordForbidden(k source.Kind, allowedIn ...string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.partly[k.Resource] = append(a.partly[k.Resource], except...)
+	a.allowedNamespaces[k.Resource] = append(a.allowedNamespaces[k.Resource], allowedIn...)
 }
 
-// sees reports whether a resource was read in a namespace or, if that is empty, in the whole cluster.
-func (a *account) sees(resource, namespace string) bool {
-	only, refused := a.partly[resource]
-	return !refused || slices.Contains(only, namespace)
+// canRead reports whether a resource was read in a namespace or, if that is empty, in the whole cluster.
+func (a *accountReader) canRead(resource, namespace string) bool {
+	allowed, forbidden := a.allowedNamespaces[resource]
+	return !forbidden || slices.Contains(allowed, namespace)
 }
 
-func (a *account) seesServices(namespace string) bool {
-	return a.sees(source.ServiceKind.Resource, namespace) && a.sees(source.EndpointSliceKind.Resource, namespace)
+func (a *accountReader) canReadServices(namespace string) bool {
+	return a.canRead(source.ServiceKind.Resource, namespace) && a.canRead(source.EndpointSliceKind.Resource, namespace)
 }
 
-// unseen is an Unseen.
-func (a *account) unseen(o model.ObjectRef) string {
-	seen := a.sees(cmp.Or(resourceOf(o.Kind), source.NamespaceKind.Resource), o.Namespace)
+// unseenReason is an Unseen.
+func (a *accountReader) unseenReason(o model.ObjectRef) string {
+	seen := a.canRead(cmp.Or(gatewayResource(o.Kind), source.NamespaceKind.Resource), o.Namespace)
 	if o.Kind == source.ConfigMapKind.Name {
-		seen = !a.hidden[o.ObjectName]
+		seen = !a.forbiddenConfigMaps[o.ObjectName]
 	}
 	if seen {
 		return ""
@@ -131,10 +131,10 @@ func (a *account) unseen(o model.ObjectRef) string {
 	return "this account may not read it"
 }
 
-// missingRight is an Unseen for the objects that a question can name.
-func (a *account) missingRight(o model.ObjectRef) string {
-	resource := cmp.Or(resourceOf(o.Kind), map[string]string{"Ingress": "ingresses", "Node": "nodes"}[o.Kind])
-	if a.sees(resource, o.Namespace) {
+// missingPermission is an Unseen for the objects that a question can name.
+func (a *accountReader) missingPermission(o model.ObjectRef) string {
+	resource := cmp.Or(gatewayResource(o.Kind), map[string]string{"Ingress": "ingresses", "Node": "nodes"}[o.Kind])
+	if a.canRead(resource, o.Namespace) {
 		return ""
 	}
 	return "this account may not list " + source.DescribeScope(resource, o.Namespace)

@@ -16,26 +16,26 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// complete makes up the objects that routes need and that are likely to exist, and returns all objects. It may add
+// completeAndConvert makes up the objects that routes need and that are likely to exist, and returns all objects. It may add
 // labels to the namespaces.
-func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*gateway.Object) {
-	sorted := func() []model.ObjectRef { return slices.SortedFunc(maps.Keys(a.objects), model.ObjectRef.Compare) }
-	read := sorted()
-	for _, ofHTTP := range []bool{true, false} { // HTTPS has the first claim to port 443
-		for _, o := range read {
-			if isRoute(o) && ofHTTP == (o.Kind == model.KindHTTPRoute || o.Kind == model.KindGRPCRoute) {
+func (a *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespace) (objects []*gateway.Object) {
+	sortedRefs := func() []model.ObjectRef { return slices.SortedFunc(maps.Keys(a.objects), model.ObjectRef.Compare) }
+	readRefs := sortedRefs()
+	for _, httpPass := range []bool{true, false} { // HTTPS has the first claim to port 443
+		for _, o := range readRefs {
+			if isRoute(o) && httpPass == (o.Kind == model.KindHTTPRoute || o.Kind == model.KindGRPCRoute) {
 				a.assumeParents(o)
 			}
 		}
 	}
 
-	for _, o := range read {
+	for _, o := range readRefs {
 		if o.Kind == model.KindGateway {
-			a.assumeClass(a.spec(o).text("gatewayClassName"))
+			a.assumeClass(a.spec(o).stringField("gatewayClassName"))
 		}
 	}
 
-	for _, o := range read {
+	for _, o := range readRefs {
 		a.removeExtensions(o)
 		a.assumeGrants(o)
 		if _, known := namespaces[o.Namespace]; !known && o.Namespace != "" {
@@ -46,7 +46,7 @@ func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*ga
 		}
 	}
 
-	for _, o := range sorted() {
+	for _, o := range sortedRefs() {
 		u := a.objects[o]
 		u.SetAPIVersion(model.GatewayGroup + "/v1") // older versions have no other fields
 		converted, err := source.ConvertGatewayObject(u)
@@ -54,52 +54,52 @@ func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*ga
 			a.unreadable = append(a.unreadable, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
 			continue
 		}
-		all = append(all, converted)
+		objects = append(objects, converted)
 		if converted.UnknownFields != "" {
-			a.assumef(o, "a part of %s that minato does not know: %s", o, converted.UnknownFields)
+			a.addAssumptionf(o, "a part of %s that minato does not know: %s", o, converted.UnknownFields)
 		}
 	}
-	return all
+	return objects
 }
 
-func (a *gatewayAPI) makeUp(o model.ObjectRef, spec map[string]any) {
+func (a *gatewayObjects) synthesize(o model.ObjectRef, spec map[string]any) {
 	u := &unstructured.Unstructured{Object: map[string]any{"spec": spec}}
 	u.SetKind(o.Kind)
 	u.SetNamespace(o.Namespace)
 	u.SetName(o.Name)
-	a.objects[o], a.assumed[o] = u, facts.Assumption{Synthesized: true}
+	a.objects[o], a.assumptions[o] = u, facts.Assumption{Synthesized: true}
 }
 
 // assumeClass makes up a class. Its controller is unknown, unless it has the name of minato's.
-func (a *gatewayAPI) assumeClass(name string) {
-	if class := classOf(name); a.objects[class] == nil && a.unseen(class) != "" {
-		a.makeUp(class, map[string]any{
+func (a *gatewayObjects) assumeClass(name string) {
+	if class := gatewayClassRef(name); a.objects[class] == nil && a.unseenReason(class) != "" {
+		a.synthesize(class, map[string]any{
 			"controllerName": map[string]string{model.DefaultGatewayClass: model.GatewayController}[name]})
 	}
 }
 
 // assumeParents makes up the Gateways of a route, with listeners that take it.
-func (a *gatewayAPI) assumeParents(route model.ObjectRef) {
-	for _, p := range a.spec(route).items("parentRefs") {
-		parent := p.ref(model.KindGateway, route.Namespace)
-		if _, otherGroup := p["group"]; (otherGroup && p.text("group") != model.GatewayGroup) ||
+func (a *gatewayObjects) assumeParents(route model.ObjectRef) {
+	for _, p := range a.spec(route).objectList("parentRefs") {
+		parent := p.asObjectRef(model.KindGateway, route.Namespace)
+		if _, otherGroup := p["group"]; (otherGroup && p.stringField("group") != model.GatewayGroup) ||
 			(parent.Kind != model.KindGateway && parent.Kind != model.KindListenerSet) {
 			continue
 		}
 
 		if a.objects[parent] == nil {
-			switch why := a.unseen(parent); {
+			switch why := a.unseenReason(parent); {
 			case why == "":
 			case parent.Kind == model.KindListenerSet:
-				a.assumed[parent] = facts.Assumption{Synthesized: true}
-				a.assumef(parent, "%s and its routes: %s", parent, why)
+				a.assumptions[parent] = facts.Assumption{Synthesized: true}
+				a.addAssumptionf(parent, "%s and its routes: %s", parent, why)
 			default:
-				a.makeUp(parent, map[string]any{"gatewayClassName": "", "listeners": []any{}})
-				a.assumef(parent, "%s: %s, so it is taken to have listeners for all routes that name it", parent, why)
+				a.synthesize(parent, map[string]any{"gatewayClassName": "", "listeners": []any{}})
+				a.addAssumptionf(parent, "%s: %s, so it is taken to have listeners for all routes that name it", parent, why)
 			}
 		}
 
-		if a.assumed[parent].Synthesized && parent.Kind == model.KindGateway {
+		if a.assumptions[parent].Synthesized && parent.Kind == model.KindGateway {
 			assumeListeners(a.spec(parent), route.Kind, p)
 		}
 	}
@@ -112,17 +112,17 @@ var (
 )
 
 // assumeListeners adds listeners for a parentRef to a made-up Gateway, and makes the parentRef name them.
-func assumeListeners(spec node, kind string, parent node) {
-	taken := func(port int64) bool { // TLSRoutes can share a listener
-		return slices.ContainsFunc(spec.items("listeners"), func(l node) bool {
-			return l["port"] == port && (kind != model.KindTLSRoute || l.text("protocol") != "TLS")
+func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
+	isPortTaken := func(port int64) bool { // TLSRoutes can share a listener
+		return slices.ContainsFunc(spec.objectList("listeners"), func(l jsonObject) bool {
+			return l["port"] == port && (kind != model.KindTLSRoute || l.stringField("protocol") != "TLS")
 		})
 	}
 
-	add := func(protocol string, port int64) {
+	addListener := func(protocol string, port int64) {
 		name := fmt.Sprintf("%s-%d", strings.ToLower(protocol), port)
 		parent["sectionName"] = name
-		if slices.ContainsFunc(spec.items("listeners"), func(l node) bool { return l.text("name") == name }) {
+		if slices.ContainsFunc(spec.objectList("listeners"), func(l jsonObject) bool { return l.stringField("name") == name }) {
 			return
 		}
 
@@ -140,78 +140,78 @@ func assumeListeners(spec node, kind string, parent node) {
 		spec["listeners"] = append(spec["listeners"].([]any), l)
 	}
 
-	port, numbered := parent["port"].(int64)
-	hint := parent.text("sectionName")
+	port, hasPort := parent["port"].(int64)
+	hint := parent.stringField("sectionName")
 	protocol := strings.TrimSuffix(kind, "Route")
-	if numbered {
+	if hasPort {
 		hint += fmt.Sprint(port)
 	}
 
 	delete(parent, "port")
 	switch {
 	case kind != model.KindHTTPRoute && kind != model.KindGRPCRoute:
-		if !numbered && protocol == "TLS" {
+		if !hasPort && protocol == "TLS" {
 			port = 443
-		} else if !numbered {
+		} else if !hasPort {
 			port = 10000
 		}
-		for !numbered && taken(port) {
+		for !hasPort && isPortTaken(port) {
 			port++
 		}
-		add(protocol, port)
+		addListener(protocol, port)
 	case secureListener.MatchString(hint):
-		add("HTTPS", map[bool]int64{true: port, false: 443}[numbered])
-	case numbered || plainListener.MatchString(hint):
-		add("HTTP", map[bool]int64{true: port, false: 80}[numbered])
+		addListener("HTTPS", map[bool]int64{true: port, false: 443}[hasPort])
+	case hasPort || plainListener.MatchString(hint):
+		addListener("HTTP", map[bool]int64{true: port, false: 80}[hasPort])
 	default:
-		add("HTTP", 80)
-		add("HTTPS", 443)
+		addListener("HTTP", 80)
+		addListener("HTTPS", 443)
 		delete(parent, "sectionName")
 	}
 }
 
 // assumeGrants makes up the ReferenceGrants for the references of an object into namespaces whose grants are unknown.
-func (a *gatewayAPI) assumeGrants(from model.ObjectRef) {
+func (a *gatewayObjects) assumeGrants(from model.ObjectRef) {
 	assume := func(to model.ObjectRef, group string) {
 		grant := model.ObjectRef{Kind: model.KindReferenceGrant, ObjectName: model.ObjectName{Namespace: to.Namespace}}
 		if to.Namespace == from.Namespace {
 			return
 		}
 
-		why := a.unseen(grant)
+		why := a.unseenReason(grant)
 		grant.Name = fmt.Sprint("for ", from, " to ", to.Kind)
 		if why == "" {
 			return
 		}
 
-		a.makeUp(grant, map[string]any{
+		a.synthesize(grant, map[string]any{
 			"from": []any{map[string]any{"group": model.GatewayGroup, "kind": from.Kind, "namespace": from.Namespace}},
 			"to":   []any{map[string]any{"group": group, "kind": to.Kind}},
 		})
-		a.assumef(from, "the ReferenceGrant that %s needs for %s: %s", from, to, why)
+		a.addAssumptionf(from, "the ReferenceGrant that %s needs for %s: %s", from, to, why)
 	}
 
-	for _, l := range a.spec(from).items("listeners") {
-		for _, secret := range l.child("tls").items("certificateRefs") {
-			assume(secret.ref("Secret", from.Namespace), secret.text("group"))
+	for _, l := range a.spec(from).objectList("listeners") {
+		for _, secret := range l.nestedObject("tls").objectList("certificateRefs") {
+			assume(secret.asObjectRef("Secret", from.Namespace), secret.stringField("group"))
 		}
 	}
 
-	for _, rule := range a.spec(from).items("rules") {
-		backends := rule.items("backendRefs")
-		for _, f := range rule.items("filters") {
-			backends = append(backends, f.child("requestMirror", "backendRef"))
+	for _, rule := range a.spec(from).objectList("rules") {
+		backends := rule.objectList("backendRefs")
+		for _, f := range rule.objectList("filters") {
+			backends = append(backends, f.nestedObject("requestMirror", "backendRef"))
 		}
 		for _, b := range backends {
-			assume(b.ref("Service", from.Namespace), b.text("group"))
+			assume(b.asObjectRef("Service", from.Namespace), b.stringField("group"))
 		}
 	}
 }
 
 // assumeLabels gives the namespace of a route, if its labels are unknown, those that the route's listeners ask for.
-func (a *gatewayAPI) assumeLabels(route model.ObjectRef, namespaces map[string]source.Namespace) {
+func (a *gatewayObjects) assumeLabels(route model.ObjectRef, namespaces map[string]source.Namespace) {
 	name := route.Namespace
-	why := a.unseen(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: name}})
+	why := a.unseenReason(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: name}})
 	if why == "" {
 		return
 	}
@@ -221,20 +221,20 @@ func (a *gatewayAPI) assumeLabels(route model.ObjectRef, namespaces map[string]s
 	assume := func(key, value string) {
 		if key != corev1.LabelMetadataName {
 			labels[key] = value
-			a.assumef(route, "whether Namespace %s has the label %s, which a listener asks for: %s", name, key, why)
+			a.addAssumptionf(route, "whether Namespace %s has the label %s, which a listener asks for: %s", name, key, why)
 		}
 	}
 
-	for _, p := range a.spec(route).items("parentRefs") {
-		for _, l := range a.spec(p.ref(model.KindGateway, name)).items("listeners") {
-			selector := l.child("allowedRoutes", "namespaces", "selector")
-			for _, key := range slices.Sorted(maps.Keys(selector.child("matchLabels"))) {
-				assume(key, selector.child("matchLabels").text(key))
+	for _, p := range a.spec(route).objectList("parentRefs") {
+		for _, l := range a.spec(p.asObjectRef(model.KindGateway, name)).objectList("listeners") {
+			selector := l.nestedObject("allowedRoutes", "namespaces", "selector")
+			for _, key := range slices.Sorted(maps.Keys(selector.nestedObject("matchLabels"))) {
+				assume(key, selector.nestedObject("matchLabels").stringField(key))
 			}
-			for _, e := range selector.items("matchExpressions") {
+			for _, e := range selector.objectList("matchExpressions") {
 				values, _, _ := unstructured.NestedStringSlice(e, "values")
-				if operator := e.text("operator"); operator == "In" || operator == "Exists" {
-					assume(e.text("key"), append(values, "")[0])
+				if operator := e.stringField("operator"); operator == "In" || operator == "Exists" {
+					assume(e.stringField("key"), append(values, "")[0])
 				}
 			}
 		}

@@ -16,18 +16,18 @@ import (
 	"minato/internal/source"
 )
 
-// endpoints reads the older Endpoints of a namespace as EndpointSlices. These have one IP family, no terminating pods,
+// eachEndpointsAsSlice reads the older Endpoints of a namespace as EndpointSlices. These have one IP family, no terminating pods,
 // and at most 1,000 addresses.
-func (a *account) endpoints(ctx context.Context, q source.Query, yield func(source.Object)) error {
+func (a *accountReader) eachEndpointsAsSlice(ctx context.Context, q source.Query, yield func(source.Object)) error {
 	return a.api.Each(ctx, source.EndpointsKind, q, func(o source.Object) {
 		old := o.(*corev1.Endpoints)
 		for i := range old.Subsets {
-			yield(sliceOf(old, i))
+			yield(subsetToSlice(old, i))
 		}
 	})
 }
 
-func sliceOf(o *corev1.Endpoints, index int) *discoveryv1.EndpointSlice {
+func subsetToSlice(o *corev1.Endpoints, index int) *discoveryv1.EndpointSlice {
 	subset := o.Subsets[index]
 	s := &discoveryv1.EndpointSlice{
 		AddressType: discoveryv1.AddressTypeIPv4,

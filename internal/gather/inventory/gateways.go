@@ -13,8 +13,8 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// resourceOf returns the resource of a kind of the Gateway API; empty for other kinds.
-func resourceOf(kind string) string {
+// gatewayResource returns the resource of a kind of the Gateway API; empty for other kinds.
+func gatewayResource(kind string) string {
 	for _, k := range gateway.Kinds() {
 		if k.Name == kind {
 			return k.Resource
@@ -33,128 +33,128 @@ func IsGatewayResource(resource string) bool {
 // ReferenceGrant has no name.
 type UnseenReasonFunc func(model.ObjectRef) (why string)
 
-// node is a part of an object of the Gateway API. The routes of five kinds and four versions have the same fields.
-type node map[string]any
+// jsonObject is a part of an object of the Gateway API. The routes of five kinds and four versions have the same fields.
+type jsonObject map[string]any
 
-func (n node) text(field string) string {
+func (n jsonObject) stringField(field string) string {
 	text, _ := n[field].(string)
 	return text
 }
 
-func (n node) child(path ...string) node {
+func (n jsonObject) nestedObject(path ...string) jsonObject {
 	for _, field := range path {
 		n, _ = n[field].(map[string]any)
 	}
 	return n
 }
 
-func (n node) items(field string) (all []node) {
+func (n jsonObject) objectList(field string) (objects []jsonObject) {
 	list, _ := n[field].([]any)
 	for _, item := range list {
 		if m, ok := item.(map[string]any); ok {
-			all = append(all, m)
+			objects = append(objects, m)
 		}
 	}
-	return all
+	return objects
 }
 
-// remove deletes the items of a list for which is returns true.
-func (n node) remove(field string, is func(node) bool) {
+// removeItems deletes the items of a list for which is returns true.
+func (n jsonObject) removeItems(field string, match func(jsonObject) bool) {
 	if list, ok := n[field].([]any); ok {
 		n[field] = slices.DeleteFunc(list, func(item any) bool {
 			m, _ := item.(map[string]any)
-			return is(m)
+			return match(m)
 		})
 	}
 }
 
-// ref reads a reference, with the defaults for its kind and its namespace.
-func (n node) ref(kind, namespace string) model.ObjectRef {
+// asObjectRef reads a reference, with the defaults for its kind and its namespace.
+func (n jsonObject) asObjectRef(kind, namespace string) model.ObjectRef {
 	return model.ObjectRef{
-		Kind:       cmp.Or(n.text("kind"), kind),
-		ObjectName: model.ObjectName{Namespace: cmp.Or(n.text("namespace"), namespace), Name: n.text("name")},
+		Kind:       cmp.Or(n.stringField("kind"), kind),
+		ObjectName: model.ObjectName{Namespace: cmp.Or(n.stringField("namespace"), namespace), Name: n.stringField("name")},
 	}
 }
 
-// gatewayAPI has the objects of the Gateway API. Before they are joined, it completes them with those that it cannot
+// gatewayObjects has the objects of the Gateway API. Before they are joined, it completes them with those that it cannot
 // see, and removes the parts that only their own controller understands.
-type gatewayAPI struct {
-	objects    map[model.ObjectRef]*unstructured.Unstructured
-	unseen     UnseenReasonFunc
-	assumed    map[model.ObjectRef]facts.Assumption
-	unreadable []string
+type gatewayObjects struct {
+	objects      map[model.ObjectRef]*unstructured.Unstructured
+	unseenReason UnseenReasonFunc
+	assumptions  map[model.ObjectRef]facts.Assumption
+	unreadable   []string
 }
 
-func (a *gatewayAPI) add(u *unstructured.Unstructured) {
+func (a *gatewayObjects) add(u *unstructured.Unstructured) {
 	ref := model.ObjectRef{Kind: u.GetKind(), ObjectName: model.NameOf(u)}
 	a.objects[ref] = u.DeepCopy() // a Reader may share its objects
 }
 
 // spec returns the spec of an object; nil if there is none.
-func (a *gatewayAPI) spec(o model.ObjectRef) node {
+func (a *gatewayObjects) spec(o model.ObjectRef) jsonObject {
 	if u := a.objects[o]; u != nil {
-		return node(u.Object).child("spec")
+		return jsonObject(u.Object).nestedObject("spec")
 	}
 	return nil
 }
 
-func (a *gatewayAPI) assumef(o model.ObjectRef, format string, v ...any) {
-	known := a.assumed[o]
-	if text := fmt.Sprintf(format, v...); !slices.Contains(known.Unchecked, text) {
-		known.Unchecked = append(known.Unchecked, text)
+func (a *gatewayObjects) addAssumptionf(o model.ObjectRef, format string, v ...any) {
+	assumption := a.assumptions[o]
+	if text := fmt.Sprintf(format, v...); !slices.Contains(assumption.Unchecked, text) {
+		assumption.Unchecked = append(assumption.Unchecked, text)
 	}
-	a.assumed[o] = known
+	a.assumptions[o] = assumption
 }
 
-func classOf(name string) model.ObjectRef {
+func gatewayClassRef(name string) model.ObjectRef {
 	return model.ObjectRef{Kind: model.KindGatewayClass, ObjectName: model.ObjectName{Name: name}}
 }
 
 // gatewayOf returns the Gateway that a parent is, or that it adds listeners to.
-func (a *gatewayAPI) gatewayOf(parent model.ObjectRef) model.ObjectRef {
+func (a *gatewayObjects) gatewayOf(parent model.ObjectRef) model.ObjectRef {
 	if parent.Kind == model.KindListenerSet {
-		return a.spec(parent).child("parentRef").ref(model.KindGateway, parent.Namespace)
+		return a.spec(parent).nestedObject("parentRef").asObjectRef(model.KindGateway, parent.Namespace)
 	}
 	return parent
 }
 
-func (a *gatewayAPI) ofMinato(parent model.ObjectRef) bool {
-	class := classOf(a.spec(a.gatewayOf(parent)).text("gatewayClassName"))
-	return a.spec(class).text("controllerName") == model.GatewayController
+func (a *gatewayObjects) belongsToMinato(parent model.ObjectRef) bool {
+	class := gatewayClassRef(a.spec(a.gatewayOf(parent)).stringField("gatewayClassName"))
+	return a.spec(class).stringField("controllerName") == model.GatewayController
 }
 
 func isRoute(o model.ObjectRef) bool { return strings.HasSuffix(o.Kind, "Route") }
 
 // removeExtensions notes the settings that only another controller knows, and takes out those that would fail a rule.
-func (a *gatewayAPI) removeExtensions(o model.ObjectRef) {
+func (a *gatewayObjects) removeExtensions(o model.ObjectRef) {
 	spec := a.spec(o)
-	unknown := func(what string) { a.assumef(o, "%s of %s, which only its controller can apply", what, o) }
+	markUnchecked := func(what string) { a.addAssumptionf(o, "%s of %s, which only its controller can apply", what, o) }
 	switch {
-	case o.Kind == model.KindGateway && !a.ofMinato(o):
-		if p := spec.child("infrastructure", "parametersRef"); p != nil {
-			unknown(fmt.Sprintf("the parameters %s %s", p.text("kind"), p.text("name")))
+	case o.Kind == model.KindGateway && !a.belongsToMinato(o):
+		if p := spec.nestedObject("infrastructure", "parametersRef"); p != nil {
+			markUnchecked(fmt.Sprintf("the parameters %s %s", p.stringField("kind"), p.stringField("name")))
 		}
-		for _, l := range spec.items("listeners") {
-			if len(l.child("tls", "options")) > 0 {
-				unknown("the tls.options")
+		for _, l := range spec.objectList("listeners") {
+			if len(l.nestedObject("tls", "options")) > 0 {
+				markUnchecked("the tls.options")
 			}
 		}
-	case isRoute(o) && !slices.ContainsFunc(spec.items("parentRefs"),
-		func(p node) bool { return a.ofMinato(p.ref(model.KindGateway, o.Namespace)) }):
-		for _, rule := range spec.items("rules") {
+	case isRoute(o) && !slices.ContainsFunc(spec.objectList("parentRefs"),
+		func(p jsonObject) bool { return a.belongsToMinato(p.asObjectRef(model.KindGateway, o.Namespace)) }):
+		for _, rule := range spec.objectList("rules") {
 			if rule["sessionPersistence"] != nil {
-				unknown("sessionPersistence")
+				markUnchecked("sessionPersistence")
 				delete(rule, "sessionPersistence")
 			}
 
-			for _, filtered := range append(rule.items("backendRefs"), rule) {
-				filtered.remove("filters", func(f node) bool {
-					kind := f.text("type")
-					ref := f.child("extensionRef")
+			for _, filtered := range append(rule.objectList("backendRefs"), rule) {
+				filtered.removeItems("filters", func(f jsonObject) bool {
+					kind := f.stringField("type")
+					ref := f.nestedObject("extensionRef")
 					if kind == "ExtensionRef" {
-						unknown(fmt.Sprintf("the filter %s %s", ref.text("kind"), ref.text("name")))
+						markUnchecked(fmt.Sprintf("the filter %s %s", ref.stringField("kind"), ref.stringField("name")))
 					} else if kind == "ExternalAuth" {
-						unknown("the filter " + kind)
+						markUnchecked("the filter " + kind)
 					}
 					return kind == "ExtensionRef" || kind == "ExternalAuth"
 				})

@@ -13,43 +13,43 @@ import (
 )
 
 // convertIngresses reads each Ingress as its controller does, as far as that is known.
-func (c *collection) convertIngresses() (all []*model.Ingress) {
-	like := func(text string) bool { return strings.Contains(text, "nginx") || strings.Contains(text, "minato") }
-	someNginx := false
+func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
+	isNginxLike := func(text string) bool { return strings.Contains(text, "nginx") || strings.Contains(text, "minato") }
+	hasNginxClass := false
 	for _, class := range c.Classes {
-		someNginx = someNginx || like(class.Controller)
+		hasNginxClass = hasNginxClass || isNginxLike(class.Controller)
 	}
 
 	for _, o := range c.ingresses {
-		i := ingress.Convert(o)
-		if c.nginx[i.Class] != nil { // the Builder reads it again, with the defaults of the ConfigMap
-			all = append(all, i)
+		ing := ingress.Convert(o)
+		if c.nginxClasses[ing.Class] != nil { // the Builder reads it again, with the defaults of the ConfigMap
+			ingresses = append(ingresses, ing)
 			continue
 		}
 
-		controller := c.Classes[i.Class].Controller
+		controller := c.Classes[ing.Class].Controller
 		if controller != "" && controller != ingress.ControllerName {
-			i = withoutAnnotations(o)
+			ing = convertWithoutNginxAnnotations(o)
 		}
-		if !like(controller) && !like(i.Class) && !i.UseRegex && (i.Class != "" || !someNginx) {
-			withoutHabits(i)
+		if !isNginxLike(controller) && !isNginxLike(ing.Class) && !ing.UseRegex && (ing.Class != "" || !hasNginxClass) {
+			removeNginxDefaults(ing)
 		}
-		if !like(controller) && !like(i.Class) {
-			i.SetProtection(model.UnsupportedProtection{})
+		if !isNginxLike(controller) && !isNginxLike(ing.Class) {
+			ing.SetProtection(model.UnsupportedProtection{})
 		}
 
 		for key := range o.Annotations {
-			i.HasNginxOrgAnnotations = i.HasNginxOrgAnnotations || strings.HasPrefix(key, "nginx.org/")
+			ing.HasNginxOrgAnnotations = ing.HasNginxOrgAnnotations || strings.HasPrefix(key, "nginx.org/")
 		}
 
-		i.Final = true // so that these changes stay
-		all = append(all, i)
+		ing.Final = true // so that these changes stay
+		ingresses = append(ingresses, ing)
 	}
-	return all
+	return ingresses
 }
 
-// withoutAnnotations converts an Ingress for a controller that does not read the annotations of ingress-nginx.
-func withoutAnnotations(o *networkingv1.Ingress) *model.Ingress {
+// convertWithoutNginxAnnotations converts an Ingress for a controller that does not read the annotations of ingress-nginx.
+func convertWithoutNginxAnnotations(o *networkingv1.Ingress) *model.Ingress {
 	ignored := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Annotations)),
 		func(key string) bool { return !strings.HasPrefix(key, nginx.AnnotationPrefix) })
 	o = o.DeepCopy()
@@ -61,9 +61,9 @@ func withoutAnnotations(o *networkingv1.Ingress) *model.Ingress {
 	return i
 }
 
-// withoutHabits is for other controllers than nginx. They do not redirect to HTTPS by themselves, and those of the
+// removeNginxDefaults is for other controllers than nginx. They do not redirect to HTTPS by themselves, and those of the
 // clouds end prefixes with a star.
-func withoutHabits(i *model.Ingress) {
+func removeNginxDefaults(i *model.Ingress) {
 	i.EditPolicy().HTTPSRedirect = model.RedirectNever
 	for _, rule := range i.Rules {
 		for k := range rule.Paths {

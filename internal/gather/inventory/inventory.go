@@ -67,27 +67,27 @@ func FromObjects(ctx context.Context, objects []Object, unseen UnseenReasonFunc)
 	if unseen == nil {
 		unseen = func(model.ObjectRef) string { return "" }
 	}
-	c := newCollection(source.NewMemoryReader(objects), &podlookup.Lookup{}, unseen)
+	c := newCollector(source.NewMemoryReader(objects), &podlookup.Lookup{}, unseen)
 	c.Pods.Add(objects...)
 	return c.Inventory, c.load(ctx, func(*source.Batch) {})
 }
 
-// collection is the Reader from which the snapshot of an Inventory is loaded. It notes the facts that snapshots lack.
+// collector is the Reader from which the snapshot of an Inventory is loaded. It notes the facts that snapshots lack.
 // It keeps back the Ingresses and the Gateway API, because assumptions about their controllers change them.
-type collection struct {
-	from source.Reader
+type collector struct {
+	reader source.Reader
 
 	mu sync.Mutex // guards all below while objects arrive
 	*Inventory
-	namespaces    map[string]source.Namespace
-	ingresses     []*networkingv1.Ingress
-	nginx         map[string]*source.IngressClassObject // the classes of ingress-nginx
-	parametrized  []*networkingv1.IngressClass          // those of minato that have parameters
-	gateways      gatewayAPI
-	poolNamespace string // empty if there is no IPAddressPool
+	namespaces            map[string]source.Namespace
+	ingresses             []*networkingv1.Ingress
+	nginxClasses          map[string]*source.IngressClassObject // the classes of ingress-nginx
+	classesWithParameters []*networkingv1.IngressClass          // those of minato that have parameters
+	gateways              gatewayObjects
+	poolNamespace         string // empty if there is no IPAddressPool
 }
 
-func newCollection(from source.Reader, pods *podlookup.Lookup, unseen UnseenReasonFunc) *collection {
+func newCollector(from source.Reader, pods *podlookup.Lookup, unseen UnseenReasonFunc) *collector {
 	i := &Inventory{
 		Pods:              pods,
 		Classes:           map[string]model.IngressClass{},
@@ -98,21 +98,21 @@ func newCollection(from source.Reader, pods *podlookup.Lookup, unseen UnseenReas
 		ServiceLabels:     map[model.ServiceName]map[string]string{},
 	}
 
-	return &collection{
-		from:       from,
-		Inventory:  i,
-		namespaces: map[string]source.Namespace{},
-		nginx:      map[string]*source.IngressClassObject{},
-		gateways: gatewayAPI{
-			objects: map[model.ObjectRef]*unstructured.Unstructured{},
-			unseen:  unseen,
-			assumed: i.Assumptions,
+	return &collector{
+		reader:       from,
+		Inventory:    i,
+		namespaces:   map[string]source.Namespace{},
+		nginxClasses: map[string]*source.IngressClassObject{},
+		gateways: gatewayObjects{
+			objects:      map[model.ObjectRef]*unstructured.Unstructured{},
+			unseenReason: unseen,
+			assumptions:  i.Assumptions,
 		},
 	}
 }
 
 // load fills the Inventory. amend may change the objects before they are joined.
-func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error {
+func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 	for _, k := range []source.Kind{source.IngressClassKind, source.ServiceCIDRKind} {
 		if err := c.Each(ctx, k, source.Query{}, func(source.Object) {}); err != nil {
 			return source.Query{}.WrapError(k, err)
@@ -126,14 +126,14 @@ func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error 
 		SkipSecrets:  true,
 		Omit: func(in source.Input) bool {
 			if in.IsOneOf(source.ConfigMapKind) { // only those of CoreDNS and of ingress-nginx matter
-				return !isCorefile(in.Query) && (len(c.nginx) == 0 || !slices.Contains(policy.NginxConfigMapQueries(), in.Query))
+				return !isCorefile(in.Query) && (len(c.nginxClasses) == 0 || !slices.Contains(policy.NginxConfigMapQueries(), in.Query))
 			}
 			return in.IsOneOf(source.IngressClassKind, source.PodKind) // MetalLB and minato choose the same announcer
 		},
 		EditBatch: func(b *source.Batch) {
 			amend(b)
 			c.setIngresses(b)
-			b.GatewayAPI.Replace(c.gateways.complete(c.namespaces))
+			b.GatewayAPI.Replace(c.gateways.completeAndConvert(c.namespaces))
 			c.setParameters(ctx, b)
 			b.Namespaces.Replace(slices.Collect(maps.Values(c.namespaces)))
 			b.LoadBalancing.PoolNamespace = c.poolNamespace
@@ -148,7 +148,7 @@ func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error 
 	}
 
 	dns := cmp.Or(s.DNS, &model.DNSConfig{})
-	c.Snapshot, c.Domain, c.DNSService = c.withOwners(s), kube.CorefileDomain(dns.Corefile,
+	c.Snapshot, c.Domain, c.DNSService = c.adjustForControllers(s), kube.CorefileDomain(dns.Corefile,
 		dns.Custom), cmp.Or(c.DNSService, model.DNSService)
 	c.SkippedObjects = c.gateways.unreadable
 	for _, a := range s.Quarantined {
@@ -160,17 +160,17 @@ func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error 
 
 func isCorefile(q source.Query) bool { return q.Namespace == source.DNSConfigNamespace }
 
-func (c *collection) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	keptBack := k.IsOneOf(source.IngressKind) || k.IsGatewayAPI()
-	return c.from.Each(ctx, k, q, func(o source.Object) {
-		c.note(k, o)
-		if !keptBack {
+func (c *collector) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+	withheld := k.IsOneOf(source.IngressKind) || k.IsGatewayAPI()
+	return c.reader.Each(ctx, k, q, func(o source.Object) {
+		c.recordObject(k, o)
+		if !withheld {
 			yield(o)
 		}
 	})
 }
 
-func (c *collection) note(k source.Kind, o source.Object) {
+func (c *collector) recordObject(k source.Kind, o source.Object) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -196,7 +196,7 @@ func (c *collection) note(k source.Kind, o source.Object) {
 	}
 }
 
-func (c *collection) addNode(o *corev1.Node) {
+func (c *collector) addNode(o *corev1.Node) {
 	n := source.ConvertNode(o)
 	c.FlannelVXLAN[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
 
@@ -208,15 +208,15 @@ func (c *collection) addNode(o *corev1.Node) {
 		}
 	}
 
-	for _, at := range o.Status.Addresses {
-		a, err := netip.ParseAddr(at.Address)
-		if own := n.Addr(a.Is6()); err == nil && own.IsValid() && !slices.Contains(n.Addrs, a) {
-			c.NodesByExternalIP[a] = own
+	for _, address := range o.Status.Addresses {
+		a, err := netip.ParseAddr(address.Address)
+		if internalIP := n.Addr(a.Is6()); err == nil && internalIP.IsValid() && !slices.Contains(n.Addrs, a) {
+			c.NodesByExternalIP[a] = internalIP
 		}
 	}
 }
 
-func (c *collection) addService(o *corev1.Service) {
+func (c *collector) addService(o *corev1.Service) {
 	if _, ok := c.namespaces[o.Namespace]; !ok { // the account may not list them
 		c.namespaces[o.Namespace] = source.Namespace{Name: o.Namespace}
 	}

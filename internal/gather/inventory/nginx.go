@@ -13,45 +13,45 @@ import (
 )
 
 // addClass also looks at the label of the chart, because each further installation has another spec.controller.
-func (c *collection) addClass(o *networkingv1.IngressClass) {
+func (c *collector) addClass(o *networkingv1.IngressClass) {
 	c.Classes[o.Name] = model.IngressClass{
 		Controller: o.Spec.Controller,
 		Default:    o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true",
 	}
 	if strings.Contains(o.Spec.Controller+" "+o.Labels["app.kubernetes.io/name"], "ingress-nginx") {
-		c.nginx[o.Name] = source.ConvertIngressClass(o)
+		c.nginxClasses[o.Name] = source.ConvertIngressClass(o)
 	} else if o.Spec.Controller == ingress.ControllerName && o.Spec.Parameters != nil {
-		c.parametrized = append(c.parametrized, o)
+		c.classesWithParameters = append(c.classesWithParameters, o)
 	}
 }
 
 // setIngresses adds the Ingresses. Only those in the classes of ingress-nginx get a ConfigMap.
-func (c *collection) setIngresses(b *source.Batch) {
+func (c *collector) setIngresses(b *source.Batch) {
 	ingresses := c.convertIngresses()
 	others := map[string]bool{}
 	for _, i := range ingresses {
-		if i.Class != "" && c.nginx[i.Class] == nil {
+		if i.Class != "" && c.nginxClasses[i.Class] == nil {
 			others[i.Class+"=none"] = true
 		}
 	}
 	b.Restrictions.TakeOverConfigMap = strings.Join(slices.Collect(maps.Keys(others)), ",")
-	b.IngressClasses.Replace(slices.Collect(maps.Values(c.nginx)))
+	b.IngressClasses.Replace(slices.Collect(maps.Values(c.nginxClasses)))
 	b.Ingresses.Replace(ingresses)
 }
 
-// ofMinato reports whether minato is the controller of a class. Manifests rarely have its IngressClass.
-func (c *collection) ofMinato(class string) bool {
+// isMinatoClass reports whether minato is the controller of a class. Manifests rarely have its IngressClass.
+func (c *collector) isMinatoClass(class string) bool {
 	controller := c.Classes[class].Controller
 	return controller == ingress.ControllerName || (controller == "" && class == source.DefaultIngressClass)
 }
 
-// withOwners leaves Adopted only to the Ingresses of other controllers. Those may give a protection that minato cannot,
+// adjustForControllers leaves Adopted only to the Ingresses of other controllers. Those may give a protection that minato cannot,
 // so their Ingresses stay open.
-func (c *collection) withOwners(s *model.Snapshot) *model.Snapshot {
+func (c *collector) adjustForControllers(s *model.Snapshot) *model.Snapshot {
 	return s.Edit(func(e *model.Editor) {
 		for i := range s.Ingresses() {
 			switch changed := *i; {
-			case c.ofMinato(i.Class):
+			case c.isMinatoClass(i.Class):
 				changed.TakenOver = false
 				e.SetIngress(&changed)
 			case i.Protection().IsRequested():

@@ -12,20 +12,20 @@ import (
 )
 
 // setParameters adds the ConfigMaps that minato's own classes and their Gateways name as parameters.
-func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
-	for _, class := range c.parametrized {
+func (c *collector) setParameters(ctx context.Context, b *source.Batch) {
+	for _, class := range c.classesWithParameters {
 		b.IngressClasses.Set(source.ConvertIngressClass(class))
-		to := source.ClassParametersRef(class)
-		found, unseen := c.parameters(ctx, to)
-		if found != nil {
-			b.IngressConfigMaps.Set(source.ConvertHeadersConfigMap(found))
+		ref := source.ClassParametersRef(class)
+		configMap, unseenReason := c.readParameters(ctx, ref)
+		if configMap != nil {
+			b.IngressConfigMaps.Set(source.ConvertHeadersConfigMap(configMap))
 		}
 
 		for _, i := range b.Ingresses.Sorted() {
 			changed := *i
-			if unseen != "" && i.Class == class.Name {
+			if unseenReason != "" && i.Class == class.Name {
 				changed.Findings.Add(model.UncheckedObject.Findingf("the parameters of IngressClass %s in %s: %s",
-					class.Name, to, unseen))
+					class.Name, ref, unseenReason))
 				b.Ingresses.Set(&changed)
 			}
 		}
@@ -33,44 +33,44 @@ func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
 
 	a := &c.gateways
 	for _, o := range slices.SortedFunc(maps.Keys(a.objects), model.ObjectRef.Compare) {
-		if o.Kind != model.KindGateway || !a.ofMinato(o) {
+		if o.Kind != model.KindGateway || !a.belongsToMinato(o) {
 			continue
 		}
 
-		class := a.spec(classOf(a.spec(o).text("gatewayClassName")))
-		for _, to := range []model.ObjectRef{class.child("parametersRef").ref("", ""),
-			a.spec(o).child("infrastructure", "parametersRef").ref("", o.Namespace)} {
-			found, unseen := c.parameters(ctx, to)
-			if found != nil {
-				b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(found))
+		class := a.spec(gatewayClassRef(a.spec(o).stringField("gatewayClassName")))
+		for _, ref := range []model.ObjectRef{class.nestedObject("parametersRef").asObjectRef("", ""),
+			a.spec(o).nestedObject("infrastructure", "parametersRef").asObjectRef("", o.Namespace)} {
+			configMap, unseenReason := c.readParameters(ctx, ref)
+			if configMap != nil {
+				b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(configMap))
 			}
-			if unseen != "" {
-				a.assumef(o, "the parameters of %s in %s: %s", o, to, unseen)
+			if unseenReason != "" {
+				a.addAssumptionf(o, "the parameters of %s in %s: %s", o, ref, unseenReason)
 			}
 		}
 	}
 }
 
-// parameters reads a ConfigMap. If it may exist although it was not read, an empty one stands in, and unseen says why.
-func (c *collection) parameters(ctx context.Context, to model.ObjectRef) (found *corev1.ConfigMap, unseen string) {
-	if to.Kind != source.ConfigMapKind.Name || to.Namespace == "" || to.Name == "" {
+// readParameters reads a ConfigMap. If it may exist although it was not read, an empty one stands in, and unseen says why.
+func (c *collector) readParameters(ctx context.Context, ref model.ObjectRef) (configMap *corev1.ConfigMap, unseenReason string) {
+	if ref.Kind != source.ConfigMapKind.Name || ref.Namespace == "" || ref.Name == "" {
 		return nil, ""
 	}
 
-	err := c.from.Each(ctx, source.ConfigMapKind, source.QueryByName(to.ObjectName),
-		func(o source.Object) { found = o.(*corev1.ConfigMap) })
+	err := c.reader.Each(ctx, source.ConfigMapKind, source.QueryByName(ref.ObjectName),
+		func(o source.Object) { configMap = o.(*corev1.ConfigMap) })
 	switch {
-	case found != nil:
-		return found, ""
+	case configMap != nil:
+		return configMap, ""
 	case err != nil:
-		unseen = err.Error()
+		unseenReason = err.Error()
 	default:
-		unseen = c.gateways.unseen(to)
+		unseenReason = c.gateways.unseenReason(ref)
 	}
 
-	if unseen != "" {
-		found = new(corev1.ConfigMap)
-		found.Namespace, found.Name = to.Namespace, to.Name
+	if unseenReason != "" {
+		configMap = new(corev1.ConfigMap)
+		configMap.Namespace, configMap.Name = ref.Namespace, ref.Name
 	}
-	return found, unseen
+	return configMap, unseenReason
 }

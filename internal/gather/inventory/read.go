@@ -24,18 +24,18 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
 
-	a := newAccount(ctx, kube.ClientReader(client), namespaces)
-	c := newCollection(a, &podlookup.Lookup{Ctx: ctx, Client: client}, a.unseen)
-	c.UnseenReason = a.missingRight
+	a := newAccountReader(ctx, kube.ClientReader(client), namespaces)
+	c := newCollector(a, &podlookup.Lookup{Ctx: ctx, Client: client}, a.unseenReason)
+	c.UnseenReason = a.missingPermission
 	var running sync.WaitGroup
 	defer running.Wait()
 
 	running.Go(func() { c.KubeProxyConfig, _ = kube.KubeProxyConfig(ctx, client) }) // many clusters have none
-	if err := c.load(ctx, func(b *source.Batch) { c.reduce(b, a) }); err != nil {
+	if err := c.load(ctx, func(b *source.Batch) { c.dropPartialData(b, a) }); err != nil {
 		return nil, err
 	}
 
-	if !a.seesServices("") && len(c.LimitedToNamespaces) == 0 {
+	if !a.canReadServices("") && len(c.LimitedToNamespaces) == 0 {
 		namespace := append(namespaces, corev1.NamespaceDefault)[0]
 		return nil, fmt.Errorf("this account may not list services and endpointslices in namespace %s; choose another "+
 			"namespace with -n, or let an administrator run: kubectl -n %[1]s create rolebinding NAME --clusterrole=view "+
@@ -44,23 +44,23 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 	return c.Inventory, nil
 }
 
-// reduce drops what the account has read only in part, because a missing object would look like a mistake.
-func (c *collection) reduce(b *source.Batch, a *account) {
-	c.ForbiddenResources = slices.Sorted(maps.Keys(a.partly))
-	visible := slices.DeleteFunc(slices.Clone(a.namespaces), func(n string) bool { return !a.seesServices(n) })
-	if !a.seesServices("") {
+// dropPartialData drops what the account has read only in part, because a missing object would look like a mistake.
+func (c *collector) dropPartialData(b *source.Batch, a *accountReader) {
+	c.ForbiddenResources = slices.Sorted(maps.Keys(a.allowedNamespaces))
+	visible := slices.DeleteFunc(slices.Clone(a.namespaces), func(n string) bool { return !a.canReadServices(n) })
+	if !a.canReadServices("") {
 		c.LimitedToNamespaces, c.Pods.Namespaces = visible, visible
 		b.Services.Replace(slices.DeleteFunc(b.Services.Sorted(),
-			func(s *source.ServiceObject) bool { return !a.seesServices(s.Name.Namespace) }))
+			func(s *source.ServiceObject) bool { return !a.canReadServices(s.Name.Namespace) }))
 	}
 
-	if !a.sees(source.NodeKind.Resource, "") {
+	if !a.canRead(source.NodeKind.Resource, "") {
 		b.Nodes.Replace(guessNodes(b.EndpointSlices.Sorted(), c.Pods, visible))
 	}
-	if !a.sees(source.ConfigMapKind.Resource, "") {
+	if !a.canRead(source.ConfigMapKind.Resource, "") {
 		b.CustomDNSConfigs.Replace(nil) // it is of no use without the Corefile
 	}
-	if !a.sees(source.IngressClassKind.Resource, "") {
+	if !a.canRead(source.IngressClassKind.Resource, "") {
 		c.Classes = nil
 	}
 	if slices.ContainsFunc(c.ForbiddenResources, IsMetalLBResource) {
@@ -75,7 +75,7 @@ func IsMetalLBResource(resource string) bool {
 }
 
 // guessNodes returns the nodes that endpoints and pods name, for an account that may not list nodes.
-func guessNodes(all []*source.SliceObject, pods *podlookup.Lookup, namespaces []string) (nodes []*model.Node) {
+func guessNodes(endpointSlices []*source.SliceObject, pods *podlookup.Lookup, namespaces []string) (nodes []*model.Node) {
 	byName := map[string]*model.Node{}
 	add := func(name, zone string, a netip.Addr) {
 		if byName[name] == nil && name != "" {
@@ -87,7 +87,7 @@ func guessNodes(all []*source.SliceObject, pods *podlookup.Lookup, namespaces []
 		}
 	}
 
-	for _, s := range all {
+	for _, s := range endpointSlices {
 		for _, b := range s.Slice.Backends {
 			add(b.NodeName, b.Zone, netip.Addr{})
 		}

@@ -18,11 +18,11 @@ type responseCache struct {
 	next http.RoundTripper
 
 	mu        sync.Mutex
-	since     time.Time
-	responses map[string]response // by URL
+	resetAt   time.Time
+	responses map[string]cachedResponse // by URL
 }
 
-type response struct {
+type cachedResponse struct {
 	head http.Response
 	body []byte
 }
@@ -33,46 +33,46 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	c.mu.Lock()
-	if time.Since(c.since) >= MaxAge {
-		c.since = time.Now()
-		c.responses = map[string]response{}
+	if time.Since(c.resetAt) >= MaxAge {
+		c.resetAt = time.Now()
+		c.responses = map[string]cachedResponse{}
 	}
 
-	known, ok := c.responses[r.URL.String()]
+	cached, ok := c.responses[r.URL.String()]
 	c.mu.Unlock()
 	if !ok {
 		var err error
-		if known, err = c.fetch(r); err != nil {
+		if cached, err = c.fetch(r); err != nil {
 			return nil, err
 		}
 	}
 
-	known.head.Body, known.head.Request = io.NopCloser(bytes.NewReader(known.body)), r
-	return &known.head, nil
+	cached.head.Body, cached.head.Request = io.NopCloser(bytes.NewReader(cached.body)), r
+	return &cached.head, nil
 }
 
-func (c *responseCache) fetch(r *http.Request) (response, error) {
+func (c *responseCache) fetch(r *http.Request) (cachedResponse, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 
 	head, err := c.next.RoundTrip(r.WithContext(ctx))
 	if err != nil {
-		return response{}, err
+		return cachedResponse{}, err
 	}
 	defer head.Body.Close()
 
 	body, err := io.ReadAll(head.Body)
 	if err != nil {
-		return response{}, err
+		return cachedResponse{}, err
 	}
 
 	switch head.StatusCode {
 	case http.StatusOK, http.StatusForbidden, http.StatusNotFound:
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.responses[r.URL.String()] = response{*head, body}
+		c.responses[r.URL.String()] = cachedResponse{*head, body}
 	}
-	return response{*head, body}, nil
+	return cachedResponse{*head, body}, nil
 }
 
 // WrappedRoundTripper lets client-go reach the transport, to close its idle connections.

@@ -35,12 +35,12 @@ const (
 
 // Mirror holds the copies. It is safe for concurrent use.
 type Mirror struct {
-	ctx          context.Context
-	direct, rest kubernetes.Interface
-	changes      atomic.Uint64
+	ctx                       context.Context
+	watchClient, cachedClient kubernetes.Interface
+	generation                atomic.Uint64
 
 	mu     sync.Mutex
-	copies map[scope]*watched
+	stores map[scope]*store
 }
 
 // scope is a resource in a namespace, or in the whole cluster if the namespace is empty.
@@ -71,12 +71,12 @@ func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
 
 // NewFromClients returns a Mirror that lists and watches through direct, and sends all other requests to rest.
 func NewFromClients(ctx context.Context, direct, rest kubernetes.Interface) *Mirror {
-	return &Mirror{ctx: ctx, direct: direct, rest: rest, copies: map[scope]*watched{}}
+	return &Mirror{ctx: ctx, watchClient: direct, cachedClient: rest, stores: map[scope]*store{}}
 }
 
 // Client returns a client whose kube.ClientReader answers from memory. Use a new one for each read of the cluster.
 func (m *Mirror) Client() kubernetes.Interface {
-	return kube.WithReader(m.rest, reader{m, kube.NewReader(m.rest)})
+	return kube.WithReader(m.cachedClient, reader{m, kube.NewReader(m.cachedClient)})
 }
 
 // reader is the source.Reader of a Mirror.
@@ -87,34 +87,34 @@ type reader struct {
 
 // Each uses the copy of the whole cluster or, if the account may not have that, the copy of the namespace.
 func (r reader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	if _, err := q.Matcher(); err != nil || !isLarge(k) {
+	if _, err := q.Matcher(); err != nil || !isWorthWatching(k) {
 		return r.api.Each(ctx, k, q, yield)
 	}
 	return r.api.TryVersions(k, func(k source.Kind) error {
-		c, err := r.mirror.copyOf(ctx, k, "")
+		c, err := r.mirror.storeFor(ctx, k, "")
 		if apierrors.IsForbidden(err) && q.Namespace != "" {
-			c, err = r.mirror.copyOf(ctx, k, q.Namespace)
+			c, err = r.mirror.storeFor(ctx, k, q.Namespace)
 		}
 		if err != nil {
 			return err
 		}
-		return c.each(ctx, k, q, yield)
+		return c.forEachObject(ctx, k, q, yield)
 	})
 }
 
-// isLarge reports whether a kind is worth a watch.
-func isLarge(k source.Kind) bool {
+// isWorthWatching reports whether a kind is worth a watch.
+func isWorthWatching(k source.Kind) bool {
 	return k.Group == model.GatewayGroup || k.IsOneOf(source.ServiceKind, source.EndpointSliceKind, source.EndpointsKind,
 		source.PodKind, source.NodeKind, source.NamespaceKind, source.IngressKind, source.NetworkPolicyKind)
 }
 
 // Generation returns a number that grows whenever a copy changes.
-func (m *Mirror) Generation() uint64 { return m.changes.Load() }
+func (m *Mirror) Generation() uint64 { return m.generation.Load() }
 
 // Ping returns an error if the API does not answer, or if a copy cannot be kept current. A watch alone would notice a
 // silent API only after a minute.
 func (m *Mirror) Ping(ctx context.Context) error {
-	if api := m.direct.Discovery().RESTClient(); api != nil {
+	if api := m.watchClient.Discovery().RESTClient(); api != nil {
 		ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 		defer cancel()
 		if err := api.Get().AbsPath("/version").MaxRetries(0).Do(ctx).Error(); errors.Is(err, context.DeadlineExceeded) {
@@ -124,7 +124,7 @@ func (m *Mirror) Ping(ctx context.Context) error {
 		}
 	}
 
-	for _, c := range m.all() {
+	for _, c := range m.sortedStores() {
 		if _, err := c.state(); err != nil {
 			return err
 		}
@@ -134,7 +134,7 @@ func (m *Mirror) Ping(ctx context.Context) error {
 
 // Unwatched names the objects that the account may list but not watch. Their copies are renewed once a minute.
 func (m *Mirror) Unwatched() (names []string) {
-	for _, c := range m.all() {
+	for _, c := range m.sortedStores() {
 		if polled, _ := c.state(); polled {
 			names = append(names, c.scope.String())
 		}
@@ -142,25 +142,25 @@ func (m *Mirror) Unwatched() (names []string) {
 	return names
 }
 
-func (m *Mirror) all() []*watched {
+func (m *Mirror) sortedStores() []*store {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.SortedFunc(maps.Values(m.copies), func(a, b *watched) int {
+	return slices.SortedFunc(maps.Values(m.stores), func(a, b *store) int {
 		return strings.Compare(a.scope.String(), b.scope.String())
 	})
 }
 
-// copyOf returns the copy of a scope, after its first list. A first list that the API has refused is tried again after
+// storeFor returns the copy of a scope, after its first list. A first list that the API has refused is tried again after
 // MaxAge, and one that has failed otherwise at the next call.
-func (m *Mirror) copyOf(ctx context.Context, k source.Kind, namespace string) (*watched, error) {
+func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) (*store, error) {
 	s := scope{k.Resource, namespace}
 	m.mu.Lock()
-	c := m.copies[s]
+	c := m.stores[s]
 	if c == nil {
-		api := kube.NewResourceClient(m.direct, k, source.Query{Namespace: namespace})
-		c = &watched{scope: s, api: api, changes: &m.changes, listed: make(chan struct{})}
-		m.copies[s] = c
-		go m.keep(c)
+		api := kube.NewResourceClient(m.watchClient, k, source.Query{Namespace: namespace})
+		c = &store{scope: s, api: api, generation: &m.generation, listed: make(chan struct{})}
+		m.stores[s] = c
+		go m.runStore(c)
 	}
 
 	m.mu.Unlock()
@@ -172,13 +172,13 @@ func (m *Mirror) copyOf(ctx context.Context, k source.Kind, namespace string) (*
 	}
 }
 
-// keep makes a copy, and keeps it current until the Mirror ends.
-func (m *Mirror) keep(c *watched) {
+// runStore makes a copy, and keeps it current until the Mirror ends.
+func (m *Mirror) runStore(c *store) {
 	c.firstErr = c.list(m.ctx)
 	switch {
 	case c.firstErr == nil:
 		close(c.listed)
-		c.follow(m.ctx)
+		c.keepUpToDate(m.ctx)
 		return
 	case apierrors.IsForbidden(c.firstErr):
 		close(c.listed)
@@ -190,5 +190,5 @@ func (m *Mirror) keep(c *watched) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	delete(m.copies, c.scope)
+	delete(m.stores, c.scope)
 }

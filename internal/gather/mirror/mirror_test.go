@@ -217,7 +217,7 @@ func TestAnOutageIsReportedAndItsChangesArriveAfterIt(t *testing.T) {
 			t.Errorf("during the outage: %v", err)
 		}
 		down.Store(false)
-		time.Sleep(retryPause)
+		time.Sleep(listRetryDelay)
 		expect(t, m, "bank", "bank/new bank/web-1")
 		if err := m.Ping(t.Context()); err != nil {
 			t.Errorf("after the outage: %v", err)

@@ -18,22 +18,22 @@ import (
 )
 
 const (
-	// After a failed watch, the pause before the next list doubles from minPause to maxPause. A list that fails costs
-	// the API little, so it is repeated after retryPause.
-	minPause   = time.Second
-	maxPause   = time.Minute
-	retryPause = 3 * time.Second
+	// After a failed watch, the pause before the next list doubles from minBackoff to maxBackoff. A list that fails costs
+	// the API little, so it is repeated after listRetryDelay.
+	minBackoff     = time.Second
+	maxBackoff     = time.Minute
+	listRetryDelay = 3 * time.Second
 )
 
-// watched is the copy of one scope. It does not use client-go's Reflector, which hides its errors, and lists every few
+// store is the copy of one scope. It does not use client-go's Reflector, which hides its errors, and lists every few
 // seconds if the account may not watch.
-type watched struct {
-	scope    scope
-	api      kube.ResourceClient
-	changes  *atomic.Uint64
-	listed   chan struct{} // closed after the first list, when firstErr is set
-	firstErr error
-	version  string // the resourceVersion of the copy
+type store struct {
+	scope           scope
+	api             kube.ResourceClient
+	generation      *atomic.Uint64
+	listed          chan struct{} // closed after the first list, when firstErr is set
+	firstErr        error
+	resourceVersion string // the resourceVersion of the copy
 
 	mu      sync.Mutex // guards all below
 	objects source.MemoryReader
@@ -41,85 +41,85 @@ type watched struct {
 	err     error // why the copy is out of date
 }
 
-// trimmed drops the managed fields of a pod, which are half of its size.
-func trimmed(o source.Object) source.Object {
+// trimManagedFields drops the managed fields of a pod, which are half of its size.
+func trimManagedFields(o source.Object) source.Object {
 	if pod, ok := o.(*corev1.Pod); ok {
 		pod.ManagedFields = nil
 	}
 	return o
 }
 
-func (c *watched) state() (polled bool, err error) {
+func (c *store) state() (polled bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.polled, c.err
 }
 
-func (c *watched) setState(polled bool, err error) {
+func (c *store) setState(polled bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.polled = polled
 	c.err = err
 }
 
-// each yields the objects of a query. It holds no lock meanwhile, so a slow reader does not delay the watch.
-func (c *watched) each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	var found []source.Object
+// forEachObject yields the objects of a query. It holds no lock meanwhile, so a slow reader does not delay the watch.
+func (c *store) forEachObject(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+	var objects []source.Object
 	c.mu.Lock()
-	err := c.objects.Each(ctx, k, q, func(o source.Object) { found = append(found, o) })
+	err := c.objects.Each(ctx, k, q, func(o source.Object) { objects = append(objects, o) })
 	c.mu.Unlock()
-	for _, o := range found {
+	for _, o := range objects {
 		yield(o)
 	}
 	return err
 }
 
 // list replaces the copy.
-func (c *watched) list(ctx context.Context) error {
-	all := source.MemoryReader{}
-	version, err := c.api.Each(ctx, func(o source.Object) { all.Put(trimmed(o)) })
+func (c *store) list(ctx context.Context) error {
+	objects := source.MemoryReader{}
+	version, err := c.api.Each(ctx, func(o source.Object) { objects.Put(trimManagedFields(o)) })
 	if err != nil {
 		return err
 	}
-	c.version = version
+	c.resourceVersion = version
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.objects = all
+	c.objects = objects
 	c.err = nil
-	c.changes.Add(1)
+	c.generation.Add(1)
 	return nil
 }
 
-// follow keeps the copy current until ctx ends. After an error it lists again, because the API may have come back with
+// keepUpToDate keeps the copy current until ctx ends. After an error it lists again, because the API may have come back with
 // other content.
-func (c *watched) follow(ctx context.Context) {
-	for pause := minPause; ; pause = min(2*pause, maxPause) {
+func (c *store) keepUpToDate(ctx context.Context) {
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		start := time.Now()
 		err := c.watch(ctx)
-		for err == nil && wake.Sleep(ctx, minPause) == nil { // the API ends every watch after some time
+		for err == nil && wake.Sleep(ctx, minBackoff) == nil { // the API ends every watch after some time
 			err = c.watch(ctx)
 		}
 
-		if time.Since(start) > maxPause {
-			pause = minPause
+		if time.Since(start) > maxBackoff {
+			backoff = minBackoff
 		}
 
 		switch {
 		case apierrors.IsForbidden(err):
 			c.setState(true, nil)
-			pause = maxPause
+			backoff = maxBackoff
 		case err != nil && !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) && !apierrors.IsNotFound(err):
 			c.setState(false, fmt.Errorf("watch %s: %w", c.scope, err))
 		}
 
-		for wait := pause; ; wait = retryPause {
+		for wait := backoff; ; wait = listRetryDelay {
 			if wake.Sleep(ctx, wait) != nil {
 				return
 			}
 			if err = c.list(ctx); err == nil {
 				break
 			} else if apierrors.IsNotFound(err) { // its CRD was deleted
-				c.empty()
+				c.clearObjects()
 				continue
 			}
 			c.setState(false, fmt.Errorf("list %s: %w", c.scope, err))
@@ -127,19 +127,19 @@ func (c *watched) follow(ctx context.Context) {
 	}
 }
 
-func (c *watched) empty() {
+func (c *store) clearObjects() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.objects) > 0 {
-		c.changes.Add(1)
+		c.generation.Add(1)
 	}
 	c.objects = source.MemoryReader{}
 	c.err = nil
 }
 
 // watch applies events until the watch or ctx ends.
-func (c *watched) watch(ctx context.Context) error {
-	w, err := c.api.Watch(ctx, metav1.ListOptions{ResourceVersion: c.version, AllowWatchBookmarks: true})
+func (c *store) watch(ctx context.Context) error {
+	w, err := c.api.Watch(ctx, metav1.ListOptions{ResourceVersion: c.resourceVersion, AllowWatchBookmarks: true})
 	if err != nil {
 		return err
 	}
@@ -152,21 +152,21 @@ func (c *watched) watch(ctx context.Context) error {
 		if event.Type == watch.Error || !ok {
 			return apierrors.FromObject(event.Object)
 		}
-		c.version = o.GetResourceVersion()
+		c.resourceVersion = o.GetResourceVersion()
 		if event.Type != watch.Bookmark {
-			c.apply(event.Type, o)
+			c.applyEvent(event.Type, o)
 		}
 	}
 	return nil
 }
 
-func (c *watched) apply(event watch.EventType, o source.Object) {
+func (c *store) applyEvent(event watch.EventType, o source.Object) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if event == watch.Deleted {
 		c.objects.Delete(o)
 	} else {
-		c.objects.Put(trimmed(o))
+		c.objects.Put(trimManagedFields(o))
 	}
-	c.changes.Add(1)
+	c.generation.Add(1)
 }

@@ -13,41 +13,41 @@ import (
 	"minato/internal/source/kube"
 )
 
-// samples has one pod of each workload: the newest, which has the current settings.
-type samples map[model.ObjectRef]sample
+// workloadSamples has one pod of each workload: the newest, which has the current settings.
+type workloadSamples map[model.ObjectRef]samplePod
 
-type sample struct {
+type samplePod struct {
 	model.Pod
 	object *corev1.Pod
 }
 
 // add passes over the pods that run nowhere. Those of a CronJob count after their end too, because more will come.
-func (all *samples) add(o *corev1.Pod, p model.Pod) {
-	w := p.Workload()
-	if p.Node == "" || (p.IsTerminated() && w.Kind != "CronJob") {
+func (s *workloadSamples) add(o *corev1.Pod, p model.Pod) {
+	workload := p.Workload()
+	if p.Node == "" || (p.IsTerminated() && workload.Kind != "CronJob") {
 		return
 	}
-	if *all == nil {
-		*all = samples{}
+	if *s == nil {
+		*s = workloadSamples{}
 	}
-	if old, ok := (*all)[w]; !ok || old.object.CreationTimestamp.Before(&o.CreationTimestamp) {
-		(*all)[w] = sample{p, o}
+	if old, ok := (*s)[workload]; !ok || old.object.CreationTimestamp.Before(&o.CreationTimestamp) {
+		(*s)[workload] = samplePod{p, o}
 	}
 }
 
 // Callers returns the workloads of a namespace whose settings have addresses; "" stands for all. It reads no Secrets.
-func (p *Lookup) Callers(namespace string) (all []facts.Caller) {
+func (p *Lookup) Callers(namespace string) (callers []facts.Caller) {
 	switch {
-	case p.held != nil:
+	case p.preloaded != nil:
 	case namespace == "":
-		p.anywhere(source.Query{})
+		p.listPodsEverywhere(source.Query{})
 	default:
 		p.PodsInNamespace(namespace)
 	}
 
 	workloads := slices.DeleteFunc(slices.SortedFunc(maps.Keys(p.samples), model.ObjectRef.Compare),
 		func(w model.ObjectRef) bool { return namespace != "" && w.Namespace != namespace })
-	configMaps := p.configMaps(namespace, workloads)
+	configMaps := p.configMapsUsedBy(namespace, workloads)
 	var finder podconfig.CallFinder
 	for _, w := range workloads {
 		s := p.samples[w]
@@ -55,16 +55,16 @@ func (p *Lookup) Callers(namespace string) (all []facts.Caller) {
 			return configMaps[model.ObjectName{Namespace: w.Namespace, Name: name}]
 		})
 		if len(calls) > 0 {
-			all = append(all, facts.Caller{Pod: s.Pod, Calls: calls})
+			callers = append(callers, facts.Caller{Pod: s.Pod, Calls: calls})
 		}
 	}
-	return all
+	return callers
 }
 
-// configMaps returns those that some workloads use. It lists them once, or else in each namespace.
-func (p *Lookup) configMaps(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
+// configMapsUsedBy returns those that some workloads use. It lists them once, or else in each namespace.
+func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
 	if p.Client == nil {
-		return p.held.configMaps
+		return p.preloaded.configMaps
 	}
 
 	used := map[model.ObjectName]*corev1.ConfigMap{}
@@ -87,7 +87,7 @@ func (p *Lookup) configMaps(scope string, workloads []model.ObjectRef) map[model
 	}
 
 	for _, namespace := range slices.Sorted(maps.Keys(namespaces)) {
-		each(p, source.ConfigMapKind, source.Query{Namespace: namespace}, keep)
+		forEachObject(p, source.ConfigMapKind, source.Query{Namespace: namespace}, keep)
 	}
 	return used
 }

@@ -17,7 +17,7 @@ import (
 // Warnings returns the newest warning of each reason among the Events about an object, with its author.
 func (p *Lookup) Warnings(kind string, name model.ObjectName) (texts []string) {
 	seen := map[string]bool{}
-	for _, e := range p.warningsAbout(kind, name) {
+	for _, e := range p.listWarningEvents(kind, name) {
 		if !seen[e.Reason] {
 			seen[e.Reason] = true
 			author := cmp.Or(e.Source.Component, e.ReportingController, "a controller")
@@ -28,19 +28,19 @@ func (p *Lookup) Warnings(kind string, name model.ObjectName) (texts []string) {
 }
 
 // Failures returns what minato's proxies have reported about the backends of a route, the newest first.
-func (p *Lookup) Failures(route model.ObjectRef) (all []model.BackendFailure) {
-	for _, e := range p.warningsAbout(route.Kind, route.ObjectName) {
+func (p *Lookup) Failures(route model.ObjectRef) (failures []model.BackendFailure) {
+	for _, e := range p.listWarningEvents(route.Kind, route.ObjectName) {
 		if e.Reason == model.BackendFailureReason {
 			backend, _ := netip.ParseAddrPort(e.Annotations[model.BackendFailureAnnotation]) // it may have none
-			all = append(all,
+			failures = append(failures,
 				model.BackendFailure{Route: route, Backend: backend, Text: kube.FirstLine(e.Message), At: e.LastTimestamp.Time})
 		}
 	}
-	return all
+	return failures
 }
 
-// warningsAbout lists Events, the newest first. An account without the permission for them finds none.
-func (p *Lookup) warningsAbout(kind string, name model.ObjectName) []corev1.Event {
+// listWarningEvents lists Events, the newest first. An account without the permission for them finds none.
+func (p *Lookup) listWarningEvents(kind string, name model.ObjectName) []corev1.Event {
 	if p.Client == nil {
 		return nil
 	}
@@ -50,7 +50,7 @@ func (p *Lookup) warningsAbout(kind string, name model.ObjectName) []corev1.Even
 		"involvedObject.name": name.Name,
 		"type":                corev1.EventTypeWarning,
 	}.String()})
-	if p.failed(err, "events", name.Namespace) {
+	if p.recordError(err, "events", name.Namespace) {
 		return nil
 	}
 

@@ -34,16 +34,16 @@ type Lookup struct {
 	// Namespaces are searched if the account may not list the pods of all namespaces.
 	Namespaces []string
 
-	held     *held // all objects, after Add or Load
-	pods     map[source.Query]podList
-	policies map[string][]model.NetworkPolicy
-	labels   map[string]map[string]string
-	slices   map[string]map[string]string
-	podless  map[string][]model.Pod
-	webhooks map[model.ServiceName][]facts.Webhook
-	samples  samples
-	unread   []string
-	err      error
+	preloaded       *objectIndex // all objects, after Add or Load
+	podsByQuery     map[source.Query]podList
+	policies        map[string][]model.NetworkPolicy
+	namespaceLabels map[string]map[string]string
+	sliceOwners     map[string]map[string]string
+	placeholderPods map[string][]model.Pod
+	webhooks        map[model.ServiceName][]facts.Webhook
+	samples         workloadSamples
+	forbidden       []string
+	err             error
 }
 
 type podList struct {
@@ -55,56 +55,56 @@ type podList struct {
 func (p *Lookup) Err() error { return p.err }
 
 // ForbiddenResources names what was asked for, and may not be read, such as "pods in namespace shop".
-func (p *Lookup) ForbiddenResources() []string { return p.unread }
+func (p *Lookup) ForbiddenResources() []string { return p.forbidden }
 
-// failed records an error, and reports whether there is one.
-func (p *Lookup) failed(err error, resource, namespace string) bool {
-	what := source.DescribeScope(resource, namespace)
+// recordError records an error, and reports whether there is one.
+func (p *Lookup) recordError(err error, resource, namespace string) bool {
+	scope := source.DescribeScope(resource, namespace)
 	switch {
 	case err == nil:
 		return false
 	case !apierrors.IsForbidden(err):
-		p.err = errors.Join(p.err, fmt.Errorf("list %s: %w", what, err))
-	case !slices.Contains(p.unread, what):
-		p.unread = append(p.unread, what)
+		p.err = errors.Join(p.err, fmt.Errorf("list %s: %w", scope, err))
+	case !slices.Contains(p.forbidden, scope):
+		p.forbidden = append(p.forbidden, scope)
 	}
 	return true
 }
 
 // IsForbidden reports whether the account has lacked the right to list a kind in a namespace.
 func (p *Lookup) IsForbidden(k source.Kind, namespace string) bool {
-	return slices.Contains(p.unread, source.DescribeScope(k.Resource, namespace))
+	return slices.Contains(p.forbidden, source.DescribeScope(k.Resource, namespace))
 }
 
-// each yields the objects of a query, and reports whether they could be read.
-func each[O source.Object](p *Lookup, k source.Kind, q source.Query, yield func(O)) bool {
+// forEachObject yields the objects of a query, and reports whether they could be read.
+func forEachObject[O source.Object](p *Lookup, k source.Kind, q source.Query, yield func(O)) bool {
 	err := kube.ClientReader(p.Client).Each(p.Ctx, k, q, func(o source.Object) { yield(o.(O)) })
-	return !p.failed(err, k.Resource, q.Namespace)
+	return !p.recordError(err, k.Resource, q.Namespace)
 }
 
 // Pod returns a pod by name.
 func (p *Lookup) Pod(namespace, name string) (model.Pod, bool) {
-	if p.held != nil {
-		pod, ok := p.held.byName[model.ObjectName{Namespace: namespace, Name: name}]
+	if p.preloaded != nil {
+		pod, ok := p.preloaded.byName[model.ObjectName{Namespace: namespace, Name: name}]
 		return pod, ok
 	}
-	pods, _ := p.list(source.Query{Namespace: namespace, Fields: "metadata.name=" + fields.EscapeValue(name)})
-	return find(pods, func(pod model.Pod) bool { return pod.Name == name })
+	pods, _ := p.listPods(source.Query{Namespace: namespace, Fields: "metadata.name=" + fields.EscapeValue(name)})
+	return findPod(pods, func(pod model.Pod) bool { return pod.Name == name })
 }
 
 // PodByIP returns the pod that has an address for itself alone.
 func (p *Lookup) PodByIP(a netip.Addr) (model.Pod, bool) {
-	has := func(pod model.Pod) bool {
+	ownsIP := func(pod model.Pod) bool {
 		return (pod.Addr == a || pod.SecondaryAddr == a) && !pod.HostNetwork && !pod.IsTerminated()
 	}
-	if p.held != nil {
-		return find(p.held.pick(p.held.byAddr[a]), has)
+	if p.preloaded != nil {
+		return findPod(p.preloaded.podsAt(p.preloaded.byAddr[a]), ownsIP)
 	}
-	return find(p.anywhere(source.Query{Fields: "status.podIP=" + a.String()}), has)
+	return findPod(p.listPodsEverywhere(source.Query{Fields: "status.podIP=" + a.String()}), ownsIP)
 }
 
-func find(pods []model.Pod, is func(model.Pod) bool) (model.Pod, bool) {
-	if i := slices.IndexFunc(pods, is); i >= 0 {
+func findPod(pods []model.Pod, match func(model.Pod) bool) (model.Pod, bool) {
+	if i := slices.IndexFunc(pods, match); i >= 0 {
 		return pods[i], true
 	}
 	return model.Pod{}, false
@@ -119,47 +119,47 @@ func (p *Lookup) PodsInNamespace(namespace string) []model.Pod {
 // SelectedPods returns the pods of a namespace that match the selector of a Service. known is false if they cannot be
 // read.
 func (p *Lookup) SelectedPods(namespace, selector string) (pods []model.Pod, known bool) {
-	if p.held != nil {
-		return p.held.selected(namespace, selector), true
+	if p.preloaded != nil {
+		return p.preloaded.selectPods(namespace, selector), true
 	}
-	return p.list(source.Query{Namespace: namespace, Labels: selector})
+	return p.listPods(source.Query{Namespace: namespace, Labels: selector})
 }
 
 // PodsMatching returns the pods of all namespaces that match the selector of a Service.
 func (p *Lookup) PodsMatching(selector string) []model.Pod {
-	if p.held != nil {
-		return p.held.selected("", selector)
+	if p.preloaded != nil {
+		return p.preloaded.selectPods("", selector)
 	}
-	return p.anywhere(source.Query{Labels: selector})
+	return p.listPodsEverywhere(source.Query{Labels: selector})
 }
 
 // PodsOnNode returns the pods of a node that have not ended.
 func (p *Lookup) PodsOnNode(node string) (pods []model.Pod) {
-	if p.held != nil {
-		pods = p.held.pick(p.held.byNode[node])
+	if p.preloaded != nil {
+		pods = p.preloaded.podsAt(p.preloaded.byNode[node])
 	} else {
-		pods = p.anywhere(source.Query{Fields: "spec.nodeName=" + node})
+		pods = p.listPodsEverywhere(source.Query{Fields: "spec.nodeName=" + node})
 	}
 	return slices.DeleteFunc(pods, func(pod model.Pod) bool { return pod.Node != node || pod.IsTerminated() })
 }
 
-// anywhere lists pods in all namespaces, or else in those that the account may read.
-func (p *Lookup) anywhere(q source.Query) []model.Pod {
-	pods, known := p.list(q)
+// listPodsEverywhere lists pods in all namespaces, or else in those that the account may read.
+func (p *Lookup) listPodsEverywhere(q source.Query) []model.Pod {
+	pods, known := p.listPods(q)
 	if known {
 		return pods
 	}
 	for _, q.Namespace = range p.Namespaces {
-		some, _ := p.list(q)
-		pods = append(pods, some...)
+		inNamespace, _ := p.listPods(q)
+		pods = append(pods, inNamespace...)
 	}
 	return pods
 }
 
-// list returns a copy, which the caller may change.
-func (p *Lookup) list(q source.Query) (pods []model.Pod, known bool) {
-	l := memo(&p.pods, q, func() (l podList) {
-		l.known = each(p, source.PodKind, q, func(o *corev1.Pod) {
+// listPods returns a copy, which the caller may change.
+func (p *Lookup) listPods(q source.Query) (pods []model.Pod, known bool) {
+	l := memoize(&p.podsByQuery, q, func() (l podList) {
+		l.known = forEachObject(p, source.PodKind, q, func(o *corev1.Pod) {
 			l.pods = append(l.pods, kube.ConvertPod(o))
 			p.samples.add(o, l.pods[len(l.pods)-1])
 		})
@@ -168,7 +168,7 @@ func (p *Lookup) list(q source.Query) (pods []model.Pod, known bool) {
 	return slices.Clone(l.pods), l.known
 }
 
-func memo[K comparable, V any](m *map[K]V, key K, compute func() V) V {
+func memoize[K comparable, V any](m *map[K]V, key K, compute func() V) V {
 	v, ok := (*m)[key]
 	if !ok {
 		if *m == nil {
@@ -182,43 +182,43 @@ func memo[K comparable, V any](m *map[K]V, key K, compute func() V) V {
 
 // SliceOwners returns the EndpointSlices of a namespace, each with the Service that its label names.
 func (p *Lookup) SliceOwners(namespace string) map[string]string {
-	if p.held != nil && p.held.slices != nil {
-		return p.held.slices[namespace]
+	if p.preloaded != nil && p.preloaded.sliceOwners != nil {
+		return p.preloaded.sliceOwners[namespace]
 	}
-	return memo(&p.slices, namespace, func() map[string]string {
-		all := map[string]string{}
-		add := func(o *discoveryv1.EndpointSlice) { all[o.Name] = o.Labels[discoveryv1.LabelServiceName] }
-		if !each(p, source.EndpointSliceKind, source.Query{Namespace: namespace}, add) {
+	return memoize(&p.sliceOwners, namespace, func() map[string]string {
+		owners := map[string]string{}
+		add := func(o *discoveryv1.EndpointSlice) { owners[o.Name] = o.Labels[discoveryv1.LabelServiceName] }
+		if !forEachObject(p, source.EndpointSliceKind, source.Query{Namespace: namespace}, add) {
 			return nil
 		}
-		return all
+		return owners
 	})
 }
 
 // NetworkPolicies returns the NetworkPolicies of a namespace; "" stands for all.
 func (p *Lookup) NetworkPolicies(namespace string) []model.NetworkPolicy {
-	if p.held != nil {
-		return slices.Clone(p.held.policies[namespace])
+	if p.preloaded != nil {
+		return slices.Clone(p.preloaded.policies[namespace])
 	}
-	return slices.Clone(memo(&p.policies, namespace, func() (all []model.NetworkPolicy) {
-		each(p, source.NetworkPolicyKind, source.Query{Namespace: namespace}, func(o *networkingv1.NetworkPolicy) {
+	return slices.Clone(memoize(&p.policies, namespace, func() (policies []model.NetworkPolicy) {
+		forEachObject(p, source.NetworkPolicyKind, source.Query{Namespace: namespace}, func(o *networkingv1.NetworkPolicy) {
 			policy, err := kube.ConvertNetworkPolicy(o)
 			p.err = errors.Join(p.err, err)
 			if err == nil {
-				all = append(all, policy)
+				policies = append(policies, policy)
 			}
 		})
-		return all
+		return policies
 	}))
 }
 
 // NamespaceLabels returns the labels of a namespace.
 func (p *Lookup) NamespaceLabels(namespace string) (labels map[string]string, known bool) {
-	if p.held != nil {
-		labels, known = p.held.labels[namespace]
+	if p.preloaded != nil {
+		labels, known = p.preloaded.namespaceLabels[namespace]
 		return labels, known
 	}
-	labels = memo(&p.labels, namespace, func() map[string]string {
+	labels = memoize(&p.namespaceLabels, namespace, func() map[string]string {
 		o, err := p.Client.CoreV1().Namespaces().Get(p.Ctx, namespace, metav1.GetOptions{})
 		if err != nil {
 			return nil

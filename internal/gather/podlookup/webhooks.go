@@ -16,7 +16,7 @@ func (p *Lookup) Webhooks(service model.ServiceName) []facts.Webhook {
 	if p.webhooks == nil && p.Client != nil {
 		p.webhooks = map[model.ServiceName][]facts.Webhook{}
 		for _, k := range []source.Kind{source.ValidatingWebhookKind, source.MutatingWebhookKind} {
-			each(p, k, source.Query{}, func(o source.Object) { p.addWebhooks(o) })
+			forEachObject(p, k, source.Query{}, func(o source.Object) { p.addWebhooks(o) })
 		}
 	}
 	return p.webhooks[service]

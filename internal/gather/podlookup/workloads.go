@@ -22,7 +22,7 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 		return nil
 	}
 
-	return memo(&p.podless, namespace, func() (all []model.Pod) {
+	return memoize(&p.placeholderPods, namespace, func() (pods []model.Pod) {
 		add := func(kind, name string, wanted *int32, have int32, t *corev1.PodTemplateSpec, failure string) {
 			switch {
 			case have > 0:
@@ -32,12 +32,12 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 			case failure == "":
 				failure = fmt.Sprintf("`kubectl -n %s describe %s %s` says why", namespace, kind, name)
 			}
-			all = append(all, model.Pod{Labels: t.Labels, Owner: kind + " " + name, NotReadyReason: failure})
+			pods = append(pods, model.Pod{Labels: t.Labels, Owner: kind + " " + name, NotReadyReason: failure})
 		}
 
 		apps := p.Client.AppsV1()
-		every := metav1.ListOptions{}
-		if list, err := apps.Deployments(namespace).List(p.Ctx, every); !p.failed(err, "deployments", namespace) {
+		options := metav1.ListOptions{}
+		if list, err := apps.Deployments(namespace).List(p.Ctx, options); !p.recordError(err, "deployments", namespace) {
 			for _, o := range list.Items {
 				failure := ""
 				for _, c := range o.Status.Conditions {
@@ -49,12 +49,12 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 			}
 		}
 
-		if list, err := apps.StatefulSets(namespace).List(p.Ctx, every); !p.failed(err, "statefulsets", namespace) {
+		if list, err := apps.StatefulSets(namespace).List(p.Ctx, options); !p.recordError(err, "statefulsets", namespace) {
 			for _, o := range list.Items {
 				add("StatefulSet", o.Name, o.Spec.Replicas, o.Status.Replicas, &o.Spec.Template, "")
 			}
 		}
-		return all
+		return pods
 	})
 }
 
@@ -68,7 +68,7 @@ func (p *Lookup) Symptoms(pod *model.Pod) []string {
 		return warnings[:min(len(warnings), 1)]
 	}
 
-	ctx, cancel := context.WithTimeout(p.Ctx, logTime)
+	ctx, cancel := context.WithTimeout(p.Ctx, logTimeout)
 	defer cancel()
 
 	log, err := p.Client.CoreV1().Pods(pod.Namespace).GetLogs(pod.Name,
@@ -83,5 +83,5 @@ func (p *Lookup) Symptoms(pod *model.Pod) []string {
 	return nil
 }
 
-// logTime limits the wait for a node, which may be down.
-const logTime = 3 * time.Second
+// logTimeout limits the wait for a node, which may be down.
+const logTimeout = 3 * time.Second

@@ -29,93 +29,93 @@ type ServiceCheck struct {
 	Addresses []string `json:"addresses,omitempty"`
 }
 
-func (c *ControllerCheck) differf(format string, v ...any) {
+func (c *ControllerCheck) addDifferencef(format string, v ...any) {
 	c.Differences = append(c.Differences, redact.Text(fmt.Sprintf(format, v...)))
 }
 
-func (c *ControllerCheck) hintf(format string, v ...any) {
+func (c *ControllerCheck) addHintf(format string, v ...any) {
 	c.Hints = append(c.Hints, redact.Text(fmt.Sprintf(format, v...)))
 }
 
-// check compares a successor with its controller. name is its key in the values.
-func (s *successor) check(name string) ControllerCheck {
-	c, settings := ControllerCheck{Name: name, Workload: s.Workload, Classes: s.Classes}, s.settings()
+// compareWithController compares a successor with its controller. name is its key in the values.
+func (s *replacement) compareWithController(name string) ControllerCheck {
+	c, settings := ControllerCheck{Name: name, Workload: s.Workload, Classes: s.Classes}, s.proxyConfig()
 	if settings.ConfigMap != (model.ObjectName{}) {
 		c.ConfigMap = settings.ConfigMap.String()
 	}
 
-	if s.unread != "" {
-		c.differf("its ConfigMap may change or protect all Ingresses, but it was not read: %s", s.unread)
+	if s.configMapUnreadReason != "" {
+		c.addDifferencef("its ConfigMap may change or protect all Ingresses, but it was not read: %s", s.configMapUnreadReason)
 	} else if s.config.ConfigMap == "" {
-		c.hintf("class %q has no known ConfigMap of ingress-nginx; if its controller has one, name it with "+
+		c.addHintf("class %q has no known ConfigMap of ingress-nginx; if its controller has one, name it with "+
 			"--take-over-configmap", s.mainClass())
 	}
 
-	for _, part := range s.unknown {
-		c.differf("the values and the results do not consider %s", part)
+	for _, part := range s.unreadParts {
+		c.addDifferencef("the values and the results do not consider %s", part)
 	}
 
 	for _, problem := range settings.Findings {
 		switch {
 		case problem.Code == model.AddressShared: // as they do today
 		case problem.Shared:
-			c.hintf("%s", problem)
+			c.addHintf("%s", problem)
 		default:
-			c.differf("%s", problem)
+			c.addDifferencef("%s", problem)
 		}
 	}
 
 	if len(settings.IgnoredKeys) > 0 {
-		c.hintf("these keys only tune nginx, or are unknown to it, and have no effect: %s",
+		c.addHintf("these keys only tune nginx, or are unknown to it, and have no effect: %s",
 			strings.Join(settings.IgnoredKeys, ", "))
 	}
 
 	for _, f := range s.Flags {
 		if strings.Contains(f.Value, "$(") && slices.Contains(s.config.Flags, "--"+f.Name+"="+f.Value) {
-			c.differf("flag --%s=%s has a variable whose value is unknown; correct it in the values", f.Name, f.Value)
+			c.addDifferencef("flag --%s=%s has a variable whose value is unknown; correct it in the values", f.Name, f.Value)
 		}
 	}
 
 	s.checkServices(&c)
 	s.checkNodes(&c)
-	c.ObjectsToKeep = s.toKeep()
+	c.ObjectsToKeep = s.objectsToKeep()
 	return c
 }
 
-func (s *successor) checkServices(c *ControllerCheck) {
+func (s *replacement) checkServices(c *ControllerCheck) {
 	for n, old := range s.Services {
 		c.Services = append(c.Services, ServiceCheck{old.Name.String(), old.Type, old.Addresses})
 		if n > 0 {
-			c.hintf("the values create no Service like %s; `minato migrate cluster --switch ingress` points it at minato too",
+			c.addHintf("the values create no Service like %s; `minato migrate cluster --switch ingress` points it at minato too",
 				old.Name)
 		} else if len(old.ExclusiveAnnotations) > 0 {
-			c.hintf("the values lack these annotations of Service %s, which keeps its address and its names: %s", old.Name,
+			c.addHintf("the values lack these annotations of Service %s, which keeps its address and its names: %s", old.Name,
 				strings.Join(old.ExclusiveAnnotations, ", "))
 		}
 
-		crossed := func(p installation.Port) bool {
+		isMismapped := func(p installation.Port) bool {
 			return !p.UDP && ((p.Number == 80 && p.Target != s.HTTPPort) || (p.Number == 443 && p.Target != s.HTTPSPort))
 		}
-		if slices.ContainsFunc(old.Ports, crossed) {
-			c.differf("Service %s does not map port 80 to HTTP and port 443 to HTTPS, as the chart's Service does; its load "+
+		if slices.ContainsFunc(old.Ports, isMismapped) {
+			c.addDifferencef("Service %s does not map port 80 to HTTP and port 443 to HTTPS, as the chart's Service does; its load "+
 				"balancer probably terminates TLS", old.Name)
-		} else if odd := s.oddPorts(old.Ports); n == 0 && odd != "" {
-			c.hintf("only Service %s has these ports, and the Service that the values create does not: %s", old.Name, odd)
+		} else if odd := s.nonstandardPorts(old.Ports); n == 0 && odd != "" {
+			c.addHintf("only Service %s has these ports, and the Service that the values create does not: %s", old.Name, odd)
 		}
 	}
 
-	for _, stream := range s.settings().Streams {
-		if !s.exposes(stream) {
-			c.hintf("the values lack port %d/%s for Service %s, because no Service or host port of ingress-nginx has it",
+	for _, stream := range s.proxyConfig().Streams {
+		if !s.isExposedToday(stream) {
+			c.addHintf("the values lack port %d/%s for Service %s, because no Service or host port of ingress-nginx has it",
 				stream.Port, stream.Protocol, stream.Service)
 		}
 	}
 }
 
-// oddPorts lists the ports that lead to HTTP, HTTPS or a stream, but have another number than in minato's chart.
-func (s *successor) oddPorts(ports []installation.Port) string {
+// nonstandardPorts lists the ports that lead to HTTP, HTTPS or a stream, but have another number than in minato's chart.
+func (s *replacement) nonstandardPorts(ports []installation.Port) string {
 	usual := map[int32]int32{s.HTTPPort: 80, s.HTTPSPort: 443}
-	for _, stream := range s.settings().Streams {
+	for _, stream := range s.proxyConfig().Streams {
 		usual[int32(stream.Port)] = int32(stream.Port)
 	}
 	var odd []string
@@ -128,11 +128,11 @@ func (s *successor) oddPorts(ports []installation.Port) string {
 }
 
 // checkNodes compares the placement of the pods. Only with host ports does it matter for requests.
-func (s *successor) checkNodes(c *ControllerCheck) {
-	report := c.hintf
+func (s *replacement) checkNodes(c *ControllerCheck) {
+	report := c.addHintf
 	if s.usesHostPorts() {
-		report = c.differf
-		c.hintf(`minato's pods can start only on nodes where ingress-nginx has released the host ports; see "Host ports" ` +
+		report = c.addDifferencef
+		c.addHintf(`minato's pods can start only on nodes where ingress-nginx has released the host ports; see "Host ports" ` +
 			"in docs/migrate/ingress-nginx.md")
 	}
 
@@ -140,23 +140,23 @@ func (s *successor) checkNodes(c *ControllerCheck) {
 	if s.HostNetwork {
 		ports = []installation.Port{{Number: s.HTTPPort, Target: s.HTTPPort}, {Number: s.HTTPSPort, Target: s.HTTPSPort}}
 	}
-	if odd := s.oddPorts(ports); odd != "" {
-		c.differf("the chart supports only the default host ports, but ingress-nginx has %s", odd)
+	if odd := s.nonstandardPorts(ports); odd != "" {
+		c.addDifferencef("the chart supports only the default host ports, but ingress-nginx has %s", odd)
 	}
 	if s.HasNodeAffinity {
 		report("the chart has no node affinity; label the nodes of ingress-nginx, and add that label to nodeSelector")
 	}
 	if s.IsDaemonSet {
-		c.hintf("minato's pods are a Deployment; keep replicas at the number of nodes that need one")
+		c.addHintf("minato's pods are a Deployment; keep replicas at the number of nodes that need one")
 	}
 }
 
-// toKeep names the objects that minato needs, and that `helm uninstall` of ingress-nginx may delete.
-func (s *successor) toKeep() (all []string) {
-	c := s.settings()
+// objectsToKeep names the objects that minato needs, and that `helm uninstall` of ingress-nginx may delete.
+func (s *replacement) objectsToKeep() (objects []string) {
+	c := s.proxyConfig()
 	keep := func(kind string, name model.ObjectName, why string) {
-		if text := fmt.Sprint(kind, " ", name, why); name != (model.ObjectName{}) && !slices.Contains(all, text) {
-			all = append(all, text)
+		if text := fmt.Sprint(kind, " ", name, why); name != (model.ObjectName{}) && !slices.Contains(objects, text) {
+			objects = append(objects, text)
 		}
 	}
 
@@ -171,7 +171,7 @@ func (s *successor) toKeep() (all []string) {
 	}
 
 	for _, class := range s.IngressClasses {
-		all = append(all, "IngressClass "+class)
+		objects = append(objects, "IngressClass "+class)
 	}
 
 	keep("Secret", c.Flags.DefaultCertificate, ", the default certificate")
@@ -179,5 +179,5 @@ func (s *successor) toKeep() (all []string) {
 	for _, old := range s.Services {
 		keep("Service", old.Name, ", if its address moves to minato")
 	}
-	return all
+	return objects
 }

@@ -37,8 +37,8 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict
 		return v, err
 	}
 
-	at := slices.IndexFunc(cluster.Controllers, func(c *installation.Controller) bool { return c.Name == move.From })
-	if at < 0 {
+	index := slices.IndexFunc(cluster.Controllers, func(c *installation.Controller) bool { return c.Name == move.From })
+	if index < 0 {
 		return v, fmt.Errorf("%s no longer runs ingress-nginx", move.From)
 	}
 
@@ -47,14 +47,14 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict
 		return v, err
 	}
 
-	s := successor{Controller: cluster.Controllers[at], snapshot: preview.Snapshot, plan: route.New(preview.Snapshot)}
+	s := replacement{Controller: cluster.Controllers[index], snapshot: preview.Snapshot, plan: route.New(preview.Snapshot)}
 	for _, i := range cluster.Ingresses {
-		switch today := s.Ingresses[i.Name] != nil; {
-		case s.takes(i) && s.closes(i):
+		switch servedToday := s.Ingresses[i.Name] != nil; {
+		case s.takesOver(i) && s.failsClosed(i):
 			v.FailClosed = append(v.FailClosed, i.Name.String())
-		case today && !s.serves(i) && (i.DefaultBackend == nil || !s.Flags.HasBool("disable-catch-all", true)):
+		case servedToday && !s.serves(i) && (i.DefaultBackend == nil || !s.Flags.HasBool("disable-catch-all", true)):
 			v.Lost = append(v.Lost, i.Name.String())
-		case !today && s.takes(i) && s.serves(i):
+		case !servedToday && s.takesOver(i) && s.serves(i):
 			v.Gained = append(v.Gained, i.Name.String())
 		}
 	}

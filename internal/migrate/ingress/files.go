@@ -18,20 +18,20 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 		return Migration{}, err
 	}
 
-	var all Migration
+	var merged Migration
 	ingresses := []IngressCheck{}
 	notRead := []string(nil)
 	for i, set := range sets {
-		m, err := checkSet(ctx, set, policy)
+		m, err := checkManifestSet(ctx, set, policy)
 		if err != nil {
 			return Migration{}, err
 		}
 
-		if i == 0 || len(all.Ingresses)+len(all.Controllers) == 0 {
-			all = m
-		} else if len(m.Ingresses)+len(m.Controllers) > 0 && !reflect.DeepEqual(m.Values, all.Values) {
-			all.OtherValues, all.Controllers = append(all.OtherValues, set.Root), append(all.Controllers, m.Controllers...)
-			all.Notes = append(all.Notes,
+		if i == 0 || len(merged.Ingresses)+len(merged.Controllers) == 0 {
+			merged = m
+		} else if len(m.Ingresses)+len(m.Controllers) > 0 && !reflect.DeepEqual(m.Values, merged.Values) {
+			merged.OtherValues, merged.Controllers = append(merged.OtherValues, set.Root), append(merged.Controllers, m.Controllers...)
+			merged.Notes = append(merged.Notes,
 				set.Root+": it needs different values from those below; check it separately to get them")
 		}
 
@@ -51,21 +51,21 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 		}
 	}
 
-	all.Ingresses, all.NotRead, all.Errors = ingresses, notRead, manifest.Errors(sets)
-	if len(ingresses)+len(all.Controllers)+len(all.Errors) == 0 && slices.ContainsFunc(sets,
+	merged.Ingresses, merged.NotRead, merged.Errors = ingresses, notRead, manifest.Errors(sets)
+	if len(ingresses)+len(merged.Controllers)+len(merged.Errors) == 0 && slices.ContainsFunc(sets,
 		(*manifest.Set).IsIncomplete) {
-		all.Errors = []string{"nothing was checked: the files have no Ingress of ingress-nginx, except in the parts that " +
+		merged.Errors = []string{"nothing was checked: the files have no Ingress of ingress-nginx, except in the parts that " +
 			"were not read"}
 	}
-	return all, nil
+	return merged, nil
 }
 
-func checkSet(ctx context.Context, set *manifest.Set, policy model.IngressPolicy) (Migration, error) {
+func checkManifestSet(ctx context.Context, set *manifest.Set, policy model.IngressPolicy) (Migration, error) {
 	cluster, err := installation.FromManifests(ctx, set)
 	if err != nil {
 		return Migration{}, err
 	}
-	m, err := migrator{Cluster: cluster, chosen: policy, files: set}.check(ctx)
+	m, err := migrator{Cluster: cluster, userPolicy: policy, manifests: set}.check(ctx)
 	m.Notes, m.NotRead = append(m.Notes, set.Placeholders.Legend()...), append(m.NotRead, set.UnusedParts()...)
 	return m, err
 }

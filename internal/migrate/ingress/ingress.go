@@ -47,12 +47,12 @@ const (
 	Closed  = "closed"
 )
 
-// results go from the best one to the worst one.
-var results = []string{Works, Differs, Closed}
+// resultsBestToWorst go from the best one to the worst one.
+var resultsBestToWorst = []string{Works, Differs, Closed}
 
-// add records a problem, and makes the result at least as bad as the given one.
-func (c *IngressCheck) add(result, problem string) {
-	if slices.Index(results, result) > slices.Index(results, c.Result) {
+// addProblem records a problem, and makes the result at least as bad as the given one.
+func (c *IngressCheck) addProblem(result, problem string) {
+	if slices.Index(resultsBestToWorst, result) > slices.Index(resultsBestToWorst, c.Result) {
 		c.Result = result
 	}
 	if problem != "" && !slices.Contains(c.Problems, problem) {
@@ -72,65 +72,65 @@ func Check(ctx context.Context, client kube.API, policy model.IngressPolicy) (Mi
 	if err != nil {
 		return Migration{}, err
 	}
-	return migrator{Cluster: cluster, chosen: policy}.check(ctx)
+	return migrator{Cluster: cluster, userPolicy: policy}.check(ctx)
 }
 
 type migrator struct {
 	*installation.Cluster
-	chosen model.IngressPolicy // by the user
-	files  *manifest.Set       // nil for a cluster
+	userPolicy model.IngressPolicy // by the user
+	manifests  *manifest.Set       // nil for a cluster
 }
 
 func (m migrator) check(ctx context.Context) (Migration, error) {
-	out := Migration{Ingresses: []IngressCheck{}, Controllers: []ControllerCheck{}, Notes: []string{}}
-	var all []*successor
+	migration := Migration{Ingresses: []IngressCheck{}, Controllers: []ControllerCheck{}, Notes: []string{}}
+	var replacements []*replacement
 	for _, c := range m.Controllers {
-		s, err := m.succeed(ctx, c)
+		s, err := m.planReplacement(ctx, c)
 		if err != nil {
 			return Migration{}, err
 		}
-		all = append(all, s)
+		replacements = append(replacements, s)
 		if len(c.Classes) > 0 && len(s.snapshot.TakenOverConfigs) > 0 { // otherwise its class is minato's own
-			out.Controllers = append(out.Controllers, s.check(out.Values.add(s)))
+			migration.Controllers = append(migration.Controllers, s.compareWithController(migration.Values.addClass(s)))
 		}
 	}
 
-	out.UpFlags, out.Notes, out.UpSteps = upFlags(all)
-	others := map[string]bool{}
+	migration.UpFlags, migration.Notes, migration.UpSteps = upFlags(replacements)
+	otherClasses := map[string]bool{}
 	for _, i := range m.Ingresses {
-		c := m.checkIngress(i, all)
+		c := m.checkIngress(i, replacements)
 		if c.Result != "" {
-			out.Ingresses = append(out.Ingresses, c)
+			migration.Ingresses = append(migration.Ingresses, c)
 		} else {
-			others[cmp.Or(i.SpecClassName, i.Class)] = true
+			otherClasses[cmp.Or(i.SpecClassName, i.Class)] = true
 		}
 	}
 
-	for _, class := range slices.Sorted(maps.Keys(others)) {
-		out.Notes = append(out.Notes, fmt.Sprintf("the Ingresses of class %q are not listed, and stay with %s",
+	for _, class := range slices.Sorted(maps.Keys(otherClasses)) {
+		migration.Notes = append(migration.Notes, fmt.Sprintf("the Ingresses of class %q are not listed, and stay with %s",
 			class, m.ClassController(class)))
 	}
 
-	out.NotRead = m.UnreadObjects()
-	return out, nil
+	migration.NotRead = m.UnreadObjects()
+	return migration, nil
 }
 
 // checkIngress compares the addresses at which an Ingress is served today with those at which minato would serve it.
 // There is no result for an Ingress that stays with another program.
-func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck {
+func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) IngressCheck {
 	c := IngressCheck{Ingress: i.Name.String(), Class: i.Class}
-	for _, s := range all {
+	for _, s := range replacements {
 		switch {
 		case s.Ingresses[i.Name] == nil:
-			if s.serves(i) && !s.closes(i) {
-				c.add(Differs, fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
-					"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.title()))
+			if s.serves(i) && !s.failsClosed(i) {
+				c.addProblem(Differs, fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
+					"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.displayName()))
 			}
 		case len(s.Classes) == 0:
-			c.add(Differs, s.title()+" serves it, but has no class that minato could take over; give both an IngressClass")
+			c.addProblem(Differs, s.displayName()+" serves it, but has no class that minato could take over; give both an IngressClass")
 		case !s.serves(i) && i.Class != "" && !slices.Contains(s.Classes, i.Class):
-			c.add(Differs, fmt.Sprintf("%s serves it, but minato reads the annotation kubernetes.io/ingress.class as the name "+
-				"of an IngressClass; remove the annotation, and set spec.ingressClassName to %s", s.title(),
+			c.addProblem(Differs, fmt.Sprintf("%s serves it, but minato reads the annotation kubernetes.io/ingress.class as the name "+
+				"of an IngressClass; remove the annotation, and set spec.ingressClassName to %s", s.displayName(),
 				s.mainClass()))
 		default:
 			m.addFindings(&c, i, s)
@@ -141,40 +141,40 @@ func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck 
 	switch controller := m.ClassController(class); {
 	case c.Result != "":
 	case class == "":
-		c.add(Differs, "minato does not serve an Ingress without a class; set spec.ingressClassName "+
+		c.addProblem(Differs, "minato does not serve an Ingress without a class; set spec.ingressClassName "+
 			"(a default IngressClass applies only to Ingresses that are created later)")
-	case slices.ContainsFunc(all, func(s *successor) bool { return s.skipsNamespace(class, i.Name.Namespace) }):
-		c.add(Works, "like ingress-nginx, minato does not serve it, because of the flag --watch-namespace")
+	case slices.ContainsFunc(replacements, func(s *replacement) bool { return s.skipsNamespace(class, i.Name.Namespace) }):
+		c.addProblem(Works, "like ingress-nginx, minato does not serve it, because of the flag --watch-namespace")
 	case controller == "" || strings.Contains(controller, "ingress-nginx"):
-		c.add(Differs, fmt.Sprintf("no ingress-nginx was found that serves class %q, so the values leave it out; "+
+		c.addProblem(Differs, fmt.Sprintf("no ingress-nginx was found that serves class %q, so the values leave it out; "+
 			"choose another class, or check this one together with its controller", class))
 	}
 	return c
 }
 
 // addFindings adds the problems that the pods of a successor would report for an Ingress.
-func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *successor) {
-	c.add(Works, "")
-	if s.closes(i) {
-		c.add(Closed, "")
+func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *replacement) {
+	c.addProblem(Works, "")
+	if s.failsClosed(i) {
+		c.addProblem(Closed, "")
 	}
-	if s.unread != "" {
-		c.add(Differs,
-			"the ConfigMap of ingress-nginx may restrict or block access to this Ingress, but it was not read: "+s.unread)
+	if s.configMapUnreadReason != "" {
+		c.addProblem(Differs,
+			"the ConfigMap of ingress-nginx may restrict or block access to this Ingress, but it was not read: "+s.configMapUnreadReason)
 	}
-	if f, has := s.shared[i.Name]; has {
-		c.add(Differs, f.Text)
+	if f, has := s.sharedBackendFindings[i.Name]; has {
+		c.addProblem(Differs, f.Text)
 	}
 
 	for _, f := range s.plan.Findings(i.Name) {
 		switch {
-		case c.Result != Closed && f.Code == model.BackendMissing && m.files != nil &&
-			m.files.Unrendered.ExplainMissingService(f.Cause.Namespace, f.Cause.Name).Text != "":
+		case c.Result != Closed && f.Code == model.BackendMissing && m.manifests != nil &&
+			m.manifests.Unrendered.ExplainMissingService(f.Cause.Namespace, f.Cause.Name).Text != "":
 			m.MarkUnread(f.Cause.Kind, f.Cause.ObjectName, installation.ReasonNotInFiles)
 		case f.Shared:
-			c.add(Works, f.Text)
+			c.addProblem(Works, f.Text)
 		default:
-			c.add(Differs, f.Text)
+			c.addProblem(Differs, f.Text)
 		}
 	}
 }

@@ -12,48 +12,48 @@ import (
 	"minato/internal/route"
 )
 
-// successor is the minato that would run in place of an ingress-nginx.
-type successor struct {
+// replacement is the minato that would run in place of an ingress-nginx.
+type replacement struct {
 	*installation.Controller
-	config   ClassConfig
-	snapshot *model.Snapshot
-	plan     *route.Plan
-	shared   map[model.IngressName]model.Finding // see sharedBackends
-	unread   string                              // why the ConfigMap of ingress-nginx is unknown
-	unknown  []string                            // other parts of the installation that were not read
+	config                ClassConfig
+	snapshot              *model.Snapshot
+	plan                  *route.Plan
+	sharedBackendFindings map[model.IngressName]model.Finding // see findSharedBackends
+	configMapUnreadReason string                              // why the ConfigMap of ingress-nginx is unknown
+	unreadParts           []string                            // other parts of the installation that were not read
 }
 
-// succeed chooses the settings for the successor of a controller, and tries them.
-func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*successor, error) {
-	s := &successor{
+// planReplacement chooses the settings for the successor of a controller, and tries them.
+func (m migrator) planReplacement(ctx context.Context, c *installation.Controller) (*replacement, error) {
+	s := &replacement{
 		Controller: c,
 		config: ClassConfig{
 			Class:      strings.Join(c.Classes, ","),
 			Flags:      flagsToKeep(c),
-			ShareHosts: m.chosen.ShareHosts || sharesHosts(c),
+			ShareHosts: m.userPolicy.ShareHosts || sharesHosts(c),
 		},
 	}
 
-	try := func() error {
-		policy, err := s.config.policy()
+	loadPreview := func() error {
+		policy, err := s.config.parsePolicy()
 		if err != nil {
-			return fmt.Errorf("read the flags of %s: %w", s.title(), err)
+			return fmt.Errorf("read the flags of %s: %w", s.displayName(), err)
 		}
 		preview, err := m.Preview(ctx, s.mainClass(), policy)
 		s.snapshot = preview.Snapshot
-		s.unread = cmp.Or(s.unread, preview.ConfigMapSearchError)
+		s.configMapUnreadReason = cmp.Or(s.configMapUnreadReason, preview.ConfigMapSearchError)
 		return err
 	}
 
-	name, named := m.chosen.ClassConfigMap(s.mainClass())
+	name, userNamed := m.userPolicy.ClassConfigMap(s.mainClass())
 	switch {
-	case named:
+	case userNamed:
 	case strings.Contains(c.Flags.Value("configmap"), "$"): // "none" could drop its protection
-		s.unread = "flag --configmap has a variable whose value is unknown; name it with --take-over-configmap"
+		s.configMapUnreadReason = "flag --configmap has a variable whose value is unknown; name it with --take-over-configmap"
 	case c.Workload != "":
 		name, _ = model.ParseObjectName(c.Flags.Value("configmap")) // with an invalid name, ingress-nginx finds none either
 	default: // minato looks for it
-		if err := try(); err != nil {
+		if err := loadPreview(); err != nil {
 			return nil, err
 		}
 		name = cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{}).ConfigMap
@@ -62,51 +62,51 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	if c.Workload == "" {
 		m.AssumeService(c, name)
 	}
-	if named || (c.Workload != "" && s.unread == "") {
+	if userNamed || (c.Workload != "" && s.configMapUnreadReason == "") {
 		s.config.ConfigMap = "none"
 	}
 
 	var data map[string]string
 	if name != (model.ObjectName{}) {
-		found, err := m.ConfigMap(ctx, name)
+		configMap, err := m.ConfigMap(ctx, name)
 		if err != nil {
 			return nil, err
 		}
-		data = found.Data
-		s.unread = found.UnreadReason
-		if !found.Missing || named {
+		data = configMap.Data
+		s.configMapUnreadReason = configMap.UnreadReason
+		if !configMap.Missing || userNamed {
 			s.config.ConfigMap = name.String()
 		}
 	}
 
-	if _, has := data[bodySize]; !has {
-		s.config.Defaults = []string{bodySize + "=1m"}
+	if _, has := data[bodySizeKey]; !has {
+		s.config.Defaults = []string{bodySizeKey + "=1m"}
 	}
 	if len(c.Classes) == 0 {
 		s.config = ClassConfig{}
 	}
-	if err := try(); err != nil {
+	if err := loadPreview(); err != nil {
 		return nil, err
 	}
 
 	s.plan = route.New(s.snapshot)
-	s.shared = s.sharedBackends()
+	s.sharedBackendFindings = s.findSharedBackends()
 	if c.Workload == "" && m.WorkloadsUnreadable {
-		s.unknown = append(s.unknown, "the flags and Services of its controller, because the pods were not read")
+		s.unreadParts = append(s.unreadParts, "the flags and Services of its controller, because the pods were not read")
 	}
 
 	for _, name := range cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{}).ReferencedConfigMaps {
-		if found, err := m.ConfigMap(ctx, name); err != nil {
+		if configMap, err := m.ConfigMap(ctx, name); err != nil {
 			return nil, err
-		} else if found.UnreadReason != "" {
-			s.unknown = append(s.unknown, fmt.Sprintf("the content of ConfigMap %s (%s)", name, found.UnreadReason))
+		} else if configMap.UnreadReason != "" {
+			s.unreadParts = append(s.unreadParts, fmt.Sprintf("the content of ConfigMap %s (%s)", name, configMap.UnreadReason))
 		}
 	}
 	return s, nil
 }
 
-// bodySize is the only key whose default in ingress-nginx is not that of minato.
-const bodySize = "proxy-body-size"
+// bodySizeKey is the only key whose default in ingress-nginx is not that of minato.
+const bodySizeKey = "proxy-body-size"
 
 // sharesHosts reports whether Ingresses of several namespaces have rules for the same host.
 func sharesHosts(c *installation.Controller) bool {
@@ -122,31 +122,33 @@ func sharesHosts(c *installation.Controller) bool {
 	return false
 }
 
-func (s *successor) mainClass() string {
+func (s *replacement) mainClass() string {
 	if len(s.Classes) == 0 {
 		return "-" // no Ingress has it
 	}
 	return s.Classes[0]
 }
 
-func (s *successor) title() string {
+func (s *replacement) displayName() string {
 	return cmp.Or(s.Workload, fmt.Sprintf("the controller of class %q", s.mainClass()))
 }
 
-func (s *successor) skipsNamespace(class, namespace string) bool {
+func (s *replacement) skipsNamespace(class, namespace string) bool {
 	only := s.Flags.Value("watch-namespace")
 	return slices.Contains(s.Classes, class) && only != "" && only != namespace
 }
 
-// takes reports whether the class of an Ingress is taken over. A flag of ingress-nginx may still leave it out.
-func (s *successor) takes(i *model.Ingress) bool {
-	then := s.snapshot.Ingress(i.Name)
-	return then != nil && then.TakenOver
+// takesOver reports whether the class of an Ingress is taken over. A flag of ingress-nginx may still leave it out.
+func (s *replacement) takesOver(i *model.Ingress) bool {
+	planned := s.snapshot.Ingress(i.Name)
+	return planned != nil && planned.TakenOver
 }
 
-func (s *successor) serves(i *model.Ingress) bool {
-	then := s.snapshot.Ingress(i.Name)
-	return then != nil && then.Served
+func (s *replacement) serves(i *model.Ingress) bool {
+	planned := s.snapshot.Ingress(i.Name)
+	return planned != nil && planned.Served
 }
 
-func (s *successor) closes(i *model.Ingress) bool { return s.plan.Findings(i.Name).Has(model.Closed) }
+func (s *replacement) failsClosed(i *model.Ingress) bool {
+	return s.plan.Findings(i.Name).Has(model.Closed)
+}

@@ -13,11 +13,11 @@ type backend struct {
 	model.IngressBackend
 }
 
-// place is a path of a host, in the Ingresses of one namespace.
-type place struct{ namespace, host, path string }
+// pathKey is a path of a host, in the Ingresses of one namespace.
+type pathKey struct{ namespace, host, path string }
 
-// split is the canary of a path. The zero value stands for none.
-type split struct {
+// canarySplit is the canary of a path. The zero value stands for none.
+type canarySplit struct {
 	ingress model.IngressName
 	canary  model.Canary
 	backend backend
@@ -26,28 +26,28 @@ type split struct {
 // backendUse is a path of a main Ingress.
 type backendUse struct {
 	*model.Ingress
-	split split
+	split canarySplit
 }
 
-// sharedBackends finds the Ingresses to which ingress-nginx applies the settings of others. It keeps canaries, session
+// findSharedBackends finds the Ingresses to which ingress-nginx applies the settings of others. It keeps canaries, session
 // cookies and hashes for each port of a Service, while minato keeps them for each path.
-func (s *successor) sharedBackends() map[model.IngressName]model.Finding {
-	found := map[model.IngressName]model.Finding{}
+func (s *replacement) findSharedBackends() map[model.IngressName]model.Finding {
+	findings := map[model.IngressName]model.Finding{}
 	report := func(name model.IngressName, f model.Finding) {
-		if f.Text > found[name].Text { // the same one in every run
-			found[name] = f
+		if f.Text > findings[name].Text { // the same one in every run
+			findings[name] = f
 		}
 	}
 
-	splits := s.splits()
+	splits := s.canarySplits()
 	uses := s.backendUses(splits)
-	for b, all := range uses {
-		if haveSameSettings(all) {
+	for b, paths := range uses {
+		if haveSameSettings(paths) {
 			continue
 		}
 		f := model.SettingIgnored.Findingf("the paths that route to %s have different canaries, session cookies or hashes; "+
 			"ingress-nginx uses one setting for all of them, but minato uses each path's own", b.IngressBackend)
-		for _, u := range all {
+		for _, u := range paths {
 			report(u.Name, f)
 		}
 	}
@@ -58,19 +58,19 @@ func (s *successor) sharedBackends() map[model.IngressName]model.Finding {
 				"ingress-nginx uses it for only one of the two, but minato for both", c.backend.IngressBackend))
 		}
 	}
-	return found
+	return findings
 }
 
-// splits returns the canaries that the proxy would use.
-func (s *successor) splits() map[place]split {
-	splits := map[place]split{}
+// canarySplits returns the canaries that the proxy would use.
+func (s *replacement) canarySplits() map[pathKey]canarySplit {
+	splits := map[pathKey]canarySplit{}
 	for i := range s.snapshot.Ingresses() {
 		for _, p := range s.plan.CanaryPaths(i) {
 			if i.TakenOver && !p.SameBackend {
 				namespace := i.Name.Namespace
 				canary := *i.Canary
 				canary.IgnoredAnnotations = nil // they do not change the split
-				splits[place{namespace, p.Host, p.Path}] = split{i.Name, canary, backend{namespace, p.Backend}}
+				splits[pathKey{namespace, p.Host, p.Path}] = canarySplit{i.Name, canary, backend{namespace, p.Backend}}
 			}
 		}
 	}
@@ -78,7 +78,7 @@ func (s *successor) splits() map[place]split {
 }
 
 // backendUses returns the paths of all main Ingresses by their backends.
-func (s *successor) backendUses(splits map[place]split) map[backend][]backendUse {
+func (s *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][]backendUse {
 	uses := map[backend][]backendUse{}
 	for i := range s.snapshot.Ingresses() {
 		if !i.TakenOver || i.Canary != nil {
@@ -87,7 +87,7 @@ func (s *successor) backendUses(splits map[place]split) map[backend][]backendUse
 		for _, r := range i.Rules {
 			for _, p := range r.Paths {
 				b := backend{i.Name.Namespace, p.Backend}
-				uses[b] = append(uses[b], backendUse{i, splits[place{i.Name.Namespace, r.Host, p.Path}]})
+				uses[b] = append(uses[b], backendUse{i, splits[pathKey{i.Name.Namespace, r.Host, p.Path}]})
 			}
 		}
 	}
@@ -96,9 +96,9 @@ func (s *successor) backendUses(splits map[place]split) map[backend][]backendUse
 
 // haveSameSettings reports whether the paths of one backend agree about its canary, session cookie and hash. A path
 // without a session cookie agrees with any other.
-func haveSameSettings(all []backendUse) bool {
-	first := all[max(0, slices.IndexFunc(all, func(u backendUse) bool { return u.Policy().Affinity != nil }))]
-	for _, u := range all {
+func haveSameSettings(uses []backendUse) bool {
+	first := uses[max(0, slices.IndexFunc(uses, func(u backendUse) bool { return u.Policy().Affinity != nil }))]
+	for _, u := range uses {
 		sameCanary := reflect.DeepEqual(u.split.canary, first.split.canary) && u.split.backend == first.split.backend
 		sameHash := slices.Equal(u.Policy().HashBy, first.Policy().HashBy)
 		sameCookie := u.Policy().Affinity == nil || *u.Policy().Affinity == *first.Policy().Affinity

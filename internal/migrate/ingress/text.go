@@ -27,7 +27,7 @@ func (m Migration) WriteValues(w io.Writer) error {
 func (m Migration) WriteText(w io.Writer) error {
 	var b strings.Builder
 	var counts []string
-	for _, result := range slices.Backward(results) {
+	for _, result := range slices.Backward(resultsBestToWorst) {
 		n := 0
 		for _, c := range m.Ingresses {
 			if c.Result == result {
@@ -55,7 +55,7 @@ func (m Migration) WriteText(w io.Writer) error {
 		writeLines(&b, "", m.UpSteps)
 		b.WriteString("sudo minato up --replace --detach")
 		for _, flag := range m.UpFlags {
-			b.WriteString(" \\\n  " + shellWord(flag))
+			b.WriteString(" \\\n  " + shellQuote(flag))
 		}
 		b.WriteString("\n")
 	}
@@ -82,10 +82,10 @@ func writeLines(b *strings.Builder, label string, lines []string) {
 	}
 }
 
-var plainWord = regexp.MustCompile(`^[\w=:,./@+-]+$`)
+var shellSafeWord = regexp.MustCompile(`^[\w=:,./@+-]+$`)
 
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
+func shellQuote(text string) string {
+	if shellSafeWord.MatchString(text) {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"

@@ -12,16 +12,16 @@ import (
 
 // upFlags returns the arguments for one process that serves all classes, what they cannot express, and the lines of
 // a shell script that must run first.
-func upFlags(all []*successor) (flags, notes, steps []string) {
+func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 	var classes []string
 	flags, notes = []string{}, []string{}
-	shares := false
-	all, shared := withSharedFirst(all)
-	if shared == "" && len(all) > 0 {
+	shareHosts := false
+	replacements, sharedClass := moveSharedClassFirst(replacements)
+	if sharedClass == "" && len(replacements) > 0 {
 		flags = append(flags, "--take-over-class="+source.DefaultIngressClass) // so all others get their own addresses
 	}
 
-	for _, s := range all {
+	for _, s := range replacements {
 		if len(s.snapshot.TakenOverConfigs) > 1 {
 			notes = append(notes, "with `minato up`, each of the classes "+strings.Join(s.Classes, ", ")+
 				" has an address of its own")
@@ -35,8 +35,8 @@ func upFlags(all []*successor) (flags, notes, steps []string) {
 			}
 
 			classes = append(classes, c.Class)
-			shares = shares || s.config.ShareHosts
-			steps = append(steps, s.upSteps(c, c.Class == shared)...)
+			shareHosts = shareHosts || s.config.ShareHosts
+			steps = append(steps, s.upSteps(c, c.Class == sharedClass)...)
 			if flag := "--take-over-class=" + c.Class; !slices.Contains(flags, flag) {
 				flags = append(flags, flag)
 			}
@@ -54,24 +54,24 @@ func upFlags(all []*successor) (flags, notes, steps []string) {
 		}
 	}
 
-	if shares {
+	if shareHosts {
 		flags = append(flags, "--share-hosts")
 	}
 	return flags, slices.Compact(notes), steps
 }
 
-// withSharedFirst finds a class that needs the ports of the node, and can share them. shared is empty if there is none.
-func withSharedFirst(all []*successor) (_ []*successor, shared string) {
-	at := slices.IndexFunc(all, func(s *successor) bool {
-		return s.usesHostPorts() && !s.settings().TrustedProxies.ProxyProtocol && len(s.sourceRanges()) == 0
+// moveSharedClassFirst finds a class that needs the ports of the node, and can share them. shared is empty if there is none.
+func moveSharedClassFirst(replacements []*replacement) (_ []*replacement, shared string) {
+	i := slices.IndexFunc(replacements, func(s *replacement) bool {
+		return s.usesHostPorts() && !s.proxyConfig().TrustedProxies.ProxyProtocol && len(s.sourceRanges()) == 0
 	})
-	if at < 0 {
-		return all, ""
+	if i < 0 {
+		return replacements, ""
 	}
-	return slices.Concat(all[at:at+1], all[:at], all[at+1:]), all[at].settings().Class
+	return slices.Concat(replacements[i:i+1], replacements[:i], replacements[i+1:]), replacements[i].proxyConfig().Class
 }
 
-func (s *successor) sourceRanges() []string {
+func (s *replacement) sourceRanges() []string {
 	if len(s.Services) == 0 {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (s *successor) sourceRanges() []string {
 }
 
 // upSteps names the Service of a class, and keeps out the clients that the Service of ingress-nginx keeps out.
-func (s *successor) upSteps(c *model.ProxyConfig, shared bool) []string {
+func (s *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
 	name := model.ClassService(c.Class)
 	if shared {
 		name = model.IngressService
@@ -87,7 +87,7 @@ func (s *successor) upSteps(c *model.ProxyConfig, shared bool) []string {
 
 	steps := []string{fmt.Sprintf("# class %s gets Service %s", c.Class, name)}
 	for _, stream := range c.Streams {
-		if !s.exposes(stream) {
+		if !s.isExposedToday(stream) {
 			steps = append(steps, fmt.Sprintf("# WARNING: minato up opens port %d/%s, which is closed today; first remove it "+
 				"from its ConfigMap", stream.Port, stream.Protocol))
 		}
@@ -95,12 +95,12 @@ func (s *successor) upSteps(c *model.ProxyConfig, shared bool) []string {
 
 	if ranges := s.sourceRanges(); len(ranges) > 0 {
 		list, _ := json.Marshal(ranges) // texts can always be encoded
-		steps = append(steps, "echo "+shellWord(fmt.Sprintf(protectedService, name.Namespace, name.Name, list))+
+		steps = append(steps, "echo "+shellQuote(fmt.Sprintf(protectedServiceTemplate, name.Namespace, name.Name, list))+
 			" | minato kubectl apply -f -")
 	}
 	return steps
 }
 
-const protectedService = `{"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": %q, "name": %q},
+const protectedServiceTemplate = `{"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": %q, "name": %q},
   "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ipFamilyPolicy": "PreferDualStack",
   "ports": [{"name": "http", "port": 80}, {"name": "https", "port": 443}], "loadBalancerSourceRanges": %s}}`

@@ -51,8 +51,8 @@ type ClassConfig struct {
 	ShareHosts bool     `json:"share-hosts,omitempty"`
 }
 
-// policy reads the flags as minato-agent does.
-func (c ClassConfig) policy() (p model.IngressPolicy, err error) {
+// parsePolicy reads the flags as minato-agent does.
+func (c ClassConfig) parsePolicy() (p model.IngressPolicy, err error) {
 	p.ShareHosts = c.ShareHosts
 	err = cmp.Or(p.AddTakeOverClasses(c.Class), p.AddTakeOverConfigMaps(c.ConfigMap),
 		p.AddTakeOverFlag(strings.Join(c.Flags, "\n")), p.AddTakeOverDefault(strings.Join(c.Defaults, "\n")))
@@ -60,27 +60,27 @@ func (c ClassConfig) policy() (p model.IngressPolicy, err error) {
 }
 
 // flagsToKeep returns the flags of ingress-nginx that may matter for requests.
-func flagsToKeep(c *installation.Controller) (all []string) {
+func flagsToKeep(c *installation.Controller) (flags []string) {
 	for _, f := range c.Flags {
 		if f.Name == "maxmind-license-key" { // values and reports are shared with others
 			f.Value = "hidden"
 		}
 		// After the switch, the status of the Ingresses shows this Service, or else the one named like the ConfigMap.
-		chooses := f.Name == "publish-service" && f.Value != c.Flags.Value("configmap")
-		if f.Value != "" && (chooses || !nginx.IsProcessOnlyFlag(f.Name)) {
-			all = append(all, "--"+f.Name+"="+strings.Join(strings.Fields(f.Value), " "))
+		selectsStatusService := f.Name == "publish-service" && f.Value != c.Flags.Value("configmap")
+		if f.Value != "" && (selectsStatusService || !nginx.IsProcessOnlyFlag(f.Name)) {
+			flags = append(flags, "--"+f.Name+"="+strings.Join(strings.Fields(f.Value), " "))
 		}
 	}
-	return all
+	return flags
 }
 
-var notInNames = regexp.MustCompile(`[^a-z0-9]+`)
+var invalidKeyChars = regexp.MustCompile(`[^a-z0-9]+`)
 
-// add adds the class of a successor, and returns its key.
-func (v *Values) add(s *successor) (key string) {
-	const longest = 44 // leaves room for a number
-	name := notInNames.ReplaceAllString(strings.ToLower(s.mainClass()), "-")
-	name = cmp.Or(strings.Trim(name[:min(len(name), longest)], "-"), "nginx")
+// addClass adds the class of a successor, and returns its key.
+func (v *Values) addClass(s *replacement) (key string) {
+	const maxKeyLength = 44 // leaves room for a number
+	name := invalidKeyChars.ReplaceAllString(strings.ToLower(s.mainClass()), "-")
+	name = cmp.Or(strings.Trim(name[:min(len(name), maxKeyLength)], "-"), "nginx")
 	key = name
 	for n := 2; v.Ingress.Classes[key].Config.Class != ""; n++ {
 		key = fmt.Sprint(name, "-", n)
@@ -94,9 +94,9 @@ func (v *Values) add(s *successor) (key string) {
 		Config:       s.config,
 	}
 
-	for _, stream := range s.settings().Streams {
+	for _, stream := range s.proxyConfig().Streams {
 		switch {
-		case !s.exposes(stream):
+		case !s.isExposedToday(stream):
 		case stream.Protocol == model.UDP:
 			c.UDPPorts = append(c.UDPPorts, stream.Port)
 		default:
@@ -119,16 +119,16 @@ func (v *Values) add(s *successor) (key string) {
 	return key
 }
 
-// settings returns those of the main class. Further classes have the same ones.
-func (s *successor) settings() *model.ProxyConfig { return s.snapshot.TakenOverConfigs[0] }
+// proxyConfig returns those of the main class. Further classes have the same ones.
+func (s *replacement) proxyConfig() *model.ProxyConfig { return s.snapshot.TakenOverConfigs[0] }
 
-func (s *successor) usesHostPorts() bool { return s.HostNetwork || len(s.HostPorts) > 0 }
+func (s *replacement) usesHostPorts() bool { return s.HostNetwork || len(s.HostPorts) > 0 }
 
-// exposes reports whether clients can reach a stream today. minato must not open a port that is closed.
-func (s *successor) exposes(stream model.Stream) bool {
-	leads := func(p installation.Port) bool {
+// isExposedToday reports whether clients can reach a stream today. minato must not open a port that is closed.
+func (s *replacement) isExposedToday(stream model.Stream) bool {
+	reachesStream := func(p installation.Port) bool {
 		return p.Target == int32(stream.Port) && p.UDP == (stream.Protocol == model.UDP)
 	}
-	return s.HostNetwork || slices.ContainsFunc(s.HostPorts, leads) ||
-		slices.ContainsFunc(s.Services, func(o installation.Service) bool { return slices.ContainsFunc(o.Ports, leads) })
+	return s.HostNetwork || slices.ContainsFunc(s.HostPorts, reachesStream) ||
+		slices.ContainsFunc(s.Services, func(o installation.Service) bool { return slices.ContainsFunc(o.Ports, reachesStream) })
 }

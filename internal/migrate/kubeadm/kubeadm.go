@@ -64,48 +64,48 @@ func SetDisabled(text, addon string, disabled bool) (string, error) {
 		return text, err
 	}
 
-	body, marked := strings.CutPrefix(text, "\ufeff") // the parser does not count it as a column
+	body, hasBOM := strings.CutPrefix(text, "\ufeff") // the parser does not count it as a column
 	var document yaml.Node
 	if err := yaml.Unmarshal([]byte(body), &document); err != nil {
 		return text, fmt.Errorf("read kubeadm's %s: %w", ConfigMapKey, err)
 	}
 
-	edited := edit(body, document.Content[0], addon, strconv.FormatBool(disabled))
-	if marked {
+	edited := setDisabledField(body, document.Content[0], addon, strconv.FormatBool(disabled))
+	if hasBOM {
 		edited = "\ufeff" + edited
 	}
-	if after, err := Parse(edited); err != nil || after.IsDisabled(addon) != disabled || !sameBut(text, edited, addon) {
+	if after, err := Parse(edited); err != nil || after.IsDisabled(addon) != disabled || !equalExceptDisabled(text, edited, addon) {
 		return text, fmt.Errorf("the layout of kubeadm's %s allows no safe edit; set %s.disabled to %t with "+
 			"`kubectl -n kube-system edit configmap %s`", ConfigMapKey, addon, disabled, ConfigMapName)
 	}
 	return edited, nil
 }
 
-// edit sets SECTION.disabled. The result can be wrong for anchors and tags, so the caller checks it.
-func edit(text string, root *yaml.Node, section, value string) string {
+// setDisabledField sets SECTION.disabled. The result can be wrong for anchors and tags, so the caller checks it.
+func setDisabledField(text string, root *yaml.Node, section, value string) string {
 	entry := `disabled: ` + value
-	key, settings := lookUp(root, section)
+	key, settings := findMappingEntry(root, section)
 	switch {
 	case key == nil && root.Style == yaml.FlowStyle: // as in JSON
-		return insert(text, root, fmt.Sprintf(`%q: {"disabled": %s}`, section, value))
+		return insertEntry(text, root, fmt.Sprintf(`%q: {"disabled": %s}`, section, value))
 	case key == nil:
-		return insert(text, root, section+": {"+entry+"}")
+		return insertEntry(text, root, section+": {"+entry+"}")
 	case settings.Tag == "!!null" && settings.Value == "":
-		return replace(text, key, section+":", section+": {"+entry+"}")
+		return replaceAtNode(text, key, section+":", section+": {"+entry+"}")
 	case settings.Kind != yaml.MappingNode:
-		return replace(text, settings, settings.Value, "{"+entry+"}")
+		return replaceAtNode(text, settings, settings.Value, "{"+entry+"}")
 	}
 
-	if _, old := lookUp(settings, "disabled"); old != nil {
-		return replace(text, old, old.Value, value)
+	if _, old := findMappingEntry(settings, "disabled"); old != nil {
+		return replaceAtNode(text, old, old.Value, value)
 	}
 	if key.Style == yaml.DoubleQuotedStyle {
 		entry = `"disabled": ` + value
 	}
-	return insert(text, settings, entry)
+	return insertEntry(text, settings, entry)
 }
 
-func lookUp(mapping *yaml.Node, name string) (key, value *yaml.Node) {
+func findMappingEntry(mapping *yaml.Node, name string) (key, value *yaml.Node) {
 	for pair := range slices.Chunk(mapping.Content, 2) {
 		if len(pair) == 2 && pair[0].Value == name {
 			return pair[0], pair[1]
@@ -114,44 +114,44 @@ func lookUp(mapping *yaml.Node, name string) (key, value *yaml.Node) {
 	return nil, nil
 }
 
-// insert adds an entry at the start of a mapping.
-func insert(text string, mapping *yaml.Node, entry string) string {
+// insertEntry adds an entry at the start of a mapping.
+func insertEntry(text string, mapping *yaml.Node, entry string) string {
 	switch {
 	case len(mapping.Content) == 0:
-		return replace(text, mapping, "{", "{"+entry)
+		return replaceAtNode(text, mapping, "{", "{"+entry)
 	case mapping.Style == yaml.FlowStyle:
-		return replace(text, mapping, "{", "{"+entry+", ")
+		return replaceAtNode(text, mapping, "{", "{"+entry+", ")
 	case strings.Contains(text, "\r\n"):
 		entry += "\r"
 	}
 	first := mapping.Content[0]
-	return replace(text, first, "", entry+"\n"+strings.Repeat(" ", first.Column-1))
+	return replaceAtNode(text, first, "", entry+"\n"+strings.Repeat(" ", first.Column-1))
 }
 
-// replace replaces the first old at or after the position of a node, in its line.
-func replace(text string, at *yaml.Node, old, with string) string {
+// replaceAtNode replaces the first old at or after the position of a node, in its line.
+func replaceAtNode(text string, node *yaml.Node, old, replacement string) string {
 	lines := strings.SplitAfter(text, "\n")
-	if at.Line > len(lines) {
+	if node.Line > len(lines) {
 		return text
 	}
-	line := []rune(lines[at.Line-1])
-	column := min(at.Column-1, len(line))
-	lines[at.Line-1] = string(line[:column]) + strings.Replace(string(line[column:]), old, with, 1)
+	line := []rune(lines[node.Line-1])
+	column := min(node.Column-1, len(line))
+	lines[node.Line-1] = string(line[:column]) + strings.Replace(string(line[column:]), old, replacement, 1)
 	return strings.Join(lines, "")
 }
 
-// sameBut reports whether two texts mean the same, apart from SECTION.disabled.
-func sameBut(a, b, section string) bool {
-	rest := func(text string) (all map[string]any) {
-		if yaml.Unmarshal([]byte(text), &all) != nil {
+// equalExceptDisabled reports whether two texts mean the same, apart from SECTION.disabled.
+func equalExceptDisabled(a, b, section string) bool {
+	parseWithoutField := func(text string) (config map[string]any) {
+		if yaml.Unmarshal([]byte(text), &config) != nil {
 			return nil
 		}
-		settings, _ := all[section].(map[string]any)
+		settings, _ := config[section].(map[string]any)
 		delete(settings, "disabled")
 		if len(settings) == 0 {
-			delete(all, section)
+			delete(config, section)
 		}
-		return all
+		return config
 	}
-	return reflect.DeepEqual(rest(a), rest(b))
+	return reflect.DeepEqual(parseWithoutField(a), parseWithoutField(b))
 }
