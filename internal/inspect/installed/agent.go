@@ -1,7 +1,6 @@
 package installed
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -15,9 +14,14 @@ func (c *Cluster) AgentReport(ctx context.Context, node string) (r *report.Pod, 
 	if err != nil {
 		return nil, err
 	}
+
 	err = nodes[0].tryAgents(func(p Pod) (err error) {
-		if r, err = c.fetchReport(ctx, p); err != nil || !r.Serving || r.Standby {
-			return cmp.Or(err, errNotServing)
+		r, err = c.fetchReport(ctx, p)
+		if err != nil {
+			return err
+		}
+		if !r.Serving || r.Standby {
+			return errNotServing
 		}
 		return nil
 	})
@@ -34,7 +38,7 @@ func (c *Cluster) Connections(ctx context.Context, node string, port uint16) ([]
 		url.Values{"port": {fmt.Sprint(port)}}, c.Timeout)
 }
 
-// Image returns the image of a pod of minato that is ready; empty if there is none, or if the account may not see it.
+// Image returns the image of a ready minato pod. It returns "" if no pod is ready or the account may not list them.
 func (c *Cluster) Image(ctx context.Context) string {
 	pods, _, _ := c.findPods(ctx, "")
 	if ready := filter(pods, func(p Pod) bool { return p.Ready }); len(ready) > 0 {

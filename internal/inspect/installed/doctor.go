@@ -21,12 +21,14 @@ import (
 // findings collects the results of checks.
 type findings []checklist.Result
 
-// add records one finding for each line, and reports whether there is one.
+// add records one finding per line, with the fix attached to the last one. Long lists are truncated. It reports whether
+// there were any lines.
 func (f *findings) add(check string, level checklist.Level, fix string, lines ...string) bool {
 	const maxLines = 10
 	if len(lines) > maxLines {
 		lines = append(lines[:maxLines-1:maxLines-1], fmt.Sprintf("and %d more", len(lines)-maxLines+1))
 	}
+
 	for i, line := range lines {
 		*f = append(*f, checklist.Result{Check: check, Level: level, Message: line})
 		if i == len(lines)-1 {
@@ -36,7 +38,7 @@ func (f *findings) add(check string, level checklist.Level, fix string, lines ..
 	return len(lines) > 0
 }
 
-// addOrOK is add, but records that all is well if there are no lines.
+// addOrOK is like add, but records okMessage as a passed check if there are no lines.
 func (f *findings) addOrOK(check, okMessage string, level checklist.Level, fix string, lines ...string) {
 	if !f.add(check, level, fix, lines...) {
 		f.add(check, checklist.OK, "", okMessage)
@@ -55,6 +57,7 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	f.checkPods(s)
 	f.checkCoordination(s)
 	f.checkSpread(s)
+
 	var proxies []Pod
 	for _, p := range s.Pods {
 		if p.Report.Serves(report.ComponentProxy) {
@@ -73,7 +76,7 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	return f, ctx.Err()
 }
 
-// checkComponents says who serves each job, and what the installation lacks.
+// checkComponents reports which workload serves each component, and what is missing from the installation.
 func (f *findings) checkComponents(s Status) {
 	for _, component := range s.Components {
 		for _, outage := range component.Outages {
@@ -98,6 +101,7 @@ func (f *findings) checkComponents(s Status) {
 	}
 }
 
+// checkPods reports the faults and warnings of the pods, and any version skew.
 func (f *findings) checkPods(s Status) {
 	broken := namesByMessage{}
 	warned := namesByMessage{}
@@ -121,6 +125,7 @@ func (f *findings) checkPods(s Status) {
 	f.addOrOK("pods", "no fault in "+plural.Count(len(s.Pods), "pod"), checklist.Fail,
 		"see `kubectl describe pod "+example+"` and `kubectl logs "+example+"`", broken.lines()...)
 	f.add("pods", checklist.Warn, "", warned.lines()...)
+
 	switch versions := s.versions(); {
 	case len(versions) > 1:
 		f.add("version", checklist.Warn, "finish the update; `minato status` shows the version of each pod",
@@ -135,7 +140,8 @@ func (f *findings) checkPods(s Status) {
 	}
 }
 
-// checkCoordination examines what the pods do together.
+// checkCoordination checks the state that spans pods: leader election, heartbeats, announcements, BGP sessions and
+// whether the DNS pods receive queries.
 func (f *findings) checkCoordination(s Status) {
 	var leaders, unannounced []string
 	var agents, dns, servingDNS int
@@ -155,12 +161,14 @@ func (f *findings) checkCoordination(s Status) {
 	}
 
 	if len(leaders)+len(s.leaderProblems) > 0 {
-		f.addOrOK("leaders", joinTruncated(leaders), checklist.Fail, "if this persists, see the logs of these pods", s.leaderProblems...)
+		f.addOrOK("leaders", joinTruncated(leaders), checklist.Fail, "if this persists, see the logs of these pods",
+			s.leaderProblems...)
 	}
 
-	switch sending := heartbeatSenders(s.Pods); {
-	case len(sending) > 0:
-		f.addOrOK("heartbeats", "all are received, among "+plural.Count(len(sending), "agent"), checklist.Warn,
+	senders := heartbeatSenders(s.Pods)
+	switch {
+	case len(senders) > 0:
+		f.addOrOK("heartbeats", "all are received, among "+plural.Count(len(senders), "agent"), checklist.Warn,
 			fmt.Sprintf("check the nodes, that UDP port %d is open between them, and that all agents have the same key",
 				model.HeartbeatPort), heartbeatWarnings(s.Pods)...)
 	case agents > 1 && agents <= model.MaxHeartbeatNodes:
@@ -213,8 +221,9 @@ func (f *findings) checkSpread(s Status) {
 
 	for _, name := range slices.Sorted(maps.Keys(replicas)) {
 		pods := replicas[name]
-		first := replicas[name][0]
-		if len(nodes) > 1 && len(pods) > 1 && !slices.ContainsFunc(pods, func(p Pod) bool { return p.Node != first.Node }) {
+		first := pods[0]
+		isSpread := slices.ContainsFunc(pods, func(p Pod) bool { return p.Node != first.Node })
+		if len(nodes) > 1 && len(pods) > 1 && !isSpread {
 			f.add("spread", checklist.Warn,
 				fmt.Sprintf("if another node can run the pod, run `kubectl delete pod -n %s %s`", first.Namespace, first.Name),
 				fmt.Sprintf("all ready pods of %s run on %s, so they fail together", name, first.Node))
@@ -234,11 +243,11 @@ func (c *Cluster) checkCoverage(ctx context.Context, f *findings, s Status) {
 	}
 
 	covered := map[string]bool{}
-	uncovered := namesByMessage{}
 	for _, p := range s.Pods {
 		covered[p.Node] = covered[p.Node] || isAgent(p.Pod)
 	}
 
+	uncovered := namesByMessage{}
 	for _, n := range list.Items {
 		if !covered[n.Name] && n.Labels[corev1.LabelOSStable] != "windows" {
 			uncovered.add("no agent, so Services work there only with another proxy", n.Name)
@@ -246,7 +255,8 @@ func (c *Cluster) checkCoverage(ctx context.Context, f *findings, s Status) {
 	}
 
 	f.addOrOK("nodes", "every node has an agent", checklist.Warn,
-		"check the label minato.io/agent of these nodes, and the DaemonSet's nodeSelector and tolerations", uncovered.lines()...)
+		"check the label minato.io/agent of these nodes, and the DaemonSet's nodeSelector and tolerations",
+		uncovered.lines()...)
 }
 
 // checkNodes examines the kernels of the nodes whose agents have answered.
@@ -255,12 +265,14 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 	machines := make([]report.Machine, len(nodes))
 	machineErrs := make([]error, len(nodes))
 	forEachParallel(len(nodes), func(i int) { machines[i], machineErrs[i] = c.fetchMachineReport(ctx, nodes[i]) })
+
 	different := namesByMessage{}
 	failed := namesByMessage{}
 	leftovers := namesByMessage{}
 	forwardingOff := namesByMessage{}
 	conntrackFull := namesByMessage{}
-	closedChains, strictRPFilter := namesByMessage{}, namesByMessage{}
+	closedChains := namesByMessage{}
+	strictRPFilter := namesByMessage{}
 	for _, d := range differences {
 		different.add("the rules in the kernel differ from the expected ones", d.Node)
 	}
@@ -273,31 +285,28 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 		if len(m.KubeProxyRules) > 0 {
 			leftovers.add("kube-proxy has rules too, which may translate connections first", name)
 		}
-
 		for _, sysctl := range m.DisabledForwardingSysctls {
 			forwardingOff.add(sysctl+" is 0", name)
 		}
-
 		for _, chain := range m.ClosedChains {
 			closedChains.add("the nftables chain "+chain+" drops forwarded packets unless a rule accepts them", name)
 		}
-
 		for _, link := range m.StrictRPFilterInterfaces {
-			strictRPFilter.add(link+" has a strict rp_filter and no default route, so its load balancers drop clients from other "+
+			strictRPFilter.add(link+
+				" has a strict rp_filter and no default route, so its load balancers drop clients from other "+
 				"subnets", name)
 		}
-
 		if m.ConntrackMax > 0 && m.ConntrackCount >= m.ConntrackMax/10*9 {
 			conntrackFull.add("the table is at least 90 % full; a full one drops new connections", name)
 		}
 	}
 
 	f.add("kernel", checklist.Warn, "", prefixLines("cannot be checked on ", failed.lines())...)
+
 	checked := len(nodes)
 	for _, names := range failed {
 		checked -= len(names)
 	}
-
 	if checked == 0 {
 		return
 	}
@@ -320,6 +329,7 @@ func (c *Cluster) fetchMachineReport(ctx context.Context, n node) (report.Machin
 	return getNodeJSON[report.Machine](ctx, c, n, "/inspect/"+report.InspectMachine, nil, c.Timeout)
 }
 
+// prefixLines prepends prefix to every line, in place.
 func prefixLines(prefix string, lines []string) []string {
 	for i := range lines {
 		lines[i] = prefix + lines[i]

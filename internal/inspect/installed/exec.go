@@ -10,17 +10,19 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// uncheckedError is an error which says nothing about the health of a pod. Its text is the same for many pods.
+// uncheckedError means that a pod could not be queried for a reason unrelated to its health, such as missing
+// permissions. The text omits the pod's name, so that errors from many pods can be grouped.
 type uncheckedError struct{ text string }
 
 func (e uncheckedError) Error() string { return e.text }
 
 var errTooOld = uncheckedError{"this release of minato is too old to be queried; upgrade it"}
 
-// urlHost names a pod's container in the URLs of requests to it. Only the pod's name may have dots.
+// urlHost encodes the pod's container, namespace and name as a URL host, which dialPod decodes. The name comes last
+// because it is the only part that may contain dots.
 func (p Pod) urlHost() string { return p.Workload + "." + p.Namespace + "." + p.Name }
 
-// dialPod connects to the control socket of the pod whose host is in address.
+// dialPod connects to a pod's control socket through pods/exec. The host in address comes from Pod.urlHost.
 func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, error) {
 	host, _, _ := strings.Cut(address, ":")
 	container, rest, _ := strings.Cut(host, ".")
@@ -29,7 +31,7 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 		return nil, err.(error)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, c.longTimeout()) // it outlives the request that has caused it
+	ctx, cancel := context.WithTimeout(ctx, c.longTimeout()) // a dial outlives the request that triggered it
 	defer cancel()
 
 	conn, err := podexec.Command{
@@ -44,7 +46,7 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 		return conn, err
 	}
 
-	// client-go passes on only the text of a refusal. Without the pod's name, the text is the same for many pods.
+	// client-go reports a rejection only as text. Remove the pod's name, so that errors from many pods can be grouped.
 	text := strings.NewReplacer("unable to upgrade connection: ", "", `pods "`+name+`"`, "the pod").Replace(err.Error())
 	switch {
 	case strings.Contains(text, "flag provided but not defined: -"+controlsocket.PodFlag):
@@ -53,7 +55,7 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 		err = uncheckedError{"this account lacks the permission `create pods/exec` in namespace " + namespace}
 		c.execDenied.Store(namespace, err)
 		return nil, err
-	case strings.Contains(text, " is forbidden: "), strings.Contains(text, " denied the request"): // by a policy
+	case strings.Contains(text, " is forbidden: "), strings.Contains(text, " denied the request"): // admission policy
 		return nil, uncheckedError{"the API does not allow pods/exec: " + text}
 	}
 	return nil, errors.New(strings.TrimPrefix(text, "minato-agent: "))

@@ -15,17 +15,18 @@ import (
 	"minato/internal/model"
 )
 
-// AgentNotes is what the agents of a cluster add to its explanations. The zero value adds nothing.
+// AgentNotes holds the extra lines that a cluster's agents contribute to the output of `explain`. The zero value adds
+// nothing.
 type AgentNotes struct {
-	// IsServiceProxy says that minato is the proxy of the cluster. If no agent can be asked, it is enough that there is
-	// one.
+	// IsServiceProxy reports whether minato is the cluster's Service proxy. It is assumed to be if agents exist but none
+	// can be queried.
 	IsServiceProxy bool
 
 	notes           []string
-	uncheckedReason string // why no agent was asked
+	uncheckedReason string // why no agent could be queried
 }
 
-// Annotate adds the lines about the agents to an explanation that passes the proxy of a node.
+// Annotate adds the agents' notes to r, if the explained connection passes through a node's Service proxy.
 func (a AgentNotes) Annotate(r *explain.Result) {
 	if r.Policy == "" {
 		return
@@ -37,20 +38,20 @@ func (a AgentNotes) Annotate(r *explain.Result) {
 	}
 }
 
-// Attach adds to a World what only the pods of minato know. It asks one agent now, for the heartbeats and the settings
-// of the proxy. The explain.NodeSource that it adds asks a node for each call, until ctx ends. Attach cannot fail:
-// without an answer, the World stays as it is.
+// Attach adds live state from minato's pods to w. It queries one agent immediately for heartbeats and proxy settings,
+// and installs an explain.NodeSource that queries single nodes on demand until ctx is canceled. Attach never fails:
+// state that cannot be fetched is left out.
 func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	pods, _, err := c.findPods(ctx, "")
 	if errors.Is(err, ErrNotInstalled) {
 		return AgentNotes{}
-	} else if err != nil {
+	}
+	if err != nil {
 		return AgentNotes{uncheckedReason: err.Error()}
 	}
 
-	if i := slices.IndexFunc(pods, func(agent Pod) bool {
-		return agent.Workload == WorkloadIngress && agent.Class == "minato"
-	}); i >= 0 {
+	isDefaultIngress := func(p Pod) bool { return p.Workload == WorkloadIngress && p.Class == "minato" }
+	if i := slices.IndexFunc(pods, isDefaultIngress); i >= 0 {
 		w.ProxyService = model.ServiceName{
 			Namespace: pods[i].Namespace,
 			Name:      model.IngressService.Name,
@@ -61,7 +62,8 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	agent, agentReport, err := c.findServingPod(ctx, filter(pods, isAgent), "")
 	if errors.Is(err, errNoComponent) {
 		return AgentNotes{}
-	} else if err != nil {
+	}
+	if err != nil {
 		return AgentNotes{IsServiceProxy: true, uncheckedReason: err.Error()}
 	}
 
@@ -73,7 +75,6 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		errsByNode: map[string]error{},
 		reports:    map[string]*report.Pod{agent.Node: agentReport},
 	}
-
 	for _, n := range groupAgentsByNode(pods) {
 		reader.nodes[n.name] = n
 	}
@@ -83,7 +84,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		deadNodes := model.DeadNodes(agent.Node, peers)
 		w.Snapshot = w.Snapshot.WithPeers(peers).WithDeadNodes(deadNodes, model.EmptySnapshot())
 		for _, name := range deadNodes {
-			reader.errsByNode[name] = errors.New("no heartbeats come from the node") // so it would only time out
+			reader.errsByNode[name] = errors.New("no heartbeats come from the node") // a query would only time out
 		}
 		notes.notes = append(notes.notes, heartbeatNote(agent.Node, agentReport.Heartbeats))
 	}
@@ -97,8 +98,9 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		w.Nodes = reader
 		reader.runsLoadBalancer = true
 		w.AgentsAnnounce = true
-		pools, _ := getJSON[*report.Pools](ctx, c, agent, "/inspect/"+report.InspectPools, url.Values{"bgp": {"true"}}, c.Timeout)
-		if pools != nil { // otherwise explain goes by the custom resources, or says that it does not know the announcer
+		pools, _ := getJSON[*report.Pools](ctx, c, agent, "/inspect/"+report.InspectPools,
+			url.Values{"bgp": {"true"}}, c.Timeout)
+		if pools != nil { // otherwise explain uses the custom resources, or reports the announcer as unknown
 			w.Snapshot = withPools(w.Snapshot, pools)
 		}
 	}
@@ -111,17 +113,22 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	w.Nodes = reader
 	reader.runsProxy = true
 	w.IPTables = false
-	if m, err := c.fetchMachineReport(ctx, node{agent.Node, []Pod{agent}}); err == nil && len(m.KubeProxyRules) > 0 {
+
+	machine, err := c.fetchMachineReport(ctx, node{name: agent.Node, agents: []Pod{agent}})
+	if err != nil {
+		return notes
+	}
+	if len(machine.KubeProxyRules) > 0 {
 		notes.notes = append(notes.notes, fmt.Sprintf("kube-proxy has rules on %s too; if they see a connection first, they "+
 			"translate it, and minato does not count it", agent.Node))
-	} else if err == nil {
-		w.ProxySettings = &m.Proxy
+	} else {
+		w.ProxySettings = &machine.Proxy
 	}
 	return notes
 }
 
-// withPools puts the configuration of an agent into a snapshot. The nodes of a snapshot have only the labels that its
-// own configuration selects by.
+// withPools returns a copy of s with an agent's load balancer configuration. It also takes the node labels from the
+// agent, because a snapshot keeps only the labels that its own configuration selects on.
 func withPools(s *model.Snapshot, pools *report.Pools) *model.Snapshot {
 	updated := s.Edit(func(e *model.Editor) {
 		for name, labels := range pools.NodeLabels {
@@ -137,6 +144,7 @@ func withPools(s *model.Snapshot, pools *report.Pools) *model.Snapshot {
 	return updated
 }
 
+// heartbeatNote describes which nodes' heartbeats reach the agent on node self, and which have stopped.
 func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
 	var alive, stopped []string
 	for _, h := range heartbeats {
@@ -156,24 +164,29 @@ func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
 	return text
 }
 
-// nodeReader asks the agents of single nodes. A node that has failed once is not asked again, so that it costs one
-// timeout at most.
+// nodeReader implements explain.NodeSource by querying the agent of each node. A node that has failed once is not
+// queried again, so it costs at most one timeout.
 type nodeReader struct {
 	explain.NopSource
 	*Cluster
-	ctx                         context.Context
-	nodes                       map[string]node
-	runsProxy, runsLoadBalancer bool // the jobs of the agents
+	ctx   context.Context
+	nodes map[string]node
+
+	// The components that the agents run.
+	runsProxy        bool
+	runsLoadBalancer bool
 
 	mu         sync.Mutex // guards the fields below
 	errsByNode map[string]error
 	reports    map[string]*report.Pod
 }
 
-// withAgent calls f for the agent that serves a node.
+// withAgent calls f with the agent that serves the named node. After a failure, it returns the same error without
+// calling f.
 func (n *nodeReader) withAgent(name string, f func(Pod) error) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if _, ok := n.nodes[name]; !ok {
 		return errors.New("the node has no agent")
 	}
@@ -219,21 +232,27 @@ func (n *nodeReader) DSR(node string, f explain.Frontend) (explain.DSR, error) {
 
 func (n *nodeReader) CanReadSockets() (ofNodes, ofPods bool) { return n.runsProxy, false }
 
-func (n *nodeReader) IsListening(node string, addr netip.AddrPort, protocol model.Protocol) (listening bool, err error) {
+func (n *nodeReader) IsListening(
+	node string, addr netip.AddrPort, protocol model.Protocol,
+) (listening bool, err error) {
 	if !n.runsProxy {
 		return false, explain.ErrNotVisible
 	}
+
 	if protocol == model.SCTP {
 		return false, errors.New("sockets of SCTP cannot be listed")
 	}
+
 	err = n.withAgent(node, func(p Pod) (err error) {
-		listening, err = getJSON[bool](n.ctx, n.Cluster, p, "/inspect/"+report.InspectListens, addressParams(addr, protocol), n.Timeout)
+		listening, err = getJSON[bool](n.ctx, n.Cluster, p, "/inspect/"+report.InspectListens,
+			addressParams(addr, protocol), n.Timeout)
 		return err
 	})
 	return listening, err
 }
 
-// UnannouncedReason returns nothing for a node that does not answer. The line about its kernel says that.
+// UnannouncedReason returns why a node does not announce addr. It returns "" if the node does not respond, because the
+// line about the node's kernel already reports that.
 func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (reason string) {
 	if !n.runsLoadBalancer {
 		return ""
@@ -247,6 +266,7 @@ func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (reason str
 			}
 			n.reports[node] = r
 		}
+
 		for _, a := range n.reports[node].Addresses {
 			if a.Address == addr && a.Node == node && !a.Announced {
 				reason = a.Reason

@@ -21,27 +21,28 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// flowList joins the connections of several nodes.
+// flowList merges the connection lists of several nodes into one output.
 type flowList struct {
 	*Cluster
 	query url.Values
 	watch bool
-	stop  context.CancelCauseFunc // ends all nodes, because the reader has gone
+	stop  context.CancelCauseFunc // cancels the requests to all nodes when writing the output fails
 
 	mu          sync.Mutex // guards the fields below
 	out         *printer.Writer
-	emptyReason string // explains an empty list
+	emptyReason string // printed if the list is empty
 }
 
-// Flows prints the connections of q.Node, or of all nodes. With q.Watch it goes on until ctx ends or no node is left,
-// and calls lost for each node that stops answering. The error names the nodes whose connections are missing.
+// Flows prints the connections of q.Node, or of all nodes. With q.Watch it continues until ctx is canceled or no node
+// is left, and calls lost for each node that stops responding. The error names the nodes whose connections are missing.
 func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer, lost func(error)) error {
 	nodes, err := c.listAgentNodes(ctx, q.Node)
 	if err != nil {
 		return err
 	}
 	if q.Watch && len(nodes) > maxParallelRequests {
-		return fmt.Errorf("--watch follows at most %d nodes, and this cluster has %d; choose one with --node", maxParallelRequests,
+		return fmt.Errorf("--watch follows at most %d nodes, and this cluster has %d; choose one with --node",
+			maxParallelRequests,
 			len(nodes))
 	}
 
@@ -60,7 +61,7 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 	}
 
 	errs := make([]error, len(nodes))
-	turns := make([]chan struct{}, len(nodes)) // a list prints one node after the other
+	turns := make([]chan struct{}, len(nodes)) // without --watch, the nodes print in order
 	for i := range turns {
 		turns[i] = make(chan struct{})
 	}
@@ -76,14 +77,18 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 			err = l.printFlows(body, clients)
 		}
 		errs[i] = err
-		if q.Watch && ctx.Err() == nil && !errors.As(err, new(notFoundError)) {
-			l.withOutput(func() error { lost(incompleteError(nodes[i:i+1], errs[i:i+1])); return nil })
+
+		if q.Watch && ctx.Err() == nil && !isNotFound(err) {
+			l.withOutput(func() error {
+				lost(incompleteError(nodes[i:i+1], errs[i:i+1]))
+				return nil
+			})
 		}
 	})
 	return l.finish(ctx, nodes, errs)
 }
 
-// finish finishes the output, and returns the error of the command.
+// finish completes the output and returns the command's overall error. errs has one element per node.
 func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error {
 	if err := context.Cause(ctx); err != nil {
 		if l.watch && errors.Is(err, context.Canceled) {
@@ -92,8 +97,8 @@ func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error
 		return err
 	}
 
-	if i := slices.IndexFunc(errs, func(err error) bool { return errors.As(err, new(notFoundError)) }); i >= 0 &&
-		!slices.Contains(errs, nil) {
+	anySucceeded := slices.Contains(errs, nil)
+	if i := slices.IndexFunc(errs, isNotFound); i >= 0 && !anySucceeded {
 		return errs[i]
 	}
 	if l.watch {
@@ -107,8 +112,8 @@ func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error
 	return errors.Join(l.out.End(l.emptyReason), missing)
 }
 
-// openNode asks a node for its connections. clients are the names of its pods; there are none without the right to list
-// the pods of all namespaces.
+// openNode requests the connections of a node. clients maps the IPs of the node's pods to their names; it is empty if
+// the account may not list pods in all namespaces.
 func (l *flowList) openNode(ctx context.Context, n node) (body io.ReadCloser, clients map[netip.Addr]string,
 	err error) {
 	err = n.tryAgents(func(p Pod) (err error) {
@@ -130,8 +135,11 @@ func (l *flowList) openNode(ctx context.Context, n node) (body io.ReadCloser, cl
 	}
 
 	for _, pod := range list.Items {
+		if pod.Spec.HostNetwork || pod.Status.Phase != corev1.PodRunning {
+			continue
+		}
 		for _, ip := range pod.Status.PodIPs {
-			if a, err := netip.ParseAddr(ip.IP); err == nil && !pod.Spec.HostNetwork && pod.Status.Phase == corev1.PodRunning {
+			if a, err := netip.ParseAddr(ip.IP); err == nil {
 				clients[a] = pod.Namespace + "/" + pod.Name
 			}
 		}
@@ -145,13 +153,15 @@ func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) err
 		l.withOutput(l.out.Begin)
 	}
 
-	for objects := json.NewDecoder(body); ; {
+	objects := json.NewDecoder(body)
+	for {
 		var f flows.Flow
 		var syntax *json.SyntaxError
-		switch err := objects.Decode(&f); {
+		err := objects.Decode(&f)
+		switch {
 		case err == io.EOF:
 			return errors.New("the pod has closed the connection")
-		case errors.As(err, &syntax): // an error after the first byte of the answer is plain text
+		case errors.As(err, &syntax): // once the response has started, the pod sends errors as plain text
 			text, _ := io.ReadAll(objects.Buffered())
 			return errors.New(oneLine(string(bytes.TrimSpace(text))))
 		case err != nil:
@@ -160,7 +170,10 @@ func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) err
 
 		switch f.Event {
 		case report.EventEnd:
-			l.withOutput(func() error { l.emptyReason = f.Reason; return nil })
+			l.withOutput(func() error {
+				l.emptyReason = f.Reason
+				return nil
+			})
 			return nil
 		case printer.EventMissed:
 			l.withOutput(func() error { return l.out.WriteMissed(f.Node) })
@@ -171,7 +184,7 @@ func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) err
 	}
 }
 
-// withOutput calls f while no other node prints.
+// withOutput calls f with exclusive access to the output. If f fails, the requests to all nodes are canceled.
 func (l *flowList) withOutput(f func() error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,10 +1,11 @@
-// Package installed asks the pods of a cluster in which minato is installed, joins their answers and prints them: for
-// `status`, `show`, `diff`, `flows` and `doctor`, and for the lines of `explain` that need a node.
+// Package installed queries the pods of a cluster in which minato is installed, and merges and prints their responses.
+// It implements `status`, `show`, `diff`, `flows` and `doctor`, and the parts of `explain` that need a node's state.
 //
 //	this package ── pods/exec ──► API server ──► kubelet ──► minato-agent --control ──► the pod's control socket
 //
-// So the API server checks the user's rights, and the pods open no port for it. A pod that cannot be asked reduces the
-// answer, and never ends it. The package changes nothing in the cluster, and builds for every system.
+// Because requests go through pods/exec, the API server checks the user's permissions and the pods need no open port.
+// A pod that cannot be queried makes the result incomplete, but does not abort the command. The package changes
+// nothing in the cluster, and builds on every operating system.
 package installed
 
 import (
@@ -31,23 +32,24 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Cluster is a cluster in which minato may be installed. Every command looks for the pods anew. Its methods may be
-// called from any goroutine.
+// Cluster is a client for a cluster in which minato may be installed. Every command lists the pods again. It is safe
+// for concurrent use.
 type Cluster struct {
-	// Timeout is how long a pod may take to answer. Commands that read a whole kernel wait four times as long.
+	// Timeout is how long a pod may take to respond. Commands that dump a node's kernel state wait four times as long.
 	Timeout time.Duration
-	// ReadOverview reads who serves the jobs, also among other programs. If it is nil, only minato's pods are judged.
+	// ReadOverview reports which workloads serve each component, including third-party ones. If it is nil, only minato's
+	// pods are checked.
 	ReadOverview func(context.Context, kubernetes.Interface) (report.Overview, error)
 
 	rest         *rest.Config
 	api          kubernetes.Interface
 	namespace    string
 	podTransport *http.Transport
-	execDenied   sync.Map // the error of each namespace in which exec is not allowed, since the pods were listed
+	execDenied   sync.Map // namespace → error, where pods/exec is forbidden; cleared by findPods
 }
 
-// Open returns the cluster of a kubeconfig's context; empty ones select those of kubectl. namespace is that of the
-// agents, or empty to look for it. Open sends no request.
+// Open returns the Cluster for a kubeconfig and context; empty values select kubectl's defaults. namespace is the
+// agents' namespace, or empty to detect it. Open sends no request.
 func Open(kubeconfig, context, namespace string) (*Cluster, error) {
 	cfg, err := kube.UserConfig(kubeconfig, context)
 	if err != nil {
@@ -56,20 +58,25 @@ func Open(kubeconfig, context, namespace string) (*Cluster, error) {
 	return New(cfg, namespace)
 }
 
-// New is Open for the settings of a client.
+// New is like Open, but takes a client configuration.
 func New(cfg *rest.Config, namespace string) (*Cluster, error) {
 	cfg = rest.CopyConfig(cfg)
-	cfg.QPS = -1 // the number of requests at a time is limited instead
+	cfg.QPS = -1 // concurrency is limited instead
 	api, err := kube.NewCommandClient(cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Cluster{Timeout: 15 * time.Second, rest: cfg, api: api, namespace: namespace}
-	c.podTransport = &http.Transport{DialContext: c.dialPod, MaxIdleConns: maxParallelRequests, IdleConnTimeout: 30 * time.Second}
+	c.podTransport = &http.Transport{
+		DialContext:     c.dialPod,
+		MaxIdleConns:    maxParallelRequests,
+		IdleConnTimeout: 30 * time.Second,
+	}
 	return c, nil
 }
 
-// ParseNamespace checks the name of a namespace, which may be empty.
+// ParseNamespace validates a namespace name. The empty name is accepted.
 func ParseNamespace(name string) (string, error) {
 	if name != "" && len(validation.IsDNS1123Label(name)) > 0 {
 		return "", errors.New("must be the name of a namespace, such as minato-system")
@@ -77,10 +84,11 @@ func ParseNamespace(name string) (string, error) {
 	return name, nil
 }
 
-// Close ends the processes that the Cluster has left running in pods for further questions.
+// Close stops the exec processes that were kept running in pods for later requests.
 func (c *Cluster) Close() { c.podTransport.CloseIdleConnections() }
 
-// The workloads. Their pods have the label nameLabel with "minato-" before this name, and a container of this name.
+// The names of minato's workloads. Each pod has a container with the workload's name, and the label
+// app.kubernetes.io/name=minato-NAME.
 const (
 	WorkloadAgent      = "agent"
 	WorkloadDNS        = "dns"
@@ -96,15 +104,15 @@ type Pod struct {
 	Name             string `json:"name"`
 	Node             string `json:"node"`
 	Workload         string `json:"workload"`
-	Class            string `json:"class,omitempty"` // of an Ingress pod
+	Class            string `json:"class,omitempty"` // IngressClass; only for Ingress pods
 	Image            string `json:"image"`
 	Ready            bool   `json:"ready"`
 	Terminating      bool   `json:"terminating,omitempty"`
-	NotRunningReason string `json:"notRunning,omitempty"` // why its container does not run, such as ImagePullBackOff
+	NotRunningReason string `json:"notRunning,omitempty"` // such as ImagePullBackOff; empty if running
 
 	createdAt   time.Time
 	hostNetwork bool
-	servesDNS   bool // the Service kube-dns selects it
+	servesDNS   bool // selected by the kube-dns Service
 }
 
 func (p Pod) String() string { return "pod " + p.Namespace + "/" + p.Name }
@@ -112,11 +120,11 @@ func (p Pod) String() string { return "pod " + p.Namespace + "/" + p.Name }
 // ErrNotInstalled means that the cluster has no pod of minato.
 var ErrNotInstalled = errors.New("minato is not installed in this cluster")
 
-// findPods lists the pods of minato: agents first, by node, and the newest pod of a node first. With node, it lists only
-// those of this node. forbidden are the namespaces in which it may not look.
+// findPods lists minato's pods: agents first, then by node, newest first. If node is not empty, it returns only the
+// pods on that node. forbidden lists the namespaces in which the account may not list pods.
 //
-// Anybody who may create pods can give them minato's labels. So pods count only in the usual namespaces and in the one
-// that the user names. If these have no agent, a single other namespace with agents in the host's network counts too.
+// Anyone who can create pods can give them minato's labels, so only the default namespaces and the one that the user
+// names are trusted. If those have no agent, a single other namespace with hostNetwork agents is accepted too.
 func (c *Cluster) findPods(ctx context.Context, node string) (result []Pod, forbidden []string, err error) {
 	c.execDenied.Clear()
 	for _, namespace := range slices.Compact([]string{cmp.Or(c.namespace, kube.InstallNamespace), "kube-system"}) {
@@ -157,12 +165,14 @@ func (c *Cluster) findPods(ctx context.Context, node string) (result []Pod, forb
 	return result, forbidden, nil
 }
 
-// findInOtherNamespaces lists the pods of an installation in an unusual namespace.
+// findInOtherNamespaces lists the pods of an installation outside the default namespaces. It fails if more than one
+// namespace has hostNetwork agents.
 func (c *Cluster) findInOtherNamespaces(ctx context.Context) ([]Pod, error) {
 	pods, err := c.listPods(ctx, metav1.NamespaceAll)
 	if err != nil && !apierrors.IsForbidden(err) {
 		return nil, err
 	}
+
 	namespaces := map[string]bool{}
 	for _, p := range filter(pods, func(p Pod) bool { return isAgent(p) && p.hostNetwork }) {
 		namespaces[p.Namespace] = true
@@ -177,11 +187,13 @@ func (c *Cluster) findInOtherNamespaces(ctx context.Context) ([]Pod, error) {
 func (c *Cluster) listPods(ctx context.Context, namespace string) (pods []Pod, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.longTimeout())
 	defer cancel()
+
 	list, err := c.api.CoreV1().Pods(namespace).List(ctx,
 		metav1.ListOptions{LabelSelector: nameLabel + " in (minato-agent,minato-dns,minato-ingress,minato-controller)"})
 	if err != nil {
 		return nil, fmt.Errorf("look for the pods of minato: %w", err)
 	}
+
 	for i := range list.Items {
 		if p, ok := convertPod(&list.Items[i]); ok {
 			pods = append(pods, p)
@@ -190,7 +202,8 @@ func (c *Cluster) listPods(ctx context.Context, namespace string) (pods []Pod, e
 	return pods, nil
 }
 
-// convertPod reports false for a pod that is not minato's, or that has ended and was replaced, as after an eviction.
+// convertPod converts an API pod to a Pod. It returns false if the pod is not minato's or has finished, for example
+// after an eviction.
 func convertPod(pod *corev1.Pod) (Pod, bool) {
 	workload, hasPrefix := strings.CutPrefix(pod.Labels[nameLabel], "minato-")
 	i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == workload })
@@ -220,7 +233,8 @@ func convertPod(pod *corev1.Pod) (Pod, bool) {
 	}
 
 	for _, c := range pod.Status.ContainerStatuses {
-		switch s := c.State; {
+		s := c.State
+		switch {
 		case c.Name != workload:
 		case s.Running != nil:
 			p.NotRunningReason = ""
@@ -235,12 +249,12 @@ func convertPod(pod *corev1.Pod) (Pod, bool) {
 
 func isAgent(p Pod) bool { return p.Workload == WorkloadAgent }
 
-// filter returns the elements that keep accepts.
+// filter returns a copy of items with only the elements for which keep returns true.
 func filter[T any](items []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(items), func(e T) bool { return !keep(e) })
 }
 
-// joinTruncated joins words with commas. It names only the first ones of a long list.
+// joinTruncated joins words with commas. A long list is cut short with "and N more".
 func joinTruncated(words []string) string {
 	const maxNamed = 5
 	if len(words) > maxNamed+1 {

@@ -17,19 +17,25 @@ import (
 	"minato/internal/inspect/report"
 )
 
-// maxParallelRequests is the most pods that are asked at a time. Each costs the API server a connection, and its node a process.
+// maxParallelRequests limits how many pods are queried at once. Each request costs a connection to the API server and a
+// process on the node.
 const maxParallelRequests = 64
 
+// longTimeout is the timeout for slow operations, such as listing pods or dumping kernel state.
 func (c *Cluster) longTimeout() time.Duration { return 4 * c.Timeout }
 
-// notFoundError is the error of a pod that does not know what was asked for, such as a Service.
+// notFoundError means that a pod does not know the requested object, such as a Service.
 type notFoundError string
 
 func (e notFoundError) Error() string { return string(e) }
 
-// sendRequest sends a request to a pod. The pod may be silent for timeout: before its answer, and unless the request is a
-// watch, also within it.
-func (c *Cluster) sendRequest(ctx context.Context, p Pod, path string, params url.Values, timeout time.Duration) (io.ReadCloser,
+func isNotFound(err error) bool { return errors.As(err, new(notFoundError)) }
+
+// sendRequest sends a GET request to a pod and returns the response body. timeout limits the wait for the response and,
+// unless the request is a watch, each read of the body.
+func (c *Cluster) sendRequest(
+	ctx context.Context, p Pod, path string, params url.Values, timeout time.Duration,
+) (io.ReadCloser,
 	error) {
 	if p.NotRunningReason != "" {
 		return nil, errors.New("its container is not running: " + p.NotRunningReason)
@@ -70,7 +76,8 @@ func (c *Cluster) sendRequest(ctx context.Context, p Pod, path string, params ur
 	return nil, errors.New(strings.TrimSpace(string(text)))
 }
 
-// responseBody is the body of a response. Its timeout does not count the time that the reader spends elsewhere.
+// responseBody is a response body with an idle timeout. The timeout runs only during Read, so a slow consumer does not
+// trigger it.
 type responseBody struct {
 	body      io.ReadCloser
 	ctx       context.Context
@@ -89,6 +96,8 @@ func (b *responseBody) Read(p []byte) (int, error) {
 	return n, b.translateError(err)
 }
 
+// translateError replaces a low-level error with the cause of the cancellation, or with a message that users
+// understand. The normal EOF of the body is kept.
 func (b *responseBody) translateError(err error) error {
 	switch {
 	case err == nil || (err == io.EOF && b.body != nil):
@@ -106,8 +115,10 @@ func (b *responseBody) Close() error {
 	return b.body.Close()
 }
 
-// getJSON sends a request to a pod, and reads the answer as JSON.
-func getJSON[T any](ctx context.Context, c *Cluster, p Pod, path string, params url.Values, timeout time.Duration) (T, error) {
+// getJSON sends a request to a pod and decodes the JSON response.
+func getJSON[T any](
+	ctx context.Context, c *Cluster, p Pod, path string, params url.Values, timeout time.Duration,
+) (T, error) {
 	var result T
 	body, err := c.sendRequest(ctx, p, path, params, timeout)
 	if err != nil {
@@ -115,7 +126,7 @@ func getJSON[T any](ctx context.Context, c *Cluster, p Pod, path string, params 
 	}
 	defer body.Close()
 
-	text, err := io.ReadAll(body) // to its end, so that the connection can be used again
+	text, err := io.ReadAll(body) // read to EOF, so that the connection can be reused
 	if err != nil {
 		return result, err
 	}
@@ -125,7 +136,7 @@ func getJSON[T any](ctx context.Context, c *Cluster, p Pod, path string, params 
 	return result, nil
 }
 
-// fetchReport asks a pod for its state.
+// fetchReport requests a pod's status report.
 func (c *Cluster) fetchReport(ctx context.Context, p Pod) (*report.Pod, error) {
 	r, err := getJSON[report.Pod](ctx, c, p, "/status", nil, c.Timeout)
 	if err != nil {
@@ -134,7 +145,8 @@ func (c *Cluster) fetchReport(ctx context.Context, p Pod) (*report.Pod, error) {
 	return &r, nil
 }
 
-// forEachParallel calls f for 0 to n-1, with a limited number of calls at a time. The calls start in this order.
+// forEachParallel calls f(0) to f(n-1), at most maxParallelRequests at a time, and waits for them. The calls start in
+// order.
 func forEachParallel(n int, f func(i int)) {
 	var running sync.WaitGroup
 	slots := make(chan struct{}, maxParallelRequests)
@@ -148,24 +160,25 @@ func forEachParallel(n int, f func(i int)) {
 	running.Wait()
 }
 
-// node is a node with its agents, of which there are two during an update.
+// node is a node and its agent pods. During a rolling update there are two.
 type node struct {
 	name   string
 	agents []Pod
 }
 
-// groupAgentsByNode groups the agents among the result of find.
+// groupAgentsByNode groups the agents in pods by node. pods must be sorted as findPods returns them.
 func groupAgentsByNode(pods []Pod) (nodes []node) {
 	for _, p := range filter(pods, func(p Pod) bool { return isAgent(p) && p.Node != "" }) {
 		if len(nodes) == 0 || nodes[len(nodes)-1].name != p.Node {
 			nodes = append(nodes, node{name: p.Node})
 		}
-		nodes[len(nodes)-1].agents = append(nodes[len(nodes)-1].agents, p)
+		last := &nodes[len(nodes)-1]
+		last.agents = append(last.agents, p)
 	}
 	return nodes
 }
 
-// listAgentNodes lists the nodes with agents: all, or only the named one.
+// listAgentNodes lists the nodes that have an agent. If only is not empty, it returns just that node.
 func (c *Cluster) listAgentNodes(ctx context.Context, only string) ([]node, error) {
 	pods, _, err := c.findPods(ctx, only)
 	if err != nil {
@@ -177,18 +190,19 @@ func (c *Cluster) listAgentNodes(ctx context.Context, only string) ([]node, erro
 	return nil, errors.New("minato has no agent here, so it programs no kernel; `minato status` lists the pods")
 }
 
-// tryAgents calls f for the agents of the node until one answers; the others do not serve the node. Without an answer, it
-// returns the error of the oldest one, which most likely does.
+// tryAgents calls f for each agent of the node, newest first, until one responds; only the serving agent does. If none
+// responds, it returns the error of the oldest agent, which is most likely the serving one.
 func (n node) tryAgents(f func(Pod) error) (err error) {
 	for _, p := range n.agents {
-		if err = f(p); err == nil || errors.As(err, new(notFoundError)) {
+		err = f(p)
+		if err == nil || isNotFound(err) {
 			break
 		}
 	}
 	return err
 }
 
-// getNodeJSON is ask for the agent that serves a node.
+// getNodeJSON calls getJSON on the agent that serves a node.
 func getNodeJSON[T any](ctx context.Context, c *Cluster, n node, path string, params url.Values,
 	timeout time.Duration) (result T, err error) {
 	err = n.tryAgents(func(p Pod) (err error) {
@@ -198,7 +212,7 @@ func getNodeJSON[T any](ctx context.Context, c *Cluster, n node, path string, pa
 	return result, err
 }
 
-// namesByMessage collects the names of nodes or pods by a text, so that thousands with the same error take one line.
+// namesByMessage groups node or pod names by message, so that thousands of identical errors take one line.
 type namesByMessage map[string][]string
 
 func (g namesByMessage) add(text, name string) {
@@ -215,7 +229,8 @@ func (g namesByMessage) lines() (lines []string) {
 	return lines
 }
 
-// incompleteError is the error of a command that some nodes have not answered; errs has one element for each node.
+// incompleteError returns an error that names the nodes that did not respond, or nil if all did. errs has one element
+// per node.
 func incompleteError(nodes []node, errs []error) error {
 	failures := namesByMessage{}
 	for i, err := range errs {

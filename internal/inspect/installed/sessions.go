@@ -10,22 +10,30 @@ import (
 	"minato/internal/inspect/report"
 )
 
-// mergeSessions lists each BGP session once. During an update, a node has two agents, of which one has the session.
+// mergeSessions returns the BGP sessions of all pods without duplicates. During a rolling update a node has two agents,
+// and the session that is up wins.
 func mergeSessions(pods []PodStatus) (sessions []status.BGPSession) {
 	for _, p := range pods {
 		if p.Report != nil {
 			sessions = append(sessions, p.Report.Sessions...)
 		}
 	}
-	down := func(s status.BGPSession) int { return map[bool]int{false: 1}[s.Up] }
+
+	down := func(s status.BGPSession) int {
+		if s.Up {
+			return 0
+		}
+		return 1
+	}
 	slices.SortStableFunc(sessions, func(a, b status.BGPSession) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Peer, b.Peer), down(a)-down(b))
 	})
 	return slices.CompactFunc(sessions, func(a, b status.BGPSession) bool { return a.Node == b.Node && a.Peer == b.Peer })
 }
 
-// sessionStates says whether the session of a node with a peer is up, if its agent has reported it.
+// sessionStates records which of the reported BGP sessions are up.
 type sessionStates struct {
+	// keyed by node and peer
 	up    map[[2]string]bool
 	anyUp bool
 }
@@ -33,12 +41,13 @@ type sessionStates struct {
 func newSessionStates(sessions []status.BGPSession) sessionStates {
 	states := sessionStates{up: map[[2]string]bool{}}
 	for _, s := range sessions {
-		states.up[[2]string{s.Node, s.Peer}], states.anyUp = s.Up, states.anyUp || s.Up
+		states.up[[2]string{s.Node, s.Peer}] = s.Up
+		states.anyUp = states.anyUp || s.Up
 	}
 	return states
 }
 
-// applyTo corrects the leader's plan for an address by the sessions.
+// applyTo returns a copy of the leader's BGP plan for an address, updated with the actual state of the sessions.
 func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 	plan.Entries = slices.Clone(plan.Entries)
 	unknown := false
@@ -64,7 +73,7 @@ func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 	return &plan
 }
 
-// formatAdvertisers lists the nodes that advertise an address.
+// formatAdvertisers describes the nodes that advertise an address over BGP.
 func formatAdvertisers(r *report.BGPRouting) string {
 	var nodes []string
 	for _, e := range r.Entries {
@@ -72,6 +81,7 @@ func formatAdvertisers(r *report.BGPRouting) string {
 			nodes = append(nodes, e.Node)
 		}
 	}
+
 	switch {
 	case r.OmittedEntries == 0:
 		return "BGP: " + joinTruncated(nodes)
@@ -81,7 +91,8 @@ func formatAdvertisers(r *report.BGPRouting) string {
 	return fmt.Sprintf("BGP: %s and up to %d more", nodes[0], len(nodes)-1+r.OmittedEntries)
 }
 
-// Sessions asks the agents of the first nodes, all at once. The sessions of other nodes stay unknown.
+// Sessions fetches the BGP sessions of the given nodes in parallel. Only the first maxParallelRequests nodes are
+// queried.
 func (n *nodeReader) Sessions(nodes []string) (sessions []explain.Session) {
 	if !n.runsLoadBalancer {
 		return nil
@@ -94,7 +105,8 @@ func (n *nodeReader) Sessions(nodes []string) (sessions []explain.Session) {
 	reports := make([]*report.Pod, len(nodes))
 	errs := make([]error, len(nodes))
 	forEachParallel(len(nodes), func(i int) {
-		reports[i], errs[i] = n.reports[nodes[i]], n.errsByNode[nodes[i]]
+		reports[i] = n.reports[nodes[i]]
+		errs[i] = n.errsByNode[nodes[i]]
 		if reports[i] == nil && errs[i] == nil {
 			errs[i] = n.nodes[nodes[i]].tryAgents(func(p Pod) (err error) {
 				reports[i], err = n.servingReport(p)
@@ -104,7 +116,8 @@ func (n *nodeReader) Sessions(nodes []string) (sessions []explain.Session) {
 	})
 
 	for i, name := range nodes {
-		n.reports[name], n.errsByNode[name] = reports[i], errs[i]
+		n.reports[name] = reports[i]
+		n.errsByNode[name] = errs[i]
 		if reports[i] != nil {
 			sessions = append(sessions, report.ToExplainSessions(reports[i].Sessions)...)
 		}
@@ -112,6 +125,7 @@ func (n *nodeReader) Sessions(nodes []string) (sessions []explain.Session) {
 	return sessions
 }
 
+// servingReport fetches an agent's report, and fails if the agent does not serve its node.
 func (n *nodeReader) servingReport(p Pod) (*report.Pod, error) {
 	r, err := n.fetchReport(n.ctx, p)
 	if err != nil || !r.Serving {

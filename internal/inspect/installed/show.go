@@ -14,7 +14,7 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// componentForView returns the job that a pod needs for a view of `show`; it is empty if any pod has the view.
+// componentForView returns the component that a pod must run to serve a view of `show`, or "" if any pod can serve it.
 func componentForView(view string) string {
 	return map[string]string{
 		"frontends":     report.ComponentProxy,
@@ -27,7 +27,7 @@ func componentForView(view string) string {
 	}[view]
 }
 
-// Show prints a view as one pod has it, and returns this pod. q.Node and pod may limit the choice.
+// Show prints a view of one pod's state, and returns that pod. q.Node and pod, if set, restrict which pod is chosen.
 func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Query, w io.Writer) (Pod, error) {
 	pods, _, err := c.findPods(ctx, q.Node)
 	if err != nil {
@@ -47,12 +47,15 @@ func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Qu
 		return p, err
 	}
 
-	body, err := c.sendRequest(ctx, p, "/show/"+view, url.Values{"selector": {q.Selector}, "output": {q.Output}}, c.longTimeout())
+	body, err := c.sendRequest(ctx, p, "/show/"+view, url.Values{
+		"selector": {q.Selector},
+		"output":   {q.Output},
+	}, c.longTimeout())
 	if err == nil {
 		defer body.Close()
 		_, err = io.Copy(w, body)
 	}
-	if err != nil && !errors.As(err, new(notFoundError)) {
+	if err != nil && !isNotFound(err) {
 		err = fmt.Errorf("ask %s: %w", p, err)
 	}
 	return p, err
@@ -64,23 +67,16 @@ var (
 	errReportRejected = errors.New("the report is not the wanted one")
 )
 
-// findServingPod finds a pod that answers and has a job. It prefers ready pods, the job's own workload, and the usual class.
+// findServingPod returns a pod that responds and runs component, with its report. An empty component matches any pod.
 func (c *Cluster) findServingPod(ctx context.Context, pods []Pod, component string) (Pod, *report.Pod, error) {
 	pods = filter(pods, func(p Pod) bool { return isAgent(p) || component == "" || p.Workload == component })
-	rank := func(p Pod) (n int) {
-		for _, worse := range []bool{!p.Ready || p.Terminating, component != "" && isAgent(p),
-			p.Class != "" && p.Class != "minato"} {
-			n *= 2
-			if worse {
-				n++
-			}
-		}
-		return n
-	}
-
-	slices.SortStableFunc(pods, func(a, b Pod) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortStableFunc(pods, func(a, b Pod) int { return cmp.Compare(podRank(a, component), podRank(b, component)) })
 	pods = pods[:min(len(pods), maxParallelRequests)]
-	reports, errs := c.raceReports(ctx, pods, func(r *report.Pod) bool { return r.Serving && (component == "" || r.Serves(component)) })
+
+	reports, errs := c.raceReports(ctx, pods, func(r *report.Pod) bool {
+		return r.Serving && (component == "" || r.Serves(component))
+	})
+
 	failures := namesByMessage{}
 	withoutComponent := 0
 	for i, p := range pods {
@@ -96,14 +92,33 @@ func (c *Cluster) findServingPod(ctx context.Context, pods []Pod, component stri
 		}
 	}
 
-	if len(failures) == 0 || (withoutComponent > 0 && !slices.ContainsFunc(pods, func(p Pod) bool { return !isAgent(p) })) {
-		return Pod{}, nil, fmt.Errorf("%w %s", errNoComponent, component) // all agents have the same jobs
+	// All agents run the same components, so one agent without the component speaks for the rest.
+	onlyAgents := !slices.ContainsFunc(pods, func(p Pod) bool { return !isAgent(p) })
+	if len(failures) == 0 || (withoutComponent > 0 && onlyAgents) {
+		return Pod{}, nil, fmt.Errorf("%w %s", errNoComponent, component)
 	}
 	return Pod{}, nil, errors.New(strings.Join(failures.lines(), "; "))
 }
 
-// raceReports asks pods for their reports until one is accepted; only then is its error nil. The first pod nearly always is,
-// so the others are asked only when it fails or is slow. A node may just have died.
+// podRank orders the candidates for a query about component; lower is better. It prefers ready pods, then the
+// component's own workload over agents, then the default IngressClass.
+func podRank(p Pod, component string) int {
+	var rank int
+	if !p.Ready || p.Terminating {
+		rank += 4
+	}
+	if component != "" && isAgent(p) {
+		rank += 2
+	}
+	if p.Class != "" && p.Class != "minato" {
+		rank++
+	}
+	return rank
+}
+
+// raceReports fetches reports from pods until accept returns true for one. Only accepted reports have a nil error. The
+// first pod nearly always succeeds, so the others are queried only if it fails or is slow, as when its node has just
+// died.
 func (c *Cluster) raceReports(ctx context.Context, pods []Pod, accept func(*report.Pod) bool) ([]*report.Pod, []error) {
 	reports := make([]*report.Pod, len(pods))
 	errs := make([]error, len(pods))
@@ -137,13 +152,14 @@ func (c *Cluster) raceReports(ctx context.Context, pods []Pod, accept func(*repo
 	return reports, errs
 }
 
-// Diff compares the kernel of q.Node, or of all nodes, with the plan, and prints the differences. The error names the
-// nodes that could not be compared; the differences of the others are printed all the same.
+// Diff compares the kernel state of q.Node, or of all nodes, with the desired state and prints the differences. The
+// error names the nodes that could not be compared; the differences on the other nodes are still printed.
 func (c *Cluster) Diff(ctx context.Context, q controlsocket.Query, w io.Writer) (equal bool, err error) {
 	nodes, err := c.listAgentNodes(ctx, q.Node)
 	if err != nil {
 		return false, err
 	}
+
 	differences, errs := c.diffNodes(ctx, nodes)
 	if err := report.WriteDifferences(w, q.Output, differences); err != nil {
 		return false, err
@@ -157,6 +173,7 @@ func (c *Cluster) diffNodes(ctx context.Context, nodes []node) (differences []re
 	forEachParallel(len(nodes), func(i int) {
 		textsByNode[i], errs[i] = getNodeJSON[[]string](ctx, c, nodes[i], "/diff", nil, c.longTimeout())
 	})
+
 	differences = []report.Difference{}
 	for i, n := range nodes {
 		for _, text := range textsByNode[i] {

@@ -16,20 +16,21 @@ import (
 	"minato/internal/inspect/report"
 )
 
-// Status is the state of minato in a cluster. Its JSON is the output of `minato status -o json` there.
+// Status is the state of minato in a cluster. `minato status -o json` prints it.
 type Status struct {
-	// Healthy is about what was checked. A pod that the account may not ask, or that is too old, counts if it is Ready.
+	// Healthy covers only what could be checked. A pod that the account may not query, or that is too old, counts as
+	// healthy if it is Ready.
 	Healthy    bool                      `json:"healthy"`
 	API        string                    `json:"api"`
 	Pods       []PodStatus               `json:"pods"`
 	Components []report.ClusterComponent `json:"jobs,omitempty"`
 	Addresses  []report.Address          `json:"addresses"`
-	Sessions   []status.BGPSession       `json:"sessions,omitempty"` // of BGP
-	Problems   []string                  `json:"problems,omitempty"` // of the whole cluster
-	Warnings   []string                  `json:"warnings,omitempty"` // they leave it healthy
+	Sessions   []status.BGPSession       `json:"sessions,omitempty"`
+	Problems   []string                  `json:"problems,omitempty"` // cluster-wide
+	Warnings   []string                  `json:"warnings,omitempty"` // do not affect Healthy
 	NotChecked []string                  `json:"notChecked,omitempty"`
 
-	// These are parts of Problems and Warnings.
+	// Structured details for Doctor. Some of them are also in Problems and Warnings.
 	duplicateAnnouncements, leaderProblems []string
 	faults, hints, componentWarnings       []report.Fault
 }
@@ -38,13 +39,14 @@ type Status struct {
 type PodStatus struct {
 	Pod
 	Healthy bool        `json:"healthy"`
-	State   string      `json:"state"`            // in a few words; the Report has the problems
-	Report  *report.Pod `json:"report,omitempty"` // nil if the pod has not answered
+	State   string      `json:"state"`            // a short summary; details are in Report
+	Report  *report.Pod `json:"report,omitempty"` // nil if the pod did not respond
 
-	err error // why it has not
+	err error // why Report is nil
 }
 
-// Status asks all pods, or those of one node. The error is ErrNotInstalled if the cluster has none.
+// Status queries all pods, or only those on node if it is not empty. It returns ErrNotInstalled if the cluster has no
+// minato pods.
 func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	var overview report.Overview
 	var overviewErr error
@@ -89,13 +91,15 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	return s, ctx.Err()
 }
 
-// buildStatus judges the answers. whole says that they are those of all nodes.
+// buildStatus evaluates the pods' reports. Cluster-wide checks run only if allNodes is true.
 func buildStatus(pods []PodStatus, allNodes bool) Status {
 	s := Status{Pods: pods, Healthy: true}
 	served := map[string]bool{}
 	notChecked := namesByMessage{}
 	for _, p := range pods {
-		if isAgent(p.Pod) && ((p.Report != nil && p.Report.Serving) || (p.isUnchecked() && p.Ready)) {
+		reportsServing := p.Report != nil && p.Report.Serving
+		assumedServing := p.isUnchecked() && p.Ready
+		if isAgent(p.Pod) && (reportsServing || assumedServing) {
 			served[p.Node] = true
 		}
 	}
@@ -123,7 +127,7 @@ func buildStatus(pods []PodStatus, allNodes bool) Status {
 	return s
 }
 
-// addOverview joins what the API says about the jobs with what the pods say about the addresses.
+// addOverview merges the component overview from the API into s, and adds the address outages that the pods report.
 func (s *Status) addOverview(overview report.Overview) {
 	var allocation report.Allocation
 	for _, p := range s.Pods {
@@ -137,12 +141,12 @@ func (s *Status) addOverview(overview report.Overview) {
 	s.faults = overview.Faults
 	s.hints = overview.Hints
 	s.componentWarnings = overview.Warnings
+
 	for _, component := range s.Components {
 		for _, f := range component.Outages {
 			s.Problems = append(s.Problems, component.Name+": "+f.Text)
 		}
 	}
-
 	for _, f := range overview.Faults {
 		s.Problems = append(s.Problems, f.Text)
 	}
@@ -151,9 +155,11 @@ func (s *Status) addOverview(overview report.Overview) {
 
 func (p PodStatus) isUnchecked() bool { return errors.As(p.err, new(uncheckedError)) }
 
-// evaluateHealth describes a pod. served says that an agent serves its node.
+// evaluateHealth returns a short description of the pod's state, and whether it is healthy. nodeServed is true if some
+// agent serves the pod's node.
 func (p PodStatus) evaluateHealth(nodeServed bool) (state string, healthy bool) {
-	switch r := p.Report; {
+	r := p.Report
+	switch {
 	case p.Terminating && (nodeServed || !isAgent(p.Pod)):
 		return "ok; terminating", true
 	case p.NotRunningReason != "":
@@ -178,8 +184,8 @@ func (p PodStatus) evaluateHealth(nodeServed bool) (state string, healthy bool) 
 	return "ok", true
 }
 
-// electionGroup names the pods among which a pod stands for election. It is empty for an agent that is only a proxy.
-// With a controller, the agents depend on its election.
+// electionGroup names the group of pods whose leader election p depends on, or returns "" for an agent that only runs
+// the proxy. If minato-controller is installed, the agents depend on its election.
 func (p PodStatus) electionGroup(hasController bool) string {
 	switch {
 	case p.Workload == WorkloadDNS:
@@ -194,7 +200,8 @@ func (p PodStatus) electionGroup(hasController bool) string {
 	return "the agents"
 }
 
-// missingLeaderProblems names the workloads of which all pods have answered, and none leads.
+// missingLeaderProblems returns a message for each election group in which all running pods responded and none is the
+// leader.
 func missingLeaderProblems(pods []PodStatus) (problems []string) {
 	mayLead := map[string]bool{}
 	hasController := slices.ContainsFunc(pods, func(p PodStatus) bool {
@@ -220,14 +227,14 @@ func heartbeatSenders(pods []PodStatus) []PodStatus {
 	return filter(pods, func(p PodStatus) bool { return p.Report != nil && p.Report.SendsHeartbeats })
 }
 
-// heartbeatWarnings names the nodes whose heartbeats do not reach all agents.
+// heartbeatWarnings returns a warning for each node whose heartbeats do not reach all agents.
 func heartbeatWarnings(pods []PodStatus) (warnings []string) {
 	agents := heartbeatSenders(pods)
 	missedBy := namesByMessage{}
 	for _, p := range agents {
 		states := map[string]string{}
 		for _, other := range agents {
-			states[other.Node] = report.HeartbeatDead // it may never have been heard
+			states[other.Node] = report.HeartbeatDead // a node that was never heard from is not in the report
 		}
 		for _, h := range p.Report.Heartbeats {
 			states[h.Node] = h.State
@@ -245,7 +252,8 @@ func heartbeatWarnings(pods []PodStatus) (warnings []string) {
 	return warnings
 }
 
-// mergeAddresses lists each address once. The word of the node that announces it counts more than the leader's plan.
+// mergeAddresses fills s.Addresses with one row per LoadBalancer IP. The report of the announcing node takes precedence
+// over the leader's plan.
 func (s *Status) mergeAddresses() {
 	rows := map[netip.Addr]report.Address{}
 	answered := map[string]bool{}
@@ -269,8 +277,10 @@ func (s *Status) mergeAddresses() {
 				routed[a.Address] = states.applyTo(*a.BGP)
 			}
 			old, known := rows[a.Address]
-			if old.Announced && a.Announced && old.Node != a.Node && old.Node != "" && a.Node != "" {
-				s.duplicateAnnouncements = append(s.duplicateAnnouncements, fmt.Sprintf("both %s and %s announce %s", old.Node, a.Node, a.Address))
+			announcedTwice := old.Announced && a.Announced && old.Node != "" && a.Node != ""
+			if announcedTwice && old.Node != a.Node {
+				s.duplicateAnnouncements = append(s.duplicateAnnouncements,
+					fmt.Sprintf("both %s and %s announce %s", old.Node, a.Node, a.Address))
 			}
 			if !known || rank(a) > rank(old) {
 				rows[a.Address] = a
@@ -289,14 +299,14 @@ func (s *Status) mergeAddresses() {
 		} else if !a.Announced && answered[a.Node] {
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but does not announce it yet")
 		} else if !a.Announced {
-			a.Needed = a.Needed && a.Node == "" // its agent may announce it; otherwise the pod has a fault
+			a.Needed = a.Needed && a.Node == "" // the agent may be announcing it; if not, the pod has a fault
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but its agent was not queried or has not answered")
 		}
 		s.Addresses = append(s.Addresses, a)
 	}
 }
 
-// versions lists the releases of the pods that have answered.
+// versions returns the sorted, distinct versions of the pods that responded.
 func (s Status) versions() []string {
 	versions := map[string]bool{}
 	for _, p := range s.Pods {

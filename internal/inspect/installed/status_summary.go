@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// buildSummary is the status in a few lines, for a terminal.
+// buildSummary condenses the status to a few lines for a terminal.
 func (s Status) buildSummary() report.Summary {
 	sum := report.Summary{
 		Healthy:    s.Healthy,
@@ -17,11 +17,9 @@ func (s Status) buildSummary() report.Summary {
 		API:        s.API,
 		NotChecked: s.NotChecked,
 	}
-
 	for _, text := range s.Problems {
 		sum.Problems.Add("", text)
 	}
-
 	for _, text := range s.Warnings {
 		sum.Warnings.Add("", text)
 	}
@@ -35,12 +33,14 @@ func (s Status) buildSummary() report.Summary {
 func (s Status) summarizePods(sum *report.Summary) {
 	healthy := 0
 	for _, p := range s.Pods {
-		place, faults := p.Name+model.PrefixIfNotEmpty(" on ", p.Node), p.faultLines()
+		place := p.Name + model.PrefixIfNotEmpty(" on ", p.Node)
+		faults := p.faultLines()
 		if p.Healthy {
 			healthy++
 		} else if len(faults) == 0 {
 			faults = []string{p.State}
 		}
+
 		for _, text := range faults {
 			sum.Problems.Add(place, text)
 		}
@@ -55,8 +55,8 @@ func (s Status) summarizePods(sum *report.Summary) {
 	})
 }
 
-// summarizeComponents names the jobs that are served, and their programs unless these are minato's. The others are among
-// the problems, or not needed.
+// summarizeComponents adds a line that lists the working components, naming any third-party software that serves them.
+// The other components are either listed as problems or not needed.
 func (s Status) summarizeComponents(sum *report.Summary) {
 	isThirdParty := func(program string) bool { return !strings.HasPrefix(program, "minato") }
 	var served []string
@@ -79,12 +79,14 @@ func (s Status) summarizeAddresses(sum *report.Summary) {
 	if len(s.Addresses) == 0 {
 		return
 	}
+
 	announced := 0
 	for _, a := range s.Addresses {
 		if a.Announced || (a.BGP != nil && a.BGP.Advertised) {
 			announced++
 		}
 	}
+
 	sum.Lines = append(sum.Lines, report.SummaryLine{
 		Label: "addresses",
 		Text:  report.FormatCount(announced, len(s.Addresses), "LoadBalancer IP", "announced"),

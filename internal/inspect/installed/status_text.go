@@ -18,22 +18,25 @@ import (
 )
 
 const (
-	// maxPodRows is the longest table that has all pods. A longer one has only leaders, and pods that are not just ok.
+	// maxPodRows is the most pods that the table lists in full. With more, it shows only leaders and pods with problems or
+	// warnings.
 	maxPodRows = 50
-	// minWatchInterval is the shortest pause between two rounds of `status --watch`.
+	// minWatchInterval is the shortest pause between two polls of `status --watch`.
 	minWatchInterval = 2 * time.Second
 )
 
-// WriteStatus prints the Status for q.Node. With q.Watch, it prints it again after every change, until ctx ends.
+// WriteStatus prints the Status for q.Node. With q.Watch, it prints it again after every change until ctx is canceled.
 func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.Writer) (healthy bool, err error) {
-	for last := ""; ; {
+	var last string
+	for {
 		begin := time.Now()
 		s, err := c.Status(ctx, q.Node)
 		if err != nil {
 			return false, err
 		}
 
-		if text := s.formatForLayout(layout.Layout{Width: q.Width, Verbose: q.Verbose}); text != last {
+		text := s.formatForLayout(layout.Layout{Width: q.Width, Verbose: q.Verbose})
+		if text != last {
 			if last != "" {
 				fmt.Fprintln(w)
 			}
@@ -48,7 +51,9 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 		if err != nil || !q.Watch {
 			return s.Healthy, err
 		}
-		if wake.Sleep(ctx, max(minWatchInterval, 2*time.Since(begin))) != nil { // a large cluster is asked less often
+
+		interval := max(minWatchInterval, 2*time.Since(begin)) // poll large clusters less often
+		if wake.Sleep(ctx, interval) != nil {
 			return true, nil
 		}
 	}
@@ -59,7 +64,7 @@ func (s Status) formatForLayout(l layout.Layout) string {
 		return s.formatVerbose()
 	}
 	var b strings.Builder
-	_ = s.buildSummary().Write(&b, l) // a Builder takes everything
+	_ = s.buildSummary().Write(&b, l) // writing to a Builder cannot fail
 	return b.String()
 }
 
@@ -76,7 +81,7 @@ func (s Status) formatVerbose() string {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s; API %s\n\n", s.headline(), s.API)
 	s.writePods(&b)
-	_ = report.WriteComponents(&b, s.Components) // a buffer takes everything
+	_ = report.WriteComponents(&b, s.Components) // writing to a Buffer cannot fail
 	if len(s.Addresses) > 0 {
 		b.WriteString("\n")
 		t := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
@@ -91,16 +96,18 @@ func (s Status) formatVerbose() string {
 	if len(s.Problems)+len(s.Warnings)+len(s.NotChecked) > 0 {
 		b.WriteString("\n")
 	}
-
-	for i, lines := range [][]string{s.Problems, s.Warnings, s.NotChecked} {
+	writeLines := func(label string, lines []string) {
 		for _, line := range lines {
-			fmt.Fprintf(&b, "%s: %s\n", []string{"problem", "warning", "not checked"}[i], line)
+			fmt.Fprintf(&b, "%s: %s\n", label, line)
 		}
 	}
+	writeLines("problem", s.Problems)
+	writeLines("warning", s.Warnings)
+	writeLines("not checked", s.NotChecked)
 	return b.String()
 }
 
-// formatAnnouncers returns the column ANNOUNCED BY.
+// formatAnnouncers returns the text of the ANNOUNCED BY column for an address.
 func formatAnnouncers(a report.Address) string {
 	onLAN := "no node: " + a.Reason
 	if a.Announced {
@@ -159,7 +166,7 @@ func (s Status) writePods(b *bytes.Buffer) {
 	}
 }
 
-// stateLines returns the lines of the column STATE.
+// stateLines returns the lines of the STATE column for the pod.
 func (p PodStatus) stateLines() []string {
 	lines := p.faultLines()
 	if len(lines) == 0 {
@@ -171,7 +178,8 @@ func (p PodStatus) stateLines() []string {
 	return lines
 }
 
-// faultLines lists what the pod says is wrong with it, unless that no longer matters.
+// faultLines lists the faults that the pod reports. It returns nil if the pod counts as healthy anyway, for example
+// because it is terminating.
 func (p PodStatus) faultLines() (lines []string) {
 	if p.Report == nil || p.Healthy {
 		return nil
@@ -182,7 +190,7 @@ func (p PodStatus) faultLines() (lines []string) {
 	return lines
 }
 
-// warningLines lists the pod's warnings, and the requests that its components cannot fulfil.
+// warningLines lists the pod's warnings, and its components' notes about requests that they cannot fulfill.
 func (p PodStatus) warningLines() (lines []string) {
 	if p.Report == nil {
 		return nil
@@ -200,7 +208,7 @@ func (p PodStatus) warningLines() (lines []string) {
 
 func oneLine(text string) string { return strings.NewReplacer("\n", "; ", "\t", " ").Replace(text) }
 
-// imageTag stands in for the version of a pod that has not answered.
+// imageTag formats an image's tag, which is shown instead of the version of a pod that did not respond.
 func imageTag(image string) string {
 	name, _, _ := strings.Cut(image[strings.LastIndex(image, "/")+1:], "@")
 	_, tag, _ := strings.Cut(name, ":")
