@@ -23,41 +23,41 @@ type check struct {
 
 // expectation is what kube-proxy or CoreDNS do.
 type expectation struct {
-	answers  []string  // all of them must come, and no other
-	oneOf    bool      // instead, exactly one of the answers must come
-	failures []Outcome // instead of an answer, one of these
-	source   sourceRule
-	open     string // why any result is right
-	// direct is the same connection without a Service. What already happens to that one is not the proxy's doing.
-	direct *check
-	// invented says that the address has no route on a node without a default route.
-	invented bool
-	// spreads marks the probe of direct server return. It never fails, because a healthy cluster need not support that.
-	spreads bool
+	answers            []string  // all of them must come, and no other
+	oneOf              bool      // instead, exactly one of the answers must come
+	failures           []Outcome // instead of an answer, one of these
+	source             sourceRule
+	inconclusiveReason string // why any result is right
+	// baseline is the same connection without a Service. What already happens to that one is not the proxy's doing.
+	baseline *check
+	// syntheticAddr says that the address has no route on a node without a default route.
+	syntheticAddr bool
+	// isDSR marks the probe of direct server return. It never fails, because a healthy cluster need not support that.
+	isDSR bool
 }
 
 type sourceRule int
 
 const (
-	anySource sourceRule = iota
-	keptSource
-	masqueradedSource
-	// changingSource depends on the way that a connection happens to take. It gets no class, so reports stay comparable.
-	changingSource
+	sourceRuleAny sourceRule = iota
+	sourceRulePreserved
+	sourceRuleMasqueraded
+	// sourceRuleVariable depends on the way that a connection happens to take. It gets no class, so reports stay comparable.
+	sourceRuleVariable
 )
 
-func (c *check) runs() bool { return c.Verdict == "" }
+func (c *check) isRunnable() bool { return c.Verdict == "" }
 
-// record stores an observation.
-func (c *check) record(o probe.Observation, l *layout) {
+// recordObservation stores an observation.
+func (c *check) recordObservation(o probe.Observation, l *layout) {
 	c.Attempts++
 	c.Outcome = Answered
 	c.Source = ""
 	c.SourceAddress = ""
 	c.detail = ""
-	right := slices.Equal(o.Answers, c.answers)
+	correct := slices.Equal(o.Answers, c.answers)
 	if c.oneOf {
-		right = len(o.Answers) == 1 && slices.Contains(c.answers, o.Answers[0])
+		correct = len(o.Answers) == 1 && slices.Contains(c.answers, o.Answers[0])
 	}
 
 	switch {
@@ -66,42 +66,42 @@ func (c *check) record(o probe.Observation, l *layout) {
 		if c.Outcome == Errored {
 			c.detail = o.Error
 		}
-	case !right:
+	case !correct:
 		c.Outcome = WrongAnswer
 		c.detail = "got " + strings.Join(o.Answers, " and ")
-	case o.Source.IsValid() && c.source == changingSource:
+	case o.Source.IsValid() && c.source == sourceRuleVariable:
 		c.SourceAddress = o.Source.String()
 	case o.Source.IsValid():
-		c.Source, c.SourceAddress = l.classify(o), o.Source.String()
+		c.Source, c.SourceAddress = l.classifySource(o), o.Source.String()
 	}
 }
 
-// result judges what the probe saw last.
-func (c *check) result() Result {
+// buildResult judges what the probe saw last.
+func (c *check) buildResult() Result {
 	r := c.Result
-	if c.runs() {
-		r.Verdict, r.Reason = c.judge()
+	if c.isRunnable() {
+		r.Verdict, r.Reason = c.evaluate()
 	}
-	if c.spreads && r.Verdict == Failed {
-		r.Verdict, r.Reason = Skipped, whyNotSpread(r)
+	if c.isDSR && r.Verdict == Failed {
+		r.Verdict, r.Reason = Skipped, dsrFailureReason(r)
 	}
 	return r
 }
 
-func (c *check) judge() (Verdict, string) {
+func (c *check) evaluate() (Verdict, string) {
 	lost := c.Outcome == TimedOut || c.Outcome == Refused || c.Outcome == Unreachable
 	switch {
-	case c.Outcome == Errored && c.open == "":
+	case c.Outcome == Errored && c.inconclusiveReason == "":
 		return Failed, c.detail
-	case c.open != "":
-		return Inconclusive, c.open
+	case c.inconclusiveReason != "":
+		return Inconclusive, c.inconclusiveReason
 	case slices.Contains(c.failures, c.Outcome):
 		return Passed, ""
-	case c.invented && c.Outcome == Unreachable:
+	case c.syntheticAddr && c.Outcome == Unreachable:
 		return Inconclusive, "the node has no route to the address"
 	case len(c.failures) > 0:
 		return Failed, "expected: " + string(c.failures[0])
-	case lost && c.direct != nil && c.direct.open != "" && c.direct.Outcome != Answered && c.source == anySource:
+	case lost && c.baseline != nil && c.baseline.inconclusiveReason != "" && c.baseline.Outcome != Answered && c.source == sourceRuleAny:
 		return Inconclusive, "the endpoint cannot be reached without a Service either; is there a firewall?"
 	case lost:
 		return Failed, "expected an answer"
@@ -110,16 +110,16 @@ func (c *check) judge() (Verdict, string) {
 	case c.Outcome == WrongAnswer:
 		return Failed, c.detail + "; expected " + strings.Join(c.answers, " and ")
 	}
-	return c.judgeSource()
+	return c.evaluateSource()
 }
 
-func (c *check) judgeSource() (Verdict, string) {
+func (c *check) evaluateSource() (Verdict, string) {
 	switch {
-	case c.source == masqueradedSource && c.Source == SourceClient:
+	case c.source == sourceRuleMasqueraded && c.Source == SourceClient:
 		return Failed, "the backend saw the client's address; expected that of a node"
-	case c.source != keptSource || c.Source == SourceClient:
-	case c.direct != nil && c.direct.SourceAddress == c.SourceAddress: // a router on the way translates it
-	case c.pod == "" && c.Source == SourceOther && (c.direct == nil || c.direct.Outcome != Answered):
+	case c.source != sourceRulePreserved || c.Source == SourceClient:
+	case c.baseline != nil && c.baseline.SourceAddress == c.SourceAddress: // a router on the way translates it
+	case c.pod == "" && c.Source == SourceOther && (c.baseline == nil || c.baseline.Outcome != Answered):
 		return Inconclusive, "the backend saw " + c.SourceAddress + ", which may be a router's address or a node's"
 	default:
 		return Failed, "the backend saw " + c.SourceAddress + "; expected the client's address"
@@ -127,10 +127,10 @@ func (c *check) judgeSource() (Verdict, string) {
 	return Passed, ""
 }
 
-// split separates the probes whose answers show that the proxies know all Services and endpoints.
-func split(all []*check) (first, later []*check) {
-	for _, c := range all {
-		if c.Kind == kindNetwork || (c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.open == "") {
+// splitByPhase separates the probes whose answers show that the proxies know all Services and endpoints.
+func splitByPhase(checks []*check) (first, later []*check) {
+	for _, c := range checks {
+		if c.Kind == kindNetwork || (c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.inconclusiveReason == "") {
 			first = append(first, c)
 		} else {
 			later = append(later, c)
@@ -144,66 +144,66 @@ const probeTimeout = 2500 * time.Millisecond
 
 // runner repeats probes until they give the expected result.
 type runner struct {
-	observe func(ctx context.Context, pod string, q probe.Request) ([]probe.Observation, error)
-	layout  *layout
-	settle  time.Duration
-	say     func(format string, args ...any)
-	end     time.Time // of the repetitions
-	failed  bool      // in an earlier settleAll
+	observe       func(ctx context.Context, pod string, q probe.Request) ([]probe.Observation, error)
+	layout        *layout
+	settleTimeout time.Duration
+	logf          func(format string, args ...any)
+	retryDeadline time.Time // of the repetitions
+	hasFailed     bool      // in an earlier runUntilSettled
 }
 
-func (r *runner) settleAll(ctx context.Context, checks []*check) {
-	if !r.failed { // a broken cluster costs the time only once
-		r.end = time.Now().Add(r.settle)
+func (r *runner) runUntilSettled(ctx context.Context, checks []*check) {
+	if !r.hasFailed { // a broken cluster costs the time only once
+		r.retryDeadline = time.Now().Add(r.settleTimeout)
 	}
 	defer func() {
-		r.failed = r.failed || slices.ContainsFunc(checks, func(c *check) bool { return c.result().Verdict == Failed })
+		r.hasFailed = r.hasFailed || slices.ContainsFunc(checks, func(c *check) bool { return c.buildResult().Verdict == Failed })
 	}()
 
-	pending := slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !c.runs() })
-	for said := false; len(pending) > 0; {
-		r.attempt(ctx, pending)
-		pending = slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !r.repeats(c) })
-		if len(pending) > 0 && !said && pending[0].Attempts > 1 {
-			said = true
-			r.say("repeating %s, such as: %s", plural.Count(len(pending), "probe"), pending[0].result())
+	pending := slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !c.isRunnable() })
+	for logged := false; len(pending) > 0; {
+		r.runOnce(ctx, pending)
+		pending = slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !r.shouldRetry(c) })
+		if len(pending) > 0 && !logged && pending[0].Attempts > 1 {
+			logged = true
+			r.logf("repeating %s, such as: %s", plural.Count(len(pending), "probe"), pending[0].buildResult())
 		}
-		if len(pending) > 0 && wake.Sleep(ctx, 2*pollEvery) != nil {
+		if len(pending) > 0 && wake.Sleep(ctx, 2*pollInterval) != nil {
 			return
 		}
 	}
 }
 
-// repeats reports whether a probe gets another attempt. One lost packet never decides.
-func (r *runner) repeats(c *check) bool {
-	if !c.runs() || (c.spreads && c.Attempts >= directAttempts) {
+// shouldRetry reports whether a probe gets another attempt. One lost packet never decides.
+func (r *runner) shouldRetry(c *check) bool {
+	if !c.isRunnable() || (c.isDSR && c.Attempts >= maxDSRAttempts) {
 		return false
 	}
-	verdict, _ := c.judge()
-	return (verdict == Failed && (c.Attempts < 2 || time.Now().Before(r.end))) ||
+	verdict, _ := c.evaluate()
+	return (verdict == Failed && (c.Attempts < 2 || time.Now().Before(r.retryDeadline))) ||
 		(verdict == Inconclusive && c.Outcome != Answered && c.Attempts < 2)
 }
 
-// attempt runs the probes of all clients at the same time.
-func (r *runner) attempt(ctx context.Context, checks []*check) {
+// runOnce runs the probes of all clients at the same time.
+func (r *runner) runOnce(ctx context.Context, checks []*check) {
 	byPod := map[string][]*check{}
 	for _, c := range checks {
 		byPod[c.pod] = append(byPod[c.pod], c)
 	}
 
 	var wg sync.WaitGroup
-	for pod, own := range byPod {
+	for pod, podChecks := range byPod {
 		wg.Go(func() {
-			q := probe.Request{Timeout: probeTimeout}
-			for _, c := range own {
-				q.Probes = append(q.Probes, c.probe)
+			req := probe.Request{Timeout: probeTimeout}
+			for _, c := range podChecks {
+				req.Probes = append(req.Probes, c.probe)
 			}
-			seen, err := r.observe(ctx, pod, q)
-			for i, c := range own {
+			observations, err := r.observe(ctx, pod, req)
+			for i, c := range podChecks {
 				if err != nil {
-					c.record(probe.Observation{Failure: probe.Errored, Error: err.Error()}, r.layout)
+					c.recordObservation(probe.Observation{Failure: probe.Errored, Error: err.Error()}, r.layout)
 				} else {
-					c.record(seen[i], r.layout)
+					c.recordObservation(observations[i], r.layout)
 				}
 			}
 		})

@@ -16,9 +16,9 @@ var (
 	tunnelAddr = netip.MustParseAddr("10.244.0.0")
 	routerAddr = netip.MustParseAddr("192.168.50.1")
 
-	oneSite = &site{name: "n1", status: []netip.Addr{nodeAddr},
-		links: []probe.InterfaceAddr{{Name: "vxlan", Address: tunnelAddr}}}
-	oneNode = &layout{sites: []*site{oneSite}}
+	oneSite = &testNode{name: "n1", statusAddrs: []netip.Addr{nodeAddr},
+		interfaceAddrs: []probe.InterfaceAddr{{Name: "vxlan", Address: tunnelAddr}}}
+	oneNode = &layout{nodes: []*testNode{oneSite}}
 )
 
 func answered(source netip.Addr, pods ...string) probe.Observation {
@@ -27,52 +27,55 @@ func answered(source netip.Addr, pods ...string) probe.Observation {
 
 func recorded(e expectation, o probe.Observation) *check {
 	c := &check{expectation: e}
-	c.record(o, oneNode)
+	c.recordObservation(o, oneNode)
 	return c
 }
 
 func TestVerdicts(t *testing.T) {
 	timedOut, refused := probe.Observation{Failure: probe.TimedOut}, probe.Observation{Failure: probe.Refused}
-	kept, masqueraded := from(oneSite, backendPod, keptSource), from(oneSite, backendPod, masqueradedSource)
+	kept, masqueraded := expectAnswerFrom(oneSite, backendPod, sourceRulePreserved),
+		expectAnswerFrom(oneSite, backendPod, sourceRuleMasqueraded)
 	beside := func(e expectation, direct probe.Observation) expectation {
-		e.direct = recorded(expectation{answers: e.answers, open: "firewall"}, direct)
+		e.baseline = recorded(expectation{answers: e.answers, inconclusiveReason: "firewall"}, direct)
 		return e
 	}
 	direct := answered(podAddr, "backend-0")
 	viaTunnel, viaRouter := answered(tunnelAddr, "backend-0"), answered(routerAddr, "backend-0")
-	two := expectation{answers: []string{"a", "b"}, source: changingSource}
-	spread := expectation{answers: two.answers, source: keptSource, spreads: true}
-	sticky := expectation{answers: two.answers, oneOf: true, source: changingSource}
+	two := expectation{answers: []string{"a", "b"}, source: sourceRuleVariable}
+	spread := expectation{answers: two.answers, source: sourceRulePreserved, isDSR: true}
+	sticky := expectation{answers: two.answers, oneOf: true, source: sourceRuleVariable}
 	for name, c := range map[string]struct {
 		expectation
 		seen    probe.Observation
 		verdict Verdict
 		words   string
 	}{
-		"kept":                {kept, direct, Passed, "answered, source: client"},
-		"not kept":            {beside(kept, direct), viaTunnel, Failed, "answered, source: node link"},
-		"behind a router":     {beside(kept, viaRouter), viaRouter, Passed, "answered, source: other"},
-		"an unknown source":   {beside(kept, direct), viaRouter, Failed, "answered, source: other"},
-		"masqueraded":         {masqueraded, answered(nodeAddr, "backend-0"), Passed, "answered, source: node"},
-		"not masqueraded":     {masqueraded, direct, Failed, "answered, source: client"},
-		"another backend":     {kept, answered(podAddr, "backend-1"), Failed, "wrong answer"},
-		"lost":                {beside(from(oneSite, backendPod, anySource), direct), timedOut, Failed, "timed out"},
-		"behind a firewall":   {beside(from(oneSite, backendPod, anySource), timedOut), timedOut, Inconclusive, "timed out"},
+		"kept":              {kept, direct, Passed, "answered, source: client"},
+		"not kept":          {beside(kept, direct), viaTunnel, Failed, "answered, source: node link"},
+		"behind a router":   {beside(kept, viaRouter), viaRouter, Passed, "answered, source: other"},
+		"an unknown source": {beside(kept, direct), viaRouter, Failed, "answered, source: other"},
+		"masqueraded":       {masqueraded, answered(nodeAddr, "backend-0"), Passed, "answered, source: node"},
+		"not masqueraded":   {masqueraded, direct, Failed, "answered, source: client"},
+		"another backend":   {kept, answered(podAddr, "backend-1"), Failed, "wrong answer"},
+		"lost": {beside(expectAnswerFrom(oneSite, backendPod, sourceRuleAny), direct),
+			timedOut, Failed, "timed out"},
+		"behind a firewall": {beside(expectAnswerFrom(oneSite, backendPod, sourceRuleAny), timedOut),
+			timedOut, Inconclusive, "timed out"},
 		"lost after a while":  {two, probe.Observation{Answers: two.answers, Failure: probe.TimedOut}, Failed, "timed out"},
 		"direct return":       {spread, answered(podAddr, "a", "b"), Passed, "answered, source: client"},
 		"plain Local":         {spread, answered(podAddr, "a"), Skipped, "skipped"},
 		"filtered replies":    {spread, timedOut, Skipped, "skipped"},
-		"rejected":            {rejected(), refused, Passed, "refused"},
-		"dropped, not reject": {rejected(), timedOut, Failed, "timed out"},
-		"dropped":             {dropped(), timedOut, Passed, "timed out"},
-		"not dropped":         {dropped(), direct, Failed, "wrong answer"},
-		"could not start":     {dropped(), probe.Observation{Failure: probe.Errored}, Failed, "error"},
+		"rejected":            {expectRejected(), refused, Passed, "refused"},
+		"dropped, not reject": {expectRejected(), timedOut, Failed, "timed out"},
+		"dropped":             {expectDropped(), timedOut, Passed, "timed out"},
+		"not dropped":         {expectDropped(), direct, Failed, "wrong answer"},
+		"could not start":     {expectDropped(), probe.Observation{Failure: probe.Errored}, Failed, "error"},
 		"spread":              {two, answered(podAddr, "a", "b"), Passed, "answered"},
 		"not spread":          {two, answered(podAddr, "a"), Failed, "wrong answer"},
 		"sticky":              {sticky, answered(podAddr, "b"), Passed, "answered"},
 		"not sticky":          {sticky, answered(podAddr, "a", "b"), Failed, "wrong answer"},
 	} {
-		if r := recorded(c.expectation, c.seen).result(); r.Verdict != c.verdict || r.OutcomeText() != c.words {
+		if r := recorded(c.expectation, c.seen).buildResult(); r.Verdict != c.verdict || r.OutcomeText() != c.words {
 			t.Errorf("%s: %s, %s; want %s, %s", name, r.Verdict, r, c.verdict, c.words)
 		}
 	}
@@ -80,18 +83,18 @@ func TestVerdicts(t *testing.T) {
 
 func TestOnlyFailuresAreRepeatedAndNotForEver(t *testing.T) {
 	for settle, want := range map[time.Duration]Verdict{time.Hour: Passed, -time.Second: Failed} {
-		good := &check{pod: "good", expectation: from(oneSite, backendPod, anySource)}
+		good := &check{pod: "good", expectation: expectAnswerFrom(oneSite, backendPod, sourceRuleAny)}
 		late := &check{pod: "late", expectation: good.expectation}
-		r := runner{layout: oneNode, settle: settle, say: t.Logf,
+		r := runner{layout: oneNode, settleTimeout: settle, logf: t.Logf,
 			observe: func(_ context.Context, pod string, _ probe.Request) ([]probe.Observation, error) {
 				if pod == "late" && late.Attempts < 2 {
 					return []probe.Observation{{Failure: probe.Refused}}, nil
 				}
 				return []probe.Observation{answered(podAddr, "backend-0")}, nil
 			}}
-		r.settleAll(t.Context(), []*check{good, late})
-		if good.Attempts != 1 || late.result().Verdict != want {
-			t.Errorf("with %v to settle: %d attempts, and %s", settle, good.Attempts, late.result())
+		r.runUntilSettled(t.Context(), []*check{good, late})
+		if good.Attempts != 1 || late.buildResult().Verdict != want {
+			t.Errorf("with %v to settle: %d attempts, and %s", settle, good.Attempts, late.buildResult())
 		}
 	}
 }

@@ -26,7 +26,7 @@ const (
 	// MaxNodes bounds the nodes of a run. Each takes three pods and four node ports.
 	MaxNodes = 16
 	// The sample is taken from the first pages of Nodes, so a large cluster costs no more than a small one.
-	nodesPerPage, mostPages = 50, 10
+	nodesPerPage, maxNodePages = 50, 10
 )
 
 // chooseNodes returns the named nodes, and adds others until there are two. It prefers nodes for ordinary pods.
@@ -41,15 +41,15 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 		if err != nil {
 			return nil, fmt.Errorf("read the node %s: %w", name, err)
 		}
-		if why := unfit(n); why != "" {
+		if why := unusableReason(n); why != "" {
 			return nil, fmt.Errorf("the node %s %s; choose another one", name, why)
 		}
 		chosen = append(chosen, *n)
 	}
 
-	var reserved []corev1.Node
+	var tainted []corev1.Node
 	options := metav1.ListOptions{Limit: nodesPerPage}
-	for page := 0; len(chosen) < 2 && page < mostPages && (page == 0 || options.Continue != ""); page++ {
+	for page := 0; len(chosen) < 2 && page < maxNodePages && (page == 0 || options.Continue != ""); page++ {
 		list, err := api.CoreV1().Nodes().List(ctx, options)
 		if err != nil {
 			return nil, fmt.Errorf("list the nodes: %w", err)
@@ -58,16 +58,16 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 		options.Continue = list.Continue
 		for _, n := range list.Items {
 			switch {
-			case len(chosen) == 2 || unfit(&n) != "" || slices.Contains(names, n.Name):
+			case len(chosen) == 2 || unusableReason(&n) != "" || slices.Contains(names, n.Name):
 			case n.Spec.Unschedulable || len(n.Spec.Taints) > 0:
-				reserved = append(reserved, n)
+				tainted = append(tainted, n)
 			default:
 				chosen = append(chosen, n)
 			}
 		}
 	}
 
-	chosen = append(chosen, reserved[:min(len(reserved), max(2-len(chosen), 0))]...)
+	chosen = append(chosen, tainted[:min(len(tainted), max(2-len(chosen), 0))]...)
 	if len(chosen) == 0 {
 		return nil, errors.New("found no Linux node that is Ready; see `kubectl get nodes`, or name one with --node")
 	}
@@ -76,8 +76,8 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 	return chosen, nil
 }
 
-// unfit says why a node cannot run the pods, or nothing.
-func unfit(n *corev1.Node) string {
+// unusableReason says why a node cannot run the pods, or nothing.
+func unusableReason(n *corev1.Node) string {
 	if cmp.Or(n.Labels[corev1.LabelOSStable], "linux") != "linux" {
 		return "does not run Linux"
 	}
@@ -196,25 +196,25 @@ func readProxySettings(ctx context.Context, api kubernetes.Interface) proxySetti
 	return proxySettings{}
 }
 
-// readAgent adds the settings that the ConfigMap of the agents in a namespace has.
-func (p *proxySettings) readAgent(ctx context.Context, api kubernetes.Interface, namespace string) {
+// mergeAgentSettings adds the settings that the ConfigMap of the agents in a namespace has.
+func (p *proxySettings) mergeAgentSettings(ctx context.Context, api kubernetes.Interface, namespace string) {
 	m, err := api.CoreV1().ConfigMaps(namespace).Get(ctx, "minato-agent", metav1.GetOptions{})
 	if err != nil {
 		return
 	}
 
-	var own struct {
+	var agent struct {
 		MasqueradeAll     bool            `json:"masquerade-all"`
 		NodePortAddresses json.RawMessage `json:"nodeport-addresses"` // a list, or a text with commas
 	}
 
-	if yaml.Unmarshal([]byte(m.Data["agent.yaml"]), &own) != nil {
+	if yaml.Unmarshal([]byte(m.Data["agent.yaml"]), &agent) != nil {
 		return // the agents report it
 	}
 
 	// kube-proxy may still run beside the agent, so either of them may masquerade.
-	p.MasqueradeAll = p.MasqueradeAll || own.MasqueradeAll
-	if ranges := strings.FieldsFunc(string(own.NodePortAddresses), func(r rune) bool {
+	p.MasqueradeAll = p.MasqueradeAll || agent.MasqueradeAll
+	if ranges := strings.FieldsFunc(string(agent.NodePortAddresses), func(r rune) bool {
 		return strings.ContainsRune(`[]", `, r)
 	}); len(ranges) > 0 {
 		p.NodePortAddresses = ranges
@@ -224,18 +224,18 @@ func (p *proxySettings) readAgent(ctx context.Context, api kubernetes.Interface,
 // detectsPods reports whether the proxy can tell the pods of a family from clients outside.
 func (p proxySettings) detectsPods(f family) bool {
 	return !p.found || cmp.Or(p.DetectLocalMode, "ClusterCIDR") != "ClusterCIDR" ||
-		len(f.ranges(strings.Split(p.ClusterCIDR, ","))) > 0
+		len(f.parsePrefixes(strings.Split(p.ClusterCIDR, ","))) > 0
 }
 
 // servesNodePorts reports whether the ranges of nodePortAddresses allow an address.
 func (p proxySettings) servesNodePorts(a netip.Addr) bool {
-	ranges := familyOf(a).ranges(p.NodePortAddresses)
+	ranges := familyOf(a).parsePrefixes(p.NodePortAddresses)
 	return len(ranges) == 0 || slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(a) })
 }
 
-// whyNoLoadBalancers says why the cluster is not asked for real load balancers, or nothing.
-func whyNoLoadBalancers(ctx context.Context, api kubernetes.Interface, cfg Config, nodes []corev1.Node) string {
-	const ask = "; ask for them with --load-balancers=yes"
+// loadBalancerSkipReason says why the cluster is not asked for real load balancers, or nothing.
+func loadBalancerSkipReason(ctx context.Context, api kubernetes.Interface, cfg Config, nodes []corev1.Node) string {
+	const hint = "; ask for them with --load-balancers=yes"
 	switch {
 	case cfg.LoadBalancers == LoadBalancersNo:
 		return "real load balancers were turned off"
@@ -245,14 +245,14 @@ func whyNoLoadBalancers(ctx context.Context, api kubernetes.Interface, cfg Confi
 		return n.Spec.ProviderID != "" && !strings.HasPrefix(n.Spec.ProviderID, "k3s:") &&
 			!strings.HasPrefix(n.Spec.ProviderID, "kind:")
 	}):
-		return "real load balancers may cost money in a cloud" + ask
+		return "real load balancers may cost money in a cloud" + hint
 	}
 
 	var pools metav1.PartialObjectMetadataList
 	body, err := api.Discovery().RESTClient().Get().AbsPath("/apis/metallb.io/v1beta1/ipaddresspools").
 		Param("limit", "1").SetHeader("Accept", "application/json").DoRaw(ctx)
 	if err != nil || json.Unmarshal(body, &pools) != nil || len(pools.Items) == 0 {
-		return "found no IPAddressPool for real load balancers" + ask
+		return "found no IPAddressPool for real load balancers" + hint
 	}
 	return ""
 }

@@ -120,7 +120,7 @@ func TestNoLoadBalancerOfACloudUnasked(t *testing.T) {
 			return &metav1.PartialObjectMetadataList{Items: make([]metav1.PartialObjectMetadata, c.pools)}
 		})
 		nodes := []corev1.Node{{Spec: corev1.NodeSpec{ProviderID: c.provider}}}
-		if why := whyNoLoadBalancers(t.Context(), api, Config{LoadBalancers: c.choice}, nodes); (why == "") != c.want {
+		if why := loadBalancerSkipReason(t.Context(), api, Config{LoadBalancers: c.choice}, nodes); (why == "") != c.want {
 			t.Errorf("%+v: %q", c, why)
 		}
 	}
@@ -147,7 +147,7 @@ func TestSettingsOfTheAgentAreRead(t *testing.T) {
 			return &corev1.ConfigMap{Data: map[string]string{"agent.yaml": "masquerade-all: yes\nnodeport-addresses: " + ranges}}
 		})
 		var p proxySettings
-		p.readAgent(t.Context(), api, "minato-system")
+		p.mergeAgentSettings(t.Context(), api, "minato-system")
 		if !p.MasqueradeAll || p.servesNodePorts(nodeAddr) || !p.servesNodePorts(netip.MustParseAddr("192.168.60.11")) {
 			t.Errorf("%s gives %+v", ranges, p)
 		}

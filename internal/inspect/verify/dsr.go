@@ -11,53 +11,53 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// directAttempts leaves the nodes time to program a new Service. A fallback must not cost all of Config.SettleTimeout.
-const directAttempts = 4
+// maxDSRAttempts leaves the nodes time to program a new Service. A fallback must not cost all of Config.SettleTimeout.
+const maxDSRAttempts = 4
 
-// createDirect adds a load balancer with direct server return, if minato has served the others. So it never costs
+// createDSRService adds a load balancer with direct server return, if minato has served the others. So it never costs
 // money, and never takes an address that they need.
-func (s *Session) createDirect(ctx context.Context) error {
+func (s *Session) createDSRService(ctx context.Context) error {
 	l := &s.layout
 	local := l.services[localBalancerService]
-	if !s.cfg.DSR || len(l.sites) < 2 || local == nil ||
+	if !s.cfg.DSR || len(l.nodes) < 2 || local == nil ||
 		source.ConvertService(local).LoadBalancer.StatusAuthor != model.AuthorMinato {
 		return nil
 	}
 
-	svc := newService(directService, corev1.ServiceTypeLoadBalancer, 80, map[string]string{sharedLabel: "true"})
+	svc := newService(dsrService, corev1.ServiceTypeLoadBalancer, 80, map[string]string{sharedLabel: "true"})
 	svc.Annotations = map[string]string{model.DSRAnnotation: "true"}
 	svc.Spec.Ports = svc.Spec.Ports[:1]
 	svc.Spec.LoadBalancerClass = local.Spec.LoadBalancerClass
 	svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
-	if err := s.create(ctx, svc); err != nil {
+	if err := s.createEachService(ctx, svc); err != nil {
 		return err
 	}
 
-	for start := time.Now(); wake.Sleep(ctx, pollEvery) == nil; {
-		if done, _, err := s.readAddresses(ctx); done || err != nil || time.Since(start) > optionalAddressLimit {
+	for start := time.Now(); wake.Sleep(ctx, pollInterval) == nil; {
+		if done, _, err := s.readAddresses(ctx); done || err != nil || time.Since(start) > optionalAddressTimeout {
 			return err
 		}
 	}
 	return ctx.Err()
 }
 
-// directReturn expects answers from the pods of two nodes, and that they see the client's address.
-func (p *planner) directReturn() {
-	if p.services[directService] == nil {
+// addDSRCheck expects answers from the pods of two nodes, and that they see the client's address.
+func (p *planner) addDSRCheck() {
+	if p.services[dsrService] == nil {
 		return
 	}
 	e := expectation{
-		answers: p.sharedPods(),
-		source:  keptSource,
-		spreads: true,
-		direct:  p.find(kindNetwork, "node "+p.balanced().name),
+		answers:  p.sharedPods(),
+		source:   sourceRulePreserved,
+		isDSR:    true,
+		baseline: p.findCheck(kindNetwork, "node "+p.balancerNode().name),
 	}
-	p.add(kindLoadBalancer, "real load balancer, direct server return", tcp, p.balancer(directService), e).
+	p.addCheck(kindLoadBalancer, "real load balancer, direct server return", tcp, p.loadBalancerTarget(dsrService), e).
 		probe.Count = manyConnections
 }
 
-// whyNotSpread explains a failed probe of direct server return.
-func whyNotSpread(r Result) string {
+// dsrFailureReason explains a failed probe of direct server return.
+func dsrFailureReason(r Result) string {
 	switch r.Outcome {
 	case WrongAnswer:
 		return "not checked: only one node answers, as with plain Local; for a Service with the annotation, " +

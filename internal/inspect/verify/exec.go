@@ -12,13 +12,13 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-const execLimit = 30 * time.Second
+const execTimeout = 30 * time.Second
 
-// observe carries out probes in a pod, or from outside if pod is empty.
-func (s *Session) observe(ctx context.Context, pod string, q probe.Request) ([]probe.Observation, error) {
+// runProbes carries out probes in a pod, or from outside if pod is empty.
+func (s *Session) runProbes(ctx context.Context, pod string, q probe.Request) ([]probe.Observation, error) {
 	s.restoreAddresses(ctx)
 	if pod != "" {
-		r, err := s.exec(ctx, pod, q)
+		r, err := s.execProbeClient(ctx, pod, q)
 		return r.Observations, err
 	}
 	dial := s.cfg.DialExternal
@@ -28,9 +28,9 @@ func (s *Session) observe(ctx context.Context, pod string, q probe.Request) ([]p
 	return probe.Observe(ctx, dial, q.Probes, q.Timeout), nil
 }
 
-// exec runs the probe client in a pod.
-func (s *Session) exec(ctx context.Context, pod string, q probe.Request) (r probe.Response, err error) {
-	ctx, cancel := context.WithTimeout(ctx, execLimit)
+// execProbeClient runs the probe client in a pod.
+func (s *Session) execProbeClient(ctx context.Context, pod string, q probe.Request) (r probe.Response, err error) {
+	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()
 
 	in, err := json.Marshal(q)
@@ -44,7 +44,7 @@ func (s *Session) exec(ctx context.Context, pod string, q probe.Request) (r prob
 		Namespace: s.layout.namespace,
 		Pod:       pod,
 		Container: "probe",
-		Argv:      []string{program, "--probe-client"},
+		Argv:      []string{agentBinary, "--probe-client"},
 	}.Output(ctx, in, math.MaxInt)
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &r)

@@ -15,23 +15,23 @@ type layout struct {
 	namespace          string
 	nameserver, domain string
 	proxy              proxySettings
-	sites              []*site
+	nodes              []*testNode
 	services           map[string]*corev1.Service
-	missing            map[string]string // why a pod or a Service is not there, or has a simpler type, by its name
-	balancersAsked     bool              // a load balancer without an address is a failure
+	missingReasons     map[string]string // why a pod or a Service is not there, or has a simpler type, by its name
+	balancersRequired  bool              // a load balancer without an address is a failure
 	ingressClass       string
 	ingressAddresses   []string
 	fresh              bool // no probe has run since the survey
 }
 
-// site is a node with its three pods. Each pod is the only endpoint of some Services.
-type site struct {
-	index                 int
-	name                  string
-	client, backend, host []netip.Addr // of the pods
-	status                []netip.Addr // of the Node, the internal ones first
-	links                 []probe.InterfaceAddr
-	extra                 []netip.Addr // from Config.ExtraNodeAddresses
+// testNode is a node with its three pods. Each pod is the only endpoint of some Services.
+type testNode struct {
+	index                          int
+	name                           string
+	clientIPs, backendIPs, hostIPs []netip.Addr // of the pods
+	statusAddrs                    []netip.Addr // of the Node, the internal ones first
+	interfaceAddrs                 []probe.InterfaceAddr
+	extraAddrs                     []netip.Addr // from Config.ExtraNodeAddresses
 }
 
 // The pods of a site.
@@ -60,75 +60,75 @@ const (
 	aliasService         = "alias"
 	balancerService      = "balancer"
 	localBalancerService = "balancer-local"
-	directService        = "balancer-direct"
+	dsrService           = "balancer-direct"
 	// hostPortService reserves a node port for UDP. The host pods listen on the same number for TCP: no other Service
 	// can get it, and firewalls have that range open.
 	hostPortService = "host-port"
 	ingressName     = "ingress"
 )
 
-// object returns the name of one of the site's pods or Services.
-func (s *site) object(kind string) string { return fmt.Sprintf("%s-%d", kind, s.index) }
+// objectName returns the name of one of the site's pods or Services.
+func (s *testNode) objectName(kind string) string { return fmt.Sprintf("%s-%d", kind, s.index) }
 
-func (l *layout) nodes() (names []string) {
-	for _, s := range l.sites {
+func (l *layout) nodeNames() (names []string) {
+	for _, s := range l.nodes {
 		names = append(names, s.name)
 	}
 	return names
 }
 
-// near returns the sites whose endpoints a site probes: itself and the next one.
-func (l *layout) near(s *site) []*site {
-	return slices.Compact([]*site{s, l.sites[(s.index+1)%len(l.sites)]})
+// selfAndNext returns the sites whose endpoints a site probes: itself and the next one.
+func (l *layout) selfAndNext(s *testNode) []*testNode {
+	return slices.Compact([]*testNode{s, l.nodes[(s.index+1)%len(l.nodes)]})
 }
 
-// shared returns the two endpoints of the shared Services, by the names of the pods.
-func (l *layout) shared() map[string][]netip.Addr {
-	a, b := l.sites[0], l.sites[1%len(l.sites)]
+// sharedEndpoints returns the two endpoints of the shared Services, by the names of the pods.
+func (l *layout) sharedEndpoints() map[string][]netip.Addr {
+	a, b := l.nodes[0], l.nodes[1%len(l.nodes)]
 	if a == b {
-		return map[string][]netip.Addr{a.object(backendPod): a.backend, a.object(clientPod): a.client}
+		return map[string][]netip.Addr{a.objectName(backendPod): a.backendIPs, a.objectName(clientPod): a.clientIPs}
 	}
-	return map[string][]netip.Addr{a.object(backendPod): a.backend, b.object(backendPod): b.backend}
+	return map[string][]netip.Addr{a.objectName(backendPod): a.backendIPs, b.objectName(backendPod): b.backendIPs}
 }
 
-// families returns the IP families that the cluster gives to a Service.
-func (l *layout) families() (all []family) {
-	for _, a := range addresses(l.services[spreadService].Spec.ClusterIPs) {
-		all = append(all, familyOf(a))
+// ipFamilies returns the IP families that the cluster gives to a Service.
+func (l *layout) ipFamilies() (families []family) {
+	for _, a := range parseAddrs(l.services[spreadService].Spec.ClusterIPs) {
+		families = append(families, familyOf(a))
 	}
-	return all
+	return families
 }
 
-// podAddresses returns a text that changes when a pod gets another address.
-func (l *layout) podAddresses() (text string) {
-	for _, s := range l.sites {
-		text += fmt.Sprint(s.client, s.backend, s.host)
+// podAddressFingerprint returns a text that changes when a pod gets another address.
+func (l *layout) podAddressFingerprint() (text string) {
+	for _, s := range l.nodes {
+		text += fmt.Sprint(s.clientIPs, s.backendIPs, s.hostIPs)
 	}
 	return text
 }
 
-// entrances returns the addresses of a node at which it must serve NodePorts, the primary one first.
-func (l *layout) entrances(s *site, f family) []netip.Addr {
-	all := slices.Clone(s.status)
-	if len(f.ranges(l.proxy.NodePortAddresses)) > 0 {
-		for _, link := range s.links {
-			if !slices.Contains(all, link.Address) {
-				all = append(all, link.Address)
+// nodePortAddrs returns the addresses of a node at which it must serve NodePorts, the primary one first.
+func (l *layout) nodePortAddrs(s *testNode, f family) []netip.Addr {
+	addrs := slices.Clone(s.statusAddrs)
+	if len(f.parsePrefixes(l.proxy.NodePortAddresses)) > 0 {
+		for _, link := range s.interfaceAddrs {
+			if !slices.Contains(addrs, link.Address) {
+				addrs = append(addrs, link.Address)
 			}
 		}
 	}
-	return slices.DeleteFunc(all, func(a netip.Addr) bool { return familyOf(a) != f || !l.proxy.servesNodePorts(a) })
+	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return familyOf(a) != f || !l.proxy.servesNodePorts(a) })
 }
 
-// classify says whose address a backend saw.
-func (l *layout) classify(o probe.Observation) Source {
+// classifySource says whose address a backend saw.
+func (l *layout) classifySource(o probe.Observation) Source {
 	switch {
 	case o.Source == o.Local:
 		return SourceClient
-	case slices.ContainsFunc(l.sites, func(s *site) bool { return slices.Contains(s.status, o.Source) }):
+	case slices.ContainsFunc(l.nodes, func(s *testNode) bool { return slices.Contains(s.statusAddrs, o.Source) }):
 		return SourceNode
-	case slices.ContainsFunc(l.sites, func(s *site) bool {
-		return slices.ContainsFunc(s.links, func(link probe.InterfaceAddr) bool { return link.Address == o.Source })
+	case slices.ContainsFunc(l.nodes, func(s *testNode) bool {
+		return slices.ContainsFunc(s.interfaceAddrs, func(link probe.InterfaceAddr) bool { return link.Address == o.Source })
 	}):
 		return SourceNodeInterface
 	}
@@ -150,9 +150,9 @@ func familyOf(a netip.Addr) family {
 	return ipv6
 }
 
-// first returns the first address of the family, or the zero address.
-func (f family) first(all []netip.Addr) netip.Addr {
-	for _, a := range all {
+// firstAddr returns the first address of the family, or the zero address.
+func (f family) firstAddr(addrs []netip.Addr) netip.Addr {
+	for _, a := range addrs {
 		if familyOf(a) == f {
 			return a
 		}
@@ -160,22 +160,22 @@ func (f family) first(all []netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// ranges returns those texts that are address ranges of the family.
-func (f family) ranges(texts []string) (all []netip.Prefix) {
+// parsePrefixes returns those texts that are address ranges of the family.
+func (f family) parsePrefixes(texts []string) (prefixes []netip.Prefix) {
 	for _, text := range texts {
 		if p, err := netip.ParsePrefix(text); err == nil && familyOf(p.Addr()) == f {
-			all = append(all, p)
+			prefixes = append(prefixes, p)
 		}
 	}
-	return all
+	return prefixes
 }
 
-// addresses returns those texts that are addresses.
-func addresses(texts []string) (all []netip.Addr) {
+// parseAddrs returns those texts that are addresses.
+func parseAddrs(texts []string) (addrs []netip.Addr) {
 	for _, text := range texts {
 		if a, err := netip.ParseAddr(text); err == nil {
-			all = append(all, a)
+			addrs = append(addrs, a)
 		}
 	}
-	return all
+	return addrs
 }

@@ -30,18 +30,18 @@ const (
 const (
 	tcp, udp = "tcp", "udp"
 	// With this many connections, a fair choice between two backends misses one in one of 2^31 runs.
-	manyConnections = 32
-	mostLinks       = 8 // addresses of a node, beside the primary one, whose NodePorts are probed
+	manyConnections   = 32
+	maxSecondaryAddrs = 8 // addresses of a node, beside the primary one, whose NodePorts are probed
 )
 
-// dropped is the result of policy Local without a local endpoint. IPVS refuses such connections.
-func dropped() expectation { return expectation{failures: []Outcome{TimedOut, Refused}} }
+// expectDropped is the result of policy Local without a local endpoint. IPVS refuses such connections.
+func expectDropped() expectation { return expectation{failures: []Outcome{TimedOut, Refused}} }
 
-func rejected() expectation { return expectation{failures: []Outcome{Refused}} }
+func expectRejected() expectation { return expectation{failures: []Outcome{Refused}} }
 
-// from expects an answer from one of a site's pods.
-func from(s *site, pod string, source sourceRule) expectation {
-	return expectation{answers: []string{s.object(pod)}, source: source}
+// expectAnswerFrom expects an answer from one of a site's pods.
+func expectAnswerFrom(s *testNode, pod string, source sourceRule) expectation {
+	return expectation{answers: []string{s.objectName(pod)}, source: source}
 }
 
 // planner plans the probes of one client in one IP family.
@@ -55,24 +55,24 @@ type planner struct {
 
 // target is the address of a probe, or the reason why there is none.
 type target struct {
-	host    string
-	port    int32
-	missing string
+	host       string
+	port       int32
+	skipReason string
 }
 
-func (p *planner) add(kind, to, network string, t target, e expectation) *check {
+func (p *planner) addCheck(kind, to, network string, t target, e expectation) *check {
 	if network == udp {
 		to += ", UDP"
 	}
 
 	c := &check{Result: Result{From: p.from, To: to + ", " + string(p.family), Kind: kind}, pod: p.pod, expectation: e}
 	for _, pod := range e.answers {
-		t.missing = cmp.Or(p.missing[pod], t.missing)
+		t.skipReason = cmp.Or(p.missingReasons[pod], t.skipReason)
 	}
 
-	if t.missing != "" {
+	if t.skipReason != "" {
 		c.Verdict = Skipped
-		c.Reason = t.missing
+		c.Reason = t.skipReason
 	} else {
 		c.Address = net.JoinHostPort(t.host, strconv.Itoa(int(t.port)))
 		c.probe = probe.Probe{Kind: probe.KindBackend, Network: network, Address: c.Address}
@@ -82,148 +82,148 @@ func (p *planner) add(kind, to, network string, t target, e expectation) *check 
 	return c
 }
 
-// at returns a port at the first of these addresses that has the planner's family.
-func (p *planner) at(addrs []netip.Addr, port int32, owner string) target {
-	a := p.family.first(addrs)
+// addrTarget returns a port at the first of these addresses that has the planner's family.
+func (p *planner) addrTarget(addrs []netip.Addr, port int32, owner string) target {
+	a := p.family.firstAddr(addrs)
 	if !a.IsValid() {
-		return target{missing: fmt.Sprintf("%s has no %s address", owner, p.family)}
+		return target{skipReason: fmt.Sprintf("%s has no %s address", owner, p.family)}
 	}
 	return target{host: a.String(), port: port}
 }
 
-// of returns a target of a Service, if the cluster has allowed the Service.
-func (p *planner) of(name string, find func(*corev1.Service) target) target {
+// serviceTarget returns a target of a Service, if the cluster has allowed the Service.
+func (p *planner) serviceTarget(name string, find func(*corev1.Service) target) target {
 	if svc := p.services[name]; svc != nil {
 		return find(svc)
 	}
-	return target{missing: p.missing[name]}
+	return target{skipReason: p.missingReasons[name]}
 }
 
 func (p *planner) clusterIP(name string) target {
-	return p.of(name, func(svc *corev1.Service) target {
-		return p.at(addresses(svc.Spec.ClusterIPs), svc.Spec.Ports[0].Port, "the Service")
+	return p.serviceTarget(name, func(svc *corev1.Service) target {
+		return p.addrTarget(parseAddrs(svc.Spec.ClusterIPs), svc.Spec.Ports[0].Port, "the Service")
 	})
 }
 
-func (p *planner) nodePort(name, network string, at []netip.Addr) target {
-	return p.of(name, func(svc *corev1.Service) target {
+func (p *planner) nodePort(name, network string, addrs []netip.Addr) target {
+	return p.serviceTarget(name, func(svc *corev1.Service) target {
 		i := slices.IndexFunc(svc.Spec.Ports, func(port corev1.ServicePort) bool { return port.Name == network })
 		if svc.Spec.Ports[i].NodePort == 0 {
-			return target{missing: p.missing[name]}
+			return target{skipReason: p.missingReasons[name]}
 		}
-		return p.at(at, svc.Spec.Ports[i].NodePort, "the node")
+		return p.addrTarget(addrs, svc.Spec.Ports[i].NodePort, "the node")
 	})
 }
 
-func (p *planner) balancer(name string) target {
-	return p.of(name, func(svc *corev1.Service) target {
-		if why := p.missing[name]; why != "" {
-			return target{missing: why}
+func (p *planner) loadBalancerTarget(name string) target {
+	return p.serviceTarget(name, func(svc *corev1.Service) target {
+		if why := p.missingReasons[name]; why != "" {
+			return target{skipReason: why}
 		}
 		var hosts []string
 		for _, in := range svc.Status.LoadBalancer.Ingress {
 			hosts = append(hosts, cmp.Or(in.IP, in.Hostname))
 		}
-		return p.published(hosts, svc.Spec.Ports[0].Port, "the load balancer")
+		return p.statusTarget(hosts, svc.Spec.Ports[0].Port, "the load balancer")
 	})
 }
 
-// published returns a port at an address or a name from the status of an object.
-func (p *planner) published(hosts []string, port int32, owner string) target {
-	if addrs := addresses(hosts); len(addrs) > 0 || len(hosts) == 0 {
-		return p.at(addrs, port, owner)
+// statusTarget returns a port at an address or a name from the status of an object.
+func (p *planner) statusTarget(hosts []string, port int32, owner string) target {
+	if addrs := parseAddrs(hosts); len(addrs) > 0 || len(hosts) == 0 {
+		return p.addrTarget(addrs, port, owner)
 	}
 	return target{host: hosts[0], port: port}
 }
 
-// toHost skips a probe if the site's pod in the host network is no endpoint in the planner's family.
-func (p *planner) toHost(s *site, t target) target {
-	t.missing = cmp.Or(t.missing, p.at(s.host, 0, "the node").missing)
+// requireHostEndpoint skips a probe if the site's pod in the host network is no endpoint in the planner's family.
+func (p *planner) requireHostEndpoint(s *testNode, t target) target {
+	t.skipReason = cmp.Or(t.skipReason, p.addrTarget(s.hostIPs, 0, "the node").skipReason)
 	return t
 }
 
-// direct adds the connection to a site's pod in the host network.
-func (p *planner) direct(s *site, at []netip.Addr) *check {
-	e := from(s, hostPod, anySource)
-	e.open = "a firewall may close the port"
-	return p.add(kindNetwork, "node "+s.name, tcp, p.at(at, p.hostPort(), "the node"), e)
+// addHostBaseline adds the connection to a site's pod in the host network.
+func (p *planner) addHostBaseline(s *testNode, addrs []netip.Addr) *check {
+	e := expectAnswerFrom(s, hostPod, sourceRuleAny)
+	e.inconclusiveReason = "a firewall may close the port"
+	return p.addCheck(kindNetwork, "node "+s.name, tcp, p.addrTarget(addrs, p.hostPort(), "the node"), e)
 }
 
-// nodePorts adds the probes of a node's ports that are the same for all clients. The endpoints are on s.
-func (p *planner) nodePorts(node *site, at []netip.Addr, s *site, source sourceRule, direct *check) {
+// addNodePortChecks adds the probes of a node's ports that are the same for all clients. The endpoints are on s.
+func (p *planner) addNodePortChecks(node *testNode, addrs []netip.Addr, s *testNode, source sourceRule, baseline *check) {
 	for _, network := range []string{tcp, udp} {
-		p.add(kindNodePort, fmt.Sprintf("NodePort at %s, endpoint on %s", node.name, s.name), network,
-			p.nodePort(s.object(clusterService), network, at), from(s, backendPod, source))
+		p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, endpoint on %s", node.name, s.name), network,
+			p.nodePort(s.objectName(clusterService), network, addrs), expectAnswerFrom(s, backendPod, source))
 	}
-	e := from(s, hostPod, anySource)
-	e.direct = direct
-	p.add(kindNodePort, fmt.Sprintf("NodePort at %s, hostNetwork endpoint on %s", node.name, s.name), tcp,
-		p.toHost(s, p.nodePort(s.object(hostService), tcp, at)), e)
+	e := expectAnswerFrom(s, hostPod, sourceRuleAny)
+	e.baseline = baseline
+	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, hostNetwork endpoint on %s", node.name, s.name), tcp,
+		p.requireHostEndpoint(s, p.nodePort(s.objectName(hostService), tcp, addrs)), e)
 }
 
-func (p *planner) localNodePort(node *site, at []netip.Addr, s *site, e expectation) {
-	e.answers = []string{s.object(backendPod)}
-	p.add(kindNodePort, fmt.Sprintf("NodePort at %s, policy Local, endpoint on %s", node.name, s.name), tcp,
-		p.nodePort(s.object(localService), tcp, at), e)
+func (p *planner) addLocalNodePortCheck(node *testNode, addrs []netip.Addr, s *testNode, e expectation) {
+	e.answers = []string{s.objectName(backendPod)}
+	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, policy Local, endpoint on %s", node.name, s.name), tcp,
+		p.nodePort(s.objectName(localService), tcp, addrs), e)
 }
 
-func (p *planner) emptyNodePort(node *site, at []netip.Addr) {
-	p.add(kindNodePort, fmt.Sprintf("NodePort at %s, no endpoints", node.name), tcp,
-		p.nodePort(emptyService, tcp, at), rejected())
+func (p *planner) addEmptyNodePortCheck(node *testNode, addrs []netip.Addr) {
+	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, no endpoints", node.name), tcp,
+		p.nodePort(emptyService, tcp, addrs), expectRejected())
 }
 
-// otherAddress adds a NodePort at an address that is not the node's primary one.
-func (p *planner) otherAddress(node *site, a netip.Addr, open string) {
-	s := p.near(node)[len(p.near(node))-1]
-	e := from(s, backendPod, anySource)
-	e.open = open
-	p.add(kindNodePort, fmt.Sprintf("NodePort at %s (%s), endpoint on %s", node.name, a, s.name), tcp,
-		p.nodePort(s.object(clusterService), tcp, []netip.Addr{a}), e)
+// addSecondaryAddrCheck adds a NodePort at an address that is not the node's primary one.
+func (p *planner) addSecondaryAddrCheck(node *testNode, a netip.Addr, inconclusiveReason string) {
+	s := p.selfAndNext(node)[len(p.selfAndNext(node))-1]
+	e := expectAnswerFrom(s, backendPod, sourceRuleAny)
+	e.inconclusiveReason = inconclusiveReason
+	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s (%s), endpoint on %s", node.name, a, s.name), tcp,
+		p.nodePort(s.objectName(clusterService), tcp, []netip.Addr{a}), e)
 }
 
 const dependsOnAddresses = "depends on --nodeport-addresses"
 
-func (p *planner) healthChecks(node *site, at []netip.Addr) {
-	for _, s := range p.near(node) {
+func (p *planner) addHealthChecks(node *testNode, addrs []netip.Addr) {
+	for _, s := range p.selfAndNext(node) {
 		status := map[bool]int{true: http.StatusOK, false: http.StatusServiceUnavailable}[s == node]
-		t := p.of(s.object(localService), func(svc *corev1.Service) target {
+		t := p.serviceTarget(s.objectName(localService), func(svc *corev1.Service) target {
 			if svc.Spec.HealthCheckNodePort == 0 {
-				return target{missing: p.missing[svc.Name]}
+				return target{skipReason: p.missingReasons[svc.Name]}
 			}
-			return p.at(at, svc.Spec.HealthCheckNodePort, "the node")
+			return p.addrTarget(addrs, svc.Spec.HealthCheckNodePort, "the node")
 		})
 		e := expectation{answers: []string{probe.StatusAnswer(status)}}
 		if p.pod == "" { // unlike a NodePort, this port has to pass the node's own firewall
-			e.direct = p.find(kindNetwork, "node "+node.name)
+			e.baseline = p.findCheck(kindNetwork, "node "+node.name)
 		}
-		p.add(kindHealth, fmt.Sprintf("health check at %s, endpoint on %s", node.name, s.name), tcp, t, e).
+		p.addCheck(kindHealth, fmt.Sprintf("health check at %s, endpoint on %s", node.name, s.name), tcp, t, e).
 			probe.Kind = probe.KindStatus
 	}
 }
 
-// find returns a probe that the planner has added, if it runs.
-func (p *planner) find(kind, to string) *check {
+// findCheck returns a probe that the planner has added, if it runs.
+func (p *planner) findCheck(kind, to string) *check {
 	for _, c := range p.checks {
-		if c.Kind == kind && c.To == to+", "+string(p.family) && c.runs() {
+		if c.Kind == kind && c.To == to+", "+string(p.family) && c.isRunnable() {
 			return c
 		}
 	}
 	return nil
 }
 
-// frontDoors adds the real load balancers and the Ingress. local is expected of the one with policy Local.
-func (p *planner) frontDoors(local expectation) {
-	s := p.balanced()
-	local.answers = []string{s.object(backendPod)}
+// addBalancerAndIngressChecks adds the real load balancers and the Ingress. local is expected of the one with policy Local.
+func (p *planner) addBalancerAndIngressChecks(local expectation) {
+	s := p.balancerNode()
+	local.answers = []string{s.objectName(backendPod)}
 	for _, name := range []string{balancerService, localBalancerService} {
 		to := "real load balancer"
-		e := from(s, backendPod, changingSource)
+		e := expectAnswerFrom(s, backendPod, sourceRuleVariable)
 		if name == localBalancerService {
 			to = to + ", policy Local"
 			e = local
 		}
-		c := p.add(kindLoadBalancer, to+", endpoint on "+s.name, tcp, p.balancer(name), e)
-		if svc := p.services[name]; p.balancersAsked && svc != nil && len(svc.Status.LoadBalancer.Ingress) == 0 {
+		c := p.addCheck(kindLoadBalancer, to+", endpoint on "+s.name, tcp, p.loadBalancerTarget(name), e)
+		if svc := p.services[name]; p.balancersRequired && svc != nil && len(svc.Status.LoadBalancer.Ingress) == 0 {
 			c.Verdict = Failed
 			c.Outcome = Errored
 			c.Reason = "no controller has given the Service an address"
@@ -231,8 +231,8 @@ func (p *planner) frontDoors(local expectation) {
 	}
 
 	if p.ingressClass != "" {
-		c := p.add(kindIngress, "Ingress, endpoint on "+s.name, tcp, p.published(p.ingressAddresses, 80, "the Ingress"),
-			from(s, backendPod, changingSource))
+		c := p.addCheck(kindIngress, "Ingress, endpoint on "+s.name, tcp, p.statusTarget(p.ingressAddresses, 80, "the Ingress"),
+			expectAnswerFrom(s, backendPod, sourceRuleVariable))
 		c.probe.Name = p.ingressHost()
 		if len(p.ingressAddresses) == 0 {
 			c.Verdict = Failed
@@ -243,8 +243,8 @@ func (p *planner) frontDoors(local expectation) {
 }
 
 // sharedPods returns the names of the endpoints of the shared Services.
-func (l *layout) sharedPods() []string { return slices.Sorted(maps.Keys(l.shared())) }
+func (l *layout) sharedPods() []string { return slices.Sorted(maps.Keys(l.sharedEndpoints())) }
 
-func skipped(from, to, kind, why string) *check {
-	return &check{Result: Result{From: from, To: to, Kind: kind, Verdict: Skipped, Reason: why}}
+func newSkippedCheck(from, to, kind, reason string) *check {
+	return &check{Result: Result{From: from, To: to, Kind: kind, Verdict: Skipped, Reason: reason}}
 }

@@ -8,173 +8,173 @@ import (
 )
 
 // planInside plans the probes from the pods and from the nodes.
-func planInside(l *layout) (all []*check) {
-	for _, s := range l.sites {
+func planInside(l *layout) (checks []*check) {
+	for _, s := range l.nodes {
 		for _, kind := range []string{clientPod, hostPod} {
-			pod := s.object(kind)
+			pod := s.objectName(kind)
 			name := map[string]string{clientPod: fromPod, hostPod: fromNode}[kind] + s.name
-			if why := l.missing[pod]; why != "" {
-				all = append(all, skipped(name, "everything", "", why))
+			if why := l.missingReasons[pod]; why != "" {
+				checks = append(checks, newSkippedCheck(name, "everything", "", why))
 				continue
 			}
 
-			for _, f := range l.families() {
-				p := insider{planner{layout: l, family: f, from: name, pod: pod}, s, kind == clientPod}
-				if !f.first(s.client).IsValid() || (!p.isPod && len(s.host) > 0 && !f.first(s.host).IsValid()) {
-					all = append(all, skipped(name, "everything, "+string(f), "",
+			for _, f := range l.ipFamilies() {
+				p := insidePlanner{planner{layout: l, family: f, from: name, pod: pod}, s, kind == clientPod}
+				if !f.firstAddr(s.clientIPs).IsValid() || (!p.isPod && len(s.hostIPs) > 0 && !f.firstAddr(s.hostIPs).IsValid()) {
+					checks = append(checks, newSkippedCheck(name, "everything, "+string(f), "",
 						"the node or its pods have no "+string(f)+" address"))
 					continue
 				}
-				all = append(all, p.plan()...)
+				checks = append(checks, p.planChecks()...)
 			}
 		}
 	}
 
-	if len(l.sites) == 1 {
-		all = append(all, skipped(fromPod+l.sites[0].name, "endpoints on other nodes", "", "only one node is Ready"))
+	if len(l.nodes) == 1 {
+		checks = append(checks, newSkippedCheck(fromPod+l.nodes[0].name, "endpoints on other nodes", "", "only one node is Ready"))
 	}
-	return all
+	return checks
 }
 
-// insider plans for a pod or for a node.
-type insider struct {
+// insidePlanner plans for a pod or for a node.
+type insidePlanner struct {
 	planner
-	home  *site
+	home  *testNode
 	isPod bool
 }
 
-func (p *insider) plan() []*check {
-	for _, s := range p.near(p.home) {
-		toPod := p.add(kindNetwork, "pod on "+s.name, tcp, p.at(s.backend, podPort, "the pod"),
-			from(s, backendPod, anySource))
-		toHost := p.direct(s, s.host)
-		p.clusterIPs(s, toPod, toHost)
-		p.externalAddresses(s, toPod)
+func (p *insidePlanner) planChecks() []*check {
+	for _, s := range p.selfAndNext(p.home) {
+		toPod := p.addCheck(kindNetwork, "pod on "+s.name, tcp, p.addrTarget(s.backendIPs, podPort, "the pod"),
+			expectAnswerFrom(s, backendPod, sourceRuleAny))
+		toHost := p.addHostBaseline(s, s.hostIPs)
+		p.addClusterIPChecks(s, toPod, toHost)
+		p.addExternalAddrChecks(s, toPod)
 	}
 
-	p.sharedClusterIPs()
-	for _, node := range p.near(p.home) {
-		at := p.entrances(node, p.family)
-		for _, s := range p.near(p.home) {
-			p.nodePorts(node, at, s, p.masqueraded(), p.find(kindNetwork, "node "+s.name))
-			p.localNodePort(node, at, s, p.policyLocal(node, s))
+	p.addSharedClusterIPChecks()
+	for _, node := range p.selfAndNext(p.home) {
+		addrs := p.nodePortAddrs(node, p.family)
+		for _, s := range p.selfAndNext(p.home) {
+			p.addNodePortChecks(node, addrs, s, p.masqueradedSourceRule(), p.findCheck(kindNetwork, "node "+s.name))
+			p.addLocalNodePortCheck(node, addrs, s, p.expectPolicyLocal(node, s))
 		}
 	}
 
-	own := p.entrances(p.home, p.family)
-	p.otherAddresses(p.family.first(own))
+	homeAddrs := p.nodePortAddrs(p.home, p.family)
+	p.addSecondaryAddrChecks(p.family.firstAddr(homeAddrs))
 	if !p.isPod {
-		p.emptyNodePort(p.home, own)
-		p.healthChecks(p.home, own)
+		p.addEmptyNodePortCheck(p.home, homeAddrs)
+		p.addHealthChecks(p.home, homeAddrs)
 	}
 
-	p.frontDoors(expectation{open: p.policyLocal(p.home, p.balanced()).open})
-	p.names()
+	p.addBalancerAndIngressChecks(expectation{inconclusiveReason: p.expectPolicyLocal(p.home, p.balancerNode()).inconclusiveReason})
+	p.addDNSChecks()
 	return p.checks
 }
 
-// kept is the rule for a connection that kube-proxy does not masquerade if it comes from a pod.
-func (p *insider) kept() sourceRule {
+// preservedSourceRule is the rule for a connection that kube-proxy does not masquerade if it comes from a pod.
+func (p *insidePlanner) preservedSourceRule() sourceRule {
 	if p.isPod && !p.proxy.MasqueradeAll {
-		return keptSource
+		return sourceRulePreserved
 	}
-	return anySource
+	return sourceRuleAny
 }
 
-// masqueraded is the rule for a connection that kube-proxy masquerades. A node may get its own address again.
-func (p *insider) masqueraded() sourceRule {
+// masqueradedSourceRule is the rule for a connection that kube-proxy masquerades. A node may get its own address again.
+func (p *insidePlanner) masqueradedSourceRule() sourceRule {
 	if p.isPod {
-		return masqueradedSource
+		return sourceRuleMasqueraded
 	}
-	return anySource
+	return sourceRuleAny
 }
 
-func (p *insider) clusterIPs(s *site, toPod, toHost *check) {
-	e := from(s, backendPod, p.kept())
-	e.direct = toPod
+func (p *insidePlanner) addClusterIPChecks(s *testNode, toPod, toHost *check) {
+	e := expectAnswerFrom(s, backendPod, p.preservedSourceRule())
+	e.baseline = toPod
 
 	// The Service with externalTrafficPolicy Local shows that this policy does not apply to the ClusterIP.
-	p.add(kindClusterIP, "ClusterIP, external policy Local, endpoint on "+s.name, tcp,
-		p.clusterIP(s.object(localService)), e)
+	p.addCheck(kindClusterIP, "ClusterIP, external policy Local, endpoint on "+s.name, tcp,
+		p.clusterIP(s.objectName(localService)), e)
 	for _, network := range []string{tcp, udp} {
-		p.add(kindClusterIP, "ClusterIP, endpoint on "+s.name, network, p.clusterIP(s.object(clusterService)), e)
+		p.addCheck(kindClusterIP, "ClusterIP, endpoint on "+s.name, network, p.clusterIP(s.objectName(clusterService)), e)
 	}
 
 	if s != p.home {
-		e.failures = dropped().failures
+		e.failures = expectDropped().failures
 	}
 
-	p.add(kindClusterIP, "ClusterIP, policy Local, endpoint on "+s.name, tcp, p.clusterIP(s.object(internalService)), e)
-	e = from(s, hostPod, anySource)
-	e.direct = toHost
-	p.add(kindClusterIP, "ClusterIP, hostNetwork endpoint on "+s.name, tcp,
-		p.toHost(s, p.clusterIP(s.object(hostService))), e)
+	p.addCheck(kindClusterIP, "ClusterIP, policy Local, endpoint on "+s.name, tcp, p.clusterIP(s.objectName(internalService)), e)
+	e = expectAnswerFrom(s, hostPod, sourceRuleAny)
+	e.baseline = toHost
+	p.addCheck(kindClusterIP, "ClusterIP, hostNetwork endpoint on "+s.name, tcp,
+		p.requireHostEndpoint(s, p.clusterIP(s.objectName(hostService))), e)
 }
 
-func (p *insider) sharedClusterIPs() {
+func (p *insidePlanner) addSharedClusterIPChecks() {
 	if p.isPod {
 		for _, network := range []string{tcp, udp} {
-			p.add(kindClusterIP, "ClusterIP, the pod itself", network, p.clusterIP(p.home.object(selfService)),
-				from(p.home, clientPod, masqueradedSource))
+			p.addCheck(kindClusterIP, "ClusterIP, the pod itself", network, p.clusterIP(p.home.objectName(selfService)),
+				expectAnswerFrom(p.home, clientPod, sourceRuleMasqueraded))
 		}
 	}
-	p.add(kindClusterIP, "ClusterIP, two endpoints", tcp, p.clusterIP(spreadService),
-		expectation{answers: p.sharedPods(), source: changingSource}).probe.Count = manyConnections
-	p.add(kindClusterIP, "ClusterIP, session affinity", tcp, p.clusterIP(affinityService),
-		expectation{answers: p.sharedPods(), oneOf: true, source: changingSource}).probe.Count = manyConnections
+	p.addCheck(kindClusterIP, "ClusterIP, two endpoints", tcp, p.clusterIP(spreadService),
+		expectation{answers: p.sharedPods(), source: sourceRuleVariable}).probe.Count = manyConnections
+	p.addCheck(kindClusterIP, "ClusterIP, session affinity", tcp, p.clusterIP(affinityService),
+		expectation{answers: p.sharedPods(), oneOf: true, source: sourceRuleVariable}).probe.Count = manyConnections
 	for _, network := range []string{tcp, udp} {
-		p.add(kindClusterIP, "ClusterIP, no endpoints", network, p.clusterIP(emptyService), rejected())
+		p.addCheck(kindClusterIP, "ClusterIP, no endpoints", network, p.clusterIP(emptyService), expectRejected())
 	}
 }
 
-// externalAddresses adds the invented addresses. The client's own node translates them, so they need no route.
-func (p *insider) externalAddresses(s *site, toPod *check) {
-	e := from(s, backendPod, p.masqueraded())
-	e.invented = !p.isPod
-	p.add(kindLoadBalancer, "LoadBalancer, endpoint on "+s.name, tcp, p.balancer(s.object(clusterService)), e)
-	e.source = anySource // IPVS keeps the address of a pod, and iptables does not
-	p.add(kindExternalIP, "externalIP, endpoint on "+s.name, tcp,
-		p.of(s.object(externalService), func(svc *corev1.Service) target {
-			return p.at(addresses(svc.Spec.ExternalIPs), svc.Spec.Ports[0].Port, "the Service")
+// addExternalAddrChecks adds the invented addresses. The client's own node translates them, so they need no route.
+func (p *insidePlanner) addExternalAddrChecks(s *testNode, toPod *check) {
+	e := expectAnswerFrom(s, backendPod, p.masqueradedSourceRule())
+	e.syntheticAddr = !p.isPod
+	p.addCheck(kindLoadBalancer, "LoadBalancer, endpoint on "+s.name, tcp, p.loadBalancerTarget(s.objectName(clusterService)), e)
+	e.source = sourceRuleAny // IPVS keeps the address of a pod, and iptables does not
+	p.addCheck(kindExternalIP, "externalIP, endpoint on "+s.name, tcp,
+		p.serviceTarget(s.objectName(externalService), func(svc *corev1.Service) target {
+			return p.addrTarget(parseAddrs(svc.Spec.ExternalIPs), svc.Spec.Ports[0].Port, "the Service")
 		}), e)
-	e = p.policyLocal(p.home, s)
-	e.answers = []string{s.object(backendPod)}
-	e.invented = !p.isPod
-	e.direct = toPod
-	p.add(kindLoadBalancer, "LoadBalancer, policy Local, endpoint on "+s.name, tcp, p.balancer(s.object(localService)), e)
+	e = p.expectPolicyLocal(p.home, s)
+	e.answers = []string{s.objectName(backendPod)}
+	e.syntheticAddr = !p.isPod
+	e.baseline = toPod
+	p.addCheck(kindLoadBalancer, "LoadBalancer, policy Local, endpoint on "+s.name, tcp, p.loadBalancerTarget(s.objectName(localService)), e)
 }
 
-// policyLocal is what happens at an external address of a node with externalTrafficPolicy Local, if the endpoint is on
+// expectPolicyLocal is what happens at an external address of a node with externalTrafficPolicy Local, if the endpoint is on
 // s. The policy is for clients outside, so a node lets its own pods and programs reach all endpoints.
-func (p *insider) policyLocal(node, s *site) expectation {
-	e := expectation{source: p.kept(), direct: p.find(kindNetwork, "pod on "+s.name)}
+func (p *insidePlanner) expectPolicyLocal(node, s *testNode) expectation {
+	e := expectation{source: p.preservedSourceRule(), baseline: p.findCheck(kindNetwork, "pod on "+s.name)}
 	switch {
 	case node != p.home && node == s:
 		return expectation{}
 	case node != p.home && p.isPod:
-		return expectation{open: "depends on whether the pod network masquerades connections to nodes"}
+		return expectation{inconclusiveReason: "depends on whether the pod network masquerades connections to nodes"}
 	case node != p.home:
-		return dropped()
+		return expectDropped()
 	case node != s && p.proxy.Mode == "ipvs":
-		return expectation{open: "depends on the version of kube-proxy in the mode ipvs"}
+		return expectation{inconclusiveReason: "depends on the version of kube-proxy in the mode ipvs"}
 	case node != s && p.isPod && !p.proxy.detectsPods(p.family):
-		return expectation{open: "kube-proxy has no clusterCIDR, so it takes pods for clients outside"}
+		return expectation{inconclusiveReason: "kube-proxy has no clusterCIDR, so it takes pods for clients outside"}
 	}
 	return e
 }
 
-// otherAddresses adds the NodePorts at the other addresses of the client's own node.
-func (p *insider) otherAddresses(primary netip.Addr) {
-	var all []netip.Addr
+// addSecondaryAddrChecks adds the NodePorts at the other addresses of the client's own node.
+func (p *insidePlanner) addSecondaryAddrChecks(primary netip.Addr) {
+	var addrs []netip.Addr
 	dns, _ := netip.ParseAddrPort(p.nameserver) // a DNS server on the node may have put its address on a link
-	for _, link := range p.home.links {
+	for _, link := range p.home.interfaceAddrs {
 		if a := link.Address; a != primary && a != dns.Addr() && familyOf(a) == p.family {
-			all = append(all, a)
+			addrs = append(addrs, a)
 		}
 	}
-	slices.SortFunc(all, netip.Addr.Compare)
-	all = slices.Compact(all)
-	for _, a := range all[:min(len(all), mostLinks)] {
-		p.otherAddress(p.home, a, dependsOnAddresses)
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	addrs = slices.Compact(addrs)
+	for _, a := range addrs[:min(len(addrs), maxSecondaryAddrs)] {
+		p.addSecondaryAddrCheck(p.home, a, dependsOnAddresses)
 	}
 }

@@ -8,54 +8,54 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// entrances says where clients outside reach the nodes.
-type entrances struct {
-	open map[netip.Addr]bool
-	why  string // why there is no client outside at all
+// outsideAccess says where clients outside reach the nodes.
+type outsideAccess struct {
+	reachable  map[netip.Addr]bool
+	skipReason string // why there is no client outside at all
 }
 
-// findEntrances looks for the addresses at which this machine reaches the nodes. Only an answer with the name of one of
+// findOutsideAccess looks for the addresses at which this machine reaches the nodes. Only an answer with the name of one of
 // the pods counts, because the private address of a node may belong to another machine on this one's network.
-func (s *Session) findEntrances(ctx context.Context) entrances {
+func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 	l := &s.layout
 	if s.cfg.DialExternal == nil {
-		if why := l.whyInside(); why != "" {
-			return entrances{why: why}
+		if why := l.outsideSkipReason(); why != "" {
+			return outsideAccess{skipReason: why}
 		}
 	}
 
-	var knocks []*check
-	for _, f := range l.families() {
-		for _, node := range l.sites {
-			for _, a := range l.entrances(node, f) {
+	var checks []*check
+	for _, f := range l.ipFamilies() {
+		for _, node := range l.nodes {
+			for _, a := range l.nodePortAddrs(node, f) {
 				// An address stays open once it has answered, so that a later round fails and is not skipped.
 				s.reached[a] = s.reached[a] || s.cfg.DialExternal != nil
 				if !s.reached[a] {
 					p := planner{layout: l, family: f}
-					at := []netip.Addr{a}
-					p.direct(node, at)
-					p.add(kindNodePort, "", tcp, p.nodePort(node.object(clusterService), tcp, at), from(node, backendPod, anySource))
-					knocks = append(knocks, p.checks...)
+					addrs := []netip.Addr{a}
+					p.addHostBaseline(node, addrs)
+					p.addCheck(kindNodePort, "", tcp, p.nodePort(node.objectName(clusterService), tcp, addrs), expectAnswerFrom(node, backendPod, sourceRuleAny))
+					checks = append(checks, p.checks...)
 				}
 			}
 		}
 	}
 
-	knocks = slices.DeleteFunc(knocks, func(c *check) bool { return !c.runs() })
-	(&runner{observe: s.observe, layout: l}).attempt(ctx, knocks)
-	for _, c := range knocks {
+	checks = slices.DeleteFunc(checks, func(c *check) bool { return !c.isRunnable() })
+	(&runner{observe: s.runProbes, layout: l}).runOnce(ctx, checks)
+	for _, c := range checks {
 		if a, err := netip.ParseAddrPort(c.Address); err == nil && c.Outcome == Answered {
 			s.reached[a.Addr()] = true
 		}
 	}
-	return entrances{open: s.reached}
+	return outsideAccess{reachable: s.reached}
 }
 
-// whyInside says why this machine is not outside the cluster, or nothing.
-func (l *layout) whyInside() string {
-	own, _ := probe.InterfaceAddrs() // without them, it is taken for a machine outside
-	for _, s := range l.sites {
-		if slices.ContainsFunc(own, func(link probe.InterfaceAddr) bool { return slices.Contains(s.status, link.Address) }) {
+// outsideSkipReason says why this machine is not outside the cluster, or nothing.
+func (l *layout) outsideSkipReason() string {
+	localAddrs, _ := probe.InterfaceAddrs() // without them, it is taken for a machine outside
+	for _, s := range l.nodes {
+		if slices.ContainsFunc(localAddrs, func(link probe.InterfaceAddr) bool { return slices.Contains(s.statusAddrs, link.Address) }) {
 			return "this machine is the node " + s.name + "; run the command on another machine"
 		}
 	}
@@ -63,78 +63,78 @@ func (l *layout) whyInside() string {
 }
 
 // planOutside plans the probes from outside the cluster.
-func planOutside(l *layout, e entrances) (all []*check) {
-	if e.why != "" {
-		return []*check{skipped(fromOutside, "everything", "", e.why)}
+func planOutside(l *layout, access outsideAccess) (checks []*check) {
+	if access.skipReason != "" {
+		return []*check{newSkippedCheck(fromOutside, "everything", "", access.skipReason)}
 	}
 
-	for _, f := range l.families() {
+	for _, f := range l.ipFamilies() {
 		p := planner{layout: l, family: f, from: fromOutside}
-		open := map[*site][]netip.Addr{}
-		for _, node := range l.sites {
-			at := slices.DeleteFunc(l.entrances(node, f), func(a netip.Addr) bool { return !e.open[a] })
-			if len(at) == 0 {
-				all = append(all, skipped(fromOutside, "node "+node.name+", "+string(f), kindNodePort,
-					unreached(f)))
+		addrsByNode := map[*testNode][]netip.Addr{}
+		for _, node := range l.nodes {
+			addrs := slices.DeleteFunc(l.nodePortAddrs(node, f), func(a netip.Addr) bool { return !access.reachable[a] })
+			if len(addrs) == 0 {
+				checks = append(checks, newSkippedCheck(fromOutside, "node "+node.name+", "+string(f), kindNodePort,
+					unreachableReason(f)))
 				continue
 			}
-			open[node] = at
-			p.direct(node, at)
+			addrsByNode[node] = addrs
+			p.addHostBaseline(node, addrs)
 		}
 
-		for _, node := range l.sites {
-			if at := open[node]; at != nil {
-				p.enter(node, at)
+		for _, node := range l.nodes {
+			if addrs := addrsByNode[node]; addrs != nil {
+				p.addOutsideNodeChecks(node, addrs)
 			}
 		}
 
-		if len(open) > 0 || l.balancersAsked {
-			p.frontDoors(p.throughBalancer())
-			p.directReturn()
+		if len(addrsByNode) > 0 || l.balancersRequired {
+			p.addBalancerAndIngressChecks(p.expectLocalBalancer())
+			p.addDSRCheck()
 		} else if l.ingressClass != "" {
-			all = append(all, skipped(fromOutside, "Ingress, "+string(f), kindIngress,
-				unreached(f)))
+			checks = append(checks, newSkippedCheck(fromOutside, "Ingress, "+string(f), kindIngress,
+				unreachableReason(f)))
 		}
-		all = append(all, p.checks...)
+		checks = append(checks, p.checks...)
 	}
-	return all
+	return checks
 }
 
-func unreached(f family) string {
+func unreachableReason(f family) string {
 	return "no probe pod answers this machine at the " + string(f) + " addresses of the Node"
 }
 
-// enter adds the probes at one node.
-func (p *planner) enter(node *site, at []netip.Addr) {
-	for _, s := range p.near(node) {
-		p.nodePorts(node, at, s, masqueradedSource, p.find(kindNetwork, "node "+s.name))
-		e := dropped()
+// addOutsideNodeChecks adds the probes at one node.
+func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
+	for _, s := range p.selfAndNext(node) {
+		p.addNodePortChecks(node, addrs, s, sourceRuleMasqueraded, p.findCheck(kindNetwork, "node "+s.name))
+		e := expectDropped()
 		if s == node {
-			e = expectation{source: keptSource, direct: p.find(kindNetwork, "node "+s.name)}
+			e = expectation{source: sourceRulePreserved, baseline: p.findCheck(kindNetwork, "node "+s.name)}
 		}
-		p.localNodePort(node, at, s, e)
+		p.addLocalNodePortCheck(node, addrs, s, e)
 	}
 
-	p.emptyNodePort(node, at)
-	p.healthChecks(node, at)
-	for _, a := range node.extra {
+	p.addEmptyNodePortCheck(node, addrs)
+	p.addHealthChecks(node, addrs)
+	for _, a := range node.extraAddrs {
 		if familyOf(a) == p.family {
-			p.otherAddress(node, a, "")
+			p.addSecondaryAddrCheck(node, a, "")
 		}
 	}
 
-	for _, a := range at[1:] {
-		if !slices.Contains(node.extra, a) {
-			p.otherAddress(node, a, dependsOnAddresses)
+	for _, a := range addrs[1:] {
+		if !slices.Contains(node.extraAddrs, a) {
+			p.addSecondaryAddrCheck(node, a, dependsOnAddresses)
 		}
 	}
 }
 
-// throughBalancer is what a real load balancer with policy Local does. Those of clouds may be proxies, so only an
+// expectLocalBalancer is what a real load balancer with policy Local does. Those of clouds may be proxies, so only an
 // address from a pool has to keep the source.
-func (p *planner) throughBalancer() expectation {
-	if p.balancersAsked {
+func (p *planner) expectLocalBalancer() expectation {
+	if p.balancersRequired {
 		return expectation{}
 	}
-	return expectation{source: keptSource, direct: p.find(kindNetwork, "node "+p.balanced().name)}
+	return expectation{source: sourceRulePreserved, baseline: p.findCheck(kindNetwork, "node "+p.balancerNode().name)}
 }

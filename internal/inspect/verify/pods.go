@@ -21,22 +21,22 @@ import (
 )
 
 const (
-	program = "/minato-agent"
+	agentBinary = "/minato-agent"
 	// podLifetime ends the pods of a run that was killed, if no other run follows.
-	podLifetime = 24 * time.Hour
-	startLimit  = 2 * time.Minute
+	podLifetime     = 24 * time.Hour
+	podStartTimeout = 2 * time.Minute
 	// A warning about a pod, such as that of a sandbox without a network, may pass. After this time it is an error.
-	warningLimit = 20 * time.Second
+	warningGracePeriod = 20 * time.Second
 )
 
 // newPod returns a pod that the Pod Security level "restricted" allows.
 func newPod(name, node string, img image) *corev1.Pod {
 	return &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: onlyPod(name)},
+		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: podSelector(name)},
 		Spec: corev1.PodSpec{
 			NodeName:                      node,
 			Tolerations:                   []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
-			ServiceAccountName:            ownName,
+			ServiceAccountName:            resourceName,
 			AutomountServiceAccountToken:  new(false),
 			EnableServiceLinks:            new(false),
 			ImagePullSecrets:              img.secrets,
@@ -52,7 +52,7 @@ func newPod(name, node string, img image) *corev1.Pod {
 				Name:                     "probe",
 				Image:                    img.name,
 				ImagePullPolicy:          corev1.PullIfNotPresent,
-				Command:                  []string{program, "--probe-server"},
+				Command:                  []string{agentBinary, "--probe-server"},
 				Env:                      []corev1.EnvVar{{Name: "POD_NAME", Value: name}},
 				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 				Resources: corev1.ResourceRequirements{ // requests of zero fit on a full node
@@ -72,7 +72,7 @@ func newPod(name, node string, img image) *corev1.Pod {
 func (s *Session) createPods(ctx context.Context, img image) error {
 	l, core := &s.layout, s.api.CoreV1()
 	// A new namespace gets its default account only after a moment.
-	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: ownName}}
+	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: resourceName}}
 	if _, err := core.ServiceAccounts(l.namespace).Create(ctx, account, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a service account: %w", err)
 	}
@@ -87,14 +87,14 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 			}, metav1.CreateOptions{})
 		}
 		if err != nil {
-			s.say("continuing without the pull secret %s: %v", ref.Name, err)
+			s.logf("continuing without the pull secret %s: %v", ref.Name, err)
 		}
 	}
 
-	for _, site := range l.sites {
+	for _, site := range l.nodes {
 		for _, kind := range []string{backendPod, clientPod, hostPod} {
-			pod := newPod(site.object(kind), site.name, img)
-			if _, shared := l.shared()[pod.Name]; shared {
+			pod := newPod(site.objectName(kind), site.name, img)
+			if _, shared := l.sharedEndpoints()[pod.Name]; shared {
 				pod.Labels[sharedLabel], pod.Spec.Hostname, pod.Spec.Subdomain = "true", pod.Name, headlessService
 			}
 			if kind == hostPod {
@@ -103,8 +103,8 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 			}
 
 			_, err := core.Pods(l.namespace).Create(ctx, pod, metav1.CreateOptions{})
-			if kind == hostPod && refused(err) {
-				l.missing[pod.Name] = "the cluster refuses pods in the host network: " +
+			if kind == hostPod && isRejected(err) {
+				l.missingReasons[pod.Name] = "the cluster refuses pods in the host network: " +
 					strings.TrimPrefix(err.Error(), fmt.Sprintf("pods %q is forbidden: ", pod.Name))
 			} else if err != nil {
 				return fmt.Errorf("create a pod on %s: %w", site.name, err)
@@ -114,9 +114,9 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 	return nil
 }
 
-// survey waits for the pods, and reads all addresses into the layout. While starting, a pod that fails is an error at
+// waitForPods waits for the pods, and reads all addresses into the layout. While starting, a pod that fails is an error at
 // once. Later its node may be restarting.
-func (s *Session) survey(ctx context.Context, starting bool) error {
+func (s *Session) waitForPods(ctx context.Context, starting bool) error {
 	for start, failedExecs := time.Now(), 0; ; {
 		waiting, err := s.readPods(ctx, starting, time.Since(start))
 		if err != nil {
@@ -126,12 +126,12 @@ func (s *Session) survey(ctx context.Context, starting bool) error {
 			waiting = s.readNetworks(ctx)
 			failedExecs++
 		}
-		if waiting == nil || time.Since(start) > startLimit || (starting && failedExecs == 3) {
+		if waiting == nil || time.Since(start) > podStartTimeout || (starting && failedExecs == 3) {
 			s.layout.fresh = starting
 			return waiting
 		}
 
-		if wake.Sleep(ctx, pollEvery) != nil {
+		if wake.Sleep(ctx, pollInterval) != nil {
 			return ctx.Err()
 		}
 	}
@@ -140,21 +140,21 @@ func (s *Session) survey(ctx context.Context, starting bool) error {
 // readPods reads the addresses of the pods. It returns what there is still to wait for, or why waiting is useless.
 func (s *Session) readPods(ctx context.Context, starting bool, waited time.Duration) (waiting, err error) {
 	l := &s.layout
-	list, err := s.api.CoreV1().Pods(l.namespace).List(ctx, metav1.ListOptions{LabelSelector: ownLabel})
-	if refused(err) {
+	list, err := s.api.CoreV1().Pods(l.namespace).List(ctx, metav1.ListOptions{LabelSelector: verifyLabel})
+	if isRejected(err) {
 		return nil, fmt.Errorf("list the pods: %w", err)
 	} else if err != nil { // the API server may be restarting
 		return fmt.Errorf("list the pods: %w", err), ctx.Err()
 	}
 
-	for _, site := range l.sites {
-		for kind, into := range map[string]*[]netip.Addr{
-			clientPod:  &site.client,
-			backendPod: &site.backend,
-			hostPod:    &site.host,
+	for _, site := range l.nodes {
+		for kind, ips := range map[string]*[]netip.Addr{
+			clientPod:  &site.clientIPs,
+			backendPod: &site.backendIPs,
+			hostPod:    &site.hostIPs,
 		} {
-			name := site.object(kind)
-			if l.missing[name] != "" {
+			name := site.objectName(kind)
+			if l.missingReasons[name] != "" {
 				continue
 			}
 
@@ -164,32 +164,32 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 			}
 
 			pod := &list.Items[i]
-			*into = nil
+			*ips = nil
 			for _, ip := range pod.Status.PodIPs {
-				*into = append(*into, addresses([]string{ip.IP})...)
+				*ips = append(*ips, parseAddrs([]string{ip.IP})...)
 			}
 
-			if podutils.IsPodReady(pod) && (len(*into) > 0 || kind == hostPod) {
+			if podutils.IsPodReady(pod) && (len(*ips) > 0 || kind == hostPod) {
 				continue
 			}
 
-			why := whyStuck(pod)
-			if why == "" && starting && waited > warningLimit {
+			why := stuckReason(pod)
+			if why == "" && starting && waited > warningGracePeriod {
 				why = s.lastWarning(ctx, pod)
 			}
 			if why != "" && (starting || pod.Status.Phase == corev1.PodFailed) {
 				return nil, fmt.Errorf("the pod %s cannot start on %s: %s", name, site.name, why)
 			}
 
-			waiting = fmt.Errorf("the pod %s on %s is not ready after %s: %s", name, site.name, startLimit,
+			waiting = fmt.Errorf("the pod %s on %s is not ready after %s: %s", name, site.name, podStartTimeout,
 				cmp.Or(why, "it is "+string(pod.Status.Phase)+"; check the node's kubelet"))
 		}
 	}
 	return waiting, nil
 }
 
-// whyStuck says why a pod will not become ready by itself, or nothing.
-func whyStuck(pod *corev1.Pod) string {
+// stuckReason says why a pod will not become ready by itself, or nothing.
+func stuckReason(pod *corev1.Pod) string {
 	switch t := kube.DiagnosePod(pod); {
 	case t.ExitCode == 2: // of an unknown flag
 		return "the image " + pod.Spec.Containers[0].Image + " is too old for probes; name a newer one with --image"
@@ -216,24 +216,24 @@ func (s *Session) lastWarning(ctx context.Context, pod *corev1.Pod) string {
 // readNetworks reads the addresses of the nodes, and asks the pods for their links and their name server.
 func (s *Session) readNetworks(ctx context.Context) error {
 	l := &s.layout
-	pod, err := s.exec(ctx, l.sites[0].object(clientPod), probe.Request{})
+	pod, err := s.execProbeClient(ctx, l.nodes[0].objectName(clientPod), probe.Request{})
 	if err != nil {
 		return err
 	}
 
 	l.nameserver, l.domain = pod.Nameserver, pod.Domain
-	for _, site := range l.sites {
+	for _, site := range l.nodes {
 		node, err := s.api.CoreV1().Nodes().Get(ctx, site.name, metav1.GetOptions{})
 		if err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("read the node %s: %w", site.name, err)
 		}
-		site.status = nodeAddresses(node)
-		if name := site.object(hostPod); l.missing[name] == "" {
-			host, err := s.exec(ctx, name, probe.Request{})
+		site.statusAddrs = nodeAddresses(node)
+		if name := site.objectName(hostPod); l.missingReasons[name] == "" {
+			host, err := s.execProbeClient(ctx, name, probe.Request{})
 			if err != nil {
 				return err
 			}
-			site.links = host.InterfaceAddrs
+			site.interfaceAddrs = host.InterfaceAddrs
 		}
 	}
 
@@ -251,5 +251,5 @@ func nodeAddresses(n *corev1.Node) []netip.Addr {
 			}
 		}
 	}
-	return addresses(texts)
+	return parseAddrs(texts)
 }

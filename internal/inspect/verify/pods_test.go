@@ -36,7 +36,7 @@ func TestAPodThatCannotStartSaysWhy(t *testing.T) {
 	} {
 		pod := newPod("client-0", "n1", image{name: "agent:old"})
 		pod.Status.ContainerStatuses = []corev1.ContainerStatus{status}
-		if got := whyStuck(pod); !strings.Contains(got, want) || (got == "") != (want == "") {
+		if got := stuckReason(pod); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

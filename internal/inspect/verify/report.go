@@ -101,20 +101,20 @@ func (d Difference) IsRegression() bool {
 
 // Compare returns the probes that ran before, and whose outcome or source is different after. A probe that after lacks
 // counts as skipped.
-func Compare(before, after Report) (all []Difference) {
-	later := map[[2]string]Result{}
+func Compare(before, after Report) (differences []Difference) {
+	afterByName := map[[2]string]Result{}
 	for _, r := range after.Results {
-		later[[2]string{r.From, r.To}] = r
+		afterByName[[2]string{r.From, r.To}] = r
 	}
 
 	for _, b := range before.Results {
-		a, ok := later[[2]string{b.From, b.To}]
+		a, ok := afterByName[[2]string{b.From, b.To}]
 		if !ok {
 			a = Result{From: b.From, To: b.To, Verdict: Skipped}
 		}
 		if b.Verdict != Skipped && a.OutcomeText() != b.OutcomeText() {
-			all = append(all, Difference{b, a})
+			differences = append(differences, Difference{b, a})
 		}
 	}
-	return all
+	return differences
 }

@@ -25,29 +25,29 @@ const (
 	// the address into the status itself, and the proxies treat it like any other.
 	unservedClass = "minato.io/verify"
 
-	optionalAddressLimit = 10 * time.Second
-	askedAddressLimit    = 3 * time.Minute // clouds are slow, and ingress-nginx writes the status once a minute
+	optionalAddressTimeout = 10 * time.Second
+	requiredAddressTimeout = 3 * time.Minute // clouds are slow, and ingress-nginx writes the status once a minute
 )
 
-// inventor hands out addresses of the ranges for documentation. No machine on the internet has them, so a Service that
+// addrAllocator hands out addresses of the ranges for documentation. No machine on the internet has them, so a Service that
 // claims one takes nobody's traffic. They begin at a random place and have a random port, for runs at the same time.
-type inventor struct {
+type addrAllocator struct {
 	next  byte
 	taken []netip.Addr // some laboratories use these ranges for their nodes
 }
 
-func (v *inventor) invent(families []corev1.IPFamily) (all []string) {
+func (a *addrAllocator) allocate(families []corev1.IPFamily) (addrs []string) {
 	for {
-		v.next++
-		a4 := netip.AddrFrom4([4]byte{203, 0, 113, v.next})
-		a6 := netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 0x6d, 0x69, 0x6e, 0x61, 15: v.next})
-		if v.next == 0 || v.next == 255 || slices.Contains(v.taken, a4) {
+		a.next++
+		a4 := netip.AddrFrom4([4]byte{203, 0, 113, a.next})
+		a6 := netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 0x6d, 0x69, 0x6e, 0x61, 15: a.next})
+		if a.next == 0 || a.next == 255 || slices.Contains(a.taken, a4) {
 			continue
 		}
 		for _, f := range families {
-			all = append(all, map[corev1.IPFamily]netip.Addr{corev1.IPv4Protocol: a4, corev1.IPv6Protocol: a6}[f].String())
+			addrs = append(addrs, map[corev1.IPFamily]netip.Addr{corev1.IPv4Protocol: a4, corev1.IPv6Protocol: a6}[f].String())
 		}
-		return all
+		return addrs
 	}
 }
 
@@ -68,7 +68,7 @@ func newService(name string, kind corev1.ServiceType, port int32, selector map[s
 	}
 }
 
-func onlyPod(name string) map[string]string { return map[string]string{ownLabel: name} }
+func podSelector(name string) map[string]string { return map[string]string{verifyLabel: name} }
 
 // createServices creates the Services before the pods, so that the proxies know them when the pods are ready.
 func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error {
@@ -80,51 +80,51 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 	headless.Spec.ClusterIP = corev1.ClusterIPNone
 	hostPort := newService(hostPortService, corev1.ServiceTypeNodePort, port, nil)
 	hostPort.Spec.Ports = hostPort.Spec.Ports[1:]
-	if err := s.create(ctx, newService(spreadService, corev1.ServiceTypeClusterIP, port, shared), affinity, headless,
-		hostPort, newService(emptyService, corev1.ServiceTypeNodePort, port, onlyPod("none"))); err != nil {
+	if err := s.createEachService(ctx, newService(spreadService, corev1.ServiceTypeClusterIP, port, shared), affinity, headless,
+		hostPort, newService(emptyService, corev1.ServiceTypeNodePort, port, podSelector("none"))); err != nil {
 		return err
 	}
 
-	v := &inventor{next: byte(rand.N(256))}
+	allocator := &addrAllocator{next: byte(rand.N(256))}
 	for _, n := range nodes {
-		v.taken = append(v.taken, nodeAddresses(&n)...)
+		allocator.taken = append(allocator.taken, nodeAddresses(&n)...)
 	}
 
-	for _, site := range l.sites {
-		if err := s.createSiteServices(ctx, site, port, v); err != nil {
+	for _, site := range l.nodes {
+		if err := s.createNodeServices(ctx, site, port, allocator); err != nil {
 			return err
 		}
 	}
 
-	if why := whyNoLoadBalancers(ctx, s.api, s.cfg, nodes); why != "" {
-		l.missing[balancerService], l.missing[localBalancerService] = why, why
+	if why := loadBalancerSkipReason(ctx, s.api, s.cfg, nodes); why != "" {
+		l.missingReasons[balancerService], l.missingReasons[localBalancerService] = why, why
 	} else if err := s.createBalancers(ctx); err != nil {
 		return err
 	}
 	return s.createIngress(ctx, port)
 }
 
-func (s *Session) createSiteServices(ctx context.Context, site *site, port int32, v *inventor) error {
-	l, backend := &s.layout, onlyPod(site.object(backendPod))
+func (s *Session) createNodeServices(ctx context.Context, site *testNode, port int32, allocator *addrAllocator) error {
+	l, backend := &s.layout, podSelector(site.objectName(backendPod))
 	families := l.services[spreadService].Spec.IPFamilies
-	internal := newService(site.object(internalService), corev1.ServiceTypeClusterIP, port, backend)
+	internal := newService(site.objectName(internalService), corev1.ServiceTypeClusterIP, port, backend)
 	internal.Spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
-	external := newService(site.object(externalService), corev1.ServiceTypeClusterIP, port, backend)
-	external.Spec.ExternalIPs = v.invent(families)
-	self := newService(site.object(selfService), corev1.ServiceTypeClusterIP, port, onlyPod(site.object(clientPod)))
-	host := newService(site.object(hostService), corev1.ServiceTypeNodePort, port, onlyPod(site.object(hostPod)))
+	external := newService(site.objectName(externalService), corev1.ServiceTypeClusterIP, port, backend)
+	external.Spec.ExternalIPs = allocator.allocate(families)
+	self := newService(site.objectName(selfService), corev1.ServiceTypeClusterIP, port, podSelector(site.objectName(clientPod)))
+	host := newService(site.objectName(hostService), corev1.ServiceTypeNodePort, port, podSelector(site.objectName(hostPod)))
 	host.Spec.Ports = host.Spec.Ports[:1]
 	host.Spec.Ports[0].TargetPort = intstr.FromInt32(l.hostPort())
-	if err := s.create(ctx, internal, external, self, host); err != nil {
+	if err := s.createEachService(ctx, internal, external, self, host); err != nil {
 		return err
 	}
 
-	local := newService(site.object(localService), corev1.ServiceTypeLoadBalancer, port, backend)
+	local := newService(site.objectName(localService), corev1.ServiceTypeLoadBalancer, port, backend)
 	local.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	for _, svc := range []*corev1.Service{
-		newService(site.object(clusterService), corev1.ServiceTypeLoadBalancer, port, backend), local,
+		newService(site.objectName(clusterService), corev1.ServiceTypeLoadBalancer, port, backend), local,
 	} {
-		if err := s.createUnserved(ctx, svc, v.invent(families)); err != nil {
+		if err := s.createUnserved(ctx, svc, allocator.allocate(families)); err != nil {
 			return err
 		}
 	}
@@ -136,11 +136,11 @@ func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs
 	api := s.api.CoreV1().Services(s.layout.namespace)
 	svc.Spec.LoadBalancerClass = new(unservedClass)
 	created, err := api.Create(ctx, svc, metav1.CreateOptions{})
-	if refused(err) {
-		s.layout.missing[svc.Name] = err.Error()
+	if isRejected(err) {
+		s.layout.missingReasons[svc.Name] = err.Error()
 		svc.Spec.Type = corev1.ServiceTypeNodePort
 		svc.Spec.LoadBalancerClass = nil
-		return s.create(ctx, svc)
+		return s.createEachService(ctx, svc)
 	} else if err != nil {
 		return fmt.Errorf("create the Service %s: %w", svc.Name, err)
 	}
@@ -153,8 +153,8 @@ func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs
 	created.ResourceVersion = ""
 	if created, err = api.UpdateStatus(ctx, created, metav1.UpdateOptions{}); err == nil {
 		s.layout.services[svc.Name] = created
-	} else if refused(err) {
-		s.layout.missing[svc.Name] = err.Error()
+	} else if isRejected(err) {
+		s.layout.missingReasons[svc.Name] = err.Error()
 	} else {
 		return fmt.Errorf("write the address of the Service %s: %w", svc.Name, err)
 	}
@@ -169,32 +169,32 @@ func (s *Session) restoreAddresses(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	for _, now := range list.Items {
-		was := s.layout.services[now.Name]
-		if was != nil && ptr.Deref(was.Spec.LoadBalancerClass, "") == unservedClass &&
-			len(now.Status.LoadBalancer.Ingress) < len(was.Status.LoadBalancer.Ingress) {
-			now.Status = was.Status
-			_, _ = api.UpdateStatus(ctx, &now, metav1.UpdateOptions{})
+	for _, current := range list.Items {
+		stored := s.layout.services[current.Name]
+		if stored != nil && ptr.Deref(stored.Spec.LoadBalancerClass, "") == unservedClass &&
+			len(current.Status.LoadBalancer.Ingress) < len(stored.Status.LoadBalancer.Ingress) {
+			current.Status = stored.Status
+			_, _ = api.UpdateStatus(ctx, &current, metav1.UpdateOptions{})
 		}
 	}
 }
 
-// create creates Services. If the cluster forbids one that is more than a ClusterIP, its probes are skipped.
-func (s *Session) create(ctx context.Context, all ...*corev1.Service) error {
-	for _, svc := range all {
+// createEachService creates Services. If the cluster forbids one that is more than a ClusterIP, its probes are skipped.
+func (s *Session) createEachService(ctx context.Context, services ...*corev1.Service) error {
+	for _, svc := range services {
 		created, err := s.api.CoreV1().Services(s.layout.namespace).Create(ctx, svc, metav1.CreateOptions{})
 		switch {
 		case err == nil:
 			s.layout.services[svc.Name] = created
-		case refused(err) && svc.Spec.Type == corev1.ServiceTypeNodePort: // its ClusterIP can still be probed
-			s.layout.missing[svc.Name] = err.Error()
+		case isRejected(err) && svc.Spec.Type == corev1.ServiceTypeNodePort: // its ClusterIP can still be probed
+			s.layout.missingReasons[svc.Name] = err.Error()
 			svc.Spec.Type = corev1.ServiceTypeClusterIP
 			svc.Spec.ExternalTrafficPolicy = ""
-			if err := s.create(ctx, svc); err != nil {
+			if err := s.createEachService(ctx, svc); err != nil {
 				return err
 			}
-		case refused(err) && (svc.Spec.Type != corev1.ServiceTypeClusterIP || len(svc.Spec.ExternalIPs) > 0):
-			s.layout.missing[svc.Name] = err.Error()
+		case isRejected(err) && (svc.Spec.Type != corev1.ServiceTypeClusterIP || len(svc.Spec.ExternalIPs) > 0):
+			s.layout.missingReasons[svc.Name] = err.Error()
 		default:
 			return fmt.Errorf("create the Service %s: %w", svc.Name, err)
 		}
@@ -210,9 +210,9 @@ func (l *layout) hostPort() int32 {
 
 func (s *Session) createBalancers(ctx context.Context) error {
 	l := &s.layout
-	l.balancersAsked = s.cfg.LoadBalancers == LoadBalancersYes || s.cfg.LoadBalancerClass != ""
+	l.balancersRequired = s.cfg.LoadBalancers == LoadBalancersYes || s.cfg.LoadBalancerClass != ""
 	for _, name := range []string{balancerService, localBalancerService} {
-		svc := newService(name, corev1.ServiceTypeLoadBalancer, 80, onlyPod(l.balanced().object(backendPod)))
+		svc := newService(name, corev1.ServiceTypeLoadBalancer, 80, podSelector(l.balancerNode().objectName(backendPod)))
 		svc.Spec.Ports = svc.Spec.Ports[:1] // many clouds allow only one protocol
 		if name == localBalancerService {
 			svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
@@ -220,18 +220,18 @@ func (s *Session) createBalancers(ctx context.Context) error {
 		if s.cfg.LoadBalancerClass != "" {
 			svc.Spec.LoadBalancerClass = &s.cfg.LoadBalancerClass
 		}
-		if err := s.create(ctx, svc); err != nil {
+		if err := s.createEachService(ctx, svc); err != nil {
 			return err
 		}
-		if why := l.missing[name]; why != "" && l.balancersAsked {
+		if why := l.missingReasons[name]; why != "" && l.balancersRequired {
 			return fmt.Errorf("create a load balancer: %s", why)
 		}
 	}
 	return nil
 }
 
-// balanced returns the site with the endpoint of the real load balancers and the Ingress.
-func (l *layout) balanced() *site { return l.sites[len(l.sites)-1] }
+// balancerNode returns the site with the endpoint of the real load balancers and the Ingress.
+func (l *layout) balancerNode() *testNode { return l.nodes[len(l.nodes)-1] }
 
 func (l *layout) ingressHost() string { return l.namespace + ".test" }
 
@@ -241,9 +241,9 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 		return nil
 	}
 
-	backend := newService(ingressName, corev1.ServiceTypeClusterIP, port, onlyPod(l.balanced().object(backendPod)))
+	backend := newService(ingressName, corev1.ServiceTypeClusterIP, port, podSelector(l.balancerNode().objectName(backendPod)))
 	backend.Spec.Ports = backend.Spec.Ports[:1]
-	if err := s.create(ctx, backend); err != nil {
+	if err := s.createEachService(ctx, backend); err != nil {
 		return err
 	}
 
@@ -274,7 +274,7 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 
 // createAlias creates the ExternalName. It stands for a name of the cluster, so no query has to leave the cluster.
 func (s *Session) createAlias(ctx context.Context) error {
-	return s.create(ctx, &corev1.Service{
+	return s.createEachService(ctx, &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: aliasService},
 		Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: s.layout.fullName(spreadService)},
 	})
@@ -286,22 +286,22 @@ func (l *layout) fullName(name string) string {
 
 // awaitAddresses waits for the addresses of the real load balancers and the Ingress. The probes report missing ones.
 func (s *Session) awaitAddresses(ctx context.Context) error {
-	limit := optionalAddressLimit
-	if s.layout.balancersAsked {
-		limit = askedAddressLimit
+	limit := optionalAddressTimeout
+	if s.layout.balancersRequired {
+		limit = requiredAddressTimeout
 	}
 
-	for start, said := time.Now(), false; ; {
+	for start, logged := time.Now(), false; ; {
 		balancers, ingress, err := s.readAddresses(ctx)
 		waited := time.Since(start)
-		if err != nil || ((balancers || waited > limit) && (ingress || waited > askedAddressLimit)) {
+		if err != nil || ((balancers || waited > limit) && (ingress || waited > requiredAddressTimeout)) {
 			return err
 		}
-		if waited > 2*time.Second && !said {
-			said = true
-			s.say("waiting for the address of %s", map[bool]string{false: "a load balancer", true: "the Ingress"}[balancers])
+		if waited > 2*time.Second && !logged {
+			logged = true
+			s.logf("waiting for the address of %s", map[bool]string{false: "a load balancer", true: "the Ingress"}[balancers])
 		}
-		if wake.Sleep(ctx, 2*pollEvery) != nil {
+		if wake.Sleep(ctx, 2*pollInterval) != nil {
 			return ctx.Err()
 		}
 	}
@@ -311,7 +311,7 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 func (s *Session) readAddresses(ctx context.Context) (balancers, ingress bool, err error) {
 	l := &s.layout
 	balancers = true
-	for _, name := range []string{balancerService, localBalancerService, directService} {
+	for _, name := range []string{balancerService, localBalancerService, dsrService} {
 		if l.services[name] == nil {
 			continue
 		}

@@ -46,14 +46,14 @@ func Start(ctx context.Context, cfg Config) (*Session, error) {
 	}
 
 	s := &Session{cfg: cfg, api: api, reached: map[netip.Addr]bool{}}
-	if err := s.start(ctx); err != nil {
+	if err := s.setUp(ctx); err != nil {
 		return nil, errors.Join(err, s.Close(ctx))
 	}
 	return s, nil
 }
 
-func (s *Session) start(ctx context.Context) error {
-	s.say("checking the cluster at %s", s.cfg.REST.Host)
+func (s *Session) setUp(ctx context.Context) error {
+	s.logf("checking the cluster at %s", s.cfg.REST.Host)
 	nodes, err := chooseNodes(ctx, s.api, s.cfg.Nodes)
 	if err != nil {
 		return err
@@ -67,25 +67,25 @@ func (s *Session) start(ctx context.Context) error {
 		return err
 	}
 
-	s.namespace = newNamespace(s.api, s.say)
+	s.namespace = newNamespace(s.api, s.logf)
 	s.layout = layout{
-		namespace:    s.namespace.name,
-		proxy:        readProxySettings(ctx, s.api),
-		ingressClass: s.cfg.IngressClass,
-		services:     map[string]*corev1.Service{},
-		missing:      map[string]string{},
+		namespace:      s.namespace.name,
+		proxy:          readProxySettings(ctx, s.api),
+		ingressClass:   s.cfg.IngressClass,
+		services:       map[string]*corev1.Service{},
+		missingReasons: map[string]string{},
 	}
 
 	s.layout.proxy.MasqueradeAll = s.layout.proxy.MasqueradeAll || s.cfg.MasqueradeAll
 	if image.namespace != "" {
-		s.layout.proxy.readAgent(ctx, s.api, image.namespace)
+		s.layout.proxy.mergeAgentSettings(ctx, s.api, image.namespace)
 	}
 
 	for i, n := range nodes {
-		s.layout.sites = append(s.layout.sites, &site{index: i, name: n.Name, extra: s.cfg.ExtraNodeAddresses[n.Name]})
+		s.layout.nodes = append(s.layout.nodes, &testNode{index: i, name: n.Name, extraAddrs: s.cfg.ExtraNodeAddresses[n.Name]})
 	}
 
-	s.say("starting pods of %s on %s, in the namespace %s", image.name, strings.Join(s.layout.nodes(), ", "),
+	s.logf("starting pods of %s on %s, in the namespace %s", image.name, strings.Join(s.layout.nodeNames(), ", "),
 		s.namespace.name)
 	if err := s.namespace.create(ctx); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (s *Session) start(ctx context.Context) error {
 	if err := s.createPods(ctx, image); err != nil {
 		return err
 	}
-	if err := s.survey(ctx, true); err != nil {
+	if err := s.waitForPods(ctx, true); err != nil {
 		return err
 	}
 
@@ -106,7 +106,7 @@ func (s *Session) start(ctx context.Context) error {
 	if err := s.awaitAddresses(ctx); err != nil {
 		return err
 	}
-	return s.createDirect(ctx)
+	return s.createDSRService(ctx)
 }
 
 // Namespace returns the temporary namespace.
@@ -115,47 +115,47 @@ func (s *Session) Namespace() string { return s.namespace.name }
 // Probe runs all probes. It first waits for pods that are restarting.
 func (s *Session) Probe(ctx context.Context) (Report, error) {
 	if !s.layout.fresh {
-		if err := s.survey(ctx, false); err != nil {
+		if err := s.waitForPods(ctx, false); err != nil {
 			return Report{}, err
 		}
 	}
 
 	s.layout.fresh = false
-	before := s.layout.podAddresses()
-	r := s.probe(ctx)
+	before := s.layout.podAddressFingerprint()
+	r := s.probeOnce(ctx)
 	if r.OK() || ctx.Err() != nil {
 		return r, ctx.Err()
 	}
 
 	// Just after a node has restarted, the API still has the old addresses of its pods.
-	if waiting, err := s.readPods(ctx, false, 0); waiting == nil && err == nil && s.layout.podAddresses() != before {
-		s.say("pods have got new addresses; probing again")
-		if err := s.survey(ctx, false); err != nil {
+	if waiting, err := s.readPods(ctx, false, 0); waiting == nil && err == nil && s.layout.podAddressFingerprint() != before {
+		s.logf("pods have got new addresses; probing again")
+		if err := s.waitForPods(ctx, false); err != nil {
 			return Report{}, err
 		}
-		r = s.probe(ctx)
+		r = s.probeOnce(ctx)
 	}
 	return r, ctx.Err()
 }
 
-func (s *Session) probe(ctx context.Context) Report {
-	run := runner{observe: s.observe, layout: &s.layout, settle: s.cfg.SettleTimeout, say: s.say}
+func (s *Session) probeOnce(ctx context.Context) Report {
+	run := runner{observe: s.runProbes, layout: &s.layout, settleTimeout: s.cfg.SettleTimeout, logf: s.logf}
 	checks := planInside(&s.layout)
-	s.say("running %s from pods and nodes", plural.Count(len(checks), "probe"))
+	s.logf("running %s from pods and nodes", plural.Count(len(checks), "probe"))
 
 	// A connection to a Service that is not programmed yet is lost, just like one that has to be dropped. So the probes
 	// that need an answer come first.
-	first, later := split(checks)
-	run.settleAll(ctx, first)
-	outside := planOutside(&s.layout, s.findEntrances(ctx))
+	first, later := splitByPhase(checks)
+	run.runUntilSettled(ctx, first)
+	outside := planOutside(&s.layout, s.findOutsideAccess(ctx))
 	if len(outside) > 1 {
-		s.say("running %s from outside", plural.Count(len(outside), "probe"))
+		s.logf("running %s from outside", plural.Count(len(outside), "probe"))
 	}
 
-	run.settleAll(ctx, append(later, outside...))
-	r := Report{Nodes: s.layout.nodes()}
+	run.runUntilSettled(ctx, append(later, outside...))
+	r := Report{Nodes: s.layout.nodeNames()}
 	for _, c := range append(checks, outside...) {
-		r.Results = append(r.Results, c.result())
+		r.Results = append(r.Results, c.buildResult())
 	}
 	return r
 }
@@ -165,7 +165,7 @@ func (s *Session) Close(ctx context.Context) error {
 	if s.namespace == nil {
 		return nil
 	}
-	return s.namespace.delete(ctx)
+	return s.namespace.deleteAndWait(ctx)
 }
 
-func (s *Session) say(format string, args ...any) { fmt.Fprintf(s.cfg.Progress, format+"\n", args...) }
+func (s *Session) logf(format string, args ...any) { fmt.Fprintf(s.cfg.Progress, format+"\n", args...) }

@@ -33,7 +33,7 @@ func (r Report) WriteText(out io.Writer, all bool) error {
 			kindDNS, kindIngress} {
 			if slices.ContainsFunc(r.Results, func(p Result) bool { return p.Kind == kind }) {
 				fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", kind,
-					r.cell(kind, fromPod), r.cell(kind, fromNode), r.cell(kind, fromOutside))
+					r.formatCell(kind, fromPod), r.formatCell(kind, fromNode), r.formatCell(kind, fromOutside))
 			}
 		}
 	}
@@ -48,7 +48,7 @@ func (r Report) WriteText(out io.Writer, all bool) error {
 	return err
 }
 
-func (r Report) cell(kind, from string) string {
+func (r Report) formatCell(kind, from string) string {
 	count := map[Verdict]int{}
 	for _, p := range r.Results {
 		if (p.Kind == kind || p.Kind == "") && strings.HasPrefix(p.From, from) {

@@ -64,23 +64,23 @@ type Observation struct {
 // Dialer opens the connection of a probe.
 type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
-// mostAtOnce bounds the probes that one client has under way.
-const mostAtOnce = 128
+// maxConcurrentProbes bounds the probes that one client has under way.
+const maxConcurrentProbes = 128
 
 // Observe carries out probes in parallel. The timeout is that of each connection.
 func Observe(ctx context.Context, dial Dialer, probes []Probe, timeout time.Duration) []Observation {
-	all := make([]Observation, len(probes))
-	slots := make(chan struct{}, mostAtOnce)
+	observations := make([]Observation, len(probes))
+	slots := make(chan struct{}, maxConcurrentProbes)
 	var wg sync.WaitGroup
 	for i, p := range probes {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			o := &all[i]
+			o := &observations[i]
 			for range max(p.Count, 1) {
-				answer, err := p.connect(ctx, dial, timeout, o)
+				answer, err := p.runOnce(ctx, dial, timeout, o)
 				if err != nil {
-					o.Failure, o.Error = failure(err), err.Error()
+					o.Failure, o.Error = classifyError(err), err.Error()
 					break
 				}
 				o.Answers = append(o.Answers, answer)
@@ -91,10 +91,10 @@ func Observe(ctx context.Context, dial Dialer, probes []Probe, timeout time.Dura
 	}
 
 	wg.Wait()
-	return all
+	return observations
 }
 
-func failure(err error) Failure {
+func classifyError(err error) Failure {
 	switch {
 	case neterr.IsRefused(err):
 		return Refused
@@ -106,8 +106,8 @@ func failure(err error) Failure {
 	return Errored
 }
 
-// connect makes one connection, and writes its addresses to o.
-func (p Probe) connect(ctx context.Context, dial Dialer, timeout time.Duration, o *Observation) (string, error) {
+// runOnce makes one connection, and writes its addresses to o.
+func (p Probe) runOnce(ctx context.Context, dial Dialer, timeout time.Duration, o *Observation) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
@@ -122,15 +122,15 @@ func (p Probe) connect(ctx context.Context, dial Dialer, timeout time.Duration, 
 		o.Local = local.Addr().Unmap()
 	}
 	if p.Kind == KindRecords {
-		return p.query(c)
+		return p.queryDNS(c)
 	}
 
 	var body []byte
 	status := http.StatusOK
 	if p.Network == "udp" {
-		body, err = greet(c)
+		body, err = exchangeUDP(c)
 	} else {
-		status, body, err = p.get(c)
+		status, body, err = p.getHTTP(c)
 	}
 
 	if err != nil {
@@ -149,7 +149,7 @@ func (p Probe) connect(ctx context.Context, dial Dialer, timeout time.Duration, 
 // StatusAnswer returns the answer that stands for an HTTP status.
 func StatusAnswer(status int) string { return "status " + strconv.Itoa(status) }
 
-func greet(c net.Conn) ([]byte, error) {
+func exchangeUDP(c net.Conn) ([]byte, error) {
 	b := make([]byte, querySize)
 	copy(b, greeting)
 	// A rule of this machine gives EPERM whether it drops or rejects. Only the read tells them apart.
@@ -160,7 +160,7 @@ func greet(c net.Conn) ([]byte, error) {
 	return b[:n], err
 }
 
-func (p Probe) get(c net.Conn) (status int, body []byte, err error) {
+func (p Probe) getHTTP(c net.Conn) (status int, body []byte, err error) {
 	if _, err := fmt.Fprintf(c, "GET /healthz HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n",
 		cmp.Or(p.Name, p.Address)); err != nil {
 		return 0, nil, err
@@ -174,7 +174,7 @@ func (p Probe) get(c net.Conn) (status int, body []byte, err error) {
 	return r.StatusCode, body, err
 }
 
-func (p Probe) query(c net.Conn) (string, error) {
+func (p Probe) queryDNS(c net.Conn) (string, error) {
 	conn := &dns.Conn{Conn: c, UDPSize: 1232}
 	if err := conn.WriteMsg(new(dns.Msg).SetQuestion(p.Name, p.Type).SetEdns0(conn.UDPSize, false)); err != nil {
 		return "", err

@@ -36,23 +36,23 @@ type InterfaceAddr struct {
 
 // HandleRequest reads one Request, and writes its Response.
 func HandleRequest(ctx context.Context, in io.Reader, out io.Writer) error {
-	var q Request
-	if err := json.NewDecoder(in).Decode(&q); err != nil {
+	var req Request
+	if err := json.NewDecoder(in).Decode(&req); err != nil {
 		return fmt.Errorf("read the probes that `minato verify` sends: %w", err)
 	}
 
-	r := Response{Observations: Observe(ctx, new(net.Dialer).DialContext, q.Probes, q.Timeout)}
-	if len(q.Probes) == 0 {
+	resp := Response{Observations: Observe(ctx, new(net.Dialer).DialContext, req.Probes, req.Timeout)}
+	if len(req.Probes) == 0 {
 		var err error
-		if r.InterfaceAddrs, err = InterfaceAddrs(); err != nil {
+		if resp.InterfaceAddrs, err = InterfaceAddrs(); err != nil {
 			return err
 		}
 		resolver, err := dns.ClientConfigFromFile("/etc/resolv.conf")
 		if err == nil && len(resolver.Servers) > 0 { // otherwise the caller reports that there is no DNS
-			r.Nameserver, r.Domain = net.JoinHostPort(resolver.Servers[0], resolver.Port), clusterDomain(resolver.Search)
+			resp.Nameserver, resp.Domain = net.JoinHostPort(resolver.Servers[0], resolver.Port), clusterDomain(resolver.Search)
 		}
 	}
-	return json.NewEncoder(out).Encode(r)
+	return json.NewEncoder(out).Encode(resp)
 }
 
 // clusterDomain finds the domain in the search list of a pod, which begins with NAMESPACE.svc.DOMAIN.
@@ -66,7 +66,7 @@ func clusterDomain(search []string) string {
 
 // InterfaceAddrs returns the addresses of this machine or pod, without those of Services that other programs put on a
 // link.
-func InterfaceAddrs() (all []InterfaceAddr, err error) {
+func InterfaceAddrs() (result []InterfaceAddr, err error) {
 	links, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list the network interfaces: %w", err)
@@ -79,9 +79,9 @@ func InterfaceAddrs() (all []InterfaceAddr, err error) {
 		addrs, _ := l.Addrs() // the link of a pod may be gone by now
 		for _, a := range addrs {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
-				all = append(all, InterfaceAddr{l.Name, p.Addr()})
+				result = append(result, InterfaceAddr{l.Name, p.Addr()})
 			}
 		}
 	}
-	return all, nil
+	return result, nil
 }
