@@ -8,14 +8,15 @@ import (
 	"minato/internal/model"
 )
 
-// addressIndex says who has an address. Where several Services do, the first one by name counts.
+// addressIndex finds the Service, frontend or node that owns an address. If several Services share an address, the
+// first one by name wins.
 type addressIndex struct {
 	services  map[netip.Addr]*model.Service
 	frontends map[frontendKey]serviceFrontend
 	nodes     map[netip.Addr]*model.Node
 }
 
-// frontendKey has the unspecified address of its family for a NodePort.
+// frontendKey identifies a frontend. For a NodePort, addr is the unspecified address of its IP family.
 type frontendKey struct {
 	addr     netip.AddrPort
 	protocol model.Protocol
@@ -33,12 +34,17 @@ func nodePortKey(a netip.AddrPort, p model.Protocol) frontendKey {
 	return frontendKey{netip.AddrPortFrom(netip.IPv4Unspecified(), a.Port()), p}
 }
 
+// indexAddresses returns the address index, and builds it on first use.
 func (c *Cluster) indexAddresses() *addressIndex {
 	if c.addresses != nil {
 		return c.addresses
 	}
 
-	index := &addressIndex{map[netip.Addr]*model.Service{}, map[frontendKey]serviceFrontend{}, map[netip.Addr]*model.Node{}}
+	index := &addressIndex{
+		services:  map[netip.Addr]*model.Service{},
+		frontends: map[frontendKey]serviceFrontend{},
+		nodes:     map[netip.Addr]*model.Node{},
+	}
 	for s := range c.Snapshot.Services() {
 		for _, a := range slices.Concat(s.ClusterIPs, s.LoadBalancerAddrs) {
 			index.services[a] = cmp.Or(index.services[a], s)
@@ -80,8 +86,7 @@ func (c *Cluster) FrontendAt(a netip.AddrPort, p model.Protocol) (s *model.Servi
 	return match.service, *match.Frontend, true
 }
 
-// BackendAt returns a backend of any Service that has an address, if possible one that names its pod; nil if there is
-// none.
+// BackendAt returns a backend of any Service with the IP address a, or nil. It prefers a backend that names its pod.
 func (c *Cluster) BackendAt(a netip.Addr) *model.Backend {
 	if c.backendsByAddr == nil {
 		c.backendsByAddr = map[netip.Addr]*model.Backend{}

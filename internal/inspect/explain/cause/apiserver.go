@@ -7,8 +7,8 @@ import (
 	"minato/internal/model"
 )
 
-// APIServerOrigins returns the places from which the API server connects to Services, such as those of webhooks. The
-// likeliest comes first.
+// APIServerOrigins returns the origins from which the API server may connect to Services such as webhooks, the most
+// likely first.
 func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
 	defaultNode := c.DefaultNode()
 	if defaultNode == nil {
@@ -21,6 +21,7 @@ func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
 			origins = append(origins, o)
 		}
 	}
+
 	if c.PolicyEngine != nil || (c.LocalDNS && !c.Snapshot.AgentsKnown()) { // `minato up` uses the first node that runs
 		for n := range c.Snapshot.Nodes() {
 			if n.Ready {
@@ -40,8 +41,6 @@ func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
 		return origins
 	}
 
-	// The node of an API server outside of the cluster only stands in for the choice of a backend.
-	outside := explain.Origin{Kind: explain.FromNode, Node: defaultNode.Name}
 	if s := c.Snapshot.Service(model.ServiceName{Namespace: "default", Name: "kubernetes"}); s != nil && !c.FromManifests {
 		for b := range s.AllBackends() {
 			if n := c.Snapshot.NodeByAddr(b.Addr.Addr()); n != nil {
@@ -51,7 +50,8 @@ func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
 	}
 
 	if len(origins) == 0 {
-		add(outside)
+		// The API server runs outside the cluster. The default node is only used to choose a backend.
+		add(explain.Origin{Kind: explain.FromNode, Node: defaultNode.Name})
 	}
 	return origins
 }

@@ -14,7 +14,7 @@ import (
 // Conditions says why a route is not attached, and why a Gateway, a listener or a backend is invalid.
 type Conditions struct{ Gateways }
 
-// Conditions returns the causes for the Gateway API.
+// Conditions returns the diagnostics for Gateway API objects.
 func (c *Cluster) Conditions() Conditions { return Conditions{c.Gateways()} }
 
 // NoParentsReason and NoParentsAdvice are the cause and the advice for a route without parents.
@@ -27,7 +27,7 @@ func IsMeshParent(p model.RouteParent) bool {
 		(p.Ref.Kind != model.KindGateway && p.Ref.Kind != model.KindListenerSet))
 }
 
-// DiagnoseAttachment says why a parent has not taken a route; empty if it has.
+// DiagnoseAttachment explains why route r is not attached to parent. The reason is empty if it is attached.
 func (a Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent) (reason string, advice []string) {
 	gateway := a.All.Gateway(parent.Gateway)
 	if gateway != nil {
@@ -63,7 +63,7 @@ func (a Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent)
 	return reason, advice
 }
 
-// DiagnoseMissingClass says so if the class of a Gateway does not exist.
+// DiagnoseMissingClass reports a Gateway whose GatewayClass does not exist. The reason is empty otherwise.
 func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advice []string) {
 	if _, ok := a.All.Classes.Get(g.Class); ok || a.Assumptions[g.Ref].Synthesized {
 		return "", nil
@@ -72,10 +72,8 @@ func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advic
 	reason = fmt.Sprintf("there is no GatewayClass %q, which %s names", g.Class, g.Ref)
 	var names []string
 	for name := range a.All.Classes.All() {
-		if !a.Assumptions[model.ObjectRef{
-			Kind:       model.KindGatewayClass,
-			ObjectName: model.ObjectName{Name: name},
-		}].Synthesized {
+		ref := model.ObjectRef{Kind: model.KindGatewayClass, ObjectName: model.ObjectName{Name: name}}
+		if !a.Assumptions[ref].Synthesized {
 			names = append(names, name)
 		}
 	}
@@ -86,6 +84,7 @@ func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advic
 	return reason, []string{"set spec.gatewayClassName to " + strings.Join(names, " or ")}
 }
 
+// missingGatewayAdvice suggests which existing Gateway a parentRef to the missing Gateway n may mean.
 func (a Conditions) missingGatewayAdvice(n model.ObjectName) []string {
 	var names []string
 	for other := range a.All.Gateways.All() {
@@ -107,10 +106,11 @@ func (a Conditions) missingGatewayAdvice(n model.ObjectName) []string {
 
 // IsThirdPartyListener reports whether a listener has a protocol that only another controller knows.
 func (a Conditions) IsThirdPartyListener(g *model.Gateway, l *model.Listener) bool {
-	return !a.IsManaged(g) && (strings.Contains(string(l.Protocol), "/") || l.Protocol == "HBONE") // Istio's has no domain
+	hasVendorProtocol := strings.Contains(string(l.Protocol), "/") || l.Protocol == "HBONE" // Istio's has no domain prefix
+	return !a.IsManaged(g) && hasVendorProtocol
 }
 
-// DiagnoseListener says why a listener serves nothing.
+// DiagnoseListener explains why an invalid listener is not served.
 func (a Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reason string, advice []string) {
 	c, _ := route.ListenerProblem(g, l)
 	switch c.Reason {
@@ -127,7 +127,8 @@ func (a Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reaso
 	return fmt.Sprintf("%s is invalid: %s (%s)", l.Ref, c.Message, c.Reason), advice
 }
 
-// UnknownBackendReason says why nothing is known about a backend that may well work; empty for other backends.
+// UnknownBackendReason explains why a backend cannot be checked although it may work. It returns "" for all other
+// backends. managed says whether minato serves the Gateway.
 func (a Conditions) UnknownBackendReason(managed bool, b model.RouteBackend) string {
 	switch s := a.Snapshot.Service(b.Service); {
 	case b.Problem.Is(model.BackendNotPermitted):
@@ -172,8 +173,8 @@ func (a Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (re
 	return b.Problem.Text, advice
 }
 
-// DiagnoseListenerConflict says so if an older route gets the connections of a TCP or UDP listener; empty if none does.
-// r may be nil.
+// DiagnoseListenerConflict reports that an older route than r receives all connections of a TCP or UDP listener. The
+// reason is empty otherwise. r may be nil.
 func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listener) (reason, advice string) {
 	winner := g.ForwardingRoute(l)
 	if r == nil || winner.Name == "" || winner == r.Ref || winner.Kind != r.Ref.Kind {
@@ -183,13 +184,14 @@ func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listene
 		"give each route a listener of its own, or list all backends with weights in one route"
 }
 
-// DiagnoseBackendPolicy says why a BackendTLSPolicy is not accepted, or which reference is unresolved; empty if all is
-// well.
+// DiagnoseBackendPolicy explains why a BackendTLSPolicy is not accepted, or which of its references is unresolved. The
+// reason is empty if the policy is valid.
 func (a Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (reason, field string, advice []string) {
 	c, refused := FindFalseCondition(p.Conditions, model.Accepted, 0)
 	reason, field = "is not accepted", "spec.validation"
 	if !refused {
-		if c, refused = FindFalseCondition(p.Conditions, model.ResolvedRefs, 0); !refused {
+		c, refused = FindFalseCondition(p.Conditions, model.ResolvedRefs, 0)
+		if !refused {
 			return "", "", nil
 		}
 		reason = "has an unresolved reference"

@@ -11,22 +11,24 @@ import (
 	"minato/internal/route/table"
 )
 
-// DiagnoseExpiry says so if a certificate is no longer valid; the cause is empty otherwise.
-func (c *Cluster) DiagnoseExpiry(certificate *model.Certificate, description string) (d model.Finding) {
+// DiagnoseExpiry returns a finding if the certificate has expired, and the zero Finding otherwise. description names
+// the certificate in the message.
+func (c *Cluster) DiagnoseExpiry(certificate *model.Certificate, description string) model.Finding {
 	if c.Now.After(certificate.NotAfter) && !certificate.NotAfter.IsZero() {
 		return explain.ExpiredCertificateFinding(description, certificate.NotAfter)
 	}
-	return d
+	return model.Finding{}
 }
 
-// IsAddress reports whether a host is an address. The model has only the names of a certificate.
+// IsAddress reports whether host is an IP address. Such a host cannot be checked against a certificate, because the
+// model keeps only a certificate's DNS names.
 func IsAddress(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
 }
 
-// DiagnoseCertificate says why clients reject what the Ingress proxy shows for a host; the cause is empty if they may
-// accept it. t, byDefault and the Ingress with the rule may be nil.
+// DiagnoseCertificate explains why clients reject the certificate that the Ingress proxy presents for host. The finding
+// is empty if they may accept it. ing is the Ingress with the matching rule. entry, defaultCert and ing may be nil.
 func (in Ingresses) DiagnoseCertificate(host string, entry *table.TLSEntry, defaultCert *model.Certificate,
 	ing *model.Ingress) (finding model.Finding) {
 	switch {
@@ -61,12 +63,14 @@ func (in Ingresses) DiagnoseCertificate(host string, entry *table.TLSEntry, defa
 	return finding
 }
 
-// diagnoseSplitTLSEntry recognizes an entry of spec.tls that a stray dash has cut into its hosts and its Secret.
+// diagnoseSplitTLSEntry detects a stray dash in the YAML of spec.tls, which puts hosts and secretName into separate
+// entries.
 func (in Ingresses) diagnoseSplitTLSEntry(t *table.TLSEntry, host string) (finding model.Finding) {
 	ing := in.Snapshot.Ingress(t.Source.ObjectName)
 	if ing == nil {
 		return finding
 	}
+
 	index := slices.IndexFunc(ing.TLS, func(e model.IngressTLS) bool { return len(e.Hosts) == 0 && e.Secret != "" })
 	if index >= 0 {
 		finding.Text = fmt.Sprintf("spec.tls of %s has %s and Secret %s in two separate entries", t.Source, host,
@@ -83,7 +87,7 @@ func wrongHostFinding(name string, c *model.Certificate, host string) model.Find
 	}
 }
 
-// diagnoseUnusableSecret says why the Secret that an Ingress names gives no certificate for a host.
+// diagnoseUnusableSecret explains why the Secret named by an Ingress provides no certificate for host.
 func (in Ingresses) diagnoseUnusableSecret(t *table.TLSEntry, host string) model.Finding {
 	name := explain.ParseObjectName(t.Secret)
 	finding := model.Finding{
@@ -93,7 +97,9 @@ func (in Ingresses) diagnoseUnusableSecret(t *table.TLSEntry, host string) model
 			name.Namespace),
 	}
 	if ing := in.Snapshot.Ingress(t.Source.ObjectName); ing != nil {
-		index := slices.IndexFunc(ing.TLS, func(e model.IngressTLS) bool { return e.Secret == name.Name && e.Certificate != nil })
+		index := slices.IndexFunc(ing.TLS, func(e model.IngressTLS) bool {
+			return e.Secret == name.Name && e.Certificate != nil
+		})
 		if index >= 0 {
 			return wrongHostFinding(t.Secret, ing.TLS[index].Certificate, host)
 		}

@@ -1,5 +1,6 @@
-// Package cause says why a Service has no backend, a load balancer no address, an Ingress no controller, or a route no
-// listener. The causes depend on no client, so a single explanation and `explain --all` give the same ones.
+// Package cause diagnoses why a Service has no backend, a load balancer has no address, an Ingress has no controller,
+// or a route has no listener. These causes do not depend on the client, so a single query and `explain --all` report
+// the same ones.
 package cause
 
 import (
@@ -12,30 +13,32 @@ import (
 	"minato/internal/route"
 )
 
-// Cluster is a World with the plans of its components. It computes each plan at most once, so it serves one snapshot.
+// Cluster adds cached plans and indexes to a World. Each is computed at most once, so a Cluster is valid for only one
+// snapshot.
 type Cluster struct {
 	*explain.World
-	// Brief is for many questions at once. It leaves out what costs a request or a search for each of them, such as the
-	// symptoms of pods, and looks up no name outside the cluster.
+	// Brief is set when many queries run at once. It skips details that cost an API request or a search per query, such as
+	// the symptoms of pods, and does not resolve names outside the cluster.
 	Brief bool
 
 	announcePlan     *announce.Plan
 	routePlansByNode map[string]*route.Plan
-	routesByGateway  map[model.ObjectName][]*model.Route // the routes that ask for each Gateway
+	routesByGateway  map[model.ObjectName][]*model.Route // keyed by the Gateway that a parentRef refers to
 	allocProblems    map[model.ServiceName]model.Finding
 	addresses        *addressIndex
 	backendsByAddr   map[netip.Addr]*model.Backend
 	podsByService    map[*model.Service]podSelection
 	endpoints        map[*model.Service]Endpoints
-	searchedObjects  int // objects that a search for similar ones has looked at
+	searchedObjects  int // objects examined so far by searches for similar objects
 }
 
-// New gives a World its defaults.
+// New returns a Cluster for w. It fills in the default cluster domain, and replaces missing sources with no-ops.
 func New(w explain.World) *Cluster {
 	w.Zone.Domain = cmp.Or(w.Zone.Domain, "cluster.local")
-	w.Nodes, w.LANClient = cmp.Or[explain.NodeSource](w.Nodes, explain.NopSource{}),
-		cmp.Or[explain.LANClient](w.LANClient, explain.NopSource{})
+	w.Nodes = cmp.Or[explain.NodeSource](w.Nodes, explain.NopSource{})
+	w.LANClient = cmp.Or[explain.LANClient](w.LANClient, explain.NopSource{})
 	w.Workloads = cmp.Or[explain.WorkloadSource](w.Workloads, explain.NopSource{})
+
 	return &Cluster{
 		World:            &w,
 		routePlansByNode: map[string]*route.Plan{},
@@ -49,21 +52,22 @@ func (c *Cluster) SelectedPods(s *model.Service) []model.Pod {
 	return c.selectPods(s).pods
 }
 
-// podSelection is the pods of a Service.
+// podSelection holds the pods that a Service selects.
 type podSelection struct {
 	pods       []model.Pod
 	byName     map[string]*model.Pod // by "namespace/name"
-	unreadable bool                  // they cannot be read
+	unreadable bool                  // the pods could not be listed
 }
 
-// selectPods asks once for each Service. s may be nil.
+// selectPods returns the pods that Service s selects, and caches the result. s may be nil.
 func (c *Cluster) selectPods(s *model.Service) podSelection {
 	selected, cached := c.podsByService[s]
 	if cached || c.Pods == nil || s == nil || s.Selector == "" {
 		return selected
 	}
+
 	pods, known := c.Pods.SelectedPods(s.Name.Namespace, s.Selector)
-	selected = podSelection{pods, make(map[string]*model.Pod, len(pods)), !known}
+	selected = podSelection{pods: pods, byName: make(map[string]*model.Pod, len(pods)), unreadable: !known}
 	for i, p := range pods {
 		selected.byName[p.Namespace+"/"+p.Name] = &pods[i]
 	}
@@ -76,13 +80,14 @@ func (c *Cluster) SelectedPod(s *model.Service, name string) *model.Pod {
 	return c.selectPods(s).byName[name]
 }
 
-// maxSearchedObjects limits the searches for similar objects, which would cost `explain --all` all objects for each mistake.
+// maxSearchedObjects is the total budget of searches for similar objects. Without it, `explain --all` would scan all
+// objects once for every mistake.
 const maxSearchedObjects = 200_000
 
-// ChargeSearchBudget counts the objects that such a search looks at.
+// ChargeSearchBudget records how many objects a search for similar objects has examined.
 func (c *Cluster) ChargeSearchBudget(objects int) { c.searchedObjects += objects }
 
-// SearchBudgetExhausted reports whether further searches must be left out.
+// SearchBudgetExhausted reports whether further searches for similar objects must be skipped.
 func (c *Cluster) SearchBudgetExhausted() bool { return c.searchedObjects > maxSearchedObjects }
 
 // AnnouncePlan returns the plan that says which nodes announce each address.
@@ -107,7 +112,7 @@ func (c *Cluster) RoutePlan(node string) *route.Plan {
 
 // InPodRange reports whether an address lies in a pod range.
 func (c *Cluster) InPodRange(a netip.Addr) bool {
-	if c.APIOnly { // some networks give pods addresses that are not in the ranges of the Node objects
+	if c.APIOnly { // some CNI plugins assign pod IPs outside the nodes' podCIDRs
 		if b := c.BackendAt(a); b != nil && b.Pod != "" && c.indexAddresses().nodes[a] == nil {
 			return true
 		}

@@ -17,9 +17,9 @@ import (
 type diagnosis struct {
 	*Cluster
 	svc       *model.Service
-	frontend  *model.Frontend // the advice is about the port of this frontend; nil: about all ports
-	endpoints Endpoints       // of s
-	result    *explain.Result // gets the advice
+	frontend  *model.Frontend // limits the advice to this frontend's port; nil means all ports
+	endpoints Endpoints       // the endpoints of svc
+	result    *explain.Result // receives the advice
 	rootCause *model.Finding
 }
 
@@ -28,28 +28,32 @@ type diagnosis struct {
 func (c *Cluster) DiagnoseNoBackends(
 	s *model.Service, f *model.Frontend, e Endpoints, r *explain.Result,
 ) (finding model.Finding) {
-	diagnosis{c, s, f, e, r, &finding}.run()
-	finding.Code, finding.Cause = model.NoEndpoints, explain.ServiceRef(s.Name)
+	d := diagnosis{Cluster: c, svc: s, frontend: f, endpoints: e, result: r, rootCause: &finding}
+	d.run()
+
+	finding.Code = model.NoEndpoints
+	finding.Cause = explain.ServiceRef(s.Name)
 	return finding
 }
 
-// setRootCause records a cause, unless there is one already.
+// setRootCause records a cause and its fix, unless a root cause is already recorded.
 func (d diagnosis) setRootCause(cause, fix string) {
 	*d.rootCause = cmp.Or(*d.rootCause, model.Finding{Text: cause, Fix: fix})
 }
 
-// adviseFix is blame for a cause that is advice too, with its cure after a separator.
+// adviseFix calls setRootCause, and adds the cause and the fix, joined by separator, to the advice.
 func (d diagnosis) adviseFix(cause, separator, fix string) {
 	d.setRootCause(cause, fix)
 	d.result.Advise("%s%s%s", cause, separator, fix)
 }
 
-// adviseCause is blame for a cause that is advice by itself.
+// adviseCause calls setRootCause, and adds only the cause to the advice.
 func (d diagnosis) adviseCause(cause, fix string) {
 	d.setRootCause(cause, fix)
 	d.result.Advise("%s", cause)
 }
 
+// run checks the possible causes in order: mismatched ports, unready endpoints, then the selector.
 func (d diagnosis) run() {
 	if d.svc.GatewayUID != "" { // minato writes its endpoints
 		d.result.Advise("%s", d.KubectlAdvice(
@@ -86,56 +90,71 @@ func (d diagnosis) describePodsAdvice() string {
 	return fmt.Sprintf("run `kubectl -n %s describe pods -l %s` to see why", d.svc.Name.Namespace, d.svc.Selector)
 }
 
-// portMismatch is a way in which an endpoint can fail to match a port of its Service.
+// portMismatch is one reason why an endpoint may not match a port of its Service.
 type portMismatch struct {
 	differs func(*model.Backend) bool
 	advice  mismatchAdvice
 }
 
-type mismatchAdvice func(b *model.Backend, slice string) (cause, separator, cure string)
+// mismatchAdvice describes the mismatch of endpoint b in the named EndpointSlice. The results are the arguments of
+// adviseFix.
+type mismatchAdvice func(b *model.Backend, slice string) (cause, separator, fix string)
 
-// portMismatches are in the order in which users should fix them. Without a frontend there is no port to compare.
+// portMismatches returns the ways in which an endpoint can differ from frontend f, in the order in which users should
+// fix them. It returns nil if f is nil, because there is no port to compare.
 func portMismatches(f *model.Frontend) []portMismatch {
 	if f == nil {
 		return nil
 	}
 
-	return []portMismatch{
-		{func(b *model.Backend) bool { return b.Addr.Port() == 0 }, func(_ *model.Backend, slice string) (_, _, _ string) {
-			return fmt.Sprintf("EndpointSlice %s has no ports, so connections to it have no target", slice), ": ",
-				fmt.Sprintf("add `ports: [{name: %q, protocol: %s, port: NUMBER}]`", f.PortName,
-					strings.ToUpper(f.Protocol.String()))
-		}},
-		{func(b *model.Backend) bool { return b.PortName != f.PortName },
-			func(b *model.Backend, slice string) (_, _, _ string) {
-				return fmt.Sprintf("the port of EndpointSlice %s is named %q, and that of the Service %q", slice, b.PortName,
-					f.PortName), ": ", "the names must be the same"
-			}},
-		{func(b *model.Backend) bool { return b.Protocol != f.Protocol },
-			func(b *model.Backend, slice string) (_, _, _ string) {
-				cause := fmt.Sprintf("port %q of EndpointSlice %s is for %s, and that of the Service for %s", b.PortName, slice,
-					strings.ToUpper(b.Protocol.String()), strings.ToUpper(f.Protocol.String()))
-				return cause, ": ", "the protocols must be the same"
-			}},
-		{func(b *model.Backend) bool { return f.Addr.IsValid() && b.Addr.Addr().Is6() != f.Addr.Addr().Is6() },
-			func(*model.Backend, string) (_, _, _ string) {
-				return "its endpoints have another IP family, and nothing translates between the two", "; ",
-					"create an EndpointSlice with addressType " + explain.FamilyName(f.Addr.Addr())
-			}},
+	noPort := portMismatch{
+		differs: func(b *model.Backend) bool { return b.Addr.Port() == 0 },
+		advice: func(_ *model.Backend, slice string) (cause, separator, fix string) {
+			cause = fmt.Sprintf("EndpointSlice %s has no ports, so connections to it have no target", slice)
+			fix = fmt.Sprintf("add `ports: [{name: %q, protocol: %s, port: NUMBER}]`", f.PortName,
+				strings.ToUpper(f.Protocol.String()))
+			return cause, ": ", fix
+		},
 	}
+	wrongName := portMismatch{
+		differs: func(b *model.Backend) bool { return b.PortName != f.PortName },
+		advice: func(b *model.Backend, slice string) (cause, separator, fix string) {
+			cause = fmt.Sprintf("the port of EndpointSlice %s is named %q, and that of the Service %q",
+				slice, b.PortName, f.PortName)
+			return cause, ": ", "the names must be the same"
+		},
+	}
+	wrongProtocol := portMismatch{
+		differs: func(b *model.Backend) bool { return b.Protocol != f.Protocol },
+		advice: func(b *model.Backend, slice string) (cause, separator, fix string) {
+			cause = fmt.Sprintf("port %q of EndpointSlice %s is for %s, and that of the Service for %s", b.PortName, slice,
+				strings.ToUpper(b.Protocol.String()), strings.ToUpper(f.Protocol.String()))
+			return cause, ": ", "the protocols must be the same"
+		},
+	}
+	wrongFamily := portMismatch{
+		differs: func(b *model.Backend) bool { return f.Addr.IsValid() && b.Addr.Addr().Is6() != f.Addr.Addr().Is6() },
+		advice: func(*model.Backend, string) (cause, separator, fix string) {
+			cause = "its endpoints have another IP family, and nothing translates between the two"
+			return cause, "; ", "create an EndpointSlice with addressType " + explain.FamilyName(f.Addr.Addr())
+		},
+	}
+
+	return []portMismatch{noPort, wrongName, wrongProtocol, wrongFamily}
 }
 
-// reportPortMismatch says what to change in each slice, or in the pods if the Service has a selector.
+// reportPortMismatch advises what to change in each EndpointSlice, or in the pods if the Service has a selector.
 func (d diagnosis) reportPortMismatch(advice mismatchAdvice, backends []*model.Backend) {
-	if d.svc.Selector != "" && d.frontend.Addr.IsValid() && !slices.ContainsFunc(backends,
-		func(b *model.Backend) bool { return b.Addr.Addr().Is6() == d.frontend.Addr.Addr().Is6() }) {
+	sameFamily := func(b *model.Backend) bool { return b.Addr.Addr().Is6() == d.frontend.Addr.Addr().Is6() }
+	if d.svc.Selector != "" && d.frontend.Addr.IsValid() && !slices.ContainsFunc(backends, sameFamily) {
 		d.adviseFix(advice(backends[0], d.endpoints[backends[0]]))
 		return
 	}
 
 	if d.svc.Selector != "" {
 		if !d.reportUnknownTargetPort() {
-			d.adviseFix(fmt.Sprintf("its endpoints have ports named %s, and none for port %q", formatPortNames(d.svc), d.result.Port), ": ",
+			d.adviseFix(fmt.Sprintf("its endpoints have ports named %s, and none for port %q",
+				formatPortNames(d.svc), d.result.Port), ": ",
 				"its targetPort must be one that containers of the pods have")
 		}
 		return
@@ -150,8 +169,8 @@ func (d diagnosis) reportPortMismatch(advice mismatchAdvice, backends []*model.B
 	}
 }
 
-// diagnoseWithoutSelector says why a Service without a selector has no endpoints. If the Service has no EndpointSlice, it looks
-// for slices that were probably meant for it.
+// diagnoseWithoutSelector finds out why a Service without a selector has no endpoints. If the Service has no
+// EndpointSlice, it looks for slices that were probably meant for it.
 func (d diagnosis) diagnoseWithoutSelector() {
 	if len(d.svc.Slices) > 0 || len(d.svc.Findings) > 0 {
 		d.setRootCause(cmp.Or(cmp.Or(d.svc.Findings.Texts()...), "its EndpointSlices have no usable endpoint"),
@@ -161,22 +180,7 @@ func (d diagnosis) diagnoseWithoutSelector() {
 	}
 
 	if d.Pods != nil {
-		labels := d.Pods.SliceOwners(d.svc.Name.Namespace)
-		for _, name := range slices.Sorted(maps.Keys(labels)) {
-			label := labels[name]
-			exists := d.Snapshot.Service(model.ServiceName{Namespace: d.svc.Name.Namespace, Name: label}) != nil
-			similar := strings.HasPrefix(name, d.svc.Name.Name+"-") || name == d.svc.Name.Name || (label != "" &&
-				typo.IsSimilar(label, d.svc.Name.Name))
-			switch {
-			case exists || !similar || len(d.result.Advice) >= explain.MaxAdvice:
-			case label == "":
-				d.adviseFix(fmt.Sprintf("EndpointSlice %s has no label kubernetes.io/service-name", name), ": ",
-					fmt.Sprintf("if it is meant for this Service, add `kubernetes.io/service-name: %s`", d.svc.Name.Name))
-			default:
-				d.adviseFix(fmt.Sprintf("the label kubernetes.io/service-name of EndpointSlice %s is %q", name, label), ": ",
-					fmt.Sprintf("if it is meant for this Service, change it to %q", d.svc.Name.Name))
-			}
-		}
+		d.reportMislabeledSlices()
 	}
 
 	if d.rootCause.Text == "" {
@@ -188,6 +192,30 @@ func (d diagnosis) diagnoseWithoutSelector() {
 	}
 }
 
+// reportMislabeledSlices reports EndpointSlices that belong to no existing Service, and whose name or service-name
+// label resembles the name of this Service.
+func (d diagnosis) reportMislabeledSlices() {
+	svcName := d.svc.Name.Name
+	labels := d.Pods.SliceOwners(d.svc.Name.Namespace)
+	for _, name := range slices.Sorted(maps.Keys(labels)) {
+		label := labels[name]
+		hasOwner := d.Snapshot.Service(model.ServiceName{Namespace: d.svc.Name.Namespace, Name: label}) != nil
+		similar := strings.HasPrefix(name, svcName+"-") || name == svcName || (label != "" && typo.IsSimilar(label, svcName))
+		if hasOwner || !similar || len(d.result.Advice) >= explain.MaxAdvice {
+			continue
+		}
+
+		if label == "" {
+			d.adviseFix(fmt.Sprintf("EndpointSlice %s has no label kubernetes.io/service-name", name), ": ",
+				fmt.Sprintf("if it is meant for this Service, add `kubernetes.io/service-name: %s`", svcName))
+		} else {
+			d.adviseFix(fmt.Sprintf("the label kubernetes.io/service-name of EndpointSlice %s is %q", name, label), ": ",
+				fmt.Sprintf("if it is meant for this Service, change it to %q", svcName))
+		}
+	}
+}
+
+// formatPortNames lists the distinct port names of a Service's endpoints, quoted and sorted.
 func formatPortNames(s *model.Service) string {
 	names := map[string]bool{}
 	for b := range s.AllBackends() {
@@ -196,14 +224,13 @@ func formatPortNames(s *model.Service) string {
 	return strings.Join(slices.Sorted(maps.Keys(names)), ", ")
 }
 
-// diagnoseSelector says why the selector of a Service gives no endpoints.
+// diagnoseSelector finds out why the selector of the Service yields no endpoints.
 func (d diagnosis) diagnoseSelector() {
 	var selected []model.Pod
 	known := false
 	if d.Pods != nil {
 		selected, known = d.Pods.SelectedPods(d.svc.Name.Namespace, d.svc.Selector)
 	}
-
 	if !known {
 		d.adviseFix("no pod matches its selector", ": ",
 			fmt.Sprintf("compare `kubectl -n %s get pods --show-labels` with %s", d.svc.Name.Namespace, d.svc.Selector))
@@ -219,8 +246,9 @@ func (d diagnosis) diagnoseSelector() {
 	}
 
 	if pods := d.Pods.PodsMatching(d.svc.Selector); len(pods) > 0 {
-		d.adviseCause(fmt.Sprintf("selector %s matches no pod of namespace %s; %s in namespace %s would match, but a Service "+
-			"selects only pods of its own namespace", d.svc.Selector, d.svc.Name.Namespace, plural.Count(len(pods), "pod"),
+		d.adviseCause(fmt.Sprintf(
+			"selector %s matches no pod of namespace %s; %s in namespace %s would match, but a Service "+
+				"selects only pods of its own namespace", d.svc.Selector, d.svc.Name.Namespace, plural.Count(len(pods), "pod"),
 			pods[0].Namespace), "put the Service and its pods into the same namespace")
 		return
 	}
@@ -244,7 +272,8 @@ func (d diagnosis) diagnoseSelector() {
 	d.adviseFix(unmatched+"; "+strings.Join(nearMisses, ", "), ": ", "change the selector, or the labels")
 }
 
-// reportWorkloadWithoutPods names a workload whose pods would match the selector, if it had any. It returns false if there is none.
+// reportWorkloadWithoutPods reports a workload that has no pods, but whose pod template matches the selector. It
+// returns false if there is none.
 func (d diagnosis) reportWorkloadWithoutPods() bool {
 	for _, p := range d.Workloads.PlaceholderPods(d.svc.Name.Namespace) {
 		if p.Matches(d.svc.Selector) {
@@ -256,7 +285,7 @@ func (d diagnosis) reportWorkloadWithoutPods() bool {
 	return false
 }
 
-// diagnoseSelectedPods explains why there is no endpoint although pods match the selector.
+// diagnoseSelectedPods explains why the Service has no endpoint although pods match its selector.
 func (d diagnosis) diagnoseSelectedPods(pods []model.Pod) {
 	phases := map[string]int{}
 	for _, p := range pods {
@@ -268,6 +297,7 @@ func (d diagnosis) diagnoseSelectedPods(pods []model.Pod) {
 	}
 
 	d.reportUnreadyPods(pods)
+
 	var parts []string
 	for _, phase := range slices.Sorted(maps.Keys(phases)) {
 		parts = append(parts, fmt.Sprintf("%d %s", phases[phase], phase))
@@ -277,13 +307,14 @@ func (d diagnosis) diagnoseSelectedPods(pods []model.Pod) {
 		plural.Count(len(pods), "pod"), strings.Join(parts, ", ")), ": ", d.describePodsAdvice())
 }
 
-// describeNearMisses counts the pods that match all requirements of a selector except one, grouped by their label for that one.
+// describeNearMisses describes the pods that meet all requirements of a selector but one, such as "2 pods have
+// app=web". It returns the three most common labels at most.
 func describeNearMisses(selector string, pods []model.Pod) []string {
 	requirements := strings.Split(selector, ",")
 	counts := map[string]int{}
 	for _, p := range pods {
-		if has := nearMissLabel(requirements, p.Labels); has != "" {
-			counts[has]++
+		if label := nearMissLabel(requirements, p.Labels); label != "" {
+			counts[label]++
 		}
 	}
 
@@ -300,19 +331,19 @@ func describeNearMisses(selector string, pods []model.Pod) []string {
 	return near
 }
 
-// nearMissLabel returns the label that a pod has in place of the one requirement that it does not meet. The result is empty
-// if the pod fails more than one requirement, or has no similar label.
+// nearMissLabel returns the label that a pod has in place of the one requirement that it does not meet. The result is
+// empty if the pod fails more than one requirement, or has no similar label.
 func nearMissLabel(requirements []string, labels map[string]string) string {
-	missed := ""
-	for _, r := range requirements {
-		k, v, _ := strings.Cut(r, "=")
-		switch have, ok := labels[k]; {
-		case ok && have == v:
-		case missed != "":
-			return ""
-		default:
-			missed = r
+	var missed string
+	for _, requirement := range requirements {
+		key, want, _ := strings.Cut(requirement, "=")
+		if have, ok := labels[key]; ok && have == want {
+			continue
 		}
+		if missed != "" {
+			return ""
+		}
+		missed = requirement
 	}
 
 	k, v, _ := strings.Cut(missed, "=")
@@ -332,23 +363,27 @@ func nearMissLabel(requirements []string, labels map[string]string) string {
 	return ""
 }
 
-// reportUnknownTargetPort says that no container of the pods has a port with the name in reportUnknownTargetPort. It returns false if one
-// has, or if the containers are not known.
+// reportUnknownTargetPort reports a named targetPort that no container of the selected pods declares. It returns false
+// if one does, or if the pods are not known.
 func (d diagnosis) reportUnknownTargetPort() bool {
 	p := findServicePort(d.svc, d.frontend)
 	if len(d.SelectedPods(d.svc)) == 0 || p == nil || p.TargetPort == "" || explain.ParsePort(p.TargetPort) != 0 {
 		return false
 	}
+
 	ports := d.containerPorts()
 	if slices.ContainsFunc(ports, func(c model.Port) bool { return c.Name == p.TargetPort && c.Protocol == p.Protocol }) {
 		return false
 	}
-	d.adviseCause(fmt.Sprintf("targetPort %q is the name of no %s port of its pods' containers: they have %s", p.TargetPort,
+
+	d.adviseCause(fmt.Sprintf("targetPort %q is the name of no %s port of its pods' containers: they have %s",
+		p.TargetPort,
 		strings.ToUpper(p.Protocol.String()), explain.FormatContainerPorts(ports)),
 		fmt.Sprintf("set targetPort of Service %s to the name or the number of the container's port", d.svc.Name))
 	return true
 }
 
+// findServicePort returns the port of Service s that frontend f serves, or nil. f may be nil.
 func findServicePort(s *model.Service, f *model.Frontend) *model.Port {
 	if f == nil {
 		return nil

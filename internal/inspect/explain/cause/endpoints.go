@@ -8,19 +8,19 @@ import (
 	"minato/internal/model"
 )
 
-// Endpoints has the EndpointSlice of each endpoint of a Service.
+// Endpoints maps each endpoint of a Service to the name of its EndpointSlice.
 type Endpoints map[*model.Backend]string
 
-// ServiceEndpoints returns the endpoints of a Service. It notes EndpointSlices that cannot be used, and those that no
-// controller keeps up to date.
+// ServiceEndpoints returns the endpoints of a Service. It adds notes to r about EndpointSlices that are unusable, or
+// that no controller keeps up to date.
 func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoints {
 	endpoints := c.endpoints[s]
 	if endpoints != nil {
 		return endpoints
 	}
 
-	endpoints = (Endpoints{})
-	if c.Brief { // only the first question gets the notes
+	endpoints = Endpoints{}
+	if c.Brief { // only the first query gets the notes
 		c.endpoints[s] = endpoints
 	}
 
@@ -28,9 +28,10 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 		for i := range slice.Backends {
 			endpoints[&slice.Backends[i]] = slice.Name
 		}
-		if why := unmaintainedReason(s, slice); why != "" && s.Name != c.ProxyService && s.GatewayUID == "" &&
-			c.Snapshot.ClassOfService(s.Name) == "" { // minato maintains these
-			r.Notef("EndpointSlice %s %s", slice.Name, why)
+
+		reason := unmaintainedReason(s, slice)
+		if reason != "" && !c.writesEndpointsOf(s) {
+			r.Notef("EndpointSlice %s %s", slice.Name, reason)
 		}
 	}
 
@@ -38,14 +39,21 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 	return endpoints
 }
 
-// unmaintainedReason says why the endpoints of a slice may be out of date. The result is empty if a controller updates them.
+// writesEndpointsOf reports whether minato itself maintains the EndpointSlices of s.
+func (c *Cluster) writesEndpointsOf(s *model.Service) bool {
+	return s.Name == c.ProxyService || s.GatewayUID != "" || c.Snapshot.ClassOfService(s.Name) != ""
+}
+
+// unmaintainedReason says why the endpoints of a slice may be out of date. The result is empty if a controller updates
+// them.
 func unmaintainedReason(s *model.Service, sl *model.BackendSlice) string {
 	usesSelector := s.Selector != "" && s.Type != model.TypeExternalName
 	switch manager := sl.ManagedBy; {
 	case manager == model.SelectorController && !usesSelector:
 		return "was left when the Service lost its selector: no controller updates it any more, so delete it or keep it up " +
 			"to date by hand"
-	case manager == model.SelectorController, manager == model.ManagedByEndpointsReader, manager == model.MirroringController && !usesSelector:
+	case manager == model.SelectorController, manager == model.ManagedByEndpointsReader,
+		manager == model.MirroringController && !usesSelector:
 		return ""
 	case manager == model.MirroringController:
 		return "was copied from an Endpoints object before the Service had a selector: no controller updates it any more, " +
@@ -58,7 +66,7 @@ func unmaintainedReason(s *model.Service, sl *model.BackendSlice) string {
 	return ""
 }
 
-// DescribeBackend describes an endpoint that is reached at an address.
+// DescribeBackend converts endpoint b, which is reached at address a, to its form in a result.
 func (e Endpoints) DescribeBackend(a netip.AddrPort, b *model.Backend) explain.Backend {
 	return explain.Backend{
 		Addr:      a,
@@ -70,7 +78,7 @@ func (e Endpoints) DescribeBackend(a netip.AddrPort, b *model.Backend) explain.B
 	}
 }
 
-// DescribeExcluded describes an endpoint that is not used.
+// DescribeExcluded converts an unused endpoint to its form in a result.
 func (e Endpoints) DescribeExcluded(l model.ExcludedBackend) explain.ExcludedBackend {
 	return explain.ExcludedBackend{
 		Addr:   l.Backend.Addr,

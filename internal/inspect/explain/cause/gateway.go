@@ -18,13 +18,14 @@ type Gateways struct {
 	All *model.GatewayAPI
 }
 
-// Gateways returns the search for Gateways.
+// Gateways returns the Gateway lookups for the cluster.
 func (c *Cluster) Gateways() Gateways { return Gateways{c, &c.Snapshot.GatewayAPI} }
 
-// IsManaged reports whether minato serves a Gateway, so that the calculation is that of its proxies.
+// IsManaged reports whether minato serves the Gateway. If so, the computed routing is exactly what its proxies do.
 func (a Gateways) IsManaged(g *model.Gateway) bool { return g.Controller == model.GatewayController }
 
-// ReportedStatus returns the status that a controller has written, as far as it is worth quoting; never nil.
+// ReportedStatus returns the status that a controller has written for an object. It returns an empty status, never nil,
+// if there is none or if the objects come from manifests.
 func (a Gateways) ReportedStatus(o model.ObjectRef) *model.ReportedStatus {
 	if r, _ := a.All.Reported.Get(o); r != nil && !a.FromManifests {
 		return r
@@ -54,11 +55,15 @@ func GatewayAddresses(s *model.Snapshot, g *model.Gateway) []string {
 	return New(explain.World{Snapshot: s}).Gateways().Addresses(g)
 }
 
-// isProxyServiceOf reports whether a Service leads to the proxies of a Gateway.
+// isProxyServiceOf reports whether Service s exposes the proxies of Gateway g.
 func (a Gateways) isProxyServiceOf(s *model.Service, g *model.Gateway) bool {
-	if s.Name == model.GatewayService(g.Ref.ObjectName) || a.IsManaged(g) {
-		return s.Name == model.GatewayService(g.Ref.ObjectName)
+	if s.Name == model.GatewayService(g.Ref.ObjectName) {
+		return true
 	}
+	if a.IsManaged(g) {
+		return false
+	}
+
 	return slices.ContainsFunc(a.ReportedStatus(g.Ref).Addresses, func(text string) bool {
 		addr, _ := netip.ParseAddr(text)
 		return slices.Contains(s.LoadBalancerAddrs, addr) || slices.Contains(s.ClusterIPs, addr) ||
@@ -66,11 +71,12 @@ func (a Gateways) isProxyServiceOf(s *model.Service, g *model.Gateway) bool {
 	})
 }
 
-// ProxyService returns the Service in front of a Gateway; nil if none is known.
+// ProxyService returns the Service that exposes a Gateway's proxies, or nil if none is known.
 func (a Gateways) ProxyService(g *model.Gateway) *model.Service {
 	if a.IsManaged(g) {
 		return a.Snapshot.Service(model.GatewayService(g.Ref.ObjectName))
 	}
+
 	var proxySvc *model.Service
 	for s := range a.Snapshot.Services() {
 		listens := func(p model.Port) bool { return len(ListenersOnPort(g, p.Port, p.Protocol)) > 0 }
@@ -81,7 +87,7 @@ func (a Gateways) ProxyService(g *model.Gateway) *model.Service {
 	return proxySvc
 }
 
-// filterServed returns the served Gateways that pass a test.
+// filterServed returns the served Gateways for which keep returns true.
 func (a Gateways) filterServed(keep func(*model.Gateway) bool) (gateways []*model.Gateway) {
 	for g := range a.All.Gateways.Values() {
 		if g.Served && keep(g) {
@@ -111,8 +117,8 @@ func ListenersOnPort(g *model.Gateway, port uint16, p model.Protocol) []*model.L
 	return listeners
 }
 
-// FindListener returns the listener that gets the connections for a host, or else an invalid one that was meant to; nil
-// if there is none.
+// FindListener returns the listener that receives connections for host on a port. If there is none, it returns an
+// invalid listener that covers the host, or nil.
 func (a Gateways) FindListener(g *model.Gateway, port uint16, p model.Protocol, host string) *model.Listener {
 	if p == model.TCP {
 		if l := a.RoutePlan("").GatewayPort(g.Ref.ObjectName, port).Listener(host); l != nil {
@@ -132,17 +138,17 @@ func HasHost(r *model.Route, host string) bool {
 	return slices.ContainsFunc(r.Hostnames, func(h string) bool { return model.HostnameCovers(h, host) })
 }
 
-// How well a Gateway fits a destination, the best last.
+// Scores of MatchScore: how well a Gateway matches a destination. A higher score is a better match.
 const (
 	MatchNone     = iota
-	MatchAnyHost  // it has a route for every host at the port
-	MatchHostname // a listener or a route that asks for it has the host
-	matchListener // the same, and it has a listener for the port
-	MatchRoute    // a route is attached there for the host
+	MatchAnyHost  // an attached route accepts every host on the port
+	MatchHostname // a listener or a child route names the host
+	matchListener // as MatchHostname, and a listener exists for the port
+	MatchRoute    // a route for the host is attached to that listener
 	matchRule     // a rule of that route matches
 )
 
-// MatchScore says how well a Gateway fits a destination; see MatchNone.
+// MatchScore rates how well a Gateway matches a destination. MatchNone is the lowest score.
 func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score int) {
 	host := to.Host()
 	l := a.FindListener(g, explain.ParsePort(to.Port), to.Protocol, host)
@@ -169,7 +175,7 @@ func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score in
 	return MatchRoute
 }
 
-// ChildRoutes returns the routes that ask for a Gateway, or for one of its ListenerSets.
+// ChildRoutes returns the routes whose parentRefs name Gateway g or one of its ListenerSets.
 func (a Gateways) ChildRoutes(g model.ObjectName) []*model.Route {
 	if a.routesByGateway == nil {
 		a.routesByGateway = map[model.ObjectName][]*model.Route{}
@@ -184,12 +190,13 @@ func (a Gateways) ChildRoutes(g model.ObjectName) []*model.Route {
 	return a.routesByGateway[g]
 }
 
-// RankByMatch returns those of some Gateways that fit at least so well, the best first.
+// RankByMatch returns the gateways whose MatchScore for the destination is at least minScore, the best first.
 func (a Gateways) RankByMatch(gateways []*model.Gateway, to explain.Destination, minScore int) []*model.Gateway {
 	scores := map[*model.Gateway]int{}
 	for _, g := range gateways {
 		scores[g] = a.MatchScore(g, to)
 	}
+
 	gateways = slices.DeleteFunc(slices.Clone(gateways), func(g *model.Gateway) bool { return scores[g] < minScore })
 	slices.SortStableFunc(gateways, func(g, h *model.Gateway) int { // a public name rarely means an internal Gateway
 		return cmp.Or(cmp.Compare(scores[h], scores[g]), model.CompareBool(g.IsInternal(), h.IsInternal()))
@@ -205,7 +212,7 @@ func (a Gateways) ByHost(to explain.Destination, minScore int) []*model.Gateway 
 	return a.RankByMatch(slices.Collect(a.All.Gateways.Values()), to, minScore)
 }
 
-// Hostnames returns the hostnames of all routes, with a hint for each one that resembles a host.
+// Hostnames returns the sorted hostnames of all routes, and a hint for each one that resembles host.
 func (a Gateways) Hostnames(host string) (hostnames, hints []string) {
 	for r := range a.All.Routes.Values() {
 		for _, h := range r.Hostnames {
@@ -219,7 +226,8 @@ func (a Gateways) Hostnames(host string) (hostnames, hints []string) {
 	return slices.Compact(hostnames), hints[:min(len(hints), explain.MaxAdvice)]
 }
 
-// DiagnoseMissingAddress says why a Gateway has no address; empty if it has one, or if that is not known.
+// DiagnoseMissingAddress explains why a Gateway has no address. The reason is empty if it has one, or if that is not
+// known.
 func (a Gateways) DiagnoseMissingAddress(g *model.Gateway) (reason string, advice []string) {
 	if len(a.Addresses(g)) > 0 || a.FromManifests || a.Assumptions[g.Ref].Synthesized {
 		return "", nil
@@ -243,7 +251,7 @@ func FormatListeners(g *model.Gateway) string {
 	return explain.SummarizeList(descriptions)
 }
 
-// UnmanagedGatewayAdvice says how to ask about a Gateway that this process does not serve.
+// UnmanagedGatewayAdvice tells the user how to run a query for a Gateway that this process does not serve.
 func UnmanagedGatewayAdvice(g *model.Gateway) string {
 	return fmt.Sprintf("its class %s belongs to %s: add --kubeconfig to follow its routes", g.Class, g.Controller)
 }

@@ -17,17 +17,19 @@ import (
 	"minato/internal/text/typo"
 )
 
-// Ingresses says who serves an Ingress, and what it lacks. On other clusters, the controller is not minato.
+// Ingresses diagnoses Ingresses: which controller serves one, and what is missing from it. The controller is not
+// necessarily minato.
 type Ingresses struct{ *Cluster }
 
-// Ingresses returns the causes for Ingresses.
+// Ingresses returns the diagnostics for Ingresses.
 func (c *Cluster) Ingresses() Ingresses { return Ingresses{c} }
 
-// UseAnnotationPort is the port of a backend that AWS's controller takes from an annotation instead of a Service.
+// UseAnnotationPort is the port name that tells the AWS Load Balancer Controller to read the backend from an annotation
+// instead of a Service.
 const UseAnnotationPort = "use-annotation"
 
-// DiagnoseUnclaimed says why no controller seems to serve an Ingress; empty if one does. A controller writes its
-// address into the status, but some do so only with a flag.
+// DiagnoseUnclaimed explains why no controller seems to serve an Ingress. The reason is empty if one does. A missing
+// address in the status is not proof, because some controllers write it only when a flag is set.
 func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice []string, certain bool) {
 	if in.FromManifests || len(ing.Addrs)+len(ing.Hostnames) > 0 || (!in.APIOnly && ing.Served) {
 		return "", nil, false
@@ -46,7 +48,7 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 	}
 
 	switch {
-	// minato warns of missing classes too
+	// The warnings may come from minato, which also warns about classes that do not exist.
 	case in.IngressClasses == nil || (len(advice) > 0 && (exists || in.ProxyService.Name == "")):
 		return "no controller has given it an address", advice, false
 	case len(in.IngressClasses) == 0:
@@ -64,8 +66,9 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 		"its own Service has an address", cmp.Or(class.Controller, "of the default class"))}, false
 }
 
-// SingleClassSnapshot returns the snapshot with the Ingresses of the controller that a URL leads to. Each controller of
-// another cluster knows only its own, and one that has written an address is more likely to be meant.
+// SingleClassSnapshot returns a snapshot with only the Ingresses of the controller that the destination's URL leads to.
+// Each third-party controller sees only its own Ingresses. An Ingress with an address in its status is the more likely
+// target.
 func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot {
 	if !in.APIOnly || to.URL == nil {
 		return in.Snapshot
@@ -78,14 +81,13 @@ func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot 
 			target = i
 		}
 	}
-
 	if target == nil || target.Class == "" {
 		return in.Snapshot
 	}
 
 	snapshot := in.Snapshot.Edit(func(e *model.Editor) {
 		for i := range in.Snapshot.Ingresses() {
-			// With an address, it may be for another path at a controller of its own.
+			// An Ingress with an address may serve another path through its own controller, so it stays.
 			served := to.Ingress == nil && len(i.Addrs)+len(i.Hostnames) > 0
 			if i.Class != target.Class && i.Class != "" && !served {
 				e.DeleteIngress(i.Name)
@@ -97,8 +99,8 @@ func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot 
 	return snapshot
 }
 
-// MissingBackendAdvice advises on a Service that an Ingress names, and that does not exist. port has the number or
-// the name of its port.
+// MissingBackendAdvice returns advice for a backend Service of an Ingress that does not exist. port holds the number or
+// the name of the backend's port.
 func (in Ingresses) MissingBackendAdvice(name model.ServiceName, port model.Port) (advice []string) {
 	if namespace := in.FindServiceNamespace(name.Name); namespace != "" {
 		return []string{fmt.Sprintf("Service %s is in namespace %s, but an Ingress can use only Services of its own "+
@@ -110,7 +112,7 @@ func (in Ingresses) MissingBackendAdvice(name model.ServiceName, port model.Port
 	return nil
 }
 
-// FindServiceNamespace returns the first namespace that has a Service of a name; empty if there is none.
+// FindServiceNamespace returns the first namespace that has a Service with the given name, or "".
 func (c *Cluster) FindServiceNamespace(service string) string {
 	for namespace := range c.Snapshot.Namespaces() {
 		if c.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: service}) != nil {
@@ -120,14 +122,15 @@ func (c *Cluster) FindServiceNamespace(service string) string {
 	return ""
 }
 
-// SimilarBackendAdvice advises on the Services that may be meant in place of a missing one; empty if there is none.
+// SimilarBackendAdvice suggests Services with a name similar to that of a missing one. It returns "" if there are none.
 func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port) string {
 	var candidates, withPort []string
 	matchesPort := func(p model.Port) bool { return p.Port == port.Port || (port.Name != "" && p.Name == port.Name) }
 	for s := range in.Snapshot.ServicesInNamespace(name.Namespace) {
 		if typo.IsSimilar(s.Name.Name, name.Name) {
 			return fmt.Sprintf("did you mean Service %s?", s.Name.Name)
-		} else if typo.ContainsWords(s.Name.Name, name.Name) || typo.ContainsWords(name.Name, s.Name.Name) {
+		}
+		if typo.ContainsWords(s.Name.Name, name.Name) || typo.ContainsWords(name.Name, s.Name.Name) {
 			candidates = append(candidates, s.Name.Name)
 			if slices.ContainsFunc(s.Ports, matchesPort) {
 				withPort = append(withPort, s.Name.Name)
@@ -155,7 +158,8 @@ func HasPassthroughAnnotation(i *model.Ingress) bool {
 	return on
 }
 
-// passthroughFix says how a client gets TLS to the backend of an Ingress that asks for that; empty for other ones.
+// passthroughFix explains how to get TLS through to the backend of an Ingress with the ssl-passthrough annotation. It
+// returns "" for other Ingresses, and for nil.
 func passthroughFix(i *model.Ingress) string {
 	switch {
 	case i == nil || !HasPassthroughAnnotation(i):
@@ -167,8 +171,8 @@ func passthroughFix(i *model.Ingress) string {
 		"the flag, the annotation ssl-passthrough of Ingress " + i.Name.String() + " has no effect"
 }
 
-// controllerLabels are parts of the selectors with which well-known controllers are installed, by a part of
-// spec.controller.
+// controllerLabels recognizes the Services of well-known Ingress controllers. It maps a substring of an IngressClass's
+// spec.controller to a substring of the Service's selector.
 var controllerLabels = map[string]string{
 	"ingress-nginx": "=ingress-nginx",
 	"nginx.org":     "=nginx-ingress",
@@ -177,15 +181,16 @@ var controllerLabels = map[string]string{
 	"minato":        "=minato-ingress",
 }
 
-// IsControllerService reports whether a Service is the one in front of the controller of an Ingress.
+// IsControllerService reports whether Service s exposes the controller of Ingress i.
 func (in Ingresses) IsControllerService(s *model.Service, i *model.Ingress) bool {
 	isHTTPPort := func(p model.Port) bool { return p.Port == 80 }
 	if s.Selector == "" || !slices.ContainsFunc(s.Ports, isHTTPPort) {
 		return false
 	}
+
+	controller := in.IngressClasses[i.Class].Controller
 	for part, label := range controllerLabels {
-		if strings.Contains(in.IngressClasses[i.Class].Controller, part) && s.Type != model.TypeClusterIP &&
-			strings.Contains(s.Selector, label) {
+		if strings.Contains(controller, part) && s.Type != model.TypeClusterIP && strings.Contains(s.Selector, label) {
 			return true
 		}
 	}
@@ -211,11 +216,12 @@ func (in Ingresses) IsProxyService(s *model.Service) bool {
 	return false
 }
 
-// UnreadDependencies lists the objects that an Ingress needs, and that a view from outside has not read.
+// UnreadDependencies lists the objects that an Ingress depends on, but that were not read from the API or the
+// manifests.
 func (in Ingresses) UnreadDependencies(ing *model.Ingress) (findings model.Findings) {
 	access := cmp.Or(ing.Policy().Access, new(model.AccessControl))
-	if in.APIOnly && (len(ing.Policy().TLS.Secrets()) > 0 || access.Basic != nil ||
-		(access.External != nil && access.External.HeadersConfigMap.Name != "")) {
+	readsConfigMap := access.External != nil && access.External.HeadersConfigMap.Name != ""
+	if in.APIOnly && (len(ing.Policy().TLS.Secrets()) > 0 || access.Basic != nil || readsConfigMap) {
 		findings.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
 			"with an invalid one, all requests are refused"))
 	}
@@ -227,82 +233,106 @@ func (in Ingresses) UnreadDependencies(ing *model.Ingress) (findings model.Findi
 	}
 
 	if _, known := in.IngressClasses[ing.Class]; in.FromManifests && !known && ing.TakenOver && ing.Class != "" {
-		findings.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files", ing.Class))
+		findings.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files",
+			ing.Class))
 	}
 	return findings
 }
 
-// AuthFailure says so if every request needs a server of auth-url that the cluster lacks; empty otherwise.
+// AuthFailure returns a reason if every request depends on an auth-url Service that has no ready endpoint, and ""
+// otherwise.
 func (in Ingresses) AuthFailure(p *model.RoutePolicy) string {
 	if in.APIOnly || p.Access == nil || p.Access.External == nil || p.Access.SatisfyAny {
 		return ""
 	}
-	e := p.Access.External
-	name, _, err := route.ParseServerURL(map[bool]string{false: "http://", true: "https://"}[e.HTTPS] + e.Host)
-	if l := in.RoutePlan("").Resolve(name, model.TCP, in.Zone.Domain, false); err != nil || !l.IsService ||
-		len(l.Addrs) > 0 || l.External.Host != "" {
+
+	auth := p.Access.External
+	scheme := "http://"
+	if auth.HTTPS {
+		scheme = "https://"
+	}
+
+	name, _, err := route.ParseServerURL(scheme + auth.Host)
+	server := in.RoutePlan("").Resolve(name, model.TCP, in.Zone.Domain, false)
+	if err != nil || !server.IsService || len(server.Addrs) > 0 || server.External.Host != "" {
 		return ""
 	}
 	return fmt.Sprintf("the server of auth-url has no ready endpoint; `minato explain %s` says why", name)
 }
 
-// ClassesServingHost returns the addresses at which Ingresses have rules for the host of a URL: "" for the shared one,
-// and then the classes with their own.
+// ClassesServingHost returns the Ingress classes that have rules for the host of the destination's URL. The shared
+// address comes first, as "", followed by the classes with a dedicated address.
 func (in Ingresses) ClassesServingHost(to explain.Destination) (classes []string) {
 	plan := in.RoutePlan("")
+	if to.URL == nil {
+		return nil
+	}
+
+	host := table.NormalizeHost(to.URL.Hostname())
+	port := route.IngressPort(to.UsesTLS())
 	for _, class := range append([]string{""}, plan.DedicatedClasses()...) {
-		if to.URL != nil && plan.ClassView(class).Port(route.IngressPort(to.UsesTLS())).ServesHost(
-			table.NormalizeHost(to.URL.Hostname())) {
+		if plan.ClassView(class).Port(port).ServesHost(host) {
 			classes = append(classes, class)
 		}
 	}
 	return classes
 }
 
-// DiagnoseUnrouted says why no rule takes a request. The cause is empty if the outcome says all that is known.
+// DiagnoseUnrouted explains why no Ingress rule matches a request. The finding has no text if there is nothing to add
+// to the outcome in e.
 func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *url.URL) (finding model.Finding) {
-	var hosts, paths []string
 	name := table.NormalizeHost(u.Host)
-	used := plan.Port(route.IngressPort(explain.UsesTLS(u))).Host(name)
-	if used == nil {
-		for _, h := range plan.Hosts() {
-			hosts = append(hosts, h.Name)
-			if typo.IsSimilar(h.Name, name) {
-				return model.Finding{Fix: fmt.Sprintf("did you mean the host %s?", h.Name)}
-			}
-		}
+	host := plan.Port(route.IngressPort(explain.UsesTLS(u))).Host(name)
+	if host == nil {
+		return diagnoseUnknownHost(plan, name)
+	}
 
-		finding.Fix = "add a rule for host " + name + " to an Ingress"
-		if IsAddress(name) {
-			finding.Fix = "add a rule without a host to an Ingress"
-			finding.Text = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
+	var paths []string
+	for _, r := range host.AllRules() {
+		path := r.Type.String() + " " + r.OriginalPath
+		if r.OriginalPath != "" && !slices.Contains(paths, path) {
+			paths = append(paths, path)
 		}
-
-		if len(hosts) > 0 {
-			labels := strings.Split(name, ".")
-			shared := func(host string) int {
-				return len(slices.DeleteFunc(strings.Split(host, "."), func(l string) bool { return !slices.Contains(labels, l) }))
-			}
-			slices.SortStableFunc(hosts, func(a, b string) int { return shared(b) - shared(a) })
-			finding.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.JoinFirst(hosts, ", "), finding.Fix)
-		}
+	}
+	if len(paths) == 0 || !e.NotFound {
 		return finding
 	}
 
-	for _, r := range used.AllRules() {
-		if r.OriginalPath != "" && !slices.Contains(paths, r.Type.String()+" "+r.OriginalPath) {
-			paths = append(paths, r.Type.String()+" "+r.OriginalPath)
+	finding.Text = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
+		explain.JoinFirst(paths, ", "))
+	finding.Fix = "add a rule with `pathType: Prefix` that covers the path, or ask for one that has a rule"
+	if slices.ContainsFunc(host.AllRules(), func(r *table.Rule) bool { return len(r.Rewrite) > 0 }) {
+		finding.Text += ", with a rewrite, so the program's own links and redirects lack the prefix"
+		finding.Fix = "give the program that prefix as its base path and remove the rewrite, or " + finding.Fix
+	}
+	return finding
+}
+
+// diagnoseUnknownHost suggests a fix for a request whose host has no Ingress rules.
+func diagnoseUnknownHost(plan *route.Plan, name string) model.Finding {
+	var hosts []string
+	for _, h := range plan.Hosts() {
+		hosts = append(hosts, h.Name)
+		if typo.IsSimilar(h.Name, name) {
+			return model.Finding{Fix: fmt.Sprintf("did you mean the host %s?", h.Name)}
 		}
 	}
 
-	if len(paths) > 0 && e.NotFound {
-		finding.Text = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
-			explain.JoinFirst(paths, ", "))
-		finding.Fix = "add a rule with `pathType: Prefix` that covers the path, or ask for one that has a rule"
-		if slices.ContainsFunc(used.AllRules(), func(r *table.Rule) bool { return len(r.Rewrite) > 0 }) {
-			finding.Text += ", with a rewrite, so the program's own links and redirects lack the prefix"
-			finding.Fix = "give the program that prefix as its base path and remove the rewrite, or " + finding.Fix
-		}
+	finding := model.Finding{Fix: "add a rule for host " + name + " to an Ingress"}
+	if IsAddress(name) {
+		finding.Fix = "add a rule without a host to an Ingress"
+		finding.Text = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
 	}
+	if len(hosts) == 0 {
+		return finding
+	}
+
+	// List the hosts that share the most DNS labels with name first.
+	labels := strings.Split(name, ".")
+	isUnshared := func(label string) bool { return !slices.Contains(labels, label) }
+	sharedLabels := func(host string) int { return len(slices.DeleteFunc(strings.Split(host, "."), isUnshared)) }
+	slices.SortStableFunc(hosts, func(a, b string) int { return sharedLabels(b) - sharedLabels(a) })
+
+	finding.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.JoinFirst(hosts, ", "), finding.Fix)
 	return finding
 }

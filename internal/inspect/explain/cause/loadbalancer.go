@@ -13,10 +13,10 @@ import (
 	"minato/internal/model"
 )
 
-// LoadBalancers says why a load balancer has no address, or why clients do not get to it.
+// LoadBalancers diagnoses why a LoadBalancer Service has no address, or why clients cannot reach it.
 type LoadBalancers struct{ *Cluster }
 
-// LoadBalancers returns the causes for load balancers.
+// LoadBalancers returns the diagnostics for LoadBalancer Services.
 func (c *Cluster) LoadBalancers() LoadBalancers { return LoadBalancers{c} }
 
 // DiagnosePending says why a Service of type LoadBalancer has no address.
@@ -44,7 +44,7 @@ func (lb LoadBalancers) DiagnosePending(s *model.Service) (reason string, advice
 		[]string{"install a load balancer and give it a pool of addresses (minato or MetalLB), or use the NodePort"}
 }
 
-// allocationProblems says why Services get no address from the pools.
+// allocationProblems returns, for each Service, why it gets no address from the pools. The result is cached.
 func (lb LoadBalancers) allocationProblems() map[model.ServiceName]model.Finding {
 	if lb.allocProblems == nil {
 		lb.allocProblems = map[model.ServiceName]model.Finding{}
@@ -57,14 +57,15 @@ func (lb LoadBalancers) allocationProblems() map[model.ServiceName]model.Finding
 	return lb.allocProblems
 }
 
-// IsAnnouncedExternally reports whether an address is left to a program whose choice of a node cannot be computed.
+// IsAnnouncedExternally reports whether announcing an address is left to another load balancer, whose choice of node
+// cannot be computed.
 func IsAnnouncedExternally(a *announce.Announcement) bool {
 	return a.Reason == announce.NoPool || a.Reason == announce.OtherLoadBalancerActive ||
 		a.Reason == announce.OwnedByOtherLoadBalancer
 }
 
-// DiagnoseUnreachable says why machines on the LAN do not get to a node for an address; empty if they do. It is not
-// certain if a route could help.
+// DiagnoseUnreachable explains why machines on the LAN cannot reach a node through an address. The reason is empty if
+// they can. certain is false if a route on the network could still make the address reachable.
 func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announcement) (reason string, advice []string,
 	certain bool) {
 	cause, fix, stranded := ipam.ExplainOutsideSubnet(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
@@ -75,7 +76,8 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 		return lb.diagnoseUnannounced(s, a)
 	}
 
-	if reported := lb.Nodes.UnannouncedReason(a.Node, a.Addr); reported != "" { // in the node's words, which include a fix
+	// The reason that the node reports already includes a fix.
+	if reported := lb.Nodes.UnannouncedReason(a.Node, a.Addr); reported != "" {
 		return reported, []string{"check the interfaces of " + a.Node + ", and those in the L2Advertisement"}, true
 	}
 	if cause != "" {
@@ -86,18 +88,20 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 			[]string{"remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"}, false
 	}
 
-	// An agent knows the links of its node, and has just said that one of them fits.
-	if own := lb.Snapshot.NodeByName(a.Node).Addr(false); lb.APIOnly && !lb.FromManifests && !lb.AgentsAnnounce &&
-		own.IsValid() && a.Addr.Is4() &&
-		!netip.PrefixFrom(own, assumedLANPrefixBits).Contains(a.Addr) {
-		return fmt.Sprintf("%s may be outside the network of %s, which has the address %s", a.Addr, a.Node, own),
+	// Guess the node's subnet only if no agent announces the address. An agent knows its node's interfaces, and would
+	// have reported a mismatch above.
+	nodeAddr := lb.Snapshot.NodeByName(a.Node).Addr(false)
+	mustGuess := lb.APIOnly && !lb.FromManifests && !lb.AgentsAnnounce
+	if mustGuess && nodeAddr.IsValid() && a.Addr.Is4() &&
+		!netip.PrefixFrom(nodeAddr, assumedLANPrefixBits).Contains(a.Addr) {
+		return fmt.Sprintf("%s may be outside the network of %s, which has the address %s", a.Addr, a.Node, nodeAddr),
 			[]string{fmt.Sprintf("give pool %q addresses of the nodes' network, or route them to a node", a.Pool)}, false
 	}
 	return "", nil, false
 }
 
-// DiagnoseSharedAddress says why the node that announces a shared address does not lead to a frontend's pods. It is
-// zero if the node does, or if that is not known.
+// DiagnoseSharedAddress explains why the node that announces a shared address cannot reach the pods of frontend f. It
+// returns the zero Finding if the node can, or if that is not known.
 func (lb LoadBalancers) DiagnoseSharedAddress(
 	s *model.Service, f model.Frontend, a *announce.Announcement,
 ) model.Finding {
@@ -107,15 +111,16 @@ func (lb LoadBalancers) DiagnoseSharedAddress(
 	return a.UnreachableOnLANFinding(s, f)
 }
 
-// IsDSRStateKnown reports whether it is known that a Service's connections are passed to other nodes, or are not. With
-// direct server return, only the heartbeats say that.
+// IsDSRStateKnown reports whether we can tell if a Service's connections are forwarded to other nodes. With direct
+// server return, that is known only from the agents' heartbeats.
 func (lb LoadBalancers) IsDSRStateKnown(s *model.Service) bool {
 	return !s.DSR || len(lb.Snapshot.Peers) > 0
 }
 
-// assumedLANPrefixBits is the length of most prefixes of IPv4. The API does not have those of the nodes.
+// assumedLANPrefixBits is the most common IPv4 prefix length. The API does not expose the nodes' real prefixes.
 const assumedLANPrefixBits = 24
 
+// diagnoseUnannounced explains why no node announces an address.
 func (lb LoadBalancers) diagnoseUnannounced(s *model.Service, a *announce.Announcement) (reason string, advice []string,
 	certain bool) {
 	reasons := model.Strings(a.SkippedNodes())
@@ -143,11 +148,13 @@ func (lb LoadBalancers) diagnoseUnannounced(s *model.Service, a *announce.Announ
 			"`minato show announcements` shows which node announces each address, and why the others do not")
 	}
 
-	return fmt.Sprintf("%s: %s", lb.UnannouncedPrefix(a),
-		cmp.Or(strings.Join(reasons[:min(len(reasons), explain.MaxAddrs)], "; "), a.Reason.String())), advice, true
+	details := strings.Join(reasons[:min(len(reasons), explain.MaxAddrs)], "; ")
+	reason = fmt.Sprintf("%s: %s", lb.UnannouncedPrefix(a), cmp.Or(details, a.Reason.String()))
+	return reason, advice, true
 }
 
-// UnannouncedPrefix begins the reason why an address is not announced, in the words that fit its pool.
+// UnannouncedPrefix returns the start of the message for an unannounced address. The wording depends on whether the
+// pool uses only BGP.
 func (lb LoadBalancers) UnannouncedPrefix(a *announce.Announcement) string {
 	if pool := lb.Snapshot.LoadBalancing.PoolByAddr(a.Addr); pool != nil && pool.IsBGPOnly() {
 		return fmt.Sprintf("no node advertises %s by BGP", a.Addr)
@@ -155,7 +162,8 @@ func (lb LoadBalancers) UnannouncedPrefix(a *announce.Announcement) string {
 	return fmt.Sprintf("nobody announces %s on the LAN", a.Addr)
 }
 
-// BGPRouting joins the plan of an address with the sessions. It returns nil unless the address is advertised by BGP.
+// BGPRouting combines the planned advertisers of an address with the state of their BGP sessions. It returns nil unless
+// the address is advertised by BGP.
 func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting {
 	if a == nil || !a.UsesBGP() {
 		return nil
@@ -200,7 +208,7 @@ func (lb LoadBalancers) sessionsByNodeAndPeer(entries []announce.BGPAdvertiser) 
 	return sessions
 }
 
-// DiagnoseUnadvertised says why no router has a route for an address. why is empty if one may have it.
+// DiagnoseUnadvertised explains why no router has a BGP route for addr. The reason is empty if one may have it.
 func (lb LoadBalancers) DiagnoseUnadvertised(
 	s *model.Service, addr netip.Addr, routing *explain.BGPRouting,
 ) (reason string, advice []string) {
@@ -210,9 +218,10 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 		return "", nil
 	case len(routing.Entries) > 0:
 		first := routing.Entries[0].Sessions[0]
-		return fmt.Sprintf("no router gets a route for %s, because all BGP sessions for it are down; %s with %s", addr,
-				first.Node, strings.TrimSuffix(first.Peer+": "+first.Reason, ": ")),
-			[]string{"compare the BGPPeer with the router's configuration; `minato status` shows all sessions"}
+		detail := strings.TrimSuffix(first.Peer+": "+first.Reason, ": ")
+		reason = fmt.Sprintf("no router gets a route for %s, because all BGP sessions for it are down; %s with %s",
+			addr, first.Node, detail)
+		return reason, []string{"compare the BGPPeer with the router's configuration; `minato status` shows all sessions"}
 	case len(config.Peers) == 0:
 		return fmt.Sprintf("no node advertises %s by BGP, because there is no valid BGPPeer", addr),
 			bgpNotesOr(config, "create a BGPPeer for the router, in the namespace of the pool")
@@ -237,7 +246,7 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 		advice
 }
 
-// bgpNotesOr returns what is wrong with the first few objects for BGP, or else other advice.
+// bgpNotesOr returns the first few problems with the BGP configuration, or fallback if there are none.
 func bgpNotesOr(l *model.LoadBalancing, fallback ...string) []string {
 	if notes := l.BGPNotes(); len(notes) > 0 {
 		return notes[:min(len(notes), explain.MaxAddrs)]
@@ -245,12 +254,14 @@ func bgpNotesOr(l *model.LoadBalancing, fallback ...string) []string {
 	return fallback
 }
 
-// ReachesLAN reports whether a node announces an address that also has routes, and machines on the LAN ask for it.
+// ReachesLAN reports whether an address that is advertised by BGP is also reachable on the LAN: it lies in the LAN's
+// networks, and a node announces it there.
 func (lb LoadBalancers) ReachesLAN(s *model.Service, a *announce.Announcement) bool {
-	if networks := lb.Snapshot.LoadBalancing.Networks; a.Node == "" ||
-		(networks != nil && !model.PrefixesContain(networks, a.Addr)) {
+	networks := lb.Snapshot.LoadBalancing.Networks
+	if a.Node == "" || (networks != nil && !model.PrefixesContain(networks, a.Addr)) {
 		return false
 	}
-	why, _, _ := lb.DiagnoseUnreachable(s, a)
-	return why == ""
+
+	reason, _, _ := lb.DiagnoseUnreachable(s, a)
+	return reason == ""
 }

@@ -6,9 +6,11 @@ import (
 	"minato/internal/model"
 )
 
-// DiagnoseLiteralPattern says so if a path looks like a pattern, but is compared character by character; the cause is
-// empty otherwise. start is the part before the pattern.
-func DiagnoseLiteralPattern(object model.ObjectRef, path string, t model.PathType) (finding model.Finding, start string) {
+// DiagnoseLiteralPattern reports a path that looks like a pattern but is matched literally. The finding is empty for
+// other paths. start is the part of the path before the pattern.
+func DiagnoseLiteralPattern(
+	object model.ObjectRef, path string, t model.PathType,
+) (finding model.Finding, start string) {
 	patternIndex := strings.IndexAny(path, "*(")
 	if patternIndex < 0 || t == model.PathRegex || !strings.ContainsAny(path, "*|+") {
 		return finding, ""

@@ -12,29 +12,35 @@ import (
 	"minato/internal/text/plural"
 )
 
-// PortState is what is known about the program at a port of a pod.
+// PortState describes whether a process listens on a port of a pod, as far as that is known.
 type PortState struct {
-	RefusalReason    string   // why the pod refuses; only its sockets can show that
-	doubtReason      string   // why it may refuse
-	Listening        bool     // a program listens there, as the sockets or a probe of the kubelet show
-	alternativePorts []uint16 // at which it listens instead, or may
-	Undeclared       bool     // the doubt comes only from the ports that the pod declares
-	Unprobed         bool     // the doubt comes only from the port of the pod's probes
-	WeakDoubt        bool     // too weak a doubt for a finding: that may be a port only for health checks
-	LoopbackOnly     bool     // the program listens at the loopback only
+	RefusalReason    string   // why connections are refused; set only if the sockets were read
+	doubtReason      string   // why connections may be refused
+	Listening        bool     // confirmed by the sockets or by a kubelet probe
+	alternativePorts []uint16 // ports on which the pod listens, or may listen, instead
+	Undeclared       bool     // the doubt is based only on the declared container ports
+	Unprobed         bool     // the doubt is based only on the port of the pod's probes
+	WeakDoubt        bool     // too weak for a finding: the probed port may be only for health checks
+	LoopbackOnly     bool     // the process listens only on the loopback address
 }
 
-// sortedAlternativePorts returns the ports that the program has instead, sorted and each once.
+// sortedAlternativePorts returns alternativePorts sorted and without duplicates.
 func (p PortState) sortedAlternativePorts() []uint16 {
 	return slices.Compact(slices.Sorted(slices.Values(p.alternativePorts)))
 }
 
-// defaultPortByImage are the ports of some official images.
+// isSuspect reports whether connections to the port are, or may be, refused.
+func (p PortState) isSuspect() bool {
+	return p.RefusalReason != "" || p.doubtReason != ""
+}
+
+// defaultPortByImage holds the ports on which some official images listen by default.
 var defaultPortByImage = map[string]uint16{"nginx": 80, "httpd": 80, "caddy": 80, "wordpress": 80, "tomcat": 8080,
 	"redis": 6379, "memcached": 11211, "mysql": 3306, "mariadb": 3306, "postgres": 5432, "mongo": 27017, "ghost": 2368,
 	"registry": 5000}
 
-// InspectPodPort looks at the sockets of a pod or, if it cannot, at what the pod declares.
+// InspectPodPort checks whether a pod listens on addr. It reads the pod's sockets if it can, and otherwise infers the
+// state from the pod's probes, image and declared ports.
 func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol model.Protocol) PortState {
 	if protocol != model.SCTP {
 		if sockets, err := c.Nodes.Sockets(pod); err == nil {
@@ -63,7 +69,8 @@ func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol m
 		if declared.Port == port && declared.Protocol == protocol {
 			return PortState{}
 		}
-		if declared.Name != "http-envoy-prom" && !strings.HasPrefix(declared.Name, "linkerd-") { // those of injected sidecars
+		isSidecarPort := declared.Name == "http-envoy-prom" || strings.HasPrefix(declared.Name, "linkerd-")
+		if !isSidecarPort {
 			appPorts = append(appPorts, declared)
 			state.alternativePorts = append(state.alternativePorts, declared.Port)
 		}
@@ -71,7 +78,8 @@ func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol m
 
 	if len(appPorts) > 0 {
 		state.Undeclared = true
-		state.doubtReason = fmt.Sprintf("no container declares port %d/%s, only %s", port, protocol, explain.FormatContainerPorts(appPorts))
+		state.doubtReason = fmt.Sprintf("no container declares port %d/%s, only %s", port,
+			protocol, explain.FormatContainerPorts(appPorts))
 	}
 	return state
 }
@@ -79,12 +87,12 @@ func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol m
 // healthPorts are known to serve only health checks and metrics.
 var healthPorts = []uint16{8081, 8181, 9090, 9091, 9440, 10254, 15020, 15021}
 
-// commonWebPorts are those that programs have by default, and that people copy from one manifest into the next.
+// commonWebPorts are frequent application defaults, which people copy from one manifest to the next.
 var commonWebPorts = []uint16{80, 3000, 5000, 8000, 8080}
 
-// portStateFromProbes doubts the port to which a Service leads, if all probes of the pod go to one other port that nothing else
-// uses. Many pods have a port only for health checks, so the doubt is faint unless the probe asks for the main page, or
-// is the only thing in the pod that names a port.
+// portStateFromProbes doubts a Service's target port if all probes of the pod use one other port that nothing else
+// refers to. Many pods have a separate port for health checks, so the doubt is weak unless the probes request "/" or
+// the pod declares no ports.
 func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state PortState) {
 	if s == nil || len(p.Probes) == 0 || len(p.Containers) == 0 || !slices.Contains(commonWebPorts, port) {
 		return state
@@ -113,8 +121,11 @@ func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state Por
 	}
 }
 
-// portStateFromSockets looks for the socket that gets a connection. The other ports of a whole node would be no hint.
-func portStateFromSockets(sockets []model.Socket, addr netip.AddrPort, protocol model.Protocol, hostNetwork bool) PortState {
+// portStateFromSockets looks for a socket that accepts connections to addr. For a hostNetwork pod it suggests no
+// alternative ports, because the sockets belong to the whole node.
+func portStateFromSockets(
+	sockets []model.Socket, addr netip.AddrPort, protocol model.Protocol, hostNetwork bool,
+) PortState {
 	if slices.ContainsFunc(sockets, func(s model.Socket) bool { return s.Accepts(addr, protocol) }) {
 		return PortState{Listening: true}
 	}
@@ -140,25 +151,25 @@ func portStateFromSockets(sockets []model.Socket, addr netip.AddrPort, protocol 
 	return state
 }
 
-// PortCheck is the state of the programs at the backends of a connection.
+// PortCheck collects whether the backend pods of a connection listen on the target port.
 type PortCheck struct {
-	Service          *model.Service // nil if the connection does not pass its ports
-	RequestedService *model.Service // whose name the client has asked for; may be nil
+	Service          *model.Service // nil if the connection bypasses the Service's port translation
+	RequestedService *model.Service // the Service whose name the client used; may be nil
 	Port             uint16
 	Protocol         model.Protocol
 
 	Pods, UnverifiedPods   int
-	SuspectPods            []model.Pod // that refuse, or may
-	FirstSuspect           PortState   // of wrong[0]
-	healthyOwners          []string    // the owners of the other pods
-	alternativeServicePort string      // says which port of a Service already leads to the port of First
+	SuspectPods            []model.Pod // pods that refuse the connection, or may
+	FirstSuspect           PortState   // the state of SuspectPods[0]
+	healthyOwners          []string    // the owners of the pods that are not suspect
+	alternativeServicePort string      // describes a Service port that already targets the alternative port
 }
 
-// Add looks at the program at one more backend.
+// Add inspects one more backend pod, records the result, and returns it.
 func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) PortState {
 	state := cluster.InspectPodPort(&p, addr, pc.Protocol)
-	if !state.Listening && state.RefusalReason+state.doubtReason == "" && pc.Protocol == model.TCP &&
-		defaultPortByImage[p.StockImage] != addr.Port() {
+	inconclusive := !state.Listening && !state.isSuspect()
+	if inconclusive && pc.Protocol == model.TCP && defaultPortByImage[p.StockImage] != addr.Port() {
 		state = portStateFromProbes(pc.Service, &p, addr.Port())
 	}
 
@@ -167,7 +178,7 @@ func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) Por
 		pc.UnverifiedPods++
 	}
 
-	if state.RefusalReason+state.doubtReason != "" {
+	if state.isSuspect() {
 		pc.SuspectPods = append(pc.SuspectPods, p)
 		if len(pc.SuspectPods) == 1 {
 			pc.FirstSuspect = state
@@ -180,12 +191,14 @@ func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) Por
 	return state
 }
 
-// findAlternativeServicePort names the port of a Service that leads to the only port of a pod, if the failing one seems to be meant
-// for a further port: it does not translate its number, and the other has another number.
+// findAlternativeServicePort describes a Service port that already targets the only port on which pod p listens, or
+// returns "". It applies only if the failing port seems intended as an additional port: its port equals its targetPort,
+// and the working Service port has another number.
 func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) string {
 	ports := pc.FirstSuspect.sortedAlternativePorts()
 	failingPorts := servicePortsForTarget(pc.Service, pc.Port)
-	if cluster.Brief || len(ports) != 1 || ports[0] == pc.Port || len(failingPorts) == 0 || failingPorts[0].Port != pc.Port {
+	if cluster.Brief || len(ports) != 1 || ports[0] == pc.Port || len(failingPorts) == 0 ||
+		failingPorts[0].Port != pc.Port {
 		return ""
 	}
 
@@ -200,13 +213,13 @@ func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) 
 	return ""
 }
 
-// UsesOtherObjects reports whether Advice depends on other objects, which the sockets of one pod do not show.
+// UsesOtherObjects reports whether Advice depends on more than the sockets of one pod.
 func (pc *PortCheck) UsesOtherObjects() bool {
 	return !pc.FirstSuspect.LoopbackOnly && (pc.alternativeServicePort != "" ||
 		(pc.Service != nil && pc.Service.Selector != "" && len(pc.SuspectPods) < pc.Pods))
 }
 
-// Code is the kind of the Problem.
+// Code returns the finding code for Problem.
 func (pc *PortCheck) Code() model.Code {
 	switch {
 	case pc.FirstSuspect.Undeclared:
@@ -217,7 +230,7 @@ func (pc *PortCheck) Code() model.Code {
 	return model.PortClosed
 }
 
-// Problem words what is wrong with the pods.
+// Problem describes what is wrong with the suspect pods.
 func (pc *PortCheck) Problem() string {
 	subject := "pod " + pc.SuspectPods[0].Namespace + "/" + pc.SuspectPods[0].Name
 	reason := cmp.Or(pc.FirstSuspect.RefusalReason, pc.FirstSuspect.doubtReason)
@@ -251,7 +264,10 @@ func (pc *PortCheck) Advice() string {
 		}
 	}
 
-	switch p := pc.SuspectPods[0]; {
+	p := pc.SuspectPods[0]
+	isCheckedPort := func(c model.Port) bool { return c.Port == pc.Port }
+	refusesDeclaredPort := pc.FirstSuspect.RefusalReason != "" && slices.ContainsFunc(p.Ports, isCheckedPort)
+	switch {
 	case pc.FirstSuspect.LoopbackOnly:
 		return loopbackOnlyFix
 	case slices.Contains(pc.healthyOwners, p.Owner):
@@ -266,32 +282,31 @@ func (pc *PortCheck) Advice() string {
 			pc.alternativeServicePort)
 	case slices.Contains(ports, pc.Port):
 		return "use the same protocol as the program, for the connection and in the Service"
-	case pc.Service != nil && pc.FirstSuspect.RefusalReason != "" &&
-		slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == pc.Port }):
+	case pc.Service != nil && refusesDeclaredPort:
 		return fmt.Sprintf("set targetPort of Service %s to %s; or, since the pod declares port %d, check its image and "+
 			"the program's settings", pc.Service.Name, port, pc.Port)
 	case pc.Service != nil:
 		return fmt.Sprintf("set targetPort of Service %s to %s", pc.Service.Name, port)
-	case pc.FirstSuspect.RefusalReason != "" && slices.ContainsFunc(p.Ports, func(c model.Port) bool {
-		return c.Port == pc.Port
-	}):
+	case refusesDeclaredPort:
 		return fmt.Sprintf("the pod declares port %d, so turn that on in the program's settings; or connect to %s", pc.Port,
 			port)
 	}
 	return fmt.Sprintf("change the port of the connection to %s; only the address of a Service translates ports", port)
 }
 
-// PodLookup returns a function that finds pods by "namespace/name". It asks for those of a Service at once; s may be
-// nil.
+// PodLookup returns a function that finds pods by "namespace/name". The pods of Service s are fetched in one request;
+// other pods are fetched one by one, up to a limit. s may be nil.
 func (c *Cluster) PodLookup(s *model.Service) func(name string) (model.Pod, bool) {
 	selected := c.selectPods(s)
 	lookups := 0
 	return func(name string) (model.Pod, bool) {
 		if p := selected.byName[name]; p != nil {
 			return *p, true
-		} else if name == "" || c.Pods == nil || selected.unreadable || lookups == explain.MaxEndpoints {
+		}
+		if name == "" || c.Pods == nil || selected.unreadable || lookups == explain.MaxEndpoints {
 			return model.Pod{}, false
 		}
+
 		lookups++
 		n := explain.ParseObjectName(name)
 		return c.Pods.Pod(n.Namespace, n.Name)

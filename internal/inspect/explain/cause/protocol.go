@@ -10,31 +10,34 @@ import (
 	"minato/internal/model"
 )
 
-// protocolHint is one sign of the protocol at a port.
+// protocolHint is one piece of evidence for the protocol that a port expects.
 type protocolHint struct {
 	protocol explain.AppProtocol
 	evidence string
-	certain  bool // the port takes nothing else
+	certain  bool // the port accepts no other protocol
 }
 
-// DiagnoseProtocol says so if a backend's port expects another protocol than a hop sends; the cause is empty otherwise.
-// s and p may be nil.
-func DiagnoseProtocol(hop explain.Hop, s *model.Service, p *model.Pod, port uint16) (finding model.Finding, certain bool) {
+// DiagnoseProtocol reports a backend port that expects a different protocol than hop sends. The finding is empty
+// otherwise. s and p may be nil.
+func DiagnoseProtocol(
+	hop explain.Hop, s *model.Service, p *model.Pod, port uint16,
+) (finding model.Finding, certain bool) {
 	ports := servicePortsForTarget(s, port)
 	hints := slices.Concat(hintsFromPod(p, port), hintsFromAppProtocol(ports))
 	conventional := hintsFromConvention(ports, p, port)
-	if len(hints) == 0 || hints[0].protocol != explain.H2C { // a number or a name does not tell HTTP from gRPC
+	if len(hints) == 0 || hints[0].protocol != explain.H2C { // a port's number or name cannot distinguish HTTP from gRPC
 		hints = append(hints, conventional...)
 	}
 	if len(hints) == 0 || hop.Protocol == "" {
 		return finding, false
 	}
 
-	// Some programs take several protocols at one port, so any sign for the one that is sent is enough. Only TLS tells a
-	// client's HTTP from gRPC, and many servers of HTTP/1 also speak HTTP/2.
+	// Some servers accept several protocols on one port, so any hint that fits the sent protocol is enough. A client's
+	// plain HTTP may really be gRPC, and many HTTP/1 servers also speak HTTP/2, so both conflict only with TLS.
 	isCompatible := func(e protocolHint) bool {
-		return e.protocol == hop.Protocol || (e.protocol != explain.TLS && (hop.Protocol == explain.H2C ||
-			(hop.Protocol == explain.PlainHTTP && hop.Sender == explain.SenderClient)))
+		fitsAnyCleartext := hop.Protocol == explain.H2C ||
+			(hop.Protocol == explain.PlainHTTP && hop.Sender == explain.SenderClient)
+		return e.protocol == hop.Protocol || (e.protocol != explain.TLS && fitsAnyCleartext)
 	}
 
 	e := hints[0]
@@ -54,12 +57,13 @@ func DiagnoseProtocol(hop explain.Hop, s *model.Service, p *model.Pod, port uint
 // DeclaresH2C reports whether a backend's port is declared for gRPC or HTTP/2 without TLS. s and p may be nil.
 func DeclaresH2C(s *model.Service, p *model.Pod, port uint16) bool {
 	ports := servicePortsForTarget(s, port)
-	return slices.ContainsFunc(slices.Concat(hintsFromPod(p, port), hintsFromAppProtocol(ports)),
-		func(e protocolHint) bool { return e.protocol == explain.H2C }) ||
-		slices.ContainsFunc(ports, func(p model.Port) bool { return p.Name == "grpc" || p.Name == "h2c" })
+	hints := slices.Concat(hintsFromPod(p, port), hintsFromAppProtocol(ports))
+	isH2C := func(h protocolHint) bool { return h.protocol == explain.H2C }
+	hasH2CName := func(p model.Port) bool { return p.Name == "grpc" || p.Name == "h2c" }
+	return slices.ContainsFunc(hints, isH2C) || slices.ContainsFunc(ports, hasH2CName)
 }
 
-// servicePortsForTarget returns the ports of a Service that lead to a port of its backends.
+// servicePortsForTarget returns the TCP ports of Service s whose endpoints use the port target. s may be nil.
 func servicePortsForTarget(s *model.Service, target uint16) (ports []model.Port) {
 	if s == nil {
 		return nil
@@ -75,7 +79,8 @@ func servicePortsForTarget(s *model.Service, target uint16) (ports []model.Port)
 	return ports
 }
 
-// hintsFromPod returns what the probes and the image of a pod show. A port that passes a plain probe may take TLS too.
+// hintsFromPod derives protocol hints from the probes and the image of a pod. A plain HTTP probe is not conclusive,
+// because the port may accept TLS too.
 func hintsFromPod(p *model.Pod, port uint16) (hints []protocolHint) {
 	if p == nil {
 		return nil
@@ -85,16 +90,17 @@ func hintsFromPod(p *model.Pod, port uint16) (hints []protocolHint) {
 		switch {
 		case probe.Port != port:
 		case probe.Kind == model.ProbeHTTPS:
-			hints = append(hints, protocolHint{explain.TLS, "the pod's probe uses HTTPS", true})
+			hints = append(hints, protocolHint{protocol: explain.TLS, evidence: "the pod's probe uses HTTPS", certain: true})
 		case probe.Kind == model.ProbeHTTP:
-			return []protocolHint{{explain.PlainHTTP, "the pod's probe uses HTTP", false}}
+			return []protocolHint{{protocol: explain.PlainHTTP, evidence: "the pod's probe uses HTTP"}}
 		case probe.Kind == model.ProbeGRPC:
-			hints = append(hints, protocolHint{explain.H2C, "the pod's probe uses gRPC", false})
+			hints = append(hints, protocolHint{protocol: explain.H2C, evidence: "the pod's probe uses gRPC"})
 		}
 	}
 
 	if port == 80 && defaultPortByImage[p.StockImage] == port {
-		hints = append(hints, protocolHint{explain.PlainHTTP, "the image " + p.StockImage + " has no TLS there", true})
+		evidence := "the image " + p.StockImage + " has no TLS there"
+		hints = append(hints, protocolHint{protocol: explain.PlainHTTP, evidence: evidence, certain: true})
 	}
 	return hints
 }
@@ -109,11 +115,13 @@ var appProtocols = map[string]explain.AppProtocol{
 	"grpc":              explain.H2C,
 }
 
-// hintsFromAppProtocol returns what the appProtocols say. gRPC may come with TLS, so only the others are certain, if all agree.
+// hintsFromAppProtocol derives protocol hints from the appProtocol of Service ports. A hint is certain only if there is
+// a single port, and never for HTTP/2 or gRPC, which may run over TLS.
 func hintsFromAppProtocol(ports []model.Port) (hints []protocolHint) {
 	for _, p := range ports {
 		if protocol := appProtocols[strings.ToLower(p.AppProtocol)]; protocol != "" {
-			hints = append(hints, protocolHint{protocol, "appProtocol " + p.AppProtocol, protocol != explain.H2C && len(ports) == 1})
+			certain := protocol != explain.H2C && len(ports) == 1
+			hints = append(hints, protocolHint{protocol: protocol, evidence: "appProtocol " + p.AppProtocol, certain: certain})
 		}
 		if strings.EqualFold(p.AppProtocol, "grpc") {
 			hints = append(hints, protocolHint{protocol: explain.TLS})
@@ -122,7 +130,8 @@ func hintsFromAppProtocol(ports []model.Port) (hints []protocolHint) {
 	return hints
 }
 
-// hintsFromConvention returns what the numbers and the names of the ports suggest. Those of the pod hide those of the Service.
+// hintsFromConvention derives protocol hints from conventional port numbers and names. The pod's port takes precedence
+// over the Service's ports.
 func hintsFromConvention(ports []model.Port, p *model.Pod, port uint16) (hints []protocolHint) {
 	numbers := map[uint16]explain.AppProtocol{80: explain.PlainHTTP, 443: explain.TLS, 8443: explain.TLS}
 	names := map[string]explain.AppProtocol{"http": explain.PlainHTTP, "https": explain.TLS}
@@ -131,7 +140,8 @@ func hintsFromConvention(ports []model.Port, p *model.Pod, port uint16) (hints [
 	}
 
 	if p != nil {
-		if i := slices.IndexFunc(p.Ports, func(c model.Port) bool { return c.Port == port && c.Name == "https" }); i >= 0 {
+		isNamedHTTPS := func(c model.Port) bool { return c.Port == port && c.Name == "https" }
+		if slices.ContainsFunc(p.Ports, isNamedHTTPS) {
 			return []protocolHint{{protocol: explain.TLS, evidence: "the pod names it https"}}
 		}
 	}
@@ -147,7 +157,7 @@ func hintsFromConvention(ports []model.Port, p *model.Pod, port uint16) (hints [
 	return hints
 }
 
-// UpstreamProtocol returns what a proxy sends to backends with these settings.
+// UpstreamProtocol returns the protocol that a proxy uses for backends with the settings u.
 func UpstreamProtocol(u model.Upstream) explain.AppProtocol {
 	switch {
 	case u.Protocol.UsesTLS():
@@ -158,13 +168,14 @@ func UpstreamProtocol(u model.Upstream) explain.AppProtocol {
 	return explain.PlainHTTP
 }
 
-// BackendHop describes how the controller of an Ingress connects to its backends. It is the zero value for a controller
-// with other rules than those of ingress-nginx.
+// BackendHop describes how the controller of an Ingress connects to its backends. It returns the zero Hop for a
+// controller that does not behave like ingress-nginx.
 func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 	known, likely := in.IsNginxCompatible(i)
 	if !likely && (i.HasNginxOrgAnnotations || in.IngressClasses[i.Class].Controller != "") {
 		return explain.Hop{}
 	}
+
 	// Another controller may follow an annotation that minato cannot.
 	unread := in.APIOnly && (len(i.Findings) > 0 || i.Passthrough)
 	return explain.Hop{
@@ -176,8 +187,8 @@ func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 	}
 }
 
-// IsNginxCompatible reports whether the controller of an Ingress reads it as ingress-nginx does. That is likely if it
-// is known, or if a class that explain has not seen has the usual name.
+// IsNginxCompatible reports whether the controller of an Ingress interprets it as ingress-nginx does. likely is also
+// true if the IngressClass was not read, but is named "nginx".
 func (in Ingresses) IsNginxCompatible(i *model.Ingress) (known, likely bool) {
 	controller := in.IngressClasses[i.Class].Controller
 	known = !in.APIOnly || strings.Contains(controller, "ingress-nginx") || strings.Contains(controller, "minato")

@@ -10,8 +10,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// DiagnoseSignInLoop says so if a rule sends clients to a page for signing in, whose own rule sends them to that page
-// again. That is no certain failure, since the server of auth-url may let everybody see the page.
+// DiagnoseSignInLoop reports a rule that redirects clients to a sign-in page which in turn redirects to itself. The
+// failure is not certain, because the auth-url server may allow everybody to see that page.
 func DiagnoseSignInLoop(plan *route.Plan, rule *table.Rule, requestURL *url.URL) (finding model.Finding) {
 	page := signInPage(rule, requestURL)
 	if page == nil {
@@ -24,20 +24,23 @@ func DiagnoseSignInLoop(plan *route.Plan, rule *table.Rule, requestURL *url.URL)
 	}
 
 	if next := signInPage(match.Rule, page); next != nil && next.Host == page.Host && next.Path == page.Path {
-		finding = model.RedirectLoop.Findingf("auth-signin leads to %s, which auth-url of %s protects too, so the proxy redirects "+
-			"that page to itself", explain.ShortenURL(page.String()), match.Rule.Source)
+		finding = model.RedirectLoop.Findingf(
+			"auth-signin leads to %s, which auth-url of %s protects too, so the proxy redirects "+
+				"that page to itself", explain.ShortenURL(page.String()), match.Rule.Source)
 		finding.Fix = "serve the sign-in page by an Ingress of its own, without auth-url and auth-signin"
 	}
 	return finding
 }
 
-// signInPage returns the URL of auth-signin without its query; nil if a rule has none, or if it depends on more than
-// the host and the scheme. rule may be nil.
+// signInPage returns the auth-signin URL of a rule, without its query. It returns nil if the rule is nil or has none,
+// or if the URL uses variables other than the host and the scheme.
 func signInPage(rule *table.Rule, requestURL *url.URL) *url.URL {
 	if rule == nil || rule.Policy == nil || rule.Policy.Access == nil || rule.Policy.Access.External == nil {
 		return nil
 	}
-	values := strings.NewReplacer("${host}", requestURL.Hostname(), "${http_host}", requestURL.Host, "${best_http_host}", requestURL.Host,
+
+	values := strings.NewReplacer("${host}", requestURL.Hostname(), "${http_host}",
+		requestURL.Host, "${best_http_host}", requestURL.Host,
 		"${scheme}", requestURL.Scheme, "${pass_access_scheme}", requestURL.Scheme)
 	page, _, _ := strings.Cut(values.Replace(rule.Policy.Access.External.SignInURL.String()), "?")
 	if strings.Contains(page, "${") {

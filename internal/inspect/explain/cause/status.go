@@ -8,10 +8,10 @@ import (
 	"minato/internal/model"
 )
 
-// reasonPending is the reason of the conditions that the API gives to a new object.
+// reasonPending is the reason in the default conditions that the API server sets on a new object.
 const reasonPending = "Pending"
 
-// FormatCondition returns a condition, and says so if it is about an older version of its object.
+// FormatCondition formats a condition, with a remark if it refers to an older generation of its object.
 func FormatCondition(c model.Condition, generation int64) string {
 	text := c.String()
 	if c.Message == "" {
@@ -28,13 +28,15 @@ func IsCurrent(c model.Condition, generation int64) bool {
 	return c.Generation == 0 || c.Generation >= generation
 }
 
-// FindFalseCondition returns the current condition of a type if it is false.
+// FindFalseCondition returns the condition of the given type, and whether it is false. Pending and outdated conditions
+// do not count as false.
 func FindFalseCondition(conditions model.Conditions, kind string, generation int64) (c model.Condition, isFalse bool) {
 	c, ok := conditions.Get(kind)
 	return c, ok && !c.True && c.Reason != reasonPending && IsCurrent(c, generation)
 }
 
-// UsesReportedStatus reports whether the status of a Gateway and of its routes can say more than the calculation.
+// UsesReportedStatus reports whether the status that a controller wrote for Gateway g and its routes should be
+// consulted in addition to the computed state.
 func (a Conditions) UsesReportedStatus(g *model.Gateway) bool {
 	return a.APIOnly && !a.FromManifests && g != nil
 }
@@ -44,8 +46,9 @@ func (a Conditions) ParentConditions(r *model.Route, p model.RouteParent) (condi
 	g := a.All.Gateway(p.Gateway)
 	for _, entry := range a.ReportedStatus(r.Ref).Parents {
 		sameController := g == nil || g.Controller == "" || g.Controller == entry.Controller
-		// The section of a made-up Gateway is not the one that the route has in the API.
-		sameParent := entry.Ref == p.Ref || (entry.Ref.ObjectRef == p.Ref.ObjectRef && a.Assumptions[p.Ref.ObjectRef].Synthesized)
+		// A synthesized Gateway does not have the section name that the route's status refers to.
+		sameParent := entry.Ref == p.Ref ||
+			(entry.Ref.ObjectRef == p.Ref.ObjectRef && a.Assumptions[p.Ref.ObjectRef].Synthesized)
 		if sameParent && sameController && !conditions.IsTrue(model.Accepted) {
 			conditions = entry.Conditions
 		}
@@ -54,7 +57,9 @@ func (a Conditions) ParentConditions(r *model.Route, p model.RouteParent) (condi
 }
 
 // ListenerConditions returns the conditions of a listener, and the generation of its owner.
-func (a Conditions) ListenerConditions(g *model.Gateway, l *model.Listener) (conditions model.Conditions, generation int64) {
+func (a Conditions) ListenerConditions(
+	g *model.Gateway, l *model.Listener,
+) (conditions model.Conditions, generation int64) {
 	generation = g.Generation
 	if i := slices.IndexFunc(g.ListenerSets, func(s *model.ListenerSet) bool { return s.Ref == l.Ref.Owner }); i >= 0 {
 		generation = g.ListenerSets[i].Generation
@@ -67,7 +72,7 @@ func (a Conditions) ListenerConditions(g *model.Gateway, l *model.Listener) (con
 	return conditions, generation
 }
 
-// InvalidParametersFix is the cure for a Gateway or a class whose parameters cannot be used.
+// InvalidParametersFix is the fix for a Gateway or GatewayClass with unusable parameters.
 const InvalidParametersFix = "create or correct the ConfigMap with the parameters"
 
 // DiagnoseGatewayStatus says why a Gateway may not be served; empty if it seems to be.
@@ -89,14 +94,14 @@ func (a Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, advi
 
 	conditions := a.ReportedStatus(g.Ref).Conditions
 	if c, refused := FindFalseCondition(conditions, model.Accepted, g.Generation); refused {
-		// Some controllers say so as soon as one listener is invalid, and serve the others.
-		return fmt.Sprintf("the controller of %s reports %s", g.Ref,
-			FormatCondition(c, 0)), nil, c.Reason != "ListenersNotValid"
+		// Some controllers report ListenersNotValid for a single invalid listener, but still serve the others.
+		reason = fmt.Sprintf("the controller of %s reports %s", g.Ref, FormatCondition(c, 0))
+		return reason, nil, c.Reason != "ListenersNotValid"
 	}
 
 	if !conditions.IsTrue(model.Accepted) && !conditions.IsTrue(model.Programmed) {
-		return fmt.Sprintf("no controller has accepted %s", g.Ref), []string{fmt.Sprintf("check that the controller %s runs",
-			cmp.Or(g.Controller, "of class "+g.Class))}, false
+		advice = []string{fmt.Sprintf("check that the controller %s runs", cmp.Or(g.Controller, "of class "+g.Class))}
+		return fmt.Sprintf("no controller has accepted %s", g.Ref), advice, false
 	}
 	if c, refused := FindFalseCondition(conditions, model.Programmed, g.Generation); refused {
 		return fmt.Sprintf("the controller of %s reports %s", g.Ref, FormatCondition(c, 0)), nil, false
@@ -104,17 +109,19 @@ func (a Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, advi
 	return "", nil, false
 }
 
-// DiagnoseRouteStatus says why the status of an attached route speaks against it; empty if it does not.
+// DiagnoseRouteStatus returns a reason if the reported status of an attached route suggests that it does not work.
 func (a Conditions) DiagnoseRouteStatus(r *model.Route, p model.RouteParent) (reason string, certain bool) {
 	if !a.UsesReportedStatus(a.All.Gateway(p.Gateway)) {
 		return "", false
 	}
+
 	conditions := a.ParentConditions(r, p)
 	for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
 		if c, refused := FindFalseCondition(conditions, kind, r.Generation); refused {
 			return "its controller reports " + FormatCondition(c, 0), kind == model.Accepted
 		}
 	}
+
 	if c, ok := conditions.Get(model.Accepted); !ok || !c.True || !IsCurrent(c, r.Generation) {
 		return "no controller has accepted its current version at " + p.Ref.String(), false
 	}

@@ -20,7 +20,7 @@ import (
 // Traefik finds the routes of Traefik for a request, and says why one does not work.
 type Traefik struct{ *Cluster }
 
-// Traefik returns the causes for IngressRoutes.
+// Traefik returns the diagnostics for Traefik's IngressRoutes.
 func (c *Cluster) Traefik() Traefik { return Traefik{c} }
 
 // ReadyPods returns the ready pods of Traefik as "namespace/name", as far as they are known.
@@ -36,19 +36,19 @@ func (t Traefik) ReadyPods() (names []string) {
 	return names
 }
 
-// IsAbsent reports whether nothing is known to serve the routes. Only with `minato up` is that certain.
+// IsAbsent reports whether Traefik is certainly not running. That can be known only in a cluster run by `minato up`.
 func (t Traefik) IsAbsent() bool { return t.IsInstance && len(t.ReadyPods()) == 0 }
 
-// UnservedRouteReason words that nothing serves a route.
+// UnservedRouteReason returns the message for a Traefik route that no controller serves.
 func UnservedRouteReason(route model.ObjectRef) string {
 	return fmt.Sprintf("%s has no effect: minato does not serve its kind, and no Traefik runs in this cluster", route)
 }
 
-// TraefikCandidate is a route that may take a request.
+// TraefikCandidate is a Traefik route that may match a request.
 type TraefikCandidate struct {
 	*facts.TraefikRoute
 	Matches       netpol.Tristate
-	UnknownReason string // that is unknown
+	UnknownReason string // why Matches is unknown, if it is
 }
 
 // Candidates returns the routes that may match a URL, in the order in which Traefik tries them. Of two equal rules in
@@ -56,7 +56,11 @@ type TraefikCandidate struct {
 func (t Traefik) Candidates(u *url.URL) (candidates []TraefikCandidate) {
 	req := traefikRequest{host: table.NormalizeHost(u.Host), path: normalizeTraefikPath(u.EscapedPath())}
 	for _, r := range slices.Backward(t.ThirdParty.Routes) {
-		c := TraefikCandidate{r, req.evaluateMatcher(r.Match), "minato evaluates only Host, Path and PathPrefix"}
+		c := TraefikCandidate{
+			TraefikRoute:  r,
+			Matches:       req.evaluateMatcher(r.Match),
+			UnknownReason: "minato evaluates only Host, Path and PathPrefix",
+		}
 		if r.Ref.Kind != facts.KindIngressRoute {
 			c.Matches = min(netpol.Unknown, netpol.FromBool(t.tcpRouteTakesConnection(r, u, req.host)))
 			c.UnknownReason = "it may take the connection before HTTP"
@@ -76,8 +80,8 @@ func (t Traefik) Candidates(u *url.URL) (candidates []TraefikCandidate) {
 	return candidates
 }
 
-// tcpRouteTakesConnection reports whether a route for TCP may come before those for HTTP. One for all hosts usually has an
-// entry point of its own, and with TLS, it comes after the routes that name the host.
+// tcpRouteTakesConnection reports whether a TCP route may take the connection before any HTTP route sees it. A TCP
+// route for all hosts usually has its own entry point. With TLS, it ranks below the routes that name the host.
 func (t Traefik) tcpRouteTakesConnection(r *facts.TraefikRoute, u *url.URL, host string) bool {
 	if slices.Contains(matcherHosts(r.Match), "*") && matchesEntryPoint(r, u) == netpol.Yes {
 		return r.TLS == explain.UsesTLS(u) && (!r.TLS || len(t.RoutesByHost(host)) == 0)
@@ -85,7 +89,8 @@ func (t Traefik) tcpRouteTakesConnection(r *facts.TraefikRoute, u *url.URL, host
 	return explain.UsesTLS(u) && MatcherHasHost(r.Match, host)
 }
 
-// matchesEntryPoint knows the entry points of Traefik's chart, which has TLS for all routes of websecure.
+// matchesEntryPoint reports whether route r listens on the entry point that URL u reaches. It assumes the entry points
+// of Traefik's Helm chart, where websecure enables TLS for all its routes.
 func matchesEntryPoint(r *facts.TraefikRoute, u *url.URL) (result netpol.Tristate) {
 	entryPoint, port := "web", "80"
 	if explain.UsesTLS(u) {
@@ -97,7 +102,8 @@ func matchesEntryPoint(r *facts.TraefikRoute, u *url.URL) (result netpol.Tristat
 	for _, name := range r.EntryPoints {
 		if name == entryPoint && cmp.Or(u.Port(), port) == port {
 			return netpol.Yes
-		} else if name == entryPoint || (name != "web" && name != "websecure") {
+		}
+		if name == entryPoint || (name != "web" && name != "websecure") {
 			result = netpol.Unknown
 		}
 	}
@@ -123,6 +129,7 @@ var percentEscapePattern = regexp.MustCompile(`%[0-9a-fA-F]{2}`)
 
 type traefikRequest struct{ host, path string }
 
+// evaluateMatcher evaluates a Traefik rule for the request. Tristate values are ordered, so min is AND and max is OR.
 func (q traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate {
 	switch m.Name {
 	case "!":
@@ -142,8 +149,8 @@ func (q traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate 
 	return result
 }
 
-// evaluateFunction applies a function to one value. An expression only rules a request out: Traefik 2 reads it in another way, and
-// has templates in braces.
+// evaluateFunction evaluates one matcher function, such as Host, for one argument. A regular expression can only rule a
+// request out, because Traefik 2 interprets it differently and has templates in braces.
 func (q traefikRequest) evaluateFunction(function, value string) netpol.Tristate {
 	switch {
 	case traefikTemplatePattern.MatchString(value), value == "*":
@@ -164,13 +171,14 @@ func (q traefikRequest) evaluateFunction(function, value string) netpol.Tristate
 
 var traefikTemplatePattern = regexp.MustCompile(`\{[A-Za-z_]\w*[:}]`)
 
+// matchesTraefikHost reports whether the argument of a Host matcher, which may be a wildcard, covers host.
 func matchesTraefikHost(value, host string) bool {
 	value = strings.ToLower(strings.TrimSuffix(value, "."))
 	_, parent, _ := strings.Cut(host, ".")
 	return value == host || value == "*."+parent
 }
 
-// matcherHosts returns the hosts that a rule asks for by name.
+// matcherHosts returns the hosts in the Host and HostSNI matchers of a rule, except negated ones.
 func matcherHosts(m facts.TraefikMatcher) (hosts []string) {
 	if m.Name == "host" || m.Name == "hostsni" {
 		return m.Args
@@ -183,7 +191,7 @@ func matcherHosts(m facts.TraefikMatcher) (hosts []string) {
 	return hosts
 }
 
-// MatcherHasHost reports whether a rule asks for a host by name.
+// MatcherHasHost reports whether a Host or HostSNI matcher of a rule covers host.
 func MatcherHasHost(m facts.TraefikMatcher, host string) bool {
 	return slices.ContainsFunc(matcherHosts(m), func(value string) bool { return matchesTraefikHost(value, host) })
 }
@@ -194,7 +202,7 @@ func (t Traefik) RoutesByHost(host string) []*facts.TraefikRoute {
 		func(r *facts.TraefikRoute) bool { return !MatcherHasHost(r.Match, host) })
 }
 
-// SimilarHost returns a host of some route that may be meant; empty if there is none.
+// SimilarHost returns a route's host that resembles host, or "".
 func (t Traefik) SimilarHost(host string) string {
 	for _, r := range t.ThirdParty.Routes {
 		for _, other := range matcherHosts(r.Match) {
@@ -206,8 +214,8 @@ func (t Traefik) SimilarHost(host string) string {
 	return ""
 }
 
-// BackendPort returns the port of a backend. It is nil if there is a problem, and for a Service that is an ExternalName
-// or that the account may not read.
+// BackendPort returns the Service port that a backend refers to. The port is nil if there is a problem, if the Service
+// is an ExternalName, or if the user may not read it.
 func (t Traefik) BackendPort(
 	r *facts.TraefikRoute, b facts.TraefikBackend,
 ) (port *model.Port, problem facts.ThirdPartyProblem) {
@@ -238,8 +246,9 @@ func (t Traefik) BackendPort(
 		}
 
 		written := cmp.Or(b.PortName, fmt.Sprint(b.Port))
-		problem.Field, problem.Finding = b.Field+".port", model.BackendPortMissing.Findingf("Service %s has no port %s",
-			b.Service, written).Fixf("in %s, name a port of the Service, not of its pods: %s", b.Object, explain.FormatPorts(s))
+		problem.Field = b.Field + ".port"
+		problem.Finding = model.BackendPortMissing.Findingf("Service %s has no port %s", b.Service, written).
+			Fixf("in %s, name a port of the Service, not of its pods: %s", b.Object, explain.FormatPorts(s))
 		if explain.ParsePort(b.PortName) != 0 {
 			problem.Fix = "remove the quotes, which make a name of the number"
 		}
@@ -249,7 +258,7 @@ func (t Traefik) BackendPort(
 	return nil, problem
 }
 
-// Problems returns all reasons for which Traefik skips a route for HTTP, or a backend of another one.
+// Problems returns all reasons why Traefik skips an HTTP route, or a backend of a TCP or UDP route.
 func (t Traefik) Problems(r *facts.TraefikRoute) []facts.ThirdPartyProblem {
 	problems := slices.Clone(r.Problems)
 	for _, b := range r.Backends {

@@ -9,7 +9,8 @@ import (
 	"minato/internal/model"
 )
 
-// reportUnreadyPods passes on why pods are not ready, once for each reason.
+// reportUnreadyPods adds advice on why pods are not ready, once for each distinct reason. Only the first unready pod is
+// examined in depth.
 func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
 	seenReasons := map[string]bool{"": true}
 	for _, p := range pods {
@@ -20,8 +21,9 @@ func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
 		seenReasons[p.NotReadyReason] = true
 		var symptoms []string
 		cause := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.NotReadyReason)
-		fix := ""
-		if !d.Brief && len(seenReasons) == 2 {
+		var fix string
+		isFirst := len(seenReasons) == 2 // the map starts with one entry
+		if !d.Brief && isFirst {
 			symptoms = d.Workloads.Symptoms(&p)
 			if probe := d.diagnoseProbePort(&p); probe.Text != "" {
 				symptoms = append([]string{probe.Text}, symptoms...)
@@ -41,12 +43,13 @@ func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
 		}
 
 		d.setRootCause(cause+model.PrefixIfNotEmpty("; ", cmp.Or(symptoms...)), fix)
-		d.result.Advice = append(append(d.result.Advice, cause), symptoms...)
+		d.result.Advice = append(d.result.Advice, cause)
+		d.result.Advice = append(d.result.Advice, symptoms...)
 	}
 }
 
-// diagnoseProbePort compares the probe that a pod does not pass with the sockets of the pod. The cause is empty if they
-// agree, or cannot be read.
+// diagnoseProbePort compares the port of a pod's failing probe with the pod's listening sockets. The finding has no
+// text if they agree, or if the sockets cannot be read.
 func (c *Cluster) diagnoseProbePort(p *model.Pod) model.Finding {
 	if p.FailingProbe.Port == 0 {
 		return model.Finding{}
