@@ -7,29 +7,29 @@ import (
 
 // The fields with minato's own annotations.
 const (
-	ownAnnotations            = "metadata.annotations"
-	infrastructureAnnotations = "spec.infrastructure.annotations"
+	metadataAnnotationsField       = "metadata.annotations"
+	infrastructureAnnotationsField = "spec.infrastructure.annotations"
 )
 
-// annotations reports those findings of an object that are mistakes in minato's own annotations.
-func (c *checker) annotations(in model.ObjectRef, field string, findings model.Findings) {
+// reportAnnotationErrors reports those findings of an object that are mistakes in minato's own annotations.
+func (c *checker) reportAnnotationErrors(object model.ObjectRef, field string, findings model.Findings) {
 	for _, f := range findings {
 		if f.Cause.Kind == model.KindAnnotation {
-			c.problem(facts.ThirdPartyProblem{Finding: f, Object: in, Field: field}, Doubtful)
+			c.addProblemOnce(facts.ThirdPartyProblem{Finding: f, Object: object, Field: field}, Doubtful)
 		}
 	}
 }
 
-// objectAnnotations reports the mistakes in the metadata of an object of the Gateway API.
-func (c *checker) objectAnnotations(o model.ObjectMeta) {
+// checkObjectAnnotations reports the mistakes in the metadata of an object of the Gateway API.
+func (c *checker) checkObjectAnnotations(o model.ObjectMeta) {
 	if o.IgnoredAnnotations != nil {
-		c.annotations(o.Ref, ownAnnotations, o.IgnoredAnnotations.Metadata)
+		c.reportAnnotationErrors(o.Ref, metadataAnnotationsField, o.IgnoredAnnotations.Metadata)
 	}
 }
 
-// infrastructureMistakes returns the mistakes in the annotations that minato copies from a Gateway to its Service.
+// infrastructureAnnotationErrors returns the mistakes in the annotations that minato copies from a Gateway to its Service.
 // Another controller creates a Service of its own, which gets the findings instead.
-func infrastructureMistakes(g *model.Gateway) model.Findings {
+func infrastructureAnnotationErrors(g *model.Gateway) model.Findings {
 	if g.IgnoredAnnotations == nil || (g.Controller != "" && g.Controller != model.GatewayController) {
 		return nil
 	}
@@ -40,8 +40,8 @@ func infrastructureMistakes(g *model.Gateway) model.Findings {
 func (c *checker) skipCopiedAnnotations() {
 	for g := range c.Snapshot.GatewayAPI.Gateways.Values() {
 		service := model.ObjectRef{Kind: "Service", ObjectName: model.GatewayService(g.Ref.ObjectName)}
-		for _, f := range infrastructureMistakes(g) {
-			c.reported[facts.ThirdPartyProblem{Finding: f, Object: service, Field: ownAnnotations}] = true
+		for _, f := range infrastructureAnnotationErrors(g) {
+			c.reported[facts.ThirdPartyProblem{Finding: f, Object: service, Field: metadataAnnotationsField}] = true
 		}
 	}
 }

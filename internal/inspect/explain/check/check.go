@@ -17,11 +17,11 @@ import (
 // checker collects the findings.
 type checker struct {
 	*cause.Cluster
-	report   Report
-	broken   map[model.ServiceName]string // why a Service has no backend at all
-	reported map[facts.ThirdPartyProblem]bool
-	listed   map[string]bool // the lines of report.NotChecked
-	fronts   map[string]bool // whether a namespace has the Service of an Ingress controller
+	report              Report
+	noBackendReasons    map[model.ServiceName]string // why a Service has no backend at all
+	reported            map[facts.ThirdPartyProblem]bool
+	listedUnchecked     map[string]bool // the lines of report.NotChecked
+	hasProxyByNamespace map[string]bool // whether a namespace has the Service of an Ingress controller
 
 	policies *policy.Evaluator // nil if pods are not known
 }
@@ -30,55 +30,55 @@ type checker struct {
 // and the work for each object does not grow with the number of the others.
 func Run(w explain.World, namespace string) Report {
 	c := &checker{
-		Cluster:  cause.New(w),
-		report:   Report{Namespace: namespace, Findings: []Entry{}},
-		broken:   map[model.ServiceName]string{},
-		listed:   map[string]bool{},
-		fronts:   map[string]bool{},
-		reported: map[facts.ThirdPartyProblem]bool{},
+		Cluster:             cause.New(w),
+		report:              Report{Namespace: namespace, Findings: []Entry{}},
+		noBackendReasons:    map[model.ServiceName]string{},
+		listedUnchecked:     map[string]bool{},
+		hasProxyByNamespace: map[string]bool{},
+		reported:            map[facts.ThirdPartyProblem]bool{},
 	}
 
 	c.Brief = true
 	if c.Pods != nil {
 		c.policies = policy.NewEvaluator(c.Cluster)
-		c.networkPolicies(namespace)
-		c.vendorPolicies(namespace)
+		c.checkNetworkPolicies(namespace)
+		c.checkThirdPartyPolicies(namespace)
 	}
 
 	c.skipCopiedAnnotations()
-	all := w.Snapshot.Services()
-	services := newServiceCheck(c)
+	services := w.Snapshot.Services()
+	svcCheck := newServiceCheck(c)
 	if namespace != "" {
-		all = w.Snapshot.ServicesInNamespace(namespace)
+		services = w.Snapshot.ServicesInNamespace(namespace)
 	}
 
-	for s := range all {
+	for s := range services {
 		c.report.Services++
-		services.service(s)
+		svcCheck.checkService(s)
 	}
 
 	for i := range w.Snapshot.Ingresses() {
 		if namespace == "" || i.Name.Namespace == namespace {
 			c.report.Ingresses++
-			ingressCheck{c}.ingress(i)
+			ingressCheck{c}.checkIngress(i)
 		}
 	}
 
-	gatewayCheck{c}.gatewayAPI(namespace)
-	c.traefikRoutes(namespace)
-	if _, seen := c.Nodes.CanReadSockets(); !seen && c.report.Services > 0 {
-		c.unchecked("whether programs listen at the ports that pods declare")
+	gatewayCheck{c}.checkGatewayAPI(namespace)
+	c.checkTraefikRoutes(namespace)
+	if _, canReadSockets := c.Nodes.CanReadSockets(); !canReadSockets && c.report.Services > 0 {
+		c.addUnchecked("whether programs listen at the ports that pods declare")
 	}
 	if !w.FromManifests && namespace != "" && !w.Snapshot.HasNamespace(namespace) && w.VisibleNamespaces == nil {
 		c.report.Errors = append(c.report.Errors, fmt.Sprintf("there is no namespace %q", namespace))
 	}
 
-	slices.SortStableFunc(c.report.Findings, func(a, b Entry) int { return cmp.Compare(c.rank(a), c.rank(b)) })
+	slices.SortStableFunc(c.report.Findings, func(a, b Entry) int { return cmp.Compare(c.sortRank(a), c.sortRank(b)) })
 	return c.report
 }
 
-// found adds a finding. The pointer is valid until the next one is added.
-func (c *checker) found(code model.Code, severity Severity, kind string, name model.ObjectName, field, reason string,
+// addFinding adds a finding. The pointer is valid until the next one is added.
+func (c *checker) addFinding(code model.Code, severity Severity, kind string, name model.ObjectName, field, reason string,
 	advice ...string) *Entry {
 	all := &c.report.Findings
 	if severity == Note {
@@ -101,16 +101,16 @@ func (c *checker) found(code model.Code, severity Severity, kind string, name mo
 	return &(*all)[len(*all)-1]
 }
 
-func (c *checker) unchecked(all ...string) {
-	for _, text := range redact.Texts(all) {
-		if !c.listed[text] {
-			c.listed[text], c.report.NotChecked = true, append(c.report.NotChecked, text)
+func (c *checker) addUnchecked(texts ...string) {
+	for _, text := range redact.Texts(texts) {
+		if !c.listedUnchecked[text] {
+			c.listedUnchecked[text], c.report.NotChecked = true, append(c.report.NotChecked, text)
 		}
 	}
 }
 
-// rank orders findings by severity, and then by the number of clients that they are likely to affect.
-func (c *checker) rank(f Entry) (rank int) {
+// sortRank orders findings by severity, and then by the number of clients that they are likely to affect.
+func (c *checker) sortRank(f Entry) (rank int) {
 	switch s := c.Snapshot.Service(model.ServiceName{Namespace: f.Namespace, Name: f.Name}); {
 	case f.Kind != "Service" || s == nil:
 		rank = 2

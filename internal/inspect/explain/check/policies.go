@@ -12,15 +12,15 @@ import (
 	"minato/internal/model"
 )
 
-// outage adds a finding about NetworkPolicies, unless o is zero. Only `minato up` is known to enforce them.
-func (c *checker) outage(at model.ObjectRef, field string, o policy.Outage) {
+// reportPolicyOutage adds a finding about NetworkPolicies, unless o is zero. Only `minato up` is known to enforce them.
+func (c *checker) reportPolicyOutage(object model.ObjectRef, field string, o policy.Outage) {
 	if o.Code == "" {
 		return
 	}
 
-	if other, ok := c.policies.FindUnevaluatedPolicy(at.Namespace); ok &&
+	if other, ok := c.policies.FindUnevaluatedPolicy(object.Namespace); ok &&
 		o.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
-		c.unchecked(fmt.Sprintf("%s: %s: %s may allow it", at, o.Text, other))
+		c.addUnchecked(fmt.Sprintf("%s: %s: %s may allow it", object, o.Text, other))
 		return
 	}
 
@@ -28,56 +28,56 @@ func (c *checker) outage(at model.ObjectRef, field string, o policy.Outage) {
 		o.Text += " (in a cluster that enforces NetworkPolicies; this one does not)"
 	}
 
-	c.found(o.Code, severityOf(o.Certain && c.PoliciesEnforced && c.PolicyEngine != nil),
-		at.Kind, at.ObjectName, field, o.Text,
-		o.Fix).Cause = cmp.Or(o.Cause, at)
+	c.addFinding(o.Code, severityOf(o.Certain && c.PoliciesEnforced && c.PolicyEngine != nil),
+		object.Kind, object.ObjectName, field, o.Text,
+		o.Fix).Cause = cmp.Or(o.Cause, object)
 }
 
-// closedPort reports a port of a Service that NetworkPolicies close to the clients that it is meant for.
-func (c *checker) closedPort(s *model.Service, index int) {
+// checkPortPolicies reports a port of a Service that NetworkPolicies close to the clients that it is meant for.
+func (c *checker) checkPortPolicies(s *model.Service, index int) {
 	if c.policies == nil {
 		return
 	}
 	p := c.policies.ServicePort(s, s.Ports[index])
-	c.outage(model.ObjectRef{Kind: "Service", ObjectName: s.Name}, fmt.Sprintf("spec.ports[%d]", index),
+	c.reportPolicyOutage(model.ObjectRef{Kind: "Service", ObjectName: s.Name}, fmt.Sprintf("spec.ports[%d]", index),
 		cmp.Or(p.DeniesAPIServer(), p.DeniesAll(), p.DeniesExternalClients(false), p.DeniesExistingPods()))
 }
 
-// closedBackend reports a backend that NetworkPolicies close to an Ingress or a route. own says that minato serves it.
-func (c *checker) closedBackend(by model.ObjectRef, field string, name model.ServiceName, port *model.Port, own bool) {
-	if c.policies == nil || port == nil || (c.PolicyEngine != nil && !own) {
+// checkBackendPolicies reports a backend that NetworkPolicies close to an Ingress or a route. own says that minato serves it.
+func (c *checker) checkBackendPolicies(object model.ObjectRef, field string, name model.ServiceName, port *model.Port, managed bool) {
+	if c.policies == nil || port == nil || (c.PolicyEngine != nil && !managed) {
 		return
 	}
 	switch p := c.policies.ServicePort(c.Snapshot.Service(name), *port); {
-	case own && (by.Kind == model.KindTCPRoute || by.Kind == model.KindUDPRoute):
-		c.outage(by, field, p.DeniesExternalClients(true))
+	case managed && (object.Kind == model.KindTCPRoute || object.Kind == model.KindUDPRoute):
+		c.reportPolicyOutage(object, field, p.DeniesExternalClients(true))
 	case c.PoliciesEnforced:
-		c.outage(by, field, p.DeniesProxy(func() bool { return c.mayHaveProxy(by, name.Namespace) }))
+		c.reportPolicyOutage(object, field, p.DeniesProxy(func() bool { return c.mayHaveProxy(object, name.Namespace) }))
 	}
 }
 
 // mayHaveProxy reports whether the controller of an Ingress or a route may run in a namespace.
-func (c *checker) mayHaveProxy(by model.ObjectRef, namespace string) bool {
-	if r, ok := c.Snapshot.GatewayAPI.Routes.Get(by); ok && slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool {
+func (c *checker) mayHaveProxy(object model.ObjectRef, namespace string) bool {
+	if r, ok := c.Snapshot.GatewayAPI.Routes.Get(object); ok && slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool {
 		g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
 		return g == nil || (p.Gateway.Namespace == namespace && !c.Gateways().IsManaged(g))
 	}) {
 		return true
 	}
-	if _, known := c.fronts[namespace]; !known {
+	if _, known := c.hasProxyByNamespace[namespace]; !known {
 		traefik := func(p model.Pod) bool { return strings.Contains(p.Name, "traefik") || p.Matches(facts.TraefikSelector) }
-		c.fronts[namespace] = slices.ContainsFunc(c.Pods.PodsInNamespace(namespace), traefik) ||
+		c.hasProxyByNamespace[namespace] = slices.ContainsFunc(c.Pods.PodsInNamespace(namespace), traefik) ||
 			strings.Contains(namespace, "traefik") ||
 			slices.ContainsFunc(slices.Collect(c.Snapshot.ServicesInNamespace(namespace)), c.Ingresses().IsProxyService)
 	}
-	return c.fronts[namespace]
+	return c.hasProxyByNamespace[namespace]
 }
 
-// networkPolicies checks the policies of a namespace; "" stands for all.
-func (c *checker) networkPolicies(namespace string) {
-	all := []string{namespace}
+// checkNetworkPolicies checks the policies of a namespace; "" stands for all.
+func (c *checker) checkNetworkPolicies(namespace string) {
+	namespaces := []string{namespace}
 	if namespace == "" && c.VisibleNamespaces != nil {
-		all = c.VisibleNamespaces
+		namespaces = c.VisibleNamespaces
 	} else if namespace == "" {
 		used := map[string]bool{}
 		for _, p := range c.Pods.NetworkPolicies("") {
@@ -87,15 +87,15 @@ func (c *checker) networkPolicies(namespace string) {
 			used[namespace] = true
 		}
 		delete(used, "")
-		all = slices.Sorted(maps.Keys(used))
+		namespaces = slices.Sorted(maps.Keys(used))
 	}
 
-	for _, namespace := range all {
+	for _, namespace := range namespaces {
 		for _, m := range c.policies.Misconfigurations(namespace) {
 			if m.Code == "" {
-				c.unchecked(m.Text)
+				c.addUnchecked(m.Text)
 			}
-			c.outage(m.Policy, m.Field, m.Outage)
+			c.reportPolicyOutage(m.Policy, m.Field, m.Outage)
 		}
 	}
 }

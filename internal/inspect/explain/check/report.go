@@ -114,17 +114,17 @@ type Report struct {
 
 // AllErrors returns the Errors as findings. One that is not about a manifest has only a Reason.
 func (r Report) AllErrors() []Entry {
-	all := slices.Clone(r.Invalid)
+	entries := slices.Clone(r.Invalid)
 	listed := map[string]bool{}
-	for _, f := range all {
+	for _, f := range entries {
 		listed[f.String()] = true
 	}
 	for _, text := range r.Errors {
 		if !listed[text] {
-			all = append(all, Entry{Severity: Invalid, Reason: text})
+			entries = append(entries, Entry{Severity: Invalid, Reason: text})
 		}
 	}
-	return all
+	return entries
 }
 
 // Merge adds the report of a root, whose name may be empty. The same finding at the same line of another root only

@@ -12,10 +12,10 @@ import (
 	"minato/internal/model"
 )
 
-// traefikRoutes checks those of a namespace; "" stands for all.
-func (c *checker) traefikRoutes(namespace string) {
+// checkTraefikRoutes checks those of a namespace; "" stands for all.
+func (c *checker) checkTraefikRoutes(namespace string) {
 	if kinds := c.ThirdParty.UnreadRoutes; len(kinds) > 0 {
-		c.unchecked("Traefik's routes, because this account may not list " + explain.JoinFirst(kinds, ", "))
+		c.addUnchecked("Traefik's routes, because this account may not list " + explain.JoinFirst(kinds, ", "))
 	}
 
 	absent := len(c.ThirdParty.Routes) > 0 && c.Traefik().IsAbsent()
@@ -27,72 +27,72 @@ func (c *checker) traefikRoutes(namespace string) {
 			c.report.Routes++
 		}
 		if !absent {
-			c.traefikRoute(r)
+			c.checkTraefikRoute(r)
 		} else if r.Index == 0 {
-			c.found(model.SettingIgnored, Note, r.Ref.Kind, r.Ref.ObjectName, "", cause.UnservedRouteReason(r.Ref))
+			c.addFinding(model.SettingIgnored, Note, r.Ref.Kind, r.Ref.ObjectName, "", cause.UnservedRouteReason(r.Ref))
 		}
 	}
 }
 
-func (c *checker) traefikRoute(r *facts.TraefikRoute) {
+func (c *checker) checkTraefikRoute(r *facts.TraefikRoute) {
 	for _, p := range c.Traefik().Problems(r) {
-		c.problem(p, Broken)
+		c.addProblemOnce(p, Broken)
 	}
 
 	for _, b := range r.Backends {
 		switch port, _ := c.Traefik().BackendPort(r, b); {
 		case port == nil || b.Share == 0:
-		case c.broken[b.Service] != "" && !c.FromManifests: // in manifests, one mistake should have one finding
-			c.problem(facts.ThirdPartyProblem{
+		case c.noBackendReasons[b.Service] != "" && !c.FromManifests: // in manifests, one mistake should have one finding
+			c.addProblemOnce(facts.ThirdPartyProblem{
 				Object: b.Object,
 				Field:  b.Field + ".name",
 				Finding: model.BackendNotReady.Findingf(
-					"its backend is Service %s, and %s", b.Service, c.broken[b.Service]),
+					"its backend is Service %s, and %s", b.Service, c.noBackendReasons[b.Service]),
 			}, Broken)
 		default:
-			c.closedBackend(b.Object, b.Field+".name", b.Service, port, false)
+			c.checkBackendPolicies(b.Object, b.Field+".name", b.Service, port, false)
 		}
 	}
 }
 
-// problem adds a finding once, although several routes may use the object that has it.
-func (c *checker) problem(p facts.ThirdPartyProblem, s Severity) {
+// addProblemOnce adds a finding once, although several routes may use the object that has it.
+func (c *checker) addProblemOnce(p facts.ThirdPartyProblem, s Severity) {
 	if c.reported[p] {
 		return
 	}
 	c.reported[p] = true
-	f := c.found(p.Code, s, p.Object.Kind, p.Object.ObjectName, p.Field, p.Text)
+	f := c.addFinding(p.Code, s, p.Object.Kind, p.Object.ObjectName, p.Field, p.Text)
 	f.Cause = p.Cause
 	if p.Fix != "" {
 		f.Advice = []string{p.Fix}
 	}
 }
 
-// vendorPolicies reports the policies of other APIs that have no effect, or whose effect is not known.
-func (c *checker) vendorPolicies(namespace string) {
-	concerns := func(o model.ObjectRef) bool { return namespace == "" || o.Namespace == "" || o.Namespace == namespace }
+// checkThirdPartyPolicies reports the policies of other APIs that have no effect, or whose effect is not known.
+func (c *checker) checkThirdPartyPolicies(namespace string) {
+	inScope := func(o model.ObjectRef) bool { return namespace == "" || o.Namespace == "" || o.Namespace == namespace }
 	if kinds := c.ThirdParty.UnreadPolicies; len(kinds) > 0 && !c.IsInstance {
-		c.unchecked("other policy APIs, which this account may not list: " + strings.Join(kinds, ", "))
+		c.addUnchecked("other policy APIs, which this account may not list: " + strings.Join(kinds, ", "))
 	}
 
 	for _, p := range c.ThirdParty.Problems {
 		switch {
-		case !concerns(p.Object) || c.IsInstance:
+		case !inScope(p.Object) || c.IsInstance:
 		case p.Code == model.UncheckedPolicy:
-			c.unchecked(p.Text)
+			c.addUnchecked(p.Text)
 		default:
-			c.problem(p, Doubtful)
+			c.addProblemOnce(p, Doubtful)
 		}
 	}
 
-	for _, in := range slices.Sorted(maps.Keys(c.ThirdParty.Policies)) {
-		for _, p := range c.ThirdParty.Policies[in] {
+	for _, policyNamespace := range slices.Sorted(maps.Keys(c.ThirdParty.Policies)) {
+		for _, p := range c.ThirdParty.Policies[policyNamespace] {
 			switch {
-			case !concerns(p.Ref()):
+			case !inScope(p.Ref()):
 			case c.IsInstance:
-				c.problem(facts.ThirdPartyProblem{Object: p.Ref(), Finding: policy.NotEnforcedFinding(p)}, Note)
+				c.addProblemOnce(facts.ThirdPartyProblem{Object: p.Ref(), Finding: policy.NotEnforcedFinding(p)}, Note)
 			case len(p.UnsupportedRules) > 0:
-				c.unchecked(p.Ref().String() + ": minato does not evaluate all of its rules")
+				c.addUnchecked(p.Ref().String() + ": minato does not evaluate all of its rules")
 			}
 		}
 	}

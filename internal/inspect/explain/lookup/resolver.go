@@ -17,11 +17,11 @@ const defaultNdots = 5
 
 // resolver holds the settings of an origin's resolv.conf.
 type resolver struct {
-	cluster bool // it asks the cluster's DNS
-	search  []string
-	ndots   int
-	why     string // reason for unusual settings
-	advice  string // how to use the cluster's DNS, if it is not used
+	usesClusterDNS bool // it asks the cluster's DNS
+	search         []string
+	ndots          int
+	reason         string // reason for unusual settings
+	advice         string // how to use the cluster's DNS, if it is not used
 }
 
 func (r resolver) String() string {
@@ -29,21 +29,23 @@ func (r resolver) String() string {
 	if r.ndots != defaultNdots {
 		s += ", names with fewer than " + plural.Count(r.ndots, "dot")
 	}
-	if r.why != "" {
-		s += " (" + r.why + ")"
+	if r.reason != "" {
+		s += " (" + r.reason + ")"
 	}
 	return s
 }
 
-// usualServer matches the addresses that installers give to the cluster's DNS. Manifests do not have the real one.
-var usualServer = regexp.MustCompile(`^(10|100|172)\.\d+\.0\.(2|3|10)$|^fd.*::(a|10)$`)
+// typicalDNSAddrPattern matches the addresses that installers give to the cluster's DNS. Manifests do not have the real one.
+var typicalDNSAddrPattern = regexp.MustCompile(`^(10|100|172)\.\d+\.0\.(2|3|10)$|^fd.*::(a|10)$`)
 
 // UsesClusterDNS reports whether an origin sends its queries to the cluster's DNS.
-func UsesClusterDNS(w *explain.World, o explain.Origin) bool { return resolverOf(w, o).cluster }
+func UsesClusterDNS(w *explain.World, o explain.Origin) bool {
+	return resolverForOrigin(w, o).usesClusterDNS
+}
 
-// resolverOf follows the kubelet's rules for a pod's resolv.conf (pkg/kubelet/network/dns). Nodes and machines outside
+// resolverForOrigin follows the kubelet's rules for a pod's resolv.conf (pkg/kubelet/network/dns). Nodes and machines outside
 // the cluster do not use the cluster's DNS.
-func resolverOf(w *explain.World, o explain.Origin) resolver {
+func resolverForOrigin(w *explain.World, o explain.Origin) resolver {
 	pod := o.Pod
 	if pod == nil {
 		pod = &model.Pod{DNSPolicy: "ClusterFirst"}
@@ -53,18 +55,18 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 	}
 
 	policy := pod.DNSPolicy
-	r := resolver{cluster: true, ndots: defaultNdots}
+	r := resolver{usesClusterDNS: true, ndots: defaultNdots}
 	switch {
 	case policy == "None":
 		r = resolver{
 			ndots:  1,
-			why:    "dnsPolicy None: dnsConfig alone counts",
+			reason: "dnsPolicy None: dnsConfig alone counts",
 			advice: "leave dnsPolicy out, or put the cluster's DNS into dnsConfig.nameservers",
 		}
 		if s := w.Snapshot.Service(w.DNSService); s != nil {
-			r.cluster = slices.ContainsFunc(pod.Nameservers, func(text string) bool {
+			r.usesClusterDNS = slices.ContainsFunc(pod.Nameservers, func(text string) bool {
 				a, _ := netip.ParseAddr(text)
-				return slices.Contains(s.ClusterIPs, a) || (w.FromManifests && usualServer.MatchString(text)) ||
+				return slices.Contains(s.ClusterIPs, a) || (w.FromManifests && typicalDNSAddrPattern.MatchString(text)) ||
 					(w.APIOnly && a.IsLinkLocalUnicast()) // NodeLocal DNSCache
 			})
 		}
@@ -72,14 +74,14 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 		r = resolver{
 			ndots:  1,
 			search: w.NodeSearchPath,
-			why:    "dnsPolicy Default: as the node",
+			reason: "dnsPolicy Default: as the node",
 			advice: "set dnsPolicy: ClusterFirst",
 		}
 	case pod.HostNetwork && policy != "ClusterFirstWithHostNet":
 		r = resolver{
 			ndots:  1,
 			search: w.NodeSearchPath,
-			why:    "hostNetwork, and dnsPolicy " + policy + ": as the node",
+			reason: "hostNetwork, and dnsPolicy " + policy + ": as the node",
 			advice: "set dnsPolicy: ClusterFirstWithHostNet",
 		}
 	default:
@@ -87,26 +89,26 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 			w.NodeSearchPath...)
 	}
 
-	r.search = appendNew(r.search, pod.Searches)
+	r.search = appendSearchDomains(r.search, pod.Searches)
 	if pod.Ndots != nil {
 		r.ndots = *pod.Ndots
 	}
 	return r
 }
 
-func appendNew(have, more []string) []string {
-	have = slices.Clone(have)
-	for _, s := range more {
+func appendSearchDomains(domains, extra []string) []string {
+	domains = slices.Clone(domains)
+	for _, s := range extra {
 		s = strings.TrimSuffix(s, ".")
-		if !slices.Contains(have, s) {
-			have = append(have, s)
+		if !slices.Contains(domains, s) {
+			domains = append(domains, s)
 		}
 	}
-	return have
+	return domains
 }
 
-// searched lists the fully qualified names in the order in which resolvers try them.
-func (r resolver) searched(name string) []string {
+// candidateNames lists the fully qualified names in the order in which resolvers try them.
+func (r resolver) candidateNames(name string) []string {
 	if absolute, ok := strings.CutSuffix(name, "."); ok {
 		return []string{absolute}
 	}
@@ -120,9 +122,9 @@ func (r resolver) searched(name string) []string {
 	return append(names, name)
 }
 
-// hosts looks up a name in the hosts file of an origin, which comes before DNS. A pod's file is as the kubelet writes
+// lookupHostsFile looks up a name in the hosts file of an origin, which comes before DNS. A pod's file is as the kubelet writes
 // it (pkg/kubelet/kubelet_pods.go). why says where the entry comes from.
-func hosts(w *explain.World, o explain.Origin, name string) (addrs []netip.Addr, why string) {
+func lookupHostsFile(w *explain.World, o explain.Origin, name string) (addrs []netip.Addr, source string) {
 	switch name {
 	case "localhost":
 		return []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}, "the client itself"
