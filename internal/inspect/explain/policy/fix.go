@@ -11,21 +11,26 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// fix collects the changes that let the denied flows of one client through, and those of no other client.
+// fixBuilder collects the changes that allow the denied flows of one client, without allowing any other client.
 type fix struct {
 	*Evaluator
 	allowance netpol.PolicyBuilder
-	local     string // the Service that has to keep the addresses of its clients
-	none      string // why there is no such change, and what to do instead
+	local     string // a Service that needs externalTrafficPolicy: Local to preserve client addresses
+	none      string // why no safe change exists, and what to do instead
 }
 
 const unlisted = "ask with the right to list the pods of namespace %s, to see for which others a rule would hold"
 
-func (x *fix) refuse(format string, v ...any) { x.none = cmp.Or(x.none, fmt.Sprintf(format, v...)) }
+// refuse records that no safe fix can be suggested. Only the first reason is kept.
+func (x *fix) refuse(format string, v ...any) {
+	x.none = cmp.Or(x.none, fmt.Sprintf(format, v...))
+}
 
+// addRules adds the rules that allow one denied direction of a flow, or records why no safe rule exists.
 func (x *fix) add(w flow, j judgement) {
 	views := j.needed
-	switch peer, _ := j.peer(new(netpol.Connection)); {
+	peer, _ := j.peer(new(netpol.Connection))
+	switch {
 	case x.cilium() && peer.Pod == nil:
 		x.refuse("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d", j.direction, j.direction.PeerField(),
 			ciliumPeer(peer, j.direction), j.port)
@@ -38,14 +43,16 @@ func (x *fix) add(w flow, j judgement) {
 	for _, v := range views {
 		c := v.connection(w.protocol)
 		denied := netpol.Decide(j.policies, j.direction, c)
-		if pod, port := x.entrances().Lookup(netip.AddrPortFrom(c.To.Addrs.Addr(), c.Port), c.Protocol); pod != nil {
-			// unlike today's nodes, this outlasts `minato node add`
+		pod, port := x.entrances().Lookup(netip.AddrPortFrom(c.To.Addrs.Addr(), c.Port), c.Protocol)
+		if pod != nil {
+			// Select the proxy by its labels: a list of node addresses would be outdated after `minato node add`.
 			c.To = netpol.Endpoint{Pod: pod}
 			c.Port = port
 		}
 
 		others, labels := x.strangers(v, j, w.protocol)
-		switch twin := x.allowance.Add(j.direction, c, denied, labels...); {
+		twin := x.allowance.Add(j.direction, c, denied, labels...)
+		switch {
 		case v.from.pod != nil && !v.from.Pod.Labels.HasStableLabel():
 			x.refuse("give %s a label: without one, a rule for it would also hold for other pods", v.from.name)
 		case v.from.Pod != nil && !v.from.Pod.Labels.Complete && !v.from.anyPod:
@@ -58,9 +65,11 @@ func (x *fix) add(w flow, j judgement) {
 	}
 }
 
-// ciliumPeer returns the end of the field that allows a peer which is no pod, with its value.
+// ciliumPeer returns the CiliumNetworkPolicy field and value that allow a peer that is not a pod. The caller adds the
+// field's "to" or "from" prefix.
 func ciliumPeer(p party, d netpol.Direction) string {
-	switch e := p.end(party{}).Entities; {
+	e := p.end(party{}).Entities
+	switch {
 	case e.APIServer == netpol.Yes:
 		return "Entities: [kube-apiserver]"
 	case e.Ingress == netpol.Yes:
@@ -75,24 +84,29 @@ func ciliumPeer(p party, d netpol.Direction) string {
 	return "Entities: [world]"
 }
 
-// strangers returns the pods of other workloads in the client's namespace that are denied too.
+// otherDeniedWorkloads returns the names and labels of the other workloads in the client's namespace that are not
+// allowed either. A suggested rule must not select them.
 func (x *fix) strangers(v view, j judgement, protocol model.Protocol) (names []string, labels []netpol.Labels) {
 	client := v.from.pod
 	if client == nil {
 		return nil, nil
 	}
+
 	for _, pod := range x.workloadsIn(client.Namespace) {
 		v.from = x.inFamily(x.ofPod(&pod), v.to.Addrs.Addr().Is6())
-		if pod.Workload() != client.Workload() &&
-			netpol.Decide(j.policies, j.direction, v.connection(protocol)).Allowed != netpol.Yes {
-			names, labels = append(names, v.from.name), append(labels, v.from.Pod.Labels)
+		if pod.Workload() == client.Workload() {
+			continue
+		}
+		if netpol.Decide(j.policies, j.direction, v.connection(protocol)).Allowed != netpol.Yes {
+			names = append(names, v.from.name)
+			labels = append(labels, v.from.Pod.Labels)
 		}
 	}
 	return names, labels
 }
 
-// sources returns the views that an ingress rule may allow. A node's address stands for all clients that the node
-// masquerades.
+// ingressViewsToAllow returns the views that a new ingress rule should allow. It refuses the fix if the source is
+// unknown, or is a node address that all masqueraded clients share.
 func (x *fix) sources(w flow, j judgement) []view {
 	const all = "no narrow rule exists: the pods see the address of a node, which stands for all clients"
 	views := j.needed
@@ -119,7 +133,8 @@ func (x *fix) sources(w flow, j judgement) []view {
 		}
 	}
 
-	switch from := views[0].from; {
+	from := views[0].from
+	switch {
 	case from.Pod != nil && from.Pod.Namespace == "":
 		x.refuse("add a rule for the namespace and the labels of %s, which are not known here", from.name)
 	case from.Pod != nil || from.Addrs.IsSingleIP():
@@ -137,25 +152,15 @@ func keepAddresses(service string) string {
 	return "set externalTrafficPolicy: Local in Service " + service
 }
 
-// masquerading returns a Service through which other clients reach a port of a pod from the address of a node, or nil.
-// Other pod networks than minato's also masquerade the pods that connect to a Service with the policy Local.
+// findMasqueradingService returns a Service through which other clients reach a pod's port from a node's address, or
+// nil if there is none.
 func (f *Evaluator) masquerading(to party, port uint16, protocol model.Protocol) *model.Service {
 	at := netip.AddrPortFrom(to.Addrs.Addr(), port)
 	if f.doors == nil {
-		f.doors = map[door]*model.Service{}
-		for s := range f.world.Snapshot.Services() {
-			for _, p := range s.Ports {
-				if f.world.MasqueradesAll() || (isExternal(s) &&
-					(f.world.PolicyEngine == nil || s.ExternalTrafficPolicy != model.Local || s.HasShares(p.Name))) {
-					for b := range s.ReachableBackends(p.Name, p.Protocol) {
-						f.doors[door{b.Addr, p.Protocol}] = s
-					}
-				}
-			}
-		}
+		f.doors = f.indexMasqueradedPorts()
 	}
 
-	for _, pod := range f.podsIn(to.Pod.Namespace) { // a policy for this pod selects its like too
+	for _, pod := range f.podsIn(to.Pod.Namespace) { // a policy for this pod also selects pods with the same labels
 		s := f.doors[door{netip.AddrPortFrom(pod.AddrOfFamily(at.Addr().Is6()), port), protocol}]
 		if s != nil && to.Pod.Labels.MaySelect(pod.Labels) {
 			return s
@@ -164,7 +169,26 @@ func (f *Evaluator) masquerading(to party, port uint16, protocol model.Protocol)
 	return f.doors[door{at, protocol}]
 }
 
-// door is a port of a pod.
+// indexMasqueradedPorts maps each backend port that receives masqueraded connections to its Service. CNI plugins other
+// than minato's also masquerade pods that connect to a Service with externalTrafficPolicy Local.
+func (f *Evaluator) indexMasqueradedPorts() map[door]*model.Service {
+	services := map[door]*model.Service{}
+	for svc := range f.world.Snapshot.Services() {
+		for _, port := range svc.Ports {
+			preservesSource := f.world.PolicyEngine != nil && svc.ExternalTrafficPolicy == model.Local &&
+				!svc.HasShares(port.Name)
+			if !f.world.MasqueradesAll() && (!isExternal(svc) || preservesSource) {
+				continue
+			}
+			for b := range svc.ReachableBackends(port.Name, port.Protocol) {
+				services[door{b.Addr, port.Protocol}] = svc
+			}
+		}
+	}
+	return services
+}
+
+// podPort identifies a port of a pod.
 type door struct {
 	at       netip.AddrPort
 	protocol model.Protocol
@@ -175,15 +199,17 @@ func isExternal(s *model.Service) bool {
 		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind.IsExternal() })
 }
 
-// write adds the fix to a report. It returns what the user has to do; empty if nothing was denied.
+// writeReport adds the fix to a report. It returns advice for the user, or "" if nothing was denied.
 func (x *fix) write(r *explain.PolicyReport) (advice string) {
 	r.NoFixReason = x.none
 	if x.none != "" {
 		return x.none
 	}
 
-	r.SuggestedYAML, r.SuggestedPolicies, r.NeedsLocalPolicy = x.allowance.YAML(),
-		x.allowance.Policies(), x.local
+	r.SuggestedYAML = x.allowance.YAML()
+	r.SuggestedPolicies = x.allowance.Policies()
+	r.NeedsLocalPolicy = x.local
+
 	switch {
 	case r.NeedsLocalPolicy != "" && r.SuggestedYAML != "":
 		return keepAddresses(r.NeedsLocalPolicy) + ", and apply the YAML below"

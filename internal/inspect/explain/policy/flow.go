@@ -17,21 +17,22 @@ type flow struct {
 	port     uint16
 	protocol model.Protocol
 
-	// The Service or hostPort on the way, if there is one.
+	// These fields describe the Service or hostPort that the connection passes, if any.
 	via         string         // the node that translates the destination
-	asked       netip.AddrPort // the destination before that
+	asked       netip.AddrPort // the destination before translation
 	masqueraded bool
-	nodePort    bool           // asked has one
-	external    *model.Service // whose NodePort or external address asked is; may be nil
+	nodePort    bool           // originalDest is a NodePort
+	external    *model.Service // the Service, if originalDest is its NodePort or external address
 
-	routed bool // by a TCPRoute or UDPRoute whose entry node is not known
+	routed bool // forwarded by a TCPRoute or UDPRoute whose entry node is unknown
 	toAPI  bool // the backend is the API server
 }
 
 // flowTo returns the flow to a backend of a result.
 func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Backend, protocol model.Protocol) flow {
 	w := flow{from: p.inFamily(from, b.Addr.Addr().Is6()), to: p.server(b), port: b.Addr.Port(), protocol: protocol}
-	w.toAPI, w.nodePort = r.Service == "default/kubernetes", r.Kind == model.NodePort.String()
+	w.toAPI = r.Service == "default/kubernetes"
+	w.nodePort = r.Kind == model.NodePort.String()
 	if p.FromManifests && w.toAPI {
 		w.to = party{Endpoint: netpol.Endpoint{Addrs: anyAddr(b.Addr.Addr().Is6())}, name: "the API server"}
 	}
@@ -46,7 +47,7 @@ func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Backend, p
 
 	if r.Node != "" && r.Addr != b.Addr {
 		w.asked = r.Addr
-		if !from.api { // its flows are judged from each of its places
+		if !from.api { // the API server's flows are evaluated once for each place where it may run
 			w.via = r.Node
 			w.masqueraded = b.SourceReason != explain.SourceUnchanged
 		}
@@ -57,19 +58,19 @@ func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Backend, p
 	return w
 }
 
-// detour reports whether the connection leaves the client's node before it is translated.
+// isTranslatedRemotely reports whether the connection leaves the client's node before it is translated.
 func (w flow) detour() bool { return w.via != "" && w.from.node != "" && w.via != w.from.node }
 
-// view is a connection as an engine may see it. The first view of a flow is that of an engine that filters forwarded
-// packets beside kube-proxy, as kube-router does. Each other view has the case in which it applies.
+// view is a flow as a policy engine may see it; engines differ in whether they filter before or after NAT. The first
+// view of a flow is that of an engine that filters forwarded packets alongside kube-proxy, as kube-router does.
 type view struct {
 	from, to party
 	port     uint16
-	when     string
-	tunnel   bool // so common that the suggested policy allows it too
+	when     string // the condition under which this view applies; empty for the first view
+	tunnel   bool   // the source is a node's tunnel address, which is so common that the suggested policy allows it too
 }
 
-// egressViews returns what the engine on the client's node sees.
+// egressViews returns the views of a flow that the engine on the client's node may have.
 func (p *policyCheck) egressViews(w flow) []view {
 	views := []view{{from: w.from, to: w.to, port: w.port}}
 	if p.cilium() {
@@ -87,8 +88,9 @@ func (p *policyCheck) egressViews(w flow) []view {
 
 const matchesHostNetwork = "pods with hostNetwork count by their labels"
 
-// ingressViews returns what the engine on the backend's node sees. A node masquerades after it has filtered, so its own
-// pods are judged by the earlier source. There is no view if the source is the pod's own node, which is always allowed.
+// ingressViews returns the views of a flow that the engine on the backend's node may have. A node filters before it
+// masquerades, so policies for its own pods see the original source. There is no view if the source is the pod's own
+// node, which is always allowed.
 func (f *Evaluator) ingressViews(w flow) (views []view) {
 	if f.world.PolicyEngine != nil {
 		return f.ownIngressView(w)
@@ -131,8 +133,8 @@ func (f *Evaluator) ingressViews(w flow) (views []view) {
 		addNode(w.from)
 	default:
 		add(w.from, "")
-		if n := f.world.Snapshot.NodeByName(w.via); n != nil && w.masqueraded && w.from.node == "" &&
-			!w.nodePort {
+		n := f.world.Snapshot.NodeByName(w.via)
+		if n != nil && w.masqueraded && w.from.node == "" && !w.nodePort {
 			add(party{Endpoint: netpol.Endpoint{Addrs: single(n.Addr(ipv6))}},
 				"the connection enters at another node, which masquerades it")
 		}
@@ -144,29 +146,31 @@ func (f *Evaluator) ingressViews(w flow) (views []view) {
 	return views
 }
 
-// judgement is the decision about one direction of a flow.
+// evaluation is the result of applying the policies to one direction of a flow.
 type judgement struct {
 	netpol.Decision
 	view
 	direction  netpol.Direction
-	policies   []model.NetworkPolicy // that may select the pod
+	policies   []model.NetworkPolicy // the candidates; Decision.Policies has the ones that select the pod
 	doubts     []string
-	overruling model.ObjectRef // a policy that may reverse the decision; may be zero
-	needed     []view          // what a new policy has to allow
+	overruling model.ObjectRef // a policy with an unevaluated rule that may reverse the decision, if any
+	needed     []view          // the views that a new policy must allow
 }
 
 func (v view) connection(protocol model.Protocol) netpol.Connection {
 	return netpol.Connection{From: v.from.end(v.to), To: v.to.end(v.from), Port: v.port, Protocol: protocol}
 }
 
-// decide judges the first view, and records a doubt for each other view or engine with the opposite result.
+// evaluateDirection applies the policies of the subject pod to the first view. It records a doubt for each other view
+// or engine that gives the opposite result.
 func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, protocol model.Protocol) judgement {
 	j := judgement{Decision: netpol.Decision{Allowed: netpol.Yes}, direction: d}
 	if len(views) == 0 || subject.Pod == nil || subject.standIn {
 		return j
 	}
 
-	j.view, j.policies = views[0], p.policiesOf(subject.Pod)
+	j.view = views[0]
+	j.policies = p.policiesOf(subject.Pod)
 	j.Decision = netpol.Decide(j.policies, d, j.connection(protocol))
 	if other, ok := netpol.OverridingPolicy(j.policies, d, j.connection(protocol), j.Allowed); ok {
 		j.overruling = other.Ref()
@@ -179,7 +183,12 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 		return j
 	}
 
-	opposite := fmt.Sprintf("%s this %s", map[bool]string{true: "blocks", false: "allows"}[j.Allowed == netpol.Yes], d)
+	verb := "allows"
+	if j.Allowed == netpol.Yes {
+		verb = "blocks"
+	}
+	opposite := fmt.Sprintf("%s this %s", verb, d)
+
 	for i, v := range views {
 		c := v.connection(protocol)
 		allowed := netpol.Decide(j.policies, d, c).Allowed
@@ -189,6 +198,7 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 		if i > 0 && !v.tunnel {
 			continue
 		}
+
 		j.needed = append(j.needed, v)
 		if why := netpol.KubeRouterDeviation(j.policies, d, c, p.podsIn); why != "" && allowed == j.Allowed {
 			j.doubts = append(j.doubts, fmt.Sprintf("kube-router %s, unlike the specification: %s", opposite, why))
@@ -199,7 +209,8 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 	return j
 }
 
-// peer returns the party that the rules have to name, and its end of c.
+// remotePeer returns the peer that the rules must match: the server for egress, the client for ingress. It also returns
+// a pointer to that peer's endpoint in c.
 func (j judgement) peer(c *netpol.Connection) (party, *netpol.Endpoint) {
 	if j.direction == netpol.Egress {
 		return j.to, &c.To
@@ -207,12 +218,13 @@ func (j judgement) peer(c *netpol.Connection) (party, *netpol.Endpoint) {
 	return j.from, &c.From
 }
 
-// doubtAddresses records the cases in which engines disagree about the addresses of pods and nodes.
+// addIPBlockDoubts records the cases in which engines treat the addresses of pods and nodes differently.
 func (j *judgement) doubtAddresses(protocol model.Protocol) {
 	c := j.connection(protocol)
 	peer, end := j.peer(&c)
 	end.Addrs = netip.Prefix{}
 	end.AssumedRange = netpol.Anywhere
+
 	switch {
 	case j.Allowed == netpol.No && j.direction == netpol.Egress && peer.isNode() && peer.node == j.from.node:
 		j.doubts = append(j.doubts, "some engines always let a pod reach its own node")
@@ -223,12 +235,13 @@ func (j *judgement) doubtAddresses(protocol model.Protocol) {
 	}
 }
 
-// denial says why a flow is closed.
+// denial describes why NetworkPolicies block a flow.
 type denial struct {
 	flow
-	by, reason string
+	by         string // names the blocking policies
+	reason     string
 	hints      []string
-	mistake    model.Finding // in a rule of the first judgement; each part may be empty
+	mistake    model.Finding // a likely mistake in a rule of the first denied direction; any field may be empty
 	judgements []judgement
 }
 
@@ -254,19 +267,24 @@ func (d *denial) diagnosis() model.Finding {
 	}
 }
 
-// judge records the decisions about a flow. It returns nil unless one of them denies the connection.
+// evaluateFlow evaluates egress and ingress for a flow, and records the decisions. It returns nil unless one of them
+// denies the connection.
 func (p *policyCheck) judge(step string, w flow) (d *denial) {
 	itself := w.from.Pod != nil && w.from.name == w.to.name && !w.detour()
 	if itself && (w.via == "" || p.PolicyEngine != nil) {
-		return nil // the packets stay in the pod, or minato lets them return
+		return nil // the packets stay in the pod, or minato's engine allows hairpin traffic
 	}
 
-	both := []judgement{p.decide(netpol.Egress, w.from, p.egressViews(w), w.protocol),
-		p.decide(netpol.Ingress, w.to, p.ingressViews(w), w.protocol)}
+	both := []judgement{
+		p.decide(netpol.Egress, w.from, p.egressViews(w), w.protocol),
+		p.decide(netpol.Ingress, w.to, p.ingressViews(w), w.protocol),
+	}
 	p.doubtHostNetwork(w)
+
 	for i, j := range both {
 		if itself && j.Allowed == netpol.No && both[1-i].Allowed != netpol.No {
-			j.Allowed, j.doubts = netpol.Unknown, append(j.doubts, "the pod reaches itself through the Service: some "+
+			j.Allowed = netpol.Unknown
+			j.doubts = append(j.doubts, "the pod reaches itself through the Service: some "+
 				"engines block that unless both directions are allowed")
 		}
 
@@ -288,7 +306,8 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 		if d == nil {
 			d = &denial{flow: w, by: named(j.Policies), reason: j.reason(w.protocol), mistake: mistake}
 		}
-		d.judgements, d.hints = append(d.judgements, j), append(d.hints, hints...)
+		d.judgements = append(d.judgements, j)
+		d.hints = append(d.hints, hints...)
 	}
 	return d
 }
@@ -299,12 +318,16 @@ func (p *policyCheck) doubtHostNetwork(w flow) {
 		if end.host == nil || !p.PoliciesEnforced || p.PolicyEngine != nil || p.cilium() {
 			continue
 		}
+
 		d := netpol.Egress
 		v := view{from: *end.host, to: w.to, port: w.port}
 		if i == 1 {
-			d, v.from, v.to = netpol.Ingress, w.from, *end.host
+			d = netpol.Ingress
+			v.from, v.to = w.from, *end.host
 		}
-		if j := netpol.Decide(p.policies(end.host.Pod.Namespace), d, v.connection(w.protocol)); j.Allowed == netpol.No {
+
+		j := netpol.Decide(p.policies(end.host.Pod.Namespace), d, v.connection(w.protocol))
+		if j.Allowed == netpol.No {
 			p.r.NotChecked.Add(model.UncheckedPolicy.Findingf("%s would block this %s, but most engines do not apply "+
 				"policies to pods with hostNetwork",
 				named(j.Policies), d))
@@ -323,8 +346,8 @@ func (j judgement) reason(protocol model.Protocol) string {
 
 const notTheAPI = "no rule allows the address of the API server, which no podSelector or namespaceSelector matches"
 
-// hints recognizes policies that were written for the connection before its translation. A hint is the mistake only if
-// a rule would allow the connection without it.
+// findMistakes looks for the reason why a rule misses a flow, such as naming the port or address from before NAT. It
+// returns hints for the user. A hint also counts as the mistake if the flow would otherwise be allowed.
 func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 	decide := func(from, to netpol.Endpoint, port uint16) netpol.Tristate {
 		return netpol.Decide(j.policies, j.direction,
@@ -352,8 +375,12 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 	var found model.Finding
 	switch {
 	case asked != 0 && decide(from, to, asked) == netpol.Yes:
+		portKind := "Service's port"
+		if w.nodePort {
+			portKind = "NodePort"
+		}
 		found.Text = fmt.Sprintf("a rule allows the %s %d, but NetworkPolicies see the backend's port %d",
-			map[bool]string{false: "Service's port", true: "NodePort"}[w.nodePort], asked, j.port)
+			portKind, asked, j.port)
 		found.Fix = fmt.Sprintf("change port %d to %d in that rule", asked, j.port)
 	case w.from.api:
 		return hints, model.Finding{Text: notTheAPI}
@@ -375,7 +402,8 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 	return hints, cmp.Or(mistake, found, j.missingLabel(w.protocol), j.wrongKey(w.protocol), j.misspelledPeer(w.protocol))
 }
 
-// record adds a judgement to the report, unless no policy selects the pod. Servers with the same decision share it.
+// recordDecision adds an evaluation to the report, unless no policy selects the pod. Backends with the same decision
+// share one entry.
 func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) {
 	if len(j.Policies) == 0 || p.Brief {
 		return
@@ -404,16 +432,18 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 			d.Rules = append(d.Rules, netpol.DescribeRules(policy, j.direction)...)
 		}
 		i = len(p.report.Decisions)
-		p.index[key], p.report.Decisions = i, append(p.report.Decisions, d)
+		p.index[key] = i
+		p.report.Decisions = append(p.report.Decisions, d)
 	}
 
-	if to := &p.report.Decisions[i].To; len(*to) == 0 || (*to)[len(*to)-1] != j.to.name {
-		*to = append(*to, j.to.name)
-		p.report.Decisions[i].DeniedPackets += p.deniedPackets(j, protocol)
+	entry := &p.report.Decisions[i]
+	if len(entry.To) == 0 || entry.To[len(entry.To)-1] != j.to.name {
+		entry.To = append(entry.To, j.to.name)
+		entry.DeniedPackets += p.deniedPackets(j, protocol)
 	}
 }
 
-// policyNames leaves out the kind of Kubernetes' own policies.
+// policyNames returns the sorted names of policies, without duplicates. Only third-party policies include their kind.
 func policyNames(policies []model.NetworkPolicy) (names []string) {
 	for _, p := range policies {
 		names = append(names, p.Namespace+"/"+p.Name)
@@ -425,9 +455,10 @@ func policyNames(policies []model.NetworkPolicy) (names []string) {
 	return slices.Compact(names)
 }
 
-// named writes the names of policies with their kind.
+// describePolicies names policies for use in a sentence, including their kind.
 func named(policies []model.NetworkPolicy) string {
-	switch names := policyNames(policies); {
+	names := policyNames(policies)
+	switch {
 	case len(names) == 1:
 		return policies[0].Ref().String()
 	case slices.ContainsFunc(policies, func(p model.NetworkPolicy) bool { return p.Kind != "" }):

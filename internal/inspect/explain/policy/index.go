@@ -7,10 +7,11 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// policyIndex finds the few policies of a namespace that may select a pod. The key is a label that a policy needs, or
-// the zero value.
+// policyIndex finds the few policies of a namespace that may select a pod. It maps a label (key and value) to the
+// positions of policies that require the label. Policies that require none are under the zero key.
 type policyIndex map[[2]string][]int
 
+// newPolicyIndex indexes each policy under the least common label that it requires.
 func indexOf(all []model.NetworkPolicy) policyIndex {
 	uses := map[[2]string]int{}
 	index := policyIndex{}
@@ -30,7 +31,7 @@ func indexOf(all []model.NetworkPolicy) policyIndex {
 	return index
 }
 
-// neededLabels returns the labels that every pod has which a selector matches.
+// requiredLabels returns the labels, as key and value, that a pod must have to match a selector.
 func neededLabels(s model.Selector) (all [][2]string) {
 	for _, r := range s {
 		if len(r.Values) == 1 && !r.Not && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel {
@@ -40,7 +41,8 @@ func neededLabels(s model.Selector) (all [][2]string) {
 	return all
 }
 
-// policiesOf returns at least those policies that select a pod, in their usual order.
+// candidatePolicies returns the policies that may select a pod, in their original order. It may include some that do
+// not.
 func (f *Evaluator) policiesOf(pod *netpol.Pod) (some []model.NetworkPolicy) {
 	all := f.policies(pod.Namespace)
 	if len(all) == 0 || !pod.Labels.Complete {

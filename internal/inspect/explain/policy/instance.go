@@ -11,11 +11,13 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// standIn returns the pod for which the engine of `minato up` takes one of its servers.
+// virtualPod returns the pod that represents a built-in server, such as DNS or the proxy, in the policy engine of
+// `minato up`.
 func (f *Evaluator) standIn(s netpol.VirtualPod) *netpol.Pod {
 	return s.Pod(f.labels(s.Namespace).Known)
 }
 
+// builtinDNS returns the peer for the DNS server that is built into the nodes of `minato up`.
 func (f *Evaluator) ownDNS(a netip.Addr) party {
 	return party{
 		Endpoint: netpol.Endpoint{Pod: f.standIn(netpol.DNSPod()), Addrs: single(a)},
@@ -24,13 +26,14 @@ func (f *Evaluator) ownDNS(a netip.Addr) party {
 	}
 }
 
-// isOwnDNS reports whether the nodes of `minato up` answer at an address.
+// isBuiltinDNS reports whether the built-in DNS server of `minato up` answers at an address.
 func (f *Evaluator) isOwnDNS(a netip.Addr) bool {
 	s := f.world.Snapshot.Service(f.world.DNSService)
 	return f.world.PolicyEngine != nil && s != nil && slices.Contains(s.ClusterIPs, a)
 }
 
-// ownProxy returns the proxy of a node, which is empty if it is not known. inFamily completes its address.
+// builtinProxy returns the peer for a node's built-in proxy; node is empty if unknown. withAddress fills in the
+// address.
 func (f *Evaluator) ownProxy(node string) party {
 	p := party{name: "the proxy" + model.PrefixIfNotEmpty(" of ", node), node: node, standIn: true}
 	for i, s := range f.world.PolicyEngine.Proxy {
@@ -43,13 +46,14 @@ func (f *Evaluator) ownProxy(node string) party {
 	return p
 }
 
-// isOwnProxy reports whether an origin is the address from which the proxy of a node connects to pods.
+// isBuiltinProxy reports whether an origin has the source address that a node's built-in proxy uses to reach pods.
 func (f *Evaluator) isOwnProxy(o explain.Origin) bool {
 	cidr, ok := f.podRange(o.Node, o.Addr.Is6())
 	return ok && f.world.PolicyEngine != nil && o.Addr == netpol.ProxySourceAddr(cidr)
 }
 
-// ownIngressView returns what the node of a backend sees. It returns nothing if that node has made the connection.
+// builtinIngressViews returns the single view of a flow that minato's engine has on the backend's node. It returns nil
+// if the connection comes from that node itself.
 func (f *Evaluator) ownIngressView(w flow) []view {
 	v := view{from: w.from, to: w.to, port: w.port}
 	switch {
@@ -61,7 +65,7 @@ func (f *Evaluator) ownIngressView(w flow) []view {
 	return []view{v}
 }
 
-// standInHint says which labels a policy has to ask for.
+// virtualPodHint names the labels that a rule must select to match a built-in server. It returns "" for other peers.
 func (j judgement) standInHint() string {
 	peer := j.from
 	if j.direction == netpol.Egress {
@@ -86,26 +90,29 @@ func (j judgement) standInHint() string {
 	return hint
 }
 
-// deniedPackets returns how many packets like those of a judgement the kernels have denied lately.
+// deniedPackets returns the number of recently denied packets that match the evaluated connection.
 func (p *policyCheck) deniedPackets(j judgement, protocol model.Protocol) (n uint64) {
 	if p.Denials == nil || j.Allowed == netpol.Yes {
 		return 0
 	}
+
 	for _, d := range p.denials() {
-		if d.Direction == j.direction && d.Protocol == protocol && d.To.Port() == j.port &&
-			j.to.Addrs.Contains(d.To.Addr()) && j.from.Addrs == single(d.From) {
+		samePort := d.Protocol == protocol && d.To.Port() == j.port
+		samePeers := j.to.Addrs.Contains(d.To.Addr()) && j.from.Addrs == single(d.From)
+		if d.Direction == j.direction && samePort && samePeers {
 			n += d.Packets
 		}
 	}
 	return n
 }
 
-// noteClosed names the policies of the decisions that grant nothing.
+// noteFailClosedPolicies names the policies in the report that allow nothing because they are too large for the engine.
 func (p *policyCheck) noteClosed() {
 	for _, name := range p.PolicyEngine.FailClosedPolicies {
-		if slices.ContainsFunc(p.report.Decisions, func(d explain.PolicyDecision) bool {
+		mayHaveDenied := func(d explain.PolicyDecision) bool {
 			return d.Verdict != explain.PolicyAllowed && slices.Contains(d.Policies, name)
-		}) {
+		}
+		if slices.ContainsFunc(p.report.Decisions, mayHaveDenied) {
 			p.r.Notef("NetworkPolicy %s grants nothing, because it is too large; see its Events", name)
 		}
 	}

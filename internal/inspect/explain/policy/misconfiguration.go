@@ -11,15 +11,16 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// Misconfiguration is an Outage that a field of a NetworkPolicy causes. Without a Code, it only names something that is
-// unknown.
+// Misconfiguration is an Outage caused by one field of a NetworkPolicy. If Code is empty, it only describes something
+// that could not be checked.
 type Misconfiguration struct {
 	Outage
 	Policy model.ObjectRef
 	Field  string
 }
 
-// Misconfigurations looks at the policies of a namespace.
+// Misconfigurations returns the likely mistakes in the policies of a namespace: wrong namespace labels, typos in
+// selectors, and egress rules that block DNS.
 func (f *Evaluator) Misconfigurations(namespace string) (all []Misconfiguration) {
 	for _, p := range f.policies(namespace) {
 		if p.Namespace != namespace {
@@ -29,7 +30,7 @@ func (f *Evaluator) Misconfigurations(namespace string) (all []Misconfiguration)
 			all = append(all, f.misnamed(p, d)...)
 		}
 		for _, m := range f.misspelled(p) {
-			if !slices.Contains(all, m) { // a policy of Cilium has its selector once for each direction
+			if !slices.Contains(all, m) { // a Cilium policy repeats its selector for each direction
 				all = append(all, m)
 			}
 		}
@@ -43,19 +44,20 @@ func (f *Evaluator) Misconfigurations(namespace string) (all []Misconfiguration)
 	return all
 }
 
+// findWrongNamespaceLabels finds namespaceSelectors that select a namespace by name, with a label that the namespace
+// does not have.
 func (f *Evaluator) misnamed(p model.NetworkPolicy, d netpol.Direction) (all []Misconfiguration) {
 	rules, _ := d.Rules(p)
 	for _, g := range netpol.MisnamedLabels(p, d) {
 		meant := f.somePod("", g.Namespace, "")
 		labels := meant.Pod.NamespaceLabels
-		selectsIt := func(peer model.PolicyPeer) bool { // charts often have both forms
+		selectsIt := func(peer model.PolicyPeer) bool { // charts often list the correct selector as a second peer
 			return peer.Namespaces != nil && len(*peer.Namespaces) > 0 && peer.Namespaces.Matches(labels.Known)
 		}
 
 		m := Misconfiguration{
 			Policy: p.Ref(),
-			Field: fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, g.Rule, d.PeerField(),
-				g.Peer),
+			Field:  fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, g.Rule, d.PeerField(), g.Peer),
 		}
 
 		switch {
@@ -91,7 +93,7 @@ func lacksLabel(g netpol.MisnamedLabel) model.Finding {
 	}
 }
 
-// missingLabel names the label that alone keeps a rule from allowing a denied connection.
+// diagnoseNamespaceLabel returns a finding if a missing namespace label is the only reason why a connection is denied.
 func (j judgement) missingLabel(protocol model.Protocol) (d model.Finding) {
 	c := j.connection(protocol)
 	_, peer := j.peer(&c)
@@ -101,9 +103,11 @@ func (j judgement) missingLabel(protocol model.Protocol) (d model.Finding) {
 				if pod == nil || pod.Namespace != g.Namespace {
 					continue
 				}
+
 				labelled := *pod
 				labelled.NamespaceLabels.Known = maps.Clone(pod.NamespaceLabels.Known)
-				labelled.NamespaceLabels.Known[g.Label], peer.Pod = g.Namespace, &labelled
+				labelled.NamespaceLabels.Known[g.Label] = g.Namespace
+				peer.Pod = &labelled
 				if netpol.Decide(j.policies, j.direction, c).Allowed != netpol.No {
 					return lacksLabel(g)
 				}
@@ -113,7 +117,8 @@ func (j judgement) missingLabel(protocol model.Protocol) (d model.Finding) {
 	return d
 }
 
-// wrongKey names the label of the peer that a rule asks for under another key, if that alone denies a connection.
+// diagnoseWrongLabelKey returns a finding if a connection is denied only because a rule expects one of the peer's label
+// values under a different key.
 func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 	c := j.connection(protocol)
 	who, peer := j.peer(&c)
@@ -132,7 +137,8 @@ func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 			continue
 		}
 
-		pod.Labels.Known, peer.Pod = maps.Clone(has), &pod
+		pod.Labels.Known = maps.Clone(has)
+		peer.Pod = &pod
 		pod.Labels.Known[r.Key] = has[keys[i]]
 		if netpol.Decide(j.policies, j.direction, c).Allowed == netpol.Yes {
 			return model.Finding{
@@ -144,7 +150,8 @@ func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 	return d
 }
 
-// withoutDNS returns a Mistake for each workload that may connect to something with a name, but may not resolve it.
+// findBlockedDNS returns a Misconfiguration for each workload whose egress rules suggest that it resolves names, but
+// that may not reach the cluster's DNS.
 func (f *Evaluator) withoutDNS(namespace string) (all []Misconfiguration) {
 	if !slices.ContainsFunc(f.policies(namespace), needsNames) {
 		return nil
@@ -154,27 +161,31 @@ func (f *Evaluator) withoutDNS(namespace string) (all []Misconfiguration) {
 	for _, pod := range f.workloadsIn(namespace) {
 		j := judgement{direction: netpol.Egress, policies: f.policiesOf(f.ofPod(&pod).Pod)}
 		passes := func(server view) bool {
-			j.view, j.from = server, f.inFamily(f.ofPod(&pod), server.to.Addrs.Addr().Is6())
+			j.view = server
+			j.from = f.inFamily(f.ofPod(&pod), server.to.Addrs.Addr().Is6())
 			j.Decision = netpol.Decide(j.policies, netpol.Egress, j.connection(model.UDP))
-			return j.Allowed != netpol.No || j.missingLabel(model.UDP).Text != "" // that has its own finding
+			return j.Allowed != netpol.No || j.missingLabel(model.UDP).Text != "" // a missing label is reported separately
 		}
-		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, passes) ||
-			(f.world.PolicyEngine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS)) {
+
+		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, passes) {
+			continue
+		}
+		if f.world.PolicyEngine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS) {
 			continue
 		}
 
 		if i := slices.IndexFunc(j.Policies, needsNames); i >= 0 {
-			o := outage(model.PolicyBlocksDNS, false,
+			o := outage(model.PolicyBlocksDNS, outageLikely,
 				fmt.Sprintf("%s may not reach the cluster's DNS at %d/udp, so no name resolves", pod.Workload(), j.port),
 				"add this egress rule: "+f.dnsRule(j.Policies[i], j.port))
 			o.Cause = pod.Workload()
-			all = append(all, Misconfiguration{o, j.Policies[i].Ref(), "spec.egress"})
+			all = append(all, Misconfiguration{Outage: o, Policy: j.Policies[i].Ref(), Field: "spec.egress"})
 		}
 	}
 	return all
 }
 
-// dnsRule returns a rule for DNS in the form of a policy's API.
+// dnsRuleYAML returns an egress rule that allows DNS, in the syntax of p's kind: Kubernetes or Cilium.
 func (f *Evaluator) dnsRule(p model.NetworkPolicy, port uint16) string {
 	if p.Kind != "" {
 		return fmt.Sprintf("{toEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: %s, %s: %s}}], toPorts: [{ports: "+
@@ -187,7 +198,7 @@ func (f *Evaluator) dnsRule(p model.NetworkPolicy, port uint16) string {
 		model.DNSLabel, model.DNSLabelValue, port)
 }
 
-// dnsServers returns views without a client.
+// dnsServers returns a view for each server of the cluster's DNS. The caller fills in the client.
 func (f *Evaluator) dnsServers() (all []view) {
 	s := f.world.Snapshot.Service(f.world.DNSService)
 	switch {
@@ -212,28 +223,54 @@ func (f *Evaluator) dnsServers() (all []view) {
 	return all
 }
 
-// needsNames is false for a policy that allows no egress at all, or only that to a few addresses or to the API's port.
+// needsDNS reports whether a policy allows egress to destinations that clients usually reach by name. It is false if
+// the policy allows no egress, or only egress to specific addresses or to the API server's port.
 func needsNames(p model.NetworkPolicy) bool {
-	return p.Egress && slices.ContainsFunc(p.EgressRules, func(r model.PolicyRule) bool {
-		other := func(p model.PolicyPort) bool { return p.First != 6443 && p.First != 443 }
-		return (!hasPort(r, 6443) || slices.ContainsFunc(r.Ports, other)) && (len(r.Peers) == 0 || hasPort(r, 53) ||
-			slices.ContainsFunc(r.Peers, func(peer model.PolicyPeer) bool {
-				return peer.CIDR.Bits() < 8 && (peer.Entity == "" || peer.Entity == model.EntityWorld ||
-					peer.Entity == model.EntityAll || peer.Entity == model.EntityCluster)
-			}))
-	})
+	return p.Egress && slices.ContainsFunc(p.EgressRules, ruleNeedsDNS)
 }
 
-// hasOtherDNS recognizes the rules for NodeLocal DNSCache and for OpenShift.
+func ruleNeedsDNS(rule model.PolicyRule) bool {
+	isOtherPort := func(p model.PolicyPort) bool { return p.First != 6443 && p.First != 443 }
+	if hasPort(rule, 6443) && !slices.ContainsFunc(rule.Ports, isOtherPort) {
+		return false // only the API server
+	}
+	return len(rule.Peers) == 0 || hasPort(rule, 53) || slices.ContainsFunc(rule.Peers, isReachedByName)
+}
+
+// isReachedByName reports whether a peer is anything other than a narrow ipBlock or a specific Cilium entity.
+func isReachedByName(peer model.PolicyPeer) bool {
+	switch peer.Entity {
+	case "", model.EntityWorld, model.EntityAll, model.EntityCluster:
+		return peer.CIDR.Bits() < 8 // -1 if the peer has no CIDR
+	}
+	return false
+}
+
+// allowsOtherDNS reports whether a policy has an egress rule for NodeLocal DNSCache or for OpenShift's DNS.
 func hasOtherDNS(p model.NetworkPolicy) bool {
-	return slices.ContainsFunc(p.EgressRules, func(r model.PolicyRule) bool {
-		return hasPort(r, 5353) || slices.ContainsFunc(r.Peers, func(peer model.PolicyPeer) bool {
-			return (hasPort(r, 53) && netip.MustParsePrefix("169.254.0.0/16").Contains(peer.CIDR.Addr())) ||
-				(len(peer.Pods) > 0 && peer.Pods.Matches(map[string]string{model.DNSLabel: "node-local-dns"}) && hasPort(r, 53)) ||
-				(peer.Namespaces != nil && len(*peer.Namespaces) == 1 && slices.Contains((*peer.Namespaces)[0].Values,
-					"openshift-dns"))
-		})
-	})
+	for _, rule := range p.EgressRules {
+		if hasPort(rule, 5353) || slices.ContainsFunc(rule.Peers, isOpenShiftDNS) {
+			return true
+		}
+		if hasPort(rule, 53) && slices.ContainsFunc(rule.Peers, isNodeLocalDNS) {
+			return true
+		}
+	}
+	return false
+}
+
+func isNodeLocalDNS(peer model.PolicyPeer) bool {
+	if netip.MustParsePrefix("169.254.0.0/16").Contains(peer.CIDR.Addr()) {
+		return true
+	}
+	return len(peer.Pods) > 0 && peer.Pods.Matches(map[string]string{model.DNSLabel: "node-local-dns"})
+}
+
+func isOpenShiftDNS(peer model.PolicyPeer) bool {
+	if peer.Namespaces == nil || len(*peer.Namespaces) != 1 {
+		return false
+	}
+	return slices.Contains((*peer.Namespaces)[0].Values, "openshift-dns")
 }
 
 func hasPort(r model.PolicyRule, port uint16) bool {

@@ -15,23 +15,23 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// party is a client or a server, as NetworkPolicies know it.
+// flowPeer is the client or the server of a flow, with the attributes that NetworkPolicies can match.
 type party struct {
 	netpol.Endpoint
 	name string
 	node string     // empty outside the cluster
-	pod  *model.Pod // nil if it is no pod, or an unknown one
-	host *party     // for a pod with hostNetwork, which counts as its node: the same as an ordinary pod
+	pod  *model.Pod // nil if the peer is not a pod, or the pod is unknown
+	host *party     // set for a hostNetwork pod, which counts as its node: the same pod without hostNetwork
 
-	standIn bool // see netpol.VirtualPod
-	api     bool // it is the API server
-	anybody bool // it stands for every client that its Pod does not rule out
-	anyPod  bool // the question is about all pods of its namespace
+	standIn bool // a built-in server; see netpol.VirtualPod
+	api     bool
+	anybody bool // represents every client that Pod does not rule out
+	anyPod  bool // represents all pods of its namespace
 }
 
 func (p party) isNode() bool { return p.Pod == nil && p.node != "" }
 
-// Evaluator finds the parties and policies of one question. It asks the API at most once for each list.
+// Evaluator looks up the peers and policies for one query. It requests each list from the API at most once.
 type Evaluator struct {
 	world      *cause.Cluster
 	policies   func(namespace string) []model.NetworkPolicy
@@ -40,70 +40,84 @@ type Evaluator struct {
 	podsByName func(namespace string) map[string]*model.Pod
 	labels     func(namespace string) netpol.Labels
 	selectors  func(namespace string) policyIndex
-	preloaded  []*model.Service // whose pods are looked at first
-	// workloadsIn has the pods that policies can select, but only one of the replicas that have the same labels.
+	preloaded  []*model.Service // Services whose pods podPeerByName searches first
+	// workloadsIn returns the pods that policies can select, with only one pod for replicas that have the same labels.
 	workloadsIn func(namespace string) []model.Pod
 	entrances   func() netpol.ProxyListeners
-	doors       map[door]*model.Service // see masquerading; nil before its first call
+	doors       map[door]*model.Service // built on the first call of findMasqueradingService
 }
 
-// NewEvaluator needs a World with Pods.
+// NewEvaluator returns an Evaluator for a cluster, whose Pods must be set.
 func NewEvaluator(w *cause.Cluster) *Evaluator {
 	f := &Evaluator{world: w, podsIn: remember(w.Pods.PodsInNamespace), podsOn: remember(w.Pods.PodsOnNode)}
-	f.policies = remember(func(namespace string) []model.NetworkPolicy {
-		if namespace == "" {
-			return nil
-		}
-		all := slices.SortedFunc(slices.Values(w.Pods.NetworkPolicies(namespace)),
-			func(a, b model.NetworkPolicy) int { return cmp.Compare(a.Name, b.Name) })
-		for i, p := range all {
-			all[i] = f.entrances().Expand(p)
-			if w.PolicyEngine != nil && slices.Contains(w.PolicyEngine.FailClosedPolicies,
-				p.Namespace+"/"+p.Name) {
-				all[i] = netpol.FailClosed(p)
-			}
-		}
-		return f.withVendors(all, namespace)
-	})
-
+	f.policies = remember(f.loadPolicies)
 	f.selectors = remember(func(namespace string) policyIndex { return indexOf(f.policies(namespace)) })
+	f.workloadsIn = remember(f.loadWorkloads)
+	f.podsByName = remember(f.indexPodsByName)
+	f.labels = remember(f.loadNamespaceLabels)
 	f.entrances = sync.OnceValue(func() netpol.ProxyListeners {
 		return netpol.NewProxyListeners(cmp.Or(w.PolicyEngine, new(netpol.EngineState)).Proxy,
 			func(namespace string) map[string]string { return f.labels(namespace).Known })
 	})
-
-	f.workloadsIn = remember(func(namespace string) (all []model.Pod) {
-		seen := map[string]bool{}
-		for _, p := range f.podsIn(namespace) {
-			if key := fmt.Sprint(p.Workload(), p.Labels); !seen[key] && !p.HostNetwork && !p.IsTerminated() {
-				seen[key], all = true, append(all, p)
-			}
-		}
-		return all
-	})
-
-	f.podsByName = remember(func(namespace string) map[string]*model.Pod {
-		pods := f.podsIn(namespace)
-		byName := map[string]*model.Pod{}
-		for i := range pods {
-			byName[pods[i].Name] = &pods[i]
-		}
-		return byName
-	})
-
-	f.labels = remember(func(namespace string) netpol.Labels {
-		labels, known := w.Pods.NamespaceLabels(namespace)
-		l := netpol.Labels{Known: map[string]string{netpol.NamespaceNameLabel: namespace}, Complete: known}
-		maps.Copy(l.Known, labels)
-		if w.FromManifests && len(l.Known) == 1 { // manifests rarely have their namespaces
-			l.Complete = known && w.UnreadReason != nil &&
-				w.UnreadReason(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: namespace}}) == ""
-		}
-		return l
-	})
 	return f
 }
 
+// loadPolicies returns the policies that apply in a namespace, in the form in which the cluster's engine enforces them.
+func (f *Evaluator) loadPolicies(namespace string) []model.NetworkPolicy {
+	if namespace == "" {
+		return nil
+	}
+
+	byName := func(a, b model.NetworkPolicy) int { return cmp.Compare(a.Name, b.Name) }
+	policies := slices.SortedFunc(slices.Values(f.world.Pods.NetworkPolicies(namespace)), byName)
+	engine := f.world.PolicyEngine
+	for i, p := range policies {
+		policies[i] = f.entrances().Expand(p)
+		if engine != nil && slices.Contains(engine.FailClosedPolicies, p.Namespace+"/"+p.Name) {
+			policies[i] = netpol.FailClosed(p)
+		}
+	}
+	return f.withVendors(policies, namespace)
+}
+
+// loadWorkloads returns one pod for each workload and label set in a namespace. It skips hostNetwork and terminated
+// pods.
+func (f *Evaluator) loadWorkloads(namespace string) []model.Pod {
+	var pods []model.Pod
+	seen := map[string]bool{}
+	for _, pod := range f.podsIn(namespace) {
+		key := fmt.Sprint(pod.Workload(), pod.Labels)
+		if !seen[key] && !pod.HostNetwork && !pod.IsTerminated() {
+			seen[key] = true
+			pods = append(pods, pod)
+		}
+	}
+	return pods
+}
+
+func (f *Evaluator) indexPodsByName(namespace string) map[string]*model.Pod {
+	pods := f.podsIn(namespace)
+	byName := map[string]*model.Pod{}
+	for i := range pods {
+		byName[pods[i].Name] = &pods[i]
+	}
+	return byName
+}
+
+// loadNamespaceLabels returns the labels of a namespace, including the name label that Kubernetes adds.
+func (f *Evaluator) loadNamespaceLabels(namespace string) netpol.Labels {
+	declared, known := f.world.Pods.NamespaceLabels(namespace)
+	labels := netpol.Labels{Known: map[string]string{netpol.NamespaceNameLabel: namespace}, Complete: known}
+	maps.Copy(labels.Known, declared)
+
+	if f.world.FromManifests && len(labels.Known) == 1 { // manifests rarely include their Namespace objects
+		ref := model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: namespace}}
+		labels.Complete = known && f.world.UnreadReason != nil && f.world.UnreadReason(ref) == ""
+	}
+	return labels
+}
+
+// memoize returns a function that calls load at most once for each key. It is not safe for concurrent use.
 func remember[T []model.NetworkPolicy | []model.Pod | map[string]*model.Pod | netpol.Labels | policyIndex](
 	find func(string) T) func(string) T {
 	found := map[string]T{}
@@ -127,7 +141,8 @@ func anyAddr(ipv6 bool) netip.Prefix {
 	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 }
 
-// inside returns the address of a pod or node as a range. The addresses of a planned cluster say nothing.
+// clusterPrefix returns the address of a pod or node as a prefix. It returns all addresses of the family if the address
+// is unknown or, as with manifests, made up.
 func (f *Evaluator) inside(a netip.Addr, ipv6 bool) netip.Prefix {
 	if f.world.FromManifests || !a.IsValid() {
 		return anyAddr(ipv6)
@@ -135,7 +150,8 @@ func (f *Evaluator) inside(a netip.Addr, ipv6 bool) netip.Prefix {
 	return single(a)
 }
 
-// podAddresses returns what is assumed about the address of a pod. The usual pod networks are private.
+// assumedPodRange returns the class of addresses that pods are assumed to have. For manifests these are the private
+// ranges, which most CNI plugins use.
 func (f *Evaluator) podAddresses() netpol.AddrClass {
 	if f.world.FromManifests {
 		return netpol.Private
@@ -143,37 +159,37 @@ func (f *Evaluator) podAddresses() netpol.AddrClass {
 	return netpol.Anywhere
 }
 
-// somePod returns a pod of which only the namespace is known.
+// unknownPodPeer returns the peer for a pod whose labels and ports are unknown.
 func (f *Evaluator) somePod(name, namespace, node string) party {
 	pod := &netpol.Pod{Namespace: namespace, NamespaceLabels: f.labels(namespace)}
 	return party{Endpoint: netpol.Endpoint{Pod: pod, AssumedRange: f.podAddresses()}, name: name, node: node}
 }
 
+// podPeer returns the peer for a pod. A hostNetwork pod counts as its node.
 func (f *Evaluator) ofPod(pod *model.Pod) party {
 	p := f.somePod("pod "+pod.Namespace+"/"+pod.Name, pod.Namespace, pod.Node)
-	p.pod, p.Pod.Labels, p.Pod.Ports = pod, netpol.Labels{
-		Known:          pod.Labels,
-		Complete:       true,
-		ServiceAccount: pod.ServiceAccount,
-	},
-		pod.Ports
+	p.pod = pod
+	p.Pod.Labels = netpol.Labels{Known: pod.Labels, Complete: true, ServiceAccount: pod.ServiceAccount}
+	p.Pod.Ports = pod.Ports
+
 	if pod.HostNetwork {
 		return party{name: p.name + " (hostNetwork)", node: pod.Node, host: &p}
 	}
 	return p
 }
 
-// preload makes podNamed look among the pods of some Services, which are fewer than those of their namespaces. An
-// entry may be nil.
+// preferPodsOf makes podPeerByName search the pods of these Services first, which avoids listing whole namespaces.
+// Entries may be nil.
 func (f *Evaluator) preload(services ...*model.Service) { f.preloaded = services }
 
-// podNamed returns the pod NAMESPACE/NAME. Without the right to read it, only its namespace is known.
+// podPeerByName returns the peer for the pod NAMESPACE/NAME. If the pod cannot be read, only its namespace is known.
 func (f *Evaluator) podNamed(name, node string) party {
 	for _, s := range f.preloaded {
 		if pod := f.world.SelectedPod(s, name); pod != nil {
 			return f.ofPod(pod)
 		}
 	}
+
 	namespace, own, _ := strings.Cut(name, "/")
 	if pod := f.podsByName(namespace)[own]; pod != nil {
 		return f.ofPod(pod)
@@ -201,7 +217,8 @@ func (f *Evaluator) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// tunnel returns a node with the address of its end of a tunnel, and the pod network that gives it that address.
+// tunnelPeer returns the peer for a node at its tunnel address, and the name of the CNI plugin that assigns that
+// address.
 func (f *Evaluator) tunnel(node string, ipv6 bool) (_ party, network string, ok bool) {
 	for _, a := range f.world.CalicoTunnels[node] {
 		if a.Is6() == ipv6 && !f.world.FlannelVXLAN[node] { // Canal has the annotations of both
@@ -212,7 +229,7 @@ func (f *Evaluator) tunnel(node string, ipv6 bool) (_ party, network string, ok 
 	return f.nodeAt(node, cidr.Addr()), "flannel", ok
 }
 
-// client returns the origin of the question. inFamily completes its address.
+// clientPeer returns the peer for the origin of a query. withAddress fills in its address.
 func (f *Evaluator) client(o explain.Origin) (p party) {
 	switch {
 	case o.Pod != nil:
@@ -238,7 +255,8 @@ func (f *Evaluator) client(o explain.Origin) (p party) {
 	return p
 }
 
-// inFamily gives a client its address of a family, or the range in which that address lies.
+// withAddress returns p with its IPv4 or IPv6 address. If the exact address is unknown, it uses the narrowest known
+// range.
 func (f *Evaluator) inFamily(p party, ipv6 bool) party {
 	n := f.world.Snapshot.NodeByName(p.node)
 	cidr, hasRange := f.podRange(p.node, ipv6)
@@ -262,7 +280,7 @@ func (f *Evaluator) inFamily(p party, ipv6 bool) party {
 	return p
 }
 
-// server returns the pod, node or machine that has the address of a backend.
+// backendPeer returns the peer for the pod, node or external machine that has the address of a backend.
 func (f *Evaluator) server(b explain.Backend) party {
 	a := b.Addr.Addr()
 	if f.isOwnDNS(a) {
@@ -289,7 +307,7 @@ func (f *Evaluator) server(b explain.Backend) party {
 	return p
 }
 
-// podAt finds the pod of an endpoint that names none.
+// findPodByAddr finds the pod of an endpoint that has no targetRef. It returns nil if there is none.
 func (f *Evaluator) podAt(a netip.Addr, node string) *model.Pod {
 	if n := f.world.NodeByPodIP(a); n != nil {
 		node = n.Name
@@ -297,6 +315,7 @@ func (f *Evaluator) podAt(a netip.Addr, node string) *model.Pod {
 	if node == "" {
 		return nil
 	}
+
 	pods := f.podsOn(node)
 	for i := range pods {
 		if pods[i].AddrOfFamily(a.Is6()) == a {
@@ -306,15 +325,16 @@ func (f *Evaluator) podAt(a netip.Addr, node string) *model.Pod {
 	return nil
 }
 
-// usualDNS stands for the DNS pods of a cluster that is not known. They are taken to be those of kubeadm.
+// assumedDNSPeer returns the peer for DNS pods that cannot be read. It assumes the labels and ports that kubeadm uses.
 func (f *Evaluator) usualDNS() party {
 	p := f.somePod("the DNS pods", model.DNSService.Namespace, "")
-	p.Pod.Labels, p.Pod.Ports = netpol.Labels{Known: netpol.DNSPod().Labels, Product: "dns"}, netpol.DNSPod().Ports
+	p.Pod.Labels = netpol.Labels{Known: netpol.DNSPod().Labels, Product: "dns"}
+	p.Pod.Ports = netpol.DNSPod().Ports
 	p.Addrs = anyAddr(false)
 	return p
 }
 
-// ingressProxies returns the Ingress proxies that may pass a request on. There is at least one.
+// ingressProxies returns the proxies that may forward a request. There is always at least one.
 func (f *Evaluator) ingressProxies(r *explain.Result) []party {
 	all := f.proxyHosts(r)
 	for i, p := range all {
@@ -325,7 +345,7 @@ func (f *Evaluator) ingressProxies(r *explain.Result) []party {
 	return all
 }
 
-// proxyHosts returns the pods or nodes in which these proxies run.
+// proxyHosts returns the pods or nodes that run the proxies of a request, or a placeholder if they are unknown.
 func (f *Evaluator) proxyHosts(r *explain.Result) (all []party) {
 	for _, b := range r.Backends {
 		if b.Verdict == explain.Delivered {
@@ -352,8 +372,8 @@ func (f *Evaluator) proxyHosts(r *explain.Result) (all []party) {
 	return []party{{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}, name: "the Ingress controller"}}
 }
 
-// meshes reports the service meshes at the ends of the connection. Their proxies choose backends and apply rules of
-// their own.
+// noteServiceMeshes reports whether the client or a backend is part of a service mesh. Mesh proxies choose backends and
+// apply their own rules, which explain does not check.
 func (p *policyCheck) meshes(client party) {
 	report := func(end party, role string) {
 		if name := end.mesh(); name != "" {
@@ -373,7 +393,7 @@ func (p *policyCheck) meshes(client party) {
 	}
 }
 
-// mesh returns the name of the service mesh to which a pod belongs; empty if there is none.
+// meshName returns the name of the service mesh that a pod belongs to, or "" if there is none.
 func (p party) mesh() string {
 	if p.Pod == nil {
 		return ""
@@ -395,9 +415,10 @@ func (p party) mesh() string {
 
 	label := func(key string) string { return cmp.Or(p.Pod.Labels.Known[key], p.Pod.NamespaceLabels.Known[key]) }
 	inject := p.Pod.Labels.Known["sidecar.istio.io/inject"]
+	hasIstioLabel := label("istio-injection") == "enabled" || label("istio.io/rev") != ""
+	injectsIstio := inject == "true" || (inject == "" && hasIstioLabel)
 	switch {
-	case label("istio.io/dataplane-mode") == "ambient",
-		inject == "true", inject == "" && (label("istio-injection") == "enabled" || label("istio.io/rev") != ""):
+	case injectsIstio || label("istio.io/dataplane-mode") == "ambient":
 		return "Istio"
 	case label("kuma.io/sidecar-injection") == "enabled":
 		return "Kuma"

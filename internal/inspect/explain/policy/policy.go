@@ -1,5 +1,5 @@
-// Package policy applies NetworkPolicies to an explained connection. Package netpol decides about each flow; this one
-// finds the flows as an engine sees them, and reports where engines differ.
+// Package policy applies NetworkPolicies to a traced connection. It derives the flows as a policy engine sees them, and
+// reports where engines differ. Package netpol decides whether each flow is allowed.
 package policy
 
 import (
@@ -21,23 +21,24 @@ type policyCheck struct {
 	*Evaluator
 	r        *explain.Result
 	protocol model.Protocol
-	port     uint16        // of the destination; 0 if it has none
-	gap      model.Finding // why a connection that is delivered may be denied
+	port     uint16        // the destination port; 0 if the query has none
+	gap      model.Finding // why a delivered connection may still be denied
 	follow   TraceFunc
 	report   explain.PolicyReport
-	index    map[string]int // of report.Decisions, by everything except their servers
+	index    map[string]int // positions in report.Decisions, keyed by all fields except the backends
 	fix      fix
-	blamed   *denial // has given the diagnosis of the result
+	blamed   *denial // the denial that is the result's root cause, if any
 	denials  func() []netpol.Denial
-	blocked  bool // an earlier step has failed, and has given the verdict
-	supposed bool // a note has introduced the cluster that enforces NetworkPolicies
+	blocked  bool // an earlier step was denied
+	supposed bool // hypotheticalPrefix has returned its long form already
 }
 
-// TraceFunc explains another connection of the same client.
+// TraceFunc traces another connection from the same client.
 type TraceFunc func(netip.AddrPort, model.Protocol) (*explain.Result, error)
 
-// Apply applies the NetworkPolicies to the queries for DNS, to the connection, and to the hop from the Ingress proxy.
-// The verdict changes only if the cluster enforces them. The backends are pods of services, whose entries may be nil.
+// Apply applies the NetworkPolicies to the client's DNS queries, to the connection, and to the hop from the Ingress
+// proxy to its backends. The verdict changes only if the cluster enforces policies. services lists the Services of the
+// backends; entries may be nil.
 func Apply(f *Evaluator, r *explain.Result, to explain.Destination, services []*model.Service, follow TraceFunc) {
 	p := policyCheck{
 		Cluster:   f.world,
@@ -82,7 +83,7 @@ func Apply(f *Evaluator, r *explain.Result, to explain.Destination, services []*
 	}
 }
 
-// queries checks the flows to the cluster's DNS. Resolvers try again, so one server that they reach over UDP is enough.
+// checkDNS checks the flows to the cluster's DNS. Resolvers retry, so one server that is reachable over UDP is enough.
 func (p *policyCheck) queries(client party) {
 	udp := p.toDNS(client, model.UDP)
 	denials := slices.DeleteFunc(slices.Clone(udp), func(d *denial) bool { return d == nil })
@@ -105,18 +106,19 @@ func (p *policyCheck) queries(client party) {
 	p.allow(append(denials, tcp...))
 }
 
-// toDNS judges the flow to each server of the cluster's DNS.
+// evaluateDNSFlows evaluates the flow to each server of the cluster's DNS. An entry is nil if that flow is not denied.
 func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*denial) {
 	s := p.Snapshot.Service(p.DNSService)
-	if len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNSService.Namespace)) == 0 ||
-		(p.Brief && protocol != model.UDP) {
+	hasPolicies := len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNSService.Namespace)) > 0
+	if !hasPolicies || (p.Brief && protocol != model.UDP) {
 		return nil // the usual case, which needs no list of pods
 	}
 
 	if s == nil || len(s.ClusterIPs) == 0 || p.LocalDNS || p.FromManifests {
 		w := flow{from: p.inFamily(from, false), to: p.usualDNS(), port: 53, protocol: protocol}
 		if s != nil && len(s.ClusterIPs) > 0 && p.PolicyEngine != nil {
-			w.from, w.to = p.inFamily(from, s.ClusterIPs[0].Is6()), p.ownDNS(s.ClusterIPs[0])
+			w.from = p.inFamily(from, s.ClusterIPs[0].Is6())
+			w.to = p.ownDNS(s.ClusterIPs[0])
 		}
 		return []*denial{p.judge(explain.StepDNS, w)}
 	}
@@ -135,7 +137,7 @@ func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*den
 	return denials
 }
 
-// connection checks the flows from the client to each backend.
+// checkConnection checks the flows from the client to each backend.
 func (p *policyCheck) connection(client party) {
 	if l := p.r.Lookup; l != nil && l.ExternalName != "" {
 		p.toOutside(client, l)
@@ -161,9 +163,11 @@ func (p *policyCheck) connection(client party) {
 		return
 	}
 
+	// The API server may run in several places. A denial for one of the others is only a doubt.
 	for _, other := range p.APIServerOrigins()[1:] {
 		for _, b := range backends {
-			if d := p.judge(explain.StepConnection, p.flowTo(p.client(other), p.r, b, p.protocol)); d != nil {
+			w := p.flowTo(p.client(other), p.r, b, p.protocol)
+			if d := p.judge(explain.StepConnection, w); d != nil {
 				p.allow([]*denial{d})
 				p.doubt(d)
 			}
@@ -171,10 +175,10 @@ func (p *policyCheck) connection(client party) {
 	}
 }
 
-// toOutside checks the flow to a name that nobody has looked up.
+// checkExternalName checks the flow to a name outside the cluster whose address was not resolved.
 func (p *policyCheck) toOutside(client party, l *explain.Lookup) {
 	to := party{name: l.ExternalName, Endpoint: netpol.Endpoint{Addrs: anyAddr(false)}}
-	if l.ExternalName == l.Name { // an alias has two names
+	if l.ExternalName == l.Name { // with an alias, it is unclear which of the two names a rule must match
 		to.Name = l.Name
 	}
 	if !explain.IsLocalName(l.ExternalName) {
@@ -191,9 +195,9 @@ func (p *policyCheck) toOutside(client party, l *explain.Lookup) {
 	}
 }
 
-// request checks the flows from each Ingress proxy to each backend of the route.
+// checkProxyFlows checks the flows from each Ingress or Gateway proxy to each backend of the route.
 func (p *policyCheck) request(q *explain.Request) {
-	if g := p.r.Gateway; g != nil && !g.Proxied && g.Controller == model.GatewayController { // a node forwards it
+	if g := p.r.Gateway; g != nil && !g.Proxied && g.Controller == model.GatewayController { // the kernel forwards it
 		p.backends(q.Backends, explain.Dropped, "", func(b explain.Backend) []*denial {
 			w := p.flowTo(party{name: "the entry node"}, &explain.Result{}, b, p.protocol)
 			w.routed = true
@@ -212,8 +216,8 @@ func (p *policyCheck) request(q *explain.Request) {
 		})
 }
 
-// backends marks the backends that no client can reach, and changes the verdict if none is left. judge returns an entry
-// for each client, nil if its connection is not denied.
+// checkBackends marks the backends that no client can reach, and sets the verdict to failure if none is left. evaluate
+// returns one entry per client, which is nil if that client is not denied.
 func (p *policyCheck) backends(all []explain.Backend, failure explain.Verdict, prefix string,
 	judge func(explain.Backend) []*denial) {
 	var first *denial
@@ -234,7 +238,8 @@ func (p *policyCheck) backends(all []explain.Backend, failure explain.Verdict, p
 		p.allow(denials)
 		first = cmp.Or(first, denials[0])
 		if !passes && p.PoliciesEnforced {
-			all[i].Verdict, all[i].OnwardPath = explain.Dropped, "blocked by "+denials[0].by
+			all[i].Verdict = explain.Dropped
+			all[i].OnwardPath = "blocked by " + denials[0].by
 		}
 	}
 
@@ -242,23 +247,29 @@ func (p *policyCheck) backends(all []explain.Backend, failure explain.Verdict, p
 	case first == nil:
 	case !open:
 		p.block(failure, prefix+first.reason, first)
-	case !p.doubt(first):
-		p.r.Notef("%sonly some connections arrive: %s", p.hypothesis(), first.reason)
+	default:
+		recorded := p.doubt(first)
+		if !recorded {
+			p.r.Notef("%sonly some connections arrive: %s", p.hypothesis(), first.reason)
+		}
 	}
 }
 
-// doubt reports whether it has made a denial the doubt of a connection that arrives in other cases.
+// recordPartialDenial records a denial that affects only some connections as the result's doubt. It does so, and
+// returns true, only if policies are enforced and the connection is delivered with no other doubt.
 func (p *policyCheck) doubt(d *denial) bool {
-	first := p.PoliciesEnforced && p.r.Verdict == explain.Delivered && p.r.Doubt == ""
-	if first {
-		p.r.Doubt = d.reason
-		p.r.Code = model.PolicyBlocks
-		p.blame(d)
+	if !p.PoliciesEnforced || p.r.Verdict != explain.Delivered || p.r.Doubt != "" {
+		return false
 	}
-	return first
+
+	p.r.Doubt = d.reason
+	p.r.Code = model.PolicyBlocks
+	p.blame(d)
+	return true
 }
 
-// block ends the connection, unless an earlier step has done so or the cluster does not enforce NetworkPolicies.
+// blockConnection sets the verdict for a denied connection. It only adds a note if an earlier step was denied, or if
+// the cluster does not enforce NetworkPolicies.
 func (p *policyCheck) block(v explain.Verdict, reason string, d *denial) {
 	switch {
 	case p.blocked:
@@ -273,6 +284,7 @@ func (p *policyCheck) block(v explain.Verdict, reason string, d *denial) {
 	p.blocked = true
 }
 
+// setRootCause makes a denial the root cause of the result, unless the result has one already.
 func (p *policyCheck) blame(d *denial) {
 	if p.r.Cause == "" && p.r.Fix == "" {
 		p.blamed = d
@@ -280,7 +292,8 @@ func (p *policyCheck) blame(d *denial) {
 	p.r.SetRootCause(d.diagnosis())
 }
 
-// hypothesis begins a sentence that is true only in a cluster that enforces NetworkPolicies.
+// hypotheticalPrefix returns the start of a note that holds only in a cluster that enforces NetworkPolicies. It is
+// empty if this cluster does, and is shortened after the first call.
 func (p *policyCheck) hypothesis() string {
 	switch {
 	case p.PoliciesEnforced:
@@ -288,6 +301,7 @@ func (p *policyCheck) hypothesis() string {
 	case p.supposed:
 		return "in such a cluster, "
 	}
+
 	p.supposed = true
 	if p.PolicyEngine != nil {
 		return fmt.Sprintf("this cluster has --network-policy %s; in one that enforces NetworkPolicies, ",
@@ -296,10 +310,12 @@ func (p *policyCheck) hypothesis() string {
 	return "minato does not enforce NetworkPolicies; in a cluster that does, "
 }
 
+// suggestFixes adds the rules that would allow the denied flows to the suggested fix, and their hints to the notes.
 func (p *policyCheck) allow(denials []*denial) {
 	if p.Brief {
 		return
 	}
+
 	for _, d := range denials {
 		for _, j := range d.judgements {
 			p.fix.add(d.flow, j)
@@ -312,18 +328,19 @@ func (p *policyCheck) allow(denials []*denial) {
 	}
 }
 
-// finish adds the decisions to the result, with the assumptions behind them.
+// finishReport adds the decisions to the result, with the fix and the assumptions behind them.
 func (p *policyCheck) finish() {
-	p.report.Enforced, p.r.NetworkPolicies = p.PoliciesEnforced, &p.report
-	p.advise(p.fix.write(&p.report))
+	p.report.Enforced = p.PoliciesEnforced
+	p.r.NetworkPolicies = &p.report
+	advice := p.fix.write(&p.report)
+	p.advise(advice)
 	if p.PolicyEngine != nil {
 		p.noteClosed()
 	}
 
 	if !p.PoliciesEnforced {
-		if p.report.SuggestedYAML+p.report.NoFixReason+p.report.NeedsLocalPolicy == "" &&
-			slices.ContainsFunc(p.report.Decisions,
-				explain.PolicyDecision.IsUnknown) {
+		hasFixOrReason := p.report.SuggestedYAML+p.report.NoFixReason+p.report.NeedsLocalPolicy != ""
+		if !hasFixOrReason && slices.ContainsFunc(p.report.Decisions, explain.PolicyDecision.IsUnknown) {
 			p.r.Notef("%sthey may block this connection", p.hypothesis())
 		}
 		return
@@ -338,23 +355,29 @@ func (p *policyCheck) finish() {
 		}
 	}
 
-	if p.PolicyEngine == nil && !p.cilium() && slices.ContainsFunc(p.report.Decisions,
-		func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }) {
+	notAllowed := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
+	if p.PolicyEngine == nil && !p.cilium() && slices.ContainsFunc(p.report.Decisions, notAllowed) {
 		p.r.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. Some engines drop a blocked " +
 			"connection, and others refuse it")
 	}
 }
 
-// advise adds the fix to the advice, and to the cure.
+// addFixAdvice adds the suggested fix to the result's advice. If a denial is the root cause, it also updates the
+// result's Fix.
 func (p *policyCheck) advise(advice string) {
 	switch {
 	case p.report.NoFixReason != "":
 		p.r.Advise("%s", advice)
 	case advice != "":
-		p.r.Advise("to allow the connection%s, %s", map[bool]string{false: " in such a cluster"}[p.PoliciesEnforced], advice)
+		var where string
+		if !p.PoliciesEnforced {
+			where = " in such a cluster"
+		}
+		p.r.Advise("to allow the connection%s, %s", where, advice)
 	}
 
-	switch d := p.blamed; {
+	d := p.blamed
+	switch {
 	case d == nil || advice == "" || (d.mistake.Fix != "" && p.report.NoFixReason != ""):
 	case d.mistake.Fix != "":
 		p.r.Fix += ", or " + advice
@@ -365,9 +388,10 @@ func (p *policyCheck) advise(advice string) {
 	}
 }
 
-// missing says which facts an unknown decision needs.
+// describeMissingInput says what information is needed to resolve an unknown decision.
 func (p *policyCheck) missing(d explain.PolicyDecision) string {
-	switch from := p.r.From; {
+	from := p.r.From
+	switch {
 	case d.Step != explain.StepProxy && from.Assumed:
 		return fmt.Sprintf("the result depends on the client pod; name one with --from pod/%s/NAME", from.Namespace)
 	case d.Step != explain.StepProxy && from.Kind == explain.FromLAN && !from.Addr.IsValid():

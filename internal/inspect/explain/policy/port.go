@@ -10,26 +10,33 @@ import (
 	"minato/internal/text/typo"
 )
 
-// Outage is a kind of connection that NetworkPolicies deny, although the objects ask for it. It is zero if there is
-// none.
+// Outage describes connections that the cluster's objects call for, but that NetworkPolicies deny. The zero value means
+// no outage.
 type Outage struct {
 	model.Finding
-	Certain bool // if the policies are enforced, and no other policy API allows the connection
+	Certain bool // it is certain, provided that policies are enforced and no third-party policy allows the connection
 }
 
 func outage(code model.Code, certain bool, cause, cure string) Outage {
-	return Outage{code.Finding(cause, cure), certain}
+	return Outage{Finding: code.Finding(cause, cure), Certain: certain}
 }
 
-// ServicePort is the pods behind one port of a Service.
+// Values for the certain argument of newOutage.
+const (
+	outageCertain = true
+	outageLikely  = false
+)
+
+// ServicePort checks which clients NetworkPolicies admit to the pods behind one port of a Service.
 type ServicePort struct {
 	*Evaluator
 	service *model.Service
 	port    model.Port
-	pods    []view // without a client; empty unless policies isolate all of them
+	pods    []view // one view per backend, with no client set; empty unless policies isolate every backend
 }
 
-// ServicePort reads the backends only if the namespace has policies.
+// ServicePort returns the checks for one port of a Service. It reads the backend pods only if the namespace has
+// policies.
 func (f *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 	p := ServicePort{Evaluator: f, service: s, port: port}
 	if len(f.policies(s.Name.Namespace)) == 0 {
@@ -42,6 +49,7 @@ func (f *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 		if b.Pod == "" || b.Addr.Port() == 0 {
 			return p
 		}
+
 		v := view{to: f.podNamed(b.Pod, b.NodeName), port: b.Addr.Port()}
 		v.to.Addrs = single(b.Addr.Addr())
 		if v.to.Pod == nil || len(p.admits(v, v.port).Policies) == 0 {
@@ -58,7 +66,7 @@ func (p ServicePort) admits(v view, port uint16) netpol.Decision {
 	return netpol.AdmitsAnyClient(p.policiesOf(v.to.Pod), v.to.Pod, port, p.port.Protocol)
 }
 
-// closed returns the end of a sentence if decide denies all pods; empty otherwise.
+// explainIfDenied returns ", because of POLICIES" if decide denies every backend, and "" otherwise.
 func (p ServicePort) closed(decide func(view) netpol.Decision) (because string) {
 	var last netpol.Decision
 	for _, v := range p.pods {
@@ -73,17 +81,17 @@ func (p ServicePort) closed(decide func(view) netpol.Decision) (because string) 
 	return ", because of " + named(last.Policies)
 }
 
-// closedTo is closed for one client.
+// explainIfClientDenied is like explainIfDenied, for the connections of one client.
 func (p ServicePort) closedTo(client party) (because string) {
 	return p.closed(func(v view) netpol.Decision { return p.decide(client, v) })
 }
 
+// decideIngress decides whether a client may reach a backend. The result is a denial only if every view is denied.
 func (p ServicePort) decide(client party, v view) netpol.Decision {
 	views := p.ingressViews(flow{from: p.inFamily(client, v.to.Addrs.Addr().Is6()), to: v.to, port: v.port})
 	d := netpol.Decision{Allowed: netpol.Yes}
 	for _, v := range views { // an engine may see any of them
-		d = netpol.Decide(p.policiesOf(v.to.Pod), netpol.Ingress,
-			v.connection(p.port.Protocol))
+		d = netpol.Decide(p.policiesOf(v.to.Pod), netpol.Ingress, v.connection(p.port.Protocol))
 		if d.Allowed != netpol.No {
 			break
 		}
@@ -101,7 +109,7 @@ func (p ServicePort) question(from string) string {
 	return fmt.Sprintf("`minato explain svc/%s:%d --from %s`", p.service.Name, p.port.Port, from)
 }
 
-// DeniesAll reports a port at which no client may reach any backend.
+// DeniesAll returns an Outage if no client may reach any backend at this port.
 func (p ServicePort) DeniesAll() Outage {
 	because := p.closed(func(v view) netpol.Decision { return p.admits(v, v.port) })
 	if because == "" {
@@ -110,39 +118,45 @@ func (p ServicePort) DeniesAll() Outage {
 
 	cure := fmt.Sprintf("add an ingress rule for port %d/%s; %s prints one", p.target(), p.port.Protocol,
 		p.question("pod/NAMESPACE/NAME"))
-	if d := p.unselected(netpol.Ingress, p.pods[0].to.Pod, func(one []model.NetworkPolicy) bool {
-		return netpol.AdmitsAnyClient(one, p.pods[0].to.Pod, p.pods[0].port, p.port.Protocol).Allowed == netpol.Yes
-	}); d.Text != "" {
-		because = because + "; " + d.Text
+	backend := p.pods[0]
+	admitsAnyClient := func(policies []model.NetworkPolicy) bool {
+		return netpol.AdmitsAnyClient(policies, backend.to.Pod, backend.port, p.port.Protocol).Allowed == netpol.Yes
+	}
+	if d := p.unselected(netpol.Ingress, backend.to.Pod, admitsAnyClient); d.Text != "" {
+		because += "; " + d.Text
 		cure = d.Fix
 	}
 
-	return outage(model.PolicyBlocks, false, fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods%s",
+	return outage(model.PolicyBlocks, outageLikely, fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods%s",
 		p.port.Port, p.port.Protocol, p.target(), because), p.orWrongPort(cure))
 }
 
-// orWrongPort replaces a cure if the rules have the port of the Service, and not that of the pods.
+// fixForWrongPort returns advice to change the port if the rules allow the Service's port instead of the targetPort.
+// Otherwise it returns fix unchanged.
 func (p ServicePort) orWrongPort(cure string) string {
-	if v := p.pods[0]; p.admits(v, v.port).Allowed != netpol.No || p.admits(v, p.port.Port).Allowed != netpol.Yes {
+	v := p.pods[0]
+	if p.admits(v, v.port).Allowed != netpol.No || p.admits(v, p.port.Port).Allowed != netpol.Yes {
 		return cure
 	}
 	return fmt.Sprintf("a rule allows the Service's port %d, but NetworkPolicies see the pods' port: change it to %d",
 		p.port.Port, p.target())
 }
 
-// stranger stands for every pod of another namespace, and for every address.
+// anyForeignClient returns a peer that represents every pod in another namespace, and every address.
 func stranger() party {
 	return party{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{Namespace: "another one"}}, anybody: true}
 }
 
-// DeniesExistingPods reports a port whose rules select only pods that do not exist. In a cluster, those of a CronJob
-// may come later, so some pod must have a label that is nearly the wanted one.
+// DeniesExistingPods returns an Outage if the rules for this port select only pods that do not exist. In a live cluster
+// such pods may appear later, for example from a CronJob, so there it also requires an existing pod with a similar
+// label.
 func (p ServicePort) DeniesExistingPods() Outage {
 	if p.closedTo(stranger()) == "" {
 		return Outage{}
 	}
 
-	v, pods := p.pods[0], p.workloadsIn(p.service.Name.Namespace)
+	v := p.pods[0]
+	pods := p.workloadsIn(p.service.Name.Namespace)
 	var peers []model.PolicyPeer
 	for _, backend := range p.pods {
 		peers = append(peers, netpol.IngressPeers(p.policiesOf(backend.to.Pod), backend.to.Pod, backend.port,
@@ -159,40 +173,45 @@ func (p ServicePort) DeniesExistingPods() Outage {
 	}
 
 	policies := p.admits(v, v.port).Policies
-	return outage(model.PolicyPeerMissing, false,
+	return outage(model.PolicyPeerMissing, outageLikely,
 		fmt.Sprintf("no existing pod may connect to port %d of its pods: %s allows "+
 			"ingress only %s", v.port, named(policies),
 			explain.JoinFirst(netpol.DescribeRules(policies[0], netpol.Ingress), ", or ")),
 		"compare that podSelector with the labels of the clients; those in another namespace need "+p.forNamespaces())
 }
 
+// nearlySelects reports whether a selector requires a label value that is similar to the pod's, but not equal.
 func nearlySelects(s model.Selector, labels map[string]string) bool {
 	return slices.ContainsFunc(s, func(r model.Requirement) bool {
 		has := labels[r.Key]
-		return len(r.Values) == 1 && has != "" && has != r.Values[0] && (typo.IsSimilar(has, r.Values[0]) ||
-			typo.ContainsWords(has, r.Values[0]))
+		if len(r.Values) != 1 || has == "" || has == r.Values[0] {
+			return false
+		}
+		return typo.IsSimilar(has, r.Values[0]) || typo.ContainsWords(has, r.Values[0])
 	})
 }
 
-// DeniesProxy reports a backend that the proxy of an Ingress or a route may not reach. Another proxy than that of
-// `minato up` may be any pod outside of the Service's namespace, unless beside says that it may be inside too.
+// DeniesProxy returns an Outage if the proxy of an Ingress or a route may not reach the backends. Except for the
+// built-in proxy of `minato up`, a proxy is assumed to be any pod in another namespace. Nothing is reported if
+// mayShareNamespace says that it may run in the Service's namespace.
 func (p ServicePort) DeniesProxy(beside func() bool) Outage {
 	if p.world.PolicyEngine != nil {
 		if because := p.closedTo(p.ownProxy("")); because != "" {
-			return outage(model.PolicyBlocks, true, "the proxy may not connect to "+p.place()+because,
+			return outage(model.PolicyBlocks, outageCertain, "the proxy may not connect to "+p.place()+because,
 				"`minato explain` with one of its URLs prints a policy that admits the proxy")
 		}
 		return Outage{}
 	}
+
 	because := p.closedTo(stranger())
-	if because == "" || p.DeniesAll().Code != "" || beside() { // the Service has that finding
+	if because == "" || p.DeniesAll().Code != "" || beside() { // DeniesAll is reported separately, for the Service
 		return Outage{}
 	}
-	return outage(model.PolicyBlocks, false, "no controller in another namespace may connect to "+p.place()+because,
+	return outage(model.PolicyBlocks, outageLikely, "no controller in another namespace may connect to "+p.place()+because,
 		"add an ingress rule with "+p.forNamespaces()+" for the controller's namespace")
 }
 
-// DeniesAPIServer reports a webhook that the API server may not reach.
+// DeniesAPIServer returns an Outage if the port serves a webhook that the API server may not reach.
 func (p ServicePort) DeniesAPIServer() Outage {
 	if len(p.pods) == 0 || p.port.Protocol != model.TCP {
 		return Outage{}
@@ -215,8 +234,8 @@ func (p ServicePort) DeniesAPIServer() Outage {
 	return Outage{}
 }
 
-// DeniesExternalClients reports the port of a load balancer or a NodePort, or with routed that of a TCPRoute or
-// UDPRoute, whose pods admit no client from outside of the cluster.
+// DeniesExternalClients returns an Outage if the port is exposed outside the cluster, but its pods admit no external
+// client. The port is exposed through a load balancer or a NodePort or, if routed is set, a TCPRoute or UDPRoute.
 func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	if len(p.pods) == 0 || (!routed && !isExternal(p.service)) {
 		return Outage{}
@@ -240,7 +259,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	}
 
 	because := p.closed(func(v view) netpol.Decision {
-		for n := range p.world.Snapshot.Nodes() { // one other node stands for all
+		for n := range p.world.Snapshot.Nodes() { // checking one other node is enough
 			if n.Name != v.to.node {
 				return p.decide(party{node: n.Name}, v)
 			}
@@ -251,11 +270,11 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 		return Outage{}
 	}
 
-	return outage(model.PolicyBlocksOutside, false, "clients that enter at another node get its address, which may not "+
+	return outage(model.PolicyBlocksOutside, outageLikely, "clients that enter at another node get its address, which may not "+
 		"connect to "+p.place()+because, cure)
 }
 
-// severalNodes reports whether a connection may enter at another node than that of its backend.
+// hasMultipleNodes reports whether a connection may enter at a node other than its backend's.
 func (f *Evaluator) severalNodes() bool {
 	return f.world.FromManifests || len(slices.Collect(f.world.Snapshot.Nodes())) > 1
 }

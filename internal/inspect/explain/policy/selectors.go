@@ -12,8 +12,8 @@ import (
 	"minato/internal/text/typo"
 )
 
-// nearMiss says so if a selector matches no pod of a namespace, and one that has a similar label; it is empty
-// otherwise. none is true also without such a pod.
+// findNearMatch checks whether a selector matches no pod in a namespace. If so, matchesNone is true, and nearMatch
+// describes a workload with a similar label, if there is one.
 func (f *Evaluator) nearMiss(s model.Selector, namespace string) (near string, none bool) {
 	var needed []string
 	for _, label := range neededLabels(s) {
@@ -23,7 +23,8 @@ func (f *Evaluator) nearMiss(s model.Selector, namespace string) (near string, n
 	if len(needed) == 0 || f.world.SearchBudgetExhausted() {
 		return "", false
 	}
-	if pods, known := f.world.Pods.SelectedPods(namespace, strings.Join(needed, ",")); !known || len(pods) > 0 {
+	selected, known := f.world.Pods.SelectedPods(namespace, strings.Join(needed, ","))
+	if !known || len(selected) > 0 {
 		return "", false
 	}
 
@@ -37,15 +38,18 @@ func (f *Evaluator) nearMiss(s model.Selector, namespace string) (near string, n
 	return "", true
 }
 
-// misspelledFor returns the label of a pod that differs by a typing error from the only one that a selector misses.
+// findMisspelledLabel returns, as key=value, the label that differs only by a typo from the one that a selector
+// requires. It returns "" unless exactly one required label is missing.
 func misspelledFor(s model.Selector, labels map[string]string) string {
 	missed := slices.DeleteFunc(neededLabels(s), func(l [2]string) bool { return labels[l[0]] == l[1] })
 	if len(missed) != 1 {
 		return ""
 	}
+
 	key, value := missed[0][0], missed[0][1]
 	for _, k := range slices.Sorted(maps.Keys(labels)) {
-		numbered := strings.Trim(labels[k], "0123456789") == strings.Trim(value, "0123456789") // as v1 and v2 are
+		// such as v1 and v2, which is not a typo
+		numbered := strings.Trim(labels[k], "0123456789") == strings.Trim(value, "0123456789")
 		if (k == key && typo.IsSimilar(labels[k], value) && !numbered) || (labels[k] == value && typo.IsSimilar(k, key)) {
 			return k + "=" + labels[k]
 		}
@@ -53,7 +57,7 @@ func misspelledFor(s model.Selector, labels map[string]string) string {
 	return ""
 }
 
-// peerNamespace returns the only namespace in which a peer selects pods; empty if there may be several.
+// peerNamespace returns the namespace in which a peer selects pods, or "" if there may be several.
 func peerNamespace(p model.NetworkPolicy, peer model.PolicyPeer) string {
 	if peer.Namespaces == nil {
 		return p.Namespace
@@ -66,38 +70,41 @@ func peerNamespace(p model.NetworkPolicy, peer model.PolicyPeer) string {
 	return ""
 }
 
-// selectorField is the place of a policy's own selector.
+// selectorField returns the path of the field that selects the pods to which a policy applies.
 func selectorField(p model.NetworkPolicy) string { return cmp.Or(p.Field, "spec.podSelector") }
 
-// misspelled returns a Mistake for each selector of a policy that misses its pods by a typing error.
+// findMisspelledSelectors returns a Misconfiguration for each selector of a policy that matches no pod because of a
+// typo.
 func (f *Evaluator) misspelled(p model.NetworkPolicy) (all []Misconfiguration) {
 	check := func(s model.Selector, namespace, field string) {
 		if namespace == "" {
 			return
 		}
 		if near, _ := f.nearMiss(s, namespace); near != "" {
-			o := outage(model.PolicySelectsNothing, false, fmt.Sprintf("the selector %s matches no pod, but %s", s, near),
+			o := outage(model.PolicySelectsNothing, outageLikely, fmt.Sprintf("the selector %s matches no pod, but %s", s, near),
 				"correct the selector, or the label")
 			o.Cause.Namespace = namespace
-			all = append(all, Misconfiguration{o, p.Ref(), field})
+			all = append(all, Misconfiguration{Outage: o, Policy: p.Ref(), Field: field})
 		}
 	}
 
 	check(p.Pods, p.Namespace, selectorField(p))
 	for _, d := range netpol.Directions() {
 		rules, applies := d.Rules(p)
+		if !applies {
+			continue
+		}
 		for _, rule := range rules {
 			for _, peer := range rule.Peers {
-				if applies {
-					check(peer.Pods, peerNamespace(p, peer), "spec."+string(d))
-				}
+				check(peer.Pods, peerNamespace(p, peer), "spec."+string(d))
 			}
 		}
 	}
 	return all
 }
 
-// unselected names a policy that would allow a denied connection if it selected its pod, and that selects none at all.
+// diagnoseUnmatchedPolicy finds a policy whose podSelector matches no pod, and that would allow a denied connection if
+// it selected the subject pod.
 func (f *Evaluator) unselected(d netpol.Direction, subject *netpol.Pod,
 	allows func([]model.NetworkPolicy) bool) model.Finding {
 	all := f.policies(subject.Namespace)
@@ -112,11 +119,13 @@ func (f *Evaluator) unselected(d netpol.Direction, subject *netpol.Pod,
 		if p.Namespace == "" || !subject.Labels.Complete || !allows([]model.NetworkPolicy{p}) {
 			continue
 		}
+
 		has := misspelledFor(selector, subject.Labels.Known)
 		if _, applies := d.Rules(p); !applies || p.NonIsolating {
 			continue
 		}
-		if near, none := f.nearMiss(selector, p.Namespace); none && (has != "" || near == "") {
+		near, none := f.nearMiss(selector, p.Namespace)
+		if none && (has != "" || near == "") {
 			return model.PolicyMismatch.Findingf("%s would allow it, but its selector %s matches no pod", p.Ref(), selector).
 				Fixf("change the selector of %s to a label of the pod: %s", p.Ref(), cmp.Or(has, subject.Labels.String()))
 		}
@@ -124,7 +133,8 @@ func (f *Evaluator) unselected(d netpol.Direction, subject *netpol.Pod,
 	return model.Finding{}
 }
 
-// misspelledPeer names a selector or a DNS name in a rule that misses the peer of a denied connection narrowly.
+// diagnoseMisspelledPeer finds a rule whose selector or DNS name almost matches the peer of a denied connection. It
+// also recognizes a toFQDNs rule that lacks the DNS rule that Cilium needs.
 func (j judgement) misspelledPeer(protocol model.Protocol) model.Finding {
 	c := j.connection(protocol)
 	who, peer := j.peer(&c)

@@ -9,7 +9,8 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// withVendors adds the policies of other APIs to those of a namespace. Cilium applies no ipBlock to pods and nodes.
+// withThirdPartyPolicies adds the policies of third-party APIs to the NetworkPolicies of a namespace. With Cilium it
+// also restricts ipBlocks to external addresses, because Cilium does not apply them to pods and nodes.
 func (f *Evaluator) withVendors(own []model.NetworkPolicy, namespace string) []model.NetworkPolicy {
 	if f.world.IsInstance {
 		return own
@@ -28,18 +29,19 @@ func (f *Evaluator) withVendors(own []model.NetworkPolicy, namespace string) []m
 		return rules
 	}
 
-	for i, p := range own {
-		if f.cilium() {
-			own[i].IngressRules, own[i].EgressRules = outsideOnly(p.IngressRules), outsideOnly(p.EgressRules)
+	if f.cilium() {
+		for i, p := range own {
+			own[i].IngressRules = outsideOnly(p.IngressRules)
+			own[i].EgressRules = outsideOnly(p.EgressRules)
 		}
 	}
 	return slices.Concat(own, f.world.ThirdParty.Policies[namespace], f.world.ThirdParty.Policies[""])
 }
 
-// cilium reports whether Cilium is known to enforce the policies. It keeps the identity of a client through SNAT.
+// usesCilium reports whether Cilium is known to enforce the policies. Cilium preserves a client's identity across SNAT.
 func (f *Evaluator) cilium() bool { return f.world.ThirdParty.HasCilium && !f.world.IsInstance }
 
-// forNamespaces names the means by which a rule selects pods in other namespaces.
+// namespaceSelectorHint says how a rule selects pods in other namespaces, for use in advice.
 func (f *Evaluator) forNamespaces() string {
 	if f.cilium() {
 		return "a namespaceSelector (in Cilium's policies, the label io.kubernetes.pod.namespace)"
@@ -47,7 +49,7 @@ func (f *Evaluator) forNamespaces() string {
 	return "a namespaceSelector"
 }
 
-// ofCilium reports whether Cilium's own proxy passes a request on.
+// isProxiedByCilium reports whether Cilium's own Envoy proxy forwards the request.
 func (f *Evaluator) ofCilium(r *explain.Result) bool {
 	class := ""
 	if i := f.world.Snapshot.Ingress(r.HTTP.Ingress); i != nil {
@@ -58,12 +60,13 @@ func (f *Evaluator) ofCilium(r *explain.Result) bool {
 	return f.cilium() && strings.Contains(class, "cilium")
 }
 
-// end returns a party with its entities, as the engine on the node of another party sees it.
+// endpointSeenFrom returns p's endpoint with its Cilium entities, as the engine on the node of other sees them.
 func (p party) end(other party) netpol.Endpoint {
 	const unknown = netpol.Unknown
 	end := p.Endpoint
 	e := netpol.Entities{Cluster: netpol.Yes}
 	api := max(p.Entities.APIServer, netpol.FromBool(p.api))
+
 	switch {
 	case p.anybody:
 		e = netpol.Entities{
@@ -80,15 +83,16 @@ func (p party) end(other party) netpol.Endpoint {
 	case p.Pod != nil:
 		e.Ingress = min(unknown, netpol.FromBool(p.Pod.Namespace == ""))
 	case p.isNode() && p.Addrs.IsSingleIP() && other.node != "":
-		e.Node, e.Host, e.RemoteNode = netpol.Yes, netpol.FromBool(p.node == other.node),
-			netpol.FromBool(p.node != other.node)
-		e.APIServer = max(api, unknown) // a node of the control plane is that too
+		e.Node = netpol.Yes
+		e.Host = netpol.FromBool(p.node == other.node)
+		e.RemoteNode = netpol.FromBool(p.node != other.node)
+		e.APIServer = max(api, unknown) // a control plane node also counts as kube-apiserver
 	case p.isNode():
 		e.Node = netpol.Yes
 		e.Host = unknown
 		e.RemoteNode = unknown
 		e.APIServer = max(api, unknown)
-	case api == netpol.Yes: // it may run on a node, or outside
+	case api == netpol.Yes: // the API server may run on a node or outside the cluster
 		e.World = unknown
 		e.Node = unknown
 		e.Host = unknown
@@ -102,30 +106,31 @@ func (p party) end(other party) netpol.Endpoint {
 	return end
 }
 
-// FindUnevaluatedPolicy returns a policy with a rule that is not evaluated, and that may allow connections in a
-// namespace. For policies that the account may not list, it returns their kind.
+// FindUnevaluatedPolicy returns the name of a third-party policy that may allow connections in a namespace through a
+// rule that minato does not evaluate. If a kind of policy could not be listed, it names that kind.
 func (f *Evaluator) FindUnevaluatedPolicy(namespace string) (string, bool) {
 	if kinds := f.world.ThirdParty.UnreadPolicies; len(kinds) > 0 && !f.world.IsInstance {
 		return "a " + kinds[len(kinds)-1], true
 	}
+
+	mayAllow := func(r model.UnsupportedRule) bool { return !r.Denies }
 	for _, p := range slices.Concat(f.world.ThirdParty.Policies[namespace], f.world.ThirdParty.Policies[""]) {
-		if !f.world.IsInstance && slices.ContainsFunc(p.UnsupportedRules,
-			func(r model.UnsupportedRule) bool { return !r.Denies }) {
+		if !f.world.IsInstance && slices.ContainsFunc(p.UnsupportedRules, mayAllow) {
 			return p.Ref().String(), true
 		}
 	}
 	return "", false
 }
 
-// NotEnforcedFinding words that `minato up` does not enforce a policy of another API.
+// NotEnforcedFinding returns the finding for a third-party policy, which `minato up` does not enforce.
 func NotEnforcedFinding(p model.NetworkPolicy) model.Finding {
 	return model.SettingIgnored.Findingf("%s has no effect: minato enforces only Kubernetes' own NetworkPolicies", p.Ref())
 }
 
-// noteVendors says which policies of other APIs were left out for the ends of a connection.
+// noteThirdPartyPolicies reports the third-party policies that could not be listed, or that `minato up` ignores.
 func (p *policyCheck) noteVendors(reached bool) {
-	if kinds := p.ThirdParty.UnreadPolicies; !p.IsInstance && p.PoliciesEnforced && len(kinds) > 0 &&
-		(reached || p.blocked) {
+	kinds := p.ThirdParty.UnreadPolicies
+	if !p.IsInstance && p.PoliciesEnforced && len(kinds) > 0 && (reached || p.blocked) {
 		p.r.NotChecked.Add(model.UncheckedPolicy.Findingf("other policy APIs, which can allow or block the connection: %s",
 			strings.Join(kinds, ", ")))
 		p.r.RecordUnknown(model.UncheckedPolicy.Findingf(

@@ -10,7 +10,7 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// settle is the fix for a gap about policies.
+// probeAdvice tells the user how to resolve an uncertain decision with a real connection.
 func (p *policyCheck) settle() string {
 	if p.FromManifests {
 		return "try the real connection on the cluster, with --context and --probe"
@@ -18,15 +18,16 @@ func (p *policyCheck) settle() string {
 	return "try the real connection with --probe"
 }
 
-// doubtAllowed notes why a direction that no policy is known to deny may be denied all the same. It matters only if the
-// connection is delivered.
+// recordUncertainty records why a direction may be denied although no policy is known to deny it. The reason is
+// reported only if the connection is delivered.
 func (p *policyCheck) doubtAllowed(step string, j judgement, protocol model.Protocol) {
 	if (step == explain.StepDNS && protocol != model.UDP) || len(j.policies) == 0 {
 		return
 	}
 
 	what := fmt.Sprintf("%s from %s to %s at %d/%s", j.direction, j.from.name, j.to.name, j.port, protocol)
-	switch from := p.r.From; {
+	from := p.r.From
+	switch {
 	case j.overruling.Name != "":
 		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may deny %s, by a rule that minato does not evaluate",
 			j.overruling, what).Fixf("%s", p.settle()))
@@ -45,11 +46,11 @@ func (p *policyCheck) doubtAllowed(step string, j judgement, protocol model.Prot
 	}
 }
 
-// doubtWayToProxy names a policy that may stop a client before a proxy whose address is not known.
+// checkPathToUnknownProxy records a policy that may block the client from reaching a proxy whose address is unknown.
 func (p *policyCheck) doubtWayToProxy(client party) {
 	var names []string
 	if client.Pod != nil {
-		// Port 1 stands for all, because the client needs DNS too, and the proxy's pods have ports of their own.
+		// Port 1 represents any port: the proxy's ports are unknown, and a rule for DNS alone must not count.
 		c := netpol.Connection{From: client.Endpoint, To: netpol.Endpoint{Pod: &netpol.Pod{}}, Port: 1, Protocol: p.protocol}
 		if d := netpol.Decide(p.policiesOf(client.Pod), netpol.Egress, c); d.Allowed != netpol.Yes {
 			names = append(names, named(d.Policies))
@@ -70,7 +71,7 @@ func (p *policyCheck) doubtWayToProxy(client party) {
 	}
 }
 
-// mayDenySomePod reports whether a rule that is not evaluated may deny a peer that is a pod, at any port.
+// mayDenySomePod reports whether an unevaluated rule of the policy may deny traffic with some pod, at any port.
 func mayDenySomePod(p model.NetworkPolicy) bool {
 	pod := party{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}}.end(party{})
 	matches := func(peer model.PolicyPeer) bool { return pod.MatchesPeer(peer, p.Namespace) != netpol.No }
@@ -79,29 +80,33 @@ func mayDenySomePod(p model.NetworkPolicy) bool {
 	})
 }
 
-// doubtDenial says so if a policy that is not evaluated may allow each direction that is denied.
+// checkDenialCertainty marks a denial as uncertain if, for every denied direction, an unevaluated rule may allow it.
 func (p *policyCheck) doubtDenial(d *denial) {
 	for _, j := range d.judgements {
 		p.noteAssumption(j, d.protocol)
 	}
-	if !slices.ContainsFunc(d.judgements, func(j judgement) bool { return j.overruling.Name == "" }) {
+
+	isFinal := func(j judgement) bool { return j.overruling.Name == "" }
+	if !slices.ContainsFunc(d.judgements, isFinal) {
 		p.r.RecordUnknown(model.UncheckedPolicy.Findingf(
 			"%s may allow the connection, by a rule that minato does not evaluate",
 			d.judgements[0].overruling).Fixf("%s", p.settle()))
 	}
 }
 
-// noteAssumption names the range that was assumed for the peer's address, if the decision depends on it.
+// noteAssumedRange notes the range that was assumed for the peer's address, if the decision depends on it.
 func (p *policyCheck) noteAssumption(j judgement, protocol model.Protocol) {
 	if len(j.Policies) == 0 || p.Brief {
 		return
 	}
+
 	c := j.connection(protocol)
 	_, peer := j.peer(&c)
 	note := map[netpol.AddrClass]string{
 		netpol.Private: "assuming that pods have private addresses, in 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
 		netpol.Public:  "assuming that " + peer.Name + " has a public address",
 	}[peer.AssumedRange]
+
 	peer.AssumedRange = netpol.Anywhere
 	if note != "" && netpol.Decide(j.policies, j.direction, c).Allowed != j.Allowed && !slices.Contains(p.r.Notes, note) {
 		p.r.Notef("%s", note)
