@@ -12,18 +12,18 @@ import (
 type policyIndex map[[2]string][]int
 
 // newPolicyIndex indexes each policy under the least common label that it requires.
-func indexOf(all []model.NetworkPolicy) policyIndex {
+func newPolicyIndex(policies []model.NetworkPolicy) policyIndex {
 	uses := map[[2]string]int{}
 	index := policyIndex{}
-	for _, p := range all {
-		for _, label := range neededLabels(p.Pods) {
+	for _, p := range policies {
+		for _, label := range requiredLabels(p.Pods) {
 			uses[label]++
 		}
 	}
 
-	for i, p := range all {
+	for i, p := range policies {
 		var rarest [2]string
-		if labels := neededLabels(p.Pods); len(labels) > 0 {
+		if labels := requiredLabels(p.Pods); len(labels) > 0 {
 			rarest = slices.MinFunc(labels, func(a, b [2]string) int { return uses[a] - uses[b] })
 		}
 		index[rarest] = append(index[rarest], i)
@@ -32,32 +32,32 @@ func indexOf(all []model.NetworkPolicy) policyIndex {
 }
 
 // requiredLabels returns the labels, as key and value, that a pod must have to match a selector.
-func neededLabels(s model.Selector) (all [][2]string) {
+func requiredLabels(s model.Selector) (labels [][2]string) {
 	for _, r := range s {
 		if len(r.Values) == 1 && !r.Not && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel {
-			all = append(all, [2]string{r.Key, r.Values[0]})
+			labels = append(labels, [2]string{r.Key, r.Values[0]})
 		}
 	}
-	return all
+	return labels
 }
 
 // candidatePolicies returns the policies that may select a pod, in their original order. It may include some that do
 // not.
-func (f *Evaluator) policiesOf(pod *netpol.Pod) (some []model.NetworkPolicy) {
-	all := f.policies(pod.Namespace)
-	if len(all) == 0 || !pod.Labels.Complete {
-		return all
+func (e *Evaluator) candidatePolicies(pod *netpol.Pod) (candidates []model.NetworkPolicy) {
+	policies := e.policiesIn(pod.Namespace)
+	if len(policies) == 0 || !pod.Labels.Complete {
+		return policies
 	}
 
-	index := f.selectors(pod.Namespace)
-	found := slices.Clone(index[[2]string{}])
+	index := e.policyIndexIn(pod.Namespace)
+	positions := slices.Clone(index[[2]string{}])
 	for key, value := range pod.Labels.Known {
-		found = append(found, index[[2]string{key, value}]...)
+		positions = append(positions, index[[2]string{key, value}]...)
 	}
 
-	slices.Sort(found)
-	for _, i := range found {
-		some = append(some, all[i])
+	slices.Sort(positions)
+	for _, i := range positions {
+		candidates = append(candidates, policies[i])
 	}
-	return some
+	return candidates
 }

@@ -13,65 +13,65 @@ import (
 
 // virtualPod returns the pod that represents a built-in server, such as DNS or the proxy, in the policy engine of
 // `minato up`.
-func (f *Evaluator) standIn(s netpol.VirtualPod) *netpol.Pod {
-	return s.Pod(f.labels(s.Namespace).Known)
+func (e *Evaluator) virtualPod(s netpol.VirtualPod) *netpol.Pod {
+	return s.Pod(e.namespaceLabels(s.Namespace).Known)
 }
 
 // builtinDNS returns the peer for the DNS server that is built into the nodes of `minato up`.
-func (f *Evaluator) ownDNS(a netip.Addr) party {
-	return party{
-		Endpoint: netpol.Endpoint{Pod: f.standIn(netpol.DNSPod()), Addrs: single(a)},
-		name:     "the cluster's DNS",
-		standIn:  true,
+func (e *Evaluator) builtinDNS(a netip.Addr) flowPeer {
+	return flowPeer{
+		Endpoint:  netpol.Endpoint{Pod: e.virtualPod(netpol.DNSPod()), Addrs: hostPrefix(a)},
+		name:      "the cluster's DNS",
+		isVirtual: true,
 	}
 }
 
 // isBuiltinDNS reports whether the built-in DNS server of `minato up` answers at an address.
-func (f *Evaluator) isOwnDNS(a netip.Addr) bool {
-	s := f.world.Snapshot.Service(f.world.DNSService)
-	return f.world.PolicyEngine != nil && s != nil && slices.Contains(s.ClusterIPs, a)
+func (e *Evaluator) isBuiltinDNS(a netip.Addr) bool {
+	s := e.cluster.Snapshot.Service(e.cluster.DNSService)
+	return e.cluster.PolicyEngine != nil && s != nil && slices.Contains(s.ClusterIPs, a)
 }
 
 // builtinProxy returns the peer for a node's built-in proxy; node is empty if unknown. withAddress fills in the
 // address.
-func (f *Evaluator) ownProxy(node string) party {
-	p := party{name: "the proxy" + model.PrefixIfNotEmpty(" of ", node), node: node, standIn: true}
-	for i, s := range f.world.PolicyEngine.Proxy {
+func (e *Evaluator) builtinProxy(node string) flowPeer {
+	p := flowPeer{name: "the proxy" + model.PrefixIfNotEmpty(" of ", node), node: node, isVirtual: true}
+	for i, s := range e.cluster.PolicyEngine.Proxy {
 		if i == 0 {
-			p.Pod = f.standIn(s)
+			p.Pod = e.virtualPod(s)
 		} else {
-			p.Aliases = append(p.Aliases, f.standIn(s))
+			p.Aliases = append(p.Aliases, e.virtualPod(s))
 		}
 	}
 	return p
 }
 
 // isBuiltinProxy reports whether an origin has the source address that a node's built-in proxy uses to reach pods.
-func (f *Evaluator) isOwnProxy(o explain.Origin) bool {
-	cidr, ok := f.podRange(o.Node, o.Addr.Is6())
-	return ok && f.world.PolicyEngine != nil && o.Addr == netpol.ProxySourceAddr(cidr)
+func (e *Evaluator) isBuiltinProxy(o explain.Origin) bool {
+	cidr, ok := e.podRange(o.Node, o.Addr.Is6())
+	return ok && e.cluster.PolicyEngine != nil && o.Addr == netpol.ProxySourceAddr(cidr)
 }
 
 // builtinIngressViews returns the single view of a flow that minato's engine has on the backend's node. It returns nil
 // if the connection comes from that node itself.
-func (f *Evaluator) ownIngressView(w flow) []view {
-	v := view{from: w.from, to: w.to, port: w.port}
+func (e *Evaluator) builtinIngressViews(fl flow) []view {
+	v := view{from: fl.from, to: fl.to, port: fl.port}
 	switch {
-	case w.masqueraded && w.via != w.to.node:
-		v.from = f.nodeIn(w.via, w.to.Addrs.Addr().Is6())
-	case w.from.isNode() && w.from.node == w.to.node:
+	case fl.masqueraded && fl.natNode != fl.to.node:
+		v.from = e.nodePeer(fl.natNode, fl.to.Addrs.Addr().Is6())
+	case fl.from.isNode() && fl.from.node == fl.to.node:
 		return nil
 	}
 	return []view{v}
 }
 
 // virtualPodHint names the labels that a rule must select to match a built-in server. It returns "" for other peers.
-func (j judgement) standInHint() string {
-	peer := j.from
-	if j.direction == netpol.Egress {
-		peer = j.to
+func (ev evaluation) virtualPodHint() string {
+	peer := ev.from
+	if ev.direction == netpol.Egress {
+		peer = ev.to
 	}
-	if !peer.standIn || peer.Pod == nil {
+	if !peer.isVirtual || peer.Pod == nil {
 		return ""
 	}
 
@@ -83,7 +83,7 @@ func (j judgement) standInHint() string {
 	hint := fmt.Sprintf("for NetworkPolicies, %s is %s", strings.TrimSuffix(peer.name, " of "+peer.node),
 		strings.Join(slices.Compact(pods), ", and also "))
 	for _, pod := range peer.Aliases {
-		if missing := netpol.MissingLabels(j.Policies, j.direction, pod); missing != "" {
+		if missing := netpol.MissingLabels(ev.Policies, ev.direction, pod); missing != "" {
 			return fmt.Sprintf("%s; a rule would select it if namespace %s had the labels %s", hint, pod.Namespace, missing)
 		}
 	}
@@ -91,15 +91,15 @@ func (j judgement) standInHint() string {
 }
 
 // deniedPackets returns the number of recently denied packets that match the evaluated connection.
-func (p *policyCheck) deniedPackets(j judgement, protocol model.Protocol) (n uint64) {
-	if p.Denials == nil || j.Allowed == netpol.Yes {
+func (p *policyCheck) deniedPackets(eval evaluation, protocol model.Protocol) (n uint64) {
+	if p.Denials == nil || eval.Allowed == netpol.Yes {
 		return 0
 	}
 
-	for _, d := range p.denials() {
-		samePort := d.Protocol == protocol && d.To.Port() == j.port
-		samePeers := j.to.Addrs.Contains(d.To.Addr()) && j.from.Addrs == single(d.From)
-		if d.Direction == j.direction && samePort && samePeers {
+	for _, d := range p.kernelDenials() {
+		samePort := d.Protocol == protocol && d.To.Port() == eval.port
+		samePeers := eval.to.Addrs.Contains(d.To.Addr()) && eval.from.Addrs == hostPrefix(d.From)
+		if d.Direction == eval.direction && samePort && samePeers {
 			n += d.Packets
 		}
 	}
@@ -107,13 +107,13 @@ func (p *policyCheck) deniedPackets(j judgement, protocol model.Protocol) (n uin
 }
 
 // noteFailClosedPolicies names the policies in the report that allow nothing because they are too large for the engine.
-func (p *policyCheck) noteClosed() {
+func (p *policyCheck) noteFailClosedPolicies() {
 	for _, name := range p.PolicyEngine.FailClosedPolicies {
 		mayHaveDenied := func(d explain.PolicyDecision) bool {
 			return d.Verdict != explain.PolicyAllowed && slices.Contains(d.Policies, name)
 		}
 		if slices.ContainsFunc(p.report.Decisions, mayHaveDenied) {
-			p.r.Notef("NetworkPolicy %s grants nothing, because it is too large; see its Events", name)
+			p.result.Notef("NetworkPolicy %s grants nothing, because it is too large; see its Events", name)
 		}
 	}
 }

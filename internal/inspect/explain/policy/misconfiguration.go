@@ -21,211 +21,211 @@ type Misconfiguration struct {
 
 // Misconfigurations returns the likely mistakes in the policies of a namespace: wrong namespace labels, typos in
 // selectors, and egress rules that block DNS.
-func (f *Evaluator) Misconfigurations(namespace string) (all []Misconfiguration) {
-	for _, p := range f.policies(namespace) {
+func (e *Evaluator) Misconfigurations(namespace string) (mistakes []Misconfiguration) {
+	for _, p := range e.policiesIn(namespace) {
 		if p.Namespace != namespace {
 			continue
 		}
 		for _, d := range netpol.Directions() {
-			all = append(all, f.misnamed(p, d)...)
+			mistakes = append(mistakes, e.findWrongNamespaceLabels(p, d)...)
 		}
-		for _, m := range f.misspelled(p) {
-			if !slices.Contains(all, m) { // a Cilium policy repeats its selector for each direction
-				all = append(all, m)
+		for _, m := range e.findMisspelledSelectors(p) {
+			if !slices.Contains(mistakes, m) { // a Cilium policy repeats its selector for each direction
+				mistakes = append(mistakes, m)
 			}
 		}
 	}
 
-	for _, m := range f.withoutDNS(namespace) {
-		if !slices.ContainsFunc(all, func(o Misconfiguration) bool { return o.Policy == m.Policy && o.Code == m.Code }) {
-			all = append(all, m)
+	for _, m := range e.findBlockedDNS(namespace) {
+		if !slices.ContainsFunc(mistakes, func(o Misconfiguration) bool { return o.Policy == m.Policy && o.Code == m.Code }) {
+			mistakes = append(mistakes, m)
 		}
 	}
-	return all
+	return mistakes
 }
 
 // findWrongNamespaceLabels finds namespaceSelectors that select a namespace by name, with a label that the namespace
 // does not have.
-func (f *Evaluator) misnamed(p model.NetworkPolicy, d netpol.Direction) (all []Misconfiguration) {
+func (e *Evaluator) findWrongNamespaceLabels(p model.NetworkPolicy, d netpol.Direction) (mistakes []Misconfiguration) {
 	rules, _ := d.Rules(p)
-	for _, g := range netpol.MisnamedLabels(p, d) {
-		meant := f.somePod("", g.Namespace, "")
-		labels := meant.Pod.NamespaceLabels
-		selectsIt := func(peer model.PolicyPeer) bool { // charts often list the correct selector as a second peer
+	for _, misnamed := range netpol.MisnamedLabels(p, d) {
+		intended := e.unknownPodPeer("", misnamed.Namespace, "")
+		labels := intended.Pod.NamespaceLabels
+		selectsNamespace := func(peer model.PolicyPeer) bool { // charts often list the correct selector as a second peer
 			return peer.Namespaces != nil && len(*peer.Namespaces) > 0 && peer.Namespaces.Matches(labels.Known)
 		}
 
 		m := Misconfiguration{
 			Policy: p.Ref(),
-			Field:  fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, g.Rule, d.PeerField(), g.Peer),
+			Field:  fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, misnamed.Rule, d.PeerField(), misnamed.Peer),
 		}
 
 		switch {
-		case labels.Known[g.Label] == g.Namespace || slices.ContainsFunc(rules[g.Rule].Peers, selectsIt):
+		case labels.Known[misnamed.Label] == misnamed.Namespace || slices.ContainsFunc(rules[misnamed.Rule].Peers, selectsNamespace):
 			continue
-		case labels.Complete && f.someNamespaceHas(g):
+		case labels.Complete && e.anyNamespaceHasLabel(misnamed):
 			continue
 		case labels.Complete:
-			m.Finding = lacksLabel(g)
+			m.Finding = missingLabelFinding(misnamed)
 		default:
 			m.Text = fmt.Sprintf("whether a namespace has the label %s=%s, which a NetworkPolicy asks for: Kubernetes "+
-				"sets only %s", g.Label, g.Namespace, netpol.NamespaceNameLabel)
+				"sets only %s", misnamed.Label, misnamed.Namespace, netpol.NamespaceNameLabel)
 		}
-		all = append(all, m)
+		mistakes = append(mistakes, m)
 	}
-	return all
+	return mistakes
 }
 
-func (f *Evaluator) someNamespaceHas(g netpol.MisnamedLabel) bool {
-	for name := range f.world.Snapshot.Namespaces() {
-		if f.labels(name).Known[g.Label] == g.Namespace {
+func (e *Evaluator) anyNamespaceHasLabel(misnamed netpol.MisnamedLabel) bool {
+	for name := range e.cluster.Snapshot.Namespaces() {
+		if e.namespaceLabels(name).Known[misnamed.Label] == misnamed.Namespace {
 			return true
 		}
 	}
 	return false
 }
 
-func lacksLabel(g netpol.MisnamedLabel) model.Finding {
+func missingLabelFinding(misnamed netpol.MisnamedLabel) model.Finding {
 	return model.Finding{
 		Code: model.NamespaceLabelMissing,
-		Text: fmt.Sprintf("a rule asks for the label %s=%s, which namespace %[2]s lacks", g.Label, g.Namespace),
-		Fix:  fmt.Sprintf("write %s in place of %s in its namespaceSelector", netpol.NamespaceNameLabel, g.Label),
+		Text: fmt.Sprintf("a rule asks for the label %s=%s, which namespace %[2]s lacks", misnamed.Label, misnamed.Namespace),
+		Fix:  fmt.Sprintf("write %s in place of %s in its namespaceSelector", netpol.NamespaceNameLabel, misnamed.Label),
 	}
 }
 
 // diagnoseNamespaceLabel returns a finding if a missing namespace label is the only reason why a connection is denied.
-func (j judgement) missingLabel(protocol model.Protocol) (d model.Finding) {
-	c := j.connection(protocol)
-	_, peer := j.peer(&c)
+func (ev evaluation) diagnoseNamespaceLabel(protocol model.Protocol) (finding model.Finding) {
+	c := ev.connection(protocol)
+	_, peer := ev.remotePeer(&c)
 	for _, pod := range append([]*netpol.Pod{peer.Pod}, peer.Aliases...) {
-		for _, p := range j.Policies {
-			for _, g := range netpol.MisnamedLabels(p, j.direction) {
-				if pod == nil || pod.Namespace != g.Namespace {
+		for _, p := range ev.Policies {
+			for _, misnamed := range netpol.MisnamedLabels(p, ev.direction) {
+				if pod == nil || pod.Namespace != misnamed.Namespace {
 					continue
 				}
 
 				labelled := *pod
 				labelled.NamespaceLabels.Known = maps.Clone(pod.NamespaceLabels.Known)
-				labelled.NamespaceLabels.Known[g.Label] = g.Namespace
+				labelled.NamespaceLabels.Known[misnamed.Label] = misnamed.Namespace
 				peer.Pod = &labelled
-				if netpol.Decide(j.policies, j.direction, c).Allowed != netpol.No {
-					return lacksLabel(g)
+				if netpol.Decide(ev.policies, ev.direction, c).Allowed != netpol.No {
+					return missingLabelFinding(misnamed)
 				}
 			}
 		}
 	}
-	return d
+	return finding
 }
 
 // diagnoseWrongLabelKey returns a finding if a connection is denied only because a rule expects one of the peer's label
 // values under a different key.
-func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
-	c := j.connection(protocol)
-	who, peer := j.peer(&c)
+func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding model.Finding) {
+	c := ev.connection(protocol)
+	remote, peer := ev.remotePeer(&c)
 	if peer.Pod == nil {
-		return d
+		return finding
 	}
 
 	pod := *peer.Pod
-	has := peer.Pod.Labels.Known
-	keys := slices.Sorted(maps.Keys(has))
-	for _, r := range netpol.PodRequirements(j.Policies, j.direction) {
+	labels := peer.Pod.Labels.Known
+	keys := slices.Sorted(maps.Keys(labels))
+	for _, r := range netpol.PodRequirements(ev.Policies, ev.direction) {
 		i := slices.IndexFunc(keys, func(key string) bool {
-			return has[key] != "true" && slices.Contains(r.Values, has[key])
+			return labels[key] != "true" && slices.Contains(r.Values, labels[key])
 		})
-		if i < 0 || r.Not || has[r.Key] != "" {
+		if i < 0 || r.Not || labels[r.Key] != "" {
 			continue
 		}
 
-		pod.Labels.Known = maps.Clone(has)
+		pod.Labels.Known = maps.Clone(labels)
 		peer.Pod = &pod
-		pod.Labels.Known[r.Key] = has[keys[i]]
-		if netpol.Decide(j.policies, j.direction, c).Allowed == netpol.Yes {
+		pod.Labels.Known[r.Key] = labels[keys[i]]
+		if netpol.Decide(ev.policies, ev.direction, c).Allowed == netpol.Yes {
 			return model.Finding{
 				Code: model.PolicyMismatch,
-				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s", r.Key, has[keys[i]], who.name, keys[i]),
+				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s", r.Key, labels[keys[i]], remote.name, keys[i]),
 			}
 		}
 	}
-	return d
+	return finding
 }
 
 // findBlockedDNS returns a Misconfiguration for each workload whose egress rules suggest that it resolves names, but
 // that may not reach the cluster's DNS.
-func (f *Evaluator) withoutDNS(namespace string) (all []Misconfiguration) {
-	if !slices.ContainsFunc(f.policies(namespace), needsNames) {
+func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguration) {
+	if !slices.ContainsFunc(e.policiesIn(namespace), needsDNS) {
 		return nil
 	}
 
-	servers := f.dnsServers()
-	for _, pod := range f.workloadsIn(namespace) {
-		j := judgement{direction: netpol.Egress, policies: f.policiesOf(f.ofPod(&pod).Pod)}
-		passes := func(server view) bool {
-			j.view = server
-			j.from = f.inFamily(f.ofPod(&pod), server.to.Addrs.Addr().Is6())
-			j.Decision = netpol.Decide(j.policies, netpol.Egress, j.connection(model.UDP))
-			return j.Allowed != netpol.No || j.missingLabel(model.UDP).Text != "" // a missing label is reported separately
+	servers := e.dnsServers()
+	for _, pod := range e.workloadsIn(namespace) {
+		eval := evaluation{direction: netpol.Egress, policies: e.candidatePolicies(e.podPeer(&pod).Pod)}
+		mayReach := func(server view) bool {
+			eval.view = server
+			eval.from = e.withAddress(e.podPeer(&pod), server.to.Addrs.Addr().Is6())
+			eval.Decision = netpol.Decide(eval.policies, netpol.Egress, eval.connection(model.UDP))
+			return eval.Allowed != netpol.No || eval.diagnoseNamespaceLabel(model.UDP).Text != "" // a missing label is reported separately
 		}
 
-		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, passes) {
+		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, mayReach) {
 			continue
 		}
-		if f.world.PolicyEngine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS) {
+		if e.cluster.PolicyEngine == nil && slices.ContainsFunc(eval.Policies, allowsOtherDNS) {
 			continue
 		}
 
-		if i := slices.IndexFunc(j.Policies, needsNames); i >= 0 {
-			o := outage(model.PolicyBlocksDNS, outageLikely,
-				fmt.Sprintf("%s may not reach the cluster's DNS at %d/udp, so no name resolves", pod.Workload(), j.port),
-				"add this egress rule: "+f.dnsRule(j.Policies[i], j.port))
+		if i := slices.IndexFunc(eval.Policies, needsDNS); i >= 0 {
+			o := newOutage(model.PolicyBlocksDNS, outageLikely,
+				fmt.Sprintf("%s may not reach the cluster's DNS at %d/udp, so no name resolves", pod.Workload(), eval.port),
+				"add this egress rule: "+e.dnsRuleYAML(eval.Policies[i], eval.port))
 			o.Cause = pod.Workload()
-			all = append(all, Misconfiguration{Outage: o, Policy: j.Policies[i].Ref(), Field: "spec.egress"})
+			mistakes = append(mistakes, Misconfiguration{Outage: o, Policy: eval.Policies[i].Ref(), Field: "spec.egress"})
 		}
 	}
-	return all
+	return mistakes
 }
 
 // dnsRuleYAML returns an egress rule that allows DNS, in the syntax of p's kind: Kubernetes or Cilium.
-func (f *Evaluator) dnsRule(p model.NetworkPolicy, port uint16) string {
+func (e *Evaluator) dnsRuleYAML(p model.NetworkPolicy, port uint16) string {
 	if p.Kind != "" {
 		return fmt.Sprintf("{toEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: %s, %s: %s}}], toPorts: [{ports: "+
-			"[{port: \"%d\", protocol: ANY}], rules: {dns: [{matchPattern: \"*\"}]}}]}", f.world.DNSService.Namespace,
+			"[{port: \"%d\", protocol: ANY}], rules: {dns: [{matchPattern: \"*\"}]}}]}", e.cluster.DNSService.Namespace,
 			model.DNSLabel, model.DNSLabelValue, port)
 	}
 	return fmt.Sprintf("{to: [{namespaceSelector: {matchLabels: {%s: %s}}, podSelector: {matchLabels: {%s: %s}}}], "+
 		"ports: [{port: %d, protocol: UDP}, {port: %[5]d, protocol: TCP}]}", netpol.NamespaceNameLabel,
-		f.world.DNSService.Namespace,
+		e.cluster.DNSService.Namespace,
 		model.DNSLabel, model.DNSLabelValue, port)
 }
 
 // dnsServers returns a view for each server of the cluster's DNS. The caller fills in the client.
-func (f *Evaluator) dnsServers() (all []view) {
-	s := f.world.Snapshot.Service(f.world.DNSService)
+func (e *Evaluator) dnsServers() (servers []view) {
+	svc := e.cluster.Snapshot.Service(e.cluster.DNSService)
 	switch {
-	case s == nil || len(s.ClusterIPs) == 0 || f.world.FromManifests:
-	case f.world.PolicyEngine != nil:
-		return []view{{to: f.ownDNS(s.ClusterIPs[0]), port: 53}}
+	case svc == nil || len(svc.ClusterIPs) == 0 || e.cluster.FromManifests:
+	case e.cluster.PolicyEngine != nil:
+		return []view{{to: e.builtinDNS(svc.ClusterIPs[0]), port: 53}}
 	default:
-		f.preload(s)
-		for b := range s.AllBackends() {
+		e.preferPodsOf(svc)
+		for b := range svc.AllBackends() {
 			if b.Protocol == model.UDP {
-				all = append(all, view{
-					to:   f.server(explain.Backend{Addr: b.Addr, Pod: b.Pod, Node: b.NodeName}),
+				servers = append(servers, view{
+					to:   e.backendPeer(explain.Backend{Addr: b.Addr, Pod: b.Pod, Node: b.NodeName}),
 					port: b.Addr.Port(),
 				})
 			}
 		}
 	}
 
-	if len(all) == 0 {
-		return []view{{to: f.usualDNS(), port: 53}}
+	if len(servers) == 0 {
+		return []view{{to: e.assumedDNSPeer(), port: 53}}
 	}
-	return all
+	return servers
 }
 
 // needsDNS reports whether a policy allows egress to destinations that clients usually reach by name. It is false if
 // the policy allows no egress, or only egress to specific addresses or to the API server's port.
-func needsNames(p model.NetworkPolicy) bool {
+func needsDNS(p model.NetworkPolicy) bool {
 	return p.Egress && slices.ContainsFunc(p.EgressRules, ruleNeedsDNS)
 }
 
@@ -247,7 +247,7 @@ func isReachedByName(peer model.PolicyPeer) bool {
 }
 
 // allowsOtherDNS reports whether a policy has an egress rule for NodeLocal DNSCache or for OpenShift's DNS.
-func hasOtherDNS(p model.NetworkPolicy) bool {
+func allowsOtherDNS(p model.NetworkPolicy) bool {
 	for _, rule := range p.EgressRules {
 		if hasPort(rule, 5353) || slices.ContainsFunc(rule.Peers, isOpenShiftDNS) {
 			return true

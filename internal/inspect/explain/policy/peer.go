@@ -16,76 +16,76 @@ import (
 )
 
 // flowPeer is the client or the server of a flow, with the attributes that NetworkPolicies can match.
-type party struct {
+type flowPeer struct {
 	netpol.Endpoint
-	name string
-	node string     // empty outside the cluster
-	pod  *model.Pod // nil if the peer is not a pod, or the pod is unknown
-	host *party     // set for a hostNetwork pod, which counts as its node: the same pod without hostNetwork
+	name         string
+	node         string     // empty outside the cluster
+	pod          *model.Pod // nil if the peer is not a pod, or the pod is unknown
+	asRegularPod *flowPeer  // set for a hostNetwork pod, which counts as its node: the same pod without hostNetwork
 
-	standIn bool // a built-in server; see netpol.VirtualPod
-	api     bool
-	anybody bool // represents every client that Pod does not rule out
-	anyPod  bool // represents all pods of its namespace
+	isVirtual   bool // a built-in server; see netpol.VirtualPod
+	isAPIServer bool
+	isAnyClient bool // represents every client that Pod does not rule out
+	isAnyPod    bool // represents all pods of its namespace
 }
 
-func (p party) isNode() bool { return p.Pod == nil && p.node != "" }
+func (p flowPeer) isNode() bool { return p.Pod == nil && p.node != "" }
 
 // Evaluator looks up the peers and policies for one query. It requests each list from the API at most once.
 type Evaluator struct {
-	world      *cause.Cluster
-	policies   func(namespace string) []model.NetworkPolicy
-	podsIn     func(namespace string) []model.Pod
-	podsOn     func(node string) []model.Pod
-	podsByName func(namespace string) map[string]*model.Pod
-	labels     func(namespace string) netpol.Labels
-	selectors  func(namespace string) policyIndex
-	preloaded  []*model.Service // Services whose pods podPeerByName searches first
+	cluster           *cause.Cluster
+	policiesIn        func(namespace string) []model.NetworkPolicy
+	podsIn            func(namespace string) []model.Pod
+	podsOn            func(node string) []model.Pod
+	podsByName        func(namespace string) map[string]*model.Pod
+	namespaceLabels   func(namespace string) netpol.Labels
+	policyIndexIn     func(namespace string) policyIndex
+	preferredServices []*model.Service // Services whose pods podPeerByName searches first
 	// workloadsIn returns the pods that policies can select, with only one pod for replicas that have the same labels.
-	workloadsIn func(namespace string) []model.Pod
-	entrances   func() netpol.ProxyListeners
-	doors       map[door]*model.Service // built on the first call of findMasqueradingService
+	workloadsIn      func(namespace string) []model.Pod
+	proxyListeners   func() netpol.ProxyListeners
+	masqueradedPorts map[podPort]*model.Service // built on the first call of findMasqueradingService
 }
 
 // NewEvaluator returns an Evaluator for a cluster, whose Pods must be set.
-func NewEvaluator(w *cause.Cluster) *Evaluator {
-	f := &Evaluator{world: w, podsIn: remember(w.Pods.PodsInNamespace), podsOn: remember(w.Pods.PodsOnNode)}
-	f.policies = remember(f.loadPolicies)
-	f.selectors = remember(func(namespace string) policyIndex { return indexOf(f.policies(namespace)) })
-	f.workloadsIn = remember(f.loadWorkloads)
-	f.podsByName = remember(f.indexPodsByName)
-	f.labels = remember(f.loadNamespaceLabels)
-	f.entrances = sync.OnceValue(func() netpol.ProxyListeners {
-		return netpol.NewProxyListeners(cmp.Or(w.PolicyEngine, new(netpol.EngineState)).Proxy,
-			func(namespace string) map[string]string { return f.labels(namespace).Known })
+func NewEvaluator(cluster *cause.Cluster) *Evaluator {
+	e := &Evaluator{cluster: cluster, podsIn: memoize(cluster.Pods.PodsInNamespace), podsOn: memoize(cluster.Pods.PodsOnNode)}
+	e.policiesIn = memoize(e.loadPolicies)
+	e.policyIndexIn = memoize(func(namespace string) policyIndex { return newPolicyIndex(e.policiesIn(namespace)) })
+	e.workloadsIn = memoize(e.loadWorkloads)
+	e.podsByName = memoize(e.indexPodsByName)
+	e.namespaceLabels = memoize(e.loadNamespaceLabels)
+	e.proxyListeners = sync.OnceValue(func() netpol.ProxyListeners {
+		return netpol.NewProxyListeners(cmp.Or(cluster.PolicyEngine, new(netpol.EngineState)).Proxy,
+			func(namespace string) map[string]string { return e.namespaceLabels(namespace).Known })
 	})
-	return f
+	return e
 }
 
 // loadPolicies returns the policies that apply in a namespace, in the form in which the cluster's engine enforces them.
-func (f *Evaluator) loadPolicies(namespace string) []model.NetworkPolicy {
+func (e *Evaluator) loadPolicies(namespace string) []model.NetworkPolicy {
 	if namespace == "" {
 		return nil
 	}
 
 	byName := func(a, b model.NetworkPolicy) int { return cmp.Compare(a.Name, b.Name) }
-	policies := slices.SortedFunc(slices.Values(f.world.Pods.NetworkPolicies(namespace)), byName)
-	engine := f.world.PolicyEngine
+	policies := slices.SortedFunc(slices.Values(e.cluster.Pods.NetworkPolicies(namespace)), byName)
+	engine := e.cluster.PolicyEngine
 	for i, p := range policies {
-		policies[i] = f.entrances().Expand(p)
+		policies[i] = e.proxyListeners().Expand(p)
 		if engine != nil && slices.Contains(engine.FailClosedPolicies, p.Namespace+"/"+p.Name) {
 			policies[i] = netpol.FailClosed(p)
 		}
 	}
-	return f.withVendors(policies, namespace)
+	return e.withThirdPartyPolicies(policies, namespace)
 }
 
 // loadWorkloads returns one pod for each workload and label set in a namespace. It skips hostNetwork and terminated
 // pods.
-func (f *Evaluator) loadWorkloads(namespace string) []model.Pod {
+func (e *Evaluator) loadWorkloads(namespace string) []model.Pod {
 	var pods []model.Pod
 	seen := map[string]bool{}
-	for _, pod := range f.podsIn(namespace) {
+	for _, pod := range e.podsIn(namespace) {
 		key := fmt.Sprint(pod.Workload(), pod.Labels)
 		if !seen[key] && !pod.HostNetwork && !pod.IsTerminated() {
 			seen[key] = true
@@ -95,8 +95,8 @@ func (f *Evaluator) loadWorkloads(namespace string) []model.Pod {
 	return pods
 }
 
-func (f *Evaluator) indexPodsByName(namespace string) map[string]*model.Pod {
-	pods := f.podsIn(namespace)
+func (e *Evaluator) indexPodsByName(namespace string) map[string]*model.Pod {
+	pods := e.podsIn(namespace)
 	byName := map[string]*model.Pod{}
 	for i := range pods {
 		byName[pods[i].Name] = &pods[i]
@@ -105,33 +105,33 @@ func (f *Evaluator) indexPodsByName(namespace string) map[string]*model.Pod {
 }
 
 // loadNamespaceLabels returns the labels of a namespace, including the name label that Kubernetes adds.
-func (f *Evaluator) loadNamespaceLabels(namespace string) netpol.Labels {
-	declared, known := f.world.Pods.NamespaceLabels(namespace)
+func (e *Evaluator) loadNamespaceLabels(namespace string) netpol.Labels {
+	declared, known := e.cluster.Pods.NamespaceLabels(namespace)
 	labels := netpol.Labels{Known: map[string]string{netpol.NamespaceNameLabel: namespace}, Complete: known}
 	maps.Copy(labels.Known, declared)
 
-	if f.world.FromManifests && len(labels.Known) == 1 { // manifests rarely include their Namespace objects
+	if e.cluster.FromManifests && len(labels.Known) == 1 { // manifests rarely include their Namespace objects
 		ref := model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: namespace}}
-		labels.Complete = known && f.world.UnreadReason != nil && f.world.UnreadReason(ref) == ""
+		labels.Complete = known && e.cluster.UnreadReason != nil && e.cluster.UnreadReason(ref) == ""
 	}
 	return labels
 }
 
 // memoize returns a function that calls load at most once for each key. It is not safe for concurrent use.
-func remember[T []model.NetworkPolicy | []model.Pod | map[string]*model.Pod | netpol.Labels | policyIndex](
-	find func(string) T) func(string) T {
-	found := map[string]T{}
+func memoize[T []model.NetworkPolicy | []model.Pod | map[string]*model.Pod | netpol.Labels | policyIndex](
+	load func(string) T) func(string) T {
+	results := map[string]T{}
 	return func(key string) T {
-		v, ok := found[key]
+		v, ok := results[key]
 		if !ok {
-			v = find(key)
-			found[key] = v
+			v = load(key)
+			results[key] = v
 		}
 		return v
 	}
 }
 
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 // anyAddr returns the range of all addresses of a family.
 func anyAddr(ipv6 bool) netip.Prefix {
@@ -143,71 +143,71 @@ func anyAddr(ipv6 bool) netip.Prefix {
 
 // clusterPrefix returns the address of a pod or node as a prefix. It returns all addresses of the family if the address
 // is unknown or, as with manifests, made up.
-func (f *Evaluator) inside(a netip.Addr, ipv6 bool) netip.Prefix {
-	if f.world.FromManifests || !a.IsValid() {
+func (e *Evaluator) clusterPrefix(a netip.Addr, ipv6 bool) netip.Prefix {
+	if e.cluster.FromManifests || !a.IsValid() {
 		return anyAddr(ipv6)
 	}
-	return single(a)
+	return hostPrefix(a)
 }
 
 // assumedPodRange returns the class of addresses that pods are assumed to have. For manifests these are the private
 // ranges, which most CNI plugins use.
-func (f *Evaluator) podAddresses() netpol.AddrClass {
-	if f.world.FromManifests {
+func (e *Evaluator) assumedPodRange() netpol.AddrClass {
+	if e.cluster.FromManifests {
 		return netpol.Private
 	}
 	return netpol.Anywhere
 }
 
 // unknownPodPeer returns the peer for a pod whose labels and ports are unknown.
-func (f *Evaluator) somePod(name, namespace, node string) party {
-	pod := &netpol.Pod{Namespace: namespace, NamespaceLabels: f.labels(namespace)}
-	return party{Endpoint: netpol.Endpoint{Pod: pod, AssumedRange: f.podAddresses()}, name: name, node: node}
+func (e *Evaluator) unknownPodPeer(name, namespace, node string) flowPeer {
+	pod := &netpol.Pod{Namespace: namespace, NamespaceLabels: e.namespaceLabels(namespace)}
+	return flowPeer{Endpoint: netpol.Endpoint{Pod: pod, AssumedRange: e.assumedPodRange()}, name: name, node: node}
 }
 
 // podPeer returns the peer for a pod. A hostNetwork pod counts as its node.
-func (f *Evaluator) ofPod(pod *model.Pod) party {
-	p := f.somePod("pod "+pod.Namespace+"/"+pod.Name, pod.Namespace, pod.Node)
+func (e *Evaluator) podPeer(pod *model.Pod) flowPeer {
+	p := e.unknownPodPeer("pod "+pod.Namespace+"/"+pod.Name, pod.Namespace, pod.Node)
 	p.pod = pod
 	p.Pod.Labels = netpol.Labels{Known: pod.Labels, Complete: true, ServiceAccount: pod.ServiceAccount}
 	p.Pod.Ports = pod.Ports
 
 	if pod.HostNetwork {
-		return party{name: p.name + " (hostNetwork)", node: pod.Node, host: &p}
+		return flowPeer{name: p.name + " (hostNetwork)", node: pod.Node, asRegularPod: &p}
 	}
 	return p
 }
 
 // preferPodsOf makes podPeerByName search the pods of these Services first, which avoids listing whole namespaces.
 // Entries may be nil.
-func (f *Evaluator) preload(services ...*model.Service) { f.preloaded = services }
+func (e *Evaluator) preferPodsOf(services ...*model.Service) { e.preferredServices = services }
 
 // podPeerByName returns the peer for the pod NAMESPACE/NAME. If the pod cannot be read, only its namespace is known.
-func (f *Evaluator) podNamed(name, node string) party {
-	for _, s := range f.preloaded {
-		if pod := f.world.SelectedPod(s, name); pod != nil {
-			return f.ofPod(pod)
+func (e *Evaluator) podPeerByName(name, node string) flowPeer {
+	for _, s := range e.preferredServices {
+		if pod := e.cluster.SelectedPod(s, name); pod != nil {
+			return e.podPeer(pod)
 		}
 	}
 
-	namespace, own, _ := strings.Cut(name, "/")
-	if pod := f.podsByName(namespace)[own]; pod != nil {
-		return f.ofPod(pod)
+	namespace, podName, _ := strings.Cut(name, "/")
+	if pod := e.podsByName(namespace)[podName]; pod != nil {
+		return e.podPeer(pod)
 	}
-	return f.somePod("pod "+name, namespace, node)
+	return e.unknownPodPeer("pod "+name, namespace, node)
 }
 
-func (f *Evaluator) nodeAt(name string, a netip.Addr) party {
-	return party{Endpoint: netpol.Endpoint{Addrs: f.inside(a, a.Is6())}, name: "node " + name, node: name}
+func (e *Evaluator) nodePeerAt(name string, a netip.Addr) flowPeer {
+	return flowPeer{Endpoint: netpol.Endpoint{Addrs: e.clusterPrefix(a, a.Is6())}, name: "node " + name, node: name}
 }
 
-func (f *Evaluator) nodeIn(name string, ipv6 bool) party {
-	return f.inFamily(party{name: "node " + name, node: name}, ipv6)
+func (e *Evaluator) nodePeer(name string, ipv6 bool) flowPeer {
+	return e.withAddress(flowPeer{name: "node " + name, node: name}, ipv6)
 }
 
 // podRange returns a node's range of pod addresses in a family.
-func (f *Evaluator) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
-	if n := f.world.Snapshot.NodeByName(node); n != nil && !f.world.FromManifests {
+func (e *Evaluator) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
+	if n := e.cluster.Snapshot.NodeByName(node); n != nil && !e.cluster.FromManifests {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Addr().Is6() == ipv6 {
 				return cidr, true
@@ -219,54 +219,54 @@ func (f *Evaluator) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
 
 // tunnelPeer returns the peer for a node at its tunnel address, and the name of the CNI plugin that assigns that
 // address.
-func (f *Evaluator) tunnel(node string, ipv6 bool) (_ party, network string, ok bool) {
-	for _, a := range f.world.CalicoTunnels[node] {
-		if a.Is6() == ipv6 && !f.world.FlannelVXLAN[node] { // Canal has the annotations of both
-			return f.nodeAt(node, a), "Calico", true
+func (e *Evaluator) tunnelPeer(node string, ipv6 bool) (_ flowPeer, network string, ok bool) {
+	for _, a := range e.cluster.CalicoTunnels[node] {
+		if a.Is6() == ipv6 && !e.cluster.FlannelVXLAN[node] { // Canal has the annotations of both
+			return e.nodePeerAt(node, a), "Calico", true
 		}
 	}
-	cidr, ok := f.podRange(node, ipv6)
-	return f.nodeAt(node, cidr.Addr()), "flannel", ok
+	cidr, ok := e.podRange(node, ipv6)
+	return e.nodePeerAt(node, cidr.Addr()), "flannel", ok
 }
 
 // clientPeer returns the peer for the origin of a query. withAddress fills in its address.
-func (f *Evaluator) client(o explain.Origin) (p party) {
+func (e *Evaluator) clientPeer(origin explain.Origin) (p flowPeer) {
 	switch {
-	case o.Pod != nil:
-		return f.ofPod(o.Pod)
-	case o.APIServer:
-		return party{name: o.ClientName(), node: o.Name, api: true}
-	case f.isOwnProxy(o):
-		return f.ownProxy(o.Node)
-	case o.Kind == explain.FromNode:
-		return party{name: "node " + o.Node, node: o.Node}
-	case o.Kind == explain.FromLAN && o.Addr.IsValid():
-		p.name = o.Addr.String()
-	case o.Kind == explain.FromLAN:
+	case origin.Pod != nil:
+		return e.podPeer(origin.Pod)
+	case origin.APIServer:
+		return flowPeer{name: origin.ClientName(), node: origin.Name, isAPIServer: true}
+	case e.isBuiltinProxy(origin):
+		return e.builtinProxy(origin.Node)
+	case origin.Kind == explain.FromNode:
+		return flowPeer{name: "node " + origin.Node, node: origin.Node}
+	case origin.Kind == explain.FromLAN && origin.Addr.IsValid():
+		p.name = origin.Addr.String()
+	case origin.Kind == explain.FromLAN:
 		p.name = "the LAN"
-	case o.Name != "":
-		p = f.somePod("pod "+o.Name, o.Namespace, o.Node)
+	case origin.Name != "":
+		p = e.unknownPodPeer("pod "+origin.Name, origin.Namespace, origin.Node)
 	default:
-		p = f.somePod("any pod in namespace "+o.Namespace, o.Namespace, o.Node)
-		p.anyPod = o.Assumed
+		p = e.unknownPodPeer("any pod in namespace "+origin.Namespace, origin.Namespace, origin.Node)
+		p.isAnyPod = origin.Assumed
 	}
 
-	p.Addrs = single(o.Addr)
+	p.Addrs = hostPrefix(origin.Addr)
 	return p
 }
 
 // withAddress returns p with its IPv4 or IPv6 address. If the exact address is unknown, it uses the narrowest known
 // range.
-func (f *Evaluator) inFamily(p party, ipv6 bool) party {
-	n := f.world.Snapshot.NodeByName(p.node)
-	cidr, hasRange := f.podRange(p.node, ipv6)
+func (e *Evaluator) withAddress(p flowPeer, ipv6 bool) flowPeer {
+	n := e.cluster.Snapshot.NodeByName(p.node)
+	cidr, hasRange := e.podRange(p.node, ipv6)
 	switch {
-	case p.standIn && hasRange:
-		p.Addrs = single(netpol.ProxySourceAddr(cidr))
+	case p.isVirtual && hasRange:
+		p.Addrs = hostPrefix(netpol.ProxySourceAddr(cidr))
 	case p.pod != nil:
-		p.Addrs = f.inside(p.pod.AddrOfFamily(ipv6), ipv6)
+		p.Addrs = e.clusterPrefix(p.pod.AddrOfFamily(ipv6), ipv6)
 	case p.isNode() && n != nil:
-		p.Addrs = f.inside(n.Addr(ipv6), ipv6)
+		p.Addrs = e.clusterPrefix(n.Addr(ipv6), ipv6)
 	case p.Addrs.IsValid() && p.Addrs.Addr().Is6() == ipv6:
 	case p.Pod != nil && hasRange:
 		p.Addrs = cidr
@@ -274,49 +274,49 @@ func (f *Evaluator) inFamily(p party, ipv6 bool) party {
 		p.Addrs = anyAddr(ipv6)
 	}
 
-	if p.host != nil {
-		p.host.Addrs = p.Addrs
+	if p.asRegularPod != nil {
+		p.asRegularPod.Addrs = p.Addrs
 	}
 	return p
 }
 
 // backendPeer returns the peer for the pod, node or external machine that has the address of a backend.
-func (f *Evaluator) server(b explain.Backend) party {
-	a := b.Addr.Addr()
-	if f.isOwnDNS(a) {
-		return f.ownDNS(a)
+func (e *Evaluator) backendPeer(b explain.Backend) flowPeer {
+	addr := b.Addr.Addr()
+	if e.isBuiltinDNS(addr) {
+		return e.builtinDNS(addr)
 	}
 
-	p := party{name: a.String()}
-	n := f.world.Snapshot.NodeByAddr(a)
+	p := flowPeer{name: addr.String()}
+	n := e.cluster.Snapshot.NodeByAddr(addr)
 	if b.Pod != "" {
-		p = f.podNamed(b.Pod, b.Node)
+		p = e.podPeerByName(b.Pod, b.Node)
 	} else if n != nil {
-		p = f.nodeAt(n.Name, a)
-	} else if pod := f.podAt(a, b.Node); pod != nil {
-		p = f.ofPod(pod)
+		p = e.nodePeerAt(n.Name, addr)
+	} else if pod := e.findPodByAddr(addr, b.Node); pod != nil {
+		p = e.podPeer(pod)
 	} else {
-		p.Addrs = single(a)
+		p.Addrs = hostPrefix(addr)
 		return p
 	}
 
-	p.Addrs = f.inside(a, a.Is6())
-	if p.host != nil {
-		p.host.Addrs = p.Addrs
+	p.Addrs = e.clusterPrefix(addr, addr.Is6())
+	if p.asRegularPod != nil {
+		p.asRegularPod.Addrs = p.Addrs
 	}
 	return p
 }
 
 // findPodByAddr finds the pod of an endpoint that has no targetRef. It returns nil if there is none.
-func (f *Evaluator) podAt(a netip.Addr, node string) *model.Pod {
-	if n := f.world.NodeByPodIP(a); n != nil {
+func (e *Evaluator) findPodByAddr(a netip.Addr, node string) *model.Pod {
+	if n := e.cluster.NodeByPodIP(a); n != nil {
 		node = n.Name
 	}
 	if node == "" {
 		return nil
 	}
 
-	pods := f.podsOn(node)
+	pods := e.podsOn(node)
 	for i := range pods {
 		if pods[i].AddrOfFamily(a.Is6()) == a {
 			return &pods[i]
@@ -326,8 +326,8 @@ func (f *Evaluator) podAt(a netip.Addr, node string) *model.Pod {
 }
 
 // assumedDNSPeer returns the peer for DNS pods that cannot be read. It assumes the labels and ports that kubeadm uses.
-func (f *Evaluator) usualDNS() party {
-	p := f.somePod("the DNS pods", model.DNSService.Namespace, "")
+func (e *Evaluator) assumedDNSPeer() flowPeer {
+	p := e.unknownPodPeer("the DNS pods", model.DNSService.Namespace, "")
 	p.Pod.Labels = netpol.Labels{Known: netpol.DNSPod().Labels, Product: "dns"}
 	p.Pod.Ports = netpol.DNSPod().Ports
 	p.Addrs = anyAddr(false)
@@ -335,66 +335,66 @@ func (f *Evaluator) usualDNS() party {
 }
 
 // ingressProxies returns the proxies that may forward a request. There is always at least one.
-func (f *Evaluator) ingressProxies(r *explain.Result) []party {
-	all := f.proxyHosts(r)
-	for i, p := range all {
-		if f.world.PolicyEngine != nil && p.isNode() && p.host == nil {
-			all[i] = f.ownProxy(p.node)
+func (e *Evaluator) ingressProxies(r *explain.Result) []flowPeer {
+	proxies := e.proxyHosts(r)
+	for i, p := range proxies {
+		if e.cluster.PolicyEngine != nil && p.isNode() && p.asRegularPod == nil {
+			proxies[i] = e.builtinProxy(p.node)
 		}
 	}
-	return all
+	return proxies
 }
 
 // proxyHosts returns the pods or nodes that run the proxies of a request, or a placeholder if they are unknown.
-func (f *Evaluator) proxyHosts(r *explain.Result) (all []party) {
+func (e *Evaluator) proxyHosts(r *explain.Result) (hosts []flowPeer) {
 	for _, b := range r.Backends {
 		if b.Verdict == explain.Delivered {
-			all = append(all, f.server(b))
+			hosts = append(hosts, e.backendPeer(b))
 		}
 	}
 
-	if len(all) == 0 {
+	if len(hosts) == 0 {
 		for _, name := range r.HTTP.Proxies {
-			all = append(all, f.podNamed(name, ""))
+			hosts = append(hosts, e.podPeerByName(name, ""))
 		}
 	}
 
 	switch {
-	case len(all) > 0:
-		return all
-	case r.Node != "" && (!f.world.APIOnly || f.world.PolicyEngine != nil):
-		return []party{{name: "node " + r.Node, node: r.Node}}
-	case f.ofCilium(r):
-		return []party{{name: "Cilium's Envoy", Endpoint: netpol.Endpoint{Entities: netpol.Entities{Ingress: netpol.Yes}}}}
+	case len(hosts) > 0:
+		return hosts
+	case r.Node != "" && (!e.cluster.APIOnly || e.cluster.PolicyEngine != nil):
+		return []flowPeer{{name: "node " + r.Node, node: r.Node}}
+	case e.isProxiedByCilium(r):
+		return []flowPeer{{name: "Cilium's Envoy", Endpoint: netpol.Endpoint{Entities: netpol.Entities{Ingress: netpol.Yes}}}}
 	case r.Gateway != nil:
-		return []party{{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}, name: "the proxy of the Gateway"}}
+		return []flowPeer{{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}, name: "the proxy of the Gateway"}}
 	}
-	return []party{{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}, name: "the Ingress controller"}}
+	return []flowPeer{{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}, name: "the Ingress controller"}}
 }
 
 // noteServiceMeshes reports whether the client or a backend is part of a service mesh. Mesh proxies choose backends and
 // apply their own rules, which explain does not check.
-func (p *policyCheck) meshes(client party) {
-	report := func(end party, role string) {
-		if name := end.mesh(); name != "" {
-			p.r.NotChecked.Add(model.UncheckedDetour.Findingf("the service mesh %s, which can route or block the connection: "+
+func (p *policyCheck) noteServiceMeshes(client flowPeer) {
+	report := func(end flowPeer, role string) {
+		if name := end.meshName(); name != "" {
+			p.result.NotChecked.Add(model.UncheckedDetour.Findingf("the service mesh %s, which can route or block the connection: "+
 				"%s is part of it", name, role))
 		}
 	}
 
 	report(client, "the client")
-	backends := p.r.Backends
-	if p.r.HTTP != nil {
-		backends = slices.Concat(backends, p.r.HTTP.Backends)
+	backends := p.result.Backends
+	if p.result.HTTP != nil {
+		backends = slices.Concat(backends, p.result.HTTP.Backends)
 	}
 
 	for _, b := range backends {
-		report(p.server(b), "a backend")
+		report(p.backendPeer(b), "a backend")
 	}
 }
 
 // meshName returns the name of the service mesh that a pod belongs to, or "" if there is none.
-func (p party) mesh() string {
+func (p flowPeer) meshName() string {
 	if p.Pod == nil {
 		return ""
 	}

@@ -14,25 +14,25 @@ import (
 
 // findNearMatch checks whether a selector matches no pod in a namespace. If so, matchesNone is true, and nearMatch
 // describes a workload with a similar label, if there is one.
-func (f *Evaluator) nearMiss(s model.Selector, namespace string) (near string, none bool) {
+func (e *Evaluator) findNearMatch(s model.Selector, namespace string) (nearMatch string, matchesNone bool) {
 	var needed []string
-	for _, label := range neededLabels(s) {
+	for _, label := range requiredLabels(s) {
 		needed = append(needed, label[0]+"="+label[1])
 	}
 
-	if len(needed) == 0 || f.world.SearchBudgetExhausted() {
+	if len(needed) == 0 || e.cluster.SearchBudgetExhausted() {
 		return "", false
 	}
-	selected, known := f.world.Pods.SelectedPods(namespace, strings.Join(needed, ","))
+	selected, known := e.cluster.Pods.SelectedPods(namespace, strings.Join(needed, ","))
 	if !known || len(selected) > 0 {
 		return "", false
 	}
 
-	pods := f.workloadsIn(namespace)
-	f.world.ChargeSearchBudget(len(pods))
+	pods := e.workloadsIn(namespace)
+	e.cluster.ChargeSearchBudget(len(pods))
 	for _, pod := range pods {
-		if has := misspelledFor(s, pod.Labels); has != "" {
-			return fmt.Sprintf("%s has %s", pod.Workload(), has), true
+		if similarLabel := findMisspelledLabel(s, pod.Labels); similarLabel != "" {
+			return fmt.Sprintf("%s has %s", pod.Workload(), similarLabel), true
 		}
 	}
 	return "", true
@@ -40,8 +40,8 @@ func (f *Evaluator) nearMiss(s model.Selector, namespace string) (near string, n
 
 // findMisspelledLabel returns, as key=value, the label that differs only by a typo from the one that a selector
 // requires. It returns "" unless exactly one required label is missing.
-func misspelledFor(s model.Selector, labels map[string]string) string {
-	missed := slices.DeleteFunc(neededLabels(s), func(l [2]string) bool { return labels[l[0]] == l[1] })
+func findMisspelledLabel(s model.Selector, labels map[string]string) string {
+	missed := slices.DeleteFunc(requiredLabels(s), func(l [2]string) bool { return labels[l[0]] == l[1] })
 	if len(missed) != 1 {
 		return ""
 	}
@@ -62,7 +62,7 @@ func peerNamespace(p model.NetworkPolicy, peer model.PolicyPeer) string {
 	if peer.Namespaces == nil {
 		return p.Namespace
 	}
-	for _, label := range neededLabels(*peer.Namespaces) {
+	for _, label := range requiredLabels(*peer.Namespaces) {
 		if label[0] == netpol.NamespaceNameLabel {
 			return label[1]
 		}
@@ -75,16 +75,16 @@ func selectorField(p model.NetworkPolicy) string { return cmp.Or(p.Field, "spec.
 
 // findMisspelledSelectors returns a Misconfiguration for each selector of a policy that matches no pod because of a
 // typo.
-func (f *Evaluator) misspelled(p model.NetworkPolicy) (all []Misconfiguration) {
+func (e *Evaluator) findMisspelledSelectors(p model.NetworkPolicy) (mistakes []Misconfiguration) {
 	check := func(s model.Selector, namespace, field string) {
 		if namespace == "" {
 			return
 		}
-		if near, _ := f.nearMiss(s, namespace); near != "" {
-			o := outage(model.PolicySelectsNothing, outageLikely, fmt.Sprintf("the selector %s matches no pod, but %s", s, near),
+		if near, _ := e.findNearMatch(s, namespace); near != "" {
+			o := newOutage(model.PolicySelectsNothing, outageLikely, fmt.Sprintf("the selector %s matches no pod, but %s", s, near),
 				"correct the selector, or the label")
 			o.Cause.Namespace = namespace
-			all = append(all, Misconfiguration{Outage: o, Policy: p.Ref(), Field: field})
+			mistakes = append(mistakes, Misconfiguration{Outage: o, Policy: p.Ref(), Field: field})
 		}
 	}
 
@@ -100,34 +100,34 @@ func (f *Evaluator) misspelled(p model.NetworkPolicy) (all []Misconfiguration) {
 			}
 		}
 	}
-	return all
+	return mistakes
 }
 
 // diagnoseUnmatchedPolicy finds a policy whose podSelector matches no pod, and that would allow a denied connection if
 // it selected the subject pod.
-func (f *Evaluator) unselected(d netpol.Direction, subject *netpol.Pod,
+func (e *Evaluator) diagnoseUnmatchedPolicy(d netpol.Direction, subject *netpol.Pod,
 	allows func([]model.NetworkPolicy) bool) model.Finding {
-	all := f.policies(subject.Namespace)
-	if f.world.SearchBudgetExhausted() {
+	policies := e.policiesIn(subject.Namespace)
+	if e.cluster.SearchBudgetExhausted() {
 		return model.Finding{}
 	}
 
-	f.world.ChargeSearchBudget(len(all))
-	for _, p := range all {
+	e.cluster.ChargeSearchBudget(len(policies))
+	for _, p := range policies {
 		selector := p.Pods
 		p.Pods = nil
 		if p.Namespace == "" || !subject.Labels.Complete || !allows([]model.NetworkPolicy{p}) {
 			continue
 		}
 
-		has := misspelledFor(selector, subject.Labels.Known)
+		similarLabel := findMisspelledLabel(selector, subject.Labels.Known)
 		if _, applies := d.Rules(p); !applies || p.NonIsolating {
 			continue
 		}
-		near, none := f.nearMiss(selector, p.Namespace)
-		if none && (has != "" || near == "") {
+		nearMatch, matchesNone := e.findNearMatch(selector, p.Namespace)
+		if matchesNone && (similarLabel != "" || nearMatch == "") {
 			return model.PolicyMismatch.Findingf("%s would allow it, but its selector %s matches no pod", p.Ref(), selector).
-				Fixf("change the selector of %s to a label of the pod: %s", p.Ref(), cmp.Or(has, subject.Labels.String()))
+				Fixf("change the selector of %s to a label of the pod: %s", p.Ref(), cmp.Or(similarLabel, subject.Labels.String()))
 		}
 	}
 	return model.Finding{}
@@ -135,19 +135,19 @@ func (f *Evaluator) unselected(d netpol.Direction, subject *netpol.Pod,
 
 // diagnoseMisspelledPeer finds a rule whose selector or DNS name almost matches the peer of a denied connection. It
 // also recognizes a toFQDNs rule that lacks the DNS rule that Cilium needs.
-func (j judgement) misspelledPeer(protocol model.Protocol) model.Finding {
-	c := j.connection(protocol)
-	who, peer := j.peer(&c)
-	for _, p := range j.Policies {
-		rules, _ := j.direction.Rules(p)
+func (ev evaluation) diagnoseMisspelledPeer(protocol model.Protocol) model.Finding {
+	c := ev.connection(protocol)
+	remote, peer := ev.remotePeer(&c)
+	for _, p := range ev.Policies {
+		rules, _ := ev.direction.Rules(p)
 		for _, rule := range rules {
 			for _, wanted := range rule.Peers {
 				switch {
-				case peer.Pod != nil && misspelledFor(wanted.Pods, peer.Pod.Labels.Known) != "":
-					return model.PolicyMismatch.Findingf("a rule of %s asks for %s, but %s has %s", p.Ref(), wanted.Pods, who.name,
-						misspelledFor(wanted.Pods, peer.Pod.Labels.Known))
+				case peer.Pod != nil && findMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known) != "":
+					return model.PolicyMismatch.Findingf("a rule of %s asks for %s, but %s has %s", p.Ref(), wanted.Pods, remote.name,
+						findMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known))
 				case peer.Name == "" || wanted.FQDN == "":
-				case netpol.MatchFQDN(wanted.FQDN, peer.Name) == netpol.Yes && !netpol.ProxiesDNS(j.policies, c.From):
+				case netpol.MatchFQDN(wanted.FQDN, peer.Name) == netpol.Yes && !netpol.ProxiesDNS(ev.policies, c.From):
 					return model.PolicyMismatch.Findingf("%s has toFQDNs, but no rule lets Cilium see the DNS queries", p.Ref()).
 						Fixf("add `rules: {dns: [{matchPattern: \"*\"}]}` to the rule for port 53")
 				case typo.IsSimilar(wanted.FQDN, peer.Name):

@@ -11,13 +11,13 @@ import (
 
 // withThirdPartyPolicies adds the policies of third-party APIs to the NetworkPolicies of a namespace. With Cilium it
 // also restricts ipBlocks to external addresses, because Cilium does not apply them to pods and nodes.
-func (f *Evaluator) withVendors(own []model.NetworkPolicy, namespace string) []model.NetworkPolicy {
-	if f.world.IsInstance {
-		return own
+func (e *Evaluator) withThirdPartyPolicies(policies []model.NetworkPolicy, namespace string) []model.NetworkPolicy {
+	if e.cluster.IsInstance {
+		return policies
 	}
 
-	outsideOnly := func(written []model.PolicyRule) []model.PolicyRule {
-		rules := slices.Clone(written)
+	outsideOnly := func(original []model.PolicyRule) []model.PolicyRule {
+		rules := slices.Clone(original)
 		for i := range rules {
 			rules[i].Peers = slices.Clone(rules[i].Peers)
 			for j, peer := range rules[i].Peers {
@@ -29,47 +29,47 @@ func (f *Evaluator) withVendors(own []model.NetworkPolicy, namespace string) []m
 		return rules
 	}
 
-	if f.cilium() {
-		for i, p := range own {
-			own[i].IngressRules = outsideOnly(p.IngressRules)
-			own[i].EgressRules = outsideOnly(p.EgressRules)
+	if e.usesCilium() {
+		for i, p := range policies {
+			policies[i].IngressRules = outsideOnly(p.IngressRules)
+			policies[i].EgressRules = outsideOnly(p.EgressRules)
 		}
 	}
-	return slices.Concat(own, f.world.ThirdParty.Policies[namespace], f.world.ThirdParty.Policies[""])
+	return slices.Concat(policies, e.cluster.ThirdParty.Policies[namespace], e.cluster.ThirdParty.Policies[""])
 }
 
 // usesCilium reports whether Cilium is known to enforce the policies. Cilium preserves a client's identity across SNAT.
-func (f *Evaluator) cilium() bool { return f.world.ThirdParty.HasCilium && !f.world.IsInstance }
+func (e *Evaluator) usesCilium() bool { return e.cluster.ThirdParty.HasCilium && !e.cluster.IsInstance }
 
 // namespaceSelectorHint says how a rule selects pods in other namespaces, for use in advice.
-func (f *Evaluator) forNamespaces() string {
-	if f.cilium() {
+func (e *Evaluator) namespaceSelectorHint() string {
+	if e.usesCilium() {
 		return "a namespaceSelector (in Cilium's policies, the label io.kubernetes.pod.namespace)"
 	}
 	return "a namespaceSelector"
 }
 
 // isProxiedByCilium reports whether Cilium's own Envoy proxy forwards the request.
-func (f *Evaluator) ofCilium(r *explain.Result) bool {
+func (e *Evaluator) isProxiedByCilium(r *explain.Result) bool {
 	class := ""
-	if i := f.world.Snapshot.Ingress(r.HTTP.Ingress); i != nil {
-		class = i.Class + f.world.IngressClasses[i.Class].Controller
+	if i := e.cluster.Snapshot.Ingress(r.HTTP.Ingress); i != nil {
+		class = i.Class + e.cluster.IngressClasses[i.Class].Controller
 	} else if r.Gateway != nil {
 		class = r.Gateway.Class + r.Gateway.Controller
 	}
-	return f.cilium() && strings.Contains(class, "cilium")
+	return e.usesCilium() && strings.Contains(class, "cilium")
 }
 
 // endpointSeenFrom returns p's endpoint with its Cilium entities, as the engine on the node of other sees them.
-func (p party) end(other party) netpol.Endpoint {
+func (p flowPeer) endpointSeenFrom(other flowPeer) netpol.Endpoint {
 	const unknown = netpol.Unknown
-	end := p.Endpoint
-	e := netpol.Entities{Cluster: netpol.Yes}
-	api := max(p.Entities.APIServer, netpol.FromBool(p.api))
+	endpoint := p.Endpoint
+	entities := netpol.Entities{Cluster: netpol.Yes}
+	api := max(p.Entities.APIServer, netpol.FromBool(p.isAPIServer))
 
 	switch {
-	case p.anybody:
-		e = netpol.Entities{
+	case p.isAnyClient:
+		entities = netpol.Entities{
 			World:      unknown,
 			Cluster:    unknown,
 			Host:       unknown,
@@ -79,43 +79,43 @@ func (p party) end(other party) netpol.Endpoint {
 			Ingress:    unknown,
 		}
 	case p.Entities.Ingress == netpol.Yes:
-		e.Ingress = netpol.Yes
+		entities.Ingress = netpol.Yes
 	case p.Pod != nil:
-		e.Ingress = min(unknown, netpol.FromBool(p.Pod.Namespace == ""))
+		entities.Ingress = min(unknown, netpol.FromBool(p.Pod.Namespace == ""))
 	case p.isNode() && p.Addrs.IsSingleIP() && other.node != "":
-		e.Node = netpol.Yes
-		e.Host = netpol.FromBool(p.node == other.node)
-		e.RemoteNode = netpol.FromBool(p.node != other.node)
-		e.APIServer = max(api, unknown) // a control plane node also counts as kube-apiserver
+		entities.Node = netpol.Yes
+		entities.Host = netpol.FromBool(p.node == other.node)
+		entities.RemoteNode = netpol.FromBool(p.node != other.node)
+		entities.APIServer = max(api, unknown) // a control plane node also counts as kube-apiserver
 	case p.isNode():
-		e.Node = netpol.Yes
-		e.Host = unknown
-		e.RemoteNode = unknown
-		e.APIServer = max(api, unknown)
+		entities.Node = netpol.Yes
+		entities.Host = unknown
+		entities.RemoteNode = unknown
+		entities.APIServer = max(api, unknown)
 	case api == netpol.Yes: // the API server may run on a node or outside the cluster
-		e.World = unknown
-		e.Node = unknown
-		e.Host = unknown
-		e.RemoteNode = unknown
-		e.APIServer = netpol.Yes
+		entities.World = unknown
+		entities.Node = unknown
+		entities.Host = unknown
+		entities.RemoteNode = unknown
+		entities.APIServer = netpol.Yes
 	default:
-		e = netpol.Entities{World: netpol.Yes}
+		entities = netpol.Entities{World: netpol.Yes}
 	}
 
-	end.Entities = e
-	return end
+	endpoint.Entities = entities
+	return endpoint
 }
 
 // FindUnevaluatedPolicy returns the name of a third-party policy that may allow connections in a namespace through a
 // rule that minato does not evaluate. If a kind of policy could not be listed, it names that kind.
-func (f *Evaluator) FindUnevaluatedPolicy(namespace string) (string, bool) {
-	if kinds := f.world.ThirdParty.UnreadPolicies; len(kinds) > 0 && !f.world.IsInstance {
+func (e *Evaluator) FindUnevaluatedPolicy(namespace string) (string, bool) {
+	if kinds := e.cluster.ThirdParty.UnreadPolicies; len(kinds) > 0 && !e.cluster.IsInstance {
 		return "a " + kinds[len(kinds)-1], true
 	}
 
 	mayAllow := func(r model.UnsupportedRule) bool { return !r.Denies }
-	for _, p := range slices.Concat(f.world.ThirdParty.Policies[namespace], f.world.ThirdParty.Policies[""]) {
-		if !f.world.IsInstance && slices.ContainsFunc(p.UnsupportedRules, mayAllow) {
+	for _, p := range slices.Concat(e.cluster.ThirdParty.Policies[namespace], e.cluster.ThirdParty.Policies[""]) {
+		if !e.cluster.IsInstance && slices.ContainsFunc(p.UnsupportedRules, mayAllow) {
 			return p.Ref().String(), true
 		}
 	}
@@ -128,19 +128,19 @@ func NotEnforcedFinding(p model.NetworkPolicy) model.Finding {
 }
 
 // noteThirdPartyPolicies reports the third-party policies that could not be listed, or that `minato up` ignores.
-func (p *policyCheck) noteVendors(reached bool) {
+func (p *policyCheck) noteThirdPartyPolicies(reached bool) {
 	kinds := p.ThirdParty.UnreadPolicies
 	if !p.IsInstance && p.PoliciesEnforced && len(kinds) > 0 && (reached || p.blocked) {
-		p.r.NotChecked.Add(model.UncheckedPolicy.Findingf("other policy APIs, which can allow or block the connection: %s",
+		p.result.NotChecked.Add(model.UncheckedPolicy.Findingf("other policy APIs, which can allow or block the connection: %s",
 			strings.Join(kinds, ", ")))
-		p.r.RecordUnknown(model.UncheckedPolicy.Findingf(
+		p.result.RecordUnknown(model.UncheckedPolicy.Findingf(
 			"this account may not list %s, which can allow or block the connection",
 			kinds[0]).Fixf("use an account that may, or try --probe"))
 	}
 
-	for _, namespace := range []string{p.r.From.Namespace, explain.ParseObjectName(p.r.Service).Namespace, ""} {
-		if all := p.ThirdParty.Policies[namespace]; p.IsInstance && len(all) > 0 {
-			p.r.Notef("%s", NotEnforcedFinding(all[0]))
+	for _, namespace := range []string{p.result.From.Namespace, explain.ParseObjectName(p.result.Service).Namespace, ""} {
+		if policies := p.ThirdParty.Policies[namespace]; p.IsInstance && len(policies) > 0 {
+			p.result.Notef("%s", NotEnforcedFinding(policies[0]))
 			return
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // probeAdvice tells the user how to resolve an uncertain decision with a real connection.
-func (p *policyCheck) settle() string {
+func (p *policyCheck) probeAdvice() string {
 	if p.FromManifests {
 		return "try the real connection on the cluster, with --context and --probe"
 	}
@@ -20,60 +20,60 @@ func (p *policyCheck) settle() string {
 
 // recordUncertainty records why a direction may be denied although no policy is known to deny it. The reason is
 // reported only if the connection is delivered.
-func (p *policyCheck) doubtAllowed(step string, j judgement, protocol model.Protocol) {
-	if (step == explain.StepDNS && protocol != model.UDP) || len(j.policies) == 0 {
+func (p *policyCheck) recordUncertainty(step string, eval evaluation, protocol model.Protocol) {
+	if (step == explain.StepDNS && protocol != model.UDP) || len(eval.policies) == 0 {
 		return
 	}
 
-	what := fmt.Sprintf("%s from %s to %s at %d/%s", j.direction, j.from.name, j.to.name, j.port, protocol)
-	from := p.r.From
+	traffic := fmt.Sprintf("%s from %s to %s at %d/%s", eval.direction, eval.from.name, eval.to.name, eval.port, protocol)
+	from := p.result.From
 	switch {
-	case j.overruling.Name != "":
-		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may deny %s, by a rule that minato does not evaluate",
-			j.overruling, what).Fixf("%s", p.settle()))
-	case j.Allowed != netpol.Unknown:
-		p.noteAssumption(j, protocol)
+	case eval.overridingPolicy.Name != "":
+		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may deny %s, by a rule that minato does not evaluate",
+			eval.overridingPolicy, traffic).Fixf("%s", p.probeAdvice()))
+	case eval.Allowed != netpol.Unknown:
+		p.noteAssumedRange(eval, protocol)
 	case step != explain.StepProxy && from.Assumed:
-		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may block some clients", named(j.Policies)).
+		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may block some clients", describePolicies(eval.Policies)).
 			Fixf("name the client with --from pod/%s/NAME", from.Namespace))
 	case step != explain.StepProxy && from.Kind == explain.FromLAN && !from.Addr.IsValid():
-		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may block some clients", named(j.Policies)).
+		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may block some clients", describePolicies(eval.Policies)).
 			Fixf("give the client's address with --from ADDRESS"))
 	default:
-		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may deny %s: %s", named(j.Policies), what,
-			cmp.Or(cmp.Or(j.doubts...), "that depends on labels or addresses that are not known here")).
-			Fixf("%s", p.settle()))
+		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may deny %s: %s", describePolicies(eval.Policies), traffic,
+			cmp.Or(cmp.Or(eval.doubts...), "that depends on labels or addresses that are not known here")).
+			Fixf("%s", p.probeAdvice()))
 	}
 }
 
 // checkPathToUnknownProxy records a policy that may block the client from reaching a proxy whose address is unknown.
-func (p *policyCheck) doubtWayToProxy(client party) {
+func (p *policyCheck) checkPathToUnknownProxy(client flowPeer) {
 	var names []string
 	if client.Pod != nil {
 		// Port 1 represents any port: the proxy's ports are unknown, and a rule for DNS alone must not count.
 		c := netpol.Connection{From: client.Endpoint, To: netpol.Endpoint{Pod: &netpol.Pod{}}, Port: 1, Protocol: p.protocol}
-		if d := netpol.Decide(p.policiesOf(client.Pod), netpol.Egress, c); d.Allowed != netpol.Yes {
-			names = append(names, named(d.Policies))
+		if d := netpol.Decide(p.candidatePolicies(client.Pod), netpol.Egress, c); d.Allowed != netpol.Yes {
+			names = append(names, describePolicies(d.Policies))
 		}
-		for _, policy := range p.policiesOf(client.Pod) {
+		for _, policy := range p.candidatePolicies(client.Pod) {
 			if policy.Egress && client.SelectedBy(policy) != netpol.No && mayDenySomePod(policy) {
 				names = append(names, policy.Ref().String())
 			}
 		}
 	}
 
-	if guard := p.ThirdParty.EnvoyIngressPolicy; guard.Name != "" && p.ofCilium(p.r) {
+	if guard := p.ThirdParty.EnvoyIngressPolicy; guard.Name != "" && p.isProxiedByCilium(p.result) {
 		names = append(names, guard.String())
 	}
 	if len(names) > 0 {
-		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may block the connection from %s to %s", names[0],
-			client.name, p.r.ProxyName()).Fixf("%s", p.settle()))
+		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may block the connection from %s to %s", names[0],
+			client.name, p.result.ProxyName()).Fixf("%s", p.probeAdvice()))
 	}
 }
 
 // mayDenySomePod reports whether an unevaluated rule of the policy may deny traffic with some pod, at any port.
 func mayDenySomePod(p model.NetworkPolicy) bool {
-	pod := party{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}}.end(party{})
+	pod := flowPeer{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}}.endpointSeenFrom(flowPeer{})
 	matches := func(peer model.PolicyPeer) bool { return pod.MatchesPeer(peer, p.Namespace) != netpol.No }
 	return slices.ContainsFunc(p.UnsupportedRules, func(r model.UnsupportedRule) bool {
 		return r.Denies && (len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, matches))
@@ -81,34 +81,34 @@ func mayDenySomePod(p model.NetworkPolicy) bool {
 }
 
 // checkDenialCertainty marks a denial as uncertain if, for every denied direction, an unevaluated rule may allow it.
-func (p *policyCheck) doubtDenial(d *denial) {
-	for _, j := range d.judgements {
-		p.noteAssumption(j, d.protocol)
+func (p *policyCheck) checkDenialCertainty(d *denial) {
+	for _, eval := range d.evaluations {
+		p.noteAssumedRange(eval, d.protocol)
 	}
 
-	isFinal := func(j judgement) bool { return j.overruling.Name == "" }
-	if !slices.ContainsFunc(d.judgements, isFinal) {
-		p.r.RecordUnknown(model.UncheckedPolicy.Findingf(
+	isFinal := func(eval evaluation) bool { return eval.overridingPolicy.Name == "" }
+	if !slices.ContainsFunc(d.evaluations, isFinal) {
+		p.result.RecordUnknown(model.UncheckedPolicy.Findingf(
 			"%s may allow the connection, by a rule that minato does not evaluate",
-			d.judgements[0].overruling).Fixf("%s", p.settle()))
+			d.evaluations[0].overridingPolicy).Fixf("%s", p.probeAdvice()))
 	}
 }
 
 // noteAssumedRange notes the range that was assumed for the peer's address, if the decision depends on it.
-func (p *policyCheck) noteAssumption(j judgement, protocol model.Protocol) {
-	if len(j.Policies) == 0 || p.Brief {
+func (p *policyCheck) noteAssumedRange(eval evaluation, protocol model.Protocol) {
+	if len(eval.Policies) == 0 || p.Brief {
 		return
 	}
 
-	c := j.connection(protocol)
-	_, peer := j.peer(&c)
+	c := eval.connection(protocol)
+	_, peer := eval.remotePeer(&c)
 	note := map[netpol.AddrClass]string{
 		netpol.Private: "assuming that pods have private addresses, in 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
 		netpol.Public:  "assuming that " + peer.Name + " has a public address",
 	}[peer.AssumedRange]
 
 	peer.AssumedRange = netpol.Anywhere
-	if note != "" && netpol.Decide(j.policies, j.direction, c).Allowed != j.Allowed && !slices.Contains(p.r.Notes, note) {
-		p.r.Notef("%s", note)
+	if note != "" && netpol.Decide(eval.policies, eval.direction, c).Allowed != eval.Allowed && !slices.Contains(p.result.Notes, note) {
+		p.result.Notef("%s", note)
 	}
 }
