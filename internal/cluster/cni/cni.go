@@ -7,7 +7,7 @@
 // containerd passes the annotations to the plugin (CNI capability io.kubernetes.cri.pod-annotations). The plugin passes
 // them to the daemon over the control socket. The daemon knows the nodes and does the work itself.
 //
-// The package does not create links or choose addresses. An Attacher does that, with internal/cluster/nodes.
+// The package does not create interfaces or allocate addresses. An Attacher does that, with internal/cluster/nodes.
 package cni
 
 import (
@@ -29,7 +29,7 @@ import (
 // Version is the CNI version of configuration and results.
 const Version = "1.0.0"
 
-// The annotations of a pod sandbox that choose its node and say that it shares the node's namespace ("true").
+// These sandbox annotations name the pod's node and, with the value "true", mark a hostNetwork pod.
 const (
 	AnnotationNode        = plugin.AnnotationNode
 	AnnotationHostNetwork = plugin.AnnotationHostNetwork
@@ -38,7 +38,7 @@ const (
 // Request is one CNI command for one sandbox.
 type Request = plugin.Request
 
-// PortMapping is a port of the node that leads to the pod.
+// PortMapping maps a hostPort to a port of the pod.
 type PortMapping = plugin.PortMapping
 
 // Result is a CNI result, version 1.0.0 (CNI specification, "Success").
@@ -49,7 +49,8 @@ type Result struct {
 	Routes     []Route     `json:"routes,omitempty"`
 }
 
-// Interface is a link that was created. Sandbox is the path of its namespace, or empty for the node's.
+// Interface is a network interface that was created. Sandbox is the path of its network namespace, or empty for the
+// node's.
 type Interface struct {
 	Name    string `json:"name"`
 	Mac     string `json:"mac,omitempty"`
@@ -93,7 +94,6 @@ func Handler(a Attacher, log *slog.Logger) http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-
 		if result == nil {
 			return
 		}
@@ -104,6 +104,7 @@ func Handler(a Attacher, log *slog.Logger) http.Handler {
 	})
 }
 
+// runCommand executes one CNI command. Only ADD has a result.
 func serve(ctx context.Context, a Attacher, req Request) (*Result, error) {
 	switch req.Command {
 	case "ADD":
@@ -120,6 +121,7 @@ func serve(ctx context.Context, a Attacher, req Request) (*Result, error) {
 	return nil, fmt.Errorf("unknown CNI command %q", req.Command)
 }
 
+// setLoopbackUp brings up lo in the network namespace at path.
 func loopbackUp(path string) error {
 	err := netns.FromPath(path).Do(func() error {
 		lo, err := netlink.LinkByName("lo")
@@ -134,19 +136,24 @@ func loopbackUp(path string) error {
 	return nil
 }
 
-// BindNodeNetns replaces a sandbox's network namespace with the node's. So a hostNetwork pod of a virtual node is an
-// ordinary sandbox in the node's namespace. The runtime unmounts the namespace with the sandbox. BindNodeNetns must run
-// in the mount namespace of containerd. It may be repeated.
+// BindNodeNetns bind-mounts the node's network namespace over a sandbox's. This turns an ordinary sandbox into a
+// hostNetwork pod of a virtual node. The runtime removes the mount with the sandbox. BindNodeNetns is idempotent, and
+// must run in containerd's mount namespace.
 //
-// After that, the sandbox's path leads to the node's own links. Detaching such a sandbox must not change them.
+// Afterwards, the sandbox's path leads to the node's own interfaces, so detaching the sandbox must not change them.
 func BindNodeNetns(sandbox, node string) error {
 	have, err := os.Stat(sandbox)
 	if err != nil {
 		return err
 	}
-	if want, err := os.Stat(node); err != nil || os.SameFile(have, want) {
+	nodeNS, err := os.Stat(node)
+	if err != nil {
 		return err
 	}
+	if os.SameFile(have, nodeNS) {
+		return nil
+	}
+
 	if err := unix.Unmount(sandbox, 0); err != nil && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("unmount the sandbox's namespace %s: %w", sandbox, err)
 	}

@@ -14,8 +14,8 @@ import (
 	"minato/internal/cluster/cni/plugin"
 )
 
-// bin contains the plugin if cmd/minato-cni was built into this folder before this package. A plain `go build` embeds
-// only a placeholder; then this program itself is the plugin.
+// bin contains the plugin if cmd/minato-cni was built into this directory before this package. A plain `go build`
+// embeds only a placeholder, and the running binary then acts as the plugin.
 //
 //go:embed bin
 var bin embed.FS
@@ -24,7 +24,7 @@ var bin embed.FS
 // file. network is the name of the CNI network, which is also part of the names of the runtime's cache files. socket is
 // the path of the control socket.
 //
-// Without an embedded plugin, Install puts links to the running program into binDir. The main function of that program
+// Without an embedded plugin, Install creates symlinks to the running binary in binDir. That binary's main function
 // must then call plugin.Main if plugin.IsInvocation(os.Args[0]).
 func Install(binDir, confDir, network, socket string) error {
 	for _, dir := range []string{binDir, confDir} {
@@ -57,6 +57,7 @@ func Install(binDir, confDir, network, socket string) error {
 	})
 }
 
+// installPlugin writes the embedded plugin to path, or else links path to the running binary.
 func installPlugin(path string) error {
 	program, err := bin.ReadFile("bin/" + plugin.Name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -72,7 +73,7 @@ func installPlugin(path string) error {
 	return replace(path, func(tmp string) error { return os.WriteFile(tmp, program, 0o755) })
 }
 
-// replace creates path atomically, through a temporary file in the same folder.
+// replaceAtomically creates or replaces path by renaming a temporary file in the same directory.
 func replace(path string, write func(tmp string) error) error {
 	tmp := path + ".new"
 	if err := os.RemoveAll(tmp); err != nil {

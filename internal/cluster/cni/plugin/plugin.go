@@ -23,13 +23,14 @@ const (
 	LoopbackName = "loopback"
 )
 
-// The annotations of a pod sandbox that choose its node, copied by containerd into the plugin's runtimeConfig.
+// These sandbox annotations name the pod's node and mark a hostNetwork pod. containerd copies them into the plugin's
+// runtimeConfig.
 const (
 	AnnotationNode        = "minato.io/node"
 	AnnotationHostNetwork = "minato.io/host-network"
 )
 
-// Request is the JSON body of POST /cni, with which the plugin asks the daemon.
+// Request is the JSON body of the POST /cni request that the plugin sends to the daemon.
 type Request struct {
 	Command      string        `json:"command"` // ADD, DEL or CHECK
 	ContainerID  string        `json:"containerID"`
@@ -43,8 +44,7 @@ type Request struct {
 	Ports        []PortMapping `json:"ports,omitempty"`
 }
 
-// PortMapping is a port of the node that leads to a port of the pod, in the form that containerd uses (CNI convention
-// "portMappings").
+// PortMapping maps a hostPort to a port of the pod, in the format of the CNI "portMappings" convention.
 type PortMapping struct {
 	HostIP        string `json:"hostIP"`
 	HostPort      uint16 `json:"hostPort"`
@@ -52,7 +52,7 @@ type PortMapping struct {
 	Protocol      string `json:"protocol"` // tcp, udp or sctp
 }
 
-// conf is the part of the network configuration on stdin that the plugin reads.
+// netConf holds the fields that the plugin reads from the network configuration on stdin.
 type conf struct {
 	Socket        string `json:"socket"`
 	RuntimeConfig struct {
@@ -61,19 +61,20 @@ type conf struct {
 	} `json:"runtimeConfig"`
 }
 
+// Fixed responses for the VERSION command, and for ADD when invoked as the loopback plugin.
 const (
 	version  = `{"cniVersion":"1.0.0","supportedVersions":["0.3.1","0.4.0","1.0.0"]}`
 	loopback = `{"cniVersion":"1.0.0","interfaces":[{"name":"lo","sandbox":%q}],"ips":[{"address":"127.0.0.1/8","interface":0}]}`
 )
 
-// IsInvocation reports whether a program called arg0 is started as a CNI plugin.
+// IsInvocation reports whether arg0 is one of the names under which the binary runs as a CNI plugin.
 func IsInvocation(arg0 string) bool {
 	base := filepath.Base(arg0)
 	return base == Name || base == LoopbackName
 }
 
-// Main runs one CNI command and returns the exit code. The error contract is the CNI specification's: a JSON
-// object on stdout and a code that is not 0.
+// Main runs one CNI command and returns the exit code. As the CNI specification requires, a failure is reported with a
+// JSON object on stdout and a non-zero exit code.
 func Main(arg0 string, getenv func(string) string, stdin io.Reader, stdout io.Writer) int {
 	answer, err := run(filepath.Base(arg0), getenv, stdin)
 	if err != nil {
@@ -85,6 +86,7 @@ func Main(arg0 string, getenv func(string) string, stdin io.Reader, stdout io.Wr
 	return 0
 }
 
+// runCommand executes the CNI command in the environment, and returns the text for stdout.
 func run(base string, getenv func(string) string, stdin io.Reader) (string, error) {
 	command := getenv("CNI_COMMAND")
 	if command == "VERSION" {
@@ -120,7 +122,7 @@ func run(base string, getenv func(string) string, stdin io.Reader) (string, erro
 	})
 }
 
-// parseArgs splits CNI_ARGS, "K=V;K=V".
+// parseArgs parses CNI_ARGS, which has the form "K=V;K=V".
 func parseArgs(s string) map[string]string {
 	args := make(map[string]string)
 	for pair := range strings.SplitSeq(s, ";") {
@@ -131,10 +133,10 @@ func parseArgs(s string) map[string]string {
 	return args
 }
 
-// ask sends the request to the daemon and returns its answer. A DEL succeeds even if the daemon is not running: pods
-// must be removable without it, and the veth disappears with its namespace.
+// callDaemon sends the request to the daemon and returns the response body. A DEL succeeds even if the daemon is not
+// running: pods must be removable without it, and the veth disappears with its namespace.
 //
-// It waits as long as the daemon keeps the connection open. containerd ends the plugin when its own caller gives up.
+// There is no timeout, because containerd kills the plugin when its own caller gives up.
 func ask(socket string, r Request) (string, error) {
 	body, err := json.Marshal(r)
 	if err != nil {
@@ -150,11 +152,10 @@ func ask(socket string, r Request) (string, error) {
 	}
 	defer conn.Close()
 
-	// Write HTTP/1.0 by hand, because net/http would double the plugin's start-up time. The answer ends when the
+	// Write HTTP/1.0 by hand, because net/http would double the plugin's start-up time. The response ends when the
 	// connection is closed.
-	if _, err := fmt.Fprintf(conn,
-		"POST /cni HTTP/1.0\r\nHost: minato\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", len(body),
-		body); err != nil {
+	const format = "POST /cni HTTP/1.0\r\nHost: minato\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
+	if _, err := fmt.Fprintf(conn, format, len(body), body); err != nil {
 		return "", fmt.Errorf("ask the minato daemon: %w", err)
 	}
 
@@ -169,7 +170,8 @@ func ask(socket string, r Request) (string, error) {
 	}
 
 	answer = strings.TrimSpace(answer)
-	if _, status, _ := strings.Cut(head, " "); !strings.HasPrefix(status, "200") {
+	_, status, _ := strings.Cut(head, " ")
+	if !strings.HasPrefix(status, "200") {
 		return "", fmt.Errorf("minato daemon: %s", answer)
 	}
 	return answer, nil
