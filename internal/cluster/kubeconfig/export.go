@@ -7,7 +7,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd/api"
 )
 
-// Export returns a kubeconfig with only the named context of a file, and with server as the URL of its API.
+// Export returns a kubeconfig that contains only the named context of file, with its API server URL set to server.
 func Export(file, name, server string) ([]byte, error) {
 	config, err := clientcmd.LoadFromFile(file)
 	if err == nil {
@@ -17,6 +17,7 @@ func Export(file, name, server string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster's kubeconfig: %w", err)
 	}
+
 	for _, cluster := range config.Clusters {
 		cluster.Server = server
 	}

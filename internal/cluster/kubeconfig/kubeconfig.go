@@ -14,7 +14,7 @@ import (
 
 // Merge adds the cluster of source, a kubeconfig with one context, to the file. The cluster, its user and its context
 // get the given name, and the context becomes the current one. If the file already has a context of this name, its
-// namespace is kept. A new file and new folders belong to uid and gid.
+// namespace is kept. A new file and new directories are owned by uid and gid.
 func Merge(file, name string, source []byte, uid, gid int) error {
 	from, err := clientcmd.Load(source)
 	if err != nil {
@@ -40,13 +40,11 @@ func Merge(file, name string, source []byte, uid, gid int) error {
 	into.AuthInfos[name] = from.AuthInfos[context.AuthInfo]
 	into.Contexts[name] = &api.Context{Cluster: name, AuthInfo: name, Namespace: namespace}
 	into.CurrentContext = name
-	var created []string
-	for path := file; !existed; path = filepath.Dir(path) {
-		created = append(created, path)
-		_, err := os.Stat(filepath.Dir(path))
-		existed = !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path)
-	}
 
+	var created []string
+	if !existed {
+		created = pathsToCreate(file)
+	}
 	if err := write(file, into); err != nil {
 		return err
 	}
@@ -59,8 +57,20 @@ func Merge(file, name string, source []byte, uid, gid int) error {
 	return nil
 }
 
-// Remove removes the cluster, user and context with the given name from the file, and then the file if it is empty. It
-// is no error if the file or the cluster does not exist.
+// pathsToCreate returns a missing file and its missing parent directories, innermost first.
+func pathsToCreate(file string) []string {
+	var paths []string
+	for path := file; ; path = filepath.Dir(path) {
+		paths = append(paths, path)
+		parent := filepath.Dir(path)
+		if _, err := os.Stat(parent); !errors.Is(err, fs.ErrNotExist) || parent == path {
+			return paths
+		}
+	}
+}
+
+// Remove removes the cluster, user and context with the given name from the file, and deletes the file if nothing is
+// left. A missing file or cluster is not an error.
 func Remove(file, name string) error {
 	config, existed, err := load(file)
 	if err != nil || !existed {
@@ -86,6 +96,7 @@ func Remove(file, name string) error {
 	return write(file, config)
 }
 
+// loadConfig reads a kubeconfig. It returns an empty one if the file does not exist.
 func load(file string) (config *api.Config, existed bool, err error) {
 	config, err = clientcmd.LoadFromFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -98,7 +109,8 @@ func load(file string) (config *api.Config, existed bool, err error) {
 	return config, true, nil
 }
 
-// write saves a configuration. Only the owner may read the administrator's key, so other users lose their permissions.
+// writeConfig saves a kubeconfig. The file contains the administrator's key, so it removes all permissions for group
+// and others.
 func write(file string, config *api.Config) error {
 	data, err := clientcmd.Write(*config)
 	if err == nil {

@@ -3,14 +3,15 @@ package kubeconfig
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"io/fs"
 
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// UpdateClientCert replaces the certificate of the user with the given name by a renewed one. It changes nothing else,
-// and does nothing if the file or the user is gone, or if the user has other credentials now.
+// UpdateClientCert replaces the named user's client certificate and key with renewed ones. It does nothing if the file
+// or the user no longer exists, or if the user now has different credentials.
 func UpdateClientCert(file, name string, certPEM, keyPEM []byte) error {
 	config, _, err := load(file)
 	if err != nil || config.AuthInfos[name] == nil {
@@ -24,8 +25,7 @@ func UpdateClientCert(file, name string, certPEM, keyPEM []byte) error {
 
 	user := config.AuthInfos[name]
 	old, err := tls.X509KeyPair(user.ClientCertificateData, user.ClientKeyData)
-	if err != nil || old.Leaf.Equal(renewed.Leaf) || old.Leaf.Subject.CommonName != renewed.Leaf.Subject.CommonName ||
-		!bytes.Equal(old.Leaf.AuthorityKeyId, renewed.Leaf.AuthorityKeyId) {
+	if err != nil || !isRenewal(old.Leaf, renewed.Leaf) {
 		return nil
 	}
 
@@ -39,4 +39,11 @@ func UpdateClientCert(file, name string, certPEM, keyPEM []byte) error {
 		return fmt.Errorf("write the kubeconfig %s: %w", file, err)
 	}
 	return nil
+}
+
+// isRenewal reports whether renewed is a different certificate for the same common name, from the same CA key.
+func isRenewal(old, renewed *x509.Certificate) bool {
+	sameUser := old.Subject.CommonName == renewed.Subject.CommonName
+	sameIssuer := bytes.Equal(old.AuthorityKeyId, renewed.AuthorityKeyId)
+	return !old.Equal(renewed) && sameUser && sameIssuer
 }

@@ -10,22 +10,17 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// replace exchanges the content of a file at once, because kubectl may be reading it and the power may fail. The owner,
-// symbolic links and the permissions within keep stay.
+// replaceFile replaces the content of a file, atomically where possible, because kubectl may be reading it and the
+// power may fail. It preserves the owner, symbolic links, and the permission bits in permMask.
 func replace(file string, data []byte, keep fs.FileMode) error {
 	info, err := os.Stat(file)
-	if errors.Is(err, fs.ErrNotExist) { // an empty file is a valid kubeconfig; this also follows a dangling link
-		if err = os.MkdirAll(filepath.Dir(file), 0o755); err == nil {
-			err = os.WriteFile(file, nil, 0o600)
-		}
-		if err == nil {
-			info, err = os.Stat(file)
-		}
+	if errors.Is(err, fs.ErrNotExist) {
+		info, err = createEmptyFile(file)
 	}
-
 	if err != nil {
 		return err
 	}
+
 	if !info.Mode().IsRegular() { // such as /dev/null
 		return os.WriteFile(file, data, 0o600)
 	}
@@ -34,31 +29,46 @@ func replace(file string, data []byte, keep fs.FileMode) error {
 	}
 
 	mode := info.Mode().Perm() & keep
-	if stat := info.Sys().(*syscall.Stat_t); stat.Nlink == 1 {
+	stat := info.Sys().(*syscall.Stat_t)
+	if stat.Nlink == 1 {
 		err := rename(file, data, mode, int(stat.Uid), int(stat.Gid))
 		if !errors.Is(err, syscall.EBUSY) && !errors.Is(err, syscall.EROFS) && !errors.Is(err, fs.ErrPermission) {
 			return err
 		}
 	}
 
-	// The file has hard links, is a mount point, or cannot be created again with its owner.
+	// Write in place: the file has hard links, is a mount point, or cannot be recreated with the same owner.
 	if err := os.Chmod(file, mode); err != nil {
 		return err
 	}
 	return os.WriteFile(file, data, mode)
 }
 
-// rename writes a new file, and renames it to file.
+// createEmptyFile creates an empty file, which is a valid kubeconfig, and its parent directories. If file is a dangling
+// symbolic link, it creates the link's target.
+func createEmptyFile(file string) (fs.FileInfo, error) {
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return nil, err
+	}
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		return nil, err
+	}
+	return os.Stat(file)
+}
+
+// writeAndRename writes data to a temporary file with the given mode and owner, and renames it to file.
 func rename(file string, data []byte, mode fs.FileMode, uid, gid int) error {
 	f, err := os.CreateTemp(filepath.Dir(file), ".minato-")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name())
+
 	_, err = f.Write(data)
 	if err := errors.Join(err, f.Chown(uid, gid), f.Chmod(mode), f.Sync(), f.Close()); err != nil {
 		return err
 	}
+
 	if err := os.Rename(f.Name(), file); err != nil {
 		return err
 	}
