@@ -18,7 +18,7 @@ import (
 	"minato/internal/model"
 )
 
-// gatewayClass has no status, so that the CRD's default applies.
+// gatewayClass is a GatewayClass without the status field, so that the CRD's default status applies.
 type gatewayClass struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -33,15 +33,17 @@ func defaultClass(version string) *gatewayClass {
 	}
 }
 
-// WatchGatewayClassCRD creates minato's class whenever a user creates the CRD of GatewayClasses, until ctx ends. A
-// class that the user deletes stays away until the next start. crds is an informer of CRDs that has synced.
+// WatchGatewayClassCRD creates minato's GatewayClass whenever a user creates the GatewayClass CRD, until ctx is done. A
+// class that the user deletes is not recreated before the next start. crds must be a synced CRD informer.
 func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api rest.Interface, log *slog.Logger) error {
 	create := func(o any) {
-		if crd := o.(*apiextensionsv1.CustomResourceDefinition); definesClasses(crd) {
-			if err := createClass(ctx, api, crd); err != nil && ctx.Err() == nil {
-				log.Warn("cannot create the GatewayClass; the next start will", "name", model.DefaultGatewayClass,
-					"error", err)
-			}
+		crd := o.(*apiextensionsv1.CustomResourceDefinition)
+		if !definesClasses(crd) {
+			return
+		}
+		if err := createClass(ctx, api, crd); err != nil && ctx.Err() == nil {
+			log.Warn("cannot create the GatewayClass; the next start will", "name", model.DefaultGatewayClass,
+				"error", err)
 		}
 	}
 
@@ -68,6 +70,7 @@ func definesClasses(crd *apiextensionsv1.CustomResourceDefinition) bool {
 	return crd.Name == classes+"."+model.GatewayGroup && apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
 }
 
+// createClass creates minato's GatewayClass in the CRD's storage version, unless it exists.
 func createClass(ctx context.Context, api rest.Interface, crd *apiextensionsv1.CustomResourceDefinition) error {
 	version, err := apihelpers.GetCRDStorageVersion(crd)
 	if err != nil {
@@ -79,8 +82,14 @@ func createClass(ctx context.Context, api rest.Interface, crd *apiextensionsv1.C
 		return err
 	}
 
-	err = api.Post().AbsPath("/apis", model.GatewayGroup, version, classes).SetHeader("Content-Type", "application/json").
-		Param("fieldManager", fieldManager).Timeout(time.Minute).Body(body).Do(ctx).Error()
+	err = api.Post().
+		AbsPath("/apis", model.GatewayGroup, version, classes).
+		SetHeader("Content-Type", "application/json").
+		Param("fieldManager", fieldManager).
+		Timeout(time.Minute).
+		Body(body).
+		Do(ctx).
+		Error()
 	if apierrors.IsAlreadyExists(err) {
 		return nil
 	}

@@ -22,7 +22,7 @@ const (
 	fieldManager        = "minato"
 )
 
-// definition is a CRD whose spec is not decoded, because the schemas are large and every start reads them.
+// rawCRD is a CRD whose spec stays in JSON form. The schemas are large, and decoding them would slow every start.
 type definition struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -30,7 +30,7 @@ type definition struct {
 	Status            apiextensionsv1.CustomResourceDefinitionStatus `json:"status"`
 }
 
-// spec is the JSON of a CRD's spec, with the few fields that are needed here.
+// rawSpec is the JSON of a CRD's spec, with the few decoded fields that the installer needs.
 type spec struct {
 	raw      json.RawMessage
 	names    apiextensionsv1.CustomResourceDefinitionNames
@@ -61,13 +61,15 @@ func (s *spec) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// unpack reads the result of bundle.Pack.
+// unpackCRDs decodes the CRDs that bundle.Pack has packed.
 func unpack(packed []byte) (all []*definition, err error) {
 	r, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
 		return nil, fmt.Errorf("read the embedded CRDs: %w", err)
 	}
-	for objects := json.NewDecoder(r); objects.More(); {
+
+	objects := json.NewDecoder(r)
+	for objects.More() {
 		d := new(definition)
 		if err := objects.Decode(d); err != nil {
 			return nil, fmt.Errorf("read the embedded CRDs: %w", err)
@@ -77,30 +79,35 @@ func unpack(packed []byte) (all []*definition, err error) {
 	return all, nil
 }
 
-// own reports whether minato has installed the CRD, and nobody has applied or changed it since.
+// isManaged reports whether minato has installed the CRD, and nobody has applied, changed or deleted it since.
 func (d *definition) own() bool {
-	return d.Annotations[installedAnnotation] == strconv.FormatInt(d.Generation, 10) && d.DeletionTimestamp == nil &&
-		!slices.ContainsFunc(d.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
-			return m.Manager != fieldManager && m.Subresource == ""
-		})
+	if d.Annotations[installedAnnotation] != strconv.FormatInt(d.Generation, 10) || d.DeletionTimestamp != nil {
+		return false
+	}
+	isOtherManager := func(m metav1.ManagedFieldsEntry) bool { return m.Manager != fieldManager && m.Subresource == "" }
+	return !slices.ContainsFunc(d.ManagedFields, isOtherManager)
 }
 
 // olderThan reports whether the CRD is from an earlier release of the Gateway API.
 func (d *definition) olderThan(release string) bool {
 	have, err := version.ParseSemantic(d.Annotations[consts.BundleVersionAnnotation])
-	want, err2 := version.ParseSemantic(release)
-	return err == nil && err2 == nil && have.LessThan(want)
+	if err != nil {
+		return false
+	}
+	want, err := version.ParseSemantic(release)
+	return err == nil && have.LessThan(want)
 }
 
-// canReplace reports whether the objects of old can still be read if d takes its place.
+// canReplace reports whether d defines every version in which objects of old are stored, so that they stay readable.
 func (d *definition) canReplace(old *definition) bool {
 	return !slices.ContainsFunc(old.Status.StoredVersions,
 		func(v string) bool { return !slices.Contains(d.Spec.versions, v) })
 }
 
-// establish sets the fields that the API and its controllers would set. old is the CRD that d replaces, or nil.
+// markEstablished sets the metadata and status that the API server and its controllers would set on a new CRD. old is
+// the CRD that d replaces, or nil.
 func (d *definition) establish(old *definition) {
-	// Upstream delays the creation of objects by 2 s if their CRD was established in the last 2 s.
+	// Backdate the CRD: the API server delays creating objects by 2 s if their CRD was established in the last 2 s.
 	now := metav1.NewTime(time.Now().Add(-2 * time.Second))
 	d.UID = uuid.NewUUID()
 	d.CreationTimestamp = now
@@ -129,8 +136,8 @@ func (d *definition) establish(old *definition) {
 	}}
 
 	d.Status.AcceptedNames = d.Spec.names
-	// These are the words of upstream's controllers, which would otherwise write each CRD again.
-	for _, c := range []apiextensionsv1.CustomResourceDefinitionCondition{
+	// The reasons and messages match those of the API server's controllers, which would otherwise rewrite each CRD.
+	conditions := []apiextensionsv1.CustomResourceDefinitionCondition{
 		{
 			Type:    apiextensionsv1.KubernetesAPIApprovalPolicyConformant,
 			Reason:  "ApprovedAnnotation",
@@ -142,7 +149,8 @@ func (d *definition) establish(old *definition) {
 			Reason:  "InitialNamesAccepted",
 			Message: "the initial names have been accepted",
 		},
-	} {
+	}
+	for _, c := range conditions {
 		c.Status = apiextensionsv1.ConditionTrue
 		c.LastTransitionTime = now
 		d.Status.Conditions = append(d.Status.Conditions, c)

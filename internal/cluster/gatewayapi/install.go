@@ -8,9 +8,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"path"
-	"slices"
 	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -25,33 +23,43 @@ const classes = "gatewayclasses"
 
 // Installer decides which CRDs a cluster starts with. It never changes a CRD that a user has installed or changed.
 type Installer struct {
-	// Bundle is the result of bundle.Pack, or nil if the program was built without it.
+	// Bundle is the result of bundle.Pack, or nil if the binary was built without it.
 	Bundle []byte
 	// Disabled removes minato's CRDs and its class, unless they are in use.
 	Disabled bool
-	// Notify tells the user why the CRDs are not as the settings say.
+	// Notify tells the user why CRDs could not be installed, updated or removed.
 	Notify func(text string)
 }
 
-// Seed changes the store, whose keys start with prefix, in one transaction. No API may be using the store.
+// Seed installs or removes the CRDs and the GatewayClass directly in the store, in one transaction. prefix is the API
+// server's key prefix. The API server must not be running.
 func (i Installer) Seed(ctx context.Context, kv clientv3.KV, prefix string) error {
-	s := &store{kv: kv, prefix: prefix}
-	err := s.read(ctx)
-	if err == nil && i.Disabled {
-		err = i.remove(ctx, s)
-	} else if err == nil {
-		err = i.install(s)
-	}
-
-	if err == nil && len(s.writes) > 0 {
-		_, err = kv.Txn(ctx).Then(s.writes...).Commit()
-	}
-	if err != nil {
+	if err := i.updateStore(ctx, &store{kv: kv, prefix: prefix}); err != nil {
 		return fmt.Errorf("install the Gateway API: %w", err)
 	}
 	return nil
 }
 
+func (i Installer) updateStore(ctx context.Context, s *store) error {
+	err := s.read(ctx)
+	if err != nil {
+		return err
+	}
+
+	if i.Disabled {
+		err = i.remove(ctx, s)
+	} else {
+		err = i.install(s)
+	}
+	if err != nil || len(s.writes) == 0 {
+		return err
+	}
+
+	_, err = s.kv.Txn(ctx).Then(s.writes...).Commit()
+	return err
+}
+
+// install queues the writes for the CRDs and, if it is missing, for minato's GatewayClass.
 func (i Installer) install(s *store) error {
 	if i.Bundle != nil {
 		if err := i.define(s); err != nil {
@@ -69,12 +77,14 @@ func (i Installer) install(s *store) error {
 	}
 
 	class := defaultClass(d.Spec.storage)
-	class.UID, class.CreationTimestamp, class.Generation = uuid.NewUUID(), metav1.Now(), 1
+	class.UID = uuid.NewUUID()
+	class.CreationTimestamp = metav1.Now()
+	class.Generation = 1
 	return s.put(s.classKey(), class)
 }
 
-// define adds the missing CRDs, and updates minato's own. If the user has a copy of any CRD, define adds none: the
-// user's next bundle could collide with it.
+// installCRDs adds the missing CRDs, and updates the ones that minato manages. If the user manages any of the CRDs, it
+// adds none, because the user's next bundle could conflict with them.
 func (i Installer) define(s *store) error {
 	wanted, err := unpack(i.Bundle)
 	if err != nil {
@@ -105,7 +115,7 @@ func (i Installer) define(s *store) error {
 	return nil
 }
 
-// remove deletes minato's own CRDs, unless an object would be lost with them.
+// uninstall queues the deletion of minato's CRDs and its GatewayClass, unless other objects would be lost with them.
 func (i Installer) remove(ctx context.Context, s *store) error {
 	var deletes []clientv3.Op
 	for plural, d := range s.definitions {
@@ -134,12 +144,12 @@ func (i Installer) remove(ctx context.Context, s *store) error {
 	return nil
 }
 
-// store holds the stored objects of interest, and collects the changes.
+// store holds the Gateway API objects that were read from etcd, and collects the writes for one transaction.
 type store struct {
 	kv          clientv3.KV
 	prefix      string
-	definitions map[string]*definition // of the group, by plural
-	class       *gatewayClass          // the one with minato's name, or nil
+	definitions map[string]*definition // Gateway API CRDs by plural name
+	class       *gatewayClass          // the GatewayClass with minato's default name, or nil
 	writes      []clientv3.Op
 }
 
@@ -151,6 +161,7 @@ func (s *store) objectKey(name string) string { return path.Join(s.prefix, model
 
 func (s *store) classKey() string { return s.objectKey(classes + "/" + model.DefaultGatewayClass) }
 
+// load reads the Gateway API CRDs and minato's GatewayClass.
 func (s *store) read(ctx context.Context) error {
 	keys, err := s.kv.Get(ctx, s.definitionKey("")+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
@@ -159,10 +170,13 @@ func (s *store) read(ctx context.Context) error {
 
 	s.definitions = map[string]*definition{}
 	for _, kv := range keys.Kvs {
-		if plural, group, _ := strings.Cut(path.Base(string(kv.Key)), "."); group == model.GatewayGroup {
-			if s.definitions[plural], err = get[definition](ctx, s.kv, string(kv.Key)); err != nil {
-				return err
-			}
+		plural, group, _ := strings.Cut(path.Base(string(kv.Key)), ".")
+		if group != model.GatewayGroup {
+			continue
+		}
+		s.definitions[plural], err = get[definition](ctx, s.kv, string(kv.Key))
+		if err != nil {
+			return err
 		}
 	}
 
@@ -170,12 +184,13 @@ func (s *store) read(ctx context.Context) error {
 	return err
 }
 
-// get returns nil if the key does not exist.
+// getObject reads and decodes the object at key. It returns nil if the key does not exist.
 func get[T definition | gatewayClass](ctx context.Context, kv clientv3.KV, key string) (*T, error) {
 	found, err := kv.Get(ctx, key)
 	if err != nil || len(found.Kvs) == 0 {
 		return nil, err
 	}
+
 	object := new(T)
 	if err := json.Unmarshal(found.Kvs[0].Value, object); err != nil {
 		return nil, fmt.Errorf("read %s: %w", key, err)
@@ -190,5 +205,10 @@ func (s *store) put(key string, object metav1.Object) error {
 }
 
 func (s *store) allOwn() bool {
-	return !slices.ContainsFunc(slices.Collect(maps.Values(s.definitions)), func(d *definition) bool { return !d.own() })
+	for _, d := range s.definitions {
+		if !d.own() {
+			return false
+		}
+	}
+	return true
 }

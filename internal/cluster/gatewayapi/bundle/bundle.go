@@ -1,4 +1,4 @@
-// Package bundle packs the CRDs of the Gateway API at build time, and embeds them in the program. The repository has no
+// Package bundle packs the CRDs of the Gateway API at build time, and embeds them in the binary. The repository has no
 // copy of them, so they always match the types of the module in go.mod.
 package bundle
 
@@ -28,19 +28,28 @@ func Embedded() []byte {
 	return packed
 }
 
-// ChannelDir returns the folder of a channel's manifests in Go's module cache. The channels are standard and
-// experimental.
+// ChannelDir downloads the Gateway API module, and returns the directory of a release channel's CRDs in Go's module
+// cache. The channel is "standard" or "experimental".
 func ChannelDir(channel string) (string, error) {
-	var out []byte
-	for _, args := range [][]string{{"mod", "download", module}, {"list", "-m", "-f", "{{.Dir}}", module}} {
-		cmd := exec.Command("go", args...)
-		cmd.Stderr = os.Stderr
-		var err error
-		if out, err = cmd.Output(); err != nil {
-			return "", fmt.Errorf("find the module %s: %w", module, err)
-		}
+	if _, err := runGo("mod", "download", module); err != nil {
+		return "", err
+	}
+	out, err := runGo("list", "-m", "-f", "{{.Dir}}", module)
+	if err != nil {
+		return "", err
 	}
 	return filepath.Join(strings.TrimSpace(string(out)), "config", "crd", channel), nil
+}
+
+// runGo runs a go command that locates the Gateway API module, and returns its output.
+func runGo(args ...string) ([]byte, error) {
+	cmd := exec.Command("go", args...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("find the module %s: %w", module, err)
+	}
+	return out, nil
 }
 
 // Pack returns the CRDs in dir as a compressed stream of JSON objects. It leaves out upstream's admission

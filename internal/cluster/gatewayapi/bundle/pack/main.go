@@ -1,5 +1,5 @@
-// Command pack writes the experimental CRDs of the Gateway API to the file that package bundle embeds. Only that
-// channel has the retries of HTTPRoutes.
+// Command pack writes the experimental CRDs of the Gateway API to the file that package bundle embeds. Only the
+// experimental channel supports HTTPRoute retries.
 package main
 
 import (
@@ -27,6 +27,7 @@ func pack(file string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.WriteFile(file+".new", packed, 0o644); err != nil {
 		return err
 	}
