@@ -79,7 +79,7 @@ type Attacher interface {
 
 // Handler serves the plugin's requests. Mount it at "POST /cni" of the control socket. Only root may write to that
 // socket, because a request contains the path of a namespace that is entered as root.
-func Handler(a Attacher, log *slog.Logger) http.Handler {
+func Handler(attacher Attacher, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var req Request
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16)).Decode(&req); err != nil {
@@ -87,7 +87,7 @@ func Handler(a Attacher, log *slog.Logger) http.Handler {
 			return
 		}
 
-		result, err := serve(r.Context(), a, req)
+		result, err := runCommand(r.Context(), attacher, req)
 		if err != nil {
 			log.Warn("setting up or removing the network of a pod failed", "command", req.Command, "pod",
 				req.PodNamespace+"/"+req.PodName, "node", req.Node, "error", err)
@@ -105,16 +105,16 @@ func Handler(a Attacher, log *slog.Logger) http.Handler {
 }
 
 // runCommand executes one CNI command. Only ADD has a result.
-func serve(ctx context.Context, a Attacher, req Request) (*Result, error) {
+func runCommand(ctx context.Context, attacher Attacher, req Request) (*Result, error) {
 	switch req.Command {
 	case "ADD":
-		result, err := a.Attach(ctx, req)
+		result, err := attacher.Attach(ctx, req)
 		if err != nil || req.HostNetwork {
 			return result, err
 		}
-		return result, loopbackUp(req.Netns)
+		return result, setLoopbackUp(req.Netns)
 	case "DEL":
-		return nil, a.Detach(ctx, req)
+		return nil, attacher.Detach(ctx, req)
 	case "CHECK":
 		return nil, nil
 	}
@@ -122,7 +122,7 @@ func serve(ctx context.Context, a Attacher, req Request) (*Result, error) {
 }
 
 // setLoopbackUp brings up lo in the network namespace at path.
-func loopbackUp(path string) error {
+func setLoopbackUp(path string) error {
 	err := netns.FromPath(path).Do(func() error {
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {
@@ -142,7 +142,7 @@ func loopbackUp(path string) error {
 //
 // Afterwards, the sandbox's path leads to the node's own interfaces, so detaching the sandbox must not change them.
 func BindNodeNetns(sandbox, node string) error {
-	have, err := os.Stat(sandbox)
+	sandboxNS, err := os.Stat(sandbox)
 	if err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func BindNodeNetns(sandbox, node string) error {
 	if err != nil {
 		return err
 	}
-	if os.SameFile(have, nodeNS) {
+	if os.SameFile(sandboxNS, nodeNS) {
 		return nil
 	}
 

@@ -52,29 +52,29 @@ func Install(binDir, confDir, network, socket string) error {
 		return err
 	}
 
-	return replace(filepath.Join(confDir, "10-minato.conflist"), func(tmp string) error {
+	return replaceAtomically(filepath.Join(confDir, "10-minato.conflist"), func(tmp string) error {
 		return os.WriteFile(tmp, append(conf, '\n'), 0o644)
 	})
 }
 
 // installPlugin writes the embedded plugin to path, or else links path to the running binary.
 func installPlugin(path string) error {
-	program, err := bin.ReadFile("bin/" + plugin.Name)
+	binary, err := bin.ReadFile("bin/" + plugin.Name)
 	if errors.Is(err, fs.ErrNotExist) {
 		self, err := os.Executable()
 		if err != nil {
 			return err
 		}
-		return replace(path, func(tmp string) error { return os.Symlink(self, tmp) })
+		return replaceAtomically(path, func(tmp string) error { return os.Symlink(self, tmp) })
 	}
 	if err != nil {
 		return err
 	}
-	return replace(path, func(tmp string) error { return os.WriteFile(tmp, program, 0o755) })
+	return replaceAtomically(path, func(tmp string) error { return os.WriteFile(tmp, binary, 0o755) })
 }
 
 // replaceAtomically creates or replaces path by renaming a temporary file in the same directory.
-func replace(path string, write func(tmp string) error) error {
+func replaceAtomically(path string, write func(tmp string) error) error {
 	tmp := path + ".new"
 	if err := os.RemoveAll(tmp); err != nil {
 		return err

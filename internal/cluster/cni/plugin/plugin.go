@@ -53,7 +53,7 @@ type PortMapping struct {
 }
 
 // netConf holds the fields that the plugin reads from the network configuration on stdin.
-type conf struct {
+type netConf struct {
 	Socket        string `json:"socket"`
 	RuntimeConfig struct {
 		Annotations map[string]string `json:"io.kubernetes.cri.pod-annotations"`
@@ -63,8 +63,8 @@ type conf struct {
 
 // Fixed responses for the VERSION command, and for ADD when invoked as the loopback plugin.
 const (
-	version  = `{"cniVersion":"1.0.0","supportedVersions":["0.3.1","0.4.0","1.0.0"]}`
-	loopback = `{"cniVersion":"1.0.0","interfaces":[{"name":"lo","sandbox":%q}],"ips":[{"address":"127.0.0.1/8","interface":0}]}`
+	versionResponse  = `{"cniVersion":"1.0.0","supportedVersions":["0.3.1","0.4.0","1.0.0"]}`
+	loopbackResponse = `{"cniVersion":"1.0.0","interfaces":[{"name":"lo","sandbox":%q}],"ips":[{"address":"127.0.0.1/8","interface":0}]}`
 )
 
 // IsInvocation reports whether arg0 is one of the names under which the binary runs as a CNI plugin.
@@ -76,49 +76,49 @@ func IsInvocation(arg0 string) bool {
 // Main runs one CNI command and returns the exit code. As the CNI specification requires, a failure is reported with a
 // JSON object on stdout and a non-zero exit code.
 func Main(arg0 string, getenv func(string) string, stdin io.Reader, stdout io.Writer) int {
-	answer, err := run(filepath.Base(arg0), getenv, stdin)
+	output, err := runCommand(filepath.Base(arg0), getenv, stdin)
 	if err != nil {
 		// Code 11 means "try again later".
 		json.NewEncoder(stdout).Encode(map[string]any{"cniVersion": "1.0.0", "code": 11, "msg": err.Error()})
 		return 1
 	}
-	fmt.Fprintln(stdout, answer)
+	fmt.Fprintln(stdout, output)
 	return 0
 }
 
 // runCommand executes the CNI command in the environment, and returns the text for stdout.
-func run(base string, getenv func(string) string, stdin io.Reader) (string, error) {
+func runCommand(base string, getenv func(string) string, stdin io.Reader) (string, error) {
 	command := getenv("CNI_COMMAND")
 	if command == "VERSION" {
-		return version, nil
+		return versionResponse, nil
 	}
 
 	if base == LoopbackName {
 		// The daemon brings lo up. DEL must not bring it down, because the namespace may be the node's own (see
 		// cni.BindNodeNetns).
 		if command == "ADD" {
-			return fmt.Sprintf(loopback, getenv("CNI_NETNS")), nil
+			return fmt.Sprintf(loopbackResponse, getenv("CNI_NETNS")), nil
 		}
 		return "", nil
 	}
 
-	var c conf
-	if err := json.NewDecoder(stdin).Decode(&c); err != nil {
+	var conf netConf
+	if err := json.NewDecoder(stdin).Decode(&conf); err != nil {
 		return "", fmt.Errorf("read the network configuration: %w", err)
 	}
 
 	args := parseArgs(getenv("CNI_ARGS"))
-	return ask(c.Socket, Request{
+	return callDaemon(conf.Socket, Request{
 		Command:      command,
 		ContainerID:  getenv("CNI_CONTAINERID"),
 		Netns:        getenv("CNI_NETNS"),
 		IfName:       getenv("CNI_IFNAME"),
-		Node:         c.RuntimeConfig.Annotations[AnnotationNode],
-		HostNetwork:  c.RuntimeConfig.Annotations[AnnotationHostNetwork] == "true",
+		Node:         conf.RuntimeConfig.Annotations[AnnotationNode],
+		HostNetwork:  conf.RuntimeConfig.Annotations[AnnotationHostNetwork] == "true",
 		PodName:      args["K8S_POD_NAME"],
 		PodNamespace: args["K8S_POD_NAMESPACE"],
 		PodUID:       args["K8S_POD_UID"],
-		Ports:        c.RuntimeConfig.Ports,
+		Ports:        conf.RuntimeConfig.Ports,
 	})
 }
 
@@ -137,15 +137,15 @@ func parseArgs(s string) map[string]string {
 // running: pods must be removable without it, and the veth disappears with its namespace.
 //
 // There is no timeout, because containerd kills the plugin when its own caller gives up.
-func ask(socket string, r Request) (string, error) {
-	body, err := json.Marshal(r)
+func callDaemon(socket string, req Request) (string, error) {
+	body, err := json.Marshal(req)
 	if err != nil {
 		return "", err
 	}
 
 	conn, err := net.Dial("unix", socket)
 	if err != nil {
-		if r.Command == "DEL" && (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, os.ErrNotExist)) {
+		if req.Command == "DEL" && (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, os.ErrNotExist)) {
 			return "", nil
 		}
 		return "", fmt.Errorf("ask the minato daemon: %w", err)
@@ -164,15 +164,15 @@ func ask(socket string, r Request) (string, error) {
 		return "", fmt.Errorf("read the daemon's answer: %w", err)
 	}
 
-	head, answer, ok := strings.Cut(string(response), "\r\n\r\n")
+	head, responseBody, ok := strings.Cut(string(response), "\r\n\r\n")
 	if !ok {
 		return "", fmt.Errorf("the minato daemon hung up after %q", response)
 	}
 
-	answer = strings.TrimSpace(answer)
+	responseBody = strings.TrimSpace(responseBody)
 	_, status, _ := strings.Cut(head, " ")
 	if !strings.HasPrefix(status, "200") {
-		return "", fmt.Errorf("minato daemon: %s", answer)
+		return "", fmt.Errorf("minato daemon: %s", responseBody)
 	}
-	return answer, nil
+	return responseBody, nil
 }
