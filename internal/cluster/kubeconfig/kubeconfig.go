@@ -16,36 +16,36 @@ import (
 // get the given name, and the context becomes the current one. If the file already has a context of this name, its
 // namespace is kept. A new file and new directories are owned by uid and gid.
 func Merge(file, name string, source []byte, uid, gid int) error {
-	from, err := clientcmd.Load(source)
+	sourceConfig, err := clientcmd.Load(source)
 	if err != nil {
 		return fmt.Errorf("read the cluster's kubeconfig: %w", err)
 	}
 
-	into, existed, err := load(file)
+	config, existed, err := loadConfig(file)
 	if err != nil {
 		return err
 	}
 
-	context, ok := from.Contexts[from.CurrentContext]
+	context, ok := sourceConfig.Contexts[sourceConfig.CurrentContext]
 	if !ok {
 		return errors.New("the cluster's kubeconfig has no current context")
 	}
 
 	namespace := context.Namespace
-	if old := into.Contexts[name]; old != nil {
+	if old := config.Contexts[name]; old != nil {
 		namespace = old.Namespace
 	}
 
-	into.Clusters[name] = from.Clusters[context.Cluster]
-	into.AuthInfos[name] = from.AuthInfos[context.AuthInfo]
-	into.Contexts[name] = &api.Context{Cluster: name, AuthInfo: name, Namespace: namespace}
-	into.CurrentContext = name
+	config.Clusters[name] = sourceConfig.Clusters[context.Cluster]
+	config.AuthInfos[name] = sourceConfig.AuthInfos[context.AuthInfo]
+	config.Contexts[name] = &api.Context{Cluster: name, AuthInfo: name, Namespace: namespace}
+	config.CurrentContext = name
 
 	var created []string
 	if !existed {
 		created = pathsToCreate(file)
 	}
-	if err := write(file, into); err != nil {
+	if err := writeConfig(file, config); err != nil {
 		return err
 	}
 
@@ -72,7 +72,7 @@ func pathsToCreate(file string) []string {
 // Remove removes the cluster, user and context with the given name from the file, and deletes the file if nothing is
 // left. A missing file or cluster is not an error.
 func Remove(file, name string) error {
-	config, existed, err := load(file)
+	config, existed, err := loadConfig(file)
 	if err != nil || !existed {
 		return err
 	}
@@ -93,11 +93,11 @@ func Remove(file, name string) error {
 		}
 		return nil
 	}
-	return write(file, config)
+	return writeConfig(file, config)
 }
 
 // loadConfig reads a kubeconfig. It returns an empty one if the file does not exist.
-func load(file string) (config *api.Config, existed bool, err error) {
+func loadConfig(file string) (config *api.Config, existed bool, err error) {
 	config, err = clientcmd.LoadFromFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return api.NewConfig(), false, nil
@@ -111,10 +111,10 @@ func load(file string) (config *api.Config, existed bool, err error) {
 
 // writeConfig saves a kubeconfig. The file contains the administrator's key, so it removes all permissions for group
 // and others.
-func write(file string, config *api.Config) error {
+func writeConfig(file string, config *api.Config) error {
 	data, err := clientcmd.Write(*config)
 	if err == nil {
-		err = replace(file, data, 0o700)
+		err = replaceFile(file, data, 0o700)
 	}
 	if err != nil {
 		return fmt.Errorf("write the kubeconfig %s: %w", file, err)

@@ -72,16 +72,16 @@ func TestMergeClosesTheFileToOtherUsers(t *testing.T) {
 func TestMergeAgainKeepsTheCurrentNamespace(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config")
 	merge(t, file)
-	c, _, err := load(file)
+	c, _, err := loadConfig(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.Contexts["minato"].Namespace = "test"
-	if err := write(file, c); err != nil {
+	if err := writeConfig(file, c); err != nil {
 		t.Fatal(err)
 	}
 	merge(t, file)
-	if c, _, err = load(file); err != nil || c.Contexts["minato"].Namespace != "test" {
+	if c, _, err = loadConfig(file); err != nil || c.Contexts["minato"].Namespace != "test" {
 		t.Errorf("namespace %q after merging again (%v), want test", c.Contexts["minato"].Namespace, err)
 	}
 }
@@ -95,7 +95,7 @@ func TestRemoveTakesOutOnlyItsOwn(t *testing.T) {
 	if err := Remove(file, "minato"); err != nil {
 		t.Fatal(err)
 	}
-	c, _, err := load(file)
+	c, _, err := loadConfig(file)
 	if err != nil {
 		t.Fatal(err)
 	}

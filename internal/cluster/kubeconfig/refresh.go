@@ -13,7 +13,7 @@ import (
 // UpdateClientCert replaces the named user's client certificate and key with renewed ones. It does nothing if the file
 // or the user no longer exists, or if the user now has different credentials.
 func UpdateClientCert(file, name string, certPEM, keyPEM []byte) error {
-	config, _, err := load(file)
+	config, _, err := loadConfig(file)
 	if err != nil || config.AuthInfos[name] == nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func UpdateClientCert(file, name string, certPEM, keyPEM []byte) error {
 	user.ClientKeyData = keyPEM
 	data, err := clientcmd.Write(*config)
 	if err == nil {
-		err = replace(file, data, fs.ModePerm)
+		err = replaceFile(file, data, fs.ModePerm)
 	}
 	if err != nil {
 		return fmt.Errorf("write the kubeconfig %s: %w", file, err)

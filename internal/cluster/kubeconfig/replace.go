@@ -12,7 +12,7 @@ import (
 
 // replaceFile replaces the content of a file, atomically where possible, because kubectl may be reading it and the
 // power may fail. It preserves the owner, symbolic links, and the permission bits in permMask.
-func replace(file string, data []byte, keep fs.FileMode) error {
+func replaceFile(file string, data []byte, permMask fs.FileMode) error {
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		info, err = createEmptyFile(file)
@@ -28,10 +28,10 @@ func replace(file string, data []byte, keep fs.FileMode) error {
 		return err
 	}
 
-	mode := info.Mode().Perm() & keep
+	mode := info.Mode().Perm() & permMask
 	stat := info.Sys().(*syscall.Stat_t)
 	if stat.Nlink == 1 {
-		err := rename(file, data, mode, int(stat.Uid), int(stat.Gid))
+		err := writeAndRename(file, data, mode, int(stat.Uid), int(stat.Gid))
 		if !errors.Is(err, syscall.EBUSY) && !errors.Is(err, syscall.EROFS) && !errors.Is(err, fs.ErrPermission) {
 			return err
 		}
@@ -57,7 +57,7 @@ func createEmptyFile(file string) (fs.FileInfo, error) {
 }
 
 // writeAndRename writes data to a temporary file with the given mode and owner, and renames it to file.
-func rename(file string, data []byte, mode fs.FileMode, uid, gid int) error {
+func writeAndRename(file string, data []byte, mode fs.FileMode, uid, gid int) error {
 	f, err := os.CreateTemp(filepath.Dir(file), ".minato-")
 	if err != nil {
 		return err

@@ -36,7 +36,7 @@ func TestMergeNeverTruncatesAndKeepsOwnerAndLink(t *testing.T) {
 	if old, _ := io.ReadAll(reader); string(old) != foreign {
 		t.Error("the file was written in place")
 	}
-	c, _, err := load(file)
+	c, _, err := loadConfig(file)
 	info, statErr := os.Stat(file)
 	must(t, err, statErr)
 	if uid := int(info.Sys().(*syscall.Stat_t).Uid); uid != owner || c.Contexts["minato"] == nil {
@@ -50,7 +50,7 @@ func TestMergeWritesThroughDanglingAndHardLinks(t *testing.T) {
 	must(t, os.Symlink("new", dangling), os.WriteFile(hard, nil, 0o600), os.Link(hard, filepath.Join(dir, "twin")))
 	for link, target := range map[string]string{dangling: "new", hard: "twin"} {
 		merge(t, link)
-		if c, _, err := load(filepath.Join(dir, target)); err != nil || c.Contexts["minato"] == nil {
+		if c, _, err := loadConfig(filepath.Join(dir, target)); err != nil || c.Contexts["minato"] == nil {
 			t.Errorf("%s lacks the cluster (%v)", target, err)
 		}
 	}
@@ -62,7 +62,7 @@ func TestSpecialFileIsNotReplaced(t *testing.T) {
 	reader, err := os.OpenFile(file, os.O_RDWR, 0)
 	must(t, err)
 	defer reader.Close()
-	must(t, write(file, api.NewConfig()))
+	must(t, writeConfig(file, api.NewConfig()))
 	if info, err := os.Stat(file); err != nil || info.Mode().IsRegular() {
 		t.Errorf("the pipe is gone (%v)", err)
 	}
@@ -88,8 +88,9 @@ func TestRefreshChangesOnlyItsOwnCertificate(t *testing.T) {
 		file, c := filepath.Join(t.TempDir(), "config"), api.NewConfig()
 		c.CurrentContext = "work"
 		c.AuthInfos["minato"] = &api.AuthInfo{ClientCertificateData: tt.have.CertPEM, ClientKeyData: tt.have.KeyPEM}
-		must(t, write(file, c), os.Chmod(file, 0o640), UpdateClientCert(file, "minato", renewed.CertPEM, renewed.KeyPEM))
-		c, _, err := load(file)
+		must(t, writeConfig(file, c), os.Chmod(file, 0o640),
+			UpdateClientCert(file, "minato", renewed.CertPEM, renewed.KeyPEM))
+		c, _, err := loadConfig(file)
 		info, statErr := os.Stat(file)
 		must(t, err, statErr)
 		user := c.AuthInfos["minato"]
