@@ -36,9 +36,9 @@ func defaultClass(version string) *gatewayClass {
 // WatchGatewayClassCRD creates minato's GatewayClass whenever a user creates the GatewayClass CRD, until ctx is done. A
 // class that the user deletes is not recreated before the next start. crds must be a synced CRD informer.
 func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api rest.Interface, log *slog.Logger) error {
-	create := func(o any) {
-		crd := o.(*apiextensionsv1.CustomResourceDefinition)
-		if !definesClasses(crd) {
+	create := func(obj any) {
+		crd := obj.(*apiextensionsv1.CustomResourceDefinition)
+		if !isEstablishedClassCRD(crd) {
 			return
 		}
 		if err := createClass(ctx, api, crd); err != nil && ctx.Err() == nil {
@@ -48,15 +48,15 @@ func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api re
 	}
 
 	_, err := crds.AddEventHandler(cache.ResourceEventHandlerDetailedFuncs{
-		AddFunc: func(o any, atStart bool) {
-			if !atStart {
-				create(o)
+		AddFunc: func(obj any, isInInitialList bool) {
+			if !isInInitialList {
+				create(obj)
 			}
 		},
-		UpdateFunc: func(before, o any) {
-			old := before.(*apiextensionsv1.CustomResourceDefinition)
-			if !definesClasses(old) || old.UID != o.(metav1.Object).GetUID() {
-				create(o)
+		UpdateFunc: func(oldObj, obj any) {
+			old := oldObj.(*apiextensionsv1.CustomResourceDefinition)
+			if !isEstablishedClassCRD(old) || old.UID != obj.(metav1.Object).GetUID() {
+				create(obj)
 			}
 		},
 	})
@@ -66,8 +66,8 @@ func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api re
 	return nil
 }
 
-func definesClasses(crd *apiextensionsv1.CustomResourceDefinition) bool {
-	return crd.Name == classes+"."+model.GatewayGroup && apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
+func isEstablishedClassCRD(crd *apiextensionsv1.CustomResourceDefinition) bool {
+	return crd.Name == gatewayClassPlural+"."+model.GatewayGroup && apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
 }
 
 // createClass creates minato's GatewayClass in the CRD's storage version, unless it exists.
@@ -83,7 +83,7 @@ func createClass(ctx context.Context, api rest.Interface, crd *apiextensionsv1.C
 	}
 
 	err = api.Post().
-		AbsPath("/apis", model.GatewayGroup, version, classes).
+		AbsPath("/apis", model.GatewayGroup, version, gatewayClassPlural).
 		SetHeader("Content-Type", "application/json").
 		Param("fieldManager", fieldManager).
 		Timeout(time.Minute).

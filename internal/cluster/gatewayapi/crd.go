@@ -23,24 +23,24 @@ const (
 )
 
 // rawCRD is a CRD whose spec stays in JSON form. The schemas are large, and decoding them would slow every start.
-type definition struct {
+type rawCRD struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
-	Spec              spec                                           `json:"spec"`
+	Spec              rawSpec                                        `json:"spec"`
 	Status            apiextensionsv1.CustomResourceDefinitionStatus `json:"status"`
 }
 
 // rawSpec is the JSON of a CRD's spec, with the few decoded fields that the installer needs.
-type spec struct {
-	raw      json.RawMessage
-	names    apiextensionsv1.CustomResourceDefinitionNames
-	versions []string
-	storage  string // the version in which objects are stored
+type rawSpec struct {
+	raw            json.RawMessage
+	names          apiextensionsv1.CustomResourceDefinitionNames
+	versions       []string
+	storageVersion string // the version in which objects are stored
 }
 
-func (s spec) MarshalJSON() ([]byte, error) { return s.raw, nil }
+func (s rawSpec) MarshalJSON() ([]byte, error) { return s.raw, nil }
 
-func (s *spec) UnmarshalJSON(data []byte) error {
+func (s *rawSpec) UnmarshalJSON(data []byte) error {
 	var fields struct {
 		Names    apiextensionsv1.CustomResourceDefinitionNames `json:"names"`
 		Versions []struct {
@@ -55,32 +55,32 @@ func (s *spec) UnmarshalJSON(data []byte) error {
 	for _, v := range fields.Versions {
 		s.versions = append(s.versions, v.Name)
 		if v.Storage {
-			s.storage = v.Name
+			s.storageVersion = v.Name
 		}
 	}
 	return err
 }
 
 // unpackCRDs decodes the CRDs that bundle.Pack has packed.
-func unpack(packed []byte) (all []*definition, err error) {
+func unpackCRDs(packed []byte) (crds []*rawCRD, err error) {
 	r, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
 		return nil, fmt.Errorf("read the embedded CRDs: %w", err)
 	}
 
-	objects := json.NewDecoder(r)
-	for objects.More() {
-		d := new(definition)
-		if err := objects.Decode(d); err != nil {
+	decoder := json.NewDecoder(r)
+	for decoder.More() {
+		d := new(rawCRD)
+		if err := decoder.Decode(d); err != nil {
 			return nil, fmt.Errorf("read the embedded CRDs: %w", err)
 		}
-		all = append(all, d)
+		crds = append(crds, d)
 	}
-	return all, nil
+	return crds, nil
 }
 
 // isManaged reports whether minato has installed the CRD, and nobody has applied, changed or deleted it since.
-func (d *definition) own() bool {
+func (d *rawCRD) isManaged() bool {
 	if d.Annotations[installedAnnotation] != strconv.FormatInt(d.Generation, 10) || d.DeletionTimestamp != nil {
 		return false
 	}
@@ -88,8 +88,8 @@ func (d *definition) own() bool {
 	return !slices.ContainsFunc(d.ManagedFields, isOtherManager)
 }
 
-// olderThan reports whether the CRD is from an earlier release of the Gateway API.
-func (d *definition) olderThan(release string) bool {
+// isOlderThan reports whether the CRD is from an earlier release of the Gateway API.
+func (d *rawCRD) isOlderThan(release string) bool {
 	have, err := version.ParseSemantic(d.Annotations[consts.BundleVersionAnnotation])
 	if err != nil {
 		return false
@@ -99,14 +99,14 @@ func (d *definition) olderThan(release string) bool {
 }
 
 // canReplace reports whether d defines every version in which objects of old are stored, so that they stay readable.
-func (d *definition) canReplace(old *definition) bool {
+func (d *rawCRD) canReplace(old *rawCRD) bool {
 	return !slices.ContainsFunc(old.Status.StoredVersions,
 		func(v string) bool { return !slices.Contains(d.Spec.versions, v) })
 }
 
 // markEstablished sets the metadata and status that the API server and its controllers would set on a new CRD. old is
 // the CRD that d replaces, or nil.
-func (d *definition) establish(old *definition) {
+func (d *rawCRD) markEstablished(old *rawCRD) {
 	// Backdate the CRD: the API server delays creating objects by 2 s if their CRD was established in the last 2 s.
 	now := metav1.NewTime(time.Now().Add(-2 * time.Second))
 	d.UID = uuid.NewUUID()
@@ -119,8 +119,8 @@ func (d *definition) establish(old *definition) {
 		d.Status.StoredVersions = old.Status.StoredVersions
 	}
 
-	if !slices.Contains(d.Status.StoredVersions, d.Spec.storage) {
-		d.Status.StoredVersions = append(d.Status.StoredVersions, d.Spec.storage)
+	if !slices.Contains(d.Status.StoredVersions, d.Spec.storageVersion) {
+		d.Status.StoredVersions = append(d.Status.StoredVersions, d.Spec.storageVersion)
 	}
 
 	metav1.SetMetaDataAnnotation(&d.ObjectMeta, installedAnnotation, strconv.FormatInt(d.Generation, 10))

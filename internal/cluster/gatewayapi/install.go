@@ -19,7 +19,7 @@ import (
 	"minato/internal/model"
 )
 
-const classes = "gatewayclasses"
+const gatewayClassPlural = "gatewayclasses"
 
 // Installer decides which CRDs a cluster starts with. It never changes a CRD that a user has installed or changed.
 type Installer struct {
@@ -41,13 +41,13 @@ func (i Installer) Seed(ctx context.Context, kv clientv3.KV, prefix string) erro
 }
 
 func (i Installer) updateStore(ctx context.Context, s *store) error {
-	err := s.read(ctx)
+	err := s.load(ctx)
 	if err != nil {
 		return err
 	}
 
 	if i.Disabled {
-		err = i.remove(ctx, s)
+		err = i.uninstall(ctx, s)
 	} else {
 		err = i.install(s)
 	}
@@ -62,53 +62,53 @@ func (i Installer) updateStore(ctx context.Context, s *store) error {
 // install queues the writes for the CRDs and, if it is missing, for minato's GatewayClass.
 func (i Installer) install(s *store) error {
 	if i.Bundle != nil {
-		if err := i.define(s); err != nil {
+		if err := i.installCRDs(s); err != nil {
 			return err
 		}
-	} else if len(s.definitions) == 0 {
+	} else if len(s.crds) == 0 {
 		i.Notify("this minato was built without the CRDs of the Gateway API; use `make build`, or apply them with " +
 			"`kubectl apply --server-side -f https://github.com/kubernetes-sigs/gateway-api/releases/download/" +
 			consts.BundleVersion + "/experimental-install.yaml`")
 	}
 
-	d := s.definitions[classes]
-	if d == nil || d.DeletionTimestamp != nil || s.class != nil {
+	crd := s.crds[gatewayClassPlural]
+	if crd == nil || crd.DeletionTimestamp != nil || s.class != nil {
 		return nil
 	}
 
-	class := defaultClass(d.Spec.storage)
+	class := defaultClass(crd.Spec.storageVersion)
 	class.UID = uuid.NewUUID()
 	class.CreationTimestamp = metav1.Now()
 	class.Generation = 1
-	return s.put(s.classKey(), class)
+	return s.queuePut(s.classKey(), class)
 }
 
 // installCRDs adds the missing CRDs, and updates the ones that minato manages. If the user manages any of the CRDs, it
 // adds none, because the user's next bundle could conflict with them.
-func (i Installer) define(s *store) error {
-	wanted, err := unpack(i.Bundle)
+func (i Installer) installCRDs(s *store) error {
+	wanted, err := unpackCRDs(i.Bundle)
 	if err != nil {
 		return err
 	}
 
-	allOwn := s.allOwn()
-	for _, d := range wanted {
-		old := s.definitions[d.Spec.names.Plural]
+	allManaged := s.allCRDsManaged()
+	for _, crd := range wanted {
+		old := s.crds[crd.Spec.names.Plural]
 		switch {
-		case old == nil && !allOwn:
+		case old == nil && !allManaged:
 			continue
 		case old == nil:
-		case !old.own() || !old.olderThan(d.Annotations[consts.BundleVersionAnnotation]):
+		case !old.isManaged() || !old.isOlderThan(crd.Annotations[consts.BundleVersionAnnotation]):
 			continue
-		case !d.canReplace(old):
+		case !crd.canReplace(old):
 			i.Notify(fmt.Sprintf("the CRD %s is not updated, because the new one lacks a version in its "+
-				"status.storedVersions; migrate its objects, or delete the CRD", d.Name))
+				"status.storedVersions; migrate its objects, or delete the CRD", crd.Name))
 			continue
 		}
 
-		d.establish(old)
-		s.definitions[d.Spec.names.Plural] = d
-		if err := s.put(s.definitionKey(d.Name), d); err != nil {
+		crd.markEstablished(old)
+		s.crds[crd.Spec.names.Plural] = crd
+		if err := s.queuePut(s.crdKey(crd.Name), crd); err != nil {
 			return err
 		}
 	}
@@ -116,10 +116,10 @@ func (i Installer) define(s *store) error {
 }
 
 // uninstall queues the deletion of minato's CRDs and its GatewayClass, unless other objects would be lost with them.
-func (i Installer) remove(ctx context.Context, s *store) error {
+func (i Installer) uninstall(ctx context.Context, s *store) error {
 	var deletes []clientv3.Op
-	for plural, d := range s.definitions {
-		if !d.own() {
+	for plural, crd := range s.crds {
+		if !crd.isManaged() {
 			continue
 		}
 
@@ -127,7 +127,7 @@ func (i Installer) remove(ctx context.Context, s *store) error {
 		if err != nil {
 			return err
 		}
-		if plural == classes && s.class != nil && s.class.Spec == defaultClass("").Spec {
+		if plural == gatewayClassPlural && s.class != nil && s.class.Spec == defaultClass("").Spec {
 			objects.Count--
 			deletes = append(deletes, clientv3.OpDelete(s.classKey()))
 		}
@@ -137,7 +137,7 @@ func (i Installer) remove(ctx context.Context, s *store) error {
 				"see `kubectl get gateway-api -A`")
 			return nil
 		}
-		deletes = append(deletes, clientv3.OpDelete(s.definitionKey(d.Name)))
+		deletes = append(deletes, clientv3.OpDelete(s.crdKey(crd.Name)))
 	}
 
 	s.writes = deletes
@@ -146,67 +146,69 @@ func (i Installer) remove(ctx context.Context, s *store) error {
 
 // store holds the Gateway API objects that were read from etcd, and collects the writes for one transaction.
 type store struct {
-	kv          clientv3.KV
-	prefix      string
-	definitions map[string]*definition // Gateway API CRDs by plural name
-	class       *gatewayClass          // the GatewayClass with minato's default name, or nil
-	writes      []clientv3.Op
+	kv     clientv3.KV
+	prefix string
+	crds   map[string]*rawCRD // Gateway API CRDs by plural name
+	class  *gatewayClass      // the GatewayClass with minato's default name, or nil
+	writes []clientv3.Op
 }
 
-func (s *store) definitionKey(name string) string {
+func (s *store) crdKey(name string) string {
 	return path.Join(s.prefix, "apiextensions.k8s.io/customresourcedefinitions", name)
 }
 
 func (s *store) objectKey(name string) string { return path.Join(s.prefix, model.GatewayGroup, name) }
 
-func (s *store) classKey() string { return s.objectKey(classes + "/" + model.DefaultGatewayClass) }
+func (s *store) classKey() string {
+	return s.objectKey(gatewayClassPlural + "/" + model.DefaultGatewayClass)
+}
 
 // load reads the Gateway API CRDs and minato's GatewayClass.
-func (s *store) read(ctx context.Context) error {
-	keys, err := s.kv.Get(ctx, s.definitionKey("")+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
+func (s *store) load(ctx context.Context) error {
+	keys, err := s.kv.Get(ctx, s.crdKey("")+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return err
 	}
 
-	s.definitions = map[string]*definition{}
+	s.crds = map[string]*rawCRD{}
 	for _, kv := range keys.Kvs {
 		plural, group, _ := strings.Cut(path.Base(string(kv.Key)), ".")
 		if group != model.GatewayGroup {
 			continue
 		}
-		s.definitions[plural], err = get[definition](ctx, s.kv, string(kv.Key))
+		s.crds[plural], err = getObject[rawCRD](ctx, s.kv, string(kv.Key))
 		if err != nil {
 			return err
 		}
 	}
 
-	s.class, err = get[gatewayClass](ctx, s.kv, s.classKey())
+	s.class, err = getObject[gatewayClass](ctx, s.kv, s.classKey())
 	return err
 }
 
 // getObject reads and decodes the object at key. It returns nil if the key does not exist.
-func get[T definition | gatewayClass](ctx context.Context, kv clientv3.KV, key string) (*T, error) {
-	found, err := kv.Get(ctx, key)
-	if err != nil || len(found.Kvs) == 0 {
+func getObject[T rawCRD | gatewayClass](ctx context.Context, kv clientv3.KV, key string) (*T, error) {
+	resp, err := kv.Get(ctx, key)
+	if err != nil || len(resp.Kvs) == 0 {
 		return nil, err
 	}
 
 	object := new(T)
-	if err := json.Unmarshal(found.Kvs[0].Value, object); err != nil {
+	if err := json.Unmarshal(resp.Kvs[0].Value, object); err != nil {
 		return nil, fmt.Errorf("read %s: %w", key, err)
 	}
 	return object, nil
 }
 
-func (s *store) put(key string, object metav1.Object) error {
+func (s *store) queuePut(key string, object metav1.Object) error {
 	data, err := json.Marshal(object)
 	s.writes = append(s.writes, clientv3.OpPut(key, string(data)))
 	return err
 }
 
-func (s *store) allOwn() bool {
-	for _, d := range s.definitions {
-		if !d.own() {
+func (s *store) allCRDsManaged() bool {
+	for _, d := range s.crds {
+		if !d.isManaged() {
 			return false
 		}
 	}
