@@ -27,15 +27,15 @@ func (c Encoding) String() string { return [...]string{"gzip", "br"}[c] }
 
 // limits returns the highest level, and how many encoders may run at once. One for gzip has about 1 MB, and one for
 // brotli up to 3 MB. Higher levels of brotli would need several times as much.
-func (c Encoding) limits() (level int, running int32) {
+func (c Encoding) limits() (maxLevel int, maxEncoders int32) {
 	if c == Brotli {
 		return 6, 16
 	}
 	return gzip.BestCompression, 32
 }
 
-// brotliWindow is the logarithm of how far brotli looks back: 256 KB.
-const brotliWindow = 18
+// brotliWindowBits is the logarithm of how far brotli looks back: 256 KB.
+const brotliWindowBits = 18
 
 type encoder interface {
 	io.WriteCloser
@@ -52,90 +52,90 @@ type EncoderPool [Brotli + 1]struct {
 // Encode returns the compressed form of a stream, which it closes with its own Close. It returns nil if too many
 // encoders run.
 func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) message.Stream {
-	highest, most := c.limits()
-	if e[c].running.Add(1) > most {
+	maxLevel, maxEncoders := c.limits()
+	if e[c].running.Add(1) > maxEncoders {
 		e[c].running.Add(-1)
 		return nil
 	}
 
-	level = min(level, highest)
-	s := &stream{Stream: plain, running: &e[c].running, idle: &e[c].idle[level]}
+	level = min(level, maxLevel)
+	s := &compressedStream{Stream: plain, running: &e[c].running, idle: &e[c].idle[level]}
 	s.encoder, _ = s.idle.Get().(encoder)
 	switch {
 	case s.encoder != nil:
 		s.encoder.Reset(&s.out)
 	case c == Brotli:
-		s.encoder = brotli.NewWriterOptions(&s.out, brotli.WriterOptions{Quality: level, LGWin: brotliWindow})
+		s.encoder = brotli.NewWriterOptions(&s.out, brotli.WriterOptions{Quality: level, LGWin: brotliWindowBits})
 	default:
 		s.encoder, _ = gzip.NewWriterLevel(&s.out, level) // the level is valid
 	}
 	return s
 }
 
-// stream flushes its encoder before it waits for the backend, so that no event is held back.
-type stream struct {
+// compressedStream flushes its encoder before it waits for the backend, so that no event is held back.
+type compressedStream struct {
 	message.Stream
 	encoder encoder // nil after the end
 	running *atomic.Int32
 	idle    *sync.Pool
 
-	out     bytes.Buffer
-	pending bool  // the encoder has bytes that are not in out
-	end     error // follows the bytes in out
+	out        bytes.Buffer
+	needsFlush bool  // the encoder has bytes that are not in out
+	err        error // follows the bytes in out
 }
 
-func (s *stream) Ready() bool {
-	return s.out.Len() > 0 || s.pending || s.end != nil || s.Stream.Ready()
+func (s *compressedStream) Ready() bool {
+	return s.out.Len() > 0 || s.needsFlush || s.err != nil || s.Stream.Ready()
 }
 
-func (s *stream) Read(p []byte) (int, error) {
-	for s.out.Len() == 0 && s.end == nil && len(p) > 0 {
-		s.end = s.encode(p)
-		if s.end != nil {
-			s.release() // a slow client keeps no encoder for the last bytes
+func (s *compressedStream) Read(p []byte) (int, error) {
+	for s.out.Len() == 0 && s.err == nil && len(p) > 0 {
+		s.err = s.encodeNext(p)
+		if s.err != nil {
+			s.releaseEncoder() // a slow client keeps no encoder for the last bytes
 		}
 	}
 	n, _ := s.out.Read(p)
 	if s.out.Len() > 0 {
 		return n, nil
 	}
-	return n, s.end
+	return n, s.err
 }
 
-// encode takes one step. A stream that breaks off gets no end mark, so that the client notices it.
-func (s *stream) encode(scratch []byte) error {
-	if s.pending && !s.Stream.Ready() {
-		s.pending = false
+// encodeNext takes one step. A stream that breaks off gets no end mark, so that the client notices it.
+func (s *compressedStream) encodeNext(scratch []byte) error {
+	if s.needsFlush && !s.Stream.Ready() {
+		s.needsFlush = false
 		return s.encoder.Flush()
 	}
 
-	n, end := s.Stream.Read(scratch)
-	s.pending = s.pending || n > 0
+	n, readErr := s.Stream.Read(scratch)
+	s.needsFlush = s.needsFlush || n > 0
 	if _, err := s.encoder.Write(scratch[:n]); err != nil {
 		return err
 	}
 
-	if end == io.EOF {
+	if readErr == io.EOF {
 		if err := s.encoder.Close(); err != nil {
 			return err
 		}
 	}
-	return end
+	return readErr
 }
 
-// release keeps only an encoder that has finished, because another may have bits of this response left.
-func (s *stream) release() {
+// releaseEncoder keeps only an encoder that has finished, because another may have bits of this response left.
+func (s *compressedStream) releaseEncoder() {
 	if s.encoder == nil {
 		return
 	}
-	if s.end == io.EOF {
+	if s.err == io.EOF {
 		s.idle.Put(s.encoder)
 	}
 	s.encoder = nil
 	s.running.Add(-1)
 }
 
-func (s *stream) Close() error {
-	s.release()
+func (s *compressedStream) Close() error {
+	s.releaseEncoder()
 	return s.Stream.Close()
 }

@@ -22,15 +22,15 @@ const (
 
 // AcceptSSLRequest agrees if a client asks for TLS. It declines GSSAPI, for which a client with a Kerberos ticket asks
 // first. The result has all other bytes again.
-func AcceptSSLRequest(c net.Conn) (_ net.Conn, asked bool, err error) {
-	first := make([]byte, len(sslRequest))
-	if _, err = io.ReadFull(c, first); err == nil && string(first) == gssRequest {
+func AcceptSSLRequest(c net.Conn) (_ net.Conn, wantsTLS bool, err error) {
+	request := make([]byte, len(sslRequest))
+	if _, err = io.ReadFull(c, request); err == nil && string(request) == gssRequest {
 		if _, err = io.WriteString(c, "N"); err == nil {
-			_, err = io.ReadFull(c, first)
+			_, err = io.ReadFull(c, request)
 		}
 	}
-	if err != nil || string(first) != sslRequest {
-		return wire.WithPrefix(c, first), false, err
+	if err != nil || string(request) != sslRequest {
+		return wire.WithPrefix(c, request), false, err
 	}
 	_, err = io.WriteString(c, "S")
 	return c, true, err
@@ -38,12 +38,12 @@ func AcceptSSLRequest(c net.Conn) (_ net.Conn, asked bool, err error) {
 
 // SendSSLRequest asks a server for TLS.
 func SendSSLRequest(c net.Conn) error {
-	answer := make([]byte, 1) // anything after it must go through TLS (CVE-2021-23222)
+	response := make([]byte, 1) // anything after it must go through TLS (CVE-2021-23222)
 	_, err := io.WriteString(c, sslRequest)
 	if err == nil {
-		_, err = io.ReadFull(c, answer)
+		_, err = io.ReadFull(c, response)
 	}
-	if err == nil && answer[0] != 'S' {
+	if err == nil && response[0] != 'S' {
 		err = errors.New("the server declines; set ssl=on")
 	}
 	if err != nil {

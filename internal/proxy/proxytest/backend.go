@@ -21,7 +21,7 @@ func StartScriptedBackend(t *testing.T, scripts ...[]string) (addr string) {
 
 	t.Cleanup(func() { l.Close() })
 	go func() {
-		for _, answers := range scripts {
+		for _, responses := range scripts {
 			c, err := l.Accept()
 			if err != nil {
 				return
@@ -31,13 +31,13 @@ func StartScriptedBackend(t *testing.T, scripts ...[]string) (addr string) {
 			go func() {
 				defer c.Close()
 				r := bufio.NewReader(c)
-				for _, answer := range append(answers, "") { // the last request is read, and not answered
+				for _, response := range append(responses, "") { // the last request is read, and not answered
 					request, err := http.ReadRequest(r)
 					if err != nil {
 						return
 					}
 					_, _ = io.Copy(io.Discard, request.Body)
-					_, _ = io.WriteString(c, answer)
+					_, _ = io.WriteString(c, response)
 				}
 			}()
 		}

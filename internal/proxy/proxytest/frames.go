@@ -29,8 +29,8 @@ func NewFrameClient(w io.Writer, r io.Reader, settings ...http2.Setting) *FrameC
 }
 
 // RequestFields returns the fields of a request for the host x.
-func RequestFields(method, path string, more ...string) []string {
-	return append([]string{":method=" + method, ":scheme=http", ":authority=x", ":path=" + path}, more...)
+func RequestFields(method, path string, extra ...string) []string {
+	return append([]string{":method=" + method, ":scheme=http", ":authority=x", ":path=" + path}, extra...)
 }
 
 // EncodeHeaderBlock compresses fields, each of which is written as name=value.

@@ -21,11 +21,11 @@ const NginxMetricPrefix = "nginx_ingress_controller_"
 // maxLabelSets is how many combinations of labels an Ingress may have. Later ones keep only their status.
 const maxLabelSets = 500
 
-// other stands for the values of a label that are not kept apart.
-const other = "other"
+// otherLabel stands for the values of a label that are not kept apart.
+const otherLabel = "other"
 
-// methods get a label of their own. A client can invent any number of others.
-var methods = strings.Fields("GET POST HEAD PUT DELETE PATCH OPTIONS CONNECT TRACE PROPFIND PROPPATCH MKCOL COPY " +
+// knownMethods get a label of their own. A client can invent any number of others.
+var knownMethods = strings.Fields("GET POST HEAD PUT DELETE PATCH OPTIONS CONNECT TRACE PROPFIND PROPPATCH MKCOL COPY " +
 	"MOVE LOCK UNLOCK REPORT SEARCH MKCALENDAR")
 
 // Sample is a request of a class that was taken over. Its strings need only be valid during Class.Observe.
@@ -40,8 +40,8 @@ type Sample struct {
 	BytesReceived, BytesSent                          int64         // bytes, with the headers
 }
 
-// histograms are those that each combination of labels has. A negative value is not counted.
-var histograms = [...]struct {
+// nginxHistograms are those that each combination of labels has. A negative value is not counted.
+var nginxHistograms = [...]struct {
 	name, help string
 	bounds     func(*model.ControllerMetrics) []float64
 	value      func(*Sample) float64
@@ -62,23 +62,23 @@ var histograms = [...]struct {
 		func(s *Sample) float64 { return float64(s.BytesSent) }},
 }
 
-func timeBounds(o *model.ControllerMetrics) []float64 {
-	return or(o.TimeBuckets, prometheus.DefBuckets)
+func timeBounds(options *model.ControllerMetrics) []float64 {
+	return bucketsOrDefault(options.TimeBuckets, prometheus.DefBuckets)
 }
 
-func lengthBounds(o *model.ControllerMetrics) []float64 {
-	return or(o.LengthBuckets, prometheus.LinearBuckets(10, 10, 10))
+func lengthBounds(options *model.ControllerMetrics) []float64 {
+	return bucketsOrDefault(options.LengthBuckets, prometheus.LinearBuckets(10, 10, 10))
 }
 
-func sizeBounds(o *model.ControllerMetrics) []float64 {
-	return or(o.SizeBuckets, prometheus.ExponentialBuckets(10, 10, 7))
+func sizeBounds(options *model.ControllerMetrics) []float64 {
+	return bucketsOrDefault(options.SizeBuckets, prometheus.ExponentialBuckets(10, 10, 7))
 }
 
-func or(given, otherwise []float64) []float64 {
-	if len(given) > 0 {
-		return given
+func bucketsOrDefault(configured, defaults []float64) []float64 {
+	if len(configured) > 0 {
+		return configured
 	}
-	return otherwise
+	return defaults
 }
 
 // ClassRegistry has the metrics of the classes that ask for the names of ingress-nginx.
@@ -88,17 +88,17 @@ type ClassRegistry struct {
 }
 
 // Get returns the metrics of a class. Their options come from flags, so they never change.
-func (all *ClassRegistry) Get(of *model.ProxyConfig) *ClassMetrics {
-	c, known := all.byName.Load(of.Class)
+func (r *ClassRegistry) Get(cfg *model.ProxyConfig) *ClassMetrics {
+	c, known := r.byName.Load(cfg.Class)
 	if !known {
-		c, _ = all.byName.LoadOrStore(of.Class, newClass(of.Flags.Metrics, all.exists))
+		c, _ = r.byName.LoadOrStore(cfg.Class, newClassMetrics(cfg.Flags.Metrics, r.exists))
 	}
 	return c.(*ClassMetrics)
 }
 
-func (all *ClassRegistry) forget(name model.IngressName) {
-	for _, c := range all.byName.Range {
-		c.(*ClassMetrics).forget(name)
+func (r *ClassRegistry) forgetIngress(name model.IngressName) {
+	for _, c := range r.byName.Range {
+		c.(*ClassMetrics).forgetIngress(name)
 	}
 }
 
@@ -107,20 +107,20 @@ type ClassMetrics struct {
 	Accepted, Closed atomic.Uint64 // connections
 	Requests         atomic.Uint64 // also for hosts that have no series
 
-	options    model.ControllerMetrics
-	exists     func(model.ObjectRef) bool
-	requests   *prometheus.Desc // nil if it is excluded, like each of histograms
-	histograms [len(histograms)]*prometheus.Desc
-	bounds     [len(histograms)][]float64
+	options        model.ControllerMetrics
+	exists         func(model.ObjectRef) bool
+	requestsDesc   *prometheus.Desc // nil if it is excluded, like each of histograms
+	histogramDescs [len(nginxHistograms)]*prometheus.Desc
+	bounds         [len(nginxHistograms)][]float64
 
 	mu        sync.RWMutex
-	ingresses map[model.IngressName]*labelSets
+	ingresses map[model.IngressName]*ingressSeries
 }
 
-// labelSets has the series of one Ingress.
-type labelSets struct {
-	mu  sync.Mutex
-	all map[labelSet]*counts
+// ingressSeries has the series of one Ingress.
+type ingressSeries struct {
+	mu       sync.Mutex
+	byLabels map[labelSet]*requestCounts
 }
 
 type labelSet struct {
@@ -128,14 +128,14 @@ type labelSet struct {
 	method, host, path, service, canary string
 }
 
-type counts struct {
+type requestCounts struct {
 	requests uint64
-	sums     [len(histograms)]float64
-	buckets  [len(histograms)][]uint64 // the last one is above all bounds
+	sums     [len(nginxHistograms)]float64
+	buckets  [len(nginxHistograms)][]uint64 // the last one is above all bounds
 }
 
-func newClass(options model.ControllerMetrics, exists func(model.ObjectRef) bool) *ClassMetrics {
-	c := &ClassMetrics{options: options, exists: exists, ingresses: map[model.IngressName]*labelSets{}}
+func newClassMetrics(options model.ControllerMetrics, exists func(model.ObjectRef) bool) *ClassMetrics {
+	c := &ClassMetrics{options: options, exists: exists, ingresses: map[model.IngressName]*ingressSeries{}}
 	labels := []string{"namespace", "ingress", "status", "method", "path", "service", "canary"}
 	if !options.NoHosts {
 		labels = append(labels, "host")
@@ -148,10 +148,10 @@ func newClass(options model.ControllerMetrics, exists func(model.ObjectRef) bool
 		return prometheus.NewDesc(NginxMetricPrefix+name, help, labels, nil)
 	}
 
-	c.requests = describe("requests", "Requests that have ended.")
-	for n, h := range histograms {
-		c.histograms[n] = describe(h.name, h.help)
-		if c.histograms[n] != nil {
+	c.requestsDesc = describe("requests", "Requests that have ended.")
+	for n, h := range nginxHistograms {
+		c.histogramDescs[n] = describe(h.name, h.help)
+		if c.histogramDescs[n] != nil {
 			c.bounds[n] = h.bounds(&options)
 		}
 	}
@@ -161,7 +161,7 @@ func newClass(options model.ControllerMetrics, exists func(model.ObjectRef) bool
 // Observe counts a request that has ended.
 func (c *ClassMetrics) Observe(s *Sample) {
 	c.Requests.Add(1)
-	key := labelSet{min(s.Status, otherCodes), s.Method, s.Host, s.Path, s.Service, s.Canary}
+	key := labelSet{min(s.Status, otherStatusCode), s.Method, s.Host, s.Path, s.Service, s.Canary}
 	if c.options.NoHosts {
 		key.host = ""
 	} else if !s.DefinedHost && !c.options.UndefinedHosts {
@@ -171,68 +171,68 @@ func (c *ClassMetrics) Observe(s *Sample) {
 	if c.options.StatusClasses {
 		key.status -= key.status % 100
 	}
-	if !slices.Contains(methods, key.method) {
-		key.method = other
+	if !slices.Contains(knownMethods, key.method) {
+		key.method = otherLabel
 	}
 
-	sets := c.setsOf(s.Source)
-	sets.mu.Lock()
-	defer sets.mu.Unlock()
+	ingress := c.seriesForIngress(s.Source)
+	ingress.mu.Lock()
+	defer ingress.mu.Unlock()
 
-	to := c.countsOf(sets, key)
-	to.requests++
-	for n := range histograms {
-		if value := histograms[n].value(s); value >= 0 {
+	counts := c.countsForLabels(ingress, key)
+	counts.requests++
+	for n := range nginxHistograms {
+		if value := nginxHistograms[n].value(s); value >= 0 {
 			bucket, _ := slices.BinarySearch(c.bounds[n], value)
-			to.buckets[n][bucket]++
-			to.sums[n] += value
+			counts.buckets[n][bucket]++
+			counts.sums[n] += value
 		}
 	}
 }
 
-func (c *ClassMetrics) setsOf(source model.ObjectRef) *labelSets {
+func (c *ClassMetrics) seriesForIngress(source model.ObjectRef) *ingressSeries {
 	c.mu.RLock()
-	sets := c.ingresses[source.ObjectName]
+	ingress := c.ingresses[source.ObjectName]
 	c.mu.RUnlock()
-	if sets != nil {
-		return sets
+	if ingress != nil {
+		return ingress
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	sets = c.ingresses[source.ObjectName]
-	if sets == nil {
-		sets = &labelSets{all: map[labelSet]*counts{}}
+	ingress = c.ingresses[source.ObjectName]
+	if ingress == nil {
+		ingress = &ingressSeries{byLabels: map[labelSet]*requestCounts{}}
 		if source.Name == "" || c.exists(source) { // a request can outlive its source
-			c.ingresses[source.ObjectName] = sets
+			c.ingresses[source.ObjectName] = ingress
 		}
 	}
-	return sets
+	return ingress
 }
 
-// countsOf needs the mutex of sets.
-func (c *ClassMetrics) countsOf(sets *labelSets, key labelSet) *counts {
-	const longestHost = 253
-	found := sets.all[key]
-	if found == nil && (len(sets.all) >= maxLabelSets || len(key.host) > longestHost) {
-		key = labelSet{key.status, other, other, other, other, ""}
-		found = sets.all[key]
+// countsForLabels needs the mutex of sets.
+func (c *ClassMetrics) countsForLabels(ingress *ingressSeries, key labelSet) *requestCounts {
+	const maxHostLength = 253
+	counts := ingress.byLabels[key]
+	if counts == nil && (len(ingress.byLabels) >= maxLabelSets || len(key.host) > maxHostLength) {
+		key = labelSet{key.status, otherLabel, otherLabel, otherLabel, otherLabel, ""}
+		counts = ingress.byLabels[key]
 	}
 
-	if found == nil {
-		found = new(counts)
-		for n := range found.buckets {
-			found.buckets[n] = make([]uint64, len(c.bounds[n])+1)
+	if counts == nil {
+		counts = new(requestCounts)
+		for n := range counts.buckets {
+			counts.buckets[n] = make([]uint64, len(c.bounds[n])+1)
 		}
 		key.method = strings.Clone(key.method)
 		key.host = strings.Clone(key.host)
-		sets.all[key] = found
+		ingress.byLabels[key] = counts
 	}
-	return found
+	return counts
 }
 
-func (c *ClassMetrics) forget(name model.IngressName) {
+func (c *ClassMetrics) forgetIngress(name model.IngressName) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.ingresses, name)
@@ -241,33 +241,33 @@ func (c *ClassMetrics) forget(name model.IngressName) {
 // Collect sends the series of requests. It holds no lock while it sends.
 func (c *ClassMetrics) Collect(out chan<- prometheus.Metric) {
 	c.mu.RLock()
-	all := maps.Clone(c.ingresses)
+	ingresses := maps.Clone(c.ingresses)
 	c.mu.RUnlock()
-	for name, sets := range all {
-		for key, counted := range sets.clone() {
-			c.collect(out, name, key, &counted)
+	for name, ingress := range ingresses {
+		for key, counts := range ingress.snapshot() {
+			c.collectLabelSet(out, name, key, &counts)
 		}
 	}
 }
 
-func (sets *labelSets) clone() map[labelSet]counts {
-	sets.mu.Lock()
-	defer sets.mu.Unlock()
-	all := make(map[labelSet]counts, len(sets.all))
-	for key, original := range sets.all {
+func (s *ingressSeries) snapshot() map[labelSet]requestCounts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	result := make(map[labelSet]requestCounts, len(s.byLabels))
+	for key, original := range s.byLabels {
 		copied := *original
 		for n := range copied.buckets {
 			copied.buckets[n] = slices.Clone(copied.buckets[n])
 		}
-		all[key] = copied
+		result[key] = copied
 	}
-	return all
+	return result
 }
 
-func (c *ClassMetrics) collect(out chan<- prometheus.Metric, name model.IngressName, key labelSet, counted *counts) {
+func (c *ClassMetrics) collectLabelSet(out chan<- prometheus.Metric, name model.IngressName, key labelSet, counts *requestCounts) {
 	status := strconv.Itoa(key.status)
-	if key.status == otherCodes {
-		status = other
+	if key.status == otherStatusCode {
+		status = otherLabel
 	} else if c.options.StatusClasses {
 		status = status[:1] + "xx"
 	}
@@ -276,21 +276,21 @@ func (c *ClassMetrics) collect(out chan<- prometheus.Metric, name model.IngressN
 	if !c.options.NoHosts {
 		labels = append(labels, strings.ToValidUTF8(cmp.Or(key.host, "_"), "?"))
 	}
-	if c.requests != nil {
-		out <- prometheus.MustNewConstMetric(c.requests, prometheus.CounterValue, float64(counted.requests), labels...)
+	if c.requestsDesc != nil {
+		out <- prometheus.MustNewConstMetric(c.requestsDesc, prometheus.CounterValue, float64(counts.requests), labels...)
 	}
 
-	for n, desc := range c.histograms {
+	for n, desc := range c.histogramDescs {
 		var total uint64
 		buckets := map[float64]uint64{}
-		for i, count := range counted.buckets[n] {
+		for i, count := range counts.buckets[n] {
 			total += count
 			if i < len(c.bounds[n]) {
 				buckets[c.bounds[n][i]] = total
 			}
 		}
 		if desc != nil && total > 0 {
-			out <- prometheus.MustNewConstHistogram(desc, total, counted.sums[n], buckets, labels...)
+			out <- prometheus.MustNewConstHistogram(desc, total, counts.sums[n], buckets, labels...)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestClientsCannotAddSeriesWithoutEnd(t *testing.T) {
-	c := newClass(model.ControllerMetrics{UndefinedHosts: true}, nil)
+	c := newClassMetrics(model.ControllerMetrics{UndefinedHosts: true}, nil)
 	for n := range 3 * maxLabelSets {
 		c.Observe(&Sample{Status: 404, Method: fmt.Sprint("M", n), Host: fmt.Sprint(n, ".test")})
 	}

@@ -8,18 +8,18 @@ import (
 	"minato/internal/model"
 )
 
-var lines = sync.Pool{New: func() any { return new([1024]byte) }}
+var lineBufferPool = sync.Pool{New: func() any { return new([1024]byte) }}
 
 // WriteFormat writes a line in the format of a class. value says whether a variable is set, which it may be although it
 // is empty.
-func (l AccessLogger) WriteFormat(log *model.AccessLog, value func(name string) (text string, set bool)) {
-	buffer := lines.Get().(*[1024]byte)
-	defer lines.Put(buffer)
+func (l AccessLogger) WriteFormat(log *model.AccessLog, lookup func(name string) (text string, set bool)) {
+	buffer := lineBufferPool.Get().(*[1024]byte)
+	defer lineBufferPool.Put(buffer)
 	line := buffer[:0]
 	for _, part := range log.Format {
 		if part.Variable == "" {
 			line = append(line, part.Literal...)
-		} else if text, set := value(part.Variable); set {
+		} else if text, set := lookup(part.Variable); set {
 			line = appendEscaped(line, text, log.Escape)
 		} else if log.Escape == model.EscapeHex {
 			line = append(line, '-')
@@ -29,13 +29,13 @@ func (l AccessLogger) WriteFormat(log *model.AccessLog, value func(name string) 
 }
 
 // appendEscaped escapes as nginx does. Unlike there, a client cannot end the line even with EscapeNone.
-func appendEscaped(b []byte, text string, how model.LogEscape) []byte {
+func appendEscaped(b []byte, text string, mode model.LogEscape) []byte {
 	for i := range len(text) {
 		switch c := text[i]; {
-		case c >= ' ' && c < 0x7f && c != '"' && c != '\\', how == model.EscapeJSON && c >= 0x7f,
-			how == model.EscapeNone && c != '\n' && c != '\r':
+		case c >= ' ' && c < 0x7f && c != '"' && c != '\\', mode == model.EscapeJSON && c >= 0x7f,
+			mode == model.EscapeNone && c != '\n' && c != '\r':
 			b = append(b, c)
-		case how != model.EscapeJSON:
+		case mode != model.EscapeJSON:
 			b = fmt.Appendf(b, `\x%02X`, c)
 		default:
 			if n := strings.IndexByte("\"\\\n\r\t\b\f", c); n >= 0 {

@@ -87,14 +87,14 @@ func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Re
 		line.Backend = r.Backend.String()
 	}
 
-	text := line.json
+	format := line.formatJSON
 	if l.Format == route.LogCombined {
-		text = line.combined
+		format = line.formatCombined
 	}
-	_, _ = l.Writer.Write(text()) // a full disk must not stop requests
+	_, _ = l.Writer.Write(format()) // a full disk must not stop requests
 }
 
-func (l logLine) json() []byte {
+func (l logLine) formatJSON() []byte {
 	var b bytes.Buffer
 	encoder := json.NewEncoder(&b)
 	encoder.SetEscapeHTML(false) // so that & in a query stays readable
@@ -104,15 +104,15 @@ func (l logLine) json() []byte {
 	return b.Bytes()
 }
 
-// combined is the format of that name in Apache and nginx.
-func (l logLine) combined() []byte {
-	return fmt.Appendf(nil, "%s - %s [%s] \"%s %s %s\" %d %d \"%s\" \"%s\"\n", l.Client, escaped(l.User),
-		l.Time.Format("02/Jan/2006:15:04:05 -0700"), escaped(l.Method), escaped(l.URI), l.Protocol, l.Status, l.Sent,
-		escaped(l.Referer), escaped(l.UserAgent))
+// formatCombined is the format of that name in Apache and nginx.
+func (l logLine) formatCombined() []byte {
+	return fmt.Appendf(nil, "%s - %s [%s] \"%s %s %s\" %d %d \"%s\" \"%s\"\n", l.Client, escapeField(l.User),
+		l.Time.Format("02/Jan/2006:15:04:05 -0700"), escapeField(l.Method), escapeField(l.URI), l.Protocol, l.Status, l.Sent,
+		escapeField(l.Referer), escapeField(l.UserAgent))
 }
 
-// escaped writes what could be taken for the end of a field or of a line as nginx does; "-" stands for nothing.
-func escaped(s string) string {
+// escapeField writes what could be taken for the end of a field or of a line as nginx does; "-" stands for nothing.
+func escapeField(s string) string {
 	if s == "" {
 		return "-"
 	}

@@ -58,8 +58,8 @@ func TestABodyHasAllThatWasRead(t *testing.T) {
 			if err := b.Fill(iotest.HalfReader(rest)); errors.Is(err, ErrFull) != c.full || err != nil && !c.full {
 				t.Fatalf("Fill: %v", err)
 			}
-			if names, _ := os.ReadDir(folder); len(names) > 0 || b.filed > 0 != c.filed {
-				t.Errorf("%d bytes are in a file, and the folder has %v", b.filed, names)
+			if names, _ := os.ReadDir(folder); len(names) > 0 || b.fileBytes > 0 != c.filed {
+				t.Errorf("%d bytes are in a file, and the folder has %v", b.fileBytes, names)
 			}
 			content := b.Content()
 			want = want[:len(want)-rest.Len()]
@@ -74,8 +74,9 @@ func TestABodyHasAllThatWasRead(t *testing.T) {
 			}
 			b.Close()
 			b.Close()
-			if s.memory.free != s.limits.Memory || s.disk.free != s.limits.Disk || len(s.memory.held)+len(s.disk.held) > 0 {
-				t.Errorf("after Close, the memory has %v and the disk %v", s.memory.held, s.disk.held)
+			if s.memory.free != s.limits.Memory || s.disk.free != s.limits.Disk ||
+				len(s.memory.heldByClient)+len(s.disk.heldByClient) > 0 {
+				t.Errorf("after Close, the memory has %v and the disk %v", s.memory.heldByClient, s.disk.heldByClient)
 			}
 			if content.Stream != nil {
 				if n, err := content.Open().Read(make([]byte, 1)); n > 0 || !errors.Is(err, os.ErrClosed) {

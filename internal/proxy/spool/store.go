@@ -25,26 +25,26 @@ type Limits struct {
 
 // Store has the room for the bodies of a process.
 type Store struct {
-	folder              string
+	dir                 string
 	limits              Limits
 	memory, disk, files budget
 
-	log      *slog.Logger
-	noFolder sync.Once
-	noRoom   rate.Sometimes
+	log        *slog.Logger
+	warnNoFile sync.Once
+	warnFull   rate.Sometimes
 }
 
 // New returns a Store with files in a folder. The folder need not be usable.
-func New(folder string, l Limits, log *slog.Logger) *Store {
-	l = Limits{cmp.Or(l.Memory, 32<<20), cmp.Or(l.Disk, 1<<30), cmp.Or(l.MinFreeDisk, 512<<20), cmp.Or(l.Files, 1024)}
+func New(dir string, limits Limits, log *slog.Logger) *Store {
+	limits = Limits{cmp.Or(limits.Memory, 32<<20), cmp.Or(limits.Disk, 1<<30), cmp.Or(limits.MinFreeDisk, 512<<20), cmp.Or(limits.Files, 1024)}
 	return &Store{
-		folder: folder,
-		limits: l,
-		memory: budget{free: l.Memory},
-		disk:   budget{free: l.Disk},
-		log:    log,
-		files:  budget{free: int64(l.Files)},
-		noRoom: rate.Sometimes{Interval: time.Hour},
+		dir:      dir,
+		limits:   limits,
+		memory:   budget{free: limits.Memory},
+		disk:     budget{free: limits.Disk},
+		log:      log,
+		files:    budget{free: int64(limits.Files)},
+		warnFull: rate.Sometimes{Interval: time.Hour},
 	}
 }
 
@@ -53,9 +53,9 @@ func (s *Store) Fits(length int64) bool { return length <= s.limits.Disk/2 }
 
 // createFile returns a file without a name, so that it ends with the process at the latest; nil if there is none.
 func (s *Store) createFile() *os.File {
-	f, err := os.OpenFile(s.folder, os.O_RDWR|os.O_EXCL|unix.O_TMPFILE, 0o600)
+	f, err := os.OpenFile(s.dir, os.O_RDWR|os.O_EXCL|unix.O_TMPFILE, 0o600)
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		if f, err = os.CreateTemp(s.folder, "body"); err == nil {
+		if f, err = os.CreateTemp(s.dir, "body"); err == nil {
 			if err = os.Remove(f.Name()); err != nil {
 				f.Close()
 			}
@@ -63,58 +63,58 @@ func (s *Store) createFile() *os.File {
 	}
 
 	if err != nil {
-		s.noFolder.Do(func() {
+		s.warnNoFile.Do(func() {
 			s.log.Warn("ingress: cannot create files for request bodies, so bodies above 1 MB are streamed; "+
-				"make the folder writable", "folder", s.folder, "error", err)
+				"make the folder writable", "folder", s.dir, "error", err)
 		})
 		return nil
 	}
 	return f
 }
 
-// spares reports whether the file system of a file has more space than it must keep.
-func (s *Store) spares(f *os.File) bool {
+// hasFreeSpace reports whether the file system of a file has more space than it must keep.
+func (s *Store) hasFreeSpace(f *os.File) bool {
 	var fs unix.Statfs_t
 	return unix.Fstatfs(int(f.Fd()), &fs) == nil && int64(fs.Bavail)*int64(fs.Bsize) > s.limits.MinFreeDisk
 }
 
 func (s *Store) reportFull() {
-	s.noRoom.Do(func() {
-		s.log.Warn("ingress: no room to buffer a request body, so it is streamed", "folder", s.folder)
+	s.warnFull.Do(func() {
+		s.log.Warn("ingress: no room to buffer a request body, so it is streamed", "folder", s.dir)
 	})
 }
 
 // budget shares bytes or files among clients. A client gets more only while it would hold no more than stays free.
 // So it gets half at most, and however long it keeps that, there is room for the next one.
 type budget struct {
-	mu   sync.Mutex
-	free int64
-	held map[netip.Addr]int64
+	mu           sync.Mutex
+	free         int64
+	heldByClient map[netip.Addr]int64
 }
 
-func (b *budget) take(client netip.Addr, n int64) bool {
+func (b *budget) acquire(client netip.Addr, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.held[client]+n > b.free-n {
+	if b.heldByClient[client]+n > b.free-n {
 		return false
 	}
-	if b.held == nil {
-		b.held = map[netip.Addr]int64{}
+	if b.heldByClient == nil {
+		b.heldByClient = map[netip.Addr]int64{}
 	}
-	b.held[client] += n
+	b.heldByClient[client] += n
 	b.free -= n
 	return true
 }
 
-func (b *budget) give(client netip.Addr, n int64) {
+func (b *budget) release(client netip.Addr, n int64) {
 	if n == 0 {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.free += n
-	b.held[client] -= n
-	if b.held[client] == 0 {
-		delete(b.held, client)
+	b.heldByClient[client] -= n
+	if b.heldByClient[client] == 0 {
+		delete(b.heldByClient, client)
 	}
 }

@@ -52,12 +52,12 @@ type Config struct {
 
 // Server serves the streams of all classes. Make it with New, and call Run once.
 type Server struct {
-	cfg      Config
-	life     context.Context // of connections and sessions
-	end      context.CancelFunc
-	serving  sync.WaitGroup
-	sessions sessions
-	failed   wake.Signal // a port could not be opened
+	cfg          Config
+	ctx          context.Context // of connections and sessions
+	cancel       context.CancelFunc
+	wg           sync.WaitGroup
+	sessions     sessionTable
+	listenFailed wake.Signal // a port could not be opened
 
 	mu      sync.Mutex // guards all below
 	streams []*route.Stream
@@ -73,16 +73,16 @@ type portKey struct {
 
 type port struct {
 	portKey
-	stream  atomic.Pointer[route.Stream]
-	turn    atomic.Uint32 // of the round robin
-	sockets []io.Closer   // nil while it has a problem
-	problem string
+	stream     atomic.Pointer[route.Stream]
+	roundRobin atomic.Uint32 // of the round robin
+	sockets    []io.Closer   // nil while it has a problem
+	problem    string
 }
 
 // New returns a Server without ports.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, failed: wake.New(), sessions: sessions{limit: min(maxSessions, cfg.Budget.SpareFiles)}}
-	s.life, s.end = context.WithCancel(context.Background())
+	s := &Server{cfg: cfg, listenFailed: wake.New(), sessions: sessionTable{maxCount: min(maxSessions, cfg.Budget.SpareFiles)}}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
@@ -108,9 +108,9 @@ func (s *Server) Apply(plan *route.Plan) {
 		next[key] = p
 	}
 
-	for _, gone := range s.ports {
-		gone.close()
-		if gone.problem != "" {
+	for _, removed := range s.ports {
+		removed.close()
+		if removed.problem != "" {
 			s.cfg.OnChange()
 		}
 	}
@@ -135,10 +135,10 @@ func (s *Server) openPorts() {
 
 	for _, p := range closed {
 		problem := ""
-		if err := s.open(p); err != nil {
+		if err := s.openPort(p); err != nil {
 			p.close()
 			problem = fmt.Sprintf("port %s of class %s is not served: %v", p.name, p.class, err)
-			s.failed.Notify()
+			s.listenFailed.Notify()
 		}
 
 		if problem == p.problem {
@@ -153,19 +153,19 @@ func (s *Server) openPorts() {
 	}
 }
 
-func (s *Server) open(p *port) error {
+func (s *Server) openPort(p *port) error {
 	if p.target == 0 {
 		return errors.New("the nodes have no ports left for this class; give it Ingress pods")
 	}
 
 	for _, a := range s.cfg.Addrs {
-		at := netip.AddrPortFrom(a, p.target).String()
-		name := fmt.Sprintf("ingress/%s/%s/%s/%s", s.cfg.Netns, p.class, p.name, at)
+		addr := netip.AddrPortFrom(a, p.target).String()
+		name := fmt.Sprintf("ingress/%s/%s/%s/%s", s.cfg.Netns, p.class, p.name, addr)
 		listen := s.listenTCP
 		if p.stream.Load().Protocol == model.UDP {
 			listen = s.listenUDP
 		}
-		socket, err := listen(p, name, at)
+		socket, err := listen(p, name, addr)
 		if err != nil {
 			return err
 		}
@@ -182,28 +182,28 @@ func (p *port) close() {
 }
 
 // Problems says why ports are not served.
-func (s *Server) Problems() (all []string) {
+func (s *Server) Problems() (problems []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.ports {
 		if p.problem != "" {
-			all = append(all, p.problem)
+			problems = append(problems, p.problem)
 		}
 	}
-	slices.Sort(all)
-	return all
+	slices.Sort(problems)
+	return problems
 }
 
-// relisten is how often a port that could not be opened is tried again.
-const relisten = 2 * time.Second
+// listenRetryInterval is how often a port that could not be opened is tried again.
+const listenRetryInterval = 2 * time.Second
 
 // Run serves until ctx ends. Then open connections have the time that grace returns. Nothing is left when it returns.
 func (s *Server) Run(ctx context.Context, grace func() time.Duration) {
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case <-s.failed:
-			if wake.Sleep(ctx, relisten) == nil {
+		case <-s.listenFailed:
+			if wake.Sleep(ctx, listenRetryInterval) == nil {
 				s.mu.Lock()
 				s.openPorts()
 				s.mu.Unlock()
@@ -216,7 +216,7 @@ func (s *Server) Run(ctx context.Context, grace func() time.Duration) {
 	for _, p := range s.ports {
 		for _, socket := range p.sockets {
 			if udp, ok := socket.(*udpSocket); ok {
-				s.serving.Go(udp.drain)
+				s.wg.Go(udp.drain)
 			} else {
 				socket.Close()
 			}
@@ -224,41 +224,41 @@ func (s *Server) Run(ctx context.Context, grace func() time.Duration) {
 	}
 
 	s.mu.Unlock()
-	defer s.end()
-	defer time.AfterFunc(grace(), s.end).Stop()
+	defer s.cancel()
+	defer time.AfterFunc(grace(), s.cancel).Stop()
 
-	s.serving.Wait()
+	s.wg.Wait()
 }
 
 var errNoBackend = errors.New("no backend is ready")
 
-// backends returns the addresses behind a stream.
-func (s *Server) backends(stream *route.Stream) (all []netip.AddrPort, err error) {
+// backendAddrs returns the addresses behind a stream.
+func (s *Server) backendAddrs(stream *route.Stream) (addrs []netip.AddrPort, err error) {
 	if e := stream.Pool.External; e != (route.ExternalAddr{}) {
-		return s.cfg.ResolveExternalName(s.life, e, stream.Protocol)
+		return s.cfg.ResolveExternalName(s.ctx, e, stream.Protocol)
 	}
 	for _, b := range stream.Pool.Backends {
-		all = append(all, b.Addr)
+		addrs = append(addrs, b.Addr)
 	}
-	return all, nil
+	return addrs, nil
 }
 
-// connect tries the backends in turn, as far as the settings of the class allow.
-func (s *Server) connect(p *port, stream *route.Stream) (net.Conn, error) {
-	all, err := s.backends(stream)
+// dialBackend tries the backends in turn, as far as the settings of the class allow.
+func (s *Server) dialBackend(p *port, stream *route.Stream) (net.Conn, error) {
+	addrs, err := s.backendAddrs(stream)
 	if err != nil {
 		return nil, err
 	}
 
-	settings, began, first := &stream.Class.StreamSettings, time.Now(), p.turn.Add(1)
+	settings, began, first := &stream.Class.StreamSettings, time.Now(), p.roundRobin.Add(1)
 	err = errNoBackend
-	for n := range all {
+	for n := range addrs {
 		if n > 0 && (n == settings.MaxAttempts || (settings.RetryTimeout > 0 && time.Since(began) >= settings.RetryTimeout)) {
 			break
 		}
 		var c net.Conn
-		ctx, cancel := context.WithTimeout(s.life, s.cfg.ConnectTimeout)
-		to := model.BackendKey{Backend: all[(first+uint32(n))%uint32(len(all))], Protocol: stream.Protocol}
+		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ConnectTimeout)
+		to := model.BackendKey{Backend: addrs[(first+uint32(n))%uint32(len(addrs))], Protocol: stream.Protocol}
 		c, err = s.cfg.Dial(ctx, stream.Service, to)
 		cancel()
 		if err == nil {
@@ -268,10 +268,10 @@ func (s *Server) connect(p *port, stream *route.Stream) (net.Conn, error) {
 	return nil, err
 }
 
-func (s *Server) debug(p *port, client netip.AddrPort, err error) {
+func (s *Server) logForwardError(p *port, client netip.AddrPort, err error) {
 	s.cfg.Log.Debug("ingress: stream not forwarded", "class", p.class, "port", p.name, "client", client, "error", err)
 }
 
-func unmapped(a netip.AddrPort) netip.AddrPort {
+func normalizeAddr(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port())
 }

@@ -14,17 +14,17 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-func (s *Server) listenTCP(p *port, name, at string) (io.Closer, error) {
-	l, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) { return s.cfg.Netns.Listen(s.life, "tcp", at) })
+func (s *Server) listenTCP(p *port, name, addr string) (io.Closer, error) {
+	l, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) { return s.cfg.Netns.Listen(s.ctx, "tcp", addr) })
 	if err != nil {
 		return nil, err
 	}
 
-	s.serving.Go(func() {
+	s.wg.Go(func() {
 		for {
 			switch c, err := l.Accept(); {
 			case err == nil:
-				s.serving.Go(func() { s.serve(p, c) })
+				s.wg.Go(func() { s.serveTCP(p, c) })
 			case errors.Is(err, net.ErrClosed):
 				return
 			default: // such as too many open files
@@ -35,31 +35,31 @@ func (s *Server) listenTCP(p *port, name, at string) (io.Closer, error) {
 	return l, nil
 }
 
-var errRefused = errors.New("the client may not use this port")
+var errClientDenied = errors.New("the client may not use this port")
 
-func (s *Server) serve(p *port, socket net.Conn) {
+func (s *Server) serveTCP(p *port, socket net.Conn) {
 	defer socket.Close()
-	defer context.AfterFunc(s.life, func() { socket.Close() })()
-	peer := tcpAddr(socket.RemoteAddr())
-	if err := s.forward(p, socket, peer); err != nil {
-		s.debug(p, peer, err)
+	defer context.AfterFunc(s.ctx, func() { socket.Close() })()
+	peer := tcpAddrPort(socket.RemoteAddr())
+	if err := s.forwardTCP(p, socket, peer); err != nil {
+		s.logForwardError(p, peer, err)
 	}
 }
 
-func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
+func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error {
 	stream := p.stream.Load()
 	if !s.cfg.Admit(stream.Class, peer.Addr(), client) {
-		return errRefused
+		return errClientDenied
 	}
 
 	if stream.AcceptProxyProtocol {
-		rest, named, err := s.cfg.ReadProxyHeader(client, stream.Class)
+		rest, proxiedClient, err := s.cfg.ReadProxyHeader(client, stream.Class)
 		if err != nil {
 			return err
 		}
 		client = rest
-		if named.IsValid() && stream.TrustsProxyHeader(peer.Addr()) {
-			peer = unmapped(named)
+		if proxiedClient.IsValid() && stream.TrustsProxyHeader(peer.Addr()) {
+			peer = normalizeAddr(proxiedClient)
 		}
 	}
 
@@ -73,27 +73,27 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 	}
 	defer claim.Release()
 
-	backend, err := s.cfg.Budget.Dial(nil, func() (net.Conn, error) { return s.connect(p, stream) })
+	backend, err := s.cfg.Budget.Dial(nil, func() (net.Conn, error) { return s.dialBackend(p, stream) })
 	if err != nil {
 		return err
 	}
 	defer backend.Close()
 
 	if stream.SendProxyProtocol {
-		local := netip.AddrPortFrom(tcpAddr(client.LocalAddr()).Addr(), stream.Port)
-		if _, err := io.WriteString(backend, proxyHeader(peer, local)); err != nil {
+		local := netip.AddrPortFrom(tcpAddrPort(client.LocalAddr()).Addr(), stream.Port)
+		if _, err := io.WriteString(backend, formatProxyHeader(peer, local)); err != nil {
 			return err
 		}
 	}
 
-	join(s.life, client, backend, stream.Class.StreamSettings.IdleTimeout)
+	copyUntilIdle(s.ctx, client, backend, stream.Class.StreamSettings.IdleTimeout)
 	return nil
 }
 
-func tcpAddr(a net.Addr) netip.AddrPort { return unmapped(a.(*net.TCPAddr).AddrPort()) }
+func tcpAddrPort(a net.Addr) netip.AddrPort { return normalizeAddr(a.(*net.TCPAddr).AddrPort()) }
 
-// proxyHeader returns a header of version 1, which has one IP family for both addresses.
-func proxyHeader(from, to netip.AddrPort) string {
+// formatProxyHeader returns a header of version 1, which has one IP family for both addresses.
+func formatProxyHeader(from, to netip.AddrPort) string {
 	family := "TCP6"
 	local := netip.AddrFrom16(to.Addr().As16())
 	if from.Addr().Is4() {
@@ -106,23 +106,23 @@ func proxyHeader(from, to netip.AddrPort) string {
 	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, from.Addr(), local, from.Port(), to.Port())
 }
 
-// join copies until both directions have ended, until nothing has moved in either for the time silence, or until ctx
+// copyUntilIdle copies until both directions have ended, until nothing has moved in either for the time silence, or until ctx
 // ends. The end of one direction is passed on, so that the other side can still answer.
-func join(ctx context.Context, client, backend net.Conn, silence time.Duration) {
+func copyUntilIdle(ctx context.Context, client, backend net.Conn, idleTimeout time.Duration) {
 	abort := func() {
 		client.Close()
 		backend.Close()
 	}
 	defer context.AfterFunc(ctx, abort)()
 
-	timer := time.AfterFunc(silence, abort)
+	timer := time.AfterFunc(idleTimeout, abort)
 	defer timer.Stop()
 
-	pass := func(to, from net.Conn) {
+	forward := func(to, from net.Conn) {
 		for buf := make([]byte, 16<<10); ; {
 			n, err := from.Read(buf)
 			if n > 0 {
-				timer.Reset(silence)
+				timer.Reset(idleTimeout)
 				if _, err := to.Write(buf[:n]); err != nil {
 					return // the other direction sees the error too, after it has passed on what was sent before
 				}
@@ -141,7 +141,7 @@ func join(ctx context.Context, client, backend net.Conn, silence time.Duration) 
 	}
 
 	var upload sync.WaitGroup
-	upload.Go(func() { pass(backend, client) })
-	pass(client, backend)
+	upload.Go(func() { forward(backend, client) })
+	forward(client, backend)
 	upload.Wait()
 }

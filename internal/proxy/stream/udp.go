@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	maxSessions = 8192 // of all ports together; each has a socket and a goroutine
-	maxDatagram = 1 << 16
-	drainTime   = time.Second // for the answers that are under way when the Server stops
+	maxSessions     = 8192 // of all ports together; each has a socket and a goroutine
+	maxDatagramSize = 1 << 16
+	udpDrainTimeout = time.Second // for the answers that are under way when the Server stops
 )
 
 // udpSocket is a port at one address. Answers leave through it, so they have the source that the client expects.
@@ -31,35 +31,35 @@ type udpSocket struct {
 
 	// sessions.mu guards these.
 	byClient map[netip.AddrPort]*session
-	recent   list.List // of *session, the one whose client has sent last first
+	lru      list.List // of *session, the one whose client has sent last first
 	closed   bool
 }
 
 // session connects one address and port of a client with one backend.
 type session struct {
-	client  netip.AddrPort
-	backend *net.UDPConn
-	stream  *route.Stream // that has the backend; only for the goroutine that reads from clients
-	silence time.Duration
-	active  atomic.Pointer[time.Time]
+	client       netip.AddrPort
+	backend      *net.UDPConn
+	stream       *route.Stream // that has the backend; only for the goroutine that reads from clients
+	idleTimeout  time.Duration
+	lastActiveAt atomic.Pointer[time.Time]
 
 	// sessions.mu guards these.
-	place   *list.Element // nil once it has ended
-	awaited int           // datagrams that the backend has yet to send
+	lruElement       *list.Element // nil once it has ended
+	pendingResponses int           // datagrams that the backend has yet to send
 }
 
-// sessions bounds the sessions of all sockets.
-type sessions struct {
-	mu      sync.Mutex
-	limit   int
-	count   int
-	sockets []*udpSocket
-	buffers sync.Pool // so that a waiting session has none
+// sessionTable bounds the sessions of all sockets.
+type sessionTable struct {
+	mu         sync.Mutex
+	maxCount   int
+	count      int
+	sockets    []*udpSocket
+	bufferPool sync.Pool // so that a waiting session has none
 }
 
-func (s *Server) listenUDP(p *port, name, at string) (io.Closer, error) {
+func (s *Server) listenUDP(p *port, name, addr string) (io.Closer, error) {
 	c, err := s.cfg.Sockets.PacketConn(name, func() (net.PacketConn, error) {
-		return s.cfg.Netns.ListenPacket(s.life, "udp", at)
+		return s.cfg.Netns.ListenPacket(s.ctx, "udp", addr)
 	})
 	if err != nil {
 		return nil, err
@@ -68,141 +68,141 @@ func (s *Server) listenUDP(p *port, name, at string) (io.Closer, error) {
 	s.sessions.mu.Lock()
 	defer s.sessions.mu.Unlock()
 	s.sessions.sockets = append(s.sessions.sockets, u)
-	s.serving.Go(u.read)
+	s.wg.Go(u.readLoop)
 	return u, nil
 }
 
-func (u *udpSocket) read() {
-	for buf := make([]byte, maxDatagram); ; {
+func (u *udpSocket) readLoop() {
+	for buf := make([]byte, maxDatagramSize); ; {
 		switch n, client, err := u.conn.ReadFromUDPAddrPort(buf); {
 		case errors.Is(err, net.ErrClosed), errors.Is(err, os.ErrDeadlineExceeded):
 			return
 		case err == nil:
-			if err := u.forward(client, buf[:n]); err != nil {
-				u.server.debug(u.port, client, err)
+			if err := u.forwardToBackend(client, buf[:n]); err != nil {
+				u.server.logForwardError(u.port, client, err)
 			}
 		}
 	}
 }
 
-// forward sends a datagram of a client to the backend of its session. As in nginx, a session ends when the backend has
+// forwardToBackend sends a datagram of a client to the backend of its session. As in nginx, a session ends when the backend has
 // sent the expected number of datagrams for each of the client's.
-func (u *udpSocket) forward(client netip.AddrPort, datagram []byte) error {
+func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) error {
 	stream := u.port.stream.Load()
-	if !u.server.cfg.Admit(stream.Class, unmapped(client).Addr(), nil) {
-		return errRefused
+	if !u.server.cfg.Admit(stream.Class, normalizeAddr(client).Addr(), nil) {
+		return errClientDenied
 	}
 
 	responses := stream.Class.StreamSettings.Responses
-	s := u.resume(client, responses)
+	s := u.resumeSession(client, responses)
 	if s != nil && s.stream != stream {
 		// A client that never pauses would otherwise stay with a backend that is gone.
-		backend := unmapped(s.backend.RemoteAddr().(*net.UDPAddr).AddrPort())
-		if all, _ := u.server.backends(stream); slices.Contains(all, backend) {
+		backend := normalizeAddr(s.backend.RemoteAddr().(*net.UDPAddr).AddrPort())
+		if addrs, _ := u.server.backendAddrs(stream); slices.Contains(addrs, backend) {
 			s.stream = stream
 		} else {
-			u.end(s)
+			u.endSession(s)
 			s = nil
 		}
 	}
 
 	if s == nil {
-		c, err := u.server.connect(u.port, stream)
+		c, err := u.server.dialBackend(u.port, stream)
 		if err != nil {
 			return err
 		}
 
 		s = &session{
-			client:  client,
-			backend: c.(*net.UDPConn),
-			stream:  stream,
-			awaited: responses,
-			silence: stream.Class.StreamSettings.IdleTimeout,
+			client:           client,
+			backend:          c.(*net.UDPConn),
+			stream:           stream,
+			pendingResponses: responses,
+			idleTimeout:      stream.Class.StreamSettings.IdleTimeout,
 		}
 
-		s.touch()
-		if responses == 0 || !u.begin(s) {
+		s.markActive()
+		if responses == 0 || !u.addSession(s) {
 			defer c.Close()
 		}
 	}
 
 	_, err := s.backend.Write(datagram)
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		u.end(s)
+		u.endSession(s)
 	}
 	return err
 }
 
-func (s *session) touch() {
+func (s *session) markActive() {
 	now := time.Now()
-	s.active.Store(&now)
+	s.lastActiveAt.Store(&now)
 }
 
-// resume returns the session of a client, which then awaits more responses; nil if there is none.
-func (u *udpSocket) resume(client netip.AddrPort, responses int) *session {
-	all := &u.server.sessions
-	all.mu.Lock()
-	defer all.mu.Unlock()
+// resumeSession returns the session of a client, which then awaits more responses; nil if there is none.
+func (u *udpSocket) resumeSession(client netip.AddrPort, responses int) *session {
+	table := &u.server.sessions
+	table.mu.Lock()
+	defer table.mu.Unlock()
 	s := u.byClient[client]
 	if s != nil {
-		s.awaited += responses
-		s.touch()
-		u.recent.MoveToFront(s.place)
+		s.pendingResponses += responses
+		s.markActive()
+		u.lru.MoveToFront(s.lruElement)
 	}
 	return s
 }
 
-// begin adds a session, unless the socket is closed. At the limit, the socket with the most sessions loses its oldest
+// addSession adds a session, unless the socket is closed. At the limit, the socket with the most sessions loses its oldest
 // one, so a flood at one port takes none from the others.
-func (u *udpSocket) begin(s *session) bool {
-	all := &u.server.sessions
-	all.mu.Lock()
-	defer all.mu.Unlock()
+func (u *udpSocket) addSession(s *session) bool {
+	table := &u.server.sessions
+	table.mu.Lock()
+	defer table.mu.Unlock()
 
 	if u.closed {
 		return false
 	}
-	if all.count >= all.limit {
-		fullest := slices.MaxFunc(all.sockets, func(a, b *udpSocket) int { return a.recent.Len() - b.recent.Len() })
-		fullest.remove(fullest.recent.Back().Value.(*session))
+	if table.count >= table.maxCount {
+		fullest := slices.MaxFunc(table.sockets, func(a, b *udpSocket) int { return a.lru.Len() - b.lru.Len() })
+		fullest.endSessionLocked(fullest.lru.Back().Value.(*session))
 	}
 
-	all.count++
-	u.byClient[s.client], s.place = s, u.recent.PushFront(s)
-	u.server.serving.Go(func() { u.answer(s) })
+	table.count++
+	u.byClient[s.client], s.lruElement = s, u.lru.PushFront(s)
+	u.server.wg.Go(func() { u.forwardResponses(s) })
 	return true
 }
 
-func (u *udpSocket) end(s *session) {
+func (u *udpSocket) endSession(s *session) {
 	u.server.sessions.mu.Lock()
 	defer u.server.sessions.mu.Unlock()
-	u.remove(s)
+	u.endSessionLocked(s)
 }
 
-// remove ends a session. The mutex is held.
-func (u *udpSocket) remove(s *session) {
-	if s.place == nil {
+// endSessionLocked ends a session. The mutex is held.
+func (u *udpSocket) endSessionLocked(s *session) {
+	if s.lruElement == nil {
 		return
 	}
 	u.server.sessions.count--
-	u.recent.Remove(s.place)
+	u.lru.Remove(s.lruElement)
 	delete(u.byClient, s.client)
-	s.place = nil
+	s.lruElement = nil
 	s.backend.Close()
 }
 
-// answer passes the datagrams of a backend on, until the session ends.
-func (u *udpSocket) answer(s *session) {
-	defer u.end(s)
+// forwardResponses passes the datagrams of a backend on, until the session ends.
+func (u *udpSocket) forwardResponses(s *session) {
+	defer u.endSession(s)
 
-	all := &u.server.sessions
+	table := &u.server.sessions
 	for {
-		deadline := s.active.Load().Add(s.silence)
+		deadline := s.lastActiveAt.Load().Add(s.idleTimeout)
 		if !time.Now().Before(deadline) || s.backend.SetReadDeadline(deadline) != nil {
 			return
 		}
 
-		buf, n, err := all.receive(s.backend)
+		buf, n, err := table.readDatagram(s.backend)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			continue // the client may have sent something meanwhile
 		}
@@ -210,32 +210,32 @@ func (u *udpSocket) answer(s *session) {
 			return
 		}
 
-		s.touch()
-		all.mu.Lock()
-		s.awaited--
-		if s.awaited <= 0 {
-			u.remove(s)
+		s.markActive()
+		table.mu.Lock()
+		s.pendingResponses--
+		if s.pendingResponses <= 0 {
+			u.endSessionLocked(s)
 		}
 
-		all.mu.Unlock()
+		table.mu.Unlock()
 		_, _ = u.conn.WriteToUDPAddrPort(buf[:n], s.client) // like any datagram, it may be lost
-		all.buffers.Put(buf)
+		table.bufferPool.Put(buf)
 	}
 }
 
-// receive waits for a datagram, and only then takes a buffer.
-func (all *sessions) receive(c *net.UDPConn) (buf *[maxDatagram]byte, n int, err error) {
+// readDatagram waits for a datagram, and only then takes a buffer.
+func (t *sessionTable) readDatagram(c *net.UDPConn) (buf *[maxDatagramSize]byte, n int, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return nil, 0, err
 	}
 
 	waitErr := raw.Read(func(fd uintptr) (done bool) {
-		if buf, _ = all.buffers.Get().(*[maxDatagram]byte); buf == nil {
-			buf = new([maxDatagram]byte)
+		if buf, _ = t.bufferPool.Get().(*[maxDatagramSize]byte); buf == nil {
+			buf = new([maxDatagramSize]byte)
 		}
 		if n, err = syscall.Read(int(fd), buf[:]); err != nil {
-			all.buffers.Put(buf)
+			t.bufferPool.Put(buf)
 			buf = nil
 		}
 		return err != syscall.EAGAIN
@@ -250,24 +250,24 @@ func (all *sessions) receive(c *net.UDPConn) (buf *[maxDatagram]byte, n int, err
 func (u *udpSocket) drain() {
 	defer u.Close()
 	_ = u.conn.SetReadDeadline(time.Now()) // an error says that nobody reads
-	all := &u.server.sessions
-	all.mu.Lock()
-	waiting := len(u.byClient) > 0
-	all.mu.Unlock()
-	if waiting {
-		_ = wake.Sleep(u.server.life, drainTime) // it is closed either way
+	table := &u.server.sessions
+	table.mu.Lock()
+	hasSessions := len(u.byClient) > 0
+	table.mu.Unlock()
+	if hasSessions {
+		_ = wake.Sleep(u.server.ctx, udpDrainTimeout) // it is closed either way
 	}
 }
 
 // Close ends the socket with its sessions.
 func (u *udpSocket) Close() error {
-	all := &u.server.sessions
-	all.mu.Lock()
+	table := &u.server.sessions
+	table.mu.Lock()
 	u.closed = true
 	for _, s := range u.byClient {
-		u.remove(s)
+		u.endSessionLocked(s)
 	}
-	all.sockets = slices.DeleteFunc(all.sockets, func(o *udpSocket) bool { return o == u })
-	all.mu.Unlock()
+	table.sockets = slices.DeleteFunc(table.sockets, func(o *udpSocket) bool { return o == u })
+	table.mu.Unlock()
 	return u.conn.Close()
 }

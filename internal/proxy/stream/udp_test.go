@@ -61,7 +61,7 @@ func (w *udpWorld) serve(name string, answers int) {
 	}
 	w.t.Cleanup(func() { c.Close() })
 	go func() {
-		for buf := make([]byte, maxDatagram); ; {
+		for buf := make([]byte, maxDatagramSize); ; {
 			n, from, err := c.ReadFrom(buf)
 			if err != nil {
 				return
@@ -99,7 +99,7 @@ func (w *udpWorld) ask(c net.Conn, text string) (answer, source string) {
 		c.Write([]byte(text))
 	}
 	c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
-	buf := make([]byte, maxDatagram)
+	buf := make([]byte, maxDatagramSize)
 	n, err := c.Read(buf)
 	if err != nil {
 		w.t.Fatal(err)
@@ -147,7 +147,7 @@ func TestASessionKeepsItsBackendUntilThatIsGone(t *testing.T) {
 
 func TestAFloodTakesNoSessionOfAnotherPort(t *testing.T) {
 	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
-	w.sessions.limit = 5
+	w.sessions.maxCount = 5
 	w.serve("a", 1)
 	quiet := w.dial("127.0.0.2", 54)
 	_, before := w.ask(quiet, "1")
@@ -177,7 +177,7 @@ func TestSilentSessionsEnd(t *testing.T) {
 	s := w.sessions.sockets[0].byClient[netip.MustParseAddrPort(client.LocalAddr().String())]
 	w.sessions.mu.Unlock()
 	long := time.Now().Add(-2 * time.Hour)
-	s.active.Store(&long)
+	s.lastActiveAt.Store(&long)
 	for deadline := time.Now().Add(netnstest.LongTimeout); w.open() > 0; time.Sleep(time.Millisecond) {
 		if s.backend.SetReadDeadline(long); time.Now().After(deadline) { // as if the hour had passed
 			t.Fatal("the session stays")
