@@ -40,26 +40,26 @@ type Step []Op
 
 // stepBuilder collects the next step, and gives out ids.
 type stepBuilder struct {
-	step   Step
-	lastID uint32
-	size   int // see MaxElements
-	work   int // of the current Update or Reap; see maxWork
+	step         Step
+	lastID       uint32
+	elementCount int // see MaxElements
+	work         int // of the current Update or Reap; see maxWork
 }
 
-func (o *stepBuilder) newID() uint32 {
-	o.lastID++
-	return o.lastID
+func (b *stepBuilder) newID() uint32 {
+	b.lastID++
+	return b.lastID
 }
 
-func (o *stepBuilder) add(e Element)    { o.step = append(o.step, Op{e, false}) }
-func (o *stepBuilder) remove(e Element) { o.step = append(o.step, Op{e, true}) }
-func (o *stepBuilder) overLimit() bool  { return o.size > MaxElements || o.work > maxWork }
+func (b *stepBuilder) addElement(e Element)    { b.step = append(b.step, Op{e, false}) }
+func (b *stepBuilder) removeElement(e Element) { b.step = append(b.step, Op{e, true}) }
+func (b *stepBuilder) overLimit() bool         { return b.elementCount > MaxElements || b.work > maxWork }
 
-func (o *stepBuilder) takeStep() (s Step) {
-	s = o.step
-	o.step = nil
+func (b *stepBuilder) takeStep() (s Step) {
+	s = b.step
+	b.step = nil
 	return s
 }
 
 // chargeWork records work that a policy has caused.
-func (o *stepBuilder) chargeWork(p *policy, work int) { o.work, p.work = o.work+work, p.work+work }
+func (b *stepBuilder) chargeWork(p *policy, work int) { b.work, p.work = b.work+work, p.work+work }

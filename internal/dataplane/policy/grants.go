@@ -15,12 +15,12 @@ type sharedPortList struct {
 
 // grantTable keeps the elements of Grant, and makes each list once.
 type grantTable struct {
-	out   *stepBuilder
-	lists map[string]*sharedPortList
+	builder *stepBuilder
+	lists   map[string]*sharedPortList
 }
 
-func newGrantTable(out *stepBuilder) *grantTable {
-	return &grantTable{out, map[string]*sharedPortList{}}
+func newGrantTable(builder *stepBuilder) *grantTable {
+	return &grantTable{builder, map[string]*sharedPortList{}}
 }
 
 func grantElement(s *subject, c *class, l *sharedPortList) Element {
@@ -31,15 +31,15 @@ func grantElement(s *subject, c *class, l *sharedPortList) Element {
 	return e
 }
 
-// add makes the grant of a subject for a class, or for anyone. A class that gets no more than anyone needs none.
-func (g *grantTable) add(s *subject, c *class) {
-	if s.grants[c] != nil || g.out.overLimit() {
+// addGrant makes the grant of a subject for a class, or for anyone. A class that gets no more than anyone needs none.
+func (g *grantTable) addGrant(s *subject, c *class) {
+	if s.grants[c] != nil || g.builder.overLimit() {
 		return
 	}
 
 	allowed, rules := s.allowedPorts(c)
 	for r := range rules {
-		g.out.chargeWork(r.owner, 1+len(r.ports))
+		g.builder.chargeWork(r.owner, 1+len(r.ports))
 	}
 
 	if anyone := s.grants[nil]; len(allowed) == 0 || (anyone != nil && slices.Equal(anyone.ports, allowed)) {
@@ -62,8 +62,8 @@ func (g *grantTable) add(s *subject, c *class) {
 
 	list.refCount++
 	s.grants[c] = list
-	g.out.add(grantElement(s, c, list))
-	g.out.size++
+	g.builder.addElement(grantElement(s, c, list))
+	g.builder.elementCount++
 }
 
 func (g *grantTable) internPortList(allowed portList) *sharedPortList {
@@ -72,36 +72,36 @@ func (g *grantTable) internPortList(allowed portList) *sharedPortList {
 		key = binary.BigEndian.AppendUint64(key, uint64(s.first)<<32|uint64(s.last))
 	}
 
-	l := g.lists[string(key)]
-	if l == nil {
-		l = &sharedPortList{id: AllPorts, key: string(key), ports: allowed}
+	list := g.lists[string(key)]
+	if list == nil {
+		list = &sharedPortList{id: AllPorts, key: string(key), ports: allowed}
 		if !slices.Equal(allowed, allPorts()) {
-			l.id = g.out.newID()
+			list.id = g.builder.newID()
 		}
-		g.lists[l.key] = l
-		for e := range allowed.elements(l.id) {
-			g.out.add(e)
-			g.out.size++
+		g.lists[list.key] = list
+		for e := range allowed.elements(list.id) {
+			g.builder.addElement(e)
+			g.builder.elementCount++
 		}
 	}
-	return l
+	return list
 }
 
-func (g *grantTable) remove(s *subject, c *class) {
-	l := s.grants[c]
-	if l == nil {
+func (g *grantTable) removeGrant(s *subject, c *class) {
+	list := s.grants[c]
+	if list == nil {
 		return
 	}
 
 	delete(s.grants, c)
-	g.out.remove(grantElement(s, c, l))
-	g.out.size--
-	l.refCount--
-	if l.refCount == 0 {
-		delete(g.lists, l.key)
-		for e := range l.ports.elements(l.id) {
-			g.out.remove(e)
-			g.out.size--
+	g.builder.removeElement(grantElement(s, c, list))
+	g.builder.elementCount--
+	list.refCount--
+	if list.refCount == 0 {
+		delete(g.lists, list.key)
+		for e := range list.ports.elements(list.id) {
+			g.builder.removeElement(e)
+			g.builder.elementCount--
 		}
 	}
 }

@@ -7,18 +7,18 @@ import (
 	"minato/internal/model"
 )
 
-// indexed are the things that sets and indexes hold.
-type indexed interface {
+// indexable are the things that sets and indexes hold.
+type indexable interface {
 	*policy | *subject | *term | *class | *address | *rule
 }
 
-type set[T indexed] map[T]struct{}
+type set[T indexable] map[T]struct{}
 
 func (s set[T]) add(item T) { s[item] = struct{}{} }
 
 // index spares a change the loop over all policies, terms or addresses. An address has a key for each fact about it. A
 // selector has the keys of one of its requirements. So the two share a key if they match.
-type index[T indexed] map[string]set[T]
+type index[T indexable] map[string]set[T]
 
 func (x index[T]) add(keys []string, item T) {
 	for _, key := range keys {

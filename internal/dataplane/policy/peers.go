@@ -75,7 +75,7 @@ type class struct {
 
 // peerTable keeps each address in its class.
 type peerTable struct {
-	out          *stepBuilder
+	builder      *stepBuilder
 	grants       *grantTable
 	addresses    map[netip.Prefix]*address
 	addressIndex index[*address]
@@ -86,9 +86,9 @@ type peerTable struct {
 	unused       set[*class]
 }
 
-func newPeerTable(out *stepBuilder, g *grantTable) *peerTable {
+func newPeerTable(builder *stepBuilder, g *grantTable) *peerTable {
 	return &peerTable{
-		out:          out,
+		builder:      builder,
 		grants:       g,
 		addresses:    map[netip.Prefix]*address{},
 		addressIndex: index[*address]{},
@@ -135,7 +135,7 @@ func (p *peerTable) internTerm(peer model.PolicyPeer, owner *policy) *term {
 	t := p.terms[key]
 	if t == nil {
 		t = &term{
-			id:       p.out.newID(),
+			id:       p.builder.newID(),
 			key:      key,
 			peer:     peer,
 			owner:    owner,
@@ -165,12 +165,12 @@ func (p *peerTable) releaseTerm(t *term, s *subject) {
 
 // applyTermChange follows a term that has come or gone.
 func (p *peerTable) applyTermChange(t *term, delta int) {
-	if p.out.overLimit() {
+	if p.builder.overLimit() {
 		return
 	}
 	for prefix := range alignedPrefixes(t.peer) {
 		p.updateAddress(prefix, func(a *address) { a.ipBlockRefs += delta })
-		p.out.size += delta
+		p.builder.elementCount += delta
 	}
 	for a := range p.addressIndex.itemsWithKeys(t.indexKeys) {
 		if p.termMatches(t, a) {
@@ -180,8 +180,8 @@ func (p *peerTable) applyTermChange(t *term, delta int) {
 }
 
 func (p *peerTable) termMatches(t *term, a *address) bool {
-	p.out.chargeWork(t.owner, 1+len(t.peer.Except))
-	return !p.out.overLimit() && a.asEndpoint().MatchesPeer(t.peer, t.owner.Namespace) == netpol.Yes
+	p.builder.chargeWork(t.owner, 1+len(t.peer.Except))
+	return !p.builder.overLimit() && a.asEndpoint().MatchesPeer(t.peer, t.owner.Namespace) == netpol.Yes
 }
 
 // alignedPrefixes yields the ranges of an ipBlock and of its exceptions, divided into ranges that Peer can have.
@@ -222,7 +222,7 @@ func (p *peerTable) reclassifyStale() {
 	}
 
 	for a := range p.stale {
-		if p.out.overLimit() {
+		if p.builder.overLimit() {
 			return
 		}
 
@@ -239,7 +239,7 @@ func (p *peerTable) reclassifyStale() {
 		}
 
 		if a.class != nil {
-			p.out.remove(a.peerElement())
+			p.builder.removeElement(a.peerElement())
 			a.class.refCount--
 			if a.class.refCount == 0 {
 				p.unused.add(a.class)
@@ -249,7 +249,7 @@ func (p *peerTable) reclassifyStale() {
 		a.class = next
 		if next != nil {
 			next.refCount++
-			p.out.add(a.peerElement())
+			p.builder.addElement(a.peerElement())
 		}
 	}
 	p.stale = set[*address]{}
@@ -277,16 +277,16 @@ func (p *peerTable) classOf(a *address) *class {
 
 	c := p.classes[string(key)]
 	if c == nil {
-		c = &class{id: p.out.newID(), key: string(key), terms: terms, server: server}
+		c = &class{id: p.builder.newID(), key: string(key), terms: terms, server: server}
 		p.classes[c.key] = c
 		subjects := set[*subject]{}
 		for _, t := range terms {
 			t.classes.add(c)
 			maps.Copy(subjects, t.subjects)
-			p.out.chargeWork(t.owner, setEntryWork+len(t.subjects))
+			p.builder.chargeWork(t.owner, setEntryWork+len(t.subjects))
 		}
 		for s := range subjects {
-			p.grants.add(s, c)
+			p.grants.addGrant(s, c)
 		}
 	}
 	return c
@@ -313,7 +313,7 @@ func (p *peerTable) removeUnused() {
 		for _, t := range c.terms {
 			delete(t.classes, c)
 			for s := range t.subjects {
-				p.grants.remove(s, c)
+				p.grants.removeGrant(s, c)
 			}
 		}
 	}

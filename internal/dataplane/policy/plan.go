@@ -39,7 +39,7 @@ type Changes struct {
 
 // Plan follows the policies and members. The work is proportional to the change. Only one goroutine may use it.
 type Plan struct {
-	out         *stepBuilder
+	builder     *stepBuilder
 	policies    map[model.ObjectName]*policy
 	policyIndex index[*policy]
 	peers       *peerTable
@@ -57,15 +57,15 @@ type policy struct {
 
 // New returns a Plan without policies and members.
 func New() *Plan {
-	out := &stepBuilder{lastID: AllPorts}
-	grants := newGrantTable(out)
-	peers := newPeerTable(out, grants)
+	builder := &stepBuilder{lastID: AllPorts}
+	grants := newGrantTable(builder)
+	peers := newPeerTable(builder, grants)
 	return &Plan{
-		out:         out,
+		builder:     builder,
 		policies:    map[model.ObjectName]*policy{},
 		policyIndex: index[*policy]{},
 		peers:       peers,
-		subjects:    &subjectTable{out: out, peers: peers, grants: grants, byKey: map[string]*subject{}, unused: set[*subject]{}},
+		subjects:    &subjectTable{builder: builder, peers: peers, grants: grants, byKey: map[string]*subject{}, unused: set[*subject]{}},
 	}
 }
 
@@ -73,11 +73,11 @@ func New() *Plan {
 // egress and the ingress of a connection may be on different nodes, so a pod first gets only what both its old and its
 // new policies allow.
 func (p *Plan) Update(changes Changes) (steps []Step, err error) {
-	p.out.work = 0
+	p.builder.work = 0
 	finishStep := func() {
 		p.peers.reclassifyStale()
-		if len(p.out.step) > 0 {
-			steps = append(steps, p.out.takeStep())
+		if len(p.builder.step) > 0 {
+			steps = append(steps, p.builder.takeStep())
 		}
 	}
 
@@ -92,15 +92,15 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 		}
 	}
 
-	final := map[*address]subjectPair{}
+	finalSubjects := map[*address]subjectPair{}
 	for a, m := range affected {
 		if m != nil {
-			final[a] = p.subjectsOf(m)
+			finalSubjects[a] = p.subjectsOf(m)
 		}
 	}
 
 	finishStep()
-	for a, to := range final {
+	for a, to := range finalSubjects {
 		p.setSubjects(a, subjectPair{p.subjects.intersect(a.subjects[0], to[0]), p.subjects.intersect(a.subjects[1], to[1])})
 	}
 
@@ -115,12 +115,12 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 	}
 
 	finishStep()
-	for a, to := range final {
+	for a, to := range finalSubjects {
 		p.setSubjects(a, to)
 	}
 
 	finishStep()
-	if p.out.overLimit() {
+	if p.builder.overLimit() {
 		return nil, ErrTooLarge
 	}
 	return steps, nil
@@ -144,7 +144,7 @@ func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) ma
 			delete(p.policies, name)
 		}
 		if spec != nil {
-			next := &policy{NetworkPolicy: spec, id: p.out.newID()}
+			next := &policy{NetworkPolicy: spec, id: p.builder.newID()}
 			next.indexKeys = selectorKeys(model.PolicyPeer{Pods: spec.Pods}, spec.Namespace,
 				func(key string) int { return len(p.policyIndex[key]) + len(p.peers.addressIndex[key]) })
 			p.policyIndex.add(next.indexKeys, next)
@@ -190,12 +190,12 @@ func (p *Plan) setSubjects(a *address, to subjectPair) {
 	a.isPod = true
 	a.subjects = to
 	p.subjects.addRefs(to, 1)
-	p.out.add(a.podElement())
+	p.builder.addElement(a.podElement())
 }
 
 func (p *Plan) removePod(a *address) {
 	if a.isPod {
-		p.out.remove(a.podElement())
+		p.builder.removeElement(a.podElement())
 		p.subjects.addRefs(a.subjects, -1)
 		a.isPod = false
 		a.subjects = subjectPair{}
@@ -207,12 +207,12 @@ func (p *Plan) HasUnused() bool { return len(p.subjects.unused)+len(p.peers.unus
 
 // Reap removes the unused ids. No packet may still be under way that has seen an element from before the last step.
 func (p *Plan) Reap() ([]Step, error) {
-	p.out.work = 0
+	p.builder.work = 0
 	p.peers.removeUnused()
 	p.subjects.removeUnused()
 	p.peers.reclassifyStale()
-	if p.out.overLimit() {
+	if p.builder.overLimit() {
 		return nil, ErrTooLarge
 	}
-	return []Step{p.out.takeStep()}, nil
+	return []Step{p.builder.takeStep()}, nil
 }

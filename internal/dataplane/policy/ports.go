@@ -22,11 +22,11 @@ type portList []portRange
 func allPorts() portList { return portList{{0, 1<<24 - 1}} }
 
 // appendRulePorts adds the ports of a rule.
-func (ps portList) appendRulePorts(rule []model.PolicyPort, server *netpol.Pod) portList {
-	if len(rule) == 0 {
+func (ps portList) appendRulePorts(ports []model.PolicyPort, server *netpol.Pod) portList {
+	if len(ports) == 0 {
 		return append(ps, allPorts()...)
 	}
-	for _, p := range rule {
+	for _, p := range ports {
 		for _, r := range netpol.ResolvePort(p, server) {
 			ps = append(ps, portRange{portKey(r.Protocol, r.First), portKey(r.Protocol, r.Last)})
 		}
@@ -34,23 +34,23 @@ func (ps portList) appendRulePorts(rule []model.PolicyPort, server *netpol.Pod) 
 	return ps
 }
 
-func (ps portList) sortAndMerge() (out portList) {
+func (ps portList) sortAndMerge() (merged portList) {
 	slices.SortFunc(ps, func(a, b portRange) int { return int(a.first) - int(b.first) })
 	for _, s := range ps {
-		if n := len(out) - 1; n >= 0 && s.first <= out[n].last+1 {
-			out[n].last = max(out[n].last, s.last)
+		if n := len(merged) - 1; n >= 0 && s.first <= merged[n].last+1 {
+			merged[n].last = max(merged[n].last, s.last)
 		} else {
-			out = append(out, s)
+			merged = append(merged, s)
 		}
 	}
-	return out
+	return merged
 }
 
 // intersect returns the ports that are in both.
-func (ps portList) intersect(other portList) (out portList) {
+func (ps portList) intersect(other portList) (common portList) {
 	for len(ps) > 0 && len(other) > 0 {
 		if s := (portRange{max(ps[0].first, other[0].first), min(ps[0].last, other[0].last)}); s.first <= s.last {
-			out = append(out, s)
+			common = append(common, s)
 		}
 		if ps[0].last < other[0].last {
 			ps = ps[1:]
@@ -58,11 +58,11 @@ func (ps portList) intersect(other portList) (out portList) {
 			other = other[1:]
 		}
 	}
-	return out
+	return common
 }
 
-func (ps portList) contains(number uint32) bool {
-	return slices.ContainsFunc(ps, func(s portRange) bool { return s.first <= number && number <= s.last })
+func (ps portList) contains(key uint32) bool {
+	return slices.ContainsFunc(ps, func(s portRange) bool { return s.first <= key && key <= s.last })
 }
 
 // elements yields the elements of the list with an id.
@@ -88,8 +88,8 @@ func (ps portList) elements(id uint32) iter.Seq[Element] {
 }
 
 // countPortElements returns the number of elements for the numbers in a rule.
-func countPortElements(rule []model.PolicyPort) (n int) {
-	for range portList(nil).appendRulePorts(rule, nil).sortAndMerge().elements(0) {
+func countPortElements(ports []model.PolicyPort) (n int) {
+	for range portList(nil).appendRulePorts(ports, nil).sortAndMerge().elements(0) {
 		n++
 	}
 	return n

@@ -69,15 +69,15 @@ func (s *subject) allowedPorts(c *class) (allowed portList, contributing set[*ru
 
 // subjectTable makes each subject once.
 type subjectTable struct {
-	out    *stepBuilder
-	peers  *peerTable
-	grants *grantTable
-	byKey  map[string]*subject
-	unused set[*subject]
+	builder *stepBuilder
+	peers   *peerTable
+	grants  *grantTable
+	byKey   map[string]*subject
+	unused  set[*subject]
 }
 
 // subjectFor returns the subject of a pod that some policies select; nil if none of them isolates it in this direction.
-func (x *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], pod *netpol.Pod) *subject {
+func (st *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], pod *netpol.Pod) *subject {
 	var policies []*policy
 	var ids []uint32
 	for p := range selecting {
@@ -97,37 +97,37 @@ func (x *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], po
 	}
 
 	key := fmt.Sprint(d, ids, namedPortsKey(pod))
-	if s := x.byKey[key]; s != nil {
+	if s := st.byKey[key]; s != nil {
 		return s
 	}
-	return x.newSubject(key, x.newRuleSet(d, policies, pod))
+	return st.newSubject(key, st.newRuleSet(d, policies, pod))
 }
 
-func (x *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, server *netpol.Pod) *ruleSet {
-	s := &ruleSet{policies: policies, server: server, rulesByTerm: map[*term][]*rule{}}
+func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, server *netpol.Pod) *ruleSet {
+	rs := &ruleSet{policies: policies, server: server, rulesByTerm: map[*term][]*rule{}}
 	for _, p := range policies {
 		rules, _ := d.Rules(*p.NetworkPolicy)
 		for _, r := range rules {
-			x.out.chargeWork(p, setEntryWork*len(r.Peers))
-			if x.out.work > maxWork {
+			st.builder.chargeWork(p, setEntryWork*len(r.Peers))
+			if st.builder.work > maxWork {
 				break
 			}
 
 			planned := &rule{p, r.Ports}
 			if len(r.Peers) == 0 {
-				s.rulesByTerm[nil] = append(s.rulesByTerm[nil], planned)
+				rs.rulesByTerm[nil] = append(rs.rulesByTerm[nil], planned)
 				if server == nil && slices.ContainsFunc(r.Ports, func(p model.PolicyPort) bool { return p.Name != "" }) {
 					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}} // any pod may have the name
 				}
 			}
 
 			for _, peer := range r.Peers {
-				t := x.peers.internTerm(peer, p)
-				s.rulesByTerm[t] = append(s.rulesByTerm[t], planned)
+				t := st.peers.internTerm(peer, p)
+				rs.rulesByTerm[t] = append(rs.rulesByTerm[t], planned)
 			}
 		}
 	}
-	return s
+	return rs
 }
 
 // allTerms yields the terms of the subject, some of them twice.
@@ -142,7 +142,7 @@ func (s *subject) allTerms(yield func(*term) bool) {
 }
 
 // intersect returns the subject that allows only what two others allow.
-func (x *subjectTable) intersect(a, b *subject) *subject {
+func (st *subjectTable) intersect(a, b *subject) *subject {
 	switch {
 	case a == nil || a == b:
 		return b
@@ -150,57 +150,57 @@ func (x *subjectTable) intersect(a, b *subject) *subject {
 		return a
 	}
 	key := fmt.Sprint(a.id, "&", b.id)
-	if s := x.byKey[key]; s != nil {
+	if s := st.byKey[key]; s != nil {
 		return s
 	}
-	return x.newSubject(key, slices.Concat(a.ruleSets, b.ruleSets)...)
+	return st.newSubject(key, slices.Concat(a.ruleSets, b.ruleSets)...)
 }
 
-func (x *subjectTable) newSubject(key string, ruleSets ...*ruleSet) *subject {
-	s := &subject{id: x.out.newID(), key: key, ruleSets: ruleSets, grants: map[*class]*sharedPortList{}}
-	x.byKey[key] = s
-	x.grants.add(s, nil)
+func (st *subjectTable) newSubject(key string, ruleSets ...*ruleSet) *subject {
+	s := &subject{id: st.builder.newID(), key: key, ruleSets: ruleSets, grants: map[*class]*sharedPortList{}}
+	st.byKey[key] = s
+	st.grants.addGrant(s, nil)
 	classes := set[*class]{}
 	for t := range s.allTerms {
 		t.subjects.add(s)
-		x.out.chargeWork(t.owner, setEntryWork+len(t.classes))
-		if !x.out.overLimit() {
+		st.builder.chargeWork(t.owner, setEntryWork+len(t.classes))
+		if !st.builder.overLimit() {
 			maps.Copy(classes, t.classes)
 		}
 	}
 
 	for c := range classes {
-		x.grants.add(s, c)
+		st.grants.addGrant(s, c)
 	}
 	return s
 }
 
-func (x *subjectTable) addRefs(subjects subjectPair, delta int) {
+func (st *subjectTable) addRefs(subjects subjectPair, delta int) {
 	for _, s := range subjects {
 		if s == nil {
 			continue
 		}
 		s.refCount += delta
 		if s.refCount == 0 {
-			x.unused.add(s)
+			st.unused.add(s)
 		}
 	}
 }
 
-func (x *subjectTable) removeUnused() {
-	for s := range x.unused {
+func (st *subjectTable) removeUnused() {
+	for s := range st.unused {
 		if s.refCount > 0 {
 			continue
 		}
-		delete(x.byKey, s.key)
+		delete(st.byKey, s.key)
 		for c := range s.grants {
-			x.grants.remove(s, c)
+			st.grants.removeGrant(s, c)
 		}
 		for t := range s.allTerms {
 			if _, uses := t.subjects[s]; uses {
-				x.peers.releaseTerm(t, s)
+				st.peers.releaseTerm(t, s)
 			}
 		}
 	}
-	x.unused = set[*subject]{}
+	st.unused = set[*subject]{}
 }

@@ -52,15 +52,15 @@ func (a *Applier) Denials() (denials []netpol.Denial, incompleteNodes []string) 
 }
 
 func decodeDenial(node string, d netpol.Direction, e nfnl.Element) netpol.Denial {
-	length := (len(e.Key) - 8) / 2
-	from, _ := netip.AddrFromSlice(e.Key[:length])
-	to, _ := netip.AddrFromSlice(e.Key[length : 2*length])
+	addrLen := (len(e.Key) - 8) / 2
+	from, _ := netip.AddrFromSlice(e.Key[:addrLen])
+	to, _ := netip.AddrFromSlice(e.Key[addrLen : 2*addrLen])
 	return netpol.Denial{
 		Node:       node,
 		Direction:  d,
 		From:       from,
-		Protocol:   model.Protocol(e.Key[2*length]),
-		To:         netip.AddrPortFrom(to, binary.BigEndian.Uint16(e.Key[2*length+4:])),
+		Protocol:   model.Protocol(e.Key[2*addrLen]),
+		To:         netip.AddrPortFrom(to, binary.BigEndian.Uint16(e.Key[2*addrLen+4:])),
 		Packets:    e.Packets,
 		TTLSeconds: int(e.ExpiresMS / 1000),
 	}
@@ -85,10 +85,10 @@ func (a *Applier) annotateDenial(d *netpol.Denial) {
 }
 
 // DeniedPackets returns how many packets a node has denied in each direction, since its tables were made.
-func (a *Applier) DeniedPackets(name string) (packets map[netpol.Direction]uint64, err error) {
+func (a *Applier) DeniedPackets(nodeName string) (packets map[netpol.Direction]uint64, err error) {
 	packets = map[netpol.Direction]uint64{netpol.Egress: 0, netpol.Ingress: 0}
 	for n, tables := range a.activeTables() {
-		for i := 0; n.Name == name && i < len(tables); i++ {
+		for i := 0; n.Name == nodeName && i < len(tables); i++ {
 			for d := range packets {
 				rules, listErr := n.conn.Rules(tables[i].nftFamily(), tables[i].name, deniedName(d))
 				for _, r := range rules {

@@ -43,24 +43,24 @@ type Applier struct {
 	cfg   Config
 	nodes []*node
 
-	mu             sync.Mutex
-	policies       map[model.ObjectName]*model.NetworkPolicy // closed if they are too large by themselves
-	members        map[netip.Addr]*policy.Member
-	tooLarge       map[model.ObjectName]string // with the reason; see netpol.FailClosed
-	overBudget     map[model.ObjectName]string // the same for those that do not fit beside the others
-	plan           *policy.Plan                // nil if there are no policies, or if the kernel may differ
-	inSync         bool                        // the kernel has the plan, or rightly has no table
-	needsConnReset bool                        // open connections may be forbidden by now
-	comparedAt     time.Time                   // when all elements were last known to be right
+	mu                sync.Mutex
+	policies          map[model.ObjectName]*model.NetworkPolicy // closed if they are too large by themselves
+	members           map[netip.Addr]*policy.Member
+	tooLargeReasons   map[model.ObjectName]string // with the reason; see netpol.FailClosed
+	overBudgetReasons map[model.ObjectName]string // the same for those that do not fit beside the others
+	plan              *policy.Plan                // nil if there are no policies, or if the kernel may differ
+	inSync            bool                        // the kernel has the plan, or rightly has no table
+	needsConnReset    bool                        // open connections may be forbidden by now
+	comparedAt        time.Time                   // when all elements were last known to be right
 }
 
 // Open changes nothing yet, so the tables of an earlier process stay in force until the first Update.
 func Open(cfg Config) (*Applier, error) {
 	a := &Applier{
-		cfg:      cfg,
-		policies: map[model.ObjectName]*model.NetworkPolicy{},
-		members:  map[netip.Addr]*policy.Member{},
-		tooLarge: map[model.ObjectName]string{},
+		cfg:             cfg,
+		policies:        map[model.ObjectName]*model.NetworkPolicy{},
+		members:         map[netip.Addr]*policy.Member{},
+		tooLargeReasons: map[model.ObjectName]string{},
 	}
 
 	for _, n := range cfg.Nodes {
@@ -72,8 +72,8 @@ func Open(cfg Config) (*Applier, error) {
 		if n.Commit == nil {
 			n.Commit = conn.Commit
 		}
-		fenced := len(n.Families) == 1 && n.Families[0].ClusterDNS.Is4() && !cfg.Audit && netns.HasIPv6()
-		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit, fenced: fenced})
+		needsIPv6Fence := len(n.Families) == 1 && n.Families[0].ClusterDNS.Is4() && !cfg.Audit && netns.HasIPv6()
+		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit, needsIPv6Fence: needsIPv6Fence})
 	}
 	return a, nil
 }
@@ -94,15 +94,15 @@ func (a *Applier) Update(changes policy.Changes) error {
 	mayFit := false
 	for name, p := range changes.Policies {
 		a.needsConnReset = true
-		mayFit = mayFit || (len(a.overBudget) > 0 && a.policies[name] != nil)
-		delete(a.tooLarge, name)
-		delete(a.overBudget, name)
+		mayFit = mayFit || (len(a.overBudgetReasons) > 0 && a.policies[name] != nil)
+		delete(a.tooLargeReasons, name)
+		delete(a.overBudgetReasons, name)
 		if p == nil {
 			delete(a.policies, name)
 			continue
 		}
 		if reason := policy.TooLargeReason(p); reason != "" {
-			a.tooLarge[name], changes.Policies[name] = reason, new(netpol.FailClosed(*p))
+			a.tooLargeReasons[name], changes.Policies[name] = reason, new(netpol.FailClosed(*p))
 		}
 		a.policies[name] = changes.Policies[name]
 	}
@@ -136,8 +136,8 @@ func catchPanic(f func() error) (err error) {
 func (a *Applier) QuarantinedPolicies() map[model.ObjectName]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	reasons := maps.Clone(a.tooLarge)
-	maps.Copy(reasons, a.overBudget)
+	reasons := maps.Clone(a.tooLargeReasons)
+	maps.Copy(reasons, a.overBudgetReasons)
 	return reasons
 }
 
@@ -190,10 +190,10 @@ func (a *Applier) rebuildOnError(cause error) error {
 
 // rebuild plans everything again. While the old and the new tables are both in force, they allow what both allow.
 func (a *Applier) rebuild() error {
-	wasOverBudget := a.overBudget
+	wasOverBudget := a.overBudgetReasons
 	a.plan = nil
 	a.inSync = false
-	a.overBudget = nil
+	a.overBudgetReasons = nil
 	var plan *policy.Plan
 	if len(a.policies) > 0 {
 		var err error
@@ -210,7 +210,7 @@ func (a *Applier) rebuild() error {
 	hasStale := false
 	err := a.forEachNode(func(n *node) (err error) {
 		if plan == nil {
-			n.table = ""
+			n.tableName = ""
 		}
 		stale[n], err = n.staleTables()
 		if len(stale[n]) > 0 && !hasStale {
@@ -250,7 +250,7 @@ func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*pol
 		if fits {
 			err = a.forEachNode(func(n *node) error { return n.prepareTable(plan) })
 			if err == nil {
-				a.overBudget = overBudget
+				a.overBudgetReasons = overBudget
 				return plan, nil
 			}
 			reason = "the kernel has no room for it: " + err.Error()

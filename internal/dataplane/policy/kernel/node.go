@@ -26,28 +26,28 @@ type Node struct {
 // node writes the tables of one node.
 type node struct {
 	Node
-	conn       *nfnl.Conn
-	audit      bool
-	fenced     bool   // see layout.isFence
-	table      string // the one in use; empty if there is none
-	generation uint32 // of the ruleset at the last check
+	conn           *nfnl.Conn
+	audit          bool
+	needsIPv6Fence bool   // see layout.isFence
+	tableName      string // the one in use; empty if there is none
+	generation     uint32 // of the ruleset at the last check
 }
 
 // tableLayouts describes the table in use, for each IP family.
 func (n *node) tableLayouts() (layouts []tableLayout) {
 	for _, f := range n.Families {
-		layouts = append(layouts, tableLayout{Family: f, name: n.table, audit: n.audit})
+		layouts = append(layouts, tableLayout{Family: f, name: n.tableName, audit: n.audit})
 	}
-	if n.fenced {
-		layouts = append(layouts, tableLayout{Family: Family{ClusterDNS: netip.IPv6Unspecified()}, name: n.table, isFence: true})
+	if n.needsIPv6Fence {
+		layouts = append(layouts, tableLayout{Family: Family{ClusterDNS: netip.IPv6Unspecified()}, name: n.tableName, isFence: true})
 	}
 	return layouts
 }
 
 // prepareTable adds a table with all elements of a plan, which drops nothing yet. It spares a table that is in force.
 func (n *node) prepareTable(plan *policy.Plan) error {
-	for _, n.table = range TableNames() {
-		rules, err := n.conn.Rules(nfnl.FamilyOf(n.Families[0].ClusterDNS), n.table, chainForward)
+	for _, n.tableName = range TableNames() {
+		rules, err := n.conn.Rules(nfnl.FamilyOf(n.Families[0].ClusterDNS), n.tableName, chainForward)
 		if err != nil {
 			return err
 		}
@@ -105,7 +105,7 @@ func (n *node) staleTables() (stale []nfnl.Table, err error) {
 			return nil, err
 		}
 		stale = append(stale, slices.DeleteFunc(tables,
-			func(t nfnl.Table) bool { return t.Name == n.table || !slices.Contains(TableNames(), t.Name) })...)
+			func(t nfnl.Table) bool { return t.Name == n.tableName || !slices.Contains(TableNames(), t.Name) })...)
 	}
 	return stale, nil
 }
@@ -164,7 +164,7 @@ func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Elem
 		zero := nfnl.NativeU32(0)
 		value := slices.Concat(zero, nfnl.NativeU32(e.Value[0]))
 		set := string(e.Set)
-		second := e.Key[1]
+		secondKey := e.Key[1]
 		switch e.Set {
 		case policy.SetPod:
 			if yield(set, nfnl.Element{Key: addr, Data: slices.Concat(value, nfnl.NativeU32(e.Value[1]))}) {
@@ -173,9 +173,9 @@ func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Elem
 		case policy.SetPeer:
 			yield(set, nfnl.Element{Key: slices.Concat(addr, nfnl.NativeU32(uint32(e.Addrs.Bits()))), Data: value})
 		case policy.SetGrant:
-			yield(set, nfnl.Element{Key: slices.Concat(id, zero, nfnl.NativeU32(second)), Data: value})
+			yield(set, nfnl.Element{Key: slices.Concat(id, zero, nfnl.NativeU32(secondKey)), Data: value})
 		case policy.SetPort, policy.SetPortPage:
-			yield(set, nfnl.Element{Key: append(id, byte(second>>16), 0, 0, 0, byte(second>>8), byte(second), 0, 0)})
+			yield(set, nfnl.Element{Key: append(id, byte(secondKey>>16), 0, 0, 0, byte(secondKey>>8), byte(secondKey), 0, 0)})
 		}
 	}
 }

@@ -91,10 +91,10 @@ func withFD(s socket, f func(fd int)) bool {
 }
 
 // lookupSocket returns nil unless the proxy has this connection open.
-func (p *ProxyConnTracker) lookupSocket(t connKey) socket {
+func (p *ProxyConnTracker) lookupSocket(key connKey) socket {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.sockets[t]; s != nil && withFD(s, func(int) {}) {
+	if s := p.sockets[key]; s != nil && withFD(s, func(int) {}) {
 		return s
 	}
 	return nil

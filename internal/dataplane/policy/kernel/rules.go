@@ -76,30 +76,30 @@ func (l tableLayout) buildSets() []nfnl.Set {
 		return nil
 	}
 
-	addr := nfnl.TypeAddr4
-	length := uint32(4 * l.addrWords())
+	addrType := nfnl.TypeAddr4
+	addrLen := uint32(4 * l.addrWords())
 	mark := nfnl.TypeMark
 	if l.ClusterDNS.Is6() {
-		addr = nfnl.TypeAddr6
+		addrType = nfnl.TypeAddr6
 	}
 
 	twoWords := nfnl.Concat(mark, mark)
 	threeWords := nfnl.Concat(mark, mark, mark)
-	port := nfnl.Concat(mark, nfnl.TypeProto, nfnl.TypePort)
+	portKeyType := nfnl.Concat(mark, nfnl.TypeProto, nfnl.TypePort)
 	sets := []nfnl.Set{
-		{Name: string(policy.SetPod), Flags: nfnl.Map, KeyType: addr, KeyLen: length, DataType: threeWords, DataLen: 12},
+		{Name: string(policy.SetPod), Flags: nfnl.Map, KeyType: addrType, KeyLen: addrLen, DataType: threeWords, DataLen: 12},
 		{
 			Name:     string(policy.SetPeer),
 			Flags:    nfnl.Map,
-			KeyType:  nfnl.Concat(addr, mark),
-			KeyLen:   length + 4,
+			KeyType:  nfnl.Concat(addrType, mark),
+			KeyLen:   addrLen + 4,
 			DataType: twoWords,
 			DataLen:  8,
 		},
 		{Name: string(policy.SetGrant), Flags: nfnl.Map, KeyType: threeWords, KeyLen: 12, DataType: twoWords, DataLen: 8},
-		{Name: string(policy.SetPort), KeyType: port, KeyLen: 12},
-		{Name: string(policy.SetPortPage), KeyType: port, KeyLen: 12},
-		{Name: setSelf, KeyType: nfnl.Concat(addr, addr), KeyLen: 2 * length},
+		{Name: string(policy.SetPort), KeyType: portKeyType, KeyLen: 12},
+		{Name: string(policy.SetPortPage), KeyType: portKeyType, KeyLen: 12},
+		{Name: setSelf, KeyType: nfnl.Concat(addrType, addrType), KeyLen: 2 * addrLen},
 	}
 
 	for _, d := range netpol.Directions() {
@@ -107,8 +107,8 @@ func (l tableLayout) buildSets() []nfnl.Set {
 			Name:             deniedName(d),
 			Flags:            nfnl.Dynamic | nfnl.Timeout,
 			Size:             MaxDenials,
-			KeyType:          nfnl.Concat(addr, addr, nfnl.TypeProto, nfnl.TypePort),
-			KeyLen:           2*length + 8,
+			KeyType:          nfnl.Concat(addrType, addrType, nfnl.TypeProto, nfnl.TypePort),
+			KeyLen:           2*addrLen + 8,
 			DefaultTimeoutMS: uint64(DenialTTL.Milliseconds()),
 		})
 	}
@@ -138,7 +138,7 @@ func (c chain) withHook(kind string, hook nfnl.Hook, priority int32) chain {
 	return c
 }
 
-func verdict(code nfnl.VerdictCode, chain string) exprs {
+func verdictExprs(code nfnl.VerdictCode, chain string) exprs {
 	return exprs{nfnl.ImmediateVerdict(nfnl.Verdict{Code: code, Chain: chain})}
 }
 
@@ -171,35 +171,35 @@ func matchPodInterface(d netpol.Direction) exprs {
 // buildChains returns all chains. Packets are judged after their destination is translated, and before their source is.
 func (l tableLayout) buildChains() []chain {
 	if l.isFence {
-		return []chain{l.newChain("input", slices.Concat(matchPodInterface(netpol.Egress), verdict(nfnl.Drop, ""))).
+		return []chain{l.newChain("input", slices.Concat(matchPodInterface(netpol.Egress), verdictExprs(nfnl.Drop, ""))).
 			withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)}
 	}
 
-	accept := verdict(nfnl.Accept, "")
-	proxy := netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
-	known := slices.Concat(matchCtState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
-	judge := func(d netpol.Direction) exprs {
-		return slices.Concat(matchPodInterface(d), verdict(nfnl.Jump, string(d)))
+	accept := verdictExprs(nfnl.Accept, "")
+	proxyAddr := netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
+	acceptEstablished := slices.Concat(matchCtState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
+	jumpToPolicy := func(d netpol.Direction) exprs {
+		return slices.Concat(matchPodInterface(d), verdictExprs(nfnl.Jump, string(d)))
 	}
-	first := append([]exprs{known}, l.strayRules()...)
-	notToDNS := slices.Concat(matchValue(l.loadAddr(true, 0), nfnl.NotEqual, l.ClusterDNS.AsSlice()), accept)
-	wasToDNS := slices.Concat(matchValue(nfnl.OriginalDestination(l.nftFamily(), nfnl.R(0)), nfnl.Equal, l.ClusterDNS.AsSlice()),
+	preamble := append([]exprs{acceptEstablished}, l.strayRules()...)
+	acceptNonDNS := slices.Concat(matchValue(l.loadAddr(true, 0), nfnl.NotEqual, l.ClusterDNS.AsSlice()), accept)
+	acceptLocalDNS := slices.Concat(matchValue(nfnl.OriginalDestination(l.nftFamily(), nfnl.R(0)), nfnl.Equal, l.ClusterDNS.AsSlice()),
 		matchValue(l.loadAddr(true, 0), nfnl.Equal, l.ClusterDNS.AsSlice()), accept)
 	return slices.Concat(l.directionChains(netpol.Egress), l.directionChains(netpol.Ingress), l.strayChains(), []chain{
-		l.newChain(chainForward, slices.Concat(first, []exprs{judge(netpol.Egress), judge(netpol.Ingress)})...).
+		l.newChain(chainForward, slices.Concat(preamble, []exprs{jumpToPolicy(netpol.Egress), jumpToPolicy(netpol.Ingress)})...).
 			withHook("filter", nfnl.Forward, nfnl.PriorityFilter+1),
-		l.newChain("input", slices.Concat(first, []exprs{wasToDNS, judge(netpol.Egress)})...).
+		l.newChain("input", slices.Concat(preamble, []exprs{acceptLocalDNS, jumpToPolicy(netpol.Egress)})...).
 			withHook("filter", nfnl.Input, nfnl.PriorityFilter+1),
 		// Port 53 may be redirected to another one.
-		l.newChain("dns", notToDNS, known, judge(netpol.Egress)).
+		l.newChain("dns", acceptNonDNS, acceptEstablished, jumpToPolicy(netpol.Egress)).
 			withHook("filter", nfnl.Prerouting, nfnl.PriorityServices-2),
 		// The node reaches its own pods freely, but its proxy does not. So the proxy gets an address of its own.
 		l.newChain("proxy-source", slices.Concat(
 			matchMasked(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), nfnl.NativeU32(proxyMarkMask), nfnl.Equal, nfnl.NativeU32(proxyMark)),
 			matchValue(nfnl.Meta(nfnl.MetaIIF, nfnl.R(0)), nfnl.Equal, nfnl.NativeU32(0)), l.loadSubjects(netpol.Ingress),
-			exprs{nfnl.Immediate(nfnl.R(0), proxy), nfnl.SNAT(l.nftFamily(), nfnl.R(0))})).
+			exprs{nfnl.Immediate(nfnl.R(0), proxyAddr), nfnl.SNAT(l.nftFamily(), nfnl.R(0))})).
 			withHook("nat", nfnl.Postrouting, nfnl.PrioritySNAT-1),
-		l.newChain("proxy", known, slices.Concat(matchValue(l.loadAddr(false, 0), nfnl.Equal, proxy), judge(netpol.Ingress))).
+		l.newChain("proxy", acceptEstablished, slices.Concat(matchValue(l.loadAddr(false, 0), nfnl.Equal, proxyAddr), jumpToPolicy(netpol.Ingress))).
 			withHook("filter", nfnl.Postrouting, nfnl.PrioritySNAT+10),
 	})
 }
@@ -212,7 +212,7 @@ func (l tableLayout) strayRules() []exprs {
 	}
 	const tcpFlags, syn, ack, sctpChunk, sctpInit = 13, 0x02, 0x10, 12, 1
 	byteAt := func(offset uint32) nfnl.Expr { return nfnl.Payload(nfnl.TransportHeader, offset, 1, nfnl.R(0)) }
-	stray := verdict(nfnl.Jump, chainStray)
+	stray := verdictExprs(nfnl.Jump, chainStray)
 	return []exprs{
 		slices.Concat(matchCtState(^uint32(nfnl.CtStateNew)), stray),
 		slices.Concat(matchProtocol(unix.IPPROTO_TCP), matchMasked(byteAt(tcpFlags), []byte{syn | ack}, nfnl.NotEqual, []byte{syn}),
@@ -226,11 +226,11 @@ func (l tableLayout) strayChains() []chain {
 	var isolated []exprs
 	for _, d := range netpol.Directions() {
 		isolated = append(isolated, slices.Concat(matchPodInterface(d), l.loadSubjects(d),
-			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(regSubjects), make([]byte, 8))}, verdict(nfnl.Goto, chainRejectStray)))
+			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(regSubjects), make([]byte, 8))}, verdictExprs(nfnl.Goto, chainRejectStray)))
 	}
 	return []chain{l.newChain(chainStray, isolated...), l.newChain(chainRejectStray,
 		slices.Concat(matchProtocol(unix.IPPROTO_TCP), matchCtState(nfnl.CtStateNew), exprs{nfnl.RejectReset()}),
-		verdict(nfnl.Drop, ""))}
+		verdictExprs(nfnl.Drop, ""))}
 }
 
 const regSubjects, regPortList = 8, 12
@@ -248,37 +248,37 @@ func (l tableLayout) directionChains(d netpol.Direction) []chain {
 }
 
 func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []chain {
-	subject := regSubjects + slices.Index(netpol.Directions(), d)
-	entry := l.newChain(name, slices.Concat(l.loadSubjects(d), exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subject), nfnl.NativeU32(0))},
-		verdict(nfnl.Return, "")))
-	noClass := nfnl.Immediate(nfnl.R(subject+1), make([]byte, 8))
-	anyone := l.newChain(name+"-anyone", grantRules(append(l.loadSubjects(d), noClass), subject, onMiss)...)
+	subjectReg := regSubjects + slices.Index(netpol.Directions(), d)
+	entry := l.newChain(name, slices.Concat(l.loadSubjects(d), exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subjectReg), nfnl.NativeU32(0))},
+		verdictExprs(nfnl.Return, "")))
+	noClass := nfnl.Immediate(nfnl.R(subjectReg+1), make([]byte, 8))
+	anyone := l.newChain(name+"-anyone", grantRules(append(l.loadSubjects(d), noClass), subjectReg, onMiss)...)
 	chains := []chain{anyone}
 	for bits := l.ClusterDNS.BitLen(); bits >= 0; bits -= policy.PrefixStride {
 		mask := append(slices.Repeat([]byte{0xff}, bits/8), make([]byte, 4*l.addrWords()-bits/8)...)
-		class := exprs{l.loadAddr(d == netpol.Egress, 0), nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
+		loadClass := exprs{l.loadAddr(d == netpol.Egress, 0), nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
 			nfnl.Immediate(nfnl.R(l.addrWords()), nfnl.NativeU32(uint32(bits))),
-			nfnl.LookupMap(string(policy.SetPeer), nfnl.R(0), nfnl.R(subject+1))}
-		c := l.newChain(fmt.Sprint(name, "-", bits), grantRules(slices.Concat(l.loadSubjects(d), class), subject, anyone.Name)...)
-		entry.rules, chains = append(entry.rules, slices.Concat(class, verdict(nfnl.Goto, c.Name))), append(chains, c)
+			nfnl.LookupMap(string(policy.SetPeer), nfnl.R(0), nfnl.R(subjectReg+1))}
+		c := l.newChain(fmt.Sprint(name, "-", bits), grantRules(slices.Concat(l.loadSubjects(d), loadClass), subjectReg, anyone.Name)...)
+		entry.rules, chains = append(entry.rules, slices.Concat(loadClass, verdictExprs(nfnl.Goto, c.Name))), append(chains, c)
 	}
 
-	entry.rules = append(entry.rules, verdict(nfnl.Goto, anyone.Name))
+	entry.rules = append(entry.rules, verdictExprs(nfnl.Goto, anyone.Name))
 	return append(chains, entry)
 }
 
 // grantRules returns the rules that let a packet pass if its port is in the list of a grant. key loads the grant's key.
 func grantRules(loadKey exprs, keyRegister int, onMiss string) []exprs {
-	list := slices.Concat(loadKey, exprs{nfnl.LookupMap(string(policy.SetGrant), nfnl.R(keyRegister), nfnl.R(regPortList-1))})
-	port := nfnl.R(regPortList + 2)
-	pass := verdict(nfnl.Return, "")
-	withPort := slices.Concat(list, exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(regPortList+1)), loadDestinationPort(port)})
+	loadList := slices.Concat(loadKey, exprs{nfnl.LookupMap(string(policy.SetGrant), nfnl.R(keyRegister), nfnl.R(regPortList-1))})
+	portReg := nfnl.R(regPortList + 2)
+	pass := verdictExprs(nfnl.Return, "")
+	loadPortKey := slices.Concat(loadList, exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(regPortList+1)), loadDestinationPort(portReg)})
 	return []exprs{
-		slices.Concat(withPort, exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(regPortList))}, pass),
-		slices.Concat(list, exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(regPortList), nfnl.NativeU32(policy.AllPorts))}, pass),
-		slices.Concat(withPort, exprs{nfnl.Bitwise(port, port, []byte{0xff, 0}, []byte{0, 0}),
+		slices.Concat(loadPortKey, exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(regPortList))}, pass),
+		slices.Concat(loadList, exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(regPortList), nfnl.NativeU32(policy.AllPorts))}, pass),
+		slices.Concat(loadPortKey, exprs{nfnl.Bitwise(portReg, portReg, []byte{0xff, 0}, []byte{0, 0}),
 			nfnl.Lookup(string(policy.SetPortPage), nfnl.R(regPortList))}, pass),
-		verdict(nfnl.Goto, onMiss),
+		verdictExprs(nfnl.Goto, onMiss),
 	}
 }
 
@@ -287,21 +287,21 @@ func loadDestinationPort(to nfnl.Reg) nfnl.Expr { return nfnl.Payload(nfnl.Trans
 // denialChain returns the chain that counts and drops. No policy keeps a pod from itself, even through a Service.
 func (l tableLayout) denialChain(d netpol.Direction) chain {
 	loadAddrs := exprs{l.loadAddr(false, 0), l.loadAddr(true, l.addrWords())}
-	port := nfnl.R(2*l.addrWords() + 1)
-	c := l.newChain(deniedName(d), slices.Concat(loadAddrs, exprs{nfnl.Lookup(setSelf, nfnl.R(0))}, verdict(nfnl.Return, "")))
+	portReg := nfnl.R(2*l.addrWords() + 1)
+	c := l.newChain(deniedName(d), slices.Concat(loadAddrs, exprs{nfnl.Lookup(setSelf, nfnl.R(0))}, verdictExprs(nfnl.Return, "")))
 	isNew := matchCtState(nfnl.CtStateNew) // unlike neighbour discovery
 	for _, p := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, l.icmpProtocol()} {
-		load := loadDestinationPort(port)
+		loadPort := loadDestinationPort(portReg)
 		if p == l.icmpProtocol() {
-			load = nfnl.Immediate(port, nfnl.NativeU32(0))
+			loadPort = nfnl.Immediate(portReg, nfnl.NativeU32(0))
 		}
 		c.rules = append(c.rules, slices.Concat(isNew, matchProtocol(p), loadAddrs,
-			exprs{nfnl.Meta(nfnl.MetaL4Proto, port-1), load, nfnl.CountInSet(deniedName(d), nfnl.R(0))}))
+			exprs{nfnl.Meta(nfnl.MetaL4Proto, portReg-1), loadPort, nfnl.CountInSet(deniedName(d), nfnl.R(0))}))
 	}
 
 	c.rules = append(c.rules, append(isNew, nfnl.Counter()))
 	if !l.audit {
-		c.rules = append(c.rules, verdict(nfnl.Drop, ""))
+		c.rules = append(c.rules, verdictExprs(nfnl.Drop, ""))
 	}
 	return c
 }

@@ -132,7 +132,7 @@ func withLoopback(addrs []netip.Addr) []netip.Addr {
 
 // serveWithRetry serves h at a port of the addresses until ctx ends, and retries after errors. Without addresses, it listens on
 // all.
-func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port uint16, h http.Handler) {
+func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler) {
 	if len(addrs) == 0 {
 		addrs = []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	}
@@ -144,7 +144,7 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 	}
 
 	for {
-		err := s.serveOnce(ctx, addrs, port, h)
+		err := s.serveOnce(ctx, addrs, port, handler)
 		if ctx.Err() != nil {
 			return
 		}
@@ -164,14 +164,14 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 }
 
 // serveOnce returns when ctx ends or a listener fails.
-func (s *Server) serveOnce(ctx context.Context, addrs []netip.Addr, port uint16, h http.Handler) error {
+func (s *Server) serveOnce(ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler) error {
 	listeners, err := s.listenAll(ctx, addrs, port)
 	if err != nil {
 		return err
 	}
 
 	s.portWaiter.wakeAll()
-	server := newHTTPServer(h)
+	server := newHTTPServer(handler)
 	serveErrs := make(chan error, len(listeners))
 	for _, l := range listeners {
 		s.goroutines.Go(func() { serveErrs <- server.Serve(l) })
@@ -188,12 +188,12 @@ func (s *Server) serveOnce(ctx context.Context, addrs []netip.Addr, port uint16,
 
 func (s *Server) serveNodeHealth(w http.ResponseWriter, checkEligibility bool) {
 	now := time.Now()
-	healthy, updated := s.proxyHealth(now)
-	report := nodeHealth{LastUpdated: updated, CurrentTime: now, Healthy: healthy, Status: map[string]familyHealth{}}
-	if n := s.node.Load(); n != nil && !updated.IsZero() {
+	healthy, lastUpdated := s.proxyHealth(now)
+	report := nodeHealth{LastUpdated: lastUpdated, CurrentTime: now, Healthy: healthy, Status: map[string]familyHealth{}}
+	if n := s.node.Load(); n != nil && !lastUpdated.IsZero() {
 		for name, a := range map[string]bool{"IPv4": n.Addr(false).IsValid(), "IPv6": n.Addr(true).IsValid()} {
 			if a {
-				report.Status[name] = familyHealth{updated, healthy}
+				report.Status[name] = familyHealth{lastUpdated, healthy}
 			}
 		}
 	}

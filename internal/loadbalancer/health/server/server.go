@@ -153,11 +153,11 @@ func (s *Server) updatePlan(next *model.Snapshot) {
 
 // nodePortAddrs returns the addresses at which a node answers NodePorts. For an agent, these are all of the machine,
 // whatever the Node says.
-func (s *Server) nodePortAddrs(n *model.Node) []netip.Addr {
-	addrs := withLoopback(n.Addrs)
+func (s *Server) nodePortAddrs(node *model.Node) []netip.Addr {
+	addrs := withLoopback(node.Addrs)
 	switch {
-	case n.KubeProxy == nil:
-	case len(n.NodePortRanges()) == 0:
+	case node.KubeProxy == nil:
+	case len(node.NodePortRanges()) == 0:
 		return []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	default:
 		if err := s.cfg.Netns.Do(func() (err error) { addrs, err = netns.HostAddrs(); return err }); err != nil {
@@ -166,7 +166,7 @@ func (s *Server) nodePortAddrs(n *model.Node) []netip.Addr {
 		slices.SortFunc(addrs, netip.Addr.Compare)
 		addrs = slices.DeleteFunc(slices.Compact(addrs), func(a netip.Addr) bool { return a.Is6() && a.IsLinkLocalUnicast() })
 	}
-	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !n.ServesNodePortsAt(a) })
+	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !node.ServesNodePortsAt(a) })
 }
 
 // Publish opens the ports in next and updates the responses, except for Services that are held. If a port cannot be
