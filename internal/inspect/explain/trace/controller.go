@@ -35,7 +35,8 @@ func (t *trace) failIfNoController() bool {
 
 	why, advice, _ := t.Ingresses().DiagnoseUnclaimed(t.Snapshot.Ingress(match.Rule.Source.ObjectName))
 	if why != "" {
-		t.result.Refuse(model.ClassUnserved, "nothing serves Ingress %s at this address: %s", match.Rule.Source.ObjectName, why)
+		t.result.Refuse(model.ClassUnserved, "nothing serves Ingress %s at this address: %s",
+			match.Rule.Source.ObjectName, why)
 		t.result.Advice = append(t.result.Advice, advice...)
 	}
 	return why != ""

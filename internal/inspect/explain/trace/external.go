@@ -111,7 +111,8 @@ func (t *trace) followExternalBalancer(svc *model.Service, port model.Port) bool
 	t.result.EqualizeProbabilities()
 	t.result.Deliver("Service %s has no NodePort, so its load balancer connects to the pods themselves", svc.Name)
 	if len(t.result.Backends) == 0 {
-		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", svc.Name, port.Port, port.Protocol)
+		t.result.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s",
+			svc.Name, port.Port, port.Protocol)
 		t.result.SetRootCause(t.DiagnoseNoBackends(svc, &model.Frontend{PortName: port.Name, Protocol: port.Protocol},
 			t.endpoints, t.result))
 	}

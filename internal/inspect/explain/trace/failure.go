@@ -42,8 +42,10 @@ func (t *trace) checkReportedFailures() {
 			r.Notef("%s", r.Doubt)
 			r.Doubt = ""
 		}
-		r.AddDoubt(model.BackendFailing.Findingf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), failure.Text).
-			Fixf("%s", "correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails"))
+		finding := model.BackendFailing.Findingf("a proxy reported %s ago that %s",
+			max(age, 0).Round(time.Second), failure.Text)
+		fix := "correct the backend or its settings in " + source.String() + "; --probe shows whether it still fails"
+		r.AddDoubt(finding.Fixf("%s", fix))
 		return
 	}
 }

@@ -22,7 +22,13 @@ func (t *trace) compareKernel(svc *model.Service, f model.Frontend, node *model.
 	var kernel explain.KernelState
 	err := explain.ErrNotVisible
 	if !t.from.indirect {
-		frontend := explain.Frontend{Service: svc.Name, Scope: scope, Addr: t.result.Addr, Protocol: f.Protocol, NodePort: nodePort}
+		frontend := explain.Frontend{
+			Service:  svc.Name,
+			Scope:    scope,
+			Addr:     t.result.Addr,
+			Protocol: f.Protocol,
+			NodePort: nodePort,
+		}
 		kernel, err = t.Nodes.KernelState(node.Name, frontend, client)
 	}
 

@@ -91,7 +91,8 @@ func (t *trace) followHostPort(n *model.Node) bool {
 	for _, pod := range t.Pods.PodsOnNode(n.Name) {
 		for _, hostPort := range pod.HostPorts {
 			addrMatches := !hostPort.Addr.IsValid() || hostPort.Addr.IsUnspecified() || hostPort.Addr == addr.Addr()
-			if pod.HostNetwork || !pod.Addr.IsValid() || !addrMatches || hostPort.Port != addr.Port() || hostPort.Protocol != t.to.Protocol {
+			portMatches := hostPort.Port == addr.Port() && hostPort.Protocol == t.to.Protocol
+			if pod.HostNetwork || !pod.Addr.IsValid() || !addrMatches || !portMatches {
 				continue
 			}
 

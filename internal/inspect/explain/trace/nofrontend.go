@@ -158,8 +158,8 @@ func (t *trace) followPodIP(addr netip.AddrPort) bool {
 	case backend == nil && node == nil:
 		return false
 	case backend == nil:
-		t.result.Refuse(model.AddressUnused, "no pod has the address %s: %s, which has the range, says unreachable", addr.Addr(),
-			node.Name)
+		t.result.Refuse(model.AddressUnused, "no pod has the address %s: %s, which has the range, says unreachable",
+			addr.Addr(), node.Name)
 		t.recordUnknownAllocation()
 		t.result.Advise("a pod that was created again has a new address; connect to a Service, whose address does not change")
 		return true

@@ -209,8 +209,11 @@ func (pc *backendPortCheck) adviseUnselectedPod(s *model.Service, port uint16) {
 
 // checkProtocol compares the protocol that a hop sends with the one that its backends expect. A certain mismatch fails
 // the request if affectsAll is set, which means that there are no other backends.
-func (pc *backendPortCheck) checkProtocol(hop explain.Hop, svc *model.Service, backends []explain.Backend, affectsAll bool,
-	pods func(string) (model.Pod, bool)) {
+func (pc *backendPortCheck) checkProtocol(
+	hop explain.Hop, svc *model.Service, backends []explain.Backend, affectsAll bool,
+	pods func(string) (model.Pod, bool),
+) {
+	sendsPlainHTTP := hop == explain.Hop{Protocol: explain.PlainHTTP}
 	var first model.Finding
 	for _, backend := range backends {
 		if backend.Verdict != explain.Delivered || backend.ForwardsToService {
@@ -222,7 +225,7 @@ func (pc *backendPortCheck) checkProtocol(hop explain.Hop, svc *model.Service, b
 			pod = &p
 		}
 
-		pc.h2c = pc.h2c || (hop == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(svc, pod, backend.Addr.Port()))
+		pc.h2c = pc.h2c || (sendsPlainHTTP && cause.DeclaresH2C(svc, pod, backend.Addr.Port()))
 		finding, certain := cause.DiagnoseProtocol(hop, svc, pod, backend.Addr.Port())
 		first = cmp.Or(first, finding)
 		affectsAll = affectsAll && certain

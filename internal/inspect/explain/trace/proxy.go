@@ -91,11 +91,23 @@ func (t *trace) followRequest() {
 		addPoolBackends(req, match, endpoints, proxyNode)
 	}
 
+	t.setRequestVerdict(plan, match, service, endpoints)
+}
+
+// setRequestVerdict sets the verdict for a request that the Ingress proxy has matched against its rules, and diagnoses
+// a failure. service is the backend Service of the matched rule, or nil.
+func (t *trace) setRequestVerdict(
+	plan *route.Plan, match route.Explanation, service *model.Service, endpoints cause.Endpoints,
+) {
+	r := t.result
+	req := r.HTTP
+
 	verdict := explain.Refused
 	if match.RedirectsToHTTPS || match.DirectResponse || len(req.Backends) > 0 {
 		verdict = explain.Delivered
 	} else if match.Pool != nil && match.Pool.Ready() {
 		verdict = explain.Delivered
+		host := req.Host
 		if run := match.Rule.SnippetResult; run != nil && run.OmitProxyHeaders {
 			host = match.Rule.Policy.Host.String()
 		}
@@ -115,7 +127,7 @@ func (t *trace) followRequest() {
 	switch {
 	case len(req.Backends) > 0 && service != nil:
 		t.recordBackendPath(match.Rule)
-		t.signInLoop = cause.DiagnoseSignInLoop(plan, match.Rule, to.URL)
+		t.signInLoop = cause.DiagnoseSignInLoop(plan, match.Rule, t.to.URL)
 		if t.signInLoop.Text != "" {
 			r.AddDoubt(t.signInLoop)
 		}
@@ -301,7 +313,8 @@ func describeCertificate(match route.Explanation, defaultCert *model.Certificate
 	case hostTLS.Certificate == nil:
 		return fmt.Sprintf("%s: %s names no Secret", fallback, hostTLS.Source)
 	}
-	return fmt.Sprintf("the certificate of Secret %s, for %s", hostTLS.Secret, strings.Join(hostTLS.Certificate.Names, ", "))
+	names := strings.Join(hostTLS.Certificate.Names, ", ")
+	return fmt.Sprintf("the certificate of Secret %s, for %s", hostTLS.Secret, names)
 }
 
 // followStream continues behind the Ingress proxy if the frontend is a port from the tcp-services or udp-services
