@@ -19,7 +19,8 @@ type fixBuilder struct {
 	noFixReason      string // why no safe change exists, and what to do instead
 }
 
-const cannotListPodsAdvice = "ask with the right to list the pods of namespace %s, to see for which others a rule would hold"
+const cannotListPodsAdvice = "ask with the right to list the pods of namespace %s, " +
+	"to see for which others a rule would hold"
 
 // refuse records that no safe fix can be suggested. Only the first reason is kept.
 func (fb *fixBuilder) refuse(format string, args ...any) {
@@ -32,8 +33,8 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 	peer, _ := eval.remotePeer(new(netpol.Connection))
 	switch {
 	case fb.usesCilium() && peer.Pod == nil:
-		fb.refuse("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d", eval.direction, eval.direction.PeerField(),
-			ciliumPeer(peer, eval.direction), eval.port)
+		fb.refuse("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d",
+			eval.direction, eval.direction.PeerField(), ciliumPeer(peer, eval.direction), eval.port)
 	case eval.direction == netpol.Ingress:
 		views = fb.ingressViewsToAllow(f, eval)
 	case peer.AssumedRange == netpol.Public || (peer.Name != "" && !peer.Addrs.IsSingleIP()):
@@ -60,7 +61,8 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 		case v.from.pod != nil && len(fb.podsIn(v.from.pod.Namespace)) == 0:
 			fb.refuse(cannotListPodsAdvice, v.from.pod.Namespace)
 		case collision >= 0:
-			fb.refuse("give %s a label of its own: a rule for its labels would also hold for %s", v.from.name, otherNames[collision])
+			fb.refuse("give %s a label of its own: a rule for its labels would also hold for %s",
+				v.from.name, otherNames[collision])
 		}
 	}
 }
@@ -86,7 +88,9 @@ func ciliumPeer(p flowPeer, d netpol.Direction) string {
 
 // otherDeniedWorkloads returns the names and labels of the other workloads in the client's namespace that are not
 // allowed either. A suggested rule must not select them.
-func (fb *fixBuilder) otherDeniedWorkloads(v view, eval evaluation, protocol model.Protocol) (names []string, labels []netpol.Labels) {
+func (fb *fixBuilder) otherDeniedWorkloads(
+	v view, eval evaluation, protocol model.Protocol,
+) (names []string, labels []netpol.Labels) {
 	client := v.from.pod
 	if client == nil {
 		return nil, nil
@@ -115,10 +119,12 @@ func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []view {
 
 	// The address of a load balancer may move away from the backend's node.
 	entryMayMove := fromOutside && f.masqueraded && !f.viaNodePort && fb.hasMultipleNodes()
+	hidesExternalClient := (sourceReplaced || entryMayMove) && fromOutside && f.externalService != nil
+
 	switch {
-	case f.viaRoute, (sourceReplaced || entryMayMove) && fromOutside && f.externalService != nil && len(f.externalService.Shares) > 0:
+	case f.viaRoute, hidesExternalClient && len(f.externalService.Shares) > 0:
 		fb.refuse("%s of a TCPRoute or UDPRoute; use a LoadBalancer Service with externalTrafficPolicy: Local", noNarrowRule)
-	case (sourceReplaced || entryMayMove) && fromOutside && f.externalService != nil:
+	case hidesExternalClient:
 		fb.needsLocalPolicy = f.externalService.Name.String()
 		views = []view{{from: f.from, to: eval.to, port: eval.port}}
 	case sourceReplaced && !fromOutside && f.externalService != nil:
@@ -141,7 +147,8 @@ func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []view {
 	case from.isAPIServer || from.isNode():
 		fb.refuse("add an ipBlock for port %d with the addresses of %s, which are not known here", eval.port, from.name)
 	case fb.needsLocalPolicy != "":
-		fb.refuse("%s, and allow the client's address; --from ADDRESS prints that policy", localPolicyAdvice(fb.needsLocalPolicy))
+		fb.refuse("%s, and allow the client's address; --from ADDRESS prints that policy",
+			localPolicyAdvice(fb.needsLocalPolicy))
 	default:
 		fb.refuse("allow the client's address with an ipBlock; --from ADDRESS prints that policy")
 	}

@@ -30,7 +30,12 @@ type flow struct {
 
 // newFlow returns the flow to a backend of a result.
 func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.Backend, protocol model.Protocol) flow {
-	f := flow{from: p.withAddress(from, backend.Addr.Addr().Is6()), to: p.backendPeer(backend), port: backend.Addr.Port(), protocol: protocol}
+	f := flow{
+		from:     p.withAddress(from, backend.Addr.Addr().Is6()),
+		to:       p.backendPeer(backend),
+		port:     backend.Addr.Port(),
+		protocol: protocol,
+	}
 	f.toAPIServer = r.Service == "default/kubernetes"
 	f.viaNodePort = r.Kind == model.NodePort.String()
 	if p.FromManifests && f.toAPIServer {
@@ -80,7 +85,9 @@ func (p *policyCheck) egressViews(f flow) []view {
 	}
 	if f.isTranslatedRemotely() {
 		views[0].condition = "the pod network translates the NodePorts of other nodes at the client"
-		return append([]view{{from: f.from, to: p.nodePeerAt(f.natNode, f.originalDest.Addr()), port: f.originalDest.Port()}}, views...)
+		natNode := p.nodePeerAt(f.natNode, f.originalDest.Addr())
+		beforeNAT := view{from: f.from, to: natNode, port: f.originalDest.Port()}
+		return append([]view{beforeNAT}, views...)
 	}
 	if f.to.asRegularPod != nil {
 		views = append(views, view{from: f.from, to: *f.to.asRegularPod, port: f.port, condition: hostNetworkCondition})
@@ -160,12 +167,19 @@ type evaluation struct {
 }
 
 func (v view) connection(protocol model.Protocol) netpol.Connection {
-	return netpol.Connection{From: v.from.endpointSeenFrom(v.to), To: v.to.endpointSeenFrom(v.from), Port: v.port, Protocol: protocol}
+	return netpol.Connection{
+		From:     v.from.endpointSeenFrom(v.to),
+		To:       v.to.endpointSeenFrom(v.from),
+		Port:     v.port,
+		Protocol: protocol,
+	}
 }
 
 // evaluateDirection applies the policies of the subject pod to the first view. It records a doubt for each other view
 // or engine that gives the opposite result.
-func (p *policyCheck) evaluateDirection(direction netpol.Direction, subject flowPeer, views []view, protocol model.Protocol) evaluation {
+func (p *policyCheck) evaluateDirection(
+	direction netpol.Direction, subject flowPeer, views []view, protocol model.Protocol,
+) evaluation {
 	eval := evaluation{Decision: netpol.Decision{Allowed: netpol.Yes}, direction: direction}
 	if len(views) == 0 || subject.Pod == nil || subject.isVirtual {
 		return eval
@@ -306,7 +320,12 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 		}
 
 		if d == nil {
-			d = &denial{flow: f, blockedBy: describePolicies(eval.Policies), reason: eval.denialReason(f.protocol), mistake: mistake}
+			d = &denial{
+				flow:      f,
+				blockedBy: describePolicies(eval.Policies),
+				reason:    eval.denialReason(f.protocol),
+				mistake:   mistake,
+			}
 		}
 		d.evaluations = append(d.evaluations, eval)
 		d.hints = append(d.hints, hints...)
@@ -346,7 +365,8 @@ func (ev evaluation) denialReason(protocol model.Protocol) string {
 		ev.to.name, ev.port, protocol)
 }
 
-const apiServerNotAllowed = "no rule allows the address of the API server, which no podSelector or namespaceSelector matches"
+const apiServerNotAllowed = "no rule allows the address of the API server, " +
+	"which no podSelector or namespaceSelector matches"
 
 // findMistakes looks for the reason why a rule misses a flow, such as naming the port or address from before NAT. It
 // returns hints for the user. A hint also counts as the mistake if the flow would otherwise be allowed.
@@ -358,6 +378,7 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 
 	from := eval.from.endpointSeenFrom(eval.to)
 	to := eval.to.endpointSeenFrom(eval.from)
+	originalTo := netpol.Endpoint{Addrs: hostPrefix(f.originalDest.Addr())}
 	originalPort := f.originalDest.Port()
 	if eval.direction == netpol.Ingress && eval.from.isNode() && (f.from.Pod != nil || eval.from.node != f.from.node) {
 		hints = append(hints, fmt.Sprintf("the connection is masqueraded, so NetworkPolicies see %s as its source, not "+
@@ -387,7 +408,7 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 	case f.from.isAPIServer:
 		return hints, model.Finding{Text: apiServerNotAllowed}
 	case eval.direction != netpol.Egress:
-	case f.natNode != "" && decide(from, netpol.Endpoint{Addrs: hostPrefix(f.originalDest.Addr())}, originalPort) == netpol.Yes:
+	case f.natNode != "" && decide(from, originalTo, originalPort) == netpol.Yes:
 		mismatch.Text = fmt.Sprintf("a rule allows the Service's address %s, but NetworkPolicies see the backend's address",
 			f.originalDest.Addr())
 	case f.toAPIServer && to.Pod == nil:
@@ -401,7 +422,13 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 		hints = append(hints, mismatch.Text)
 		mismatch.Code = model.PolicyMismatch
 	}
-	return hints, cmp.Or(mistake, mismatch, eval.diagnoseNamespaceLabel(f.protocol), eval.diagnoseWrongLabelKey(f.protocol), eval.diagnoseMisspelledPeer(f.protocol))
+	return hints, cmp.Or(
+		mistake,
+		mismatch,
+		eval.diagnoseNamespaceLabel(f.protocol),
+		eval.diagnoseWrongLabelKey(f.protocol),
+		eval.diagnoseMisspelledPeer(f.protocol),
+	)
 }
 
 // recordDecision adds an evaluation to the report, unless no policy selects the pod. Backends with the same decision

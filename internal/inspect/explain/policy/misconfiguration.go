@@ -61,7 +61,8 @@ func (e *Evaluator) findWrongNamespaceLabels(p model.NetworkPolicy, d netpol.Dir
 		}
 
 		switch {
-		case labels.Known[misnamed.Label] == misnamed.Namespace || slices.ContainsFunc(rules[misnamed.Rule].Peers, selectsNamespace):
+		case labels.Known[misnamed.Label] == misnamed.Namespace,
+			slices.ContainsFunc(rules[misnamed.Rule].Peers, selectsNamespace):
 			continue
 		case labels.Complete && e.anyNamespaceHasLabel(misnamed):
 			continue
@@ -143,7 +144,8 @@ func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding mod
 		if netpol.Decide(ev.policies, ev.direction, c).Allowed == netpol.Yes {
 			return model.Finding{
 				Code: model.PolicyMismatch,
-				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s", r.Key, labels[keys[i]], remote.name, keys[i]),
+				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s",
+					r.Key, labels[keys[i]], remote.name, keys[i]),
 			}
 		}
 	}
@@ -164,7 +166,8 @@ func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguratio
 			eval.view = server
 			eval.from = e.withAddress(e.podPeer(&pod), server.to.Addrs.Addr().Is6())
 			eval.Decision = netpol.Decide(eval.policies, netpol.Egress, eval.connection(model.UDP))
-			return eval.Allowed != netpol.No || eval.diagnoseNamespaceLabel(model.UDP).Text != "" // a missing label is reported separately
+			// A missing namespace label is reported separately.
+			return eval.Allowed != netpol.No || eval.diagnoseNamespaceLabel(model.UDP).Text != ""
 		}
 
 		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, mayReach) {

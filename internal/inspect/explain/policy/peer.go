@@ -49,7 +49,9 @@ type Evaluator struct {
 
 // NewEvaluator returns an Evaluator for a cluster, whose Pods must be set.
 func NewEvaluator(cluster *cause.Cluster) *Evaluator {
-	e := &Evaluator{cluster: cluster, podsIn: memoize(cluster.Pods.PodsInNamespace), podsOn: memoize(cluster.Pods.PodsOnNode)}
+	e := &Evaluator{cluster: cluster}
+	e.podsIn = memoize(cluster.Pods.PodsInNamespace)
+	e.podsOn = memoize(cluster.Pods.PodsOnNode)
 	e.policiesIn = memoize(e.loadPolicies)
 	e.policyIndexIn = memoize(func(namespace string) policyIndex { return newPolicyIndex(e.policiesIn(namespace)) })
 	e.workloadsIn = memoize(e.loadWorkloads)
@@ -377,8 +379,8 @@ func (e *Evaluator) proxyHosts(r *explain.Result) (hosts []flowPeer) {
 func (p *policyCheck) noteServiceMeshes(client flowPeer) {
 	report := func(end flowPeer, role string) {
 		if name := end.meshName(); name != "" {
-			p.result.NotChecked.Add(model.UncheckedDetour.Findingf("the service mesh %s, which can route or block the connection: "+
-				"%s is part of it", name, role))
+			p.result.NotChecked.Add(model.UncheckedDetour.Findingf(
+				"the service mesh %s, which can route or block the connection: %s is part of it", name, role))
 		}
 	}
 

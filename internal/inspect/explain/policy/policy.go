@@ -207,7 +207,8 @@ func (p *policyCheck) checkProxyFlows(req *explain.Request) {
 	}
 
 	proxies := p.ingressProxies(p.result)
-	p.checkBackends(req.Backends, explain.Refused, p.result.ProxyName()+" cannot reach its backends, and answers 502 or 504: ",
+	prefix := p.result.ProxyName() + " cannot reach its backends, and answers 502 or 504: "
+	p.checkBackends(req.Backends, explain.Refused, prefix,
 		func(b explain.Backend) (denials []*denial) {
 			for _, proxy := range proxies {
 				denials = append(denials, p.evaluateFlow(explain.StepProxy, p.newFlow(proxy, &explain.Result{}, b, p.protocol)))
@@ -357,8 +358,8 @@ func (p *policyCheck) finishReport() {
 
 	notAllowed := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
 	if p.PolicyEngine == nil && !p.usesCilium() && slices.ContainsFunc(p.report.Decisions, notAllowed) {
-		p.result.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. Some engines drop a blocked " +
-			"connection, and others refuse it")
+		p.result.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. " +
+			"Some engines drop a blocked connection, and others refuse it")
 	}
 }
 

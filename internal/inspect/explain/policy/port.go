@@ -14,7 +14,7 @@ import (
 // no outage.
 type Outage struct {
 	model.Finding
-	Certain bool // it is certain, provided that policies are enforced and no third-party policy allows the connection
+	Certain bool // assuming that policies are enforced, and no third-party policy allows the connection
 }
 
 func newOutage(code model.Code, certain bool, cause, fix string) Outage {
@@ -127,8 +127,9 @@ func (p ServicePort) DeniesAll() Outage {
 		fix = finding.Fix
 	}
 
-	return newOutage(model.PolicyBlocks, outageLikely, fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods%s",
-		p.port.Port, p.port.Protocol, p.targetPort(), because), p.fixForWrongPort(fix))
+	text := fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods%s",
+		p.port.Port, p.port.Protocol, p.targetPort(), because)
+	return newOutage(model.PolicyBlocks, outageLikely, text, p.fixForWrongPort(fix))
 }
 
 // fixForWrongPort returns advice to change the port if the rules allow the Service's port instead of the targetPort.
@@ -204,10 +205,12 @@ func (p ServicePort) DeniesProxy(mayShareNamespace func() bool) Outage {
 	}
 
 	because := p.explainIfClientDenied(anyForeignClient())
-	if because == "" || p.DeniesAll().Code != "" || mayShareNamespace() { // DeniesAll is reported separately, for the Service
+	// DeniesAll is reported separately, for the Service.
+	if because == "" || p.DeniesAll().Code != "" || mayShareNamespace() {
 		return Outage{}
 	}
-	return newOutage(model.PolicyBlocks, outageLikely, "no controller in another namespace may connect to "+p.describeTarget()+because,
+	return newOutage(model.PolicyBlocks, outageLikely,
+		"no controller in another namespace may connect to "+p.describeTarget()+because,
 		"add an ingress rule with "+p.namespaceSelectorHint()+" for the controller's namespace")
 }
 
@@ -270,8 +273,8 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 		return Outage{}
 	}
 
-	return newOutage(model.PolicyBlocksOutside, outageLikely, "clients that enter at another node get its address, which may not "+
-		"connect to "+p.describeTarget()+because, fix)
+	text := "clients that enter at another node get its address, which may not connect to " + p.describeTarget()
+	return newOutage(model.PolicyBlocksOutside, outageLikely, text+because, fix)
 }
 
 // hasMultipleNodes reports whether a connection may enter at a node other than its backend's.

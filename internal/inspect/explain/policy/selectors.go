@@ -81,8 +81,8 @@ func (e *Evaluator) findMisspelledSelectors(p model.NetworkPolicy) (mistakes []M
 			return
 		}
 		if near, _ := e.findNearMatch(s, namespace); near != "" {
-			o := newOutage(model.PolicySelectsNothing, outageLikely, fmt.Sprintf("the selector %s matches no pod, but %s", s, near),
-				"correct the selector, or the label")
+			text := fmt.Sprintf("the selector %s matches no pod, but %s", s, near)
+			o := newOutage(model.PolicySelectsNothing, outageLikely, text, "correct the selector, or the label")
 			o.Cause.Namespace = namespace
 			mistakes = append(mistakes, Misconfiguration{Outage: o, Policy: p.Ref(), Field: field})
 		}

@@ -131,8 +131,8 @@ func NotEnforcedFinding(p model.NetworkPolicy) model.Finding {
 func (p *policyCheck) noteThirdPartyPolicies(reached bool) {
 	kinds := p.ThirdParty.UnreadPolicies
 	if !p.IsInstance && p.PoliciesEnforced && len(kinds) > 0 && (reached || p.blocked) {
-		p.result.NotChecked.Add(model.UncheckedPolicy.Findingf("other policy APIs, which can allow or block the connection: %s",
-			strings.Join(kinds, ", ")))
+		p.result.NotChecked.Add(model.UncheckedPolicy.Findingf(
+			"other policy APIs, which can allow or block the connection: %s", strings.Join(kinds, ", ")))
 		p.result.RecordUnknown(model.UncheckedPolicy.Findingf(
 			"this account may not list %s, which can allow or block the connection",
 			kinds[0]).Fixf("use an account that may, or try --probe"))

@@ -29,21 +29,26 @@ func (p *policyCheck) recordUncertainty(step string, eval evaluation, protocol m
 	from := p.result.From
 	switch {
 	case eval.overridingPolicy.Name != "":
-		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may deny %s, by a rule that minato does not evaluate",
-			eval.overridingPolicy, traffic).Fixf("%s", p.probeAdvice()))
+		p.setUncertainty(p.probeAdvice(), "%s may deny %s, by a rule that minato does not evaluate",
+			eval.overridingPolicy, traffic)
 	case eval.Allowed != netpol.Unknown:
 		p.noteAssumedRange(eval, protocol)
 	case step != explain.StepProxy && from.Assumed:
-		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may block some clients", describePolicies(eval.Policies)).
-			Fixf("name the client with --from pod/%s/NAME", from.Namespace))
+		fix := fmt.Sprintf("name the client with --from pod/%s/NAME", from.Namespace)
+		p.setUncertainty(fix, "%s may block some clients", describePolicies(eval.Policies))
 	case step != explain.StepProxy && from.Kind == explain.FromLAN && !from.Addr.IsValid():
-		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may block some clients", describePolicies(eval.Policies)).
-			Fixf("give the client's address with --from ADDRESS"))
+		fix := "give the client's address with --from ADDRESS"
+		p.setUncertainty(fix, "%s may block some clients", describePolicies(eval.Policies))
 	default:
-		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may deny %s: %s", describePolicies(eval.Policies), traffic,
-			cmp.Or(cmp.Or(eval.doubts...), "that depends on labels or addresses that are not known here")).
-			Fixf("%s", p.probeAdvice()))
+		why := cmp.Or(cmp.Or(eval.doubts...), "that depends on labels or addresses that are not known here")
+		p.setUncertainty(p.probeAdvice(), "%s may deny %s: %s", describePolicies(eval.Policies), traffic, why)
 	}
+}
+
+// setUncertainty records why the connection may be denied, and how to find out. Only the first reason is kept.
+func (p *policyCheck) setUncertainty(fix, format string, args ...any) {
+	finding := model.UncheckedPolicy.Findingf(format, args...).Fixf("%s", fix)
+	p.uncertainty = cmp.Or(p.uncertainty, finding)
 }
 
 // checkPathToUnknownProxy records a policy that may block the client from reaching a proxy whose address is unknown.
@@ -66,8 +71,8 @@ func (p *policyCheck) checkPathToUnknownProxy(client flowPeer) {
 		names = append(names, guard.String())
 	}
 	if len(names) > 0 {
-		p.uncertainty = cmp.Or(p.uncertainty, model.UncheckedPolicy.Findingf("%s may block the connection from %s to %s", names[0],
-			client.name, p.result.ProxyName()).Fixf("%s", p.probeAdvice()))
+		p.setUncertainty(p.probeAdvice(), "%s may block the connection from %s to %s",
+			names[0], client.name, p.result.ProxyName())
 	}
 }
 
@@ -108,7 +113,8 @@ func (p *policyCheck) noteAssumedRange(eval evaluation, protocol model.Protocol)
 	}[peer.AssumedRange]
 
 	peer.AssumedRange = netpol.Anywhere
-	if note != "" && netpol.Decide(eval.policies, eval.direction, c).Allowed != eval.Allowed && !slices.Contains(p.result.Notes, note) {
+	dependsOnRange := note != "" && netpol.Decide(eval.policies, eval.direction, c).Allowed != eval.Allowed
+	if dependsOnRange && !slices.Contains(p.result.Notes, note) {
 		p.result.Notef("%s", note)
 	}
 }
