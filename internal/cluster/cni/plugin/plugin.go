@@ -64,7 +64,8 @@ type netConf struct {
 // Fixed responses for the VERSION command, and for ADD when invoked as the loopback plugin.
 const (
 	versionResponse  = `{"cniVersion":"1.0.0","supportedVersions":["0.3.1","0.4.0","1.0.0"]}`
-	loopbackResponse = `{"cniVersion":"1.0.0","interfaces":[{"name":"lo","sandbox":%q}],"ips":[{"address":"127.0.0.1/8","interface":0}]}`
+	loopbackResponse = `{"cniVersion":"1.0.0","interfaces":[{"name":"lo","sandbox":%q}],` +
+		`"ips":[{"address":"127.0.0.1/8","interface":0}]}`
 )
 
 // IsInvocation reports whether arg0 is one of the names under which the binary runs as a CNI plugin.
