@@ -67,7 +67,8 @@ func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api re
 }
 
 func isEstablishedClassCRD(crd *apiextensionsv1.CustomResourceDefinition) bool {
-	return crd.Name == gatewayClassPlural+"."+model.GatewayGroup && apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
+	isClassCRD := crd.Name == gatewayClassPlural+"."+model.GatewayGroup
+	return isClassCRD && apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
 }
 
 // createClass creates minato's GatewayClass in the CRD's storage version, unless it exists.
