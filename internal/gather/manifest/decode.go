@@ -145,14 +145,14 @@ func (s *Set) readByKind(o *object) {
 	}
 
 	i := slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return b.kind() == o.kind })
-	known := scheme.Scheme.Recognizes(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)) ||
+	isKnownKind := scheme.Scheme.Recognizes(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)) ||
 		o.kind == "CustomResourceDefinition" || o.kind == "APIService"
-	if i < 0 && !known {
+	if i < 0 && !isKnownKind {
 		i = slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return isSimilar(b.kind(), o.kind) })
 	}
 
 	intendedKind := ""
-	if i < 0 && !known {
+	if i < 0 && !isKnownKind {
 		intendedKind = similarKind(o.apiVersion, o.kind)
 	}
 
@@ -179,7 +179,7 @@ func (s *Set) readByKind(o *object) {
 	case i >= 0:
 		s.decodeBuiltIn(o, builtInKinds[i])
 		s.addObject(o)
-	case !known: // it may be a kind of a newer Kubernetes
+	case !isKnownKind: // it may be a kind of a newer Kubernetes
 		s.UnknownKinds = append(s.UnknownKinds, strings.TrimSuffix(o.kind+"."+group, "."))
 	}
 }
@@ -267,20 +267,20 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	}
 
 	o.typed = b.prototype.DeepCopyObject()
-	unknown, err := strictjson.UnmarshalStrict(o.json, o.typed, strictjson.DisallowUnknownFields)
+	unknownFields, err := strictjson.UnmarshalStrict(o.json, o.typed, strictjson.DisallowUnknownFields)
 	if err != nil {
 		field, reason := describeDecodeError(o.json, err)
 		s.rejectObject(o, field, reason)
 		return
 	}
 
-	for _, err := range unknown {
+	for _, err := range unknownFields {
 		if f := strictjson.FieldError(nil); errors.As(err, &f) {
 			// A field of a workload may well be one of a newer Kubernetes.
-			matters := slices.Contains([]string{"Service", "Endpoints", "EndpointSlice", "Ingress", "NetworkPolicy"},
+			affectsConnections := slices.Contains([]string{"Service", "Endpoints", "EndpointSlice", "Ingress", "NetworkPolicy"},
 				o.kind) || o.apiGroup() == model.GatewayGroup || connectionField.MatchString(f.FieldPath())
 			s.reportProblem(o, f.FieldPath(), "unknown field "+f.FieldPath()+"; check its spelling and its indentation",
-				!matters || o.doc.Chart != nil) // Helm lets the API drop it
+				!affectsConnections || o.doc.Chart != nil) // Helm lets the API drop it
 		}
 	}
 
@@ -289,12 +289,12 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	meta.SetNamespace(o.namespace)
 	setDefaults(o.typed)
 	o.workload = parseWorkload(o)
-	for _, fault := range validateObject(o) {
-		switch value := o.variableAt(fault.Field); {
+	for _, fieldErr := range validateObject(o) {
+		switch value := o.variableAt(fieldErr.Field); {
 		case value == nil:
-			s.rejectObject(o, fault.Field, "the API rejects it: "+fault.Error())
+			s.rejectObject(o, fieldErr.Field, "the API rejects it: "+fieldErr.Error())
 		case value.standIn == "":
-			s.reportProblem(o, fault.Field, dependsOnReason(value.variable), true)
+			s.reportProblem(o, fieldErr.Field, dependsOnReason(value.variable), true)
 			o.rejected = true
 		}
 	}

@@ -86,7 +86,7 @@ func (b *sliceBuilder) addPods(pods []*pod) {
 			var ports []discoveryv1.EndpointPort
 			for _, port := range b.svc.Spec.Ports {
 				if number, ok := p.resolveTargetPort(port); ok {
-					ports = append(ports, endpointPort(port.Name, number, port.Protocol, port.AppProtocol))
+					ports = append(ports, newEndpointPort(port.Name, number, port.Protocol, port.AppProtocol))
 				}
 			}
 
@@ -106,7 +106,7 @@ func (b *sliceBuilder) addPods(pods []*pod) {
 	}
 }
 
-func endpointPort(name string, number int32, protocol corev1.Protocol, app *string) discoveryv1.EndpointPort {
+func newEndpointPort(name string, number int32, protocol corev1.Protocol, app *string) discoveryv1.EndpointPort {
 	return discoveryv1.EndpointPort{Name: &name, Port: &number, Protocol: &protocol, AppProtocol: app}
 }
 
@@ -143,7 +143,7 @@ func (b *sliceBuilder) mirrorEndpoints(endpoints *corev1.Endpoints) {
 	for _, subset := range endpoints.Subsets {
 		var ports []discoveryv1.EndpointPort
 		for _, p := range subset.Ports {
-			ports = append(ports, endpointPort(p.Name, p.Port, p.Protocol, p.AppProtocol))
+			ports = append(ports, newEndpointPort(p.Name, p.Port, p.Protocol, p.AppProtocol))
 		}
 
 		for i, a := range slices.Concat(subset.Addresses, subset.NotReadyAddresses) {

@@ -26,8 +26,8 @@ type gatewayKind struct {
 	removedVersions []string // versions that only older CRDs serve
 }
 
-func newGatewayKind(empty runtime.Object, removed string) gatewayKind {
-	return gatewayKind{builtInKind{apiVersion: model.GatewayGroup + "/v1", prototype: empty}, strings.Fields(removed)}
+func newGatewayKind(prototype runtime.Object, removedVersions string) gatewayKind {
+	return gatewayKind{builtInKind{apiVersion: model.GatewayGroup + "/v1", prototype: prototype}, strings.Fields(removedVersions)}
 }
 
 var gatewayKinds = []gatewayKind{
@@ -61,8 +61,10 @@ func (s *Set) readGatewayAPI(o *object) {
 			version), true)
 	}
 
-	read := func(own gateway.Kind) bool { return own.Name == k.kind() && slices.Contains(own.Versions, version) }
-	if slices.ContainsFunc(gateway.Kinds(), read) || slices.Contains(k.removedVersions, version) {
+	servesVersion := func(served gateway.Kind) bool {
+		return served.Name == k.kind() && slices.Contains(served.Versions, version)
+	}
+	if slices.ContainsFunc(gateway.Kinds(), servesVersion) || slices.Contains(k.removedVersions, version) {
 		k.apiVersion = o.apiVersion
 	}
 
@@ -138,7 +140,7 @@ func (s *Set) reportAttachedPolicy(o *object) {
 		u.UnmarshalJSON(o.json) == nil {
 		u.SetNamespace(cmp.Or(o.namespace, s.defaultNamespace))
 		effect = "it has no effect"
-		if read, err := source.ConvertGatewayObject(u); err == nil && read.RestrictsAccess() {
+		if policy, err := source.ConvertGatewayObject(u); err == nil && policy.RestrictsAccess() {
 			effect = "whatever it protects is closed, or open with the annotation " + model.ServeUnprotectedAnnotation
 			s.Objects = append(s.Objects, u)
 		}
@@ -198,34 +200,34 @@ func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
 	if o := e.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]; o != nil && (o.doc != nil || o.borrowed) {
 		return map[bool]string{true: "it has an error"}[o.rejected]
 	}
-	if why, ok := e.unseenReasons[ref]; ok {
-		return why
+	if reason, ok := e.unseenReasons[ref]; ok {
+		return reason
 	}
 
-	mistake := false
-	made := e.explainByNamespace(ref.Namespace).Text != ""
+	looksLikeMistake := false
+	mayBeCreated := e.explainByNamespace(ref.Namespace).Text != ""
 	for k, o := range e.set.byKey {
-		switch beside := k.namespace == ref.Namespace; {
+		switch sameNamespace := k.namespace == ref.Namespace; {
 		case (o.doc == nil && !o.borrowed) || ref.Kind == "Namespace":
 		case ref.Kind == model.KindReferenceGrant: // it belongs beside what it protects
-			mistake = mistake || (beside && !o.borrowed)
+			looksLikeMistake = looksLikeMistake || (sameNamespace && !o.borrowed)
 		case k.kind != ref.Kind:
-		case beside: // a root that defines Gateways is likely to have all that its routes need in that namespace
-			mistake = mistake || isSimilar(k.name, ref.Name) || (!made && !o.borrowed && e.set.Root != "" &&
+		case sameNamespace: // a root that defines Gateways is likely to have all that its routes need in that namespace
+			looksLikeMistake = looksLikeMistake || isSimilar(k.name, ref.Name) || (!mayBeCreated && !o.borrowed && e.set.Root != "" &&
 				ref.Kind == model.KindGateway)
 		case k.name == ref.Name:
-			mistake = mistake || (!made && e.explainNamespaceMismatch(k.namespace, ref.Namespace).Text == "" &&
+			looksLikeMistake = looksLikeMistake || (!mayBeCreated && e.explainNamespaceMismatch(k.namespace, ref.Namespace).Text == "" &&
 				!(o.borrowed && ref.Namespace == e.set.defaultNamespace))
 		}
 	}
 
-	why := e.explainByName(objectKey{ref.Kind, ref.Namespace, ref.Name}).Text
-	if !mistake {
-		why = cmp.Or(why, "it is not in the files")
+	reason := e.explainByName(objectKey{ref.Kind, ref.Namespace, ref.Name}).Text
+	if !looksLikeMistake {
+		reason = cmp.Or(reason, "it is not in the files")
 	}
 
-	e.unseenReasons[ref] = why
-	return why
+	e.unseenReasons[ref] = reason
+	return reason
 }
 
 // recordSecret records a Secret of the files, or one that cert-manager makes for a Certificate.

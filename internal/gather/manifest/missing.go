@@ -153,9 +153,9 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 
 // likeliestOwner returns the custom resource that mentions the most labels of a selector, or nil. If there are near labels,
 // it must mention one of them.
-func likeliestOwner(custom []*object, selector map[string]string, nearMisses []label) (best *object) {
+func likeliestOwner(resources []*object, selector map[string]string, nearMisses []label) (best *object) {
 	bestScore := 0
-	for _, c := range custom {
+	for _, c := range resources {
 		score := 0
 		for k, v := range selector {
 			if c.suggestsLabel(label{k, v}) {
@@ -236,24 +236,24 @@ func (e *UnrenderedSources) relatedObjects(k objectKey) []*object {
 // explainByOperator names a custom resource whose Services may have a name. Operators build those from the resource's name, its
 // kind or its product, unless the resource has the name in a field.
 func (e *UnrenderedSources) explainByOperator(namespace, name string) model.Finding {
-	var found *object
+	var owner *object
 	for _, c := range e.set.operatorResources[namespace] {
 		product := strings.ToLower(c.kind) + " " + c.apiGroup()
 		if hasWords(name, c.name) {
-			found = c
+			owner = c
 			break
-		} else if found == nil && (c.suggestsLabel(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"),
+		} else if owner == nil && (c.suggestsLabel(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"),
 			func(word string) bool {
 				return len(word) > 3 && (strings.Contains(product, word) || hasWords(c.name, word))
 			})) {
-			found = c
+			owner = c
 		}
 	}
 
-	if found == nil {
+	if owner == nil {
 		return model.Finding{}
 	}
-	return uncheckedFinding("an operator may make it for %s", found.objectKey)
+	return uncheckedFinding("an operator may make it for %s", owner.objectKey)
 }
 
 func (e *UnrenderedSources) explainMissingEndpoints(svc *corev1.Service) model.Finding {

@@ -36,26 +36,26 @@ func (u *Placeholders) UncertaintyReason(
 		return ""
 	}
 
-	var value *variableField
+	var variable *variableField
 	switch {
 	case code == model.BackendMissing || field == "spec.selector":
 	case code == model.RouteDetached:
-		value = u.attachmentVariable(o, field)
+		variable = u.attachmentVariable(o, field)
 	case code == model.BackendPortMissing:
-		value = o.variableAt(field)
-		if value == nil && u.lookupObject(cause) != nil {
-			value = u.lookupObject(cause).variableAt("spec.ports")
+		variable = o.variableAt(field)
+		if variable == nil && u.lookupObject(cause) != nil {
+			variable = u.lookupObject(cause).variableAt("spec.ports")
 		}
 	case o.kind == "Service" && strings.HasSuffix(field, ".targetPort"):
-		value = u.portVariable(o, strings.TrimSuffix(field, ".targetPort"))
+		variable = u.portVariable(o, strings.TrimSuffix(field, ".targetPort"))
 	default:
-		value = o.variableAt(field)
+		variable = o.variableAt(field)
 	}
 
-	if value == nil {
+	if variable == nil {
 		return ""
 	}
-	return dependsOnReason(value.variable)
+	return dependsOnReason(variable.variable)
 }
 
 func (u *Placeholders) lookupObject(ref model.ObjectRef) *object {
@@ -88,12 +88,12 @@ func (u *Placeholders) attachmentVariable(route *object, field string) *variable
 	var gatewayVariables []variableField
 	listenerExists := false // no hostname can repair a reference to a listener that does not exist
 	for i, p := range spec.ParentRefs {
-		g := u.set.byKey[objectKey{model.KindGateway, refNamespace(p.Namespace, route), string(p.Name)}]
-		if g == nil || field != fmt.Sprintf("spec.parentRefs[%d]", i) {
+		gw := u.set.byKey[objectKey{model.KindGateway, refNamespace(p.Namespace, route), string(p.Name)}]
+		if gw == nil || field != fmt.Sprintf("spec.parentRefs[%d]", i) {
 			continue
 		}
-		gatewayVariables = g.variables
-		listenerExists = slices.ContainsFunc(document.DecodeLenient[listenerOwner](g.json).Spec.Listeners,
+		gatewayVariables = gw.variables
+		listenerExists = slices.ContainsFunc(document.DecodeLenient[listenerOwner](gw.json).Spec.Listeners,
 			func(l gatewayv1.Listener) bool {
 				return ptr.Deref(p.SectionName, l.Name) == l.Name
 			})
@@ -107,9 +107,9 @@ func (u *Placeholders) attachmentVariable(route *object, field string) *variable
 		}
 	}
 
-	for i, own := range route.variables {
-		if listenerExists && isHost(own) &&
-			!slices.ContainsFunc(gatewayVariables, func(v variableField) bool { return v.variable == own.variable }) {
+	for i, routeVar := range route.variables {
+		if listenerExists && isHost(routeVar) &&
+			!slices.ContainsFunc(gatewayVariables, func(v variableField) bool { return v.variable == routeVar.variable }) {
 			return &route.variables[i]
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // UnknownPortReason says why the files do not show whether the pods of a Service listen at the target of one of its
 // ports. Kubernetes does not require that containers declare their ports. It returns "" if all pods declare the port,
 // or if one declares only others and nothing else speaks for the port.
-func (s *Set) UnknownPortReason(namespace, name string, index int) (why string) {
+func (s *Set) UnknownPortReason(namespace, name string, index int) (reason string) {
 	svc := s.lookupService(namespace, name)
 	if svc == nil || index >= len(svc.Spec.Ports) || svc.Spec.Ports[index].TargetPort.IntVal == 0 {
 		return ""
@@ -27,16 +27,16 @@ func (s *Set) UnknownPortReason(namespace, name string, index int) (why string) 
 				return ""
 			}
 		case len(ports) == 0:
-			why = fmt.Sprintf("%s declares no ports", p.owner.objectKey)
+			reason = fmt.Sprintf("%s declares no ports", p.owner.objectKey)
 		case mentionsListenPort(s.podSettings(p), port):
-			why = fmt.Sprintf("%s does not declare port %d, but its settings name it", p.owner.objectKey, port)
+			reason = fmt.Sprintf("%s does not declare port %d, but its settings name it", p.owner.objectKey, port)
 		case p.declaresAnyPort(svc.Spec.Ports) && s.imageDeclaresPort(p, port):
-			why = fmt.Sprintf("%s does not declare port %d, but another workload with the same image does", p.owner.objectKey, port)
+			reason = fmt.Sprintf("%s does not declare port %d, but another workload with the same image does", p.owner.objectKey, port)
 		default:
 			return ""
 		}
 	}
-	return why
+	return reason
 }
 
 func (p *pod) declaresAnyPort(ports []corev1.ServicePort) bool {

@@ -25,11 +25,11 @@ func hasWords(name, part string) bool { return strings.Contains("-"+name+"-", "-
 // is none, or if a release or a resource explains the missing name.
 func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 	k := objectKey{missing.Kind, missing.Namespace, missing.Name}
-	first, _, _ := strings.Cut(k.name, "-")
-	unnamed := func(m repository.UnrenderedSource) bool { // such as the URL of a remote base
-		return m.Release == "" && strings.Contains(strings.ReplaceAll(strings.ToLower(m.Name), "-", ""), first)
+	firstWord, _, _ := strings.Cut(k.name, "-")
+	mentionsFirstWord := func(m repository.UnrenderedSource) bool { // such as the URL of a remote base
+		return m.Release == "" && strings.Contains(strings.ReplaceAll(strings.ToLower(m.Name), "-", ""), firstWord)
 	}
-	if e.set.byKey[k] != nil || e.explainByName(k).Text != "" || e.explainBySourceIn(k.namespace, unnamed).Text != "" {
+	if e.set.byKey[k] != nil || e.explainByName(k).Text != "" || e.explainBySourceIn(k.namespace, mentionsFirstWord).Text != "" {
 		return ""
 	}
 

@@ -35,20 +35,20 @@ func (s *Set) IsIncomplete() bool {
 	})
 }
 
-func (s *Set) problemMessages(warnings bool) (all []string) {
+func (s *Set) problemMessages(warnings bool) (messages []string) {
 	for _, p := range s.Problems {
 		if p.Warning == warnings && p.Code == "" {
-			all = append(all, p.String())
+			messages = append(messages, p.String())
 		}
 	}
-	return all
+	return messages
 }
 
 // UnusedParts names the parts of the files that no answer has used.
 func (s *Set) UnusedParts() []string {
 	parts := s.problemMessages(true)
-	for _, written := range s.Placeholders.usedVariables() {
-		parts = append(parts, written+": this variable has no value in the files")
+	for _, variable := range s.Placeholders.usedVariables() {
+		parts = append(parts, variable+": this variable has no value in the files")
 	}
 	if kinds := s.Unrendered.unknownKinds; len(kinds) > 0 {
 		parts = append(parts, "objects of other kinds: "+plural.List(kinds, 8))

@@ -263,9 +263,9 @@ func (f *fieldErrors) checkWorkload(kind string, w *workload) {
 	}
 
 	needsSelector := slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"}, kind)
-	empty := w.selector == nil || len(w.selector.MatchLabels)+len(w.selector.MatchExpressions) == 0
-	f.require(root.Child("selector"), !needsSelector || !empty, "")
-	if !empty {
+	emptySelector := w.selector == nil || len(w.selector.MatchLabels)+len(w.selector.MatchExpressions) == 0
+	f.require(root.Child("selector"), !needsSelector || !emptySelector, "")
+	if !emptySelector {
 		f.checkSelector(root.Child("selector"), w.selector)
 		if s, err := metav1.LabelSelectorAsSelector(w.selector); err == nil && kind != "Job" && kind != "CronJob" &&
 			!s.Matches(labels.Set(w.template.Labels)) {
@@ -380,12 +380,12 @@ func (f *fieldErrors) checkPolicyRule(rule *field.Path, side string, peers []net
 
 	for i, p := range peers {
 		path := rule.Child(side).Index(i)
-		selects := p.PodSelector != nil || p.NamespaceSelector != nil
+		hasSelector := p.PodSelector != nil || p.NamespaceSelector != nil
 		f.checkSelector(path.Child("podSelector"), p.PodSelector)
 		f.checkSelector(path.Child("namespaceSelector"), p.NamespaceSelector)
-		f.require(path, selects || p.IPBlock != nil, "write podSelector, namespaceSelector or ipBlock")
+		f.require(path, hasSelector || p.IPBlock != nil, "write podSelector, namespaceSelector or ipBlock")
 		if p.IPBlock != nil {
-			f.forbid(path, selects, "a peer with an ipBlock cannot have selectors")
+			f.forbid(path, hasSelector, "a peer with an ipBlock cannot have selectors")
 			f.checkRule(path.Child("ipBlock", "cidr"), p.IPBlock.CIDR, validateCIDR)
 			for j, except := range p.IPBlock.Except {
 				f.checkRule(path.Child("ipBlock", "except").Index(j), except, subnetValidator(p.IPBlock.CIDR))

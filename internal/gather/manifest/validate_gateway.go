@@ -65,9 +65,9 @@ func (f *fieldErrors) checkListeners(list *field.Path, listeners []gatewayv1.Lis
 			f.checkRule(path.Child("hostname"), string(*l.Hostname), validateHostname)
 		}
 
-		plain := l.Protocol == "TCP" || l.Protocol == "UDP"
-		f.forbid(path.Child("hostname"), plain && l.Hostname != nil, "TCP and UDP have no host names")
-		f.forbid(path.Child("tls"), l.TLS != nil && (plain || l.Protocol == "HTTP"), "it is only for HTTPS and TLS")
+		isL4 := l.Protocol == "TCP" || l.Protocol == "UDP"
+		f.forbid(path.Child("hostname"), isL4 && l.Hostname != nil, "TCP and UDP have no host names")
+		f.forbid(path.Child("tls"), l.TLS != nil && (isL4 || l.Protocol == "HTTP"), "it is only for HTTPS and TLS")
 		if l.TLS != nil {
 			mode := ptr.Deref(l.TLS.Mode, gatewayv1.TLSModeTerminate)
 			checkOneOf(f, path.Child("tls", "mode"), mode, "Terminate", "Passthrough")
@@ -95,8 +95,8 @@ func (f *fieldErrors) checkRoute(spec *field.Path, r commonRoute) {
 		for k, b := range rule.BackendRefs {
 			path := spec.Child("rules").Index(i).Child("backendRefs").Index(k)
 			f.require(path.Child("name"), b.Name != "", "")
-			service := ptr.Deref(b.Kind, "Service") == "Service" && ptr.Deref(b.Group, "") == ""
-			f.require(path.Child("port"), b.Port != nil || !service, "a Service needs one")
+			isService := ptr.Deref(b.Kind, "Service") == "Service" && ptr.Deref(b.Group, "") == ""
+			f.require(path.Child("port"), b.Port != nil || !isService, "a Service needs one")
 			if b.Port != nil {
 				f.checkPortNumber(path.Child("port"), *b.Port)
 			}
@@ -106,7 +106,7 @@ func (f *fieldErrors) checkRoute(spec *field.Path, r commonRoute) {
 }
 
 func (f *fieldErrors) checkHTTPRule(rulePath *field.Path, rule gatewayv1.HTTPRouteRule) {
-	onePrefix := len(rule.Matches) <= 1
+	hasSinglePrefixMatch := len(rule.Matches) <= 1
 	for i, m := range rule.Matches {
 		path := ptr.Deref(m.Path, gatewayv1.HTTPPathMatch{})
 		kind := ptr.Deref(path.Type, gatewayv1.PathMatchPathPrefix)
@@ -114,7 +114,7 @@ func (f *fieldErrors) checkHTTPRule(rulePath *field.Path, rule gatewayv1.HTTPRou
 		checkOneOf(f, fieldPath.Child("type"), kind, "Exact", "PathPrefix", "RegularExpression")
 		f.forbid(fieldPath.Child("value"), kind != "RegularExpression" && !strings.HasPrefix(ptr.Deref(path.Value, "/"), "/"),
 			`it must start with "/"`)
-		onePrefix = onePrefix && kind == gatewayv1.PathMatchPathPrefix
+		hasSinglePrefixMatch = hasSinglePrefixMatch && kind == gatewayv1.PathMatchPathPrefix
 	}
 
 	for i, filter := range rule.Filters {
@@ -136,12 +136,12 @@ func (f *fieldErrors) checkHTTPRule(rulePath *field.Path, rule gatewayv1.HTTPRou
 		}
 
 		f.forbid(fieldPath, filter.RequestRedirect != nil && len(rule.BackendRefs) > 0, "a redirect has no backendRefs")
-		change := ptr.Deref(filter.URLRewrite, gatewayv1.HTTPURLRewriteFilter{}).Path
+		pathModifier := ptr.Deref(filter.URLRewrite, gatewayv1.HTTPURLRewriteFilter{}).Path
 		if filter.RequestRedirect != nil {
-			change = filter.RequestRedirect.Path
+			pathModifier = filter.RequestRedirect.Path
 		}
 
-		f.forbid(fieldPath, change != nil && change.ReplacePrefixMatch != nil && !onePrefix,
+		f.forbid(fieldPath, pathModifier != nil && pathModifier.ReplacePrefixMatch != nil && !hasSinglePrefixMatch,
 			"replacePrefixMatch needs exactly one match, of the type PathPrefix")
 	}
 }
