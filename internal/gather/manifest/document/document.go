@@ -26,15 +26,15 @@ type Document struct {
 	// Chart is nil unless minato has had Helm render the document.
 	Chart *Chart
 
-	namespace string // for its objects that name none
-	run       string
-	file      string
-	first     int // the number of its first line in the file
-	text      []byte
-	source    string // from Helm's comment "# Source:"
+	namespace    string // for its objects that name none
+	renderRun    string
+	file         string
+	firstLine    int // the number of its first line in the file
+	text         []byte
+	helmTemplate string // from Helm's comment "# Source:"
 
 	value   []byte
-	head    *Header
+	header  *Header
 	problem *Diagnostic
 	tree    *yamlnode.Node              // parsed for the first position
 	locate  func(field string) Position // nil unless it is rendered
@@ -53,18 +53,18 @@ const ReasonUnrendered = "this is a template, not a manifest; render it first, a
 // NewRendered returns a document that a run of a tool has made from one of a file. locate finds the places that its
 // fields come from.
 func NewRendered(value []byte, file, run string, locate func(field string) Position) *Document {
-	return &Document{value: value, file: file, run: run, locate: locate}
+	return &Document{value: value, file: file, renderRun: run, locate: locate}
 }
 
 // Origin returns the file of the document, and the run of the tool that has rendered it, if there is one.
-func (d *Document) Origin() (file, run string) { return d.file, d.run }
+func (d *Document) Origin() (file, run string) { return d.file, d.renderRun }
 
 // Template returns the file of a chart that Helm has rendered the document from, or "".
-func (d *Document) Template() string { return d.source }
+func (d *Document) Template() string { return d.helmTemplate }
 
 // WithContent returns a document with the same positions and another content.
 func (d *Document) WithContent(value []byte) *Document {
-	changed := NewRendered(value, d.file, d.run, d.Locate)
+	changed := NewRendered(value, d.file, d.renderRun, d.Locate)
 	changed.Discovered = d.Discovered
 	changed.Chart = d.Chart
 	changed.namespace = d.namespace
@@ -73,9 +73,9 @@ func (d *Document) WithContent(value []byte) *Document {
 
 // WithNamespace returns the document with a namespace for the objects that name none.
 func (d *Document) WithNamespace(namespace string) *Document {
-	placed := *d
-	placed.namespace = namespace
-	return &placed
+	copied := *d
+	copied.namespace = namespace
+	return &copied
 }
 
 // Namespace returns the namespace of the document's object, or "".
@@ -95,11 +95,11 @@ func (d *Document) JSON() ([]byte, *Diagnostic) {
 		switch value, line, err := d.toJSON(); {
 		case err == nil:
 			d.value = value
-		case d.Discovered && !typeField.Match(d.text): // such as JSON with comments
+		case d.Discovered && !typeFieldPattern.Match(d.text): // such as JSON with comments
 			d.value = []byte("null")
 		default:
 			d.problem = &Diagnostic{
-				Position: d.position(line),
+				Position: d.positionAt(line),
 				Reason:   err.Error(),
 				Warning:  err == errUnrendered && d.Discovered,
 			}
@@ -128,11 +128,11 @@ type Header struct {
 
 // Header is zero for a document that cannot be read.
 func (d *Document) Header() Header {
-	if d.head == nil {
+	if d.header == nil {
 		value, _ := d.JSON()
-		d.head = new(DecodeLenient[Header](value))
+		d.header = new(DecodeLenient[Header](value))
 	}
-	return *d.head
+	return *d.header
 }
 
 // IsObject reports whether the document is meant as a Kubernetes object, even if it cannot be read.
@@ -144,42 +144,42 @@ func (d *Document) IsObject() bool {
 var errUnrendered = errors.New(ReasonUnrendered)
 
 var (
-	helmSource = regexp.MustCompile(`\A(?:\s*#.*\n)*?\s*# Source: *(\S+)`)
-	kindLine   = regexp.MustCompile(`(?m)^kind *:`)
-	typeField  = regexp.MustCompile(`(?m)^(kind|apiVersion) *:|"apiVersion" *:`)
-	wholeFloat = regexp.MustCompile(`": *\d+\.0+\s*[,}]`) // kubectl sends 80.0 as 80, and so does the YAML parser
-	yamlError  = regexp.MustCompile(`(?s)^.*?yaml: (?:line (\d+): )?(.*)`)
+	helmSourceComment = regexp.MustCompile(`\A(?:\s*#.*\n)*?\s*# Source: *(\S+)`)
+	kindLine          = regexp.MustCompile(`(?m)^kind *:`)
+	typeFieldPattern  = regexp.MustCompile(`(?m)^(kind|apiVersion) *:|"apiVersion" *:`)
+	wholeFloat        = regexp.MustCompile(`": *\d+\.0+\s*[,}]`) // kubectl sends 80.0 as 80, and so does the YAML parser
+	yamlErrorPattern  = regexp.MustCompile(`(?s)^.*?yaml: (?:line (\d+): )?(.*)`)
 
-	unknownAlias = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
+	unknownAliasError = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 )
 
 // Split cuts a file into documents at the same lines as kubectl does. kubectl's own reader tells no line numbers, and
 // stops at the first fault.
-func Split(file string, text []byte) (all []*Document) {
+func Split(file string, text []byte) (docs []*Document) {
 	start := 0
 	end := 0
-	first := 1
-	number := 1
+	firstLine := 1
+	lineNumber := 1
 	for line := range bytes.Lines(text) {
 		if rest, ok := bytes.CutPrefix(line, []byte("---")); ok {
-			all = append(all, splitJSON(file, first, text[start:end])...)
-			start, first = end+len(line), number+1
+			docs = append(docs, splitJSON(file, firstLine, text[start:end])...)
+			start, firstLine = end+len(line), lineNumber+1
 			rest = bytes.TrimSpace(rest)
 			if len(rest) > 0 && rest[0] != '#' {
 				start = end + len("---")
-				first = number
+				firstLine = lineNumber
 			}
 		} else if string(bytes.TrimRight(line, " \n")) == "..." || bytes.HasPrefix(line, []byte("%YAML ")) {
-			all = append(all, splitJSON(file, first, text[start:end])...)
-			start, first = end+len(line), number+1
+			docs = append(docs, splitJSON(file, firstLine, text[start:end])...)
+			start, firstLine = end+len(line), lineNumber+1
 		}
-		end, number = end+len(line), number+1
+		end, lineNumber = end+len(line), lineNumber+1
 	}
-	return append(all, splitJSON(file, first, text[start:])...)
+	return append(docs, splitJSON(file, firstLine, text[start:])...)
 }
 
 // splitJSON returns a document for each of the JSON objects that a text starts with, and one for the rest.
-func splitJSON(file string, first int, text []byte) (all []*Document) {
+func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 	for bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
 		decoder := json.NewDecoder(bytes.NewReader(text))
 		value := json.RawMessage{}
@@ -187,21 +187,21 @@ func splitJSON(file string, first int, text []byte) (all []*Document) {
 			break
 		}
 		end := int(decoder.InputOffset())
-		first += bytes.Count(text[:end-len(value)], []byte("\n"))
-		all = append(all, &Document{file: file, first: first, text: value})
-		first = first + bytes.Count(value, []byte("\n"))
+		firstLine += bytes.Count(text[:end-len(value)], []byte("\n"))
+		docs = append(docs, &Document{file: file, firstLine: firstLine, text: value})
+		firstLine = firstLine + bytes.Count(value, []byte("\n"))
 		text = text[end:]
 	}
 
 	if len(bytes.TrimSpace(text)) == 0 {
-		return all
+		return docs
 	}
 
-	d := &Document{file: file, first: first, text: text}
-	if m := helmSource.FindSubmatch(text); m != nil {
-		d.source = string(m[1])
+	d := &Document{file: file, firstLine: firstLine, text: text}
+	if m := helmSourceComment.FindSubmatch(text); m != nil {
+		d.helmTemplate = string(m[1])
 	}
-	return append(all, d)
+	return append(docs, d)
 }
 
 // toJSON converts the document. With an error it returns the line of the fault, counted in the document.
@@ -212,50 +212,50 @@ func (d *Document) toJSON() (value []byte, line int, err error) {
 
 	value, err = yaml.YAMLToJSON(d.text)
 	kinds := kindLine.FindAllIndex(d.text, 2)
-	template := bytes.Index(d.text, []byte("{{"))
-	var syntax *json.SyntaxError
+	templateOffset := bytes.Index(d.text, []byte("{{"))
+	var syntaxErr *json.SyntaxError
 	switch {
 	case err == nil && len(kinds) > 1: // kubectl would silently use only the second object
 		return nil, d.lineAt(kinds[1][0]), errors.New(`the document has a second "kind"; put a line "---" between objects`)
 	case err == nil:
 		return value, 0, nil
-	case bytes.HasPrefix(bytes.TrimSpace(d.text), []byte("{")) && template < 0 &&
-		errors.As(json.Unmarshal(d.text, new(json.RawMessage)), &syntax):
-		return nil, d.lineAt(max(0, int(syntax.Offset)-1)), fmt.Errorf("invalid JSON: %w", syntax)
+	case bytes.HasPrefix(bytes.TrimSpace(d.text), []byte("{")) && templateOffset < 0 &&
+		errors.As(json.Unmarshal(d.text, new(json.RawMessage)), &syntaxErr):
+		return nil, d.lineAt(max(0, int(syntaxErr.Offset)-1)), fmt.Errorf("invalid JSON: %w", syntaxErr)
 	}
 
 	reason := redact.ParseError(err)
-	if m := yamlError.FindStringSubmatch(reason); m != nil {
+	if m := yamlErrorPattern.FindStringSubmatch(reason); m != nil {
 		line, _ = strconv.Atoi(m[1]) // 0 if the parser tells no line
 		reason = m[2]
 	}
 
 	// Rendered manifests have braces too, in the text of alerts and dashboards. So only the lines near the fault count.
 	for _, near := range []int{line - 1, line, line + 1} {
-		if strings.Contains(d.textOf(near), "{{") {
+		if strings.Contains(d.lineText(near), "{{") {
 			return nil, near, errUnrendered
 		}
 	}
 
-	if line == 0 && template >= 0 {
-		return nil, d.lineAt(template), errUnrendered
+	if line == 0 && templateOffset >= 0 {
+		return nil, d.lineAt(templateOffset), errUnrendered
 	}
-	if m := unknownAlias.FindStringSubmatch(err.Error()); m != nil { // the reason lacks both its name and its line
+	if m := unknownAliasError.FindStringSubmatch(err.Error()); m != nil { // the reason lacks both its name and its line
 		line = d.lineAt(max(0, bytes.Index(d.text, []byte("*"+m[1]))))
 	}
-	if strings.HasPrefix(strings.TrimLeft(d.textOf(line), " "), "\t") {
+	if strings.HasPrefix(strings.TrimLeft(d.lineText(line), " "), "\t") {
 		reason = "the line is indented with a tab; use spaces"
 	}
-	if at := bytes.Index(d.text, []byte("\u00a0")); at >= 0 {
-		reason += fmt.Sprintf("; line %d has a no-break space, as text from a web page may", d.first+d.lineAt(at)-1)
+	if offset := bytes.Index(d.text, []byte("\u00a0")); offset >= 0 {
+		reason += fmt.Sprintf("; line %d has a no-break space, as text from a web page may", d.firstLine+d.lineAt(offset)-1)
 	}
 	return nil, max(line, 1), errors.New("invalid YAML: " + reason)
 }
 
 func (d *Document) lineAt(offset int) int { return 1 + bytes.Count(d.text[:offset], []byte("\n")) }
 
-// textOf returns a line of the document, or "" if there is none with this number.
-func (d *Document) textOf(number int) string {
+// lineText returns a line of the document, or "" if there is none with this number.
+func (d *Document) lineText(number int) string {
 	for line := range bytes.Lines(d.text) {
 		number--
 		if number == 0 {

@@ -12,8 +12,8 @@ import (
 func (d *Document) Field(field string) []byte {
 	value, _ := d.JSON()
 	path := strings.FieldsFunc(DottedPath(field), func(c rune) bool { return c == '.' })
-	for at := 0; at < len(path); at++ {
-		key := path[at]
+	for pos := 0; pos < len(path); pos++ {
+		key := path[pos]
 		if i, err := strconv.Atoi(key); err == nil && i >= 0 {
 			if items := DecodeLenient[[]json.RawMessage](value); i < len(items) {
 				value = items[i]
@@ -21,9 +21,9 @@ func (d *Document) Field(field string) []byte {
 			}
 		}
 		fields := DecodeLenient[map[string]json.RawMessage](value)
-		for fields[key] == nil && at+1 < len(path) { // the key of a label may have dots
-			at++
-			key += "." + path[at]
+		for fields[key] == nil && pos+1 < len(path) { // the key of a label may have dots
+			pos++
+			key += "." + path[pos]
 		}
 		value = fields[key]
 	}
@@ -32,13 +32,13 @@ func (d *Document) Field(field string) []byte {
 
 // WalkLeaves calls visit for each string and number in a JSON value, with its path.
 func WalkLeaves(value []byte, path string, visit func(path, text string)) {
-	const deepest = 32 // each level parses all that is below it
+	const maxDepth = 32 // each level parses all that is below it
 	switch {
-	case len(value) == 0 || strings.Count(path, ".") > deepest:
+	case len(value) == 0 || strings.Count(path, ".") > maxDepth:
 	case value[0] == '{':
-		all := DecodeLenient[map[string]json.RawMessage](value)
-		for _, key := range slices.Sorted(maps.Keys(all)) {
-			WalkLeaves(all[key], path+"."+key, visit)
+		fields := DecodeLenient[map[string]json.RawMessage](value)
+		for _, key := range slices.Sorted(maps.Keys(fields)) {
+			WalkLeaves(fields[key], path+"."+key, visit)
 		}
 	case value[0] == '[':
 		for i, item := range DecodeLenient[[]json.RawMessage](value) {

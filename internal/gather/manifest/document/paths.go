@@ -18,16 +18,16 @@ func GitRoot(path string) string {
 }
 
 // IsWithin reports whether a path is a folder or below it. It follows no links.
-func IsWithin(folder, path string) bool {
-	relative, err := filepath.Rel(folder, path)
+func IsWithin(dir, path string) bool {
+	relative, err := filepath.Rel(dir, path)
 	return err == nil && filepath.IsLocal(relative)
 }
 
 // IsSafeToRead reports whether a path exists, and whether a repository's files may lead to it. Whoever writes these
 // must not get other files into a log, such as the token that a checkout keeps in .git. An empty top allows all others.
-func IsSafeToRead(top, path string) bool {
+func IsSafeToRead(rootDir, path string) bool {
 	target, err := filepath.EvalSymlinks(path)
-	return err == nil && (top == "" || IsWithin(top, target)) && !IsInGitDir(strings.TrimPrefix(target, top))
+	return err == nil && (rootDir == "" || IsWithin(rootDir, target)) && !IsInGitDir(strings.TrimPrefix(target, rootDir))
 }
 
 // IsInGitDir reports whether a path passes a folder .git. The file systems of macOS and Windows ignore case.

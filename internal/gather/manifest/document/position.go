@@ -20,14 +20,14 @@ type Position struct {
 }
 
 func (p Position) String() string {
-	at := p.File
+	text := p.File
 	if p.Line > 0 {
-		at += fmt.Sprint(":", p.Line)
+		text += fmt.Sprint(":", p.Line)
 	}
 	if p.Template != "" {
-		at += " (" + p.Template + ")"
+		text += " (" + p.Template + ")"
 	}
-	return at
+	return text
 }
 
 // Diagnostic is a fault of a file or of one object in it, or a part of a file that was left out.
@@ -65,9 +65,9 @@ func (d *Document) NewWarning(code model.Code, field, reason string) Diagnostic 
 	}
 }
 
-// position returns a line of the document as a line of its file.
-func (d *Document) position(line int) Position {
-	return Position{File: d.file, Line: d.first + line - 1, Template: d.source, Text: d.textOf(line)}
+// positionAt returns a line of the document as a line of its file.
+func (d *Document) positionAt(line int) Position {
+	return Position{File: d.file, Line: d.firstLine + line - 1, Template: d.helmTemplate, Text: d.lineText(line)}
 }
 
 // FindLine returns the first line that has all words.
@@ -81,7 +81,7 @@ lines:
 				continue lines
 			}
 		}
-		return d.position(number), true
+		return d.positionAt(number), true
 	}
 	return Position{}, false
 }
@@ -101,13 +101,13 @@ func (d *Document) Locate(field string) Position {
 	}
 
 	if len(d.tree.Content) == 0 {
-		return d.position(1)
+		return d.positionAt(1)
 	}
 
 	node := d.tree.Content[0]
 	line := node.Line
 	for field = DottedPath(field); field != ""; {
-		name, value := child(node, field)
+		name, value := findChild(node, field)
 		if value == nil {
 			break
 		}
@@ -115,7 +115,7 @@ func (d *Document) Locate(field string) Position {
 		line = name.Line
 		field = strings.TrimPrefix(field[len(name.Value):], ".")
 	}
-	return d.position(line)
+	return d.positionAt(line)
 }
 
 // DottedPath writes a field such as "ports[1].name" as "ports.1.name".
@@ -123,9 +123,9 @@ func DottedPath(field string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(field, "[", "."), "]", "")
 }
 
-// child returns the key or index that a field starts with, and its value. It follows aliases and merge keys, whose
+// findChild returns the key or index that a field starts with, and its value. It follows aliases and merge keys, whose
 // cycles toJSON has rejected.
-func child(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
+func findChild(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
 	if node.Alias != nil {
 		node = node.Alias
 	}
@@ -152,7 +152,7 @@ func child(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
 	}
 
 	for i := 0; value == nil && i < len(merged); i++ {
-		name, value = child(merged[i], field)
+		name, value = findChild(merged[i], field)
 	}
 	return name, value
 }
