@@ -17,10 +17,10 @@ import (
 )
 
 // The two ways to name the cluster that Argo CD runs in.
-const ownClusterName, ownClusterServer = "in-cluster", "https://kubernetes.default.svc"
+const inClusterName, inClusterServer = "in-cluster", "https://kubernetes.default.svc"
 
 type argoApplication struct {
-	Metadata named `json:"metadata"`
+	Metadata objectRef `json:"metadata"`
 	Spec     struct {
 		Source      json.RawMessage   `json:"source"`
 		Sources     []json.RawMessage `json:"sources"`
@@ -58,13 +58,13 @@ type argoSource struct {
 	} `json:"kustomize"`
 }
 
-// application returns a deployer for each source of an Application.
-func application(value []byte, at *place) (all []deployer) {
+// applicationDeployers returns a deployer for each source of an Application.
+func applicationDeployers(value []byte, origin *location) (deployers []deployer) {
 	a := document.DecodeLenient[argoApplication](value)
-	to := a.Spec.Destination
-	to.Namespace = placeholder.ReplaceAllLiteralString(to.Namespace, "${namespace}") // its ApplicationSet left it open
-	cluster := cmp.Or(to.Name, strings.TrimSuffix(to.Server, "/"))
-	if cluster == ownClusterName || strings.HasPrefix(cluster, ownClusterServer) {
+	destination := a.Spec.Destination
+	destination.Namespace = placeholderPattern.ReplaceAllLiteralString(destination.Namespace, "${namespace}") // its ApplicationSet left it open
+	cluster := cmp.Or(destination.Name, strings.TrimSuffix(destination.Server, "/"))
+	if cluster == inClusterName || strings.HasPrefix(cluster, inClusterServer) {
 		cluster = ""
 	}
 
@@ -73,51 +73,51 @@ func application(value []byte, at *place) (all []deployer) {
 		a.Spec.Sources = []json.RawMessage{a.Spec.Source}
 	}
 
-	for i, written := range a.Spec.Sources {
-		s := document.DecodeLenient[argoSource](written)
+	for i, rawSource := range a.Spec.Sources {
+		s := document.DecodeLenient[argoSource](rawSource)
 		if s.Ref != "" && s.Path+s.Chart == "" { // it only has the values of a chart
 			continue
 		}
 
 		d := deployer{
-			cluster:   cluster,
-			namespace: to.Namespace,
-			plain:     s.chooser(),
-			edit:      s.edit,
+			cluster:    cluster,
+			namespace:  destination.Namespace,
+			fileFilter: s.newFileFilter(),
+			edit:       s.editKustomization,
 			UnrenderedSource: UnrenderedSource{
-				Namespace: to.Namespace,
+				Namespace: destination.Namespace,
 				Release:   cmp.Or(s.Helm.ReleaseName, a.Metadata.Name),
-				Values:    written,
+				Values:    rawSource,
 			},
 		}
 
 		field := map[bool]string{true: "spec.source", false: fmt.Sprintf("spec.sources[%d]", i)}[single]
-		switch folder := at.find(s.Path, s.isAt); {
+		switch dir := origin.resolveDir(s.Path, s.isClonedAt); {
 		case s.Chart != "" || (strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == "."):
-			d.chart = s.release(value, field, "", at)
-			d.part = field
-		case folder != "" && (!helm.IsChart(folder) || (hasKustomization(folder) &&
-			!bytes.Contains(written, []byte(`"helm":`)))):
-			d.folder = folder
-		case folder != "" && s.Plugin == nil:
-			d.chart = s.release(value, field, folder, at)
-			d.part = field
+			d.chart = s.newRelease(value, field, "", origin)
+			d.sourceField = field
+		case dir != "" && (!helm.IsChart(dir) || (hasKustomization(dir) &&
+			!bytes.Contains(rawSource, []byte(`"helm":`)))):
+			d.dir = dir
+		case dir != "" && s.Plugin == nil:
+			d.chart = s.newRelease(value, field, dir, origin)
+			d.sourceField = field
 		}
-		all = append(all, d)
+		deployers = append(deployers, d)
 	}
-	return all
+	return deployers
 }
 
-// isAt reports whether a folder looks like a clone of the source's repository.
-func (s argoSource) isAt(top string) bool {
+// isClonedAt reports whether a folder looks like a clone of the source's repository.
+func (s argoSource) isClonedAt(top string) bool {
 	name := strings.TrimSuffix(path.Base(s.RepoURL), ".git")
 	config, _ := os.ReadFile(filepath.Join(top, ".git", "config")) // without it, only the name counts
 	return filepath.Base(top) == name || regexp.MustCompile(`(?m)/`+regexp.QuoteMeta(name)+`(\.git)?/?$`).Match(config)
 }
 
-func (s argoSource) chooser() func(path string, isFolder bool) bool {
-	include := glob(cmp.Or(s.Directory.Include, "*"))
-	exclude := glob(s.Directory.Exclude)
+func (s argoSource) newFileFilter() func(path string, isFolder bool) bool {
+	include := compileGlob(cmp.Or(s.Directory.Include, "*"))
+	exclude := compileGlob(s.Directory.Exclude)
 	return func(path string, isFolder bool) bool {
 		if isFolder {
 			return s.Directory.Recurse
@@ -126,8 +126,8 @@ func (s argoSource) chooser() func(path string, isFolder bool) bool {
 	}
 }
 
-// glob compiles a pattern of Argo CD, whose * also matches a slash. An invalid one matches no file.
-func glob(pattern string) *regexp.Regexp {
+// compileGlob compiles a pattern of Argo CD, whose * also matches a slash. An invalid one matches no file.
+func compileGlob(pattern string) *regexp.Regexp {
 	compiled, err := regexp.Compile("^(" + strings.NewReplacer(`\*\*/`, "(.*/)?", `\*`, ".*", `\?`, ".", `\{`, "(", `\}`,
 		")", ",", "|", `\[`, "[", `\]`, "]").Replace(regexp.QuoteMeta(pattern)) + ")$")
 	if err != nil {
@@ -136,28 +136,28 @@ func glob(pattern string) *regexp.Regexp {
 	return compiled
 }
 
-func (s argoSource) edit(k *kustomize.Kustomization) {
-	own := s.Kustomize
-	k.Namespace = cmp.Or(own.Namespace, k.Namespace)
-	k.NamePrefix = cmp.Or(own.NamePrefix, k.NamePrefix)
-	k.NameSuffix, k.Patches = cmp.Or(own.NameSuffix, k.NameSuffix), append(k.Patches, own.Patches...)
-	k.Components, k.CommonAnnotations = append(k.Components, own.Components...), merged(k.CommonAnnotations,
-		own.CommonAnnotations)
-	if len(own.CommonLabels) > 0 {
+func (s argoSource) editKustomization(k *kustomize.Kustomization) {
+	overrides := s.Kustomize
+	k.Namespace = cmp.Or(overrides.Namespace, k.Namespace)
+	k.NamePrefix = cmp.Or(overrides.NamePrefix, k.NamePrefix)
+	k.NameSuffix, k.Patches = cmp.Or(overrides.NameSuffix, k.NameSuffix), append(k.Patches, overrides.Patches...)
+	k.Components, k.CommonAnnotations = append(k.Components, overrides.Components...), mergeMaps(k.CommonAnnotations,
+		overrides.CommonAnnotations)
+	if len(overrides.CommonLabels) > 0 {
 		k.Labels = append(k.Labels, kustomize.Label{
-			Pairs:            own.CommonLabels,
-			IncludeSelectors: !own.LabelWithoutSelector,
-			IncludeTemplates: own.LabelIncludeTemplates,
+			Pairs:            overrides.CommonLabels,
+			IncludeSelectors: !overrides.LabelWithoutSelector,
+			IncludeTemplates: overrides.LabelIncludeTemplates,
 		})
 	}
 }
 
-// skipMark keeps Argo CD from reading a file of a folder without a kustomization.
-const skipMark = "+argocd:skip-file-rendering"
+// argoSkipMarker keeps Argo CD from reading a file of a folder without a kustomization.
+const argoSkipMarker = "+argocd:skip-file-rendering"
 
 // argoExcludes reports whether Argo CD leaves an object out. Since version 3, its default settings exclude endpoints.
 // Without a setting in the files, these defaults count.
-func (s *survey) argoExcludes(d *document.Document) bool {
+func (s *scanner) argoExcludes(d *document.Document) bool {
 	kind := d.Header().Kind
 	if kind != "EndpointSlice" && kind != "Endpoints" {
 		return false
@@ -173,24 +173,24 @@ func (s *survey) argoExcludes(d *document.Document) bool {
 
 // readArgoExclusions returns each value of the setting resource.exclusions, also in patches and in the values of
 // charts.
-func (s *survey) readArgoExclusions() (all []string) {
+func (s *scanner) readArgoExclusions() (exclusions []string) {
 	for _, chart := range s.charts {
 		if file := filepath.Join(filepath.Dir(chart.files[0]), "values.yaml"); document.IsFile(file) {
-			s.documents(file)
+			s.loadDocuments(file)
 		}
 	}
 
-	for _, documents := range s.read {
+	for _, documents := range s.documentsByFile {
 		for _, d := range documents {
 			if d.Mentions("resource.exclusions") {
-				all = append(all, "")
+				exclusions = append(exclusions, "")
 				document.WalkLeaves(d.Field(""), "", func(path, text string) {
 					if strings.HasSuffix(path, ".resource.exclusions") {
-						all[len(all)-1] += text
+						exclusions[len(exclusions)-1] += text
 					}
 				})
 			}
 		}
 	}
-	return all
+	return exclusions
 }

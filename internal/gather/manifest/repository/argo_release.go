@@ -17,19 +17,19 @@ type argoHelm struct {
 	ValueFiles              []string       `json:"valueFiles"`
 	IgnoreMissingValueFiles bool           `json:"ignoreMissingValueFiles"`
 	Parameters              []helm.Setting `json:"parameters"`
-	FileParameters          []named        `json:"fileParameters"`
+	FileParameters          []objectRef    `json:"fileParameters"`
 	KubeVersion             string         `json:"kubeVersion"`
 	APIVersions             []string       `json:"apiVersions"`
 }
 
-// release returns the chart of a source, which is the field of an Application. folder is empty for a remote chart.
-func (s argoSource) release(application []byte, field, folder string, at *place) *release {
-	return &release{
-		at:     at,
-		folder: folder,
-		complete: func(rel *helm.Release, all *deployment) {
+// newRelease returns the chart of a source, which is the field of an Application. folder is empty for a remote chart.
+func (s argoSource) newRelease(application []byte, field, chartDir string, origin *location) *chartRelease {
+	return &chartRelease{
+		origin: origin,
+		dir:    chartDir,
+		configure: func(rel *helm.Release, d *deployment) {
 			h := s.Helm
-			rel.Chart = helm.Chart{Dir: folder, Repository: s.RepoURL, Name: s.Chart, Version: s.TargetRevision}
+			rel.Chart = helm.Chart{Dir: chartDir, Repository: s.RepoURL, Name: s.Chart, Version: s.TargetRevision}
 			if !strings.Contains(s.RepoURL, "://") {
 				rel.Chart.Repository = "oci://" + s.RepoURL
 			} else if strings.HasPrefix(s.RepoURL, "oci://") && path.Base(s.RepoURL) == s.Chart {
@@ -41,12 +41,12 @@ func (s argoSource) release(application []byte, field, folder string, at *place)
 			rel.APIVersions = h.APIVersions
 			rel.Namespace = cmp.Or(h.Namespace, rel.Namespace)
 			for _, entry := range h.ValueFiles {
-				switch file := valuesFile(entry, folder, at); {
-				case file != "" && all.addValues(rel, at.bound(), file), entry == "values.yaml": // the chart's own
-				case file == "" || document.IsFile(file) || (entry[0] == '$' && !isOwnSource(application, entry, at)):
+				switch file := resolveValuesFile(entry, chartDir, origin); {
+				case file != "" && d.addValuesFile(rel, origin.boundaryDir(), file), entry == "values.yaml": // the chart's own
+				case file == "" || document.IsFile(file) || (entry[0] == '$' && !isLocalValuesSource(application, entry, origin)):
 					rel.AddMissingValuesFile(entry)
 				case !h.IgnoreMissingValueFiles:
-					rel.Failf("there is no file %s", all.name(file))
+					rel.Failf("there is no file %s", d.displayName(file))
 				}
 			}
 
@@ -65,34 +65,34 @@ func (s argoSource) release(application []byte, field, folder string, at *place)
 				rel.AddValuesField(filled, field)
 			}
 
-			if prefix != "" && placeholder.Match(filled.Field(field)) {
+			if prefix != "" && placeholderPattern.Match(filled.Field(field)) {
 				rel.UnreadValues = append(rel.UnreadValues, "some parameters of its generator")
 			}
 		},
 	}
 }
 
-// valuesFile returns the path of an entry of valueFiles, or "" if that is not known, or not in this repository.
-func valuesFile(entry, chart string, at *place) string {
-	_, below, _ := strings.Cut(entry, "/")
+// resolveValuesFile returns the path of an entry of valueFiles, or "" if that is not known, or not in this repository.
+func resolveValuesFile(entry, chartDir string, origin *location) string {
+	_, relPath, _ := strings.Cut(entry, "/")
 	switch {
 	case entry == "" || strings.Contains(entry, "://") || strings.Contains(entry, "$ARGOCD_") ||
 		strings.ContainsAny(entry, "{*?["):
-	case strings.HasPrefix(entry, "$") || (chart != "" && path.IsAbs(entry)): // another source, or the top of the own one
-		if folder := at.find(path.Dir(below), isOwn); folder != "" {
-			return filepath.Join(folder, path.Base(below))
+	case strings.HasPrefix(entry, "$") || (chartDir != "" && path.IsAbs(entry)): // another source, or the top of the own one
+		if folder := origin.resolveDir(path.Dir(relPath), alwaysLocal); folder != "" {
+			return filepath.Join(folder, path.Base(relPath))
 		}
-	case chart != "":
-		return filepath.Join(chart, entry)
+	case chartDir != "":
+		return filepath.Join(chartDir, entry)
 	}
 	return ""
 }
 
-// isOwnSource reports whether the source that an entry of valueFiles begins with is this repository.
-func isOwnSource(application []byte, entry string, at *place) bool {
+// isLocalValuesSource reports whether the source that an entry of valueFiles begins with is this repository.
+func isLocalValuesSource(application []byte, entry string, origin *location) bool {
 	for _, written := range document.DecodeLenient[argoApplication](application).Spec.Sources {
 		if s := document.DecodeLenient[argoSource](written); strings.HasPrefix(entry, "$"+s.Ref+"/") {
-			return s.isAt(at.bound())
+			return s.isClonedAt(origin.boundaryDir())
 		}
 	}
 	return false

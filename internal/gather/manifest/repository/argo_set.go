@@ -57,22 +57,22 @@ type argoPattern struct {
 	Exclude bool   `json:"exclude"`
 }
 
-// placing matches the changes of a template that minato would have to apply to know what goes where.
-var placing = regexp.MustCompile(`\b(sources?|destination)"?:`)
+// sourceOrDestinationPattern matches the changes of a template that minato would have to apply to know what goes where.
+var sourceOrDestinationPattern = regexp.MustCompile(`\b(sources?|destination)"?:`)
 
-// applicationSet returns the deployers of the Applications that the files determine, and one without a folder for each
+// applicationSetDeployers returns the deployers of the Applications that the files determine, and one without a folder for each
 // generator that depends on something else.
-func applicationSet(value []byte, at *place) (all []deployer) {
+func applicationSetDeployers(value []byte, origin *location) (deployers []deployer) {
 	s := document.DecodeLenient[withSpec[argoSet]](value).Spec
 	for _, generator := range s.Generators {
-		generated := s.generate(generator, at)
-		if placing.MatchString(s.TemplatePatch) || (bytes.Contains(generator, []byte(`"template":`)) &&
-			placing.Match(generator)) {
+		generated := s.runGenerator(generator, origin)
+		if sourceOrDestinationPattern.MatchString(s.TemplatePatch) || (bytes.Contains(generator, []byte(`"template":`)) &&
+			sourceOrDestinationPattern.Match(generator)) {
 			generated = nil
 		}
 
-		for _, p := range selected(generated, generator) {
-			all = append(all, application(s.fill(s.Template, p), at)...)
+		for _, p := range filterBySelector(generated, generator) {
+			deployers = append(deployers, applicationDeployers(s.substituteParameters(s.Template, p), origin)...)
 		}
 
 		if len(generated) == 0 {
@@ -80,19 +80,19 @@ func applicationSet(value []byte, at *place) (all []deployer) {
 			if strings.Contains(namespace, "{{") {
 				namespace = ""
 			}
-			all = append(all, deployer{UnrenderedSource: UnrenderedSource{Namespace: namespace, Values: value}})
+			deployers = append(deployers, deployer{UnrenderedSource: UnrenderedSource{Namespace: namespace, Values: value}})
 		}
 	}
-	return all
+	return deployers
 }
 
-func (s argoSet) generate(written []byte, at *place) (all []parameters) {
-	switch g := document.DecodeLenient[argoGenerator](written); {
+func (s argoSet) runGenerator(generator []byte, origin *location) (generated []parameters) {
+	switch g := document.DecodeLenient[argoGenerator](generator); {
 	case g.List != nil:
 		return g.List.Elements
 	case g.Clusters != nil: // one stands for all with these labels
 		labels := g.Clusters.Selector.MatchLabels
-		name := cmp.Or(normalize(k8slabels.Set(labels).String()), ownClusterName)
+		name := cmp.Or(normalizeName(k8slabels.Set(labels).String()), inClusterName)
 		return []parameters{{
 			"name":           name,
 			"nameNormalized": name,
@@ -101,41 +101,41 @@ func (s argoSet) generate(written []byte, at *place) (all []parameters) {
 			"metadata":       parameters{"labels": labels},
 		}}
 	case g.Matrix != nil:
-		for _, first := range selected(s.generate(g.Matrix.Generators[0], at), g.Matrix.Generators[0]) {
-			inner := s.fill(g.Matrix.Generators[1], first)
-			for _, second := range selected(s.generate(inner, at), inner) {
-				if len(all) <= maxDeployers {
-					all = append(all, merged(second, first))
+		for _, first := range filterBySelector(s.runGenerator(g.Matrix.Generators[0], origin), g.Matrix.Generators[0]) {
+			inner := s.substituteParameters(g.Matrix.Generators[1], first)
+			for _, second := range filterBySelector(s.runGenerator(inner, origin), inner) {
+				if len(generated) <= maxDeployers {
+					generated = append(generated, mergeMaps(second, first))
 				}
 			}
 		}
-	case g.Git != nil && at != nil:
-		for _, top := range at.tops() {
-			all = append(s.folders(top, g.Git.Directories), s.files(top, g.Git.Files, at)...)
-			if len(all) > 0 {
+	case g.Git != nil && origin != nil:
+		for _, top := range origin.candidateRoots() {
+			generated = append(s.generateFromDirs(top, g.Git.Directories), s.generateFromFiles(top, g.Git.Files, origin)...)
+			if len(generated) > 0 {
 				break
 			}
 		}
-		for _, p := range all {
+		for _, p := range generated {
 			values, _ := json.Marshal(g.Git.Values) // they came from JSON
-			p["values"] = merged(document.DecodeLenient[parameters](s.fill(values, p)), asParameters(p["values"]))
+			p["values"] = mergeMaps(document.DecodeLenient[parameters](s.substituteParameters(values, p)), asParameters(p["values"]))
 		}
 	}
-	return all
+	return generated
 }
 
-// selected returns the elements that the selector of their generator keeps. Its values need not be valid as labels.
-func selected(all []parameters, generator []byte) []parameters {
-	written := document.DecodeLenient[struct {
+// filterBySelector returns the elements that the selector of their generator keeps. Its values need not be valid as labels.
+func filterBySelector(elements []parameters, generator []byte) []parameters {
+	labelSelector := document.DecodeLenient[struct {
 		Selector metav1.LabelSelector `json:"selector"`
 	}](generator).Selector
 
 	var selector model.Selector
-	for key, value := range written.MatchLabels {
+	for key, value := range labelSelector.MatchLabels {
 		selector = append(selector, model.Requirement{Key: key, Values: []string{value}})
 	}
 
-	for _, e := range written.MatchExpressions {
+	for _, e := range labelSelector.MatchExpressions {
 		selector = append(selector, model.Requirement{
 			Key:    e.Key,
 			Values: e.Values,
@@ -144,17 +144,17 @@ func selected(all []parameters, generator []byte) []parameters {
 	}
 
 	if bytes.Contains(generator, []byte(`"clusters":`)) { // the files do not tell their names and labels
-		return all
+		return elements
 	}
 
-	return slices.DeleteFunc(slices.Clone(all), func(p parameters) bool {
-		has := map[string]string{}
+	return slices.DeleteFunc(slices.Clone(elements), func(p parameters) bool {
+		values := map[string]string{}
 		for _, r := range selector {
-			if value, found := lookUp(p, r.Key); found {
-				has[r.Key] = value
+			if value, found := lookupParameter(p, r.Key); found {
+				values[r.Key] = value
 			}
 		}
-		return !selector.Matches(has)
+		return !selector.Matches(values)
 	})
 }
 
@@ -163,89 +163,89 @@ func asParameters(value any) parameters {
 	return p
 }
 
-func (s argoSet) folders(top string, patterns []argoPattern) (all []parameters) {
+func (s argoSet) generateFromDirs(top string, patterns []argoPattern) (generated []parameters) {
 	for _, include := range patterns {
-		for _, folder := range foldersLike(top, strings.Split(path.Clean(include.Path), "/")) {
-			below := filepath.ToSlash(strings.TrimPrefix(folder, top+string(filepath.Separator)))
+		for _, dir := range globDirs(top, strings.Split(path.Clean(include.Path), "/")) {
+			relPath := filepath.ToSlash(strings.TrimPrefix(dir, top+string(filepath.Separator)))
 			if !slices.ContainsFunc(patterns, func(p argoPattern) bool {
-				matches, _ := path.Match(path.Clean(p.Path), below)
+				matches, _ := path.Match(path.Clean(p.Path), relPath)
 				return p.Exclude && matches
 			}) {
-				all = append(all, s.ofPath(below, ""))
+				generated = append(generated, s.pathParameters(relPath, ""))
 			}
 		}
 	}
-	return all
+	return generated
 }
 
-// foldersLike is filepath.Glob without hidden folders and without links, which could lead anywhere.
-func foldersLike(top string, pattern []string) (all []string) {
+// globDirs is filepath.Glob without hidden folders and without links, which could lead anywhere.
+func globDirs(top string, pattern []string) (dirs []string) {
 	if len(pattern) == 0 {
 		return []string{top}
 	}
 	entries, _ := os.ReadDir(top) // a folder that cannot be read has no match, and an invalid pattern has none
 	for _, e := range entries {
 		if matches, _ := path.Match(pattern[0], e.Name()); matches && e.IsDir() && e.Name()[0] != '.' {
-			all = append(all, foldersLike(filepath.Join(top, e.Name()), pattern[1:])...)
+			dirs = append(dirs, globDirs(filepath.Join(top, e.Name()), pattern[1:])...)
 		}
 	}
-	return all
+	return dirs
 }
 
-func (s argoSet) files(top string, patterns []argoPattern, at *place) (all []parameters) {
+func (s argoSet) generateFromFiles(top string, patterns []argoPattern, origin *location) (generated []parameters) {
 	for _, include := range patterns {
 		fixed, _, _ := strings.Cut(include.Path, "*")
 		start := filepath.Join(top, path.Dir(fixed+"x"))
-		pattern := glob(path.Clean(include.Path))
+		pattern := compileGlob(path.Clean(include.Path))
 		if include.Exclude || start != realPath(start) || !document.IsSafeToRead(top, start) ||
-			(start == top && top != document.GitRoot(at.file)) {
+			(start == top && top != document.GitRoot(origin.file)) {
 			continue
 		}
 
 		_ = filepath.WalkDir(start, func(file string, _ fs.DirEntry, _ error) error { // the walk returns no error
-			below := filepath.ToSlash(strings.TrimPrefix(file, top+string(filepath.Separator)))
-			if !pattern.MatchString(below) || !document.IsFile(file) || slices.ContainsFunc(patterns,
-				func(p argoPattern) bool { return p.Exclude && glob(p.Path).MatchString(below) }) {
+			relPath := filepath.ToSlash(strings.TrimPrefix(file, top+string(filepath.Separator)))
+			if !pattern.MatchString(relPath) || !document.IsFile(file) || slices.ContainsFunc(patterns,
+				func(p argoPattern) bool { return p.Exclude && compileGlob(p.Path).MatchString(relPath) }) {
 				return nil
 			}
 
-			for _, d := range at.documents(file) {
+			for _, d := range origin.loadDocuments(file) {
 				value, _ := d.JSON()
 				elements := document.DecodeLenient[[]parameters](value)
-				if one := document.DecodeLenient[parameters](value); one != nil {
-					elements = []parameters{one}
+				if element := document.DecodeLenient[parameters](value); element != nil {
+					elements = []parameters{element}
 				}
 				for _, e := range elements {
-					all = append(all, merged(e, s.ofPath(path.Dir(below), path.Base(below))))
+					generated = append(generated, mergeMaps(e, s.pathParameters(path.Dir(relPath), path.Base(relPath))))
 				}
 			}
 			return nil
 		})
 	}
-	return all
+	return generated
 }
 
-var notInName = regexp.MustCompile(`[^a-z0-9.-]`)
+var invalidNameChar = regexp.MustCompile(`[^a-z0-9.-]`)
 
-func normalize(name string) string {
-	return strings.Trim(notInName.ReplaceAllString(strings.ToLower(name), "-"), "-.")
+func normalizeName(name string) string {
+	return strings.Trim(invalidNameChar.ReplaceAllString(strings.ToLower(name), "-"), "-.")
 }
 
-func (s argoSet) ofPath(folder, file string) parameters {
-	segments := strings.Split(folder, "/")
+func (s argoSet) pathParameters(dir, file string) parameters {
+	segments := strings.Split(dir, "/")
 	p := parameters{
-		"path":               folder,
-		"basename":           path.Base(folder),
-		"basenameNormalized": normalize(path.Base(folder)),
+		"path":               dir,
+		"basename":           path.Base(dir),
+		"basenameNormalized": normalizeName(path.Base(dir)),
 		"filename":           file,
-		"filenameNormalized": normalize(file),
+		"filenameNormalized": normalizeName(file),
 		"segments":           segments,
 	}
 	if s.GoTemplate {
 		return parameters{"path": p}
 	}
 
-	flat := parameters{"path": folder}
+	flat := parameters{"path": dir}
 	for name, value := range p {
 		flat["path."+name] = value
 	}
@@ -257,16 +257,16 @@ func (s argoSet) ofPath(folder, file string) parameters {
 }
 
 var (
-	jsonString  = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-	placeholder = regexp.MustCompile(`\{\{\s*(.*?)\s*\}\}`)
-	// unbounded matches what lets a template run forever or fill the memory:
+	jsonString         = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	placeholderPattern = regexp.MustCompile(`\{\{\s*(.*?)\s*\}\}`)
+	// unboundedTemplatePattern matches what lets a template run forever or fill the memory:
 	// loops, variables, and escaping again and again.
-	unbounded = regexp.MustCompile(
+	unboundedTemplatePattern = regexp.MustCompile(
 		`\{\{-?\s*(range|template|block|define|with)\b|[\s(|{](js|html|urlquery)[\s|)}]|\$\w*\s*:?=`)
 )
 
-// fill replaces the parameters in the strings of a JSON value. A string that it cannot fill stays as it is.
-func (s argoSet) fill(value []byte, p parameters) []byte {
+// substituteParameters replaces the parameters in the strings of a JSON value. A string that it cannot fill stays as it is.
+func (s argoSet) substituteParameters(value []byte, p parameters) []byte {
 	return jsonString.ReplaceAllFunc(value, func(written []byte) []byte {
 		text := document.DecodeLenient[string](written)
 		if !strings.Contains(text, "{{") {
@@ -274,13 +274,13 @@ func (s argoSet) fill(value []byte, p parameters) []byte {
 		}
 
 		if s.GoTemplate {
-			text = execute(text, p)
+			text = executeTemplate(text, p)
 		} else {
-			text = placeholder.ReplaceAllStringFunc(text, func(one string) string {
-				if value, found := lookUp(p, placeholder.FindStringSubmatch(one)[1]); found {
+			text = placeholderPattern.ReplaceAllStringFunc(text, func(placeholder string) string {
+				if value, found := lookupParameter(p, placeholderPattern.FindStringSubmatch(placeholder)[1]); found {
 					return value
 				}
-				return one
+				return placeholder
 			})
 		}
 
@@ -289,36 +289,36 @@ func (s argoSet) fill(value []byte, p parameters) []byte {
 	})
 }
 
-// lookUp returns the parameter with a name such as "cluster.address".
-func lookUp(p parameters, name string) (_ string, found bool) {
+// lookupParameter returns the parameter with a name such as "cluster.address".
+func lookupParameter(p parameters, name string) (_ string, found bool) {
 	if value, ok := p[name]; ok {
 		return fmt.Sprint(value), true
 	}
 	if first, rest, nested := strings.Cut(name, "."); nested {
-		return lookUp(asParameters(p[first]), rest)
+		return lookupParameter(asParameters(p[first]), rest)
 	}
 	return "", false
 }
 
-// width matches the start of a verb of printf, whose numbers could ask for any amount of memory.
-var width = regexp.MustCompile(`%[^a-zA-Z%]+`)
+// printfWidthPattern matches the start of a verb of printf, whose numbers could ask for any amount of memory.
+var printfWidthPattern = regexp.MustCompile(`%[^a-zA-Z%]+`)
 
-// short cuts a text that is longer than any path or name.
-func short(text string) string { return text[:min(len(text), 1024)] }
+// truncateText cuts a text that is longer than any path or name.
+func truncateText(text string) string { return text[:min(len(text), 1024)] }
 
-// execute knows the functions that paths and names commonly use. Those of Argo CD could also read the environment.
-func execute(text string, p parameters) string {
+// executeTemplate knows the functions that paths and names commonly use. Those of Argo CD could also read the environment.
+func executeTemplate(text string, p parameters) string {
 	t, err := template.New("").Funcs(template.FuncMap{
-		"normalize":  normalize,
+		"normalize":  normalizeName,
 		"lower":      strings.ToLower,
 		"base":       path.Base,
 		"dir":        path.Dir,
 		"trim":       strings.TrimSpace,
 		"trimPrefix": func(prefix, s string) string { return strings.TrimPrefix(s, prefix) },
 		"trimSuffix": func(suffix, s string) string { return strings.TrimSuffix(s, suffix) },
-		"replace":    func(old, with, s string) string { return strings.ReplaceAll(short(s), old, short(with)) },
+		"replace":    func(old, with, s string) string { return strings.ReplaceAll(truncateText(s), old, truncateText(with)) },
 		"printf": func(format string, v ...any) string {
-			return fmt.Sprintf(short(width.ReplaceAllString(format, "%")), v...)
+			return fmt.Sprintf(truncateText(printfWidthPattern.ReplaceAllString(format, "%")), v...)
 		},
 		"default": func(fallback, value any) any {
 			if set, _ := template.IsTrue(value); set {
@@ -329,7 +329,7 @@ func execute(text string, p parameters) string {
 	}).Parse(text)
 
 	var filled strings.Builder
-	if err != nil || unbounded.MatchString(text) || t.Execute(&filled, p) != nil ||
+	if err != nil || unboundedTemplatePattern.MatchString(text) || t.Execute(&filled, p) != nil ||
 		strings.Contains(filled.String(), "<no value>") {
 		return text
 	}

@@ -11,12 +11,12 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-// release is the chart of a deployer.
-type release struct {
-	at     *place
-	folder string // of the chart, if the deployer itself tells that it is in this repository
-	// complete adds the chart and the values. These may be in objects that are deployed after the deployer.
-	complete func(*helm.Release, *deployment)
+// chartRelease is the chart of a deployer.
+type chartRelease struct {
+	origin *location
+	dir    string // of the chart, if the deployer itself tells that it is in this repository
+	// configure adds the chart and the values. These may be in objects that are deployed after the deployer.
+	configure func(*helm.Release, *deployment)
 	// patches are applied to Helm's output, one list after the other.
 	patches [][]kustomize.Patch
 }
@@ -24,22 +24,22 @@ type release struct {
 // renderCharts renders the charts that wait, several at a time. depth is 1 for those that no chart has created.
 func (d *deployment) renderCharts(depth int) {
 	const maxDepth = 5
-	waiting := d.releases
-	d.releases = nil
+	waiting := d.pendingReleases
+	d.pendingReleases = nil
 	var waits []func() helm.Result
-	for _, by := range waiting {
+	for _, dep := range waiting {
 		rel := helm.Release{
-			Title:     by.Name,
-			Source:    by.written,
-			Name:      by.Release,
-			Namespace: cmp.Or(by.Namespace, d.namespace),
+			Title:     dep.Name,
+			Source:    dep.doc,
+			Name:      dep.Release,
+			Namespace: cmp.Or(dep.Namespace, d.namespace),
 		}
 
-		by.chart.complete(&rel, d)
+		dep.chart.configure(&rel, d)
 		if rel.Chart.Dir != "" {
-			rel.SetChartDir(by.chart.at.bound(), rel.Chart.Dir, d.name)
+			rel.SetChartDir(dep.chart.origin.boundaryDir(), rel.Chart.Dir, d.displayName)
 			if file := filepath.Join(rel.Chart.Dir, helm.ChartFile); file != d.entry.files[0] {
-				d.take(file, by)
+				d.markDeployed(file, dep)
 			}
 		}
 
@@ -49,78 +49,78 @@ func (d *deployment) renderCharts(depth int) {
 		waits = append(waits, d.helm.Start(rel))
 	}
 
-	for i, by := range waiting {
+	for i, dep := range waiting {
 		result := waits[i]()
-		root := d.root(by.cluster)
-		for _, patches := range by.chart.patches {
-			d.postRender(&result, by, patches)
+		root := d.ensureRoot(dep.cluster)
+		for _, patches := range dep.chart.patches {
+			d.postRender(&result, dep, patches)
 		}
 		root.Problems = append(root.Problems, result.Problems...)
 		if !result.Complete {
-			root.Unrendered = append(root.Unrendered, by.UnrenderedSource)
+			root.Unrendered = append(root.Unrendered, dep.UnrenderedSource)
 		}
-		for i, one := range result.Documents {
-			result.Documents[i] = one.WithNamespace(by.Namespace)
+		for i, doc := range result.Documents {
+			result.Documents[i] = doc.WithNamespace(dep.Namespace)
 		}
-		d.add(result.Documents, by.chart.at.file, by)
+		d.addDocuments(result.Documents, dep.chart.origin.file, dep)
 	}
 }
 
-func (d *deployment) postRender(result *helm.Result, by deployer, patches []kustomize.Patch) {
+func (d *deployment) postRender(result *helm.Result, dep deployer, patches []kustomize.Patch) {
 	if len(patches) == 0 || len(result.Documents) == 0 {
 		return
 	}
 
-	at := by.written.Locate("spec.postRenderers")
+	position := dep.doc.Locate("spec.postRenderers")
 	patched := kustomize.Render(kustomize.Target{
 		Dir:          d.cwd,
 		Resources:    []string{},
 		Objects:      result.Documents,
-		EditPosition: at,
-		DisplayName:  d.name,
+		EditPosition: position,
+		DisplayName:  d.displayName,
 		Edit:         func(k *kustomize.Kustomization) { k.Patches = slices.Clone(patches) },
 	})
 
 	result.Documents = patched.Documents
 	if patched.Failed { // kustomize's message may quote a Secret
 		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{
-			Position: at,
+			Position: position,
 			Warning:  true,
-			Reason:   by.Name + ": its postRenderers do not apply to the output of its chart",
+			Reason:   dep.Name + ": its postRenderers do not apply to the output of its chart",
 		})
 	}
 }
 
-// addValues reports whether it could read a file of values.
-func (d *deployment) addValues(rel *helm.Release, top, file string) bool {
-	found := rel.AddValuesFile(top, file, d.name(file))
-	d.deployed[file] = d.deployed[file] || (found && !slices.ContainsFunc(d.read[file], (*document.Document).IsObject))
+// addValuesFile reports whether it could read a file of values.
+func (d *deployment) addValuesFile(rel *helm.Release, top, file string) bool {
+	found := rel.AddValuesFile(top, file, d.displayName(file))
+	d.deployed[file] = d.deployed[file] || (found && !slices.ContainsFunc(d.documentsByFile[file], (*document.Document).IsObject))
 	return found
 }
 
 // addChart adds the folder of a chart that nothing deploys.
 func (d *deployment) addChart(file string) {
-	for _, written := range d.documents(file) {
-		value, problem := written.JSON()
+	for _, doc := range d.loadDocuments(file) {
+		value, problem := doc.JSON()
 		meta := document.DecodeLenient[helm.Metadata](value)
-		folder := filepath.Dir(file)
+		dir := filepath.Dir(file)
 		if problem == nil && (meta.Name == "" || meta.Type == "library") {
 			continue
 		}
 
-		d.follow(deployer{
-			written: written,
+		d.followDeployer(deployer{
+			doc: doc,
 			UnrenderedSource: UnrenderedSource{
-				Name:    "the folder " + d.name(folder),
-				Release: normalize(cmp.Or(meta.Name, "chart")),
+				Name:    "the folder " + d.displayName(dir),
+				Release: normalizeName(cmp.Or(meta.Name, "chart")),
 			},
-			chart: &release{
-				at: &place{d.survey, file},
-				complete: func(rel *helm.Release, _ *deployment) {
-					for _, values := range d.namedValues() {
-						d.addValues(rel, "", values)
+			chart: &chartRelease{
+				origin: &location{d.scanner, file},
+				configure: func(rel *helm.Release, _ *deployment) {
+					for _, values := range d.namedValuesFiles() {
+						d.addValuesFile(rel, "", values)
 					}
-					rel.Chart.Dir = folder
+					rel.Chart.Dir = dir
 					rel.ValuesGuessed = len(rel.Values) == 0
 				},
 			},
@@ -128,35 +128,35 @@ func (d *deployment) addChart(file string) {
 	}
 }
 
-// namedValues returns the files that the user has named, and that have no objects.
-func (s *survey) namedValues() (all []string) {
+// namedValuesFiles returns the files that the user has named, and that have no objects.
+func (s *scanner) namedValuesFiles() (files []string) {
 	for _, p := range s.paths {
-		if len(p.folders) != 1 {
+		if len(p.dirs) != 1 {
 			continue
 		}
-		if file := p.folders[0].files[0]; s.named[file] && !p.only && !slices.ContainsFunc(s.read[file],
+		if file := p.dirs[0].files[0]; s.namedFiles[file] && !p.isKustomization && !slices.ContainsFunc(s.documentsByFile[file],
 			(*document.Document).IsObject) {
-			all = append(all, file)
+			files = append(files, file)
 		}
 	}
-	return all
+	return files
 }
 
-// bound returns the folder that a chart's links and values must not leave.
-func (p *place) bound() string {
-	tops := append([]string{filepath.Dir(p.file)}, p.tops()...)
+// boundaryDir returns the folder that a chart's links and values must not leave.
+func (p *location) boundaryDir() string {
+	tops := append([]string{filepath.Dir(p.file)}, p.candidateRoots()...)
 	return cmp.Or(document.GitRoot(p.file), tops[len(tops)-1])
 }
 
 // renderCharts adds the output of the releases among plain manifests. It returns the roots of other clusters.
-func (r *Root) renderCharts(s *survey) []*Root {
-	if len(r.releases) == 0 {
+func (r *Root) renderCharts(s *scanner) []*Root {
+	if len(r.pendingReleases) == 0 {
 		return nil
 	}
-	d := newDeployment(s, entry{files: []string{r.releases[0].chart.at.file}, path: r.path})
-	d.clusters[""], d.releases, r.releases = r, r.releases, nil
-	for _, one := range r.Documents {
-		d.deployedObjects.note(one)
+	d := newDeployment(s, entry{files: []string{r.pendingReleases[0].chart.origin.file}, pathIndex: r.pathIndex})
+	d.clusters[""], d.pendingReleases, r.pendingReleases = r, r.pendingReleases, nil
+	for _, doc := range r.Documents {
+		d.deployedObjects.add(doc)
 	}
 	return slices.DeleteFunc(d.finish(), func(root *Root) bool { return root == r })
 }

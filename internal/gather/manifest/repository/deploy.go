@@ -21,22 +21,22 @@ const maxDeployers = 10_000
 // deployer is an object that makes a controller deploy further objects.
 type deployer struct {
 	UnrenderedSource
-	written *document.Document
-	folder  string // empty if it does not deploy a folder of this repository
+	doc     *document.Document
+	dir     string // empty if it does not deploy a folder of this repository
 	cluster string // empty for the one that it is in
 
-	// plain chooses the files of a folder without a kustomization, by their paths below it. If it is nil, the folder
+	// fileFilter chooses the files of a folder without a kustomization, by their paths below it. If it is nil, the folder
 	// gets a kustomization as from Flux.
-	plain     func(path string, isFolder bool) bool
-	edit      func(*kustomize.Kustomization)
-	namespace string // of the objects that have none after rendering
-	variables *variables
-	chart     *release // nil unless it deploys one
-	part      string   // tells the charts of one object apart
+	fileFilter  func(path string, isFolder bool) bool
+	edit        func(*kustomize.Kustomization)
+	namespace   string // of the objects that have none after rendering
+	postBuild   *postBuild
+	chart       *chartRelease // nil unless it deploys one
+	sourceField string        // tells the charts of one object apart
 }
 
-// deployersOf returns the deployers that a document stands for. at is nil if they are not to be followed.
-func deployersOf(d *document.Document, at *place) (all []deployer, is bool) {
+// parseDeployers returns the deployers that a document stands for. at is nil if they are not to be followed.
+func parseDeployers(d *document.Document, origin *location) (deployers []deployer, isDeployer bool) {
 	if !d.Mentions(".toolkit.fluxcd.io/") && !d.Mentions("argoproj.io/v") && !d.Mentions("helm.cattle.io/") {
 		return nil, false
 	}
@@ -45,65 +45,65 @@ func deployersOf(d *document.Document, at *place) (all []deployer, is bool) {
 	value, _ := d.JSON()
 	switch group, _, _ := strings.Cut(h.APIVersion, "/"); h.Kind + "." + group {
 	case "Kustomization.kustomize.toolkit.fluxcd.io":
-		all = []deployer{fluxKustomization(d, at)}
+		deployers = []deployer{fluxKustomizationDeployer(d, origin)}
 	case "HelmRelease.helm.toolkit.fluxcd.io", "HelmChart.helm.cattle.io":
-		all = []deployer{helmRelease(d, at)}
+		deployers = []deployer{helmReleaseDeployer(d, origin)}
 	case "Application.argoproj.io":
-		all = application(value, at)
+		deployers = applicationDeployers(value, origin)
 	case "ApplicationSet.argoproj.io":
-		all = applicationSet(value, at)
+		deployers = applicationSetDeployers(value, origin)
 	default:
 		return nil, false
 	}
 
-	for i := range all {
-		all[i].written = d
-		all[i].Name = h.Kind + " " + strings.TrimPrefix(d.Namespace()+"/"+h.Metadata.Name, "/")
+	for i := range deployers {
+		deployers[i].doc = d
+		deployers[i].Name = h.Kind + " " + strings.TrimPrefix(d.Namespace()+"/"+h.Metadata.Name, "/")
 	}
-	return all, true
+	return deployers, true
 }
 
-// place is where a deployer was found.
-type place struct {
-	*survey
+// location is where a deployer was found.
+type location struct {
+	*scanner
 	file string
 }
 
-// tops returns the folders that the paths of deployers may start at, the likeliest first. A controller may get only a
+// candidateRoots returns the folders that the paths of deployers may start at, the likeliest first. A controller may get only a
 // part of a repository, as an OCI artifact.
-func (p *place) tops() (all []string) {
+func (p *location) candidateRoots() (roots []string) {
 	if p == nil {
 		return nil
 	}
 
-	top := document.GitRoot(p.file)
-	if top != "" {
-		all = append(all, top)
+	gitRoot := document.GitRoot(p.file)
+	if gitRoot != "" {
+		roots = append(roots, gitRoot)
 	}
 
 	// Without git, the folders that the user works in or has named are the limit.
-	known := func(folder string) bool {
-		return document.IsWithin(p.cwd, folder) ||
-			slices.ContainsFunc(p.paths, func(a argument) bool { return a.real != "" && document.IsWithin(a.real, folder) })
+	isUserDir := func(dir string) bool {
+		return document.IsWithin(p.cwd, dir) ||
+			slices.ContainsFunc(p.paths, func(a inputPath) bool { return a.real != "" && document.IsWithin(a.real, dir) })
 	}
 
-	for folder := filepath.Dir(p.file); folder != top && folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
-		if top != "" || known(folder) {
-			all = append(all, folder)
+	for dir := filepath.Dir(p.file); dir != gitRoot && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if gitRoot != "" || isUserDir(dir) {
+			roots = append(roots, dir)
 		}
 	}
-	return all
+	return roots
 }
 
-// find returns the folder that a deployer's path means, or "". The files do not tell which repository they are. So a
+// resolveDir returns the folder that a deployer's path means, or "". The files do not tell which repository they are. So a
 // source counts as this one if the path exists. Every repository has the path ".", so that needs ownSource.
-func (p *place) find(path string, ownSource func(top string) bool) string {
+func (p *location) resolveDir(path string, isLocalSource func(top string) bool) string {
 	path = filepath.Clean("./" + path)
-	for _, top := range p.tops() {
-		folder := realPath(filepath.Join(top, path))
-		if document.IsSafeToRead(cmp.Or(document.GitRoot(p.file), top), folder) && document.IsDir(folder) &&
-			(path != "." || ownSource(top)) {
-			return folder
+	for _, top := range p.candidateRoots() {
+		dir := realPath(filepath.Join(top, path))
+		if document.IsSafeToRead(cmp.Or(document.GitRoot(p.file), top), dir) && document.IsDir(dir) &&
+			(path != "." || isLocalSource(top)) {
+			return dir
 		}
 	}
 	return ""
@@ -111,33 +111,33 @@ func (p *place) find(path string, ownSource func(top string) bool) string {
 
 // deployment follows the deployers of one entry.
 type deployment struct {
-	*survey
-	entry    entry
-	clusters map[string]*Root
-	seen     map[string]bool
-	later    []func()   // what needs the ConfigMaps of all deployers
-	releases []deployer // whose charts wait for Helm
-	// settings has the objects as they are written, and deployedObjects has them with the values of their variables.
-	settings, deployedObjects settings
+	*scanner
+	entry           entry
+	clusters        map[string]*Root
+	visited         map[string]bool
+	deferred        []func()   // what needs the ConfigMaps of all deployers
+	pendingReleases []deployer // whose charts wait for Helm
+	// rawObjects has the objects as they are written, and deployedObjects has them with the values of their variables.
+	rawObjects, deployedObjects objectIndex
 }
 
-func newDeployment(s *survey, e entry) *deployment {
+func newDeployment(s *scanner, e entry) *deployment {
 	return &deployment{
-		survey:          s,
+		scanner:         s,
 		entry:           e,
 		clusters:        map[string]*Root{},
-		seen:            map[string]bool{},
-		settings:        settings{},
-		deployedObjects: settings{},
+		visited:         map[string]bool{},
+		rawObjects:      objectIndex{},
+		deployedObjects: objectIndex{},
 	}
 }
 
-// deploy returns a root for each cluster that an entry deploys to.
-func deploy(s *survey, e entry) []*Root {
+// deployEntry returns a root for each cluster that an entry deploys to.
+func deployEntry(s *scanner, e entry) []*Root {
 	d := newDeployment(s, e)
 	files := slices.Clone(e.files)
 	deploysItself := func(file string) bool {
-		return slices.ContainsFunc(s.sourcesIn(file), func(o source) bool { return document.IsWithin(o.folder, file) })
+		return slices.ContainsFunc(s.deployTargetsIn(file), func(o deployTarget) bool { return document.IsWithin(o.dir, file) })
 	}
 	if i := slices.IndexFunc(files, deploysItself); i > 0 { // it may deploy the others, with changes
 		files[0], files[i] = files[i], files[0]
@@ -145,12 +145,12 @@ func deploy(s *survey, e entry) []*Root {
 
 	for _, file := range files {
 		switch {
-		case e.kustomization:
-			d.add(d.render(deployer{folder: filepath.Dir(file)}), file, deployer{})
-		case e.chart:
+		case e.isKustomization:
+			d.addDocuments(d.renderDir(deployer{dir: filepath.Dir(file)}), file, deployer{})
+		case e.isChart:
 			d.addChart(file)
 		case !s.deployed[file]:
-			d.add(s.documents(file), file, deployer{})
+			d.addDocuments(s.loadDocuments(file), file, deployer{})
 		}
 		s.deployed[file] = true
 	}
@@ -158,27 +158,27 @@ func deploy(s *survey, e entry) []*Root {
 }
 
 // finish does the work that had to wait. A chart may make further deployers.
-func (d *deployment) finish() (all []*Root) {
-	for depth := 1; len(d.later)+len(d.releases) > 0; depth++ {
-		for ; len(d.later) > 0; d.later = d.later[1:] {
-			d.later[0]()
+func (d *deployment) finish() (roots []*Root) {
+	for depth := 1; len(d.deferred)+len(d.pendingReleases) > 0; depth++ {
+		for ; len(d.deferred) > 0; d.deferred = d.deferred[1:] {
+			d.deferred[0]()
 		}
 		d.renderCharts(depth)
 	}
 	for _, cluster := range slices.Sorted(maps.Keys(d.clusters)) {
 		if root := d.clusters[cluster]; len(root.Documents)+len(root.Problems) > 0 {
-			all = append(all, root)
+			roots = append(roots, root)
 		}
 	}
-	return all
+	return roots
 }
 
-func (d *deployment) root(cluster string) *Root {
+func (d *deployment) ensureRoot(cluster string) *Root {
 	if d.clusters[cluster] == nil {
 		first := d.entry.files[0]
-		name := d.name(filepath.Dir(first))
-		if !d.entry.kustomization && !d.entry.chart {
-			name = d.name(first)
+		name := d.displayName(filepath.Dir(first))
+		if !d.entry.isKustomization && !d.entry.isChart {
+			name = d.displayName(first)
 		}
 		if len(d.entry.files) > 1 {
 			name += andOthers
@@ -186,195 +186,195 @@ func (d *deployment) root(cluster string) *Root {
 		if cluster != "" {
 			name += " for " + redact.URL(cluster)
 		}
-		d.clusters[cluster] = &Root{Name: name, entry: first, cluster: cluster, path: d.entry.path}
+		d.clusters[cluster] = &Root{Name: name, entryFile: first, cluster: cluster, pathIndex: d.entry.pathIndex}
 	}
 	return d.clusters[cluster]
 }
 
-// add adds the documents that a deployer has got from the place of a file, and follows the deployers among them.
-func (d *deployment) add(documents []*document.Document, file string, by deployer) {
-	root := d.root(by.cluster)
-	for _, one := range documents {
-		d.settings.note(one)
+// addDocuments adds the documents that a deployer has got from the place of a file, and follows the deployers among them.
+func (d *deployment) addDocuments(documents []*document.Document, file string, parent deployer) {
+	root := d.ensureRoot(parent.cluster)
+	for _, doc := range documents {
+		d.rawObjects.add(doc)
 	}
 
-	follow := func(one *document.Document) (is bool) {
-		deployers, is := deployersOf(one, &place{d.survey, file})
+	follow := func(doc *document.Document) (isDeployer bool) {
+		deployers, isDeployer := parseDeployers(doc, &location{d.scanner, file})
 		for _, next := range deployers {
-			next.cluster = cmp.Or(next.cluster, by.cluster)
-			d.follow(next)
+			next.cluster = cmp.Or(next.cluster, parent.cluster)
+			d.followDeployer(next)
 		}
-		return is
+		return isDeployer
 	}
 
-	for _, one := range documents {
-		if _, is := deployersOf(one, nil); is && !strings.HasPrefix(one.Header().Kind, "Helm") {
-			one, _ = by.variables.apply(one, d.settings)
-			follow(one)
+	for _, doc := range documents {
+		if _, isDeployer := parseDeployers(doc, nil); isDeployer && !strings.HasPrefix(doc.Header().Kind, "Helm") {
+			doc, _ = parent.postBuild.substituteVariables(doc, d.rawObjects)
+			follow(doc)
 			continue
 		}
 
-		d.later = append(d.later, func() {
+		d.deferred = append(d.deferred, func() {
 			// An entry that one of its own deployers has deployed is there already.
-			if by.written == nil && d.deployedBy[file] == d.entry.files[0] {
+			if parent.doc == nil && d.deployedBy[file] == d.entry.files[0] {
 				return
 			}
 
-			one, problems := by.variables.apply(one, d.settings)
+			doc, problems := parent.postBuild.substituteVariables(doc, d.rawObjects)
 			root.Problems = append(root.Problems, problems...)
 			switch {
-			case follow(one):
-			case by.plain != nil && d.argoExcludes(one):
-				root.withhold(one)
+			case follow(doc):
+			case parent.fileFilter != nil && d.argoExcludes(doc):
+				root.recordExcluded(doc)
 			default:
-				d.deployedObjects.note(one)
-				root.Documents = append(root.Documents, one)
+				d.deployedObjects.add(doc)
+				root.Documents = append(root.Documents, doc)
 			}
 		})
 	}
 }
 
-func (d *deployment) follow(next deployer) {
-	key := strings.Join([]string{next.written.Header().Metadata.Name, next.Release, next.Namespace, next.cluster,
-		next.folder, next.part}, "\x00")
-	if d.seen[key] || len(d.seen) > maxDeployers {
+func (d *deployment) followDeployer(next deployer) {
+	key := strings.Join([]string{next.doc.Header().Metadata.Name, next.Release, next.Namespace, next.cluster,
+		next.dir, next.sourceField}, "\x00")
+	if d.visited[key] || len(d.visited) > maxDeployers {
 		return
 	}
 
-	d.seen[key] = true
+	d.visited[key] = true
 	switch {
-	case len(d.seen) > maxDeployers:
-		root := d.root("")
+	case len(d.visited) > maxDeployers:
+		root := d.ensureRoot("")
 		root.Problems = append(root.Problems, document.Diagnostic{
-			Position: next.written.Locate(""),
+			Position: next.doc.Locate(""),
 			Reason:   fmt.Sprintf("its root has more than the limit of %d Kustomizations and Applications", maxDeployers),
 		})
 	case next.chart != nil && d.helm != nil:
-		d.releases = append(d.releases, next)
-	case next.folder == "":
-		d.root(next.cluster).leaveOut(next)
+		d.pendingReleases = append(d.pendingReleases, next)
+	case next.dir == "":
+		d.ensureRoot(next.cluster).recordUnrendered(next)
 	default:
-		if next.plain != nil && hasJsonnet(next.folder) {
-			d.root(next.cluster).leaveOut(next)
+		if next.fileFilter != nil && hasJsonnet(next.dir) {
+			d.ensureRoot(next.cluster).recordUnrendered(next)
 		}
-		d.add(d.render(next), filepath.Join(next.folder, "kustomization.yaml"), next)
+		d.addDocuments(d.renderDir(next), filepath.Join(next.dir, "kustomization.yaml"), next)
 	}
 }
 
-// render returns the objects of a deployer's folder.
-func (d *deployment) render(by deployer) (all []*document.Document) {
-	root := d.root(by.cluster)
-	target := kustomize.Target{Dir: by.folder, Edit: by.edit, DisplayName: d.name, Helm: d.helm}
+// renderDir returns the objects of a deployer's folder.
+func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
+	root := d.ensureRoot(dep.cluster)
+	target := kustomize.Target{Dir: dep.dir, Edit: dep.edit, DisplayName: d.displayName, Helm: d.helm}
 	if d.helm != nil {
-		target.RootDir = (&place{d.survey, filepath.Join(by.folder, helm.ChartFile)}).bound()
+		target.RootDir = (&location{d.scanner, filepath.Join(dep.dir, helm.ChartFile)}).boundaryDir()
 	}
 
-	if !hasKustomization(by.folder) {
-		target.Resources = d.manifestsIn(by)
-		if by.plain != nil {
+	if !hasKustomization(dep.dir) {
+		target.Resources = d.listManifests(dep)
+		if dep.fileFilter != nil {
 			for _, file := range target.Resources {
-				d.take(file, by)
-				if slices.ContainsFunc(d.documents(file),
-					func(one *document.Document) bool { return one.Mentions(skipMark) }) {
+				d.markDeployed(file, dep)
+				if slices.ContainsFunc(d.loadDocuments(file),
+					func(doc *document.Document) bool { return doc.Mentions(argoSkipMarker) }) {
 					root.Problems = append(root.Problems, document.Diagnostic{
-						Position: document.Position{File: d.name(file)},
+						Position: document.Position{File: d.displayName(file)},
 						Warning:  true,
-						Reason:   "Argo CD skips it, because it contains " + skipMark,
+						Reason:   "Argo CD skips it, because it contains " + argoSkipMarker,
 					})
 					continue
 				}
-				for _, one := range d.documents(file) {
-					all = append(all, one.WithNamespace(by.namespace))
+				for _, doc := range d.loadDocuments(file) {
+					docs = append(docs, doc.WithNamespace(dep.namespace))
 				}
 			}
-			return all
+			return docs
 		}
 	}
 
 	result := kustomize.Render(target)
 	for _, file := range slices.Concat(result.Files, target.Resources) {
-		d.take(file, by)
+		d.markDeployed(file, dep)
 	}
 
 	if result.Failed {
-		d.takeAll(by.folder, by)
+		d.markTreeDeployed(dep.dir, dep)
 		result.Unrendered = []kustomize.UnrenderedSource{{
-			Source:    "the kustomization " + d.name(by.folder),
-			Namespace: by.Namespace,
+			Source:    "the kustomization " + d.displayName(dep.dir),
+			Namespace: dep.Namespace,
 		}}
 	}
 
 	root.Problems = append(root.Problems, result.Problems...)
-	for _, gap := range result.Unrendered {
-		if gap.Release != "" {
-			gap.Namespace = cmp.Or(gap.Namespace, by.namespace)
+	for _, src := range result.Unrendered {
+		if src.Release != "" {
+			src.Namespace = cmp.Or(src.Namespace, dep.namespace)
 		}
 		root.Unrendered = append(root.Unrendered, UnrenderedSource{
-			Name:      gap.Source,
-			Namespace: gap.Namespace,
-			Release:   gap.Release,
+			Name:      src.Source,
+			Namespace: src.Namespace,
+			Release:   src.Release,
 		})
 	}
 
-	for _, one := range result.Documents {
-		all = append(all, one.WithNamespace(by.namespace))
+	for _, doc := range result.Documents {
+		docs = append(docs, doc.WithNamespace(dep.namespace))
 	}
-	return all
+	return docs
 }
 
-func hasJsonnet(folder string) bool {
-	scripts, _ := filepath.Glob(filepath.Join(folder, "*.jsonnet")) // a name that is no valid pattern finds none
+func hasJsonnet(dir string) bool {
+	scripts, _ := filepath.Glob(filepath.Join(dir, "*.jsonnet")) // a name that is no valid pattern finds none
 	return len(scripts) > 0
 }
 
-func hasKustomization(folder string) bool {
-	file := kustomize.FindFile(folder)
+func hasKustomization(dir string) bool {
+	file := kustomize.FindFile(dir)
 	return file != "" && !kustomize.ReadOutline(file).IsOtherKind
 }
 
-// take records that a file is part of a root.
-func (d *deployment) take(file string, by deployer) {
+// markDeployed records that a file is part of a root.
+func (d *deployment) markDeployed(file string, dep deployer) {
 	d.deployed[file], d.deployed[filepath.Dir(file)] = true, true
-	if by.written != nil {
+	if dep.doc != nil {
 		d.deployedBy[file] = d.entry.files[0]
 	}
 }
 
-// takeAll is take for what a kustomization lists, which kustomize may not have got to.
-func (d *deployment) takeAll(folder string, by deployer) {
-	file := kustomize.FindFile(folder)
-	d.take(cmp.Or(file, folder), by)
-	if file == "" || d.seen[file] {
+// markTreeDeployed is take for what a kustomization lists, which kustomize may not have got to.
+func (d *deployment) markTreeDeployed(dir string, dep deployer) {
+	file := kustomize.FindFile(dir)
+	d.markDeployed(cmp.Or(file, dir), dep)
+	if file == "" || d.visited[file] {
 		return
 	}
-	d.seen[file] = true
+	d.visited[file] = true
 	for _, used := range d.outlines[file].Dependencies {
-		d.takeAll(used, by)
+		d.markTreeDeployed(used, dep)
 	}
 }
 
-// manifestsIn lists what a controller takes from a folder without a kustomization. For Flux, a folder with one stands
+// listManifests lists what a controller takes from a folder without a kustomization. For Flux, a folder with one stands
 // for all that is below it. Files without objects are left out, since .sourceignore usually names them.
-func (d *deployment) manifestsIn(by deployer) []string {
-	all := []string{}
-	_ = filepath.WalkDir(by.folder, func(file string, entry fs.DirEntry, err error) error { // the walk returns no error
-		below := filepath.ToSlash(strings.TrimPrefix(file, by.folder+string(filepath.Separator)))
+func (d *deployment) listManifests(dep deployer) []string {
+	manifests := []string{}
+	_ = filepath.WalkDir(dep.dir, func(file string, entry fs.DirEntry, err error) error { // the walk returns no error
+		relPath := filepath.ToSlash(strings.TrimPrefix(file, dep.dir+string(filepath.Separator)))
 		switch {
-		case err != nil || file == by.folder:
-		case entry.IsDir() && (entry.Name()[0] == '.' || helm.IsChart(file) || (by.plain != nil && !by.plain(below, true))):
+		case err != nil || file == dep.dir:
+		case entry.IsDir() && (entry.Name()[0] == '.' || helm.IsChart(file) || (dep.fileFilter != nil && !dep.fileFilter(relPath, true))):
 			return fs.SkipDir
-		case entry.IsDir() && by.plain == nil && hasKustomization(file):
+		case entry.IsDir() && dep.fileFilter == nil && hasKustomization(file):
 			if !kustomize.ReadOutline(kustomize.FindFile(file)).IsComponent {
-				all = append(all, file)
+				manifests = append(manifests, file)
 			}
 			return fs.SkipDir
 		case !HasManifestName(file) || !document.IsFile(file):
 		case kustomize.IsKustomizationFile(file) && hasKustomization(filepath.Dir(file)):
-		case (by.plain != nil && !by.plain(below, false)) || (by.plain == nil && strings.HasSuffix(file, ".json")):
-		case slices.ContainsFunc(d.documents(file), (*document.Document).IsObject):
-			all = append(all, file)
+		case (dep.fileFilter != nil && !dep.fileFilter(relPath, false)) || (dep.fileFilter == nil && strings.HasSuffix(file, ".json")):
+		case slices.ContainsFunc(d.loadDocuments(file), (*document.Document).IsObject):
+			manifests = append(manifests, file)
 		}
 		return nil
 	})
-	return all
+	return manifests
 }

@@ -16,7 +16,7 @@ type withSpec[T any] struct {
 	Spec T `json:"spec"`
 }
 
-type named struct {
+type objectRef struct {
 	Kind      string `json:"kind"`
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
@@ -27,11 +27,11 @@ type fluxSpec struct {
 	TargetNamespace string `json:"targetNamespace"`
 	ReleaseName     string `json:"releaseName"`
 	KubeConfig      struct {
-		SecretRef    named `json:"secretRef"`
-		ConfigMapRef named `json:"configMapRef"`
+		SecretRef    objectRef `json:"secretRef"`
+		ConfigMapRef objectRef `json:"configMapRef"`
 	} `json:"kubeConfig"`
 
-	SourceRef               named             `json:"sourceRef"`
+	SourceRef               objectRef         `json:"sourceRef"`
 	Path                    string            `json:"path"`
 	NamePrefix              string            `json:"namePrefix"`
 	NameSuffix              string            `json:"nameSuffix"`
@@ -43,51 +43,51 @@ type fluxSpec struct {
 		Labels      map[string]string `json:"labels"`
 		Annotations map[string]string `json:"annotations"`
 	} `json:"commonMetadata"`
-	PostBuild *variables `json:"postBuild"`
+	PostBuild *postBuild `json:"postBuild"`
 }
 
-func (s fluxSpec) cluster() string {
+func (s fluxSpec) targetCluster() string {
 	return cmp.Or(s.KubeConfig.SecretRef.Name, s.KubeConfig.ConfigMapRef.Name)
 }
 
-func (s fluxSpec) patches() (all []kustomize.Patch) {
+func (s fluxSpec) kustomizePatches() (patches []kustomize.Patch) {
 	for _, p := range s.Patches {
-		all = append(all, kustomize.Patch{Patch: p.Patch, Target: p.Target, Options: p.Options}) // Flux has no path
+		patches = append(patches, kustomize.Patch{Patch: p.Patch, Target: p.Target, Options: p.Options}) // Flux has no path
 	}
 	for _, patch := range s.PatchesStrategicMerge {
-		all = append(all, kustomize.Patch{Patch: string(patch)})
+		patches = append(patches, kustomize.Patch{Patch: string(patch)})
 	}
-	return all
+	return patches
 }
 
-func fluxKustomization(d *document.Document, at *place) deployer {
-	spec := specOf[fluxSpec](d)
+func fluxKustomizationDeployer(d *document.Document, origin *location) deployer {
+	spec := decodeSpec[fluxSpec](d)
 	if spec.SourceRef.Kind == "ExternalArtifact" {
-		spec.Path = at.beforeArtifact(spec.SourceRef.Name, spec.Path)
+		spec.Path = origin.resolveArtifactPath(spec.SourceRef.Name, spec.Path)
 	}
 
-	folder := at.find(spec.Path, func(string) bool { return spec.SourceRef.Name == "flux-system" })
+	dir := origin.resolveDir(spec.Path, func(string) bool { return spec.SourceRef.Name == "flux-system" })
 	if spec.PostBuild != nil {
 		spec.PostBuild.namespace = d.Namespace()
 	}
 
 	return deployer{
-		folder:           folder,
-		cluster:          spec.cluster(),
-		variables:        spec.PostBuild,
+		dir:              dir,
+		cluster:          spec.targetCluster(),
+		postBuild:        spec.PostBuild,
 		UnrenderedSource: UnrenderedSource{Namespace: spec.TargetNamespace, Release: d.Header().Metadata.Name},
 		edit: func(k *kustomize.Kustomization) {
 			k.Namespace = cmp.Or(spec.TargetNamespace, k.Namespace)
 			k.NamePrefix = cmp.Or(spec.NamePrefix, k.NamePrefix)
-			k.NameSuffix, k.Patches = cmp.Or(spec.NameSuffix, k.NameSuffix), append(k.Patches, spec.patches()...)
+			k.NameSuffix, k.Patches = cmp.Or(spec.NameSuffix, k.NameSuffix), append(k.Patches, spec.kustomizePatches()...)
 			for _, component := range spec.Components {
-				if !spec.IgnoreMissingComponents || document.IsDir(filepath.Join(folder, component)) {
+				if !spec.IgnoreMissingComponents || document.IsDir(filepath.Join(dir, component)) {
 					k.Components = append(k.Components, component)
 				}
 			}
 			if common := spec.CommonMetadata; len(common.Labels)+len(common.Annotations) > 0 {
 				k.Labels = append(k.Labels, kustomize.Label{Pairs: common.Labels})
-				k.CommonAnnotations = merged(k.CommonAnnotations, common.Annotations)
+				k.CommonAnnotations = mergeMaps(k.CommonAnnotations, common.Annotations)
 			}
 		},
 	}
@@ -103,10 +103,10 @@ type artifactGenerator struct {
 	} `json:"artifacts"`
 }
 
-// beforeArtifact returns the folder that an ArtifactGenerator beside the deployer copies to a path of an artifact.
-func (p *place) beforeArtifact(artifact, inside string) string {
+// resolveArtifactPath returns the folder that an ArtifactGenerator beside the deployer copies to a path of an artifact.
+func (p *location) resolveArtifactPath(artifact, artifactPath string) string {
 	if p == nil {
-		return inside
+		return artifactPath
 	}
 
 	files, _ := os.ReadDir(filepath.Dir(p.file)) // without them, the path is not found
@@ -116,27 +116,27 @@ func (p *place) beforeArtifact(artifact, inside string) string {
 			continue
 		}
 
-		for _, d := range p.documents(file) {
+		for _, d := range p.loadDocuments(file) {
 			value, _ := d.JSON()
 			for _, a := range document.DecodeLenient[withSpec[artifactGenerator]](value).Spec.Artifacts {
 				for _, c := range a.Copy {
 					_, from, _ := strings.Cut(c.From, "/") // after the alias of the source
-					from, whole := strings.CutSuffix(from, "/**")
-					below, err := filepath.Rel(filepath.Clean("./"+strings.TrimPrefix(c.To, "@artifact")), inside)
-					if a.Name == artifact && whole && err == nil && filepath.IsLocal(below) {
+					from, copiesTree := strings.CutSuffix(from, "/**")
+					below, err := filepath.Rel(filepath.Clean("./"+strings.TrimPrefix(c.To, "@artifact")), artifactPath)
+					if a.Name == artifact && copiesTree && err == nil && filepath.IsLocal(below) {
 						return filepath.Join(from, below)
 					}
 				}
 			}
 		}
 	}
-	return inside
+	return artifactPath
 }
 
-func merged[M ~map[string]V, V any](all ...M) M {
-	sum := M{}
-	for _, one := range all {
-		maps.Copy(sum, one)
+func mergeMaps[M ~map[string]V, V any](sources ...M) M {
+	result := M{}
+	for _, m := range sources {
+		maps.Copy(result, m)
 	}
-	return sum
+	return result
 }

@@ -19,17 +19,17 @@ import (
 
 // fluxChart is the spec of a HelmChart of Flux, and of its template in a HelmRelease.
 type fluxChart struct {
-	Chart       string   `json:"chart"`
-	Version     string   `json:"version"`
-	SourceRef   named    `json:"sourceRef"`
-	ValuesFiles []string `json:"valuesFiles"`
+	Chart       string    `json:"chart"`
+	Version     string    `json:"version"`
+	SourceRef   objectRef `json:"sourceRef"`
+	ValuesFiles []string  `json:"valuesFiles"`
 }
 
 type fluxRelease struct {
 	Chart      withSpec[fluxChart] `json:"chart"`
-	ChartRef   named               `json:"chartRef"`
+	ChartRef   objectRef           `json:"chartRef"`
 	ValuesFrom []struct {
-		named
+		objectRef
 		ValuesKey  string `json:"valuesKey"`
 		TargetPath string `json:"targetPath"`
 	} `json:"valuesFrom"`
@@ -45,36 +45,36 @@ type fluxSource struct {
 	Ref      map[string]string `json:"ref"`
 }
 
-func specOf[T fluxSpec | fluxRelease | fluxChart | fluxSource | k3sChart](d *document.Document) T {
+func decodeSpec[T fluxSpec | fluxRelease | fluxChart | fluxSource | k3sChart](d *document.Document) T {
 	return document.DecodeLenient[T](d.Field("spec"))
 }
 
-// helmRelease also reads the HelmChart of k3s.
-func helmRelease(d *document.Document, at *place) deployer {
+// helmReleaseDeployer also reads the HelmChart of k3s.
+func helmReleaseDeployer(d *document.Document, origin *location) deployer {
 	value, _ := d.JSON()
-	common := specOf[fluxSpec](d)
-	spec := specOf[fluxRelease](d)
-	chart := &release{
-		at: at,
-		complete: func(rel *helm.Release, all *deployment) {
+	common := decodeSpec[fluxSpec](d)
+	spec := decodeSpec[fluxRelease](d)
+	chart := &chartRelease{
+		origin: origin,
+		configure: func(rel *helm.Release, deploy *deployment) {
 			if d.Header().Kind == "HelmChart" {
-				specOf[k3sChart](d).complete(rel)
+				decodeSpec[k3sChart](d).configureRelease(rel)
 				return
 			}
 			if common.ReleaseName == "" && common.TargetNamespace != "" {
-				rel.Name = shortened(common.TargetNamespace + "-" + rel.Name)
+				rel.Name = shortenReleaseName(common.TargetNamespace + "-" + rel.Name)
 			}
-			rel.Err = spec.findChart(rel, all, at)
-			spec.addValues(rel, all)
+			rel.Err = spec.findChart(rel, deploy, origin)
+			spec.addValues(rel, deploy)
 		},
 	}
 
 	for _, p := range spec.PostRenderers {
-		chart.patches = append(chart.patches, p.Kustomize.patches())
+		chart.patches = append(chart.patches, p.Kustomize.kustomizePatches())
 	}
 
 	return deployer{
-		cluster: common.cluster(),
+		cluster: common.targetCluster(),
 		chart:   chart,
 		UnrenderedSource: UnrenderedSource{
 			Namespace: cmp.Or(common.TargetNamespace,
@@ -85,43 +85,43 @@ func helmRelease(d *document.Document, at *place) deployer {
 	}
 }
 
-// shortened is how Flux fits a name into Helm's limit.
-func shortened(name string) string {
+// shortenReleaseName is how Flux fits a name into Helm's limit.
+func shortenReleaseName(name string) string {
 	if len(name) <= 53 {
 		return name
 	}
 	return fmt.Sprintf("%.40s-%.6x", name, sha256.Sum256([]byte(name)))
 }
 
-func (s fluxRelease) findChart(rel *helm.Release, all *deployment, at *place) error {
+func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *location) error {
 	chart, ref, namespace := s.Chart.Spec, cmp.Or(s.ChartRef, s.Chart.Spec.SourceRef), rel.Source.Namespace()
-	source := all.source(ref, namespace)
+	source := d.findFluxSource(ref, namespace)
 	if source != nil && ref.Kind == "HelmChart" {
-		chart = specOf[fluxChart](source)
+		chart = decodeSpec[fluxChart](source)
 		ref = chart.SourceRef
-		source = all.source(ref, source.Namespace())
+		source = d.findFluxSource(ref, source.Namespace())
 	}
 
 	switch {
 	case ref.Kind == "GitRepository":
-		folder := at.find(chart.Chart, func(string) bool { return ref.Name == "flux-system" })
-		if missing := folder == "" || !helm.IsChart(folder); missing && ref.Name == "flux-system" &&
-			document.GitRoot(at.file) != "" {
+		dir := origin.resolveDir(chart.Chart, func(string) bool { return ref.Name == "flux-system" })
+		if missing := dir == "" || !helm.IsChart(dir); missing && ref.Name == "flux-system" &&
+			document.GitRoot(origin.file) != "" {
 			rel.Failf("this repository has no chart at %s", chart.Chart)
 			return rel.Err
 		} else if missing {
 			return errors.New("it is in another git repository")
 		}
-		rel.Chart.Dir = folder
+		rel.Chart.Dir = dir
 		for _, file := range chart.ValuesFiles {
-			if !all.addValues(rel, at.bound(), filepath.Join(at.find(path.Dir(file), isOwn), path.Base(file))) {
+			if !d.addValuesFile(rel, origin.boundaryDir(), filepath.Join(origin.resolveDir(path.Dir(file), alwaysLocal), path.Base(file))) {
 				rel.AddMissingValuesFile(file)
 			}
 		}
 	case source == nil:
 		return fmt.Errorf("its source, %s %s, is not in the files", ref.Kind, ref.Name)
 	default:
-		spec := specOf[fluxSource](source)
+		spec := decodeSpec[fluxSource](source)
 		rel.Chart = helm.Chart{Repository: spec.URL, Name: chart.Chart, Version: chart.Version, PlainHTTP: spec.Insecure}
 		if ref.Kind == "OCIRepository" {
 			rel.Chart.Version = cmp.Or(spec.Ref["digest"], spec.Ref["semver"], spec.Ref["tag"], "latest")
@@ -132,27 +132,27 @@ func (s fluxRelease) findChart(rel *helm.Release, all *deployment, at *place) er
 	return nil
 }
 
-func isOwn(string) bool { return true }
+func alwaysLocal(string) bool { return true }
 
-// source finds a source of Flux in the deployment, or else in any file, since the root with the sources may be missing.
-func (d *deployment) source(ref named, namespace string) *document.Document {
-	if d.sources == nil {
-		d.sources = settings{}
-		for _, file := range slices.Sorted(maps.Keys(d.read)) {
-			for _, one := range d.read[file] {
-				if one.Mentions(sourceGroup) {
-					d.sources.note(one)
+// findFluxSource finds a source of Flux in the deployment, or else in any file, since the root with the sources may be missing.
+func (d *deployment) findFluxSource(ref objectRef, namespace string) *document.Document {
+	if d.fluxSources == nil {
+		d.fluxSources = objectIndex{}
+		for _, file := range slices.Sorted(maps.Keys(d.documentsByFile)) {
+			for _, doc := range d.documentsByFile[file] {
+				if doc.Mentions(fluxSourceGroup) {
+					d.fluxSources.add(doc)
 				}
 			}
 		}
 	}
-	return cmp.Or(d.deployedObjects.find(ref, namespace), d.sources.find(ref, namespace))
+	return cmp.Or(d.deployedObjects.find(ref, namespace), d.fluxSources.find(ref, namespace))
 }
 
 // addValues reads no Secret. A single value from one gets a stand-in, so that a chart that demands it can be rendered.
-func (s fluxRelease) addValues(rel *helm.Release, all *deployment) {
+func (s fluxRelease) addValues(rel *helm.Release, d *deployment) {
 	for _, from := range s.ValuesFrom {
-		source := all.deployedObjects.find(from.named, rel.Source.Namespace())
+		source := d.deployedObjects.find(from.objectRef, rel.Source.Namespace())
 		field := "data." + cmp.Or(from.ValuesKey, "values.yaml")
 		known := from.Kind == "ConfigMap" && source != nil && source.Field("sops") == nil && source.Field(field) != nil
 		switch {
@@ -165,10 +165,10 @@ func (s fluxRelease) addValues(rel *helm.Release, all *deployment) {
 		case from.TargetPath != "":
 			rel.Settings = append(rel.Settings, helm.Setting{
 				Name:  from.TargetPath,
-				Value: "${VALUE_OF_" + strings.ToUpper(strings.ReplaceAll(normalize(from.ValuesKey), "-", "_")) + "}",
+				Value: "${VALUE_OF_" + strings.ToUpper(strings.ReplaceAll(normalizeName(from.ValuesKey), "-", "_")) + "}",
 			})
 		case known:
-			all.addConfigMap(rel, source, field)
+			d.addConfigMapValues(rel, source, field)
 		default:
 			rel.UnreadValues = append(rel.UnreadValues, from.Kind+" "+from.Name)
 		}
@@ -176,12 +176,12 @@ func (s fluxRelease) addValues(rel *helm.Release, all *deployment) {
 	rel.AddValuesField(rel.Source, "spec.values")
 }
 
-// addConfigMap takes the positions of a generated ConfigMap from the file that its kustomization names for the key.
-func (d *deployment) addConfigMap(rel *helm.Release, source *document.Document, field string) {
+// addConfigMapValues takes the positions of a generated ConfigMap from the file that its kustomization names for the key.
+func (d *deployment) addConfigMapValues(rel *helm.Release, source *document.Document, field string) {
 	origin, _ := source.Origin()
 	if file := kustomize.GeneratorFile(origin, source.Header().Metadata.Name,
 		strings.TrimPrefix(field, "data.")); file != "" {
-		rel.AddValuesText(d.name(file), []byte(document.DecodeLenient[string](source.Field(field))))
+		rel.AddValuesText(d.displayName(file), []byte(document.DecodeLenient[string](source.Field(field))))
 	} else {
 		rel.AddValuesField(source, field)
 	}
@@ -192,10 +192,10 @@ type k3sChart struct {
 	Repo          string                     `json:"repo"`
 	Version       string                     `json:"version"`
 	Set           map[string]json.RawMessage `json:"set"`
-	ValuesSecrets []named                    `json:"valuesSecrets"`
+	ValuesSecrets []objectRef                `json:"valuesSecrets"`
 }
 
-func (s k3sChart) complete(rel *helm.Release) {
+func (s k3sChart) configureRelease(rel *helm.Release) {
 	rel.Chart = (helm.Chart{Repository: s.Repo, Name: s.Chart, Version: s.Version})
 	if s.Repo == "" {
 		rel.Chart.Repository = s.Chart
@@ -204,15 +204,15 @@ func (s k3sChart) complete(rel *helm.Release) {
 	rel.AddValuesField(rel.Source, "spec.valuesContent")
 	rel.AddValuesField(rel.Source, "spec.values")
 	for _, name := range slices.Sorted(maps.Keys(s.Set)) {
-		rel.Settings = append(rel.Settings, helm.Setting{Name: name, Value: textOf(s.Set[name])})
+		rel.Settings = append(rel.Settings, helm.Setting{Name: name, Value: unquoteJSON(s.Set[name])})
 	}
 	for _, secret := range s.ValuesSecrets {
 		rel.UnreadValues = append(rel.UnreadValues, "Secret "+secret.Name)
 	}
 }
 
-// textOf returns a string without its quotes, and any other value as it is written.
-func textOf(value json.RawMessage) string {
+// unquoteJSON returns a string without its quotes, and any other value as it is written.
+func unquoteJSON(value json.RawMessage) string {
 	if value[0] == '"' {
 		return document.DecodeLenient[string](value)
 	}

@@ -13,31 +13,31 @@ import (
 // andOthers ends the name of a root with several folders or files.
 const andOthers = " and others"
 
-// addPlain adds the files of a path that no root has. Folders that have objects of the same name are alternatives.
-func (r *Repository) addPlain(s *survey, index int) {
+// addPlainManifests adds the files of a path that no root has. Folders that have objects of the same name are alternatives.
+func (r *Repository) addPlainManifests(s *scanner, index int) {
 	var groups []*Root
-	for _, folder := range s.paths[index].folders {
-		one := &Root{Name: s.name(folder.path), path: index}
-		for _, file := range folder.files {
+	for _, dir := range s.paths[index].dirs {
+		candidate := &Root{Name: s.displayName(dir.path), pathIndex: index}
+		for _, file := range dir.files {
 			if !s.deployed[file] {
-				var at *place
+				var origin *location
 				if s.helm != nil {
-					at = &place{s, file}
+					origin = &location{s, file}
 				}
-				one.add(at, r.unused(s, file))
+				candidate.addDocuments(origin, r.standaloneDocuments(s, file))
 			}
 		}
 
-		if len(one.Documents)+len(one.Unrendered)+len(one.releases) == 0 {
+		if len(candidate.Documents)+len(candidate.Unrendered)+len(candidate.pendingReleases) == 0 {
 			continue
 		}
 
-		i := slices.IndexFunc(groups, func(g *Root) bool { return !g.ConflictsWith(one) })
+		i := slices.IndexFunc(groups, func(g *Root) bool { return !g.ConflictsWith(candidate) })
 		if i >= 0 {
-			groups[i].include(one)
+			groups[i].merge(candidate)
 			groups[i].Name = strings.TrimSuffix(groups[i].Name, andOthers) + andOthers
 		} else {
-			groups = append(groups, one)
+			groups = append(groups, candidate)
 		}
 	}
 
@@ -45,19 +45,19 @@ func (r *Repository) addPlain(s *survey, index int) {
 		groups = append(groups, g.renderCharts(s)...)
 	}
 
-	if len(groups) == 1 && !slices.ContainsFunc(r.roots, func(root *Root) bool { return root.path == index }) {
-		r.plain.include(groups[0])
+	if len(groups) == 1 && !slices.ContainsFunc(r.roots, func(root *Root) bool { return root.pathIndex == index }) {
+		r.plain.merge(groups[0])
 	} else {
 		r.roots = append(r.roots, groups...)
 	}
 }
 
-// unused returns the documents of a file that no root has, if they are meant to be applied as they are.
-func (r *Repository) unused(s *survey, file string) []*document.Document {
-	documents := s.documents(file)
-	remark := func(reason string) {
+// standaloneDocuments returns the documents of a file that no root has, if they are meant to be applied as they are.
+func (r *Repository) standaloneDocuments(s *scanner, file string) []*document.Document {
+	documents := s.loadDocuments(file)
+	warn := func(reason string) {
 		r.Problems = append(r.Problems, document.Diagnostic{
-			Position: document.Position{File: s.name(file)},
+			Position: document.Position{File: s.displayName(file)},
 			Warning:  true,
 			Reason:   reason,
 		})
@@ -65,37 +65,37 @@ func (r *Repository) unused(s *survey, file string) []*document.Document {
 
 	switch _, isKustomization := s.outlines[file]; {
 	case isKustomization:
-		remark("no kustomization uses this component")
-	case s.named[file]:
+		warn("no kustomization uses this component")
+	case s.namedFiles[file]:
 		return documents
 	case !slices.ContainsFunc(documents, isMeantAsObject):
-		r.SkippedFiles = append(r.SkippedFiles, s.name(file))
+		r.SkippedFiles = append(r.SkippedFiles, s.displayName(file))
 	case s.isFixture(file):
-		remark("it looks like the input of a test; name its folder to check it")
-	case s.listed[file]:
-		remark("only a kustomization that was not rendered lists it")
-	case len(s.outlines) > 0 && patchName.MatchString(filepath.ToSlash(file)):
-		remark("it looks like a patch, but no kustomization lists it")
+		warn("it looks like the input of a test; name its folder to check it")
+	case s.listedFiles[file]:
+		warn("only a kustomization that was not rendered lists it")
+	case len(s.outlines) > 0 && patchPathPattern.MatchString(filepath.ToSlash(file)):
+		warn("it looks like a patch, but no kustomization lists it")
 	case s.belongsToKustomization(file):
-		remark("the kustomization in its folder or above does not list it")
+		warn("the kustomization in its folder or above does not list it")
 	default:
 		return documents
 	}
 	return nil
 }
 
-// patchName matches a file with this word in its name, or in that of its folder.
-var patchName = regexp.MustCompile(`(?i)(\b|_)patch(es)?([-_.][^/]*)?(/[^/]*)?$`)
+// patchPathPattern matches a file with this word in its name, or in that of its folder.
+var patchPathPattern = regexp.MustCompile(`(?i)(\b|_)patch(es)?([-_.][^/]*)?(/[^/]*)?$`)
 
 // isFixture reports whether a file is in a folder for the data of tests, below the folder that the user has named.
-func (s *survey) isFixture(file string) bool {
-	named := func(folder string) bool {
-		return slices.ContainsFunc(s.paths, func(a argument) bool { return a.real == folder })
+func (s *scanner) isFixture(file string) bool {
+	isArgument := func(dir string) bool {
+		return slices.ContainsFunc(s.paths, func(a inputPath) bool { return a.real == dir })
 	}
-	for folder := filepath.Dir(file); !named(folder) && folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
-		if name := strings.Trim(filepath.Base(folder), "_"); name == "testdata" || strings.HasSuffix(name, "fixtures") ||
+	for dir := filepath.Dir(file); !isArgument(dir) && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if name := strings.Trim(filepath.Base(dir), "_"); name == "testdata" || strings.HasSuffix(name, "fixtures") ||
 			slices.ContainsFunc([]string{"chainsaw", "kyverno", "kuttl"}, func(tool string) bool {
-				return document.IsFile(filepath.Join(folder, tool+"-test.yaml"))
+				return document.IsFile(filepath.Join(dir, tool+"-test.yaml"))
 			}) {
 			return true
 		}
@@ -107,10 +107,10 @@ func (s *survey) isFixture(file string) bool {
 func isMeantAsObject(d *document.Document) bool { return d.IsObject() || d.Mentions("metadata") }
 
 // belongsToKustomization reports whether a file is likely to be a patch or a resource that is turned off.
-func (s *survey) belongsToKustomization(file string) bool {
-	for folder := filepath.Dir(file); folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
-		if outline, found := s.outlines[kustomize.FindFile(folder)]; found {
-			return folder == filepath.Dir(file) || s.deployed[filepath.Dir(file)] || outline.IsComponent
+func (s *scanner) belongsToKustomization(file string) bool {
+	for dir := filepath.Dir(file); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if outline, found := s.outlines[kustomize.FindFile(dir)]; found {
+			return dir == filepath.Dir(file) || s.deployed[filepath.Dir(file)] || outline.IsComponent
 		}
 	}
 	return false

@@ -53,40 +53,40 @@ type Repository struct {
 
 // Read returns an error only if it cannot read one of the paths. A fault in a file is a Problem.
 func Read(in Input) (*Repository, error) {
-	s, err := newSurvey(in)
+	s, err := newScanner(in)
 	if err != nil {
 		return nil, err
 	}
 
 	r := &Repository{plain: &Root{}}
-	for _, e := range s.entries() {
-		if !s.deployed[e.files[0]] || (e.kustomization && s.paths[e.path].only) {
-			r.roots = append(r.roots, deploy(s, e)...)
+	for _, e := range s.findEntries() {
+		if !s.deployed[e.files[0]] || (e.isKustomization && s.paths[e.pathIndex].isKustomization) {
+			r.roots = append(r.roots, deployEntry(s, e)...)
 		}
 	}
 
 	dropDeployed := func() { // the order of the entries is only a guess of which one deploys which
 		r.roots = slices.DeleteFunc(r.roots, func(root *Root) bool {
-			by := s.deployedBy[root.entry]
-			return by != "" && by != root.entry && s.deployedBy[by] != root.entry
+			by := s.deployedBy[root.entryFile]
+			return by != "" && by != root.entryFile && s.deployedBy[by] != root.entryFile
 		})
 	}
 
 	dropDeployed()
 	for i := range s.paths {
-		r.addPlain(s, i)
+		r.addPlainManifests(s, i)
 	}
 
 	dropDeployed() // plain manifests may deploy the folder of a chart
 	slices.SortStableFunc(r.roots, func(a, b *Root) int { return cmp.Compare(a.Name, b.Name) })
 	r.Problems = append(r.Problems, s.problems...)
 	if len(s.charts) > 0 && s.helm == nil {
-		var folders []string
+		var dirs []string
 		for _, chart := range s.charts {
-			folders = append(folders, s.name(filepath.Dir(chart.files[0])))
+			dirs = append(dirs, s.displayName(filepath.Dir(chart.files[0])))
 		}
 		r.Problems = append(r.Problems, document.Diagnostic{
-			Position: document.Position{File: plural.List(folders, 3)},
+			Position: document.Position{File: plural.List(dirs, 3)},
 			Warning:  true,
 			Reason:   "charts are rendered only with --helm",
 		})
@@ -98,46 +98,46 @@ func Read(in Input) (*Repository, error) {
 // both.
 func (r *Repository) SeparateClusters() (clusters []*Root) {
 	for i, root := range r.roots {
-		if slices.ContainsFunc(r.roots[:i], func(o *Root) bool { return o.path == root.path || o.ConflictsWith(root) }) {
+		if slices.ContainsFunc(r.roots[:i], func(o *Root) bool { return o.pathIndex == root.pathIndex || o.ConflictsWith(root) }) {
 			for _, root := range r.roots {
-				clusters = append(clusters, r.cluster(root))
+				clusters = append(clusters, r.newCluster(root))
 			}
-			r.lend(clusters)
+			r.shareObjects(clusters)
 			return clusters
 		}
 	}
-	return []*Root{r.cluster(r.roots...)}
+	return []*Root{r.newCluster(r.roots...)}
 }
 
 // MergedClusters returns clusters with as many roots as fit into each, so that each root is in one of them.
 func (r *Repository) MergedClusters() (clusters []*Root) {
 	var placed []*Root
-	for left := r.roots; len(left) > 0 || clusters == nil; {
-		var members, others []*Root
-		all := &Root{}
-		for i, root := range slices.Concat(left, placed) {
-			if !all.ConflictsWith(root) {
-				all.include(root)
+	for remaining := r.roots; len(remaining) > 0 || clusters == nil; {
+		var members, conflicting []*Root
+		combined := &Root{}
+		for i, root := range slices.Concat(remaining, placed) {
+			if !combined.ConflictsWith(root) {
+				combined.merge(root)
 				members = append(members, root)
-			} else if i < len(left) {
-				others = append(others, root)
+			} else if i < len(remaining) {
+				conflicting = append(conflicting, root)
 			}
 		}
-		placed = append(placed, members[:len(left)-len(others)]...)
-		left = others
-		clusters = append(clusters, r.cluster(members...))
+		placed = append(placed, members[:len(remaining)-len(conflicting)]...)
+		remaining = conflicting
+		clusters = append(clusters, r.newCluster(members...))
 	}
 	return clusters
 }
 
-func (r *Repository) cluster(roots ...*Root) *Root {
-	all := &Root{members: roots}
+func (r *Repository) newCluster(roots ...*Root) *Root {
+	cluster := &Root{members: roots}
 	var names []string
 	for _, root := range roots {
-		all.include(root)
+		cluster.merge(root)
 		names = append(names, root.Name)
 	}
-	all.include(r.plain)
-	all.Name = strings.Join(plural.Truncate(names, 3), " + ")
-	return all
+	cluster.merge(r.plain)
+	cluster.Name = strings.Join(plural.Truncate(names, 3), " + ")
+	return cluster
 }

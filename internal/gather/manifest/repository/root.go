@@ -21,15 +21,15 @@ type Root struct {
 	Unrendered        []UnrenderedSource
 	Problems          []document.Diagnostic
 
-	entry    string     // the file that it starts at
-	path     int        // the index of the path that it was found in
-	cluster  string     // that it is deployed to; empty for the usual one
-	members  []*Root    // of a cluster
-	releases []deployer // of plain manifests, whose charts wait for Helm
+	entryFile       string     // the file that it starts at
+	pathIndex       int        // the index of the path that it was found in
+	cluster         string     // that it is deployed to; empty for the usual one
+	members         []*Root    // of a cluster
+	pendingReleases []deployer // of plain manifests, whose charts wait for Helm
 
 	// claims maps the names and the origins of its Services, workloads and routes to their content.
-	claims  map[string][]byte
-	claimed int // the number of Documents that claims has
+	claims       map[string][]byte
+	claimedCount int // the number of Documents that claims has
 }
 
 // UnrenderedSource is something that deploys objects which are not in the files, such as a HelmRelease.
@@ -41,48 +41,48 @@ type UnrenderedSource struct {
 	IsRenderableChart bool   // Helm could render it, and was not asked to
 }
 
-// add adds documents of whose deployers only the charts can be followed. at is nil without Helm.
-func (r *Root) add(at *place, documents []*document.Document) {
+// addDocuments adds documents of whose deployers only the charts can be followed. at is nil without Helm.
+func (r *Root) addDocuments(origin *location, documents []*document.Document) {
 	for _, d := range documents {
-		all, isDeployer := deployersOf(d, at)
+		deployers, isDeployer := parseDeployers(d, origin)
 		if !isDeployer {
 			r.Documents = append(r.Documents, d)
 		}
-		for _, one := range all {
-			if one.chart != nil && at != nil {
-				r.releases = append(r.releases, one)
+		for _, dep := range deployers {
+			if dep.chart != nil && origin != nil {
+				r.pendingReleases = append(r.pendingReleases, dep)
 			} else {
-				one.IsRenderableChart = one.chart != nil
-				r.leaveOut(one)
+				dep.IsRenderableChart = dep.chart != nil
+				r.recordUnrendered(dep)
 			}
 		}
 	}
 }
 
-func (r *Root) withhold(d *document.Document) {
+func (r *Root) recordExcluded(d *document.Document) {
 	r.ExcludedEndpoints, r.Problems = append(r.ExcludedEndpoints, d), append(r.Problems,
 		d.NewWarning(model.NotDeployed, "kind",
 			"Argo CD 3 does not deploy this kind by default; remove it from resource.exclusions in the ConfigMap argocd-cm"))
 }
 
-func (r *Root) leaveOut(d deployer) {
+func (r *Root) recordUnrendered(d deployer) {
 	r.Unrendered = append(r.Unrendered, d.UnrenderedSource)
 	if d.chart != nil {
-		r.Problems = append(r.Problems, helm.Release{Title: d.Name, Source: d.written}.UnrenderedProblem())
+		r.Problems = append(r.Problems, helm.Release{Title: d.Name, Source: d.doc}.UnrenderedProblem())
 		return
 	}
 	r.Problems = append(r.Problems, document.Diagnostic{
-		Position: d.written.Locate(""),
+		Position: d.doc.Locate(""),
 		Warning:  true,
 		Reason:   d.Name + ": it deploys something that is not in the files, or that minato cannot render",
 	})
 }
 
-func (r *Root) include(other *Root) {
+func (r *Root) merge(other *Root) {
 	r.Documents, r.Unrendered = append(r.Documents, other.Documents...), append(r.Unrendered, other.Unrendered...)
 	r.Problems, r.ExcludedEndpoints = append(r.Problems, other.Problems...), append(r.ExcludedEndpoints,
 		other.ExcludedEndpoints...)
-	r.releases = append(r.releases, other.releases...)
+	r.pendingReleases = append(r.pendingReleases, other.pendingReleases...)
 }
 
 // ConflictsWith reports whether two roots are alternatives, such as the overlays of one base.
@@ -93,16 +93,16 @@ func (r *Root) ConflictsWith(other *Root) bool {
 		})
 	}
 
-	for _, a := range other.releases {
-		if slices.ContainsFunc(r.releases, func(b deployer) bool {
+	for _, a := range other.pendingReleases {
+		if slices.ContainsFunc(r.pendingReleases, func(b deployer) bool {
 			return a.Release == b.Release && a.Namespace == b.Namespace
 		}) {
 			return true
 		}
 	}
 
-	own := r.allClaims()
-	for name, value := range other.allClaims() {
+	own := r.updateClaims()
+	for name, value := range other.updateClaims() {
 		if first, both := own[name]; both && !bytes.Equal(first, value) {
 			return true
 		}
@@ -110,18 +110,18 @@ func (r *Root) ConflictsWith(other *Root) bool {
 	return false
 }
 
-func (r *Root) allClaims() map[string][]byte {
+func (r *Root) updateClaims() map[string][]byte {
 	if r.claims == nil {
 		r.claims = map[string][]byte{}
 	}
 
-	for ; r.claimed < len(r.Documents); r.claimed++ {
-		d := r.Documents[r.claimed]
+	for ; r.claimedCount < len(r.Documents); r.claimedCount++ {
+		d := r.Documents[r.claimedCount]
 		h := d.Header()
 		if strings.HasSuffix(h.Kind, "Route") || slices.Contains([]string{"Service", "Ingress", "Gateway", "Deployment",
 			"StatefulSet", "DaemonSet"}, h.Kind) {
 			value, _ := d.JSON()
-			r.claims[nameOf(d)] = value
+			r.claims[objectID(d)] = value
 			if file, run := d.Origin(); run != "" { // two overlays may put one base into different namespaces
 				r.claims[h.Kind+" in "+file] = []byte(run)
 			}

@@ -19,65 +19,65 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-// survey has the files of an Input. Its paths are absolute, and lead through no link to a folder.
-type survey struct {
-	cwd      string
-	paths    []argument
-	named    map[string]bool              // the files that the user has named
-	outlines map[string]kustomize.Outline // by the file of each kustomization
-	listed   map[string]bool              // what they name
-	charts   []entry
-	problems []document.Diagnostic
+// scanner has the files of an Input. Its paths are absolute, and lead through no link to a folder.
+type scanner struct {
+	cwd         string
+	paths       []inputPath
+	namedFiles  map[string]bool              // the files that the user has named
+	outlines    map[string]kustomize.Outline // by the file of each kustomization
+	listedFiles map[string]bool              // what they name
+	charts      []entry
+	problems    []document.Diagnostic
 
 	helm           *helm.Renderer // may be nil
 	namespace      string         // of a release that has none
-	sources        settings       // of Flux, in all files; nil before the first need
+	fluxSources    objectIndex    // of Flux, in all files; nil before the first need
 	argoExclusions func() []string
 
-	read       map[string][]*document.Document
-	deployed   map[string]bool   // the files that a root has, and their folders
-	deployedBy map[string]string // the entry of the last root that has deployed a file
+	documentsByFile map[string][]*document.Document
+	deployed        map[string]bool   // the files that a root has, and their folders
+	deployedBy      map[string]string // the entry of the last root that has deployed a file
 }
 
-// argument is an element of the Input.
-type argument struct {
-	typed, real string
-	folders     []folder
-	only        bool // the user has named a kustomization, so it counts even if another one includes it
+// inputPath is an element of the Input.
+type inputPath struct {
+	typed, real     string
+	dirs            []directory
+	isKustomization bool // the user has named a kustomization, so it counts even if another one includes it
 }
 
-type folder struct {
+type directory struct {
 	path  string
 	files []string
 }
 
-func newSurvey(in Input) (*survey, error) {
-	s := &survey{
-		named:      map[string]bool{},
-		outlines:   map[string]kustomize.Outline{},
-		deployed:   map[string]bool{},
-		read:       map[string][]*document.Document{},
-		deployedBy: map[string]string{},
-		listed:     map[string]bool{},
-		cwd:        realPath("."),
-		helm:       in.Helm,
-		namespace:  cmp.Or(in.Namespace, "default"),
+func newScanner(in Input) (*scanner, error) {
+	s := &scanner{
+		namedFiles:      map[string]bool{},
+		outlines:        map[string]kustomize.Outline{},
+		deployed:        map[string]bool{},
+		documentsByFile: map[string][]*document.Document{},
+		deployedBy:      map[string]string{},
+		listedFiles:     map[string]bool{},
+		cwd:             realPath("."),
+		helm:            in.Helm,
+		namespace:       cmp.Or(in.Namespace, "default"),
 	}
 
 	s.argoExclusions = sync.OnceValue(s.readArgoExclusions)
-	all := slices.Clone(in.Paths)
+	paths := slices.Clone(in.Paths)
 	for _, typed := range in.Kustomizations {
 		if kustomize.IsKustomizationFile(typed) {
 			typed = filepath.Dir(typed)
 		}
-		all = append(all, kustomize.FindFile(typed))
-		if all[len(all)-1] == "" {
+		paths = append(paths, kustomize.FindFile(typed))
+		if paths[len(paths)-1] == "" {
 			return nil, fmt.Errorf("-k needs a folder on this machine with a kustomization.yaml, and %q is none", typed)
 		}
 	}
 
-	for i, typed := range all {
-		if !slices.Contains(all[:i], typed) {
+	for i, typed := range paths {
+		if !slices.Contains(paths[:i], typed) {
 			if err := s.addPath(typed, in); err != nil {
 				return nil, err
 			}
@@ -86,7 +86,7 @@ func newSurvey(in Input) (*survey, error) {
 	return s, nil
 }
 
-func (s *survey) addPath(typed string, in Input) error {
+func (s *scanner) addPath(typed string, in Input) error {
 	switch {
 	case typed == "-":
 		return s.addStream("stdin", in.Stdin)
@@ -101,8 +101,8 @@ func (s *survey) addPath(typed string, in Input) error {
 	case document.IsInGitDir(realPath(typed)):
 		return fmt.Errorf("%s leads into .git, which has no manifests", typed)
 	case document.IsDir(typed):
-		s.paths = append(s.paths, argument{typed: filepath.Clean(typed), real: realPath(typed)})
-		return s.walk(&s.paths[len(s.paths)-1], in.NonRecursive)
+		s.paths = append(s.paths, inputPath{typed: filepath.Clean(typed), real: realPath(typed)})
+		return s.walkDir(&s.paths[len(s.paths)-1], in.NonRecursive)
 	case !document.IsFile(typed): // such as the pipe of a shell's <(command)
 		f, err := os.Open(typed)
 		if err != nil {
@@ -112,28 +112,28 @@ func (s *survey) addPath(typed string, in Input) error {
 		return s.addStream(typed, f)
 	}
 
-	p := argument{typed: filepath.Dir(typed), real: realPath(filepath.Dir(typed))}
+	p := inputPath{typed: filepath.Dir(typed), real: realPath(filepath.Dir(typed))}
 	file := filepath.Join(p.real, filepath.Base(typed))
-	p.folders, p.only = []folder{{p.real, []string{file}}}, s.noteKustomization(file)
-	s.paths, s.named[file] = append(s.paths, p), true
+	p.dirs, p.isKustomization = []directory{{p.real, []string{file}}}, s.recordKustomization(file)
+	s.paths, s.namedFiles[file] = append(s.paths, p), true
 	text, err := document.ReadFile(typed, file)
-	return s.keep(file, typed, text, err)
+	return s.storeFile(file, typed, text, err)
 }
 
 // addStream reads something that has no place in a repository. Its name is its only path that is not absolute.
-func (s *survey) addStream(name string, r io.Reader) error {
+func (s *scanner) addStream(name string, r io.Reader) error {
 	file := "stream " + name
-	s.paths, s.named[file] = append(s.paths, argument{typed: name, folders: []folder{{name, []string{file}}}}), true
+	s.paths, s.namedFiles[file] = append(s.paths, inputPath{typed: name, dirs: []directory{{name, []string{file}}}}), true
 	text, err := document.Read(name, r)
-	return s.keep(file, name, text, err)
+	return s.storeFile(file, name, text, err)
 }
 
-func (s *survey) keep(file, name string, text []byte, err error) error {
-	s.read[file] = nil
+func (s *scanner) storeFile(file, name string, text []byte, err error) error {
+	s.documentsByFile[file] = nil
 	if bytes.HasPrefix(text, []byte("\x00GITCRYPT")) {
 		s.problems = append(s.problems, document.Diagnostic{
 			Position: document.Position{File: name},
-			Warning:  !s.named[file],
+			Warning:  !s.namedFiles[file],
 			Reason:   "git-crypt has encrypted it",
 		})
 		return nil
@@ -145,7 +145,7 @@ func (s *survey) keep(file, name string, text []byte, err error) error {
 		return nil
 	}
 
-	s.read[file] = document.Split(name, text)
+	s.documentsByFile[file] = document.Split(name, text)
 	return err
 }
 
@@ -157,28 +157,28 @@ func realPath(typed string) string {
 	return path
 }
 
-// walk lists the files with the extensions that kubectl reads, in the order of their names. It enters neither hidden
+// walkDir lists the files with the extensions that kubectl reads, in the order of their names. It enters neither hidden
 // folders nor links to folders.
-func (s *survey) walk(p *argument, flat bool) error {
-	index := map[string]int{}
+func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
+	indexByDir := map[string]int{}
 	return filepath.WalkDir(p.real, func(file string, e fs.DirEntry, err error) error {
 		name, parent := filepath.Base(file), filepath.Dir(file)
 		switch {
 		case err != nil:
 			return fmt.Errorf("read manifests: %w", err)
-		case e.IsDir() && file != p.real && (flat || name[0] == '.' || name == "node_modules" ||
+		case e.IsDir() && file != p.real && (nonRecursive || name[0] == '.' || name == "node_modules" ||
 			(slices.Contains([]string{"templates", "charts", "ci", "tests"}, name) && helm.IsChart(parent))):
 			return fs.SkipDir
 		case name == helm.ChartFile:
-			s.charts = append(s.charts, entry{files: []string{file}, chart: true, path: len(s.paths) - 1})
+			s.charts = append(s.charts, entry{files: []string{file}, isChart: true, pathIndex: len(s.paths) - 1})
 		case e.IsDir() || name[0] == '.' || (!HasManifestName(name) && !kustomize.IsKustomizationFile(name)):
 		case (strings.HasPrefix(name, "values") && helm.IsChart(parent)) || !document.IsFile(file):
 		default:
-			if _, known := index[parent]; !known {
-				index[parent], p.folders = len(p.folders), append(p.folders, folder{path: parent})
+			if _, known := indexByDir[parent]; !known {
+				indexByDir[parent], p.dirs = len(p.dirs), append(p.dirs, directory{path: parent})
 			}
-			p.folders[index[parent]].files = append(p.folders[index[parent]].files, file)
-			s.noteKustomization(file)
+			p.dirs[indexByDir[parent]].files = append(p.dirs[indexByDir[parent]].files, file)
+			s.recordKustomization(file)
 		}
 		return nil
 	})
@@ -189,7 +189,7 @@ func HasManifestName(name string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name)))
 }
 
-func (s *survey) noteKustomization(file string) bool {
+func (s *scanner) recordKustomization(file string) bool {
 	if !kustomize.IsKustomizationFile(file) {
 		return false
 	}
@@ -197,21 +197,21 @@ func (s *survey) noteKustomization(file string) bool {
 	if !outline.IsOtherKind {
 		s.outlines[file] = outline
 		for _, part := range slices.Concat(outline.Dependencies, outline.Patches) {
-			s.listed[part] = true
+			s.listedFiles[part] = true
 		}
 	}
 	return !outline.IsOtherKind
 }
 
-// name returns a file as the user would write it.
-func (s *survey) name(file string) string {
+// displayName returns a file as the user would write it.
+func (s *scanner) displayName(file string) string {
 	nearest := file
-	fewest := 0
+	minDistance := 0
 	for _, p := range s.paths {
 		relative, err := filepath.Rel(p.real, file)
-		if up := 1 + strings.Count(relative, ".."); p.real != "" && err == nil && (fewest == 0 || up < fewest) {
+		if distance := 1 + strings.Count(relative, ".."); p.real != "" && err == nil && (minDistance == 0 || distance < minDistance) {
 			nearest = filepath.Join(p.typed, relative)
-			fewest = up
+			minDistance = distance
 		}
 	}
 	if strings.HasPrefix(nearest, "..") && document.IsWithin(s.cwd, file) {
@@ -220,11 +220,11 @@ func (s *survey) name(file string) string {
 	return nearest
 }
 
-// documents reads a file once.
-func (s *survey) documents(file string) []*document.Document {
-	if _, known := s.read[file]; !known {
-		name := s.name(file)
-		s.read[file] = nil
+// loadDocuments reads a file once.
+func (s *scanner) loadDocuments(file string) []*document.Document {
+	if _, known := s.documentsByFile[file]; !known {
+		name := s.displayName(file)
+		s.documentsByFile[file] = nil
 		if !document.IsSafeToRead(document.GitRoot(file), file) {
 			s.problems = append(s.problems, document.Diagnostic{
 				Position: document.Position{File: name},
@@ -235,29 +235,29 @@ func (s *survey) documents(file string) []*document.Document {
 		}
 
 		text, err := document.ReadFile(name, file)
-		if err := s.keep(file, name, text, err); err != nil {
+		if err := s.storeFile(file, name, text, err); err != nil {
 			s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Reason: err.Error()})
 		}
 
-		for _, d := range s.read[file] {
+		for _, d := range s.documentsByFile[file] {
 			d.Discovered = true
 		}
 	}
-	return s.read[file]
+	return s.documentsByFile[file]
 }
 
 // entry is a place at which a root may start: a kustomization, or the files of a folder that have deployers.
 type entry struct {
-	files         []string
-	kustomization bool
-	chart         bool // the file is a Chart.yaml
-	included      bool // by another kustomization
-	path          int
-	rank          int
+	files           []string
+	isKustomization bool
+	isChart         bool // the file is a Chart.yaml
+	included        bool // by another kustomization
+	pathIndex       int
+	rank            int
 }
 
-// entries returns the entries in an order in which one that deploys another is likely to come first.
-func (s *survey) entries() (all []entry) {
+// findEntries returns the entries in an order in which one that deploys another is likely to come first.
+func (s *scanner) findEntries() (entries []entry) {
 	included := map[string]bool{}
 	for _, outline := range s.outlines {
 		for _, used := range outline.Dependencies {
@@ -265,20 +265,20 @@ func (s *survey) entries() (all []entry) {
 		}
 	}
 
-	var sources []source
+	var targets []deployTarget
 	for i, p := range s.paths {
-		for _, f := range p.folders {
-			plain := entry{path: i}
+		for _, f := range p.dirs {
+			plain := entry{pathIndex: i}
 			for _, file := range f.files {
-				if outline, is := s.outlines[file]; is && (p.only || !outline.IsComponent) {
-					all = append(all, entry{
-						files:         []string{file},
-						kustomization: true,
-						path:          i,
-						included:      !p.only && included[f.path],
+				if outline, isKustomization := s.outlines[file]; isKustomization && (p.isKustomization || !outline.IsComponent) {
+					entries = append(entries, entry{
+						files:           []string{file},
+						isKustomization: true,
+						pathIndex:       i,
+						included:        !p.isKustomization && included[f.path],
 					})
-				} else if own := s.sourcesIn(file); len(own) > 0 {
-					sources = append(sources, own...)
+				} else if fileTargets := s.deployTargetsIn(file); len(fileTargets) > 0 {
+					targets = append(targets, fileTargets...)
 					if !included[file] {
 						plain.files = append(plain.files, file)
 					}
@@ -286,58 +286,58 @@ func (s *survey) entries() (all []entry) {
 			}
 
 			if len(plain.files) > 0 {
-				all = append(all, plain)
+				entries = append(entries, plain)
 			}
 		}
 	}
 
 	deploying, deployed := map[string]bool{}, map[string]bool{}
-	for _, one := range sources {
-		if document.IsWithin(one.folder, one.file) { // as the Kustomization of `flux bootstrap` does
-			deploying[filepath.Dir(one.file)] = true
+	for _, target := range targets {
+		if document.IsWithin(target.dir, target.file) { // as the Kustomization of `flux bootstrap` does
+			deploying[filepath.Dir(target.file)] = true
 		} else {
-			deployed[one.folder] = true
+			deployed[target.dir] = true
 		}
 	}
 
-	for i, e := range all {
+	for i, e := range entries {
 		switch {
 		case e.included: // it is left only in a cycle, or if an unused component has it
-			all[i].rank = math.MaxInt32 / 2
+			entries[i].rank = math.MaxInt32 / 2
 		case !deploying[filepath.Dir(e.files[0])]:
-			all[i].rank = 1
+			entries[i].rank = 1
 		}
 		for above := filepath.Dir(e.files[0]); above != filepath.Dir(above); above = filepath.Dir(above) {
 			if deployed[above] {
-				all[i].rank += 2
+				entries[i].rank += 2
 			}
 		}
 	}
 
-	slices.SortStableFunc(all, func(a, b entry) int { return cmp.Compare(a.rank, b.rank) })
+	slices.SortStableFunc(entries, func(a, b entry) int { return cmp.Compare(a.rank, b.rank) })
 	if s.helm != nil {
-		all = append(all, s.charts...)
+		entries = append(entries, s.charts...)
 	}
-	return all
+	return entries
 }
 
-// source is a folder that the deployer in a file names.
-type source struct{ file, folder string }
+// deployTarget is a folder that the deployer in a file names.
+type deployTarget struct{ file, dir string }
 
-func (s *survey) sourcesIn(file string) (all []source) {
+func (s *scanner) deployTargetsIn(file string) (targets []deployTarget) {
 	if !filepath.IsAbs(file) {
 		return nil
 	}
 
-	for _, d := range s.documents(file) {
-		deployers, _ := deployersOf(d, &place{s, file})
-		for _, one := range deployers {
-			if one.folder != "" {
-				all = append(all, source{file, one.folder})
-			} else if s.helm != nil && one.chart != nil && one.chart.folder != "" {
-				all = append(all, source{file, one.chart.folder})
+	for _, d := range s.loadDocuments(file) {
+		deployers, _ := parseDeployers(d, &location{s, file})
+		for _, dep := range deployers {
+			if dep.dir != "" {
+				targets = append(targets, deployTarget{file, dep.dir})
+			} else if s.helm != nil && dep.chart != nil && dep.chart.dir != "" {
+				targets = append(targets, deployTarget{file, dep.chart.dir})
 			}
 		}
 	}
-	return all
+	return targets
 }

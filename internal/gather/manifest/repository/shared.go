@@ -9,30 +9,30 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// offer is a Service, a Gateway or a ReferenceGrant that the routes of other roots may name.
-type offer struct {
+// sharedObject is a Service, a Gateway or a ReferenceGrant that the routes of other roots may name.
+type sharedObject struct {
 	*document.Document
 	root *Root
 }
 
-// terms returns the fields that decide whether a reference to the object works.
-func (o offer) terms() []byte {
+// referencedFields returns the fields that decide whether a reference to the object works.
+func (o sharedObject) referencedFields() []byte {
 	value, _ := o.JSON()
 	spec := document.DecodeLenient[withSpec[map[string]json.RawMessage]](value).Spec
 	return slices.Concat([]byte("spec"), spec["ports"], spec["externalName"], spec["listeners"], spec["from"], spec["to"])
 }
 
-// lend gives each cluster the objects of the other roots that its Ingresses and routes may name.
-func (r *Repository) lend(clusters []*Root) {
-	offers := map[string][]offer{} // Services by their namespace, the others under ""
+// shareObjects gives each cluster the objects of the other roots that its Ingresses and routes may name.
+func (r *Repository) shareObjects(clusters []*Root) {
+	candidates := map[string][]sharedObject{} // Services by their namespace, the others under ""
 	for _, root := range r.roots {
 		for _, d := range root.Documents {
 			switch h := d.Header(); {
 			case d.Namespace() == "" || d.Namespace() == "default": // unrelated examples meet there
 			case h.Kind == "Service" && h.APIVersion == "v1":
-				offers[d.Namespace()] = append(offers[d.Namespace()], offer{d, root})
+				candidates[d.Namespace()] = append(candidates[d.Namespace()], sharedObject{d, root})
 			case (h.Kind == "Gateway" || h.Kind == "ReferenceGrant") && strings.HasPrefix(h.APIVersion, "gateway."):
-				offers[""] = append(offers[""], offer{d, root})
+				candidates[""] = append(candidates[""], sharedObject{d, root})
 			}
 		}
 	}
@@ -48,35 +48,35 @@ func (r *Repository) lend(clusters []*Root) {
 		}
 		slices.Sort(wanted)
 		for _, namespace := range slices.Compact(wanted) {
-			c.borrow(offers[namespace])
+			c.borrowObjects(candidates[namespace])
 		}
 	}
 }
 
-// borrow takes the objects that are from neither an alternative nor another cluster, and on which the other roots
+// borrowObjects takes the objects that are from neither an alternative nor another cluster, and on which the other roots
 // agree.
-func (r *Root) borrow(offers []offer) {
+func (r *Root) borrowObjects(candidates []sharedObject) {
 	own := r.members[0]
-	offers = slices.DeleteFunc(slices.Clone(offers), func(o offer) bool {
+	candidates = slices.DeleteFunc(slices.Clone(candidates), func(o sharedObject) bool {
 		return o.root == own || o.root.cluster != own.cluster || own.ConflictsWith(o.root)
 	})
 
 	contents := map[string][]byte{}
 	disputed := map[string]bool{}
-	for _, o := range offers {
-		value := o.terms()
-		name := nameOf(o.Document)
+	for _, o := range candidates {
+		value := o.referencedFields()
+		name := objectID(o.Document)
 		disputed[name] = disputed[name] || (contents[name] != nil && !bytes.Equal(contents[name], value))
 		contents[name] = value
 	}
 
-	for _, o := range offers {
-		if name := nameOf(o.Document); !disputed[name] && r.allClaims()[name] == nil {
+	for _, o := range candidates {
+		if name := objectID(o.Document); !disputed[name] && r.updateClaims()[name] == nil {
 			r.SharedDocuments, disputed[name] = append(r.SharedDocuments, o.Document), true
 		}
 	}
 }
 
-func nameOf(d *document.Document) string {
+func objectID(d *document.Document) string {
 	return d.Header().Kind + "/" + d.Namespace() + "/" + d.Header().Metadata.Name
 }
