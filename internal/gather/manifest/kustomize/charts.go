@@ -14,26 +14,26 @@ import (
 	"minato/internal/gather/manifest/helm"
 )
 
-// charts returns the resources that stand for the field helmCharts.
-func (c *cleaner) charts(k *Kustomization) (entries []string) {
+// renderCharts returns the resources that stand for the field helmCharts.
+func (c *cleaner) renderCharts(k *Kustomization) (entries []string) {
 	var waits []func() helm.Result
 	for i := range k.HelmCharts {
-		waits = append(waits, c.Helm.Start(c.release(k, i)))
+		waits = append(waits, c.Helm.Start(c.newRelease(k, i)))
 	}
 
 	for i, chart := range k.HelmCharts {
 		result := waits[i]()
-		c.Problems, entries = append(c.Problems, result.Problems...), append(entries, c.objects(result.Documents)...)
+		c.Problems, entries = append(c.Problems, result.Problems...), append(entries, c.addRenderedObjects(result.Documents)...)
 		c.partial = true
 		if !result.Complete { // even a complete one lacks most hooks and all CRDs, which a patch may name
 			entries = append(entries,
-				c.gap(UnrenderedSource{"the chart " + chart.Name, chart.Namespace, cmp.Or(chart.ReleaseName, chart.Name)}))
+				c.addGap(UnrenderedSource{"the chart " + chart.Name, chart.Namespace, cmp.Or(chart.ReleaseName, chart.Name)}))
 		}
 	}
 	return entries
 }
 
-func (c *cleaner) release(k *Kustomization, index int) helm.Release {
+func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 	chart := k.HelmCharts[index]
 	rel := helm.Release{
 		Title:       "the release of " + chart.Name,
@@ -50,19 +50,19 @@ func (c *cleaner) release(k *Kustomization, index int) helm.Release {
 	}
 
 	rel.ValuesGuessed = strings.Contains(rel.Name, "{{")
-	home := resolve(c.folder, cmp.Or(cmp.Or(k.HelmGlobals, new(types.HelmGlobals)).ChartHome, types.HelmDefaultHome))
+	home := resolvePath(c.dir, cmp.Or(cmp.Or(k.HelmGlobals, new(types.HelmGlobals)).ChartHome, types.HelmDefaultHome))
 	if chart.Repo != "" && chart.Version != "" {
 		home = filepath.Join(home, chart.Name+"-"+chart.Version)
 	}
-	if folder := filepath.Join(home, chart.Name); helm.IsChart(folder) || chart.Repo == "" {
-		rel.SetChartDir(c.RootDir, folder, c.DisplayName)
-		c.Files = append(c.Files, filepath.Join(folder, helm.ChartFile))
+	if dir := filepath.Join(home, chart.Name); helm.IsChart(dir) || chart.Repo == "" {
+		rel.SetChartDir(c.RootDir, dir, c.DisplayName)
+		c.Files = append(c.Files, filepath.Join(dir, helm.ChartFile))
 	}
 
 	addFile := func(entry string) {
-		if path := resolve(c.folder, entry); rel.AddValuesFile(c.RootDir, path, c.DisplayName(path)) {
+		if path := resolvePath(c.dir, entry); rel.AddValuesFile(c.RootDir, path, c.DisplayName(path)) {
 			c.Files = append(c.Files, path)
-		} else if remote.MatchString(entry) || document.IsFile(path) {
+		} else if remotePattern.MatchString(entry) || document.IsFile(path) {
 			rel.AddMissingValuesFile(entry)
 		} else {
 			rel.Failf("there is no file %s", entry)
@@ -86,8 +86,8 @@ func (c *cleaner) release(k *Kustomization, index int) helm.Release {
 	return rel
 }
 
-// objects returns the entry of a virtual file with rendered objects, which keep their positions.
-func (c *cleaner) objects(documents []*document.Document) []string {
+// addRenderedObjects returns the entry of a virtual file with rendered objects, which keep their positions.
+func (c *cleaner) addRenderedObjects(documents []*document.Document) []string {
 	var items [][]byte
 	for _, d := range documents {
 		value, _ := d.JSON()
@@ -96,11 +96,11 @@ func (c *cleaner) objects(documents []*document.Document) []string {
 	if len(items) == 0 {
 		return nil
 	}
-	entry := c.virtual(listOf(items))
-	c.written[resolve(c.folder, entry)] = documents
+	entry := c.addVirtualFile(encodeList(items))
+	c.documentsByFile[resolvePath(c.dir, entry)] = documents
 	return []string{entry}
 }
 
-func listOf(items [][]byte) []byte {
+func encodeList(items [][]byte) []byte {
 	return fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "List", "items": [%s]}`, bytes.Join(items, []byte(",")))
 }

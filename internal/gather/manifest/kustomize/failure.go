@@ -94,24 +94,24 @@ var knownCause = regexp.MustCompile(strings.Join([]string{
 }, "|"))
 
 var (
-	// notAFolder matches kustomize's first attempt to read a folder, as a file.
-	notAFolder = regexp.MustCompile(`accumulating resources from '[^']*': file does not exist'`)
-	// certain matches the errors that a part which is left out cannot cause.
-	certain = regexp.MustCompile(`already registered id|cycle detected`)
+	// readDirAsFileError matches kustomize's first attempt to read a folder, as a file.
+	readDirAsFileError = regexp.MustCompile(`accumulating resources from '[^']*': file does not exist'`)
+	// definiteFailure matches the errors that a part which is left out cannot cause.
+	definiteFailure = regexp.MustCompile(`already registered id|cycle detected`)
 	// resourceID matches an id that kustomize prints as a Go value.
 	resourceID = regexp.MustCompile(`resid\.ResId\{.*?Kind:"(\w*)".*?Name:"([^"]*)"[^}]*\}`)
 	quotedPath = regexp.MustCompile(`'[^']+'`)
 )
 
-// failure describes an error of kustomize, which names no lines. A fault in the syntax of a file has one, and so has an
+// describeFailure describes an error of kustomize, which names no lines. A fault in the syntax of a file has one, and so has an
 // inline patch.
-func (b *build) failure(err error) document.Diagnostic {
-	if b.fault != nil {
-		return *b.fault
+func (b *build) describeFailure(err error) document.Diagnostic {
+	if b.syntaxProblem != nil {
+		return *b.syntaxProblem
 	}
 
 	for _, file := range b.Files {
-		for _, d := range b.documentsOf(file) {
+		for _, d := range b.loadDocuments(file) {
 			if _, problem := d.JSON(); problem != nil && d.Mentions("apiVersion") && isYAML(file) {
 				return *problem
 			}
@@ -119,16 +119,16 @@ func (b *build) failure(err error) document.Diagnostic {
 	}
 
 	message := unescape(err.Error())
-	at := b.locateFailure(message)
-	reason := b.causesIn(message)
-	if b.partial && !certain.MatchString(reason) {
+	position := b.locateFailure(message)
+	reason := b.extractCauses(message)
+	if b.partial && !definiteFailure.MatchString(reason) {
 		return document.Diagnostic{
-			Position: at,
+			Position: position,
 			Warning:  true,
 			Reason:   "kustomize cannot render it without the parts that minato leaves out: " + reason,
 		}
 	}
-	return document.Diagnostic{Position: at, Reason: "kustomize cannot render it: " + reason}
+	return document.Diagnostic{Position: position, Reason: "kustomize cannot render it: " + reason}
 }
 
 // unescape returns a message in one line and without backslashes, because each level of components quotes it again.
@@ -155,8 +155,8 @@ var jsonPatchFailure = regexp.MustCompile(`(\w+) operation (?:does not apply|fai
 
 // failedJSONPatch returns the only JSON patch with an operation that fits a message, or nil.
 func (b *build) failedJSONPatch(message string) *patch {
-	found := jsonPatchFailure.FindStringSubmatch(message)
-	if found == nil {
+	match := jsonPatchFailure.FindStringSubmatch(message)
+	if match == nil {
 		return nil
 	}
 
@@ -165,7 +165,7 @@ func (b *build) failedJSONPatch(message string) *patch {
 		Path string `json:"path"`
 	}
 
-	failedOp := cmp.Or(found[1:]...)
+	failedOp := cmp.Or(match[1:]...)
 	namesPath := strings.Contains(message, "/")
 
 	var failed *patch
@@ -185,11 +185,11 @@ func (b *build) failedJSONPatch(message string) *patch {
 	return failed
 }
 
-// causesIn returns the known phrases of a message, with paths as the user knows them.
-func (b *build) causesIn(message string) string {
+// extractCauses returns the known phrases of a message, with paths as the user knows them.
+func (b *build) extractCauses(message string) string {
 	const maxCauses = 8
 
-	message = notAFolder.ReplaceAllString(message, "")
+	message = readDirAsFileError.ReplaceAllString(message, "")
 	message = resourceID.ReplaceAllString(message, "$1 $2")
 
 	var causes []string

@@ -66,9 +66,9 @@ type Result struct {
 }
 
 // FindFile returns the kustomization of a folder, or "".
-func FindFile(folder string) string {
+func FindFile(dir string) string {
 	for _, name := range konfig.RecognizedKustomizationFileNames() {
-		if file := filepath.Join(folder, name); document.IsFile(file) {
+		if file := filepath.Join(dir, name); document.IsFile(file) {
 			return file
 		}
 	}
@@ -93,37 +93,37 @@ type Outline struct {
 }
 
 // ReadOutline reads a kustomization as far as it can.
-func ReadOutline(file string) (o Outline) {
+func ReadOutline(file string) (outline Outline) {
 	if !document.IsSafeToRead(document.GitRoot(file), file) {
-		return o
+		return outline
 	}
 
 	text, _ := document.ReadFile(file, file) // Render reports the error
 	for _, d := range document.Split(file, text) {
 		value, _ := d.JSON()
 		k := document.DecodeLenient[Kustomization](value)
-		o.IsOtherKind = o.IsOtherKind || isForeign(k.APIVersion)
-		o.IsComponent = o.IsComponent || k.Kind == types.ComponentKind
+		outline.IsOtherKind = outline.IsOtherKind || isForeignAPI(k.APIVersion)
+		outline.IsComponent = outline.IsComponent || k.Kind == types.ComponentKind
 		k.FixKustomization()
 		for _, entry := range slices.Concat(k.Resources, k.Components, k.Transformers, k.Generators) {
-			o.Dependencies = append(o.Dependencies, resolve(filepath.Dir(file), entry))
+			outline.Dependencies = append(outline.Dependencies, resolvePath(filepath.Dir(file), entry))
 		}
-		o.Patches = append(o.Patches, patchFiles(filepath.Dir(file), k)...)
+		outline.Patches = append(outline.Patches, patchFiles(filepath.Dir(file), k)...)
 	}
-	return o
+	return outline
 }
 
-func isForeign(apiVersion string) bool {
+func isForeignAPI(apiVersion string) bool {
 	return apiVersion != "" && !strings.HasPrefix(apiVersion, "kustomize.config.k8s.io/")
 }
 
-// library guards the schemas, which kustomize keeps in global variables.
-var library sync.Mutex
+// libraryMu guards the schemas, which kustomize keeps in global variables.
+var libraryMu sync.Mutex
 
 // Render does what `kustomize build` does, without its limit on files outside a kustomization's folder.
 func Render(t Target) Result {
-	library.Lock()
-	defer library.Unlock()
+	libraryMu.Lock()
+	defer libraryMu.Unlock()
 
 	b := newBuild(t, false)
 	objects, err := b.run()
@@ -132,27 +132,27 @@ func Render(t Target) Result {
 		objects, err = b.run()
 	}
 	if err == nil {
-		err = b.collect(objects)
+		err = b.collectDocuments(objects)
 	}
 
 	if err != nil {
-		problem := b.failure(err)
+		problem := b.describeFailure(err)
 		problem.Warning = problem.Warning || problem.Reason == document.ReasonUnrendered
 		b.Documents, b.Failed, b.Problems = nil, true, append(b.Problems, problem)
 	}
 	return b.Result
 }
 
-func newBuild(t Target, forgiving bool) *build {
+func newBuild(t Target, lenient bool) *build {
 	return &build{
-		FileSystem: filesys.MakeFsOnDisk(),
-		Target:     t,
-		top:        cmp.Or(document.GitRoot(t.Dir), t.RootDir),
-		forgiving:  forgiving,
-		served:     map[string][]byte{},
-		opaque:     map[string]bool{},
-		written:    map[string][]*document.Document{},
-		gaps:       map[string]UnrenderedSource{},
+		FileSystem:      filesys.MakeFsOnDisk(),
+		Target:          t,
+		repoRoot:        cmp.Or(document.GitRoot(t.Dir), t.RootDir),
+		lenient:         lenient,
+		servedFiles:     map[string][]byte{},
+		generatorFiles:  map[string]bool{},
+		documentsByFile: map[string][]*document.Document{},
+		gaps:            map[string]UnrenderedSource{},
 	}
 }
 
@@ -161,7 +161,7 @@ func (b *build) run() (objects resmap.ResMap, err error) {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("it has crashed: %v", r)
 		}
-		if b.ownSchema {
+		if b.schemaReplaced {
 			openapi.ResetOpenAPI()
 		}
 	}()
@@ -170,7 +170,7 @@ func (b *build) run() (objects resmap.ResMap, err error) {
 	return krusty.MakeKustomizer(options).Run(b, b.Dir)
 }
 
-func (b *build) collect(objects resmap.ResMap) error {
+func (b *build) collectDocuments(objects resmap.ResMap) error {
 	for _, o := range objects.Resources() {
 		if o.GetKind() == "CustomResourceDefinition" { // they are large, and no connection depends on them
 			continue
@@ -195,12 +195,12 @@ func (b *build) collect(objects resmap.ResMap) error {
 
 		file := ""
 		if origin != nil {
-			file = resolve(b.Dir, cmp.Or(origin.Path, origin.ConfiguredIn))
+			file = resolvePath(b.Dir, cmp.Or(origin.Path, origin.ConfiguredIn))
 		}
 
-		places := &rendered{b, file, value}
-		d := document.NewRendered(value, cmp.Or(file, b.Dir), b.Dir, places.locate)
-		if written := b.written[file]; len(written) > 0 {
+		locator := &fieldLocator{b, file, value}
+		d := document.NewRendered(value, cmp.Or(file, b.Dir), b.Dir, locator.locate)
+		if written := b.documentsByFile[file]; len(written) > 0 {
 			d.Chart = written[0].Chart
 		}
 		d.Discovered, b.Documents = true, append(b.Documents, d)
@@ -212,9 +212,9 @@ func isYAML(file string) bool {
 	return strings.HasSuffix(file, ".yaml") || strings.HasSuffix(file, ".yml")
 }
 
-func resolve(folder, entry string) string {
+func resolvePath(dir, entry string) string {
 	if filepath.IsAbs(entry) {
 		return filepath.Clean(entry)
 	}
-	return filepath.Join(folder, entry)
+	return filepath.Join(dir, entry)
 }

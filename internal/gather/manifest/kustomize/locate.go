@@ -33,53 +33,53 @@ func (p patch) mayChange(o document.Header) bool {
 	return kind && name
 }
 
-// rendered finds the places that the fields of an object come from. kustomize itself only tells the file.
-type rendered struct {
+// fieldLocator finds the places that the fields of an object come from. kustomize itself only tells the file.
+type fieldLocator struct {
 	*build
 	file  string
 	value []byte
 }
 
 // locate returns the place of a field in the object's own file, unless a patch has changed the field.
-func (r *rendered) locate(field string) document.Position {
-	head := document.DecodeLenient[document.Header](r.value)
-	own := r.original(head)
-	if key, ok := strings.CutPrefix(field, "data["); ok && own.Header().Kind != head.Kind {
-		return cmp.Or(r.generated(head.Metadata.Name, strings.TrimSuffix(key, "]"),
-			document.DecodeLenient[string](own.WithContent(r.value).Field(field))), own.Locate(field))
+func (r *fieldLocator) locate(field string) document.Position {
+	header := document.DecodeLenient[document.Header](r.value)
+	original := r.originalDocument(header)
+	if key, ok := strings.CutPrefix(field, "data["); ok && original.Header().Kind != header.Kind {
+		return cmp.Or(r.locateGeneratedKey(header.Metadata.Name, strings.TrimSuffix(key, "]"),
+			document.DecodeLenient[string](original.WithContent(r.value).Field(field))), original.Locate(field))
 	}
 
 	path := strings.FieldsFunc(document.DottedPath(field), func(c rune) bool { return c == '.' })
-	now := valueAt(own.WithContent(r.value), field)
-	if len(path) == 0 || bytes.Equal(now, valueAt(own, field)) {
-		return own.Locate(field)
+	renderedValue := valueAt(original.WithContent(r.value), field)
+	if len(path) == 0 || bytes.Equal(renderedValue, valueAt(original, field)) {
+		return original.Locate(field)
 	}
 
 	keys := slices.DeleteFunc(path, func(key string) bool { _, err := strconv.Atoi(key); return err == nil })
 	key := keys[len(keys)-1]
-	value := strings.Trim(string(now), `"`)
+	value := strings.Trim(string(renderedValue), `"`)
 	parent := keys[max(0, len(keys)-2)]
-	if at, found := r.inPatch(head, parent, key, value); found {
-		return at
+	if position, found := r.locateInPatches(header, parent, key, value); found {
+		return position
 	}
-	if at, found := own.FindLine(key, value); found && key == "value" { // a patch has moved the variable in its list
-		return at
+	if position, found := original.FindLine(key, value); found && key == "value" { // a patch has moved the variable in its list
+		return position
 	}
-	if at, found := r.inPatch(head, parent, key); found {
-		return at
+	if position, found := r.locateInPatches(header, parent, key); found {
+		return position
 	}
-	return own.Locate(field)
+	return original.Locate(field)
 }
 
-// generated returns the source of a key of a generated ConfigMap: the line that assigns the value, or a whole file.
-func (r *rendered) generated(name, key, value string) document.Position {
+// locateGeneratedKey returns the source of a key of a generated ConfigMap: the line that assigns the value, or a whole file.
+func (r *fieldLocator) locateGeneratedKey(name, key, value string) document.Position {
 	for _, kustomization := range slices.DeleteFunc(append([]string{r.file}, r.Files...),
 		func(file string) bool { return !IsKustomizationFile(file) }) {
-		for _, g := range document.DecodeLenient[Kustomization](r.firstOf(kustomization).Field("")).ConfigMapGenerator {
+		for _, g := range document.DecodeLenient[Kustomization](r.firstDocument(kustomization).Field("")).ConfigMapGenerator {
 			for _, file := range append(g.EnvSources, filepath.Base(kustomization)) {
-				at, found := r.firstOf(resolve(filepath.Dir(kustomization), file)).FindLine(key+"=", value)
+				position, found := r.firstDocument(resolvePath(filepath.Dir(kustomization), file)).FindLine(key+"=", value)
 				if found && strings.Contains(name, g.Name) {
-					return at
+					return position
 				}
 			}
 		}
@@ -91,37 +91,37 @@ func (r *rendered) generated(name, key, value string) document.Position {
 	return document.Position{}
 }
 
-// inPatch returns the first line with some words in the patches of an object. Nearly every patch has a name, so the
+// locateInPatches returns the first line with some words in the patches of an object. Nearly every patch has a name, so the
 // key of the parent must be there too.
-func (r *rendered) inPatch(o document.Header, parent string, words ...string) (document.Position, bool) {
+func (r *fieldLocator) locateInPatches(o document.Header, parent string, words ...string) (document.Position, bool) {
 	for _, p := range r.patches {
-		switch at, found := p.FindLine(words...); {
+		switch position, found := p.FindLine(words...); {
 		case !found || !p.mayChange(o) || !p.Mentions(parent):
 		case p.inline != nil:
 			return p.inline.Locate(p.field), true
 		default:
-			return at, true
+			return position, true
 		}
 	}
 	return document.Position{}, false
 }
 
-// original returns the document that an object was rendered from, or else the start of its file.
-func (r *rendered) original(o document.Header) *document.Document {
-	best := r.closest(o, r.file)
+// originalDocument returns the document that an object was rendered from, or else the start of its file.
+func (r *fieldLocator) originalDocument(o document.Header) *document.Document {
+	best := r.closestDocument(o, r.file)
 	if best == nil { // a patch may have replaced the annotation with the origin
-		best = r.closest(o, r.Files...)
+		best = r.closestDocument(o, r.Files...)
 	}
 	if best == nil {
-		return r.firstOf(cmp.Or(r.file, FindFile(r.Dir), r.Dir))
+		return r.firstDocument(cmp.Or(r.file, FindFile(r.Dir), r.Dir))
 	}
 	return best
 }
 
-// closest returns the document of some files whose name is the longest part of an object's name, or nil.
-func (r *rendered) closest(o document.Header, files ...string) (best *document.Document) {
+// closestDocument returns the document of some files whose name is the longest part of an object's name, or nil.
+func (r *fieldLocator) closestDocument(o document.Header, files ...string) (best *document.Document) {
 	for _, file := range files {
-		for _, d := range r.documentsOf(file) {
+		for _, d := range r.loadDocuments(file) {
 			name := d.Header().Metadata.Name
 			if d.Header().Kind == o.Kind && strings.Contains(o.Metadata.Name, name) &&
 				(best == nil || len(name) > len(best.Header().Metadata.Name) ||
@@ -137,7 +137,7 @@ func (r *rendered) closest(o document.Header, files ...string) (best *document.D
 func valueAt(d *document.Document, field string) []byte {
 	value := d.Field(field)
 	if bytes.HasPrefix(value, []byte("{")) {
-		return canonical(value)
+		return canonicalJSON(value)
 	}
 	return value
 }
@@ -152,8 +152,8 @@ func GeneratorFile(kustomization, name, key string) string {
 	for _, d := range document.Split(kustomization, text) {
 		for _, g := range document.DecodeLenient[Kustomization](d.Field("")).ConfigMapGenerator {
 			for _, entry := range g.FileSources {
-				if own, path := keyAndPath(entry); own == key && strings.Contains(name, g.Name) {
-					return resolve(filepath.Dir(kustomization), path)
+				if entryKey, path := splitFileSource(entry); entryKey == key && strings.Contains(name, g.Name) {
+					return resolvePath(filepath.Dir(kustomization), path)
 				}
 			}
 		}

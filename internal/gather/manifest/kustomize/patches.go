@@ -17,78 +17,78 @@ import (
 
 // cleanPatches leaves only the field patches, and keeps the order in which kustomize applies the older fields.
 func (c *cleaner) cleanPatches(k *Kustomization) {
-	var all []Patch
+	var patches []Patch
 	for i, p := range k.PatchesStrategicMerge {
 		merge := Patch{Path: string(p)}
 		if strings.ContainsAny(merge.Path, "\n{") {
 			merge = Patch{Patch: string(p)}
 		}
-		all = append(all, c.patch(fmt.Sprintf("patchesStrategicMerge[%d]", i), merge)...)
+		patches = append(patches, c.cleanPatch(fmt.Sprintf("patchesStrategicMerge[%d]", i), merge)...)
 	}
 
 	for i, p := range k.Patches {
-		all = append(all, c.patch(fmt.Sprintf("patches[%d]", i), p)...)
+		patches = append(patches, c.cleanPatch(fmt.Sprintf("patches[%d]", i), p)...)
 	}
 
-	var late []string // these see the namespace and the prefix of their own kustomization
+	var transformers []string // these see the namespace and the prefix of their own kustomization
 	for i, written := range k.PatchesJson6902 {
-		for _, p := range c.patch(fmt.Sprintf("patchesJson6902[%d]", i), written) {
+		for _, p := range c.cleanPatch(fmt.Sprintf("patchesJson6902[%d]", i), written) {
 			config, _ := json.Marshal(p) // it came from JSON
-			late = append(late, c.virtual(fmt.Appendf(nil,
+			transformers = append(transformers, c.addVirtualFile(fmt.Appendf(nil,
 				`{"apiVersion": "builtin", "kind": "PatchTransformer", `+
-					`"metadata": {"name": "json6902-%d"}, %s`, len(late), config[1:])))
+					`"metadata": {"name": "json6902-%d"}, %s`, len(transformers), config[1:])))
 		}
 	}
 
-	if len(late) > 0 && len(k.Replacements) > 0 { // these come after them
+	if len(transformers) > 0 && len(k.Replacements) > 0 { // these come after them
 		config, _ := json.Marshal(k.Replacements) // they came from JSON
-		late = append(late, c.virtual(fmt.Appendf(nil,
+		transformers = append(transformers, c.addVirtualFile(fmt.Appendf(nil,
 			`{"apiVersion": "builtin", "kind": "ReplacementTransformer", `+
 				`"metadata": {"name": "replacements"}, "replacements": %s}`, config)))
 		k.Replacements = nil
 	}
-	k.Patches, k.PatchesStrategicMerge, k.PatchesJson6902, k.Transformers = all, nil, nil, append(late, k.Transformers...)
+	k.Patches, k.PatchesStrategicMerge, k.PatchesJson6902, k.Transformers = patches, nil, nil, append(transformers, k.Transformers...)
 }
 
-func patchFiles(folder string, k Kustomization) (all []string) {
+func patchFiles(dir string, k Kustomization) (files []string) {
 	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) {
-		all = append(all, resolve(folder, p.Path))
+		files = append(files, resolvePath(dir, p.Path))
 	}
 	for _, p := range k.PatchesStrategicMerge {
-		all = append(all, resolve(folder, string(p)))
+		files = append(files, resolvePath(dir, string(p)))
 	}
-	return all
+	return files
 }
 
-// patch returns the patches that kustomize gets in place of one, and records where they are written.
-func (c *cleaner) patch(field string, p Patch) (all []Patch) {
-	if !c.keeps(field, &p.Path) {
+// cleanPatch returns the patches that kustomize gets in place of one, and records where they are written.
+func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
+	if !c.localizeEntry(field, &p.Path) {
 		return nil
 	}
 
 	documents := document.Split("", []byte(p.Patch))
 	if p.Path != "" {
-		documents = c.documentsOf(resolve(c.folder, p.Path))
+		documents = c.loadDocuments(resolvePath(c.dir, p.Path))
 	}
 
 	for _, d := range documents {
 		if _, problem := d.JSON(); problem != nil && p.Path == "" && hasAlias([]byte(p.Patch)) {
-			c.report(field, "", problem.Reason, false)
+			c.reportProblem(field, "", problem.Reason, false)
 			return nil
 		}
 
-		written := patch{Document: d, target: p.Target}
+		record := patch{Document: d, target: p.Target}
 		if p.Path == "" {
-			written.inline = c.file
-			written.field = field
-			written.text = strings.TrimSpace(p.Patch)
+			record.inline = c.file
+			record.field = field
+			record.text = strings.TrimSpace(p.Patch)
 		}
 
-		c.patches = append(c.patches, written)
+		c.patches = append(c.patches, record)
 		// A patch with a target may find nothing.
-		if h := d.Header(); c.forgiving && p.Target == nil && h.Kind != "" {
+		if h := d.Header(); c.lenient && p.Target == nil && h.Kind != "" {
 			value, _ := d.JSON()
-			all = append(all, Patch{
+			patches = append(patches, Patch{
 				Patch:   string(value),
 				Options: p.Options,
 				Target: &types.Selector{
@@ -97,11 +97,11 @@ func (c *cleaner) patch(field string, p Patch) (all []Patch) {
 		}
 	}
 
-	if len(all) == 0 {
+	if len(patches) == 0 {
 		return []Patch{p}
 	}
 	if p.Path != "" {
-		c.Files = append(c.Files, resolve(c.folder, p.Path))
+		c.Files = append(c.Files, resolvePath(c.dir, p.Path))
 	}
-	return all
+	return patches
 }
