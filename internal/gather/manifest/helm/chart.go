@@ -27,7 +27,7 @@ type Chart struct {
 const ChartFile = "Chart.yaml"
 
 // IsChart reports whether a folder is a chart.
-func IsChart(folder string) bool { return document.IsFile(filepath.Join(folder, ChartFile)) }
+func IsChart(dir string) bool { return document.IsFile(filepath.Join(dir, ChartFile)) }
 
 // Metadata has the fields of a Chart.yaml, and those of a Chart.lock.
 type Metadata struct {
@@ -36,8 +36,8 @@ type Metadata struct {
 	Dependencies []Chart `json:"dependencies"`
 }
 
-func metadataIn(folder, name string) Metadata {
-	text, _ := document.ReadFile(name, filepath.Join(folder, name)) // Helm reports the faults of these files
+func readMetadata(dir, name string) Metadata {
+	text, _ := document.ReadFile(name, filepath.Join(dir, name)) // Helm reports the faults of these files
 	for _, d := range document.Split(name, text) {
 		if value, _ := d.JSON(); string(value) != "null" {
 			return document.DecodeLenient[Metadata](value)
@@ -46,33 +46,33 @@ func metadataIn(folder, name string) Metadata {
 	return Metadata{}
 }
 
-// stage returns the path of a chart for Helm. A folder is copied to another one, with the dependencies that it lacks.
-func (s *store) stage(c Chart, to string) (string, error) {
+// stageChart returns the path of a chart for Helm. A folder is copied to another one, with the dependencies that it lacks.
+func (s *store) stageChart(c Chart, to string) (string, error) {
 	if c.Dir == "" {
-		return s.archive(c)
+		return s.ensureArchive(c)
 	}
-	return to, (&copier{store: s, top: c.RootDir}).chart(c.Dir, to)
+	return to, (&copier{store: s, rootDir: c.RootDir}).copyChart(c.Dir, to)
 }
 
 // copier follows the links that stay in the repository. Helm would follow all.
 type copier struct {
 	*store
-	top   string
-	bytes int64
+	rootDir     string
+	copiedBytes int64
 }
 
-func (c *copier) chart(from, to string) error {
-	if err := c.copy(from, to); err != nil {
+func (c *copier) copyChart(from, to string) error {
+	if err := c.copyTree(from, to); err != nil {
 		return err
 	}
 
-	wanted := slices.Concat(metadataIn(to, ChartFile).Dependencies, metadataIn(to, "requirements.yaml").Dependencies)
-	locked := metadataIn(to, "Chart.lock").Dependencies
+	wanted := slices.Concat(readMetadata(to, ChartFile).Dependencies, readMetadata(to, "requirements.yaml").Dependencies)
+	locked := readMetadata(to, "Chart.lock").Dependencies
 	done := map[Chart]bool{}
 	vendored, _ := os.ReadDir(filepath.Join(to, "charts")) // most charts have no such folder
 	for i, d := range wanted {
 		if done[d] || d.Repository == "" || slices.ContainsFunc(vendored, func(e os.DirEntry) bool {
-			return e.Name() == d.Name || satisfies(strings.TrimSuffix(strings.TrimPrefix(e.Name(), d.Name+"-"), ".tgz"),
+			return e.Name() == d.Name || versionSatisfies(strings.TrimSuffix(strings.TrimPrefix(e.Name(), d.Name+"-"), ".tgz"),
 				d.Version)
 		}) {
 			continue
@@ -80,79 +80,79 @@ func (c *copier) chart(from, to string) error {
 
 		done[d] = true
 		for _, l := range locked {
-			if l.Name == d.Name && satisfies(l.Version, d.Version) {
+			if l.Name == d.Name && versionSatisfies(l.Version, d.Version) {
 				d.Version = l.Version
 			}
 		}
 
-		if err := c.dependency(d, from, filepath.Join(to, "charts", fmt.Sprint("dependency-", i))); err != nil {
+		if err := c.copyDependency(d, from, filepath.Join(to, "charts", fmt.Sprint("dependency-", i))); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *copier) dependency(d Chart, from, to string) error {
-	if folder, local := strings.CutPrefix(d.Repository, "file://"); local {
-		if !IsChart(filepath.Join(from, folder)) {
+func (c *copier) copyDependency(d Chart, from, to string) error {
+	if dir, local := strings.CutPrefix(d.Repository, "file://"); local {
+		if !IsChart(filepath.Join(from, dir)) {
 			return fmt.Errorf("its dependency %s is no chart", d.Name)
 		}
-		return c.chart(filepath.Join(from, folder), to)
+		return c.copyChart(filepath.Join(from, dir), to)
 	}
-	archive, err := c.archive(d)
+	archive, err := c.ensureArchive(d)
 	if err != nil {
 		return fmt.Errorf("it needs the chart %s: %w", d.Name, err)
 	}
-	return c.file(archive, to+".tgz")
+	return c.copyFile(archive, to+".tgz")
 }
 
-func (c *copier) copy(from, to string) error {
+func (c *copier) copyTree(from, to string) error {
 	const perEntry = 8 << 10 // also ends a circle of links
-	c.bytes += perEntry
+	c.copiedBytes += perEntry
 	switch {
-	case c.bytes > maxBytes:
+	case c.copiedBytes > maxBytes:
 		return errTooLarge
-	case c.top == "" || !document.IsSafeToRead(c.top, from):
+	case c.rootDir == "" || !document.IsSafeToRead(c.rootDir, from):
 		return fmt.Errorf("%s is missing, or leads out of the repository", filepath.Base(from))
-	case hidden(filepath.Dir(from), from) && !IsChart(from): // some keep their charts in .helm
+	case crossesHiddenPath(filepath.Dir(from), from) && !IsChart(from): // some keep their charts in .helm
 		return fmt.Errorf("%s leads to a hidden file", filepath.Base(from))
 	case document.IsFile(from):
-		return c.file(from, to)
+		return c.copyFile(from, to)
 	case !document.IsDir(from):
 		return fmt.Errorf("%s is neither a file nor a folder, or its links run in a circle", filepath.Base(from))
 	}
 
 	entries, err := os.ReadDir(from)
 	for _, e := range entries {
-		if err == nil && !hiddenName(e.Name()) {
-			err = c.copy(filepath.Join(from, e.Name()), filepath.Join(to, e.Name()))
+		if err == nil && !isHiddenName(e.Name()) {
+			err = c.copyTree(filepath.Join(from, e.Name()), filepath.Join(to, e.Name()))
 		}
 	}
 	return err
 }
 
-func (c *copier) file(from, to string) error {
+func (c *copier) copyFile(from, to string) error {
 	stat, err := os.Stat(from)
 	if err != nil {
 		return err
 	}
-	c.bytes += stat.Size()
-	if c.bytes > maxBytes {
+	c.copiedBytes += stat.Size()
+	if c.copiedBytes > maxBytes {
 		return errTooLarge
 	}
 	content, err := os.ReadFile(from)
 	return cmp.Or(errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o700)), os.WriteFile(to, content, 0o600))
 }
 
-func hiddenName(name string) bool { return strings.HasPrefix(name, ".") && name != ".helmignore" }
+func isHiddenName(name string) bool { return strings.HasPrefix(name, ".") && name != ".helmignore" }
 
-// hidden reports whether the way from a folder to the target of a path passes something hidden, such as the user's own
+// crossesHiddenPath reports whether the way from a folder to the target of a path passes something hidden, such as the user's own
 // .env.
-func hidden(folder, path string) bool {
-	folder, _ = filepath.EvalSymlinks(folder)
+func crossesHiddenPath(dir, path string) bool {
+	dir, _ = filepath.EvalSymlinks(dir)
 	target, _ := filepath.EvalSymlinks(path)
-	way, err := filepath.Rel(folder, target)
-	return err != nil || slices.ContainsFunc(strings.Split(filepath.ToSlash(way), "/"), func(name string) bool {
-		return name != "." && name != ".." && hiddenName(name)
+	relPath, err := filepath.Rel(dir, target)
+	return err != nil || slices.ContainsFunc(strings.Split(filepath.ToSlash(relPath), "/"), func(name string) bool {
+		return name != "." && name != ".." && isHiddenName(name)
 	})
 }

@@ -19,13 +19,13 @@ import (
 // a part of its name.
 const AnyHost = "*"
 
-const downloadTime = 2 * time.Minute
+const downloadTimeout = 2 * time.Minute
 
 // client sends requests without the user's credentials, and only to the allowed hosts. That includes redirects.
 type client struct {
-	ctx           context.Context
-	hosts         []string
-	named, public *http.Transport
+	ctx                             context.Context
+	hosts                           []string
+	namedTransport, publicTransport *http.Transport
 }
 
 func newClient(ctx context.Context, hosts []string) *client {
@@ -45,17 +45,17 @@ func checkPublic(a netip.Addr) error {
 	return nil
 }
 
-func (c *client) transport(u *url.URL) (t *http.Transport, err error) {
+func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
 	if strings.Contains(u.Host, "%") { // the zone of an IPv6 address could match a name with a star
 		return nil, errors.New("its host has a zone")
 	}
 
 	for _, host := range c.hosts {
-		name, _ := path.Match(strings.ToLower(host), strings.ToLower(u.Hostname()))
+		nameMatches, _ := path.Match(strings.ToLower(host), strings.ToLower(u.Hostname()))
 		if host == AnyHost {
-			t = c.public
-		} else if name || strings.EqualFold(host, u.Host) {
-			return c.named, nil
+			t = c.publicTransport
+		} else if nameMatches || strings.EqualFold(host, u.Host) {
+			return c.namedTransport, nil
 		}
 	}
 
@@ -65,44 +65,44 @@ func (c *client) transport(u *url.URL) (t *http.Transport, err error) {
 	if a, err := netip.ParseAddr(u.Hostname()); err == nil && checkPublic(a) != nil {
 		return nil, checkPublic(a)
 	}
-	if proxy, _ := c.named.Proxy(&http.Request{URL: u}); proxy != nil { // which resolves the name
-		return c.named, nil
+	if proxy, _ := c.namedTransport.Proxy(&http.Request{URL: u}); proxy != nil { // which resolves the name
+		return c.namedTransport, nil
 	}
 	return t, nil
 }
 
 func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
-	t, err := c.transport(r.URL)
+	t, err := c.transportFor(r.URL)
 	if err != nil {
 		return nil, err
 	}
 
 	r = r.Clone(r.Context())
 	r.Header.Del("Referer") // after a redirect, it has the token in the repository's URL
-	answer, err := t.RoundTrip(r)
+	resp, err := t.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := url.Parse(answer.Header.Get("Location")); err != nil { // net/http would quote it, with its token
-		answer.Header.Del("Location")
+	if _, err := url.Parse(resp.Header.Get("Location")); err != nil { // net/http would quote it, with its token
+		resp.Header.Del("Location")
 	}
 
-	answer.Body = http.MaxBytesReader(nil, answer.Body, maxBytes)
-	return answer, nil
+	resp.Body = http.MaxBytesReader(nil, resp.Body, maxBytes)
+	return resp, nil
 }
 
 // get leaves the URL out of its errors, since that may contain a token.
 func (c *client) get(u *url.URL, header http.Header) ([]byte, error) {
 	request := (&http.Request{Method: http.MethodGet, URL: u, Header: header}).WithContext(c.ctx)
-	answer, err := (&http.Client{Transport: c, Timeout: downloadTime}).Do(request)
+	resp, err := (&http.Client{Transport: c, Timeout: downloadTimeout}).Do(request)
 	if err != nil {
 		return nil, errors.Unwrap(err)
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		return nil, statusError(u, answer.StatusCode)
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, statusError(u, resp.StatusCode)
 	}
-	return io.ReadAll(answer.Body)
+	return io.ReadAll(resp.Body)
 }
 
 func statusError(u *url.URL, status int) error {

@@ -13,22 +13,22 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 )
 
-// pull gets a chart from an OCI registry, as an anonymous user.
-func (c *client) pull(u *url.URL, version string, plainHTTP bool) ([]byte, error) {
-	var how []name.Option
+// pullChart gets a chart from an OCI registry, as an anonymous user.
+func (c *client) pullChart(u *url.URL, version string, plainHTTP bool) ([]byte, error) {
+	var options []name.Option
 	if plainHTTP {
-		how = append(how, name.Insecure)
+		options = append(options, name.Insecure)
 	}
 
-	repository, err := name.NewRepository(u.Host+"/"+strings.Trim(u.Path, "/"), how...)
+	repository, err := name.NewRepository(u.Host+"/"+strings.Trim(u.Path, "/"), options...)
 	if err != nil {
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(c.ctx, downloadTime)
+	ctx, cancel := context.WithTimeout(c.ctx, downloadTimeout)
 	defer cancel()
 
-	archive, err := pullFrom(repository, version, remote.WithTransport(c), remote.WithContext(ctx))
+	archive, err := pullChartLayer(repository, version, remote.WithTransport(c), remote.WithContext(ctx))
 	if refused, ok := errors.AsType[*transport.Error](err); ok { // its text has the body of the answer
 		err = statusError(u, refused.StatusCode)
 	} else if failed, ok := errors.AsType[*url.Error](err); ok {
@@ -37,10 +37,10 @@ func (c *client) pull(u *url.URL, version string, plainHTTP bool) ([]byte, error
 	return archive, err
 }
 
-// pullFrom knows that a tag has "_" for the "+" of a version.
-func pullFrom(repository name.Repository, version string, options ...remote.Option) ([]byte, error) {
+// pullChartLayer knows that a tag has "_" for the "+" of a version.
+func pullChartLayer(repository name.Repository, version string, options ...remote.Option) ([]byte, error) {
 	version = strings.ReplaceAll(version, "_", "+")
-	if !isExact(version) {
+	if !isExactVersion(version) {
 		tags, err := remote.List(repository, options...)
 		if err != nil {
 			return nil, err
@@ -48,7 +48,7 @@ func pullFrom(repository name.Repository, version string, options ...remote.Opti
 		for i, tag := range tags {
 			tags[i] = strings.ReplaceAll(tag, "_", "+")
 		}
-		i := choose(tags, version)
+		i := chooseVersion(tags, version)
 		if i < 0 {
 			return nil, errNoVersion
 		}

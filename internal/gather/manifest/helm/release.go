@@ -33,20 +33,20 @@ type Release struct {
 	// Err says why the release cannot be rendered.
 	Err error
 
-	folderName string   // of Chart.Dir, for the user
-	defaults   []Values // of that folder; Helm reads them itself
+	chartDirName string   // of Chart.Dir, for the user
+	defaults     []Values // of that folder; Helm reads them itself
 }
 
 // SetChartDir sets a chart of the repository. name returns a path as the user knows it.
-func (rel *Release) SetChartDir(top, folder string, name func(string) string) {
-	own := Release{Chart: Chart{Dir: folder, RootDir: top}}
-	values := filepath.Join(folder, "values.yaml")
-	own.AddValuesFile(top, values, name(values))
-	rel.Chart, rel.folderName, rel.defaults = own.Chart, name(folder), own.Values
+func (rel *Release) SetChartDir(rootDir, dir string, displayName func(string) string) {
+	local := Release{Chart: Chart{Dir: dir, RootDir: rootDir}}
+	values := filepath.Join(dir, "values.yaml")
+	local.AddValuesFile(rootDir, values, displayName(values))
+	rel.Chart, rel.chartDirName, rel.defaults = local.Chart, displayName(dir), local.Values
 }
 
 // Failf records a mistake with which the release cannot be deployed.
-func (rel *Release) Failf(format string, v ...any) { rel.Err = refusal(fmt.Sprintf(format, v...)) }
+func (rel *Release) Failf(format string, v ...any) { rel.Err = releaseError(fmt.Sprintf(format, v...)) }
 
 // AddMissingValuesFile records a file of values that is out of reach.
 func (rel *Release) AddMissingValuesFile(file string) {
@@ -61,11 +61,11 @@ type Setting struct {
 	ForceString bool   `json:"forceString"`
 }
 
-var plainComma = regexp.MustCompile(`\\?,`)
+var commaPattern = regexp.MustCompile(`\\?,`)
 
-func (s Setting) flag() string {
+func (s Setting) helmFlag() string {
 	if !strings.HasPrefix(s.Value, "{") || !strings.HasSuffix(s.Value, "}") { // that is a list
-		s.Value = plainComma.ReplaceAllString(s.Value, `\,`)
+		s.Value = commaPattern.ReplaceAllString(s.Value, `\,`)
 	}
 	return map[bool]string{false: "--set=", true: "--set-string="}[s.ForceString] + s.Name + "=" + s.Value
 }
@@ -77,8 +77,8 @@ type Result struct {
 	Complete  bool // the real release has no other objects
 }
 
-// definition matches the CRDs, which are large, and on which no connection depends.
-const definition = "\nkind: CustomResourceDefinition\n"
+// crdKindLine matches the CRDs, which are large, and on which no connection depends.
+const crdKindLine = "\nkind: CustomResourceDefinition\n"
 
 // Start renders a release in the background. The caller's goroutine calls wait, since documents are not safe for
 // concurrent use. r may be nil.
@@ -87,8 +87,8 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 		return func() Result { return Result{Problems: []document.Diagnostic{rel.UnrenderedProblem()}} }
 	}
 
-	values := merge(rel.Values)
-	rel.UnreadValues = append(rel.UnreadValues, rel.unknownPorts(values)...)
+	values := mergeValues(rel.Values)
+	rel.UnreadValues = append(rel.UnreadValues, rel.portVariables(values)...)
 	var rendered []*document.Document
 	done := make(chan error, 1)
 	go func() {
@@ -97,14 +97,14 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 			return
 		}
 
-		text, err := r.template(rel, values)
-		if r.rendered.Add(int64(len(text))) > maxRendered {
+		text, err := r.runTemplate(rel, values)
+		if r.renderedBytes.Add(int64(len(text))) > maxRenderedBytes {
 			text = nil
-			err = fmt.Errorf("all charts together are larger than %d MiB", maxRendered>>20)
+			err = fmt.Errorf("all charts together are larger than %d MiB", maxRenderedBytes>>20)
 		}
 
 		for _, d := range document.Split("", text) {
-			if !d.Mentions(definition) && d.IsObject() && lasts(d.Header()) {
+			if !d.Mentions(crdKindLine) && d.IsObject() && isPersistent(d.Header()) {
 				rendered = append(rendered, d)
 			}
 		}
@@ -113,14 +113,14 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 
 	return func() Result {
 		if err := <-done; err != nil {
-			return Result{Problems: []document.Diagnostic{rel.failure(err)}}
+			return Result{Problems: []document.Diagnostic{rel.describeFailure(err)}}
 		}
-		return rel.result(rendered)
+		return rel.buildResult(rendered)
 	}
 }
 
-// lasts is false for the objects that exist only during a test, an installation or a removal.
-func lasts(h document.Header) bool {
+// isPersistent is false for the objects that exist only during a test, an installation or a removal.
+func isPersistent(h document.Header) bool {
 	hook := h.Metadata.Annotations["helm.sh/hook"]
 	return hook == "" || (h.Kind != "Job" && h.Kind != "Pod" && strings.Contains(hook, "-install") &&
 		!strings.Contains(h.Metadata.Annotations["helm.sh/hook-delete-policy"], "hook-succeeded"))
@@ -128,10 +128,10 @@ func lasts(h document.Header) bool {
 
 // UnrenderedProblem is the Problem of a release without a Renderer.
 func (rel Release) UnrenderedProblem() document.Diagnostic {
-	return rel.failure(errors.New("--helm renders it"))
+	return rel.describeFailure(errors.New("--helm renders it"))
 }
 
-func (rel Release) problem(text string) document.Diagnostic {
+func (rel Release) newWarning(text string) document.Diagnostic {
 	return document.Diagnostic{
 		Position: rel.Source.Locate(rel.SourceField),
 		Warning:  true,
@@ -139,13 +139,13 @@ func (rel Release) problem(text string) document.Diagnostic {
 	}
 }
 
-func (rel Release) result(rendered []*document.Document) Result {
+func (rel Release) buildResult(rendered []*document.Document) Result {
 	result := Result{Complete: len(rel.UnreadValues) == 0}
-	lacks := ""
+	missingValuesNote := ""
 	if !result.Complete {
-		p := rel.problem("rendered without the values of " + strings.Join(rel.UnreadValues, ", "))
+		p := rel.newWarning("rendered without the values of " + strings.Join(rel.UnreadValues, ", "))
 		result.Problems = append(result.Problems, p)
-		lacks = p.Reason
+		missingValuesNote = p.Reason
 	}
 
 	file, run := rel.Source.Origin()
@@ -153,46 +153,46 @@ func (rel Release) result(rendered []*document.Document) Result {
 		value, problem := d.JSON()
 		if problem != nil { // its reason may quote a value
 			result.Complete = false
-			result.Problems = append(result.Problems, rel.problem("cannot read the output of "+d.Template()))
+			result.Problems = append(result.Problems, rel.newWarning("cannot read the output of "+d.Template()))
 			continue
 		}
 
-		template, own := rel.template(d)
-		placed := document.NewRendered(value, file, run, func(field string) document.Position {
-			at := locate(slices.Concat(rel.defaults, rel.Values), d, field)
-			if at.File == "" && own && filepath.Base(file) == ChartFile { // there is no release to point to
+		template, isLocal := rel.templateFile(d)
+		doc := document.NewRendered(value, file, run, func(field string) document.Position {
+			position := locateValue(slices.Concat(rel.defaults, rel.Values), d, field)
+			if position.File == "" && isLocal && filepath.Base(file) == ChartFile { // there is no release to point to
 				return document.Position{File: template}
 			}
-			at = cmp.Or(at, rel.Source.Locate(rel.SourceField))
-			at.Template = template
-			at.Text = ""
-			return at
+			position = cmp.Or(position, rel.Source.Locate(rel.SourceField))
+			position.Template = template
+			position.Text = ""
+			return position
 		})
 
-		placed.Discovered = true
-		placed.Chart = &document.Chart{Downloaded: !own, MissingValuesNote: lacks}
-		result.Documents = append(result.Documents, placed)
+		doc.Discovered = true
+		doc.Chart = &document.Chart{Downloaded: !isLocal, MissingValuesNote: missingValuesNote}
+		result.Documents = append(result.Documents, doc)
 	}
 	return result
 }
 
-// template returns the file that a document comes from, and whether that is in the chart's folder.
-func (rel Release) template(d *document.Document) (name string, own bool) {
-	_, below, _ := strings.Cut(d.Template(), "/") // after the name of the chart
-	if rel.Chart.Dir != "" && filepath.IsLocal(below) && document.IsFile(filepath.Join(rel.Chart.Dir, below)) {
-		return filepath.Join(rel.folderName, below), true
+// templateFile returns the file that a document comes from, and whether that is in the chart's folder.
+func (rel Release) templateFile(d *document.Document) (name string, isLocal bool) {
+	_, relPath, _ := strings.Cut(d.Template(), "/") // after the name of the chart
+	if rel.Chart.Dir != "" && filepath.IsLocal(relPath) && document.IsFile(filepath.Join(rel.Chart.Dir, relPath)) {
+		return filepath.Join(rel.chartDirName, relPath), true
 	}
 	return d.Template(), false
 }
 
-// failure is one line. It is a doubt if the chart refuses values that are all known.
-func (rel Release) failure(err error) document.Diagnostic {
-	text := []rune(strings.Join(strings.Fields(redact.Text(rel.hideValues(err.Error()))), " "))
+// describeFailure is one line. It is a doubt if the chart refuses values that are all known.
+func (rel Release) describeFailure(err error) document.Diagnostic {
+	text := []rune(strings.Join(strings.Fields(redact.Text(rel.redactValues(err.Error()))), " "))
 	if len(text) > 300 { // the cause follows the calls of the templates
 		text = []rune(fmt.Sprintf("%s … %s", string(text[:80]), string(text[len(text)-220:])))
 	}
-	p := rel.problem("its chart was not rendered: " + string(text))
-	_, refused := errors.AsType[refusal](err)
+	p := rel.newWarning("its chart was not rendered: " + string(text))
+	_, refused := errors.AsType[releaseError](err)
 	if refused && (!rel.ValuesGuessed || strings.HasPrefix(err.Error(), "parse error")) && len(rel.UnreadValues) == 0 &&
 		!strings.Contains(err.Error(), "${") && !strings.Contains(err.Error(), "kubeVersion") {
 		p = rel.Source.NewWarning(model.ChartFails, rel.SourceField, "its chart cannot be rendered: "+string(text))

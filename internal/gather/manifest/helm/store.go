@@ -26,19 +26,19 @@ import (
 	"minato/internal/text/layout"
 )
 
-// rangeLife is how long the chart for a range of versions is used before the repository is asked again.
-const rangeLife = 24 * time.Hour
+// versionRangeTTL is how long the chart for a range of versions is used before the repository is asked again.
+const versionRangeTTL = 24 * time.Hour
 
-const maxFetched = 1 << 30 // bytes in one run
+const maxFetchedBytes = 1 << 30 // bytes in one run
 
 // store keeps the archives of charts in the user's cache.
 type store struct {
 	*client
-	folder   string
-	progress *log.Logger
-	archives once[string]
-	indexes  once[index]
-	fetched  atomic.Int64 // bytes
+	dir          string
+	progress     *log.Logger
+	archives     memo[string]
+	indexes      memo[index]
+	fetchedBytes atomic.Int64 // bytes
 }
 
 func newStore(ctx context.Context, hosts []string, progress io.Writer) (*store, error) {
@@ -48,24 +48,24 @@ func newStore(ctx context.Context, hosts []string, progress io.Writer) (*store, 
 	}
 	return &store{
 		client:   newClient(ctx, hosts),
-		folder:   filepath.Join(cache, "minato", "charts"),
+		dir:      filepath.Join(cache, "minato", "charts"),
 		progress: log.New(progress, "", 0),
 	}, nil
 }
 
 var errNoDownloads = errors.New("--helm-download fetches it")
 
-// archive returns the file of a chart from a repository.
-func (s *store) archive(c Chart) (string, error) {
+// ensureArchive returns the file of a chart from a repository.
+func (s *store) ensureArchive(c Chart) (string, error) {
 	if !strings.Contains(c.Repository, "?") { // a token in the query may end with a slash
 		c.Repository = strings.TrimRight(c.Repository, "/")
 	}
 
-	file := filepath.Join(s.folder, fmt.Sprintf("%x.tgz", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", c.Repository,
+	file := filepath.Join(s.dir, fmt.Sprintf("%x.tgz", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", c.Repository,
 		c.Name, c.Version, c.PlainHTTP))))
 	return s.archives.do(file, func() (string, error) {
-		stat, missing := os.Stat(file)
-		if missing == nil && (len(s.hosts) == 0 || isExact(c.Version) || time.Since(stat.ModTime()) < rangeLife) {
+		stat, statErr := os.Stat(file)
+		if statErr == nil && (len(s.hosts) == 0 || isExactVersion(c.Version) || time.Since(stat.ModTime()) < versionRangeTTL) {
 			return file, nil
 		} else if len(s.hosts) == 0 {
 			return "", errNoDownloads
@@ -78,37 +78,37 @@ func (s *store) archive(c Chart) (string, error) {
 
 		u.Path = cmp.Or(u.Path, "/") // JoinPath adds no slash to an empty path
 		name := strings.TrimSpace(cmp.Or(c.Name, path.Base(u.Path)) + " " + c.Version)
-		if err := s.download(u, c, name, file); err != nil {
+		if err := s.downloadChart(u, c, name, file); err != nil {
 			return "", fmt.Errorf("download %s: %w", name, err)
 		}
 		return file, nil
 	})
 }
 
-func (s *store) download(u *url.URL, c Chart, name, file string) (err error) {
-	if _, err := s.transport(u); err != nil {
+func (s *store) downloadChart(u *url.URL, c Chart, name, file string) (err error) {
+	if _, err := s.transportFor(u); err != nil {
 		return err
 	}
-	if s.fetched.Load() > maxFetched {
-		return fmt.Errorf("this run has downloaded %d MiB already", maxFetched>>20)
+	if s.fetchedBytes.Load() > maxFetchedBytes {
+		return fmt.Errorf("this run has downloaded %d MiB already", maxFetchedBytes>>20)
 	}
 
 	s.progress.Print(layout.Escape(strings.Join(strings.Fields("downloading "+name+" from "+u.Host), " ")))
 	var content []byte
 	if u.Scheme == "oci" {
-		content, err = s.pull(u.JoinPath(c.Name), c.Version, c.PlainHTTP)
+		content, err = s.pullChart(u.JoinPath(c.Name), c.Version, c.PlainHTTP)
 	} else {
-		content, err = s.fromIndex(u, c)
+		content, err = s.downloadFromIndex(u, c)
 	}
 
-	s.fetched.Add(int64(len(content)))
+	s.fetchedBytes.Add(int64(len(content)))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
 		err = errTooLarge
 	} else if err == nil && !bytes.HasPrefix(content, []byte(gzipMagic)) {
 		err = errors.New("the answer is no archive")
 	}
 
-	if err := cmp.Or(err, os.MkdirAll(s.folder, 0o700)); err != nil {
+	if err := cmp.Or(err, os.MkdirAll(s.dir, 0o700)); err != nil {
 		return err
 	}
 
@@ -121,11 +121,11 @@ func (s *store) download(u *url.URL, c Chart, name, file string) (err error) {
 	return os.Rename(partial, file)
 }
 
-func (s *store) fromIndex(repository *url.URL, c Chart) ([]byte, error) {
-	at := repository.JoinPath("index.yaml")
-	all, err := s.indexes.do(at.String(), func() (index, error) {
-		text, err := s.get(at, nil)
-		s.fetched.Add(int64(len(text)))
+func (s *store) downloadFromIndex(repository *url.URL, c Chart) ([]byte, error) {
+	target := repository.JoinPath("index.yaml")
+	charts, err := s.indexes.do(target.String(), func() (index, error) {
+		text, err := s.get(target, nil)
+		s.fetchedBytes.Add(int64(len(text)))
 		if err != nil {
 			return nil, err
 		}
@@ -136,42 +136,42 @@ func (s *store) fromIndex(repository *url.URL, c Chart) ([]byte, error) {
 	}
 
 	var versions []string
-	for _, e := range all[c.Name] {
+	for _, e := range charts[c.Name] {
 		versions = append(versions, e.version)
 	}
 
-	i := choose(versions, c.Version)
+	i := chooseVersion(versions, c.Version)
 	if i < 0 {
 		return nil, errNoVersion
 	}
 
-	e := all[c.Name][i]
+	e := charts[c.Name][i]
 	link, err := url.Parse(e.url)
 	if err != nil {
 		return nil, errors.New("the index has no valid URL for it")
 	}
 
-	at = at.ResolveReference(link)
-	if !link.IsAbs() && at.Host == repository.Host { // the query may have a token, which is not for other hosts
-		at.RawQuery = cmp.Or(repository.RawQuery, at.RawQuery)
+	target = target.ResolveReference(link)
+	if !link.IsAbs() && target.Host == repository.Host { // the query may have a token, which is not for other hosts
+		target.RawQuery = cmp.Or(repository.RawQuery, target.RawQuery)
 	}
-	if at.Scheme == "oci" {
-		at.Path, _, _ = strings.Cut(at.Path, ":")
-		return s.pull(at, e.version, false)
+	if target.Scheme == "oci" {
+		target.Path, _, _ = strings.Cut(target.Path, ":")
+		return s.pullChart(target, e.version, false)
 	}
 
 	// Some servers declare the archive's own gzip as a Content-Encoding. With this header, net/http does not unpack it.
-	content, err := s.get(at, http.Header{"Accept-Encoding": {"identity"}})
+	content, err := s.get(target, http.Header{"Accept-Encoding": {"identity"}})
 	if err != nil {
 		return content, err
 	}
-	return withoutSecondGzip(content)
+	return stripOuterGzip(content)
 }
 
 const gzipMagic = "\x1f\x8b"
 
-// withoutSecondGzip is for servers that compress every response, also an archive.
-func withoutSecondGzip(content []byte) ([]byte, error) {
+// stripOuterGzip is for servers that compress every response, also an archive.
+func stripOuterGzip(content []byte) ([]byte, error) {
 	outer, err := gzip.NewReader(bytes.NewReader(content))
 	if err != nil {
 		return content, nil
@@ -185,25 +185,25 @@ func withoutSecondGzip(content []byte) ([]byte, error) {
 
 var errNoVersion = errors.New("the repository has no such chart or version")
 
-func isExact(version string) bool {
+func isExactVersion(version string) bool {
 	_, err := semver.StrictNewVersion(strings.TrimPrefix(version, "v"))
 	return err == nil || strings.HasPrefix(version, "sha256:")
 }
 
-func satisfies(version, wanted string) bool {
+func versionSatisfies(version, wanted string) bool {
 	v, errVersion := semver.NewVersion(version)
 	c, err := semver.NewConstraint(cmp.Or(wanted, "*"))
 	return errVersion == nil && err == nil && c.Check(v)
 }
 
-// choose returns the index of the version that is written as wanted, or else of the newest one in that range, or -1.
-func choose(versions []string, wanted string) int {
+// chooseVersion returns the index of the version that is written as wanted, or else of the newest one in that range, or -1.
+func chooseVersion(versions []string, wanted string) int {
 	best := slices.Index(versions, wanted)
 	if best >= 0 {
 		return best
 	}
 	for i, v := range versions {
-		if satisfies(v, wanted) && (best < 0 || semver.MustParse(v).GreaterThan(semver.MustParse(versions[best]))) {
+		if versionSatisfies(v, wanted) && (best < 0 || semver.MustParse(v).GreaterThan(semver.MustParse(versions[best]))) {
 			best = i
 		}
 	}

@@ -31,7 +31,7 @@ func mockRepository(t *testing.T) (host string) {
 	mux.Handle("/moved/", http.RedirectHandler("http://"+strings.Replace(host, "127.0.0.1", "localhost", 1),
 		http.StatusFound))
 	mux.HandleFunc("/dense/", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, "a: [", strings.Repeat("a,", maxMarks), "]")
+		fmt.Fprint(w, "a: [", strings.Repeat("a,", maxIndexNodes), "]")
 	})
 	index := strings.Repeat("twice: 1\n", 2) + "entries:\n  web:\n"
 	for _, version := range []string{"1.2.0", "1.10.0+a", "2.0.0-rc1"} {
@@ -58,8 +58,8 @@ func TestDownloads(t *testing.T) {
 	expect := func(hosts, repository, version, want string) {
 		t.Helper()
 		var got strings.Builder
-		s := &store{client: newClient(t.Context(), strings.Fields(hosts)), folder: cache, progress: log.New(&got, "", 0)}
-		file, err := s.archive(Chart{Repository: repository, Name: "web", Version: version, PlainHTTP: true})
+		s := &store{client: newClient(t.Context(), strings.Fields(hosts)), dir: cache, progress: log.New(&got, "", 0)}
+		file, err := s.ensureArchive(Chart{Repository: repository, Name: "web", Version: version, PlainHTTP: true})
 		content, _ := os.ReadFile(file)
 		if fmt.Fprint(&got, string(content), err); !strings.Contains("^"+got.String(), want) {
 			t.Errorf("%s %q from %q: got %q, want %q", repository, version, hosts, &got, want)
@@ -98,9 +98,9 @@ func downloadLinked(t *testing.T, repository, link string, archive http.HandlerF
 		w.Write(compress("entries: {web: [{version: 1.0.0, urls: ['" + strings.ReplaceAll(link, "PORT", port) + "']}]}"))
 	}))
 	defer server.Close()
-	s := &store{client: newClient(t.Context(), []string{"127.0.0.1", "localhost"}), folder: t.TempDir(),
+	s := &store{client: newClient(t.Context(), []string{"127.0.0.1", "localhost"}), dir: t.TempDir(),
 		progress: log.New(io.Discard, "", 0)}
-	file, err := s.archive(Chart{Repository: server.URL + repository, Name: "web"})
+	file, err := s.ensureArchive(Chart{Repository: server.URL + repository, Name: "web"})
 	if err != nil {
 		t.Fatal(err)
 	}
