@@ -7,8 +7,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// balancerFlags defines the flags of the component loadbalancer.
-func balancerFlags(fs *flag.FlagSet, cfg *agent.Config) {
+// addLoadBalancerFlags defines the flags of the component loadbalancer.
+func addLoadBalancerFlags(fs *flag.FlagSet, cfg *agent.Config) {
 	fs.Func("pool-namespace", "`namespace` of the address pools, and of MetalLB while it runs; default: "+
 		metallb.PoolConfigNamespace, cfg.LoadBalancerDefaults.SetPoolNamespace)
 	fs.Func("load-balancer-class", "serve only the Services whose spec.loadBalancerClass is this `class`; default: "+

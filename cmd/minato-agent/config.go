@@ -11,19 +11,19 @@ import (
 	"minato/internal/text/flagfile"
 )
 
-const cleanupKubeProxy, awaitKubeProxy = "cleanup-kube-proxy", "await-kube-proxy"
+const cleanupKubeProxyFlag, awaitKubeProxyFlag = "cleanup-kube-proxy", "await-kube-proxy"
 
-// commandLineOnly are the flags that a configuration file cannot have.
-var commandLineOnly = []string{"config", "cleanup", cleanupKubeProxy, awaitKubeProxy, "started", "version",
+// commandLineOnlyFlags are the flags that a configuration file cannot have.
+var commandLineOnlyFlags = []string{"config", "cleanup", cleanupKubeProxyFlag, awaitKubeProxyFlag, "started", "version",
 	controlsocket.PodFlag}
 
 // readConfig sets the flags that a configuration file has, except those of the command line. fs fills cfg.
 func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 	given := givenFlags(fs)
-	read := map[string]flagfile.Setting{}
+	settingsByName := map[string]flagfile.Setting{}
 	err := flagfile.Read(file, func(s flagfile.Setting) error {
 		f := fs.Lookup(s.Name)
-		if f == nil || slices.Contains(commandLineOnly, s.Name) || strings.HasPrefix(s.Name, "probe-") {
+		if f == nil || slices.Contains(commandLineOnlyFlags, s.Name) || strings.HasPrefix(s.Name, "probe-") {
 			return fmt.Errorf("unknown setting %q; see minato-agent --help", s.Name)
 		}
 		if given[s.Name] {
@@ -38,7 +38,7 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 			return fmt.Errorf("set %s to %q: %w", s.Name, text, err)
 		}
 
-		read[s.Name] = s
+		settingsByName[s.Name] = s
 		return nil
 	})
 	if err != nil {
@@ -47,7 +47,7 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 
 	if err := cfg.ValidateTakeOver(); err != nil {
 		name, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "--"), " ")
-		if s, ok := read[name]; ok {
+		if s, ok := settingsByName[name]; ok {
 			return s.WrapError(err)
 		}
 	}

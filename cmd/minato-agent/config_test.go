@@ -18,7 +18,7 @@ func read(t *testing.T, content string, args ...string) (cfg agent.Config, err e
 	if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	fs := flags(&cfg)
+	fs := newFlagSet(&cfg)
 	if err := fs.Parse(args); err != nil {
 		t.Fatal(err)
 	}

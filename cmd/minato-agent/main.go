@@ -43,9 +43,9 @@ func main() {
 func run(ctx context.Context, args []string) error {
 	logOptions := &slog.HandlerOptions{ReplaceAttr: redact.LogAttr}
 	cfg := agent.Config{Log: slog.New(slog.NewTextHandler(os.Stderr, logOptions))}
-	fs := flags(&cfg)
-	file, cleanup, started := modeFlags(fs)
-	probing := probeFlags(fs)
+	fs := newFlagSet(&cfg)
+	configFile, cleanup, started := addModeFlags(fs)
+	probe := addProbeFlags(fs)
 	_ = fs.Parse(args) // exits after an error
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected arguments %q; minato-agent has only flags", fs.Args())
@@ -58,17 +58,17 @@ func run(ctx context.Context, args []string) error {
 	if fs.Lookup(controlsocket.PodFlag).Value.String() == "true" {
 		return controlsocket.Pipe(ctx, os.Stdin, os.Stdout)
 	}
-	if probing.server || probing.client || probing.order != "" {
-		return probing.run(ctx)
+	if probe.server || probe.client || probe.request != "" {
+		return probe.run(ctx)
 	}
 
-	if *file != "" {
-		if err := readConfig(fs, &cfg, *file); err != nil {
+	if *configFile != "" {
+		if err := readConfig(fs, &cfg, *configFile); err != nil {
 			return err
 		}
 	}
 
-	if fs.Lookup(cleanupKubeProxy).Value.String() == "true" {
+	if fs.Lookup(cleanupKubeProxyFlag).Value.String() == "true" {
 		log.SetOutput(io.Discard) // the netlink library logs each attribute of an ipset that it does not know
 		if *cleanup {
 			return errors.New("give either --cleanup or --cleanup-kube-proxy; both would leave the node without Services")
@@ -76,7 +76,7 @@ func run(ctx context.Context, args []string) error {
 		return kubeproxy.Cleanup(ctx, netns.NS{}, os.Stdout)
 	}
 
-	if fs.Lookup(awaitKubeProxy).Value.String() == "true" {
+	if fs.Lookup(awaitKubeProxyFlag).Value.String() == "true" {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 		defer cancel()
 		return kubeproxy.WaitForRules(ctx, netns.NS{})
@@ -107,11 +107,11 @@ func run(ctx context.Context, args []string) error {
 	return runWorkload(ctx, fs, cfg)
 }
 
-// modeFlags defines the flags of commandLineOnly.
-func modeFlags(fs *flag.FlagSet) (file *string, cleanup, started *bool) {
+// addModeFlags defines the flags of commandLineOnlyFlags.
+func addModeFlags(fs *flag.FlagSet) (file *string, cleanup, started *bool) {
 	fs.Bool("version", false, "print the version and exit")
-	fs.Bool(cleanupKubeProxy, false, "remove all rules left by kube-proxy, in any of its modes, and exit")
-	fs.Bool(awaitKubeProxy, false, "wait up to two minutes until kube-proxy has rules on this node, and exit")
+	fs.Bool(cleanupKubeProxyFlag, false, "remove all rules left by kube-proxy, in any of its modes, and exit")
+	fs.Bool(awaitKubeProxyFlag, false, "wait up to two minutes until kube-proxy has rules on this node, and exit")
 	fs.Bool(controlsocket.PodFlag, false, "connect standard input and output to the minato-agent in this container; "+
 		"minato status and other commands run this")
 	file = new(string)
@@ -122,20 +122,20 @@ func modeFlags(fs *flag.FlagSet) (file *string, cleanup, started *bool) {
 			"exit without an error if the agent in this container serves the node; for a startup probe")
 }
 
-// flags defines the flags that fill cfg.
-func flags(cfg *agent.Config) *flag.FlagSet {
+// newFlagSet defines the flags that fill cfg.
+func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 	host, _ := os.Hostname()
 	cfg.Components = agent.AllComponents
 	fs := flag.NewFlagSet("minato-agent", flag.ExitOnError)
 	fs.Var(&cfg.Components, "components",
 		"comma-separated `components` that the agent runs: proxy, dns, loadbalancer, ingress")
-	workloadFlags(fs, &cfg.Workload)
+	addWorkloadFlags(fs, &cfg.Workload)
 	fs.Var(pathValue{&cfg.Kubeconfig, flagfile.ExpandFilePath}, "kubeconfig",
 		"kubeconfig `file` for the API server; default: the pod's service account")
 	fs.Func("api-server", "comma-separated `host:port` of each API server. The agent saves the cluster's API servers in "+
 		"the state directory, so it needs this flag only for its first start without kube-proxy",
 		func(list string) error {
-			cfg.APIServers = elements(list)
+			cfg.APIServers = splitList(list)
 			return nil
 		})
 
@@ -144,18 +144,18 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 	fs.Var(pathValue{&cfg.StateDir, flagfile.ExpandPath}, "state-dir",
 		"`directory` for the state that is kept across restarts of the agent")
 	fs.Func("service-cidr", "comma-separated Service `CIDRs`. Traffic to unallocated ClusterIPs in them is dropped",
-		ranges(&cfg.Proxy.ServiceCIDRs))
+		cidrListSetter(&cfg.Proxy.ServiceCIDRs))
 	fs.StringVar(&cfg.DNS.Domain, "cluster-domain", "cluster.local",
 		"the cluster's DNS `domain`, as configured in the kubelets")
 	cfg.DNS.Port = 10053
 	fs.Func("dns-port", "`port` of the DNS server at the node's addresses, and targetPort of Service kube-system/kube-dns; "+
 		"default: 10053",
-		portNumber(&cfg.DNS.Port))
+		portSetter(&cfg.DNS.Port))
 	fs.Func("health-port", "`port` of the agent's /healthz, /livez and /readyz; default: 10256",
-		portNumber(&cfg.HealthPort))
+		portSetter(&cfg.HealthPort))
 	fs.Func("dns-clients", "comma-separated `CIDRs` that may query the DNS server. Nodes and pods are always allowed; "+
-		"default: all private addresses", ranges(&cfg.DNS.AllowedClients))
-	namespaceFlag(fs, cfg)
+		"default: all private addresses", cidrListSetter(&cfg.DNS.AllowedClients))
+	addNamespaceFlag(fs, cfg)
 	fs.Var(pathValue{&cfg.HeartbeatKeyFile, flagfile.ExpandFilePath}, "heartbeat-key-file",
 		"`file` with the heartbeat key that all agents share. With heartbeats, connections and LoadBalancer IPs avoid a "+
 			"failed node after one second")
@@ -202,15 +202,15 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 		})
 
 	fs.Func("trusted-proxies", "`CIDRs` of HTTP proxies whose X-Forwarded headers are trusted for the client IP",
-		ranges(&cfg.Ingress.TrustedProxies))
+		cidrListSetter(&cfg.Ingress.TrustedProxies))
 	fs.Func("proxy-protocol", "`CIDRs` of load balancers that send the PROXY protocol to Ingresses and Gateways",
-		ranges(&cfg.Ingress.ProxyProtocol))
+		cidrListSetter(&cfg.Ingress.ProxyProtocol))
 	fs.TextVar(&cfg.MetricsAddr, "metrics-address", netip.AddrFrom4([4]byte{127, 0, 0, 1}),
 		"`address` to serve /metrics on, port 10249; 0.0.0.0 and :: stand for all addresses")
 	cfg.Proxy.Settings = new(model.KubeProxySettings)
-	proxyFlags(fs, cfg.Proxy.Settings)
+	addProxyFlags(fs, cfg.Proxy.Settings)
 	cfg.Proxy.Conntrack = new(conntrack.Limits)
-	conntrackFlags(fs, cfg.Proxy.Conntrack)
+	addConntrackFlags(fs, cfg.Proxy.Conntrack)
 	fs.BoolVar(&cfg.Proxy.LocalhostNodePorts, "localhost-nodeports", false,
 		"also serve NodePorts over TCP and UDP at 127.0.0.1 and ::1")
 	fs.BoolVar(&cfg.KeepDeadConnections, "keep-dead-connections", false,
@@ -218,37 +218,37 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 	fs.Func("affinity-clients",
 		"`number` of clients that session affinity remembers for each IP family; default: 262144",
 		func(s string) (err error) {
-			cfg.Proxy.MaxAffinityClients, err = number(s, mostClients)
+			cfg.Proxy.MaxAffinityClients, err = parsePositiveInt(s, maxAffinityClients)
 			return err
 		})
 
-	balancerFlags(fs, cfg)
+	addLoadBalancerFlags(fs, cfg)
 	return fs
 }
 
-// mostClients bounds the memory that the kernel takes for clients before there are any: 16 bytes for each.
-const mostClients = 1 << 22
+// maxAffinityClients bounds the memory that the kernel takes for clients before there are any: 16 bytes for each.
+const maxAffinityClients = 1 << 22
 
-func number(s string, most int) (int, error) {
+func parsePositiveInt(s string, limit int) (int, error) {
 	n, err := strconv.Atoi(s)
-	if err != nil || n < 1 || n > most {
-		return 0, fmt.Errorf("give a number from 1 to %d", most)
+	if err != nil || n < 1 || n > limit {
+		return 0, fmt.Errorf("give a number from 1 to %d", limit)
 	}
 	return n, nil
 }
 
-func portNumber(into *uint16) func(string) error {
+func portSetter(into *uint16) func(string) error {
 	return func(s string) error {
-		n, err := number(s, 1<<16-1)
+		n, err := parsePositiveInt(s, 1<<16-1)
 		*into = uint16(n)
 		return err
 	}
 }
 
-// ranges reads address ranges with commas between them.
-func ranges(into *[]netip.Prefix) func(string) error {
+// cidrListSetter reads address ranges with commas between them.
+func cidrListSetter(into *[]netip.Prefix) func(string) error {
 	return func(list string) error {
-		for _, s := range elements(list) {
+		for _, s := range splitList(list) {
 			p, err := netip.ParsePrefix(s)
 			if err != nil {
 				return fmt.Errorf("%q is not a range such as 10.0.0.0/16", s)
@@ -259,5 +259,5 @@ func ranges(into *[]netip.Prefix) func(string) error {
 	}
 }
 
-// elements splits a list at commas and white space. An empty text has no elements.
-func elements(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
+// splitList splits a list at commas and white space. An empty text has no elements.
+func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }

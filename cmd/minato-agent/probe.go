@@ -12,23 +12,23 @@ import (
 // probeMode holds the flags with which `minato verify` and `explain --probe` run this program in containers.
 type probeMode struct {
 	server, client bool
-	ports, order   string
+	ports, request string
 }
 
-func probeFlags(fs *flag.FlagSet) *probeMode {
+func addProbeFlags(fs *flag.FlagSet) *probeMode {
 	m := new(probeMode)
 	fs.BoolVar(&m.server, "probe-server", false,
 		"run as a probe server, which only replies with this pod's name and the client IP")
 	fs.StringVar(&m.ports, "probe-ports", "8080/tcp,8080/udp", "comma-separated `ports` of --probe-server")
 	fs.BoolVar(&m.client, "probe-client", false, "run the probes read from standard input, print the results and exit")
-	fs.StringVar(&m.order, liveprobe.RequestFlag, "",
+	fs.StringVar(&m.request, liveprobe.RequestFlag, "",
 		"make the connection that this `JSON` describes, print the result and exit")
 	return m
 }
 
 func (m *probeMode) run(ctx context.Context) error {
-	if m.order != "" {
-		return liveprobe.HandleRequest(ctx, m.order, os.Stdout)
+	if m.request != "" {
+		return liveprobe.HandleRequest(ctx, m.request, os.Stdout)
 	}
 	if m.client {
 		return probe.HandleRequest(ctx, os.Stdin, os.Stdout)
@@ -37,5 +37,5 @@ func (m *probeMode) run(ctx context.Context) error {
 	if name == "" {
 		name, _ = os.Hostname()
 	}
-	return probe.Serve(ctx, name, elements(m.ports))
+	return probe.Serve(ctx, name, splitList(m.ports))
 }

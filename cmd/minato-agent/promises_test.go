@@ -11,12 +11,12 @@ import (
 
 func TestPromisesOfFlags(t *testing.T) {
 	today := promises.Set{}
-	fs := flags(new(agent.Config))
-	modeFlags(fs)
-	probeFlags(fs)
+	fs := newFlagSet(new(agent.Config))
+	addModeFlags(fs)
+	addProbeFlags(fs)
 	fs.VisitAll(func(f *flag.Flag) {
 		today.Add("minato-agent", "--"+f.Name)
-		for _, value := range elements(f.DefValue) {
+		for _, value := range splitList(f.DefValue) {
 			if f.Name != "node-name" { // the default is this machine's name
 				today.Add("minato-agent", "--"+f.Name+"="+value)
 			}

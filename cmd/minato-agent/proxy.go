@@ -7,10 +7,10 @@ import (
 	"minato/internal/model"
 )
 
-// proxyFlags defines the flags that minato-agent has in common with kube-proxy's data path.
-func proxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
+// addProxyFlags defines the flags that minato-agent has in common with kube-proxy's data path.
+func addProxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 	fs.Func("cluster-cidr", "comma-separated pod `CIDRs` of the cluster. Connections to ClusterIPs from other addresses "+
-		"are masqueraded (SNAT)", ranges(&s.ClusterCIDRs))
+		"are masqueraded (SNAT)", cidrListSetter(&s.ClusterCIDRs))
 	fs.Func("detect-local-mode",
 		"`mode` for detecting traffic from pods: ClusterCIDR (default), NodeCIDR, BridgeInterface or InterfaceNamePrefix",
 		func(text string) (err error) {
@@ -26,7 +26,7 @@ func proxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 	fs.Func("nodeport-addresses", "comma-separated `CIDRs` of the node IPs that serve NodePorts; also \"primary\" (the "+
 		`Node's first IP of each family), "localhost" and "all"; default: all addresses`,
 		func(list string) (err error) {
-			nodePorts = append(nodePorts, elements(list)...)
+			nodePorts = append(nodePorts, splitList(list)...)
 			s.NodePorts, err = model.ParseNodePortAddresses(nodePorts)
 			return err
 		})

@@ -29,7 +29,7 @@ func TestSettingsOfKubeProxy(t *testing.T) {
 		var s model.KubeProxySettings
 		fs := flag.NewFlagSet("", flag.ContinueOnError)
 		fs.SetOutput(io.Discard)
-		proxyFlags(fs, &s)
+		addProxyFlags(fs, &s)
 		err := fs.Parse(strings.Fields(args))
 		if err == nil {
 			err = s.Validate()

@@ -20,11 +20,11 @@ import (
 	"minato/internal/sys/version"
 )
 
-// workloadFlags defines the flags that only ordinary pods need.
-func workloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
+// addWorkloadFlags defines the flags that only ordinary pods need.
+func addWorkloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 	fs.Func("workload", "`role` of this pod: agent (the default), dns, ingress or controller", func(s string) error {
 		w.Name = s
-		if s != "" && s != "agent" && flagsOfPods[s] == nil {
+		if s != "" && s != "agent" && flagsByWorkload[s] == nil {
 			return errors.New("the workloads are agent, dns, ingress and controller")
 		}
 		return nil
@@ -49,16 +49,16 @@ func workloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 		"let --workload=controller create the address pool and BGP CRDs if they are missing")
 }
 
-// The flags that have an effect in the ordinary pods. Agents use all flags but onlyPods.
+// The flags that have an effect in the ordinary pods. Agents use all flags but podOnlyFlags.
 var (
-	allPods = []string{"workload", "config", "kubeconfig", "api-server", "node-name", "cluster-domain",
+	commonPodFlags = []string{"workload", "config", "kubeconfig", "api-server", "node-name", "cluster-domain",
 		"metrics-address", "agent-namespace"}
-	onlyIngressPods = []string{"ingress-class", "ingress-service", "ingress-host-ports"}
-	onlyPods        = slices.Concat(onlyIngressPods, []string{"create-pool-crds", "claim-queries", "dns-watch-pods"})
-	flagsOfPods     = map[string][]string{
+	ingressOnlyFlags = []string{"ingress-class", "ingress-service", "ingress-host-ports"}
+	podOnlyFlags     = slices.Concat(ingressOnlyFlags, []string{"create-pool-crds", "claim-queries", "dns-watch-pods"})
+	flagsByWorkload  = map[string][]string{
 		"controller": {}, // it has the file of the agents, so no flag is a mistake
-		"dns":        slices.Concat(allPods, []string{"dns-clients", "state-dir", "claim-queries", "dns-watch-pods"}),
-		"ingress": slices.Concat(allPods, onlyIngressPods, []string{"take-over-class", "take-over-configmap", "share-hosts",
+		"dns":        slices.Concat(commonPodFlags, []string{"dns-clients", "state-dir", "claim-queries", "dns-watch-pods"}),
+		"ingress": slices.Concat(commonPodFlags, ingressOnlyFlags, []string{"take-over-class", "take-over-configmap", "share-hosts",
 			"ssl-passthrough", "default-ssl-certificate", "access-log", "trusted-proxies", "proxy-protocol", "http-engine",
 			"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name", "load-balancer-class",
 			"keep-dead-connections"}),
@@ -68,15 +68,15 @@ var (
 // runWorkload runs the workload. It warns about the flags of other workloads, which a shared file may have.
 func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error {
 	cfg.Log.Info("minato-agent starts", "version", version.Release, "workload", cmp.Or(cfg.Workload.Name, "agent"))
-	used, isPod := flagsOfPods[cfg.Workload.Name]
-	var metrics []netip.Addr
+	usedFlags, isPod := flagsByWorkload[cfg.Workload.Name]
+	var metricsAddrs []netip.Addr
 	fs.Visit(func(f *flag.Flag) {
-		if (len(used) > 0 && !slices.Contains(used, f.Name)) || (!isPod && slices.Contains(onlyPods, f.Name)) {
+		if (len(usedFlags) > 0 && !slices.Contains(usedFlags, f.Name)) || (!isPod && slices.Contains(podOnlyFlags, f.Name)) {
 			cfg.Log.Warn("this setting has no effect in this workload", "setting", f.Name,
 				"workload", cmp.Or(cfg.Workload.Name, "agent"))
 		}
 		if f.Name == "metrics-address" { // its default is for the host's network
-			metrics = []netip.Addr{cfg.MetricsAddr}
+			metricsAddrs = []netip.Addr{cfg.MetricsAddr}
 		}
 	})
 
@@ -84,20 +84,20 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 		return agent.Run(ctx, cfg)
 	}
 
-	pod, err := podConfig(cfg)
+	pod, err := newPodConfig(cfg)
 	if err != nil {
 		return err
 	}
 
-	pod.MetricsAddrs = metrics
+	pod.MetricsAddrs = metricsAddrs
 	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // older manifests have no writable folder
 		pod.DNS.NamesFile = filepath.Join(cfg.StateDir, "names")
 	}
 	return workload.Run(ctx, pod)
 }
 
-// podConfig joins the flags with the variables of the pod.
-func podConfig(cfg agent.Config) (workload.Config, error) {
+// newPodConfig joins the flags with the variables of the pod.
+func newPodConfig(cfg agent.Config) (workload.Config, error) {
 	pod := workload.Config{
 		Kubeconfig:     cfg.Kubeconfig,
 		APIServers:     cfg.APIServers,
@@ -108,11 +108,11 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 	}
 	if cfg.Workload.Name == "controller" {
 		var err error
-		pod.Controller, err = controllerConfig(cfg)
+		pod.Controller, err = newControllerConfig(cfg)
 		return pod, err
 	}
 
-	for _, text := range elements(os.Getenv("POD_IPS")) {
+	for _, text := range splitList(os.Getenv("POD_IPS")) {
 		a, err := netip.ParseAddr(text)
 		if err != nil {
 			return pod, fmt.Errorf("the variable POD_IPS has %q, which is not an address", text)
@@ -129,7 +129,7 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 		return pod, nil
 	}
 
-	i := workload.IngressConfig{
+	ingress := workload.IngressConfig{
 		Class:             cfg.Workload.IngressClass,
 		IngressPods:       cfg.Workload.IngressPods,
 		IngressPolicy:     cfg.IngressPolicy,
@@ -137,24 +137,24 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 		EnableGatewayAPI:  cfg.EnableGatewayAPI,
 		LoadBalancerClass: cfg.LoadBalancerDefaults.Class,
 	}
-	if len(elements(i.Class)) != 1 {
-		return pod, fmt.Errorf("--ingress-class needs the name of one class, not %q", i.Class)
+	if len(splitList(ingress.Class)) != 1 {
+		return pod, fmt.Errorf("--ingress-class needs the name of one class, not %q", ingress.Class)
 	}
 
-	if i.Service == (model.ServiceName{}) {
-		i.Service = model.IngressService
-		i.Service.Namespace = cmp.Or(os.Getenv("POD_NAMESPACE"), i.Service.Namespace)
-		if i.Class != source.DefaultIngressClass {
-			i.Service.Name += "-" + i.Class
+	if ingress.Service == (model.ServiceName{}) {
+		ingress.Service = model.IngressService
+		ingress.Service.Namespace = cmp.Or(os.Getenv("POD_NAMESPACE"), ingress.Service.Namespace)
+		if ingress.Class != source.DefaultIngressClass {
+			ingress.Service.Name += "-" + ingress.Class
 		}
 	}
 
-	pod.Ingress = &i
+	pod.Ingress = &ingress
 	pod.KeepDeadConnections = cfg.KeepDeadConnections
 	return pod, nil
 }
 
-func controllerConfig(cfg agent.Config) (c *workload.ControllerConfig, err error) {
+func newControllerConfig(cfg agent.Config) (c *workload.ControllerConfig, err error) {
 	c = &workload.ControllerConfig{
 		NodeName:       cfg.NodeName,
 		Dir:            agentsecret.Dir(cfg.ControllerDir),
