@@ -5,13 +5,13 @@ import (
 	"minato/internal/model"
 )
 
-// The fields with minato's own annotations.
+// Paths of the fields that can hold minato's annotations.
 const (
 	metadataAnnotationsField       = "metadata.annotations"
 	infrastructureAnnotationsField = "spec.infrastructure.annotations"
 )
 
-// reportAnnotationErrors reports those findings of an object that are mistakes in minato's own annotations.
+// reportAnnotationErrors reports the findings of an object that concern minato's own annotations, and skips the rest.
 func (c *checker) reportAnnotationErrors(object model.ObjectRef, field string, findings model.Findings) {
 	for _, f := range findings {
 		if f.Cause.Kind == model.KindAnnotation {
@@ -20,15 +20,16 @@ func (c *checker) reportAnnotationErrors(object model.ObjectRef, field string, f
 	}
 }
 
-// checkObjectAnnotations reports the mistakes in the metadata of an object of the Gateway API.
+// checkObjectAnnotations reports invalid minato annotations on a Gateway API object.
 func (c *checker) checkObjectAnnotations(o model.ObjectMeta) {
 	if o.IgnoredAnnotations != nil {
 		c.reportAnnotationErrors(o.Ref, metadataAnnotationsField, o.IgnoredAnnotations.Metadata)
 	}
 }
 
-// infrastructureAnnotationErrors returns the mistakes in the annotations that minato copies from a Gateway to its Service.
-// Another controller creates a Service of its own, which gets the findings instead.
+// infrastructureAnnotationErrors returns the errors in the annotations that minato copies from a Gateway to its
+// Service. It returns nil for another controller's Gateway: that controller creates its own Service, which gets the
+// findings.
 func infrastructureAnnotationErrors(g *model.Gateway) model.Findings {
 	if g.IgnoredAnnotations == nil || (g.Controller != "" && g.Controller != model.GatewayController) {
 		return nil
@@ -36,7 +37,8 @@ func infrastructureAnnotationErrors(g *model.Gateway) model.Findings {
 	return g.IgnoredAnnotations.Infrastructure
 }
 
-// skipCopiedAnnotations keeps the Service of a Gateway from repeating a mistake that must be fixed in the Gateway.
+// skipCopiedAnnotations marks annotation errors that a Service inherits from its Gateway as already reported, because
+// they must be fixed in the Gateway.
 func (c *checker) skipCopiedAnnotations() {
 	for g := range c.Snapshot.GatewayAPI.Gateways.Values() {
 		service := model.ObjectRef{Kind: "Service", ObjectName: model.GatewayService(g.Ref.ObjectName)}

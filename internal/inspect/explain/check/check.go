@@ -14,20 +14,20 @@ import (
 	"minato/internal/text/redact"
 )
 
-// checker collects the findings.
+// checker holds the state of one Run, and collects its findings.
 type checker struct {
 	*cause.Cluster
 	report              Report
 	noBackendReasons    map[model.ServiceName]string // why a Service has no backend at all
 	reported            map[facts.ThirdPartyProblem]bool
-	listedUnchecked     map[string]bool // the lines of report.NotChecked
-	hasProxyByNamespace map[string]bool // whether a namespace has the Service of an Ingress controller
+	listedUnchecked     map[string]bool // the lines already in report.NotChecked
+	hasProxyByNamespace map[string]bool // caches whether an Ingress controller may run in a namespace
 
 	policies *policy.Evaluator // nil if pods are not known
 }
 
-// Run looks at every Service, Ingress, Gateway and route of a namespace; "" stands for all. It has no client in mind,
-// and the work for each object does not grow with the number of the others.
+// Run checks every Service, Ingress, Gateway and route in a namespace, or in all namespaces if it is "". The checks
+// assume no particular client. The cost per object does not grow with the number of objects.
 func Run(w explain.World, namespace string) Report {
 	c := &checker{
 		Cluster:             cause.New(w),
@@ -66,10 +66,12 @@ func Run(w explain.World, namespace string) Report {
 
 	gatewayCheck{c}.checkGatewayAPI(namespace)
 	c.checkTraefikRoutes(namespace)
+
 	if _, canReadSockets := c.Nodes.CanReadSockets(); !canReadSockets && c.report.Services > 0 {
 		c.addUnchecked("whether programs listen at the ports that pods declare")
 	}
-	if !w.FromManifests && namespace != "" && !w.Snapshot.HasNamespace(namespace) && w.VisibleNamespaces == nil {
+	namespaceMissing := !w.FromManifests && namespace != "" && !w.Snapshot.HasNamespace(namespace)
+	if namespaceMissing && w.VisibleNamespaces == nil {
 		c.report.Errors = append(c.report.Errors, fmt.Sprintf("there is no namespace %q", namespace))
 	}
 
@@ -77,15 +79,11 @@ func Run(w explain.World, namespace string) Report {
 	return c.report
 }
 
-// addFinding adds a finding. The pointer is valid until the next one is added.
-func (c *checker) addFinding(code model.Code, severity Severity, kind string, name model.ObjectName, field, reason string,
+// addFinding adds a finding to the report and returns it. The pointer is valid only until the next finding is added.
+func (c *checker) addFinding(code model.Code, severity Severity, kind string, name model.ObjectName,
+	field, reason string,
 	advice ...string) *Entry {
-	all := &c.report.Findings
-	if severity == Note {
-		all = &c.report.Notes
-	}
-
-	*all = append(*all, Entry{
+	entry := Entry{
 		Code:      code,
 		Severity:  severity,
 		Kind:      kind,
@@ -94,27 +92,37 @@ func (c *checker) addFinding(code model.Code, severity Severity, kind string, na
 		Field:     field,
 		Reason:    model.FormatText("%s", redact.Text(reason)),
 		Advice:    redact.Texts(advice),
-	})
-	if kind == "Service" {
-		(*all)[len(*all)-1].Cause = explain.ServiceRef(name)
 	}
-	return &(*all)[len(*all)-1]
+	if kind == "Service" {
+		entry.Cause = explain.ServiceRef(name)
+	}
+
+	list := &c.report.Findings
+	if severity == Note {
+		list = &c.report.Notes
+	}
+	*list = append(*list, entry)
+	return &(*list)[len(*list)-1]
 }
 
+// addUnchecked records things that could not be checked, without duplicates.
 func (c *checker) addUnchecked(texts ...string) {
 	for _, text := range redact.Texts(texts) {
 		if !c.listedUnchecked[text] {
-			c.listedUnchecked[text], c.report.NotChecked = true, append(c.report.NotChecked, text)
+			c.listedUnchecked[text] = true
+			c.report.NotChecked = append(c.report.NotChecked, text)
 		}
 	}
 }
 
-// sortRank orders findings by severity, and then by the number of clients that they are likely to affect.
+// sortRank returns the sort key of a finding, lowest first. It orders by severity, and then by how many clients are
+// likely to be affected.
 func (c *checker) sortRank(f Entry) (rank int) {
 	switch s := c.Snapshot.Service(model.ServiceName{Namespace: f.Namespace, Name: f.Name}); {
 	case f.Kind != "Service" || s == nil:
 		rank = 2
 	case s.Name == c.DNSService:
+		rank = 0
 	case s.Type == model.TypeLoadBalancer || s.Type == model.TypeNodePort:
 		rank = 1
 	default:

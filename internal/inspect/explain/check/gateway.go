@@ -14,7 +14,7 @@ import (
 // gatewayCheck checks the objects of the Gateway API.
 type gatewayCheck struct{ *checker }
 
-// checkGatewayAPI checks the Gateways, the routes and the BackendTLSPolicies of a namespace; "" stands for all.
+// checkGatewayAPI checks the Gateways, routes and BackendTLSPolicies in a namespace, or in all namespaces if it is "".
 func (c gatewayCheck) checkGatewayAPI(namespace string) {
 	api := c.Conditions()
 	for g := range api.All.Gateways.Values() {
@@ -77,12 +77,11 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 		}
 	}
 
-	if s := c.Snapshot.Service(model.GatewayService(g.Ref.ObjectName)); s != nil && api.IsManaged(g) && !c.FromManifests &&
-		slices.ContainsFunc(g.Ports, func(p model.GatewayPort) bool { return p.Proxied }) &&
-		!s.HasReadyBackend() {
-		c.addFinding(model.ClassUnserved, Broken, g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", "no proxy of its "+
-			"class is ready",
-			"`minato status` shows the state of the proxies")
+	svc := c.Snapshot.Service(model.GatewayService(g.Ref.ObjectName))
+	needsProxy := slices.ContainsFunc(g.Ports, func(p model.GatewayPort) bool { return p.Proxied })
+	if svc != nil && api.IsManaged(g) && !c.FromManifests && needsProxy && !svc.HasReadyBackend() {
+		c.addFinding(model.ClassUnserved, Broken, g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName",
+			"no proxy of its class is ready", "`minato status` shows the state of the proxies")
 	}
 
 	c.checkListeners(g, g.Listeners)
@@ -99,7 +98,8 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listener) {
 	api := c.Conditions()
 	for i, l := range listeners {
-		owner, field := l.Ref.Owner, fmt.Sprintf("spec.listeners[%d]", i)
+		owner := l.Ref.Owner
+		field := fmt.Sprintf("spec.listeners[%d]", i)
 		c.addUnchecked(c.Assumptions[facts.ListenerAssumptionKey(l.Ref)].Unchecked...)
 		reported, generation := api.ListenerConditions(g, l)
 		switch {
@@ -111,10 +111,9 @@ func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listen
 		case api.UsesReportedStatus(g):
 			for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
 				if refused, ok := cause.FindFalseCondition(reported, kind, generation); ok {
-					c.addFinding(model.ListenerInvalid, severityOf(kind == model.Accepted || !reported.IsTrue(model.Programmed)),
-						owner.Kind,
-						owner.ObjectName, field, fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name,
-							cause.FormatCondition(refused, 0)))
+					certain := kind == model.Accepted || !reported.IsTrue(model.Programmed)
+					reason := fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name, cause.FormatCondition(refused, 0))
+					c.addFinding(model.ListenerInvalid, severityOf(certain), owner.Kind, owner.ObjectName, field, reason)
 					break
 				}
 			}
@@ -139,26 +138,31 @@ func (c gatewayCheck) checkRoute(r *model.Route) {
 	}
 
 	c.checkListenerConflicts(r)
-	for i := 0; r.IsServed() && i < len(r.Rules); i++ {
-		c.checkRule(r, i, managed)
+	if r.IsServed() {
+		for i := range r.Rules {
+			c.checkRule(r, i, managed)
+		}
 	}
 
-	for i, p := range r.Parents { // the status would only repeat another finding
-		if why, certain := api.DiagnoseRouteStatus(r, p); why != "" && len(c.report.Findings) == findingsBefore &&
-			len(p.Attachments) > 0 {
-			c.addFinding(model.RouteDetached, severityOf(certain), r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]",
-				i), why)
+	// Quote the reported status only if the route has no other finding, which the status would just repeat.
+	for i, p := range r.Parents {
+		reason, certain := api.DiagnoseRouteStatus(r, p)
+		if reason != "" && len(c.report.Findings) == findingsBefore && len(p.Attachments) > 0 {
+			field := fmt.Sprintf("spec.parentRefs[%d]", i)
+			c.addFinding(model.RouteDetached, severityOf(certain), r.Ref.Kind, r.Ref.ObjectName, field, reason)
 		}
 	}
 }
 
-// checkCrossNamespaceListeners reports a Gateway of another namespace at which the route has only invalid listeners.
+// checkCrossNamespaceListeners reports a route that is attached only to invalid listeners of a Gateway in another
+// namespace.
 func (c gatewayCheck) checkCrossNamespaceListeners(r *model.Route) {
 	for i, p := range r.Parents {
 		g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
 		if g == nil || g.Ref.Namespace == r.Ref.Namespace || !c.Gateways().IsManaged(g) {
 			continue
 		}
+
 		attached := slices.DeleteFunc(slices.Clone(g.AllListeners()),
 			func(l *model.Listener) bool { return !route.IsAttached(r, l.Ref) })
 		if len(attached) > 0 && !slices.ContainsFunc(attached, func(l *model.Listener) bool { return l.Valid }) {
@@ -174,25 +178,29 @@ func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field str
 	g := api.All.Gateway(p.Gateway)
 	assumed := c.Assumptions[p.Ref.ObjectRef]
 	reason, advice := api.DiagnoseAttachment(r, p)
+	isThirdParty := func(l *model.Listener) bool { return api.IsThirdPartyListener(g, l) }
+
 	switch {
 	case cause.IsMeshParent(p):
 		c.addUnchecked(fmt.Sprintf("%s at its parent %s, which is no Gateway", r.Ref, p.Ref))
 	case assumed.Synthesized:
 		c.addUnchecked(assumed.Unchecked...)
 	case reason == "" || (g != nil && !g.Served && g.Controller != ""):
-	case g != nil && slices.ContainsFunc(g.Listeners, func(l *model.Listener) bool {
-		return api.IsThirdPartyListener(g, l)
-	}):
+	case g != nil && slices.ContainsFunc(g.Listeners, isThirdParty):
 		c.addUnchecked(fmt.Sprintf("%s at %s, whose protocols only its controller knows", r.Ref, p.Ref))
 	default:
 		accepted := api.APIOnly && api.ParentConditions(r, p).IsTrue(model.Accepted)
-		c.addFinding(model.RouteDetached, severityOf(!accepted), r.Ref.Kind, r.Ref.ObjectName, field, "it is not attached: "+
-			reason, advice...)
+		c.addFinding(model.RouteDetached, severityOf(!accepted), r.Ref.Kind, r.Ref.ObjectName, field,
+			"it is not attached: "+reason, advice...)
 	}
 }
 
+// checkRule checks one rule of a route, with its matches, backends and mirrors. managed says whether minato serves one
+// of the route's Gateways.
 func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
-	api, rule, field := c.Conditions(), r.Rules[index], fmt.Sprintf("spec.rules[%d]", index)
+	api := c.Conditions()
+	rule := r.Rules[index]
+	field := fmt.Sprintf("spec.rules[%d]", index)
 	addFinding := func(code model.Code, s Severity, field, why string, advice ...string) *Entry {
 		return c.addFinding(code, s, r.Ref.Kind, r.Ref.ObjectName, field, why, advice...)
 	}
@@ -221,19 +229,18 @@ func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
 			c.addUnchecked(fmt.Sprintf("backend %s of %s: %s", route.BackendName(b), r.Ref, unknown))
 		case b.Problem != nil:
 			why, advice := api.DiagnoseBackend(r.Ref, b)
-			addFinding(b.Problem.Code, severityOf(b.Weight > 0), backendField, why, advice...).Cause = b.Problem.Cause
-		// in manifests, one mistake should have one finding
+			entry := addFinding(b.Problem.Code, severityOf(b.Weight > 0), backendField, why, advice...)
+			entry.Cause = b.Problem.Cause
+		// In manifests, the Service's own finding is enough.
 		case b.Weight > 0 && c.noBackendReasons[b.Service] != "" && !c.FromManifests:
 			addFinding(model.BackendNotReady, Broken, backendField, fmt.Sprintf("its backend is Service %s, and %s", b.Service,
 				c.noBackendReasons[b.Service]))
 		case b.Weight > 0:
-			c.checkBackendPolicies(r.Ref, backendField, b.Service, route.RouteBackendPort(c.Snapshot, b), managed)
+			port := route.RouteBackendPort(c.Snapshot, b)
+			c.checkBackendPolicies(r.Ref, backendField, b.Service, port, managed)
 			if managed && (r.Ref.Kind == model.KindHTTPRoute || r.Ref.Kind == model.KindGRPCRoute) {
-				c.checkBackendProtocol(r.Ref, backendField, explain.Hop{
-					Sender:   explain.SenderGateway,
-					Protocol: cause.UpstreamProtocol(b.Upstream),
-				},
-					c.Snapshot.Service(b.Service), route.RouteBackendPort(c.Snapshot, b))
+				hop := explain.Hop{Sender: explain.SenderGateway, Protocol: cause.UpstreamProtocol(b.Upstream)}
+				c.checkBackendProtocol(r.Ref, backendField, hop, c.Snapshot.Service(b.Service), port)
 			}
 		}
 	}
@@ -241,33 +248,38 @@ func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
 	for _, m := range rule.Mirrors {
 		if m.Backend.Problem != nil && api.UnknownBackendReason(managed, m.Backend) == "" {
 			why, advice := api.DiagnoseBackend(r.Ref, m.Backend)
-			addFinding(m.Backend.Problem.Code, Doubtful, field+".filters", "its mirror gets nothing: "+why,
-				advice...).Cause = m.Backend.Problem.Cause
+			entry := addFinding(m.Backend.Problem.Code, Doubtful, field+".filters", "its mirror gets nothing: "+why, advice...)
+			entry.Cause = m.Backend.Problem.Cause
 		}
 	}
 }
 
-// checkListenerConflicts reports the TCP and UDP listeners at which an older route gets the connections.
+// checkListenerConflicts reports the TCP and UDP listeners on which route r loses all connections to an older route.
 func (c gatewayCheck) checkListenerConflicts(r *model.Route) {
-	var lost [][2]string
-	used := false
+	type conflict struct{ reason, advice string }
+	var conflicts []conflict
+	getsTraffic := false
 	for _, p := range r.Parents {
-		for _, at := range p.Attachments {
+		for _, attachment := range p.Attachments {
 			g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
 			for _, l := range g.AllListeners() {
-				used = used || g.ForwardingRoute(l) == r.Ref
-				// The listeners of a Gateway that is made up are guesses.
-				why, advice := cause.DiagnoseListenerConflict(r, g, l)
-				if why != "" && l.Ref == at.Listener && !c.Assumptions[l.Ref.Owner].Synthesized &&
-					!slices.Contains(lost, [2]string{why, advice}) {
-					lost = append(lost, [2]string{why, advice})
+				getsTraffic = getsTraffic || g.ForwardingRoute(l) == r.Ref
+
+				reason, advice := cause.DiagnoseListenerConflict(r, g, l)
+				// The listeners of a synthesized Gateway are only guesses.
+				if reason == "" || l.Ref != attachment.Listener || c.Assumptions[l.Ref.Owner].Synthesized {
+					continue
+				}
+				if !slices.Contains(conflicts, conflict{reason, advice}) {
+					conflicts = append(conflicts, conflict{reason, advice})
 				}
 			}
 		}
 	}
 
-	for _, one := range lost {
-		c.addFinding(model.PathTaken, severityOf(!used), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", "it "+one[0], one[1])
+	for _, conflict := range conflicts {
+		c.addFinding(model.PathTaken, severityOf(!getsTraffic), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs",
+			"it "+conflict.reason, conflict.advice)
 	}
 }
 
@@ -288,7 +300,6 @@ func (c gatewayCheck) checkBackendTLSPolicy(p *model.BackendTLSPolicy) {
 	}
 
 	// After a conflict, the older policy protects the backend.
-	c.addFinding(model.PolicyInvalid, severityOf(managed && !accepted.True && accepted.Reason != "Conflicted"), p.Ref.Kind,
-		p.Ref.ObjectName, field,
-		"it "+reason, advice...)
+	certain := managed && !accepted.True && accepted.Reason != "Conflicted"
+	c.addFinding(model.PolicyInvalid, severityOf(certain), p.Ref.Kind, p.Ref.ObjectName, field, "it "+reason, advice...)
 }

@@ -10,8 +10,9 @@ import (
 	"minato/internal/model"
 )
 
-// IgnoreAnnotated sets aside the findings whose objects accept them. annotation returns an object's
-// model.IgnoreAnnotation. The pod and the ConfigMap of a call can accept its finding too.
+// IgnoreAnnotated moves findings to Ignored if their object lists their code in model.IgnoreAnnotation. annotation
+// returns the value of that annotation for an object. For a finding about a call, the annotations of the pod and of the
+// ConfigMap count too.
 func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 	r.moveToIgnored(func(f Entry) bool {
 		codeList := annotation(f.Object())
@@ -24,12 +25,13 @@ func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 				})
 			}
 		}
+
 		codes := strings.FieldsFunc(codeList, func(c rune) bool { return c == ',' || c <= ' ' })
 		return slices.ContainsFunc(codes, func(code string) bool { return strings.EqualFold(code, string(f.Code)) })
 	})
 }
 
-// Exception accepts the findings with a code: all of them, or those of one object, file or folder.
+// Exception ignores findings with a given code: all of them, or only those of one object, file or directory.
 type Exception struct{ code, scope string }
 
 var exceptionPattern = regexp.MustCompile(`^([A-Za-z]+)(?:=(.+))?$`)
@@ -40,17 +42,20 @@ func ParseException(text string) (Exception, error) {
 	if parts == nil {
 		return Exception{}, errors.New("must be CODE, CODE=NAMESPACE/NAME or CODE=PATH, as in NoEndpoints=shop/web")
 	}
-	return Exception{parts[1], parts[2]}, nil
+	return Exception{code: parts[1], scope: parts[2]}, nil
 }
 
 func (e Exception) String() string { return strings.TrimSuffix(e.code+"="+e.scope, "=") }
 
 func (e Exception) covers(f Entry) bool {
-	return strings.EqualFold(e.code, string(f.Code)) && (e.scope == "" || e.scope == f.Namespace+"/"+f.Name ||
-		strings.HasPrefix(f.File+"/", path.Clean(e.scope)+"/"))
+	if !strings.EqualFold(e.code, string(f.Code)) {
+		return false
+	}
+	return e.scope == "" || e.scope == f.Namespace+"/"+f.Name || strings.HasPrefix(f.File+"/", path.Clean(e.scope)+"/")
 }
 
-// Ignore sets aside the findings that the exceptions cover. It records those that cover none: they may be misspelled.
+// Ignore moves the findings that the exceptions cover to Ignored. It records exceptions that cover no finding, because
+// they may be misspelled.
 func (r *Report) Ignore(exceptions []Exception) {
 	r.moveToIgnored(func(f Entry) bool {
 		return slices.ContainsFunc(exceptions, func(e Exception) bool { return e.covers(f) })

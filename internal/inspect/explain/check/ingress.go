@@ -30,17 +30,17 @@ func (c ingressCheck) checkIngress(ing *model.Ingress) {
 	}
 
 	canaryPaths := c.RoutePlan("").CanaryPaths(ing)
-	// Flagger copies the default backend into a canary, without effect
+	// Flagger copies the default backend into a canary Ingress, where it has no effect.
 	if ing.DefaultBackend != nil && len(canaryPaths) == 0 {
 		checkBackendOnce(*ing.DefaultBackend, "spec.defaultBackend.service")
 	}
 
-	// the API demands backends all the same
+	// An Ingress that only redirects does not use its backends, although the API requires them.
 	redirects := ing.Policy().StaticResponse != nil && len(ing.Policy().StaticResponse.Location) > 0
 	for r, rule := range ing.Rules {
 		for p, path := range rule.Paths {
 			if ingress.IsCopiedPath(canaryPaths, rule.Host, path) {
-				continue // the main Ingress has its findings
+				continue // reported for the main Ingress
 			}
 			if !redirects {
 				checkBackendOnce(path.Backend, fmt.Sprintf("spec.rules[%d].http.paths[%d].backend.service", r, p))
@@ -49,33 +49,43 @@ func (c ingressCheck) checkIngress(ing *model.Ingress) {
 		}
 	}
 
-	if all := c.RoutePlan("").Findings(ing.Name); (!c.APIOnly || !ing.TakenOver) && ing.Served && all.Has(model.Closed) {
-		c.addFinding(model.Closed, Broken, "Ingress", ing.Name, "metadata.annotations", "it asks for protection that minato "+
-			"cannot give, so its requests are refused", all.Texts()...)
+	findings := c.RoutePlan("").Findings(ing.Name)
+	if (!c.APIOnly || !ing.TakenOver) && ing.Served && findings.Has(model.Closed) {
+		c.addFinding(model.Closed, Broken, "Ingress", ing.Name, "metadata.annotations",
+			"it asks for protection that minato cannot give, so its requests are refused", findings.Texts()...)
 	} else if ing.Served {
-		c.addIngressNotes(ing, all)
+		c.addIngressNotes(ing, findings)
 	}
 
 	c.addUnchecked(c.Ingresses().UnreadDependencies(ing).Texts()...)
 	if why := c.Ingresses().AuthFailure(ing.Policy()); why != "" && ing.Served && ing.Canary == nil {
-		c.addFinding(model.AuthUnreachable, Broken, "Ingress", ing.Name, "metadata.annotations", "its requests get error 500: "+why)
+		c.addFinding(model.AuthUnreachable, Broken, "Ingress", ing.Name, "metadata.annotations",
+			"its requests get error 500: "+why)
 	}
 
-	for k, t := range ing.TLS {
-		if !c.APIOnly && ing.Served && !ing.Passthrough && t.Secret != "" && t.Certificate == nil {
-			c.addFinding(model.CertificateMissing, Doubtful, "Ingress", ing.Name, fmt.Sprintf("spec.tls[%d].secretName", k),
-				fmt.Sprintf("Secret %s has no certificate, so clients get the default one", t.Secret))
-		} else if !c.APIOnly && ing.Served && !ing.Passthrough && t.Certificate != nil {
-			if d := c.DiagnoseExpiry(t.Certificate, "the certificate in Secret "+t.Secret); d.Text != "" {
-				c.addFinding(model.CertificateExpired, Broken, "Ingress", ing.Name, fmt.Sprintf("spec.tls[%d].secretName", k), d.Text,
-					d.Fix)
+	if !c.APIOnly && ing.Served && !ing.Passthrough {
+		c.checkCertificates(ing)
+	}
+}
+
+// checkCertificates reports missing and expired certificates in the spec.tls of an Ingress.
+func (c ingressCheck) checkCertificates(ing *model.Ingress) {
+	for i, tls := range ing.TLS {
+		field := fmt.Sprintf("spec.tls[%d].secretName", i)
+		switch {
+		case tls.Certificate != nil:
+			if expiry := c.DiagnoseExpiry(tls.Certificate, "the certificate in Secret "+tls.Secret); expiry.Text != "" {
+				c.addFinding(model.CertificateExpired, Broken, "Ingress", ing.Name, field, expiry.Text, expiry.Fix)
 			}
+		case tls.Secret != "":
+			c.addFinding(model.CertificateMissing, Doubtful, "Ingress", ing.Name, field,
+				fmt.Sprintf("Secret %s has no certificate, so clients get the default one", tls.Secret))
 		}
 	}
 }
 
-// mainIngress returns the Ingress whose annotations say how the proxy talks to a backend of i. For a canary, that is its
-// main Ingress.
+// mainIngress returns the Ingress whose annotations decide how the proxy connects to backend b of Ingress i. That is i
+// itself, unless i is a canary.
 func (c ingressCheck) mainIngress(i *model.Ingress, b model.IngressBackend) *model.Ingress {
 	for _, p := range c.RoutePlan("").CanaryPaths(i) {
 		if !p.SameBackend && p.Backend == b {
@@ -85,13 +95,15 @@ func (c ingressCheck) mainIngress(i *model.Ingress, b model.IngressBackend) *mod
 	return i
 }
 
-// checkLiteralPath reports a path that looks like a pattern, unless some Ingress makes expressions of the paths of its host.
+// checkLiteralPath reports a path that looks like a pattern but is matched literally. It consults the route table,
+// because another Ingress may turn all paths of the host into regular expressions.
 func (c ingressCheck) checkLiteralPath(i *model.Ingress, rule model.IngressRule, path model.IngressPath, field string) {
 	ref := model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}
 	finding, _ := cause.DiagnoseLiteralPattern(ref, path.Path, path.Type)
 	if _, likely := c.Ingresses().IsNginxCompatible(i); finding.Text == "" || !likely || !i.Served || rule.Alias {
 		return
 	}
+
 	isLiteralRule := func(r *table.Rule) bool {
 		return r.Source == ref && r.OriginalPath == path.Path && r.Type != model.PathRegex
 	}
@@ -101,17 +113,21 @@ func (c ingressCheck) checkLiteralPath(i *model.Ingress, rule model.IngressRule,
 	}
 }
 
-// checkBackendProtocol reports a backend that is known to expect another protocol than the proxy sends. port may be nil.
-func (c *checker) checkBackendProtocol(object model.ObjectRef, field string, h explain.Hop, s *model.Service, port *model.Port) {
+// checkBackendProtocol reports a backend that is known to expect a different protocol than the proxy sends. port may be
+// nil.
+func (c *checker) checkBackendProtocol(
+	object model.ObjectRef, field string, h explain.Hop, s *model.Service, port *model.Port,
+) {
 	if port == nil {
 		return
 	}
 
-	for b := range s.Backends(port.Name, port.Protocol) { // the first one stands for all
+	for b := range s.Backends(port.Name, port.Protocol) { // only the first backend is checked
 		var pod *model.Pod
 		if p, ok := c.PodLookup(s)(b.Pod); ok {
 			pod = &p
 		}
+
 		certainHop := h
 		certainHop.Uncertain = false
 		if d, certain := cause.DiagnoseProtocol(certainHop, s, pod, b.Addr.Port()); certain {
@@ -123,53 +139,62 @@ func (c *checker) checkBackendProtocol(object model.ObjectRef, field string, h e
 
 func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBackend, field string) {
 	name := model.ServiceName{Namespace: ing.Name.Namespace, Name: b.Service}
-	switch problem := route.BackendProblem(c.Snapshot, ing, b); {
+	problem := route.BackendProblem(c.Snapshot, ing, b)
+	switch {
 	case b.PortName == cause.UseAnnotationPort:
-	case problem.Is(model.BackendMissing) && ing.Canary != nil: // the most similar Service is the main one
-		c.addFinding(problem.Code, Broken, "Ingress", ing.Name, field+".name", problem.Text,
-			"create the Service for the pods of the new version, or correct its name").Cause = problem.Cause
+	case problem.Is(model.BackendMissing) && ing.Canary != nil: // a similar name would only suggest the main Service
+		entry := c.addFinding(problem.Code, Broken, "Ingress", ing.Name, field+".name", problem.Text,
+			"create the Service for the pods of the new version, or correct its name")
+		entry.Cause = problem.Cause
 	case problem.Is(model.BackendMissing):
-		c.addFinding(problem.Code, Broken, "Ingress", ing.Name, field+".name", fmt.Sprintf("there is no Service %s", name),
-			c.Ingresses().MissingBackendAdvice(name, model.Port{Port: b.Port, Name: b.PortName})...).Cause = problem.Cause
+		advice := c.Ingresses().MissingBackendAdvice(name, model.Port{Port: b.Port, Name: b.PortName})
+		entry := c.addFinding(problem.Code, Broken, "Ingress", ing.Name, field+".name",
+			fmt.Sprintf("there is no Service %s", name), advice...)
+		entry.Cause = problem.Cause
 	case problem.Is(model.BackendPortMissing):
-		lenient := *ing // an unknown controller may take a targetPort, as ingress-nginx does
+		lenient := *ing // an unknown controller may accept a targetPort, as ingress-nginx does
 		lenient.AllowTargetPorts = c.APIOnly && ing.TakenOver
-		c.addFinding(problem.Code, severityOf(route.BackendProblem(c.Snapshot, &lenient, b) != nil), "Ingress", ing.Name,
-			field+".port", fmt.Sprintf("backend %s names no TCP port of Service %s", b, name),
-			"its ports are "+explain.FormatPorts(c.Snapshot.Service(name))).Cause = problem.Cause
+		certain := route.BackendProblem(c.Snapshot, &lenient, b) != nil
+		entry := c.addFinding(problem.Code, severityOf(certain), "Ingress", ing.Name, field+".port",
+			fmt.Sprintf("backend %s names no TCP port of Service %s", b, name),
+			"its ports are "+explain.FormatPorts(c.Snapshot.Service(name)))
+		entry.Cause = problem.Cause
 	case problem != nil && !c.APIOnly:
 		c.addFinding(problem.Code, Broken, "Ingress", ing.Name, field+".name", problem.Text)
-	case c.noBackendReasons[name] != "" && ing.Canary != nil && ing.Canary.IsInactive(): // Flagger stops its pods between releases
-	case c.noBackendReasons[name] != "" && !c.FromManifests: // in manifests, one mistake should have one finding
+	case c.noBackendReasons[name] != "" && ing.Canary != nil && ing.Canary.IsInactive():
+		// Flagger scales a canary to zero between releases.
+	case c.noBackendReasons[name] != "" && !c.FromManifests: // in manifests, the Service's own finding is enough
 		c.addFinding(model.BackendNotReady, Broken, "Ingress", ing.Name, field+".name",
 			fmt.Sprintf("its backend is Service %s, and %s", name, c.noBackendReasons[name]))
 	case ing.Served:
-		c.checkBackendPolicies(model.ObjectRef{Kind: "Ingress", ObjectName: ing.Name}, field+".name", name,
-			route.BackendPort(c.Snapshot, ing, b), true)
+		ref := model.ObjectRef{Kind: "Ingress", ObjectName: ing.Name}
+		port := route.BackendPort(c.Snapshot, ing, b)
+		const managed = true
+		c.checkBackendPolicies(ref, field+".name", name, port, managed)
+
 		main := c.mainIngress(ing, b)
 		if _, likely := c.Ingresses().IsNginxCompatible(main); likely && !main.Passthrough && len(main.Findings) == 0 {
-			c.checkBackendProtocol(model.ObjectRef{Kind: "Ingress", ObjectName: ing.Name}, field+".port",
-				c.Ingresses().BackendHop(main, main.Policy().Upstream), c.Snapshot.Service(name),
-				route.BackendPort(c.Snapshot, ing, b))
+			hop := c.Ingresses().BackendHop(main, main.Policy().Upstream)
+			c.checkBackendProtocol(ref, field+".port", hop, c.Snapshot.Service(name), port)
 		}
 	}
 }
 
-// addIngressNotes lists the parts of an Ingress that have no effect.
+// addIngressNotes adds a note for each part of an Ingress that has no effect.
 func (c ingressCheck) addIngressNotes(i *model.Ingress, findings model.Findings) {
 	for _, f := range findings {
 		if f.Cause.Kind == model.KindAnnotation {
-			continue // see checker.reportAnnotationErrors
+			continue // see reportAnnotationErrors
 		}
 
 		include := !c.APIOnly // another controller may support what minato does not
 		switch f.Code {
 		case model.BackendMissing, model.BackendPortMissing, model.BackendInvalid, model.CertificateMissing:
-			include = false // they are no mere notes
-		case model.PathTaken: // in another cluster, one table stands for the controllers of all classes
+			include = false // already reported as findings
+		case model.PathTaken: // with third-party controllers, all classes share our table, but only one class can conflict
 			older := c.Snapshot.Ingress(f.Cause.ObjectName)
 			include = include || (older != nil && older.Class == i.Class)
-		case model.SettingIgnored: // ingress-nginx too lets the main Ingress decide for a canary
+		case model.SettingIgnored: // in ingress-nginx too, the main Ingress overrides a canary's settings
 			include = include || (i.Canary != nil && f.Cause.Kind == "Ingress")
 		case model.CanaryUnused, model.ValueInvalid:
 			include = true

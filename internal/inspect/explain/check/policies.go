@@ -12,14 +12,15 @@ import (
 	"minato/internal/model"
 )
 
-// reportPolicyOutage adds a finding about NetworkPolicies, unless o is zero. Only `minato up` is known to enforce them.
+// reportPolicyOutage adds a finding for an outage caused by NetworkPolicies, unless o is zero. The finding is Broken
+// only with `minato up`, because other clusters may not enforce policies.
 func (c *checker) reportPolicyOutage(object model.ObjectRef, field string, o policy.Outage) {
 	if o.Code == "" {
 		return
 	}
 
-	if other, ok := c.policies.FindUnevaluatedPolicy(object.Namespace); ok &&
-		o.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
+	other, hasUnevaluated := c.policies.FindUnevaluatedPolicy(object.Namespace)
+	if hasUnevaluated && o.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
 		c.addUnchecked(fmt.Sprintf("%s: %s: %s may allow it", object, o.Text, other))
 		return
 	}
@@ -28,27 +29,34 @@ func (c *checker) reportPolicyOutage(object model.ObjectRef, field string, o pol
 		o.Text += " (in a cluster that enforces NetworkPolicies; this one does not)"
 	}
 
-	c.addFinding(o.Code, severityOf(o.Certain && c.PoliciesEnforced && c.PolicyEngine != nil),
-		object.Kind, object.ObjectName, field, o.Text,
-		o.Fix).Cause = cmp.Or(o.Cause, object)
+	certain := o.Certain && c.PoliciesEnforced && c.PolicyEngine != nil
+	entry := c.addFinding(o.Code, severityOf(certain), object.Kind, object.ObjectName, field, o.Text, o.Fix)
+	entry.Cause = cmp.Or(o.Cause, object)
 }
 
-// checkPortPolicies reports a port of a Service that NetworkPolicies close to the clients that it is meant for.
+// checkPortPolicies reports a Service port that NetworkPolicies block for its intended clients.
 func (c *checker) checkPortPolicies(s *model.Service, index int) {
 	if c.policies == nil {
 		return
 	}
+
 	p := c.policies.ServicePort(s, s.Ports[index])
-	c.reportPolicyOutage(model.ObjectRef{Kind: "Service", ObjectName: s.Name}, fmt.Sprintf("spec.ports[%d]", index),
-		cmp.Or(p.DeniesAPIServer(), p.DeniesAll(), p.DeniesExternalClients(false), p.DeniesExistingPods()))
+	outage := cmp.Or(p.DeniesAPIServer(), p.DeniesAll(), p.DeniesExternalClients(false), p.DeniesExistingPods())
+	c.reportPolicyOutage(model.ObjectRef{Kind: "Service", ObjectName: s.Name},
+		fmt.Sprintf("spec.ports[%d]", index), outage)
 }
 
-// checkBackendPolicies reports a backend that NetworkPolicies close to an Ingress or a route. own says that minato serves it.
-func (c *checker) checkBackendPolicies(object model.ObjectRef, field string, name model.ServiceName, port *model.Port, managed bool) {
+// checkBackendPolicies reports a backend of an Ingress or a route that NetworkPolicies block. managed says whether
+// minato serves that object.
+func (c *checker) checkBackendPolicies(
+	object model.ObjectRef, field string, name model.ServiceName, port *model.Port, managed bool,
+) {
 	if c.policies == nil || port == nil || (c.PolicyEngine != nil && !managed) {
 		return
 	}
-	switch p := c.policies.ServicePort(c.Snapshot.Service(name), *port); {
+
+	p := c.policies.ServicePort(c.Snapshot.Service(name), *port)
+	switch {
 	case managed && (object.Kind == model.KindTCPRoute || object.Kind == model.KindUDPRoute):
 		c.reportPolicyOutage(object, field, p.DeniesExternalClients(true))
 	case c.PoliciesEnforced:
@@ -58,12 +66,14 @@ func (c *checker) checkBackendPolicies(object model.ObjectRef, field string, nam
 
 // mayHaveProxy reports whether the controller of an Ingress or a route may run in a namespace.
 func (c *checker) mayHaveProxy(object model.ObjectRef, namespace string) bool {
-	if r, ok := c.Snapshot.GatewayAPI.Routes.Get(object); ok && slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool {
+	mayRunThere := func(p model.RouteParent) bool {
 		g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
 		return g == nil || (p.Gateway.Namespace == namespace && !c.Gateways().IsManaged(g))
-	}) {
+	}
+	if r, ok := c.Snapshot.GatewayAPI.Routes.Get(object); ok && slices.ContainsFunc(r.Parents, mayRunThere) {
 		return true
 	}
+
 	if _, known := c.hasProxyByNamespace[namespace]; !known {
 		traefik := func(p model.Pod) bool { return strings.Contains(p.Name, "traefik") || p.Matches(facts.TraefikSelector) }
 		c.hasProxyByNamespace[namespace] = slices.ContainsFunc(c.Pods.PodsInNamespace(namespace), traefik) ||
@@ -73,7 +83,7 @@ func (c *checker) mayHaveProxy(object model.ObjectRef, namespace string) bool {
 	return c.hasProxyByNamespace[namespace]
 }
 
-// checkNetworkPolicies checks the policies of a namespace; "" stands for all.
+// checkNetworkPolicies checks the NetworkPolicies in a namespace, or in all namespaces if it is "".
 func (c *checker) checkNetworkPolicies(namespace string) {
 	namespaces := []string{namespace}
 	if namespace == "" && c.VisibleNamespaces != nil {

@@ -10,7 +10,7 @@ import (
 	"minato/internal/model"
 )
 
-// Severity says how sure a Finding is.
+// Severity says how serious and how certain an Entry is.
 type Severity string
 
 // The severities, the worst first.
@@ -18,7 +18,7 @@ const (
 	Invalid  Severity = "error"    // a manifest cannot be applied
 	Broken   Severity = "broken"   // connections fail
 	Doubtful Severity = "doubtful" // it looks like a mistake, but may work
-	Note     Severity = "note"     // a part of an object has no effect; it leaves the exit code alone
+	Note     Severity = "note"     // a part of an object has no effect; does not affect the exit code
 )
 
 func severityOf(certain bool) Severity {
@@ -28,7 +28,7 @@ func severityOf(certain bool) Severity {
 	return Doubtful
 }
 
-// Entry is one thing that is wrong with a Service, an Ingress, or an object of the Gateway API.
+// Entry is one finding about a Service, an Ingress, or a Gateway API object.
 type Entry struct {
 	Severity  Severity   `json:"severity"`
 	Code      model.Code `json:"code"`
@@ -37,37 +37,38 @@ type Entry struct {
 	Name      string     `json:"name"`
 	Field     string     `json:"field,omitempty"`    // such as spec.ports[1].targetPort
 	Position  string     `json:"position,omitempty"` // FILE:LINE, for manifests
-	File      string     `json:"file,omitempty"`     // of Position, with slashes; empty for stdin
+	File      string     `json:"file,omitempty"`     // the file of Position, with forward slashes; empty for stdin
 	Line      int        `json:"line,omitempty"`
-	Roots     []string   `json:"roots,omitempty"` // the kustomizations, or the roots of Flux or Argo CD, that have it
-	// Setting is the variable, the file or the command that has an address. Only the findings about calls have one.
+	Roots     []string   `json:"roots,omitempty"` // the kustomizations, or Flux or Argo CD roots, that include it
+	// Setting is the environment variable, file or command that contains the address. It is set only for findings about
+	// calls.
 	Setting string   `json:"setting,omitempty"`
 	Reason  string   `json:"reason"`
 	Advice  []string `json:"advice,omitempty"`
 
-	Cause model.ObjectRef `json:"-"` // such as the missing Service; may be zero
-	Call  *Call           `json:"-"` // that has the Setting
+	Cause model.ObjectRef `json:"-"` // the object at fault, such as a missing Service; may be zero
+	Call  *Call           `json:"-"` // the call that Setting configures
 }
 
 // Call is an address that a workload is configured to call, with the verdict for a connection to it.
 type Call struct {
-	Kind      string          `json:"kind"` // of the workload
+	Kind      string          `json:"kind"` // the workload's kind
 	Namespace string          `json:"namespace"`
 	Name      string          `json:"name"`
 	To        string          `json:"to"` // the scheme, the host and the port, as far as they are known
 	Setting   string          `json:"setting"`
-	ConfigMap string          `json:"configMap,omitempty"` // that has the setting
+	ConfigMap string          `json:"configMap,omitempty"` // the ConfigMap that holds the setting
 	Position  string          `json:"position,omitempty"`
 	Service   string          `json:"service,omitempty"` // as "namespace/name"
 	Verdict   explain.Verdict `json:"verdict"`
 	Certain   bool            `json:"certain"`
 	Code      model.Code      `json:"code,omitempty"`
-	Cause     string          `json:"cause,omitempty"` // of the failure, or else the doubt
+	Cause     string          `json:"cause,omitempty"` // why the call fails, or may fail
 
-	Pod        model.ObjectName `json:"-"` // that stands for the workload
+	Pod        model.ObjectName `json:"-"` // a representative pod of the workload
 	SettingRef facts.Setting    `json:"-"`
-	Address    string           `json:"-"` // To, as explain.Query has it
-	Port       uint16           `json:"-"` // of To; 0 if it is not known
+	Address    string           `json:"-"` // To, in the form that explain.Query expects
+	Port       uint16           `json:"-"` // the port of To; 0 if unknown
 }
 
 // Workload returns the object that makes the call.
@@ -82,11 +83,11 @@ func (f Entry) Object() model.ObjectRef {
 
 func (f Entry) String() string {
 	object := strings.TrimSpace(f.Kind + " " + strings.TrimPrefix(f.Namespace+"/"+f.Name, "/"))
-	return strings.Join(slices.DeleteFunc([]string{f.Position, object, f.Reason}, func(s string) bool { return s == "" }),
-		": ")
+	parts := slices.DeleteFunc([]string{f.Position, object, f.Reason}, func(s string) bool { return s == "" })
+	return strings.Join(parts, ": ")
 }
 
-// Report is the answer of `minato explain --all`.
+// Report is the result of `minato explain --all`.
 type Report struct {
 	Namespace  string   `json:"namespace,omitempty"` // empty: all were checked
 	Services   int      `json:"services"`            // how many were checked
@@ -97,18 +98,18 @@ type Report struct {
 	Notes      []Entry  `json:"notes,omitempty"`
 	NotChecked []string `json:"notChecked,omitempty"`
 	Errors     []string `json:"errors,omitempty"`  // about objects that could not be read
-	Invalid    []Entry  `json:"invalid,omitempty"` // those of the Errors that are about manifests
+	Invalid    []Entry  `json:"invalid,omitempty"` // the Errors that concern manifests, as findings
 
 	Calls []*Call `json:"calls,omitempty"`
 
-	Ignored          []Entry  `json:"ignored,omitempty"` // they leave the exit code alone
+	Ignored          []Entry  `json:"ignored,omitempty"` // these do not affect the exit code
 	UnusedExceptions []string `json:"unusedIgnores,omitempty"`
 
-	// The rest is only for manifests.
+	// The remaining fields are set only for manifests.
 	Roots []string `json:"roots,omitempty"`
-	// how many objects depend on something that is not in the files
+	// PartlyChecked counts the objects that depend on something missing from the files.
 	PartlyChecked int `json:"checkedInPart,omitempty"`
-	// how many charts, remote bases and other sources were left out
+	// NotRendered counts the charts, remote bases and other sources that were skipped.
 	NotRendered int `json:"notRendered,omitempty"`
 }
 
@@ -127,58 +128,68 @@ func (r Report) AllErrors() []Entry {
 	return entries
 }
 
-// Merge adds the report of a root, whose name may be empty. The same finding at the same line of another root only
-// gets this root too.
+// Merge adds the report of another root, whose name may be empty. A finding that an earlier root already has at the
+// same position is not repeated; root is added to its Roots instead.
 func (r *Report) Merge(other Report, root string) {
 	var roots []string
 	if root != "" {
 		roots = []string{root}
 	}
 
-	merge := func(all *[]Entry, more []Entry) {
-		earlier := len(*all)
-		for _, f := range more {
-			i := slices.IndexFunc((*all)[:earlier], func(e Entry) bool {
-				return e.Position == f.Position && e.Code == f.Code && e.Field == f.Field && e.Severity == f.Severity &&
-					(f.Field != "" || e.Reason == f.Reason) && (f.Call == nil || (e.Call != nil && e.Call.To == f.Call.To))
-			})
-			f.Roots = roots
-			if i >= 0 {
-				(*all)[i].Roots = slices.Compact(slices.Concat((*all)[i].Roots, roots))
-			} else {
-				*all = append(*all, f)
-				if all == &r.Invalid {
-					r.Errors = append(r.Errors, f.String())
-				}
-			}
-		}
+	numInvalid := len(r.Invalid)
+	r.Invalid = mergeEntries(r.Invalid, other.Invalid, roots)
+	for _, f := range r.Invalid[numInvalid:] {
+		r.Errors = append(r.Errors, f.String())
 	}
-
-	merge(&r.Invalid, other.Invalid)
-	merge(&r.Findings, other.Findings)
-	merge(&r.Notes, other.Notes)
-	merge(&r.Ignored, other.Ignored)
-	slices.SortStableFunc(r.Findings, func(a, b Entry) int { return cmp.Compare(a.Severity, b.Severity) })
 	r.Errors = append(r.Errors, other.Errors...)
+
+	r.Findings = mergeEntries(r.Findings, other.Findings, roots)
+	r.Notes = mergeEntries(r.Notes, other.Notes, roots)
+	r.Ignored = mergeEntries(r.Ignored, other.Ignored, roots)
+	slices.SortStableFunc(r.Findings, func(a, b Entry) int { return cmp.Compare(a.Severity, b.Severity) })
+
 	listed := map[Call]bool{}
 	for _, c := range r.Calls {
 		listed[*c] = true
 	}
-
 	r.Calls = append(r.Calls, slices.DeleteFunc(other.Calls, func(c *Call) bool { return listed[*c] })...)
-	earlier := len(r.NotChecked)
+
+	numNotChecked := len(r.NotChecked)
 	for _, text := range other.NotChecked {
-		if !slices.Contains(r.NotChecked[:earlier], text) {
+		if !slices.Contains(r.NotChecked[:numNotChecked], text) {
 			r.NotChecked = append(r.NotChecked, text)
 		}
 	}
 
-	r.Services = r.Services + other.Services
-	r.Ingresses = r.Ingresses + other.Ingresses
-	r.Gateways = r.Gateways + other.Gateways
-	r.Routes = r.Routes + other.Routes
-	r.PartlyChecked = r.PartlyChecked + other.PartlyChecked
-	r.NotRendered = r.NotRendered + other.NotRendered
+	r.Services += other.Services
+	r.Ingresses += other.Ingresses
+	r.Gateways += other.Gateways
+	r.Routes += other.Routes
+	r.PartlyChecked += other.PartlyChecked
+	r.NotRendered += other.NotRendered
+}
+
+// mergeEntries appends the added entries, which come from roots, to entries. If entries already has the same finding,
+// it only extends that finding's Roots.
+func mergeEntries(entries, added []Entry, roots []string) []Entry {
+	numEarlier := len(entries)
+	for _, f := range added {
+		if i := slices.IndexFunc(entries[:numEarlier], f.repeats); i >= 0 {
+			entries[i].Roots = slices.Compact(slices.Concat(entries[i].Roots, roots))
+			continue
+		}
+		f.Roots = roots
+		entries = append(entries, f)
+	}
+	return entries
+}
+
+// repeats reports whether f is the same finding as one from an earlier root.
+func (f Entry) repeats(earlier Entry) bool {
+	samePlace := earlier.Position == f.Position && earlier.Field == f.Field
+	sameKind := earlier.Code == f.Code && earlier.Severity == f.Severity
+	sameCall := f.Call == nil || (earlier.Call != nil && earlier.Call.To == f.Call.To)
+	return samePlace && sameKind && sameCall && (f.Field != "" || earlier.Reason == f.Reason)
 }
 
 // ExitCode returns the exit code of `minato explain --all`. A setting may be unused, so the findings about calls count
@@ -195,16 +206,19 @@ func (r Report) ExitCode(strict bool) int {
 	return 0
 }
 
-// Count returns the number of objects whose worst finding has a severity.
+// Count returns the number of objects whose worst finding has the given severity.
 func (r Report) Count(severity Severity) (n int) {
-	seen := map[[4]string]bool{}
+	type objectKey struct{ kind, namespace, name, root string }
+	seen := map[objectKey]bool{}
 	for _, f := range r.Findings {
-		if key := [4]string{f.Kind, f.Namespace, f.Name, strings.Join(f.Roots[:min(1, len(f.Roots))], "")}; !seen[key] {
-			seen[key] = true
-			if f.Severity == severity {
-				n++
-			}
+		key := objectKey{kind: f.Kind, namespace: f.Namespace, name: f.Name}
+		if len(f.Roots) > 0 {
+			key.root = f.Roots[0]
 		}
+		if !seen[key] && f.Severity == severity {
+			n++
+		}
+		seen[key] = true
 	}
 	return n
 }
@@ -217,6 +231,8 @@ func (r *Report) DropRepeatedCalls() {
 			blocked[f.Cause.Namespace] = true
 		}
 	}
+
 	repeats := func(f Entry) bool { return f.Code == model.PolicyBlocksDNS && f.Call != nil && blocked[f.Namespace] }
-	r.Findings, r.Notes = slices.DeleteFunc(r.Findings, repeats), slices.DeleteFunc(r.Notes, repeats)
+	r.Findings = slices.DeleteFunc(r.Findings, repeats)
+	r.Notes = slices.DeleteFunc(r.Notes, repeats)
 }

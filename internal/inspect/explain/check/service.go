@@ -46,7 +46,10 @@ func (c *serviceCheck) checkService(s *model.Service) {
 		c.addFinding(model.AddressConflict, Broken, "Service", s.Name, "spec.ports", conflict.String())
 	}
 
-	if (c.LocalDNS && s.Name == c.DNSService) || !c.checkHasBackends(s) { // the nodes answer for DNS themselves
+	if c.LocalDNS && s.Name == c.DNSService { // each node answers DNS queries itself
+		return
+	}
+	if !c.checkHasBackends(s) {
 		return
 	}
 
@@ -60,7 +63,8 @@ func (c *serviceCheck) checkService(s *model.Service) {
 	}
 }
 
-// checkExternalName checks only aliases of names in the cluster, so that Run sends no queries.
+// checkExternalName checks an ExternalName Service. It checks only targets inside the cluster, so that Run sends no DNS
+// queries.
 func (c *serviceCheck) checkExternalName(s *model.Service) {
 	target := strings.TrimSuffix(s.ExternalName, ".")
 	labels := strings.Split(strings.TrimSuffix(target, ".svc"), ".")
@@ -77,7 +81,7 @@ func (c *serviceCheck) checkExternalName(s *model.Service) {
 	}
 
 	_, parseErr := netip.ParseAddr(target)
-	// the target may be a Service that is not known here
+	// With manifests or limited permissions, the target may be a Service that we cannot see.
 	if parseErr != nil && (c.FromManifests || c.VisibleNamespaces != nil) {
 		return
 	}
@@ -86,7 +90,7 @@ func (c *serviceCheck) checkExternalName(s *model.Service) {
 	}
 }
 
-// checkHasBackends reports a Service that has no usable endpoint for any port.
+// checkHasBackends reports whether a Service has a usable endpoint for any port, and adds a finding if it has none.
 func (c *serviceCheck) checkHasBackends(s *model.Service) bool {
 	hasEndpoints := false
 	for b := range s.AllBackends() {
@@ -97,8 +101,8 @@ func (c *serviceCheck) checkHasBackends(s *model.Service) bool {
 	}
 
 	if s.Selector == "" && c.FromManifests && len(s.Slices) == 0 { // a controller may write its endpoints
-		c.addFinding(model.NoEndpoints, Doubtful, "Service", s.Name, "spec.selector", "it has no selector, and the files have "+
-			"no endpoints for it",
+		c.addFinding(model.NoEndpoints, Doubtful, "Service", s.Name, "spec.selector",
+			"it has no selector, and the files have no endpoints for it",
 			"add a selector, or an EndpointSlice with the label kubernetes.io/service-name: "+s.Name.Name)
 		return false
 	}
@@ -116,14 +120,18 @@ func (c *serviceCheck) checkHasBackends(s *model.Service) bool {
 
 	c.DiagnoseNoBackends(s, frontend, c.ServiceEndpoints(s, &result), &result)
 	c.noBackendReasons[s.Name] = reason
-	c.addFinding(model.NoEndpoints, Broken, "Service", s.Name, field, reason, append(result.Advice, s.Findings.Texts()...)...)
+	advice := append(result.Advice, s.Findings.Texts()...)
+	c.addFinding(model.NoEndpoints, Broken, "Service", s.Name, field, reason, advice...)
 	return false
 }
 
+// checkPort checks that a Service port has a ready endpoint, and that its pods listen on the target port.
 func (c *serviceCheck) checkPort(s *model.Service, index int) {
-	p, field := s.Ports[index], fmt.Sprintf("spec.ports[%d].targetPort", index)
-	portCheck, findPod, ready := cause.PortCheck{Service: s, Protocol: p.Protocol}, c.PodLookup(s), false
-	added := map[string]bool{} // a pod has a backend for each family
+	p := s.Ports[index]
+	portCheck := cause.PortCheck{Service: s, Protocol: p.Protocol}
+	findPod := c.PodLookup(s)
+	ready := false
+	added := map[string]bool{} // a dual-stack pod has one backend per IP family
 	for b := range s.Backends(p.Name, p.Protocol) {
 		if (!b.Ready && !b.Serving) || b.Addr.Port() == 0 || added[b.Pod] {
 			continue
@@ -136,8 +144,11 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 	}
 
 	name := fmt.Sprintf("port %d/%s", p.Port, p.Protocol)
-	switch _, canReadSockets := c.Nodes.CanReadSockets(); {
-	case s.Headless && (!ready || len(portCheck.SuspectPods) > 0) && canReadSockets: // clients may use other ports than these
+	field := fmt.Sprintf("spec.ports[%d].targetPort", index)
+	_, canReadSockets := c.Nodes.CanReadSockets()
+	switch {
+	// clients may use other ports than these
+	case s.Headless && (!ready || len(portCheck.SuspectPods) > 0) && canReadSockets:
 	case !ready:
 		var r explain.Result
 		f := &model.Frontend{PortName: p.Name, Protocol: p.Protocol}
@@ -158,26 +169,29 @@ func (c *serviceCheck) checkLoadBalancer(s *model.Service) {
 	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
 		why, advice := c.LoadBalancers().DiagnosePending(s)
 		external := slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP })
-		c.addFinding(model.AddressMissing, severityOf(!external), "Service", s.Name, "spec.type", "it has no load balancer "+
-			"address: "+why, advice...)
+		c.addFinding(model.AddressMissing, severityOf(!external), "Service", s.Name, "spec.type",
+			"it has no load balancer address: "+why, advice...)
 	}
 
-	for _, a := range s.LoadBalancerAddrs {
-		of := c.AnnouncePlan().Lookup(a)
-		if of != nil {
-			c.checkSharedAddress(s, of)
+	for _, addr := range s.LoadBalancerAddrs {
+		announcement := c.AnnouncePlan().Lookup(addr)
+		if announcement == nil {
+			continue
 		}
-		if of != nil && of.UsesBGP() {
-			c.checkBGPAddress(s, of)
-		} else if of != nil && !cause.IsAnnouncedExternally(of) && of.Reason != announce.NoFrontend {
-			if why, advice, certain := c.LoadBalancers().DiagnoseUnreachable(s, of); why != "" {
-				c.addFinding(model.AddressUnreachable, severityOf(certain), "Service", s.Name, "spec.type", why, advice...)
+
+		c.checkSharedAddress(s, announcement)
+		switch {
+		case announcement.UsesBGP():
+			c.checkBGPAddress(s, announcement)
+		case !cause.IsAnnouncedExternally(announcement) && announcement.Reason != announce.NoFrontend:
+			if reason, advice, certain := c.LoadBalancers().DiagnoseUnreachable(s, announcement); reason != "" {
+				c.addFinding(model.AddressUnreachable, severityOf(certain), "Service", s.Name, "spec.type", reason, advice...)
 			}
 		}
 	}
 }
 
-// checkSharedAddress checks that the nodes at which an address is announced lead to the pods of a Service.
+// checkSharedAddress checks that the nodes that announce an address can reach the pods of Service s.
 func (c *serviceCheck) checkSharedAddress(s *model.Service, a *announce.Announcement) {
 	f := a.UnreachableFinding(s)
 	if f.Text == "" {
@@ -187,14 +201,15 @@ func (c *serviceCheck) checkSharedAddress(s *model.Service, a *announce.Announce
 	c.addFinding(f.Code, severityOf(certain), "Service", s.Name, "spec.externalTrafficPolicy", f.Text, f.Fix)
 }
 
-// checkBGPAddress checks an address with routes. It is broken only if neither BGP nor the LAN leads to it.
+// checkBGPAddress checks an address that is advertised by BGP. It counts as broken only if it is reachable neither
+// through BGP nor on the LAN.
 func (c *serviceCheck) checkBGPAddress(s *model.Service, a *announce.Announcement) {
 	why, advice := c.LoadBalancers().DiagnoseUnadvertised(s, a.Addr, c.LoadBalancers().BGPRouting(a))
 	if why != "" {
-		c.addFinding(model.AddressUnreachable, severityOf(!c.LoadBalancers().ReachesLAN(s, a)),
-			"Service", s.Name, "spec.type", why,
-			advice...)
+		certain := !c.LoadBalancers().ReachesLAN(s, a)
+		c.addFinding(model.AddressUnreachable, severityOf(certain), "Service", s.Name, "spec.type", why, advice...)
 	}
+
 	if !a.UsesLayer2() {
 		return
 	}

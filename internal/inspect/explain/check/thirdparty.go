@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 )
 
-// checkTraefikRoutes checks those of a namespace; "" stands for all.
+// checkTraefikRoutes checks Traefik's routes in a namespace, or in all namespaces if it is "".
 func (c *checker) checkTraefikRoutes(namespace string) {
 	if kinds := c.ThirdParty.UnreadRoutes; len(kinds) > 0 {
 		c.addUnchecked("Traefik's routes, because this account may not list " + explain.JoinFirst(kinds, ", "))
@@ -40,27 +40,27 @@ func (c *checker) checkTraefikRoute(r *facts.TraefikRoute) {
 	}
 
 	for _, b := range r.Backends {
-		switch port, _ := c.Traefik().BackendPort(r, b); {
+		port, _ := c.Traefik().BackendPort(r, b)
+		switch {
 		case port == nil || b.Share == 0:
-		case c.noBackendReasons[b.Service] != "" && !c.FromManifests: // in manifests, one mistake should have one finding
-			c.addProblemOnce(facts.ThirdPartyProblem{
-				Object: b.Object,
-				Field:  b.Field + ".name",
-				Finding: model.BackendNotReady.Findingf(
-					"its backend is Service %s, and %s", b.Service, c.noBackendReasons[b.Service]),
-			}, Broken)
+		case c.noBackendReasons[b.Service] != "" && !c.FromManifests: // in manifests, the Service's own finding is enough
+			finding := model.BackendNotReady.Findingf("its backend is Service %s, and %s", b.Service,
+				c.noBackendReasons[b.Service])
+			c.addProblemOnce(facts.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name", Finding: finding}, Broken)
 		default:
-			c.checkBackendPolicies(b.Object, b.Field+".name", b.Service, port, false)
+			const managed = false // Traefik serves the route
+			c.checkBackendPolicies(b.Object, b.Field+".name", b.Service, port, managed)
 		}
 	}
 }
 
-// addProblemOnce adds a finding once, although several routes may use the object that has it.
+// addProblemOnce adds a finding for p unless it was already reported. Several routes may share the faulty object.
 func (c *checker) addProblemOnce(p facts.ThirdPartyProblem, s Severity) {
 	if c.reported[p] {
 		return
 	}
 	c.reported[p] = true
+
 	f := c.addFinding(p.Code, s, p.Object.Kind, p.Object.ObjectName, p.Field, p.Text)
 	f.Cause = p.Cause
 	if p.Fix != "" {
@@ -68,7 +68,8 @@ func (c *checker) addProblemOnce(p facts.ThirdPartyProblem, s Severity) {
 	}
 }
 
-// checkThirdPartyPolicies reports the policies of other APIs that have no effect, or whose effect is not known.
+// checkThirdPartyPolicies reports policies of other APIs than NetworkPolicy that have no effect, or whose effect is not
+// known.
 func (c *checker) checkThirdPartyPolicies(namespace string) {
 	inScope := func(o model.ObjectRef) bool { return namespace == "" || o.Namespace == "" || o.Namespace == namespace }
 	if kinds := c.ThirdParty.UnreadPolicies; len(kinds) > 0 && !c.IsInstance {

@@ -10,7 +10,7 @@ import (
 	"minato/internal/model"
 )
 
-// failIfDNSDown ends the explanation if the cluster's DNS cannot answer. It returns false if it can.
+// failIfDNSDown fails the lookup if the cluster's DNS Service has no ready backend, and reports whether it did.
 func (l *lookup) failIfDNSDown() bool {
 	if l.LocalDNS || l.FromManifests || l.DNSService.Name == "" {
 		return false
@@ -37,7 +37,7 @@ func (l *lookup) failIfDNSDown() bool {
 	return true
 }
 
-// queryClusterDNS answers as the cluster's DNS does, with all of its Corefile.
+// queryClusterDNS resolves a name as the cluster's DNS would, including the directives of its Corefile.
 func (l *lookup) queryClusterDNS(name string) dns.Resolution {
 	for _, text := range l.Corefile.Unsupported[:min(len(l.Corefile.Unsupported), explain.MaxAdvice)] {
 		l.result.Uncheckedf("a part of the Corefile that minato does not evaluate: %s", text)
@@ -48,7 +48,7 @@ func (l *lookup) queryClusterDNS(name string) dns.Resolution {
 	return l.Corefile.Resolve(l.Names.Resolve, name, l.from.Addr)
 }
 
-// describeDirective names the directive that has made an answer; empty for the usual ones.
+// describeDirective names the Corefile directive that produced an answer. It returns "" for ordinary answers.
 func describeDirective(a dns.Resolution) string {
 	switch {
 	case a.RewrittenName != "":
@@ -59,8 +59,8 @@ func describeDirective(a dns.Resolution) string {
 	return ""
 }
 
-// failIfCorefileOverrides ends at a name without an address if a directive is the reason. It returns false if the search
-// goes on.
+// failIfCorefileOverrides fails the lookup if a Corefile directive is the reason why name has no address. It returns
+// false if the search should continue.
 func (l *lookup) failIfCorefileOverrides(name string, answer dns.Resolution) bool {
 	record := l.result.Lookup
 	switch {
@@ -84,39 +84,47 @@ func (l *lookup) failIfCorefileOverrides(name string, answer dns.Resolution) boo
 	return true
 }
 
-// stopIfUpstreamUnavailable ends at a name whose answer is known only to servers that explain cannot ask. It returns false otherwise.
+// stopIfUpstreamUnavailable finishes the lookup if only upstream servers that explain cannot query know the answer for
+// name. It reports whether it did.
 func (l *lookup) stopIfUpstreamUnavailable(name string, answer dns.Resolution) bool {
-	meant := (answer.CNAME != "" && strings.Contains(name, ".")) || (l.isExternalName(l.result.Lookup.Name) && answer.CNAME == "")
-	// a stub domain
-	private := l.APIOnly && len(answer.Upstreams) > 0 && !slices.Equal(answer.Upstreams, l.queryClusterDNS("invalid").Upstreams)
-
-	// Upstream servers hardly know a name that the search path has made, unless they are those of its stub domain.
-	made := answer.CNAME == "" && answer.RewrittenName == "" && name != l.result.Lookup.Name
-	if !meant || (!l.skipsUpstream() && !private) || (made && (!private || strings.HasSuffix(name, "."+l.Zone.Domain))) {
+	isIntended := (answer.CNAME != "" && strings.Contains(name, ".")) ||
+		(l.isExternalName(l.result.Lookup.Name) && answer.CNAME == "")
+	inStubDomain := l.APIOnly && len(answer.Upstreams) > 0 &&
+		!slices.Equal(answer.Upstreams, l.queryClusterDNS("invalid").Upstreams)
+	if !isIntended || (!l.skipsUpstream() && !inStubDomain) {
 		return false
 	}
 
-	own := "." + l.from.Namespace + ".svc." + l.domain
-	if _, service, _ := strings.Cut(name, "."); answer.CNAME == "" && l.ServiceByFQDN(service+own) != nil &&
-		(suggester{l}).explainPodName(name+own) {
-		return true // POD.SERVICE only looks like a name outside
+	// Upstream servers rarely know a name built from the search path, unless they serve its stub domain.
+	fromSearchPath := answer.CNAME == "" && answer.RewrittenName == "" && name != l.result.Lookup.Name
+	if fromSearchPath && (!inStubDomain || strings.HasSuffix(name, "."+l.Zone.Domain)) {
+		return false
+	}
+
+	// POD.SERVICE only looks like an external name.
+	localSuffix := "." + l.from.Namespace + ".svc." + l.domain
+	_, service, _ := strings.Cut(name, ".")
+	isBelowService := answer.CNAME == "" && l.ServiceByFQDN(service+localSuffix) != nil
+	if isBelowService && (suggester{l}).explainPodName(name+localSuffix) {
+		return true
 	}
 
 	l.deliverToExternalName(name, cmp.Or(explain.Join(answer.Upstreams), "the upstream servers"))
 	return true
 }
 
-// skipsUpstream reports whether the names outside the cluster stay unresolved.
+// skipsUpstream reports whether names outside the cluster are left unresolved.
 func (l *lookup) skipsUpstream() bool { return l.FromManifests || l.Brief }
 
-// deliverToExternalName ends at a name outside the cluster that only some servers know.
+// deliverToExternalName finishes the lookup at an external name that only the given servers can resolve.
 func (l *lookup) deliverToExternalName(name, servers string) {
 	l.result.Lookup.ExternalName = name
 	l.result.Deliver("%s is outside the cluster, and is left to %s", name, servers)
 	l.result.Uncheckedf("whether %s has an address, and whether that machine answers", name)
 }
 
-// noteLocalResolverUsed records that the answer for a name outside the cluster is that of another resolver than the pods have.
+// noteLocalResolverUsed records that an external name was resolved by this machine's resolver, whose answer may differ
+// from the one that pods get.
 func (l *lookup) noteLocalResolverUsed(name string) {
 	if l.APIOnly && l.from.Kind != explain.FromLAN {
 		l.result.Uncheckedf("whether the cluster's upstream servers answer for %s as the resolver of this machine does", name)

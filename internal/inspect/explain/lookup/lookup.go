@@ -1,5 +1,5 @@
-// Package lookup resolves a name as a client does: by its hosts file, its search path and the Corefile. For a name
-// without an address, it says what was probably meant.
+// Package lookup resolves a name the way a client would: through its hosts file, its search path and the Corefile. If
+// the name has no address, it suggests what was probably meant.
 package lookup
 
 import (
@@ -22,13 +22,13 @@ type lookup struct {
 	to     explain.Destination
 	result *explain.Result
 
-	domain             string // the cluster domain, or the further one in which the cluster answers for the name
-	upstreamErr        error  // why the upstream servers do not answer
-	hiddenNamespaceErr error  // the name may lead to a namespace whose Services are not known
+	domain             string // the cluster domain, or an additional domain of the cluster that the name is in
+	upstreamErr        error  // the first failure of the upstream servers
+	hiddenNamespaceErr error  // set if the name may be in a namespace whose Services cannot be listed
 }
 
-// Resolve returns the address to which the name of a destination leads, or the headless Service that has the name. If
-// it returns neither, it has ended the explanation.
+// Resolve returns the address that the destination's name resolves to, or the headless Service with that name. If it
+// returns neither, it has already set the verdict in r, or it returns an error.
 func Resolve(c *cause.Cluster, to explain.Destination, r *explain.Result) (addr netip.Addr, headless *model.Service,
 	err error) {
 	l := lookup{Cluster: c, from: r.From, to: to, result: r, domain: c.Zone.Domain}
@@ -42,21 +42,24 @@ func ResolvesInCluster(c *cause.Cluster, from explain.Origin, name string) bool 
 	l := lookup{Cluster: c, from: from, result: new(explain.Result)}
 	res := resolverForOrigin(c.World, from)
 	addrs, _ := lookupHostsFile(c.World, from, name)
-	return len(addrs) > 0 || (res.usesClusterDNS && slices.ContainsFunc(res.candidateNames(name), func(full string) bool {
+	if len(addrs) > 0 {
+		return true
+	}
+
+	return res.usesClusterDNS && slices.ContainsFunc(res.candidateNames(name), func(full string) bool {
 		a := l.queryClusterDNS(full)
 		return !a.NeedsUpstream && len(a.Addrs) > 0
-	}))
+	})
 }
 
+// run tries the hosts file, and then each name of the search path until one has an address.
 func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	record := &explain.Lookup{Name: strings.TrimSuffix(l.to.Name, ".")}
 	l.result.Lookup = record
 	if addrs, source := lookupHostsFile(l.World, l.from, l.to.Name); len(addrs) > 0 {
-		record.Steps, record.Addrs, record.Chosen = []explain.LookupStep{{
-			Name:   record.Name,
-			Answer: explain.SummarizeAddrs(addrs),
-		}}, addrs,
-			l.PickAddr(l.from, addrs)
+		record.Steps = []explain.LookupStep{{Name: record.Name, Answer: explain.SummarizeAddrs(addrs)}}
+		record.Addrs = addrs
+		record.Chosen = l.PickAddr(l.from, addrs)
 		record.AnsweredBy = "the hosts file (" + source + ")"
 		return record.Chosen, nil
 	}
@@ -72,8 +75,9 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	}
 
 	if domain := l.Zone.MatchDomain(record.Name); domain != l.domain {
-		if answer := l.queryClusterDNS(record.Name); l.NamespaceFromFQDN(record.Name) != "" ||
-			(!answer.NeedsUpstream && answer.AnsweredBy == "" && answer.RewrittenName == "") {
+		answer := l.queryClusterDNS(record.Name)
+		answeredByCluster := !answer.NeedsUpstream && answer.AnsweredBy == "" && answer.RewrittenName == ""
+		if l.NamespaceFromFQDN(record.Name) != "" || answeredByCluster {
 			l.domain = domain
 		}
 	}
@@ -81,14 +85,17 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	for _, name := range res.candidateNames(l.to.Name) {
 		answer := l.queryClusterDNS(name)
 		var err error
-		if answer.NeedsUpstream && l.stopIfUpstreamUnavailable(cmp.Or(answer.CNAME, answer.RewrittenName, name), answer) {
-			return addr, nil
-		} else if answer.NeedsUpstream {
-			answer.Addrs, err = l.queryUpstream(cmp.Or(answer.CNAME, answer.RewrittenName, name))
+		if answer.NeedsUpstream {
+			upstreamName := cmp.Or(answer.CNAME, answer.RewrittenName, name)
+			if l.stopIfUpstreamUnavailable(upstreamName, answer) {
+				return addr, nil
+			}
+			answer.Addrs, err = l.queryUpstream(upstreamName)
 		}
 
 		record.Steps = append(record.Steps, explain.LookupStep{Name: name, Answer: l.describeAnswer(name, answer, err)})
-		record.CNAME, record.AnsweredBy = answer.CNAME, describeDirective(answer)
+		record.CNAME = answer.CNAME
+		record.AnsweredBy = describeDirective(answer)
 		s := l.ServiceByFQDN(cmp.Or(answer.RewrittenName, name))
 		if len(answer.Addrs) == 0 && l.failIfCorefileOverrides(name, answer) {
 			return addr, nil
@@ -123,22 +130,28 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	return addr, suggester{l}.explainFailure(record.Steps)
 }
 
-// warnIfSearchPathShadows says so if a domain of the search path has answered for a name that exists by itself.
+// warnIfSearchPathShadows adds a doubt if a search domain answered for a name that also resolves by itself, to a
+// different address.
 func (l *lookup) warnIfSearchPathShadows(answered string) {
 	record := l.result.Lookup
 	if !strings.Contains(record.Name, ".") { // such names are what the search path is for
 		return
 	}
-	if own, _ := l.queryUpstream(record.Name); len(own) > 0 && !slices.Contains(own, record.Chosen) {
-		l.result.AddDoubt(model.NameOutside.Findingf("the search path turns %s into %s, which has the address %s in place of %s",
-			record.Name,
-			answered, record.Chosen, explain.SummarizeAddrs(own)).Fixf("remove %s from the search path of the pod or its node, "+
-			"set ndots to 1, or end the name with a dot", strings.TrimPrefix(answered, record.Name+".")))
+
+	addrs, _ := l.queryUpstream(record.Name)
+	if len(addrs) == 0 || slices.Contains(addrs, record.Chosen) {
+		return
 	}
+
+	searchDomain := strings.TrimPrefix(answered, record.Name+".")
+	finding := model.NameOutside.Findingf("the search path turns %s into %s, which has the address %s in place of %s",
+		record.Name, answered, record.Chosen, explain.SummarizeAddrs(addrs))
+	l.result.AddDoubt(finding.Fixf(
+		"remove %s from the search path of the pod or its node, set ndots to 1, or end the name with a dot", searchDomain))
 }
 
-// queryUpstream resolves a name through the upstream servers. After one failure it does not ask again, since each timeout may
-// take seconds.
+// queryUpstream resolves a name through the upstream servers. After one failure it does not ask again, since each
+// timeout may take seconds.
 func (l *lookup) queryUpstream(name string) (addrs []netip.Addr, err error) {
 	if l.ResolveUpstream != nil && l.upstreamErr == nil {
 		addrs, l.upstreamErr = l.ResolveUpstream(name)
@@ -149,7 +162,7 @@ func (l *lookup) queryUpstream(name string) (addrs []netip.Addr, err error) {
 	return addrs, l.upstreamErr
 }
 
-// describeAnswer describes the answer for a name.
+// describeAnswer formats the answer for one name of the search path. err is the error of the upstream servers.
 func (l *lookup) describeAnswer(name string, answer dns.Resolution, err error) string {
 	prefix := ""
 	if answer.RewrittenName != "" {
@@ -191,7 +204,7 @@ func (l *lookup) describeAnswer(name string, answer dns.Resolution, err error) s
 	return code
 }
 
-// failExternalName ends at an ExternalName that points out of the cluster and has no address there.
+// failExternalName fails the lookup at an ExternalName Service whose external target cname has no address.
 func (l *lookup) failExternalName(cname string, err error) {
 	labels := strings.Split(cname, ".")
 	namespace := l.from.Namespace
@@ -213,16 +226,16 @@ func (l *lookup) failExternalName(cname string, err error) {
 		l.result.FailLookup(model.AliasBroken, "it is an alias of %s, and the upstream servers know no such name", cname)
 	}
 
-	if inside := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]}); inside != nil &&
-		len(labels) <= 2 {
+	inside := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]})
+	if inside != nil && len(labels) <= 2 {
 		l.result.Advise("if Service %s is meant, its full name is %s", inside.Name, l.ServiceFQDN(inside.Name))
 		return
 	}
 	l.result.Advise("set externalName to the full name of an existing machine")
 }
 
-// resolveWithoutClusterDNS resolves a name for an origin that does not use the cluster's DNS. Only names outside the cluster and hosts
-// of Ingresses resolve there.
+// resolveWithoutClusterDNS resolves the name for an origin that does not use the cluster's DNS. Only external names and
+// the hosts of Ingresses resolve for it.
 func (l *lookup) resolveWithoutClusterDNS(res resolver) netip.Addr {
 	record := l.result.Lookup
 	for _, name := range res.candidateNames(l.to.Name) {
@@ -258,7 +271,7 @@ func (l *lookup) resolveWithoutClusterDNS(res resolver) netip.Addr {
 	return netip.Addr{}
 }
 
-// failWithoutClusterDNS ends with the explanation that the origin does not use the cluster's DNS.
+// failWithoutClusterDNS fails the lookup because the origin does not use the cluster's DNS.
 func (l *lookup) failWithoutClusterDNS(res resolver) {
 	client := "a node"
 	switch {
@@ -271,8 +284,7 @@ func (l *lookup) failWithoutClusterDNS(res resolver) {
 	s := IntendedService(l.World, l.to)
 	if s == nil {
 		l.result.FailLookup(model.NameOutside,
-			"%s does not ask the cluster's DNS, and no other server knows the names of Services",
-			client)
+			"%s does not ask the cluster's DNS, and no other server knows the names of Services", client)
 	} else {
 		l.result.FailLookup(model.DNSUnused, "the name %s exists only in the cluster, and %s does not ask the cluster's DNS",
 			l.result.Lookup.Name, client)
@@ -281,19 +293,19 @@ func (l *lookup) failWithoutClusterDNS(res resolver) {
 	l.result.Advise("%s", res.advice)
 	switch {
 	case s != nil:
-		l.result.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there", s.Name.Namespace, s.Name.Name,
+		l.result.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there",
+			s.Name.Namespace, s.Name.Name,
 			l.from.FlagValue())
 	case strings.Contains(l.to.Name+".", ".svc."):
 		l.result.Code = model.DNSUnused
 	case l.skipsUpstream():
-		l.result.RecordUnknown(model.Unchecked.Findingf("only the client's own DNS servers know whether %s exists",
-			l.result.Lookup.Name).
-			Fixf("ask the cluster with --context"))
+		finding := model.Unchecked.Findingf("only the client's own DNS servers know whether %s exists", l.result.Lookup.Name)
+		l.result.RecordUnknown(finding.Fixf("ask the cluster with --context"))
 	}
 }
 
-// IntendedService returns the Service that a name stands for in an ordinary pod of the question's namespace, or that it
-// lies below; nil if there is none.
+// IntendedService returns the Service that the destination's name would resolve to from an ordinary pod in the query's
+// namespace. For HOST.SERVICE, it returns the headless Service. It returns nil if there is none.
 func IntendedService(w *explain.World, to explain.Destination) *model.Service {
 	podResolver := resolver{
 		search: []string{to.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
@@ -303,23 +315,28 @@ func IntendedService(w *explain.World, to explain.Destination) *model.Service {
 		_, parent, _ := strings.Cut(name, ".")
 		if s := w.ServiceByFQDN(parent); s != nil && s.Headless {
 			return s
-		} else if s := w.ServiceByFQDN(name); s != nil {
+		}
+		if s := w.ServiceByFQDN(name); s != nil {
 			return s
 		}
 	}
 	return nil
 }
 
-// isExternalName reports whether a name looks like one outside the cluster: its last label names no namespace, and is a
-// top-level domain if there is only one more.
+// isExternalName reports whether a name seems to be outside the cluster. Its last label must not be a namespace, and in
+// a name of two labels it must be a top-level domain.
 func (l *lookup) isExternalName(name string) bool {
 	i := strings.LastIndexByte(name, '.')
-	return i >= 0 && name[i:] != ".svc" && !strings.HasSuffix(name, "."+l.domain) &&
-		!l.Snapshot.HasNamespace(name[i+1:]) && (strings.Count(name, ".") > 1 || explain.IsTopLevelDomain(name[i+1:]))
+	if i < 0 || name[i:] == ".svc" || strings.HasSuffix(name, "."+l.domain) {
+		return false
+	}
+
+	lastLabel := name[i+1:]
+	return !l.Snapshot.HasNamespace(lastLabel) && (strings.Count(name, ".") > 1 || explain.IsTopLevelDomain(lastLabel))
 }
 
-// ingressAddr returns the address of the Ingresses if one of them has a rule for the URL's host, and an invalid address
-// otherwise. In reality, DNS outside the cluster resolves the host; it should point to this address.
+// ingressAddr returns the address at which Ingresses are served if one has a rule for host, and an invalid address
+// otherwise. The real answer comes from external DNS, which should point to this address.
 func (l *lookup) ingressAddr(host string) netip.Addr {
 	if l.to.URL == nil {
 		return netip.Addr{}
@@ -327,7 +344,8 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 
 	to := l.to
 	url := *l.to.URL
-	url.Host, to.URL = host, &url
+	url.Host = host
+	to.URL = &url
 	classes := l.Ingresses().ClassesServingHost(to)
 	if len(classes) == 0 {
 		return netip.Addr{}
@@ -340,19 +358,20 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 	return a
 }
 
-// failUnknownHost ends a request from outside to a URL whose host has no Ingress.
+// failUnknownHost fails a request from outside the cluster to a URL whose host has no Ingress or route, and suggests
+// similar hosts.
 func (l *lookup) failUnknownHost() {
 	plan := l.RoutePlan("")
 	e := plan.Explain(l.to.Name, l.to.URL.EscapedPath(), l.to.UsesTLS())
 	l.result.FailLookup(model.RouteMissing, "DNS outside the cluster answers for %s, and no Ingress has a rule for it",
 		l.to.Name)
 	l.result.Advice = append(l.result.Advice, e.Advice...)
+
 	var hosts []string
 	planHosts := plan.Hosts()
 	for _, class := range plan.DedicatedClasses() {
 		planHosts = append(planHosts, plan.ClassView(class).Hosts()...)
 	}
-
 	for _, h := range planHosts {
 		if typo.IsSimilar(h.Name, l.to.Name) {
 			l.result.Advise("did you mean %s://%s%s?", l.to.URL.Scheme, h.Name, l.to.URL.EscapedPath())
@@ -363,8 +382,7 @@ func (l *lookup) failUnknownHost() {
 	hostnames, hints := l.Gateways().Hostnames(l.to.Name)
 	if l.Snapshot.GatewayAPI.Routes.Len() > 0 {
 		l.result.FailLookup(model.RouteMissing,
-			"DNS outside the cluster answers for %s, and no Ingress or route has a rule for it",
-			l.to.Name)
+			"DNS outside the cluster answers for %s, and no Ingress or route has a rule for it", l.to.Name)
 	}
 
 	l.result.Advice = append(l.result.Advice, hints...)
@@ -379,8 +397,8 @@ func (l *lookup) failUnknownHost() {
 	}
 }
 
-// classAddr returns the address at which the Ingresses of a class are served. The shared one may be that of a
-// node.
+// classAddr returns the address at which the Ingresses of a class are served; "" is the shared address. It falls back
+// to a node's address.
 func (l *lookup) classAddr(class string) netip.Addr {
 	if s := l.Snapshot.Service(model.ClassService(class)); s != nil && class != "" {
 		if all := slices.Concat(s.LoadBalancerAddrs, s.ClusterIPs); len(all) > 0 {
@@ -389,7 +407,7 @@ func (l *lookup) classAddr(class string) netip.Addr {
 	}
 
 	for i := range l.Snapshot.Ingresses() {
-		// it may be outside the cluster
+		// An explicitly published address may be outside the cluster.
 		published := i.TakenOverConfig != nil && len(i.TakenOverConfig.Flags.PublishAddresses) > 0
 		if i.Served && i.DedicatedClass == class && len(i.Addrs) > 0 && !published {
 			return i.Addrs[0]

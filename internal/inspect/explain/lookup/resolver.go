@@ -17,10 +17,10 @@ const defaultNdots = 5
 
 // resolver holds the settings of an origin's resolv.conf.
 type resolver struct {
-	usesClusterDNS bool // it asks the cluster's DNS
+	usesClusterDNS bool
 	search         []string
 	ndots          int
-	reason         string // reason for unusual settings
+	reason         string // why the settings differ from the default
 	advice         string // how to use the cluster's DNS, if it is not used
 }
 
@@ -35,7 +35,8 @@ func (r resolver) String() string {
 	return s
 }
 
-// typicalDNSAddrPattern matches the addresses that installers give to the cluster's DNS. Manifests do not have the real one.
+// typicalDNSAddrPattern matches the addresses that installers usually give to the cluster's DNS Service. Manifests do
+// not contain the real address.
 var typicalDNSAddrPattern = regexp.MustCompile(`^(10|100|172)\.\d+\.0\.(2|3|10)$|^fd.*::(a|10)$`)
 
 // UsesClusterDNS reports whether an origin sends its queries to the cluster's DNS.
@@ -43,8 +44,8 @@ func UsesClusterDNS(w *explain.World, o explain.Origin) bool {
 	return resolverForOrigin(w, o).usesClusterDNS
 }
 
-// resolverForOrigin follows the kubelet's rules for a pod's resolv.conf (pkg/kubelet/network/dns). Nodes and machines outside
-// the cluster do not use the cluster's DNS.
+// resolverForOrigin returns the resolver settings of an origin. For a pod, it follows the kubelet's rules for
+// resolv.conf (pkg/kubelet/network/dns). Nodes and external machines do not use the cluster's DNS.
 func resolverForOrigin(w *explain.World, o explain.Origin) resolver {
 	pod := o.Pod
 	if pod == nil {
@@ -96,6 +97,7 @@ func resolverForOrigin(w *explain.World, o explain.Origin) resolver {
 	return r
 }
 
+// appendSearchDomains returns a copy of domains with the extra ones appended, without trailing dots or duplicates.
 func appendSearchDomains(domains, extra []string) []string {
 	domains = slices.Clone(domains)
 	for _, s := range extra {
@@ -107,11 +109,12 @@ func appendSearchDomains(domains, extra []string) []string {
 	return domains
 }
 
-// candidateNames lists the fully qualified names in the order in which resolvers try them.
+// candidateNames returns the fully qualified names that the resolver tries for name, in order.
 func (r resolver) candidateNames(name string) []string {
 	if absolute, ok := strings.CutSuffix(name, "."); ok {
 		return []string{absolute}
 	}
+
 	var names []string
 	for _, suffix := range r.search {
 		names = append(names, strings.TrimSuffix(name+"."+suffix, "."))
@@ -122,8 +125,8 @@ func (r resolver) candidateNames(name string) []string {
 	return append(names, name)
 }
 
-// lookupHostsFile looks up a name in the hosts file of an origin, which comes before DNS. A pod's file is as the kubelet writes
-// it (pkg/kubelet/kubelet_pods.go). why says where the entry comes from.
+// lookupHostsFile looks up a name in the origin's hosts file, which takes precedence over DNS. For a pod, it models the
+// file that the kubelet writes (pkg/kubelet/kubelet_pods.go). source says where the entry comes from.
 func lookupHostsFile(w *explain.World, o explain.Origin, name string) (addrs []netip.Addr, source string) {
 	switch name {
 	case "localhost":
@@ -137,9 +140,10 @@ func lookupHostsFile(w *explain.World, o explain.Origin, name string) (addrs []n
 		return nil, ""
 	}
 
-	own := cmp.Or(p.Hostname, p.Name)
-	if full := own + "." + w.ServiceFQDN(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain}); !p.HostNetwork &&
-		(name == own || (name == full && p.Subdomain != "")) {
+	hostname := cmp.Or(p.Hostname, p.Name)
+	fqdn := hostname + "." + w.ServiceFQDN(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain})
+	isOwnName := name == hostname || (name == fqdn && p.Subdomain != "")
+	if isOwnName && !p.HostNetwork {
 		return []netip.Addr{p.Addr}, "the pod's own name"
 	}
 	return p.HostAliases[name], "hostAliases of the pod"

@@ -11,11 +11,11 @@ import (
 	"minato/internal/text/typo"
 )
 
-// suggester finds out what a name without an address was meant for.
+// suggester works out what the user probably meant by a name that does not resolve.
 type suggester struct{ *lookup }
 
-// explainFailure says why no step gave an address, for the name that the user most likely meant. It returns the Service of
-// that name if it is headless, because then the reason is in its endpoints.
+// explainFailure explains why no lookup step returned an address, for the name that the user most likely meant. If that
+// name belongs to a headless Service, it returns the Service, because the cause lies in its endpoints.
 func (l suggester) explainFailure(steps []explain.LookupStep) (headless *model.Service) {
 	intended := l.intendedName(steps)
 	defer l.recordMissingService(intended)
@@ -24,7 +24,7 @@ func (l suggester) explainFailure(steps []explain.LookupStep) (headless *model.S
 		return nil
 	}
 
-	// Without the list of namespaces, the end of a name outside the cluster looks like a namespace.
+	// If namespaces cannot be listed, the top-level domain of an external name looks like a hidden namespace.
 	namespace := l.NamespaceFromFQDN(intended)
 	if !l.IsNamespaceVisible(namespace) && !slices.Contains([]string{"com", "org", "net", "io"}, namespace) {
 		l.hiddenNamespaceErr = explain.HiddenNamespaceError(namespace)
@@ -52,11 +52,13 @@ func (l suggester) explainFailure(steps []explain.LookupStep) (headless *model.S
 	if s := l.ServiceByFQDN(intended); s != nil && s.Type == model.TypeExternalName {
 		l.result.Code = model.AliasBroken
 	} else if len(diagnosis.SimilarServices) > 0 && !slices.ContainsFunc(diagnosis.SimilarServices, l.hasRequestedPort) {
-		// as sonarr and radarr, which are unrelated
+		// Similar names without the requested port are probably unrelated, like sonarr and radarr.
 		l.result.Code = model.NameMissing
 	}
 
-	l.result.Object, l.result.Advice = explain.ServiceRef(diagnosis.MissingService), append(l.result.Advice, diagnosis.Advice...)
+	l.result.Object = explain.ServiceRef(diagnosis.MissingService)
+	l.result.Advice = append(l.result.Advice, diagnosis.Advice...)
+
 	host, _, _ := strings.Cut(intended, ".")
 	if len(l.result.Advice) == 0 && l.Pods != nil {
 		if p, ok := l.Pods.Pod(l.to.Namespace, host); ok {
@@ -76,15 +78,16 @@ func (l suggester) explainFailure(steps []explain.LookupStep) (headless *model.S
 	return nil
 }
 
-// hasRequestedPort reports whether the client could use a Service at the port that it asks for.
+// hasRequestedPort reports whether Service s has the port that the client uses. It is also true if the port number is
+// unknown, or if s lists no ports.
 func (l suggester) hasRequestedPort(s *model.Service) bool {
 	port := explain.ParsePort(l.to.Port)
 	return port == 0 || len(s.Ports) == 0 ||
 		slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Port == port })
 }
 
-// recordMissingService names the Service whose absence has made a name fail, so that a caller can look for it among what was
-// not read.
+// recordMissingService records which Service a failed name refers to, so that the caller can look for it in sources
+// that were not read.
 func (l suggester) recordMissingService(fqdn string) {
 	short, ok := strings.CutSuffix(fqdn, ".svc."+l.domain)
 	labels := strings.Split(short, ".")
@@ -93,17 +96,20 @@ func (l suggester) recordMissingService(fqdn string) {
 	}
 }
 
-// reserveSearchBudget counts the objects that the search for a similar name will look at.
+// reserveSearchBudget charges the cost of a search for similar names in a namespace. It returns false if the budget is
+// already exhausted.
 func (l suggester) reserveSearchBudget(namespace string) bool {
 	if l.SearchBudgetExhausted() {
 		return false
 	}
-	l.ChargeSearchBudget(len(slices.Collect(l.Snapshot.ServicesInNamespace(namespace))) +
-		len(slices.Collect(l.Snapshot.Namespaces()))/10)
+
+	services := slices.Collect(l.Snapshot.ServicesInNamespace(namespace))
+	namespaces := slices.Collect(l.Snapshot.Namespaces())
+	l.ChargeSearchBudget(len(services) + len(namespaces)/10)
 	return true
 }
 
-// suggestServices lists the Services that a client may have meant in place of one that does not exist.
+// suggestServices suggests existing Services in a namespace in place of the missing one that the client named.
 func (l suggester) suggestServices(namespace, intended string) {
 	intended, _, _ = strings.Cut(intended, ".")
 	var names, similar []string
@@ -123,24 +129,29 @@ func (l suggester) suggestServices(namespace, intended string) {
 		closest := slices.MinFunc(similar, func(a, b string) int { return len(a) - len(b) })
 		l.result.SetRootCause(model.Finding{Fix: fmt.Sprintf("did you mean Service %s/%s?", namespace, closest)})
 	} else if len(names) > 0 {
-		l.result.SetRootCause(model.Finding{Fix: fmt.Sprintf("create the Service, or use one that namespace %s has: %s", namespace,
-			explain.JoinFirst(names, ", "))})
+		fix := fmt.Sprintf("create the Service, or use one that namespace %s has: %s", namespace,
+			explain.JoinFirst(names, ", "))
+		l.result.SetRootCause(model.Finding{Fix: fix})
 	}
 }
 
-// explainMissingSubdomain explains HOST.SUBDOMAIN for a pod of the client's namespace, if no Service has the name of the
-// subdomain. It returns false for other names.
+// explainMissingSubdomain explains the name HOST.SUBDOMAIN of a pod in the client's namespace, which needs a Service
+// named after the subdomain. It returns false for other names.
 func (l suggester) explainMissingSubdomain() bool {
 	name := l.result.Lookup.Name
 	_, subdomain, _ := strings.Cut(name, ".")
-	return strings.Count(name, ".") == 1 && l.from.Namespace != "" && !l.Snapshot.HasNamespace(subdomain) &&
-		l.Pods != nil &&
-		slices.ContainsFunc(l.Pods.PodsInNamespace(l.from.Namespace), func(p model.Pod) bool {
-			return p.Hostname+"."+p.Subdomain == name
-		}) && l.explainPodName(name+"."+l.from.Namespace+".svc."+l.domain)
+	if strings.Count(name, ".") != 1 || l.from.Namespace == "" || l.Snapshot.HasNamespace(subdomain) || l.Pods == nil {
+		return false
+	}
+
+	hasName := func(p model.Pod) bool { return p.Hostname+"."+p.Subdomain == name }
+	if !slices.ContainsFunc(l.Pods.PodsInNamespace(l.from.Namespace), hasName) {
+		return false
+	}
+	return l.explainPodName(name + "." + l.from.Namespace + ".svc." + l.domain)
 }
 
-// failUnknownExternalName ends at a name outside the cluster that has no address.
+// failUnknownExternalName fails the lookup of an external name that has no address.
 func (l suggester) failUnknownExternalName(name string) {
 	l.noteLocalResolverUsed(name)
 	if l.upstreamErr != nil {
@@ -150,8 +161,9 @@ func (l suggester) failUnknownExternalName(name string) {
 		}
 		return
 	}
+
 	l.result.FailLookup(model.NameOutside, "neither the cluster's DNS nor the upstream servers know %s", name)
-	if l.to.URL != nil { // an Ingress that nobody serves may have the host
+	if l.to.URL != nil { // an Ingress without a controller may have the host
 		l.result.Advice = append(l.result.Advice, l.RoutePlan("").Explain(name, "/", l.to.UsesTLS()).Advice...)
 	}
 	l.result.Advise("check the spelling; names in the cluster are SERVICE.NAMESPACE")
@@ -171,8 +183,8 @@ func (l suggester) intendedName(steps []explain.LookupStep) string {
 	if strings.HasSuffix(requested, ".pod."+l.domain) || strings.HasSuffix(requested, ".svc."+l.domain) {
 		return requested
 	}
-	if len(labels) > 1 &&
-		l.Snapshot.Service(model.ServiceName{Namespace: l.from.Namespace, Name: labels[len(labels)-1]}) != nil {
+	lastLabel := model.ServiceName{Namespace: l.from.Namespace, Name: labels[len(labels)-1]}
+	if len(labels) > 1 && l.Snapshot.Service(lastLabel) != nil {
 		return names[0]
 	}
 
@@ -190,21 +202,25 @@ func (l suggester) isServiceName(name string) bool {
 	return ok && strings.Contains(short, ".")
 }
 
-// explainCommonMistake explains a name that works after a usual correction. It returns false for other names.
+// explainCommonMistake explains a name with a well-known mistake: the name of a container or a node, the wrong cluster
+// domain, .pod instead of .svc, or a missing .svc. It returns false for other names.
 func (l suggester) explainCommonMistake() bool {
 	name := l.result.Lookup.Name
 	svcSuffix := ".svc." + l.domain
-	if p := l.from.Pod; p != nil && slices.Contains(p.Containers, name) &&
-		l.ServiceByFQDN(name+"."+p.Namespace+svcSuffix) == nil {
-		l.result.FailLookup(model.NameMistaken, "%s is a container of the client's own pod, and containers have no names in DNS",
+	p := l.from.Pod
+	isContainer := p != nil && slices.Contains(p.Containers, name)
+	if isContainer && l.ServiceByFQDN(name+"."+p.Namespace+svcSuffix) == nil {
+		l.result.FailLookup(model.NameMistaken,
+			"%s is a container of the client's own pod, and containers have no names in DNS",
 			name)
 		l.result.Advise("connect to localhost: the containers of a pod share its network")
 		return true
 	}
 
-	if n := l.Snapshot.NodeByName(name); n != nil && !l.FromManifests &&
-		l.ServiceByFQDN(name+"."+l.from.Namespace+svcSuffix) == nil {
-		l.result.FailLookup(model.NameMistaken, "%s is the name of a node, and the cluster's DNS does not know the names of nodes",
+	n := l.Snapshot.NodeByName(name)
+	if n != nil && !l.FromManifests && l.ServiceByFQDN(name+"."+l.from.Namespace+svcSuffix) == nil {
+		l.result.FailLookup(model.NameMistaken,
+			"%s is the name of a node, and the cluster's DNS does not know the names of nodes",
 			name)
 		l.result.Advise("connect to the node's address%s; a pod gets that of its own node from the field status.hostIP",
 			model.PrefixIfNotEmpty(" ", explain.SummarizeAddrs(n.Addrs)))
@@ -225,17 +241,18 @@ func (l suggester) explainCommonMistake() bool {
 		return false
 	}
 
-	if l.ServiceByFQDN(short+svcSuffix) == nil && len(l.queryClusterDNS(short+svcSuffix).Addrs) == 0 {
-		return l.IsNamespaceVisible(l.NamespaceFromFQDN(short+svcSuffix)) && l.explainPodName(short+svcSuffix)
+	corrected := short + svcSuffix
+	if l.ServiceByFQDN(corrected) == nil && len(l.queryClusterDNS(corrected).Addrs) == 0 {
+		return l.IsNamespaceVisible(l.NamespaceFromFQDN(corrected)) && l.explainPodName(corrected)
 	}
 
 	l.result.FailLookup(model.NameMistaken, "%s", reason)
-	l.result.Advise("ask for %s", short+svcSuffix)
+	l.result.Advise("ask for %s", corrected)
 	return true
 }
 
-// explainPodName explains a name without an address that was meant for a pod or a workload. It returns false for other names.
-// name is fully qualified, below the domain of Services.
+// explainPodName explains an unresolved name that refers to a pod or a workload instead of a Service. It returns false
+// for other names. name must be fully qualified, below .svc.DOMAIN.
 func (l suggester) explainPodName(name string) bool {
 	short, _ := strings.CutSuffix(name, ".svc."+l.domain)
 	labels := strings.Split(short, ".")
@@ -265,7 +282,9 @@ func (l suggester) explainPodName(name string) bool {
 	return false
 }
 
-// explainPodHostname says which name a pod has, if it is not the one below the Service that was asked for.
+// explainPodHostname explains why pod p has no DNS record under the requested name, and suggests one that works.
+// serviceLabels holds the label between host and the namespace, if there is one. It returns false if it finds no
+// reason.
 func (l suggester) explainPodHostname(p model.Pod, host string, serviceLabels []string) bool {
 	field := "the subdomain of the pod"
 	stateful := strings.HasPrefix(p.Owner, "StatefulSet ")
@@ -277,24 +296,28 @@ func (l suggester) explainPodHostname(p model.Pod, host string, serviceLabels []
 	hasDNSName := s != nil && p.Hostname != "" && s.Selector != "" && p.Matches(s.Selector)
 	switch {
 	case len(serviceLabels) == 0 && host != p.Name:
-		l.result.FailLookup(model.NameMistaken, "%s is the hostname of pod %s, and a pod has a name in DNS only below a Service",
+		l.result.FailLookup(model.NameMistaken,
+			"%s is the hostname of pod %s, and a pod has a name in DNS only below a Service",
 			host, p.Name)
 	case len(serviceLabels) == 0:
 		l.result.FailLookup(model.NameMistaken, "%s is the name of a pod, and a pod has a name in DNS only below a Service",
 			p.Name)
 	case p.Hostname == "" || p.Subdomain == "":
-		l.result.FailLookup(model.NameMistaken, "pod %s has no name below Service %s, because it lacks a hostname or a subdomain",
-			p.Name,
-			serviceLabels[0])
+		l.result.FailLookup(model.NameMistaken,
+			"pod %s has no name below Service %s, because it lacks a hostname or a subdomain",
+			p.Name, serviceLabels[0])
 		if stateful {
 			l.result.Advise("create %s again, with `serviceName: %s`", p.Owner, serviceLabels[0])
 		}
-		l.result.Advise("use a StatefulSet with `serviceName: %s`, or set hostname and `subdomain: %[1]s` in the pod", serviceLabels[0])
+		l.result.Advise("use a StatefulSet with `serviceName: %s`, or set hostname and `subdomain: %[1]s` in the pod",
+			serviceLabels[0])
 	case p.Subdomain != serviceLabels[0]:
-		l.result.FailLookup(model.NameMistaken, "pod %s has no name below Service %s, because %s is %q", p.Name, serviceLabels[0], field,
+		l.result.FailLookup(model.NameMistaken, "pod %s has no name below Service %s, because %s is %q",
+			p.Name, serviceLabels[0], field,
 			p.Subdomain)
 		if !hasDNSName {
-			l.result.Advise("change %s to %q, which needs new pods, or create a headless Service %s for them", field, serviceLabels[0],
+			l.result.Advise("change %s to %q, which needs new pods, or create a headless Service %s for them",
+				field, serviceLabels[0],
 				p.Subdomain)
 		}
 	case s == nil:
@@ -302,11 +325,11 @@ func (l suggester) explainPodHostname(p model.Pod, host string, serviceLabels []
 		l.result.Advise("create it, with `clusterIP: None` and a selector for the pods")
 	case !hasDNSName && s.Selector != "":
 		l.result.FailLookup(model.NameMistaken, "pod %s has no name below Service %s, because selector %s does not match it",
-			p.Name,
-			s.Name, s.Selector)
+			p.Name, s.Name, s.Selector)
 		l.result.Advise("change the selector, or the labels of the pod")
 	case p.NotReadyReason != "" && !s.PublishNotReady:
-		l.result.FailLookup(model.NoEndpoints, "pod %s has no name below Service %s while it is not ready: %s", p.Name, s.Name,
+		l.result.FailLookup(model.NoEndpoints, "pod %s has no name below Service %s while it is not ready: %s",
+			p.Name, s.Name,
 			p.NotReadyReason)
 		l.result.Advise("set publishNotReadyAddresses: true if the name must resolve before the pod is ready")
 		return true
@@ -341,7 +364,7 @@ func (l suggester) adviseServices(p model.Pod) {
 	}
 
 	if len(l.result.Advice) == adviceBefore {
-		object := "pod " + p.Name // kubectl exposes no StatefulSet and no DaemonSet
+		object := "pod " + p.Name // kubectl expose supports neither StatefulSets nor DaemonSets
 		if name, ok := strings.CutPrefix(p.Owner, "Deployment "); ok {
 			object = "deployment " + name
 		}
