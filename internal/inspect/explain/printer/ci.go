@@ -14,8 +14,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// message is the text of a finding for a system that shows its position itself.
-func message(f check.Entry) string {
+// formatCIMessage is the text of a finding for a system that shows its position itself.
+func formatCIMessage(f check.Entry) string {
 	if f.File != "" {
 		f.Position = ""
 	}
@@ -29,42 +29,42 @@ func message(f check.Entry) string {
 	return layout.Escape(strings.Join(lines, "\n"))
 }
 
-// level returns the word of SARIF for a severity.
-func level(s check.Severity) string {
+// sarifLevel returns the word of SARIF for a severity.
+func sarifLevel(s check.Severity) string {
 	return cmp.Or(map[check.Severity]string{check.Doubtful: "warning", check.Note: "note"}[s], "error")
 }
 
 // WriteGitHub prints a report as workflow commands, which WriteGitHub Actions shows at the lines of a pull request.
 // Each one is a single line, so that no text of an object can start another command.
 func WriteGitHub(w io.Writer, r check.Report) error {
-	data := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
-	property := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
+	dataEscaper := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
+	propertyEscaper := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
 	var b strings.Builder
 	for _, f := range slices.Concat(r.AllErrors(), r.Findings, r.Notes) {
-		fmt.Fprintf(&b, "::%s ", strings.Replace(level(f.Severity), "note", "notice", 1))
+		fmt.Fprintf(&b, "::%s ", strings.Replace(sarifLevel(f.Severity), "note", "notice", 1))
 		if f.File != "" {
-			fmt.Fprintf(&b, "file=%s,line=%d,", property.Replace(layout.Escape(f.File)), max(f.Line, 1))
+			fmt.Fprintf(&b, "file=%s,line=%d,", propertyEscaper.Replace(layout.Escape(f.File)), max(f.Line, 1))
 		}
-		fmt.Fprintf(&b, "title=%s::%s\n", strings.TrimSpace("minato "+string(f.Code)), data.Replace(message(f)))
+		fmt.Fprintf(&b, "title=%s::%s\n", strings.TrimSpace("minato "+string(f.Code)), dataEscaper.Replace(formatCIMessage(f)))
 	}
-	fmt.Fprintf(&b, "::notice title=minato::%s\n", data.Replace(strings.Join(remarks(r), "\n")))
+	fmt.Fprintf(&b, "::notice title=minato::%s\n", dataEscaper.Replace(strings.Join(reportRemarks(r), "\n")))
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-// remarks returns what a report says besides its findings.
-func remarks(r check.Report) []string {
-	all := []string{"checked " + strings.Join(summary(r), "; ")}
+// reportRemarks returns what a report says besides its findings.
+func reportRemarks(r check.Report) []string {
+	lines := []string{"checked " + strings.Join(summaryLines(r), "; ")}
 	if len(r.UnusedExceptions) > 0 {
-		all = append(all, unusedExceptions(r))
+		lines = append(lines, formatUnusedExceptions(r))
 	}
 	for _, text := range plural.CollapseSimilar(r.NotChecked) {
-		all = append(all, "not checked: "+text)
+		lines = append(lines, "not checked: "+text)
 	}
-	for i, text := range all {
-		all[i] = layout.Escape(text)
+	for i, text := range lines {
+		lines[i] = layout.Escape(text)
 	}
-	return all
+	return lines
 }
 
 // The parts of SARIF 2.1.0 that a report needs.
@@ -125,7 +125,7 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 	driver.Version = version
 	driver.Rules = []sarifRule{}
 	for _, f := range slices.Concat(r.AllErrors(), r.Findings, r.Notes) {
-		result := newResult(level(f.Severity), message(f))
+		result := newSARIFResult(sarifLevel(f.Severity), formatCIMessage(f))
 		result.RuleID = string(f.Code)
 		if f.Code == "" { // the check itself has failed
 			invocation.ExecutionSuccessful, invocation.Notifications = false, append(invocation.Notifications, result)
@@ -138,14 +138,14 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 				sarifText{"To accept such a finding, pass --ignore " + result.RuleID + "=NAMESPACE/NAME."}})
 		}
 
-		var at sarifLocation // code scanning refuses a result without a file
-		at.Physical.Artifact.URI, at.Physical.Region.StartLine = uri(f), max(f.Line, 1)
-		result.Locations = []sarifLocation{at}
+		var location sarifLocation // code scanning refuses a result without a file
+		location.Physical.Artifact.URI, location.Physical.Region.StartLine = artifactURI(f), max(f.Line, 1)
+		result.Locations = []sarifLocation{location}
 		run.Results = append(run.Results, result)
 	}
 
-	for _, text := range remarks(r) {
-		invocation.Notifications = append(invocation.Notifications, newResult("note", text))
+	for _, text := range reportRemarks(r) {
+		invocation.Notifications = append(invocation.Notifications, newSARIFResult("note", text))
 	}
 
 	run.Invocations = []sarifInvocation{invocation}
@@ -154,8 +154,8 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 	return encoder.Encode(sarifLog{"2.1.0", []sarifRun{run}})
 }
 
-// newResult escapes what SARIF would read as a placeholder (§3.11.5) or as a link (§3.11.6).
-func newResult(level, text string) sarifResult {
+// newSARIFResult escapes what SARIF would read as a placeholder (§3.11.5) or as a link (§3.11.6).
+func newSARIFResult(level, text string) sarifResult {
 	result := sarifResult{Level: level}
 	result.Message.Text = strings.NewReplacer("{", "{{", "}", "}}").Replace(text)
 	if strings.Contains(text, "](") {
@@ -164,8 +164,8 @@ func newResult(level, text string) sarifResult {
 	return result
 }
 
-// uri returns the file of a finding, or else a path that is made of its object.
-func uri(f check.Entry) string {
+// artifactURI returns the file of a finding, or else a path that is made of its object.
+func artifactURI(f check.Entry) string {
 	u := url.URL{Path: cmp.Or(f.File, strings.Trim(f.Kind+"/"+f.Namespace+"/"+f.Name, "/"), "stdin")}
 	if strings.HasPrefix(u.Path, "/") || strings.Index(u.Path, ":/") == 1 { // the second is for Windows
 		u.Scheme = "file"

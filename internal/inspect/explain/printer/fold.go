@@ -10,58 +10,58 @@ import (
 	"minato/internal/text/plural"
 )
 
-// fewLines is the longest list of unhealthy parts in a folded explanation.
-const fewLines = 4
+// maxCompactLines is the longest list of unhealthy parts in a folded explanation.
+const maxCompactLines = 4
 
-// folder prints the steps for a terminal: a healthy step as one line, and any other with its details.
-type folder struct {
+// compactPrinter prints the steps for a terminal: a healthy step as one line, and any other with its details.
+type compactPrinter struct {
 	printer
-	r    explain.Result
-	said head
+	result explain.Result
+	header header
 }
 
-func (f folder) steps() {
-	r := f.r
+func (f compactPrinter) printSteps() {
+	r := f.result
 	f.AddFirstFit("from", r.From.String(), r.From.ShortString())
-	f.name()
-	f.service()
-	f.routers()
-	if r.Policy == model.Local.String() && !(proxied(r) && len(r.Backends) > 0) {
-		f.policy(r)
+	f.printName()
+	f.printService()
+	f.printRouters()
+	if r.Policy == model.Local.String() && !(isProxied(r) && len(r.Backends) > 0) {
+		f.printTrafficPolicy(r)
 	}
 
-	f.direct(r)
+	f.printDSR(r)
 	backends := r.Backends
-	left := r.Excluded
-	if proxied(r) {
-		if slices.ContainsFunc(backends, answers) && !r.UsesDSR() {
-			left = nil // the proxies of other nodes
+	excluded := r.Excluded
+	if isProxied(r) {
+		if slices.ContainsFunc(backends, isDelivered) && !r.UsesDSR() {
+			excluded = nil // the proxies of other nodes
 		}
-		f.endpoints("proxies", backends, left)
-		backends, left = nil, nil
+		f.printEndpoints("proxies", backends, excluded)
+		backends, excluded = nil, nil
 	}
 
-	f.route()
+	f.printRoute()
 	if q := r.HTTP; q != nil {
 		backends = q.Backends
-		left = q.Excluded
+		excluded = q.Excluded
 	}
 
-	f.endpoints("backends", backends, left)
-	if !failing(r) && oneSource(backends) {
+	f.printEndpoints("backends", backends, excluded)
+	if !mayFail(r) && haveSameSource(backends) {
 		why := "source IP " + backends[0].SourceReason
 		source := "the backend sees " + backends[0].Source
 		f.AddFirstFit("client", why+": "+source, source)
 	}
 
-	f.policies()
-	f.lines("kernel", r.KernelDifferences)
-	f.attempt()
+	f.printPolicies()
+	f.addLines("kernel", r.KernelDifferences)
+	f.printProbeSummary()
 }
 
-// name prints only the answer of a lookup that has one. Otherwise it lists the queries; the head has the reason.
-func (f folder) name() {
-	switch l := f.r.Lookup; {
+// printName prints only the answer of a lookup that has one. Otherwise it lists the queries; the head has the reason.
+func (f compactPrinter) printName() {
+	switch l := f.result.Lookup; {
 	case l == nil:
 	case len(l.Steps) > 0 && len(l.Addrs) > 0:
 		short := func(addrs string) string {
@@ -72,136 +72,136 @@ func (f folder) name() {
 			short(plural.List(model.Strings(l.Addrs), 1)))
 	case len(l.Steps) > 0:
 		for i, s := range l.Steps {
-			answer, _ := firstClause(s.Answer)
-			f.Add(first(i, "asked"), s.Name+": "+answer)
+			answer, _ := cutFirstClause(s.Answer)
+			f.Add(labelIfFirst(i, "asked"), s.Name+": "+answer)
 		}
 	default:
 		f.Add("name", l.Name)
 	}
 }
 
-func (f folder) service() {
-	r := f.r
+func (f compactPrinter) printService() {
+	r := f.result
 	to := ""
 	if r.Addr.Port() != 0 {
 		to = fmt.Sprintf("%s/%s", r.Addr, r.Protocol)
 	}
 	if r.Service == "" {
-		f.optional("to", to)
+		f.addIfNotEmpty("to", to)
 		return
 	}
 	at := model.PrefixIfNotEmpty(" at ", to)
 	f.AddFirstFit("service", r.Service+model.PrefixIfNotEmpty(", its ", r.Kind)+at, r.Service+at)
 }
 
-// routers folds the nodes that advertise the address, if no session is down.
-func (f folder) routers() {
-	b := f.r.BGP
+// printRouters folds the nodes that advertise the address, if no session is down.
+func (f compactPrinter) printRouters() {
+	b := f.result.BGP
 	if b == nil {
 		return
 	}
-	troubled := func(e explain.EntryNode) bool { return e.Draining || e.HasSession(explain.SessionDown) }
-	if len(b.Entries) == 0 || slices.ContainsFunc(b.Entries, troubled) {
-		f.routing(&f.r)
+	isUnhealthy := func(e explain.EntryNode) bool { return e.Draining || e.HasSession(explain.SessionDown) }
+	if len(b.Entries) == 0 || slices.ContainsFunc(b.Entries, isUnhealthy) {
+		f.printBGPRouting(&f.result)
 	} else if len(b.Entries) == 1 && !b.OnLAN {
-		f.Add("bgp", entryText(b.Entries[0]))
+		f.Add("bgp", formatEntryNode(b.Entries[0]))
 	} else {
-		f.line("bgp", "advertised by %s; the lines below are for %s", plural.Count(len(b.Entries), "node"), f.r.Node)
+		f.addf("bgp", "advertised by %s; the lines below are for %s", plural.Count(len(b.Entries), "node"), f.result.Node)
 	}
 }
 
-// route prints the way through a Gateway or an Ingress.
-func (f folder) route() {
-	g := f.r.Gateway
-	q := f.r.HTTP
-	if g != nil && g.Name != "" {
-		f.AddFirstFit("gateway", g.Name+model.PrefixIfNotEmpty(", listener ", g.ListenerText),
-			g.Name+model.PrefixIfNotEmpty(", listener ", g.Listener))
+// printRoute prints the way through a Gateway or an Ingress.
+func (f compactPrinter) printRoute() {
+	gateway := f.result.Gateway
+	req := f.result.HTTP
+	if gateway != nil && gateway.Name != "" {
+		f.AddFirstFit("gateway", gateway.Name+model.PrefixIfNotEmpty(", listener ", gateway.ListenerText),
+			gateway.Name+model.PrefixIfNotEmpty(", listener ", gateway.Listener))
 	}
 
-	if q != nil {
-		f.optional("tls", q.Certificate)
-		f.optional("route", q.Route)
-	} else if g != nil && !g.Proxied {
-		f.optional("route", g.Route)
+	if req != nil {
+		f.addIfNotEmpty("tls", req.Certificate)
+		f.addIfNotEmpty("route", req.Route)
+	} else if gateway != nil && !gateway.Proxied {
+		f.addIfNotEmpty("route", gateway.Route)
 	}
 
-	if g != nil {
-		rest := *g
-		rest.NotAttached = slices.DeleteFunc(slices.Clone(g.NotAttached), func(n explain.UnattachedRoute) bool {
-			return f.said.says(n.Reason)
+	if gateway != nil {
+		trimmed := *gateway
+		trimmed.NotAttached = slices.DeleteFunc(slices.Clone(gateway.NotAttached), func(n explain.UnattachedRoute) bool {
+			return f.header.mentions(n.Reason)
 		})
-		rest.ReportedConditions = slices.DeleteFunc(slices.Clone(g.ReportedConditions), func(text string) bool {
-			return !failing(f.r) || f.said.says(text)
+		trimmed.ReportedConditions = slices.DeleteFunc(slices.Clone(gateway.ReportedConditions), func(text string) bool {
+			return !mayFail(f.result) || f.header.mentions(text)
 		})
-		f.rule(&rest)
+		f.printGatewayRule(&trimmed)
 	}
 
-	if q != nil && q.Route == "" && f.said.fix == "" {
-		f.lines("not used", plural.Truncate(q.UnusedRules, fewLines))
+	if req != nil && req.Route == "" && f.header.fix == "" {
+		f.addLines("not used", plural.Truncate(req.UnusedRules, maxCompactLines))
 	}
 }
 
-func answers(c explain.Backend) bool { return c.Verdict == explain.Delivered }
+func isDelivered(c explain.Backend) bool { return c.Verdict == explain.Delivered }
 
-// endpoints prints one line for all endpoints with the same outcome, and then those that are not used.
-func (f folder) endpoints(label string, all []explain.Backend, left []explain.ExcludedBackend) {
+// printEndpoints prints one line for all endpoints with the same outcome, and then those that are not used.
+func (f compactPrinter) printEndpoints(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
 	var outcomes []string
 	groups := map[string][]explain.Backend{}
-	for _, c := range all {
-		outcome := f.outcome(c)
+	for _, c := range backends {
+		outcome := f.outcomeSuffix(c)
 		groups[outcome] = append(groups[outcome], c)
 		if len(groups[outcome]) == 1 {
 			outcomes = append(outcomes, outcome)
 		}
 	}
 
-	for i, outcome := range outcomes[:min(len(outcomes), fewLines)] {
-		texts := summaries(groups[outcome], outcome)
-		f.AddFirstFit(first(i, label), texts[0], texts[1:]...)
+	for i, outcome := range outcomes[:min(len(outcomes), maxCompactLines)] {
+		texts := summaryVariants(groups[outcome], outcome)
+		f.AddFirstFit(labelIfFirst(i, label), texts[0], texts[1:]...)
 	}
 
-	if len(outcomes) > fewLines {
-		f.Add("", "and "+plural.Count(len(outcomes)-fewLines, "other outcome"))
+	if len(outcomes) > maxCompactLines {
+		f.Add("", "and "+plural.Count(len(outcomes)-maxCompactLines, "other outcome"))
 	}
 
 	var unused []string
-	for _, l := range left {
-		unused = append(unused, leftOutText(l, false))
+	for _, l := range excluded {
+		unused = append(unused, formatExcluded(l, false))
 	}
 
-	if len(left) > fewLines || (len(left) > 1 && slices.ContainsFunc(all, answers)) {
-		unused = listed(summed(left, func(l explain.ExcludedBackend) (_, _ string, _ float64) { return "", l.Reason, 0 }),
-			func(g group) string { return plural.Count(g.endpoints, "endpoint") + ": " + g.rest })
+	if len(excluded) > maxCompactLines || (len(excluded) > 1 && slices.ContainsFunc(backends, isDelivered)) {
+		unused = formatGroups(groupEndpoints(excluded, func(l explain.ExcludedBackend) (_, _ string, _ float64) { return "", l.Reason, 0 }),
+			func(g endpointGroup) string { return plural.Count(g.endpoints, "endpoint") + ": " + g.detail })
 	}
-	f.lines("left out", plural.Truncate(unused, fewLines))
+	f.addLines("left out", plural.Truncate(unused, maxCompactLines))
 }
 
-// outcome returns the end of the line of an endpoint. It is empty if the endpoint simply answers.
-func (f folder) outcome(c explain.Backend) string {
+// outcomeSuffix returns the end of the line of an endpoint. It is empty if the endpoint simply answers.
+func (f compactPrinter) outcomeSuffix(c explain.Backend) string {
 	switch {
-	case answers(c):
+	case isDelivered(c):
 		return model.PrefixIfNotEmpty(": ", c.OnwardPath)
-	case f.said.says(c.OnwardPath):
+	case f.header.mentions(c.OnwardPath):
 		return ": " + string(c.Verdict)
 	}
 	return ": " + string(c.Verdict) + ": " + c.OnwardPath
 }
 
-// summaries describes endpoints and their outcome in one line, each time more briefly.
-func summaries(all []explain.Backend, outcome string) []string {
-	c := all[0]
-	if len(all) == 1 && outcome != "" { // the name of a failing pod is worth a second line
-		return []string{explain.FormatAddrPort(c.Addr) + place(c.Pod, c.Node) + outcome}
-	} else if len(all) == 1 {
-		return []string{explain.FormatAddrPort(c.Addr) + place(c.Pod, c.Node),
-			explain.FormatAddrPort(c.Addr) + place("", c.Node)}
+// summaryVariants describes endpoints and their outcome in one line, each time more briefly.
+func summaryVariants(backends []explain.Backend, outcome string) []string {
+	c := backends[0]
+	if len(backends) == 1 && outcome != "" { // the name of a failing pod is worth a second line
+		return []string{explain.FormatAddrPort(c.Addr) + formatLocation(c.Pod, c.Node) + outcome}
+	} else if len(backends) == 1 {
+		return []string{explain.FormatAddrPort(c.Addr) + formatLocation(c.Pod, c.Node),
+			explain.FormatAddrPort(c.Addr) + formatLocation("", c.Node)}
 	}
 
-	var placed, names, nodes []string
+	var namesWithNodes, names, nodes []string
 	noun := "pod"
-	port := all[0].Addr.Port()
-	for _, c := range all {
+	port := backends[0].Addr.Port()
+	for _, c := range backends {
 		name := explain.ParseObjectName(c.Pod).Name
 		if c.Pod == "" {
 			noun = "endpoint"
@@ -210,12 +210,12 @@ func summaries(all []explain.Backend, outcome string) []string {
 		if c.Addr.Port() != port {
 			port = 0
 		}
-		placed = append(placed, name+place("", c.Node))
+		namesWithNodes = append(namesWithNodes, name+formatLocation("", c.Node))
 		names = append(names, name)
 		nodes = append(nodes, c.Node)
 	}
 
-	count := plural.Count(len(all), noun)
+	count := plural.Count(len(backends), noun)
 	if port != 0 {
 		count += fmt.Sprintf(" at port %d", port)
 	}
@@ -224,7 +224,7 @@ func summaries(all []explain.Backend, outcome string) []string {
 			count + " (" + plural.List(names, 1) + ")" + outcome}
 	}
 
-	texts := []string{count + ": " + strings.Join(placed, ", "), count + ": " + strings.Join(names, ", ")}
+	texts := []string{count + ": " + strings.Join(namesWithNodes, ", "), count + ": " + strings.Join(names, ", ")}
 	slices.Sort(nodes)
 	nodes = slices.Compact(nodes)
 	if nodes[0] != "" {
@@ -233,18 +233,18 @@ func summaries(all []explain.Backend, outcome string) []string {
 	return append(texts, count)
 }
 
-// policies prints one line for all that NetworkPolicies allow, and then what they may deny.
-func (f folder) policies() {
-	n := f.r.NetworkPolicies
-	if n == nil {
+// printPolicies prints one line for all that NetworkPolicies allow, and then what they may deny.
+func (f compactPrinter) printPolicies() {
+	report := f.result.NetworkPolicies
+	if report == nil {
 		return
 	}
 
 	var allowing []string
-	var rest explain.PolicyReport
-	for _, d := range n.Decisions {
+	var notAllowed explain.PolicyReport
+	for _, d := range report.Decisions {
 		if d.Verdict != explain.PolicyAllowed {
-			rest.Decisions = append(rest.Decisions, d)
+			notAllowed.Decisions = append(notAllowed.Decisions, d)
 		} else if d.Step != explain.StepDNS {
 			allowing = append(allowing, d.Direction+" allowed by "+explain.JoinFirst(d.Policies, ", "))
 		}
@@ -257,34 +257,34 @@ func (f folder) policies() {
 		f.AddFirstFit(label, strings.Join(allowing, "; "), plural.List(allowing, 1))
 		label = ""
 	}
-	f.lines(label, decisions(&rest))
+	f.addLines(label, formatPolicyDecisions(&notAllowed))
 }
 
-// attempt prints a probe. Steps of one kind with the same outcome share a line, and all do if nothing has failed.
-func (f folder) attempt() {
-	probe := f.r.Probe
+// printProbeSummary prints a probe. Steps of one kind with the same outcome share a line, and all do if nothing has failed.
+func (f compactPrinter) printProbeSummary() {
+	probe := f.result.Probe
 	if probe == nil || probe.Error != "" {
 		return
 	}
 
 	var lines, outcomes []string
-	for rest := probe.Steps; len(rest) > 0; {
-		s := rest[0]
-		n := slices.IndexFunc(rest, func(o explain.ProbeStep) bool {
-			return o.Step != s.Step || outcomeText(o) != outcomeText(s)
+	for remaining := probe.Steps; len(remaining) > 0; {
+		s := remaining[0]
+		n := slices.IndexFunc(remaining, func(o explain.ProbeStep) bool {
+			return o.Step != s.Step || formatProbeOutcome(o) != formatProbeOutcome(s)
 		})
 		if n < 0 {
-			n = len(rest)
+			n = len(remaining)
 		}
 
-		line := stepText(s)
-		what := s.Step
+		line := formatProbeStep(s)
+		subject := s.Step
 		if n > 1 {
-			what = plural.Count(n, strings.Replace(s.Step, "http", "HTTP request", 1))
-			line = what + ": " + outcomeText(s)
+			subject = plural.Count(n, strings.Replace(s.Step, "http", "HTTP request", 1))
+			line = subject + ": " + formatProbeOutcome(s)
 		}
 
-		outcome := what + " " + s.Outcome
+		outcome := subject + " " + s.Outcome
 		if s.Status == 0 {
 			outcomes = append(outcomes, outcome)
 		} else {
@@ -292,14 +292,14 @@ func (f folder) attempt() {
 		}
 
 		lines = append(lines, line)
-		rest = rest[n:]
+		remaining = remaining[n:]
 	}
 
 	differs := func(s explain.ProbeStep) bool { return s.Differs }
-	if failing(f.r) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {
-		f.lines("probe", append([]string{"from " + probe.From}, lines...))
+	if mayFail(f.result) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {
+		f.addLines("probe", append([]string{"from " + probe.From}, lines...))
 	} else {
 		f.Add("probe", strings.Join(outcomes, ", "))
 	}
-	f.calculated(probe)
+	f.printCalculatedVerdict(probe)
 }

@@ -11,27 +11,27 @@ import (
 	"minato/internal/text/plural"
 )
 
-// head is the beginning of an explanation. For a failure, it is all that most readers need.
-type head struct {
-	verdict, cause, fix string
-	settle, otherwise   string   // for an unknown verdict: how to find out, and what the known objects give
-	next                string   // the obstacle after the fix
-	advice              []string // stands in for the fix
-	laterAdvice         []string // follows the steps
+// header is the beginning of an explanation. For a failure, it is all that most readers need.
+type header struct {
+	verdict, cause, fix        string
+	findOut, calculatedVerdict string   // for an unknown verdict: how to find out, and what the known objects give
+	nextObstacle               string   // the obstacle after the fix
+	advice                     []string // stands in for the fix
+	laterAdvice                []string // follows the steps
 }
 
-// failing reports whether the connection fails, or may do so.
-func failing(r explain.Result) bool { return r.Verdict != explain.Delivered || r.Doubt != "" }
+// mayFail reports whether the connection fails, or may do so.
+func mayFail(r explain.Result) bool { return r.Verdict != explain.Delivered || r.Doubt != "" }
 
-// headOf returns the head of r. For a terminal, it leaves out repetitions; a pipe gets each line whole.
-func headOf(r explain.Result, l layout.Layout) head {
-	h := head{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
-	if gap := r.Unknown; gap.Text != "" {
-		h.settle, h.otherwise = gap.Fix, r.CalculatedHeadline()
-		if h.cause == gap.Text || h.cause == r.Reason {
+// newHeader returns the head of r. For a terminal, it leaves out repetitions; a pipe gets each line whole.
+func newHeader(r explain.Result, l layout.Layout) header {
+	h := header{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
+	if unknown := r.Unknown; unknown.Text != "" {
+		h.findOut, h.calculatedVerdict = unknown.Fix, r.CalculatedHeadline()
+		if h.cause == unknown.Text || h.cause == r.Reason {
 			h.cause = ""
 		}
-		if h.fix == gap.Fix {
+		if h.fix == unknown.Fix {
 			h.fix = ""
 		}
 	} else if l.IsTerminal() && h.cause != "" {
@@ -39,15 +39,15 @@ func headOf(r explain.Result, l layout.Layout) head {
 	}
 
 	if n := r.NetworkPolicies; n != nil {
-		h.next = n.NextObstacle
+		h.nextObstacle = n.NextObstacle
 	}
 
 	advice := r.Advice
 	if l.IsTerminal() {
-		advice = h.unsaid(advice, l)
+		advice = h.dropRepeatedAdvice(advice, l)
 	}
 
-	if failing(r) && h.fix+h.settle == "" {
+	if mayFail(r) && h.fix+h.findOut == "" {
 		h.advice = advice
 	} else {
 		h.laterAdvice = advice
@@ -56,32 +56,32 @@ func headOf(r explain.Result, l layout.Layout) head {
 }
 
 // separateCause takes the cause out of the verdict's line.
-func (h *head) separateCause(r explain.Result) {
-	before, last := strings.CutSuffix(h.verdict, ": "+h.cause)
+func (h *header) separateCause(r explain.Result) {
+	before, endsWithCause := strings.CutSuffix(h.verdict, ": "+h.cause)
 	switch {
 	case r.Doubt != "" && strings.HasPrefix(h.cause, r.Doubt):
 		r.Doubt = "connections may fail"
 		if r.Probe != nil {
 			r.Doubt = "something seems wrong"
 		}
-		if r.Reason == "" && slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return !answers(c) }) {
+		if r.Reason == "" && slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return !isDelivered(c) }) {
 			h.verdict = "probably " + r.CalculatedHeadline() // it counts them
 		} else {
 			h.verdict = r.Headline()
 		}
-	case last:
+	case endsWithCause:
 		h.verdict = before
 	case r.Reason != "" && strings.HasPrefix(h.cause, r.Reason):
 		h.verdict = strings.Replace(h.verdict, ": "+r.Reason, "", 1)
 	}
 
 	if h.verdict == string(r.Verdict) {
-		h.verdict += where(r)
+		h.verdict += failureLocation(r)
 	}
 }
 
-// where says in a few words who refuses a connection, or where it ends. It is empty if that is not known.
-func where(r explain.Result) string {
+// failureLocation says in a few words who refuses a connection, or where it ends. It is empty if that is not known.
+func failureLocation(r explain.Result) string {
 	target := model.PrefixIfNotEmpty("Service ", r.Service)
 	if target == "" && r.Addr.IsValid() {
 		target = explain.FormatAddrPort(r.Addr)
@@ -115,14 +115,14 @@ func where(r explain.Result) string {
 	return model.PrefixIfNotEmpty(" at ", target)
 }
 
-// unsaid returns the advice that adds something to the head. If the output is folded, each piece also loses the
+// dropRepeatedAdvice returns the advice that adds something to the head. If the output is folded, each piece also loses the
 // clauses at its beginning that the head has in other words.
-func (h head) unsaid(advice []string, l layout.Layout) (rest []string) {
+func (h header) dropRepeatedAdvice(advice []string, l layout.Layout) (kept []string) {
 	for _, text := range advice {
 		short := text
 		for short != "" {
-			clause, after := firstClause(short)
-			if !h.says(clause) {
+			clause, after := cutFirstClause(short)
+			if !h.mentions(clause) {
 				break
 			}
 			short = after
@@ -130,29 +130,29 @@ func (h head) unsaid(advice []string, l layout.Layout) (rest []string) {
 
 		switch {
 		case l.IsCompact() && short != "":
-			rest = append(rest, short)
-		case !l.IsCompact() && !h.quotes(text):
-			rest = append(rest, text)
+			kept = append(kept, short)
+		case !l.IsCompact() && !h.isCauseOrFix(text):
+			kept = append(kept, text)
 		}
 	}
-	return rest
+	return kept
 }
 
-// quotes reports whether a text is the cause, the fix, or both with punctuation between them.
-func (h head) quotes(text string) bool {
+// isCauseOrFix reports whether a text is the cause, the fix, or both with punctuation between them.
+func (h header) isCauseOrFix(text string) bool {
 	return strings.Trim(strings.TrimSuffix(strings.TrimPrefix(text, h.cause), h.fix), ":;, ") == ""
 }
 
-// says reports whether the head has all words of a text, apart from those that a rewording changes.
-func (h head) says(text string) bool {
-	known := wordsOf(strings.Join(append([]string{h.verdict, h.otherwise, h.cause, h.fix, "a an the it is are"},
+// mentions reports whether the head has all words of a text, apart from those that a rewording changes.
+func (h header) mentions(text string) bool {
+	known := normalizedWords(strings.Join(append([]string{h.verdict, h.calculatedVerdict, h.cause, h.fix, "a an the it is are"},
 		h.advice...), " "))
-	return !slices.ContainsFunc(wordsOf(text), func(word string) bool { return !slices.Contains(known, word) })
+	return !slices.ContainsFunc(normalizedWords(text), func(word string) bool { return !slices.Contains(known, word) })
 }
 
-// wordsOf splits a text into words without their punctuation and their plural s.
+// normalizedWords splits a text into words without their punctuation and their plural s.
 // A text between backticks is one word.
-func wordsOf(text string) (words []string) {
+func normalizedWords(text string) (words []string) {
 	for i, part := range strings.Split(text, "`") {
 		if i%2 == 1 {
 			words = append(words, part)
@@ -168,8 +168,8 @@ func wordsOf(text string) (words []string) {
 	return words
 }
 
-// firstClause cuts a text at its first colon or semicolon outside of backticks.
-func firstClause(text string) (clause, after string) {
+// cutFirstClause cuts a text at its first colon or semicolon outside of backticks.
+func cutFirstClause(text string) (clause, after string) {
 	quoted := false
 	for i, r := range text {
 		quoted = quoted != (r == '`')
@@ -180,18 +180,18 @@ func firstClause(text string) (clause, after string) {
 	return text, ""
 }
 
-func (p printer) head(h head) {
+func (p printer) printHeader(h header) {
 	p.Add("verdict", h.verdict)
-	p.optional("find out", h.settle)
-	p.optional("if not", h.otherwise)
-	p.optional("cause", h.cause)
-	p.optional("fix", h.fix)
-	p.optional("then", h.next)
-	p.lines("try", h.advice)
+	p.addIfNotEmpty("find out", h.findOut)
+	p.addIfNotEmpty("if not", h.calculatedVerdict)
+	p.addIfNotEmpty("cause", h.cause)
+	p.addIfNotEmpty("fix", h.fix)
+	p.addIfNotEmpty("then", h.nextObstacle)
+	p.addLines("try", h.advice)
 }
 
-// optional prints a line unless its text is empty.
-func (p printer) optional(label, text string) {
+// addIfNotEmpty prints a line unless its text is empty.
+func (p printer) addIfNotEmpty(label, text string) {
 	if text != "" {
 		p.Add(label, text)
 	}

@@ -14,29 +14,29 @@ import (
 // of the connection's path, then further suggestions.
 func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 	p := newPrinter(l)
-	h := headOf(r, l)
-	p.head(h)
-	if l.IsTerminal() && failing(r) {
+	h := newHeader(r, l)
+	p.printHeader(h)
+	if l.IsTerminal() && mayFail(r) {
 		p.AddVerbatim("")
 	}
 
 	notes, advice := r.Notes, h.laterAdvice
 	if l.IsCompact() {
-		folder{p, r, h}.steps()
-		notes = slices.DeleteFunc(slices.Clone(notes), h.says)
+		compactPrinter{p, r, h}.printSteps()
+		notes = slices.DeleteFunc(slices.Clone(notes), h.mentions)
 	} else {
-		p.steps(r)
+		p.printAllSteps(r)
 	}
 
-	p.lines("note", notes)
-	p.lines("try", advice)
+	p.addLines("note", notes)
+	p.addLines("try", advice)
 	if !l.IsTerminal() { // so that the long label below does not widen the lines above
 		if err := p.Flush(w); err != nil {
 			return err
 		}
 	}
 
-	p.lines("not checked", r.NotChecked.Texts())
+	p.addLines("not checked", r.NotChecked.Texts())
 	if l.IsCompact() {
 		p.Add("more", "-v shows every step in full")
 	}
@@ -50,13 +50,13 @@ type printer struct{ *layout.Lines }
 
 func newPrinter(l layout.Layout) printer { return printer{&layout.Lines{Layout: l}} }
 
-func (p printer) line(label, format string, v ...any) {
+func (p printer) addf(label, format string, v ...any) {
 	p.Add(label, fmt.Sprintf(format, v...))
 }
 
-func (p printer) lines(label string, all []string) { p.Add(label, all...) }
+func (p printer) addLines(label string, lines []string) { p.Add(label, lines...) }
 
-func first(i int, label string) string {
+func labelIfFirst(i int, label string) string {
 	if i == 0 {
 		return label
 	}

@@ -150,7 +150,7 @@ func TestATerminalGetsTheCauseOnce(t *testing.T) {
 		{"no backend", "it may exist elsewhere", "no backend", "probably refused; but it may exist elsewhere"},
 	} {
 		r := explain.Result{Verdict: explain.Refused, Reason: tt.reason, Doubt: tt.doubt, Cause: tt.cause}
-		if h := headOf(r, layout.Layout{Width: 80}); h.verdict != tt.want || h.cause != tt.cause {
+		if h := newHeader(r, layout.Layout{Width: 80}); h.verdict != tt.want || h.cause != tt.cause {
 			t.Errorf("%+v: got %+v", tt, h)
 		}
 	}
@@ -166,7 +166,7 @@ func TestAVerdictSaysWhereTheConnectionEnds(t *testing.T) {
 		"no such name: wbe":                      {Verdict: explain.NoSuchName, Lookup: &explain.Lookup{Name: "wbe"}},
 	} {
 		r.Reason, r.Cause = "why", "why"
-		if h := headOf(r, layout.Layout{Width: 80}); h.verdict != want {
+		if h := newHeader(r, layout.Layout{Width: 80}); h.verdict != want {
 			t.Errorf("got %q, want %q", h.verdict, want)
 		}
 	}
@@ -183,7 +183,7 @@ func TestRepeatedRequestsAreCounted(t *testing.T) {
 }
 
 func TestOnlyRepeatedAdviceIsLeftOut(t *testing.T) {
-	h := head{verdict: "refused", cause: "pod web-a is not ready: it crashes", fix: "`kubectl logs web-a` says why"}
+	h := header{verdict: "refused", cause: "pod web-a is not ready: it crashes", fix: "`kubectl logs web-a` says why"}
 	for advice, want := range map[string]string{
 		"pod web-a is not ready: it crashes":                   "",
 		"the pod web-a crashes; `kubectl logs web-a` says why": "",
@@ -192,7 +192,7 @@ func TestOnlyRepeatedAdviceIsLeftOut(t *testing.T) {
 		"`kubectl logs` says why":                              "`kubectl logs` says why",
 		"`pod: web-a` says why":                                "`pod: web-a` says why",
 	} {
-		if got := strings.Join(h.unsaid([]string{advice}, layout.Layout{Width: 80}), "|"); got != want {
+		if got := strings.Join(h.dropRepeatedAdvice([]string{advice}, layout.Layout{Width: 80}), "|"); got != want {
 			t.Errorf("%q: got %q, want %q", advice, got, want)
 		}
 	}

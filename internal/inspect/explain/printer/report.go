@@ -18,10 +18,10 @@ const maxRemarks = 20
 // WriteReport prints the answer of `minato explain --all`.
 func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	p := newPrinter(l)
-	p.lines("checked", summary(r))
+	p.addLines("checked", summaryLines(r))
 	var failures []string
 	for _, f := range r.AllErrors() {
-		failures = append(failures, withCode(f))
+		failures = append(failures, formatEntry(f))
 	}
 
 	remarks := r.NotChecked
@@ -33,33 +33,33 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 		}
 	}
 
-	p.lines("error", failures)
+	p.addLines("error", failures)
 	for _, f := range slices.Concat(r.Findings, r.Notes) {
-		p.Add(string(f.Severity), withCode(f))
+		p.Add(string(f.Severity), formatEntry(f))
 		if len(f.Roots) > 0 {
 			p.Add("  in", plural.List(f.Roots, 3))
 		}
-		p.lines("  try", f.Advice)
+		p.addLines("  try", f.Advice)
 	}
 
 	for _, f := range r.Ignored {
 		if l.Verbose {
-			p.Add("ignored", withCode(f))
+			p.Add("ignored", formatEntry(f))
 		}
 	}
 
 	if len(r.UnusedExceptions) > 0 {
-		p.Add("note", unusedExceptions(r))
+		p.Add("note", formatUnusedExceptions(r))
 	}
 
-	p.lines("not checked", remarks)
+	p.addLines("not checked", remarks)
 	for i, c := range r.Calls {
-		p.Add(first(i, "calls"), callText(c))
+		p.Add(labelIfFirst(i, "calls"), formatCall(c))
 	}
 	return p.Flush(w)
 }
 
-func callText(c *check.Call) string {
+func formatCall(c *check.Call) string {
 	verdict := string(c.Verdict)
 	if !c.Certain {
 		verdict = "unknown"
@@ -69,19 +69,19 @@ func callText(c *check.Call) string {
 		model.PrefixIfNotEmpty(": ", c.Cause))
 }
 
-func withCode(f check.Entry) string {
+func formatEntry(f check.Entry) string {
 	if f.Code == "" {
 		return f.String()
 	}
 	return fmt.Sprintf("%s [%s]", f, f.Code)
 }
 
-func unusedExceptions(r check.Report) string {
+func formatUnusedExceptions(r check.Report) string {
 	return "no finding matches --ignore " + strings.Join(r.UnusedExceptions, ",")
 }
 
-// summary says how much was checked, with what result, and how much was not.
-func summary(r check.Report) []string {
+// summaryLines says how much was checked, with what result, and how much was not.
+func summaryLines(r check.Report) []string {
 	others := " and " + plural.Count(r.Ingresses, "Ingress")
 	if r.Gateways+r.Routes > 0 {
 		others = fmt.Sprintf(", %s, %s and %s", plural.Count(r.Ingresses, "Ingress"), plural.Count(r.Gateways, "Gateway"),
@@ -89,23 +89,23 @@ func summary(r check.Report) []string {
 	}
 
 	others += model.PrefixIfNotEmpty(" in namespace ", r.Namespace)
-	all := []string{fmt.Sprintf("%s%s: %d broken, %d doubtful", plural.Count(r.Services, "Service"), others,
+	lines := []string{fmt.Sprintf("%s%s: %d broken, %d doubtful", plural.Count(r.Services, "Service"), others,
 		r.Count(check.Broken), r.Count(check.Doubtful))}
 	if len(r.Errors) > 0 {
-		all[0] += ", " + plural.Count(len(r.Errors), "error")
+		lines[0] += ", " + plural.Count(len(r.Errors), "error")
 	}
 	if len(r.Ignored) > 0 {
-		all[0] += fmt.Sprint(", ", len(r.Ignored), " ignored")
+		lines[0] += fmt.Sprint(", ", len(r.Ignored), " ignored")
 	}
 	if len(r.Roots) > 0 {
-		all = append(all, "in "+plural.Count(len(r.Roots), "root")+": "+plural.List(r.Roots, 3))
+		lines = append(lines, "in "+plural.Count(len(r.Roots), "root")+": "+plural.List(r.Roots, 3))
 	}
 
 	if r.PartlyChecked > 0 {
-		all = append(all, fmt.Sprint("only in part: ", r.PartlyChecked, " of these objects"))
+		lines = append(lines, fmt.Sprint("only in part: ", r.PartlyChecked, " of these objects"))
 	}
 	if r.NotRendered > 0 {
-		all = append(all, fmt.Sprint("not rendered: ", r.NotRendered, " of the charts, remote bases and other sources"))
+		lines = append(lines, fmt.Sprint("not rendered: ", r.NotRendered, " of the charts, remote bases and other sources"))
 	}
-	return all
+	return lines
 }

@@ -10,94 +10,96 @@ import (
 	"minato/internal/text/plural"
 )
 
-// steps prints all that is known about the way of the connection.
-func (p printer) steps(r explain.Result) {
-	p.line("from", "%s", r.From)
+// printAllSteps prints all that is known about the way of the connection.
+func (p printer) printAllSteps(r explain.Result) {
+	p.addf("from", "%s", r.From)
 	if r.Lookup != nil {
-		p.lookup(r.Lookup)
+		p.printLookup(r.Lookup)
 	}
 	if r.Addr.Port() != 0 {
-		p.line("to", "%s/%s", r.Addr, r.Protocol)
+		p.addf("to", "%s/%s", r.Addr, r.Protocol)
 	}
 	if r.Service != "" {
-		p.line("service", "%s", service(r))
+		p.addf("service", "%s", formatService(r))
 	}
 
-	p.routing(&r)
-	p.policy(r)
-	p.direct(r)
-	if proxied(r) {
-		p.backends("proxies", r.Backends, r.Excluded)
+	p.printBGPRouting(&r)
+	p.printTrafficPolicy(r)
+	p.printDSR(r)
+	if isProxied(r) {
+		p.printBackends("proxies", r.Backends, r.Excluded)
 		if r.UsesDSR() && len(r.Backends) > 1 {
-			p.line("proxy", "the lines below are for the one on %s", r.Backends[0].Node)
+			p.addf("proxy", "the lines below are for the one on %s", r.Backends[0].Node)
 		}
 	}
 
-	p.gateway(r.Gateway)
+	p.printGateway(r.Gateway)
 	switch g := r.Gateway; {
 	case r.HTTP != nil:
-		p.request(r.HTTP, g)
-	case proxied(r):
-		p.rule(g)
+		p.printRequest(r.HTTP, g)
+	case isProxied(r):
+		p.printGatewayRule(g)
 	default:
 		if g != nil && g.Route != "" {
-			p.line("route", "%s", g.Route)
+			p.addf("route", "%s", g.Route)
 		}
-		p.rule(g)
-		p.backends("backends", r.Backends, r.Excluded)
+		p.printGatewayRule(g)
+		p.printBackends("backends", r.Backends, r.Excluded)
 	}
 
-	p.lines("netpol", decisions(r.NetworkPolicies))
+	p.addLines("netpol", formatPolicyDecisions(r.NetworkPolicies))
 	if c := r.Counters; c != nil {
 		by := "kernel of " + r.Node
 		if r.UsesDSR() {
 			by = "nodes with a share"
 		}
-		p.line("counted", "by the %s, to this port so far: %d forwarded, %d refused, %d dropped%s", by,
+		p.addf("counted", "by the %s, to this port so far: %d forwarded, %d refused, %d dropped%s", by,
 			c.Forwarded, c.Refused, c.Dropped, map[bool]string{true: ", before NetworkPolicies"}[r.NetworkPolicies != nil])
 	}
 
-	p.lines("kernel", r.KernelDifferences)
-	p.probe(r.Probe)
+	p.addLines("kernel", r.KernelDifferences)
+	p.printProbe(r.Probe)
 }
 
-// proxied reports whether r.Backends are proxies.
-func proxied(r explain.Result) bool { return r.HTTP != nil || (r.Gateway != nil && r.Gateway.Proxied) }
+// isProxied reports whether r.Backends are proxies.
+func isProxied(r explain.Result) bool {
+	return r.HTTP != nil || (r.Gateway != nil && r.Gateway.Proxied)
+}
 
-func (p printer) policy(r explain.Result) {
+func (p printer) printTrafficPolicy(r explain.Result) {
 	if r.Policy != "" {
-		p.line("policy", "%s (connection %s %s)", r.Policy,
+		p.addf("policy", "%s (connection %s %s)", r.Policy,
 			map[bool]string{true: "starts on", false: "enters at"}[r.Scope == model.Inside.String()], r.Node)
 	}
 }
 
-// direct prints the second hop of direct server return, or why there is none.
-func (p printer) direct(r explain.Result) {
+// printDSR prints the second hop of direct server return, or why there is none.
+func (p printer) printDSR(r explain.Result) {
 	if r.UsesDSR() {
-		p.line("direct", "%s spreads the connections over %s; each node replies directly", r.Node,
+		p.addf("direct", "%s spreads the connections over %s; each node replies directly", r.Node,
 			plural.List(model.Strings(r.DSR.Shares), explain.MaxLines))
 	} else if r.DSR != nil {
-		p.line("direct", "%s serves it as plain Local, without direct server return: %s", r.Node, r.DSR.FallbackReason)
+		p.addf("direct", "%s serves it as plain Local, without direct server return: %s", r.Node, r.DSR.FallbackReason)
 	}
 }
 
-// probe prints the steps of a probe, and the verdict that it has replaced.
-func (p printer) probe(probe *explain.Probe) {
+// printProbe prints the steps of a probe, and the verdict that it has replaced.
+func (p printer) printProbe(probe *explain.Probe) {
 	if probe == nil || probe.Error != "" {
 		return
 	}
-	p.line("probe", "from %s", probe.From)
+	p.addf("probe", "from %s", probe.From)
 	for _, s := range probe.Steps {
-		p.Add("", stepText(s))
+		p.Add("", formatProbeStep(s))
 	}
-	p.calculated(probe)
+	p.printCalculatedVerdict(probe)
 }
 
-func stepText(s explain.ProbeStep) string {
-	return s.Step + " " + s.Target + place(s.Pod, s.Node) + ": " + outcomeText(s)
+func formatProbeStep(s explain.ProbeStep) string {
+	return s.Step + " " + s.Target + formatLocation(s.Pod, s.Node) + ": " + formatProbeOutcome(s)
 }
 
-func outcomeText(s explain.ProbeStep) string {
+func formatProbeOutcome(s explain.ProbeStep) string {
 	text := s.Outcome + model.PrefixIfNotEmpty(", ", s.Detail)
 	if s.Differs {
 		text += " (differs from the calculation)"
@@ -105,19 +107,19 @@ func outcomeText(s explain.ProbeStep) string {
 	return text
 }
 
-func (p printer) calculated(probe *explain.Probe) {
+func (p printer) printCalculatedVerdict(probe *explain.Probe) {
 	if probe.CalculatedVerdict != "" {
-		p.line("calculated", "%s", strings.TrimSuffix(string(probe.CalculatedVerdict)+": "+probe.CalculatedReason, ": "))
+		p.addf("calculated", "%s", strings.TrimSuffix(string(probe.CalculatedVerdict)+": "+probe.CalculatedReason, ": "))
 	}
 }
 
-// routing prints the entry nodes with their peers, and the reasons of the other nodes.
-func (p printer) routing(r *explain.Result) {
+// printBGPRouting prints the entry nodes with their peers, and the reasons of the other nodes.
+func (p printer) printBGPRouting(r *explain.Result) {
 	if r.BGP == nil {
 		return
 	}
 
-	var lines, others []string
+	var lines, excluded []string
 	switch n := len(r.BGP.UsableEntries()); {
 	case r.BGP.OnLAN && n > 0:
 		lines = []string{"clients on the LAN get to " + r.Node + ", as shown below; for others, the router chooses among:"}
@@ -126,25 +128,25 @@ func (p printer) routing(r *explain.Result) {
 	}
 
 	for _, e := range r.BGP.Entries {
-		lines = append(lines, entryText(e))
+		lines = append(lines, formatEntryNode(e))
 	}
 
 	for _, n := range r.BGP.Excluded {
-		others = append(others, n.Node+": "+n.Reason)
+		excluded = append(excluded, n.Node+": "+n.Reason)
 	}
 
-	p.lines("bgp", shortened(lines))
-	p.lines("no route", shortened(others))
+	p.addLines("bgp", truncateLines(lines))
+	p.addLines("no route", truncateLines(excluded))
 }
 
-func shortened(lines []string) []string {
+func truncateLines(lines []string) []string {
 	if more := len(lines) - explain.MaxLines; more > 1 {
 		return append(lines[:explain.MaxLines], fmt.Sprintf("and %d more (-o json lists all)", more))
 	}
 	return lines
 }
 
-func entryText(e explain.EntryNode) string {
+func formatEntryNode(e explain.EntryNode) string {
 	var peers []string
 	for _, s := range e.Sessions {
 		text := s.Peer + " (" + s.Address
@@ -160,54 +162,54 @@ func entryText(e explain.EntryNode) string {
 	return text
 }
 
-// gateway prints the way up to the listener.
-func (p printer) gateway(g *explain.GatewayPath) {
+// printGateway prints the way up to the listener.
+func (p printer) printGateway(g *explain.GatewayPath) {
 	if g != nil && g.Name != "" {
-		p.line("gateway", "%s%s%s", g.Name, model.PrefixIfNotEmpty(", class ", g.Class),
+		p.addf("gateway", "%s%s%s", g.Name, model.PrefixIfNotEmpty(", class ", g.Class),
 			model.PrefixIfNotEmpty(" of ", g.Controller))
 	}
 	if g != nil && g.Listener != "" {
-		p.line("listener", "%s", g.ListenerText)
+		p.addf("listener", "%s", g.ListenerText)
 	}
 }
 
-// rule prints what the rule of a Gateway does, and the routes that it lacks.
-func (p printer) rule(g *explain.GatewayPath) {
+// printGatewayRule prints what the rule of a Gateway does, and the routes that it lacks.
+func (p printer) printGatewayRule(g *explain.GatewayPath) {
 	if g == nil {
 		return
 	}
 
-	p.lines("filters", g.Filters)
+	p.addLines("filters", g.Filters)
 	for i, s := range g.Shares {
 		if len(g.Shares) > 1 {
-			p.line(first(i, "weights"), "%5.1f%%  %s%s", 100*s.Probability, s.Backend, model.PrefixIfNotEmpty(": ", s.Problem))
+			p.addf(labelIfFirst(i, "weights"), "%5.1f%%  %s%s", 100*s.Probability, s.Backend, model.PrefixIfNotEmpty(": ", s.Problem))
 		}
 	}
 
-	p.lines("reported", g.ReportedConditions)
+	p.addLines("reported", g.ReportedConditions)
 	for i, n := range g.NotAttached[:min(len(g.NotAttached), explain.MaxLines)] {
-		p.line(first(i, "not attached"), "%s: %s", n.Route, n.Reason)
+		p.addf(labelIfFirst(i, "not attached"), "%s: %s", n.Route, n.Reason)
 	}
 
 	if more := len(g.NotAttached) - explain.MaxLines; more > 0 {
-		p.line("", "and %d more (-o json lists all)", more)
+		p.addf("", "and %d more (-o json lists all)", more)
 	}
 }
 
-// decisions describes the decisions. Those about DNS appear only if a policy may block it, and only for UDP.
-func decisions(r *explain.PolicyReport) (lines []string) {
+// formatPolicyDecisions describes the decisions. Those about DNS appear only if a policy may block it, and only for UDP.
+func formatPolicyDecisions(r *explain.PolicyReport) (lines []string) {
 	if r == nil {
 		return nil
 	}
 
-	const most = 8
+	const maxDecisions = 8
 	shown := slices.DeleteFunc(slices.Clone(r.Decisions), func(d explain.PolicyDecision) bool {
-		return (d.Verdict == explain.PolicyAllowed && (d.Step == explain.StepDNS || len(r.Decisions) > most)) ||
+		return (d.Verdict == explain.PolicyAllowed && (d.Step == explain.StepDNS || len(r.Decisions) > maxDecisions)) ||
 			(d.Step == explain.StepDNS && d.Protocol != "udp")
 	})
 
 	for i, d := range shown {
-		if i == most {
+		if i == maxDecisions {
 			return append(lines, fmt.Sprintf("and %d more (-o json lists all)", len(shown)-i))
 		}
 		lines = append(lines, d.String())
@@ -215,39 +217,39 @@ func decisions(r *explain.PolicyReport) (lines []string) {
 	return lines
 }
 
-// lookup prints the steps of the search path if more than one was needed.
-func (p printer) lookup(l *explain.Lookup) {
+// printLookup prints the steps of the search path if more than one was needed.
+func (p printer) printLookup(l *explain.Lookup) {
 	if len(l.Steps) == 0 {
-		p.line("name", "%s", l.Name)
+		p.addf("name", "%s", l.Name)
 		return
 	}
 	if last := len(l.Steps) - 1; len(l.Addrs) > 0 && last == 0 {
-		p.line("name", "%s", l)
+		p.addf("name", "%s", l)
 		return
 	}
-	p.line("name", "%s, %s", l.Name, l.Resolver)
+	p.addf("name", "%s, %s", l.Name, l.Resolver)
 	for i, s := range l.Steps {
-		p.line(first(i, "asked"), "%s: %s", s.Name, s.Answer)
+		p.addf(labelIfFirst(i, "asked"), "%s: %s", s.Name, s.Answer)
 	}
 }
 
-func (p printer) request(q *explain.Request, g *explain.GatewayPath) {
-	if q.Certificate != "" {
-		p.line("tls", "%s", q.Certificate)
+func (p printer) printRequest(req *explain.Request, g *explain.GatewayPath) {
+	if req.Certificate != "" {
+		p.addf("tls", "%s", req.Certificate)
 	}
-	if q.Route != "" {
-		p.line("route", "%s", q.Route)
+	if req.Route != "" {
+		p.addf("route", "%s", req.Route)
 	}
-	p.rule(g)
-	others := q.UnusedRules
-	if more := len(others) - explain.MaxLines; g != nil && more > 0 { // thousands of routes may share a host
-		others = append(others[:explain.MaxLines:explain.MaxLines], fmt.Sprintf("and %d more (-o json lists all)", more))
+	p.printGatewayRule(g)
+	unused := req.UnusedRules
+	if more := len(unused) - explain.MaxLines; g != nil && more > 0 { // thousands of routes may share a host
+		unused = append(unused[:explain.MaxLines:explain.MaxLines], fmt.Sprintf("and %d more (-o json lists all)", more))
 	}
-	p.lines("not used", others)
-	p.backends("backends", q.Backends, q.Excluded)
+	p.addLines("not used", unused)
+	p.printBackends("backends", req.Backends, req.Excluded)
 }
 
-func service(r explain.Result) string {
+func formatService(r explain.Result) string {
 	if r.Kind == "" {
 		return r.Service
 	}

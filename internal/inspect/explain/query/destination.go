@@ -28,7 +28,7 @@ func cutProtocol(to string) (rest, protocol string) {
 	return m[1], m[2]
 }
 
-func (w reader) destination(q explain.Query) (explain.Destination, error) {
+func (ps parser) parseDestination(q explain.Query) (explain.Destination, error) {
 	if to, protocol := cutProtocol(q.To); protocol != "" {
 		if q.Protocol != "" && !strings.EqualFold(q.Protocol, protocol) {
 			return explain.Destination{}, explain.InvalidQueryf("%q and --protocol %s contradict each other; give only one",
@@ -37,16 +37,16 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 		q.To, q.Protocol = to, protocol
 	}
 
-	d := explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, ProtocolGuessed: q.Protocol == ""}
-	if kind, rest := kindOf(q.To); slices.Contains(gatewayKinds, kind) {
-		return w.namedGateway(q, kind, rest)
+	dest := explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, ProtocolGuessed: q.Protocol == ""}
+	if kind, rest := splitKind(q.To); slices.Contains(gatewayKinds, kind) {
+		return ps.parseGatewayDestination(q, kind, rest)
 	}
 
 	scheme, _, isURL := strings.Cut(strings.ToLower(q.To), "://")
 	protocol := strings.ToLower(q.Protocol)
 	if isURL && (scheme == "tcp" || scheme == "udp" || scheme == "sctp") {
 		if protocol != "" && protocol != scheme {
-			return d, explain.InvalidQueryf("the URL %q and --protocol %s contradict each other; give only one",
+			return dest, explain.InvalidQueryf("the URL %q and --protocol %s contradict each other; give only one",
 				q.To, q.Protocol)
 		}
 		protocol = scheme
@@ -55,43 +55,43 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 	switch protocol {
 	case "", "tcp":
 	case "udp":
-		d.Protocol = model.UDP
+		dest.Protocol = model.UDP
 	case "sctp":
-		d.Protocol = model.SCTP
+		dest.Protocol = model.SCTP
 	default:
-		return d, explain.InvalidQueryf("--protocol must be tcp, udp or sctp, not %q", q.Protocol)
+		return dest, explain.InvalidQueryf("--protocol must be tcp, udp or sctp, not %q", q.Protocol)
 	}
 
-	to, err := readURL(&d, q.To)
+	to, err := parseURL(&dest, q.To)
 	if err != nil {
-		return d, err
+		return dest, err
 	}
 
-	switch kind, rest := kindOf(to); {
+	switch kind, rest := splitKind(to); {
 	case kind == "Service":
-		return d, readService(&d, rest, q.Namespace)
+		return dest, parseService(&dest, rest, q.Namespace)
 	case kind == "Ingress":
-		if q.To, err = w.urlOf(inNamespace(rest, q.Namespace)); err != nil {
-			return d, err
+		if q.To, err = ps.ingressURL(parseObjectName(rest, q.Namespace)); err != nil {
+			return dest, err
 		}
-		d, err = w.destination(q)
-		d.Ingress = w.Snapshot.Ingress(inNamespace(rest, q.Namespace))
-		return d, err
+		dest, err = ps.parseDestination(q)
+		dest.Ingress = ps.Snapshot.Ingress(parseObjectName(rest, q.Namespace))
+		return dest, err
 	case kind == "Pod" || isWorkload(kind):
 		rest, port, _ := strings.Cut(rest, ":")
-		p, err := w.podOf(kind, inNamespace(rest, q.Namespace))
-		return d, cmp.Or(err, readPod(&d, p, port))
+		p, err := ps.findPod(kind, parseObjectName(rest, q.Namespace))
+		return dest, cmp.Or(err, setPodDestination(&dest, p, port))
 	}
 
 	if strings.Contains(to, "/") || to == "" {
-		return d, explain.InvalidQueryf("cannot read the destination %q: write NAME:PORT, ADDRESS:PORT, a URL, or svc/NAME",
+		return dest, explain.InvalidQueryf("cannot read the destination %q: write NAME:PORT, ADDRESS:PORT, a URL, or svc/NAME",
 			q.To)
 	}
-	return d, readHost(&d, to)
+	return dest, parseHost(&dest, to)
 }
 
-// readURL reduces a URL to host and port. It returns any other destination unchanged.
-func readURL(d *explain.Destination, s string) (string, error) {
+// parseURL reduces a URL to host and port. It returns any other destination unchanged.
+func parseURL(d *explain.Destination, s string) (string, error) {
 	if !strings.Contains(s, "://") {
 		return s, nil
 	}
@@ -125,7 +125,7 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	return fmt.Sprint(u.Host, ":", port), nil
 }
 
-func readService(d *explain.Destination, s, namespace string) error {
+func parseService(d *explain.Destination, s, namespace string) error {
 	s, d.Port, _ = strings.Cut(s, ":")
 	if ns, name, ok := strings.Cut(s, "/"); ok {
 		namespace, s = ns, name
@@ -138,8 +138,8 @@ func readService(d *explain.Destination, s, namespace string) error {
 	return nil
 }
 
-// readPod takes the address of a pod. Without a number, the port is one that the pod declares.
-func readPod(d *explain.Destination, p model.Pod, port string) error {
+// setPodDestination takes the address of a pod. Without a number, the port is one that the pod declares.
+func setPodDestination(d *explain.Destination, p model.Pod, port string) error {
 	d.Addr = p.Addr
 	d.Port = port
 	if explain.ParsePort(port) != 0 {
@@ -160,8 +160,8 @@ func readPod(d *explain.Destination, p model.Pod, port string) error {
 		explain.FormatContainerPorts(p.Ports))
 }
 
-// readHost parses an address or a name, with or without a port.
-func readHost(d *explain.Destination, s string) error {
+// parseHost parses an address or a name, with or without a port.
+func parseHost(d *explain.Destination, s string) error {
 	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
 		d.Addr = a.Unmap()
 		return nil

@@ -22,34 +22,34 @@ var gatewayKinds = []string{model.KindGateway, model.KindHTTPRoute, model.KindGR
 // anyHost stands for the name of a Gateway whose routes are for every host.
 const anyHost = "any.invalid"
 
-// namedGateway reads gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, and the name of a route, which
+// parseGatewayDestination reads gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, and the name of a route, which
 // may end with :INDEX of a rule.
-func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Destination, err error) {
-	a := w.Conditions()
+func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (dest explain.Destination, err error) {
+	api := ps.Conditions()
 	var r *model.Route
 	if kind != model.KindGateway {
 		name, index, hasIndex := strings.Cut(rest, ":")
-		ref := model.ObjectRef{Kind: kind, ObjectName: inNamespace(name, q.Namespace)}
-		r = a.All.Route(ref)
+		ref := model.ObjectRef{Kind: kind, ObjectName: parseObjectName(name, q.Namespace)}
+		r = api.All.Route(ref)
 		if r == nil {
-			return d, w.missing(kind, ref.ObjectName, "there is no %s%s", ref,
-				w.lookWith("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
+			return dest, ps.notFoundError(kind, ref.ObjectName, "there is no %s%s", ref,
+				ps.listHint("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
 		}
 
-		example := w.routeExample(r)
+		example := ps.routeExample(r)
 		if hasIndex {
 			rule, err := strconv.Atoi(index)
 			if err != nil || rule < 0 || rule >= len(r.Rules) {
-				return d, explain.InvalidQueryf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
+				return dest, explain.InvalidQueryf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
 			}
-			example = ruleExample(w.Snapshot, r, rule)
+			example = ruleExample(ps.Snapshot, r, rule)
 		}
 
-		_, rest = kindOf(example)
+		_, rest = splitKind(example)
 		if !strings.HasPrefix(example, "gateway/") {
 			for _, p := range r.Parents {
-				if g := a.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
-					return d, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
+				if g := api.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
+					return dest, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
 				}
 			}
 			return explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Route: r}, nil
@@ -58,17 +58,17 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 
 	name, to, hasURL := strings.Cut(rest, "=")
 	name, port, _ := strings.Cut(name, ":")
-	n := inNamespace(name, q.Namespace)
-	g := a.All.Gateway(n)
+	n := parseObjectName(name, q.Namespace)
+	g := api.All.Gateway(n)
 	switch {
 	case g == nil:
-		return d, w.missing(model.KindGateway, n, "there is no Gateway %s%s", n,
-			w.lookWith("`kubectl get gateways -A` lists all Gateways"))
+		return dest, ps.notFoundError(model.KindGateway, n, "there is no Gateway %s%s", n,
+			ps.listHint("`kubectl get gateways -A` lists all Gateways"))
 	case !g.Served:
-		why, _ := a.DiagnoseMissingClass(g)
-		return d, explain.InvalidQueryf("minato does not serve %s: %s", g.Ref, cmp.Or(why, cause.UnmanagedGatewayAdvice(g)))
+		why, _ := api.DiagnoseMissingClass(g)
+		return dest, explain.InvalidQueryf("minato does not serve %s: %s", g.Ref, cmp.Or(why, cause.UnmanagedGatewayAdvice(g)))
 	case hasURL && (port != "" || !strings.Contains(to, "://")):
-		return d, explain.InvalidQueryf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL", q.To)
+		return dest, explain.InvalidQueryf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL", q.To)
 	case !hasURL:
 		i := slices.IndexFunc(g.AllListeners(), func(l *model.Listener) bool {
 			return (port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port) &&
@@ -76,20 +76,20 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 		})
 		to = anyHost + ":" + cmp.Or(port, "80")
 		if i >= 0 {
-			to = w.listenerExample(g, g.AllListeners()[i])
+			to = ps.listenerExample(g, g.AllListeners()[i])
 		} else if port != "" && explain.ParsePort(port) == 0 {
-			return d, explain.InvalidQueryf("%s has no listener named %q: it has %s", g.Ref, port, cause.FormatListeners(g))
+			return dest, explain.InvalidQueryf("%s has no listener named %q: it has %s", g.Ref, port, cause.FormatListeners(g))
 		}
 	}
 
 	q.To = to
-	d, err = w.destination(q)
-	d.Gateway = g
-	d.Route = r
-	if d.Name == anyHost {
-		d.Name = ""
+	dest, err = ps.parseDestination(q)
+	dest.Gateway = g
+	dest.Route = r
+	if dest.Name == anyHost {
+		dest.Name = ""
 	}
-	return d, err
+	return dest, err
 }
 
 // ExampleDestination returns a destination that a rule of a route is meant for, and that people may see. If its URL
@@ -110,17 +110,17 @@ func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
 		if g == nil || len(p.Attachments) == 0 {
 			continue
 		}
-		all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
+		attached := slices.DeleteFunc(slices.Clone(g.AllListeners()),
 			func(l *model.Listener) bool { return !route.IsAttached(r, l.Ref) })
-		slices.SortStableFunc(all, func(a, b *model.Listener) int { return model.CompareBool(b.Valid, a.Valid) })
-		return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(all[0], r.Hostnames, examplePath(r, rule)))
+		slices.SortStableFunc(attached, func(a, b *model.Listener) int { return model.CompareBool(b.Valid, a.Valid) })
+		return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(attached[0], r.Hostnames, examplePath(r, rule)))
 	}
 	return strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()
 }
 
 // listenerExample returns a URL for the first route of a listener, if it has one.
-func (w reader) listenerExample(g *model.Gateway, l *model.Listener) string {
-	for _, r := range w.Gateways().ChildRoutes(g.Ref.ObjectName) {
+func (ps parser) listenerExample(g *model.Gateway, l *model.Listener) string {
+	for _, r := range ps.Gateways().ChildRoutes(g.Ref.ObjectName) {
 		if route.IsAttached(r, l.Ref) {
 			return exampleURL(l, r.Hostnames, examplePath(r, 0))
 		}
@@ -136,7 +136,7 @@ func examplePath(r *model.Route, rule int) string {
 	m := r.Rules[rule].Matches[0]
 	query := url.Values{}
 	if m.Regexp != nil {
-		m.Path = literalStart(m.Path)
+		m.Path = literalPrefix(m.Path)
 	}
 	for _, argument := range m.Query {
 		query.Set(argument.Name, argument.Value)
@@ -161,9 +161,9 @@ func exampleURL(l *model.Listener, hostnames []string, path string) string {
 }
 
 // routeExample is ruleExample for the first rule, but it prefers a listener that no older route has taken.
-func (w reader) routeExample(r *model.Route) string {
+func (ps parser) routeExample(r *model.Route) string {
 	for _, p := range r.Parents {
-		if g := w.Snapshot.GatewayAPI.Gateway(p.Gateway); g != nil {
+		if g := ps.Snapshot.GatewayAPI.Gateway(p.Gateway); g != nil {
 			for _, l := range g.AllListeners() {
 				if g.ForwardingRoute(l) == r.Ref {
 					return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(l, nil, ""))
@@ -171,5 +171,5 @@ func (w reader) routeExample(r *model.Route) string {
 			}
 		}
 	}
-	return ruleExample(w.Snapshot, r, 0)
+	return ruleExample(ps.Snapshot, r, 0)
 }

@@ -8,29 +8,29 @@ import (
 	"minato/internal/model"
 )
 
-func (w reader) origin(q explain.Query) (explain.Origin, error) {
-	kind, rest := kindOf(q.From)
+func (ps parser) parseOrigin(q explain.Query) (explain.Origin, error) {
+	kind, rest := splitKind(q.From)
 	switch {
-	case q.From == explain.FromAPIServer && w.DefaultNode() != nil:
-		return w.APIServerOrigins()[0], nil
+	case q.From == explain.FromAPIServer && ps.DefaultNode() != nil:
+		return ps.APIServerOrigins()[0], nil
 	case q.From == "", q.From == explain.FromAPIServer:
-		return w.somePod(q.Namespace)
+		return ps.anyPodOrigin(q.Namespace)
 	case q.From == explain.FromLAN:
 		o := explain.Origin{Kind: explain.FromLAN, Name: explain.FromLAN}
-		if len(w.LANAddrs) > 0 {
-			o.Addr = w.LANAddrs[0]
+		if len(ps.LANAddrs) > 0 {
+			o.Addr = ps.LANAddrs[0]
 		}
 		return o, nil
 	case kind == "Pod":
-		return w.pod(inNamespace(rest, q.Namespace))
+		return ps.namedPodOrigin(parseObjectName(rest, q.Namespace))
 	case isWorkload(kind):
-		p, err := w.podOf(kind, inNamespace(rest, q.Namespace))
+		p, err := ps.findPod(kind, parseObjectName(rest, q.Namespace))
 		return explain.PodOrigin(p), err
 	case kind == "Node":
-		n := w.Snapshot.NodeByName(rest)
+		n := ps.Snapshot.NodeByName(rest)
 		if n == nil {
-			return explain.Origin{}, w.missing("Node", model.ObjectName{Name: rest},
-				"there is no node %q%s", rest, w.lookWith("`kubectl get nodes` shows all nodes"))
+			return explain.Origin{}, ps.notFoundError("Node", model.ObjectName{Name: rest},
+				"there is no node %q%s", rest, ps.listHint("`kubectl get nodes` shows all nodes"))
 		}
 		return explain.NodeOrigin(n), nil
 	}
@@ -40,12 +40,12 @@ func (w reader) origin(q explain.Query) (explain.Origin, error) {
 		return explain.Origin{}, explain.InvalidQueryf("cannot read --from %q: write pod/NAMESPACE/NAME, node/NAME, lan, "+
 			"apiserver, or an address", q.From)
 	}
-	return w.at(a.Unmap()), nil
+	return ps.originForAddr(a.Unmap()), nil
 }
 
-// somePod represents any pod of a namespace, on the first node.
-func (w reader) somePod(namespace string) (explain.Origin, error) {
-	if n := w.DefaultNode(); n != nil {
+// anyPodOrigin represents any pod of a namespace, on the first node.
+func (ps parser) anyPodOrigin(namespace string) (explain.Origin, error) {
+	if n := ps.DefaultNode(); n != nil {
 		return explain.Origin{Kind: explain.FromPod, Node: n.Name, Assumed: true, Namespace: namespace}, nil
 	}
 	return explain.Origin{},
@@ -53,59 +53,59 @@ func (w reader) somePod(namespace string) (explain.Origin, error) {
 			"get nodes` shows one")
 }
 
-func (w reader) pod(n model.ObjectName) (explain.Origin, error) {
-	o := explain.Origin{Kind: explain.FromPod, Name: n.String(), Namespace: n.Namespace}
-	if w.Pods != nil {
-		p, err := w.podOf("Pod", n)
+func (ps parser) namedPodOrigin(n model.ObjectName) (explain.Origin, error) {
+	origin := explain.Origin{Kind: explain.FromPod, Name: n.String(), Namespace: n.Namespace}
+	if ps.Pods != nil {
+		p, err := ps.findPod("Pod", n)
 		return explain.PodOrigin(p), err
 	}
-	if b := w.FindBackend(func(b *model.Backend) bool { return b.Pod == o.Name }); b != nil {
-		o.Addr = b.Addr.Addr()
-		o.Node = b.NodeName
-		return o, nil
+	if b := ps.FindBackend(func(b *model.Backend) bool { return b.Pod == origin.Name }); b != nil {
+		origin.Addr = b.Addr.Addr()
+		origin.Node = b.NodeName
+		return origin, nil
 	}
-	return o, explain.InvalidQueryf(
+	return origin, explain.InvalidQueryf(
 		"pod %s belongs to no Service, so its node is not known; use --from ADDRESS or node/NAME",
 		n)
 }
 
-// at finds the node, pod or machine that has an address.
-func (w reader) at(a netip.Addr) explain.Origin {
-	if n := w.Snapshot.NodeByAddr(a); n != nil {
-		return explain.Origin{Kind: explain.FromNode, Name: n.Name, Node: n.Name, Addr: a}
+// originForAddr finds the node, pod or machine that has an address.
+func (ps parser) originForAddr(addr netip.Addr) explain.Origin {
+	if n := ps.Snapshot.NodeByAddr(addr); n != nil {
+		return explain.Origin{Kind: explain.FromNode, Name: n.Name, Node: n.Name, Addr: addr}
 	}
 
-	if w.APIOnly { // many pod networks ignore the ranges of the Node objects
-		if p, ok := w.Pods.PodByIP(a); ok {
+	if ps.APIOnly { // many pod networks ignore the ranges of the Node objects
+		if p, ok := ps.Pods.PodByIP(addr); ok {
 			return explain.PodOrigin(p)
 		}
 	}
 
-	o := explain.Origin{Kind: explain.FromLAN, Addr: a}
-	for n := range w.Snapshot.Nodes() {
-		if n.IsLocal(a) && !a.IsLoopback() {
-			o.Kind = explain.FromPod
-			o.Node = n.Name
-			o.Namespace = "default"
+	origin := explain.Origin{Kind: explain.FromLAN, Addr: addr}
+	for n := range ps.Snapshot.Nodes() {
+		if n.IsLocal(addr) && !addr.IsLoopback() {
+			origin.Kind = explain.FromPod
+			origin.Node = n.Name
+			origin.Namespace = "default"
 		}
 	}
 
-	if o.Kind != explain.FromPod {
-		return o
+	if origin.Kind != explain.FromPod {
+		return origin
 	}
 
-	if w.Pods != nil {
-		if p, ok := w.Pods.PodByIP(a); ok {
-			o.Name = p.Namespace + "/" + p.Name
-			o.Namespace = p.Namespace
-			o.Pod = &p
-			return o
+	if ps.Pods != nil {
+		if p, ok := ps.Pods.PodByIP(addr); ok {
+			origin.Name = p.Namespace + "/" + p.Name
+			origin.Namespace = p.Namespace
+			origin.Pod = &p
+			return origin
 		}
 	}
 
-	if b := w.FindBackend(func(b *model.Backend) bool { return b.Addr.Addr() == a && b.Pod != "" }); b != nil {
-		o.Name = b.Pod
-		o.Namespace, _, _ = strings.Cut(b.Pod, "/")
+	if b := ps.FindBackend(func(b *model.Backend) bool { return b.Addr.Addr() == addr && b.Pod != "" }); b != nil {
+		origin.Name = b.Pod
+		origin.Namespace, _, _ = strings.Cut(b.Pod, "/")
 	}
-	return o
+	return origin
 }

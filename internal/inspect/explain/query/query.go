@@ -13,14 +13,14 @@ import (
 	"minato/internal/model"
 )
 
-// reader looks up the objects that a question names.
-type reader struct{ *cause.Cluster }
+// parser looks up the objects that a question names.
+type parser struct{ *cause.Cluster }
 
 // Parse returns where the connection of a question starts, and where it goes.
 func Parse(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.Destination, err error) {
 	q.Namespace = cmp.Or(q.Namespace, "default")
-	if to, err = (reader{c}).destination(q); err == nil {
-		from, err = reader{c}.origin(q)
+	if to, err = (parser{c}).parseDestination(q); err == nil {
+		from, err = parser{c}.parseOrigin(q)
 	}
 	if labels := strings.Split(to.Name, "."); from.APIServer && len(labels) > 2 && labels[2] == "svc" { // it asks no DNS
 		to.Service = model.ServiceName{Namespace: labels[1], Name: labels[0]}
@@ -28,21 +28,21 @@ func Parse(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.D
 	return from, to, err
 }
 
-// missing returns the error for an object that is not known. format is for one that does not exist.
-func (w reader) missing(kind string, n model.ObjectName, format string, v ...any) error {
-	if ref := (model.ObjectRef{Kind: kind, ObjectName: n}); w.UnreadReason != nil && w.UnreadReason(ref) != "" {
-		return explain.InvalidQueryf("cannot read %s: %s; ask an administrator for that permission", ref, w.UnreadReason(ref))
+// notFoundError returns the error for an object that is not known. format is for one that does not exist.
+func (ps parser) notFoundError(kind string, n model.ObjectName, format string, v ...any) error {
+	if ref := (model.ObjectRef{Kind: kind, ObjectName: n}); ps.UnreadReason != nil && ps.UnreadReason(ref) != "" {
+		return explain.InvalidQueryf("cannot read %s: %s; ask an administrator for that permission", ref, ps.UnreadReason(ref))
 	}
 	return explain.InvalidQueryf(format, v...)
 }
 
-// lookWith ends an error about a missing object: with a command that lists such objects, or else with the files.
-func (w reader) lookWith(format string, v ...any) string {
-	return cmp.Or(w.KubectlAdvice(": "+format, v...), " in the files")
+// listHint ends an error about a missing object: with a command that lists such objects, or else with the files.
+func (ps parser) listHint(format string, v ...any) string {
+	return cmp.Or(ps.KubectlAdvice(": "+format, v...), " in the files")
 }
 
-// kinds has the plural and the short name of each kind.
-var kinds = map[string][2]string{
+// kindAliases has the plural and the short name of each kind.
+var kindAliases = map[string][2]string{
 	"Service": {"services", "svc"}, "Ingress": {"ingresses", "ing"}, "Pod": {"pods", "po"}, "Node": {"nodes", "no"},
 	"Deployment": {"deployments", "deploy"}, "StatefulSet": {"statefulsets", "sts"}, "DaemonSet": {"daemonsets", "ds"},
 	"ReplicaSet": {"replicasets", "rs"}, "ReplicationController": {"replicationcontrollers", "rc"},
@@ -52,14 +52,14 @@ var kinds = map[string][2]string{
 	model.KindTCPRoute: {"tcproutes", "tcproute"}, model.KindUDPRoute: {"udproutes", "udproute"},
 }
 
-// kindOf splits KIND/REST. The kind may have any case and an API group. It is empty if the text has another form.
-func kindOf(text string) (kind, rest string) {
+// splitKind splits KIND/REST. The kind may have any case and an API group. It is empty if the text has another form.
+func splitKind(text string) (kind, rest string) {
 	written, rest, _ := strings.Cut(text, "/")
 	written, group, _ := strings.Cut(strings.ToLower(written), ".")
 	if rest == "" || !slices.Contains([]string{"", "apps", "batch", "networking.k8s.io", model.GatewayGroup}, group) {
 		return "", ""
 	}
-	for kind, names := range kinds {
+	for kind, names := range kindAliases {
 		if written == strings.ToLower(kind) || slices.Contains(names[:], written) {
 			return kind, rest
 		}
@@ -72,41 +72,41 @@ func isWorkload(kind string) bool {
 		!slices.Contains(gatewayKinds, kind)
 }
 
-// inNamespace reads NAME or NAMESPACE/NAME.
-func inNamespace(text, namespace string) model.ObjectName {
+// parseObjectName reads NAME or NAMESPACE/NAME.
+func parseObjectName(text, namespace string) model.ObjectName {
 	if strings.Contains(text, "/") {
 		return explain.ParseObjectName(text)
 	}
 	return model.ObjectName{Namespace: namespace, Name: text}
 }
 
-// podOf returns a pod that has an address: the one with a name, or one of a workload, if possible a ready one.
-func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) {
+// findPod returns a pod that has an address: the one with a name, or one of a workload, if possible a ready one.
+func (ps parser) findPod(kind string, n model.ObjectName) (p model.Pod, err error) {
 	found := false
 	switch {
-	case w.Pods == nil:
+	case ps.Pods == nil:
 	case kind == "Pod":
-		p, found = w.Pods.Pod(n.Namespace, n.Name)
+		p, found = ps.Pods.Pod(n.Namespace, n.Name)
 	default:
-		unfit := func(p model.Pod) bool { return !p.Addr.IsValid() || p.NotReadyReason != "" }
-		for _, other := range w.Pods.PodsInNamespace(n.Namespace) {
-			if ownedBy(other, kind, n.Name) && (!found || (unfit(p) && !unfit(other))) {
+		isUnusable := func(p model.Pod) bool { return !p.Addr.IsValid() || p.NotReadyReason != "" }
+		for _, other := range ps.Pods.PodsInNamespace(n.Namespace) {
+			if isOwnedBy(other, kind, n.Name) && (!found || (isUnusable(p) && !isUnusable(other))) {
 				p = other
 				found = true
 			}
 		}
 	}
 
-	if !found && w.FromManifests && w.Pods != nil {
-		for _, other := range w.Pods.PodsOnNode(w.DefaultNode().Name) { // the pods of manifests are all on one node
-			if (kind == "Pod" && other.Name == n.Name) || ownedBy(other, kind, n.Name) {
+	if !found && ps.FromManifests && ps.Pods != nil {
+		for _, other := range ps.Pods.PodsOnNode(ps.DefaultNode().Name) { // the pods of manifests are all on one node
+			if (kind == "Pod" && other.Name == n.Name) || isOwnedBy(other, kind, n.Name) {
 				return p, explain.InvalidQueryf("%s %s is in namespace %s, not in %s; add -n %[3]s", kind, n.Name, other.Namespace,
 					n.Namespace)
 			}
 		}
 	}
 
-	switch hint := w.lookWith("`kubectl get pods -n %s` shows all pods", n.Namespace); {
+	switch hint := ps.listHint("`kubectl get pods -n %s` shows all pods", n.Namespace); {
 	case !found && kind == "Pod":
 		return p, explain.InvalidQueryf("there is no pod %s%s", n, hint)
 	case !found:
@@ -119,44 +119,44 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 	return p, nil
 }
 
-// ownedBy reports whether a workload has made a pod. A CronJob names its Jobs after itself and a number.
-func ownedBy(p model.Pod, kind, name string) bool {
+// isOwnedBy reports whether a workload has made a pod. A CronJob names its Jobs after itself and a number.
+func isOwnedBy(p model.Pod, kind, name string) bool {
 	run, ofJob := strings.CutPrefix(p.Owner, "Job "+name+"-")
 	return p.Owner == kind+" "+name || (kind == "CronJob" && ofJob && strings.Trim(run, "0123456789") == "") ||
 		(kind == "ReplicaSet" && strings.HasPrefix(p.Owner, "Deployment ") && strings.HasPrefix(p.Name, name+"-"))
 }
 
-// urlOf returns a URL for the first path of an Ingress. For a canary, that is the first path whose requests it shares.
-func (w reader) urlOf(n model.IngressName) (string, error) {
-	i := w.Snapshot.Ingress(n)
-	if i == nil {
-		return "", w.missing("Ingress", n, "there is no Ingress %s%s", n,
-			w.lookWith("`kubectl get ingresses -A` lists all Ingresses"))
+// ingressURL returns a URL for the first path of an Ingress. For a canary, that is the first path whose requests it shares.
+func (ps parser) ingressURL(n model.IngressName) (string, error) {
+	ing := ps.Snapshot.Ingress(n)
+	if ing == nil {
+		return "", ps.notFoundError("Ingress", n, "there is no Ingress %s%s", n,
+			ps.listHint("`kubectl get ingresses -A` lists all Ingresses"))
 	}
 
 	u := url.URL{Scheme: "http", Path: "/"}
-	if len(i.TLS) > 0 || cause.HasPassthroughAnnotation(i) {
+	if len(ing.TLS) > 0 || cause.HasPassthroughAnnotation(ing) {
 		u.Scheme = "https"
 	}
 
-	if len(i.Rules) > 0 {
-		u.Host = strings.Replace(i.Rules[0].Host, "*", "any", 1)
-		if len(i.Rules[0].Paths) > 0 {
-			u.Path = ExamplePath(i, i.Rules[0].Paths[0].Path)
+	if len(ing.Rules) > 0 {
+		u.Host = strings.Replace(ing.Rules[0].Host, "*", "any", 1)
+		if len(ing.Rules[0].Paths) > 0 {
+			u.Path = ExamplePath(ing, ing.Rules[0].Paths[0].Path)
 		}
 	}
 
-	for _, p := range w.RoutePlan("").CanaryPaths(i) {
+	for _, p := range ps.RoutePlan("").CanaryPaths(ing) {
 		if !p.SameBackend {
 			u.Host = strings.Replace(p.Host, "*", "any", 1)
-			u.Path = ExamplePath(w.Snapshot.Ingress(p.MainIngress), p.Path)
+			u.Path = ExamplePath(ps.Snapshot.Ingress(p.MainIngress), p.Path)
 			break
 		}
 	}
 
-	if len(i.Addrs) > 0 {
+	if len(ing.Addrs) > 0 {
 		port := map[string]uint16{"http": 80, "https": 443}[u.Scheme]
-		u.Host = cmp.Or(u.Host, netip.AddrPortFrom(i.Addrs[0], port).String())
+		u.Host = cmp.Or(u.Host, netip.AddrPortFrom(ing.Addrs[0], port).String())
 	}
 
 	u.Host = cmp.Or(u.Host, "any.invalid")
@@ -166,13 +166,13 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 // ExamplePath returns the path of a request that a path of an Ingress is meant for.
 func ExamplePath(i *model.Ingress, path string) string {
 	if i.UseRegex || i.Policy().Rewrite != nil { // a rewrite-target turns paths into expressions too
-		return literalStart(path)
+		return literalPrefix(path)
 	}
 	return path
 }
 
-// literalStart returns the beginning of a regular expression that matches itself.
-func literalStart(expression string) string {
+// literalPrefix returns the beginning of a regular expression that matches itself.
+func literalPrefix(expression string) string {
 	expression = strings.TrimPrefix(expression, "^")
 	if end := strings.IndexAny(expression, `([{*+?|$\`); end >= 0 {
 		return strings.TrimSuffix(expression[:end], ".")
@@ -182,21 +182,21 @@ func literalStart(expression string) string {
 
 // CandidateNamespaces returns the namespaces that a question may be about, beside Query.Namespace. An account without
 // rights for the whole cluster can try them.
-func CandidateNamespaces(q explain.Query) (all []string) {
+func CandidateNamespaces(q explain.Query) (namespaces []string) {
 	for _, text := range []string{q.From, q.To} {
 		text, _ = cutProtocol(text)
 		text, _, _ = strings.Cut(text, "=")
-		if _, rest := kindOf(text); strings.Contains(rest, "/") {
-			all = append(all, explain.ParseObjectName(rest).Namespace)
+		if _, rest := splitKind(text); strings.Contains(rest, "/") {
+			namespaces = append(namespaces, explain.ParseObjectName(rest).Namespace)
 		}
 	}
 
-	d, _ := reader{cause.New(explain.World{Snapshot: model.EmptySnapshot()})}.destination(q) // Explain reports the error
+	d, _ := parser{cause.New(explain.World{Snapshot: model.EmptySnapshot()})}.parseDestination(q) // Explain reports the error
 	if labels := strings.Split(strings.TrimSuffix(d.Name, "."), "."); len(labels) > 1 {
-		if at := slices.Index(labels, "svc"); at > 0 {
-			return append(all, labels[at-1])
+		if svcIndex := slices.Index(labels, "svc"); svcIndex > 0 {
+			return append(namespaces, labels[svcIndex-1])
 		}
-		all = append(all, labels[len(labels)-1])
+		namespaces = append(namespaces, labels[len(labels)-1])
 	}
-	return all
+	return namespaces
 }
