@@ -42,8 +42,8 @@ func (c Config) CNIConfDir() string { return filepath.Join(c.Dir, "cni", "conf")
 // RootDir returns the folder with the pulled images, and the unpacked layers of all images.
 func (c Config) RootDir() string { return filepath.Join(c.Dir, "root") }
 
-func (c Config) files() files {
-	return files{
+func (c Config) filePaths() paths {
+	return paths{
 		config: filepath.Join(c.Dir, "config.toml"),
 		log:    filepath.Join(c.Dir, "containerd.log"),
 		pid:    filepath.Join(c.RunDir, "containerd.pid"),
@@ -54,8 +54,8 @@ func (c Config) files() files {
 	}
 }
 
-// files are the paths of the files and folders that containerd and runc use.
-type files struct {
+// paths are the paths of the files and folders that containerd and runc use.
+type paths struct {
 	config, log, pid, socket string
 	root                     string // images and snapshots
 	state                    string // state of running containers
@@ -70,10 +70,10 @@ type settings struct {
 	RestrictOOM, BinDirsIn        bool
 }
 
-// head is common to both layouts. It disables plugins that need a file system or a service which may be missing. With
+// commonTemplate is common to both layouts. It disables plugins that need a file system or a service which may be missing. With
 // deletion_threshold = 1, the disk space of a container is free soon after its removal. discard_unpacked_layers, in
 // both layouts, deletes the archive of an image once the image is unpacked.
-const head = `root = {{printf "%q" .Root}}
+const commonTemplate = `root = {{printf "%q" .Root}}
 state = {{printf "%q" .State}}
 disabled_plugins = [
   "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.blockfile", "io.containerd.snapshotter.v1.btrfs",
@@ -88,8 +88,8 @@ disabled_plugins = [
   deletion_threshold = 1
 `
 
-// version2 is the layout of containerd 1.x (its docs/cri/config.md).
-const version2 = "version = 2\n" + head + `[plugins."io.containerd.grpc.v1.cri"]
+// configV2Template is the layout of containerd 1.x (its docs/cri/config.md).
+const configV2Template = "version = 2\n" + commonTemplate + `[plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = {{printf "%q" .PauseImage}}
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
@@ -113,8 +113,8 @@ const version2 = "version = 2\n" + head + `[plugins."io.containerd.grpc.v1.cri"]
     config_path = {{printf "%q" .Certs}}
 `
 
-// version3 is the layout of containerd 2.x, where CRI is two plugins (its docs/cri/config.md).
-const version3 = "version = 3\n" + head + `[plugins.'io.containerd.cri.v1.images']
+// configV3Template is the layout of containerd 2.x, where CRI is two plugins (its docs/cri/config.md).
+const configV3Template = "version = 3\n" + commonTemplate + `[plugins.'io.containerd.cri.v1.images']
   snapshotter = {{printf "%q" .Snapshotter}}
   discard_unpacked_layers = true
   [plugins.'io.containerd.cri.v1.images'.pinned_images]
@@ -145,11 +145,11 @@ const version3 = "version = 3\n" + head + `[plugins.'io.containerd.cri.v1.images
   stream_server_port = "0"
 `
 
-// render returns the configuration file for a version of containerd.
-func (s settings) render(v *version.Version) (string, error) {
-	layout := version2
+// renderConfig returns the configuration file for a version of containerd.
+func (s settings) renderConfig(v *version.Version) (string, error) {
+	layout := configV2Template
 	if v.Major() >= 2 {
-		layout = version3
+		layout = configV3Template
 	}
 	s.BinDirsIn = v.AtLeast(version.MustParseGeneric("2.1"))
 	t, err := template.New("config.toml").Parse(layout)
@@ -161,9 +161,9 @@ func (s settings) render(v *version.Version) (string, error) {
 	return b.String(), err
 }
 
-// settings returns the settings that work on this machine.
-func (c Config) settings() (settings, error) {
-	lower, err := canLowerOOMScore()
+// detectSettings returns the settings that work on this machine.
+func (c Config) detectSettings() (settings, error) {
+	canLowerOOM, err := canLowerOOMScore()
 	if err != nil {
 		return settings{}, fmt.Errorf("test whether oom_score_adj can be lowered: %w", err)
 	}
@@ -175,7 +175,7 @@ func (c Config) settings() (settings, error) {
 		snapshotter = "native"
 	}
 
-	f := c.files()
+	f := c.filePaths()
 	return settings{
 		Root:        f.root,
 		State:       f.state,
@@ -186,35 +186,35 @@ func (c Config) settings() (settings, error) {
 		Certs:       filepath.Join(c.Dir, "certs.d"),
 		PauseImage:  c.PauseImage,
 		Snapshotter: snapshotter,
-		RestrictOOM: !lower,
+		RestrictOOM: !canLowerOOM,
 	}, nil
 }
 
-// write writes the configuration, and reports whether containerd's own file has changed.
-func (c Config) write(v *version.Version) (changed bool, err error) {
+// writeConfig writes the configuration, and reports whether containerd's own file has changed.
+func (c Config) writeConfig(v *version.Version) (changed bool, err error) {
 	for _, dir := range []string{c.Dir, c.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return false, err
 		}
 	}
 
-	s, err := c.settings()
+	s, err := c.detectSettings()
 	if err != nil {
 		return false, err
 	}
 
-	text, err := s.render(v)
+	text, err := s.renderConfig(v)
 	if err != nil {
 		return false, err
 	}
-	if _, err := c.registries(v).Sync(); err != nil {
+	if _, err := c.newHostsDir(v).Sync(); err != nil {
 		return false, err
 	}
-	return update(c.files().config, text)
+	return writeIfChanged(c.filePaths().config, text)
 }
 
-// registries returns containerd's folder of registry settings.
-func (c Config) registries(v *version.Version) *registries.HostsDir {
+// newHostsDir returns containerd's folder of registry settings.
+func (c Config) newHostsDir(v *version.Version) *registries.HostsDir {
 	return &registries.HostsDir{
 		SourceDir:      c.RegistryHostsDir,
 		Dir:            filepath.Join(c.Dir, "certs.d"),
@@ -224,8 +224,8 @@ func (c Config) registries(v *version.Version) *registries.HostsDir {
 	}
 }
 
-// update writes a file if its content is not text, and reports whether it wrote it.
-func update(file, text string) (changed bool, err error) {
+// writeIfChanged writes a file if its content is not text, and reports whether it wrote it.
+func writeIfChanged(file, text string) (changed bool, err error) {
 	if old, err := os.ReadFile(file); err == nil && string(old) == text {
 		return false, nil
 	}
@@ -247,12 +247,12 @@ func canLowerOOMScore() (bool, error) {
 	}
 
 	// A small step down proves nothing: any process may return to the score that root has given to its ancestor.
-	const ofSandbox = -998
-	if n <= ofSandbox {
+	const sandboxScore = -998
+	if n <= sandboxScore {
 		return true, nil
 	}
 
-	if err := os.WriteFile(file, []byte(strconv.Itoa(ofSandbox)), 0); err != nil {
+	if err := os.WriteFile(file, []byte(strconv.Itoa(sandboxScore)), 0); err != nil {
 		if errors.Is(err, os.ErrPermission) {
 			return false, nil
 		}

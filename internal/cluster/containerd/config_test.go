@@ -36,7 +36,7 @@ func TestTheConfigurationFollowsContainerdsVersion(t *testing.T) {
 			`bin_dir = "/bin dir"`, "restrict_oom_score_adj = true"}},
 		{"2.2", []string{"version = 3", `bin_dirs = ["/bin dir"]`, `address = "/c.sock.ttrpc"`}},
 	} {
-		text, err := s.render(version.MustParseGeneric(c.v))
+		text, err := s.renderConfig(version.MustParseGeneric(c.v))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -41,32 +41,32 @@ type Daemon struct {
 	Registries *registries.HostsDir
 
 	cfg        Config
-	files      files
+	paths      paths
 	cancel     context.CancelFunc
-	supervised sync.WaitGroup
+	supervisor sync.WaitGroup
 
-	layers  sync.Mutex // held while layers are checked or synced
-	checked bool       // the last RemoveCorruptImages succeeded, so layers without syncedLabel are new; guarded by layers
+	layersMu      sync.Mutex // held while layers are checked or synced
+	layersChecked bool       // the last RemoveCorruptImages succeeded, so layers without syncedLabel are new; guarded by layers
 }
 
 // Start adopts the instance's containerd if it is running, and starts it otherwise. It returns when the CRI is ready.
 // Until Close or Stop, containerd is restarted whenever it exits. ctx limits only the start. Images that a power cut
 // has damaged are removed.
 func Start(ctx context.Context, cfg Config) (*Daemon, error) {
-	v, err := installed(ctx)
+	v, err := installedVersion(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	changed, err := cfg.write(v)
+	changed, err := cfg.writeConfig(v)
 	if err != nil {
 		return nil, fmt.Errorf("write containerd's configuration: %w", err)
 	}
 
-	f := cfg.files()
-	pid := f.running()
+	f := cfg.filePaths()
+	pid := f.runningPID()
 	if pid != 0 && changed { // its containers keep running
-		if err := terminate(ctx, pid); err != nil {
+		if err := terminateProcess(ctx, pid); err != nil {
 			return nil, fmt.Errorf("restart containerd with its new configuration: %w", err)
 		}
 		pid = 0
@@ -75,38 +75,38 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	start := time.Now()
 	adopted := pid != 0
 	if !adopted {
-		if err := f.removeDownloads(); err != nil { // other images can still be pulled
+		if err := f.removePartialDownloads(); err != nil { // other images can still be pulled
 			cfg.Log.Warn("removing unfinished downloads failed", "error", err)
 		}
 	}
 
-	supervising, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	var ended <-chan struct{}
+	superviseCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var exited <-chan struct{}
 	if adopted {
-		ended = watch(supervising, pid)
-	} else if pid, ended, err = f.launch(); err != nil {
+		exited = watchExit(superviseCtx, pid)
+	} else if pid, exited, err = f.startProcess(); err != nil {
 		cancel()
 		return nil, err
 	}
 
-	if err := f.ready(ctx, pid, ended); err != nil {
+	if err := f.waitUntilReady(ctx, pid, exited); err != nil {
 		cancel()
 		if !adopted {
-			err = errors.Join(err, terminate(context.WithoutCancel(ctx), pid))
+			err = errors.Join(err, terminateProcess(context.WithoutCancel(ctx), pid))
 		}
 		return nil, err
 	}
 
 	cfg.Log.Info("containerd is running", "adopted", adopted, "version", v.String(),
 		"after", time.Since(start).Round(time.Millisecond))
-	d := &Daemon{Registries: cfg.registries(v), cfg: cfg, files: f, cancel: cancel}
-	d.supervised.Go(func() { d.supervise(supervising, ended) })
-	d.repair(ctx)
+	d := &Daemon{Registries: cfg.newHostsDir(v), cfg: cfg, paths: f, cancel: cancel}
+	d.supervisor.Go(func() { d.supervise(superviseCtx, exited) })
+	d.repairAfterPowerLoss(ctx)
 	return d, nil
 }
 
-// installed returns the version of the installed containerd. Package doctor checks that it is new enough.
-func installed(ctx context.Context) (*version.Version, error) {
+// installedVersion returns the version of the installed containerd. Package doctor checks that it is new enough.
+func installedVersion(ctx context.Context) (*version.Version, error) {
 	out, err := exec.CommandContext(ctx, "containerd", "--version").Output()
 	if err != nil {
 		return nil, fmt.Errorf("ask containerd for its version: %w", err)
@@ -114,22 +114,22 @@ func installed(ctx context.Context) (*version.Version, error) {
 	return parseVersion(string(out))
 }
 
-// running returns the PID in the pid file if that process is this instance's containerd, and otherwise 0.
-func (f files) running() int {
+// runningPID returns the PID in the pid file if that process is this instance's containerd, and otherwise 0.
+func (f paths) runningPID() int {
 	data, err := os.ReadFile(f.pid)
 	if err != nil {
 		return 0
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(data)))
-	if err != nil || !slices.Contains(processes("containerd", f.config), pid) {
+	if err != nil || !slices.Contains(findProcesses("containerd", f.config), pid) {
 		return 0
 	}
 	return pid
 }
 
-// launch starts containerd in a session of its own, so that it keeps running after this program and its terminal have
+// startProcess starts containerd in a session of its own, so that it keeps running after this program and its terminal have
 // ended. The channel is closed when containerd exits.
-func (f files) launch() (pid int, ended <-chan struct{}, err error) {
+func (f paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	flags := os.O_CREATE | os.O_WRONLY | os.O_APPEND
 	if fi, err := os.Stat(f.log); err == nil && fi.Size() > 8<<20 {
 		flags |= os.O_TRUNC
@@ -162,8 +162,8 @@ func (f files) launch() (pid int, ended <-chan struct{}, err error) {
 	return cmd.Process.Pid, done, nil
 }
 
-// ready waits until the CRI answers and can run pods.
-func (f files) ready(ctx context.Context, pid int, ended <-chan struct{}) error {
+// waitUntilReady waits until the CRI answers and can run pods.
+func (f paths) waitUntilReady(ctx context.Context, pid int, exited <-chan struct{}) error {
 	ctx, cancel := busy.WithTimeout(ctx, startTimeout, pid)
 	defer cancel()
 
@@ -171,80 +171,80 @@ func (f files) ready(ctx context.Context, pid int, ended <-chan struct{}) error 
 	defer tick.Stop()
 
 	for {
-		last := f.ping(ctx)
-		if last == nil {
+		pingErr := f.pingCRI(ctx)
+		if pingErr == nil {
 			return nil
 		}
 
 		// containerd runs without its CRI plugin, and does not load it later.
-		if status.Code(last) == codes.Unimplemented {
+		if status.Code(pingErr) == codes.Unimplemented {
 			return fmt.Errorf(
 				"%w; if its database is damaged, remove %s and start again (loaded images are kept); the end of %s:\n%s",
-				errStart, f.root, f.log, tail(f.log, 2))
+				errStart, f.root, f.log, tailFile(f.log, 2))
 		}
 
 		select {
-		case <-ended:
-			return fmt.Errorf("%w; the end of %s:\n%s", errStart, f.log, tail(f.log, 10))
+		case <-exited:
+			return fmt.Errorf("%w; the end of %s:\n%s", errStart, f.log, tailFile(f.log, 10))
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w: %w; the end of %s:\n%s", errStart, context.Cause(ctx), last, f.log,
-				tail(f.log, 10))
+			return fmt.Errorf("%w: %w: %w; the end of %s:\n%s", errStart, context.Cause(ctx), pingErr, f.log,
+				tailFile(f.log, 10))
 		case <-tick.C:
 		}
 	}
 }
 
-func (f files) ping(ctx context.Context) error {
+func (f paths) pingCRI(ctx context.Context) error {
 	if _, err := os.Stat(f.socket); err != nil {
 		return err
 	}
-	runtime, err := f.connect(ctx)
+	runtime, err := f.connectRuntime(ctx)
 	if err != nil {
 		return err
 	}
 	return runtime.Close(ctx)
 }
 
-// connect connects to the CRI's service for pods.
-func (f files) connect(ctx context.Context) (internalapi.RuntimeService, error) {
+// connectRuntime connects to the CRI's service for pods.
+func (f paths) connectRuntime(ctx context.Context) (internalapi.RuntimeService, error) {
 	return criclient.NewRemoteRuntimeServiceBuilder().WithEndpoint("unix://" + f.socket).
 		WithConnectionTimeout(callTimeout).WithTracerProvider(nil).Build(ctx)
 }
 
-// tail returns the last lines of a file, or the error if it cannot be read.
-func tail(file string, lines int) string {
+// tailFile returns the last lines of a file, or the error if it cannot be read.
+func tailFile(file string, n int) string {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return err.Error()
 	}
-	all := strings.Split(strings.TrimSpace(string(data)), "\n")
-	return strings.Join(all[max(0, len(all)-lines):], "\n")
+	lines := strings.Split(strings.TrimSpace(string(data)), "\n")
+	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
 // supervise starts containerd again whenever it ends, at most once a second.
-func (d *Daemon) supervise(ctx context.Context, ended <-chan struct{}) {
-	var launched time.Time
+func (d *Daemon) supervise(ctx context.Context, exited <-chan struct{}) {
+	var launchedAt time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ended:
+		case <-exited:
 		}
 
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(time.Until(launched.Add(time.Second))):
+		case <-time.After(time.Until(launchedAt.Add(time.Second))):
 		}
 
-		d.cfg.Log.Error("containerd exited; restarting it", "log", tail(d.files.log, 3))
-		launched = time.Now()
-		_, next, err := d.files.launch()
+		d.cfg.Log.Error("containerd exited; restarting it", "log", tailFile(d.paths.log, 3))
+		launchedAt = time.Now()
+		_, next, err := d.paths.startProcess()
 		if err != nil {
 			d.cfg.Log.Error("restarting containerd failed; trying again", "error", err)
 			continue // ended is still closed, so the loop tries again
 		}
-		ended = next
+		exited = next
 	}
 }
 
@@ -254,11 +254,11 @@ type ImageService = internalapi.ImageManagerService
 // ConnectCRI connects to containerd. The connections survive a restart of containerd. The caller must close them. A
 // pull returns when the image is on the disk.
 func (d *Daemon) ConnectCRI(ctx context.Context) (internalapi.RuntimeService, internalapi.ImageManagerService, error) {
-	runtime, err := d.files.connect(ctx)
+	runtime, err := d.paths.connectRuntime(ctx)
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to containerd: %w", err)
 	}
-	images, err := criclient.NewRemoteImageServiceBuilder().WithEndpoint("unix://" + d.files.socket).
+	images, err := criclient.NewRemoteImageServiceBuilder().WithEndpoint("unix://" + d.paths.socket).
 		WithConnectionTimeout(callTimeout).WithTracerProvider(nil).Build(ctx)
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("connect to containerd: %w", err), runtime.Close(ctx))
@@ -266,20 +266,20 @@ func (d *Daemon) ConnectCRI(ctx context.Context) (internalapi.RuntimeService, in
 	return runtime, syncedImages{images, d}, nil
 }
 
-// dial connects to containerd's own API, for calls that the CRI lacks. The returned context has the CRI's namespace.
-func (d *Daemon) dial(ctx context.Context) (context.Context, *grpc.ClientConn, error) {
-	conn, err := grpc.NewClient("unix://"+d.files.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+// dialAPI connects to containerd's own API, for calls that the CRI lacks. The returned context has the CRI's namespace.
+func (d *Daemon) dialAPI(ctx context.Context) (context.Context, *grpc.ClientConn, error) {
+	conn, err := grpc.NewClient("unix://"+d.paths.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	return metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"), conn, err
 }
 
 // Close ends the supervision, and leaves containerd and its containers running.
 func (d *Daemon) Close() {
 	d.cancel()
-	d.supervised.Wait()
+	d.supervisor.Wait()
 }
 
 // Stop stops all pods of the instance, with a grace period of one second, and then containerd. Images stay.
 func (d *Daemon) Stop(ctx context.Context) error {
 	d.Close()
-	return d.cfg.stop(ctx)
+	return d.cfg.stopAndCleanUp(ctx)
 }

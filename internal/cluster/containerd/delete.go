@@ -23,13 +23,13 @@ import (
 
 // sharedDirs are folders that containerd and libcni create regardless of their configuration, innermost first. They are
 // removed if they are empty.
-var sharedDirs = []string{"/run/containerd/s", "/run/containerd/fifo", "/run/containerd", cniResults, "/var/lib/cni"}
+var sharedDirs = []string{"/run/containerd/s", "/run/containerd/fifo", "/run/containerd", cniResultsDir, "/var/lib/cni"}
 
 // Delete stops the instance's containerd and its pods, and removes everything that they leave: processes, mounts,
 // sockets and folders. If there is nothing to remove, it does nothing. It continues after errors and returns all of
 // them.
 func Delete(ctx context.Context, cfg Config) error {
-	errs := []error{cfg.stop(ctx)}
+	errs := []error{cfg.stopAndCleanUp(ctx)}
 	for _, dir := range []string{cfg.RunDir, cfg.Dir} {
 		errs = append(errs, os.RemoveAll(dir))
 	}
@@ -42,7 +42,7 @@ func Delete(ctx context.Context, cfg Config) error {
 // Stop stops all pods of the instance, with a grace period of one second, and then containerd. It also cleans up after
 // a crash of this program or of containerd. Images stay.
 func Stop(ctx context.Context, cfg Config) error {
-	if err := cfg.stop(ctx); err != nil {
+	if err := cfg.stopAndCleanUp(ctx); err != nil {
 		return fmt.Errorf("stop containerd: %w", err)
 	}
 	return nil
@@ -50,24 +50,24 @@ func Stop(ctx context.Context, cfg Config) error {
 
 // InUse reports whether the instance's containerd is running or may still have containers.
 func InUse(cfg Config) bool {
-	f := cfg.files()
-	return f.running() != 0 || len(f.bundles()) > 0
+	f := cfg.filePaths()
+	return f.runningPID() != 0 || len(f.bundleDirs()) > 0
 }
 
-// stop stops the pods and containerd, and cleans up after a crash.
-func (c Config) stop(ctx context.Context) error {
-	f := c.files()
-	bundles := f.bundles()
+// stopAndCleanUp stops the pods and containerd, and cleans up after a crash.
+func (c Config) stopAndCleanUp(ctx context.Context) error {
+	f := c.filePaths()
+	bundles := f.bundleDirs()
 	var errs []error
-	if pid := f.running(); pid != 0 {
+	if pid := f.runningPID(); pid != 0 {
 		if err := removePods(ctx, c); err != nil {
 			c.Log.Warn("removing pods through the CRI failed; killing them", "error", err)
 		}
-		errs = append(errs, terminate(ctx, pid))
+		errs = append(errs, terminateProcess(ctx, pid))
 	}
 
 	errs = append(errs, f.killContainers(ctx), f.killShims(ctx), f.removeSockets(), mounts.UnmountBelow(c.Dir, c.RunDir),
-		removeResults(bundles), removeLayers(f.root), os.RemoveAll(f.state), os.RemoveAll(f.runc))
+		removeCNIResults(bundles), removeWritableLayers(f.root), os.RemoveAll(f.state), os.RemoveAll(f.runc))
 	if c.CgroupRoot != "" {
 		errs = append(errs, cgroup.Remove(c.CgroupRoot))
 	}

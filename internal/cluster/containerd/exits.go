@@ -14,7 +14,7 @@ import (
 // ctx ends or the connection breaks. It uses containerd's own events, because the CRI has GetContainerEvents only since
 // containerd 1.7. The CRI may report the exit a moment later.
 func (d *Daemon) WatchExits(ctx context.Context, exited func(id string)) error {
-	ctx, conn, err := d.dial(ctx)
+	ctx, conn, err := d.dialAPI(ctx)
 	if err != nil {
 		return fmt.Errorf("connect to containerd's events: %w", err)
 	}

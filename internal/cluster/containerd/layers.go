@@ -34,39 +34,39 @@ type snapshot struct {
 
 // withSnapshots calls use with all snapshots of the CRI, and with the context that their methods need.
 func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []snapshot) error) error {
-	d.layers.Lock()
-	defer d.layers.Unlock()
+	d.layersMu.Lock()
+	defer d.layersMu.Unlock()
 
-	ctx, conn, err := d.dial(ctx)
+	ctx, conn, err := d.dialAPI(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 
 	client := snapshots.NewSnapshotsClient(conn)
-	var all []snapshot
+	var list []snapshot
 	for _, snapshotter := range []string{"overlayfs", "native"} {
 		stream, err := client.List(ctx, &snapshots.ListSnapshotsRequest{Snapshotter: snapshotter})
 		for err == nil {
 			var part *snapshots.ListSnapshotsResponse
 			part, err = stream.Recv()
 			for _, info := range part.GetInfo() {
-				all = append(all, snapshot{info, snapshotter, client})
+				list = append(list, snapshot{info, snapshotter, client})
 			}
 		}
 		if !errors.Is(err, io.EOF) && status.Code(err) != codes.InvalidArgument { // the snapshotter is not loaded
 			return fmt.Errorf("list the layers: %w", err)
 		}
 	}
-	return use(ctx, all)
+	return use(ctx, list)
 }
 
 func (s snapshot) isLayer() bool { return s.Kind == snapshots.Kind_COMMITTED }
 
-func (s snapshot) synced() bool { return s.Labels[syncedLabel] != "" }
+func (s snapshot) isSynced() bool { return s.Labels[syncedLabel] != "" }
 
-// label sets syncedLabel. The empty value removes it.
-func (s snapshot) label(ctx context.Context, value string) error {
+// setSyncedLabel sets syncedLabel. The empty value removes it.
+func (s snapshot) setSyncedLabel(ctx context.Context, value string) error {
 	_, err := s.client.Update(ctx, &snapshots.UpdateSnapshotRequest{
 		Snapshotter: s.snapshotter,
 		Info:        &snapshots.Info{Name: s.Name, Labels: map[string]string{syncedLabel: value}},
@@ -88,8 +88,8 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// dir returns the folder of a layer. containerd tells it only in the mounts of a view.
-func (s snapshot) dir(ctx context.Context) (string, error) {
+// layerDir returns the folder of a layer. containerd tells it only in the mounts of a view.
+func (s snapshot) layerDir(ctx context.Context) (string, error) {
 	key := "minato-view-" + rand.Text()
 	view, err := s.client.View(ctx, &snapshots.ViewSnapshotRequest{Snapshotter: s.snapshotter, Key: key, Parent: s.Name})
 	if err != nil && strings.Contains(err.Error(), syscall.ENOENT.Error()) { // gRPC carries only the text
@@ -116,20 +116,20 @@ func (s snapshot) dir(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("no folder in the mounts %v", view.Mounts)
 }
 
-// contents describes the files of a layer. A power cut leaves files missing, too short, or with blocks that were never
+// layerStats describes the files of a layer. A power cut leaves files missing, too short, or with blocks that were never
 // written, so the files need not be read.
-type contents struct {
+type layerStats struct {
 	inodes, bytes int64
-	space         int64 // on the disk, as containerd counts it, but without the savings of compression
-	unwritten     bool
+	diskUsage     int64 // on the disk, as containerd counts it, but without the savings of compression
+	hasHoles      bool
 }
 
-func (c contents) summary() string { return fmt.Sprintf("%d files, %d bytes", c.inodes, c.bytes) }
+func (c layerStats) summary() string { return fmt.Sprintf("%d files, %d bytes", c.inodes, c.bytes) }
 
-func (s snapshot) contents(ctx context.Context) (c contents, err error) {
-	dir, err := s.dir(ctx)
+func (s snapshot) scanFiles(ctx context.Context) (stats layerStats, err error) {
+	dir, err := s.layerDir(ctx)
 	if err != nil {
-		return c, err
+		return stats, err
 	}
 
 	seen := map[uint64]bool{}
@@ -140,19 +140,19 @@ func (s snapshot) contents(ctx context.Context) (c contents, err error) {
 		}
 
 		seen[file.Ino] = true
-		c.inodes++
+		stats.inodes++
 		space := file.Blocks * 512
 		if file.Mode&unix.S_IFMT == unix.S_IFREG && file.Size > 0 {
 			const block = 4096
-			c.bytes += file.Size
-			c.unwritten = c.unwritten || (space >= file.Size && hasHole(path, file.Size))
+			stats.bytes += file.Size
+			stats.hasHoles = stats.hasHoles || (space >= file.Size && hasHole(path, file.Size))
 			space = max(space, (file.Size+block-1)/block*block)
 		}
 
-		c.space += space
+		stats.diskUsage += space
 		return nil
 	})
-	return c, err
+	return stats, err
 }
 
 // hasHole reports whether a part of a file was never written.
@@ -166,12 +166,12 @@ func hasHole(path string, size int64) bool {
 	return err == nil && hole < size
 }
 
-// whole reports whether a layer has all that was unpacked. Without syncedLabel, the only record of that is the disk
+// isIntact reports whether a layer has all that was unpacked. Without syncedLabel, the only record of that is the disk
 // usage that containerd has measured.
-func (s snapshot) whole(ctx context.Context, c contents) (bool, error) {
-	if s.synced() {
-		return c.summary() == s.Labels[syncedLabel], nil
+func (s snapshot) isIntact(ctx context.Context, stats layerStats) (bool, error) {
+	if s.isSynced() {
+		return stats.summary() == s.Labels[syncedLabel], nil
 	}
 	usage, err := s.client.Usage(ctx, &snapshots.UsageRequest{Snapshotter: s.snapshotter, Key: s.Name})
-	return !c.unwritten && c.inodes >= usage.GetInodes() && c.space >= usage.GetSize(), err
+	return !stats.hasHoles && stats.inodes >= usage.GetInodes() && stats.diskUsage >= usage.GetSize(), err
 }

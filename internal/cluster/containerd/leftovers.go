@@ -24,8 +24,8 @@ import (
 
 // This file removes what containers leave behind if containerd cannot do it, because it or this program was killed.
 
-// cniResults is the folder in which libcni keeps the results for all of its users. containerd has no setting for it.
-const cniResults = "/var/lib/cni/results"
+// cniResultsDir is the folder in which libcni keeps the results for all of its users. containerd has no setting for it.
+const cniResultsDir = "/var/lib/cni/results"
 
 // glob lists the files that match a pattern. The patterns in this file are valid, so Glob returns no error.
 func glob(pattern ...string) []string {
@@ -33,14 +33,14 @@ func glob(pattern ...string) []string {
 	return files
 }
 
-// bundles returns the folders in which containerd keeps the bundles of containers, one for each container with a shim.
+// bundleDirs returns the folders in which containerd keeps the bundles of containers, one for each container with a shim.
 // They are named by the IDs of the containers.
-func (f files) bundles() []string {
+func (f paths) bundleDirs() []string {
 	return glob(f.state, "io.containerd.runtime.v2.task", "k8s.io", "*")
 }
 
 // killContainers kills the containers that runc still knows, and deletes their cgroups.
-func (f files) killContainers(ctx context.Context) error {
+func (f paths) killContainers(ctx context.Context) error {
 	var errs []error
 	for _, dir := range glob(f.runc, "k8s.io", "*") {
 		root, id := filepath.Split(dir)
@@ -53,12 +53,12 @@ func (f files) killContainers(ctx context.Context) error {
 }
 
 // killShims kills the shims of this instance.
-func (f files) killShims(ctx context.Context) error {
-	for _, pid := range f.shims() {
-		ended := watch(ctx, pid)
+func (f paths) killShims(ctx context.Context) error {
+	for _, pid := range f.shimPIDs() {
+		exited := watchExit(ctx, pid)
 		syscall.Kill(pid, syscall.SIGKILL)
 		select {
-		case <-ended:
+		case <-exited:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -67,9 +67,9 @@ func (f files) killShims(ctx context.Context) error {
 }
 
 // removeSockets removes the sockets of the shims, which are in a folder that all containerds share.
-func (f files) removeSockets() error {
-	for _, bundle := range f.bundles() {
-		socket, err := socketOf(bundle)
+func (f paths) removeSockets() error {
+	for _, bundle := range f.bundleDirs() {
+		socket, err := shimSocket(bundle)
 		if err == nil {
 			err = os.Remove(socket)
 		}
@@ -80,9 +80,9 @@ func (f files) removeSockets() error {
 	return nil
 }
 
-// socketOf returns the socket of a container's shim. containerd 1 writes its address to a file, containerd 2 with other
+// shimSocket returns the socket of a container's shim. containerd 1 writes its address to a file, containerd 2 with other
 // settings as JSON.
-func socketOf(bundle string) (string, error) {
+func shimSocket(bundle string) (string, error) {
 	var settings struct {
 		Address string `json:"address"`
 	}
@@ -96,9 +96,9 @@ func socketOf(bundle string) (string, error) {
 	return strings.TrimPrefix(settings.Address, "unix://"), err
 }
 
-// removeResults removes the results that libcni keeps for our containers. libcni itself removes them only on a DEL.
-func removeResults(bundles []string) error {
-	for _, file := range glob(cniResults, "*") {
+// removeCNIResults removes the results that libcni keeps for our containers. libcni itself removes them only on a DEL.
+func removeCNIResults(bundles []string) error {
+	for _, file := range glob(cniResultsDir, "*") {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			continue // another instance has just removed it
@@ -119,10 +119,10 @@ func removeResults(bundles []string) error {
 	return nil
 }
 
-// removeLayers deletes the writable layers of containers. containerd must not be running. containerd deletes them
+// removeWritableLayers deletes the writable layers of containers. containerd must not be running. containerd deletes them
 // itself some time after it has removed a container, but not if it exits before that, or if the disk is too full for
 // its database.
-func removeLayers(root string) error {
+func removeWritableLayers(root string) error {
 	var errs []error
 	for _, database := range glob(root, "io.containerd.snapshotter.v1.*", "metadata.db") {
 		ids, err := writableSnapshots(database)

@@ -13,7 +13,7 @@ import (
 )
 
 func TestOnlyShimsAreKilled(t *testing.T) {
-	f := files{socket: filepath.Join(t.TempDir(), "containerd.sock")}
+	f := paths{socket: filepath.Join(t.TempDir(), "containerd.sock")}
 	for program, killed := range map[string]bool{"containerd-shim-runc-v2": true, "ctr": false} {
 		cmd := exec.Command("sh", "-c", "echo; read line; exit 0", program, "-address", f.socket)
 		stdin, err := cmd.StdinPipe()
@@ -46,7 +46,7 @@ func TestSocketsOfShimsAreRemoved(t *testing.T) {
 		"address": "unix://%s", "bootstrap.json": `{"version":3,"address":"unix://%s","protocol":"ttrpc"}`,
 	} {
 		dir := t.TempDir()
-		f := files{state: filepath.Join(dir, "state")}
+		f := paths{state: filepath.Join(dir, "state")}
 		bundle := filepath.Join(f.state, "io.containerd.runtime.v2.task", "k8s.io", "id")
 		socket := filepath.Join(dir, "socket")
 		for path, content := range map[string]string{filepath.Join(bundle, file): fmt.Sprintf(content, socket), socket: ""} {

@@ -10,7 +10,7 @@ import (
 
 // PodDirs returns the folders that containerd writes to for every pod.
 func (d *Daemon) PodDirs() []string {
-	return []string{d.files.root, d.files.state, d.files.runc, cniResults}
+	return []string{d.paths.root, d.paths.state, d.paths.runc, cniResultsDir}
 }
 
 // PodBinaries returns the programs that containerd runs for every pod.

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processes returns the processes of a program that have the argument in their command line. program may be only a part
+// findProcesses returns the processes of a program that have the argument in their command line. program may be only a part
 // of the program's name.
-func processes(program, argument string) (pids []int) {
+func findProcesses(program, argument string) (pids []int) {
 	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
 	for _, file := range files {
 		args, err := os.ReadFile(file)
@@ -28,41 +28,41 @@ func processes(program, argument string) (pids []int) {
 	return pids
 }
 
-// watch returns a channel that is closed when a process ends. The process need not be a child of this one. The channel
+// watchExit returns a channel that is closed when a process ends. The process need not be a child of this one. The channel
 // stays open if ctx ends first.
-func watch(ctx context.Context, pid int) <-chan struct{} {
-	ended := make(chan struct{})
+func watchExit(ctx context.Context, pid int) <-chan struct{} {
+	exited := make(chan struct{})
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
-		close(ended)
-		return ended
+		close(exited)
+		return exited
 	}
 
 	go func() { // ends with the process or ctx
 		defer unix.Close(fd)
 		for ctx.Err() == nil {
 			if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 50); n > 0 {
-				close(ended)
+				close(exited)
 				return
 			}
 		}
 	}()
-	return ended
+	return exited
 }
 
 // stopTimeout is how long a process may take to end after SIGTERM.
 const stopTimeout = 10 * time.Second
 
-// terminate ends a process with SIGTERM, and with SIGKILL if it is still running after stopTimeout.
-func terminate(ctx context.Context, pid int) error {
-	ended := watch(ctx, pid)
+// terminateProcess ends a process with SIGTERM, and with SIGKILL if it is still running after stopTimeout.
+func terminateProcess(ctx context.Context, pid int) error {
+	exited := watchExit(ctx, pid)
 	syscall.Kill(pid, syscall.SIGTERM)
 	kill := time.NewTimer(stopTimeout)
 	defer kill.Stop()
 
 	for {
 		select {
-		case <-ended:
+		case <-exited:
 			return nil
 		case <-kill.C:
 			syscall.Kill(pid, syscall.SIGKILL)

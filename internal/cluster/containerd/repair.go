@@ -32,42 +32,42 @@ func (s syncedImages) PullImage(ctx context.Context, image *cri.ImageSpec, auth 
 	if err != nil {
 		return "", err
 	}
-	if err := s.daemon.withSnapshots(ctx, s.daemon.syncNew); err != nil {
+	if err := s.daemon.withSnapshots(ctx, s.daemon.syncNewLayers); err != nil {
 		return "", fmt.Errorf("write the image to the disk: %w", err)
 	}
 	return ref, nil
 }
 
-// syncNew writes the layers without syncedLabel to the disk.
-func (d *Daemon) syncNew(ctx context.Context, all []snapshot) error {
-	if !d.checked { // a label would hide the damage of an older layer
-		return atomicfile.SyncFilesystem(d.files.root)
+// syncNewLayers writes the layers without syncedLabel to the disk.
+func (d *Daemon) syncNewLayers(ctx context.Context, all []snapshot) error {
+	if !d.layersChecked { // a label would hide the damage of an older layer
+		return atomicfile.SyncFilesystem(d.paths.root)
 	}
 
-	found := map[snapshot]contents{}
+	unsynced := map[snapshot]layerStats{}
 	for _, s := range all {
-		if !s.isLayer() || s.synced() {
+		if !s.isLayer() || s.isSynced() {
 			continue
 		}
-		if c, err := s.contents(ctx); err == nil {
-			found[s] = c
+		if c, err := s.scanFiles(ctx); err == nil {
+			unsynced[s] = c
 		} else if ignoreNotFound(err) != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	return d.sync(ctx, found)
+	return d.syncAndLabel(ctx, unsynced)
 }
 
-// sync writes layers to the disk, and then labels them.
-func (d *Daemon) sync(ctx context.Context, layers map[snapshot]contents) error {
+// syncAndLabel writes layers to the disk, and then labels them.
+func (d *Daemon) syncAndLabel(ctx context.Context, layers map[snapshot]layerStats) error {
 	if len(layers) == 0 {
 		return nil
 	}
-	if err := atomicfile.SyncFilesystem(d.files.root); err != nil {
+	if err := atomicfile.SyncFilesystem(d.paths.root); err != nil {
 		return err
 	}
 	for s, c := range layers {
-		if err := s.label(ctx, c.summary()); err != nil {
+		if err := s.setSyncedLabel(ctx, c.summary()); err != nil {
 			return err
 		}
 	}
@@ -90,12 +90,12 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 		if err != nil {
 			return err
 		}
-		damaged, err := d.check(ctx, all, named)
+		damaged, err := d.checkLayers(ctx, all, named)
 		found = len(damaged) > 0
 		if found {
-			err = errors.Join(err, d.discard(ctx, runtime, images, withChildren(damaged, all)))
+			err = errors.Join(err, d.removeSnapshots(ctx, runtime, images, withDescendants(damaged, all)))
 		}
-		d.checked = err == nil
+		d.layersChecked = err == nil
 		return err
 	})
 	if err != nil {
@@ -104,32 +104,32 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 	return found, nil
 }
 
-// check returns the damaged ones among the named layers and those without syncedLabel, and syncs the others.
-func (d *Daemon) check(ctx context.Context, all []snapshot, named map[string]bool) (damaged []snapshot, err error) {
+// checkLayers returns the damaged ones among the named layers and those without syncedLabel, and syncs the others.
+func (d *Daemon) checkLayers(ctx context.Context, all []snapshot, named map[string]bool) (damaged []snapshot, err error) {
 	var errs []error
-	good := map[snapshot]contents{}
+	good := map[snapshot]layerStats{}
 	for _, s := range all {
-		if !s.isLayer() || (s.synced() && !named[s.Name]) {
+		if !s.isLayer() || (s.isSynced() && !named[s.Name]) {
 			continue
 		}
 
-		whole := false
-		c, err := s.contents(ctx)
+		intact := false
+		c, err := s.scanFiles(ctx)
 		if err == nil {
-			whole, err = s.whole(ctx, c)
+			intact, err = s.isIntact(ctx, c)
 		}
 
 		switch {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			errs = append(errs, ignoreNotFound(err))
-		case !whole:
+		case !intact:
 			damaged = append(damaged, s)
-			errs = append(errs, s.label(ctx, "")) // the next check finds it again if its removal fails
-		case !s.synced():
+			errs = append(errs, s.setSyncedLabel(ctx, "")) // the next check finds it again if its removal fails
+		case !s.isSynced():
 			good[s] = c
 		}
 	}
-	return damaged, errors.Join(append(errs, d.sync(ctx, good))...)
+	return damaged, errors.Join(append(errs, d.syncAndLabel(ctx, good))...)
 }
 
 // layersOf returns the names of all layers of some images.
@@ -167,8 +167,8 @@ func topLayer(ctx context.Context, images ImageService, ref string) (string, err
 	return info.ChainID, nil
 }
 
-// withChildren returns some snapshots and all that are built on them, each after its children.
-func withChildren(some, all []snapshot) (ordered []snapshot) {
+// withDescendants returns some snapshots and all that are built on them, each after its children.
+func withDescendants(roots, all []snapshot) (ordered []snapshot) {
 	seen := map[snapshot]bool{}
 	var visit func(snapshot)
 	visit = func(s snapshot) {
@@ -184,16 +184,16 @@ func withChildren(some, all []snapshot) (ordered []snapshot) {
 		ordered = append(ordered, s)
 	}
 
-	for _, s := range some {
+	for _, s := range roots {
 		visit(s)
 	}
 	return ordered
 }
 
-// discard removes snapshots in the given order. Their images go first, so that no new container uses them.
-func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService, images ImageService,
+// removeSnapshots removes snapshots in the given order. Their images go first, so that no new container uses them.
+func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.RuntimeService, images ImageService,
 	ordered []snapshot) error {
-	goes := func(name string) bool {
+	isRemoved := func(name string) bool {
 		return slices.ContainsFunc(ordered, func(s snapshot) bool { return s.Name == name })
 	}
 
@@ -201,7 +201,7 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 	errs := []error{err}
 	for _, image := range present {
 		top, err := topLayer(ctx, images, image.Id)
-		if goes(top) {
+		if isRemoved(top) {
 			d.cfg.Log.Warn("an unpacked image is damaged, as by a power cut; removing it to unpack it again",
 				"image", slices.Concat(image.RepoTags, image.RepoDigests))
 			err = images.RemoveImage(ctx, &cri.ImageSpec{Image: image.Id})
@@ -216,7 +216,7 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 	containers, err := runtime.ListContainers(ctx, nil)
 	errs = append(errs, err)
 	for _, c := range containers {
-		if goes(c.Id) {
+		if isRemoved(c.Id) {
 			errs = append(errs, runtime.RemoveContainer(ctx, c.Id))
 		}
 	}
@@ -224,7 +224,7 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
 	errs = append(errs, err)
 	for _, s := range sandboxes {
-		if goes(s.Id) {
+		if isRemoved(s.Id) {
 			errs = append(errs, runtime.StopPodSandbox(ctx, s.Id), runtime.RemovePodSandbox(ctx, s.Id))
 		}
 	}
@@ -235,21 +235,21 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 	return errors.Join(errs...)
 }
 
-// repair removes what a power cut has damaged. An error is only logged, because other pods can still run.
-func (d *Daemon) repair(ctx context.Context) {
+// repairAfterPowerLoss removes what a power cut has damaged. An error is only logged, because other pods can still run.
+func (d *Daemon) repairAfterPowerLoss(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout) // the next RemoveCorruptImages does the rest
 	defer cancel()
-	results := d.removeBrokenResults(ctx)
-	blobs := d.forgetLostBlobs(ctx)
+	resultsErr := d.removeCorruptCNIResults(ctx)
+	blobsErr := d.removeMissingBlobRecords(ctx)
 	_, err := d.RemoveCorruptImages(ctx, nil)
-	if err := errors.Join(results, blobs, err); err != nil {
+	if err := errors.Join(resultsErr, blobsErr, err); err != nil {
 		d.cfg.Log.Warn("looking for the damage of a power cut failed", "error", err)
 	}
 }
 
-// removeBrokenResults removes the results of our sandboxes that libcni cannot read. It does not sync them, and cannot
+// removeCorruptCNIResults removes the results of our sandboxes that libcni cannot read. It does not sync them, and cannot
 // detach a sandbox whose result is empty.
-func (d *Daemon) removeBrokenResults(ctx context.Context) error {
+func (d *Daemon) removeCorruptCNIResults(ctx context.Context) error {
 	runtime, images, err := d.ConnectCRI(ctx)
 	if err != nil {
 		return err
@@ -260,7 +260,7 @@ func (d *Daemon) removeBrokenResults(ctx context.Context) error {
 	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
 	errs := []error{err}
 	for _, s := range sandboxes {
-		for _, file := range glob(cniResults, "*-"+s.Id+"-*") { // NETWORK-ID-INTERFACE
+		for _, file := range glob(cniResultsDir, "*-"+s.Id+"-*") { // NETWORK-ID-INTERFACE
 			if data, err := os.ReadFile(file); err == nil && !json.Valid(data) {
 				errs = append(errs, os.Remove(file))
 			}

@@ -12,8 +12,8 @@ import (
 )
 
 // ListSandboxes returns the sandboxes that have addresses.
-func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err error) {
-	runtime, err := d.files.connect(ctx)
+func (d *Daemon) ListSandboxes(ctx context.Context) (sandboxes []model.Sandbox, err error) {
+	runtime, err := d.paths.connectRuntime(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("connect to containerd: %w", err)
 	}
@@ -25,7 +25,7 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 	}
 
 	for _, listed := range list {
-		answer, err := runtime.PodSandboxStatus(ctx, listed.Id, false)
+		resp, err := runtime.PodSandboxStatus(ctx, listed.Id, false)
 		if status.Code(err) == codes.NotFound {
 			continue
 		}
@@ -35,7 +35,7 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 		}
 
 		pod := listed.GetMetadata()
-		network := answer.GetStatus().GetNetwork()
+		network := resp.GetStatus().GetNetwork()
 		s := model.Sandbox{
 			ID:  listed.Id,
 			UID: pod.GetUid(),
@@ -43,8 +43,8 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 		}
 
 		texts := []string{network.GetIp()}
-		for _, more := range network.GetAdditionalIps() {
-			texts = append(texts, more.GetIp())
+		for _, extra := range network.GetAdditionalIps() {
+			texts = append(texts, extra.GetIp())
 		}
 
 		for _, text := range texts {
@@ -54,8 +54,8 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 		}
 
 		if len(s.Addrs) > 0 {
-			all = append(all, s)
+			sandboxes = append(sandboxes, s)
 		}
 	}
-	return all, nil
+	return sandboxes, nil
 }

@@ -21,16 +21,16 @@ const oomScore = -999
 
 // PIDs returns the processes that outlive this program: the instance's containerd and its shims.
 func PIDs(cfg Config) []int {
-	f := cfg.files()
-	if pid := f.running(); pid != 0 {
-		return append(f.shims(), pid)
+	f := cfg.filePaths()
+	if pid := f.runningPID(); pid != 0 {
+		return append(f.shimPIDs(), pid)
 	}
-	return f.shims()
+	return f.shimPIDs()
 }
 
-// shims returns the shims of this instance. Their arguments include the socket of its containerd, as do those of a
+// shimPIDs returns the shims of this instance. Their arguments include the socket of its containerd, as do those of a
 // user's client for containerd.
-func (f files) shims() []int { return processes("containerd-shim", f.socket) }
+func (f paths) shimPIDs() []int { return findProcesses("containerd-shim", f.socket) }
 
 // LowerOOMScores protects this process and Processes from the OOM killer. A containerd that starts later inherits the
 // score. Containers and the commands in them do not, because runc gives them their own.
@@ -44,12 +44,12 @@ func LowerOOMScores(cfg Config) error {
 		return err
 	}
 
-	f := cfg.files()
-	if pid := f.running(); pid != 0 {
+	f := cfg.filePaths()
+	if pid := f.runningPID(); pid != 0 {
 		err = set(pid, oomScore)
 	}
 
-	for _, pid := range f.shims() {
+	for _, pid := range f.shimPIDs() {
 		err = errors.Join(err, set(pid, oomScore+1)) // as a new shim sets it
 	}
 	return err
@@ -58,15 +58,15 @@ func LowerOOMScores(cfg Config) error {
 // RestartIfCrashed starts containerd with its last configuration if it has died and left containers, so that they can
 // be stopped gracefully. No Daemon may supervise it.
 func RestartIfCrashed(ctx context.Context, cfg Config) error {
-	f := cfg.files()
-	if f.running() != 0 || len(f.shims()) == 0 {
+	f := cfg.filePaths()
+	if f.runningPID() != 0 || len(f.shimPIDs()) == 0 {
 		return nil
 	}
-	pid, ended, err := f.launch()
+	pid, ended, err := f.startProcess()
 	if err != nil {
 		return err
 	}
-	return f.ready(ctx, pid, ended)
+	return f.waitUntilReady(ctx, pid, ended)
 }
 
 // connectTimeout is how long a containerd that hangs delays Connect.
@@ -74,10 +74,10 @@ const connectTimeout = 20 * time.Second
 
 // Connect connects to the running containerd in order to stop pods. The caller must close the connection.
 func Connect(ctx context.Context, cfg Config) (internalapi.RuntimeService, error) {
-	f := cfg.files()
-	ctx, cancel := busy.WithTimeout(ctx, connectTimeout, f.running())
+	f := cfg.filePaths()
+	ctx, cancel := busy.WithTimeout(ctx, connectTimeout, f.runningPID())
 	defer cancel()
-	runtime, err := f.connect(ctx)
+	runtime, err := f.connectRuntime(ctx)
 	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) { // gRPC only reports a cancellation
 		err = fmt.Errorf("no answer for %v", connectTimeout)
 	}

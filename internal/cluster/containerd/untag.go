@@ -11,7 +11,7 @@ import (
 
 // Untag removes one full name of an image. The CRI can only remove all names at once, and notices this a moment later.
 func (d *Daemon) Untag(ctx context.Context, ref string) error {
-	ctx, conn, err := d.dial(ctx)
+	ctx, conn, err := d.dialAPI(ctx)
 	if err != nil {
 		return fmt.Errorf("connect to containerd: %w", err)
 	}

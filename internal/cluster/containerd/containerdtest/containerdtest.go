@@ -27,7 +27,7 @@ import (
 	"minato/internal/sys/testenv"
 )
 
-const inside = "MINATO_CONTAINERDTEST"
+const inNamespaceEnv = "MINATO_CONTAINERDTEST"
 
 // Main is for TestMain. It runs the tests in namespaces of their own if it can create them.
 func Main(m *testing.M) {
@@ -35,8 +35,8 @@ func Main(m *testing.M) {
 		os.Exit(m.Run())
 	}
 
-	if os.Getenv(inside) != "" {
-		if err := furnish(); err != nil {
+	if os.Getenv(inNamespaceEnv) != "" {
+		if err := setUpNamespaces(); err != nil {
 			panic(err)
 		}
 		os.Exit(m.Run())
@@ -44,7 +44,7 @@ func Main(m *testing.M) {
 
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
-	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.Env = append(os.Environ(), inNamespaceEnv+"=1")
 	cmd.Stdin = os.Stdin
 	cmd.Stdout = os.Stdout
 	cmd.Stderr = os.Stderr
@@ -63,8 +63,8 @@ func Main(m *testing.M) {
 	}
 }
 
-// furnish prepares the new namespaces: it mounts their file systems and brings up lo.
-func furnish() error {
+// setUpNamespaces prepares the new namespaces: it mounts their file systems and brings up lo.
+func setUpNamespaces() error {
 	if err := os.MkdirAll("/var/lib/cni", 0o755); err != nil {
 		return err
 	}
@@ -96,14 +96,14 @@ type Env struct {
 // Start creates a World with a running containerd, and deletes it when the test ends.
 func Start(t *testing.T) *Env {
 	t.Helper()
-	w := Prepare(t)
-	daemon, err := containerd.Start(t.Context(), w.Config)
+	env := Prepare(t)
+	daemon, err := containerd.Start(t.Context(), env.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(daemon.Close)
-	w.Daemon = daemon
-	return w
+	env.Daemon = daemon
+	return env
 }
 
 const mirrorAuth = "Bearer test"
@@ -124,15 +124,15 @@ func Prepare(t *testing.T) *Env {
 
 	mirror := httptest.NewServer(store.MirrorHandler(mirrorAuth))
 	t.Cleanup(mirror.Close)
-	run, err := os.MkdirTemp("/run", "containerdtest-") // t.TempDir is too long for the path of a socket
+	runDir, err := os.MkdirTemp("/run", "containerdtest-") // t.TempDir is too long for the path of a socket
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	config := containerd.Config{
 		Dir:        filepath.Join(dir, "containerd"),
-		RunDir:     run,
-		CgroupRoot: "/minato-" + filepath.Base(run),
+		RunDir:     runDir,
+		CgroupRoot: "/minato-" + filepath.Base(runDir),
 		PauseImage: images.PauseImage,
 		MirrorURL:  mirror.URL,
 		MirrorAuth: mirrorAuth,

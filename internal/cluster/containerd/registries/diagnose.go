@@ -18,15 +18,15 @@ import (
 	"k8s.io/kubernetes/pkg/util/parsers"
 )
 
-// manifestPause is how long Diagnose does not ask again for a manifest that it has received. Docker Hub counts only
+// manifestCacheTTL is how long Diagnose does not ask again for a manifest that it has received. Docker Hub counts only
 // such a download as a pull, and not a HEAD, a blob or a refused request.
-const manifestPause = time.Hour
+const manifestCacheTTL = time.Hour
 
 var (
-	// failedDownload finds the digest of a manifest or a blob in containerd's message.
-	failedDownload = regexp.MustCompile(`(/manifests/|content descriptor )(\w+:[0-9a-f]+)`)
-	// query matches the query of a URL, which may have a token.
-	query = regexp.MustCompile(`\?[^\s"]+`)
+	// failedDownloadPattern finds the digest of a manifest or a blob in containerd's message.
+	failedDownloadPattern = regexp.MustCompile(`(/manifests/|content descriptor )(\w+:[0-9a-f]+)`)
+	// urlQueryPattern matches the query of a URL, which may have a token.
+	urlQueryPattern = regexp.MustCompile(`\?[^\s"]+`)
 )
 
 // Diagnose returns the cause of a pull that containerd has ended with the message "not found". containerd reports the
@@ -35,7 +35,7 @@ var (
 func (f *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
 	// Replicas fail at the same moment, and must not use up a pull each.
 	shared := f.diagnoses.DoChan(fmt.Sprintf("%q", []string{image, login.Username, login.Password, message}),
-		func() (any, error) { return f.diagnose(context.WithoutCancel(ctx), image, login, message), nil })
+		func() (any, error) { return f.diagnosePull(context.WithoutCancel(ctx), image, login, message), nil })
 	select {
 	case result := <-shared:
 		return result.Val.(string)
@@ -44,7 +44,7 @@ func (f *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic
 	}
 }
 
-func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
+func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.Basic, message string) string {
 	repository, tag, digest, err := parsers.ParseImageName(image)
 	if err != nil {
 		return message
@@ -58,12 +58,12 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 	}
 
 	action := "resolve the image"
-	counted := false
-	if failed := failedDownload.FindStringSubmatch(message); failed != nil {
+	countsAsPull := false
+	if failed := failedDownloadPattern.FindStringSubmatch(message); failed != nil {
 		kind := "blob"
 		if failed[1] == "/manifests/" {
 			kind = "manifest"
-			counted = true
+			countsAsPull = true
 		}
 		digest = failed[2]
 		p.method = http.MethodGet
@@ -72,7 +72,7 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 		message = action + ": the request failed, and containerd does not report the cause"
 	}
 
-	if counted && f.wasReceived(digest) {
+	if countsAsPull && f.wasReceived(digest) {
 		return message
 	}
 
@@ -80,22 +80,22 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 	var unchecked string
 	missing := p.method == http.MethodHead // stays true if containerd is right
 	for _, h := range append(settings.hosts, settings.server) {
-		if !h.can("pull") || (digest == "" && !h.can("resolve")) {
+		if !h.hasCapability("pull") || (digest == "" && !h.hasCapability("resolve")) {
 			continue
 		}
 
 		err := p.send(ctx, h)
 		if err == nil {
-			if counted {
+			if countsAsPull {
 				f.recordReceived(digest)
 			}
 			return message
 		}
 
-		if cause, status := describe(err); cause != "" {
-			causes = append(causes, fmt.Sprintf("%.400s", query.ReplaceAllString(cause, "")))
+		if cause, status := describeError(err); cause != "" {
+			causes = append(causes, fmt.Sprintf("%.400s", urlQueryPattern.ReplaceAllString(cause, "")))
 			missing = missing && status == http.StatusNotFound
-		} else if u, err := p.locate(h); err == nil {
+		} else if u, err := p.requestURL(h); err == nil {
 			unchecked += "; " + u.Host + " was not checked, because minato cannot log in there"
 		}
 	}
@@ -108,20 +108,20 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 
 // settingsOf returns the settings that containerd uses for a registry, such as docker.io.
 func (f *HostsDir) settingsOf(name string) registry {
-	folders := []string{name} // in containerd's order
+	dirNames := []string{name} // in containerd's order
 	if i := strings.LastIndexByte(name, ':'); i > 0 {
-		folders = []string{name[:i] + "_" + name[i+1:] + "_", name}
+		dirNames = []string{name[:i] + "_" + name[i+1:] + "_", name}
 	}
-	all := readAll(f.SourceDir)
-	for _, folder := range folders {
-		if r, ok := all[folder]; ok {
+	registries := readRegistries(f.SourceDir)
+	for _, dirName := range dirNames {
+		if r, ok := registries[dirName]; ok {
 			return r
 		}
 	}
-	return all[defaultFolder]
+	return registries[defaultDirName]
 }
 
-func (h host) can(capability string) bool {
+func (h host) hasCapability(capability string) bool {
 	return h.url == "" || len(h.Capabilities) == 0 ||
 		slices.ContainsFunc(h.Capabilities, func(c string) bool { return strings.EqualFold(c, capability) })
 }
@@ -129,22 +129,22 @@ func (h host) can(capability string) bool {
 func (f *HostsDir) wasReceived(digest string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	maps.DeleteFunc(f.received, func(_ string, at time.Time) bool { return time.Since(at) > manifestPause })
-	return !f.received[digest].IsZero()
+	maps.DeleteFunc(f.receivedAt, func(_ string, at time.Time) bool { return time.Since(at) > manifestCacheTTL })
+	return !f.receivedAt[digest].IsZero()
 }
 
 func (f *HostsDir) recordReceived(digest string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.received == nil {
-		f.received = map[string]time.Time{}
+	if f.receivedAt == nil {
+		f.receivedAt = map[string]time.Time{}
 	}
-	f.received[digest] = time.Now()
+	f.receivedAt[digest] = time.Now()
 }
 
-// describe names the host that has failed, which may be the target of a redirect or a token server. It leaves out URLs
+// describeError names the host that has failed, which may be the target of a redirect or a token server. It leaves out URLs
 // and error pages, because they may have tokens. The cause is empty for an error that containerd need not have had.
-func describe(err error) (cause string, status int) {
+func describeError(err error) (cause string, status int) {
 	if refused, ok := errors.AsType[*transport.Error](err); ok {
 		status = refused.StatusCode
 		cause = fmt.Sprintf("%s answers %d %s", refused.Request.URL.Host, status, http.StatusText(status))

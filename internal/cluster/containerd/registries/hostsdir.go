@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	defaultFolder = "_default" // for all registries without a folder of their own
-	hostsFile     = "hosts.toml"
+	defaultDirName = "_default" // for all registries without a folder of their own
+	hostsFile      = "hosts.toml"
 )
 
 // ConfigError is something wrong in the user's folder.
@@ -40,37 +40,37 @@ func (p ConfigError) String() string {
 	switch {
 	case !p.Broken:
 		return p.Err.Error()
-	case p.registry == defaultFolder:
+	case p.registry == defaultDirName:
 		return fmt.Sprintf("%v; pulls fail until you fix this, or start with another --registry-hosts", p.Err)
 	}
 	return fmt.Sprintf("%v; pulls from %s fail until you fix this", p.Err, p.registry)
 }
 
 // Check returns the problems of a user's folder. The empty path has none.
-func Check(source string) []ConfigError { return problems(readAll(source)) }
+func Check(source string) []ConfigError { return collectErrors(readRegistries(source)) }
 
-func problems(all map[string]registry) (found []ConfigError) {
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if err := all[name].err; err != nil {
-			found = append(found, ConfigError{err, true, name})
+func collectErrors(registries map[string]registry) (errs []ConfigError) {
+	for _, name := range slices.Sorted(maps.Keys(registries)) {
+		if err := registries[name].err; err != nil {
+			errs = append(errs, ConfigError{err, true, name})
 		}
-		for _, err := range all[name].ignored {
-			found = append(found, ConfigError{err, false, name})
+		for _, err := range registries[name].ignored {
+			errs = append(errs, ConfigError{err, false, name})
 		}
 	}
-	return found
+	return errs
 }
 
-// readAll returns the user's settings by the names of their folders.
-func readAll(source string) map[string]registry {
-	all := map[string]registry{}
+// readRegistries returns the user's settings by the names of their folders.
+func readRegistries(source string) map[string]registry {
+	registries := map[string]registry{}
 	if source == "" {
-		return all
+		return registries
 	}
 
 	entries, err := os.ReadDir(source)
 	if err != nil {
-		all[defaultFolder] = registry{err: err}
+		registries[defaultDirName] = registry{err: err}
 	}
 
 	var misplaced error
@@ -80,19 +80,19 @@ func readAll(source string) map[string]registry {
 		switch info, err := os.Stat(path); { // follows links
 		case strings.HasPrefix(name, "."):
 		case err != nil:
-			all[name] = registry{err: err}
+			registries[name] = registry{err: err}
 		case info.IsDir():
-			all[name] = read(path)
+			registries[name] = readRegistryDir(path)
 		case name == hostsFile, filepath.Ext(name) == ".crt" && misplaced == nil:
 			misplaced = fmt.Errorf("%s must be in a folder with the name of its registry, such as %s", path,
 				filepath.Join(source, "docker.io"))
 		}
 	}
 
-	if misplaced != nil && len(all) == 0 { // beside folders, it may be a CA that they share
-		all[defaultFolder] = registry{err: misplaced}
+	if misplaced != nil && len(registries) == 0 { // beside folders, it may be a CA that they share
+		registries[defaultDirName] = registry{err: misplaced}
 	}
-	return all
+	return registries
 }
 
 // HostsDir is the folder that containerd reads at every pull. Its methods are safe for concurrent use.
@@ -103,8 +103,8 @@ type HostsDir struct {
 	MirrorAuth     string // header Authorization of requests to that mirror
 	IsContainerdV1 bool   // the reader is containerd 1.x
 
-	mu       sync.Mutex
-	received map[string]time.Time // when Diagnose has received a manifest, by its digest
+	mu         sync.Mutex
+	receivedAt map[string]time.Time // when Diagnose has received a manifest, by its digest
 
 	diagnoses singleflight.Group
 }
@@ -121,25 +121,25 @@ func (f *HostsDir) Sync() ([]ConfigError, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	all := readAll(f.SourceDir)
-	if _, ok := all[defaultFolder]; !ok { // also without settings, it has the mirror
-		all[defaultFolder] = registry{}
+	registries := readRegistries(f.SourceDir)
+	if _, ok := registries[defaultDirName]; !ok { // also without settings, it has the mirror
+		registries[defaultDirName] = registry{}
 	}
 
 	var errs []error
-	for name, r := range all {
-		errs = append(errs, writeFolder(filepath.Join(f.Dir, name), f.render(r)))
+	for name, r := range registries {
+		errs = append(errs, syncDir(filepath.Join(f.Dir, name), f.renderFiles(r)))
 	}
 
-	if err := cmp.Or(errors.Join(errs...), removeOthers(f.Dir, all)); err != nil {
-		return problems(all), fmt.Errorf("write the registry settings: %w", err)
+	if err := cmp.Or(errors.Join(errs...), removeAllExcept(f.Dir, registries)); err != nil {
+		return collectErrors(registries), fmt.Errorf("write the registry settings: %w", err)
 	}
-	return problems(all), nil
+	return collectErrors(registries), nil
 }
 
-// writeFolder makes dir contain exactly these files. A new folder appears with all of them, because containerd would
+// syncDir makes dir contain exactly these files. A new folder appears with all of them, because containerd would
 // take an empty one as "no mirror".
-func writeFolder(dir string, files map[string][]byte) error {
+func syncDir(dir string, files map[string][]byte) error {
 	target := dir
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		dir = filepath.Join(filepath.Dir(dir), ".new")
@@ -158,13 +158,13 @@ func writeFolder(dir string, files map[string][]byte) error {
 		}
 	}
 
-	if err := removeOthers(dir, files); err != nil || dir == target {
+	if err := removeAllExcept(dir, files); err != nil || dir == target {
 		return err
 	}
 	return os.Rename(dir, target)
 }
 
-func removeOthers[T any](dir string, keep map[string]T) error {
+func removeAllExcept[T any](dir string, keep map[string]T) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
 		if _, ok := keep[entry.Name()]; !ok {

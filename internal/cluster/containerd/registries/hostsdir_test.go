@@ -74,7 +74,7 @@ header."x-b" = ["2","3"]
 			t.Errorf("problems %v, want a warning of the unknown key", problems)
 		}
 		f.SourceDir = ""
-		got, _ = synced(t, f, defaultFolder)
+		got, _ = synced(t, f, defaultDirName)
 		if left, err := os.ReadDir(f.Dir); err != nil || len(left) != 1 || got != ownMirror {
 			t.Errorf("without the setting: folders %v, %v, and\n%s", left, err, got)
 		}

@@ -21,8 +21,8 @@ import (
 
 const (
 	probeTimeout = 30 * time.Second // for each host
-	// accepted lists the types of manifests, because registries answer 404 for one whose type is not named.
-	accepted = types.OCIImageIndex + ", " + types.OCIManifestSchema1 + ", " + types.DockerManifestList + ", " +
+	// acceptedMediaTypes lists the types of manifests, because registries answer 404 for one whose type is not named.
+	acceptedMediaTypes = types.OCIImageIndex + ", " + types.OCIManifestSchema1 + ", " + types.DockerManifestList + ", " +
 		types.DockerManifestSchema2 + ", */*"
 )
 
@@ -34,8 +34,8 @@ type probe struct {
 	login                authn.Basic
 }
 
-// locate returns the URL of the request at a host.
-func (p probe) locate(h host) (*url.URL, error) {
+// requestURL returns the URL of the request at a host.
+func (p probe) requestURL(h host) (*url.URL, error) {
 	origin := p.registry
 	if origin == "docker.io" {
 		origin = "registry-1.docker.io"
@@ -62,7 +62,7 @@ func (p probe) send(ctx context.Context, h host) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
-	u, err := p.locate(h)
+	u, err := p.requestURL(h)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (p probe) send(ctx context.Context, h host) error {
 		return err
 	}
 
-	roots.AppendCertsFromPEM(h.authorities)
+	roots.AppendCertsFromPEM(h.caPEM)
 	// containerd needs neither TLS nor a valid certificate from a registry on this machine.
 	local := h.url == "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 	direct := &http.Transport{
@@ -86,13 +86,13 @@ func (p probe) send(ctx context.Context, h host) error {
 		},
 	}
 
-	inner := withHeader{direct, http.Header{}, u}
+	inner := headerTransport{direct, http.Header{}, u}
 	for key, list := range h.Header {
 		inner.header[key] = list
 	}
 
 	client := &http.Client{Transport: inner}
-	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(accepted)}}}
+	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(acceptedMediaTypes)}}}
 	response, err := client.Do(request.Clone(ctx))
 	if local && (errors.Is(err, http.ErrSchemeMismatch) || (err != nil && u.Port() == "")) {
 		u.Scheme = "http"
@@ -115,9 +115,9 @@ func (p probe) send(ctx context.Context, h host) error {
 }
 
 // authorize closes a response with the status 401, and returns a transport that meets its challenge.
-func (p probe) authorize(ctx context.Context, inner withHeader, refusal *http.Response) (http.RoundTripper, error) {
+func (p probe) authorize(ctx context.Context, inner headerTransport, refusal *http.Response) (http.RoundTripper, error) {
 	// Ping only parses the challenge here. A real ping would ignore the scheme and the path of the settings.
-	challenge, err := transport.Ping(ctx, name.Registry{}, replay{refusal})
+	challenge, err := transport.Ping(ctx, name.Registry{}, replayTransport{refusal})
 	if err != nil {
 		return nil, err
 	}
@@ -127,11 +127,11 @@ func (p probe) authorize(ctx context.Context, inner withHeader, refusal *http.Re
 		return nil, err
 	}
 
-	toRealm := withHeader{next: inner.next}
-	if !inner.trusts(refusal.Request.URL) { // no credentials are for the target of a redirect
+	toRealm := headerTransport{next: inner.next}
+	if !inner.isSameServer(refusal.Request.URL) { // no credentials are for the target of a redirect
 		p.login = authn.Basic{}
 	} else if realm, err := url.Parse(challenge.Parameters["realm"]); err == nil {
-		toRealm = withHeader{inner.next, inner.header, realm}
+		toRealm = headerTransport{inner.next, inner.header, realm}
 	}
 
 	// transport.FromToken would send these over plain HTTP too, and would meet the challenges of other hosts.
@@ -146,33 +146,33 @@ func (p probe) authorize(ctx context.Context, inner withHeader, refusal *http.Re
 	} else if p.login != (authn.Basic{}) {
 		credentials.SetBasicAuth(p.login.Username, p.login.Password)
 	}
-	return withHeader{inner, credentials.Header, refusal.Request.URL}, nil
+	return headerTransport{inner, credentials.Header, refusal.Request.URL}, nil
 }
 
-// withHeader adds headers to the requests for one server.
-type withHeader struct {
+// headerTransport adds headers to the requests for one server.
+type headerTransport struct {
 	next   http.RoundTripper
 	header http.Header
 	server *url.URL // nil: none
 }
 
-func (w withHeader) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t headerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Del("Referer") // it may be a signed URL
-	for key, list := range w.header {
-		if w.trusts(r.URL) && r.Header.Get(key) == "" { // a redirect to another host gets none
+	for key, list := range t.header {
+		if t.isSameServer(r.URL) && r.Header.Get(key) == "" { // a redirect to another host gets none
 			r.Header[http.CanonicalHeaderKey(key)] = list
 		}
 	}
-	return w.next.RoundTrip(r)
+	return t.next.RoundTrip(r)
 }
 
-// trusts reports whether a URL is at the server. A redirect may upgrade to HTTPS.
-func (w withHeader) trusts(u *url.URL) bool {
-	return w.server != nil && u.Host == w.server.Host && (u.Scheme == w.server.Scheme || u.Scheme == "https")
+// isSameServer reports whether a URL is at the server. A redirect may upgrade to HTTPS.
+func (t headerTransport) isSameServer(u *url.URL) bool {
+	return t.server != nil && u.Host == t.server.Host && (u.Scheme == t.server.Scheme || u.Scheme == "https")
 }
 
-// replay answers a request with a response that has already arrived.
-type replay struct{ response *http.Response }
+// replayTransport answers a request with a response that has already arrived.
+type replayTransport struct{ response *http.Response }
 
-func (r replay) RoundTrip(*http.Request) (*http.Response, error) { return r.response, nil }
+func (r replayTransport) RoundTrip(*http.Request) (*http.Response, error) { return r.response, nil }

@@ -33,26 +33,26 @@ type registry struct {
 
 // host has the keys of a host in hosts.toml.
 type host struct {
-	Capabilities []string          `toml:"capabilities"`
-	CA           values            `toml:"ca"`
-	Client       keyPairs          `toml:"client"`
-	SkipVerify   *bool             `toml:"skip_verify"`
-	Header       map[string]values `toml:"header"`
-	OverridePath bool              `toml:"override_path"`
-	DialTimeout  string            `toml:"dial_timeout"`
+	Capabilities []string              `toml:"capabilities"`
+	CA           stringList            `toml:"ca"`
+	Client       keyPairs              `toml:"client"`
+	SkipVerify   *bool                 `toml:"skip_verify"`
+	Header       map[string]stringList `toml:"header"`
+	OverridePath bool                  `toml:"override_path"`
+	DialTimeout  string                `toml:"dial_timeout"`
 
 	url          string
-	authorities  []byte // the content of the files in CA
+	caPEM        []byte // the content of the files in CA
 	certificates []tls.Certificate
 }
 
 var capabilities = []string{"pull", "resolve", "push"}
 
-// values is a string or a list of strings.
-type values []string
+// stringList is a string or a list of strings.
+type stringList []string
 
-func (v *values) UnmarshalTOML(data any) error {
-	*v = values{}
+func (v *stringList) UnmarshalTOML(data any) error {
+	*v = stringList{}
 	for _, item := range asList(data) {
 		text, ok := item.(string)
 		if !ok {
@@ -68,7 +68,7 @@ type keyPairs [][2]string
 
 func (p *keyPairs) UnmarshalTOML(data any) error {
 	for _, item := range asList(data) {
-		var files values
+		var files stringList
 		if err := files.UnmarshalTOML(item); err != nil || len(files) == 0 || len(files) > 2 {
 			return errors.New(`must be "FILE" or [["CERTIFICATE", "KEY"]]`)
 		}
@@ -84,12 +84,12 @@ func asList(data any) []any {
 	return []any{data}
 }
 
-// read reads the folder of one registry.
-func read(dir string) (r registry) {
+// readRegistryDir reads the folder of one registry.
+func readRegistryDir(dir string) (r registry) {
 	file := filepath.Join(dir, hostsFile)
 	text, err := readText(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		if _, missing := os.Lstat(file); missing != nil { // a link to nothing is an error
+		if _, statErr := os.Lstat(file); statErr != nil { // a link to nothing is an error
 			file = dir
 			err = nil
 		}
@@ -99,7 +99,7 @@ func read(dir string) (r registry) {
 		return registry{err: err}
 	}
 
-	unknown, err := r.parse(text)
+	unknown, err := r.parseHostsFile(text)
 	for _, key := range unknown {
 		name := redact.Text(key.String()) // it may start with the URL of a host
 		r.ignored = append(r.ignored, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, name))
@@ -113,9 +113,9 @@ func read(dir string) (r registry) {
 		}
 	}
 
-	err = cmp.Or(err, r.server.load(dir))
+	err = cmp.Or(err, r.server.loadFiles(dir))
 	for i := range r.hosts {
-		err = cmp.Or(err, r.hosts[i].load(dir))
+		err = cmp.Or(err, r.hosts[i].loadFiles(dir))
 	}
 
 	if err != nil {
@@ -124,8 +124,8 @@ func read(dir string) (r registry) {
 	return r
 }
 
-// parse reads a hosts.toml, and returns its unknown keys.
-func (r *registry) parse(text []byte) (unknown []toml.Key, err error) {
+// parseHostsFile reads a hosts.toml, and returns its unknown keys.
+func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 	var file struct {
 		host
 		Server string          `toml:"server"`
@@ -193,8 +193,8 @@ func (h *host) addDockerFiles(dir string) error {
 	return err
 }
 
-// check returns an error for every setting that would make containerd ignore the file.
-func (h *host) check() error {
+// validate returns an error for every setting that would make containerd ignore the file.
+func (h *host) validate() error {
 	if h.url != "" {
 		if u, err := h.parseURL(); err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 			return fmt.Errorf("%q is not a URL such as https://registry.example.com:5000", redact.URL(h.url))
@@ -226,9 +226,9 @@ func (h *host) parseURL() (*url.URL, error) {
 	return url.Parse(h.url)
 }
 
-// load checks the settings, and reads the files that they name. Paths are absolute afterwards.
-func (h *host) load(dir string) error {
-	if err := h.check(); err != nil {
+// loadFiles checks the settings, and reads the files that they name. Paths are absolute afterwards.
+func (h *host) loadFiles(dir string) error {
+	if err := h.validate(); err != nil {
 		return err
 	}
 
@@ -253,7 +253,7 @@ func (h *host) load(dir string) error {
 		if !x509.NewCertPool().AppendCertsFromPEM(text) {
 			return fmt.Errorf("%s has no certificate in PEM format", absolute(file))
 		}
-		h.authorities = slices.Concat(h.authorities, text, []byte("\n"))
+		h.caPEM = slices.Concat(h.caPEM, text, []byte("\n"))
 	}
 
 	for i, pair := range h.Client {

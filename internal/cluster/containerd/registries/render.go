@@ -8,12 +8,12 @@ import (
 	"strings"
 )
 
-// render returns the files of containerd's folder for a registry.
-func (f *HostsDir) render(r registry) map[string][]byte {
+// renderFiles returns the files of containerd's folder for a registry.
+func (f *HostsDir) renderFiles(r registry) map[string][]byte {
 	mirror := host{
 		url:          f.MirrorURL,
 		Capabilities: []string{"pull", "resolve"},
-		Header:       map[string]values{"authorization": {f.MirrorAuth}},
+		Header:       map[string]stringList{"authorization": {f.MirrorAuth}},
 	}
 	if r.err != nil {
 		r = registry{server: mirror}
@@ -25,14 +25,14 @@ func (f *HostsDir) render(r registry) map[string][]byte {
 	files := map[string][]byte{}
 	var b strings.Builder
 	write := func(prefix string, h host) {
-		if len(h.authorities) > 0 {
-			h.CA = values{fmt.Sprintf("ca-%d.pem", len(files))}
-			files[h.CA[0]] = h.authorities
+		if len(h.caPEM) > 0 {
+			h.CA = stringList{fmt.Sprintf("ca-%d.pem", len(files))}
+			files[h.CA[0]] = h.caPEM
 		}
-		h.write(&b, prefix)
+		h.writeTOML(&b, prefix)
 	}
 	if r.server.url != "" {
-		fmt.Fprintf(&b, "server = %s\n", encode(r.server.url))
+		fmt.Fprintf(&b, "server = %s\n", encodeTOML(r.server.url))
 	}
 
 	write("", r.server)
@@ -55,27 +55,27 @@ func (f *HostsDir) render(r registry) map[string][]byte {
 	return files
 }
 
-// write writes the settings of a host as TOML, with a prefix before each key.
-func (h host) write(b *strings.Builder, prefix string) {
+// writeTOML writes the settings of a host as TOML, with a prefix before each key.
+func (h host) writeTOML(b *strings.Builder, prefix string) {
 	set := func(given bool, key, value string) {
 		if given {
 			fmt.Fprintf(b, "%s%s = %s\n", prefix, key, value)
 		}
 	}
 
-	set(len(h.Capabilities) > 0, "capabilities", encode(h.Capabilities))
-	set(len(h.CA) > 0, "ca", encode(h.CA))
-	set(len(h.Client) > 0, "client", encode(h.Client))
-	set(h.SkipVerify != nil, "skip_verify", encode(h.SkipVerify))
+	set(len(h.Capabilities) > 0, "capabilities", encodeTOML(h.Capabilities))
+	set(len(h.CA) > 0, "ca", encodeTOML(h.CA))
+	set(len(h.Client) > 0, "client", encodeTOML(h.Client))
+	set(h.SkipVerify != nil, "skip_verify", encodeTOML(h.SkipVerify))
 	set(h.OverridePath, "override_path", "true")
-	set(h.DialTimeout != "", "dial_timeout", encode(h.DialTimeout))
+	set(h.DialTimeout != "", "dial_timeout", encodeTOML(h.DialTimeout))
 	for _, name := range slices.Sorted(maps.Keys(h.Header)) {
-		set(true, fmt.Sprintf("header.%q", name), encode(h.Header[name]))
+		set(true, fmt.Sprintf("header.%q", name), encodeTOML(h.Header[name]))
 	}
 }
 
-// encode returns a value as JSON, which for these types is also TOML.
-func encode[T string | *bool | []string | values | keyPairs](value T) string {
+// encodeTOML returns a value as JSON, which for these types is also TOML.
+func encodeTOML[T string | *bool | []string | stringList | keyPairs](value T) string {
 	data, _ := json.Marshal(value) // cannot fail for these types
 	return string(data)
 }
