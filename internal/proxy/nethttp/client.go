@@ -23,12 +23,14 @@ import (
 type Client struct {
 	transport *http.Transport // for HTTP/1.1; otherwise nil
 	pool      *connPool       // for HTTP/2; otherwise nil
-	baseURL   string          // the beginning of a URL
+	baseURL   string          // scheme and placeholder host of request URLs
 }
 
-// NewClient returns a Client that keeps a connection for the time idle after a response. The backend has the time
-// silence to begin a response.
-func NewClient(dial message.DialFunc, protocol model.UpstreamProtocol, responseHeaderTimeout, idleTimeout time.Duration) *Client {
+// NewClient returns a Client that keeps idle connections open for idleTimeout. An HTTP/1.1 backend must start its
+// response within responseHeaderTimeout.
+func NewClient(
+	dial message.DialFunc, protocol model.UpstreamProtocol, responseHeaderTimeout, idleTimeout time.Duration,
+) *Client {
 	c := &Client{baseURL: "http://backend"}
 	if protocol.UsesTLS() {
 		c.baseURL = "https://backend"
@@ -41,7 +43,8 @@ func NewClient(dial message.DialFunc, protocol model.UpstreamProtocol, responseH
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		top, socket, err := dial(ctx)
 		if err == nil {
-			// If a kept connection ends by its silence, a Transport sends the request again. So its own timeout comes first.
+			// http.Transport resends a request when a reused connection fails, even by a read timeout. Extend that
+			// timeout, so that ResponseHeaderTimeout expires first.
 			socket.ReadTimeout += socket.ReadTimeout / 8
 		}
 		return top, err
@@ -55,7 +58,7 @@ func NewClient(dial message.DialFunc, protocol model.UpstreamProtocol, responseH
 	return c
 }
 
-// newTransport returns the settings for backends, still without a protocol and a dialer.
+// newTransport returns an http.Transport with the common settings for backends. The caller sets protocol and dialer.
 func newTransport(idleTimeout time.Duration) *http.Transport {
 	return &http.Transport{
 		Protocols:              new(http.Protocols),
@@ -69,7 +72,7 @@ func newTransport(idleTimeout time.Duration) *http.Transport {
 	}
 }
 
-// CloseIdle is for message.Transport.
+// CloseIdle implements message.Transport.
 func (c *Client) CloseIdle() {
 	if c.pool != nil {
 		c.pool.closeIdle()
@@ -78,7 +81,7 @@ func (c *Client) CloseIdle() {
 	}
 }
 
-// RoundTrip is for message.Transport.
+// RoundTrip implements message.Transport.
 func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
 	switch {
 	case c.pool != nil:
@@ -89,8 +92,9 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 	return c.sendOnce(ctx, c.transport, req, req.Body.Stream, res)
 }
 
-// sendOnce makes one attempt. arriving is nil if the proxy has the whole body.
-func (c *Client) sendOnce(ctx context.Context, transport http.RoundTripper, req *message.Request, streamedBody io.ReadCloser,
+// sendOnce makes one attempt to send the request. streamedBody is nil if the request body is buffered.
+func (c *Client) sendOnce(ctx context.Context, transport http.RoundTripper, req *message.Request,
+	streamedBody io.ReadCloser,
 	res *message.Response) error {
 	state := &callState{interimWriter: req.InterimWriter, body: streamedBody}
 	httpReq, err := state.newHTTPRequest(ctx, c.baseURL, req)
@@ -116,32 +120,34 @@ func (c *Client) sendOnce(ctx context.Context, transport http.RoundTripper, req 
 			*res = message.Response{Header: res.Header.Reset()}
 			return message.ErrUnexpectedUpgrade
 		}
-		res.Tunnel = tunnelConn{conn, switched}
+		res.Tunnel = tunnelConn{Conn: conn, reader: switched}
 	}
 
 	res.Header.DelHopByHop()
-	for name := range httpRes.Trailer { // net/http has taken the announcement out
+	for name := range httpRes.Trailer { // net/http has removed the Trailer header
 		res.Header.Add("Trailer", name)
 	}
 	return nil
 }
 
-// callState is what the goroutines of a Transport share with that of a request. It is also the Stream of the request.
+// callState is the state that a request shares with the goroutines of the http.Transport. It also wraps a streamed
+// request body.
 type callState struct {
-	body io.ReadCloser // nil unless it is still arriving
+	body io.ReadCloser // nil if the request body is buffered
 
 	mu               sync.Mutex
-	interimWriter    message.InterimWriter // nil once the response has come
-	interimCount     int                   // how many responses with a status 1xx have come
-	interimDone      chan struct{}         // closed when the client has taken them; nil if there were none
+	interimWriter    message.InterimWriter // nil once the final response has arrived
+	interimCount     int                   // number of 1xx responses received
+	interimDone      chan struct{}         // closed once they are forwarded to the client; nil if there were none
 	conn             net.Conn
-	pausedConn       *wire.BackendConn // whose silence does not count, because it waits for the body
-	bodyWasRead      bool              // the body has been touched
+	pausedConn       *wire.BackendConn // connection whose read timeout is paused during the upload
+	bodyWasRead      bool
 	bodyClosed       bool
 	responseReceived bool
 }
 
-// newHTTPRequest makes the request for net/http, with strings of its own: a Transport may use them after the response.
+// newHTTPRequest converts req to an http.Request. It copies all strings, because the http.Transport may use them after
+// the response.
 func (c *callState) newHTTPRequest(ctx context.Context, baseURL string, req *message.Request) (*http.Request, error) {
 	u, err := url.Parse(baseURL + req.Path)
 	if err != nil {
@@ -162,10 +168,11 @@ func (c *callState) newHTTPRequest(ctx context.Context, baseURL string, req *mes
 
 	copyHeader(out.Header, req.Header)
 	if out.Header["User-Agent"] == nil {
-		out.Header["User-Agent"] = []string{""} // or it sends its own
+		out.Header["User-Agent"] = []string{""} // suppress the default User-Agent
 	}
 	if req.Upgrade != "" {
-		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, []string{strings.Clone(req.Upgrade)}
+		out.Header["Connection"] = []string{"Upgrade"}
+		out.Header["Upgrade"] = []string{strings.Clone(req.Upgrade)}
 		fixWebSocketHeaderCase(out.Header)
 	}
 
@@ -180,15 +187,18 @@ func (c *callState) newHTTPRequest(ctx context.Context, baseURL string, req *mes
 		out.Body, _ = out.GetBody()
 	}
 
-	return out.WithContext(httptrace.WithClientTrace(ctx,
-		&httptrace.ClientTrace{GotConn: c.onGotConn, Got1xxResponse: c.onInterimResponse})), nil
+	trace := &httptrace.ClientTrace{GotConn: c.onGotConn, Got1xxResponse: c.onInterimResponse}
+	return out.WithContext(httptrace.WithClientTrace(ctx, trace)), nil
 }
 
+// onGotConn records the connection used for the request, and pauses its read timeout while a streamed body is uploaded.
 func (c *callState) onGotConn(got httptrace.GotConnInfo) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.resumeReadTimeout()
 	c.conn = got.Conn
+
 	underlying := got.Conn
 	if tlsConn, ok := underlying.(*tls.Conn); ok {
 		underlying = tlsConn.NetConn()
@@ -206,7 +216,8 @@ func (c *callState) resumeReadTimeout() {
 	}
 }
 
-// onInterimResponse does not wait for the client, because in HTTP/2 its goroutine reads the responses of other clients too.
+// onInterimResponse forwards a 1xx response to the client, in order, from a new goroutine. It must not block, because
+// with HTTP/2 the calling goroutine also reads the responses for other clients.
 func (c *callState) onInterimResponse(status int, h textproto.MIMEHeader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -215,15 +226,16 @@ func (c *callState) onInterimResponse(status int, h textproto.MIMEHeader) error 
 	if c.interimCount > message.MaxInterimResponses {
 		return message.ErrTooManyInterim
 	}
-	if status == http.StatusSwitchingProtocols { // only HTTP/2 reports it here, and has no upgrades
+	if status == http.StatusSwitchingProtocols { // only HTTP/2 reports 101 here, and it has no upgrades
 		return message.ErrUnexpectedUpgrade
 	}
-	if c.interimWriter == nil || status == http.StatusContinue { // the client's engine sends its own 100
+	if c.interimWriter == nil || status == http.StatusContinue { // the server side sends its own 100
 		return nil
 	}
 
 	fields := appendHeader(nil, http.Header(h))
 	fields.DelHopByHop()
+
 	writer := c.interimWriter
 	previous := c.interimDone
 	done := make(chan struct{})
@@ -238,7 +250,8 @@ func (c *callState) onInterimResponse(status int, h textproto.MIMEHeader) error 
 	return nil
 }
 
-// finishRoundTrip ends the wait for the response, and returns the connection that was used.
+// finishRoundTrip stops accepting 1xx responses, waits until earlier ones are forwarded, and returns the connection
+// that was used.
 func (c *callState) finishRoundTrip() net.Conn {
 	c.mu.Lock()
 	c.resumeReadTimeout()
@@ -247,6 +260,7 @@ func (c *callState) finishRoundTrip() net.Conn {
 	conn := c.conn
 	interimDone := c.interimDone
 	c.mu.Unlock()
+
 	if interimDone != nil {
 		<-interimDone
 	}
@@ -264,7 +278,7 @@ func (c *callState) Read(p []byte) (int, error) {
 	return c.body.Read(p)
 }
 
-// Close leaves a body that was not touched as it is, so that another backend can get it.
+// Close closes the request body only if reading has begun, so that an unread body can be retried on another backend.
 func (c *callState) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -276,7 +290,7 @@ func (c *callState) Close() error {
 	return nil
 }
 
-// responseBody is the Stream of a response.
+// responseBody adapts the body of an http.Response to message.Stream.
 type responseBody struct {
 	response    *http.Response
 	readStarted bool
@@ -286,11 +300,12 @@ type responseBody struct {
 func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.response.Body.Read(p)
 	b.readStarted = true
-	b.bytesRead = b.bytesRead + int64(n)
+	b.bytesRead += int64(n)
 	return n, err
 }
 
-// Ready guesses, because net/http does not tell: the first bytes of a body with a length mostly come with the header.
+// Ready has to guess, because net/http does not expose its buffer. The first bytes of a body with a known length
+// usually arrive with the header.
 func (b *responseBody) Ready() bool {
 	return (b.response.ContentLength >= 0 && !b.readStarted) || b.bytesRead == b.response.ContentLength
 }
@@ -298,7 +313,7 @@ func (b *responseBody) Ready() bool {
 func (b *responseBody) Trailer() message.Header { return appendHeader(nil, b.response.Trailer) }
 func (b *responseBody) Close() error            { return b.response.Body.Close() }
 
-// tunnelConn is a connection whose first bytes net/http has read already.
+// tunnelConn is an upgraded backend connection. It reads through net/http, which may have buffered its first bytes.
 type tunnelConn struct {
 	net.Conn
 	reader io.Reader

@@ -9,14 +9,14 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// framedConn is a connection of a client, whose HTTP/1 requests are read by framing too.
+// framedConn is an HTTP/1 client connection that passes all bytes through a framingScanner before net/http sees them.
 type framedConn struct {
 	net.Conn
 	ctx        context.Context
 	scanner    framingScanner
-	rejected   atomic.Bool // what comes is ambiguous, and nothing more is read
-	midRequest atomic.Bool // the last read has ended within a request
-	upgraded   atomic.Bool // it carries another protocol by now, such as WebSocket
+	rejected   atomic.Bool // ambiguous framing was found, so nothing more is read
+	midRequest atomic.Bool // the last read ended in the middle of a request
+	upgraded   atomic.Bool // the connection now carries another protocol, such as WebSocket
 	closed     atomic.Bool
 
 	reachedHandler atomic.Bool // the current request has reached the handler
@@ -48,10 +48,11 @@ func (c *framedConn) Read(p []byte) (int, error) {
 	return 0, message.ErrAmbiguousFraming
 }
 
-// CloseWrite tells the client that no more comes.
+// CloseWrite half-closes the connection.
 func (c *framedConn) CloseWrite() error { return wire.CloseWrite(c.Conn) }
 
-// Close lets a client that is still sending read its response first. It does not wait for that.
+// Close closes the connection. If the client is still sending a request, it lingers in the background so that the
+// client can read the response first.
 func (c *framedConn) Close() error {
 	if c.closed.Swap(true) {
 		return nil
@@ -59,8 +60,10 @@ func (c *framedConn) Close() error {
 	if !c.midRequest.Load() || c.upgraded.Load() {
 		return c.Conn.Close()
 	}
+
 	go func() {
-		defer context.AfterFunc(c.ctx, func() { c.Conn.Close() })()
+		stopWatching := context.AfterFunc(c.ctx, func() { c.Conn.Close() })
+		defer stopWatching()
 		wire.Linger(c.Conn)
 		c.Conn.Close()
 	}()

@@ -20,7 +20,7 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// exchange is one request of a client. It is the request's message.Responder.
+// exchange holds the state of one client request, and implements message.Responder for it.
 type exchange struct {
 	w            http.ResponseWriter
 	controller   http.ResponseController
@@ -28,19 +28,21 @@ type exchange struct {
 	ioTimeout    time.Duration
 	request      message.Request
 	upload       requestBody
-	watchdog     *writeWatchdog // nil with HTTP/1.1, where the connection has a limit for writes
+	watchdog     *writeWatchdog // nil with HTTP/1.1, whose connection has its own write timeout
 	responseSent bool
 	fields       [16]message.Field // enough for most requests
 }
 
 var exchangePool = sync.Pool{New: func() any { return new(exchange) }}
 
-// serveHTTP gives a request of net/http to the handler.
+// serveHTTP converts an http.Request to a message.Request and passes it to the handler. It aborts the connection or
+// stream unless the handler sends a complete response.
 func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTimeout time.Duration,
 	rejections *message.RejectionCounter) {
 	growStack()
 	if r.ProtoMajor == 2 && r.ContentLength != 0 {
-		defer r.Body.Close() // or its buffer stays, uncounted, while the end of the response waits for the client
+		// Free the body's buffer, which no budget covers while the end of the response waits for the client.
+		defer r.Body.Close()
 	}
 
 	x := exchangePool.Get().(*exchange)
@@ -68,7 +70,7 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 		x.client.framed.reachedHandler.Store(true)
 	}
 
-	for i, f := range x.request.Header { // the libraries do this only for HTTP/1
+	for i, f := range x.request.Header { // net/http and quic-go trim values only for HTTP/1
 		x.request.Header[i].Value = textproto.TrimString(f.Value)
 	}
 
@@ -103,14 +105,20 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 	exchangePool.Put(x)
 }
 
-// isValidTarget refuses addresses that are not those of HTTP, and those with a user, whom backends could take for the
-// host.
+// isValidTarget reports whether a request target is a path or an HTTP(S) URL. It rejects user info, which a backend
+// could mistake for the host.
 func isValidTarget(u *url.URL) bool {
-	return u.User == nil && (u.Scheme == "" || (u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")))
+	if u.User != nil {
+		return false
+	}
+	if u.Scheme == "" {
+		return true
+	}
+	return u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 }
 
-// growStack gives a goroutine the stack that a request needs, in one step and while there is little to move. HTTP/2
-// starts a goroutine for each request.
+// growStack grows the goroutine's stack to the size that a request needs, in one step and while there is little to
+// copy. net/http starts a new goroutine for each HTTP/2 request.
 //
 //go:noinline
 func growStack() {
@@ -118,20 +126,23 @@ func growStack() {
 	keepOnStack(&padding)
 }
 
+// keepOnStack stops the compiler from optimizing away the array in growStack.
+//
 //go:noinline
 func keepOnStack(*[4 << 10]byte) {}
 
+// prepareHTTP1 records a requested upgrade, and limits how long reading the request body may take.
 func (x *exchange) prepareHTTP1(r *http.Request) {
 	if r.ProtoAtLeast(1, 1) {
 		x.request.Upgrade = x.request.Header.Upgrade()
 	}
 	if r.ContentLength != 0 {
-		// If nobody reads the body, http.Server does so before it answers, however long the client takes.
+		// If the handler ignores the body, http.Server drains it before responding, however long the client takes.
 		_ = x.controller.SetReadDeadline(time.Now().Add(x.ioTimeout))
 	}
 }
 
-// requestBody is the Stream of a request.
+// requestBody adapts the body of an http.Request to message.Stream.
 type requestBody struct {
 	io.Reader
 	sawEOF atomic.Bool
@@ -147,40 +158,45 @@ func (*requestBody) Ready() bool             { return false }
 func (*requestBody) Trailer() message.Header { return nil }
 func (*requestBody) Close() error            { return nil }
 
-func (x *exchange) isUploading() bool { return x.request.Body.Stream != nil && !x.upload.sawEOF.Load() }
+// isUploading reports whether the request has a body that has not been read to its end.
+func (x *exchange) isUploading() bool {
+	return x.request.Body.Stream != nil && !x.upload.sawEOF.Load()
+}
 
-// SetReadDeadline is for message.Responder.
+// SetReadDeadline implements message.Responder.
 func (x *exchange) SetReadDeadline(t time.Time) error { return x.controller.SetReadDeadline(t) }
 
-// WriteInterim is for message.Responder.
+// WriteInterim implements message.Responder.
 func (x *exchange) WriteInterim(status int, h message.Header) {
-	if x.request.Protocol == "HTTP/1.0" { // it knows no such responses
+	if x.request.Protocol == "HTTP/1.0" { // HTTP/1.0 has no 1xx responses
 		return
 	}
 	if x.client.framed != nil && x.isUploading() && x.request.Header.Get("Expect") != "" {
-		return // the upload may write "100 Continue" now, and net/http has no lock between the two
+		return // reading the body may write "100 Continue" now, and net/http does not synchronize the two
 	}
 
 	header := x.w.Header()
-	finalHeader := maps.Clone(header) // has "Connection: close" while the server stops
+	finalHeader := maps.Clone(header) // contains "Connection: close" during shutdown
 	clear(header)
 	copyHeader(header, h)
 	if x.request.Protocol == "HTTP/2.0" {
-		// After a reset, WriteHeader returns while another goroutine reads the map. With this key, that one gets a copy.
+		// After a stream reset, WriteHeader returns while another goroutine still reads the map. Setting this key makes
+		// net/http give that goroutine a copy.
 		header["Content-Length"] = nil
 	}
 
-	x.ensureWatchdog() // in HTTP/3, flow control also holds back a head
+	x.ensureWatchdog() // in HTTP/3, flow control also blocks headers
 	x.watchdog.beginWrite()
 	x.w.WriteHeader(status)
 	x.watchdog.endWrite()
+
 	clear(header)
 	maps.Copy(header, finalHeader)
 }
 
-// Respond is for message.Responder.
+// Respond implements message.Responder.
 func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
-	if x.watchdog.hasReset() { // in HTTP/3, the response would follow a part of an interim one
+	if x.watchdog.hasReset() { // in HTTP/3, the response would follow a partly written 1xx response
 		return 0, os.ErrDeadlineExceeded
 	}
 
@@ -193,13 +209,13 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	h := x.w.Header()
 	copyHeader(h, r.Header)
 	if _, hasContentType := h["Content-Type"]; !hasContentType {
-		h["Content-Type"] = nil // or http.Server guesses it, and a browser may run what is only text
+		h["Content-Type"] = nil // disable content sniffing, or a browser might execute plain text
 	}
 	if r.Body.Length >= 0 && message.HasBody(http.MethodGet, r.Status) {
 		h["Content-Length"] = []string{strconv.FormatInt(r.Body.Length, 10)}
 	}
 
-	// What follows a body that was read in part must never be taken for another request.
+	// The remainder of a partly read body must never be parsed as another request.
 	uploading := x.isUploading()
 	partlyReadHTTP1 := uploading && x.client.framed != nil
 	if r.CloseConn || partlyReadHTTP1 {
@@ -215,12 +231,14 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	case r.Body.Stream != nil:
 		sent, err = x.copyBody(r.Body.Stream)
 	default:
-		if err = x.writeBody(r.Body.Bytes, 0); err == nil {
+		err = x.writeBody(r.Body.Bytes, 0)
+		if err == nil {
 			sent = int64(len(r.Body.Bytes))
 		}
 	}
 
-	if uploading && !partlyReadHTTP1 && r.Status >= http.StatusMultipleChoices && sent > 0 && err == nil {
+	rejectedMidUpload := uploading && !partlyReadHTTP1 && r.Status >= http.StatusMultipleChoices
+	if rejectedMidUpload && sent > 0 && err == nil {
 		// net/http resets the stream after the response, and curl 7.88 drops a body that arrives together with the reset.
 		err = x.flush()
 		time.Sleep(wire.SlowPathDelay)
@@ -237,14 +255,15 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-// responseBufferSize is how much net/http takes of a response without waiting for the client.
+// responseBufferSize is how much of a response net/http buffers without blocking on the client.
 const responseBufferSize = 4 << 10
 
 const blockSize = 64 << 10
 
 var blockPool = sync.Pool{New: func() any { return new([blockSize]byte) }}
 
-// copyBody flushes before it has to wait. So a short response takes one write, and no byte is held back.
+// copyBody sends a streamed response body and its trailer. It flushes only before a read would block, so a short
+// response takes one write and no byte is delayed.
 func (x *exchange) copyBody(src message.Stream) (sent int64, err error) {
 	block := blockPool.Get().(*[blockSize]byte)
 	defer blockPool.Put(block)
@@ -255,8 +274,10 @@ func (x *exchange) copyBody(src message.Stream) (sent int64, err error) {
 				return sent, err
 			}
 		}
+
 		var n int
-		if n, err = src.Read(block[:]); n > 0 {
+		n, err = src.Read(block[:])
+		if n > 0 {
 			if err := x.writeBody(block[:n], sent); err != nil {
 				return sent, err
 			}
@@ -265,20 +286,21 @@ func (x *exchange) copyBody(src message.Stream) (sent int64, err error) {
 	}
 
 	if err != io.EOF {
-		_ = x.flush() // the client may have what has come
+		_ = x.flush() // deliver the part that did arrive
 		return sent, err
 	}
 	if len(src.Trailer()) == 0 {
 		return sent, nil
 	}
 
-	err = x.flush() // or a short body gets a length, after which no trailer can follow
+	err = x.flush() // otherwise a short body gets a Content-Length, which rules out a trailer
 	for _, f := range src.Trailer().Clone() {
 		x.w.Header().Add(http.TrailerPrefix+http.CanonicalHeaderKey(f.Name), f.Value)
 	}
 	return sent, err
 }
 
+// writeBody writes part of the response body, under the watchdog once the body outgrows net/http's buffer.
 func (x *exchange) writeBody(p []byte, alreadySent int64) error {
 	if alreadySent+int64(len(p)) >= responseBufferSize {
 		x.ensureWatchdog()
@@ -289,18 +311,21 @@ func (x *exchange) writeBody(p []byte, alreadySent int64) error {
 	return err
 }
 
-// ensureWatchdog prepares for writes that can wait for the client. Most responses are short, and have none.
+// ensureWatchdog creates the write watchdog for an HTTP/2 or HTTP/3 stream before a write that may block. Most
+// responses are short and never need one.
 func (x *exchange) ensureWatchdog() {
 	if x.client.framed == nil && x.watchdog == nil {
 		x.watchdog = &writeWatchdog{
 			timeout:       x.ioTimeout,
 			activeWriters: &x.client.activeWriters,
-			resetStream:   func() { _ = x.controller.SetWriteDeadline(wire.ExpiredDeadline()) },
-		} // HTTP/2 supports it
+			// HTTP/2 supports write deadlines, so there is no error to handle.
+			resetStream: func() { _ = x.controller.SetWriteDeadline(wire.ExpiredDeadline()) },
+		}
 	}
 }
 
-// flushFinal sends the end of a response, with the limit that the server has if it does so by itself. net/http has none.
+// flushFinal flushes the end of a response. It applies a timeout only where the server's own final flush would have
+// one: HTTP/3 does, and net/http does not.
 func (x *exchange) flushFinal() error {
 	if x.request.Protocol == "HTTP/3.0" {
 		return x.flush()
@@ -315,7 +340,7 @@ func (x *exchange) flush() error {
 	return x.controller.Flush()
 }
 
-// switchProtocols joins the client and the backend until one of them ends.
+// switchProtocols sends the 101 response, then copies data between client and backend until the tunnel closes.
 func (x *exchange) switchProtocols(r *message.Response) error {
 	if x.isUploading() { // the upload and the tunnel would both read from the client
 		return message.ErrAmbiguousFraming
@@ -332,13 +357,14 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	copyHeader(h, r.Header)
 	fixWebSocketHeaderCase(h)
 	fmt.Fprintf(rw, "HTTP/1.1 %d %s\r\n", r.Status, http.StatusText(r.Status))
-	_ = h.Write(rw) // an error shows in Flush
+	_ = h.Write(rw) // Flush reports any error
 	_, _ = rw.WriteString("\r\n")
 	if err := rw.Flush(); err != nil {
 		return err
 	}
 
 	early, _ := rw.Peek(rw.Reader.Buffered())
-	wire.CopyBidirectional(x.client.framed.ctx, wire.WithPrefix(c, bytes.Clone(early)), r.Tunnel, x.ioTimeout)
+	clientSide := wire.WithPrefix(c, bytes.Clone(early))
+	wire.CopyBidirectional(x.client.framed.ctx, clientSide, r.Tunnel, x.ioTimeout)
 	return nil
 }

@@ -6,16 +6,18 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// framingScanner follows the requests of an HTTP/1 connection from one to the next and refuses those whose end is a matter of
-// opinion. net/http repairs some of them before a handler can see them: it ignores Content-Length beside
-// Transfer-Encoding, joins folded lines and merges equal lengths. nginx refuses them, and so does this.
+// framingScanner tracks the request boundaries on an HTTP/1 connection, and rejects requests with ambiguous framing, as
+// nginx does.
+//
+// It is needed because net/http repairs some of these requests before a handler sees them. It ignores Content-Length
+// next to Transfer-Encoding, joins folded lines, and merges equal lengths.
 type framingScanner struct {
 	state            framingState
-	line             []byte // the part of a line that has come
-	remaining        int64  // bytes of the body or of the chunk
+	line             []byte // incomplete line from earlier reads
+	remaining        int64  // bytes left in the body or chunk
 	isHTTP11         bool
-	hasContentLength bool // Content-Length has come
-	chunked          bool // Transfer-Encoding has come
+	hasContentLength bool
+	chunked          bool // the request has a Transfer-Encoding header
 }
 
 type framingState uint8
@@ -31,17 +33,18 @@ const (
 	stateTrailerLine
 )
 
-// maxLineBytes bounds what is remembered of a line. net/http ends connections with longer ones.
+// maxLineBytes limits how much of an incomplete line is buffered. net/http also closes connections with longer lines.
 const maxLineBytes = 64 << 10
 
-// scan follows the next bytes. It returns how many of them may be read: it takes out empty lines before a request
-// (RFC 9112, section 2.2), and stops before the end of a line that is refused.
+// scan processes the next bytes from the connection, and returns how many of them may be passed to net/http. It removes
+// empty lines before a request from p (RFC 9112, section 2.2), and stops before the end of a rejected line.
 func (f *framingScanner) scan(p []byte) (int, error) {
 	for i := 0; i < len(p); {
 		switch f.state {
 		case stateBeforeRequest:
 			rest := bytes.TrimLeft(p[i:], "\r\n")
-			p = p[:i+copy(p[i:], rest)]
+			kept := copy(p[i:], rest)
+			p = p[:i+kept]
 			if len(rest) > 0 {
 				*f = framingScanner{state: stateRequestLine, line: f.line}
 			}
@@ -85,7 +88,7 @@ func (f *framingScanner) scan(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// scanLine takes a line without its line feed, and reports whether it is good.
+// scanLine advances the state by one line, given without its LF, and reports whether the line is acceptable.
 func (f *framingScanner) scanLine(line []byte) bool {
 	text, crlf := bytes.CutSuffix(line, []byte("\r"))
 	switch f.state {
@@ -119,7 +122,7 @@ func (f *framingScanner) scanLine(line []byte) bool {
 	return true
 }
 
-// startBody decides what follows the header.
+// startBody chooses the state that follows the end of the header.
 func (f *framingScanner) startBody() {
 	switch {
 	case f.chunked:
@@ -131,13 +134,15 @@ func (f *framingScanner) startBody() {
 	}
 }
 
+// scanHeaderLine records a Content-Length or Transfer-Encoding header. It returns false if the line is folded or makes
+// the framing ambiguous.
 func (f *framingScanner) scanHeaderLine(line []byte) bool {
 	if isFoldedLine(line) {
 		return false
 	}
 
 	name, value, _ := bytes.Cut(line, []byte(":"))
-	value = bytes.Trim(value, " ") // a tab is valid too, but nginx and others take it for a part of the value
+	value = bytes.Trim(value, " ") // tabs are valid too, but nginx and others treat them as part of the value
 	switch {
 	case bytes.EqualFold(name, []byte("Content-Length")):
 		n, ok := message.ParseNumber(string(value), 10)
@@ -147,7 +152,8 @@ func (f *framingScanner) scanHeaderLine(line []byte) bool {
 		f.hasContentLength = true
 		f.remaining = n
 	case bytes.EqualFold(name, []byte("Transfer-Encoding")):
-		if f.hasContentLength || f.chunked || !f.isHTTP11 || !bytes.EqualFold(value, []byte("chunked")) {
+		hasFraming := f.hasContentLength || f.chunked
+		if hasFraming || !f.isHTTP11 || !bytes.EqualFold(value, []byte("chunked")) {
 			return false
 		}
 		f.chunked = true

@@ -7,7 +7,7 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// appendHeader appends the fields of net/http. Only those of the same name have an order.
+// appendHeader appends the fields of src to dst. Their order is preserved only among fields of the same name.
 func appendHeader(dst message.Header, src http.Header) message.Header {
 	for name, values := range src {
 		for _, value := range values {
@@ -17,15 +17,15 @@ func appendHeader(dst message.Header, src http.Header) message.Header {
 	return dst
 }
 
-// copyHeader adds fields to a header of net/http, without those of the framing. It copies their strings, because HTTP/2
-// keeps them to compress later headers.
+// copyHeader adds the fields of src to dst, except for framing headers. It copies the strings, because HTTP/2 retains
+// them to compress later headers.
 func copyHeader(dst http.Header, src message.Header) {
 	size := 0
 	for _, f := range src {
 		size += len(f.Name) + len(f.Value)
 	}
 
-	var text strings.Builder // one allocation for all
+	var text strings.Builder // one allocation for all strings
 	text.Grow(size)
 	clone := func(s string) string {
 		text.WriteString(s)
@@ -37,6 +37,7 @@ func copyHeader(dst http.Header, src message.Header) {
 		if message.IsFramingHeader(f.Name) {
 			continue
 		}
+
 		name := http.CanonicalHeaderKey(clone(f.Name))
 		values[i] = clone(f.Value)
 		if existing := dst[name]; existing != nil {
@@ -47,22 +48,24 @@ func copyHeader(dst http.Header, src message.Header) {
 	}
 }
 
-// markReplayable tells a Transport whether it may send a PUT or a POST again if a kept connection ends. It does so if
-// the header has one of these names in the usual case, even without a value. Any client can send them.
+// markReplayable controls whether http.Transport resends a PUT or POST after a reused connection fails. The Transport
+// does so if an idempotency header is present under its canonical name, even without a value. Any client can send such
+// a header, so it is lower-cased in requests that are not replayable.
 func markReplayable(h http.Header, replayable bool) {
 	for _, name := range [...]string{"Idempotency-Key", "X-Idempotency-Key"} {
-		switch values, has := h[name]; {
-		case replayable && !has:
-			h[name] = nil // is not sent
-		case !replayable && has:
+		values, present := h[name]
+		switch {
+		case replayable && !present:
+			h[name] = nil // a nil value is not sent
+		case !replayable && present:
 			delete(h, name)
 			h[strings.ToLower(name)] = values
 		}
 	}
 }
 
-// fixWebSocketHeaderCase gives the headers of a WebSocket the names that RFC 6455 writes. Case has no meaning in names of
-// headers, but some programs only know these.
+// fixWebSocketHeaderCase spells the Sec-WebSocket headers as RFC 6455 does. Header names are case-insensitive, but some
+// implementations recognize only this spelling.
 func fixWebSocketHeaderCase(h http.Header) {
 	for _, part := range []string{"Accept", "Extensions", "Key", "Protocol", "Version"} {
 		if values := h["Sec-Websocket-"+part]; len(values) > 0 {

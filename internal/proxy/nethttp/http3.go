@@ -23,65 +23,70 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// HTTP3Server serves the clients at one UDP socket. It accepts no early data (0-RTT), which anybody could replay.
+// HTTP3Server serves HTTP/3 on one UDP socket. It does not accept early data (0-RTT), which could be replayed.
 //
-// It accepts the streams itself, because http3.Server would let each connection hold 128 unfinished heads without
-// asking anybody. The price is that it cannot say GOAWAY; it rejects the requests instead, and clients repeat those.
+// It accepts streams itself, because http3.Server would let each connection hold 128 incomplete headers outside any
+// memory budget. As a result it cannot send GOAWAY. It rejects new requests instead, and clients retry them.
 type HTTP3Server struct {
 	Handler message.Handler
 	TLS     *tls.Config
-	// Admit decides about a client whose address is proven, before the handshake. That gets the context of the result.
+	// Admit decides whether to accept a client, after its address is verified and before the handshake. The handshake runs
+	// with the Context of the result.
 	Admit func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*QUICClient, error)
-	// StatelessResetKey stays the same across processes, so that clients learn at once that a new one lacks their
-	// connections.
+	// StatelessResetKey must stay the same across restarts, so that clients learn immediately that the new process does
+	// not have their connections.
 	StatelessResetKey [32]byte
-	IOTimeout         time.Duration // in which a client sends or takes nothing of a request
+	IOTimeout         time.Duration // how long a client may stall while sending or receiving
 	Budget            *connlimit.Budget
 	Rejections        *message.RejectionCounter
 	Log               *slog.Logger
 }
 
-// QUICClient is a client that was admitted.
+// QUICClient holds the settings for a client that Admit has accepted.
 type QUICClient struct {
 	Context                        context.Context
-	ReadHeaderTimeout, IdleTimeout time.Duration // for the head of a request, and between requests
+	ReadHeaderTimeout, IdleTimeout time.Duration // for reading a request header, and between requests
 	// DescribeConn is called after the handshake.
 	DescribeConn func(tls.ConnectionState) *message.Conn
 }
 
-// quicConn is a connection from its admission on.
+// quicConn is the state of an admitted QUIC connection.
 type quicConn struct {
 	*QUICClient
 	clientConn
 	conn              *quic.Conn
-	abortCtx          context.Context    // ends when the connection must be closed
-	startDraining     context.CancelFunc // makes it reject further requests, and end after the running ones
+	abortCtx          context.Context    // cancelled when the connection must be closed
+	startDraining     context.CancelFunc // rejects new requests, and closes after the running ones
 	activeStreams     atomic.Int32
-	headerClaims      sync.Map                  // the *connlimit.Claim of each quic.StreamID whose head is being read
-	lastStreamEndedAt atomic.Pointer[time.Time] // the last stream
+	headerClaims      sync.Map                  // quic.StreamID to *connlimit.Claim, while the header is being read
+	lastStreamEndedAt atomic.Pointer[time.Time] // nil until a stream has ended
 }
 
 type quicConnKey struct{}
 
-// streamMemoryBytes is what a stream needs for the largest head, whose buffer doubles, and for its goroutine.
+// streamMemoryBytes is the memory reserved for a new stream: its goroutine, and the largest header in a buffer that
+// grows by doubling.
 const streamMemoryBytes = 80 << 10
 
-// Serve accepts clients until stop ends. It then refuses new ones and new requests, and returns when the running
-// requests have ended, or life has. The caller closes the socket afterwards.
+// Serve accepts clients until drainCtx ends. It then refuses new clients and requests, and returns once the running
+// requests have finished or abortCtx ends. The caller closes the socket afterwards.
 func (h *HTTP3Server) Serve(abortCtx, drainCtx context.Context, socket net.PacketConn) error {
 	transport := &quic.Transport{
 		Conn:              socket,
 		StatelessResetKey: (*quic.StatelessResetKey)(&h.StatelessResetKey),
-		// As with TCP, a forged address must not count for source ranges, or use up the connections of its owner.
+		// Verify addresses as TCP does. A spoofed address must not pass source range checks, or use up the connection limit
+		// of its real owner.
 		VerifySourceAddress: func(net.Addr) bool { return true },
 		ConnContext: func(ctx context.Context, info *quic.ClientInfo) (_ context.Context, err error) {
 			if err := drainCtx.Err(); err != nil {
 				return nil, err
 			}
+
 			connCtx, closeConn := context.WithCancel(abortCtx)
 			context.AfterFunc(ctx, closeConn)
 			c := &quicConn{abortCtx: connCtx}
-			if c.QUICClient, err = h.Admit(ctx, wire.ToAddrPort(info.RemoteAddr), closeConn); err != nil {
+			c.QUICClient, err = h.Admit(ctx, wire.ToAddrPort(info.RemoteAddr), closeConn)
+			if err != nil {
 				return nil, err
 			}
 			return context.WithValue(c.Context, quicConnKey{}, c), nil
@@ -90,7 +95,8 @@ func (h *HTTP3Server) Serve(abortCtx, drainCtx context.Context, socket net.Packe
 	defer transport.Close()
 
 	window := h.Budget.HTTP3Window()
-	streamWindow, connWindow := uint64(window.StreamBytes), uint64(window.ConnectionBytes())
+	streamWindow := uint64(window.StreamBytes)
+	connWindow := uint64(window.ConnectionBytes())
 	listener, err := transport.Listen(http3.ConfigureTLSConfig(h.TLS), &quic.Config{
 		MaxIncomingStreams:             message.MaxStreams,
 		MaxIncomingUniStreams:          16,
@@ -100,8 +106,8 @@ func (h *HTTP3Server) Serve(abortCtx, drainCtx context.Context, socket net.Packe
 		MaxStreamReceiveWindow:         streamWindow,
 		MaxConnectionReceiveWindow:     connWindow,
 		MaxIdleTimeout:                 h.IOTimeout,
-		KeepAlivePeriod:                20 * time.Second,
-	}) // conntrack must not forget a slow request
+		KeepAlivePeriod:                20 * time.Second, // keeps the conntrack entry alive during a slow request
+	})
 	if err != nil {
 		return err
 	}
@@ -109,12 +115,13 @@ func (h *HTTP3Server) Serve(abortCtx, drainCtx context.Context, socket net.Packe
 	var conns sync.WaitGroup
 	for drainCtx.Err() == nil && err == nil {
 		var conn *quic.Conn
-		if conn, err = listener.Accept(drainCtx); err == nil {
+		conn, err = listener.Accept(drainCtx)
+		if err == nil {
 			conns.Go(func() { h.serveConn(drainCtx, conn) })
 		}
 	}
 
-	// A client that was within its handshake would otherwise wait for an answer that never comes.
+	// Close the connections that finish their handshake during the drain, or their clients would wait forever.
 	var lateAcceptor sync.WaitGroup
 	lateAcceptor.Go(func() {
 		for {
@@ -127,7 +134,7 @@ func (h *HTTP3Server) Serve(abortCtx, drainCtx context.Context, socket net.Packe
 	})
 
 	conns.Wait()
-	listener.Close() // it refuses the handshakes that are left
+	listener.Close() // refuses the remaining handshakes
 	lateAcceptor.Wait()
 	if drainCtx.Err() != nil {
 		return nil
@@ -139,10 +146,12 @@ func closeQUICConn(c *quic.Conn) {
 	_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
 }
 
-// serveConn returns when the connection has ended. Its client is always told so, because UDP has no reset.
+// serveConn serves one connection until it ends. It always sends CONNECTION_CLOSE, because UDP has no reset that would
+// tell the client.
 func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn) {
 	c := conn.Context().Value(quicConnKey{}).(*quicConn)
-	c.conn, c.info = conn, c.DescribeConn(conn.ConnectionState().TLS)
+	c.conn = conn
+	c.info = c.DescribeConn(conn.ConnectionState().TLS)
 	defer c.info.MarkClosed()
 
 	var running sync.WaitGroup
@@ -151,9 +160,10 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 
 	drainCtx, startDraining := context.WithCancel(serverDrainCtx)
 	defer startDraining()
-
 	c.startDraining = startDraining
-	// No route is known yet. All heads count as one site, so together they leave a quarter of the budget to TCP.
+
+	// The route is not known until the header is read. All pending headers are therefore charged to one namespace, which
+	// leaves a quarter of the budget for TCP.
 	holder := connlimit.Holder{Client: c.info.SocketAddr, Namespace: "(HTTP/3)"}
 	server := &http3.Server{
 		MaxHeaderBytes:    message.MaxRequestHead,
@@ -171,13 +181,22 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 	}
 
 	running.Go(func() {
-		for s, err := conn.AcceptUniStream(c.abortCtx); err == nil; s, err = conn.AcceptUniStream(c.abortCtx) {
+		for {
+			s, err := conn.AcceptUniStream(c.abortCtx)
+			if err != nil {
+				return
+			}
 			running.Go(func() { raw.HandleUnidirectionalStream(s) })
 		}
 	})
 
 	running.Go(func() {
-		for s, err := conn.AcceptStream(c.abortCtx); err == nil; s, err = conn.AcceptStream(c.abortCtx) {
+		for {
+			s, err := conn.AcceptStream(c.abortCtx)
+			if err != nil {
+				return
+			}
+
 			claim, ok := h.Budget.AcquireMemory(holder, streamMemoryBytes)
 			if !ok || drainCtx.Err() != nil {
 				claim.Release()
@@ -200,13 +219,15 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 
 	c.awaitIdle(drainCtx)
 	if drainCtx.Err() == nil && c.IdleTimeout > maxQuietChecks*quietInterval {
-		return // the last response has long arrived, and a client that is rejected would turn to TCP
+		// The last response arrived long ago, so close at once. A client whose request is rejected would switch to TCP.
+		return
 	}
 
 	startDraining()
 	c.awaitQuiet()
 }
 
+// releaseHeaderClaim frees the memory reserved for a stream's header, and reports whether it was still reserved.
 func (c *quicConn) releaseHeaderClaim(stream quic.StreamID) (held bool) {
 	claim, held := c.headerClaims.LoadAndDelete(stream)
 	if held {
@@ -215,15 +236,15 @@ func (c *quicConn) releaseHeaderClaim(stream quic.StreamID) (held bool) {
 	return held
 }
 
-// rejectStream tells the client that nothing was done for a request, so that it may send it again (RFC 9114, section 4.1.1).
+// rejectStream tells the client that a request was not processed and may be retried (RFC 9114, section 4.1.1).
 func rejectStream(s *quic.Stream) {
 	s.ReleaseStreamCredit()
 	s.CancelRead(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 	s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 }
 
-// awaitIdle returns when the connection has had no request for too long, or must end. The timer of http3.Server would
-// keep the memory of a closed connection for as long.
+// awaitIdle blocks until the connection has been idle for IdleTimeout, starts draining, or is aborted. It replaces the
+// idle timer of http3.Server, which would keep a closed connection's memory alive until it fires.
 func (c *quicConn) awaitIdle(drainCtx context.Context) {
 	for remaining := c.IdleTimeout; remaining > 0; {
 		select {
@@ -236,67 +257,77 @@ func (c *quicConn) awaitIdle(drainCtx context.Context) {
 
 		if c.activeStreams.Load() > 0 {
 			remaining = c.IdleTimeout
-		} else if last := c.lastStreamEndedAt.Load(); last != nil {
-			remaining = c.IdleTimeout - time.Since(*last)
-		} else {
+			continue
+		}
+		lastEnd := c.lastStreamEndedAt.Load()
+		if lastEnd == nil {
 			return
 		}
+		remaining = c.IdleTimeout - time.Since(*lastEnd)
 	}
 }
 
-// A connection that leaves must have sent nothing for the time quiet. QUIC does not say whether the end of the last
-// response has arrived, but it would send a lost one again. A client that keeps it talking gets maxQuietChecks.
+// A draining connection closes once it has sent no packet for quietInterval. QUIC does not report that a response has
+// arrived, but it would retransmit a lost packet. If a client keeps the connection sending, it closes after
+// maxQuietChecks intervals.
 const (
 	quietInterval  = time.Second
 	maxQuietChecks = 5
 )
 
-// awaitQuiet returns when no request is left, and the last response has arrived.
+// awaitQuiet blocks until no request is running and the last response has most likely arrived.
 func (c *quicConn) awaitQuiet() {
 	for tries := 0; tries < maxQuietChecks; tries++ {
 		busy := c.activeStreams.Load() > 0
 		sent := c.conn.ConnectionStats().PacketsSent
-		switch {
-		case wake.Sleep(c.abortCtx, quietInterval) != nil:
+		if err := wake.Sleep(c.abortCtx, quietInterval); err != nil {
 			return
+		}
+
+		switch {
 		case busy || c.activeStreams.Load() > 0:
-			tries = -1
+			tries = -1 // start counting again
 		case sent == c.conn.ConnectionStats().PacketsSent:
 			return
 		}
 	}
 }
 
+// serveRequest applies the HTTP/3-specific checks to a request, and passes it to the handler.
 func (h *HTTP3Server) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request) {
-	// QUIC lets a client move, but only one address was admitted.
+	// QUIC lets a client migrate to another address, but only the original one was admitted.
 	if wire.ToAddrPort(c.conn.RemoteAddr()).Addr() != c.info.Peer {
 		_ = c.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the address has changed")
 		return
 	}
 
-	delete(r.Header, "Host") // quic-go has compared it with r.Host
+	delete(r.Header, "Host") // quic-go has checked that it matches r.Host
 
 	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") { // net/http does this for HTTP/2
 		delete(r.Header, "Expect")
-		w.WriteHeader(http.StatusContinue) // quic-go buffers so few bytes, whatever the window of the client
+		w.WriteHeader(http.StatusContinue) // never blocks: quic-go buffers a write this small regardless of the window
 	}
 
 	stream := r.Body.(interface{ StreamID() quic.StreamID }).StreamID()
 	detectEmptyBody(w, r, h.IOTimeout)
-	c.releaseHeaderClaim(stream) // the request now counts for its own site, so that a slow one cannot stop HTTP/3 for all
+
+	// From here on the request is charged to its own site, so that one slow site cannot block HTTP/3 for all.
+	c.releaseHeaderClaim(stream)
 	serveHTTP(h.Handler, w, r, h.IOTimeout, h.Rejections)
 
-	// Beside another stream, which may last for hours, it would have to reject all requests for as long.
+	// Honor "Connection: close" only on the sole stream. Another stream may last for hours, and all new requests would be
+	// rejected for that long.
 	if w.Header().Get("Connection") == "close" && c.activeStreams.Load() == 1 {
 		c.startDraining()
 	}
 
-	// The rest in quic-go's buffer gets the time of a write; see stall.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Duration(1+c.activeWriters.Load()) * h.IOTimeout))
+	// Data still in quic-go's buffer gets the same time as a write; see writeWatchdog.
+	flushTimeout := time.Duration(1+c.activeWriters.Load()) * h.IOTimeout
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(flushTimeout))
 }
 
-// detectEmptyBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other
-// methods, a client of gRPC may wait for the response before it sends anything.
+// detectEmptyBody sets ContentLength to 0 if the request has no body, which in HTTP/3 shows only as the end of the
+// stream. It skips POST and CONNECT, because a gRPC client may wait for the response before it sends anything.
 func detectEmptyBody(w http.ResponseWriter, r *http.Request, timeout time.Duration) {
 	if r.ContentLength >= 0 || r.Method == http.MethodPost || r.Method == http.MethodConnect {
 		return
@@ -304,8 +335,9 @@ func detectEmptyBody(w http.ResponseWriter, r *http.Request, timeout time.Durati
 
 	control := http.NewResponseController(w)
 	first := make([]byte, 1)
-	_ = control.SetReadDeadline(time.Now().Add(timeout)) // an error shows in Read
-	switch _, err := io.ReadFull(r.Body, first); err {
+	_ = control.SetReadDeadline(time.Now().Add(timeout)) // the read reports any error
+	_, err := io.ReadFull(r.Body, first)
+	switch err {
 	case io.EOF:
 		r.ContentLength = 0
 	case nil:

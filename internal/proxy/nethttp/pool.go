@@ -15,12 +15,12 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// connPool has the connections of HTTP/2 to one backend. The pool of net/http would put 100 requests on a new
-// connection before it knows the backend's limit, and would go on using one whose packets are dropped.
+// connPool holds the HTTP/2 connections to one backend. It replaces net/http's pool, which puts 100 requests on a new
+// connection before it knows the backend's stream limit, and keeps using a connection whose packets are being dropped.
 type connPool struct {
 	dial            message.DialFunc
 	idleTimeout     time.Duration
-	maxStreams      atomic.Uint32 // of streams, as the backend has last announced it
+	maxStreams      atomic.Uint32 // the backend's most recently seen limit of concurrent streams
 	hasDetachedDial atomic.Bool   // a dial is running that may outlive its request
 
 	mu    sync.Mutex // also guards the fields of each connection
@@ -31,17 +31,19 @@ type pooledConn struct {
 	*http.ClientConn
 	socket           *wire.BackendConn
 	activeRequests   uint32
-	startingRequests atomic.Int32 // the requests that ClientConn does not count yet, because they have no stream
-	gotResponse      bool         // so it knows its limit
-	exclusive        bool         // until the next response, it takes no further request, and ends with its last one
+	startingRequests atomic.Int32 // requests that have no stream yet, and so are not counted by ClientConn
+	gotResponse      bool         // a response has arrived, so the backend's stream limit is known
+	exclusive        bool         // not shared until the next response; closed after its last request
 }
 
-// freeStreams returns how many more requests the connection can take, or fewer. The pool's mutex is held.
+// freeStreams returns a lower bound on how many more requests the connection can take. The caller holds the pool's
+// mutex.
 //
-// ClientConn.Reserve would be exact, but can deadlock: if the backend lowers its limit, one request waits for a free
-// stream, and the others wait behind it with the reservations that keep all streams taken.
+// ClientConn.Reserve would be exact, but can deadlock. If the backend lowers its limit, one request waits for a free
+// stream, while the requests queued behind it hold the reservations for all streams.
 func (c *pooledConn) freeStreams() int {
-	starting := int(c.startingRequests.Load()) // first, so that a request that starts meanwhile counts twice, and never not at all
+	// Load this first, so that a request that starts in between is counted twice rather than missed.
+	starting := int(c.startingRequests.Load())
 	return c.Available() - starting
 }
 
@@ -66,17 +68,18 @@ func newHTTP2Conn(conn net.Conn, idleTimeout time.Duration) (*http.ClientConn, e
 	return client, nil
 }
 
-// connLease is the use of a connection by one attempt. It is the attempt's http.RoundTripper, and then its response's body.
+// connLease is one attempt's use of a pooled connection. It acts as the attempt's http.RoundTripper, and then as the
+// response body, whose Close releases the connection.
 type connLease struct {
 	io.ReadCloser
 	pool        *connPool
-	exclusive   bool // it wants a new connection for itself
+	exclusive   bool // the attempt needs a new connection of its own
 	conn        *pooledConn
 	started     atomic.Bool
 	releaseOnce sync.Once
 }
 
-// RoundTrip returns message.ErrUnprocessed if the request is safe to send again.
+// RoundTrip implements http.RoundTripper. It returns message.ErrUnprocessed if the request is safe to retry.
 func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
 	conn, err := l.pool.acquireConn(r.Context(), l.exclusive)
 	if err != nil {
@@ -102,7 +105,8 @@ func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	l.pool.recordResponse(conn)
-	l.ReadCloser, response.Body = response.Body, l
+	l.ReadCloser = response.Body
+	response.Body = l
 	return response, nil
 }
 
@@ -113,18 +117,22 @@ func (l *connLease) markStarted() {
 }
 
 func (l *connLease) Close() error {
-	defer l.releaseOnce.Do(func() { l.pool.releaseConn(l.conn, false) })
+	const stalled = false
+	defer l.releaseOnce.Do(func() { l.pool.releaseConn(l.conn, stalled) })
 	return l.ReadCloser.Close()
 }
 
+// acquireConn reserves a stream on an existing connection, or dials a new one.
 func (p *connPool) acquireConn(ctx context.Context, exclusive bool) (*pooledConn, error) {
 	if c := p.reserveSharedConn(exclusive); c != nil {
 		return c, nil
 	}
+
 	top, socket, err := p.dialDetached(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	if c := p.reserveSharedConn(exclusive); c != nil { // another dial was faster
 		top.Close()
 		return c, nil
@@ -132,8 +140,8 @@ func (p *connPool) acquireConn(ctx context.Context, exclusive bool) (*pooledConn
 	return p.addConn(top, &pooledConn{socket: socket, activeRequests: 1, exclusive: exclusive})
 }
 
-// dialDetached lets one dial at a time outlive its request. Otherwise, deadlines shorter than the handshake would never get
-// a connection.
+// dialDetached dials the backend. It lets one dial at a time outlive its request and add its connection to the pool.
+// Otherwise, requests with deadlines shorter than the handshake would never get a connection.
 func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
 	if p.hasDetachedDial.Swap(true) {
 		return p.dial(ctx)
@@ -165,9 +173,11 @@ func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendCon
 	}
 }
 
+// addConn starts HTTP/2 on top, and keeps c in the pool until it closes.
 func (p *connPool) addConn(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
-	c.socket.IgnoreCloseOnWrite = true // a GOAWAY may be waiting
-	if c.ClientConn, err = newHTTP2Conn(top, p.idleTimeout); err != nil {
+	c.socket.IgnoreCloseOnWrite = true // a GOAWAY may still be unread
+	c.ClientConn, err = newHTTP2Conn(top, p.idleTimeout)
+	if err != nil {
 		return nil, message.DialError{Err: err}
 	}
 
@@ -185,7 +195,8 @@ func (p *connPool) addConn(top net.Conn, c *pooledConn) (_ *pooledConn, err erro
 	return c, nil
 }
 
-// reserveSharedConn takes a stream on the oldest connection with room, so that the others become idle. It may return nil.
+// reserveSharedConn reserves a stream on the oldest connection with capacity, so that newer ones become idle. It
+// returns nil if there is none, or if exclusive is set.
 func (p *connPool) reserveSharedConn(exclusive bool) *pooledConn {
 	if exclusive {
 		return nil
@@ -205,17 +216,18 @@ func (p *connPool) reserveSharedConn(exclusive bool) *pooledConn {
 	return nil
 }
 
-// recordResponse records a response.
+// recordResponse marks a connection as working and shareable after it has delivered a response.
 func (p *connPool) recordResponse(c *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !c.gotResponse {
 		p.updateMaxStreams(c)
 	}
-	c.gotResponse, c.exclusive = true, false
+	c.gotResponse = true
+	c.exclusive = false
 }
 
-// updateMaxStreams records the backend's limit of streams, or a lower number. The mutex is held.
+// updateMaxStreams records a lower bound on the backend's stream limit. The caller holds p.mu.
 func (p *connPool) updateMaxStreams(c *pooledConn) {
 	limit := 1 // a full connection may be over its limit
 	if free := c.freeStreams(); free > 0 {
@@ -224,22 +236,26 @@ func (p *connPool) updateMaxStreams(c *pooledConn) {
 	p.maxStreams.Store(uint32(limit))
 }
 
+// releaseConn ends one request on c, and closes c if it is no longer needed. If c has stalled, it also closes the idle
+// connections.
 func (p *connPool) releaseConn(c *pooledConn, stalled bool) {
 	p.mu.Lock()
 	c.activeRequests--
-	unneeded := c.activeRequests == 0 && (c.Available() == 0 || p.isSpare(c)) // none is available after a GOAWAY
+	unneeded := c.activeRequests == 0 && (c.Available() == 0 || p.isSpare(c)) // Available is 0 after a GOAWAY
 	c.exclusive = c.exclusive || stalled || unneeded
 	shouldClose := c.exclusive && c.activeRequests == 0
 	p.mu.Unlock()
+
 	if shouldClose {
 		c.Close()
 	}
-	if stalled { // or each of them costs a request
+	if stalled { // otherwise each of them would fail a request too
 		p.closeIdle()
 	}
 }
 
-// isSpare reports whether the other idle connections have as much room as is kept for HTTP/1.1. The mutex is held.
+// isSpare reports whether the other idle connections can already carry as many requests as an HTTP/1.1 pool keeps
+// connections for. The caller holds p.mu.
 func (p *connPool) isSpare(c *pooledConn) bool {
 	var idleCapacity int64
 	for _, other := range p.conns {
@@ -262,10 +278,12 @@ func (p *connPool) closeIdle() {
 	p.mu.Lock()
 	for _, c := range p.conns {
 		if c.activeRequests == 0 {
-			c.exclusive, idle = true, append(idle, c)
+			c.exclusive = true
+			idle = append(idle, c)
 		}
 	}
 	p.mu.Unlock()
+
 	for _, c := range idle {
 		c.Close()
 	}

@@ -13,9 +13,11 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// net/http and quic-go refuse malformed requests without telling a handler. This file counts what can be seen of that.
+// net/http and quic-go reject malformed requests without calling a handler. This file infers those rejections for the
+// metrics, as far as they can be observed.
 
-// Write takes a response without a handler for a refusal. Read has counted those of the framing.
+// Write counts a response as a rejection if its request never reached the handler. Read has already counted the
+// rejections for ambiguous framing.
 func (c *framedConn) Write(p []byte) (int, error) {
 	if !c.reachedHandler.Swap(true) && !c.rejected.Load() {
 		if rest, ok := bytes.CutPrefix(p, []byte("HTTP/1.")); ok && len(rest) >= len("1 400") {
@@ -26,12 +28,14 @@ func (c *framedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// countHTTP2Error takes the label that net/http has for an error, such as "stream_PROTOCOL_ERROR_bad_path".
+// countHTTP2Error counts a rejection by net/http's label for the error, such as "stream_PROTOCOL_ERROR_bad_path".
 func (s *Server) countHTTP2Error(label string) {
-	switch detail, ofRequest := strings.CutPrefix(label, "stream_PROTOCOL_ERROR_"); {
+	detail, isRequestError := strings.CutPrefix(label, "stream_PROTOCOL_ERROR_")
+	switch {
 	case strings.HasPrefix(label, "frame_"), strings.HasPrefix(label, "conn_PROTOCOL_ERROR_"):
 		s.rejections.Inc(message.BadFrame)
-	case !ofRequest || detail == "over_max_streams":
+	case !isRequestError || detail == "over_max_streams":
+		// Not a malformed request.
 	case strings.HasPrefix(detail, "bad_"):
 		s.rejections.Inc(message.BadRequestLine)
 	case detail == "send_too_much":
@@ -41,11 +45,12 @@ func (s *Server) countHTTP2Error(label string) {
 	}
 }
 
-// countUnhandledStream counts a stream that has ended without a handler, unless its client has given up.
+// countUnhandledStream counts a rejection for a stream that never reached the handler, unless the client cancelled it.
 func (h *HTTP3Server) countUnhandledStream(s *quic.Stream) {
 	cause := context.Cause(s.Context())
-	switch reset, ok := errors.AsType[*quic.StreamError](cause); {
-	case errors.Is(cause, quic.ErrStreamClosed): // closed after a response, and quic-go has only error 431
+	reset, ok := errors.AsType[*quic.StreamError](cause)
+	switch {
+	case errors.Is(cause, quic.ErrStreamClosed): // quic-go has responded itself, which it does only with 431
 		h.Rejections.Inc(message.HeaderTooLarge)
 	case ok && !reset.Remote && reset.ErrorCode == quic.StreamErrorCode(http3.ErrCodeMessageError):
 		h.Rejections.Inc(message.OtherReason)

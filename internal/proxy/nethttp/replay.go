@@ -7,18 +7,19 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// maxReplayBytes is how much of a body is kept. The budget has this room for the response, which has not begun yet.
+// maxReplayBytes is how much of a request body is kept for retries. It uses the memory budgeted for the response, which
+// has not started yet.
 const maxReplayBytes = message.BackendWindowSize
 
-// replayBuffer keeps the beginning of a body that is still arriving, so that another attempt can send it again. It is read
-// only through open.
+// replayBuffer keeps the start of a streamed request body, so that a retry can send it again. Read it only through
+// newReader.
 type replayBuffer struct {
 	message.Stream
 
 	mu          sync.Mutex
 	changed     sync.Cond
 	buf         []byte
-	readErr     error // what has followed kept
+	readErr     error // error or io.EOF that follows buf
 	filling     bool
 	lastAttempt bool // there will be no further attempt
 }
@@ -29,7 +30,7 @@ func newReplayBuffer(body message.Stream) *replayBuffer {
 	return r
 }
 
-// newReader returns the body for an attempt. That of the previous one must be closed.
+// newReader returns the body for one attempt. The previous attempt's reader must already be closed.
 func (r *replayBuffer) newReader() *replayReader { return &replayReader{replayBuffer: r} }
 
 // canReplay reports whether another attempt would get the whole body.
@@ -41,11 +42,13 @@ func (r *replayBuffer) canReplay() bool {
 
 var readBufPool = sync.Pool{New: func() any { return new([16 << 10]byte) }}
 
-// readMore keeps the result of one read.
+// readMore reads once from the client and appends the result to the buffer.
 func (r *replayBuffer) readMore() {
 	readBuf := readBufPool.Get().(*[16 << 10]byte)
 	defer readBufPool.Put(readBuf)
+
 	n, err := r.Stream.Read(readBuf[:])
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.buf = append(r.buf, readBuf[:n]...)
@@ -57,10 +60,12 @@ func (r *replayBuffer) readMore() {
 // replayReader is the body of one attempt.
 type replayReader struct {
 	*replayBuffer
-	offset int // in kept
+	offset int // position in buf
 	closed bool
 }
 
+// Read returns buffered bytes, reading more from the client as needed. Once no retry is possible, it drops the buffer
+// and reads from the client directly.
 func (r *replayReader) Read(p []byte) (n int, err error) {
 	r.mu.Lock()
 	for !r.closed && r.offset == len(r.buf) && r.readErr == nil {
@@ -82,7 +87,7 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 		if r.Ready() {
 			r.readMore()
 		} else {
-			go r.readMore() // Close must end the attempt's wait, but not the client's upload
+			go r.readMore() // so that Close can interrupt this attempt without ending the client's upload
 		}
 		r.mu.Lock()
 	}
@@ -102,7 +107,7 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 	return n, r.readErr
 }
 
-// markLastAttempt makes this attempt the last one.
+// markLastAttempt records that there will be no retry, which allows the buffer to be freed.
 func (r *replayReader) markLastAttempt() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -120,9 +125,10 @@ func (r *replayReader) freeBufferIfDone() {
 func (r *replayReader) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed { // another attempt may have the body by now
+	if r.closed { // another attempt may own the body by now
 		return nil
 	}
+
 	r.closed = true
 	r.changed.Broadcast()
 	if !r.lastAttempt {

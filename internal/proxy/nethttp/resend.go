@@ -7,22 +7,25 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// The attempts at one backend. After the shared ones, a request is the first of a new connection, where no limit of
-// streams or requests can stop it.
+// Limits on the attempts at one backend. After maxSharedAttempts, a request gets a new connection of its own, where no
+// limit on streams or requests can refuse it.
 const (
 	maxSharedAttempts = 2
 	maxAttempts       = 4
 )
 
-// sendUntilProcessed is RoundTrip for HTTP/2.
+// sendUntilProcessed sends a request over HTTP/2, and retries it for as long as the backend refuses it unprocessed, up
+// to maxAttempts times.
 func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, res *message.Response) error {
-	replay, _ := req.Body.Stream.(*replayBuffer) // from the attempts at another backend
+	replay, _ := req.Body.Stream.(*replayBuffer) // left by earlier attempts at another backend
 	if replay == nil && !req.Body.IsBuffered() {
 		replay = newReplayBuffer(req.Body.Stream)
 		req.Body.Stream = replay
 	}
+
 	for attempt := range maxAttempts {
-		err := c.sendWithReplay(ctx, &connLease{pool: c.pool, exclusive: attempt >= maxSharedAttempts}, req, replay, res)
+		lease := &connLease{pool: c.pool, exclusive: attempt >= maxSharedAttempts}
+		err := c.sendWithReplay(ctx, lease, req, replay, res)
 		if !errors.Is(err, message.ErrUnprocessed) || (replay != nil && !replay.canReplay()) {
 			return err
 		}
@@ -30,12 +33,13 @@ func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, r
 	return message.DialError{Err: message.ErrUnprocessed}
 }
 
-// sendWithReplay makes one attempt. kept is nil if the proxy has the whole body.
+// sendWithReplay makes one attempt, reading the body through replay. replay is nil if the body is fully buffered.
 func (c *Client) sendWithReplay(ctx context.Context, lease *connLease, req *message.Request, replay *replayBuffer,
 	res *message.Response) error {
 	if replay == nil {
 		return c.sendOnce(ctx, lease, req, nil, res)
 	}
+
 	body := replay.newReader()
 	err := c.sendOnce(ctx, lease, req, body, res)
 	if err == nil {

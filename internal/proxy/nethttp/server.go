@@ -1,6 +1,7 @@
-// Package nethttp is the engine of Go's standard library, as server and as client. It speaks HTTP/2 to backends, and
-// takes the place of the packages http1 and http2 if the administrator prefers it. It writes the names of headers in
-// their usual case. HTTP/3 is spoken by quic-go, whose requests and responses are those of net/http too.
+// Package nethttp adapts Go's net/http server and client to the proxy's message types. It speaks HTTP/2 to backends,
+// and replaces the http1 and http2 packages if the administrator selects it. It writes header names in canonical case.
+//
+// It also serves HTTP/3 with quic-go, which uses net/http's request and response types.
 package nethttp
 
 import (
@@ -18,37 +19,38 @@ import (
 	"minato/internal/sys/graceful"
 )
 
-// Server serves the connections of clients.
+// Server serves HTTP/1 and HTTP/2 client connections with net/http.
 type Server struct {
 	ctx        context.Context
 	httpServer *graceful.Server
 	queue      chan net.Conn
 	rejections *message.RejectionCounter
-	requests   sync.WaitGroup // also tunnels, which http.Server does not know
+	requests   sync.WaitGroup // includes tunnels, which http.Server does not track
 
 	mu      sync.Mutex
 	clients map[net.Conn]*clientConn
 }
 
-// clientConn is what the Server knows of a connection.
+// clientConn is the server's state for one client connection.
 type clientConn struct {
 	info          *message.Conn
 	framed        *framedConn  // nil with HTTP/2
-	activeWriters atomic.Int32 // see stall
+	activeWriters atomic.Int32 // streams currently in a write; see writeWatchdog
 }
 
 type clientKey struct{}
 
-// NewServer starts a Server, which runs until Shutdown. A client has the time head for the head of a request,
-// silence within a body, and idle between requests. Requests and tunnels are cancelled when ctx ends.
+// NewServer starts a Server, which runs until Shutdown. readHeaderTimeout limits reading a request header, ioTimeout a
+// stall within a body, and idleTimeout the wait between requests. Requests and tunnels are cancelled when ctx ends.
 func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTimeout, idleTimeout time.Duration,
-	window connlimit.FlowControlWindow,
-	rejections *message.RejectionCounter, log *slog.Logger) *Server {
+	window connlimit.FlowControlWindow, rejections *message.RejectionCounter, log *slog.Logger) *Server {
 	s := &Server{ctx: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*clientConn{}, rejections: rejections}
+
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
+
 	s.httpServer = graceful.New(&http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s.requests.Add(1)
@@ -64,7 +66,7 @@ func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTime
 		ConnState:           s.trackState,
 		ReadHeaderTimeout:   readHeaderTimeout,
 		IdleTimeout:         idleTimeout,
-		MaxHeaderBytes:      message.MaxRequestHead - 4<<10, // it allows 4 KB more
+		MaxHeaderBytes:      message.MaxRequestHead - 4<<10, // net/http adds 4 KB of slack
 		MaxHeaderValueCount: message.MaxHeaderFields,
 		Protocols:           protocols,
 		HTTP2: &http.HTTP2Config{
@@ -81,8 +83,9 @@ func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTime
 	})
 
 	listening := make(chan struct{})
-	go s.httpServer.Serve(&queueListener{s.queue, sync.OnceFunc(func() { close(listening) })})
-	<-listening // or Shutdown could come first, and nobody would take the last connections
+	onAccept := sync.OnceFunc(func() { close(listening) })
+	go s.httpServer.Serve(&queueListener{queue: s.queue, onAccept: onAccept})
+	<-listening // otherwise Shutdown could run first, and the last connections would never be accepted
 	return s
 }
 
@@ -93,6 +96,7 @@ func (s *Server) trackState(c net.Conn, state http.ConnState) {
 	if state != http.StateClosed && state != http.StateHijacked {
 		return
 	}
+
 	s.mu.Lock()
 	client := s.clients[c]
 	delete(s.clients, c)
@@ -102,21 +106,24 @@ func (s *Server) trackState(c net.Conn, state http.ConnState) {
 	}
 }
 
-// AddConn takes over a connection. With HTTP/2, it is a *tls.Conn that has agreed on that, or one without TLS.
+// AddConn takes over a connection. If http2 is set, c is a *tls.Conn that has negotiated HTTP/2, or a plaintext
+// connection.
 func (s *Server) AddConn(c net.Conn, info *message.Conn, http2 bool) {
 	client := &clientConn{info: info}
 	if !http2 {
 		client.framed = &framedConn{Conn: c, ctx: s.ctx, rejections: s.rejections}
 		c = client.framed
 	}
+
 	s.mu.Lock()
 	s.clients[c] = client
 	s.mu.Unlock()
 	s.queue <- c
 }
 
-// Shutdown makes each further response the last one of its connection. Connections can be added until awaitAdded
-// returns. After linger it closes the idle ones, and when ctx ends all others. It returns when no request is left.
+// Shutdown makes each connection close after its next response. Connections may still be added until awaitAdded
+// returns. Idle connections are closed after linger, and all others when ctx ends. Shutdown returns once no request is
+// running.
 func (s *Server) Shutdown(ctx context.Context, linger time.Duration, awaitAdded func()) {
 	go func() {
 		awaitAdded()
@@ -128,7 +135,8 @@ func (s *Server) Shutdown(ctx context.Context, linger time.Duration, awaitAdded 
 	s.requests.Wait()
 }
 
-// queueListener gives http.Server the connections of a queue. It ends with the queue, and not when it is closed.
+// queueListener is a net.Listener that feeds queued connections to http.Server. It ends when the queue is closed; its
+// Close does nothing.
 type queueListener struct {
 	queue    <-chan net.Conn
 	onAccept func()

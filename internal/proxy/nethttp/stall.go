@@ -6,29 +6,32 @@ import (
 	"time"
 )
 
-// writeWatchdog resets a stream of HTTP/2 if a write waits too long for flow control. The connection does not notice this wait,
-// and a deadline for each write would cost a message to the connection's goroutine. Its methods may be called on nil.
+// writeWatchdog resets a stream whose write is blocked on flow control for too long. The connection's write timeout
+// does not cover this wait, and setting a deadline for each write would cost a message to the connection's goroutine.
+// Its methods may be called on nil.
 type writeWatchdog struct {
 	timeout       time.Duration
-	activeWriters *atomic.Int32 // the streams of the connection that are in a write
+	activeWriters *atomic.Int32 // streams of the same connection that are currently in a write
 	resetStream   func()
 
 	mu       sync.Mutex
 	timer    *time.Timer
 	writing  bool
-	extended bool // the write has got more time
+	extended bool // the timeout of the current write was already extended
 	expired  bool
 }
 
-// beginWrite is called before a write.
+// beginWrite starts the timer before a write.
 func (s *writeWatchdog) beginWrite() {
 	if s == nil {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.activeWriters.Add(1)
-	s.writing, s.extended = true, false
+	s.writing = true
+	s.extended = false
 	if s.timer == nil {
 		s.timer = time.AfterFunc(s.timeout, s.onTimeout)
 	} else {
@@ -36,11 +39,12 @@ func (s *writeWatchdog) beginWrite() {
 	}
 }
 
-// endWrite is called after a write. When it returns, reset is not running.
+// endWrite stops the timer after a write. Once it returns, resetStream is not running.
 func (s *writeWatchdog) endWrite() {
 	if s == nil {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.activeWriters.Add(-1)
@@ -48,14 +52,19 @@ func (s *writeWatchdog) endWrite() {
 	s.timer.Stop()
 }
 
-// hasReset reports whether a write has taken too long. It must be called between writes.
+// hasReset reports whether a write has timed out. It must not be called during a write.
 func (s *writeWatchdog) hasReset() bool { return s != nil && s.expired }
 
+// onTimeout resets the stream, unless the write has finished. It first extends the timeout once if other streams are
+// writing too.
 func (s *writeWatchdog) onTimeout() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch others := s.activeWriters.Load() - 1; {
+
+	others := s.activeWriters.Load() - 1
+	switch {
 	case !s.writing:
+		// The write finished just as the timer fired.
 	case others > 0 && !s.extended: // streams take turns, and a slow client may have asked for many at once
 		s.extended = true
 		s.timer.Reset(time.Duration(others) * s.timeout)

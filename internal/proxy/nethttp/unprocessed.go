@@ -12,11 +12,11 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// isUnprocessed reports whether an error of http.ClientConn proves that the backend has not processed the request. That
-// is so if the backend says it (RFC 9113, section 8.7), or if the request was never sent.
+// isUnprocessed reports whether an error from http.ClientConn proves that the backend has not processed the request:
+// either the backend said so (RFC 9113, section 8.7), or the request was never sent.
 func isUnprocessed(err error) bool {
 	if reset, ok := errors.AsType[http2.StreamError](err); ok {
-		// The error of a client's body has no Cause, although that client may have sent the same code.
+		// An error from reading the client's body can have the same code, but it has no Cause.
 		return reset.Code == http2.ErrCodeRefusedStream && reset.Cause != nil
 	}
 
@@ -28,9 +28,9 @@ func isUnprocessed(err error) bool {
 	return false
 }
 
-// unprocessedErrors returns the errors that http.ClientConn has for unprocessed requests. net/http does not export
-// them, and their text may change with any release of Go. So each one is provoked once, on a connection in memory. If
-// net/http stops returning the same values, such requests fail, but none is sent twice.
+// unprocessedErrors returns the errors that http.ClientConn uses for unprocessed requests. net/http does not export
+// them, and their text may change in any Go release, so each one is provoked once on an in-memory connection. If
+// net/http stops returning identical values, such requests fail, but none is sent twice.
 var unprocessedErrors = sync.OnceValue(func() []error {
 	used, err := dialGoingAway()
 	if err != nil {
@@ -52,7 +52,7 @@ var unprocessedErrors = sync.OnceValue(func() []error {
 	return []error{excludedByGoAway, closedAfterUse, closedBeforeUse}
 })
 
-// goingAwayConn is a connection in memory, whose server answers a request with a GOAWAY that excludes it.
+// goingAwayConn is an in-memory connection whose server answers a request with a GOAWAY that excludes it.
 type goingAwayConn struct {
 	*http.ClientConn
 	server net.Conn
