@@ -39,82 +39,82 @@ type CommandResult struct {
 // the LAN may end in @ADDRESS, the address to connect to.
 func ParseCheck(line string) (Check, error) {
 	kind, rest, _ := strings.Cut(line, " ")
-	w := strings.Fields(rest)
-	number := func(i int) int {
-		n, err := strconv.Atoi(w[i])
+	args := strings.Fields(rest)
+	parseCount := func(i int) int {
+		count, err := strconv.Atoi(args[i])
 		if err != nil {
 			return -1
 		}
-		return n
+		return count
 	}
 
-	var c Check
-	n := 0
+	var check Check
+	count := 0
 	switch {
-	case kind == "pods" && len(w) == 2:
-		n = number(1)
-		c = pods{w[0], n}
-	case kind == "field" && len(w) >= 3:
-		c = field{w[0], w[1], strings.Join(w[2:], " ")}
-	case kind == "endpoints" && len(w) == 2:
-		n = number(1)
-		c = endpoints{w[0], n}
-	case kind == "explain" && len(w) == 3:
-		c = explained{w[0], w[1], w[2], -1}
-	case kind == "explain" && len(w) == 4:
-		n = number(3)
-		c = explained{w[0], w[1], w[2], n}
-	case kind == "answers" && len(w) == 3:
-		n = number(2)
-		c = answers{w[0], w[1], n}
-	case kind == "silent" && len(w) == 2:
-		c = silent{w[0], w[1]}
-	case kind == "names" && len(w) == 3:
-		n = number(2)
-		c = names{w[0], w[1], n}
+	case kind == "pods" && len(args) == 2:
+		count = parseCount(1)
+		check = podsCheck{args[0], count}
+	case kind == "field" && len(args) >= 3:
+		check = fieldCheck{args[0], args[1], strings.Join(args[2:], " ")}
+	case kind == "endpoints" && len(args) == 2:
+		count = parseCount(1)
+		check = endpointsCheck{args[0], count}
+	case kind == "explain" && len(args) == 3:
+		check = explainCheck{args[0], args[1], args[2], -1}
+	case kind == "explain" && len(args) == 4:
+		count = parseCount(3)
+		check = explainCheck{args[0], args[1], args[2], count}
+	case kind == "answers" && len(args) == 3:
+		count = parseCount(2)
+		check = responseCheck{args[0], args[1], count}
+	case kind == "silent" && len(args) == 2:
+		check = noResponseCheck{args[0], args[1]}
+	case kind == "names" && len(args) == 3:
+		count = parseCount(2)
+		check = dnsCheck{args[0], args[1], count}
 	case kind == "prints":
-		return parsePrints(rest)
+		return parseOutputCheck(rest)
 	}
 
-	if c == nil || n < 0 {
+	if check == nil || count < 0 {
 		return nil, fmt.Errorf("unknown check %q", line)
 	}
-	return c, nil
+	return check, nil
 }
 
-func parsePrints(rest string) (Check, error) {
-	pattern, command, ok := strings.Cut(rest, " $ ")
+func parseOutputCheck(spec string) (Check, error) {
+	pattern, command, ok := strings.Cut(spec, " $ ")
 	if !ok {
-		return nil, fmt.Errorf("invalid check %q; write prints REGEXP $ COMMAND", rest)
+		return nil, fmt.Errorf("invalid check %q; write prints REGEXP $ COMMAND", spec)
 	}
 	re, err := regexp.Compile(pattern)
 	if err != nil {
 		return nil, fmt.Errorf("parse the pattern of prints: %w", err)
 	}
-	return prints{re, command}, nil
+	return outputCheck{re, command}, nil
 }
 
-// plain matches words that the shell takes as they are.
-var plain = regexp.MustCompile(`^[\w./:=,+@%-]+$`)
+// shellSafeWord matches words that the shell takes as they are.
+var shellSafeWord = regexp.MustCompile(`^[\w./:=,+@%-]+$`)
 
 // ShellJoin joins words to a shell command.
 func ShellJoin(words ...string) string {
 	quoted := slices.Clone(words)
 	for i, w := range words {
-		if !plain.MatchString(w) {
+		if !shellSafeWord.MatchString(w) {
 			quoted[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
 		}
 	}
 	return strings.Join(quoted, " ")
 }
 
-// kubectl returns a command for kubectl in a namespace.
-func kubectl(namespace string, args ...string) string {
+// kubectlCommand returns a command for kubectl in a namespace.
+func kubectlCommand(namespace string, args ...string) string {
 	return ShellJoin(append([]string{"kubectl", "-n", namespace}, args...)...)
 }
 
-// failed describes why a command failed that should have printed a result.
-func failed(l Lang, a CommandResult) string {
-	text := strings.TrimSpace(a.Stderr)
+// describeFailure describes why a command failed that should have printed a result.
+func describeFailure(l Lang, result CommandResult) string {
+	text := strings.TrimSpace(result.Stderr)
 	return l.Sprintf("the command failed: %s", "問い合わせに失敗しました: %s", text[strings.LastIndexByte(text, '\n')+1:])
 }

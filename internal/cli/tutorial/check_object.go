@@ -8,68 +8,68 @@ import (
 	"minato/internal/source/kube"
 )
 
-// pods checks that exactly n pods match a selector and that all are ready.
-type pods struct {
-	selector string
-	n        int
+// podsCheck checks that exactly n pods match a selector and that all are ready.
+type podsCheck struct {
+	selector  string
+	wantReady int
 }
 
-func (c pods) Command(namespace string) string {
-	return kubectl(namespace, "get", "pods", "-l", c.selector, "-o", "json")
+func (c podsCheck) Command(namespace string) string {
+	return kubectlCommand(namespace, "get", "pods", "-l", c.selector, "-o", "json")
 }
 
-func (c pods) Describe(l Lang) string {
-	return l.Sprintf("%d ready pods with the label %s", "ラベル %[2]s の Pod が %[1]d 個 Ready", c.n, c.selector)
+func (c podsCheck) Describe(l Lang) string {
+	return l.Sprintf("%d ready pods with the label %s", "ラベル %[2]s の Pod が %[1]d 個 Ready", c.wantReady, c.selector)
 }
 
-func (c pods) Mismatch(l Lang, a CommandResult) string {
-	all, err := kube.ParsePodStates(a.Stdout)
-	if a.ExitCode != 0 || err != nil {
-		return failed(l, a)
+func (c podsCheck) Mismatch(l Lang, result CommandResult) string {
+	states, err := kube.ParsePodStates(result.Stdout)
+	if result.ExitCode != 0 || err != nil {
+		return describeFailure(l, result)
 	}
 
 	ready := 0
-	var not []string
-	for _, p := range all {
+	var notReady []string
+	for _, p := range states {
 		if p.Ready {
 			ready++
 		} else {
-			not = append(not, p.Name+" ("+p.Reason+")")
+			notReady = append(notReady, p.Name+" ("+p.Reason+")")
 		}
 	}
 
-	if ready == c.n && len(not) == 0 {
+	if ready == c.wantReady && len(notReady) == 0 {
 		return ""
 	}
 
-	found := l.Sprintf("%d ready", "%d 個が Ready", ready)
-	if len(not) > 0 {
-		found += l.Sprintf("; not ready: %s", "、まだなのは %s", strings.Join(not, ", "))
+	text := l.Sprintf("%d ready", "%d 個が Ready", ready)
+	if len(notReady) > 0 {
+		text += l.Sprintf("; not ready: %s", "、まだなのは %s", strings.Join(notReady, ", "))
 	}
 
-	if slices.ContainsFunc(all, kube.PodState.IsImagePullError) {
-		found += l.Sprintf(
+	if slices.ContainsFunc(states, kube.PodState.IsImagePullError) {
+		text += l.Sprintf(
 			". The image cannot be pulled. Without access to a registry,\nload it with `minato image load FILE.tar` (`make images` builds the images of the lessons)",
 			"。イメージを取得できません。\nレジストリに届かないときは `minato image load FILE.tar` で読み込めます\n(ここで使うイメージは `make images` で作れます)")
 	}
-	return found
+	return text
 }
 
-// field checks the value of an object's field.
-type field struct{ object, path, value string }
+// fieldCheck checks the value of an object's field.
+type fieldCheck struct{ object, path, value string }
 
-func (c field) Command(namespace string) string {
-	return kubectl(namespace, "get", c.object, "--ignore-not-found", "-o", "jsonpath={"+c.path+"}")
+func (c fieldCheck) Command(namespace string) string {
+	return kubectlCommand(namespace, "get", c.object, "--ignore-not-found", "-o", "jsonpath={"+c.path+"}")
 }
 
-func (c field) Describe(l Lang) string {
+func (c fieldCheck) Describe(l Lang) string {
 	return l.Sprintf("%s of %s is %s", "%[2]s の %[1]s が %[3]s", c.path, c.object, c.value)
 }
 
-func (c field) Mismatch(l Lang, a CommandResult) string {
-	switch got := strings.TrimSpace(a.Stdout); {
-	case a.ExitCode != 0:
-		return failed(l, a)
+func (c fieldCheck) Mismatch(l Lang, result CommandResult) string {
+	switch got := strings.TrimSpace(result.Stdout); {
+	case result.ExitCode != 0:
+		return describeFailure(l, result)
 	case got == c.value:
 		return ""
 	case got == "":
@@ -79,21 +79,21 @@ func (c field) Mismatch(l Lang, a CommandResult) string {
 	}
 }
 
-// endpoints checks the number of a Service's ready endpoints.
-type endpoints struct {
-	service string
-	n       int
+// endpointsCheck checks the number of a Service's ready endpoints.
+type endpointsCheck struct {
+	service   string
+	wantReady int
 }
 
-func (c endpoints) Command(namespace string) string {
-	return kubectl(namespace, "get", "endpointslices", "-l", "kubernetes.io/service-name="+c.service, "-o", "json")
+func (c endpointsCheck) Command(namespace string) string {
+	return kubectlCommand(namespace, "get", "endpointslices", "-l", "kubernetes.io/service-name="+c.service, "-o", "json")
 }
 
-func (c endpoints) Describe(l Lang) string {
-	return l.Sprintf("Service %s has %d ready endpoints", "Service %s の Ready なエンドポイントが %d 個", c.service, c.n)
+func (c endpointsCheck) Describe(l Lang) string {
+	return l.Sprintf("Service %s has %d ready endpoints", "Service %s の Ready なエンドポイントが %d 個", c.service, c.wantReady)
 }
 
-func (c endpoints) Mismatch(l Lang, a CommandResult) string {
+func (c endpointsCheck) Mismatch(l Lang, result CommandResult) string {
 	var list struct {
 		Items []struct {
 			Endpoints []struct {
@@ -105,8 +105,8 @@ func (c endpoints) Mismatch(l Lang, a CommandResult) string {
 		} `json:"items"`
 	}
 
-	if a.ExitCode != 0 || json.Unmarshal([]byte(a.Stdout), &list) != nil {
-		return failed(l, a)
+	if result.ExitCode != 0 || json.Unmarshal([]byte(result.Stdout), &list) != nil {
+		return describeFailure(l, result)
 	}
 
 	var ready []string
@@ -119,7 +119,7 @@ func (c endpoints) Mismatch(l Lang, a CommandResult) string {
 	}
 
 	switch {
-	case len(ready) == c.n:
+	case len(ready) == c.wantReady:
 		return ""
 	case len(ready) == 0:
 		return l.Sprintf("there are none: the selector matches no ready pod, or the Service does not exist",

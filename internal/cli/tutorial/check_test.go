@@ -17,7 +17,7 @@ func items(all ...string) string { return `{"items":[` + strings.Join(all, ",") 
 
 // Judge must describe a difference so that the learner can fix it. An empty text means that there is none.
 func TestChecksSayWhatIsDifferent(t *testing.T) {
-	sep := separator
+	sep := responseSeparator
 	for _, c := range []struct {
 		check  string
 		answer CommandResult
@@ -122,7 +122,7 @@ func TestRequestsEndWithTheFirstThatFails(t *testing.T) {
 	}
 	for code, want := range map[string]int{"0": 4, "28": 1} {
 		out, err := exec.Command("sh", "-c", "curl() { echo pod; return "+code+"; }; "+check.Command("ns")).Output()
-		if got := strings.Count(string(out), separator); err != nil || got != want {
+		if got := strings.Count(string(out), responseSeparator); err != nil || got != want {
 			t.Errorf("curl ends with %s: %d requests, want %d (%v)", code, got, want, err)
 		}
 	}

@@ -50,27 +50,27 @@ type Expectation struct {
 	Hint string
 }
 
-// files are the lessons: NUMBER-NAME.LANG.txtar.
+// lessonFiles are the lessons: NUMBER-NAME.LANG.txtar.
 //
 //go:embed lessons/*.txtar
-var files embed.FS
+var lessonFiles embed.FS
 
 // Lessons parses the lessons of a language, in their order. An error means a bug in the program, because the files are
 // part of it.
 func Lessons(lang Lang) ([]Lesson, error) {
-	entries, err := files.ReadDir("lessons")
+	entries, err := lessonFiles.ReadDir("lessons")
 	if err != nil {
 		return nil, fmt.Errorf("list lessons: %w", err)
 	}
 
-	var all []Lesson
+	var lessons []Lesson
 	for _, e := range entries {
 		base, ok := strings.CutSuffix(e.Name(), "."+string(lang)+".txtar")
 		if !ok {
 			continue
 		}
 
-		text, err := files.ReadFile("lessons/" + e.Name())
+		text, err := lessonFiles.ReadFile("lessons/" + e.Name())
 		if err != nil {
 			return nil, fmt.Errorf("read lesson: %w", err)
 		}
@@ -80,17 +80,17 @@ func Lessons(lang Lang) ([]Lesson, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", e.Name(), err)
 		}
-		all = append(all, lesson)
+		lessons = append(lessons, lesson)
 	}
-	return all, nil
+	return lessons, nil
 }
 
 // Node is a node of the cluster on which the lesson runs.
 type Node struct{ Name, Addr string }
 
-// placeholder matches a name in braces. JSONPath expressions do not match, because they begin with a dot, and neither
+// placeholderPattern matches a name in braces. JSONPath expressions do not match, because they begin with a dot, and neither
 // do shell variables, which begin with a dollar sign.
-var placeholder = regexp.MustCompile(`\{[a-z]+[0-9]*\}`)
+var placeholderPattern = regexp.MustCompile(`\{[a-z]+[0-9]*\}`)
 
 // NodeValues returns the values of the node placeholders: {node1} and {addr1} for the first node, and so on.
 func NodeValues(nodes []Node) map[string]string {
@@ -103,7 +103,7 @@ func NodeValues(nodes []Node) map[string]string {
 
 // Expand replaces placeholders by their values. Placeholders without a value remain.
 func Expand(text string, values map[string]string) string {
-	return placeholder.ReplaceAllStringFunc(text, func(p string) string {
+	return placeholderPattern.ReplaceAllStringFunc(text, func(p string) string {
 		if v, ok := values[p[1:len(p)-1]]; ok {
 			return v
 		}
@@ -113,7 +113,7 @@ func Expand(text string, values map[string]string) string {
 
 // UppercasePlaceholders replaces the remaining placeholders by their names in capitals, as in ADDRESS:8080.
 func UppercasePlaceholders(text string) string {
-	return placeholder.ReplaceAllStringFunc(text, func(p string) string { return strings.ToUpper(p[1 : len(p)-1]) })
+	return placeholderPattern.ReplaceAllStringFunc(text, func(p string) string { return strings.ToUpper(p[1 : len(p)-1]) })
 }
 
 // Expand returns the step with all known placeholders replaced.
@@ -139,8 +139,8 @@ func (l Lesson) ReferencedPlaceholders(text string) (needed []Placeholder) {
 	return needed
 }
 
-// text returns all parts of a step that may contain placeholders.
-func (s Step) text() string {
+// joinText returns all parts of a step that may contain placeholders.
+func (s Step) joinText() string {
 	var b strings.Builder
 	for _, part := range []string{s.Title, s.Intro, s.Outcome} {
 		b.WriteString(part + "\n")
@@ -157,26 +157,26 @@ func (s Step) text() string {
 // TextBeforeRun returns the text that is shown before the commands run. After returns the whole text. They are separate
 // because the commands may create values that only the later text needs.
 func (s Step) TextBeforeRun() string {
-	return Step{Title: s.Title, Intro: s.Intro, Commands: s.Commands}.text()
+	return Step{Title: s.Title, Intro: s.Intro, Commands: s.Commands}.joinText()
 }
 
 // FullText is all text of a step.
-func (s Step) FullText() string { return s.text() }
+func (s Step) FullText() string { return s.joinText() }
 
 // ResumeIndex returns the index of the step at which to continue. done is the last finished step, -1 if there is none.
 // Usually the next step follows. But if the result of a finished step no longer holds, the lesson goes back to that
 // step or an earlier one. holds reports whether the result of a step still holds; it is not called for steps without
 // expectations.
-func ResumeIndex(steps []Step, done int, holds func(Step) bool) int {
-	done = min(done, len(steps)-1)
-	for i := done; i >= 0; i-- {
+func ResumeIndex(steps []Step, lastDone int, stillHolds func(Step) bool) int {
+	lastDone = min(lastDone, len(steps)-1)
+	for i := lastDone; i >= 0; i-- {
 		switch {
 		case len(steps[i].Expectations) == 0:
-		case holds(steps[i]):
-			return done + 1
+		case stillHolds(steps[i]):
+			return lastDone + 1
 		default:
-			done = i - 1
+			lastDone = i - 1
 		}
 	}
-	return max(done+1, 0)
+	return max(lastDone+1, 0)
 }

@@ -111,7 +111,7 @@ func TestEveryPlaceholderHasAValue(t *testing.T) {
 			for _, s := range l.Steps {
 				text += s.FullText()
 			}
-			if left := placeholder.FindString(Expand(text, known)); left != "" {
+			if left := placeholderPattern.FindString(Expand(text, known)); left != "" {
 				t.Errorf("%s, lesson %s: %s stands for nothing on %d nodes", lang, l.Name, left, l.MinNodes)
 			}
 		}

@@ -22,7 +22,7 @@ func Parse(name string, text []byte) (Lesson, error) {
 		if !ok {
 			return l, fmt.Errorf("invalid line %q; write `key: value`", line)
 		}
-		if err := l.set(key, value); err != nil {
+		if err := l.setField(key, value); err != nil {
 			return l, fmt.Errorf("%s: %w", key, err)
 		}
 	}
@@ -41,7 +41,7 @@ func Parse(name string, text []byte) (Lesson, error) {
 	return l, nil
 }
 
-func (l *Lesson) set(key, value string) (err error) {
+func (l *Lesson) setField(key, value string) (err error) {
 	switch key {
 	case "title":
 		l.Title = value
@@ -84,20 +84,20 @@ func parseStep(id, text string) (Step, error) {
 	s := Step{ID: id}
 	var intro, outcome []string
 	for line := range strings.SplitSeq(strings.TrimRight(text, "\n"), "\n") {
-		mark, rest, _ := strings.Cut(line, " ")
+		marker, rest, _ := strings.Cut(line, " ")
 		switch {
-		case mark == "#" && s.Title == "":
+		case marker == "#" && s.Title == "":
 			s.Title = rest
-		case mark == "$" || mark == "$!":
-			s.Commands = append(s.Commands, Command{Line: rest, ExpectFailure: mark == "$!"})
-		case mark == ">" && len(s.Commands) > 0 && len(s.Expectations) == 0:
+		case marker == "$" || marker == "$!":
+			s.Commands = append(s.Commands, Command{Line: rest, ExpectFailure: marker == "$!"})
+		case marker == ">" && len(s.Commands) > 0 && len(s.Expectations) == 0:
 			s.Commands[len(s.Commands)-1].Line += "\n" + rest
-		case mark == "?":
+		case marker == "?":
 			if _, err := ParseCheck(rest); err != nil {
 				return s, err
 			}
 			s.Expectations = append(s.Expectations, Expectation{Line: rest})
-		case mark == "!" && len(s.Expectations) > 0:
+		case marker == "!" && len(s.Expectations) > 0:
 			hint := &s.Expectations[len(s.Expectations)-1].Hint
 			*hint = strings.TrimPrefix(*hint+"\n"+rest, "\n")
 		case len(s.Commands) == 0:

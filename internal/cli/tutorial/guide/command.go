@@ -18,27 +18,27 @@ const commandTimeout = 5 * time.Minute
 // errTimeout means that a command has not ended within commandTimeout.
 var errTimeout = fmt.Errorf("no result after %v", commandTimeout)
 
-// ask is Host.Capture with a timeout.
-func ask(ctx context.Context, host Host, command string) (tutorial.CommandResult, error) {
+// captureWithTimeout is Host.Capture with a timeout.
+func captureWithTimeout(ctx context.Context, host Host, command string) (tutorial.CommandResult, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errTimeout)
 	defer cancel()
 
-	answer, err := host.Capture(ctx, command)
+	result, err := host.Capture(ctx, command)
 	if err != nil && errors.Is(context.Cause(ctx), errTimeout) {
-		return answer, fmt.Errorf("run `%s`: %w; check the cluster with `minato status`", command, errTimeout)
+		return result, fmt.Errorf("run `%s`: %w; check the cluster with `minato status`", command, errTimeout)
 	}
-	return answer, err
+	return result, err
 }
 
-// run shows and runs the commands of a step, one after the other.
-func (g *Guide) run(ctx context.Context, s tutorial.Step) error {
+// runCommands shows and runs the commands of a step, one after the other.
+func (g *Guide) runCommands(ctx context.Context, s tutorial.Step) error {
 	for _, c := range s.Commands {
 		// A command may need a value that an earlier command has created.
-		if err := g.learn(ctx, c.Line, false); err != nil {
+		if err := g.resolvePlaceholders(ctx, c.Line, false); err != nil {
 			return err
 		}
 
-		line, err := g.repeatable(ctx, tutorial.Expand(c.Line, g.values))
+		line, err := g.makeRepeatable(ctx, tutorial.Expand(c.Line, g.values))
 		if err != nil {
 			return err
 		}
@@ -51,7 +51,7 @@ func (g *Guide) run(ctx context.Context, s tutorial.Step) error {
 		case err != nil:
 			return err
 		case code != 0 && !c.ExpectFailure:
-			g.say("%s", "%s", g.Colorize(StyleFailure, g.Lang.Sprintf("(exit code %d)", "(終了コード %d で終わりました)", code)))
+			g.printLine("%s", "%s", g.Colorize(StyleFailure, g.Lang.Sprintf("(exit code %d)", "(終了コード %d で終わりました)", code)))
 		}
 		fmt.Fprintln(g.Out)
 	}
@@ -72,25 +72,25 @@ func (g *Guide) runWithTimeout(ctx context.Context, line string) (int, error) {
 // reportTimeout ends the lesson, because the step's other commands have not run. The step's conditions name the cause,
 // such as a pod that cannot pull its image.
 func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
-	g.say("The command was stopped after %v.", "コマンドが %v たっても終わらないので、止めました。", commandTimeout)
+	g.printLine("The command was stopped after %v.", "コマンドが %v たっても終わらないので、止めました。", commandTimeout)
 
-	cause, err := g.look(ctx, s)
+	cause, err := g.checkStep(ctx, s)
 	if err != nil {
 		return err
 	}
 	if cause != nil {
-		g.tell(*cause)
+		g.printMismatch(*cause)
 	}
 	return ErrCheckFailed
 }
 
-// creatingCommand matches the commands that fail if their object exists.
-var creatingCommand = regexp.MustCompile(`^(kubectl -n \S+) (?:create|expose) `)
+// createCommandPattern matches the commands that fail if their object exists.
+var createCommandPattern = regexp.MustCompile(`^(kubectl -n \S+) (?:create|expose) `)
 
-// repeatable returns a command that replaces its object, if an earlier attempt at the step has created that already.
+// makeRepeatable returns a command that replaces its object, if an earlier attempt at the step has created that already.
 // Otherwise it returns the command as it is, which is easier to read.
-func (g *Guide) repeatable(ctx context.Context, line string) (string, error) {
-	match := creatingCommand.FindStringSubmatch(line)
+func (g *Guide) makeRepeatable(ctx context.Context, line string) (string, error) {
+	match := createCommandPattern.FindStringSubmatch(line)
 	if match == nil {
 		return line, nil
 	}
@@ -103,7 +103,7 @@ func (g *Guide) repeatable(ctx context.Context, line string) (string, error) {
 	}
 
 	kubectl := match[1]
-	existing, err := ask(ctx, g.Host, manifest+" | "+kubectl+" get -f -")
+	existing, err := captureWithTimeout(ctx, g.Host, manifest+" | "+kubectl+" get -f -")
 	if err != nil || existing.ExitCode != 0 {
 		return line, err
 	}

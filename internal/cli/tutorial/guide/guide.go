@@ -62,107 +62,107 @@ var ErrCheckFailed = errors.New("not as expected")
 
 // The time limits for the conditions of a step. Pods may have to pull images first.
 const (
-	patience    = 45 * time.Second
-	podPatience = 3 * time.Minute
-	pause       = time.Second // between two checks
+	checkTimeout    = 45 * time.Second
+	podCheckTimeout = 3 * time.Minute
+	pollInterval    = time.Second // between two checks
 )
 
 // Run continues the lesson where the learner left it.
 func (g *Guide) Run(ctx context.Context) error {
 	g.values = tutorial.NodeValues(g.Nodes)
-	if err := g.openNamespace(ctx); err != nil {
+	if err := g.ensureNamespace(ctx); err != nil {
 		return err
 	}
 
-	at, err := g.resume(ctx)
+	index, err := g.findResumeStep(ctx)
 	if err != nil {
 		return err
 	}
 
-	for ; at < len(g.Lesson.Steps); at++ {
-		if err := g.step(ctx, at); err != nil {
+	for ; index < len(g.Lesson.Steps); index++ {
+		if err := g.runStep(ctx, index); err != nil {
 			return err
 		}
-		if err := g.save(ctx, g.Lesson.Steps[at]); err != nil {
+		if err := g.saveProgress(ctx, g.Lesson.Steps[index]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (g *Guide) say(en, ja string, args ...any) {
+func (g *Guide) printLine(en, ja string, args ...any) {
 	fmt.Fprintln(g.Out, g.Lang.Sprintf(en, ja, args...))
 }
 
-// step shows a step, and returns when it is done or skipped.
-func (g *Guide) step(ctx context.Context, at int) error {
-	s := g.Lesson.Steps[at]
-	if err := g.learn(ctx, s.TextBeforeRun(), true); err != nil {
+// runStep shows a step, and returns when it is done or skipped.
+func (g *Guide) runStep(ctx context.Context, index int) error {
+	s := g.Lesson.Steps[index]
+	if err := g.resolvePlaceholders(ctx, s.TextBeforeRun(), true); err != nil {
 		return err
 	}
 
 	s = s.Expand(g.values)
-	g.head(at, s)
-	done, err := g.commands(ctx, s)
-	if err != nil || done == skipped {
+	g.printIntro(index, s)
+	action, err := g.runOrAwaitCommands(ctx, s)
+	if err != nil || action == actionSkip {
 		return err
 	}
-	if done == elsewhere {
-		return g.outcome(ctx, at)
+	if action == actionDoneElsewhere {
+		return g.printOutcome(ctx, index)
 	}
 
 	for {
-		finding, err := g.await(ctx, g.Lesson.Steps[at])
+		diff, err := g.awaitExpectations(ctx, g.Lesson.Steps[index])
 		switch {
 		case err != nil:
 			return err
-		case finding == nil:
-			return g.outcome(ctx, at)
+		case diff == nil:
+			return g.printOutcome(ctx, index)
 		}
 
-		g.tell(*finding)
+		g.printMismatch(*diff)
 		if !g.Interactive {
 			return ErrCheckFailed
 		}
 
-		again, err := g.askAfter(ctx)
+		next, err := g.promptAfterMismatch(ctx)
 		switch {
 		case err != nil:
 			return err
-		case again == skipped:
+		case next == actionSkip:
 			return nil
-		case again == ran:
-			if err := g.run(ctx, s); err != nil {
+		case next == actionRun:
+			if err := g.runCommands(ctx, s); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// head prints the title and the introduction of a step.
-func (g *Guide) head(at int, s tutorial.Step) {
-	mark := fmt.Sprintf("%s %d/%d ", g.Lesson.Name, at+1, len(g.Lesson.Steps))
-	fmt.Fprintf(g.Out, "\n%s\n\n%s\n\n", g.Colorize(StyleTitle, "── "+mark+"── "+s.Title), s.Intro)
+// printIntro prints the title and the introduction of a step.
+func (g *Guide) printIntro(index int, s tutorial.Step) {
+	position := fmt.Sprintf("%s %d/%d ", g.Lesson.Name, index+1, len(g.Lesson.Steps))
+	fmt.Fprintf(g.Out, "\n%s\n\n%s\n\n", g.Colorize(StyleTitle, "── "+position+"── "+s.Title), s.Intro)
 	if !g.Interactive {
 		return // each command is shown when it runs
 	}
 	for _, c := range s.Commands {
-		g.show(c)
+		g.printCommand(c)
 	}
 	fmt.Fprintln(g.Out)
 }
 
-// show prints a command for the learner to type. Unknown values appear as names in capitals.
-func (g *Guide) show(c tutorial.Command) {
+// printCommand prints a command for the learner to type. Unknown values appear as names in capitals.
+func (g *Guide) printCommand(c tutorial.Command) {
 	for line := range strings.SplitSeq(tutorial.UppercasePlaceholders(c.Line), "\n") {
 		fmt.Fprintf(g.Out, "    %s\n", g.Colorize(StyleCommand, line))
 	}
 }
 
-// outcome prints the result of a step, with an explanation.
-func (g *Guide) outcome(ctx context.Context, at int) error {
-	s := g.Lesson.Steps[at]
-	if err := g.learn(ctx, s.FullText(), false); err != nil {
+// printOutcome prints the result of a step, with an explanation.
+func (g *Guide) printOutcome(ctx context.Context, index int) error {
+	s := g.Lesson.Steps[index]
+	if err := g.resolvePlaceholders(ctx, s.FullText(), false); err != nil {
 		return err
 	}
 	s = s.Expand(g.values)
@@ -173,25 +173,25 @@ func (g *Guide) outcome(ctx context.Context, at int) error {
 	return nil
 }
 
-// learn determines the values of the placeholders in a text. Values that do not exist yet remain unknown.
-func (g *Guide) learn(ctx context.Context, text string, anew bool) error {
+// resolvePlaceholders determines the values of the placeholders in a text. Values that do not exist yet remain unknown.
+func (g *Guide) resolvePlaceholders(ctx context.Context, text string, refresh bool) error {
 	for _, v := range g.Lesson.ReferencedPlaceholders(text) {
-		if g.values[v.Name] != "" && !anew {
+		if g.values[v.Name] != "" && !refresh {
 			continue
 		}
-		a, err := ask(ctx, g.Host, tutorial.Expand(v.Command, g.values))
+		result, err := captureWithTimeout(ctx, g.Host, tutorial.Expand(v.Command, g.values))
 		if err != nil {
 			return err
 		}
-		if out := strings.TrimSpace(a.Stdout); a.ExitCode == 0 && out != "" {
+		if out := strings.TrimSpace(result.Stdout); result.ExitCode == 0 && out != "" {
 			g.values[v.Name] = out
 		}
 	}
 	return nil
 }
 
-// forget drops all values except those of the nodes, because the cluster may have changed since.
-func (g *Guide) forget() {
+// resetPlaceholders drops all values except those of the nodes, because the cluster may have changed since.
+func (g *Guide) resetPlaceholders() {
 	nodes := tutorial.NodeValues(g.Nodes)
 	maps.DeleteFunc(g.values, func(name, _ string) bool { _, ok := nodes[name]; return !ok })
 }

@@ -225,7 +225,7 @@ func TestANamespaceOfSomebodyElseIsLeftAlone(t *testing.T) {
 
 func TestCutCountsWideCharacters(t *testing.T) {
 	for text, want := range map[string]string{"abc": "abc", "abcdefghij": "abcdefghi…", "日本語の文です": "日本語の…"} {
-		if got := cut(text, 10); got != want {
+		if got := truncateToWidth(text, 10); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}
