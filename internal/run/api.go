@@ -19,7 +19,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// startAPI starts the Kubernetes API, for this machine and for the nodes.
+// startAPI starts the Kubernetes API server, listening on loopback and on the node network, and waits until it is
+// ready.
 func (u *runner) startAPI() error {
 	nodeListener, err := u.listenAPI(u.apiAddr().Addr().String())
 	if err != nil {
@@ -54,9 +55,9 @@ func (u *runner) startAPI() error {
 	u.api.Store(api)
 	u.Run("size of the store", func(ctx context.Context) error { return reportStoreQuota(ctx, u.board, api.CheckQuota) })
 	u.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
+
 	ctx, cancel := busy.WithTimeout(u.Context(), startupTimeout, os.Getpid())
 	defer cancel()
-
 	if err := api.WaitReady(ctx); err != nil || u.cfg.NoGatewayAPI {
 		return err
 	}
@@ -68,8 +69,9 @@ func (u *runner) startAPI() error {
 	return gatewayapi.WatchGatewayClassCRD(u.Context(), api.CRDInformer(), client.Discovery().RESTClient(), u.opt.Log)
 }
 
-// chooseAPIPort opens the API's port on loopback. It comes before the network, whose filter contains the port. If the
-// port is taken and no flag asked for it, the instance uses the next free one from now on.
+// chooseAPIPort opens the API port on loopback. It must run before the network starts, because the packet filter
+// includes the port. If the port is in use and was not set by a flag, the instance permanently moves to the next free
+// one.
 func (u *runner) chooseAPIPort() (err error) {
 	const attempts = 100
 	for range attempts {
@@ -85,7 +87,7 @@ func (u *runner) chooseAPIPort() (err error) {
 	return fmt.Errorf("%w; choose a free --api-port", err)
 }
 
-// listenAPI opens the API's port at an address, never at all addresses.
+// listenAPI opens the API port on one address. The API server never listens on the wildcard address.
 func (u *runner) listenAPI(addr string) (net.Listener, error) {
 	hostPort := net.JoinHostPort(addr, strconv.Itoa(int(u.cfg.APIPort)))
 	return u.sockets.Listener("api/"+hostPort, func() (net.Listener, error) {
@@ -93,7 +95,7 @@ func (u *runner) listenAPI(addr string) (net.Listener, error) {
 	})
 }
 
-// apiAddr is where pods and nodes reach the API.
+// apiAddr returns the address at which pods and nodes reach the API server.
 func (u *runner) apiAddr() netip.AddrPort {
 	if u.cfg.HostIsNode {
 		return netip.AddrPortFrom(u.cfg.Nodes[0].Addrs[0], u.cfg.APIPort)
@@ -101,7 +103,7 @@ func (u *runner) apiAddr() netip.AddrPort {
 	return netip.AddrPortFrom(u.cfg.HostAddrs()[0], u.cfg.APIPort)
 }
 
-// dialAPI connects to the API from the namespace of a node.
+// dialAPI connects to the API server from a node's network namespace.
 func (u *runner) dialAPI(ctx context.Context, from netns.NS) (net.Conn, error) {
 	addr := u.apiAddr()
 	if u.cfg.HostIsNode { // this machine may lose its address for a while, for example with a wireless link
@@ -110,7 +112,7 @@ func (u *runner) dialAPI(ctx context.Context, from netns.NS) (net.Conn, error) {
 	return from.DialContext(ctx, "tcp", addr.String())
 }
 
-// dialFromAPI connects the API to kubelets from this machine, and to pods and Services from a node.
+// dialFromAPI dials on behalf of the API server. It reaches kubelets from the host, and pods and Services from a node.
 func (u *runner) dialFromAPI(ctx context.Context, network, addr string) (net.Conn, error) {
 	if to, err := netip.ParseAddrPort(addr); err == nil && model.PrefixesContain(u.cfg.NodeCIDRs(), to.Addr()) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
@@ -127,7 +129,7 @@ func (u *runner) writeKubeconfig() error {
 	}
 
 	file := u.inst.KubeconfigPath()
-	if _, err := os.Stat(file); err != nil { // the user has to reach the new file
+	if _, err := os.Stat(file); err != nil { // the user needs access to the new file's directory
 		if err := os.Chown(filepath.Dir(file), u.opt.Owner.UID, u.opt.Owner.GID); err != nil {
 			return fmt.Errorf("give the state folder to its user: %w", err)
 		}

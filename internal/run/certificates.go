@@ -10,7 +10,8 @@ import (
 	"minato/internal/cluster/kubeconfig"
 )
 
-// watchCertificates puts renewed certificates into the kubeconfigs, and tells the board about unusable ones.
+// watchCertificates writes renewed client certificates to the kubeconfigs, and reports expiring or unusable
+// certificates on the status board.
 func (u *runner) watchCertificates(ctx context.Context) error {
 	api := u.api.Load()
 	var writtenCert []byte
@@ -27,7 +28,8 @@ func (u *runner) watchCertificates(ctx context.Context) error {
 			findings = append(findings, status.Observation{Part: "certificates", Text: warning})
 		}
 
-		if cert, key := api.AdminKeyPair(); !bytes.Equal(cert, writtenCert) {
+		cert, key := api.AdminKeyPair()
+		if !bytes.Equal(cert, writtenCert) {
 			err := kubeconfig.UpdateClientCert(u.inst.KubeconfigPath(), u.inst.KubeContext(), cert, key)
 			if u.cfg.Kubeconfig != "" {
 				err = errors.Join(err, kubeconfig.UpdateClientCert(u.cfg.Kubeconfig, u.inst.KubeContext(), cert, key))

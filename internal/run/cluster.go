@@ -39,7 +39,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// startCluster starts everything that watches the API.
+// startCluster starts every component that watches the API server.
 func (u *runner) startCluster() error {
 	api := u.api.Load()
 	agentConfig, err := api.AgentConfig()
@@ -55,6 +55,7 @@ func (u *runner) startCluster() error {
 	u.builder.Update(u.applyRestrictions)
 	u.Run("revisions", func(ctx context.Context) error { return u.board.Follow(ctx, u.builder) })
 	u.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, u.builder, kube.WatchAll) })
+
 	events, stop := statuswriter.StartEventRecorder(client)
 	u.OnClose(stop)
 	writers := statuswriter.API{
@@ -104,13 +105,14 @@ func (u *runner) startCluster() error {
 	})
 }
 
-// isNodeAlive reports whether a node of this process could renew its Lease, given the time.
+// isNodeAlive reports whether a virtual node can reach the API server. Such a node could renew its Lease, even if it is
+// too slow to do so in time.
 func (u *runner) isNodeAlive(name string) bool {
 	n, err := u.fleet.LookupNode(name)
 	return err == nil && !n.IsPartitioned() && u.network.CanReachAPI(u.Context(), name)
 }
 
-// applyRestrictions sets what the API does not know of this instance.
+// applyRestrictions adds the instance settings that are not stored in the API to a batch.
 func (u *runner) applyRestrictions(b *source.Batch) {
 	machines := u.cfg.HostAddrs()
 	for _, n := range u.cfg.Nodes {
@@ -134,7 +136,7 @@ func (u *runner) applyRestrictions(b *source.Batch) {
 	}
 }
 
-// startServices starts the Service layer of every node, and the writers that do its work for the cluster as a whole.
+// startServices starts the Service layer of every node, and the cluster-wide status writers.
 func (u *runner) startServices(api statuswriter.API) error {
 	events := statuswriter.NewEventRecorder(api, 0)
 	proxiesChanged, targetPortsChanged := wake.New(), wake.New()
@@ -161,6 +163,7 @@ func (u *runner) startServices(api statuswriter.API) error {
 	}
 
 	u.Run("events about Services", events.Run)
+
 	addresses := statuswriter.AddressConfig{API: api}
 	if u.cfg.HostIsNode {
 		u.network.WatchIngress(u.hostIngressExposure)
@@ -175,12 +178,15 @@ func (u *runner) startServices(api statuswriter.API) error {
 	u.startAnnouncementWriters(api)
 	u.Run("events about the DNS configuration",
 		statuswriter.DNSConfigWriter{API: api, Check: u.fleet.Nodes[0].DNS.ValidateCorefile}.Run)
+
 	var err error
-	if api.Client, err = kube.NewClient(u.api.Load().PrivilegedConfig()); err != nil { // an agent may not create objects
+	api.Client, err = kube.NewClient(u.api.Load().PrivilegedConfig()) // the agent role may not create objects
+	if err != nil {
 		return err
 	}
 
-	hostPorts, err := statuswriter.WatchHostPorts(u.api.Load().Informers().Core().V1().Pods().Informer(), proxiesChanged.Notify)
+	podInformer := u.api.Load().Informers().Core().V1().Pods().Informer()
+	hostPorts, err := statuswriter.WatchHostPorts(podInformer, proxiesChanged.Notify)
 	if err != nil {
 		return err
 	}
@@ -206,7 +212,7 @@ func (u *runner) startServices(api statuswriter.API) error {
 	return nil
 }
 
-// hostIngressExposure says how other machines reach the Ingresses of a node that is this machine.
+// hostIngressExposure describes how other machines reach Ingresses when the host itself is the node (--host).
 func (u *runner) hostIngressExposure() nodes.IngressExposure {
 	ports, _ := u.fleet.Nodes[0].Services.IngressPorts()
 	if ports != route.DefaultPorts { // no client connects to other ports directly
@@ -219,7 +225,7 @@ func (u *runner) hostIngressExposure() nodes.IngressExposure {
 	}
 }
 
-// servesTargetPort reports whether the proxy of a node listens at a target port of Gateways.
+// servesTargetPort reports whether the named node's proxy listens on a Gateway target port.
 func (u *runner) servesTargetPort(name string, port uint16) (listening, known bool) {
 	n, err := u.fleet.LookupNode(name)
 	if err != nil {
@@ -228,31 +234,25 @@ func (u *runner) servesTargetPort(name string, port uint16) (listening, known bo
 	return n.Services.ServesTargetPort(port)
 }
 
-// nodeConfig is the Service layer of a node.
+// nodeConfig builds the configuration of a node's Service layer.
 func (u *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswriter.EventRecorder,
 	proxyChanged func()) node.Config {
 	cfg := node.Config{
-		Node: n.Node,
-
-		Source: n.View,
-
-		Board: u.board,
-
-		Sockets: u.sockets,
-
+		Node:                n.Node,
+		Source:              n.View,
+		Board:               u.board,
+		Sockets:             u.sockets,
 		Log:                 u.opt.Log.With("node", n.Name),
 		KeepDeadConnections: u.cfg.KeepDeadConnections,
-
-		RecordWarning:    func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
-		ExcludedServices: map[model.ServiceName]bool{model.DNSService: true},
-		Collectors:       []prometheus.Collector{u.limits, u.policies.Collector(n.Name)},
+		RecordWarning:       func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
+		ExcludedServices:    map[model.ServiceName]bool{model.DNSService: true},
+		Collectors:          []prometheus.Collector{u.limits, u.policies.Collector(n.Name)},
 		Dataplane: &node.DataplaneConfig{
 			ServiceCIDRs:       u.network.ServiceRanges(),
 			IPv4Only:           !u.cfg.HasIPv6(),
 			LocalhostNodePorts: true,
 		},
 		DNS: n.DNS,
-
 		LoadBalancer: &node.LoadBalancerConfig{
 			SingleNode:      u.cfg.HostIsNode,
 			OnSessionChange: events.RecordBGPSession,
@@ -276,15 +276,16 @@ func (u *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 	}
 
 	if n.Heartbeat != nil {
-		cfg.Collectors, cfg.LoadBalancer.SetSupportsDSR = append(cfg.Collectors, n.Heartbeat), n.Heartbeat.SetSupportsDSR
+		cfg.Collectors = append(cfg.Collectors, n.Heartbeat)
+		cfg.LoadBalancer.SetSupportsDSR = n.Heartbeat.SetSupportsDSR
 	}
-	if u.cfg.HostIsNode { // metrics need no password, and others use the machine's network
+	if u.cfg.HostIsNode { // metrics are unauthenticated, and the host's network is shared with other machines
 		cfg.MetricsAddrs = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}
 	}
 	return cfg
 }
 
-// leaseInterval is how often nodes report that they are alive. The controllers wait 8 s for it.
+// leaseInterval is how often each kubelet renews its node Lease. The controllers wait 8 s for a renewal.
 const leaseInterval = 2 * time.Second
 
 func (u *runner) startKubelets() error {
@@ -301,6 +302,7 @@ func (u *runner) startKubelets() error {
 	return nil
 }
 
+// startKubelet issues a node's credentials and starts its kubelet.
 func (u *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	api := u.api.Load()
 	ns := netns.FromPath(n.Netns)
@@ -371,12 +373,12 @@ func (u *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		return err
 	}
 
-	api.Informers().Start(u.Context().Done()) // those that were added above
+	api.Informers().Start(u.Context().Done()) // starts the informers requested above
 	u.Run("kubelet of "+n.Name, n.Kubelet.Run)
 	return nil
 }
 
-// reportPodStartError tells the board why no pod can start on a node; nil means that pods can.
+// reportPodStartError records on the status board why no pod can start on a node. A nil cause clears the finding.
 func (u *runner) reportPodStartError(node string, cause error) {
 	var findings []status.Observation
 	if cause != nil {
@@ -389,7 +391,7 @@ func (u *runner) reportPodStartError(node string, cause error) {
 	u.board.SetFindings("pods of "+node, findings...)
 }
 
-// startControlSocket starts the socket through which commands and the dashboard ask.
+// startControlSocket starts the image loader and serves the control socket, which the CLI and the dashboard query.
 func (u *runner) startControlSocket(newPodLookup func(context.Context) *podlookup.Lookup) error {
 	runtime, imageService, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
@@ -441,6 +443,7 @@ func (u *runner) startControlSocket(newPodLookup func(context.Context) *podlooku
 	}
 
 	u.gate.SetHandler(backend.ReadOnlyMux())
+
 	socket, err := u.sockets.Listener("control", func() (net.Listener, error) {
 		return controlsocket.Listen(u.inst.ControlSocket(), u.opt.Owner.UID)
 	})

@@ -11,8 +11,9 @@ import (
 	"minato/internal/sys/systemd"
 )
 
-// setUpDaemon prepares the instance for a lack of memory, a logout and a shutdown. It comes before the start of
-// containerd, which inherits the OOM score and the scope. The cluster works without them, so no failure ends the start.
+// setUpDaemon prepares the process for memory pressure, user logout and system shutdown. It must run before containerd
+// starts, which inherits the OOM score and the systemd scope. Failures are not fatal, because the cluster works
+// regardless.
 func (u *runner) setUpDaemon() {
 	if err := containerd.LowerOOMScores(u.containerdConfig()); err != nil {
 		u.opt.Log.Info("cannot lower the OOM score; without memory, the kernel may kill minato before a pod", "error", err)
@@ -34,18 +35,20 @@ func (u *runner) setUpDaemon() {
 		}
 	}
 
-	if err := teardown.InstallShutdownUnit(ctx, u.inst,
-		cmp.Or(u.cfg.ShutdownGracePeriod, instance.DefaultShutdownGracePeriod)); err != nil {
+	gracePeriod := cmp.Or(u.cfg.ShutdownGracePeriod, instance.DefaultShutdownGracePeriod)
+	if err := teardown.InstallShutdownUnit(ctx, u.inst, gracePeriod); err != nil {
 		u.Printf("  warning: a shutdown will not stop the pods gracefully, so run `minato down` before it: %v", err)
 	}
 }
 
-// pauseKubelets is controlsocket.Backend.Hold.
+// pauseKubelets pauses pod syncing on all nodes, calls onPaused, and blocks until ctx is done or the instance stops. It
+// implements controlsocket.Backend.PausePodSync.
 func (u *runner) pauseKubelets(ctx context.Context, onPaused func()) {
 	for _, n := range u.fleet.Nodes {
 		n.Kubelet.PauseSync(ctx)
 	}
 	onPaused()
+
 	select {
 	case <-ctx.Done():
 	case <-u.Context().Done():

@@ -8,8 +8,9 @@ import (
 	"minato/internal/source"
 )
 
-// loadBalancerDefaults holds while no ConfigMap has pools. A network of the instance's own has room for one. On the
-// host's network every address may be another machine's, so there it has to be said which ones are free.
+// loadBalancerDefaults returns the load balancer settings that apply while no ConfigMap defines pools. An instance with
+// its own network gets a default pool. With --host, any address may belong to another machine, so the user must specify
+// a free range.
 func loadBalancerDefaults(c instance.Config) source.LoadBalancerDefaults {
 	defaults := source.LoadBalancerDefaults{NodeNetworks: c.NodeCIDRs(), ReservedAddrs: map[netip.Addr]string{}}
 	for _, a := range c.HostAddrs() {

@@ -13,7 +13,8 @@ import (
 // logCheckInterval is how often the sizes of the logs are checked. An access log can grow by megabytes in a second.
 const logCheckInterval = time.Second
 
-// rotateLogs limits minato's log and containerd's, which has the output of the shims too, until ctx ends.
+// rotateLogs limits the size of the minato and containerd logs until ctx is done. The containerd log includes the
+// output of its shims.
 func (u *runner) rotateLogs(ctx context.Context) error {
 	tick := time.NewTicker(logCheckInterval)
 	defer tick.Stop()
@@ -26,6 +27,7 @@ func (u *runner) rotateLogs(ctx context.Context) error {
 			u.opt.Log.Warn("rotating the logs failed; trying again", "error", err)
 		}
 		failing = err != nil
+
 		select {
 		case <-ctx.Done():
 			return nil

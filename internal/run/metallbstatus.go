@@ -11,7 +11,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// startAnnouncementWriters starts the writers of ServiceL2Status, ServiceBGPStatus and the Events about announcements.
+// startAnnouncementWriters starts the writers for ServiceL2Status, ServiceBGPStatus and announcement Events.
 func (u *runner) startAnnouncementWriters(api statuswriter.API) {
 	api.Source = heartbeatSource{u.fleet}
 	cfg := metallbstatus.Config{API: api, Namespace: loadBalancerDefaults(u.cfg).Namespace()}
@@ -19,12 +19,13 @@ func (u *runner) startAnnouncementWriters(api statuswriter.API) {
 	u.Run("events of announcements", statuswriter.NewUnreachableRecorder(api, 0).Run)
 }
 
-// heartbeatSource is the source of the snapshots that a working node has. Unlike those of the API, they say which nodes send
-// heartbeats, and so which node announces an address.
+// heartbeatSource provides the snapshots of a reachable node. Unlike snapshots built from the API alone, they include
+// heartbeat state, which determines the node that announces each address.
 type heartbeatSource struct{ fleet *fleet.Fleet }
 
 func (h heartbeatSource) Current() *model.Snapshot { return h.fleet.ReachableNode().View.Current() }
 
+// Subscribe returns a channel that signals a change in any node's view, and a function that unsubscribes.
 func (h heartbeatSource) Subscribe() (<-chan struct{}, func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -43,5 +44,9 @@ func (h heartbeatSource) Subscribe() (<-chan struct{}, func()) {
 			}
 		})
 	}
-	return changed, func() { cancel(); running.Wait() }
+
+	return changed, func() {
+		cancel()
+		running.Wait()
+	}
 }

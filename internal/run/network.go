@@ -25,7 +25,8 @@ import (
 	"minato/internal/source"
 )
 
-// startNetwork starts the nodes' network, and DNS on each node: pods may run already, and ask.
+// startNetwork starts the node network and each node's DNS server. DNS starts this early because pods from a previous
+// run may already be sending queries.
 func (u *runner) startNetwork() error {
 	conditions, err := u.inst.LoadNodeConditions()
 	if err != nil {
@@ -55,7 +56,6 @@ func (u *runner) startNetwork() error {
 	if err != nil {
 		return err
 	}
-
 	for _, f := range overlaps {
 		u.Printf("  warning: %s", f.Text)
 	}
@@ -76,7 +76,7 @@ func (u *runner) startNetwork() error {
 	return nil
 }
 
-// reportHostProblems tells the board what was found on the host.
+// reportHostProblems publishes the problems detected on the host to the status board.
 func (u *runner) reportHostProblems(problems []nodes.HostProblem) {
 	var findings []status.Observation
 	for _, f := range problems {
@@ -85,8 +85,8 @@ func (u *runner) reportHostProblems(problems []nodes.HostProblem) {
 	u.board.SetFindings("host", findings...)
 }
 
-// saveConfig saves the configuration. If it has another kubeconfig than before, the old one loses the cluster's
-// context.
+// saveConfig saves the instance configuration. If the kubeconfig path has changed, it removes the cluster's context
+// from the old file.
 func (u *runner) saveConfig() error {
 	old, _, err := u.inst.LoadConfig()
 	if err != nil {
@@ -100,11 +100,12 @@ func (u *runner) saveConfig() error {
 	return u.inst.SaveConfig(u.cfg)
 }
 
-// withNodeName adds the name of a node to the names of components.
+// withNodeName wraps start so that component names include the node's name.
 func (u *runner) withNodeName(n *fleet.Node, start node.StartFunc) node.StartFunc {
 	return func(name string, f func(context.Context) error) { start(name+" of "+n.Name, f) }
 }
 
+// createFleet creates the virtual nodes, restoring the conditions that the previous process saved.
 func (u *runner) createFleet(conditions map[string]string) error {
 	fleetCfg := fleet.Config{
 		Source:         u.builder,
@@ -129,15 +130,21 @@ func (u *runner) createFleet(conditions map[string]string) error {
 		if err != nil {
 			return err
 		}
-		fleetNodes = append(fleetNodes, model.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: u.cfg.NodePodCIDRs(i), Netns: ns.Path()})
+		fleetNodes = append(fleetNodes, model.Node{
+			Name:     n.Name,
+			Addrs:    n.Addrs,
+			PodCIDRs: u.cfg.NodePodCIDRs(i),
+			Netns:    ns.Path(),
+		})
 	}
 
-	u.fleet, u.machineAddrs = fleet.New(fleetCfg, fleetNodes), u.findMachineAddrs()
+	u.fleet = fleet.New(fleetCfg, fleetNodes)
+	u.machineAddrs = u.findMachineAddrs()
 	return nil
 }
 
-// findMachineAddrs returns the addresses at which pods reach the user's machine. A container without --publish, such as a CI
-// job, counts as that machine itself.
+// findMachineAddrs returns the addresses at which pods reach the user's machine. A container without --publish, such as
+// a CI job, counts as that machine itself.
 func (u *runner) findMachineAddrs() []netip.Addr {
 	if u.cfg.HostIsNode {
 		return u.cfg.Nodes[0].Addrs
@@ -154,7 +161,7 @@ func (u *runner) findMachineAddrs() []netip.Addr {
 	return u.cfg.HostAddrs()
 }
 
-// dnsConfig is the DNS of a node. Until there is an API, no pods are known.
+// dnsConfig builds the configuration of a node's DNS server. Pod lookups find nothing until the API server has started.
 func (u *runner) dnsConfig(n *fleet.Node) node.DNSConfig {
 	return node.DNSConfig{
 		Node:    n.Node,
@@ -175,15 +182,20 @@ func (u *runner) dnsConfig(n *fleet.Node) node.DNSConfig {
 			api := u.api.Load()
 			return api != nil && api.HasPod(namespace, addr)
 		},
-		PodsSynced: func() bool { api := u.api.Load(); return api != nil && api.HasSynced() },
+		PodsSynced: func() bool {
+			api := u.api.Load()
+			return api != nil && api.HasSynced()
+		},
 	}
 }
 
-// probeLANAddrs finds the addresses for load balancers that other machines have.
+// probeLANAddrs reserves the load balancer addresses that other machines on the LAN already use. It does nothing
+// without --host.
 func (u *runner) probeLANAddrs() error {
 	if !u.cfg.HostIsNode {
 		return nil
 	}
+
 	reserve := func(inUse map[netip.Addr]string) {
 		u.builder.Update(func(b *source.Batch) { b.LoadBalancing.ReservedAddrs = inUse })
 	}
@@ -191,7 +203,7 @@ func (u *runner) probeLANAddrs() error {
 	return machine.ProbeAddressConflicts(u.Context(), u.neighbours, u.cfg.LoadBalancerRanges, u.Reporter)
 }
 
-// NetworkConfig is the network of an instance.
+// NetworkConfig derives the node network configuration from an instance's settings.
 func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger) nodes.Config {
 	networkCfg := nodes.Config{
 		Name:        inst.Name,

@@ -19,13 +19,16 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// lazyEnforcer lets the CNI plugin and the API, which start earlier, use the policies.Enforcer.
+// lazyEnforcer wraps a policies.Enforcer that may not exist yet. The CNI plugin and the API server need the Enforcer,
+// but start before it.
 type lazyEnforcer struct {
 	*policies.Enforcer
 	ready   chan struct{} // closed when the Enforcer may be used
 	warning atomic.Pointer[string]
 }
 
+// waitUntilReady blocks until the Enforcer has started or ctx is done. A started Enforcer is returned even if ctx is
+// done.
 func (e *lazyEnforcer) waitUntilReady(ctx context.Context) (*policies.Enforcer, error) {
 	select {
 	case <-e.ready:
@@ -39,7 +42,7 @@ func (e *lazyEnforcer) waitUntilReady(ctx context.Context) (*policies.Enforcer, 
 	}
 }
 
-// policyWarning is apiserver.Config.PolicyWarning.
+// policyWarning returns the warning for the current NetworkPolicy mode, if any. See apiserver.Config.PolicyWarning.
 func (e *lazyEnforcer) policyWarning() string {
 	if text := e.warning.Load(); text != nil {
 		return *text
@@ -47,7 +50,8 @@ func (e *lazyEnforcer) policyWarning() string {
 	return ""
 }
 
-// deniesEgress is nodes.Config.PolicyDenies. At the start, the rules of an earlier process may be in force.
+// deniesEgress reports whether a policy denies a connection from pod. Until the Enforcer has started it returns true,
+// because the rules of a previous process may still be active. See nodes.Config.PolicyDenies.
 func (e *lazyEnforcer) deniesEgress(pod netip.Addr, to netip.AddrPort) bool {
 	select {
 	case <-e.ready:
@@ -57,7 +61,7 @@ func (e *lazyEnforcer) deniesEgress(pod netip.Addr, to netip.AddrPort) bool {
 	}
 }
 
-// createEnforcer chooses the mode for NetworkPolicies, if the instance has none yet, and makes the Enforcer.
+// createEnforcer creates the Enforcer. If the instance has no NetworkPolicy mode yet, it chooses and saves one first.
 func (u *runner) createEnforcer(writers statuswriter.API) (err error) {
 	api := u.api.Load()
 	if writers.Client, err = kube.NewClient(api.PrivilegedConfig()); err != nil {
@@ -81,7 +85,8 @@ func (u *runner) createEnforcer(writers statuswriter.API) (err error) {
 		return err
 	}
 
-	cfg.Sandboxes = slices.DeleteFunc(cfg.Sandboxes, func(s model.Sandbox) bool { // with hostNetwork, or of a removed node
+	// Ignore sandboxes that use hostNetwork or belong to a removed node.
+	cfg.Sandboxes = slices.DeleteFunc(cfg.Sandboxes, func(s model.Sandbox) bool {
 		return !slices.ContainsFunc(u.fleet.Nodes, func(n *fleet.Node) bool {
 			return model.PrefixesContain(n.PodCIDRs, s.Addrs[0])
 		})
@@ -107,14 +112,15 @@ func policyFamilies(pods []netip.Prefix, dns []netip.Addr) (families []kernel.Fa
 	return families
 }
 
-// start needs the Service layer of every node.
+// start runs the Enforcer and makes it available to waiting callers. The Service layer of every node must already
+// exist.
 func (e *lazyEnforcer) start(p *lifecycle.Process) {
 	p.OnClose(e.Close)
 	close(e.ready)
 	p.Run("network policies", e.Run)
 }
 
-// awaitInitialSync waits until the stored policies are in force, and says so if they are not.
+// awaitInitialSync waits until the stored policies are enforced, and tells the user if they are not.
 func (e *lazyEnforcer) awaitInitialSync(ctx context.Context, reporter *progress.Reporter) {
 	if err := e.Sync(ctx); err != nil {
 		reporter.Printf("  problem: the NetworkPolicies are not in force: %v", err)

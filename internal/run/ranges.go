@@ -15,8 +15,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// resolverAddrs returns the addresses of the DNS servers that this machine and the cluster ask, also those behind
-// systemd-resolved.
+// resolverAddrs returns the upstream DNS servers of the host and the cluster, including those behind systemd-resolved.
 func resolverAddrs(cfg instance.Config) (addrs []netip.Addr) {
 	servers := slices.Clone(cfg.UpstreamDNS)
 	for _, file := range []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"} {
@@ -24,6 +23,7 @@ func resolverAddrs(cfg instance.Config) (addrs []netip.Addr) {
 			servers = append(servers, forward.ParseNameservers(b)...)
 		}
 	}
+
 	for _, s := range servers {
 		addrs = append(addrs, s.Addr().Unmap())
 	}
@@ -31,17 +31,19 @@ func resolverAddrs(cfg instance.Config) (addrs []netip.Addr) {
 	return slices.Compact(addrs)
 }
 
-// existsWithSameRanges reports whether the instance exists with these ranges, so that only `minato delete` can change them.
+// existsWithSameRanges reports whether the instance already exists with the ranges in cfg. In that case, only `minato
+// delete` can change them.
 func existsWithSameRanges(inst instance.Instance, cfg instance.Config) bool {
 	saved, ok, err := inst.LoadConfig()
 	return ok && err == nil && saved.ChangedImmutableFlag(cfg) == ""
 }
 
-// resolverPollInterval is how often the DNS servers of this machine are read again.
+// resolverPollInterval is how often the host's list of DNS servers is reread.
 const resolverPollInterval = 2 * time.Second
 
-// startServiceRanges keeps the host and the data paths in line with the ServiceCIDR objects, the ClusterIPs and the DNS
-// servers of this machine. It runs before the data paths start, so that a restart leaves no added range unguarded.
+// startServiceRanges keeps the host and the data planes in sync with the ServiceCIDR objects, the ClusterIPs and the
+// host's DNS servers. It runs before the data planes start, so that they keep dropping traffic to unallocated
+// ClusterIPs in added ranges across a restart.
 func (u *runner) startServiceRanges() error {
 	changed := wake.New()
 	serviceCIDRs, err := u.api.Load().WatchServiceCIDRs(changed.Notify)
@@ -83,7 +85,8 @@ func (u *runner) startServiceRanges() error {
 	return nil
 }
 
-// guardServiceRanges gives the ranges to the data path of every node. It returns them, or nil after a failure.
+// guardServiceRanges makes every node drop traffic to unallocated ClusterIPs in ranges. It returns ranges, or nil if
+// any node failed.
 func (u *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 	var findings []status.Observation
 	for _, n := range u.fleet.Nodes {
@@ -103,12 +106,13 @@ func (u *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 	return ranges
 }
 
-// watchClusterIPs tells the network which addresses Services have.
+// watchClusterIPs forwards ClusterIP changes to the node network until ctx is done.
 func (u *runner) watchClusterIPs(ctx context.Context) error {
 	changed, cancel := u.builder.Subscribe()
 	defer cancel()
 
-	for prev := model.EmptySnapshot(); ; {
+	prev := model.EmptySnapshot()
+	for {
 		next := u.builder.Current()
 		var removed []netip.Addr
 		added := map[netip.Addr]string{}

@@ -8,7 +8,8 @@ import (
 	"minato/internal/apply/status"
 )
 
-// watchRegistries reports broken registry settings. The kubelets also read the settings before each pull.
+// watchRegistries periodically reloads the registry settings and reports problems with them. The kubelets also reload
+// the settings before each pull.
 func (u *runner) watchRegistries() {
 	const period = 5 * time.Second
 	if u.cfg.RegistryHostsDir == "" {
@@ -22,7 +23,6 @@ func (u *runner) watchRegistries() {
 		if err != nil {
 			findings = append(findings, status.Observation{Part: "registries", Text: err.Error(), Broken: true})
 		}
-
 		for _, p := range problems {
 			findings = append(findings, status.Observation{Part: "registries", Text: p.String(), Broken: p.Broken})
 		}

@@ -11,11 +11,12 @@ import (
 	"minato/internal/source/kube"
 )
 
-// removedNodeGracePeriod limits the time that the last pods of a removed node get to stop. They no longer have a network.
+// removedNodeGracePeriod caps the grace period of a removed node's remaining pods, which have already lost their
+// network.
 const removedNodeGracePeriod = 10 * time.Second
 
-// cleanUpRemovedNodes removes what is left of nodes that the configuration no longer has. The cluster works without that,
-// and the next start tries again, so no failure ends the start.
+// cleanUpRemovedNodes deletes the leftovers of nodes that are no longer configured. Failures are only warnings: the
+// cluster works regardless, and the next start tries again.
 func (u *runner) cleanUpRemovedNodes() {
 	removed, err := u.inst.RemovedNodes(u.cfg)
 	if err != nil {
@@ -28,7 +29,8 @@ func (u *runner) cleanUpRemovedNodes() {
 	}
 }
 
-// cleanUpNode removes the folder last, because the next start finds the node by it.
+// cleanUpNode removes a node's pods, API objects and state directory. The directory goes last, because the next start
+// uses it to detect an unfinished cleanup.
 func (u *runner) cleanUpNode(name string) error {
 	ctx, cancel := context.WithTimeout(u.Context(), startupTimeout)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"minato/internal/sys/handover"
 )
 
-// acquireInstance takes the instance's lock. If a process runs that is to be replaced, it takes over the sockets first.
+// acquireInstance takes the instance lock. With --replace, it first inherits the sockets of the running process.
 func (u *runner) acquireInstance(ctx context.Context) (unlock func(), replaced bool, err error) {
 	u.sockets = handover.New()
 	unlock, err = u.inst.Lock()
@@ -37,7 +37,7 @@ func (u *runner) acquireInstance(ctx context.Context) (unlock func(), replaced b
 		}
 		return err
 	})
-	if errors.Is(err, handover.ErrNoPredecessor) { // it has just started or ended, or does not support handover
+	if errors.Is(err, handover.ErrNoPredecessor) { // the process is starting, has exited, or does not support handover
 		unlock, err = teardown.StopProcess(ctx, u.inst, u.Reporter)
 		return unlock, err == nil, err
 	}
@@ -51,8 +51,8 @@ func (u *runner) acquireInstance(ctx context.Context) (unlock func(), replaced b
 	return unlock, true, err
 }
 
-// completeHandover lets the replaced process end, once everything that it served is served here. A node that learns nothing new
-// does not count.
+// completeHandover tells the replaced process to exit once the Ingress proxy of every node knows its ports. Frozen
+// nodes are skipped, because they receive no updates.
 func (u *runner) completeHandover() error {
 	deadline, cancel := busy.WithTimeout(context.Background(), startupTimeout, os.Getpid())
 	defer cancel()

@@ -1,17 +1,18 @@
-// Package run connects the components of an instance. Read it from top to bottom:
+// Package run wires together the components of an instance, the local cluster that `minato up` starts. A good reading
+// order is:
 //
-//	run.go       starts the parts in the order of their needs, and ends them
-//	replace.go   takes over from the process that runs the instance already
-//	network.go   the nodes' network, with DNS on each node
-//	api.go       the Kubernetes API
-//	runtime.go   containerd, with images and pod attachment
-//	daemon.go   prepares for a lack of memory, a logout and a shutdown
-//	logs.go      rotates the logs
-//	policies.go  enforces NetworkPolicies
-//	cluster.go   everything that watches the API: controllers, and the Service layer and kubelet of each node
-//	removed_nodes.go    clears what removed nodes have left
+//	run.go            starts the components in dependency order, and stops them
+//	replace.go        takes over from the process that already runs the instance
+//	network.go        the node network, with DNS on each node
+//	api.go            the Kubernetes API server
+//	runtime.go        containerd, with images and pod attachment
+//	daemon.go         prepares for memory pressure, logout and shutdown
+//	logs.go           rotates the logs
+//	policies.go       enforces NetworkPolicies
+//	cluster.go        everything that watches the API: controllers, and each node's Service layer and kubelet
+//	removed_nodes.go  cleans up after removed nodes
 //
-// It has no rules of its own. Each component is described in its own package.
+// The package contains only wiring. Each component is documented in its own package.
 package run
 
 import (
@@ -47,44 +48,44 @@ import (
 	"minato/internal/text/plural"
 )
 
-// startupTimeout ends a wait of the start that should take seconds, even on a slow board.
+// startupTimeout bounds each wait during startup. These waits normally take seconds, even on slow hardware.
 const startupTimeout = 5 * time.Minute
 
-// Owner is the user to whom the control socket and the kubeconfig belong.
+// Owner is the user who owns the control socket and the kubeconfig.
 type Owner struct{ UID, GID int }
 
-// Options apply to one start only.
+// Options are the settings of a single call to Up. Unlike instance.Config, they are not saved.
 type Options struct {
-	Progress io.Writer // for the user: what is done, and what is waited for
+	Progress io.Writer // receives progress messages for the user
 	Log      *slog.Logger
 	Owner    Owner
 	Replace  bool   // take over from the process that runs the instance, if there is one
 	Detached bool   // the process runs in the background, and should outlive the login
 	OnReady  func() // optional: called just before the user learns that the instance is ready
-	// FixedAPIPort makes Up fail if the port of the API is taken. Otherwise Up uses the next free port.
+	// FixedAPIPort makes Up fail if the API port is in use. Otherwise Up picks the next free port.
 	FixedAPIPort bool
 }
 
-// RunningInstance is an instance that is up.
+// RunningInstance is a handle to an instance that Up has started.
 type RunningInstance struct {
 	done    chan struct{}
 	err     error
 	sockets *handover.Set
 }
 
-// Done is closed when the instance has ended.
+// Done returns a channel that is closed when the instance has stopped.
 func (r *RunningInstance) Done() <-chan struct{} { return r.done }
 
 // Replaced reports whether another process has taken over the instance.
 func (r *RunningInstance) Replaced() bool { return r.sockets.HasSuccessor() }
 
-// Wait returns when the instance has ended. The error says why, unless it was asked to end. Pods continue to run.
+// Wait blocks until the instance has stopped, and returns the cause, or nil after a requested stop. Pods keep running.
 func (r *RunningInstance) Wait() error {
 	<-r.done
 	return r.err
 }
 
-// runner is one run of an instance. Its fields are set in this order.
+// runner holds the components of a running instance. Its fields are listed in the order of initialization.
 type runner struct {
 	inst instance.Instance
 	cfg  instance.Config
@@ -94,13 +95,13 @@ type runner struct {
 	board   *status.Board
 
 	sockets *handover.Set
-	spool   *spool.Store      // for the buffered requests of all nodes
-	limits  *connlimit.Limits // of connections to the sockets
+	spool   *spool.Store      // stores buffered requests for all nodes
+	limits  *connlimit.Limits // limits the connections accepted on sockets
 	*lifecycle.Process
 
 	apiLoopback  net.Listener
 	published    publish.Ports
-	machineAddrs []netip.Addr // of model.HostDNSName
+	machineAddrs []netip.Addr // the addresses that model.HostDNSName resolves to
 	network      *nodes.Network
 	fleet        *fleet.Fleet
 	neighbours   *neighbours.Prober // nil if no other machines are on the nodes' network
@@ -111,8 +112,8 @@ type runner struct {
 	policies     lazyEnforcer
 }
 
-// Up starts the instance, and returns when its nodes are ready. The instance ends with ctx. After an error, pods that
-// ran before continue to run, and nothing else is left.
+// Up starts the instance and returns when its nodes are ready. The instance stops when ctx is done. If Up fails, pods
+// that were already running keep running, and everything else is cleaned up.
 func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Options) (*RunningInstance, error) {
 	defer heap.RelaxGCForStartup()()
 
@@ -129,9 +130,9 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		board:    new(status.Board),
 		limits:   connlimit.New(opt.Log, baseMemory),
 	}
-
 	u.policies.ready = make(chan struct{})
 	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.SpareFiles}, opt.Log)
+
 	u.Printf("minato: instance %s, %s, state in %s", inst.Name, plural.Count(len(cfg.Nodes), "node"), inst.StateDir)
 	unlock, replaced, err := u.acquireInstance(ctx)
 	if err != nil {
@@ -142,6 +143,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	u.Process = lifecycle.New(ctx, u.sockets, opt.Log)
 	u.OnClose(unlock)
 	u.Run("log rotation", u.rotateLogs)
+
 	failed := false
 	podsRan := containerd.InUse(u.containerdConfig())
 	u.OnClose(func() {
@@ -154,17 +156,21 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 
 	if err := u.start(); err != nil {
 		if cause := u.Err(); cause != nil {
-			err = cause // the component that ended says more than those that waited for it
+			err = cause // the failed component's error is more useful than those of its dependents
 		}
 
 		failed = true
 		u.Stop()
-		if late := progress.RunWithTimeout("the cleanup", startupTimeout, func() error { u.Shutdown(); return nil }); late != nil {
-			return nil, fmt.Errorf("%w; then %w, so run `minato down --name %s`", err, late, inst.Name)
+		cleanupErr := progress.RunWithTimeout("the cleanup", startupTimeout, func() error {
+			u.Shutdown()
+			return nil
+		})
+		if cleanupErr != nil {
+			return nil, fmt.Errorf("%w; then %w, so run `minato down --name %s`", err, cleanupErr, inst.Name)
 		}
 
 		u.sockets.Close()
-		if replaced && ctx.Err() != nil { // after a failure, the command starts the replaced program again
+		if replaced && ctx.Err() != nil { // interrupted; after a real failure, the CLI restarts the old binary
 			u.Printf("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
 				inst.Name)
 		}
@@ -174,8 +180,8 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	if opt.OnReady != nil {
 		opt.OnReady()
 	}
-
 	u.Printf("ready in %s", u.Elapsed())
+
 	r := &RunningInstance{done: make(chan struct{}), sockets: u.sockets}
 	go func() {
 		defer close(r.done)
@@ -188,7 +194,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	return r, nil
 }
 
-// start starts the parts in the order of their needs: the network first, then the API and containerd at the same time,
+// start starts the components in dependency order: first the network, then the API server and containerd in parallel,
 // then everything that watches the API.
 func (u *runner) start() error {
 	if err := u.chooseAPIPort(); err != nil {
@@ -209,8 +215,8 @@ func (u *runner) start() error {
 		Source:    u.builder,
 		Fleet:     u.fleet,
 	}
-
 	u.gate = publish.NewGate(u.Context(), lan)
+
 	results := make(chan error, 2)
 	go func() { results <- u.Step("containerd", u.startRuntime) }()
 	go func() {
@@ -220,7 +226,9 @@ func (u *runner) start() error {
 	if err := errors.Join(err, <-results, <-results); err != nil {
 		return err
 	}
-	if err := progress.RunWithTimeout("the kubelets and controllers to start", startupTimeout, u.startCluster); err != nil {
+
+	err = progress.RunWithTimeout("the kubelets and controllers to start", startupTimeout, u.startCluster)
+	if err != nil {
 		return err
 	}
 
@@ -270,5 +278,6 @@ func (u *runner) start() error {
 	return nil
 }
 
-// baseMemory is what the API, the controllers and containerd need. The clients of the proxies may use the rest.
+// baseMemory is the memory reserved for the API server, the controllers and containerd. The remainder is available for
+// client connections to the proxies.
 const baseMemory = 384 << 20

@@ -22,7 +22,7 @@ import (
 	"minato/internal/sys/graceful"
 )
 
-// startRuntime starts what runs pods: the mirror for loaded images, the socket of the CNI plugin, and containerd.
+// startRuntime starts the container runtime: the mirror for loaded images, the CNI plugin's socket, and containerd.
 func (u *runner) startRuntime() (err error) {
 	if err := container.DelegateCgroup(); err != nil {
 		return err
@@ -49,6 +49,7 @@ func (u *runner) startRuntime() (err error) {
 
 	authorization := "Bearer " + hex.EncodeToString(key)
 	u.runHTTP("image mirror", mirror, u.images.MirrorHandler(authorization))
+
 	socket, err := u.sockets.Listener("cni", func() (net.Listener, error) { return listenRootOnly(u.inst.CNISocket()) })
 	if err != nil {
 		return err
@@ -67,7 +68,8 @@ func (u *runner) startRuntime() (err error) {
 	runtimeCfg.RegistryHostsDir = u.cfg.RegistryHostsDir
 	runtimeCfg.MirrorURL = "http://" + mirror.Addr().String()
 	runtimeCfg.MirrorAuth = authorization
-	if err := cni.Install(runtimeCfg.CNIBinDir(), runtimeCfg.CNIConfDir(), "minato-"+u.inst.Name, u.inst.CNISocket()); err != nil {
+	err = cni.Install(runtimeCfg.CNIBinDir(), runtimeCfg.CNIConfDir(), "minato-"+u.inst.Name, u.inst.CNISocket())
+	if err != nil {
 		return err
 	}
 	if u.containerd, err = containerd.Start(u.Context(), runtimeCfg); err != nil {
@@ -89,7 +91,8 @@ func (u *runner) containerdConfig() containerd.Config {
 	}
 }
 
-// startRegistry starts the image registry for development tools, if there is one, and announces it.
+// startRegistry starts the local image registry if --registry-port is set, and publishes its address for development
+// tools.
 func (u *runner) startRegistry(loader *unpack.Loader) error {
 	api := u.api.Load()
 	client, err := kube.NewClient(api.PrivilegedConfig())
@@ -118,7 +121,7 @@ func (u *runner) startRegistry(loader *unpack.Loader) error {
 	return nil
 }
 
-// runHTTP serves until the instance ends, and then waits a moment for requests in progress.
+// runHTTP serves h on l until the instance stops, and then gives in-flight requests a short grace period.
 func (u *runner) runHTTP(name string, l net.Listener, h http.Handler) {
 	const grace = 2 * time.Second
 	u.Run(name, func(ctx context.Context) error {
@@ -131,10 +134,12 @@ func listenRootOnly(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("remove the old socket: %w", err)
 	}
+
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, fmt.Errorf("open the socket: %w", err)
 	}
+
 	if err := os.Chmod(path, 0o600); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("restrict the socket to root: %w", err)
@@ -142,8 +147,8 @@ func listenRootOnly(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// startEvictor starts what frees the disk when it fills up: unused images go first, then pods. Loaded images stay, and
-// so does the pause image, which counts as loaded.
+// startEvictor starts image garbage collection and returns the evictor that handles disk pressure. Unused images are
+// removed before pods are evicted. Images loaded by the user are kept, and so is the pause image.
 func (u *runner) startEvictor() (*kubelet.Evictor, error) {
 	runtime, imageService, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {

@@ -7,7 +7,8 @@ import (
 	"minato/internal/apply/status"
 )
 
-// reportStoreQuota shows in `minato status` whether the store is full, until ctx ends.
+// reportStoreQuota checks the store's quota every second until ctx is done, so that `minato status` reports a full
+// store.
 func reportStoreQuota(ctx context.Context, board *status.Board, checkQuota func() error) error {
 	for {
 		var findings []status.Observation
@@ -15,6 +16,7 @@ func reportStoreQuota(ctx context.Context, board *status.Board, checkQuota func(
 			findings = append(findings, status.Observation{Part: "store", Text: err.Error(), Broken: true})
 		}
 		board.SetFindings("store", findings...)
+
 		select {
 		case <-ctx.Done():
 			return nil

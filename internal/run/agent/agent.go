@@ -1,21 +1,21 @@
-// Package agent runs the Service layer on one node of an existing cluster, in the place of kube-proxy, CoreDNS, MetalLB
-// and an ingress controller. It watches the cluster's API, and connects the components of minato-agent:
+// Package agent runs the Service layer on one node of an existing cluster, replacing kube-proxy, CoreDNS, MetalLB and
+// an ingress controller. It watches the API server and wires together the components of minato-agent:
 //
-//	agent.go      the parts of this node
-//	control.go    what the agent tells `minato status` and the other commands
-//	degraded.go   what an agent does without its Node, some of its rights, or its state folder
-//	dns.go        the DNS server of this node
-//	heartbeat.go  which other nodes work
-//	leader.go     work for the whole cluster, which one agent does at a time
-//	savedstate.go     what an agent keeps on disk for the next one
-//	replace.go    two agents on one node: the newer one takes over
-//	initialsync.go      whether the agent has read all that it needs
-//	kubeproxy.go  the settings and the rules that kube-proxy has left
-//	ranges.go     the ranges of ClusterIPs, which must not cut off the cluster
-//	nodewatch.go    whether the agent needs the other Nodes
-//	startupprobe.go    the startup probe
+//	agent.go         starts the node's components
+//	control.go       reports to `minato status` and the other commands
+//	degraded.go      copes with a missing Node, missing permissions or a read-only state directory
+//	dns.go           the node's DNS server
+//	heartbeat.go     detects failed nodes
+//	leader.go        cluster-wide work, done by the elected leader
+//	savedstate.go    state saved on disk for the next agent
+//	replace.go       handover from an old agent to a new one on the same node
+//	initialsync.go   tracks the initial sync with the API server
+//	kubeproxy.go     adopts kube-proxy's settings, and detects its leftover rules
+//	ranges.go        validates Service ranges, so that they cannot cut off the cluster
+//	nodewatch.go     decides whether to watch all Nodes or only the local one
+//	startupprobe.go  the startup probe
 //
-// It links neither Kubernetes' own code nor etcd.
+// The package links neither the code of Kubernetes itself nor etcd.
 package agent
 
 import (
@@ -56,51 +56,53 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config is what an agent works with.
+// Config configures an agent.
 type Config struct {
 	Kubeconfig string   // empty: the service account of the pod in which the agent runs
-	APIServers []string // hosts with ports, until the agent has learned them from the cluster
+	APIServers []string // host:port pairs, used until the agent learns the servers from the cluster
 	NodeName   string
-	StateDir   string // survives the agent; another agent on the node must have the same
+	StateDir   string // outlives the agent; all agents on a node must share it
 	Workload   WorkloadConfig
 	Components Components
-	// ComponentsExplicit is false if Components are the default. Then those that lack their rights are left out.
+	// ComponentsExplicit is true if the user chose Components. Otherwise, components that lack RBAC permissions are
+	// disabled.
 	ComponentsExplicit   bool
 	Proxy                node.DataplaneConfig
 	DNS                  DNSConfig
 	LoadBalancerDefaults source.LoadBalancerDefaults
-	MetalLBMetrics       bool // the metrics also have the names of MetalLB
-	// HeartbeatKeyFile has the key that all agents share. Without it, they send no heartbeats.
+	MetalLBMetrics       bool // also export metrics under MetalLB's names
+	// HeartbeatKeyFile contains the key shared by all agents. Without a key, the agent sends no heartbeats.
 	HeartbeatKeyFile string
-	// ControllerDir has the files of package agentsecret. With it, the controller does the work for the whole cluster.
+	// ControllerDir contains the files of package agentsecret. If it is set, the controller does the cluster-wide work
+	// instead of an elected agent.
 	ControllerDir  string
-	AgentNamespace string // has the Service and the Lease that say which agents and nodes are alive
+	AgentNamespace string // namespace of the Service and Lease that track live agents and nodes
 	model.IngressPolicy
 	Ingress          route.Settings
-	EnableGatewayAPI bool       // the component ingress also serves the GatewayClass minato
-	MetricsAddr      netip.Addr // where /metrics answers
+	EnableGatewayAPI bool       // the ingress component also serves the GatewayClass minato
+	MetricsAddr      netip.Addr // address to serve /metrics on
 	HealthPort       uint16     // 0: model.HealthPort
 	Log              *slog.Logger
 
 	KeepDeadConnections bool // see drain.NewTimers
 
-	// LocalhostExplicit and MetricsAddrExplicit keep kube-proxy's configuration from changing Proxy.LocalhostNodePorts and
-	// MetricsAddr.
+	// LocalhostExplicit and MetricsAddrExplicit mark Proxy.LocalhostNodePorts and MetricsAddr as set by flags, so that
+	// kube-proxy's configuration does not override them.
 	LocalhostExplicit, MetricsAddrExplicit bool
 
 	kubeProxy kubeProxyConfig
-	readOnly  bool // nothing can be written to StateDir
-	restarted bool // see restart
+	readOnly  bool // StateDir is not writable
+	restarted bool // a previous run ended with a restartError
 	control   *podcontrol.Server
 }
 
-// agent is one run of the Service layer. Its fields are set in this order.
+// agent holds the components of one run of the Service layer. Its fields are listed in the order of initialization.
 type agent struct {
 	Config
 	builder *source.Builder
 	board   *status.Board
 	sockets *handover.Set
-	limits  *connlimit.Limits // of connections to the sockets
+	limits  *connlimit.Limits // limits the connections accepted on sockets
 	*lifecycle.Process
 
 	servers            kube.APIServers
@@ -109,17 +111,17 @@ type agent struct {
 	ranges             serviceRanges
 	nodeWatch          *nodeWatchScope
 	api                statuswriter.API
-	warnings           *statuswriter.EventRecorder // of this node
-	dns                *node.DNS                   // nil without this component
+	warnings           *statuswriter.EventRecorder // records this node's Events
+	dns                *node.DNS                   // nil if the dns component is disabled
 	heartbeat          *heartbeat.Heartbeat        // nil without a key
-	heartbeatSource    apply.Source                // its snapshots say which nodes send heartbeats
+	heartbeatSource    apply.Source                // provides snapshots that include heartbeat state
 	services           *node.Node
 	isLeader           atomic.Bool
-	ingressPorts       atomic.Pointer[route.Ports] // when onIngressPortsChange last looked
+	ingressPorts       atomic.Pointer[route.Ports] // as last seen by onIngressPortsChange
 	targetPortsChanged wake.Signal                 // the HTTP proxy has opened or closed a port
 }
 
-// start starts everything. If nothing is known of the node yet, it waits a moment for the API.
+// start starts all components. If no state is saved for the node, it briefly waits for the API server.
 func (a *agent) start() (err error) {
 	if a.ControllerDir != "" && (a.Components.DNS || a.Components.Ingress) {
 		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
@@ -148,8 +150,10 @@ func (a *agent) start() (err error) {
 	a.api = statuswriter.API{Client: client, Source: a.builder, Board: a.board, Log: a.Log, Events: events}
 	a.warnings = statuswriter.NewEventRecorder(a.api, 0)
 	a.Run("events", a.warnings.RunForNode)
+
 	a.builder.Update(func(b *source.Batch) {
-		b.Restrictions.IngressPolicy, b.Restrictions.TrustsProxies = a.IngressPolicy, a.Ingress.TrustsProxies()
+		b.Restrictions.IngressPolicy = a.IngressPolicy
+		b.Restrictions.TrustsProxies = a.Ingress.TrustsProxies()
 		b.Restrictions.ProxyProtocol = len(a.Ingress.ProxyProtocol) > 0
 		b.Restrictions.AgentService = model.ServiceName{Namespace: a.AgentNamespace, Name: model.AgentServiceName}
 		b.Restrictions.GatewayClass = model.DefaultGatewayClass
@@ -161,7 +165,8 @@ func (a *agent) start() (err error) {
 	}
 
 	components := a.Components
-	needsAddrs := components != Components{Proxy: true} || key != nil // the data path takes them from snapshots
+	// The proxy reads the node's addresses from snapshots. Other components and heartbeats need them up front.
+	needsAddrs := components != Components{Proxy: true} || key != nil
 	a.nodeWatch = newNodeWatchScope(a.api, !needsAddrs)
 	if err := a.startServiceRanges(); err != nil {
 		return err
@@ -221,7 +226,10 @@ func (a *agent) start() (err error) {
 		}
 		if len(self.Addrs) == 0 {
 			fallbackAddrs = fallbackNodeAddrs()
-			a.Components = Components{Proxy: components.Proxy, LoadBalancer: components.LoadBalancer && len(fallbackAddrs) > 0}
+			a.Components = Components{
+				Proxy:        components.Proxy,
+				LoadBalancer: components.LoadBalancer && len(fallbackAddrs) > 0,
+			}
 			key = nil
 		}
 	}
@@ -250,10 +258,11 @@ func (a *agent) start() (err error) {
 	return nil
 }
 
-// ingressDrainTimeout is how long requests of Ingresses may go on when the agent ends. Kubernetes kills a pod after 30 s.
+// ingressDrainTimeout is how long in-flight Ingress requests may continue during shutdown. Kubernetes kills the pod
+// after 30 s.
 const ingressDrainTimeout = 20 * time.Second
 
-// nodeConfig is the Service layer of this node.
+// nodeConfig builds the configuration of this node's Service layer.
 func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config {
 	cfg := node.Config{
 		Node:                self,
@@ -312,30 +321,36 @@ func (a *agent) recordWarning(service model.ServiceName, reason, text string) {
 	a.warnings.Warn(a.NodeName, service, reason, text)
 }
 
-// onIngressPortsChange warns if another program has the usual ports of the HTTP proxy.
+// onIngressPortsChange runs when the HTTP proxy opens or closes a port. It warns if another process holds port 80 or
+// 443.
 func (a *agent) onIngressPortsChange() {
 	a.targetPortsChanged.Notify()
 	ports, known := a.services.IngressPorts()
 	if !known {
 		return
 	}
-	before := a.ingressPorts.Swap(&ports) // the same if only the port of a Gateway has changed
-	if ports == (route.Ports{}) || ports == route.DefaultPorts || (before != nil && *before == ports) {
+
+	previous := a.ingressPorts.Swap(&ports)
+	unchanged := previous != nil && *previous == ports // only a Gateway's port has changed
+	if ports == (route.Ports{}) || ports == route.DefaultPorts || unchanged {
 		return
 	}
-	text := fmt.Sprintf("another program has port 80 or 443 of node %s; Ingresses are served there only at the address of "+
-		"Service %s", a.NodeName, statuswriter.ProxyService)
+
+	text := fmt.Sprintf("another program has port 80 or 443 of node %s; Ingresses are served there only at the "+
+		"address of Service %s", a.NodeName, statuswriter.ProxyService)
 	a.Log.Warn(text)
 	a.recordWarning(statuswriter.ProxyService, "PortTaken", text)
 }
 
-// awaitFirstApply lets the heap grow as usual once the first revision is in the kernel, and then waits for the HTTP proxy to
-// take over its ports. It waits no longer than a minute, because the API may be out of reach.
+// awaitFirstApply waits for the first attempt to program the kernel, restores the normal GC settings, and then waits
+// for the HTTP proxy to take over its ports. It gives up after a minute, because the API server may be unreachable.
 func (a *agent) awaitFirstApply(restoreGC func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
 	defer cancel()
+
 	_ = a.board.Wait(ctx, status.NodeAttempted(a.NodeName))
 	restoreGC()
+
 	for ctx.Err() == nil && !a.services.IngressPortsKnown() {
 		select {
 		case <-ctx.Done():
@@ -344,7 +359,7 @@ func (a *agent) awaitFirstApply(restoreGC func()) {
 	}
 }
 
-// run works until ctx ends, or until another agent on the node has taken over; then replaced is true.
+// run runs the agent until ctx is done or another agent takes over the node, in which case replaced is true.
 func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	sockets := handover.New()
 	a := &agent{
@@ -355,11 +370,11 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 		limits:             connlimit.New(cfg.Log, node.BaseMemory),
 		targetPortsChanged: wake.New(),
 	}
-
 	sockets.WrapListeners(a.limits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
+
 	restoreGC := sync.OnceFunc(heap.TightenGCForStartup())
-	defer time.AfterFunc(time.Minute, restoreGC).Stop() // the start may wait for ever beside another agent
+	defer time.AfterFunc(time.Minute, restoreGC).Stop() // start may block indefinitely while another agent runs
 
 	if err := a.start(); err != nil {
 		restoreGC()
@@ -370,7 +385,8 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	}
 
 	cfg.Log.Info("minato-agent runs", "node", cfg.NodeName, "components", a.Components)
-	if sockets.HasPredecessor() { // an agent without a predecessor may lack its state, and must make way for a better one
+	// Without a predecessor, do not wait: this agent may never sync, and must be able to hand over to one that can.
+	if sockets.HasPredecessor() {
 		a.awaitFirstApply(restoreGC)
 	}
 	if err := sockets.NotifyReady(); err != nil {

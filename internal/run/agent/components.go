@@ -2,30 +2,30 @@ package agent
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
 )
 
-// WorkloadConfig has the flags that make the process an ordinary pod, which package workload runs. An agent ignores
-// them.
+// WorkloadConfig holds the flags for running as an ordinary pod; see package workload. A node agent ignores them.
 type WorkloadConfig struct {
-	Name         string // dns, ingress or controller; empty or "agent": the agent of a node
+	Name         string // dns, ingress or controller; "" or "agent" selects the node agent
 	IngressClass string
 	IngressPods  statuswriter.IngressPods
-	CreateCRDs   bool // of the pools
+	CreateCRDs   bool // create the CRDs for address pools
 	ClaimQueries bool
 	WatchPods    bool
 }
 
-// Components are the jobs that agents do. It is a flag.Value with text like "proxy,dns".
+// Components selects the components that an agent runs. It implements flag.Value, with values such as "proxy,dns".
 type Components struct{ Proxy, DNS, LoadBalancer, Ingress bool }
 
-// AllComponents is what an agent does if nothing else is said.
+// AllComponents enables every component, which is the default.
 var AllComponents = Components{Proxy: true, DNS: true, LoadBalancer: true, Ingress: true}
 
-// component is a field of Components.
+// component pairs a field of Components with its name on the command line.
 type component struct {
 	name    string
 	enabled *bool
@@ -33,27 +33,29 @@ type component struct {
 
 // fields lists the components in the order that String writes.
 func (c *Components) fields() []component {
-	return []component{{"proxy", &c.Proxy}, {"dns", &c.DNS}, {"loadbalancer", &c.LoadBalancer}, {"ingress", &c.Ingress}}
+	return []component{
+		{name: "proxy", enabled: &c.Proxy},
+		{name: "dns", enabled: &c.DNS},
+		{name: "loadbalancer", enabled: &c.LoadBalancer},
+		{name: "ingress", enabled: &c.Ingress},
+	}
 }
 
-// Set reads a list of names.
+// Set parses a comma-separated list of component names.
 func (c *Components) Set(list string) error {
 	*c = Components{}
 	var known []string
 	fields := c.fields()
-	for _, n := range fields {
-		known = append(known, n.name)
+	for _, field := range fields {
+		known = append(known, field.name)
 	}
 
-next:
 	for name := range strings.SplitSeq(list, ",") {
-		for _, n := range fields {
-			if n.name == strings.TrimSpace(name) {
-				*n.enabled = true
-				continue next
-			}
+		i := slices.Index(known, strings.TrimSpace(name))
+		if i < 0 {
+			return fmt.Errorf("unknown component %q; the components are %s", name, strings.Join(known, ", "))
 		}
-		return fmt.Errorf("unknown component %q; the components are %s", name, strings.Join(known, ", "))
+		*fields[i].enabled = true
 	}
 	return nil
 }
@@ -69,7 +71,7 @@ func (c Components) names() (names []string) {
 	return names
 }
 
-// watchOptions are the objects that the components need.
+// watchOptions selects the kinds of objects that the enabled components need.
 func (c Components) watchOptions() kube.WatchOptions {
 	return kube.WatchOptions{DNS: c.DNS, LoadBalancing: c.LoadBalancer, Ingresses: c.Ingress}
 }

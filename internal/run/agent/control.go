@@ -7,7 +7,7 @@ import (
 	"minato/internal/source"
 )
 
-// baseProcess is what the control socket can tell before the agent serves its node.
+// baseProcess returns the information that the control socket can report even before the agent serves its node.
 func (a *agent) baseProcess() podcontrol.Process {
 	return podcontrol.Process{
 		Components:   a.Components.names(),
@@ -20,7 +20,7 @@ func (a *agent) baseProcess() podcontrol.Process {
 // reportWaiting tells the control socket that the agent does not serve its node yet. Another agent may still do so.
 func (a *agent) reportWaiting() { a.control.SetProcess(a.baseProcess()) }
 
-// reportServing lets the control socket read the node, until the agent ends or hands the node over.
+// reportServing exposes the node's state on the control socket until the agent stops or hands the node over.
 func (a *agent) reportServing() {
 	p := a.baseProcess()
 	components := a.Components.names()

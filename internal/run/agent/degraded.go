@@ -15,25 +15,24 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// restartError ends one run of the agent, so that the next one in the same process starts with other parts. The rules stay
-// in the kernel meanwhile.
+// restartError ends the current run of the agent and requests a new one in the same process, possibly with different
+// settings. The kernel rules stay in place during the restart.
 type restartError struct {
-	components *Components     // nil: as before
-	kubeProxy  kubeProxyConfig // zero: ask again
+	components *Components     // nil keeps the current components
+	kubeProxy  kubeProxyConfig // if zero, the next run reads it again
 }
 
 func (restartError) Error() string { return "the agent starts again" }
 
-// nodeLookupTimeout is how long a start waits for the first snapshot, and then for the Node alone. No health check is answered
-// meanwhile.
+// nodeLookupTimeout is how long startup waits for the first snapshot, and then again for a direct read of the Node.
+// Health checks go unanswered during these waits.
 const nodeLookupTimeout = 2 * time.Second
 
-// lookupLocalNode returns this machine's Node, for the parts that open sockets at its addresses. It has only those that are
-// known, and usable.
+// lookupLocalNode returns the local Node for the components that listen on its addresses. The result contains only
+// addresses that are assigned to this machine, and none if the Node is unknown.
 func (a *agent) lookupLocalNode() (model.Node, error) {
 	self := model.Node{Name: a.NodeName}
-	if !a.builder.Current().Complete && len(a.saved.Addrs) > 0 &&
-		slices.Equal(usableAddrs(a.saved.Addrs), a.saved.Addrs) { // the machine may have got others while no agent ran
+	if !a.builder.Current().Complete && a.hasUsableSavedAddrs() {
 		self.Addrs = a.saved.Addrs
 		self.PodCIDRs = a.saved.PodCIDRs
 		return self, nil
@@ -58,8 +57,14 @@ func (a *agent) lookupLocalNode() (model.Node, error) {
 	return self, context.Cause(a.Context())
 }
 
-// usableAddrs returns the addresses of a Node that this machine has. It returns none without the first one, because other
-// agents know the node by that.
+// hasUsableSavedAddrs reports whether the machine still has all the addresses that the previous agent saved. They may
+// have changed while no agent was running.
+func (a *agent) hasUsableSavedAddrs() bool {
+	return len(a.saved.Addrs) > 0 && slices.Equal(usableAddrs(a.saved.Addrs), a.saved.Addrs)
+}
+
+// usableAddrs returns the Node addresses that are assigned to this machine. It returns nil if the first address is
+// missing, because other agents identify the node by it.
 func usableAddrs(addrs []netip.Addr) []netip.Addr {
 	hostAddrs, _ := netns.HostAddrs()
 	if len(addrs) == 0 || !slices.Contains(hostAddrs, addrs[0]) {
@@ -68,14 +73,15 @@ func usableAddrs(addrs []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !slices.Contains(hostAddrs, a) })
 }
 
-// fallbackNodeAddrs returns addresses of this machine for the load balancer, if it has none of its Node. Other agents cannot
-// know that, and expect this one to announce its share of the addresses.
+// fallbackNodeAddrs returns the addresses that the load balancer uses when the machine has none of its Node's
+// addresses. Other agents cannot detect this case, and still expect this agent to announce its share of the load
+// balancer IPs.
 func fallbackNodeAddrs() []netip.Addr {
 	return slices.DeleteFunc(networkAddrs(), netip.Addr.IsLoopback)
 }
 
-// watchNodeAddrs warns if the cluster does not have this machine's Node, or the machine does not have the Node's addresses.
-// If parts of the agent need the addresses, it restarts the agent when more of them are usable than those that it has.
+// watchNodeAddrs warns if the local Node does not exist or its addresses are not assigned to this machine. If
+// needsAddrs is set, it restarts the agent as soon as more addresses are usable than the current ones.
 func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []netip.Addr) error {
 	if needsAddrs && len(current) == 0 {
 		a.Log.Warn("the node's addresses are not known yet; dns, ingress and heartbeats wait for them",
@@ -85,11 +91,12 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []n
 	changed, cancel := a.builder.Subscribe()
 	defer cancel()
 
-	for lastProblem := ""; ; {
+	var lastProblem string
+	for {
 		snapshot := a.builder.Current()
 		problem := "the cluster has no Node of this name with an address; check --node-name"
 		next := changed
-		recheck := (<-chan time.Time)(nil)
+		var recheck <-chan time.Time
 		if n := snapshot.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
 			usable := usableAddrs(n.Addrs)
 			if needsAddrs && len(usable) > len(current) {
@@ -99,6 +106,7 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []n
 				<-ctx.Done()
 				return nil
 			}
+
 			problem = fmt.Sprintf("the links of this machine do not have all addresses of its Node, %v", n.Addrs)
 			next = nil
 			recheck = time.After(time.Second)
@@ -118,17 +126,18 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []n
 	}
 }
 
-// checkPermissions restarts the agent without the components whose objects it may not read. So an account with only the
-// rights of kube-proxy is enough, unless the administrator asks for more.
+// checkPermissions restarts the agent without the components whose objects it is not allowed to read. As a result,
+// kube-proxy's RBAC permissions are enough unless the administrator explicitly enables more components.
 func (a *agent) checkPermissions(ctx context.Context, enabled Components) error {
 	poolNamespace := a.LoadBalancerDefaults.Namespace()
 	kinds, err := kube.AllowedKinds(ctx, a.api.Client, poolNamespace)
-	for ; err != nil; kinds, err = kube.AllowedKinds(ctx, a.api.Client, poolNamespace) { // the client logs the error
+	for err != nil { // the client logs the error
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(2 * time.Second):
 		}
+		kinds, err = kube.AllowedKinds(ctx, a.api.Client, poolNamespace)
 	}
 
 	allowed := Components{
@@ -147,11 +156,12 @@ func (a *agent) checkPermissions(ctx context.Context, enabled Components) error 
 	return nil
 }
 
-// checkStateDir creates the state folder, and returns an error if no file can be written there.
+// checkStateDir creates the state directory and verifies that it is writable.
 func (c Config) checkStateDir() error {
 	if err := os.MkdirAll(c.StateDir, 0o700); err != nil {
 		return err
 	}
+
 	probe, err := os.CreateTemp(c.StateDir, "probe") // another agent may do the same now
 	if err != nil {
 		return err
@@ -159,10 +169,12 @@ func (c Config) checkStateDir() error {
 	probe.Close()
 	defer os.Remove(probe.Name())
 	defer os.Remove(probe.Name() + ".new")
+
 	return atomicfile.Write(probe.Name(), []byte("probe")) // a full disk has room for empty files
 }
 
-// stateFile returns the path of a file in the state folder; empty if the file does not exist and cannot be made.
+// stateFile returns the path of a file in the state directory. It returns "" if the directory is read-only and the file
+// is missing or empty.
 func (c Config) stateFile(name string) string {
 	path := filepath.Join(c.StateDir, name)
 	if file, err := os.Stat(path); c.readOnly && (err != nil || file.Size() == 0) {

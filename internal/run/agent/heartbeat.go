@@ -17,7 +17,7 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// HeartbeatKey reads the key that all agents share; nil if there is none.
+// HeartbeatKey reads the key shared by all agents. It returns nil if there is no key file.
 func (c Config) HeartbeatKey() ([]byte, error) {
 	if c.HeartbeatKeyFile == "" {
 		return nil, nil
@@ -40,21 +40,23 @@ func (c Config) HeartbeatKey() ([]byte, error) {
 	return key, nil
 }
 
-// startHeartbeats makes this agent and the others hear each other, so that new connections and the addresses of load
-// balancers leave a node that has failed within a second. It tells the pods of DNS and Ingress too. It returns the
-// source of snapshots that say which nodes are heard. Without a key, there are no heartbeats. With one, self must have
-// an address.
+// startHeartbeats exchanges heartbeats with the other agents, so that new connections and load balancer addresses move
+// off a failed node within a second. It also publishes failed nodes for the DNS and Ingress pods.
+//
+// It returns a source whose snapshots include the heartbeat state. A nil key disables heartbeats; otherwise self must
+// have an address.
 func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	if key == nil {
 		return a.builder
 	}
 
 	view := source.NewNodeView(a.builder, self.Name)
-	publisher := deadnodes.NewPublisher(deadnodes.Config{Client: a.api.Client, Namespace: a.AgentNamespace, Log: a.Log},
-		self.Name, func(node string) bool {
-			n := a.builder.Current().NodeByName(node)
-			return n != nil && n.Ready
-		})
+	isNodeReady := func(name string) bool {
+		n := a.builder.Current().NodeByName(name)
+		return n != nil && n.Ready
+	}
+	publisherCfg := deadnodes.Config{Client: a.api.Client, Namespace: a.AgentNamespace, Log: a.Log}
+	publisher := deadnodes.NewPublisher(publisherCfg, self.Name, isNodeReady)
 
 	a.heartbeat = heartbeat.New(heartbeat.Config{
 		Self:    heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
@@ -76,8 +78,10 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 		})
 	}
 
-	a.Serve("heartbeats", func(ctx context.Context) error { // until the next agent on this node sends its own
-		a.initialSync.awaitComplete(ctx) // until then, the closed port tells other agents that this one cannot announce anything
+	// Use Serve, so that heartbeats continue until the next agent on this node sends its own.
+	a.Serve("heartbeats", func(ctx context.Context) error {
+		// Until the sync is complete, the closed port tells other agents that this one cannot announce addresses.
+		a.initialSync.awaitComplete(ctx)
 		if err := a.heartbeat.Run(ctx); err != nil {
 			a.Log.Warn("there are no heartbeats", "error", err)
 			<-ctx.Done()
@@ -87,7 +91,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	return view
 }
 
-// awaitClusterSynced waits until the API has been read.
+// awaitClusterSynced blocks until the first complete snapshot is available or ctx is done.
 func (a *agent) awaitClusterSynced(ctx context.Context) {
 	changed, cancel := a.builder.Subscribe()
 	defer cancel()
@@ -100,38 +104,38 @@ func (a *agent) awaitClusterSynced(ctx context.Context) {
 	}
 }
 
-// newMemberLister returns a function that lists all agents. It is called for every heartbeat, so it makes a new list only for a
-// new snapshot.
+// newMemberLister returns a function that lists the heartbeat members, or nil if there are more than
+// model.MaxHeartbeatNodes. The function runs for every heartbeat, so it caches the list per snapshot.
 func (a *agent) newMemberLister() func() []heartbeat.Member {
-	type list struct {
-		of  *model.Snapshot
-		all []heartbeat.Member
+	type cachedList struct {
+		snapshot *model.Snapshot
+		members  []heartbeat.Member
 	}
 
-	var last atomic.Pointer[list]
+	var cache atomic.Pointer[cachedList]
 	return func() []heartbeat.Member {
-		s := a.builder.Current()
-		if l := last.Load(); l != nil && l.of == s {
-			return l.all
+		snapshot := a.builder.Current()
+		if cached := cache.Load(); cached != nil && cached.snapshot == snapshot {
+			return cached.members
 		}
 
-		l := &list{of: s}
-		for n := range s.Nodes() {
+		list := &cachedList{snapshot: snapshot}
+		for n := range snapshot.Nodes() {
 			if len(n.Addrs) > 0 {
-				l.all = append(l.all, heartbeat.Member{
+				list.members = append(list.members, heartbeat.Member{
 					Name:      n.Name,
 					Addr:      n.Addrs[0],
 					KnownDown: !n.Ready,
-					NoAgent:   s.LacksAgent(n.Name),
+					NoAgent:   snapshot.LacksAgent(n.Name),
 				})
 			}
-			if len(l.all) > model.MaxHeartbeatNodes {
-				l.all = nil
+			if len(list.members) > model.MaxHeartbeatNodes {
+				list.members = nil
 				break
 			}
 		}
 
-		last.Store(l)
-		return l.all
+		cache.Store(list)
+		return list.members
 	}
 }

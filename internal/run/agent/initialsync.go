@@ -11,37 +11,42 @@ import (
 	"minato/internal/source/kube"
 )
 
-// syncState tells whether an agent has read all that its components need. Only then may it take over from another agent,
-// send heartbeats, and pass its probes. A state stays complete if the API fails later, because the last known one stays
-// in force: all agents of a cluster would otherwise give up at once.
+// syncState tracks whether the agent has read all the objects that its components need. Only then may it take over from
+// another agent, send heartbeats and pass its probes.
+//
+// Once complete, the sync stays complete even if the API server fails, because the last known state still applies.
+// Otherwise all agents in the cluster would fail at once.
 type syncState struct {
 	builder       *source.Builder
 	apiErrors     *kube.APIErrors
 	components    Components
 	nodeName      string
-	startedAt     time.Time // the agent has been reading
+	startedAt     time.Time // when the agent started to sync
 	hasSavedState bool      // an earlier agent on this node has reached the API
 
 	complete          atomic.Bool
 	otherAgentServing atomic.Bool // another agent serves the node
 }
 
-// checkComplete says what is missing, and why. It is nil if the state is complete.
+// checkComplete returns nil if the initial sync is complete, or else an error that explains what is missing and why.
 func (s *syncState) checkComplete() error {
 	if s.complete.Load() {
 		return nil
 	}
+
 	missing := s.describeMissing()
 	if missing == "" {
 		s.complete.Store(true)
 		return nil
 	}
+
 	if refusal := s.apiErrors.Err(); refusal != nil {
 		return fmt.Errorf("%s: %w", missing, refusal)
 	}
 	return errors.New(missing)
 }
 
+// describeMissing describes the first unmet requirement of the initial sync, or returns "" if there is none.
 func (s *syncState) describeMissing() string {
 	snapshot := s.builder.Current()
 	c := s.components
@@ -62,7 +67,7 @@ func (s *syncState) describeMissing() string {
 	return ""
 }
 
-// awaitComplete waits until the state is complete, or ctx ends.
+// awaitComplete blocks until the initial sync is complete or ctx is done.
 func (s *syncState) awaitComplete(ctx context.Context) {
 	changed, cancel := s.builder.Subscribe()
 	defer cancel()
@@ -70,13 +75,14 @@ func (s *syncState) awaitComplete(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-time.After(pollInterval): // a right that is granted need not change a snapshot
+		case <-time.After(pollInterval): // a newly granted permission may not change the snapshot
 		}
 	}
 }
 
-// watchInitialSync says why the state is not complete, after a moment and then once a minute. If the API just cannot be
-// reached and no agent waits to be replaced, the log of the client is enough.
+// watchInitialSync records a warning Event if the initial sync is stuck, first after a short delay and then once a
+// minute. It stays quiet if the API server is merely unreachable and no old agent awaits replacement, because the
+// client logs that already.
 func (a *agent) watchInitialSync() {
 	s := &a.initialSync
 	s.builder = a.builder
@@ -85,17 +91,19 @@ func (a *agent) watchInitialSync() {
 	s.nodeName = a.NodeName
 	s.startedAt = time.Now()
 	s.hasSavedState = len(a.saved.Addrs) > 0
+
 	a.Run("state", func(ctx context.Context) error {
 		for wait := nodeLookupTimeout; ; wait = min(2*wait, time.Minute) {
 			waitCtx, cancel := context.WithTimeout(ctx, wait)
 			s.awaitComplete(waitCtx)
 			cancel()
+
 			err := s.checkComplete()
 			switch {
 			case err == nil || ctx.Err() != nil:
 				<-ctx.Done()
 				return nil
-			case s.otherAgentServing.Load() && (s.apiErrors.Err() != nil || s.builder.Current().Complete || wait == time.Minute):
+			case s.otherAgentServing.Load() && s.isStuck(wait):
 				a.api.RecordNodeWarning(s.nodeName, "AgentNotReady", "the new agent does not replace the running one: "+err.Error())
 			case s.apiErrors.Err() != nil:
 				a.api.RecordNodeWarning(s.nodeName, "AgentNotReady", "the agent is not ready: "+err.Error())
@@ -105,4 +113,9 @@ func (a *agent) watchInitialSync() {
 			wait = time.Minute
 		}
 	})
+}
+
+// isStuck reports whether an incomplete sync is more than just slow, given the length of the last wait.
+func (s *syncState) isStuck(waited time.Duration) bool {
+	return s.apiErrors.Err() != nil || s.builder.Current().Complete || waited == time.Minute
 }

@@ -17,15 +17,16 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// kubeProxyConfig is kube-proxy's configuration, which has the defaults of the agent's flags.
+// kubeProxyConfig holds kube-proxy's configuration, which provides defaults for the agent's flags.
 type kubeProxyConfig struct {
-	text      string // empty: there is none
-	confirmed bool   // by the API; otherwise it is what the last agent has left
+	text      string // empty if there is no configuration
+	confirmed bool   // the API server has answered; otherwise text is the previous agent's copy
 }
 
 func (c Config) kubeProxyConfigFile() string { return filepath.Join(c.StateDir, "kube-proxy.yaml") }
 
-// applyKubeProxyDefaults fills the settings that no flag has set. It waits only a moment for the API; see confirmKubeProxyConfig.
+// applyKubeProxyDefaults fills unset flags from kube-proxy's configuration. It waits only a second for the API server;
+// confirmKubeProxyConfig handles a later answer.
 func (a *agent) applyKubeProxyDefaults() {
 	if !a.Components.Proxy {
 		a.kubeProxy.confirmed = true
@@ -38,8 +39,9 @@ func (a *agent) applyKubeProxyDefaults() {
 			a.Log.Warn("cannot read the last agent's copy of kube-proxy's configuration", "error", err)
 		}
 		a.kubeProxy.text = string(text)
+
 		ctx, cancel := context.WithCancel(a.Context())
-		defer time.AfterFunc(time.Second, cancel).Stop() // unlike a deadline, this is not logged as a fault of the API
+		defer time.AfterFunc(time.Second, cancel).Stop() // unlike a deadline, canceling is not logged as an API failure
 		a.kubeProxy = a.refreshKubeProxyConfig(ctx)
 		cancel()
 	}
@@ -65,21 +67,22 @@ func (a *agent) applyKubeProxyDefaults() {
 	}
 }
 
-// readKubeProxyConfig reads kube-proxy's ConfigMap, or else the Node's annotation of k3s. The defaults follow the
-// kubelet's version, because nobody upgrades a stopped kube-proxy.
+// readKubeProxyConfig reads kube-proxy's ConfigMap, falling back to the Node annotation that k3s sets. Version-specific
+// defaults follow the kubelet's version, because a stopped kube-proxy is never upgraded.
 func (a *agent) readKubeProxyConfig(ctx context.Context) (string, error) {
 	text, err := kube.KubeProxyConfig(ctx, a.api.Client)
 	if err != nil {
 		return "", err
 	}
+
 	n, err := kube.GetNodeOrZero(ctx, a.api.Client, a.NodeName)
 	text = cmp.Or(text, kubeproxy.ConfigFromNodeArgs(kubeproxy.NodeArgs(n.Annotations)))
 	return kubeproxy.AddVersionDefaults(text, n.Status.NodeInfo.KubeletVersion), err
 }
 
-// refreshKubeProxyConfig returns kube-proxy's configuration. If that is gone or unusable, the known one stays.
+// refreshKubeProxyConfig fetches kube-proxy's configuration. If it is missing or invalid, the current one is kept.
 func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
-	unchanged := kubeProxyConfig{a.kubeProxy.text, true}
+	unchanged := kubeProxyConfig{text: a.kubeProxy.text, confirmed: true}
 	text, err := a.readKubeProxyConfig(ctx)
 	switch {
 	case errors.Is(err, kube.ErrKubeProxyConfigUnreadable):
@@ -102,11 +105,12 @@ func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
 		a.api.RecordNodeWarning(a.NodeName, "KubeProxySettingIgnored",
 			"minato does not follow these settings of kube-proxy: "+strings.Join(c.Ignored, "; "))
 	}
-	return kubeProxyConfig{text, true}
+	return kubeProxyConfig{text: text, confirmed: true}
 }
 
-// confirmKubeProxyConfig waits until the API has answered, and restarts the agent if kube-proxy's configuration is not the
-// one that it has started with. The cluster is read afterwards, so no rule is written with the wrong settings.
+// confirmKubeProxyConfig waits for the API server to answer, and restarts the agent if kube-proxy's configuration
+// differs from the one used at startup. It runs before the cluster is watched, so no rule is written with the wrong
+// settings.
 func (a *agent) confirmKubeProxyConfig(ctx context.Context) error {
 	latest := a.kubeProxy
 	for wait := pollInterval; !latest.confirmed; wait = min(2*wait, 5*time.Second) {
@@ -117,6 +121,7 @@ func (a *agent) confirmKubeProxyConfig(ctx context.Context) error {
 		}
 		latest = a.refreshKubeProxyConfig(ctx)
 	}
+
 	if latest.text != a.kubeProxy.text {
 		return restartError{kubeProxy: latest}
 	}
@@ -134,13 +139,19 @@ func (a *agent) saveKubeProxyConfig() {
 	}
 }
 
-// watchLeftovers warns if kube-proxy has ended and left its rules. They go on translating connections, to endpoints
-// that may be long gone.
+// watchLeftovers warns if kube-proxy has stopped but left its rules behind. Those rules keep sending connections to
+// endpoints that may be long gone.
 func (a *agent) watchLeftovers(ctx context.Context) error {
-	const shortInterval, longInterval = 5 * time.Second, time.Minute // soon is longer than a restart of kube-proxy
-	a.initialSync.awaitComplete(ctx)                                 // the Event needs the API
+	const (
+		shortInterval = 5 * time.Second // longer than a restart of kube-proxy
+		longInterval  = time.Minute
+	)
+
+	a.initialSync.awaitComplete(ctx) // recording the Event needs the API server
+
 	var suspected, warned bool
-	for wait := time.Duration(0); ; {
+	var wait time.Duration
+	for {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -163,7 +174,7 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 		case !suspected:
 			suspected = true
 			wait = shortInterval
-		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName): // it may run without its ports
+		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName): // kube-proxy may run without opening its ports
 			warned = true
 			a.api.RecordNodeWarning(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+
 				"and has left rules that send connections to outdated endpoints (%s); remove them with "+

@@ -10,21 +10,24 @@ import (
 	"minato/internal/statuswriter/leader"
 )
 
-// startLeader takes part in elections, if the components have work that only one agent of the cluster may do.
+// startLeader joins the leader election if an enabled component has cluster-wide work and no controller does that work.
 func (a *agent) startLeader() {
-	if c := a.Components; a.ControllerDir == "" && (c.DNS || c.LoadBalancer || c.Ingress) {
-		election := leader.Election{
-			Client:         a.api.Client,
-			Lease:          allocator.LeaseName(),
-			Identity:       a.NodeName,
-			CandidateCount: a.candidateCount,
-		}
-		a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.runAsLeader) })
+	hasLeaderWork := a.Components.DNS || a.Components.LoadBalancer || a.Components.Ingress
+	if a.ControllerDir != "" || !hasLeaderWork {
+		return
 	}
+
+	election := leader.Election{
+		Client:         a.api.Client,
+		Lease:          allocator.LeaseName(),
+		Identity:       a.NodeName,
+		CandidateCount: a.candidateCount,
+	}
+	a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.runAsLeader) })
 }
 
-// candidateCount is the number of agents that stand for election, or 0 if this one does not. An agent that has not read the
-// cluster could do no work, and does not know how large the cluster is.
+// candidateCount estimates the number of candidates in the leader election, or returns 0 if this agent is not one. An
+// agent that has not synced is no candidate: it could do no work, and does not know the cluster's size.
 func (a *agent) candidateCount() int {
 	s := a.builder.Current()
 	if !s.Complete || !s.IsLeaderCandidate(a.NodeName) {
@@ -43,7 +46,8 @@ func countNodes(s *model.Snapshot) (n int) {
 	return n
 }
 
-// acquireBGPReset lets the agents reset their BGP sessions one after the other.
+// acquireBGPReset takes a cluster-wide lock, so that agents reset their BGP sessions one at a time. The returned
+// function releases the lock.
 func (a *agent) acquireBGPReset(ctx context.Context) (done func()) {
 	nodes := countNodes(a.builder.Current())
 	done, err := leader.Election{
@@ -59,7 +63,7 @@ func (a *agent) acquireBGPReset(ctx context.Context) (done func()) {
 	return done
 }
 
-// runAsLeader does the work for the whole cluster until ctx ends.
+// runAsLeader runs the cluster-wide status writers until ctx is done.
 func (a *agent) runAsLeader(ctx context.Context) {
 	a.Log.Info("this agent is the leader")
 	a.isLeader.Store(true)

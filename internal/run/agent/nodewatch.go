@@ -13,42 +13,46 @@ import (
 )
 
 const (
-	// maxSmallClusterNodes cost too little to give up watching them for the guard of the Service ranges.
+	// maxSmallClusterNodes is the cluster size up to which watching all Nodes is cheap enough to always do.
 	maxSmallClusterNodes = 100
-	// nodeListTimeout keeps an API that does not answer from delaying the start.
+	// nodeListTimeout keeps an unresponsive API server from delaying startup.
 	nodeListTimeout = 20 * time.Second
 )
 
-// nodeWatchScope decides whether a proxy can watch only its own Node, as kube-proxy does. The guard of the Service ranges
-// needs the other Nodes. In a large cluster, it is content with one list of them for each new range.
+// nodeWatchScope decides whether a proxy-only agent can watch just its own Node, as kube-proxy does. Other Nodes are
+// needed only to validate Service ranges. In a large cluster, listing them once per new range is enough.
 type nodeWatchScope struct {
 	api            statuswriter.API
 	allNodesNeeded chan struct{} // closed when the agent needs all Nodes
 
 	mu            sync.Mutex
 	localOnly     bool
-	checkedRanges []netip.Prefix // held no Node
+	checkedRanges []netip.Prefix // ranges already compared with all Nodes
 }
 
 func newNodeWatchScope(api statuswriter.API, localOnly bool) *nodeWatchScope {
 	return &nodeWatchScope{api: api, allNodesNeeded: make(chan struct{}), localOnly: localOnly}
 }
 
-// canWatchLocalOnly reports whether the own Node is still enough with these ranges. After the first no, it never is again.
+// canWatchLocalOnly reports whether watching the local Node is still enough, given these Service ranges. Once it has
+// returned false, it always does.
 func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.Prefix) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if !s.localOnly || !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return !slices.Contains(s.checkedRanges, p) }) {
+	isUnchecked := func(p netip.Prefix) bool { return !slices.Contains(s.checkedRanges, p) }
+	if !s.localOnly || !slices.ContainsFunc(ranges, isUnchecked) {
 		return s.localOnly
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, nodeListTimeout)
 	defer cancel()
 
-	total, overlapping, err := kube.CountNodes(ctx, s.api.Client, func(n *model.Node) bool { return rangesOverlapNode(ranges, n) })
+	total, overlapping, err := kube.CountNodes(ctx, s.api.Client, func(n *model.Node) bool {
+		return rangesOverlapNode(ranges, n)
+	})
 	s.localOnly = err == nil && total > maxSmallClusterNodes && overlapping == 0
-	if !s.localOnly { // the watch reports an error itself
+	if !s.localOnly { // err is not logged, because the watch reports its own errors
 		close(s.allNodesNeeded)
 	}
 

@@ -15,29 +15,32 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// serviceRanges chooses the ranges of ClusterIPs that the data path guards: those of the flag and of the ServiceCIDRs.
-// The data path drops new connections to all other addresses in a range. So a range that holds a node, a pod or an API
-// server is refused, for as long as it does. The Services in it work all the same.
+// serviceRanges decides which Service ranges the data plane guards. The candidates come from --service-cidr and from
+// ServiceCIDR objects.
+//
+// The data plane drops new connections to unallocated addresses in a guarded range. A range is therefore refused for as
+// long as it contains a node, a pod or an API server. Services in a refused range still work.
 type serviceRanges struct {
 	fromFlag    []netip.Prefix
-	writeRanges func([]netip.Prefix) error // to the data path
+	writeRanges func([]netip.Prefix) error // passes the accepted ranges to the data plane
 	warn        func(text string)
 
 	mu            sync.Mutex
 	fromObjects   map[string][]netip.Prefix
 	dialedServers []netip.Addr
-	snapshot      *model.Snapshot // nil until the data path gets its first
-	written       bool            // the data path has applied
+	snapshot      *model.Snapshot // nil until the data plane gets its first snapshot
+	written       bool            // applied was written successfully
 	applied       []netip.Prefix
 	refused       map[netip.Prefix]bool
 }
 
-// update changes what the ranges depend on. change reports whether that may matter.
+// update calls change under the lock, and recomputes the accepted ranges if it returns true or the last write failed.
 func (r *serviceRanges) update(change func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if (!change() && r.written) || r.snapshot == nil {
+	changed := change()
+	if (!changed && r.written) || r.snapshot == nil {
 		return
 	}
 
@@ -66,11 +69,14 @@ func (r *serviceRanges) update(change func() bool) {
 
 	r.refused = refused
 	if !r.written || !slices.Equal(accepted, r.applied) {
-		r.applied, r.written = accepted, r.writeRanges(accepted) == nil // after an error, the next snapshot tries again
+		err := r.writeRanges(accepted)
+		r.applied = accepted
+		r.written = err == nil // after an error, the next snapshot tries again
 	}
 }
 
-// findConflict names something in a range that must stay reachable; empty if there is nothing.
+// findConflict describes an API server, node, pod range or host address inside p, which must stay reachable. It returns
+// "" if there is none.
 func (r *serviceRanges) findConflict(p netip.Prefix, hostAddrs []netip.Addr) string {
 	servers := r.dialedServers
 	if api := r.snapshot.Service(model.APIService); api != nil {
@@ -100,19 +106,23 @@ func (r *serviceRanges) findConflict(p netip.Prefix, hostAddrs []netip.Addr) str
 	return ""
 }
 
-// setSnapshot is called before the data path programs a snapshot.
+// setSnapshot revalidates the ranges if the API servers or the node addresses have changed. The data plane calls it
+// before programming a snapshot.
 func (r *serviceRanges) setSnapshot(s *model.Snapshot) {
 	r.update(func() bool {
 		last := r.snapshot
 		r.snapshot = s
-		return last == nil || last.Service(model.APIService) != s.Service(model.APIService) ||
-			slices.ContainsFunc(model.Diff(last, s).NodeChanges, func(c model.NodeChange) bool {
-				return c.AddrsChanged() && (r.overlapsNode(c.Old) || r.overlapsNode(c.New))
-			})
+		if last == nil || last.Service(model.APIService) != s.Service(model.APIService) {
+			return true
+		}
+		return slices.ContainsFunc(model.Diff(last, s).NodeChanges, func(c model.NodeChange) bool {
+			return c.AddrsChanged() && (r.overlapsNode(c.Old) || r.overlapsNode(c.New))
+		})
 	})
 }
 
-// overlapsNode reports whether any range holds a node or its pods. Other nodes come and go without a look at all the rest.
+// overlapsNode reports whether any candidate range overlaps a node's addresses or pod CIDRs. Changes to other nodes
+// need no rescan of the whole cluster.
 func (r *serviceRanges) overlapsNode(n *model.Node) bool {
 	return n != nil && (rangesOverlapNode(r.fromFlag, n) || rangesOverlapNode(flattenRanges(r.fromObjects), n))
 }
@@ -121,15 +131,15 @@ func flattenRanges(objects map[string][]netip.Prefix) []netip.Prefix {
 	return slices.Concat(slices.Collect(maps.Values(objects))...)
 }
 
-// rangesOverlapNode reports whether one of the ranges holds a node or its pods.
+// rangesOverlapNode reports whether any of ranges overlaps a node's addresses or pod CIDRs.
 func rangesOverlapNode(ranges []netip.Prefix, n *model.Node) bool {
 	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool {
 		return slices.ContainsFunc(n.Addrs, p.Contains) || slices.ContainsFunc(n.PodCIDRs, p.Overlaps)
 	})
 }
 
-// networkAddrs returns this machine's addresses in networks. Single addresses are left out: kube-proxy's IPVS mode and
-// NodeLocal DNSCache put ClusterIPs on a link in that way.
+// networkAddrs returns the host's addresses, except link-local ones and those with a /32 or /128 prefix. kube-proxy's
+// IPVS mode and NodeLocal DNSCache assign ClusterIPs to an interface with such prefixes.
 func networkAddrs() (addrs []netip.Addr) {
 	ifaceAddrs, _ := net.InterfaceAddrs()
 	for _, a := range ifaceAddrs {
@@ -140,8 +150,8 @@ func networkAddrs() (addrs []netip.Addr) {
 	return addrs
 }
 
-// startServiceRanges prepares the ranges, and repairs this node if an earlier agent has cut it off. It runs before the
-// takeover, so an agent that may not use nftables replaces no other.
+// startServiceRanges starts watching the Service ranges, and removes any range with which a previous agent cut off this
+// node. It runs before the takeover, so an agent without access to nftables fails before replacing another.
 func (a *agent) startServiceRanges() error {
 	if !a.Components.Proxy {
 		return nil
@@ -159,20 +169,24 @@ func (a *agent) startServiceRanges() error {
 	a.Run("service ranges", func(ctx context.Context) error {
 		kube.WatchServiceCIDRs(ctx, a.api.Client, a.Log, func(objects map[string][]netip.Prefix) {
 			a.nodeWatch.canWatchLocalOnly(ctx, flattenRanges(objects))
-			r.update(func() bool { r.fromObjects = objects; return true })
+			r.update(func() bool {
+				r.fromObjects = objects
+				return true
+			})
 		})
 		return nil
 	})
 	return nil
 }
 
-// unblockAPIServer keeps the way to an API server open. It is called for every connection, because an earlier agent that
-// still runs writes its ranges again within a second.
+// unblockAPIServer makes sure that no Service range blocks traffic to an API server. It is called for every connection,
+// because an old agent that is still running rewrites its ranges within a second.
 func (a *agent) unblockAPIServer(server netip.Addr) {
 	r := &a.ranges
-	if r.writeRanges == nil || a.Context().Err() != nil { // the data path may be that of the next agent
+	if r.writeRanges == nil || a.Context().Err() != nil { // the data plane may belong to the next agent by now
 		return
 	}
+
 	r.update(func() bool {
 		known := slices.Contains(r.dialedServers, server)
 		if !known {
@@ -180,9 +194,11 @@ func (a *agent) unblockAPIServer(server netip.Addr) {
 		}
 		return !known
 	})
-	_ = a.unblockAddrs(server) // if the way stays closed, the client logs its own error
+
+	_ = a.unblockAddrs(server) // if the server stays blocked, the client logs its own error
 }
 
+// unblockAddrs removes the Service ranges that contain any of addrs from the kernel.
 func (a *agent) unblockAddrs(addrs ...netip.Addr) error {
 	unblocked, err := kernel.UnblockAddrs(netns.NS{}, addrs...)
 	if err == nil && len(unblocked) > 0 {

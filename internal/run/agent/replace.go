@@ -16,13 +16,14 @@ import (
 
 func (c Config) handoverSocket() string { return filepath.Join(c.StateDir, "handover.sock") }
 
-const pollInterval = 200 * time.Millisecond // whether the other agent on the node is still there
+// pollInterval is how often the agent rechecks conditions that it cannot watch, such as the node lock.
+const pollInterval = 200 * time.Millisecond
 
-// Run works until ctx ends. The rules stay in the kernel then, and go on working; Cleanup removes them.
+// Run runs the agent until ctx is done. The kernel rules keep working after it returns; Cleanup removes them.
 //
-// If another agent runs on the node, as during a rolling update, Run takes over its sockets when it has a complete
-// state. If another agent comes later, Run gives its sockets to that one and then stands by until ctx ends, because a
-// container that ended would be started again and take them back. If the other agent ends first, this one goes on.
+// If another agent already runs on the node, as during a rolling update, Run takes over its sockets once the initial
+// sync is complete. If a newer agent arrives later, Run hands over its sockets and stands by. It does not exit, because
+// the restarted container would take the sockets back. If the newer agent exits first, this one resumes.
 func Run(ctx context.Context, cfg Config) error {
 	kube.SetClientLogger(cfg.Log)
 	if err := cfg.checkStateDir(); err != nil {
@@ -30,8 +31,10 @@ func Run(ctx context.Context, cfg Config) error {
 		cfg.Log.Warn("cannot write to the state folder; this agent leaves nothing for the next one, and may be "+
 			"unable to hand over to it", "folder", cfg.StateDir, "error", err)
 	}
+
 	cfg.control = podcontrol.Start(cfg.Log)
 	defer cfg.control.Stop()
+
 	err := cfg.runOrStandBy(ctx)
 	if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.As(err, new(restartError))) {
 		return nil
@@ -44,11 +47,12 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 	for {
 		replaced, err := run(ctx, c)
 		c.kubeProxy = kubeProxyConfig{}
-		if again := (restartError{}); errors.As(err, &again) && ctx.Err() == nil {
+		var restart restartError
+		if errors.As(err, &restart) && ctx.Err() == nil {
 			c.restarted = true
-			c.kubeProxy = again.kubeProxy
-			if again.components != nil {
-				c.Components = *again.components
+			c.kubeProxy = restart.kubeProxy
+			if restart.components != nil {
+				c.Components = *restart.components
 				c.ComponentsExplicit = true
 			}
 			continue
@@ -70,8 +74,8 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 	}
 }
 
-// acquireNode takes the lock of the node, until the agent ends. If another agent has it, acquire takes over its sockets
-// first. That cannot be undone without a gap, so it waits until this agent has a complete state.
+// acquireNode takes the node lock and holds it until the agent stops. If another agent holds the lock, acquireNode
+// first takes over its sockets. That cannot be undone without downtime, so it waits for the initial sync to complete.
 func (a *agent) acquireNode() error {
 	ctx := a.Context()
 	unlock, err := a.waitForNodeLock(ctx, func() error {
@@ -79,8 +83,9 @@ func (a *agent) acquireNode() error {
 		if a.sockets.HasPredecessor() || a.initialSync.checkComplete() != nil {
 			return nil
 		}
+
 		err := a.sockets.Inherit(ctx, a.handoverSocket())
-		if err == nil || errors.Is(err, handover.ErrNoPredecessor) { // it has just started, or is about to end
+		if err == nil || errors.Is(err, handover.ErrNoPredecessor) { // the other agent is starting or about to exit
 			return nil
 		}
 		return cmp.Or(context.Cause(ctx), err)
@@ -92,7 +97,8 @@ func (a *agent) acquireNode() error {
 	return err
 }
 
-// waitForNodeLock waits for the lock of the node. Meanwhile it calls takeOver, which may make the other agent release the lock.
+// waitForNodeLock blocks until it holds the node lock. Whenever the lock is taken, it calls takeOver, which may cause
+// the other agent to release it.
 func (c Config) waitForNodeLock(ctx context.Context, takeOver func() error) (unlock func(), err error) {
 	for {
 		if unlock, err = c.tryNodeLock(takeOver); err != nil || unlock != nil {
@@ -104,14 +110,15 @@ func (c Config) waitForNodeLock(ctx context.Context, takeOver func() error) (unl
 	}
 }
 
-// tryNodeLock makes one attempt. Agents take turns, because the lock is free for a moment during a handover, and a third
-// agent must not get it then.
+// tryNodeLock makes one attempt to take the node lock, and returns nil if that fails. A second lock serializes the
+// attempts, because the node lock is briefly free during a handover and a third agent must not grab it.
 func (c Config) tryNodeLock(takeOver func() error) (unlock func(), err error) {
 	endTurn, err := c.tryLock("turn.lock")
 	if endTurn == nil {
 		return nil, err
 	}
 	defer endTurn()
+
 	if unlock, err = c.tryLock(nodeLockFile); err != nil || unlock != nil {
 		return unlock, err
 	}
@@ -121,10 +128,10 @@ func (c Config) tryNodeLock(takeOver func() error) (unlock func(), err error) {
 	return c.tryLock(nodeLockFile)
 }
 
-// nodeLockFile is the file that the agent which serves the node keeps locked.
+// nodeLockFile is locked by the agent that currently serves the node.
 const nodeLockFile = "lock"
 
-// tryLock locks a file of the state folder, or returns nil if another agent has done so.
+// tryLock locks a file in the state directory. It returns nil, nil if another agent holds the lock.
 func (c Config) tryLock(name string) (unlock func(), err error) {
 	f, err := lockfile.Lock(filepath.Join(c.StateDir, name))
 	if errors.Is(err, lockfile.ErrLocked) {

@@ -19,16 +19,17 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// savedState is what an agent keeps on disk, so that the next one can start while the API cannot be reached.
+// savedState is the state that an agent keeps on disk, so that its successor can start while the API server is
+// unreachable.
 type savedState struct {
 	Servers  []string       `json:"apiServers"` // the endpoints of the Service default/kubernetes
-	Addrs    []netip.Addr   `json:"addresses"`  // of this node
-	PodCIDRs []netip.Prefix `json:"podCIDRs"`   // the same
+	Addrs    []netip.Addr   `json:"addresses"`  // the local node's addresses
+	PodCIDRs []netip.Prefix `json:"podCIDRs"`   // the local node's pod CIDRs
 }
 
 func (a *agent) savedStateFile() string { return filepath.Join(a.StateDir, "agent.json") }
 
-// loadSavedState takes over the memory of the last agent, and says what is in force.
+// loadSavedState loads the previous agent's state, and seeds the list of API servers from it and from --api-server.
 func (a *agent) loadSavedState() {
 	var err error
 	if a.saved, err = readSavedState(a.savedStateFile()); err != nil && !a.readOnly {
@@ -52,7 +53,7 @@ func (a *agent) loadSavedState() {
 
 var hostPortPattern = regexp.MustCompile(`^[\w.-]+:\w+$`)
 
-// readSavedState reads the memory of the last agent. It is empty if there was none.
+// readSavedState reads a state file. A missing file yields the zero state.
 func readSavedState(file string) (saved savedState, err error) {
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -67,24 +68,25 @@ func readSavedState(file string) (saved savedState, err error) {
 	return saved, nil
 }
 
-// keepStateSaved keeps the memory up to date until ctx ends. It returns an error if this node has other addresses than self,
-// because its parts must be started anew then.
+// keepStateSaved keeps the state file up to date until ctx is done. It returns an error if the node's addresses no
+// longer match self, because the components must then be restarted.
 func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 	changed, cancel := a.builder.Subscribe()
 	defer cancel()
 
 	for {
-		if latest := a.stateFromSnapshot(a.builder.Current()); !reflect.DeepEqual(latest, a.saved) {
+		latest := a.stateFromSnapshot(a.builder.Current())
+		if !reflect.DeepEqual(latest, a.saved) {
 			a.saved = latest
 			a.servers.SetKnown(append(slices.Clone(latest.Servers), a.APIServers...))
 			if err := a.saved.write(a.savedStateFile()); err != nil && !a.readOnly {
 				a.Log.Warn("what the next agent needs is not on disk", "error", err)
 			}
 
-			if len(self.Addrs) > 0 && !slices.Equal(latest.Addrs, self.Addrs) && !slices.Equal(usableAddrs(latest.Addrs), self.Addrs) {
+			if nodeAddrsChanged(self.Addrs, latest.Addrs) {
 				err := fmt.Errorf("the addresses of node %s have changed from %v to %v",
 					self.Name, self.Addrs, latest.Addrs)
-				if a.readOnly { // the next process would read the old addresses, and end too
+				if a.readOnly { // a new process would read the old addresses and exit too
 					a.Log.Warn("restarting", "error", err)
 					return restartError{}
 				}
@@ -100,7 +102,13 @@ func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 	}
 }
 
-// stateFromSnapshot takes from a snapshot what is worth remembering. What the snapshot lacks stays as it was.
+// nodeAddrsChanged reports whether the addresses in use match neither the Node's latest addresses nor their usable
+// subset. It returns false if no addresses are in use.
+func nodeAddrsChanged(inUse, latest []netip.Addr) bool {
+	return len(inUse) > 0 && !slices.Equal(latest, inUse) && !slices.Equal(usableAddrs(latest), inUse)
+}
+
+// stateFromSnapshot returns the saved state updated from a snapshot. Values that the snapshot lacks are kept.
 func (a *agent) stateFromSnapshot(s *model.Snapshot) savedState {
 	latest := a.saved
 	if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {

@@ -14,17 +14,18 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// startedSocket is where an agent listens once it serves the node.
+// startedSocket returns the path of the socket that an agent listens on once it serves the node.
 func (c Config) startedSocket() string { return filepath.Join(c.StateDir, "started.sock") }
 
-// abstractProbeSocket takes the place of startedSocket if the state folder cannot be written. The name is abstract, so it needs
-// no file, and differs for each container.
+// abstractProbeSocket returns the socket name to use instead of startedSocket when the state directory is read-only.
+// The name is abstract, so it needs no file, and it is unique to the container.
 func abstractProbeSocket() string {
 	container, _ := os.Readlink("/proc/self/ns/pid")
 	return "@minato-agent/" + container
 }
 
-// serveStartupProbe lets Started succeed from the moment at which the agent is ready, until ctx ends.
+// serveStartupProbe waits until the agent is ready, and then listens on the socket that CheckStarted dials until ctx is
+// done.
 func (a *agent) serveStartupProbe(ctx context.Context) error {
 	for a.services.Ready() != nil && !a.isServingThroughOutage() {
 		if wake.Sleep(ctx, pollInterval) != nil {
@@ -39,7 +40,7 @@ func (a *agent) serveStartupProbe(ctx context.Context) error {
 	addr := &net.UnixAddr{Net: "unixpacket", Name: abstractProbeSocket()}
 	if !a.readOnly {
 		addr.Name = a.startedSocket()
-		_ = os.Remove(addr.Name) // that of the last agent
+		_ = os.Remove(addr.Name) // left by the previous agent
 	}
 
 	l, err := net.ListenUnix(addr.Net, addr)
@@ -49,7 +50,7 @@ func (a *agent) serveStartupProbe(ctx context.Context) error {
 		return nil
 	}
 
-	l.SetUnlinkOnClose(false) // by then, the file may be that of the next agent
+	l.SetUnlinkOnClose(false) // by then, the file may belong to the next agent
 	context.AfterFunc(ctx, func() { l.Close() })
 	for ctx.Err() == nil {
 		if conn, err := l.Accept(); err == nil {
@@ -61,19 +62,23 @@ func (a *agent) serveStartupProbe(ctx context.Context) error {
 	return nil
 }
 
-// isServingThroughOutage reports whether the agent serves what an earlier one left, because the API has been out of reach for a minute.
-// It counts as started then, or the kubelet would end it again and again while it answers DNS queries.
+// isServingThroughOutage reports whether the agent is running on saved state because the API server has been
+// unreachable for a minute. Such an agent counts as started. Otherwise the kubelet would keep killing it while it
+// answers DNS queries.
 func (a *agent) isServingThroughOutage() bool {
-	return a.initialSync.hasSavedState && time.Since(a.initialSync.startedAt) >= time.Minute && !a.builder.Current().Complete &&
+	return a.initialSync.hasSavedState &&
+		time.Since(a.initialSync.startedAt) >= time.Minute &&
+		!a.builder.Current().Complete &&
 		a.servers.Errors.Err() == nil
 }
 
-// CheckStarted returns an error unless the agent in this container serves the node. An answer at the node's ports does
-// not tell that: it may come from the agent that is to be replaced. So Started asks the kernel which process listens at
-// a socket. Processes of other containers have the id 0 here.
+// CheckStarted returns an error unless the agent in this container serves the node. Probing the node's ports is not
+// enough, because the old agent may answer. Instead, CheckStarted asks the kernel for the PID behind the probe socket,
+// which is 0 for a process in another container.
 func CheckStarted(stateDir string) error {
 	err := checkListenerInContainer(Config{StateDir: stateDir}.startedSocket())
-	if err != nil && checkListenerInContainer(abstractProbeSocket()) == nil { // second, because any program of the node can take this name
+	// The abstract socket is only a fallback, because any process on the node can bind its name.
+	if err != nil && checkListenerInContainer(abstractProbeSocket()) == nil {
 		return nil
 	}
 	return err

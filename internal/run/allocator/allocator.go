@@ -1,5 +1,5 @@
-// Package allocator connects the work for the whole cluster that concerns Services: their addresses, their Events, and
-// the objects that say which node announces them. The controller does it, or else one of the agents.
+// Package allocator wires together the cluster-wide work for Services: address allocation, Events and announcement
+// status. It runs in the controller or, without one, in the elected agent.
 package allocator
 
 import (
@@ -14,33 +14,38 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// LeaseName is the same in every installation, so that two of them never allocate addresses at once.
+// LeaseName returns the Lease for the allocator's leader election. It is the same in every installation, so that two
+// installations never allocate addresses at once.
 func LeaseName() model.ObjectName { return model.ObjectName{Namespace: "kube-system", Name: "minato"} }
 
-// Allocator is what the work needs. The process must be in the network of its node.
+// Allocator holds the dependencies of the cluster-wide writers. The process must run in its node's network namespace.
 type Allocator struct {
 	API             statuswriter.API
 	Builder         *source.Builder
-	HeartbeatSource statuswriter.SnapshotSource // its snapshots say which nodes are silent
+	HeartbeatSource statuswriter.SnapshotSource // provides snapshots that include heartbeat state
 	NodeName        string
-	Pools           *source.LoadBalancerDefaults // nil without the component loadbalancer
+	Pools           *source.LoadBalancerDefaults // nil if the loadbalancer component is disabled
 }
 
-// Writers returns the parts of the work, for statuswriter.API.RunAll.
+// Writers returns the cluster-wide writers, to be passed to statuswriter.API.RunWriters.
 func (a Allocator) Writers() []func(context.Context) error {
 	writers := []func(context.Context) error{statuswriter.NewEventRecorder(a.API, 0).Run}
 	if a.Pools == nil {
 		return writers
 	}
+
 	statuses := metallbstatus.Config{API: a.API, Namespace: a.Pools.Namespace()}
 	statuses.Source = a.HeartbeatSource
-	return append(writers, statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: a.API}).Run,
-		a.watchLinks, metallbstatus.New(statuses).Run,
-		statuswriter.NewUnreachableRecorder(statuses.API, 0).Run)
+	return append(writers,
+		statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: a.API}).Run,
+		a.watchLinks,
+		metallbstatus.New(statuses).Run,
+		statuswriter.NewUnreachableRecorder(statuses.API, 0).Run,
+	)
 }
 
-// watchLinks keeps the networks of this node's links in the snapshots until ctx ends. The pools are compared with
-// them.
+// watchLinks publishes the subnets of this node's interfaces in snapshots until ctx is done, so that pools can be
+// checked against them.
 func (a Allocator) watchLinks(ctx context.Context) error {
 	var nodeAddrs []netip.Addr
 	if n := a.Builder.Current().NodeByName(a.NodeName); n != nil {

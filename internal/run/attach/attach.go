@@ -1,5 +1,5 @@
-// Package attach connects pods to their nodes, as the CNI plugin asks for it, and keeps hostPorts away from the ports
-// of the cluster itself.
+// Package attach connects pods to their nodes on behalf of the CNI plugin. It rejects hostPorts that conflict with the
+// cluster's own ports.
 package attach
 
 import (
@@ -14,17 +14,17 @@ import (
 	"minato/internal/run/policies"
 )
 
-// Attacher is a cni.Attacher for the network of the nodes.
+// Attacher implements cni.Attacher for the node network.
 type Attacher struct {
 	Network       *nodes.Network
 	APIAddr       netip.AddrPort // where nodes and pods reach the Kubernetes API
-	HostIsNode    bool           // the API is at an address of the node
-	ServiceRanges []netip.Prefix // addresses of Services, which belong to no node
-	// WaitForEnforcer waits until the Enforcer has started. If it has, the context does not matter.
+	HostIsNode    bool           // the API server listens on a node address
+	ServiceRanges []netip.Prefix // ClusterIP ranges, which are invalid as a hostIP
+	// WaitForEnforcer blocks until the Enforcer has started. After that, it succeeds even with a canceled context.
 	WaitForEnforcer func(context.Context) (*policies.Enforcer, error)
 }
 
-// Attach answers the CNI command ADD.
+// Attach handles the CNI ADD command.
 func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error) {
 	req := attachRequest(r)
 	var err error
@@ -49,7 +49,7 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 
 	name := attached.IfName
 	if name == "" {
-		name = r.IfName // hostNetwork: CNI wants an interface for its addresses
+		name = r.IfName // with hostNetwork, CNI still requires an interface for the addresses
 	}
 
 	result := &cni.Result{Interfaces: []cni.Interface{{Name: name, Mac: attached.MAC, Sandbox: r.Netns}}}
@@ -65,7 +65,7 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 	return result, nil
 }
 
-// applyPolicies applies the NetworkPolicies to a sandbox, in which no process runs yet.
+// applyPolicies applies the NetworkPolicies to a sandbox before any of its processes run.
 func (a Attacher) applyPolicies(ctx context.Context, r cni.Request, attached nodes.AttachResult) error {
 	if r.HostNetwork {
 		return nil
@@ -81,14 +81,13 @@ func (a Attacher) applyPolicies(ctx context.Context, r cni.Request, attached nod
 		UID: r.PodUID,
 		Pod: model.ObjectName{Namespace: r.PodNamespace, Name: r.PodName},
 	}
-
 	for _, addr := range attached.Addrs {
 		s.Addrs = append(s.Addrs, addr.Addr())
 	}
 	return enforcer.Attach(ctx, s)
 }
 
-// portOwner returns the part of the cluster that uses a port of a node; if it is empty, a pod can have the port.
+// portOwner describes the cluster component that a hostPort conflicts with, or returns "" if a pod may use the port.
 func (a Attacher) portOwner(p nodes.PortMapping) string {
 	for _, s := range model.SystemPorts() {
 		if p.Protocol == uint8(s.Protocol) && p.HostPort == s.Port {
@@ -96,10 +95,10 @@ func (a Attacher) portOwner(p nodes.PortMapping) string {
 		}
 	}
 
-	everywhere := !p.HostAddr.IsValid() || p.HostAddr.IsUnspecified() || p.HostAddr.IsLoopback()
+	allAddrs := !p.HostAddr.IsValid() || p.HostAddr.IsUnspecified() || p.HostAddr.IsLoopback()
+	coversAPIAddr := p.HostAddr == a.APIAddr.Addr() || (a.HostIsNode && allAddrs)
 	switch {
-	case p.Protocol == uint8(model.TCP) && p.HostPort == a.APIAddr.Port() &&
-		(p.HostAddr == a.APIAddr.Addr() || (a.HostIsNode && everywhere)):
+	case p.Protocol == uint8(model.TCP) && p.HostPort == a.APIAddr.Port() && coversAPIAddr:
 		return "the Kubernetes API"
 	case model.PrefixesContain(a.ServiceRanges, p.HostAddr):
 		return "Services, whose range contains the hostIP"
@@ -107,13 +106,15 @@ func (a Attacher) portOwner(p nodes.PortMapping) string {
 	return ""
 }
 
-// Detach answers the CNI command DEL.
+// Detach handles the CNI DEL command.
 func (a Attacher) Detach(ctx context.Context, r cni.Request) error {
 	if err := a.Network.Detach(ctx, attachRequest(r)); err != nil {
 		return err
 	}
+
+	// Do not wait for the Enforcer: containerd removes sandboxes during its own startup, before the Enforcer exists.
 	noWait, cancel := context.WithCancel(ctx)
-	cancel() // containerd removes sandboxes during its own start, before there is an Enforcer
+	cancel()
 	if enforcer, err := a.WaitForEnforcer(noWait); err == nil {
 		enforcer.Detach(r.ContainerID)
 	}

@@ -1,7 +1,7 @@
-// Package backup saves the state of an instance to a file, and makes an instance from such a file.
+// Package backup saves the state of an instance to a file, and restores an instance from such a file.
 //
-// The file is compressed by gzip. It has a line of JSON with the Head, one line for each object of the Kubernetes API,
-// and a last line with their number. It has no images and no data of volumes.
+// A backup is gzip-compressed JSON Lines: a Header, one line per Kubernetes object, and a trailer with the object
+// count. It contains neither images nor volume data.
 package backup
 
 import (
@@ -34,28 +34,28 @@ type Header struct {
 	Name      string            `json:"name"`
 	CreatedAt time.Time         `json:"made"`
 	Config    instance.Config   `json:"config"`
-	Files     map[string][]byte `json:"files"` // below the state folder
+	Files     map[string][]byte `json:"files"` // keyed by path relative to the state directory
 
-	Volumes      []string `json:"volumes,omitempty"` // the folders of persistent volumes, whose data is not in the backup
-	EmptyVolumes []string `json:"-"`                 // set by Restore: those that the instance did not have yet
+	Volumes      []string `json:"volumes,omitempty"` // directory names of persistent volumes, without data
+	EmptyVolumes []string `json:"-"`                 // set by Restore: the volumes that it had to create empty
 }
 
-// trailer is the last line.
+// trailer is the last line of a backup. Its object count reveals truncation.
 type trailer struct {
 	End     bool `json:"end"`
 	Objects int  `json:"objects"`
 }
 
-// Errors of backups.
+// Errors returned when reading or restoring a backup.
 var (
 	ErrInvalid = errors.New("not a complete backup of minato")
 	ErrExists  = errors.New("the instance already exists")
 )
 
-// filePatterns are the patterns of the files, besides the store, without which the cluster would be a different one.
+// filePatterns matches the files outside the store that belong to the cluster's identity.
 var filePatterns = []string{"pki/*", "ingress-default.pem", "nodes/*/manifests/*"}
 
-// Write writes the state of an instance that does not run. It fails if the store is in use.
+// Write writes a backup of a stopped instance to w. It fails if the store is in use.
 func Write(ctx context.Context, inst instance.Instance, w io.Writer) error {
 	cfg, ok, err := inst.LoadConfig()
 	if err != nil {
@@ -81,7 +81,7 @@ func openStore(ctx context.Context, inst instance.Instance) (*store.Store, error
 	return store.Start(ctx, store.Config{Dir: filepath.Join(inst.StateDir, "etcd"), Log: slog.New(slog.DiscardHandler)})
 }
 
-// WriteObjects writes the state of an instance, with the objects that its store has.
+// WriteObjects writes a backup to w that consists of the instance's configuration and files, and the given objects.
 func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	objects iter.Seq2[store.Object, error]) error {
 	cfg.Version = cfg.MinStateVersion()
@@ -141,7 +141,8 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	return nil
 }
 
-// Read reads the head of a backup. objects then yields the objects, and an ErrInvalid at the end if some are missing.
+// Read parses the header of a backup and returns an iterator over its objects. The iterator ends with ErrInvalid if the
+// backup is truncated or damaged.
 func Read(r io.Reader) (header Header, objects iter.Seq2[store.Object, error], err error) {
 	gz, err := gzip.NewReader(bufio.NewReader(r))
 	if err != nil {
@@ -162,7 +163,12 @@ func Read(r io.Reader) (header Header, objects iter.Seq2[store.Object, error], e
 		return header, nil, fmt.Errorf("%w: its first line has no nodes or no IP families", ErrInvalid)
 	}
 
-	return header, func(yield func(store.Object, error) bool) {
+	return header, decodeObjects(dec), nil
+}
+
+// decodeObjects yields the objects that follow the header, and then verifies the trailer and the gzip checksum.
+func decodeObjects(dec *json.Decoder) iter.Seq2[store.Object, error] {
+	return func(yield func(store.Object, error) bool) {
 		for n := 0; ; n++ {
 			var line struct {
 				store.Object
@@ -184,15 +190,17 @@ func Read(r io.Reader) (header Header, objects iter.Seq2[store.Object, error], e
 					yield(store.Object{}, fmt.Errorf("%w: the end is damaged: %w", ErrInvalid, err))
 				}
 				return
-			case !yield(line.Object, nil):
+			}
+
+			if !yield(line.Object, nil) {
 				return
 			}
 		}
-	}, nil
+	}
 }
 
-// Restore makes an instance from a backup, under the name of inst, which must not run. It replaces an existing instance
-// only with force, and only after the whole backup has been written beside it.
+// Restore creates the instance inst from a backup. The instance must not be running. Existing state is replaced only if
+// force is set, and only after the whole backup has been unpacked next to it.
 func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force bool) (Header, error) {
 	header, objects, err := Read(r)
 	if err != nil {
@@ -246,8 +254,10 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	return header, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
 
-// populateStateDir writes a backup into an empty state folder.
-func populateStateDir(ctx context.Context, inst instance.Instance, header Header, objects iter.Seq2[store.Object, error]) error {
+// populateStateDir writes the files and objects of a backup into an empty state directory.
+func populateStateDir(
+	ctx context.Context, inst instance.Instance, header Header, objects iter.Seq2[store.Object, error],
+) error {
 	for name, content := range header.Files {
 		if !filepath.IsLocal(name) {
 			return fmt.Errorf("%w: it contains a file %q", ErrInvalid, name)
@@ -273,7 +283,8 @@ func populateStateDir(ctx context.Context, inst instance.Instance, header Header
 	return store.Restore(ctx, client, objects)
 }
 
-// replacePath puts a file or folder in the place of another, which is removed.
+// replacePath moves the file or directory from to the path to, replacing what is there. If from does not exist, it only
+// removes to.
 func replacePath(from, to string) error {
 	if _, err := os.Stat(from); errors.Is(err, os.ErrNotExist) {
 		return os.RemoveAll(to)

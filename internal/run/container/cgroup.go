@@ -13,18 +13,19 @@ import (
 
 const cgroupRoot = "/sys/fs/cgroup"
 
-// DelegateCgroup lets pods have cgroups of version 2 in a container. Only the machine's own root may both have
-// processes and pass controllers on, so all processes of the container move to a cgroup below its root. `docker exec`
-// then joins the cgroup of the first process. Elsewhere, DelegateCgroup does nothing.
+// DelegateCgroup enables cgroup v2 controllers for pods inside a container. Only the host's root cgroup may both
+// contain processes and delegate controllers, so it moves the container's processes into a child cgroup. `docker exec`
+// then joins the cgroup of PID 1. On the host or with cgroup v1, it does nothing.
 func DelegateCgroup() error {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); errors.Is(err, fs.ErrNotExist) {
-		return nil // version 1, or the machine's own root
+		return nil // cgroup v1, or the host's root cgroup
 	}
 
-	const attempts = 100 // a process that starts meanwhile is in the root again
+	const attempts = 100 // a process that starts meanwhile lands in the root cgroup again
 	var err error
 	for range attempts {
-		if err = enableSubtreeControllers(); !errors.Is(err, unix.EBUSY) {
+		err = enableSubtreeControllers()
+		if !errors.Is(err, unix.EBUSY) {
 			break
 		}
 	}
@@ -32,12 +33,15 @@ func DelegateCgroup() error {
 	if errors.Is(err, unix.EBUSY) {
 		return errors.New("a process outside of this container is in its cgroup, so pods can have no cgroups; give the " +
 			"container a cgroup of its own")
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("pass the container's cgroup controllers on to pods: %w", err)
 	}
 	return nil
 }
 
+// enableSubtreeControllers moves all processes from the container's root cgroup into a leaf, and enables every
+// available controller for child cgroups.
 func enableSubtreeControllers() error {
 	pids, err := os.ReadFile(filepath.Join(cgroupRoot, "cgroup.procs"))
 	if err != nil {
@@ -46,14 +50,14 @@ func enableSubtreeControllers() error {
 
 	leaf := filepath.Join(cgroupRoot, "init")
 	for pid := range strings.FieldsSeq(string(pids)) {
-		if pid == "0" { // of another namespace; writing 0 would move this process
+		if pid == "0" { // in another PID namespace; writing 0 would move this process instead
 			continue
 		}
 		if err := os.MkdirAll(leaf, 0o755); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(leaf, "cgroup.procs"), []byte(pid), 0); err != nil &&
-			!errors.Is(err, unix.ESRCH) {
+		err := os.WriteFile(filepath.Join(leaf, "cgroup.procs"), []byte(pid), 0)
+		if err != nil && !errors.Is(err, unix.ESRCH) {
 			return err
 		}
 	}

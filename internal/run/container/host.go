@@ -12,15 +12,14 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// EngineHostAddrs returns the addresses of the machine that runs this container of Docker or Podman. ok is false
-// outside of one. Docker on Linux has no name for its host, which is the container's gateway there.
-// The gateway of a rootless engine is only a namespace of that engine.
+// EngineHostAddrs returns the addresses of the machine that runs this Docker or Podman container. ok is false outside a
+// container. Docker on Linux has no DNS name for the host, so the default gateway is the fallback. Rootless engines get
+// no fallback, because their gateway is only a namespace of the engine.
 func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
-	exists := func(file string) bool { _, err := os.Stat(file); return err == nil }
 	names := []string{"host.docker.internal."}
-	if exists("/run/.containerenv") {
+	if fileExists("/run/.containerenv") {
 		names = slices.Insert(names, 0, "host.containers.internal.")
-	} else if !exists("/.dockerenv") {
+	} else if !fileExists("/.dockerenv") {
 		return nil, false
 	}
 
@@ -28,7 +27,8 @@ func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 	defer cancel()
 
 	for _, name := range names {
-		if addrs, _ = net.DefaultResolver.LookupNetIP(ctx, "ip", name); len(addrs) > 0 {
+		addrs, _ = net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+		if len(addrs) > 0 {
 			break
 		}
 	}
@@ -46,4 +46,9 @@ func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 	return slices.DeleteFunc(addrs, func(a netip.Addr) bool {
 		return !a.IsValid() || a.IsLoopback() || (a.Is6() && a.IsLinkLocalUnicast())
 	}), true
+}
+
+func fileExists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }

@@ -1,7 +1,7 @@
 // Package container adapts `minato up` to a privileged container, such as one of Docker or Podman.
 //
-//	init.go    the first process of a container, which lives as long as the instance
-//	cgroup.go  lets the container's cgroup pass its controllers on to pods
+//	init.go    the container's init process, which lives as long as the instance
+//	cgroup.go  delegates the container's cgroup controllers to pods
 //	host.go    finds the machine that runs the container
 package container
 
@@ -23,14 +23,14 @@ import (
 	"minato/internal/run/instance"
 )
 
-// imageVariable is set in minato's own image.
+// imageVariable is an environment variable that minato's own container image sets.
 const imageVariable = "MINATO_IMAGE"
 
-// InMinatoImage reports whether this program runs in minato's own image.
+// InMinatoImage reports whether the process runs in minato's own container image.
 func InMinatoImage() bool { return os.Getenv(imageVariable) != "" }
 
-// IsMainProcess reports whether the container ends with this process. In minato's image, that also holds below the
-// small init of `docker run --init`, but not below a shell.
+// IsMainProcess reports whether the container exits when this process does. In minato's image, that includes a child of
+// the init from `docker run --init`, but not a child of a shell.
 func IsMainProcess() bool {
 	if os.Getppid() != 1 || !InMinatoImage() {
 		return os.Getpid() == 1
@@ -39,13 +39,15 @@ func IsMainProcess() bool {
 	return slices.Contains([]string{"docker-init", "podman-init", "init"}, strings.TrimSpace(string(parent)))
 }
 
-// handoverTimeout is how long the instance's lock may be without a holder, before a successor or `minato down` has it.
+// handoverTimeout is how long the instance lock may be unheld while a successor or `minato down` takes it over.
 const handoverTimeout = time.Second
 
-// RunInit runs this program again as a child with args, and returns an exit code when no process holds the instance any
-// more. It reaps the orphans of containerd, which the child cannot do without taking the results of its own commands.
-// SIGTERM and SIGINT take the instance down, since its pods would be killed with the container. ctx ends with an
-// earlier signal.
+// RunInit acts as the container's init. It runs this binary as a child with args, and returns an exit code once no
+// process holds the instance. It reaps containerd's orphans, which the child cannot do without stealing the exit status
+// of its own subprocesses.
+//
+// SIGTERM and SIGINT shut the instance down, since its pods would be killed with the container. ctx is canceled by a
+// signal that arrived before the call.
 func RunInit(ctx context.Context, inst instance.Instance, args []string) (code int, err error) {
 	if err := imitateBoot(inst); err != nil {
 		return 0, err
@@ -75,7 +77,8 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 		return 0, fmt.Errorf("find this program: %w", err)
 	}
 
-	// In a session of its own, the child gets Ctrl-C only from here. A second signal would end it without its cleanup.
+	// Give the child its own session, so that Ctrl-C reaches it only through this process. A second signal would make it
+	// skip its cleanup.
 	sup := supervisor{inst: inst}
 	sup.holderPID, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
 		Env:   os.Environ(),
@@ -87,42 +90,43 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	}
 
 	sup.childPID = sup.holderPID
-	for tick := time.Tick(handoverTimeout / 4); sup.update(); {
+	tick := time.Tick(handoverTimeout / 4)
+	for sup.update() {
 		select {
 		case <-stopSignals:
 			sup.update()
-			sup.signaledPIDs = nil // a second signal of the user skips the cleanup
+			sup.signaledPIDs = nil // forward a second signal too, which skips the cleanup
 			sup.stop()
 		case <-childExits:
-		case <-tick: // a process of `docker exec` is no child
+		case <-tick: // a process started by `docker exec` sends no SIGCHLD
 		}
 	}
 	return sup.exitCode, nil
 }
 
-// supervisor follows the process that holds an instance.
+// supervisor tracks the process that holds the instance lock, which changes when the instance is replaced.
 type supervisor struct {
 	inst          instance.Instance
 	holderPID     int
-	childPID      int // 0 after its end; during `minato node add`, it lets go of the instance and takes it back
-	exitCode      int // of the last holder that was reaped
+	childPID      int // 0 once reaped; the child briefly releases the lock during `minato node add`
+	exitCode      int // exit code of the last lock holder
 	signaledPIDs  []int
-	noHolderSince time.Time // since when there is no holder; zero if there is one
+	noHolderSince time.Time // zero while there is a holder
 }
 
-// stop asks the holder and the child to end, each only once.
+// stop sends SIGINT to the lock holder and the child, at most once each.
 func (s *supervisor) stop() {
 	s.exitCode = 0
 	for _, pid := range []int{s.holderPID, s.childPID} {
 		if pid != 0 && !slices.Contains(s.signaledPIDs, pid) {
 			s.signaledPIDs = append(s.signaledPIDs, pid)
-			_ = unix.Kill(pid, unix.SIGINT) // it may have ended
+			_ = unix.Kill(pid, unix.SIGINT) // the process may have exited already
 		}
 	}
 }
 
-// update reaps all children that have ended, and reports whether the container should go on.
-func (s *supervisor) update() bool {
+// reapChildren collects all exited children, and records the exit code of the lock holder.
+func (s *supervisor) reapChildren() {
 	for {
 		var status unix.WaitStatus
 		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
@@ -133,12 +137,18 @@ func (s *supervisor) update() bool {
 			s.childPID = 0
 		}
 		if pid <= 0 && !errors.Is(err, unix.EINTR) {
-			break
+			return
 		}
 	}
+}
+
+// update reaps children and follows the lock to a new holder. It reports whether the container should keep running.
+func (s *supervisor) update() bool {
+	s.reapChildren()
 
 	if holder, err := s.inst.LockHolder(); err == nil && holder != s.holderPID && isAlive(holder) {
-		// Only a child tells its exit code. Another `up` that nobody has stopped counts as failed, but `down` does not.
+		// Exit codes are available only for children. If another `minato up` exits without being stopped, assume that it
+		// failed. Assume that `minato down` succeeds.
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", holder))
 		s.exitCode = 0
 		if bytes.Contains(args, []byte("\x00up\x00")) {
@@ -161,21 +171,23 @@ func (s *supervisor) update() bool {
 
 func isAlive(pid int) bool { return unix.Kill(pid, 0) == nil }
 
-// exitCode counts an end on request as a success, so that a restart policy for failures leaves the container alone.
+// exitCode converts a wait status to the container's exit code. A requested stop counts as success, so that an
+// on-failure restart policy does not restart the container.
 func exitCode(s unix.WaitStatus) int {
-	switch code := s.ExitStatus(); {
-	case s.Signaled():
+	if s.Signaled() {
 		return 128 + int(s.Signal())
-	case code == 128+int(unix.SIGINT), code == 128+int(unix.SIGTERM):
-		return 0
-	default:
-		return code
 	}
+
+	code := s.ExitStatus()
+	if code == 128+int(unix.SIGINT) || code == 128+int(unix.SIGTERM) {
+		return 0
+	}
+	return code
 }
 
-// imitateBoot gives the container what a machine has after its boot. Docker keeps /run when a container starts again,
-// with the sockets and process numbers of the last run. It also makes all mounts private, so that a pod could not share
-// its own.
+// imitateBoot sets up the container like a freshly booted machine. It mounts an empty run directory, because Docker
+// keeps /run across restarts, with stale sockets and PID files. It also makes all mounts shared, because Docker's
+// private mounts break mount propagation for pods.
 func imitateBoot(inst instance.Instance) error {
 	dir := filepath.Dir(inst.RunDir)
 	err := os.MkdirAll(dir, 0o755)

@@ -1,5 +1,5 @@
-// Package control answers the questions that come through the control socket: what `minato status`, `show`, `explain`,
-// `flows` and `service` print, and the dashboard.
+// Package control implements the control socket of an instance. It produces the output of `minato status`, `show`,
+// `explain`, `flows` and `service`, and serves the dashboard.
 package control
 
 import (
@@ -23,7 +23,7 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// Config is what the answers are made of.
+// Config holds the parts of the instance that the handlers read from.
 type Config struct {
 	Instance         instance.Instance
 	Settings         instance.Config
@@ -31,15 +31,16 @@ type Config struct {
 	Board            *status.Board
 	Fleet            *fleet.Fleet
 	Network          *nodes.Network
-	ExcludedServices map[model.ServiceName]bool                  // Services that the nodes answer by themselves
-	Pods             func(ctx context.Context) *podlookup.Lookup // asks the API, for one question
+	ExcludedServices map[model.ServiceName]bool                  // Services that each node serves itself
+	Pods             func(ctx context.Context) *podlookup.Lookup // returns a pod lookup for one request
 	Policies         *policies.Enforcer
 	Log              *slog.Logger
 }
 
 type control struct{ Config }
 
-// NewBackend returns the answers. Images, Load and Backup are left to the caller.
+// NewBackend returns the handlers for the control socket. The caller adds the handlers for images, backups and pausing
+// pods.
 func NewBackend(cfg Config) controlsocket.Backend {
 	c := control{cfg}
 	return controlsocket.Backend{
@@ -84,7 +85,7 @@ func (c control) handleShow(_ context.Context, view string, q controlsocket.Quer
 	return n.Services.WriteView(w, view, q)
 }
 
-// handleDiff compares the kernel of one node, or of all, with the plan.
+// handleDiff compares the kernel state of one node, or of all nodes, with the plan. The exit code is 1 if they differ.
 func (c control) handleDiff(ctx context.Context, q controlsocket.Query, w io.Writer) (exit int, err error) {
 	differences := []report.Difference{}
 	for _, n := range c.Fleet.Nodes {
@@ -112,7 +113,7 @@ func (c control) handleDiff(ctx context.Context, q controlsocket.Query, w io.Wri
 	return exit, report.WriteDifferences(w, q.Output, differences)
 }
 
-// handleFlows prints the connections of Services. The names of client pods are those at the start.
+// handleFlows prints the connections to Services. Client pod names are looked up once, when the request starts.
 func (c control) handleFlows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
 	filter, err := show.ResolveService(c.Source.Current(), q)
 	if err != nil {

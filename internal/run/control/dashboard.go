@@ -9,7 +9,7 @@ import (
 	"minato/internal/model"
 )
 
-// dashboardHandler is the dashboard.
+// dashboardHandler returns the HTTP handler for the web dashboard.
 func (c control) dashboardHandler() http.Handler {
 	return dashboard.Handler(dashboard.Config{
 		Instance:          c.Instance.Name,

@@ -22,13 +22,16 @@ import (
 	"minato/internal/text/layout"
 )
 
-// queryLayout returns the layout that the client wants. A client of an older release names none, and gets that of a pipe.
+// queryLayout returns the output layout that the client requested. Older clients request none, and get the layout for
+// pipes.
 func queryLayout(q controlsocket.Query) layout.Layout {
 	return layout.Layout{Width: q.Width, Verbose: q.Verbose}
 }
 
 // handleExplain prints where a connection goes, and why.
-func (c control) handleExplain(ctx context.Context, to string, q controlsocket.Query, w io.Writer) (exit int, err error) {
+func (c control) handleExplain(
+	ctx context.Context, to string, q controlsocket.Query, w io.Writer,
+) (exit int, err error) {
 	result, err := c.explainQuery(ctx, explain.Query{To: to, From: q.From, Protocol: q.Protocol, Namespace: q.Namespace})
 	if err != nil {
 		return 0, err
@@ -60,10 +63,12 @@ func (c control) handleCheck(ctx context.Context, q controlsocket.Query, w io.Wr
 	return r.ExitCode(q.Strict), printer.WriteReport(w, r, queryLayout(q))
 }
 
+// runChecks runs `minato check` for a namespace, or for all namespaces if it is empty.
 func (c control) runChecks(ctx context.Context, namespace string) (check.Report, error) {
 	pods := c.Pods(ctx)
 	pods.Preload()
 	w := c.buildWorld(ctx, pods)
+
 	r := check.Run(w, namespace)
 	calls.AddToReport(w, namespace, nil, &r)
 	r.DropRepeatedCalls()
@@ -73,15 +78,19 @@ func (c control) runChecks(ctx context.Context, namespace string) (check.Report,
 	return r, pods.Err()
 }
 
-// buildWorld adds to what one node knows: the other nodes, the pods, and this machine between the nodes and the LAN.
+// buildWorld builds the input for explain. It extends one node's view with the other nodes, the pods, and the host that
+// routes between the nodes and the LAN.
 func (c control) buildWorld(ctx context.Context, pods *podlookup.Lookup) explain.World {
 	settings := c.Settings
 	node := c.Fleet.ReachableNode()
 	world := node.Services.ExplainInput()
-	world.Pods, world.PodCIDRs, world.ServiceCIDRs = pods, settings.PodCIDRs(), c.Network.ServiceRanges()
+	world.Pods = pods
+	world.PodCIDRs = settings.PodCIDRs()
+	world.ServiceCIDRs = c.Network.ServiceRanges()
 	world.SetPolicyEngine(c.Policies.Engine())
 	world.Denials = c.Policies.Denials
-	world.ThirdParty = thirdparty.Convert(thirdparty.List(ctx, pods.Client, nil), thirdparty.Services{Snapshot: world.Snapshot})
+	world.ThirdParty = thirdparty.Convert(thirdparty.List(ctx, pods.Client, nil),
+		thirdparty.Services{Snapshot: world.Snapshot})
 	world.FormerNetworks = settings.Nodes[0].PreviousAddrs
 	if node.View.IsFrozen() { // no node knows the newest snapshot
 		world.Snapshot = c.Source.Current()
@@ -89,12 +98,12 @@ func (c control) buildWorld(ctx context.Context, pods *podlookup.Lookup) explain
 
 	sessions := report.ToExplainSessions(c.Board.BGPSessions())
 	for i, s := range sessions {
-		if s.State == explain.SessionUp && c.Fleet.IsFrozen(s.Node) { // the node may not have noticed its end
+		if s.State == explain.SessionUp && c.Fleet.IsFrozen(s.Node) { // a frozen node may not notice that the session is down
 			sessions[i].State = explain.SessionUnknown
 		}
 	}
 
-	world.Nodes = nodeSource{c, sessions, c.newSocketLister(ctx)}
+	world.Nodes = nodeSource{control: c, sessions: sessions, listSockets: c.newSocketLister(ctx)}
 	world.Workloads = pods
 	if !settings.HostIsNode {
 		world.LANAddrs = settings.HostAddrs()
@@ -103,7 +112,7 @@ func (c control) buildWorld(ctx context.Context, pods *podlookup.Lookup) explain
 	return world
 }
 
-// nodeSource is the explain.NodeSource of an instance.
+// nodeSource implements explain.NodeSource for the virtual nodes of an instance.
 type nodeSource struct {
 	control     control
 	sessions    []explain.Session
@@ -111,10 +120,13 @@ type nodeSource struct {
 }
 
 func (n nodeSource) Sockets(p *model.Pod) ([]model.Socket, error) { return n.listSockets(p) }
-func (nodeSource) CanReadSockets() (ofNodes, ofPods bool)         { return true, true }
+
+func (nodeSource) CanReadSockets() (ofNodes, ofPods bool) { return true, true }
+
 func (n nodeSource) NodeWithAddr(a netip.Addr) (string, error) {
 	return n.control.Network.NodeWithAddr(a), nil
 }
+
 func (n nodeSource) Sessions([]string) []explain.Session { return n.sessions }
 
 func (n nodeSource) KernelState(node string, f explain.Frontend, client netip.Addr) (explain.KernelState, error) {
@@ -139,7 +151,7 @@ func (n nodeSource) IsListening(node string, addr netip.AddrPort, p model.Protoc
 
 func (n nodeSource) UnannouncedReason(node string, a netip.Addr) string {
 	fleetNode, err := n.control.Fleet.LookupNode(node)
-	if err != nil { // a Node object that the user has made
+	if err != nil { // a Node object created by the user, with no virtual node behind it
 		return ""
 	}
 	return fleetNode.Services.UnannouncedReason(a)
@@ -153,7 +165,7 @@ func (n nodeSource) EgressAddr(to netip.Addr) netip.Addr {
 	return a
 }
 
-// hostClient is the explain.LANClient of an instance whose nodes are behind the host.
+// hostClient implements explain.LANClient for an instance whose nodes are behind the host.
 type hostClient struct {
 	explain.NopSource
 	control control
@@ -162,7 +174,7 @@ type hostClient struct {
 func (m hostClient) Refuses(a netip.Addr) (bool, error) { return m.control.Network.HostRejects(a), nil }
 func (m hostClient) NextHop(to netip.Addr) netip.Addr   { return m.control.Network.NextHop(to) }
 
-// BlocksClient reports whether this machine's filter drops what a client sends to an address, see
+// BlocksClient reports whether the host's packet filter drops traffic from client to an address. See
 // nodes.Config.LANAccess.
 func (m hostClient) BlocksClient(client, to netip.Addr) bool {
 	inNodeNetwork := func(a netip.Addr) bool { return model.PrefixesContain(m.control.Settings.NodeCIDRs(), a) }

@@ -8,7 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// applyHostFindings corrects an explanation whose connection takes a way through the host that was observed to be broken.
+// applyHostFindings changes a Delivered verdict to Dropped if the connection takes a path that the host is known to
+// block.
 func (c control) applyHostFindings(r *explain.Result) {
 	if r.Verdict != explain.Delivered {
 		return
@@ -16,21 +17,25 @@ func (c control) applyHostFindings(r *explain.Result) {
 
 	path := c.trafficPath(r)
 	for _, f := range c.Network.Findings() {
-		if f.Broken && f.BlockedPaths&path != 0 {
-			r.Drop(model.HostBlocks, "%s", f.Text)
-			r.SetRootCause(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
-			r.Doubt = ""
-			r.Unknown = model.Finding{}
-			r.Finalize()
-			for i := range r.Backends {
-				r.Backends[i].Verdict, r.Backends[i].OnwardPath = explain.Dropped, "the way through this machine is broken"
-			}
-			return
+		if !f.Broken || f.BlockedPaths&path == 0 {
+			continue
 		}
+
+		r.Drop(model.HostBlocks, "%s", f.Text)
+		r.SetRootCause(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
+		r.Doubt = ""
+		r.Unknown = model.Finding{}
+		r.Finalize()
+
+		for i := range r.Backends {
+			r.Backends[i].Verdict = explain.Dropped
+			r.Backends[i].OnwardPath = "the way through this machine is broken"
+		}
+		return
 	}
 }
 
-// trafficPath returns the way through the host that a connection takes, or 0 if it stays among the nodes.
+// trafficPath returns the path through the host that a connection takes, or 0 if it stays among the nodes.
 func (c control) trafficPath(r *explain.Result) nodes.TrafficPath {
 	settings := c.Settings
 	to := r.Addr.Addr()

@@ -19,19 +19,19 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// LANDialer connects to Services as this machine does from the nodes' network, on behalf of clients that have no route
-// to it. Those may have written the Service and its status, so LAN trusts only the instance's own nodes and pools.
+// LANDialer connects to Services from the host, on behalf of clients that have no route to the node network. Such a
+// client may control the Service and its status, so LANDialer dials only the instance's own nodes and pools.
 type LANDialer struct {
 	Settings  instance.Config
-	Interface string // of this machine, into the nodes' network
+	Interface string // the host's interface on the node network
 	Source    *source.Builder
 	Fleet     *fleet.Fleet
 }
 
-// connectTimeout ends an attempt whose packets are dropped.
+// connectTimeout bounds a connection attempt whose packets are dropped.
 const connectTimeout = 10 * time.Second
 
-// Dial connects to a port of a Service. It chooses the address anew each time.
+// Dial connects to a Service port. It resolves the address again on every call.
 func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
 	to, err := l.currentView().resolveTarget(t)
 	if err != nil {
@@ -41,7 +41,7 @@ func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) 
 	dialer := net.Dialer{
 		Timeout: connectTimeout,
 		Control: func(_, _ string, c syscall.RawConn) (err error) {
-			// No route of this machine may lead the connection elsewhere.
+			// Bind to the interface, so that no host route can send the connection elsewhere.
 			return errors.Join(c.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), l.Interface) }), err)
 		},
 	}
@@ -60,32 +60,39 @@ func (l LANDialer) sourceAddr(to netip.Addr) netip.Addr {
 	return hostAddrs[slices.IndexFunc(hostAddrs, func(a netip.Addr) bool { return a.Is6() == to.Is6() })]
 }
 
-// Ports lists the ports of a Service, each with its present address or its problem.
+// Ports lists the ports of a Service, each with its current address or the reason why it has none.
 func (l LANDialer) Ports(t tunnel.Target) ([]tunnel.Port, error) { return l.currentView().listPorts(t) }
 
 func (l LANDialer) currentView() lanView {
 	v := lanView{settings: l.Settings, snapshot: l.Source.Current()}
 	for _, n := range l.Fleet.Nodes {
-		v.nodes = append(v.nodes, lanNode{n.Name, n.Addrs, n.IsPartitioned(), n.View.Current()})
+		v.nodes = append(v.nodes, lanNode{
+			name:        n.Name,
+			addrs:       n.Addrs,
+			partitioned: n.IsPartitioned(),
+			snapshot:    n.View.Current(),
+		})
 	}
 	return v
 }
 
-// lanView is everything that the choice of an address depends on.
+// lanView is a point-in-time copy of the state needed to choose an address for a Service.
 type lanView struct {
 	settings instance.Config
 	snapshot *model.Snapshot
 	nodes    []lanNode
 }
 
-// lanNode is a real node. Its addresses come from the instance, because a Node object can claim any.
+// lanNode describes one of the instance's nodes. Its addresses come from the instance configuration, because a Node
+// object can claim any address.
 type lanNode struct {
 	name        string
 	addrs       []netip.Addr
 	partitioned bool
-	snapshot    *model.Snapshot // old while its agent is paused
+	snapshot    *model.Snapshot // stale while the node's agent is paused
 }
 
+// lookupService returns the target's Service, or an error that explains why it cannot be forwarded.
 func (v lanView) lookupService(t tunnel.Target) (*model.Service, error) {
 	name := model.ServiceName{Namespace: t.Namespace, Name: t.Service}
 	svc := v.snapshot.Service(name)
@@ -95,7 +102,7 @@ func (v lanView) lookupService(t tunnel.Target) (*model.Service, error) {
 			"to the addresses that `kubectl get service` shows")
 	case svc == nil && !v.snapshot.Complete:
 		return nil, errors.New("the cluster is starting; try again in a moment")
-	case svc == nil: // without hints, which would show the Services of other namespaces
+	case svc == nil: // suggest no similar names, which would reveal other namespaces' Services
 		return nil, fmt.Errorf("%w %s; check its name and -n", tunnel.ErrNoService, name)
 	case svc.Type != model.TypeNodePort && svc.Type != model.TypeLoadBalancer:
 		return nil, fmt.Errorf("no local port for Service %s: %s", name, internalOnlyReason(svc))
@@ -133,20 +140,24 @@ func (v lanView) resolveTarget(t tunnel.Target) (netip.AddrPort, error) {
 	return netip.AddrPort{}, fmt.Errorf("the Service %s has no port %d/%s", svc.Name, t.Port, t.Protocol)
 }
 
-// chooseAddr returns the address of a port: that of the load balancer, or else a NodePort. With a node, only the latter.
-// The Service's frontends lack those that another Service holds.
+// chooseAddr returns the load balancer address of a Service port, falling back to a NodePort. If node is set, only that
+// node's NodePort is considered. Addresses held by another Service are already missing from svc.Frontends.
 func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
-	restricted := len(svc.SourceRanges) > 0 // NodePorts ignore the ranges
+	restricted := len(svc.SourceRanges) > 0 // NodePorts would bypass the ranges
 	frontends := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
-		return !((f.Kind == model.NodePort && !restricted) || (node == "" && v.isAllocated(svc, f)))
+		usable := (f.Kind == model.NodePort && !restricted) || (node == "" && v.isAllocated(svc, f))
+		return !usable
 	})
 
-	f, addr := externalFrontend(svc, p, frontends, slices.Values(v.nodePortNodes(svc, p, node)))
-	switch clients := svc.AllowedSourceRanges(f, nil); {
+	nodes := v.nodePortNodes(svc, p, node)
+	frontend, addr := externalFrontend(svc, p, frontends, slices.Values(nodes))
+	allowedRanges := svc.AllowedSourceRanges(frontend, nil)
+	isAllowed := func(a netip.Addr) bool { return model.PrefixesContain(allowedRanges, a) }
+
+	switch {
 	case p.Protocol == model.SCTP:
 		return none, errors.New("only TCP and UDP can be forwarded, not SCTP")
-	case addr.IsValid() && len(clients) > 0 &&
-		!slices.ContainsFunc(v.settings.HostAddrs(), func(a netip.Addr) bool { return model.PrefixesContain(clients, a) }):
+	case addr.IsValid() && len(allowedRanges) > 0 && !slices.ContainsFunc(v.settings.HostAddrs(), isAllowed):
 		return none, fmt.Errorf("the loadBalancerSourceRanges of Service %s exclude %v, from where the connection would "+
 			"come; add a range for it", svc.Name, v.settings.HostAddrs())
 	case addr.IsValid():
@@ -163,19 +174,25 @@ func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none
 		svc.Name.Name)
 }
 
-// isAllocated reports whether a frontend has an address that minato gives to this Service, on the nodes' network.
+// isAllocated reports whether a frontend is a load balancer address in the node network that minato allocated to svc.
 func (v lanView) isAllocated(svc *model.Service, f model.Frontend) bool {
 	lb := v.snapshot.LoadBalancing
 	addr := f.Addr.Addr()
 	pool := lb.PoolByAddr(addr)
-	return f.Kind == model.LoadBalancer && !f.SharedWithHost && pool != nil &&
-		pool.RefusalReason(svc) == "" && lb.Serves(svc) &&
-		(!pool.Advertised || len(pool.Advertisements) > 0) && // otherwise no node answers for it on the LAN
-		!lb.HasForeignStatus(svc) && model.PrefixesContain(v.settings.NodeCIDRs(), addr)
+	if f.Kind != model.LoadBalancer || f.SharedWithHost || pool == nil {
+		return false
+	}
+	if pool.RefusalReason(svc) != "" || !lb.Serves(svc) {
+		return false
+	}
+	if pool.Advertised && len(pool.Advertisements) == 0 { // no node announces the address on the LAN
+		return false
+	}
+	return !lb.HasForeignStatus(svc) && model.PrefixesContain(v.settings.NodeCIDRs(), addr)
 }
 
-// nodePortNodes returns the nodes at which the NodePort leads to this Service. Elsewhere it could reach a program on the
-// node, or the Service that had the port before.
+// nodePortNodes returns the nodes on which the NodePort leads to svc. On other nodes, the port could reach a local
+// process or the Service that had the port before.
 func (v lanView) nodePortNodes(svc *model.Service, p model.Port, onlyNode string) (nodes []*model.Node) {
 	isNodePort := func(f model.Frontend) bool {
 		return f.Kind == model.NodePort && f.Addr.Port() == p.NodePort && f.Protocol == p.Protocol
@@ -184,9 +201,13 @@ func (v lanView) nodePortNodes(svc *model.Service, p model.Port, onlyNode string
 	for _, n := range v.nodes {
 		apiNode := v.snapshot.NodeByName(n.name)
 		nodeSvc := n.snapshot.Service(svc.Name)
-		if (onlyNode != "" && onlyNode != n.name) || apiNode == nil || nodeSvc == nil || !slices.ContainsFunc(nodeSvc.Frontends, isNodePort) {
+		if onlyNode != "" && onlyNode != n.name {
 			continue
 		}
+		if apiNode == nil || nodeSvc == nil || !slices.ContainsFunc(nodeSvc.Frontends, isNodePort) {
+			continue
+		}
+
 		node := *apiNode
 		node.Ready = apiNode.Ready && !n.partitioned
 		node.Addrs = slices.DeleteFunc(slices.Clone(n.addrs), func(a netip.Addr) bool {

@@ -17,17 +17,18 @@ import (
 	"minato/internal/model"
 )
 
-// runtimeTimeout limits the wait for containerd, so that explain still answers if that hangs.
+// runtimeTimeout limits the wait for containerd, so that explain still responds if containerd hangs.
 const runtimeTimeout = 5 * time.Second
 
-// newSocketLister returns a function that lists the sockets of pods, once for each pod.
+// newSocketLister returns a function that lists a pod's listening sockets and caches the result. After one timeout, all
+// further calls fail immediately.
 func (c control) newSocketLister(ctx context.Context) func(*model.Pod) ([]model.Socket, error) {
 	cache := map[model.ObjectName][]model.Socket{}
 	var timeoutErr error
-	return func(p *model.Pod) (all []model.Socket, err error) {
+	return func(p *model.Pod) (sockets []model.Socket, err error) {
 		name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}
-		if all, ok := cache[name]; ok || timeoutErr != nil {
-			return all, timeoutErr
+		if cached, ok := cache[name]; ok || timeoutErr != nil {
+			return cached, timeoutErr
 		}
 
 		ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
@@ -44,14 +45,15 @@ func (c control) newSocketLister(ctx context.Context) func(*model.Pod) ([]model.
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, liveprobe.ParseListeningSockets(tables, protocol)...)
+			sockets = append(sockets, liveprobe.ParseListeningSockets(tables, protocol)...)
 		}
 
-		cache[name] = all
-		return all, nil
+		cache[name] = sockets
+		return sockets, nil
 	}
 }
 
+// podNetworkByName looks up the network of a pod given as NAMESPACE/NAME.
 func (c control) podNetworkByName(ctx context.Context, pod string) (kubelet.PodNetwork, error) {
 	namespace, name, _ := strings.Cut(pod, "/")
 	pods := c.Pods(ctx)
@@ -78,6 +80,7 @@ func (c control) readPodSocketTables(ctx context.Context, pod, protocol string) 
 	return readSocketTables(network, protocol)
 }
 
+// readSocketTables returns a pod's IPv4 and IPv6 socket tables for a protocol, as found in /proc/net.
 func readSocketTables(network kubelet.PodNetwork, protocol string) (string, error) {
 	ipv4, err := readFileLimited(filepath.Join(network.ProcNetDir, protocol))
 	if err == nil && ipv4 == "" {
@@ -92,10 +95,12 @@ func readFileLimited(path string) (string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return "", err
 	}
 	defer f.Close()
+
 	content, err := io.ReadAll(io.LimitReader(f, 1<<20))
 	return string(content), err
 }

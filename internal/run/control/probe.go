@@ -17,7 +17,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// handleProbe is explain with the real connection, which this process makes from the client's network namespace.
+// handleProbe explains a connection, and then verifies the explanation by connecting from the client's network
+// namespace.
 func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Query, notify func(string),
 	w io.Writer) (exit int, err error) {
 	query := explain.Query{To: to, From: q.From, Protocol: q.Protocol, Namespace: q.Namespace}
@@ -27,7 +28,7 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 	}
 
 	if result.From.Assumed {
-		if pod := c.pickClientPod(ctx, result); pod != "" { // its node and labels may give another answer
+		if pod := c.pickClientPod(ctx, result); pod != "" { // a real pod's node and labels may change the result
 			notify("using pod " + pod + " as the client (change with --from)")
 			query.From = "pod/" + pod
 			if result, err = c.explainQuery(ctx, query); err != nil {
@@ -53,7 +54,8 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 	return result.ExitCode(q.Strict), errors.Join(err, printer.WriteResult(w, result, queryLayout(q)))
 }
 
-// pickClientPod returns an ordinary running pod of the origin's namespace, if possible one that is not a backend.
+// pickClientPod returns a running pod in the client's namespace to probe from, or "" if there is none. It prefers pods
+// that use the cluster DNS, and then pods that are not backends of the target.
 func (c control) pickClientPod(ctx context.Context, r explain.Result) (name string) {
 	bestRank := -1
 	for _, p := range c.Pods(ctx).PodsInNamespace(r.From.Namespace) {
@@ -77,7 +79,8 @@ func (c control) pickClientPod(ctx context.Context, r explain.Result) (name stri
 	return name
 }
 
-// newProber returns a prober in the network namespace of an origin. Nodes use the resolver of this machine.
+// newProber returns a prober that connects from the client's network namespace. Probes from a node use the host's
+// resolver.
 func (c control) newProber(ctx context.Context, from explain.Origin) (liveprobe.LocalProber, error) {
 	prober := liveprobe.LocalProber{
 		From:             "this machine",
@@ -94,7 +97,9 @@ func (c control) newProber(ctx context.Context, from explain.Origin) (liveprobe.
 		if err != nil {
 			return prober, err
 		}
-		prober.From, prober.Dial = "the network namespace of pod "+from.Name, netns.FromPath(network.Netns).DialContext
+
+		prober.From = "the network namespace of pod " + from.Name
+		prober.Dial = netns.FromPath(network.Netns).DialContext
 		resolvConf, resolvErr := readFileLimited(network.ResolvConf)
 		hosts, hostsErr := readFileLimited(network.Hosts)
 		prober.ResolverFiles = &liveprobe.ResolverFiles{ResolvConf: resolvConf, Hosts: hosts}
@@ -104,12 +109,13 @@ func (c control) newProber(ctx context.Context, from explain.Origin) (liveprobe.
 		if err != nil {
 			return prober, err
 		}
-		prober.From, prober.Dial = "the network namespace of "+n.Name, netns.FromPath(n.Netns).DialContext
+		prober.From = "the network namespace of " + n.Name
+		prober.Dial = netns.FromPath(n.Netns).DialContext
 	}
 	return prober, nil
 }
 
-// dialInPod connects from the network namespace of a pod, which is NAMESPACE/NAME.
+// dialInPod connects from the network namespace of a pod given as NAMESPACE/NAME.
 func (c control) dialInPod(ctx context.Context, pod, protocol, address string) (net.Conn, error) {
 	network, err := c.podNetworkByName(ctx, pod)
 	if err != nil {

@@ -28,7 +28,7 @@ func (c control) listServiceNames(_ context.Context, namespace string) []string 
 	return names
 }
 
-// serviceURLs has one URL for each port of a Service, in the order of its ports.
+// serviceURLs returns one URL for each externally reachable port of a Service, in port order.
 func serviceURLs(s *model.Snapshot, name model.ServiceName) ([]string, error) {
 	svc := s.Service(name)
 	if svc == nil {
@@ -38,7 +38,8 @@ func serviceURLs(s *model.Snapshot, name model.ServiceName) ([]string, error) {
 	var urls []string
 	nodes := slices.DeleteFunc(slices.Collect(s.Nodes()), func(n *model.Node) bool { return s.LacksAgent(n.Name) })
 	for _, p := range svc.Ports {
-		if _, addr := externalFrontend(svc, p, svc.Frontends, slices.Values(nodes)); addr.IsValid() {
+		_, addr := externalFrontend(svc, p, svc.Frontends, slices.Values(nodes))
+		if addr.IsValid() {
 			urls = append(urls, guessScheme(p)+"://"+addr.String())
 		}
 	}
@@ -64,8 +65,8 @@ func internalOnlyReason(svc *model.Service) string {
 		"(kubectl -n %[1]s port-forward service/%[2]s 8080:%[3]d)", svc.Name.Namespace, svc.Name.Name, svc.Ports[0].Port)
 }
 
-// externalFrontend returns the best of the frontends of a port for a client on the LAN, and its address. For a NodePort, that is
-// the address of one of the nodes. It is invalid if there is none.
+// externalFrontend picks the best frontend of a port for a client on the LAN, and returns it with the address to dial.
+// For a NodePort, that is a node's address. The address is invalid if no frontend is usable.
 func externalFrontend(svc *model.Service, p model.Port, frontends []model.Frontend,
 	nodes iter.Seq[*model.Node]) (model.Frontend, netip.AddrPort) {
 	preference := []model.FrontendKind{model.LoadBalancer, model.ExternalIP, model.NodePort}
@@ -90,8 +91,8 @@ func externalFrontend(svc *model.Service, p model.Port, frontends []model.Fronte
 	return best, netip.AddrPortFrom(n.Addr(best.Addr.Addr().Is6()), best.Addr.Port())
 }
 
-// servingNode returns the first node that answers clients on the LAN at a NodePort; under policy Local, not all do. If
-// none does, it returns the first node.
+// servingNode returns the first ready node that forwards external traffic for a NodePort; with traffic policy Local,
+// not all nodes do. It falls back to the first node that has the NodePort, or nil.
 func servingNode(nodes iter.Seq[*model.Node], svc *model.Service, f model.Frontend) *model.Node {
 	var first *model.Node
 	for n := range nodes {
@@ -109,7 +110,7 @@ func servingNode(nodes iter.Seq[*model.Node], svc *model.Service, f model.Fronte
 	return first
 }
 
-// guessScheme guesses the protocol, since a Service need not name it.
+// guessScheme guesses the URL scheme of a port, since a Service need not declare its application protocol.
 func guessScheme(p model.Port) string {
 	switch {
 	case p.Protocol != model.TCP:

@@ -17,26 +17,26 @@ import (
 	"minato/internal/text/plural"
 )
 
-// statusWatchInterval is how often `status --watch` looks.
+// statusWatchInterval is how often `minato status --watch` checks for changes.
 const statusWatchInterval = time.Second
 
-// clusterStatus is what `minato status` says.
+// clusterStatus is the output of `minato status`.
 type clusterStatus struct {
 	Revision   uint64                   `json:"revision"`
 	Services   int                      `json:"services"`
 	Healthy    bool                     `json:"healthy"`
 	Components []report.ComponentStatus `json:"components"`
 	Problems   []report.ComponentError  `json:"problems,omitempty"`
-	Warnings   []report.ComponentError  `json:"warnings,omitempty"` // they leave the cluster healthy
-	Sessions   []status.BGPSession      `json:"sessions,omitempty"` // of BGP
+	Warnings   []report.ComponentError  `json:"warnings,omitempty"` // do not affect Healthy
+	Sessions   []status.BGPSession      `json:"sessions,omitempty"`
 	Policies   *policyState             `json:"networkPolicies,omitempty"`
 
 	nodeCount  int
-	apiPort    uint16 // of the API
-	conditions string // a line for each node with which something is not as usual
+	apiPort    uint16
+	conditions string // one line per stopped, paused or partitioned node
 }
 
-// policyState is present if there are NetworkPolicies.
+// policyState summarizes the cluster's NetworkPolicies. It is omitted if there are none.
 type policyState struct {
 	Count int         `json:"count"`
 	Mode  netpol.Mode `json:"mode"`
@@ -44,7 +44,7 @@ type policyState struct {
 
 func (p policyState) String() string { return fmt.Sprintf("%d in the mode %s", p.Count, p.Mode) }
 
-// currentStatus reads what every component has reached by now.
+// currentStatus collects the current state of every component.
 func (c control) currentStatus(now time.Time) clusterStatus {
 	snapshot := c.Source.Current()
 	s := clusterStatus{
@@ -68,7 +68,7 @@ func (c control) currentStatus(now time.Time) clusterStatus {
 	s.Problems = append(s.Problems, problems...)
 	s.Warnings = warnings
 	if n := c.Policies.Count(); n > 0 {
-		s.Policies = &policyState{n, c.Settings.NetworkPolicy}
+		s.Policies = &policyState{Count: n, Mode: c.Settings.NetworkPolicy}
 	}
 
 	s.setSessions(c.Board.BGPSessions())
@@ -83,13 +83,14 @@ func (s *clusterStatus) setSessions(sessions []status.BGPSession) {
 	}
 }
 
-// isHealthy reports whether every node has, or is about to have, what the API says.
+// isHealthy reports whether every node is running and has applied, or is about to apply, the latest revision without
+// problems.
 func (s clusterStatus) isHealthy(now time.Time) bool {
 	faulty := slices.ContainsFunc(s.Components, func(c report.ComponentStatus) bool { return c.Fault(now) != "" })
 	return !faulty && s.countUnreportedNodes() <= 0 && len(s.Problems) == 0 && s.conditions == ""
 }
 
-// countUnreportedNodes counts the nodes of which no component has reported yet.
+// countUnreportedNodes counts the nodes on which no component has reported its status yet.
 func (s clusterStatus) countUnreportedNodes() int {
 	reporting := map[string]bool{}
 	for _, c := range s.Components {
@@ -105,6 +106,7 @@ func (s clusterStatus) apiURL() string { return fmt.Sprintf("https://127.0.0.1:%
 func (s clusterStatus) writeText(w io.Writer, now time.Time) error {
 	fmt.Fprintf(w, "revision %d, %s, %s; API %s\n\n", s.Revision,
 		plural.Count(s.Services, "Service"), plural.Count(s.nodeCount, "node"), s.apiURL())
+
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "NODE\tCOMPONENT\tAPPLIED\tLAG\tSINCE\tSTATE")
 	for _, c := range s.Components {
@@ -142,11 +144,13 @@ func (s clusterStatus) writeText(w io.Writer, now time.Time) error {
 	return err
 }
 
-// handleStatus prints the state, and with watch again whenever it has changed, until ctx ends. Exit is 1 if not healthy.
+// handleStatus prints the cluster status, and returns exit code 1 if it is unhealthy. With --watch, it instead prints
+// every change until ctx is done.
 func (c control) handleStatus(ctx context.Context, q controlsocket.Query, w io.Writer) (exit int, err error) {
 	now := time.Now()
 	last := c.currentStatus(now)
-	if err := last.write(w, q, now); err != nil || !q.Watch {
+	err = last.write(w, q, now)
+	if err != nil || !q.Watch {
 		if !last.Healthy {
 			exit = 1
 		}

@@ -10,7 +10,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// buildSummary is the state in a few lines, for a terminal.
+// buildSummary condenses the status into a few lines for a terminal.
 func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 	summary := report.Summary{
 		Healthy:  s.isHealthy(now),
@@ -28,12 +28,13 @@ func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 
 	okCount := 0
 	for _, c := range s.Components {
-		switch fault := c.Fault(now); {
+		fault := c.Fault(now)
+		switch {
 		case fault == "":
 			okCount++
 		case c.Error != "":
 			summary.Problems.Add(c.Node, c.Component+": "+fault)
-		case !c.Frozen || !strings.Contains(s.conditions, "\n"+c.Node+": "): // a condition says why a node is frozen
+		case !c.Frozen || !strings.Contains(s.conditions, "\n"+c.Node+": "): // otherwise already reported as a node condition
 			summary.Problems.Add(c.Node, c.Component+" is "+fault)
 		}
 		if c.Note != "" {
@@ -48,7 +49,6 @@ func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 	for _, p := range s.Problems {
 		summary.Problems.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
 	}
-
 	for _, p := range s.Warnings {
 		summary.Warnings.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
 	}

@@ -13,25 +13,30 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// condition is what `minato node` has done to a node. It outlives the process.
+// condition is the state that a `minato node` command has put a node in. It is saved across restarts.
 type condition string
 
 const (
 	conditionRunning condition = ""
 	conditionStopped condition = "stopped" // its pods and addresses were withdrawn, then its link went down
 	conditionKilled  condition = "killed"  // its link went down
-	conditionPaused  condition = "paused"  // its agent applies nothing, and does not speak to other nodes
+	conditionPaused  condition = "paused"  // its agent applies no changes and sends nothing to other nodes
 )
 
 // conditionsByCommand maps the commands of `minato node` to the condition that they lead to.
-var conditionsByCommand = map[string]condition{"stop": conditionStopped, "kill": conditionKilled, "pause-agent": conditionPaused, "start": conditionRunning}
+var conditionsByCommand = map[string]condition{
+	"stop":        conditionStopped,
+	"kill":        conditionKilled,
+	"pause-agent": conditionPaused,
+	"start":       conditionRunning,
+}
 
 // changeTimeout is how long a change of a node may take to reach all nodes.
 const changeTimeout = 30 * time.Second
 
 func (c condition) isLinkUp() bool { return c == conditionRunning || c == conditionPaused }
 
-// IsLinkUp reports whether a node's link is up in this condition, as Config.SaveConditions gets it.
+// IsLinkUp reports whether a node's link is up in condition c, a value passed to Config.SaveConditions.
 func IsLinkUp(c string) bool { return condition(c).isLinkUp() }
 
 func (c condition) String() string {
@@ -44,8 +49,8 @@ func (c condition) String() string {
 	return string(c)
 }
 
-// ChangeNode carries out a command of `minato node`, and returns the result in words. grace is how long open
-// connections may continue before a node stops.
+// ChangeNode runs a `minato node` command and returns a message for the user. grace is how long open connections may
+// continue before a node stops.
 func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time.Duration) (string, error) {
 	n, err := f.LookupNode(name)
 	if err != nil {
@@ -58,7 +63,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 			command, controlsocket.ErrNotFound)
 	}
 
-	f.changeMu.Lock() // one node after the other
+	f.changeMu.Lock() // change one node at a time
 	defer f.changeMu.Unlock()
 
 	from := n.currentCondition()
@@ -84,14 +89,13 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	default:
 		err = f.applyCondition(ctx, n, to)
 	}
-
 	if err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("node %s is %s, after %s\n", name, to, time.Since(start).Round(time.Millisecond)), nil
 }
 
-// SaveConditions saves the conditions of the nodes, which drops those of removed nodes.
+// SaveConditions saves the conditions of the current nodes, dropping the entries of removed nodes.
 func (f *Fleet) SaveConditions() error {
 	f.changeMu.Lock()
 	defer f.changeMu.Unlock()
@@ -106,23 +110,27 @@ func (f *Fleet) conditionsByName() map[string]string {
 	return conditions
 }
 
-// applyCondition saves the condition of a node, and then puts it into effect.
+// applyCondition saves a node's new condition, and then applies it, including the link state.
 func (f *Fleet) applyCondition(ctx context.Context, n *Node, c condition) error {
 	conditions := f.conditionsByName()
 	conditions[n.Name] = string(c)
 	if err := f.cfg.SaveConditions(conditions); err != nil {
 		return err
 	}
-	if before := n.setCondition(c); before.isLinkUp() != c.isLinkUp() {
+
+	previous := n.setCondition(c)
+	if previous.isLinkUp() != c.isLinkUp() {
 		return f.cfg.SetLinkUp(ctx, n.Name, c.isLinkUp())
 	}
 	return nil
 }
 
-// stopNode lets all nodes withdraw the endpoints and addresses of a node before it goes.
+// stopNode stops a node gracefully: all nodes withdraw its endpoints and addresses before its link goes down.
 func (f *Fleet) stopNode(ctx context.Context, n *Node, grace time.Duration) error {
 	n.Kubelet.SetShuttingDown(true)
-	s, err := f.awaitSnapshot(ctx, "its pods are still endpoints", func(s *model.Snapshot) bool { return !mayReceiveTraffic(s, n.Name) })
+	s, err := f.awaitSnapshot(ctx, "its pods are still endpoints", func(s *model.Snapshot) bool {
+		return !mayReceiveTraffic(s, n.Name)
+	})
 	if err == nil {
 		err = f.awaitRevision(ctx, s)
 	}
@@ -139,8 +147,8 @@ func (f *Fleet) stopNode(ctx context.Context, n *Node, grace time.Duration) erro
 	return f.applyCondition(ctx, n, conditionStopped)
 }
 
-// mayReceiveTraffic reports whether a node may still get new connections or addresses. Endpoints whose readiness nobody judges
-// do not count: those of Services without selector, or with publishNotReadyAddresses.
+// mayReceiveTraffic reports whether a node may still get new connections or load balancer addresses. It ignores
+// Services without a selector or with publishNotReadyAddresses, whose endpoints never become unready.
 func mayReceiveTraffic(s *model.Snapshot, node string) bool {
 	if n := s.NodeByName(node); n != nil && n.Ready {
 		return true
@@ -186,13 +194,15 @@ func (n *Node) currentCondition() condition {
 	return n.cond
 }
 
-// setCondition puts a condition into effect for all parts of the node but its link.
+// setCondition applies a condition to everything on the node except its link, and returns the previous condition.
 func (n *Node) setCondition(c condition) (before condition) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	before = n.cond
 	n.cond = c
-	n.resuming = before == conditionPaused && n.Heartbeat != nil // until it knows which node announces which address by now
+	// After a pause, the node stays frozen until heartbeats tell it which node announces each address now.
+	n.resuming = before == conditionPaused && n.Heartbeat != nil
 	n.Services.SetMuted(c == conditionPaused)
 	if n.Heartbeat != nil {
 		n.Heartbeat.SetPaused(c == conditionPaused)
@@ -201,10 +211,11 @@ func (n *Node) setCondition(c condition) (before condition) {
 	return before
 }
 
-// AgentPaused is the only Condition of a node that still reaches the API.
+// AgentPaused is the Condition of a node whose agent is paused. It is the only non-empty Condition in which a node
+// still reaches the API server.
 const AgentPaused = "agent paused"
 
-// Condition describes what is unusual about a node; empty: nothing.
+// Condition describes the node's abnormal state, such as "stopped". It returns "" for a healthy node.
 func (n *Node) Condition() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -217,11 +228,12 @@ func (n *Node) Condition() string {
 	return string(n.cond)
 }
 
-// DescribeConditions has a line for each node with an unusual condition.
+// DescribeConditions returns one line of text for each node in an abnormal state.
 func (f *Fleet) DescribeConditions() string {
 	var b strings.Builder
 	for _, n := range f.Nodes {
-		switch text := n.Condition(); {
+		text := n.Condition()
+		switch {
 		case n.currentCondition() != conditionRunning:
 			fmt.Fprintf(&b, "\n%s: %s; it receives no updates until `minato node start %s`", n.Name, text, n.Name)
 		case text != "":

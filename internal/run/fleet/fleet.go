@@ -1,9 +1,9 @@
-// Package fleet holds the virtual nodes of an instance. It stops, kills, pauses and starts them, connects each to the
-// API as its link allows, and waits until the nodes have caught up with a change.
+// Package fleet manages the virtual nodes of an instance. It stops, kills, pauses and starts nodes, connects each one
+// to the API server while its link is up, and waits for nodes to catch up with changes.
 //
 //	fleet.go      the nodes, and the heartbeats between them
-//	condition.go  what `minato node` does to a node
-//	uplink.go     the connections of a node to the API
+//	condition.go  implements the `minato node` commands
+//	uplink.go     a node's connections to the API server
 //	wait.go       waits until a change has reached every node
 //	ready.go      waits for the nodes when the instance starts
 package fleet
@@ -27,26 +27,26 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Config is what a Fleet works with.
+// Config configures a Fleet.
 type Config struct {
 	Source *source.Builder
 	Board  *status.Board
-	// Conditions are those of the nodes when the last process ended. Save keeps them for the next one.
+	// Conditions holds the node conditions left by the previous process. SaveConditions stores them for the next one.
 	Conditions     map[string]string
 	SaveConditions func(map[string]string) error
 	SetLinkUp      func(ctx context.Context, node string, linked bool) error // takes a node's link up or down
 	DialAPI        func(ctx context.Context, from netns.NS) (net.Conn, error)
 
-	// WitnessAddr is this machine's address on the nodes' network. A node that does not hear it cannot reach the API. If
-	// it is invalid, the only node is this machine itself.
+	// WitnessAddr is the host's address on the node network. A node that gets no heartbeats from it cannot reach the API
+	// server. It is invalid if the host itself is the only node.
 	WitnessAddr  netip.Addr
-	HeartbeatKey []byte // of the heartbeats
+	HeartbeatKey []byte // signs the heartbeats
 }
 
-// Fleet is all nodes of an instance. Its methods may be called from any goroutine.
+// Fleet is the set of an instance's nodes. It is safe for concurrent use.
 type Fleet struct {
 	cfg          Config
-	source       apply.Source  // cfg.Source, or that of a test
+	source       apply.Source  // cfg.Source, except in tests
 	Nodes        []*Node       // never changes
 	changeMu     sync.Mutex    // held while a node changes its condition
 	bgpResetSlot chan struct{} // full while a node resets its BGP sessions
@@ -55,8 +55,8 @@ type Fleet struct {
 // Node is a virtual node. DNS, Services and Kubelet are set by the creator of the Fleet, before they are needed.
 type Node struct {
 	model.Node                      // as configured
-	View       *source.NodeView     // what the node knows of the API
-	Heartbeat  *heartbeat.Heartbeat // nil if there is no other machine
+	View       *source.NodeView     // the node's view of the API objects
+	Heartbeat  *heartbeat.Heartbeat // nil if the host is the only node
 	DNS        *node.DNS
 	Services   *node.Node
 	Kubelet    *kubelet.Kubelet
@@ -65,10 +65,10 @@ type Node struct {
 	mu       sync.Mutex // guards the fields below
 	cond     condition
 	hostLost bool // no heartbeats come from the host
-	resuming bool // no heartbeats have been judged since the agent was paused
+	resuming bool // the agent was paused, and has had no membership update since
 }
 
-// New makes a Fleet, and starts nothing of it.
+// New creates a Fleet without starting it.
 func New(cfg Config, nodes []model.Node) *Fleet {
 	f := &Fleet{cfg: cfg, source: cfg.Source, bgpResetSlot: make(chan struct{}, 1)}
 	for _, n := range nodes {
@@ -97,7 +97,8 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 	return f
 }
 
-// AcquireBGPReset lets the nodes reset their BGP sessions one after the other; see bgp.Config.
+// AcquireBGPReset takes a lock, so that nodes reset their BGP sessions one at a time. The returned function releases
+// it. See bgp.Config.
 func (f *Fleet) AcquireBGPReset(ctx context.Context) (done func()) {
 	select {
 	case f.bgpResetSlot <- struct{}{}:
@@ -128,7 +129,7 @@ func (f *Fleet) Start(run node.StartFunc) {
 	}
 }
 
-// witnessMember is the host. No node may have the name.
+// witnessMember returns the host's heartbeat identity. Its name is reserved, so it cannot collide with a node's.
 func (f *Fleet) witnessMember() heartbeat.Member {
 	return heartbeat.Member{Name: "lan", Addr: f.cfg.WitnessAddr}
 }
@@ -137,12 +138,16 @@ func (f *Fleet) heartbeatMembers(s *model.Snapshot) []heartbeat.Member {
 	members := make([]heartbeat.Member, 0, len(f.Nodes))
 	for _, n := range f.Nodes {
 		apiNode := s.NodeByName(n.Name)
-		members = append(members, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], KnownDown: apiNode != nil && !apiNode.Ready})
+		members = append(members, heartbeat.Member{
+			Name:      n.Name,
+			Addr:      n.Addrs[0],
+			KnownDown: apiNode != nil && !apiNode.Ready,
+		})
 	}
 	return members
 }
 
-// setMembership applies what the heartbeats say.
+// setMembership updates the node's peers and connectivity from a heartbeat membership change.
 func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -152,20 +157,20 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 	n.updateConnectivity()
 }
 
-// updateConnectivity opens or closes the node's connections to the API. The mutex is held.
+// updateConnectivity freezes or resumes the node's view, and cuts or restores its API connections. n.mu must be held.
 func (n *Node) updateConnectivity() {
 	partitioned := n.hostLost || !n.cond.isLinkUp()
 	n.View.SetFrozen(partitioned || n.resuming || n.cond == conditionPaused)
 	n.uplink.setPartitioned(partitioned)
 }
 
-// DialAPI connects to the API over the node's link. While the node is cut off, it waits.
+// DialAPI connects to the API server over the node's link. It blocks while the node is partitioned.
 func (n *Node) DialAPI(ctx context.Context) (net.Conn, error) { return n.uplink.dial(ctx) }
 
 // IsPartitioned reports whether the node is known to have lost its link or the host.
 func (n *Node) IsPartitioned() bool { return n.uplink.isPartitioned() }
 
-// LookupNode finds a node. If the name is empty, it returns a node that knows the newest snapshot, if there is one.
+// LookupNode returns the named node. If name is empty, it returns the same node as ReachableNode.
 func (f *Fleet) LookupNode(name string) (*Node, error) {
 	var names []string
 	for _, n := range f.Nodes {
@@ -181,13 +186,13 @@ func (f *Fleet) LookupNode(name string) (*Node, error) {
 		controlsocket.ErrNotFound)
 }
 
-// ReachableNode returns a node that knows the newest snapshot. If there is none, it returns the first node.
+// ReachableNode returns a node that receives updates, or the first node if all are frozen.
 func (f *Fleet) ReachableNode() *Node {
 	n, _ := f.LookupNode("")
 	return n
 }
 
-// IsFrozen reports whether a node learns nothing new.
+// IsFrozen reports whether a node receives no updates, for example because it is paused or partitioned.
 func (f *Fleet) IsFrozen(node string) bool {
 	n, err := f.LookupNode(node)
 	return err == nil && n.View.IsFrozen()

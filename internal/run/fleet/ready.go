@@ -16,26 +16,29 @@ import (
 )
 
 const (
-	reportInterval = 5 * time.Second  // how often AwaitReady says what it waits for
-	readyTimeout   = 2 * time.Minute  // without progress, until the nodes are Ready; after that, AwaitReady fails
-	errorTimeout   = 30 * time.Second // until the components have no errors; after that, AwaitReady only reports them
+	reportInterval = 5 * time.Second  // how often AwaitReady prints what it is waiting for
+	readyTimeout   = 2 * time.Minute  // AwaitReady fails if nodes make no progress toward Ready for this long
+	errorTimeout   = 30 * time.Second // AwaitReady waits this long for component errors to clear
 )
 
 // ErrNotReady means that the nodes did not become Ready in time.
 var ErrNotReady = fmt.Errorf("not ready after %v", readyTimeout)
 
-// AwaitReady waits until every node is Ready in the API, and its components have applied the state of the API. An error
-// that lasts does not make it fail, because other Services work.
+// AwaitReady waits until every running node is Ready and its components have applied a revision. A persistent component
+// error is printed but not returned, because other Services still work.
 func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 	reporting, stop := context.WithCancel(ctx)
 	reported := make(chan struct{})
-	go func() { // ended below
+	go func() {
 		defer close(reported)
 		for wake.Sleep(reporting, reportInterval) == nil {
 			p.Printf("  waiting for %s", f.describePending())
 		}
 	}()
-	defer func() { stop(); <-reported }()
+	defer func() {
+		stop()
+		<-reported
+	}()
 
 	waitCtx, cancel := busy.WithTimeout(ctx, readyTimeout, os.Getpid())
 	defer cancel()
@@ -47,11 +50,13 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 		select {
 		case <-waitCtx.Done():
 			return f.notReadyError(waitCtx)
-		case <-n.Kubelet.Registered(): // before that, the API may have the state of an earlier run
+		case <-n.Kubelet.Registered(): // until then, the Node's status may be from a previous run
 		}
 	}
 
-	_, err := f.awaitSnapshot(waitCtx, f.describePending(), func(*model.Snapshot) bool { return len(f.describeUnreadyNodes()) == 0 })
+	_, err := f.awaitSnapshot(waitCtx, f.describePending(), func(*model.Snapshot) bool {
+		return len(f.describeUnreadyNodes()) == 0
+	})
 	if err != nil {
 		return f.notReadyError(waitCtx)
 	}
@@ -76,7 +81,7 @@ func (f *Fleet) notReadyError(ctx context.Context) error {
 	return err
 }
 
-// isReady reports whether the API calls a node Ready.
+// isReady reports whether the node's Node object is Ready.
 func (f *Fleet) isReady(n *Node) bool {
 	apiNode := f.source.Current().NodeByName(n.Name)
 	return apiNode != nil && apiNode.Ready

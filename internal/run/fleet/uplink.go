@@ -6,15 +6,15 @@ import (
 	"sync"
 )
 
-// uplink is a node's connections to the API, over the node's own link. While the node is cut off, those there were end,
-// and new ones wait, as they would for a network that is gone, but go on at once when it is back.
+// uplink manages a node's connections to the API server. When the node is partitioned, existing connections are closed
+// and new dials block, as they would on a dead network. Blocked dials resume as soon as the partition ends.
 type uplink struct {
 	connect func(context.Context) (net.Conn, error)
 
 	mu         sync.Mutex
-	linkCtx    context.Context // ends when the node is cut off
+	linkCtx    context.Context // canceled when the node is partitioned
 	cancelLink context.CancelFunc
-	restored   chan struct{} // closed when the node is joined again; nil while it is not cut off
+	restored   chan struct{} // closed when the partition ends; nil while there is none
 	conns      map[*uplinkConn]bool
 }
 
@@ -24,12 +24,14 @@ func newUplink(connect func(context.Context) (net.Conn, error)) *uplink {
 	return u
 }
 
+// dial connects to the API server, waiting for any partition to end first.
 func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 	for {
 		u.mu.Lock()
 		linkCtx := u.linkCtx
 		restored := u.restored
 		u.mu.Unlock()
+
 		if restored == nil {
 			c, err := u.connectWhileUp(ctx, linkCtx)
 			if linkCtx.Err() == nil || ctx.Err() != nil {
@@ -46,7 +48,7 @@ func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 	}
 }
 
-// connectWhileUp connects, unless the node is cut off before.
+// connectWhileUp connects and tracks the connection. It fails if the node is partitioned before the dial completes.
 func (u *uplink) connectWhileUp(ctx, linkCtx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -76,7 +78,7 @@ func (u *uplink) isPartitioned() bool {
 	return u.restored != nil
 }
 
-// setPartitioned cuts the node off, or joins it again.
+// setPartitioned starts or ends a partition. Starting one closes all open connections.
 func (u *uplink) setPartitioned(partitioned bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -96,6 +98,7 @@ func (u *uplink) setPartitioned(partitioned bool) {
 	}
 }
 
+// uplinkConn is a connection that removes itself from its uplink when closed.
 type uplinkConn struct {
 	net.Conn
 	uplink *uplink

@@ -10,11 +10,11 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// inFlightDelay is how long a packet may take to arrive that was sent before the last node withdrew an endpoint.
+// inFlightDelay is the time allowed for packets that were already in flight when the last node withdrew an endpoint.
 const inFlightDelay = 10 * time.Millisecond
 
-// AwaitPodWithdrawn returns when no node that can be reached sends new connections to a pod. It returns at once for a
-// pod that belongs to no Service.
+// AwaitPodWithdrawn blocks until no reachable node sends new connections to a pod. It returns immediately if the pod
+// backs no Service.
 func (f *Fleet) AwaitPodWithdrawn(ctx context.Context, namespace, name string) error {
 	var selected, inUse bool
 	s, err := f.awaitSnapshot(ctx, "its endpoints do not say yet that it terminates", func(s *model.Snapshot) bool {
@@ -24,6 +24,7 @@ func (f *Fleet) AwaitPodWithdrawn(ctx context.Context, namespace, name string) e
 	if err != nil || !selected {
 		return err
 	}
+
 	if err := f.awaitRevision(ctx, s); err != nil {
 		return err
 	}
@@ -31,8 +32,8 @@ func (f *Fleet) AwaitPodWithdrawn(ctx context.Context, namespace, name string) e
 	return nil
 }
 
-// podBackendState reports whether some Service has the pod as a backend, and whether one still sends it new connections, even if it
-// has others.
+// podBackendState reports whether the pod is a backend of any Service (selected), and whether it is still a ready,
+// non-terminating backend of one (inUse).
 func podBackendState(s *model.Snapshot, namespace, pod string) (selected, inUse bool) {
 	for svc := range s.ServicesInNamespace(namespace) {
 		for b := range svc.AllBackends() {
@@ -45,8 +46,11 @@ func podBackendState(s *model.Snapshot, namespace, pod string) (selected, inUse 
 	return selected, inUse
 }
 
-// awaitSnapshot waits for a snapshot for which done returns true. waiting says in the error what it has waited for.
-func (f *Fleet) awaitSnapshot(ctx context.Context, description string, done func(*model.Snapshot) bool) (*model.Snapshot, error) {
+// awaitSnapshot waits for a snapshot for which done returns true. If ctx is done first, the error starts with
+// description.
+func (f *Fleet) awaitSnapshot(
+	ctx context.Context, description string, done func(*model.Snapshot) bool,
+) (*model.Snapshot, error) {
 	changed, cancel := f.source.Subscribe()
 	defer cancel()
 	for {
@@ -61,7 +65,7 @@ func (f *Fleet) awaitSnapshot(ctx context.Context, description string, done func
 	}
 }
 
-// awaitRevision waits until every node that can be reached has applied a snapshot.
+// awaitRevision waits until every reachable node has applied the revision of s.
 func (f *Fleet) awaitRevision(ctx context.Context, s *model.Snapshot) error {
 	err := f.cfg.Board.Wait(ctx, f.allComponents(func(e status.Entry) bool { return e.Applied >= s.Revision }))
 	if err != nil {
@@ -70,14 +74,13 @@ func (f *Fleet) awaitRevision(ctx context.Context, s *model.Snapshot) error {
 	return nil
 }
 
-// AwaitApplied returns when every component of every node that can be reached has applied something, or reported that
-// it cannot.
+// AwaitApplied blocks until every component on every reachable node has applied a revision or reported an error.
 func (f *Fleet) AwaitApplied(ctx context.Context) error {
 	return f.cfg.Board.Wait(ctx, f.allComponents(func(e status.Entry) bool { return e.Applied > 0 || e.Error != "" }))
 }
 
-// allComponents is a condition for status.Board.Wait: all nodes that can be reached have reported, and ok returns true for each
-// of their components. Components that belong to no node, such as the allocation of addresses, do not count.
+// allComponents returns a condition for status.Board.Wait. It holds once all reachable nodes have reported and ok is
+// true for each of their components. Cluster-wide components, such as address allocation, are ignored.
 func (f *Fleet) allComponents(ok func(status.Entry) bool) func([]status.Entry) bool {
 	return func(entries []status.Entry) bool {
 		reported := map[string]bool{}

@@ -66,7 +66,8 @@ func (c Config) Complete(numNodes int) (Config, error) {
 func (c *Config) assignNodeAddrs() error {
 	given := make([][]netip.Addr, len(c.Nodes))
 	for i := range c.Nodes {
-		given[i], c.Nodes[i].Addrs = c.Nodes[i].Addrs, nil
+		given[i] = c.Nodes[i].Addrs
+		c.Nodes[i].Addrs = nil
 	}
 
 	for _, f := range c.Families {
@@ -83,6 +84,7 @@ func (c *Config) assignNodeAddrs() error {
 				given[i] = slices.Delete(slices.Clone(given[i]), match, match+1)
 				continue
 			}
+
 			for slices.Contains(used, nextAddr) {
 				nextAddr = nextAddr.Next()
 			}
@@ -121,6 +123,7 @@ func (c Config) checkRanges() error {
 	return nil
 }
 
+// checkNodes verifies that node names and addresses are valid and unique.
 func (c Config) checkNodes() error {
 	names := map[string]bool{}
 	addrs := map[netip.Addr]string{}
@@ -162,26 +165,24 @@ func isValidNodeName(s string) bool {
 	return s != "lan" // the bridge's namespace has this name
 }
 
-// CheckLoadBalancer reports problems with the addresses for LoadBalancer Services. routers are other machines on the
-// nodes' network.
+// CheckLoadBalancer verifies that the load balancer ranges lie in the node network, do not overlap, and contain no
+// address of the host, a node or one of routers.
 func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
-	type user struct {
+	type addrOwner struct {
 		addr netip.Addr
 		name string
 	}
 
-	var users []user
+	var owners []addrOwner
 	for _, a := range c.HostAddrs() {
-		users = append(users, user{a, "this machine"})
+		owners = append(owners, addrOwner{addr: a, name: "this machine"})
 	}
-
 	for _, a := range routers {
-		users = append(users, user{a, "the router of the network"})
+		owners = append(owners, addrOwner{addr: a, name: "the router of the network"})
 	}
-
 	for _, n := range c.Nodes {
 		for _, a := range n.Addrs {
-			users = append(users, user{a, "node " + n.Name})
+			owners = append(owners, addrOwner{addr: a, name: "node " + n.Name})
 		}
 	}
 
@@ -191,9 +192,10 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 			return fmt.Errorf("--lb-range %s is not in the network of the nodes, %s, so no machine there would ask for it", r,
 				strings.Join(model.Strings(networks), " and "))
 		}
-		for _, u := range users {
-			if r.Contains(u.addr) {
-				return fmt.Errorf("--lb-range %s contains %s, the address of %s; choose a range without it", r, u.addr, u.name)
+		for _, owner := range owners {
+			if r.Contains(owner.addr) {
+				return fmt.Errorf("--lb-range %s contains %s, the address of %s; choose a range without it",
+					r, owner.addr, owner.name)
 			}
 		}
 		if slices.ContainsFunc(c.LoadBalancerRanges[:i], r.Overlaps) {
@@ -203,18 +205,21 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 	return nil
 }
 
-// ChangedImmutableFlag returns the flag of the first setting in want that cannot change while the instance has state;
-// empty if there is none. Upstream DNS and the path of the kubeconfig may change at every start. So may the addresses
-// of a Host node, because they belong to the machine.
+// ChangedImmutableFlag returns the flag of the first immutable setting that differs between c and want, or "" if none
+// does. Upstream DNS and the kubeconfig path may change at every start. So may the node's addresses with --host,
+// because they belong to the machine.
 func (c Config) ChangedImmutableFlag(want Config) string {
 	ipv6 := func(f Family) bool { return f.IPv6 }
+	sameNode := func(a, b Node) bool {
+		return a.Name == b.Name && (c.HostIsNode || slices.Equal(a.Addrs, b.Addrs))
+	}
+
 	switch {
 	case !slices.Equal(mapFamilies(c, ipv6), mapFamilies(want, ipv6)):
 		return "--ip-family"
 	case c.HostIsNode != want.HostIsNode:
 		return "--host"
-	case !slices.EqualFunc(c.Nodes, want.Nodes,
-		func(a, b Node) bool { return a.Name == b.Name && (c.HostIsNode || slices.Equal(a.Addrs, b.Addrs)) }):
+	case !slices.EqualFunc(c.Nodes, want.Nodes, sameNode):
 		return "--nodes/--node"
 	case !c.HostIsNode && !slices.Equal(c.NodeCIDRs(), want.NodeCIDRs()):
 		return "--node-cidr"

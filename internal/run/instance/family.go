@@ -15,7 +15,7 @@ type Family struct {
 	ServiceCIDR netip.Prefix `json:"serviceCIDR"` // for ClusterIPs
 }
 
-// The default ranges. Those of IPv6 are unique local addresses (RFC 4193) that resemble those of IPv4.
+// The default ranges. The IPv6 ranges are unique local addresses (RFC 4193) modeled on the IPv4 ones.
 var (
 	defaults4 = Family{
 		NodeCIDR:    netip.MustParsePrefix("172.30.0.0/24"),
@@ -40,7 +40,7 @@ func (f Family) prefixLimits() prefixLimits {
 	return prefixLimits{node: 28, pods: 24, service: 29, nodePods: 24}
 }
 
-// displayName returns the name of the family for messages.
+// displayName returns "IPv4" or "IPv6", for use in messages.
 func (f Family) displayName() string {
 	if f.IPv6 {
 		return "IPv6"
@@ -48,8 +48,8 @@ func (f Family) displayName() string {
 	return "IPv4"
 }
 
-// ParseFamilies parses ipv4, ipv6 or dual. The families have no ranges yet. Services that do not ask for a family get
-// the first one.
+// ParseFamilies parses "ipv4", "ipv6" or "dual" into families without ranges. The first family is the default for
+// Services.
 func ParseFamilies(s string) ([]Family, error) {
 	switch s {
 	case "ipv4":
@@ -86,19 +86,22 @@ func (f Family) withDefaults() Family {
 	if f.IPv6 {
 		defaults = defaults6
 	}
-	for _, r := range []struct{ have, otherwise *netip.Prefix }{
-		{&f.NodeCIDR, &defaults.NodeCIDR}, {&f.PodCIDR, &defaults.PodCIDR}, {&f.ServiceCIDR, &defaults.ServiceCIDR},
-	} {
-		if !r.have.IsValid() {
-			*r.have = *r.otherwise
-		}
-		*r.have = r.have.Masked()
-	}
+	f.NodeCIDR = prefixOrDefault(f.NodeCIDR, defaults.NodeCIDR)
+	f.PodCIDR = prefixOrDefault(f.PodCIDR, defaults.PodCIDR)
+	f.ServiceCIDR = prefixOrDefault(f.ServiceCIDR, defaults.ServiceCIDR)
 	return f
 }
 
-// checkRanges reports problems with the ranges. With host, the size of the node network is not limited, because the machine's
-// network already exists.
+// prefixOrDefault returns p, or fallback if p is invalid, with the host bits cleared.
+func prefixOrDefault(p, fallback netip.Prefix) netip.Prefix {
+	if !p.IsValid() {
+		p = fallback
+	}
+	return p.Masked()
+}
+
+// checkRanges verifies that the ranges are large enough and do not overlap. If hostIsNode is set, the node network may
+// have any size, because it already exists.
 func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 	limits := f.prefixLimits()
 	if hostIsNode {
@@ -109,15 +112,21 @@ func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 		flag   string
 		prefix netip.Prefix
 		max    int
-	}{{"--node-cidr", f.NodeCIDR, limits.node}, {"--pod-cidr", f.PodCIDR, limits.pods}, {"--service-cidr", f.ServiceCIDR, limits.service}}
+	}{
+		{flag: "--node-cidr", prefix: f.NodeCIDR, max: limits.node},
+		{flag: "--pod-cidr", prefix: f.PodCIDR, max: limits.pods},
+		{flag: "--service-cidr", prefix: f.ServiceCIDR, max: limits.service},
+	}
 
 	for i, r := range ranges {
 		if r.prefix.Addr().Is6() != f.IPv6 || r.prefix.Bits() > r.max {
-			return fmt.Errorf("%s %s does not fit; it has to be an %s range of /%d or larger", r.flag, r.prefix, f.displayName(), r.max)
+			return fmt.Errorf("%s %s does not fit; it has to be an %s range of /%d or larger",
+				r.flag, r.prefix, f.displayName(), r.max)
 		}
 		for _, other := range ranges[:i] {
 			if r.prefix.Overlaps(other.prefix) {
-				return fmt.Errorf("%s %s overlaps %s %s; choose ranges that do not overlap", other.flag, other.prefix, r.flag, r.prefix)
+				return fmt.Errorf("%s %s overlaps %s %s; choose ranges that do not overlap", other.flag,
+					other.prefix, r.flag, r.prefix)
 			}
 		}
 	}
@@ -130,7 +139,7 @@ func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 	return nil
 }
 
-// HostAddr returns the host's address on the node network, which is the first one.
+// HostAddr returns the host's address, which is the first address in the node network.
 func (f Family) HostAddr() netip.Addr { return f.NodeCIDR.Addr().Next() }
 
 // firstNodeAddr returns the address of node1: .11, or ::11.
@@ -166,8 +175,10 @@ func (f Family) LoadBalancerRange() (first, last netip.Addr) {
 	if f.IPv6 {
 		from, to = 0x200, 0x250
 	}
-	if bits := f.NodeCIDR.Addr().BitLen() - f.NodeCIDR.Bits(); bits < 16 && to >= 1<<bits {
-		from, to = 1<<bits*3/4, 1<<bits-2
+	hostBits := f.NodeCIDR.Addr().BitLen() - f.NodeCIDR.Bits()
+	if hostBits < 16 && to >= 1<<hostBits {
+		size := 1 << hostBits
+		from, to = size*3/4, size-2
 	}
 	return offsetAddr(f.NodeCIDR.Addr(), from, 0), offsetAddr(f.NodeCIDR.Addr(), to, 0)
 }
@@ -184,7 +195,7 @@ func offsetAddr(a netip.Addr, n, shift int) netip.Addr {
 	return sum
 }
 
-// mapFamilies calls of for every family and returns the results in the same order.
+// mapFamilies calls fn for every family and returns the results in the same order.
 func mapFamilies[T any](c Config, fn func(Family) T) (results []T) {
 	for _, f := range c.Families {
 		results = append(results, fn(f))
@@ -192,13 +203,17 @@ func mapFamilies[T any](c Config, fn func(Family) T) (results []T) {
 	return results
 }
 
-// NodeCIDRs, PodCIDRs and ServiceCIDRs return the ranges of all families, in their order.
+// NodeCIDRs returns the node network of each IP family.
 func (c Config) NodeCIDRs() []netip.Prefix {
 	return mapFamilies(c, func(f Family) netip.Prefix { return f.NodeCIDR })
 }
+
+// PodCIDRs returns the pod range of each IP family.
 func (c Config) PodCIDRs() []netip.Prefix {
 	return mapFamilies(c, func(f Family) netip.Prefix { return f.PodCIDR })
 }
+
+// ServiceCIDRs returns the Service range of each IP family.
 func (c Config) ServiceCIDRs() []netip.Prefix {
 	return mapFamilies(c, func(f Family) netip.Prefix { return f.ServiceCIDR })
 }

@@ -1,10 +1,10 @@
 // Package instance describes one cluster that `minato up` starts: its configuration, and all names and paths that
 // derive from its name.
 //
-// Two instances with different names share nothing: state folder, run folder, lock, control socket, network namespaces,
-// cgroups, links and tables all have their own names.
+// Instances with different names share nothing: each has its own state and run directories, lock, control socket,
+// network namespaces, cgroups, interfaces and nftables tables.
 //
-// The package starts nothing and creates no network. It reads and writes only the files of the instance itself.
+// The package starts no processes and creates no network. It only reads and writes the instance's own files.
 package instance
 
 import (
@@ -31,7 +31,7 @@ import (
 // DefaultName is the name of the instance if the user gives none.
 const DefaultName = "minato"
 
-// Instance holds the name and the folders of one instance. Creating the value does not create the folders.
+// Instance holds the name and directories of one instance. MakeDirs creates the directories.
 type Instance struct {
 	Name     string
 	StateDir string // survives a reboot; mode 0700
@@ -40,7 +40,7 @@ type Instance struct {
 
 var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$`)
 
-// runDir holds the run folders of all instances.
+// runDir is the parent of every instance's run directory.
 const runDir = "/run/minato"
 
 // ListNames lists the instances that have run since the machine was booted, sorted.
@@ -55,15 +55,16 @@ func ListNames() (names []string) {
 	return names
 }
 
-// New returns the instance with the given name. If stateDir is empty, it uses the folder of the last start, or else the
-// default folder.
+// New returns the instance with the given name. If stateDir is empty, it uses the directory of the last start, or else
+// the default directory.
 func New(name, stateDir string) (Instance, error) {
 	if !validName.MatchString(name) {
 		return Instance{}, fmt.Errorf("invalid --name %q; use at most 32 lower-case letters, digits and dashes", name)
 	}
 
 	i := Instance{Name: name, RunDir: filepath.Join(runDir, name)}
-	switch known, err := os.ReadFile(i.runPath(stateDirFile)); {
+	lastDir, err := os.ReadFile(i.runPath(stateDirFile))
+	switch {
 	case stateDir != "":
 		abs, err := filepath.Abs(stateDir)
 		if err != nil {
@@ -71,7 +72,7 @@ func New(name, stateDir string) (Instance, error) {
 		}
 		i.StateDir = i.preferLastPath(abs)
 	case err == nil:
-		i.StateDir = string(known)
+		i.StateDir = string(lastDir)
 	default:
 		i.StateDir = filepath.Join("/var/lib/minato", name)
 	}
@@ -80,48 +81,52 @@ func New(name, stateDir string) (Instance, error) {
 
 // Names of the instance's own files.
 const (
-	stateDirFile   = "state-dir"            // in the run folder: the path of the state folder
-	lockFile       = "lock"                 // in the run folder
-	configFile     = "instance.json"        // in the state folder
-	conditionsFile = "node-conditions.json" // in the state folder
-	markerFile     = ".minato"              // marks the state folder, so that delete never removes one of another program
+	stateDirFile   = "state-dir"            // in RunDir; contains the path of StateDir
+	lockFile       = "lock"                 // in RunDir
+	configFile     = "instance.json"        // in StateDir
+	conditionsFile = "node-conditions.json" // in StateDir
+	markerFile     = ".minato"              // in StateDir; keeps `minato delete` from removing foreign directories
 )
 
 func (i Instance) statePath(file string) string { return filepath.Join(i.StateDir, file) }
 func (i Instance) runPath(file string) string   { return filepath.Join(i.RunDir, file) }
 
-// ControlSocket is the unix socket at which the running instance serves HTTP.
+// ControlSocket returns the path of the Unix socket on which the running instance serves HTTP.
 func (i Instance) ControlSocket() string { return i.runPath("control.sock") }
 
-// KubeconfigPath is the instance's own copy. --kubeconfig sets the path of a second one.
+// KubeconfigPath returns the path of the instance's own kubeconfig. --kubeconfig names a second copy.
 func (i Instance) KubeconfigPath() string { return i.statePath("kubeconfig") }
 
-// LogFile is the log of an instance that runs in the background.
+// LogFile returns the path of the log that the instance writes when it runs in the background.
 func (i Instance) LogFile() string { return i.statePath("minato.log") }
 
-// ContainerdDir and ContainerdRunDir hold the data and the sockets of the instance's own containerd.
-func (i Instance) ContainerdDir() string    { return i.statePath("containerd") }
+// ContainerdDir returns the data directory of the instance's containerd.
+func (i Instance) ContainerdDir() string { return i.statePath("containerd") }
+
+// ContainerdRunDir returns the socket directory of the instance's containerd.
 func (i Instance) ContainerdRunDir() string { return i.runPath("containerd") }
 
-// UpgradeBackupPath is the backup from before the first start with a minor version of Kubernetes.
+// UpgradeBackupPath returns the path of the backup taken before upgrading to a Kubernetes minor version.
 func (i Instance) UpgradeBackupPath(minor string) string {
 	return i.statePath("before-" + minor + ".backup")
 }
 
-// ImagesDir holds loaded images.
+// ImagesDir returns the directory for loaded images.
 func (i Instance) ImagesDir() string { return i.statePath("images") }
 
-// VolumesDir holds the data of persistent volumes.
+// VolumesDir returns the directory for the data of persistent volumes.
 func (i Instance) VolumesDir() string { return i.statePath("volumes") }
 
-// NodeDir holds the state of one node. DNSNamesFile holds the names that the node's DNS last served.
-func (i Instance) NodeDir(node string) string      { return filepath.Join(i.StateDir, "nodes", node) }
+// NodeDir returns the state directory of a node.
+func (i Instance) NodeDir(node string) string { return filepath.Join(i.StateDir, "nodes", node) }
+
+// DNSNamesFile returns the file in which a node's DNS server saves the names it last served.
 func (i Instance) DNSNamesFile(node string) string { return filepath.Join(i.NodeDir(node), "names") }
 
-// CgroupRoot is the parent of all pods' cgroups, as a path below every hierarchy's mount point.
+// CgroupRoot returns the parent cgroup of all pods, relative to the mount point of each hierarchy.
 func (i Instance) CgroupRoot() string { return "/minato-" + i.Name }
 
-// KubeContext is the name of the context in a kubeconfig.
+// KubeContext returns the name of the instance's kubeconfig context.
 func (i Instance) KubeContext() string {
 	if i.Name == DefaultName {
 		return DefaultName
@@ -129,8 +134,8 @@ func (i Instance) KubeContext() string {
 	return "minato-" + i.Name
 }
 
-// MakeDirs creates the state and run folders, and records the path of the state folder in the run folder. It refuses a
-// state folder that contains files of other programs, and a second one for an instance that runs.
+// MakeDirs creates the state and run directories, and records the state directory's path in the run directory. It fails
+// if the state directory contains foreign files, or if the instance is running with a different one.
 func (i Instance) MakeDirs() error {
 	if err := i.CheckStateDir(nil); err != nil {
 		return err
@@ -147,7 +152,8 @@ func (i Instance) MakeDirs() error {
 		if len(entries) > 0 {
 			return fmt.Errorf("%s contains %s, which is not minato's; choose another --state-dir", i.StateDir, entries[0].Name())
 		}
-		// Only the name of the marker matters. After a power cut, it must be there if any other file is.
+
+		// Only the marker's existence matters. Sync it, so that it survives a power cut if any other file does.
 		err = os.WriteFile(i.statePath(markerFile), []byte(i.Name+"\n"), 0o600)
 		if err := errors.Join(err, atomicfile.SyncDir(i.StateDir)); err != nil {
 			return fmt.Errorf("mark the state folder: %w", err)
@@ -163,17 +169,24 @@ func (i Instance) MakeDirs() error {
 	return nil
 }
 
-// CheckStateDir fails if the instance's process or its pods run with another state folder. podsRun may be nil.
+// CheckStateDir fails if the instance's process or pods are running with a different state directory. podsRun may be
+// nil.
 func (i Instance) CheckStateDir(podsRun func(name string) bool) error {
 	path, same := i.lastStateDir(i.StateDir)
-	if path == "" || same || (!i.isLocked() && (podsRun == nil || !podsRun(i.Name))) {
+	if path == "" || same {
+		return nil
+	}
+
+	running := i.isLocked() || (podsRun != nil && podsRun(i.Name))
+	if !running {
 		return nil
 	}
 	return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,
 		ErrAlreadyRunning, path)
 }
 
-// preferLastPath returns the path of the last start if dir is the same folder, because containerd is found by that path.
+// preferLastPath returns the path used at the last start if it names the same directory as dir, and dir otherwise. The
+// spelling matters, because the running containerd is identified by that path.
 func (i Instance) preferLastPath(dir string) string {
 	if path, same := i.lastStateDir(dir); same {
 		return path
@@ -181,7 +194,8 @@ func (i Instance) preferLastPath(dir string) string {
 	return dir
 }
 
-// lastStateDir returns the state folder of the last start, unless it is gone, and whether dir is that folder.
+// lastStateDir returns the state directory of the last start, and whether dir is the same directory. The path is empty
+// if that directory no longer exists.
 func (i Instance) lastStateDir(dir string) (path string, same bool) {
 	record, _ := os.ReadFile(i.runPath(stateDirFile))
 	last, err := os.Stat(string(record))
@@ -198,28 +212,28 @@ func (i Instance) isLocked() bool {
 	return errors.Is(err, lockfile.ErrLocked)
 }
 
-// CNISocket receives the requests of the CNI plugin. Only root may use it, because a request names a namespace path
-// that the instance enters as root.
+// CNISocket returns the path of the socket for CNI plugin requests. Only root may use it, because a request names a
+// namespace path that the instance enters as root.
 func (i Instance) CNISocket() string { return i.runPath("cni.sock") }
 
-// HandoverSocket passes the sockets of the running process to its replacement. Only root may use it.
+// HandoverSocket returns the path of the socket over which the running process passes its listeners to a replacement.
+// Only root may use it.
 func (i Instance) HandoverSocket() string { return i.runPath("handover.sock") }
 
-// RemoveStateDir deletes the state folder, or all of it but the paths to keep. It refuses a folder without minato's
-// marker.
+// RemoveStateDir deletes the state directory, except for the paths in keep. It refuses a directory without minato's
+// marker file.
 func (i Instance) RemoveStateDir(keep ...string) error {
-	switch _, err := os.Stat(i.statePath(markerFile)); {
-	case err == nil:
-	case !errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("look into the state folder: %w", err)
-	default:
+	if _, err := os.Stat(i.statePath(markerFile)); err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("look into the state folder: %w", err)
+		}
 		if _, err := os.Stat(i.StateDir); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
 		return fmt.Errorf("%s is not marked as minato's; remove it yourself if nobody needs it", i.StateDir)
 	}
 
-	// The marker goes last, so that a removal can be repeated, and the folder stays locked.
+	// Remove the marker last, so that an interrupted removal can be retried and the directory stays locked.
 	err := removeExcept(i.StateDir, append(keep, i.statePath(markerFile)))
 	if err == nil && len(keep) == 0 {
 		err = os.RemoveAll(i.StateDir)
@@ -230,13 +244,16 @@ func (i Instance) RemoveStateDir(keep ...string) error {
 	return nil
 }
 
+// removeExcept recursively removes path, except for the paths in keep and their parent directories.
 func removeExcept(path string, keep []string) error {
 	if slices.Contains(keep, path) {
 		return nil
 	}
-	if !slices.ContainsFunc(keep, func(k string) bool { return strings.HasPrefix(k, path+string(filepath.Separator)) }) {
+	isBelowPath := func(kept string) bool { return strings.HasPrefix(kept, path+string(filepath.Separator)) }
+	if !slices.ContainsFunc(keep, isBelowPath) {
 		return os.RemoveAll(path)
 	}
+
 	entries, err := os.ReadDir(path)
 	for _, e := range entries {
 		err = errors.Join(err, removeExcept(filepath.Join(path, e.Name()), keep))
@@ -248,49 +265,54 @@ func removeExcept(path string, keep []string) error {
 type Node struct {
 	Name  string       `json:"name"`
 	Addrs []netip.Addr `json:"addrs"` // after Complete: one of each family, in the order of Config.Families
-	// PodRangeIndex says which part of the pod range the node has, from 1 on; 0 means its place in Config.Nodes.
+	// PodRangeIndex selects the node's part of the pod range, counting from 1. Zero means the node's position in
+	// Config.Nodes.
 	PodRangeIndex int `json:"podRange,omitempty"`
-	// The other fields are for a Host node. The state of an older program lacks them.
-	Interfaces    []string       `json:"links,omitempty"`  // that have Addrs; empty for one that the node should leave
-	ExplicitAddrs []netip.Addr   `json:"chosen,omitempty"` // those of Addrs that the user has given with --node
-	PreviousAddrs []netip.Prefix `json:"former,omitempty"` // addresses that the node has left, the newest first
+
+	// The remaining fields apply only with Config.HostIsNode. State from older releases lacks them.
+	Interfaces    []string       `json:"links,omitempty"`  // the interface of each address; "" if it should not be reused
+	ExplicitAddrs []netip.Addr   `json:"chosen,omitempty"` // the addresses that the user set with --node
+	PreviousAddrs []netip.Prefix `json:"former,omitempty"` // the node's earlier addresses, newest first
 }
 
 // Config is the configuration of an instance. Complete fills in the settings that the user has left out.
 type Config struct {
-	Version    int      `json:"version"` // of the state, see StateVersion; set by Save
+	Version    int      `json:"version"` // see StateVersion; set by SaveConfig
 	Nodes      []Node   `json:"nodes"`
-	HostIsNode bool     `json:"host,omitempty"` // this machine itself is the only node, on its own network
-	Families   []Family `json:"families"`       // Services that do not ask for a family get the first one
-	// KubernetesVersion is the minor version of the last start, such as 1.37. Releases with 1.36 leave it out.
+	HostIsNode bool     `json:"host,omitempty"` // the host is the only node (--host)
+	Families   []Family `json:"families"`       // the first one is the default for Services
+	// KubernetesVersion is the minor version used at the last start, such as 1.37. Releases with Kubernetes 1.36 do not
+	// set it.
 	KubernetesVersion string `json:"kubernetes,omitempty"`
-	// NodesChanged says that `minato node add` or `remove` has chosen the nodes, and no longer a flag of `minato up`.
+	// NodesChanged is true once `minato node add` or `remove` has changed the nodes that the flags of `minato up` defined.
 	NodesChanged bool `json:"nodesChanged,omitempty"`
 	// LoadBalancerRanges holds the addresses for LoadBalancer Services while no ConfigMap defines pools. If it is empty,
-	// Family.LoadBalancerRange applies. With Host there is no such default, because any address could belong to another
+	// Family.LoadBalancerRange applies. With HostIsNode there is no default, because any address could belong to another
 	// machine.
 	LoadBalancerRanges []model.AddrRange `json:"loadBalancer,omitempty"`
 	ClusterDomain      string            `json:"clusterDomain"`
 	APIPort            uint16            `json:"apiPort"`
 	UpstreamDNS        []netip.AddrPort  `json:"upstreamDNS,omitempty"` // empty: the host's resolv.conf
-	// NodePortAddresses are the ranges of node addresses that answer NodePorts; empty: all of them.
+	// NodePortAddresses limits the node addresses that serve NodePorts. Empty means all addresses.
 	NodePortAddresses []netip.Prefix `json:"nodePortAddresses,omitempty"`
 	RefuseExternalIPs bool           `json:"refuseExternalIPs,omitempty"`
-	NoGatewayAPI      bool           `json:"noGatewayAPI,omitempty"` // leave out its CRDs and the class
+	NoGatewayAPI      bool           `json:"noGatewayAPI,omitempty"` // do not install the CRDs and the GatewayClass
 	model.IngressPolicy
 	Ingress      route.Settings `json:"ingress,omitzero"`
 	LANAccess    bool           `json:"lanAccess,omitempty"`    // other machines may connect to the cluster
-	RegistryPort uint16         `json:"registryPort,omitempty"` // of the image registry on loopback; 0: there is none
+	RegistryPort uint16         `json:"registryPort,omitempty"` // loopback port of the image registry; 0 disables it
 	Kubeconfig   string         `json:"kubeconfig,omitempty"`   // path of a second kubeconfig
 	// CertificateLifetime is how long new certificates last; zero means two years.
 	CertificateLifetime time.Duration `json:"certificateLifetime,omitempty"`
 	// EventTTL is how long Events are kept; zero means an hour.
 	EventTTL time.Duration `json:"eventTTL,omitempty"`
-	// RegistryHostsDir is the absolute path of a folder like containerd's certs.d, or empty.
+	// RegistryHostsDir is the absolute path of a directory in the format of containerd's certs.d, or empty.
 	RegistryHostsDir string `json:"registryHosts,omitempty"`
-	// ShutdownGracePeriod limits the grace of pods when the machine shuts down; zero means DefaultShutdownGracePeriod.
+	// ShutdownGracePeriod caps the grace period of pods when the machine shuts down; zero means
+	// DefaultShutdownGracePeriod.
 	ShutdownGracePeriod time.Duration `json:"shutdownGrace,omitempty"`
-	// Publish serves the API, HTTP and HTTPS at this machine's own addresses, where a container's published ports end.
+	// Publish serves the API, HTTP and HTTPS on the host's own addresses, to which a container engine forwards published
+	// ports.
 	Publish bool `json:"publish,omitempty"`
 	// LANZone is the DNS zone in which other machines find Ingresses, Gateways and load balancers; empty for none.
 	LANZone string `json:"lanZone,omitempty"`
@@ -300,11 +322,11 @@ type Config struct {
 	KeepDeadConnections bool `json:"keepDeadConnections,omitempty"`
 }
 
-// StateVersion is the newest version of the state folder's format. It increases whenever older programs can no longer
-// read it. Version 2 has Node.PodRangeIndex.
+// StateVersion is the newest version of the state directory's format. It increases whenever older releases can no
+// longer read the state. Version 2 added Node.PodRangeIndex.
 const StateVersion = 2
 
-// ErrStateTooNew means that a newer version of the program has written the state.
+// ErrStateTooNew means that a newer release of minato wrote the state.
 var ErrStateTooNew = errors.New("the state is newer than this program")
 
 // LoadConfig reads the saved configuration of the instance. ok is false if there is none.
@@ -353,7 +375,8 @@ func (i Instance) LoadNodeConditions() (conditions map[string]string, err error)
 		return nil, fmt.Errorf("read the conditions of the nodes: %w", err)
 	}
 	if err := json.Unmarshal(b, &conditions); err != nil {
-		return nil, fmt.Errorf("%s is damaged; remove it, and all nodes start as healthy: %w", i.statePath(conditionsFile), err)
+		return nil, fmt.Errorf("%s is damaged; remove it, and all nodes start as healthy: %w",
+			i.statePath(conditionsFile), err)
 	}
 	return conditions, nil
 }
@@ -370,10 +393,12 @@ const keyLen = 32
 // they start.
 func (i Instance) HeartbeatKey() ([]byte, error) { return i.loadOrCreateKey("heartbeat") }
 
-// MirrorKey returns the key that containerd shows to the mirror of loaded images, which any local user can connect to.
+// MirrorKey returns the key with which containerd authenticates to the image mirror. The mirror needs a key because any
+// local user can connect to it.
 func (i Instance) MirrorKey() ([]byte, error) { return i.loadOrCreateKey("mirror") }
 
-// loadOrCreateKey returns the key for a purpose from the instance's state. If the key is missing or damaged, key makes a new one.
+// loadOrCreateKey reads the key for a purpose from the state directory. It generates a new key if the file is missing
+// or damaged.
 func (i Instance) loadOrCreateKey(purpose string) ([]byte, error) {
 	file := i.statePath(purpose + ".key")
 	key, err := os.ReadFile(file)
@@ -383,6 +408,7 @@ func (i Instance) loadOrCreateKey(purpose string) ([]byte, error) {
 	if len(key) == keyLen {
 		return key, nil
 	}
+
 	key = make([]byte, keyLen)
 	rand.Read(key) // never fails
 	return key, atomicfile.Write(file, key)

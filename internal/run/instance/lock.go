@@ -16,7 +16,7 @@ import (
 // ErrAlreadyRunning means that another process has locked the instance.
 var ErrAlreadyRunning = errors.New("already running")
 
-// LockHolder returns the process that holds the lock, or held it last.
+// LockHolder returns the PID of the process that holds the instance lock, or held it last.
 func (i Instance) LockHolder() (pid int, err error) {
 	b, err := os.ReadFile(i.runPath(lockFile))
 	if err != nil {
@@ -38,6 +38,7 @@ func (i Instance) Lock() (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err = f.Truncate(0); err == nil {
 		_, err = f.WriteString(strconv.Itoa(os.Getpid()))
 	}
@@ -54,15 +55,18 @@ func (i Instance) Lock() (unlock func(), err error) {
 	return func() { state.Close(); f.Close() }, nil
 }
 
-// lockStateDir keeps two containers from using one state folder, since each has a run folder of its own. The result is nil
-// if there is no folder yet.
+// lockStateDir prevents two containers from sharing a state directory. The main lock cannot, because each container has
+// its own run directory. It returns nil if the state directory does not exist yet.
 func (i Instance) lockStateDir() (*os.File, error) {
-	const attempts, pause = 50, 20 * time.Millisecond // the last holder's child has its locks until it runs its program
+	// Retry, because a forked child of the previous holder keeps its locks until it calls exec.
+	const attempts, pause = 50, 20 * time.Millisecond
 	for attempt := range attempts {
-		f, err := lockfile.LockExisting(i.statePath(markerFile)) // unlike the folder, no other user can open it
+		// Lock the marker file, because other users can open the directory itself.
+		f, err := lockfile.LockExisting(i.statePath(markerFile))
 		if errors.Is(err, fs.ErrNotExist) && attempt == 0 {
 			return nil, nil
-		} else if !errors.Is(err, lockfile.ErrLocked) {
+		}
+		if !errors.Is(err, lockfile.ErrLocked) {
 			return f, err
 		}
 		time.Sleep(pause)
@@ -70,8 +74,8 @@ func (i Instance) lockStateDir() (*os.File, error) {
 	return nil, i.stateDirInUseError()
 }
 
-// ReserveStateDir keeps other containers from the state folder until this process ends or calls release. Lock cannot do
-// that while one process hands the instance to the next.
+// ReserveStateDir excludes other containers from the state directory until this process exits or calls release. Unlike
+// Lock, the reservation also covers the handover from one process to the next.
 func (i Instance) ReserveStateDir() (release func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(i.StateDir), 0o755); err != nil {
 		return nil, fmt.Errorf("make the parent of the state folder: %w", err)

@@ -19,11 +19,12 @@ func (c Config) NodeNames() (names []string) {
 	return names
 }
 
-// podRangeIndex returns which part of the pod range the i-th node has, from 1 on. Config.Nodes is sorted by it.
+// podRangeIndex returns the 1-based index of the i-th node's part of the pod range. Config.Nodes is sorted by this
+// index.
 func (c Config) podRangeIndex(i int) int { return cmp.Or(c.Nodes[i].PodRangeIndex, i+1) }
 
-// MinStateVersion returns the lowest StateVersion that can hold c, so that older programs refuse only what they would
-// misread.
+// MinStateVersion returns the lowest StateVersion that can represent c, so that older releases reject only state that
+// they would misread.
 func (c Config) MinStateVersion() int {
 	if slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.PodRangeIndex != 0 }) {
 		return 2
@@ -31,14 +32,16 @@ func (c Config) MinStateVersion() int {
 	return 1
 }
 
-// editNodes changes a copy of the list of nodes, in which every node keeps its pod range.
+// editNodes returns c with edit applied to a copy of its nodes. Every remaining node keeps its pod range.
 func (c Config) editNodes(edit func([]Node) []Node) Config {
 	nodes := slices.Clone(c.Nodes)
 	for i := range nodes {
 		nodes[i].PodRangeIndex = c.podRangeIndex(i)
 	}
+
 	c.Nodes = edit(nodes)
 	c.NodesChanged = true
+
 	for i := range c.Nodes {
 		if c.Nodes[i].PodRangeIndex == i+1 {
 			c.Nodes[i].PodRangeIndex = 0
@@ -47,8 +50,8 @@ func (c Config) editNodes(edit func([]Node) []Node) Config {
 	return c
 }
 
-// WithNode returns c with one more node. That gets the first free pod range, and the first free name and addresses
-// unless it has its own.
+// WithNode returns c with n added. The node gets the first free pod range, and the first free name and addresses unless
+// n specifies them.
 func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 	if c.HostIsNode {
 		return c, n, errors.New("with --host, this machine is the only node; more nodes need a cluster without --host")
@@ -70,14 +73,17 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 		freeIndex++
 	}
 
-	c, err = c.editNodes(func(nodes []Node) []Node { return slices.Insert(nodes, freeIndex, n) }).Complete(0)
+	c = c.editNodes(func(nodes []Node) []Node { return slices.Insert(nodes, freeIndex, n) })
+	c, err = c.Complete(0)
 	if err != nil {
 		return c, n, err
 	}
 
 	added = c.Nodes[freeIndex]
 	for i, a := range added.Addrs {
-		if network := c.Families[i].NodeCIDR; a == network.Addr() || (a.Is4() && !network.Contains(a.Next())) {
+		network := c.Families[i].NodeCIDR
+		isBroadcast := a.Is4() && !network.Contains(a.Next())
+		if a == network.Addr() || isBroadcast {
 			return c, n, fmt.Errorf("%s stands for the whole network %s; give node %s another address, as NAME=ADDRESS", a,
 				network, n.Name)
 		}
@@ -90,7 +96,7 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 	return c, added, nil
 }
 
-// WithoutNode returns c without a node.
+// WithoutNode returns c with the named node removed. It fails if no node would remain.
 func (c Config) WithoutNode(name string) (Config, error) {
 	c = c.editNodes(func(nodes []Node) []Node {
 		return slices.DeleteFunc(nodes, func(n Node) bool { return n.Name == name })
@@ -101,12 +107,13 @@ func (c Config) WithoutNode(name string) (Config, error) {
 	return c, nil
 }
 
-// RemovedNodes returns the nodes that still have a folder, although c does not have them.
+// RemovedNodes returns the nodes that still have a state directory but are no longer in c.
 func (i Instance) RemovedNodes(c Config) (removed []string, err error) {
 	entries, err := os.ReadDir(i.NodeDir(""))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the folders of the nodes: %w", err)
 	}
+
 	names := c.NodeNames()
 	for _, e := range entries {
 		if e.IsDir() && isValidNodeName(e.Name()) && !slices.Contains(names, e.Name()) {
@@ -119,7 +126,7 @@ func (i Instance) RemovedNodes(c Config) (removed []string, err error) {
 // ErrNodesChanging means that another process holds LockNodes.
 var ErrNodesChanging = errors.New("another `minato node add` or `remove` is at work; wait for its end")
 
-// LockNodes lets one command at a time add or remove a node, until it calls unlock or ends.
+// LockNodes serializes commands that add or remove nodes. The lock is held until unlock is called or the process exits.
 func (i Instance) LockNodes() (unlock func(), err error) {
 	f, err := lockfile.Lock(i.runPath("nodes.lock"))
 	if errors.Is(err, lockfile.ErrLocked) {

@@ -2,14 +2,16 @@ package instance
 
 import "fmt"
 
-// BootUnit is the systemd service of deploy/package, which starts the instance DefaultName with the machine.
+// BootUnit is the systemd service from deploy/package that starts the default instance at boot.
 const BootUnit = "minato.service"
 
-// ShutdownUnit is the systemd service that stops the instance when the machine shuts down.
+// ShutdownUnit returns the name of the systemd service that stops the instance when the machine shuts down.
 func ShutdownUnit(i Instance) string { return "minato-pods-" + i.Name + ".service" }
 
-// ScopeUnit is the systemd scope of a process in the background. During a replacement, the instance has two of them.
+// ScopeUnit returns the name of the systemd scope for a background process. It includes the PID, because an instance
+// has two processes during a replacement.
 func ScopeUnit(i Instance, pid int) string { return fmt.Sprintf("minato-%s-%d.scope", i.Name, pid) }
 
-// BinarySymlink points to the program that ShutdownUnit runs. deploy/package/clusters reads it too.
+// BinarySymlink returns the path of the symlink to the binary that ShutdownUnit runs. deploy/package/clusters also
+// reads it.
 func BinarySymlink(i Instance) string { return i.runPath("minato") }

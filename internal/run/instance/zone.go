@@ -13,7 +13,8 @@ import (
 
 var validZone = regexp.MustCompile(`^[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*$`)
 
-// ParseZone reads the value of --lan-zone, which is ZONE or ZONE:PORT. An empty text turns the zone off.
+// ParseZone validates and normalizes the value of --lan-zone, which is ZONE or ZONE:PORT. An empty value disables the
+// zone.
 func ParseZone(text string) (string, error) {
 	if text == "" {
 		return "", nil
@@ -33,7 +34,7 @@ func ParseZone(text string) (string, error) {
 	return zone + ":" + port, nil
 }
 
-// Zone returns the parts of LANZone. Both are zero if there is no zone.
+// Zone splits LANZone into name and port, which defaults to 53. Both are zero if there is no zone.
 func (c Config) Zone() (name string, port uint16) {
 	name, text, hasPort := strings.Cut(c.LANZone, ":")
 	if name != "" && !hasPort {
@@ -43,7 +44,8 @@ func (c Config) Zone() (name string, port uint16) {
 	return name, uint16(n)
 }
 
-// checkZone refuses a zone that shares names with those that only the cluster's own DNS may answer.
+// checkZone rejects a LAN zone that overlaps the cluster domain or a reverse zone, which only the cluster DNS may
+// answer.
 func (c Config) checkZone() error {
 	zone, _ := c.Zone()
 	for _, other := range []string{strings.ToLower(c.ClusterDomain), "in-addr.arpa", "ip6.arpa"} {
@@ -54,10 +56,10 @@ func (c Config) checkZone() error {
 	return nil
 }
 
-// zoneFile has the owners of contested names, see lanzone.Zone.Contested.
+// zoneFile stores the owners of contested names; see lanzone.Zone.ContestedOwners.
 const zoneFile = "lan-zone.json"
 
-// LoadZoneOwners reads what SaveZoneOwners last wrote; nil if there is nothing.
+// LoadZoneOwners returns the owners that SaveZoneOwners last wrote, or nil if there are none.
 func (i Instance) LoadZoneOwners() (owners map[string]string, err error) {
 	b, err := os.ReadFile(i.statePath(zoneFile))
 	if errors.Is(err, fs.ErrNotExist) {

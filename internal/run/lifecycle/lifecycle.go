@@ -1,7 +1,8 @@
-// Package lifecycle starts and ends the components of a process in the right order.
+// Package lifecycle starts and stops the components of a process in the right order.
 //
-// Most components run until the process is to end. Those that serve clients, started by Serve, go on until another
-// process serves these clients, if one takes over. Everything that was opened is closed afterwards, last first.
+// Components started with Run stop as soon as the process begins to shut down. Components started with Serve handle
+// clients, and keep running during a handover until the new process serves those clients. Functions registered with
+// OnClose run in reverse order.
 package lifecycle
 
 import (
@@ -14,11 +15,11 @@ import (
 	"minato/internal/sys/handover"
 )
 
-// Process is what runs in this process. Run and Serve may be called from any goroutine, until Finish.
+// Process supervises the components of this process. Run and Serve may be called from any goroutine until Shutdown.
 type Process struct {
-	ctx         context.Context // of what Run starts
+	ctx         context.Context // passed to components started with Run
 	cancel      context.CancelCauseFunc
-	servingCtx  context.Context // of what Serve starts
+	servingCtx  context.Context // passed to components started with Serve
 	stopServing context.CancelFunc
 	sockets     *handover.Set
 	log         *slog.Logger
@@ -27,7 +28,7 @@ type Process struct {
 	closers       []func()
 }
 
-// New makes a Process that ends with ctx, or with the first component that ends by itself.
+// New returns a Process that stops when ctx is done, or when any component returns early.
 func New(ctx context.Context, sockets *handover.Set, log *slog.Logger) *Process {
 	p := &Process{sockets: sockets, log: log}
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
@@ -40,20 +41,21 @@ func New(ctx context.Context, sockets *handover.Set, log *slog.Logger) *Process 
 	return p
 }
 
-// Context ends when the process is to end.
+// Context returns a context that is canceled when the process begins to shut down.
 func (p *Process) Context() context.Context { return p.ctx }
 
-// Run runs f until the process is to end.
+// Run starts f in a goroutine. Its context is canceled when the process begins to shut down.
 func (p *Process) Run(name string, f func(context.Context) error) {
 	p.work.Go(func() { p.runComponent(p.ctx, name, f) })
 }
 
-// Serve is like Run for a component that serves clients. It must listen on sockets of the handover.Set only, because
-// the next process has them at the same time.
+// Serve is like Run, but keeps f running during a handover. f must listen only on sockets from the handover.Set,
+// because the next process uses them at the same time.
 func (p *Process) Serve(name string, f func(context.Context) error) {
 	p.serving.Go(func() { p.runComponent(p.servingCtx, name, f) })
 }
 
+// runComponent runs f, and stops the process if f returns before ctx is done.
 func (p *Process) runComponent(ctx context.Context, name string, f func(context.Context) error) {
 	err := f(ctx)
 	if ctx.Err() == nil {
@@ -66,13 +68,13 @@ func (p *Process) runComponent(ctx context.Context, name string, f func(context.
 	}
 }
 
-// OnClose adds a function that Finish calls.
+// OnClose registers a cleanup function for Shutdown to call.
 func (p *Process) OnClose(f func()) { p.closers = append(p.closers, f) }
 
-// Stop ends the process.
+// Stop tells the components to stop, without waiting for them.
 func (p *Process) Stop() { p.cancel(nil) }
 
-// Err returns the error of the component that has ended the process, if one has.
+// Err returns the error of the component that stopped the process, or nil if none did.
 func (p *Process) Err() error {
 	if cause := context.Cause(p.ctx); !errors.Is(cause, context.Canceled) {
 		return cause
@@ -80,8 +82,8 @@ func (p *Process) Err() error {
 	return nil
 }
 
-// Shutdown waits for the end of the components, and then closes everything. Those that serve clients go on if another
-// process takes over.
+// Shutdown waits for the components to return, and then calls the cleanup functions. During a handover, it does not
+// wait for components started with Serve.
 func (p *Process) Shutdown() {
 	p.work.Wait()
 	if !p.sockets.HasSuccessor() {
@@ -92,17 +94,21 @@ func (p *Process) Shutdown() {
 	}
 }
 
-// Wait returns when the process has ended, with the error of the component that ended it, if any. If a process comes to
-// path to take over, this one gives up everything but its clients. It serves them, with what it knew last, until the
-// next process is ready and released returns.
+// Wait blocks until the process has stopped, and returns the error of the component that stopped it, if any.
+//
+// If a successor connects to the handover socket at path, this process stops everything except serving clients. It
+// serves them from its last state until the successor is ready and awaitRelease returns.
 func (p *Process) Wait(path string, awaitRelease func()) error {
-	handedOver, err := p.sockets.AwaitSuccessor(p.ctx, path, func() {
+	stopWork := func() {
 		p.Stop()
 		p.Shutdown()
-	}, func() {
+	}
+	releaseClients := func() {
 		p.stopServing()
 		awaitRelease()
-	})
+	}
+
+	handedOver, err := p.sockets.AwaitSuccessor(p.ctx, path, stopWork, releaseClients)
 	if err != nil {
 		p.log.Warn("handing over to another process failed", "error", err)
 	}

@@ -1,5 +1,5 @@
-// Package machine is for an instance whose only node is this machine itself (`minato up --host`). It finds the
-// machine's addresses, follows their changes, and asks which addresses belong to other machines on the network.
+// Package machine supports instances whose only node is the host itself (`minato up --host`). It finds the host's
+// addresses, watches them for changes, and probes for addresses that other machines on the network use.
 package machine
 
 import (
@@ -26,8 +26,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// ConfigureHostNode sets the name, addresses and network of the node to those of this machine. The node stays on its
-// link; see nodes.AddrPreference. It also returns the routers of the network.
+// ConfigureHostNode sets the node's name, addresses and network to those of the host. The node keeps its previous
+// interface where possible; see nodes.AddrPreference. It also returns the network's routers.
 func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, error) {
 	if len(cfg.Nodes) > 1 {
 		return cfg, nil, errors.New("--host allows only one node, this machine")
@@ -62,7 +62,8 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		}
 
 		addr := network.Addr.Addr()
-		if known := slices.IndexFunc(next.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr }); known >= 0 {
+		known := slices.IndexFunc(next.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr })
+		if known >= 0 { // the host is back at an earlier address
 			next.PreviousAddrs = slices.Delete(next.PreviousAddrs, known, known+1)
 		} else if addr != p.Addr && p.Interface != "" {
 			next.PreviousAddrs = slices.Insert(next.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
@@ -73,7 +74,8 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		}
 
 		families[i].NodeCIDR = network.Addr.Masked()
-		next.Addrs, next.Interfaces = append(next.Addrs, addr), append(next.Interfaces, network.Interface)
+		next.Addrs = append(next.Addrs, addr)
+		next.Interfaces = append(next.Interfaces, network.Interface)
 		routers = append(routers, network.Routers...)
 	}
 
@@ -86,12 +88,13 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 // maxPreviousAddrs limits the addresses that a node remembers.
 const maxPreviousAddrs = 8
 
-// addrPreference returns where the node was so far in the IP family of an index.
+// addrPreference returns the node's last address and interface in cfg.Families[family], to be preferred over others.
 func addrPreference(cfg instance.Config, node instance.Node, family int) nodes.AddrPreference {
 	p := nodes.AddrPreference{PreviousAddrs: node.PreviousAddrs}
 	for _, a := range node.Addrs {
 		if a.Is6() == cfg.Families[family].IPv6 {
-			p.Addr, p.Pinned = a, slices.Contains(node.ExplicitAddrs, a)
+			p.Addr = a
+			p.Pinned = slices.Contains(node.ExplicitAddrs, a)
 		}
 	}
 	if family < len(node.Interfaces) {
@@ -103,15 +106,16 @@ func addrPreference(cfg instance.Config, node instance.Node, family int) nodes.A
 	return p
 }
 
-// ErrAddressChanged means that the machine has another address, so its node has to start again. Pods continue to run.
+// ErrAddressChanged means that the host's address has changed, so the node must restart. Pods keep running.
 var ErrAddressChanged = errors.New("this machine has another address")
 
-// addrChangeTimeout is how long an address may be gone, for example that of a lost wireless link, before another address of
-// the machine replaces it.
+// addrChangeTimeout is how long the node's address may be missing, for example while Wi-Fi reconnects, before the node
+// switches to another address of the host.
 const addrChangeTimeout = 10 * time.Second
 
-// WatchAddresses watches the machine's addresses until ctx ends, and tells the board while the node has none. If the
-// node has to take another address, for example from DHCP, it returns ErrAddressChanged.
+// WatchAddresses watches the host's addresses until ctx is done, and reports on the status board while the node's
+// address is missing. It returns ErrAddressChanged if the node must switch addresses, for example after a new DHCP
+// lease.
 func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Board, log *slog.Logger) error {
 	changed := wake.New()
 	failed := make(chan error, 1)
@@ -122,8 +126,9 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 	defer cancel()
 
 	watching.Go(func() { failed <- nodes.WatchMachine(ctx, changed.Notify) })
+
 	node := cfg.Nodes[0]
-	var missingSince time.Time // since when the node's address is missing
+	var missingSince time.Time // zero while the node has its address
 	recheck := time.NewTimer(addrChangeTimeout)
 	recheck.Stop()
 	defer recheck.Stop()
@@ -137,8 +142,10 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 		}
 
 		current, _, err := ConfigureHostNode(cfg)
-		if err == nil && slices.Equal(current.Nodes[0].Addrs, node.Addrs) && slices.Equal(current.Nodes[0].Interfaces,
-			node.Interfaces) {
+		unchanged := err == nil &&
+			slices.Equal(current.Nodes[0].Addrs, node.Addrs) &&
+			slices.Equal(current.Nodes[0].Interfaces, node.Interfaces)
+		if unchanged {
 			missingSince = time.Time{}
 			board.SetFindings("machine")
 			continue
@@ -164,8 +171,8 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 	}
 }
 
-// NewNeighbors finds the other machines on the network that has these addresses of this machine. It calls taken with
-// the addresses of the others.
+// NewNeighbors returns a prober for other machines on the networks of hostAddrs. The prober calls onChange with the
+// addresses that those machines use.
 func NewNeighbors(hostAddrs []netip.Addr, onChange func(map[netip.Addr]string), log *slog.Logger) *neighbours.Prober {
 	return neighbours.New(neighbours.Config{
 		OnChange: onChange,
@@ -176,7 +183,8 @@ func NewNeighbors(hostAddrs []netip.Addr, onChange func(map[netip.Addr]string), 
 	})
 }
 
-// probeOwners asks the links of the machine's own addresses for the owners of addrs, once for each IP family.
+// probeOwners returns the MAC address of each of addrs that is in use. It probes on the interface of the host address
+// of the same IP family.
 func probeOwners(ctx context.Context, hostAddrs, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
 	ownersByAddr := map[netip.Addr]lan.MAC{}
 	for _, hostAddr := range hostAddrs {
@@ -205,12 +213,12 @@ func probeOwners(ctx context.Context, hostAddrs, addrs []netip.Addr) (map[netip.
 	return ownersByAddr, nil
 }
 
-// maxProbedAddrs is the largest number of addresses that are probed at the start. In larger ranges, each address is probed
-// when a Service is about to get it.
+// maxProbedAddrs is the largest number of addresses that are probed at the start. In larger ranges, each address is
+// probed when a Service is about to get it.
 const maxProbedAddrs = 1024
 
-// ProbeAddressConflicts reports which addresses of --lb-range belong to other machines, so that no Service gets them.
-// It fails if all do.
+// ProbeAddressConflicts finds and prints the addresses in --lb-range that other machines use, so that no Service gets
+// them. It fails if all addresses are in use.
 func ProbeAddressConflicts(
 	ctx context.Context, n *neighbours.Prober, ranges []model.AddrRange, p *progress.Reporter,
 ) error {

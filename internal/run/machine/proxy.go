@@ -12,11 +12,11 @@ import (
 	"minato/internal/run/instance"
 )
 
-// privateRanges cover the ServiceCIDRs that are added while the instance runs.
+// privateRanges is the NO_PROXY entry that covers ServiceCIDRs added while the instance runs.
 const privateRanges = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7"
 
-// BypassProxy keeps connections within the cluster off the proxy of HTTPS_PROXY and HTTP_PROXY. Like k3s, it adds to
-// NO_PROXY, because some clients of Kubernetes have no other setting. It must be called before the first HTTP request.
+// BypassProxy excludes cluster-internal connections from HTTPS_PROXY and HTTP_PROXY. Like k3s, it extends NO_PROXY,
+// because some Kubernetes clients have no other setting. It must be called before the first HTTP request.
 func BypassProxy(cfg instance.Config) error {
 	if cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy"), os.Getenv("HTTP_PROXY"), os.Getenv("http_proxy")) == "" {
 		return nil
@@ -29,7 +29,7 @@ func BypassProxy(cfg instance.Config) error {
 	for i, f := range cfg.Families {
 		clusterEntries = append(clusterEntries, f.PodCIDR.String(), f.ServiceCIDR.String())
 		nodes := f.NodeCIDR.String()
-		if cfg.HostIsNode { // the rest of the network is not the cluster's
+		if cfg.HostIsNode { // the rest of the subnet is outside the cluster
 			nodes = cfg.Nodes[0].Addrs[i].String()
 		}
 		if !slices.Contains(inherited, nodes) {
@@ -41,7 +41,7 @@ func BypassProxy(cfg instance.Config) error {
 		return fmt.Errorf("set NO_PROXY: %w", err)
 	}
 
-	_, _ = http.ProxyFromEnvironment(&http.Request{URL: new(url.URL)}) // it reads the variables only once
+	_, _ = http.ProxyFromEnvironment(&http.Request{URL: new(url.URL)}) // makes net/http cache the longer list
 	if err := os.Setenv("NO_PROXY", strings.Join(inherited, ",")); err != nil {
 		return fmt.Errorf("set NO_PROXY: %w", err)
 	}

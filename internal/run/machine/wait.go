@@ -13,8 +13,8 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// AwaitNetwork calls configure until the machine has the network of an existing instance, or ctx ends. Meanwhile it
-// holds the instance's lock, so that `minato down` ends the wait, and answers all commands with the reason.
+// AwaitNetwork retries configure until the network of an existing instance is available or ctx is done. While waiting,
+// it holds the instance lock so that `minato down` can stop it, and answers all control requests with the reason.
 func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.Writer,
 	configure func() (instance.Config, error)) (instance.Config, error) {
 	cfg, reason := configure()
@@ -27,7 +27,7 @@ func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.W
 
 	unlock, err := inst.Lock()
 	if err != nil {
-		return cfg, reason // the running process waits already
+		return cfg, reason // another process already holds the instance
 	}
 	defer unlock()
 
@@ -46,7 +46,10 @@ func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.W
 
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(socket) }()
-	defer func() { server.Close(); <-served }()
+	defer func() {
+		server.Close()
+		<-served
+	}()
 
 	for errors.Is(reason, nodes.ErrNoNetwork) {
 		select {

@@ -17,7 +17,7 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// handleInspect writes one fact about the node as JSON; package report lists them.
+// handleInspect writes the requested detail of the node as JSON. Package report defines the subjects.
 func (s *Server) handleInspect(_ context.Context, subject string, params url.Values, w io.Writer) error {
 	out := json.NewEncoder(w)
 	if subject == report.InspectPools {
@@ -53,7 +53,7 @@ func (s *Server) handleInspect(_ context.Context, subject string, params url.Val
 	return errors.Join(err, out.Encode(kernelState))
 }
 
-// parseFrontendParams reads a frontend, and a client if there is one.
+// parseFrontendParams parses a frontend and an optional client address from query parameters.
 func parseFrontendParams(params url.Values) (f explain.Frontend, client netip.Addr, err error) {
 	f.Service = explain.ParseObjectName(params.Get("service"))
 	if params.Get("scope") == model.Inside.String() {
@@ -67,7 +67,8 @@ func parseFrontendParams(params url.Values) (f explain.Frontend, client netip.Ad
 		return f, client, err
 	}
 
-	f.Protocol, f.NodePort = model.Protocol(protocol), params.Get("nodePort") == "true"
+	f.Protocol = model.Protocol(protocol)
+	f.NodePort = params.Get("nodePort") == "true"
 	if f.Addr, err = netip.ParseAddrPort(params.Get("address")); err != nil {
 		return f, client, err
 	}
@@ -79,7 +80,8 @@ func parseFrontendParams(params url.Values) (f explain.Frontend, client netip.Ad
 	return f, client, err
 }
 
-// poolConfig returns the configuration of load balancers, unless a client can read it from the custom resources.
+// poolConfig returns the load balancer configuration. It returns nil if the client can read the pools from custom
+// resources, or if a pool is advertised and includeBGP is false.
 func (p *Process) poolConfig(includeBGP bool) *report.Pools {
 	if p.Node == nil {
 		return nil

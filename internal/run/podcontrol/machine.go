@@ -16,7 +16,7 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// readKernelSettings reads the settings of the node's kernel on which Services depend.
+// readKernelSettings reads the node's kernel settings that affect Services.
 func (p *Process) readKernelSettings() (settings report.Machine, err error) {
 	settings.Proxy = *p.Proxy
 	if settings.KubeProxyRules, err = kubeproxy.FindLeftovers(p.Node.Netns()); err != nil {
@@ -34,7 +34,8 @@ func (p *Process) readKernelSettings() (settings report.Machine, err error) {
 
 	self := p.Node.Snapshot().Node
 	for i, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
-		if value, ok := readSysctl(name); ok && value == 0 && self.Addr(i == 1).IsValid() {
+		ipv6 := i == 1
+		if value, ok := readSysctl(name); ok && value == 0 && self.Addr(ipv6).IsValid() {
 			settings.DisabledForwardingSysctls = append(settings.DisabledForwardingSysctls, name)
 		}
 	}
@@ -44,8 +45,8 @@ func (p *Process) readKernelSettings() (settings report.Machine, err error) {
 	return settings, nil
 }
 
-// strictRPFilterInterface returns the link to an address if rp_filter drops the packets of routed clients there, because the
-// default route has another link.
+// strictRPFilterInterface returns the interface that leads to a, if it has strict rp_filter and the default route uses
+// a different interface. The kernel then drops packets from routed clients. Otherwise it returns "".
 func strictRPFilterInterface(a netip.Addr) string {
 	routes, err := netlink.RouteGet(a.AsSlice())
 	uplinkIndex, _ := netns.NS{}.Uplink(false)
@@ -66,7 +67,7 @@ func strictRPFilterInterface(a netip.Addr) string {
 	return link.Attrs().Name
 }
 
-// readSysctl reads a parameter. As for the program, a slash in its name stands for a dot.
+// readSysctl reads an integer kernel parameter. As with sysctl(8), a slash in name represents a literal dot.
 func readSysctl(name string) (value int, ok bool) {
 	text, _ := os.ReadFile("/proc/sys/" + strings.NewReplacer(".", "/", "/", ".").Replace(name))
 	value, err := strconv.Atoi(strings.TrimSpace(string(text)))

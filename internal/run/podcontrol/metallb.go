@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// writeMetalLB adds the metrics that MetalLB's alerts and dashboards ask for.
+// writeMetalLB writes the metrics that MetalLB's alerts and dashboards expect.
 func (g gaugeWriter) writeMetalLB(r report.Pod, s *model.Snapshot) {
 	lb := s.LoadBalancing
 	stale := lb != nil && lb.Problem != ""
@@ -16,13 +16,15 @@ func (g gaugeWriter) writeMetalLB(r report.Pod, s *model.Snapshot) {
 		boolToFloat(lb != nil && (!stale || len(lb.Pools) > 0)))
 	g.set("metallb_k8s_client_config_stale_bool", "1 if the newest configuration is invalid.", boolToFloat(stale))
 	g.writeMetalLBPools(r.Allocation.Pools)
+
 	seen := map[string]bool{} // two BGPPeers can have the same address
 	for _, session := range r.Sessions {
 		if seen[session.Address] {
 			continue
 		}
 		seen[session.Address] = true
-		g.set("metallb_bgp_session_up", "1 if the BGP session is established.", boolToFloat(session.Up), "peer", session.Address)
+		g.set("metallb_bgp_session_up", "1 if the BGP session is established.", boolToFloat(session.Up),
+			"peer", session.Address)
 		g.set("metallb_bgp_announced_prefixes_total", "Routes that the peer has been sent.", float64(session.Routes),
 			"peer", session.Address)
 		if session.BFD != "" {
@@ -30,21 +32,31 @@ func (g gaugeWriter) writeMetalLB(r report.Pod, s *model.Snapshot) {
 		}
 	}
 
-	if node := s.Node.Name; node != "" {
-		for _, a := range announce.New(s).Announcements() {
-			for protocol, chosen := range map[string]bool{"layer2": a.Node == node, "bgp": len(a.Routes(node)) > 0} {
-				for _, service := range a.Services {
-					if chosen {
-						g.set("metallb_speaker_announced", "1 for each address that the node is chosen for.", 1,
-							"service", service.String(), "protocol", protocol, "node", node, "ip", a.Addr.String())
-					}
-				}
+	g.writeMetalLBAnnouncements(s)
+}
+
+// writeMetalLBAnnouncements writes one series for each Service address and protocol that the local node announces.
+func (g gaugeWriter) writeMetalLBAnnouncements(s *model.Snapshot) {
+	node := s.Node.Name
+	if node == "" {
+		return
+	}
+
+	for _, a := range announce.New(s).Announcements() {
+		chosenByProtocol := map[string]bool{"layer2": a.Node == node, "bgp": len(a.Routes(node)) > 0}
+		for protocol, chosen := range chosenByProtocol {
+			if !chosen {
+				continue
+			}
+			for _, service := range a.Services {
+				g.set("metallb_speaker_announced", "1 for each address that the node is chosen for.", 1,
+					"service", service.String(), "protocol", protocol, "node", node, "ip", a.Addr.String())
 			}
 		}
 	}
 }
 
-// writeMetalLBPools counts each pool as a whole, and by IP family.
+// writeMetalLBPools writes the size and usage of each pool, both in total and per IP family.
 func (g gaugeWriter) writeMetalLBPools(pools []report.Pool) {
 	type series struct{ pool, prefix string }
 	size, used := map[series]float64{}, map[series]float64{}
@@ -54,6 +66,7 @@ func (g gaugeWriter) writeMetalLBPools(pools []report.Pool) {
 			used[series{p.Name, prefix}] += float64(p.Used)
 		}
 	}
+
 	for s := range size {
 		name := "metallb_allocator_" + s.prefix + "addresses_"
 		g.set(name+"total", "Addresses that a pool can give.", size[s], "pool", s.pool)

@@ -12,16 +12,18 @@ import (
 	"minato/internal/model"
 )
 
-// Metrics exports what `minato status` judges, so that alerts and commands agree. With metalLB, it also uses the names
-// of MetalLB.
-func (s *Server) Metrics(metalLB bool) prometheus.Collector { return collector{s, metalLB} }
+// Metrics returns a collector for the same data that `minato status` evaluates, so that alerts and the CLI agree. If
+// metalLB is set, the collector also exports metrics under MetalLB's names.
+func (s *Server) Metrics(metalLB bool) prometheus.Collector {
+	return collector{server: s, metalLB: metalLB}
+}
 
 type collector struct {
 	server  *Server
 	metalLB bool
 }
 
-// Describe names no metric, because they depend on the jobs and on the election.
+// Describe sends no descriptors, because the set of metrics depends on the enabled components and on leadership.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 func (m collector) Collect(out chan<- prometheus.Metric) {
@@ -41,8 +43,10 @@ func (m collector) Collect(out chan<- prometheus.Metric) {
 	}
 
 	g.writeAddresses(r)
-	if r.Leader && (r.Serves(report.ComponentController) || r.Serves(report.ComponentProxy) ||
-		r.Serves(report.ComponentLoadBalancer)) {
+	reportsAgents := r.Serves(report.ComponentController) ||
+		r.Serves(report.ComponentProxy) ||
+		r.Serves(report.ComponentLoadBalancer)
+	if r.Leader && reportsAgents {
 		g.writeAgents(snapshot)
 	}
 	if r.Leader && r.Serves(report.ComponentIngress) {
@@ -53,10 +57,10 @@ func (m collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// gaugeWriter takes the metrics of one scrape.
+// gaugeWriter writes the gauges of one scrape to the collector's channel.
 type gaugeWriter chan<- prometheus.Metric
 
-// set adds a gauge. labels has names and values in turn.
+// set writes a gauge. labels alternates between label names and values.
 func (g gaugeWriter) set(name, help string, value float64, labels ...string) {
 	labelSet := prometheus.Labels{}
 	for pair := range slices.Chunk(labels, 2) {
@@ -72,6 +76,7 @@ func boolToFloat(b bool) float64 {
 	return 0
 }
 
+// writeHealth writes the gauges for faults, readiness, leadership and lag.
 func (g gaugeWriter) writeHealth(r report.Pod, class string) {
 	faults := map[string]bool{}
 	for _, f := range r.Faults() {
@@ -87,7 +92,10 @@ func (g gaugeWriter) writeHealth(r report.Pod, class string) {
 		if component == report.ComponentIngress {
 			classLabel = class
 		}
-		if component != report.ComponentLoadBalancer || !r.Serves(report.ComponentController) { // the controller announces nothing
+
+		// The controller allocates load balancer addresses, but announces none.
+		onlyAllocates := component == report.ComponentLoadBalancer && r.Serves(report.ComponentController)
+		if !onlyAllocates {
 			g.set("minato_serving", "1 if the process is ready for a job.", boolToFloat(!faults[partNotReady]),
 				"component", component, "class", classLabel)
 		}
@@ -101,7 +109,8 @@ func (g gaugeWriter) writeHealth(r report.Pod, class string) {
 	}
 }
 
-// writeDNS counts the servers of the cluster's DNS, whichever program they run. RKE2 has another name for their Service.
+// writeDNS writes the number of cluster DNS endpoints, whichever DNS server they run. It falls back to any Service with
+// port 53 in the namespace, because RKE2 uses a different Service name.
 func (g gaugeWriter) writeDNS(s *model.Snapshot) {
 	svc := s.Service(model.DNSService)
 	for other := range s.ServicesInNamespace(model.DNSService.Namespace) {
@@ -115,7 +124,7 @@ func (g gaugeWriter) writeDNS(s *model.Snapshot) {
 	}
 }
 
-// countServingAddrs counts the addresses that answer for a Service, which may be nil.
+// countServingAddrs counts the distinct ready or serving endpoint addresses of svc, which may be nil.
 func countServingAddrs(svc *model.Service, protocol model.Protocol) float64 {
 	if svc == nil {
 		return 0
@@ -129,13 +138,15 @@ func countServingAddrs(svc *model.Service, protocol model.Protocol) float64 {
 	return float64(len(addrs))
 }
 
-// writeAgents goes by the API, because agents cannot be scraped while kube-proxy has their port.
+// writeAgents writes which nodes have a ready agent. It relies on the API, because agents cannot be scraped while
+// kube-proxy holds their port.
 func (g gaugeWriter) writeAgents(s *model.Snapshot) {
 	ready := 0
 	for n := range s.Nodes() {
-		if lacks := s.LacksAgent(n.Name); lacks && n.Ready {
+		lacksAgent := s.LacksAgent(n.Name)
+		if lacksAgent && n.Ready {
 			g.set("minato_agent_missing", "1 for each node that is Ready and has no ready agent.", 1, "node", n.Name)
-		} else if !lacks && s.AgentsKnown() {
+		} else if !lacksAgent && s.AgentsKnown() {
 			ready++
 		}
 	}
@@ -149,6 +160,7 @@ func (g gaugeWriter) writeAddresses(r report.Pod) {
 				"address", a.Address.String(), "services", strings.Join(a.Services, ","))
 		}
 	}
+
 	for _, p := range r.Allocation.Pools {
 		labels := []string{"pool", p.Name, "family", p.Family()}
 		g.set("minato_pool_addresses", "Addresses that a pool can give.", float64(p.Size), labels...)
@@ -158,7 +170,8 @@ func (g gaugeWriter) writeAddresses(r report.Pod) {
 	}
 }
 
-// writeCertificates exports the earliest end of the certificates of each object.
+// writeCertificates writes the earliest certificate expiry of each Ingress and Gateway, and of the default
+// certificates.
 func (g gaugeWriter) writeCertificates(s *model.Snapshot) {
 	type object struct{ kind, namespace, name string }
 	earliest := map[object]time.Time{}

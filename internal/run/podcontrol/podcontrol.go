@@ -1,5 +1,5 @@
-// Package podcontrol answers the questions that come through the control socket of an agent, a DNS pod or an Ingress
-// pod. Package inspect/installed asks them, and joins the answers of all pods. No question changes anything.
+// Package podcontrol serves the read-only control socket of an agent, DNS pod or Ingress pod. Package inspect/installed
+// queries the sockets of all pods and merges the responses.
 package podcontrol
 
 import (
@@ -25,39 +25,51 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Process is what the answers are made of. Any field may be left out, but Board and Leading are needed with Node.
+// Process is the state that the control socket reports on. All fields are optional, but Board and IsLeader must be set
+// if Node is.
 type Process struct {
 	Components   []string
-	IngressClass string            // of the Ingresses that it serves
-	ProxyService model.ServiceName // in front of Ingress pods
+	IngressClass string            // the class of Ingresses that the process serves
+	ProxyService model.ServiceName // the Service that exposes the Ingress pods
 	Standby      bool              // see report.Pod
-	CheckReady   func() error      // says what the process has not read yet
+	CheckReady   func() error      // returns an error until the initial sync is complete
 	APIDenials   *kube.APIErrors
 
 	Node           *node.Node // nil while the process does not serve
 	Board          *status.Board
 	IsLeader       *atomic.Bool
 	UsesController bool                     // see report.Pod
-	Proxy          *model.KubeProxySettings // nil without this job
+	Proxy          *model.KubeProxySettings // nil if the proxy component is disabled
 	// SendsHeartbeats reports whether an agent sends heartbeats now.
 	SendsHeartbeats func() bool
 }
 
-// Server is the control socket of a pod. It outlives the runs of an agent, so that it can tell why the agent does not
-// serve. Its methods may be called from any goroutine.
+// Server serves a pod's control socket. It outlives agent restarts, so it can explain why an agent is not serving. It
+// is safe for concurrent use.
 type Server struct {
 	Stop    func() // closes the socket, and waits for the requests in progress
 	process atomic.Pointer[Process]
 }
 
-// Start opens the socket. If another process has its name, Start logs that and keeps trying: the pod works without it.
+// Start serves the control socket in the background. If the socket name is in use, Start logs a warning and keeps
+// retrying, because the pod works without the socket.
 func Start(log *slog.Logger) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
-	s := &Server{Stop: func() { cancel(); serving.Wait() }}
+	s := &Server{Stop: func() {
+		cancel()
+		serving.Wait()
+	}}
 	s.SetProcess(Process{})
+
 	serving.Go(func() {
-		b := controlsocket.Backend{Status: s.handleStatus, Show: s.handleShow, Diff: s.handleDiff, Flows: s.handleFlows, Inspect: s.handleInspect}
+		b := controlsocket.Backend{
+			Status:  s.handleStatus,
+			Show:    s.handleShow,
+			Diff:    s.handleDiff,
+			Flows:   s.handleFlows,
+			Inspect: s.handleInspect,
+		}
 		for first := true; ; first = false {
 			if err := controlsocket.ServeInContainer(ctx, b); err != nil && first {
 				log.Warn("minato status cannot ask this pod; trying again", "error", err)
@@ -70,21 +82,21 @@ func Start(log *slog.Logger) *Server {
 	return s
 }
 
-// SetProcess replaces what the answers are made of.
+// SetProcess replaces the state that the server reports on.
 func (s *Server) SetProcess(p Process) { s.process.Store(&p) }
 
 var errNotServing = errors.New("the agent does not serve its node now; `minato status` says why")
 
-// proxyProcess returns the process if it programs the node's kernel.
+// proxyProcess returns the current Process, or an error unless it is serving with the proxy component.
 func (s *Server) proxyProcess() (*Process, error) {
-	switch p := s.process.Load(); {
-	case p.Node == nil:
+	p := s.process.Load()
+	if p.Node == nil {
 		return nil, errNotServing
-	case !slices.Contains(p.Components, report.ComponentProxy):
-		return nil, errors.New("the pod runs without the component proxy")
-	default:
-		return p, nil
 	}
+	if !slices.Contains(p.Components, report.ComponentProxy) {
+		return nil, errors.New("the pod runs without the component proxy")
+	}
+	return p, nil
 }
 
 func (s *Server) handleStatus(_ context.Context, _ controlsocket.Query, w io.Writer) (int, error) {
@@ -99,7 +111,7 @@ func (s *Server) handleShow(_ context.Context, view string, q controlsocket.Quer
 	return p.Node.WriteView(w, view, q)
 }
 
-// handleDiff writes a list of sentences.
+// handleDiff writes the differences between the kernel and the plan as a JSON array of strings.
 func (s *Server) handleDiff(ctx context.Context, _ controlsocket.Query, w io.Writer) (int, error) {
 	p, err := s.proxyProcess()
 	if err != nil {
@@ -112,7 +124,8 @@ func (s *Server) handleDiff(ctx context.Context, _ controlsocket.Query, w io.Wri
 	return 0, json.NewEncoder(w).Encode(differences)
 }
 
-// handleFlows writes objects, one a line. The client adds the names of client pods, because agents may not read pods.
+// handleFlows writes one JSON object per flow and line. The CLI adds client pod names, because agents may not read
+// pods.
 func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
 	p, err := s.proxyProcess()
 	if err != nil {
@@ -125,7 +138,8 @@ func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 	}
 
 	if q.Watch {
-		if _, err := io.WriteString(w, "\n"); err != nil { // sends the header, so the client knows that the agent listens
+		// Flush the response header, so that the client knows the watch has started.
+		if _, err := io.WriteString(w, "\n"); err != nil {
 			return err
 		}
 	}
@@ -141,6 +155,6 @@ func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 		return err
 	}
 
-	return json.NewEncoder(w).Encode(
-		flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(p.Node.Snapshot().Service(filter))})
+	svc := p.Node.Snapshot().Service(filter)
+	return json.NewEncoder(w).Encode(flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(svc)})
 }

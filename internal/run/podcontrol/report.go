@@ -16,10 +16,10 @@ import (
 	"minato/internal/sys/version"
 )
 
-// partNotReady is the part that has the error of Process.CheckReady.
+// partNotReady is the name under which a report lists the error of Process.CheckReady.
 const partNotReady = "not ready"
 
-// buildReport reads the state of the process.
+// buildReport collects the current state of the process for `minato status`.
 func (p *Process) buildReport() report.Pod {
 	r := report.Pod{
 		Version:           version.Release,
@@ -39,14 +39,14 @@ func (p *Process) buildReport() report.Pod {
 	if p.CheckReady != nil {
 		readyErr = p.CheckReady()
 	}
-
 	addProblem(partNotReady, readyErr)
+
 	if p.APIDenials != nil {
 		addProblem("no connection to the API", p.APIDenials.UnreachableErr())
 		authErr := p.APIDenials.AuthErr()
 		apiErr := p.APIDenials.Err()
 		switch {
-		case readyErr != nil: // a fault already
+		case readyErr != nil: // already reported as a fault
 		case authErr != nil:
 			addProblem("API", fmt.Errorf("%w, so the pod serves its last state; a new pod gets new credentials", authErr))
 		case apiErr != nil:
@@ -59,10 +59,14 @@ func (p *Process) buildReport() report.Pod {
 	}
 
 	snapshot := p.Node.Snapshot()
-	r.Leader, r.HasController, r.Revision, r.Services = p.IsLeader.Load(), p.UsesController, snapshot.Revision, snapshot.ServiceCount()
+	r.Leader = p.IsLeader.Load()
+	r.HasController = p.UsesController
+	r.Revision = snapshot.Revision
+	r.Services = snapshot.ServiceCount()
+
 	for _, c := range report.ComponentStatuses(p.Board, snapshot) {
 		switch {
-		case !r.Leader && isLeaderComponent(c.Component): // a former leader keeps its last entries
+		case !r.Leader && isLeaderComponent(c.Component): // stale entries from when this process was the leader
 		case p.waitsForKubeProxy(c):
 			r.Warnings = append(r.Warnings, report.ComponentError{
 				Node:  c.Node,
@@ -78,23 +82,26 @@ func (p *Process) buildReport() report.Pod {
 
 	problems, warnings := report.Findings(p.Board, snapshot)
 	r.Problems = append(r.Problems, problems...)
-	if r.Leader { // only its work has findings
+	if r.Leader { // only the leader's work produces these warnings
 		r.Warnings = append(r.Warnings, warnings...)
 	}
 	if p.SendsHeartbeats != nil && p.SendsHeartbeats() {
-		r.SendsHeartbeats, r.Heartbeats = true, report.HeartbeatsFromPeers(snapshot.Peers)
+		r.SendsHeartbeats = true
+		r.Heartbeats = report.HeartbeatsFromPeers(snapshot.Peers)
 		r.Warnings = append(r.Warnings, linkDownWarnings(snapshot, p.Node.Name())...)
 	}
 
-	r.Addresses, r.Sessions = p.announcedAddresses(), p.Board.BGPSessions()
+	r.Addresses = p.announcedAddresses()
+	r.Sessions = p.Board.BGPSessions()
 	if r.Leader && r.Serves(report.ComponentLoadBalancer) {
 		plan := announce.New(snapshot)
-		r.Addresses, r.Allocation = report.MergePlannedAddresses(r.Addresses, plan), report.CountAllocation(snapshot, plan)
+		r.Addresses = report.MergePlannedAddresses(r.Addresses, plan)
+		r.Allocation = report.CountAllocation(snapshot, plan)
 	}
 	return r
 }
 
-// linkDownWarnings names the links whose loss has moved the addresses of a pool away from a node.
+// linkDownWarnings returns a warning for each pool range that node cannot announce because an interface is down.
 func linkDownWarnings(s *model.Snapshot, node string) (warnings []report.ComponentError) {
 	i := slices.IndexFunc(s.Peers, func(p model.Peer) bool { return p.NodeName == node })
 	if i < 0 || s.LoadBalancing == nil {
@@ -115,13 +122,13 @@ func linkDownWarnings(s *model.Snapshot, node string) (warnings []report.Compone
 	return warnings
 }
 
-// waitsForKubeProxy reports whether a component fails as expected between the installation and the switch: kube-proxy
-// has the health check node ports then, and answers there.
+// waitsForKubeProxy reports whether a component fails only because kube-proxy still holds the health check node ports.
+// That is expected between installation and cutover, and kube-proxy answers the checks meanwhile.
 func (p *Process) waitsForKubeProxy(c report.ComponentStatus) bool {
 	if c.Component != "health" || !strings.Contains(c.Error, syscall.EADDRINUSE.Error()) {
 		return false
 	}
-	places, _ := kubeproxy.FindLeftovers(p.Node.Netns()) // without an answer, the error stays one
+	places, _ := kubeproxy.FindLeftovers(p.Node.Netns()) // if the lookup fails, the component's error stands
 	return len(places) > 0
 }
 
@@ -130,7 +137,7 @@ func isLeaderComponent(component string) bool {
 		component == statuswriter.MigratedServiceComponent
 }
 
-// announcedAddresses lists those for which the node is chosen on the LAN.
+// announcedAddresses lists the load balancer addresses that this node was elected to announce on the LAN.
 func (p *Process) announcedAddresses() (rows []report.Address) {
 	for _, a := range p.Node.AnnouncedAddrs() {
 		rows = append(rows, report.Address{

@@ -12,19 +12,19 @@ import (
 	"minato/internal/source/kube"
 )
 
-// sandbox keeps the last version of its pod, because its containers may outlive the object.
+// sandbox is a pod sandbox with the last known version of its Pod, because containers may outlive the Pod object.
 type sandbox struct {
 	model.Sandbox
 	pod *kube.PolicySubject // nil while it is unknown
 }
 
-// memberIndex knows who has each address.
+// memberIndex maps IP addresses to the pods that own them, and tracks which addresses have changed.
 type memberIndex struct {
 	pods, namespaces *kube.Tracker[kube.PolicySubject] // nil without policies
 
 	dnsAddrs         []netip.Addr
-	nodesByProxyAddr map[netip.Addr]string // with the names of their nodes
-	proxyPods        []netpol.VirtualPod   // as last given out
+	nodesByProxyAddr map[netip.Addr]string // the node name for each proxy source address
+	proxyPods        []netpol.VirtualPod   // as of the last takeChanges
 
 	byID       map[string]*sandbox
 	byPod      map[model.ObjectName][]*sandbox
@@ -53,22 +53,26 @@ func newMemberIndex(nodes []kernel.Node) *memberIndex {
 	return m
 }
 
-// setTrackers sets the trackers. The first changes of new ones have all objects.
+// setTrackers replaces the pod and namespace trackers. A new tracker reports all objects in its first set of changes.
 func (m *memberIndex) setTrackers(pods, namespaces *kube.Tracker[kube.PolicySubject]) {
 	m.pods = pods
 	m.namespaces = namespaces
 	m.proxyPods = nil
 }
 
+// attach adds a sandbox, and evicts any older sandbox with the same ID or one of its addresses.
 func (m *memberIndex) attach(s model.Sandbox) {
 	m.detach(s.ID)
 	next := &sandbox{Sandbox: s}
-	m.byID[s.ID], m.byPod[s.Pod] = next, append(m.byPod[s.Pod], next)
+	m.byID[s.ID] = next
+	m.byPod[s.Pod] = append(m.byPod[s.Pod], next)
+
 	for _, a := range s.Addrs {
 		if former := m.byAddr[a]; former != nil {
 			m.detach(former.ID)
 		}
-		m.byAddr[a], m.staleAddrs[a] = next, true
+		m.byAddr[a] = next
+		m.staleAddrs[a] = true
 	}
 }
 
@@ -77,11 +81,13 @@ func (m *memberIndex) detach(id string) {
 	if s == nil {
 		return
 	}
+
 	delete(m.byID, id)
 	m.byPod[s.Pod] = slices.DeleteFunc(m.byPod[s.Pod], func(o *sandbox) bool { return o == s })
 	if len(m.byPod[s.Pod]) == 0 {
 		delete(m.byPod, s.Pod)
 	}
+
 	for _, a := range s.Addrs {
 		delete(m.byAddr, a)
 		m.staleAddrs[a] = true
@@ -131,7 +137,7 @@ func (m *memberIndex) markStale(sandboxes []*sandbox) {
 	}
 }
 
-// memberFor returns nil for a sandbox that is gone, or whose pod is unknown.
+// memberFor returns the policy member for a sandbox, or nil if the sandbox is gone or its pod is unknown.
 func (m *memberIndex) memberFor(s *sandbox) *policy.Member {
 	if s == nil || m.pods == nil {
 		return nil
@@ -157,6 +163,8 @@ func (m *memberIndex) namespaceLabels(namespace string) map[string]string {
 	return nil
 }
 
+// addVirtualPods adds placeholder members for DNS and the Ingress proxy, which policies can select although they are
+// not real pods.
 func (m *memberIndex) addVirtualPods(changes map[netip.Addr]*policy.Member) {
 	pod := func(s netpol.VirtualPod) *netpol.Pod { return s.Pod(m.namespaceLabels(s.Namespace)) }
 	for _, a := range m.dnsAddrs {

@@ -1,8 +1,9 @@
-// Package policies enforces the NetworkPolicies of an instance. It joins the API's objects with the addresses of the
-// sandboxes, and gives the changes to the Applier of the kernel.
+// Package policies enforces the NetworkPolicies of an instance. It joins API objects with sandbox addresses, and passes
+// the changes to a kernel.Applier.
 //
-// A pod's address comes from its sandbox, not from its status. So the pod is programmed before its first process runs,
-// and nobody can claim an address by writing a status. Without policies, pods and namespaces are not watched.
+// A pod's address comes from its sandbox, not from its status. The pod's rules are therefore in place before its first
+// process runs, and nobody can claim an address by writing a status. Pods and namespaces are watched only while
+// policies exist.
 //
 //	policies.go  the Enforcer
 //	members.go   joins sandboxes, pods and namespaces
@@ -25,36 +26,36 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config is what an Enforcer works with.
+// Config configures an Enforcer.
 type Config struct {
 	statuswriter.API
 	Mode  netpol.Mode
 	Nodes []kernel.Node
 	// LastWriteVersion returns the version of the last write to a resource of the API.
 	LastWriteVersion func(group, resource string) uint64
-	// Sandboxes are those of an earlier process.
+	// Sandboxes lists the sandboxes that a previous process left running.
 	Sandboxes []model.Sandbox
 }
 
-// Enforcer follows the policies. Its methods may be called from any goroutine.
+// Enforcer keeps the kernel in sync with the NetworkPolicies. It is safe for concurrent use.
 type Enforcer struct {
 	*kernel.Applier
 	cfg      Config
 	policies *kube.Tracker[kube.Policy]
-	changed  wake.Signal // there is something to program
-	applied  wake.Signal // there is something to tend or to report
-	reported wake.Signal // the Engine may have changed
+	changed  wake.Signal // triggers a sync
+	applied  wake.Signal // triggers maintenance and reporting after a sync
+	reported wake.Signal // the result of Engine may have changed
 	ctx      context.Context
 	cancel   context.CancelFunc
 	watches  sync.WaitGroup
 
 	mu              sync.Mutex
-	knownPolicies   map[model.ObjectName]*model.NetworkPolicy // as they are written
+	knownPolicies   map[model.ObjectName]*model.NetworkPolicy // before expandProxyRules
 	proxyListeners  netpol.ProxyListeners
-	pendingPolicies map[model.ObjectName]*model.NetworkPolicy // changes that the Applier has not got yet
+	pendingPolicies map[model.ObjectName]*model.NetworkPolicy // not yet passed to the Applier
 	members         *memberIndex
-	stopPodWatches  context.CancelFunc // of pods and namespaces; nil while they are not watched
-	syncErr         error              // of the last attempt
+	stopPodWatches  context.CancelFunc // nil while pods and namespaces are not watched
+	syncErr         error              // result of the last sync
 }
 
 // New starts to watch the policies, but changes nothing in the kernel.
@@ -85,7 +86,7 @@ func New(cfg Config) (*Enforcer, error) {
 	return e, nil
 }
 
-// Close leaves the rules in force.
+// Close stops the watches and releases the Applier. The kernel rules stay in place.
 func (e *Enforcer) Close() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -94,8 +95,10 @@ func (e *Enforcer) Close() {
 	e.Applier.Close()
 }
 
-// Attach returns when all nodes know a new sandbox. After an error, its pod must not start. If the API has no such pod,
-// the sandbox has no network until it does: the mirror of a static pod comes a moment later, and a trial has none.
+// Attach applies the policies to a new sandbox on all nodes. If it fails, the pod must not start.
+//
+// If the API has no matching Pod, the sandbox has no connectivity until one appears. The mirror of a static pod arrives
+// a moment later, and a trial sandbox never gets one.
 func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 	const attempts, pause = 20, 100 * time.Millisecond
 	known, err := e.attachAndSync(ctx, s)
@@ -104,12 +107,14 @@ func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 			known, err = e.attachAndSync(ctx, s)
 		}
 	}
+
 	if err == nil || e.cfg.Mode != netpol.Enforce {
 		return nil
 	}
 	return fmt.Errorf("apply the NetworkPolicies: %w", err)
 }
 
+// attachAndSync adds a sandbox and syncs. known is false if the sandbox's Pod is needed but has not been seen yet.
 func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (known bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -118,7 +123,7 @@ func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (known bo
 	return e.stopPodWatches == nil || e.members.isPodKnown(s.ID), err
 }
 
-// Detach forgets a sandbox whose link is gone.
+// Detach removes a sandbox whose interface has been deleted.
 func (e *Enforcer) Detach(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -126,16 +131,17 @@ func (e *Enforcer) Detach(id string) {
 	e.changed.Notify()
 }
 
-// Sync returns when everything that the API has accepted so far is in force.
+// Sync blocks until every write that the API server has accepted so far is enforced.
 func (e *Enforcer) Sync(ctx context.Context) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.syncLocked(ctx)
 }
 
-// syncTimeout limits the wait for the watches.
+// syncTimeout limits how long a sync waits for the watches to catch up.
 const syncTimeout = time.Minute
 
+// syncLocked waits for the watches to catch up, and passes all changes to the Applier. e.mu must be held.
 func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 	if err := e.ctx.Err(); err != nil {
 		return err
@@ -162,7 +168,8 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 		if p == nil {
 			delete(e.knownPolicies, name)
 		} else {
-			e.knownPolicies[name], e.pendingPolicies[name] = &p.NetworkPolicy, &p.NetworkPolicy
+			e.knownPolicies[name] = &p.NetworkPolicy
+			e.pendingPolicies[name] = &p.NetworkPolicy
 		}
 	}
 
@@ -186,10 +193,11 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 	return e.Update(changes)
 }
 
-// expandProxyRules gives the pending policies their rules for the proxy. If its addresses have changed, the policies with such
-// rules are pending too.
+// expandProxyRules adds the rules for the Ingress proxy to the pending policies. If the proxy's listeners have changed,
+// it first marks the affected policies as pending.
 func (e *Enforcer) expandProxyRules() {
-	listeners := netpol.NewProxyListeners(netpol.ProxyPodsWithListeners(e.cfg.Source.Current()), e.members.namespaceLabels)
+	proxyPods := netpol.ProxyPodsWithListeners(e.cfg.Source.Current())
+	listeners := netpol.NewProxyListeners(proxyPods, e.members.namespaceLabels)
 	if !reflect.DeepEqual(listeners, e.proxyListeners) {
 		for name, p := range e.knownPolicies {
 			if !reflect.DeepEqual(listeners.Expand(*p), e.proxyListeners.Expand(*p)) {
@@ -225,7 +233,8 @@ func (e *Enforcer) awaitMembers(ctx context.Context) error {
 		return err
 	}
 
-	for !e.cfg.Source.Current().IngressesSynced { // only at the start; the classes decide what the proxy stands for
+	// The Ingress classes determine which pods the proxy represents. This loop waits only at startup.
+	for !e.cfg.Source.Current().IngressesSynced {
 		if err := wake.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return fmt.Errorf("wait for the classes of Ingresses: %w", err)
 		}
@@ -239,8 +248,9 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { e.runMaintenance(ctx) })
 	wg.Go(func() { e.publishEngineState(ctx) })
+
 	for {
-		_ = e.Sync(ctx) // tend reports an error, and asks for another attempt
+		_ = e.Sync(ctx) // runMaintenance reports errors and triggers a retry
 		select {
 		case <-ctx.Done():
 			return nil
@@ -249,7 +259,8 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	}
 }
 
-// runMaintenance does the work that no pod should wait for. While there are policies, it looks every second.
+// runMaintenance does the work that should not delay pod startup: it reconciles the kernel, resets denied connections
+// and reports status. While policies exist, it runs every second.
 func (e *Enforcer) runMaintenance(ctx context.Context) {
 	r := newReporter(e)
 	defer r.events.Start(ctx)()
@@ -264,7 +275,7 @@ func (e *Enforcer) runMaintenance(ctx context.Context) {
 		case <-reconcileTimer:
 			reconcileTimer = nil
 			err = e.Reconcile()
-			e.changed.Notify() // to try again, and to see new classes of Ingresses
+			e.changed.Notify() // retries a failed sync, and picks up new Ingress classes
 		}
 
 		start := time.Now()
@@ -272,9 +283,10 @@ func (e *Enforcer) runMaintenance(ctx context.Context) {
 		if err == nil {
 			err = resetErr
 		}
-		if idle := r.report(ctx, err); !idle && reconcileTimer == nil {
+		idle := r.report(ctx, err)
+		if !idle && reconcileTimer == nil {
 			reconcileTimer = time.After(time.Second)
 		}
-		_ = wake.Sleep(ctx, min(4*time.Since(start), time.Second)) // many changes must not keep a CPU busy
+		_ = wake.Sleep(ctx, min(4*time.Since(start), time.Second)) // limits CPU use during bursts of changes
 	}
 }

@@ -19,7 +19,7 @@ import (
 // statusPart names the Enforcer in `minato status`.
 const statusPart = "network policies"
 
-// Engine returns what explain needs to know.
+// Engine returns the enforcement state that `minato explain` needs.
 func (e *Enforcer) Engine() *netpol.EngineState {
 	engine := &netpol.EngineState{Mode: e.cfg.Mode, Proxy: netpol.ProxyPodsWithListeners(e.cfg.Source.Current())}
 	for name := range e.QuarantinedPolicies() {
@@ -32,7 +32,7 @@ func (e *Enforcer) Engine() *netpol.EngineState {
 // Count returns the number of policies.
 func (e *Enforcer) Count() int { return e.policies.Len() }
 
-// Warning says so if the cluster has policies, but does not enforce them.
+// Warning returns a warning if the cluster has policies but the mode does not enforce them, and "" otherwise.
 func (e *Enforcer) Warning() string {
 	if e.policies.Len() == 0 {
 		return ""
@@ -40,11 +40,11 @@ func (e *Enforcer) Warning() string {
 	return e.cfg.Mode.Warning()
 }
 
-// reporter tells the board and the API.
+// reporter publishes the Enforcer's state to the status board and as Events.
 type reporter struct {
 	*Enforcer
 	events        *events.Recorder
-	lastLoggedErr string // the last error
+	lastLoggedErr string // avoids logging the same error repeatedly
 }
 
 func newReporter(e *Enforcer) *reporter {
@@ -58,7 +58,8 @@ func newReporter(e *Enforcer) *reporter {
 	}
 }
 
-// report returns true if nothing is left to do until the next change.
+// report publishes the current findings, including err or the last sync error. It returns true if no maintenance is
+// needed until the next change.
 func (r *reporter) report(ctx context.Context, err error) (idle bool) {
 	r.mu.Lock()
 	err = cmp.Or(r.syncErr, err)
@@ -92,7 +93,7 @@ func (r *reporter) report(ctx context.Context, err error) (idle bool) {
 	return err == nil && r.policies.Len() == 0
 }
 
-// reportQuarantined records the Events of the policies that grant nothing.
+// reportQuarantined records Events and returns findings for the policies that fail closed because they are too large.
 func (r *reporter) reportQuarantined() (findings []status.Observation) {
 	problems := events.ProblemsByObject{}
 	var texts []string
@@ -113,11 +114,13 @@ func (r *reporter) reportQuarantined() (findings []status.Observation) {
 	return findings
 }
 
-// publishEngineState keeps the annotation of the DNS Service up to date, until ctx ends. A webhook may delay that write.
+// publishEngineState keeps the engine annotation on the DNS Service up to date until ctx is done. It has its own
+// goroutine, because a webhook may delay the write.
 func (e *Enforcer) publishEngineState(ctx context.Context) {
 	var published *netpol.EngineState
-	var publishedOn *model.Service // it changes if the Service is made anew
-	for retry := (<-chan time.Time)(nil); ; {
+	var publishedOn *model.Service // changes if the Service is recreated
+	var retry <-chan time.Time
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -131,7 +134,10 @@ func (e *Enforcer) publishEngineState(ctx context.Context) {
 		}
 
 		dnsService := e.cfg.Source.Current().Service(model.DNSService)
-		if publishedOn != nil && reflect.DeepEqual(engine, published) && (dnsService == publishedOn || engine == nil) {
+		upToDate := publishedOn != nil &&
+			reflect.DeepEqual(engine, published) &&
+			(dnsService == publishedOn || engine == nil)
+		if upToDate {
 			continue
 		}
 
@@ -144,7 +150,7 @@ func (e *Enforcer) publishEngineState(ctx context.Context) {
 	}
 }
 
-// Collector returns the metrics of a node.
+// Collector returns a collector for the NetworkPolicy metrics of a node.
 func (e *Enforcer) Collector(node string) prometheus.Collector {
 	policies := prometheus.NewDesc("minato_network_policies",
 		"NetworkPolicies by what becomes of them: enforce, audit, off, or closed if one is too large to grant anything.",
@@ -152,9 +158,11 @@ func (e *Enforcer) Collector(node string) prometheus.Collector {
 	denied := prometheus.NewDesc("minato_network_policy_denied_packets_total",
 		"First packets of connections that NetworkPolicies have denied. In the mode audit, they have passed.",
 		[]string{"direction"}, nil)
+
 	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
 		closed := len(e.QuarantinedPolicies())
-		for state, n := range map[string]int{string(e.cfg.Mode): max(e.policies.Len()-closed, 0), "closed": closed} {
+		countsByState := map[string]int{string(e.cfg.Mode): max(e.policies.Len()-closed, 0), "closed": closed}
+		for state, n := range countsByState {
 			out <- prometheus.MustNewConstMetric(policies, prometheus.GaugeValue, float64(n), state)
 		}
 		if packets, err := e.DeniedPackets(node); err == nil {

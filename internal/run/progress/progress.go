@@ -1,4 +1,4 @@
-// Package progress tells a person what a command has done, and what it waits for.
+// Package progress shows the user which steps a command has finished and what it is waiting for.
 package progress
 
 import (
@@ -15,18 +15,18 @@ import (
 // slowStepDelay is how long a step may take before the user is told about it.
 const slowStepDelay = time.Second
 
-// defaultStepTimeout ends a step that hangs. Waits that know their cause have shorter limits of their own.
+// defaultStepTimeout is the last resort for a step that hangs. Waits that can name their cause use shorter timeouts.
 const defaultStepTimeout = 15 * time.Minute
 
-// Reporter writes lines of text. Its methods are safe for concurrent use.
+// Reporter prints progress messages. It is safe for concurrent use.
 type Reporter struct {
 	mu          sync.Mutex
 	w           io.Writer
 	start       time.Time
-	stepTimeout time.Duration // of a step
+	stepTimeout time.Duration
 }
 
-// New makes a Progress that writes to w; nil: it writes nothing.
+// New returns a Reporter that writes to w. A nil w discards all output.
 func New(w io.Writer) *Reporter {
 	if w == nil {
 		w = io.Discard
@@ -38,11 +38,11 @@ func New(w io.Writer) *Reporter {
 func (p *Reporter) Printf(format string, a ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fmt.Fprintf(p.w, format+"\n", a...) // the command continues if nobody reads this any more
+	fmt.Fprintf(p.w, format+"\n", a...) // errors are ignored: the command continues without a reader
 }
 
-// Step runs f, and says how long it took. If f takes long, it says so earlier. If f hangs, Step returns an
-// error and leaves f running, so the caller must end the command.
+// Step runs f and prints its duration. If f is slow, Step first prints that it is waiting. If f hangs, Step returns an
+// error and leaves f running, so the caller must exit.
 func (p *Reporter) Step(name string, f func() error) error {
 	start := time.Now()
 	slow := time.AfterFunc(slowStepDelay, func() { p.Printf("  waiting for %s ...", name) })
@@ -54,16 +54,17 @@ func (p *Reporter) Step(name string, f func() error) error {
 	return err
 }
 
-// ReportDuration says how long a step has taken.
+// ReportDuration prints the name of a step and the time since start.
 func (p *Reporter) ReportDuration(name string, start time.Time) {
 	p.Printf("  %-28s %s", name, time.Since(start).Round(time.Millisecond))
 }
 
-// RunWithTimeout runs f without a word. If f hangs, Limit returns an error and leaves f running, so the caller must end
-// the command. The time in which this process works does not count.
+// RunWithTimeout runs f without printing anything. If f hangs, it returns an error and leaves f running, so the caller
+// must exit. Time during which this process is busy does not count toward limit.
 func RunWithTimeout(name string, limit time.Duration, f func() error) error {
 	ctx, cancel := busy.WithTimeout(context.Background(), limit, os.Getpid())
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	select {
@@ -74,5 +75,5 @@ func RunWithTimeout(name string, limit time.Duration, f func() error) error {
 	}
 }
 
-// Elapsed returns the time since the start.
+// Elapsed returns the time since the Reporter was created.
 func (p *Reporter) Elapsed() time.Duration { return time.Since(p.start).Round(10 * time.Millisecond) }

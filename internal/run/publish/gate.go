@@ -10,8 +10,8 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// Gate stands between the API and what it offers of the instance, because the API starts first. It holds back
-// connections until the start has finished, so that a replacement of the process delays them and does not refuse them.
+// Gate sits between the API server and the instance features that it exposes, because the API server starts first. It
+// holds connections until startup has finished, so that replacing the process delays clients instead of refusing them.
 type Gate struct {
 	services tunnel.ServiceDialer
 	handler  atomic.Pointer[http.ServeMux]
@@ -19,7 +19,7 @@ type Gate struct {
 	stopped  <-chan struct{}
 }
 
-// NewGate returns a closed Gate. If it is still closed when ctx ends, it refuses.
+// NewGate returns a closed Gate. If ctx is done before the Gate opens, all connections are refused.
 func NewGate(ctx context.Context, services tunnel.ServiceDialer) *Gate {
 	return &Gate{services: services, open: make(chan struct{}), stopped: ctx.Done()}
 }
@@ -57,7 +57,7 @@ func (g *Gate) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
 	return g.services.Dial(ctx, t)
 }
 
-// SetHandler sets the answers that the API gives in place of the control socket.
+// SetHandler sets the handler for control requests that arrive through the API server instead of the control socket.
 func (g *Gate) SetHandler(handler *http.ServeMux) { g.handler.Store(handler) }
 
 func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {

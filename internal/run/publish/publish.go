@@ -1,4 +1,4 @@
-// Package publish has the ways into an instance for a client without a route to its nodes.
+// Package publish exposes an instance to clients that have no route to its nodes.
 package publish
 
 import (
@@ -22,7 +22,7 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// Ports are the sockets of --publish. Without that flag, there are none.
+// Ports holds the listeners of --publish. Without that flag, it stays empty.
 type Ports struct {
 	Process *lifecycle.Process
 	Sockets *handover.Set
@@ -33,8 +33,8 @@ type Ports struct {
 	ingress      []net.Listener
 }
 
-// Open opens the sockets. It comes before the network, so that a taken port changes nothing.
-// The wildcard address would also take these ports on the nodes' network.
+// Open opens the listeners. It runs before the network starts, so that a port conflict leaves the host unchanged. It
+// binds each host address separately, because the wildcard address would also claim these ports on the node network.
 func (p *Ports) Open(cfg instance.Config) error {
 	if !cfg.Publish {
 		return nil
@@ -59,8 +59,8 @@ func (p *Ports) Open(cfg instance.Config) error {
 			continue
 		}
 
-		if !a.IsLoopback() { // the API is there in any case
-			l, err := listen("published-api/", a, cfg.APIPort) // with a limit of its own, not that of the nodes
+		if !a.IsLoopback() { // the API server always listens on loopback
+			l, err := listen("published-api/", a, cfg.APIPort) // the name gives it a separate connection limit
 			if err != nil {
 				return fmt.Errorf("publish the API: %w; choose a free --api-port", err)
 			}
@@ -73,16 +73,18 @@ func (p *Ports) Open(cfg instance.Config) error {
 			if err != nil {
 				return fmt.Errorf("publish port %d: %w; stop the program that has it, or use --publish=false", port, err)
 			}
-			p.Process.Serve("published port "+l.Addr().String(),
-				func(ctx context.Context) error { <-ctx.Done(); return l.Close() })
-			p.ingress = append(p.ingress, externalOnlyListener{l, cluster})
+			p.Process.Serve("published port "+l.Addr().String(), func(ctx context.Context) error {
+				<-ctx.Done()
+				return l.Close()
+			})
+			p.ingress = append(p.ingress, externalOnlyListener{Listener: l, clusterRanges: cluster})
 		}
 	}
 	return nil
 }
 
-// externalOnlyListener refuses clients in the cluster's ranges. They would reach Ingresses with this machine's address, past the
-// NetworkPolicies and allowlists that apply to their own.
+// externalOnlyListener rejects clients inside the cluster's ranges. They would otherwise reach Ingresses with the
+// host's source address, bypassing the NetworkPolicies and allowlists that apply to them.
 type externalOnlyListener struct {
 	net.Listener
 	clusterRanges []netip.Prefix
@@ -91,23 +93,29 @@ type externalOnlyListener struct {
 func (l externalOnlyListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
-		if err != nil || !model.PrefixesContain(l.clusterRanges, c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
+		if err != nil {
 			return c, err
+		}
+
+		client := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+		if !model.PrefixesContain(l.clusterRanges, client) {
+			return c, nil
 		}
 		c.Close()
 	}
 }
 
-// Forward connects the ports for HTTP and HTTPS to the Ingress front.
+// Forward starts forwarding the published HTTP and HTTPS ports to the Ingress Service.
 func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 	if len(p.ingress) == 0 {
 		return
 	}
 
 	var lastErr atomic.Value
-	logFailure := func(at net.Addr, err error) {
-		if text := err.Error(); lastErr.Swap(text) != text { // a browser tries again and again
-			p.Log.Warn("a connection to a published port reached no Ingress", "address", at, "error", err)
+	logFailure := func(addr net.Addr, err error) {
+		text := err.Error()
+		if lastErr.Swap(text) != text { // skip repeats, because browsers keep retrying
+			p.Log.Warn("a connection to a published port reached no Ingress", "address", addr, "error", err)
 		}
 	}
 
@@ -120,13 +128,15 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 				Text: "the last connection to a published port reached no Ingress: " + err.Error(),
 			})
 		}
-		if failing.Swap(err != nil) != (err != nil) {
+		failed := err != nil
+		if failing.Swap(failed) != failed {
 			p.Board.SetFindings("published ports", findings...)
 		}
 	}
 
 	p.Process.Serve("published ports", func(ctx context.Context) error {
-		if predecessorDone := p.Sockets.PredecessorDone(); predecessorDone != nil { // until then, this process may not know the front
+		// Until the old process is done, this one may not know the Ingress Service yet.
+		if predecessorDone := p.Sockets.PredecessorDone(); predecessorDone != nil {
 			select {
 			case <-predecessorDone:
 			case <-ctx.Done():

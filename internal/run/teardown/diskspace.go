@@ -18,8 +18,8 @@ import (
 	"minato/internal/sys/logfile"
 )
 
-// FreeDiskSpace frees disk space until least bytes are available, if no process runs the instance. It removes all
-// containers, and then the emptyDir volumes of pods, the largest first. Pods start again with the instance.
+// FreeDiskSpace tries to make minFree bytes available, unless the instance is running. It trims the logs, then removes
+// all containers, and then removes emptyDir volumes, largest first. The pods restart with the instance.
 func FreeDiskSpace(ctx context.Context, inst instance.Instance, minFree uint64, out io.Writer) error {
 	cfg, exists, err := inst.LoadConfig()
 	if err != nil || !exists {
@@ -36,7 +36,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, minFree uint64, 
 
 	unlock, err := inst.Lock()
 	if errors.Is(err, instance.ErrAlreadyRunning) {
-		return nil // it evicts pods itself
+		return nil // a running instance evicts pods itself
 	}
 	if err != nil {
 		return err
@@ -51,9 +51,11 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, minFree uint64, 
 		p.Printf("  shortening the logs failed: %v", err)
 	}
 
-	if disk, err = imagegc.StatDisk(inst.StateDir); err != nil {
+	disk, err = imagegc.StatDisk(inst.StateDir)
+	if err != nil {
 		return err
-	} else if disk.Available >= minFree {
+	}
+	if disk.Available >= minFree {
 		p.Printf("  shortened the logs of minato and containerd, which was enough")
 		return nil
 	}
@@ -66,8 +68,8 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, minFree uint64, 
 	if disk, err = imagegc.StatDisk(inst.StateDir); err != nil {
 		return err
 	}
-
 	p.Printf("  removed all containers: %d MiB", (max(disk.Available, before)-before)>>20)
+
 	var leftovers []kubelet.EmptyDirUsage
 	for _, n := range cfg.Nodes {
 		dir := inst.NodeDir(n.Name)
@@ -80,7 +82,8 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, minFree uint64, 
 
 	slices.SortFunc(leftovers, func(a, b kubelet.EmptyDirUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	for _, l := range leftovers {
-		if disk, err = imagegc.StatDisk(inst.StateDir); err != nil || disk.Available >= minFree {
+		disk, err = imagegc.StatDisk(inst.StateDir)
+		if err != nil || disk.Available >= minFree {
 			return err
 		}
 		if err := l.RemoveVolumes(); err != nil {

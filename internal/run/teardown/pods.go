@@ -16,7 +16,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// stopPods stops the containers of all pods at once, with their hooks. It fails only if it cannot begin.
+// stopPods stops all pods in parallel, running their lifecycle hooks. Errors of individual pods are only printed.
 func stopPods(ctx context.Context, inst instance.Instance, maxGrace time.Duration, p *progress.Reporter) error {
 	cfg, _, err := inst.LoadConfig()
 	if err != nil {
@@ -56,8 +56,8 @@ func stopPods(ctx context.Context, inst instance.Instance, maxGrace time.Duratio
 	return nil
 }
 
-// StopRemovedNodePods stops the containers that a drain has left. Their HTTP hooks fail, because the node's network
-// namespace is gone.
+// StopRemovedNodePods stops the pods that remain on a removed node after its drain. Their HTTP hooks fail, because the
+// node's network namespace is gone.
 func StopRemovedNodePods(ctx context.Context, inst instance.Instance, node kubelet.Shutdown,
 	p *progress.Reporter) error {
 	node.Netns = netns.FromPath(nodes.NetnsPath(inst.Name, node.NodeName))
@@ -68,18 +68,19 @@ func StopRemovedNodePods(ctx context.Context, inst instance.Instance, node kubel
 	return err
 }
 
+// fillShutdown returns node with its state directory and warning callback set.
 func fillShutdown(node kubelet.Shutdown, inst instance.Instance, p *progress.Reporter) kubelet.Shutdown {
 	node.StateDir = inst.NodeDir(node.NodeName)
 	node.Warn = func(pod, message string) { p.Printf("  warning: pod %s: %s", pod, message) }
 	return node
 }
 
-// reportInterval is how often the user learns which pods are still stopping. maxReportedPods of them are named.
 const (
-	reportInterval  = 5 * time.Second
-	maxReportedPods = 3
+	reportInterval  = 5 * time.Second // how often to print the pods that are still stopping
+	maxReportedPods = 3               // how many of them to name
 )
 
+// stopWithProgress stops pods in parallel, and periodically prints which ones it is still waiting for.
 func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progress.Reporter) {
 	slices.SortFunc(pods, func(a, b kubelet.RunningPod) int { return strings.Compare(a.Name, b.Name) })
 	start := time.Now()
@@ -93,7 +94,8 @@ func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progres
 		}()
 	}
 
-	for report := time.Tick(reportInterval); len(pods) > 0; {
+	report := time.Tick(reportInterval)
+	for len(pods) > 0 {
 		select {
 		case pod := <-stopped:
 			i := slices.Index(pods, pod)

@@ -12,7 +12,7 @@ import (
 	"minato/internal/sys/systemd"
 )
 
-// cleanupTimeout is how long a shutdown of the machine waits for Down, in addition to the grace of the pods.
+// cleanupTimeout is how long a system shutdown waits for Down, on top of the pods' grace period.
 const cleanupTimeout = 2 * time.Minute
 
 // InstallShutdownUnit makes systemd run `minato down` when the machine shuts down, whether or not this process still
@@ -39,14 +39,14 @@ func InstallShutdownUnit(ctx context.Context, inst instance.Instance, grace time
 	}.Start(ctx)
 }
 
-// shutdownScript does nothing without the link to the program. systemd can neither change a transient unit, nor remove
-// it without running its script.
+// shutdownScript returns the command of the shutdown unit. Removing the binary symlink disarms it, which is needed
+// because systemd can neither change a transient unit nor remove it without running its script.
 func shutdownScript(inst instance.Instance, grace time.Duration) string {
 	return fmt.Sprintf("test ! -L %[1]s || exec %[1]s down --name %s --grace %v",
 		instance.BinarySymlink(inst), inst.Name, grace)
 }
 
-// removeShutdownUnit undoes InstallShutdownUnit, and leaves the instance as it is.
+// removeShutdownUnit undoes InstallShutdownUnit without stopping the instance.
 func removeShutdownUnit(ctx context.Context, inst instance.Instance) error {
 	if err := os.Remove(instance.BinarySymlink(inst)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err

@@ -1,5 +1,4 @@
-// Package teardown stops instances: the process, its containers and its network. It works as well if the process has
-// died.
+// Package teardown stops an instance's process, containers and network. It also works if the process has crashed.
 package teardown
 
 import (
@@ -27,31 +26,36 @@ import (
 	"minato/internal/sys/systemd"
 )
 
-// stopTimeout is how long a process may take to end after it was asked to.
+// stopTimeout is how long a process may take to exit after SIGTERM before it is killed.
 const stopTimeout = 20 * time.Second
 
-// UnlimitedGracePeriod is the limit that leaves every pod its own grace period.
+// UnlimitedGracePeriod is a grace period limit that lets every pod use its full terminationGracePeriodSeconds.
 const UnlimitedGracePeriod time.Duration = math.MaxInt64
 
-// Down stops the instance: its pods, its process if one runs, containerd and network. State and loaded images stay.
-// Pods get their hooks and their grace period, up to grace; with 0, they get a second and no hooks.
+// Down stops the instance's pods, process, containerd and network, but keeps its state and loaded images. Pods run
+// their hooks and get their grace period, capped at grace. If grace is 0, they get one second and no hooks.
 func Down(ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer) error {
 	return DownInProcess(ctx, inst, grace, out, func() {})
 }
 
-// DownInProcess is Down for the process that runs the instance. It calls end when the instance has to end and release
-// its lock.
-func DownInProcess(ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer, stopInstance func()) error {
-	ctx, p := containerd.WithoutLogging(ctx), progress.New(out)
+// DownInProcess is like Down, but is called by the process that runs the instance. It calls stopInstance when the
+// instance must stop and release its lock.
+func DownInProcess(
+	ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer, stopInstance func(),
+) error {
+	ctx = containerd.WithoutLogging(ctx)
+	p := progress.New(out)
 	graceful := grace > 0 && len(containerd.PIDs(containerdConfig(inst))) > 0
 	if graceful {
-		// The process serves DNS and the API while the pods stop. If it cannot hold its kubelets, because it is starting,
-		// hangs or is too old, it has to end first.
-		if release, err := controlsocket.NewClient(inst.ControlSocket()).PausePodSync(ctx, stopTimeout); err == nil {
+		// The process keeps serving DNS and the API while the pods stop. If it cannot pause its kubelets, because it is
+		// starting, hung or too old, it has to exit first.
+		release, err := controlsocket.NewClient(inst.ControlSocket()).PausePodSync(ctx, stopTimeout)
+		if err == nil {
 			defer release()
-			_ = stopPods(ctx, inst, grace, p) // the second pass reports an error that lasts
+			_ = stopPods(ctx, inst, grace, p) // the second pass below reports persistent errors
 		} else if ctx.Err() == nil && !errors.Is(err, controlsocket.ErrNotRunning) {
-			p.Printf("  warning: minato is too slow or too old to serve while the pods stop, so they stop without DNS and the API")
+			p.Printf("  warning: minato is too slow or too old to serve while the pods stop, " +
+				"so they stop without DNS and the API")
 		}
 	}
 
@@ -72,15 +76,16 @@ func DownInProcess(ctx context.Context, inst instance.Instance, grace time.Durat
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
-		} else if err != nil {
+		}
+		if err != nil {
 			p.Printf("  warning: the pods cannot be stopped gracefully: %v", err)
 		}
 	}
 	return RemoveRuntimeState(ctx, inst, p)
 }
 
-// Delete is Down without grace, and also removes the state, the run folder and the context in the user's kubeconfig.
-// First it says which persistent volumes it removes.
+// Delete is like Down without a grace period, but also removes the state and run directories and the kubeconfig
+// context. It first prints the persistent volumes that it will delete.
 func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io.Writer) error {
 	p := progress.New(out)
 	if err := printVolumes(inst, p); err != nil {
@@ -108,12 +113,17 @@ func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io
 				return err
 			}
 		}
+
 		var keep []string
 		if keepImages {
 			keep = []string{inst.ImagesDir(), containerdConfig(inst).RootDir()}
 		}
-		return errors.Join(inst.RemoveStateDir(keep...), os.RemoveAll(inst.RunDir), removeIfEmpty(filepath.Dir(inst.RunDir)),
-			removeIfEmpty(filepath.Dir(inst.StateDir)))
+		return errors.Join(
+			inst.RemoveStateDir(keep...),
+			os.RemoveAll(inst.RunDir),
+			removeIfEmpty(filepath.Dir(inst.RunDir)),
+			removeIfEmpty(filepath.Dir(inst.StateDir)),
+		)
 	})
 }
 
@@ -132,23 +142,25 @@ func printVolumes(inst instance.Instance, p *progress.Reporter) error {
 	return nil
 }
 
+// removeIfEmpty removes dir if it is empty and named "minato", so that directories chosen by the user are left alone.
 func removeIfEmpty(dir string) error {
 	if filepath.Base(dir) != "minato" {
 		return nil
 	}
 	err := os.Remove(dir)
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EBUSY) {
-		return nil // EBUSY: the folder is a mount point, as with a disk of its own
+		return nil // EBUSY means that dir is a mount point, such as a dedicated disk
 	}
 	return err
 }
 
 const restartWarning = "  warning: systemd may start the cluster again: %v"
 
-// stopWithoutRestart is StopProcess, and also stops a unit that is about to start the instance. Such a unit holds no
-// lock: it has failed and will try again, or it still waits for the network.
+// stopWithoutRestart is like StopProcess, but also stops a systemd unit that is about to start the instance. Such a
+// unit holds no lock, because it is waiting to retry after a failure or waiting for the network.
 func stopWithoutRestart(ctx context.Context, inst instance.Instance, p *progress.Reporter) (unlock func(), err error) {
-	if unlock, err = StopProcess(ctx, inst, p); err == nil && inst.Name == instance.DefaultName && systemd.Available() {
+	unlock, err = StopProcess(ctx, inst, p)
+	if err == nil && inst.Name == instance.DefaultName && systemd.Available() {
 		if err := systemd.StopServiceWithArgs(ctx, instance.BootUnit, "up"); err != nil {
 			p.Printf(restartWarning, err)
 		}
@@ -156,7 +168,7 @@ func stopWithoutRestart(ctx context.Context, inst instance.Instance, p *progress
 	return unlock, err
 }
 
-// StopProcess ends the process that runs the instance, if there is one, and takes the instance's lock.
+// StopProcess stops the process that runs the instance, if any, and takes the instance lock.
 func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Reporter) (unlock func(), err error) {
 	if err := os.MkdirAll(inst.RunDir, 0o755); err != nil {
 		return nil, fmt.Errorf("make the run folder: %w", err)
@@ -179,7 +191,8 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Report
 
 		deadline := time.Now().Add(stopTimeout)
 		for {
-			if unlock, err = inst.Lock(); !errors.Is(err, instance.ErrAlreadyRunning) {
+			unlock, err = inst.Lock()
+			if !errors.Is(err, instance.ErrAlreadyRunning) {
 				return err
 			}
 
@@ -200,13 +213,15 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Report
 	return unlock, err
 }
 
-// terminateProcess sends SIGTERM, through systemd if that runs the process. Otherwise systemd would start the cluster again
-// after an error or a kill. It sends only one signal, because a second one ends minato without its cleanup.
+// terminateProcess sends SIGTERM to pid. If systemd runs the process, it stops the unit instead, so that systemd does
+// not restart the cluster. It sends only one signal, because a second one makes minato skip its cleanup.
 func terminateProcess(ctx context.Context, pid int, p *progress.Reporter) error {
 	if systemd.Available() {
-		if stopping, err := systemd.StopServiceByPID(ctx, pid); stopping {
+		stopping, err := systemd.StopServiceByPID(ctx, pid)
+		if stopping {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			p.Printf(restartWarning, err)
 		}
 	}
@@ -228,7 +243,8 @@ func containerdConfig(inst instance.Instance) containerd.Config {
 	}
 }
 
-// RemoveRuntimeState removes everything that runs, and every trace in the kernel. The caller holds the lock.
+// RemoveRuntimeState removes the instance's shutdown unit, containers, network and mounts. The caller must hold the
+// lock.
 func RemoveRuntimeState(ctx context.Context, inst instance.Instance, p *progress.Reporter) error {
 	if err := removeShutdownUnit(ctx, inst); err != nil {
 		p.Printf("  warning: the unit %s may stay until the next reboot: %v", instance.ShutdownUnit(inst), err)

@@ -13,25 +13,26 @@ import (
 	"minato/internal/statuswriter/agentsecret"
 )
 
-// ControllerConfig configures the pod that works for the whole cluster in the place of the agents, so that nodes need
-// no rights for that. It runs in the network of its node, because it may be needed before there is a pod network.
+// ControllerConfig configures the controller pod, which does the cluster-wide work so that agents need no permissions
+// for it. The pod uses the host network, because it may be needed before the CNI plugin is ready.
 type ControllerConfig struct {
 	NodeName       string
 	Dir            agentsecret.Dir
 	HeartbeatKey   []byte                       // see agentsecret.Writer
-	Pools          *source.LoadBalancerDefaults // nil without the component loadbalancer
-	CRDManifest    string                       // a manifest with those that it creates if they are missing
+	Pools          *source.LoadBalancerDefaults // nil if the loadbalancer component is disabled
+	CRDManifest    string                       // CRDs to create if they are missing
 	MetalLBMetrics bool
 }
 
-// addController returns the jobs of the controller, and the kinds that it reads.
+// addController sets up the controller. It returns the enabled components and the kinds of objects to watch.
 func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 	pools := w.Controller.Pools
 	components := []string{report.ComponentController}
 	w.builder.Update(func(b *source.Batch) {
 		b.Restrictions.AgentService = model.ServiceName{Namespace: w.AgentNamespace, Name: model.AgentServiceName}
 		if pools != nil {
-			b.LoadBalancing, components = *pools, append(components, report.ComponentLoadBalancer)
+			b.LoadBalancing = *pools
+			components = append(components, report.ComponentLoadBalancer)
 		}
 	})
 
@@ -51,8 +52,9 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 	}
 
 	w.arrivalCount = func() uint64 { return 0 }
-	w.Run("shared values",
-		(&agentsecret.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}).Run)
+	secretWriter := &agentsecret.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}
+	w.Run("shared values", secretWriter.Run)
+
 	if crds := w.Controller.CRDManifest; crds != "" {
 		w.Run("CRDs", func(ctx context.Context) error {
 			w.api.CreateCRDs(ctx, crds)

@@ -13,26 +13,27 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// A pod has a grace period of 45 s. It takes new clients for up to maxDrainTime, and then finishes their requests.
+// The pod's termination grace period is 45 s. It accepts new clients for up to maxDrainTime, and then has
+// requestGracePeriod to finish their requests.
 const (
 	maxDrainTime       = corefile.MaxLameduck
 	requestGracePeriod = 12 * time.Second
 
-	// proxyUpdateDelay is how long the nodes' proxies get to learn that the pod is no longer ready; the default lameduck of
-	// kubeadm. If one of them needs longer, its clients keep the pod alive.
+	// proxyUpdateDelay is the time that service proxies get to notice that the pod is no longer ready. It matches
+	// kubeadm's default lameduck period. If a proxy takes longer, its clients keep the drain going.
 	proxyUpdateDelay = 5 * time.Second
-	// quietPeriod is how long no client must have come.
+	// quietPeriod is how long the pod must go without new clients to count as drained.
 	quietPeriod = 2 * time.Second
-	// loadBalancerDelay is how long an external load balancer gets to notice that a node has lost its last endpoint. That of
-	// AWS needs two checks with 10 s between them.
+	// loadBalancerDelay is the time that an external load balancer gets to notice that a node has lost its last endpoint.
+	// AWS needs two failed health checks, 10 s apart.
 	loadBalancerDelay = 25 * time.Second
 )
 
-// drain returns when nobody sends new clients to the pod any more, or after maxDrainTime.
+// drain blocks until the pod no longer receives new clients, or for at most maxDrainTime.
 func (w *workload) drain() {
 	snapshot := w.builder.Current()
 	state := findEndpointState(snapshot, w.PodAddrs)
-	if !state.listed && w.arrivalCount() == 0 { // it has never been in use
+	if !state.listed && w.arrivalCount() == 0 { // the pod never received traffic
 		return
 	}
 
@@ -52,27 +53,30 @@ func (w *workload) drain() {
 	w.Log.Info("drained; closing connections", "after", time.Since(start).Round(time.Millisecond))
 }
 
-// endpointState is what the EndpointSlices say about the pod.
+// endpointState summarizes how the pod appears in EndpointSlices.
 type endpointState struct {
-	listed bool // some Service has it, in any condition
-	ready  bool // proxies choose it for new connections
-	// lastInService says that it still serves, and that some Service has no ready endpoint instead. Proxies then keep using it.
+	listed bool // the pod is an endpoint of some Service, in any condition
+	ready  bool // proxies choose the pod for new connections
+	// lastInService is true if the pod is still serving for a Service that has no other ready endpoint. Proxies then keep
+	// using the pod.
 	lastInService bool
-	// servesUDP says that it still serves UDP. A flow from a fixed source port stays with an endpoint as long as that serves,
-	// even if it is terminating.
+	// servesUDP is true if the pod is still serving a UDP port. A flow from a fixed source port sticks to a serving
+	// endpoint, even a terminating one.
 	servesUDP bool
-	// lastOnNode says that it is the last endpoint on its node behind a load balancer with policy Local. The node's health
-	// check fails now, but the load balancer sends clients there until it has noticed.
+	// lastOnNode is true if the pod is its node's last endpoint for a LoadBalancer Service with traffic policy Local. The
+	// node's health check already fails, but the load balancer keeps sending clients until it notices.
 	lastOnNode bool
 }
 
-// shouldFailReadiness reports whether the readiness probe should fail. That ends UDP flows, and takes out a pod that ends
-// without being deleted. But a node drops the connections of a load balancer when its last endpoint stops serving.
+// shouldFailReadiness reports whether the readiness probe should fail. Failing it moves UDP flows away, and removes a
+// pod that stops without being deleted. The last endpoint must stay ready, because a node drops load balancer
+// connections once no endpoint is serving.
 func (e endpointState) shouldFailReadiness() bool {
 	return (e.servesUDP || e.ready) && !e.lastInService && !e.lastOnNode
 }
 
-// findEndpointState looks for the pod in all Services, because anybody can add one, as NodeLocal DNSCache does.
+// findEndpointState looks up the pod in all Services, because anyone can add a Service that selects it, as NodeLocal
+// DNSCache does.
 func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpointState) {
 	for svc := range s.Services() {
 		for b := range svc.AllBackends() {
@@ -96,14 +100,15 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 			state.ready = state.ready || (b.Ready && !svc.PublishNotReady)
 			state.lastInService = state.lastInService || !otherReady
 			state.servesUDP = state.servesUDP || (b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port()))
-			state.lastOnNode = state.lastOnNode || (!otherReadyOnNode && svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local)
+			isLocalLoadBalancer := svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local
+			state.lastOnNode = state.lastOnNode || (!otherReadyOnNode && isLocalLoadBalancer)
 		}
 	}
 	return state
 }
 
-// isHTTP3Port reports whether a UDP port of the pod is one for HTTP/3. Those flows must last until the proxy has finished
-// their requests, and has told the clients to leave.
+// isHTTP3Port reports whether a UDP port of the pod serves HTTP/3. Such flows must stay until the proxy has finished
+// their requests and told the clients to reconnect.
 func isHTTP3Port(s *model.Snapshot, port uint16) bool {
 	return port == statuswriter.ProxyServiceTargetPorts.HTTPS ||
 		(model.IsGatewayTargetPort(int(port)) && !model.HasUDPStream(s.TakenOverConfigs, port))
@@ -112,13 +117,13 @@ func isHTTP3Port(s *model.Snapshot, port uint16) bool {
 // drainer decides when a pod has drained.
 type drainer struct {
 	startedAt     time.Time
-	minDuration   time.Duration // from began
+	minDuration   time.Duration // measured from startedAt
 	lastReadyAt   time.Time     // when the pod was last a ready endpoint
-	lastArrivalAt time.Time     // when a client last came
+	lastArrivalAt time.Time     // when the last new client arrived
 	arrivals      uint64
 }
 
-// update takes an observation, and reports whether the pod has drained.
+// update records the current endpoint state and client count, and reports whether the pod has drained.
 func (d *drainer) update(now time.Time, e endpointState, arrivals uint64) (drained bool) {
 	if e.ready {
 		d.lastReadyAt = now
@@ -127,12 +132,20 @@ func (d *drainer) update(now time.Time, e endpointState, arrivals uint64) (drain
 		d.arrivals = arrivals
 		d.lastArrivalAt = now
 	}
+
 	minDuration := d.minDuration
 	if e.lastOnNode {
 		minDuration = max(minDuration, loadBalancerDelay)
 	}
-	return now.Sub(d.startedAt) >= maxDrainTime ||
-		(now.Sub(d.startedAt) >= minDuration && now.Sub(d.lastReadyAt) >= proxyUpdateDelay && now.Sub(d.lastArrivalAt) >= quietPeriod)
+
+	elapsed := now.Sub(d.startedAt)
+	if elapsed >= maxDrainTime {
+		return true
+	}
+
+	proxiesUpdated := now.Sub(d.lastReadyAt) >= proxyUpdateDelay
+	quiet := now.Sub(d.lastArrivalAt) >= quietPeriod
+	return elapsed >= minDuration && proxiesUpdated && quiet
 }
 
 // countingListener counts the connections that it accepts.

@@ -10,7 +10,7 @@ import (
 	"minato/internal/statuswriter/leader"
 )
 
-// leaseName names the pod that leads this workload.
+// leaseName returns the Lease used for this workload's leader election.
 func (w *workload) leaseName() model.ObjectName {
 	if w.Controller != nil {
 		return allocator.LeaseName()
@@ -21,13 +21,20 @@ func (w *workload) leaseName() model.ObjectName {
 	return model.ObjectName{Namespace: model.DNSService.Namespace, Name: "minato-dns"}
 }
 
-// startLeader takes part in elections until until ends.
+// startLeader takes part in the leader election until stopCtx is done.
 func (w *workload) startLeader(stopCtx context.Context) {
-	election := leader.Election{Client: w.api.Client, Lease: w.leaseName(), Identity: w.PodName, CandidateCount: w.candidateCount}
+	election := leader.Election{
+		Client:         w.api.Client,
+		Lease:          w.leaseName(),
+		Identity:       w.PodName,
+		CandidateCount: w.candidateCount,
+	}
+
 	w.Run("leader election", func(ctx context.Context) error {
 		electionCtx, stop := context.WithCancel(ctx)
 		defer stop()
 		defer context.AfterFunc(stopCtx, stop)()
+
 		if err := election.Run(electionCtx, w.runAsLeader); err != nil {
 			return err
 		}
@@ -36,15 +43,17 @@ func (w *workload) startLeader(stopCtx context.Context) {
 	})
 }
 
-// candidateCount is 0 until the pod has read all that a leader needs. A Deployment has few pods, so all of them stand.
+// candidateCount returns 0 until the pod has synced enough to lead, and 1 afterwards. A Deployment has few pods, so all
+// of them are candidates.
 func (w *workload) candidateCount() int {
-	if s := w.builder.Current(); s.DNSSynced || s.IngressesSynced || (w.Controller != nil && w.pod.Ready() == nil) {
+	s := w.builder.Current()
+	if s.DNSSynced || s.IngressesSynced || (w.Controller != nil && w.pod.Ready() == nil) {
 		return 1
 	}
 	return 0
 }
 
-// runAsLeader does the work for the whole cluster until ctx ends.
+// runAsLeader runs the workload's cluster-wide status writers until ctx is done.
 func (w *workload) runAsLeader(ctx context.Context) {
 	w.Log.Info("this pod is the leader")
 	w.isLeader.Store(true)
@@ -74,7 +83,8 @@ func (w *workload) runAsLeader(ctx context.Context) {
 	w.api.RunWriters(ctx, writers...)
 }
 
-// writeGateways leaves the Gateways to the agents while the Service of the class leads to them.
+// writeGateways runs the Gateway status writer. It stands by while the class's proxy Service points to the agents,
+// which then write the status.
 func (w *workload) writeGateways(ctx context.Context) error {
 	cfg := gateway.Config{
 		API:                 w.api,

@@ -1,10 +1,10 @@
 // Package workload runs DNS, Ingress or the controller in a pod of an existing cluster, for `minato-agent --workload`.
-// Such a pod needs no privileges and no agent: any service proxy can lead clients to it.
+// Such a pod needs no privileges and no agent, because any service proxy can route clients to it.
 //
-//	workload.go    starts and ends the parts of the pod
-//	controller.go  the pod that works for the whole cluster in the place of the agents
-//	leader.go      work for the whole cluster, which one pod of the workload does at a time
-//	drain.go       how long a pod goes on serving after it is told to end
+//	workload.go    starts and stops the pod's components
+//	controller.go  the controller, which does cluster-wide work instead of the agents
+//	leader.go      cluster-wide work, done by the workload's elected leader
+//	drain.go       decides how long a terminating pod keeps serving
 package workload
 
 import (
@@ -43,17 +43,17 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config is what a pod works with. One of DNS, Ingress and Controller is set.
+// Config configures a workload pod. Exactly one of DNS, Ingress and Controller must be set.
 type Config struct {
-	Kubeconfig    string       // empty: the service account of the pod
-	APIServers    []string     // hosts with ports; none: the Service default/kubernetes
-	PodName       string       // of the pod
-	PodAddrs      []netip.Addr // of the pod; none: those of its network namespace
-	ClusterDomain string       // of the cluster
+	Kubeconfig    string   // empty: the service account of the pod
+	APIServers    []string // host:port pairs; defaults to the Service default/kubernetes
+	PodName       string
+	PodAddrs      []netip.Addr // defaults to the addresses in the pod's network namespace
+	ClusterDomain string
 	MetricsAddrs  []netip.Addr // see node.NewPod
 	Log           *slog.Logger
 
-	AgentNamespace      string // has the Lease in which the agents list silent nodes
+	AgentNamespace      string // namespace of the Lease in which agents list failed nodes
 	KeepDeadConnections bool   // see drain.NewTimers
 
 	DNS        *DNSConfig
@@ -63,24 +63,24 @@ type Config struct {
 
 // DNSConfig configures a DNS pod.
 type DNSConfig struct {
-	AllowedClients []netip.Prefix // whose queries are answered, beside those of nodes and pods; none: everybody's
-	NamesFile      string         // keeps the names for the next container of the pod; empty: they are not kept
-	ClaimQueries   bool           // see statuswriter.API.ClaimQueries
+	AllowedClients []netip.Prefix // may query in addition to nodes and pods; empty allows all clients
+	NamesFile      string         // saves names across container restarts; empty disables saving
+	ClaimQueries   bool           // see statuswriter.API.EnsureDNSPodLabel
 
-	WatchPods bool // for "pods verified"
+	WatchPods bool // needed for the Corefile option "pods verified"
 }
 
 // IngressConfig configures an Ingress pod.
 type IngressConfig struct {
 	Class             string
-	EnableGatewayAPI  bool   // it also serves the GatewayClass of that name
+	EnableGatewayAPI  bool   // also serve the GatewayClass named Class
 	LoadBalancerClass string // see gateway.Config
 	statuswriter.IngressPods
 	model.IngressPolicy
 	route.Settings
 }
 
-// workload is one run of a pod.
+// workload holds the components of a running pod.
 type workload struct {
 	Config
 	*lifecycle.Process
@@ -92,7 +92,7 @@ type workload struct {
 
 	isLeader           atomic.Bool
 	targetPortsChanged wake.Signal   // the proxy has opened or closed a port
-	arrivalCount       func() uint64 // grows as long as proxies send new clients
+	arrivalCount       func() uint64 // counts new connections or queries, for draining
 }
 
 // Run serves until ctx ends, and then drains.
@@ -120,7 +120,8 @@ func Run(ctx context.Context, cfg Config) error {
 	return w.Err()
 }
 
-// start starts everything. Only the election ends with ctx, so that another pod leads while this one drains.
+// start starts all components. Only the leader election stops with ctx, so that another pod can lead while this one
+// drains.
 func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	addrs, err := w.listenAddrs()
 	if err != nil {
@@ -141,10 +142,12 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	events, stop := statuswriter.StartEventRecorder(client)
 	w.OnClose(stop)
 	w.api = statuswriter.API{Client: client, Source: w.builder, Board: new(status.Board), Log: w.Log, Events: events}
+
 	limits := connlimit.New(w.Log, node.BaseMemory)
 	sockets.WrapListeners(limits.Listener)
 	control := podcontrol.Start(w.Log)
 	w.OnClose(control.Stop)
+
 	nodeCfg := node.Config{
 		Node:                model.Node{Addrs: addrs},
 		Source:              w.watchDeadNodes(),
@@ -170,14 +173,19 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		process.Components = []string{report.ComponentIngress}
 		process.IngressClass = w.Ingress.Class
 		process.ProxyService = w.Ingress.Service
-		watchOpts = kube.WatchOptions{Ingresses: true, Gateways: w.Ingress.EnableGatewayAPI, SkipNodes: !w.Ingress.UseHostPorts}
+		watchOpts = kube.WatchOptions{
+			Ingresses: true,
+			Gateways:  w.Ingress.EnableGatewayAPI,
+			SkipNodes: !w.Ingress.UseHostPorts,
+		}
 		w.addIngress(&nodeCfg, limits)
-		w.Run("free memory", heap.ReleaseWhenIdle) // reading thousands of routes leaves as much garbage as they need
+		w.Run("free memory", heap.ReleaseWhenIdle) // syncing thousands of routes leaves a lot of garbage
+	}
+	if err != nil {
+		return err
 	}
 
-	if err == nil {
-		w.pod, err = node.NewPod(nodeCfg)
-	}
+	w.pod, err = node.NewPod(nodeCfg)
 	if err != nil {
 		return err
 	}
@@ -206,8 +214,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	return nil
 }
 
-// watchDeadNodes returns the source from which the pod serves: it leaves out the endpoints on nodes that the agents
-// no longer hear.
+// watchDeadNodes returns a snapshot source that omits the endpoints on nodes that the agents report as failed.
 func (w *workload) watchDeadNodes() apply.Source {
 	view := source.NewNodeView(w.builder, "")
 	w.Run("peers", view.Run)
@@ -220,7 +227,7 @@ func (w *workload) watchDeadNodes() apply.Source {
 
 // listenAddrs returns the addresses of the pod, and 127.0.0.1 for `kubectl port-forward`.
 func (w *workload) listenAddrs() ([]netip.Addr, error) {
-	if w.Controller != nil { // it has no clients
+	if w.Controller != nil { // the controller serves no clients
 		return nil, nil
 	}
 
@@ -249,16 +256,21 @@ func (w *workload) listenAddrs() ([]netip.Addr, error) {
 	return w.PodAddrs, nil
 }
 
-// awaitAddr waits a few seconds until sockets can use an address. A new IPv6 address is first checked for duplicates.
+// awaitAddr waits up to 5 s until a socket can bind to a. A new IPv6 address is unusable during duplicate address
+// detection.
 func awaitAddr(a netip.Addr) {
-	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
-		if c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 0))); err == nil {
-			c.Close()
+	deadline := time.Now().Add(5 * time.Second)
+	for time.Now().Before(deadline) {
+		conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 0)))
+		if err == nil {
+			conn.Close()
 			return
 		}
+		time.Sleep(50 * time.Millisecond)
 	}
 }
 
+// addDNS creates the pod's DNS server and adds it to c.
 func (w *workload) addDNS(c *node.Config) (err error) {
 	cfg := node.DNSConfig{
 		Node:           c.Node,
@@ -289,10 +301,12 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 	return err
 }
 
-// claimQueries tries until it is clear whether the pod is to get queries. Until then, ready returns the reason.
+// claimQueries decides in the background whether the pod should receive cluster DNS queries, retrying on errors. The
+// returned readiness check fails with the last error until that succeeds.
 func (w *workload) claimQueries() (checkReady func() error) {
 	var last atomic.Pointer[error]
 	last.Store(new(errors.New("it is not known yet whether another program serves the cluster's DNS")))
+
 	w.Run("label", func(ctx context.Context) error {
 		for ctx.Err() == nil {
 			err := w.api.EnsureDNSPodLabel(ctx, w.PodName)
@@ -300,18 +314,20 @@ func (w *workload) claimQueries() (checkReady func() error) {
 			if err == nil {
 				<-ctx.Done()
 			}
-			_ = wake.Sleep(ctx, 2*time.Second) // the loop sees whether ctx has ended
+			_ = wake.Sleep(ctx, 2*time.Second) // the loop condition checks ctx
 		}
 		return nil
 	})
 	return func() error { return *last.Load() }
 }
 
+// addIngress adds the Ingress proxy to c, and counts its connections for draining.
 func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	ingress := w.Ingress
 	w.builder.Update(func(b *source.Batch) {
-		b.Restrictions.IngressPolicy, b.Restrictions.IngressClass, b.Restrictions.TrustsProxies = ingress.IngressPolicy,
-			ingress.Class, ingress.TrustsProxies()
+		b.Restrictions.IngressPolicy = ingress.IngressPolicy
+		b.Restrictions.IngressClass = ingress.Class
+		b.Restrictions.TrustsProxies = ingress.TrustsProxies()
 		b.Restrictions.GatewayClass = ingress.Class
 		b.Restrictions.ProxyProtocol = len(ingress.ProxyProtocol) > 0
 	})
@@ -333,8 +349,8 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	accepted := new(atomic.Uint64)
 	w.arrivalCount = accepted.Load
 	c.Sockets.WrapListeners(func(name string, l net.Listener) net.Listener {
-		if strings.HasPrefix(name, "ingress/") { // and not a probe
-			l = countingListener{l, accepted}
+		if strings.HasPrefix(name, "ingress/") { // health probes do not count as clients
+			l = countingListener{Listener: l, accepted: accepted}
 		}
 		return limits.Listener(name, l)
 	})

@@ -1,4 +1,4 @@
-// Package zone serves the zone of --lan-zone at the addresses of this machine.
+// Package zone serves the DNS zone configured with --lan-zone on the host's addresses.
 package zone
 
 import (
@@ -28,7 +28,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// retryInterval is how often a port of the zone is tried again.
+// retryInterval is the delay before retrying a listener that failed to open.
 const retryInterval = 2 * time.Second
 
 // Server serves the zone. Set its exported fields, and call Start.
@@ -44,8 +44,8 @@ type Server struct {
 	stopByAddr map[netip.Addr]func() // each function stops the server at its address
 }
 
-// Start returns when the zone is served, or the board says why not. A taken port does not end the start: the cluster
-// works without the zone.
+// Start returns once the zone is served or the status board explains why it is not. A port that is in use is not an
+// error, because the cluster works without the zone.
 func (z *Server) Start(p *lifecycle.Process, timeout time.Duration) error {
 	name, _ := z.Settings.Zone()
 	if name == "" {
@@ -79,15 +79,17 @@ func (z *Server) Start(p *lifecycle.Process, timeout time.Duration) error {
 		return z.watchNames(ctx, zone, sync.OnceFunc(func() { close(synced) }))
 	})
 
-	if err := await(synced); err != nil { // until then, a replaced process answers alone
+	if err := await(synced); err != nil { // until then, only the replaced process answers queries
 		return err
 	}
 
-	p.Serve("LAN zone", func(ctx context.Context) error { return z.serve(ctx, sync.OnceFunc(func() { close(attempted) })) })
+	p.Serve("LAN zone", func(ctx context.Context) error {
+		return z.serve(ctx, sync.OnceFunc(func() { close(attempted) }))
+	})
 	return await(attempted)
 }
 
-// watchNames keeps the names up to date, and calls known whenever they are.
+// watchNames rebuilds the zone from each fully synced snapshot, and calls onSynced after every rebuild.
 func (z *Server) watchNames(ctx context.Context, zone *lanzone.Zone, onSynced func()) error {
 	changed, unsubscribe := z.Source.Subscribe()
 	defer unsubscribe()
@@ -111,12 +113,13 @@ func (z *Server) watchNames(ctx context.Context, zone *lanzone.Zone, onSynced fu
 	}
 }
 
-// recordContested saves the owners of the names that several namespaces ask for. It reports only the first one, because
-// anybody can make many.
+// recordContested saves the owners of names that several namespaces claim. It reports only the first such name, because
+// any user can create many of them.
 func (z *Server) recordContested(owners map[string]string) {
 	if err := z.Instance.SaveZoneOwners(owners); err != nil {
 		z.Log.Warn("cannot save the owners of names in the LAN zone", "error", err)
 	}
+
 	var findings []status.Observation
 	if len(owners) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(owners)))
@@ -129,7 +132,7 @@ func (z *Server) recordContested(owners map[string]string) {
 	z.Board.SetFindings("names of the LAN zone", findings...)
 }
 
-// serve keeps a server at each address of the zone, and calls tried after each attempt.
+// serve keeps a DNS server running on each listen address, and calls onAttempt after each reconciliation.
 func (z *Server) serve(ctx context.Context, onAttempt func()) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -138,7 +141,7 @@ func (z *Server) serve(ctx context.Context, onAttempt func()) error {
 	defer fail(nil)
 
 	addrsChanged := wake.New()
-	if z.Settings.LANAccess && !z.Settings.HostIsNode { // a Host node starts again when it moves
+	if z.Settings.LANAccess && !z.Settings.HostIsNode { // with --host, an address change restarts the instance instead
 		watching.Go(func() { fail(nodes.WatchMachine(ctx, addrsChanged.Notify)) })
 	}
 
@@ -150,6 +153,7 @@ func (z *Server) serve(ctx context.Context, onAttempt func()) error {
 		}
 		z.Board.SetFindings("LAN zone", problems...)
 		onAttempt()
+
 		select {
 		case <-ctx.Done():
 		case <-addrsChanged:
@@ -167,7 +171,7 @@ func (z *Server) serve(ctx context.Context, onAttempt func()) error {
 	return nil
 }
 
-// reconcileListeners starts the servers that are missing, and stops those at addresses that the machine has lost.
+// reconcileListeners starts missing servers, and stops the servers on addresses that the host no longer has.
 func (z *Server) reconcileListeners(ctx context.Context, fail func(error)) (problems []status.Observation) {
 	name, port := z.Settings.Zone()
 	addrs := z.listenAddrs()
@@ -196,7 +200,6 @@ func (z *Server) reconcileListeners(ctx context.Context, fail func(error)) (prob
 			err = fmt.Errorf("another program has the port; stop it, or choose a free port, as in `minato up --replace "+
 				"--lan-zone %s:%d`, and let your resolver forward the zone to that port", name, max(port+1, 5300))
 		}
-
 		if err != nil {
 			problems = append(problems, status.Observation{
 				Part:   "dns",
@@ -214,7 +217,10 @@ func (z *Server) reconcileListeners(ctx context.Context, fail func(error)) (prob
 			}
 		})
 
-		z.stopByAddr[a] = func() { cancel(); running.Wait() }
+		z.stopByAddr[a] = func() {
+			cancel()
+			running.Wait()
+		}
 		z.Log.Info("dns: serving the LAN zone", "zone", name, "address", a, "port", port)
 	}
 	return problems
@@ -232,7 +238,7 @@ func (z *Server) listenAddrs() []netip.Addr {
 	}
 
 	for _, f := range z.Settings.Families {
-		// An error means that the machine is offline in this family. WatchMachine says when that changes.
+		// An error means that the host is offline in this IP family. WatchMachine signals when that changes.
 		if lan, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, nodes.AddrPreference{}); err == nil {
 			addrs = append(addrs, lan.Addr.Addr())
 		}
