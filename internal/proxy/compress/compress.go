@@ -13,20 +13,20 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// Encoding is a way to compress.
+// Encoding is a compression algorithm.
 type Encoding uint8
 
-// The codings.
+// The supported encodings.
 const (
 	Gzip Encoding = iota
 	Brotli
 )
 
-// String returns the name in Accept-Encoding and Content-Encoding.
+// String returns the encoding's name in the Accept-Encoding and Content-Encoding headers.
 func (c Encoding) String() string { return [...]string{"gzip", "br"}[c] }
 
-// limits returns the highest level, and how many encoders may run at once. One for gzip has about 1 MB, and one for
-// brotli up to 3 MB. Higher levels of brotli would need several times as much.
+// limits returns the highest allowed compression level, and how many encoders may run at once. A gzip encoder uses
+// about 1 MB, and a brotli encoder up to 3 MB. Higher brotli levels would need several times as much.
 func (c Encoding) limits() (maxLevel int, maxEncoders int32) {
 	if c == Brotli {
 		return 6, 16
@@ -34,7 +34,7 @@ func (c Encoding) limits() (maxLevel int, maxEncoders int32) {
 	return gzip.BestCompression, 32
 }
 
-// brotliWindowBits is the logarithm of how far brotli looks back: 256 KB.
+// brotliWindowBits sets brotli's sliding window to 2^18 bytes (256 KB).
 const brotliWindowBits = 18
 
 type encoder interface {
@@ -43,14 +43,14 @@ type encoder interface {
 	Reset(io.Writer)
 }
 
-// EncoderPool keeps encoders for the next responses. The zero value is ready for use.
+// EncoderPool reuses encoders across responses, and limits how many run at once. The zero value is ready to use.
 type EncoderPool [Brotli + 1]struct {
 	running atomic.Int32
 	idle    [gzip.BestCompression + 1]sync.Pool // by level
 }
 
-// Encode returns the compressed form of a stream, which it closes with its own Close. It returns nil if too many
-// encoders run.
+// Encode returns a stream that compresses plain; closing it also closes plain. It returns nil if too many encoders are
+// running.
 func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) message.Stream {
 	maxLevel, maxEncoders := c.limits()
 	if e[c].running.Add(1) > maxEncoders {
@@ -72,16 +72,17 @@ func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) messag
 	return s
 }
 
-// compressedStream flushes its encoder before it waits for the backend, so that no event is held back.
+// compressedStream compresses another stream. It flushes the encoder before blocking on the backend, so that streamed
+// events are not delayed.
 type compressedStream struct {
 	message.Stream
-	encoder encoder // nil after the end
+	encoder encoder // nil once released
 	running *atomic.Int32
 	idle    *sync.Pool
 
 	out        bytes.Buffer
-	needsFlush bool  // the encoder has bytes that are not in out
-	err        error // follows the bytes in out
+	needsFlush bool  // the encoder holds input that has not reached out
+	err        error // returned after the bytes in out
 }
 
 func (s *compressedStream) Ready() bool {
@@ -92,9 +93,10 @@ func (s *compressedStream) Read(p []byte) (int, error) {
 	for s.out.Len() == 0 && s.err == nil && len(p) > 0 {
 		s.err = s.encodeNext(p)
 		if s.err != nil {
-			s.releaseEncoder() // a slow client keeps no encoder for the last bytes
+			s.releaseEncoder() // do not hold an encoder while a slow client reads the last bytes
 		}
 	}
+
 	n, _ := s.out.Read(p)
 	if s.out.Len() > 0 {
 		return n, nil
@@ -102,7 +104,8 @@ func (s *compressedStream) Read(p []byte) (int, error) {
 	return n, s.err
 }
 
-// encodeNext takes one step. A stream that breaks off gets no end mark, so that the client notices it.
+// encodeNext flushes the encoder if the source would block, and otherwise compresses one read. A truncated source gets
+// no end marker, so that the client notices the truncation.
 func (s *compressedStream) encodeNext(scratch []byte) error {
 	if s.needsFlush && !s.Stream.Ready() {
 		s.needsFlush = false
@@ -123,7 +126,8 @@ func (s *compressedStream) encodeNext(scratch []byte) error {
 	return readErr
 }
 
-// releaseEncoder keeps only an encoder that has finished, because another may have bits of this response left.
+// releaseEncoder frees the encoder's slot. It pools only an encoder that has finished, because any other may still hold
+// data from this response.
 func (s *compressedStream) releaseEncoder() {
 	if s.encoder == nil {
 		return

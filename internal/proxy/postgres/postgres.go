@@ -1,5 +1,5 @@
-// Package postgres speaks the first messages of PostgreSQL's protocol. Its clients ask for TLS before they begin the
-// handshake, so a proxy must agree before it can see the server name.
+// Package postgres implements the TLS negotiation of the PostgreSQL protocol. Clients send an SSLRequest before the TLS
+// handshake, so a proxy must accept it before it can see the server name.
 package postgres
 
 import (
@@ -11,34 +11,39 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// ALPN is the protocol on which a client insists if it begins TLS without asking.
+// ALPN is the protocol name that a client requires when it starts TLS directly, without an SSLRequest.
 const ALPN = "postgresql"
 
-// Each request is its length and a code. No record of TLS begins with a zero.
+// The SSLRequest and GSSENCRequest messages: a length followed by a code. They cannot be mistaken for TLS, whose
+// records never start with a zero byte.
 const (
 	sslRequest = "\x00\x00\x00\x08\x04\xd2\x16\x2f"
 	gssRequest = "\x00\x00\x00\x08\x04\xd2\x16\x30"
 )
 
-// AcceptSSLRequest agrees if a client asks for TLS. It declines GSSAPI, for which a client with a Kerberos ticket asks
-// first. The result has all other bytes again.
+// AcceptSSLRequest reads the client's first message, and accepts it if it is an SSLRequest. It first declines GSSAPI
+// encryption, which a client with a Kerberos ticket requests before TLS. Any other bytes read are put back into the
+// returned connection.
 func AcceptSSLRequest(c net.Conn) (_ net.Conn, wantsTLS bool, err error) {
 	request := make([]byte, len(sslRequest))
-	if _, err = io.ReadFull(c, request); err == nil && string(request) == gssRequest {
-		if _, err = io.WriteString(c, "N"); err == nil {
+	_, err = io.ReadFull(c, request)
+	if err == nil && string(request) == gssRequest {
+		_, err = io.WriteString(c, "N")
+		if err == nil {
 			_, err = io.ReadFull(c, request)
 		}
 	}
 	if err != nil || string(request) != sslRequest {
 		return wire.WithPrefix(c, request), false, err
 	}
+
 	_, err = io.WriteString(c, "S")
 	return c, true, err
 }
 
-// SendSSLRequest asks a server for TLS.
+// SendSSLRequest asks a PostgreSQL server to switch to TLS, and returns an error if it declines.
 func SendSSLRequest(c net.Conn) error {
-	response := make([]byte, 1) // anything after it must go through TLS (CVE-2021-23222)
+	response := make([]byte, 1) // read only one byte; anything more must go through TLS (CVE-2021-23222)
 	_, err := io.WriteString(c, sslRequest)
 	if err == nil {
 		_, err = io.ReadFull(c, response)

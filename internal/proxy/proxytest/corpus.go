@@ -1,10 +1,11 @@
-// Package proxytest has the inputs that the tests of several parts of the proxy share.
+// Package proxytest provides test inputs and helpers that several proxy packages share.
 package proxytest
 
-// ClosingRequest is a request that asks for the end of its connection.
+// ClosingRequest is a request with "Connection: close".
 const ClosingRequest = "GET /next HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
-// AmbiguousRequests are sent with Next behind them. Want is the statuses of all answers.
+// AmbiguousRequests tests request framing. Each Request is sent followed by ClosingRequest, and Want lists the expected
+// status of every response.
 var AmbiguousRequests = []struct{ Name, Request, Want string }{
 	{"a good one", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "200 200"},
 	{"a length", "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\nbody", "200 200"},

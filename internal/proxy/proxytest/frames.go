@@ -10,25 +10,29 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// FrameClient is a client of HTTP/2 that sends single frames, also forbidden ones. One goroutine may write while
-// another one reads.
+// FrameClient is an HTTP/2 client that sends individual frames, including invalid ones. One goroutine may write while
+// another reads.
 type FrameClient struct {
 	*http2.Framer
 	encoder *hpack.Encoder
 	block   bytes.Buffer
 }
 
-// NewFrameClient sends the preface. An error shows in the next read.
+// NewFrameClient returns a client that has sent the connection preface and its SETTINGS. The next read reports any
+// error.
 func NewFrameClient(w io.Writer, r io.Reader, settings ...http2.Setting) *FrameClient {
 	f := &FrameClient{Framer: http2.NewFramer(w, r)}
-	f.AllowIllegalWrites, f.ReadMetaHeaders, f.encoder = true, hpack.NewDecoder(4096, nil), hpack.NewEncoder(&f.block)
+	f.AllowIllegalWrites = true
+	f.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
+	f.encoder = hpack.NewEncoder(&f.block)
 	f.SetMaxReadFrameSize(16 << 10)
+
 	_, _ = io.WriteString(w, http2.ClientPreface)
 	_ = f.WriteSettings(settings...)
 	return f
 }
 
-// RequestFields returns the fields of a request for the host x.
+// RequestFields returns the pseudo-headers of a request for the host "x", followed by extra, each as name=value.
 func RequestFields(method, path string, extra ...string) []string {
 	return append([]string{":method=" + method, ":scheme=http", ":authority=x", ":path=" + path}, extra...)
 }
@@ -38,7 +42,7 @@ func (f *FrameClient) EncodeHeaderBlock(fields ...string) []byte {
 	f.block.Reset()
 	for _, field := range fields {
 		name, value, _ := strings.Cut(field, "=")
-		_ = f.encoder.WriteField(hpack.HeaderField{Name: name, Value: value}) // a Buffer takes everything
+		_ = f.encoder.WriteField(hpack.HeaderField{Name: name, Value: value}) // a bytes.Buffer never fails
 	}
 	return bytes.Clone(f.block.Bytes())
 }
@@ -52,7 +56,7 @@ func (f *FrameClient) SendHeaders(id uint32, end bool, fields ...string) error {
 	}, 16<<10)
 }
 
-// SendHeaderFragments sends a header block in parts of a size.
+// SendHeaderFragments sends a header block as HEADERS and CONTINUATION frames of at most size bytes each.
 func (f *FrameClient) SendHeaderFragments(p http2.HeadersFrameParam, size int) error {
 	n := min(size, len(p.BlockFragment))
 	rest := p.BlockFragment[n:]
@@ -66,7 +70,7 @@ func (f *FrameClient) SendHeaderFragments(p http2.HeadersFrameParam, size int) e
 	return err
 }
 
-// DescribeFrame returns the stream and the content of a frame, such as "1 DATA 5 END". It leaves out the header Date.
+// DescribeFrame summarizes a frame's stream ID, type and content, such as "1 DATA 5 END". It omits the Date header.
 func DescribeFrame(frame http2.Frame) string {
 	text := fmt.Sprint(frame.Header().StreamID, " ", frame.Header().Type)
 	switch f := frame.(type) {

@@ -15,51 +15,81 @@ import (
 	"minato/internal/model"
 )
 
-// NginxMetricPrefix begins the names of the metrics of ingress-nginx.
+// NginxMetricPrefix is the prefix of ingress-nginx's metric names.
 const NginxMetricPrefix = "nginx_ingress_controller_"
 
-// maxLabelSets is how many combinations of labels an Ingress may have. Later ones keep only their status.
+// maxLabelSets limits the label combinations per Ingress. Further combinations keep only their status label.
 const maxLabelSets = 500
 
-// otherLabel stands for the values of a label that are not kept apart.
+// otherLabel replaces label values that are not tracked separately.
 const otherLabel = "other"
 
-// knownMethods get a label of their own. A client can invent any number of others.
-var knownMethods = strings.Fields("GET POST HEAD PUT DELETE PATCH OPTIONS CONNECT TRACE PROPFIND PROPPATCH MKCOL COPY " +
-	"MOVE LOCK UNLOCK REPORT SEARCH MKCALENDAR")
+// knownMethods are the HTTP methods that get their own label value. A client can invent any number of others.
+var knownMethods = strings.Fields(
+	"GET POST HEAD PUT DELETE PATCH OPTIONS CONNECT TRACE PROPFIND PROPPATCH MKCOL COPY " +
+		"MOVE LOCK UNLOCK REPORT SEARCH MKCALENDAR")
 
-// Sample is a request of a class that was taken over. Its strings need only be valid during Class.Observe.
+// Sample describes a finished request of an IngressClass that was taken over from ingress-nginx. Its strings need to be
+// valid only during ClassMetrics.Observe.
 type Sample struct {
 	Source                              model.ObjectRef // zero if no rule has matched
 	Status                              int
 	Method, Host, Path, Service, Canary string
-	DefinedHost                         bool // an Ingress names this host, and not only its wildcard
+	DefinedHost                         bool // an Ingress names this exact host, not just a wildcard
 
 	Duration                                          time.Duration
-	ConnectDuration, HeaderDuration, ResponseDuration time.Duration // at the backend; negative if they are not known
-	BytesReceived, BytesSent                          int64         // bytes, with the headers
+	ConnectDuration, HeaderDuration, ResponseDuration time.Duration // backend timings; negative if unknown
+	BytesReceived, BytesSent                          int64         // including headers
 }
 
-// nginxHistograms are those that each combination of labels has. A negative value is not counted.
+// nginxHistograms defines the histograms kept for each label combination. Negative values are not recorded.
 var nginxHistograms = [...]struct {
 	name, help string
 	bounds     func(*model.ControllerMetrics) []float64
 	value      func(*Sample) float64
 }{
-	{"request_duration_seconds", "Time from a request to the end of its response.", timeBounds,
-		func(s *Sample) float64 { return s.Duration.Seconds() }},
-	{"connect_duration_seconds", "Time until the backend was connected; 0 on a connection that was kept.", timeBounds,
-		func(s *Sample) float64 { return s.ConnectDuration.Seconds() }},
-	{"header_duration_seconds", "Time until the backend had sent the header of its response.", timeBounds,
-		func(s *Sample) float64 { return s.HeaderDuration.Seconds() }},
-	{"response_duration_seconds", "Time until the backend had sent its whole response.", timeBounds,
-		func(s *Sample) float64 { return s.ResponseDuration.Seconds() }},
-	{"request_size", "Bytes of a request, with its header.", lengthBounds,
-		func(s *Sample) float64 { return float64(s.BytesReceived) }},
-	{"response_size", "Bytes of a response, with its header.", lengthBounds,
-		func(s *Sample) float64 { return float64(s.BytesSent) }},
-	{"bytes_sent", "The same as response_size, with other buckets.", sizeBounds,
-		func(s *Sample) float64 { return float64(s.BytesSent) }},
+	{
+		name:   "request_duration_seconds",
+		help:   "Time from a request to the end of its response.",
+		bounds: timeBounds,
+		value:  func(s *Sample) float64 { return s.Duration.Seconds() },
+	},
+	{
+		name:   "connect_duration_seconds",
+		help:   "Time until the backend was connected; 0 on a connection that was kept.",
+		bounds: timeBounds,
+		value:  func(s *Sample) float64 { return s.ConnectDuration.Seconds() },
+	},
+	{
+		name:   "header_duration_seconds",
+		help:   "Time until the backend had sent the header of its response.",
+		bounds: timeBounds,
+		value:  func(s *Sample) float64 { return s.HeaderDuration.Seconds() },
+	},
+	{
+		name:   "response_duration_seconds",
+		help:   "Time until the backend had sent its whole response.",
+		bounds: timeBounds,
+		value:  func(s *Sample) float64 { return s.ResponseDuration.Seconds() },
+	},
+	{
+		name:   "request_size",
+		help:   "Bytes of a request, with its header.",
+		bounds: lengthBounds,
+		value:  func(s *Sample) float64 { return float64(s.BytesReceived) },
+	},
+	{
+		name:   "response_size",
+		help:   "Bytes of a response, with its header.",
+		bounds: lengthBounds,
+		value:  func(s *Sample) float64 { return float64(s.BytesSent) },
+	},
+	{
+		name:   "bytes_sent",
+		help:   "The same as response_size, with other buckets.",
+		bounds: sizeBounds,
+		value:  func(s *Sample) float64 { return float64(s.BytesSent) },
+	},
 }
 
 func timeBounds(options *model.ControllerMetrics) []float64 {
@@ -81,13 +111,13 @@ func bucketsOrDefault(configured, defaults []float64) []float64 {
 	return defaults
 }
 
-// ClassRegistry has the metrics of the classes that ask for the names of ingress-nginx.
+// ClassRegistry holds the metrics of each IngressClass that exports ingress-nginx's metric names.
 type ClassRegistry struct {
 	exists func(model.ObjectRef) bool
-	byName sync.Map // of *Class
+	byName sync.Map // class name to *ClassMetrics
 }
 
-// Get returns the metrics of a class. Their options come from flags, so they never change.
+// Get returns the metrics of a class, creating them on first use. Their options come from flags, and so never change.
 func (r *ClassRegistry) Get(cfg *model.ProxyConfig) *ClassMetrics {
 	c, known := r.byName.Load(cfg.Class)
 	if !known {
@@ -102,14 +132,14 @@ func (r *ClassRegistry) forgetIngress(name model.IngressName) {
 	}
 }
 
-// ClassMetrics has the series of the requests and connections of one class.
+// ClassMetrics holds the request and connection metrics of one IngressClass.
 type ClassMetrics struct {
 	Accepted, Closed atomic.Uint64 // connections
-	Requests         atomic.Uint64 // also for hosts that have no series
+	Requests         atomic.Uint64 // includes requests for hosts that have no series
 
 	options        model.ControllerMetrics
 	exists         func(model.ObjectRef) bool
-	requestsDesc   *prometheus.Desc // nil if it is excluded, like each of histograms
+	requestsDesc   *prometheus.Desc // nil if the metric is excluded, as are the entries of histogramDescs
 	histogramDescs [len(nginxHistograms)]*prometheus.Desc
 	bounds         [len(nginxHistograms)][]float64
 
@@ -117,7 +147,7 @@ type ClassMetrics struct {
 	ingresses map[model.IngressName]*ingressSeries
 }
 
-// ingressSeries has the series of one Ingress.
+// ingressSeries holds the request counts of one Ingress, by label combination.
 type ingressSeries struct {
 	mu       sync.Mutex
 	byLabels map[labelSet]*requestCounts
@@ -131,7 +161,7 @@ type labelSet struct {
 type requestCounts struct {
 	requests uint64
 	sums     [len(nginxHistograms)]float64
-	buckets  [len(nginxHistograms)][]uint64 // the last one is above all bounds
+	buckets  [len(nginxHistograms)][]uint64 // per-bucket counts; the last one is the +Inf bucket
 }
 
 func newClassMetrics(options model.ControllerMetrics, exists func(model.ObjectRef) bool) *ClassMetrics {
@@ -161,7 +191,15 @@ func newClassMetrics(options model.ControllerMetrics, exists func(model.ObjectRe
 // Observe counts a request that has ended.
 func (c *ClassMetrics) Observe(s *Sample) {
 	c.Requests.Add(1)
-	key := labelSet{min(s.Status, otherStatusCode), s.Method, s.Host, s.Path, s.Service, s.Canary}
+
+	key := labelSet{
+		status:  min(s.Status, otherStatusCode),
+		method:  s.Method,
+		host:    s.Host,
+		path:    s.Path,
+		service: s.Service,
+		canary:  s.Canary,
+	}
 	if c.options.NoHosts {
 		key.host = ""
 	} else if !s.DefinedHost && !c.options.UndefinedHosts {
@@ -190,6 +228,8 @@ func (c *ClassMetrics) Observe(s *Sample) {
 	}
 }
 
+// seriesForIngress returns the series of an Ingress, creating them on first use. Series for a deleted Ingress are not
+// stored.
 func (c *ClassMetrics) seriesForIngress(source model.ObjectRef) *ingressSeries {
 	c.mu.RLock()
 	ingress := c.ingresses[source.ObjectName]
@@ -211,12 +251,13 @@ func (c *ClassMetrics) seriesForIngress(source model.ObjectRef) *ingressSeries {
 	return ingress
 }
 
-// countsForLabels needs the mutex of sets.
+// countsForLabels returns the counts for a label combination, creating them on first use. If the Ingress has too many
+// combinations or the host is too long, only the status label is kept. The caller holds ingress.mu.
 func (c *ClassMetrics) countsForLabels(ingress *ingressSeries, key labelSet) *requestCounts {
 	const maxHostLength = 253
 	counts := ingress.byLabels[key]
 	if counts == nil && (len(ingress.byLabels) >= maxLabelSets || len(key.host) > maxHostLength) {
-		key = labelSet{key.status, otherLabel, otherLabel, otherLabel, otherLabel, ""}
+		key = labelSet{status: key.status, method: otherLabel, host: otherLabel, path: otherLabel, service: otherLabel}
 		counts = ingress.byLabels[key]
 	}
 
@@ -238,11 +279,12 @@ func (c *ClassMetrics) forgetIngress(name model.IngressName) {
 	delete(c.ingresses, name)
 }
 
-// Collect sends the series of requests. It holds no lock while it sends.
+// Collect sends the request metrics to out. It holds no lock while sending.
 func (c *ClassMetrics) Collect(out chan<- prometheus.Metric) {
 	c.mu.RLock()
 	ingresses := maps.Clone(c.ingresses)
 	c.mu.RUnlock()
+
 	for name, ingress := range ingresses {
 		for key, counts := range ingress.snapshot() {
 			c.collectLabelSet(out, name, key, &counts)
@@ -253,6 +295,7 @@ func (c *ClassMetrics) Collect(out chan<- prometheus.Metric) {
 func (s *ingressSeries) snapshot() map[labelSet]requestCounts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	result := make(map[labelSet]requestCounts, len(s.byLabels))
 	for key, original := range s.byLabels {
 		copied := *original
@@ -264,7 +307,10 @@ func (s *ingressSeries) snapshot() map[labelSet]requestCounts {
 	return result
 }
 
-func (c *ClassMetrics) collectLabelSet(out chan<- prometheus.Metric, name model.IngressName, key labelSet, counts *requestCounts) {
+// collectLabelSet sends the request counter and histograms of one label combination to out.
+func (c *ClassMetrics) collectLabelSet(
+	out chan<- prometheus.Metric, name model.IngressName, key labelSet, counts *requestCounts,
+) {
 	status := strconv.Itoa(key.status)
 	if key.status == otherStatusCode {
 		status = otherLabel

@@ -10,16 +10,19 @@ import (
 
 var lineBufferPool = sync.Pool{New: func() any { return new([1024]byte) }}
 
-// WriteFormat writes a line in the format of a class. value says whether a variable is set, which it may be although it
-// is empty.
+// WriteFormat writes an access log line in a class's custom log format. lookup returns a variable's value and whether
+// it is set; a set variable may still be empty.
 func (l AccessLogger) WriteFormat(log *model.AccessLog, lookup func(name string) (text string, set bool)) {
 	buffer := lineBufferPool.Get().(*[1024]byte)
 	defer lineBufferPool.Put(buffer)
+
 	line := buffer[:0]
 	for _, part := range log.Format {
 		if part.Variable == "" {
 			line = append(line, part.Literal...)
-		} else if text, set := lookup(part.Variable); set {
+			continue
+		}
+		if text, set := lookup(part.Variable); set {
 			line = appendEscaped(line, text, log.Escape)
 		} else if log.Escape == model.EscapeHex {
 			line = append(line, '-')
@@ -28,12 +31,13 @@ func (l AccessLogger) WriteFormat(log *model.AccessLog, lookup func(name string)
 	_, _ = l.Writer.Write(append(line, '\n')) // a full disk must not stop requests
 }
 
-// appendEscaped escapes as nginx does. Unlike there, a client cannot end the line even with EscapeNone.
+// appendEscaped appends text to b, escaped as in nginx logs. Unlike nginx, it escapes line breaks even with EscapeNone,
+// so that a client cannot forge a log line.
 func appendEscaped(b []byte, text string, mode model.LogEscape) []byte {
 	for i := range len(text) {
-		switch c := text[i]; {
-		case c >= ' ' && c < 0x7f && c != '"' && c != '\\', mode == model.EscapeJSON && c >= 0x7f,
-			mode == model.EscapeNone && c != '\n' && c != '\r':
+		c := text[i]
+		switch {
+		case !needsEscape(c, mode):
 			b = append(b, c)
 		case mode != model.EscapeJSON:
 			b = fmt.Appendf(b, `\x%02X`, c)
@@ -46,4 +50,14 @@ func appendEscaped(b []byte, text string, mode model.LogEscape) []byte {
 		}
 	}
 	return b
+}
+
+func needsEscape(c byte, mode model.LogEscape) bool {
+	switch mode {
+	case model.EscapeNone:
+		return c == '\n' || c == '\r'
+	case model.EscapeJSON:
+		return c < ' ' || c == '"' || c == '\\'
+	}
+	return c < ' ' || c >= 0x7f || c == '"' || c == '\\'
 }

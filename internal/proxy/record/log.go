@@ -18,22 +18,22 @@ type Request struct {
 	StartTime                time.Time
 	Duration                 time.Duration
 	Source                   model.ObjectRef  // the Ingress or route; zero if no rule has matched
-	Gateway                  model.ObjectName // zero at the ports of Ingresses
-	Status                   int              // 0: the client went away
-	BytesReceived, BytesSent int64            // bytes of the bodies
-	Backend                  netip.AddrPort   // that had the request last; zero if there was none
+	Gateway                  model.ObjectName // zero for requests on Ingress ports
+	Status                   int              // 0 if the client disconnected
+	BytesReceived, BytesSent int64            // body bytes only
+	Backend                  netip.AddrPort   // the last backend tried; zero if there was none
 	Retries                  int              // attempts after the first
 }
 
 // AccessLogger writes a line for each request.
 type AccessLogger struct {
-	Format route.LogFormat // empty: there is no log
-	Writer io.Writer       // takes whole lines, from several goroutines
+	Format route.LogFormat // empty disables the log
+	Writer io.Writer       // receives whole lines, from several goroutines at once
 }
 
-// logLine is what the access log says of a request. docs/reference/ingress/monitoring.md describes the fields.
+// logLine is one access log entry. docs/reference/ingress/monitoring.md describes the fields.
 type logLine struct {
-	Time      time.Time `json:"time"` // when the request came
+	Time      time.Time `json:"time"` // when the request arrived
 	Client    string    `json:"client"`
 	User      string    `json:"user,omitempty"`
 	Method    string    `json:"method"`
@@ -54,7 +54,7 @@ type logLine struct {
 	Backend   string    `json:"backend,omitempty"`
 }
 
-// Write writes the line of a request that has ended.
+// Write logs a finished request.
 func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Request) {
 	user, _, _ := in.Header.BasicAuth()
 	line := logLine{
@@ -80,7 +80,8 @@ func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Re
 	if r.Source.Kind == KindIngress {
 		line.Ingress = r.Source.ObjectName.String()
 	} else if r.Source.Name != "" {
-		line.RouteKind, line.Route = r.Source.Kind, r.Source.ObjectName.String()
+		line.RouteKind = r.Source.Kind
+		line.Route = r.Source.ObjectName.String()
 	}
 
 	if r.Backend.IsValid() {
@@ -104,14 +105,15 @@ func (l logLine) formatJSON() []byte {
 	return b.Bytes()
 }
 
-// formatCombined is the format of that name in Apache and nginx.
+// formatCombined formats the entry in the "combined" log format of Apache and nginx.
 func (l logLine) formatCombined() []byte {
-	return fmt.Appendf(nil, "%s - %s [%s] \"%s %s %s\" %d %d \"%s\" \"%s\"\n", l.Client, escapeField(l.User),
-		l.Time.Format("02/Jan/2006:15:04:05 -0700"), escapeField(l.Method), escapeField(l.URI), l.Protocol, l.Status, l.Sent,
-		escapeField(l.Referer), escapeField(l.UserAgent))
+	return fmt.Appendf(nil, "%s - %s [%s] \"%s %s %s\" %d %d \"%s\" \"%s\"\n",
+		l.Client, escapeField(l.User), l.Time.Format("02/Jan/2006:15:04:05 -0700"),
+		escapeField(l.Method), escapeField(l.URI), l.Protocol,
+		l.Status, l.Sent, escapeField(l.Referer), escapeField(l.UserAgent))
 }
 
-// escapeField writes what could be taken for the end of a field or of a line as nginx does; "-" stands for nothing.
+// escapeField escapes the characters that could end a log field or line, as nginx does. An empty value becomes "-".
 func escapeField(s string) string {
 	if s == "" {
 		return "-"

@@ -1,4 +1,4 @@
-// Package record counts the requests of the proxy as metrics, and writes its access log.
+// Package record produces the proxy's request metrics and access log.
 package record
 
 import (
@@ -13,10 +13,11 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// KindIngress is the kind of the sources that are no routes.
+// KindIngress is the Kind of a request's source if that is an Ingress rather than a Gateway API route.
 const KindIngress = "Ingress"
 
-// metricDescs are those of the metrics of Ingresses, or of routes. Their labels are empty for requests without a rule.
+// metricDescs holds the metric descriptors for either Ingresses or routes. Requests that match no rule have empty
+// labels.
 type metricDescs struct {
 	requests, responses, duration, received, sent, retries, active, malformed *prometheus.Desc
 }
@@ -32,7 +33,7 @@ var (
 		"minato_gateway_active_requests", "minato_gateway_malformed_requests_total")
 )
 
-// newMetricDescs takes whole names, so that a search finds them.
+// newMetricDescs builds the descriptors. It takes full metric names, so that a text search for a metric finds it.
 func newMetricDescs(labels []string, retriesHelp, requests, responses, duration, received, sent, retries,
 	active, malformed string) *metricDescs {
 	return &metricDescs{
@@ -53,9 +54,9 @@ func newMetricDescs(labels []string, retriesHelp, requests, responses, duration,
 	}
 }
 
-// Metrics has the series of all Ingresses and routes that have had requests. It is a prometheus.Collector.
+// Metrics holds the series of every Ingress and route that has received requests. It implements prometheus.Collector.
 type Metrics struct {
-	Classes   ClassRegistry // are not part of this collector
+	Classes   ClassRegistry // collected separately
 	exists    func(model.ObjectRef) bool
 	ingresses seriesGroup[model.IngressName]
 	routes    seriesGroup[model.ObjectRef]
@@ -65,11 +66,12 @@ type Metrics struct {
 func NewMetrics(exists func(model.ObjectRef) bool) *Metrics {
 	m := &Metrics{exists: exists}
 	m.Classes.exists = exists
-	m.ingresses.bySource, m.routes.bySource = map[model.IngressName]*series{}, map[model.ObjectRef]*series{}
+	m.ingresses.bySource = map[model.IngressName]*series{}
+	m.routes.bySource = map[model.ObjectRef]*series{}
 	return m
 }
 
-// seriesGroup has the series of all Ingresses, or of all routes.
+// seriesGroup holds the series of either all Ingresses or all routes.
 type seriesGroup[K comparable] struct {
 	active     atomic.Int64
 	rejections message.RejectionCounter
@@ -77,9 +79,10 @@ type seriesGroup[K comparable] struct {
 	bySource   map[K]*series
 }
 
-// series are those of one Ingress or route. They change without a lock, because every request changes them.
+// series holds the counters of one Ingress or route. They are atomic rather than locked, because every request updates
+// them.
 type series struct {
-	statuses                [6]atomic.Uint64 // by the first digit
+	statuses                [6]atomic.Uint64 // indexed by the first digit of the status
 	codes                   codeCounts
 	durations               [len(durationBounds) + 1]atomic.Uint64
 	nanoseconds             atomic.Int64
@@ -89,7 +92,8 @@ type series struct {
 // durationBounds are the upper bounds of prometheus.DefBuckets, in seconds.
 var durationBounds = [...]float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
 
-// seriesFor returns the series of a source, whose key is given too.
+// seriesFor returns the series stored under key, creating it on first use. The series of a deleted source is not
+// stored.
 func (g *seriesGroup[K]) seriesFor(key K, source *model.ObjectRef, exists func(model.ObjectRef) bool) *series {
 	g.mu.RLock()
 	s := g.bySource[key]
@@ -122,6 +126,7 @@ func (g *seriesGroup[K]) collect(out chan<- prometheus.Metric, d *metricDescs, l
 	for reason, n := range g.rejections.All() {
 		out <- prometheus.MustNewConstMetric(d.malformed, prometheus.CounterValue, float64(n), reason)
 	}
+
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	for key, s := range g.bySource {
@@ -139,7 +144,7 @@ func (m *Metrics) Forget(source model.ObjectRef) {
 	}
 }
 
-// BeginRequest counts a request as active, at the port of a Gateway or at one of Ingresses.
+// BeginRequest counts a request as active. gateway is true for a Gateway port, and false for an Ingress port.
 func (m *Metrics) BeginRequest(gateway bool) {
 	if gateway {
 		m.routes.active.Add(1)
@@ -148,7 +153,7 @@ func (m *Metrics) BeginRequest(gateway bool) {
 	}
 }
 
-// Rejections returns the counters for the ports of Gateways, or for those of Ingresses.
+// Rejections returns the rejection counters for Gateway ports if gateway is true, and otherwise for Ingress ports.
 func (m *Metrics) Rejections(gateway bool) *message.RejectionCounter {
 	if gateway {
 		return &m.routes.rejections
@@ -173,37 +178,44 @@ func (m *Metrics) EndRequest(r *Request) {
 func (s *series) observe(r *Request) {
 	s.statuses[min(r.Status/100, len(s.statuses)-1)].Add(1)
 	s.codes.inc(r.Status)
+
 	bucket := 0
 	seconds := r.Duration.Seconds()
 	for bucket < len(durationBounds) && seconds > durationBounds[bucket] {
 		bucket++
 	}
 	s.durations[bucket].Add(1)
+
 	s.nanoseconds.Add(int64(r.Duration))
 	s.received.Add(uint64(r.BytesReceived))
 	s.sent.Add(uint64(r.BytesSent))
 	s.retries.Add(uint64(r.Retries))
 }
 
-// Describe is for prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (m *Metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*metricDescs{ingressDescs, routeDescs} {
-		for _, one := range []*prometheus.Desc{d.requests, d.responses, d.duration, d.received, d.sent,
-			d.retries, d.active, d.malformed} {
-			out <- one
+		descs := []*prometheus.Desc{
+			d.requests, d.responses, d.duration, d.received, d.sent, d.retries, d.active, d.malformed,
+		}
+		for _, desc := range descs {
+			out <- desc
 		}
 	}
 }
 
-// Collect is for prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (m *Metrics) Collect(out chan<- prometheus.Metric) {
-	m.ingresses.collect(out, ingressDescs, func(n model.IngressName) []string { return []string{n.Namespace, n.Name} })
-	m.routes.collect(out, routeDescs, func(r model.ObjectRef) []string { return []string{r.Namespace, r.Kind, r.Name} })
+	ingressLabels := func(n model.IngressName) []string { return []string{n.Namespace, n.Name} }
+	m.ingresses.collect(out, ingressDescs, ingressLabels)
+
+	routeLabels := func(r model.ObjectRef) []string { return []string{r.Namespace, r.Kind, r.Name} }
+	m.routes.collect(out, routeDescs, routeLabels)
 }
 
 func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []string) {
 	for class := range s.statuses {
-		// rate() of Prometheus does not count the request with which a series begins, so the usual ones begin with 0.
+		// Export 2xx to 5xx even at zero, because Prometheus's rate() misses the request that creates a series.
 		if n := s.statuses[class].Load(); n > 0 || class >= 2 {
 			status := strconv.Itoa(class) + "xx"
 			if class == 0 {
@@ -215,6 +227,7 @@ func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []
 	}
 
 	s.codes.collect(out, d.responses, labels)
+
 	var count uint64
 	buckets := map[float64]uint64{}
 	for i := range s.durations {
@@ -223,19 +236,21 @@ func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []
 			buckets[durationBounds[i]] = count
 		}
 	}
+	totalSeconds := time.Duration(s.nanoseconds.Load()).Seconds()
+	out <- prometheus.MustNewConstHistogram(d.duration, count, totalSeconds, buckets, labels...)
 
-	out <- prometheus.MustNewConstHistogram(d.duration, count, time.Duration(s.nanoseconds.Load()).Seconds(), buckets,
-		labels...)
-	for desc, n := range map[*prometheus.Desc]*atomic.Uint64{
+	counters := map[*prometheus.Desc]*atomic.Uint64{
 		d.received: &s.received,
 		d.sent:     &s.sent,
 		d.retries:  &s.retries,
-	} {
+	}
+	for desc, n := range counters {
 		out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n.Load()), labels...)
 	}
 }
 
-// codeCounts counts responses by their status code. It is a list, because most routes have only two or three codes.
+// codeCounts counts responses by status code. It is a lock-free linked list, because most routes see only two or three
+// codes.
 type codeCounts struct{ first atomic.Pointer[codeCount] }
 
 type codeCount struct {
@@ -244,18 +259,23 @@ type codeCount struct {
 	next  codeCounts
 }
 
-// otherStatusCode stands for all codes that HTTP does not define, so that a backend cannot add series for them.
+// otherStatusCode replaces all status codes above 599, so that a backend cannot create unlimited series.
 const otherStatusCode = 600
 
+// inc counts one response, and appends an entry if the code is new.
 func (c *codeCounts) inc(code int) {
-	for code = min(code, otherStatusCode); ; c = &c.first.Load().next {
+	code = min(code, otherStatusCode)
+	for {
 		if c.first.Load() == nil {
 			c.first.CompareAndSwap(nil, &codeCount{code: code})
 		}
-		if entry := c.first.Load(); entry.code == code {
+
+		entry := c.first.Load()
+		if entry.code == code {
 			entry.count.Add(1)
 			return
 		}
+		c = &entry.next
 	}
 }
 

@@ -13,9 +13,10 @@ import (
 
 const (
 	blockSize = 32 << 10
-	// diskReservationBytes is how much of the disk a body takes at once.
+	// diskReservationBytes is how much of the disk budget a body reserves at a time.
 	diskReservationBytes = 1 << 20
-	// maxBytesWithoutFile is how much memory a body may have if it gets no file. ingress-nginx accepts no more by default.
+	// maxBytesWithoutFile is how much memory a body may use if it cannot get a file. It matches ingress-nginx's default
+	// limit on the body size.
 	maxBytesWithoutFile = 1 << 20
 )
 
@@ -23,64 +24,87 @@ type block [blockSize]byte
 
 var blockPool = sync.Pool{New: func() any { return new(block) }}
 
-// ErrFull says that there is no room for more of a body. The Body has all that was read so far.
+// ErrFull means that there is no room for the rest of a body. The Body still holds everything read so far.
 var ErrFull = errors.New("no room for the body")
 
-// Body is the content of one request: whole blocks in memory, then whole blocks in a file, and then the last block.
-// It takes room only for bytes that have arrived.
+// Body is the buffered body of one request. It consists of full blocks in memory, then full blocks in a file, then a
+// partly filled tail block. It uses space only for bytes that have arrived.
 type Body struct {
 	store          *Store
 	client         netip.Addr
-	maxMemoryBytes int64 // beyond this size, it uses a file
+	maxMemoryBytes int64 // beyond this size, blocks go to a file
 
-	mu                sync.Mutex // of all below, after Fill: a Transport may still read when the request has ended
+	mu                sync.Mutex // guards the fields below after Fill; a Transport may still read after the request ends
 	memoryBlocks      []*block
 	file              *os.File
-	createFileFailed  bool   // it has asked for one in vain
-	fileBytes         int64  // bytes in the file
-	reservedDiskBytes int64  // of the Store's disk
+	createFileFailed  bool
+	fileBytes         int64  // bytes written to file
+	reservedDiskBytes int64  // taken from the Store's disk budget
 	tail              *block // nil after Close
 	size              int64
 }
 
-// NewBody returns an empty body, which stays in memory up to the given size. The caller must close it.
+// NewBody returns an empty body that stays in memory up to maxMemoryBytes. The caller must close it.
 func (s *Store) NewBody(client netip.Addr, maxMemoryBytes int64) *Body {
-	return &Body{store: s, client: connlimit.ClientKey(client), maxMemoryBytes: maxMemoryBytes, tail: blockPool.Get().(*block)}
+	return &Body{
+		store:          s,
+		client:         connlimit.ClientKey(client),
+		maxMemoryBytes: maxMemoryBytes,
+		tail:           blockPool.Get().(*block),
+	}
 }
 
-// Fill reads up to the end of r. Call it once, before all other methods.
+// Fill reads r until EOF. Call it once, before any other method.
 func (b *Body) Fill(r io.Reader) error {
-	for used := 0; ; {
+	var used int
+	for {
 		n, err := r.Read(b.tail[used:])
-		used = used + n
-		b.size = b.size + int64(n)
-		switch {
-		case err == io.EOF:
+		used += n
+		b.size += int64(n)
+		if err == io.EOF {
 			return nil
-		case err != nil:
+		}
+		if err != nil {
 			return err
-		case used < blockSize:
-		case b.size <= b.maxMemoryBytes && b.moveTailToMemory(), b.moveTailToFile(), b.size <= maxBytesWithoutFile && b.moveTailToMemory():
-			used = 0
-		default:
-			if !b.createFileFailed { // which has been logged
+		}
+		if used < blockSize {
+			continue
+		}
+
+		if !b.storeTail() {
+			if !b.createFileFailed { // createFile has logged that failure
 				b.store.reportFull()
 			}
 			return ErrFull
 		}
+		used = 0
 	}
 }
 
-// moveTailToMemory makes room in the last block, if it can.
+// storeTail moves the full tail block to memory or to the file, and reports whether there was room.
+func (b *Body) storeTail() bool {
+	if b.size <= b.maxMemoryBytes && b.moveTailToMemory() {
+		return true
+	}
+	if b.moveTailToFile() {
+		return true
+	}
+	return b.size <= maxBytesWithoutFile && b.moveTailToMemory()
+}
+
+// moveTailToMemory keeps the tail block in memory and starts a new one. It fails if the body already uses a file, or if
+// the memory budget is exhausted.
 func (b *Body) moveTailToMemory() bool {
 	if b.fileBytes > 0 || !b.store.memory.acquire(b.client, blockSize) {
 		return false
 	}
-	b.memoryBlocks, b.tail = append(b.memoryBlocks, b.tail), blockPool.Get().(*block)
+	b.memoryBlocks = append(b.memoryBlocks, b.tail)
+	b.tail = blockPool.Get().(*block)
 	return true
 }
 
-// moveTailToFile makes room in the last block, if it can.
+// moveTailToFile appends the tail block to the file so that the block can be reused, and reports whether that
+// succeeded.
 func (b *Body) moveTailToFile() bool {
 	if b.fileBytes == b.reservedDiskBytes && !b.reserveDisk() {
 		return false
@@ -92,6 +116,7 @@ func (b *Body) moveTailToFile() bool {
 	return true
 }
 
+// reserveDisk reserves more disk space for the body, creating its file if needed, and reports whether that succeeded.
 func (b *Body) reserveDisk() bool {
 	s := b.store
 	if b.createFileFailed || !s.disk.acquire(b.client, diskReservationBytes) {
@@ -123,7 +148,7 @@ func (b *Body) Content() message.Body {
 	return message.Body{Length: b.size, Stream: &bodyReader{body: b}}
 }
 
-// Close frees the room. It may be called again, and on nil.
+// Close frees the body's memory and file. It may be called more than once, and on nil.
 func (b *Body) Close() {
 	if b == nil {
 		return
@@ -145,10 +170,11 @@ func (b *Body) Close() {
 	for _, used := range append(b.memoryBlocks, b.tail) {
 		blockPool.Put(used)
 	}
-	b.memoryBlocks, b.tail = nil, nil
+	b.memoryBlocks = nil
+	b.tail = nil
 }
 
-// bodyReader is a message.BufferedStream.
+// bodyReader reads a Body from the start. It implements message.BufferedStream.
 type bodyReader struct {
 	body   *Body
 	offset int64
@@ -159,8 +185,10 @@ func (r *bodyReader) Read(p []byte) (n int, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	switch fileOffset := r.offset - int64(len(b.memoryBlocks))*blockSize; {
+	fileOffset := r.offset - int64(len(b.memoryBlocks))*blockSize
+	switch {
 	case r.offset == b.size:
+		// Nothing is left to read.
 	case b.tail == nil:
 		return 0, os.ErrClosed
 	case fileOffset < 0:

@@ -1,5 +1,5 @@
-// Package spool holds the bodies of requests until they are complete: in memory, and beyond that in files without a
-// name. It never refuses a body. If it has no room, it says so, and the caller streams the rest.
+// Package spool buffers request bodies until they are complete, in memory and then in anonymous temporary files. It
+// never rejects a body: if it runs out of space, it returns ErrFull and the caller streams the rest.
 package spool
 
 import (
@@ -15,15 +15,15 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Limits are in bytes, for all bodies of a Store together. The zero value of each is its default.
+// Limits apply to all bodies of a Store together. Sizes are in bytes, and a zero field selects its default.
 type Limits struct {
-	Memory      int64 // 32 MB, beside one block for each body
-	Disk        int64 // 1 GB
-	MinFreeDisk int64 // stays free in the file system, for others: 512 MB
-	Files       int   // their number: 1,024
+	Memory      int64 // in addition to one block per body; default 32 MB
+	Disk        int64 // default 1 GB
+	MinFreeDisk int64 // space to leave free on the file system; default 512 MB
+	Files       int   // number of open files; default 1,024
 }
 
-// Store has the room for the bodies of a process.
+// Store manages the memory and disk space for all buffered request bodies of a process.
 type Store struct {
 	dir                 string
 	limits              Limits
@@ -34,9 +34,13 @@ type Store struct {
 	warnFull   rate.Sometimes
 }
 
-// New returns a Store with files in a folder. The folder need not be usable.
+// New returns a Store that creates its files in dir. If dir is not writable, large bodies are streamed instead.
 func New(dir string, limits Limits, log *slog.Logger) *Store {
-	limits = Limits{cmp.Or(limits.Memory, 32<<20), cmp.Or(limits.Disk, 1<<30), cmp.Or(limits.MinFreeDisk, 512<<20), cmp.Or(limits.Files, 1024)}
+	limits.Memory = cmp.Or(limits.Memory, 32<<20)
+	limits.Disk = cmp.Or(limits.Disk, 1<<30)
+	limits.MinFreeDisk = cmp.Or(limits.MinFreeDisk, 512<<20)
+	limits.Files = cmp.Or(limits.Files, 1024)
+
 	return &Store{
 		dir:      dir,
 		limits:   limits,
@@ -51,17 +55,13 @@ func New(dir string, limits Limits, log *slog.Logger) *Store {
 // Fits reports whether there can ever be room for a body of this length.
 func (s *Store) Fits(length int64) bool { return length <= s.limits.Disk/2 }
 
-// createFile returns a file without a name, so that it ends with the process at the latest; nil if there is none.
+// createFile creates an anonymous file, which disappears at the latest when the process exits. It returns nil on
+// failure.
 func (s *Store) createFile() *os.File {
 	f, err := os.OpenFile(s.dir, os.O_RDWR|os.O_EXCL|unix.O_TMPFILE, 0o600)
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		if f, err = os.CreateTemp(s.dir, "body"); err == nil {
-			if err = os.Remove(f.Name()); err != nil {
-				f.Close()
-			}
-		}
+		f, err = createUnlinkedFile(s.dir)
 	}
-
 	if err != nil {
 		s.warnNoFile.Do(func() {
 			s.log.Warn("ingress: cannot create files for request bodies, so bodies above 1 MB are streamed; "+
@@ -72,10 +72,26 @@ func (s *Store) createFile() *os.File {
 	return f
 }
 
-// hasFreeSpace reports whether the file system of a file has more space than it must keep.
+// createUnlinkedFile is the fallback for file systems without O_TMPFILE.
+func createUnlinkedFile(dir string) (*os.File, error) {
+	f, err := os.CreateTemp(dir, "body")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// hasFreeSpace reports whether the file system that holds f has more than MinFreeDisk available.
 func (s *Store) hasFreeSpace(f *os.File) bool {
 	var fs unix.Statfs_t
-	return unix.Fstatfs(int(f.Fd()), &fs) == nil && int64(fs.Bavail)*int64(fs.Bsize) > s.limits.MinFreeDisk
+	if err := unix.Fstatfs(int(f.Fd()), &fs); err != nil {
+		return false
+	}
+	return int64(fs.Bavail)*int64(fs.Bsize) > s.limits.MinFreeDisk
 }
 
 func (s *Store) reportFull() {
@@ -84,8 +100,8 @@ func (s *Store) reportFull() {
 	})
 }
 
-// budget shares bytes or files among clients. A client gets more only while it would hold no more than stays free.
-// So it gets half at most, and however long it keeps that, there is room for the next one.
+// budget shares bytes or files among clients. A client may never acquire more than would remain free, so it gets at
+// most half, and there is always room for the next client.
 type budget struct {
 	mu           sync.Mutex
 	free         int64
@@ -95,9 +111,11 @@ type budget struct {
 func (b *budget) acquire(client netip.Addr, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.heldByClient[client]+n > b.free-n {
 		return false
 	}
+
 	if b.heldByClient == nil {
 		b.heldByClient = map[netip.Addr]int64{}
 	}
@@ -110,6 +128,7 @@ func (b *budget) release(client netip.Addr, n int64) {
 	if n == 0 {
 		return
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.free += n

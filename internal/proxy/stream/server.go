@@ -1,8 +1,8 @@
-// Package stream forwards the ports of tcp-services and udp-services: whole connections and datagrams, of which it
-// reads nothing but the PROXY protocol.
+// Package stream proxies the TCP and UDP ports configured in the tcp-services and udp-services ConfigMaps. It forwards
+// connections and datagrams unchanged, and parses nothing but the PROXY protocol.
 //
-// A socket stays open as long as its class has the port. Each new connection takes the newest route.Stream, and open
-// ones go on until drain.Timers ends them.
+// A socket stays open as long as its IngressClass has the port. Each new connection uses the latest route.Stream, and
+// established ones continue until drain.Timers closes them.
 //
 //	server.go  opens and closes the ports, and chooses backends
 //	tcp.go     forwards connections
@@ -30,7 +30,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config is what a Server needs. All but Sockets is required.
+// Config configures a Server. All fields except Sockets are required.
 type Config struct {
 	Netns          netns.NS
 	Sockets        *handover.Set
@@ -38,11 +38,12 @@ type Config struct {
 	Budget         *connlimit.Budget
 	Dial           func(context.Context, model.ServiceName, model.BackendKey) (net.Conn, error)
 	ConnectTimeout time.Duration // how long a backend may take to accept a connection
-	// TargetPort returns the port to listen at; 0 if there is none.
+	// TargetPort returns the port to listen on for a stream, or 0 if none is available.
 	TargetPort func(*route.Stream) uint16
 	// Admit reports whether a peer may use the streams of a class. socket is nil for UDP.
 	Admit func(class *model.ProxyConfig, peer netip.Addr, socket net.Conn) bool
-	// ReadProxyHeader returns the client that the PROXY protocol names, if any, and the connection after the header.
+	// ReadProxyHeader reads the PROXY protocol header. It returns the connection positioned after the header, and the
+	// client address if the header has one.
 	ReadProxyHeader func(net.Conn, *model.ProxyConfig) (rest net.Conn, client netip.AddrPort, err error)
 	// ResolveExternalName returns the addresses of an ExternalName Service.
 	ResolveExternalName func(context.Context, route.ExternalAddr, model.Protocol) ([]netip.AddrPort, error)
@@ -50,10 +51,10 @@ type Config struct {
 	Log                 *slog.Logger
 }
 
-// Server serves the streams of all classes. Make it with New, and call Run once.
+// Server serves the TCP and UDP ports of all classes. Create it with New, and call Run once.
 type Server struct {
 	cfg          Config
-	ctx          context.Context // of connections and sessions
+	ctx          context.Context // lifetime of all connections and sessions
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
 	sessions     sessionTable
@@ -65,7 +66,8 @@ type Server struct {
 	stopped bool
 }
 
-// portKey identifies the sockets of a port. Another class gets new ones, so that it inherits no waiting client.
+// portKey identifies the sockets of a port. It includes the class, so that a class never inherits clients that are
+// waiting for another one.
 type portKey struct {
 	class, name string
 	target      uint16
@@ -74,19 +76,23 @@ type portKey struct {
 type port struct {
 	portKey
 	stream     atomic.Pointer[route.Stream]
-	roundRobin atomic.Uint32 // of the round robin
+	roundRobin atomic.Uint32 // counter for choosing the next backend
 	sockets    []io.Closer   // nil while it has a problem
 	problem    string
 }
 
 // New returns a Server without ports.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, listenFailed: wake.New(), sessions: sessionTable{maxCount: min(maxSessions, cfg.Budget.SpareFiles)}}
+	s := &Server{
+		cfg:          cfg,
+		listenFailed: wake.New(),
+		sessions:     sessionTable{maxCount: min(maxSessions, cfg.Budget.SpareFiles)},
+	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
-// Apply serves the streams of a plan. When it returns, it has tried all their ports.
+// Apply opens and closes ports to match the plan. It has tried to open every port by the time it returns.
 func (s *Server) Apply(plan *route.Plan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +104,7 @@ func (s *Server) Apply(plan *route.Plan) {
 
 	next := map[portKey]*port{}
 	for _, stream := range streams {
-		key := portKey{stream.Class.Class, stream.Name(), s.cfg.TargetPort(stream)}
+		key := portKey{class: stream.Class.Class, name: stream.Name(), target: s.cfg.TargetPort(stream)}
 		p := s.ports[key]
 		delete(s.ports, key)
 		if p == nil {
@@ -120,7 +126,7 @@ func (s *Server) Apply(plan *route.Plan) {
 	s.openPorts()
 }
 
-// openPorts tries the ports that are not open, in the order of the classes. The mutex is held.
+// openPorts tries to open all closed ports, in the order of their classes. The caller holds s.mu.
 func (s *Server) openPorts() {
 	var closed []*port
 	for _, p := range s.ports {
@@ -153,6 +159,7 @@ func (s *Server) openPorts() {
 	}
 }
 
+// openPort listens on the port at each configured address.
 func (s *Server) openPort(p *port) error {
 	if p.target == 0 {
 		return errors.New("the nodes have no ports left for this class; give it Ingress pods")
@@ -165,6 +172,7 @@ func (s *Server) openPort(p *port) error {
 		if p.stream.Load().Protocol == model.UDP {
 			listen = s.listenUDP
 		}
+
 		socket, err := listen(p, name, addr)
 		if err != nil {
 			return err
@@ -181,7 +189,7 @@ func (p *port) close() {
 	p.sockets = nil
 }
 
-// Problems says why ports are not served.
+// Problems returns a sorted message for each port that could not be opened.
 func (s *Server) Problems() (problems []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -194,10 +202,11 @@ func (s *Server) Problems() (problems []string) {
 	return problems
 }
 
-// listenRetryInterval is how often a port that could not be opened is tried again.
+// listenRetryInterval is the delay before retrying a port that could not be opened.
 const listenRetryInterval = 2 * time.Second
 
-// Run serves until ctx ends. Then open connections have the time that grace returns. Nothing is left when it returns.
+// Run retries ports that failed to open, until ctx ends. It then stops listening, and gives open connections the time
+// returned by grace before closing them. All of the Server's goroutines have exited when it returns.
 func (s *Server) Run(ctx context.Context, grace func() time.Duration) {
 	for ctx.Err() == nil {
 		select {
@@ -211,7 +220,19 @@ func (s *Server) Run(ctx context.Context, grace func() time.Duration) {
 		}
 	}
 
+	s.stopListening()
+
+	defer s.cancel()
+	graceTimer := time.AfterFunc(grace(), s.cancel)
+	defer graceTimer.Stop()
+	s.wg.Wait()
+}
+
+// stopListening closes the TCP listeners, and starts draining the UDP sockets.
+func (s *Server) stopListening() {
 	s.mu.Lock()
+	defer s.mu.Unlock()
+
 	s.stopped = true
 	for _, p := range s.ports {
 		for _, socket := range p.sockets {
@@ -222,17 +243,11 @@ func (s *Server) Run(ctx context.Context, grace func() time.Duration) {
 			}
 		}
 	}
-
-	s.mu.Unlock()
-	defer s.cancel()
-	defer time.AfterFunc(grace(), s.cancel).Stop()
-
-	s.wg.Wait()
 }
 
 var errNoBackend = errors.New("no backend is ready")
 
-// backendAddrs returns the addresses behind a stream.
+// backendAddrs returns the addresses of a stream's backends, resolving an ExternalName Service if necessary.
 func (s *Server) backendAddrs(stream *route.Stream) (addrs []netip.AddrPort, err error) {
 	if e := stream.Pool.External; e != (route.ExternalAddr{}) {
 		return s.cfg.ResolveExternalName(s.ctx, e, stream.Protocol)
@@ -243,23 +258,30 @@ func (s *Server) backendAddrs(stream *route.Stream) (addrs []netip.AddrPort, err
 	return addrs, nil
 }
 
-// dialBackend tries the backends in turn, as far as the settings of the class allow.
+// dialBackend tries the backends round-robin until one connects, or the class's attempt limit or retry timeout is
+// reached.
 func (s *Server) dialBackend(p *port, stream *route.Stream) (net.Conn, error) {
 	addrs, err := s.backendAddrs(stream)
 	if err != nil {
 		return nil, err
 	}
 
-	settings, began, first := &stream.Class.StreamSettings, time.Now(), p.roundRobin.Add(1)
+	settings := &stream.Class.StreamSettings
+	start := time.Now()
+	first := p.roundRobin.Add(1)
 	err = errNoBackend
-	for n := range addrs {
-		if n > 0 && (n == settings.MaxAttempts || (settings.RetryTimeout > 0 && time.Since(began) >= settings.RetryTimeout)) {
-			break
+	for attempt := range addrs {
+		if attempt > 0 {
+			timedOut := settings.RetryTimeout > 0 && time.Since(start) >= settings.RetryTimeout
+			if attempt == settings.MaxAttempts || timedOut {
+				break
+			}
 		}
-		var c net.Conn
+
+		addr := addrs[(first+uint32(attempt))%uint32(len(addrs))]
 		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ConnectTimeout)
-		to := model.BackendKey{Backend: addrs[(first+uint32(n))%uint32(len(addrs))], Protocol: stream.Protocol}
-		c, err = s.cfg.Dial(ctx, stream.Service, to)
+		var c net.Conn
+		c, err = s.cfg.Dial(ctx, stream.Service, model.BackendKey{Backend: addr, Protocol: stream.Protocol})
 		cancel()
 		if err == nil {
 			return c, nil
@@ -272,6 +294,7 @@ func (s *Server) logForwardError(p *port, client netip.AddrPort, err error) {
 	s.cfg.Log.Debug("ingress: stream not forwarded", "class", p.class, "port", p.name, "client", client, "error", err)
 }
 
+// normalizeAddr unmaps an IPv4-mapped address and removes any IPv6 zone.
 func normalizeAddr(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap().WithZone(""), a.Port())
 }

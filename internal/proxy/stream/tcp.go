@@ -14,15 +14,20 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
+// listenTCP listens on addr, or takes over the listener with this name from the previous process, and serves its
+// connections in the background.
 func (s *Server) listenTCP(p *port, name, addr string) (io.Closer, error) {
-	l, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) { return s.cfg.Netns.Listen(s.ctx, "tcp", addr) })
+	l, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) {
+		return s.cfg.Netns.Listen(s.ctx, "tcp", addr)
+	})
 	if err != nil {
 		return nil, err
 	}
 
 	s.wg.Go(func() {
 		for {
-			switch c, err := l.Accept(); {
+			c, err := l.Accept()
+			switch {
 			case err == nil:
 				s.wg.Go(func() { s.serveTCP(p, c) })
 			case errors.Is(err, net.ErrClosed):
@@ -39,13 +44,16 @@ var errClientDenied = errors.New("the client may not use this port")
 
 func (s *Server) serveTCP(p *port, socket net.Conn) {
 	defer socket.Close()
-	defer context.AfterFunc(s.ctx, func() { socket.Close() })()
+	stopWatching := context.AfterFunc(s.ctx, func() { socket.Close() })
+	defer stopWatching()
+
 	peer := tcpAddrPort(socket.RemoteAddr())
 	if err := s.forwardTCP(p, socket, peer); err != nil {
 		s.logForwardError(p, peer, err)
 	}
 }
 
+// forwardTCP admits a client, connects to a backend, and copies data in both directions until the connection ends.
 func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error {
 	stream := p.stream.Load()
 	if !s.cfg.Admit(stream.Class, peer.Addr(), client) {
@@ -63,11 +71,8 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 		}
 	}
 
-	claim, ok := s.cfg.Budget.Acquire(connlimit.Holder{
-		Client:    peer.Addr(),
-		Namespace: stream.Service.Namespace,
-		Host:      p.name,
-	}, 0)
+	holder := connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace, Host: p.name}
+	claim, ok := s.cfg.Budget.Acquire(holder, 0)
 	if !ok {
 		return connlimit.ErrBudgetExhausted
 	}
@@ -92,7 +97,8 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 
 func tcpAddrPort(a net.Addr) netip.AddrPort { return normalizeAddr(a.(*net.TCPAddr).AddrPort()) }
 
-// formatProxyHeader returns a header of version 1, which has one IP family for both addresses.
+// formatProxyHeader returns a PROXY protocol v1 header. Both addresses must have the same IP family, so the destination
+// is converted to that of the source.
 func formatProxyHeader(from, to netip.AddrPort) string {
 	family := "TCP6"
 	local := netip.AddrFrom16(to.Addr().As16())
@@ -106,35 +112,36 @@ func formatProxyHeader(from, to netip.AddrPort) string {
 	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, from.Addr(), local, from.Port(), to.Port())
 }
 
-// copyUntilIdle copies until both directions have ended, until nothing has moved in either for the time silence, or until ctx
-// ends. The end of one direction is passed on, so that the other side can still answer.
+// copyUntilIdle copies data in both directions until both are closed, neither has moved data for idleTimeout, or ctx
+// ends. It forwards a half-close, so that the other side can still respond.
 func copyUntilIdle(ctx context.Context, client, backend net.Conn, idleTimeout time.Duration) {
 	abort := func() {
 		client.Close()
 		backend.Close()
 	}
-	defer context.AfterFunc(ctx, abort)()
+	stopWatching := context.AfterFunc(ctx, abort)
+	defer stopWatching()
 
 	timer := time.AfterFunc(idleTimeout, abort)
 	defer timer.Stop()
 
 	forward := func(to, from net.Conn) {
-		for buf := make([]byte, 16<<10); ; {
+		buf := make([]byte, 16<<10)
+		for {
 			n, err := from.Read(buf)
 			if n > 0 {
 				timer.Reset(idleTimeout)
 				if _, err := to.Write(buf[:n]); err != nil {
-					return // the other direction sees the error too, after it has passed on what was sent before
+					return // the other direction sees the error too, after forwarding the data sent before it
 				}
 			}
 
 			if err == io.EOF {
-				_ = wire.CloseWrite(to) // an error says that the connection is gone
-			} else if err != nil {
-				abort()
+				_ = wire.CloseWrite(to) // an error means that the connection is already closed
+				return
 			}
-
 			if err != nil {
+				abort()
 				return
 			}
 		}

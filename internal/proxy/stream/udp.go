@@ -18,43 +18,44 @@ import (
 )
 
 const (
-	maxSessions     = 8192 // of all ports together; each has a socket and a goroutine
+	maxSessions     = 8192 // across all ports; each session has a socket and a goroutine
 	maxDatagramSize = 1 << 16
-	udpDrainTimeout = time.Second // for the answers that are under way when the Server stops
+	udpDrainTimeout = time.Second // time for in-flight responses when the Server stops
 )
 
-// udpSocket is a port at one address. Answers leave through it, so they have the source that the client expects.
+// udpSocket is the UDP listener for one port and address. Responses are sent through it, so that they have the source
+// address that the client expects.
 type udpSocket struct {
 	server *Server
 	port   *port
 	conn   *net.UDPConn
 
-	// sessions.mu guards these.
+	// Guarded by sessionTable.mu.
 	byClient map[netip.AddrPort]*session
-	lru      list.List // of *session, the one whose client has sent last first
+	lru      list.List // of *session, ordered by the client's last datagram, newest first
 	closed   bool
 }
 
-// session connects one address and port of a client with one backend.
+// session associates one client address and port with one backend.
 type session struct {
 	client       netip.AddrPort
 	backend      *net.UDPConn
-	stream       *route.Stream // that has the backend; only for the goroutine that reads from clients
+	stream       *route.Stream // latest config known to contain the backend; used only by readLoop
 	idleTimeout  time.Duration
 	lastActiveAt atomic.Pointer[time.Time]
 
-	// sessions.mu guards these.
-	lruElement       *list.Element // nil once it has ended
-	pendingResponses int           // datagrams that the backend has yet to send
+	// Guarded by sessionTable.mu.
+	lruElement       *list.Element // nil once the session has ended
+	pendingResponses int           // datagrams still expected from the backend
 }
 
-// sessionTable bounds the sessions of all sockets.
+// sessionTable limits the total number of UDP sessions across all sockets.
 type sessionTable struct {
 	mu         sync.Mutex
 	maxCount   int
 	count      int
 	sockets    []*udpSocket
-	bufferPool sync.Pool // so that a waiting session has none
+	bufferPool sync.Pool // shared, so that an idle session holds no buffer
 }
 
 func (s *Server) listenUDP(p *port, name, addr string) (io.Closer, error) {
@@ -64,6 +65,7 @@ func (s *Server) listenUDP(p *port, name, addr string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	u := &udpSocket{server: s, port: p, conn: c.(*net.UDPConn), byClient: map[netip.AddrPort]*session{}}
 	s.sessions.mu.Lock()
 	defer s.sessions.mu.Unlock()
@@ -73,8 +75,10 @@ func (s *Server) listenUDP(p *port, name, addr string) (io.Closer, error) {
 }
 
 func (u *udpSocket) readLoop() {
-	for buf := make([]byte, maxDatagramSize); ; {
-		switch n, client, err := u.conn.ReadFromUDPAddrPort(buf); {
+	buf := make([]byte, maxDatagramSize)
+	for {
+		n, client, err := u.conn.ReadFromUDPAddrPort(buf)
+		switch {
 		case errors.Is(err, net.ErrClosed), errors.Is(err, os.ErrDeadlineExceeded):
 			return
 		case err == nil:
@@ -85,8 +89,8 @@ func (u *udpSocket) readLoop() {
 	}
 }
 
-// forwardToBackend sends a datagram of a client to the backend of its session. As in nginx, a session ends when the backend has
-// sent the expected number of datagrams for each of the client's.
+// forwardToBackend sends a client's datagram to its session's backend, creating the session if needed. As in nginx, a
+// session ends once the backend has sent the configured number of responses for each datagram.
 func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) error {
 	stream := u.port.stream.Load()
 	if !u.server.cfg.Admit(stream.Class, normalizeAddr(client).Addr(), nil) {
@@ -96,9 +100,10 @@ func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) err
 	responses := stream.Class.StreamSettings.Responses
 	s := u.resumeSession(client, responses)
 	if s != nil && s.stream != stream {
-		// A client that never pauses would otherwise stay with a backend that is gone.
+		// The config has changed. Without this check, a client that never pauses would stay with a removed backend.
 		backend := normalizeAddr(s.backend.RemoteAddr().(*net.UDPAddr).AddrPort())
-		if addrs, _ := u.server.backendAddrs(stream); slices.Contains(addrs, backend) {
+		addrs, _ := u.server.backendAddrs(stream)
+		if slices.Contains(addrs, backend) {
 			s.stream = stream
 		} else {
 			u.endSession(s)
@@ -138,11 +143,13 @@ func (s *session) markActive() {
 	s.lastActiveAt.Store(&now)
 }
 
-// resumeSession returns the session of a client, which then awaits more responses; nil if there is none.
+// resumeSession returns the client's session, or nil if it has none. It marks the session as active, and adds to its
+// number of expected responses.
 func (u *udpSocket) resumeSession(client netip.AddrPort, responses int) *session {
 	table := &u.server.sessions
 	table.mu.Lock()
 	defer table.mu.Unlock()
+
 	s := u.byClient[client]
 	if s != nil {
 		s.pendingResponses += responses
@@ -152,8 +159,9 @@ func (u *udpSocket) resumeSession(client netip.AddrPort, responses int) *session
 	return s
 }
 
-// addSession adds a session, unless the socket is closed. At the limit, the socket with the most sessions loses its oldest
-// one, so a flood at one port takes none from the others.
+// addSession registers a session and starts forwarding its responses. It returns false if the socket is closed. At the
+// limit, it evicts the least recently used session of the socket with the most sessions, so that a flood on one port
+// does not affect the others.
 func (u *udpSocket) addSession(s *session) bool {
 	table := &u.server.sessions
 	table.mu.Lock()
@@ -168,7 +176,8 @@ func (u *udpSocket) addSession(s *session) bool {
 	}
 
 	table.count++
-	u.byClient[s.client], s.lruElement = s, u.lru.PushFront(s)
+	s.lruElement = u.lru.PushFront(s)
+	u.byClient[s.client] = s
 	u.server.wg.Go(func() { u.forwardResponses(s) })
 	return true
 }
@@ -179,7 +188,7 @@ func (u *udpSocket) endSession(s *session) {
 	u.endSessionLocked(s)
 }
 
-// endSessionLocked ends a session. The mutex is held.
+// endSessionLocked removes a session and closes its backend socket. The caller holds sessionTable.mu.
 func (u *udpSocket) endSessionLocked(s *session) {
 	if s.lruElement == nil {
 		return
@@ -191,14 +200,17 @@ func (u *udpSocket) endSessionLocked(s *session) {
 	s.backend.Close()
 }
 
-// forwardResponses passes the datagrams of a backend on, until the session ends.
+// forwardResponses sends the backend's datagrams to the client until the session ends.
 func (u *udpSocket) forwardResponses(s *session) {
 	defer u.endSession(s)
 
 	table := &u.server.sessions
 	for {
 		deadline := s.lastActiveAt.Load().Add(s.idleTimeout)
-		if !time.Now().Before(deadline) || s.backend.SetReadDeadline(deadline) != nil {
+		if !time.Now().Before(deadline) {
+			return
+		}
+		if err := s.backend.SetReadDeadline(deadline); err != nil {
 			return
 		}
 
@@ -216,14 +228,14 @@ func (u *udpSocket) forwardResponses(s *session) {
 		if s.pendingResponses <= 0 {
 			u.endSessionLocked(s)
 		}
-
 		table.mu.Unlock()
+
 		_, _ = u.conn.WriteToUDPAddrPort(buf[:n], s.client) // like any datagram, it may be lost
 		table.bufferPool.Put(buf)
 	}
 }
 
-// readDatagram waits for a datagram, and only then takes a buffer.
+// readDatagram waits for a datagram, and takes a buffer from the pool only once one has arrived.
 func (t *sessionTable) readDatagram(c *net.UDPConn) (buf *[maxDatagramSize]byte, n int, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -231,10 +243,12 @@ func (t *sessionTable) readDatagram(c *net.UDPConn) (buf *[maxDatagramSize]byte,
 	}
 
 	waitErr := raw.Read(func(fd uintptr) (done bool) {
-		if buf, _ = t.bufferPool.Get().(*[maxDatagramSize]byte); buf == nil {
+		buf, _ = t.bufferPool.Get().(*[maxDatagramSize]byte)
+		if buf == nil {
 			buf = new([maxDatagramSize]byte)
 		}
-		if n, err = syscall.Read(int(fd), buf[:]); err != nil {
+		n, err = syscall.Read(int(fd), buf[:])
+		if err != nil {
 			t.bufferPool.Put(buf)
 			buf = nil
 		}
@@ -246,20 +260,23 @@ func (t *sessionTable) readDatagram(c *net.UDPConn) (buf *[maxDatagramSize]byte,
 	return buf, n, err
 }
 
-// drain leaves new datagrams to a successor that has the socket too, and closes it after the last answers.
+// drain stops reading, which leaves new datagrams to a successor process that shares the socket. It closes the socket
+// after waiting for in-flight responses.
 func (u *udpSocket) drain() {
 	defer u.Close()
-	_ = u.conn.SetReadDeadline(time.Now()) // an error says that nobody reads
+	_ = u.conn.SetReadDeadline(time.Now()) // an error means that the socket is no longer being read
+
 	table := &u.server.sessions
 	table.mu.Lock()
 	hasSessions := len(u.byClient) > 0
 	table.mu.Unlock()
+
 	if hasSessions {
 		_ = wake.Sleep(u.server.ctx, udpDrainTimeout) // it is closed either way
 	}
 }
 
-// Close ends the socket with its sessions.
+// Close ends all sessions and closes the socket.
 func (u *udpSocket) Close() error {
 	table := &u.server.sessions
 	table.mu.Lock()
