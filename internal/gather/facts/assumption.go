@@ -2,11 +2,11 @@ package facts
 
 import "minato/internal/model"
 
-// Assumption is what a reader has taken for granted about an object of the Gateway API, because it cannot see the whole
-// cluster, or does not know the object's controller.
+// Assumption records what was assumed about a Gateway API object, because the cluster could be read only in part or the
+// object's controller is unknown.
 type Assumption struct {
-	Synthesized bool     // the object was not read, and stands for one that is likely to exist
-	Unchecked   []string // worded for the user
+	Synthesized bool     // the object was not read, but generated because it probably exists
+	Unchecked   []string // messages for the user about what could not be checked
 }
 
 // ListenerAssumptionKey returns the key of the assumptions about one listener.

@@ -7,9 +7,9 @@ import (
 	"minato/internal/model"
 )
 
-// Caller is a workload, with the addresses that its settings name.
+// Caller is a workload together with the addresses that it is configured to connect to.
 type Caller struct {
-	Pod   model.Pod // stands for all of its pods
+	Pod   model.Pod // represents all pods of the workload
 	Calls []Call
 }
 
@@ -18,18 +18,18 @@ type Call struct {
 	Scheme string // may be empty
 	Host   string
 	Port   uint16 // 0 if it is not known
-	// Guessed says that nothing but its form makes the text an address. It may be anything, and so it counts only if it
-	// names something in the cluster.
+	// Guessed is true if the text merely looks like an address. Such a call counts only if it names something in the
+	// cluster.
 	Guessed bool
-	// HostSetting is where the host is written. PortSetting differs if the port has a setting of its own.
+	// HostSetting is where the host is configured. PortSetting differs from it if the port is configured separately.
 	HostSetting, PortSetting Setting
 }
 
 // Setting is a place in the configuration of a pod.
 type Setting struct {
-	Name      string // of the variable, the file or the flag
-	ConfigMap string // empty: it is in the pod
-	Field     string // in that object, such as "spec.containers[0].env[1].value"
+	Name      string // the name of the variable, file or flag
+	ConfigMap string // empty if the setting is in the pod spec
+	Field     string // the path in the pod or ConfigMap, such as "spec.containers[0].env[1].value"
 	Line      int    // within the value, counted from 0
 }
 
@@ -37,7 +37,8 @@ type Setting struct {
 func (c Call) Address() string {
 	if c.Port == 0 {
 		return c.Host
-	} else if strings.Contains(c.Host, ":") {
+	}
+	if strings.Contains(c.Host, ":") {
 		return fmt.Sprintf("[%s]:%d", c.Host, c.Port)
 	}
 	return fmt.Sprintf("%s:%d", c.Host, c.Port)
@@ -50,7 +51,7 @@ func (c Call) String() string {
 	return c.Scheme + "://" + c.Address()
 }
 
-// DefaultPort returns the port that a URL has by default; 0 if its scheme is not known.
+// DefaultPort returns the default port of a URL scheme, or 0 if the scheme is unknown.
 func DefaultPort(scheme string) uint16 {
 	return schemePorts[scheme]
 }

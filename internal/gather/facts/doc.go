@@ -1,5 +1,6 @@
-// Package facts has the types for things that only explain reads, and that are therefore in no snapshot: Traefik's
-// routes, the calls that workloads are configured to make, admission webhooks, and assumptions about unread objects.
+// Package facts defines the data that only `minato explain` uses, and that is therefore not part of a snapshot:
+// Traefik's routes, the calls that workloads are configured to make, admission webhooks, and assumptions about unread
+// objects.
 //
-// Like package model, it does no I/O and knows no Kubernetes types.
+// Like package model, it does no I/O and uses no Kubernetes types.
 package facts

@@ -9,18 +9,18 @@ import (
 // TraefikRoute is one route of an IngressRoute, an IngressRouteTCP or an IngressRouteUDP. Only explain reads them.
 type TraefikRoute struct {
 	Ref         model.ObjectRef
-	Index       int    // in spec.routes
+	Index       int    // position in spec.routes
 	Rule        string // without the values of headers and queries, which may be secret
 	Match       TraefikMatcher
 	Priority    int
 	EntryPoints []string
 	TLS         bool
-	Backends    []TraefikBackend // with those of its TraefikServices
-	// Problems make Traefik skip the route.
+	Backends    []TraefikBackend // includes the backends of its TraefikServices
+	// Problems are errors that make Traefik skip the route.
 	Problems []ThirdPartyProblem
-	// Caveats are reasons why Traefik may skip the route, or answer in place of its backends.
+	// Caveats are reasons why Traefik may skip the route, or respond itself instead of forwarding to the backends.
 	Caveats   model.Findings
-	Unchecked []string // the other parts that are not evaluated
+	Unchecked []string // other parts of the route that minato does not evaluate
 	Provider  string   // a service of Traefik itself or of another provider, such as "api@internal"
 }
 
@@ -31,7 +31,7 @@ const (
 	KindIngressRouteUDP = "IngressRouteUDP"
 )
 
-// Protocol returns that of the route's backends.
+// Protocol returns the transport protocol of the route's backends.
 func (r *TraefikRoute) Protocol() model.Protocol {
 	if r.Ref.Kind == KindIngressRouteUDP {
 		return model.UDP
@@ -39,53 +39,54 @@ func (r *TraefikRoute) Protocol() model.Protocol {
 	return model.TCP
 }
 
-// Field returns the place of the route in its object.
+// Field returns the path of the route within its object.
 func (r *TraefikRoute) Field() string { return fmt.Sprintf("spec.routes[%d]", r.Index) }
 
 func (r *TraefikRoute) String() string { return fmt.Sprintf("%s, routes[%d]", r.Ref, r.Index) }
 
-// TraefikMatcher is a part of a rule: an operator with its Parts, or a function with its Args.
+// TraefikMatcher is a node in the syntax tree of a rule: an operator with its Parts, or a function with its Args.
 type TraefikMatcher struct {
 	Name  string // "&&", "||", "!", or the function in lower case
 	Parts []TraefikMatcher
 	Args  []string
 }
 
-// TraefikBackend is a port of a Service, by its number or else by its name.
+// TraefikBackend is a Service port, identified by its number or else by its name.
 type TraefikBackend struct {
 	Object              model.ObjectRef // the route or a TraefikService
 	Field               string
 	Service             model.ServiceName
 	Port                uint16
 	PortName            string
-	Share               float64 // of the requests; 0 for a mirror
+	Share               float64 // fraction of the requests; 0 for a mirror
 	FollowsExternalName bool    // Traefik is known to follow an ExternalName
 }
 
-// ThirdPartyProblem is a Finding about a field of an object of another API.
+// ThirdPartyProblem is a Finding about a field of a third-party object, such as a Traefik route.
 type ThirdPartyProblem struct {
 	model.Finding
 	Object model.ObjectRef
 	Field  string
 }
 
-// ThirdPartyObjects are the objects of other APIs that decide about connections.
+// ThirdPartyObjects holds the third-party network policies and routes that affect connections.
 type ThirdPartyObjects struct {
-	Policies  map[string][]model.NetworkPolicy // by namespace; "" has those of the whole cluster
-	HasCilium bool                             // some of them are Cilium's, so it enforces all policies
+	Policies  map[string][]model.NetworkPolicy // by namespace; cluster-wide policies are under ""
+	HasCilium bool                             // there are Cilium policies, so Cilium enforces all policies
 	// EnvoyIngressPolicy is a policy with ingress rules for Cilium's own proxy; zero if there is none.
 	EnvoyIngressPolicy model.ObjectRef
 	Routes             []*TraefikRoute
 	// Problems are about the policies that their controller rejects, or that minato cannot read.
 	Problems []ThirdPartyProblem
-	// The kinds that the account may not list.
+	// UnreadPolicies and UnreadRoutes name the kinds that the account may not list.
 	UnreadPolicies, UnreadRoutes []string
 }
 
 // TraefikSelector matches the pods of Traefik's chart, which k3s uses too.
 const TraefikSelector = "app.kubernetes.io/name=traefik"
 
-// TraefikCaveatf returns a Finding about something that is unknown about a route. Its fix says how to find out.
+// TraefikCaveatf returns a Finding about an aspect of a route that minato cannot check. Its fix tells the user how to
+// check it.
 func TraefikCaveatf(format string, v ...any) model.Finding {
 	return model.UncheckedObject.Findingf(format, v...).
 		Fixf("on the cluster, try --probe, or look at the router in Traefik's dashboard")

@@ -19,29 +19,30 @@ import (
 // Controller is one installation of ingress-nginx.
 type Controller struct {
 	Workload string           // such as "Deployment ingress-nginx/controller"; empty if the Controller is only assumed
-	Name     model.ObjectName // of the Workload
+	Name     model.ObjectName // the workload's name
 	Flags    nginx.Flags
-	// Classes are those that minato must take over in its place. The first one is the main class.
+	// Classes are the Ingress classes that minato must take over to replace it. The first one is the main class.
 	Classes        []string
-	IngressClasses []string // the Classes that exist as objects
-	// Ingresses are those that it serves.
+	IngressClasses []string // the Classes that exist as IngressClass objects
+	// Ingresses are the Ingresses that this controller serves.
 	Ingresses map[model.IngressName]*model.Ingress
-	Services  []Service // in front of its pods; the first one is the main Service
+	Services  []Service // the Services that select its pods; the first one is the main Service
 
-	HTTPPort, HTTPSPort int32 // at which its containers listen
+	HTTPPort, HTTPSPort int32 // the container ports
 	HostNetwork         bool
 	HostPorts           []Port
 
-	Replicas        int32 // 0: unknown
-	IsDaemonSet     bool  // it is a DaemonSet
+	Replicas        int32 // 0 if unknown
+	IsDaemonSet     bool
 	NodeSelector    map[string]string
 	HasNodeAffinity bool
 	Tolerations     []Toleration
 }
 
-// Toleration is that of a pod, for packages that use no types of Kubernetes.
+// Toleration is a pod's toleration. The alias is for packages that do not import Kubernetes types.
 type Toleration = corev1.Toleration
 
+// findControllers fills c.Ingresses and c.Controllers from the objects that were added.
 func (c *Cluster) findControllers(ctx context.Context) error {
 	slices.SortFunc(c.apiIngresses,
 		func(a, b *networkingv1.Ingress) int { return model.NameOf(a).Compare(model.NameOf(b)) })
@@ -52,8 +53,10 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	byName := func(a, b *workload) int { return a.name.Compare(b.name) }
 	slices.SortFunc(c.workloads, byName)
 	slices.SortFunc(c.pods, byName)
+	// A pod without a known workload counts as a workload itself, and similar pods count as its replicas.
 	for _, pod := range c.pods {
-		switch i := slices.IndexFunc(c.workloads, func(w *workload) bool { return w.ownsPod(pod) }); {
+		i := slices.IndexFunc(c.workloads, func(w *workload) bool { return w.ownsPod(pod) })
+		switch {
 		case i < 0:
 			c.workloads = append(c.workloads, pod)
 		case c.workloads[i].kind == pod.kind:
@@ -80,6 +83,7 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	return nil
 }
 
+// newController describes the installation that a workload runs, including its Services, classes and Ingresses.
 func (c *Cluster) newController(w *workload, flags nginx.Flags) *Controller {
 	spec := w.template.Spec
 	ctrl := &Controller{
@@ -96,24 +100,34 @@ func (c *Cluster) newController(w *workload, flags nginx.Flags) *Controller {
 		ctrl.HasNodeAffinity = a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil
 	}
 
-	ctrl.HTTPPort, ctrl.HTTPSPort = ctrl.Flags.Port("http-port", 80), ctrl.Flags.Port("https-port", 443)
+	ctrl.HTTPPort = ctrl.Flags.Port("http-port", 80)
+	ctrl.HTTPSPort = ctrl.Flags.Port("https-port", 443)
 	for _, p := range w.Container.Ports {
 		if p.HostPort != 0 {
-			ctrl.HostPorts = append(ctrl.HostPorts, Port{p.HostPort, p.ContainerPort, p.Protocol == corev1.ProtocolUDP})
+			port := Port{Number: p.HostPort, Target: p.ContainerPort, UDP: p.Protocol == corev1.ProtocolUDP}
+			ctrl.HostPorts = append(ctrl.HostPorts, port)
 		}
 	}
 
 	ctrl.Services = c.servicesForWorkload(w, ctrl)
+	c.assignClassesAndIngresses(ctrl)
+	return ctrl
+}
+
+// assignClassesAndIngresses derives the classes of a controller from its flags, and then finds its Ingresses.
+func (c *Cluster) assignClassesAndIngresses(ctrl *Controller) {
 	annotationClass := cmp.Or(ctrl.Flags.Value("ingress-class"), "nginx")
+	controllerName := cmp.Or(ctrl.Flags.Value("controller-class"), "k8s.io/ingress-nginx")
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
-		if c.ClassController(name) == cmp.Or(ctrl.Flags.Value("controller-class"), "k8s.io/ingress-nginx") ||
-			(name == annotationClass && ctrl.Flags.HasBool("ingress-class-by-name", true)) {
+		matchesByName := name == annotationClass && ctrl.Flags.HasBool("ingress-class-by-name", true)
+		if c.ClassController(name) == controllerName || matchesByName {
 			ctrl.Classes = append(ctrl.Classes, name)
 		}
 	}
 
-	if at := slices.Index(ctrl.Classes, annotationClass); at > 0 {
-		ctrl.Classes[0], ctrl.Classes[at] = annotationClass, ctrl.Classes[0]
+	// The class from --ingress-class is the main class.
+	if i := slices.Index(ctrl.Classes, annotationClass); i > 0 {
+		ctrl.Classes[0], ctrl.Classes[i] = ctrl.Classes[i], ctrl.Classes[0]
 	}
 
 	specClasses := slices.Clone(ctrl.Classes)
@@ -125,16 +139,16 @@ func (c *Cluster) newController(w *workload, flags nginx.Flags) *Controller {
 	}
 
 	c.assignIngresses(ctrl, annotationClass, specClasses)
-	return ctrl
 }
 
-// assumeControllers makes up a controller without flags for each class that Ingresses name.
+// assumeControllers adds a controller with default flags for each class that an Ingress names.
 func (c *Cluster) assumeControllers() {
 	classes := map[string]bool{}
 	for _, i := range c.Ingresses {
 		classes[cmp.Or(i.SpecClassName, i.Class)] = true
 	}
 	delete(classes, "")
+
 	for _, class := range slices.Sorted(maps.Keys(classes)) {
 		ctrl := &Controller{Classes: []string{class}, HTTPPort: 80, HTTPSPort: 443}
 		c.assignIngresses(ctrl, class, []string{class})
@@ -142,8 +156,9 @@ func (c *Cluster) assumeControllers() {
 	}
 }
 
-// assignIngresses finds the Ingresses of a controller. For ingress-nginx, spec.ingressClassName comes before the
-// annotation, whose value must be that of --ingress-class.
+// assignIngresses finds the Ingresses that a controller serves. ingress-nginx first looks at spec.ingressClassName,
+// which must be one of specClasses. Without that field, the class annotation must equal annotationClass, the value of
+// --ingress-class.
 func (c *Cluster) assignIngresses(ctrl *Controller, annotationClass string, specClasses []string) {
 	ctrl.Ingresses = map[model.IngressName]*model.Ingress{}
 	namespace := ctrl.Flags.Value("watch-namespace")
@@ -155,8 +170,10 @@ func (c *Cluster) assignIngresses(ctrl *Controller, annotationClass string, spec
 		if !serves || (namespace != "" && namespace != ing.Name.Namespace) {
 			continue
 		}
+
 		ctrl.Ingresses[ing.Name] = ing
-		// minato follows the annotation. With the class of another controller, it would also take its Ingresses.
+		// minato goes by the annotation, so it must take over that class too. But not if an IngressClass has that name:
+		// minato would then also take the Ingresses of another controller.
 		if ing.Class != "" && c.classes[ing.Class] == nil && !slices.Contains(ctrl.Classes, ing.Class) {
 			ctrl.Classes = append(ctrl.Classes, ing.Class)
 		}

@@ -2,9 +2,10 @@
 // snapshots that minato would have in their place.
 //
 //	cluster or files ─► Cluster ─► Controllers, with their flags, classes and Services
-//	                       └─► source.Load, with the jobs of an Ingress pod ─► model.Snapshot
+//	                       └─► source.Load, with the components of an Ingress pod ─► model.Snapshot
 //
-// It only reads. An object that may exist but cannot be read gets a harmless stand-in, and NotRead names it.
+// The package never writes. An object that may exist but cannot be read is replaced by a harmless placeholder, and
+// Cluster.UnreadObjects lists it.
 package installation
 
 import (
@@ -28,12 +29,12 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Cluster has the objects on which Ingresses depend.
+// Cluster holds the Ingresses of a cluster and the objects on which they depend.
 type Cluster struct {
 	// Controllers are the installations of ingress-nginx. If none was found, one is assumed for each class.
 	Controllers []*Controller
-	Ingresses   []*model.Ingress // as they are written, in the order of their names
-	// WorkloadsUnreadable says that the account may not list pods, so an ingress-nginx may have been missed.
+	Ingresses   []*model.Ingress // without controller defaults, sorted by name
+	// WorkloadsUnreadable is true if the account may not list pods, so an ingress-nginx may have been missed.
 	WorkloadsUnreadable bool
 
 	apiIngresses  []*networkingv1.Ingress
@@ -43,11 +44,11 @@ type Cluster struct {
 	pods          []*workload
 	listedObjects source.MemoryReader // the Ingresses, classes and Services again, for Preview
 
-	reader       source.Reader // for ConfigMaps and Secrets, which are read only when something names them
-	unreadReason string        // if the reader cannot see an object
+	reader       source.Reader // reads ConfigMaps and Secrets on demand
+	unreadReason string        // the reason to report when reader cannot see an object
 
 	mu          sync.Mutex
-	unreadNames map[unreadKind][]string // the names; none if the whole kind was not read
+	unreadNames map[unreadKind][]string // nil names mean that the whole resource was not read
 }
 
 type unreadKind struct{ kind, reason string }
@@ -76,9 +77,13 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 
 	c := newCluster(kube.ClientReader(client), reasonForbidden)
 	var missing []string
-	for _, k := range []source.Kind{source.IngressKind, source.ServiceKind, source.IngressClassKind,
-		source.DeploymentKind, source.DaemonSetKind, source.PodKind} {
-		switch err := c.reader.Each(ctx, k, source.Query{}, func(o source.Object) { c.addObject(o) }); {
+	kinds := []source.Kind{
+		source.IngressKind, source.ServiceKind, source.IngressClassKind,
+		source.DeploymentKind, source.DaemonSetKind, source.PodKind,
+	}
+	for _, k := range kinds {
+		err := c.reader.Each(ctx, k, source.Query{}, func(o source.Object) { c.addObject(o) })
+		switch {
 		case err == nil:
 		case !source.IsUnreadable(err):
 			return nil, fmt.Errorf("read the %s of the cluster: %w", k.Resource, err)
@@ -98,7 +103,7 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 	return c, c.findControllers(ctx)
 }
 
-// FromManifests returns the cluster that manifests would make.
+// FromManifests returns the cluster that applying the manifests would create.
 func FromManifests(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 	declared := set.DeclaredObjects()
 	c := newCluster(manifestReader{source.NewMemoryReader(declared)}, ReasonNotInFiles)
@@ -110,7 +115,7 @@ func FromManifests(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 		if c.classes[name].Annotations[networkingv1.AnnotationIsDefaultIngressClass] != "true" {
 			continue
 		}
-		for _, i := range c.apiIngresses { // the API does this only when it creates an Ingress
+		for _, i := range c.apiIngresses { // like the API server, apply the default class only to new Ingresses
 			if i.CreationTimestamp.IsZero() && ingress.ClassName(i) == "" {
 				i.Spec.IngressClassName = &name
 			}
@@ -119,6 +124,7 @@ func FromManifests(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 	return c, c.findControllers(ctx)
 }
 
+// addObject stores an object. It ignores irrelevant kinds, and workloads that do not run ingress-nginx.
 func (c *Cluster) addObject(o runtime.Object) {
 	switch o := o.(type) {
 	case *networkingv1.Ingress:
@@ -163,7 +169,7 @@ func (c *Cluster) addObject(o runtime.Object) {
 	}
 }
 
-// ClassController returns spec.controller of an IngressClass; empty if there is no such class.
+// ClassController returns spec.controller of an IngressClass, or "" if there is no such class.
 func (c *Cluster) ClassController(class string) string {
 	if o := c.classes[class]; o != nil {
 		return o.Spec.Controller
@@ -171,27 +177,30 @@ func (c *Cluster) ClassController(class string) string {
 	return ""
 }
 
-// ConfigMap is what is known about a ConfigMap.
+// ConfigMap is the result of reading a ConfigMap.
 type ConfigMap struct {
 	Data         map[string]string
 	Missing      bool   // it does not exist
-	UnreadReason string // why it is unknown
+	UnreadReason string // why it could not be read; empty if it was read
 }
 
-// ConfigMap reads a ConfigMap.
+// ConfigMap reads a ConfigMap. A ConfigMap that is missing or unreadable is not an error.
 func (c *Cluster) ConfigMap(ctx context.Context, name model.ObjectName) (ConfigMap, error) {
-	result, k, q := ConfigMap{Missing: true}, source.ConfigMapKind, source.QueryByName(name)
+	result := ConfigMap{Missing: true}
+	k := source.ConfigMapKind
+	q := source.QueryByName(name)
 	err := c.reader.Each(ctx, k, q, func(o source.Object) { result = ConfigMap{Data: o.(*corev1.ConfigMap).Data} })
 	if source.IsUnreadable(err) {
 		c.MarkUnread(k.Name, name, c.unreadReason)
 		return ConfigMap{UnreadReason: c.unreadReason}, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return result, q.WrapError(k, err)
 	}
 	return result, nil
 }
 
-// MarkUnread adds an object to NotRead.
+// MarkUnread records that an object could not be read, for UnreadObjects.
 func (c *Cluster) MarkUnread(kind string, name model.ObjectName, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -204,19 +213,24 @@ func (c *Cluster) UnreadObjects() (lines []string) {
 	const maxNames = 8
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for k, names := range c.unreadNames {
-		names = plural.Truncate(slices.Compact(slices.Sorted(slices.Values(names))), maxNames)
+		names = slices.Compact(slices.Sorted(slices.Values(names)))
+		names = plural.Truncate(names, maxNames)
 		lines = append(lines, strings.TrimSpace(k.kind+" "+strings.Join(names, ", "))+": "+k.reason)
 	}
 	slices.Sort(lines)
 	return lines
 }
 
-// HasUnread reports whether NotRead has a whole resource, or one of some objects of a kind.
+// HasUnread reports whether a whole resource, or any of the given objects of a kind, could not be read.
 func (c *Cluster) HasUnread(kind string, objects ...model.ObjectName) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	names, recorded := c.unreadNames[unreadKind{kind, c.unreadReason}]
-	return (recorded && names == nil) ||
-		slices.ContainsFunc(objects, func(n model.ObjectName) bool { return slices.Contains(names, n.String()) })
+	if recorded && names == nil {
+		return true
+	}
+	return slices.ContainsFunc(objects, func(n model.ObjectName) bool { return slices.Contains(names, n.String()) })
 }

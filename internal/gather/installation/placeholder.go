@@ -15,16 +15,21 @@ import (
 	"minato/internal/model"
 )
 
-// This file makes up the content of Secrets that cannot be read. The results then show what an Ingress asks for, and
-// not that its Secret is unknown. No proxy ever gets them.
+// This file generates placeholder data for Secrets that cannot be read. The results then show what an Ingress asks for,
+// instead of an error about its Secret. The placeholders never reach a real proxy.
 
-// placeholderAuthData returns the data of a Secret with passwords; nil if no Ingress names it for that.
+// placeholderAuthData returns the data of a basic authentication Secret with a random password. It returns nil if no
+// Ingress uses the Secret for authentication.
 func (c *Cluster) placeholderAuthData(name model.ObjectName) map[string][]byte {
 	for _, i := range c.Ingresses {
 		a := i.Policy().Access
-		if a == nil || a.Basic == nil || name != (model.ObjectName{Namespace: i.Name.Namespace, Name: a.Basic.Secret}) {
+		if a == nil || a.Basic == nil {
 			continue
 		}
+		if name != (model.ObjectName{Namespace: i.Name.Namespace, Name: a.Basic.Secret}) {
+			continue
+		}
+
 		if a.Basic.KeyPerUser {
 			return map[string][]byte{"unknown": []byte("{PLAIN}" + rand.Text())}
 		}
@@ -33,7 +38,8 @@ func (c *Cluster) placeholderAuthData(name model.ObjectName) map[string][]byte {
 	return nil
 }
 
-// placeholderCertificate returns the data of a Secret with a certificate for all hosts, which is its own authority.
+// placeholderCertificate returns the data of a TLS Secret with a self-signed certificate for the hosts of all
+// Ingresses.
 func (c *Cluster) placeholderCertificate() (map[string][]byte, error) {
 	template := &x509.Certificate{
 		NotBefore:             time.Now(),
@@ -73,7 +79,7 @@ func (c *Cluster) placeholderCertificate() (map[string][]byte, error) {
 
 var hostNamePattern = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`)
 
-// appendValidHosts leaves out the names that no certificate can have.
+// appendValidHosts appends hosts to names, except hosts that are not valid in a certificate.
 func appendValidHosts(names []string, hosts ...string) []string {
 	for _, h := range hosts {
 		if hostNamePattern.MatchString(h) {

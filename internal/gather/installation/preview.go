@@ -16,7 +16,7 @@ import (
 type Preview struct {
 	// Snapshot has no nodes and no endpoints.
 	Snapshot *model.Snapshot
-	// ConfigMapSearchError is the API's answer if the account may not look for the ConfigMap of ingress-nginx.
+	// ConfigMapSearchError is the API's error message if the account may not search for the ConfigMap of ingress-nginx.
 	ConfigMapSearchError string
 }
 
@@ -26,16 +26,17 @@ func (c *Cluster) Preview(ctx context.Context, class string, policy model.Ingres
 	s, _, err := source.Load(ctx, r, source.LoadOptions{
 		Components:   source.Components{Ingresses: true},
 		Restrictions: source.AdminRestrictions{IngressClass: class, IngressPolicy: policy},
-		// Without the list of all certificates, only those in use are read.
+		// Don't list all Secrets: read only the ones that Ingresses refer to.
 		Omit: func(in source.Input) bool {
 			return in.IsOneOf(source.EndpointSliceKind) || (in.IsOneOf(source.SecretKind) && in.DiffRefs == nil)
 		},
 	})
 	searchError, _ := r.searchError.Load().(string)
-	return Preview{s, searchError}, err
+	return Preview{Snapshot: s, ConfigMapSearchError: searchError}, err
 }
 
-// previewReader repeats the lists that a Cluster has read, and makes up the objects that cannot be seen.
+// previewReader is the source.Reader for Preview. It serves the lists that the Cluster has already read, and
+// substitutes placeholders for unreadable objects.
 type previewReader struct {
 	*Cluster
 	certificate func() (map[string][]byte, error)
@@ -47,7 +48,8 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 		return r.listedObjects.Each(ctx, k, q, yield)
 	}
 
-	switch err := r.reader.Each(ctx, k, q, yield); {
+	err := r.reader.Each(ctx, k, q, yield)
+	switch {
 	case !source.IsUnreadable(err):
 		return err
 	case !q.IsSingleObject():
@@ -63,6 +65,8 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	return err
 }
 
+// newPlaceholder returns an empty object to use in place of an unreadable one. A Secret gets a password or a
+// certificate.
 func (r *previewReader) newPlaceholder(k source.Kind, name model.ObjectName) (o source.Object, err error) {
 	o = k.NewObject()
 	o.SetNamespace(name.Namespace)
@@ -76,12 +80,16 @@ func (r *previewReader) newPlaceholder(k source.Kind, name model.ObjectName) (o 
 	return o, err
 }
 
-// manifestReader is a Reader that never says that a named object does not exist: manifests are often only a part of a cluster.
+// manifestReader is a source.Reader for manifests. It reports a missing object as unreadable rather than absent,
+// because manifests are often only part of a cluster.
 type manifestReader struct{ declared source.MemoryReader }
 
 func (f manifestReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	missing := q.IsSingleObject()
-	err := f.declared.Each(ctx, k, q, func(o source.Object) { missing = false; yield(o) })
+	err := f.declared.Each(ctx, k, q, func(o source.Object) {
+		missing = false
+		yield(o)
+	})
 	if missing && err == nil {
 		return &source.UnreadableError{Kind: k, Err: errors.New(ReasonNotInFiles)}
 	}

@@ -15,15 +15,15 @@ import (
 	"minato/internal/model"
 )
 
-// Service leads to the pods of a Controller.
+// Service describes a Kubernetes Service that selects the pods of a Controller.
 type Service struct {
 	Name      model.ServiceName
 	Type      string
-	Addresses []string // that it has or asks for, except its ClusterIPs
+	Addresses []string // assigned or requested addresses, without ClusterIPs
 	Ports     []Port
 
-	// Annotations are those that another Service can have at the same time. Exclusive names the ones that claim an
-	// address, a name in DNS or a load balancer.
+	// Annotations are the annotations that a second Service can have at the same time. ExclusiveAnnotations are the keys
+	// of those that claim an address, a DNS name or a load balancer.
 	Annotations          map[string]string
 	ExclusiveAnnotations []string
 	Class                string // loadBalancerClass
@@ -37,18 +37,21 @@ type Port struct {
 	UDP            bool
 }
 
-// servicesForWorkload returns the Services that bring requests to a workload, and not those for its webhook or its metrics.
+// servicesForWorkload returns the Services that send client requests to a workload, with the main one first. It leaves
+// out Services for the webhook or for metrics.
 func (c *Cluster) servicesForWorkload(w *workload, controller *Controller) (services []Service) {
-	for _, o := range c.services {
-		if o.Namespace != w.name.Namespace || len(o.Spec.Selector) == 0 ||
-			!labels.ValidatedSetSelector(o.Spec.Selector).Matches(labels.Set(w.template.Labels)) {
+	for _, svc := range c.services {
+		if !selectsWorkload(svc, w) {
 			continue
 		}
-		s := convertService(o, w.Container)
-		if slices.ContainsFunc(s.Ports, func(p Port) bool {
+
+		s := convertService(svc, w.Container)
+		isExternal := s.Type != string(corev1.ServiceTypeClusterIP)
+		carriesRequests := func(p Port) bool {
 			return p.Target == controller.HTTPPort || p.Target == controller.HTTPSPort ||
-				(s.Type != string(corev1.ServiceTypeClusterIP) && p.Target != controller.Flags.Port("healthz-port", 10254))
-		}) {
+				(isExternal && p.Target != controller.Flags.Port("healthz-port", 10254))
+		}
+		if slices.ContainsFunc(s.Ports, carriesRequests) {
 			services = append(services, s)
 		}
 	}
@@ -64,8 +67,16 @@ func (c *Cluster) servicesForWorkload(w *workload, controller *Controller) (serv
 	return services
 }
 
-// AssumeService gives an assumed controller the Service that is named like its ConfigMap, or else that of the usual
-// installation. So its source ranges are not lost.
+func selectsWorkload(svc *corev1.Service, w *workload) bool {
+	if svc.Namespace != w.name.Namespace || len(svc.Spec.Selector) == 0 {
+		return false
+	}
+	return labels.ValidatedSetSelector(svc.Spec.Selector).Matches(labels.Set(w.template.Labels))
+}
+
+// AssumeService picks the Service for a controller whose workload was not found, so that its source ranges are not
+// lost. It uses the Service that is named like the ConfigMap or, without a ConfigMap, the Service of a default
+// installation.
 func (c *Cluster) AssumeService(ctrl *Controller, configMap model.ObjectName) {
 	name := cmp.Or(configMap, model.ObjectName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"})
 	for _, o := range c.services {
@@ -76,15 +87,17 @@ func (c *Cluster) AssumeService(ctrl *Controller, configMap model.ObjectName) {
 }
 
 var (
-	// exclusiveAnnotation matches the annotations of MetalLB, Cilium, kube-vip, external-dns and the clouds that name an address,
-	// a host or a load balancer.
-	exclusiveAnnotation = regexp.MustCompile(`(?i)^external-dns\.|[/-](ips?|ipv[46]|address(es)?|loadBalancerIPs?|hostname|` +
-		`eip-allocations|pip-name|dns-label-name|load-?balancer[-.](id|name))$|^load-balancer\.hetzner\.cloud/name$`)
+	// exclusiveAnnotation matches the annotations of MetalLB, Cilium, kube-vip, external-dns and the clouds that name an
+	// address, a host or a load balancer.
+	exclusiveAnnotation = regexp.MustCompile(
+		`(?i)^external-dns\.|[/-](ips?|ipv[46]|address(es)?|loadBalancerIPs?|hostname|` +
+			`eip-allocations|pip-name|dns-label-name|load-?balancer[-.](id|name))$|^load-balancer\.hetzner\.cloud/name$`)
 	// bookkeepingAnnotation matches the annotations that tools write, or that concern only the old pods.
 	bookkeepingAnnotation = regexp.MustCompile(`helm\.sh/|^kubectl\.|argoproj\.io/|fluxcd\.io/|cattle\.io/|^kapp\.|` +
 		`^prometheus\.io/|ip-allocated-from-pool$|neg-status$|^kube-vip\.io/(vipHost|hwaddr)$`)
 )
 
+// convertService extracts the settings of a Service that matter for a migration. container resolves named target ports.
 func convertService(svc *corev1.Service, container *corev1.Container) Service {
 	s := Service{
 		Name:          model.NameOf(svc),
@@ -120,14 +133,19 @@ func convertService(svc *corev1.Service, container *corev1.Container) Service {
 
 	s.Addresses = slices.DeleteFunc(s.Addresses, func(a string) bool { return a == "" })
 	s.Addresses = slices.Compact(slices.Sorted(slices.Values(s.Addresses)))
+
 	for _, p := range svc.Spec.Ports {
-		port := Port{p.Port, cmp.Or(TargetPort(container, p), p.Port), p.Protocol == corev1.ProtocolUDP}
-		s.Ports = append(s.Ports, port)
+		s.Ports = append(s.Ports, Port{
+			Number: p.Port,
+			Target: cmp.Or(TargetPort(container, p), p.Port),
+			UDP:    p.Protocol == corev1.ProtocolUDP,
+		})
 	}
 	return s
 }
 
-// isOptionAnnotation reports whether an annotation that ends like one for an address is none, such as "use-private-ip".
+// isOptionAnnotation reports whether an annotation whose key looks like an address is really an option, such as
+// "use-private-ip".
 func isOptionAnnotation(key, value string) bool {
 	return value == "true" || value == "false" || strings.HasSuffix(key, "/allow-shared-ip")
 }
@@ -137,7 +155,8 @@ func isNotIPAddress(text string) bool {
 	return err != nil
 }
 
-// TargetPort returns the number of a Service's targetPort in a container; 0 if the container lacks that named port.
+// TargetPort resolves the targetPort of a Service port to a number. It returns 0 if the container has no port with that
+// name.
 func TargetPort(container *corev1.Container, p corev1.ServicePort) int32 {
 	if p.TargetPort.StrVal == "" {
 		return cmp.Or(p.TargetPort.IntVal, p.Port)

@@ -18,7 +18,7 @@ const (
 	kindDaemonSet = "DaemonSet"
 )
 
-// workload runs ingress-nginx.
+// workload is a Deployment, StatefulSet, DaemonSet or standalone pod that runs ingress-nginx.
 type workload struct {
 	kind     string
 	name     model.ObjectName
@@ -27,13 +27,14 @@ type workload struct {
 	*NginxContainer
 }
 
-// NginxContainer is ingress-nginx in a pod.
+// NginxContainer is the container of a pod that runs ingress-nginx.
 type NginxContainer struct {
 	Container *corev1.Container
-	args      []string // after the name of the program
+	args      []string // the arguments after the binary's name
 }
 
-// nginxImagePattern matches the images of ingress-nginx, also those of Bitnami and Rancher. F5's controller is "nginx-ingress".
+// nginxImagePattern matches the images of ingress-nginx, also those of Bitnami and Rancher. F5's controller is
+// "nginx-ingress".
 var nginxImagePattern = regexp.MustCompile(`(ingress-nginx[/-]controller|` + nginxBinary + `)(-chroot|-fips)?($|[:@])`)
 
 // appendIfNginx appends w if it runs ingress-nginx.
@@ -45,7 +46,8 @@ func appendIfNginx(workloads []*workload, w workload) []*workload {
 	return append(workloads, &w)
 }
 
-// FindNginxContainer returns nil unless a pod runs ingress-nginx. An installation can have any names and labels.
+// FindNginxContainer returns the container that runs ingress-nginx, or nil. It checks the command and the image,
+// because an installation can have any names and labels.
 func FindNginxContainer(pod *corev1.PodSpec) *NginxContainer {
 	for i := range pod.Containers {
 		c := &pod.Containers[i]
@@ -54,9 +56,13 @@ func FindNginxContainer(pod *corev1.PodSpec) *NginxContainer {
 			script := strings.Join(words[shell+1:], " ")
 			words = strings.Fields(strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(script))
 		}
-		binaryIndex := slices.IndexFunc(words, func(word string) bool { return path.Base(word) == nginxBinary && word[0] == '/' })
-		if binaryIndex >= 0 || (nginxImagePattern.MatchString(c.Image) && (len(c.Command) == 0 || slices.Contains(words, nginxBinary))) {
-			return &NginxContainer{c, words[binaryIndex+1:]}
+
+		binaryIndex := slices.IndexFunc(words, func(word string) bool {
+			return path.Base(word) == nginxBinary && word[0] == '/'
+		})
+		mayRunNginx := len(c.Command) == 0 || slices.Contains(words, nginxBinary)
+		if binaryIndex >= 0 || (mayRunNginx && nginxImagePattern.MatchString(c.Image)) {
+			return &NginxContainer{Container: c, args: words[binaryIndex+1:]}
 		}
 	}
 	return nil
@@ -73,10 +79,10 @@ func (w *workload) ownsPod(pod *workload) bool {
 	return strings.HasPrefix(pod.name.Name, w.name.Name[:min(len(w.name.Name), maxPodNamePrefix)])
 }
 
-// maxPodNamePrefix is how much of a workload's name the names of its pods are sure to have.
+// maxPodNamePrefix is the number of characters of a workload's name that its pods' names are guaranteed to start with.
 const maxPodNamePrefix = 47
 
-// variablePattern matches $(NAME), the forms of a shell, and the escape $$.
+// variablePattern matches $(NAME), the shell forms ${NAME} and $NAME, and the escape $$.
 var variablePattern = regexp.MustCompile(`\$\$|\$\(([\w.-]+)\)|\$\{(\w+)\}|\$([A-Z_]+)`)
 
 // expandVariables resolves variables as the kubelet does: unknown ones stay as they are.
@@ -92,7 +98,7 @@ func expandVariables(text string, env map[string]string) string {
 	})
 }
 
-// resolveFlags returns the flags of a workload.
+// resolveFlags returns the flags of a workload, and reads the ConfigMaps that its environment variables refer to.
 func (c *Cluster) resolveFlags(ctx context.Context, w *workload) (flags nginx.Flags, err error) {
 	flags = w.Flags(w.name.Namespace, func(name string) map[string]string {
 		var configMap ConfigMap
@@ -104,7 +110,8 @@ func (c *Cluster) resolveFlags(ctx context.Context, w *workload) (flags nginx.Fl
 	return flags, err
 }
 
-// Flags resolves the variables that do not depend on the pod or on a Secret. dataOf reads a ConfigMap of the namespace.
+// Flags returns the container's flags with variables expanded, except variables that depend on the pod or on a Secret.
+// configMapData returns the data of a ConfigMap in the namespace.
 func (p *NginxContainer) Flags(namespace string, configMapData func(name string) map[string]string) nginx.Flags {
 	env := map[string]string{"POD_NAMESPACE": namespace}
 	for _, from := range p.Container.EnvFrom {

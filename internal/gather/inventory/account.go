@@ -14,16 +14,18 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// accountReader is a Reader that gets as much from an API as the rights of a user allow. It returns no
-// source.UnreadableError, and remembers the missing rights instead.
+// accountReader is a source.Reader that reads as much as the user's RBAC permissions allow. Instead of returning a
+// source.UnreadableError, it records the missing permission.
 type accountReader struct {
 	api        source.Reader
-	namespaces []string // that are tried if a list of the whole cluster is refused
+	namespaces []string // tried one by one if a cluster-wide list is forbidden
 	usesBGP    func() bool
 
-	mu                  sync.Mutex                // guards all below while objects arrive
-	allowedNamespaces   map[string][]string       // the resources that were refused, each with the namespaces in which it was read
-	forbiddenConfigMaps map[model.ObjectName]bool // the ConfigMaps that were refused
+	mu sync.Mutex // guards the fields below while objects are being read
+	// allowedNamespaces has an entry for each resource whose cluster-wide list was forbidden. The value lists the
+	// namespaces in which the resource could be read.
+	allowedNamespaces   map[string][]string
+	forbiddenConfigMaps map[model.ObjectName]bool
 }
 
 func newAccountReader(ctx context.Context, api source.Reader, namespaces []string) *accountReader {
@@ -40,13 +42,14 @@ func newAccountReader(ctx context.Context, api source.Reader, namespaces []strin
 }
 
 func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+	isKind := func(b source.BGPKind) bool { return b.IsOneOf(k) }
 	switch {
 	case k.IsOneOf(source.ConfigMapKind):
 		return a.eachConfigMap(ctx, q, yield)
-	case k.Group == model.GatewayGroup: // another controller may use older definitions than minato can
+	case k.Group == model.GatewayGroup: // another controller may use older CRD versions than minato supports
 		k.Versions = []string{"v1", "v1beta1", "v1alpha3", "v1alpha2"}
-	case slices.ContainsFunc(source.BGPKinds()[1:], func(b source.BGPKind) bool { return b.IsOneOf(k) }) && !a.usesBGP():
-		return nil // so an account needs no right to these in a cluster without BGPAdvertisements
+	case slices.ContainsFunc(source.BGPKinds()[1:], isKind) && !a.usesBGP():
+		return nil // without BGPAdvertisements, the account needs no permission for the other BGP kinds
 	}
 
 	if err := a.api.Each(ctx, k, q, yield); !source.IsUnreadable(err) {
@@ -54,11 +57,12 @@ func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	}
 
 	a.recordForbidden(k)
-	if !k.IsNamespaced() || k.Group == metallb.Group { // a part of the pools is of no use
+	if !k.IsNamespaced() || k.Group == metallb.Group { // a partial list of MetalLB objects is useless
 		return nil
 	}
 
-	for _, q.Namespace = range a.namespaces {
+	for _, namespace := range a.namespaces {
+		q.Namespace = namespace
 		err := a.api.Each(ctx, k, q, yield)
 		if source.IsUnreadable(err) && k.IsOneOf(source.EndpointSliceKind) {
 			err = a.eachEndpointsAsSlice(ctx, q, yield)
@@ -72,16 +76,18 @@ func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	return nil
 }
 
-// eachConfigMap misses only the Corefile. Without the right to the other ConfigMaps, the usual defaults count.
+// eachConfigMap reads ConfigMaps. Only a forbidden Corefile counts as a missing permission for the resource; for other
+// forbidden ConfigMaps, the defaults apply. RKE2's CoreDNS ConfigMap is yielded under the usual name.
 func (a *accountReader) eachConfigMap(ctx context.Context, q source.Query, yield func(source.Object)) error {
 	err := a.api.Each(ctx, source.ConfigMapKind, q, yield)
-	// some roles may list, but not get
 	if source.IsUnreadable(err) && q.IsSingleObject() && q.Namespace != model.DNSService.Namespace {
-		err = a.api.Each(ctx, source.ConfigMapKind, source.Query{Namespace: q.Namespace, Fields: "metadata.name=" + q.Name},
-			yield)
+		// Some roles allow list, but not get.
+		listQuery := source.Query{Namespace: q.Namespace, Fields: "metadata.name=" + q.Name}
+		err = a.api.Each(ctx, source.ConfigMapKind, listQuery, yield)
 	}
 
-	switch isMainConfig := q.Name == source.DNSConfigName; {
+	isMainConfig := q.Name == source.DNSConfigName
+	switch {
 	case isMainConfig && source.IsUnreadable(err):
 		a.recordForbidden(source.ConfigMapKind)
 	case isMainConfig && err == nil:
@@ -102,14 +108,15 @@ func (a *accountReader) eachConfigMap(ctx context.Context, q source.Query, yield
 	return nil
 }
 
-// recordForbidden records that a kind may not be listed in the whole cluster, and the namespaces in which it was.
+// recordForbidden records that a kind may not be listed cluster-wide. allowedIn are namespaces in which it could be
+// listed.
 func (a *accountReader) recordForbidden(k source.Kind, allowedIn ...string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.allowedNamespaces[k.Resource] = append(a.allowedNamespaces[k.Resource], allowedIn...)
 }
 
-// canRead reports whether a resource was read in a namespace or, if that is empty, in the whole cluster.
+// canRead reports whether a resource was read in a namespace, or cluster-wide if namespace is empty.
 func (a *accountReader) canRead(resource, namespace string) bool {
 	allowed, forbidden := a.allowedNamespaces[resource]
 	return !forbidden || slices.Contains(allowed, namespace)
@@ -119,7 +126,7 @@ func (a *accountReader) canReadServices(namespace string) bool {
 	return a.canRead(source.ServiceKind.Resource, namespace) && a.canRead(source.EndpointSliceKind.Resource, namespace)
 }
 
-// unseenReason is an Unseen.
+// unseenReason is the UnseenReasonFunc for the objects that Gateways, routes and classes refer to.
 func (a *accountReader) unseenReason(o model.ObjectRef) string {
 	seen := a.canRead(cmp.Or(gatewayResource(o.Kind), source.NamespaceKind.Resource), o.Namespace)
 	if o.Kind == source.ConfigMapKind.Name {
@@ -131,7 +138,7 @@ func (a *accountReader) unseenReason(o model.ObjectRef) string {
 	return "this account may not read it"
 }
 
-// missingPermission is an Unseen for the objects that a question can name.
+// missingPermission is the UnseenReasonFunc for the objects that a user can ask about. It names the missing permission.
 func (a *accountReader) missingPermission(o model.ObjectRef) string {
 	resource := cmp.Or(gatewayResource(o.Kind), map[string]string{"Ingress": "ingresses", "Node": "nodes"}[o.Kind])
 	if a.canRead(resource, o.Namespace) {

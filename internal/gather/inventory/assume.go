@@ -16,14 +16,15 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// completeAndConvert makes up the objects that routes need and that are likely to exist, and returns all objects. It may add
-// labels to the namespaces.
+// completeAndConvert synthesizes the objects that routes need and that probably exist, and returns all objects in
+// converted form. It may add namespaces and labels to namespaces.
 func (a *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespace) (objects []*gateway.Object) {
 	sortedRefs := func() []model.ObjectRef { return slices.SortedFunc(maps.Keys(a.objects), model.ObjectRef.Compare) }
 	readRefs := sortedRefs()
-	for _, httpPass := range []bool{true, false} { // HTTPS has the first claim to port 443
+	for _, httpPass := range []bool{true, false} { // HTTP routes go first, so that HTTPS gets port 443
 		for _, o := range readRefs {
-			if isRoute(o) && httpPass == (o.Kind == model.KindHTTPRoute || o.Kind == model.KindGRPCRoute) {
+			isHTTP := o.Kind == model.KindHTTPRoute || o.Kind == model.KindGRPCRoute
+			if isRoute(o) && isHTTP == httpPass {
 				a.assumeParents(o)
 			}
 		}
@@ -48,12 +49,13 @@ func (a *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespa
 
 	for _, o := range sortedRefs() {
 		u := a.objects[o]
-		u.SetAPIVersion(model.GatewayGroup + "/v1") // older versions have no other fields
+		u.SetAPIVersion(model.GatewayGroup + "/v1") // v1 has all fields of the older versions
 		converted, err := source.ConvertGatewayObject(u)
 		if err != nil {
 			a.unreadable = append(a.unreadable, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
 			continue
 		}
+
 		objects = append(objects, converted)
 		if converted.UnknownFields != "" {
 			a.addAssumptionf(o, "a part of %s that minato does not know: %s", o, converted.UnknownFields)
@@ -62,33 +64,44 @@ func (a *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespa
 	return objects
 }
 
+// synthesize adds an object that was not read, and marks it as an assumption.
 func (a *gatewayObjects) synthesize(o model.ObjectRef, spec map[string]any) {
 	u := &unstructured.Unstructured{Object: map[string]any{"spec": spec}}
 	u.SetKind(o.Kind)
 	u.SetNamespace(o.Namespace)
 	u.SetName(o.Name)
-	a.objects[o], a.assumptions[o] = u, facts.Assumption{Synthesized: true}
+	a.objects[o] = u
+	a.assumptions[o] = facts.Assumption{Synthesized: true}
 }
 
-// assumeClass makes up a class. Its controller is unknown, unless it has the name of minato's.
+// assumeClass synthesizes a GatewayClass that may exist but was not read. Its controller is unknown, unless the class
+// has minato's default name.
 func (a *gatewayObjects) assumeClass(name string) {
-	if class := gatewayClassRef(name); a.objects[class] == nil && a.unseenReason(class) != "" {
-		a.synthesize(class, map[string]any{
-			"controllerName": map[string]string{model.DefaultGatewayClass: model.GatewayController}[name]})
+	class := gatewayClassRef(name)
+	if a.objects[class] != nil || a.unseenReason(class) == "" {
+		return
 	}
+
+	var controller string
+	if name == model.DefaultGatewayClass {
+		controller = model.GatewayController
+	}
+	a.synthesize(class, map[string]any{"controllerName": controller})
 }
 
-// assumeParents makes up the Gateways of a route, with listeners that take it.
+// assumeParents synthesizes the unread parent Gateways of a route, with listeners that accept the route.
 func (a *gatewayObjects) assumeParents(route model.ObjectRef) {
 	for _, p := range a.spec(route).objectList("parentRefs") {
 		parent := p.asObjectRef(model.KindGateway, route.Namespace)
-		if _, otherGroup := p["group"]; (otherGroup && p.stringField("group") != model.GatewayGroup) ||
-			(parent.Kind != model.KindGateway && parent.Kind != model.KindListenerSet) {
+		_, hasGroup := p["group"]
+		isOtherGroup := hasGroup && p.stringField("group") != model.GatewayGroup
+		if isOtherGroup || (parent.Kind != model.KindGateway && parent.Kind != model.KindListenerSet) {
 			continue
 		}
 
 		if a.objects[parent] == nil {
-			switch why := a.unseenReason(parent); {
+			why := a.unseenReason(parent)
+			switch {
 			case why == "":
 			case parent.Kind == model.KindListenerSet:
 				a.assumptions[parent] = facts.Assumption{Synthesized: true}
@@ -105,13 +118,14 @@ func (a *gatewayObjects) assumeParents(route model.ObjectRef) {
 	}
 }
 
-// The usual names of listeners. Any other name may stand for either protocol.
+// These patterns guess the protocol of a listener from its name or port. Any other name may mean either protocol.
 var (
 	secureListener = regexp.MustCompile(`https|secure|tls|ssl|443`)
 	plainListener  = regexp.MustCompile(`http|^web$|80`)
 )
 
-// assumeListeners adds listeners for a parentRef to a made-up Gateway, and makes the parentRef name them.
+// assumeListeners adds the listeners that a parentRef needs to the spec of a synthesized Gateway, and points the
+// parentRef at them. kind is the kind of the route.
 func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 	isPortTaken := func(port int64) bool { // TLSRoutes can share a listener
 		return slices.ContainsFunc(spec.objectList("listeners"), func(l jsonObject) bool {
@@ -122,7 +136,9 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 	addListener := func(protocol string, port int64) {
 		name := fmt.Sprintf("%s-%d", strings.ToLower(protocol), port)
 		parent["sectionName"] = name
-		if slices.ContainsFunc(spec.objectList("listeners"), func(l jsonObject) bool { return l.stringField("name") == name }) {
+		if slices.ContainsFunc(spec.objectList("listeners"), func(l jsonObject) bool {
+			return l.stringField("name") == name
+		}) {
 			return
 		}
 
@@ -160,9 +176,14 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 		}
 		addListener(protocol, port)
 	case secureListener.MatchString(hint):
-		addListener("HTTPS", map[bool]int64{true: port, false: 443}[hasPort])
-	case hasPort || plainListener.MatchString(hint):
-		addListener("HTTP", map[bool]int64{true: port, false: 80}[hasPort])
+		if !hasPort {
+			port = 443
+		}
+		addListener("HTTPS", port)
+	case hasPort:
+		addListener("HTTP", port)
+	case plainListener.MatchString(hint):
+		addListener("HTTP", 80)
 	default:
 		addListener("HTTP", 80)
 		addListener("HTTPS", 443)
@@ -170,20 +191,21 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 	}
 }
 
-// assumeGrants makes up the ReferenceGrants for the references of an object into namespaces whose grants are unknown.
+// assumeGrants synthesizes a ReferenceGrant for each reference of an object into a namespace whose grants were not
+// read.
 func (a *gatewayObjects) assumeGrants(from model.ObjectRef) {
 	assume := func(to model.ObjectRef, group string) {
-		grant := model.ObjectRef{Kind: model.KindReferenceGrant, ObjectName: model.ObjectName{Namespace: to.Namespace}}
 		if to.Namespace == from.Namespace {
 			return
 		}
 
+		grant := model.ObjectRef{Kind: model.KindReferenceGrant, ObjectName: model.ObjectName{Namespace: to.Namespace}}
 		why := a.unseenReason(grant)
-		grant.Name = fmt.Sprint("for ", from, " to ", to.Kind)
 		if why == "" {
 			return
 		}
 
+		grant.Name = fmt.Sprint("for ", from, " to ", to.Kind)
 		a.synthesize(grant, map[string]any{
 			"from": []any{map[string]any{"group": model.GatewayGroup, "kind": from.Kind, "namespace": from.Namespace}},
 			"to":   []any{map[string]any{"group": group, "kind": to.Kind}},
@@ -208,7 +230,8 @@ func (a *gatewayObjects) assumeGrants(from model.ObjectRef) {
 	}
 }
 
-// assumeLabels gives the namespace of a route, if its labels are unknown, those that the route's listeners ask for.
+// assumeLabels gives the namespace of a route the labels that the listeners of its parents require, if the Namespace
+// was not read.
 func (a *gatewayObjects) assumeLabels(route model.ObjectRef, namespaces map[string]source.Namespace) {
 	name := route.Namespace
 	why := a.unseenReason(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: name}})

@@ -16,8 +16,8 @@ import (
 	"minato/internal/source"
 )
 
-// eachEndpointsAsSlice reads the older Endpoints of a namespace as EndpointSlices. These have one IP family, no terminating pods,
-// and at most 1,000 addresses.
+// eachEndpointsAsSlice reads the legacy Endpoints of a namespace and yields them as EndpointSlices. Endpoints have only
+// one IP family, no terminating pods, and at most 1,000 addresses.
 func (a *accountReader) eachEndpointsAsSlice(ctx context.Context, q source.Query, yield func(source.Object)) error {
 	return a.api.Each(ctx, source.EndpointsKind, q, func(o source.Object) {
 		old := o.(*corev1.Endpoints)
@@ -27,6 +27,7 @@ func (a *accountReader) eachEndpointsAsSlice(ctx context.Context, q source.Query
 	})
 }
 
+// subsetToSlice converts one subset of an Endpoints object to an EndpointSlice.
 func subsetToSlice(o *corev1.Endpoints, index int) *discoveryv1.EndpointSlice {
 	subset := o.Subsets[index]
 	s := &discoveryv1.EndpointSlice{

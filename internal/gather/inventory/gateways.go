@@ -13,7 +13,7 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// gatewayResource returns the resource of a kind of the Gateway API; empty for other kinds.
+// gatewayResource returns the resource name of a Gateway API kind, or "" for other kinds.
 func gatewayResource(kind string) string {
 	for _, k := range gateway.Kinds() {
 		if k.Name == kind {
@@ -28,12 +28,13 @@ func IsGatewayResource(resource string) bool {
 	return slices.ContainsFunc(gateway.AllKinds(), func(k gateway.Kind) bool { return k.Resource == resource })
 }
 
-// UnseenReasonFunc says why an object may exist although it was not read. It returns "" if its absence is certain, or
-// looks like a mistake. It is asked about Namespaces, the kinds of the Gateway API, and ConfigMaps with parameters. A
-// ReferenceGrant has no name.
+// UnseenReasonFunc explains why an object may exist although it was not read. It returns "" if the object is certainly
+// absent, or if its absence looks like a mistake. It is called for Namespaces, Gateway API kinds, and ConfigMaps with
+// parameters. For a ReferenceGrant, the name is empty.
 type UnseenReasonFunc func(model.ObjectRef) (why string)
 
-// jsonObject is a part of an object of the Gateway API. The routes of five kinds and four versions have the same fields.
+// jsonObject is an untyped part of a Gateway API object. It lets the same code handle all five route kinds in four API
+// versions, which have the same fields.
 type jsonObject map[string]any
 
 func (n jsonObject) stringField(field string) string {
@@ -58,7 +59,7 @@ func (n jsonObject) objectList(field string) (objects []jsonObject) {
 	return objects
 }
 
-// removeItems deletes the items of a list for which is returns true.
+// removeItems deletes the items of a list field for which match returns true.
 func (n jsonObject) removeItems(field string, match func(jsonObject) bool) {
 	if list, ok := n[field].([]any); ok {
 		n[field] = slices.DeleteFunc(list, func(item any) bool {
@@ -68,7 +69,7 @@ func (n jsonObject) removeItems(field string, match func(jsonObject) bool) {
 	}
 }
 
-// asObjectRef reads a reference, with the defaults for its kind and its namespace.
+// asObjectRef interprets n as an object reference. kind and namespace are the defaults for missing fields.
 func (n jsonObject) asObjectRef(kind, namespace string) model.ObjectRef {
 	return model.ObjectRef{
 		Kind:       cmp.Or(n.stringField("kind"), kind),
@@ -76,8 +77,8 @@ func (n jsonObject) asObjectRef(kind, namespace string) model.ObjectRef {
 	}
 }
 
-// gatewayObjects has the objects of the Gateway API. Before they are joined, it completes them with those that it cannot
-// see, and removes the parts that only their own controller understands.
+// gatewayObjects collects the Gateway API objects before they go into the snapshot. It synthesizes the ones that could
+// not be read, and removes the parts that only another controller understands.
 type gatewayObjects struct {
 	objects      map[model.ObjectRef]*unstructured.Unstructured
 	unseenReason UnseenReasonFunc
@@ -98,6 +99,7 @@ func (a *gatewayObjects) spec(o model.ObjectRef) jsonObject {
 	return nil
 }
 
+// addAssumptionf records something that could not be checked about an object, unless it is already recorded.
 func (a *gatewayObjects) addAssumptionf(o model.ObjectRef, format string, v ...any) {
 	assumption := a.assumptions[o]
 	if text := fmt.Sprintf(format, v...); !slices.Contains(assumption.Unchecked, text) {
@@ -110,7 +112,7 @@ func gatewayClassRef(name string) model.ObjectRef {
 	return model.ObjectRef{Kind: model.KindGatewayClass, ObjectName: model.ObjectName{Name: name}}
 }
 
-// gatewayOf returns the Gateway that a parent is, or that it adds listeners to.
+// gatewayOf returns parent itself or, for a ListenerSet, the Gateway to which it adds listeners.
 func (a *gatewayObjects) gatewayOf(parent model.ObjectRef) model.ObjectRef {
 	if parent.Kind == model.KindListenerSet {
 		return a.spec(parent).nestedObject("parentRef").asObjectRef(model.KindGateway, parent.Namespace)
@@ -125,10 +127,13 @@ func (a *gatewayObjects) belongsToMinato(parent model.ObjectRef) bool {
 
 func isRoute(o model.ObjectRef) bool { return strings.HasSuffix(o.Kind, "Route") }
 
-// removeExtensions notes the settings that only another controller knows, and takes out those that would fail a rule.
+// removeExtensions records the settings of an object that only another controller understands. It removes the ones
+// that would make minato reject a route rule.
 func (a *gatewayObjects) removeExtensions(o model.ObjectRef) {
 	spec := a.spec(o)
 	markUnchecked := func(what string) { a.addAssumptionf(o, "%s of %s, which only its controller can apply", what, o) }
+	isMinatoParent := func(p jsonObject) bool { return a.belongsToMinato(p.asObjectRef(model.KindGateway, o.Namespace)) }
+
 	switch {
 	case o.Kind == model.KindGateway && !a.belongsToMinato(o):
 		if p := spec.nestedObject("infrastructure", "parametersRef"); p != nil {
@@ -139,26 +144,33 @@ func (a *gatewayObjects) removeExtensions(o model.ObjectRef) {
 				markUnchecked("the tls.options")
 			}
 		}
-	case isRoute(o) && !slices.ContainsFunc(spec.objectList("parentRefs"),
-		func(p jsonObject) bool { return a.belongsToMinato(p.asObjectRef(model.KindGateway, o.Namespace)) }):
+	case isRoute(o) && !slices.ContainsFunc(spec.objectList("parentRefs"), isMinatoParent):
 		for _, rule := range spec.objectList("rules") {
-			if rule["sessionPersistence"] != nil {
-				markUnchecked("sessionPersistence")
-				delete(rule, "sessionPersistence")
-			}
-
-			for _, filtered := range append(rule.objectList("backendRefs"), rule) {
-				filtered.removeItems("filters", func(f jsonObject) bool {
-					kind := f.stringField("type")
-					ref := f.nestedObject("extensionRef")
-					if kind == "ExtensionRef" {
-						markUnchecked(fmt.Sprintf("the filter %s %s", ref.stringField("kind"), ref.stringField("name")))
-					} else if kind == "ExternalAuth" {
-						markUnchecked("the filter " + kind)
-					}
-					return kind == "ExtensionRef" || kind == "ExternalAuth"
-				})
-			}
+			removeRuleExtensions(rule, markUnchecked)
 		}
+	}
+}
+
+// removeRuleExtensions removes session persistence and controller-specific filters from a route rule and its backends.
+// It calls markUnchecked for each removed setting.
+func removeRuleExtensions(rule jsonObject, markUnchecked func(what string)) {
+	if rule["sessionPersistence"] != nil {
+		markUnchecked("sessionPersistence")
+		delete(rule, "sessionPersistence")
+	}
+
+	for _, owner := range append(rule.objectList("backendRefs"), rule) {
+		owner.removeItems("filters", func(filter jsonObject) bool {
+			switch kind := filter.stringField("type"); kind {
+			case "ExtensionRef":
+				ref := filter.nestedObject("extensionRef")
+				markUnchecked(fmt.Sprintf("the filter %s %s", ref.stringField("kind"), ref.stringField("name")))
+				return true
+			case "ExternalAuth":
+				markUnchecked("the filter " + kind)
+				return true
+			}
+			return false
+		})
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// convertIngresses reads each Ingress as its controller does, as far as that is known.
+// convertIngresses converts each Ingress the way its own controller would interpret it, as far as that is known.
 func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 	isNginxLike := func(text string) bool { return strings.Contains(text, "nginx") || strings.Contains(text, "minato") }
 	hasNginxClass := false
@@ -22,7 +22,7 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 
 	for _, o := range c.ingresses {
 		ing := ingress.Convert(o)
-		if c.nginxClasses[ing.Class] != nil { // the Builder reads it again, with the defaults of the ConfigMap
+		if c.nginxClasses[ing.Class] != nil { // the Builder converts it again, with the ConfigMap's defaults
 			ingresses = append(ingresses, ing)
 			continue
 		}
@@ -31,10 +31,13 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 		if controller != "" && controller != ingress.ControllerName {
 			ing = convertWithoutNginxAnnotations(o)
 		}
-		if !isNginxLike(controller) && !isNginxLike(ing.Class) && !ing.UseRegex && (ing.Class != "" || !hasNginxClass) {
+
+		usesNginx := isNginxLike(controller) || isNginxLike(ing.Class)
+		mayUseNginx := ing.UseRegex || (ing.Class == "" && hasNginxClass)
+		if !usesNginx && !mayUseNginx {
 			removeNginxDefaults(ing)
 		}
-		if !isNginxLike(controller) && !isNginxLike(ing.Class) {
+		if !usesNginx {
 			ing.SetProtection(model.UnsupportedProtection{})
 		}
 
@@ -42,27 +45,30 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 			ing.HasNginxOrgAnnotations = ing.HasNginxOrgAnnotations || strings.HasPrefix(key, "nginx.org/")
 		}
 
-		ing.Final = true // so that these changes stay
+		ing.Final = true // keeps the Builder from undoing these changes
 		ingresses = append(ingresses, ing)
 	}
 	return ingresses
 }
 
-// convertWithoutNginxAnnotations converts an Ingress for a controller that does not read the annotations of ingress-nginx.
+// convertWithoutNginxAnnotations converts an Ingress for a controller that does not read the annotations of
+// ingress-nginx.
 func convertWithoutNginxAnnotations(o *networkingv1.Ingress) *model.Ingress {
 	ignored := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Annotations)),
 		func(key string) bool { return !strings.HasPrefix(key, nginx.AnnotationPrefix) })
+
 	o = o.DeepCopy()
 	for _, key := range ignored {
 		delete(o.Annotations, key)
 	}
+
 	i := ingress.Convert(o)
 	i.IgnoredAnnotations = ignored
 	return i
 }
 
-// removeNginxDefaults is for other controllers than nginx. They do not redirect to HTTPS by themselves, and those of the
-// clouds end prefixes with a star.
+// removeNginxDefaults adapts an Ingress to controllers other than nginx. They do not redirect to HTTPS by default, and
+// cloud controllers write prefixes with a trailing "*".
 func removeNginxDefaults(i *model.Ingress) {
 	i.EditPolicy().HTTPSRedirect = model.RedirectNever
 	for _, rule := range i.Rules {

@@ -1,7 +1,7 @@
-// Package inventory reads a cluster once, for the questions of a user: from its API, as far as the account may, or from
-// objects that stand for a cluster. minato need not run there.
+// Package inventory reads a cluster once, to answer a user's questions about it. It reads from the API, as far as RBAC
+// allows, or from a list of objects. minato does not have to run in the cluster.
 //
-// A missing right reduces the inventory, which then says what it lacks.
+// A missing permission is not an error: the inventory is then incomplete, and says what is missing.
 package inventory
 
 import (
@@ -28,28 +28,28 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// Object is an API object with its type, or a custom resource without one.
+// Object is a typed API object, or an unstructured custom resource.
 type Object = runtime.Object
 
 // Inventory is what is known about a cluster.
 type Inventory struct {
-	// Snapshot treats every Ingress as served, without certificates, and without protection that minato cannot give:
-	// the cluster's own controller may well be able to.
+	// Snapshot treats every Ingress as served and has no certificates. It ignores access protection that minato does not
+	// support, because the cluster's own controller may support it.
 	Snapshot          *model.Snapshot
 	Pods              *podlookup.Lookup
 	Domain            string
 	DNSService        model.ServiceName             // the Service of the cluster's DNS
 	ServiceCIDRs      []netip.Prefix                // unknown before Kubernetes 1.33
 	Classes           map[string]model.IngressClass // nil if they cannot be read
-	NodesByExternalIP map[netip.Addr]netip.Addr     // the external addresses of nodes, each with the own one of its node
-	KubeProxyConfig   string                        // its configuration file; empty if there is none
-	FlannelVXLAN      map[string]bool               // the nodes that reach the pods of other nodes through this tunnel
+	NodesByExternalIP map[netip.Addr]netip.Addr     // maps a node's external IPs to its internal IP
+	KubeProxyConfig   string                        // kube-proxy's configuration file, if any
+	FlannelVXLAN      map[string]bool               // by node: whether it uses Flannel's VXLAN backend
 	CalicoTunnels     map[string][]netip.Addr       // see explain.World
-	PolicyEngine      *netpol.EngineState           // of `minato up`, if that has NetworkPolicies
-	MachineAddrs      []netip.Addr                  // of model.HostDNSName, with `minato up`
+	PolicyEngine      *netpol.EngineState           // set if `minato up` enforces NetworkPolicies
+	MachineAddrs      []netip.Addr                  // the addresses of model.HostDNSName under `minato up`
 
 	ServiceLabels map[model.ServiceName]map[string]string
-	// Assumptions says what was taken for granted about Gateways and routes.
+	// Assumptions records what was assumed about Gateways and routes.
 	Assumptions map[model.ObjectRef]facts.Assumption
 	// SkippedObjects names the objects that are missing from the snapshot, with the reasons.
 	SkippedObjects []string
@@ -57,12 +57,12 @@ type Inventory struct {
 	ForbiddenResources []string
 	// UnseenReason says why an object may exist although the account has not read it. It is nil for manifests.
 	UnseenReason UnseenReasonFunc
-	// LimitedToNamespaces has the namespaces whose Services were read; nil if those of all namespaces were.
+	// LimitedToNamespaces lists the namespaces whose Services were read. It is nil if all namespaces were read.
 	LimitedToNamespaces []string
 }
 
-// FromObjects returns the inventory of a cluster that consists of objects. They must have the API's defaults. unseen is
-// nil if the cluster has no other objects.
+// FromObjects returns the inventory of a cluster that consists of objects, which must already have the API's defaults
+// applied. unseen may be nil if the cluster has no other objects.
 func FromObjects(ctx context.Context, objects []Object, unseen UnseenReasonFunc) (*Inventory, error) {
 	if unseen == nil {
 		unseen = func(model.ObjectRef) string { return "" }
@@ -72,17 +72,18 @@ func FromObjects(ctx context.Context, objects []Object, unseen UnseenReasonFunc)
 	return c.Inventory, c.load(ctx, func(*source.Batch) {})
 }
 
-// collector is the Reader from which the snapshot of an Inventory is loaded. It notes the facts that snapshots lack.
-// It keeps back the Ingresses and the Gateway API, because assumptions about their controllers change them.
+// collector is the source.Reader from which the snapshot of an Inventory is loaded. As objects pass through, it records
+// the facts that snapshots lack. It withholds Ingresses and Gateway API objects, which are added later, after they were
+// adapted to their controllers.
 type collector struct {
 	reader source.Reader
 
-	mu sync.Mutex // guards all below while objects arrive
+	mu sync.Mutex // guards the fields below while objects are being read
 	*Inventory
 	namespaces            map[string]source.Namespace
 	ingresses             []*networkingv1.Ingress
 	nginxClasses          map[string]*source.IngressClassObject // the classes of ingress-nginx
-	classesWithParameters []*networkingv1.IngressClass          // those of minato that have parameters
+	classesWithParameters []*networkingv1.IngressClass          // minato's classes only
 	gateways              gatewayObjects
 	poolNamespace         string // empty if there is no IPAddressPool
 }
@@ -111,7 +112,7 @@ func newCollector(from source.Reader, pods *podlookup.Lookup, unseen UnseenReaso
 	}
 }
 
-// load fills the Inventory. amend may change the objects before they are joined.
+// load fills the Inventory. amend may change the objects before the snapshot is built from them.
 func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 	for _, k := range []source.Kind{source.IngressClassKind, source.ServiceCIDRKind} {
 		if err := c.Each(ctx, k, source.Query{}, func(source.Object) {}); err != nil {
@@ -125,10 +126,12 @@ func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 		Restrictions: policy,
 		SkipSecrets:  true,
 		Omit: func(in source.Input) bool {
-			if in.IsOneOf(source.ConfigMapKind) { // only those of CoreDNS and of ingress-nginx matter
-				return !isCorefile(in.Query) && (len(c.nginxClasses) == 0 || !slices.Contains(policy.NginxConfigMapQueries(), in.Query))
+			if in.IsOneOf(source.ConfigMapKind) { // only the ConfigMaps of CoreDNS and ingress-nginx matter
+				isNginxConfig := len(c.nginxClasses) > 0 && slices.Contains(policy.NginxConfigMapQueries(), in.Query)
+				return !isCorefile(in.Query) && !isNginxConfig
 			}
-			return in.IsOneOf(source.IngressClassKind, source.PodKind) // MetalLB and minato choose the same announcer
+			// The classes were read above. Pods are not needed: MetalLB and minato choose the same announcer.
+			return in.IsOneOf(source.IngressClassKind, source.PodKind)
 		},
 		EditBatch: func(b *source.Batch) {
 			amend(b)
@@ -143,13 +146,15 @@ func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 		return err
 	}
 
-	if c.poolNamespace == "" { // any other program may do the load balancing
+	if c.poolNamespace == "" { // without pools, any other load balancer may be in use
 		s = s.Edit(func(e *model.Editor) { e.SetLoadBalancing(nil) })
 	}
 
 	dns := cmp.Or(s.DNS, &model.DNSConfig{})
-	c.Snapshot, c.Domain, c.DNSService = c.adjustForControllers(s), kube.CorefileDomain(dns.Corefile,
-		dns.Custom), cmp.Or(c.DNSService, model.DNSService)
+	c.Snapshot = c.adjustForControllers(s)
+	c.Domain = kube.CorefileDomain(dns.Corefile, dns.Custom)
+	c.DNSService = cmp.Or(c.DNSService, model.DNSService)
+
 	c.SkippedObjects = c.gateways.unreadable
 	for _, a := range s.Quarantined {
 		c.SkippedObjects = append(c.SkippedObjects,
@@ -170,6 +175,7 @@ func (c *collector) Each(ctx context.Context, k source.Kind, q source.Query, yie
 	})
 }
 
+// recordObject stores the facts about an object that the snapshot will not contain.
 func (c *collector) recordObject(k source.Kind, o source.Object) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -196,6 +202,7 @@ func (c *collector) recordObject(k source.Kind, o source.Object) {
 	}
 }
 
+// addNode records the tunnels and external addresses of a Node.
 func (c *collector) addNode(o *corev1.Node) {
 	n := source.ConvertNode(o)
 	c.FlannelVXLAN[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
@@ -210,14 +217,17 @@ func (c *collector) addNode(o *corev1.Node) {
 
 	for _, address := range o.Status.Addresses {
 		a, err := netip.ParseAddr(address.Address)
-		if internalIP := n.Addr(a.Is6()); err == nil && internalIP.IsValid() && !slices.Contains(n.Addrs, a) {
+		internalIP := n.Addr(a.Is6())
+		if err == nil && internalIP.IsValid() && !slices.Contains(n.Addrs, a) {
 			c.NodesByExternalIP[a] = internalIP
 		}
 	}
 }
 
+// addService records the labels of a Service. It also detects the DNS Service, and reads the annotations that `minato
+// up` puts on it.
 func (c *collector) addService(o *corev1.Service) {
-	if _, ok := c.namespaces[o.Namespace]; !ok { // the account may not list them
+	if _, ok := c.namespaces[o.Namespace]; !ok { // the account may be unable to list Namespaces
 		c.namespaces[o.Namespace] = source.Namespace{Name: o.Namespace}
 	}
 
@@ -225,18 +235,22 @@ func (c *collector) addService(o *corev1.Service) {
 	c.ServiceLabels[name] = o.Labels
 
 	// Kubespray and RKE2 give the Service another name, but the usual label.
-	if name == model.DNSService || (c.DNSService.Name == "" && name.Namespace == model.DNSService.Namespace &&
-		o.Labels[model.DNSLabel] == model.DNSLabelValue && o.Spec.ClusterIP != corev1.ClusterIPNone) {
+	looksLikeDNS := name.Namespace == model.DNSService.Namespace &&
+		o.Labels[model.DNSLabel] == model.DNSLabelValue && o.Spec.ClusterIP != corev1.ClusterIPNone
+	if name == model.DNSService || (c.DNSService.Name == "" && looksLikeDNS) {
 		c.DNSService = name
 	}
-
-	var e netpol.EngineState
-	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[netpol.EngineAnnotation]), &e) == nil {
-		c.PolicyEngine = &e
+	if name != model.DNSService {
+		return
 	}
 
-	var machine []netip.Addr
-	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[model.HostAddressesAnnotation]), &machine) == nil {
-		c.MachineAddrs = machine
+	var engine netpol.EngineState
+	if err := json.Unmarshal([]byte(o.Annotations[netpol.EngineAnnotation]), &engine); err == nil {
+		c.PolicyEngine = &engine
+	}
+
+	var machineAddrs []netip.Addr
+	if err := json.Unmarshal([]byte(o.Annotations[model.HostAddressesAnnotation]), &machineAddrs); err == nil {
+		c.MachineAddrs = machineAddrs
 	}
 }

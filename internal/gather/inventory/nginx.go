@@ -12,7 +12,8 @@ import (
 	"minato/internal/source/ingress"
 )
 
-// addClass also looks at the label of the chart, because each further installation has another spec.controller.
+// addClass records an IngressClass. To recognize ingress-nginx, it also checks the Helm chart's label, because each
+// additional installation has a different spec.controller.
 func (c *collector) addClass(o *networkingv1.IngressClass) {
 	c.Classes[o.Name] = model.IngressClass{
 		Controller: o.Spec.Controller,
@@ -25,7 +26,8 @@ func (c *collector) addClass(o *networkingv1.IngressClass) {
 	}
 }
 
-// setIngresses adds the Ingresses. Only those in the classes of ingress-nginx get a ConfigMap.
+// setIngresses adds the withheld Ingresses to a batch. Only the classes of ingress-nginx get the settings of a
+// ConfigMap.
 func (c *collector) setIngresses(b *source.Batch) {
 	ingresses := c.convertIngresses()
 	others := map[string]bool{}
@@ -34,6 +36,7 @@ func (c *collector) setIngresses(b *source.Batch) {
 			others[i.Class+"=none"] = true
 		}
 	}
+
 	b.Restrictions.TakeOverConfigMap = strings.Join(slices.Collect(maps.Keys(others)), ",")
 	b.IngressClasses.Replace(slices.Collect(maps.Values(c.nginxClasses)))
 	b.Ingresses.Replace(ingresses)
@@ -45,12 +48,13 @@ func (c *collector) isMinatoClass(class string) bool {
 	return controller == ingress.ControllerName || (controller == "" && class == source.DefaultIngressClass)
 }
 
-// adjustForControllers leaves Adopted only to the Ingresses of other controllers. Those may give a protection that minato cannot,
-// so their Ingresses stay open.
+// adjustForControllers returns a snapshot in which only the Ingresses of other controllers are marked TakenOver. Those
+// controllers may support access protection that minato does not, so their Ingresses do not fail closed.
 func (c *collector) adjustForControllers(s *model.Snapshot) *model.Snapshot {
 	return s.Edit(func(e *model.Editor) {
 		for i := range s.Ingresses() {
-			switch changed := *i; {
+			changed := *i
+			switch {
 			case c.isMinatoClass(i.Class):
 				changed.TakenOver = false
 				e.SetIngress(&changed)

@@ -13,6 +13,11 @@ import (
 
 // setParameters adds the ConfigMaps that minato's own classes and their Gateways name as parameters.
 func (c *collector) setParameters(ctx context.Context, b *source.Batch) {
+	c.setIngressClassParameters(ctx, b)
+	c.setGatewayParameters(ctx, b)
+}
+
+func (c *collector) setIngressClassParameters(ctx context.Context, b *source.Batch) {
 	for _, class := range c.classesWithParameters {
 		b.IngressClasses.Set(source.ConvertIngressClass(class))
 		ref := source.ClassParametersRef(class)
@@ -30,7 +35,9 @@ func (c *collector) setParameters(ctx context.Context, b *source.Batch) {
 			}
 		}
 	}
+}
 
+func (c *collector) setGatewayParameters(ctx context.Context, b *source.Batch) {
 	a := &c.gateways
 	for _, o := range slices.SortedFunc(maps.Keys(a.objects), model.ObjectRef.Compare) {
 		if o.Kind != model.KindGateway || !a.belongsToMinato(o) {
@@ -38,8 +45,9 @@ func (c *collector) setParameters(ctx context.Context, b *source.Batch) {
 		}
 
 		class := a.spec(gatewayClassRef(a.spec(o).stringField("gatewayClassName")))
-		for _, ref := range []model.ObjectRef{class.nestedObject("parametersRef").asObjectRef("", ""),
-			a.spec(o).nestedObject("infrastructure", "parametersRef").asObjectRef("", o.Namespace)} {
+		classParameters := class.nestedObject("parametersRef").asObjectRef("", "")
+		gatewayParameters := a.spec(o).nestedObject("infrastructure", "parametersRef").asObjectRef("", o.Namespace)
+		for _, ref := range []model.ObjectRef{classParameters, gatewayParameters} {
 			configMap, unseenReason := c.readParameters(ctx, ref)
 			if configMap != nil {
 				b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(configMap))
@@ -51,8 +59,11 @@ func (c *collector) setParameters(ctx context.Context, b *source.Batch) {
 	}
 }
 
-// readParameters reads a ConfigMap. If it may exist although it was not read, an empty one stands in, and unseen says why.
-func (c *collector) readParameters(ctx context.Context, ref model.ObjectRef) (configMap *corev1.ConfigMap, unseenReason string) {
+// readParameters reads the ConfigMap that ref names. If the ConfigMap may exist but could not be read, it returns an
+// empty one together with the reason.
+func (c *collector) readParameters(
+	ctx context.Context, ref model.ObjectRef,
+) (configMap *corev1.ConfigMap, unseenReason string) {
 	if ref.Kind != source.ConfigMapKind.Name || ref.Namespace == "" || ref.Name == "" {
 		return nil, ""
 	}

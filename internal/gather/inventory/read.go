@@ -17,8 +17,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// FromCluster lists the objects of a cluster. If the account may not list a kind in the whole cluster, Read tries the
-// namespaces. It fails only if the API does not answer, or if no Services with their endpoints can be read.
+// FromCluster lists the objects of a cluster. If the account may not list a kind cluster-wide, it tries the given
+// namespaces. It fails only if the API does not respond, or if no Services and their endpoints can be read.
 func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*Inventory, error) {
 	if _, err := client.Discovery().ServerVersion(); err != nil {
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
@@ -44,12 +44,14 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 	return c.Inventory, nil
 }
 
-// dropPartialData drops what the account has read only in part, because a missing object would look like a mistake.
+// dropPartialData removes or replaces data that the account could read only in part, because a missing object would
+// look like a misconfiguration.
 func (c *collector) dropPartialData(b *source.Batch, a *accountReader) {
 	c.ForbiddenResources = slices.Sorted(maps.Keys(a.allowedNamespaces))
 	visible := slices.DeleteFunc(slices.Clone(a.namespaces), func(n string) bool { return !a.canReadServices(n) })
 	if !a.canReadServices("") {
-		c.LimitedToNamespaces, c.Pods.Namespaces = visible, visible
+		c.LimitedToNamespaces = visible
+		c.Pods.Namespaces = visible
 		b.Services.Replace(slices.DeleteFunc(b.Services.Sorted(),
 			func(s *source.ServiceObject) bool { return !a.canReadServices(s.Name.Namespace) }))
 	}
@@ -58,7 +60,7 @@ func (c *collector) dropPartialData(b *source.Batch, a *accountReader) {
 		b.Nodes.Replace(guessNodes(b.EndpointSlices.Sorted(), c.Pods, visible))
 	}
 	if !a.canRead(source.ConfigMapKind.Resource, "") {
-		b.CustomDNSConfigs.Replace(nil) // it is of no use without the Corefile
+		b.CustomDNSConfigs.Replace(nil) // useless without the Corefile
 	}
 	if !a.canRead(source.IngressClassKind.Resource, "") {
 		c.Classes = nil
@@ -75,7 +77,9 @@ func IsMetalLBResource(resource string) bool {
 }
 
 // guessNodes returns the nodes that endpoints and pods name, for an account that may not list nodes.
-func guessNodes(endpointSlices []*source.SliceObject, pods *podlookup.Lookup, namespaces []string) (nodes []*model.Node) {
+func guessNodes(
+	endpointSlices []*source.SliceObject, pods *podlookup.Lookup, namespaces []string,
+) (nodes []*model.Node) {
 	byName := map[string]*model.Node{}
 	add := func(name, zone string, a netip.Addr) {
 		if byName[name] == nil && name != "" {

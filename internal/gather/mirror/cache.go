@@ -12,8 +12,8 @@ import (
 // requestTimeout keeps an API that never answers from blocking a reader forever.
 const requestTimeout = 30 * time.Second
 
-// responseCache is an http.RoundTripper that repeats the responses to GET requests for up to MaxAge. That includes
-// "forbidden" and "not found", but no other error.
+// responseCache is an http.RoundTripper that caches the responses to GET requests for up to MaxAge. It also caches
+// "forbidden" and "not found", but no other errors.
 type responseCache struct {
 	next http.RoundTripper
 
@@ -37,9 +37,9 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 		c.resetAt = time.Now()
 		c.responses = map[string]cachedResponse{}
 	}
-
 	cached, ok := c.responses[r.URL.String()]
 	c.mu.Unlock()
+
 	if !ok {
 		var err error
 		if cached, err = c.fetch(r); err != nil {
@@ -47,10 +47,12 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 
-	cached.head.Body, cached.head.Request = io.NopCloser(bytes.NewReader(cached.body)), r
+	cached.head.Body = io.NopCloser(bytes.NewReader(cached.body))
+	cached.head.Request = r
 	return &cached.head, nil
 }
 
+// fetch sends a request, reads the whole response, and stores it if it can be cached.
 func (c *responseCache) fetch(r *http.Request) (cachedResponse, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()

@@ -1,8 +1,8 @@
-// Package mirror is a source.Reader for a program that reads a cluster again and again, such as the dashboard. It
-// lists each large kind of object once, keeps that copy current by a watch, and answers further lists from memory. It
-// repeats the API's other answers for a while.
+// Package mirror provides a source.Reader for commands that read a cluster repeatedly, such as the dashboard. It lists
+// each large kind once, keeps that copy up to date with a watch, and serves later lists from memory. Other API
+// responses are cached for a short time.
 //
-// So the code that reads a cluster once also works live, with the same handling of missing rights.
+// This lets the code that reads a cluster once also work live, with the same handling of missing permissions.
 package mirror
 
 import (
@@ -28,12 +28,12 @@ import (
 )
 
 const (
-	// MaxAge is the time after which the Mirror asks again for what it does not watch.
+	// MaxAge is how long the Mirror caches responses for objects that it does not watch.
 	MaxAge      = 30 * time.Second
 	pingTimeout = 5 * time.Second
 )
 
-// Mirror holds the copies. It is safe for concurrent use.
+// Mirror holds in-memory copies of a cluster's objects. It is safe for concurrent use.
 type Mirror struct {
 	ctx                       context.Context
 	watchClient, cachedClient kubernetes.Interface
@@ -48,7 +48,7 @@ type scope struct{ resource, namespace string }
 
 func (s scope) String() string { return source.DescribeScope(s.resource, s.namespace) }
 
-// New returns a Mirror for the cluster of a kubeconfig's context. Its watches end with ctx.
+// New returns a Mirror for the cluster of a kubeconfig context. Its watches stop when ctx is canceled.
 func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
 	cfg, err := kube.UserConfig(kubeconfig, context)
 	if err != nil {
@@ -85,7 +85,8 @@ type reader struct {
 	api    *kube.Reader
 }
 
-// Each uses the copy of the whole cluster or, if the account may not have that, the copy of the namespace.
+// Each serves watched kinds from the cluster-wide store or, if that is forbidden, from the store of the query's
+// namespace. Other queries go to the API.
 func (r reader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	if _, err := q.Matcher(); err != nil || !isWorthWatching(k) {
 		return r.api.Each(ctx, k, q, yield)
@@ -102,24 +103,27 @@ func (r reader) Each(ctx context.Context, k source.Kind, q source.Query, yield f
 	})
 }
 
-// isWorthWatching reports whether a kind is worth a watch.
+// isWorthWatching reports whether a kind can have so many objects that a watch is cheaper than repeated lists.
 func isWorthWatching(k source.Kind) bool {
 	return k.Group == model.GatewayGroup || k.IsOneOf(source.ServiceKind, source.EndpointSliceKind, source.EndpointsKind,
 		source.PodKind, source.NodeKind, source.NamespaceKind, source.IngressKind, source.NetworkPolicyKind)
 }
 
-// Generation returns a number that grows whenever a copy changes.
+// Generation returns a counter that increases whenever a watched object changes.
 func (m *Mirror) Generation() uint64 { return m.generation.Load() }
 
-// Ping returns an error if the API does not answer, or if a copy cannot be kept current. A watch alone would notice a
-// silent API only after a minute.
+// Ping returns an error if the API does not respond, or if a store cannot be kept up to date. A watch alone would
+// notice an unresponsive API only after a minute.
 func (m *Mirror) Ping(ctx context.Context) error {
 	if api := m.watchClient.Discovery().RESTClient(); api != nil {
 		ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 		defer cancel()
-		if err := api.Get().AbsPath("/version").MaxRetries(0).Do(ctx).Error(); errors.Is(err, context.DeadlineExceeded) {
+
+		err := api.Get().AbsPath("/version").MaxRetries(0).Do(ctx).Error()
+		if errors.Is(err, context.DeadlineExceeded) {
 			return fmt.Errorf("no response within %s", pingTimeout)
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -132,7 +136,7 @@ func (m *Mirror) Ping(ctx context.Context) error {
 	return nil
 }
 
-// Unwatched names the objects that the account may list but not watch. Their copies are renewed once a minute.
+// Unwatched names the resources that the account may list but not watch. They are listed again once a minute.
 func (m *Mirror) Unwatched() (names []string) {
 	for _, c := range m.sortedStores() {
 		if polled, _ := c.state(); polled {
@@ -150,8 +154,8 @@ func (m *Mirror) sortedStores() []*store {
 	})
 }
 
-// storeFor returns the copy of a scope, after its first list. A first list that the API has refused is tried again after
-// MaxAge, and one that has failed otherwise at the next call.
+// storeFor returns the store for a kind and namespace, and waits for its initial list. If that list was forbidden, it
+// is retried after MaxAge; after any other error, at the next call.
 func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) (*store, error) {
 	s := scope{k.Resource, namespace}
 	m.mu.Lock()
@@ -162,8 +166,8 @@ func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) 
 		m.stores[s] = c
 		go m.runStore(c)
 	}
-
 	m.mu.Unlock()
+
 	select {
 	case <-c.listed:
 		return c, c.firstErr
@@ -172,7 +176,8 @@ func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) 
 	}
 }
 
-// runStore makes a copy, and keeps it current until the Mirror ends.
+// runStore fills a store and keeps it up to date until the Mirror's context is canceled. If the initial list fails, it
+// removes the store, so that a later call can try again.
 func (m *Mirror) runStore(c *store) {
 	c.firstErr = c.list(m.ctx)
 	switch {
@@ -182,7 +187,7 @@ func (m *Mirror) runStore(c *store) {
 		return
 	case apierrors.IsForbidden(c.firstErr):
 		close(c.listed)
-		_ = wake.Sleep(m.ctx, MaxAge) // the copy is dropped in any case
+		_ = wake.Sleep(m.ctx, MaxAge) // the store is removed either way
 	default:
 		defer close(c.listed)
 	}

@@ -18,22 +18,22 @@ import (
 )
 
 const (
-	// After a failed watch, the pause before the next list doubles from minBackoff to maxBackoff. A list that fails costs
-	// the API little, so it is repeated after listRetryDelay.
+	// After a failed watch, the delay before the next list doubles from minBackoff to maxBackoff. A failed list costs the
+	// API little, so it is retried after listRetryDelay.
 	minBackoff     = time.Second
 	maxBackoff     = time.Minute
 	listRetryDelay = 3 * time.Second
 )
 
-// store is the copy of one scope. It does not use client-go's Reflector, which hides its errors, and lists every few
-// seconds if the account may not watch.
+// store is the in-memory copy of the objects in one scope. It does not use client-go's Reflector, which hides its
+// errors, and lists every few seconds if the account may not watch.
 type store struct {
 	scope           scope
 	api             kube.ResourceClient
 	generation      *atomic.Uint64
 	listed          chan struct{} // closed after the first list, when firstErr is set
 	firstErr        error
-	resourceVersion string // the resourceVersion of the copy
+	resourceVersion string // where the next watch starts
 
 	mu      sync.Mutex // guards all below
 	objects source.MemoryReader
@@ -62,25 +62,28 @@ func (c *store) setState(polled bool, err error) {
 	c.err = err
 }
 
-// forEachObject yields the objects of a query. It holds no lock meanwhile, so a slow reader does not delay the watch.
+// forEachObject yields the objects that match a query. It does not hold the lock while yielding, so a slow caller does
+// not delay the watch.
 func (c *store) forEachObject(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	var objects []source.Object
 	c.mu.Lock()
 	err := c.objects.Each(ctx, k, q, func(o source.Object) { objects = append(objects, o) })
 	c.mu.Unlock()
+
 	for _, o := range objects {
 		yield(o)
 	}
 	return err
 }
 
-// list replaces the copy.
+// list reads all objects from the API and replaces the contents of the store.
 func (c *store) list(ctx context.Context) error {
 	objects := source.MemoryReader{}
 	version, err := c.api.Each(ctx, func(o source.Object) { objects.Put(trimManagedFields(o)) })
 	if err != nil {
 		return err
 	}
+
 	c.resourceVersion = version
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -90,13 +93,13 @@ func (c *store) list(ctx context.Context) error {
 	return nil
 }
 
-// keepUpToDate keeps the copy current until ctx ends. After an error it lists again, because the API may have come back with
-// other content.
+// keepUpToDate watches for changes until ctx is canceled. After an error it lists again, because the API may have come
+// back with different contents.
 func (c *store) keepUpToDate(ctx context.Context) {
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		start := time.Now()
 		err := c.watch(ctx)
-		for err == nil && wake.Sleep(ctx, minBackoff) == nil { // the API ends every watch after some time
+		for err == nil && wake.Sleep(ctx, minBackoff) == nil { // the API server closes every watch after some time
 			err = c.watch(ctx)
 		}
 
@@ -112,19 +115,27 @@ func (c *store) keepUpToDate(ctx context.Context) {
 			c.setState(false, fmt.Errorf("watch %s: %w", c.scope, err))
 		}
 
-		for wait := backoff; ; wait = listRetryDelay {
-			if wake.Sleep(ctx, wait) != nil {
-				return
-			}
-			if err = c.list(ctx); err == nil {
-				break
-			} else if apierrors.IsNotFound(err) { // its CRD was deleted
-				c.clearObjects()
-				continue
-			}
-			c.setState(false, fmt.Errorf("list %s: %w", c.scope, err))
+		if !c.relistAfter(ctx, backoff) {
+			return
 		}
 	}
+}
+
+// relistAfter waits for delay, and then lists until that succeeds. It returns false if ctx is canceled first.
+func (c *store) relistAfter(ctx context.Context, delay time.Duration) bool {
+	for wake.Sleep(ctx, delay) == nil {
+		err := c.list(ctx)
+		switch {
+		case err == nil:
+			return true
+		case apierrors.IsNotFound(err): // the CRD was deleted
+			c.clearObjects()
+		default:
+			c.setState(false, fmt.Errorf("list %s: %w", c.scope, err))
+		}
+		delay = listRetryDelay
+	}
+	return false
 }
 
 func (c *store) clearObjects() {
@@ -137,7 +148,7 @@ func (c *store) clearObjects() {
 	c.err = nil
 }
 
-// watch applies events until the watch or ctx ends.
+// watch applies events to the store until the watch is closed or ctx is canceled.
 func (c *store) watch(ctx context.Context) error {
 	w, err := c.api.Watch(ctx, metav1.ListOptions{ResourceVersion: c.resourceVersion, AllowWatchBookmarks: true})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"minato/internal/source/kube"
 )
 
-// workloadSamples has one pod of each workload: the newest, which has the current settings.
+// workloadSamples holds the newest pod of each workload, because that pod has the current settings.
 type workloadSamples map[model.ObjectRef]samplePod
 
 type samplePod struct {
@@ -21,12 +21,14 @@ type samplePod struct {
 	object *corev1.Pod
 }
 
-// add passes over the pods that run nowhere. Those of a CronJob count after their end too, because more will come.
+// add keeps a pod if it is the newest of its workload. It skips unscheduled and terminated pods, except terminated pods
+// of a CronJob, which will run again.
 func (s *workloadSamples) add(o *corev1.Pod, p model.Pod) {
 	workload := p.Workload()
 	if p.Node == "" || (p.IsTerminated() && workload.Kind != "CronJob") {
 		return
 	}
+
 	if *s == nil {
 		*s = workloadSamples{}
 	}
@@ -35,8 +37,10 @@ func (s *workloadSamples) add(o *corev1.Pod, p model.Pod) {
 	}
 }
 
-// Callers returns the workloads of a namespace whose settings have addresses; "" stands for all. It reads no Secrets.
+// Callers returns the workloads of a namespace whose configuration contains addresses. An empty namespace means all
+// namespaces. It reads no Secrets.
 func (p *Lookup) Callers(namespace string) (callers []facts.Caller) {
+	// Listing the pods fills p.samples.
 	switch {
 	case p.preloaded != nil:
 	case namespace == "":
@@ -61,7 +65,8 @@ func (p *Lookup) Callers(namespace string) (callers []facts.Caller) {
 	return callers
 }
 
-// configMapsUsedBy returns those that some workloads use. It lists them once, or else in each namespace.
+// configMapsUsedBy returns the ConfigMaps that the workloads refer to. For several namespaces it first tries a single
+// list in scope, and falls back to one list per namespace.
 func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
 	if p.Client == nil {
 		return p.preloaded.configMaps
@@ -71,7 +76,8 @@ func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map
 	namespaces := map[string]bool{}
 	for _, w := range workloads {
 		podconfig.Values(p.samples[w].object, func(name string) *corev1.ConfigMap {
-			used[model.ObjectName{Namespace: w.Namespace, Name: name}], namespaces[w.Namespace] = nil, true
+			used[model.ObjectName{Namespace: w.Namespace, Name: name}] = nil
+			namespaces[w.Namespace] = true
 			return nil
 		})
 	}
@@ -81,9 +87,12 @@ func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map
 			used[model.NameOf(o)] = o
 		}
 	}
-	if len(namespaces) > 1 && kube.ClientReader(p.Client).Each(p.Ctx, source.ConfigMapKind, source.Query{Namespace: scope},
-		func(o source.Object) { keep(o.(*corev1.ConfigMap)) }) == nil {
-		return used
+	if len(namespaces) > 1 {
+		err := kube.ClientReader(p.Client).Each(p.Ctx, source.ConfigMapKind, source.Query{Namespace: scope},
+			func(o source.Object) { keep(o.(*corev1.ConfigMap)) })
+		if err == nil {
+			return used
+		}
 	}
 
 	for _, namespace := range slices.Sorted(maps.Keys(namespaces)) {

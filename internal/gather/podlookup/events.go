@@ -14,7 +14,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Warnings returns the newest warning of each reason among the Events about an object, with its author.
+// Warnings returns the newest Warning Event of each reason about an object, as a line that also names the reporting
+// component.
 func (p *Lookup) Warnings(kind string, name model.ObjectName) (texts []string) {
 	seen := map[string]bool{}
 	for _, e := range p.listWarningEvents(kind, name) {
@@ -27,11 +28,11 @@ func (p *Lookup) Warnings(kind string, name model.ObjectName) (texts []string) {
 	return texts
 }
 
-// Failures returns what minato's proxies have reported about the backends of a route, the newest first.
+// Failures returns the backend failures that minato's proxies have reported for a route, newest first.
 func (p *Lookup) Failures(route model.ObjectRef) (failures []model.BackendFailure) {
 	for _, e := range p.listWarningEvents(route.Kind, route.ObjectName) {
 		if e.Reason == model.BackendFailureReason {
-			backend, _ := netip.ParseAddrPort(e.Annotations[model.BackendFailureAnnotation]) // it may have none
+			backend, _ := netip.ParseAddrPort(e.Annotations[model.BackendFailureAnnotation]) // the annotation is optional
 			failures = append(failures,
 				model.BackendFailure{Route: route, Backend: backend, Text: kube.FirstLine(e.Message), At: e.LastTimestamp.Time})
 		}
@@ -39,17 +40,19 @@ func (p *Lookup) Failures(route model.ObjectRef) (failures []model.BackendFailur
 	return failures
 }
 
-// listWarningEvents lists Events, the newest first. An account without the permission for them finds none.
+// listWarningEvents returns the Warning Events about an object, newest first. It returns nil if the account may not
+// list Events.
 func (p *Lookup) listWarningEvents(kind string, name model.ObjectName) []corev1.Event {
 	if p.Client == nil {
 		return nil
 	}
 
-	list, err := p.Client.CoreV1().Events(name.Namespace).List(p.Ctx, metav1.ListOptions{FieldSelector: fields.Set{
+	selector := fields.Set{
 		"involvedObject.kind": kind,
 		"involvedObject.name": name.Name,
 		"type":                corev1.EventTypeWarning,
-	}.String()})
+	}
+	list, err := p.Client.CoreV1().Events(name.Namespace).List(p.Ctx, metav1.ListOptions{FieldSelector: selector.String()})
 	if p.recordError(err, "events", name.Namespace) {
 		return nil
 	}

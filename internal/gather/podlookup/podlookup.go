@@ -23,18 +23,18 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Lookup asks the API about pods and what surrounds them, to answer a user's question, because snapshots know pods
-// only as backends. It sends each request once, so use a new one for each question, from one goroutine.
+// Lookup queries the API for pods and related objects, which a snapshot lacks: it knows pods only as backends. A Lookup
+// caches its results, so use a new one for each user request. It is not safe for concurrent use.
 //
-// If a request fails, the method returns nothing. Unread then names what the account may not read, and Err returns any
-// other error.
+// If a request fails, the method returns an empty result. ForbiddenResources then names what the account may not read,
+// and Err returns any other error.
 type Lookup struct {
 	Ctx    context.Context
-	Client kubernetes.Interface // nil: there is only what Add got
+	Client kubernetes.Interface // if nil, only the objects passed to Add are known
 	// Namespaces are searched if the account may not list the pods of all namespaces.
 	Namespaces []string
 
-	preloaded       *objectIndex // all objects, after Add or Load
+	preloaded       *objectIndex // set by Add or Preload
 	podsByQuery     map[source.Query]podList
 	policies        map[string][]model.NetworkPolicy
 	namespaceLabels map[string]map[string]string
@@ -51,13 +51,13 @@ type podList struct {
 	known bool
 }
 
-// Err returns the errors of all requests so far, except those for a missing right.
+// Err returns the errors of all requests so far, except permission errors.
 func (p *Lookup) Err() error { return p.err }
 
-// ForbiddenResources names what was asked for, and may not be read, such as "pods in namespace shop".
+// ForbiddenResources names the resources that were needed but may not be read, such as "pods in namespace shop".
 func (p *Lookup) ForbiddenResources() []string { return p.forbidden }
 
-// recordError records an error, and reports whether there is one.
+// recordError stores err for Err or ForbiddenResources, and reports whether it is non-nil.
 func (p *Lookup) recordError(err error, resource, namespace string) bool {
 	scope := source.DescribeScope(resource, namespace)
 	switch {
@@ -71,7 +71,7 @@ func (p *Lookup) recordError(err error, resource, namespace string) bool {
 	return true
 }
 
-// IsForbidden reports whether the account has lacked the right to list a kind in a namespace.
+// IsForbidden reports whether listing a kind in a namespace was denied.
 func (p *Lookup) IsForbidden(k source.Kind, namespace string) bool {
 	return slices.Contains(p.forbidden, source.DescribeScope(k.Resource, namespace))
 }
@@ -92,7 +92,7 @@ func (p *Lookup) Pod(namespace, name string) (model.Pod, bool) {
 	return findPod(pods, func(pod model.Pod) bool { return pod.Name == name })
 }
 
-// PodByIP returns the pod that has an address for itself alone.
+// PodByIP returns the pod that has an IP address. It ignores terminated and hostNetwork pods.
 func (p *Lookup) PodByIP(a netip.Addr) (model.Pod, bool) {
 	ownsIP := func(pod model.Pod) bool {
 		return (pod.Addr == a || pod.SecondaryAddr == a) && !pod.HostNetwork && !pod.IsTerminated()
@@ -133,7 +133,7 @@ func (p *Lookup) PodsMatching(selector string) []model.Pod {
 	return p.listPodsEverywhere(source.Query{Labels: selector})
 }
 
-// PodsOnNode returns the pods of a node that have not ended.
+// PodsOnNode returns the pods on a node that have not terminated.
 func (p *Lookup) PodsOnNode(node string) (pods []model.Pod) {
 	if p.preloaded != nil {
 		pods = p.preloaded.podsAt(p.preloaded.byNode[node])
@@ -143,31 +143,35 @@ func (p *Lookup) PodsOnNode(node string) (pods []model.Pod) {
 	return slices.DeleteFunc(pods, func(pod model.Pod) bool { return pod.Node != node || pod.IsTerminated() })
 }
 
-// listPodsEverywhere lists pods in all namespaces, or else in those that the account may read.
+// listPodsEverywhere lists pods cluster-wide or, if that fails, in each of p.Namespaces.
 func (p *Lookup) listPodsEverywhere(q source.Query) []model.Pod {
 	pods, known := p.listPods(q)
 	if known {
 		return pods
 	}
-	for _, q.Namespace = range p.Namespaces {
+
+	for _, namespace := range p.Namespaces {
+		q.Namespace = namespace
 		inNamespace, _ := p.listPods(q)
 		pods = append(pods, inNamespace...)
 	}
 	return pods
 }
 
-// listPods returns a copy, which the caller may change.
+// listPods returns the pods that match a query, and whether they could be read. The caller may modify the result.
 func (p *Lookup) listPods(q source.Query) (pods []model.Pod, known bool) {
 	l := memoize(&p.podsByQuery, q, func() (l podList) {
 		l.known = forEachObject(p, source.PodKind, q, func(o *corev1.Pod) {
-			l.pods = append(l.pods, kube.ConvertPod(o))
-			p.samples.add(o, l.pods[len(l.pods)-1])
+			pod := kube.ConvertPod(o)
+			l.pods = append(l.pods, pod)
+			p.samples.add(o, pod)
 		})
 		return l
 	})
 	return slices.Clone(l.pods), l.known
 }
 
+// memoize returns the value for key, and computes and stores it on first use. It allocates the map if necessary.
 func memoize[K comparable, V any](m *map[K]V, key K, compute func() V) V {
 	v, ok := (*m)[key]
 	if !ok {
@@ -180,7 +184,7 @@ func memoize[K comparable, V any](m *map[K]V, key K, compute func() V) V {
 	return v
 }
 
-// SliceOwners returns the EndpointSlices of a namespace, each with the Service that its label names.
+// SliceOwners maps the name of each EndpointSlice in a namespace to the Service that its label names.
 func (p *Lookup) SliceOwners(namespace string) map[string]string {
 	if p.preloaded != nil && p.preloaded.sliceOwners != nil {
 		return p.preloaded.sliceOwners[namespace]
@@ -195,7 +199,7 @@ func (p *Lookup) SliceOwners(namespace string) map[string]string {
 	})
 }
 
-// NetworkPolicies returns the NetworkPolicies of a namespace; "" stands for all.
+// NetworkPolicies returns the NetworkPolicies of a namespace, or of all namespaces if it is empty.
 func (p *Lookup) NetworkPolicies(namespace string) []model.NetworkPolicy {
 	if p.preloaded != nil {
 		return slices.Clone(p.preloaded.policies[namespace])

@@ -16,20 +16,20 @@ import (
 	"minato/internal/source/kube"
 )
 
-// objectIndex are the objects of a whole cluster, with indexes for questions about every Service.
+// objectIndex holds the objects of a whole cluster. Its indexes make it cheap to look up the pods of every Service.
 type objectIndex struct {
 	pods            []model.Pod
 	byName          map[model.ObjectName]model.Pod
-	byLabel         map[labelKey][]int // indexes of all
+	byLabel         map[labelKey][]int // these three maps hold indexes into pods
 	byAddr          map[netip.Addr][]int
 	byNode          map[string][]int
 	configMaps      map[model.ObjectName]*corev1.ConfigMap
 	sliceOwners     map[string]map[string]string
 	policies        map[string][]model.NetworkPolicy
-	namespaceLabels map[string]map[string]string // of namespaces
+	namespaceLabels map[string]map[string]string // by namespace
 }
 
-// labelKey is a label in a namespace. An empty namespace stands for all, and so does an empty label.
+// labelKey is a "key=value" label in a namespace. An empty namespace or label matches all.
 type labelKey struct{ namespace, label string }
 
 // Add makes p answer from objects instead of asking the API. It ignores objects of other kinds.
@@ -93,7 +93,8 @@ func (h *objectIndex) addPod(pod model.Pod) {
 	}
 
 	h.byNode[pod.Node] = append(h.byNode[pod.Node], len(h.pods))
-	h.pods, h.byName[model.ObjectName{Namespace: pod.Namespace, Name: pod.Name}] = append(h.pods, pod), pod
+	h.byName[model.ObjectName{Namespace: pod.Namespace, Name: pod.Name}] = pod
+	h.pods = append(h.pods, pod)
 }
 
 func (h *objectIndex) podsAt(indexes []int) (pods []model.Pod) {
@@ -103,7 +104,8 @@ func (h *objectIndex) podsAt(indexes []int) (pods []model.Pod) {
 	return pods
 }
 
-// selectPods visits only the pods with the rarest label of the selector.
+// selectPods returns the pods that match a selector. For speed, it checks only the pods that have the selector's rarest
+// label.
 func (h *objectIndex) selectPods(namespace, selector string) (pods []model.Pod) {
 	wanted := strings.Split(selector, ",")
 	rarest := slices.MinFunc(wanted, func(a, b string) int {
@@ -117,22 +119,23 @@ func (h *objectIndex) selectPods(namespace, selector string) (pods []model.Pod) 
 	return pods
 }
 
-// Preload reads the objects of all namespaces at once, for questions about all Services. If the account may not, p
-// keeps asking for each namespace.
+// Preload reads the objects of all namespaces at once, which is faster when every Service will be examined. If the
+// account may not do that, p keeps sending a request for each namespace.
 func (p *Lookup) Preload() {
 	if p.preloaded != nil {
 		return
 	}
 
 	loaded := &Lookup{}
-	loaded.Add()
+	loaded.Add() // allocates the index
 	for _, k := range []source.Kind{source.NetworkPolicyKind, source.NamespaceKind, source.PodKind} {
-		if kube.ClientReader(p.Client).Each(p.Ctx, k, source.Query{}, func(o source.Object) { loaded.Add(o) }) != nil {
+		err := kube.ClientReader(p.Client).Each(p.Ctx, k, source.Query{}, func(o source.Object) { loaded.Add(o) })
+		if err != nil {
 			return
 		}
 	}
 
-	loaded.preloaded.sliceOwners = nil // they are rarely needed, so Slices asks for them
+	loaded.preloaded.sliceOwners = nil // rarely needed, so SliceOwners reads them on demand
 	p.preloaded = loaded.preloaded
 	p.samples = loaded.samples
 	p.err = errors.Join(p.err, loaded.err)

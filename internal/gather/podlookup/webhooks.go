@@ -22,7 +22,8 @@ func (p *Lookup) Webhooks(service model.ServiceName) []facts.Webhook {
 	return p.webhooks[service]
 }
 
-// addWebhooks ignores objects of other kinds.
+// addWebhooks records the webhooks of a validating or mutating webhook configuration by Service. It ignores objects of
+// other kinds.
 func (p *Lookup) addWebhooks(o runtime.Object) {
 	add := func(name string, s *admissionv1.ServiceReference, failure *admissionv1.FailurePolicyType) {
 		if s == nil {

@@ -15,8 +15,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// PlaceholderPods returns one pod for each Deployment and StatefulSet of a namespace that has none. Only its Labels,
-// Owner and Trouble are set. An account without the rights finds none.
+// PlaceholderPods returns a placeholder pod for each Deployment and StatefulSet in a namespace that has no pods. Only
+// Labels, Owner and NotReadyReason are set. Kinds that the account may not list are left out.
 func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 	if p.Client == nil {
 		return nil
@@ -37,8 +37,9 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 
 		apps := p.Client.AppsV1()
 		options := metav1.ListOptions{}
-		if list, err := apps.Deployments(namespace).List(p.Ctx, options); !p.recordError(err, "deployments", namespace) {
-			for _, o := range list.Items {
+		deployments, err := apps.Deployments(namespace).List(p.Ctx, options)
+		if !p.recordError(err, "deployments", namespace) {
+			for _, o := range deployments.Items {
 				failure := ""
 				for _, c := range o.Status.Conditions {
 					if c.Type == appsv1.DeploymentReplicaFailure {
@@ -49,8 +50,9 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 			}
 		}
 
-		if list, err := apps.StatefulSets(namespace).List(p.Ctx, options); !p.recordError(err, "statefulsets", namespace) {
-			for _, o := range list.Items {
+		statefulSets, err := apps.StatefulSets(namespace).List(p.Ctx, options)
+		if !p.recordError(err, "statefulsets", namespace) {
+			for _, o := range statefulSets.Items {
 				add("StatefulSet", o.Name, o.Spec.Replicas, o.Status.Replicas, &o.Spec.Template, "")
 			}
 		}
@@ -58,7 +60,8 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 	})
 }
 
-// Symptoms returns what the log and the Events of a pod say about why it is not ready, as far as they can be read.
+// Symptoms returns a hint why a pod is not ready: the last log line of a crashed container, or else the newest Warning
+// Event.
 func (p *Lookup) Symptoms(pod *model.Pod) []string {
 	if p.Client == nil {
 		return nil
@@ -71,17 +74,18 @@ func (p *Lookup) Symptoms(pod *model.Pod) []string {
 	ctx, cancel := context.WithTimeout(p.Ctx, logTimeout)
 	defer cancel()
 
-	log, err := p.Client.CoreV1().Pods(pod.Namespace).GetLogs(pod.Name,
-		&corev1.PodLogOptions{
-			Container:  pod.CrashedContainer,
-			TailLines:  new(int64(1)),
-			LimitBytes: new(int64(1024)),
-		}).Do(ctx).Raw()
-	if line := kube.FirstLine(strings.TrimSpace(string(log))); err == nil && line != "" {
+	options := &corev1.PodLogOptions{
+		Container:  pod.CrashedContainer,
+		TailLines:  new(int64(1)),
+		LimitBytes: new(int64(1024)),
+	}
+	log, err := p.Client.CoreV1().Pods(pod.Namespace).GetLogs(pod.Name, options).Do(ctx).Raw()
+	line := kube.FirstLine(strings.TrimSpace(string(log)))
+	if err == nil && line != "" {
 		return []string{"the last line of its log is: " + line}
 	}
 	return nil
 }
 
-// logTimeout limits the wait for a node, which may be down.
+// logTimeout limits the wait for a pod's log, because its node may be down.
 const logTimeout = 3 * time.Second
