@@ -13,8 +13,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// policiesMayBlock reports whether NetworkPolicies can be the cause of a failure. For `minato up`, the calculation
-// knows their decisions; other engines may differ from it wherever a policy selects an end.
+// policiesMayBlock reports whether NetworkPolicies could have caused a failure. With `minato up`, the calculated policy
+// decisions are exact. Other policy engines may decide differently whenever a policy selects the client or a backend.
 func (j *evaluator) policiesMayBlock() bool {
 	undecided := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
 	p := j.result.NetworkPolicies
@@ -22,7 +22,7 @@ func (j *evaluator) policiesMayBlock() bool {
 		(p != nil && p.Enforced && (!j.result.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided)))
 }
 
-// ifPolicies returns a part of a sentence about NetworkPolicies, or nothing if they cannot be the cause.
+// ifPolicies returns text if NetworkPolicies could have caused the failure, and "" otherwise.
 func (j *evaluator) ifPolicies(text string) string {
 	if j.policiesMayBlock() {
 		return text
@@ -30,7 +30,8 @@ func (j *evaluator) ifPolicies(text string) string {
 	return ""
 }
 
-// diagnoseDNSFailure names the cause if the name does not resolve. rest is the verdict for the calculated address.
+// diagnoseDNSFailure explains why the name did not resolve. addrFinding is the result of connecting to the calculated
+// address without DNS.
 func (j *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 	f := finding{verdict: explain.NoSuchName}
 	lookup := j.observed.Name
@@ -55,22 +56,26 @@ func (j *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 		f.reason += " (" + lookup.Detail + ")"
 	}
 
-	if asked := lookup.server; asked.IsValid() && !asked.IsLinkLocalUnicast() &&
-		len(j.result.Target.DNSServers) > 0 && !slices.Contains(j.result.Target.DNSServers, asked) {
+	server := lookup.server
+	clusterDNS := j.result.Target.DNSServers
+	wrongServer := server.IsValid() && !server.IsLinkLocalUnicast() && len(clusterDNS) > 0 &&
+		!slices.Contains(clusterDNS, server)
+	if wrongServer {
 		f.reason += ", which is not the cluster's DNS at " + joinTruncated(j.result.Target.DNSServers)
 		f.advice = []string{"set clusterDNS in the configuration of the kubelet on " + j.result.From.Node +
 			", and create the pod again"}
 	} else if addrFinding.verdict == explain.Delivered && j.observed.Addr.IsValid() {
 		f.reason += "; the address " + j.targetAddr().String() + " works"
 	} else if lookup.Outcome == NoAnswer && addrFinding.verdict == explain.Dropped {
-		// the queries most likely fail for the same reason
-		f.reason = f.reason + ", and without the name, " + addrFinding.reason
+		// The DNS queries most likely fail for the same reason as the connection.
+		f.reason += ", and without the name, " + addrFinding.reason
 		f.advice = addrFinding.advice
 	}
 	return f
 }
 
-// diagnoseAddressFailure names the cause if connections to the address fail, and no backend is known to be broken.
+// diagnoseAddressFailure explains why connections to the target address fail although no backend is known to be broken.
+// o is the first failed attempt, and failed is the number of failed attempts.
 func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding) {
 	r := j.result
 	f.verdict = o.Outcome.verdict()
@@ -87,9 +92,14 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	}
 
 	working := slices.DeleteFunc(slices.Clone(j.backends), func(b backend) bool { return !b.Outcome.isSuccess() })
+	// A `minato up` cluster has no kube-proxy, bridge or cloud that could be at fault.
+	onlyMinatoInvolved := r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !j.resolvedElsewhere() &&
+		r.BGP == nil && j.untried == 0 && !j.policiesMayBlock()
+	clientIsBackend := slices.ContainsFunc(working, func(b backend) bool { return b.Addr.Addr() == r.From.Addr })
+	podTimedOut := r.From.Kind == "pod" && o.Outcome == TimedOut
+
 	switch {
-	case r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !j.resolvedElsewhere() && r.BGP == nil && j.untried == 0 &&
-		!j.policiesMayBlock(): // it has no kube-proxy, no bridge and no cloud
+	case onlyMinatoInvolved:
 		if len(working) > 0 && r.HTTP == nil {
 			f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
 		}
@@ -99,7 +109,8 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 			j.targetAddr().Addr().String() + "; if they do not, remove the annotation " + model.DSRAnnotation}
 	case r.HTTP != nil && j.resolvedElsewhere():
 		f.reason += ", so the request does not reach " + r.ProxyName()
-		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", j.steps.Name, j.observed.Addr, r.ProxyName(), j.steps.Addr)
+		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", j.steps.Name, j.observed.Addr,
+			r.ProxyName(), j.steps.Addr)
 		f.advice = []string{"point " + j.steps.Name + " at " + j.steps.Addr.String() + ", in DNS or in /etc/hosts"}
 	case r.HTTP != nil:
 		f.reason += ", so the request does not reach " + r.ProxyName()
@@ -110,13 +121,17 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	case r.Kind == "" || j.resolvedElsewhere():
 		f.advice = []string{"check that a program listens there, and the firewalls on the way"}
 		if r.Service == "" && r.Reason != "" && !j.resolvedElsewhere() {
-			f.reason, f.advice = f.reason+"; "+r.Reason, slices.Concat(r.Advice, f.advice)
+			f.reason += "; " + r.Reason
+			f.advice = slices.Concat(r.Advice, f.advice)
 		}
 	case r.From.Kind == "lan" && j.alternateNodePort.Outcome.isSuccess():
 		f.reason += fmt.Sprintf(", but %s on a node with a backend answers, so %s does not forward packets to other nodes",
 			r.Target.AlternateNodePort, node)
-		f.advice = []string{"on " + node + ", check the policy and the rules of the FORWARD chain, and " +
-			"net.ipv4.ip_forward" + map[bool]string{false: "; also the pod of the network plugin"}[r.Target.IsInstance]}
+		advice := "on " + node + ", check the policy and the rules of the FORWARD chain, and " + "net.ipv4.ip_forward"
+		if !r.Target.IsInstance {
+			advice += "; also the pod of the network plugin"
+		}
+		f.advice = []string{advice}
 	case r.From.Kind == "lan" && r.Target.IsInstance && r.BGP == nil:
 		f.reason += ", so a firewall or a route is probably in the way"
 		f.advice = []string{fmt.Sprintf("allow port %d/%s in the firewalls of %s and this machine; `minato status` shows "+
@@ -133,11 +148,10 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	case len(working) == 0:
 		f.advice = []string{"check the Service proxy of " + node +
 			j.ifPolicies(", and the NetworkPolicies of the client and the backends")}
-	case slices.ContainsFunc(working, func(b backend) bool { return b.Addr.Addr() == r.From.Addr }) &&
-		r.From.Kind == "pod" && o.Outcome == TimedOut && (len(working) == 1 || failed < len(j.observed.Tries)):
+	case clientIsBackend && podTimedOut && (len(working) == 1 || failed < len(j.observed.Tries)):
 		f.reason += ", but its backends answer; the client is one of them, and probably cannot reach itself this way"
 		f.advice = []string{"turn on hairpin mode in the pod network of " + node}
-	case r.From.Kind == "pod" && o.Outcome == TimedOut && j.onlySameNodeBackendsFail(working, failed):
+	case podTimedOut && j.onlySameNodeBackendsFail(working, failed):
 		f.reason += ", but its backends answer; those on the client's own node probably reply past the proxy, because " +
 			"the bridge of " + node + " does not pass packets to netfilter"
 		f.advice = []string{"on " + node + ", run `modprobe br_netfilter` and set net.bridge.bridge-nf-call-iptables=1; " +
@@ -156,15 +170,17 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	return f
 }
 
-// onlySameNodeBackendsFail reports whether the proxy works in general, as DNS or other connections show, and the failed
-// connections may be those to backends on the client's node.
+// onlySameNodeBackendsFail reports whether the failures could be limited to backends on the client's node. That
+// requires evidence that the proxy works otherwise: a successful connection or DNS lookup.
 func (j *evaluator) onlySameNodeBackendsFail(working []backend, failed int) bool {
 	onClientNode := func(b backend) bool { return b.Node == j.result.From.Node }
 	allOnClientNode := !slices.ContainsFunc(working, func(b backend) bool { return !onClientNode(b) })
-	return slices.ContainsFunc(working, onClientNode) && (failed < len(j.observed.Tries) || (allOnClientNode && j.observed.Name.Outcome.isSuccess()))
+	proxyWorks := failed < len(j.observed.Tries) || (allOnClientNode && j.observed.Name.Outcome.isSuccess())
+	return slices.ContainsFunc(working, onClientNode) && proxyWorks
 }
 
-// interpretHTTPStatus says what an HTTP status of the backend may mean, and what to change; empty for a usual one.
+// interpretHTTPStatus returns the likely cause of a suspicious HTTP status, and advice on fixing it. Both are empty for
+// an ordinary status.
 func (j *evaluator) interpretHTTPStatus() (doubt, advice string) {
 	prefixed := j.result.NotChecked.Has(model.UncheckedPath)
 	switch {
@@ -181,9 +197,10 @@ func (j *evaluator) interpretHTTPStatus() (doubt, advice string) {
 			"remove the prefix with a URLRewrite filter, or give the program that base path"
 	case j.observed.Status == 404 && j.result.HTTP.RewrittenPath != "":
 		return "the rule rewrites the path to " + j.result.HTTP.RewrittenPath + ", and the backend seems not to know that",
-			"correct the rewrite in " + cmp.Or(j.result.Target.LastHop.Object, "the rule") + ", or let the program serve that path"
-	// the proxy has the rule, so this is the program's own answer
+			"correct the rewrite in " + cmp.Or(j.result.Target.LastHop.Object,
+				"the rule") + ", or let the program serve that path"
 	case j.observed.Status == 404 && j.result.Target.IsInstance && !prefixed:
+		// The proxy is known to have the rule, so the 404 comes from the application.
 	case j.observed.Status == 404 && j.result.Gateway != nil:
 		return "either the backend does not know the path, or the Gateway does not have the route yet",
 			"read the status of " + j.result.Gateway.Route
@@ -199,32 +216,44 @@ func (j *evaluator) interpretHTTPStatus() (doubt, advice string) {
 	return "", ""
 }
 
-// diagnoseGatewayError names the cause if a proxy answers 502, 503 or 504.
+// diagnoseGatewayError explains a 502, 503 or 504 response from a proxy.
 func (j *evaluator) diagnoseGatewayError(broken []backend) finding {
 	f := finding{advice: []string{"read the logs of the proxy and the backend" +
 		j.ifPolicies(", and check that NetworkPolicies let the proxy reach the backends")}}
 
-	// Other failures of the client's own connections say nothing about those of the proxy.
+	// Only refusals count: other failures of the client's direct connections say nothing about the proxy's connections.
 	broken = slices.DeleteFunc(broken, func(b backend) bool { return b.Outcome != Refused })
 	if len(broken) > 0 {
 		f = j.diagnoseBackendFailure(broken)
 		f.reason = ": " + f.reason
-	} else if j.observed.Status == 503 && j.result.Verdict == explain.Delivered && j.observed.Sidecar == "" && len(j.backends) > 0 &&
-		!slices.ContainsFunc(j.backends, func(b backend) bool { return b.Outcome.isFailure() }) && !j.policiesMayBlock() {
+	} else if j.backendLikelySent503() {
 		return finding{
 			verdict: explain.Refused,
 			reason:  "the request gets HTTP status 503",
-			cause:   "the backend probably sends the 503 itself, because " + j.result.ProxyName() + " has a ready one for this rule",
+			cause: "the backend probably sends the 503 itself, because " + j.result.ProxyName() +
+				" has a ready one for this rule",
 			advice: []string{"read the log of " + j.backends[0].displayName() +
 				"; if it has no such request, read that of the proxy"},
 		}
 	}
 
-	f.verdict, f.reason = explain.Refused, fmt.Sprintf("the proxy answers with HTTP status %d%s", j.observed.Status, f.reason)
+	f.verdict = explain.Refused
+	f.reason = fmt.Sprintf("the proxy answers with HTTP status %d%s", j.observed.Status, f.reason)
 	return f
 }
 
-// diagnoseBackendFailure names the cause if backends fail. It describes a refusal first, because its cause is best known.
+// backendLikelySent503 reports whether a 503 response came from the application, because nothing suggests that the
+// proxy was unable to reach it.
+func (j *evaluator) backendLikelySent503() bool {
+	if j.observed.Status != 503 || j.result.Verdict != explain.Delivered || j.observed.Sidecar != "" {
+		return false
+	}
+	anyFailed := slices.ContainsFunc(j.backends, func(b backend) bool { return b.Outcome.isFailure() })
+	return len(j.backends) > 0 && !anyFailed && !j.policiesMayBlock()
+}
+
+// diagnoseBackendFailure explains why the backends in broken fail. If they fail in different ways, it prefers a
+// refusal, whose cause is the easiest to determine.
 func (j *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	b := broken[max(0, slices.IndexFunc(broken, func(b backend) bool { return b.Outcome == Refused }))]
 	same := slices.DeleteFunc(slices.Clone(broken), func(o backend) bool { return o.Outcome != b.Outcome })
@@ -243,7 +272,7 @@ func (j *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	n := 1
 	total := len(j.backends)
 	if j.untried > 0 && len(j.steps.Backends) == 0 {
-		subject = b.Addr.String() // from outside, only a few backends were looked at
+		subject = b.Addr.String() // from outside the cluster, only a few backends were inspected
 	} else if j.untried > 0 {
 		subject = fmt.Sprintf("%d of %d tried backends", len(same), total)
 		n = len(same)
@@ -257,11 +286,13 @@ func (j *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	}
 
 	f.cause = cmp.Or(f.cause, f.reason)
-	f.verdict, f.reason = b.Outcome.verdict(), subject+" "+describeFailure(b.Observation, n)+": "+f.reason
+	f.verdict = b.Outcome.verdict()
+	f.reason = subject + " " + describeFailure(b.Observation, n) + ": " + f.reason
 	return f
 }
 
-// describeFailure describes the failure of n targets.
+// describeFailure returns the verb phrase for a failed connection, such as "times out", in the plural if n is more than
+// 1.
 func describeFailure(o Observation, n int) string {
 	verbs := map[Outcome][2]string{
 		Refused:     {"refuses", "refuse"},
@@ -275,7 +306,7 @@ func (b backend) displayName() string {
 	return cmp.Or(model.PrefixIfNotEmpty("pod ", b.Pod), b.Addr.String())
 }
 
-// diagnoseSlowBackend names the cause if a proxy has taken the request, and has given no answer in time.
+// diagnoseSlowBackend explains a request that the proxy accepted but did not answer in time.
 func (j *evaluator) diagnoseSlowBackend() finding {
 	b := j.backends[0].displayName()
 	timeout := "the proxy's timeout (ingress-nginx: annotation proxy-read-timeout)"
@@ -296,7 +327,7 @@ func (b backend) isListening() bool {
 	return slices.ContainsFunc(b.sockets, func(s netip.AddrPort) bool { return socketAccepts(s, b.Addr) })
 }
 
-// diagnoseRefusal says why a backend refuses.
+// diagnoseRefusal explains why a backend refuses connections, using its listening sockets if they were read.
 func (j *evaluator) diagnoseRefusal(b backend) finding {
 	port := b.Addr.Port()
 	where := "there"
@@ -329,7 +360,10 @@ func (j *evaluator) diagnoseRefusal(b backend) finding {
 				"the firewalls of the nodes and in the pod"},
 		}
 	case len(samePort) > 0:
-		everywhere := map[bool]string{false: "0.0.0.0", true: "[::]"}[b.Addr.Addr().Is6()]
+		everywhere := "0.0.0.0"
+		if b.Addr.Addr().Is6() {
+			everywhere = "[::]"
+		}
 		return finding{
 			certain:       true,
 			wrongBindAddr: true,
@@ -355,7 +389,7 @@ func (j *evaluator) diagnoseRefusal(b backend) finding {
 	return f
 }
 
-// portAdvice says how to lead connections to another port of a backend.
+// portAdvice tells the user how to send connections to a different port of a backend. to describes that port.
 func (j *evaluator) portAdvice(b backend, to string) string {
 	switch {
 	case j.result.Kind == "" && j.result.HTTP == nil:
@@ -367,7 +401,8 @@ func (j *evaluator) portAdvice(b backend, to string) string {
 	return "set the Service's targetPort to " + to
 }
 
-// diagnoseUnreachable says why backends time out or are unreachable, by the nodes on which they are.
+// diagnoseUnreachable explains why backends time out or are unreachable, by comparing the nodes of failing and working
+// backends.
 func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
 	clientNode := j.result.From.Node
 	failing := map[string]bool{}
@@ -376,21 +411,23 @@ func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
 		failing[b.Node] = true
 	}
 
-	mixed := false // a node has backends of both kinds
+	mixed := false // some node has both failing and working backends
 	for _, b := range j.backends {
 		if b.Outcome.isSuccess() || b.Outcome == Refused {
-			working[b.Node], mixed = true, mixed || failing[b.Node]
+			working[b.Node] = true
+			mixed = mixed || failing[b.Node]
 		}
 	}
 
 	const policies = "check the NetworkPolicies of the client and the backends"
 	network := "check the pods of the network plugin, its routes and net.ipv4.ip_forward=1 on the nodes, and " +
 		"that firewalls let the plugin's traffic pass between them"
-	if j.result.Target.IsInstance { // it has no plugin in pods
+	if j.result.Target.IsInstance { // `minato up` runs no CNI pods
 		network = "`minato status` shows the nodes, and the firewalls and routes that are in their way"
 	}
 
-	switch node := broken[0].Node; {
+	node := broken[0].Node
+	switch {
 	case failing[""]:
 		return finding{
 			reason: "the machine is down, or a filter on the way drops the packets",
@@ -423,7 +460,8 @@ func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
 				"packets",
 			advice: []string{network},
 		}
-	} else if !j.policiesMayBlock() {
+	}
+	if !j.policiesMayBlock() {
 		return finding{
 			reason: fmt.Sprintf("no NetworkPolicy applies, so the pod network from %s to %s is probably broken",
 				clientNode, plural.Count(len(failing), "other node")),

@@ -13,36 +13,37 @@ import (
 	"minato/internal/text/plural"
 )
 
-// backend is a backend with the outcome of its own connection. The outcome is empty if it got none.
+// backend is a backend and the outcome of a direct connection to it. The outcome is empty if none was attempted.
 type backend struct {
 	explain.Backend
 	Observation
-	sockets    []netip.AddrPort // nil if they were not read
-	socketsErr error            // why they could not be read
+	sockets    []netip.AddrPort // listening sockets; nil if they were not read
+	socketsErr error            // why sockets could not be read
 }
 
-// evaluator compares the observations with the calculated result.
+// evaluator compares a probe's observations with the calculated result, and corrects the result.
 type evaluator struct {
-	result            *explain.Result
-	steps             Steps
-	observed          Observations
-	backends          []backend
+	result   *explain.Result
+	steps    Steps
+	observed Observations
+	backends []backend
+	// number of backends that were not probed directly
 	untried           int
-	alternateNodePort Observation // of Asked.AlternateNodePort; empty if it was not tried
+	alternateNodePort Observation // connection to Target.AlternateNodePort; empty if not attempted
 }
 
-// finding is a verdict of the probe. Its verdict is empty if the observations prove nothing.
+// finding is the probe's conclusion about a connection. Its verdict is empty if the observations are inconclusive.
 type finding struct {
 	verdict       explain.Verdict
 	reason        string
-	cause         string // empty: the reason is the cause
+	cause         string // defaults to reason
 	fault         explain.Fault
 	advice        []string
-	certain       bool // the sockets of a pod show the cause
-	wrongBindAddr bool // that is the address at which the program listens, not its port
+	certain       bool // the cause was observed, not guessed
+	wrongBindAddr bool // the application listens on the right port but the wrong address
 }
 
-// code is the kind of a failure.
+// code returns the diagnostic code for the finding.
 func (f finding) code() model.Code {
 	if f.certain && f.fault == "" && f.cause == "" {
 		return model.PortClosed
@@ -54,43 +55,50 @@ func (j *evaluator) targetAddr() netip.AddrPort {
 	return netip.AddrPortFrom(j.observed.Addr, j.steps.Port)
 }
 
-// resolvedElsewhere reports whether the name led to an address that the calculation has not followed.
+// resolvedElsewhere reports whether the name resolved to an address that the calculation did not expect.
 func (j *evaluator) resolvedElsewhere() bool {
 	a := j.observed.Addr
-	return a.IsValid() && a != j.steps.Addr && (j.result.HTTP == nil || j.steps.Addr.IsValid()) &&
-		!slices.ContainsFunc(j.result.Backends, func(c explain.Backend) bool { return c.Addr.Addr() == a })
+	if !a.IsValid() || a == j.steps.Addr {
+		return false
+	}
+	if j.result.HTTP != nil && !j.steps.Addr.IsValid() { // no address was calculated for the proxy
+		return false
+	}
+	return !slices.ContainsFunc(j.result.Backends, func(c explain.Backend) bool { return c.Addr.Addr() == a })
 }
 
-// resolvedWrongly reports whether the name should have led to a Service or a pod, and did not. Names outside the cluster often
-// have other addresses for each client.
+// resolvedWrongly reports whether the name should have resolved to a Service or a pod, but resolved to something else.
+// External names do not count, because they often resolve differently for each client.
 func (j *evaluator) resolvedWrongly() bool {
 	isPod := func(c explain.Backend) bool { return c.Pod != "" }
 	return j.resolvedElsewhere() && (j.result.Kind != "" || slices.ContainsFunc(j.result.Backends, isPod))
 }
 
-// firstFailedTry returns the first failed connection to the address, and the number of failed ones.
+// firstFailedTry returns the first failed connection to the target address, and the number of failed connections.
 func (j *evaluator) firstFailedTry() (first Observation, failed int) {
 	for _, o := range j.observed.Tries {
 		if o.Outcome.isFailure() {
 			first = cmp.Or(first, o)
-			failed = failed + 1
+			failed++
 		}
 	}
 	return first, failed
 }
 
-// isGatewayError reports whether a proxy on the way says that it got no answer from a backend. Programs also send
-// 503 themselves.
+// isGatewayError reports whether the HTTP status means that a proxy got no response from its backend. Applications send
+// 503 too, so it counts only behind a known proxy or sidecar.
 func (j *evaluator) isGatewayError() bool {
 	status := j.observed.Status
 	return status == 502 || status == 504 || (status == 503 && (j.result.HTTP != nil || j.observed.Sidecar != ""))
 }
 
-// readBackendSockets reads the sockets of a few pods that refused. If the backends got no connections of their own, a refusal at
-// the address counts for them, unless the calculation explains it.
+// readBackendSockets reads the listening sockets of a few pods that refused the connection. Backends that were not
+// probed directly are read too if the target address refused and the calculation does not explain why.
 func (j *evaluator) readBackendSockets(ctx context.Context, p Prober) {
 	first, _ := j.firstFailedTry()
-	suspect := j.result.Verdict == explain.Delivered && ((first.Outcome == Refused && j.result.HTTP == nil) || j.isGatewayError())
+	addrRefused := first.Outcome == Refused && j.result.HTTP == nil
+	suspect := j.result.Verdict == explain.Delivered && (addrRefused || j.isGatewayError())
+
 	inspected := 0
 	for i := range j.backends {
 		b := &j.backends[i]
@@ -98,6 +106,7 @@ func (j *evaluator) readBackendSockets(ctx context.Context, p Prober) {
 		if !refused || b.Pod == "" || inspected == maxInspectedPods || j.resolvedElsewhere() {
 			continue
 		}
+
 		inspected++
 		tables, err := p.Sockets(ctx, b.Pod, j.steps.Protocol)
 		b.socketsErr = err
@@ -108,21 +117,25 @@ func (j *evaluator) readBackendSockets(ctx context.Context, p Prober) {
 	}
 }
 
-// isKnownDropped reports whether the calculation has found another cause than the pod's program, so that no container is added
-// to a pod only to confirm it.
+// isKnownDropped reports whether the calculation already found that traffic to b is dropped. The application is not at
+// fault then, so there is no need to add an ephemeral container to its pod.
 func (j *evaluator) isKnownDropped(b *backend) bool { return b.Verdict == explain.Dropped }
 
-// updateResult writes the steps and the verdict into the result.
+// updateResult writes the probe's steps and verdict into the calculated result.
 func (j *evaluator) updateResult() {
-	r, f := j.result, j.overallFinding()
+	r := j.result
+	f := j.overallFinding()
 	r.Probe = &explain.Probe{From: j.observed.From, Steps: j.buildProbeSteps(), UntriedBackends: j.untried}
-	if doubt, advice := j.interpretHTTPStatus(); doubt != "" && r.Doubt == "" && r.Verdict == explain.Delivered &&
-		f.fault == "" {
-		r.AddDoubt(model.ProbeFailed.Finding(doubt, advice))
+
+	statusDoubt, advice := j.interpretHTTPStatus()
+	if statusDoubt != "" && r.Doubt == "" && r.Verdict == explain.Delivered && f.fault == "" {
+		r.AddDoubt(model.ProbeFailed.Finding(statusDoubt, advice))
 	}
 
 	j.updateUnchecked(f)
-	calculated, diagnosis := r.Verdict, model.Finding{Code: f.code(), Text: f.cause, Fix: cmp.Or(f.advice...)}
+
+	calculated := r.Verdict
+	diagnosis := model.Finding{Code: f.code(), Text: f.cause, Fix: cmp.Or(f.advice...)}
 	switch {
 	case f.verdict == "":
 		return
@@ -156,39 +169,40 @@ func (j *evaluator) updateResult() {
 			r.Advice = nil
 		}
 	case doubt != "" && !f.certain && !slices.Equal(r.Advice, f.advice): // the doubt may be the cause
-		r.Reason, r.Advice = f.reason+"; "+doubt, slices.Concat(r.Advice, f.advice)
+		r.Reason = f.reason + "; " + doubt
+		r.Advice = slices.Concat(r.Advice, f.advice)
 		r.Fix = cmp.Or(r.Fix, diagnosis.Fix)
 	case f.verdict == explain.Delivered:
 		r.Reason = f.reason + ", although the calculation says " + string(calculated)
 		r.Advice = f.advice
 	case calculated == explain.Delivered || calculated == explain.NoSuchName || f.verdict == explain.NoSuchName ||
 		f.certain || j.resolvedWrongly():
-		// Sockets cannot show that the selector is meant for other pods.
 		r.Reason = f.reason
 		r.Advice = f.advice
-		if !f.wrongBindAddr {
+		if !f.wrongBindAddr { // the selector may be meant for other pods, which the sockets cannot show
 			r.Advice = slices.Concat(r.AdviceFromOtherPods, f.advice)
 		}
 		previous := r.Diagnosis()
 		r.SetDiagnosis(diagnosis.Fixf("%s", cmp.Or(r.Advice...)))
-		// A Gateway with a fault may have no address, and so no DNS record.
+		// A broken Gateway may have no address, and therefore no DNS record.
 		if f.verdict == explain.NoSuchName && calculated == explain.Refused && r.Gateway != nil && previous.Text != "" {
 			r.Cause = previous.Text + "; also, " + f.reason
 			r.Fix = cmp.Or(previous.Fix, r.Fix)
 		}
-	default: // some networks reject what others drop, for the same reason
+	default: // the cause is the same; some networks reject packets where others drop them
 		r.Probe.CalculatedReason = ""
 	}
 }
 
-// disprovesDNSOutage reports whether DNS has answered, although the calculation says that it is down.
+// disprovesDNSOutage reports whether DNS answered although the calculation says that it is down.
 func (j *evaluator) disprovesDNSOutage() bool {
 	return j.observed.Name == Observation{Outcome: NotFound} && j.result.Lookup != nil && j.result.Lookup.DNSDown
 }
 
-// overallFinding returns the verdict of the observations alone.
+// overallFinding combines the DNS lookup and the connection attempts into one finding.
 func (j *evaluator) overallFinding() finding {
-	name, f := j.observed.Name, j.connectionFinding()
+	name := j.observed.Name
+	f := j.connectionFinding()
 	switch {
 	case j.steps.Name == "" || name.Outcome == Unknown:
 	case !name.Outcome.isSuccess():
@@ -196,7 +210,8 @@ func (j *evaluator) overallFinding() finding {
 	case j.steps.Port == 0:
 		return finding{verdict: explain.Delivered, reason: "the name resolves to " + joinTruncated(j.observed.Addrs)}
 	case j.resolvedWrongly() && f.verdict != "":
-		f.reason = fmt.Sprintf("%s resolves to %s, not to the calculated address; %s", j.steps.Name, j.observed.Addr, f.reason)
+		f.reason = fmt.Sprintf("%s resolves to %s, not to the calculated address; %s", j.steps.Name,
+			j.observed.Addr, f.reason)
 		if j.result.HTTP == nil || f.verdict == explain.Delivered {
 			f.advice = []string{"check the client's /etc/hosts and search path, the Corefile, and DNS caches on the node"}
 		}
@@ -206,22 +221,26 @@ func (j *evaluator) overallFinding() finding {
 	return f
 }
 
-// connectionFinding returns the verdict of the steps after the name.
+// connectionFinding evaluates the TCP, UDP and HTTP steps, ignoring the DNS lookup.
 func (j *evaluator) connectionFinding() finding {
 	first, failed := j.firstFailedTry()
 	works := func(o Observation) bool { return o.Outcome.isSuccess() }
 	someWork := slices.ContainsFunc(j.observed.Tries, works)
 	broken, tried := j.brokenBackends()
-	switch mismatch := j.diagnoseProtocolMismatch(); {
+	mismatch := j.diagnoseProtocolMismatch()
+	// If the address always works, the backends are fine even though the client cannot reach any of them directly.
+	onlyDirectFails := len(broken) == tried && someWork && failed == 0
+
+	switch {
 	case mismatch.verdict != "" && failed == 0:
 		return mismatch
 	case failed > 0 && j.result.HTTP != nil:
 		return j.diagnoseAddressFailure(first, failed)
 	case j.isGatewayError():
 		return j.diagnoseGatewayError(broken)
-	case j.result.HTTP != nil: // the proxy has its own way to the backends, so only its answer counts
+	case j.result.HTTP != nil: // the proxy has its own path to the backends, so only its response counts
 		return j.successFinding(someWork)
-	case len(broken) > 0 && !(len(broken) == tried && someWork && failed == 0):
+	case len(broken) > 0 && !onlyDirectFails:
 		return j.diagnoseBackendFailure(broken)
 	case failed > 0:
 		return j.diagnoseAddressFailure(first, failed)
@@ -229,7 +248,8 @@ func (j *evaluator) connectionFinding() finding {
 	return j.successFinding(someWork || (len(j.observed.Tries) == 0 && slices.ContainsFunc(j.observed.Backends, works)))
 }
 
-// brokenBackends returns the backends that failed, or whose sockets show that they would, and the number of tried ones.
+// brokenBackends returns the backends that failed or that are not listening on the port. tried is the number of
+// backends that were probed directly.
 func (j *evaluator) brokenBackends() (broken []backend, tried int) {
 	if j.resolvedElsewhere() {
 		return nil, 0
@@ -248,18 +268,19 @@ func (j *evaluator) brokenBackends() (broken []backend, tried int) {
 	return broken, tried
 }
 
-// lacksCertificate reports whether the request got no answer from a listener that demands a client certificate.
+// lacksCertificate reports whether the request got no response from a listener that requires a client certificate.
 func (j *evaluator) lacksCertificate() bool {
 	return j.result.Gateway != nil && j.result.Gateway.ClientCertificate && j.observed.HTTP.Outcome == NoAnswer
 }
 
-// successFinding returns the verdict if no step has failed.
+// successFinding returns the finding for a probe in which no connection failed. The HTTP response may still turn it
+// into a failure.
 func (j *evaluator) successFinding(connected bool) finding {
 	status := j.observed.Status
 	f := finding{verdict: explain.Delivered}
 	switch {
 	case status >= 400 && j.result.HTTP != nil && j.result.Verdict == explain.Refused:
-		return finding{verdict: explain.Refused} // the error of the Ingress proxy that was calculated
+		return finding{verdict: explain.Refused} // the Ingress proxy returned the calculated error
 	case j.result.Gateway != nil && j.result.Verdict != explain.Delivered && status >= 400:
 		return finding{verdict: explain.Refused}
 	case j.result.Gateway != nil && j.result.Verdict != explain.Delivered && j.steps.URL == nil:
@@ -275,11 +296,13 @@ func (j *evaluator) successFinding(connected bool) finding {
 		}
 	case status != 0:
 		f.reason = fmt.Sprintf("the probe got HTTP status %d from %s", status, j.targetAddr())
-	case !connected, j.observed.Sidecar != "", j.result.HTTP != nil && j.observed.HTTP.Outcome == Unknown, j.lacksCertificate():
+	case !connected, j.observed.Sidecar != "", j.result.HTTP != nil && j.observed.HTTP.Outcome == Unknown,
+		j.lacksCertificate():
 		return finding{}
 	case j.result.HTTP != nil && j.observed.HTTP == Observation{Outcome: NoAnswer} && len(j.backends) > 0:
 		return j.diagnoseSlowBackend()
-	case j.steps.URL != nil && j.observed.HTTP.Outcome != Unknown && j.observed.HTTP.Outcome != Answered && len(j.observed.Tries) > 0:
+	case j.steps.URL != nil && j.observed.HTTP.Outcome != Unknown && j.observed.HTTP.Outcome != Answered &&
+		len(j.observed.Tries) > 0:
 		f = finding{
 			verdict: explain.Dropped,
 			reason:  fmt.Sprintf("%s accepts the connection, but gives no HTTP answer", j.targetAddr()),
@@ -287,7 +310,7 @@ func (j *evaluator) successFinding(connected bool) finding {
 		}
 		if detail := j.observed.HTTP.Detail; detail != "" { // the client gets an error at once
 			f.verdict = explain.Refused
-			f.reason = f.reason + ": " + detail
+			f.reason += ": " + detail
 		}
 		return f
 	case len(j.observed.Tries) == 0:
@@ -310,7 +333,8 @@ func (j *evaluator) successFinding(connected bool) finding {
 	return f
 }
 
-// buildProbeSteps returns the steps for the output.
+// buildProbeSteps converts the observations into the steps shown to the user, and marks each step that differs from the
+// calculation.
 func (j *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 	r := j.result
 	observed := j.observed
@@ -328,8 +352,8 @@ func (j *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 	o := observed.Name
 	if j.steps.Name != "" {
 		o.Detail = strings.TrimSpace(joinTruncated(observed.Addrs) + " " + o.Detail)
-		add("name", j.steps.Name, o, (o.Outcome != Unknown && o.Outcome.isSuccess() == (r.Verdict == explain.NoSuchName)) ||
-			j.resolvedWrongly())
+		contradicts := o.Outcome != Unknown && o.Outcome.isSuccess() == (r.Verdict == explain.NoSuchName)
+		add("name", j.steps.Name, o, contradicts || j.resolvedWrongly())
 	}
 
 	isBackend := func(b backend) bool { return b.Addr == j.targetAddr() && b.Outcome != "" }
@@ -361,17 +385,19 @@ func (j *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 	}
 
 	if observed.HTTP.Outcome != "" {
-		add("http", "GET "+explain.ShortenURL(j.steps.URL.RequestURI()), observed.HTTP,
-			r.Verdict == explain.Delivered && j.isGatewayError()).Status = observed.Status
+		target := "GET " + explain.ShortenURL(j.steps.URL.RequestURI())
+		step := add("http", target, observed.HTTP, r.Verdict == explain.Delivered && j.isGatewayError())
+		step.Status = observed.Status
 	}
 	return steps
 }
 
+// differsFromVerdict reports whether a conclusive observation contradicts the calculated verdict.
 func differsFromVerdict(o Observation, calculated explain.Verdict) bool {
 	return o.Outcome.verdict() != "" && calculated != explain.NoSuchName && o.Outcome.verdict() != calculated
 }
 
-// joinTruncated lists the first items, and counts the others.
+// joinTruncated joins the first few items into a sentence, and counts the rest.
 func joinTruncated[T fmt.Stringer](items []T) string {
 	const limit = 8
 	var texts []string

@@ -10,18 +10,18 @@ import (
 
 var errOutsideCluster = errors.New("the address is not known to belong to the cluster")
 
-// confinedProber is the Prober for the requests after a redirect. A backend has chosen their URLs, so it must not get the
-// probe to connect outside the cluster with the client's address and rights.
+// confinedProber is the Prober for requests that follow a redirect. A backend chose their URLs, so the probe must not
+// connect outside the cluster with the client's address and network access.
 type confinedProber struct {
 	follower
-	firstAddr netip.AddrPort          // that the first request has connected to
-	firstHost string                  // of the first request
-	resolved  map[string]Observations // by name
-	current   *explain.Result         // the calculation for the current request
+	firstAddr netip.AddrPort          // the address of the first request
+	firstHost string                  // the host name of the first request
+	resolved  map[string]Observations // DNS results by name
+	current   *explain.Result         // the calculated result for the current request
 }
 
-// Run resolves the name in a run of its own, and then connects to the address that it has checked. The prober gets no
-// name for that, so a second answer of DNS cannot lead it elsewhere.
+// Run resolves the name in a separate step, checks the address, and then connects to exactly that address. The inner
+// Prober never sees the name again, so DNS rebinding cannot redirect it.
 func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) {
 	inside := isInCluster(*c.current)
 	sameHost := s.URL != nil && s.URL.Hostname() == c.firstHost
@@ -32,18 +32,23 @@ func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) 
 	name, known := c.resolved[s.Name]
 	if s.Name != "" && !known {
 		var err error
-		if name, err = c.Prober.Run(ctx, Steps{Name: s.Name, Protocol: s.Protocol}); err != nil {
+		name, err = c.Prober.Run(ctx, Steps{Name: s.Name, Protocol: s.Protocol})
+		if err != nil {
 			return Observations{}, err
 		}
 		c.resolved[s.Name] = name
 	}
 
-	s.Name, s.Addr = "", s.ChooseAddr(name.Addrs)
+	s.Name = ""
+	s.Addr = s.ChooseAddr(name.Addrs)
 	if sameHost && c.firstAddr.IsValid() {
 		s.Addr = c.firstAddr.Addr()
 	}
-	if at := netip.AddrPortFrom(s.Addr, s.Port); s.Addr.IsValid() && at != c.firstAddr && !(inside && c.isClusterAddr(at)) {
-		return Observations{}, errOutsideCluster
+
+	if target := netip.AddrPortFrom(s.Addr, s.Port); s.Addr.IsValid() && target != c.firstAddr {
+		if !inside || !c.isClusterAddr(target) {
+			return Observations{}, errOutsideCluster
+		}
 	}
 	if !inside {
 		s.Backends = nil
@@ -56,16 +61,16 @@ func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) 
 	return observed, err
 }
 
-// isClusterAddr reports whether an address and port lead only to pods or proxies of the cluster.
+// isClusterAddr reports whether addr leads only to pods or proxies of the cluster.
 func (c confinedProber) isClusterAddr(addr netip.AddrPort) bool {
 	if !addr.Addr().IsGlobalUnicast() || addr.Port() == 0 {
 		return false
 	}
-	r := *c.current
-	err := error(nil)
-	if addr != r.Addr {
-		r, err = c.explainer(addr.String())
+	if addr == c.current.Addr {
+		return isInCluster(*c.current)
 	}
+
+	r, err := c.explainer(addr.String())
 	return err == nil && isInCluster(r)
 }
 

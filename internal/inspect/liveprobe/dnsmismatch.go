@@ -9,25 +9,31 @@ import (
 	"minato/internal/model"
 )
 
-// explainResolvedAddr returns the calculation for the address that the name really has, if that is another Service's.
+// explainResolvedAddr calculates a result for the address that the name actually resolved to. It returns true if that
+// address is unexpected and belongs to a Service with backends.
 func (j *evaluator) explainResolvedAddr(explainer Explainer) (explain.Result, bool) {
 	if !j.resolvedElsewhere() {
 		return explain.Result{}, false
 	}
+
 	to := j.observed.Addr.String()
 	if port := j.result.Target.Port; port != "" {
 		to = net.JoinHostPort(to, port)
 	}
 	next, err := explainer(to)
-	return next, err == nil && next.Service != "" && len(next.Backends) > 0 && j.result.HTTP == nil &&
-		(j.result.Protocol == "tcp" || next.Protocol == j.result.Protocol)
+	if err != nil || next.Service == "" || len(next.Backends) == 0 {
+		return next, false
+	}
+	return next, j.result.HTTP == nil && (j.result.Protocol == "tcp" || next.Protocol == j.result.Protocol)
 }
 
-// continueWith replaces the result by the probed one for the real address. It keeps the steps that need the name.
+// continueWith replaces the result with next, the probed result for the address that the name actually resolved to. It
+// carries over the DNS and HTTP steps, which depend on the name.
 func (j *evaluator) continueWith(next explain.Result) {
-	r, own := j.result, j.buildProbeSteps()
-	next.Probe.Steps = slices.Insert(next.Probe.Steps, 0, own[0])
-	if last := own[len(own)-1]; last.Step == "http" {
+	r := j.result
+	steps := j.buildProbeSteps()
+	next.Probe.Steps = slices.Insert(next.Probe.Steps, 0, steps[0])
+	if last := steps[len(steps)-1]; last.Step == "http" {
 		next.Probe.Steps = append(next.Probe.Steps, last)
 		if next.Verdict == explain.Delivered && j.isGatewayError() {
 			f := j.diagnoseGatewayError(nil)

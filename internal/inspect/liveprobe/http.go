@@ -21,29 +21,29 @@ import (
 	"minato/internal/model"
 )
 
-// HTTPResponse is what a request shows beside its status. A prober may leave out any part.
+// HTTPResponse holds the details of an HTTP response other than its status. A Prober may leave any field empty.
 type HTTPResponse struct {
-	Location    string       `json:"Location"`    // of a redirect
+	Location    string       `json:"Location"`    // redirect target
 	Cookies     []string     `json:"Cookies"`     // the values of Set-Cookie
-	Certificate *Certificate `json:"Certificate"` // nil: none was seen
-	// Expects is the protocol of the program at the address or, behind a proxy, of Steps.Behind. It is empty if the
-	// probe had no reason to ask, or got no answer.
+	Certificate *Certificate `json:"Certificate"` // nil if none was seen
+	// Expects is the protocol that the server speaks; behind a proxy, the protocol of Steps.Behind. It is empty if the
+	// probe did not need to detect it or could not.
 	Expects explain.AppProtocol `json:"Expects"`
-	// RejectsHost says that the text of an error blames the header Host.
+	// RejectsHost is true if the error page complains about the Host header.
 	RejectsHost bool `json:"RejectsHost"`
 }
 
-// Certificate is that of a server, as a client judges it that trusts its issuer.
+// Certificate describes a server certificate, as seen by a client that trusts its issuer.
 type Certificate struct {
 	Names        []string  `json:"Names"`
-	Covers       bool      `json:"Covers"`       // the host of the URL
-	ByCommonName bool      `json:"ByCommonName"` // it covers the host only so
+	Covers       bool      `json:"Covers"`       // valid for the URL's host
+	ByCommonName bool      `json:"ByCommonName"` // the host matches only the common name
 	NotBefore    time.Time `json:"NotBefore"`
 	NotAfter     time.Time `json:"NotAfter"`
-	Seen         time.Time `json:"Seen"` // by the client's clock
+	Seen         time.Time `json:"Seen"` // when it was received, by the client's clock
 }
 
-// The limits of what the probe reads and passes on.
+// Limits on how much of a response the probe reads and passes on.
 const (
 	maxHeaderBytes = 64 << 10
 	maxBodyBytes   = 2 << 10
@@ -51,7 +51,7 @@ const (
 	maxCookieBytes = 4 << 10 // as in browsers
 )
 
-// sendHTTPRequest sends the HTTP request, and reads the head of the answer.
+// sendHTTPRequest sends the request for s.URL to an address, and parses the status line and headers of the response.
 func (d LocalProber) sendHTTPRequest(
 	ctx context.Context, s Steps, to netip.AddrPort,
 ) (status int, o Observation, resp HTTPResponse) {
@@ -65,7 +65,8 @@ func (d LocalProber) sendHTTPRequest(
 
 	if s.UsesTLS() {
 		tlsConn := s.newTLSClient(conn)
-		conn, err = tlsConn, tlsConn.Handshake()
+		conn = tlsConn
+		err = tlsConn.Handshake()
 		if err == nil {
 			resp.Certificate = describeCertificate(tlsConn.ConnectionState().PeerCertificates[0], s.URL.Hostname())
 		} else {
@@ -86,6 +87,7 @@ func (d LocalProber) sendHTTPRequest(
 		line, err = reader.ReadString('\n')
 	}
 
+	// Skip 1xx responses and their headers.
 	for err == nil && interimStatusLine.MatchString(line) {
 		for err == nil && strings.TrimSpace(line) != "" {
 			line, err = reader.ReadString('\n')
@@ -96,7 +98,8 @@ func (d LocalProber) sendHTTPRequest(
 	if line == "" && ctx.Err() == nil {
 		return 0, classifyEarlyClose(err), resp
 	}
-	if status, o = ParseStatus(line); status == 0 {
+	status, o = ParseStatus(line)
+	if status == 0 {
 		return 0, o, resp
 	}
 
@@ -106,21 +109,23 @@ func (d LocalProber) sendHTTPRequest(
 	}
 
 	if slices.Contains([]int{http.StatusBadRequest, http.StatusForbidden, http.StatusMisdirectedRequest}, status) {
-		_ = conn.SetReadDeadline(time.Now().Add(time.Second)) // without it, the request's own limit applies
+		_ = conn.SetReadDeadline(time.Now().Add(time.Second)) // if this fails, the request's timeout still applies
 		body, _ := io.ReadAll(io.LimitReader(reader, maxBodyBytes))
 		resp.ParseErrorBody(string(body))
 	}
 	return status, o, resp
 }
 
-// newTLSClient accepts any certificate: the request has no secret, and those of most Services are from private authorities.
+// newTLSClient wraps c in a TLS client that accepts any certificate. The request contains no secrets, and most Services
+// use private CAs.
 func (s Steps) newTLSClient(c net.Conn) *tls.Conn {
 	return tls.Client(c, &tls.Config{ServerName: s.URL.Hostname(), InsecureSkipVerify: true})
 }
 
-// classifyEarlyClose describes a connection that the server has ended before its answer.
+// classifyEarlyClose describes a connection that the server closed before it responded.
 func classifyEarlyClose(err error) Observation {
-	switch text := err.Error(); {
+	text := err.Error()
+	switch {
 	case strings.Contains(text, "certificate required"), strings.Contains(text, "tls: bad certificate"):
 		return Observation{Outcome: Unknown, Detail: "the server demands a client certificate, and the probe has none"}
 	case errors.Is(err, io.EOF), strings.Contains(text, "reset"), strings.Contains(text, "broken pipe"):
@@ -130,6 +135,7 @@ func classifyEarlyClose(err error) Observation {
 	}
 }
 
+// describeCertificate extracts the names and validity of leaf, and checks it against host.
 func describeCertificate(leaf *x509.Certificate, host string) *Certificate {
 	c := &Certificate{
 		Covers:    leaf.VerifyHostname(host) == nil,
@@ -151,23 +157,26 @@ func describeCertificate(leaf *x509.Certificate, host string) *Certificate {
 
 var statusLine = regexp.MustCompile(`^HTTP/1\.[01] ([1-9]\d\d)\b`)
 
-// interimStatusLine matches the answers that come before the real one, such as 103 Early Hints. 101 ends HTTP instead.
+// interimStatusLine matches 1xx responses that precede the final one, such as 103 Early Hints. It excludes 101, which
+// switches protocols.
 var interimStatusLine = regexp.MustCompile(`^HTTP/1\.[01] 1(0[02-9]|[1-9]\d)\b`)
 
-// ParseStatus reads the first line of the answer to an HTTP request.
+// ParseStatus parses the status line of an HTTP response. The status is 0 if the line is empty or invalid.
 func ParseStatus(line string) (int, Observation) {
 	if m := statusLine.FindStringSubmatch(line); m != nil {
 		status, _ := strconv.Atoi(m[1])
 		return status, Observation{Outcome: Answered, Detail: "status " + m[1]}
-	} else if line != "" {
+	}
+	if line != "" {
 		return 0, Observation{Outcome: NoAnswer, Detail: "the server sent something that is not HTTP/1"}
 	}
 	return 0, Observation{Outcome: NoAnswer}
 }
 
-// ParseHeader reads one line of the head of an answer.
+// ParseHeader parses one response header line, and records Location and Set-Cookie.
 func (r *HTTPResponse) ParseHeader(line string) {
-	switch name, value, _ := strings.Cut(StripControlChars(line), ":"); strings.ToLower(name) {
+	name, value, _ := strings.Cut(StripControlChars(line), ":")
+	switch strings.ToLower(name) {
 	case "location":
 		r.Location = strings.TrimSpace(value)
 	case "set-cookie":
@@ -177,15 +186,17 @@ func (r *HTTPResponse) ParseHeader(line string) {
 	}
 }
 
-// wantsTLSPattern matches what nginx, Go, Apache and Tomcat answer to plain HTTP at a port for TLS.
-var wantsTLSPattern = regexp.MustCompile(`(?i)sent to HTTPS port|HTTP request to an HTTPS server|plain HTTP to an SSL|` +
-	`requires TLS`)
+// wantsTLSPattern matches the error pages that nginx, Go, Apache and Tomcat send for plain HTTP on a TLS port.
+var wantsTLSPattern = regexp.MustCompile(
+	`(?i)sent to HTTPS port|HTTP request to an HTTPS server|plain HTTP to an SSL|` +
+		`requires TLS`)
 
-// wrongHostPattern matches what programs with a list of allowed hosts answer, such as Django, Rails, Vite and Nextcloud.
+// wrongHostPattern matches the error pages of applications with a host allowlist, such as Django, Rails, Vite and
+// Nextcloud.
 var wrongHostPattern = regexp.MustCompile(`(?i)(invalid|blocked|disallowed|untrusted|unknown|unauthorized) ?(http_)?` +
 	`(host|domain)|host(name)?\b[^<]{0,120}\bnot (allowed|trusted|permitted)|allowed_?hosts|host validation failed`)
 
-// ParseErrorBody reads the body of an answer with status 400, 403 or 421.
+// ParseErrorBody searches the body of a 400, 403 or 421 response for a rejected host or a demand for TLS.
 func (r *HTTPResponse) ParseErrorBody(body string) {
 	r.RejectsHost = r.RejectsHost || wrongHostPattern.MatchString(body)
 	if wantsTLSPattern.MatchString(body) {
@@ -193,17 +204,19 @@ func (r *HTTPResponse) ParseErrorBody(body string) {
 	}
 }
 
-// StripControlChars removes control characters, because a server has chosen some of the text.
+// StripControlChars collapses each run of spaces and unprintable characters into one space and trims the ends, so that
+// text from a server is safe to print.
 func StripControlChars(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }
 
-// detectProtocol begins a TLS handshake with the program whose protocol may be the reason why a request has failed.
-// Programs that do not speak TLS answer that with an error in their own protocol.
+// detectProtocol sets observed.Expects if the request may have failed because of a protocol mismatch. It starts a TLS
+// handshake, which servers without TLS answer with an error in their own protocol, and then tries HTTP/2 without TLS.
 func (d LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Observations) {
 	to := netip.AddrPortFrom(observed.Addr, s.Port)
 	unanswered := observed.HTTP.Outcome == NoAnswer
-	switch behind := s.Behind.IsValid(); {
+	behind := s.Behind.IsValid()
+	switch {
 	case observed.Expects != "" || s.ViaProxy:
 		return
 	case behind && slices.Contains([]int{400, 502, 503}, observed.Status):
@@ -235,10 +248,10 @@ func (d LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 	}
 }
 
-// settingsFrame is the type of the frame with which both ends of HTTP/2 begin.
+// settingsFrame is the frame type of HTTP/2 SETTINGS, which both peers send first.
 const settingsFrame = 4
 
-// speaksH2C sends the preface of HTTP/2 with empty settings, and reports whether the server sends its own.
+// speaksH2C sends the HTTP/2 preface with empty settings, and reports whether the server replies with a SETTINGS frame.
 func speaksH2C(c net.Conn) bool {
 	var head [9]byte
 	_, err := io.WriteString(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
@@ -248,16 +261,19 @@ func speaksH2C(c net.Conn) bool {
 	return err == nil && head[0] == 0 && head[3] == settingsFrame
 }
 
-// protocolFromHandshake returns the protocol that the outcome of a TLS handshake shows; empty if it shows none.
+// protocolFromHandshake infers the server's protocol from the result of a TLS handshake. It returns "" if the result is
+// inconclusive.
 func protocolFromHandshake(err error) explain.AppProtocol {
 	var recordErr tls.RecordHeaderError
 	var alert *net.OpError
-	switch notTLS := errors.As(err, &recordErr); {
+	notTLS := errors.As(err, &recordErr)
+	header := recordErr.RecordHeader
+	switch {
 	case err == nil, errors.As(err, &alert) && alert.Op == "remote error":
 		return explain.TLS
-	case notTLS && (string(recordErr.RecordHeader[:]) == "HTTP/" || recordErr.RecordHeader[0] == '<'): // Python sends only a page
+	case notTLS && (string(header[:]) == "HTTP/" || header[0] == '<'): // Python sends HTML without a status line
 		return explain.PlainHTTP
-	case notTLS && recordErr.RecordHeader[0] == 0 && recordErr.RecordHeader[3] == settingsFrame:
+	case notTLS && header[0] == 0 && header[3] == settingsFrame:
 		return explain.H2C
 	}
 	return ""

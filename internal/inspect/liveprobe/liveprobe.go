@@ -1,16 +1,17 @@
-// Package liveprobe makes the real connection for `minato explain --probe`, and corrects the calculated result.
+// Package liveprobe opens a real connection for `minato explain --probe`, and corrects the calculated result with what
+// it observes.
 //
-// A Prober carries out the steps where the client is: Direct from this process, package incluster in a container of any
-// cluster. The package itself creates nothing in a cluster, and builds for every operating system.
+// A Prober runs the steps from the client's location: LocalProber from this process, and package incluster from a
+// container in any cluster. This package creates nothing in a cluster, and builds on every operating system.
 //
-//	liveprobe.go  chooses the steps
-//	local.go   carries them out with the sockets of this process, with resolve.go (the resolver of a pod) and http.go
-//	agent.go    does so in a container with minato's image
-//	compare.go    compares the observations with the calculation, with unchecked.go (what is still open)
-//	dnsmismatch.go follows a name that leads to another Service than calculated
-//	request.go  judges the protocols and the certificate, and follows the client's HTTP proxy
-//	redirect.go follows redirects, with confine.go (where the probe may connect then)
-//	cause.go    names the likely cause of a failure, with sockets.go (where a pod listens)
+//	liveprobe.go    chooses the steps
+//	local.go        runs them from this process, with resolve.go (DNS as a pod resolves it) and http.go
+//	agent.go        runs them in a container with minato's image
+//	compare.go      compares the observations with the calculation; unchecked.go lists what remains unknown
+//	dnsmismatch.go  follows a name that resolves to an unexpected Service
+//	request.go      checks the protocol and the certificate, and tries the client's HTTP proxy
+//	redirect.go     follows redirects; confine.go keeps them inside the cluster
+//	cause.go        diagnoses failures; sockets.go parses a pod's listening sockets
 package liveprobe
 
 import (
@@ -32,7 +33,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// The limits of one probe. All connections are made at the same time.
+// The limits of one probe. All of its connections are opened concurrently.
 const (
 	ConnectTimeout   = 4 * time.Second // long enough for the second retransmission of a SYN
 	HTTPTimeout      = 10 * time.Second
@@ -41,14 +42,14 @@ const (
 	maxInspectedPods = 2 // pods whose sockets are read
 )
 
-// Prober acts where the client is. It tells the user beforehand what it runs or creates.
+// Prober runs probe steps from the client's location. It tells the user in advance what it will run or create.
 type Prober interface {
 	Run(ctx context.Context, s Steps) (Observations, error)
 	// Sockets returns the content of /proc/net/PROTOCOL and /proc/net/PROTOCOL6 of a pod, which is NAMESPACE/NAME.
 	Sockets(ctx context.Context, pod, protocol string) (string, error)
 }
 
-// Steps says what to try.
+// Steps describes the lookups, connections and requests of one probe.
 type Steps struct {
 	Name     string           `json:"Name"`     // to resolve first; may be empty
 	Addr     netip.Addr       `json:"Addr"`     // as calculated; may be invalid
@@ -58,19 +59,20 @@ type Steps struct {
 	Tries    int              `json:"Tries"`    // number of connections to the address
 	Backends []netip.AddrPort `json:"Backends"`
 	URL      *url.URL         `json:"URL"`     // to request once at the address; may be nil
-	Cookies  []string         `json:"Cookies"` // NAME=VALUE, as earlier redirects have set them
-	// the port is declared for HTTP/2 without TLS, so it need not answer the request
+	Cookies  []string         `json:"Cookies"` // NAME=VALUE pairs set by earlier redirects
+	// H2C is true if the port is declared as HTTP/2 without TLS, so it need not answer an HTTP/1 request.
 	H2C      bool `json:"H2C"`
-	ViaProxy bool `json:"ViaProxy"` // the address is that of an HTTP proxy, which is asked for the URL
-	// Behind is a backend of the proxy that gets the request. It is asked for its protocol if the request fails.
+	ViaProxy bool `json:"ViaProxy"` // Addr is an HTTP proxy through which URL is requested
+	// Behind is a backend of the proxy that receives the request. If the request fails, the probe detects this backend's
+	// protocol.
 	Behind    netip.AddrPort `json:"Behind"`
 	BehindPod string         `json:"BehindPod"`
 }
 
-// Outcome is how a step ended.
+// Outcome is the result of one probe step.
 type Outcome string
 
-// The outcomes.
+// The possible outcomes of a step.
 const (
 	Resolved    Outcome = "resolved"
 	NotFound    Outcome = "not found"
@@ -98,27 +100,27 @@ func (o Outcome) verdict() explain.Verdict {
 
 func (o Outcome) isFailure() bool { return o.verdict() != "" && !o.isSuccess() }
 
-// Observation is the outcome of a step, with the words of the system if they say more.
+// Observation is the outcome of a step, with any detail such as an error message.
 type Observation struct {
 	Outcome Outcome    `json:"Outcome"`
 	Detail  string     `json:"Detail"`
-	server  netip.Addr // see Unanswered
+	server  netip.Addr // the DNS server that timed out; see DNSTimeoutObservation
 }
 
 // DNSTimeoutObservation returns the Observation for a DNS query that got no reply.
 func DNSTimeoutObservation(servers []string) Observation {
 	all := strings.Join(servers, ", ")
-	only, _ := netip.ParseAddr(all) // invalid for several ones
+	only, _ := netip.ParseAddr(all) // invalid if there are several servers
 	return Observation{Outcome: NoAnswer, Detail: "asked " + all, server: only}
 }
 
-// Observations holds the observations for Steps.
+// Observations holds the results of running Steps.
 type Observations struct {
-	From     string        `json:"From"`    // where the connections started, in words
-	Sidecar  string        `json:"Sidecar"` // the container of a service mesh that intercepts them, if there is one
+	From     string        `json:"From"`    // describes where the connections originated
+	Sidecar  string        `json:"Sidecar"` // the service mesh container that intercepts them, if any
 	Name     Observation   `json:"Name"`
-	Addrs    []netip.Addr  `json:"Addrs"` // of the name
-	Addr     netip.Addr    `json:"Addr"`  // that was tried; see Steps.ChooseAddr
+	Addrs    []netip.Addr  `json:"Addrs"` // the addresses that the name resolved to
+	Addr     netip.Addr    `json:"Addr"`  // the address that was tried; see Steps.ChooseAddr
 	Tries    []Observation `json:"Tries"`
 	Backends []Observation `json:"Backends"` // in the order of Steps.Backends
 	HTTP     Observation   `json:"HTTP"`
@@ -126,10 +128,10 @@ type Observations struct {
 	HTTPResponse
 }
 
-// Explainer calculates the answer for another destination, with the same client.
+// Explainer calculates the result for the same client and a different destination.
 type Explainer func(to string) (explain.Result, error)
 
-// Probe makes the connection that r explains, and corrects r by what happened. After an error, r keeps its verdict.
+// Probe opens the connection that r explains, and corrects r with the outcome. After an error, r keeps its verdict.
 func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) error {
 	defer r.Finalize()
 
@@ -138,7 +140,9 @@ func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer
 	observed, err := probeFirstConnection(ctx, r, p, explainer)
 	conclusive := false
 	if err == nil && observed != nil {
-		if conclusive, err = (follower{p, explainer}).probeAboveTCP(ctx, r, *observed, calculated.Fault); err != nil {
+		f := follower{Prober: p, explainer: explainer}
+		conclusive, err = f.probeAboveTCP(ctx, r, *observed, calculated.Fault)
+		if err != nil {
 			err = RecordFailure(r, err)
 		}
 	}
@@ -149,17 +153,20 @@ func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer
 	return err
 }
 
-// probeFirstConnection makes the first connection. It returns nil if there was nothing to try.
-func probeFirstConnection(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) (*Observations, error) {
+// probeFirstConnection probes the original destination and updates r. It returns nil if there was nothing to try.
+func probeFirstConnection(
+	ctx context.Context, r *explain.Result, p Prober, explainer Explainer,
+) (*Observations, error) {
 	j, err := runSteps(ctx, r, p, nil)
 	if errors.Is(err, errNothingToTry) && (r.Verdict != explain.Delivered || r.Fault != "") { // the verdict says why
 		r.NotChecked.Add(model.Unchecked.Findingf("the real connection: %v", err))
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, RecordFailure(r, err)
 	}
 
-	// The name may lead to a Service that the calculation has not reached. Only its backends give the whole answer.
+	// The name may resolve to a Service that the calculation did not expect. Probe that Service's backends too.
 	if next, ok := j.explainResolvedAddr(explainer); ok {
 		nextEval, err := runSteps(ctx, &next, p, nil)
 		if err != nil {
@@ -174,7 +181,7 @@ func probeFirstConnection(ctx context.Context, r *explain.Result, p Prober, expl
 	return &j.observed, nil
 }
 
-// runSteps carries out the steps for a result.
+// runSteps runs the probe steps for r, and returns an evaluator with the observations.
 func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string) (*evaluator, error) {
 	steps, backends, untried, err := stepsFor(r)
 	if err != nil {
@@ -186,7 +193,8 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 	if err = cmp.Or(ctx.Err(), err); err != nil { // a cancelled connection looks like a failed one
 		return nil, err
 	}
-	if observed.HTTP.Outcome.isFailure() { // the request has a connection of its own, perhaps to another backend
+
+	if observed.HTTP.Outcome.isFailure() { // the request uses its own connection, perhaps to another backend
 		observed.Tries = append(observed.Tries, observed.HTTP)
 	}
 	if steps.H2C && observed.HTTP.Outcome == NoAnswer && observed.Expects == explain.H2C {
@@ -228,7 +236,8 @@ var errNothingToTry = errors.New("the destination has no name and no address to 
 
 var hostNamePattern = regexp.MustCompile(`^(\w[\w.-]*)?$`)
 
-// stepsFor returns the steps for a result, the backends among which the cause may be, and the number of other backends.
+// stepsFor plans the probe for r. It also returns the sampled backends, and how many backends will not be probed
+// directly.
 func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried int, err error) {
 	switch {
 	case r.Protocol != "tcp" && r.Protocol != "udp":
@@ -239,12 +248,12 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	}
 
 	s = Steps{Addr: r.Addr.Addr(), IPv6: r.From.Addr.Is6(), Protocol: r.Protocol, Tries: 1}
-	port, _ := strconv.ParseUint(r.Target.Port, 10, 16) // 0 for the name of a port
+	port, _ := strconv.ParseUint(r.Target.Port, 10, 16) // 0 for a named port
 	s.Name = r.Target.Name
 	s.Port = uint16(port)
 	s.URL = r.Target.URL
 	s.H2C = r.Target.H2C
-	if !hostNamePattern.MatchString(s.Name) { // a program could take it for an option
+	if !hostNamePattern.MatchString(s.Name) { // a command could mistake it for an option
 		return s, nil, 0, fmt.Errorf("%q is not a valid host name", s.Name)
 	}
 	if a := r.Target.GatewayAddr; a.IsValid() {
@@ -263,9 +272,9 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(c explain.Backend) bool { return c.Addr.Port() == 0 })
 	s.Port = cmp.Or(r.Addr.Port(), s.Port)
 	if s.Port == 0 && len(candidates) > 0 {
-		s.Port = candidates[0].Addr.Port() // of a headless Service
+		s.Port = candidates[0].Addr.Port() // headless Service
 	}
-	if s.URL != nil && !s.Addr.IsValid() { // the calculation does not need the address of another Ingress controller
+	if s.URL != nil && !s.Addr.IsValid() { // no address is calculated for a third-party Ingress controller
 		s.Addr, _ = netip.ParseAddr(s.URL.Hostname())
 	}
 
@@ -275,7 +284,8 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 		s.BehindPod = backends[0].Pod
 	}
 
-	// Outside the cluster, the addresses of pods may belong to other machines. A headless Service has no other ones.
+	// Outside the cluster, pod IPs may belong to unrelated machines, so they are tried only if there is no other address
+	// or name, as for a headless Service.
 	if r.From.Kind == "lan" && (s.Addr.IsValid() || s.Name != "") {
 		return s, backends, len(candidates), nil
 	}
@@ -290,30 +300,35 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	return s, backends, len(candidates) - len(backends), err
 }
 
-// sampleBackends returns up to maxBackends backends from as many nodes as possible, among them the client's own.
+// sampleBackends returns up to maxBackends backends, spread over as many nodes as possible and starting with the
+// client's node. It may reorder backends.
 func sampleBackends(backends []explain.Backend, clientNode string) []explain.Backend {
 	if len(backends) <= maxBackends {
 		return backends
 	}
+
 	rank := map[netip.AddrPort]int{}
 	onNode := map[string]int{clientNode: -1}
 	for _, c := range backends {
 		rank[c.Addr] = onNode[c.Node]
 		onNode[c.Node]++
 	}
+
 	slices.SortStableFunc(backends, func(a, b explain.Backend) int { return cmp.Compare(rank[a.Addr], rank[b.Addr]) })
 	return backends[:maxBackends]
 }
 
-// ChooseAddr returns the address to try. That is the calculated one, unless the name resolves to other addresses.
+// ChooseAddr returns the address to connect to: the calculated one, unless the name resolved only to others. Among
+// those, it prefers the client's IP family.
 func (s Steps) ChooseAddr(resolved []netip.Addr) netip.Addr {
 	if len(resolved) == 0 || slices.Contains(resolved, s.Addr) {
 		return s.Addr
 	}
-	return resolved[max(0, slices.IndexFunc(resolved, func(a netip.Addr) bool { return a.Is6() == s.IPv6 }))]
+	preferred := slices.IndexFunc(resolved, func(a netip.Addr) bool { return a.Is6() == s.IPv6 })
+	return resolved[max(0, preferred)]
 }
 
-// String says what the steps will do, for the announcement.
+// String describes the steps, so that the user can be told before they run.
 func (s Steps) String() string {
 	var parts []string
 	verb := map[string]string{"tcp": "connect to ", "udp": "send a DNS query over UDP to "}[s.Protocol]
@@ -353,8 +368,9 @@ func (s Steps) HTTPRequest() string {
 	} else if s.ViaProxy {
 		line = "GET http://" + s.URL.Host + strings.TrimPrefix(line, "GET ")
 	}
-	return line + " HTTP/1.1\r\nHost: " + s.URL.Host + model.PrefixIfNotEmpty("\r\nCookie: ",
-		strings.Join(s.Cookies, "; ")) +
+
+	cookieHeader := model.PrefixIfNotEmpty("\r\nCookie: ", strings.Join(s.Cookies, "; "))
+	return line + " HTTP/1.1\r\nHost: " + s.URL.Host + cookieHeader +
 		"\r\nUser-Agent: minato-probe\r\nConnection: close\r\n\r\n"
 }
 

@@ -15,23 +15,23 @@ import (
 
 // LocalProber is a Prober that uses the sockets of this process.
 type LocalProber struct {
-	From   string       // where Dial connects from, in words
-	Notify func(string) // tells the user
+	From   string       // describes where Dial connects from
+	Notify func(string) // prints a progress message
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
-	// ResolverFiles are those of the client's resolver. If they are nil, the resolver of this machine is used.
+	// ResolverFiles configures DNS lookups as on the client. If it is nil, this machine's resolver is used.
 	ResolverFiles *ResolverFiles
 	// DialInPod connects from the network of a pod, which is NAMESPACE/NAME. It may be nil.
 	DialInPod func(ctx context.Context, pod, network, address string) (net.Conn, error)
-	// ReadSocketTables is Prober.Sockets.
+	// ReadSocketTables implements Prober.Sockets.
 	ReadSocketTables func(ctx context.Context, pod, protocol string) (string, error)
 }
 
-// Sockets calls d.Tables.
+// Sockets implements Prober by calling ReadSocketTables.
 func (d LocalProber) Sockets(ctx context.Context, pod, protocol string) (string, error) {
 	return d.ReadSocketTables(ctx, pod, protocol)
 }
 
-// Run carries out the steps.
+// Run implements Prober. It resolves the name first, and then opens all connections concurrently.
 func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 	d.Notify("will " + s.String() + ", from " + d.From)
 	observed := Observations{From: d.From, Backends: make([]Observation, len(s.Backends))}
@@ -61,7 +61,7 @@ func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 	return observed, nil
 }
 
-// dialWithTimeout connects, and closes the connection when ctx ends.
+// dialWithTimeout connects within ConnectTimeout. The connection is closed when ctx is canceled.
 func (d LocalProber) dialWithTimeout(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
 	dialing, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
@@ -72,6 +72,7 @@ func (d LocalProber) dialWithTimeout(ctx context.Context, protocol string, to ne
 	return c, err
 }
 
+// tryConnect opens one connection and reports the outcome. For UDP, it also waits for a reply.
 func (d LocalProber) tryConnect(ctx context.Context, protocol string, to netip.AddrPort) Observation {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -84,21 +85,24 @@ func (d LocalProber) tryConnect(ctx context.Context, protocol string, to netip.A
 		return Observation{Outcome: Connected}
 	}
 
-	// UDP needs a payload. DNS servers answer a query, and other programs discard it.
+	// UDP needs a payload. DNS servers answer this query, and other applications discard it.
 	_ = c.SetDeadline(time.Now().Add(ConnectTimeout)) // if this fails, so does the write
-	if err = (&dns.Conn{Conn: c}).WriteMsg(new(dns.Msg).SetQuestion("localhost.", dns.TypeA)); err == nil {
+	query := new(dns.Msg).SetQuestion("localhost.", dns.TypeA)
+	err = (&dns.Conn{Conn: c}).WriteMsg(query)
+	if err == nil {
 		_, err = c.Read(make([]byte, dns.MaxMsgSize))
 	}
 
 	if err == nil {
 		return Observation{Outcome: Answered}
-	} else if o := classifyDialError(err); o.Outcome != TimedOut {
+	}
+	if o := classifyDialError(err); o.Outcome != TimedOut {
 		return o
 	}
 	return Observation{Outcome: NoAnswer}
 }
 
-// classifyDialError classifies the error of a connection.
+// classifyDialError converts a connection error into an Observation.
 func classifyDialError(err error) Observation {
 	switch {
 	case neterr.IsTimeout(err):

@@ -17,9 +17,11 @@ import (
 	"minato/internal/text/redact"
 )
 
-// followRedirects follows redirects within the cluster. ended says that it has seen their end, with all certificates on the
-// way.
-func (f follower) followRedirects(ctx context.Context, r *explain.Result, observed Observations) (ended bool, err error) {
+// followRedirects follows HTTP redirects within the cluster and updates r. ended is true if the probe found a loop, or
+// reached the final response and saw every certificate along the way.
+func (f follower) followRedirects(
+	ctx context.Context, r *explain.Result, observed Observations,
+) (ended bool, err error) {
 	last := *r
 	target := r.Target
 	p := confinedProber{
@@ -30,7 +32,7 @@ func (f follower) followRedirects(ctx context.Context, r *explain.Result, observ
 	}
 
 	p.resolved[""] = Observations{}
-	jar, _ := cookiejar.New(nil) // it has no errors
+	jar, _ := cookiejar.New(nil) // never fails
 	chain := []string{cmp.Or(explain.ResolveRedirect(target.URL, target.URL.String()), target.URL).String()}
 	visited := map[string]bool{chain[0] + " ": true}
 	missedCertificate := false
@@ -44,13 +46,14 @@ func (f follower) followRedirects(ctx context.Context, r *explain.Result, observ
 
 		cookies := exchangeCookies(jar, from, observed.Cookies, to)
 		short := explain.ShortenURL(to.String())
-		visit := to.String() + " " + strings.Join(cookies, ";") // with other cookies, a URL may give another answer
+		visit := to.String() + " " + strings.Join(cookies, ";") // a URL may respond differently to other cookies
 		chain = append(chain, to.String())
 		r.Redirects = redact.Texts(chain[1:])
 		if visited[visit] || explain.TooManyRedirects(chain) {
 			r.Advice = nil
 			r.Probe.CalculatedVerdict = explain.Delivered
-			r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), diagnoseRedirectLoop(last, observed, to, chain))
+			r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain),
+				diagnoseRedirectLoop(last, observed, to, chain))
 			return true, nil
 		}
 
@@ -58,7 +61,7 @@ func (f follower) followRedirects(ctx context.Context, r *explain.Result, observ
 		var next explain.Result
 		err := errOutsideCluster
 
-		// Even the calculation would send a query for an unknown name to the upstream servers.
+		// Skip unknown hosts: even calculating a result would send a DNS query upstream.
 		if host := to.Hostname(); host == p.firstHost || (target.IsKnownHost != nil && target.IsKnownHost(host)) {
 			if calculated, explainErr := f.explainer(last.Target.RedirectDestination(to)); explainErr == nil {
 				next = calculated
@@ -70,7 +73,8 @@ func (f follower) followRedirects(ctx context.Context, r *explain.Result, observ
 		if errors.Is(err, errOutsideCluster) {
 			r.Uncheckedf("whether %s answers, to which the client is redirected: %v", short, err)
 			return false, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return false, err
 		}
 
@@ -92,13 +96,14 @@ func (f follower) followRedirects(ctx context.Context, r *explain.Result, observ
 			r.SetDiagnosis(next.Diagnosis())
 		}
 
-		last, missedCertificate = next, missedCertificate || (explain.UsesTLS(to) && observed.Certificate == nil)
+		last = next
+		missedCertificate = missedCertificate || (explain.UsesTLS(to) && observed.Certificate == nil)
 		r.NotChecked.Add(next.NotChecked...)
 	}
 	return observed.Status != 0 && !missedCertificate, nil
 }
 
-// exchangeCookies stores the cookies that one URL has set, and returns those for the next one as NAME=VALUE.
+// exchangeCookies stores the cookies set by the URL from, and returns the cookies to send to the URL to, as NAME=VALUE.
 func exchangeCookies(jar http.CookieJar, from *url.URL, set []string, to *url.URL) (send []string) {
 	jar.SetCookies(from, parseCookies(set))
 	for _, c := range jar.Cookies(to) {
@@ -107,31 +112,37 @@ func exchangeCookies(jar http.CookieJar, from *url.URL, set []string, to *url.UR
 	return send[:min(len(send), maxCookies)]
 }
 
-// probeRedirectTarget probes the request after a redirect. It leaves further redirects to the caller.
-func probeRedirectTarget(ctx context.Context, p confinedProber, r *explain.Result, cookies []string) (Observations, error) {
+// probeRedirectTarget probes the request that follows a redirect. The caller handles any further redirects.
+func probeRedirectTarget(
+	ctx context.Context, p confinedProber, r *explain.Result, cookies []string,
+) (Observations, error) {
 	defer r.Finalize()
 
 	calculated := *r
 	clearCalculatedFault(r)
 	j, err := runSteps(ctx, r, p, cookies)
 	if errors.Is(err, errOutsideCluster) && r.Verdict == explain.Refused && r.Service != "" && len(r.Backends) == 0 {
-		r.Probe = new(explain.Probe) // the Service has no such port or no backend, which needs no connection to tell
+		r.Probe = new(explain.Probe) // no connection is needed to see that the Service lacks the port or backends
 		return Observations{}, nil
-	} else if errors.Is(err, errNothingToTry) {
+	}
+	if errors.Is(err, errNothingToTry) {
 		return Observations{}, errOutsideCluster
-	} else if err != nil {
+	}
+	if err != nil {
 		return Observations{}, err
 	}
 
 	j.updateResult()
 	checkCertificate(r, j.observed.Certificate)
 	if r.Fails() && calculated.Fault != "" && calculated.Fault != explain.FaultRedirect {
-		reconcileFault(r, calculated, true)
+		const conclusive = true
+		reconcileFault(r, calculated, conclusive)
 	}
 	return j.observed, nil
 }
 
-// diagnoseLeakedPort corrects the diagnosis of next if the backend of r has redirected to the port at which it listens.
+// diagnoseLeakedPort corrects the diagnosis of next if the backend of r redirected the client to its own container
+// port.
 func diagnoseLeakedPort(r explain.Result, next *explain.Result) {
 	from := r.Target.URL
 	to := next.Target.URL
@@ -141,8 +152,8 @@ func diagnoseLeakedPort(r explain.Result, next *explain.Result) {
 	}
 
 	listensOnPort := func(c explain.Backend) bool { return c.Addr.Port() == explain.ParsePort(to.Port()) }
-	if r.Target.RedirectURL == nil && to.Hostname() == from.Hostname() && to.Port() != from.Port() &&
-		!next.Probe.HasHTTPStatus() && slices.ContainsFunc(backends, listensOnPort) {
+	onlyPortChanged := r.Target.RedirectURL == nil && to.Hostname() == from.Hostname() && to.Port() != from.Port()
+	if onlyPortChanged && !next.Probe.HasHTTPStatus() && slices.ContainsFunc(backends, listensOnPort) {
 		next.Cause = fmt.Sprintf("the backend puts its own port %s into the redirect, but clients reach it at %s://%s",
 			to.Port(), from.Scheme, from.Host)
 		next.Fix = "let the program send relative redirects (nginx: `absolute_redirect off`), or give it the URL that " +
@@ -151,9 +162,12 @@ func diagnoseLeakedPort(r explain.Result, next *explain.Result) {
 	}
 }
 
-// diagnoseRedirectLoop says why redirects do not end. The request of r has got the last one, which ends the chain.
+// diagnoseRedirectLoop explains an endless chain of redirects. r is the request that received the last redirect, which
+// points at the URL to.
 func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, chain []string) model.Finding {
-	from, hop, short := r.Target.URL, r.Target.LastHop, explain.ShortenURL(to.String())
+	from := r.Target.URL
+	hop := r.Target.LastHop
+	short := explain.ShortenURL(to.String())
 	samePage := from.Hostname() == to.Hostname() && from.Path == to.Path
 	secure := func(c *http.Cookie) bool { return c.Secure }
 	toHTTPS := samePage && explain.UsesTLS(from) && explain.UsesTLS(to)
@@ -161,6 +175,7 @@ func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, 
 	if toHTTPS && r.HTTP == nil && r.Target.TLSRedirectIngress != nil {
 		forcedBy = r.Target.TLSRedirectIngress()
 	}
+	backendGetsPlainHTTP := r.HTTP != nil && hop.Sender != explain.SenderPassthrough && hop.Protocol != explain.TLS
 
 	switch {
 	case samePage && r.Target.SignInLoop.Text != "":
@@ -177,8 +192,7 @@ func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, 
 				"back over plain HTTP",
 			Fix: "serve the host over HTTPS, or turn off secure cookies in the program",
 		}
-	case r.HTTP != nil && toHTTPS && from.RawQuery == to.RawQuery && hop.Sender != explain.SenderPassthrough &&
-		hop.Protocol != explain.TLS && strings.HasPrefix(observed.Location, "https:"):
+	case backendGetsPlainHTTP && toHTTPS && from.RawQuery == to.RawQuery && strings.HasPrefix(observed.Location, "https:"):
 		fix := "turn off the program's own redirect to HTTPS, or let it trust X-Forwarded-Proto"
 		if hop.Protocol != "" {
 			fix += "; if it has a port for TLS, use that and " + hop.ProtocolAdvice(explain.TLS)

@@ -13,7 +13,8 @@ import (
 	"minato/internal/model"
 )
 
-// clearCalculatedFault takes back a calculated failure above TCP, so that the probe can judge the connection below it.
+// clearCalculatedFault removes a calculated TLS or HTTP fault from r, so that the probe can first evaluate the TCP
+// connection on its own.
 func clearCalculatedFault(r *explain.Result) {
 	if r.Fault != "" {
 		r.Verdict = explain.Delivered
@@ -25,11 +26,17 @@ func clearCalculatedFault(r *explain.Result) {
 	}
 }
 
-// reconcileFault compares a calculated failure above TCP with the probe. settled says that the probe would have seen it.
+// reconcileFault merges a calculated TLS or HTTP fault with the probed result r. conclusive is true if the probe would
+// have seen the fault.
 func reconcileFault(r *explain.Result, calculated explain.Result, conclusive bool) {
+	// An HTTP error response is how a protocol mismatch shows, so it confirms the calculation.
+	confirmsMismatch := func() bool {
+		return r.Fault == "" && calculated.Fault == explain.FaultProtocol && r.Verdict == explain.Refused &&
+			r.Probe.HasHTTPStatus()
+	}
+
 	switch {
-	case r.Fails() && r.Fault != calculated.Fault && !(r.Fault == "" && calculated.Fault == explain.FaultProtocol &&
-		r.Verdict == explain.Refused && r.Probe.HasHTTPStatus()):
+	case r.Fails() && r.Fault != calculated.Fault && !confirmsMismatch():
 		r.Notef("the calculation also says: %s", calculated.Reason)
 	case r.Fails() && r.Fault == explain.FaultRedirect && !slices.Equal(r.Redirects, calculated.Redirects):
 	case r.Fails() || !conclusive: // the calculation knows which object to change
@@ -42,7 +49,7 @@ func reconcileFault(r *explain.Result, calculated explain.Result, conclusive boo
 		r.SetDiagnosis(calculated.Diagnosis())
 	default:
 		r.Fault = ""
-		r.Reason = r.Reason + ", although the calculation says " + string(calculated.Verdict)
+		r.Reason += ", although the calculation says " + string(calculated.Verdict)
 	}
 
 	if p := r.Probe; p != nil {
@@ -55,9 +62,12 @@ func reconcileFault(r *explain.Result, calculated explain.Result, conclusive boo
 	}
 }
 
-// diagnoseProtocolMismatch returns the failure if a program expects another protocol than it gets. Its verdict is empty otherwise.
+// diagnoseProtocolMismatch returns a failure if the server expects a different protocol than it receives. Otherwise the
+// finding has no verdict.
 func (j *evaluator) diagnoseProtocolMismatch() (f finding) {
-	hop, expects, place := j.result.Target.LastHop, j.observed.Expects, j.targetAddr().String()
+	hop := j.result.Target.LastHop
+	expects := j.observed.Expects
+	place := j.targetAddr().String()
 	switch {
 	case expects == "" || j.steps.URL == nil:
 		return f
@@ -84,8 +94,9 @@ func (j *evaluator) diagnoseProtocolMismatch() (f finding) {
 	}
 
 	diagnosis := hop.MismatchFinding(place, expects, true, "")
-	if b := j.backends; j.result.HTTP == nil && j.result.Kind != "" && j.steps.Port == 443 && expects == explain.PlainHTTP &&
-		len(b) > 0 && b[0].Addr.Port() != 443 {
+	httpsToPlainService := j.result.HTTP == nil && j.result.Kind != "" && j.steps.Port == 443 &&
+		expects == explain.PlainHTTP
+	if b := j.backends; httpsToPlainService && len(b) > 0 && b[0].Addr.Port() != 443 {
 		diagnosis.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.result.Service, b[0].Addr.Port())
 		diagnosis.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
 	}
@@ -100,7 +111,8 @@ func (j *evaluator) diagnoseProtocolMismatch() (f finding) {
 	}
 }
 
-// rejectionReason says why a client rejects a certificate even if it trusts the issuer; the cause is empty if it does not.
+// rejectionReason explains why a client would reject the certificate even if it trusts the issuer. The finding is empty
+// if the certificate is acceptable or nil.
 func (c *Certificate) rejectionReason(host string) (d model.Finding) {
 	switch {
 	case c == nil:
@@ -122,14 +134,17 @@ func (c *Certificate) rejectionReason(host string) (d model.Finding) {
 	return d
 }
 
-// follower goes on after the first request as a client does.
+// follower continues after the first request as a real client would: it follows redirects and uses its HTTP proxy.
 type follower struct {
 	Prober
 	explainer Explainer
 }
 
-// probeAboveTCP judges what is left above TCP. It reports whether the probe has seen enough to rule out a calculated fault.
-func (f follower) probeAboveTCP(ctx context.Context, r *explain.Result, observed Observations, fault explain.Fault) (bool, error) {
+// probeAboveTCP checks redirects, the certificate and the client's HTTP proxy. It reports whether the probe saw enough
+// to rule out the calculated fault.
+func (f follower) probeAboveTCP(
+	ctx context.Context, r *explain.Result, observed Observations, fault explain.Fault,
+) (bool, error) {
 	if r.Target.URL == nil {
 		return false, nil
 	}
@@ -151,15 +166,16 @@ func (f follower) probeAboveTCP(ctx context.Context, r *explain.Result, observed
 	}[fault], err
 }
 
-// checkCertificate fails a request whose certificate is wrong. A failure behind it comes first, because that also hits
-// the clients that do not verify.
+// checkCertificate marks the request as failed if its certificate is invalid. An existing failure takes precedence,
+// because it also affects clients that skip verification.
 func checkCertificate(r *explain.Result, c *Certificate) {
 	host := r.Target.URL.Hostname()
-	if _, notAddr := netip.ParseAddr(host); notAddr != nil && r.Target.Name == "" {
-		return // the question names a Gateway for all hosts, so the host is made up
+	if _, err := netip.ParseAddr(host); err != nil && r.Target.Name == "" {
+		return // the destination is a Gateway that accepts all hosts, so the host is a placeholder
 	}
 
-	switch d := c.rejectionReason(host); {
+	d := c.rejectionReason(host)
+	switch {
 	case d.Text != "" && !r.Fails():
 		if r.Doubt != "" {
 			r.Notef("%s", r.Doubt)
@@ -173,9 +189,11 @@ func checkCertificate(r *explain.Result, c *Certificate) {
 	}
 }
 
-// probeViaHTTPProxy sends the request once more, to the proxy that the client's environment names. direct is what it got without.
+// probeViaHTTPProxy repeats the request through the HTTP proxy set in the client's environment. direct holds the
+// observations without the proxy.
 func (f follower) probeViaHTTPProxy(ctx context.Context, r *explain.Result, direct Observations) error {
-	proxy, diagnosis := r.Target.HTTPProxy, r.Target.HTTPProxyFinding()
+	proxy := r.Target.HTTPProxy
+	diagnosis := r.Target.HTTPProxyFinding()
 	s := Steps{
 		Name:     proxy.Hostname(),
 		IPv6:     r.From.Addr.Is6(),
@@ -211,7 +229,8 @@ func (f follower) probeViaHTTPProxy(ctx context.Context, r *explain.Result, dire
 
 	verdict := explain.Refused
 	failure := ""
-	switch status := observed.Status; {
+	status := observed.Status
+	switch {
 	case status != 0 && (status == direct.Status || status < 400):
 		r.Notef("the request also works through %s, the client's HTTP proxy", proxy.Host)
 		return nil
@@ -223,7 +242,7 @@ func (f follower) probeViaHTTPProxy(ctx context.Context, r *explain.Result, dire
 	case o.Outcome == NotFound:
 		verdict = explain.NoSuchName
 		failure = "has no address"
-	default: // it may want the password, which the probe does not send
+	default: // the proxy may require credentials, which the probe does not send
 		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether %s passes the client's request on", proxy.Host))
 		r.AddDoubt(diagnosis)
 		return nil

@@ -15,8 +15,8 @@ import (
 // ResolverFiles holds the content of a pod's /etc/resolv.conf and /etc/hosts.
 type ResolverFiles struct{ ResolvConf, Hosts string }
 
-// resolveName looks a name up as the C library does: in the hosts file, then along the search path. It stops at the first
-// name for which no server answers.
+// resolveName looks up a name as libc does: first in the hosts file, then with each search domain. It gives up at the
+// first query that no server answers.
 func (d LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr, Observation) {
 	if d.ResolverFiles == nil {
 		return resolveLocally(ctx, name)
@@ -37,7 +37,8 @@ func (d LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr
 			answer := d.queryServers(ctx, conf.Servers, new(dns.Msg).SetQuestion(fqdn, qtype))
 			if answer == nil && len(addrs) == 0 {
 				return nil, DNSTimeoutObservation(conf.Servers)
-			} else if answer == nil {
+			}
+			if answer == nil {
 				break
 			}
 
@@ -62,7 +63,7 @@ func (d LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr
 	return nil, missing
 }
 
-// queryServers returns the answer of the first server that gives one, or nil.
+// queryServers returns the response of the first server that answers, or nil. A truncated response is retried over TCP.
 func (d LocalProber) queryServers(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -79,10 +80,12 @@ func (d LocalProber) queryServers(ctx context.Context, servers []string, q *dns.
 			if err != nil {
 				break
 			}
-			answer, _, err := (&dns.Client{Timeout: ConnectTimeout}).ExchangeWithConn(q, &dns.Conn{Conn: c})
+			client := &dns.Client{Timeout: ConnectTimeout}
+			answer, _, err := client.ExchangeWithConn(q, &dns.Conn{Conn: c})
 			if err != nil {
 				break
-			} else if !answer.Truncated {
+			}
+			if !answer.Truncated {
 				return answer
 			}
 		}
@@ -102,16 +105,19 @@ func lookupHostsFile(hosts, name string) (addrs []netip.Addr) {
 	return addrs
 }
 
-// resolveLocally asks the resolver of this machine.
+// resolveLocally looks up a name with this machine's resolver.
 func resolveLocally(ctx context.Context, name string) ([]netip.Addr, Observation) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
-	if e := (*net.DNSError)(nil); errors.As(err, &e) && e.IsNotFound {
+	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok && dnsErr.IsNotFound {
 		return nil, Observation{Outcome: NotFound}
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, Observation{Outcome: NoAnswer, Detail: err.Error()}
 	}
+
 	for i, a := range addrs {
 		addrs[i] = a.Unmap()
 	}

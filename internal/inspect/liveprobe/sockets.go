@@ -18,18 +18,19 @@ func ParseListeningSockets(tables string, p model.Protocol) (sockets []model.Soc
 	return sockets
 }
 
-// parseListeners returns the listening sockets in the tables of /proc/net, sorted. It never returns nil.
+// parseListeners returns the sorted listening addresses in the /proc/net tables of a protocol. It never returns nil.
 func parseListeners(tables, protocol string) []netip.AddrPort {
-	state := map[string]string{"tcp": "0A", "udp": "07"}[protocol] // LISTEN; not connected
+	state := map[string]string{"tcp": "0A", "udp": "07"}[protocol] // LISTEN for TCP, unconnected for UDP
 	listeners := []netip.AddrPort{}
 	for line := range strings.Lines(tables) {
 		fields := strings.Fields(line)
 		if len(fields) < 4 || fields[3] != state {
 			continue
 		}
+
 		host, hexPort, _ := strings.Cut(fields[1], ":")
 		raw, _ := hex.DecodeString(host)
-		for word := range slices.Chunk(raw, 4) { // in the byte order of the node, which is taken to be little-endian
+		for word := range slices.Chunk(raw, 4) { // the words are in host byte order, assumed to be little-endian
 			slices.Reverse(word)
 		}
 		a, ok := netip.AddrFromSlice(raw)
@@ -42,7 +43,8 @@ func parseListeners(tables, protocol string) []netip.AddrPort {
 	return slices.Compact(listeners)
 }
 
-// socketAccepts reports whether a socket gets the connections to an address. A socket at [::] usually also accepts IPv4.
+// socketAccepts reports whether a listening socket receives connections to an address. A socket bound to [::] usually
+// accepts IPv4 too.
 func socketAccepts(socket, to netip.AddrPort) bool {
 	return model.Socket{Addr: socket}.Accepts(to, 0)
 }

@@ -11,9 +11,10 @@ import (
 	"minato/internal/text/plural"
 )
 
-// updateUnchecked lists what is still open after the probe. A real verdict settles the doubts of the calculation, since
-// the packets have passed everything that it could not see. Only a mesh can accept a connection in place of a backend,
-// and the probe uses no HTTP proxy.
+// updateUnchecked updates the list of things that remain unchecked after the probe. An observed verdict clears the
+// calculation's unknowns, because the packets passed through everything that it could not see. The exceptions are a
+// service mesh, which accepts connections on a backend's behalf, and the client's HTTP proxy, which this connection did
+// not use.
 func (j *evaluator) updateUnchecked(f finding) {
 	r := j.result
 	observed := j.observed
@@ -50,10 +51,11 @@ func (j *evaluator) updateUnchecked(f finding) {
 		open = append(open, "the HTTP status: the listener demands a client certificate, and the probe has none; "+
 			"try `curl --cert FILE --key FILE`")
 	} else if observed.Status != 0 && j.steps.UsesTLS() {
-		open = append(open, map[bool]string{
-			false: "the certificate, which this probe cannot read",
-			true:  "whether the client trusts the issuer of the certificate",
-		}[observed.Certificate != nil])
+		if observed.Certificate == nil {
+			open = append(open, "the certificate, which this probe cannot read")
+		} else {
+			open = append(open, "whether the client trusts the issuer of the certificate")
+		}
 	}
 
 	if observed.Sidecar != "" && observed.Status == 0 && !failed {

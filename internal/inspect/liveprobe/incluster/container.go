@@ -31,7 +31,7 @@ const (
 	imageAdvice    = "use --probe-image to name an image with busybox that the cluster can pull"
 )
 
-// newContainer returns a container that the Pod Security level "restricted" allows.
+// newContainer returns a container that runs argv and satisfies the "restricted" Pod Security level.
 func (p *prober) newContainer(argv []string) corev1.Container {
 	argv = slices.Clone(argv)
 	for i := range argv { // the kubelet expands $(NAME), and turns $$ into $
@@ -55,7 +55,8 @@ func (p *prober) newContainer(argv []string) corev1.Container {
 	}
 }
 
-// newTemporaryPod returns a pod that stands for any pod of a namespace, or for a node.
+// newTemporaryPod returns a pod that runs argv on behalf of the client, which is either "any pod" of a namespace or a
+// node.
 func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
 	c := p.newContainer(argv)
 	limits := corev1.ResourceList{
@@ -63,7 +64,7 @@ func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
 		corev1.ResourceMemory: resource.MustParse("64Mi"),
 	}
 
-	// A ResourceQuota demands both. Requests of zero fit on a full node.
+	// A ResourceQuota requires both limits and requests. Zero requests fit even on a full node.
 	c.Resources = corev1.ResourceRequirements{
 		Limits:   limits,
 		Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}},
@@ -73,7 +74,7 @@ func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
 		ObjectMeta: metav1.ObjectMeta{
 			Name:      c.Name,
 			Namespace: cmp.Or(p.from.Namespace, p.Namespace, "default"),
-			// With a sidecar, the pod would never end.
+			// With a sidecar, the pod would never complete.
 			Labels:      map[string]string{"minato.io/probe": "true", "sidecar.istio.io/inject": "false"},
 			Annotations: map[string]string{"linkerd.io/inject": "disabled"},
 		},
@@ -93,7 +94,8 @@ func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
 		pod.Spec.DNSPolicy = corev1.DNSDefault
 	}
 
-	if len(validation.IsDNS1123Subdomain(p.from.Node)) > 0 { // an account that sees no node has only a placeholder
+	// the node name is a placeholder if the account cannot list nodes
+	if len(validation.IsDNS1123Subdomain(p.from.Node)) > 0 {
 		pod.Spec.NodeName = ""
 		pod.Spec.Tolerations = nil
 		pod.Spec.NodeSelector = map[string]string{corev1.LabelOSStable: "linux"}
@@ -101,14 +103,15 @@ func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
 	return pod
 }
 
-// runInTemporaryPod creates a pod, and returns its output. It deletes the pod also if ctx ends.
+// runInTemporaryPod creates pod, waits for it to complete and returns its output. It deletes the pod afterwards, even
+// if ctx is canceled.
 func (p *prober) runInTemporaryPod(ctx context.Context, pod *corev1.Pod, purpose string) (output string, err error) {
 	if err := p.checkPermissions(ctx, pod, "create pods", "get pods", "get pods/log", "delete pods"); err != nil {
 		return "", err
 	}
 
-	where := "on "
 	pods := p.api.CoreV1().Pods(pod.Namespace)
+	where := "on "
 	if pod.Spec.HostNetwork {
 		where = "in the network of "
 	}
@@ -116,17 +119,21 @@ func (p *prober) runInTemporaryPod(ctx context.Context, pod *corev1.Pod, purpose
 	p.Notify(fmt.Sprintf("will create pod %s/%s (image %s) %s%s, and delete it afterwards; it will %s", pod.Namespace,
 		pod.Name, p.currentImage(), where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
 
-	// A cancelled request might create the pod after the request that deletes it.
+	// Do not cancel the request: the API server might then create the pod after it has been deleted below.
 	createCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
 
 	_, err = pods.Create(createCtx, pod, metav1.CreateOptions{})
 	if apierrors.IsForbidden(err) && pod.Spec.HostNetwork {
 		return "", fmt.Errorf("create a pod in the node's network: %w; choose a namespace that allows it with -n", err)
-	} else if apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsNotFound(err) ||
-		apierrors.IsAlreadyExists(err) {
+	}
+	rejected := apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsNotFound(err) ||
+		apierrors.IsAlreadyExists(err)
+	if rejected {
 		return "", fmt.Errorf("create a pod: %w", err)
 	}
+
+	// After any other error, the pod may exist.
 	defer func() {
 		deleteCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 		defer cancel()
@@ -142,15 +149,18 @@ func (p *prober) runInTemporaryPod(ctx context.Context, pod *corev1.Pod, purpose
 	return p.waitForOutput(ctx, pod, pod.Name)
 }
 
-// runInEphemeralContainer adds an ephemeral container to a pod, and returns its output.
-func (p *prober) runInEphemeralContainer(ctx context.Context, pod *corev1.Pod, purpose string, argv []string) (string, error) {
+// runInEphemeralContainer runs argv in a new ephemeral container of pod, and returns its output.
+func (p *prober) runInEphemeralContainer(
+	ctx context.Context, pod *corev1.Pod, purpose string, argv []string,
+) (string, error) {
 	if err := p.checkPermissions(ctx, pod, "patch pods/ephemeralcontainers", "get pods/log"); err != nil {
 		return "", err
 	}
 
 	c := p.newContainer(argv)
-	p.Notify(fmt.Sprintf("will add the ephemeral container %s (image %s) to pod %s/%s; it will %s. It ends by itself, but "+
-		"stays listed in the pod", c.Name, c.Image, pod.Namespace, pod.Name, purpose))
+	p.Notify(fmt.Sprintf("will add the ephemeral container %s (image %s) to pod %s/%s; it will %s. "+
+		"It ends by itself, but stays listed in the pod", c.Name, c.Image, pod.Namespace, pod.Name, purpose))
+
 	patch, err := json.Marshal(map[string]map[string][]corev1.Container{"spec": {"ephemeralContainers": {c}}})
 	if err != nil {
 		return "", err
@@ -159,15 +169,17 @@ func (p *prober) runInEphemeralContainer(ctx context.Context, pod *corev1.Pod, p
 	patchCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	if _, err := p.api.CoreV1().Pods(pod.Namespace).Patch(patchCtx, pod.Name, types.StrategicMergePatchType, patch,
-		metav1.PatchOptions{}, "ephemeralcontainers"); err != nil {
+	pods := p.api.CoreV1().Pods(pod.Namespace)
+	_, err = pods.Patch(patchCtx, pod.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{},
+		"ephemeralcontainers")
+	if err != nil {
 		return "", fmt.Errorf("add an ephemeral container to pod %s/%s: %w", pod.Namespace, pod.Name, err)
 	}
 	return p.waitForOutput(ctx, pod, c.Name)
 }
 
-// checkPermissions checks rights such as "get pods/log" before anything is created. If the API does not answer the question, the
-// later requests decide.
+// checkPermissions verifies permissions such as "get pods/log" before anything is created. A permission whose access
+// review fails is assumed to be granted; the real request will show.
 func (p *prober) checkPermissions(ctx context.Context, pod *corev1.Pod, permissions ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -176,15 +188,18 @@ func (p *prober) checkPermissions(ctx context.Context, pod *corev1.Pod, permissi
 	for _, permission := range permissions {
 		verb, path, _ := strings.Cut(permission, " ")
 		kind, subresource, _ := strings.Cut(path, "/")
-		review, err := p.api.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx,
-			&authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{
-				ResourceAttributes: &authorizationv1.ResourceAttributes{
-					Namespace:   pod.Namespace,
-					Name:        pod.Name,
-					Verb:        verb,
-					Resource:    kind,
-					Subresource: subresource,
-				}}}, metav1.CreateOptions{})
+		attributes := &authorizationv1.ResourceAttributes{
+			Namespace:   pod.Namespace,
+			Name:        pod.Name,
+			Verb:        verb,
+			Resource:    kind,
+			Subresource: subresource,
+		}
+		request := &authorizationv1.SelfSubjectAccessReview{
+			Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: attributes},
+		}
+
+		review, err := p.api.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, request, metav1.CreateOptions{})
 		if err == nil && !review.Status.Allowed {
 			missing = append(missing, permission)
 		}
@@ -196,14 +211,15 @@ func (p *prober) checkPermissions(ctx context.Context, pod *corev1.Pod, permissi
 	return ctx.Err()
 }
 
-// waitForOutput waits until a container has ended, and returns its log.
+// waitForOutput waits until a container has exited, and returns its log.
 func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 
 	pods := p.api.CoreV1().Pods(pod.Namespace)
 	state := "its node has not started it"
-	for notifyAt := time.Now().Add(requestTimeout); ; {
+	notifyAt := time.Now().Add(requestTimeout)
+	for {
 		if !notifyAt.IsZero() && time.Now().After(notifyAt) {
 			p.Notify("waiting for container " + container + ": " + state)
 			notifyAt = time.Time{}
@@ -212,11 +228,13 @@ func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container s
 		current, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
 		if err != nil && ctx.Err() == nil {
 			return "", fmt.Errorf("wait for the probe: %w", err)
-		} else if err == nil {
+		}
+		if err == nil {
 			ended, err := checkContainer(current, container, &state)
 			if err != nil {
 				return "", err
-			} else if ended {
+			}
+			if ended {
 				break
 			}
 		}
@@ -226,15 +244,16 @@ func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container s
 		}
 	}
 
-	log, err := pods.GetLogs(pod.Name, &corev1.PodLogOptions{Container: container, LimitBytes: new(int64(maxOutputBytes))}).
-		DoRaw(ctx)
+	options := &corev1.PodLogOptions{Container: container, LimitBytes: new(int64(maxOutputBytes))}
+	log, err := pods.GetLogs(pod.Name, options).DoRaw(ctx)
 	if err != nil {
 		return "", fmt.Errorf("read the log of container %s: %w", container, err)
 	}
 	return string(log), nil
 }
 
-// checkContainer reports whether a container has ended well, or why waiting is useless. It describes other states in state.
+// checkContainer reports whether a container has exited successfully, and returns an error if it never will. While the
+// container is starting or running, it writes a description to state.
 func checkContainer(pod *corev1.Pod, container string, state *string) (ended bool, err error) {
 	for _, c := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
 		terminated := c.State.Terminated

@@ -1,9 +1,9 @@
-// Package incluster carries out the steps of package liveprobe in any cluster, with the user's own account. It uses
-// minato's image where that is installed, and otherwise busybox.
+// Package incluster runs the steps of package liveprobe in any cluster, with the user's own credentials. It uses
+// minato's image if minato is installed, and busybox otherwise.
 //
-// In a client pod it adds an ephemeral container, which has the pod's address, labels and resolv.conf. For "any pod"
-// and for nodes it creates a pod, and deletes it again. Each container runs one command, and ends by itself. From
-// "lan", the steps run on the user's machine.
+// If the client is a specific pod, it adds an ephemeral container, which shares the pod's IP, labels and resolv.conf.
+// For "any pod" and for nodes, it creates a temporary pod. Each container runs one command and exits. For "lan", the
+// steps run on the user's machine.
 package incluster
 
 import (
@@ -32,14 +32,14 @@ const DefaultImage = "busybox:1.37"
 
 // Config says where and how to probe.
 type Config struct {
-	Kubeconfig, Context string       // empty: as kubectl without a flag
-	Namespace           string       // of the pod for a node; empty: default
+	Kubeconfig, Context string       // empty values select kubectl's defaults
+	Namespace           string       // for pods that probe from a node; empty means "default"
 	Image               string       // must contain busybox
-	AgentImage          string       // that of minato-agent, which is tried first; may be empty
+	AgentImage          string       // minato-agent's image, which is tried first; may be empty
 	Notify              func(string) // tells the user what will be run or created
 }
 
-// Probe makes the connection that r explains, and corrects r. After an error, r keeps its verdict.
+// Probe opens the connection that r explains, and corrects r with the outcome. After an error, r keeps its verdict.
 func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer liveprobe.Explainer) error {
 	config, err := kube.UserConfig(cfg.Kubeconfig, cfg.Context)
 	if err != nil {
@@ -63,6 +63,7 @@ func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer livepro
 	return liveprobe.Probe(ctx, r, p, explainer)
 }
 
+// prober implements liveprobe.Prober with containers in the cluster.
 type prober struct {
 	Config
 	rest *rest.Config
@@ -70,7 +71,7 @@ type prober struct {
 	from explain.Origin
 }
 
-// Run carries out the steps where the client is.
+// Run runs the steps from the client's location. If minato's image fails, it retries with busybox.
 func (p *prober) Run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
 	for {
 		seen, err := p.runOnce(ctx, s)
@@ -80,6 +81,7 @@ func (p *prober) Run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observat
 	}
 }
 
+// runOnce runs the steps in one container with the current image.
 func (p *prober) runOnce(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
 	command := scriptCommand
 	parse := parseScriptOutput
@@ -92,12 +94,14 @@ func (p *prober) runOnce(ctx context.Context, s liveprobe.Steps) (liveprobe.Obse
 	var err error
 	if namespace, name, isPod := strings.Cut(p.from.Name, "/"); isPod {
 		var pod *corev1.Pod
-		if pod, err = p.getRunningPod(ctx, namespace, name); err == nil {
-			from, sidecar = "an ephemeral container in pod "+p.from.Name, sidecarOf(pod)
+		pod, err = p.getRunningPod(ctx, namespace, name)
+		if err == nil {
+			from = "an ephemeral container in pod " + p.from.Name
+			sidecar = sidecarOf(pod)
 			output, err = p.runInEphemeralContainer(ctx, pod, s.String(), command(s, 0))
 		}
 	} else {
-		// The engines for NetworkPolicies need a moment to learn of a new pod.
+		// NetworkPolicy engines need a moment to learn about a new pod.
 		pod := p.newTemporaryPod(command(s, 2*time.Second))
 		from = "a temporary pod in namespace " + pod.Namespace + ", on " + p.from.Node
 		if pod.Spec.HostNetwork {
@@ -115,13 +119,15 @@ func (p *prober) runOnce(ctx context.Context, s liveprobe.Steps) (liveprobe.Obse
 		return observed, fmt.Errorf("%w; %s", err, imageAdvice)
 	}
 
-	observed.From, observed.Sidecar = from, sidecar
+	observed.From = from
+	observed.Sidecar = sidecar
 	return observed, nil
 }
 
 func (p *prober) getRunningPod(ctx context.Context, namespace, name string) (*corev1.Pod, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	pod, err := p.api.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	switch {
 	case err != nil:
@@ -132,7 +138,7 @@ func (p *prober) getRunningPod(ctx context.Context, namespace, name string) (*co
 	return pod, nil
 }
 
-// sidecarOf returns the container of a service mesh that intercepts a pod's connections.
+// sidecarOf returns the name of the service mesh container that intercepts a pod's connections, or "".
 func sidecarOf(pod *corev1.Pod) string {
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		if slices.Contains([]string{"istio-proxy", "linkerd-proxy", "kuma-sidecar", "consul-dataplane"}, c.Name) {
@@ -142,7 +148,7 @@ func sidecarOf(pod *corev1.Pod) string {
 	return ""
 }
 
-// Sockets reads the socket tables of a pod with its own cat. If that fails, it adds an ephemeral container.
+// Sockets reads a pod's socket tables by running cat in the pod. If that fails, it uses an ephemeral container.
 func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, error) {
 	namespace, short, _ := strings.Cut(name, "/")
 	pod, err := p.getRunningPod(ctx, namespace, short)
@@ -150,7 +156,7 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 		return "", err
 	}
 
-	// Only listening sockets are needed. TCP lists them first, so the limit on the output cuts off none of them.
+	// Only listening sockets are needed. The TCP table lists them first, so truncating the output loses none.
 	var tables string
 	files := []string{"/proc/net/" + protocol, "/proc/net/" + protocol + "6"}
 	p.Notify(fmt.Sprintf("will run cat for %s in pod %s, to see where it listens", strings.Join(files, " and "), name))
@@ -164,7 +170,8 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	}
 
 	if !strings.Contains(tables, "local_address") && ctx.Err() == nil {
-		for tables, err = p.readTables(ctx, pod, protocol, files); p.fallBackToBusybox(err); {
+		tables, err = p.readTables(ctx, pod, protocol, files)
+		for p.fallBackToBusybox(err) {
 			tables, err = p.readTables(ctx, pod, protocol, files)
 		}
 	}
@@ -175,14 +182,14 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	return tables, err
 }
 
-// readTables reads the files with the sockets of a protocol in an ephemeral container.
+// readTables reads the socket tables of a protocol from an ephemeral container in pod.
 func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol string, files []string) (string, error) {
 	const purpose = "read these files, because cat could not be run there"
 	if p.AgentImage == "" {
-		return p.runInEphemeralContainer(ctx, pod, purpose, append(
-			[]string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"},
-			files...))
+		argv := []string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"}
+		return p.runInEphemeralContainer(ctx, pod, purpose, append(argv, files...))
 	}
+
 	var r liveprobe.ProbeResponse
 	output, err := p.runInEphemeralContainer(ctx, pod, purpose, agentArgv(liveprobe.ProbeRequest{Protocol: protocol}))
 	if err == nil {
@@ -191,7 +198,7 @@ func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol strin
 	return r.Tables, err
 }
 
-// execInPod runs a program in the first running container of a pod, and returns the beginning of its output.
+// execInPod runs a command in the pod's first running container, and returns up to maxOutputBytes of its output.
 func (p *prober) execInPod(ctx context.Context, pod *corev1.Pod, argv ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -15,7 +15,8 @@ import (
 //go:embed probe.sh
 var script string
 
-// scriptCommand returns the command line for the steps. All values are arguments, so the shell never reads them as code.
+// scriptCommand returns the busybox command line that runs the steps with probe.sh. All values are passed as arguments,
+// so the shell never interprets them as code.
 func scriptCommand(s liveprobe.Steps, delay time.Duration) []string {
 	var addr, request, sni string
 	if s.Addr.IsValid() {
@@ -39,7 +40,8 @@ func scriptCommand(s liveprobe.Steps, delay time.Duration) []string {
 	return argv
 }
 
-// parseScriptOutput reads the output of the script. Anything unexpected is an error, so that a wrong image gives no wrong verdict.
+// parseScriptOutput parses the output of probe.sh. Unexpected output is an error, so that a wrong image cannot produce
+// a wrong verdict.
 func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Observations, err error) {
 	observed.Backends = make([]liveprobe.Observation, len(s.Backends))
 	if s.Name != "" {
@@ -60,7 +62,8 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 		case label == "resolved":
 			var a netip.Addr
 			a, err = netip.ParseAddr(text)
-			observed.Addrs, observed.Name.Outcome = append(observed.Addrs, a), liveprobe.Resolved
+			observed.Addrs = append(observed.Addrs, a)
+			observed.Name.Outcome = liveprobe.Resolved
 		case label == "try":
 			observed.Tries = append(observed.Tries, liveprobe.Observation{})
 			observed.Tries[len(observed.Tries)-1], err = parseConnectResult(s.Protocol, text)
@@ -85,7 +88,7 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 			observed.ParseErrorBody(text)
 		case label == "end":
 			ended = true
-		case label == "Terminated": // the shell reports that timeout has ended a program
+		case label == "Terminated": // the shell reports that timeout killed a command
 		default:
 			err = fmt.Errorf("the probe printed %q", liveprobe.StripControlChars(line))
 		}
@@ -100,10 +103,10 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 			liveprobe.StripControlChars(output[max(0, len(output)-200):]))
 	}
 	if observed.Name.Outcome == liveprobe.Resolved && observed.Name.Detail != "by /etc/hosts" {
-		observed.Name.Detail = "" // an error for an earlier name of the search path
+		observed.Name.Detail = "" // it described an error for an earlier search domain
 	}
 
-	// nslookup does not ask again over TCP if the answer for a headless Service is too large for UDP.
+	// nslookup does not retry over TCP if the answer for a headless Service is too large for UDP.
 	if observed.Name.Outcome == liveprobe.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
 		observed.Name = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "the answer may be too large for busybox"}
 	}
@@ -112,7 +115,7 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 	return observed, nil
 }
 
-// parseConnectResult reads the exit code and the messages of nc, or of nslookup for UDP.
+// parseConnectResult interprets the exit code and messages of nc, or of nslookup for UDP.
 func parseConnectResult(protocol, text string) (liveprobe.Observation, error) {
 	code, message, _ := strings.Cut(text, " ")
 	has := func(part string) bool { return strings.Contains(message, part) }
