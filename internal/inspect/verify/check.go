@@ -12,49 +12,54 @@ import (
 	"minato/internal/text/plural"
 )
 
-// check is a probe with what is expected of it, and what it saw last.
+// check is one probe, its expected result, and the result of its latest attempt.
 type check struct {
-	Result        // Verdict and Reason are only set for a probe that cannot run
-	pod    string // that runs it; empty for outside
+	Result        // Verdict and Reason are set only if the probe cannot run
+	pod    string // the pod that runs the probe; empty for a client outside the cluster
 	probe  probe.Probe
 	expectation
-	detail string // about the last outcome
+	detail string // describes the latest outcome
 }
 
-// expectation is what kube-proxy or CoreDNS do.
+// expectation describes the result that kube-proxy or CoreDNS would produce for a probe.
 type expectation struct {
-	answers            []string  // all of them must come, and no other
-	oneOf              bool      // instead, exactly one of the answers must come
-	failures           []Outcome // instead of an answer, one of these
+	answers            []string  // the exact set of answers expected
+	oneOf              bool      // expect exactly one of answers, rather than all
+	failures           []Outcome // if set, expect one of these failures instead of an answer
 	source             sourceRule
-	inconclusiveReason string // why any result is right
-	// baseline is the same connection without a Service. What already happens to that one is not the proxy's doing.
+	inconclusiveReason string // if set, any result is acceptable, for this reason
+	// baseline is the same connection without a Service. If it fails or is translated too, the proxy is not to blame.
 	baseline *check
-	// syntheticAddr says that the address has no route on a node without a default route.
+	// syntheticAddr is true for a made-up address, to which a node without a default route has no route.
 	syntheticAddr bool
-	// isDSR marks the probe of direct server return. It never fails, because a healthy cluster need not support that.
+	// isDSR marks the direct server return probe. It is skipped rather than failed, because a healthy cluster need not
+	// support DSR.
 	isDSR bool
 }
 
+// sourceRule says which source address the backend is expected to see.
 type sourceRule int
 
 const (
 	sourceRuleAny sourceRule = iota
 	sourceRulePreserved
 	sourceRuleMasqueraded
-	// sourceRuleVariable depends on the way that a connection happens to take. It gets no class, so reports stay comparable.
+	// sourceRuleVariable means that the source depends on the path that a connection happens to take. It is not
+	// classified, so that reports stay comparable.
 	sourceRuleVariable
 )
 
+// isRunnable reports whether the probe should run, which it does unless planning has already set a verdict.
 func (c *check) isRunnable() bool { return c.Verdict == "" }
 
-// recordObservation stores an observation.
+// recordObservation stores the result of one attempt, replacing the previous one.
 func (c *check) recordObservation(o probe.Observation, l *layout) {
 	c.Attempts++
 	c.Outcome = Answered
 	c.Source = ""
 	c.SourceAddress = ""
 	c.detail = ""
+
 	correct := slices.Equal(o.Answers, c.answers)
 	if c.oneOf {
 		correct = len(o.Answers) == 1 && slices.Contains(c.answers, o.Answers[0])
@@ -72,24 +77,29 @@ func (c *check) recordObservation(o probe.Observation, l *layout) {
 	case o.Source.IsValid() && c.source == sourceRuleVariable:
 		c.SourceAddress = o.Source.String()
 	case o.Source.IsValid():
-		c.Source, c.SourceAddress = l.classifySource(o), o.Source.String()
+		c.Source = l.classifySource(o)
+		c.SourceAddress = o.Source.String()
 	}
 }
 
-// buildResult judges what the probe saw last.
+// buildResult returns the probe's Result, with a verdict on its latest attempt.
 func (c *check) buildResult() Result {
 	r := c.Result
 	if c.isRunnable() {
 		r.Verdict, r.Reason = c.evaluate()
 	}
 	if c.isDSR && r.Verdict == Failed {
-		r.Verdict, r.Reason = Skipped, dsrFailureReason(r)
+		r.Reason = dsrFailureReason(r)
+		r.Verdict = Skipped
 	}
 	return r
 }
 
+// evaluate compares the latest attempt with the expectation, and returns a verdict and its reason.
 func (c *check) evaluate() (Verdict, string) {
 	lost := c.Outcome == TimedOut || c.Outcome == Refused || c.Outcome == Unreachable
+	baselineBlocked := c.baseline != nil && c.baseline.inconclusiveReason != "" && c.baseline.Outcome != Answered
+
 	switch {
 	case c.Outcome == Errored && c.inconclusiveReason == "":
 		return Failed, c.detail
@@ -101,7 +111,7 @@ func (c *check) evaluate() (Verdict, string) {
 		return Inconclusive, "the node has no route to the address"
 	case len(c.failures) > 0:
 		return Failed, "expected: " + string(c.failures[0])
-	case lost && c.baseline != nil && c.baseline.inconclusiveReason != "" && c.baseline.Outcome != Answered && c.source == sourceRuleAny:
+	case lost && baselineBlocked && c.source == sourceRuleAny:
 		return Inconclusive, "the endpoint cannot be reached without a Service either; is there a firewall?"
 	case lost:
 		return Failed, "expected an answer"
@@ -113,12 +123,13 @@ func (c *check) evaluate() (Verdict, string) {
 	return c.evaluateSource()
 }
 
+// evaluateSource checks the source address that the backend saw against the expected rule.
 func (c *check) evaluateSource() (Verdict, string) {
 	switch {
 	case c.source == sourceRuleMasqueraded && c.Source == SourceClient:
 		return Failed, "the backend saw the client's address; expected that of a node"
 	case c.source != sourceRulePreserved || c.Source == SourceClient:
-	case c.baseline != nil && c.baseline.SourceAddress == c.SourceAddress: // a router on the way translates it
+	case c.baseline != nil && c.baseline.SourceAddress == c.SourceAddress: // NAT on the path, unrelated to the Service
 	case c.pod == "" && c.Source == SourceOther && (c.baseline == nil || c.baseline.Outcome != Answered):
 		return Inconclusive, "the backend saw " + c.SourceAddress + ", which may be a router's address or a node's"
 	default:
@@ -127,10 +138,12 @@ func (c *check) evaluateSource() (Verdict, string) {
 	return Passed, ""
 }
 
-// splitByPhase separates the probes whose answers show that the proxies know all Services and endpoints.
+// splitByPhase separates the checks that must run first from the rest. Once those pass, the proxies are known to have
+// programmed all Services and endpoints.
 func splitByPhase(checks []*check) (first, later []*check) {
 	for _, c := range checks {
-		if c.Kind == kindNetwork || (c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.inconclusiveReason == "") {
+		needsAnswer := c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.inconclusiveReason == ""
+		if c.Kind == kindNetwork || needsAnswer {
 			first = append(first, c)
 		} else {
 			later = append(later, c)
@@ -139,7 +152,7 @@ func splitByPhase(checks []*check) (first, later []*check) {
 	return first, later
 }
 
-// probeTimeout leaves time for a second SYN, which a refusal on the client's own node needs.
+// probeTimeout allows for one SYN retransmission, which is needed to see a rejection on the client's own node.
 const probeTimeout = 2500 * time.Millisecond
 
 // runner repeats probes until they give the expected result.
@@ -148,43 +161,57 @@ type runner struct {
 	layout        *layout
 	settleTimeout time.Duration
 	logf          func(format string, args ...any)
-	retryDeadline time.Time // of the repetitions
-	hasFailed     bool      // in an earlier runUntilSettled
+	retryDeadline time.Time // failed probes are retried until then
+	hasFailed     bool      // a probe failed in an earlier runUntilSettled
 }
 
+// runUntilSettled runs the checks, and retries the failing ones until they pass or the settle timeout expires.
 func (r *runner) runUntilSettled(ctx context.Context, checks []*check) {
-	if !r.hasFailed { // a broken cluster costs the time only once
+	if !r.hasFailed { // on a broken cluster, wait out the timeout only once
 		r.retryDeadline = time.Now().Add(r.settleTimeout)
 	}
 	defer func() {
-		r.hasFailed = r.hasFailed || slices.ContainsFunc(checks, func(c *check) bool { return c.buildResult().Verdict == Failed })
+		r.hasFailed = r.hasFailed ||
+			slices.ContainsFunc(checks, func(c *check) bool { return c.buildResult().Verdict == Failed })
 	}()
 
 	pending := slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !c.isRunnable() })
-	for logged := false; len(pending) > 0; {
+	logged := false
+	for len(pending) > 0 {
 		r.runOnce(ctx, pending)
 		pending = slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !r.shouldRetry(c) })
-		if len(pending) > 0 && !logged && pending[0].Attempts > 1 {
+		if len(pending) == 0 {
+			return
+		}
+
+		if !logged && pending[0].Attempts > 1 {
 			logged = true
 			r.logf("repeating %s, such as: %s", plural.Count(len(pending), "probe"), pending[0].buildResult())
 		}
-		if len(pending) > 0 && wake.Sleep(ctx, 2*pollInterval) != nil {
+		if wake.Sleep(ctx, 2*pollInterval) != nil {
 			return
 		}
 	}
 }
 
-// shouldRetry reports whether a probe gets another attempt. One lost packet never decides.
+// shouldRetry reports whether a probe gets another attempt. Failures are retried at least once, so that a single lost
+// packet never decides the result.
 func (r *runner) shouldRetry(c *check) bool {
 	if !c.isRunnable() || (c.isDSR && c.Attempts >= maxDSRAttempts) {
 		return false
 	}
+
 	verdict, _ := c.evaluate()
-	return (verdict == Failed && (c.Attempts < 2 || time.Now().Before(r.retryDeadline))) ||
-		(verdict == Inconclusive && c.Outcome != Answered && c.Attempts < 2)
+	switch verdict {
+	case Failed:
+		return c.Attempts < 2 || time.Now().Before(r.retryDeadline)
+	case Inconclusive:
+		return c.Outcome != Answered && c.Attempts < 2
+	}
+	return false
 }
 
-// runOnce runs the probes of all clients at the same time.
+// runOnce makes one attempt at each check. All client pods run concurrently.
 func (r *runner) runOnce(ctx context.Context, checks []*check) {
 	byPod := map[string][]*check{}
 	for _, c := range checks {
@@ -198,6 +225,7 @@ func (r *runner) runOnce(ctx context.Context, checks []*check) {
 			for _, c := range podChecks {
 				req.Probes = append(req.Probes, c.probe)
 			}
+
 			observations, err := r.observe(ctx, pod, req)
 			for i, c := range podChecks {
 				if err != nil {

@@ -20,16 +20,19 @@ import (
 	"minato/internal/source/kube"
 )
 
-// This file reads what the probes must know about the cluster.
+// This file reads the cluster facts that planning the probes depends on.
 
 const (
-	// MaxNodes bounds the nodes of a run. Each takes three pods and four node ports.
+	// MaxNodes limits the number of nodes in one run. Each takes three pods and four node ports.
 	MaxNodes = 16
-	// The sample is taken from the first pages of Nodes, so a large cluster costs no more than a small one.
-	nodesPerPage, maxNodePages = 50, 10
+
+	// Nodes are chosen from the first pages of the list, so that a large cluster costs no more than a small one.
+	nodesPerPage = 50
+	maxNodePages = 10
 )
 
-// chooseNodes returns the named nodes, and adds others until there are two. It prefers nodes for ordinary pods.
+// chooseNodes returns the named nodes, and adds others until there are two. It prefers schedulable nodes without
+// taints.
 func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) (chosen []corev1.Node, err error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	if len(names) > MaxNodes {
@@ -49,7 +52,7 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 
 	var tainted []corev1.Node
 	options := metav1.ListOptions{Limit: nodesPerPage}
-	for page := 0; len(chosen) < 2 && page < maxNodePages && (page == 0 || options.Continue != ""); page++ {
+	for page := 0; len(chosen) < 2 && page < maxNodePages; page++ {
 		list, err := api.CoreV1().Nodes().List(ctx, options)
 		if err != nil {
 			return nil, fmt.Errorf("list the nodes: %w", err)
@@ -65,9 +68,14 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 				chosen = append(chosen, n)
 			}
 		}
+
+		if options.Continue == "" {
+			break
+		}
 	}
 
-	chosen = append(chosen, tainted[:min(len(tainted), max(2-len(chosen), 0))]...)
+	needed := max(2-len(chosen), 0)
+	chosen = append(chosen, tainted[:min(len(tainted), needed)]...)
 	if len(chosen) == 0 {
 		return nil, errors.New("found no Linux node that is Ready; see `kubectl get nodes`, or name one with --node")
 	}
@@ -76,36 +84,40 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 	return chosen, nil
 }
 
-// unusableReason says why a node cannot run the pods, or nothing.
+// unusableReason returns why a node cannot run the probe pods, or "" if it can.
 func unusableReason(n *corev1.Node) string {
 	if cmp.Or(n.Labels[corev1.LabelOSStable], "linux") != "linux" {
 		return "does not run Linux"
 	}
-	if !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+
+	isReady := func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	}) {
+	}
+	if !slices.ContainsFunc(n.Status.Conditions, isReady) {
 		return "is not Ready"
 	}
 	return ""
 }
 
-// image is the image of the pods, with the Secrets that are needed to pull it.
+// image is the image of the probe pods, with its pull Secrets.
 type image struct {
 	name      string
-	namespace string // of the agent and the Secrets; empty for an image that no agent has
+	namespace string // where the agent and the Secrets are; empty if no agent uses the image
 	secrets   []corev1.LocalObjectReference
 }
 
-// findImage returns the given image, or else that of the installed agent.
+// findImage returns the given image or, if given is empty, the image of the installed agent.
 func findImage(ctx context.Context, api kubernetes.Interface, given string) (image, error) {
 	list, err := api.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=minato-agent"})
 	if err != nil && given != "" {
 		return image{name: given}, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return image{}, fmt.Errorf("look for the agent's image: %w; name it with --image", err)
 	}
 
-	// Anyone can create a DaemonSet of this name. Only one that runs in the host network may choose an image for it.
+	// Anyone can create a DaemonSet with this name. The image will run in the host network, so trust only a DaemonSet that
+	// is already allowed to run there.
 	agents := slices.DeleteFunc(list.Items, func(d appsv1.DaemonSet) bool {
 		pod := d.Spec.Template.Spec
 		switch {
@@ -133,16 +145,19 @@ func findImage(ctx context.Context, api kubernetes.Interface, given string) (ima
 				agents[0].Namespace, other.Namespace)
 		}
 	}
-	return image{pod.Containers[0].Image, agents[0].Namespace, pod.ImagePullSecrets}, nil
+	return image{name: pod.Containers[0].Image, namespace: agents[0].Namespace, secrets: pod.ImagePullSecrets}, nil
 }
 
-// imageWithoutAgents returns the given image, or else that of minato-dns, which only administrators can create.
+// imageWithoutAgents returns the given image or, if given is empty, the image of minato-dns. That Deployment is trusted
+// because only administrators can create it in kube-system.
 func imageWithoutAgents(ctx context.Context, api kubernetes.Interface, given string) (image, error) {
-	if d, err := api.AppsV1().Deployments(metav1.NamespaceSystem).Get(ctx, "minato-dns", metav1.GetOptions{}); err == nil {
+	d, err := api.AppsV1().Deployments(metav1.NamespaceSystem).Get(ctx, "minato-dns", metav1.GetOptions{})
+	if err == nil {
 		if pod := d.Spec.Template.Spec; given == "" || given == pod.Containers[0].Image {
-			return image{pod.Containers[0].Image, d.Namespace, pod.ImagePullSecrets}, nil
+			return image{name: pod.Containers[0].Image, namespace: d.Namespace, secrets: pod.ImagePullSecrets}, nil
 		}
 	}
+
 	if given == "" {
 		return image{}, errors.New("minato-agent does not run in this cluster; name its image with --image")
 	}
@@ -156,10 +171,10 @@ func checkIngressClass(ctx context.Context, api kubernetes.Interface, class stri
 	if _, err := api.NetworkingV1().IngressClasses().Get(ctx, class, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		return fmt.Errorf("there is no IngressClass %s; see `kubectl get ingressclasses`", class)
 	}
-	return nil // without the right to read it, the probes show whether it works
+	return nil // after other errors, such as missing permissions, the probes show whether the class works
 }
 
-// proxySettings are the settings of kube-proxy that change the right result of a probe.
+// proxySettings holds the kube-proxy settings that affect the expected result of a probe.
 type proxySettings struct {
 	Mode              string   `json:"mode"`
 	ClusterCIDR       string   `json:"clusterCIDR"`
@@ -176,27 +191,32 @@ type proxySettings struct {
 	found         bool
 }
 
-// readProxySettings reads the ConfigMap of kubeadm or EKS. Without one, kubeadm's usual settings are assumed.
+// readProxySettings reads kube-proxy's ConfigMap, as created by EKS or kubeadm. If there is none, kubeadm's defaults
+// are assumed.
 func readProxySettings(ctx context.Context, api kubernetes.Interface) proxySettings {
 	for _, name := range []string{"kube-proxy-config", "kube-proxy"} {
 		m, err := api.CoreV1().ConfigMaps(metav1.NamespaceSystem).Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			continue
 		}
+
 		var p proxySettings
-		if text := cmp.Or(m.Data["config.conf"], m.Data["config"]); text != "" && yaml.Unmarshal([]byte(text), &p) == nil {
-			p.found = true
-			p.MasqueradeAll = p.IPTables.MasqueradeAll
-			if p.Mode == "nftables" {
-				p.MasqueradeAll = p.NFTables.MasqueradeAll
-			}
-			return p
+		text := cmp.Or(m.Data["config.conf"], m.Data["config"])
+		if text == "" || yaml.Unmarshal([]byte(text), &p) != nil {
+			continue
 		}
+
+		p.found = true
+		p.MasqueradeAll = p.IPTables.MasqueradeAll
+		if p.Mode == "nftables" {
+			p.MasqueradeAll = p.NFTables.MasqueradeAll
+		}
+		return p
 	}
 	return proxySettings{}
 }
 
-// mergeAgentSettings adds the settings that the ConfigMap of the agents in a namespace has.
+// mergeAgentSettings merges the settings from the minato-agent ConfigMap in namespace into p.
 func (p *proxySettings) mergeAgentSettings(ctx context.Context, api kubernetes.Interface, namespace string) {
 	m, err := api.CoreV1().ConfigMaps(namespace).Get(ctx, "minato-agent", metav1.GetOptions{})
 	if err != nil {
@@ -205,35 +225,35 @@ func (p *proxySettings) mergeAgentSettings(ctx context.Context, api kubernetes.I
 
 	var agent struct {
 		MasqueradeAll     bool            `json:"masquerade-all"`
-		NodePortAddresses json.RawMessage `json:"nodeport-addresses"` // a list, or a text with commas
+		NodePortAddresses json.RawMessage `json:"nodeport-addresses"` // a list, or a comma-separated string
 	}
 
 	if yaml.Unmarshal([]byte(m.Data["agent.yaml"]), &agent) != nil {
-		return // the agents report it
+		return // the agents report invalid configuration themselves
 	}
 
 	// kube-proxy may still run beside the agent, so either of them may masquerade.
 	p.MasqueradeAll = p.MasqueradeAll || agent.MasqueradeAll
-	if ranges := strings.FieldsFunc(string(agent.NodePortAddresses), func(r rune) bool {
-		return strings.ContainsRune(`[]", `, r)
-	}); len(ranges) > 0 {
+
+	isSeparator := func(r rune) bool { return strings.ContainsRune(`[]", `, r) }
+	if ranges := strings.FieldsFunc(string(agent.NodePortAddresses), isSeparator); len(ranges) > 0 {
 		p.NodePortAddresses = ranges
 	}
 }
 
-// detectsPods reports whether the proxy can tell the pods of a family from clients outside.
+// detectsPods reports whether the proxy can distinguish pod traffic of an IP family from external traffic.
 func (p proxySettings) detectsPods(f family) bool {
 	return !p.found || cmp.Or(p.DetectLocalMode, "ClusterCIDR") != "ClusterCIDR" ||
 		len(f.parsePrefixes(strings.Split(p.ClusterCIDR, ","))) > 0
 }
 
-// servesNodePorts reports whether the ranges of nodePortAddresses allow an address.
+// servesNodePorts reports whether nodePortAddresses allows NodePorts on an address.
 func (p proxySettings) servesNodePorts(a netip.Addr) bool {
 	ranges := familyOf(a).parsePrefixes(p.NodePortAddresses)
 	return len(ranges) == 0 || slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(a) })
 }
 
-// loadBalancerSkipReason says why the cluster is not asked for real load balancers, or nothing.
+// loadBalancerSkipReason returns why no real load balancers should be created, or "" if they should.
 func loadBalancerSkipReason(ctx context.Context, api kubernetes.Interface, cfg Config, nodes []corev1.Node) string {
 	const hint = "; ask for them with --load-balancers=yes"
 	switch {
@@ -241,10 +261,7 @@ func loadBalancerSkipReason(ctx context.Context, api kubernetes.Interface, cfg C
 		return "real load balancers were turned off"
 	case cfg.LoadBalancers == LoadBalancersYes || cfg.LoadBalancerClass != "":
 		return ""
-	case slices.ContainsFunc(nodes, func(n corev1.Node) bool {
-		return n.Spec.ProviderID != "" && !strings.HasPrefix(n.Spec.ProviderID, "k3s:") &&
-			!strings.HasPrefix(n.Spec.ProviderID, "kind:")
-	}):
+	case slices.ContainsFunc(nodes, isCloudNode):
 		return "real load balancers may cost money in a cloud" + hint
 	}
 
@@ -255,4 +272,10 @@ func loadBalancerSkipReason(ctx context.Context, api kubernetes.Interface, cfg C
 		return "found no IPAddressPool for real load balancers" + hint
 	}
 	return ""
+}
+
+// isCloudNode reports whether a cloud provider manages the node. k3s and kind set a provider ID too, but cost nothing.
+func isCloudNode(n corev1.Node) bool {
+	id := n.Spec.ProviderID
+	return id != "" && !strings.HasPrefix(id, "k3s:") && !strings.HasPrefix(id, "kind:")
 }

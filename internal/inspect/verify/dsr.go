@@ -11,16 +11,19 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// maxDSRAttempts leaves the nodes time to program a new Service. A fallback must not cost all of Config.SettleTimeout.
+// maxDSRAttempts limits the retries of the DSR probe. It gives the nodes time to program a new Service, without using
+// up Config.SettleTimeout on a cluster that falls back from DSR.
 const maxDSRAttempts = 4
 
-// createDSRService adds a load balancer with direct server return, if minato has served the others. So it never costs
-// money, and never takes an address that they need.
+// createDSRService creates a load balancer with direct server return, but only after minato has assigned addresses to
+// the other load balancers. That way it never costs money, and never takes an address that they need.
 func (s *Session) createDSRService(ctx context.Context) error {
 	l := &s.layout
 	local := l.services[localBalancerService]
-	if !s.cfg.DSR || len(l.nodes) < 2 || local == nil ||
-		source.ConvertService(local).LoadBalancer.StatusAuthor != model.AuthorMinato {
+	if !s.cfg.DSR || len(l.nodes) < 2 || local == nil {
+		return nil
+	}
+	if source.ConvertService(local).LoadBalancer.StatusAuthor != model.AuthorMinato {
 		return nil
 	}
 
@@ -33,30 +36,33 @@ func (s *Session) createDSRService(ctx context.Context) error {
 		return err
 	}
 
-	for start := time.Now(); wake.Sleep(ctx, pollInterval) == nil; {
-		if done, _, err := s.readAddresses(ctx); done || err != nil || time.Since(start) > optionalAddressTimeout {
+	start := time.Now()
+	for wake.Sleep(ctx, pollInterval) == nil {
+		assigned, _, err := s.readAddresses(ctx)
+		if assigned || err != nil || time.Since(start) > optionalAddressTimeout {
 			return err
 		}
 	}
 	return ctx.Err()
 }
 
-// addDSRCheck expects answers from the pods of two nodes, and that they see the client's address.
+// addDSRCheck adds the direct server return probe. Pods on two nodes must answer, and must see the client's address.
 func (p *planner) addDSRCheck() {
 	if p.services[dsrService] == nil {
 		return
 	}
+
 	e := expectation{
 		answers:  p.sharedPods(),
 		source:   sourceRulePreserved,
 		isDSR:    true,
 		baseline: p.findCheck(kindNetwork, "node "+p.balancerNode().name),
 	}
-	p.addCheck(kindLoadBalancer, "real load balancer, direct server return", tcp, p.loadBalancerTarget(dsrService), e).
-		probe.Count = manyConnections
+	c := p.addCheck(kindLoadBalancer, "real load balancer, direct server return", tcp, p.loadBalancerTarget(dsrService), e)
+	c.probe.Count = manyConnections
 }
 
-// dsrFailureReason explains a failed probe of direct server return.
+// dsrFailureReason explains why the direct server return probe did not pass.
 func dsrFailureReason(r Result) string {
 	switch r.Outcome {
 	case WrongAnswer:

@@ -14,13 +14,14 @@ import (
 
 const execTimeout = 30 * time.Second
 
-// runProbes carries out probes in a pod, or from outside if pod is empty.
+// runProbes runs probes in the named pod, or from outside the cluster if pod is empty.
 func (s *Session) runProbes(ctx context.Context, pod string, q probe.Request) ([]probe.Observation, error) {
 	s.restoreAddresses(ctx)
 	if pod != "" {
 		r, err := s.execProbeClient(ctx, pod, q)
 		return r.Observations, err
 	}
+
 	dial := s.cfg.DialExternal
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
@@ -28,7 +29,7 @@ func (s *Session) runProbes(ctx context.Context, pod string, q probe.Request) ([
 	return probe.Observe(ctx, dial, q.Probes, q.Timeout), nil
 }
 
-// execProbeClient runs the probe client in a pod.
+// execProbeClient runs the probe client in a pod, and returns its response.
 func (s *Session) execProbeClient(ctx context.Context, pod string, q probe.Request) (r probe.Response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()

@@ -10,48 +10,48 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// layout is what a run has in the cluster. The probes are planned from it.
+// layout describes the nodes, pods and Services of one run. The probes are planned from it.
 type layout struct {
 	namespace          string
 	nameserver, domain string
 	proxy              proxySettings
 	nodes              []*testNode
 	services           map[string]*corev1.Service
-	missingReasons     map[string]string // why a pod or a Service is not there, or has a simpler type, by its name
+	missingReasons     map[string]string // by name, why a pod or Service was not created or was downgraded
 	balancersRequired  bool              // a load balancer without an address is a failure
 	ingressClass       string
 	ingressAddresses   []string
-	fresh              bool // no probe has run since the survey
+	fresh              bool // waitForPods has just run at startup, so Probe can skip it
 }
 
-// testNode is a node with its three pods. Each pod is the only endpoint of some Services.
+// testNode is a node under test and its three probe pods. Each pod is the only endpoint of some Services.
 type testNode struct {
 	index                          int
 	name                           string
-	clientIPs, backendIPs, hostIPs []netip.Addr // of the pods
-	statusAddrs                    []netip.Addr // of the Node, the internal ones first
+	clientIPs, backendIPs, hostIPs []netip.Addr // pod IPs
+	statusAddrs                    []netip.Addr // from the Node's status, internal addresses first
 	interfaceAddrs                 []probe.InterfaceAddr
 	extraAddrs                     []netip.Addr // from Config.ExtraNodeAddresses
 }
 
-// The pods of a site.
+// The pods on each node.
 const (
 	clientPod  = "client"
 	backendPod = "backend"
 	hostPod    = "host"
 )
 
-// The Services of a site.
+// The Services created for each node.
 const (
-	clusterService  = "cluster"  // both policies Cluster
+	clusterService  = "cluster"  // both traffic policies are Cluster
 	localService    = "local"    // externalTrafficPolicy Local
 	internalService = "internal" // internalTrafficPolicy Local
 	externalService = "external" // with externalIPs
-	selfService     = "self"     // of the client pod
-	hostService     = "hosted"   // of the pod in the host network
+	selfService     = "self"     // selects the client pod
+	hostService     = "hosted"   // selects the hostNetwork pod
 )
 
-// The objects that all sites share.
+// The objects that all nodes share.
 const (
 	spreadService        = "spread"
 	affinityService      = "affinity"
@@ -61,13 +61,13 @@ const (
 	balancerService      = "balancer"
 	localBalancerService = "balancer-local"
 	dsrService           = "balancer-direct"
-	// hostPortService reserves a node port for UDP. The host pods listen on the same number for TCP: no other Service
-	// can get it, and firewalls have that range open.
+	// hostPortService reserves a UDP node port, and the hostNetwork pods listen on the same TCP port. No other Service can
+	// be assigned that number, and firewalls leave the node port range open.
 	hostPortService = "host-port"
 	ingressName     = "ingress"
 )
 
-// objectName returns the name of one of the site's pods or Services.
+// objectName returns the name of one of the node's pods or Services.
 func (s *testNode) objectName(kind string) string { return fmt.Sprintf("%s-%d", kind, s.index) }
 
 func (l *layout) nodeNames() (names []string) {
@@ -77,21 +77,22 @@ func (l *layout) nodeNames() (names []string) {
 	return names
 }
 
-// selfAndNext returns the sites whose endpoints a site probes: itself and the next one.
+// selfAndNext returns the nodes whose endpoints s probes: s itself and the next node, if there is another.
 func (l *layout) selfAndNext(s *testNode) []*testNode {
 	return slices.Compact([]*testNode{s, l.nodes[(s.index+1)%len(l.nodes)]})
 }
 
-// sharedEndpoints returns the two endpoints of the shared Services, by the names of the pods.
+// sharedEndpoints returns the IPs of the two pods behind the shared Services, by pod name.
 func (l *layout) sharedEndpoints() map[string][]netip.Addr {
-	a, b := l.nodes[0], l.nodes[1%len(l.nodes)]
+	a := l.nodes[0]
+	b := l.nodes[1%len(l.nodes)]
 	if a == b {
 		return map[string][]netip.Addr{a.objectName(backendPod): a.backendIPs, a.objectName(clientPod): a.clientIPs}
 	}
 	return map[string][]netip.Addr{a.objectName(backendPod): a.backendIPs, b.objectName(backendPod): b.backendIPs}
 }
 
-// ipFamilies returns the IP families that the cluster gives to a Service.
+// ipFamilies returns the IP families that the cluster assigns to a Service.
 func (l *layout) ipFamilies() (families []family) {
 	for _, a := range parseAddrs(l.services[spreadService].Spec.ClusterIPs) {
 		families = append(families, familyOf(a))
@@ -99,7 +100,7 @@ func (l *layout) ipFamilies() (families []family) {
 	return families
 }
 
-// podAddressFingerprint returns a text that changes when a pod gets another address.
+// podAddressFingerprint returns a string that changes whenever a pod's IP changes.
 func (l *layout) podAddressFingerprint() (text string) {
 	for _, s := range l.nodes {
 		text += fmt.Sprint(s.clientIPs, s.backendIPs, s.hostIPs)
@@ -107,7 +108,7 @@ func (l *layout) podAddressFingerprint() (text string) {
 	return text
 }
 
-// nodePortAddrs returns the addresses of a node at which it must serve NodePorts, the primary one first.
+// nodePortAddrs returns the addresses on which a node must serve NodePorts, the primary one first.
 func (l *layout) nodePortAddrs(s *testNode, f family) []netip.Addr {
 	addrs := slices.Clone(s.statusAddrs)
 	if len(f.parsePrefixes(l.proxy.NodePortAddresses)) > 0 {
@@ -120,16 +121,19 @@ func (l *layout) nodePortAddrs(s *testNode, f family) []netip.Addr {
 	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return familyOf(a) != f || !l.proxy.servesNodePorts(a) })
 }
 
-// classifySource says whose address a backend saw.
+// classifySource determines who owns the source address that a backend saw.
 func (l *layout) classifySource(o probe.Observation) Source {
+	inStatus := func(n *testNode) bool { return slices.Contains(n.statusAddrs, o.Source) }
+	onInterface := func(n *testNode) bool {
+		return slices.ContainsFunc(n.interfaceAddrs, func(a probe.InterfaceAddr) bool { return a.Address == o.Source })
+	}
+
 	switch {
 	case o.Source == o.Local:
 		return SourceClient
-	case slices.ContainsFunc(l.nodes, func(s *testNode) bool { return slices.Contains(s.statusAddrs, o.Source) }):
+	case slices.ContainsFunc(l.nodes, inStatus):
 		return SourceNode
-	case slices.ContainsFunc(l.nodes, func(s *testNode) bool {
-		return slices.ContainsFunc(s.interfaceAddrs, func(link probe.InterfaceAddr) bool { return link.Address == o.Source })
-	}):
+	case slices.ContainsFunc(l.nodes, onInterface):
 		return SourceNodeInterface
 	}
 	return SourceOther
@@ -160,7 +164,7 @@ func (f family) firstAddr(addrs []netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// parsePrefixes returns those texts that are address ranges of the family.
+// parsePrefixes parses the CIDRs of this family in texts, and skips everything else.
 func (f family) parsePrefixes(texts []string) (prefixes []netip.Prefix) {
 	for _, text := range texts {
 		if p, err := netip.ParsePrefix(text); err == nil && familyOf(p.Addr()) == f {
@@ -170,7 +174,7 @@ func (f family) parsePrefixes(texts []string) (prefixes []netip.Prefix) {
 	return prefixes
 }
 
-// parseAddrs returns those texts that are addresses.
+// parseAddrs parses the IP addresses in texts, and skips everything else.
 func parseAddrs(texts []string) (addrs []netip.Addr) {
 	for _, text := range texts {
 		if a, err := netip.ParseAddr(text); err == nil {

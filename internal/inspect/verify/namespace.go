@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	resourceName     = "minato-verify"    // of the Lease and the account, and the prefix of namespaces
-	verifyLabel      = "minato.io/verify" // on namespaces; on pods, its value is the pod's name
+	resourceName     = "minato-verify"    // names the Lease and the ServiceAccount; prefixes namespace names
+	verifyLabel      = "minato.io/verify" // "true" on namespaces; the pod's name on pods
 	podSecurityLabel = "pod-security.kubernetes.io/enforce"
 
-	// A run renews a Lease in its namespace. Another run deletes a namespace whose Lease does not change while it looks
-	// on, so the clocks of the machines do not matter.
+	// Each run renews a Lease in its namespace. Another run deletes the namespace if the Lease does not change within
+	// leaseTimeout. It compares resource versions, so clock skew does not matter.
 	leaseRenewInterval = 2 * time.Second
 	leaseTimeout       = 10 * time.Second
 
@@ -32,26 +32,27 @@ const (
 	deleteTimeout = 40 * time.Second
 )
 
-// namespace holds all objects of a run.
+// namespace is the temporary namespace that holds all objects of a run.
 type namespace struct {
 	api       kubernetes.Interface
 	name      string
 	logf      func(format string, args ...any)
-	stop      context.CancelFunc // ends renew and sweep; nil if there is nothing to delete
-	abandoned chan []string      // gets the namespaces that sweep has deleted
+	stop      context.CancelFunc // stops the background goroutines; nil if there is nothing to delete
+	abandoned chan []string      // receives the result of deleteAbandoned
 }
 
 func newNamespace(api kubernetes.Interface, logf func(string, ...any)) *namespace {
 	return &namespace{api: api, name: resourceName + "-" + rand.String(5), logf: logf, abandoned: make(chan []string, 1)}
 }
 
+// create creates the namespace and its Lease. In the background, it renews the Lease and cleans up after killed runs.
 func (n *namespace) create(ctx context.Context) error {
-	// If Ctrl-C ended the request, the namespace could appear after its deletion.
+	// If Ctrl-C canceled the request, the namespace could be created after the attempt to delete it.
 	background := context.WithoutCancel(ctx)
 	object := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name:   n.name,
-		Labels: map[string]string{verifyLabel: "true", podSecurityLabel: "privileged"},
-	}} // for the host network
+		Labels: map[string]string{verifyLabel: "true", podSecurityLabel: "privileged"}, // allow hostNetwork pods
+	}}
 
 	_, err := n.api.CoreV1().Namespaces().Create(background, object, metav1.CreateOptions{})
 	if isRejected(err) {
@@ -64,6 +65,7 @@ func (n *namespace) create(ctx context.Context) error {
 
 	background, n.stop = context.WithCancel(background)
 	go func() { n.abandoned <- n.deleteAbandoned(background) }()
+
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: resourceName}}
 	if _, err := n.api.CoordinationV1().Leases(n.name).Create(ctx, lease, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a Lease: %w", err)
@@ -73,22 +75,24 @@ func (n *namespace) create(ctx context.Context) error {
 	return nil
 }
 
-// isRejected reports whether the cluster's rules forbid an object. Policies and webhooks choose among these codes.
+// isRejected reports whether the API server rejected a request because of the cluster's rules. Admission policies and
+// webhooks may use any of these status codes.
 func isRejected(err error) bool {
 	return apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err)
 }
 
 func (n *namespace) renewLease(ctx context.Context) {
 	patch := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, time.Now().UTC().Format(metav1.RFC3339Micro))
-	// After an error, the next renewal follows soon.
-	_, _ = n.api.CoordinationV1().Leases(n.name).Patch(ctx, resourceName, types.MergePatchType, patch, metav1.PatchOptions{})
+	// Errors are ignored, because the next renewal follows soon.
+	_, _ = n.api.CoordinationV1().Leases(n.name).Patch(ctx, resourceName, types.MergePatchType,
+		patch, metav1.PatchOptions{})
 }
 
-// deleteAbandoned deletes the namespaces of runs that were killed, and returns their names.
+// deleteAbandoned deletes the namespaces left behind by killed runs, and returns their names.
 func (n *namespace) deleteAbandoned(ctx context.Context) (deleted []string) {
 	list, err := n.api.CoreV1().Namespaces().List(ctx, metav1.ListOptions{LabelSelector: verifyLabel + "=true"})
 	if err != nil {
-		return nil // this run works without it, and the next one looks again
+		return nil // best effort; the next run tries again
 	}
 
 	versions := map[string]string{}
@@ -105,14 +109,19 @@ func (n *namespace) deleteAbandoned(ctx context.Context) (deleted []string) {
 	}
 
 	for name, before := range versions {
-		if now, ok := n.leaseVersion(ctx, name); ok && now == before && n.startDeletion(ctx, name) == nil {
+		now, ok := n.leaseVersion(ctx, name)
+		if !ok || now != before {
+			continue
+		}
+		if err := n.startDeletion(ctx, name); err == nil {
 			deleted = append(deleted, name)
 		}
 	}
 	return deleted
 }
 
-// leaseVersion returns the resource version of a run's Lease, which is empty if there is no Lease.
+// leaseVersion returns the resource version of the Lease in the named namespace, or "" if there is none. known is false
+// if it could not be read.
 func (n *namespace) leaseVersion(ctx context.Context, name string) (version string, known bool) {
 	lease, err := n.api.CoordinationV1().Leases(name).Get(ctx, resourceName, metav1.GetOptions{})
 	if err != nil {
@@ -121,6 +130,7 @@ func (n *namespace) leaseVersion(ctx context.Context, name string) (version stri
 	return lease.ResourceVersion, true
 }
 
+// startDeletion requests the deletion of the named namespace and its pods, without waiting.
 func (n *namespace) startDeletion(ctx context.Context, name string) error {
 	err := n.api.CoreV1().Namespaces().Delete(ctx, name, metav1.DeleteOptions{})
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
@@ -131,13 +141,16 @@ func (n *namespace) startDeletion(ctx context.Context, name string) error {
 	return nil
 }
 
-// deleteAndWait deletes the namespace, and waits until it is gone.
+// deleteAndWait deletes the namespace, and waits up to deleteTimeout for it and any abandoned ones to disappear.
 func (n *namespace) deleteAndWait(ctx context.Context) error {
 	if n.stop == nil {
 		return nil
 	}
-	defer func() { n.stop(); n.stop = nil }()
-	defer context.AfterFunc(ctx, n.stop)() // after Ctrl-C, do not wait for the sweep
+	defer func() {
+		n.stop()
+		n.stop = nil
+	}()
+	defer context.AfterFunc(ctx, n.stop)() // after Ctrl-C, do not wait for deleteAbandoned
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
 	defer cancel()
@@ -154,10 +167,11 @@ func (n *namespace) deleteAndWait(ctx context.Context) error {
 	}
 
 	for _, name := range append(abandoned, n.name) {
-		if wait.PollUntilContextCancel(ctx, pollInterval, true, func(ctx context.Context) (bool, error) {
+		err := wait.PollUntilContextCancel(ctx, pollInterval, true, func(ctx context.Context) (bool, error) {
 			_, err := n.api.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
 			return apierrors.IsNotFound(err), nil
-		}) != nil {
+		})
+		if err != nil {
 			n.logf("the namespace %s is still terminating; `kubectl describe namespace %[1]s` says why", name)
 		}
 	}

@@ -29,17 +29,18 @@ const (
 
 const (
 	tcp, udp = "tcp", "udp"
-	// With this many connections, a fair choice between two backends misses one in one of 2^31 runs.
+	// manyConnections is enough connections that a fair choice between two backends misses one only once in 2^31 runs.
 	manyConnections   = 32
-	maxSecondaryAddrs = 8 // addresses of a node, beside the primary one, whose NodePorts are probed
+	maxSecondaryAddrs = 8 // per node, how many non-primary addresses get a NodePort probe
 )
 
-// expectDropped is the result of policy Local without a local endpoint. IPVS refuses such connections.
+// expectDropped is the expectation for traffic policy Local without a local endpoint. IPVS refuses such connections
+// instead of dropping them.
 func expectDropped() expectation { return expectation{failures: []Outcome{TimedOut, Refused}} }
 
 func expectRejected() expectation { return expectation{failures: []Outcome{Refused}} }
 
-// expectAnswerFrom expects an answer from one of a site's pods.
+// expectAnswerFrom expects an answer from the pod of the given kind on node s.
 func expectAnswerFrom(s *testNode, pod string, source sourceRule) expectation {
 	return expectation{answers: []string{s.objectName(pod)}, source: source}
 }
@@ -49,17 +50,19 @@ type planner struct {
 	*layout
 	family family
 	from   string
-	pod    string // empty for outside
+	pod    string // the client pod; empty for a client outside the cluster
 	checks []*check
 }
 
-// target is the address of a probe, or the reason why there is none.
+// target is the address to probe, or the reason why the probe must be skipped.
 type target struct {
 	host       string
 	port       int32
 	skipReason string
 }
 
+// addCheck adds a probe of t to the plan, and returns it. The probe is skipped if the target or an expected backend is
+// missing.
 func (p *planner) addCheck(kind, to, network string, t target, e expectation) *check {
 	if network == udp {
 		to += ", UDP"
@@ -82,7 +85,8 @@ func (p *planner) addCheck(kind, to, network string, t target, e expectation) *c
 	return c
 }
 
-// addrTarget returns a port at the first of these addresses that has the planner's family.
+// addrTarget returns the given port on the first address in the planner's IP family. owner is named in the skip reason
+// if there is no such address.
 func (p *planner) addrTarget(addrs []netip.Addr, port int32, owner string) target {
 	a := p.family.firstAddr(addrs)
 	if !a.IsValid() {
@@ -91,7 +95,7 @@ func (p *planner) addrTarget(addrs []netip.Addr, port int32, owner string) targe
 	return target{host: a.String(), port: port}
 }
 
-// serviceTarget returns a target of a Service, if the cluster has allowed the Service.
+// serviceTarget calls find with the named Service. It returns a skipped target if the cluster rejected the Service.
 func (p *planner) serviceTarget(name string, find func(*corev1.Service) target) target {
 	if svc := p.services[name]; svc != nil {
 		return find(svc)
@@ -128,7 +132,7 @@ func (p *planner) loadBalancerTarget(name string) target {
 	})
 }
 
-// statusTarget returns a port at an address or a name from the status of an object.
+// statusTarget returns the given port on an IP or host name from the status of a Service or Ingress.
 func (p *planner) statusTarget(hosts []string, port int32, owner string) target {
 	if addrs := parseAddrs(hosts); len(addrs) > 0 || len(hosts) == 0 {
 		return p.addrTarget(addrs, port, owner)
@@ -136,25 +140,29 @@ func (p *planner) statusTarget(hosts []string, port int32, owner string) target 
 	return target{host: hosts[0], port: port}
 }
 
-// requireHostEndpoint skips a probe if the site's pod in the host network is no endpoint in the planner's family.
+// requireHostEndpoint marks t as skipped if the hostNetwork pod on s has no address in the planner's IP family.
 func (p *planner) requireHostEndpoint(s *testNode, t target) target {
 	t.skipReason = cmp.Or(t.skipReason, p.addrTarget(s.hostIPs, 0, "the node").skipReason)
 	return t
 }
 
-// addHostBaseline adds the connection to a site's pod in the host network.
+// addHostBaseline adds a direct connection, without a Service, to the hostNetwork pod on s.
 func (p *planner) addHostBaseline(s *testNode, addrs []netip.Addr) *check {
 	e := expectAnswerFrom(s, hostPod, sourceRuleAny)
 	e.inconclusiveReason = "a firewall may close the port"
 	return p.addCheck(kindNetwork, "node "+s.name, tcp, p.addrTarget(addrs, p.hostPort(), "the node"), e)
 }
 
-// addNodePortChecks adds the probes of a node's ports that are the same for all clients. The endpoints are on s.
-func (p *planner) addNodePortChecks(node *testNode, addrs []netip.Addr, s *testNode, source sourceRule, baseline *check) {
+// addNodePortChecks adds the NodePort probes that are the same for all clients. They connect to node, and the endpoints
+// are on s.
+func (p *planner) addNodePortChecks(
+	node *testNode, addrs []netip.Addr, s *testNode, source sourceRule, baseline *check,
+) {
 	for _, network := range []string{tcp, udp} {
 		p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, endpoint on %s", node.name, s.name), network,
 			p.nodePort(s.objectName(clusterService), network, addrs), expectAnswerFrom(s, backendPod, source))
 	}
+
 	e := expectAnswerFrom(s, hostPod, sourceRuleAny)
 	e.baseline = baseline
 	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, hostNetwork endpoint on %s", node.name, s.name), tcp,
@@ -172,9 +180,10 @@ func (p *planner) addEmptyNodePortCheck(node *testNode, addrs []netip.Addr) {
 		p.nodePort(emptyService, tcp, addrs), expectRejected())
 }
 
-// addSecondaryAddrCheck adds a NodePort at an address that is not the node's primary one.
+// addSecondaryAddrCheck adds a NodePort probe on an address other than the node's primary one.
 func (p *planner) addSecondaryAddrCheck(node *testNode, a netip.Addr, inconclusiveReason string) {
-	s := p.selfAndNext(node)[len(p.selfAndNext(node))-1]
+	neighbors := p.selfAndNext(node)
+	s := neighbors[len(neighbors)-1]
 	e := expectAnswerFrom(s, backendPod, sourceRuleAny)
 	e.inconclusiveReason = inconclusiveReason
 	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s (%s), endpoint on %s", node.name, a, s.name), tcp,
@@ -183,9 +192,14 @@ func (p *planner) addSecondaryAddrCheck(node *testNode, a netip.Addr, inconclusi
 
 const dependsOnAddresses = "depends on --nodeport-addresses"
 
+// addHealthChecks adds probes of node's healthCheckNodePorts, which must return 200 only for a local endpoint.
 func (p *planner) addHealthChecks(node *testNode, addrs []netip.Addr) {
 	for _, s := range p.selfAndNext(node) {
-		status := map[bool]int{true: http.StatusOK, false: http.StatusServiceUnavailable}[s == node]
+		status := http.StatusServiceUnavailable
+		if s == node {
+			status = http.StatusOK
+		}
+
 		t := p.serviceTarget(s.objectName(localService), func(svc *corev1.Service) target {
 			if svc.Spec.HealthCheckNodePort == 0 {
 				return target{skipReason: p.missingReasons[svc.Name]}
@@ -196,12 +210,13 @@ func (p *planner) addHealthChecks(node *testNode, addrs []netip.Addr) {
 		if p.pod == "" { // unlike a NodePort, this port has to pass the node's own firewall
 			e.baseline = p.findCheck(kindNetwork, "node "+node.name)
 		}
-		p.addCheck(kindHealth, fmt.Sprintf("health check at %s, endpoint on %s", node.name, s.name), tcp, t, e).
-			probe.Kind = probe.KindStatus
+
+		c := p.addCheck(kindHealth, fmt.Sprintf("health check at %s, endpoint on %s", node.name, s.name), tcp, t, e)
+		c.probe.Kind = probe.KindStatus
 	}
 }
 
-// findCheck returns a probe that the planner has added, if it runs.
+// findCheck returns a previously added check, or nil if there is none or it is skipped.
 func (p *planner) findCheck(kind, to string) *check {
 	for _, c := range p.checks {
 		if c.Kind == kind && c.To == to+", "+string(p.family) && c.isRunnable() {
@@ -211,7 +226,8 @@ func (p *planner) findCheck(kind, to string) *check {
 	return nil
 }
 
-// addBalancerAndIngressChecks adds the real load balancers and the Ingress. local is expected of the one with policy Local.
+// addBalancerAndIngressChecks adds the probes of the real load balancers and the Ingress. local is the expectation for
+// the load balancer with externalTrafficPolicy Local.
 func (p *planner) addBalancerAndIngressChecks(local expectation) {
 	s := p.balancerNode()
 	local.answers = []string{s.objectName(backendPod)}
@@ -219,9 +235,10 @@ func (p *planner) addBalancerAndIngressChecks(local expectation) {
 		to := "real load balancer"
 		e := expectAnswerFrom(s, backendPod, sourceRuleVariable)
 		if name == localBalancerService {
-			to = to + ", policy Local"
+			to += ", policy Local"
 			e = local
 		}
+
 		c := p.addCheck(kindLoadBalancer, to+", endpoint on "+s.name, tcp, p.loadBalancerTarget(name), e)
 		if svc := p.services[name]; p.balancersRequired && svc != nil && len(svc.Status.LoadBalancer.Ingress) == 0 {
 			c.Verdict = Failed
@@ -231,7 +248,8 @@ func (p *planner) addBalancerAndIngressChecks(local expectation) {
 	}
 
 	if p.ingressClass != "" {
-		c := p.addCheck(kindIngress, "Ingress, endpoint on "+s.name, tcp, p.statusTarget(p.ingressAddresses, 80, "the Ingress"),
+		c := p.addCheck(kindIngress, "Ingress, endpoint on "+s.name, tcp,
+			p.statusTarget(p.ingressAddresses, 80, "the Ingress"),
 			expectAnswerFrom(s, backendPod, sourceRuleVariable))
 		c.probe.Name = p.ingressHost()
 		if len(p.ingressAddresses) == 0 {

@@ -8,10 +8,10 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// dnsQueries is the number of queries of each probe. Each has a new socket, so they reach several DNS pods.
+// dnsQueries is the number of queries per DNS probe. Each uses a new socket, so they are spread over the DNS pods.
 const dnsQueries = 4
 
-// addDNSChecks adds the DNS queries. They go to the name server of the pods, also from a node.
+// addDNSChecks adds the DNS probes. They always query the pods' name server, even from a node.
 func (p *insidePlanner) addDNSChecks() {
 	recordType := map[family]uint16{ipv4: dns.TypeA, ipv6: dns.TypeAAAA}[p.family]
 	service := p.clusterIP(spreadService)
@@ -41,7 +41,8 @@ func (p *insidePlanner) addDNSChecks() {
 		p.addDNSQuery("PTR", udp, reverse, dns.TypePTR, name)
 	}
 
-	// In the pod's own namespace, CoreDNS's autopath would ask the upstreams, which may have a wildcard.
+	// Use another namespace: for a name in the pod's own, CoreDNS's autopath would query the upstreams, which may have a
+	// wildcard record.
 	unknown := "unknown.minato-verify.default.svc." + p.domain + "."
 	p.addDNSQuery("unknown name", udp, unknown, recordType, dns.RcodeToString[dns.RcodeNameError])
 }

@@ -19,8 +19,13 @@ func planInside(l *layout) (checks []*check) {
 			}
 
 			for _, f := range l.ipFamilies() {
-				p := insidePlanner{planner{layout: l, family: f, from: name, pod: pod}, s, kind == clientPod}
-				if !f.firstAddr(s.clientIPs).IsValid() || (!p.isPod && len(s.hostIPs) > 0 && !f.firstAddr(s.hostIPs).IsValid()) {
+				p := insidePlanner{
+					planner: planner{layout: l, family: f, from: name, pod: pod},
+					home:    s,
+					isPod:   kind == clientPod,
+				}
+				hostLacksFamily := !p.isPod && len(s.hostIPs) > 0 && !f.firstAddr(s.hostIPs).IsValid()
+				if !f.firstAddr(s.clientIPs).IsValid() || hostLacksFamily {
 					checks = append(checks, newSkippedCheck(name, "everything, "+string(f), "",
 						"the node or its pods have no "+string(f)+" address"))
 					continue
@@ -31,14 +36,16 @@ func planInside(l *layout) (checks []*check) {
 	}
 
 	if len(l.nodes) == 1 {
-		checks = append(checks, newSkippedCheck(fromPod+l.nodes[0].name, "endpoints on other nodes", "", "only one node is Ready"))
+		checks = append(checks,
+			newSkippedCheck(fromPod+l.nodes[0].name, "endpoints on other nodes", "", "only one node is Ready"))
 	}
 	return checks
 }
 
-// insidePlanner plans for a pod or for a node.
+// insidePlanner plans the probes of a client inside the cluster: a pod, or a node itself.
 type insidePlanner struct {
 	planner
+	// the node on which the client runs
 	home  *testNode
 	isPod bool
 }
@@ -68,12 +75,14 @@ func (p *insidePlanner) planChecks() []*check {
 		p.addHealthChecks(p.home, homeAddrs)
 	}
 
-	p.addBalancerAndIngressChecks(expectation{inconclusiveReason: p.expectPolicyLocal(p.home, p.balancerNode()).inconclusiveReason})
+	p.addBalancerAndIngressChecks(expectation{inconclusiveReason: p.expectPolicyLocal(p.home,
+		p.balancerNode()).inconclusiveReason})
 	p.addDNSChecks()
 	return p.checks
 }
 
-// preservedSourceRule is the rule for a connection that kube-proxy does not masquerade if it comes from a pod.
+// preservedSourceRule returns the source rule for a connection that kube-proxy does not masquerade if it comes from a
+// pod.
 func (p *insidePlanner) preservedSourceRule() sourceRule {
 	if p.isPod && !p.proxy.MasqueradeAll {
 		return sourceRulePreserved
@@ -81,7 +90,8 @@ func (p *insidePlanner) preservedSourceRule() sourceRule {
 	return sourceRuleAny
 }
 
-// masqueradedSourceRule is the rule for a connection that kube-proxy masquerades. A node may get its own address again.
+// masqueradedSourceRule returns the source rule for a connection that kube-proxy masquerades. For a node any source is
+// fine, because masquerading may yield its own address.
 func (p *insidePlanner) masqueradedSourceRule() sourceRule {
 	if p.isPod {
 		return sourceRuleMasqueraded
@@ -93,7 +103,7 @@ func (p *insidePlanner) addClusterIPChecks(s *testNode, toPod, toHost *check) {
 	e := expectAnswerFrom(s, backendPod, p.preservedSourceRule())
 	e.baseline = toPod
 
-	// The Service with externalTrafficPolicy Local shows that this policy does not apply to the ClusterIP.
+	// Check that externalTrafficPolicy Local does not apply to the ClusterIP.
 	p.addCheck(kindClusterIP, "ClusterIP, external policy Local, endpoint on "+s.name, tcp,
 		p.clusterIP(s.objectName(localService)), e)
 	for _, network := range []string{tcp, udp} {
@@ -103,8 +113,9 @@ func (p *insidePlanner) addClusterIPChecks(s *testNode, toPod, toHost *check) {
 	if s != p.home {
 		e.failures = expectDropped().failures
 	}
+	p.addCheck(kindClusterIP, "ClusterIP, policy Local, endpoint on "+s.name, tcp,
+		p.clusterIP(s.objectName(internalService)), e)
 
-	p.addCheck(kindClusterIP, "ClusterIP, policy Local, endpoint on "+s.name, tcp, p.clusterIP(s.objectName(internalService)), e)
 	e = expectAnswerFrom(s, hostPod, sourceRuleAny)
 	e.baseline = toHost
 	p.addCheck(kindClusterIP, "ClusterIP, hostNetwork endpoint on "+s.name, tcp,
@@ -118,34 +129,45 @@ func (p *insidePlanner) addSharedClusterIPChecks() {
 				expectAnswerFrom(p.home, clientPod, sourceRuleMasqueraded))
 		}
 	}
-	p.addCheck(kindClusterIP, "ClusterIP, two endpoints", tcp, p.clusterIP(spreadService),
-		expectation{answers: p.sharedPods(), source: sourceRuleVariable}).probe.Count = manyConnections
-	p.addCheck(kindClusterIP, "ClusterIP, session affinity", tcp, p.clusterIP(affinityService),
-		expectation{answers: p.sharedPods(), oneOf: true, source: sourceRuleVariable}).probe.Count = manyConnections
+
+	spread := p.addCheck(kindClusterIP, "ClusterIP, two endpoints", tcp, p.clusterIP(spreadService),
+		expectation{answers: p.sharedPods(), source: sourceRuleVariable})
+	spread.probe.Count = manyConnections
+
+	affinity := p.addCheck(kindClusterIP, "ClusterIP, session affinity", tcp, p.clusterIP(affinityService),
+		expectation{answers: p.sharedPods(), oneOf: true, source: sourceRuleVariable})
+	affinity.probe.Count = manyConnections
+
 	for _, network := range []string{tcp, udp} {
 		p.addCheck(kindClusterIP, "ClusterIP, no endpoints", network, p.clusterIP(emptyService), expectRejected())
 	}
 }
 
-// addExternalAddrChecks adds the invented addresses. The client's own node translates them, so they need no route.
+// addExternalAddrChecks adds probes of the made-up LoadBalancer IPs and externalIPs. The client's own node translates
+// them, so the network needs no route to them.
 func (p *insidePlanner) addExternalAddrChecks(s *testNode, toPod *check) {
 	e := expectAnswerFrom(s, backendPod, p.masqueradedSourceRule())
 	e.syntheticAddr = !p.isPod
-	p.addCheck(kindLoadBalancer, "LoadBalancer, endpoint on "+s.name, tcp, p.loadBalancerTarget(s.objectName(clusterService)), e)
-	e.source = sourceRuleAny // IPVS keeps the address of a pod, and iptables does not
-	p.addCheck(kindExternalIP, "externalIP, endpoint on "+s.name, tcp,
-		p.serviceTarget(s.objectName(externalService), func(svc *corev1.Service) target {
-			return p.addrTarget(parseAddrs(svc.Spec.ExternalIPs), svc.Spec.Ports[0].Port, "the Service")
-		}), e)
+	p.addCheck(kindLoadBalancer, "LoadBalancer, endpoint on "+s.name, tcp,
+		p.loadBalancerTarget(s.objectName(clusterService)), e)
+
+	e.source = sourceRuleAny // IPVS preserves a pod's source address, and iptables does not
+	externalIP := p.serviceTarget(s.objectName(externalService), func(svc *corev1.Service) target {
+		return p.addrTarget(parseAddrs(svc.Spec.ExternalIPs), svc.Spec.Ports[0].Port, "the Service")
+	})
+	p.addCheck(kindExternalIP, "externalIP, endpoint on "+s.name, tcp, externalIP, e)
+
 	e = p.expectPolicyLocal(p.home, s)
 	e.answers = []string{s.objectName(backendPod)}
 	e.syntheticAddr = !p.isPod
 	e.baseline = toPod
-	p.addCheck(kindLoadBalancer, "LoadBalancer, policy Local, endpoint on "+s.name, tcp, p.loadBalancerTarget(s.objectName(localService)), e)
+	p.addCheck(kindLoadBalancer, "LoadBalancer, policy Local, endpoint on "+s.name, tcp,
+		p.loadBalancerTarget(s.objectName(localService)), e)
 }
 
-// expectPolicyLocal is what happens at an external address of a node with externalTrafficPolicy Local, if the endpoint is on
-// s. The policy is for clients outside, so a node lets its own pods and programs reach all endpoints.
+// expectPolicyLocal returns the expectation for an external address on node with externalTrafficPolicy Local, when the
+// endpoint is on s. The policy is meant for external clients, so a node lets its own pods and processes reach all
+// endpoints.
 func (p *insidePlanner) expectPolicyLocal(node, s *testNode) expectation {
 	e := expectation{source: p.preservedSourceRule(), baseline: p.findCheck(kindNetwork, "pod on "+s.name)}
 	switch {
@@ -163,15 +185,16 @@ func (p *insidePlanner) expectPolicyLocal(node, s *testNode) expectation {
 	return e
 }
 
-// addSecondaryAddrChecks adds the NodePorts at the other addresses of the client's own node.
+// addSecondaryAddrChecks adds NodePort probes on the non-primary addresses of the client's own node.
 func (p *insidePlanner) addSecondaryAddrChecks(primary netip.Addr) {
 	var addrs []netip.Addr
-	dns, _ := netip.ParseAddrPort(p.nameserver) // a DNS server on the node may have put its address on a link
+	dns, _ := netip.ParseAddrPort(p.nameserver) // a node-local DNS cache may have added its address to an interface
 	for _, link := range p.home.interfaceAddrs {
 		if a := link.Address; a != primary && a != dns.Addr() && familyOf(a) == p.family {
 			addrs = append(addrs, a)
 		}
 	}
+
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	addrs = slices.Compact(addrs)
 	for _, a := range addrs[:min(len(addrs), maxSecondaryAddrs)] {

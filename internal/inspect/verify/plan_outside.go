@@ -8,14 +8,14 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// outsideAccess says where clients outside reach the nodes.
+// outsideAccess records which node addresses a client outside the cluster can reach.
 type outsideAccess struct {
 	reachable  map[netip.Addr]bool
-	skipReason string // why there is no client outside at all
+	skipReason string // why no probes can run from outside
 }
 
-// findOutsideAccess looks for the addresses at which this machine reaches the nodes. Only an answer with the name of one of
-// the pods counts, because the private address of a node may belong to another machine on this one's network.
+// findOutsideAccess tests which node addresses this machine can reach. Only an answer with the name of a probe pod
+// counts, because a node's private address may belong to another machine on the local network.
 func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 	l := &s.layout
 	if s.cfg.DialExternal == nil {
@@ -28,13 +28,15 @@ func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 	for _, f := range l.ipFamilies() {
 		for _, node := range l.nodes {
 			for _, a := range l.nodePortAddrs(node, f) {
-				// An address stays open once it has answered, so that a later round fails and is not skipped.
+				// An address counts as reachable once it has answered, so that a later outage is reported as a failure rather than
+				// skipped.
 				s.reached[a] = s.reached[a] || s.cfg.DialExternal != nil
 				if !s.reached[a] {
 					p := planner{layout: l, family: f}
 					addrs := []netip.Addr{a}
 					p.addHostBaseline(node, addrs)
-					p.addCheck(kindNodePort, "", tcp, p.nodePort(node.objectName(clusterService), tcp, addrs), expectAnswerFrom(node, backendPod, sourceRuleAny))
+					p.addCheck(kindNodePort, "", tcp, p.nodePort(node.objectName(clusterService), tcp, addrs),
+						expectAnswerFrom(node, backendPod, sourceRuleAny))
 					checks = append(checks, p.checks...)
 				}
 			}
@@ -42,7 +44,8 @@ func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 	}
 
 	checks = slices.DeleteFunc(checks, func(c *check) bool { return !c.isRunnable() })
-	(&runner{observe: s.runProbes, layout: l}).runOnce(ctx, checks)
+	run := runner{observe: s.runProbes, layout: l}
+	run.runOnce(ctx, checks)
 	for _, c := range checks {
 		if a, err := netip.ParseAddrPort(c.Address); err == nil && c.Outcome == Answered {
 			s.reached[a.Addr()] = true
@@ -51,11 +54,14 @@ func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 	return outsideAccess{reachable: s.reached}
 }
 
-// outsideSkipReason says why this machine is not outside the cluster, or nothing.
+// outsideSkipReason returns a message if this machine is one of the tested nodes and so cannot act as an external
+// client. Otherwise it returns "".
 func (l *layout) outsideSkipReason() string {
-	localAddrs, _ := probe.InterfaceAddrs() // without them, it is taken for a machine outside
+	localAddrs, _ := probe.InterfaceAddrs() // on error, assume that this machine is outside
 	for _, s := range l.nodes {
-		if slices.ContainsFunc(localAddrs, func(link probe.InterfaceAddr) bool { return slices.Contains(s.statusAddrs, link.Address) }) {
+		if slices.ContainsFunc(localAddrs, func(link probe.InterfaceAddr) bool {
+			return slices.Contains(s.statusAddrs, link.Address)
+		}) {
 			return "this machine is the node " + s.name + "; run the command on another machine"
 		}
 	}
@@ -104,7 +110,7 @@ func unreachableReason(f family) string {
 	return "no probe pod answers this machine at the " + string(f) + " addresses of the Node"
 }
 
-// addOutsideNodeChecks adds the probes at one node.
+// addOutsideNodeChecks adds the probes from outside the cluster to one node's reachable addresses.
 func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
 	for _, s := range p.selfAndNext(node) {
 		p.addNodePortChecks(node, addrs, s, sourceRuleMasqueraded, p.findCheck(kindNetwork, "node "+s.name))
@@ -130,8 +136,8 @@ func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
 	}
 }
 
-// expectLocalBalancer is what a real load balancer with policy Local does. Those of clouds may be proxies, so only an
-// address from a pool has to keep the source.
+// expectLocalBalancer returns the expectation for a real load balancer with externalTrafficPolicy Local. Cloud load
+// balancers may be proxies, so only one with an address from a pool must preserve the source.
 func (p *planner) expectLocalBalancer() expectation {
 	if p.balancersRequired {
 		return expectation{}

@@ -22,14 +22,15 @@ import (
 
 const (
 	agentBinary = "/minato-agent"
-	// podLifetime ends the pods of a run that was killed, if no other run follows.
+	// podLifetime makes the pods of a killed run terminate even if no later run cleans up.
 	podLifetime     = 24 * time.Hour
 	podStartTimeout = 2 * time.Minute
-	// A warning about a pod, such as that of a sandbox without a network, may pass. After this time it is an error.
+	// warningGracePeriod is how long warning Events for a starting pod are tolerated, because some are transient, such as
+	// a failure to set up the network.
 	warningGracePeriod = 20 * time.Second
 )
 
-// newPod returns a pod that the Pod Security level "restricted" allows.
+// newPod returns a probe pod that satisfies the "restricted" Pod Security level.
 func newPod(name, node string, img image) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: podSelector(name)},
@@ -55,7 +56,7 @@ func newPod(name, node string, img image) *corev1.Pod {
 				Command:                  []string{agentBinary, "--probe-server"},
 				Env:                      []corev1.EnvVar{{Name: "POD_NAME", Value: name}},
 				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
-				Resources: corev1.ResourceRequirements{ // requests of zero fit on a full node
+				Resources: corev1.ResourceRequirements{ // zero requests fit even on a full node
 					Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}},
 					Limits:   corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("128Mi")},
 				},
@@ -69,9 +70,12 @@ func newPod(name, node string, img image) *corev1.Pod {
 	}
 }
 
+// createPods creates the ServiceAccount, copies the pull Secrets, and creates the three probe pods on each node.
 func (s *Session) createPods(ctx context.Context, img image) error {
-	l, core := &s.layout, s.api.CoreV1()
-	// A new namespace gets its default account only after a moment.
+	l := &s.layout
+	core := s.api.CoreV1()
+
+	// The default ServiceAccount of a new namespace appears only after a delay.
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: resourceName}}
 	if _, err := core.ServiceAccounts(l.namespace).Create(ctx, account, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a service account: %w", err)
@@ -95,7 +99,9 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 		for _, kind := range []string{backendPod, clientPod, hostPod} {
 			pod := newPod(site.objectName(kind), site.name, img)
 			if _, shared := l.sharedEndpoints()[pod.Name]; shared {
-				pod.Labels[sharedLabel], pod.Spec.Hostname, pod.Spec.Subdomain = "true", pod.Name, headlessService
+				pod.Labels[sharedLabel] = "true"
+				pod.Spec.Hostname = pod.Name
+				pod.Spec.Subdomain = headlessService
 			}
 			if kind == hostPod {
 				pod.Spec.HostNetwork = true
@@ -114,10 +120,20 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 	return nil
 }
 
-// waitForPods waits for the pods, and reads all addresses into the layout. While starting, a pod that fails is an error at
-// once. Later its node may be restarting.
-func (s *Session) waitForPods(ctx context.Context, starting bool) error {
-	for start, failedExecs := time.Now(), 0; ; {
+// runPhase tells waitForPods how to treat a pod that is stuck.
+type runPhase bool
+
+const (
+	duringStartup runPhase = true  // a stuck pod is an immediate error
+	afterStartup  runPhase = false // the pod's node may just be restarting
+)
+
+// waitForPods waits until the pods are ready, and reads all addresses into the layout.
+func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
+	starting := phase == duringStartup
+	start := time.Now()
+	var failedExecs int
+	for {
 		waiting, err := s.readPods(ctx, starting, time.Since(start))
 		if err != nil {
 			return err
@@ -137,22 +153,25 @@ func (s *Session) waitForPods(ctx context.Context, starting bool) error {
 	}
 }
 
-// readPods reads the addresses of the pods. It returns what there is still to wait for, or why waiting is useless.
+// readPods reads the pods' IPs into the layout. waiting describes a temporary condition, such as a pod that is not
+// ready yet. err means that further waiting is pointless.
 func (s *Session) readPods(ctx context.Context, starting bool, waited time.Duration) (waiting, err error) {
 	l := &s.layout
 	list, err := s.api.CoreV1().Pods(l.namespace).List(ctx, metav1.ListOptions{LabelSelector: verifyLabel})
 	if isRejected(err) {
 		return nil, fmt.Errorf("list the pods: %w", err)
-	} else if err != nil { // the API server may be restarting
+	}
+	if err != nil { // the API server may be restarting
 		return fmt.Errorf("list the pods: %w", err), ctx.Err()
 	}
 
 	for _, site := range l.nodes {
-		for kind, ips := range map[string]*[]netip.Addr{
+		ipsByKind := map[string]*[]netip.Addr{
 			clientPod:  &site.clientIPs,
 			backendPod: &site.backendIPs,
 			hostPod:    &site.hostIPs,
-		} {
+		}
+		for kind, ips := range ipsByKind {
 			name := site.objectName(kind)
 			if l.missingReasons[name] != "" {
 				continue
@@ -188,10 +207,11 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 	return waiting, nil
 }
 
-// stuckReason says why a pod will not become ready by itself, or nothing.
+// stuckReason returns why a pod will not become ready on its own, or "" if it still may.
 func stuckReason(pod *corev1.Pod) string {
-	switch t := kube.DiagnosePod(pod); {
-	case t.ExitCode == 2: // of an unknown flag
+	t := kube.DiagnosePod(pod)
+	switch {
+	case t.ExitCode == 2: // unknown flag
 		return "the image " + pod.Spec.Containers[0].Image + " is too old for probes; name a newer one with --image"
 	case t.Stuck:
 		return t.Message
@@ -199,6 +219,7 @@ func stuckReason(pod *corev1.Pod) string {
 	return ""
 }
 
+// lastWarning returns the last warning Event that explains why pod is not starting, or "".
 func (s *Session) lastWarning(ctx context.Context, pod *corev1.Pod) string {
 	events, err := s.api.CoreV1().Events(pod.Namespace).List(ctx, metav1.ListOptions{
 		FieldSelector: "type=Warning,involvedObject.name=" + pod.Name})
@@ -213,7 +234,8 @@ func (s *Session) lastWarning(ctx context.Context, pod *corev1.Pod) string {
 	return ""
 }
 
-// readNetworks reads the addresses of the nodes, and asks the pods for their links and their name server.
+// readNetworks reads the addresses of the nodes and load balancers, and asks the pods for their interface addresses and
+// name server.
 func (s *Session) readNetworks(ctx context.Context) error {
 	l := &s.layout
 	pod, err := s.execProbeClient(ctx, l.nodes[0].objectName(clientPod), probe.Request{})
@@ -221,7 +243,9 @@ func (s *Session) readNetworks(ctx context.Context) error {
 		return err
 	}
 
-	l.nameserver, l.domain = pod.Nameserver, pod.Domain
+	l.nameserver = pod.Nameserver
+	l.domain = pod.Domain
+
 	for _, site := range l.nodes {
 		node, err := s.api.CoreV1().Nodes().Get(ctx, site.name, metav1.GetOptions{})
 		if err != nil && !apierrors.IsNotFound(err) {

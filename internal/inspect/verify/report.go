@@ -5,13 +5,13 @@ import (
 	"slices"
 )
 
-// Report has the results of one round of probes.
+// Report holds the results of one round of probes.
 type Report struct {
 	Nodes   []string `json:"nodes"`
 	Results []Result `json:"results"`
 }
 
-// Result is what one probe saw. From and To name it, and stay the same between runs on the same nodes.
+// Result is the result of one probe. From and To identify the probe, and are stable between runs on the same nodes.
 type Result struct {
 	From    string  `json:"from"`           // "pod on NODE", "node NODE" or "outside"
 	To      string  `json:"to"`             // such as "NodePort at n1, endpoint on n2, UDP, IPv4"
@@ -20,14 +20,14 @@ type Result struct {
 	Outcome Outcome `json:"outcome,omitempty"`
 	Source  Source  `json:"source,omitempty"`
 
-	// The other fields are for people, and change between runs.
+	// The remaining fields are informational, and vary between runs.
 	Address       string `json:"address,omitempty"`
 	SourceAddress string `json:"sourceAddress,omitempty"`
 	Attempts      int    `json:"attempts,omitempty"`
-	Reason        string `json:"reason,omitempty"` // why the probe failed, was skipped or is not judged
+	Reason        string `json:"reason,omitempty"` // why the probe failed, was skipped or is inconclusive
 }
 
-// Verdict says whether a result is what kube-proxy and CoreDNS give.
+// Verdict says whether a result matches the behavior of kube-proxy and CoreDNS.
 type Verdict string
 
 const (
@@ -46,10 +46,10 @@ const (
 	Refused     Outcome = "refused"
 	TimedOut    Outcome = "timed out"
 	Unreachable Outcome = "unreachable" // there is no route
-	Errored     Outcome = "error"       // anything else, also that the probe could not be started
+	Errored     Outcome = "error"       // any other failure, including a probe that could not be started
 )
 
-// Source is the class of the address that a backend saw.
+// Source classifies the source address that a backend saw.
 type Source string
 
 const (
@@ -78,7 +78,7 @@ func (r Result) String() string {
 	return text
 }
 
-// WithVerdict returns the results that have a verdict.
+// WithVerdict returns the results whose verdict is v.
 func (r Report) WithVerdict(v Verdict) []Result {
 	return slices.DeleteFunc(slices.Clone(r.Results), func(r Result) bool { return r.Verdict != v })
 }
@@ -86,21 +86,21 @@ func (r Report) WithVerdict(v Verdict) []Result {
 // OK reports whether no probe has failed.
 func (r Report) OK() bool { return len(r.WithVerdict(Failed)) == 0 }
 
-// Difference is a probe with two different results.
+// Difference holds the results of one probe that changed between two reports.
 type Difference struct{ Before, After Result }
 
 func (d Difference) String() string {
 	return fmt.Sprintf("%s; before: %s", d.After, d.Before.OutcomeText())
 }
 
-// IsRegression reports whether a probe fails that did not, or is no longer answered.
+// IsRegression reports whether a probe that had not failed before now fails or is no longer answered.
 func (d Difference) IsRegression() bool {
 	return d.Before.Verdict != Failed &&
 		(d.After.Verdict == Failed || (d.Before.Outcome == Answered && d.After.Outcome != Answered))
 }
 
-// Compare returns the probes that ran before, and whose outcome or source is different after. A probe that after lacks
-// counts as skipped.
+// Compare returns the probes that ran in before and whose outcome or source differs in after. A probe that is missing
+// from after counts as skipped.
 func Compare(before, after Report) (differences []Difference) {
 	afterByName := map[[2]string]Result{}
 	for _, r := range after.Results {
@@ -113,7 +113,7 @@ func Compare(before, after Report) (differences []Difference) {
 			a = Result{From: b.From, To: b.To, Verdict: Skipped}
 		}
 		if b.Verdict != Skipped && a.OutcomeText() != b.OutcomeText() {
-			differences = append(differences, Difference{b, a})
+			differences = append(differences, Difference{Before: b, After: a})
 		}
 	}
 	return differences

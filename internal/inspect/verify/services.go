@@ -21,21 +21,23 @@ import (
 const (
 	podPort     = 8080
 	sharedLabel = "minato.io/verify-shared"
-	// unservedClass keeps all controllers away from a Service of type LoadBalancer, so it costs nothing. The run writes
-	// the address into the status itself, and the proxies treat it like any other.
+	// unservedClass is a loadBalancerClass that no controller implements, so Services with it cost nothing. The run writes
+	// their status addresses itself, and the proxies treat those like any other.
 	unservedClass = "minato.io/verify"
 
 	optionalAddressTimeout = 10 * time.Second
 	requiredAddressTimeout = 3 * time.Minute // clouds are slow, and ingress-nginx writes the status once a minute
 )
 
-// addrAllocator hands out addresses of the ranges for documentation. No machine on the internet has them, so a Service that
-// claims one takes nobody's traffic. They begin at a random place and have a random port, for runs at the same time.
+// addrAllocator hands out addresses from the documentation ranges. They are not routed on the internet, so a Service
+// that claims one steals nobody's traffic. Each run uses a random first address and port, to avoid collisions with
+// concurrent runs.
 type addrAllocator struct {
 	next  byte
-	taken []netip.Addr // some laboratories use these ranges for their nodes
+	taken []netip.Addr // node addresses; some labs use the documentation ranges
 }
 
+// allocate returns the next free address of each family.
 func (a *addrAllocator) allocate(families []corev1.IPFamily) (addrs []string) {
 	for {
 		a.next++
@@ -72,16 +74,19 @@ func podSelector(name string) map[string]string { return map[string]string{verif
 
 // createServices creates the Services before the pods, so that the proxies know them when the pods are ready.
 func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error {
-	l, port := &s.layout, 20000+rand.Int32N(10000)
+	l := &s.layout
+	port := 20000 + rand.Int32N(10000)
+
 	shared := map[string]string{sharedLabel: "true"}
+	spread := newService(spreadService, corev1.ServiceTypeClusterIP, port, shared)
+	empty := newService(emptyService, corev1.ServiceTypeNodePort, port, podSelector("none"))
 	affinity := newService(affinityService, corev1.ServiceTypeClusterIP, port, shared)
 	affinity.Spec.SessionAffinity = corev1.ServiceAffinityClientIP
 	headless := newService(headlessService, corev1.ServiceTypeClusterIP, port, shared)
 	headless.Spec.ClusterIP = corev1.ClusterIPNone
 	hostPort := newService(hostPortService, corev1.ServiceTypeNodePort, port, nil)
 	hostPort.Spec.Ports = hostPort.Spec.Ports[1:]
-	if err := s.createEachService(ctx, newService(spreadService, corev1.ServiceTypeClusterIP, port, shared), affinity, headless,
-		hostPort, newService(emptyService, corev1.ServiceTypeNodePort, port, podSelector("none"))); err != nil {
+	if err := s.createEachService(ctx, spread, affinity, headless, hostPort, empty); err != nil {
 		return err
 	}
 
@@ -97,7 +102,8 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 	}
 
 	if why := loadBalancerSkipReason(ctx, s.api, s.cfg, nodes); why != "" {
-		l.missingReasons[balancerService], l.missingReasons[localBalancerService] = why, why
+		l.missingReasons[balancerService] = why
+		l.missingReasons[localBalancerService] = why
 	} else if err := s.createBalancers(ctx); err != nil {
 		return err
 	}
@@ -105,14 +111,18 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 }
 
 func (s *Session) createNodeServices(ctx context.Context, site *testNode, port int32, allocator *addrAllocator) error {
-	l, backend := &s.layout, podSelector(site.objectName(backendPod))
+	l := &s.layout
+	backend := podSelector(site.objectName(backendPod))
 	families := l.services[spreadService].Spec.IPFamilies
+
 	internal := newService(site.objectName(internalService), corev1.ServiceTypeClusterIP, port, backend)
 	internal.Spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
 	external := newService(site.objectName(externalService), corev1.ServiceTypeClusterIP, port, backend)
 	external.Spec.ExternalIPs = allocator.allocate(families)
-	self := newService(site.objectName(selfService), corev1.ServiceTypeClusterIP, port, podSelector(site.objectName(clientPod)))
-	host := newService(site.objectName(hostService), corev1.ServiceTypeNodePort, port, podSelector(site.objectName(hostPod)))
+	self := newService(site.objectName(selfService), corev1.ServiceTypeClusterIP, port,
+		podSelector(site.objectName(clientPod)))
+	host := newService(site.objectName(hostService), corev1.ServiceTypeNodePort, port,
+		podSelector(site.objectName(hostPod)))
 	host.Spec.Ports = host.Spec.Ports[:1]
 	host.Spec.Ports[0].TargetPort = intstr.FromInt32(l.hostPort())
 	if err := s.createEachService(ctx, internal, external, self, host); err != nil {
@@ -121,9 +131,8 @@ func (s *Session) createNodeServices(ctx context.Context, site *testNode, port i
 
 	local := newService(site.objectName(localService), corev1.ServiceTypeLoadBalancer, port, backend)
 	local.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
-	for _, svc := range []*corev1.Service{
-		newService(site.objectName(clusterService), corev1.ServiceTypeLoadBalancer, port, backend), local,
-	} {
+	cluster := newService(site.objectName(clusterService), corev1.ServiceTypeLoadBalancer, port, backend)
+	for _, svc := range []*corev1.Service{cluster, local} {
 		if err := s.createUnserved(ctx, svc, allocator.allocate(families)); err != nil {
 			return err
 		}
@@ -131,7 +140,8 @@ func (s *Session) createNodeServices(ctx context.Context, site *testNode, port i
 	return nil
 }
 
-// createUnserved creates a LoadBalancer with these addresses, or a NodePort if the cluster allows no more.
+// createUnserved creates a LoadBalancer Service of unservedClass and writes addrs into its status. If the cluster
+// rejects it, it creates a NodePort Service instead.
 func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs []string) error {
 	api := s.api.CoreV1().Services(s.layout.namespace)
 	svc.Spec.LoadBalancerClass = new(unservedClass)
@@ -141,7 +151,8 @@ func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs
 		svc.Spec.Type = corev1.ServiceTypeNodePort
 		svc.Spec.LoadBalancerClass = nil
 		return s.createEachService(ctx, svc)
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("create the Service %s: %w", svc.Name, err)
 	}
 
@@ -151,35 +162,41 @@ func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs
 	}
 
 	created.ResourceVersion = ""
-	if created, err = api.UpdateStatus(ctx, created, metav1.UpdateOptions{}); err == nil {
+	created, err = api.UpdateStatus(ctx, created, metav1.UpdateOptions{})
+	switch {
+	case err == nil:
 		s.layout.services[svc.Name] = created
-	} else if isRejected(err) {
+	case isRejected(err):
 		s.layout.missingReasons[svc.Name] = err.Error()
-	} else {
+	default:
 		return fmt.Errorf("write the address of the Service %s: %w", svc.Name, err)
 	}
 	return nil
 }
 
-// restoreAddresses writes the addresses of createUnserved again. The ServiceLB of k3s clears the status of a
-// LoadBalancer of any class whenever its endpoints change. After an error, the probes of these addresses fail.
+// restoreAddresses rewrites the status addresses set by createUnserved. k3s's ServiceLB clears the status of a
+// LoadBalancer of any class whenever its endpoints change. Errors are ignored; they show up as failed probes.
 func (s *Session) restoreAddresses(ctx context.Context) {
 	api := s.api.CoreV1().Services(s.layout.namespace)
 	list, err := api.List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return
 	}
+
 	for _, current := range list.Items {
 		stored := s.layout.services[current.Name]
-		if stored != nil && ptr.Deref(stored.Spec.LoadBalancerClass, "") == unservedClass &&
-			len(current.Status.LoadBalancer.Ingress) < len(stored.Status.LoadBalancer.Ingress) {
+		if stored == nil || ptr.Deref(stored.Spec.LoadBalancerClass, "") != unservedClass {
+			continue
+		}
+		if len(current.Status.LoadBalancer.Ingress) < len(stored.Status.LoadBalancer.Ingress) {
 			current.Status = stored.Status
 			_, _ = api.UpdateStatus(ctx, &current, metav1.UpdateOptions{})
 		}
 	}
 }
 
-// createEachService creates Services. If the cluster forbids one that is more than a ClusterIP, its probes are skipped.
+// createEachService creates the Services. If the cluster rejects one that is more than a plain ClusterIP Service, the
+// affected probes are skipped.
 func (s *Session) createEachService(ctx context.Context, services ...*corev1.Service) error {
 	for _, svc := range services {
 		created, err := s.api.CoreV1().Services(s.layout.namespace).Create(ctx, svc, metav1.CreateOptions{})
@@ -202,7 +219,8 @@ func (s *Session) createEachService(ctx context.Context, services ...*corev1.Ser
 	return nil
 }
 
-// hostPort returns the port of the host pods. If the cluster allows no NodePorts, any number from their range is free.
+// hostPort returns the port on which the hostNetwork pods listen. If the cluster forbids NodePorts, any port in the
+// node port range is free.
 func (l *layout) hostPort() int32 {
 	port := l.services[hostPortService].Spec.Ports[0]
 	return cmp.Or(port.NodePort, 31000+port.Port%1000)
@@ -230,7 +248,7 @@ func (s *Session) createBalancers(ctx context.Context) error {
 	return nil
 }
 
-// balancerNode returns the site with the endpoint of the real load balancers and the Ingress.
+// balancerNode returns the node that hosts the endpoint of the real load balancers and the Ingress.
 func (l *layout) balancerNode() *testNode { return l.nodes[len(l.nodes)-1] }
 
 func (l *layout) ingressHost() string { return l.namespace + ".test" }
@@ -241,7 +259,8 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 		return nil
 	}
 
-	backend := newService(ingressName, corev1.ServiceTypeClusterIP, port, podSelector(l.balancerNode().objectName(backendPod)))
+	backend := newService(ingressName, corev1.ServiceTypeClusterIP, port,
+		podSelector(l.balancerNode().objectName(backendPod)))
 	backend.Spec.Ports = backend.Spec.Ports[:1]
 	if err := s.createEachService(ctx, backend); err != nil {
 		return err
@@ -272,7 +291,7 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 	return nil
 }
 
-// createAlias creates the ExternalName. It stands for a name of the cluster, so no query has to leave the cluster.
+// createAlias creates the ExternalName Service. It points to an in-cluster name, so no query has to leave the cluster.
 func (s *Session) createAlias(ctx context.Context) error {
 	return s.createEachService(ctx, &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: aliasService},
@@ -291,15 +310,28 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 		limit = requiredAddressTimeout
 	}
 
-	for start, logged := time.Now(), false; ; {
+	start := time.Now()
+	logged := false
+	for {
 		balancers, ingress, err := s.readAddresses(ctx)
-		waited := time.Since(start)
-		if err != nil || ((balancers || waited > limit) && (ingress || waited > requiredAddressTimeout)) {
+		if err != nil {
 			return err
 		}
+
+		waited := time.Since(start)
+		balancersDone := balancers || waited > limit
+		ingressDone := ingress || waited > requiredAddressTimeout
+		if balancersDone && ingressDone {
+			return nil
+		}
+
 		if waited > 2*time.Second && !logged {
 			logged = true
-			s.logf("waiting for the address of %s", map[bool]string{false: "a load balancer", true: "the Ingress"}[balancers])
+			pending := "a load balancer"
+			if balancers {
+				pending = "the Ingress"
+			}
+			s.logf("waiting for the address of %s", pending)
 		}
 		if wake.Sleep(ctx, 2*pollInterval) != nil {
 			return ctx.Err()
@@ -307,7 +339,8 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 	}
 }
 
-// readAddresses reads the addresses that controllers write, and reports whether they are all there.
+// readAddresses reads the status addresses of the real load balancers and the Ingress, and reports whether each has
+// been assigned.
 func (s *Session) readAddresses(ctx context.Context) (balancers, ingress bool, err error) {
 	l := &s.layout
 	balancers = true
@@ -319,7 +352,8 @@ func (s *Session) readAddresses(ctx context.Context) (balancers, ingress bool, e
 		if err != nil {
 			return false, false, fmt.Errorf("read the Service %s: %w", name, err)
 		}
-		l.services[name], balancers = svc, balancers && len(svc.Status.LoadBalancer.Ingress) > 0
+		l.services[name] = svc
+		balancers = balancers && len(svc.Status.LoadBalancer.Ingress) > 0
 	}
 
 	if l.ingressClass == "" {

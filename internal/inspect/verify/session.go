@@ -18,16 +18,18 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Session keeps the pods and Services between rounds of probes, also while nodes restart. It is for one goroutine.
+// Session keeps the probe pods and Services alive between rounds of probes, even across node restarts. It is not safe
+// for concurrent use.
 type Session struct {
 	cfg       Config
 	api       kubernetes.Interface
 	namespace *namespace
 	layout    layout
-	reached   map[netip.Addr]bool // addresses of nodes that have ever answered this machine
+	reached   map[netip.Addr]bool // node addresses that have answered this machine at least once
 }
 
-// Start creates the namespace, the Services and the pods, and waits until they run. After an error nothing is left.
+// Start creates the namespace, the Services and the pods, and waits until the pods are ready. On error, it deletes what
+// it has created.
 func Start(ctx context.Context, cfg Config) (*Session, error) {
 	cfg.SettleTimeout = cmp.Or(cfg.SettleTimeout, 20*time.Second)
 	if cfg.Progress == nil {
@@ -82,7 +84,11 @@ func (s *Session) setUp(ctx context.Context) error {
 	}
 
 	for i, n := range nodes {
-		s.layout.nodes = append(s.layout.nodes, &testNode{index: i, name: n.Name, extraAddrs: s.cfg.ExtraNodeAddresses[n.Name]})
+		s.layout.nodes = append(s.layout.nodes, &testNode{
+			index:      i,
+			name:       n.Name,
+			extraAddrs: s.cfg.ExtraNodeAddresses[n.Name],
+		})
 	}
 
 	s.logf("starting pods of %s on %s, in the namespace %s", image.name, strings.Join(s.layout.nodeNames(), ", "),
@@ -96,7 +102,7 @@ func (s *Session) setUp(ctx context.Context) error {
 	if err := s.createPods(ctx, image); err != nil {
 		return err
 	}
-	if err := s.waitForPods(ctx, true); err != nil {
+	if err := s.waitForPods(ctx, duringStartup); err != nil {
 		return err
 	}
 
@@ -115,7 +121,7 @@ func (s *Session) Namespace() string { return s.namespace.name }
 // Probe runs all probes. It first waits for pods that are restarting.
 func (s *Session) Probe(ctx context.Context) (Report, error) {
 	if !s.layout.fresh {
-		if err := s.waitForPods(ctx, false); err != nil {
+		if err := s.waitForPods(ctx, afterStartup); err != nil {
 			return Report{}, err
 		}
 	}
@@ -128,9 +134,10 @@ func (s *Session) Probe(ctx context.Context) (Report, error) {
 	}
 
 	// Just after a node has restarted, the API still has the old addresses of its pods.
-	if waiting, err := s.readPods(ctx, false, 0); waiting == nil && err == nil && s.layout.podAddressFingerprint() != before {
+	waiting, err := s.readPods(ctx, false, 0)
+	if waiting == nil && err == nil && s.layout.podAddressFingerprint() != before {
 		s.logf("pods have got new addresses; probing again")
-		if err := s.waitForPods(ctx, false); err != nil {
+		if err := s.waitForPods(ctx, afterStartup); err != nil {
 			return Report{}, err
 		}
 		r = s.probeOnce(ctx)
@@ -138,21 +145,23 @@ func (s *Session) Probe(ctx context.Context) (Report, error) {
 	return r, ctx.Err()
 }
 
+// probeOnce plans and runs one round of probes.
 func (s *Session) probeOnce(ctx context.Context) Report {
 	run := runner{observe: s.runProbes, layout: &s.layout, settleTimeout: s.cfg.SettleTimeout, logf: s.logf}
 	checks := planInside(&s.layout)
 	s.logf("running %s from pods and nodes", plural.Count(len(checks), "probe"))
 
-	// A connection to a Service that is not programmed yet is lost, just like one that has to be dropped. So the probes
-	// that need an answer come first.
+	// A connection to a Service that is not programmed yet times out, just like one that is correctly dropped. So the
+	// probes that expect an answer run first.
 	first, later := splitByPhase(checks)
 	run.runUntilSettled(ctx, first)
+
 	outside := planOutside(&s.layout, s.findOutsideAccess(ctx))
 	if len(outside) > 1 {
 		s.logf("running %s from outside", plural.Count(len(outside), "probe"))
 	}
-
 	run.runUntilSettled(ctx, append(later, outside...))
+
 	r := Report{Nodes: s.layout.nodeNames()}
 	for _, c := range append(checks, outside...) {
 		r.Results = append(r.Results, c.buildResult())
@@ -160,7 +169,7 @@ func (s *Session) probeOnce(ctx context.Context) Report {
 	return r
 }
 
-// Close deletes all that Start has created, even if ctx has ended.
+// Close deletes everything that Start created, even if ctx is canceled.
 func (s *Session) Close(ctx context.Context) error {
 	if s.namespace == nil {
 		return nil

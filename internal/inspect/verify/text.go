@@ -10,15 +10,15 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Result.From is one of these; the first two are followed by the name of a node.
+// The forms of Result.From. The first two are followed by a node name.
 const (
 	fromPod     = "pod on "
 	fromNode    = "node "
 	fromOutside = "outside"
 )
 
-// WriteText prints a table of how many probes of each kind have passed, and then the failures and what was skipped.
-// With all, the table has a row for each probe.
+// WriteText prints a table of how many probes of each kind passed, followed by the failed and skipped probes. If all is
+// true, the table has one row per probe instead.
 func (r Report) WriteText(out io.Writer, all bool) error {
 	var b strings.Builder
 	table := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
@@ -29,8 +29,10 @@ func (r Report) WriteText(out io.Writer, all bool) error {
 		}
 	} else {
 		fmt.Fprintln(table, "TO\tFROM A POD\tFROM A NODE\tFROM OUTSIDE")
-		for _, kind := range []string{kindNetwork, kindClusterIP, kindNodePort, kindLoadBalancer, kindExternalIP, kindHealth,
-			kindDNS, kindIngress} {
+		kinds := []string{
+			kindNetwork, kindClusterIP, kindNodePort, kindLoadBalancer, kindExternalIP, kindHealth, kindDNS, kindIngress,
+		}
+		for _, kind := range kinds {
 			if slices.ContainsFunc(r.Results, func(p Result) bool { return p.Kind == kind }) {
 				fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", kind,
 					r.formatCell(kind, fromPod), r.formatCell(kind, fromNode), r.formatCell(kind, fromOutside))
@@ -44,10 +46,12 @@ func (r Report) WriteText(out io.Writer, all bool) error {
 	fmt.Fprintf(&b, "\n%s on %s: %d passed, %d failed, %d noted, %d skipped\n", plural.Count(len(r.Results), "probe"),
 		strings.Join(r.Nodes, ", "), len(r.WithVerdict(Passed)), len(r.WithVerdict(Failed)),
 		len(r.WithVerdict(Inconclusive)), len(r.WithVerdict(Skipped)))
+
 	_, err := io.WriteString(out, b.String())
 	return err
 }
 
+// formatCell summarizes the probes of one kind from one type of client, for a cell of the table.
 func (r Report) formatCell(kind, from string) string {
 	count := map[Verdict]int{}
 	for _, p := range r.Results {
@@ -82,7 +86,7 @@ func (r Report) writeFailures(b *strings.Builder) {
 	}
 }
 
-// writeSkipped prints each reason once, with the first probe that has it.
+// writeSkipped prints each skip reason once, with the first probe that was skipped for it.
 func (r Report) writeSkipped(b *strings.Builder) {
 	skipped := r.WithVerdict(Skipped)
 	if len(skipped) > 0 {

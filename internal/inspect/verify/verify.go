@@ -1,7 +1,7 @@
-// Package verify checks the Service layer of any cluster with real traffic, from temporary pods. It expects what
-// kube-proxy and CoreDNS do, whichever programs serve the cluster. See docs/guides/verify.md.
+// Package verify checks the Service layer of any cluster by sending real traffic from temporary pods. It expects the
+// behavior of kube-proxy and CoreDNS, whichever implementation the cluster runs. See docs/guides/verify.md.
 //
-// It creates objects only in a namespace of its own, and changes nothing else.
+// It creates objects only in its own temporary namespace, and changes nothing else.
 package verify
 
 import (
@@ -18,28 +18,28 @@ import (
 // Config says where and what to probe. Only REST is required.
 type Config struct {
 	REST *rest.Config
-	// Image has /minato-agent as its entry point. The default is the image of the installed agent.
+	// Image is the image of the probe pods, which must contain /minato-agent. It defaults to the installed agent's image.
 	Image string
-	// Nodes get the pods. Other nodes are added until there are two, always the same ones.
+	// Nodes names the nodes that run the probe pods. If there are fewer than two, others are added deterministically.
 	Nodes []string
-	// ExtraNodeAddresses are more addresses of the nodes, by node name, at which NodePorts must answer from outside.
+	// ExtraNodeAddresses lists, by node name, additional addresses on which NodePorts must be reachable from outside.
 	ExtraNodeAddresses map[string][]netip.Addr
-	// DialExternal opens the connections from outside, over "tcp" and "udp". Without it they start on this machine, and
-	// are skipped if it does not reach the nodes.
+	// DialExternal opens the "tcp" and "udp" connections from outside the cluster. If it is nil, they originate on this
+	// machine, and are skipped if it cannot reach the nodes.
 	DialExternal func(ctx context.Context, network, address string) (net.Conn, error)
-	// LoadBalancers says whether the cluster is asked for two real load balancers.
+	// LoadBalancers controls whether two real load balancers are created.
 	LoadBalancers LoadBalancerMode
 	// LoadBalancerClass is the class of those load balancers.
 	LoadBalancerClass string
-	// DSR adds a third one with direct server return, if minato serves them.
+	// DSR adds a third load balancer with direct server return, if minato implements the first two.
 	DSR bool
 	// IngressClass adds an Ingress of this class.
 	IngressClass string
-	// MasqueradeAll says that the proxy runs with --masquerade-all, where no ConfigMap says so.
+	// MasqueradeAll declares that the proxy runs with --masquerade-all, for clusters where no ConfigMap shows it.
 	MasqueradeAll bool
 	// SettleTimeout is how long a probe is repeated until it gives the expected result. The default is 20 s.
 	SettleTimeout time.Duration
-	// Progress gets a line for each step.
+	// Progress receives one line per step.
 	Progress io.Writer
 }
 
@@ -53,7 +53,8 @@ const (
 	LoadBalancersNo   LoadBalancerMode = "no"
 )
 
-// Run starts the pods, probes once and cleans up. Probes that fail are in the Report, and are no error.
+// Run starts the pods, runs all probes once and cleans up. Failed probes are listed in the Report and do not cause an
+// error.
 func Run(ctx context.Context, cfg Config) (Report, error) {
 	s, err := Start(ctx, cfg)
 	if err != nil {

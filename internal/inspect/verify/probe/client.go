@@ -23,7 +23,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Kind says what a probe asks for, and so what its answers are.
+// Kind selects what a probe requests, and therefore what its answers contain.
 type Kind string
 
 const (
@@ -32,14 +32,14 @@ const (
 	KindRecords Kind = "records" // the sorted values of DNS records, or the error code
 )
 
-// Probe is one question to one address.
+// Probe describes a request to send to one address.
 type Probe struct {
 	Kind    Kind   `json:"kind"`
 	Network string `json:"network"`         // tcp or udp
 	Address string `json:"address"`         // HOST:PORT
 	Name    string `json:"name,omitempty"`  // the HTTP host, or the DNS name
-	Type    uint16 `json:"type,omitempty"`  // of the DNS records
-	Count   int    `json:"count,omitempty"` // of connections, one after another; at least one
+	Type    uint16 `json:"type,omitempty"`  // DNS record type
+	Count   int    `json:"count,omitempty"` // number of sequential connections; 0 means one
 }
 
 // Failure says why a probe got no answer.
@@ -52,9 +52,9 @@ const (
 	Errored     Failure = "error"
 )
 
-// Observation is the result of a Probe. It ends with the first connection that fails.
+// Observation is the result of a Probe. A probe stops at its first failed connection.
 type Observation struct {
-	Answers []string   `json:"answers,omitempty"` // sorted, each one once
+	Answers []string   `json:"answers,omitempty"` // sorted, without duplicates
 	Local   netip.Addr `json:"local,omitzero"`    // the client's own address
 	Source  netip.Addr `json:"source,omitzero"`   // the address that the backend saw
 	Failure Failure    `json:"failure,omitempty"`
@@ -64,10 +64,11 @@ type Observation struct {
 // Dialer opens the connection of a probe.
 type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
-// maxConcurrentProbes bounds the probes that one client has under way.
+// maxConcurrentProbes limits how many probes one client runs at once.
 const maxConcurrentProbes = 128
 
-// Observe carries out probes in parallel. The timeout is that of each connection.
+// Observe runs probes in parallel, and returns their observations in the same order. timeout applies to each
+// connection.
 func Observe(ctx context.Context, dial Dialer, probes []Probe, timeout time.Duration) []Observation {
 	observations := make([]Observation, len(probes))
 	slots := make(chan struct{}, maxConcurrentProbes)
@@ -80,7 +81,8 @@ func Observe(ctx context.Context, dial Dialer, probes []Probe, timeout time.Dura
 			for range max(p.Count, 1) {
 				answer, err := p.runOnce(ctx, dial, timeout, o)
 				if err != nil {
-					o.Failure, o.Error = classifyError(err), err.Error()
+					o.Failure = classifyError(err)
+					o.Error = err.Error()
 					break
 				}
 				o.Answers = append(o.Answers, answer)
@@ -106,7 +108,7 @@ func classifyError(err error) Failure {
 	return Errored
 }
 
-// runOnce makes one connection, and writes its addresses to o.
+// runOnce opens one connection and returns the answer. It records the local and source addresses in o.
 func (p Probe) runOnce(ctx context.Context, dial Dialer, timeout time.Duration, o *Observation) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -132,7 +134,6 @@ func (p Probe) runOnce(ctx context.Context, dial Dialer, timeout time.Duration, 
 	} else {
 		status, body, err = p.getHTTP(c)
 	}
-
 	if err != nil {
 		return "", err
 	}
@@ -146,13 +147,14 @@ func (p Probe) runOnce(ctx context.Context, dial Dialer, timeout time.Duration, 
 	return id.Pod, nil
 }
 
-// StatusAnswer returns the answer that stands for an HTTP status.
+// StatusAnswer formats an HTTP status as an element of Observation.Answers.
 func StatusAnswer(status int) string { return "status " + strconv.Itoa(status) }
 
+// exchangeUDP sends the padded greeting and returns the reply.
 func exchangeUDP(c net.Conn) ([]byte, error) {
 	b := make([]byte, querySize)
 	copy(b, greeting)
-	// A rule of this machine gives EPERM whether it drops or rejects. Only the read tells them apart.
+	// A local firewall rule causes EPERM whether it drops or rejects the packet. Only the read tells the two apart.
 	if _, err := c.Write(b); err != nil && !errors.Is(err, syscall.EPERM) {
 		return nil, err
 	}
@@ -161,22 +163,25 @@ func exchangeUDP(c net.Conn) ([]byte, error) {
 }
 
 func (p Probe) getHTTP(c net.Conn) (status int, body []byte, err error) {
-	if _, err := fmt.Fprintf(c, "GET /healthz HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n",
-		cmp.Or(p.Name, p.Address)); err != nil {
+	host := cmp.Or(p.Name, p.Address)
+	if _, err := fmt.Fprintf(c, "GET /healthz HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", host); err != nil {
 		return 0, nil, err
 	}
+
 	r, err := http.ReadResponse(bufio.NewReader(io.LimitReader(c, 64<<10)), nil)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer r.Body.Close()
+
 	body, err = io.ReadAll(r.Body)
 	return r.StatusCode, body, err
 }
 
 func (p Probe) queryDNS(c net.Conn) (string, error) {
 	conn := &dns.Conn{Conn: c, UDPSize: 1232}
-	if err := conn.WriteMsg(new(dns.Msg).SetQuestion(p.Name, p.Type).SetEdns0(conn.UDPSize, false)); err != nil {
+	query := new(dns.Msg).SetQuestion(p.Name, p.Type).SetEdns0(conn.UDPSize, false)
+	if err := conn.WriteMsg(query); err != nil {
 		return "", err
 	}
 
@@ -190,7 +195,7 @@ func (p Probe) queryDNS(c net.Conn) (string, error) {
 
 	var values []string
 	for _, rr := range m.Answer {
-		if srv, ok := rr.(*dns.SRV); ok { // the priority and the weight are the server's choice
+		if srv, ok := rr.(*dns.SRV); ok { // omit priority and weight, which vary between servers
 			values = append(values, fmt.Sprintf("%s:%d", srv.Target, srv.Port))
 		} else {
 			values = append(values, strings.TrimPrefix(rr.String(), rr.Header().String()))
@@ -199,8 +204,9 @@ func (p Probe) queryDNS(c net.Conn) (string, error) {
 	return RecordsAnswer(values...), nil
 }
 
-// RecordsAnswer returns the answer that stands for DNS records with these values. Duplicates do not count:
+// RecordsAnswer formats DNS record values as an element of Observation.Answers. It removes duplicates, because
 // CoreDNS's autopath repeats a CNAME.
 func RecordsAnswer(values ...string) string {
-	return cmp.Or(strings.Join(slices.Compact(slices.Sorted(slices.Values(values))), " "), "no records")
+	unique := slices.Compact(slices.Sorted(slices.Values(values)))
+	return cmp.Or(strings.Join(unique, " "), "no records")
 }

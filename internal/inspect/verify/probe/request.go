@@ -13,19 +13,20 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Request is the standard input of `minato-agent --probe-client`. The command line and the image may be of different
-// releases, so fields are only added.
+// Request is the standard input of `minato-agent --probe-client`. The CLI and the image may be from different releases,
+// so fields may only be added.
 type Request struct {
 	Probes  []Probe       `json:"probes,omitempty"`
 	Timeout time.Duration `json:"timeout,omitempty"`
 }
 
-// Response is its standard output. It describes the pod's network if the Request has no probes.
+// Response is the standard output of `minato-agent --probe-client`. If the Request has no probes, it describes the
+// pod's network instead.
 type Response struct {
 	Observations   []Observation   `json:"observations,omitempty"`
 	InterfaceAddrs []InterfaceAddr `json:"links,omitempty"`
 	Nameserver     string          `json:"nameserver,omitempty"` // HOST:PORT
-	Domain         string          `json:"domain,omitempty"`     // of the cluster
+	Domain         string          `json:"domain,omitempty"`     // the cluster domain
 }
 
 // InterfaceAddr is a global address of a network interface.
@@ -49,7 +50,8 @@ func HandleRequest(ctx context.Context, in io.Reader, out io.Writer) error {
 		}
 		resolver, err := dns.ClientConfigFromFile("/etc/resolv.conf")
 		if err == nil && len(resolver.Servers) > 0 { // otherwise the caller reports that there is no DNS
-			resp.Nameserver, resp.Domain = net.JoinHostPort(resolver.Servers[0], resolver.Port), clusterDomain(resolver.Search)
+			resp.Nameserver = net.JoinHostPort(resolver.Servers[0], resolver.Port)
+			resp.Domain = clusterDomain(resolver.Search)
 		}
 	}
 	return json.NewEncoder(out).Encode(resp)
@@ -64,8 +66,8 @@ func clusterDomain(search []string) string {
 	return strings.TrimSuffix(domain, ".")
 }
 
-// InterfaceAddrs returns the addresses of this machine or pod, without those of Services that other programs put on a
-// link.
+// InterfaceAddrs returns the global addresses of this machine or pod. It skips the interfaces on which IPVS and
+// NodeLocal DNSCache put Service IPs.
 func InterfaceAddrs() (result []InterfaceAddr, err error) {
 	links, err := net.Interfaces()
 	if err != nil {
@@ -76,10 +78,10 @@ func InterfaceAddrs() (result []InterfaceAddr, err error) {
 		if l.Name == "kube-ipvs0" || l.Name == "nodelocaldns" || l.Flags&net.FlagUp == 0 {
 			continue
 		}
-		addrs, _ := l.Addrs() // the link of a pod may be gone by now
+		addrs, _ := l.Addrs() // a pod's interface may have been deleted meanwhile
 		for _, a := range addrs {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
-				result = append(result, InterfaceAddr{l.Name, p.Addr()})
+				result = append(result, InterfaceAddr{Name: l.Name, Address: p.Addr()})
 			}
 		}
 	}

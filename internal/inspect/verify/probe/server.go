@@ -1,7 +1,7 @@
 // Package probe runs in the temporary pods of `minato verify`, as their backend and as their client.
 //
-// The server only says who it is and who asks. It opens no connections, so nobody can use it as a relay. The client is
-// a process of its own, which only those can start who may exec in the pod.
+// The server only replies with its pod's name and the client's address. It opens no connections, so it cannot be used
+// as a relay. The client is a separate process, and starting it requires permission to exec in the pod.
 package probe
 
 import (
@@ -18,20 +18,21 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// identity is the server's answer.
+// identity is the server's response: its own pod, and the source address that it saw.
 type identity struct {
 	Pod    string     `json:"pod"`
 	Source netip.Addr `json:"source"`
 }
 
-// A query over UDP is the greeting, padded to querySize. No answer is longer, so the server amplifies nothing. An
-// answer has no greeting, so two servers cannot keep each other busy.
+// A UDP query is the greeting, padded to querySize. A reply is never longer than its query, so the server cannot
+// amplify traffic. Replies do not start with the greeting, so two servers cannot be made to loop.
 const (
 	greeting  = "minato-probe"
 	querySize = 512
 )
 
-// Serve answers with the pod's name on ports such as 8080/tcp and 8080/udp, until ctx ends. Over TCP it speaks HTTP.
+// Serve replies with the pod's name on ports such as 8080/tcp and 8080/udp until ctx is canceled. Over TCP it speaks
+// HTTP.
 func Serve(ctx context.Context, pod string, ports []string) error {
 	g, serving := errgroup.WithContext(ctx)
 	for _, p := range ports {
@@ -70,13 +71,13 @@ func serveHTTP(ctx context.Context, l net.Listener, pod string) error {
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			peer, _ := netip.ParseAddrPort(r.RemoteAddr)
 			source := peer.Addr()
-			// Behind an Ingress, the client is the one that the controller names.
+			// Behind an Ingress controller, the client's address is in X-Forwarded-For.
 			first, _, _ := strings.Cut(r.Header.Get("X-Forwarded-For"), ",")
 			if a, err := netip.ParseAddr(first); err == nil {
 				source = a
 			}
 			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(identity{pod, source.Unmap()}) // the client has left
+			_ = json.NewEncoder(w).Encode(identity{Pod: pod, Source: source.Unmap()}) // fails only if the client is gone
 		}),
 	}
 	defer context.AfterFunc(ctx, func() { s.Close() })()
@@ -92,7 +93,8 @@ func serveUDP(ctx context.Context, c *net.UDPConn, pod string) error {
 		if err != nil {
 			return err
 		}
-		answer, err := json.Marshal(identity{pod, peer.Addr().Unmap()})
+
+		answer, err := json.Marshal(identity{Pod: pod, Source: peer.Addr().Unmap()})
 		if err == nil && len(answer) <= n && bytes.HasPrefix(query[:n], []byte(greeting)) {
 			_, _ = c.WriteToUDPAddrPort(answer, peer) // the client reports a lost answer
 		}
