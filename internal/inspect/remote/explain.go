@@ -30,10 +30,10 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 		return explain.Result{}, err
 	}
 
-	r.Notes = append(r.Notes, c.differences(r)...)
+	r.Notes = append(r.Notes, c.implementationNotes(r)...)
 	c.agents.Annotate(&r)
 	code := model.Unchecked
-	if namespace := c.unreadPolicies(r); namespace != "" {
+	if namespace := c.namespaceWithUnreadPolicies(r); namespace != "" {
 		code = model.UncheckedPolicy
 		if r.Verdict == explain.Delivered && c.World.PoliciesEnforced {
 			r.RecordUnknown(code.Findingf("this account may not list the NetworkPolicies of namespace %s, which can block the "+
@@ -42,20 +42,20 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 		}
 	}
 
-	r.NotChecked.Add(code.Findings(c.unread(func(resource string) bool { return matters(resource, r) })...)...)
-	if matters("httproutes", r) {
+	r.NotChecked.Add(code.Findings(c.describeForbidden(func(resource string) bool { return affectsResult(resource, r) })...)...)
+	if affectsResult("httproutes", r) {
 		r.NotChecked.Add(model.Unchecked.Findings(c.inventory.SkippedObjects...)...)
 	}
 	return r, nil
 }
 
-// unreadPolicies returns a namespace at an end of a connection whose NetworkPolicies are unknown, or "".
-func (c *Cluster) unreadPolicies(r explain.Result) string {
-	ends := []string{r.From.Namespace}
+// namespaceWithUnreadPolicies returns a namespace at an end of a connection whose NetworkPolicies are unknown, or "".
+func (c *Cluster) namespaceWithUnreadPolicies(r explain.Result) string {
+	namespaces := []string{r.From.Namespace}
 	for _, b := range slices.Concat(r.Backends, cmp.Or(r.HTTP, new(explain.Request)).Backends) {
-		ends = append(ends, explain.ParseObjectName(b.Pod).Namespace)
+		namespaces = append(namespaces, explain.ParseObjectName(b.Pod).Namespace)
 	}
-	for _, namespace := range ends {
+	for _, namespace := range namespaces {
 		if namespace != "" && c.inventory.Pods.IsForbidden(source.NetworkPolicyKind, namespace) {
 			return namespace
 		}
@@ -71,13 +71,13 @@ func (c *Cluster) Check(namespace string) check.Report {
 	r := check.Run(c.World, namespace)
 	calls.AddToReport(c.World, namespace, nil, &r)
 	r.DropRepeatedCalls()
-	c.addUnread(&r, namespace)
+	c.reportUnread(&r, namespace)
 	return r
 }
 
-// addUnread says what the check of a namespace could not read.
-func (c *Cluster) addUnread(r *check.Report, namespace string) {
-	r.NotChecked = append(r.NotChecked, c.unread(func(resource string) bool {
+// reportUnread says what the check of a namespace could not read.
+func (c *Cluster) reportUnread(r *check.Report, namespace string) {
+	r.NotChecked = append(r.NotChecked, c.describeForbidden(func(resource string) bool {
 		return (inventory.IsGatewayResource(resource) && (namespace == "" || (resource == "httproutes" && r.Routes == 0))) ||
 			(namespace == "" && slices.Contains([]string{"services", "endpointslices", "ingresses"}, resource))
 	})...)
@@ -87,27 +87,27 @@ func (c *Cluster) addUnread(r *check.Report, namespace string) {
 	}
 }
 
-// unread names the missing rights that have reduced an answer.
-func (c *Cluster) unread(matters func(resource string) bool) []string {
-	all := slices.Clone(c.inventory.Pods.ForbiddenResources())
-	whole := slices.DeleteFunc(slices.Clone(c.inventory.ForbiddenResources), func(resource string) bool {
-		return !matters(resource)
+// describeForbidden names the missing rights that have reduced an answer.
+func (c *Cluster) describeForbidden(isRelevant func(resource string) bool) []string {
+	parts := slices.Clone(c.inventory.Pods.ForbiddenResources())
+	clusterWide := slices.DeleteFunc(slices.Clone(c.inventory.ForbiddenResources), func(resource string) bool {
+		return !isRelevant(resource)
 	})
-	if i := slices.Index(whole, "configmaps"); i >= 0 {
-		whole = slices.Delete(whole, i, i+1)
-		all = append(all, "the Corefile (ConfigMap kube-system/coredns)")
+	if i := slices.Index(clusterWide, "configmaps"); i >= 0 {
+		clusterWide = slices.Delete(clusterWide, i, i+1)
+		parts = append(parts, "the Corefile (ConfigMap kube-system/coredns)")
 	}
-	if len(whole) > 0 {
-		all = append(all, strings.Join(whole, ", ")+" in the whole cluster")
+	if len(clusterWide) > 0 {
+		parts = append(parts, strings.Join(clusterWide, ", ")+" in the whole cluster")
 	}
-	if len(all) == 0 {
+	if len(parts) == 0 {
 		return nil
 	}
-	return []string{"what this account may not read: " + strings.Join(all, "; ")}
+	return []string{"what this account may not read: " + strings.Join(parts, "; ")}
 }
 
-// matters reports whether objects of a resource could change an answer.
-func matters(resource string, r explain.Result) bool {
+// affectsResult reports whether objects of a resource could change an answer.
+func affectsResult(resource string, r explain.Result) bool {
 	if inventory.IsGatewayResource(resource) {
 		return strings.HasSuffix(resource, "routes") && (r.Gateway != nil || (r.HTTP == nil && r.Service == ""))
 	}
@@ -128,8 +128,8 @@ func matters(resource string, r explain.Result) bool {
 	return false
 }
 
-// differences says who decides in reality, and where kube-proxy would treat this connection differently.
-func (c *Cluster) differences(r explain.Result) (notes []string) {
+// implementationNotes says who decides in reality, and where kube-proxy would treat this connection differently.
+func (c *Cluster) implementationNotes(r explain.Result) (notes []string) {
 	if !c.IsServiceProxy && !c.World.FromManifests && r.Policy != "" {
 		notes = append(notes,
 			"the cluster's own proxy decides, not minato: kube-proxy follows the same rules, other proxies may not")
@@ -151,11 +151,11 @@ func (c *Cluster) differences(r explain.Result) (notes []string) {
 	return notes
 }
 
-// shell is the explain.LANClient of a client, which knows only its environment.
-type shell struct{ explain.NopSource }
+// envClient is the explain.LANClient of a client, which knows only its environment.
+type envClient struct{ explain.NopSource }
 
 // UsesHTTPProxy reports whether this machine's environment sends a request to a proxy.
-func (shell) UsesHTTPProxy(to *url.URL) bool {
+func (envClient) UsesHTTPProxy(to *url.URL) bool {
 	proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(to) // nil also for a value that is no URL
 	return proxy != nil
 }

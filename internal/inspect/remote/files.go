@@ -13,27 +13,27 @@ import (
 	"minato/internal/text/plural"
 )
 
-// files is the cluster that some manifests would make. Its answers name files and lines.
-type files struct {
-	cluster *Cluster
-	set     *manifest.Set
-	reasons map[lookedFor]model.Finding // of Elsewhere, which goes through all objects for each
+// manifestCluster is the cluster that some manifests would make. Its answers name files and lines.
+type manifestCluster struct {
+	cluster        *Cluster
+	set            *manifest.Set
+	missingReasons map[missingObjectKey]model.Finding // of Elsewhere, which goes through all objects for each
 }
 
-type lookedFor struct {
+type missingObjectKey struct {
 	kinds model.UnreadKinds
 	cause model.ObjectRef
 }
 
-// filesOf plans a cluster. namespace is that of the questions that name none.
-func filesOf(ctx context.Context, set *manifest.Set, namespace string) (*files, error) {
-	c, err := planFiles(ctx, set)
+// newManifestCluster plans a cluster. namespace is that of the questions that name none.
+func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string) (*manifestCluster, error) {
+	c, err := buildClusterWithPools(ctx, set)
 	if err != nil {
 		return nil, err
 	}
 
 	c.Namespace = namespace
-	c.setVendors(set.ThirdParty)
+	c.setThirdParty(set.ThirdParty)
 	set.Routes.AddTraefik(c.World.ThirdParty.Routes)
 	c.World.UnreadReason = func(o model.ObjectRef) string {
 		if o.Kind != "Namespace" {
@@ -45,10 +45,10 @@ func filesOf(ctx context.Context, set *manifest.Set, namespace string) (*files, 
 	for l, secrets := range set.MissingSecrets() {
 		c.World.Assumptions[facts.ListenerAssumptionKey(l)] = facts.Assumption{Unchecked: secrets}
 	}
-	return &files{c, set, map[lookedFor]model.Finding{}}, nil
+	return &manifestCluster{c, set, map[missingObjectKey]model.Finding{}}, nil
 }
 
-func (f *files) explain(q explain.Query) (explain.Result, error) {
+func (f *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 	q.To, q.From = f.set.Placeholders.Substitute(q.To), f.set.Placeholders.Substitute(q.From)
 	r, err := f.cluster.Explain(q)
 	if err != nil {
@@ -62,21 +62,21 @@ func (f *files) explain(q explain.Query) (explain.Result, error) {
 		service = r.HTTP.Service
 	}
 
-	f.placeRoute(&r)
+	f.noteRulePosition(&r)
 	namespace, name, _ := strings.Cut(service, "/")
 	if at := f.set.FormatPosition("Service", namespace, name, ""); at != "" {
 		r.Notes = append(r.Notes, fmt.Sprintf("Service %s is at %s", service, at))
 		r.Notes = append(r.Notes, f.set.PodTemplatePositions(namespace, name)...)
 	}
 
-	runs := func(c explain.Backend) bool { return !f.isScaledToZero(c.Pod) }
-	if len(backends) > 0 && !slices.ContainsFunc(backends, runs) {
+	isRunning := func(c explain.Backend) bool { return !f.isScaledToZero(c.Pod) }
+	if len(backends) > 0 && !slices.ContainsFunc(backends, isRunning) {
 		r.AddDoubtWithoutAdvice(model.NoEndpoints.Finding(
 			"its workload has `replicas: 0`, so there is no pod until something scales it up",
 			"raise the replicas, unless an autoscaler does"))
 	}
 
-	f.addGap(&r)
+	f.applyUnrenderedSources(&r)
 	r.Notes = append(r.Notes, f.set.Placeholders.Legend()...)
 	for _, p := range f.set.Problems {
 		if p.Code != "" && !p.Harmless {
@@ -90,56 +90,56 @@ func (f *files) explain(q explain.Query) (explain.Result, error) {
 	return r, nil
 }
 
-// addGap makes an answer uncertain if objects outside the files could remove its cause. That cause would blame a
+// applyUnrenderedSources makes an answer uncertain if objects outside the files could remove its cause. That cause would blame a
 // selector or a name that may well be right, so the gap takes its place.
-func (f *files) addGap(r *explain.Result) {
+func (f *manifestCluster) applyUnrenderedSources(r *explain.Result) {
 	defer r.Finalize()
 
 	if r.Lookup != nil && r.Service == "" {
 		r.RecordUnknown(f.set.Placeholders.ExplainName(r.Lookup.Name))
 	}
 
-	what, gap := f.more(r.Code, r.Object)
-	if gap.Text == "" {
+	subject, reason := f.describeMissing(r.Code, r.Object)
+	if reason.Text == "" {
 		return
 	}
 
-	r.NotChecked.Add(model.Unchecked.Findingf("%s: %s", what, gap.Text))
-	gap.Text = fmt.Sprintf("%s may exist outside the files: %s", what, gap.Text)
-	r.RecordUnknown(gap)
+	r.NotChecked.Add(model.Unchecked.Findingf("%s: %s", subject, reason.Text))
+	reason.Text = fmt.Sprintf("%s may exist outside the files: %s", subject, reason.Text)
+	r.RecordUnknown(reason)
 	if r.Code.Doc().ChangedBy&model.UnreadPolicies == 0 {
-		r.Cause = gap.Text
-		r.Fix = gap.Fix
+		r.Cause = reason.Text
+		r.Fix = reason.Fix
 		r.Advice = nil
 	}
 }
 
-// more returns what a finding with a code and a cause misses, and why that may exist outside the files. why is zero for
+// describeMissing returns what a finding with a code and a cause misses, and why that may exist outside the files. why is zero for
 // a mistake.
-func (f *files) more(code model.Code, cause model.ObjectRef) (what string, why model.Finding) {
+func (f *manifestCluster) describeMissing(code model.Code, cause model.ObjectRef) (subject string, reason model.Finding) {
 	kinds := code.Doc().ChangedBy
-	key := lookedFor{kinds, cause}
-	why, asked := f.reasons[key]
-	if !asked {
-		why = f.set.Unrendered.ExplainMissingKinds(kinds, cause)
-		f.reasons[key] = why
+	key := missingObjectKey{kinds, cause}
+	reason, cached := f.missingReasons[key]
+	if !cached {
+		reason = f.set.Unrendered.ExplainMissingKinds(kinds, cause)
+		f.missingReasons[key] = reason
 	}
 
 	switch {
 	case kinds&model.UnreadBackends != 0:
-		return "the backends of " + cause.String(), why
+		return "the backends of " + cause.String(), reason
 	case kinds&model.UnreadRoutes != 0:
-		return "a route for " + cause.Name, why
+		return "a route for " + cause.Name, reason
 	case kinds&model.UnreadClients != 0:
-		return "further pods in namespace " + cause.Namespace, why
+		return "further pods in namespace " + cause.Namespace, reason
 	case kinds&model.UnreadPolicies != 0:
-		return "further policies for namespace " + cause.Namespace, why
+		return "further policies for namespace " + cause.Namespace, reason
 	}
-	return cause.String(), why
+	return cause.String(), reason
 }
 
-// placeRoute says where the rule of a Gateway or of Traefik is written.
-func (f *files) placeRoute(r *explain.Result) {
+// noteRulePosition says where the rule of a Gateway or of Traefik is written.
+func (f *manifestCluster) noteRulePosition(r *explain.Result) {
 	var route model.ObjectRef
 	var field string
 	if g := r.Gateway; g != nil && g.Rule != nil {
@@ -153,7 +153,7 @@ func (f *files) placeRoute(r *explain.Result) {
 	}
 }
 
-func (f *files) isScaledToZero(pod string) bool {
+func (f *manifestCluster) isScaledToZero(pod string) bool {
 	namespace, name, _ := strings.Cut(pod, "/")
 	return f.set.IsScaledToZero(namespace, name)
 }

@@ -15,12 +15,12 @@ import (
 
 // check lists the broken Services, Ingresses, Gateways and routes in the files. A missing object is no finding if
 // something outside the files is likely to make it. The Errors of the report lack those that are Invalid.
-func (f *files) check() check.Report {
+func (f *manifestCluster) check() check.Report {
 	r := check.Run(f.cluster.World, "")
-	f.cluster.addUnread(&r, "")
+	f.cluster.reportUnread(&r, "")
 	findings := r.Findings
 	unknownPorts := map[string]bool{}
-	inPart := map[model.ObjectRef]bool{}
+	partlyChecked := map[model.ObjectRef]bool{}
 	r.Findings = nil
 	for s := range f.cluster.World.Snapshot.Services() {
 		if !f.set.Has("Service", s.Name.Namespace, s.Name.Name) {
@@ -41,31 +41,31 @@ func (f *files) check() check.Report {
 		}
 	}
 
-	for _, found := range findings {
-		switch what, why := f.elsewhere(found); {
-		case !f.set.Has(found.Kind, found.Namespace, found.Name): // the object is made up
-		case found.Code == model.PortUndeclared && unknownPorts[found.Namespace+"/"+found.Name+" "+found.Field]:
-			inPart[found.Object()] = true
-		case why != "" && found.Code == model.BackendMissing && f.nearMatch(found) != "":
-			found.Severity, found.Advice = check.Doubtful, []string{"did you mean " + f.nearMatch(found) + "?"}
-			r.Findings = append(r.Findings, found)
+	for _, entry := range findings {
+		switch what, why := f.uncertaintyReason(entry); {
+		case !f.set.Has(entry.Kind, entry.Namespace, entry.Name): // the object is made up
+		case entry.Code == model.PortUndeclared && unknownPorts[entry.Namespace+"/"+entry.Name+" "+entry.Field]:
+			partlyChecked[entry.Object()] = true
+		case why != "" && entry.Code == model.BackendMissing && f.suggestReference(entry) != "":
+			entry.Severity, entry.Advice = check.Doubtful, []string{"did you mean " + f.suggestReference(entry) + "?"}
+			r.Findings = append(r.Findings, entry)
 		case why != "":
-			inPart[found.Object()] = true
+			partlyChecked[entry.Object()] = true
 			if text := what + ": " + why; !slices.Contains(r.NotChecked, text) {
 				r.NotChecked = append(r.NotChecked, text)
 			}
-		case found.Kind == "Service" && (found.Code == model.PolicyBlocks || found.Code == model.PolicyPeerMissing) &&
-			f.set.IsChartDefault(found.Object().ObjectName, found.Field): // charts close the ports of features that are off
-			found.Severity = check.Note
-			r.Notes = append(r.Notes, found)
+		case entry.Kind == "Service" && (entry.Code == model.PolicyBlocks || entry.Code == model.PolicyPeerMissing) &&
+			f.set.IsChartDefault(entry.Object().ObjectName, entry.Field): // charts close the ports of features that are off
+			entry.Severity = check.Note
+			r.Notes = append(r.Notes, entry)
 		default:
-			if found.Kind == "Service" {
-				found.Advice = append(found.Advice, f.set.PodTemplatePositions(found.Namespace, found.Name)...)
+			if entry.Kind == "Service" {
+				entry.Advice = append(entry.Advice, f.set.PodTemplatePositions(entry.Namespace, entry.Name)...)
 			}
-			if lacks := cmp.Or(f.set.MissingValuesNote(found.Object()), f.set.MissingValuesNote(found.Cause)); lacks != "" {
-				found.Severity, found.Advice = check.Doubtful, append(found.Advice, lacks)
+			if lacks := cmp.Or(f.set.MissingValuesNote(entry.Object()), f.set.MissingValuesNote(entry.Cause)); lacks != "" {
+				entry.Severity, entry.Advice = check.Doubtful, append(entry.Advice, lacks)
 			}
-			r.Findings = append(r.Findings, found)
+			r.Findings = append(r.Findings, entry)
 		}
 	}
 
@@ -75,36 +75,36 @@ func (f *files) check() check.Report {
 		}
 	}
 
-	r.Findings = slices.Concat(r.Findings, f.doubtParents(inPart), f.doubtClasses())
+	r.Findings = slices.Concat(r.Findings, f.checkMissingGateways(partlyChecked), f.checkMissingClasses())
 	r.NotChecked, r.PartlyChecked, r.NotRendered = append(r.NotChecked, f.set.UnusedParts()...),
-		len(inPart), f.set.UnrenderedCount()
+		len(partlyChecked), f.set.UnrenderedCount()
 	f.addProblems(&r)
-	f.finish(&r)
+	f.finalizeReport(&r)
 	return r
 }
 
-// calls follows the calls of the workloads in the files.
-func (f *files) calls() (r check.Report) {
-	calls.AddToReport(f.cluster.World, "", f.addGap, &r)
+// checkCalls follows the calls of the workloads in the files.
+func (f *manifestCluster) checkCalls() (r check.Report) {
+	calls.AddToReport(f.cluster.World, "", f.applyUnrenderedSources, &r)
 	for _, c := range r.Calls {
 		c.Position = f.set.LocateSetting(c.Pod, c.SettingRef).String()
 	}
-	f.finish(&r)
+	f.finalizeReport(&r)
 	return r
 }
 
-func setPosition(found *check.Entry, p manifest.Position) {
-	found.Position = p.String()
+func setPosition(entry *check.Entry, p manifest.Position) {
+	entry.Position = p.String()
 	if p.File != "stdin" {
-		found.File = filepath.ToSlash(p.File)
-		found.Line = p.Line
+		entry.File = filepath.ToSlash(p.File)
+		entry.Line = p.Line
 	}
 }
 
 // addProblems adds the errors of the files to a report.
-func (f *files) addProblems(r *check.Report) {
+func (f *manifestCluster) addProblems(r *check.Report) {
 	for _, p := range f.set.Problems {
-		found := check.Entry{
+		entry := check.Entry{
 			Code:      cmp.Or(p.Code, model.ManifestInvalid),
 			Kind:      p.Object.Kind,
 			Namespace: p.Object.Namespace,
@@ -114,9 +114,9 @@ func (f *files) addProblems(r *check.Report) {
 		}
 
 		add := func(all *[]check.Entry, s check.Severity) {
-			found.Severity = s
-			setPosition(&found, p.Position)
-			*all = append(*all, found)
+			entry.Severity = s
+			setPosition(&entry, p.Position)
+			*all = append(*all, entry)
 		}
 
 		switch {
@@ -130,9 +130,9 @@ func (f *files) addProblems(r *check.Report) {
 	}
 }
 
-// finish gives the findings their positions, sets aside those that are accepted, and puts the variables back in place
+// finalizeReport gives the findings their positions, sets aside those that are accepted, and puts the variables back in place
 // of their stand-ins.
-func (f *files) finish(r *check.Report) {
+func (f *manifestCluster) finalizeReport(r *check.Report) {
 	for _, all := range [][]check.Entry{r.Findings, r.Notes} {
 		for i, found := range all {
 			if c := found.Call; c != nil {
@@ -164,38 +164,38 @@ func (f *files) finish(r *check.Report) {
 	restoreAll(r.NotChecked)
 }
 
-func (f *files) hasOnlyScaledToZero(s *model.Service) (some bool) {
+func (f *manifestCluster) hasOnlyScaledToZero(s *model.Service) (hasBackends bool) {
 	for b := range s.AllBackends() {
-		some = true
+		hasBackends = true
 		if !f.isScaledToZero(b.Pod) {
 			return false
 		}
 	}
-	return some
+	return hasBackends
 }
 
-// elsewhere returns what a finding misses, and why that may exist outside the files. why is empty for a mistake.
-func (f *files) elsewhere(found check.Entry) (what, why string) {
-	if why := f.set.Placeholders.UncertaintyReason(found.Object(), found.Field, found.Code, found.Cause); why != "" {
-		return fmt.Sprintf("%s of %s", found.Field, found.Object()), why
+// uncertaintyReason returns what a finding misses, and why that may exist outside the files. why is empty for a mistake.
+func (f *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string) {
+	if why := f.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause); why != "" {
+		return fmt.Sprintf("%s of %s", entry.Field, entry.Object()), why
 	}
-	if found.Field == "spec.externalName" {
-		return fmt.Sprintf("Service %s/%s, whose externalName is an address", found.Namespace, found.Name),
-			f.usedWithoutDNS(model.ServiceName{Namespace: found.Namespace, Name: found.Name})
+	if entry.Field == "spec.externalName" {
+		return fmt.Sprintf("Service %s/%s, whose externalName is an address", entry.Namespace, entry.Name),
+			f.externalNameProxyReason(model.ServiceName{Namespace: entry.Namespace, Name: entry.Name})
 	}
 
-	what, gap := f.more(found.Code, found.Cause)
-	switch kinds := found.Code.Doc().ChangedBy; {
+	what, gap := f.describeMissing(entry.Code, entry.Cause)
+	switch kinds := entry.Code.Doc().ChangedBy; {
 	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:
-		what = fmt.Sprintf("%s: %s", found.Object(), found.Reason)
+		what = fmt.Sprintf("%s: %s", entry.Object(), entry.Reason)
 	case kinds&(model.UnreadServices|model.UnreadMiddlewares) != 0:
-		what = fmt.Sprintf("%s, which %s %s uses", what, found.Kind, found.Name)
+		what = fmt.Sprintf("%s, which %s %s uses", what, entry.Kind, entry.Name)
 	}
 	return what, gap.Text
 }
 
-// usedWithoutDNS says why an ExternalName with an address may work. ingress-nginx and Traefik read it from the Service.
-func (f *files) usedWithoutDNS(name model.ServiceName) string {
+// externalNameProxyReason says why an ExternalName with an address may work. ingress-nginx and Traefik read it from the Service.
+func (f *manifestCluster) externalNameProxyReason(name model.ServiceName) string {
 	route := f.set.Routes.RouteToService(name.Namespace, name.Name)
 	if _, err := netip.ParseAddr(f.cluster.World.Snapshot.Service(name).ExternalName); err != nil || route == "" {
 		return ""

@@ -8,24 +8,24 @@ import (
 	"minato/internal/model"
 )
 
-// nearMatch returns the object that a reference to a missing one probably means, or "".
-func (f *files) nearMatch(found check.Entry) string {
-	if f.set.Placeholders.UncertaintyReason(found.Object(), found.Field, found.Code, found.Cause) != "" {
+// suggestReference returns the object that a reference to a missing one probably means, or "".
+func (f *manifestCluster) suggestReference(entry check.Entry) string {
+	if f.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause) != "" {
 		return ""
 	}
-	return f.set.Unrendered.SuggestName(found.Cause)
+	return f.set.Unrendered.SuggestName(entry.Cause)
 }
 
-// doubtParents looks at the routes whose Gateways are made up, and adds them to inPart.
-func (f *files) doubtParents(inPart map[model.ObjectRef]bool) (all []check.Entry) {
+// checkMissingGateways looks at the routes whose Gateways are made up, and adds them to inPart.
+func (f *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef]bool) (findings []check.Entry) {
 	for route := range f.cluster.World.Snapshot.GatewayAPI.Routes.Values() {
 		for i, p := range route.Parents {
 			if !f.cluster.World.Assumptions[p.Ref.ObjectRef].Synthesized {
 				continue
 			}
 
-			inPart[route.Ref] = true
-			found := check.Entry{
+			partlyChecked[route.Ref] = true
+			entry := check.Entry{
 				Severity:  check.Doubtful,
 				Code:      model.RouteDetached,
 				Kind:      route.Ref.Kind,
@@ -35,26 +35,26 @@ func (f *files) doubtParents(inPart map[model.ObjectRef]bool) (all []check.Entry
 				Reason:    "the files have no " + p.Ref.ObjectRef.String(),
 				Cause:     p.Ref.ObjectRef,
 			}
-			if meant := f.nearMatch(found); meant != "" {
-				found.Advice = []string{"did you mean " + meant + "?"}
-				all = append(all, found)
+			if suggestion := f.suggestReference(entry); suggestion != "" {
+				entry.Advice = []string{"did you mean " + suggestion + "?"}
+				findings = append(findings, entry)
 			}
 		}
 	}
-	return all
+	return findings
 }
 
-// doubtClasses reports the Ingresses that stand alone with a class that the files lack.
-func (f *files) doubtClasses() (all []check.Entry) {
-	asked := map[string]bool{"": true}
+// checkMissingClasses reports the Ingresses that stand alone with a class that the files lack.
+func (f *manifestCluster) checkMissingClasses() (findings []check.Entry) {
+	checked := map[string]bool{"": true}
 	for i := range f.cluster.World.Snapshot.Ingresses() {
-		if asked[i.Class] || !i.TakenOver {
+		if checked[i.Class] || !i.TakenOver {
 			continue
 		}
 
-		asked[i.Class] = true
+		checked[i.Class] = true
 		if known := f.set.Unrendered.SuggestClasses(i.Class); len(known) > 0 {
-			all = append(all, check.Entry{
+			findings = append(findings, check.Entry{
 				Severity:  check.Doubtful,
 				Code:      model.ClassUnserved,
 				Kind:      "Ingress",
@@ -66,5 +66,5 @@ func (f *files) doubtClasses() (all []check.Entry) {
 			})
 		}
 	}
-	return all
+	return findings
 }

@@ -11,8 +11,8 @@ import (
 	"minato/internal/model"
 )
 
-// planFiles returns the cluster of some manifests. If they have pools, Services get their addresses from these.
-func planFiles(ctx context.Context, set *manifest.Set) (*Cluster, error) {
+// buildClusterWithPools returns the cluster of some manifests. If they have pools, Services get their addresses from these.
+func buildClusterWithPools(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 	c, err := FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
 	if err == nil && set.AddInternalProxyServices(c.World.Snapshot) {
 		c, err = FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
@@ -20,16 +20,16 @@ func planFiles(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 	if err != nil || c.World.Snapshot.LoadBalancing == nil {
 		return c, err
 	}
-	allocate(set, c.World.Snapshot)
+	allocateFromPools(set, c.World.Snapshot)
 	if c, err = FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason); err == nil {
 		c.World.Snapshot = withAnnouncedPools(c.World.Snapshot)
 	}
 	return c, err
 }
 
-// allocate replaces the made-up load balancer addresses. Its problems are only warnings, because the cluster may have
+// allocateFromPools replaces the made-up load balancer addresses. Its problems are only warnings, because the cluster may have
 // further pools and advertisements.
-func allocate(set *manifest.Set, s *model.Snapshot) {
+func allocateFromPools(set *manifest.Set, s *model.Snapshot) {
 	pending := s.Edit(func(e *model.Editor) {
 		for svc := range s.Services() {
 			created := *svc
@@ -41,16 +41,16 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 	})
 
 	// A Service keeps the address that it asks for even if no pool gives it, so no other one may get that.
-	asked := map[netip.Addr]bool{}
+	requested := map[netip.Addr]bool{}
 	for svc := range s.Services() {
 		for _, a := range svc.LoadBalancer.Addrs {
-			asked[a] = true
+			requested[a] = true
 		}
 	}
 
 	for _, d := range ipam.Allocate(pending, nil).Decisions {
 		if len(d.Addrs) > 0 && d.Addrs[0].IsGlobalUnicast() &&
-			(!asked[d.Addrs[0]] || len(s.Service(d.Service).LoadBalancer.Addrs) > 0) {
+			(!requested[d.Addrs[0]] || len(s.Service(d.Service).LoadBalancer.Addrs) > 0) {
 			set.SetLoadBalancerIPs(d.Service, d.Addrs)
 		}
 		// An invalid pool gets one warning, not one for each Service.
@@ -69,14 +69,14 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 // withAnnouncedPools leaves out the pools with an address that the made-up node does not announce. A real node may: it
 // has other labels, and there may be peers and advertisements that are not in the files.
 func withAnnouncedPools(s *model.Snapshot) *model.Snapshot {
-	unknown := map[string]bool{}
+	unannounced := map[string]bool{}
 	for _, a := range announce.New(s).Announcements() {
 		if entries, _ := a.BGPAdvertisers(); (a.Node == "" && (a.UsesLayer2() || !a.UsesBGP())) ||
 			(a.UsesBGP() && len(entries) == 0) {
-			unknown[a.Pool] = true
+			unannounced[a.Pool] = true
 		}
 	}
 	l := *s.LoadBalancing
-	l.Pools = slices.DeleteFunc(slices.Clone(l.Pools), func(p model.Pool) bool { return unknown[p.Name] })
+	l.Pools = slices.DeleteFunc(slices.Clone(l.Pools), func(p model.Pool) bool { return unannounced[p.Name] })
 	return s.Edit(func(e *model.Editor) { e.SetLoadBalancing(&l) })
 }

@@ -15,36 +15,36 @@ import (
 // CheckFiles lists what is broken in manifests. It checks each root apart, and reports a mistake in a base once. Calls
 // often lead into another root, so it follows them in all roots that fit together.
 func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
-	sets, joined, err := manifest.ReadPerRootAndMerged(in)
+	sets, merged, err := manifest.ReadPerRootAndMerged(in)
 	if err != nil {
 		return check.Report{}, err
 	}
 
-	all := check.Report{Findings: []check.Entry{}}
-	for _, set := range slices.Concat(sets, slices.DeleteFunc(slices.Clone(joined),
+	report := check.Report{Findings: []check.Entry{}}
+	for _, set := range slices.Concat(sets, slices.DeleteFunc(slices.Clone(merged),
 		func(s *manifest.Set) bool { return slices.Contains(sets, s) })) {
-		f, err := filesOf(ctx, set, in.Namespace)
+		f, err := newManifestCluster(ctx, set, in.Namespace)
 		if err != nil {
-			return all, err
+			return report, err
 		}
 		if slices.Contains(sets, set) {
-			all.Merge(f.check(), set.Root)
+			report.Merge(f.check(), set.Root)
 			if set.Root != "" {
-				all.Roots = append(all.Roots, set.Root)
+				report.Roots = append(report.Roots, set.Root)
 			}
 		}
-		if slices.Contains(joined, set) {
-			all.Merge(f.calls(), set.Root)
+		if slices.Contains(merged, set) {
+			report.Merge(f.checkCalls(), set.Root)
 		}
 	}
 
-	all.DropRepeatedCalls()
-	if all.Services+all.Ingresses+all.Gateways+all.Routes == 0 && len(all.Errors)+len(all.Findings) == 0 &&
+	report.DropRepeatedCalls()
+	if report.Services+report.Ingresses+report.Gateways+report.Routes == 0 && len(report.Errors)+len(report.Findings) == 0 &&
 		slices.ContainsFunc(sets, (*manifest.Set).IsIncomplete) {
-		all.Errors = append(all.Errors, "nothing was checked: the files have no Service, Ingress or route, except in the "+
+		report.Errors = append(report.Errors, "nothing was checked: the files have no Service, Ingress or route, except in the "+
 			"parts that are listed as not checked")
 	}
-	return all, nil
+	return report, nil
 }
 
 // ExplainFiles answers a question from the objects that could be read. unread lists the others.
@@ -55,40 +55,40 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 		return r, nil, err
 	}
 
-	var answers []explain.Result
+	var results []explain.Result
 	var roots []string
 	for i, set := range sets {
-		f, failed := filesOf(ctx, set, in.Namespace)
-		if failed != nil {
-			return r, nil, failed
+		f, setErr := newManifestCluster(ctx, set, in.Namespace)
+		if setErr != nil {
+			return r, nil, setErr
 		}
-		one, failed := f.explain(q)
+		result, setErr := f.explain(q)
 		if i == 0 {
-			r = one
-			err = failed
+			r = result
+			err = setErr
 		}
-		if failed == nil && concerns(one) {
-			answers, roots = append(answers, one), append(roots, set.Root)
+		if setErr == nil && isRelevantResult(result) {
+			results, roots = append(results, result), append(roots, set.Root)
 		}
 	}
 
 	unread = manifest.Errors(sets)
-	if len(answers) == 0 || len(sets) == 1 {
+	if len(results) == 0 || len(sets) == 1 {
 		return r, unread, err
 	}
-	if i := slices.IndexFunc(answers, func(a explain.Result) bool { return a.Verdict != answers[0].Verdict }); i > 0 {
+	if i := slices.IndexFunc(results, func(a explain.Result) bool { return a.Verdict != results[0].Verdict }); i > 0 {
 		return r, unread, fmt.Errorf("the verdict is %q for %s, but %q for %s; choose one with -k or -f",
-			answers[0].Verdict, roots[0], answers[i].Verdict, roots[i])
+			results[0].Verdict, roots[0], results[i].Verdict, roots[i])
 	}
 
-	i := max(0, slices.IndexFunc(answers, func(a explain.Result) bool { return !a.Certain }))
-	r = answers[i]
+	i := max(0, slices.IndexFunc(results, func(a explain.Result) bool { return !a.Certain }))
+	r = results[i]
 	r.Notes = append(r.Notes, "the files have alternatives; this answer is for "+cmp.Or(roots[i], in.Name()))
 	return r, unread, nil
 }
 
-// concerns reports whether the objects that have given an answer include its client or its destination.
-func concerns(r explain.Result) bool {
+// isRelevantResult reports whether the objects that have given an answer include its client or its destination.
+func isRelevantResult(r explain.Result) bool {
 	return r.Code.Doc().ChangedBy&model.UnreadRoutes == 0 && (r.From.Pod != nil || r.Service != "" || r.HTTP != nil ||
 		r.Gateway != nil || r.NetworkPolicies != nil || len(r.Backends) > 0)
 }

@@ -39,9 +39,9 @@ type Cluster struct {
 	// IsServiceProxy says that minato is the proxy of the cluster.
 	IsServiceProxy bool
 
-	inventory *inventory.Inventory
-	agents    installed.AgentNotes
-	vendors   thirdparty.Input
+	inventory  *inventory.Inventory
+	agents     installed.AgentNotes
+	thirdParty thirdparty.Input
 }
 
 // Open reads a cluster. An account that may not read all namespaces gets that of the target, and the others.
@@ -78,32 +78,32 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 		}
 	}
 
-	i, err := inventory.FromCluster(ctx, client, namespaces)
+	inv, err := inventory.FromCluster(ctx, client, namespaces)
 	if err != nil {
 		return nil, err
 	}
 
-	c, err := newCluster(ctx, i)
+	c, err := newCluster(ctx, inv)
 	if err != nil {
 		return nil, err
 	}
 
-	c.Namespace, c.World.ResolveUpstream, c.World.LANClient = namespace, resolve(ctx), shell{}
+	c.Namespace, c.World.ResolveUpstream, c.World.LANClient = namespace, newUpstreamResolver(ctx), envClient{}
 	if w := &c.World; isInstance(w.Snapshot) {
 		c.IsServiceProxy = true
 		w.LocalDNS = true
 		w.ProxyService = model.IngressService
-		w.SetPolicyEngine(i.PolicyEngine)
+		w.SetPolicyEngine(inv.PolicyEngine)
 	} else if w.ProxySettings == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
 		w.IPTables = true
 	}
 
-	c.setVendors(thirdparty.List(ctx, client, namespaces))
+	c.setThirdParty(thirdparty.List(ctx, client, namespaces))
 	return c, nil
 }
 
-func (c *Cluster) setVendors(in thirdparty.Input) {
-	c.vendors = in
+func (c *Cluster) setThirdParty(in thirdparty.Input) {
+	c.thirdParty = in
 	c.World.ThirdParty = thirdparty.Convert(in, thirdparty.Services{
 		Snapshot: c.World.Snapshot,
 		Labels:   c.inventory.ServiceLabels,
@@ -113,8 +113,8 @@ func (c *Cluster) setVendors(in thirdparty.Input) {
 // isInstance recognizes `minato up`, whose nodes answer for the DNS Service themselves.
 func isInstance(s *model.Snapshot) bool {
 	dns := s.Service(model.DNSService)
-	front := s.Service(model.IngressService)
-	return dns != nil && dns.Selector == "" && len(dns.Slices) == 0 && (front == nil || front.Selector == "")
+	proxySvc := s.Service(model.IngressService)
+	return dns != nil && dns.Selector == "" && len(dns.Slices) == 0 && (proxySvc == nil || proxySvc.Selector == "")
 }
 
 // FromManifests returns the cluster that consists of objects from manifests. unseen may be nil.
@@ -133,9 +133,9 @@ func FromManifests(
 	return c, nil
 }
 
-func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
-	s := i.Snapshot
-	zone := dns.Zone{Domain: i.Domain, DNSService: i.DNSService}
+func newCluster(ctx context.Context, inv *inventory.Inventory) (*Cluster, error) {
+	s := inv.Snapshot
+	zone := dns.Zone{Domain: inv.Domain, DNSService: inv.DNSService}
 	table, err := dns.NewTable(zone)
 	if err != nil {
 		return nil, err
@@ -144,65 +144,65 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 	w := explain.World{
 		Snapshot:             s,
 		Zone:                 zone,
-		DNSService:           i.DNSService,
-		Pods:                 i.Pods,
-		ServiceCIDRs:         i.ServiceCIDRs,
-		IngressClasses:       i.Classes,
-		Workloads:            i.Pods,
+		DNSService:           inv.DNSService,
+		Pods:                 inv.Pods,
+		ServiceCIDRs:         inv.ServiceCIDRs,
+		IngressClasses:       inv.Classes,
+		Workloads:            inv.Pods,
 		APIOnly:              true,
 		PoliciesEnforced:     true,
-		VisibleNamespaces:    i.LimitedToNamespaces,
-		NodeAddrByExternalIP: i.NodesByExternalIP,
-		Assumptions:          i.Assumptions,
-		FlannelVXLAN:         i.FlannelVXLAN,
-		CalicoTunnels:        i.CalicoTunnels,
-		NodesUnreadable:      slices.Contains(i.ForbiddenResources, "nodes"),
-		UnreadReason:         i.UnseenReason,
+		VisibleNamespaces:    inv.LimitedToNamespaces,
+		NodeAddrByExternalIP: inv.NodesByExternalIP,
+		Assumptions:          inv.Assumptions,
+		FlannelVXLAN:         inv.FlannelVXLAN,
+		CalicoTunnels:        inv.CalicoTunnels,
+		NodesUnreadable:      slices.Contains(inv.ForbiddenResources, "nodes"),
+		UnreadReason:         inv.UnseenReason,
 	}
-	if proxy, err := kubeproxy.ParseConfig(i.KubeProxyConfig); err == nil { // many clusters have no such file
+	if proxy, err := kubeproxy.ParseConfig(inv.KubeProxyConfig); err == nil { // many clusters have no such file
 		w.ProxySettings = &proxy.Proxy
 		w.IPTables = proxy.Mode == "iptables"
 	}
 
 	if s.DNS != nil {
-		w.Corefile = readCorefile(s.DNS, table, i)
+		w.Corefile = applyCorefile(s.DNS, table, inv)
 		w.Zone.Options.ExtraDomains = table.View().ExtraDomains()
-	} else if len(i.MachineAddrs) > 0 {
-		blocks, err := directive.Settings{HostAddrs: i.MachineAddrs, Forward: []forward.Rule{resolvers}}.Compile()
+	} else if len(inv.MachineAddrs) > 0 {
+		blocks, err := directive.Settings{HostAddrs: inv.MachineAddrs, Forward: []forward.Rule{defaultForwardRule}}.Compile()
 		if err != nil {
 			return nil, err
 		}
 		w.Corefile.Resolve = blocks.Resolve
 	}
 
-	c := &Cluster{World: w, inventory: i}
-	c.World.Names = names(sync.OnceValue(func() dns.View {
+	c := &Cluster{World: w, inventory: inv}
+	c.World.Names = lazyResolver(sync.OnceValue(func() dns.View {
 		_ = table.Publish(ctx, c.World.Snapshot, nil) // a Service that fails is left out, as its name is in the real DNS
 		return table.View()
 	}))
 	return c, nil
 }
 
-// names plans the names of all Services when the first one is needed.
-type names func() dns.View
+// lazyResolver plans the names of all Services when the first one is needed.
+type lazyResolver func() dns.View
 
-func (n names) Resolve(name string) dns.Resolution { return n().Resolve(name) }
+func (n lazyResolver) Resolve(name string) dns.Resolution { return n().Resolve(name) }
 
-var resolvers = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
+var defaultForwardRule = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
 
-// readCorefile applies a Corefile to a table, and returns the rest of it.
-func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) explain.Corefile {
+// applyCorefile applies a Corefile to a table, and returns the rest of it.
+func applyCorefile(c *model.DNSConfig, table *dns.Table, inv *inventory.Inventory) explain.Corefile {
 	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Environment{
-		Domain:         i.Domain,
+		Domain:         inv.Domain,
 		InPod:          true,
-		Resolvers:      resolvers,
+		Resolvers:      defaultForwardRule,
 		CoreDNSHasFile: func(file string) bool { return file != corefile.DefaultHostsFile },
 	}) // its volumes are not read
 	if err != nil {
 		return explain.Corefile{Unsupported: []string{err.Error()}}
 	}
 
-	config.Server.HostAddrs = i.MachineAddrs
+	config.Server.HostAddrs = inv.MachineAddrs
 	blocks, err := config.Server.Compile()
 	if err != nil {
 		return explain.Corefile{Unsupported: []string{err.Error()}}
@@ -210,7 +210,7 @@ func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) 
 
 	config.Cluster.PodExists = func(namespace, addr string) bool {
 		a, _ := netip.ParseAddr(addr)
-		p, ok := i.Pods.PodByIP(a)
+		p, ok := inv.Pods.PodByIP(a)
 		return ok && p.Namespace == namespace
 	}
 
@@ -227,8 +227,8 @@ func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) 
 // resolveTimeout limits the look-up of a name outside the cluster.
 const resolveTimeout = 5 * time.Second
 
-// resolve looks up names outside the cluster at this machine's own resolver, without its search path.
-func resolve(ctx context.Context) func(string) ([]netip.Addr, error) {
+// newUpstreamResolver looks up names outside the cluster at this machine's own resolver, without its search path.
+func newUpstreamResolver(ctx context.Context) func(string) ([]netip.Addr, error) {
 	return func(name string) ([]netip.Addr, error) {
 		ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 		defer cancel()

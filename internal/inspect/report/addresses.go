@@ -14,17 +14,17 @@ import (
 
 // MergePlannedAddresses adds all other addresses to the node's own, and the nodes that advertise each one by BGP.
 func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
-	own := map[netip.Addr]bool{}
+	listed := map[netip.Addr]bool{}
 	for i, row := range rows {
-		own[row.Address], rows[i].BGP = true, routing(plan.Lookup(row.Address))
+		listed[row.Address], rows[i].BGP = true, bgpRouting(plan.Lookup(row.Address))
 	}
 
 	for _, a := range plan.Announcements() {
-		if own[a.Addr] {
+		if listed[a.Addr] {
 			continue
 		}
 
-		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: routing(a)}
+		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: bgpRouting(a)}
 		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.OtherLoadBalancer == "" { // or it may do the rest
 			row.Needed, row.Unadvertised = a.Reason == 0, a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
 		}
@@ -36,7 +36,7 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 			row.Announced = row.BGP.Reason == ""
 			row.Reason = row.BGP.Reason
 		case a.Node == "":
-			row.Reason = whyNone(a.SkippedNodes())
+			row.Reason = formatSkippedNodes(a.SkippedNodes())
 		}
 		rows = append(rows, row)
 	}
@@ -60,31 +60,31 @@ func needsAnnouncer(s *model.Snapshot, a *announce.Announcement) bool {
 	return false
 }
 
-// listedEntries is the most nodes that a report names for one address.
-const listedEntries = 6
+// maxEntryNodes is the most nodes that a report names for one address.
+const maxEntryNodes = 6
 
-// routing returns nil unless an address is advertised by BGP. a may be nil.
-func routing(a *announce.Announcement) *BGPRouting {
+// bgpRouting returns nil unless an address is advertised by BGP. a may be nil.
+func bgpRouting(a *announce.Announcement) *BGPRouting {
 	if a == nil || !a.UsesBGP() {
 		return nil
 	}
-	entries, leftOut := a.BGPAdvertisers()
-	r := &BGPRouting{BGPOnly: !a.UsesLayer2(), OmittedEntries: max(0, len(entries)-listedEntries)}
+	entries, skipped := a.BGPAdvertisers()
+	r := &BGPRouting{BGPOnly: !a.UsesLayer2(), OmittedEntries: max(0, len(entries)-maxEntryNodes)}
 	for _, e := range entries[:len(entries)-r.OmittedEntries] {
 		r.Entries = append(r.Entries, EntryNode{Node: e.Node, Peers: e.Peers})
 	}
 	if len(entries) == 0 {
-		r.Reason = whyNone(leftOut)
+		r.Reason = formatSkippedNodes(skipped)
 	}
 	return r
 }
 
-// whyNone gives the reasons of the first nodes that do not announce an address.
-func whyNone(left []announce.SkippedNode) string {
-	const named = 3
-	reasons := model.Strings(left[:min(len(left), named)])
-	if len(left) > named {
-		reasons = append(reasons, fmt.Sprintf("`minato show announcements` has %d more", len(left)-named))
+// formatSkippedNodes gives the reasons of the first nodes that do not announce an address.
+func formatSkippedNodes(skipped []announce.SkippedNode) string {
+	const maxNodes = 3
+	reasons := model.Strings(skipped[:min(len(skipped), maxNodes)])
+	if len(skipped) > maxNodes {
+		reasons = append(reasons, fmt.Sprintf("`minato show announcements` has %d more", len(skipped)-maxNodes))
 	}
 	return strings.Join(reasons, "; ")
 }
@@ -144,8 +144,8 @@ func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	}
 
 	used := map[Pool]int64{}
-	for _, given := range plan.Announcements() {
-		used[Pool{Name: given.Pool, IPv6: given.Addr.Is6()}]++
+	for _, announcement := range plan.Announcements() {
+		used[Pool{Name: announcement.Pool, IPv6: announcement.Addr.Is6()}]++
 	}
 
 	var waiting []*model.Service

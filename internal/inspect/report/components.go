@@ -38,15 +38,15 @@ type Fault struct {
 }
 
 // AddProvider adds a program to those that serve the job.
-func (j *ClusterComponent) AddProvider(program string) {
-	if !slices.Contains(j.ServedBy, program) {
-		j.ServedBy = append(j.ServedBy, program)
+func (c *ClusterComponent) AddProvider(provider string) {
+	if !slices.Contains(c.ServedBy, provider) {
+		c.ServedBy = append(c.ServedBy, provider)
 	}
 }
 
 // AddOutage adds an outage.
-func (j *ClusterComponent) AddOutage(text, advice string) {
-	j.Needed, j.Outages = true, append(j.Outages, Fault{text, advice})
+func (c *ClusterComponent) AddOutage(text, advice string) {
+	c.Needed, c.Outages = true, append(c.Outages, Fault{text, advice})
 }
 
 // Component returns the job with a name; nil if it is not known.
@@ -58,16 +58,16 @@ func (o *Overview) Component(name string) *ClusterComponent {
 }
 
 // AddAddressOutages adds the outages that the addresses and the pools show to the job LoadBalancer.
-func (o *Overview) AddAddressOutages(all []Address, a Allocation) {
+func (o *Overview) AddAddressOutages(addresses []Address, a Allocation) {
 	var failed ClusterComponent
-	lost := slices.DeleteFunc(slices.Clone(all), func(a Address) bool {
+	unreachable := slices.DeleteFunc(slices.Clone(addresses), func(a Address) bool {
 		return !a.IsUnreachable() && (!a.Unadvertised || o.AdvertisedByCNI)
 	})
-	if len(lost) > 0 {
-		first := lost[0]
+	if len(unreachable) > 0 {
+		first := unreachable[0]
 		more := ""
-		if len(lost) > 1 {
-			more = fmt.Sprintf(" (and %d more)", len(lost)-1)
+		if len(unreachable) > 1 {
+			more = fmt.Sprintf(" (and %d more)", len(unreachable)-1)
 		}
 		failed.AddOutage(fmt.Sprintf("no node announces %s of %s%s: %s", first.Address, plural.List(first.Services, 2), more,
 			first.Problem()), "`minato explain ADDRESS:PORT --from lan` says what to change")
@@ -87,32 +87,32 @@ func (o *Overview) AddAddressOutages(all []Address, a Allocation) {
 		o.Components = append(o.Components, ClusterComponent{Name: ComponentLoadBalancer, ServedBy: []string{}})
 	}
 
-	j := o.Component(ComponentLoadBalancer)
-	j.Needed, j.Outages = true, append(j.Outages, failed.Outages...)
+	component := o.Component(ComponentLoadBalancer)
+	component.Needed, component.Outages = true, append(component.Outages, failed.Outages...)
 }
 
 // State describes the job in a few words.
-func (j ClusterComponent) State() string {
+func (c ClusterComponent) State() string {
 	switch {
-	case len(j.Outages) > 0:
+	case len(c.Outages) > 0:
 		return "not served"
-	case !j.Needed:
+	case !c.Needed:
 		return "ok; not needed"
-	case len(j.ServedBy) == 0:
+	case len(c.ServedBy) == 0:
 		return "ok; served by software that minato does not know"
 	}
 	return "ok"
 }
 
 // WriteComponents prints an empty line and a table of the jobs. It prints nothing if there is none.
-func WriteComponents(w io.Writer, jobs []ClusterComponent) error {
-	if len(jobs) == 0 {
+func WriteComponents(w io.Writer, components []ClusterComponent) error {
+	if len(components) == 0 {
 		return nil
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "\nCOMPONENT\tSERVED BY\tSTATE")
-	for _, j := range jobs {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", j.Name, cmp.Or(strings.Join(j.ServedBy, ", "), "-"), j.State())
+	for _, c := range components {
+		fmt.Fprintf(t, "%s\t%s\t%s\n", c.Name, cmp.Or(strings.Join(c.ServedBy, ", "), "-"), c.State())
 	}
 	return t.Flush()
 }

@@ -50,19 +50,19 @@ type Pod struct {
 }
 
 // Serves reports whether the pod serves, and has a job.
-func (p *Pod) Serves(job string) bool {
-	return p != nil && p.Serving && slices.Contains(p.EnabledComponents, job)
+func (p *Pod) Serves(component string) bool {
+	return p != nil && p.Serving && slices.Contains(p.EnabledComponents, component)
 }
 
 // Faults lists the Problems, and the components that are not healthy.
 func (p *Pod) Faults() []ComponentError {
-	all := slices.Clone(p.Problems)
+	faults := slices.Clone(p.Problems)
 	for _, c := range p.Components {
 		if fault := c.Fault(p.Time); fault != "" {
-			all = append(all, ComponentError{c.Node, c.Component, fault})
+			faults = append(faults, ComponentError{c.Node, c.Component, fault})
 		}
 	}
-	return all
+	return faults
 }
 
 // Heartbeat is what an agent hears of the agent of a node, which may be its own.
@@ -94,19 +94,19 @@ var peerStates = [...]string{
 }
 
 // HeartbeatsFromPeers converts the peers of a snapshot.
-func HeartbeatsFromPeers(peers []model.Peer) (all []Heartbeat) {
+func HeartbeatsFromPeers(peers []model.Peer) (heartbeats []Heartbeat) {
 	for _, p := range peers {
-		all = append(all, Heartbeat{p.NodeName, peerStates[p.State], p.Interfaces, p.SupportsDSR,
+		heartbeats = append(heartbeats, Heartbeat{p.NodeName, peerStates[p.State], p.Interfaces, p.SupportsDSR,
 			p.ElectionV2, p.SeenAllPeers})
 	}
-	return all
+	return heartbeats
 }
 
 // PeersFromHeartbeats is the reverse of Heartbeats. It leaves out the states of newer releases.
-func PeersFromHeartbeats(heartbeats []Heartbeat) (all []model.Peer) {
+func PeersFromHeartbeats(heartbeats []Heartbeat) (peers []model.Peer) {
 	for _, h := range heartbeats {
 		if i := slices.Index(peerStates[:], h.State); i >= 0 {
-			all = append(all, model.Peer{
+			peers = append(peers, model.Peer{
 				NodeName:     h.Node,
 				State:        model.PeerState(i),
 				Interfaces:   h.Links,
@@ -116,7 +116,7 @@ func PeersFromHeartbeats(heartbeats []Heartbeat) (all []model.Peer) {
 			})
 		}
 	}
-	return all
+	return peers
 }
 
 // Address is a load balancer address.

@@ -12,8 +12,8 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// lagPatience is for how long a component may be behind and still be healthy: every change has it behind for a moment.
-const lagPatience = 10 * time.Second
+// lagGracePeriod is for how long a component may be behind and still be healthy: every change has it behind for a moment.
+const lagGracePeriod = 10 * time.Second
 
 // ComponentStatus is what a component has reached of the newest revision.
 type ComponentStatus struct {
@@ -24,11 +24,11 @@ type ComponentStatus struct {
 
 // ComponentStatuses lists what the components of a board have reached of a snapshot.
 func ComponentStatuses(b *status.Board, s *model.Snapshot) []ComponentStatus {
-	all := []ComponentStatus{}
+	statuses := []ComponentStatus{}
 	for _, e := range b.Entries() {
-		all = append(all, ComponentStatus{Entry: e, RevisionsBehind: s.Revision - min(e.Applied, s.Revision)})
+		statuses = append(statuses, ComponentStatus{Entry: e, RevisionsBehind: s.Revision - min(e.Applied, s.Revision)})
 	}
-	return all
+	return statuses
 }
 
 // Lag is for how long the component has been behind.
@@ -46,7 +46,7 @@ func (c ComponentStatus) Fault(now time.Time) string {
 		return c.Error
 	case c.Frozen:
 		return "frozen"
-	case c.Lag(now) > lagPatience:
+	case c.Lag(now) > lagGracePeriod:
 		return "behind"
 	}
 	return ""
@@ -72,21 +72,21 @@ func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []Componen
 			warnings = append(warnings, p)
 		}
 	}
-	return problems, append(warnings, conflicts(s)...)
+	return problems, append(warnings, conflictWarnings(s)...)
 }
 
-// conflicts names the first Services that have lost an address. That is no fault of the cluster, so these are warnings.
-func conflicts(s *model.Snapshot) (warnings []ComponentError) {
-	const listed = 5
+// conflictWarnings names the first Services that have lost an address. That is no fault of the cluster, so these are warnings.
+func conflictWarnings(s *model.Snapshot) (warnings []ComponentError) {
+	const maxListed = 5
 
-	all := s.Conflicts()
-	for _, c := range all[:min(len(all), listed)] {
+	addrConflicts := s.Conflicts()
+	for _, c := range addrConflicts[:min(len(addrConflicts), maxListed)] {
 		warnings = append(warnings, ComponentError{Part: "Service " + c.Loser.String(), Error: c.String()})
 	}
-	if len(all) > listed {
+	if len(addrConflicts) > maxListed {
 		warnings = append(warnings, ComponentError{
 			Part:  "addresses",
-			Error: fmt.Sprintf("%d more are taken; `minato explain --all` lists them", len(all)-listed),
+			Error: fmt.Sprintf("%d more are taken; `minato explain --all` lists them", len(addrConflicts)-maxListed),
 		})
 	}
 	return warnings
@@ -99,11 +99,11 @@ type Difference struct {
 }
 
 // WriteDifferences prints the rows in a format of controlsocket.
-func WriteDifferences(w io.Writer, output string, all []Difference) error {
+func WriteDifferences(w io.Writer, output string, rows []Difference) error {
 	if output != controlsocket.OutputText {
-		return controlsocket.Encode(w, output, all)
+		return controlsocket.Encode(w, output, rows)
 	}
-	for _, d := range all {
+	for _, d := range rows {
 		if _, err := fmt.Fprintf(w, "%s: %s\n", d.Node, d.Text); err != nil {
 			return err
 		}

@@ -15,11 +15,11 @@ import (
 	"minato/internal/text/plural"
 )
 
-// manySessions is the longest table that has all BGP sessions. A longer one has only those with a problem.
-const manySessions = 50
+// maxListedSessions is the longest table that has all BGP sessions. A longer one has only those with a problem.
+const maxListedSessions = 50
 
-// problemOf says why a session is down, or what does not work in it; it is empty if all is well.
-func problemOf(s status.BGPSession) string {
+// sessionProblem says why a session is down, or what does not work in it; it is empty if all is well.
+func sessionProblem(s status.BGPSession) string {
 	switch {
 	case !s.Up:
 		return strings.TrimSuffix("down: "+s.Reason, ": ")
@@ -32,14 +32,14 @@ func problemOf(s status.BGPSession) string {
 }
 
 // WriteSessions prints an empty line and a table of BGP sessions. It prints nothing if there is no session.
-func WriteSessions(w io.Writer, all []status.BGPSession) error {
-	if len(all) == 0 {
+func WriteSessions(w io.Writer, sessions []status.BGPSession) error {
+	if len(sessions) == 0 {
 		return nil
 	}
 
-	listed := all
-	if len(all) > manySessions {
-		listed = slices.DeleteFunc(slices.Clone(all), func(s status.BGPSession) bool { return problemOf(s) == "" })
+	listed := sessions
+	if len(sessions) > maxListedSessions {
+		listed = slices.DeleteFunc(slices.Clone(sessions), func(s status.BGPSession) bool { return sessionProblem(s) == "" })
 	}
 
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
@@ -53,30 +53,30 @@ func WriteSessions(w io.Writer, all []status.BGPSession) error {
 		if !s.Since.IsZero() { // an age would make `status --watch` print the table again and again
 			since = s.Since.UTC().Format(time.RFC3339)
 		}
-		if problem := problemOf(s); problem != "" {
+		if problem := sessionProblem(s); problem != "" {
 			state = "warning: " + strings.Join(strings.Fields(problem), " ")
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", s.Node, s.Peer, s.Address, s.Routes, cmp.Or(s.BFD, "-"),
 			since, state)
 	}
 
-	if err := t.Flush(); err != nil || len(listed) == len(all) {
+	if err := t.Flush(); err != nil || len(listed) == len(sessions) {
 		return err
 	}
 
-	_, err := fmt.Fprintf(w, "%d of %d BGP sessions are up without a warning; -o json lists all\n", len(all)-len(listed),
-		len(all))
+	_, err := fmt.Fprintf(w, "%d of %d BGP sessions are up without a warning; -o json lists all\n", len(sessions)-len(listed),
+		len(sessions))
 	return err
 }
 
 // SessionWarnings has a sentence for each peer with which a session has a problem. These are only warnings, because the
 // cause is often the router, and no restart of minato would help.
-func SessionWarnings(all []status.BGPSession) (warnings []string) {
+func SessionWarnings(sessions []status.BGPSession) (warnings []string) {
 	byPeer := map[string][]status.BGPSession{}
 	total := map[string]int{}
-	for _, s := range all {
+	for _, s := range sessions {
 		total[s.Peer]++
-		if problemOf(s) != "" {
+		if sessionProblem(s) != "" {
 			byPeer[s.Peer] = append(byPeer[s.Peer], s)
 		}
 	}
@@ -84,7 +84,7 @@ func SessionWarnings(all []status.BGPSession) (warnings []string) {
 	for _, peer := range slices.Sorted(maps.Keys(byPeer)) {
 		bad := byPeer[peer]
 		worst := bad[max(0, slices.IndexFunc(bad, func(s status.BGPSession) bool { return !s.Up }))]
-		text := fmt.Sprintf("the BGP session of %s with peer %s is %s", worst.Node, peer, problemOf(worst))
+		text := fmt.Sprintf("the BGP session of %s with peer %s is %s", worst.Node, peer, sessionProblem(worst))
 		if len(bad) > 1 {
 			text += fmt.Sprintf(" (%d of %s with this peer have a problem)", len(bad), plural.Count(total[peer], "session"))
 		}
@@ -94,8 +94,8 @@ func SessionWarnings(all []status.BGPSession) (warnings []string) {
 }
 
 // ToExplainSessions converts sessions for explain, which is a plan and so cannot read the status board.
-func ToExplainSessions(all []status.BGPSession) (converted []explain.Session) {
-	for _, s := range all {
+func ToExplainSessions(sessions []status.BGPSession) (converted []explain.Session) {
+	for _, s := range sessions {
 		state := explain.SessionDown
 		if s.Up {
 			state = explain.SessionUp

@@ -46,15 +46,15 @@ func (r *Remarks) Add(place, text string) {
 }
 
 func (r Remarks) addTo(l *layout.Lines, label string) {
-	const mostLines, mostPlaces = 20, 3
+	const maxLines, maxPlaces = 20, 3
 	var lines []string
 	for _, text := range r.texts {
 		if places := r.places[text]; len(places) > 0 {
-			text = plural.List(places, mostPlaces) + ": " + text
+			text = plural.List(places, maxPlaces) + ": " + text
 		}
 		lines = append(lines, text)
 	}
-	for _, line := range plural.Truncate(lines, mostLines) {
+	for _, line := range plural.Truncate(lines, maxLines) {
 		l.Add(label, line)
 	}
 }
@@ -81,9 +81,9 @@ func (s Summary) Write(w io.Writer, to layout.Layout) error {
 }
 
 // FormatCount is "3 pods ok", or "2 of 3 pods ok".
-func FormatCount(n, all int, thing, state string) string {
-	if n == all {
-		return plural.Count(all, thing) + " " + state
+func FormatCount(n, total int, noun, state string) string {
+	if n == total {
+		return plural.Count(total, noun) + " " + state
 	}
-	return fmt.Sprintf("%d of %s %s", n, plural.Count(all, thing), state)
+	return fmt.Sprintf("%d of %s %s", n, plural.Count(total, noun), state)
 }

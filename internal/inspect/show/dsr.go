@@ -22,31 +22,31 @@ type DSRPort struct {
 	explain.DSR
 }
 
-func directPorts(a *announce.Announcement, w World) (all []DSRPort) {
+func dsrPorts(a *announce.Announcement, w World) (ports []DSRPort) {
 	for _, s := range a.DSRServices() {
 		for _, f := range s.Frontends {
 			if f.Kind == model.LoadBalancer && f.Addr.Addr() == a.Addr && s.PortSupportsDSR(f) {
-				all = append(all, DSRPort{f.Addr.Port(), s.Name.String(), w.Snapshot.Node.Name, w.DSR(f.Addr)})
+				ports = append(ports, DSRPort{f.Addr.Port(), s.Name.String(), w.Snapshot.Node.Name, w.DSR(f.Addr)})
 			}
 		}
 	}
-	return all
+	return ports
 }
 
-// writeDirect prints nothing if no Service asks for direct server return.
-func writeDirect(w io.Writer, rows []Announcement) error {
+// writeDSRPorts prints nothing if no Service asks for direct server return.
+func writeDSRPorts(w io.Writer, rows []Announcement) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	header := "\nDIRECT SERVER RETURN\tSERVICE\tIF IT ENTERS AT\tSHARES\tLEFT OUT\n"
 	for _, a := range rows {
 		for _, p := range a.DSR {
 			shares := strings.Join(model.Strings(p.Shares), ", ")
-			why := strings.Join(model.Strings(p.Excluded), "; ")
+			excluded := strings.Join(model.Strings(p.Excluded), "; ")
 			if shares == "" {
 				shares = "plain Local"
-				why = "all other nodes" + model.PrefixIfNotEmpty(": ", p.FallbackReason)
+				excluded = "all other nodes" + model.PrefixIfNotEmpty(": ", p.FallbackReason)
 			}
 			fmt.Fprintf(t, "%s%s\t%s\t%s\t%s\t%s\n", header, netip.AddrPortFrom(a.Address, p.Port), p.Service, p.Node,
-				shares, cmp.Or(why, "-"))
+				shares, cmp.Or(excluded, "-"))
 			header = ""
 		}
 	}

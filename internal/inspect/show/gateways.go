@@ -54,9 +54,9 @@ type WeightedBackend struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// gateways lists all Gateways, or only the rules that lead to one Service.
-func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
-	all := only == model.ServiceName{}
+// gatewayRows lists all Gateways, or only the rules that lead to one Service.
+func gatewayRows(p *route.Plan, only model.ServiceName) (out []Gateway) {
+	showAll := only == model.ServiceName{}
 	for g, listeners := range p.Gateways() {
 		row := Gateway{g.Ref.ObjectName.String(), g.Class, []Listener{}, g.Parameters.ParameterKeys()}
 		for _, l := range listeners {
@@ -75,8 +75,8 @@ func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 			}
 
 			for i, r := range l.Rules {
-				rule := gatewayRule(r)
-				if all || leadsTo(r.Spec, only) {
+				rule := newGatewayRule(r)
+				if showAll || usesService(r.Spec, only) {
 					if i > 0 && !l.Protocol.IsProxied() {
 						rule.Problem = "an older route has the listener"
 						rule.target = "nothing"
@@ -85,19 +85,19 @@ func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 				}
 			}
 
-			if all || len(listener.Rules) > 0 {
+			if showAll || len(listener.Rules) > 0 {
 				row.Listeners = append(row.Listeners, listener)
 			}
 		}
 
-		if all || len(row.Listeners) > 0 {
+		if showAll || len(row.Listeners) > 0 {
 			out = append(out, row)
 		}
 	}
 	return out
 }
 
-func gatewayRule(r route.GatewayRule) GatewayRule {
+func newGatewayRule(r route.GatewayRule) GatewayRule {
 	rule := GatewayRule{r.Host, r.DescribeMatch(), r.Source.Kind, r.Source.ObjectName.String(),
 		r.Index, route.DescribeFilters(r.Spec),
 		r.Spec.Problem, []WeightedBackend{}, route.DescribeTarget(r.Spec)}
@@ -107,15 +107,15 @@ func gatewayRule(r route.GatewayRule) GatewayRule {
 	return rule
 }
 
-func leadsTo(r *model.RouteRule, s model.ServiceName) bool {
+func usesService(r *model.RouteRule, s model.ServiceName) bool {
 	return slices.ContainsFunc(r.Backends, func(b model.RouteBackend) bool { return b.Service == s }) ||
 		slices.ContainsFunc(r.Mirrors, func(m model.RouteMirror) bool { return m.Backend.Service == s })
 }
 
-func writeGateways(all []Gateway, w io.Writer) error {
+func writeGateways(rows []Gateway, w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "GATEWAY\tLISTENER\tHOST\tMATCH\tTO\tROUTE")
-	for _, g := range all {
+	for _, g := range rows {
 		for _, l := range g.Listeners {
 			for _, r := range l.Rules {
 				fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s %s\n", g.Gateway, l.Name, cmp.Or(r.Host, l.Hostname, "(any)"), r.Match,
@@ -124,7 +124,7 @@ func writeGateways(all []Gateway, w io.Writer) error {
 		}
 	}
 
-	for _, g := range all {
+	for _, g := range rows {
 		if len(g.Parameters) > 0 {
 			fmt.Fprintf(t, "parameters of %s: %s\n", g.Gateway, strings.Join(g.Parameters, "; "))
 		}

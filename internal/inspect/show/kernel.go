@@ -48,14 +48,14 @@ func writeConnections(rows []ConnectionCounters, w io.Writer) error {
 	return t.Flush()
 }
 
-// tables shows the nftables plan, and where the kernel differs from it.
-func tables(w World, only model.ServiceName) (View, error) {
+// nftablesView shows the nftables plan, and where the kernel differs from it.
+func nftablesView(w World, only model.ServiceName) (View, error) {
 	p := nftables.NewPlan(w.Snapshot, w.NodeLocalServices)
 	if (only != model.ServiceName{}) {
 		p.Services = slices.DeleteFunc(slices.Clone(p.Services), func(s *nftables.ServicePlan) bool { return s.Name != only })
 	}
 
-	rows, err := rules(p, w.KernelState)
+	rows, err := ruleRows(p, w.KernelState)
 	return View{rows, func(out io.Writer) error {
 		if err := p.WriteText(out); err != nil {
 			return err
@@ -72,7 +72,7 @@ func tables(w World, only model.ServiceName) (View, error) {
 	}}, err
 }
 
-func rules(p *nftables.Plan, held func(nftables.Key) (nftables.ObservedFrontend, error)) ([]Rule, error) {
+func ruleRows(p *nftables.Plan, readKernel func(nftables.Key) (nftables.ObservedFrontend, error)) ([]Rule, error) {
 	out := []Rule{}
 	for _, s := range p.Services {
 		for _, f := range s.Frontends {
@@ -89,12 +89,12 @@ func rules(p *nftables.Plan, held func(nftables.Key) (nftables.ObservedFrontend,
 				Sources:         f.SourceRanges,
 				Endpoints:       append([]netip.AddrPort{}, pool.Endpoints...),
 			}
-			if held != nil {
-				h, err := held(f.Key)
+			if readKernel != nil {
+				observed, err := readKernel(f.Key)
 				if err != nil {
 					return nil, fmt.Errorf("read what the kernel holds for %s of Service %s: %w", f.Key, s.Name, err)
 				}
-				r.KernelDifferences = h.Diff(f, pool)
+				r.KernelDifferences = observed.Diff(f, pool)
 			}
 			out = append(out, r)
 		}

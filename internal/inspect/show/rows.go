@@ -153,7 +153,7 @@ type Rule struct {
 	KernelDifferences []string         `json:"kernel,omitempty"` // differences in the node's kernel
 }
 
-func services(s *model.Snapshot) []Service {
+func serviceRows(s *model.Snapshot) []Service {
 	out := []Service{}
 	for svc := range s.Services() {
 		r := Service{
@@ -182,7 +182,7 @@ func services(s *model.Snapshot) []Service {
 	return out
 }
 
-func frontends(s *model.Snapshot, only model.ServiceName) []Frontend {
+func frontendRows(s *model.Snapshot, only model.ServiceName) []Frontend {
 	out := []Frontend{}
 	for svc := range s.Services() {
 		if (only != model.ServiceName{}) && svc.Name != only {
@@ -201,7 +201,7 @@ func frontends(s *model.Snapshot, only model.ServiceName) []Frontend {
 	return out
 }
 
-func decisions(origin string, p *ipam.Plan) Addresses {
+func allocationRows(origin string, p *ipam.Plan) Addresses {
 	out := Addresses{Origin: origin, Services: []Address{}}
 	for _, n := range p.Warnings {
 		out.Warnings = append(out.Warnings, n.String())
@@ -214,7 +214,7 @@ func decisions(origin string, p *ipam.Plan) Addresses {
 	return out
 }
 
-func announcements(list []*announce.Announcement, w World) []Announcement {
+func announcementRows(list []*announce.Announcement, w World) []Announcement {
 	byNode := map[string][]status.BGPSession{}
 	for _, s := range w.Sessions {
 		byNode[s.Node] = append(byNode[s.Node], s)
@@ -226,43 +226,43 @@ func announcements(list []*announce.Announcement, w World) []Announcement {
 		for _, s := range a.Services {
 			r.Services = append(r.Services, s.String())
 		}
-		r.DSR = directPorts(a, w)
+		r.DSR = dsrPorts(a, w)
 		if a.Reason != 0 {
 			r.Reason = a.Reason.String()
 		}
-		r.ExcludedNodes = notBy(a.SkippedNodes())
+		r.ExcludedNodes = skipReasonsByNode(a.SkippedNodes())
 		if a.UsesBGP() {
-			r.BGP = routing(a, byNode)
+			r.BGP = bgpRouting(a, byNode)
 		}
 		out = append(out, r)
 	}
 	return out
 }
 
-func routing(a *announce.Announcement, sessions map[string][]status.BGPSession) *BGPRouting {
-	entries, leftOut := a.BGPAdvertisers()
-	r := &BGPRouting{[]EntryNode{}, notBy(leftOut)}
+func bgpRouting(a *announce.Announcement, sessions map[string][]status.BGPSession) *BGPRouting {
+	entries, skipped := a.BGPAdvertisers()
+	r := &BGPRouting{[]EntryNode{}, skipReasonsByNode(skipped)}
 	for _, e := range entries {
-		other := func(s status.BGPSession) bool { return !slices.Contains(e.Peers, s.Peer) }
+		isOtherPeer := func(s status.BGPSession) bool { return !slices.Contains(e.Peers, s.Peer) }
 		r.Entries = append(r.Entries,
-			EntryNode{e.Node, e.Peers, e.Draining, slices.DeleteFunc(slices.Clone(sessions[e.Node]), other)})
+			EntryNode{e.Node, e.Peers, e.Draining, slices.DeleteFunc(slices.Clone(sessions[e.Node]), isOtherPeer)})
 	}
 	return r
 }
 
-func notBy(leftOut []announce.SkippedNode) map[string]string {
+func skipReasonsByNode(skipped []announce.SkippedNode) map[string]string {
 	reasons := map[string]string{}
-	for _, l := range leftOut {
+	for _, l := range skipped {
 		reasons[l.Node] = l.Reason.String()
 	}
 	return reasons
 }
 
-func routes(p *route.Plan, only model.ServiceName) Routes {
-	out := Routes{Hosts: []Host{}, Gateways: gateways(p, only), Backends: []Pool{}}
+func routeRows(p *route.Plan, only model.ServiceName) Routes {
+	out := Routes{Hosts: []Host{}, Gateways: gatewayRows(p, only), Backends: []Pool{}}
 	wanted := func(n table.PoolName) bool { return only == model.ServiceName{} || n.Service == only }
 	for _, class := range append([]string{""}, p.DedicatedClasses()...) {
-		out.Hosts = append(out.Hosts, hosts(p.ClassView(class), class, wanted)...)
+		out.Hosts = append(out.Hosts, hostRows(p.ClassView(class), class, wanted)...)
 	}
 
 	if wanted(table.PoolName{}) {
@@ -283,8 +283,8 @@ func routes(p *route.Plan, only model.ServiceName) Routes {
 	return out
 }
 
-// hosts returns the hosts at one address, with the routes that use a wanted pool.
-func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all []Host) {
+// hostRows returns the hosts at one address, with the routes that use a wanted pool.
+func hostRows(p *route.Plan, class string, wanted func(table.PoolName) bool) (rows []Host) {
 	for _, h := range p.Hosts() {
 		host := Host{Host: h.Name, Class: class, Routes: []Route{}}
 		if h.TLS != nil && h.Passthrough == nil {
@@ -327,8 +327,8 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 		}
 
 		if len(host.Routes) > 0 || wanted(table.PoolName{}) {
-			all = append(all, host)
+			rows = append(rows, host)
 		}
 	}
-	return all
+	return rows
 }

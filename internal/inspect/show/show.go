@@ -58,63 +58,63 @@ var ErrUnknownView = errors.New("no such view")
 func NewView(name string, w World, only model.ServiceName) (View, error) {
 	switch name {
 	case "nftables":
-		return tables(w, only)
+		return nftablesView(w, only)
 	case "connections":
 		rows, err := w.Connections(only)
 		return View{rows, func(out io.Writer) error { return writeConnections(rows, out) }}, err
 	}
-	v, ok := planned(name, w, only)
+	v, ok := plannedView(name, w, only)
 	if !ok {
 		return v, ErrUnknownView
 	}
 	return v, nil
 }
 
-// planned makes the views that need only plans and snapshots, not the kernel.
-func planned(name string, w World, only model.ServiceName) (View, bool) {
-	all := only == model.ServiceName{}
+// plannedView makes the views that need only plans and snapshots, not the kernel.
+func plannedView(name string, w World, only model.ServiceName) (View, bool) {
+	showAll := only == model.ServiceName{}
 	switch name {
 	case "services":
 		s := w.Snapshot
-		if !all {
-			s = alone(s, only)
+		if !showAll {
+			s = singleServiceSnapshot(s, only)
 		}
-		return View{services(s), s.WriteText}, true
+		return View{serviceRows(s), s.WriteText}, true
 	case "frontends":
-		rows := frontends(w.Snapshot, only)
+		rows := frontendRows(w.Snapshot, only)
 		return View{rows, func(out io.Writer) error { return writeFrontends(rows, out) }}, true
 	case "addresses":
-		return addresses(w.Snapshot, only), true
+		return addressesView(w.Snapshot, only), true
 	case "announcements":
 		p := announce.New(w.Snapshot)
 		list := p.Announcements()
-		if !all {
+		if !showAll {
 			list = slices.DeleteFunc(slices.Clone(list),
 				func(a *announce.Announcement) bool { return !slices.Contains(a.Services, only) })
 		}
-		rows := announcements(list, w)
+		rows := announcementRows(list, w)
 		return View{rows, func(out io.Writer) error {
-			return errors.Join(announce.WriteText(out, list), writeDirect(out, rows), report.WriteSessions(out, w.Sessions))
+			return errors.Join(announce.WriteText(out, list), writeDSRPorts(out, rows), report.WriteSessions(out, w.Sessions))
 		}}, true
 	case "routes":
-		rows := routes(w.Ingress, only)
+		rows := routeRows(w.Ingress, only)
 		text := w.Ingress.WriteText
-		if !all {
+		if !showAll {
 			text = func(out io.Writer) error { return writeRoutes(rows, out) }
 		}
 		return View{rows, text}, true
 	case "dns":
 		records := w.Names.Records()
-		if !all {
-			records = slices.DeleteFunc(records, func(r dns.Record) bool { return !about(r, only) })
+		if !showAll {
+			records = slices.DeleteFunc(records, func(r dns.Record) bool { return !belongsToService(r, only) })
 		}
 		return View{records, func(out io.Writer) error { return writeRecords(records, out) }}, true
 	}
 	return View{}, false
 }
 
-// alone reduces a snapshot to one Service, the nodes, and the conflicts of that Service.
-func alone(s *model.Snapshot, only model.ServiceName) *model.Snapshot {
+// singleServiceSnapshot reduces a snapshot to one Service, the nodes, and the conflicts of that Service.
+func singleServiceSnapshot(s *model.Snapshot, only model.ServiceName) *model.Snapshot {
 	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for n := range s.Nodes() {
 			e.SetNode(n)
@@ -127,7 +127,7 @@ func alone(s *model.Snapshot, only model.ServiceName) *model.Snapshot {
 	})
 }
 
-func addresses(s *model.Snapshot, only model.ServiceName) View {
+func addressesView(s *model.Snapshot, only model.ServiceName) View {
 	l := s.LoadBalancing
 	if l == nil || l.OtherLoadBalancer != "" {
 		reason := "the configuration has not been read yet"
@@ -145,7 +145,7 @@ func addresses(s *model.Snapshot, only model.ServiceName) View {
 		p.Decisions = slices.DeleteFunc(p.Decisions, func(d ipam.Decision) bool { return d.Service != only })
 	}
 
-	return View{decisions(l.Origin, p), func(w io.Writer) error {
+	return View{allocationRows(l.Origin, p), func(w io.Writer) error {
 		if _, err := fmt.Fprintf(w, "pools by %s\n\n", l.Origin); err != nil {
 			return err
 		}
@@ -197,10 +197,10 @@ func writeRecords(records []dns.Record, w io.Writer) error {
 	return err
 }
 
-// about reports whether a record belongs to a Service: its name or its data contains the Service's DNS name.
-func about(r dns.Record, s model.ServiceName) bool {
-	is := func(name string) bool {
+// belongsToService reports whether a record belongs to a Service: its name or its data contains the Service's DNS name.
+func belongsToService(r dns.Record, s model.ServiceName) bool {
+	containsService := func(name string) bool {
 		return strings.Contains("."+name, "."+s.Name+"."+s.Namespace+".svc.")
 	}
-	return is(r.Name) || is(r.Data)
+	return containsService(r.Name) || containsService(r.Data)
 }
