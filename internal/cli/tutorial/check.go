@@ -10,11 +10,12 @@ import (
 
 // Check is a condition that the cluster must meet. Its methods are pure functions.
 type Check interface {
-	// Command returns a shell command whose output shows whether the condition is met. namespace is that of the lesson.
+	// Command returns a shell command whose output shows whether the condition is met. namespace is the lesson's
+	// namespace.
 	Command(namespace string) string
-	// Describe describes the condition.
+	// Describe returns the condition as text for the learner.
 	Describe(Lang) string
-	// Mismatch describes how the answer differs from the condition. It returns an empty text if the condition is met.
+	// Mismatch describes how the command's result differs from the condition. It returns "" if the condition is met.
 	Mismatch(Lang, CommandResult) string
 }
 
@@ -49,29 +50,29 @@ func ParseCheck(line string) (Check, error) {
 	}
 
 	var check Check
-	count := 0
+	var count int // negative if the line's N is invalid
 	switch {
 	case kind == "pods" && len(args) == 2:
 		count = parseCount(1)
-		check = podsCheck{args[0], count}
+		check = podsCheck{selector: args[0], wantReady: count}
 	case kind == "field" && len(args) >= 3:
-		check = fieldCheck{args[0], args[1], strings.Join(args[2:], " ")}
+		check = fieldCheck{object: args[0], path: args[1], value: strings.Join(args[2:], " ")}
 	case kind == "endpoints" && len(args) == 2:
 		count = parseCount(1)
-		check = endpointsCheck{args[0], count}
+		check = endpointsCheck{service: args[0], wantReady: count}
 	case kind == "explain" && len(args) == 3:
-		check = explainCheck{args[0], args[1], args[2], -1}
+		check = explainCheck{dest: args[0], from: args[1], verdict: args[2], wantBackends: -1}
 	case kind == "explain" && len(args) == 4:
 		count = parseCount(3)
-		check = explainCheck{args[0], args[1], args[2], count}
+		check = explainCheck{dest: args[0], from: args[1], verdict: args[2], wantBackends: count}
 	case kind == "answers" && len(args) == 3:
 		count = parseCount(2)
-		check = responseCheck{args[0], args[1], count}
+		check = responseCheck{from: args[0], url: args[1], wantDistinct: count}
 	case kind == "silent" && len(args) == 2:
-		check = noResponseCheck{args[0], args[1]}
+		check = noResponseCheck{from: args[0], url: args[1]}
 	case kind == "names" && len(args) == 3:
 		count = parseCount(2)
-		check = dnsCheck{args[0], args[1], count}
+		check = dnsCheck{from: args[0], name: args[1], wantAddrs: count}
 	case kind == "prints":
 		return parseOutputCheck(rest)
 	}
@@ -82,6 +83,7 @@ func ParseCheck(line string) (Check, error) {
 	return check, nil
 }
 
+// parseOutputCheck parses the "REGEXP $ COMMAND" part of a prints check.
 func parseOutputCheck(spec string) (Check, error) {
 	pattern, command, ok := strings.Cut(spec, " $ ")
 	if !ok {
@@ -91,13 +93,13 @@ func parseOutputCheck(spec string) (Check, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse the pattern of prints: %w", err)
 	}
-	return outputCheck{re, command}, nil
+	return outputCheck{pattern: re, command: command}, nil
 }
 
-// shellSafeWord matches words that the shell takes as they are.
+// shellSafeWord matches words that need no quoting in a shell command.
 var shellSafeWord = regexp.MustCompile(`^[\w./:=,+@%-]+$`)
 
-// ShellJoin joins words to a shell command.
+// ShellJoin joins words into a shell command, quoting them where necessary.
 func ShellJoin(words ...string) string {
 	quoted := slices.Clone(words)
 	for i, w := range words {
@@ -108,13 +110,14 @@ func ShellJoin(words ...string) string {
 	return strings.Join(quoted, " ")
 }
 
-// kubectlCommand returns a command for kubectl in a namespace.
+// kubectlCommand returns a shell command that runs kubectl in a namespace.
 func kubectlCommand(namespace string, args ...string) string {
 	return ShellJoin(append([]string{"kubectl", "-n", namespace}, args...)...)
 }
 
-// describeFailure describes why a command failed that should have printed a result.
+// describeFailure returns the message for a check whose command failed. It quotes the last line of the error output.
 func describeFailure(l Lang, result CommandResult) string {
 	text := strings.TrimSpace(result.Stderr)
-	return l.Sprintf("the command failed: %s", "問い合わせに失敗しました: %s", text[strings.LastIndexByte(text, '\n')+1:])
+	lastLine := text[strings.LastIndexByte(text, '\n')+1:]
+	return l.Sprintf("the command failed: %s", "問い合わせに失敗しました: %s", lastLine)
 }

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// explainCheck checks the verdict of minato explain.
+// explainCheck checks the verdict of `minato explain`.
 type explainCheck struct {
 	dest, from, verdict string
-	wantBackends        int // number of backends; -1: any number
+	wantBackends        int // -1 accepts any number
 }
 
 func (c explainCheck) Command(namespace string) string {
@@ -67,15 +67,16 @@ func (c explainCheck) Mismatch(l Lang, result CommandResult) string {
 	return ""
 }
 
-// responseCheck checks that there are n different responses.
+// responseCheck checks that a URL returns wantDistinct different responses, usually one from each pod.
 type responseCheck struct {
 	from, url    string
 	wantDistinct int
 }
 
-// Command sends enough requests that a fair choice misses one of the n pods only about once in ten thousand times.
+// Command sends enough requests that random load balancing misses a pod only about once in ten thousand runs.
 func (c responseCheck) Command(namespace string) string {
-	return curlCommand(namespace, c.from, c.url, 12*c.wantDistinct-8)
+	requests := 12*c.wantDistinct - 8
+	return curlCommand(namespace, c.from, c.url, requests)
 }
 
 func (c responseCheck) Describe(l Lang) string {
@@ -106,9 +107,11 @@ type noResponseCheck struct{ from, url string }
 func (c noResponseCheck) Command(namespace string) string {
 	return curlCommand(namespace, c.from, c.url, 1)
 }
+
 func (c noResponseCheck) Describe(l Lang) string {
 	return l.Sprintf("%s does not answer", "%s が応答しない", c.url)
 }
+
 func (c noResponseCheck) Mismatch(l Lang, result CommandResult) string {
 	if responses, _ := distinctResponses(result); len(responses) > 0 {
 		return l.Sprintf("it answers: %s", "応答があります: %s", responses[0])
@@ -116,26 +119,29 @@ func (c noResponseCheck) Mismatch(l Lang, result CommandResult) string {
 	return ""
 }
 
-// responseSeparator follows the body of each response in the output of get. The body of a failed request is empty.
+// responseSeparator follows each response body in the output of curlCommand. A failed request has an empty body.
 const responseSeparator = "\x1e"
 
-// curlCommand returns a command that requests a URL several times, each time over a new connection, until a request fails. from
-// is a pod, or lan for requests from this machine.
+// curlCommand returns a shell command that requests a URL up to the given number of times, each over a new connection.
+// It stops at the first failure. from is a pod, or "lan" to send the requests from this machine.
 func curlCommand(namespace, from, url string, times int) string {
 	url, connectTo, _ := strings.Cut(url, "@")
 	if connectTo != "" {
 		url += " --connect-to ::" + connectTo + ":"
 	}
+
 	script := fmt.Sprintf(
 		`for i in $(seq %d); do curl -sS -m 2 --noproxy '*' %s; failed=$?; printf '\036'; [ $failed = 0 ] || break; done`,
 		times, url)
+
 	if from == "lan" {
 		return script
 	}
 	return kubectlCommand(namespace, "exec", from, "--", "sh", "-c", script)
 }
 
-// distinctResponses returns the different first lines of the responses, and the number of failed requests.
+// distinctResponses parses the output of curlCommand. It returns the distinct first lines of the responses, sorted, and
+// the number of failed requests.
 func distinctResponses(result CommandResult) (responses []string, failures int) {
 	bodies := strings.Split(result.Stdout, responseSeparator)
 	for _, body := range bodies[:len(bodies)-1] {
@@ -150,7 +156,7 @@ func distinctResponses(result CommandResult) (responses []string, failures int) 
 	return responses, failures
 }
 
-// dnsCheck checks the number of addresses of a name.
+// dnsCheck checks how many addresses a DNS name resolves to.
 type dnsCheck struct {
 	from, name string
 	wantAddrs  int
@@ -168,20 +174,22 @@ func (c dnsCheck) Describe(l Lang) string {
 	return l.Sprintf("the name %s has %d addresses", "名前 %s を引くとアドレスが %d 個", c.name, c.wantAddrs)
 }
 
-// digExitNoReply is the exit code of dig if no server responds. The last name that dig tries is the one without a search
-// domain, which goes to an upstream server. On a machine without internet access that server does not respond, but the
-// name still counts as not found.
+// digExitNoReply is dig's exit code when no server responds. dig's last query has no search domain, and so goes to an
+// upstream server. Without internet access that query times out, but the name should still count as not found.
 const digExitNoReply = 9
 
 func (c dnsCheck) Mismatch(l Lang, result CommandResult) string {
-	if result.ExitCode != 0 && (result.ExitCode != digExitNoReply || c.wantAddrs != 0) {
+	expectedTimeout := result.ExitCode == digExitNoReply && c.wantAddrs == 0
+	if result.ExitCode != 0 && !expectedTimeout {
 		return describeFailure(l, result)
 	}
 
 	var addrs []string
 	for line := range strings.Lines(result.Stdout) {
 		line = strings.TrimSpace(line)
-		if line != "" && !strings.HasSuffix(line, ".") && !strings.HasPrefix(line, ";") {
+		isCNAME := strings.HasSuffix(line, ".")
+		isComment := strings.HasPrefix(line, ";")
+		if line != "" && !isCNAME && !isComment {
 			addrs = append(addrs, line)
 		}
 	}
@@ -195,18 +203,21 @@ func (c dnsCheck) Mismatch(l Lang, result CommandResult) string {
 	return l.Sprintf("%d: %s", "%d 個: %s", len(addrs), strings.Join(addrs, ", "))
 }
 
-// outputCheck checks the output of a command.
+// outputCheck checks that the output of a command matches a pattern.
 type outputCheck struct {
 	pattern *regexp.Regexp
 	command string
 }
 
 func (c outputCheck) Command(string) string { return c.command }
+
 func (c outputCheck) Describe(l Lang) string {
 	return l.Sprintf("`%s` prints %s", "`%s` の出力に %s がある", c.command, c.pattern)
 }
+
 func (c outputCheck) Mismatch(l Lang, result CommandResult) string {
-	switch out := strings.TrimSpace(result.Stdout + result.Stderr); {
+	out := strings.TrimSpace(result.Stdout + result.Stderr)
+	switch {
 	case c.pattern.MatchString(out):
 		return ""
 	case out == "":

@@ -8,7 +8,7 @@ import (
 	"minato/internal/source/kube"
 )
 
-// podsCheck checks that exactly n pods match a selector and that all are ready.
+// podsCheck checks that exactly wantReady pods match a selector, and that all of them are ready.
 type podsCheck struct {
 	selector  string
 	wantReady int
@@ -49,13 +49,14 @@ func (c podsCheck) Mismatch(l Lang, result CommandResult) string {
 
 	if slices.ContainsFunc(states, kube.PodState.IsImagePullError) {
 		text += l.Sprintf(
-			". The image cannot be pulled. Without access to a registry,\nload it with `minato image load FILE.tar` (`make images` builds the images of the lessons)",
+			". The image cannot be pulled. Without access to a registry,\n"+
+				"load it with `minato image load FILE.tar` (`make images` builds the images of the lessons)",
 			"。イメージを取得できません。\nレジストリに届かないときは `minato image load FILE.tar` で読み込めます\n(ここで使うイメージは `make images` で作れます)")
 	}
 	return text
 }
 
-// fieldCheck checks the value of an object's field.
+// fieldCheck checks the value of an object's field, given as a JSONPath.
 type fieldCheck struct{ object, path, value string }
 
 func (c fieldCheck) Command(namespace string) string {
@@ -67,7 +68,8 @@ func (c fieldCheck) Describe(l Lang) string {
 }
 
 func (c fieldCheck) Mismatch(l Lang, result CommandResult) string {
-	switch got := strings.TrimSpace(result.Stdout); {
+	got := strings.TrimSpace(result.Stdout)
+	switch {
 	case result.ExitCode != 0:
 		return describeFailure(l, result)
 	case got == c.value:
@@ -105,7 +107,10 @@ func (c endpointsCheck) Mismatch(l Lang, result CommandResult) string {
 		} `json:"items"`
 	}
 
-	if result.ExitCode != 0 || json.Unmarshal([]byte(result.Stdout), &list) != nil {
+	if result.ExitCode != 0 {
+		return describeFailure(l, result)
+	}
+	if err := json.Unmarshal([]byte(result.Stdout), &list); err != nil {
 		return describeFailure(l, result)
 	}
 

@@ -2,6 +2,6 @@
 // learner, and the conditions that must be true after each step.
 //
 // Each language of a lesson has its own text file (see lessons/README), with the same commands and checks. A check
-// returns a question about the cluster, and describes how the answer differs from the expected one. Package guide leads
-// the learner through a lesson. This package itself runs no commands.
+// provides a command that inspects the cluster, and describes how the result differs from the expected one. This
+// package runs no commands itself; package guide leads the learner through a lesson.
 package tutorial

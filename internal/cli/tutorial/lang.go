@@ -8,7 +8,7 @@ import (
 // Lang is a language of the lessons.
 type Lang string
 
-// The languages.
+// The supported languages.
 const (
 	English  Lang = "en"
 	Japanese Lang = "ja"
@@ -26,23 +26,23 @@ func ParseLang(text string) (Lang, error) {
 	return "", fmt.Errorf("unknown language %q; use en or ja", text)
 }
 
-// LangFromLocale returns the language for a locale such as ja_JP.UTF-8. It is English for all locales that are not
-// Japanese.
+// LangFromLocale returns Japanese for a locale such as ja_JP.UTF-8, and English for every other locale.
 func LangFromLocale(locale string) Lang {
-	if lang, _, _ := strings.Cut(locale, "_"); strings.EqualFold(lang, "ja") ||
-		strings.HasPrefix(strings.ToLower(lang), "ja.") {
+	lang, _, _ := strings.Cut(locale, "_")
+	if strings.EqualFold(lang, "ja") || strings.HasPrefix(strings.ToLower(lang), "ja.") {
 		return Japanese
 	}
 	return English
 }
 
-// Sprintf formats the text in the chosen language. The Japanese text may use the arguments in another order (%[2]s).
+// Sprintf formats en or ja, depending on the language. The Japanese format may reorder the arguments, as in %[2]s.
 func (l Lang) Sprintf(en, ja string, args ...any) string {
+	format := en
 	if l == Japanese {
-		en = ja
+		format = ja
 	}
 	if len(args) == 0 {
-		return en
+		return format
 	}
-	return fmt.Sprintf(en, args...)
+	return fmt.Sprintf(format, args...)
 }

@@ -8,25 +8,26 @@ import (
 	"strings"
 )
 
-// Lesson is one subject, taught in steps. It uses its own namespace, which has the lesson's name.
+// Lesson teaches one subject in a series of steps. It runs in its own namespace, which has the lesson's name.
 type Lesson struct {
 	Name, Title, Summary string
 	Minutes              int      // typical time for a newcomer
 	MinNodes             int      // minimum number of nodes
-	RequiredBinaries     []string // programs that the host must have
+	RequiredBinaries     []string // must be installed on the host
 	Images               []string
-	ExampleDir           string        // name of a folder in examples/
-	Files                []string      // files of that folder that the commands apply
-	Replacements         []Replacement // changes to these files, to fit the cluster's nodes
+	ExampleDir           string        // name of a directory in examples/
+	Files                []string      // files in ExampleDir that the commands apply
+	Replacements         []Replacement // edits that adapt Files to the cluster's nodes
 	Placeholders         []Placeholder
 	CleanupCommands      []string // commands that undo changes outside the namespace
 	Steps                []Step
 }
 
-// Replacement replaces a text in the files by another one.
+// Replacement is a text substitution in a lesson's example files.
 type Replacement struct{ Old, New string }
 
-// Placeholder is a placeholder. Its value is the output of a command, which runs when a step first needs the value.
+// Placeholder defines a {name} in a lesson's text. Its value is the output of Command, which runs when a step needs the
+// value.
 type Placeholder struct{ Name, Command string }
 
 // Step is one step of a lesson.
@@ -50,13 +51,12 @@ type Expectation struct {
 	Hint string
 }
 
-// lessonFiles are the lessons: NUMBER-NAME.LANG.txtar.
+// lessonFiles holds the lessons, in files named NUMBER-NAME.LANG.txtar.
 //
 //go:embed lessons/*.txtar
 var lessonFiles embed.FS
 
-// Lessons parses the lessons of a language, in their order. An error means a bug in the program, because the files are
-// part of it.
+// Lessons parses the lessons of a language, in teaching order. The files are embedded, so an error indicates a bug.
 func Lessons(lang Lang) ([]Lesson, error) {
 	entries, err := lessonFiles.ReadDir("lessons")
 	if err != nil {
@@ -88,20 +88,21 @@ func Lessons(lang Lang) ([]Lesson, error) {
 // Node is a node of the cluster on which the lesson runs.
 type Node struct{ Name, Addr string }
 
-// placeholderPattern matches a name in braces. JSONPath expressions do not match, because they begin with a dot, and neither
-// do shell variables, which begin with a dollar sign.
+// placeholderPattern matches a name in braces, such as {node1}. JSONPath expressions do not match, because they begin
+// with a dot, and neither do shell variables written as $name.
 var placeholderPattern = regexp.MustCompile(`\{[a-z]+[0-9]*\}`)
 
 // NodeValues returns the values of the node placeholders: {node1} and {addr1} for the first node, and so on.
 func NodeValues(nodes []Node) map[string]string {
 	values := map[string]string{}
 	for i, n := range nodes {
-		values[fmt.Sprintf("node%d", i+1)], values[fmt.Sprintf("addr%d", i+1)] = n.Name, n.Addr
+		values[fmt.Sprintf("node%d", i+1)] = n.Name
+		values[fmt.Sprintf("addr%d", i+1)] = n.Addr
 	}
 	return values
 }
 
-// Expand replaces placeholders by their values. Placeholders without a value remain.
+// Expand replaces the placeholders in text with their values. Placeholders without a value are left unchanged.
 func Expand(text string, values map[string]string) string {
 	return placeholderPattern.ReplaceAllStringFunc(text, func(p string) string {
 		if v, ok := values[p[1:len(p)-1]]; ok {
@@ -113,23 +114,30 @@ func Expand(text string, values map[string]string) string {
 
 // UppercasePlaceholders replaces the remaining placeholders by their names in capitals, as in ADDRESS:8080.
 func UppercasePlaceholders(text string) string {
-	return placeholderPattern.ReplaceAllStringFunc(text, func(p string) string { return strings.ToUpper(p[1 : len(p)-1]) })
+	return placeholderPattern.ReplaceAllStringFunc(text, func(p string) string {
+		return strings.ToUpper(p[1 : len(p)-1])
+	})
 }
 
 // Expand returns the step with all known placeholders replaced.
 func (s Step) Expand(values map[string]string) Step {
-	s.Title, s.Intro, s.Outcome = Expand(s.Title, values), Expand(s.Intro, values), Expand(s.Outcome, values)
-	s.Commands, s.Expectations = slices.Clone(s.Commands), slices.Clone(s.Expectations)
+	s.Title = Expand(s.Title, values)
+	s.Intro = Expand(s.Intro, values)
+	s.Outcome = Expand(s.Outcome, values)
+
+	s.Commands = slices.Clone(s.Commands)
 	for i := range s.Commands {
 		s.Commands[i].Line = Expand(s.Commands[i].Line, values)
 	}
-	for i := range s.Expectations {
-		s.Expectations[i] = Expectation{Expand(s.Expectations[i].Line, values), Expand(s.Expectations[i].Hint, values)}
+
+	s.Expectations = slices.Clone(s.Expectations)
+	for i, e := range s.Expectations {
+		s.Expectations[i] = Expectation{Line: Expand(e.Line, values), Hint: Expand(e.Hint, values)}
 	}
 	return s
 }
 
-// ReferencedPlaceholders lists the lesson's values that a text refers to.
+// ReferencedPlaceholders returns the lesson's placeholders that appear in text.
 func (l Lesson) ReferencedPlaceholders(text string) (needed []Placeholder) {
 	for _, v := range l.Placeholders {
 		if strings.Contains(text, "{"+v.Name+"}") {
@@ -139,7 +147,7 @@ func (l Lesson) ReferencedPlaceholders(text string) (needed []Placeholder) {
 	return needed
 }
 
-// joinText returns all parts of a step that may contain placeholders.
+// joinText concatenates all parts of a step that may contain placeholders.
 func (s Step) joinText() string {
 	var b strings.Builder
 	for _, part := range []string{s.Title, s.Intro, s.Outcome} {
@@ -154,29 +162,30 @@ func (s Step) joinText() string {
 	return b.String()
 }
 
-// TextBeforeRun returns the text that is shown before the commands run. After returns the whole text. They are separate
+// TextBeforeRun returns the part of the step's text that is shown before its commands run. It is separate from FullText
 // because the commands may create values that only the later text needs.
 func (s Step) TextBeforeRun() string {
 	return Step{Title: s.Title, Intro: s.Intro, Commands: s.Commands}.joinText()
 }
 
-// FullText is all text of a step.
+// FullText returns all text of the step, including its expectations and outcome.
 func (s Step) FullText() string { return s.joinText() }
 
-// ResumeIndex returns the index of the step at which to continue. done is the last finished step, -1 if there is none.
-// Usually the next step follows. But if the result of a finished step no longer holds, the lesson goes back to that
-// step or an earlier one. holds reports whether the result of a step still holds; it is not called for steps without
-// expectations.
+// ResumeIndex returns the index of the step at which to continue. lastDone is the last finished step, or -1 if there is
+// none.
+//
+// Usually the next step follows. If the result of a finished step no longer holds, the lesson goes back to that step or
+// an earlier one. stillHolds checks a step's result; it is not called for steps without expectations.
 func ResumeIndex(steps []Step, lastDone int, stillHolds func(Step) bool) int {
 	lastDone = min(lastDone, len(steps)-1)
 	for i := lastDone; i >= 0; i-- {
-		switch {
-		case len(steps[i].Expectations) == 0:
-		case stillHolds(steps[i]):
-			return lastDone + 1
-		default:
-			lastDone = i - 1
+		if len(steps[i].Expectations) == 0 {
+			continue
 		}
+		if stillHolds(steps[i]) {
+			return lastDone + 1
+		}
+		lastDone = i - 1
 	}
 	return max(lastDone+1, 0)
 }

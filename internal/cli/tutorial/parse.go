@@ -9,7 +9,8 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-// Parse parses a lesson. The head of the archive has one "key: value" per line. Each file is a step, named by its ID.
+// Parse parses a lesson from a txtar archive. The archive's comment has one "key: value" setting per line. Each file in
+// the archive is a step, named by its ID.
 func Parse(name string, text []byte) (Lesson, error) {
 	l := Lesson{Name: name, MinNodes: 1}
 	archive := txtar.Parse(text)
@@ -18,6 +19,7 @@ func Parse(name string, text []byte) (Lesson, error) {
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
+
 		key, value, ok := strings.Cut(line, ": ")
 		if !ok {
 			return l, fmt.Errorf("invalid line %q; write `key: value`", line)
@@ -41,6 +43,7 @@ func Parse(name string, text []byte) (Lesson, error) {
 	return l, nil
 }
 
+// setField applies one "key: value" line from the lesson's header.
 func (l *Lesson) setField(key, value string) (err error) {
 	switch key {
 	case "title":
@@ -64,13 +67,13 @@ func (l *Lesson) setField(key, value string) (err error) {
 		if len(words) != 2 {
 			return errors.New("write OLD NEW")
 		}
-		l.Replacements = append(l.Replacements, Replacement{words[0], words[1]})
+		l.Replacements = append(l.Replacements, Replacement{Old: words[0], New: words[1]})
 	case "value":
 		name, command, ok := strings.Cut(value, " $ ")
 		if !ok {
 			return errors.New("write NAME $ COMMAND")
 		}
-		l.Placeholders = append(l.Placeholders, Placeholder{name, command})
+		l.Placeholders = append(l.Placeholders, Placeholder{Name: name, Command: command})
 	case "clean":
 		l.CleanupCommands = append(l.CleanupCommands, value)
 	default:
@@ -79,7 +82,15 @@ func (l *Lesson) setField(key, value string) (err error) {
 	return err
 }
 
-// parseStep parses a step: a line with its title, text, commands, checks with their hints, and more text.
+// parseStep parses one step. The marker at the start of a line gives its meaning:
+//
+//	# TITLE
+//	$ COMMAND   or $! for a command that is expected to fail
+//	> MORE      continues the previous command
+//	? CHECK     see ParseCheck
+//	! HINT      shown if the previous check fails
+//
+// Other lines belong to the introduction before the first command, and to the outcome after it.
 func parseStep(id, text string) (Step, error) {
 	s := Step{ID: id}
 	var intro, outcome []string

@@ -11,14 +11,14 @@ import (
 	"minato/internal/cli/tutorial"
 )
 
-// commandTimeout ends any command that hangs. It is long, because some commands wait for an image to be pulled.
-// Requests have a short timeout of their own, in the lessons.
+// commandTimeout stops a command that hangs. It is long because some commands wait for an image pull. The HTTP requests
+// in the lessons set their own short timeouts.
 const commandTimeout = 5 * time.Minute
 
-// errTimeout means that a command has not ended within commandTimeout.
+// errTimeout means that a command did not finish within commandTimeout.
 var errTimeout = fmt.Errorf("no result after %v", commandTimeout)
 
-// captureWithTimeout is Host.Capture with a timeout.
+// captureWithTimeout calls Host.Capture, limited to commandTimeout.
 func captureWithTimeout(ctx context.Context, host Host, command string) (tutorial.CommandResult, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errTimeout)
 	defer cancel()
@@ -34,7 +34,7 @@ func captureWithTimeout(ctx context.Context, host Host, command string) (tutoria
 func (g *Guide) runCommands(ctx context.Context, s tutorial.Step) error {
 	for _, c := range s.Commands {
 		// A command may need a value that an earlier command has created.
-		if err := g.resolvePlaceholders(ctx, c.Line, false); err != nil {
+		if err := g.resolvePlaceholders(ctx, c.Line, keepKnownValues); err != nil {
 			return err
 		}
 
@@ -43,7 +43,9 @@ func (g *Guide) runCommands(ctx context.Context, s tutorial.Step) error {
 			return err
 		}
 
-		fmt.Fprintln(g.Out, g.Colorize(StyleCommand, "$ "+strings.ReplaceAll(line, "\n", "\n> ")))
+		display := "$ " + strings.ReplaceAll(line, "\n", "\n> ")
+		fmt.Fprintln(g.Out, g.Colorize(StyleCommand, display))
+
 		code, err := g.runWithTimeout(ctx, line)
 		switch {
 		case errors.Is(err, errTimeout):
@@ -51,7 +53,8 @@ func (g *Guide) runCommands(ctx context.Context, s tutorial.Step) error {
 		case err != nil:
 			return err
 		case code != 0 && !c.ExpectFailure:
-			g.printLine("%s", "%s", g.Colorize(StyleFailure, g.Lang.Sprintf("(exit code %d)", "(終了コード %d で終わりました)", code)))
+			text := g.Lang.Sprintf("(exit code %d)", "(終了コード %d で終わりました)", code)
+			fmt.Fprintln(g.Out, g.Colorize(StyleFailure, text))
 		}
 		fmt.Fprintln(g.Out)
 	}
@@ -69,8 +72,9 @@ func (g *Guide) runWithTimeout(ctx context.Context, line string) (int, error) {
 	return code, err
 }
 
-// reportTimeout ends the lesson, because the step's other commands have not run. The step's conditions name the cause,
-// such as a pod that cannot pull its image.
+// reportTimeout explains a command timeout and returns ErrCheckFailed, which ends the lesson because the step's other
+// commands have not run. It prints the step's first failing check, which often shows the cause, such as an image pull
+// error.
 func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
 	g.printLine("The command was stopped after %v.", "コマンドが %v たっても終わらないので、止めました。", commandTimeout)
 
@@ -84,11 +88,11 @@ func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
 	return ErrCheckFailed
 }
 
-// createCommandPattern matches the commands that fail if their object exists.
+// createCommandPattern matches the kubectl commands that fail if their object already exists.
 var createCommandPattern = regexp.MustCompile(`^(kubectl -n \S+) (?:create|expose) `)
 
-// makeRepeatable returns a command that replaces its object, if an earlier attempt at the step has created that already.
-// Otherwise it returns the command as it is, which is easier to read.
+// makeRepeatable rewrites a kubectl create or expose command to replace its object, if an earlier attempt at the step
+// has already created it. Otherwise it returns the original command, which is easier to read.
 func (g *Guide) makeRepeatable(ctx context.Context, line string) (string, error) {
 	match := createCommandPattern.FindStringSubmatch(line)
 	if match == nil {

@@ -9,13 +9,13 @@ import (
 	"minato/internal/cli/tutorial"
 )
 
-// mismatch describes a condition that is not met.
+// mismatch describes a failed check: the expected state, the actual state, and a hint for fixing it.
 type mismatch struct{ want, got, hint string }
 
-// checkStep compares the cluster with the conditions of a step. It returns the first difference, or nil.
+// checkStep runs the checks of a step once. It returns the first mismatch, or nil if all of them pass.
 func (g *Guide) checkStep(ctx context.Context, s tutorial.Step) (*mismatch, error) {
 	for _, e := range s.Expectations {
-		if err := g.resolvePlaceholders(ctx, e.Line+e.Hint, false); err != nil {
+		if err := g.resolvePlaceholders(ctx, e.Line+e.Hint, keepKnownValues); err != nil {
 			return nil, err
 		}
 
@@ -29,13 +29,14 @@ func (g *Guide) checkStep(ctx context.Context, s tutorial.Step) (*mismatch, erro
 			return nil, err
 		}
 		if got := check.Mismatch(g.Lang, result); got != "" {
-			return &mismatch{check.Describe(g.Lang), got, tutorial.Expand(e.Hint, g.values)}, nil
+			return &mismatch{want: check.Describe(g.Lang), got: got, hint: tutorial.Expand(e.Hint, g.values)}, nil
 		}
 	}
 	return nil, nil
 }
 
-// awaitExpectations waits until all conditions of a step are met. After a time limit, it returns the remaining difference.
+// awaitExpectations polls until all checks of a step pass, and shows its progress. If they time out, it returns the
+// last mismatch.
 func (g *Guide) awaitExpectations(ctx context.Context, s tutorial.Step) (*mismatch, error) {
 	timeout := checkTimeout
 	for _, e := range s.Expectations {
@@ -47,15 +48,17 @@ func (g *Guide) awaitExpectations(ctx context.Context, s tutorial.Step) (*mismat
 	shownStatus := ""
 	defer func() { g.clearProgress(shownStatus) }()
 
-	for deadline := time.Now().Add(timeout); ; {
+	deadline := time.Now().Add(timeout)
+	for {
 		diff, err := g.checkStep(ctx, s)
 		if err != nil || diff == nil || time.Now().After(deadline) {
 			return diff, err
 		}
 
-		if waiting := g.Lang.Sprintf("… waiting: %s", "… 待っています: %s", firstLine(diff.want+": "+diff.got)); waiting != shownStatus {
+		status := g.Lang.Sprintf("… waiting: %s", "… 待っています: %s", firstLine(diff.want+": "+diff.got))
+		if status != shownStatus {
 			g.clearProgress(shownStatus)
-			shownStatus = waiting
+			shownStatus = status
 			g.printProgress(shownStatus)
 		}
 
@@ -67,7 +70,7 @@ func (g *Guide) awaitExpectations(ctx context.Context, s tutorial.Step) (*mismat
 	}
 }
 
-// printProgress prints a line. On a terminal, the line is later overwritten.
+// printProgress prints a status line. On a terminal, clearProgress can erase it again.
 func (g *Guide) printProgress(text string) {
 	if g.IsTerminal {
 		fmt.Fprint(g.Out, g.Colorize(StyleDim, truncateToWidth(text, 76)))
@@ -85,10 +88,13 @@ func (g *Guide) clearProgress(shown string) {
 // printMismatch prints how the cluster differs from the expected state, and a hint.
 func (g *Guide) printMismatch(diff mismatch) {
 	fmt.Fprintln(g.Out, g.Colorize(StyleFailure, "✗ "+g.Lang.Sprintf("not as expected", "期待した状態になっていません")))
-	for _, row := range []struct{ label, text string }{
-		{g.Lang.Sprintf("wanted", "期待"), diff.want}, {g.Lang.Sprintf("found", "現状"), diff.got},
+
+	rows := []struct{ label, text string }{
+		{g.Lang.Sprintf("wanted", "期待"), diff.want},
+		{g.Lang.Sprintf("found", "現状"), diff.got},
 		{g.Lang.Sprintf("try", "対処"), diff.hint},
-	} {
+	}
+	for _, row := range rows {
 		if row.text != "" {
 			fmt.Fprintf(g.Out, "  %-8s%s\n", row.label, strings.ReplaceAll(row.text, "\n", "\n          "))
 		}
@@ -100,7 +106,7 @@ func firstLine(text string) string {
 	return first
 }
 
-// truncateToWidth shortens a text to a number of columns. East Asian characters take two columns.
+// truncateToWidth shortens text to fit in the given number of terminal columns. East Asian characters take two columns.
 func truncateToWidth(text string, columns int) string {
 	used := 0
 	for i, r := range text {

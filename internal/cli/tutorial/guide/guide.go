@@ -29,17 +29,17 @@ const (
 	StyleDim
 )
 
-// Host runs commands. Its functions return when ctx ends.
+// Host runs commands and reads the learner's input. Its methods return when ctx ends.
 type Host interface {
 	// Run runs a shell command, shows its output, and returns its exit code.
 	Run(ctx context.Context, line string) (code int, err error)
-	// Capture runs a shell command without showing anything. A failed command is an answer, not an error.
+	// Capture runs a shell command silently and returns its output. A non-zero exit code is not an error.
 	Capture(ctx context.Context, command string) (tutorial.CommandResult, error)
-	// ReadLine waits for a line of input, and returns it without the newline. ok is false if none came in time.
-	ReadLine(ctx context.Context, patience time.Duration) (line string, ok bool, err error)
+	// ReadLine waits for a line of input, and returns it without the newline. ok is false if none arrives in time.
+	ReadLine(ctx context.Context, timeout time.Duration) (line string, ok bool, err error)
 }
 
-// Guide leads through one lesson. Only one goroutine may use it.
+// Guide leads a learner through one lesson. It is not safe for concurrent use.
 type Guide struct {
 	Lesson      tutorial.Lesson
 	Lang        tutorial.Lang
@@ -48,26 +48,26 @@ type Guide struct {
 	Out         io.Writer
 	Colorize    func(Style, string) string
 	IsTerminal  bool // Out is a terminal, so lines can be overwritten
-	Interactive bool // ask the learner; otherwise, run every command and stop at the first difference
+	Interactive bool // prompt the learner; otherwise run every command and stop at the first failed check
 
-	values map[string]string
+	values map[string]string // placeholder values by name
 }
 
-// ErrQuit means that the learner has left the lesson before its end.
+// ErrQuit means that the learner quit before the end of the lesson.
 var ErrQuit = errors.New("left the lesson")
 
-// ErrCheckFailed means that the cluster did not meet a condition in a Guide that does not ask, or that a command
-// has timed out. The cause has been printed.
+// ErrCheckFailed means that a check failed in a non-interactive Guide, or that a command timed out. The cause has
+// already been printed.
 var ErrCheckFailed = errors.New("not as expected")
 
-// The time limits for the conditions of a step. Pods may have to pull images first.
+// How long to wait for a step's checks to pass. Checks on pods get longer, because images may have to be pulled.
 const (
 	checkTimeout    = 45 * time.Second
 	podCheckTimeout = 3 * time.Minute
-	pollInterval    = time.Second // between two checks
+	pollInterval    = time.Second
 )
 
-// Run continues the lesson where the learner left it.
+// Run starts the lesson, or resumes it where the learner left off.
 func (g *Guide) Run(ctx context.Context) error {
 	g.values = tutorial.NodeValues(g.Nodes)
 	if err := g.ensureNamespace(ctx); err != nil {
@@ -90,33 +90,39 @@ func (g *Guide) Run(ctx context.Context) error {
 	return nil
 }
 
+// printLine prints a message in the Guide's language.
 func (g *Guide) printLine(en, ja string, args ...any) {
 	fmt.Fprintln(g.Out, g.Lang.Sprintf(en, ja, args...))
 }
 
 // runStep shows a step, and returns when it is done or skipped.
 func (g *Guide) runStep(ctx context.Context, index int) error {
-	s := g.Lesson.Steps[index]
-	if err := g.resolvePlaceholders(ctx, s.TextBeforeRun(), true); err != nil {
+	step := g.Lesson.Steps[index]
+	if err := g.resolvePlaceholders(ctx, step.TextBeforeRun(), refreshKnownValues); err != nil {
 		return err
 	}
+	step = step.Expand(g.values)
+	g.printIntro(index, step)
 
-	s = s.Expand(g.values)
-	g.printIntro(index, s)
-	action, err := g.runOrAwaitCommands(ctx, s)
+	action, err := g.runOrAwaitCommands(ctx, step)
 	if err != nil || action == actionSkip {
 		return err
 	}
 	if action == actionDoneElsewhere {
 		return g.printOutcome(ctx, index)
 	}
+	return g.verifyStep(ctx, index, step)
+}
 
+// verifyStep waits for the checks of a step to pass, and prints its outcome. After a failure, an interactive learner
+// can check again, rerun the commands of the expanded step, or skip it.
+func (g *Guide) verifyStep(ctx context.Context, index int, expanded tutorial.Step) error {
 	for {
 		diff, err := g.awaitExpectations(ctx, g.Lesson.Steps[index])
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case diff == nil:
+		}
+		if diff == nil {
 			return g.printOutcome(ctx, index)
 		}
 
@@ -125,27 +131,26 @@ func (g *Guide) runStep(ctx context.Context, index int) error {
 			return ErrCheckFailed
 		}
 
-		next, err := g.promptAfterMismatch(ctx)
-		switch {
-		case err != nil:
+		action, err := g.promptAfterMismatch(ctx)
+		if err != nil || action == actionSkip {
 			return err
-		case next == actionSkip:
-			return nil
-		case next == actionRun:
-			if err := g.runCommands(ctx, s); err != nil {
+		}
+		if action == actionRun {
+			if err := g.runCommands(ctx, expanded); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// printIntro prints the title and the introduction of a step.
+// printIntro prints the title and introduction of a step and, in interactive mode, its commands.
 func (g *Guide) printIntro(index int, s tutorial.Step) {
 	position := fmt.Sprintf("%s %d/%d ", g.Lesson.Name, index+1, len(g.Lesson.Steps))
 	fmt.Fprintf(g.Out, "\n%s\n\n%s\n\n", g.Colorize(StyleTitle, "── "+position+"── "+s.Title), s.Intro)
 	if !g.Interactive {
 		return // each command is shown when it runs
 	}
+
 	for _, c := range s.Commands {
 		g.printCommand(c)
 	}
@@ -162,10 +167,11 @@ func (g *Guide) printCommand(c tutorial.Command) {
 // printOutcome prints the result of a step, with an explanation.
 func (g *Guide) printOutcome(ctx context.Context, index int) error {
 	s := g.Lesson.Steps[index]
-	if err := g.resolvePlaceholders(ctx, s.FullText(), false); err != nil {
+	if err := g.resolvePlaceholders(ctx, s.FullText(), keepKnownValues); err != nil {
 		return err
 	}
 	s = s.Expand(g.values)
+
 	fmt.Fprintln(g.Out, g.Colorize(StyleSuccess, "✓ "+g.Lang.Sprintf("as expected", "確認できました")))
 	if s.Outcome != "" {
 		fmt.Fprintln(g.Out, s.Outcome)
@@ -173,12 +179,20 @@ func (g *Guide) printOutcome(ctx context.Context, index int) error {
 	return nil
 }
 
-// resolvePlaceholders determines the values of the placeholders in a text. Values that do not exist yet remain unknown.
+// Values for the refresh argument of resolvePlaceholders.
+const (
+	keepKnownValues    = false
+	refreshKnownValues = true
+)
+
+// resolvePlaceholders runs the commands that determine the values of the placeholders in text. If a command fails or
+// prints nothing, for example because its object does not exist yet, the value is left as it was.
 func (g *Guide) resolvePlaceholders(ctx context.Context, text string, refresh bool) error {
 	for _, v := range g.Lesson.ReferencedPlaceholders(text) {
 		if g.values[v.Name] != "" && !refresh {
 			continue
 		}
+
 		result, err := captureWithTimeout(ctx, g.Host, tutorial.Expand(v.Command, g.values))
 		if err != nil {
 			return err
@@ -190,8 +204,12 @@ func (g *Guide) resolvePlaceholders(ctx context.Context, text string, refresh bo
 	return nil
 }
 
-// resetPlaceholders drops all values except those of the nodes, because the cluster may have changed since.
+// resetPlaceholders drops all placeholder values except the node names and addresses, because the cluster may have
+// changed.
 func (g *Guide) resetPlaceholders() {
 	nodes := tutorial.NodeValues(g.Nodes)
-	maps.DeleteFunc(g.values, func(name, _ string) bool { _, ok := nodes[name]; return !ok })
+	maps.DeleteFunc(g.values, func(name, _ string) bool {
+		_, isNodeValue := nodes[name]
+		return !isNodeValue
+	})
 }

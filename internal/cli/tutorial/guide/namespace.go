@@ -15,7 +15,8 @@ const (
 	progressAnnotation = "minato-tutorial/done"
 )
 
-// LoadProgress reports whether the lesson's namespace exists, and returns the last finished step (empty: none).
+// LoadProgress reports whether the lesson's namespace exists, and returns the ID of the last finished step, or "" if
+// there is none.
 func LoadProgress(ctx context.Context, host Host, lesson string) (started bool, step string, err error) {
 	output, err := runKubectl(ctx, host, "get", "namespace", lesson, "--ignore-not-found",
 		"-o", `jsonpath={.metadata.labels.`+lessonLabel+`} {.metadata.annotations.`+progressAnnotation+`} {.status.phase}`)
@@ -26,7 +27,7 @@ func LoadProgress(ctx context.Context, host Host, lesson string) (started bool, 
 		return false, "", nil
 	}
 
-	words := strings.Split(output, " ")
+	words := strings.Split(output, " ") // label, annotation, phase
 	switch {
 	case words[0] != lesson:
 		return false, "",
@@ -38,6 +39,7 @@ func LoadProgress(ctx context.Context, host Host, lesson string) (started bool, 
 	return true, words[1], nil
 }
 
+// runKubectl runs kubectl and returns its output. A non-zero exit code is an error.
 func runKubectl(ctx context.Context, host Host, args ...string) (string, error) {
 	result, err := captureWithTimeout(ctx, host, tutorial.ShellJoin(append([]string{"kubectl"}, args...)...))
 	if err == nil && result.ExitCode != 0 {
@@ -46,11 +48,13 @@ func runKubectl(ctx context.Context, host Host, args ...string) (string, error) 
 	return result.Stdout, err
 }
 
+// ensureNamespace creates and labels the lesson's namespace if it does not exist.
 func (g *Guide) ensureNamespace(ctx context.Context) error {
 	started, _, err := LoadProgress(ctx, g.Host, g.Lesson.Name)
 	if err != nil || started {
 		return err
 	}
+
 	if _, err := runKubectl(ctx, g.Host, "create", "namespace", g.Lesson.Name); err != nil {
 		return err
 	}
@@ -58,13 +62,14 @@ func (g *Guide) ensureNamespace(ctx context.Context) error {
 	return err
 }
 
-// saveProgress records that a step is finished.
+// saveProgress records a finished step in an annotation on the lesson's namespace.
 func (g *Guide) saveProgress(ctx context.Context, s tutorial.Step) error {
 	_, err := runKubectl(ctx, g.Host, "annotate", "namespace", g.Lesson.Name, "--overwrite", progressAnnotation+"="+s.ID)
 	return err
 }
 
-// findResumeStep finds the step at which to continue, and prints it.
+// findResumeStep returns the index of the step at which to continue, and tells the learner if the lesson is being
+// resumed.
 func (g *Guide) findResumeStep(ctx context.Context) (int, error) {
 	_, step, err := LoadProgress(ctx, g.Host, g.Lesson.Name)
 	if err != nil {
@@ -101,11 +106,13 @@ func Cleanup(ctx context.Context, host Host, lesson tutorial.Lesson, nodes []tut
 	if err != nil || !started {
 		return err
 	}
+
 	for _, line := range lesson.CleanupCommands {
 		if _, err := captureWithTimeout(ctx, host, tutorial.Expand(line, tutorial.NodeValues(nodes))); err != nil {
 			return err
 		}
 	}
+
 	_, err = runKubectl(ctx, host, "delete", "namespace", lesson.Name, "--wait=true")
 	return err
 }

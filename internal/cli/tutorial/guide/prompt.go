@@ -8,17 +8,17 @@ import (
 	"minato/internal/cli/tutorial"
 )
 
-// stepAction says how the commands of a step were run.
+// stepAction is the learner's choice of what to do with a step's commands.
 type stepAction int
 
 const (
-	actionRun           stepAction = iota // by the guide
-	actionDoneElsewhere                   // in another terminal; the conditions are met
+	actionRun           stepAction = iota // the guide runs them
+	actionDoneElsewhere                   // the learner ran them in another terminal, and the checks pass
 	actionSkip
-	actionRecheck // not at all: check the conditions again
+	actionRecheck // run nothing, but repeat the checks
 )
 
-// runOrAwaitCommands runs the commands of a step, or waits until the learner has run them.
+// runOrAwaitCommands runs the commands of a step, or waits until the learner has run them in another terminal.
 func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAction, error) {
 	if !g.Interactive {
 		return actionRun, g.runCommands(ctx, s)
@@ -29,7 +29,7 @@ func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAc
 		return actionRun, err
 	}
 
-	// If all conditions are already met, the guide cannot notice that the learner runs the commands elsewhere.
+	// If the checks already pass, the guide cannot detect that the learner runs the commands in another terminal.
 	canDetectRun := f != nil
 	if canDetectRun {
 		g.printPrompt(g.Lang.Sprintf("Enter: run it here   s: skip   q: leave   (or type it in another terminal)",
@@ -68,7 +68,7 @@ func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAc
 	}
 }
 
-// promptAfterMismatch asks how to continue after a condition was not met.
+// promptAfterMismatch asks the learner how to continue after a failed check.
 func (g *Guide) promptAfterMismatch(ctx context.Context) (stepAction, error) {
 	g.printPrompt(g.Lang.Sprintf("Enter: check again   r: run the commands again   s: skip   q: leave",
 		"Enter: もう一度確認   r: コマンドをもう一度実行   s: 飛ばす   q: 中断"))
@@ -78,6 +78,7 @@ func (g *Guide) promptAfterMismatch(ctx context.Context) (stepAction, error) {
 		case err != nil:
 			return actionRecheck, err
 		case !ok:
+			// No input yet.
 		case key == "":
 			return actionRecheck, nil
 		case key == "r":
@@ -90,4 +91,6 @@ func (g *Guide) promptAfterMismatch(ctx context.Context) (stepAction, error) {
 	}
 }
 
-func (g *Guide) printPrompt(text string) { fmt.Fprint(g.Out, g.Colorize(StyleDim, "["+text+"] ")) }
+func (g *Guide) printPrompt(text string) {
+	fmt.Fprint(g.Out, g.Colorize(StyleDim, "["+text+"] "))
+}
