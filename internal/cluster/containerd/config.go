@@ -17,29 +17,29 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// Config configures the private containerd. All of its folders belong to this instance alone.
+// Config configures the instance's private containerd. Its directories must not be shared with another instance.
 type Config struct {
-	Dir        string // for files that survive a reboot: images, snapshots, configuration, CNI folders, log
+	Dir        string // for files that survive a reboot: images, snapshots, configuration, CNI files, log
 	RunDir     string // for sockets, and the state of running containers
 	PauseImage string // see images.PauseImage
 	MirrorURL  string // base URL of the first registry mirror, "http://127.0.0.1:PORT"; empty for none
-	MirrorAuth string // header Authorization of requests to the mirror
+	MirrorAuth string // Authorization header for requests to the mirror
 	CgroupRoot string // optional: parent of all pods' cgroups, removed with them
 	Log        *slog.Logger
 
-	RegistryHostsDir string // optional: the user's folder of registry settings, see package registries
+	RegistryHostsDir string // optional: the user's directory of registry settings; see package registries
 }
 
 // Socket returns the path of the gRPC socket.
 func (c Config) Socket() string { return filepath.Join(c.RunDir, "containerd.sock") }
 
-// CNIBinDir returns the folder for the CNI plugin, see cni.Install.
+// CNIBinDir returns the directory for the CNI plugin binary; see cni.Install.
 func (c Config) CNIBinDir() string { return filepath.Join(c.Dir, "cni", "bin") }
 
-// CNIConfDir returns the folder for the configuration of the CNI network, see cni.Install.
+// CNIConfDir returns the directory for the CNI network configuration; see cni.Install.
 func (c Config) CNIConfDir() string { return filepath.Join(c.Dir, "cni", "conf") }
 
-// RootDir returns the folder with the pulled images, and the unpacked layers of all images.
+// RootDir returns the directory that holds the pulled images and the unpacked layers of all images.
 func (c Config) RootDir() string { return filepath.Join(c.Dir, "root") }
 
 func (c Config) filePaths() paths {
@@ -54,7 +54,7 @@ func (c Config) filePaths() paths {
 	}
 }
 
-// paths are the paths of the files and folders that containerd and runc use.
+// paths holds the paths of the files and directories that containerd and runc use.
 type paths struct {
 	config, log, pid, socket string
 	root                     string // images and snapshots
@@ -62,7 +62,7 @@ type paths struct {
 	runc                     string // runc's state of running containers
 }
 
-// settings are the variable parts of the configuration file.
+// settings holds the values for the config.toml templates.
 type settings struct {
 	Root, State, Socket, RuncRoot string
 	CNIBin, CNIConf, Certs        string
@@ -70,9 +70,10 @@ type settings struct {
 	RestrictOOM, BinDirsIn        bool
 }
 
-// commonTemplate is common to both layouts. It disables plugins that need a file system or a service which may be missing. With
-// deletion_threshold = 1, the disk space of a container is free soon after its removal. discard_unpacked_layers, in
-// both layouts, deletes the archive of an image once the image is unpacked.
+// commonTemplate is the part of config.toml that both versions share. It disables plugins that need a file system or a
+// service that may be missing. deletion_threshold = 1 frees a container's disk space soon after it is removed.
+//
+// Both versions also set discard_unpacked_layers, which deletes an image's archives once it is unpacked.
 const commonTemplate = `root = {{printf "%q" .Root}}
 state = {{printf "%q" .State}}
 disabled_plugins = [
@@ -88,7 +89,7 @@ disabled_plugins = [
   deletion_threshold = 1
 `
 
-// configV2Template is the layout of containerd 1.x (its docs/cri/config.md).
+// configV2Template is config.toml for containerd 1.x; see docs/cri/config.md in containerd.
 const configV2Template = "version = 2\n" + commonTemplate + `[plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = {{printf "%q" .PauseImage}}
   stream_server_address = "127.0.0.1"
@@ -113,7 +114,8 @@ const configV2Template = "version = 2\n" + commonTemplate + `[plugins."io.contai
     config_path = {{printf "%q" .Certs}}
 `
 
-// configV3Template is the layout of containerd 2.x, where CRI is two plugins (its docs/cri/config.md).
+// configV3Template is config.toml for containerd 2.x, which splits the CRI into two plugins; see docs/cri/config.md in
+// containerd.
 const configV3Template = "version = 3\n" + commonTemplate + `[plugins.'io.containerd.cri.v1.images']
   snapshotter = {{printf "%q" .Snapshotter}}
   discard_unpacked_layers = true
@@ -145,23 +147,25 @@ const configV3Template = "version = 3\n" + commonTemplate + `[plugins.'io.contai
   stream_server_port = "0"
 `
 
-// renderConfig returns the configuration file for a version of containerd.
+// renderConfig returns the config.toml for the given version of containerd.
 func (s settings) renderConfig(v *version.Version) (string, error) {
 	layout := configV2Template
 	if v.Major() >= 2 {
 		layout = configV3Template
 	}
 	s.BinDirsIn = v.AtLeast(version.MustParseGeneric("2.1"))
+
 	t, err := template.New("config.toml").Parse(layout)
 	if err != nil {
 		return "", err
 	}
+
 	var b strings.Builder
 	err = t.Execute(&b, s)
 	return b.String(), err
 }
 
-// detectSettings returns the settings that work on this machine.
+// detectSettings tests what this machine supports, and returns settings that work on it.
 func (c Config) detectSettings() (settings, error) {
 	canLowerOOM, err := canLowerOOMScore()
 	if err != nil {
@@ -190,7 +194,7 @@ func (c Config) detectSettings() (settings, error) {
 	}, nil
 }
 
-// writeConfig writes the configuration, and reports whether containerd's own file has changed.
+// writeConfig writes config.toml and the registry settings, and reports whether config.toml changed.
 func (c Config) writeConfig(v *version.Version) (changed bool, err error) {
 	for _, dir := range []string{c.Dir, c.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -213,7 +217,7 @@ func (c Config) writeConfig(v *version.Version) (changed bool, err error) {
 	return writeIfChanged(c.filePaths().config, text)
 }
 
-// newHostsDir returns containerd's folder of registry settings.
+// newHostsDir returns the HostsDir that manages containerd's registry settings.
 func (c Config) newHostsDir(v *version.Version) *registries.HostsDir {
 	return &registries.HostsDir{
 		SourceDir:      c.RegistryHostsDir,
@@ -224,7 +228,7 @@ func (c Config) newHostsDir(v *version.Version) *registries.HostsDir {
 	}
 }
 
-// writeIfChanged writes a file if its content is not text, and reports whether it wrote it.
+// writeIfChanged writes text to file unless the file already contains it, and reports whether it did.
 func writeIfChanged(file, text string) (changed bool, err error) {
 	if old, err := os.ReadFile(file); err == nil && string(old) == text {
 		return false, nil
@@ -232,8 +236,8 @@ func writeIfChanged(file, text string) (changed bool, err error) {
 	return true, atomicfile.Write(file, []byte(text))
 }
 
-// canLowerOOMScore tries to lower the OOM score of this process, and restores it. Without CAP_SYS_RESOURCE, the kernel
-// refuses that. It would also refuse the negative OOM score of every sandbox.
+// canLowerOOMScore tests whether this process may lower its OOM score, and restores the score afterwards. Without
+// CAP_SYS_RESOURCE the kernel denies this, and would also deny the negative score that every pod sandbox requests.
 func canLowerOOMScore() (bool, error) {
 	const file = "/proc/self/oom_score_adj"
 	old, err := os.ReadFile(file)
@@ -246,7 +250,8 @@ func canLowerOOMScore() (bool, error) {
 		return false, err
 	}
 
-	// A small step down proves nothing: any process may return to the score that root has given to its ancestor.
+	// Test with the sandbox's real score. A small decrease proves nothing, because any process may return to the score
+	// that root gave one of its ancestors.
 	const sandboxScore = -998
 	if n <= sandboxScore {
 		return true, nil
@@ -284,7 +289,7 @@ func tryOverlay(dir string) error {
 	return unix.Unmount(merged, 0)
 }
 
-// parseVersion reads the output of `containerd --version`: the program, its module, the version and more.
+// parseVersion parses the output of `containerd --version`, whose third word is the version.
 func parseVersion(output string) (*version.Version, error) {
 	words := strings.Fields(output)
 	if len(words) < 3 {

@@ -28,11 +28,11 @@ import (
 	"minato/internal/sys/busy"
 )
 
-// errStart marks the errors of a containerd that was started but did not become ready.
+// errStart is wrapped by the error for a containerd that was started but did not become ready.
 var errStart = errors.New("containerd did not start")
 
 const (
-	startTimeout = 30 * time.Second // without progress
+	startTimeout = 30 * time.Second // counts only time without progress
 	callTimeout  = 2 * time.Minute  // kubelet's --runtime-request-timeout
 )
 
@@ -45,13 +45,15 @@ type Daemon struct {
 	cancel     context.CancelFunc
 	supervisor sync.WaitGroup
 
-	layersMu      sync.Mutex // held while layers are checked or synced
-	layersChecked bool       // the last RemoveCorruptImages succeeded, so layers without syncedLabel are new; guarded by layers
+	layersMu sync.Mutex // held while layers are checked or synced
+	// layersChecked is true if the last RemoveCorruptImages succeeded, so that any layer without syncedLabel is new.
+	// It is guarded by layersMu.
+	layersChecked bool
 }
 
-// Start adopts the instance's containerd if it is running, and starts it otherwise. It returns when the CRI is ready.
-// Until Close or Stop, containerd is restarted whenever it exits. ctx limits only the start. Images that a power cut
-// has damaged are removed.
+// Start adopts the instance's containerd if it is running, and starts it otherwise. It returns once the CRI is ready
+// and images corrupted by a power loss have been removed. Until Close or Stop, containerd is restarted whenever it
+// exits. ctx applies only to startup.
 func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	v, err := installedVersion(ctx)
 	if err != nil {
@@ -84,9 +86,12 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	var exited <-chan struct{}
 	if adopted {
 		exited = watchExit(superviseCtx, pid)
-	} else if pid, exited, err = f.startProcess(); err != nil {
-		cancel()
-		return nil, err
+	} else {
+		pid, exited, err = f.startProcess()
+		if err != nil {
+			cancel()
+			return nil, err
+		}
 	}
 
 	if err := f.waitUntilReady(ctx, pid, exited); err != nil {
@@ -99,6 +104,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 
 	cfg.Log.Info("containerd is running", "adopted", adopted, "version", v.String(),
 		"after", time.Since(start).Round(time.Millisecond))
+
 	d := &Daemon{Registries: cfg.newHostsDir(v), cfg: cfg, paths: f, cancel: cancel}
 	d.supervisor.Go(func() { d.supervise(superviseCtx, exited) })
 	d.repairAfterPowerLoss(ctx)
@@ -114,12 +120,14 @@ func installedVersion(ctx context.Context) (*version.Version, error) {
 	return parseVersion(string(out))
 }
 
-// runningPID returns the PID in the pid file if that process is this instance's containerd, and otherwise 0.
+// runningPID returns the PID of this instance's containerd, or 0 if it is not running. It does not trust a stale pid
+// file.
 func (f paths) runningPID() int {
 	data, err := os.ReadFile(f.pid)
 	if err != nil {
 		return 0
 	}
+
 	pid, err := strconv.Atoi(strings.TrimSpace(string(data)))
 	if err != nil || !slices.Contains(findProcesses("containerd", f.config), pid) {
 		return 0
@@ -127,8 +135,8 @@ func (f paths) runningPID() int {
 	return pid
 }
 
-// startProcess starts containerd in a session of its own, so that it keeps running after this program and its terminal have
-// ended. The channel is closed when containerd exits.
+// startProcess starts containerd in a new session, so that it outlives this process and its terminal. The channel is
+// closed when containerd exits.
 func (f paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	flags := os.O_CREATE | os.O_WRONLY | os.O_APPEND
 	if fi, err := os.Stat(f.log); err == nil && fi.Size() > 8<<20 {
@@ -140,11 +148,12 @@ func (f paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 		return 0, nil, fmt.Errorf("open containerd's log: %w", err)
 	}
 
-	// The shell writes the pid file and then becomes containerd. So containerd never runs without a pid file, even if
-	// this program crashes.
+	// The shell writes the pid file and then execs containerd, so containerd never runs without a pid file, even if this
+	// process crashes.
 	cmd := exec.Command("/bin/sh", "-c", `echo $$ > "$0" && exec containerd --config "$1" --log-level warn`,
 		f.pid, f.config)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		log.Close()
@@ -152,7 +161,7 @@ func (f paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	}
 
 	done := make(chan struct{})
-	go func() { // ends with the process; reaps it
+	go func() { // reaps the process
 		defer close(done)
 		defer log.Close()
 		if err := cmd.Wait(); err != nil {
@@ -162,7 +171,7 @@ func (f paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	return cmd.Process.Pid, done, nil
 }
 
-// waitUntilReady waits until the CRI answers and can run pods.
+// waitUntilReady waits until containerd's CRI responds. It fails early if containerd exits.
 func (f paths) waitUntilReady(ctx context.Context, pid int, exited <-chan struct{}) error {
 	ctx, cancel := busy.WithTimeout(ctx, startTimeout, pid)
 	defer cancel()
@@ -176,7 +185,7 @@ func (f paths) waitUntilReady(ctx context.Context, pid int, exited <-chan struct
 			return nil
 		}
 
-		// containerd runs without its CRI plugin, and does not load it later.
+		// containerd is running but its CRI plugin failed to load, and it will not try again.
 		if status.Code(pingErr) == codes.Unimplemented {
 			return fmt.Errorf(
 				"%w; if its database is damaged, remove %s and start again (loaded images are kept); the end of %s:\n%s",
@@ -205,13 +214,13 @@ func (f paths) pingCRI(ctx context.Context) error {
 	return runtime.Close(ctx)
 }
 
-// connectRuntime connects to the CRI's service for pods.
+// connectRuntime connects to the CRI runtime service.
 func (f paths) connectRuntime(ctx context.Context) (internalapi.RuntimeService, error) {
 	return criclient.NewRemoteRuntimeServiceBuilder().WithEndpoint("unix://" + f.socket).
 		WithConnectionTimeout(callTimeout).WithTracerProvider(nil).Build(ctx)
 }
 
-// tailFile returns the last lines of a file, or the error if it cannot be read.
+// tailFile returns the last n lines of a file, or the error text if it cannot be read.
 func tailFile(file string, n int) string {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -221,7 +230,7 @@ func tailFile(file string, n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
-// supervise starts containerd again whenever it ends, at most once a second.
+// supervise restarts containerd whenever it exits, at most once per second.
 func (d *Daemon) supervise(ctx context.Context, exited <-chan struct{}) {
 	var launchedAt time.Time
 	for {
@@ -242,7 +251,7 @@ func (d *Daemon) supervise(ctx context.Context, exited <-chan struct{}) {
 		_, next, err := d.paths.startProcess()
 		if err != nil {
 			d.cfg.Log.Error("restarting containerd failed; trying again", "error", err)
-			continue // ended is still closed, so the loop tries again
+			continue // exited is still closed, so the loop retries
 		}
 		exited = next
 	}
@@ -251,34 +260,36 @@ func (d *Daemon) supervise(ctx context.Context, exited <-chan struct{}) {
 // ImageService manages the images of a containerd.
 type ImageService = internalapi.ImageManagerService
 
-// ConnectCRI connects to containerd. The connections survive a restart of containerd. The caller must close them. A
-// pull returns when the image is on the disk.
+// ConnectCRI returns clients for containerd's CRI services, which the caller must close. The connections survive a
+// restart of containerd. PullImage returns only after the image has been synced to disk.
 func (d *Daemon) ConnectCRI(ctx context.Context) (internalapi.RuntimeService, internalapi.ImageManagerService, error) {
 	runtime, err := d.paths.connectRuntime(ctx)
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to containerd: %w", err)
 	}
+
 	images, err := criclient.NewRemoteImageServiceBuilder().WithEndpoint("unix://" + d.paths.socket).
 		WithConnectionTimeout(callTimeout).WithTracerProvider(nil).Build(ctx)
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("connect to containerd: %w", err), runtime.Close(ctx))
 	}
-	return runtime, syncedImages{images, d}, nil
+	return runtime, syncedImages{ImageService: images, daemon: d}, nil
 }
 
-// dialAPI connects to containerd's own API, for calls that the CRI lacks. The returned context has the CRI's namespace.
+// dialAPI connects to containerd's native API, for calls that the CRI lacks. The returned context selects the CRI's
+// containerd namespace.
 func (d *Daemon) dialAPI(ctx context.Context) (context.Context, *grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("unix://"+d.paths.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	return metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"), conn, err
 }
 
-// Close ends the supervision, and leaves containerd and its containers running.
+// Close stops supervising containerd, and leaves it and its containers running.
 func (d *Daemon) Close() {
 	d.cancel()
 	d.supervisor.Wait()
 }
 
-// Stop stops all pods of the instance, with a grace period of one second, and then containerd. Images stay.
+// Stop stops all pods of the instance, with a grace period of one second, and then containerd. Images are kept.
 func (d *Daemon) Stop(ctx context.Context) error {
 	d.Close()
 	return d.cfg.stopAndCleanUp(ctx)

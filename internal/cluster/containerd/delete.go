@@ -21,12 +21,12 @@ import (
 	"minato/internal/cluster/mounts"
 )
 
-// sharedDirs are folders that containerd and libcni create regardless of their configuration, innermost first. They are
-// removed if they are empty.
+// sharedDirs lists the directories that containerd and libcni create regardless of their configuration, innermost
+// first. They are removed only if empty.
 var sharedDirs = []string{"/run/containerd/s", "/run/containerd/fifo", "/run/containerd", cniResultsDir, "/var/lib/cni"}
 
-// Delete stops the instance's containerd and its pods, and removes everything that they leave: processes, mounts,
-// sockets and folders. If there is nothing to remove, it does nothing. It continues after errors and returns all of
+// Delete stops the instance's containerd and its pods, and removes everything they leave behind: processes, mounts,
+// sockets and directories. It is a no-op if there is nothing to remove. It continues after errors and returns all of
 // them.
 func Delete(ctx context.Context, cfg Config) error {
 	errs := []error{cfg.stopAndCleanUp(ctx)}
@@ -40,7 +40,7 @@ func Delete(ctx context.Context, cfg Config) error {
 }
 
 // Stop stops all pods of the instance, with a grace period of one second, and then containerd. It also cleans up after
-// a crash of this program or of containerd. Images stay.
+// a crash of minato or containerd. Images are kept.
 func Stop(ctx context.Context, cfg Config) error {
 	if err := cfg.stopAndCleanUp(ctx); err != nil {
 		return fmt.Errorf("stop containerd: %w", err)
@@ -54,7 +54,7 @@ func InUse(cfg Config) bool {
 	return f.runningPID() != 0 || len(f.bundleDirs()) > 0
 }
 
-// stopAndCleanUp stops the pods and containerd, and cleans up after a crash.
+// stopAndCleanUp stops the pods and containerd, and then removes whatever a crash may have left behind.
 func (c Config) stopAndCleanUp(ctx context.Context) error {
 	f := c.filePaths()
 	bundles := f.bundleDirs()
@@ -66,23 +66,31 @@ func (c Config) stopAndCleanUp(ctx context.Context) error {
 		errs = append(errs, terminateProcess(ctx, pid))
 	}
 
-	errs = append(errs, f.killContainers(ctx), f.killShims(ctx), f.removeSockets(), mounts.UnmountBelow(c.Dir, c.RunDir),
-		removeCNIResults(bundles), removeWritableLayers(f.root), os.RemoveAll(f.state), os.RemoveAll(f.runc))
+	errs = append(errs,
+		f.killContainers(ctx),
+		f.killShims(ctx),
+		f.removeSockets(),
+		mounts.UnmountBelow(c.Dir, c.RunDir),
+		removeCNIResults(bundles),
+		removeWritableLayers(f.root),
+		os.RemoveAll(f.state),
+		os.RemoveAll(f.runc),
+	)
 	if c.CgroupRoot != "" {
 		errs = append(errs, cgroup.Remove(c.CgroupRoot))
 	}
 
 	for _, file := range append(slices.Clip(sharedDirs), f.pid, f.socket, f.socket+".ttrpc") {
 		err := os.Remove(file)
-		// EBUSY means that the folder is a mount point.
-		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) && !errors.Is(err, unix.EBUSY) {
+		inUse := errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EBUSY) // EBUSY: a mount point
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !inUse {
 			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// removePods stops and removes all sandboxes through the CRI, so that CNI detaches them.
+// removePods stops and removes all sandboxes through the CRI, so that the CNI plugin tears down their networks.
 func removePods(ctx context.Context, cfg Config) error {
 	ctx, cancel := context.WithTimeout(WithoutLogging(ctx), time.Minute)
 	defer cancel()
@@ -122,6 +130,7 @@ func stopContainers(ctx context.Context, runtime internalapi.RuntimeService) err
 	if err != nil {
 		return err
 	}
+
 	var wg sync.WaitGroup
 	for _, container := range containers {
 		wg.Go(func() { runtime.StopContainer(ctx, container.Id, 1) }) // StopPodSandbox kills those that do not stop

@@ -1,10 +1,10 @@
-// Package containerd runs the instance's own containerd: configuration, start, adoption, supervision, deletion.
+// Package containerd configures, starts, adopts, supervises and deletes the instance's private containerd.
 //
-// This containerd has its own root, state, sockets and CNI folders, so that it and any other containerd or Docker do
-// not affect each other. It can be any version from 1.6, with a runc on the PATH. containerd and the pods keep running
-// when this program exits, and the next Start adopts them. Two kinds of files are always outside of the instance's
-// folders: the sockets of shims in /run/containerd/s, and CNI results in /var/lib/cni. They are removed by name when
-// the pods are removed.
+// This containerd has its own root, state, socket and CNI directories, so it does not interfere with another
+// containerd or with Docker. It can be any version from 1.6, with runc on the PATH. containerd and the pods keep
+// running when this process exits, and the next Start adopts them. Two kinds of files always live outside the
+// instance's directories: shim sockets in /run/containerd/s, and CNI results in /var/lib/cni. They are removed
+// individually when the pods are removed.
 //
 // The package does not run pods. Package kubelet does that, through the CRI.
 package containerd

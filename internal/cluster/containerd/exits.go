@@ -10,9 +10,9 @@ import (
 	"github.com/containerd/containerd/api/services/events/v1"
 )
 
-// WatchExits calls exited with the ID of each container or sandbox whose main process ends. It returns an error when
-// ctx ends or the connection breaks. It uses containerd's own events, because the CRI has GetContainerEvents only since
-// containerd 1.7. The CRI may report the exit a moment later.
+// WatchExits calls exited with the ID of each container or sandbox whose main process exits. It returns an error when
+// ctx is canceled or the connection breaks. It uses containerd's native events, because the CRI has GetContainerEvents
+// only since containerd 1.7. The CRI may report the exit slightly later.
 func (d *Daemon) WatchExits(ctx context.Context, exited func(id string)) error {
 	ctx, conn, err := d.dialAPI(ctx)
 	if err != nil {
@@ -31,11 +31,12 @@ func (d *Daemon) WatchExits(ctx context.Context, exited func(id string)) error {
 		if err != nil {
 			return fmt.Errorf("containerd's events: %w", err)
 		}
+
 		var exit eventtypes.TaskExit
 		if err := envelope.GetEvent().UnmarshalTo(&exit); err != nil {
 			return fmt.Errorf("containerd's events: %w", err)
 		}
-		if exit.ID == exit.ContainerID { // otherwise, a process started by exec has ended
+		if exit.ID == exit.ContainerID { // ignore processes started by exec
 			exited(exit.ContainerID)
 		}
 	}

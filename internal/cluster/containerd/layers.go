@@ -21,18 +21,19 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 )
 
-// syncedLabel marks a layer whose files have reached the disk. Its value is the summary of these files.
+// syncedLabel marks a layer whose files have been synced to disk. Its value is the layerStats summary of those files.
 const syncedLabel = "minato/synced"
 
-// snapshot is an unpacked layer of an image, named by its chain ID, or the writable layer of a container or sandbox,
-// named by the ID of that.
+// snapshot is a containerd snapshot: either an unpacked image layer, named by its chain ID, or the writable layer of a
+// container or sandbox, named by that container's or sandbox's ID.
 type snapshot struct {
 	*snapshots.Info
 	snapshotter string
 	client      snapshots.SnapshotsClient
 }
 
-// withSnapshots calls use with all snapshots of the CRI, and with the context that their methods need.
+// withSnapshots calls use with all of the CRI's snapshots and the context that their methods need. It holds layersMu
+// during the call.
 func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []snapshot) error) error {
 	d.layersMu.Lock()
 	defer d.layersMu.Unlock()
@@ -51,10 +52,10 @@ func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []
 			var part *snapshots.ListSnapshotsResponse
 			part, err = stream.Recv()
 			for _, info := range part.GetInfo() {
-				list = append(list, snapshot{info, snapshotter, client})
+				list = append(list, snapshot{Info: info, snapshotter: snapshotter, client: client})
 			}
 		}
-		if !errors.Is(err, io.EOF) && status.Code(err) != codes.InvalidArgument { // the snapshotter is not loaded
+		if !errors.Is(err, io.EOF) && status.Code(err) != codes.InvalidArgument { // InvalidArgument: snapshotter not loaded
 			return fmt.Errorf("list the layers: %w", err)
 		}
 	}
@@ -65,7 +66,7 @@ func (s snapshot) isLayer() bool { return s.Kind == snapshots.Kind_COMMITTED }
 
 func (s snapshot) isSynced() bool { return s.Labels[syncedLabel] != "" }
 
-// setSyncedLabel sets syncedLabel. The empty value removes it.
+// setSyncedLabel sets syncedLabel on the snapshot. An empty value removes the label.
 func (s snapshot) setSyncedLabel(ctx context.Context, value string) error {
 	_, err := s.client.Update(ctx, &snapshots.UpdateSnapshotRequest{
 		Snapshotter: s.snapshotter,
@@ -75,12 +76,14 @@ func (s snapshot) setSyncedLabel(ctx context.Context, value string) error {
 	return ignoreNotFound(err)
 }
 
+// remove deletes the named snapshot from the snapshotter of s.
 func (s snapshot) remove(ctx context.Context, name string) error {
 	_, err := s.client.Remove(ctx, &snapshots.RemoveSnapshotRequest{Snapshotter: s.snapshotter, Key: name})
 	return ignoreNotFound(err)
 }
 
-// ignoreNotFound is for calls about snapshots and blobs, which containerd's garbage collector can remove at any time.
+// ignoreNotFound returns nil for a gRPC NotFound error. containerd's garbage collector can remove snapshots and blobs
+// at any time.
 func ignoreNotFound(err error) error {
 	if status.Code(err) == codes.NotFound {
 		return nil
@@ -88,7 +91,8 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// layerDir returns the folder of a layer. containerd tells it only in the mounts of a view.
+// layerDir returns the directory that holds a layer's files. containerd reveals it only in the mounts of a view, so a
+// temporary view is created.
 func (s snapshot) layerDir(ctx context.Context) (string, error) {
 	key := "minato-view-" + rand.Text()
 	view, err := s.client.View(ctx, &snapshots.ViewSnapshotRequest{Snapshotter: s.snapshotter, Key: key, Parent: s.Name})
@@ -116,16 +120,17 @@ func (s snapshot) layerDir(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("no folder in the mounts %v", view.Mounts)
 }
 
-// layerStats describes the files of a layer. A power cut leaves files missing, too short, or with blocks that were never
-// written, so the files need not be read.
+// layerStats summarizes the files of a layer. A power loss leaves files missing, truncated or with unwritten blocks,
+// all of which can be detected without reading the files.
 type layerStats struct {
 	inodes, bytes int64
-	diskUsage     int64 // on the disk, as containerd counts it, but without the savings of compression
+	diskUsage     int64 // as containerd counts it, but ignoring file system compression
 	hasHoles      bool
 }
 
 func (c layerStats) summary() string { return fmt.Sprintf("%d files, %d bytes", c.inodes, c.bytes) }
 
+// scanFiles walks the layer's directory and returns its statistics. Hard links are counted once.
 func (s snapshot) scanFiles(ctx context.Context) (stats layerStats, err error) {
 	dir, err := s.layerDir(ctx)
 	if err != nil {
@@ -135,7 +140,8 @@ func (s snapshot) scanFiles(ctx context.Context) (stats layerStats, err error) {
 	seen := map[uint64]bool{}
 	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		var file unix.Stat_t
-		if err = errors.Join(err, ctx.Err(), unix.Lstat(path, &file)); err != nil || seen[file.Ino] {
+		err = errors.Join(err, ctx.Err(), unix.Lstat(path, &file))
+		if err != nil || seen[file.Ino] {
 			return err
 		}
 
@@ -162,12 +168,13 @@ func hasHole(path string, size int64) bool {
 		return false
 	}
 	defer f.Close()
+
 	hole, err := f.Seek(0, unix.SEEK_HOLE)
 	return err == nil && hole < size
 }
 
-// isIntact reports whether a layer has all that was unpacked. Without syncedLabel, the only record of that is the disk
-// usage that containerd has measured.
+// isIntact reports whether a layer still has everything that was unpacked. Without syncedLabel, the only record to
+// compare with is the disk usage that containerd measured.
 func (s snapshot) isIntact(ctx context.Context, stats layerStats) (bool, error) {
 	if s.isSynced() {
 		return stats.summary() == s.Labels[syncedLabel], nil

@@ -22,9 +22,10 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// This file removes what containers leave behind if containerd cannot do it, because it or this program was killed.
+// This file cleans up after containers when containerd cannot, because it or minato was killed.
 
-// cniResultsDir is the folder in which libcni keeps the results for all of its users. containerd has no setting for it.
+// cniResultsDir is where libcni caches results for every runtime on the host. containerd cannot be configured to use
+// another directory.
 const cniResultsDir = "/var/lib/cni/results"
 
 // glob lists the files that match a pattern. The patterns in this file are valid, so Glob returns no error.
@@ -33,8 +34,8 @@ func glob(pattern ...string) []string {
 	return files
 }
 
-// bundleDirs returns the folders in which containerd keeps the bundles of containers, one for each container with a shim.
-// They are named by the IDs of the containers.
+// bundleDirs returns containerd's bundle directories. There is one for each container that has a shim, named by the
+// container's ID.
 func (f paths) bundleDirs() []string {
 	return glob(f.state, "io.containerd.runtime.v2.task", "k8s.io", "*")
 }
@@ -44,8 +45,8 @@ func (f paths) killContainers(ctx context.Context) error {
 	var errs []error
 	for _, dir := range glob(f.runc, "k8s.io", "*") {
 		root, id := filepath.Split(dir)
-		if out, err := exec.CommandContext(ctx, "runc", "--root", root, "delete", "--force",
-			id).CombinedOutput(); err != nil {
+		out, err := exec.CommandContext(ctx, "runc", "--root", root, "delete", "--force", id).CombinedOutput()
+		if err != nil {
 			errs = append(errs, fmt.Errorf("runc delete %s: %w: %s", id, err, bytes.TrimSpace(out)))
 		}
 	}
@@ -66,7 +67,7 @@ func (f paths) killShims(ctx context.Context) error {
 	return nil
 }
 
-// removeSockets removes the sockets of the shims, which are in a folder that all containerds share.
+// removeSockets removes the sockets of this instance's shims from the directory that all containerd instances share.
 func (f paths) removeSockets() error {
 	for _, bundle := range f.bundleDirs() {
 		socket, err := shimSocket(bundle)
@@ -80,8 +81,8 @@ func (f paths) removeSockets() error {
 	return nil
 }
 
-// shimSocket returns the socket of a container's shim. containerd 1 writes its address to a file, containerd 2 with other
-// settings as JSON.
+// shimSocket returns the socket path of a container's shim. containerd 2 stores it in bootstrap.json, and containerd 1
+// in a file named address.
 func shimSocket(bundle string) (string, error) {
 	var settings struct {
 		Address string `json:"address"`
@@ -96,7 +97,8 @@ func shimSocket(bundle string) (string, error) {
 	return strings.TrimPrefix(settings.Address, "unix://"), err
 }
 
-// removeCNIResults removes the results that libcni keeps for our containers. libcni itself removes them only on a DEL.
+// removeCNIResults removes libcni's cached results for the containers with the given bundles. libcni itself removes
+// them only on a CNI DEL.
 func removeCNIResults(bundles []string) error {
 	for _, file := range glob(cniResultsDir, "*") {
 		data, err := os.ReadFile(file)
@@ -107,7 +109,6 @@ func removeCNIResults(bundles []string) error {
 		var result struct {
 			ContainerID string `json:"containerId"`
 		}
-
 		ours := func(bundle string) bool { return filepath.Base(bundle) == result.ContainerID }
 		if json.Unmarshal(data, &result) != nil || !slices.ContainsFunc(bundles, ours) {
 			continue
@@ -119,9 +120,8 @@ func removeCNIResults(bundles []string) error {
 	return nil
 }
 
-// removeWritableLayers deletes the writable layers of containers. containerd must not be running. containerd deletes them
-// itself some time after it has removed a container, but not if it exits before that, or if the disk is too full for
-// its database.
+// removeWritableLayers deletes the writable layers of containers; containerd must not be running. containerd deletes
+// them itself some time after removing a container, but not if it exits first or the disk is too full for its database.
 func removeWritableLayers(root string) error {
 	var errs []error
 	for _, database := range glob(root, "io.containerd.snapshotter.v1.*", "metadata.db") {
@@ -134,8 +134,8 @@ func removeWritableLayers(root string) error {
 	return errors.Join(errs...)
 }
 
-// writableSnapshots returns the IDs of the snapshots that belong to a container and not to an image (containerd's
-// package snapshots/storage).
+// writableSnapshots returns the IDs of the snapshots that belong to containers rather than images. It reads the
+// snapshotter's database directly; see containerd's package snapshots/storage for the format.
 func writableSnapshots(database string) (ids []uint64, err error) {
 	const active = 2 // snapshots.KindActive
 	db, err := bolt.Open(database, 0o600, &bolt.Options{ReadOnly: true, Timeout: time.Second})

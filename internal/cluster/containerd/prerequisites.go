@@ -8,12 +8,12 @@ import (
 	"minato/internal/cluster/cni/plugin"
 )
 
-// PodDirs returns the folders that containerd writes to for every pod.
+// PodDirs returns the directories that containerd writes to for every pod.
 func (d *Daemon) PodDirs() []string {
 	return []string{d.paths.root, d.paths.state, d.paths.runc, cniResultsDir}
 }
 
-// PodBinaries returns the programs that containerd runs for every pod.
+// PodBinaries returns the binaries that containerd runs for every pod.
 func (d *Daemon) PodBinaries() []string {
 	return []string{"runc", filepath.Join(d.cfg.CNIBinDir(), plugin.Name)}
 }

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// findProcesses returns the processes of a program that have the argument in their command line. program may be only a part
-// of the program's name.
+// findProcesses returns the PIDs of the processes whose command line contains program as a substring and argument as a
+// whole argument.
 func findProcesses(program, argument string) (pids []int) {
 	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
 	for _, file := range files {
@@ -28,8 +28,8 @@ func findProcesses(program, argument string) (pids []int) {
 	return pids
 }
 
-// watchExit returns a channel that is closed when a process ends. The process need not be a child of this one. The channel
-// stays open if ctx ends first.
+// watchExit returns a channel that is closed when a process exits. The process need not be a child of this one. The
+// channel stays open if ctx is canceled first.
 func watchExit(ctx context.Context, pid int) <-chan struct{} {
 	exited := make(chan struct{})
 	fd, err := unix.PidfdOpen(pid, 0)
@@ -38,7 +38,7 @@ func watchExit(ctx context.Context, pid int) <-chan struct{} {
 		return exited
 	}
 
-	go func() { // ends with the process or ctx
+	go func() { // runs until the process exits or ctx is canceled
 		defer unix.Close(fd)
 		for ctx.Err() == nil {
 			if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 50); n > 0 {
@@ -50,10 +50,10 @@ func watchExit(ctx context.Context, pid int) <-chan struct{} {
 	return exited
 }
 
-// stopTimeout is how long a process may take to end after SIGTERM.
+// stopTimeout is how long a process may take to exit after SIGTERM.
 const stopTimeout = 10 * time.Second
 
-// terminateProcess ends a process with SIGTERM, and with SIGKILL if it is still running after stopTimeout.
+// terminateProcess sends SIGTERM and waits for the process to exit. It sends SIGKILL after stopTimeout.
 func terminateProcess(ctx context.Context, pid int) error {
 	exited := watchExit(ctx, pid)
 	syscall.Kill(pid, syscall.SIGTERM)

@@ -17,10 +17,10 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// containerd records a layer as unpacked while its files are only in the page cache, and never looks at them again.
-// So this file syncs and labels the layers after each pull, and checks the layers without the label at the start.
+// containerd records a layer as unpacked while its files are still only in the page cache, and never verifies them.
+// This file therefore syncs and labels the layers after each pull, and checks all unlabeled layers at startup.
 
-// syncedImages is an image service whose pulls survive a power cut.
+// syncedImages is an ImageService that syncs each pulled image to disk, so that it survives a power loss.
 type syncedImages struct {
 	ImageService
 	daemon *Daemon
@@ -38,9 +38,9 @@ func (s syncedImages) PullImage(ctx context.Context, image *cri.ImageSpec, auth 
 	return ref, nil
 }
 
-// syncNewLayers writes the layers without syncedLabel to the disk.
+// syncNewLayers syncs the layers that lack syncedLabel to disk, and labels them if the older layers have been checked.
 func (d *Daemon) syncNewLayers(ctx context.Context, all []snapshot) error {
-	if !d.layersChecked { // a label would hide the damage of an older layer
+	if !d.layersChecked { // a label could hide corruption in an older layer
 		return atomicfile.SyncFilesystem(d.paths.root)
 	}
 
@@ -49,8 +49,9 @@ func (d *Daemon) syncNewLayers(ctx context.Context, all []snapshot) error {
 		if !s.isLayer() || s.isSynced() {
 			continue
 		}
-		if c, err := s.scanFiles(ctx); err == nil {
-			unsynced[s] = c
+		stats, err := s.scanFiles(ctx)
+		if err == nil {
+			unsynced[s] = stats
 		} else if ignoreNotFound(err) != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -58,7 +59,7 @@ func (d *Daemon) syncNewLayers(ctx context.Context, all []snapshot) error {
 	return d.syncAndLabel(ctx, unsynced)
 }
 
-// syncAndLabel writes layers to the disk, and then labels them.
+// syncAndLabel syncs the file system, and then sets syncedLabel on the layers.
 func (d *Daemon) syncAndLabel(ctx context.Context, layers map[snapshot]layerStats) error {
 	if len(layers) == 0 {
 		return nil
@@ -66,6 +67,7 @@ func (d *Daemon) syncAndLabel(ctx context.Context, layers map[snapshot]layerStat
 	if err := atomicfile.SyncFilesystem(d.paths.root); err != nil {
 		return err
 	}
+
 	for s, c := range layers {
 		if err := s.setSyncedLabel(ctx, c.summary()); err != nil {
 			return err
@@ -74,9 +76,9 @@ func (d *Daemon) syncAndLabel(ctx context.Context, layers map[snapshot]layerStat
 	return nil
 }
 
-// RemoveCorruptImages checks the layers of the images with these references, and all layers that may not have reached
-// the disk. It removes damaged layers with their images and containers, so that the next pull unpacks them again, and
-// reports whether it found any. The other layers are on the disk afterwards.
+// RemoveCorruptImages checks the layers of the images in refs, and all layers that may not have been synced to disk. It
+// removes corrupt layers along with their images and containers, so that the next pull unpacks them again, and reports
+// whether it found any. It syncs the intact layers.
 func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found bool, err error) {
 	runtime, images, err := d.ConnectCRI(ctx)
 	if err != nil {
@@ -90,6 +92,7 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 		if err != nil {
 			return err
 		}
+
 		damaged, err := d.checkLayers(ctx, all, named)
 		found = len(damaged) > 0
 		if found {
@@ -104,8 +107,11 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 	return found, nil
 }
 
-// checkLayers returns the damaged ones among the named layers and those without syncedLabel, and syncs the others.
-func (d *Daemon) checkLayers(ctx context.Context, all []snapshot, named map[string]bool) (damaged []snapshot, err error) {
+// checkLayers verifies the named layers and all layers without syncedLabel. It returns the corrupt ones, and syncs and
+// labels the intact ones.
+func (d *Daemon) checkLayers(
+	ctx context.Context, all []snapshot, named map[string]bool,
+) (damaged []snapshot, err error) {
 	var errs []error
 	good := map[snapshot]layerStats{}
 	for _, s := range all {
@@ -124,7 +130,7 @@ func (d *Daemon) checkLayers(ctx context.Context, all []snapshot, named map[stri
 			errs = append(errs, ignoreNotFound(err))
 		case !intact:
 			damaged = append(damaged, s)
-			errs = append(errs, s.setSyncedLabel(ctx, "")) // the next check finds it again if its removal fails
+			errs = append(errs, s.setSyncedLabel(ctx, "")) // so that the next check finds it if removal fails
 		case !s.isSynced():
 			good[s] = c
 		}
@@ -132,7 +138,7 @@ func (d *Daemon) checkLayers(ctx context.Context, all []snapshot, named map[stri
 	return damaged, errors.Join(append(errs, d.syncAndLabel(ctx, good))...)
 }
 
-// layersOf returns the names of all layers of some images.
+// layersOf returns the names of all layers of the images in refs.
 func layersOf(ctx context.Context, images ImageService, refs []string, all []snapshot) (map[string]bool, error) {
 	parents := map[string]string{}
 	names := map[string]bool{}
@@ -158,6 +164,7 @@ func topLayer(ctx context.Context, images ImageService, ref string) (string, err
 	if err != nil || response.Image == nil {
 		return "", err
 	}
+
 	var info struct {
 		ChainID string `json:"chainID"`
 	}
@@ -167,7 +174,7 @@ func topLayer(ctx context.Context, images ImageService, ref string) (string, err
 	return info.ChainID, nil
 }
 
-// withDescendants returns some snapshots and all that are built on them, each after its children.
+// withDescendants returns roots and all snapshots built on them, with children before their parents.
 func withDescendants(roots, all []snapshot) (ordered []snapshot) {
 	seen := map[snapshot]bool{}
 	var visit func(snapshot)
@@ -190,7 +197,8 @@ func withDescendants(roots, all []snapshot) (ordered []snapshot) {
 	return ordered
 }
 
-// removeSnapshots removes snapshots in the given order. Their images go first, so that no new container uses them.
+// removeSnapshots removes snapshots in the given order, along with the images, containers and sandboxes that use them.
+// The images are removed first, so that no new container can use them.
 func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.RuntimeService, images ImageService,
 	ordered []snapshot) error {
 	isRemoved := func(name string) bool {
@@ -235,10 +243,12 @@ func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.Runtim
 	return errors.Join(errs...)
 }
 
-// repairAfterPowerLoss removes what a power cut has damaged. An error is only logged, because other pods can still run.
+// repairAfterPowerLoss removes CNI results, blob records and images that a power loss has corrupted. Errors are only
+// logged, because unaffected pods can still run.
 func (d *Daemon) repairAfterPowerLoss(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout) // the next RemoveCorruptImages does the rest
 	defer cancel()
+
 	resultsErr := d.removeCorruptCNIResults(ctx)
 	blobsErr := d.removeMissingBlobRecords(ctx)
 	_, err := d.RemoveCorruptImages(ctx, nil)
@@ -247,8 +257,8 @@ func (d *Daemon) repairAfterPowerLoss(ctx context.Context) {
 	}
 }
 
-// removeCorruptCNIResults removes the results of our sandboxes that libcni cannot read. It does not sync them, and cannot
-// detach a sandbox whose result is empty.
+// removeCorruptCNIResults removes the cached CNI results of this instance's sandboxes that are not valid JSON. libcni
+// does not sync these files, and cannot tear down a sandbox whose result is empty.
 func (d *Daemon) removeCorruptCNIResults(ctx context.Context) error {
 	runtime, images, err := d.ConnectCRI(ctx)
 	if err != nil {

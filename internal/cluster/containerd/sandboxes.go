@@ -11,7 +11,7 @@ import (
 	"minato/internal/model"
 )
 
-// ListSandboxes returns the sandboxes that have addresses.
+// ListSandboxes returns the pod sandboxes that have at least one IP address.
 func (d *Daemon) ListSandboxes(ctx context.Context) (sandboxes []model.Sandbox, err error) {
 	runtime, err := d.paths.connectRuntime(ctx)
 	if err != nil {

@@ -16,10 +16,11 @@ import (
 	"minato/internal/sys/busy"
 )
 
-// oomScore is the oom_score_adj of Kubernetes' kubelet and runtime: the kernel kills every pod before them.
+// oomScore is the oom_score_adj that Kubernetes uses for the kubelet and the container runtime, so that the kernel
+// kills pods first.
 const oomScore = -999
 
-// PIDs returns the processes that outlive this program: the instance's containerd and its shims.
+// PIDs returns the processes that outlive minato: the instance's containerd and its shims.
 func PIDs(cfg Config) []int {
 	f := cfg.filePaths()
 	if pid := f.runningPID(); pid != 0 {
@@ -28,12 +29,12 @@ func PIDs(cfg Config) []int {
 	return f.shimPIDs()
 }
 
-// shimPIDs returns the shims of this instance. Their arguments include the socket of its containerd, as do those of a
-// user's client for containerd.
+// shimPIDs returns the PIDs of this instance's shims. It matches the binary name as well as containerd's socket,
+// because a user's containerd client may have the socket in its arguments too.
 func (f paths) shimPIDs() []int { return findProcesses("containerd-shim", f.socket) }
 
-// LowerOOMScores protects this process and Processes from the OOM killer. A containerd that starts later inherits the
-// score. Containers and the commands in them do not, because runc gives them their own.
+// LowerOOMScores protects this process, containerd and its shims from the OOM killer. A containerd that starts later
+// inherits the score. Containers and exec'd commands do not, because runc sets theirs.
 func LowerOOMScores(cfg Config) error {
 	set := func(pid, score int) error {
 		return os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(score)), 0)
@@ -50,18 +51,19 @@ func LowerOOMScores(cfg Config) error {
 	}
 
 	for _, pid := range f.shimPIDs() {
-		err = errors.Join(err, set(pid, oomScore+1)) // as a new shim sets it
+		err = errors.Join(err, set(pid, oomScore+1)) // the score that a new shim sets for itself
 	}
 	return err
 }
 
-// RestartIfCrashed starts containerd with its last configuration if it has died and left containers, so that they can
-// be stopped gracefully. No Daemon may supervise it.
+// RestartIfCrashed starts containerd with its last configuration if it has died and left containers running, so that
+// they can be stopped gracefully. It must not be called while a Daemon supervises containerd.
 func RestartIfCrashed(ctx context.Context, cfg Config) error {
 	f := cfg.filePaths()
 	if f.runningPID() != 0 || len(f.shimPIDs()) == 0 {
 		return nil
 	}
+
 	pid, ended, err := f.startProcess()
 	if err != nil {
 		return err
@@ -69,7 +71,7 @@ func RestartIfCrashed(ctx context.Context, cfg Config) error {
 	return f.waitUntilReady(ctx, pid, ended)
 }
 
-// connectTimeout is how long a containerd that hangs delays Connect.
+// connectTimeout is how long Connect waits for an unresponsive containerd.
 const connectTimeout = 20 * time.Second
 
 // Connect connects to the running containerd in order to stop pods. The caller must close the connection.
@@ -77,6 +79,7 @@ func Connect(ctx context.Context, cfg Config) (internalapi.RuntimeService, error
 	f := cfg.filePaths()
 	ctx, cancel := busy.WithTimeout(ctx, connectTimeout, f.runningPID())
 	defer cancel()
+
 	runtime, err := f.connectRuntime(ctx)
 	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) { // gRPC only reports a cancellation
 		err = fmt.Errorf("no answer for %v", connectTimeout)

@@ -1,11 +1,10 @@
 //go:build linux
 
-// Package containerdtest runs tests against the real containerd in namespaces of their own: network, mount and PID
-// namespaces, with their own /run and without an uplink. When the test process ends, everything in these namespaces
-// ends too.
+// Package containerdtest runs tests against a real containerd in new network, mount and PID namespaces, with a private
+// /run and no external network. When the test process exits, everything in these namespaces is killed.
 //
-// It needs root, containerd and runc, and skips the test otherwise. It does not isolate cgroups: those of a World are
-// below its Config.CgroupRoot, and are deleted with it.
+// It needs root, containerd and runc, and skips the test otherwise. It does not isolate cgroups: an Env creates its
+// cgroups below Config.CgroupRoot, and deletes them when the test ends.
 package containerdtest
 
 import (
@@ -27,9 +26,10 @@ import (
 	"minato/internal/sys/testenv"
 )
 
+// inNamespaceEnv is the environment variable that marks the test binary as re-executed in the new namespaces.
 const inNamespaceEnv = "MINATO_CONTAINERDTEST"
 
-// Main is for TestMain. It runs the tests in namespaces of their own if it can create them.
+// Main should be called from TestMain. If the process is privileged, it re-executes the tests in new namespaces.
 func Main(m *testing.M) {
 	if !testenv.IsPrivileged() {
 		os.Exit(m.Run())
@@ -63,7 +63,7 @@ func Main(m *testing.M) {
 	}
 }
 
-// setUpNamespaces prepares the new namespaces: it mounts their file systems and brings up lo.
+// setUpNamespaces mounts the private file systems and brings up the loopback interface.
 func setUpNamespaces() error {
 	if err := os.MkdirAll("/var/lib/cni", 0o755); err != nil {
 		return err
@@ -93,7 +93,7 @@ type Env struct {
 	Log    *slog.Logger
 }
 
-// Start creates a World with a running containerd, and deletes it when the test ends.
+// Start creates an Env with a running containerd, and deletes it when the test ends.
 func Start(t *testing.T) *Env {
 	t.Helper()
 	env := Prepare(t)
@@ -112,6 +112,7 @@ const mirrorAuth = "Bearer test"
 func Prepare(t *testing.T) *Env {
 	t.Helper()
 	testenv.RequireContainers(t)
+
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	dir := t.TempDir()
 	store, err := images.Open(filepath.Join(dir, "images"), log)
@@ -124,6 +125,7 @@ func Prepare(t *testing.T) *Env {
 
 	mirror := httptest.NewServer(store.MirrorHandler(mirrorAuth))
 	t.Cleanup(mirror.Close)
+
 	runDir, err := os.MkdirTemp("/run", "containerdtest-") // t.TempDir is too long for the path of a socket
 	if err != nil {
 		t.Fatal(err)
@@ -140,7 +142,7 @@ func Prepare(t *testing.T) *Env {
 	}
 
 	t.Cleanup(func() {
-		if err := containerd.Delete(context.Background(), config); err != nil { // the test's own context has ended
+		if err := containerd.Delete(context.Background(), config); err != nil { // t.Context is already canceled
 			t.Error(err)
 		}
 	})

@@ -18,24 +18,27 @@ import (
 	"k8s.io/kubernetes/pkg/util/parsers"
 )
 
-// manifestCacheTTL is how long Diagnose does not ask again for a manifest that it has received. Docker Hub counts only
-// such a download as a pull, and not a HEAD, a blob or a refused request.
+// manifestCacheTTL is how long Diagnose avoids downloading the same manifest again. Docker Hub counts each manifest
+// download against its pull limit, but not a HEAD, a blob or a rejected request.
 const manifestCacheTTL = time.Hour
 
 var (
-	// failedDownloadPattern finds the digest of a manifest or a blob in containerd's message.
+	// failedDownloadPattern finds the digest of a manifest or a blob in containerd's error message.
 	failedDownloadPattern = regexp.MustCompile(`(/manifests/|content descriptor )(\w+:[0-9a-f]+)`)
-	// urlQueryPattern matches the query of a URL, which may have a token.
+	// urlQueryPattern matches the query string of a URL, which may contain a token.
 	urlQueryPattern = regexp.MustCompile(`\?[^\s"]+`)
 )
 
-// Diagnose returns the cause of a pull that containerd has ended with the message "not found". containerd reports the
-// answer of its first host, which is the mirror of loaded images. So Diagnose repeats the one request that has failed,
-// at the other hosts that containerd has tried.
+// Diagnose returns the real cause of a pull that containerd failed with a "not found" message. containerd reports only
+// the response of its first host, which is always the mirror of loaded images. Diagnose therefore repeats the failed
+// request against the other hosts that containerd tried.
 func (f *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
-	// Replicas fail at the same moment, and must not use up a pull each.
-	shared := f.diagnoses.DoChan(fmt.Sprintf("%q", []string{image, login.Username, login.Password, message}),
-		func() (any, error) { return f.diagnosePull(context.WithoutCancel(ctx), image, login, message), nil })
+	// Replicas fail at the same time. Share one diagnosis, so that they do not each count against the pull limit.
+	key := fmt.Sprintf("%q", []string{image, login.Username, login.Password, message})
+	shared := f.diagnoses.DoChan(key, func() (any, error) {
+		return f.diagnosePull(context.WithoutCancel(ctx), image, login, message), nil
+	})
+
 	select {
 	case result := <-shared:
 		return result.Val.(string)
@@ -44,6 +47,7 @@ func (f *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic
 	}
 }
 
+// diagnosePull does the work of Diagnose. It returns containerd's message if it finds no better cause.
 func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.Basic, message string) string {
 	repository, tag, digest, err := parsers.ParseImageName(image)
 	if err != nil {
@@ -78,7 +82,7 @@ func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 
 	var causes []string
 	var unchecked string
-	missing := p.method == http.MethodHead // stays true if containerd is right
+	missing := p.method == http.MethodHead // stays true if the image really does not exist
 	for _, h := range append(settings.hosts, settings.server) {
 		if !h.hasCapability("pull") || (digest == "" && !h.hasCapability("resolve")) {
 			continue
@@ -108,10 +112,11 @@ func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 
 // settingsOf returns the settings that containerd uses for a registry, such as docker.io.
 func (f *HostsDir) settingsOf(name string) registry {
-	dirNames := []string{name} // in containerd's order
+	dirNames := []string{name} // in containerd's lookup order
 	if i := strings.LastIndexByte(name, ':'); i > 0 {
 		dirNames = []string{name[:i] + "_" + name[i+1:] + "_", name}
 	}
+
 	registries := readRegistries(f.SourceDir)
 	for _, dirName := range dirNames {
 		if r, ok := registries[dirName]; ok {
@@ -121,11 +126,13 @@ func (f *HostsDir) settingsOf(name string) registry {
 	return registries[defaultDirName]
 }
 
+// hasCapability reports whether containerd may use the host for an operation such as "pull".
 func (h host) hasCapability(capability string) bool {
 	return h.url == "" || len(h.Capabilities) == 0 ||
 		slices.ContainsFunc(h.Capabilities, func(c string) bool { return strings.EqualFold(c, capability) })
 }
 
+// wasReceived reports whether the manifest was downloaded within manifestCacheTTL. It also drops expired entries.
 func (f *HostsDir) wasReceived(digest string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -142,8 +149,8 @@ func (f *HostsDir) recordReceived(digest string) {
 	f.receivedAt[digest] = time.Now()
 }
 
-// describeError names the host that has failed, which may be the target of a redirect or a token server. It leaves out URLs
-// and error pages, because they may have tokens. The cause is empty for an error that containerd need not have had.
+// describeError names the host that failed, which may be a redirect target or a token server. It omits URLs and error
+// pages, because they may contain tokens. cause is empty for an error that containerd might not have hit.
 func describeError(err error) (cause string, status int) {
 	if refused, ok := errors.AsType[*transport.Error](err); ok {
 		status = refused.StatusCode

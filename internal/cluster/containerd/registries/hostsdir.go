@@ -1,8 +1,8 @@
-// Package registries writes containerd's settings for registries (its docs/hosts.md).
+// Package registries writes containerd's registry settings; see docs/hosts.md in containerd.
 //
-// containerd reads only one folder for a registry, and the mirror of loaded images must be its first host. So each of
-// the user's folders is copied, with that mirror in front. If a folder is broken, its copy has only that mirror:
-// containerd itself would ignore the file, and pull from a registry that the user wanted to avoid.
+// containerd reads only one directory per registry, and the mirror of loaded images must be the first host in it. So
+// each of the user's directories is copied, with that mirror prepended. If a directory is invalid, its copy contains
+// only the mirror: containerd itself would ignore the file, and pull from a registry that the user wanted to avoid.
 package registries
 
 import (
@@ -25,14 +25,14 @@ import (
 )
 
 const (
-	defaultDirName = "_default" // for all registries without a folder of their own
+	defaultDirName = "_default" // applies to registries without their own directory
 	hostsFile      = "hosts.toml"
 )
 
-// ConfigError is something wrong in the user's folder.
+// ConfigError is a problem in the user's registry settings.
 type ConfigError struct {
 	Err      error // names the file
-	Broken   bool  // false for a setting that is only ignored
+	Broken   bool  // pulls fail; false if a setting is merely ignored
 	registry string
 }
 
@@ -46,22 +46,22 @@ func (p ConfigError) String() string {
 	return fmt.Sprintf("%v; pulls from %s fail until you fix this", p.Err, p.registry)
 }
 
-// Check returns the problems of a user's folder. The empty path has none.
+// Check returns the problems in the user's directory of registry settings. It returns nil if source is empty.
 func Check(source string) []ConfigError { return collectErrors(readRegistries(source)) }
 
 func collectErrors(registries map[string]registry) (errs []ConfigError) {
 	for _, name := range slices.Sorted(maps.Keys(registries)) {
 		if err := registries[name].err; err != nil {
-			errs = append(errs, ConfigError{err, true, name})
+			errs = append(errs, ConfigError{Err: err, Broken: true, registry: name})
 		}
 		for _, err := range registries[name].ignored {
-			errs = append(errs, ConfigError{err, false, name})
+			errs = append(errs, ConfigError{Err: err, Broken: false, registry: name})
 		}
 	}
 	return errs
 }
 
-// readRegistries returns the user's settings by the names of their folders.
+// readRegistries reads the user's settings from source, and returns them by subdirectory name.
 func readRegistries(source string) map[string]registry {
 	registries := map[string]registry{}
 	if source == "" {
@@ -77,7 +77,8 @@ func readRegistries(source string) map[string]registry {
 	for _, entry := range entries {
 		name := entry.Name()
 		path := filepath.Join(source, entry.Name())
-		switch info, err := os.Stat(path); { // follows links
+		info, err := os.Stat(path) // follows symlinks
+		switch {
 		case strings.HasPrefix(name, "."):
 		case err != nil:
 			registries[name] = registry{err: err}
@@ -89,27 +90,28 @@ func readRegistries(source string) map[string]registry {
 		}
 	}
 
-	if misplaced != nil && len(registries) == 0 { // beside folders, it may be a CA that they share
+	if misplaced != nil && len(registries) == 0 { // next to registry directories, the file may be a shared CA
 		registries[defaultDirName] = registry{err: misplaced}
 	}
 	return registries
 }
 
-// HostsDir is the folder that containerd reads at every pull. Its methods are safe for concurrent use.
+// HostsDir manages the directory of registry settings that containerd reads on every pull. It is safe for concurrent
+// use.
 type HostsDir struct {
-	SourceDir      string // the user's folder; empty for none
-	Dir            string // containerd's folder; all other files in it are removed
+	SourceDir      string // the user's directory; may be empty
+	Dir            string // containerd's directory; unknown files in it are removed
 	MirrorURL      string // URL of the mirror of loaded images; empty for none
-	MirrorAuth     string // header Authorization of requests to that mirror
-	IsContainerdV1 bool   // the reader is containerd 1.x
+	MirrorAuth     string // Authorization header for requests to that mirror
+	IsContainerdV1 bool   // write settings for containerd 1.x
 
 	mu         sync.Mutex
-	receivedAt map[string]time.Time // when Diagnose has received a manifest, by its digest
+	receivedAt map[string]time.Time // when Diagnose last downloaded each manifest, by digest
 
 	diagnoses singleflight.Group
 }
 
-// Refresh is Sync for callers that leave the report to others.
+// Refresh calls Sync if the user has registry settings, and discards the problems and errors.
 func (f *HostsDir) Refresh() {
 	if f.SourceDir != "" {
 		_, _ = f.Sync()
@@ -122,7 +124,7 @@ func (f *HostsDir) Sync() ([]ConfigError, error) {
 	defer f.mu.Unlock()
 
 	registries := readRegistries(f.SourceDir)
-	if _, ok := registries[defaultDirName]; !ok { // also without settings, it has the mirror
+	if _, ok := registries[defaultDirName]; !ok { // even without user settings, the mirror must be configured
 		registries[defaultDirName] = registry{}
 	}
 
@@ -137,8 +139,8 @@ func (f *HostsDir) Sync() ([]ConfigError, error) {
 	return collectErrors(registries), nil
 }
 
-// syncDir makes dir contain exactly these files. A new folder appears with all of them, because containerd would
-// take an empty one as "no mirror".
+// syncDir makes dir contain exactly the given files. A new directory is populated first and then renamed into place,
+// because containerd would treat an empty one as "no mirror".
 func syncDir(dir string, files map[string][]byte) error {
 	target := dir
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
@@ -164,6 +166,7 @@ func syncDir(dir string, files map[string][]byte) error {
 	return os.Rename(dir, target)
 }
 
+// removeAllExcept deletes the entries of dir whose names are not keys of keep.
 func removeAllExcept[T any](dir string, keep map[string]T) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {

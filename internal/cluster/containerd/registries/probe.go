@@ -21,12 +21,13 @@ import (
 
 const (
 	probeTimeout = 30 * time.Second // for each host
-	// acceptedMediaTypes lists the types of manifests, because registries answer 404 for one whose type is not named.
+	// acceptedMediaTypes lists all manifest types, because registries return 404 for a manifest whose type is not in the
+	// Accept header.
 	acceptedMediaTypes = types.OCIImageIndex + ", " + types.OCIManifestSchema1 + ", " + types.DockerManifestList + ", " +
 		types.DockerManifestSchema2 + ", */*"
 )
 
-// probe is one request of a pull.
+// probe is one HTTP request of an image pull, which Diagnose repeats.
 type probe struct {
 	method               string
 	registry, repository string // such as docker.io and library/nginx
@@ -34,7 +35,7 @@ type probe struct {
 	login                authn.Basic
 }
 
-// requestURL returns the URL of the request at a host.
+// requestURL returns the URL that containerd would request from a host.
 func (p probe) requestURL(h host) (*url.URL, error) {
 	origin := p.registry
 	if origin == "docker.io" {
@@ -57,7 +58,7 @@ func (p probe) requestURL(h host) (*url.URL, error) {
 	return u, nil
 }
 
-// send returns nil if a host serves the object. It does not read the object.
+// send sends the request to a host, and returns nil if the host serves the object. It does not read the body.
 func (p probe) send(ctx context.Context, h host) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -71,9 +72,9 @@ func (p probe) send(ctx context.Context, h host) error {
 	if err != nil {
 		return err
 	}
-
 	roots.AppendCertsFromPEM(h.caPEM)
-	// containerd needs neither TLS nor a valid certificate from a registry on this machine.
+
+	// containerd requires neither TLS nor a valid certificate from a registry on localhost.
 	local := h.url == "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 	direct := &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
@@ -86,7 +87,7 @@ func (p probe) send(ctx context.Context, h host) error {
 		},
 	}
 
-	inner := headerTransport{direct, http.Header{}, u}
+	inner := headerTransport{next: direct, header: http.Header{}, server: u}
 	for key, list := range h.Header {
 		inner.header[key] = list
 	}
@@ -100,7 +101,8 @@ func (p probe) send(ctx context.Context, h host) error {
 	}
 
 	if err == nil && response.StatusCode == http.StatusUnauthorized {
-		if client.Transport, err = p.authorize(ctx, inner, response); err != nil {
+		client.Transport, err = p.authorize(ctx, inner, response)
+		if err != nil {
 			return err
 		}
 		response, err = client.Do(request.Clone(ctx))
@@ -114,9 +116,11 @@ func (p probe) send(ctx context.Context, h host) error {
 	return transport.CheckError(response, http.StatusOK)
 }
 
-// authorize closes a response with the status 401, and returns a transport that meets its challenge.
-func (p probe) authorize(ctx context.Context, inner headerTransport, refusal *http.Response) (http.RoundTripper, error) {
-	// Ping only parses the challenge here. A real ping would ignore the scheme and the path of the settings.
+// authorize closes a 401 response, and returns a transport that satisfies its authentication challenge.
+func (p probe) authorize(
+	ctx context.Context, inner headerTransport, refusal *http.Response,
+) (http.RoundTripper, error) {
+	// Ping is used only to parse the challenge. A real ping would ignore the configured scheme and path.
 	challenge, err := transport.Ping(ctx, name.Registry{}, replayTransport{refusal})
 	if err != nil {
 		return nil, err
@@ -128,13 +132,14 @@ func (p probe) authorize(ctx context.Context, inner headerTransport, refusal *ht
 	}
 
 	toRealm := headerTransport{next: inner.next}
-	if !inner.isSameServer(refusal.Request.URL) { // no credentials are for the target of a redirect
+	if !inner.isSameServer(refusal.Request.URL) { // never send credentials to a redirect target
 		p.login = authn.Basic{}
 	} else if realm, err := url.Parse(challenge.Parameters["realm"]); err == nil {
-		toRealm = headerTransport{inner.next, inner.header, realm}
+		toRealm = headerTransport{next: inner.next, header: inner.header, server: realm}
 	}
 
-	// transport.FromToken would send these over plain HTTP too, and would meet the challenges of other hosts.
+	// Do not use transport.FromToken: it would send the credentials over plain HTTP too, and would answer challenges from
+	// other hosts.
 	credentials := &http.Request{Header: http.Header{}}
 	if strings.EqualFold(challenge.Scheme, "bearer") {
 		scope := cmp.Or(challenge.Parameters["scope"], "repository:"+p.repository+":pull")
@@ -146,33 +151,33 @@ func (p probe) authorize(ctx context.Context, inner headerTransport, refusal *ht
 	} else if p.login != (authn.Basic{}) {
 		credentials.SetBasicAuth(p.login.Username, p.login.Password)
 	}
-	return headerTransport{inner, credentials.Header, refusal.Request.URL}, nil
+	return headerTransport{next: inner, header: credentials.Header, server: refusal.Request.URL}, nil
 }
 
-// headerTransport adds headers to the requests for one server.
+// headerTransport is an http.RoundTripper that adds headers to the requests for one server.
 type headerTransport struct {
 	next   http.RoundTripper
 	header http.Header
-	server *url.URL // nil: none
+	server *url.URL // if nil, no headers are added
 }
 
 func (t headerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Del("Referer") // it may be a signed URL
 	for key, list := range t.header {
-		if t.isSameServer(r.URL) && r.Header.Get(key) == "" { // a redirect to another host gets none
+		if t.isSameServer(r.URL) && r.Header.Get(key) == "" { // not after a redirect to another host
 			r.Header[http.CanonicalHeaderKey(key)] = list
 		}
 	}
 	return t.next.RoundTrip(r)
 }
 
-// isSameServer reports whether a URL is at the server. A redirect may upgrade to HTTPS.
+// isSameServer reports whether u points to the transport's server. An upgrade to HTTPS still counts.
 func (t headerTransport) isSameServer(u *url.URL) bool {
 	return t.server != nil && u.Host == t.server.Host && (u.Scheme == t.server.Scheme || u.Scheme == "https")
 }
 
-// replayTransport answers a request with a response that has already arrived.
+// replayTransport is an http.RoundTripper that returns an existing response instead of sending the request.
 type replayTransport struct{ response *http.Response }
 
 func (r replayTransport) RoundTrip(*http.Request) (*http.Response, error) { return r.response, nil }

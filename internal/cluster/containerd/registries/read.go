@@ -23,15 +23,16 @@ import (
 	"minato/internal/text/redact"
 )
 
-// registry holds the settings of one folder.
+// registry holds the settings from one registry's directory.
 type registry struct {
-	hosts   []host // in the order in which they are tried
-	server  host   // tried last; without a URL, it is the registry itself
-	err     error  // why the folder cannot be used
+	hosts  []host // in the order in which they are tried
+	server host   // tried last; without a URL, it is the registry itself
+	err    error  // why the directory cannot be used
+	// warnings about settings that have no effect
 	ignored []error
 }
 
-// host has the keys of a host in hosts.toml.
+// host holds the settings of one host in hosts.toml.
 type host struct {
 	Capabilities []string              `toml:"capabilities"`
 	CA           stringList            `toml:"ca"`
@@ -48,7 +49,7 @@ type host struct {
 
 var capabilities = []string{"pull", "resolve", "push"}
 
-// stringList is a string or a list of strings.
+// stringList is a TOML value that is either a string or a list of strings.
 type stringList []string
 
 func (v *stringList) UnmarshalTOML(data any) error {
@@ -63,7 +64,7 @@ func (v *stringList) UnmarshalTOML(data any) error {
 	return nil
 }
 
-// keyPairs are the files of client certificates, each with the file of its key.
+// keyPairs lists client certificates as pairs of certificate file and key file.
 type keyPairs [][2]string
 
 func (p *keyPairs) UnmarshalTOML(data any) error {
@@ -72,7 +73,7 @@ func (p *keyPairs) UnmarshalTOML(data any) error {
 		if err := files.UnmarshalTOML(item); err != nil || len(files) == 0 || len(files) > 2 {
 			return errors.New(`must be "FILE" or [["CERTIFICATE", "KEY"]]`)
 		}
-		*p = append(*p, [2]string{files[0], cmp.Or(files[len(files)-1], files[0])}) // one file may have both
+		*p = append(*p, [2]string{files[0], cmp.Or(files[len(files)-1], files[0])}) // one file may contain both
 	}
 	return nil
 }
@@ -84,17 +85,16 @@ func asList(data any) []any {
 	return []any{data}
 }
 
-// readRegistryDir reads the folder of one registry.
+// readRegistryDir reads the settings of one registry. Errors are stored in the result.
 func readRegistryDir(dir string) (r registry) {
 	file := filepath.Join(dir, hostsFile)
 	text, err := readText(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		if _, statErr := os.Lstat(file); statErr != nil { // a link to nothing is an error
+		if _, statErr := os.Lstat(file); statErr != nil { // a dangling symlink stays an error
 			file = dir
 			err = nil
 		}
 	}
-
 	if err != nil {
 		return registry{err: err}
 	}
@@ -105,7 +105,7 @@ func readRegistryDir(dir string) (r registry) {
 		r.ignored = append(r.ignored, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, name))
 	}
 
-	// containerd 1.6 also reads Docker's files beside a hosts.toml without hosts.
+	// containerd 1.6 also reads Docker-style certificate files if hosts.toml configures no hosts or certificates.
 	if err == nil && len(r.hosts)+len(r.server.CA)+len(r.server.Client) == 0 {
 		err = r.server.addDockerFiles(dir)
 		if err == nil && file == dir && len(r.server.CA)+len(r.server.Client) == 0 {
@@ -124,7 +124,7 @@ func readRegistryDir(dir string) (r registry) {
 	return r
 }
 
-// parseHostsFile reads a hosts.toml, and returns its unknown keys.
+// parseHostsFile parses a hosts.toml into r, and returns its unknown keys.
 func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 	var file struct {
 		host
@@ -141,7 +141,9 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 	r.server = file.host
 	r.server.url = file.Server
 	for _, key := range meta.Keys() { // in the order of the file
-		if last := len(key) - 1; key[last] == "header" && last%2 == 0 && meta.Type(key...) != "Hash" {
+		last := len(key) - 1
+		isHeaderKey := key[last] == "header" && last%2 == 0 // at the top level, or host.URL.header
+		if isHeaderKey && meta.Type(key...) != "Hash" {
 			return nil, fmt.Errorf("%s must be a table of names and values", key) // package toml would drop it silently
 		}
 		if !strings.EqualFold(key[0], "host") {
@@ -166,7 +168,8 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 	}
 
 	for _, key := range meta.Undecoded() {
-		if len(key) > 2 && key[0] == "host" && meta.Type(key...) == "Hash" && !strings.ContainsAny(key[1], ".:") {
+		isHostSubtable := len(key) > 2 && key[0] == "host" && meta.Type(key...) == "Hash"
+		if isHostSubtable && !strings.ContainsAny(key[1], ".:") {
 			return nil, fmt.Errorf(`the URL in [%s] needs quotes: [host."URL"]`, key)
 		}
 		unknown = append(unknown, key)
@@ -174,11 +177,12 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 	return unknown, nil
 }
 
-// addDockerFiles adds the certificates of a folder as in /etc/docker/certs.d.
+// addDockerFiles adds the CA and client certificates in dir, following the conventions of /etc/docker/certs.d.
 func (h *host) addDockerFiles(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
-		switch name := entry.Name(); {
+		name := entry.Name()
+		switch {
 		case entry.IsDir():
 		case filepath.Ext(name) == ".crt":
 			h.CA = append(h.CA, name)
@@ -193,7 +197,7 @@ func (h *host) addDockerFiles(dir string) error {
 	return err
 }
 
-// validate returns an error for every setting that would make containerd ignore the file.
+// validate returns an error if a setting would make containerd ignore the whole file.
 func (h *host) validate() error {
 	if h.url != "" {
 		if u, err := h.parseURL(); err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
@@ -226,14 +230,15 @@ func (h *host) parseURL() (*url.URL, error) {
 	return url.Parse(h.url)
 }
 
-// loadFiles checks the settings, and reads the files that they name. Paths are absolute afterwards.
+// loadFiles validates the settings and loads the certificate files that they name. It also makes the client certificate
+// paths absolute.
 func (h *host) loadFiles(dir string) error {
 	if err := h.validate(); err != nil {
 		return err
 	}
 
 	for i, c := range h.Capabilities {
-		if strings.EqualFold(c, "referrers") { // older versions of containerd refuse it
+		if strings.EqualFold(c, "referrers") { // older versions of containerd reject it
 			h.Capabilities[i] = "push" // pulls need neither, and an empty list would mean all
 		}
 	}
@@ -267,17 +272,22 @@ func (h *host) loadFiles(dir string) error {
 	return nil
 }
 
-// readText returns the content of a file as UTF-8, without a byte order mark.
+// readText returns the content of a file as UTF-8, without a byte order mark and with Unix line endings.
 func readText(file string) ([]byte, error) {
 	if info, err := os.Stat(file); err == nil && (!info.Mode().IsRegular() || info.Size() > 4<<20) {
 		return nil, fmt.Errorf("%s must be a file of at most 4 MiB", file)
 	}
+
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
-	if text, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), text); err != nil {
+
+	text, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), text)
+	if err != nil {
 		return nil, fmt.Errorf("decode %s: %w", file, err)
 	}
-	return bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n")), nil
+
+	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
+	return bytes.ReplaceAll(text, []byte("\r"), []byte("\n")), nil
 }

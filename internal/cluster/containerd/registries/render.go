@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// renderFiles returns the files of containerd's folder for a registry.
+// renderFiles returns, by name, the files of containerd's directory for a registry: hosts.toml and the CA bundles.
 func (f *HostsDir) renderFiles(r registry) map[string][]byte {
 	mirror := host{
 		url:          f.MirrorURL,
@@ -31,13 +31,14 @@ func (f *HostsDir) renderFiles(r registry) map[string][]byte {
 		}
 		h.writeTOML(&b, prefix)
 	}
+
 	if r.server.url != "" {
 		fmt.Fprintf(&b, "server = %s\n", encodeTOML(r.server.url))
 	}
-
 	write("", r.server)
-	// The parser of containerd 1.x refuses the brackets of an IPv6 address in the name of a table, and containerd 2 takes
-	// the order of hosts only from tables.
+
+	// containerd 1.x cannot parse the brackets of an IPv6 address in a table name, so it needs dotted keys. containerd 2
+	// needs tables, because it takes the order of the hosts from them.
 	dotted := f.IsContainerdV1 && slices.ContainsFunc(r.hosts, func(h host) bool { return strings.Contains(h.url, "[") })
 	for _, h := range r.hosts {
 		if len(h.Capabilities) == 0 { // the default; a host with dotted keys needs at least one
@@ -55,7 +56,7 @@ func (f *HostsDir) renderFiles(r registry) map[string][]byte {
 	return files
 }
 
-// writeTOML writes the settings of a host as TOML, with a prefix before each key.
+// writeTOML writes the settings of a host, with prefix before each key.
 func (h host) writeTOML(b *strings.Builder, prefix string) {
 	set := func(given bool, key, value string) {
 		if given {
@@ -74,7 +75,7 @@ func (h host) writeTOML(b *strings.Builder, prefix string) {
 	}
 }
 
-// encodeTOML returns a value as JSON, which for these types is also TOML.
+// encodeTOML returns a value as TOML. For these types, the JSON encoding is valid TOML.
 func encodeTOML[T string | *bool | []string | stringList | keyPairs](value T) string {
 	data, _ := json.Marshal(value) // cannot fail for these types
 	return string(data)
