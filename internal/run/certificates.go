@@ -12,8 +12,8 @@ import (
 
 // watchCertificates writes renewed client certificates to the kubeconfigs, and reports expiring or unusable
 // certificates on the status board.
-func (u *runner) watchCertificates(ctx context.Context) error {
-	api := u.api.Load()
+func (r *runner) watchCertificates(ctx context.Context) error {
+	api := r.api.Load()
 	var writtenCert []byte
 	for {
 		var findings []status.Observation
@@ -30,9 +30,9 @@ func (u *runner) watchCertificates(ctx context.Context) error {
 
 		cert, key := api.AdminKeyPair()
 		if !bytes.Equal(cert, writtenCert) {
-			err := kubeconfig.UpdateClientCert(u.inst.KubeconfigPath(), u.inst.KubeContext(), cert, key)
-			if u.cfg.Kubeconfig != "" {
-				err = errors.Join(err, kubeconfig.UpdateClientCert(u.cfg.Kubeconfig, u.inst.KubeContext(), cert, key))
+			err := kubeconfig.UpdateClientCert(r.inst.KubeconfigPath(), r.inst.KubeContext(), cert, key)
+			if r.cfg.Kubeconfig != "" {
+				err = errors.Join(err, kubeconfig.UpdateClientCert(r.cfg.Kubeconfig, r.inst.KubeContext(), cert, key))
 			}
 			if err == nil {
 				writtenCert = cert
@@ -45,7 +45,7 @@ func (u *runner) watchCertificates(ctx context.Context) error {
 			}
 		}
 
-		u.board.SetFindings("certificates", findings...)
+		r.board.SetFindings("certificates", findings...)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -40,8 +40,8 @@ import (
 )
 
 // startCluster starts every component that watches the API server.
-func (u *runner) startCluster() error {
-	api := u.api.Load()
+func (r *runner) startCluster() error {
+	api := r.api.Load()
 	agentConfig, err := api.AgentConfig()
 	if err != nil {
 		return err
@@ -52,42 +52,42 @@ func (u *runner) startCluster() error {
 		return err
 	}
 
-	u.builder.Update(u.applyRestrictions)
-	u.Run("revisions", func(ctx context.Context) error { return u.board.Follow(ctx, u.builder) })
-	u.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, u.builder, kube.WatchAll) })
+	r.builder.Update(r.applyRestrictions)
+	r.Run("revisions", func(ctx context.Context) error { return r.board.Follow(ctx, r.builder) })
+	r.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, r.builder, kube.WatchAll) })
 
 	events, stop := statuswriter.StartEventRecorder(client)
-	u.OnClose(stop)
+	r.OnClose(stop)
 	writers := statuswriter.API{
 		Client:         client,
-		Source:         u.builder,
-		Board:          u.board,
-		Log:            u.opt.Log,
+		Source:         r.builder,
+		Board:          r.board,
+		Log:            r.opt.Log,
 		Events:         events,
-		FormerNetworks: u.cfg.Nodes[0].PreviousAddrs,
+		FormerNetworks: r.cfg.Nodes[0].PreviousAddrs,
 	}
-	if err := u.createEnforcer(writers); err != nil {
+	if err := r.createEnforcer(writers); err != nil {
 		return err
 	}
 
-	if err := u.startServices(writers); err != nil {
+	if err := r.startServices(writers); err != nil {
 		return err
 	}
 
-	u.policies.start(u.Process)
-	if err := u.startKubelets(); err != nil {
+	r.policies.start(r.Process)
+	if err := r.startKubelets(); err != nil {
 		return err
 	}
 
-	u.Run("controllers", func(ctx context.Context) error {
+	r.Run("controllers", func(ctx context.Context) error {
 		return controllers.Run(ctx, controllers.Config{
 			RESTConfig:     api.PrivilegedConfig(),
 			Informers:      api.Informers(),
 			RootCA:         api.CACertPEM(),
 			SigningCAFile:  api.CAFile(),
 			TokenGenerator: api.SecretTokenGenerator(),
-			VolumeDir:      localpv.Dir(u.inst.VolumesDir()),
-			IsNodeAlive:    u.isNodeAlive,
+			VolumeDir:      localpv.Dir(r.inst.VolumesDir()),
+			IsNodeAlive:    r.isNodeAlive,
 		})
 	})
 
@@ -96,48 +96,48 @@ func (u *runner) startCluster() error {
 		return err
 	}
 
-	u.Run("scheduler", func(ctx context.Context) error {
+	r.Run("scheduler", func(ctx context.Context) error {
 		return scheduler.Run(ctx, scheduler.Config{RESTConfig: schedulerConfig, Informers: api.Informers()})
 	})
 
-	return u.startControlSocket(func(ctx context.Context) *podlookup.Lookup {
+	return r.startControlSocket(func(ctx context.Context) *podlookup.Lookup {
 		return &podlookup.Lookup{Ctx: ctx, Client: client}
 	})
 }
 
 // isNodeAlive reports whether a virtual node can reach the API server. Such a node could renew its Lease, even if it is
 // too slow to do so in time.
-func (u *runner) isNodeAlive(name string) bool {
-	n, err := u.fleet.LookupNode(name)
-	return err == nil && !n.IsPartitioned() && u.network.CanReachAPI(u.Context(), name)
+func (r *runner) isNodeAlive(name string) bool {
+	n, err := r.fleet.LookupNode(name)
+	return err == nil && !n.IsPartitioned() && r.network.CanReachAPI(r.Context(), name)
 }
 
 // applyRestrictions adds the instance settings that are not stored in the API to a batch.
-func (u *runner) applyRestrictions(b *source.Batch) {
-	machines := u.cfg.HostAddrs()
-	for _, n := range u.cfg.Nodes {
+func (r *runner) applyRestrictions(b *source.Batch) {
+	machines := r.cfg.HostAddrs()
+	for _, n := range r.cfg.Nodes {
 		machines = append(machines, n.Addrs...)
 	}
 
 	b.Restrictions = source.AdminRestrictions{
-		NodePortRanges:    u.cfg.NodePortAddresses,
-		RefuseExternalIPs: u.cfg.RefuseExternalIPs,
+		NodePortRanges:    r.cfg.NodePortAddresses,
+		RefuseExternalIPs: r.cfg.RefuseExternalIPs,
 		MachineAddrs:      machines,
-		IngressPolicy:     u.cfg.IngressPolicy,
-		TrustsProxies:     u.cfg.Ingress.TrustsProxies(),
-		AgentNodes:        u.cfg.NodeNames(),
-		ProxyProtocol:     len(u.cfg.Ingress.ProxyProtocol) > 0,
+		IngressPolicy:     r.cfg.IngressPolicy,
+		TrustsProxies:     r.cfg.Ingress.TrustsProxies(),
+		AgentNodes:        r.cfg.NodeNames(),
+		ProxyProtocol:     len(r.cfg.Ingress.ProxyProtocol) > 0,
 	}
 
-	b.ReserveAPIAddr(u.apiAddr())
-	b.LoadBalancing = loadBalancerDefaults(u.cfg)
-	if u.neighbours != nil {
-		b.LoadBalancing.ReservedAddrs = u.neighbours.AddrsInUse()
+	b.ReserveAPIAddr(r.apiAddr())
+	b.LoadBalancing = loadBalancerDefaults(r.cfg)
+	if r.neighbours != nil {
+		b.LoadBalancing.ReservedAddrs = r.neighbours.AddrsInUse()
 	}
 }
 
 // startServices starts the Service layer of every node, and the cluster-wide status writers.
-func (u *runner) startServices(api statuswriter.API) error {
+func (r *runner) startServices(api statuswriter.API) error {
 	events := statuswriter.NewEventRecorder(api, 0)
 	proxiesChanged, targetPortsChanged := wake.New(), wake.New()
 	proxyChanged := func() {
@@ -145,47 +145,47 @@ func (u *runner) startServices(api statuswriter.API) error {
 		targetPortsChanged.Notify()
 	}
 
-	for _, n := range u.fleet.Nodes {
+	for _, n := range r.fleet.Nodes {
 		var err error
-		if n.Services, err = node.New(u.nodeConfig(n, api, events, proxyChanged)); err != nil {
+		if n.Services, err = node.New(r.nodeConfig(n, api, events, proxyChanged)); err != nil {
 			return fmt.Errorf("node %s: %w", n.Name, err)
 		}
-		u.OnClose(n.Services.Close)
+		r.OnClose(n.Services.Close)
 	}
 
-	if err := u.startServiceRanges(); err != nil {
+	if err := r.startServiceRanges(); err != nil {
 		return err
 	}
 
-	u.fleet.Start(u.Run)
-	for _, n := range u.fleet.Nodes {
-		n.Services.Start(u.withNodeName(n, u.Run), u.withNodeName(n, u.Serve))
+	r.fleet.Start(r.Run)
+	for _, n := range r.fleet.Nodes {
+		n.Services.Start(r.withNodeName(n, r.Run), r.withNodeName(n, r.Serve))
 	}
 
-	u.Run("events about Services", events.Run)
+	r.Run("events about Services", events.Run)
 
 	addresses := statuswriter.AddressConfig{API: api}
-	if u.cfg.HostIsNode {
-		u.network.WatchIngress(u.hostIngressExposure)
-		addresses.ProbeAddrs = u.neighbours.Probe
-		u.Run("other machines on the LAN", u.neighbours.Run)
-		u.Run("address of this machine", func(ctx context.Context) error {
-			return machine.WatchAddresses(ctx, u.cfg, u.board, u.opt.Log)
+	if r.cfg.HostIsNode {
+		r.network.WatchIngress(r.hostIngressExposure)
+		addresses.ProbeAddrs = r.neighbours.Probe
+		r.Run("other machines on the LAN", r.neighbours.Run)
+		r.Run("address of this machine", func(ctx context.Context) error {
+			return machine.WatchAddresses(ctx, r.cfg, r.board, r.opt.Log)
 		})
 	}
 
-	u.Run("load balancer addresses", statuswriter.NewAddressWriter(addresses).Run)
-	u.startAnnouncementWriters(api)
-	u.Run("events about the DNS configuration",
-		statuswriter.DNSConfigWriter{API: api, Check: u.fleet.Nodes[0].DNS.ValidateCorefile}.Run)
+	r.Run("load balancer addresses", statuswriter.NewAddressWriter(addresses).Run)
+	r.startAnnouncementWriters(api)
+	r.Run("events about the DNS configuration",
+		statuswriter.DNSConfigWriter{API: api, Check: r.fleet.Nodes[0].DNS.ValidateCorefile}.Run)
 
 	var err error
-	api.Client, err = kube.NewClient(u.api.Load().PrivilegedConfig()) // the agent role may not create objects
+	api.Client, err = kube.NewClient(r.api.Load().PrivilegedConfig()) // the agent role may not create objects
 	if err != nil {
 		return err
 	}
 
-	podInformer := u.api.Load().Informers().Core().V1().Pods().Informer()
+	podInformer := r.api.Load().Informers().Core().V1().Pods().Informer()
 	hostPorts, err := statuswriter.WatchHostPorts(podInformer, proxiesChanged.Notify)
 	if err != nil {
 		return err
@@ -196,29 +196,29 @@ func (u *runner) startServices(api statuswriter.API) error {
 		Changed:   proxiesChanged,
 		HostPorts: hostPorts,
 		ProxyPorts: func(name string) (ports route.Ports, known bool) {
-			n, err := u.fleet.LookupNode(name)
+			n, err := r.fleet.LookupNode(name)
 			if err != nil {
 				return route.Ports{}, true
 			}
 			return n.Services.IngressPorts()
 		},
-		ListensOnTargetPort: u.servesTargetPort,
-		ProxyPlan:           u.fleet.Nodes[0].Services.RoutePlan,
+		ListensOnTargetPort: r.servesTargetPort,
+		ProxyPlan:           r.fleet.Nodes[0].Services.RoutePlan,
 	})
 
-	u.Run("ingress status", ingresses.Run)
-	u.Run("gateway status",
-		gateway.New(gateway.Config{API: api, ListensOnTargetPort: u.servesTargetPort, Changed: targetPortsChanged}).Run)
+	r.Run("ingress status", ingresses.Run)
+	r.Run("gateway status",
+		gateway.New(gateway.Config{API: api, ListensOnTargetPort: r.servesTargetPort, Changed: targetPortsChanged}).Run)
 	return nil
 }
 
 // hostIngressExposure describes how other machines reach Ingresses when the host itself is the node (--host).
-func (u *runner) hostIngressExposure() nodes.IngressExposure {
-	ports, _ := u.fleet.Nodes[0].Services.IngressPorts()
+func (r *runner) hostIngressExposure() nodes.IngressExposure {
+	ports, _ := r.fleet.Nodes[0].Services.IngressPorts()
 	if ports != route.DefaultPorts { // no client connects to other ports directly
 		return nodes.IngressExposure{}
 	}
-	ingressService := u.builder.Current().Service(model.IngressService)
+	ingressService := r.builder.Current().Service(model.IngressService)
 	return nodes.IngressExposure{
 		Ports:           [2]uint16{ports.HTTP, ports.HTTPS},
 		HasLoadBalancer: ingressService != nil && len(ingressService.LoadBalancerAddrs) > 0,
@@ -226,8 +226,8 @@ func (u *runner) hostIngressExposure() nodes.IngressExposure {
 }
 
 // servesTargetPort reports whether the named node's proxy listens on a Gateway target port.
-func (u *runner) servesTargetPort(name string, port uint16) (listening, known bool) {
-	n, err := u.fleet.LookupNode(name)
+func (r *runner) servesTargetPort(name string, port uint16) (listening, known bool) {
+	n, err := r.fleet.LookupNode(name)
 	if err != nil {
 		return false, true
 	}
@@ -235,51 +235,51 @@ func (u *runner) servesTargetPort(name string, port uint16) (listening, known bo
 }
 
 // nodeConfig builds the configuration of a node's Service layer.
-func (u *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswriter.EventRecorder,
+func (r *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswriter.EventRecorder,
 	proxyChanged func()) node.Config {
 	cfg := node.Config{
 		Node:                n.Node,
 		Source:              n.View,
-		Board:               u.board,
-		Sockets:             u.sockets,
-		Log:                 u.opt.Log.With("node", n.Name),
-		KeepDeadConnections: u.cfg.KeepDeadConnections,
+		Board:               r.board,
+		Sockets:             r.sockets,
+		Log:                 r.opt.Log.With("node", n.Name),
+		KeepDeadConnections: r.cfg.KeepDeadConnections,
 		RecordWarning:       func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
 		ExcludedServices:    map[model.ServiceName]bool{model.DNSService: true},
-		Collectors:          []prometheus.Collector{u.limits, u.policies.Collector(n.Name)},
+		Collectors:          []prometheus.Collector{r.limits, r.policies.Collector(n.Name)},
 		Dataplane: &node.DataplaneConfig{
-			ServiceCIDRs:       u.network.ServiceRanges(),
-			IPv4Only:           !u.cfg.HasIPv6(),
+			ServiceCIDRs:       r.network.ServiceRanges(),
+			IPv4Only:           !r.cfg.HasIPv6(),
 			LocalhostNodePorts: true,
 		},
 		DNS: n.DNS,
 		LoadBalancer: &node.LoadBalancerConfig{
-			SingleNode:      u.cfg.HostIsNode,
+			SingleNode:      r.cfg.HostIsNode,
 			OnSessionChange: events.RecordBGPSession,
-			AwaitTurn:       u.fleet.AcquireBGPReset,
-			IsNodeMAC:       NetworkConfig(u.inst, u.cfg, u.opt.Log).IsNodeMAC,
+			AwaitTurn:       r.fleet.AcquireBGPReset,
+			IsNodeMAC:       NetworkConfig(r.inst, r.cfg, r.opt.Log).IsNodeMAC,
 		},
 		Ingress: &node.IngressConfig{
-			Settings:               u.cfg.Ingress,
-			SharedNetns:            u.cfg.HostIsNode,
+			Settings:               r.cfg.Ingress,
+			SharedNetns:            r.cfg.HostIsNode,
 			OnListenChange:         proxyChanged,
-			Spool:                  u.spool,
-			DefaultCertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"),
-			ClusterDomain:          u.cfg.ClusterDomain,
-			Nameservers:            u.cfg.UpstreamDNS,
-			Budget:                 u.limits.Budget,
+			Spool:                  r.spool,
+			DefaultCertificateFile: filepath.Join(r.inst.StateDir, "ingress-default.pem"),
+			ClusterDomain:          r.cfg.ClusterDomain,
+			Nameservers:            r.cfg.UpstreamDNS,
+			Budget:                 r.limits.Budget,
 			OnFailure:              api.RecordRequestFailure,
 		},
 	}
-	if u.cfg.NetworkPolicy != netpol.Off {
-		cfg.Ingress.Dial = u.policies.Dialer(netns.FromPath(n.Netns))
+	if r.cfg.NetworkPolicy != netpol.Off {
+		cfg.Ingress.Dial = r.policies.Dialer(netns.FromPath(n.Netns))
 	}
 
 	if n.Heartbeat != nil {
 		cfg.Collectors = append(cfg.Collectors, n.Heartbeat)
 		cfg.LoadBalancer.SetSupportsDSR = n.Heartbeat.SetSupportsDSR
 	}
-	if u.cfg.HostIsNode { // metrics are unauthenticated, and the host's network is shared with other machines
+	if r.cfg.HostIsNode { // metrics are unauthenticated, and the host's network is shared with other machines
 		cfg.MetricsAddrs = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}
 	}
 	return cfg
@@ -288,23 +288,23 @@ func (u *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 // leaseInterval is how often each kubelet renews its node Lease. The controllers wait 8 s for a renewal.
 const leaseInterval = 2 * time.Second
 
-func (u *runner) startKubelets() error {
-	evictor, err := u.startEvictor()
+func (r *runner) startKubelets() error {
+	evictor, err := r.startEvictor()
 	if err != nil {
 		return err
 	}
-	for _, n := range u.fleet.Nodes {
-		if err := u.startKubelet(n, evictor); err != nil {
+	for _, n := range r.fleet.Nodes {
+		if err := r.startKubelet(n, evictor); err != nil {
 			return fmt.Errorf("node %s: %w", n.Name, err)
 		}
 	}
-	u.Run("eviction", evictor.Run)
+	r.Run("eviction", evictor.Run)
 	return nil
 }
 
 // startKubelet issues a node's credentials and starts its kubelet.
-func (u *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
-	api := u.api.Load()
+func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
+	api := r.api.Load()
 	ns := netns.FromPath(n.Netns)
 	cfg, err := api.NodeConfig(n.Name)
 	if err != nil {
@@ -321,7 +321,7 @@ func (u *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	}
 
 	servingCert := func() *tls.Certificate { return api.CurrentKubeletCert(n.Name) }
-	runtime, images, err := u.containerd.ConnectCRI(u.Context())
+	runtime, images, err := r.containerd.ConnectCRI(r.Context())
 	if err != nil {
 		return err
 	}
@@ -332,14 +332,14 @@ func (u *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	}
 
 	core := api.Informers().Core().V1()
-	dir := u.inst.NodeDir(n.Name)
+	dir := r.inst.NodeDir(n.Name)
 	n.Kubelet, err = kubelet.New(kubelet.Config{
 		NodeName:  n.Name,
 		Addresses: n.Addrs,
 		Netns:     ns,
 		PodCIDRs:  podCIDRs,
 		Listen: func(ctx context.Context, address string) (net.Listener, error) {
-			return u.sockets.Listener("tcp/"+n.Name+"/"+address,
+			return r.sockets.Listener("tcp/"+n.Name+"/"+address,
 				func() (net.Listener, error) { return ns.Listen(ctx, "tcp", address) })
 		},
 		Client:              client,
@@ -349,37 +349,37 @@ func (u *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		Secrets:             core.Secrets().Informer(),
 		Runtime:             runtime,
 		Images:              images,
-		WatchExits:          u.containerd.WatchExits,
-		Registries:          u.containerd.Registries,
-		WaitPodWithdrawn:    u.fleet.AwaitPodWithdrawn,
-		WaitDataplaneSynced: u.fleet.AwaitApplied,
-		ClusterDNS:          u.cfg.DNSAddrs()[:1],
-		ClusterDomain:       u.cfg.ClusterDomain,
+		WatchExits:          r.containerd.WatchExits,
+		Registries:          r.containerd.Registries,
+		WaitPodWithdrawn:    r.fleet.AwaitPodWithdrawn,
+		WaitDataplaneSynced: r.fleet.AwaitApplied,
+		ClusterDNS:          r.cfg.DNSAddrs()[:1],
+		ClusterDomain:       r.cfg.ClusterDomain,
 		ServingCert:         servingCert,
 		ClientCA:            api.ClientCA(),
-		VolumeDir:           localpv.Dir(u.inst.VolumesDir()),
+		VolumeDir:           localpv.Dir(r.inst.VolumesDir()),
 		StateDir:            dir,
 		PodLogsDir:          filepath.Join(dir, "logs"),
-		SeccompDir:          filepath.Join(u.inst.StateDir, "seccomp"),
-		CgroupRoot:          u.inst.CgroupRoot(),
+		SeccompDir:          filepath.Join(r.inst.StateDir, "seccomp"),
+		CgroupRoot:          r.inst.CgroupRoot(),
 		Evictor:             evictor,
-		OnStartCheck:        func(err error) { u.reportPodStartError(n.Name, err) },
-		RuntimeDirs:         u.containerd.PodDirs(),
-		RuntimeBinaries:     u.containerd.PodBinaries(),
+		OnStartCheck:        func(err error) { r.reportPodStartError(n.Name, err) },
+		RuntimeDirs:         r.containerd.PodDirs(),
+		RuntimeBinaries:     r.containerd.PodBinaries(),
 		LeaseInterval:       leaseInterval,
-		Log:                 u.opt.Log,
+		Log:                 r.opt.Log,
 	})
 	if err != nil {
 		return err
 	}
 
-	api.Informers().Start(u.Context().Done()) // starts the informers requested above
-	u.Run("kubelet of "+n.Name, n.Kubelet.Run)
+	api.Informers().Start(r.Context().Done()) // starts the informers requested above
+	r.Run("kubelet of "+n.Name, n.Kubelet.Run)
 	return nil
 }
 
 // reportPodStartError records on the status board why no pod can start on a node. A nil cause clears the finding.
-func (u *runner) reportPodStartError(node string, cause error) {
+func (r *runner) reportPodStartError(node string, cause error) {
 	var findings []status.Observation
 	if cause != nil {
 		findings = append(findings, status.Observation{
@@ -388,69 +388,69 @@ func (u *runner) reportPodStartError(node string, cause error) {
 			Text:   "no pod can start on " + node + ": " + strings.Join(strings.Fields(cause.Error()), " "),
 		})
 	}
-	u.board.SetFindings("pods of "+node, findings...)
+	r.board.SetFindings("pods of "+node, findings...)
 }
 
 // startControlSocket starts the image loader and serves the control socket, which the CLI and the dashboard query.
-func (u *runner) startControlSocket(newPodLookup func(context.Context) *podlookup.Lookup) error {
-	runtime, imageService, err := u.containerd.ConnectCRI(u.Context())
+func (r *runner) startControlSocket(newPodLookup func(context.Context) *podlookup.Lookup) error {
+	runtime, imageService, err := r.containerd.ConnectCRI(r.Context())
 	if err != nil {
 		return err
 	}
 
 	loader := &unpack.Loader{
-		Store:               u.images,
+		Store:               r.images,
 		Runtime:             imageService,
-		Log:                 u.opt.Log,
-		RemoveCorruptImages: u.containerd.RemoveCorruptImages,
+		Log:                 r.opt.Log,
+		RemoveCorruptImages: r.containerd.RemoveCorruptImages,
 		OnLoad: func(refs []string) {
-			for _, n := range u.fleet.Nodes {
+			for _, n := range r.fleet.Nodes {
 				n.Kubelet.NotifyImagesLoaded(refs)
 			}
 		},
 	}
 
-	u.Run("loaded images", loader.Run)
-	if err := u.startRegistry(loader); err != nil {
+	r.Run("loaded images", loader.Run)
+	if err := r.startRegistry(loader); err != nil {
 		return err
 	}
 
 	backend := control.NewBackend(control.Config{
-		Instance:         u.inst,
-		Settings:         u.cfg,
-		Source:           u.builder,
-		Board:            u.board,
-		Fleet:            u.fleet,
-		Network:          u.network,
+		Instance:         r.inst,
+		Settings:         r.cfg,
+		Source:           r.builder,
+		Board:            r.board,
+		Fleet:            r.fleet,
+		Network:          r.network,
 		ExcludedServices: map[model.ServiceName]bool{model.DNSService: true},
 		Pods:             newPodLookup,
-		Policies:         u.policies.Enforcer,
-		Log:              u.opt.Log,
+		Policies:         r.policies.Enforcer,
+		Log:              r.opt.Log,
 	})
 
-	backend.PausePodSync = u.pauseKubelets
+	backend.PausePodSync = r.pauseKubelets
 	backend.Images = loader.ListImages
 	backend.LoadImages = loader.Load
 	backend.RemoveImage = imagegc.Remover{
-		Store:   u.images,
+		Store:   r.images,
 		Runtime: runtime,
 		Images:  imageService,
-		Untag:   u.containerd.Untag,
+		Untag:   r.containerd.Untag,
 	}.Remove
 
 	backend.Backup = func(ctx context.Context, w io.Writer) error {
-		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().DumpObjects(ctx))
+		return backup.WriteObjects(w, r.inst, r.cfg, r.api.Load().DumpObjects(ctx))
 	}
 
-	u.gate.SetHandler(backend.ReadOnlyMux())
+	r.gate.SetHandler(backend.ReadOnlyMux())
 
-	socket, err := u.sockets.Listener("control", func() (net.Listener, error) {
-		return controlsocket.Listen(u.inst.ControlSocket(), u.opt.Owner.UID)
+	socket, err := r.sockets.Listener("control", func() (net.Listener, error) {
+		return controlsocket.Listen(r.inst.ControlSocket(), r.opt.Owner.UID)
 	})
 	if err != nil {
 		return err
 	}
 
-	u.Run("control socket", func(ctx context.Context) error { return controlsocket.Serve(ctx, socket, backend) })
+	r.Run("control socket", func(ctx context.Context) error { return controlsocket.Serve(ctx, socket, backend) })
 	return nil
 }

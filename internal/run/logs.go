@@ -15,16 +15,16 @@ const logCheckInterval = time.Second
 
 // rotateLogs limits the size of the minato and containerd logs until ctx is done. The containerd log includes the
 // output of its shims.
-func (u *runner) rotateLogs(ctx context.Context) error {
+func (r *runner) rotateLogs(ctx context.Context) error {
 	tick := time.NewTicker(logCheckInterval)
 	defer tick.Stop()
 
 	failing := false
 	for {
-		err := errors.Join(logfile.Rotate(u.inst.LogFile(), unix.Stdout, unix.Stderr),
-			logfile.Trim(u.containerdConfig().LogFile()))
+		err := errors.Join(logfile.Rotate(r.inst.LogFile(), unix.Stdout, unix.Stderr),
+			logfile.Trim(r.containerdConfig().LogFile()))
 		if err != nil && !failing {
-			u.opt.Log.Warn("rotating the logs failed; trying again", "error", err)
+			r.opt.Log.Warn("rotating the logs failed; trying again", "error", err)
 		}
 		failing = err != nil
 

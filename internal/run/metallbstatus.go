@@ -12,11 +12,11 @@ import (
 )
 
 // startAnnouncementWriters starts the writers for ServiceL2Status, ServiceBGPStatus and announcement Events.
-func (u *runner) startAnnouncementWriters(api statuswriter.API) {
-	api.Source = heartbeatSource{u.fleet}
-	cfg := metallbstatus.Config{API: api, Namespace: loadBalancerDefaults(u.cfg).Namespace()}
-	u.Run("status of announcements", metallbstatus.New(cfg).Run)
-	u.Run("events of announcements", statuswriter.NewUnreachableRecorder(api, 0).Run)
+func (r *runner) startAnnouncementWriters(api statuswriter.API) {
+	api.Source = heartbeatSource{r.fleet}
+	cfg := metallbstatus.Config{API: api, Namespace: loadBalancerDefaults(r.cfg).Namespace()}
+	r.Run("status of announcements", metallbstatus.New(cfg).Run)
+	r.Run("events of announcements", statuswriter.NewUnreachableRecorder(api, 0).Run)
 }
 
 // heartbeatSource provides the snapshots of a reachable node. Unlike snapshots built from the API alone, they include

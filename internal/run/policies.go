@@ -62,46 +62,46 @@ func (e *lazyEnforcer) deniesEgress(pod netip.Addr, to netip.AddrPort) bool {
 }
 
 // createEnforcer creates the Enforcer. If the instance has no NetworkPolicy mode yet, it chooses and saves one first.
-func (u *runner) createEnforcer(writers statuswriter.API) (err error) {
-	api := u.api.Load()
+func (r *runner) createEnforcer(writers statuswriter.API) (err error) {
+	api := r.api.Load()
 	if writers.Client, err = kube.NewClient(api.PrivilegedConfig()); err != nil {
 		return err
 	}
 
-	if u.cfg.NetworkPolicy == "" {
-		hasPolicies, err := kube.HasPolicies(u.Context(), writers.Client)
+	if r.cfg.NetworkPolicy == "" {
+		hasPolicies, err := kube.HasPolicies(r.Context(), writers.Client)
 		if err != nil {
 			return err
 		}
-		u.cfg.NetworkPolicy = netpol.InitialMode(hasPolicies)
-		if err := u.inst.SaveConfig(u.cfg); err != nil {
+		r.cfg.NetworkPolicy = netpol.InitialMode(hasPolicies)
+		if err := r.inst.SaveConfig(r.cfg); err != nil {
 			return err
 		}
 	}
 
-	u.policies.warning.Store(new(u.cfg.NetworkPolicy.Warning()))
-	cfg := policies.Config{API: writers, Mode: u.cfg.NetworkPolicy, LastWriteVersion: api.LastWriteRevision}
-	if cfg.Sandboxes, err = u.containerd.ListSandboxes(u.Context()); err != nil {
+	r.policies.warning.Store(new(r.cfg.NetworkPolicy.Warning()))
+	cfg := policies.Config{API: writers, Mode: r.cfg.NetworkPolicy, LastWriteVersion: api.LastWriteRevision}
+	if cfg.Sandboxes, err = r.containerd.ListSandboxes(r.Context()); err != nil {
 		return err
 	}
 
 	// Ignore sandboxes that use hostNetwork or belong to a removed node.
 	cfg.Sandboxes = slices.DeleteFunc(cfg.Sandboxes, func(s model.Sandbox) bool {
-		return !slices.ContainsFunc(u.fleet.Nodes, func(n *fleet.Node) bool {
+		return !slices.ContainsFunc(r.fleet.Nodes, func(n *fleet.Node) bool {
 			return model.PrefixesContain(n.PodCIDRs, s.Addrs[0])
 		})
 	})
 
-	for _, n := range u.fleet.Nodes {
+	for _, n := range r.fleet.Nodes {
 		cfg.Nodes = append(cfg.Nodes, kernel.Node{
 			Name:     n.Name,
 			Netns:    netns.FromPath(n.Netns),
-			Families: policyFamilies(n.PodCIDRs, u.cfg.DNSAddrs()),
+			Families: policyFamilies(n.PodCIDRs, r.cfg.DNSAddrs()),
 			Commit:   func(b *nfnl.Batch) error { return n.Services.Commit(b) },
 		})
 	}
 
-	u.policies.Enforcer, err = policies.New(cfg)
+	r.policies.Enforcer, err = policies.New(cfg)
 	return err
 }
 

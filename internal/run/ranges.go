@@ -44,9 +44,9 @@ const resolverPollInterval = 2 * time.Second
 // startServiceRanges keeps the host and the data planes in sync with the ServiceCIDR objects, the ClusterIPs and the
 // host's DNS servers. It runs before the data planes start, so that they keep dropping traffic to unallocated
 // ClusterIPs in added ranges across a restart.
-func (u *runner) startServiceRanges() error {
+func (r *runner) startServiceRanges() error {
 	changed := wake.New()
-	serviceCIDRs, err := u.api.Load().WatchServiceCIDRs(changed.Notify)
+	serviceCIDRs, err := r.api.Load().WatchServiceCIDRs(changed.Notify)
 	if err != nil {
 		return err
 	}
@@ -55,19 +55,19 @@ func (u *runner) startServiceRanges() error {
 	var knownServers []netip.Addr
 	update := func(ctx context.Context) {
 		currentCIDRs := serviceCIDRs()
-		currentServers := resolverAddrs(u.cfg)
+		currentServers := resolverAddrs(r.cfg)
 		if !slices.Equal(currentCIDRs, knownCIDRs) || !slices.Equal(currentServers, knownServers) {
 			knownCIDRs = currentCIDRs
 			knownServers = currentServers
-			u.network.SetServiceRanges(ctx, knownCIDRs, knownServers)
+			r.network.SetServiceRanges(ctx, knownCIDRs, knownServers)
 		}
-		if wanted := u.network.ServiceRanges(); !slices.Equal(wanted, guarded) {
-			guarded = u.guardServiceRanges(wanted)
+		if wanted := r.network.ServiceRanges(); !slices.Equal(wanted, guarded) {
+			guarded = r.guardServiceRanges(wanted)
 		}
 	}
 
-	update(u.Context())
-	u.Run("Service ranges", func(ctx context.Context) error {
+	update(r.Context())
+	r.Run("Service ranges", func(ctx context.Context) error {
 		tick := time.NewTicker(resolverPollInterval)
 		defer tick.Stop()
 		for {
@@ -81,15 +81,15 @@ func (u *runner) startServiceRanges() error {
 		}
 	})
 
-	u.Run("ClusterIPs on the host", u.watchClusterIPs)
+	r.Run("ClusterIPs on the host", r.watchClusterIPs)
 	return nil
 }
 
 // guardServiceRanges makes every node drop traffic to unallocated ClusterIPs in ranges. It returns ranges, or nil if
 // any node failed.
-func (u *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
+func (r *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 	var findings []status.Observation
-	for _, n := range u.fleet.Nodes {
+	for _, n := range r.fleet.Nodes {
 		if err := n.Services.SetServiceCIDRs(ranges); err != nil {
 			findings = append(findings, status.Observation{
 				Part:   "host",
@@ -99,7 +99,7 @@ func (u *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 		}
 	}
 
-	u.board.SetFindings("Service ranges", findings...)
+	r.board.SetFindings("Service ranges", findings...)
 	if len(findings) > 0 {
 		return nil
 	}
@@ -107,13 +107,13 @@ func (u *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 }
 
 // watchClusterIPs forwards ClusterIP changes to the node network until ctx is done.
-func (u *runner) watchClusterIPs(ctx context.Context) error {
-	changed, cancel := u.builder.Subscribe()
+func (r *runner) watchClusterIPs(ctx context.Context) error {
+	changed, cancel := r.builder.Subscribe()
 	defer cancel()
 
 	prev := model.EmptySnapshot()
 	for {
-		next := u.builder.Current()
+		next := r.builder.Current()
 		var removed []netip.Addr
 		added := map[netip.Addr]string{}
 		for _, c := range model.Diff(prev, next).Services {
@@ -129,7 +129,7 @@ func (u *runner) watchClusterIPs(ctx context.Context) error {
 
 		prev = next
 		if len(removed)+len(added) > 0 {
-			u.network.UpdateClusterIPs(removed, added)
+			r.network.UpdateClusterIPs(removed, added)
 		}
 
 		select {

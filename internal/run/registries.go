@@ -10,16 +10,16 @@ import (
 
 // watchRegistries periodically reloads the registry settings and reports problems with them. The kubelets also reload
 // the settings before each pull.
-func (u *runner) watchRegistries() {
+func (r *runner) watchRegistries() {
 	const period = 5 * time.Second
-	if u.cfg.RegistryHostsDir == "" {
+	if r.cfg.RegistryHostsDir == "" {
 		return
 	}
 
 	var reported []status.Observation
 	report := func() {
 		var findings []status.Observation
-		problems, err := u.containerd.Registries.Sync()
+		problems, err := r.containerd.Registries.Sync()
 		if err != nil {
 			findings = append(findings, status.Observation{Part: "registries", Text: err.Error(), Broken: true})
 		}
@@ -29,16 +29,16 @@ func (u *runner) watchRegistries() {
 
 		for _, f := range findings {
 			if !slices.Contains(reported, f) {
-				u.opt.Log.Warn("the registry settings have a problem", "error", f.Text)
+				r.opt.Log.Warn("the registry settings have a problem", "error", f.Text)
 			}
 		}
 
 		reported = findings
-		u.board.SetFindings("registries", findings...)
+		r.board.SetFindings("registries", findings...)
 	}
 
 	report()
-	u.Run("registry settings", func(ctx context.Context) error {
+	r.Run("registry settings", func(ctx context.Context) error {
 		for {
 			select {
 			case <-ctx.Done():

@@ -15,63 +15,63 @@ import (
 )
 
 // acquireInstance takes the instance lock. With --replace, it first inherits the sockets of the running process.
-func (u *runner) acquireInstance(ctx context.Context) (unlock func(), replaced bool, err error) {
-	u.sockets = handover.New()
-	unlock, err = u.inst.Lock()
+func (r *runner) acquireInstance(ctx context.Context) (unlock func(), replaced bool, err error) {
+	r.sockets = handover.New()
+	unlock, err = r.inst.Lock()
 	switch {
 	case !errors.Is(err, instance.ErrAlreadyRunning):
 		return unlock, false, err
-	case !u.opt.Replace:
+	case !r.opt.Replace:
 		return nil, false, fmt.Errorf("%w; stop it with `minato down --name %s`, replace it with `minato up --replace`, or "+
-			"choose another --name", err, u.inst.Name)
+			"choose another --name", err, r.inst.Name)
 	}
 
-	if _, err := nodes.Preflight(NetworkConfig(u.inst, u.cfg, u.opt.Log)); err != nil {
+	if _, err := nodes.Preflight(NetworkConfig(r.inst, r.cfg, r.opt.Log)); err != nil {
 		return nil, false, fmt.Errorf("%w; the running process continues", err)
 	}
 
-	err = u.Step("old process to stop", func() error {
-		sockets, err := handover.Inherit(ctx, u.inst.HandoverSocket())
+	err = r.Step("old process to stop", func() error {
+		sockets, err := handover.Inherit(ctx, r.inst.HandoverSocket())
 		if err == nil {
-			u.sockets = sockets
+			r.sockets = sockets
 		}
 		return err
 	})
 	if errors.Is(err, handover.ErrNoPredecessor) { // the process is starting, has exited, or does not support handover
-		unlock, err = teardown.StopProcess(ctx, u.inst, u.Reporter)
+		unlock, err = teardown.StopProcess(ctx, r.inst, r.Reporter)
 		return unlock, err == nil, err
 	}
 	if err != nil {
 		return nil, false, err
 	}
 
-	if unlock, err = u.inst.Lock(); err != nil {
-		u.sockets.Close()
+	if unlock, err = r.inst.Lock(); err != nil {
+		r.sockets.Close()
 	}
 	return unlock, true, err
 }
 
 // completeHandover tells the replaced process to exit once the Ingress proxy of every node knows its ports. Frozen
 // nodes are skipped, because they receive no updates.
-func (u *runner) completeHandover() error {
+func (r *runner) completeHandover() error {
 	deadline, cancel := busy.WithTimeout(context.Background(), startupTimeout, os.Getpid())
 	defer cancel()
 
-	for _, n := range u.fleet.Nodes {
+	for _, n := range r.fleet.Nodes {
 		for !n.View.IsFrozen() && !n.Services.IngressPortsKnown() {
 			select {
-			case <-u.Context().Done():
-				return context.Cause(u.Context())
+			case <-r.Context().Done():
+				return context.Cause(r.Context())
 			case <-deadline.Done():
 				return fmt.Errorf("gave up waiting for the Ingress proxy of node %s after %v; see %s", n.Name, startupTimeout,
-					u.inst.LogFile())
+					r.inst.LogFile())
 			case <-time.After(10 * time.Millisecond):
 			}
 		}
 	}
 
-	if err := u.sockets.NotifyReady(); err != nil {
-		u.opt.Log.Warn("the replaced process was not told to end", "error", err)
+	if err := r.sockets.NotifyReady(); err != nil {
+		r.opt.Log.Warn("the replaced process was not told to end", "error", err)
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		return nil, err
 	}
 
-	u := &runner{
+	r := &runner{
 		inst:     inst,
 		cfg:      cfg,
 		opt:      opt,
@@ -130,23 +130,23 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		board:    new(status.Board),
 		limits:   connlimit.New(opt.Log, baseMemory),
 	}
-	u.policies.ready = make(chan struct{})
-	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.SpareFiles}, opt.Log)
+	r.policies.ready = make(chan struct{})
+	r.spool = spool.New(inst.StateDir, spool.Limits{Files: r.limits.Budget.SpareFiles}, opt.Log)
 
-	u.Printf("minato: instance %s, %s, state in %s", inst.Name, plural.Count(len(cfg.Nodes), "node"), inst.StateDir)
-	unlock, replaced, err := u.acquireInstance(ctx)
+	r.Printf("minato: instance %s, %s, state in %s", inst.Name, plural.Count(len(cfg.Nodes), "node"), inst.StateDir)
+	unlock, replaced, err := r.acquireInstance(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	u.sockets.WrapListeners(u.limits.Listener)
-	u.Process = lifecycle.New(ctx, u.sockets, opt.Log)
-	u.OnClose(unlock)
-	u.Run("log rotation", u.rotateLogs)
+	r.sockets.WrapListeners(r.limits.Listener)
+	r.Process = lifecycle.New(ctx, r.sockets, opt.Log)
+	r.OnClose(unlock)
+	r.Run("log rotation", r.rotateLogs)
 
 	failed := false
-	podsRan := containerd.InUse(u.containerdConfig())
-	u.OnClose(func() {
+	podsRan := containerd.InUse(r.containerdConfig())
+	r.OnClose(func() {
 		if failed && !podsRan {
 			if err := teardown.RemoveRuntimeState(context.WithoutCancel(ctx), inst, progress.New(nil)); err != nil {
 				opt.Log.Warn("removing what was started failed", "error", err)
@@ -154,24 +154,24 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		}
 	})
 
-	if err := u.start(); err != nil {
-		if cause := u.Err(); cause != nil {
+	if err := r.start(); err != nil {
+		if cause := r.Err(); cause != nil {
 			err = cause // the failed component's error is more useful than those of its dependents
 		}
 
 		failed = true
-		u.Stop()
+		r.Stop()
 		cleanupErr := progress.RunWithTimeout("the cleanup", startupTimeout, func() error {
-			u.Shutdown()
+			r.Shutdown()
 			return nil
 		})
 		if cleanupErr != nil {
 			return nil, fmt.Errorf("%w; then %w, so run `minato down --name %s`", err, cleanupErr, inst.Name)
 		}
 
-		u.sockets.Close()
+		r.sockets.Close()
 		if replaced && ctx.Err() != nil { // interrupted; after a real failure, the CLI restarts the old binary
-			u.Printf("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
+			r.Printf("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
 				inst.Name)
 		}
 		return nil, err
@@ -180,101 +180,101 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	if opt.OnReady != nil {
 		opt.OnReady()
 	}
-	u.Printf("ready in %s", u.Elapsed())
+	r.Printf("ready in %s", r.Elapsed())
 
-	r := &RunningInstance{done: make(chan struct{}), sockets: u.sockets}
+	running := &RunningInstance{done: make(chan struct{}), sockets: r.sockets}
 	go func() {
-		defer close(r.done)
-		r.err = u.Wait(inst.HandoverSocket(), func() {
-			for _, n := range u.fleet.Nodes {
+		defer close(running.done)
+		running.err = r.Wait(inst.HandoverSocket(), func() {
+			for _, n := range r.fleet.Nodes {
 				n.Services.WaitForRelease()
 			}
 		})
 	}()
-	return r, nil
+	return running, nil
 }
 
 // start starts the components in dependency order: first the network, then the API server and containerd in parallel,
 // then everything that watches the API.
-func (u *runner) start() error {
-	if err := u.chooseAPIPort(); err != nil {
+func (r *runner) start() error {
+	if err := r.chooseAPIPort(); err != nil {
 		return err
 	}
 
-	u.published = publish.Ports{Process: u.Process, Sockets: u.sockets, Board: u.board, Log: u.opt.Log}
-	if err := u.published.Open(u.cfg); err != nil {
+	r.published = publish.Ports{Process: r.Process, Sockets: r.sockets, Board: r.board, Log: r.opt.Log}
+	if err := r.published.Open(r.cfg); err != nil {
 		return err
 	}
-	if err := u.Step("network", u.startNetwork); err != nil {
+	if err := r.Step("network", r.startNetwork); err != nil {
 		return err
 	}
 
 	lan := control.LANDialer{
-		Settings:  u.cfg,
-		Interface: nodes.HostLinkName(u.inst.Name),
-		Source:    u.builder,
-		Fleet:     u.fleet,
+		Settings:  r.cfg,
+		Interface: nodes.HostLinkName(r.inst.Name),
+		Source:    r.builder,
+		Fleet:     r.fleet,
 	}
-	u.gate = publish.NewGate(u.Context(), lan)
+	r.gate = publish.NewGate(r.Context(), lan)
 
 	results := make(chan error, 2)
-	go func() { results <- u.Step("containerd", u.startRuntime) }()
+	go func() { results <- r.Step("containerd", r.startRuntime) }()
 	go func() {
-		results <- progress.RunWithTimeout("the search for used LAN addresses", startupTimeout, u.probeLANAddrs)
+		results <- progress.RunWithTimeout("the search for used LAN addresses", startupTimeout, r.probeLANAddrs)
 	}()
-	err := u.Step("Kubernetes API", u.startAPI)
+	err := r.Step("Kubernetes API", r.startAPI)
 	if err := errors.Join(err, <-results, <-results); err != nil {
 		return err
 	}
 
-	err = progress.RunWithTimeout("the kubelets and controllers to start", startupTimeout, u.startCluster)
+	err = progress.RunWithTimeout("the kubelets and controllers to start", startupTimeout, r.startCluster)
 	if err != nil {
 		return err
 	}
 
-	u.published.Forward(lan)
+	r.published.Forward(lan)
 	zoneServer := zone.Server{
-		Instance: u.inst,
-		Settings: u.cfg,
-		Source:   u.builder,
-		Sockets:  u.sockets,
-		Board:    u.board,
-		Log:      u.opt.Log,
+		Instance: r.inst,
+		Settings: r.cfg,
+		Source:   r.builder,
+		Sockets:  r.sockets,
+		Board:    r.board,
+		Log:      r.opt.Log,
 	}
-	if err := zoneServer.Start(u.Process, startupTimeout); err != nil {
+	if err := zoneServer.Start(r.Process, startupTimeout); err != nil {
 		return err
 	}
 
-	err = u.Step("nodes ready", func() error { return u.fleet.AwaitReady(u.Context(), u.Reporter) })
+	err = r.Step("nodes ready", func() error { return r.fleet.AwaitReady(r.Context(), r.Reporter) })
 	if errors.Is(err, fleet.ErrNotReady) {
-		return fmt.Errorf("%w; see %s and `minato doctor`", err, u.inst.LogFile())
+		return fmt.Errorf("%w; see %s and `minato doctor`", err, r.inst.LogFile())
 	}
 	if err != nil {
 		return err
 	}
 
-	u.policies.awaitInitialSync(u.Context(), u.Reporter)
-	for _, f := range u.board.Findings() {
+	r.policies.awaitInitialSync(r.Context(), r.Reporter)
+	for _, f := range r.board.Findings() {
 		if f.Broken {
-			u.Printf("  problem: %s", f.Text)
+			r.Printf("  problem: %s", f.Text)
 		}
 	}
 
-	u.Run("free memory", heap.ReleaseWhenIdle)
-	if err := progress.RunWithTimeout("the kubeconfig to be written", startupTimeout, u.writeKubeconfig); err != nil {
+	r.Run("free memory", heap.ReleaseWhenIdle)
+	if err := progress.RunWithTimeout("the kubeconfig to be written", startupTimeout, r.writeKubeconfig); err != nil {
 		return err
 	}
-	if warning, _ := u.api.Load().CheckCertificates(); warning != "" {
-		u.Printf("  warning: %s", warning)
+	if warning, _ := r.api.Load().CheckCertificates(); warning != "" {
+		r.Printf("  warning: %s", warning)
 	}
 
-	u.Run("certificates", u.watchCertificates)
-	if err := u.completeHandover(); err != nil {
+	r.Run("certificates", r.watchCertificates)
+	if err := r.completeHandover(); err != nil {
 		return err
 	}
 
-	u.gate.Open()
-	u.cleanUpRemovedNodes()
+	r.gate.Open()
+	r.cleanUpRemovedNodes()
 	return nil
 }
 

@@ -23,97 +23,97 @@ import (
 )
 
 // startRuntime starts the container runtime: the mirror for loaded images, the CNI plugin's socket, and containerd.
-func (u *runner) startRuntime() (err error) {
+func (r *runner) startRuntime() (err error) {
 	if err := container.DelegateCgroup(); err != nil {
 		return err
 	}
 
-	u.setUpDaemon()
-	if u.images, err = images.Open(u.inst.ImagesDir(), u.opt.Log); err != nil {
+	r.setUpDaemon()
+	if r.images, err = images.Open(r.inst.ImagesDir(), r.opt.Log); err != nil {
 		return err
 	}
-	if err := u.images.EnsurePauseImage(); err != nil {
+	if err := r.images.EnsurePauseImage(); err != nil {
 		return err
 	}
 
-	mirror, err := u.sockets.Listener("image mirror",
+	mirror, err := r.sockets.Listener("image mirror",
 		func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") })
 	if err != nil {
 		return fmt.Errorf("listen for the image mirror: %w", err)
 	}
 
-	key, err := u.inst.MirrorKey()
+	key, err := r.inst.MirrorKey()
 	if err != nil {
 		return err
 	}
 
 	authorization := "Bearer " + hex.EncodeToString(key)
-	u.runHTTP("image mirror", mirror, u.images.MirrorHandler(authorization))
+	r.runHTTP("image mirror", mirror, r.images.MirrorHandler(authorization))
 
-	socket, err := u.sockets.Listener("cni", func() (net.Listener, error) { return listenRootOnly(u.inst.CNISocket()) })
+	socket, err := r.sockets.Listener("cni", func() (net.Listener, error) { return listenRootOnly(r.inst.CNISocket()) })
 	if err != nil {
 		return err
 	}
 
-	u.runHTTP("pod attachment", socket,
+	r.runHTTP("pod attachment", socket,
 		cni.Handler(attach.Attacher{
-			Network:         u.network,
-			APIAddr:         u.apiAddr(),
-			HostIsNode:      u.cfg.HostIsNode,
-			ServiceRanges:   u.cfg.ServiceCIDRs(),
-			WaitForEnforcer: u.policies.waitUntilReady,
-		}, u.opt.Log))
+			Network:         r.network,
+			APIAddr:         r.apiAddr(),
+			HostIsNode:      r.cfg.HostIsNode,
+			ServiceRanges:   r.cfg.ServiceCIDRs(),
+			WaitForEnforcer: r.policies.waitUntilReady,
+		}, r.opt.Log))
 
-	runtimeCfg := u.containerdConfig()
-	runtimeCfg.RegistryHostsDir = u.cfg.RegistryHostsDir
+	runtimeCfg := r.containerdConfig()
+	runtimeCfg.RegistryHostsDir = r.cfg.RegistryHostsDir
 	runtimeCfg.MirrorURL = "http://" + mirror.Addr().String()
 	runtimeCfg.MirrorAuth = authorization
-	err = cni.Install(runtimeCfg.CNIBinDir(), runtimeCfg.CNIConfDir(), "minato-"+u.inst.Name, u.inst.CNISocket())
+	err = cni.Install(runtimeCfg.CNIBinDir(), runtimeCfg.CNIConfDir(), "minato-"+r.inst.Name, r.inst.CNISocket())
 	if err != nil {
 		return err
 	}
-	if u.containerd, err = containerd.Start(u.Context(), runtimeCfg); err != nil {
+	if r.containerd, err = containerd.Start(r.Context(), runtimeCfg); err != nil {
 		return err
 	}
 
-	u.OnClose(u.containerd.Close)
-	u.watchRegistries()
+	r.OnClose(r.containerd.Close)
+	r.watchRegistries()
 	return nil
 }
 
-func (u *runner) containerdConfig() containerd.Config {
+func (r *runner) containerdConfig() containerd.Config {
 	return containerd.Config{
-		Dir:        u.inst.ContainerdDir(),
-		RunDir:     u.inst.ContainerdRunDir(),
+		Dir:        r.inst.ContainerdDir(),
+		RunDir:     r.inst.ContainerdRunDir(),
 		PauseImage: images.PauseImage,
-		CgroupRoot: u.inst.CgroupRoot(),
-		Log:        u.opt.Log,
+		CgroupRoot: r.inst.CgroupRoot(),
+		Log:        r.opt.Log,
 	}
 }
 
 // startRegistry starts the local image registry if --registry-port is set, and publishes its address for development
 // tools.
-func (u *runner) startRegistry(loader *unpack.Loader) error {
-	api := u.api.Load()
+func (r *runner) startRegistry(loader *unpack.Loader) error {
+	api := r.api.Load()
 	client, err := kube.NewClient(api.PrivilegedConfig())
 	if err != nil {
 		return err
 	}
 
 	host := ""
-	if port := u.cfg.RegistryPort; port != 0 {
+	if port := r.cfg.RegistryPort; port != 0 {
 		host = fmt.Sprintf("localhost:%d", port)
-		l, err := u.sockets.Listener("registry/"+host,
+		l, err := r.sockets.Listener("registry/"+host,
 			func() (net.Listener, error) { return net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)) })
 		if err != nil {
 			return fmt.Errorf("listen for the image registry; choose another --registry-port: %w", err)
 		}
-		u.runHTTP("image registry", l, &images.Registry{Store: u.images, Host: host, OnPush: loader.UnpackPushed})
+		r.runHTTP("image registry", l, &images.Registry{Store: r.images, Host: host, OnPush: loader.UnpackPushed})
 	}
 
-	u.Run("address of the image registry", func(ctx context.Context) error {
+	r.Run("address of the image registry", func(ctx context.Context) error {
 		if err := images.PublishRegistryHost(ctx, client, api.Informers().Core().V1().ConfigMaps(), host); err != nil {
-			u.opt.Log.Warn("development tools do not find the image registry by themselves", "error", err)
+			r.opt.Log.Warn("development tools do not find the image registry by themselves", "error", err)
 		}
 		<-ctx.Done()
 		return nil
@@ -122,9 +122,9 @@ func (u *runner) startRegistry(loader *unpack.Loader) error {
 }
 
 // runHTTP serves h on l until the instance stops, and then gives in-flight requests a short grace period.
-func (u *runner) runHTTP(name string, l net.Listener, h http.Handler) {
+func (r *runner) runHTTP(name string, l net.Listener, h http.Handler) {
 	const grace = 2 * time.Second
-	u.Run(name, func(ctx context.Context) error {
+	r.Run(name, func(ctx context.Context) error {
 		return graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, grace)
 	})
 }
@@ -149,8 +149,8 @@ func listenRootOnly(path string) (net.Listener, error) {
 
 // startEvictor starts image garbage collection and returns the evictor that handles disk pressure. Unused images are
 // removed before pods are evicted. Images loaded by the user are kept, and so is the pause image.
-func (u *runner) startEvictor() (*kubelet.Evictor, error) {
-	runtime, imageService, err := u.containerd.ConnectCRI(u.Context())
+func (r *runner) startEvictor() (*kubelet.Evictor, error) {
+	runtime, imageService, err := r.containerd.ConnectCRI(r.Context())
 	if err != nil {
 		return nil, err
 	}
@@ -158,12 +158,12 @@ func (u *runner) startEvictor() (*kubelet.Evictor, error) {
 	collector := &imagegc.Collector{
 		Runtime:    runtime,
 		Images:     imageService,
-		Log:        u.opt.Log,
-		PinnedRefs: u.images.PinnedRefs,
-		OnRemove:   u.images.Remove,
-		StatDisk:   func() (imagegc.DiskStats, error) { return imagegc.StatDisk(u.inst.ContainerdDir()) },
+		Log:        r.opt.Log,
+		PinnedRefs: r.images.PinnedRefs,
+		OnRemove:   r.images.Remove,
+		StatDisk:   func() (imagegc.DiskStats, error) { return imagegc.StatDisk(r.inst.ContainerdDir()) },
 	}
 
-	u.Run("garbage of images", collector.Run)
-	return kubelet.NewEvictor(u.inst.StateDir, collector, u.opt.Log)
+	r.Run("garbage of images", collector.Run)
+	return kubelet.NewEvictor(r.inst.StateDir, collector, r.opt.Log)
 }

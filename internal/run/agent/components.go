@@ -60,9 +60,9 @@ func (c *Components) Set(list string) error {
 	return nil
 }
 
-func (c Components) String() string { return strings.Join(c.names(), ",") }
+func (c Components) String() string { return strings.Join(c.enabledNames(), ",") }
 
-func (c Components) names() (names []string) {
+func (c Components) enabledNames() (names []string) {
 	for _, n := range c.fields() {
 		if *n.enabled {
 			names = append(names, n.name)

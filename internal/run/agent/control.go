@@ -10,7 +10,7 @@ import (
 // baseProcess returns the information that the control socket can report even before the agent serves its node.
 func (a *agent) baseProcess() podcontrol.Process {
 	return podcontrol.Process{
-		Components:   a.Components.names(),
+		Components:   a.Components.enabledNames(),
 		IngressClass: source.DefaultIngressClass,
 		CheckReady:   a.initialSync.checkComplete,
 		APIDenials:   &a.servers.Errors,
@@ -23,7 +23,7 @@ func (a *agent) reportWaiting() { a.control.SetProcess(a.baseProcess()) }
 // reportServing exposes the node's state on the control socket until the agent stops or hands the node over.
 func (a *agent) reportServing() {
 	p := a.baseProcess()
-	components := a.Components.names()
+	components := a.Components.enabledNames()
 	p.Node = a.services
 	p.Board = a.board
 	p.IsLeader = &a.isLeader

@@ -63,7 +63,7 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 		}
 
 		c.Log.Info("another agent has taken over this node; standing by")
-		c.control.SetProcess(podcontrol.Process{Components: c.Components.names(), Standby: true})
+		c.control.SetProcess(podcontrol.Process{Components: c.Components.enabledNames(), Standby: true})
 		unlock, err := c.waitForNodeLock(ctx, func() error { return nil })
 		if err != nil {
 			return err

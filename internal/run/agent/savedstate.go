@@ -79,7 +79,7 @@ func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 		if !reflect.DeepEqual(latest, a.saved) {
 			a.saved = latest
 			a.servers.SetKnown(append(slices.Clone(latest.Servers), a.APIServers...))
-			if err := a.saved.write(a.savedStateFile()); err != nil && !a.readOnly {
+			if err := a.saved.writeFile(a.savedStateFile()); err != nil && !a.readOnly {
 				a.Log.Warn("what the next agent needs is not on disk", "error", err)
 			}
 
@@ -121,7 +121,7 @@ func (a *agent) stateFromSnapshot(s *model.Snapshot) savedState {
 	return latest
 }
 
-func (s savedState) write(file string) error {
+func (s savedState) writeFile(file string) error {
 	data, err := json.Marshal(s)
 	if err != nil {
 		return fmt.Errorf("encode the memory: %w", err)

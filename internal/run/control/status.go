@@ -149,7 +149,7 @@ func (s clusterStatus) writeText(w io.Writer, now time.Time) error {
 func (c control) handleStatus(ctx context.Context, q controlsocket.Query, w io.Writer) (exit int, err error) {
 	now := time.Now()
 	last := c.currentStatus(now)
-	err = last.write(w, q, now)
+	err = last.writeOutput(w, q, now)
 	if err != nil || !q.Watch {
 		if !last.Healthy {
 			exit = 1
@@ -174,14 +174,14 @@ func (c control) handleStatus(ctx context.Context, q controlsocket.Query, w io.W
 		if _, err := io.WriteString(w, "\n"); err != nil {
 			return 0, err
 		}
-		if err := s.write(w, q, now); err != nil {
+		if err := s.writeOutput(w, q, now); err != nil {
 			return 0, err
 		}
 		last = s
 	}
 }
 
-func (s clusterStatus) write(w io.Writer, q controlsocket.Query, now time.Time) error {
+func (s clusterStatus) writeOutput(w io.Writer, q controlsocket.Query, now time.Time) error {
 	if q.Output != controlsocket.OutputText {
 		return controlsocket.Encode(w, q.Output, s)
 	}

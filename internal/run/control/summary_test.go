@@ -25,7 +25,7 @@ func twoNodes() clusterStatus {
 func written(t *testing.T, s clusterStatus, q controlsocket.Query) string {
 	t.Helper()
 	var b strings.Builder
-	if err := s.write(&b, q, time.Unix(1000, 0)); err != nil {
+	if err := s.writeOutput(&b, q, time.Unix(1000, 0)); err != nil {
 		t.Fatal(err)
 	}
 	return b.String()

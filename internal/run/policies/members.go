@@ -60,23 +60,23 @@ func (m *memberIndex) setTrackers(pods, namespaces *kube.Tracker[kube.PolicySubj
 	m.proxyPods = nil
 }
 
-// attach adds a sandbox, and evicts any older sandbox with the same ID or one of its addresses.
-func (m *memberIndex) attach(s model.Sandbox) {
-	m.detach(s.ID)
+// addSandbox adds a sandbox, and evicts any older sandbox with the same ID or one of its addresses.
+func (m *memberIndex) addSandbox(s model.Sandbox) {
+	m.removeSandbox(s.ID)
 	next := &sandbox{Sandbox: s}
 	m.byID[s.ID] = next
 	m.byPod[s.Pod] = append(m.byPod[s.Pod], next)
 
 	for _, a := range s.Addrs {
 		if former := m.byAddr[a]; former != nil {
-			m.detach(former.ID)
+			m.removeSandbox(former.ID)
 		}
 		m.byAddr[a] = next
 		m.staleAddrs[a] = true
 	}
 }
 
-func (m *memberIndex) detach(id string) {
+func (m *memberIndex) removeSandbox(id string) {
 	s := m.byID[id]
 	if s == nil {
 		return

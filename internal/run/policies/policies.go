@@ -78,7 +78,7 @@ func New(cfg Config) (*Enforcer, error) {
 
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	for _, s := range cfg.Sandboxes {
-		e.members.attach(s)
+		e.members.addSandbox(s)
 	}
 
 	e.policies = kube.TrackPolicies(e.changed.Notify)
@@ -118,7 +118,7 @@ func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (known bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.members.attach(s)
+	e.members.addSandbox(s)
 	err = e.syncLocked(ctx)
 	return e.stopPodWatches == nil || e.members.isPodKnown(s.ID), err
 }
@@ -127,7 +127,7 @@ func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (known bo
 func (e *Enforcer) Detach(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.members.detach(id)
+	e.members.removeSandbox(id)
 	e.changed.Notify()
 }
 
@@ -283,7 +283,7 @@ func (e *Enforcer) runMaintenance(ctx context.Context) {
 		if err == nil {
 			err = resetErr
 		}
-		idle := r.report(ctx, err)
+		idle := r.publishFindings(ctx, err)
 		if !idle && reconcileTimer == nil {
 			reconcileTimer = time.After(time.Second)
 		}

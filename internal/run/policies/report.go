@@ -58,9 +58,9 @@ func newReporter(e *Enforcer) *reporter {
 	}
 }
 
-// report publishes the current findings, including err or the last sync error. It returns true if no maintenance is
+// publishFindings updates the status board, including err or the last sync error. It returns true if no maintenance is
 // needed until the next change.
-func (r *reporter) report(ctx context.Context, err error) (idle bool) {
+func (r *reporter) publishFindings(ctx context.Context, err error) (idle bool) {
 	r.mu.Lock()
 	err = cmp.Or(r.syncErr, err)
 	r.mu.Unlock()
