@@ -10,10 +10,13 @@ import (
 	"minato/internal/text/plural"
 )
 
+// printBackends prints the used and the excluded backends, one per line, or grouped by node if there are many.
 func (p printer) printBackends(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
 	sameSource := haveSameSource(backends)
 	slice := commonSlice(backends, excluded)
-	if len(backends)+len(excluded) > explain.MaxEndpoints {
+	tooMany := len(backends)+len(excluded) > explain.MaxEndpoints
+
+	if tooMany {
 		p.addLines(label, summarizeByNode(backends))
 	} else {
 		for i, c := range backends {
@@ -34,17 +37,20 @@ func (p printer) printBackends(label string, backends []explain.Backend, exclude
 	if sameSource {
 		p.addf("client", "source IP %s: the backend sees %s", backends[0].SourceReason, backends[0].Source)
 	}
-	if len(backends)+len(excluded) > explain.MaxEndpoints {
+
+	if tooMany {
 		p.addLines("left out", summarizeExcludedByNode(excluded))
 		return
 	}
 
+	withSlice := slice == ""
 	for i, l := range excluded {
-		p.addf(labelIfFirst(i, "left out"), "%s", formatExcluded(l, slice == ""))
+		p.addf(labelIfFirst(i, "left out"), "%s", formatExcluded(l, withSlice))
 	}
 }
 
-// haveSameSource reports whether all backends answer and see the same client address, for the same reason.
+// haveSameSource reports whether all backends receive the connection and see the same source address, for the same
+// reason.
 func haveSameSource(backends []explain.Backend) bool {
 	differs := func(c explain.Backend) bool {
 		return c.Verdict != explain.Delivered || c.Source != backends[0].Source || c.SourceReason != backends[0].SourceReason
@@ -52,7 +58,7 @@ func haveSameSource(backends []explain.Backend) bool {
 	return len(backends) > 0 && !slices.ContainsFunc(backends, differs)
 }
 
-// commonSlice returns the EndpointSlice that contains all endpoints, empty if there are several.
+// commonSlice returns the name of the EndpointSlice that contains all endpoints, or "" if they are in several.
 func commonSlice(backends []explain.Backend, excluded []explain.ExcludedBackend) (name string) {
 	for i, c := range backends {
 		if i > 0 && c.Slice != name {
@@ -88,11 +94,12 @@ func formatExcluded(l explain.ExcludedBackend, withSlice bool) string {
 	return s + ": " + l.Reason
 }
 
+// formatLocation returns " pod POD on NODE", leaving out empty parts.
 func formatLocation(pod, node string) string {
 	return model.PrefixIfNotEmpty(" pod ", pod) + model.PrefixIfNotEmpty(" on ", node)
 }
 
-// endpointGroup is a number of endpoints that share one line.
+// endpointGroup is a set of endpoints that are printed on one line.
 type endpointGroup struct {
 	node, detail string
 	endpoints    int
@@ -108,7 +115,8 @@ func summarizeByNode(backends []explain.Backend) (lines []string) {
 		return c.Node, detail, c.Probability
 	})
 	return formatGroups(groups, func(g endpointGroup) string {
-		return fmt.Sprintf("%5.1f%%  %s%s%s", 100*g.probability, plural.Count(g.endpoints, "endpoint"), formatLocation("", g.node),
+		return fmt.Sprintf("%5.1f%%  %s%s%s", 100*g.probability, plural.Count(g.endpoints, "endpoint"),
+			formatLocation("", g.node),
 			g.detail)
 	})
 }
@@ -123,18 +131,19 @@ func summarizeExcludedByNode(excluded []explain.ExcludedBackend) (lines []string
 	})
 }
 
-// groupEndpoints groups items by node and rest, the largest group first.
+// groupEndpoints groups items by the node and the detail that key returns, and sums their probabilities. The largest
+// group comes first.
 func groupEndpoints[T any](items []T, key func(T) (node, rest string, probability float64)) []endpointGroup {
-	type same struct{ node, rest string }
-	index := map[same]int{}
+	type groupKey struct{ node, detail string }
+	index := map[groupKey]int{}
 	var groups []endpointGroup
-	for _, v := range items {
-		node, rest, probability := key(v)
-		i, ok := index[same{node, rest}]
+	for _, item := range items {
+		node, detail, probability := key(item)
+		i, ok := index[groupKey{node, detail}]
 		if !ok {
 			i = len(groups)
-			index[same{node, rest}] = i
-			groups = append(groups, endpointGroup{node: node, detail: rest})
+			index[groupKey{node, detail}] = i
+			groups = append(groups, endpointGroup{node: node, detail: detail})
 		}
 		groups[i].endpoints++
 		groups[i].probability += probability

@@ -14,11 +14,12 @@ import (
 	"minato/internal/text/plural"
 )
 
-// formatCIMessage is the text of a finding for a system that shows its position itself.
+// formatCIMessage formats a finding for a CI system. It omits the file position, which such a system shows itself.
 func formatCIMessage(f check.Entry) string {
 	if f.File != "" {
 		f.Position = ""
 	}
+
 	lines := []string{f.String()}
 	if len(f.Roots) > 0 {
 		lines = append(lines, "in "+plural.List(f.Roots, 3))
@@ -29,30 +30,40 @@ func formatCIMessage(f check.Entry) string {
 	return layout.Escape(strings.Join(lines, "\n"))
 }
 
-// sarifLevel returns the word of SARIF for a severity.
+// sarifLevel returns the SARIF level for a severity.
 func sarifLevel(s check.Severity) string {
-	return cmp.Or(map[check.Severity]string{check.Doubtful: "warning", check.Note: "note"}[s], "error")
+	switch s {
+	case check.Doubtful:
+		return "warning"
+	case check.Note:
+		return "note"
+	}
+	return "error"
 }
 
-// WriteGitHub prints a report as workflow commands, which WriteGitHub Actions shows at the lines of a pull request.
-// Each one is a single line, so that no text of an object can start another command.
+// WriteGitHub prints a report as workflow commands, which GitHub Actions shows as annotations on a pull request. Each
+// command is a single line, so that text from an object cannot inject another command.
 func WriteGitHub(w io.Writer, r check.Report) error {
 	dataEscaper := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
 	propertyEscaper := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
+
 	var b strings.Builder
 	for _, f := range slices.Concat(r.AllErrors(), r.Findings, r.Notes) {
 		fmt.Fprintf(&b, "::%s ", strings.Replace(sarifLevel(f.Severity), "note", "notice", 1))
 		if f.File != "" {
 			fmt.Fprintf(&b, "file=%s,line=%d,", propertyEscaper.Replace(layout.Escape(f.File)), max(f.Line, 1))
 		}
-		fmt.Fprintf(&b, "title=%s::%s\n", strings.TrimSpace("minato "+string(f.Code)), dataEscaper.Replace(formatCIMessage(f)))
+		fmt.Fprintf(&b, "title=%s::%s\n", strings.TrimSpace("minato "+string(f.Code)),
+			dataEscaper.Replace(formatCIMessage(f)))
 	}
+
 	fmt.Fprintf(&b, "::notice title=minato::%s\n", dataEscaper.Replace(strings.Join(reportRemarks(r), "\n")))
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-// reportRemarks returns what a report says besides its findings.
+// reportRemarks returns the lines of a report other than its findings: the summary, unused exceptions, and what was not
+// checked.
 func reportRemarks(r check.Report) []string {
 	lines := []string{"checked " + strings.Join(summaryLines(r), "; ")}
 	if len(r.UnusedExceptions) > 0 {
@@ -115,8 +126,8 @@ type (
 	}
 )
 
-// WriteSARIF prints a report for code scanning. Ignored findings are left out, because not all readers know
-// suppressions.
+// WriteSARIF prints a report in the SARIF format, for code scanning tools. Ignored findings are omitted, because not
+// all tools support suppressions.
 func WriteSARIF(w io.Writer, r check.Report, version string) error {
 	run := sarifRun{Results: []sarifResult{}}
 	invocation := sarifInvocation{ExecutionSuccessful: true}
@@ -124,22 +135,29 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 	driver.Name = "minato"
 	driver.Version = version
 	driver.Rules = []sarifRule{}
+
 	for _, f := range slices.Concat(r.AllErrors(), r.Findings, r.Notes) {
 		result := newSARIFResult(sarifLevel(f.Severity), formatCIMessage(f))
 		result.RuleID = string(f.Code)
 		if f.Code == "" { // the check itself has failed
-			invocation.ExecutionSuccessful, invocation.Notifications = false, append(invocation.Notifications, result)
+			invocation.ExecutionSuccessful = false
+			invocation.Notifications = append(invocation.Notifications, result)
 			continue
 		}
 
 		if !slices.ContainsFunc(driver.Rules, func(r sarifRule) bool { return r.ID == result.RuleID }) {
-			meaning := sarifText{f.Code.Doc().Meaning} // WriteGitHub requires all three texts
-			driver.Rules = append(driver.Rules, sarifRule{result.RuleID, meaning, meaning,
-				sarifText{"To accept such a finding, pass --ignore " + result.RuleID + "=NAMESPACE/NAME."}})
+			meaning := sarifText{f.Code.Doc().Meaning}
+			driver.Rules = append(driver.Rules, sarifRule{ // GitHub requires all three texts
+				ID:    result.RuleID,
+				Short: meaning,
+				Full:  meaning,
+				Help:  sarifText{"To accept such a finding, pass --ignore " + result.RuleID + "=NAMESPACE/NAME."},
+			})
 		}
 
 		var location sarifLocation // code scanning refuses a result without a file
-		location.Physical.Artifact.URI, location.Physical.Region.StartLine = artifactURI(f), max(f.Line, 1)
+		location.Physical.Artifact.URI = artifactURI(f)
+		location.Physical.Region.StartLine = max(f.Line, 1)
 		result.Locations = []sarifLocation{location}
 		run.Results = append(run.Results, result)
 	}
@@ -151,10 +169,11 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 	run.Invocations = []sarifInvocation{invocation}
 	encoder := json.NewEncoder(w)
 	encoder.SetIndent("", "  ")
-	return encoder.Encode(sarifLog{"2.1.0", []sarifRun{run}})
+	return encoder.Encode(sarifLog{Version: "2.1.0", Runs: []sarifRun{run}})
 }
 
-// newSARIFResult escapes what SARIF would read as a placeholder (§3.11.5) or as a link (§3.11.6).
+// newSARIFResult returns a result with the given text. It escapes anything that SARIF would read as a placeholder
+// (§3.11.5) or as a link (§3.11.6).
 func newSARIFResult(level, text string) sarifResult {
 	result := sarifResult{Level: level}
 	result.Message.Text = strings.NewReplacer("{", "{{", "}", "}}").Replace(text)
@@ -164,10 +183,11 @@ func newSARIFResult(level, text string) sarifResult {
 	return result
 }
 
-// artifactURI returns the file of a finding, or else a path that is made of its object.
+// artifactURI returns the URI of a finding's file. Without a file, it builds a path from the object's kind and name.
 func artifactURI(f check.Entry) string {
 	u := url.URL{Path: cmp.Or(f.File, strings.Trim(f.Kind+"/"+f.Namespace+"/"+f.Name, "/"), "stdin")}
-	if strings.HasPrefix(u.Path, "/") || strings.Index(u.Path, ":/") == 1 { // the second is for Windows
+	hasDriveLetter := strings.Index(u.Path, ":/") == 1 // Windows
+	if strings.HasPrefix(u.Path, "/") || hasDriveLetter {
 		u.Scheme = "file"
 		u.Path = "/" + strings.TrimPrefix(u.Path, "/")
 	}

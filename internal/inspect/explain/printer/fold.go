@@ -10,23 +10,26 @@ import (
 	"minato/internal/text/plural"
 )
 
-// maxCompactLines is the longest list of unhealthy parts in a folded explanation.
+// maxCompactLines limits each list of unhealthy items in the compact output.
 const maxCompactLines = 4
 
-// compactPrinter prints the steps for a terminal: a healthy step as one line, and any other with its details.
+// compactPrinter prints the steps of an explanation for a terminal: one line for a healthy step, and details for any
+// other.
 type compactPrinter struct {
 	printer
 	result explain.Result
 	header header
 }
 
+// printSteps prints the compact form of every step, in the order of the connection's path.
 func (f compactPrinter) printSteps() {
 	r := f.result
 	f.AddFirstFit("from", r.From.String(), r.From.ShortString())
 	f.printName()
 	f.printService()
 	f.printRouters()
-	if r.Policy == model.Local.String() && !(isProxied(r) && len(r.Backends) > 0) {
+	reachesProxy := isProxied(r) && len(r.Backends) > 0
+	if r.Policy == model.Local.String() && !reachesProxy {
 		f.printTrafficPolicy(r)
 	}
 
@@ -35,7 +38,7 @@ func (f compactPrinter) printSteps() {
 	excluded := r.Excluded
 	if isProxied(r) {
 		if slices.ContainsFunc(backends, isDelivered) && !r.UsesDSR() {
-			excluded = nil // the proxies of other nodes
+			excluded = nil // these are just the proxies on other nodes
 		}
 		f.printEndpoints("proxies", backends, excluded)
 		backends, excluded = nil, nil
@@ -59,14 +62,15 @@ func (f compactPrinter) printSteps() {
 	f.printProbeSummary()
 }
 
-// printName prints only the answer of a lookup that has one. Otherwise it lists the queries; the head has the reason.
+// printName prints the answer of a successful DNS lookup. For a failed one it lists the queries; the header already has
+// the reason.
 func (f compactPrinter) printName() {
 	switch l := f.result.Lookup; {
 	case l == nil:
 	case len(l.Steps) > 0 && len(l.Addrs) > 0:
 		short := func(addrs string) string {
-			return l.Name + model.PrefixIfNotEmpty(", an alias of ", l.CNAME) + ": " + addrs + model.PrefixIfNotEmpty(", by ",
-				l.AnsweredBy)
+			alias := model.PrefixIfNotEmpty(", an alias of ", l.CNAME)
+			return l.Name + alias + ": " + addrs + model.PrefixIfNotEmpty(", by ", l.AnsweredBy)
 		}
 		f.AddFirstFit("name", l.String(), short(explain.SummarizeAddrs(l.Addrs)),
 			short(plural.List(model.Strings(l.Addrs), 1)))
@@ -86,31 +90,36 @@ func (f compactPrinter) printService() {
 	if r.Addr.Port() != 0 {
 		to = fmt.Sprintf("%s/%s", r.Addr, r.Protocol)
 	}
+
 	if r.Service == "" {
 		f.addIfNotEmpty("to", to)
 		return
 	}
+
 	at := model.PrefixIfNotEmpty(" at ", to)
 	f.AddFirstFit("service", r.Service+model.PrefixIfNotEmpty(", its ", r.Kind)+at, r.Service+at)
 }
 
-// printRouters folds the nodes that advertise the address, if no session is down.
+// printRouters prints the nodes that advertise the address by BGP. One line is enough unless a session is down or a
+// node is draining.
 func (f compactPrinter) printRouters() {
 	b := f.result.BGP
 	if b == nil {
 		return
 	}
+
 	isUnhealthy := func(e explain.EntryNode) bool { return e.Draining || e.HasSession(explain.SessionDown) }
-	if len(b.Entries) == 0 || slices.ContainsFunc(b.Entries, isUnhealthy) {
+	switch {
+	case len(b.Entries) == 0 || slices.ContainsFunc(b.Entries, isUnhealthy):
 		f.printBGPRouting(&f.result)
-	} else if len(b.Entries) == 1 && !b.OnLAN {
+	case len(b.Entries) == 1 && !b.OnLAN:
 		f.Add("bgp", formatEntryNode(b.Entries[0]))
-	} else {
+	default:
 		f.addf("bgp", "advertised by %s; the lines below are for %s", plural.Count(len(b.Entries), "node"), f.result.Node)
 	}
 }
 
-// printRoute prints the way through a Gateway or an Ingress.
+// printRoute prints the path through a Gateway or an Ingress, without the details that the header already mentions.
 func (f compactPrinter) printRoute() {
 	gateway := f.result.Gateway
 	req := f.result.HTTP
@@ -144,7 +153,7 @@ func (f compactPrinter) printRoute() {
 
 func isDelivered(c explain.Backend) bool { return c.Verdict == explain.Delivered }
 
-// printEndpoints prints one line for all endpoints with the same outcome, and then those that are not used.
+// printEndpoints prints one line for each group of backends with the same outcome, followed by the excluded backends.
 func (f compactPrinter) printEndpoints(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
 	var outcomes []string
 	groups := map[string][]explain.Backend{}
@@ -166,18 +175,23 @@ func (f compactPrinter) printEndpoints(label string, backends []explain.Backend,
 	}
 
 	var unused []string
+	const withSlice = false
 	for _, l := range excluded {
-		unused = append(unused, formatExcluded(l, false))
+		unused = append(unused, formatExcluded(l, withSlice))
 	}
 
 	if len(excluded) > maxCompactLines || (len(excluded) > 1 && slices.ContainsFunc(backends, isDelivered)) {
-		unused = formatGroups(groupEndpoints(excluded, func(l explain.ExcludedBackend) (_, _ string, _ float64) { return "", l.Reason, 0 }),
-			func(g endpointGroup) string { return plural.Count(g.endpoints, "endpoint") + ": " + g.detail })
+		groups := groupEndpoints(excluded, func(l explain.ExcludedBackend) (node, detail string, probability float64) {
+			return "", l.Reason, 0
+		})
+		unused = formatGroups(groups, func(g endpointGroup) string {
+			return plural.Count(g.endpoints, "endpoint") + ": " + g.detail
+		})
 	}
 	f.addLines("left out", plural.Truncate(unused, maxCompactLines))
 }
 
-// outcomeSuffix returns the end of the line of an endpoint. It is empty if the endpoint simply answers.
+// outcomeSuffix returns the text that follows a backend on its line. It is empty if the connection simply arrives.
 func (f compactPrinter) outcomeSuffix(c explain.Backend) string {
 	switch {
 	case isDelivered(c):
@@ -188,14 +202,16 @@ func (f compactPrinter) outcomeSuffix(c explain.Backend) string {
 	return ": " + string(c.Verdict) + ": " + c.OnwardPath
 }
 
-// summaryVariants describes endpoints and their outcome in one line, each time more briefly.
+// summaryVariants returns alternative one-line descriptions of backends that share an outcome, from the longest to the
+// shortest.
 func summaryVariants(backends []explain.Backend, outcome string) []string {
 	c := backends[0]
-	if len(backends) == 1 && outcome != "" { // the name of a failing pod is worth a second line
-		return []string{explain.FormatAddrPort(c.Addr) + formatLocation(c.Pod, c.Node) + outcome}
-	} else if len(backends) == 1 {
-		return []string{explain.FormatAddrPort(c.Addr) + formatLocation(c.Pod, c.Node),
-			explain.FormatAddrPort(c.Addr) + formatLocation("", c.Node)}
+	if len(backends) == 1 {
+		addr := explain.FormatAddrPort(c.Addr)
+		if outcome != "" { // always name a failing pod, even if the line wraps
+			return []string{addr + formatLocation(c.Pod, c.Node) + outcome}
+		}
+		return []string{addr + formatLocation(c.Pod, c.Node), addr + formatLocation("", c.Node)}
 	}
 
 	var namesWithNodes, names, nodes []string
@@ -233,7 +249,8 @@ func summaryVariants(backends []explain.Backend, outcome string) []string {
 	return append(texts, count)
 }
 
-// printPolicies prints one line for all that NetworkPolicies allow, and then what they may deny.
+// printPolicies prints one line for everything that NetworkPolicies allow, and then each decision that may deny the
+// connection.
 func (f compactPrinter) printPolicies() {
 	report := f.result.NetworkPolicies
 	if report == nil {
@@ -260,7 +277,8 @@ func (f compactPrinter) printPolicies() {
 	f.addLines(label, formatPolicyDecisions(&notAllowed))
 }
 
-// printProbeSummary prints a probe. Steps of one kind with the same outcome share a line, and all do if nothing has failed.
+// printProbeSummary prints the steps of a live probe. Consecutive steps of the same kind and outcome share a line. If
+// nothing failed, all steps share one line.
 func (f compactPrinter) printProbeSummary() {
 	probe := f.result.Probe
 	if probe == nil || probe.Error != "" {

@@ -11,23 +11,26 @@ import (
 	"minato/internal/text/plural"
 )
 
-// header is the beginning of an explanation. For a failure, it is all that most readers need.
+// header holds the first lines of an explanation. For a failure, most readers need nothing else.
 type header struct {
-	verdict, cause, fix        string
-	findOut, calculatedVerdict string   // for an unknown verdict: how to find out, and what the known objects give
-	nextObstacle               string   // the obstacle after the fix
-	advice                     []string // stands in for the fix
-	laterAdvice                []string // follows the steps
+	verdict, cause, fix string
+	// for an unknown verdict: how to settle it, and the verdict based on the known objects
+	findOut, calculatedVerdict string
+	nextObstacle               string   // what would block the connection after the fix
+	advice                     []string // printed in place of a missing fix
+	laterAdvice                []string // printed after the steps
 }
 
 // mayFail reports whether the connection fails, or may do so.
 func mayFail(r explain.Result) bool { return r.Verdict != explain.Delivered || r.Doubt != "" }
 
-// newHeader returns the head of r. For a terminal, it leaves out repetitions; a pipe gets each line whole.
+// newHeader builds the header for result r. For a terminal it removes repeated text; piped output keeps every line
+// complete.
 func newHeader(r explain.Result, l layout.Layout) header {
 	h := header{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
 	if unknown := r.Unknown; unknown.Text != "" {
-		h.findOut, h.calculatedVerdict = unknown.Fix, r.CalculatedHeadline()
+		h.findOut = unknown.Fix
+		h.calculatedVerdict = r.CalculatedHeadline()
 		if h.cause == unknown.Text || h.cause == r.Reason {
 			h.cause = ""
 		}
@@ -47,7 +50,7 @@ func newHeader(r explain.Result, l layout.Layout) header {
 		advice = h.dropRepeatedAdvice(advice, l)
 	}
 
-	if mayFail(r) && h.fix+h.findOut == "" {
+	if mayFail(r) && h.fix == "" && h.findOut == "" {
 		h.advice = advice
 	} else {
 		h.laterAdvice = advice
@@ -55,7 +58,7 @@ func newHeader(r explain.Result, l layout.Layout) header {
 	return h
 }
 
-// separateCause takes the cause out of the verdict's line.
+// separateCause removes the cause from the verdict line, because the cause has its own line.
 func (h *header) separateCause(r explain.Result) {
 	before, endsWithCause := strings.CutSuffix(h.verdict, ": "+h.cause)
 	switch {
@@ -65,7 +68,7 @@ func (h *header) separateCause(r explain.Result) {
 			r.Doubt = "something seems wrong"
 		}
 		if r.Reason == "" && slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return !isDelivered(c) }) {
-			h.verdict = "probably " + r.CalculatedHeadline() // it counts them
+			h.verdict = "probably " + r.CalculatedHeadline() // this headline counts the failing backends
 		} else {
 			h.verdict = r.Headline()
 		}
@@ -80,14 +83,15 @@ func (h *header) separateCause(r explain.Result) {
 	}
 }
 
-// failureLocation says in a few words who refuses a connection, or where it ends. It is empty if that is not known.
+// failureLocation returns a suffix for the verdict that says who refuses the connection or where it is dropped. It
+// returns "" if that is not known.
 func failureLocation(r explain.Result) string {
 	target := model.PrefixIfNotEmpty("Service ", r.Service)
 	if target == "" && r.Addr.IsValid() {
 		target = explain.FormatAddrPort(r.Addr)
 	}
 
-	var refusing []string // pods whose own programs are known to refuse
+	var refusing []string // pods that are known to refuse the connection
 	for _, c := range r.Backends {
 		if c.Verdict == explain.Refused && c.Pod != "" {
 			refusing = append(refusing, c.Pod)
@@ -115,8 +119,8 @@ func failureLocation(r explain.Result) string {
 	return model.PrefixIfNotEmpty(" at ", target)
 }
 
-// dropRepeatedAdvice returns the advice that adds something to the head. If the output is folded, each piece also loses the
-// clauses at its beginning that the head has in other words.
+// dropRepeatedAdvice returns the advice that adds something to the header. For compact output, it also strips leading
+// clauses that only reword the header.
 func (h header) dropRepeatedAdvice(advice []string, l layout.Layout) (kept []string) {
 	for _, text := range advice {
 		short := text
@@ -138,15 +142,17 @@ func (h header) dropRepeatedAdvice(advice []string, l layout.Layout) (kept []str
 	return kept
 }
 
-// isCauseOrFix reports whether a text is the cause, the fix, or both with punctuation between them.
+// isCauseOrFix reports whether text consists only of the header's cause, its fix, or both joined by punctuation.
 func (h header) isCauseOrFix(text string) bool {
 	return strings.Trim(strings.TrimSuffix(strings.TrimPrefix(text, h.cause), h.fix), ":;, ") == ""
 }
 
-// mentions reports whether the head has all words of a text, apart from those that a rewording changes.
+// mentions reports whether every word of text occurs in the header. It ignores filler words, punctuation and plurals,
+// so that a rewording counts too.
 func (h header) mentions(text string) bool {
-	known := normalizedWords(strings.Join(append([]string{h.verdict, h.calculatedVerdict, h.cause, h.fix, "a an the it is are"},
-		h.advice...), " "))
+	const fillerWords = "a an the it is are"
+	texts := append([]string{h.verdict, h.calculatedVerdict, h.cause, h.fix, fillerWords}, h.advice...)
+	known := normalizedWords(strings.Join(texts, " "))
 	return !slices.ContainsFunc(normalizedWords(text), func(word string) bool { return !slices.Contains(known, word) })
 }
 
@@ -172,7 +178,9 @@ func normalizedWords(text string) (words []string) {
 func cutFirstClause(text string) (clause, after string) {
 	quoted := false
 	for i, r := range text {
-		quoted = quoted != (r == '`')
+		if r == '`' {
+			quoted = !quoted
+		}
 		if !quoted && (r == ':' || r == ';') && strings.HasPrefix(text[i+1:], " ") {
 			return text[:i], text[i+2:]
 		}

@@ -1,4 +1,4 @@
-// Package printer prints the answers of `minato explain` for people, and the findings of `--all` for systems of CI.
+// Package printer formats the results of `minato explain` for people, and the findings of `--all` for CI systems.
 package printer
 
 import (
@@ -22,7 +22,7 @@ func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 
 	notes, advice := r.Notes, h.laterAdvice
 	if l.IsCompact() {
-		compactPrinter{p, r, h}.printSteps()
+		compactPrinter{printer: p, result: r, header: h}.printSteps()
 		notes = slices.DeleteFunc(slices.Clone(notes), h.mentions)
 	} else {
 		p.printAllSteps(r)
@@ -46,6 +46,7 @@ func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 	return p.Flush(w)
 }
 
+// printer collects labeled lines, which Flush aligns and writes.
 type printer struct{ *layout.Lines }
 
 func newPrinter(l layout.Layout) printer { return printer{&layout.Lines{Layout: l}} }
@@ -56,6 +57,7 @@ func (p printer) addf(label, format string, v ...any) {
 
 func (p printer) addLines(label string, lines []string) { p.Add(label, lines...) }
 
+// labelIfFirst returns label for the first line of a list, and "" for the following ones.
 func labelIfFirst(i int, label string) string {
 	if i == 0 {
 		return label

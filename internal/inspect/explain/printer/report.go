@@ -15,10 +15,11 @@ import (
 // maxRemarks limits the lines about what was not checked, unless the user asks for all.
 const maxRemarks = 20
 
-// WriteReport prints the answer of `minato explain --all`.
+// WriteReport prints the result of `minato explain --all`.
 func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	p := newPrinter(l)
 	p.addLines("checked", summaryLines(r))
+
 	var failures []string
 	for _, f := range r.AllErrors() {
 		failures = append(failures, formatEntry(f))
@@ -42,8 +43,8 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 		p.addLines("  try", f.Advice)
 	}
 
-	for _, f := range r.Ignored {
-		if l.Verbose {
+	if l.Verbose {
+		for _, f := range r.Ignored {
 			p.Add("ignored", formatEntry(f))
 		}
 	}
@@ -65,8 +66,7 @@ func formatCall(c *check.Call) string {
 		verdict = "unknown"
 	}
 	return fmt.Sprintf("%s -> %s (%s%s): %s%s", c.Workload(), c.To, c.Setting,
-		model.PrefixIfNotEmpty(", ", c.Position), verdict,
-		model.PrefixIfNotEmpty(": ", c.Cause))
+		model.PrefixIfNotEmpty(", ", c.Position), verdict, model.PrefixIfNotEmpty(": ", c.Cause))
 }
 
 func formatEntry(f check.Entry) string {
@@ -80,7 +80,8 @@ func formatUnusedExceptions(r check.Report) string {
 	return "no finding matches --ignore " + strings.Join(r.UnusedExceptions, ",")
 }
 
-// summaryLines says how much was checked, with what result, and how much was not.
+// summaryLines returns the lines that count the checked objects, the findings, and the sources that were not fully
+// checked.
 func summaryLines(r check.Report) []string {
 	others := " and " + plural.Count(r.Ingresses, "Ingress")
 	if r.Gateways+r.Routes > 0 {

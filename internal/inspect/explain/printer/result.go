@@ -10,7 +10,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// printAllSteps prints all that is known about the way of the connection.
+// printAllSteps prints every step of the connection's path in full.
 func (p printer) printAllSteps(r explain.Result) {
 	p.addf("from", "%s", r.From)
 	if r.Lookup != nil {
@@ -53,24 +53,33 @@ func (p printer) printAllSteps(r explain.Result) {
 		if r.UsesDSR() {
 			by = "nodes with a share"
 		}
+		var remark string
+		if r.NetworkPolicies != nil {
+			remark = ", before NetworkPolicies"
+		}
 		p.addf("counted", "by the %s, to this port so far: %d forwarded, %d refused, %d dropped%s", by,
-			c.Forwarded, c.Refused, c.Dropped, map[bool]string{true: ", before NetworkPolicies"}[r.NetworkPolicies != nil])
+			c.Forwarded, c.Refused, c.Dropped, remark)
 	}
 
 	p.addLines("kernel", r.KernelDifferences)
 	p.printProbe(r.Probe)
 }
 
-// isProxied reports whether r.Backends are proxies.
+// isProxied reports whether r.Backends are Ingress or Gateway proxies rather than the final backends.
 func isProxied(r explain.Result) bool {
 	return r.HTTP != nil || (r.Gateway != nil && r.Gateway.Proxied)
 }
 
 func (p printer) printTrafficPolicy(r explain.Result) {
-	if r.Policy != "" {
-		p.addf("policy", "%s (connection %s %s)", r.Policy,
-			map[bool]string{true: "starts on", false: "enters at"}[r.Scope == model.Inside.String()], r.Node)
+	if r.Policy == "" {
+		return
 	}
+
+	verb := "enters at"
+	if r.Scope == model.Inside.String() {
+		verb = "starts on"
+	}
+	p.addf("policy", "%s (connection %s %s)", r.Policy, verb, r.Node)
 }
 
 // printDSR prints the second hop of direct server return, or why there is none.
@@ -83,7 +92,7 @@ func (p printer) printDSR(r explain.Result) {
 	}
 }
 
-// printProbe prints the steps of a probe, and the verdict that it has replaced.
+// printProbe prints the steps of a live probe, and the calculated verdict if the probe overruled it.
 func (p printer) printProbe(probe *explain.Probe) {
 	if probe == nil || probe.Error != "" {
 		return
@@ -113,7 +122,7 @@ func (p printer) printCalculatedVerdict(probe *explain.Probe) {
 	}
 }
 
-// printBGPRouting prints the entry nodes with their peers, and the reasons of the other nodes.
+// printBGPRouting prints the nodes that advertise the address with their BGP peers, and why the other nodes do not.
 func (p printer) printBGPRouting(r *explain.Result) {
 	if r.BGP == nil {
 		return
@@ -139,6 +148,7 @@ func (p printer) printBGPRouting(r *explain.Result) {
 	p.addLines("no route", truncateLines(excluded))
 }
 
+// truncateLines cuts a list to explain.MaxLines lines and a count of the rest, unless that would hide just one line.
 func truncateLines(lines []string) []string {
 	if more := len(lines) - explain.MaxLines; more > 1 {
 		return append(lines[:explain.MaxLines], fmt.Sprintf("and %d more (-o json lists all)", more))
@@ -162,7 +172,7 @@ func formatEntryNode(e explain.EntryNode) string {
 	return text
 }
 
-// printGateway prints the way up to the listener.
+// printGateway prints the Gateway and the listener that receive the connection.
 func (p printer) printGateway(g *explain.GatewayPath) {
 	if g != nil && g.Name != "" {
 		p.addf("gateway", "%s%s%s", g.Name, model.PrefixIfNotEmpty(", class ", g.Class),
@@ -173,16 +183,18 @@ func (p printer) printGateway(g *explain.GatewayPath) {
 	}
 }
 
-// printGatewayRule prints what the rule of a Gateway does, and the routes that it lacks.
+// printGatewayRule prints the filters and weights of the matching Gateway API rule, the reported conditions, and the
+// routes that are not attached.
 func (p printer) printGatewayRule(g *explain.GatewayPath) {
 	if g == nil {
 		return
 	}
 
 	p.addLines("filters", g.Filters)
-	for i, s := range g.Shares {
-		if len(g.Shares) > 1 {
-			p.addf(labelIfFirst(i, "weights"), "%5.1f%%  %s%s", 100*s.Probability, s.Backend, model.PrefixIfNotEmpty(": ", s.Problem))
+	if len(g.Shares) > 1 {
+		for i, s := range g.Shares {
+			p.addf(labelIfFirst(i, "weights"), "%5.1f%%  %s%s", 100*s.Probability, s.Backend,
+				model.PrefixIfNotEmpty(": ", s.Problem))
 		}
 	}
 
@@ -196,7 +208,8 @@ func (p printer) printGatewayRule(g *explain.GatewayPath) {
 	}
 }
 
-// formatPolicyDecisions describes the decisions. Those about DNS appear only if a policy may block it, and only for UDP.
+// formatPolicyDecisions returns one line for each NetworkPolicy decision. Decisions about DNS appear only if a policy
+// may block it, and only for UDP. If there are many decisions, the allowing ones are omitted.
 func formatPolicyDecisions(r *explain.PolicyReport) (lines []string) {
 	if r == nil {
 		return nil
@@ -204,8 +217,11 @@ func formatPolicyDecisions(r *explain.PolicyReport) (lines []string) {
 
 	const maxDecisions = 8
 	shown := slices.DeleteFunc(slices.Clone(r.Decisions), func(d explain.PolicyDecision) bool {
-		return (d.Verdict == explain.PolicyAllowed && (d.Step == explain.StepDNS || len(r.Decisions) > maxDecisions)) ||
-			(d.Step == explain.StepDNS && d.Protocol != "udp")
+		isDNS := d.Step == explain.StepDNS
+		if isDNS && d.Protocol != "udp" {
+			return true
+		}
+		return d.Verdict == explain.PolicyAllowed && (isDNS || len(r.Decisions) > maxDecisions)
 	})
 
 	for i, d := range shown {
@@ -217,16 +233,17 @@ func formatPolicyDecisions(r *explain.PolicyReport) (lines []string) {
 	return lines
 }
 
-// printLookup prints the steps of the search path if more than one was needed.
+// printLookup prints the DNS lookup. It lists the individual queries unless the first one succeeded.
 func (p printer) printLookup(l *explain.Lookup) {
 	if len(l.Steps) == 0 {
 		p.addf("name", "%s", l.Name)
 		return
 	}
-	if last := len(l.Steps) - 1; len(l.Addrs) > 0 && last == 0 {
+	if len(l.Addrs) > 0 && len(l.Steps) == 1 {
 		p.addf("name", "%s", l)
 		return
 	}
+
 	p.addf("name", "%s, %s", l.Name, l.Resolver)
 	for i, s := range l.Steps {
 		p.addf(labelIfFirst(i, "asked"), "%s: %s", s.Name, s.Answer)
@@ -241,6 +258,7 @@ func (p printer) printRequest(req *explain.Request, g *explain.GatewayPath) {
 		p.addf("route", "%s", req.Route)
 	}
 	p.printGatewayRule(g)
+
 	unused := req.UnusedRules
 	if more := len(unused) - explain.MaxLines; g != nil && more > 0 { // thousands of routes may share a host
 		unused = append(unused[:explain.MaxLines:explain.MaxLines], fmt.Sprintf("and %d more (-o json lists all)", more))

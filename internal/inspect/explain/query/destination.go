@@ -16,10 +16,11 @@ import (
 	"minato/internal/route/table"
 )
 
-// portWithProtocol matches a destination that ends as minato and kubectl print ports, such as svc/dlna:1900/udp.
+// portWithProtocol matches a destination that ends in PORT/PROTOCOL, as minato and kubectl print ports:
+// svc/dlna:1900/udp.
 var portWithProtocol = regexp.MustCompile(`^(.*:[\w-]+)/((?i:tcp|udp|sctp))$`)
 
-// cutProtocol splits DEST:PORT/PROTOCOL. In a URL, that would be a path.
+// cutProtocol splits the protocol off DEST:PORT/PROTOCOL. It leaves URLs alone, where the suffix would be a path.
 func cutProtocol(to string) (rest, protocol string) {
 	m := portWithProtocol.FindStringSubmatch(to)
 	if m == nil || strings.Contains(to, "://") {
@@ -28,6 +29,7 @@ func cutProtocol(to string) (rest, protocol string) {
 	return m[1], m[2]
 }
 
+// parseDestination parses q.To, which may be a URL, a host with a port, or a reference such as svc/NAME.
 func (ps parser) parseDestination(q explain.Query) (explain.Destination, error) {
 	if to, protocol := cutProtocol(q.To); protocol != "" {
 		if q.Protocol != "" && !strings.EqualFold(q.Protocol, protocol) {
@@ -67,15 +69,17 @@ func (ps parser) parseDestination(q explain.Query) (explain.Destination, error) 
 		return dest, err
 	}
 
-	switch kind, rest := splitKind(to); {
+	kind, rest := splitKind(to)
+	switch {
 	case kind == "Service":
 		return dest, parseService(&dest, rest, q.Namespace)
 	case kind == "Ingress":
-		if q.To, err = ps.ingressURL(parseObjectName(rest, q.Namespace)); err != nil {
+		name := parseObjectName(rest, q.Namespace)
+		if q.To, err = ps.ingressURL(name); err != nil {
 			return dest, err
 		}
 		dest, err = ps.parseDestination(q)
-		dest.Ingress = ps.Snapshot.Ingress(parseObjectName(rest, q.Namespace))
+		dest.Ingress = ps.Snapshot.Ingress(name)
 		return dest, err
 	case kind == "Pod" || isWorkload(kind):
 		rest, port, _ := strings.Cut(rest, ":")
@@ -84,13 +88,14 @@ func (ps parser) parseDestination(q explain.Query) (explain.Destination, error) 
 	}
 
 	if strings.Contains(to, "/") || to == "" {
-		return dest, explain.InvalidQueryf("cannot read the destination %q: write NAME:PORT, ADDRESS:PORT, a URL, or svc/NAME",
+		return dest, explain.InvalidQueryf(
+			"cannot read the destination %q: write NAME:PORT, ADDRESS:PORT, a URL, or svc/NAME",
 			q.To)
 	}
 	return dest, parseHost(&dest, to)
 }
 
-// parseURL reduces a URL to host and port. It returns any other destination unchanged.
+// parseURL stores a URL in d, and returns its HOST:PORT. It returns any other destination unchanged.
 func parseURL(d *explain.Destination, s string) (string, error) {
 	if !strings.Contains(s, "://") {
 		return s, nil
@@ -105,7 +110,7 @@ func parseURL(d *explain.Destination, s string) (string, error) {
 	}
 
 	u.RawPath = table.EscapedPath(u) // as the proxy reads it
-	// A client escapes spaces too. In a message, a raw one would end the URL before the rest of a token.
+	// Escape spaces as a client would. In a message, a raw space would end the URL in the middle of a token.
 	u.RawQuery = strings.ReplaceAll(u.RawQuery, " ", "%20")
 	d.ProtocolGuessed = false
 	u.Scheme = strings.ToLower(u.Scheme)
@@ -125,6 +130,7 @@ func parseURL(d *explain.Destination, s string) (string, error) {
 	return fmt.Sprint(u.Host, ":", port), nil
 }
 
+// parseService parses [NAMESPACE/]NAME[:PORT] into d.
 func parseService(d *explain.Destination, s, namespace string) error {
 	s, d.Port, _ = strings.Cut(s, ":")
 	if ns, name, ok := strings.Cut(s, "/"); ok {
@@ -138,7 +144,8 @@ func parseService(d *explain.Destination, s, namespace string) error {
 	return nil
 }
 
-// setPodDestination takes the address of a pod. Without a number, the port is one that the pod declares.
+// setPodDestination points d at pod p. port may be a number, the name of a declared port, or empty for the first
+// declared port.
 func setPodDestination(d *explain.Destination, p model.Pod, port string) error {
 	d.Addr = p.Addr
 	d.Port = port
@@ -169,10 +176,11 @@ func parseHost(d *explain.Destination, s string) error {
 
 	if i := strings.LastIndexByte(s, ':'); i >= 0 {
 		s, d.Port = s[:i], s[i+1:]
-		if n, err := strconv.Atoi(d.Port); d.Port == "" || (err == nil && (n < 1 || n > 65535)) {
+		n, err := strconv.Atoi(d.Port)
+		outOfRange := err == nil && (n < 1 || n > 65535)
+		if d.Port == "" || outOfRange {
 			return explain.InvalidQueryf(
-				"cannot read the port %q: it is a number from 1 to 65535, or the name of a Service's port",
-				d.Port)
+				"cannot read the port %q: it is a number from 1 to 65535, or the name of a Service's port", d.Port)
 		}
 	}
 

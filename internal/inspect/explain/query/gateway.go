@@ -19,11 +19,11 @@ import (
 var gatewayKinds = []string{model.KindGateway, model.KindHTTPRoute, model.KindGRPCRoute, model.KindTLSRoute,
 	model.KindTCPRoute, model.KindUDPRoute}
 
-// anyHost stands for the name of a Gateway whose routes are for every host.
+// anyHost is a placeholder host name for a Gateway whose routes match every host.
 const anyHost = "any.invalid"
 
-// parseGatewayDestination reads gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, and the name of a route, which
-// may end with :INDEX of a rule.
+// parseGatewayDestination parses gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, or a route such as httproute/NAME.
+// A route may end in :INDEX to select one rule.
 func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (dest explain.Destination, err error) {
 	api := ps.Conditions()
 	var r *model.Route
@@ -66,9 +66,11 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 			ps.listHint("`kubectl get gateways -A` lists all Gateways"))
 	case !g.Served:
 		why, _ := api.DiagnoseMissingClass(g)
-		return dest, explain.InvalidQueryf("minato does not serve %s: %s", g.Ref, cmp.Or(why, cause.UnmanagedGatewayAdvice(g)))
+		return dest, explain.InvalidQueryf("minato does not serve %s: %s", g.Ref,
+			cmp.Or(why, cause.UnmanagedGatewayAdvice(g)))
 	case hasURL && (port != "" || !strings.Contains(to, "://")):
-		return dest, explain.InvalidQueryf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL", q.To)
+		return dest, explain.InvalidQueryf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL",
+			q.To)
 	case !hasURL:
 		i := slices.IndexFunc(g.AllListeners(), func(l *model.Listener) bool {
 			return (port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port) &&
@@ -92,8 +94,8 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 	return dest, err
 }
 
-// ExampleDestination returns a destination that a rule of a route is meant for, and that people may see. If its URL
-// would contain a credential, it names the rule instead.
+// ExampleDestination returns a destination that matches a rule of a route, and that is safe to display. If the URL
+// would contain a credential, it returns a reference to the rule instead.
 func ExampleDestination(s *model.Snapshot, r *model.Route, rule int) string {
 	example := ruleExample(s, r, rule)
 	if redact.URL(example) != example {
@@ -102,14 +104,15 @@ func ExampleDestination(s *model.Snapshot, r *model.Route, rule int) string {
 	return example
 }
 
-// ruleExample returns a URL at a Gateway that a rule is meant for. If no listener has taken the route, it returns the
-// name of the route.
+// ruleExample returns a destination of the form gateway/NAME=URL that matches a rule. If the route is attached to no
+// listener, it returns a reference to the route.
 func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
 	for _, p := range r.Parents {
 		g := s.GatewayAPI.Gateway(p.Gateway)
 		if g == nil || len(p.Attachments) == 0 {
 			continue
 		}
+
 		attached := slices.DeleteFunc(slices.Clone(g.AllListeners()),
 			func(l *model.Listener) bool { return !route.IsAttached(r, l.Ref) })
 		slices.SortStableFunc(attached, func(a, b *model.Listener) int { return model.CompareBool(b.Valid, a.Valid) })
@@ -128,11 +131,13 @@ func (ps parser) listenerExample(g *model.Gateway, l *model.Listener) string {
 	return exampleURL(l, nil, "/")
 }
 
-// examplePath returns a path with a query for the first match of a rule. Of an expression, it takes the literal start.
+// examplePath returns a path and query that satisfy the first match of a rule. For a regular expression, it uses the
+// literal prefix.
 func examplePath(r *model.Route, rule int) string {
 	if rule >= len(r.Rules) || len(r.Rules[rule].Matches) == 0 {
 		return "/"
 	}
+
 	m := r.Rules[rule].Matches[0]
 	query := url.Values{}
 	if m.Regexp != nil {
@@ -151,6 +156,7 @@ func exampleURL(l *model.Listener, hostnames []string, path string) string {
 		host = hostnames[i]
 	}
 	host = cmp.Or(strings.Replace(host, "*", "any", 1), anyHost)
+
 	switch scheme := strings.ToLower(string(l.Protocol)); {
 	case scheme == "http" && l.Port == 80, scheme == "https" && l.Port == 443:
 		return scheme + "://" + host + path
@@ -160,14 +166,17 @@ func exampleURL(l *model.Listener, hostnames []string, path string) string {
 	return fmt.Sprintf("%s://%s:%d", l.Protocol.Transport(), host, l.Port)
 }
 
-// routeExample is ruleExample for the first rule, but it prefers a listener that no older route has taken.
+// routeExample returns a destination for a route. It prefers a listener whose connections are forwarded to the route,
+// and otherwise uses ruleExample for the first rule.
 func (ps parser) routeExample(r *model.Route) string {
 	for _, p := range r.Parents {
-		if g := ps.Snapshot.GatewayAPI.Gateway(p.Gateway); g != nil {
-			for _, l := range g.AllListeners() {
-				if g.ForwardingRoute(l) == r.Ref {
-					return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(l, nil, ""))
-				}
+		g := ps.Snapshot.GatewayAPI.Gateway(p.Gateway)
+		if g == nil {
+			continue
+		}
+		for _, l := range g.AllListeners() {
+			if g.ForwardingRoute(l) == r.Ref {
+				return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(l, nil, ""))
 			}
 		}
 	}

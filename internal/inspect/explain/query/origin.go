@@ -8,6 +8,7 @@ import (
 	"minato/internal/model"
 )
 
+// parseOrigin parses q.From, which may name a pod, a workload, a node, an address, the LAN or the API server.
 func (ps parser) parseOrigin(q explain.Query) (explain.Origin, error) {
 	kind, rest := splitKind(q.From)
 	switch {
@@ -43,16 +44,16 @@ func (ps parser) parseOrigin(q explain.Query) (explain.Origin, error) {
 	return ps.originForAddr(a.Unmap()), nil
 }
 
-// anyPodOrigin represents any pod of a namespace, on the first node.
+// anyPodOrigin returns an origin that represents an arbitrary pod of a namespace, on the default node.
 func (ps parser) anyPodOrigin(namespace string) (explain.Origin, error) {
 	if n := ps.DefaultNode(); n != nil {
 		return explain.Origin{Kind: explain.FromPod, Node: n.Name, Assumed: true, Namespace: namespace}, nil
 	}
-	return explain.Origin{},
-		explain.InvalidQueryf("there is no node yet, so no pod can be the source; wait until `kubectl " +
-			"get nodes` shows one")
+	return explain.Origin{}, explain.InvalidQueryf(
+		"there is no node yet, so no pod can be the source; wait until `kubectl get nodes` shows one")
 }
 
+// namedPodOrigin returns the origin for the pod n. If pods cannot be read, it looks for the pod among the endpoints.
 func (ps parser) namedPodOrigin(n model.ObjectName) (explain.Origin, error) {
 	origin := explain.Origin{Kind: explain.FromPod, Name: n.String(), Namespace: n.Namespace}
 	if ps.Pods != nil {
@@ -65,17 +66,16 @@ func (ps parser) namedPodOrigin(n model.ObjectName) (explain.Origin, error) {
 		return origin, nil
 	}
 	return origin, explain.InvalidQueryf(
-		"pod %s belongs to no Service, so its node is not known; use --from ADDRESS or node/NAME",
-		n)
+		"pod %s belongs to no Service, so its node is not known; use --from ADDRESS or node/NAME", n)
 }
 
-// originForAddr finds the node, pod or machine that has an address.
+// originForAddr returns the origin with the given address: a node, a pod, or else a machine on the LAN.
 func (ps parser) originForAddr(addr netip.Addr) explain.Origin {
 	if n := ps.Snapshot.NodeByAddr(addr); n != nil {
 		return explain.Origin{Kind: explain.FromNode, Name: n.Name, Node: n.Name, Addr: addr}
 	}
 
-	if ps.APIOnly { // many pod networks ignore the ranges of the Node objects
+	if ps.APIOnly { // many CNI plugins ignore the nodes' podCIDRs
 		if p, ok := ps.Pods.PodByIP(addr); ok {
 			return explain.PodOrigin(p)
 		}

@@ -1,4 +1,4 @@
-// Package query reads the source and the destination of an explain.Query, with names as kubectl writes them.
+// Package query parses the source and the destination of an explain.Query. Objects are named as in kubectl.
 package query
 
 import (
@@ -13,35 +13,44 @@ import (
 	"minato/internal/model"
 )
 
-// parser looks up the objects that a question names.
+// parser parses a query and looks up the objects that it names.
 type parser struct{ *cause.Cluster }
 
-// Parse returns where the connection of a question starts, and where it goes.
+// Parse returns the origin and the destination of the connection that q describes.
 func Parse(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.Destination, err error) {
 	q.Namespace = cmp.Or(q.Namespace, "default")
-	if to, err = (parser{c}).parseDestination(q); err == nil {
-		from, err = parser{c}.parseOrigin(q)
+	ps := parser{c}
+	to, err = ps.parseDestination(q)
+	if err != nil {
+		return from, to, err
 	}
-	if labels := strings.Split(to.Name, "."); from.APIServer && len(labels) > 2 && labels[2] == "svc" { // it asks no DNS
+	from, err = ps.parseOrigin(q)
+
+	// The API server resolves NAME.NAMESPACE.svc itself, without DNS.
+	if labels := strings.Split(to.Name, "."); from.APIServer && len(labels) > 2 && labels[2] == "svc" {
 		to.Service = model.ServiceName{Namespace: labels[1], Name: labels[0]}
 	}
 	return from, to, err
 }
 
-// notFoundError returns the error for an object that is not known. format is for one that does not exist.
+// notFoundError returns the error for an object that was not found. It reports missing permissions if the object could
+// not be read, and otherwise uses format.
 func (ps parser) notFoundError(kind string, n model.ObjectName, format string, v ...any) error {
-	if ref := (model.ObjectRef{Kind: kind, ObjectName: n}); ps.UnreadReason != nil && ps.UnreadReason(ref) != "" {
-		return explain.InvalidQueryf("cannot read %s: %s; ask an administrator for that permission", ref, ps.UnreadReason(ref))
+	ref := model.ObjectRef{Kind: kind, ObjectName: n}
+	if ps.UnreadReason != nil && ps.UnreadReason(ref) != "" {
+		return explain.InvalidQueryf("cannot read %s: %s; ask an administrator for that permission",
+			ref, ps.UnreadReason(ref))
 	}
 	return explain.InvalidQueryf(format, v...)
 }
 
-// listHint ends an error about a missing object: with a command that lists such objects, or else with the files.
+// listHint returns the end of a not-found error: a kubectl command that lists such objects, or " in the files" if
+// kubectl does not apply.
 func (ps parser) listHint(format string, v ...any) string {
 	return cmp.Or(ps.KubectlAdvice(": "+format, v...), " in the files")
 }
 
-// kindAliases has the plural and the short name of each kind.
+// kindAliases maps each kind to its plural and its short name.
 var kindAliases = map[string][2]string{
 	"Service": {"services", "svc"}, "Ingress": {"ingresses", "ing"}, "Pod": {"pods", "po"}, "Node": {"nodes", "no"},
 	"Deployment": {"deployments", "deploy"}, "StatefulSet": {"statefulsets", "sts"}, "DaemonSet": {"daemonsets", "ds"},
@@ -52,13 +61,15 @@ var kindAliases = map[string][2]string{
 	model.KindTCPRoute: {"tcproutes", "tcproute"}, model.KindUDPRoute: {"udproutes", "udproute"},
 }
 
-// splitKind splits KIND/REST. The kind may have any case and an API group. It is empty if the text has another form.
+// splitKind splits KIND/REST and returns the canonical kind. KIND may be an alias, in any case, with an API group. Both
+// results are empty if text has another form.
 func splitKind(text string) (kind, rest string) {
 	written, rest, _ := strings.Cut(text, "/")
 	written, group, _ := strings.Cut(strings.ToLower(written), ".")
 	if rest == "" || !slices.Contains([]string{"", "apps", "batch", "networking.k8s.io", model.GatewayGroup}, group) {
 		return "", ""
 	}
+
 	for kind, names := range kindAliases {
 		if written == strings.ToLower(kind) || slices.Contains(names[:], written) {
 			return kind, rest
@@ -72,7 +83,7 @@ func isWorkload(kind string) bool {
 		!slices.Contains(gatewayKinds, kind)
 }
 
-// parseObjectName reads NAME or NAMESPACE/NAME.
+// parseObjectName parses NAME or NAMESPACE/NAME. namespace is the default.
 func parseObjectName(text, namespace string) model.ObjectName {
 	if strings.Contains(text, "/") {
 		return explain.ParseObjectName(text)
@@ -80,7 +91,7 @@ func parseObjectName(text, namespace string) model.ObjectName {
 	return model.ObjectName{Namespace: namespace, Name: text}
 }
 
-// findPod returns a pod that has an address: the one with a name, or one of a workload, if possible a ready one.
+// findPod returns the pod n, or a pod of the workload n, preferably a ready one. It fails if the pod has no IP address.
 func (ps parser) findPod(kind string, n model.ObjectName) (p model.Pod, err error) {
 	found := false
 	switch {
@@ -106,27 +117,37 @@ func (ps parser) findPod(kind string, n model.ObjectName) (p model.Pod, err erro
 		}
 	}
 
-	switch hint := ps.listHint("`kubectl get pods -n %s` shows all pods", n.Namespace); {
+	hint := ps.listHint("`kubectl get pods -n %s` shows all pods", n.Namespace)
+	switch {
 	case !found && kind == "Pod":
 		return p, explain.InvalidQueryf("there is no pod %s%s", n, hint)
 	case !found:
 		return p, explain.InvalidQueryf("there is no pod of %s %s%s", kind, n, hint)
 	case !p.Addr.IsValid():
-		return p, explain.InvalidQueryf("pod %s/%s has no address yet: `kubectl -n %[1]s describe pod %[2]s` says what it "+
-			"waits for",
-			p.Namespace, p.Name)
+		return p, explain.InvalidQueryf(
+			"pod %s/%s has no address yet: `kubectl -n %[1]s describe pod %[2]s` says what it waits for", p.Namespace, p.Name)
 	}
 	return p, nil
 }
 
-// isOwnedBy reports whether a workload has made a pod. A CronJob names its Jobs after itself and a number.
+// isOwnedBy reports whether pod p belongs to the workload with the given kind and name.
 func isOwnedBy(p model.Pod, kind, name string) bool {
-	run, ofJob := strings.CutPrefix(p.Owner, "Job "+name+"-")
-	return p.Owner == kind+" "+name || (kind == "CronJob" && ofJob && strings.Trim(run, "0123456789") == "") ||
-		(kind == "ReplicaSet" && strings.HasPrefix(p.Owner, "Deployment ") && strings.HasPrefix(p.Name, name+"-"))
+	if p.Owner == kind+" "+name {
+		return true
+	}
+
+	switch kind {
+	case "CronJob": // its Jobs are named NAME-NUMBER
+		suffix, ok := strings.CutPrefix(p.Owner, "Job "+name+"-")
+		return ok && strings.Trim(suffix, "0123456789") == ""
+	case "ReplicaSet": // Owner names the Deployment, but the pod's name starts with the ReplicaSet's
+		return strings.HasPrefix(p.Owner, "Deployment ") && strings.HasPrefix(p.Name, name+"-")
+	}
+	return false
 }
 
-// ingressURL returns a URL for the first path of an Ingress. For a canary, that is the first path whose requests it shares.
+// ingressURL returns a URL for the first path of an Ingress. For a canary, it uses the first path on which the canary
+// takes a share of the traffic.
 func (ps parser) ingressURL(n model.IngressName) (string, error) {
 	ing := ps.Snapshot.Ingress(n)
 	if ing == nil {
@@ -163,7 +184,7 @@ func (ps parser) ingressURL(n model.IngressName) (string, error) {
 	return u.String(), nil
 }
 
-// ExamplePath returns the path of a request that a path of an Ingress is meant for.
+// ExamplePath returns a request path that the given path of Ingress i is meant to match.
 func ExamplePath(i *model.Ingress, path string) string {
 	if i.UseRegex || i.Policy().Rewrite != nil { // a rewrite-target turns paths into expressions too
 		return literalPrefix(path)
@@ -171,7 +192,7 @@ func ExamplePath(i *model.Ingress, path string) string {
 	return path
 }
 
-// literalPrefix returns the beginning of a regular expression that matches itself.
+// literalPrefix returns the start of a regular expression, up to its first metacharacter.
 func literalPrefix(expression string) string {
 	expression = strings.TrimPrefix(expression, "^")
 	if end := strings.IndexAny(expression, `([{*+?|$\`); end >= 0 {
@@ -180,8 +201,8 @@ func literalPrefix(expression string) string {
 	return expression
 }
 
-// CandidateNamespaces returns the namespaces that a question may be about, beside Query.Namespace. An account without
-// rights for the whole cluster can try them.
+// CandidateNamespaces returns the namespaces that a query may refer to, in addition to Query.Namespace. A user without
+// cluster-wide permissions can try to read these.
 func CandidateNamespaces(q explain.Query) (namespaces []string) {
 	for _, text := range []string{q.From, q.To} {
 		text, _ = cutProtocol(text)
@@ -191,7 +212,8 @@ func CandidateNamespaces(q explain.Query) (namespaces []string) {
 		}
 	}
 
-	d, _ := parser{cause.New(explain.World{Snapshot: model.EmptySnapshot()})}.parseDestination(q) // Explain reports the error
+	ps := parser{cause.New(explain.World{Snapshot: model.EmptySnapshot()})}
+	d, _ := ps.parseDestination(q) // Explain reports the error
 	if labels := strings.Split(strings.TrimSuffix(d.Name, "."), "."); len(labels) > 1 {
 		if svcIndex := slices.Index(labels, "svc"); svcIndex > 0 {
 			return append(namespaces, labels[svcIndex-1])
