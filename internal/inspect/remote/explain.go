@@ -19,7 +19,7 @@ import (
 	"minato/internal/source"
 )
 
-// Explain answers a question.
+// Explain runs a query against the cluster. The result also lists what the account was not allowed to read.
 func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	q.Namespace = cmp.Or(q.Namespace, c.Namespace)
 	r, err := trace.Explain(c.World, q)
@@ -32,6 +32,7 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 
 	r.Notes = append(r.Notes, c.implementationNotes(r)...)
 	c.agents.Annotate(&r)
+
 	code := model.Unchecked
 	if namespace := c.namespaceWithUnreadPolicies(r); namespace != "" {
 		code = model.UncheckedPolicy
@@ -42,14 +43,16 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 		}
 	}
 
-	r.NotChecked.Add(code.Findings(c.describeForbidden(func(resource string) bool { return affectsResult(resource, r) })...)...)
+	forbidden := c.describeForbidden(func(resource string) bool { return affectsResult(resource, r) })
+	r.NotChecked.Add(code.Findings(forbidden...)...)
 	if affectsResult("httproutes", r) {
 		r.NotChecked.Add(model.Unchecked.Findings(c.inventory.SkippedObjects...)...)
 	}
 	return r, nil
 }
 
-// namespaceWithUnreadPolicies returns a namespace at an end of a connection whose NetworkPolicies are unknown, or "".
+// namespaceWithUnreadPolicies returns the namespace of the client or of a backend whose NetworkPolicies the account may
+// not list, or "".
 func (c *Cluster) namespaceWithUnreadPolicies(r explain.Result) string {
 	namespaces := []string{r.From.Namespace}
 	for _, b := range slices.Concat(r.Backends, cmp.Or(r.HTTP, new(explain.Request)).Backends) {
@@ -63,7 +66,8 @@ func (c *Cluster) namespaceWithUnreadPolicies(r explain.Result) string {
 	return ""
 }
 
-// Check lists the broken Services, Ingresses, Gateways, routes and calls of a namespace; "" stands for all.
+// Check lists the broken Services, Ingresses, Gateways, routes and calls in a namespace, or in all namespaces if it is
+// "".
 func (c *Cluster) Check(namespace string) check.Report {
 	if namespace == "" {
 		c.inventory.Pods.Preload()
@@ -75,19 +79,25 @@ func (c *Cluster) Check(namespace string) check.Report {
 	return r
 }
 
-// reportUnread says what the check of a namespace could not read.
+// reportUnread adds to a report everything that could not be read while checking a namespace.
 func (c *Cluster) reportUnread(r *check.Report, namespace string) {
-	r.NotChecked = append(r.NotChecked, c.describeForbidden(func(resource string) bool {
-		return (inventory.IsGatewayResource(resource) && (namespace == "" || (resource == "httproutes" && r.Routes == 0))) ||
-			(namespace == "" && slices.Contains([]string{"services", "endpointslices", "ingresses"}, resource))
-	})...)
+	isRelevant := func(resource string) bool {
+		if namespace == "" {
+			return inventory.IsGatewayResource(resource) ||
+				slices.Contains([]string{"services", "endpointslices", "ingresses"}, resource)
+		}
+		return inventory.IsGatewayResource(resource) && resource == "httproutes" && r.Routes == 0
+	}
+
+	r.NotChecked = append(r.NotChecked, c.describeForbidden(isRelevant)...)
 	r.NotChecked = append(r.NotChecked, c.inventory.SkippedObjects...)
 	if err := c.inventory.Pods.Err(); err != nil {
 		r.Errors = append(r.Errors, err.Error())
 	}
 }
 
-// describeForbidden names the missing rights that have reduced an answer.
+// describeForbidden returns one line that lists the resources that the account may not read, or nil. Resources that are
+// forbidden cluster-wide are listed only if isRelevant accepts them.
 func (c *Cluster) describeForbidden(isRelevant func(resource string) bool) []string {
 	parts := slices.Clone(c.inventory.Pods.ForbiddenResources())
 	clusterWide := slices.DeleteFunc(slices.Clone(c.inventory.ForbiddenResources), func(resource string) bool {
@@ -100,13 +110,14 @@ func (c *Cluster) describeForbidden(isRelevant func(resource string) bool) []str
 	if len(clusterWide) > 0 {
 		parts = append(parts, strings.Join(clusterWide, ", ")+" in the whole cluster")
 	}
+
 	if len(parts) == 0 {
 		return nil
 	}
 	return []string{"what this account may not read: " + strings.Join(parts, "; ")}
 }
 
-// affectsResult reports whether objects of a resource could change an answer.
+// affectsResult reports whether objects of the given API resource could change result r.
 func affectsResult(resource string, r explain.Result) bool {
 	if inventory.IsGatewayResource(resource) {
 		return strings.HasSuffix(resource, "routes") && (r.Gateway != nil || (r.HTTP == nil && r.Service == ""))
@@ -128,7 +139,8 @@ func affectsResult(resource string, r explain.Result) bool {
 	return false
 }
 
-// implementationNotes says who decides in reality, and where kube-proxy would treat this connection differently.
+// implementationNotes returns notes that say which component really handles the connection, and where it may behave
+// differently from minato.
 func (c *Cluster) implementationNotes(r explain.Result) (notes []string) {
 	if !c.IsServiceProxy && !c.World.FromManifests && r.Policy != "" {
 		notes = append(notes,
@@ -151,7 +163,7 @@ func (c *Cluster) implementationNotes(r explain.Result) (notes []string) {
 	return notes
 }
 
-// envClient is the explain.LANClient of a client, which knows only its environment.
+// envClient is an explain.LANClient that knows only the environment variables of this process.
 type envClient struct{ explain.NopSource }
 
 // UsesHTTPProxy reports whether this machine's environment sends a request to a proxy.

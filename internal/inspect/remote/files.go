@@ -13,11 +13,11 @@ import (
 	"minato/internal/text/plural"
 )
 
-// manifestCluster is the cluster that some manifests would make. Its answers name files and lines.
+// manifestCluster is the cluster that a set of manifests would create. Its results refer to files and lines.
 type manifestCluster struct {
 	cluster        *Cluster
 	set            *manifest.Set
-	missingReasons map[missingObjectKey]model.Finding // of Elsewhere, which goes through all objects for each
+	missingReasons map[missingObjectKey]model.Finding // caches ExplainMissingKinds, which scans all objects
 }
 
 type missingObjectKey struct {
@@ -25,7 +25,7 @@ type missingObjectKey struct {
 	cause model.ObjectRef
 }
 
-// newManifestCluster plans a cluster. namespace is that of the questions that name none.
+// newManifestCluster builds the cluster for a set of manifests. namespace is the default for queries.
 func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string) (*manifestCluster, error) {
 	c, err := buildClusterWithPools(ctx, set)
 	if err != nil {
@@ -45,11 +45,13 @@ func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string
 	for l, secrets := range set.MissingSecrets() {
 		c.World.Assumptions[facts.ListenerAssumptionKey(l)] = facts.Assumption{Unchecked: secrets}
 	}
-	return &manifestCluster{c, set, map[missingObjectKey]model.Finding{}}, nil
+	return &manifestCluster{cluster: c, set: set, missingReasons: map[missingObjectKey]model.Finding{}}, nil
 }
 
+// explain runs a query, and adds the file positions of the objects involved.
 func (f *manifestCluster) explain(q explain.Query) (explain.Result, error) {
-	q.To, q.From = f.set.Placeholders.Substitute(q.To), f.set.Placeholders.Substitute(q.From)
+	q.To = f.set.Placeholders.Substitute(q.To)
+	q.From = f.set.Placeholders.Substitute(q.From)
 	r, err := f.cluster.Explain(q)
 	if err != nil {
 		return r, err
@@ -90,8 +92,8 @@ func (f *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 	return r, nil
 }
 
-// applyUnrenderedSources makes an answer uncertain if objects outside the files could remove its cause. That cause would blame a
-// selector or a name that may well be right, so the gap takes its place.
+// applyUnrenderedSources marks a result as uncertain if objects outside the files could remove its cause. It then
+// replaces the cause, which would blame a selector or a name that may well be correct.
 func (f *manifestCluster) applyUnrenderedSources(r *explain.Result) {
 	defer r.Finalize()
 
@@ -114,9 +116,11 @@ func (f *manifestCluster) applyUnrenderedSources(r *explain.Result) {
 	}
 }
 
-// describeMissing returns what a finding with a code and a cause misses, and why that may exist outside the files. why is zero for
-// a mistake.
-func (f *manifestCluster) describeMissing(code model.Code, cause model.ObjectRef) (subject string, reason model.Finding) {
+// describeMissing names the objects whose absence leads to a finding with this code and cause, and gives a reason why
+// they may exist outside the files. The reason is zero if the finding is a real mistake.
+func (f *manifestCluster) describeMissing(
+	code model.Code, cause model.ObjectRef,
+) (subject string, reason model.Finding) {
 	kinds := code.Doc().ChangedBy
 	key := missingObjectKey{kinds, cause}
 	reason, cached := f.missingReasons[key]
@@ -138,12 +142,13 @@ func (f *manifestCluster) describeMissing(code model.Code, cause model.ObjectRef
 	return cause.String(), reason
 }
 
-// noteRulePosition says where the rule of a Gateway or of Traefik is written.
+// noteRulePosition adds a note with the file position of the matching Gateway API or Traefik rule.
 func (f *manifestCluster) noteRulePosition(r *explain.Result) {
 	var route model.ObjectRef
 	var field string
 	if g := r.Gateway; g != nil && g.Rule != nil {
-		route, field = g.Source, fmt.Sprintf("spec.rules[%d]", *g.Rule)
+		route = g.Source
+		field = fmt.Sprintf("spec.rules[%d]", *g.Rule)
 	} else if r.HTTP != nil {
 		route = r.HTTP.Source
 		field = r.HTTP.Field

@@ -13,11 +13,13 @@ import (
 	"minato/internal/model"
 )
 
-// check lists the broken Services, Ingresses, Gateways and routes in the files. A missing object is no finding if
-// something outside the files is likely to make it. The Errors of the report lack those that are Invalid.
+// check lists the broken Services, Ingresses, Gateways and routes in the files. A missing object is not reported as a
+// finding if something outside the files probably creates it. The report's Errors do not yet include its Invalid
+// entries.
 func (f *manifestCluster) check() check.Report {
 	r := check.Run(f.cluster.World, "")
 	f.cluster.reportUnread(&r, "")
+
 	findings := r.Findings
 	unknownPorts := map[string]bool{}
 	partlyChecked := map[model.ObjectRef]bool{}
@@ -42,28 +44,33 @@ func (f *manifestCluster) check() check.Report {
 	}
 
 	for _, entry := range findings {
-		switch what, why := f.uncertaintyReason(entry); {
-		case !f.set.Has(entry.Kind, entry.Namespace, entry.Name): // the object is made up
+		subject, reason := f.uncertaintyReason(entry)
+		isPolicyFinding := entry.Code == model.PolicyBlocks || entry.Code == model.PolicyPeerMissing
+		switch {
+		case !f.set.Has(entry.Kind, entry.Namespace, entry.Name): // the object is synthesized
 		case entry.Code == model.PortUndeclared && unknownPorts[entry.Namespace+"/"+entry.Name+" "+entry.Field]:
 			partlyChecked[entry.Object()] = true
-		case why != "" && entry.Code == model.BackendMissing && f.suggestReference(entry) != "":
-			entry.Severity, entry.Advice = check.Doubtful, []string{"did you mean " + f.suggestReference(entry) + "?"}
+		case reason != "" && entry.Code == model.BackendMissing && f.suggestReference(entry) != "":
+			entry.Severity = check.Doubtful
+			entry.Advice = []string{"did you mean " + f.suggestReference(entry) + "?"}
 			r.Findings = append(r.Findings, entry)
-		case why != "":
+		case reason != "":
 			partlyChecked[entry.Object()] = true
-			if text := what + ": " + why; !slices.Contains(r.NotChecked, text) {
+			if text := subject + ": " + reason; !slices.Contains(r.NotChecked, text) {
 				r.NotChecked = append(r.NotChecked, text)
 			}
-		case entry.Kind == "Service" && (entry.Code == model.PolicyBlocks || entry.Code == model.PolicyPeerMissing) &&
-			f.set.IsChartDefault(entry.Object().ObjectName, entry.Field): // charts close the ports of features that are off
+		case entry.Kind == "Service" && isPolicyFinding && f.set.IsChartDefault(entry.Object().ObjectName, entry.Field):
+			// Charts deliberately block the ports of disabled features.
 			entry.Severity = check.Note
 			r.Notes = append(r.Notes, entry)
 		default:
 			if entry.Kind == "Service" {
 				entry.Advice = append(entry.Advice, f.set.PodTemplatePositions(entry.Namespace, entry.Name)...)
 			}
-			if lacks := cmp.Or(f.set.MissingValuesNote(entry.Object()), f.set.MissingValuesNote(entry.Cause)); lacks != "" {
-				entry.Severity, entry.Advice = check.Doubtful, append(entry.Advice, lacks)
+			note := cmp.Or(f.set.MissingValuesNote(entry.Object()), f.set.MissingValuesNote(entry.Cause))
+			if note != "" {
+				entry.Severity = check.Doubtful
+				entry.Advice = append(entry.Advice, note)
 			}
 			r.Findings = append(r.Findings, entry)
 		}
@@ -71,19 +78,21 @@ func (f *manifestCluster) check() check.Report {
 
 	for g := range f.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
 		if !f.cluster.World.Assumptions[g.Ref].Synthesized && !f.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
-			r.Gateways-- // its own root counts it
+			r.Gateways-- // it is counted in the root that defines it
 		}
 	}
 
 	r.Findings = slices.Concat(r.Findings, f.checkMissingGateways(partlyChecked), f.checkMissingClasses())
-	r.NotChecked, r.PartlyChecked, r.NotRendered = append(r.NotChecked, f.set.UnusedParts()...),
-		len(partlyChecked), f.set.UnrenderedCount()
+	r.NotChecked = append(r.NotChecked, f.set.UnusedParts()...)
+	r.PartlyChecked = len(partlyChecked)
+	r.NotRendered = f.set.UnrenderedCount()
+
 	f.addProblems(&r)
 	f.finalizeReport(&r)
 	return r
 }
 
-// checkCalls follows the calls of the workloads in the files.
+// checkCalls checks the addresses that the workloads in the files are configured to call.
 func (f *manifestCluster) checkCalls() (r check.Report) {
 	calls.AddToReport(f.cluster.World, "", f.applyUnrenderedSources, &r)
 	for _, c := range r.Calls {
@@ -130,20 +139,21 @@ func (f *manifestCluster) addProblems(r *check.Report) {
 	}
 }
 
-// finalizeReport gives the findings their positions, sets aside those that are accepted, and puts the variables back in place
-// of their stand-ins.
+// finalizeReport adds file positions to the findings, applies the ignore annotations, and turns placeholders back into
+// the original variables.
 func (f *manifestCluster) finalizeReport(r *check.Report) {
-	for _, all := range [][]check.Entry{r.Findings, r.Notes} {
-		for i, found := range all {
-			if c := found.Call; c != nil {
-				setPosition(&all[i], f.set.LocateSetting(c.Pod, c.SettingRef))
-			} else if found.Position == "" {
-				setPosition(&all[i], f.set.Locate(found.Kind, found.Namespace, found.Name, found.Field))
+	for _, entries := range [][]check.Entry{r.Findings, r.Notes} {
+		for i, entry := range entries {
+			if c := entry.Call; c != nil {
+				setPosition(&entries[i], f.set.LocateSetting(c.Pod, c.SettingRef))
+			} else if entry.Position == "" {
+				setPosition(&entries[i], f.set.Locate(entry.Kind, entry.Namespace, entry.Name, entry.Field))
 			}
 		}
 	}
 
 	r.IgnoreAnnotated(func(o model.ObjectRef) string { return f.set.Annotations(o)[model.IgnoreAnnotation] })
+
 	restore := f.set.Placeholders.Restore
 	restoreAll := func(texts []string) {
 		for i, text := range texts {
@@ -151,15 +161,21 @@ func (f *manifestCluster) finalizeReport(r *check.Report) {
 		}
 	}
 
-	for _, all := range [][]check.Entry{r.Invalid, r.Findings, r.Notes, r.Ignored} {
-		for i, found := range all {
-			all[i].Namespace, all[i].Name, all[i].Reason = restore(found.Namespace), restore(found.Name), restore(found.Reason)
-			restoreAll(found.Advice)
+	for _, entries := range [][]check.Entry{r.Invalid, r.Findings, r.Notes, r.Ignored} {
+		for i := range entries {
+			entry := &entries[i]
+			entry.Namespace = restore(entry.Namespace)
+			entry.Name = restore(entry.Name)
+			entry.Reason = restore(entry.Reason)
+			restoreAll(entry.Advice)
 		}
 	}
 
 	for _, c := range r.Calls {
-		c.Namespace, c.Name, c.To, c.Cause = restore(c.Namespace), restore(c.Name), restore(c.To), restore(c.Cause)
+		c.Namespace = restore(c.Namespace)
+		c.Name = restore(c.Name)
+		c.To = restore(c.To)
+		c.Cause = restore(c.Cause)
 	}
 	restoreAll(r.NotChecked)
 }
@@ -174,7 +190,8 @@ func (f *manifestCluster) hasOnlyScaledToZero(s *model.Service) (hasBackends boo
 	return hasBackends
 }
 
-// uncertaintyReason returns what a finding misses, and why that may exist outside the files. why is empty for a mistake.
+// uncertaintyReason explains why a finding may be wrong because of something outside the files. what names the subject.
+// why is empty if the finding is a real mistake.
 func (f *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string) {
 	if why := f.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause); why != "" {
 		return fmt.Sprintf("%s of %s", entry.Field, entry.Object()), why
@@ -194,7 +211,8 @@ func (f *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string
 	return what, gap.Text
 }
 
-// externalNameProxyReason says why an ExternalName with an address may work. ingress-nginx and Traefik read it from the Service.
+// externalNameProxyReason explains why an ExternalName Service that holds an IP address may still work, or returns "".
+// ingress-nginx and Traefik read the address from the Service, without DNS.
 func (f *manifestCluster) externalNameProxyReason(name model.ServiceName) string {
 	route := f.set.Routes.RouteToService(name.Namespace, name.Name)
 	if _, err := netip.ParseAddr(f.cluster.World.Snapshot.Service(name).ExternalName); err != nil || route == "" {

@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// suggestReference returns the object that a reference to a missing one probably means, or "".
+// suggestReference returns the existing object that a finding's dangling reference probably means, or "".
 func (f *manifestCluster) suggestReference(entry check.Entry) string {
 	if f.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause) != "" {
 		return ""
@@ -16,7 +16,8 @@ func (f *manifestCluster) suggestReference(entry check.Entry) string {
 	return f.set.Unrendered.SuggestName(entry.Cause)
 }
 
-// checkMissingGateways looks at the routes whose Gateways are made up, and adds them to inPart.
+// checkMissingGateways adds the routes whose Gateway is not in the files to partlyChecked. It returns a finding for
+// each such parentRef that looks like a misspelling.
 func (f *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef]bool) (findings []check.Entry) {
 	for route := range f.cluster.World.Snapshot.GatewayAPI.Routes.Values() {
 		for i, p := range route.Parents {
@@ -44,7 +45,7 @@ func (f *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef
 	return findings
 }
 
-// checkMissingClasses reports the Ingresses that stand alone with a class that the files lack.
+// checkMissingClasses reports an Ingress whose class is neither defined in the files nor used by another Ingress.
 func (f *manifestCluster) checkMissingClasses() (findings []check.Entry) {
 	checked := map[string]bool{"": true}
 	for i := range f.cluster.World.Snapshot.Ingresses() {

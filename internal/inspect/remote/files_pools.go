@@ -11,7 +11,8 @@ import (
 	"minato/internal/model"
 )
 
-// buildClusterWithPools returns the cluster of some manifests. If they have pools, Services get their addresses from these.
+// buildClusterWithPools returns the cluster for a set of manifests. If they define address pools, LoadBalancer Services
+// get their addresses from those pools.
 func buildClusterWithPools(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 	c, err := FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
 	if err == nil && set.AddInternalProxyServices(c.World.Snapshot) {
@@ -20,27 +21,30 @@ func buildClusterWithPools(ctx context.Context, set *manifest.Set) (*Cluster, er
 	if err != nil || c.World.Snapshot.LoadBalancing == nil {
 		return c, err
 	}
+
 	allocateFromPools(set, c.World.Snapshot)
-	if c, err = FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason); err == nil {
-		c.World.Snapshot = withAnnouncedPools(c.World.Snapshot)
+	c, err = FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
+	if err != nil {
+		return c, err
 	}
-	return c, err
+	c.World.Snapshot = withAnnouncedPools(c.World.Snapshot)
+	return c, nil
 }
 
-// allocateFromPools replaces the made-up load balancer addresses. Its problems are only warnings, because the cluster may have
-// further pools and advertisements.
+// allocateFromPools replaces the placeholder load balancer addresses in set with addresses from the pools. Allocation
+// problems are only warnings, because the real cluster may have more pools and advertisements.
 func allocateFromPools(set *manifest.Set, s *model.Snapshot) {
 	pending := s.Edit(func(e *model.Editor) {
 		for svc := range s.Services() {
 			created := *svc
-			// as with an empty status
+			// Treat the Service as newly created, with an empty status.
 			created.LoadBalancerAddrs = nil
 			created.LoadBalancer.StatusAuthor = model.AuthorMinato
 			e.SetService(&created)
 		}
 	})
 
-	// A Service keeps the address that it asks for even if no pool gives it, so no other one may get that.
+	// A Service keeps the address that it requests even if no pool grants it, so no other Service may get that address.
 	requested := map[netip.Addr]bool{}
 	for svc := range s.Services() {
 		for _, a := range svc.LoadBalancer.Addrs {
@@ -49,10 +53,13 @@ func allocateFromPools(set *manifest.Set, s *model.Snapshot) {
 	}
 
 	for _, d := range ipam.Allocate(pending, nil).Decisions {
-		if len(d.Addrs) > 0 && d.Addrs[0].IsGlobalUnicast() &&
-			(!requested[d.Addrs[0]] || len(s.Service(d.Service).LoadBalancer.Addrs) > 0) {
-			set.SetLoadBalancerIPs(d.Service, d.Addrs)
+		if len(d.Addrs) > 0 && d.Addrs[0].IsGlobalUnicast() {
+			requestedByOther := requested[d.Addrs[0]] && len(s.Service(d.Service).LoadBalancer.Addrs) == 0
+			if !requestedByOther {
+				set.SetLoadBalancerIPs(d.Service, d.Addrs)
+			}
 		}
+
 		// An invalid pool gets one warning, not one for each Service.
 		if d.Problem.Text != "" && s.LoadBalancing.Problem == "" {
 			set.Warn("Service", d.Service, "with only the pools in the files: "+d.Problem.String())
@@ -66,16 +73,20 @@ func allocateFromPools(set *manifest.Set, s *model.Snapshot) {
 	}
 }
 
-// withAnnouncedPools leaves out the pools with an address that the made-up node does not announce. A real node may: it
-// has other labels, and there may be peers and advertisements that are not in the files.
+// withAnnouncedPools returns the snapshot without the pools that have an address which the placeholder node does not
+// announce. A real node may announce it: it has other labels, and the cluster may have peers and advertisements that
+// are not in the files.
 func withAnnouncedPools(s *model.Snapshot) *model.Snapshot {
 	unannounced := map[string]bool{}
 	for _, a := range announce.New(s).Announcements() {
-		if entries, _ := a.BGPAdvertisers(); (a.Node == "" && (a.UsesLayer2() || !a.UsesBGP())) ||
-			(a.UsesBGP() && len(entries) == 0) {
+		advertisers, _ := a.BGPAdvertisers()
+		missingOnLAN := a.Node == "" && (a.UsesLayer2() || !a.UsesBGP())
+		missingOnBGP := a.UsesBGP() && len(advertisers) == 0
+		if missingOnLAN || missingOnBGP {
 			unannounced[a.Pool] = true
 		}
 	}
+
 	l := *s.LoadBalancing
 	l.Pools = slices.DeleteFunc(slices.Clone(l.Pools), func(p model.Pool) bool { return unannounced[p.Name] })
 	return s.Edit(func(e *model.Editor) { e.SetLoadBalancing(&l) })

@@ -12,8 +12,8 @@ import (
 	"minato/internal/model"
 )
 
-// CheckFiles lists what is broken in manifests. It checks each root apart, and reports a mistake in a base once. Calls
-// often lead into another root, so it follows them in all roots that fit together.
+// CheckFiles lists what is broken in a set of manifests. It checks each root separately, and reports a mistake in a
+// shared base only once. Calls often lead into another root, so they are checked on the merged compatible roots.
 func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 	sets, merged, err := manifest.ReadPerRootAndMerged(in)
 	if err != nil {
@@ -21,8 +21,8 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 	}
 
 	report := check.Report{Findings: []check.Entry{}}
-	for _, set := range slices.Concat(sets, slices.DeleteFunc(slices.Clone(merged),
-		func(s *manifest.Set) bool { return slices.Contains(sets, s) })) {
+	mergedOnly := slices.DeleteFunc(slices.Clone(merged), func(s *manifest.Set) bool { return slices.Contains(sets, s) })
+	for _, set := range slices.Concat(sets, mergedOnly) {
 		f, err := newManifestCluster(ctx, set, in.Namespace)
 		if err != nil {
 			return report, err
@@ -39,15 +39,19 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 	}
 
 	report.DropRepeatedCalls()
-	if report.Services+report.Ingresses+report.Gateways+report.Routes == 0 && len(report.Errors)+len(report.Findings) == 0 &&
-		slices.ContainsFunc(sets, (*manifest.Set).IsIncomplete) {
-		report.Errors = append(report.Errors, "nothing was checked: the files have no Service, Ingress or route, except in the "+
-			"parts that are listed as not checked")
+
+	numChecked := report.Services + report.Ingresses + report.Gateways + report.Routes
+	isEmpty := numChecked == 0 && len(report.Errors) == 0 && len(report.Findings) == 0
+	if isEmpty && slices.ContainsFunc(sets, (*manifest.Set).IsIncomplete) {
+		report.Errors = append(report.Errors,
+			"nothing was checked: the files have no Service, Ingress or route, except in the "+
+				"parts that are listed as not checked")
 	}
 	return report, nil
 }
 
-// ExplainFiles answers a question from the objects that could be read. unread lists the others.
+// ExplainFiles runs a query against the objects that could be read from manifests. unread lists the errors for the
+// rest.
 func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r explain.Result, unread []string,
 	err error) {
 	sets, err := manifest.ReadMerged(in)
@@ -68,7 +72,8 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 			err = setErr
 		}
 		if setErr == nil && isRelevantResult(result) {
-			results, roots = append(results, result), append(roots, set.Root)
+			results = append(results, result)
+			roots = append(roots, set.Root)
 		}
 	}
 
@@ -87,8 +92,11 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 	return r, unread, nil
 }
 
-// isRelevantResult reports whether the objects that have given an answer include its client or its destination.
+// isRelevantResult reports whether the manifests that produced result r contain its client or its destination.
 func isRelevantResult(r explain.Result) bool {
-	return r.Code.Doc().ChangedBy&model.UnreadRoutes == 0 && (r.From.Pod != nil || r.Service != "" || r.HTTP != nil ||
-		r.Gateway != nil || r.NetworkPolicies != nil || len(r.Backends) > 0)
+	if r.Code.Doc().ChangedBy&model.UnreadRoutes != 0 {
+		return false
+	}
+	return r.From.Pod != nil || r.Service != "" || r.HTTP != nil || r.Gateway != nil || r.NetworkPolicies != nil ||
+		len(r.Backends) > 0
 }

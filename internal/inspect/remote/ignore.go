@@ -9,7 +9,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// IgnoreAnnotated sets aside the findings of a namespace that the objects of the cluster accept.
+// IgnoreAnnotated moves findings to r.Ignored if their objects in the cluster list their code in
+// model.IgnoreAnnotation. namespace is the one that was checked.
 func (c *Cluster) IgnoreAnnotated(ctx context.Context, r *check.Report, namespace string) {
 	annotation := kube.NewAnnotationLookup(ctx, c.inventory.Pods.Client, namespace, model.IgnoreAnnotation)
 	r.IgnoreAnnotated(func(o model.ObjectRef) string {

@@ -1,8 +1,8 @@
-// Package remote explains the connections of any cluster from outside of it.
+// Package remote explains connections in any cluster from outside of it.
 //
-// It reads the cluster's objects with the account of a kubeconfig, and computes the answer on the user's own machine.
-// It changes nothing in the cluster. The answer says what could not be read, and where the cluster's own programs may
-// differ from minato.
+// It reads the cluster's objects with the credentials of a kubeconfig, and computes the result on the user's machine.
+// It changes nothing in the cluster. The result says what could not be read, and where the cluster's own components may
+// behave differently from minato.
 package remote
 
 import (
@@ -29,14 +29,14 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Target is a cluster, as kubectl's flags select it. An empty field has the value that kubectl uses without the flag.
+// Target selects a cluster the way kubectl's flags do. An empty field means kubectl's default.
 type Target struct{ Kubeconfig, Context, Namespace string }
 
-// Cluster is a cluster at one moment. Its methods ask the API for details, and must be called from one goroutine.
+// Cluster is a snapshot of a cluster. Its methods fetch details from the API, and must be called from one goroutine.
 type Cluster struct {
 	World     explain.World
-	Namespace string // for questions that name none
-	// IsServiceProxy says that minato is the proxy of the cluster.
+	Namespace string // the default namespace for queries
+	// IsServiceProxy is true if minato, rather than kube-proxy or another proxy, implements the cluster's Services.
 	IsServiceProxy bool
 
 	inventory  *inventory.Inventory
@@ -44,7 +44,8 @@ type Cluster struct {
 	thirdParty thirdparty.Input
 }
 
-// Open reads a cluster. An account that may not read all namespaces gets that of the target, and the others.
+// Open reads a cluster. If the account may not read all namespaces, it reads only the target's namespace and those in
+// others.
 func Open(ctx context.Context, t Target, others ...string) (*Cluster, error) {
 	client, err := kube.NewUserClient(t.Kubeconfig, t.Context)
 	if err != nil {
@@ -54,6 +55,7 @@ func Open(ctx context.Context, t Target, others ...string) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	pods, err := installed.Open(t.Kubeconfig, t.Context, "")
 	if err == nil {
 		c.Attach(ctx, pods)
@@ -61,7 +63,7 @@ func Open(ctx context.Context, t Target, others ...string) (*Cluster, error) {
 	return c, err
 }
 
-// Attach adds what minato's pods know, if the cluster has the Service of its agents. Call it before any question.
+// Attach adds live state from minato's pods, if the cluster has the agents' Service. Call it before the first query.
 func (c *Cluster) Attach(ctx context.Context, pods *installed.Cluster) {
 	if source.FindAgentService(c.World.Snapshot).Name != "" {
 		c.agents = pods.Attach(ctx, &c.World)
@@ -69,7 +71,7 @@ func (c *Cluster) Attach(ctx context.Context, pods *installed.Cluster) {
 	}
 }
 
-// Read is Open for a client, without Attach.
+// Read is like Open, but uses an existing client and does not call Attach.
 func Read(ctx context.Context, client kube.API, namespace string, others ...string) (*Cluster, error) {
 	namespaces := []string{namespace}
 	for _, other := range others {
@@ -88,7 +90,10 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 		return nil, err
 	}
 
-	c.Namespace, c.World.ResolveUpstream, c.World.LANClient = namespace, newUpstreamResolver(ctx), envClient{}
+	c.Namespace = namespace
+	c.World.ResolveUpstream = newUpstreamResolver(ctx)
+	c.World.LANClient = envClient{}
+
 	if w := &c.World; isInstance(w.Snapshot) {
 		c.IsServiceProxy = true
 		w.LocalDNS = true
@@ -110,14 +115,15 @@ func (c *Cluster) setThirdParty(in thirdparty.Input) {
 	})
 }
 
-// isInstance recognizes `minato up`, whose nodes answer for the DNS Service themselves.
+// isInstance reports whether the cluster is run by `minato up`, whose nodes answer DNS queries themselves.
 func isInstance(s *model.Snapshot) bool {
 	dns := s.Service(model.DNSService)
 	proxySvc := s.Service(model.IngressService)
 	return dns != nil && dns.Selector == "" && len(dns.Slices) == 0 && (proxySvc == nil || proxySvc.Selector == "")
 }
 
-// FromManifests returns the cluster that consists of objects from manifests. unseen may be nil.
+// FromManifests returns a cluster that consists of the given objects. unseen explains why other objects may exist; it
+// may be nil.
 func FromManifests(
 	ctx context.Context, objects []inventory.Object, unseen inventory.UnseenReasonFunc,
 ) (*Cluster, error) {
@@ -177,27 +183,29 @@ func newCluster(ctx context.Context, inv *inventory.Inventory) (*Cluster, error)
 
 	c := &Cluster{World: w, inventory: inv}
 	c.World.Names = lazyResolver(sync.OnceValue(func() dns.View {
-		_ = table.Publish(ctx, c.World.Snapshot, nil) // a Service that fails is left out, as its name is in the real DNS
+		_ = table.Publish(ctx, c.World.Snapshot, nil) // a Service that fails gets no records, as in the real DNS server
 		return table.View()
 	}))
 	return c, nil
 }
 
-// lazyResolver plans the names of all Services when the first one is needed.
+// lazyResolver resolves cluster names. It builds the DNS records of all Services on first use.
 type lazyResolver func() dns.View
 
 func (n lazyResolver) Resolve(name string) dns.Resolution { return n().Resolve(name) }
 
 var defaultForwardRule = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
 
-// applyCorefile applies a Corefile to a table, and returns the rest of it.
+// applyCorefile applies the cluster options of a Corefile to table. It returns a resolver for the other directives, and
+// lists the unsupported ones.
 func applyCorefile(c *model.DNSConfig, table *dns.Table, inv *inventory.Inventory) explain.Corefile {
 	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Environment{
-		Domain:         inv.Domain,
-		InPod:          true,
-		Resolvers:      defaultForwardRule,
+		Domain:    inv.Domain,
+		InPod:     true,
+		Resolvers: defaultForwardRule,
+		// The volumes of the CoreDNS pods are not read.
 		CoreDNSHasFile: func(file string) bool { return file != corefile.DefaultHostsFile },
-	}) // its volumes are not read
+	})
 	if err != nil {
 		return explain.Corefile{Unsupported: []string{err.Error()}}
 	}
@@ -227,13 +235,16 @@ func applyCorefile(c *model.DNSConfig, table *dns.Table, inv *inventory.Inventor
 // resolveTimeout limits the look-up of a name outside the cluster.
 const resolveTimeout = 5 * time.Second
 
-// newUpstreamResolver looks up names outside the cluster at this machine's own resolver, without its search path.
+// newUpstreamResolver returns a function that resolves external names with this machine's resolver, without its search
+// path. A name that does not exist is not an error.
 func newUpstreamResolver(ctx context.Context) func(string) ([]netip.Addr, error) {
 	return func(name string) ([]netip.Addr, error) {
 		ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 		defer cancel()
+
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", name+".")
-		if e := (*net.DNSError)(nil); errors.As(err, &e) && e.IsNotFound {
+		var dnsErr *net.DNSError
+		if errors.As(err, &dnsErr) && dnsErr.IsNotFound {
 			return nil, nil
 		}
 		for i, a := range addrs {

@@ -12,11 +12,13 @@ import (
 	"minato/internal/model"
 )
 
-// MergePlannedAddresses adds all other addresses to the node's own, and the nodes that advertise each one by BGP.
+// MergePlannedAddresses completes rows, the addresses of this node, with all other addresses of the plan. It also adds
+// the nodes that advertise each address by BGP.
 func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 	listed := map[netip.Addr]bool{}
 	for i, row := range rows {
-		listed[row.Address], rows[i].BGP = true, bgpRouting(plan.Lookup(row.Address))
+		listed[row.Address] = true
+		rows[i].BGP = bgpRouting(plan.Lookup(row.Address))
 	}
 
 	for _, a := range plan.Announcements() {
@@ -25,8 +27,10 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 		}
 
 		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: bgpRouting(a)}
-		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.OtherLoadBalancer == "" { // or it may do the rest
-			row.Needed, row.Unadvertised = a.Reason == 0, a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
+		// If another load balancer is active, it may announce the addresses that minato does not.
+		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.OtherLoadBalancer == "" {
+			row.Needed = a.Reason == 0
+			row.Unadvertised = a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
 		}
 
 		switch {
@@ -43,7 +47,7 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 	return rows
 }
 
-// needsAnnouncer reports whether an address has an endpoint, and is not that of a node.
+// needsAnnouncer reports whether an address has a ready endpoint and does not already belong to a node.
 func needsAnnouncer(s *model.Snapshot, a *announce.Announcement) bool {
 	for n := range s.Nodes() {
 		if slices.Contains(n.Addrs, a.Addr) || slices.Contains(n.ExternalAddrs, a.Addr) {
@@ -60,14 +64,15 @@ func needsAnnouncer(s *model.Snapshot, a *announce.Announcement) bool {
 	return false
 }
 
-// maxEntryNodes is the most nodes that a report names for one address.
+// maxEntryNodes limits how many advertising nodes a report lists for one address.
 const maxEntryNodes = 6
 
-// bgpRouting returns nil unless an address is advertised by BGP. a may be nil.
+// bgpRouting lists the nodes that advertise an address by BGP. It returns nil if a is nil or does not use BGP.
 func bgpRouting(a *announce.Announcement) *BGPRouting {
 	if a == nil || !a.UsesBGP() {
 		return nil
 	}
+
 	entries, skipped := a.BGPAdvertisers()
 	r := &BGPRouting{BGPOnly: !a.UsesLayer2(), OmittedEntries: max(0, len(entries)-maxEntryNodes)}
 	for _, e := range entries[:len(entries)-r.OmittedEntries] {
@@ -79,7 +84,7 @@ func bgpRouting(a *announce.Announcement) *BGPRouting {
 	return r
 }
 
-// formatSkippedNodes gives the reasons of the first nodes that do not announce an address.
+// formatSkippedNodes lists why the first few nodes do not announce an address.
 func formatSkippedNodes(skipped []announce.SkippedNode) string {
 	const maxNodes = 3
 	reasons := model.Strings(skipped[:min(len(skipped), maxNodes)])
@@ -89,7 +94,7 @@ func formatSkippedNodes(skipped []announce.SkippedNode) string {
 	return strings.Join(reasons, "; ")
 }
 
-// PlannedAddresses lists all addresses as they are if every node does what is planned for it.
+// PlannedAddresses lists all addresses, assuming that every node follows the plan.
 func PlannedAddresses(plan *announce.Plan) []Address {
 	rows := MergePlannedAddresses(nil, plan)
 	for i := range rows {
@@ -102,15 +107,15 @@ func PlannedAddresses(plan *announce.Plan) []Address {
 	return rows
 }
 
-// IsUnreachable reports whether the clients of an address find no node, although minato should lead them to one.
+// IsUnreachable reports whether minato should announce the address, but no node does, neither on the LAN nor by BGP.
 func (a Address) IsUnreachable() bool {
 	return a.Needed && !a.Announced && (a.BGP == nil || !a.BGP.Advertised)
 }
 
-// IsCertainlyUnannounced reports whether the report of one pod shows that an address is not announced, whatever the
-// others do.
+// IsCertainlyUnannounced reports whether one pod's report is enough to show that the address is not announced.
 func (a Address) IsCertainlyUnannounced() bool {
-	return a.Unadvertised || (a.Needed && !a.Announced && a.Reason != "" && (a.BGP == nil || len(a.BGP.Entries) == 0))
+	noAdvertiser := a.BGP == nil || len(a.BGP.Entries) == 0
+	return a.Unadvertised || (a.Needed && !a.Announced && a.Reason != "" && noAdvertiser)
 }
 
 // Allocation says how full the pools are.
@@ -118,14 +123,14 @@ type Allocation struct {
 	Pools []Pool `json:"pools,omitempty"`
 }
 
-// Pool is the addresses of one IP family in a pool.
+// Pool counts the addresses of one IP family in an address pool.
 type Pool struct {
 	Name         string `json:"name"`
 	IPv6         bool   `json:"ipv6,omitempty"`
 	Size         int64  `json:"size"`
 	Used         int64  `json:"used"`
-	Waiting      int    `json:"waiting,omitempty"` // Services without an address that would get one of it
-	FirstWaiting string `json:"first,omitempty"`   // of these
+	Waiting      int    `json:"waiting,omitempty"` // Services without an address that are eligible for this pool
+	FirstWaiting string `json:"first,omitempty"`   // the name of the first waiting Service
 }
 
 // Family names the IP family.
@@ -136,7 +141,8 @@ func (p Pool) Family() string {
 	return "IPv4"
 }
 
-// CountAllocation counts the addresses of a snapshot with its plan. It is empty while minato gives none.
+// CountAllocation counts the used addresses and the waiting Services of each pool. The result is empty if minato does
+// not allocate addresses.
 func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	l := s.LoadBalancing
 	if l == nil || l.OtherLoadBalancer != "" || len(l.Pools) == 0 {
@@ -150,23 +156,27 @@ func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 
 	var waiting []*model.Service
 	for svc := range s.Services() {
-		if l.Serves(svc) && !l.HasForeignStatus(svc) && len(svc.LoadBalancerAddrs) == 0 && len(svc.LoadBalancer.Addrs) == 0 {
+		hasNoAddress := len(svc.LoadBalancerAddrs) == 0 && len(svc.LoadBalancer.Addrs) == 0
+		if l.Serves(svc) && !l.HasForeignStatus(svc) && hasNoAddress {
 			waiting = append(waiting, svc)
 		}
 	}
 
 	for _, p := range l.Pools {
 		for _, ipv6 := range []bool{false, true} {
-			row := (Pool{Name: p.Name, IPv6: ipv6})
-			if !p.Replaced && p.HasFamily(ipv6) {
-				row.Size, row.Used = p.Size(ipv6), used[row]
-				for _, svc := range waiting {
-					if ipam.CanAllocateFromPool(&p, ipv6, svc) {
-						row.Waiting, row.FirstWaiting = row.Waiting+1, cmp.Or(row.FirstWaiting, svc.Name.String())
-					}
-				}
-				a.Pools = append(a.Pools, row)
+			if p.Replaced || !p.HasFamily(ipv6) {
+				continue
 			}
+
+			key := Pool{Name: p.Name, IPv6: ipv6}
+			row := Pool{Name: p.Name, IPv6: ipv6, Size: p.Size(ipv6), Used: used[key]}
+			for _, svc := range waiting {
+				if ipam.CanAllocateFromPool(&p, ipv6, svc) {
+					row.Waiting++
+					row.FirstWaiting = cmp.Or(row.FirstWaiting, svc.Name.String())
+				}
+			}
+			a.Pools = append(a.Pools, row)
 		}
 	}
 	return a

@@ -11,23 +11,22 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Overview is what the API says about the Service layer of a cluster, whichever programs make it up.
+// Overview describes a cluster's Service layer as seen through the API, whichever software implements it.
 type Overview struct {
 	Installed  bool               // minato has workloads, even if they have no pods
-	Components []ClusterComponent // Proxy, DNS, LoadBalancer and Ingress
-	Faults     []Fault            // of minato's workloads that no pod shows, because it could not be created
+	Components []ClusterComponent // proxy, DNS, load balancer and Ingress
+	Faults     []Fault            // minato's workloads whose pods could not be created
 	Hints      []Fault            // values that the installation still needs
-	Warnings   []Fault            // about jobs that may be needed
-	// AdvertisedByCNI says that the pod network advertises load balancer addresses, so they need no advertisement of
-	// minato.
+	Warnings   []Fault            // about components that may be needed
+	// AdvertisedByCNI is true if the CNI plugin advertises load balancer addresses, so that minato need not.
 	AdvertisedByCNI bool
 }
 
-// ClusterComponent says who does one of the four jobs.
+// ClusterComponent says which software provides one component of the Service layer, such as DNS.
 type ClusterComponent struct {
 	Name     string   `json:"job"`
 	Needed   bool     `json:"needed"`
-	ServedBy []string `json:"servedBy"` // the programs that are ready for it
+	ServedBy []string `json:"servedBy"` // the providers that are ready
 	Outages  []Fault  `json:"outages,omitempty"`
 }
 
@@ -37,19 +36,20 @@ type Fault struct {
 	Advice string `json:"advice,omitempty"`
 }
 
-// AddProvider adds a program to those that serve the job.
+// AddProvider records that provider serves the component.
 func (c *ClusterComponent) AddProvider(provider string) {
 	if !slices.Contains(c.ServedBy, provider) {
 		c.ServedBy = append(c.ServedBy, provider)
 	}
 }
 
-// AddOutage adds an outage.
+// AddOutage records an outage, and marks the component as needed.
 func (c *ClusterComponent) AddOutage(text, advice string) {
-	c.Needed, c.Outages = true, append(c.Outages, Fault{text, advice})
+	c.Needed = true
+	c.Outages = append(c.Outages, Fault{Text: text, Advice: advice})
 }
 
-// Component returns the job with a name; nil if it is not known.
+// Component returns the component with the given name, or nil.
 func (o *Overview) Component(name string) *ClusterComponent {
 	if i := slices.IndexFunc(o.Components, func(j ClusterComponent) bool { return j.Name == name }); i >= 0 {
 		return &o.Components[i]
@@ -57,7 +57,7 @@ func (o *Overview) Component(name string) *ClusterComponent {
 	return nil
 }
 
-// AddAddressOutages adds the outages that the addresses and the pools show to the job LoadBalancer.
+// AddAddressOutages records unreachable addresses and exhausted pools as outages of the load balancer component.
 func (o *Overview) AddAddressOutages(addresses []Address, a Allocation) {
 	var failed ClusterComponent
 	unreachable := slices.DeleteFunc(slices.Clone(addresses), func(a Address) bool {
@@ -69,8 +69,9 @@ func (o *Overview) AddAddressOutages(addresses []Address, a Allocation) {
 		if len(unreachable) > 1 {
 			more = fmt.Sprintf(" (and %d more)", len(unreachable)-1)
 		}
-		failed.AddOutage(fmt.Sprintf("no node announces %s of %s%s: %s", first.Address, plural.List(first.Services, 2), more,
-			first.Problem()), "`minato explain ADDRESS:PORT --from lan` says what to change")
+		text := fmt.Sprintf("no node announces %s of %s%s: %s",
+			first.Address, plural.List(first.Services, 2), more, first.Problem())
+		failed.AddOutage(text, "`minato explain ADDRESS:PORT --from lan` says what to change")
 	}
 
 	if i := slices.IndexFunc(a.Pools, func(p Pool) bool { return p.Used >= p.Size && p.Waiting > 0 }); i >= 0 {
@@ -88,10 +89,11 @@ func (o *Overview) AddAddressOutages(addresses []Address, a Allocation) {
 	}
 
 	component := o.Component(ComponentLoadBalancer)
-	component.Needed, component.Outages = true, append(component.Outages, failed.Outages...)
+	component.Needed = true
+	component.Outages = append(component.Outages, failed.Outages...)
 }
 
-// State describes the job in a few words.
+// State describes the component's health in a few words.
 func (c ClusterComponent) State() string {
 	switch {
 	case len(c.Outages) > 0:
@@ -104,7 +106,7 @@ func (c ClusterComponent) State() string {
 	return "ok"
 }
 
-// WriteComponents prints an empty line and a table of the jobs. It prints nothing if there is none.
+// WriteComponents prints an empty line and a table of the components. It prints nothing if there are none.
 func WriteComponents(w io.Writer, components []ClusterComponent) error {
 	if len(components) == 0 {
 		return nil

@@ -2,8 +2,8 @@ package report
 
 import "net/netip"
 
-// InspectConnections returns the Connections from the node of any agent to the parameter port. They show whether
-// another program has a BGP session.
+// InspectConnections is the inspect request that lists the TCP connections from an agent's node to the remote port in
+// the parameter "port". They show whether other software has a BGP session. Every agent supports it.
 const InspectConnections = "connections"
 
 // Connection is an established TCP connection.

@@ -9,17 +9,18 @@ import (
 	"minato/internal/model"
 )
 
-// The jobs of a pod, named as in `minato-agent --components`.
+// The components that a pod can run, named as in `minato-agent --components`.
 const (
 	ComponentProxy        = "proxy"
 	ComponentDNS          = "dns"
 	ComponentLoadBalancer = "loadbalancer"
 	ComponentIngress      = "ingress"
-	// ComponentController does the work of the agents for the whole cluster. With LoadBalancer, it allocates addresses.
+	// ComponentController takes over the cluster-wide work from the agents. Together with ComponentLoadBalancer, it
+	// allocates addresses.
 	ComponentController = "controller"
 )
 
-// Pod is what an agent, a DNS pod or an Ingress pod says about itself.
+// Pod is the status that an agent, a DNS pod or an Ingress pod reports about itself.
 type Pod struct {
 	Version           string    `json:"version"`
 	Time              time.Time `json:"time"` // by the pod's clock, as are the times of Components
@@ -29,19 +30,20 @@ type Pod struct {
 	Serving bool `json:"serving"`
 	Standby bool `json:"standby,omitempty"` // a newer agent has taken over the node
 	Leader  bool `json:"leader,omitempty"`
-	// HasController says that an agent stands for no election, because there is a controller.
+	// HasController is true if the agent does not take part in leader election, because a controller runs.
 	HasController bool `json:"controlled,omitempty"`
 
 	Problems []ComponentError `json:"problems,omitempty"`
-	Warnings []ComponentError `json:"warnings,omitempty"` // they leave the pod healthy
+	Warnings []ComponentError `json:"warnings,omitempty"` // these do not make the pod unhealthy
 
-	Revision   uint64            `json:"revision"` // each pod counts for itself
+	Revision   uint64            `json:"revision"` // not comparable between pods
 	Services   int               `json:"services"`
 	Components []ComponentStatus `json:"components,omitempty"`
-	// SendsHeartbeats is false without a key, and in a large cluster. Heartbeats lacks agents that were never heard.
+	// SendsHeartbeats is false if there is no heartbeat key, or if the cluster is large. Heartbeats omits agents from
+	// which none was ever received.
 	SendsHeartbeats bool        `json:"sendsHeartbeats,omitempty"`
 	Heartbeats      []Heartbeat `json:"heartbeats,omitempty"`
-	// Addresses are the load balancer addresses for which the node is chosen. The leader also lists all others.
+	// Addresses are the load balancer addresses that this node is elected to announce. The leader also lists all others.
 	Addresses []Address `json:"addresses,omitempty"`
 	// Allocation is set only by the leader.
 	Allocation Allocation `json:"allocation,omitzero"`
@@ -49,7 +51,7 @@ type Pod struct {
 	Sessions []status.BGPSession `json:"sessions,omitempty"`
 }
 
-// Serves reports whether the pod serves, and has a job.
+// Serves reports whether the pod is serving and has the component enabled. p may be nil.
 func (p *Pod) Serves(component string) bool {
 	return p != nil && p.Serving && slices.Contains(p.EnabledComponents, component)
 }
@@ -59,13 +61,13 @@ func (p *Pod) Faults() []ComponentError {
 	faults := slices.Clone(p.Problems)
 	for _, c := range p.Components {
 		if fault := c.Fault(p.Time); fault != "" {
-			faults = append(faults, ComponentError{c.Node, c.Component, fault})
+			faults = append(faults, ComponentError{Node: c.Node, Part: c.Component, Error: fault})
 		}
 	}
 	return faults
 }
 
-// Heartbeat is what an agent hears of the agent of a node, which may be its own.
+// Heartbeat is one agent's view of the agent on Node, which may be itself.
 type Heartbeat struct {
 	Node  string               `json:"node"`
 	State string               `json:"state"`
@@ -79,8 +81,8 @@ type Heartbeat struct {
 // The states of a Heartbeat.
 const (
 	HeartbeatAlive    = "heard"
-	HeartbeatNew      = "new"     // heard, but only for a short time so far
-	HeartbeatIsolated = "cut off" // it does not hear most of the other agents
+	HeartbeatNew      = "new"     // alive, but only for a short time so far
+	HeartbeatIsolated = "cut off" // it receives no heartbeats from most other agents
 	HeartbeatDead     = "silent"
 	HeartbeatStopped  = "stopped" // only the agent is gone
 )
@@ -93,16 +95,23 @@ var peerStates = [...]string{
 	model.PeerStopped:     HeartbeatStopped,
 }
 
-// HeartbeatsFromPeers converts the peers of a snapshot.
+// HeartbeatsFromPeers converts the peers of a snapshot to their form in a report.
 func HeartbeatsFromPeers(peers []model.Peer) (heartbeats []Heartbeat) {
 	for _, p := range peers {
-		heartbeats = append(heartbeats, Heartbeat{p.NodeName, peerStates[p.State], p.Interfaces, p.SupportsDSR,
-			p.ElectionV2, p.SeenAllPeers})
+		heartbeats = append(heartbeats, Heartbeat{
+			Node:        p.NodeName,
+			State:       peerStates[p.State],
+			Links:       p.Interfaces,
+			SupportsDSR: p.SupportsDSR,
+			ElectionV2:  p.ElectionV2,
+			HeardAll:    p.SeenAllPeers,
+		})
 	}
 	return heartbeats
 }
 
-// PeersFromHeartbeats is the reverse of Heartbeats. It leaves out the states of newer releases.
+// PeersFromHeartbeats is the reverse of HeartbeatsFromPeers. It skips heartbeats with a state that only a newer release
+// knows.
 func PeersFromHeartbeats(heartbeats []Heartbeat) (peers []model.Peer) {
 	for _, h := range heartbeats {
 		if i := slices.Index(peerStates[:], h.State); i >= 0 {
@@ -123,9 +132,10 @@ func PeersFromHeartbeats(heartbeats []Heartbeat) (peers []model.Peer) {
 type Address struct {
 	Address   netip.Addr `json:"address"`
 	Services  []string   `json:"services"`
-	Node      string     `json:"node,omitempty"` // that is chosen to announce it
-	Announced bool       `json:"announced"`      // as the agent of that node says
-	// Needed says that it is minato's to announce, and has endpoints. Unadvertised says that no advertisement selects it.
+	Node      string     `json:"node,omitempty"` // the node elected to announce it
+	Announced bool       `json:"announced"`      // as reported by that node's agent
+	// Needed is true if minato is responsible for announcing the address and it has endpoints. Unadvertised is true if no
+	// advertisement selects it.
 	Needed       bool `json:"needed,omitempty"`
 	Unadvertised bool `json:"unadvertised,omitempty"`
 	// Reason says why the address is not announced, or why clients may not reach it although it is.
@@ -150,10 +160,11 @@ type BGPRouting struct {
 	// BGPOnly says that the address is not meant to be announced on the LAN. Announced and Reason of the Address are then
 	// about BGP too.
 	BGPOnly bool `json:"only,omitempty"`
-	// Entries has only the first nodes, because a report would otherwise grow with addresses times nodes.
+	// Entries lists only the first few nodes; otherwise a report would grow with addresses times nodes.
 	Entries        []EntryNode `json:"entries,omitempty"`
 	OmittedEntries int         `json:"more,omitempty"` // the number of further nodes
-	// Advertised says that a session for it is up. The client sets it, since no agent knows the sessions of another.
+	// Advertised is true if a BGP session for the address is up. The client sets it, because an agent knows only its own
+	// sessions.
 	Advertised bool   `json:"advertised,omitempty"`
 	Reason     string `json:"reason,omitempty"` // why it is not advertised
 }
@@ -162,41 +173,42 @@ type BGPRouting struct {
 type EntryNode struct {
 	Node  string   `json:"node"`
 	Peers []string `json:"peers"`
-	Down  bool     `json:"down,omitempty"` // all these sessions; set by the client
+	Down  bool     `json:"down,omitempty"` // the sessions with all Peers are down; set by the client
 }
 
-// What a client can inspect on the node of an agent with the job Proxy.
+// Inspect requests that an agent with the proxy component answers about its node.
 const (
 	InspectMachine = "machine" // returns a Machine
-	// returns an explain.KernelState, for the parameters scope, address, protocol, nodePort, client
+	// InspectKernel returns an explain.KernelState. Its parameters are scope, address, protocol, nodePort and client.
 	InspectKernel  = "kernel"
 	InspectListens = "listens" // returns a bool, for the parameters address and protocol
 )
 
-// InspectPools returns the Pools of any agent, if they come from a ConfigMap; otherwise null. Only the agents know
-// where that is. Pools of BGP are returned only with the parameter bgp, because older clients would misread them.
+// InspectPools is the inspect request that returns an agent's Pools if they come from a ConfigMap, and null otherwise.
+// Only the agents know where that ConfigMap is. BGP pools are included only with the parameter "bgp", because older
+// clients would misread them.
 const InspectPools = "pools"
 
 // Pools is the configuration of load balancers.
 type Pools struct {
 	model.LoadBalancing
-	// those that the configuration selects by, for each node
+	// NodeLabels holds, for each node, the labels that the configuration's selectors use.
 	NodeLabels map[string]map[string]string `json:"NodeLabels,omitempty"`
 }
 
-// Machine is the node of an agent.
+// Machine describes the network configuration of an agent's node.
 type Machine struct {
 	Proxy          model.KubeProxySettings `json:"proxy"`
 	KubeProxyRules []string                `json:"kubeProxy,omitempty"` // where kube-proxy has rules
-	// the sysctls of IP forwarding that are off
+	// DisabledForwardingSysctls lists the IP forwarding sysctls that are off.
 	DisabledForwardingSysctls []string `json:"notForwarded,omitempty"`
 	ClosedChains              []string `json:"closedChains,omitempty"` // see firewall.ListBlockingChains
-	// where rp_filter drops routed clients
+	// StrictRPFilterInterfaces lists the interfaces on which rp_filter drops routed clients.
 	StrictRPFilterInterfaces []string `json:"strictLinks,omitempty"`
-	// ConntrackCount connections, and the most that the kernel takes; 0 if that cannot be read.
+	// ConntrackCount and ConntrackMax are the current and the maximum number of conntrack entries, or 0 if unknown.
 	ConntrackCount int `json:"tracked"`
 	ConntrackMax   int `json:"maxTracked"`
 }
 
-// EventEnd is the event of the last object in a pod's list of flows. Its reason explains an empty list.
+// EventEnd is the event type of the last entry in a pod's list of flows. Its reason explains why a list is empty.
 const EventEnd = "end of list"

@@ -1,5 +1,5 @@
-// Package report has the state that a running minato tells `status`, `diff` and `doctor`. `minato up` prints it itself.
-// The pods of a cluster send it as JSON to a client that may be of another release, so fields are only ever added.
+// Package report defines the state that a running minato reports to `status`, `diff` and `doctor`. `minato up` prints
+// it directly. Pods send it as JSON to a client that may be of another release, so fields may only be added.
 package report
 
 import (
@@ -12,17 +12,17 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// lagGracePeriod is for how long a component may be behind and still be healthy: every change has it behind for a moment.
+// lagGracePeriod is how long a component may lag behind and still be healthy. Every change causes a short lag.
 const lagGracePeriod = 10 * time.Second
 
-// ComponentStatus is what a component has reached of the newest revision.
+// ComponentStatus says how far a component has applied the newest revision.
 type ComponentStatus struct {
 	status.Entry
-	RevisionsBehind uint64 `json:"behind"` // revisions
+	RevisionsBehind uint64 `json:"behind"`
 	Frozen          bool   `json:"frozen,omitempty"`
 }
 
-// ComponentStatuses lists what the components of a board have reached of a snapshot.
+// ComponentStatuses returns the status of each component on board b, relative to the revision of snapshot s.
 func ComponentStatuses(b *status.Board, s *model.Snapshot) []ComponentStatus {
 	statuses := []ComponentStatus{}
 	for _, e := range b.Entries() {
@@ -31,7 +31,7 @@ func ComponentStatuses(b *status.Board, s *model.Snapshot) []ComponentStatus {
 	return statuses
 }
 
-// Lag is for how long the component has been behind.
+// Lag returns how long the component has been behind the newest revision.
 func (c ComponentStatus) Lag(now time.Time) time.Duration {
 	if c.RevisionsBehind == 0 || c.BehindSince.IsZero() {
 		return 0
@@ -39,7 +39,7 @@ func (c ComponentStatus) Lag(now time.Time) time.Duration {
 	return now.Sub(c.BehindSince)
 }
 
-// Fault says why the component is not healthy; it is empty if it is.
+// Fault returns why the component is unhealthy, or "" if it is healthy.
 func (c ComponentStatus) Fault(now time.Time) string {
 	switch {
 	case c.Error != "":
@@ -52,20 +52,21 @@ func (c ComponentStatus) Fault(now time.Time) string {
 	return ""
 }
 
-// ComponentError is one of a part that has no revisions.
+// ComponentError is a problem or a warning reported by one part of minato on a node.
 type ComponentError struct {
 	Node  string `json:"node"`
 	Part  string `json:"part"`
 	Error string `json:"error"`
 }
 
-// Findings lists the objects that are set aside, and the findings of a board. Warnings leave a cluster healthy.
+// Findings lists the quarantined objects, the findings on board b, and address conflicts. Warnings do not make a
+// cluster unhealthy.
 func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []ComponentError) {
 	for _, a := range s.Quarantined {
 		problems = append(problems, ComponentError{Part: "set aside", Error: a.String()})
 	}
 	for _, f := range b.Findings() {
-		p := (ComponentError{Part: f.Part, Error: f.Text})
+		p := ComponentError{Part: f.Part, Error: f.Text}
 		if f.Broken {
 			problems = append(problems, p)
 		} else {
@@ -75,7 +76,8 @@ func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []Componen
 	return problems, append(warnings, conflictWarnings(s)...)
 }
 
-// conflictWarnings names the first Services that have lost an address. That is no fault of the cluster, so these are warnings.
+// conflictWarnings lists the first few Services that lost an address conflict. These are only warnings, because the
+// cluster itself works correctly.
 func conflictWarnings(s *model.Snapshot) (warnings []ComponentError) {
 	const maxListed = 5
 
@@ -98,7 +100,7 @@ type Difference struct {
 	Text string `json:"difference"`
 }
 
-// WriteDifferences prints the rows in a format of controlsocket.
+// WriteDifferences prints the rows in one of the output formats of package controlsocket.
 func WriteDifferences(w io.Writer, output string, rows []Difference) error {
 	if output != controlsocket.OutputText {
 		return controlsocket.Encode(w, output, rows)

@@ -15,10 +15,11 @@ import (
 	"minato/internal/text/plural"
 )
 
-// maxListedSessions is the longest table that has all BGP sessions. A longer one has only those with a problem.
+// maxListedSessions is the largest number of BGP sessions that are all listed. Above it, only sessions with a problem
+// are.
 const maxListedSessions = 50
 
-// sessionProblem says why a session is down, or what does not work in it; it is empty if all is well.
+// sessionProblem describes why a session is down or degraded. It returns "" for a healthy session.
 func sessionProblem(s status.BGPSession) string {
 	switch {
 	case !s.Up:
@@ -50,7 +51,7 @@ func WriteSessions(w io.Writer, sessions []status.BGPSession) error {
 
 	for _, s := range listed {
 		since, state := "-", "up"
-		if !s.Since.IsZero() { // an age would make `status --watch` print the table again and again
+		if !s.Since.IsZero() { // an age would change constantly, and make `status --watch` reprint the table
 			since = s.Since.UTC().Format(time.RFC3339)
 		}
 		if problem := sessionProblem(s); problem != "" {
@@ -64,13 +65,14 @@ func WriteSessions(w io.Writer, sessions []status.BGPSession) error {
 		return err
 	}
 
-	_, err := fmt.Fprintf(w, "%d of %d BGP sessions are up without a warning; -o json lists all\n", len(sessions)-len(listed),
+	_, err := fmt.Fprintf(w, "%d of %d BGP sessions are up without a warning; -o json lists all\n",
+		len(sessions)-len(listed),
 		len(sessions))
 	return err
 }
 
-// SessionWarnings has a sentence for each peer with which a session has a problem. These are only warnings, because the
-// cause is often the router, and no restart of minato would help.
+// SessionWarnings returns one warning for each peer that has a session with a problem. These are only warnings, because
+// the cause is often the router, and restarting minato would not help.
 func SessionWarnings(sessions []status.BGPSession) (warnings []string) {
 	byPeer := map[string][]status.BGPSession{}
 	total := map[string]int{}
@@ -83,7 +85,8 @@ func SessionWarnings(sessions []status.BGPSession) (warnings []string) {
 
 	for _, peer := range slices.Sorted(maps.Keys(byPeer)) {
 		bad := byPeer[peer]
-		worst := bad[max(0, slices.IndexFunc(bad, func(s status.BGPSession) bool { return !s.Up }))]
+		firstDown := slices.IndexFunc(bad, func(s status.BGPSession) bool { return !s.Up })
+		worst := bad[max(0, firstDown)]
 		text := fmt.Sprintf("the BGP session of %s with peer %s is %s", worst.Node, peer, sessionProblem(worst))
 		if len(bad) > 1 {
 			text += fmt.Sprintf(" (%d of %s with this peer have a problem)", len(bad), plural.Count(total[peer], "session"))
@@ -93,7 +96,8 @@ func SessionWarnings(sessions []status.BGPSession) (warnings []string) {
 	return warnings
 }
 
-// ToExplainSessions converts sessions for explain, which is a plan and so cannot read the status board.
+// ToExplainSessions converts sessions to the type of package explain, which only computes plans and so cannot read the
+// status board.
 func ToExplainSessions(sessions []status.BGPSession) (converted []explain.Session) {
 	for _, s := range sessions {
 		state := explain.SessionDown

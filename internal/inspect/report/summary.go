@@ -24,7 +24,7 @@ type Summary struct {
 // SummaryLine is a line of a Summary.
 type SummaryLine struct{ Label, Text string }
 
-// Remarks are problems or warnings. The places with the same one share a line.
+// Remarks collects problems or warnings. Places that have the same remark are printed on one line.
 type Remarks struct {
 	texts  []string
 	places map[string][]string
@@ -62,7 +62,12 @@ func (r Remarks) addTo(l *layout.Lines, label string) {
 // Write prints the summary.
 func (s Summary) Write(w io.Writer, to layout.Layout) error {
 	l := layout.Lines{Layout: to}
-	l.Add(map[bool]string{true: "healthy", false: "unhealthy"}[s.Healthy], s.Headline)
+	health := "unhealthy"
+	if s.Healthy {
+		health = "healthy"
+	}
+
+	l.Add(health, s.Headline)
 	s.Problems.addTo(&l, "problem")
 	s.Warnings.addTo(&l, "warning")
 	for _, p := range s.Lines {
@@ -80,7 +85,7 @@ func (s Summary) Write(w io.Writer, to layout.Layout) error {
 	return l.Flush(w)
 }
 
-// FormatCount is "3 pods ok", or "2 of 3 pods ok".
+// FormatCount returns a text such as "3 pods ok" or "2 of 3 pods ok".
 func FormatCount(n, total int, noun, state string) string {
 	if n == total {
 		return plural.Count(total, noun) + " " + state

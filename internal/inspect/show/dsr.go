@@ -13,8 +13,8 @@ import (
 	"minato/internal/model"
 )
 
-// DSRPort is what one node does for a TCP port with direct server return. Clients get the shares of the node that
-// announces the address.
+// DSRPort describes how one node handles a TCP port with direct server return. Only the shares of the node that
+// announces the address affect clients.
 type DSRPort struct {
 	Port    uint16 `json:"port"`
 	Service string `json:"service"`
@@ -26,14 +26,19 @@ func dsrPorts(a *announce.Announcement, w World) (ports []DSRPort) {
 	for _, s := range a.DSRServices() {
 		for _, f := range s.Frontends {
 			if f.Kind == model.LoadBalancer && f.Addr.Addr() == a.Addr && s.PortSupportsDSR(f) {
-				ports = append(ports, DSRPort{f.Addr.Port(), s.Name.String(), w.Snapshot.Node.Name, w.DSR(f.Addr)})
+				ports = append(ports, DSRPort{
+					Port:    f.Addr.Port(),
+					Service: s.Name.String(),
+					Node:    w.Snapshot.Node.Name,
+					DSR:     w.DSR(f.Addr),
+				})
 			}
 		}
 	}
 	return ports
 }
 
-// writeDSRPorts prints nothing if no Service asks for direct server return.
+// writeDSRPorts prints a table of the ports with direct server return. It prints nothing if there are none.
 func writeDSRPorts(w io.Writer, rows []Announcement) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	header := "\nDIRECT SERVER RETURN\tSERVICE\tIF IT ENTERS AT\tSHARES\tLEFT OUT\n"

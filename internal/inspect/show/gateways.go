@@ -12,16 +12,16 @@ import (
 	"minato/internal/route"
 )
 
-// Gateway holds the listeners of one Gateway, with those of its ListenerSets.
+// Gateway holds the listeners of one Gateway, including those of its ListenerSets.
 type Gateway struct {
 	Gateway   string     `json:"gateway"`
 	Class     string     `json:"class"`
 	Listeners []Listener `json:"listeners"`
-	// Parameters are the keys in force, as "key=value".
+	// Parameters are the effective parameters, as "key=value".
 	Parameters []string `json:"parameters,omitempty"`
 }
 
-// Listener holds its rules in the order in which they are tried.
+// Listener is a listener of a Gateway, with its rules in the order in which they are tried.
 type Listener struct {
 	Name        string        `json:"name"`
 	ListenerSet string        `json:"listenerSet,omitempty"`
@@ -43,7 +43,7 @@ type GatewayRule struct {
 	Problem  string            `json:"problem,omitempty"`
 	Backends []WeightedBackend `json:"backends"`
 
-	target string
+	target string // the column TO of the text output
 }
 
 // WeightedBackend is a backend of a rule.
@@ -54,11 +54,16 @@ type WeightedBackend struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// gatewayRows lists all Gateways, or only the rules that lead to one Service.
+// gatewayRows lists all Gateways. If only names a Service, it lists just the rules that use that Service.
 func gatewayRows(p *route.Plan, only model.ServiceName) (out []Gateway) {
 	showAll := only == model.ServiceName{}
 	for g, listeners := range p.Gateways() {
-		row := Gateway{g.Ref.ObjectName.String(), g.Class, []Listener{}, g.Parameters.ParameterKeys()}
+		row := Gateway{
+			Gateway:    g.Ref.ObjectName.String(),
+			Class:      g.Class,
+			Listeners:  []Listener{},
+			Parameters: g.Parameters.ParameterKeys(),
+		}
 		for _, l := range listeners {
 			listener := Listener{
 				Name:     l.Ref.Name,
@@ -98,11 +103,24 @@ func gatewayRows(p *route.Plan, only model.ServiceName) (out []Gateway) {
 }
 
 func newGatewayRule(r route.GatewayRule) GatewayRule {
-	rule := GatewayRule{r.Host, r.DescribeMatch(), r.Source.Kind, r.Source.ObjectName.String(),
-		r.Index, route.DescribeFilters(r.Spec),
-		r.Spec.Problem, []WeightedBackend{}, route.DescribeTarget(r.Spec)}
+	rule := GatewayRule{
+		Host:     r.Host,
+		Match:    r.DescribeMatch(),
+		Kind:     r.Source.Kind,
+		Route:    r.Source.ObjectName.String(),
+		Rule:     r.Index,
+		Filters:  route.DescribeFilters(r.Spec),
+		Problem:  r.Spec.Problem,
+		Backends: []WeightedBackend{},
+		target:   route.DescribeTarget(r.Spec),
+	}
 	for _, b := range r.Spec.Backends {
-		rule.Backends = append(rule.Backends, WeightedBackend{b.Service.String(), b.Port, b.Weight, b.Problem.OrZero().Text})
+		rule.Backends = append(rule.Backends, WeightedBackend{
+			Service: b.Service.String(),
+			Port:    b.Port,
+			Weight:  b.Weight,
+			Problem: b.Problem.OrZero().Text,
+		})
 	}
 	return rule
 }

@@ -56,22 +56,26 @@ func nftablesView(w World, only model.ServiceName) (View, error) {
 	}
 
 	rows, err := ruleRows(p, w.KernelState)
-	return View{rows, func(out io.Writer) error {
+	writeText := func(out io.Writer) error {
 		if err := p.WriteText(out); err != nil {
 			return err
 		}
 		for _, r := range rows {
 			for _, d := range r.KernelDifferences {
-				if _, err := fmt.Fprintf(out, "the kernel differs: for %s %s/%s of %s it %s\n", r.Scope, r.Address, r.Protocol,
-					r.Service, d); err != nil {
+				_, err := fmt.Fprintf(out, "the kernel differs: for %s %s/%s of %s it %s\n",
+					r.Scope, r.Address, r.Protocol, r.Service, d)
+				if err != nil {
 					return err
 				}
 			}
 		}
 		return nil
-	}}, err
+	}
+	return View{Rows: rows, WriteText: writeText}, err
 }
 
+// ruleRows returns one row for each frontend of the plan. If readKernel is not nil, each row is compared with the
+// kernel.
 func ruleRows(p *nftables.Plan, readKernel func(nftables.Key) (nftables.ObservedFrontend, error)) ([]Rule, error) {
 	out := []Rule{}
 	for _, s := range p.Services {

@@ -85,11 +85,11 @@ type Announcement struct {
 	Reason        string            `json:"why,omitempty"` // why no node announces it
 	ExcludedNodes map[string]string `json:"notBy,omitempty"`
 	Interfaces    []string          `json:"interfaces,omitempty"`
-	BGP           *BGPRouting       `json:"bgp,omitempty"` // Node, NotBy and Interfaces are only about the LAN
+	BGP           *BGPRouting       `json:"bgp,omitempty"` // Node, ExcludedNodes and Interfaces concern only the LAN
 	DSR           []DSRPort         `json:"directServerReturn,omitempty"`
 }
 
-// BGPRouting has the nodes that advertise an address by BGP, and the reasons of the others.
+// BGPRouting lists the nodes that advertise an address by BGP, and why the other nodes do not.
 type BGPRouting struct {
 	Entries       []EntryNode       `json:"entries"`
 	ExcludedNodes map[string]string `json:"notBy,omitempty"`
@@ -108,14 +108,14 @@ type Routes struct {
 	Hosts    []Host    `json:"hosts"`
 	Gateways []Gateway `json:"gateways,omitempty"`
 	Backends []Pool    `json:"backends"`
-	// ClassProblems has the settings of classes that were taken over which do not work as they are written.
+	// ClassProblems lists the settings of taken-over IngressClasses that do not work as written.
 	ClassProblems []string `json:"classProblems,omitempty"`
 }
 
 // Host holds the routes of one host name; an empty Host matches every name.
 type Host struct {
 	Host   string  `json:"host"`
-	Class  string  `json:"class,omitempty"` // if that has an address of its own
+	Class  string  `json:"class,omitempty"` // set only if the class has a dedicated address
 	Secret string  `json:"secret,omitempty"`
 	Routes []Route `json:"routes"`
 }
@@ -171,11 +171,25 @@ func serviceRows(s *model.Snapshot) []Service {
 		}
 
 		for _, p := range svc.Ports {
-			r.Ports = append(r.Ports, Port{p.Name, p.Port, p.Protocol.String(), p.TargetPort, p.NodePort})
+			r.Ports = append(r.Ports, Port{
+				Name:       p.Name,
+				Port:       p.Port,
+				Protocol:   p.Protocol.String(),
+				TargetPort: p.TargetPort,
+				NodePort:   p.NodePort,
+			})
 		}
 
 		for b := range svc.AllBackends() {
-			r.Backends = append(r.Backends, Backend{b.Addr, b.PortName, b.Pod, b.NodeName, b.Ready, b.Serving, b.Terminating})
+			r.Backends = append(r.Backends, Backend{
+				Address:     b.Addr,
+				Port:        b.PortName,
+				Pod:         b.Pod,
+				Node:        b.NodeName,
+				Ready:       b.Ready,
+				Serving:     b.Serving,
+				Terminating: b.Terminating,
+			})
 		}
 		out = append(out, r)
 	}
@@ -190,8 +204,15 @@ func frontendRows(s *model.Snapshot, only model.ServiceName) []Frontend {
 		}
 		for _, f := range svc.Frontends {
 			sel := model.Select(svc, f, s.Node, model.Outside)
-			r := Frontend{f.Addr, f.Protocol.String(), f.Kind.String(), svc.Name.String(), f.PortName, sel.Verdict.String(),
-				[]netip.AddrPort{}}
+			r := Frontend{
+				Address:  f.Addr,
+				Protocol: f.Protocol.String(),
+				Kind:     f.Kind.String(),
+				Service:  svc.Name.String(),
+				Port:     f.PortName,
+				Verdict:  sel.Verdict.String(),
+				Backends: []netip.AddrPort{},
+			}
 			for _, b := range sel.Backends {
 				r.Backends = append(r.Backends, b.Addr)
 			}
@@ -207,9 +228,13 @@ func allocationRows(origin string, p *ipam.Plan) Addresses {
 		out.Warnings = append(out.Warnings, n.String())
 	}
 	for _, d := range p.Decisions {
-		out.Services = append(out.Services,
-			Address{d.Service.String(), append([]netip.Addr{}, d.Addrs...), d.Pool, d.ReleaseReason,
-				d.Problem.String()})
+		out.Services = append(out.Services, Address{
+			Service:   d.Service.String(),
+			Addresses: append([]netip.Addr{}, d.Addrs...),
+			Pool:      d.Pool,
+			Dropped:   d.ReleaseReason,
+			Problem:   d.Problem.String(),
+		})
 	}
 	return out
 }
@@ -241,11 +266,15 @@ func announcementRows(list []*announce.Announcement, w World) []Announcement {
 
 func bgpRouting(a *announce.Announcement, sessions map[string][]status.BGPSession) *BGPRouting {
 	entries, skipped := a.BGPAdvertisers()
-	r := &BGPRouting{[]EntryNode{}, skipReasonsByNode(skipped)}
+	r := &BGPRouting{Entries: []EntryNode{}, ExcludedNodes: skipReasonsByNode(skipped)}
 	for _, e := range entries {
 		isOtherPeer := func(s status.BGPSession) bool { return !slices.Contains(e.Peers, s.Peer) }
-		r.Entries = append(r.Entries,
-			EntryNode{e.Node, e.Peers, e.Draining, slices.DeleteFunc(slices.Clone(sessions[e.Node]), isOtherPeer)})
+		r.Entries = append(r.Entries, EntryNode{
+			Node:     e.Node,
+			Peers:    e.Peers,
+			Draining: e.Draining,
+			Sessions: slices.DeleteFunc(slices.Clone(sessions[e.Node]), isOtherPeer),
+		})
 	}
 	return r
 }
@@ -271,10 +300,15 @@ func routeRows(p *route.Plan, only model.ServiceName) Routes {
 
 	problems := p.PoolProblems()
 	for _, pool := range p.Pools() {
-		if !wanted(pool.Name) || pool.Name.Host != "" { // the route names a server that is no Service
+		if !wanted(pool.Name) || pool.Name.Host != "" { // a pool with a Host is a server, not a Service
 			continue
 		}
-		row := Pool{pool.Name.Service.String(), pool.Name.ServicePort(), problems[pool.Name].Text, []netip.AddrPort{}}
+		row := Pool{
+			Service:  pool.Name.Service.String(),
+			Port:     pool.Name.ServicePort(),
+			Problem:  problems[pool.Name].Text,
+			Backends: []netip.AddrPort{},
+		}
 		for _, b := range pool.Backends {
 			row.Backends = append(row.Backends, b.Addr)
 		}
@@ -283,7 +317,7 @@ func routeRows(p *route.Plan, only model.ServiceName) Routes {
 	return out
 }
 
-// hostRows returns the hosts at one address, with the routes that use a wanted pool.
+// hostRows returns the hosts served at the address of one class, each with the routes that use a wanted pool.
 func hostRows(p *route.Plan, class string, wanted func(table.PoolName) bool) (rows []Host) {
 	for _, h := range p.Hosts() {
 		host := Host{Host: h.Name, Class: class, Routes: []Route{}}
@@ -306,7 +340,8 @@ func hostRows(p *route.Plan, class string, wanted func(table.PoolName) bool) (ro
 				Policies: route.RuleAttributes(h, r),
 			}
 			if r.Policy.StaticResponse == nil {
-				row.Service, row.Port = main.Pool.Service.String(), main.Pool.ServicePort()
+				row.Service = main.Pool.Service.String()
+				row.Port = main.Pool.ServicePort()
 			}
 
 			for _, c := range r.Conditions {

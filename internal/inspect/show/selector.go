@@ -16,11 +16,13 @@ func ResolveService(s *model.Snapshot, q controlsocket.Query) (n model.ServiceNa
 	if q.Selector == "" {
 		return n, nil
 	}
+
 	name := strings.TrimPrefix(strings.TrimPrefix(q.Selector, "service/"), "svc/")
 	n = model.ServiceName{Namespace: cmp.Or(q.Namespace, "default"), Name: name}
 	if namespace, rest, ok := strings.Cut(name, "/"); ok {
 		n = model.ServiceName{Namespace: namespace, Name: rest}
 	}
+
 	if s.Service(n) == nil {
 		return n, NotFoundError(s, n)
 	}
@@ -31,15 +33,15 @@ func ResolveService(s *model.Snapshot, q controlsocket.Query) (n model.ServiceNa
 func NotFoundError(s *model.Snapshot, name model.ServiceName) error {
 	hint := "`kubectl get services -A` lists all"
 	for svc := range s.Services() {
-		switch n := svc.Name; {
-		case n.Name == name.Name:
+		n := svc.Name
+		if n.Name == name.Name {
 			hint = fmt.Sprintf("there is one in namespace %s (add -n %[1]s)", n.Namespace)
-		case n.Namespace == name.Namespace && typo.IsSimilar(n.Name, name.Name):
-			hint = fmt.Sprintf("did you mean %s?", n.Name)
-		default:
-			continue
+			break
 		}
-		break
+		if n.Namespace == name.Namespace && typo.IsSimilar(n.Name, name.Name) {
+			hint = fmt.Sprintf("did you mean %s?", n.Name)
+			break
+		}
 	}
 	return fmt.Errorf("there is no Service %s; %s: %w", name, hint, controlsocket.ErrNotFound)
 }

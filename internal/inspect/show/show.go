@@ -1,10 +1,10 @@
-// Package show shows how Services are programmed on one node: as text for people, and as rows with stable names for
-// programs. Each view is one step of the data: the Services with their backends (services), the addresses where they
-// answer (frontends), load balancer addresses and who announces them (addresses, announcements), Ingresses and
+// Package show shows how Services are programmed on one node, as text for people and as rows with stable field names
+// for scripts. Each view covers one stage: the Services with their backends (services), the addresses where they answer
+// (frontends), load balancer addresses and the nodes that announce them (addresses, announcements), Ingresses and
 // Gateways (routes), and the node's configuration (nftables, dns).
 //
-// The package reads plans and snapshots. The functions of World read the state and the counters of the node's kernel.
-// It changes nothing.
+// The package reads plans and snapshots, and the kernel's state and counters through the functions in World. It changes
+// nothing.
 package show
 
 import (
@@ -27,7 +27,7 @@ import (
 	"minato/internal/route"
 )
 
-// Views lists the names that Of accepts.
+// Views lists the names that NewView accepts.
 var Views = []string{"services", "frontends", "addresses", "announcements", "routes", "nftables", "connections", "dns"}
 
 // World is the input of all views.
@@ -36,7 +36,7 @@ type World struct {
 	NodeLocalServices map[model.ServiceName]bool
 	Ingress           *route.Plan
 	Names             dns.View
-	Sessions          []status.BGPSession // of BGP: those of the node, or in `minato up` of all nodes
+	Sessions          []status.BGPSession // the node's BGP sessions; in `minato up`, those of all nodes
 	// KernelState reads the kernel's state of a frontend, for comparison with the plan. If it is nil, nothing is compared.
 	KernelState func(nftables.Key) (nftables.ObservedFrontend, error)
 	// DSR asks the node about a TCP port with direct server return.
@@ -45,7 +45,8 @@ type World struct {
 	Connections func(only model.ServiceName) ([]ConnectionCounters, error)
 }
 
-// View is one view. Rows marshal to JSON with the field names that docs/reference/cli.md lists.
+// View is the content of one view, as rows and as text. Rows marshal to JSON with the field names listed in
+// docs/reference/cli.md.
 type View struct {
 	Rows      any
 	WriteText func(io.Writer) error
@@ -54,7 +55,7 @@ type View struct {
 // ErrUnknownView means that no view has the requested name.
 var ErrUnknownView = errors.New("no such view")
 
-// NewView makes a view of all Services, or only of the given one if that is not the zero name.
+// NewView builds the named view for the Service only, or for all Services if only is the zero name.
 func NewView(name string, w World, only model.ServiceName) (View, error) {
 	switch name {
 	case "nftables":
@@ -70,7 +71,7 @@ func NewView(name string, w World, only model.ServiceName) (View, error) {
 	return v, nil
 }
 
-// plannedView makes the views that need only plans and snapshots, not the kernel.
+// plannedView builds a view that needs only plans and snapshots, not the kernel. It returns false for any other name.
 func plannedView(name string, w World, only model.ServiceName) (View, bool) {
 	showAll := only == model.ServiceName{}
 	switch name {
@@ -134,10 +135,11 @@ func addressesView(s *model.Snapshot, only model.ServiceName) View {
 		if l != nil {
 			reason = l.OtherLoadBalancer + " serves load balancers"
 		}
-		return View{Addresses{NoAllocationReason: reason, Services: []Address{}}, func(w io.Writer) error {
+		writeText := func(w io.Writer) error {
 			_, err := fmt.Fprintln(w, "no addresses are allocated: "+reason)
 			return err
-		}}
+		}
+		return View{Rows: Addresses{NoAllocationReason: reason, Services: []Address{}}, WriteText: writeText}
 	}
 
 	p := ipam.Allocate(s, nil)
