@@ -21,7 +21,7 @@ const (
 	hpaInitialReadinessDelay   = 30 * time.Second
 )
 
-// addAutoscaler adds the controller of HorizontalPodAutoscalers. It reads the CPU and memory usage of pods from
+// addAutoscaler adds the HorizontalPodAutoscaler controller. It reads the CPU and memory usage of pods from
 // metrics.k8s.io. Other metrics work if the user has installed an API for them.
 func (b *builder) addAutoscaler(ctx context.Context) {
 	resources, err := resourceclient.NewForConfig(b.cfg.RESTConfig)

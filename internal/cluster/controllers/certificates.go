@@ -20,8 +20,8 @@ import (
 // certificateLifetime is the longest lifetime of a signed certificate. It is upstream's default.
 const certificateLifetime = 365 * 24 * time.Hour
 
-// addCertificateControllers adds the controllers that approve, sign and delete CertificateSigningRequests. They start with the first
-// request, because most clusters have none.
+// addCertificateControllers adds the controllers that approve, sign and delete CertificateSigningRequests. They start
+// with the first request, because most clusters have none.
 func (b *builder) addCertificateControllers() {
 	requests := b.informers.Certificates().V1().CertificateSigningRequests()
 	needs := map[cache.SharedIndexInformer]func(any) bool{requests.Informer(): anyObject}
@@ -29,11 +29,14 @@ func (b *builder) addCertificateControllers() {
 		var running sync.WaitGroup
 		defer running.Wait()
 
-		for _, newSigner := range []func(context.Context, kubernetes.Interface, v1.CertificateSigningRequestInformer,
-			string, string, time.Duration) (*signer.CSRSigningController, error){
-			signer.NewKubeletServingCSRSigningController, signer.NewKubeletClientCSRSigningController,
+		type signerConstructor func(context.Context, kubernetes.Interface, v1.CertificateSigningRequestInformer,
+			string, string, time.Duration) (*signer.CSRSigningController, error)
+		constructors := []signerConstructor{
+			signer.NewKubeletServingCSRSigningController,
+			signer.NewKubeletClientCSRSigningController,
 			signer.NewKubeAPIServerClientCSRSigningController,
-		} {
+		}
+		for _, newSigner := range constructors {
 			s, err := newSigner(ctx, b.client, requests, b.cfg.SigningCAFile, b.cfg.SigningCAFile, certificateLifetime)
 			if err != nil {
 				klog.FromContext(ctx).Error(err, "start a signer of certificates")
@@ -49,7 +52,8 @@ func (b *builder) addCertificateControllers() {
 	})
 }
 
-// addPodCertificateCleaner adds the controller that deletes old PodCertificateRequests, with upstream's times.
+// addPodCertificateCleaner adds the controller that deletes old PodCertificateRequests, with upstream's default
+// intervals.
 func (b *builder) addPodCertificateCleaner() {
 	requests := b.informers.Certificates().V1().PodCertificateRequests()
 	needs := map[cache.SharedIndexInformer]func(any) bool{requests.Informer(): anyObject}
@@ -58,7 +62,7 @@ func (b *builder) addPodCertificateCleaner() {
 	})
 }
 
-// addTrustBundlePublisher adds the controller that publishes the API's CA as a ClusterTrustBundle.
+// addTrustBundlePublisher adds the controller that publishes the API server's CA as a ClusterTrustBundle.
 func (b *builder) addTrustBundlePublisher() {
 	var bundle publisher.PublisherRunner
 	ca, err := dynamiccertificates.NewStaticCAContent("root-ca", b.cfg.RootCA)

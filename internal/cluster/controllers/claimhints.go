@@ -14,8 +14,8 @@ import (
 	"minato/internal/cluster/localpv"
 )
 
-// hintsByReason says what the user can do about a claim that waits, by the reason of upstream's Event. It applies if the
-// message contains about.
+// hintsByReason tells the user how to fix a pending PersistentVolumeClaim, keyed by the reason of upstream's Event. A
+// hint applies only if the Event's message contains the string in its about field.
 var hintsByReason = map[string]struct{ about, text string }{
 	events.WaitForFirstConsumer: {"", "create a pod that uses this claim"},
 	events.FailedBinding: {"no storage class is set",
@@ -27,7 +27,8 @@ var hintsByReason = map[string]struct{ about, text string }{
 		"StorageClass with the provisioner " + localpv.Provisioner},
 }
 
-// hintingClient is the client of upstream's volume binder, whose Events say why a claim waits. The client adds the advice.
+// hintingClient is the client for upstream's volume binder. It appends a hint to the Events that say why a claim is
+// pending.
 type hintingClient struct{ kubernetes.Interface }
 
 func (c hintingClient) CoreV1() clientcorev1.CoreV1Interface {
@@ -42,7 +43,8 @@ func (c hintingCoreV1) Events(namespace string) clientcorev1.EventInterface {
 
 type hintingEvents struct{ clientcorev1.EventInterface }
 
-// CreateWithEventNamespace returns the Event with its old message, by which the recorder recognizes a repetition.
+// CreateWithEventNamespace creates the Event with the hint. It returns the Event with its original message, which the
+// recorder needs to recognize repetitions.
 func (e hintingEvents) CreateWithEventNamespace(event *corev1.Event) (*corev1.Event, error) {
 	advised := event.DeepCopy()
 	advised.Message = messageWithHint(event)
@@ -53,7 +55,7 @@ func (e hintingEvents) CreateWithEventNamespace(event *corev1.Event) (*corev1.Ev
 	return created, err
 }
 
-// PatchWithEventNamespace updates a repeated Event. The patch contains the message.
+// PatchWithEventNamespace updates a repeated Event, and adds the hint to the message in the patch.
 func (e hintingEvents) PatchWithEventNamespace(event *corev1.Event, patch []byte) (*corev1.Event, error) {
 	message, err := json.Marshal(event.Message)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package controllers runs controllers of upstream's kube-controller-manager in this process: those that workloads,
-// Services, namespaces and nodes need. They share one set of informers and use no leader election. The package does not
-// assign pod ranges to Nodes, and it has no cloud provider.
+// Package controllers runs the kube-controller-manager controllers that workloads, Services, namespaces and nodes need,
+// inside this process. They share one set of informers and use no leader election. The package does not assign pod
+// CIDRs to Nodes, and it has no cloud provider.
 package controllers
 
 import (
@@ -46,12 +46,12 @@ type Config struct {
 	// NodeMonitorGracePeriod is the age of the last heartbeat at which a Node becomes not ready; zero means 8 s. Nodes
 	// must renew their Lease several times within this period.
 	NodeMonitorGracePeriod time.Duration
-	// IsNodeAlive, optional, is asked about a Node whose Lease is late. True counts as a renewal: the Node's kubelet is in
-	// this process, which is slow or has stood still.
+	// IsNodeAlive is optional, and is called for a Node whose Lease is overdue. True counts as a renewal: it means that
+	// the Node's kubelet runs in this process, which is merely slow or was suspended.
 	IsNodeAlive func(name string) bool
 }
 
-// controller is one controller; run blocks until ctx ends.
+// controller is one registered controller. run blocks until ctx is canceled.
 type controller struct {
 	name string
 	run  func(ctx context.Context)
@@ -65,14 +65,14 @@ type builder struct {
 	mapper           *restmapper.DeferredDiscoveryRESTMapper
 	scales           scale.ScalesGetter
 	informers        deferringFactory
-	genericInformers informerfactory.InformerFactory // inf, and metadata informers for resources that inf does not know
+	genericInformers informerfactory.InformerFactory // falls back to metadata informers for unknown resources
 	informersStarted chan struct{}                   // closed when the informers are running
 
 	controllers []controller
 	errs        []error
 }
 
-// Run starts all controllers and blocks until ctx ends and they have stopped.
+// Run starts all controllers, and blocks until ctx is canceled and they have stopped.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.NodeMonitorPeriod == 0 {
 		cfg.NodeMonitorPeriod = time.Second
@@ -125,7 +125,13 @@ func newBuilder(cfg Config) (*builder, error) {
 	api.QPS = -1
 	api.UserAgent = "kube-controller-manager"
 	cfg.RESTConfig = api
-	b := &builder{cfg: cfg, informers: deferringFactory{cfg.Informers, &handlerGate{}}, informersStarted: make(chan struct{})}
+
+	b := &builder{
+		cfg:              cfg,
+		informers:        deferringFactory{SharedInformerFactory: cfg.Informers, gate: &handlerGate{}},
+		informersStarted: make(chan struct{}),
+	}
+
 	var err error
 	if b.client, err = kubernetes.NewForConfig(api); err != nil {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
@@ -134,10 +140,13 @@ func newBuilder(cfg Config) (*builder, error) {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
 	}
 
-	b.genericInformers = informerfactory.NewInformerFactory(cfg.Informers, metadatainformer.NewSharedInformerFactory(b.metadata, 0))
+	metadataInformers := metadatainformer.NewSharedInformerFactory(b.metadata, 0)
+	b.genericInformers = informerfactory.NewInformerFactory(cfg.Informers, metadataInformers)
 	b.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(b.client.Discovery()))
-	if b.scales, err = scale.NewForConfig(api, b.mapper, dynamic.LegacyAPIPathResolverFunc,
-		scale.NewDiscoveryScaleKindResolver(b.client.Discovery())); err != nil {
+
+	scaleKinds := scale.NewDiscoveryScaleKindResolver(b.client.Discovery())
+	b.scales, err = scale.NewForConfig(api, b.mapper, dynamic.LegacyAPIPathResolverFunc, scaleKinds)
+	if err != nil {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
 	}
 	return b, nil
@@ -152,16 +161,16 @@ func (b *builder) add(name string, err error, run func(ctx context.Context)) {
 	b.controllers = append(b.controllers, controller{name, run})
 }
 
-// addWhenNeeded registers controllers that start when the first object exists for which a function in needs returns
-// true.
+// addWhenNeeded registers a controller that starts lazily. needs maps informers to predicates, and run is called once
+// any informer sees an object that its predicate accepts.
 func (b *builder) addWhenNeeded(name string, needs map[cache.SharedIndexInformer]func(any) bool,
 	run func(ctx context.Context)) {
 	needed := make(chan struct{})
 	markNeeded := sync.OnceFunc(func() { close(needed) })
 	var errs []error
-	for informer, needs := range needs {
+	for informer, accepts := range needs {
 		_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: func(o any) {
-			if needs(o) {
+			if accepts(o) {
 				markNeeded()
 			}
 		}})
@@ -177,8 +186,8 @@ func (b *builder) addWhenNeeded(name string, needs map[cache.SharedIndexInformer
 	})
 }
 
-// buildWhenNeeded is addWhenNeeded for controllers whose constructors already cost something, such as event handlers.
-// build adds these controllers to the builder that it gets.
+// buildWhenNeeded is like addWhenNeeded, but also defers constructing the controllers, for constructors that have a
+// cost such as event handlers. build must add the controllers to the builder that it receives.
 func (b *builder) buildWhenNeeded(name string, needs map[cache.SharedIndexInformer]func(any) bool,
 	build func(*builder, context.Context)) {
 	b.addWhenNeeded(name, needs, func(ctx context.Context) {
@@ -187,6 +196,7 @@ func (b *builder) buildWhenNeeded(name string, needs map[cache.SharedIndexInform
 		child.controllers = nil
 		child.errs = nil
 		child.informersStarted = make(chan struct{})
+
 		build(&child, ctx)
 		if err := child.run(ctx); err != nil {
 			klog.FromContext(ctx).Error(err, "cannot start controllers", "for", name)

@@ -25,15 +25,15 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// deferringFactory delays event handlers, because upstream's constructors expect informers that are not running yet. Many
-// constructors add their handlers first and set the fields that these handlers use afterwards. If the informers were
-// already running, a handler would sometimes panic. So no handler is registered before gate.open.
+// deferringFactory is an informer factory that registers no event handlers until its gate is opened. Upstream's
+// constructors expect informers that are not running yet: many add their handlers first, and only then set the fields
+// that the handlers use. With informers that are already running, a handler would sometimes panic.
 type deferringFactory struct {
 	informers.SharedInformerFactory
 	gate *handlerGate
 }
 
-// handlerGate holds the handlers that wait for open.
+// handlerGate holds back the registration of event handlers until open is called.
 type handlerGate struct {
 	mu      sync.Mutex
 	opened  bool
@@ -44,9 +44,11 @@ func (g *handlerGate) add(register func() (cache.ResourceEventHandlerRegistratio
 	cache.ResourceEventHandlerRegistration, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.opened {
 		return register()
 	}
+
 	r := &deferredRegistration{gate: g, register: register}
 	g.waiting = append(g.waiting, r)
 	return r, nil
@@ -56,6 +58,7 @@ func (g *handlerGate) add(register func() (cache.ResourceEventHandlerRegistratio
 func (g *handlerGate) open() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.opened = true
 	var errs []error
 	for _, r := range g.waiting {
@@ -67,7 +70,7 @@ func (g *handlerGate) open() error {
 	return errors.Join(errs...)
 }
 
-// deferredRegistration belongs to a handler that may still be waiting.
+// deferredRegistration is the registration handle of an event handler that may still be waiting for the gate.
 type deferredRegistration struct {
 	gate     *handlerGate
 	register func() (cache.ResourceEventHandlerRegistration, error)
@@ -87,12 +90,15 @@ func (r *deferredRegistration) HasSyncedChecker() cache.DoneChecker {
 	return r.actual.HasSyncedChecker()
 }
 
+// deferringInformer is an informer that registers its event handlers through a handlerGate.
 type deferringInformer struct {
 	cache.SharedIndexInformer
 	gate *handlerGate
 }
 
-func (i deferringInformer) AddEventHandler(h cache.ResourceEventHandler) (cache.ResourceEventHandlerRegistration, error) {
+func (i deferringInformer) AddEventHandler(
+	h cache.ResourceEventHandler,
+) (cache.ResourceEventHandlerRegistration, error) {
 	return i.AddEventHandlerWithOptions(h, cache.HandlerOptions{})
 }
 
@@ -108,25 +114,33 @@ func (i deferringInformer) AddEventHandlerWithOptions(h cache.ResourceEventHandl
 	})
 }
 
-// InformerFor provides the informers for the API groups below.
-func (l deferringFactory) InformerFor(o runtime.Object, newInformer internalinterfaces.NewInformerFunc) cache.SharedIndexInformer {
+// InformerFor wraps each informer in a deferringInformer. The API group methods below get their informers from it.
+func (l deferringFactory) InformerFor(
+	o runtime.Object, newInformer internalinterfaces.NewInformerFunc,
+) cache.SharedIndexInformer {
 	return deferringInformer{l.SharedInformerFactory.InformerFor(o, newInformer), l.gate}
 }
 
 func (l deferringFactory) Admissionregistration() admissionregistration.Interface {
 	return admissionregistration.New(l, metav1.NamespaceAll, nil)
 }
+
 func (l deferringFactory) Apps() apps.Interface { return apps.New(l, metav1.NamespaceAll, nil) }
+
 func (l deferringFactory) Autoscaling() autoscaling.Interface {
 	return autoscaling.New(l, metav1.NamespaceAll, nil)
 }
+
 func (l deferringFactory) Batch() batch.Interface { return batch.New(l, metav1.NamespaceAll, nil) }
+
 func (l deferringFactory) Certificates() certificates.Interface {
 	return certificates.New(l, metav1.NamespaceAll, nil)
 }
+
 func (l deferringFactory) Coordination() coordination.Interface {
 	return coordination.New(l, metav1.NamespaceAll, nil)
 }
+
 func (l deferringFactory) Core() core.Interface { return core.New(l, metav1.NamespaceAll, nil) }
 func (l deferringFactory) Discovery() discovery.Interface {
 	return discovery.New(l, metav1.NamespaceAll, nil)
@@ -139,6 +153,7 @@ func (l deferringFactory) Rbac() rbac.Interface     { return rbac.New(l, metav1.
 func (l deferringFactory) Storage() storage.Interface {
 	return storage.New(l, metav1.NamespaceAll, nil)
 }
+
 func (l deferringFactory) Storagemigration() storagemigration.Interface {
 	return storagemigration.New(l, metav1.NamespaceAll, nil)
 }

@@ -23,10 +23,11 @@ const (
 	removeFinalizerPatch = `{"metadata":{"$deleteFromPrimitiveList/finalizers":["` + loadBalancerFinalizer + `"]}}`
 )
 
-// finalizerController does the part of upstream's service controller that other programs can see: it adds the finalizer
-// to Services of type LoadBalancer, and removes it when they are deleted or get another type. minato itself does not
-// need the finalizer. But a Service may already have it, from a backup or another cluster, and could then never be
-// deleted.
+// finalizerController implements the externally visible part of upstream's service controller. It adds the finalizer to
+// Services of type LoadBalancer, and removes it when they are deleted or change their type.
+//
+// minato itself does not need the finalizer. But a Service from a backup or another cluster may already have it, and
+// could otherwise never be deleted.
 type finalizerController struct {
 	builder  *builder
 	services corelisters.ServiceLister
@@ -35,8 +36,12 @@ type finalizerController struct {
 
 func (b *builder) addFinalizerController() {
 	informer := b.informers.Core().V1().Services()
-	f := finalizerController{b, informer.Lister(),
-		workqueue.NewTypedRateLimitingQueue(workqueue.DefaultTypedControllerRateLimiter[cache.ObjectName]())}
+	f := finalizerController{
+		builder:  b,
+		services: informer.Lister(),
+		queue:    workqueue.NewTypedRateLimitingQueue(workqueue.DefaultTypedControllerRateLimiter[cache.ObjectName]()),
+	}
+
 	enqueue := func(o any) {
 		if s := o.(*corev1.Service); finalizerPatch(s) != "" {
 			f.queue.Add(cache.MetaObjectToName(s))
@@ -71,6 +76,7 @@ func (f finalizerController) run(ctx context.Context) {
 		if shutDown {
 			return
 		}
+
 		if err := f.syncService(ctx, name); err != nil {
 			klog.FromContext(ctx).Error(err, "patch the finalizer of a Service", "service", name)
 			f.queue.AddRateLimited(name)
@@ -85,7 +91,8 @@ func (f finalizerController) syncService(ctx context.Context, name cache.ObjectN
 	s, err := f.services.Services(name.Namespace).Get(name.Name)
 	if err == nil {
 		if patch := finalizerPatch(s); patch != "" {
-			_, err = f.builder.client.CoreV1().Services(s.Namespace).Patch(ctx, s.Name, types.StrategicMergePatchType, []byte(patch),
+			_, err = f.builder.client.CoreV1().Services(s.Namespace).Patch(ctx, s.Name,
+				types.StrategicMergePatchType, []byte(patch),
 				metav1.PatchOptions{}, "status")
 		}
 	}

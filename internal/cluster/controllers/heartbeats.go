@@ -10,9 +10,9 @@ import (
 	listers "k8s.io/client-go/listers/coordination/v1"
 )
 
-// heartbeatInformer shows Leases to the node controller with renewal times that never go back. The controller counts only a
-// renewal whose time is later than all before, so a clock that is set back would make every Node unreachable. It uses
-// these times for nothing else.
+// heartbeatInformer gives the node lifecycle controller Leases whose renewal times never decrease. The controller
+// counts a renewal only if its time is later than all earlier ones, so setting the clock back would make every Node
+// unreachable. It uses these times for nothing else.
 type heartbeatInformer struct {
 	informers.LeaseInformer
 	renewals *renewalCounter
@@ -36,25 +36,27 @@ type heartbeatGetter struct {
 	renewals *renewalCounter
 }
 
-// Get returns a Lease whose renewal time is made from the number of renewals.
+// Get returns the Lease with a synthetic renewal time that is derived from the number of renewals.
 func (g heartbeatGetter) Get(name string) (*coordinationv1.Lease, error) {
 	var ordered coordinationv1.Lease
 	lease, err := g.LeaseNamespaceLister.Get(name)
-	if err == nil { // the first Lease may be late too
+	if err == nil { // a missing Lease can count as overdue too
 		ordered = *lease
 	}
+
 	count := g.renewals.observe(name, ordered.ResourceVersion)
 	if count == 0 {
 		return lease, err
 	}
+
 	ordered.Spec.RenewTime = &metav1.MicroTime{Time: time.UnixMicro(count)}
 	return &ordered, nil
 }
 
-// renewalCounter counts the signs of life of each Node.
+// renewalCounter counts the Lease renewals of each Node.
 type renewalCounter struct {
 	isNodeAlive  func(name string) bool // Config.IsNodeAlive
-	overdueAfter time.Duration          // after which alive is asked
+	overdueAfter time.Duration          // how old a renewal must be before isNodeAlive is called
 
 	mu         sync.Mutex
 	lastByNode map[string]renewal
@@ -62,17 +64,20 @@ type renewalCounter struct {
 
 type renewal struct {
 	count           int64
-	resourceVersion string // of the Lease; empty without one
+	resourceVersion string // the Lease's version; empty if there is no Lease
 	renewedAt       time.Time
 }
 
+// observe returns the number of renewals of a Node. It counts one more if the Lease has a new resource version, or if
+// the Lease is overdue but the Node is known to be alive.
 func (r *renewalCounter) observe(name, version string) int64 {
 	r.mu.Lock()
 	last := r.lastByNode[name]
 	r.mu.Unlock()
+
 	renewed := version != "" && version != last.resourceVersion
 	if renewed || (r.isNodeAlive != nil && time.Since(last.renewedAt) > r.overdueAfter && r.isNodeAlive(name)) {
-		last = renewal{last.count + 1, version, time.Now()}
+		last = renewal{count: last.count + 1, resourceVersion: version, renewedAt: time.Now()}
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.lastByNode[name] = last

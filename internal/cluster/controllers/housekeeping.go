@@ -24,8 +24,8 @@ const (
 	maxTerminatedPods = 12500
 )
 
-// addHousekeepingControllers adds the controllers that set up new namespaces, and those that delete objects that are no longer
-// needed.
+// addHousekeepingControllers adds the controllers that set up new namespaces, and those that delete objects that are no
+// longer needed.
 func (b *builder) addHousekeepingControllers(ctx context.Context) {
 	core := b.informers.Core().V1()
 
@@ -54,14 +54,16 @@ func (b *builder) addHousekeepingControllers(ctx context.Context) {
 	b.addGarbageCollector(ctx)
 }
 
-// addGarbageCollector adds the garbage collector. It watches all resources that discovery lists, including custom resources that
-// are defined later.
+// addGarbageCollector adds the garbage collector. It watches all resources that discovery lists, including custom
+// resources that are defined later.
 func (b *builder) addGarbageCollector(ctx context.Context) {
 	ignored := map[schema.GroupResource]struct{}{}
 	for gr := range garbagecollector.DefaultIgnoredResources() {
 		ignored[gr] = struct{}{}
 	}
-	graph := garbagecollector.NewDependencyGraphBuilder(ctx, b.metadata, b.mapper, ignored, b.genericInformers, b.informersStarted)
+
+	graph := garbagecollector.NewDependencyGraphBuilder(ctx, b.metadata, b.mapper, ignored,
+		b.genericInformers, b.informersStarted)
 	gc, err := garbagecollector.NewComposedGarbageCollector(ctx, b.client, b.metadata, b.mapper, graph)
 	b.add("garbage-collector", err, func(ctx context.Context) { gc.Run(ctx, workers, discoveryPeriod) })
 	b.add("garbage-collector-discovery", err,

@@ -14,26 +14,29 @@ import (
 	migrator "k8s.io/kubernetes/pkg/controller/storageversionmigrator"
 )
 
-// addStorageMigrationControllers adds the controllers of StorageVersionMigrations, with the first one. They find the objects to write again
-// in the graph of the garbage collector.
+// addStorageMigrationControllers adds the StorageVersionMigration controllers, which start when the first migration
+// exists. They find the objects to rewrite in the garbage collector's graph.
 func (b *builder) addStorageMigrationControllers(graph *garbagecollector.GraphBuilder) {
-	b.buildWhenNeeded("storage version migrations", map[cache.SharedIndexInformer]func(any) bool{
-		b.informers.Storagemigration().V1().StorageVersionMigrations().Informer(): anyObject,
-	}, func(b *builder, ctx context.Context) {
+	informer := b.informers.Storagemigration().V1().StorageVersionMigrations().Informer()
+	needs := map[cache.SharedIndexInformer]func(any) bool{informer: anyObject}
+	b.buildWhenNeeded("storage version migrations", needs, func(b *builder, ctx context.Context) {
 		const name = "storage-version-migrator-controller"
 		migrations := b.informers.Storagemigration().V1().StorageVersionMigrations()
+
 		objects, err := dynamic.NewForConfig(b.cfg.RESTConfig)
 		b.add(name, err, migrator.NewSVMController(ctx, b.client, objects, migrations, name, b.mapper, graph).Run)
 		b.add(name, nil, migrator.NewResourceVersionController(ctx, b.client, b.client.Discovery(),
 			newestVersionClient{b.metadata}, migrations, b.mapper).Run)
+
 		definitions, err := apiextensions.NewForConfig(b.cfg.RESTConfig)
 		b.add(name, err,
 			migrator.NewCustomResourceController(ctx, b.client, migrations, definitions.CustomResourceDefinitions()).Run)
 	})
 }
 
-// newestVersionClient gives each list the version of the newest object of its kind. A migration waits until an informer has
-// reached that version. It would reach the store's own only with the next bookmark, a minute or two later.
+// newestVersionClient sets the resource version of each list to that of its newest object. A migration waits until an
+// informer has reached the list's version. The informer would reach the storage's own version only with the next
+// bookmark, a minute or two later.
 type newestVersionClient struct{ metadata.Interface }
 
 func (n newestVersionClient) Resource(kind schema.GroupVersionResource) metadata.Getter {
@@ -44,16 +47,21 @@ type newestVersionGetter struct{ metadata.Getter }
 
 func (n newestVersionGetter) Namespace(string) metadata.ResourceInterface { return n }
 
-func (n newestVersionGetter) List(ctx context.Context, _ metav1.ListOptions) (*metav1.PartialObjectMetadataList, error) {
+func (n newestVersionGetter) List(
+	ctx context.Context, _ metav1.ListOptions,
+) (*metav1.PartialObjectMetadataList, error) {
 	list, err := n.Getter.List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	list.ResourceVersion = "1"
 	for _, o := range list.Items {
-		if order, err := resourceversion.CompareResourceVersion(o.ResourceVersion, list.ResourceVersion); err != nil {
+		order, err := resourceversion.CompareResourceVersion(o.ResourceVersion, list.ResourceVersion)
+		if err != nil {
 			return nil, err
-		} else if order > 0 {
+		}
+		if order > 0 {
 			list.ResourceVersion = o.ResourceVersion
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"k8s.io/kubernetes/pkg/controller/tainteviction"
 )
 
-// Upstream's defaults for how many Nodes may lose their pods at once.
+// Upstream's defaults for the rate at which pods are evicted from failed Nodes.
 const (
 	evictionRate           = 0.1
 	secondaryEvictionRate  = 0.01
@@ -19,9 +19,16 @@ const (
 func (b *builder) addNodeControllers(ctx context.Context) {
 	core := b.informers.Core().V1()
 
-	// A new Node needs no longer grace period than others, because its kubelet is in this process.
-	leases := heartbeatInformer{b.informers.Coordination().V1().Leases(),
-		&renewalCounter{isNodeAlive: b.cfg.IsNodeAlive, overdueAfter: b.cfg.NodeMonitorGracePeriod / 2, lastByNode: map[string]renewal{}}}
+	leases := heartbeatInformer{
+		LeaseInformer: b.informers.Coordination().V1().Leases(),
+		renewals: &renewalCounter{
+			isNodeAlive:  b.cfg.IsNodeAlive,
+			overdueAfter: b.cfg.NodeMonitorGracePeriod / 2,
+			lastByNode:   map[string]renewal{},
+		},
+	}
+
+	// The startup grace period equals the normal one, because the kubelet of a new Node runs in this process.
 	lifecycle, err := nodelifecycle.NewNodeLifecycleController(ctx, leases, core.Pods(),
 		core.Nodes(), b.informers.Apps().V1().DaemonSets(), b.client,
 		b.cfg.NodeMonitorPeriod, b.cfg.NodeMonitorGracePeriod, b.cfg.NodeMonitorGracePeriod,

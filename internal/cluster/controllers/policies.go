@@ -8,7 +8,7 @@ import (
 	"k8s.io/kubernetes/pkg/controller/validatingadmissionpolicystatus"
 )
 
-// addAdmissionPolicyController adds the controller that checks the types in the expressions of ValidatingAdmissionPolicies.
+// addAdmissionPolicyController adds the controller that type-checks the expressions of ValidatingAdmissionPolicies.
 func (b *builder) addAdmissionPolicyController() {
 	checker := &validating.TypeChecker{
 		RestMapper:     b.mapper,

@@ -18,18 +18,19 @@ const (
 	quotaResyncPeriod = 12 * time.Hour
 )
 
-// addQuotaControllerWhenNeeded adds the controller of ResourceQuotas when the first one exists, because most clusters have none. It handles
-// the events of every kind of object that can be under quota.
+// addQuotaControllerWhenNeeded adds the ResourceQuota controller once the first quota exists. Most clusters have none,
+// and the controller handles the events of every kind that can be under quota.
 func (b *builder) addQuotaControllerWhenNeeded() {
 	needs := map[cache.SharedIndexInformer]func(any) bool{b.informers.Core().V1().ResourceQuotas().Informer(): anyObject}
 	b.buildWhenNeeded("resource quotas", needs, (*builder).addQuotaController)
 }
 
-// addQuotaController adds the controller that updates the status of ResourceQuotas. Admission only increases the recorded
-// usage. This controller subtracts objects that were deleted or have finished. It shares all informers with the garbage
-// collector.
+// addQuotaController adds the controller that updates the status of ResourceQuotas. Admission only increases the
+// recorded usage. This controller subtracts objects that were deleted or have finished. It shares all informers with
+// the garbage collector.
 func (b *builder) addQuotaController(ctx context.Context) {
-	config, err := quotainstall.NewQuotaConfigurationForControllers(generic.ListerFuncForResourceFunc(b.informers.ForResource),
+	config, err := quotainstall.NewQuotaConfigurationForControllers(
+		generic.ListerFuncForResourceFunc(b.informers.ForResource),
 		b.informers)
 	if err != nil {
 		b.add("resourcequota", err, nil)
@@ -49,7 +50,6 @@ func (b *builder) addQuotaController(ctx context.Context) {
 		InformerFactory:           b.genericInformers,
 		UpdateFilter:              quotainstall.DefaultUpdateFilter(),
 	})
-
 	b.add("resourcequota", err, func(ctx context.Context) { quotas.Run(ctx, workers) })
 	b.add("resourcequota-discovery", err, func(ctx context.Context) { quotas.Sync(ctx, discover, discoveryPeriod) })
 }

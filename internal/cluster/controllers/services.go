@@ -15,8 +15,8 @@ const (
 	maxEndpointsPerSubset = 1000
 )
 
-// addServiceControllers adds the controllers that decide where the traffic of a Service goes. None of them delays updates to batch
-// them, so a ready pod becomes an endpoint at once.
+// addServiceControllers adds the controllers for Endpoints, EndpointSlices and ServiceCIDRs. None of them batches
+// updates, so a ready pod becomes an endpoint at once.
 func (b *builder) addServiceControllers(ctx context.Context) {
 	core := b.informers.Core().V1()
 	slices := b.informers.Discovery().V1().EndpointSlices()
@@ -28,8 +28,8 @@ func (b *builder) addServiceControllers(ctx context.Context) {
 		maxEndpointsPerSlice, b.client, 0)
 	b.add("endpointslice", nil, func(ctx context.Context) { endpointSlices.Run(ctx, workers) })
 
-	mirroring := endpointslicemirroring.NewController(ctx, core.Endpoints(), slices, core.Services(), maxEndpointsPerSubset,
-		b.client, 0)
+	mirroring := endpointslicemirroring.NewController(ctx, core.Endpoints(), slices, core.Services(),
+		maxEndpointsPerSubset, b.client, 0)
 	b.add("endpointslicemirroring", nil, func(ctx context.Context) { mirroring.Run(ctx, workers) })
 
 	cidrs := servicecidrs.NewController(ctx, b.informers.Networking().V1().ServiceCIDRs(),

@@ -24,8 +24,8 @@ import (
 // claimSyncPeriod is upstream's default of --pvclaimbinder-sync-period.
 const claimSyncPeriod = 15 * time.Second
 
-// addVolumeControllersWhenNeeded adds the controllers of persistent volumes. They are created when the first object exists that they look
-// after, or the first pod that needs a claim of its own, because many clusters have none.
+// addVolumeControllersWhenNeeded adds the persistent volume controllers. Many clusters have no volumes, so they are
+// created only once a claim, a volume, a VolumeAttributesClass or a pod with an ephemeral volume exists.
 func (b *builder) addVolumeControllersWhenNeeded() {
 	core := b.informers.Core().V1()
 	b.buildWhenNeeded("persistent volumes", map[cache.SharedIndexInformer]func(any) bool{
@@ -58,7 +58,6 @@ func (b *builder) addVolumeControllers(ctx context.Context) {
 		NodeInformer:              core.Nodes(),
 		EnableDynamicProvisioning: true,
 	})
-
 	b.add("persistentvolume-binder", err, func(ctx context.Context) { binder.Run(ctx) })
 
 	translator := csitranslation.New()

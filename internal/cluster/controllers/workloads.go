@@ -32,8 +32,8 @@ func (b *builder) addWorkloadControllers(ctx context.Context) {
 	replicaSets := replicaset.NewReplicaSetController(ctx, apps.ReplicaSets(), pods, b.client, replicaset.BurstReplicas)
 	b.add("replicaset", nil, func(ctx context.Context) { replicaSets.Run(ctx, workers) })
 
-	replications := replication.NewReplicationManager(ctx, pods, b.informers.Core().V1().ReplicationControllers(), b.client,
-		replication.BurstReplicas)
+	replications := replication.NewReplicationManager(ctx, pods, b.informers.Core().V1().ReplicationControllers(),
+		b.client, replication.BurstReplicas)
 	b.add("replicationcontroller", nil, func(ctx context.Context) { replications.Run(ctx, workers) })
 
 	statefulSets := statefulset.NewStatefulSetController(ctx, pods, apps.StatefulSets(),
@@ -54,8 +54,8 @@ func (b *builder) addWorkloadControllers(ctx context.Context) {
 	b.add("ttl-after-finished", nil, func(ctx context.Context) { finished.Run(ctx, workers) })
 
 	budgets := disruption.NewDisruptionController(ctx, pods, b.informers.Policy().V1().PodDisruptionBudgets(),
-		b.informers.Core().V1().ReplicationControllers(), apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), b.client,
-		b.mapper, b.scales, b.client.Discovery())
+		b.informers.Core().V1().ReplicationControllers(), apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(),
+		b.client, b.mapper, b.scales, b.client.Discovery())
 	b.add("disruption", nil, func(ctx context.Context) { budgets.Run(ctx, workers) })
 
 	b.addAutoscaler(ctx)

@@ -1,5 +1,5 @@
-// Package localpv provides persistent volumes that are folders on this machine. Its Plugin is for upstream's volume
-// controllers, which do everything else: they bind claims, write the PersistentVolume objects and record Events.
+// Package localpv provides persistent volumes that are directories on this machine. Its Plugin plugs into upstream's
+// volume controllers, which do everything else: they bind claims, write the PersistentVolume objects and record Events.
 package localpv
 
 import (
@@ -23,15 +23,16 @@ import (
 // Provisioner is the name of the plugin. StorageClasses refer to it.
 const Provisioner = "minato.io/folder"
 
-// Dir is the folder that contains the folders of all volumes. Each is named PERSISTENTVOLUME_NAMESPACE_CLAIM.
+// Dir is the directory that contains one subdirectory per volume, named PERSISTENTVOLUME_NAMESPACE_CLAIM.
 type Dir string
 
 // maxFileNameLength is the longest file name in Linux' file systems, in bytes.
 const maxFileNameLength = 255
 
-// VolumePath returns the folder of a volume. ok is false for volumes that Plugin has not created. Users can write
-// PersistentVolumes too. So Path uses only the last element of the path in the object, and only if it begins with the
-// name of the object: no volume can get the folder of another one, or one outside of d.
+// VolumePath returns the directory of a volume. ok is false for volumes that Plugin has not created.
+//
+// Users can write PersistentVolumes too, so only the last element of the object's path is used, and only if it starts
+// with the object's name. This way no volume can get another volume's directory, or one outside d.
 func (d Dir) VolumePath(pv *v1.PersistentVolume) (path string, ok bool) {
 	if pv.Annotations[storagehelpers.AnnDynamicallyProvisioned] != Provisioner || pv.Spec.Local == nil {
 		return "", false
@@ -40,7 +41,8 @@ func (d Dir) VolumePath(pv *v1.PersistentVolume) (path string, ok bool) {
 	return filepath.Join(string(d), name), strings.HasPrefix(name, pv.Name+"_")
 }
 
-// ClaimNames returns the claims for which folders were made, as NAMESPACE/NAME. A very long name is cut off.
+// ClaimNames converts the names of volume directories to the names of their claims, as NAMESPACE/NAME. Very long names
+// are truncated.
 func ClaimNames(dirNames []string) (claims []string) {
 	for _, name := range dirNames {
 		_, claim, _ := strings.Cut(name, "_")
@@ -49,8 +51,8 @@ func ClaimNames(dirNames []string) (claims []string) {
 	return claims
 }
 
-// Plugin creates, deletes and expands volumes. Its embedded interface is nil: it has the methods that only a kubelet
-// calls.
+// Plugin creates, deletes and expands volumes. The embedded interface is nil; it only supplies the methods that a
+// kubelet would call.
 type Plugin struct {
 	volume.VolumePlugin
 	Dir Dir
@@ -84,8 +86,8 @@ func (Plugin) SupportsMountOption() bool { return false }
 // RequiresFSResize implements volume.ExpandableVolumePlugin.
 func (Plugin) RequiresFSResize() bool { return false }
 
-// ExpandVolumeDevice implements volume.ExpandableVolumePlugin. There is nothing to do, because the size of a folder is
-// not limited.
+// ExpandVolumeDevice implements volume.ExpandableVolumePlugin. There is nothing to do, because the size of a directory
+// is not limited.
 func (Plugin) ExpandVolumeDevice(_ *volume.Spec, size, _ resource.Quantity) (resource.Quantity, error) {
 	return size, nil
 }
@@ -109,8 +111,8 @@ type provisioner struct {
 	volume.VolumeOptions
 }
 
-// Provision creates the folder of a volume. node is where the first pod of the claim will run. It is nil if the class
-// does not wait for a pod.
+// Provision creates the directory of a volume. node is where the first pod of the claim will run. It is nil if the
+// StorageClass does not wait for a pod.
 func (p provisioner) Provision(node *v1.Node, topologies []v1.TopologySelectorTerm) (*v1.PersistentVolume, error) {
 	claim := p.PVC.Spec
 	switch {
@@ -142,12 +144,12 @@ func (p provisioner) Provision(node *v1.Node, topologies []v1.TopologySelectorTe
 	}, nil
 }
 
-// createVolumeDir creates the folder of a volume. Containers of any user can write to it, as in kind and minikube.
+// createVolumeDir creates the directory of a volume. Containers of any user can write to it, as in kind and minikube.
 func createVolumeDir(path string) error {
 	return errors.Join(os.MkdirAll(path, 0o700), os.Chmod(path, 0o777))
 }
 
-// CreateMissing creates those folders that do not exist, and returns their names.
+// CreateMissing creates the named volume directories that do not exist yet, and returns the names of the new ones.
 func (d Dir) CreateMissing(names []string) (created []string, err error) {
 	for _, name := range names {
 		path := filepath.Join(string(d), filepath.Base(name))
@@ -162,8 +164,8 @@ func (d Dir) CreateMissing(names []string) (created []string, err error) {
 	return created, nil
 }
 
-// nodeAffinity returns the nodes on which pods can use a volume. This is the node of its first pod, as in a cluster of
-// several machines. Volumes for several nodes can be used on every node, because all nodes share the disk.
+// nodeAffinity pins a volume to the node of its first pod, as in a cluster of several machines. Volumes with a
+// multi-node access mode can be used on every node, because all nodes share the disk.
 func nodeAffinity(node *v1.Node, modes []v1.PersistentVolumeAccessMode) *v1.VolumeNodeAffinity {
 	requirement := v1.NodeSelectorRequirement{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpExists}
 	shared := slices.Contains(modes, v1.ReadWriteMany) || slices.Contains(modes, v1.ReadOnlyMany)
@@ -171,17 +173,20 @@ func nodeAffinity(node *v1.Node, modes []v1.PersistentVolumeAccessMode) *v1.Volu
 		requirement.Operator = v1.NodeSelectorOpIn
 		requirement.Values = []string{node.Labels[v1.LabelHostname]}
 	}
-	return &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{
-		{MatchExpressions: []v1.NodeSelectorRequirement{requirement}}}}}
+
+	term := v1.NodeSelectorTerm{MatchExpressions: []v1.NodeSelectorRequirement{requirement}}
+	return &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{term}}}
 }
 
-// deleter deletes the folder of a volume. Its embedded interface is nil: it has the methods that only a kubelet calls.
+// deleter deletes the directory of a volume. The embedded interface is nil; it only supplies the methods that a kubelet
+// would call.
 type deleter struct {
 	volume.Volume
 	path string
 }
 
-// Delete removes the folder. A file system that a privileged pod has mounted there keeps its files.
+// Delete removes the directory. It first unmounts any file system that a privileged pod has mounted there, so that its
+// files are kept.
 func (d deleter) Delete() error {
 	if err := mounts.UnmountBelow(d.path); err != nil {
 		return err

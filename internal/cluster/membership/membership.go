@@ -1,5 +1,5 @@
-// Package membership does the work in the Kubernetes API when a node joins or leaves a cluster on one machine. It
-// drains with the library of `kubectl drain`.
+// Package membership updates the Kubernetes API when a node joins or leaves a single-machine cluster. It drains nodes
+// with the library behind `kubectl drain`.
 package membership
 
 import (
@@ -22,10 +22,10 @@ import (
 	"k8s.io/kubectl/pkg/drain"
 )
 
-// API is the API of a cluster, with all rights.
+// API is a client for a cluster's API server, with full permissions.
 type API struct{ Client kubernetes.Interface }
 
-// Connect returns the API that a kubeconfig names.
+// Connect returns an API for the cluster in a kubeconfig file.
 func Connect(kubeconfig string) (API, error) {
 	cfg, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 	if err != nil {
@@ -36,11 +36,14 @@ func Connect(kubeconfig string) (API, error) {
 	return API{client}, err
 }
 
-// ValidateNewNode fails if another Node has the name of a new node, or a load balancer has one of its addresses.
+// ValidateNewNode returns an error if a Node with this name already exists, or if a LoadBalancer Service has one of the
+// addresses.
 func (a API) ValidateNewNode(ctx context.Context, node string, addrs []netip.Addr) error {
-	if _, err := a.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}); err == nil {
+	_, err := a.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
+	if err == nil {
 		return fmt.Errorf("the API already has a Node %s; choose another name, or run `kubectl delete node %[1]s`", node)
-	} else if !apierrors.IsNotFound(err) {
+	}
+	if !apierrors.IsNotFound(err) {
 		return fmt.Errorf("look for the Node: %w", err)
 	}
 
@@ -60,18 +63,18 @@ func (a API) ValidateNewNode(ctx context.Context, node string, addrs []netip.Add
 	return nil
 }
 
-// DrainOptions describes how a node is emptied.
+// DrainOptions configures Drain.
 type DrainOptions struct {
 	Node            string
 	RemainingNodes  []string // the nodes that stay
 	Force           bool     // delete pods whose data or definition is lost with them
-	NodeUnreachable bool     // the kubelet cannot report that a pod has ended, so Drain does not wait for that
+	NodeUnreachable bool     // don't wait for the kubelet to confirm that pods have terminated
 	Timeout         time.Duration
-	Out             io.Writer // for concurrent use
+	Out             io.Writer // must be safe for concurrent use
 }
 
-// Drain cordons a node and evicts its pods, except those of DaemonSets and static ones. If data would be lost, it
-// changes nothing.
+// Drain cordons a node and evicts its pods, except DaemonSet pods and static pods. It first checks whether data would
+// be lost, and changes nothing in that case.
 func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 	helper := &drain.Helper{
 		Ctx:                  ctx,
@@ -92,16 +95,17 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 		}
 		err = nil
 	}
-
 	if err != nil {
 		return fmt.Errorf("read the Node: %w", err)
 	}
+
 	if err := a.checkVolumes(ctx, opts, node); err != nil {
 		return err
 	}
 	if _, err := a.podsToEvict(helper, opts); err != nil {
 		return err
 	}
+
 	if err := drain.RunCordonOrUncordon(helper, node, true); err != nil {
 		return fmt.Errorf("cordon node %s: %w", opts.Node, err)
 	}
@@ -114,40 +118,45 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 	if err == nil {
 		err = helper.DeleteOrEvictPods(pods)
 	}
-	if err = cmp.Or(err, a.checkVolumes(ctx, opts, node)); err != nil {
+
+	err = cmp.Or(err, a.checkVolumes(ctx, opts, node))
+	if err != nil {
 		return fmt.Errorf("node %s is not drained, and stays cordoned; repeat the command, or run "+
 			"`kubectl uncordon %[1]s`: %w", opts.Node, err)
 	}
 	return nil
 }
 
-// podsToEvict fails if a pod needs Drain.Force. It asks the library with each permission taken away, because its own
-// messages name flags of kubectl.
+// podsToEvict returns the pods to evict from the node. Without opts.Force, it fails if a pod or its data would be lost.
+// The drain library's own errors name kubectl flags, so this function finds such pods by comparing the library's
+// results with and without each option.
 func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, error) {
-	evictable := func(bare, emptyDir bool) ([]v1.Pod, error) {
-		with := *helper
-		with.Force, with.DeleteEmptyDirData = bare, emptyDir
-		list, errs := with.GetPodsForDeletion(opts.Node)
-		if list == nil || (bare && emptyDir && len(errs) > 0) {
+	type allow struct{ unmanaged, emptyDir bool }
+	evictable := func(allowed allow) ([]v1.Pod, error) {
+		trial := *helper
+		trial.Force = allowed.unmanaged
+		trial.DeleteEmptyDirData = allowed.emptyDir
+		list, errs := trial.GetPodsForDeletion(opts.Node)
+		if list == nil || (allowed.unmanaged && allowed.emptyDir && len(errs) > 0) {
 			return nil, fmt.Errorf("list the pods: %w", errors.Join(errs...))
 		}
 		return list.Pods(), nil
 	}
 
-	pods, err := evictable(true, true)
+	pods, err := evictable(allow{unmanaged: true, emptyDir: true})
 	if err != nil || opts.Force {
 		return pods, err
 	}
 
-	controlled, err1 := evictable(false, true)
-	stateless, err2 := evictable(true, false)
-	onNode, err3 := a.listPodsOnNode(helper.Ctx, opts.Node)
-	if err := cmp.Or(err1, err2, err3); err != nil {
+	controlled, controlledErr := evictable(allow{emptyDir: true})
+	stateless, statelessErr := evictable(allow{unmanaged: true})
+	onNode, listErr := a.listPodsOnNode(helper.Ctx, opts.Node)
+	if err := cmp.Or(controlledErr, statelessErr, listErr); err != nil {
 		return nil, err
 	}
 
 	var lost []string
-	var checked []v1.Pod // without those that have ended between the lists
+	var checked []v1.Pod // excludes pods that disappeared between the lists
 	for _, p := range onNode {
 		isIn := func(list []v1.Pod) bool {
 			return slices.ContainsFunc(list, func(other v1.Pod) bool { return other.UID == p.UID })
@@ -178,7 +187,7 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 	return checked, nil
 }
 
-// checkVolumes fails if a persistent volume can be used on the node, and on none of those that stay.
+// checkVolumes returns an error if a persistent volume can be used on the node, but on none of the remaining nodes.
 func (a API) checkVolumes(ctx context.Context, opts DrainOptions, node *v1.Node) error {
 	volumes, err := a.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -190,15 +199,19 @@ func (a API) checkVolumes(ctx context.Context, opts DrainOptions, node *v1.Node)
 		return fmt.Errorf("list the Nodes: %w", err)
 	}
 
-	remaining := slices.DeleteFunc(nodes.Items, func(n v1.Node) bool { return !slices.Contains(opts.RemainingNodes, n.Name) })
+	remaining := slices.DeleteFunc(nodes.Items, func(n v1.Node) bool {
+		return !slices.Contains(opts.RemainingNodes, n.Name)
+	})
 	var stranded []string
 	for _, pv := range volumes.Items {
 		fits := func(n v1.Node) bool { return storagehelpers.CheckNodeAffinity(&pv, n.Labels) == nil }
-		switch claim := pv.Spec.ClaimRef; {
-		case !fits(*node) || slices.ContainsFunc(remaining, fits):
-		case claim != nil && pv.Status.Phase != v1.VolumeReleased:
+		if !fits(*node) || slices.ContainsFunc(remaining, fits) {
+			continue
+		}
+
+		if claim := pv.Spec.ClaimRef; claim != nil && pv.Status.Phase != v1.VolumeReleased {
 			stranded = append(stranded, "claim "+claim.Namespace+"/"+claim.Name)
-		default:
+		} else {
 			stranded = append(stranded, "PersistentVolume "+pv.Name)
 		}
 	}
@@ -218,17 +231,20 @@ func (a API) listPodsOnNode(ctx context.Context, node string) ([]v1.Pod, error) 
 	return list.Items, nil
 }
 
-// DeleteNode deletes the objects of a node whose kubelet and containers have ended. The controllers would delete its
-// pods only after a minute.
+// DeleteNode deletes the Node, the Lease and the pods of a node whose kubelet and containers have stopped. The
+// controllers would delete its pods only after a minute.
 func (a API) DeleteNode(ctx context.Context, node string) error {
 	immediately := *metav1.NewDeleteOptions(0)
 	errs := []error{ // the Node first, so that no DaemonSet replaces its pod
 		a.Client.CoreV1().Nodes().Delete(ctx, node, immediately),
 		a.Client.CoordinationV1().Leases(v1.NamespaceNodeLease).Delete(ctx, node, immediately),
 	}
+
 	pods, err := a.listPodsOnNode(ctx, node)
 	for _, p := range pods {
 		errs = append(errs, a.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, immediately))
 	}
-	return errors.Join(append(slices.DeleteFunc(errs, apierrors.IsNotFound), err)...)
+
+	errs = slices.DeleteFunc(errs, apierrors.IsNotFound)
+	return errors.Join(append(errs, err)...)
 }

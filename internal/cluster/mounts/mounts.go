@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package mounts removes the mounts below minato's own folders: volumes, image layers, and leftovers of a crash. It
-// mounts nothing.
+// Package mounts unmounts the file systems below minato's own directories: volumes, image layers, and leftovers of a
+// crash. It mounts nothing.
 package mounts
 
 import (
@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// UnmountBelow detaches everything that is mounted below the folders, the newest mount first. The folders themselves
-// may be mount points and stay mounted. UnmountBelow continues after errors and returns all of them.
+// UnmountBelow detaches everything that is mounted below the directories, the newest mount first. The directories
+// themselves may be mount points, and stay mounted. UnmountBelow continues after errors and returns all of them.
 func UnmountBelow(dirs ...string) error {
 	dirs = slices.Clone(dirs)
 	for i, dir := range dirs { // the kernel lists mount points without symbolic links
@@ -26,7 +26,8 @@ func UnmountBelow(dirs ...string) error {
 	}
 
 	mounts, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
-		return !slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(m.Mountpoint, dir+"/") }), false
+		isBelow := slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(m.Mountpoint, dir+"/") })
+		return !isBelow, false
 	})
 	if err != nil {
 		return fmt.Errorf("list mounts: %w", err)

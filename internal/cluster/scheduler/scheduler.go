@@ -23,7 +23,7 @@ type Config struct {
 	Informers informers.SharedInformerFactory
 }
 
-// Run schedules until ctx ends.
+// Run schedules pods until ctx is canceled.
 func Run(ctx context.Context, cfg Config) error {
 	restConfig := rest.CopyConfig(cfg.RESTConfig)
 	restConfig.QPS = -1
@@ -46,7 +46,7 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("record the scheduler's Events: %w", err)
 	}
 
-	factory := activePodsFactory{cfg.Informers, scheduler.NewInformerFactory(client, 0, nil)}
+	factory := activePodsFactory{SharedInformerFactory: cfg.Informers, pods: scheduler.NewInformerFactory(client, 0, nil)}
 	dynamicFactory := dynamicinformer.NewDynamicSharedInformerFactory(dynamicClient, 0)
 	s, err := scheduler.New(ctx, client, factory, dynamicFactory, profile.NewRecorderFactory(broadcaster),
 		scheduler.WithKubeConfig(restConfig))
@@ -58,6 +58,7 @@ func Run(ctx context.Context, cfg Config) error {
 	// requests.
 	factory.Start(ctx.Done())
 	factory.WaitForCacheSync(ctx.Done())
+
 	factory.pods.Start(ctx.Done())
 	dynamicFactory.Start(ctx.Done())
 	factory.pods.WaitForCacheSync(ctx.Done())

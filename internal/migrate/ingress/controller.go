@@ -17,12 +17,12 @@ type ControllerCheck struct {
 	Classes       []string       `json:"classes"`
 	ConfigMap     string         `json:"configMap,omitempty"`
 	Services      []ServiceCheck `json:"services,omitempty"`
-	Differences   []string       `json:"differences,omitempty"` // for all of its Ingresses
-	Hints         []string       `json:"hints,omitempty"`       // they change nothing for requests
+	Differences   []string       `json:"differences,omitempty"` // differences that affect all its Ingresses
+	Hints         []string       `json:"hints,omitempty"`       // remarks that do not affect requests
 	ObjectsToKeep []string       `json:"keep,omitempty"`        // objects that must stay when ingress-nginx is removed
 }
 
-// ServiceCheck is a Service in front of ingress-nginx.
+// ServiceCheck describes a Service that selects the pods of ingress-nginx.
 type ServiceCheck struct {
 	Service   string   `json:"service"` // "namespace/name"
 	Type      string   `json:"type"`
@@ -37,15 +37,17 @@ func (c *ControllerCheck) addHintf(format string, v ...any) {
 	c.Hints = append(c.Hints, redact.Text(fmt.Sprintf(format, v...)))
 }
 
-// compareWithController compares a successor with its controller. name is its key in the values.
+// compareWithController reports how the replacement differs from its ingress-nginx. name is its key in the Helm values.
 func (s *replacement) compareWithController(name string) ControllerCheck {
-	c, settings := ControllerCheck{Name: name, Workload: s.Workload, Classes: s.Classes}, s.proxyConfig()
+	c := ControllerCheck{Name: name, Workload: s.Workload, Classes: s.Classes}
+	settings := s.proxyConfig()
 	if settings.ConfigMap != (model.ObjectName{}) {
 		c.ConfigMap = settings.ConfigMap.String()
 	}
 
 	if s.configMapUnreadReason != "" {
-		c.addDifferencef("its ConfigMap may change or protect all Ingresses, but it was not read: %s", s.configMapUnreadReason)
+		c.addDifferencef("its ConfigMap may change or protect all Ingresses, but it was not read: %s",
+			s.configMapUnreadReason)
 	} else if s.config.ConfigMap == "" {
 		c.addHintf("class %q has no known ConfigMap of ingress-nginx; if its controller has one, name it with "+
 			"--take-over-configmap", s.mainClass())
@@ -57,7 +59,7 @@ func (s *replacement) compareWithController(name string) ControllerCheck {
 
 	for _, problem := range settings.Findings {
 		switch {
-		case problem.Code == model.AddressShared: // as they do today
+		case problem.Code == model.AddressShared: // the classes already share an address today
 		case problem.Shared:
 			c.addHintf("%s", problem)
 		default:
@@ -82,9 +84,10 @@ func (s *replacement) compareWithController(name string) ControllerCheck {
 	return c
 }
 
+// checkServices lists the Services of ingress-nginx in c, and reports how the chart's Service differs from them.
 func (s *replacement) checkServices(c *ControllerCheck) {
 	for n, old := range s.Services {
-		c.Services = append(c.Services, ServiceCheck{old.Name.String(), old.Type, old.Addresses})
+		c.Services = append(c.Services, ServiceCheck{Service: old.Name.String(), Type: old.Type, Addresses: old.Addresses})
 		if n > 0 {
 			c.addHintf("the values create no Service like %s; `minato migrate cluster --switch ingress` points it at minato too",
 				old.Name)
@@ -97,8 +100,8 @@ func (s *replacement) checkServices(c *ControllerCheck) {
 			return !p.UDP && ((p.Number == 80 && p.Target != s.HTTPPort) || (p.Number == 443 && p.Target != s.HTTPSPort))
 		}
 		if slices.ContainsFunc(old.Ports, isMismapped) {
-			c.addDifferencef("Service %s does not map port 80 to HTTP and port 443 to HTTPS, as the chart's Service does; its load "+
-				"balancer probably terminates TLS", old.Name)
+			c.addDifferencef("Service %s does not map port 80 to HTTP and port 443 to HTTPS, as the chart's Service does; "+
+				"its load balancer probably terminates TLS", old.Name)
 		} else if odd := s.nonstandardPorts(old.Ports); n == 0 && odd != "" {
 			c.addHintf("only Service %s has these ports, and the Service that the values create does not: %s", old.Name, odd)
 		}
@@ -112,12 +115,14 @@ func (s *replacement) checkServices(c *ControllerCheck) {
 	}
 }
 
-// nonstandardPorts lists the ports that lead to HTTP, HTTPS or a stream, but have another number than in minato's chart.
+// nonstandardPorts describes the ports that forward to HTTP, HTTPS or a stream, but have a different number than in
+// minato's chart. It returns "" if there are none.
 func (s *replacement) nonstandardPorts(ports []installation.Port) string {
 	usual := map[int32]int32{s.HTTPPort: 80, s.HTTPSPort: 443}
 	for _, stream := range s.proxyConfig().Streams {
 		usual[int32(stream.Port)] = int32(stream.Port)
 	}
+
 	var odd []string
 	for _, p := range ports {
 		if number, served := usual[p.Target]; served && p.Number != number {
@@ -127,13 +132,13 @@ func (s *replacement) nonstandardPorts(ports []installation.Port) string {
 	return strings.Join(odd, ", ")
 }
 
-// checkNodes compares the placement of the pods. Only with host ports does it matter for requests.
+// checkNodes compares the placement of the pods. Placement affects requests only if the pods use host ports.
 func (s *replacement) checkNodes(c *ControllerCheck) {
 	report := c.addHintf
 	if s.usesHostPorts() {
 		report = c.addDifferencef
-		c.addHintf(`minato's pods can start only on nodes where ingress-nginx has released the host ports; see "Host ports" ` +
-			"in docs/migrate/ingress-nginx.md")
+		c.addHintf(`minato's pods can start only on nodes where ingress-nginx has released the host ports; ` +
+			`see "Host ports" in docs/migrate/ingress-nginx.md`)
 	}
 
 	ports := s.HostPorts
@@ -151,11 +156,12 @@ func (s *replacement) checkNodes(c *ControllerCheck) {
 	}
 }
 
-// objectsToKeep names the objects that minato needs, and that `helm uninstall` of ingress-nginx may delete.
+// objectsToKeep names the objects that minato needs, but that `helm uninstall` of ingress-nginx may delete.
 func (s *replacement) objectsToKeep() (objects []string) {
 	c := s.proxyConfig()
 	keep := func(kind string, name model.ObjectName, why string) {
-		if text := fmt.Sprint(kind, " ", name, why); name != (model.ObjectName{}) && !slices.Contains(objects, text) {
+		text := fmt.Sprint(kind, " ", name, why)
+		if name != (model.ObjectName{}) && !slices.Contains(objects, text) {
 			objects = append(objects, text)
 		}
 	}

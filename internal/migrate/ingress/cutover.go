@@ -14,23 +14,24 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Cutover is the move of one address from ingress-nginx to installed pods of minato.
+// Cutover describes moving one address from ingress-nginx to minato pods that are already installed.
 type Cutover struct {
 	From   model.ObjectName // the workload of ingress-nginx
-	Class  string           // --ingress-class of the pods
+	Class  string           // the --ingress-class of minato's pods
 	Policy model.IngressPolicy
 }
 
-// Verdict lists the Ingresses that a Switch would harm, as NAMESPACE/NAME.
+// Verdict lists the Ingresses that a Cutover would harm, as NAMESPACE/NAME.
 type Verdict struct {
-	FailClosed []string // minato cannot give their protection
+	FailClosed []string // minato does not support their access protection
 	Lost       []string // only ingress-nginx serves them
-	Gained     []string // only minato does
-	// NotRead names the objects that the Verdict takes to be in order.
+	Gained     []string // only minato serves them
+	// NotRead names the objects that could not be read and are assumed to be fine.
 	NotRead []string
 }
 
-// CheckCutover gives the verdict of Check for the settings that the pods really have.
+// CheckCutover reports which Ingresses a cutover would harm. Unlike Check, it uses the actual settings of the installed
+// pods.
 func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict, err error) {
 	cluster, err := installation.FromCluster(ctx, client)
 	if err != nil {
@@ -49,7 +50,8 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict
 
 	s := replacement{Controller: cluster.Controllers[index], snapshot: preview.Snapshot, plan: route.New(preview.Snapshot)}
 	for _, i := range cluster.Ingresses {
-		switch servedToday := s.Ingresses[i.Name] != nil; {
+		servedToday := s.Ingresses[i.Name] != nil
+		switch {
 		case s.takesOver(i) && s.failsClosed(i):
 			v.FailClosed = append(v.FailClosed, i.Name.String())
 		case servedToday && !s.serves(i) && (i.DefaultBackend == nil || !s.Flags.HasBool("disable-catch-all", true)):
@@ -59,15 +61,16 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict
 		}
 	}
 
-	// Without these, a whole class could be closed or lost unnoticed.
+	// If the IngressClasses or these ConfigMaps were not read, a whole class could fail closed or be lost unnoticed.
 	var needed []model.ObjectName
 	for _, class := range move.Policy.TakenOverClasses() {
 		name, _ := move.Policy.ClassConfigMap(class)
 		needed = append(needed, name)
 	}
 
-	if preview.ConfigMapSearchError != "" || cluster.HasUnread("ingressclasses") ||
-		cluster.HasUnread("ConfigMap", needed...) {
+	incomplete := preview.ConfigMapSearchError != "" ||
+		cluster.HasUnread("ingressclasses") || cluster.HasUnread("ConfigMap", needed...)
+	if incomplete {
 		return v, errors.New(cmp.Or(preview.ConfigMapSearchError, strings.Join(cluster.UnreadObjects(), "; ")))
 	}
 

@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// CheckFiles is Check for manifests. If they have alternatives, such as two overlays, it lists the Ingresses of each,
-// and the settings for the first one that has any.
+// CheckFiles is like Check, but reads manifests. If they contain alternatives, such as two Kustomize overlays, the
+// result lists the Ingresses of all of them, and the settings for the first one that has an Ingress or a controller.
 func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPolicy) (Migration, error) {
 	sets, err := manifest.ReadMerged(in)
 	if err != nil {
@@ -20,28 +20,30 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 
 	var merged Migration
 	ingresses := []IngressCheck{}
-	notRead := []string(nil)
+	var notRead []string
 	for i, set := range sets {
 		m, err := checkManifestSet(ctx, set, policy)
 		if err != nil {
 			return Migration{}, err
 		}
 
-		if i == 0 || len(merged.Ingresses)+len(merged.Controllers) == 0 {
+		if i == 0 || merged.isEmpty() {
 			merged = m
-		} else if len(m.Ingresses)+len(m.Controllers) > 0 && !reflect.DeepEqual(m.Values, merged.Values) {
-			merged.OtherValues, merged.Controllers = append(merged.OtherValues, set.Root), append(merged.Controllers, m.Controllers...)
+		} else if !m.isEmpty() && !reflect.DeepEqual(m.Values, merged.Values) {
+			merged.OtherValues = append(merged.OtherValues, set.Root)
+			merged.Controllers = append(merged.Controllers, m.Controllers...)
 			merged.Notes = append(merged.Notes,
 				set.Root+": it needs different values from those below; check it separately to get them")
 		}
 
 		for _, c := range m.Ingresses {
-			if !slices.ContainsFunc(ingresses, func(e IngressCheck) bool { e.Root = ""; return reflect.DeepEqual(e, c) }) {
-				if len(sets) > 1 {
-					c.Root = set.Root
-				}
-				ingresses = append(ingresses, c)
+			if containsIgnoringRoot(ingresses, c) {
+				continue
 			}
+			if len(sets) > 1 {
+				c.Root = set.Root
+			}
+			ingresses = append(ingresses, c)
 		}
 
 		for _, text := range m.NotRead {
@@ -51,13 +53,26 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 		}
 	}
 
-	merged.Ingresses, merged.NotRead, merged.Errors = ingresses, notRead, manifest.Errors(sets)
-	if len(ingresses)+len(merged.Controllers)+len(merged.Errors) == 0 && slices.ContainsFunc(sets,
-		(*manifest.Set).IsIncomplete) {
-		merged.Errors = []string{"nothing was checked: the files have no Ingress of ingress-nginx, except in the parts that " +
-			"were not read"}
+	merged.Ingresses = ingresses
+	merged.NotRead = notRead
+	merged.Errors = manifest.Errors(sets)
+	if merged.isEmpty() && len(merged.Errors) == 0 && slices.ContainsFunc(sets, (*manifest.Set).IsIncomplete) {
+		merged.Errors = []string{"nothing was checked: the files have no Ingress of ingress-nginx, " +
+			"except in the parts that were not read"}
 	}
 	return merged, nil
+}
+
+func (m Migration) isEmpty() bool {
+	return len(m.Ingresses) == 0 && len(m.Controllers) == 0
+}
+
+// containsIgnoringRoot reports whether checks already has the same result, from any alternative. c must have no Root.
+func containsIgnoringRoot(checks []IngressCheck, c IngressCheck) bool {
+	return slices.ContainsFunc(checks, func(other IngressCheck) bool {
+		other.Root = ""
+		return reflect.DeepEqual(other, c)
+	})
 }
 
 func checkManifestSet(ctx context.Context, set *manifest.Set, policy model.IngressPolicy) (Migration, error) {
@@ -65,7 +80,9 @@ func checkManifestSet(ctx context.Context, set *manifest.Set, policy model.Ingre
 	if err != nil {
 		return Migration{}, err
 	}
+
 	m, err := migrator{Cluster: cluster, userPolicy: policy, manifests: set}.check(ctx)
-	m.Notes, m.NotRead = append(m.Notes, set.Placeholders.Legend()...), append(m.NotRead, set.UnusedParts()...)
+	m.Notes = append(m.Notes, set.Placeholders.Legend()...)
+	m.NotRead = append(m.NotRead, set.UnusedParts()...)
 	return m, err
 }

@@ -1,6 +1,6 @@
-// Package ingress judges a take-over from ingress-nginx. It plans the routes as minato's pods would, and compares them
-// with what each installation serves. Check chooses the settings of these pods, and Judge takes those of installed
-// ones. It only reads.
+// Package ingress checks a migration from ingress-nginx. It plans the routes as minato's pods would, and compares them
+// with what each installation serves today. Check chooses the settings for these pods, and CheckCutover uses the
+// settings of pods that are already installed. The package never writes to the cluster.
 package ingress
 
 import (
@@ -19,15 +19,15 @@ import (
 
 // Migration says how minato would serve the Ingresses of a cluster if it were installed with Values.
 type Migration struct {
-	Ingresses   []IngressCheck    `json:"ingresses"` // in the order of their names
+	Ingresses   []IngressCheck    `json:"ingresses"` // sorted by name
 	Controllers []ControllerCheck `json:"controllers"`
 	Values      Values            `json:"values"`
-	UpFlags     []string          `json:"upFlags"`           // the arguments of `minato up` that mean the same as Values
+	UpFlags     []string          `json:"upFlags"`           // the `minato up` flags that are equivalent to Values
 	UpSteps     []string          `json:"upSteps,omitempty"` // lines of a shell script that must run before `minato up`
 	Notes       []string          `json:"notes"`
-	NotRead     []string          `json:"notRead,omitempty"` // objects that the results take to be in order
-	Errors      []string          `json:"errors,omitempty"`  // of manifests; their objects are missing from the results
-	// OtherValues names the alternatives in the manifests that need other Values.
+	NotRead     []string          `json:"notRead,omitempty"` // unreadable objects that are assumed to be fine
+	Errors      []string          `json:"errors,omitempty"`  // errors in manifests, whose objects were not checked
+	// OtherValues names the alternatives in the manifests that need different Values.
 	OtherValues []string `json:"otherValues,omitempty"`
 }
 
@@ -37,20 +37,19 @@ type IngressCheck struct {
 	Class    string   `json:"class"`
 	Root     string   `json:"root,omitempty"`     // only if the manifests have alternatives
 	Result   string   `json:"result"`             // Works, Differs or Closed
-	Problems []string `json:"problems,omitempty"` // what will be different, why it is closed, and hints
+	Problems []string `json:"problems,omitempty"` // differences, reasons for failing closed, and hints
 }
 
-// The results. A closed Ingress answers all requests for some of its paths with error 503.
+// The values of IngressCheck.Result. A closed Ingress answers all requests for some of its paths with status 503.
 const (
 	Works   = "works"
 	Differs = "differs"
 	Closed  = "closed"
 )
 
-// resultsBestToWorst go from the best one to the worst one.
 var resultsBestToWorst = []string{Works, Differs, Closed}
 
-// addProblem records a problem, and makes the result at least as bad as the given one.
+// addProblem records a problem, if it is not empty, and raises c.Result to result if that is worse.
 func (c *IngressCheck) addProblem(result, problem string) {
 	if slices.Index(resultsBestToWorst, result) > slices.Index(resultsBestToWorst, c.Result) {
 		c.Result = result
@@ -66,7 +65,8 @@ func (m Migration) IsLossless() bool {
 		!slices.ContainsFunc(m.Controllers, func(c ControllerCheck) bool { return len(c.Differences) > 0 })
 }
 
-// Check checks the Ingresses of a cluster. policy has flags that the user has chosen for minato.
+// Check reports how minato would serve the Ingresses of a cluster. policy holds the flags that the user has chosen for
+// minato.
 func Check(ctx context.Context, client kube.API, policy model.IngressPolicy) (Migration, error) {
 	cluster, err := installation.FromCluster(ctx, client)
 	if err != nil {
@@ -75,10 +75,11 @@ func Check(ctx context.Context, client kube.API, policy model.IngressPolicy) (Mi
 	return migrator{Cluster: cluster, userPolicy: policy}.check(ctx)
 }
 
+// migrator computes the Migration of one cluster or one set of manifests.
 type migrator struct {
 	*installation.Cluster
-	userPolicy model.IngressPolicy // by the user
-	manifests  *manifest.Set       // nil for a cluster
+	userPolicy model.IngressPolicy
+	manifests  *manifest.Set // nil for a live cluster
 }
 
 func (m migrator) check(ctx context.Context) (Migration, error) {
@@ -91,7 +92,8 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 		}
 		replacements = append(replacements, s)
 		if len(c.Classes) > 0 && len(s.snapshot.TakenOverConfigs) > 0 { // otherwise its class is minato's own
-			migration.Controllers = append(migration.Controllers, s.compareWithController(migration.Values.addClass(s)))
+			key := migration.Values.addClass(s)
+			migration.Controllers = append(migration.Controllers, s.compareWithController(key))
 		}
 	}
 
@@ -115,30 +117,34 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 	return migration, nil
 }
 
-// checkIngress compares the addresses at which an Ingress is served today with those at which minato would serve it.
-// There is no result for an Ingress that stays with another program.
+// checkIngress compares how an Ingress is served today with how minato would serve it. Result is empty if the Ingress
+// stays with another controller.
 func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) IngressCheck {
 	c := IngressCheck{Ingress: i.Name.String(), Class: i.Class}
 	for _, s := range replacements {
 		switch {
 		case s.Ingresses[i.Name] == nil:
 			if s.serves(i) && !s.failsClosed(i) {
-				c.addProblem(Differs, fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
-					"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.displayName()))
+				c.addProblem(Differs,
+					fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
+						"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.displayName()))
 			}
 		case len(s.Classes) == 0:
-			c.addProblem(Differs, s.displayName()+" serves it, but has no class that minato could take over; give both an IngressClass")
+			c.addProblem(Differs,
+				s.displayName()+" serves it, but has no class that minato could take over; give both an IngressClass")
 		case !s.serves(i) && i.Class != "" && !slices.Contains(s.Classes, i.Class):
-			c.addProblem(Differs, fmt.Sprintf("%s serves it, but minato reads the annotation kubernetes.io/ingress.class as the name "+
-				"of an IngressClass; remove the annotation, and set spec.ingressClassName to %s", s.displayName(),
-				s.mainClass()))
+			c.addProblem(Differs,
+				fmt.Sprintf("%s serves it, but minato reads the annotation kubernetes.io/ingress.class as the name "+
+					"of an IngressClass; remove the annotation, and set spec.ingressClassName to %s", s.displayName(),
+					s.mainClass()))
 		default:
 			m.addFindings(&c, i, s)
 		}
 	}
 
 	class := cmp.Or(i.SpecClassName, i.Class)
-	switch controller := m.ClassController(class); {
+	controller := m.ClassController(class)
+	switch {
 	case c.Result != "":
 	case class == "":
 		c.addProblem(Differs, "minato does not serve an Ingress without a class; set spec.ingressClassName "+
@@ -152,7 +158,7 @@ func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) In
 	return c
 }
 
-// addFindings adds the problems that the pods of a successor would report for an Ingress.
+// addFindings adds the problems that the pods of a replacement would report for an Ingress.
 func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *replacement) {
 	c.addProblem(Works, "")
 	if s.failsClosed(i) {
@@ -160,7 +166,8 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *replacement)
 	}
 	if s.configMapUnreadReason != "" {
 		c.addProblem(Differs,
-			"the ConfigMap of ingress-nginx may restrict or block access to this Ingress, but it was not read: "+s.configMapUnreadReason)
+			"the ConfigMap of ingress-nginx may restrict or block access to this Ingress, but it was not read: "+
+				s.configMapUnreadReason)
 	}
 	if f, has := s.sharedBackendFindings[i.Name]; has {
 		c.addProblem(Differs, f.Text)
@@ -168,8 +175,7 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *replacement)
 
 	for _, f := range s.plan.Findings(i.Name) {
 		switch {
-		case c.Result != Closed && f.Code == model.BackendMissing && m.manifests != nil &&
-			m.manifests.Unrendered.ExplainMissingService(f.Cause.Namespace, f.Cause.Name).Text != "":
+		case c.Result != Closed && m.isAboutUnrenderedService(f):
 			m.MarkUnread(f.Cause.Kind, f.Cause.ObjectName, installation.ReasonNotInFiles)
 		case f.Shared:
 			c.addProblem(Works, f.Text)
@@ -177,4 +183,13 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *replacement)
 			c.addProblem(Differs, f.Text)
 		}
 	}
+}
+
+// isAboutUnrenderedService reports whether f is about a missing Service that an unrendered part of the manifests may
+// create.
+func (m migrator) isAboutUnrenderedService(f model.Finding) bool {
+	if f.Code != model.BackendMissing || m.manifests == nil {
+		return false
+	}
+	return m.manifests.Unrendered.ExplainMissingService(f.Cause.Namespace, f.Cause.Name).Text != ""
 }

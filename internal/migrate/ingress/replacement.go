@@ -12,18 +12,18 @@ import (
 	"minato/internal/route"
 )
 
-// replacement is the minato that would run in place of an ingress-nginx.
+// replacement is the minato installation that would run in place of one ingress-nginx.
 type replacement struct {
 	*installation.Controller
 	config                ClassConfig
 	snapshot              *model.Snapshot
 	plan                  *route.Plan
 	sharedBackendFindings map[model.IngressName]model.Finding // see findSharedBackends
-	configMapUnreadReason string                              // why the ConfigMap of ingress-nginx is unknown
-	unreadParts           []string                            // other parts of the installation that were not read
+	configMapUnreadReason string                              // why ingress-nginx's ConfigMap was not read
+	unreadParts           []string                            // other unread parts of the installation
 }
 
-// planReplacement chooses the settings for the successor of a controller, and tries them.
+// planReplacement chooses the settings for the replacement of a controller, and plans its routes with them.
 func (m migrator) planReplacement(ctx context.Context, c *installation.Controller) (*replacement, error) {
 	s := &replacement{
 		Controller: c,
@@ -45,14 +45,15 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 		return err
 	}
 
+	// Find the name of the controller's ConfigMap.
 	name, userNamed := m.userPolicy.ClassConfigMap(s.mainClass())
 	switch {
 	case userNamed:
-	case strings.Contains(c.Flags.Value("configmap"), "$"): // "none" could drop its protection
+	case strings.Contains(c.Flags.Value("configmap"), "$"): // assuming "none" could drop access protection
 		s.configMapUnreadReason = "flag --configmap has a variable whose value is unknown; name it with --take-over-configmap"
 	case c.Workload != "":
-		name, _ = model.ParseObjectName(c.Flags.Value("configmap")) // with an invalid name, ingress-nginx finds none either
-	default: // minato looks for it
+		name, _ = model.ParseObjectName(c.Flags.Value("configmap")) // ingress-nginx also ignores an invalid name
+	default: // search for it, as minato's pods would
 		if err := loadPreview(); err != nil {
 			return nil, err
 		}
@@ -95,17 +96,20 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 		s.unreadParts = append(s.unreadParts, "the flags and Services of its controller, because the pods were not read")
 	}
 
-	for _, name := range cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{}).ReferencedConfigMaps {
-		if configMap, err := m.ConfigMap(ctx, name); err != nil {
+	proxyConfig := cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{})
+	for _, name := range proxyConfig.ReferencedConfigMaps {
+		configMap, err := m.ConfigMap(ctx, name)
+		if err != nil {
 			return nil, err
-		} else if configMap.UnreadReason != "" {
+		}
+		if configMap.UnreadReason != "" {
 			s.unreadParts = append(s.unreadParts, fmt.Sprintf("the content of ConfigMap %s (%s)", name, configMap.UnreadReason))
 		}
 	}
 	return s, nil
 }
 
-// bodySizeKey is the only key whose default in ingress-nginx is not that of minato.
+// bodySizeKey is the only ConfigMap key whose default differs between ingress-nginx and minato.
 const bodySizeKey = "proxy-body-size"
 
 // sharesHosts reports whether Ingresses of several namespaces have rules for the same host.
@@ -124,7 +128,7 @@ func sharesHosts(c *installation.Controller) bool {
 
 func (s *replacement) mainClass() string {
 	if len(s.Classes) == 0 {
-		return "-" // no Ingress has it
+		return "-" // matches no Ingress
 	}
 	return s.Classes[0]
 }
@@ -133,12 +137,15 @@ func (s *replacement) displayName() string {
 	return cmp.Or(s.Workload, fmt.Sprintf("the controller of class %q", s.mainClass()))
 }
 
+// skipsNamespace reports whether the controller serves the class, but ignores the namespace because of
+// --watch-namespace.
 func (s *replacement) skipsNamespace(class, namespace string) bool {
 	only := s.Flags.Value("watch-namespace")
 	return slices.Contains(s.Classes, class) && only != "" && only != namespace
 }
 
-// takesOver reports whether the class of an Ingress is taken over. A flag of ingress-nginx may still leave it out.
+// takesOver reports whether minato takes over the class of an Ingress. An ingress-nginx flag may still exclude the
+// Ingress.
 func (s *replacement) takesOver(i *model.Ingress) bool {
 	planned := s.snapshot.Ingress(i.Name)
 	return planned != nil && planned.TakenOver

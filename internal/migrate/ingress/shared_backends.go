@@ -13,28 +13,28 @@ type backend struct {
 	model.IngressBackend
 }
 
-// pathKey is a path of a host, in the Ingresses of one namespace.
+// pathKey identifies a host and path among the Ingresses of one namespace.
 type pathKey struct{ namespace, host, path string }
 
-// canarySplit is the canary of a path. The zero value stands for none.
+// canarySplit is the canary of a path. The zero value means that the path has none.
 type canarySplit struct {
 	ingress model.IngressName
 	canary  model.Canary
 	backend backend
 }
 
-// backendUse is a path of a main Ingress.
+// backendUse is a path of a non-canary Ingress that routes to a backend.
 type backendUse struct {
 	*model.Ingress
 	split canarySplit
 }
 
-// findSharedBackends finds the Ingresses to which ingress-nginx applies the settings of others. It keeps canaries, session
-// cookies and hashes for each port of a Service, while minato keeps them for each path.
+// findSharedBackends finds the Ingresses to which ingress-nginx applies the settings of other Ingresses. ingress-nginx
+// keeps canaries, session cookies and hashes per Service port, whereas minato keeps them per path.
 func (s *replacement) findSharedBackends() map[model.IngressName]model.Finding {
 	findings := map[model.IngressName]model.Finding{}
 	report := func(name model.IngressName, f model.Finding) {
-		if f.Text > findings[name].Text { // the same one in every run
+		if f.Text > findings[name].Text { // keeps the choice independent of map order
 			findings[name] = f
 		}
 	}
@@ -70,14 +70,18 @@ func (s *replacement) canarySplits() map[pathKey]canarySplit {
 				namespace := i.Name.Namespace
 				canary := *i.Canary
 				canary.IgnoredAnnotations = nil // they do not change the split
-				splits[pathKey{namespace, p.Host, p.Path}] = canarySplit{i.Name, canary, backend{namespace, p.Backend}}
+				splits[pathKey{namespace, p.Host, p.Path}] = canarySplit{
+					ingress: i.Name,
+					canary:  canary,
+					backend: backend{namespace, p.Backend},
+				}
 			}
 		}
 	}
 	return splits
 }
 
-// backendUses returns the paths of all main Ingresses by their backends.
+// backendUses groups the paths of all non-canary Ingresses by backend.
 func (s *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][]backendUse {
 	uses := map[backend][]backendUse{}
 	for i := range s.snapshot.Ingresses() {
@@ -87,7 +91,8 @@ func (s *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][]
 		for _, r := range i.Rules {
 			for _, p := range r.Paths {
 				b := backend{i.Name.Namespace, p.Backend}
-				uses[b] = append(uses[b], backendUse{i, splits[pathKey{i.Name.Namespace, r.Host, p.Path}]})
+				split := splits[pathKey{i.Name.Namespace, r.Host, p.Path}]
+				uses[b] = append(uses[b], backendUse{Ingress: i, split: split})
 			}
 		}
 	}
@@ -97,7 +102,10 @@ func (s *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][]
 // haveSameSettings reports whether the paths of one backend agree about its canary, session cookie and hash. A path
 // without a session cookie agrees with any other.
 func haveSameSettings(uses []backendUse) bool {
-	first := uses[max(0, slices.IndexFunc(uses, func(u backendUse) bool { return u.Policy().Affinity != nil }))]
+	// Compare with a path that has a session cookie, if there is one.
+	withCookie := slices.IndexFunc(uses, func(u backendUse) bool { return u.Policy().Affinity != nil })
+	first := uses[max(0, withCookie)]
+
 	for _, u := range uses {
 		sameCanary := reflect.DeepEqual(u.split.canary, first.split.canary) && u.split.backend == first.split.backend
 		sameHash := slices.Equal(u.Policy().HashBy, first.Policy().HashBy)

@@ -14,7 +14,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// WriteValues prints a file for `helm install -f`.
+// WriteValues prints the Helm values as a file for `helm install -f`.
 func (m Migration) WriteValues(w io.Writer) error {
 	text, err := yaml.Marshal(m.Values)
 	if err == nil {
@@ -23,7 +23,8 @@ func (m Migration) WriteValues(w io.Writer) error {
 	return err
 }
 
-// WriteText prints the Ingresses that need attention first, then the installations, and last the settings for minato.
+// WriteText prints the report: the Ingresses with the worst results first, then the installations, and finally the
+// settings for minato.
 func (m Migration) WriteText(w io.Writer) error {
 	var b strings.Builder
 	var counts []string
@@ -84,6 +85,7 @@ func writeLines(b *strings.Builder, label string, lines []string) {
 
 var shellSafeWord = regexp.MustCompile(`^[\w=:,./@+-]+$`)
 
+// shellQuote quotes text for a POSIX shell if necessary.
 func shellQuote(text string) string {
 	if shellSafeWord.MatchString(text) {
 		return text

@@ -10,15 +10,16 @@ import (
 	"minato/internal/source"
 )
 
-// upFlags returns the arguments for one process that serves all classes, what they cannot express, and the lines of
-// a shell script that must run first.
+// upFlags returns the `minato up` flags for one process that serves all classes. notes describe what the flags cannot
+// express, and steps are shell script lines that must run first.
 func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 	var classes []string
 	flags, notes = []string{}, []string{}
 	shareHosts := false
 	replacements, sharedClass := moveSharedClassFirst(replacements)
 	if sharedClass == "" && len(replacements) > 0 {
-		flags = append(flags, "--take-over-class="+source.DefaultIngressClass) // so all others get their own addresses
+		// minato's own class goes first, so that all other classes get their own addresses.
+		flags = append(flags, "--take-over-class="+source.DefaultIngressClass)
 	}
 
 	for _, s := range replacements {
@@ -43,11 +44,9 @@ func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 			if s.config.ConfigMap != "" {
 				flags = append(flags, "--take-over-configmap="+c.Class+"="+s.config.ConfigMap)
 			}
-
 			for _, flag := range s.config.Flags {
 				flags = append(flags, "--take-over-flag="+c.Class+":"+flag)
 			}
-
 			for _, key := range s.config.Defaults {
 				flags = append(flags, "--take-over-default="+c.Class+":"+key)
 			}
@@ -60,7 +59,8 @@ func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 	return flags, slices.Compact(notes), steps
 }
 
-// moveSharedClassFirst finds a class that needs the ports of the node, and can share them. shared is empty if there is none.
+// moveSharedClassFirst finds the first replacement that needs the node's ports and can share them, moves it to the
+// front, and returns its class. shared is empty if there is none.
 func moveSharedClassFirst(replacements []*replacement) (_ []*replacement, shared string) {
 	i := slices.IndexFunc(replacements, func(s *replacement) bool {
 		return s.usesHostPorts() && !s.proxyConfig().TrustedProxies.ProxyProtocol && len(s.sourceRanges()) == 0
@@ -78,7 +78,8 @@ func (s *replacement) sourceRanges() []string {
 	return s.Services[0].SourceRanges
 }
 
-// upSteps names the Service of a class, and keeps out the clients that the Service of ingress-nginx keeps out.
+// upSteps returns the script lines for one class. They name its Service, warn about newly opened ports, and apply the
+// source ranges of ingress-nginx's Service.
 func (s *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
 	name := model.ClassService(c.Class)
 	if shared {
@@ -94,9 +95,9 @@ func (s *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
 	}
 
 	if ranges := s.sourceRanges(); len(ranges) > 0 {
-		list, _ := json.Marshal(ranges) // texts can always be encoded
-		steps = append(steps, "echo "+shellQuote(fmt.Sprintf(protectedServiceTemplate, name.Namespace, name.Name, list))+
-			" | minato kubectl apply -f -")
+		list, _ := json.Marshal(ranges) // cannot fail for strings
+		service := fmt.Sprintf(protectedServiceTemplate, name.Namespace, name.Name, list)
+		steps = append(steps, "echo "+shellQuote(service)+" | minato kubectl apply -f -")
 	}
 	return steps
 }

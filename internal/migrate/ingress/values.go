@@ -12,7 +12,7 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// Values are those of minato's chart.
+// Values are the values for minato's Helm chart.
 type Values struct {
 	Ingress struct {
 		Classes map[string]ClassValues `json:"classes,omitempty"`
@@ -33,7 +33,8 @@ type ClassValues struct {
 	Config       ClassConfig               `json:"config"`
 }
 
-// ServiceValues never ask for the address of ingress-nginx, which is still in use.
+// ServiceValues configure the Service of a class. They never request the address of ingress-nginx, which is still in
+// use.
 type ServiceValues struct {
 	Type          string            `json:"type,omitempty"`
 	Annotations   map[string]string `json:"annotations,omitempty"`
@@ -42,7 +43,7 @@ type ServiceValues struct {
 	SourceRanges  []string          `json:"loadBalancerSourceRanges,omitempty"`
 }
 
-// ClassConfig has flags of minato-agent.
+// ClassConfig holds the minato-agent flags for one class.
 type ClassConfig struct {
 	Class      string   `json:"take-over-class"`
 	ConfigMap  string   `json:"take-over-configmap,omitempty"` // empty: minato looks for it
@@ -51,7 +52,7 @@ type ClassConfig struct {
 	ShareHosts bool     `json:"share-hosts,omitempty"`
 }
 
-// parsePolicy reads the flags as minato-agent does.
+// parsePolicy parses the flags as minato-agent does.
 func (c ClassConfig) parsePolicy() (p model.IngressPolicy, err error) {
 	p.ShareHosts = c.ShareHosts
 	err = cmp.Or(p.AddTakeOverClasses(c.Class), p.AddTakeOverConfigMaps(c.ConfigMap),
@@ -62,10 +63,10 @@ func (c ClassConfig) parsePolicy() (p model.IngressPolicy, err error) {
 // flagsToKeep returns the flags of ingress-nginx that may matter for requests.
 func flagsToKeep(c *installation.Controller) (flags []string) {
 	for _, f := range c.Flags {
-		if f.Name == "maxmind-license-key" { // values and reports are shared with others
+		if f.Name == "maxmind-license-key" { // keep the secret out of values and reports, which get shared
 			f.Value = "hidden"
 		}
-		// After the switch, the status of the Ingresses shows this Service, or else the one named like the ConfigMap.
+		// After the cutover, the Ingress status shows the --publish-service, or else the Service named like the ConfigMap.
 		selectsStatusService := f.Name == "publish-service" && f.Value != c.Flags.Value("configmap")
 		if f.Value != "" && (selectsStatusService || !nginx.IsProcessOnlyFlag(f.Name)) {
 			flags = append(flags, "--"+f.Name+"="+strings.Join(strings.Fields(f.Value), " "))
@@ -76,9 +77,9 @@ func flagsToKeep(c *installation.Controller) (flags []string) {
 
 var invalidKeyChars = regexp.MustCompile(`[^a-z0-9]+`)
 
-// addClass adds the class of a successor, and returns its key.
+// addClass adds the values for a replacement, and returns their key in ingress.classes.
 func (v *Values) addClass(s *replacement) (key string) {
-	const maxKeyLength = 44 // leaves room for a number
+	const maxKeyLength = 44 // leaves room for a numeric suffix
 	name := invalidKeyChars.ReplaceAllString(strings.ToLower(s.mainClass()), "-")
 	name = cmp.Or(strings.Trim(name[:min(len(name), maxKeyLength)], "-"), "nginx")
 	key = name
@@ -106,7 +107,13 @@ func (v *Values) addClass(s *replacement) (key string) {
 
 	if len(s.Services) > 0 {
 		old := s.Services[0]
-		c.Service = ServiceValues{old.Type, old.Annotations, old.Class, old.TrafficPolicy, old.SourceRanges}
+		c.Service = ServiceValues{
+			Type:          old.Type,
+			Annotations:   old.Annotations,
+			Class:         old.Class,
+			TrafficPolicy: old.TrafficPolicy,
+			SourceRanges:  old.SourceRanges,
+		}
 	} else if s.Workload != "" {
 		c.Service.Type = "ClusterIP"
 	}
@@ -114,12 +121,11 @@ func (v *Values) addClass(s *replacement) (key string) {
 	if v.Ingress.Classes == nil {
 		v.Ingress.Classes = map[string]ClassValues{}
 	}
-
 	v.Ingress.Classes[key] = c
 	return key
 }
 
-// proxyConfig returns those of the main class. Further classes have the same ones.
+// proxyConfig returns the proxy settings of the main class. The other classes have the same settings.
 func (s *replacement) proxyConfig() *model.ProxyConfig { return s.snapshot.TakenOverConfigs[0] }
 
 func (s *replacement) usesHostPorts() bool { return s.HostNetwork || len(s.HostPorts) > 0 }
@@ -130,5 +136,7 @@ func (s *replacement) isExposedToday(stream model.Stream) bool {
 		return p.Target == int32(stream.Port) && p.UDP == (stream.Protocol == model.UDP)
 	}
 	return s.HostNetwork || slices.ContainsFunc(s.HostPorts, reachesStream) ||
-		slices.ContainsFunc(s.Services, func(o installation.Service) bool { return slices.ContainsFunc(o.Ports, reachesStream) })
+		slices.ContainsFunc(s.Services, func(o installation.Service) bool {
+			return slices.ContainsFunc(o.Ports, reachesStream)
+		})
 }

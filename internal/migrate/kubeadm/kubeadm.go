@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The ConfigMap in kube-system, and its key.
+// The name of kubeadm's ConfigMap in kube-system, and the key that holds the ClusterConfiguration.
 const (
 	ConfigMapName = "kubeadm-config"
 	ConfigMapKey  = "ClusterConfiguration"
@@ -46,7 +46,7 @@ func Parse(text string) (c Config, err error) {
 	return c, nil
 }
 
-// CanDisable reports whether this version has the field `disabled`. It came with v1beta4.
+// CanDisable reports whether this API version has the field `disabled`, which was added in v1beta4.
 func (c Config) CanDisable() bool {
 	_, version, _ := strings.Cut(c.APIVersion, "/")
 	return !slices.Contains([]string{"v1beta1", "v1beta2", "v1beta3"}, version)
@@ -57,14 +57,15 @@ func (c Config) IsDisabled(addon string) bool {
 	return c.CanDisable() && ((addon == "proxy" && c.Proxy.Disabled) || (addon == "dns" && c.DNS.Disabled))
 }
 
-// SetDisabled returns the text with another value of ADDON.disabled. A version without the field stays as it is.
+// SetDisabled returns the ClusterConfiguration text with ADDON.disabled set to the given value. If the API version
+// lacks that field, the text is returned unchanged.
 func SetDisabled(text, addon string, disabled bool) (string, error) {
 	before, err := Parse(text)
 	if err != nil || !before.CanDisable() || before.IsDisabled(addon) == disabled {
 		return text, err
 	}
 
-	body, hasBOM := strings.CutPrefix(text, "\ufeff") // the parser does not count it as a column
+	body, hasBOM := strings.CutPrefix(text, "\ufeff") // the parser does not count the BOM as a column
 	var document yaml.Node
 	if err := yaml.Unmarshal([]byte(body), &document); err != nil {
 		return text, fmt.Errorf("read kubeadm's %s: %w", ConfigMapKey, err)
@@ -74,14 +75,17 @@ func SetDisabled(text, addon string, disabled bool) (string, error) {
 	if hasBOM {
 		edited = "\ufeff" + edited
 	}
-	if after, err := Parse(edited); err != nil || after.IsDisabled(addon) != disabled || !equalExceptDisabled(text, edited, addon) {
+
+	after, err := Parse(edited)
+	if err != nil || after.IsDisabled(addon) != disabled || !equalExceptDisabled(text, edited, addon) {
 		return text, fmt.Errorf("the layout of kubeadm's %s allows no safe edit; set %s.disabled to %t with "+
 			"`kubectl -n kube-system edit configmap %s`", ConfigMapKey, addon, disabled, ConfigMapName)
 	}
 	return edited, nil
 }
 
-// setDisabledField sets SECTION.disabled. The result can be wrong for anchors and tags, so the caller checks it.
+// setDisabledField returns text with SECTION.disabled set to value. The result can be wrong if the YAML uses anchors or
+// tags, so the caller must verify it.
 func setDisabledField(text string, root *yaml.Node, section, value string) string {
 	entry := `disabled: ` + value
 	key, settings := findMappingEntry(root, section)
@@ -124,23 +128,25 @@ func insertEntry(text string, mapping *yaml.Node, entry string) string {
 	case strings.Contains(text, "\r\n"):
 		entry += "\r"
 	}
+
 	first := mapping.Content[0]
 	return replaceAtNode(text, first, "", entry+"\n"+strings.Repeat(" ", first.Column-1))
 }
 
-// replaceAtNode replaces the first old at or after the position of a node, in its line.
+// replaceAtNode replaces the first occurrence of old that is on the line of a node, at or after its column.
 func replaceAtNode(text string, node *yaml.Node, old, replacement string) string {
 	lines := strings.SplitAfter(text, "\n")
 	if node.Line > len(lines) {
 		return text
 	}
+
 	line := []rune(lines[node.Line-1])
 	column := min(node.Column-1, len(line))
 	lines[node.Line-1] = string(line[:column]) + strings.Replace(string(line[column:]), old, replacement, 1)
 	return strings.Join(lines, "")
 }
 
-// equalExceptDisabled reports whether two texts mean the same, apart from SECTION.disabled.
+// equalExceptDisabled reports whether two YAML texts have the same content, apart from SECTION.disabled.
 func equalExceptDisabled(a, b, section string) bool {
 	parseWithoutField := func(text string) (config map[string]any) {
 		if yaml.Unmarshal([]byte(text), &config) != nil {
