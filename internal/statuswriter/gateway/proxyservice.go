@@ -78,7 +78,6 @@ func (fs *serviceReconciler) reconcile(
 	state.targetsExhausted = false
 	previousFailure := state.writeFailure
 	state.writeFailure = model.Condition{}
-	accepted, _ := g.Conditions.Get(model.Accepted)
 
 	switch {
 	case have != nil && isForeignService(have, g):
@@ -92,8 +91,7 @@ func (fs *serviceReconciler) reconcile(
 	case len(g.Ports) > 0: // the usual case, handled below
 	case have == nil:
 		return nil
-	case accepted.True, accepted.Reason == string(gatewayv1.GatewayReasonListenersNotValid), len(have.SourceRanges) > 0,
-		g.Parameters != nil: // a typo in a ConfigMap must not release the address
+	case keepsServiceWithoutPorts(g, have):
 		// Keep the Service with its address and the user's additions, but remove its endpoints.
 		return fs.writer.WriteSlices(ctx, have, nil)
 	default:
@@ -105,26 +103,10 @@ func (fs *serviceReconciler) reconcile(
 		fs.recordTargets(state, targetPortsByName(have))
 	} else if err := fs.writeService(ctx, s, g, state); err != nil {
 		if !proxyservice.IsWriteConflict(err) {
-			state.writeFailure = previousFailure
-			if previousFailure.Generation != g.Generation {
-				state.writeFailure = model.Condition{
-					Generation: g.Generation,
-					Message:    fmt.Sprintf("Service %s cannot be written: %v", name, err),
-				}
-			}
-			state.problem = state.writeFailure.Message
+			state.recordWriteFailure(g, previousFailure, err)
 		}
-
 		state.ports = slices.Clone(g.Ports)
-		switch {
-		case have == nil:
-		case g.IsInternal() && have.Type != model.TypeClusterIP: // its external address must not receive traffic
-			if !proxyservice.IsWriteConflict(err) {
-				_ = fs.writer.WriteSlices(ctx, have, nil) // retried together with the Service
-			}
-		default: // keep the existing ports working
-			_ = fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have)) // retried together with the Service
-		}
+		fs.writeSlicesAfterFailure(ctx, s, g, state, err)
 		return fmt.Errorf("write Service %s: %w", name, err)
 	}
 
@@ -132,6 +114,49 @@ func (fs *serviceReconciler) reconcile(
 		return nil
 	}
 	return fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have))
+}
+
+// keepsServiceWithoutPorts reports whether a Gateway that has no valid ports should keep its Service.
+func keepsServiceWithoutPorts(g *model.Gateway, svc *model.Service) bool {
+	accepted, _ := g.Conditions.Get(model.Accepted)
+	return accepted.True ||
+		accepted.Reason == string(gatewayv1.GatewayReasonListenersNotValid) ||
+		len(svc.SourceRanges) > 0 ||
+		g.Parameters != nil // a typo in a ConfigMap must not release the address
+}
+
+// recordWriteFailure reports a failed write of the Service as the Gateway's problem. It keeps the previous failure if
+// the Gateway has not changed since then.
+func (st *serviceState) recordWriteFailure(g *model.Gateway, previous model.Condition, err error) {
+	st.writeFailure = previous
+	if previous.Generation != g.Generation {
+		name := model.GatewayService(g.Ref.ObjectName)
+		st.writeFailure = model.Condition{
+			Generation: g.Generation,
+			Message:    fmt.Sprintf("Service %s cannot be written: %v", name, err),
+		}
+	}
+	st.problem = st.writeFailure.Message
+}
+
+// writeSlicesAfterFailure updates the EndpointSlices of a Service that could not be written, so that its existing ports
+// keep working. It ignores errors, because the slices are retried together with the Service.
+func (fs *serviceReconciler) writeSlicesAfterFailure(
+	ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState, writeErr error,
+) {
+	have := s.Service(model.GatewayService(g.Ref.ObjectName))
+	if have == nil {
+		return
+	}
+
+	if g.IsInternal() && have.Type != model.TypeClusterIP {
+		// The Service is still exposed, but its external address must not receive traffic.
+		if !proxyservice.IsWriteConflict(writeErr) {
+			_ = fs.writer.WriteSlices(ctx, have, nil)
+		}
+		return
+	}
+	_ = fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have))
 }
 
 // isForeignService reports whether svc neither belongs to the Gateway nor can be adopted by it.

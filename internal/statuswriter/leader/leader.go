@@ -88,7 +88,7 @@ func (e Election) runElection(ctx context.Context, scale time.Duration, lead fun
 	// Keep renewing the lease until lead has returned, so that two processes never do the work at once.
 	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
 	electorDone := make(chan struct{})
-	go func() {
+	go func() { // runs until stopRenewing is called below
 		defer close(electorDone)
 		elector.Run(renewCtx)
 	}()
