@@ -15,16 +15,16 @@ import (
 
 // policiesMayBlock reports whether NetworkPolicies could have caused a failure. With `minato up`, the calculated policy
 // decisions are exact. Other policy engines may decide differently whenever a policy selects the client or a backend.
-func (j *evaluator) policiesMayBlock() bool {
+func (e *evaluator) policiesMayBlock() bool {
 	undecided := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
-	p := j.result.NetworkPolicies
-	return j.result.NotChecked.Has(model.UncheckedPolicy) ||
-		(p != nil && p.Enforced && (!j.result.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided)))
+	p := e.result.NetworkPolicies
+	return e.result.NotChecked.Has(model.UncheckedPolicy) ||
+		(p != nil && p.Enforced && (!e.result.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided)))
 }
 
 // ifPolicies returns text if NetworkPolicies could have caused the failure, and "" otherwise.
-func (j *evaluator) ifPolicies(text string) string {
-	if j.policiesMayBlock() {
+func (e *evaluator) ifPolicies(text string) string {
+	if e.policiesMayBlock() {
 		return text
 	}
 	return ""
@@ -32,23 +32,23 @@ func (j *evaluator) ifPolicies(text string) string {
 
 // diagnoseDNSFailure explains why the name did not resolve. addrFinding is the result of connecting to the calculated
 // address without DNS.
-func (j *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
+func (e *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 	f := finding{verdict: explain.NoSuchName}
-	lookup := j.observed.Name
-	outside := j.result.HTTP != nil || j.result.From.Kind != "pod"
+	lookup := e.observed.Name
+	outside := e.result.HTTP != nil || e.result.From.Kind != "pod"
 	switch {
 	case lookup.Outcome == NoAnswer:
 		f.reason = "the client's DNS server does not answer"
 		f.advice = []string{"`minato explain svc/kube-system/kube-dns:53 --protocol udp --probe`, with the same --from, " +
-			"tests the way to the cluster's DNS" + j.ifPolicies("; a NetworkPolicy must allow egress to port 53")}
-		if j.result.From.Kind != "pod" {
+			"tests the way to the cluster's DNS" + e.ifPolicies("; a NetworkPolicy must allow egress to port 53")}
+		if e.result.From.Kind != "pod" {
 			f.advice = []string{"check the name servers of the machine"}
 		}
 	case outside:
-		f.reason = "the client's DNS does not know " + j.steps.Name
+		f.reason = "the client's DNS does not know " + e.steps.Name
 		f.advice = []string{"add a DNS record for the name, or a line in the client's /etc/hosts"}
 	default:
-		f.reason = "the client's DNS does not know " + j.steps.Name
+		f.reason = "the client's DNS does not know " + e.steps.Name
 		f.advice = []string{"check the spelling, the pod's /etc/resolv.conf, the Corefile, and the log of the DNS pods"}
 	}
 
@@ -57,15 +57,15 @@ func (j *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 	}
 
 	server := lookup.server
-	clusterDNS := j.result.Target.DNSServers
+	clusterDNS := e.result.Target.DNSServers
 	wrongServer := server.IsValid() && !server.IsLinkLocalUnicast() && len(clusterDNS) > 0 &&
 		!slices.Contains(clusterDNS, server)
 	if wrongServer {
-		f.reason += ", which is not the cluster's DNS at " + joinTruncated(j.result.Target.DNSServers)
-		f.advice = []string{"set clusterDNS in the configuration of the kubelet on " + j.result.From.Node +
+		f.reason += ", which is not the cluster's DNS at " + joinTruncated(e.result.Target.DNSServers)
+		f.advice = []string{"set clusterDNS in the configuration of the kubelet on " + e.result.From.Node +
 			", and create the pod again"}
-	} else if addrFinding.verdict == explain.Delivered && j.observed.Addr.IsValid() {
-		f.reason += "; the address " + j.targetAddr().String() + " works"
+	} else if addrFinding.verdict == explain.Delivered && e.observed.Addr.IsValid() {
+		f.reason += "; the address " + e.targetAddr().String() + " works"
 	} else if lookup.Outcome == NoAnswer && addrFinding.verdict == explain.Dropped {
 		// The DNS queries most likely fail for the same reason as the connection.
 		f.reason += ", and without the name, " + addrFinding.reason
@@ -76,12 +76,12 @@ func (j *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 
 // diagnoseAddressFailure explains why connections to the target address fail although no backend is known to be broken.
 // o is the first failed attempt, and failed is the number of failed attempts.
-func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding) {
-	r := j.result
+func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding) {
+	r := e.result
 	f.verdict = o.Outcome.verdict()
-	f.reason = j.targetAddr().String() + " " + describeFailure(o, 1)
-	if failed < len(j.observed.Tries) {
-		f.reason += fmt.Sprintf(" %d of %d times", failed, len(j.observed.Tries))
+	f.reason = e.targetAddr().String() + " " + describeFailure(o, 1)
+	if failed < len(e.observed.Tries) {
+		f.reason += fmt.Sprintf(" %d of %d times", failed, len(e.observed.Tries))
 	}
 
 	node := cmp.Or(r.Node, "the node")
@@ -91,10 +91,10 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 		}()
 	}
 
-	working := slices.DeleteFunc(slices.Clone(j.backends), func(b backend) bool { return !b.Outcome.isSuccess() })
+	working := slices.DeleteFunc(slices.Clone(e.backends), func(b backend) bool { return !b.Outcome.isSuccess() })
 	// A `minato up` cluster has no kube-proxy, bridge or cloud that could be at fault.
-	onlyMinatoInvolved := r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !j.resolvedElsewhere() &&
-		r.BGP == nil && j.untried == 0 && !j.policiesMayBlock()
+	onlyMinatoInvolved := r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !e.resolvedElsewhere() &&
+		r.BGP == nil && e.untried == 0 && !e.policiesMayBlock()
 	clientIsBackend := slices.ContainsFunc(working, func(b backend) bool { return b.Addr.Addr() == r.From.Addr })
 	podTimedOut := r.From.Kind == "pod" && o.Outcome == TimedOut
 
@@ -104,27 +104,27 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 			f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
 		}
 		f.advice = []string{"`minato status` and `minato diff` show what is wrong on " + node}
-	case r.UsesDSR() && o.Outcome == TimedOut && !j.resolvedElsewhere():
+	case r.UsesDSR() && o.Outcome == TimedOut && !e.resolvedElsewhere():
 		f.advice = []string{"check the firewalls on the way, and that switches and hypervisors let every node reply from " +
-			j.targetAddr().Addr().String() + "; if they do not, remove the annotation " + model.DSRAnnotation}
-	case r.HTTP != nil && j.resolvedElsewhere():
+			e.targetAddr().Addr().String() + "; if they do not, remove the annotation " + model.DSRAnnotation}
+	case r.HTTP != nil && e.resolvedElsewhere():
 		f.reason += ", so the request does not reach " + r.ProxyName()
-		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", j.steps.Name, j.observed.Addr,
-			r.ProxyName(), j.steps.Addr)
-		f.advice = []string{"point " + j.steps.Name + " at " + j.steps.Addr.String() + ", in DNS or in /etc/hosts"}
+		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", e.steps.Name, e.observed.Addr,
+			r.ProxyName(), e.steps.Addr)
+		f.advice = []string{"point " + e.steps.Name + " at " + e.steps.Addr.String() + ", in DNS or in /etc/hosts"}
 	case r.HTTP != nil:
 		f.reason += ", so the request does not reach " + r.ProxyName()
 		f.advice = []string{"check that the Ingress controller runs and has this address, and the firewalls on the way"}
 		if r.Gateway != nil {
 			f.advice = []string{"check that the Gateway's proxies run and have this address, and the firewalls on the way"}
 		}
-	case r.Kind == "" || j.resolvedElsewhere():
+	case r.Kind == "" || e.resolvedElsewhere():
 		f.advice = []string{"check that a program listens there, and the firewalls on the way"}
-		if r.Service == "" && r.Reason != "" && !j.resolvedElsewhere() {
+		if r.Service == "" && r.Reason != "" && !e.resolvedElsewhere() {
 			f.reason += "; " + r.Reason
 			f.advice = slices.Concat(r.Advice, f.advice)
 		}
-	case r.From.Kind == "lan" && j.alternateNodePort.Outcome.isSuccess():
+	case r.From.Kind == "lan" && e.alternateNodePort.Outcome.isSuccess():
 		f.reason += fmt.Sprintf(", but %s on a node with a backend answers, so %s does not forward packets to other nodes",
 			r.Target.AlternateNodePort, node)
 		advice := "on " + node + ", check the policy and the rules of the FORWARD chain, and " + "net.ipv4.ip_forward"
@@ -135,29 +135,29 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	case r.From.Kind == "lan" && r.Target.IsInstance && r.BGP == nil:
 		f.reason += ", so a firewall or a route is probably in the way"
 		f.advice = []string{fmt.Sprintf("allow port %d/%s in the firewalls of %s and this machine; `minato status` shows "+
-			"the firewalls and routes here", j.steps.Port, j.steps.Protocol, node)}
+			"the firewalls and routes here", e.steps.Port, e.steps.Protocol, node)}
 	case r.From.Kind == "lan" && r.Kind == "NodePort" && o.Outcome == TimedOut:
-		f.reason += fmt.Sprintf(", also on a node with a backend, so a firewall probably blocks port %d", j.steps.Port)
+		f.reason += fmt.Sprintf(", also on a node with a backend, so a firewall probably blocks port %d", e.steps.Port)
 		f.advice = []string{"allow the port in the cloud's firewall or security group, and in the nodes' own firewall",
 			"if the nodes run in Docker or a VM (kind, minikube), publish the port; on the nodes, check the FORWARD chain"}
 	case r.BGP != nil && !r.BGP.OnLAN:
 		f.advice = []string{"check that this machine's packets pass the router, the router's routes for " +
-			j.targetAddr().Addr().String() + ", and each node to which they lead"}
+			e.targetAddr().Addr().String() + ", and each node to which they lead"}
 	case r.From.Kind == "lan":
 		f.advice = []string{"check the routes and firewalls between this machine and the nodes, and those of " + node}
 	case len(working) == 0:
 		f.advice = []string{"check the Service proxy of " + node +
-			j.ifPolicies(", and the NetworkPolicies of the client and the backends")}
-	case clientIsBackend && podTimedOut && (len(working) == 1 || failed < len(j.observed.Tries)):
+			e.ifPolicies(", and the NetworkPolicies of the client and the backends")}
+	case clientIsBackend && podTimedOut && (len(working) == 1 || failed < len(e.observed.Tries)):
 		f.reason += ", but its backends answer; the client is one of them, and probably cannot reach itself this way"
 		f.advice = []string{"turn on hairpin mode in the pod network of " + node}
-	case podTimedOut && j.onlySameNodeBackendsFail(working, failed):
+	case podTimedOut && e.onlySameNodeBackendsFail(working, failed):
 		f.reason += ", but its backends answer; those on the client's own node probably reply past the proxy, because " +
 			"the bridge of " + node + " does not pass packets to netfilter"
 		f.advice = []string{"on " + node + ", run `modprobe br_netfilter` and set net.bridge.bridge-nf-call-iptables=1; " +
 			"if that is so already, check its Service proxy"}
-	case j.untried > 0 && failed < len(j.observed.Tries):
-		f.reason += fmt.Sprintf(": one of the %d backends that were not tried may be broken", j.untried)
+	case e.untried > 0 && failed < len(e.observed.Tries):
+		f.reason += fmt.Sprintf(": one of the %d backends that were not tried may be broken", e.untried)
 		f.advice = []string{"probe single backends by their addresses, and check the Service proxy of " + node}
 	default:
 		f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
@@ -172,108 +172,108 @@ func (j *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 
 // onlySameNodeBackendsFail reports whether the failures could be limited to backends on the client's node. That
 // requires evidence that the proxy works otherwise: a successful connection or DNS lookup.
-func (j *evaluator) onlySameNodeBackendsFail(working []backend, failed int) bool {
-	onClientNode := func(b backend) bool { return b.Node == j.result.From.Node }
+func (e *evaluator) onlySameNodeBackendsFail(working []backend, failed int) bool {
+	onClientNode := func(b backend) bool { return b.Node == e.result.From.Node }
 	allOnClientNode := !slices.ContainsFunc(working, func(b backend) bool { return !onClientNode(b) })
-	proxyWorks := failed < len(j.observed.Tries) || (allOnClientNode && j.observed.Name.Outcome.isSuccess())
+	proxyWorks := failed < len(e.observed.Tries) || (allOnClientNode && e.observed.Name.Outcome.isSuccess())
 	return slices.ContainsFunc(working, onClientNode) && proxyWorks
 }
 
 // interpretHTTPStatus returns the likely cause of a suspicious HTTP status, and advice on fixing it. Both are empty for
 // an ordinary status.
-func (j *evaluator) interpretHTTPStatus() (doubt, advice string) {
-	prefixed := j.result.NotChecked.Has(model.UncheckedPath)
+func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
+	prefixed := e.result.NotChecked.Has(model.UncheckedPath)
 	switch {
-	case j.observed.RejectsHost:
-		host := j.steps.URL.Hostname()
-		return fmt.Sprintf("the program answers with status %d, because it does not accept the host %s", j.observed.Status,
+	case e.observed.RejectsHost:
+		host := e.steps.URL.Hostname()
+		return fmt.Sprintf("the program answers with status %d, because it does not accept the host %s", e.observed.Status,
 			host), "add " + host + " to the allowed hosts in the program's settings"
-	case j.observed.Status == 500 && len(j.backends) > 0:
+	case e.observed.Status == 500 && len(e.backends) > 0:
 		return "the request arrives, and the program itself probably answers with error 500",
-			"read the log of " + j.backends[0].displayName()
-	case j.result.HTTP == nil:
-	case j.observed.Status == 404 && prefixed && j.result.Gateway != nil:
+			"read the log of " + e.backends[0].displayName()
+	case e.result.HTTP == nil:
+	case e.observed.Status == 404 && prefixed && e.result.Gateway != nil:
 		return "the backend gets the whole path, with the prefix of the rule, and seems not to know it",
 			"remove the prefix with a URLRewrite filter, or give the program that base path"
-	case j.observed.Status == 404 && j.result.HTTP.RewrittenPath != "":
-		return "the rule rewrites the path to " + j.result.HTTP.RewrittenPath + ", and the backend seems not to know that",
-			"correct the rewrite in " + cmp.Or(j.result.Target.LastHop.Object,
+	case e.observed.Status == 404 && e.result.HTTP.RewrittenPath != "":
+		return "the rule rewrites the path to " + e.result.HTTP.RewrittenPath + ", and the backend seems not to know that",
+			"correct the rewrite in " + cmp.Or(e.result.Target.LastHop.Object,
 				"the rule") + ", or let the program serve that path"
-	case j.observed.Status == 404 && j.result.Target.IsInstance && !prefixed:
+	case e.observed.Status == 404 && e.result.Target.IsInstance && !prefixed:
 		// The proxy is known to have the rule, so the 404 comes from the application.
-	case j.observed.Status == 404 && j.result.Gateway != nil:
+	case e.observed.Status == 404 && e.result.Gateway != nil:
 		return "either the backend does not know the path, or the Gateway does not have the route yet",
-			"read the status of " + j.result.Gateway.Route
-	case j.observed.Status == 404 && prefixed:
+			"read the status of " + e.result.Gateway.Route
+	case e.observed.Status == 404 && prefixed:
 		return "the backend gets the whole path, with the prefix of the Ingress, and seems not to know it",
 			"remove the prefix (ingress-nginx: annotation rewrite-target), or give the program that base path"
-	case j.observed.Status == 404:
+	case e.observed.Status == 404:
 		return "either the backend does not know the path, or the controller has not taken the Ingress",
 			"read the log of the controller"
-	case j.observed.Status == 400 && j.observed.Expects == "" && j.result.Target.LastHop.Protocol != explain.TLS:
+	case e.observed.Status == 400 && e.observed.Expects == "" && e.result.Target.LastHop.Protocol != explain.TLS:
 		return "a backend answers so if it expects TLS and gets plain HTTP", "tell the controller the backend's protocol"
 	}
 	return "", ""
 }
 
 // diagnoseGatewayError explains a 502, 503 or 504 response from a proxy.
-func (j *evaluator) diagnoseGatewayError(broken []backend) finding {
+func (e *evaluator) diagnoseGatewayError(broken []backend) finding {
 	f := finding{advice: []string{"read the logs of the proxy and the backend" +
-		j.ifPolicies(", and check that NetworkPolicies let the proxy reach the backends")}}
+		e.ifPolicies(", and check that NetworkPolicies let the proxy reach the backends")}}
 
 	// Only refusals count: other failures of the client's direct connections say nothing about the proxy's connections.
 	broken = slices.DeleteFunc(broken, func(b backend) bool { return b.Outcome != Refused })
 	if len(broken) > 0 {
-		f = j.diagnoseBackendFailure(broken)
+		f = e.diagnoseBackendFailure(broken)
 		f.reason = ": " + f.reason
-	} else if j.backendLikelySent503() {
+	} else if e.backendLikelySent503() {
 		return finding{
 			verdict: explain.Refused,
 			reason:  "the request gets HTTP status 503",
-			cause: "the backend probably sends the 503 itself, because " + j.result.ProxyName() +
+			cause: "the backend probably sends the 503 itself, because " + e.result.ProxyName() +
 				" has a ready one for this rule",
-			advice: []string{"read the log of " + j.backends[0].displayName() +
+			advice: []string{"read the log of " + e.backends[0].displayName() +
 				"; if it has no such request, read that of the proxy"},
 		}
 	}
 
 	f.verdict = explain.Refused
-	f.reason = fmt.Sprintf("the proxy answers with HTTP status %d%s", j.observed.Status, f.reason)
+	f.reason = fmt.Sprintf("the proxy answers with HTTP status %d%s", e.observed.Status, f.reason)
 	return f
 }
 
 // backendLikelySent503 reports whether a 503 response came from the application, because nothing suggests that the
 // proxy was unable to reach it.
-func (j *evaluator) backendLikelySent503() bool {
-	if j.observed.Status != 503 || j.result.Verdict != explain.Delivered || j.observed.Sidecar != "" {
+func (e *evaluator) backendLikelySent503() bool {
+	if e.observed.Status != 503 || e.result.Verdict != explain.Delivered || e.observed.Sidecar != "" {
 		return false
 	}
-	anyFailed := slices.ContainsFunc(j.backends, func(b backend) bool { return b.Outcome.isFailure() })
-	return len(j.backends) > 0 && !anyFailed && !j.policiesMayBlock()
+	anyFailed := slices.ContainsFunc(e.backends, func(b backend) bool { return b.Outcome.isFailure() })
+	return len(e.backends) > 0 && !anyFailed && !e.policiesMayBlock()
 }
 
 // diagnoseBackendFailure explains why the backends in broken fail. If they fail in different ways, it prefers a
 // refusal, whose cause is the easiest to determine.
-func (j *evaluator) diagnoseBackendFailure(broken []backend) finding {
+func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	b := broken[max(0, slices.IndexFunc(broken, func(b backend) bool { return b.Outcome == Refused }))]
 	same := slices.DeleteFunc(slices.Clone(broken), func(o backend) bool { return o.Outcome != b.Outcome })
-	f := j.diagnoseUnreachable(same)
+	f := e.diagnoseUnreachable(same)
 	if b.Outcome == Refused {
-		f = j.diagnoseRefusal(b)
+		f = e.diagnoseRefusal(b)
 	}
 
 	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.certain { // the calculation knows the cause
 		f.reason = b.OnwardPath
-		f.cause = j.result.Cause
-		f.advice = j.result.Advice
+		f.cause = e.result.Cause
+		f.advice = e.result.Advice
 	}
 
 	subject := "backend " + b.Addr.String()
 	n := 1
-	total := len(j.backends)
-	if j.untried > 0 && len(j.steps.Backends) == 0 {
+	total := len(e.backends)
+	if e.untried > 0 && len(e.steps.Backends) == 0 {
 		subject = b.Addr.String() // from outside the cluster, only a few backends were inspected
-	} else if j.untried > 0 {
+	} else if e.untried > 0 {
 		subject = fmt.Sprintf("%d of %d tried backends", len(same), total)
 		n = len(same)
 	} else if total > 1 {
@@ -281,7 +281,7 @@ func (j *evaluator) diagnoseBackendFailure(broken []backend) finding {
 		n = len(same)
 	}
 
-	if b.Addr == j.targetAddr() && len(j.backends) == 1 {
+	if b.Addr == e.targetAddr() && len(e.backends) == 1 {
 		subject = b.Addr.String()
 	}
 
@@ -307,19 +307,19 @@ func (b backend) displayName() string {
 }
 
 // diagnoseSlowBackend explains a request that the proxy accepted but did not answer in time.
-func (j *evaluator) diagnoseSlowBackend() finding {
-	b := j.backends[0].displayName()
+func (e *evaluator) diagnoseSlowBackend() finding {
+	b := e.backends[0].displayName()
 	timeout := "the proxy's timeout (ingress-nginx: annotation proxy-read-timeout)"
-	if j.result.Gateway != nil {
+	if e.result.Gateway != nil {
 		timeout = "`timeouts.request` of the route"
 	}
 	return finding{
 		verdict: explain.Dropped,
 		reason:  fmt.Sprintf("the request gets no answer within %v", HTTPTimeout),
 		cause: fmt.Sprintf("%s waits for its backend, %s, which is slow or drops the packets; after its timeout, the "+
-			"client gets error 504", j.result.ProxyName(), b),
+			"client gets error 504", e.result.ProxyName(), b),
 		advice: []string{"read the log of " + b + "; if the program needs so long, raise " + timeout +
-			j.ifPolicies("; NetworkPolicies must let the proxy reach the backend")},
+			e.ifPolicies("; NetworkPolicies must let the proxy reach the backend")},
 	}
 }
 
@@ -328,7 +328,7 @@ func (b backend) isListening() bool {
 }
 
 // diagnoseRefusal explains why a backend refuses connections, using its listening sockets if they were read.
-func (j *evaluator) diagnoseRefusal(b backend) finding {
+func (e *evaluator) diagnoseRefusal(b backend) finding {
 	port := b.Addr.Port()
 	where := "there"
 	if b.Pod != "" {
@@ -350,13 +350,13 @@ func (j *evaluator) diagnoseRefusal(b backend) finding {
 	case b.sockets == nil:
 		return finding{
 			reason: fmt.Sprintf("probably nothing listens at port %d %s, or only at 127.0.0.1", port, where),
-			advice: []string{j.portAdvice(b, "the port of the program"), "let the program listen at all addresses"},
+			advice: []string{e.portAdvice(b, "the port of the program"), "let the program listen at all addresses"},
 		}
 	case b.isListening():
 		return finding{
 			reason: fmt.Sprintf("a program listens at port %d %s, so a filter on the way rejects the connection",
 				port, where),
-			advice: []string{"check " + j.ifPolicies("the NetworkPolicies of the client and the backend, and ") +
+			advice: []string{"check " + e.ifPolicies("the NetworkPolicies of the client and the backend, and ") +
 				"the firewalls of the nodes and in the pod"},
 		}
 	case len(samePort) > 0:
@@ -374,27 +374,27 @@ func (j *evaluator) diagnoseRefusal(b backend) finding {
 		return finding{
 			certain: true,
 			reason:  fmt.Sprintf("nothing listens at port %d %s, only at %s", port, where, joinWithAnd(otherPorts)),
-			advice:  []string{j.portAdvice(b, "port "+strings.Join(otherPorts, " or "))},
+			advice:  []string{e.portAdvice(b, "port "+strings.Join(otherPorts, " or "))},
 		}
 	}
 
 	f := finding{
 		certain: true,
-		reason:  fmt.Sprintf("nothing listens at port %d/%s %s", port, j.steps.Protocol, where),
+		reason:  fmt.Sprintf("nothing listens at port %d/%s %s", port, e.steps.Protocol, where),
 		advice:  []string{"read the pod's log; with a readinessProbe, it gets no connections until its program listens"},
 	}
-	if slices.ContainsFunc(j.backends, func(o backend) bool { return o.Outcome.isSuccess() }) {
-		f.advice = append([]string{j.portAdvice(b, "the port of the program")}, f.advice...)
+	if slices.ContainsFunc(e.backends, func(o backend) bool { return o.Outcome.isSuccess() }) {
+		f.advice = append([]string{e.portAdvice(b, "the port of the program")}, f.advice...)
 	}
 	return f
 }
 
 // portAdvice tells the user how to send connections to a different port of a backend. to describes that port.
-func (j *evaluator) portAdvice(b backend, to string) string {
+func (e *evaluator) portAdvice(b backend, to string) string {
 	switch {
-	case j.result.Kind == "" && j.result.HTTP == nil:
+	case e.result.Kind == "" && e.result.HTTP == nil:
 		return "connect to " + to + ": no Service translates the port of this address"
-	case slices.ContainsFunc(j.backends, func(o backend) bool { return o.Outcome.isSuccess() }):
+	case slices.ContainsFunc(e.backends, func(o backend) bool { return o.Outcome.isSuccess() }):
 		return fmt.Sprintf("other backends answer at port %d: make %s listen there too, or keep it out of the Service's "+
 			"selector", b.Addr.Port(), cmp.Or(b.Pod, b.Addr.Addr().String()))
 	}
@@ -403,8 +403,8 @@ func (j *evaluator) portAdvice(b backend, to string) string {
 
 // diagnoseUnreachable explains why backends time out or are unreachable, by comparing the nodes of failing and working
 // backends.
-func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
-	clientNode := j.result.From.Node
+func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
+	clientNode := e.result.From.Node
 	failing := map[string]bool{}
 	working := map[string]bool{}
 	for _, b := range broken {
@@ -412,7 +412,7 @@ func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
 	}
 
 	mixed := false // some node has both failing and working backends
-	for _, b := range j.backends {
+	for _, b := range e.backends {
 		if b.Outcome.isSuccess() || b.Outcome == Refused {
 			working[b.Node] = true
 			mixed = mixed || failing[b.Node]
@@ -422,7 +422,7 @@ func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
 	const policies = "check the NetworkPolicies of the client and the backends"
 	network := "check the pods of the network plugin, its routes and net.ipv4.ip_forward=1 on the nodes, and " +
 		"that firewalls let the plugin's traffic pass between them"
-	if j.result.Target.IsInstance { // `minato up` runs no CNI pods
+	if e.result.Target.IsInstance { // `minato up` runs no CNI pods
 		network = "`minato status` shows the nodes, and the firewalls and routes that are in their way"
 	}
 
@@ -432,9 +432,9 @@ func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
 		return finding{
 			reason: "the machine is down, or a filter on the way drops the packets",
 			advice: []string{"check the address and the firewalls on the way" +
-				j.ifPolicies(", and the egress NetworkPolicies of the client")},
+				e.ifPolicies(", and the egress NetworkPolicies of the client")},
 		}
-	case !j.policiesMayBlock() && (mixed || failing[clientNode] || clientNode == ""):
+	case !e.policiesMayBlock() && (mixed || failing[clientNode] || clientNode == ""):
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall probably drops the packets",
 			advice: []string{"check the firewalls of the nodes and in the pod"},
@@ -454,14 +454,14 @@ func (j *evaluator) diagnoseUnreachable(broken []backend) finding {
 		}
 	}
 
-	if !j.policiesMayBlock() && j.result.Target.IsInstance {
+	if !e.policiesMayBlock() && e.result.Target.IsInstance {
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall or a route between the nodes probably drops the " +
 				"packets",
 			advice: []string{network},
 		}
 	}
-	if !j.policiesMayBlock() {
+	if !e.policiesMayBlock() {
 		return finding{
 			reason: fmt.Sprintf("no NetworkPolicy applies, so the pod network from %s to %s is probably broken",
 				clientNode, plural.Count(len(failing), "other node")),

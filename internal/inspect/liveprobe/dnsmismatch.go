@@ -11,32 +11,32 @@ import (
 
 // explainResolvedAddr calculates a result for the address that the name actually resolved to. It returns true if that
 // address is unexpected and belongs to a Service with backends.
-func (j *evaluator) explainResolvedAddr(explainer Explainer) (explain.Result, bool) {
-	if !j.resolvedElsewhere() {
+func (e *evaluator) explainResolvedAddr(explainer Explainer) (explain.Result, bool) {
+	if !e.resolvedElsewhere() {
 		return explain.Result{}, false
 	}
 
-	to := j.observed.Addr.String()
-	if port := j.result.Target.Port; port != "" {
+	to := e.observed.Addr.String()
+	if port := e.result.Target.Port; port != "" {
 		to = net.JoinHostPort(to, port)
 	}
 	next, err := explainer(to)
 	if err != nil || next.Service == "" || len(next.Backends) == 0 {
 		return next, false
 	}
-	return next, j.result.HTTP == nil && (j.result.Protocol == "tcp" || next.Protocol == j.result.Protocol)
+	return next, e.result.HTTP == nil && (e.result.Protocol == "tcp" || next.Protocol == e.result.Protocol)
 }
 
 // continueWith replaces the result with next, the probed result for the address that the name actually resolved to. It
 // carries over the DNS and HTTP steps, which depend on the name.
-func (j *evaluator) continueWith(next explain.Result) {
-	r := j.result
-	steps := j.buildProbeSteps()
+func (e *evaluator) continueWith(next explain.Result) {
+	r := e.result
+	steps := e.buildProbeSteps()
 	next.Probe.Steps = slices.Insert(next.Probe.Steps, 0, steps[0])
 	if last := steps[len(steps)-1]; last.Step == "http" {
 		next.Probe.Steps = append(next.Probe.Steps, last)
-		if next.Verdict == explain.Delivered && j.isGatewayError() {
-			f := j.diagnoseGatewayError(nil)
+		if next.Verdict == explain.Delivered && e.isGatewayError() {
+			f := e.diagnoseGatewayError(nil)
 			next.Verdict = f.verdict
 			next.Reason = f.reason
 			next.Advice = f.advice
@@ -49,7 +49,7 @@ func (j *evaluator) continueWith(next explain.Result) {
 	next.Probe.Steps[0].Differs = true
 	next.Probe.CalculatedVerdict = r.Verdict
 	next.Probe.CalculatedReason = r.Reason
-	next.Reason = strings.TrimSuffix(j.steps.Name+" really leads to Service "+next.Service+"; "+next.Reason, "; ")
+	next.Reason = strings.TrimSuffix(e.steps.Name+" really leads to Service "+next.Service+"; "+next.Reason, "; ")
 	next.To = r.To
 	next.Target = r.Target
 	*r = next

@@ -52,13 +52,13 @@ const (
 )
 
 // sendHTTPRequest sends the request for s.URL to an address, and parses the status line and headers of the response.
-func (d LocalProber) sendHTTPRequest(
+func (p LocalProber) sendHTTPRequest(
 	ctx context.Context, s Steps, to netip.AddrPort,
 ) (status int, o Observation, resp HTTPResponse) {
 	ctx, cancel := context.WithTimeout(ctx, HTTPTimeout)
 	defer cancel()
 
-	conn, err := d.dialWithTimeout(ctx, "tcp", to)
+	conn, err := p.dialWithTimeout(ctx, "tcp", to)
 	if err != nil {
 		return 0, classifyDialError(err), resp
 	}
@@ -212,7 +212,7 @@ func StripControlChars(s string) string {
 
 // detectProtocol sets observed.Expects if the request may have failed because of a protocol mismatch. It starts a TLS
 // handshake, which servers without TLS answer with an error in their own protocol, and then tries HTTP/2 without TLS.
-func (d LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Observations) {
+func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Observations) {
 	to := netip.AddrPortFrom(observed.Addr, s.Port)
 	unanswered := observed.HTTP.Outcome == NoAnswer
 	behind := s.Behind.IsValid()
@@ -221,9 +221,9 @@ func (d LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 		return
 	case behind && slices.Contains([]int{400, 502, 503}, observed.Status):
 		to = s.Behind
-		if d.DialInPod != nil && s.BehindPod != "" {
-			d.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-				return d.DialInPod(ctx, s.BehindPod, network, address)
+		if p.DialInPod != nil && s.BehindPod != "" {
+			p.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+				return p.DialInPod(ctx, s.BehindPod, network, address)
 			}
 		} else if !slices.Contains(s.Backends, to) { // the client is outside the cluster
 			return
@@ -232,17 +232,17 @@ func (d LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 		return
 	}
 
-	d.Notify("will begin a TLS handshake with " + to.String() + ", to learn its protocol")
+	p.Notify("will begin a TLS handshake with " + to.String() + ", to learn its protocol")
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 
-	if c, err := d.dialWithTimeout(ctx, "tcp", to); err == nil {
+	if c, err := p.dialWithTimeout(ctx, "tcp", to); err == nil {
 		observed.Expects = protocolFromHandshake(s.newTLSClient(c).Handshake())
 	}
 
 	if observed.Expects == "" && ctx.Err() == nil {
-		d.Notify("will begin HTTP/2 with " + to.String() + ", to learn its protocol")
-		if c, err := d.dialWithTimeout(ctx, "tcp", to); err == nil && speaksH2C(c) {
+		p.Notify("will begin HTTP/2 with " + to.String() + ", to learn its protocol")
+		if c, err := p.dialWithTimeout(ctx, "tcp", to); err == nil && speaksH2C(c) {
 			observed.Expects = explain.H2C
 		}
 	}

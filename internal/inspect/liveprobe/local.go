@@ -27,16 +27,16 @@ type LocalProber struct {
 }
 
 // Sockets implements Prober by calling ReadSocketTables.
-func (d LocalProber) Sockets(ctx context.Context, pod, protocol string) (string, error) {
-	return d.ReadSocketTables(ctx, pod, protocol)
+func (p LocalProber) Sockets(ctx context.Context, pod, protocol string) (string, error) {
+	return p.ReadSocketTables(ctx, pod, protocol)
 }
 
 // Run implements Prober. It resolves the name first, and then opens all connections concurrently.
-func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
-	d.Notify("will " + s.String() + ", from " + d.From)
-	observed := Observations{From: d.From, Backends: make([]Observation, len(s.Backends))}
+func (p LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
+	p.Notify("will " + s.String() + ", from " + p.From)
+	observed := Observations{From: p.From, Backends: make([]Observation, len(s.Backends))}
 	if s.Name != "" {
-		observed.Addrs, observed.Name = d.resolveName(ctx, s.Name)
+		observed.Addrs, observed.Name = p.resolveName(ctx, s.Name)
 	}
 
 	var wg sync.WaitGroup
@@ -45,27 +45,27 @@ func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 		to := netip.AddrPortFrom(observed.Addr, s.Port)
 		observed.Tries = make([]Observation, s.Tries)
 		for i := range observed.Tries {
-			wg.Go(func() { observed.Tries[i] = d.tryConnect(ctx, s.Protocol, to) })
+			wg.Go(func() { observed.Tries[i] = p.tryConnect(ctx, s.Protocol, to) })
 		}
 		if s.URL != nil {
-			wg.Go(func() { observed.Status, observed.HTTP, observed.HTTPResponse = d.sendHTTPRequest(ctx, s, to) })
+			wg.Go(func() { observed.Status, observed.HTTP, observed.HTTPResponse = p.sendHTTPRequest(ctx, s, to) })
 		}
 	}
 
 	for i, to := range s.Backends {
-		wg.Go(func() { observed.Backends[i] = d.tryConnect(ctx, s.Protocol, to) })
+		wg.Go(func() { observed.Backends[i] = p.tryConnect(ctx, s.Protocol, to) })
 	}
 
 	wg.Wait()
-	d.detectProtocol(ctx, s, &observed)
+	p.detectProtocol(ctx, s, &observed)
 	return observed, nil
 }
 
 // dialWithTimeout connects within ConnectTimeout. The connection is closed when ctx is canceled.
-func (d LocalProber) dialWithTimeout(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
+func (p LocalProber) dialWithTimeout(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
 	dialing, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
-	c, err := d.Dial(dialing, protocol, to.String())
+	c, err := p.Dial(dialing, protocol, to.String())
 	if err == nil {
 		context.AfterFunc(ctx, func() { c.Close() })
 	}
@@ -73,11 +73,11 @@ func (d LocalProber) dialWithTimeout(ctx context.Context, protocol string, to ne
 }
 
 // tryConnect opens one connection and reports the outcome. For UDP, it also waits for a reply.
-func (d LocalProber) tryConnect(ctx context.Context, protocol string, to netip.AddrPort) Observation {
+func (p LocalProber) tryConnect(ctx context.Context, protocol string, to netip.AddrPort) Observation {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	c, err := d.dialWithTimeout(ctx, protocol, to)
+	c, err := p.dialWithTimeout(ctx, protocol, to)
 	switch {
 	case err != nil:
 		return classifyDialError(err)

@@ -64,40 +64,40 @@ func reconcileFault(r *explain.Result, calculated explain.Result, conclusive boo
 
 // diagnoseProtocolMismatch returns a failure if the server expects a different protocol than it receives. Otherwise the
 // finding has no verdict.
-func (j *evaluator) diagnoseProtocolMismatch() (f finding) {
-	hop := j.result.Target.LastHop
-	expects := j.observed.Expects
-	place := j.targetAddr().String()
+func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
+	hop := e.result.Target.LastHop
+	expects := e.observed.Expects
+	place := e.targetAddr().String()
 	switch {
-	case expects == "" || j.steps.URL == nil:
+	case expects == "" || e.steps.URL == nil:
 		return f
-	case j.result.HTTP == nil || (j.observed.Status == 0 && hop.Sender != explain.SenderPassthrough):
-		hop = explain.Hop{Protocol: explain.URLProtocol(j.steps.URL)}
-	case !j.steps.Behind.IsValid():
+	case e.result.HTTP == nil || (e.observed.Status == 0 && hop.Sender != explain.SenderPassthrough):
+		hop = explain.Hop{Protocol: explain.URLProtocol(e.steps.URL)}
+	case !e.steps.Behind.IsValid():
 	default:
-		place = "the backend " + j.steps.Behind.String()
+		place = "the backend " + e.steps.Behind.String()
 	}
 
-	if hop.Protocol == "" && expects == explain.TLS && j.observed.Status == http.StatusBadRequest {
+	if hop.Protocol == "" && expects == explain.TLS && e.observed.Status == http.StatusBadRequest {
 		return finding{
 			verdict: explain.Refused,
 			fault:   explain.FaultProtocol,
 			certain: true,
-			reason:  j.result.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
+			reason:  e.result.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
 			advice:  []string{"tell the controller that the backend speaks HTTPS"},
 		}
 	}
 
 	// Behind a sidecar, the probe does not talk to the backend itself.
-	if hop.Protocol == "" || hop.Protocol == expects || (j.observed.Sidecar != "" && j.result.HTTP != nil) {
+	if hop.Protocol == "" || hop.Protocol == expects || (e.observed.Sidecar != "" && e.result.HTTP != nil) {
 		return f
 	}
 
 	diagnosis := hop.MismatchFinding(place, expects, true, "")
-	httpsToPlainService := j.result.HTTP == nil && j.result.Kind != "" && j.steps.Port == 443 &&
+	httpsToPlainService := e.result.HTTP == nil && e.result.Kind != "" && e.steps.Port == 443 &&
 		expects == explain.PlainHTTP
-	if b := j.backends; httpsToPlainService && len(b) > 0 && b[0].Addr.Port() != 443 {
-		diagnosis.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.result.Service, b[0].Addr.Port())
+	if b := e.backends; httpsToPlainService && len(b) > 0 && b[0].Addr.Port() != 443 {
+		diagnosis.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", e.result.Service, b[0].Addr.Port())
 		diagnosis.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
 	}
 

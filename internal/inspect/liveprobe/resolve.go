@@ -17,15 +17,15 @@ type ResolverFiles struct{ ResolvConf, Hosts string }
 
 // resolveName looks up a name as libc does: first in the hosts file, then with each search domain. It gives up at the
 // first query that no server answers.
-func (d LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr, Observation) {
-	if d.ResolverFiles == nil {
+func (p LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr, Observation) {
+	if p.ResolverFiles == nil {
 		return resolveLocally(ctx, name)
 	}
-	if addrs := lookupHostsFile(d.ResolverFiles.Hosts, name); len(addrs) > 0 {
+	if addrs := lookupHostsFile(p.ResolverFiles.Hosts, name); len(addrs) > 0 {
 		return addrs, Observation{Outcome: Resolved, Detail: "by /etc/hosts"}
 	}
 
-	conf, err := dns.ClientConfigFromReader(strings.NewReader(d.ResolverFiles.ResolvConf))
+	conf, err := dns.ClientConfigFromReader(strings.NewReader(p.ResolverFiles.ResolvConf))
 	if err != nil || len(conf.Servers) == 0 {
 		return nil, Observation{Outcome: NoAnswer, Detail: "/etc/resolv.conf names no server"}
 	}
@@ -34,7 +34,7 @@ func (d LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr
 	for _, fqdn := range conf.NameList(name) {
 		var addrs []netip.Addr
 		for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
-			answer := d.queryServers(ctx, conf.Servers, new(dns.Msg).SetQuestion(fqdn, qtype))
+			answer := p.queryServers(ctx, conf.Servers, new(dns.Msg).SetQuestion(fqdn, qtype))
 			if answer == nil && len(addrs) == 0 {
 				return nil, DNSTimeoutObservation(conf.Servers)
 			}
@@ -64,7 +64,7 @@ func (d LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr
 }
 
 // queryServers returns the response of the first server that answers, or nil. A truncated response is retried over TCP.
-func (d LocalProber) queryServers(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
+func (p LocalProber) queryServers(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -76,7 +76,7 @@ func (d LocalProber) queryServers(ctx context.Context, servers []string, q *dns.
 		}
 
 		for _, protocol := range []string{"udp", "tcp"} {
-			c, err := d.dialWithTimeout(ctx, protocol, netip.AddrPortFrom(a, 53))
+			c, err := p.dialWithTimeout(ctx, protocol, netip.AddrPortFrom(a, 53))
 			if err != nil {
 				break
 			}

@@ -15,9 +15,9 @@ import (
 // calculation's unknowns, because the packets passed through everything that it could not see. The exceptions are a
 // service mesh, which accepts connections on a backend's behalf, and the client's HTTP proxy, which this connection did
 // not use.
-func (j *evaluator) updateUnchecked(f finding) {
-	r := j.result
-	observed := j.observed
+func (e *evaluator) updateUnchecked(f finding) {
+	r := e.result
+	observed := e.observed
 	noAnswer := func(o Observation) bool { return o.Outcome == NoAnswer }
 	unanswered := slices.ContainsFunc(observed.Backends, noAnswer) || slices.ContainsFunc(observed.Tries, noAnswer)
 	failed := f.verdict != "" && f.verdict != explain.Delivered
@@ -47,10 +47,10 @@ func (j *evaluator) updateUnchecked(f finding) {
 
 	if observed.HTTP.Outcome == Unknown {
 		open = append(open, "the HTTP status: "+observed.HTTP.Detail)
-	} else if j.lacksCertificate() {
+	} else if e.lacksCertificate() {
 		open = append(open, "the HTTP status: the listener demands a client certificate, and the probe has none; "+
 			"try `curl --cert FILE --key FILE`")
-	} else if observed.Status != 0 && j.steps.UsesTLS() {
+	} else if observed.Status != 0 && e.steps.UsesTLS() {
 		if observed.Certificate == nil {
 			open = append(open, "the certificate, which this probe cannot read")
 		} else {
@@ -63,13 +63,13 @@ func (j *evaluator) updateUnchecked(f finding) {
 			"probe a URL to get an answer from a backend")
 	}
 
-	if r.HTTP != nil && len(j.backends) > 1 && observed.Status != 0 && !failed {
+	if r.HTTP != nil && len(e.backends) > 1 && observed.Status != 0 && !failed {
 		open = append(open, "the way from "+r.ProxyName()+" to each backend: the request has reached only one")
-	} else if j.untried > 0 && !j.resolvedElsewhere() && (j.untried > 1 || len(j.backends) > 1) {
-		open = append(open, plural.Count(j.untried, "backend")+" to which the probe has not connected directly")
+	} else if e.untried > 0 && !e.resolvedElsewhere() && (e.untried > 1 || len(e.backends) > 1) {
+		open = append(open, plural.Count(e.untried, "backend")+" to which the probe has not connected directly")
 	}
 
-	for _, b := range j.backends {
+	for _, b := range e.backends {
 		if b.socketsErr != nil {
 			open = append(open, fmt.Sprintf("where pod %s listens: %v", b.Pod, b.socketsErr))
 		}
