@@ -68,18 +68,18 @@ const (
 )
 
 // objectName returns the name of one of the node's pods or Services.
-func (s *testNode) objectName(kind string) string { return fmt.Sprintf("%s-%d", kind, s.index) }
+func (n *testNode) objectName(kind string) string { return fmt.Sprintf("%s-%d", kind, n.index) }
 
 func (l *layout) nodeNames() (names []string) {
-	for _, s := range l.nodes {
-		names = append(names, s.name)
+	for _, node := range l.nodes {
+		names = append(names, node.name)
 	}
 	return names
 }
 
-// selfAndNext returns the nodes whose endpoints s probes: s itself and the next node, if there is another.
-func (l *layout) selfAndNext(s *testNode) []*testNode {
-	return slices.Compact([]*testNode{s, l.nodes[(s.index+1)%len(l.nodes)]})
+// selfAndNext returns the nodes whose endpoints node probes: node itself and the next node, if there is another.
+func (l *layout) selfAndNext(node *testNode) []*testNode {
+	return slices.Compact([]*testNode{node, l.nodes[(node.index+1)%len(l.nodes)]})
 }
 
 // sharedEndpoints returns the IPs of the two pods behind the shared Services, by pod name.
@@ -102,17 +102,17 @@ func (l *layout) ipFamilies() (families []family) {
 
 // podAddressFingerprint returns a string that changes whenever a pod's IP changes.
 func (l *layout) podAddressFingerprint() (text string) {
-	for _, s := range l.nodes {
-		text += fmt.Sprint(s.clientIPs, s.backendIPs, s.hostIPs)
+	for _, node := range l.nodes {
+		text += fmt.Sprint(node.clientIPs, node.backendIPs, node.hostIPs)
 	}
 	return text
 }
 
 // nodePortAddrs returns the addresses on which a node must serve NodePorts, the primary one first.
-func (l *layout) nodePortAddrs(s *testNode, f family) []netip.Addr {
-	addrs := slices.Clone(s.statusAddrs)
+func (l *layout) nodePortAddrs(node *testNode, f family) []netip.Addr {
+	addrs := slices.Clone(node.statusAddrs)
 	if len(f.parsePrefixes(l.proxy.NodePortAddresses)) > 0 {
-		for _, link := range s.interfaceAddrs {
+		for _, link := range node.interfaceAddrs {
 			if !slices.Contains(addrs, link.Address) {
 				addrs = append(addrs, link.Address)
 			}

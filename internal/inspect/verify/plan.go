@@ -40,9 +40,9 @@ func expectDropped() expectation { return expectation{failures: []Outcome{TimedO
 
 func expectRejected() expectation { return expectation{failures: []Outcome{Refused}} }
 
-// expectAnswerFrom expects an answer from the pod of the given kind on node s.
-func expectAnswerFrom(s *testNode, pod string, source sourceRule) expectation {
-	return expectation{answers: []string{s.objectName(pod)}, source: source}
+// expectAnswerFrom expects an answer from the pod of the given kind on node.
+func expectAnswerFrom(node *testNode, pod string, source sourceRule) expectation {
+	return expectation{answers: []string{node.objectName(pod)}, source: source}
 }
 
 // planner plans the probes of one client in one IP family.
@@ -140,39 +140,41 @@ func (p *planner) statusTarget(hosts []string, port int32, owner string) target 
 	return target{host: hosts[0], port: port}
 }
 
-// requireHostEndpoint marks t as skipped if the hostNetwork pod on s has no address in the planner's IP family.
-func (p *planner) requireHostEndpoint(s *testNode, t target) target {
-	t.skipReason = cmp.Or(t.skipReason, p.addrTarget(s.hostIPs, 0, "the node").skipReason)
+// requireHostEndpoint marks t as skipped if the hostNetwork pod on node has no address in the planner's IP family.
+func (p *planner) requireHostEndpoint(node *testNode, t target) target {
+	t.skipReason = cmp.Or(t.skipReason, p.addrTarget(node.hostIPs, 0, "the node").skipReason)
 	return t
 }
 
-// addHostBaseline adds a direct connection, without a Service, to the hostNetwork pod on s.
-func (p *planner) addHostBaseline(s *testNode, addrs []netip.Addr) *check {
-	e := expectAnswerFrom(s, hostPod, sourceRuleAny)
+// addHostBaseline adds a direct connection, without a Service, to the hostNetwork pod on node.
+func (p *planner) addHostBaseline(node *testNode, addrs []netip.Addr) *check {
+	e := expectAnswerFrom(node, hostPod, sourceRuleAny)
 	e.inconclusiveReason = "a firewall may close the port"
-	return p.addCheck(kindNetwork, "node "+s.name, tcp, p.addrTarget(addrs, p.hostPort(), "the node"), e)
+	return p.addCheck(kindNetwork, "node "+node.name, tcp, p.addrTarget(addrs, p.hostPort(), "the node"), e)
 }
 
-// addNodePortChecks adds the NodePort probes that are the same for all clients. They connect to node, and the endpoints
-// are on s.
+// addNodePortChecks adds the NodePort probes that are the same for all clients. They connect to addrs on node, and the
+// endpoints are on endpointNode.
 func (p *planner) addNodePortChecks(
-	node *testNode, addrs []netip.Addr, s *testNode, source sourceRule, baseline *check,
+	node *testNode, addrs []netip.Addr, endpointNode *testNode, source sourceRule, baseline *check,
 ) {
 	for _, network := range []string{tcp, udp} {
-		p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, endpoint on %s", node.name, s.name), network,
-			p.nodePort(s.objectName(clusterService), network, addrs), expectAnswerFrom(s, backendPod, source))
+		description := fmt.Sprintf("NodePort at %s, endpoint on %s", node.name, endpointNode.name)
+		t := p.nodePort(endpointNode.objectName(clusterService), network, addrs)
+		p.addCheck(kindNodePort, description, network, t, expectAnswerFrom(endpointNode, backendPod, source))
 	}
 
-	e := expectAnswerFrom(s, hostPod, sourceRuleAny)
+	e := expectAnswerFrom(endpointNode, hostPod, sourceRuleAny)
 	e.baseline = baseline
-	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, hostNetwork endpoint on %s", node.name, s.name), tcp,
-		p.requireHostEndpoint(s, p.nodePort(s.objectName(hostService), tcp, addrs)), e)
+	description := fmt.Sprintf("NodePort at %s, hostNetwork endpoint on %s", node.name, endpointNode.name)
+	t := p.nodePort(endpointNode.objectName(hostService), tcp, addrs)
+	p.addCheck(kindNodePort, description, tcp, p.requireHostEndpoint(endpointNode, t), e)
 }
 
-func (p *planner) addLocalNodePortCheck(node *testNode, addrs []netip.Addr, s *testNode, e expectation) {
-	e.answers = []string{s.objectName(backendPod)}
-	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, policy Local, endpoint on %s", node.name, s.name), tcp,
-		p.nodePort(s.objectName(localService), tcp, addrs), e)
+func (p *planner) addLocalNodePortCheck(node *testNode, addrs []netip.Addr, endpointNode *testNode, e expectation) {
+	e.answers = []string{endpointNode.objectName(backendPod)}
+	description := fmt.Sprintf("NodePort at %s, policy Local, endpoint on %s", node.name, endpointNode.name)
+	p.addCheck(kindNodePort, description, tcp, p.nodePort(endpointNode.objectName(localService), tcp, addrs), e)
 }
 
 func (p *planner) addEmptyNodePortCheck(node *testNode, addrs []netip.Addr) {
@@ -183,24 +185,24 @@ func (p *planner) addEmptyNodePortCheck(node *testNode, addrs []netip.Addr) {
 // addSecondaryAddrCheck adds a NodePort probe on an address other than the node's primary one.
 func (p *planner) addSecondaryAddrCheck(node *testNode, a netip.Addr, inconclusiveReason string) {
 	neighbors := p.selfAndNext(node)
-	s := neighbors[len(neighbors)-1]
-	e := expectAnswerFrom(s, backendPod, sourceRuleAny)
+	endpointNode := neighbors[len(neighbors)-1]
+	e := expectAnswerFrom(endpointNode, backendPod, sourceRuleAny)
 	e.inconclusiveReason = inconclusiveReason
-	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s (%s), endpoint on %s", node.name, a, s.name), tcp,
-		p.nodePort(s.objectName(clusterService), tcp, []netip.Addr{a}), e)
+	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s (%s), endpoint on %s", node.name, a, endpointNode.name), tcp,
+		p.nodePort(endpointNode.objectName(clusterService), tcp, []netip.Addr{a}), e)
 }
 
 const dependsOnAddresses = "depends on --nodeport-addresses"
 
 // addHealthChecks adds probes of node's healthCheckNodePorts, which must return 200 only for a local endpoint.
 func (p *planner) addHealthChecks(node *testNode, addrs []netip.Addr) {
-	for _, s := range p.selfAndNext(node) {
+	for _, endpointNode := range p.selfAndNext(node) {
 		status := http.StatusServiceUnavailable
-		if s == node {
+		if endpointNode == node {
 			status = http.StatusOK
 		}
 
-		t := p.serviceTarget(s.objectName(localService), func(svc *corev1.Service) target {
+		t := p.serviceTarget(endpointNode.objectName(localService), func(svc *corev1.Service) target {
 			if svc.Spec.HealthCheckNodePort == 0 {
 				return target{skipReason: p.missingReasons[svc.Name]}
 			}
@@ -211,7 +213,8 @@ func (p *planner) addHealthChecks(node *testNode, addrs []netip.Addr) {
 			e.baseline = p.findCheck(kindNetwork, "node "+node.name)
 		}
 
-		c := p.addCheck(kindHealth, fmt.Sprintf("health check at %s, endpoint on %s", node.name, s.name), tcp, t, e)
+		description := fmt.Sprintf("health check at %s, endpoint on %s", node.name, endpointNode.name)
+		c := p.addCheck(kindHealth, description, tcp, t, e)
 		c.probe.Kind = probe.KindStatus
 	}
 }
@@ -229,17 +232,17 @@ func (p *planner) findCheck(kind, to string) *check {
 // addBalancerAndIngressChecks adds the probes of the real load balancers and the Ingress. local is the expectation for
 // the load balancer with externalTrafficPolicy Local.
 func (p *planner) addBalancerAndIngressChecks(local expectation) {
-	s := p.balancerNode()
-	local.answers = []string{s.objectName(backendPod)}
+	endpointNode := p.balancerNode()
+	local.answers = []string{endpointNode.objectName(backendPod)}
 	for _, name := range []string{balancerService, localBalancerService} {
 		to := "real load balancer"
-		e := expectAnswerFrom(s, backendPod, sourceRuleVariable)
+		e := expectAnswerFrom(endpointNode, backendPod, sourceRuleVariable)
 		if name == localBalancerService {
 			to += ", policy Local"
 			e = local
 		}
 
-		c := p.addCheck(kindLoadBalancer, to+", endpoint on "+s.name, tcp, p.loadBalancerTarget(name), e)
+		c := p.addCheck(kindLoadBalancer, to+", endpoint on "+endpointNode.name, tcp, p.loadBalancerTarget(name), e)
 		if svc := p.services[name]; p.balancersRequired && svc != nil && len(svc.Status.LoadBalancer.Ingress) == 0 {
 			c.Verdict = Failed
 			c.Outcome = Errored
@@ -248,9 +251,9 @@ func (p *planner) addBalancerAndIngressChecks(local expectation) {
 	}
 
 	if p.ingressClass != "" {
-		c := p.addCheck(kindIngress, "Ingress, endpoint on "+s.name, tcp,
+		c := p.addCheck(kindIngress, "Ingress, endpoint on "+endpointNode.name, tcp,
 			p.statusTarget(p.ingressAddresses, 80, "the Ingress"),
-			expectAnswerFrom(s, backendPod, sourceRuleVariable))
+			expectAnswerFrom(endpointNode, backendPod, sourceRuleVariable))
 		c.probe.Name = p.ingressHost()
 		if len(p.ingressAddresses) == 0 {
 			c.Verdict = Failed

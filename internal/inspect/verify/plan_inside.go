@@ -9,10 +9,10 @@ import (
 
 // planInside plans the probes from the pods and from the nodes.
 func planInside(l *layout) (checks []*check) {
-	for _, s := range l.nodes {
+	for _, node := range l.nodes {
 		for _, kind := range []string{clientPod, hostPod} {
-			pod := s.objectName(kind)
-			name := map[string]string{clientPod: fromPod, hostPod: fromNode}[kind] + s.name
+			pod := node.objectName(kind)
+			name := map[string]string{clientPod: fromPod, hostPod: fromNode}[kind] + node.name
 			if why := l.missingReasons[pod]; why != "" {
 				checks = append(checks, newSkippedCheck(name, "everything", "", why))
 				continue
@@ -21,11 +21,11 @@ func planInside(l *layout) (checks []*check) {
 			for _, f := range l.ipFamilies() {
 				p := insidePlanner{
 					planner: planner{layout: l, family: f, from: name, pod: pod},
-					home:    s,
+					home:    node,
 					isPod:   kind == clientPod,
 				}
-				hostLacksFamily := !p.isPod && len(s.hostIPs) > 0 && !f.firstAddr(s.hostIPs).IsValid()
-				if !f.firstAddr(s.clientIPs).IsValid() || hostLacksFamily {
+				hostLacksFamily := !p.isPod && len(node.hostIPs) > 0 && !f.firstAddr(node.hostIPs).IsValid()
+				if !f.firstAddr(node.clientIPs).IsValid() || hostLacksFamily {
 					checks = append(checks, newSkippedCheck(name, "everything, "+string(f), "",
 						"the node or its pods have no "+string(f)+" address"))
 					continue
@@ -51,20 +51,22 @@ type insidePlanner struct {
 }
 
 func (p *insidePlanner) planChecks() []*check {
-	for _, s := range p.selfAndNext(p.home) {
-		toPod := p.addCheck(kindNetwork, "pod on "+s.name, tcp, p.addrTarget(s.backendIPs, podPort, "the pod"),
-			expectAnswerFrom(s, backendPod, sourceRuleAny))
-		toHost := p.addHostBaseline(s, s.hostIPs)
-		p.addClusterIPChecks(s, toPod, toHost)
-		p.addExternalAddrChecks(s, toPod)
+	for _, endpointNode := range p.selfAndNext(p.home) {
+		podTarget := p.addrTarget(endpointNode.backendIPs, podPort, "the pod")
+		toPod := p.addCheck(kindNetwork, "pod on "+endpointNode.name, tcp, podTarget,
+			expectAnswerFrom(endpointNode, backendPod, sourceRuleAny))
+		toHost := p.addHostBaseline(endpointNode, endpointNode.hostIPs)
+		p.addClusterIPChecks(endpointNode, toPod, toHost)
+		p.addExternalAddrChecks(endpointNode, toPod)
 	}
 
 	p.addSharedClusterIPChecks()
 	for _, node := range p.selfAndNext(p.home) {
 		addrs := p.nodePortAddrs(node, p.family)
-		for _, s := range p.selfAndNext(p.home) {
-			p.addNodePortChecks(node, addrs, s, p.masqueradedSourceRule(), p.findCheck(kindNetwork, "node "+s.name))
-			p.addLocalNodePortCheck(node, addrs, s, p.expectPolicyLocal(node, s))
+		for _, endpointNode := range p.selfAndNext(p.home) {
+			baseline := p.findCheck(kindNetwork, "node "+endpointNode.name)
+			p.addNodePortChecks(node, addrs, endpointNode, p.masqueradedSourceRule(), baseline)
+			p.addLocalNodePortCheck(node, addrs, endpointNode, p.expectPolicyLocal(node, endpointNode))
 		}
 	}
 
@@ -99,27 +101,28 @@ func (p *insidePlanner) masqueradedSourceRule() sourceRule {
 	return sourceRuleAny
 }
 
-func (p *insidePlanner) addClusterIPChecks(s *testNode, toPod, toHost *check) {
-	e := expectAnswerFrom(s, backendPod, p.preservedSourceRule())
+func (p *insidePlanner) addClusterIPChecks(endpointNode *testNode, toPod, toHost *check) {
+	e := expectAnswerFrom(endpointNode, backendPod, p.preservedSourceRule())
 	e.baseline = toPod
 
 	// Check that externalTrafficPolicy Local does not apply to the ClusterIP.
-	p.addCheck(kindClusterIP, "ClusterIP, external policy Local, endpoint on "+s.name, tcp,
-		p.clusterIP(s.objectName(localService)), e)
+	p.addCheck(kindClusterIP, "ClusterIP, external policy Local, endpoint on "+endpointNode.name, tcp,
+		p.clusterIP(endpointNode.objectName(localService)), e)
 	for _, network := range []string{tcp, udp} {
-		p.addCheck(kindClusterIP, "ClusterIP, endpoint on "+s.name, network, p.clusterIP(s.objectName(clusterService)), e)
+		p.addCheck(kindClusterIP, "ClusterIP, endpoint on "+endpointNode.name, network,
+			p.clusterIP(endpointNode.objectName(clusterService)), e)
 	}
 
-	if s != p.home {
+	if endpointNode != p.home {
 		e.failures = expectDropped().failures
 	}
-	p.addCheck(kindClusterIP, "ClusterIP, policy Local, endpoint on "+s.name, tcp,
-		p.clusterIP(s.objectName(internalService)), e)
+	p.addCheck(kindClusterIP, "ClusterIP, policy Local, endpoint on "+endpointNode.name, tcp,
+		p.clusterIP(endpointNode.objectName(internalService)), e)
 
-	e = expectAnswerFrom(s, hostPod, sourceRuleAny)
+	e = expectAnswerFrom(endpointNode, hostPod, sourceRuleAny)
 	e.baseline = toHost
-	p.addCheck(kindClusterIP, "ClusterIP, hostNetwork endpoint on "+s.name, tcp,
-		p.requireHostEndpoint(s, p.clusterIP(s.objectName(hostService))), e)
+	p.addCheck(kindClusterIP, "ClusterIP, hostNetwork endpoint on "+endpointNode.name, tcp,
+		p.requireHostEndpoint(endpointNode, p.clusterIP(endpointNode.objectName(hostService))), e)
 }
 
 func (p *insidePlanner) addSharedClusterIPChecks() {
@@ -145,41 +148,41 @@ func (p *insidePlanner) addSharedClusterIPChecks() {
 
 // addExternalAddrChecks adds probes of the made-up LoadBalancer IPs and externalIPs. The client's own node translates
 // them, so the network needs no route to them.
-func (p *insidePlanner) addExternalAddrChecks(s *testNode, toPod *check) {
-	e := expectAnswerFrom(s, backendPod, p.masqueradedSourceRule())
+func (p *insidePlanner) addExternalAddrChecks(endpointNode *testNode, toPod *check) {
+	e := expectAnswerFrom(endpointNode, backendPod, p.masqueradedSourceRule())
 	e.syntheticAddr = !p.isPod
-	p.addCheck(kindLoadBalancer, "LoadBalancer, endpoint on "+s.name, tcp,
-		p.loadBalancerTarget(s.objectName(clusterService)), e)
+	p.addCheck(kindLoadBalancer, "LoadBalancer, endpoint on "+endpointNode.name, tcp,
+		p.loadBalancerTarget(endpointNode.objectName(clusterService)), e)
 
 	e.source = sourceRuleAny // IPVS preserves a pod's source address, and iptables does not
-	externalIP := p.serviceTarget(s.objectName(externalService), func(svc *corev1.Service) target {
+	externalIP := p.serviceTarget(endpointNode.objectName(externalService), func(svc *corev1.Service) target {
 		return p.addrTarget(parseAddrs(svc.Spec.ExternalIPs), svc.Spec.Ports[0].Port, "the Service")
 	})
-	p.addCheck(kindExternalIP, "externalIP, endpoint on "+s.name, tcp, externalIP, e)
+	p.addCheck(kindExternalIP, "externalIP, endpoint on "+endpointNode.name, tcp, externalIP, e)
 
-	e = p.expectPolicyLocal(p.home, s)
-	e.answers = []string{s.objectName(backendPod)}
+	e = p.expectPolicyLocal(p.home, endpointNode)
+	e.answers = []string{endpointNode.objectName(backendPod)}
 	e.syntheticAddr = !p.isPod
 	e.baseline = toPod
-	p.addCheck(kindLoadBalancer, "LoadBalancer, policy Local, endpoint on "+s.name, tcp,
-		p.loadBalancerTarget(s.objectName(localService)), e)
+	p.addCheck(kindLoadBalancer, "LoadBalancer, policy Local, endpoint on "+endpointNode.name, tcp,
+		p.loadBalancerTarget(endpointNode.objectName(localService)), e)
 }
 
 // expectPolicyLocal returns the expectation for an external address on node with externalTrafficPolicy Local, when the
-// endpoint is on s. The policy is meant for external clients, so a node lets its own pods and processes reach all
-// endpoints.
-func (p *insidePlanner) expectPolicyLocal(node, s *testNode) expectation {
-	e := expectation{source: p.preservedSourceRule(), baseline: p.findCheck(kindNetwork, "pod on "+s.name)}
+// endpoint is on endpointNode. The policy is meant for external clients, so a node lets its own pods and processes
+// reach all endpoints.
+func (p *insidePlanner) expectPolicyLocal(node, endpointNode *testNode) expectation {
+	e := expectation{source: p.preservedSourceRule(), baseline: p.findCheck(kindNetwork, "pod on "+endpointNode.name)}
 	switch {
-	case node != p.home && node == s:
+	case node != p.home && node == endpointNode:
 		return expectation{}
 	case node != p.home && p.isPod:
 		return expectation{inconclusiveReason: "depends on whether the pod network masquerades connections to nodes"}
 	case node != p.home:
 		return expectDropped()
-	case node != s && p.proxy.Mode == "ipvs":
+	case node != endpointNode && p.proxy.Mode == "ipvs":
 		return expectation{inconclusiveReason: "depends on the version of kube-proxy in the mode ipvs"}
-	case node != s && p.isPod && !p.proxy.detectsPods(p.family):
+	case node != endpointNode && p.isPod && !p.proxy.detectsPods(p.family):
 		return expectation{inconclusiveReason: "kube-proxy has no clusterCIDR, so it takes pods for clients outside"}
 	}
 	return e

@@ -58,11 +58,11 @@ func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 // client. Otherwise it returns "".
 func (l *layout) outsideSkipReason() string {
 	localAddrs, _ := probe.InterfaceAddrs() // on error, assume that this machine is outside
-	for _, s := range l.nodes {
+	for _, node := range l.nodes {
 		if slices.ContainsFunc(localAddrs, func(link probe.InterfaceAddr) bool {
-			return slices.Contains(s.statusAddrs, link.Address)
+			return slices.Contains(node.statusAddrs, link.Address)
 		}) {
-			return "this machine is the node " + s.name + "; run the command on another machine"
+			return "this machine is the node " + node.name + "; run the command on another machine"
 		}
 	}
 	return ""
@@ -112,13 +112,14 @@ func unreachableReason(f family) string {
 
 // addOutsideNodeChecks adds the probes from outside the cluster to one node's reachable addresses.
 func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
-	for _, s := range p.selfAndNext(node) {
-		p.addNodePortChecks(node, addrs, s, sourceRuleMasqueraded, p.findCheck(kindNetwork, "node "+s.name))
+	for _, endpointNode := range p.selfAndNext(node) {
+		baseline := p.findCheck(kindNetwork, "node "+endpointNode.name)
+		p.addNodePortChecks(node, addrs, endpointNode, sourceRuleMasqueraded, baseline)
 		e := expectDropped()
-		if s == node {
-			e = expectation{source: sourceRulePreserved, baseline: p.findCheck(kindNetwork, "node "+s.name)}
+		if endpointNode == node {
+			e = expectation{source: sourceRulePreserved, baseline: p.findCheck(kindNetwork, "node "+endpointNode.name)}
 		}
-		p.addLocalNodePortCheck(node, addrs, s, e)
+		p.addLocalNodePortCheck(node, addrs, endpointNode, e)
 	}
 
 	p.addEmptyNodePortCheck(node, addrs)

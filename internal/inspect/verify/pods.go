@@ -95,9 +95,9 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 		}
 	}
 
-	for _, site := range l.nodes {
+	for _, node := range l.nodes {
 		for _, kind := range []string{backendPod, clientPod, hostPod} {
-			pod := newPod(site.objectName(kind), site.name, img)
+			pod := newPod(node.objectName(kind), node.name, img)
 			if _, shared := l.sharedEndpoints()[pod.Name]; shared {
 				pod.Labels[sharedLabel] = "true"
 				pod.Spec.Hostname = pod.Name
@@ -113,7 +113,7 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 				l.missingReasons[pod.Name] = "the cluster refuses pods in the host network: " +
 					strings.TrimPrefix(err.Error(), fmt.Sprintf("pods %q is forbidden: ", pod.Name))
 			} else if err != nil {
-				return fmt.Errorf("create a pod on %s: %w", site.name, err)
+				return fmt.Errorf("create a pod on %s: %w", node.name, err)
 			}
 		}
 	}
@@ -134,7 +134,7 @@ func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
 	start := time.Now()
 	var failedExecs int
 	for {
-		waiting, err := s.readPods(ctx, starting, time.Since(start))
+		waiting, err := s.readPods(ctx, phase, time.Since(start))
 		if err != nil {
 			return err
 		}
@@ -155,7 +155,8 @@ func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
 
 // readPods reads the pods' IPs into the layout. waiting describes a temporary condition, such as a pod that is not
 // ready yet. err means that further waiting is pointless.
-func (s *Session) readPods(ctx context.Context, starting bool, waited time.Duration) (waiting, err error) {
+func (s *Session) readPods(ctx context.Context, phase runPhase, waited time.Duration) (waiting, err error) {
+	starting := phase == duringStartup
 	l := &s.layout
 	list, err := s.api.CoreV1().Pods(l.namespace).List(ctx, metav1.ListOptions{LabelSelector: verifyLabel})
 	if isRejected(err) {
@@ -165,21 +166,21 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 		return fmt.Errorf("list the pods: %w", err), ctx.Err()
 	}
 
-	for _, site := range l.nodes {
+	for _, node := range l.nodes {
 		ipsByKind := map[string]*[]netip.Addr{
-			clientPod:  &site.clientIPs,
-			backendPod: &site.backendIPs,
-			hostPod:    &site.hostIPs,
+			clientPod:  &node.clientIPs,
+			backendPod: &node.backendIPs,
+			hostPod:    &node.hostIPs,
 		}
 		for kind, ips := range ipsByKind {
-			name := site.objectName(kind)
+			name := node.objectName(kind)
 			if l.missingReasons[name] != "" {
 				continue
 			}
 
 			i := slices.IndexFunc(list.Items, func(p corev1.Pod) bool { return p.Name == name })
 			if i < 0 {
-				return nil, fmt.Errorf("the pod %s/%s on %s was deleted", l.namespace, name, site.name)
+				return nil, fmt.Errorf("the pod %s/%s on %s was deleted", l.namespace, name, node.name)
 			}
 
 			pod := &list.Items[i]
@@ -197,10 +198,10 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 				why = s.lastWarning(ctx, pod)
 			}
 			if why != "" && (starting || pod.Status.Phase == corev1.PodFailed) {
-				return nil, fmt.Errorf("the pod %s cannot start on %s: %s", name, site.name, why)
+				return nil, fmt.Errorf("the pod %s cannot start on %s: %s", name, node.name, why)
 			}
 
-			waiting = fmt.Errorf("the pod %s on %s is not ready after %s: %s", name, site.name, podStartTimeout,
+			waiting = fmt.Errorf("the pod %s on %s is not ready after %s: %s", name, node.name, podStartTimeout,
 				cmp.Or(why, "it is "+string(pod.Status.Phase)+"; check the node's kubelet"))
 		}
 	}
@@ -246,18 +247,18 @@ func (s *Session) readNetworks(ctx context.Context) error {
 	l.nameserver = pod.Nameserver
 	l.domain = pod.Domain
 
-	for _, site := range l.nodes {
-		node, err := s.api.CoreV1().Nodes().Get(ctx, site.name, metav1.GetOptions{})
+	for _, node := range l.nodes {
+		apiNode, err := s.api.CoreV1().Nodes().Get(ctx, node.name, metav1.GetOptions{})
 		if err != nil && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("read the node %s: %w", site.name, err)
+			return fmt.Errorf("read the node %s: %w", node.name, err)
 		}
-		site.statusAddrs = nodeAddresses(node)
-		if name := site.objectName(hostPod); l.missingReasons[name] == "" {
+		node.statusAddrs = nodeAddresses(apiNode)
+		if name := node.objectName(hostPod); l.missingReasons[name] == "" {
 			host, err := s.execProbeClient(ctx, name, probe.Request{})
 			if err != nil {
 				return err
 			}
-			site.interfaceAddrs = host.InterfaceAddrs
+			node.interfaceAddrs = host.InterfaceAddrs
 		}
 	}
 

@@ -95,8 +95,8 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 		allocator.taken = append(allocator.taken, nodeAddresses(&n)...)
 	}
 
-	for _, site := range l.nodes {
-		if err := s.createNodeServices(ctx, site, port, allocator); err != nil {
+	for _, node := range l.nodes {
+		if err := s.createNodeServices(ctx, node, port, allocator); err != nil {
 			return err
 		}
 	}
@@ -110,28 +110,28 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 	return s.createIngress(ctx, port)
 }
 
-func (s *Session) createNodeServices(ctx context.Context, site *testNode, port int32, allocator *addrAllocator) error {
+func (s *Session) createNodeServices(ctx context.Context, node *testNode, port int32, allocator *addrAllocator) error {
 	l := &s.layout
-	backend := podSelector(site.objectName(backendPod))
+	backend := podSelector(node.objectName(backendPod))
 	families := l.services[spreadService].Spec.IPFamilies
 
-	internal := newService(site.objectName(internalService), corev1.ServiceTypeClusterIP, port, backend)
+	internal := newService(node.objectName(internalService), corev1.ServiceTypeClusterIP, port, backend)
 	internal.Spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
-	external := newService(site.objectName(externalService), corev1.ServiceTypeClusterIP, port, backend)
+	external := newService(node.objectName(externalService), corev1.ServiceTypeClusterIP, port, backend)
 	external.Spec.ExternalIPs = allocator.allocate(families)
-	self := newService(site.objectName(selfService), corev1.ServiceTypeClusterIP, port,
-		podSelector(site.objectName(clientPod)))
-	host := newService(site.objectName(hostService), corev1.ServiceTypeNodePort, port,
-		podSelector(site.objectName(hostPod)))
+	self := newService(node.objectName(selfService), corev1.ServiceTypeClusterIP, port,
+		podSelector(node.objectName(clientPod)))
+	host := newService(node.objectName(hostService), corev1.ServiceTypeNodePort, port,
+		podSelector(node.objectName(hostPod)))
 	host.Spec.Ports = host.Spec.Ports[:1]
 	host.Spec.Ports[0].TargetPort = intstr.FromInt32(l.hostPort())
 	if err := s.createEachService(ctx, internal, external, self, host); err != nil {
 		return err
 	}
 
-	local := newService(site.objectName(localService), corev1.ServiceTypeLoadBalancer, port, backend)
+	local := newService(node.objectName(localService), corev1.ServiceTypeLoadBalancer, port, backend)
 	local.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
-	cluster := newService(site.objectName(clusterService), corev1.ServiceTypeLoadBalancer, port, backend)
+	cluster := newService(node.objectName(clusterService), corev1.ServiceTypeLoadBalancer, port, backend)
 	for _, svc := range []*corev1.Service{cluster, local} {
 		if err := s.createUnserved(ctx, svc, allocator.allocate(families)); err != nil {
 			return err

@@ -134,7 +134,7 @@ func (s *Session) Probe(ctx context.Context) (Report, error) {
 	}
 
 	// Just after a node has restarted, the API still has the old addresses of its pods.
-	waiting, err := s.readPods(ctx, false, 0)
+	waiting, err := s.readPods(ctx, afterStartup, 0)
 	if waiting == nil && err == nil && s.layout.podAddressFingerprint() != before {
 		s.logf("pods have got new addresses; probing again")
 		if err := s.waitForPods(ctx, afterStartup); err != nil {
