@@ -18,13 +18,13 @@ import (
 // A pull downloads an image as blobs. If a power loss corrupts one, every later pull of the image can fail.
 
 // contentPath returns a path inside containerd's content store.
-func (f paths) contentPath(path ...string) string {
-	return filepath.Join(f.root, "io.containerd.content.v1.content", filepath.Join(path...))
+func (p paths) contentPath(path ...string) string {
+	return filepath.Join(p.root, "io.containerd.content.v1.content", filepath.Join(path...))
 }
 
 // removePartialDownloads deletes unfinished blob downloads; containerd must not be running. containerd would resume
 // each download from its end, although the earlier bytes may never have reached the disk.
-func (f paths) removePartialDownloads() error { return os.RemoveAll(f.contentPath("ingest")) }
+func (p paths) removePartialDownloads() error { return os.RemoveAll(p.contentPath("ingest")) }
 
 // removeMissingBlobRecords deletes containerd's records of blobs whose files are missing. containerd 1.6 records a blob
 // before its directory entry is synced, and never downloads a recorded blob again.

@@ -179,12 +179,12 @@ func (c Config) detectSettings() (settings, error) {
 		snapshotter = "native"
 	}
 
-	f := c.filePaths()
+	files := c.filePaths()
 	return settings{
-		Root:        f.root,
-		State:       f.state,
-		Socket:      f.socket,
-		RuncRoot:    f.runc,
+		Root:        files.root,
+		State:       files.state,
+		Socket:      files.socket,
+		RuncRoot:    files.runc,
 		CNIBin:      c.CNIBinDir(),
 		CNIConf:     c.CNIConfDir(),
 		Certs:       filepath.Join(c.Dir, "certs.d"),

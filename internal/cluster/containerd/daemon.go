@@ -65,8 +65,8 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 		return nil, fmt.Errorf("write containerd's configuration: %w", err)
 	}
 
-	f := cfg.filePaths()
-	pid := f.runningPID()
+	files := cfg.filePaths()
+	pid := files.runningPID()
 	if pid != 0 && changed { // its containers keep running
 		if err := terminateProcess(ctx, pid); err != nil {
 			return nil, fmt.Errorf("restart containerd with its new configuration: %w", err)
@@ -77,7 +77,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	start := time.Now()
 	adopted := pid != 0
 	if !adopted {
-		if err := f.removePartialDownloads(); err != nil { // other images can still be pulled
+		if err := files.removePartialDownloads(); err != nil { // other images can still be pulled
 			cfg.Log.Warn("removing unfinished downloads failed", "error", err)
 		}
 	}
@@ -87,14 +87,14 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	if adopted {
 		exited = watchExit(superviseCtx, pid)
 	} else {
-		pid, exited, err = f.startProcess()
+		pid, exited, err = files.startProcess()
 		if err != nil {
 			cancel()
 			return nil, err
 		}
 	}
 
-	if err := f.waitUntilReady(ctx, pid, exited); err != nil {
+	if err := files.waitUntilReady(ctx, pid, exited); err != nil {
 		cancel()
 		if !adopted {
 			err = errors.Join(err, terminateProcess(context.WithoutCancel(ctx), pid))
@@ -105,7 +105,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	cfg.Log.Info("containerd is running", "adopted", adopted, "version", v.String(),
 		"after", time.Since(start).Round(time.Millisecond))
 
-	d := &Daemon{Registries: cfg.newHostsDir(v), cfg: cfg, paths: f, cancel: cancel}
+	d := &Daemon{Registries: cfg.newHostsDir(v), cfg: cfg, paths: files, cancel: cancel}
 	d.supervisor.Go(func() { d.supervise(superviseCtx, exited) })
 	d.repairAfterPowerLoss(ctx)
 	return d, nil
@@ -122,14 +122,14 @@ func installedVersion(ctx context.Context) (*version.Version, error) {
 
 // runningPID returns the PID of this instance's containerd, or 0 if it is not running. It does not trust a stale pid
 // file.
-func (f paths) runningPID() int {
-	data, err := os.ReadFile(f.pid)
+func (p paths) runningPID() int {
+	data, err := os.ReadFile(p.pid)
 	if err != nil {
 		return 0
 	}
 
 	pid, err := strconv.Atoi(strings.TrimSpace(string(data)))
-	if err != nil || !slices.Contains(findProcesses("containerd", f.config), pid) {
+	if err != nil || !slices.Contains(findProcesses("containerd", p.config), pid) {
 		return 0
 	}
 	return pid
@@ -137,13 +137,13 @@ func (f paths) runningPID() int {
 
 // startProcess starts containerd in a new session, so that it outlives this process and its terminal. The channel is
 // closed when containerd exits.
-func (f paths) startProcess() (pid int, exited <-chan struct{}, err error) {
+func (p paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	flags := os.O_CREATE | os.O_WRONLY | os.O_APPEND
-	if fi, err := os.Stat(f.log); err == nil && fi.Size() > 8<<20 {
+	if fi, err := os.Stat(p.log); err == nil && fi.Size() > 8<<20 {
 		flags |= os.O_TRUNC
 	}
 
-	log, err := os.OpenFile(f.log, flags, 0o600)
+	log, err := os.OpenFile(p.log, flags, 0o600)
 	if err != nil {
 		return 0, nil, fmt.Errorf("open containerd's log: %w", err)
 	}
@@ -151,7 +151,7 @@ func (f paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	// The shell writes the pid file and then execs containerd, so containerd never runs without a pid file, even if this
 	// process crashes.
 	cmd := exec.Command("/bin/sh", "-c", `echo $$ > "$0" && exec containerd --config "$1" --log-level warn`,
-		f.pid, f.config)
+		p.pid, p.config)
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -172,7 +172,7 @@ func (f paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 }
 
 // waitUntilReady waits until containerd's CRI responds. It fails early if containerd exits.
-func (f paths) waitUntilReady(ctx context.Context, pid int, exited <-chan struct{}) error {
+func (p paths) waitUntilReady(ctx context.Context, pid int, exited <-chan struct{}) error {
 	ctx, cancel := busy.WithTimeout(ctx, startTimeout, pid)
 	defer cancel()
 
@@ -180,7 +180,7 @@ func (f paths) waitUntilReady(ctx context.Context, pid int, exited <-chan struct
 	defer tick.Stop()
 
 	for {
-		pingErr := f.pingCRI(ctx)
+		pingErr := p.pingCRI(ctx)
 		if pingErr == nil {
 			return nil
 		}
@@ -189,25 +189,25 @@ func (f paths) waitUntilReady(ctx context.Context, pid int, exited <-chan struct
 		if status.Code(pingErr) == codes.Unimplemented {
 			return fmt.Errorf(
 				"%w; if its database is damaged, remove %s and start again (loaded images are kept); the end of %s:\n%s",
-				errStart, f.root, f.log, tailFile(f.log, 2))
+				errStart, p.root, p.log, tailFile(p.log, 2))
 		}
 
 		select {
 		case <-exited:
-			return fmt.Errorf("%w; the end of %s:\n%s", errStart, f.log, tailFile(f.log, 10))
+			return fmt.Errorf("%w; the end of %s:\n%s", errStart, p.log, tailFile(p.log, 10))
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w: %w; the end of %s:\n%s", errStart, context.Cause(ctx), pingErr, f.log,
-				tailFile(f.log, 10))
+			return fmt.Errorf("%w: %w: %w; the end of %s:\n%s", errStart, context.Cause(ctx), pingErr, p.log,
+				tailFile(p.log, 10))
 		case <-tick.C:
 		}
 	}
 }
 
-func (f paths) pingCRI(ctx context.Context) error {
-	if _, err := os.Stat(f.socket); err != nil {
+func (p paths) pingCRI(ctx context.Context) error {
+	if _, err := os.Stat(p.socket); err != nil {
 		return err
 	}
-	runtime, err := f.connectRuntime(ctx)
+	runtime, err := p.connectRuntime(ctx)
 	if err != nil {
 		return err
 	}
@@ -215,8 +215,8 @@ func (f paths) pingCRI(ctx context.Context) error {
 }
 
 // connectRuntime connects to the CRI runtime service.
-func (f paths) connectRuntime(ctx context.Context) (internalapi.RuntimeService, error) {
-	return criclient.NewRemoteRuntimeServiceBuilder().WithEndpoint("unix://" + f.socket).
+func (p paths) connectRuntime(ctx context.Context) (internalapi.RuntimeService, error) {
+	return criclient.NewRemoteRuntimeServiceBuilder().WithEndpoint("unix://" + p.socket).
 		WithConnectionTimeout(callTimeout).WithTracerProvider(nil).Build(ctx)
 }
 

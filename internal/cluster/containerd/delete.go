@@ -50,16 +50,16 @@ func Stop(ctx context.Context, cfg Config) error {
 
 // InUse reports whether the instance's containerd is running or may still have containers.
 func InUse(cfg Config) bool {
-	f := cfg.filePaths()
-	return f.runningPID() != 0 || len(f.bundleDirs()) > 0
+	files := cfg.filePaths()
+	return files.runningPID() != 0 || len(files.bundleDirs()) > 0
 }
 
 // stopAndCleanUp stops the pods and containerd, and then removes whatever a crash may have left behind.
 func (c Config) stopAndCleanUp(ctx context.Context) error {
-	f := c.filePaths()
-	bundles := f.bundleDirs()
+	files := c.filePaths()
+	bundles := files.bundleDirs()
 	var errs []error
-	if pid := f.runningPID(); pid != 0 {
+	if pid := files.runningPID(); pid != 0 {
 		if err := removePods(ctx, c); err != nil {
 			c.Log.Warn("removing pods through the CRI failed; killing them", "error", err)
 		}
@@ -67,20 +67,20 @@ func (c Config) stopAndCleanUp(ctx context.Context) error {
 	}
 
 	errs = append(errs,
-		f.killContainers(ctx),
-		f.killShims(ctx),
-		f.removeSockets(),
+		files.killContainers(ctx),
+		files.killShims(ctx),
+		files.removeSockets(),
 		mounts.UnmountBelow(c.Dir, c.RunDir),
 		removeCNIResults(bundles),
-		removeWritableLayers(f.root),
-		os.RemoveAll(f.state),
-		os.RemoveAll(f.runc),
+		removeWritableLayers(files.root),
+		os.RemoveAll(files.state),
+		os.RemoveAll(files.runc),
 	)
 	if c.CgroupRoot != "" {
 		errs = append(errs, cgroup.Remove(c.CgroupRoot))
 	}
 
-	for _, file := range append(slices.Clip(sharedDirs), f.pid, f.socket, f.socket+".ttrpc") {
+	for _, file := range append(slices.Clip(sharedDirs), files.pid, files.socket, files.socket+".ttrpc") {
 		err := os.Remove(file)
 		inUse := errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EBUSY) // EBUSY: a mount point
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !inUse {

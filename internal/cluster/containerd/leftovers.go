@@ -36,14 +36,14 @@ func glob(pattern ...string) []string {
 
 // bundleDirs returns containerd's bundle directories. There is one for each container that has a shim, named by the
 // container's ID.
-func (f paths) bundleDirs() []string {
-	return glob(f.state, "io.containerd.runtime.v2.task", "k8s.io", "*")
+func (p paths) bundleDirs() []string {
+	return glob(p.state, "io.containerd.runtime.v2.task", "k8s.io", "*")
 }
 
 // killContainers kills the containers that runc still knows, and deletes their cgroups.
-func (f paths) killContainers(ctx context.Context) error {
+func (p paths) killContainers(ctx context.Context) error {
 	var errs []error
-	for _, dir := range glob(f.runc, "k8s.io", "*") {
+	for _, dir := range glob(p.runc, "k8s.io", "*") {
 		root, id := filepath.Split(dir)
 		out, err := exec.CommandContext(ctx, "runc", "--root", root, "delete", "--force", id).CombinedOutput()
 		if err != nil {
@@ -54,8 +54,8 @@ func (f paths) killContainers(ctx context.Context) error {
 }
 
 // killShims kills the shims of this instance.
-func (f paths) killShims(ctx context.Context) error {
-	for _, pid := range f.shimPIDs() {
+func (p paths) killShims(ctx context.Context) error {
+	for _, pid := range p.shimPIDs() {
 		exited := watchExit(ctx, pid)
 		syscall.Kill(pid, syscall.SIGKILL)
 		select {
@@ -68,8 +68,8 @@ func (f paths) killShims(ctx context.Context) error {
 }
 
 // removeSockets removes the sockets of this instance's shims from the directory that all containerd instances share.
-func (f paths) removeSockets() error {
-	for _, bundle := range f.bundleDirs() {
+func (p paths) removeSockets() error {
+	for _, bundle := range p.bundleDirs() {
 		socket, err := shimSocket(bundle)
 		if err == nil {
 			err = os.Remove(socket)

@@ -22,16 +22,16 @@ const oomScore = -999
 
 // PIDs returns the processes that outlive minato: the instance's containerd and its shims.
 func PIDs(cfg Config) []int {
-	f := cfg.filePaths()
-	if pid := f.runningPID(); pid != 0 {
-		return append(f.shimPIDs(), pid)
+	files := cfg.filePaths()
+	if pid := files.runningPID(); pid != 0 {
+		return append(files.shimPIDs(), pid)
 	}
-	return f.shimPIDs()
+	return files.shimPIDs()
 }
 
 // shimPIDs returns the PIDs of this instance's shims. It matches the binary name as well as containerd's socket,
 // because a user's containerd client may have the socket in its arguments too.
-func (f paths) shimPIDs() []int { return findProcesses("containerd-shim", f.socket) }
+func (p paths) shimPIDs() []int { return findProcesses("containerd-shim", p.socket) }
 
 // LowerOOMScores protects this process, containerd and its shims from the OOM killer. A containerd that starts later
 // inherits the score. Containers and exec'd commands do not, because runc sets theirs.
@@ -45,12 +45,12 @@ func LowerOOMScores(cfg Config) error {
 		return err
 	}
 
-	f := cfg.filePaths()
-	if pid := f.runningPID(); pid != 0 {
+	files := cfg.filePaths()
+	if pid := files.runningPID(); pid != 0 {
 		err = set(pid, oomScore)
 	}
 
-	for _, pid := range f.shimPIDs() {
+	for _, pid := range files.shimPIDs() {
 		err = errors.Join(err, set(pid, oomScore+1)) // the score that a new shim sets for itself
 	}
 	return err
@@ -59,16 +59,16 @@ func LowerOOMScores(cfg Config) error {
 // RestartIfCrashed starts containerd with its last configuration if it has died and left containers running, so that
 // they can be stopped gracefully. It must not be called while a Daemon supervises containerd.
 func RestartIfCrashed(ctx context.Context, cfg Config) error {
-	f := cfg.filePaths()
-	if f.runningPID() != 0 || len(f.shimPIDs()) == 0 {
+	files := cfg.filePaths()
+	if files.runningPID() != 0 || len(files.shimPIDs()) == 0 {
 		return nil
 	}
 
-	pid, ended, err := f.startProcess()
+	pid, ended, err := files.startProcess()
 	if err != nil {
 		return err
 	}
-	return f.waitUntilReady(ctx, pid, ended)
+	return files.waitUntilReady(ctx, pid, ended)
 }
 
 // connectTimeout is how long Connect waits for an unresponsive containerd.
@@ -76,11 +76,11 @@ const connectTimeout = 20 * time.Second
 
 // Connect connects to the running containerd in order to stop pods. The caller must close the connection.
 func Connect(ctx context.Context, cfg Config) (internalapi.RuntimeService, error) {
-	f := cfg.filePaths()
-	ctx, cancel := busy.WithTimeout(ctx, connectTimeout, f.runningPID())
+	files := cfg.filePaths()
+	ctx, cancel := busy.WithTimeout(ctx, connectTimeout, files.runningPID())
 	defer cancel()
 
-	runtime, err := f.connectRuntime(ctx)
+	runtime, err := files.connectRuntime(ctx)
 	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) { // gRPC only reports a cancellation
 		err = fmt.Errorf("no answer for %v", connectTimeout)
 	}

@@ -32,11 +32,11 @@ var (
 // Diagnose returns the real cause of a pull that containerd failed with a "not found" message. containerd reports only
 // the response of its first host, which is always the mirror of loaded images. Diagnose therefore repeats the failed
 // request against the other hosts that containerd tried.
-func (f *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
+func (d *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
 	// Replicas fail at the same time. Share one diagnosis, so that they do not each count against the pull limit.
 	key := fmt.Sprintf("%q", []string{image, login.Username, login.Password, message})
-	shared := f.diagnoses.DoChan(key, func() (any, error) {
-		return f.diagnosePull(context.WithoutCancel(ctx), image, login, message), nil
+	shared := d.diagnoses.DoChan(key, func() (any, error) {
+		return d.diagnosePull(context.WithoutCancel(ctx), image, login, message), nil
 	})
 
 	select {
@@ -48,7 +48,7 @@ func (f *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic
 }
 
 // diagnosePull does the work of Diagnose. It returns containerd's message if it finds no better cause.
-func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.Basic, message string) string {
+func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.Basic, message string) string {
 	repository, tag, digest, err := parsers.ParseImageName(image)
 	if err != nil {
 		return message
@@ -56,7 +56,7 @@ func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 
 	p := probe{method: http.MethodHead, object: "manifests/" + cmp.Or(digest, tag), login: login}
 	p.registry, p.repository, _ = strings.Cut(repository, "/")
-	settings := f.settingsOf(p.registry)
+	settings := d.settingsOf(p.registry)
 	if settings.err != nil {
 		return message + "; " + settings.err.Error()
 	}
@@ -76,7 +76,7 @@ func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 		message = action + ": the request failed, and containerd does not report the cause"
 	}
 
-	if countsAsPull && f.wasReceived(digest) {
+	if countsAsPull && d.wasReceived(digest) {
 		return message
 	}
 
@@ -91,7 +91,7 @@ func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 		err := p.send(ctx, h)
 		if err == nil {
 			if countsAsPull {
-				f.recordReceived(digest)
+				d.recordReceived(digest)
 			}
 			return message
 		}
@@ -111,13 +111,13 @@ func (f *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 }
 
 // settingsOf returns the settings that containerd uses for a registry, such as docker.io.
-func (f *HostsDir) settingsOf(name string) registry {
+func (d *HostsDir) settingsOf(name string) registry {
 	dirNames := []string{name} // in containerd's lookup order
 	if i := strings.LastIndexByte(name, ':'); i > 0 {
 		dirNames = []string{name[:i] + "_" + name[i+1:] + "_", name}
 	}
 
-	registries := readRegistries(f.SourceDir)
+	registries := readRegistries(d.SourceDir)
 	for _, dirName := range dirNames {
 		if r, ok := registries[dirName]; ok {
 			return r
@@ -133,20 +133,20 @@ func (h host) hasCapability(capability string) bool {
 }
 
 // wasReceived reports whether the manifest was downloaded within manifestCacheTTL. It also drops expired entries.
-func (f *HostsDir) wasReceived(digest string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	maps.DeleteFunc(f.receivedAt, func(_ string, at time.Time) bool { return time.Since(at) > manifestCacheTTL })
-	return !f.receivedAt[digest].IsZero()
+func (d *HostsDir) wasReceived(digest string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.receivedAt, func(_ string, at time.Time) bool { return time.Since(at) > manifestCacheTTL })
+	return !d.receivedAt[digest].IsZero()
 }
 
-func (f *HostsDir) recordReceived(digest string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.receivedAt == nil {
-		f.receivedAt = map[string]time.Time{}
+func (d *HostsDir) recordReceived(digest string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.receivedAt == nil {
+		d.receivedAt = map[string]time.Time{}
 	}
-	f.receivedAt[digest] = time.Now()
+	d.receivedAt[digest] = time.Now()
 }
 
 // describeError names the host that failed, which may be a redirect target or a token server. It omits URLs and error

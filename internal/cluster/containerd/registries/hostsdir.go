@@ -36,14 +36,14 @@ type ConfigError struct {
 	registry string
 }
 
-func (p ConfigError) String() string {
+func (e ConfigError) String() string {
 	switch {
-	case !p.Broken:
-		return p.Err.Error()
-	case p.registry == defaultDirName:
-		return fmt.Sprintf("%v; pulls fail until you fix this, or start with another --registry-hosts", p.Err)
+	case !e.Broken:
+		return e.Err.Error()
+	case e.registry == defaultDirName:
+		return fmt.Sprintf("%v; pulls fail until you fix this, or start with another --registry-hosts", e.Err)
 	}
-	return fmt.Sprintf("%v; pulls from %s fail until you fix this", p.Err, p.registry)
+	return fmt.Sprintf("%v; pulls from %s fail until you fix this", e.Err, e.registry)
 }
 
 // Check returns the problems in the user's directory of registry settings. It returns nil if source is empty.
@@ -112,28 +112,28 @@ type HostsDir struct {
 }
 
 // Refresh calls Sync if the user has registry settings, and discards the problems and errors.
-func (f *HostsDir) Refresh() {
-	if f.SourceDir != "" {
-		_, _ = f.Sync()
+func (d *HostsDir) Refresh() {
+	if d.SourceDir != "" {
+		_, _ = d.Sync()
 	}
 }
 
 // Sync copies the user's current settings, and returns their problems. It writes only files that have changed.
-func (f *HostsDir) Sync() ([]ConfigError, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *HostsDir) Sync() ([]ConfigError, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	registries := readRegistries(f.SourceDir)
+	registries := readRegistries(d.SourceDir)
 	if _, ok := registries[defaultDirName]; !ok { // even without user settings, the mirror must be configured
 		registries[defaultDirName] = registry{}
 	}
 
 	var errs []error
 	for name, r := range registries {
-		errs = append(errs, syncDir(filepath.Join(f.Dir, name), f.renderFiles(r)))
+		errs = append(errs, syncDir(filepath.Join(d.Dir, name), d.renderFiles(r)))
 	}
 
-	if err := cmp.Or(errors.Join(errs...), removeAllExcept(f.Dir, registries)); err != nil {
+	if err := cmp.Or(errors.Join(errs...), removeAllExcept(d.Dir, registries)); err != nil {
 		return collectErrors(registries), fmt.Errorf("write the registry settings: %w", err)
 	}
 	return collectErrors(registries), nil

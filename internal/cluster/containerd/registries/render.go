@@ -9,16 +9,16 @@ import (
 )
 
 // renderFiles returns, by name, the files of containerd's directory for a registry: hosts.toml and the CA bundles.
-func (f *HostsDir) renderFiles(r registry) map[string][]byte {
+func (d *HostsDir) renderFiles(r registry) map[string][]byte {
 	mirror := host{
-		url:          f.MirrorURL,
+		url:          d.MirrorURL,
 		Capabilities: []string{"pull", "resolve"},
-		Header:       map[string]stringList{"authorization": {f.MirrorAuth}},
+		Header:       map[string]stringList{"authorization": {d.MirrorAuth}},
 	}
 	if r.err != nil {
 		r = registry{server: mirror}
 	}
-	if f.MirrorURL != "" {
+	if d.MirrorURL != "" {
 		r.hosts = slices.Insert(slices.Clone(r.hosts), 0, mirror)
 	}
 
@@ -39,7 +39,7 @@ func (f *HostsDir) renderFiles(r registry) map[string][]byte {
 
 	// containerd 1.x cannot parse the brackets of an IPv6 address in a table name, so it needs dotted keys. containerd 2
 	// needs tables, because it takes the order of the hosts from them.
-	dotted := f.IsContainerdV1 && slices.ContainsFunc(r.hosts, func(h host) bool { return strings.Contains(h.url, "[") })
+	dotted := d.IsContainerdV1 && slices.ContainsFunc(r.hosts, func(h host) bool { return strings.Contains(h.url, "[") })
 	for _, h := range r.hosts {
 		if len(h.Capabilities) == 0 { // the default; a host with dotted keys needs at least one
 			h.Capabilities = capabilities
