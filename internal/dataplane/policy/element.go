@@ -2,10 +2,10 @@ package policy
 
 import "net/netip"
 
-// Set is one of the sets in the comment of the package.
+// Set names one of the nftables sets that are described in the package documentation.
 type Set string
 
-// The sets.
+// The sets that a Plan fills.
 const (
 	SetPod      Set = "pod"
 	SetPeer     Set = "peer"
@@ -14,14 +14,16 @@ const (
 	SetPortPage Set = "page"
 )
 
-// AllPorts is the list that has every port of every protocol. It needs no elements.
+// AllPorts is the ID of the port list that allows every port of every protocol. That list needs no elements.
 const AllPorts = 1
 
-// PrefixStride divides the lengths of all ranges in Peer, so that an address needs few lookups.
+// PrefixStride is the granularity of prefix lengths in SetPeer: every length is a multiple of it. This keeps the number
+// of lookups per address small.
 const PrefixStride = 8
 
-// Element is an element of a set. Pod and Peer have Addrs as their key, and belong to one IP family. The others have
-// Key, and belong to both. The second part of a key of Port and Page is the protocol, times 65536, plus the port.
+// Element is an element of an nftables set or map. Elements of SetPod and SetPeer are keyed by Addrs, and belong to one
+// IP family. All others are keyed by Key, and belong to both families. For SetPort and SetPortPage, Key[1] is
+// protocol<<16 | port.
 type Element struct {
 	Set   Set
 	Addrs netip.Prefix
@@ -35,15 +37,15 @@ type Op struct {
 	Delete bool
 }
 
-// Step is one transaction.
+// Step is a list of operations that must be applied in one transaction.
 type Step []Op
 
-// stepBuilder collects the next step, and gives out ids.
+// stepBuilder collects the operations of the next Step. It also allocates IDs and tracks the limits of the plan.
 type stepBuilder struct {
 	step         Step
 	lastID       uint32
-	elementCount int // see MaxElements
-	work         int // of the current Update or Reap; see maxWork
+	elementCount int // counted against MaxElements
+	work         int // done by the current Update or Reap; counted against maxWork
 }
 
 func (b *stepBuilder) newID() uint32 {
@@ -51,15 +53,28 @@ func (b *stepBuilder) newID() uint32 {
 	return b.lastID
 }
 
-func (b *stepBuilder) addElement(e Element)    { b.step = append(b.step, Op{e, false}) }
-func (b *stepBuilder) removeElement(e Element) { b.step = append(b.step, Op{e, true}) }
-func (b *stepBuilder) overLimit() bool         { return b.elementCount > MaxElements || b.work > maxWork }
-
-func (b *stepBuilder) takeStep() (s Step) {
-	s = b.step
-	b.step = nil
-	return s
+func (b *stepBuilder) addElement(e Element) {
+	b.step = append(b.step, Op{Element: e})
 }
 
-// chargeWork records work that a policy has caused.
-func (b *stepBuilder) chargeWork(p *policy, work int) { b.work, p.work = b.work+work, p.work+work }
+func (b *stepBuilder) removeElement(e Element) {
+	b.step = append(b.step, Op{Element: e, Delete: true})
+}
+
+// overLimit reports whether the plan has exceeded MaxElements or maxWork.
+func (b *stepBuilder) overLimit() bool {
+	return b.elementCount > MaxElements || b.work > maxWork
+}
+
+// takeStep returns the operations collected so far, and starts a new step.
+func (b *stepBuilder) takeStep() Step {
+	step := b.step
+	b.step = nil
+	return step
+}
+
+// chargeWork adds work to the total, and attributes it to policy p.
+func (b *stepBuilder) chargeWork(p *policy, work int) {
+	b.work += work
+	p.work += work
+}

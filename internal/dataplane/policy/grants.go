@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// sharedPortList has the ports of some grants.
+// sharedPortList is a port list that is shared by all grants that allow the same ports.
 type sharedPortList struct {
 	id       uint32
 	key      string
@@ -13,16 +13,17 @@ type sharedPortList struct {
 	refCount int
 }
 
-// grantTable keeps the elements of Grant, and makes each list once.
+// grantTable maintains the elements of SetGrant and the port lists that they refer to.
 type grantTable struct {
 	builder *stepBuilder
 	lists   map[string]*sharedPortList
 }
 
 func newGrantTable(builder *stepBuilder) *grantTable {
-	return &grantTable{builder, map[string]*sharedPortList{}}
+	return &grantTable{builder: builder, lists: map[string]*sharedPortList{}}
 }
 
+// grantElement returns the SetGrant element that maps a subject and a class to a port list. A nil class means any peer.
 func grantElement(s *subject, c *class, l *sharedPortList) Element {
 	e := Element{Set: SetGrant, Key: [2]uint32{s.id}, Value: [2]uint32{l.id}}
 	if c != nil {
@@ -31,7 +32,8 @@ func grantElement(s *subject, c *class, l *sharedPortList) Element {
 	return e
 }
 
-// addGrant makes the grant of a subject for a class, or for anyone. A class that gets no more than anyone needs none.
+// addGrant creates the grant of subject s for class c, or for any peer if c is nil. A class that is allowed the same
+// ports as any peer needs no grant of its own.
 func (g *grantTable) addGrant(s *subject, c *class) {
 	if s.grants[c] != nil || g.builder.overLimit() {
 		return
@@ -42,10 +44,12 @@ func (g *grantTable) addGrant(s *subject, c *class) {
 		g.builder.chargeWork(r.owner, 1+len(r.ports))
 	}
 
-	if anyone := s.grants[nil]; len(allowed) == 0 || (anyone != nil && slices.Equal(anyone.ports, allowed)) {
+	anyPeer := s.grants[nil]
+	if len(allowed) == 0 || (anyPeer != nil && slices.Equal(anyPeer.ports, allowed)) {
 		return
 	}
 
+	// Attribute the new elements to policies, for LargestPolicies.
 	list := g.internPortList(allowed)
 	for r := range rules {
 		if list.refCount == 0 {
@@ -56,8 +60,10 @@ func (g *grantTable) addGrant(s *subject, c *class) {
 		}
 	}
 
-	if c != nil { // the rarest term has made this class differ from the others
-		slices.MinFunc(c.terms, func(a, b *term) int { return len(a.classes) - len(b.classes) }).owner.elementCount++
+	if c != nil {
+		// Charge the rarest term, because it is the one that sets this class apart from the others.
+		rarest := slices.MinFunc(c.terms, func(a, b *term) int { return len(a.classes) - len(b.classes) })
+		rarest.owner.elementCount++
 	}
 
 	list.refCount++
@@ -66,27 +72,32 @@ func (g *grantTable) addGrant(s *subject, c *class) {
 	g.builder.elementCount++
 }
 
+// internPortList returns the shared list for the allowed ports. If there is none yet, it creates the list and its
+// elements.
 func (g *grantTable) internPortList(allowed portList) *sharedPortList {
 	var key []byte
 	for _, s := range allowed {
 		key = binary.BigEndian.AppendUint64(key, uint64(s.first)<<32|uint64(s.last))
 	}
 
-	list := g.lists[string(key)]
-	if list == nil {
-		list = &sharedPortList{id: AllPorts, key: string(key), ports: allowed}
-		if !slices.Equal(allowed, allPorts()) {
-			list.id = g.builder.newID()
-		}
-		g.lists[list.key] = list
-		for e := range allowed.elements(list.id) {
-			g.builder.addElement(e)
-			g.builder.elementCount++
-		}
+	if list := g.lists[string(key)]; list != nil {
+		return list
+	}
+
+	list := &sharedPortList{id: AllPorts, key: string(key), ports: allowed}
+	if !slices.Equal(allowed, allPorts()) {
+		list.id = g.builder.newID()
+	}
+	g.lists[list.key] = list
+
+	for e := range allowed.elements(list.id) {
+		g.builder.addElement(e)
+		g.builder.elementCount++
 	}
 	return list
 }
 
+// removeGrant deletes the grant of subject s for class c, and also its port list if no other grant uses that.
 func (g *grantTable) removeGrant(s *subject, c *class) {
 	list := s.grants[c]
 	if list == nil {
@@ -96,6 +107,7 @@ func (g *grantTable) removeGrant(s *subject, c *class) {
 	delete(s.grants, c)
 	g.builder.removeElement(grantElement(s, c, list))
 	g.builder.elementCount--
+
 	list.refCount--
 	if list.refCount == 0 {
 		delete(g.lists, list.key)

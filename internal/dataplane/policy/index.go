@@ -7,7 +7,7 @@ import (
 	"minato/internal/model"
 )
 
-// indexable are the things that sets and indexes hold.
+// indexable lists the types that a set or an index can hold.
 type indexable interface {
 	*policy | *subject | *term | *class | *address | *rule
 }
@@ -16,8 +16,9 @@ type set[T indexable] map[T]struct{}
 
 func (s set[T]) add(item T) { s[item] = struct{}{} }
 
-// index spares a change the loop over all policies, terms or addresses. An address has a key for each fact about it. A
-// selector has the keys of one of its requirements. So the two share a key if they match.
+// index finds the candidates for a match, so that a change need not scan all policies, terms or addresses. An address
+// is stored under one key for each of its labels and enclosing prefixes. A selector is stored under the keys of one of
+// its requirements. If a selector matches an address, the two therefore share a key.
 type index[T indexable] map[string]set[T]
 
 func (x index[T]) add(keys []string, item T) {
@@ -38,7 +39,7 @@ func (x index[T]) remove(keys []string, item T) {
 	}
 }
 
-// itemsWithKeys yields the items with one of the keys, some of them twice.
+// itemsWithKeys yields the items stored under any of the keys. It may yield an item more than once.
 func (x index[T]) itemsWithKeys(keys []string) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for _, key := range keys {
@@ -51,15 +52,16 @@ func (x index[T]) itemsWithKeys(keys []string) iter.Seq[T] {
 	}
 }
 
-// The scopes of labels, besides the names of namespaces.
+// The scope of a label key is the name of a namespace, or one of these constants.
 const (
-	scopeAnyPod    = "*" // of a pod in any namespace
-	scopeNamespace = "^"
+	scopeAnyPod    = "*" // labels of pods in any namespace
+	scopeNamespace = "^" // labels of namespaces
 )
 
 func labelKey(scope, label, value string) string { return scope + " " + label + "=" + value }
 
-// labelKeys begins with the scope itself, which is the key of selectors that demand no value.
+// labelKeys returns the index keys for a set of labels. The first key is the scope itself, which is shared with
+// selectors that require no particular value.
 func labelKeys(scope string, labels map[string]string) []string {
 	keys := append(make([]string, 0, len(labels)+1), scope)
 	for label, value := range labels {
@@ -68,12 +70,13 @@ func labelKeys(scope string, labels map[string]string) []string {
 	return keys
 }
 
-// rangeKey is the key of the narrowest range around a prefix whose length is a multiple of Stride.
+// rangeKey returns the index key for the prefix a/bits. The length is rounded down to a multiple of PrefixStride.
 func rangeKey(a netip.Addr, bits int) string {
 	return netip.PrefixFrom(a, bits-bits%PrefixStride).Masked().String()
 }
 
-// selectorKeys returns the keys of a peer. It chooses the requirement whose keys are the least crowded.
+// selectorKeys returns the index keys for a peer of a policy in namespace. Of the peer's label requirements, it picks
+// the one whose keys have the fewest entries according to countEntries.
 func selectorKeys(peer model.PolicyPeer, namespace string, countEntries func(key string) int) []string {
 	if peer.CIDR.IsValid() {
 		return []string{rangeKey(peer.CIDR.Addr(), peer.CIDR.Bits())}
@@ -92,12 +95,14 @@ func selectorKeys(peer model.PolicyPeer, namespace string, countEntries func(key
 			if r.Not || len(r.Values) == 0 {
 				continue
 			}
+
 			keys := make([]string, len(r.Values))
 			n := 0
 			for i, value := range r.Values {
 				keys[i] = labelKey(scope, r.Key, value)
 				n += countEntries(keys[i])
 			}
+
 			if bestCount < 0 || n < bestCount {
 				best = keys
 				bestCount = n

@@ -11,40 +11,47 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// The limits of one policy. maxPeerPortPairs limits the time for planning it.
+// These limits apply to each policy on its own. maxPeerPortPairs bounds the time that it takes to plan a policy.
 const (
 	maxElementsPerPolicy = 20_000
 	maxPeerPortPairs     = 1_000_000
 )
 
-// MaxElements limits the ranges, grants and ports of all policies together.
+// MaxElements limits the total number of prefix, grant and port elements for all policies.
 const MaxElements = 250_000
 
-// maxWork limits the time and the memory of one Update to some seconds and some hundred MB. A comparison counts 1, and
-// an entry in a set of a term counts setEntryWork.
+// maxWork keeps one Update within a few seconds and a few hundred MB of memory. A comparison costs 1 unit of work, and
+// an entry in one of a term's sets costs setEntryWork.
 const (
 	maxWork      = 20_000_000
 	setEntryWork = 4
 )
 
-// budgetShare is the share of a policy in the nearer one of the two limits, in elements.
+// budgetShare returns how much the policy uses of MaxElements or of maxWork, whichever is more. The unit is elements.
 func (p *policy) budgetShare() int { return max(p.elementCount, p.work/(maxWork/MaxElements)) }
 
-// ErrTooLarge says that a Plan needs more than MaxElements, or too much work. Only its method Heaviest may be
-// used afterwards.
+// ErrTooLarge means that a Plan exceeds MaxElements or needs too much work. After this error, only LargestPolicies may
+// be called on the Plan.
 var ErrTooLarge = errors.New("the NetworkPolicies need too many elements or comparisons")
 
-// TooLargeReason says why a policy must not be given to a Plan; empty if it may. It counts the elements for one pod, as
-// if each selector matched one class.
+// TooLargeReason explains why a policy is too large to be passed to a Plan, or returns "" if it is not. It estimates
+// the elements for one pod, assuming that each selector matches one class.
 func TooLargeReason(p *model.NetworkPolicy) string {
 	elements := 0
 	for _, d := range netpol.Directions() {
 		rules, isolates := d.Rules(*p)
-		peers, ports := 0, 0
-		for i := 0; isolates && i < len(rules) && elements <= maxElementsPerPolicy; i++ {
-			r := rules[i]
-			peers = peers + max(len(r.Peers), 1)
-			ports = ports + len(r.Ports)
+		if !isolates {
+			continue
+		}
+
+		var peers, ports int
+		for _, r := range rules {
+			if elements > maxElementsPerPolicy {
+				break
+			}
+
+			peers += max(len(r.Peers), 1)
+			ports += len(r.Ports)
 			elements += countPortElements(r.Ports)
 			if len(r.Peers) == 0 {
 				elements++
@@ -65,8 +72,11 @@ func TooLargeReason(p *model.NetworkPolicy) string {
 	return ""
 }
 
-// LargestPolicies returns the policies with the most elements, after the first Update. They are as many as the plan
-// must lose to fit, and at least some number. But each has half as many elements as the first, which has most.
+// LargestPolicies returns the policies that use the most of the plan's budget, and the share of the largest one in
+// elements. Call it after the first Update.
+//
+// It returns as many policies as must be removed for the plan to fit, and at least minCount. However, it never returns
+// a policy with less than half the share of the largest.
 func (p *Plan) LargestPolicies(minCount int) (largest []*model.NetworkPolicy, maxShare int) {
 	sorted := slices.SortedFunc(maps.Values(p.policies), func(a, b *policy) int {
 		return cmp.Or(b.budgetShare()-a.budgetShare(), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
@@ -74,15 +84,19 @@ func (p *Plan) LargestPolicies(minCount int) (largest []*model.NetworkPolicy, ma
 
 	excess := -MaxElements
 	for _, pol := range sorted {
-		excess = excess + pol.budgetShare()
+		excess += pol.budgetShare()
 		maxShare = max(maxShare, pol.budgetShare())
 	}
 
 	for _, pol := range sorted {
-		if pol.budgetShare() == 0 || 2*pol.budgetShare() < maxShare || (excess <= 0 && len(largest) >= minCount) {
+		share := pol.budgetShare()
+		tooSmall := share == 0 || 2*share < maxShare
+		haveEnough := excess <= 0 && len(largest) >= minCount
+		if tooSmall || haveEnough {
 			break
 		}
-		largest, excess = append(largest, pol.NetworkPolicy), excess-pol.budgetShare()
+		largest = append(largest, pol.NetworkPolicy)
+		excess -= share
 	}
 	return largest, maxShare
 }

@@ -9,7 +9,7 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// Elements yields all elements that the kernel has after the last step.
+// Elements yields all elements that the kernel should hold once the last step is applied.
 func (p *Plan) Elements() iter.Seq[Element] {
 	return func(yield func(Element) bool) {
 		for _, l := range p.subjects.grants.lists {
@@ -29,20 +29,24 @@ func (p *Plan) Elements() iter.Seq[Element] {
 		}
 
 		for _, a := range p.peers.addresses {
-			if !yield(a.peerElement()) || (a.isPod && !yield(a.podElement())) {
+			if !yield(a.peerElement()) {
+				return
+			}
+			if a.isPod && !yield(a.podElement()) {
 				return
 			}
 		}
 	}
 }
 
-// HasPod reports whether a pod has an address.
+// HasPod reports whether addr belongs to a pod in the plan.
 func (p *Plan) HasPod(addr netip.Addr) bool {
 	a := p.peers.lookupAddr(addr)
 	return a != nil && a.isPod
 }
 
-// Allows reports whether the policies of a pod let it have a connection with a peer. An unknown pod may have none.
+// Allows reports whether a pod's policies allow a connection with peer in direction d. It returns false for an unknown
+// pod.
 func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.Protocol, port uint16) bool {
 	if !p.HasPod(pod) {
 		return false
@@ -53,24 +57,34 @@ func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.P
 		return true
 	}
 
-	ports := s.grants[nil]
+	// As in the kernel, the longest matching prefix gives the class. Without a grant for that class, the grant for any
+	// peer applies.
+	grant := s.grants[nil]
 	for bits := peer.BitLen(); bits >= 0; bits -= PrefixStride {
-		if other := p.peers.addresses[netip.PrefixFrom(peer, bits).Masked()]; other != nil {
-			if classPorts := s.grants[other.class]; classPorts != nil {
-				ports = classPorts
+		prefix := netip.PrefixFrom(peer, bits).Masked()
+		if match := p.peers.addresses[prefix]; match != nil {
+			if classGrant := s.grants[match.class]; classGrant != nil {
+				grant = classGrant
 			}
 			break
 		}
 	}
-	return ports != nil && ports.ports.contains(portKey(protocol, port))
+	return grant != nil && grant.ports.contains(portKey(protocol, port))
 }
 
 // IsolatingPolicies returns the policies that isolate a pod, as NAMESPACE/NAME.
 func (p *Plan) IsolatingPolicies(d netpol.Direction, pod netip.Addr) (names []string) {
-	if a := p.peers.lookupAddr(pod); a != nil && a.subjects.forDirection(d) != nil {
-		for _, pol := range a.subjects.forDirection(d).ruleSets[0].policies {
-			names = append(names, pol.Namespace+"/"+pol.Name)
-		}
+	a := p.peers.lookupAddr(pod)
+	if a == nil {
+		return nil
+	}
+	s := a.subjects.forDirection(d)
+	if s == nil {
+		return nil
+	}
+
+	for _, pol := range s.ruleSets[0].policies {
+		names = append(names, pol.Namespace+"/"+pol.Name)
 	}
 	slices.Sort(names)
 	return names

@@ -12,14 +12,14 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// address is an element of Peer: the address of a member, a part of an ipBlock, or both.
+// address is an element of SetPeer: the address of a member, a prefix from an ipBlock, or both.
 type address struct {
 	prefix      netip.Prefix
 	member      *Member
-	ipBlockRefs int // how often terms need it
+	ipBlockRefs int // number of references from the ipBlocks of terms
 	class       *class
 
-	isPod    bool // it has an element in Pod too
+	isPod    bool // the address also has an element in SetPod
 	subjects subjectPair
 }
 
@@ -32,6 +32,8 @@ func (a *address) asEndpoint() netpol.Endpoint {
 	return e
 }
 
+// indexKeys returns a key for each prefix that contains the address, and for each label of its pods and their
+// namespaces.
 func (a *address) indexKeys() (keys []string) {
 	for bits := 0; bits <= a.prefix.Bits(); bits += PrefixStride {
 		keys = append(keys, rangeKey(a.prefix.Addr(), bits))
@@ -53,27 +55,27 @@ func (a *address) peerElement() Element {
 	return Element{Set: SetPeer, Addrs: a.prefix, Value: [2]uint32{a.class.id}}
 }
 
-// term is a peer in the rules of some subjects.
+// term is a NetworkPolicy peer. It is shared by all subjects whose rules contain an equal peer.
 type term struct {
 	id        uint32
 	key       string
 	peer      model.PolicyPeer
-	owner     *policy // the first that has needed it
+	owner     *policy // the first policy that used the term
 	indexKeys []string
 	subjects  set[*subject]
 	classes   set[*class]
 }
 
-// class stands for the addresses that match the same terms, and have the same named ports.
+// class is a group of addresses that match the same terms and have the same named ports.
 type class struct {
 	id       uint32
 	key      string
 	terms    []*term
-	server   *netpol.Pod // has the named ports
+	server   *netpol.Pod // resolves named ports
 	refCount int
 }
 
-// peerTable keeps each address in its class.
+// peerTable assigns each address to its class, and updates the classes when members or terms change.
 type peerTable struct {
 	builder      *stepBuilder
 	grants       *grantTable
@@ -82,7 +84,7 @@ type peerTable struct {
 	terms        map[string]*term
 	termIndex    index[*term]
 	classes      map[string]*class
-	stale        set[*address] // their class may be wrong
+	stale        set[*address] // addresses whose class must be recomputed
 	unused       set[*class]
 }
 
@@ -104,7 +106,8 @@ func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen
 
 func (p *peerTable) lookupAddr(a netip.Addr) *address { return p.addresses[hostPrefix(a)] }
 
-// updateAddress changes an address, which it creates if necessary. classify removes those that nothing needs.
+// updateAddress calls change on the address for prefix, which it creates if necessary, and marks the address as stale.
+// reclassifyStale later removes the address if nothing refers to it.
 func (p *peerTable) updateAddress(prefix netip.Prefix, change func(*address)) *address {
 	a := p.addresses[prefix]
 	if a == nil {
@@ -113,6 +116,7 @@ func (p *peerTable) updateAddress(prefix netip.Prefix, change func(*address)) *a
 	} else {
 		p.addressIndex.remove(a.indexKeys(), a)
 	}
+
 	change(a)
 	p.addressIndex.add(a.indexKeys(), a)
 	p.stale.add(a)
@@ -132,28 +136,29 @@ func (p *peerTable) internTerm(peer model.PolicyPeer, owner *policy) *term {
 		key = fmt.Sprintf("%#v %#v", *peer.Namespaces, peer.Pods)
 	}
 
-	t := p.terms[key]
-	if t == nil {
-		t = &term{
-			id:       p.builder.newID(),
-			key:      key,
-			peer:     peer,
-			owner:    owner,
-			subjects: set[*subject]{},
-			classes:  set[*class]{},
-		}
-
-		t.indexKeys = selectorKeys(peer, owner.Namespace,
-			func(key string) int { return len(p.addressIndex[key]) + len(p.termIndex[key]) })
-		p.terms[key] = t
-		p.termIndex.add(t.indexKeys, t)
-		p.applyTermChange(t, 1)
-		owner.elementCount += countAlignedPrefixes(peer)
+	if t := p.terms[key]; t != nil {
+		return t
 	}
+
+	countEntries := func(key string) int { return len(p.addressIndex[key]) + len(p.termIndex[key]) }
+	t := &term{
+		id:        p.builder.newID(),
+		key:       key,
+		peer:      peer,
+		owner:     owner,
+		indexKeys: selectorKeys(peer, owner.Namespace, countEntries),
+		subjects:  set[*subject]{},
+		classes:   set[*class]{},
+	}
+
+	p.terms[key] = t
+	p.termIndex.add(t.indexKeys, t)
+	p.applyTermChange(t, 1)
+	owner.elementCount += countAlignedPrefixes(peer)
 	return t
 }
 
-// releaseTerm removes a subject from the users of a term.
+// releaseTerm records that subject s no longer uses term t. It deletes the term if no other subject does.
 func (p *peerTable) releaseTerm(t *term, s *subject) {
 	delete(t.subjects, s)
 	if len(t.subjects) == 0 {
@@ -163,15 +168,18 @@ func (p *peerTable) releaseTerm(t *term, s *subject) {
 	}
 }
 
-// applyTermChange follows a term that has come or gone.
+// applyTermChange updates the addresses after a term was added (delta 1) or removed (delta -1). It adjusts the
+// references to the term's prefixes, and marks the addresses that the term matches as stale.
 func (p *peerTable) applyTermChange(t *term, delta int) {
 	if p.builder.overLimit() {
 		return
 	}
+
 	for prefix := range alignedPrefixes(t.peer) {
 		p.updateAddress(prefix, func(a *address) { a.ipBlockRefs += delta })
 		p.builder.elementCount += delta
 	}
+
 	for a := range p.addressIndex.itemsWithKeys(t.indexKeys) {
 		if p.termMatches(t, a) {
 			p.stale.add(a)
@@ -179,12 +187,15 @@ func (p *peerTable) applyTermChange(t *term, delta int) {
 	}
 }
 
+// termMatches reports whether term t matches address a, and charges the comparison to the term's owner. It returns
+// false once the plan is over its limits.
 func (p *peerTable) termMatches(t *term, a *address) bool {
 	p.builder.chargeWork(t.owner, 1+len(t.peer.Except))
 	return !p.builder.overLimit() && a.asEndpoint().MatchesPeer(t.peer, t.owner.Namespace) == netpol.Yes
 }
 
-// alignedPrefixes yields the ranges of an ipBlock and of its exceptions, divided into ranges that Peer can have.
+// alignedPrefixes yields the CIDR of an ipBlock and its exceptions, split into prefixes whose length is a multiple of
+// PrefixStride.
 func alignedPrefixes(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 	return func(yield func(netip.Prefix) bool) {
 		if !peer.CIDR.IsValid() {
@@ -198,7 +209,8 @@ func alignedPrefixes(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 				if i > 0 {
 					bytes[r.Bits()/8]++
 				}
-				if a, _ := netip.AddrFromSlice(bytes); !yield(netip.PrefixFrom(a, r.Bits()+extraBits)) {
+				addr, _ := netip.AddrFromSlice(bytes)
+				if !yield(netip.PrefixFrom(addr, r.Bits()+extraBits)) {
 					return
 				}
 			}
@@ -206,6 +218,7 @@ func alignedPrefixes(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 	}
 }
 
+// countAlignedPrefixes returns the number of prefixes that alignedPrefixes yields.
 func countAlignedPrefixes(peer model.PolicyPeer) (n int) {
 	for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
 		if r.IsValid() {
@@ -215,7 +228,7 @@ func countAlignedPrefixes(peer model.PolicyPeer) (n int) {
 	return n
 }
 
-// reclassifyStale gives the stale addresses their classes.
+// reclassifyStale recomputes the class of each stale address, and deletes addresses that nothing refers to.
 func (p *peerTable) reclassifyStale() {
 	if len(p.stale) == 0 {
 		return
@@ -255,6 +268,7 @@ func (p *peerTable) reclassifyStale() {
 	p.stale = set[*address]{}
 }
 
+// classOf returns the class that an address belongs to. If the class is new, it also creates the grants for it.
 func (p *peerTable) classOf(a *address) *class {
 	var terms []*term
 	for t := range p.termIndex.itemsWithKeys(a.indexKeys()) {
@@ -262,37 +276,39 @@ func (p *peerTable) classOf(a *address) *class {
 			terms = append(terms, t)
 		}
 	}
-
 	slices.SortFunc(terms, func(a, b *term) int { return int(a.id) - int(b.id) })
 	terms = slices.Compact(terms)
+
 	server := a.asEndpoint().Pod
-	key := []byte(nil)
+	var key []byte
 	if len(terms) > 0 {
 		key = []byte(namedPortsKey(server))
 	}
-
 	for _, t := range terms {
 		key = binary.BigEndian.AppendUint32(key, t.id)
 	}
 
-	c := p.classes[string(key)]
-	if c == nil {
-		c = &class{id: p.builder.newID(), key: string(key), terms: terms, server: server}
-		p.classes[c.key] = c
-		subjects := set[*subject]{}
-		for _, t := range terms {
-			t.classes.add(c)
-			maps.Copy(subjects, t.subjects)
-			p.builder.chargeWork(t.owner, setEntryWork+len(t.subjects))
-		}
-		for s := range subjects {
-			p.grants.addGrant(s, c)
-		}
+	if c := p.classes[string(key)]; c != nil {
+		return c
+	}
+
+	c := &class{id: p.builder.newID(), key: string(key), terms: terms, server: server}
+	p.classes[c.key] = c
+
+	subjects := set[*subject]{}
+	for _, t := range terms {
+		t.classes.add(c)
+		maps.Copy(subjects, t.subjects)
+		p.builder.chargeWork(t.owner, setEntryWork+len(t.subjects))
+	}
+	for s := range subjects {
+		p.grants.addGrant(s, c)
 	}
 	return c
 }
 
-// namedPortsKey is the same for pods that give the same numbers to names. It ends with a character that no name has.
+// namedPortsKey returns a key that is equal for pods with the same named ports. It ends with a character that no port
+// name contains, so that more data can be appended.
 func namedPortsKey(pod *netpol.Pod) (key string) {
 	if pod != nil {
 		for _, port := range pod.Ports {
@@ -304,6 +320,7 @@ func namedPortsKey(pod *netpol.Pod) (key string) {
 	return key + ";"
 }
 
+// removeUnused deletes the classes that no address belongs to, along with their grants.
 func (p *peerTable) removeUnused() {
 	for c := range p.unused {
 		if c.refCount > 0 {

@@ -1,19 +1,20 @@
-// Package policy plans the set elements with which nodes enforce NetworkPolicies. Package netpol reads the policies.
+// Package policy computes the nftables set elements with which nodes enforce NetworkPolicies. Package netpol interprets
+// the policies.
 //
-// The rules are fixed, and all nodes get the same elements:
+// The nftables rules are fixed, and all nodes get the same elements:
 //
-//	pod    address of a pod   -> its subject in each direction; 0: not isolated
-//	peer   range of addresses -> class; the narrowest range counts
-//	grant  subject and class  -> list of ports; class 0 stands for anyone
-//	port   list, protocol and port
-//	page   the same for 256 ports at once
+//	pod    pod address        -> its subject in each direction; 0 means not isolated
+//	peer   address prefix     -> class; the longest prefix wins
+//	grant  subject and class  -> port list; class 0 means any peer
+//	port   port list, protocol and port
+//	page   like port, for 256 ports at once
 //
-// A subject stands for the pods that the same policies select. A term is a peer in the rules of a subject. A class
-// stands for the addresses that match the same terms. So one more replica costs two elements, however many policies
+// A subject is a group of pods that the same policies select. A term is a peer in the rules of a subject. A class is a
+// group of addresses that match the same terms. One more replica therefore costs two elements, however many policies
 // there are.
 //
-// The meaning of an id never changes, and an unused id stays until Reap. A packet that reads some elements before a
-// change and others after it therefore gets the old or the new verdict.
+// The meaning of an ID never changes, and an unused ID is kept until Reap. So a packet that reads some elements before
+// a change and others after it gets either the old or the new verdict.
 package policy
 
 import (
@@ -23,21 +24,22 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// Member is the pod, or the stand-in, at an address. It is immutable.
+// Member is the pod at an address, or a placeholder for a pod. It is immutable.
 type Member struct {
-	Name          string // for users
+	Name          string // shown to users
 	Pod           *netpol.Pod
-	OtherPods     []*netpol.Pod // see netpol.Endpoint
+	OtherPods     []*netpol.Pod // other pods at the same address; see netpol.Endpoint.Aliases
 	IsPlaceholder bool          // no policy applies to it
 }
 
-// Changes replace policies and members. nil deletes one.
+// Changes lists the policies and members to add or replace. A nil value deletes the entry.
 type Changes struct {
 	Policies map[model.ObjectName]*model.NetworkPolicy
 	Members  map[netip.Addr]*Member
 }
 
-// Plan follows the policies and members. The work is proportional to the change. Only one goroutine may use it.
+// Plan tracks policies and members, and computes the set elements for them. The work of an update is proportional to
+// the size of the change. A Plan is not safe for concurrent use.
 type Plan struct {
 	builder     *stepBuilder
 	policies    map[model.ObjectName]*policy
@@ -51,8 +53,8 @@ type policy struct {
 	*model.NetworkPolicy
 	id           uint32
 	indexKeys    []string
-	elementCount int // elements that were made for it
-	work         int // that was spent on it
+	elementCount int // elements attributed to this policy
+	work         int // planning work attributed to this policy
 }
 
 // New returns a Plan without policies and members.
@@ -65,13 +67,19 @@ func New() *Plan {
 		policies:    map[model.ObjectName]*policy{},
 		policyIndex: index[*policy]{},
 		peers:       peers,
-		subjects:    &subjectTable{builder: builder, peers: peers, grants: grants, byKey: map[string]*subject{}, unused: set[*subject]{}},
+		subjects: &subjectTable{
+			builder: builder,
+			peers:   peers,
+			grants:  grants,
+			byKey:   map[string]*subject{},
+			unused:  set[*subject]{},
+		},
 	}
 }
 
-// Update returns the steps that lead to the new plan. All nodes must finish a step before any begins the next. The
-// egress and the ingress of a connection may be on different nodes, so a pod first gets only what both its old and its
-// new policies allow.
+// Update applies changes, and returns the steps that bring the kernel to the new plan. All nodes must finish a step
+// before any node starts the next. The egress and ingress checks of a connection may run on different nodes, so a pod
+// is first restricted to the traffic that both its old and its new policies allow.
 func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 	p.builder.work = 0
 	finishStep := func() {
@@ -81,7 +89,7 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 		}
 	}
 
-	// Nothing that exists changes its verdict in the first step.
+	// Step 1: add new members, subjects and classes. No existing member changes its verdict.
 	affected := p.setPolicies(changes.Policies)
 	for addr, m := range changes.Members {
 		if a := p.peers.lookupAddr(addr); a != nil && a.member != nil {
@@ -98,13 +106,17 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 			finalSubjects[a] = p.subjectsOf(m)
 		}
 	}
-
 	finishStep()
+
+	// Step 2: restrict the affected pods to the intersection of their old and new subjects.
 	for a, to := range finalSubjects {
-		p.setSubjects(a, subjectPair{p.subjects.intersect(a.subjects[0], to[0]), p.subjects.intersect(a.subjects[1], to[1])})
+		egress := p.subjects.intersect(a.subjects[0], to[0])
+		ingress := p.subjects.intersect(a.subjects[1], to[1])
+		p.setSubjects(a, subjectPair{egress, ingress})
 	}
-
 	finishStep()
+
+	// Step 3: replace and remove members, which changes their classes.
 	for a, m := range affected {
 		if m == nil {
 			p.removePod(a)
@@ -113,20 +125,22 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 			p.peers.setMember(a.prefix.Addr(), m)
 		}
 	}
-
 	finishStep()
+
+	// Step 4: switch the affected pods to their new subjects.
 	for a, to := range finalSubjects {
 		p.setSubjects(a, to)
 	}
-
 	finishStep()
+
 	if p.builder.overLimit() {
 		return nil, ErrTooLarge
 	}
 	return steps, nil
 }
 
-// setPolicies returns the members that the old or the new versions select.
+// setPolicies adds, replaces or deletes the changed policies. It returns the members that their old or new versions
+// select.
 func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) map[*address]*Member {
 	affected := map[*address]*Member{}
 	markSelected := func(pol *policy) {
@@ -136,6 +150,7 @@ func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) ma
 			}
 		}
 	}
+	countEntries := func(key string) int { return len(p.policyIndex[key]) + len(p.peers.addressIndex[key]) }
 
 	for name, spec := range changed {
 		if old := p.policies[name]; old != nil {
@@ -145,8 +160,7 @@ func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) ma
 		}
 		if spec != nil {
 			next := &policy{NetworkPolicy: spec, id: p.builder.newID()}
-			next.indexKeys = selectorKeys(model.PolicyPeer{Pods: spec.Pods}, spec.Namespace,
-				func(key string) int { return len(p.policyIndex[key]) + len(p.peers.addressIndex[key]) })
+			next.indexKeys = selectorKeys(model.PolicyPeer{Pods: spec.Pods}, spec.Namespace, countEntries)
 			p.policyIndex.add(next.indexKeys, next)
 			p.policies[name] = next
 			markSelected(next)
@@ -159,7 +173,8 @@ func (p *policy) selectsMember(m *Member) bool {
 	return !m.IsPlaceholder && netpol.Endpoint{Pod: m.Pod}.SelectedBy(*p.NetworkPolicy) == netpol.Yes
 }
 
-// subjectPair has the subjects of a pod, in the order of netpol.Directions. nil: the pod is not isolated.
+// subjectPair holds the egress and ingress subjects of a pod, in the order of netpol.Directions. A nil subject means
+// that the pod is not isolated in that direction.
 type subjectPair [2]*subject
 
 func (p subjectPair) forDirection(d netpol.Direction) *subject {
@@ -169,23 +184,28 @@ func (p subjectPair) forDirection(d netpol.Direction) *subject {
 	return p[1]
 }
 
+// subjectsOf returns the subjects of a member under the current policies, and creates them if necessary.
 func (p *Plan) subjectsOf(m *Member) (subjects subjectPair) {
 	selecting := set[*policy]{}
-	for candidate := range p.policyIndex.itemsWithKeys(labelKeys(m.Pod.Namespace, m.Pod.Labels.Known)) {
+	keys := labelKeys(m.Pod.Namespace, m.Pod.Labels.Known)
+	for candidate := range p.policyIndex.itemsWithKeys(keys) {
 		if candidate.selectsMember(m) {
 			selecting.add(candidate)
 		}
 	}
+
 	for i, d := range netpol.Directions() {
 		subjects[i] = p.subjects.subjectFor(d, selecting, m.Pod)
 	}
 	return subjects
 }
 
+// setSubjects replaces the SetPod element of an address. Placeholders get no such element.
 func (p *Plan) setSubjects(a *address, to subjectPair) {
 	if (a.isPod && a.subjects == to) || a.member.IsPlaceholder {
 		return
 	}
+
 	p.removePod(a)
 	a.isPod = true
 	a.subjects = to
@@ -193,6 +213,7 @@ func (p *Plan) setSubjects(a *address, to subjectPair) {
 	p.builder.addElement(a.podElement())
 }
 
+// removePod deletes the SetPod element of an address, if it has one.
 func (p *Plan) removePod(a *address) {
 	if a.isPod {
 		p.builder.removeElement(a.podElement())
@@ -205,7 +226,8 @@ func (p *Plan) removePod(a *address) {
 // HasUnused reports whether Reap has work to do.
 func (p *Plan) HasUnused() bool { return len(p.subjects.unused)+len(p.peers.unused) > 0 }
 
-// Reap removes the unused ids. No packet may still be under way that has seen an element from before the last step.
+// Reap returns the steps that remove unused subjects and classes. Before applying them, the caller must wait for all
+// in-flight packets that may have read an element from before the last step.
 func (p *Plan) Reap() ([]Step, error) {
 	p.builder.work = 0
 	p.peers.removeUnused()

@@ -8,32 +8,35 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// pageSize is the number of ports behind an element of Page.
+// pageSize is the number of consecutive ports that one element of SetPortPage covers.
 const pageSize = 256
 
-// portRange is a range of ports, with their protocol in the third byte.
+// portRange is an inclusive range of ports. Both ends are encoded with portKey.
 type portRange struct{ first, last uint32 }
 
+// portKey combines a protocol and a port into one number that sorts by protocol first.
 func portKey(p model.Protocol, port uint16) uint32 { return uint32(p)<<16 | uint32(port) }
 
-// portList are sorted and apart after merged.
+// portList is a list of port ranges. After sortAndMerge, the ranges are sorted and disjoint.
 type portList []portRange
 
-func allPorts() portList { return portList{{0, 1<<24 - 1}} }
+func allPorts() portList { return portList{{first: 0, last: 1<<24 - 1}} }
 
-// appendRulePorts adds the ports of a rule.
+// appendRulePorts appends the ports of a policy rule, and resolves named ports against server. A rule without ports
+// allows all ports.
 func (ps portList) appendRulePorts(ports []model.PolicyPort, server *netpol.Pod) portList {
 	if len(ports) == 0 {
 		return append(ps, allPorts()...)
 	}
 	for _, p := range ports {
 		for _, r := range netpol.ResolvePort(p, server) {
-			ps = append(ps, portRange{portKey(r.Protocol, r.First), portKey(r.Protocol, r.Last)})
+			ps = append(ps, portRange{first: portKey(r.Protocol, r.First), last: portKey(r.Protocol, r.Last)})
 		}
 	}
 	return ps
 }
 
+// sortAndMerge sorts ps in place, and returns a new list in which overlapping and adjacent ranges are merged.
 func (ps portList) sortAndMerge() (merged portList) {
 	slices.SortFunc(ps, func(a, b portRange) int { return int(a.first) - int(b.first) })
 	for _, s := range ps {
@@ -46,12 +49,14 @@ func (ps portList) sortAndMerge() (merged portList) {
 	return merged
 }
 
-// intersect returns the ports that are in both.
+// intersect returns the ports that are in both lists. Both must be sorted and merged.
 func (ps portList) intersect(other portList) (common portList) {
 	for len(ps) > 0 && len(other) > 0 {
-		if s := (portRange{max(ps[0].first, other[0].first), min(ps[0].last, other[0].last)}); s.first <= s.last {
-			common = append(common, s)
+		overlap := portRange{first: max(ps[0].first, other[0].first), last: min(ps[0].last, other[0].last)}
+		if overlap.first <= overlap.last {
+			common = append(common, overlap)
 		}
+
 		if ps[0].last < other[0].last {
 			ps = ps[1:]
 		} else {
@@ -65,7 +70,8 @@ func (ps portList) contains(key uint32) bool {
 	return slices.ContainsFunc(ps, func(s portRange) bool { return s.first <= key && key <= s.last })
 }
 
-// elements yields the elements of the list with an id.
+// elements yields the set elements for the list under the given ID: one for each complete page, and one for each
+// remaining port. The list of all ports needs no elements.
 func (ps portList) elements(id uint32) iter.Seq[Element] {
 	return func(yield func(Element) bool) {
 		if slices.Equal(ps, allPorts()) {
@@ -77,7 +83,7 @@ func (ps portList) elements(id uint32) iter.Seq[Element] {
 				e := Element{Set: SetPort, Key: [2]uint32{id, n}}
 				if n%pageSize == 0 && n+pageSize-1 <= s.last {
 					e.Set = SetPortPage
-					n = n + pageSize - 1
+					n += pageSize - 1
 				}
 				if !yield(e) {
 					return
@@ -87,9 +93,11 @@ func (ps portList) elements(id uint32) iter.Seq[Element] {
 	}
 }
 
-// countPortElements returns the number of elements for the numbers in a rule.
+// countPortElements returns the number of set elements needed for the numeric ports of a rule. Named ports are not
+// counted.
 func countPortElements(ports []model.PolicyPort) (n int) {
-	for range portList(nil).appendRulePorts(ports, nil).sortAndMerge().elements(0) {
+	list := portList(nil).appendRulePorts(ports, nil).sortAndMerge()
+	for range list.elements(0) {
 		n++
 	}
 	return n

@@ -10,11 +10,11 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// subject stands for the pods that the same policies isolate in one direction, and that have the same named ports.
+// subject is a group of pods that are isolated by the same policies in one direction, and have the same named ports.
 type subject struct {
 	id       uint32
 	key      string
-	ruleSets []*ruleSet // each must allow a connection; there are two while its pods change their policies
+	ruleSets []*ruleSet // all must allow a connection; there are two while the pods switch policies
 	grants   map[*class]*sharedPortList
 	refCount int
 }
@@ -26,11 +26,11 @@ func (s *subject) idOrZero() uint32 {
 	return s.id
 }
 
-// ruleSet has the rules of some policies in one direction.
+// ruleSet holds the rules of a group of policies for one direction.
 type ruleSet struct {
 	policies    []*policy
-	server      *netpol.Pod       // has the named ports; nil for egress, where the peer has them
-	rulesByTerm map[*term][]*rule // those without peers are at nil
+	server      *netpol.Pod       // resolves named ports; nil for egress, where the peer resolves them
+	rulesByTerm map[*term][]*rule // rules without peers are under the nil key
 }
 
 // rule is a rule of a policy, without its peers.
@@ -39,9 +39,11 @@ type rule struct {
 	ports []model.PolicyPort
 }
 
-// allowedPorts returns the ports that the subject opens for a class, or for anyone if that is nil, and the rules that do so.
+// allowedPorts returns the ports that the subject allows for class c, and the rules that apply to that class. A nil
+// class means any peer.
 func (s *subject) allowedPorts(c *class) (allowed portList, contributing set[*rule]) {
-	allowed, contributing = allPorts(), set[*rule]{}
+	allowed = allPorts()
+	contributing = set[*rule]{}
 	for _, rs := range s.ruleSets {
 		server := rs.server
 		terms := []*term{nil}
@@ -67,7 +69,7 @@ func (s *subject) allowedPorts(c *class) (allowed portList, contributing set[*ru
 	return allowed, contributing
 }
 
-// subjectTable makes each subject once.
+// subjectTable deduplicates subjects and tracks which of them are unused.
 type subjectTable struct {
 	builder *stepBuilder
 	peers   *peerTable
@@ -76,7 +78,8 @@ type subjectTable struct {
 	unused  set[*subject]
 }
 
-// subjectFor returns the subject of a pod that some policies select; nil if none of them isolates it in this direction.
+// subjectFor returns the subject for a pod, given the policies that select it. It returns nil if none of them isolates
+// the pod in direction d.
 func (st *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], pod *netpol.Pod) *subject {
 	var policies []*policy
 	var ids []uint32
@@ -86,7 +89,6 @@ func (st *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], p
 			ids = append(ids, p.id)
 		}
 	}
-
 	if len(policies) == 0 {
 		return nil
 	}
@@ -103,6 +105,7 @@ func (st *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], p
 	return st.newSubject(key, st.newRuleSet(d, policies, pod))
 }
 
+// newRuleSet collects the rules of policies for direction d, and creates a term for each of their peers.
 func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, server *netpol.Pod) *ruleSet {
 	rs := &ruleSet{policies: policies, server: server, rulesByTerm: map[*term][]*rule{}}
 	for _, p := range policies {
@@ -113,11 +116,12 @@ func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, serve
 				break
 			}
 
-			planned := &rule{p, r.Ports}
+			planned := &rule{owner: p, ports: r.Ports}
 			if len(r.Peers) == 0 {
 				rs.rulesByTerm[nil] = append(rs.rulesByTerm[nil], planned)
-				if server == nil && slices.ContainsFunc(r.Ports, func(p model.PolicyPort) bool { return p.Name != "" }) {
-					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}} // any pod may have the name
+				if server == nil && slices.ContainsFunc(r.Ports, isNamedPort) {
+					// Any pod may define the port name, so treat all pods as peers.
+					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}}
 				}
 			}
 
@@ -130,7 +134,9 @@ func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, serve
 	return rs
 }
 
-// allTerms yields the terms of the subject, some of them twice.
+func isNamedPort(p model.PolicyPort) bool { return p.Name != "" }
+
+// allTerms yields the terms in the subject's rules. It may yield a term more than once.
 func (s *subject) allTerms(yield func(*term) bool) {
 	for _, rs := range s.ruleSets {
 		for t := range rs.rulesByTerm {
@@ -141,7 +147,7 @@ func (s *subject) allTerms(yield func(*term) bool) {
 	}
 }
 
-// intersect returns the subject that allows only what two others allow.
+// intersect returns a subject that allows a connection only if both a and b allow it. A nil subject allows everything.
 func (st *subjectTable) intersect(a, b *subject) *subject {
 	switch {
 	case a == nil || a == b:
@@ -149,6 +155,7 @@ func (st *subjectTable) intersect(a, b *subject) *subject {
 	case b == nil:
 		return a
 	}
+
 	key := fmt.Sprint(a.id, "&", b.id)
 	if s := st.byKey[key]; s != nil {
 		return s
@@ -156,10 +163,12 @@ func (st *subjectTable) intersect(a, b *subject) *subject {
 	return st.newSubject(key, slices.Concat(a.ruleSets, b.ruleSets)...)
 }
 
+// newSubject registers a subject, and creates its grants for any peer and for every class that its terms match.
 func (st *subjectTable) newSubject(key string, ruleSets ...*ruleSet) *subject {
 	s := &subject{id: st.builder.newID(), key: key, ruleSets: ruleSets, grants: map[*class]*sharedPortList{}}
 	st.byKey[key] = s
 	st.grants.addGrant(s, nil)
+
 	classes := set[*class]{}
 	for t := range s.allTerms {
 		t.subjects.add(s)
@@ -175,6 +184,7 @@ func (st *subjectTable) newSubject(key string, ruleSets ...*ruleSet) *subject {
 	return s
 }
 
+// addRefs adds delta to the reference count of both subjects. Subjects that reach zero are marked for removeUnused.
 func (st *subjectTable) addRefs(subjects subjectPair, delta int) {
 	for _, s := range subjects {
 		if s == nil {
@@ -187,11 +197,13 @@ func (st *subjectTable) addRefs(subjects subjectPair, delta int) {
 	}
 }
 
+// removeUnused deletes the subjects that no pod refers to, along with their grants, and releases their terms.
 func (st *subjectTable) removeUnused() {
 	for s := range st.unused {
 		if s.refCount > 0 {
 			continue
 		}
+
 		delete(st.byKey, s.key)
 		for c := range s.grants {
 			st.grants.removeGrant(s, c)

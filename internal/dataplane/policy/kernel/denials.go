@@ -12,29 +12,34 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// activeTables returns the tables that are in force, by node.
+// activeTables returns the tables that currently enforce policies, by node.
 func (a *Applier) activeTables() map[*node][]tableLayout {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	tables := map[*node][]tableLayout{}
 	for _, n := range a.nodes {
 		if a.plan != nil {
-			tables[n] = n.tableLayouts()[:len(n.Families)] // without the fence
+			tables[n] = n.tableLayouts()[:len(n.Families)] // omit the IPv6 fence, which records no denials
 		}
 	}
 	return tables
 }
 
-// Denials returns what the nodes have denied lately, in no order. missed names the nodes whose list is incomplete.
+// Denials returns the recently denied connections of all nodes, in no particular order. incompleteNodes names the nodes
+// whose list is full or could not be read.
 func (a *Applier) Denials() (denials []netpol.Denial, incompleteNodes []string) {
 	for n, tables := range a.activeTables() {
 		complete := true
 		for _, l := range tables {
 			for _, d := range netpol.Directions() {
-				first := len(denials)
-				err := n.conn.Elements(l.nftFamily(), l.name, deniedName(d), func() { denials = denials[:first] },
-					func(e nfnl.Element) { denials = append(denials, decodeDenial(n.Name, d, e)) })
-				complete = complete && err == nil && len(denials)-first < MaxDenials
+				start := len(denials)
+				restart := func() { denials = denials[:start] }
+				collect := func(e nfnl.Element) { denials = append(denials, decodeDenial(n.Name, d, e)) }
+				err := n.conn.Elements(l.nftFamily(), l.name, deniedName(d), restart, collect)
+				if err != nil || len(denials)-start >= MaxDenials {
+					complete = false
+				}
 			}
 		}
 		if !complete {
@@ -51,6 +56,8 @@ func (a *Applier) Denials() (denials []netpol.Denial, incompleteNodes []string) 
 	return denials, incompleteNodes
 }
 
+// decodeDenial decodes an element of a denial set. Its key holds the source and destination addresses, followed by the
+// protocol and the port in four bytes each.
 func decodeDenial(node string, d netpol.Direction, e nfnl.Element) netpol.Denial {
 	addrLen := (len(e.Key) - 8) / 2
 	from, _ := netip.AddrFromSlice(e.Key[:addrLen])
@@ -66,6 +73,8 @@ func decodeDenial(node string, d netpol.Direction, e nfnl.Element) netpol.Denial
 	}
 }
 
+// annotateDenial adds the pod names to a denial and, if the connection is still denied, the isolating policies. The
+// caller must hold a.mu.
 func (a *Applier) annotateDenial(d *netpol.Denial) {
 	if m := a.members[d.From]; m != nil {
 		d.FromPod = m.Name
@@ -84,13 +93,17 @@ func (a *Applier) annotateDenial(d *netpol.Denial) {
 	}
 }
 
-// DeniedPackets returns how many packets a node has denied in each direction, since its tables were made.
+// DeniedPackets returns the number of packets that a node has denied in each direction since its tables were created.
 func (a *Applier) DeniedPackets(nodeName string) (packets map[netpol.Direction]uint64, err error) {
 	packets = map[netpol.Direction]uint64{netpol.Egress: 0, netpol.Ingress: 0}
 	for n, tables := range a.activeTables() {
-		for i := 0; n.Name == nodeName && i < len(tables); i++ {
+		if n.Name != nodeName {
+			continue
+		}
+
+		for _, table := range tables {
 			for d := range packets {
-				rules, listErr := n.conn.Rules(tables[i].nftFamily(), tables[i].name, deniedName(d))
+				rules, listErr := n.conn.Rules(table.nftFamily(), table.name, deniedName(d))
 				for _, r := range rules {
 					packets[d] += r.Packets()
 				}

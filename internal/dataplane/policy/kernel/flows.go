@@ -17,23 +17,25 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// flow is a tracked connection, with the ends that the rules have seen.
+// flow is a conntrack entry, with the source and destination that the policy rules see.
 type flow struct {
 	nfnl.Flow
 	node     *node
-	podCIDR  netip.Prefix // of the node
+	podCIDR  netip.Prefix // the node's pod CIDR
 	from     netip.Addr
 	to       netip.AddrPort
-	fromNode bool   // the node has made it, but not for its proxy
-	socket   socket // of the proxy, if the flow is at its node
+	fromNode bool   // opened by the node itself, other than by its Ingress proxy
+	socket   socket // the Ingress proxy's socket, if the proxy on this node opened the flow
 }
 
-// ResetDeniedConnections ends the connections that changes have forbidden since the last call. It reads all tracked
-// connections, and Update goes on meanwhile.
+// ResetDeniedConnections terminates the open connections that changes since the last call have forbidden. It reads the
+// whole conntrack table, but does not block Update while doing so.
 func (a *Applier) ResetDeniedConnections() error {
 	a.mu.Lock()
 	due := a.needsConnReset && a.plan != nil && !a.cfg.Audit
-	a.needsConnReset = a.needsConnReset && !due
+	if due {
+		a.needsConnReset = false
+	}
 	a.mu.Unlock()
 	if !due {
 		return nil
@@ -41,17 +43,19 @@ func (a *Applier) ResetDeniedConnections() error {
 
 	waitForInFlightPackets()
 	var flows []flow
-	err := a.forEachNode(func(n *node) error { return n.forEachFlow(func(f flow) { flows = append(flows, f) }) })
+	collect := func(f flow) { flows = append(flows, f) }
+	err := a.forEachNode(func(n *node) error { return n.forEachFlow(collect) })
 	a.markProxyFlows(flows)
+
 	a.mu.Lock()
 	flows = slices.DeleteFunc(flows, func(f flow) bool { return a.plan == nil || f.allowedBy(a.plan) })
 	a.mu.Unlock()
+
 	for _, f := range flows {
 		if f.socket != nil {
 			shutdownSocket(f.socket)
 		}
 	}
-
 	for _, f := range flows {
 		err = errors.Join(err, f.node.conn.DeleteFlow(f.Flow))
 	}
@@ -65,10 +69,14 @@ func (a *Applier) ResetDeniedConnections() error {
 	return nil
 }
 
-// forEachFlow yields the connections of the node's pods, and those that the node itself has made.
+// forEachFlow calls yield for each connection to or from the node's pods, and for each one that the node itself opened.
 func (n *node) forEachFlow(yield func(flow)) error {
 	var hostAddrs []netip.Addr
-	if err := n.Netns.Do(func() (err error) { hostAddrs, err = netns.HostAddrs(); return err }); err != nil {
+	err := n.Netns.Do(func() (err error) {
+		hostAddrs, err = netns.HostAddrs()
+		return err
+	})
+	if err != nil {
 		return err
 	}
 
@@ -98,34 +106,46 @@ func (n *node) forEachFlow(yield func(flow)) error {
 	return nil
 }
 
-// markProxyFlows gives the connections of the proxies their source, on the node of the proxy and on that of the backend.
+// markProxyFlows sets the source of each Ingress proxy connection to the proxy's own address, both on the proxy's node
+// and on the backend's node.
 func (a *Applier) markProxyFlows(flows []flow) {
-	proxies := map[connKey]netip.Addr{} // by the packets that leave the node
+	proxies := map[connKey]netip.Addr{} // keyed by the connection as it leaves the proxy's node
 	for i := range flows {
 		f := &flows[i]
-		protocol, proxy := model.Protocol(f.Protocol), netpol.ProxySourceAddr(f.podCIDR)
+		protocol := model.Protocol(f.Protocol)
+		proxy := netpol.ProxySourceAddr(f.podCIDR)
 		if f.fromNode {
-			f.socket = a.lookupSocket(connKey{protocol, f.Src, f.Dst})
+			f.socket = a.lookupSocket(connKey{protocol: protocol, from: f.Src, to: f.Dst})
 		}
-		if f.socket != nil || (f.fromNode && f.ReplyDst.Addr() == proxy) { // the latter may be of the replaced process
+
+		// A connection of the previous process has no tracked socket, but was translated to the proxy's address.
+		hasProxySource := f.fromNode && f.ReplyDst.Addr() == proxy
+		if f.socket != nil || hasProxySource {
 			f.from = proxy
 			f.fromNode = false
-			proxies[connKey{protocol, f.ReplyDst, f.ReplySrc}] = proxy
+			proxies[connKey{protocol: protocol, from: f.ReplyDst, to: f.ReplySrc}] = proxy
 		}
 	}
 
 	for i, f := range flows {
-		if proxy, ok := proxies[connKey{model.Protocol(f.Protocol), f.Src, f.Dst}]; ok {
+		key := connKey{protocol: model.Protocol(f.Protocol), from: f.Src, to: f.Dst}
+		if proxy, ok := proxies[key]; ok {
 			flows[i].from = proxy
 		}
 	}
 }
 
+// allowedBy reports whether the flow passes the egress and ingress checks that its node is responsible for.
 func (f flow) allowedBy(plan *policy.Plan) bool {
-	protocol, to, byProxy := model.Protocol(f.Protocol), f.to.Addr(), f.from == netpol.ProxySourceAddr(f.podCIDR)
-	if f.podCIDR.Contains(f.from) && !byProxy && !plan.Allows(netpol.Egress, f.from, to, protocol, f.to.Port()) {
+	protocol := model.Protocol(f.Protocol)
+	to := f.to.Addr()
+	byProxy := f.from == netpol.ProxySourceAddr(f.podCIDR)
+
+	egressApplies := f.podCIDR.Contains(f.from) && !byProxy
+	if egressApplies && !plan.Allows(netpol.Egress, f.from, to, protocol, f.to.Port()) {
 		return false
 	}
+
 	ingressApplies := (f.podCIDR.Contains(to) && !f.fromNode) || (byProxy && plan.HasPod(to))
 	return !ingressApplies || plan.Allows(netpol.Ingress, to, f.from, protocol, f.to.Port())
 }

@@ -1,14 +1,15 @@
 //go:build linux
 
-// Package kernel enforces the plan of package policy on all nodes of an instance. It keeps a table of nftables on each
-// while there are policies, and ends the connections that they forbid. The tables stay when the process ends.
+// Package kernel enforces the plan of package policy on all nodes of an instance. While there are policies, it
+// maintains an nftables table on each node and terminates the connections that they forbid. The tables remain after the
+// process exits.
 //
-//	kernel.go   the Applier: takes all nodes through each change, and sets policies aside that do not fit
-//	node.go     the transactions of one node
+//	kernel.go   the Applier, which applies each change to all nodes and quarantines policies that do not fit
+//	node.go     the nftables transactions of one node
 //	rules.go    the sets and rules
-//	flows.go    ends forbidden connections
-//	proxy.go    the connections of the Ingress proxy
-//	denials.go  reads what was denied
+//	flows.go    terminates forbidden connections
+//	proxy.go    tracks the connections of the Ingress proxy
+//	denials.go  reads the denied connections
 package kernel
 
 import (
@@ -30,31 +31,32 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Config is what an Applier works with.
+// Config configures an Applier.
 type Config struct {
 	Nodes []Node
 	Audit bool // count denied packets, but let them pass
 	Log   *slog.Logger
 }
 
-// Applier programs the nodes. It is safe for concurrent use.
+// Applier programs NetworkPolicies into the nftables of each node. It is safe for concurrent use.
 type Applier struct {
 	ProxyConnTracker
 	cfg   Config
 	nodes []*node
 
 	mu                sync.Mutex
-	policies          map[model.ObjectName]*model.NetworkPolicy // closed if they are too large by themselves
+	policies          map[model.ObjectName]*model.NetworkPolicy // oversized ones are replaced by netpol.FailClosed
 	members           map[netip.Addr]*policy.Member
-	tooLargeReasons   map[model.ObjectName]string // with the reason; see netpol.FailClosed
-	overBudgetReasons map[model.ObjectName]string // the same for those that do not fit beside the others
+	tooLargeReasons   map[model.ObjectName]string // policies that are too large on their own
+	overBudgetReasons map[model.ObjectName]string // policies that do not fit alongside the others
 	plan              *policy.Plan                // nil if there are no policies, or if the kernel may differ
-	inSync            bool                        // the kernel has the plan, or rightly has no table
-	needsConnReset    bool                        // open connections may be forbidden by now
-	comparedAt        time.Time                   // when all elements were last known to be right
+	inSync            bool                        // the kernel matches the plan, or has no table and needs none
+	needsConnReset    bool                        // open connections may have become forbidden
+	comparedAt        time.Time                   // when the kernel's elements last matched the plan
 }
 
-// Open changes nothing yet, so the tables of an earlier process stay in force until the first Update.
+// Open connects to each node's netlink. It changes nothing, so the tables of a previous process stay active until the
+// first Update.
 func Open(cfg Config) (*Applier, error) {
 	a := &Applier{
 		cfg:             cfg,
@@ -72,26 +74,28 @@ func Open(cfg Config) (*Applier, error) {
 		if n.Commit == nil {
 			n.Commit = conn.Commit
 		}
-		needsIPv6Fence := len(n.Families) == 1 && n.Families[0].ClusterDNS.Is4() && !cfg.Audit && netns.HasIPv6()
+
+		ipv4Only := len(n.Families) == 1 && n.Families[0].ClusterDNS.Is4()
+		needsIPv6Fence := ipv4Only && !cfg.Audit && netns.HasIPv6()
 		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit, needsIPv6Fence: needsIPv6Fence})
 	}
 	return a, nil
 }
 
-// Close leaves the tables in force.
+// Close closes the netlink connections. The tables stay active.
 func (a *Applier) Close() {
 	for _, n := range a.nodes {
 		n.conn.Close()
 	}
 }
 
-// Update returns when the changes are in force on all nodes. After an error, the next call tries again.
+// Update applies changes, and returns once they are enforced on all nodes. After an error, the next call tries again.
 func (a *Applier) Update(changes policy.Changes) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	changes.Policies = maps.Clone(changes.Policies)
-	mayFit := false
+	mayFit := false // changing or deleting a policy may make room for a quarantined one
 	for name, p := range changes.Policies {
 		a.needsConnReset = true
 		mayFit = mayFit || (len(a.overBudgetReasons) > 0 && a.policies[name] != nil)
@@ -102,7 +106,8 @@ func (a *Applier) Update(changes policy.Changes) error {
 			continue
 		}
 		if reason := policy.TooLargeReason(p); reason != "" {
-			a.tooLargeReasons[name], changes.Policies[name] = reason, new(netpol.FailClosed(*p))
+			a.tooLargeReasons[name] = reason
+			changes.Policies[name] = new(netpol.FailClosed(*p))
 		}
 		a.policies[name] = changes.Policies[name]
 	}
@@ -121,18 +126,21 @@ func (a *Applier) Update(changes policy.Changes) error {
 	case a.plan == nil || len(a.policies) == 0 || mayFit:
 		return catchPanic(a.rebuild)
 	}
-	return a.rebuildOnError(catchPanic(func() error { return a.applySteps(a.plan.Update(changes)) }))
+
+	err := catchPanic(func() error { return a.applySteps(a.plan.Update(changes)) })
+	return a.rebuildOnError(err)
 }
 
-// catchPanic returns a panic as an error. After any error, the plan is discarded.
+// catchPanic calls f and converts a panic into an error. This is safe because the plan is discarded after any error.
 func catchPanic(f func() error) (err error) {
-	if p := guard.Run(func() { err = f() }); p != nil {
-		return p
+	panicked := guard.Run(func() { err = f() })
+	if panicked != nil {
+		return panicked
 	}
 	return err
 }
 
-// QuarantinedPolicies returns the policies that grant nothing, each with the reason.
+// QuarantinedPolicies returns the policies that fail closed because they do not fit, each with the reason.
 func (a *Applier) QuarantinedPolicies() map[model.ObjectName]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -141,7 +149,8 @@ func (a *Applier) QuarantinedPolicies() map[model.ObjectName]string {
 	return reasons
 }
 
-// DeniesEgress reports whether the policies deny a pod's TCP connection, or whether that is not known.
+// DeniesEgress reports whether the policies deny a TCP connection from a pod. It also returns true if the state of the
+// kernel is unknown.
 func (a *Applier) DeniesEgress(pod netip.Addr, to netip.AddrPort) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -151,14 +160,22 @@ func (a *Applier) DeniesEgress(pod netip.Addr, to netip.AddrPort) bool {
 	return !a.plan.Allows(netpol.Egress, pod, to.Addr(), model.TCP, to.Port())
 }
 
-func (a *Applier) applySteps(steps []policy.Step, err error) error {
-	for i := 0; i < len(steps) && err == nil; i++ {
+// applySteps takes the results of Plan.Update or Plan.Reap, and applies each step to all nodes before the next one.
+func (a *Applier) applySteps(steps []policy.Step, planErr error) error {
+	if planErr != nil {
+		return planErr
+	}
+
+	for i, step := range steps {
 		if i > 0 {
 			waitForInFlightPackets()
 		}
-		err = a.forEachNode(func(n *node) error { return n.applyStep(steps[i]) })
+		err := a.forEachNode(func(n *node) error { return n.applyStep(step) })
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 func (a *Applier) forEachNode(do func(*node) error) error {
@@ -170,16 +187,16 @@ func (a *Applier) forEachNode(do func(*node) error) error {
 	return nil
 }
 
-// waitForInFlightPackets returns when the kernel has finished all packets that it was working on: the barrier waits for a grace
-// period of RCU.
+// waitForInFlightPackets blocks until the kernel has finished the packets that it is currently processing. It uses
+// membarrier(2), which waits for an RCU grace period. Kernels with nohz_full reject the call, so it sleeps instead.
 func waitForInFlightPackets() {
-	const global = 1 // MEMBARRIER_CMD_GLOBAL, which a kernel with nohz_full refuses
-	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0); errno != 0 {
+	const membarrierCmdGlobal = 1
+	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, membarrierCmdGlobal, 0, 0); errno != 0 {
 		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// rebuildOnError replaces the tables if there is a cause.
+// rebuildOnError logs cause and rebuilds the tables. It does nothing if cause is nil.
 func (a *Applier) rebuildOnError(cause error) error {
 	if cause == nil {
 		return nil
@@ -188,24 +205,40 @@ func (a *Applier) rebuildOnError(cause error) error {
 	return catchPanic(a.rebuild)
 }
 
-// rebuild plans everything again. While the old and the new tables are both in force, they allow what both allow.
+// rebuild computes a new plan and replaces the tables. While the old and new tables are both active, a packet must pass
+// both.
 func (a *Applier) rebuild() error {
 	wasOverBudget := a.overBudgetReasons
 	a.plan = nil
 	a.inSync = false
 	a.overBudgetReasons = nil
+
 	var plan *policy.Plan
 	if len(a.policies) > 0 {
 		var err error
 		if plan, err = a.prepareTables(wasOverBudget); err != nil {
 			return err
 		}
-		waitForInFlightPackets() // until every proxy uses its address
+		waitForInFlightPackets() // until all proxy connections use the proxy's source address
 		if err := a.forEachNode((*node).activateTable); err != nil {
 			return err
 		}
 	}
 
+	if err := a.removeStaleTables(plan); err != nil {
+		return err
+	}
+
+	a.plan = plan
+	a.inSync = true
+	a.needsConnReset = true
+	a.comparedAt = time.Now()
+	return nil
+}
+
+// removeStaleTables deactivates and then deletes the tables that are no longer in use. If plan is nil, that is all of
+// them.
+func (a *Applier) removeStaleTables(plan *policy.Plan) error {
 	stale := map[*node][]nfnl.Table{}
 	hasStale := false
 	err := a.forEachNode(func(n *node) (err error) {
@@ -219,25 +252,20 @@ func (a *Applier) rebuild() error {
 		}
 		return errors.Join(err, n.deactivateTables(stale[n]))
 	})
-	if err == nil && hasStale {
-		waitForInFlightPackets()
-		err = a.forEachNode(func(n *node) error { return n.deleteTables(stale[n]) })
+	if err != nil || !hasStale {
+		return err
 	}
 
-	if err == nil {
-		a.plan = plan
-		a.inSync = true
-		a.needsConnReset = true
-		a.comparedAt = time.Now()
-	}
-	return err
+	waitForInFlightPackets()
+	return a.forEachNode(func(n *node) error { return n.deleteTables(stale[n]) })
 }
 
-// maxSmallPolicyElements is the number of elements up to which a policy is not the reason why the kernel has no room.
+// maxSmallPolicyElements is the size up to which a policy is never blamed when the kernel runs out of memory.
 const maxSmallPolicyElements = 1000
 
-// prepareTables closes the heaviest policies until the others fit into the plan and into the kernel. It begins with
-// those that were closed before, so that no working policy takes their place by chance.
+// prepareTables computes a plan and loads it into an inactive table on each node. It quarantines the largest policies
+// until the rest fit into the plan and the kernel. It starts with those in wasOverBudget, so that a working policy is
+// not quarantined in their place by chance.
 func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*policy.Plan, error) {
 	policies := maps.Clone(a.policies)
 	overBudget := map[model.ObjectName]string{}
@@ -257,8 +285,9 @@ func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*pol
 		}
 
 		largest, maxElements := plan.LargestPolicies(round)
-		if len(largest) == 0 ||
-			(fits && (maxElements <= maxSmallPolicyElements || (!errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)))) {
+		kernelFull := errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMSGSIZE)
+		causedBySize := !fits || (kernelFull && maxElements > maxSmallPolicyElements)
+		if len(largest) == 0 || !causedBySize {
 			return nil, err
 		}
 
@@ -268,22 +297,22 @@ func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*pol
 				previous = append(previous, p)
 			}
 		}
-
 		if len(previous) > 0 {
 			largest = previous
 		}
 
 		for _, p := range largest {
 			name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}
-			policies[name], overBudget[name] = new(netpol.FailClosed(*p)), reason
+			policies[name] = new(netpol.FailClosed(*p))
+			overBudget[name] = reason
 		}
 	}
 }
 
-// compareInterval is how often Tend compares all elements.
+// compareInterval is how often Reconcile compares all elements in the kernel with the plan.
 const compareInterval = 5 * time.Minute
 
-// Reconcile removes unused elements, and repairs what other programs have changed. Call it every second.
+// Reconcile removes unused elements, and rebuilds the tables if another process has changed them. Call it every second.
 func (a *Applier) Reconcile() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -298,19 +327,27 @@ func (a *Applier) Reconcile() error {
 		err = catchPanic(func() error { return a.applySteps(a.plan.Reap()) })
 	}
 	if err == nil && time.Since(a.comparedAt) > compareInterval {
-		a.comparedAt, err = time.Now(), a.forEachNode(func(n *node) error { return n.compareWithPlan(a.plan) })
+		a.comparedAt = time.Now()
+		err = a.forEachNode(func(n *node) error { return n.compareWithPlan(a.plan) })
 	}
 	return a.rebuildOnError(err)
 }
 
-// Diff says how the kernel differs from the plan, by node.
+// Diff describes how the kernel differs from the plan, by node name. Any difference makes the next Reconcile compare
+// all elements.
 func (a *Applier) Diff() map[string]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	diffs := map[string]string{}
-	for i := 0; a.plan != nil && i < len(a.nodes); i++ {
-		if err := a.nodes[i].compareWithPlan(a.plan); err != nil {
-			diffs[a.nodes[i].Name], a.comparedAt = err.Error(), time.Time{}
+	if a.plan == nil {
+		return diffs
+	}
+
+	for _, n := range a.nodes {
+		if err := n.compareWithPlan(a.plan); err != nil {
+			diffs[n.Name] = err.Error()
+			a.comparedAt = time.Time{}
 		}
 	}
 	return diffs

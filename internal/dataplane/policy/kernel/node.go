@@ -19,7 +19,8 @@ type Node struct {
 	Name     string
 	Netns    netns.NS
 	Families []Family
-	// Commit may be nil. The Applier of Services offers one, so that it does not suspect a change by another program.
+	// Commit, if not nil, is used to commit nftables batches. The Service Applier provides one, so that it does not
+	// mistake these commits for changes by another process.
 	Commit func(*nfnl.Batch) error
 }
 
@@ -28,25 +29,28 @@ type node struct {
 	Node
 	conn           *nfnl.Conn
 	audit          bool
-	needsIPv6Fence bool   // see layout.isFence
-	tableName      string // the one in use; empty if there is none
-	generation     uint32 // of the ruleset at the last check
+	needsIPv6Fence bool   // see tableLayout.isFence
+	tableName      string // the table in use; empty if there is none
+	generation     uint32 // the ruleset generation at the last checkRules
 }
 
-// tableLayouts describes the table in use, for each IP family.
+// tableLayouts returns the layout of the table in use for each IP family, followed by the IPv6 fence if one is needed.
 func (n *node) tableLayouts() (layouts []tableLayout) {
 	for _, f := range n.Families {
 		layouts = append(layouts, tableLayout{Family: f, name: n.tableName, audit: n.audit})
 	}
 	if n.needsIPv6Fence {
-		layouts = append(layouts, tableLayout{Family: Family{ClusterDNS: netip.IPv6Unspecified()}, name: n.tableName, isFence: true})
+		ipv6 := Family{ClusterDNS: netip.IPv6Unspecified()}
+		layouts = append(layouts, tableLayout{Family: ipv6, name: n.tableName, isFence: true})
 	}
 	return layouts
 }
 
-// prepareTable adds a table with all elements of a plan, which drops nothing yet. It spares a table that is in force.
+// prepareTable creates a table with all elements of plan, under the first name that no active table has. The table
+// drops nothing until activateTable is called.
 func (n *node) prepareTable(plan *policy.Plan) error {
-	for _, n.tableName = range TableNames() {
+	for _, name := range TableNames() {
+		n.tableName = name
 		rules, err := n.conn.Rules(nfnl.FamilyOf(n.Families[0].ClusterDNS), n.tableName, chainForward)
 		if err != nil {
 			return err
@@ -59,7 +63,7 @@ func (n *node) prepareTable(plan *policy.Plan) error {
 	b := nfnl.NewBatch()
 	for _, l := range n.tableLayouts() {
 		table := nfnl.Table{Family: l.nftFamily(), Name: l.name, Comment: "minato NetworkPolicies"}
-		b.AddTable(nfnl.Table{Family: l.nftFamily(), Name: l.name}) // so that it can be deleted
+		b.AddTable(nfnl.Table{Family: l.nftFamily(), Name: l.name}) // so that the delete succeeds if there is no such table
 		b.DeleteTable(l.nftFamily(), l.name)
 		b.AddTable(table)
 		for _, s := range l.buildSets() {
@@ -84,7 +88,7 @@ func (n *node) prepareTable(plan *policy.Plan) error {
 	return n.Commit(b)
 }
 
-// activateTable puts the prepared table into force.
+// activateTable adds the rules of the filtering base chains, so that the prepared table starts to enforce policies.
 func (n *node) activateTable() error {
 	b := nfnl.NewBatch()
 	for _, l := range n.tableLayouts() {
@@ -97,21 +101,24 @@ func (n *node) activateTable() error {
 	return n.Commit(b)
 }
 
-// staleTables returns the tables that are not in use. They may be those of another release.
+// staleTables returns the policy tables that are not in use. Another release of minato may have created them.
 func (n *node) staleTables() (stale []nfnl.Table, err error) {
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		tables, err := n.conn.Tables(family)
 		if err != nil {
 			return nil, err
 		}
-		stale = append(stale, slices.DeleteFunc(tables,
-			func(t nfnl.Table) bool { return t.Name == n.tableName || !slices.Contains(TableNames(), t.Name) })...)
+		for _, t := range tables {
+			if t.Name != n.tableName && slices.Contains(TableNames(), t.Name) {
+				stale = append(stale, t)
+			}
+		}
 	}
 	return stale, nil
 }
 
-// deactivateTables makes the other tables let everything pass. A packet that is under way in a table while that is deleted
-// would find no element, and be dropped.
+// deactivateTables flushes the filtering base chains of tables, so that they accept everything. This must precede their
+// deletion: a packet that is traversing a table as it is deleted would find no elements, and be dropped.
 func (n *node) deactivateTables(tables []nfnl.Table) error {
 	b := nfnl.NewBatch()
 	for _, t := range tables {
@@ -136,6 +143,7 @@ func (n *node) deleteTables(tables []nfnl.Table) error {
 	return n.Commit(b)
 }
 
+// applyStep applies a step to all of the node's tables in one transaction.
 func (n *node) applyStep(step policy.Step) error {
 	b := nfnl.NewBatch()
 	for _, l := range n.tableLayouts() {
@@ -152,10 +160,12 @@ func (n *node) applyStep(step policy.Step) error {
 	return n.Commit(b)
 }
 
-// encodeElement yields the elements of this table that stand for one of the plan, each with its set.
+// encodeElement yields the nftables elements for an element of the plan, each with the name of its set. It yields
+// nothing for an address of the other IP family, or for the IPv6 fence.
 func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Element] {
 	return func(yield func(string, nfnl.Element) bool) {
-		if l.isFence || (e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6()) {
+		otherFamily := e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6()
+		if l.isFence || otherFamily {
 			return
 		}
 
@@ -165,17 +175,22 @@ func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Elem
 		value := slices.Concat(zero, nfnl.NativeU32(e.Value[0]))
 		set := string(e.Set)
 		secondKey := e.Key[1]
+
 		switch e.Set {
 		case policy.SetPod:
-			if yield(set, nfnl.Element{Key: addr, Data: slices.Concat(value, nfnl.NativeU32(e.Value[1]))}) {
+			subjects := slices.Concat(value, nfnl.NativeU32(e.Value[1]))
+			if yield(set, nfnl.Element{Key: addr, Data: subjects}) {
 				yield(setSelf, nfnl.Element{Key: slices.Concat(addr, addr)})
 			}
 		case policy.SetPeer:
-			yield(set, nfnl.Element{Key: slices.Concat(addr, nfnl.NativeU32(uint32(e.Addrs.Bits()))), Data: value})
+			prefixLen := nfnl.NativeU32(uint32(e.Addrs.Bits()))
+			yield(set, nfnl.Element{Key: slices.Concat(addr, prefixLen), Data: value})
 		case policy.SetGrant:
 			yield(set, nfnl.Element{Key: slices.Concat(id, zero, nfnl.NativeU32(secondKey)), Data: value})
 		case policy.SetPort, policy.SetPortPage:
-			yield(set, nfnl.Element{Key: append(id, byte(secondKey>>16), 0, 0, 0, byte(secondKey>>8), byte(secondKey), 0, 0)})
+			// The protocol and the big-endian port are each padded to a 4-byte register.
+			key := append(id, byte(secondKey>>16), 0, 0, 0, byte(secondKey>>8), byte(secondKey), 0, 0)
+			yield(set, nfnl.Element{Key: key})
 		}
 	}
 }
@@ -190,7 +205,8 @@ func (l tableLayout) elementsBySet(elements iter.Seq[policy.Element]) map[string
 	return bySet
 }
 
-// checkRules returns an error if another program has removed or added rules, as `nft flush ruleset` does.
+// checkRules returns an error if another process has changed the number of rules, as `nft flush ruleset` does, or has
+// made a table dormant.
 func (n *node) checkRules() error {
 	generation, err := n.conn.Generation()
 	if err != nil || generation == n.generation {
@@ -223,7 +239,7 @@ func (n *node) checkRules() error {
 	return nil
 }
 
-// compareWithPlan is checkRules for the elements too.
+// compareWithPlan returns an error if checkRules fails, or if the elements in the kernel differ from plan.
 func (n *node) compareWithPlan(plan *policy.Plan) error {
 	if err := n.checkRules(); err != nil {
 		return err
@@ -241,8 +257,9 @@ func (n *node) compareWithPlan(plan *policy.Plan) error {
 				want[string(e.Key)] = string(e.Data)
 			}
 
-			err := n.conn.Elements(l.nftFamily(), l.name, s.Name, func() { clear(got) },
-				func(e nfnl.Element) { got[string(e.Key)] = string(e.Data) })
+			restart := func() { clear(got) }
+			collect := func(e nfnl.Element) { got[string(e.Key)] = string(e.Data) }
+			err := n.conn.Elements(l.nftFamily(), l.name, s.Name, restart, collect)
 			if err != nil {
 				return err
 			}

@@ -17,18 +17,19 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// proxyMark tells the sockets of the proxy from the others of its node. The rules of Services use higher bits.
+// proxyMark is the socket mark that distinguishes the Ingress proxy's connections from the node's other connections.
+// The Service rules use the bits above proxyMarkMask.
 const (
 	proxyMark     = 0x00b7
 	proxyMarkMask = 0x3fff
 )
 
-// ProxyConnTracker makes the connections of the Ingress proxies to their backends. It remembers them, because those
-// from before the first policy look like any connection of their node. The zero value is ready.
+// ProxyConnTracker dials backends for the Ingress proxies and tracks those connections. Without tracking, a connection
+// opened before the first policy would look like any other connection from its node. The zero value is ready to use.
 type ProxyConnTracker struct {
 	mu              sync.Mutex
 	sockets         map[connKey]socket
-	openAtLastPrune int // sockets, when they were last counted
+	openAtLastPrune int // size of sockets after closed ones were last removed
 }
 
 // connKey identifies a connection.
@@ -42,22 +43,34 @@ type socket interface {
 	syscall.Conn
 }
 
-// Dialer returns the function with which the proxy in a namespace connects to an IP address, by TCP or UDP.
+// Dialer returns the dial function for the proxy in network namespace ns. It connects to an IP address over TCP or UDP.
 func (p *ProxyConnTracker) Dialer(ns netns.NS) func(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Control: func(_, _ string, c syscall.RawConn) (err error) {
-		return errors.Join(c.Control(func(fd uintptr) {
-			err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, proxyMark)
-		}), err)
-	}}
-	return func(ctx context.Context, network, address string) (c net.Conn, err error) {
-		if err := ns.Do(func() error { c, err = dialer.DialContext(ctx, network, address); return err }); err != nil {
+	dialer := net.Dialer{Control: setProxyMark}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		var c net.Conn
+		err := ns.Do(func() (err error) {
+			c, err = dialer.DialContext(ctx, network, address)
+			return err
+		})
+		if err != nil {
 			return nil, err
 		}
+
 		p.trackConn(c)
 		return c, nil
 	}
 }
 
+// setProxyMark is a net.Dialer.Control function that sets proxyMark on the socket.
+func setProxyMark(_, _ string, c syscall.RawConn) error {
+	var markErr error
+	controlErr := c.Control(func(fd uintptr) {
+		markErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, proxyMark)
+	})
+	return errors.Join(controlErr, markErr)
+}
+
+// trackConn records a new connection. Whenever the number of entries has roughly doubled, it removes closed sockets.
 func (p *ProxyConnTracker) trackConn(c net.Conn) {
 	type endpoint interface{ AddrPort() netip.AddrPort }
 	toAddrPort := func(a net.Addr) netip.AddrPort {
@@ -65,7 +78,7 @@ func (p *ProxyConnTracker) trackConn(c net.Conn) {
 		return netip.AddrPortFrom(addrPort.Addr().Unmap(), addrPort.Port())
 	}
 
-	key := connKey{model.TCP, toAddrPort(c.LocalAddr()), toAddrPort(c.RemoteAddr())}
+	key := connKey{protocol: model.TCP, from: toAddrPort(c.LocalAddr()), to: toAddrPort(c.RemoteAddr())}
 	if _, ok := c.(*net.UDPConn); ok {
 		key.protocol = model.UDP
 	}
@@ -79,7 +92,7 @@ func (p *ProxyConnTracker) trackConn(c net.Conn) {
 
 	p.sockets[key] = c.(socket)
 	if len(p.sockets) > 2*p.openAtLastPrune+64 {
-		maps.DeleteFunc(p.sockets, func(_ connKey, s socket) bool { return !withFD(s, func(int) {}) })
+		maps.DeleteFunc(p.sockets, func(_ connKey, s socket) bool { return !isOpen(s) })
 		p.openAtLastPrune = len(p.sockets)
 	}
 }
@@ -87,23 +100,31 @@ func (p *ProxyConnTracker) trackConn(c net.Conn) {
 // withFD calls f with the descriptor of a socket. It returns false if the socket is closed.
 func withFD(s socket, f func(fd int)) bool {
 	raw, err := s.SyscallConn()
-	return err == nil && raw.Control(func(fd uintptr) { f(int(fd)) }) == nil
+	if err != nil {
+		return false
+	}
+	err = raw.Control(func(fd uintptr) { f(int(fd)) })
+	return err == nil
 }
 
-// lookupSocket returns nil unless the proxy has this connection open.
+func isOpen(s socket) bool {
+	return withFD(s, func(int) {})
+}
+
+// lookupSocket returns the proxy's socket for a connection, or nil if the proxy does not have it open.
 func (p *ProxyConnTracker) lookupSocket(key connKey) socket {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.sockets[key]; s != nil && withFD(s, func(int) {}) {
+	if s := p.sockets[key]; s != nil && isOpen(s) {
 		return s
 	}
 	return nil
 }
 
-// shutdownSocket ends a connection. For the proxy, it looks as if the backend had done so.
+// shutdownSocket terminates a proxy connection. To the proxy, it looks as if the backend had closed it.
 func shutdownSocket(s socket) {
 	if _, ok := s.(*net.UDPConn); ok {
 		s.Close()
 	}
-	withFD(s, func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }) // it fails if the connection has just ended
+	withFD(s, func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }) // fails only if it was just closed
 }

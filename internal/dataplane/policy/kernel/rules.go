@@ -16,61 +16,77 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// TableNames returns the names that the table can have. A new one is complete and in force before the old one goes. The
-// third name is for the attempt after one that was interrupted.
+// TableNames returns the names that the policy table can have. There are several, because a new table is activated
+// before the old one is deleted. The third name is needed after an interrupted replacement.
 func TableNames() []string { return []string{"minato-policy-a", "minato-policy-b", "minato-policy-c"} }
 
-// A node remembers MaxDenials denials for each direction and IP family, each until DenialTTL after its last packet.
+// A node records up to MaxDenials denied connections per direction and IP family. Each record expires DenialTTL after
+// its last packet.
 const (
 	MaxDenials = 4096
 	DenialTTL  = 5 * time.Minute
 )
 
 const (
-	setSelf          = "self" // the address of a pod, twice
+	setSelf          = "self" // pairs of each pod address with itself
 	chainForward     = "forward"
 	chainStray       = "stray" // packets that neither belong to a connection nor open one
 	chainRejectStray = "end"
 )
 
-// deniedName names the chain for the denied packets of a direction, and the set that remembers them.
+// deniedName returns the name of the chain that handles denied packets in direction d. The set that records them has
+// the same name.
 func deniedName(d netpol.Direction) string { return string(d) + "-denied" }
 
-// Family is an IP family of a node.
+// Family holds a node's addresses for one IP family.
 type Family struct {
-	PodCIDR    netip.Prefix // of this node
-	ClusterDNS netip.Addr   // of the cluster; the node answers there itself
+	PodCIDR    netip.Prefix // the pod CIDR of this node
+	ClusterDNS netip.Addr   // the cluster DNS address, which the node serves locally
 }
 
-// tableLayout writes the sets and rules of one table. A rule must not read the registers of the rule before it, so each
-// loads all that it needs: addresses from R0, the subjects from R8, and the key of a port from R12.
+// tableLayout generates the sets and rules of one table. A rule must not read registers that an earlier rule set, so
+// each rule loads all its inputs: addresses start at R0, the subjects at R8, and the port key at R12.
 //
-// The data of each map begins with a word that is zero, because nft 1.0.6 aborts when it lists a rule whose key begins
-// with the first word of a lookup. That of a class lies in the middle of the key of a grant.
+// The data of each map starts with a zero word, because nft 1.0.6 aborts when it lists a rule whose key starts with the
+// first word of a lookup result. The zero word of a class therefore ends up in the middle of a grant's key.
 type tableLayout struct {
 	Family
-	name    string
-	audit   bool
-	isFence bool // the cluster lacks this IP family, but pods could reach their node at its link-local address
+	name  string
+	audit bool
+	// isFence marks a table that only drops traffic from pods to the node, in an IP family that the cluster does not
+	// use. Pods could otherwise reach the node at its link-local address.
+	isFence bool
 }
 
 type exprs = []nfnl.Expr
 
 func (l tableLayout) nftFamily() nfnl.Family { return nfnl.FamilyOf(l.ClusterDNS) }
-func (l tableLayout) addrWords() int         { return l.ClusterDNS.BitLen() / 32 }
 
-// loadAddr loads the source or the destination address.
-func (l tableLayout) loadAddr(destination bool, register int) nfnl.Expr {
-	offset, length := uint32(12), uint32(4*l.addrWords())
+// addrWords returns the number of 32-bit registers that an address occupies.
+func (l tableLayout) addrWords() int { return l.ClusterDNS.BitLen() / 32 }
+
+// addrField selects an address in the IP header.
+type addrField bool
+
+const (
+	srcAddr addrField = false
+	dstAddr addrField = true
+)
+
+// loadAddr loads the source or destination address of the packet, starting at the given register.
+func (l tableLayout) loadAddr(field addrField, register int) nfnl.Expr {
+	length := uint32(4 * l.addrWords())
+	offset := uint32(12) // of the source address in the IP header
 	if l.ClusterDNS.Is6() {
 		offset = 8
 	}
-	if destination {
+	if field == dstAddr {
 		offset += length
 	}
 	return nfnl.Payload(nfnl.NetworkHeader, offset, length, nfnl.R(register))
 }
 
+// buildSets returns the definitions of the table's sets and maps, without elements.
 func (l tableLayout) buildSets() []nfnl.Set {
 	if l.isFence {
 		return nil
@@ -114,23 +130,26 @@ func (l tableLayout) buildSets() []nfnl.Set {
 	}
 
 	for i := range sets {
-		sets[i].Family, sets[i].Table = l.nftFamily(), l.name
+		sets[i].Family = l.nftFamily()
+		sets[i].Table = l.name
 	}
 	return sets
 }
 
-// chain is a chain with its rules. A gate is a base chain that filters; without their rules, the table drops nothing.
+// chain is an nftables chain with its rules.
 type chain struct {
 	nfnl.Chain
 	rules []exprs
 }
 
+// isFilterBase reports whether c is a base chain of type filter. While these chains are empty, the table drops nothing.
 func (c chain) isFilterBase() bool { return c.Type == "filter" }
 
 func (l tableLayout) newChain(name string, rules ...exprs) chain {
-	return chain{nfnl.Chain{Family: l.nftFamily(), Table: l.name, Name: name}, rules}
+	return chain{Chain: nfnl.Chain{Family: l.nftFamily(), Table: l.name, Name: name}, rules: rules}
 }
 
+// withHook turns c into a base chain.
 func (c chain) withHook(kind string, hook nfnl.Hook, priority int32) chain {
 	c.Type = kind
 	c.Hook = hook
@@ -142,12 +161,18 @@ func verdictExprs(code nfnl.VerdictCode, chain string) exprs {
 	return exprs{nfnl.ImmediateVerdict(nfnl.Verdict{Code: code, Chain: chain})}
 }
 
+// matchValue compares a value with register 0, which load must fill.
 func matchValue(load nfnl.Expr, op nfnl.CmpOp, value []byte) exprs {
 	return exprs{load, nfnl.Cmp(op, nfnl.R(0), value)}
 }
 
+// matchMasked is like matchValue, but applies mask before the comparison.
 func matchMasked(load nfnl.Expr, mask []byte, op nfnl.CmpOp, value []byte) exprs {
-	return exprs{load, nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))), nfnl.Cmp(op, nfnl.R(0), value)}
+	return exprs{
+		load,
+		nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
+		nfnl.Cmp(op, nfnl.R(0), value),
+	}
 }
 
 func matchCtState(bits uint32) exprs {
@@ -158,8 +183,8 @@ func matchProtocol(p uint8) exprs {
 	return matchValue(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Equal, []byte{p})
 }
 
-// matchPodInterface matches packets from a pod for egress, and to a pod for ingress. The names of its links have the greatest
-// length, unlike podman0.
+// matchPodInterface matches packets from a pod's interface for egress, and to a pod's interface for ingress. Pod
+// interface names have the maximum length, which distinguishes them from names such as podman0.
 func matchPodInterface(d netpol.Direction) exprs {
 	ifName := nfnl.MetaIIFName
 	if d == netpol.Ingress {
@@ -168,135 +193,214 @@ func matchPodInterface(d netpol.Direction) exprs {
 	return nfnl.MatchMaxLengthName(ifName, model.PodInterfacePrefix)
 }
 
-// buildChains returns all chains. Packets are judged after their destination is translated, and before their source is.
+// buildChains returns all chains of the table. Packets are checked after DNAT and before SNAT.
 func (l tableLayout) buildChains() []chain {
 	if l.isFence {
-		return []chain{l.newChain("input", slices.Concat(matchPodInterface(netpol.Egress), verdictExprs(nfnl.Drop, ""))).
-			withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)}
+		dropFromPods := slices.Concat(matchPodInterface(netpol.Egress), verdictExprs(nfnl.Drop, ""))
+		return []chain{l.newChain("input", dropFromPods).withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)}
 	}
 
 	accept := verdictExprs(nfnl.Accept, "")
-	proxyAddr := netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
 	acceptEstablished := slices.Concat(matchCtState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
+	preamble := append([]exprs{acceptEstablished}, l.strayRules()...)
 	jumpToPolicy := func(d netpol.Direction) exprs {
 		return slices.Concat(matchPodInterface(d), verdictExprs(nfnl.Jump, string(d)))
 	}
-	preamble := append([]exprs{acceptEstablished}, l.strayRules()...)
-	acceptNonDNS := slices.Concat(matchValue(l.loadAddr(true, 0), nfnl.NotEqual, l.ClusterDNS.AsSlice()), accept)
-	acceptLocalDNS := slices.Concat(matchValue(nfnl.OriginalDestination(l.nftFamily(), nfnl.R(0)), nfnl.Equal, l.ClusterDNS.AsSlice()),
-		matchValue(l.loadAddr(true, 0), nfnl.Equal, l.ClusterDNS.AsSlice()), accept)
-	return slices.Concat(l.directionChains(netpol.Egress), l.directionChains(netpol.Ingress), l.strayChains(), []chain{
-		l.newChain(chainForward, slices.Concat(preamble, []exprs{jumpToPolicy(netpol.Egress), jumpToPolicy(netpol.Ingress)})...).
-			withHook("filter", nfnl.Forward, nfnl.PriorityFilter+1),
-		l.newChain("input", slices.Concat(preamble, []exprs{acceptLocalDNS, jumpToPolicy(netpol.Egress)})...).
-			withHook("filter", nfnl.Input, nfnl.PriorityFilter+1),
-		// Port 53 may be redirected to another one.
-		l.newChain("dns", acceptNonDNS, acceptEstablished, jumpToPolicy(netpol.Egress)).
-			withHook("filter", nfnl.Prerouting, nfnl.PriorityServices-2),
-		// The node reaches its own pods freely, but its proxy does not. So the proxy gets an address of its own.
-		l.newChain("proxy-source", slices.Concat(
-			matchMasked(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), nfnl.NativeU32(proxyMarkMask), nfnl.Equal, nfnl.NativeU32(proxyMark)),
-			matchValue(nfnl.Meta(nfnl.MetaIIF, nfnl.R(0)), nfnl.Equal, nfnl.NativeU32(0)), l.loadSubjects(netpol.Ingress),
-			exprs{nfnl.Immediate(nfnl.R(0), proxyAddr), nfnl.SNAT(l.nftFamily(), nfnl.R(0))})).
-			withHook("nat", nfnl.Postrouting, nfnl.PrioritySNAT-1),
-		l.newChain("proxy", acceptEstablished, slices.Concat(matchValue(l.loadAddr(false, 0), nfnl.Equal, proxyAddr), jumpToPolicy(netpol.Ingress))).
-			withHook("filter", nfnl.Postrouting, nfnl.PrioritySNAT+10),
-	})
+
+	forwardRules := slices.Concat(preamble, []exprs{jumpToPolicy(netpol.Egress), jumpToPolicy(netpol.Ingress)})
+	forward := l.newChain(chainForward, forwardRules...).withHook("filter", nfnl.Forward, nfnl.PriorityFilter+1)
+
+	// Port 53 may be redirected to another port, so DNS queries are checked before that, and not again on input.
+	dnsAddr := l.ClusterDNS.AsSlice()
+	acceptNonDNS := slices.Concat(matchValue(l.loadAddr(dstAddr, 0), nfnl.NotEqual, dnsAddr), accept)
+	dns := l.newChain("dns", acceptNonDNS, acceptEstablished, jumpToPolicy(netpol.Egress)).
+		withHook("filter", nfnl.Prerouting, nfnl.PriorityServices-2)
+
+	acceptLocalDNS := slices.Concat(
+		matchValue(nfnl.OriginalDestination(l.nftFamily(), nfnl.R(0)), nfnl.Equal, dnsAddr),
+		matchValue(l.loadAddr(dstAddr, 0), nfnl.Equal, dnsAddr),
+		accept,
+	)
+	inputRules := slices.Concat(preamble, []exprs{acceptLocalDNS, jumpToPolicy(netpol.Egress)})
+	input := l.newChain("input", inputRules...).withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)
+
+	// A node may always reach its own pods, but its Ingress proxy may not. So the proxy gets its own source address.
+	proxyAddr := netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
+	loadMark := nfnl.Meta(nfnl.MetaMark, nfnl.R(0))
+	snatProxy := slices.Concat(
+		matchMasked(loadMark, nfnl.NativeU32(proxyMarkMask), nfnl.Equal, nfnl.NativeU32(proxyMark)),
+		matchValue(nfnl.Meta(nfnl.MetaIIF, nfnl.R(0)), nfnl.Equal, nfnl.NativeU32(0)),
+		l.loadSubjects(netpol.Ingress),
+		exprs{nfnl.Immediate(nfnl.R(0), proxyAddr), nfnl.SNAT(l.nftFamily(), nfnl.R(0))},
+	)
+	proxySource := l.newChain("proxy-source", snatProxy).withHook("nat", nfnl.Postrouting, nfnl.PrioritySNAT-1)
+
+	checkProxy := slices.Concat(matchValue(l.loadAddr(srcAddr, 0), nfnl.Equal, proxyAddr), jumpToPolicy(netpol.Ingress))
+	proxy := l.newChain("proxy", acceptEstablished, checkProxy).
+		withHook("filter", nfnl.Postrouting, nfnl.PrioritySNAT+10)
+
+	return slices.Concat(
+		l.directionChains(netpol.Egress),
+		l.directionChains(netpol.Ingress),
+		l.strayChains(),
+		[]chain{forward, input, dns, proxySource, proxy},
+	)
 }
 
-// strayRules finds packets from the middle of a connection that conntrack has forgotten. Otherwise such a connection would
-// go on, as a new one in the opposite direction, as soon as its server sends.
+// strayRules returns the rules that catch packets from the middle of a connection that conntrack has forgotten. Without
+// them, such a connection would resume as a new one in the opposite direction as soon as its server sends a packet.
 func (l tableLayout) strayRules() []exprs {
 	if l.audit {
 		return nil
 	}
-	const tcpFlags, syn, ack, sctpChunk, sctpInit = 13, 0x02, 0x10, 12, 1
+
+	const (
+		tcpFlagsOffset  = 13
+		tcpSYN          = 0x02
+		tcpACK          = 0x10
+		sctpChunkOffset = 12
+		sctpInit        = 1
+	)
 	byteAt := func(offset uint32) nfnl.Expr { return nfnl.Payload(nfnl.TransportHeader, offset, 1, nfnl.R(0)) }
+	notSYN := matchMasked(byteAt(tcpFlagsOffset), []byte{tcpSYN | tcpACK}, nfnl.NotEqual, []byte{tcpSYN})
+	notInit := matchValue(byteAt(sctpChunkOffset), nfnl.NotEqual, []byte{sctpInit})
 	stray := verdictExprs(nfnl.Jump, chainStray)
+
 	return []exprs{
 		slices.Concat(matchCtState(^uint32(nfnl.CtStateNew)), stray),
-		slices.Concat(matchProtocol(unix.IPPROTO_TCP), matchMasked(byteAt(tcpFlags), []byte{syn | ack}, nfnl.NotEqual, []byte{syn}),
-			stray),
-		slices.Concat(matchProtocol(unix.IPPROTO_SCTP), matchValue(byteAt(sctpChunk), nfnl.NotEqual, []byte{sctpInit}), stray),
+		slices.Concat(matchProtocol(unix.IPPROTO_TCP), notSYN, stray),
+		slices.Concat(matchProtocol(unix.IPPROTO_SCTP), notInit, stray),
 	}
 }
 
-// strayChains end the stray packets of isolated pods. A reset tells the sender at once, as the other end would.
+// strayChains returns the chains that reject stray packets to or from isolated pods. A TCP sender gets an immediate
+// reset, as it would from the other end.
 func (l tableLayout) strayChains() []chain {
 	var isolated []exprs
 	for _, d := range netpol.Directions() {
-		isolated = append(isolated, slices.Concat(matchPodInterface(d), l.loadSubjects(d),
-			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(regSubjects), make([]byte, 8))}, verdictExprs(nfnl.Goto, chainRejectStray)))
+		isolated = append(isolated, slices.Concat(
+			matchPodInterface(d),
+			l.loadSubjects(d),
+			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(regSubjects), make([]byte, 8))},
+			verdictExprs(nfnl.Goto, chainRejectStray),
+		))
 	}
-	return []chain{l.newChain(chainStray, isolated...), l.newChain(chainRejectStray,
-		slices.Concat(matchProtocol(unix.IPPROTO_TCP), matchCtState(nfnl.CtStateNew), exprs{nfnl.RejectReset()}),
-		verdictExprs(nfnl.Drop, ""))}
+
+	resetTCP := slices.Concat(matchProtocol(unix.IPPROTO_TCP), matchCtState(nfnl.CtStateNew), exprs{nfnl.RejectReset()})
+	return []chain{
+		l.newChain(chainStray, isolated...),
+		l.newChain(chainRejectStray, resetTCP, verdictExprs(nfnl.Drop, "")),
+	}
 }
 
-const regSubjects, regPortList = 8, 12
+// The registers in which lookup results start. See tableLayout.
+const (
+	regSubjects = 8
+	regPortList = 12
+)
 
-// loadSubjects loads both subjects of the pod whose policies decide.
+// loadSubjects loads the egress and ingress subjects of the pod whose policies apply: the source for egress, and the
+// destination for ingress.
 func (l tableLayout) loadSubjects(d netpol.Direction) exprs {
-	return exprs{l.loadAddr(d == netpol.Ingress, 0), nfnl.LookupMap(string(policy.SetPod), nfnl.R(0), nfnl.R(regSubjects-1))}
+	podAddr := srcAddr
+	if d == netpol.Ingress {
+		podAddr = dstAddr
+	}
+	return exprs{l.loadAddr(podAddr, 0), nfnl.LookupMap(string(policy.SetPod), nfnl.R(0), nfnl.R(regSubjects-1))}
 }
 
-// directionChains returns the chains that judge a packet. They return to their caller if it may pass. A commit between two
-// rules can make both miss, so a packet is judged again before it is denied.
+// directionChains returns the chains that check a packet in direction d. They return to the calling chain if the packet
+// is allowed. A commit between two rules can make both miss, so a packet is checked a second time before it is denied.
 func (l tableLayout) directionChains(d netpol.Direction) []chain {
 	retry := string(d) + "-again"
-	return slices.Concat(l.policyChains(d, string(d), retry), l.policyChains(d, retry, deniedName(d)), []chain{l.denialChain(d)})
+	return slices.Concat(
+		l.policyChains(d, string(d), retry),
+		l.policyChains(d, retry, deniedName(d)),
+		[]chain{l.denialChain(d)},
+	)
 }
 
+// policyChains returns the chains for one check of a packet. The entry chain, called name, looks up the peer's class by
+// longest prefix. The grant for that class is tried first, then the grant for any peer. If neither allows the port,
+// the packet goes to the chain onMiss.
 func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []chain {
 	subjectReg := regSubjects + slices.Index(netpol.Directions(), d)
-	entry := l.newChain(name, slices.Concat(l.loadSubjects(d), exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subjectReg), nfnl.NativeU32(0))},
-		verdictExprs(nfnl.Return, "")))
+	notIsolated := exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subjectReg), nfnl.NativeU32(0))}
+	entry := l.newChain(name, slices.Concat(l.loadSubjects(d), notIsolated, verdictExprs(nfnl.Return, "")))
+
 	noClass := nfnl.Immediate(nfnl.R(subjectReg+1), make([]byte, 8))
-	anyone := l.newChain(name+"-anyone", grantRules(append(l.loadSubjects(d), noClass), subjectReg, onMiss)...)
+	anyoneKey := append(l.loadSubjects(d), noClass)
+	anyone := l.newChain(name+"-anyone", grantRules(anyoneKey, subjectReg, onMiss)...)
+
+	peerAddr := srcAddr
+	if d == netpol.Egress {
+		peerAddr = dstAddr
+	}
+
 	chains := []chain{anyone}
 	for bits := l.ClusterDNS.BitLen(); bits >= 0; bits -= policy.PrefixStride {
 		mask := append(slices.Repeat([]byte{0xff}, bits/8), make([]byte, 4*l.addrWords()-bits/8)...)
-		loadClass := exprs{l.loadAddr(d == netpol.Egress, 0), nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
+		loadClass := exprs{
+			l.loadAddr(peerAddr, 0),
+			nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
 			nfnl.Immediate(nfnl.R(l.addrWords()), nfnl.NativeU32(uint32(bits))),
-			nfnl.LookupMap(string(policy.SetPeer), nfnl.R(0), nfnl.R(subjectReg+1))}
-		c := l.newChain(fmt.Sprint(name, "-", bits), grantRules(slices.Concat(l.loadSubjects(d), loadClass), subjectReg, anyone.Name)...)
-		entry.rules, chains = append(entry.rules, slices.Concat(loadClass, verdictExprs(nfnl.Goto, c.Name))), append(chains, c)
+			nfnl.LookupMap(string(policy.SetPeer), nfnl.R(0), nfnl.R(subjectReg+1)),
+		}
+		classKey := slices.Concat(l.loadSubjects(d), loadClass)
+		classChain := l.newChain(fmt.Sprint(name, "-", bits), grantRules(classKey, subjectReg, anyone.Name)...)
+
+		entry.rules = append(entry.rules, slices.Concat(loadClass, verdictExprs(nfnl.Goto, classChain.Name)))
+		chains = append(chains, classChain)
 	}
 
 	entry.rules = append(entry.rules, verdictExprs(nfnl.Goto, anyone.Name))
 	return append(chains, entry)
 }
 
-// grantRules returns the rules that let a packet pass if its port is in the list of a grant. key loads the grant's key.
+// grantRules returns the rules that allow a packet if its port is in the port list of a grant, and otherwise go to the
+// chain onMiss. loadKey must load the grant's key, starting at keyRegister.
 func grantRules(loadKey exprs, keyRegister int, onMiss string) []exprs {
-	loadList := slices.Concat(loadKey, exprs{nfnl.LookupMap(string(policy.SetGrant), nfnl.R(keyRegister), nfnl.R(regPortList-1))})
+	lookupGrant := nfnl.LookupMap(string(policy.SetGrant), nfnl.R(keyRegister), nfnl.R(regPortList-1))
+	loadList := slices.Concat(loadKey, exprs{lookupGrant})
+
 	portReg := nfnl.R(regPortList + 2)
+	loadProtocol := nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(regPortList+1))
+	loadPortKey := slices.Concat(loadList, exprs{loadProtocol, loadDestinationPort(portReg)})
+
+	matchPort := exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(regPortList))}
+	matchAllPorts := exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(regPortList), nfnl.NativeU32(policy.AllPorts))}
+	matchPage := exprs{
+		nfnl.Bitwise(portReg, portReg, []byte{0xff, 0}, []byte{0, 0}),
+		nfnl.Lookup(string(policy.SetPortPage), nfnl.R(regPortList)),
+	}
+
 	pass := verdictExprs(nfnl.Return, "")
-	loadPortKey := slices.Concat(loadList, exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(regPortList+1)), loadDestinationPort(portReg)})
 	return []exprs{
-		slices.Concat(loadPortKey, exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(regPortList))}, pass),
-		slices.Concat(loadList, exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(regPortList), nfnl.NativeU32(policy.AllPorts))}, pass),
-		slices.Concat(loadPortKey, exprs{nfnl.Bitwise(portReg, portReg, []byte{0xff, 0}, []byte{0, 0}),
-			nfnl.Lookup(string(policy.SetPortPage), nfnl.R(regPortList))}, pass),
+		slices.Concat(loadPortKey, matchPort, pass),
+		slices.Concat(loadList, matchAllPorts, pass),
+		slices.Concat(loadPortKey, matchPage, pass),
 		verdictExprs(nfnl.Goto, onMiss),
 	}
 }
 
 func loadDestinationPort(to nfnl.Reg) nfnl.Expr { return nfnl.Payload(nfnl.TransportHeader, 2, 2, to) }
 
-// denialChain returns the chain that counts and drops. No policy keeps a pod from itself, even through a Service.
+// denialChain returns the chain that records, counts and, unless in audit mode, drops denied packets. It allows traffic
+// from a pod to itself, even through a Service, because no policy can forbid that.
 func (l tableLayout) denialChain(d netpol.Direction) chain {
-	loadAddrs := exprs{l.loadAddr(false, 0), l.loadAddr(true, l.addrWords())}
+	loadAddrs := exprs{l.loadAddr(srcAddr, 0), l.loadAddr(dstAddr, l.addrWords())}
+	allowSelf := slices.Concat(loadAddrs, exprs{nfnl.Lookup(setSelf, nfnl.R(0))}, verdictExprs(nfnl.Return, ""))
+	c := l.newChain(deniedName(d), allowSelf)
+
 	portReg := nfnl.R(2*l.addrWords() + 1)
-	c := l.newChain(deniedName(d), slices.Concat(loadAddrs, exprs{nfnl.Lookup(setSelf, nfnl.R(0))}, verdictExprs(nfnl.Return, "")))
-	isNew := matchCtState(nfnl.CtStateNew) // unlike neighbour discovery
+	isNew := matchCtState(nfnl.CtStateNew) // excludes neighbor discovery
 	for _, p := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, l.icmpProtocol()} {
 		loadPort := loadDestinationPort(portReg)
 		if p == l.icmpProtocol() {
 			loadPort = nfnl.Immediate(portReg, nfnl.NativeU32(0))
 		}
-		c.rules = append(c.rules, slices.Concat(isNew, matchProtocol(p), loadAddrs,
-			exprs{nfnl.Meta(nfnl.MetaL4Proto, portReg-1), loadPort, nfnl.CountInSet(deniedName(d), nfnl.R(0))}))
+		record := exprs{nfnl.Meta(nfnl.MetaL4Proto, portReg-1), loadPort, nfnl.CountInSet(deniedName(d), nfnl.R(0))}
+		c.rules = append(c.rules, slices.Concat(isNew, matchProtocol(p), loadAddrs, record))
 	}
 
 	c.rules = append(c.rules, append(isNew, nfnl.Counter()))
