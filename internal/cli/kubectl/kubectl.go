@@ -1,5 +1,5 @@
-// Package kubectl links the real kubectl into minato, without any changes. It uses the same arguments and environment
-// variables.
+// Package kubectl links the unmodified upstream kubectl into minato. It takes the same arguments and environment
+// variables as the standalone binary.
 package kubectl
 
 import (
@@ -54,10 +54,11 @@ func newRootCommand(args []string) *cobra.Command {
 	})
 }
 
-// pluginHandler withholds KUBECTL_PATH. It would name minato's file, which is kubectl only under that name.
+// pluginHandler runs kubectl plugins without KUBECTL_PATH in their environment. That variable would point to the minato
+// binary, which acts as kubectl only when it is invoked under that name.
 type pluginHandler struct{ cmd.PluginHandler }
 
 func (p pluginHandler) Execute(executable string, args, environment []string) error {
-	return p.PluginHandler.Execute(executable, args,
-		slices.DeleteFunc(environment, func(v string) bool { return strings.HasPrefix(v, "KUBECTL_PATH=") }))
+	environment = slices.DeleteFunc(environment, func(v string) bool { return strings.HasPrefix(v, "KUBECTL_PATH=") })
+	return p.PluginHandler.Execute(executable, args, environment)
 }
