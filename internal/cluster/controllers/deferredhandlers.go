@@ -115,45 +115,45 @@ func (i deferringInformer) AddEventHandlerWithOptions(h cache.ResourceEventHandl
 }
 
 // InformerFor wraps each informer in a deferringInformer. The API group methods below get their informers from it.
-func (l deferringFactory) InformerFor(
+func (f deferringFactory) InformerFor(
 	o runtime.Object, newInformer internalinterfaces.NewInformerFunc,
 ) cache.SharedIndexInformer {
-	return deferringInformer{l.SharedInformerFactory.InformerFor(o, newInformer), l.gate}
+	return deferringInformer{f.SharedInformerFactory.InformerFor(o, newInformer), f.gate}
 }
 
-func (l deferringFactory) Admissionregistration() admissionregistration.Interface {
-	return admissionregistration.New(l, metav1.NamespaceAll, nil)
+func (f deferringFactory) Admissionregistration() admissionregistration.Interface {
+	return admissionregistration.New(f, metav1.NamespaceAll, nil)
 }
 
-func (l deferringFactory) Apps() apps.Interface { return apps.New(l, metav1.NamespaceAll, nil) }
+func (f deferringFactory) Apps() apps.Interface { return apps.New(f, metav1.NamespaceAll, nil) }
 
-func (l deferringFactory) Autoscaling() autoscaling.Interface {
-	return autoscaling.New(l, metav1.NamespaceAll, nil)
+func (f deferringFactory) Autoscaling() autoscaling.Interface {
+	return autoscaling.New(f, metav1.NamespaceAll, nil)
 }
 
-func (l deferringFactory) Batch() batch.Interface { return batch.New(l, metav1.NamespaceAll, nil) }
+func (f deferringFactory) Batch() batch.Interface { return batch.New(f, metav1.NamespaceAll, nil) }
 
-func (l deferringFactory) Certificates() certificates.Interface {
-	return certificates.New(l, metav1.NamespaceAll, nil)
-}
-
-func (l deferringFactory) Coordination() coordination.Interface {
-	return coordination.New(l, metav1.NamespaceAll, nil)
+func (f deferringFactory) Certificates() certificates.Interface {
+	return certificates.New(f, metav1.NamespaceAll, nil)
 }
 
-func (l deferringFactory) Core() core.Interface { return core.New(l, metav1.NamespaceAll, nil) }
-func (l deferringFactory) Discovery() discovery.Interface {
-	return discovery.New(l, metav1.NamespaceAll, nil)
-}
-func (l deferringFactory) Networking() networking.Interface {
-	return networking.New(l, metav1.NamespaceAll, nil)
-}
-func (l deferringFactory) Policy() policy.Interface { return policy.New(l, metav1.NamespaceAll, nil) }
-func (l deferringFactory) Rbac() rbac.Interface     { return rbac.New(l, metav1.NamespaceAll, nil) }
-func (l deferringFactory) Storage() storage.Interface {
-	return storage.New(l, metav1.NamespaceAll, nil)
+func (f deferringFactory) Coordination() coordination.Interface {
+	return coordination.New(f, metav1.NamespaceAll, nil)
 }
 
-func (l deferringFactory) Storagemigration() storagemigration.Interface {
-	return storagemigration.New(l, metav1.NamespaceAll, nil)
+func (f deferringFactory) Core() core.Interface { return core.New(f, metav1.NamespaceAll, nil) }
+func (f deferringFactory) Discovery() discovery.Interface {
+	return discovery.New(f, metav1.NamespaceAll, nil)
+}
+func (f deferringFactory) Networking() networking.Interface {
+	return networking.New(f, metav1.NamespaceAll, nil)
+}
+func (f deferringFactory) Policy() policy.Interface { return policy.New(f, metav1.NamespaceAll, nil) }
+func (f deferringFactory) Rbac() rbac.Interface     { return rbac.New(f, metav1.NamespaceAll, nil) }
+func (f deferringFactory) Storage() storage.Interface {
+	return storage.New(f, metav1.NamespaceAll, nil)
+}
+
+func (f deferringFactory) Storagemigration() storagemigration.Interface {
+	return storagemigration.New(f, metav1.NamespaceAll, nil)
 }

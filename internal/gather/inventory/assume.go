@@ -18,67 +18,67 @@ import (
 
 // completeAndConvert synthesizes the objects that routes need and that probably exist, and returns all objects in
 // converted form. It may add namespaces and labels to namespaces.
-func (a *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespace) (objects []*gateway.Object) {
-	sortedRefs := func() []model.ObjectRef { return slices.SortedFunc(maps.Keys(a.objects), model.ObjectRef.Compare) }
+func (g *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespace) (objects []*gateway.Object) {
+	sortedRefs := func() []model.ObjectRef { return slices.SortedFunc(maps.Keys(g.objects), model.ObjectRef.Compare) }
 	readRefs := sortedRefs()
 	for _, httpPass := range []bool{true, false} { // HTTP routes go first, so that HTTPS gets port 443
 		for _, o := range readRefs {
 			isHTTP := o.Kind == model.KindHTTPRoute || o.Kind == model.KindGRPCRoute
 			if isRoute(o) && isHTTP == httpPass {
-				a.assumeParents(o)
+				g.assumeParents(o)
 			}
 		}
 	}
 
 	for _, o := range readRefs {
 		if o.Kind == model.KindGateway {
-			a.assumeClass(a.spec(o).stringField("gatewayClassName"))
+			g.assumeClass(g.spec(o).stringField("gatewayClassName"))
 		}
 	}
 
 	for _, o := range readRefs {
-		a.removeExtensions(o)
-		a.assumeGrants(o)
+		g.removeExtensions(o)
+		g.assumeGrants(o)
 		if _, known := namespaces[o.Namespace]; !known && o.Namespace != "" {
 			namespaces[o.Namespace] = source.Namespace{Name: o.Namespace}
 		}
 		if isRoute(o) {
-			a.assumeLabels(o, namespaces)
+			g.assumeLabels(o, namespaces)
 		}
 	}
 
 	for _, o := range sortedRefs() {
-		u := a.objects[o]
+		u := g.objects[o]
 		u.SetAPIVersion(model.GatewayGroup + "/v1") // v1 has all fields of the older versions
 		converted, err := source.ConvertGatewayObject(u)
 		if err != nil {
-			a.unreadable = append(a.unreadable, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
+			g.unreadable = append(g.unreadable, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
 			continue
 		}
 
 		objects = append(objects, converted)
 		if converted.UnknownFields != "" {
-			a.addAssumptionf(o, "a part of %s that minato does not know: %s", o, converted.UnknownFields)
+			g.addAssumptionf(o, "a part of %s that minato does not know: %s", o, converted.UnknownFields)
 		}
 	}
 	return objects
 }
 
 // synthesize adds an object that was not read, and marks it as an assumption.
-func (a *gatewayObjects) synthesize(o model.ObjectRef, spec map[string]any) {
+func (g *gatewayObjects) synthesize(o model.ObjectRef, spec map[string]any) {
 	u := &unstructured.Unstructured{Object: map[string]any{"spec": spec}}
 	u.SetKind(o.Kind)
 	u.SetNamespace(o.Namespace)
 	u.SetName(o.Name)
-	a.objects[o] = u
-	a.assumptions[o] = facts.Assumption{Synthesized: true}
+	g.objects[o] = u
+	g.assumptions[o] = facts.Assumption{Synthesized: true}
 }
 
 // assumeClass synthesizes a GatewayClass that may exist but was not read. Its controller is unknown, unless the class
 // has minato's default name.
-func (a *gatewayObjects) assumeClass(name string) {
+func (g *gatewayObjects) assumeClass(name string) {
 	class := gatewayClassRef(name)
-	if a.objects[class] != nil || a.unseenReason(class) == "" {
+	if g.objects[class] != nil || g.unseenReason(class) == "" {
 		return
 	}
 
@@ -86,12 +86,12 @@ func (a *gatewayObjects) assumeClass(name string) {
 	if name == model.DefaultGatewayClass {
 		controller = model.GatewayController
 	}
-	a.synthesize(class, map[string]any{"controllerName": controller})
+	g.synthesize(class, map[string]any{"controllerName": controller})
 }
 
 // assumeParents synthesizes the unread parent Gateways of a route, with listeners that accept the route.
-func (a *gatewayObjects) assumeParents(route model.ObjectRef) {
-	for _, p := range a.spec(route).objectList("parentRefs") {
+func (g *gatewayObjects) assumeParents(route model.ObjectRef) {
+	for _, p := range g.spec(route).objectList("parentRefs") {
 		parent := p.asObjectRef(model.KindGateway, route.Namespace)
 		_, hasGroup := p["group"]
 		isOtherGroup := hasGroup && p.stringField("group") != model.GatewayGroup
@@ -99,21 +99,21 @@ func (a *gatewayObjects) assumeParents(route model.ObjectRef) {
 			continue
 		}
 
-		if a.objects[parent] == nil {
-			why := a.unseenReason(parent)
+		if g.objects[parent] == nil {
+			why := g.unseenReason(parent)
 			switch {
 			case why == "":
 			case parent.Kind == model.KindListenerSet:
-				a.assumptions[parent] = facts.Assumption{Synthesized: true}
-				a.addAssumptionf(parent, "%s and its routes: %s", parent, why)
+				g.assumptions[parent] = facts.Assumption{Synthesized: true}
+				g.addAssumptionf(parent, "%s and its routes: %s", parent, why)
 			default:
-				a.synthesize(parent, map[string]any{"gatewayClassName": "", "listeners": []any{}})
-				a.addAssumptionf(parent, "%s: %s, so it is taken to have listeners for all routes that name it", parent, why)
+				g.synthesize(parent, map[string]any{"gatewayClassName": "", "listeners": []any{}})
+				g.addAssumptionf(parent, "%s: %s, so it is taken to have listeners for all routes that name it", parent, why)
 			}
 		}
 
-		if a.assumptions[parent].Synthesized && parent.Kind == model.KindGateway {
-			assumeListeners(a.spec(parent), route.Kind, p)
+		if g.assumptions[parent].Synthesized && parent.Kind == model.KindGateway {
+			assumeListeners(g.spec(parent), route.Kind, p)
 		}
 	}
 }
@@ -193,33 +193,33 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 
 // assumeGrants synthesizes a ReferenceGrant for each reference of an object into a namespace whose grants were not
 // read.
-func (a *gatewayObjects) assumeGrants(from model.ObjectRef) {
+func (g *gatewayObjects) assumeGrants(from model.ObjectRef) {
 	assume := func(to model.ObjectRef, group string) {
 		if to.Namespace == from.Namespace {
 			return
 		}
 
 		grant := model.ObjectRef{Kind: model.KindReferenceGrant, ObjectName: model.ObjectName{Namespace: to.Namespace}}
-		why := a.unseenReason(grant)
+		why := g.unseenReason(grant)
 		if why == "" {
 			return
 		}
 
 		grant.Name = fmt.Sprint("for ", from, " to ", to.Kind)
-		a.synthesize(grant, map[string]any{
+		g.synthesize(grant, map[string]any{
 			"from": []any{map[string]any{"group": model.GatewayGroup, "kind": from.Kind, "namespace": from.Namespace}},
 			"to":   []any{map[string]any{"group": group, "kind": to.Kind}},
 		})
-		a.addAssumptionf(from, "the ReferenceGrant that %s needs for %s: %s", from, to, why)
+		g.addAssumptionf(from, "the ReferenceGrant that %s needs for %s: %s", from, to, why)
 	}
 
-	for _, l := range a.spec(from).objectList("listeners") {
+	for _, l := range g.spec(from).objectList("listeners") {
 		for _, secret := range l.nestedObject("tls").objectList("certificateRefs") {
 			assume(secret.asObjectRef("Secret", from.Namespace), secret.stringField("group"))
 		}
 	}
 
-	for _, rule := range a.spec(from).objectList("rules") {
+	for _, rule := range g.spec(from).objectList("rules") {
 		backends := rule.objectList("backendRefs")
 		for _, f := range rule.objectList("filters") {
 			backends = append(backends, f.nestedObject("requestMirror", "backendRef"))
@@ -232,9 +232,9 @@ func (a *gatewayObjects) assumeGrants(from model.ObjectRef) {
 
 // assumeLabels gives the namespace of a route the labels that the listeners of its parents require, if the Namespace
 // was not read.
-func (a *gatewayObjects) assumeLabels(route model.ObjectRef, namespaces map[string]source.Namespace) {
+func (g *gatewayObjects) assumeLabels(route model.ObjectRef, namespaces map[string]source.Namespace) {
 	name := route.Namespace
-	why := a.unseenReason(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: name}})
+	why := g.unseenReason(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: name}})
 	if why == "" {
 		return
 	}
@@ -244,12 +244,12 @@ func (a *gatewayObjects) assumeLabels(route model.ObjectRef, namespaces map[stri
 	assume := func(key, value string) {
 		if key != corev1.LabelMetadataName {
 			labels[key] = value
-			a.addAssumptionf(route, "whether Namespace %s has the label %s, which a listener asks for: %s", name, key, why)
+			g.addAssumptionf(route, "whether Namespace %s has the label %s, which a listener asks for: %s", name, key, why)
 		}
 	}
 
-	for _, p := range a.spec(route).objectList("parentRefs") {
-		for _, l := range a.spec(p.asObjectRef(model.KindGateway, name)).objectList("listeners") {
+	for _, p := range g.spec(route).objectList("parentRefs") {
+		for _, l := range g.spec(p.asObjectRef(model.KindGateway, name)).objectList("listeners") {
 			selector := l.nestedObject("allowedRoutes", "namespaces", "selector")
 			for _, key := range slices.Sorted(maps.Keys(selector.nestedObject("matchLabels"))) {
 				assume(key, selector.nestedObject("matchLabels").stringField(key))

@@ -86,26 +86,26 @@ type gatewayObjects struct {
 	unreadable   []string
 }
 
-func (a *gatewayObjects) add(u *unstructured.Unstructured) {
+func (g *gatewayObjects) add(u *unstructured.Unstructured) {
 	ref := model.ObjectRef{Kind: u.GetKind(), ObjectName: model.NameOf(u)}
-	a.objects[ref] = u.DeepCopy() // a Reader may share its objects
+	g.objects[ref] = u.DeepCopy() // a Reader may share its objects
 }
 
 // spec returns the spec of an object; nil if there is none.
-func (a *gatewayObjects) spec(o model.ObjectRef) jsonObject {
-	if u := a.objects[o]; u != nil {
+func (g *gatewayObjects) spec(o model.ObjectRef) jsonObject {
+	if u := g.objects[o]; u != nil {
 		return jsonObject(u.Object).nestedObject("spec")
 	}
 	return nil
 }
 
 // addAssumptionf records something that could not be checked about an object, unless it is already recorded.
-func (a *gatewayObjects) addAssumptionf(o model.ObjectRef, format string, v ...any) {
-	assumption := a.assumptions[o]
+func (g *gatewayObjects) addAssumptionf(o model.ObjectRef, format string, v ...any) {
+	assumption := g.assumptions[o]
 	if text := fmt.Sprintf(format, v...); !slices.Contains(assumption.Unchecked, text) {
 		assumption.Unchecked = append(assumption.Unchecked, text)
 	}
-	a.assumptions[o] = assumption
+	g.assumptions[o] = assumption
 }
 
 func gatewayClassRef(name string) model.ObjectRef {
@@ -113,29 +113,29 @@ func gatewayClassRef(name string) model.ObjectRef {
 }
 
 // gatewayOf returns parent itself or, for a ListenerSet, the Gateway to which it adds listeners.
-func (a *gatewayObjects) gatewayOf(parent model.ObjectRef) model.ObjectRef {
+func (g *gatewayObjects) gatewayOf(parent model.ObjectRef) model.ObjectRef {
 	if parent.Kind == model.KindListenerSet {
-		return a.spec(parent).nestedObject("parentRef").asObjectRef(model.KindGateway, parent.Namespace)
+		return g.spec(parent).nestedObject("parentRef").asObjectRef(model.KindGateway, parent.Namespace)
 	}
 	return parent
 }
 
-func (a *gatewayObjects) belongsToMinato(parent model.ObjectRef) bool {
-	class := gatewayClassRef(a.spec(a.gatewayOf(parent)).stringField("gatewayClassName"))
-	return a.spec(class).stringField("controllerName") == model.GatewayController
+func (g *gatewayObjects) belongsToMinato(parent model.ObjectRef) bool {
+	class := gatewayClassRef(g.spec(g.gatewayOf(parent)).stringField("gatewayClassName"))
+	return g.spec(class).stringField("controllerName") == model.GatewayController
 }
 
 func isRoute(o model.ObjectRef) bool { return strings.HasSuffix(o.Kind, "Route") }
 
 // removeExtensions records the settings of an object that only another controller understands. It removes the ones
 // that would make minato reject a route rule.
-func (a *gatewayObjects) removeExtensions(o model.ObjectRef) {
-	spec := a.spec(o)
-	markUnchecked := func(what string) { a.addAssumptionf(o, "%s of %s, which only its controller can apply", what, o) }
-	isMinatoParent := func(p jsonObject) bool { return a.belongsToMinato(p.asObjectRef(model.KindGateway, o.Namespace)) }
+func (g *gatewayObjects) removeExtensions(o model.ObjectRef) {
+	spec := g.spec(o)
+	markUnchecked := func(what string) { g.addAssumptionf(o, "%s of %s, which only its controller can apply", what, o) }
+	isMinatoParent := func(p jsonObject) bool { return g.belongsToMinato(p.asObjectRef(model.KindGateway, o.Namespace)) }
 
 	switch {
-	case o.Kind == model.KindGateway && !a.belongsToMinato(o):
+	case o.Kind == model.KindGateway && !g.belongsToMinato(o):
 		if p := spec.nestedObject("infrastructure", "parametersRef"); p != nil {
 			markUnchecked(fmt.Sprintf("the parameters %s %s", p.stringField("kind"), p.stringField("name")))
 		}

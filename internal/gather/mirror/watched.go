@@ -49,26 +49,26 @@ func trimManagedFields(o source.Object) source.Object {
 	return o
 }
 
-func (c *store) state() (polled bool, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.polled, c.err
+func (s *store) state() (polled bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.polled, s.err
 }
 
-func (c *store) setState(polled bool, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.polled = polled
-	c.err = err
+func (s *store) setState(polled bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.polled = polled
+	s.err = err
 }
 
 // forEachObject yields the objects that match a query. It does not hold the lock while yielding, so a slow caller does
 // not delay the watch.
-func (c *store) forEachObject(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+func (s *store) forEachObject(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	var objects []source.Object
-	c.mu.Lock()
-	err := c.objects.Each(ctx, k, q, func(o source.Object) { objects = append(objects, o) })
-	c.mu.Unlock()
+	s.mu.Lock()
+	err := s.objects.Each(ctx, k, q, func(o source.Object) { objects = append(objects, o) })
+	s.mu.Unlock()
 
 	for _, o := range objects {
 		yield(o)
@@ -77,30 +77,30 @@ func (c *store) forEachObject(ctx context.Context, k source.Kind, q source.Query
 }
 
 // list reads all objects from the API and replaces the contents of the store.
-func (c *store) list(ctx context.Context) error {
+func (s *store) list(ctx context.Context) error {
 	objects := source.MemoryReader{}
-	version, err := c.api.Each(ctx, func(o source.Object) { objects.Put(trimManagedFields(o)) })
+	version, err := s.api.Each(ctx, func(o source.Object) { objects.Put(trimManagedFields(o)) })
 	if err != nil {
 		return err
 	}
 
-	c.resourceVersion = version
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.objects = objects
-	c.err = nil
-	c.generation.Add(1)
+	s.resourceVersion = version
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.objects = objects
+	s.err = nil
+	s.generation.Add(1)
 	return nil
 }
 
 // keepUpToDate watches for changes until ctx is canceled. After an error it lists again, because the API may have come
 // back with different contents.
-func (c *store) keepUpToDate(ctx context.Context) {
+func (s *store) keepUpToDate(ctx context.Context) {
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		start := time.Now()
-		err := c.watch(ctx)
+		err := s.watch(ctx)
 		for err == nil && wake.Sleep(ctx, minBackoff) == nil { // the API server closes every watch after some time
-			err = c.watch(ctx)
+			err = s.watch(ctx)
 		}
 
 		if time.Since(start) > maxBackoff {
@@ -109,75 +109,75 @@ func (c *store) keepUpToDate(ctx context.Context) {
 
 		switch {
 		case apierrors.IsForbidden(err):
-			c.setState(true, nil)
+			s.setState(true, nil)
 			backoff = maxBackoff
 		case err != nil && !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) && !apierrors.IsNotFound(err):
-			c.setState(false, fmt.Errorf("watch %s: %w", c.scope, err))
+			s.setState(false, fmt.Errorf("watch %s: %w", s.scope, err))
 		}
 
-		if !c.relistAfter(ctx, backoff) {
+		if !s.relistAfter(ctx, backoff) {
 			return
 		}
 	}
 }
 
 // relistAfter waits for delay, and then lists until that succeeds. It returns false if ctx is canceled first.
-func (c *store) relistAfter(ctx context.Context, delay time.Duration) bool {
+func (s *store) relistAfter(ctx context.Context, delay time.Duration) bool {
 	for wake.Sleep(ctx, delay) == nil {
-		err := c.list(ctx)
+		err := s.list(ctx)
 		switch {
 		case err == nil:
 			return true
 		case apierrors.IsNotFound(err): // the CRD was deleted
-			c.clearObjects()
+			s.clearObjects()
 		default:
-			c.setState(false, fmt.Errorf("list %s: %w", c.scope, err))
+			s.setState(false, fmt.Errorf("list %s: %w", s.scope, err))
 		}
 		delay = listRetryDelay
 	}
 	return false
 }
 
-func (c *store) clearObjects() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.objects) > 0 {
-		c.generation.Add(1)
+func (s *store) clearObjects() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.objects) > 0 {
+		s.generation.Add(1)
 	}
-	c.objects = source.MemoryReader{}
-	c.err = nil
+	s.objects = source.MemoryReader{}
+	s.err = nil
 }
 
 // watch applies events to the store until the watch is closed or ctx is canceled.
-func (c *store) watch(ctx context.Context) error {
-	w, err := c.api.Watch(ctx, metav1.ListOptions{ResourceVersion: c.resourceVersion, AllowWatchBookmarks: true})
+func (s *store) watch(ctx context.Context) error {
+	w, err := s.api.Watch(ctx, metav1.ListOptions{ResourceVersion: s.resourceVersion, AllowWatchBookmarks: true})
 	if err != nil {
 		return err
 	}
 	defer w.Stop()
 	defer context.AfterFunc(ctx, w.Stop)()
 
-	c.setState(false, nil)
+	s.setState(false, nil)
 	for event := range w.ResultChan() {
 		o, ok := event.Object.(source.Object)
 		if event.Type == watch.Error || !ok {
 			return apierrors.FromObject(event.Object)
 		}
-		c.resourceVersion = o.GetResourceVersion()
+		s.resourceVersion = o.GetResourceVersion()
 		if event.Type != watch.Bookmark {
-			c.applyEvent(event.Type, o)
+			s.applyEvent(event.Type, o)
 		}
 	}
 	return nil
 }
 
-func (c *store) applyEvent(event watch.EventType, o source.Object) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (s *store) applyEvent(event watch.EventType, o source.Object) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if event == watch.Deleted {
-		c.objects.Delete(o)
+		s.objects.Delete(o)
 	} else {
-		c.objects.Put(trimManagedFields(o))
+		s.objects.Put(trimManagedFields(o))
 	}
-	c.generation.Add(1)
+	s.generation.Add(1)
 }

@@ -38,22 +38,22 @@ func (c *ControllerCheck) addHintf(format string, v ...any) {
 }
 
 // compareWithController reports how the replacement differs from its ingress-nginx. name is its key in the Helm values.
-func (s *replacement) compareWithController(name string) ControllerCheck {
-	c := ControllerCheck{Name: name, Workload: s.Workload, Classes: s.Classes}
-	settings := s.proxyConfig()
+func (rp *replacement) compareWithController(name string) ControllerCheck {
+	c := ControllerCheck{Name: name, Workload: rp.Workload, Classes: rp.Classes}
+	settings := rp.proxyConfig()
 	if settings.ConfigMap != (model.ObjectName{}) {
 		c.ConfigMap = settings.ConfigMap.String()
 	}
 
-	if s.configMapUnreadReason != "" {
+	if rp.configMapUnreadReason != "" {
 		c.addDifferencef("its ConfigMap may change or protect all Ingresses, but it was not read: %s",
-			s.configMapUnreadReason)
-	} else if s.config.ConfigMap == "" {
+			rp.configMapUnreadReason)
+	} else if rp.config.ConfigMap == "" {
 		c.addHintf("class %q has no known ConfigMap of ingress-nginx; if its controller has one, name it with "+
-			"--take-over-configmap", s.mainClass())
+			"--take-over-configmap", rp.mainClass())
 	}
 
-	for _, part := range s.unreadParts {
+	for _, part := range rp.unreadParts {
 		c.addDifferencef("the values and the results do not consider %s", part)
 	}
 
@@ -72,21 +72,21 @@ func (s *replacement) compareWithController(name string) ControllerCheck {
 			strings.Join(settings.IgnoredKeys, ", "))
 	}
 
-	for _, f := range s.Flags {
-		if strings.Contains(f.Value, "$(") && slices.Contains(s.config.Flags, "--"+f.Name+"="+f.Value) {
+	for _, f := range rp.Flags {
+		if strings.Contains(f.Value, "$(") && slices.Contains(rp.config.Flags, "--"+f.Name+"="+f.Value) {
 			c.addDifferencef("flag --%s=%s has a variable whose value is unknown; correct it in the values", f.Name, f.Value)
 		}
 	}
 
-	s.checkServices(&c)
-	s.checkNodes(&c)
-	c.ObjectsToKeep = s.objectsToKeep()
+	rp.checkServices(&c)
+	rp.checkNodes(&c)
+	c.ObjectsToKeep = rp.objectsToKeep()
 	return c
 }
 
 // checkServices lists the Services of ingress-nginx in c, and reports how the chart's Service differs from them.
-func (s *replacement) checkServices(c *ControllerCheck) {
-	for n, old := range s.Services {
+func (rp *replacement) checkServices(c *ControllerCheck) {
+	for n, old := range rp.Services {
 		c.Services = append(c.Services, ServiceCheck{Service: old.Name.String(), Type: old.Type, Addresses: old.Addresses})
 		if n > 0 {
 			c.addHintf("the values create no Service like %s; `minato migrate cluster --switch ingress` points it at minato too",
@@ -97,18 +97,18 @@ func (s *replacement) checkServices(c *ControllerCheck) {
 		}
 
 		isMismapped := func(p installation.Port) bool {
-			return !p.UDP && ((p.Number == 80 && p.Target != s.HTTPPort) || (p.Number == 443 && p.Target != s.HTTPSPort))
+			return !p.UDP && ((p.Number == 80 && p.Target != rp.HTTPPort) || (p.Number == 443 && p.Target != rp.HTTPSPort))
 		}
 		if slices.ContainsFunc(old.Ports, isMismapped) {
 			c.addDifferencef("Service %s does not map port 80 to HTTP and port 443 to HTTPS, as the chart's Service does; "+
 				"its load balancer probably terminates TLS", old.Name)
-		} else if odd := s.nonstandardPorts(old.Ports); n == 0 && odd != "" {
+		} else if odd := rp.nonstandardPorts(old.Ports); n == 0 && odd != "" {
 			c.addHintf("only Service %s has these ports, and the Service that the values create does not: %s", old.Name, odd)
 		}
 	}
 
-	for _, stream := range s.proxyConfig().Streams {
-		if !s.isExposedToday(stream) {
+	for _, stream := range rp.proxyConfig().Streams {
+		if !rp.isExposedToday(stream) {
 			c.addHintf("the values lack port %d/%s for Service %s, because no Service or host port of ingress-nginx has it",
 				stream.Port, stream.Protocol, stream.Service)
 		}
@@ -117,9 +117,9 @@ func (s *replacement) checkServices(c *ControllerCheck) {
 
 // nonstandardPorts describes the ports that forward to HTTP, HTTPS or a stream, but have a different number than in
 // minato's chart. It returns "" if there are none.
-func (s *replacement) nonstandardPorts(ports []installation.Port) string {
-	usual := map[int32]int32{s.HTTPPort: 80, s.HTTPSPort: 443}
-	for _, stream := range s.proxyConfig().Streams {
+func (rp *replacement) nonstandardPorts(ports []installation.Port) string {
+	usual := map[int32]int32{rp.HTTPPort: 80, rp.HTTPSPort: 443}
+	for _, stream := range rp.proxyConfig().Streams {
 		usual[int32(stream.Port)] = int32(stream.Port)
 	}
 
@@ -133,32 +133,32 @@ func (s *replacement) nonstandardPorts(ports []installation.Port) string {
 }
 
 // checkNodes compares the placement of the pods. Placement affects requests only if the pods use host ports.
-func (s *replacement) checkNodes(c *ControllerCheck) {
+func (rp *replacement) checkNodes(c *ControllerCheck) {
 	report := c.addHintf
-	if s.usesHostPorts() {
+	if rp.usesHostPorts() {
 		report = c.addDifferencef
 		c.addHintf(`minato's pods can start only on nodes where ingress-nginx has released the host ports; ` +
 			`see "Host ports" in docs/migrate/ingress-nginx.md`)
 	}
 
-	ports := s.HostPorts
-	if s.HostNetwork {
-		ports = []installation.Port{{Number: s.HTTPPort, Target: s.HTTPPort}, {Number: s.HTTPSPort, Target: s.HTTPSPort}}
+	ports := rp.HostPorts
+	if rp.HostNetwork {
+		ports = []installation.Port{{Number: rp.HTTPPort, Target: rp.HTTPPort}, {Number: rp.HTTPSPort, Target: rp.HTTPSPort}}
 	}
-	if odd := s.nonstandardPorts(ports); odd != "" {
+	if odd := rp.nonstandardPorts(ports); odd != "" {
 		c.addDifferencef("the chart supports only the default host ports, but ingress-nginx has %s", odd)
 	}
-	if s.HasNodeAffinity {
+	if rp.HasNodeAffinity {
 		report("the chart has no node affinity; label the nodes of ingress-nginx, and add that label to nodeSelector")
 	}
-	if s.IsDaemonSet {
+	if rp.IsDaemonSet {
 		c.addHintf("minato's pods are a Deployment; keep replicas at the number of nodes that need one")
 	}
 }
 
 // objectsToKeep names the objects that minato needs, but that `helm uninstall` of ingress-nginx may delete.
-func (s *replacement) objectsToKeep() (objects []string) {
-	c := s.proxyConfig()
+func (rp *replacement) objectsToKeep() (objects []string) {
+	c := rp.proxyConfig()
 	keep := func(kind string, name model.ObjectName, why string) {
 		text := fmt.Sprint(kind, " ", name, why)
 		if name != (model.ObjectName{}) && !slices.Contains(objects, text) {
@@ -176,13 +176,13 @@ func (s *replacement) objectsToKeep() (objects []string) {
 		keep("ConfigMap", name, "")
 	}
 
-	for _, class := range s.IngressClasses {
+	for _, class := range rp.IngressClasses {
 		objects = append(objects, "IngressClass "+class)
 	}
 
 	keep("Secret", c.Flags.DefaultCertificate, ", the default certificate")
 	keep("Service", c.Flags.DefaultBackend, " with its pods, the default backend")
-	for _, old := range s.Services {
+	for _, old := range rp.Services {
 		keep("Service", old.Name, ", if its address moves to minato")
 	}
 	return objects

@@ -126,36 +126,36 @@ func sharesHosts(c *installation.Controller) bool {
 	return false
 }
 
-func (s *replacement) mainClass() string {
-	if len(s.Classes) == 0 {
+func (rp *replacement) mainClass() string {
+	if len(rp.Classes) == 0 {
 		return "-" // matches no Ingress
 	}
-	return s.Classes[0]
+	return rp.Classes[0]
 }
 
-func (s *replacement) displayName() string {
-	return cmp.Or(s.Workload, fmt.Sprintf("the controller of class %q", s.mainClass()))
+func (rp *replacement) displayName() string {
+	return cmp.Or(rp.Workload, fmt.Sprintf("the controller of class %q", rp.mainClass()))
 }
 
 // skipsNamespace reports whether the controller serves the class, but ignores the namespace because of
 // --watch-namespace.
-func (s *replacement) skipsNamespace(class, namespace string) bool {
-	only := s.Flags.Value("watch-namespace")
-	return slices.Contains(s.Classes, class) && only != "" && only != namespace
+func (rp *replacement) skipsNamespace(class, namespace string) bool {
+	only := rp.Flags.Value("watch-namespace")
+	return slices.Contains(rp.Classes, class) && only != "" && only != namespace
 }
 
 // takesOver reports whether minato takes over the class of an Ingress. An ingress-nginx flag may still exclude the
 // Ingress.
-func (s *replacement) takesOver(i *model.Ingress) bool {
-	planned := s.snapshot.Ingress(i.Name)
+func (rp *replacement) takesOver(i *model.Ingress) bool {
+	planned := rp.snapshot.Ingress(i.Name)
 	return planned != nil && planned.TakenOver
 }
 
-func (s *replacement) serves(i *model.Ingress) bool {
-	planned := s.snapshot.Ingress(i.Name)
+func (rp *replacement) serves(i *model.Ingress) bool {
+	planned := rp.snapshot.Ingress(i.Name)
 	return planned != nil && planned.Served
 }
 
-func (s *replacement) failsClosed(i *model.Ingress) bool {
-	return s.plan.Findings(i.Name).Has(model.Closed)
+func (rp *replacement) failsClosed(i *model.Ingress) bool {
+	return rp.plan.Findings(i.Name).Has(model.Closed)
 }

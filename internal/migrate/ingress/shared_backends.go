@@ -31,7 +31,7 @@ type backendUse struct {
 
 // findSharedBackends finds the Ingresses to which ingress-nginx applies the settings of other Ingresses. ingress-nginx
 // keeps canaries, session cookies and hashes per Service port, whereas minato keeps them per path.
-func (s *replacement) findSharedBackends() map[model.IngressName]model.Finding {
+func (rp *replacement) findSharedBackends() map[model.IngressName]model.Finding {
 	findings := map[model.IngressName]model.Finding{}
 	report := func(name model.IngressName, f model.Finding) {
 		if f.Text > findings[name].Text { // keeps the choice independent of map order
@@ -39,8 +39,8 @@ func (s *replacement) findSharedBackends() map[model.IngressName]model.Finding {
 		}
 	}
 
-	splits := s.canarySplits()
-	uses := s.backendUses(splits)
+	splits := rp.canarySplits()
+	uses := rp.backendUses(splits)
 	for b, paths := range uses {
 		if haveSameSettings(paths) {
 			continue
@@ -62,10 +62,10 @@ func (s *replacement) findSharedBackends() map[model.IngressName]model.Finding {
 }
 
 // canarySplits returns the canaries that the proxy would use.
-func (s *replacement) canarySplits() map[pathKey]canarySplit {
+func (rp *replacement) canarySplits() map[pathKey]canarySplit {
 	splits := map[pathKey]canarySplit{}
-	for i := range s.snapshot.Ingresses() {
-		for _, p := range s.plan.CanaryPaths(i) {
+	for i := range rp.snapshot.Ingresses() {
+		for _, p := range rp.plan.CanaryPaths(i) {
 			if i.TakenOver && !p.SameBackend {
 				namespace := i.Name.Namespace
 				canary := *i.Canary
@@ -82,9 +82,9 @@ func (s *replacement) canarySplits() map[pathKey]canarySplit {
 }
 
 // backendUses groups the paths of all non-canary Ingresses by backend.
-func (s *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][]backendUse {
+func (rp *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][]backendUse {
 	uses := map[backend][]backendUse{}
-	for i := range s.snapshot.Ingresses() {
+	for i := range rp.snapshot.Ingresses() {
 		if !i.TakenOver || i.Canary != nil {
 			continue
 		}

@@ -71,16 +71,16 @@ func moveSharedClassFirst(replacements []*replacement) (_ []*replacement, shared
 	return slices.Concat(replacements[i:i+1], replacements[:i], replacements[i+1:]), replacements[i].proxyConfig().Class
 }
 
-func (s *replacement) sourceRanges() []string {
-	if len(s.Services) == 0 {
+func (rp *replacement) sourceRanges() []string {
+	if len(rp.Services) == 0 {
 		return nil
 	}
-	return s.Services[0].SourceRanges
+	return rp.Services[0].SourceRanges
 }
 
 // upSteps returns the script lines for one class. They name its Service, warn about newly opened ports, and apply the
 // source ranges of ingress-nginx's Service.
-func (s *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
+func (rp *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
 	name := model.ClassService(c.Class)
 	if shared {
 		name = model.IngressService
@@ -88,13 +88,13 @@ func (s *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
 
 	steps := []string{fmt.Sprintf("# class %s gets Service %s", c.Class, name)}
 	for _, stream := range c.Streams {
-		if !s.isExposedToday(stream) {
+		if !rp.isExposedToday(stream) {
 			steps = append(steps, fmt.Sprintf("# WARNING: minato up opens port %d/%s, which is closed today; first remove it "+
 				"from its ConfigMap", stream.Port, stream.Protocol))
 		}
 	}
 
-	if ranges := s.sourceRanges(); len(ranges) > 0 {
+	if ranges := rp.sourceRanges(); len(ranges) > 0 {
 		list, _ := json.Marshal(ranges) // cannot fail for strings
 		service := fmt.Sprintf(protectedServiceTemplate, name.Namespace, name.Name, list)
 		steps = append(steps, "echo "+shellQuote(service)+" | minato kubectl apply -f -")

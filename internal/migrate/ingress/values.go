@@ -126,17 +126,17 @@ func (v *Values) addClass(s *replacement) (key string) {
 }
 
 // proxyConfig returns the proxy settings of the main class. The other classes have the same settings.
-func (s *replacement) proxyConfig() *model.ProxyConfig { return s.snapshot.TakenOverConfigs[0] }
+func (rp *replacement) proxyConfig() *model.ProxyConfig { return rp.snapshot.TakenOverConfigs[0] }
 
-func (s *replacement) usesHostPorts() bool { return s.HostNetwork || len(s.HostPorts) > 0 }
+func (rp *replacement) usesHostPorts() bool { return rp.HostNetwork || len(rp.HostPorts) > 0 }
 
 // isExposedToday reports whether clients can reach a stream today. minato must not open a port that is closed.
-func (s *replacement) isExposedToday(stream model.Stream) bool {
+func (rp *replacement) isExposedToday(stream model.Stream) bool {
 	reachesStream := func(p installation.Port) bool {
 		return p.Target == int32(stream.Port) && p.UDP == (stream.Protocol == model.UDP)
 	}
-	return s.HostNetwork || slices.ContainsFunc(s.HostPorts, reachesStream) ||
-		slices.ContainsFunc(s.Services, func(o installation.Service) bool {
+	return rp.HostNetwork || slices.ContainsFunc(rp.HostPorts, reachesStream) ||
+		slices.ContainsFunc(rp.Services, func(o installation.Service) bool {
 			return slices.ContainsFunc(o.Ports, reachesStream)
 		})
 }

@@ -19,10 +19,10 @@ const maxEndpoints = 1000
 
 // desiredSlices returns the EndpointSlices that the Service of a Gateway should have. Each port has its own slices, so
 // adding or removing a port never moves the endpoints of another port.
-func (fs *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, state *serviceState,
+func (sr *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, state *serviceState,
 	have *model.Service) (result []*discoveryv1.EndpointSlice) {
 	addSlice := func(suffix string, family discoveryv1.AddressType) *discoveryv1.EndpointSlice {
-		slice := fs.writer.NewSlice(have.Name, have.Name.Name+"-"+suffix, family)
+		slice := sr.writer.NewSlice(have.Name, have.Name.Name+"-"+suffix, family)
 		maps.Copy(slice.Labels, gatewayLabels(g))
 		slice.OwnerReferences = ownerReferences(g)
 		result = append(result, slice)
@@ -35,7 +35,7 @@ func (fs *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, 
 		}
 
 		for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
-			chunks := slices.Chunk(fs.proxyEndpoints(s, have, p, family == discoveryv1.AddressTypeIPv6), maxEndpoints)
+			chunks := slices.Chunk(sr.proxyEndpoints(s, have, p, family == discoveryv1.AddressTypeIPv6), maxEndpoints)
 			for i, endpoints := range slices.Collect(chunks) {
 				slice := addSlice(fmt.Sprintf("%s-%s-%d", p.Name(), strings.ToLower(string(family)), i), family)
 				slice.Endpoints = endpoints
@@ -74,10 +74,10 @@ func preferSameNode(endpoints []discoveryv1.Endpoint) {
 
 // proxyEndpoints returns the endpoints of the proxies that serve a Gateway port, for one IP family. They come from
 // Config.ProxyService if it is set, and otherwise from the nodes whose proxy listens on the target port.
-func (fs *serviceReconciler) proxyEndpoints(s *model.Snapshot, have *model.Service, p model.GatewayPort,
+func (sr *serviceReconciler) proxyEndpoints(s *model.Snapshot, have *model.Service, p model.GatewayPort,
 	ipv6 bool) []discoveryv1.Endpoint {
-	if fs.cfg.ProxyService != (model.ServiceName{}) {
-		if proxySvc := s.Service(fs.cfg.ProxyService); proxySvc != nil {
+	if sr.cfg.ProxyService != (model.ServiceName{}) {
+		if proxySvc := s.Service(sr.cfg.ProxyService); proxySvc != nil {
 			return proxyservice.Endpoints(ipv6, proxySvc.Slices...)
 		}
 		return nil
@@ -89,7 +89,7 @@ func (fs *serviceReconciler) proxyEndpoints(s *model.Snapshot, have *model.Servi
 	}
 
 	listens := func(node string) (listening, known bool) {
-		return fs.cfg.ListensOnTargetPort(node, p.TargetPort)
+		return sr.cfg.ListensOnTargetPort(node, p.TargetPort)
 	}
 	nodes := new(model.BackendSlice)
 	for _, n := range proxyservice.ProxyNodes(s, wasReadyByNode, listens) {

@@ -36,17 +36,17 @@ func notProgrammed(reason gatewayv1.GatewayConditionReason, format string, v ...
 
 // evaluateReadiness computes the Programmed conditions of a Gateway. It looks at the snapshot, so a Gateway counts as
 // programmed only after the API has stored its Service and EndpointSlices.
-func (fs *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gateway, state *serviceState) *readiness {
+func (sr *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gateway, state *serviceState) *readiness {
 	svc := s.Service(model.GatewayService(g.Ref.ObjectName))
 	if svc == nil || svc.GatewayUID != g.UID {
 		svc = &model.Service{Name: model.GatewayService(g.Ref.ObjectName)}
 	}
 
 	r := &readiness{ports: map[model.Port]model.Condition{}}
-	r.address = fs.checkAddresses(s, g, state, svc, r)
+	r.address = sr.checkAddresses(s, g, state, svc, r)
 	r.gateway = r.address
 	for _, p := range state.ports {
-		c := fs.checkPort(s, state, svc, p)
+		c := sr.checkPort(s, state, svc, p)
 		r.ports[model.Port{Protocol: p.Protocol, Port: p.Number}] = c
 		if r.gateway.True || c.Reason == string(gatewayv1.GatewayReasonNoResources) {
 			r.gateway = c
@@ -64,7 +64,7 @@ func (fs *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gatew
 
 // checkAddresses returns a Programmed condition that says whether the Gateway has all addresses that it requests. It
 // also sets r.addresses and r.recheckDelay.
-func (fs *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
+func (sr *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 	state *serviceState, svc *model.Service,
 	r *readiness) model.Condition {
 	if g.IsInternal() {
@@ -76,7 +76,7 @@ func (fs *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 	}
 
 	assigned := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
-		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, fs.cfg.FormerNetworks, a)
+		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, sr.cfg.FormerNetworks, a)
 		return stranded || (len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a))
 	})
 
@@ -114,12 +114,12 @@ func (fs *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 }
 
 // checkPort returns the Programmed condition of one port of a Gateway.
-func (fs *serviceReconciler) checkPort(
+func (sr *serviceReconciler) checkPort(
 	s *model.Snapshot, state *serviceState, svc *model.Service, p model.GatewayPort,
 ) model.Condition {
 	inService := slices.ContainsFunc(svc.Ports, func(has model.Port) bool { return has.Name == p.Name() })
 	switch {
-	case !p.Proxied && !fs.cfg.serviceProxyRuns(s):
+	case !p.Proxied && !sr.cfg.serviceProxyRuns(s):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d/%s needs minato's proxy component on the nodes, "+
 			"which does not run; another service proxy cannot forward TCPRoutes and UDPRoutes", p.Number, p.Protocol)
 	case lacksTarget(p) && state.targetsExhausted:
@@ -127,7 +127,7 @@ func (fs *serviceReconciler) checkPort(
 			"other Gateways use all of them", p.Number, model.FirstGatewayTargetPort, model.LastGatewayTargetPort)
 	case !inService, !p.Proxied && len(p.Shares) > 0 && !hasSharesForPort(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d is not yet in Service %s", p.Number, svc.Name)
-	case p.Proxied && !fs.hasReadyProxy(svc, p):
+	case p.Proxied && !sr.hasReadyProxy(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "no proxy is ready for port %d", p.Number)
 	}
 	return programmed()
@@ -143,9 +143,9 @@ func hasSharesForPort(svc *model.Service, p model.GatewayPort) bool {
 
 // hasReadyProxy reports whether a port has a ready endpoint. The endpoints of Config.ProxyService do not show whether
 // their proxies have opened the port, so the proxy in this process is taken as representative.
-func (fs *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPort) bool {
-	if fs.cfg.ProxyService != (model.ServiceName{}) {
-		if listening, known := fs.cfg.ListensOnTargetPort("", p.TargetPort); known && !listening {
+func (sr *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPort) bool {
+	if sr.cfg.ProxyService != (model.ServiceName{}) {
+		if listening, known := sr.cfg.ListensOnTargetPort("", p.TargetPort); known && !listening {
 			return false
 		}
 	}

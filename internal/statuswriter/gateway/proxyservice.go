@@ -67,7 +67,7 @@ type serviceState struct {
 }
 
 // reconcile creates, repairs or deletes the Service of a served Gateway, and its EndpointSlices.
-func (fs *serviceReconciler) reconcile(
+func (sr *serviceReconciler) reconcile(
 	ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState,
 ) error {
 	name := model.GatewayService(g.Ref.ObjectName)
@@ -82,38 +82,38 @@ func (fs *serviceReconciler) reconcile(
 	switch {
 	case have != nil && isForeignService(have, g):
 		state.problem = nameTakenMessage(name)
-		fs.recordTargets(state, nil)
-		return fs.writer.WriteSlices(ctx, have, nil)
+		sr.recordTargets(state, nil)
+		return sr.writer.WriteSlices(ctx, have, nil)
 	case g.IsInternal() && have != nil && slices.ContainsFunc(have.Frontends, isExternalIP):
 		// The chart's admission policy does not let minato remove externalIPs.
 		state.problem = fmt.Sprintf("the Gateway is internal, but Service %s has externalIPs; remove them", name)
-		return fs.writer.WriteSlices(ctx, have, nil)
+		return sr.writer.WriteSlices(ctx, have, nil)
 	case len(g.Ports) > 0: // the usual case, handled below
 	case have == nil:
 		return nil
 	case keepsServiceWithoutPorts(g, have):
 		// Keep the Service with its address and the user's additions, but remove its endpoints.
-		return fs.writer.WriteSlices(ctx, have, nil)
+		return sr.writer.WriteSlices(ctx, have, nil)
 	default:
-		fs.recordTargets(state, nil)
-		return fs.deleteService(ctx, have, name, g.UID)
+		sr.recordTargets(state, nil)
+		return sr.deleteService(ctx, have, name, g.UID)
 	}
 
 	if have != nil && isServiceUpToDate(have, g) {
-		fs.recordTargets(state, targetPortsByName(have))
-	} else if err := fs.writeService(ctx, s, g, state); err != nil {
+		sr.recordTargets(state, targetPortsByName(have))
+	} else if err := sr.writeService(ctx, s, g, state); err != nil {
 		if !proxyservice.IsWriteConflict(err) {
 			state.recordWriteFailure(g, previousFailure, err)
 		}
 		state.ports = slices.Clone(g.Ports)
-		fs.writeSlicesAfterFailure(ctx, s, g, state, err)
+		sr.writeSlicesAfterFailure(ctx, s, g, state, err)
 		return fmt.Errorf("write Service %s: %w", name, err)
 	}
 
 	if have == nil { // its slices are unknown until the new Service appears in a snapshot
 		return nil
 	}
-	return fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have))
+	return sr.writer.WriteSlices(ctx, have, sr.desiredSlices(s, g, state, have))
 }
 
 // keepsServiceWithoutPorts reports whether a Gateway that has no valid ports should keep its Service.
@@ -141,7 +141,7 @@ func (st *serviceState) recordWriteFailure(g *model.Gateway, previous model.Cond
 
 // writeSlicesAfterFailure updates the EndpointSlices of a Service that could not be written, so that its existing ports
 // keep working. It ignores errors, because the slices are retried together with the Service.
-func (fs *serviceReconciler) writeSlicesAfterFailure(
+func (sr *serviceReconciler) writeSlicesAfterFailure(
 	ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState, writeErr error,
 ) {
 	have := s.Service(model.GatewayService(g.Ref.ObjectName))
@@ -152,11 +152,11 @@ func (fs *serviceReconciler) writeSlicesAfterFailure(
 	if g.IsInternal() && have.Type != model.TypeClusterIP {
 		// The Service is still exposed, but its external address must not receive traffic.
 		if !proxyservice.IsWriteConflict(writeErr) {
-			_ = fs.writer.WriteSlices(ctx, have, nil)
+			_ = sr.writer.WriteSlices(ctx, have, nil)
 		}
 		return
 	}
-	_ = fs.writer.WriteSlices(ctx, have, fs.desiredSlices(s, g, state, have))
+	_ = sr.writer.WriteSlices(ctx, have, sr.desiredSlices(s, g, state, have))
 }
 
 // isForeignService reports whether svc neither belongs to the Gateway nor can be adopted by it.
@@ -210,12 +210,12 @@ func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
 func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.TargetPort == 0 }
 
 // writeService assigns target ports and creates or updates the Service of a Gateway.
-func (fs *serviceReconciler) writeService(
+func (sr *serviceReconciler) writeService(
 	ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState,
 ) error {
 	var shaped *corev1.Service
-	initial := fs.initialService(s, g)
-	sent, err := fs.writer.Write(ctx, initial, func(svc *corev1.Service) bool {
+	initial := sr.initialService(s, g)
+	sent, err := sr.writer.Write(ctx, initial, func(svc *corev1.Service) bool {
 		if metav1.GetControllerOfNoCopy(svc) == nil && hasGatewayLabels(g, svc.Labels) {
 			svc.OwnerReferences = append(svc.OwnerReferences, ownerReferences(g)...)
 		}
@@ -226,7 +226,7 @@ func (fs *serviceReconciler) writeService(
 			return false
 		}
 
-		fs.assignTargets(s, g, state, targetPortsByName(&live.Service))
+		sr.assignTargets(s, g, state, targetPortsByName(&live.Service))
 		if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 			restoreLoadBalancerFields(&svc.Spec, &initial.Spec)
 		}
@@ -244,22 +244,22 @@ func (fs *serviceReconciler) writeService(
 	}
 
 	if err == nil && shaped != nil {
-		fs.recordTargets(state, targetPortsByName(&source.ConvertService(shaped).Service))
+		sr.recordTargets(state, targetPortsByName(&source.ConvertService(shaped).Service))
 	}
 	return err
 }
 
 // initialService returns a Service with the fields that are set only at creation. It requests the same load balancer
 // class as Config.ProxyService. Only minato and MetalLB are known to work without NodePorts.
-func (fs *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway) *corev1.Service {
+func (sr *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	name := model.GatewayService(g.Ref.ObjectName)
-	needsNodePorts := fs.cfg.ProxyService != model.ServiceName{}
-	class := fs.cfg.LoadBalancerClass
+	needsNodePorts := sr.cfg.ProxyService != model.ServiceName{}
+	class := sr.cfg.LoadBalancerClass
 	if class == "" && s.LoadBalancing != nil {
 		class = s.LoadBalancing.Class
 	}
 
-	if proxySvc := s.Service(fs.cfg.ProxyService); proxySvc != nil && proxySvc.Type == model.TypeLoadBalancer {
+	if proxySvc := s.Service(sr.cfg.ProxyService); proxySvc != nil && proxySvc.Type == model.TypeLoadBalancer {
 		author := proxySvc.LoadBalancer.StatusAuthor
 		needsNodePorts = len(proxySvc.LoadBalancerAddrs) == 0 ||
 			(author != model.AuthorMinato && author != model.AuthorMetalLB)
@@ -336,7 +336,10 @@ func applyMetadataAndSourceRanges(svc *corev1.Service, g *model.Gateway) {
 	joinKeys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
 	oldLabels := svc.Annotations[labelsAnnotation]
 	oldAnnotations := svc.Annotations[annotationsAnnotation]
-	annotations[labelsAnnotation], annotations[annotationsAnnotation] = joinKeys(labels), joinKeys(annotations)
+	annotationKeys := joinKeys(annotations) // before the two lists are added
+	annotations[labelsAnnotation] = joinKeys(labels)
+	annotations[annotationsAnnotation] = annotationKeys
+
 	svc.Labels = replaceKeys(svc.Labels, oldLabels, labels)
 	svc.Annotations = replaceKeys(svc.Annotations, oldAnnotations, annotations)
 }
@@ -440,10 +443,10 @@ func labelValue(name string) string {
 
 // deleteService deletes a Service and its EndpointSlices if it belongs to the Gateway with the given UID. have is the
 // Service in the snapshot, and may be nil.
-func (fs *serviceReconciler) deleteService(
+func (sr *serviceReconciler) deleteService(
 	ctx context.Context, have *model.Service, name model.ServiceName, uid string,
 ) error {
-	sliceNames := slices.Collect(maps.Keys(fs.writer.ManagedSlices(have)))
+	sliceNames := slices.Collect(maps.Keys(sr.writer.ManagedSlices(have)))
 	isOwned := func(svc *corev1.Service) bool { return source.ConvertService(svc).GatewayUID == uid }
-	return fs.writer.Delete(ctx, name, sliceNames, isOwned)
+	return sr.writer.Delete(ctx, name, sliceNames, isOwned)
 }

@@ -87,31 +87,31 @@ func (w *Writer) writeParentStatuses(ctx context.Context, api *model.GatewayAPI,
 	})
 }
 
-func (e *parentStatuses) indexOf(parent model.ParentRef) int {
-	return slices.IndexFunc(e.want, func(p model.ReportedParent) bool { return p.Ref == parent })
+func (ps *parentStatuses) indexOf(parent model.ParentRef) int {
+	return slices.IndexFunc(ps.want, func(p model.ReportedParent) bool { return p.Ref == parent })
 }
 
-func (e *parentStatuses) maxEntries() int {
-	if e.Ref.Kind == model.KindBackendTLSPolicy {
+func (ps *parentStatuses) maxEntries() int {
+	if ps.Ref.Kind == model.KindBackendTLSPolicy {
 		return maxAncestors
 	}
 	return maxParents
 }
 
 // isUpToDate reports whether merge would change nothing.
-func (e *parentStatuses) isUpToDate(have []model.ReportedParent) bool {
-	found := make([]bool, len(e.want))
+func (ps *parentStatuses) isUpToDate(have []model.ReportedParent) bool {
+	found := make([]bool, len(ps.want))
 	for _, p := range have {
-		if p.Controller != model.GatewayController || e.isDelegated(p.Ref) {
+		if p.Controller != model.GatewayController || ps.isDelegated(p.Ref) {
 			continue
 		}
-		i := e.indexOf(p.Ref)
-		if i < 0 || found[i] || !conditionsUpToDate(p.Conditions, e.want[i].Conditions, e.Generation) {
+		i := ps.indexOf(p.Ref)
+		if i < 0 || found[i] || !conditionsUpToDate(p.Conditions, ps.want[i].Conditions, ps.Generation) {
 			return false
 		}
 		found[i] = true
 	}
-	return len(have) >= e.maxEntries() || !slices.Contains(found, false)
+	return len(have) >= ps.maxEntries() || !slices.Contains(found, false)
 }
 
 // apiEntry is an entry of status.parents or status.ancestors.
@@ -133,9 +133,9 @@ type apiParent struct {
 
 // merge returns have with minato's entries updated in place and its stale entries removed. New entries are appended up
 // to the API's limit.
-func (e *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, error) {
+func (ps *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 	merged := clearedList(have)
-	found := make([]bool, len(e.want))
+	found := make([]bool, len(ps.want))
 	for _, text := range have {
 		var entry apiEntry
 		if err := json.Unmarshal(text, &entry); err != nil {
@@ -149,32 +149,32 @@ func (e *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, error
 			Port:    p.Port,
 			ObjectRef: model.ObjectRef{
 				Kind:       p.Kind,
-				ObjectName: model.ObjectName{Namespace: cmp.Or(p.Namespace, e.Ref.Namespace), Name: p.Name},
+				ObjectName: model.ObjectName{Namespace: cmp.Or(p.Namespace, ps.Ref.Namespace), Name: p.Name},
 			},
 		}
-		if entry.Controller == model.GatewayController && !e.isDelegated(parent) {
-			i := e.indexOf(parent)
+		if entry.Controller == model.GatewayController && !ps.isDelegated(parent) {
+			i := ps.indexOf(parent)
 			if i < 0 || found[i] {
 				continue
 			}
 			found[i] = true
-			merged := mergeConditions(entry.Conditions, e.want[i].Conditions, e.Generation)
+			merged := mergeConditions(entry.Conditions, ps.want[i].Conditions, ps.Generation)
 			if !reflect.DeepEqual(merged, entry.Conditions) {
-				text = e.encodeEntry(parent, merged)
+				text = ps.encodeEntry(parent, merged)
 			}
 		}
 		merged = append(merged, text)
 	}
 
-	for i, p := range e.want {
-		if !found[i] && len(merged) < e.maxEntries() {
-			merged = append(merged, e.encodeEntry(p.Ref, mergeConditions(nil, p.Conditions, e.Generation)))
+	for i, p := range ps.want {
+		if !found[i] && len(merged) < ps.maxEntries() {
+			merged = append(merged, ps.encodeEntry(p.Ref, mergeConditions(nil, p.Conditions, ps.Generation)))
 		}
 	}
 	return merged, nil
 }
 
-func (e *parentStatuses) encodeEntry(p model.ParentRef, conditions []metav1.Condition) json.RawMessage {
+func (ps *parentStatuses) encodeEntry(p model.ParentRef, conditions []metav1.Condition) json.RawMessage {
 	entry := apiEntry{
 		Controller: model.GatewayController,
 		Conditions: conditions,
@@ -187,7 +187,7 @@ func (e *parentStatuses) encodeEntry(p model.ParentRef, conditions []metav1.Cond
 			Port:      p.Port,
 		},
 	}
-	if e.Ref.Kind == model.KindBackendTLSPolicy {
+	if ps.Ref.Kind == model.KindBackendTLSPolicy {
 		entry.Ancestor = entry.Parent
 		entry.Parent = apiParent{}
 	}

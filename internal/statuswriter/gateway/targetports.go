@@ -56,10 +56,10 @@ func targetPortsByName(svc *model.Service) map[string]uint16 {
 }
 
 // recordTargets stores the current target ports of a Gateway's Service, and frees the ports that it no longer uses.
-func (fs *serviceReconciler) recordTargets(state *serviceState, byName map[string]uint16) {
+func (sr *serviceReconciler) recordTargets(state *serviceState, byName map[string]uint16) {
 	for name, port := range state.targetsByPortName {
 		if byName[name] != port {
-			fs.targetPorts.free(port)
+			sr.targetPorts.free(port)
 		}
 	}
 	state.targetsByPortName = byName
@@ -70,7 +70,7 @@ func (fs *serviceReconciler) recordTargets(state *serviceState, byName map[strin
 //
 // The records take precedence over the snapshot, which lacks the latest writes and may contain someone else's edit that
 // will be reverted.
-func (fs *serviceReconciler) targetsOfOtherGateways(
+func (sr *serviceReconciler) targetsOfOtherGateways(
 	s *model.Snapshot, self model.ObjectName,
 ) (used, recorded map[uint16]bool) {
 	used, recorded = map[uint16]bool{}, map[uint16]bool{}
@@ -79,7 +79,7 @@ func (fs *serviceReconciler) targetsOfOtherGateways(
 			continue
 		}
 
-		if state := fs.states[n]; state != nil && state.targetsByPortName != nil {
+		if state := sr.states[n]; state != nil && state.targetsByPortName != nil {
 			for _, port := range state.targetsByPortName {
 				used[port] = true
 				recorded[port] = true
@@ -96,10 +96,10 @@ func (fs *serviceReconciler) targetsOfOtherGateways(
 // assignTargets gives each proxied port a target port. It prefers the one in the live Service, then the one recorded
 // earlier, then a new one. In a conflict, the Gateway that had the port first keeps it. TargetPort stays 0 if no port
 // is free.
-func (fs *serviceReconciler) assignTargets(
+func (sr *serviceReconciler) assignTargets(
 	s *model.Snapshot, g *model.Gateway, state *serviceState, live map[string]uint16,
 ) {
-	used, recorded := fs.targetsOfOtherGateways(s, g.Ref.ObjectName)
+	used, recorded := sr.targetsOfOtherGateways(s, g.Ref.ObjectName)
 	for i := range state.ports {
 		p := &state.ports[i]
 		p.TargetPort = 0
@@ -128,6 +128,6 @@ func (fs *serviceReconciler) assignTargets(
 		used[port] = true
 	}
 
-	assign(func(string) uint16 { return fs.targetPorts.choose(used) })
+	assign(func(string) uint16 { return sr.targetPorts.choose(used) })
 	state.targetsExhausted = slices.ContainsFunc(state.ports, lacksTarget)
 }

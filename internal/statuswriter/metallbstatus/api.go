@@ -22,16 +22,16 @@ const (
 	pageSize       = 200 // limits the memory that a list needs
 )
 
-func (t *kindWriter) resourceClient() dynamic.ResourceInterface {
-	return kube.DynamicClient(t.cfg.Client).Resource(kube.MetalLBResource(t.plural)).Namespace(t.cfg.Namespace)
+func (kw *kindWriter) resourceClient() dynamic.ResourceInterface {
+	return kube.DynamicClient(kw.cfg.Client).Resource(kube.MetalLBResource(kw.plural)).Namespace(kw.cfg.Namespace)
 }
 
 // forEachObject calls yield for every object that minato or MetalLB has written.
-func (t *kindWriter) forEachObject(ctx context.Context, yield func(statusObject)) error {
+func (kw *kindWriter) forEachObject(ctx context.Context, yield func(statusObject)) error {
 	options := metav1.ListOptions{LabelSelector: nameLabel, Limit: pageSize}
 	for {
 		timeoutCtx, cancel := context.WithTimeout(ctx, requestTimeout)
-		page, err := t.resourceClient().List(timeoutCtx, options)
+		page, err := kw.resourceClient().List(timeoutCtx, options)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("list them: %w", err)
@@ -53,23 +53,24 @@ func (t *kindWriter) forEachObject(ctx context.Context, yield func(statusObject)
 }
 
 // create creates an object without its status, which the API accepts only in a separate request.
-func (t *kindWriter) create(ctx context.Context, o statusObject) error {
+func (kw *kindWriter) create(ctx context.Context, o statusObject) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	u := &unstructured.Unstructured{}
 	u.SetAPIVersion(metallb.APIVersion)
-	u.SetKind(t.name)
+	u.SetKind(kw.name)
 	u.SetName(o.Metadata.Name)
 	u.SetLabels(o.Metadata.Labels)
 
-	if _, err := t.resourceClient().Create(ctx, u, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
+	_, err := kw.resourceClient().Create(ctx, u, metav1.CreateOptions{})
+	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create %s: %w", o.Metadata.Name, err)
 	}
 	return nil
 }
 
-func (t *kindWriter) setStatus(ctx context.Context, o statusObject) error {
+func (kw *kindWriter) setStatus(ctx context.Context, o statusObject) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
@@ -81,7 +82,7 @@ func (t *kindWriter) setStatus(ctx context.Context, o statusObject) error {
 
 	patch, err := json.Marshal([]operation{{Op: "add", Path: "/status", Value: o.Status}}) // replaces the whole status
 	if err == nil {
-		_, err = t.resourceClient().Patch(ctx, o.Metadata.Name, types.JSONPatchType, patch, metav1.PatchOptions{}, "status")
+		_, err = kw.resourceClient().Patch(ctx, o.Metadata.Name, types.JSONPatchType, patch, metav1.PatchOptions{}, "status")
 	}
 	if err != nil {
 		return fmt.Errorf("write the status of %s: %w", o.Metadata.Name, err)
@@ -89,10 +90,10 @@ func (t *kindWriter) setStatus(ctx context.Context, o statusObject) error {
 	return nil
 }
 
-func (t *kindWriter) delete(ctx context.Context, name string) error {
+func (kw *kindWriter) delete(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if err := t.resourceClient().Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+	if err := kw.resourceClient().Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
 	return nil

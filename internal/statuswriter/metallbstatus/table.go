@@ -46,66 +46,66 @@ func newKindWriter(k statusKind, cfg Config, limit *rate.Limiter) *kindWriter {
 }
 
 // reset drops everything known about the objects, so that they are listed again.
-func (t *kindWriter) reset() {
-	t.objectsByService = nil
-	t.objectCount = 0
-	t.staleNames = nil
-	t.queue = nil
-	t.queued = nil
-	t.listAt = time.Time{}
-	t.setFull(false)
+func (kw *kindWriter) reset() {
+	kw.objectsByService = nil
+	kw.objectCount = 0
+	kw.staleNames = nil
+	kw.queue = nil
+	kw.queued = nil
+	kw.listAt = time.Time{}
+	kw.setFull(false)
 }
 
 // relistIfDue lists the objects again once the relist interval has passed, and queues all Services that have objects or
 // addresses.
-func (t *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
-	if now := time.Now(); now.Before(t.listAt) || now.Before(t.resumeAt) {
+func (kw *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
+	if now := time.Now(); now.Before(kw.listAt) || now.Before(kw.resumeAt) {
 		return
 	}
 
-	t.reset()
-	t.objectsByService = map[model.ServiceName][]knownObject{}
-	err := t.forEachObject(ctx, func(o statusObject) {
+	kw.reset()
+	kw.objectsByService = map[model.ServiceName][]knownObject{}
+	err := kw.forEachObject(ctx, func(o statusObject) {
 		service := model.ServiceName{Namespace: o.Status.ServiceNamespace, Name: o.Status.ServiceName}
-		if o.Metadata.Name != t.objectName(service, o.Status.Node) {
-			t.staleNames = append(t.staleNames, o.Metadata.Name)
+		if o.Metadata.Name != kw.objectName(service, o.Status.Node) {
+			kw.staleNames = append(kw.staleNames, o.Metadata.Name)
 			return
 		}
 		known := knownObject{node: o.Status.Node, details: digestOf(o.Status.peersOrInterfaces())}
-		t.objectsByService[service] = append(t.objectsByService[service], known)
-		t.objectCount++
-		t.enqueue(service)
+		kw.objectsByService[service] = append(kw.objectsByService[service], known)
+		kw.objectCount++
+		kw.enqueue(service)
 	})
 	if err != nil {
-		t.reset()
-		t.handleFailure(ctx, s, err)
+		kw.reset()
+		kw.handleFailure(ctx, s, err)
 		return
 	}
 
-	t.listAt = time.Now().Add(t.cfg.RelistInterval)
+	kw.listAt = time.Now().Add(kw.cfg.RelistInterval)
 	for svc := range s.Services() {
 		if len(svc.LoadBalancerAddrs) > 0 {
-			t.enqueue(svc.Name)
+			kw.enqueue(svc.Name)
 		}
 	}
 }
 
-func (t *kindWriter) enqueue(service model.ServiceName) {
-	if t.queued == nil {
-		t.queued = map[model.ServiceName]bool{}
+func (kw *kindWriter) enqueue(service model.ServiceName) {
+	if kw.queued == nil {
+		kw.queued = map[model.ServiceName]bool{}
 	}
-	if !t.queued[service] {
-		t.queued[service] = true
-		t.queue = append(t.queue, service)
+	if !kw.queued[service] {
+		kw.queued[service] = true
+		kw.queue = append(kw.queue, service)
 	}
 }
 
 // enqueueServicesOf queues the Services that use the announcements. It skips nil announcements.
-func (t *kindWriter) enqueueServicesOf(announcements ...*announce.Announcement) {
+func (kw *kindWriter) enqueueServicesOf(announcements ...*announce.Announcement) {
 	for _, a := range announcements {
-		if t.objectsByService != nil && a != nil && t.appliesToAddress(a) {
+		if kw.objectsByService != nil && a != nil && kw.appliesToAddress(a) {
 			for _, service := range a.Services {
-				t.enqueue(service)
+				kw.enqueue(service)
 			}
 		}
 	}
@@ -113,22 +113,22 @@ func (t *kindWriter) enqueueServicesOf(announcements ...*announce.Announcement) 
 
 // enqueueChangedOnNode queues the Services whose routes on one node differ from their objects. It ignores the other
 // nodes, so that a node change does not cost O(Services × nodes).
-func (t *kindWriter) enqueueChangedOnNode(node string, s *model.Snapshot, plan *announce.Plan) {
+func (kw *kindWriter) enqueueChangedOnNode(node string, s *model.Snapshot, plan *announce.Plan) {
 	for svc := range s.Services() {
-		i := t.indexOfNode(svc.Name, node)
-		peers := peersOfNode(s, node, t.announcementsOf(svc, plan))
+		i := kw.indexOfNode(svc.Name, node)
+		peers := peersOfNode(s, node, kw.announcementsOf(svc, plan))
 		missing := i < 0 && len(peers) > 0
 		switch {
-		case missing && t.objectCount >= t.cfg.MaxObjects:
-			t.setFull(true)
-		case missing, i >= 0 && t.objectsByService[svc.Name][i].details != digestOf(peers):
-			t.enqueue(svc.Name)
+		case missing && kw.objectCount >= kw.cfg.MaxObjects:
+			kw.setFull(true)
+		case missing, i >= 0 && kw.objectsByService[svc.Name][i].details != digestOf(peers):
+			kw.enqueue(svc.Name)
 		}
 	}
 }
 
-func (t *kindWriter) indexOfNode(service model.ServiceName, node string) int {
-	return slices.IndexFunc(t.objectsByService[service], func(w knownObject) bool { return w.node == node })
+func (kw *kindWriter) indexOfNode(service model.ServiceName, node string) int {
+	return slices.IndexFunc(kw.objectsByService[service], func(w knownObject) bool { return w.node == node })
 }
 
 // errWriteDeferred means that a write cannot be sent now, usually because of the rate limit.
@@ -139,81 +139,82 @@ const rateLimitDelay = 200 * time.Millisecond
 
 // processQueue deletes stale objects and reconciles queued Services as far as the rate limit allows. It returns the
 // delay until it should be called again.
-func (t *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan *announce.Plan) (again time.Duration) {
-	for t.objectsByService != nil && !time.Now().Before(t.resumeAt) {
+func (kw *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan *announce.Plan) (again time.Duration) {
+	for kw.objectsByService != nil && !time.Now().Before(kw.resumeAt) {
 		var err error
 		switch {
-		case len(t.staleNames) > 0: // delete these first, because their names may be needed again
-			err = t.writeIfAllowed(ctx, func() error { return t.delete(ctx, t.staleNames[0]) })
+		case len(kw.staleNames) > 0: // delete these first, because their names may be needed again
+			err = kw.writeIfAllowed(ctx, func() error { return kw.delete(ctx, kw.staleNames[0]) })
 			if err != errWriteDeferred {
-				t.staleNames = t.staleNames[1:] // after a failure, the next list finds it again
+				kw.staleNames = kw.staleNames[1:] // after a failure, the next list finds it again
 			}
-		case len(t.queue) > 0:
-			service := t.queue[0]
-			err = t.reconcile(ctx, s, plan, service)
+		case len(kw.queue) > 0:
+			service := kw.queue[0]
+			err = kw.reconcile(ctx, s, plan, service)
 			if err != errWriteDeferred {
-				t.queue = t.queue[1:]
-				delete(t.queued, service)
+				kw.queue = kw.queue[1:]
+				delete(kw.queued, service)
 			}
 			if err != nil && !apierrors.IsInvalid(err) {
-				t.enqueue(service)
+				kw.enqueue(service)
 			}
 		default:
 			// All work is done; release the memory of the queues.
-			t.staleNames = nil
-			t.queue = nil
-			t.queued = nil
-			return max(time.Until(t.listAt), time.Millisecond)
+			kw.staleNames = nil
+			kw.queue = nil
+			kw.queued = nil
+			return max(time.Until(kw.listAt), time.Millisecond)
 		}
 
 		if err == errWriteDeferred {
 			return rateLimitDelay
 		}
 		if err != nil {
-			t.handleFailure(ctx, s, err)
+			kw.handleFailure(ctx, s, err)
 		}
 	}
-	return max(time.Until(t.resumeAt), time.Millisecond)
+	return max(time.Until(kw.resumeAt), time.Millisecond)
 }
 
 // writeIfAllowed calls write if the rate limit allows it, and otherwise returns errWriteDeferred. It also defers the
 // write if ctx is canceled, load balancing is off, or MetalLB has started in the meantime.
-func (t *kindWriter) writeIfAllowed(ctx context.Context, write func() error) error {
-	lb := t.cfg.Source.Current().LoadBalancing
+func (kw *kindWriter) writeIfAllowed(ctx context.Context, write func() error) error {
+	lb := kw.cfg.Source.Current().LoadBalancing
 	responsible := lb != nil && lb.OtherLoadBalancer == ""
-	if ctx.Err() != nil || !responsible || !t.limiter.Allow() {
+	if ctx.Err() != nil || !responsible || !kw.limiter.Allow() {
 		return errWriteDeferred
 	}
 
 	err := write()
 	if err == nil {
-		t.retryDelay = 0
+		kw.retryDelay = 0
 	}
 	return err
 }
 
 // reconcile creates, updates and deletes the objects of one Service to match the plan.
-func (t *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *announce.Plan,
+func (kw *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *announce.Plan,
 	service model.ServiceName) error {
-	announcements := t.announcementsOf(s.Service(service), plan)
-	wanted := maps.Collect(t.announcingNodes(s, announcements))
-	for _, w := range slices.Clone(t.objectsByService[service]) {
+	announcements := kw.announcementsOf(s.Service(service), plan)
+	wanted := maps.Collect(kw.announcingNodes(s, announcements))
+	for _, w := range slices.Clone(kw.objectsByService[service]) {
 		if _, keep := wanted[w.node]; keep {
 			continue
 		}
-		if err := t.writeIfAllowed(ctx, func() error { return t.delete(ctx, t.objectName(service, w.node)) }); err != nil {
+		if err := kw.writeIfAllowed(ctx, func() error { return kw.delete(ctx, kw.objectName(service, w.node)) }); err != nil {
 			return err
 		}
-		t.forgetObject(service, w.node)
+		kw.forgetObject(service, w.node)
 	}
 
 	for node, details := range wanted {
-		i := t.indexOfNode(service, node)
+		i := kw.indexOfNode(service, node)
 		switch {
-		case i < 0 && t.objectCount >= t.cfg.MaxObjects:
-			t.setFull(true)
-		case i < 0 || t.objectsByService[service][i].details != digestOf(details):
-			if err := t.writeIfAllowed(ctx, func() error { return t.createOrUpdate(ctx, service, node, details) }); err != nil {
+		case i < 0 && kw.objectCount >= kw.cfg.MaxObjects:
+			kw.setFull(true)
+		case i < 0 || kw.objectsByService[service][i].details != digestOf(details):
+			write := func() error { return kw.createOrUpdate(ctx, service, node, details) }
+			if err := kw.writeIfAllowed(ctx, write); err != nil {
 				return err
 			}
 		}
@@ -221,23 +222,23 @@ func (t *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *ann
 	return nil
 }
 
-func (t *kindWriter) createOrUpdate(
+func (kw *kindWriter) createOrUpdate(
 	ctx context.Context, service model.ServiceName, node string, details []string,
 ) error {
-	o := t.newObject(service, node, details)
-	if t.indexOfNode(service, node) < 0 {
-		if err := t.create(ctx, o); err != nil {
+	o := kw.newObject(service, node, details)
+	if kw.indexOfNode(service, node) < 0 {
+		if err := kw.create(ctx, o); err != nil {
 			return err
 		}
-		t.objectsByService[service] = append(t.objectsByService[service], knownObject{node: node})
-		t.objectCount++
+		kw.objectsByService[service] = append(kw.objectsByService[service], knownObject{node: node})
+		kw.objectCount++
 	}
 
-	err := t.setStatus(ctx, o)
-	w := &t.objectsByService[service][t.indexOfNode(service, node)]
+	err := kw.setStatus(ctx, o)
+	w := &kw.objectsByService[service][kw.indexOfNode(service, node)]
 	switch {
 	case apierrors.IsNotFound(err): // somebody has deleted it
-		t.forgetObject(service, node)
+		kw.forgetObject(service, node)
 	case err != nil:
 		w.details = 0
 	default:
@@ -246,52 +247,52 @@ func (t *kindWriter) createOrUpdate(
 	return err
 }
 
-func (t *kindWriter) forgetObject(service model.ServiceName, node string) {
-	i := t.indexOfNode(service, node)
-	t.objectsByService[service] = slices.Delete(t.objectsByService[service], i, i+1)
-	if len(t.objectsByService[service]) == 0 {
-		delete(t.objectsByService, service)
+func (kw *kindWriter) forgetObject(service model.ServiceName, node string) {
+	i := kw.indexOfNode(service, node)
+	kw.objectsByService[service] = slices.Delete(kw.objectsByService[service], i, i+1)
+	if len(kw.objectsByService[service]) == 0 {
+		delete(kw.objectsByService, service)
 	}
-	t.objectCount--
+	kw.objectCount--
 }
 
 // handleFailure backs off, because the cause of an error most likely affects all objects. An invalid object is only
 // skipped. Each reason is logged once, and only if a pool uses this kind.
-func (t *kindWriter) handleFailure(ctx context.Context, s *model.Snapshot, err error) {
+func (kw *kindWriter) handleFailure(ctx context.Context, s *model.Snapshot, err error) {
 	if !apierrors.IsInvalid(err) {
-		t.retryDelay = min(max(2*t.retryDelay, t.cfg.RetryDelay), 60*t.cfg.RetryDelay)
-		t.resumeAt = time.Now().Add(t.retryDelay)
+		kw.retryDelay = min(max(2*kw.retryDelay, kw.cfg.RetryDelay), 60*kw.cfg.RetryDelay)
+		kw.resumeAt = time.Now().Add(kw.retryDelay)
 	}
 
 	reason := apierrors.ReasonForError(err)
-	if ctx.Err() != nil || t.loggedReasons[reason] || !slices.ContainsFunc(s.LoadBalancing.Pools, t.appliesToPool) {
+	if ctx.Err() != nil || kw.loggedReasons[reason] || !slices.ContainsFunc(s.LoadBalancing.Pools, kw.appliesToPool) {
 		return
 	}
 
-	t.loggedReasons[reason] = true
-	text := t.name + " objects are not written"
+	kw.loggedReasons[reason] = true
+	text := kw.name + " objects are not written"
 	if apierrors.IsNotFound(err) {
-		t.cfg.Log.Info(text+", because their CRD or their namespace is missing; addresses work without them",
-			"namespace", t.cfg.Namespace, "error", err)
+		kw.cfg.Log.Info(text+", because their CRD or their namespace is missing; addresses work without them",
+			"namespace", kw.cfg.Namespace, "error", err)
 		return
 	}
-	t.cfg.Log.Warn(text+"; addresses work without them", "namespace", t.cfg.Namespace, "error", err)
+	kw.cfg.Log.Warn(text+"; addresses work without them", "namespace", kw.cfg.Namespace, "error", err)
 }
 
 // setFull shows or clears the finding that MaxObjects has been reached.
-func (t *kindWriter) setFull(full bool) {
-	if full == t.full {
+func (kw *kindWriter) setFull(full bool) {
+	if full == kw.full {
 		return
 	}
-	t.full = full
+	kw.full = full
 
 	var findings []status.Observation
 	if full {
 		findings = append(findings, status.Observation{
-			Part: t.name,
+			Part: kw.name,
 			Text: fmt.Sprintf("minato writes at most %d of these objects, "+
-				"so some Services and nodes have none; `minato show announcements` lists all", t.cfg.MaxObjects),
+				"so some Services and nodes have none; `minato show announcements` lists all", kw.cfg.MaxObjects),
 		})
 	}
-	t.cfg.Board.SetFindings(t.name, findings...)
+	kw.cfg.Board.SetFindings(kw.name, findings...)
 }
