@@ -42,72 +42,72 @@ type Options struct {
 type check struct {
 	name  string
 	quick bool // cheap enough for every start
-	look  func(context.Context, System, Options) (Finding, error)
+	run   func(context.Context, System, Options) (Finding, error)
 }
 
 var checks = []check{
-	{"kernel", true, linux},
-	{"privileges", true, privileges},
-	{"nf_tables", true, features}, // an upgrade of the kernel can take modules away
-	{"links", true, links},
-	{"containerd", true, containerd},
-	{"cgroups", true, cgroups},
-	{"memory", true, memory},
-	{"disk", true, disk},
-	{"limits", true, limits},
-	{"clock", true, clock},
-	{"forwarding", true, forwarding},
-	{"ranges", false, ranges},
-	{"firewall", false, firewalls},
+	{"kernel", true, checkKernelVersion},
+	{"privileges", true, checkPrivileges},
+	{"nf_tables", true, checkServiceFeatures}, // an upgrade of the kernel can take modules away
+	{"links", true, checkNodeFeatures},
+	{"containerd", true, checkContainerd},
+	{"cgroups", true, checkCgroups},
+	{"memory", true, checkMemory},
+	{"disk", true, checkDisk},
+	{"limits", true, checkLimits},
+	{"clock", true, checkClock},
+	{"forwarding", true, checkIPForwarding},
+	{"ranges", false, checkAddressRanges},
+	{"firewall", false, checkFirewalls},
 	{"saved rules", false, CheckSavedTables},
-	{"port 10250", true, portKubelet},
-	{"port 80", false, portHTTP},
-	{"API port", false, portAPI},
+	{"port 10250", true, checkKubeletPort},
+	{"port 80", false, checkHTTPPorts},
+	{"API port", false, checkAPIPort},
 }
 
 // Run makes all checks. The basic ones come first.
-func Run(ctx context.Context, sys System, want Options) []Finding {
-	return run(ctx, sys, want, func(check) bool { return true })
+func Run(ctx context.Context, sys System, opts Options) []Finding {
+	return runChecks(ctx, sys, opts, func(check) bool { return true })
 }
 
 // RunQuick makes the cheap checks, for every start. There, only findings with level Fail matter.
-func RunQuick(ctx context.Context, sys System, want Options) []Finding {
-	return run(ctx, sys, want, func(c check) bool { return c.quick })
+func RunQuick(ctx context.Context, sys System, opts Options) []Finding {
+	return runChecks(ctx, sys, opts, func(c check) bool { return c.quick })
 }
 
 // CheckKernel fails if the kernel is too old, or denies what minato needs. Anything else would then fail with errors
 // that do not name this cause.
 func CheckKernel(ctx context.Context) error {
-	return FatalError(run(ctx, Host{}, Options{}, func(c check) bool {
+	return FatalError(runChecks(ctx, Host{}, Options{}, func(c check) bool {
 		return c.name == "kernel" || c.name == "privileges"
 	}))
 }
 
-func run(ctx context.Context, sys System, want Options, which func(check) bool) []Finding {
-	var all []Finding
+func runChecks(ctx context.Context, sys System, opts Options, include func(check) bool) []Finding {
+	var findings []Finding
 	for _, c := range checks {
-		if !which(c) {
+		if !include(c) {
 			continue
 		}
-		f, err := c.look(ctx, sys, want)
+		f, err := c.run(ctx, sys, opts)
 		if err != nil {
 			f = Finding{
 				Level:   Warn,
 				Message: "cannot be checked: " + err.Error(),
-				Fix:     "run it as root: " + cmp.Or(want.RootCommand, "sudo minato doctor"),
+				Fix:     "run it as root: " + cmp.Or(opts.RootCommand, "sudo minato doctor"),
 			}
 		}
 		f.Check = c.name
-		all = append(all, f)
+		findings = append(findings, f)
 	}
-	return all
+	return findings
 }
 
 // FatalError describes the problems that prevent a start, one per line, each with the suggested fix. It returns nil if
 // there are none.
-func FatalError(all []Finding) error {
+func FatalError(findings []Finding) error {
 	var lines []string
-	for _, f := range all {
+	for _, f := range findings {
 		if f.Level == Fail {
 			lines = append(lines, f.Check+": "+f.Message+"; "+f.Fix)
 		}
@@ -118,14 +118,14 @@ func FatalError(all []Finding) error {
 	return errors.New(strings.Join(lines, "\n"))
 }
 
-func ok(format string, a ...any) (Finding, error) {
+func okFinding(format string, a ...any) (Finding, error) {
 	return Finding{Level: OK, Message: fmt.Sprintf(format, a...)}, nil
 }
 
-func warn(do, format string, a ...any) (Finding, error) {
-	return Finding{Level: Warn, Message: fmt.Sprintf(format, a...), Fix: do}, nil
+func warnFinding(fix, format string, a ...any) (Finding, error) {
+	return Finding{Level: Warn, Message: fmt.Sprintf(format, a...), Fix: fix}, nil
 }
 
-func fail(do, format string, a ...any) (Finding, error) {
-	return Finding{Level: Fail, Message: fmt.Sprintf(format, a...), Fix: do}, nil
+func failFinding(fix, format string, a ...any) (Finding, error) {
+	return Finding{Level: Fail, Message: fmt.Sprintf(format, a...), Fix: fix}, nil
 }

@@ -236,7 +236,7 @@ func TestModprobeIsAdvisedOnlyForAMissingModule(t *testing.T) {
 		{Feature{Name: "a module that refuses", Module: "nft_ct", KernelOption: "NFT_CT", Err: unix.EINVAL}, false},
 		{Feature{Name: "rules that are too new", Err: unix.EOPNOTSUPP}, false},
 	} {
-		f, err := judge(healthy(), []Feature{test.Feature})
+		f, err := evaluateFeatures(healthy(), []Feature{test.Feature})
 		if err != nil || f.Level != Fail || strings.Contains(f.Fix, "modprobe") != test.modprobe {
 			t.Errorf("%s: %+v, %v", test.Name, f, err)
 		}

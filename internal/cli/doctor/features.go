@@ -26,40 +26,40 @@ type Feature struct {
 	Err          error
 }
 
-func features(_ context.Context, s System, _ Options) (Finding, error) {
-	return judge(s, s.ProbeServiceFeatures())
+func checkServiceFeatures(_ context.Context, s System, _ Options) (Finding, error) {
+	return evaluateFeatures(s, s.ProbeServiceFeatures())
 }
-func links(_ context.Context, s System, _ Options) (Finding, error) {
-	return judge(s, s.ProbeNodeFeatures())
+func checkNodeFeatures(_ context.Context, s System, _ Options) (Finding, error) {
+	return evaluateFeatures(s, s.ProbeNodeFeatures())
 }
 
-// judge fails if a needed feature is missing, and warns of the other missing ones.
-func judge(s System, tried []Feature) (Finding, error) {
-	var works []string
-	var needed, optional []Feature
-	for _, f := range tried {
+// evaluateFeatures fails if a needed feature is missing, and warns of the other missing ones.
+func evaluateFeatures(s System, probed []Feature) (Finding, error) {
+	var working []string
+	var missingRequired, missingOptional []Feature
+	for _, f := range probed {
 		switch {
 		case f.Err == nil:
-			works = append(works, f.Name)
+			working = append(working, f.Name)
 		case f.Impact != "":
-			optional = append(optional, f)
+			missingOptional = append(missingOptional, f)
 		case errors.Is(f.Err, unix.EPERM):
 			return Finding{}, f.Err
 		default:
-			needed = append(needed, f)
+			missingRequired = append(missingRequired, f)
 		}
 	}
 
 	switch {
-	case len(needed) > 0:
-		return fail(cure(s, needed), "missing: %s", describe(needed))
-	case len(optional) > 0:
-		return warn(cure(s, optional), "%s; missing: %s", strings.Join(works, ", "), describe(optional))
+	case len(missingRequired) > 0:
+		return failFinding(suggestFix(s, missingRequired), "missing: %s", describeMissing(missingRequired))
+	case len(missingOptional) > 0:
+		return warnFinding(suggestFix(s, missingOptional), "%s; missing: %s", strings.Join(working, ", "), describeMissing(missingOptional))
 	}
-	return ok("%s", strings.Join(works, ", "))
+	return okFinding("%s", strings.Join(working, ", "))
 }
 
-func describe(missing []Feature) string {
+func describeMissing(missing []Feature) string {
 	var names []string
 	for _, f := range missing {
 		if f.Impact != "" {
@@ -70,28 +70,28 @@ func describe(missing []Feature) string {
 	return strings.Join(names, ", ") + ": " + missing[0].Err.Error()
 }
 
-// cure advises modprobe only for modules that are absent, and that the kernel may have.
-func cure(s System, missing []Feature) string {
-	var modules, options, unbuilt, advice []string
-	config := kernelConfig(s)
+// suggestFix advises modprobe only for modules that are absent, and that the kernel may have.
+func suggestFix(s System, missing []Feature) string {
+	var modprobes, options, unbuiltOptions, advice []string
+	config := readKernelConfig(s)
 	for _, f := range missing {
 		switch option := "CONFIG_" + f.KernelOption; {
 		case f.Fix != "":
 			return f.Fix
 		case !nfnl.IsUnsupported(f.Err) || f.Module == "":
 		case config != "" && !strings.Contains(config, "\n"+option+"="):
-			unbuilt = append(unbuilt, option)
+			unbuiltOptions = append(unbuiltOptions, option)
 		default:
-			modules, options = append(modules, "modprobe "+f.Module), append(options, option)
+			modprobes, options = append(modprobes, "modprobe "+f.Module), append(options, option)
 		}
 	}
 
-	if len(unbuilt) > 0 {
-		advice = append(advice, "use another kernel: this one was built without "+strings.Join(unbuilt, ", "))
+	if len(unbuiltOptions) > 0 {
+		advice = append(advice, "use another kernel: this one was built without "+strings.Join(unbuiltOptions, ", "))
 	}
 
-	if len(modules) > 0 {
-		load := strings.Join(modules, "; ") + " (as root and outside of containers; reboot first if the kernel was upgraded)"
+	if len(modprobes) > 0 {
+		load := strings.Join(modprobes, "; ") + " (as root and outside of containers; reboot first if the kernel was upgraded)"
 		if config == "" {
 			load += ", or use a kernel with " + strings.Join(options, ", ")
 		}
@@ -102,8 +102,8 @@ func cure(s System, missing []Feature) string {
 		"no module is missing; try a newer kernel, and report this error with the output of `uname -a`")
 }
 
-// kernelConfig returns the options with which the running kernel was built; empty if the machine does not tell.
-func kernelConfig(s System) string {
+// readKernelConfig returns the options with which the running kernel was built; empty if the machine does not tell.
+func readKernelConfig(s System) string {
 	packed, _ := s.ReadFile("/proc/config.gz")
 	if r, err := gzip.NewReader(bytes.NewReader(packed)); err == nil {
 		if text, err := io.ReadAll(r); err == nil {

@@ -15,11 +15,11 @@ import (
 
 // InstanceFindings returns what the instance behind a control socket has observed and cannot repair, for the parts that
 // depend on the machine.
-func InstanceFindings(ctx context.Context, socket string) (all []Finding) {
+func InstanceFindings(ctx context.Context, socket string) (findings []Finding) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
-	var answer bytes.Buffer
+	var body bytes.Buffer
 	var status struct {
 		Problems []struct {
 			Part  string `json:"part"`
@@ -31,9 +31,9 @@ func InstanceFindings(ctx context.Context, socket string) (all []Finding) {
 		} `json:"warnings"`
 	}
 
-	_, err := controlsocket.NewClient(socket).Get(ctx, "/status", url.Values{"output": {"json"}}, &answer)
+	_, err := controlsocket.NewClient(socket).Get(ctx, "/status", url.Values{"output": {"json"}}, &body)
 	if err == nil {
-		err = json.Unmarshal(answer.Bytes(), &status)
+		err = json.Unmarshal(body.Bytes(), &status)
 	}
 	if err != nil {
 		return []Finding{{Check: "host", Level: Warn, Message: "cannot be checked: " + err.Error(), Fix: "see minato status"}}
@@ -45,8 +45,8 @@ func InstanceFindings(ctx context.Context, socket string) (all []Finding) {
 			f.Level = Fail
 		}
 		if slices.Contains([]string{"host", "network", "certificates", "store", "registries"}, p.Part) {
-			all = append(all, f)
+			findings = append(findings, f)
 		}
 	}
-	return all
+	return findings
 }

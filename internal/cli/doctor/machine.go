@@ -23,40 +23,40 @@ const MinFreeDiskBytes = 256 << 20
 
 // The minimum for an instance to run, and the recommended values.
 const (
-	leastContainerd         = "1.6"
-	leastMemory, goodMemory = 384 << 20, 768 << 20
-	goodDisk                = 2 << 30
-	goodInotify             = 128
-	goodFiles               = 16384
+	minContainerdVersion                   = "1.6"
+	minMemoryBytes, recommendedMemoryBytes = 384 << 20, 768 << 20
+	recommendedDiskBytes                   = 2 << 30
+	recommendedInotifyInstances            = 128
+	recommendedOpenFiles                   = 16384
 )
 
-func linux(_ context.Context, s System, _ Options) (Finding, error) {
+func checkKernelVersion(_ context.Context, s System, _ Options) (Finding, error) {
 	b, err := s.ReadFile("/proc/sys/kernel/osrelease")
 	if err != nil {
 		return Finding{}, err
 	}
 	release := strings.TrimSpace(string(b))
 	if version.IsOlder(release, version.MinimumKernel) {
-		return fail("boot Linux "+version.MinimumKernel+" or newer", "Linux %s", release)
+		return failFinding("boot Linux "+version.MinimumKernel+" or newer", "Linux %s", release)
 	}
-	return ok("Linux %s", release)
+	return okFinding("Linux %s", release)
 }
 
-// privileges looks at the limits that also hold for root, so it gives the same answer to every user.
-func privileges(_ context.Context, s System, _ Options) (Finding, error) {
-	const privileged = "in a container, start the container with --privileged (Compose: privileged: true)"
+// checkPrivileges looks at the limits that also hold for root, so it gives the same answer to every user.
+func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
+	const fixPrivileged = "in a container, start the container with --privileged (Compose: privileged: true)"
 	status, err := s.ReadFile("/proc/self/status")
 	if err != nil {
 		return Finding{}, err
 	}
 
-	var bounds uint64
+	var boundingSet uint64
 	_, line, _ := strings.Cut(string(status), "CapBnd:")
-	if _, err := fmt.Sscanf(line, "%x", &bounds); err != nil {
+	if _, err := fmt.Sscanf(line, "%x", &boundingSet); err != nil {
 		return Finding{}, fmt.Errorf("read the capabilities: %w", err)
 	}
-	if needed := uint64(1<<unix.CAP_SYS_ADMIN | 1<<unix.CAP_NET_ADMIN); bounds&needed != needed {
-		return fail(privileged, "even root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN")
+	if needed := uint64(1<<unix.CAP_SYS_ADMIN | 1<<unix.CAP_NET_ADMIN); boundingSet&needed != needed {
+		return failFinding(fixPrivileged, "even root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN")
 	}
 
 	mounts, err := s.ReadFile("/proc/mounts")
@@ -73,57 +73,57 @@ func privileges(_ context.Context, s System, _ Options) (Finding, error) {
 
 	for _, dir := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/memory"} {
 		if readOnly[dir] {
-			return fail(privileged, "%s is read-only", dir)
+			return failFinding(fixPrivileged, "%s is read-only", dir)
 		}
 	}
 
 	if isRootless(s) {
-		return rootlessIDs(s)
+		return checkRootlessIDs(s)
 	}
-	return ok("root may change networks, mounts and cgroups")
+	return okFinding("root may change networks, mounts and cgroups")
 }
 
-func containerd(ctx context.Context, s System, _ Options) (Finding, error) {
-	const install = "install containerd and runc: apt-get install containerd runc"
+func checkContainerd(ctx context.Context, s System, _ Options) (Finding, error) {
+	const fixInstall = "install containerd and runc: apt-get install containerd runc"
 	for _, program := range []string{"containerd", "containerd-shim-runc-v2", "runc"} {
 		if _, err := s.LookPath(program); err != nil {
-			return fail(install, "%s is not on the PATH", program)
+			return failFinding(fixInstall, "%s is not on the PATH", program)
 		}
 	}
 
 	text, err := s.Output(ctx, "containerd", "--version")
 	if err != nil {
-		return fail(install, "containerd --version: %v", err)
+		return failFinding(fixInstall, "containerd --version: %v", err)
 	}
 
 	words := strings.Fields(text) // containerd github.com/containerd/containerd 1.6.20~ds1 ...
 	if len(words) < 3 {
-		return warn(install, "containerd --version prints %q", strings.TrimSpace(text))
+		return warnFinding(fixInstall, "containerd --version prints %q", strings.TrimSpace(text))
 	}
-	if version.IsOlder(words[2], leastContainerd) {
-		return fail("install containerd "+leastContainerd+" or newer", "containerd %s", words[2])
+	if version.IsOlder(words[2], minContainerdVersion) {
+		return failFinding("install containerd "+minContainerdVersion+" or newer", "containerd %s", words[2])
 	}
 
 	runc := "runc"
 	if text, err := s.Output(ctx, "runc", "--version"); err == nil {
 		runc, _, _ = strings.Cut(text, "\n")
 	}
-	return ok("containerd %s, %s", words[2], strings.Replace(runc, "version ", "", 1))
+	return okFinding("containerd %s, %s", words[2], strings.Replace(runc, "version ", "", 1))
 }
 
-const enableMemory = "add cgroup_enable=memory to the kernel's command line and reboot (on a Raspberry Pi: " +
+const fixEnableMemoryCgroup = "add cgroup_enable=memory to the kernel's command line and reboot (on a Raspberry Pi: " +
 	"/boot/firmware/cmdline.txt)"
 
-// cgroups supports both layouts: version 2 lists the available controllers, version 1 all that the kernel knows.
-func cgroups(_ context.Context, s System, _ Options) (Finding, error) {
+// checkCgroups supports both layouts: version 2 lists the available controllers, version 1 all that the kernel knows.
+func checkCgroups(_ context.Context, s System, _ Options) (Finding, error) {
 	layout := "version 2"
 	b, err := s.ReadFile("/sys/fs/cgroup/cgroup.controllers")
 	controllers := strings.Fields(string(b))
 	switch {
 	case isRootless(s) && err == nil:
-		return rootlessCgroups(s, controllers)
+		return checkRootlessCgroups(s, controllers)
 	case isRootless(s) && !s.IsOwnedByRoot("/sys/fs/cgroup/cpu"):
-		return fail(useVersion2, "version 1, which rootless containers cannot use")
+		return failFinding(fixUseCgroupV2, "version 1, which rootless containers cannot use")
 	case err != nil:
 		layout = "version 1"
 		if b, err = s.ReadFile("/proc/cgroups"); err != nil {
@@ -137,12 +137,12 @@ func cgroups(_ context.Context, s System, _ Options) (Finding, error) {
 	}
 
 	if slices.Contains(controllers, "memory") {
-		return ok("%s, with the memory controller", layout)
+		return okFinding("%s, with the memory controller", layout)
 	}
-	return fail(enableMemory, "%s, without the memory controller: containers need it", layout)
+	return failFinding(fixEnableMemoryCgroup, "%s, without the memory controller: containers need it", layout)
 }
 
-func memory(_ context.Context, s System, w Options) (Finding, error) {
+func checkMemory(_ context.Context, s System, opts Options) (Finding, error) {
 	b, err := s.ReadFile("/proc/meminfo")
 	if err != nil {
 		return Finding{}, err
@@ -160,45 +160,45 @@ func memory(_ context.Context, s System, w Options) (Finding, error) {
 	}
 
 	switch {
-	case w.Running:
-		return ok("%s free in addition to the running instance", size(available))
-	case available < leastMemory:
-		return fail("stop other processes, or use a machine with more memory", "%s free, but at least %s is needed",
-			size(available), size(leastMemory))
-	case available < goodMemory:
-		return warn("use one node (minato up --nodes 1) and few pods", "%s free", size(available))
+	case opts.Running:
+		return okFinding("%s free in addition to the running instance", formatBytes(available))
+	case available < minMemoryBytes:
+		return failFinding("stop other processes, or use a machine with more memory", "%s free, but at least %s is needed",
+			formatBytes(available), formatBytes(minMemoryBytes))
+	case available < recommendedMemoryBytes:
+		return warnFinding("use one node (minato up --nodes 1) and few pods", "%s free", formatBytes(available))
 	}
-	return ok("%s free", size(available))
+	return okFinding("%s free", formatBytes(available))
 }
 
-func size(bytes uint64) string {
+func formatBytes(bytes uint64) string {
 	if bytes >= 10<<30 {
 		return fmt.Sprintf("%d GiB", bytes>>30)
 	}
 	return fmt.Sprintf("%d MiB", bytes>>20)
 }
 
-func disk(_ context.Context, s System, w Options) (Finding, error) {
-	free, readOnly, err := s.FreeSpace(w.StateDir)
+func checkDisk(_ context.Context, s System, opts Options) (Finding, error) {
+	free, readOnly, err := s.FreeSpace(opts.StateDir)
 	if err != nil {
 		return Finding{}, err
 	}
 
 	switch {
 	case readOnly:
-		return fail("mount it writable, or choose another directory with --state-dir", "%s is on a read-only file system",
-			w.StateDir)
+		return failFinding("mount it writable, or choose another directory with --state-dir", "%s is on a read-only file system",
+			opts.StateDir)
 	case free < MinFreeDiskBytes:
-		return fail("free some space, or choose another directory with --state-dir",
-			"%s free for %s, but at least %s is needed", size(free), w.StateDir, size(MinFreeDiskBytes))
-	case free < goodDisk:
-		return warn("free some space for images, or choose another directory with --state-dir", "%s free for %s", size(free),
-			w.StateDir)
+		return failFinding("free some space, or choose another directory with --state-dir",
+			"%s free for %s, but at least %s is needed", formatBytes(free), opts.StateDir, formatBytes(MinFreeDiskBytes))
+	case free < recommendedDiskBytes:
+		return warnFinding("free some space for images, or choose another directory with --state-dir", "%s free for %s", formatBytes(free),
+			opts.StateDir)
 	}
-	return ok("%s free for %s", size(free), w.StateDir)
+	return okFinding("%s free for %s", formatBytes(free), opts.StateDir)
 }
 
-func limits(_ context.Context, s System, _ Options) (Finding, error) {
+func checkLimits(_ context.Context, s System, _ Options) (Finding, error) {
 	b, err := s.ReadFile("/proc/sys/fs/inotify/max_user_instances")
 	if err != nil {
 		return Finding{}, err
@@ -215,32 +215,32 @@ func limits(_ context.Context, s System, _ Options) (Finding, error) {
 	}
 
 	switch {
-	case files < goodFiles:
-		return warn(fmt.Sprintf("ulimit -Hn %d before you start it", 1<<20), "%d open files per process", files)
-	case instances < goodInotify:
-		return warn("sysctl fs.inotify.max_user_instances=512",
+	case files < recommendedOpenFiles:
+		return warnFinding(fmt.Sprintf("ulimit -Hn %d before you start it", 1<<20), "%d open files per process", files)
+	case instances < recommendedInotifyInstances:
+		return warnFinding("sysctl fs.inotify.max_user_instances=512",
 			"%d inotify instances per user: log followers and controllers in pods run out of them", instances)
 	}
-	return ok("%d open files, %d inotify instances", files, instances)
+	return okFinding("%d open files, %d inotify instances", files, instances)
 }
 
-// clock compares the time with the instance's CA certificate, if it exists. On a board without a battery, the clock may
+// checkClock compares the time with the instance's CA certificate, if it exists. On a board without a battery, the clock may
 // start in the past. The cluster runs then, but the certificates of registries are not yet valid.
-func clock(_ context.Context, s System, w Options) (Finding, error) {
+func checkClock(_ context.Context, s System, opts Options) (Finding, error) {
 	now := s.Now()
-	const set = "image pulls and older copies of the kubeconfig can fail; " +
+	const fixSetClock = "image pulls and older copies of the kubeconfig can fail; " +
 		"set the clock: timedatectl set-ntp true, or date -s"
-	if b, err := s.ReadFile(filepath.Join(w.StateDir, "pki", "ca.pem")); err == nil {
+	if b, err := s.ReadFile(filepath.Join(opts.StateDir, "pki", "ca.pem")); err == nil {
 		if p, _ := pem.Decode(b); p != nil {
 			if ca, err := x509.ParseCertificate(p.Bytes); err == nil && now.Before(ca.NotBefore) {
-				return warn(set, "%s is before the instance was created, %s", now.UTC().Format(time.DateTime),
+				return warnFinding(fixSetClock, "%s is before the instance was created, %s", now.UTC().Format(time.DateTime),
 					ca.NotBefore.UTC().Format(time.DateTime))
 			}
 		}
 	}
 
 	if now.Year() < 2025 {
-		return warn(set, "%s is in the past", now.UTC().Format(time.DateTime))
+		return warnFinding(fixSetClock, "%s is in the past", now.UTC().Format(time.DateTime))
 	}
 
 	synchronized, err := s.IsClockSynchronized()
@@ -248,8 +248,8 @@ func clock(_ context.Context, s System, w Options) (Finding, error) {
 		return Finding{}, err
 	}
 	if !synchronized {
-		return warn("synchronize the clock: timedatectl set-ntp true", "%s UTC, not synchronized",
+		return warnFinding("synchronize the clock: timedatectl set-ntp true", "%s UTC, not synchronized",
 			now.UTC().Format(time.DateTime))
 	}
-	return ok("%s UTC, synchronized", now.UTC().Format(time.DateTime))
+	return okFinding("%s UTC, synchronized", now.UTC().Format(time.DateTime))
 }

@@ -19,20 +19,20 @@ import (
 
 // module is a kernel module of netfilter, with a rule that needs it.
 type module struct {
-	name, option string
-	chain        string // the type of the rule's chain
-	rule         []nfnl.Expr
-	without      string // as in Feature
+	name, kernelOption string
+	chainType          string // the type of the rule's chain
+	rule               []nfnl.Expr
+	impact             string // as in Feature
 }
 
-func (m module) tried(err error) Feature {
-	return Feature{Name: "module " + m.name, Module: m.name, KernelOption: m.option, Impact: m.without, Err: err}
+func (m module) toFeature(err error) Feature {
+	return Feature{Name: "module " + m.name, Module: m.name, KernelOption: m.kernelOption, Impact: m.impact, Err: err}
 }
 
-var nfTables = module{name: "nf_tables", option: "NF_TABLES", chain: "filter"}
+var nfTablesModule = module{name: "nf_tables", kernelOption: "NF_TABLES", chainType: "filter"}
 
-// modules lists the modules that minato's rules need. One without a rule brings the type of chain for those after it.
-func modules(f nfnl.Family) []module {
+// netfilterModules lists the modules that minato's rules need. One without a rule brings the type of chain for those after it.
+func netfilterModules(f nfnl.Family) []module {
 	r := nfnl.R(0)
 	ip := "ipv4"
 	addr := nfnl.Immediate(r, make([]byte, 4))
@@ -43,7 +43,7 @@ func modules(f nfnl.Family) []module {
 
 	const iptables = "minato cannot open the firewall of iptables, ufw or Docker"
 	return []module{
-		nfTables,
+		nfTablesModule,
 		{"nft_counter", "NFT_COUNTER", "filter", []nfnl.Expr{nfnl.Counter()}, ""}, // part of nf_tables from Linux 5.17 on
 		{"nft_ct", "NFT_CT", "filter", []nfnl.Expr{nfnl.Ct(nfnl.CtState, r)}, ""},
 		{"nft_numgen", "NFT_NUMGEN", "filter", []nfnl.Expr{nfnl.Random(2, r)}, ""},
@@ -58,15 +58,15 @@ func modules(f nfnl.Family) []module {
 	}
 }
 
-// tryModules commits one rule for each kernel module, and returns the modules that are missing.
-func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
-	for _, m := range modules(f) {
+// probeModules commits one rule for each kernel module, and returns the modules that are missing.
+func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
+	for _, m := range netfilterModules(f) {
 		if m.name == "nft_numgen" && c.LacksExpr(f, m.rule...) {
 			m.rule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash serves as well
 		}
 
-		chain := nfnl.Chain{Family: f, Table: "doctor", Name: m.name, Type: m.chain, Hook: nfnl.Input}
-		if m.chain == "nat" {
+		chain := nfnl.Chain{Family: f, Table: "doctor", Name: m.name, Type: m.chainType, Hook: nfnl.Input}
+		if m.chainType == "nat" {
 			chain.Hook = nfnl.Postrouting
 		}
 
@@ -75,7 +75,7 @@ func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 		b.AddChain(chain)
 		b.AddRule(nfnl.Rule{Family: f, Table: chain.Table, Chain: chain.Name, Exprs: m.rule})
 		if err := c.Commit(b); err != nil {
-			missing = append(missing, m.tried(err))
+			missing = append(missing, m.toFeature(err))
 			if m.rule == nil {
 				return missing
 			}
@@ -86,20 +86,20 @@ func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 		if errors.Is(err, unix.EINVAL) { // the answer of nfnetlink for a subsystem that it does not have
 			err = unix.EOPNOTSUPP
 		}
-		missing = append(missing, module{name: "nf_conntrack_netlink", option: "NF_CT_NETLINK"}.tried(err))
+		missing = append(missing, module{name: "nf_conntrack_netlink", kernelOption: "NF_CT_NETLINK"}.toFeature(err))
 	}
 	return missing
 }
 
-// tryRules installs every kind of rule for Services, unless a module for them is missing.
-func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
+// probeServiceRules installs every kind of rule for Services, unless a module for them is missing.
+func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Feature) {
 	b := nfnl.NewBatch()
 	name := "rules for Services"
 	var noNumgen, noFib bool
 	for _, f := range families {
-		for _, m := range tryModules(c, f.ID) {
-			if !slices.ContainsFunc(tried, func(known Feature) bool { return known.Name == m.Name }) {
-				tried = append(tried, m)
+		for _, m := range probeModules(c, f.ID) {
+			if !slices.ContainsFunc(features, func(known Feature) bool { return known.Name == m.Name }) {
+				features = append(features, m)
 			}
 		}
 		table := rules.Table{Family: f, Name: "services", MaxAffinityClients: 1, NodePortsOnAllAddrs: true}.AdaptToKernel(c)
@@ -109,8 +109,8 @@ func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
 		table.AddSampleClasses(b)
 	}
 
-	if slices.ContainsFunc(tried, func(f Feature) bool { return f.Impact == "" }) {
-		return tried
+	if slices.ContainsFunc(features, func(f Feature) bool { return f.Impact == "" }) {
+		return features
 	}
 	if noNumgen {
 		name += ", without numgen"
@@ -118,10 +118,10 @@ func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
 	if noFib {
 		name += ", without fib"
 	}
-	return append(tried, Feature{Name: name, Err: c.Commit(b)}, tryResets(c, families))
+	return append(features, Feature{Name: name, Err: c.Commit(b)}, probeTCPResets(c, families))
 }
 
-func tryResets(c *nfnl.Conn, families []*rules.Family) Feature {
+func probeTCPResets(c *nfnl.Conn, families []*rules.Family) Feature {
 	b := nfnl.NewBatch()
 	for _, f := range families {
 		reset.InstallTable(b, f.ID)

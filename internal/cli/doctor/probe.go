@@ -13,17 +13,17 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// inThrowAway runs f in a temporary network namespace. That needs no file, so it works on a full disk.
-func inThrowAway(f func() []Feature) (tried []Feature) {
-	if err := netns.DoInNewNamespace(func() error { tried = f(); return nil }); err != nil {
+// probeInTempNetns runs f in a temporary network namespace. That needs no file, so it works on a full disk.
+func probeInTempNetns(f func() []Feature) (features []Feature) {
+	if err := netns.DoInNewNamespace(func() error { features = f(); return nil }); err != nil {
 		return []Feature{{Name: "network namespaces", Err: err}}
 	}
-	return tried
+	return features
 }
 
 // ProbeServiceFeatures tries the rules for Services in a temporary network namespace, and SCTP.
 func (h Host) ProbeServiceFeatures() []Feature {
-	return inThrowAway(func() []Feature {
+	return probeInTempNetns(func() []Feature {
 		families := []*rules.Family{rules.IPv4}
 		if h.IPv6 {
 			if !netns.HasIPv6() {
@@ -38,21 +38,21 @@ func (h Host) ProbeServiceFeatures() []Feature {
 
 		c, err := nfnl.Open(netns.NS{})
 		if err != nil {
-			return []Feature{nfTables.tried(err)}
+			return []Feature{nfTablesModule.toFeature(err)}
 		}
 		defer c.Close()
 
-		return append(tryRules(c, families), Feature{
+		return append(probeServiceRules(c, families), Feature{
 			Name:         "SCTP",
 			Module:       "sctp",
 			KernelOption: "IP_SCTP",
 			Impact:       "pods cannot use it",
-			Err:          trySocket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP),
+			Err:          probeSocket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP),
 		})
 	})
 }
 
-func trySocket(family, kind, protocol int) error {
+func probeSocket(family, kind, protocol int) error {
 	fd, err := unix.Socket(family, kind|unix.SOCK_CLOEXEC, protocol)
 	if err == nil {
 		unix.Close(fd)
@@ -62,7 +62,7 @@ func trySocket(family, kind, protocol int) error {
 
 // ProbeNodeFeatures tries the kernel features that nodes need.
 func (h Host) ProbeNodeFeatures() []Feature {
-	return inThrowAway(func() (tried []Feature) {
+	return probeInTempNetns(func() (features []Feature) {
 		nl, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return []Feature{{Name: "netlink", Err: err}}
@@ -70,10 +70,10 @@ func (h Host) ProbeNodeFeatures() []Feature {
 		defer nl.Close()
 
 		bridge := netlink.NewLinkAttrs()
-		one := netlink.NewLinkAttrs()
-		bridge.Name, one.Name = "br", "one"
+		veth := netlink.NewLinkAttrs()
+		bridge.Name, veth.Name = "br", "one"
 		if !h.IsNode {
-			tried = append(tried, Feature{
+			features = append(features, Feature{
 				Name:         "bridge",
 				Module:       "bridge",
 				KernelOption: "BRIDGE",
@@ -81,31 +81,31 @@ func (h Host) ProbeNodeFeatures() []Feature {
 			})
 		}
 
-		return append(tried,
+		return append(features,
 			Feature{
 				Name:         "veth",
 				Module:       "veth",
 				KernelOption: "VETH",
-				Err:          nl.LinkAdd(&netlink.Veth{LinkAttrs: one, PeerName: "two"}),
+				Err:          nl.LinkAdd(&netlink.Veth{LinkAttrs: veth, PeerName: "two"}),
 			},
 			Feature{
 				Name:         "packet sockets",
 				Module:       "af_packet",
 				KernelOption: "PACKET",
-				Err:          trySocket(unix.AF_PACKET, unix.SOCK_DGRAM, 0),
+				Err:          probeSocket(unix.AF_PACKET, unix.SOCK_DGRAM, 0),
 			},
 			Feature{
 				Name:         "overlayfs",
 				Module:       "overlay",
 				KernelOption: "OVERLAY_FS",
-				Err:          tryFilesystem("overlay"),
+				Err:          probeFilesystem("overlay"),
 				Impact:       "each container gets a slow copy of its image",
 			})
 	})
 }
 
-// tryFilesystem opens a file system by name. The kernel then loads its module; nothing is mounted.
-func tryFilesystem(name string) error {
+// probeFilesystem opens a file system by name. The kernel then loads its module; nothing is mounted.
+func probeFilesystem(name string) error {
 	fd, err := unix.Fsopen(name, unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		return fmt.Errorf("file system %s: %w", name, err)

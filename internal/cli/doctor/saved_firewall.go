@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	ownTable = regexp.MustCompile(`(?m)^\s*table\s+(ip6?\s+minato(?:-\S+)?)\s*\{`)
-	included = regexp.MustCompile(`(?m)^\s*include\s+"([^"]+)"`)
+	minatoTablePattern = regexp.MustCompile(`(?m)^\s*table\s+(ip6?\s+minato(?:-\S+)?)\s*\{`)
+	includePattern     = regexp.MustCompile(`(?m)^\s*include\s+"([^"]+)"`)
 )
 
 // SaveFirewallCommand writes the ruleset without minato's tables, and without its rules in those of iptables.
@@ -23,25 +23,25 @@ const SaveFirewallCommand = `nft list ruleset | sed -E '/^table ip6? minato(-.*)
 
 // CheckSavedTables looks for minato's tables in the files that systems load at boot.
 func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
-	const mostFiles = 1000
-	var found []string
+	const maxFiles = 1000
+	var problems []string
 	files := []string{"/etc/nftables.conf", "/etc/sysconfig/nftables.conf", "/etc/nftables.nft"}
-	for i := 0; i < min(len(files), mostFiles); i++ {
+	for i := 0; i < min(len(files), maxFiles); i++ {
 		text, err := s.ReadFile(files[i])
 		if errors.Is(err, fs.ErrPermission) {
 			return Finding{}, err
 		}
 
 		var tables []string
-		for _, m := range ownTable.FindAllSubmatch(text, -1) {
+		for _, m := range minatoTablePattern.FindAllSubmatch(text, -1) {
 			tables = append(tables, string(m[1]))
 		}
 
 		if len(tables) > 0 {
-			found = append(found, files[i]+" has a copy of table "+strings.Join(tables, ", "))
+			problems = append(problems, files[i]+" has a copy of table "+strings.Join(tables, ", "))
 		}
 
-		for _, m := range included.FindAllSubmatch(text, -1) {
+		for _, m := range includePattern.FindAllSubmatch(text, -1) {
 			pattern := string(m[1])
 			if !filepath.IsAbs(pattern) {
 				pattern = "/etc/" + pattern
@@ -51,10 +51,10 @@ func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
 		}
 	}
 
-	if len(found) == 0 {
-		return ok("the saved firewall has no table of minato")
+	if len(problems) == 0 {
+		return okFinding("the saved firewall has no table of minato")
 	}
 
-	return warn("delete these tables from the file, or save it again from: "+SaveFirewallCommand,
-		"%s; with some tables of minato, the machine boots without its firewall", strings.Join(found, "; "))
+	return warnFinding("delete these tables from the file, or save it again from: "+SaveFirewallCommand,
+		"%s; with some tables of minato, the machine boots without its firewall", strings.Join(problems, "; "))
 }

@@ -74,20 +74,20 @@ func (Host) TryListen(address string) error {
 
 // PortOwner names the program that listens on a TCP port, if the permissions allow it.
 func (Host) PortOwner(port uint16) string {
-	wanted := map[string]bool{}
+	socketLinks := map[string]bool{}
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		b, _ := os.ReadFile(table) // without IPv6, the second one is missing
 		for line := range strings.Lines(string(b)) {
 			v := strings.Fields(line) // sl local_address rem_address st ... inode
 			if len(v) > 9 && strings.HasSuffix(v[1], fmt.Sprintf(":%04X", port)) && v[3] == "0A" {
-				wanted["socket:["+v[9]+"]"] = true
+				socketLinks["socket:["+v[9]+"]"] = true
 			}
 		}
 	}
 
 	links, _ := filepath.Glob("/proc/[0-9]*/fd/*")
 	for _, link := range links {
-		if target, err := os.Readlink(link); err == nil && wanted[target] {
+		if target, err := os.Readlink(link); err == nil && socketLinks[target] {
 			pid := strings.Split(link, "/")[2]
 			name, _ := os.ReadFile("/proc/" + pid + "/comm")
 			return fmt.Sprintf("%s (process %s)", strings.TrimSpace(string(name)), pid)

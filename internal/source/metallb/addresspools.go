@@ -12,37 +12,37 @@ import (
 
 // Configuration joins MetalLB's custom resources.
 type Configuration struct {
-	pools          accepted[*PoolObject]
-	advertisements accepted[*AdvertisementObject]
-	bgp            customBGP
-	newest, valid  *PoolConfig // the ConfigMap, and its last version without an error; each may be nil
+	pools                           lastValid[*PoolObject]
+	advertisements                  lastValid[*AdvertisementObject]
+	bgp                             bgpState
+	newestConfigMap, validConfigMap *PoolConfig // the ConfigMap, and its last version without an error; each may be nil
 
-	objects []model.ConfigObject
-	joined  []model.Pool // in the order in which Services get their addresses
-	notes   []model.ConfigNote
-	problem string // of pools and L2Advertisements; an error in an object for BGP changes no address
+	objects       []model.ConfigObject
+	resolvedPools []model.Pool // in the order in which Services get their addresses
+	notes         []model.ConfigNote
+	problem       string // of pools and L2Advertisements; an error in an object for BGP changes no address
 
-	configNotes int // about the ConfigMap; each is an Event, so there is a limit
+	configMapNoteCount int // about the ConfigMap; each is an Event, so there is a limit
 
-	namespace                 string               // that counts
-	ignored                   []model.ConfigObject // in other namespaces
-	poolsHere, poolsElsewhere bool                 // IPAddressPools exist in the namespace, and in others
+	namespace                   string               // that counts
+	ignored                     []model.ConfigObject // in other namespaces
+	hasPools, hasPoolsElsewhere bool                 // IPAddressPools exist in the namespace, and in others
 }
 
-// maxIgnored bounds the work and the Events for the objects of one kind in other namespaces.
-const maxIgnored = 100
+// maxIgnoredObjects bounds the work and the Events for the objects of one kind in other namespaces.
+const maxIgnoredObjects = 100
 
-// accepted has the newest valid version of each object, so that a mistake takes nothing away that works.
-type accepted[T interface {
-	config() (model.ConfigObject, error)
+// lastValid has the newest valid version of each object, so that a mistake takes nothing away that works.
+type lastValid[T interface {
+	refAndError() (model.ConfigObject, error)
 }] map[model.ObjectName]T
 
-// follow returns the accepted version of all objects, in the order of their names. It passes over other namespaces.
-func (a accepted[T]) follow(c *Configuration, all map[model.ObjectName]T) (valid []T) {
-	maps.DeleteFunc(a, func(n model.ObjectName, _ T) bool { _, exists := all[n]; return !exists })
-	limit := len(c.ignored) + maxIgnored
-	for _, n := range slices.SortedFunc(maps.Keys(all), model.ObjectName.Compare) {
-		object, err := all[n].config()
+// update returns the accepted version of all objects, in the order of their names. It passes over other namespaces.
+func (lv lastValid[T]) update(c *Configuration, current map[model.ObjectName]T) (valid []T) {
+	maps.DeleteFunc(lv, func(n model.ObjectName, _ T) bool { _, exists := current[n]; return !exists })
+	limit := len(c.ignored) + maxIgnoredObjects
+	for _, n := range slices.SortedFunc(maps.Keys(current), model.ObjectName.Compare) {
+		object, err := current[n].refAndError()
 		if n.Namespace != c.namespace {
 			if len(c.ignored) < limit {
 				c.ignored = append(c.ignored, object)
@@ -54,68 +54,68 @@ func (a accepted[T]) follow(c *Configuration, all map[model.ObjectName]T) (valid
 		if err != nil {
 			c.notes = append(c.notes, model.ConfigNote{Object: object, Reason: model.InvalidConfig, Text: err.Error()})
 		} else {
-			a[n] = all[n]
+			lv[n] = current[n]
 		}
 
-		if o, ok := a[n]; ok {
+		if o, ok := lv[n]; ok {
 			valid = append(valid, o)
 		}
 	}
 	return valid
 }
 
-func (c *Configuration) notef(o model.ConfigObject, reason, format string, v ...any) {
+func (c *Configuration) addNotef(o model.ConfigObject, reason, format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if o.Kind == "ConfigMap" {
-		c.configNotes++
-		if c.configNotes > model.MaxWarnings {
+		c.configMapNoteCount++
+		if c.configMapNoteCount > model.MaxWarnings {
 			return
 		}
-		text = configKeys.Replace(text)
+		text = configMapKeyReplacer.Replace(text)
 	}
 	c.notes = append(c.notes, model.ConfigNote{Object: o, Reason: reason, Text: text})
 }
 
-// join makes the pools and the peers of the present objects. config is the ConfigMap in force.
-func (c *Configuration) join(b *Objects, config *PoolConfig) {
+// resolve makes the pools and the peers of the present objects. config is the ConfigMap in force.
+func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	c.objects = nil
-	c.joined = nil
+	c.resolvedPools = nil
 	c.notes = nil
 	c.ignored = nil
-	c.configNotes = 0
-	c.namespace = b.Namespace
-	pools := c.pools.follow(c, b.AddressPools)
-	c.poolsHere = len(c.objects) > 0
-	c.poolsElsewhere = len(c.ignored) > 0
-	advertisements := c.advertisements.follow(c, b.L2Advertisements)
-	c.problem = problemIn(c.notes)
+	c.configMapNoteCount = 0
+	c.namespace = objs.Namespace
+	pools := c.pools.update(c, objs.AddressPools)
+	c.hasPools = len(c.objects) > 0
+	c.hasPoolsElsewhere = len(c.ignored) > 0
+	advertisements := c.advertisements.update(c, objs.L2Advertisements)
+	c.problem = summarizeErrors(c.notes)
 
 	// Of two pools with the same address, the older one keeps it.
-	slices.SortStableFunc(pools, func(a, b *PoolObject) int { return a.created.Compare(b.created) })
+	slices.SortStableFunc(pools, func(a, objs *PoolObject) int { return a.created.Compare(objs.created) })
 	ranges := map[*PoolObject][]model.AddrRange{}
 	for i, p := range pools {
-		ranges[p] = c.disjoint(p, pools[:i], ranges)
+		ranges[p] = c.disjointRanges(p, pools[:i], ranges)
 	}
 
-	slices.SortFunc(pools, func(a, b *PoolObject) int {
-		return cmp.Or(-model.CompareBool(a.selective, b.selective), model.CompareBool(a.priority == 0, b.priority == 0),
-			cmp.Compare(a.priority, b.priority), cmp.Compare(a.pool.Name, b.pool.Name))
+	slices.SortFunc(pools, func(a, objs *PoolObject) int {
+		return cmp.Or(-model.CompareBool(a.hasServiceAllocation, objs.hasServiceAllocation), model.CompareBool(a.priority == 0, objs.priority == 0),
+			cmp.Compare(a.priority, objs.priority), cmp.Compare(a.pool.Name, objs.pool.Name))
 	})
 
 	for _, o := range pools {
 		p := o.pool
 		p.Ranges = ranges[o]
-		p.Namespaces = o.selectedNamespaces(b.Namespaces)
+		p.Namespaces = o.selectedNamespaces(objs.Namespaces)
 		for _, a := range advertisements {
-			if a.selects(o) {
+			if a.selectsPool(o) {
 				p.Advertisements = append(p.Advertisements, a.advertisement)
 			}
 		}
-		c.joined = append(c.joined, p)
+		c.resolvedPools = append(c.resolvedPools, p)
 	}
 
-	c.joinBGP(b, config)
-	c.addRoutes(c.bgp.routes, c.joined, func(a *routeConfig, i int) bool { return a.selects(pools[i]) }, b.Nodes)
+	c.resolveBGP(objs, config)
+	c.addRoutes(c.bgp.routes, c.resolvedPools, func(a *routeConfig, i int) bool { return a.selectsPool(pools[i]) }, objs.Nodes)
 
 	// The pools of the ConfigMap have their advertisements already, so this is only for the notes.
 	copies := slices.Clone(config.Pools)
@@ -124,12 +124,12 @@ func (c *Configuration) join(b *Objects, config *PoolConfig) {
 	}
 
 	c.addRoutes(config.routes, copies, func(a *routeConfig, i int) bool { return a.pools[0] == copies[i].Name },
-		b.Nodes)
+		objs.Nodes)
 }
 
 // noteIgnored adds a note about each object in another namespace.
 func (c *Configuration) noteIgnored(l *model.LoadBalancing) {
-	l.HasPoolsInOtherNamespaces, l.Objects, l.Notes = c.poolsElsewhere, slices.Concat(l.Objects,
+	l.HasPoolsInOtherNamespaces, l.Objects, l.Notes = c.hasPoolsElsewhere, slices.Concat(l.Objects,
 		c.ignored), slices.Clip(l.Notes)
 	for _, o := range c.ignored {
 		l.Notes = append(l.Notes, model.ConfigNote{
@@ -143,7 +143,7 @@ func (c *Configuration) noteIgnored(l *model.LoadBalancing) {
 
 // NodeLabelKeys returns the keys of the labels by which advertisements and peers select nodes.
 func (c *Configuration) NodeLabelKeys() map[string]bool {
-	selectors := slices.Clone(c.bgp.labels)
+	selectors := slices.Clone(c.bgp.nodeSelectors)
 	for _, o := range c.advertisements {
 		selectors = append(selectors, o.advertisement.Nodes...)
 		for _, p := range o.advertisement.Preferred {
@@ -157,58 +157,58 @@ func (c *Configuration) NodeLabelKeys() map[string]bool {
 	return keys
 }
 
-// disjoint returns the ranges of a pool that overlap neither with each other nor with those of older pools.
-func (c *Configuration) disjoint(p *PoolObject, older []*PoolObject,
-	ranges map[*PoolObject][]model.AddrRange) (out []model.AddrRange) {
+// disjointRanges returns the ranges of a pool that overlap neither with each other nor with those of older pools.
+func (c *Configuration) disjointRanges(p *PoolObject, older []*PoolObject,
+	ranges map[*PoolObject][]model.AddrRange) (kept []model.AddrRange) {
 	for _, r := range p.pool.Ranges {
-		with := ""
-		if slices.ContainsFunc(out, r.Overlaps) {
-			with = "another range of this pool"
+		overlapsWith := ""
+		if slices.ContainsFunc(kept, r.Overlaps) {
+			overlapsWith = "another range of this pool"
 		}
 
 		for _, o := range older {
 			if i := slices.IndexFunc(ranges[o], r.Overlaps); i >= 0 {
-				with = fmt.Sprintf("%s of the older pool %q", ranges[o][i], o.pool.Name)
+				overlapsWith = fmt.Sprintf("%s of the older pool %q", ranges[o][i], o.pool.Name)
 			}
 		}
 
-		if with == "" {
-			out = append(out, r)
+		if overlapsWith == "" {
+			kept = append(kept, r)
 			continue
 		}
-		c.notef(p.pool.Object, model.NotServed, "%s is not used, because it overlaps with %s", r, with)
+		c.addNotef(p.pool.Object, model.NotServed, "%s is not used, because it overlaps with %s", r, overlapsWith)
 	}
-	return out
+	return kept
 }
 
 // selectedNamespaces returns the namespaces that the pool serves; nil if it serves all.
 func (o *PoolObject) selectedNamespaces(matching func(model.Selectors) []string) []string {
 	selected := slices.Clone(o.pool.Namespaces)
-	if len(o.namespaces) > 0 {
-		selected = append(selected, matching(o.namespaces)...)
+	if len(o.namespaceSelectors) > 0 {
+		selected = append(selected, matching(o.namespaceSelectors)...)
 	}
 	slices.Sort(selected)
 	return slices.Compact(selected)
 }
 
-// poolChoice has the pools of an advertisement, by name and by label. Without both, it is all pools.
-type poolChoice struct {
+// poolSelection has the pools of an advertisement, by name and by label. Without both, it is all pools.
+type poolSelection struct {
 	pools     []string
 	selectors model.Selectors
 }
 
-func (o *poolChoice) selects(p *PoolObject) bool {
-	return len(o.pools)+len(o.selectors) == 0 || slices.Contains(o.pools, p.pool.Name) ||
-		(len(o.selectors) > 0 && o.selectors.Match(p.labels))
+func (ps *poolSelection) selectsPool(p *PoolObject) bool {
+	return len(ps.pools)+len(ps.selectors) == 0 || slices.Contains(ps.pools, p.pool.Name) ||
+		(len(ps.selectors) > 0 && ps.selectors.Match(p.labels))
 }
 
-// problemIn joins the errors among some notes.
-func problemIn(notes []model.ConfigNote) string {
-	var all []string
+// summarizeErrors joins the errors among some notes.
+func summarizeErrors(notes []model.ConfigNote) string {
+	var messages []string
 	for _, n := range notes {
 		if n.Reason == model.InvalidConfig {
-			all = append(all, fmt.Sprintf("%s %s: %s", n.Object.Kind, n.Object.Name.Name, n.Text))
+			messages = append(messages, fmt.Sprintf("%s %s: %s", n.Object.Kind, n.Object.Name.Name, n.Text))
 		}
 	}
-	return strings.Join(all, "; ")
+	return strings.Join(messages, "; ")
 }

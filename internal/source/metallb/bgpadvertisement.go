@@ -31,14 +31,14 @@ type advertisementSpec struct {
 // routeConfig is a BGP advertisement with its pools. It has its communities only after withCommunities.
 type routeConfig struct {
 	model.BGPAdvertisement
-	poolChoice
+	poolSelection
 	communities []string // values and aliases
 }
 
 func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 	o.advertisement = routeConfig{
-		poolChoice:  poolChoice{pools: spec.Pools},
-		communities: spec.Communities,
+		poolSelection: poolSelection{pools: spec.Pools},
+		communities:   spec.Communities,
 		BGPAdvertisement: model.BGPAdvertisement{
 			Name:      o.Name().Name,
 			Peers:     spec.Peers,
@@ -51,9 +51,9 @@ func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 
 	a := &o.advertisement
 	var errs [4]error
-	a.selectors, errs[0] = selectors("spec.ipAddressPoolSelectors", spec.PoolSelectors)
-	a.Nodes, errs[1] = selectors("spec.nodeSelectors", spec.NodeSelectors)
-	a.Services, errs[2] = selectors("spec.serviceSelectors", spec.ServiceSelectors)
+	a.selectors, errs[0] = convertSelectors("spec.ipAddressPoolSelectors", spec.PoolSelectors)
+	a.Nodes, errs[1] = convertSelectors("spec.nodeSelectors", spec.NodeSelectors)
+	a.Services, errs[2] = convertSelectors("spec.serviceSelectors", spec.ServiceSelectors)
 	switch {
 	case len(a.communities) > maxCommunities:
 		errs[3] = fmt.Errorf("spec.communities has %d entries, and the limit is %d", len(a.communities), maxCommunities)

@@ -17,8 +17,8 @@ import (
 
 // The parts for BGP in MetalLB's ConfigMap. Each entry becomes the BGPObject that its custom resource would.
 
-// configKeys turns a message about a custom resource into one about the ConfigMap.
-var configKeys = strings.NewReplacer("; set it, or spec.dynamicASN", "", "; set it, or spec.interface", "",
+// configMapKeyReplacer turns a message about a custom resource into one about the ConfigMap.
+var configMapKeyReplacer = strings.NewReplacer("; set it, or spec.dynamicASN", "", "; set it, or spec.interface", "",
 	" or dualStackAddressFamily", "", "spec.myASN", "my-asn", "spec.peerASN", "peer-asn",
 	"spec.peerAddress", "peer-address", "spec.sourceAddress", "source-address", "spec.routerID", "router-id",
 	"spec.holdTime", "hold-time", "spec.keepaliveTime", "keepalive-time", "spec.nodeSelectors", "node-selectors",
@@ -34,12 +34,12 @@ type bgpSections struct {
 	advertisements               map[string]*yaml.Node // by the name of the pool
 }
 
-// otherKeys collects the keys that a type lacks.
-type otherKeys map[string]yaml.Node
+// unknownKeys collects the keys that a type lacks.
+type unknownKeys map[string]yaml.Node
 
-func (keys otherKeys) check() error {
+func (keys unknownKeys) checkEmpty() error {
 	if len(keys) > 0 {
-		return fmt.Errorf("unknown key %q", keyInMessage(slices.Min(slices.Collect(maps.Keys(keys)))))
+		return fmt.Errorf("unknown key %q", redactKey(slices.Min(slices.Collect(maps.Keys(keys)))))
 	}
 	return nil
 }
@@ -62,59 +62,59 @@ type peerEntry struct {
 			Key      string                       `yaml:"key"`
 			Operator metav1.LabelSelectorOperator `yaml:"operator"`
 			Values   []string                     `yaml:"values"`
-			Other    otherKeys                    `yaml:",inline"`
+			Other    unknownKeys                  `yaml:",inline"`
 		} `yaml:"match-expressions"`
-		Other otherKeys `yaml:",inline"`
+		Other unknownKeys `yaml:",inline"`
 	} `yaml:"node-selectors"`
-	Other otherKeys `yaml:",inline"`
+	Other unknownKeys `yaml:",inline"`
 }
 
 type profileEntry struct {
 	Name  string      `yaml:"name"`
 	Spec  profileSpec `yaml:",inline"`
-	Other otherKeys   `yaml:",inline"`
+	Other unknownKeys `yaml:",inline"`
 }
 
 type advertisementEntry struct {
-	Length4     *int      `yaml:"aggregation-length"`
-	Length6     *int      `yaml:"aggregation-length-v6"`
-	LocalPref   uint32    `yaml:"localpref"`
-	Communities []string  `yaml:"communities"`
-	Other       otherKeys `yaml:",inline"`
+	Length4     *int        `yaml:"aggregation-length"`
+	Length6     *int        `yaml:"aggregation-length-v6"`
+	LocalPref   uint32      `yaml:"localpref"`
+	Communities []string    `yaml:"communities"`
+	Other       unknownKeys `yaml:",inline"`
 }
 
-// readBGP leaves out each entry that has an error.
-func (p *poolParser) readBGP() {
-	aliases := p.aliases()
+// parseBGP leaves out each entry that has an error.
+func (p *poolParser) parseBGP() {
+	aliases := p.parseCommunityAliases()
 	c := p.config
-	c.profiles = entries(p, p.bgp.profiles, "bfd-profiles", func(o *BGPObject, e *profileEntry) error {
+	c.profiles = parseEntries(p, p.bgp.profiles, "bfd-profiles", func(o *BGPObject, e *profileEntry) error {
 		err := o.setProfile(&e.Spec)
 		o.profile.Name = e.Name
 		if e.Name == "" {
 			err = errors.New("a BFD profile has no name")
 		}
-		return cmp.Or(e.Other.check(), err)
+		return cmp.Or(e.Other.checkEmpty(), err)
 	})
 
 	profiles := map[string]*model.BFDProfile{}
 	for _, o := range c.profiles {
 		if profiles[o.profile.Name] != nil {
-			p.fault(fmt.Errorf("line %d: duplicate definition of BFD profile %q", o.line, o.profile.Name))
+			p.recordBGPError(fmt.Errorf("line %d: duplicate definition of BFD profile %q", o.line, o.profile.Name))
 		} else {
 			profiles[o.profile.Name] = &o.profile
 		}
 	}
 
-	c.peers = entries(p, p.bgp.peers, "peers", func(o *BGPObject, e *peerEntry) error { return e.set(o, profiles) })
+	c.peers = parseEntries(p, p.bgp.peers, "peers", func(o *BGPObject, e *peerEntry) error { return e.convertTo(o, profiles) })
 	for i := range c.Pools {
 		if pool := &c.Pools[i]; pool.Advertised {
-			p.advertise(pool, aliases)
+			p.parseAdvertisements(pool, aliases)
 		}
 	}
 }
 
-// set names the peer after its address, so that the name does not depend on the other peers.
-func (e *peerEntry) set(o *BGPObject, profiles map[string]*model.BFDProfile) error {
+// convertTo names the peer after its address, so that the name does not depend on the other peers.
+func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfile) error {
 	spec := peerSpec{
 		MyASN:     e.MyASN,
 		PeerASN:   e.PeerASN,
@@ -122,21 +122,21 @@ func (e *peerEntry) set(o *BGPObject, profiles map[string]*model.BFDProfile) err
 		Port:      e.Port,
 		Source:    e.Source,
 		RouterID:  e.RouterID,
-		Hold:      cmp.Or(e.Hold, defaultHold.String()),
+		Hold:      cmp.Or(e.Hold, defaultHoldTime.String()),
 		Keepalive: e.Keepalive,
 		Password:  e.Password,
 		MultiHop:  e.MultiHop,
 	}
 
-	err := e.Other.check()
+	err := e.Other.checkEmpty()
 	for _, s := range e.Nodes {
 		selector := metav1.LabelSelector{MatchLabels: s.Labels}
 		for _, x := range s.Expressions {
 			selector.MatchExpressions = append(selector.MatchExpressions,
 				metav1.LabelSelectorRequirement{Key: x.Key, Operator: x.Operator, Values: x.Values})
-			err = cmp.Or(err, x.Other.check())
+			err = cmp.Or(err, x.Other.checkEmpty())
 		}
-		spec.NodeSelectors, err = append(spec.NodeSelectors, selector), cmp.Or(err, s.Other.check())
+		spec.NodeSelectors, err = append(spec.NodeSelectors, selector), cmp.Or(err, s.Other.checkEmpty())
 	}
 
 	if err = cmp.Or(err, o.setPeer(&spec)); err != nil {
@@ -153,10 +153,10 @@ func (e *peerEntry) set(o *BGPObject, profiles map[string]*model.BFDProfile) err
 	return nil
 }
 
-// advertise gives a pool of protocol bgp its advertisements. If it lists none, it gets one with the defaults.
-func (p *poolParser) advertise(pool *model.Pool, aliases map[string]community) {
-	set := func(o *BGPObject, e *advertisementEntry) error {
-		o.err = cmp.Or(e.Other.check(), o.setAdvertisement(&advertisementSpec{
+// parseAdvertisements gives a pool of protocol bgp its advertisements. If it lists none, it gets one with the defaults.
+func (p *poolParser) parseAdvertisements(pool *model.Pool, aliases map[string]community) {
+	convert := func(o *BGPObject, e *advertisementEntry) error {
+		o.err = cmp.Or(e.Other.checkEmpty(), o.setAdvertisement(&advertisementSpec{
 			Pools:       []string{pool.Name},
 			Length4:     e.Length4,
 			Length6:     e.Length6,
@@ -175,33 +175,33 @@ func (p *poolParser) advertise(pool *model.Pool, aliases map[string]community) {
 
 	list := p.bgp.advertisements[pool.Name]
 	if isEmpty(list) {
-		_ = set(&BGPObject{object: p.config.object()}, &advertisementEntry{}) // the defaults are valid
+		_ = convert(&BGPObject{object: p.config.objectRef()}, &advertisementEntry{}) // the defaults are valid
 		return
 	}
-	entries(p, list, "bgp-advertisements", set)
+	parseEntries(p, list, "bgp-advertisements", convert)
 }
 
-func (p *poolParser) aliases() map[string]community {
+func (p *poolParser) parseCommunityAliases() map[string]community {
 	aliases := map[string]community{}
 	n := p.bgp.communities
 	if isEmpty(n) {
 		return aliases
 	}
 
-	n = resolved(n)
+	n = resolveAlias(n)
 	if n.Kind != yaml.MappingNode {
-		p.fault(at(n, "bgp-communities must be a mapping of names to communities"))
+		p.recordBGPError(errorAt(n, "bgp-communities must be a mapping of names to communities"))
 		return aliases
 	}
 
 	for i := 0; i < len(n.Content); i += 2 {
-		name, value := n.Content[i], resolved(n.Content[i+1]).Value
+		name, value := n.Content[i], resolveAlias(n.Content[i+1]).Value
 		_, twice := aliases[name.Value]
 		switch c, ok := parseCommunity(value); {
 		case twice:
-			p.fault(at(name, "key %q is there twice", name.Value))
+			p.recordBGPError(errorAt(name, "key %q is there twice", name.Value))
 		case !ok:
-			p.fault(at(name, "%.60q is not %s", value, communityForms))
+			p.recordBGPError(errorAt(name, "%.60q is not %s", value, communityForms))
 		default:
 			aliases[name.Value] = c
 		}
@@ -209,50 +209,50 @@ func (p *poolParser) aliases() map[string]community {
 	return aliases
 }
 
-// entries reads a list, which may be nil, and returns the objects of the entries that are valid.
-func entries[E any](p *poolParser, list *yaml.Node, key string, set func(*BGPObject, *E) error) (valid []*BGPObject) {
+// parseEntries reads a list, which may be nil, and returns the objects of the entries that are valid.
+func parseEntries[E any](p *poolParser, list *yaml.Node, key string, convert func(*BGPObject, *E) error) (valid []*BGPObject) {
 	if list == nil {
 		return nil
 	}
 
-	err := each(list, key, func(n *yaml.Node) error {
-		size := countNodes(n, maxBGPEntry)
-		p.size += max(size, minBGPEntry)
-		if size > maxBGPEntry || p.size > maxBGPConfig {
-			return at(n, "%s are too large, so they are read only up to here", key)
+	err := decodeList(list, key, func(n *yaml.Node) error {
+		size := countNodes(n, maxBGPEntryNodes)
+		p.bgpNodeCount += max(size, minBGPEntryNodes)
+		if size > maxBGPEntryNodes || p.bgpNodeCount > maxBGPConfigNodes {
+			return errorAt(n, "%s are too large, so they are read only up to here", key)
 		}
 
 		var entry E
-		o := &BGPObject{object: p.config.object(), created: p.created, line: n.Line}
+		o := &BGPObject{object: p.config.objectRef(), created: p.created, line: n.Line}
 		if err := n.Decode(&entry); err != nil {
-			p.fault(entryFault(n, key, err))
-		} else if err := set(o, &entry); err != nil {
-			p.fault(at(n, "%s", configKeys.Replace(err.Error())))
+			p.recordBGPError(rewordDecodeError(n, key, err))
+		} else if err := convert(o, &entry); err != nil {
+			p.recordBGPError(errorAt(n, "%s", configMapKeyReplacer.Replace(err.Error())))
 		} else {
 			valid = append(valid, o)
 		}
 		return nil
 	})
 	if err != nil {
-		p.fault(err)
+		p.recordBGPError(err)
 	}
 	return valid
 }
 
-var wrongValue = regexp.MustCompile(`line (\d+): cannot unmarshal .* into (uint16|uint32|int|bool)\n`)
+var wrongTypePattern = regexp.MustCompile(`line (\d+): cannot unmarshal .* into (uint16|uint32|int|bool)\n`)
 
-// entryFault rewords an error of the library, which names Go types and may quote a password.
-func entryFault(n *yaml.Node, key string, err error) error {
-	if m := wrongValue.FindStringSubmatch(err.Error() + "\n"); m != nil {
-		return fmt.Errorf("line %s: a value in %s must be %s", m[1], key, typeInWords(m[2]))
+// rewordDecodeError rewords an error of the library, which names Go types and may quote a password.
+func rewordDecodeError(n *yaml.Node, key string, err error) error {
+	if m := wrongTypePattern.FindStringSubmatch(err.Error() + "\n"); m != nil {
+		return fmt.Errorf("line %s: a value in %s must be %s", m[1], key, describeKind(m[2]))
 	}
-	return at(n, "an entry of %s has a key twice, or mixes up a list, a mapping and a single value", key)
+	return errorAt(n, "an entry of %s has a key twice, or mixes up a list, a mapping and a single value", key)
 }
 
 // countNodes follows aliases, and stops counting above a limit.
 func countNodes(n *yaml.Node, limit int) int {
 	count := 1
-	for _, child := range resolved(n).Content {
+	for _, child := range resolveAlias(n).Content {
 		if count > limit {
 			break
 		}
@@ -261,7 +261,7 @@ func countNodes(n *yaml.Node, limit int) int {
 	return count
 }
 
-func (p *poolParser) fault(err error) {
+func (p *poolParser) recordBGPError(err error) {
 	if len(p.config.BGPErrors) < model.MaxWarnings {
 		p.config.BGPErrors = append(p.config.BGPErrors, err.Error())
 	}

@@ -14,120 +14,120 @@ import (
 	"minato/internal/model"
 )
 
-// customBGP joins the objects of the kinds for BGP.
-type customBGP struct {
-	peers, advertisements, profiles, communities accepted[*BGPObject]
+// bgpState joins the objects of the kinds for BGP.
+type bgpState struct {
+	peers, advertisements, profiles, communities lastValid[*BGPObject]
 
-	joined []model.BGPPeer // sorted by name
-	names  map[string]bool // of all valid peers, also of those that are not in joined
-	routes []*BGPObject    // the advertisements in force
-	labels model.Selectors // by which peers and advertisements select nodes
+	resolvedPeers []model.BGPPeer // sorted by name
+	peerNames     map[string]bool // of all valid peers, also of those that are not in joined
+	routes        []*BGPObject    // the advertisements in force
+	nodeSelectors model.Selectors // by which peers and advertisements select nodes
 
-	// whole has each peer as it last was with its Secret and its profile, so that a typing error ends no session.
-	whole map[string]model.BGPPeer
+	// lastCompletePeers has each peer as it last was with its Secret and its profile, so that a typing error ends no session.
+	lastCompletePeers map[string]model.BGPPeer
 
-	needsSecrets  bool // a peer in force names one
-	fromConfigMap bool // there is no BGPPeer
+	needsSecrets       bool // a peer in force names one
+	usesConfigMapPeers bool // there is no BGPPeer
 }
 
-func newCustomBGP() customBGP {
-	return customBGP{
-		peers:          accepted[*BGPObject]{},
-		advertisements: accepted[*BGPObject]{},
-		profiles:       accepted[*BGPObject]{},
-		communities:    accepted[*BGPObject]{},
+func newBGPState() bgpState {
+	return bgpState{
+		peers:          lastValid[*BGPObject]{},
+		advertisements: lastValid[*BGPObject]{},
+		profiles:       lastValid[*BGPObject]{},
+		communities:    lastValid[*BGPObject]{},
 	}
 }
 
-// joinBGP finds the peers and the advertisements that are in force. The peers of the ConfigMap count only while there
+// resolveBGP finds the peers and the advertisements that are in force. The peers of the ConfigMap count only while there
 // is no BGPPeer: MetalLB ignores the ConfigMap since v0.13, so many clusters have a forgotten one.
-func (c *Configuration) joinBGP(b *Objects, config *PoolConfig) {
-	aliases := c.aliases(c.bgp.communities.follow(c, b.Communities))
+func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
+	aliases := c.mergeAliases(c.bgp.communities.update(c, objs.Communities))
 	advertisements := map[model.ObjectName]*BGPObject{}
-	for name, o := range b.BGPAdvertisements {
+	for name, o := range objs.BGPAdvertisements {
 		advertisements[name] = o.withCommunities(aliases)
 	}
 
-	c.bgp.routes = c.bgp.advertisements.follow(c, advertisements)
-	profiles := append(c.bgp.profiles.follow(c, b.BFDProfiles), config.profiles...)
-	peers := c.bgp.peers.follow(c, b.BGPPeers)
-	if c.noteRefused(b) { // with a part of the configuration, a session could withdraw routes
+	c.bgp.routes = c.bgp.advertisements.update(c, advertisements)
+	profiles := append(c.bgp.profiles.update(c, objs.BFDProfiles), config.profiles...)
+	peers := c.bgp.peers.update(c, objs.BGPPeers)
+	if c.noteRefused(objs) { // with a part of the configuration, a session could withdraw routes
 		peers = nil
 	}
 
-	c.bgp.fromConfigMap = len(peers) == 0
-	if c.bgp.fromConfigMap {
+	c.bgp.usesConfigMapPeers = len(peers) == 0
+	if c.bgp.usesConfigMapPeers {
 		peers = config.peers
 	} else if len(config.peers) > 0 {
-		c.notef(config.object(), model.NotServed, "BGPPeers have taken the place of the peers in this ConfigMap")
+		c.addNotef(config.objectRef(), model.NotServed, "BGPPeers have taken the place of the peers in this ConfigMap")
 	}
 
-	c.joinPeers(b, peers)
+	c.resolvePeers(objs, peers)
 	for _, o := range slices.Concat(peers, c.bgp.routes, profiles) {
-		for _, text := range o.unserved {
-			c.unserved(o, "%s", text)
+		for _, text := range o.warnings {
+			c.noteNotServed(o, "%s", text)
 		}
 	}
 
 	for _, o := range profiles {
-		c.noteMinimumTTL(o)
+		c.noteUnusedMinimumTTL(o)
 	}
 
-	c.bgp.labels = nil
+	c.bgp.nodeSelectors = nil
 	for _, o := range slices.Concat(peers, c.bgp.routes) {
-		c.bgp.labels = append(append(c.bgp.labels, o.peer.Nodes...), o.advertisement.Nodes...)
+		c.bgp.nodeSelectors = append(append(c.bgp.nodeSelectors, o.peer.Nodes...), o.advertisement.Nodes...)
 	}
 }
 
-// joinPeers adds what the peers name. Those of the ConfigMap get a suffix if their name is taken.
-func (c *Configuration) joinPeers(b *Objects, all []*BGPObject) {
-	before := c.bgp.whole
-	c.bgp.joined = nil
-	c.bgp.names = map[string]bool{}
-	c.bgp.whole = map[string]model.BGPPeer{}
-	named := make([]*BGPObject, len(all))
+// resolvePeers adds what the peers name. Those of the ConfigMap get a suffix if their name is taken.
+func (c *Configuration) resolvePeers(objs *Objects, peers []*BGPObject) {
+	previous := c.bgp.lastCompletePeers
+	c.bgp.resolvedPeers = nil
+	c.bgp.peerNames = map[string]bool{}
+	c.bgp.lastCompletePeers = map[string]model.BGPPeer{}
+	named := make([]*BGPObject, len(peers))
 	suffixes := map[string]int{}
-	for i, o := range all {
+	for i, o := range peers {
 		named[i] = new(*o)
-		for c.bgp.names[named[i].peer.Name] {
+		for c.bgp.peerNames[named[i].peer.Name] {
 			suffixes[o.peer.Name]++
 			named[i].peer.Name = o.peer.Name + "-" + strconv.Itoa(1+suffixes[o.peer.Name])
 		}
-		c.bgp.names[named[i].peer.Name] = true
+		c.bgp.peerNames[named[i].peer.Name] = true
 	}
 
-	slices.SortStableFunc(named, byAge)
-	secrets := b.BGPSecrets
+	slices.SortStableFunc(named, compareByAge)
+	secrets := objs.BGPSecrets
 	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).HasPasswordSecret)
 	for _, o := range named {
-		if lack := cmp.Or(c.addPassword(&o.peer, secrets, b), c.addProfile(&o.peer)); lack != "" {
-			last, known := before[o.peer.Name]
+		if lack := cmp.Or(c.resolvePassword(&o.peer, secrets, objs), c.resolveProfile(&o.peer)); lack != "" {
+			last, known := previous[o.peer.Name]
 			if !known || last.Object != o.peer.Object {
-				c.unserved(o, "no node opens a session with this peer, because %s", lack)
+				c.noteNotServed(o, "no node opens a session with this peer, because %s", lack)
 				continue
 			}
-			c.unserved(o, "%s, so the last complete version of this peer stays in force until the agents restart", lack)
+			c.noteNotServed(o, "%s, so the last complete version of this peer stays in force until the agents restart", lack)
 			o.peer.BGPPeer = last
 		}
 
-		c.noteNoNode(o, b)
-		c.bgp.whole[o.peer.Name] = o.peer.BGPPeer
-		if c.leaveOutDuplicates(o, b.Nodes) {
-			c.bgp.joined = append(c.bgp.joined, o.peer.BGPPeer)
+		c.noteIfNoNodeSelected(o, objs)
+		c.bgp.lastCompletePeers[o.peer.Name] = o.peer.BGPPeer
+		if c.excludeDuplicateSessions(o, objs.Nodes) {
+			c.bgp.resolvedPeers = append(c.bgp.resolvedPeers, o.peer.BGPPeer)
 		}
 	}
-	slices.SortFunc(c.bgp.joined, func(a, b model.BGPPeer) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(c.bgp.resolvedPeers, func(a, objs model.BGPPeer) int { return cmp.Compare(a.Name, objs.Name) })
 }
 
-func byAge(a, b *BGPObject) int { return a.created.Compare(b.created) }
+func compareByAge(a, b *BGPObject) int { return a.created.Compare(b.created) }
 
-// aliases returns the aliases of all Community objects. The older object keeps an alias that two define.
-func (c *Configuration) aliases(all []*BGPObject) map[string]community {
-	slices.SortStableFunc(all, byAge)
+// mergeAliases returns the aliases of all Community objects. The older object keeps an alias that two define.
+func (c *Configuration) mergeAliases(communities []*BGPObject) map[string]community {
+	slices.SortStableFunc(communities, compareByAge)
 	aliases := map[string]community{}
-	for _, o := range all {
-		for _, text := range o.unserved {
-			c.unserved(o, "%s", text)
+	for _, o := range communities {
+		for _, text := range o.warnings {
+			c.noteNotServed(o, "%s", text)
 		}
 
 		var taken []string
@@ -140,7 +140,7 @@ func (c *Configuration) aliases(all []*BGPObject) map[string]community {
 		}
 
 		if len(taken) > 0 {
-			c.unserved(o, "these aliases are not used, because an older Community defines them: %s", fewNames(taken))
+			c.noteNotServed(o, "these aliases are not used, because an older Community defines them: %s", quoteFirstNames(taken))
 		}
 	}
 	return aliases
@@ -149,44 +149,44 @@ func (c *Configuration) aliases(all []*BGPObject) map[string]community {
 // noteRefused reports whether the account may not read one of the kinds for BGP.
 func (c *Configuration) noteRefused(b *Objects) bool {
 	if len(b.ForbiddenResources) > 0 {
-		c.notef(model.ConfigObject{}, model.NotServed, "BGPPeers have no effect, because the account may not read %s; "+
+		c.addNotef(model.ConfigObject{}, model.NotServed, "BGPPeers have no effect, because the account may not read %s; "+
 			"install the manifests of this release", strings.Join(b.ForbiddenResources, ", "))
 	}
 	return len(b.ForbiddenResources) > 0
 }
 
-// addPassword gives a peer the password of the Secret that it names, if any. It returns what is lacking for that.
-func (c *Configuration) addPassword(p *peerConfig, all map[model.ObjectName]BGPSecret, b *Objects) string {
-	name := model.ObjectName{Namespace: c.namespace, Name: p.secret}
-	s, exists := all[name]
+// resolvePassword gives a peer the password of the Secret that it names, if any. It returns what is lacking for that.
+func (c *Configuration) resolvePassword(p *peerConfig, secrets map[model.ObjectName]BGPSecret, objs *Objects) string {
+	name := model.ObjectName{Namespace: c.namespace, Name: p.secretName}
+	secret, exists := secrets[name]
 	switch {
-	case p.secret == "":
+	case p.secretName == "":
 		return ""
-	case b.AssumeBGPSecrets:
-		s.password = "unknown"
-	case b.SecretsForbidden:
+	case objs.AssumeBGPSecrets:
+		secret.password = "unknown"
+	case objs.SecretsForbidden:
 		return fmt.Sprintf("the account may not read the Secret %s; bind the ClusterRole minato-pool-namespace to it "+
 			"with a RoleBinding in that namespace", name)
 	case !exists:
 		return fmt.Sprintf("there is no Secret %s of type %s", name, corev1.SecretTypeBasicAuth)
-	case !s.found:
+	case !secret.hasPassword:
 		return fmt.Sprintf("the Secret %s has no key %q", name, corev1.BasicAuthPasswordKey)
-	case len(s.password) > maxBGPPassword:
-		return fmt.Sprintf("the password in the Secret %s is longer than %d bytes", name, maxBGPPassword)
-	case s.password == "":
-		c.notef(p.Object, model.NotServed, "the session has no password, because that in the Secret %s is empty", name)
+	case len(secret.password) > maxBGPPasswordLen:
+		return fmt.Sprintf("the password in the Secret %s is longer than %d bytes", name, maxBGPPasswordLen)
+	case secret.password == "":
+		c.addNotef(p.Object, model.NotServed, "the session has no password, because that in the Secret %s is empty", name)
 	}
 
-	p.Session.Password = s.password
+	p.Session.Password = secret.password
 	return ""
 }
 
-// addProfile gives a peer the BFDProfile that it names, if any. It returns what is lacking for that.
-func (c *Configuration) addProfile(p *peerConfig) string {
-	if p.profile == "" {
+// resolveProfile gives a peer the BFDProfile that it names, if any. It returns what is lacking for that.
+func (c *Configuration) resolveProfile(p *peerConfig) string {
+	if p.profileName == "" {
 		return ""
 	}
-	name := model.ObjectName{Namespace: c.namespace, Name: p.profile}
+	name := model.ObjectName{Namespace: c.namespace, Name: p.profileName}
 	o := c.bgp.profiles[name]
 	if o == nil {
 		return fmt.Sprintf("there is no valid BFDProfile %s", name)
@@ -195,49 +195,49 @@ func (c *Configuration) addProfile(p *peerConfig) string {
 	return ""
 }
 
-// leaveOutDuplicates takes those nodes from a peer that have the same connection because of an older one, since a
+// excludeDuplicateSessions takes those nodes from a peer that have the same connection because of an older one, since a
 // router closes one of two such connections. It returns false if the peer is of no use then.
-func (c *Configuration) leaveOutDuplicates(o *BGPObject, nodes map[model.ObjectName]*model.Node) bool {
+func (c *Configuration) excludeDuplicateSessions(o *BGPObject, nodes map[model.ObjectName]*model.Node) bool {
 	p := &o.peer
-	same := []string(nil)
+	duplicates := []string(nil)
 	own := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, p.Nodes) })
-	for i := range c.bgp.joined {
-		older := &c.bgp.joined[i]
+	for i := range c.bgp.resolvedPeers {
+		older := &c.bgp.resolvedPeers[i]
 		a, b := &p.Session, &older.Session
 		if a.Addr != b.Addr || a.Port != b.Port || a.Interface != b.Interface || a.VRF != b.VRF || a.Source != b.Source ||
 			(len(p.Nodes)+len(older.Nodes) > 0 && !selectsAny(older.Nodes, own())) {
 			continue
 		}
-		p.Nodes = subtract(p.Nodes, older.Nodes)
+		p.Nodes = subtractSelectors(p.Nodes, older.Nodes)
 		if p.Nodes == nil {
-			c.unserved(o, "this peer is not used, because the older peer %q is the same router", older.Name)
+			c.noteNotServed(o, "this peer is not used, because the older peer %q is the same router", older.Name)
 			return false
 		}
-		same = append(same, older.Name)
+		duplicates = append(duplicates, older.Name)
 	}
 
-	if len(same) > 0 {
-		c.unserved(o, "this peer is not used on the nodes that an older peer for the same router selects: %s", fewNames(same))
+	if len(duplicates) > 0 {
+		c.noteNotServed(o, "this peer is not used on the nodes that an older peer for the same router selects: %s", quoteFirstNames(duplicates))
 	}
 	return true
 }
 
-func selectedNodes(all map[model.ObjectName]*model.Node, by model.Selectors) (selected []*model.Node) {
-	for _, n := range all {
-		if by.Match(n.Labels) {
+func selectedNodes(nodes map[model.ObjectName]*model.Node, selectors model.Selectors) (selected []*model.Node) {
+	for _, n := range nodes {
+		if selectors.Match(n.Labels) {
 			selected = append(selected, n)
 		}
 	}
 	return selected
 }
 
-func selectsAny(by model.Selectors, nodes []*model.Node) bool {
-	return slices.ContainsFunc(nodes, func(n *model.Node) bool { return by.Match(n.Labels) })
+func selectsAny(selectors model.Selectors, nodes []*model.Node) bool {
+	return slices.ContainsFunc(nodes, func(n *model.Node) bool { return selectors.Match(n.Labels) })
 }
 
-// subtract returns selectors for the objects that from selects and other does not. It returns nil if other selects
+// subtractSelectors returns selectors for the objects that from selects and other does not. It returns nil if other selects
 // everything, or if the result would be too large.
-func subtract(from, other model.Selectors) model.Selectors {
+func subtractSelectors(from, other model.Selectors) model.Selectors {
 	if len(other) == 0 || len(other) > maxDerivedSelectors {
 		return nil
 	}

@@ -13,64 +13,64 @@ import (
 
 // The notes about settings for BGP that are valid, but have no effect beside the other objects.
 
-// unserved notes a part of an object that has no effect.
-func (c *Configuration) unserved(o *BGPObject, format string, v ...any) {
+// noteNotServed notes a part of an object that has no effect.
+func (c *Configuration) noteNotServed(o *BGPObject, format string, v ...any) {
 	if o.line > 0 {
 		format = fmt.Sprintf("line %d: %s", o.line, format)
 	}
-	c.notef(o.object, model.NotServed, format, v...)
+	c.addNotef(o.object, model.NotServed, format, v...)
 }
 
-// notePeersOf notes the fields of an advertisement that its peers leave without effect.
-func (c *Configuration) notePeersOf(o *BGPObject) {
+// noteAdvertisementPeers notes the fields of an advertisement that its peers leave without effect.
+func (c *Configuration) noteAdvertisementPeers(o *BGPObject) {
 	a := &o.advertisement
-	var internal, external bool
-	for i := range c.bgp.joined {
-		p := &c.bgp.joined[i]
+	var hasIBGP, hasEBGP bool
+	for i := range c.bgp.resolvedPeers {
+		p := &c.bgp.resolvedPeers[i]
 		if a.AppliesToPeer(p.Name) {
-			internal = internal || p.Session.IsIBGP()
-			external = external || !p.Session.IsIBGP()
+			hasIBGP = hasIBGP || p.Session.IsIBGP()
+			hasEBGP = hasEBGP || !p.Session.IsIBGP()
 		}
 	}
 
-	exists := func(name string) bool { return c.bgp.names[name] }
+	exists := func(name string) bool { return c.bgp.peerNames[name] }
 	if missing := slices.DeleteFunc(slices.Clone(a.Peers), exists); len(missing) > 0 {
-		c.unserved(o, "spec.peers: there is no valid BGPPeer %s", fewNames(missing))
+		c.noteNotServed(o, "spec.peers: there is no valid BGPPeer %s", quoteFirstNames(missing))
 	}
-	if a.LocalPref != 0 && external && !internal {
-		c.unserved(o, "spec.localPref has no effect, because it is for iBGP, and all peers of "+
+	if a.LocalPref != 0 && hasEBGP && !hasIBGP {
+		c.noteNotServed(o, "spec.localPref has no effect, because it is for iBGP, and all peers of "+
 			"this advertisement are eBGP")
 	}
-	if a.Prepend != 0 && internal && !external {
-		c.unserved(o, "spec.asPathPrepend has no effect, because it is for eBGP, and all peers "+
+	if a.Prepend != 0 && hasIBGP && !hasEBGP {
+		c.noteNotServed(o, "spec.asPathPrepend has no effect, because it is for eBGP, and all peers "+
 			"of this advertisement are iBGP")
 	}
 }
 
-// noteNoNode notes a peer that selects no node, if all nodes are known.
-func (c *Configuration) noteNoNode(o *BGPObject, b *Objects) {
-	if len(o.peer.Nodes) == 0 || b.LocalNodeOnly || len(b.Nodes) == 0 {
+// noteIfNoNodeSelected notes a peer that selects no node, if all nodes are known.
+func (c *Configuration) noteIfNoNodeSelected(o *BGPObject, objs *Objects) {
+	if len(o.peer.Nodes) == 0 || objs.LocalNodeOnly || len(objs.Nodes) == 0 {
 		return
 	}
-	for _, n := range b.Nodes {
+	for _, n := range objs.Nodes {
 		if o.peer.Nodes.Match(n.Labels) {
 			return
 		}
 	}
-	c.unserved(o, "spec.nodeSelectors select no node, so this peer has no session")
+	c.noteNotServed(o, "spec.nodeSelectors select no node, so this peer has no session")
 }
 
-// noteMinimumTTL notes a minimum TTL that only directly connected peers use.
-func (c *Configuration) noteMinimumTTL(o *BGPObject) {
-	var near, far bool
-	for _, p := range c.bgp.joined {
+// noteUnusedMinimumTTL notes a minimum TTL that only directly connected peers use.
+func (c *Configuration) noteUnusedMinimumTTL(o *BGPObject) {
+	var hasDirectPeer, hasMultiHopPeer bool
+	for _, p := range c.bgp.resolvedPeers {
 		if p.BFD == &o.profile {
 			distant := p.Session.MultiHop || p.Session.IsIBGP()
-			near, far = near || !distant, far || distant
+			hasDirectPeer, hasMultiHopPeer = hasDirectPeer || !distant, hasMultiHopPeer || distant
 		}
 	}
-	if o.profile.MinimumTTL != defaultMinimumTTL && near && !far {
-		c.unserved(o, "spec.minimumTtl has no effect, because no peer of this profile has "+
+	if o.profile.MinimumTTL != defaultMinimumTTL && hasDirectPeer && !hasMultiHopPeer {
+		c.noteNotServed(o, "spec.minimumTtl has no effect, because no peer of this profile has "+
 			"spec.ebgpMultiHop")
 	}
 }
@@ -79,34 +79,34 @@ func (c *Configuration) noteMinimumTTL(o *BGPObject) {
 func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selects func(a *routeConfig, pool int) bool,
 	nodes map[model.ObjectName]*model.Node) {
 	for _, o := range routes {
-		c.notePeersOf(o)
+		c.noteAdvertisementPeers(o)
 		a := &o.advertisement
 		var used bool
-		var narrowed, conflict string // only the first one of each is noted
+		var aggregateNote, conflictNote string // only the first one of each is noted
 		for i := range pools {
 			if !selects(a, i) {
 				continue
 			}
 			p := &pools[i]
-			if narrowed == "" {
-				narrowed = tooWide(&a.BGPAdvertisement, p)
+			if aggregateNote == "" {
+				aggregateNote = describeWideAggregate(&a.BGPAdvertisement, p)
 			}
-			if conflict == "" {
-				conflict = c.conflict(&a.BGPAdvertisement, p, nodes)
+			if conflictNote == "" {
+				conflictNote = c.describeConflict(&a.BGPAdvertisement, p, nodes)
 			}
 			p.BGP = append(p.BGP, a.BGPAdvertisement)
 			used = true
 		}
 
 		if !used && len(a.pools) > 0 {
-			c.unserved(o, "this advertisement has no effect, because there is no valid IPAddressPool %s", fewNames(a.pools))
+			c.noteNotServed(o, "this advertisement has no effect, because there is no valid IPAddressPool %s", quoteFirstNames(a.pools))
 		} else if !used {
-			c.unserved(o, "this advertisement has no effect, because it selects no IPAddressPool")
+			c.noteNotServed(o, "this advertisement has no effect, because it selects no IPAddressPool")
 		}
 
-		for _, text := range []string{narrowed, conflict} {
+		for _, text := range []string{aggregateNote, conflictNote} {
 			if text != "" {
-				c.unserved(o, "%s", text)
+				c.noteNotServed(o, "%s", text)
 			}
 		}
 	}
@@ -116,8 +116,8 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 	}
 }
 
-// tooWide describes the first range of a pool beyond which an aggregate would reach; see model.Pool.Prefix.
-func tooWide(a *model.BGPAdvertisement, p *model.Pool) string {
+// describeWideAggregate describes the first range of a pool beyond which an aggregate would reach; see model.Pool.Prefix.
+func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 	for _, r := range p.Ranges {
 		field := "spec.aggregationLength"
 		length := a.Length4
@@ -134,20 +134,20 @@ func tooWide(a *model.BGPAdvertisement, p *model.Pool) string {
 	return ""
 }
 
-// conflict describes the first advertisement of a pool that gives a route of a another local preference or AS path. As
+// describeConflict describes the first advertisement of a pool that gives a route of a another local preference or AS path. As
 // in MetalLB, advertisements that select Services are not compared.
-func (c *Configuration) conflict(a *model.BGPAdvertisement, p *model.Pool,
+func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Pool,
 	nodes map[model.ObjectName]*model.Node) string {
-	own := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, a.Nodes) })
+	advertisingNodes := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, a.Nodes) })
 	for i := range p.BGP {
 		b := &p.BGP[i]
 		if (a.LocalPref == b.LocalPref && a.Prepend == b.Prepend) || len(a.Services)+len(b.Services) > 0 ||
 			!((a.Length4 == b.Length4 && p.HasFamily(false)) || (a.Length6 == b.Length6 && p.HasFamily(true))) ||
-			(len(a.Nodes)+len(b.Nodes) > 0 && !selectsAny(b.Nodes, own())) {
+			(len(a.Nodes)+len(b.Nodes) > 0 && !selectsAny(b.Nodes, advertisingNodes())) {
 			continue
 		}
 
-		for _, peer := range c.bgp.joined {
+		for _, peer := range c.bgp.resolvedPeers {
 			field := "spec.asPathPrepend"
 			differs := a.Prepend != b.Prepend
 			if peer.Session.IsIBGP() {
@@ -167,14 +167,14 @@ func (c *Configuration) conflict(a *model.BGPAdvertisement, p *model.Pool,
 func (c *Configuration) noteUnadvertised(p *model.Pool) {
 	if len(p.BGP) == 0 {
 		if p.Object.Kind != "ConfigMap" && len(p.Advertisements) == 0 {
-			c.notef(p.Object, model.NotAdvertised, "no L2Advertisement or BGPAdvertisement selects this pool, so no node "+
+			c.addNotef(p.Object, model.NotAdvertised, "no L2Advertisement or BGPAdvertisement selects this pool, so no node "+
 				"announces its addresses; create one (an empty spec selects all pools)")
 		}
 		return
 	}
 
-	reaches := func(ipv6 bool) bool {
-		return slices.ContainsFunc(c.bgp.joined, func(peer model.BGPPeer) bool {
+	reachesPeer := func(ipv6 bool) bool {
+		return slices.ContainsFunc(c.bgp.resolvedPeers, func(peer model.BGPPeer) bool {
 			return peer.Session.CarriesFamily(ipv6) &&
 				slices.ContainsFunc(p.BGP, func(a model.BGPAdvertisement) bool { return a.AppliesToPeer(peer.Name) })
 		})
@@ -185,24 +185,24 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 		reason = model.NotAdvertised
 	}
 
-	const family = "the %[1]s addresses of pool %[2]q are not advertised by BGP, because none of its peers has an %[1]s " +
+	const familyFormat = "the %[1]s addresses of pool %[2]q are not advertised by BGP, because none of its peers has an %[1]s " +
 		"address or dualStackAddressFamily"
-	ipv4, ipv6 := reaches(false), reaches(true)
+	ipv4, ipv6 := reachesPeer(false), reachesPeer(true)
 	switch {
 	case !ipv4 && !ipv6:
-		c.notef(p.Object, reason, "pool %q is not advertised by BGP, because its advertisements have no usable peer; "+
+		c.addNotef(p.Object, reason, "pool %q is not advertised by BGP, because its advertisements have no usable peer; "+
 			"create or correct one", p.Name)
 	case !ipv4 && p.HasFamily(false):
-		c.notef(p.Object, reason, family, "IPv4", p.Name)
+		c.addNotef(p.Object, reason, familyFormat, "IPv4", p.Name)
 	case !ipv6 && p.HasFamily(true):
-		c.notef(p.Object, reason, family, "IPv6", p.Name)
+		c.addNotef(p.Object, reason, familyFormat, "IPv6", p.Name)
 	}
 }
 
-// fewNames quotes the first few of many names.
-func fewNames(all []string) string {
+// quoteFirstNames quotes the first few of many names.
+func quoteFirstNames(names []string) string {
 	var quoted []string
-	for _, name := range all {
+	for _, name := range names {
 		quoted = append(quoted, fmt.Sprintf("%.60q", name))
 	}
 	return strings.Join(plural.Truncate(quoted, 5), ", ")

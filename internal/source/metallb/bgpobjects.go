@@ -21,7 +21,7 @@ type BGPObject struct {
 	line      int // in the ConfigMap, if it is an entry of that
 	err       error
 	DecodeErr error    // the fields that are unknown or have the wrong type
-	unserved  []string // about the fields without effect
+	warnings  []string // about the fields without effect
 
 	// The kind decides which of these is set.
 	peer          peerConfig
@@ -30,7 +30,7 @@ type BGPObject struct {
 	aliases       map[string]community
 }
 
-func (o *BGPObject) config() (model.ConfigObject, error) { return o.object, o.err }
+func (o *BGPObject) refAndError() (model.ConfigObject, error) { return o.object, o.err }
 
 // InvalidBGPObject stands for an object that cannot be read.
 func InvalidBGPObject(o model.ConfigObject, err error) *BGPObject {
@@ -42,62 +42,62 @@ func (o *BGPObject) Name() model.ObjectName { return o.object.Name }
 
 // HasPasswordSecret reports whether the object is a BGPPeer with a passwordSecret. Without one, no Secret has to be
 // read.
-func (o *BGPObject) HasPasswordSecret() bool { return o.peer.secret != "" }
+func (o *BGPObject) HasPasswordSecret() bool { return o.peer.secretName != "" }
 
-func (o *BGPObject) notef(format string, v ...any) {
-	o.unserved = append(o.unserved, fmt.Sprintf(format, v...))
+func (o *BGPObject) warnf(format string, v ...any) {
+	o.warnings = append(o.warnings, fmt.Sprintf(format, v...))
 }
 
 // DecodeBGPObject converts an object of one of the kinds for BGP. It is pure. The fields of a BGPPeer in v1beta1 are a
 // subset of those in v1beta2.
 func DecodeBGPObject(u *unstructured.Unstructured) *BGPObject {
-	o := &BGPObject{object: objectOf(u), created: u.GetCreationTimestamp().UTC()}
+	o := &BGPObject{object: unstructuredRef(u), created: u.GetCreationTimestamp().UTC()}
 	switch u.GetKind() {
 	case "BGPPeer":
-		readSpec(u, o, o.setPeer)
+		decodeSpec(u, o, o.setPeer)
 	case "BGPAdvertisement":
-		readSpec(u, o, o.setAdvertisement)
+		decodeSpec(u, o, o.setAdvertisement)
 	case "BFDProfile":
-		readSpec(u, o, o.setProfile)
+		decodeSpec(u, o, o.setProfile)
 	case "Community":
-		readSpec(u, o, o.setAliases)
+		decodeSpec(u, o, o.setAliases)
 	}
 	return o
 }
 
-// readSpec decodes the spec of u, and passes it to set. An unknown field may come from the definition of a newer
+// decodeSpec decodes the spec of u, and passes it to set. An unknown field may come from the definition of a newer
 // MetalLB, so it leaves the object valid.
-func readSpec[S any](u *unstructured.Unstructured, o *BGPObject, set func(*S) error) {
+func decodeSpec[S any](u *unstructured.Unstructured, o *BGPObject, set func(*S) error) {
 	var typed struct {
 		Spec S `json:"spec"`
 	}
-	unknown, err := decodeCustom(map[string]any{"spec": u.Object["spec"]}, &typed)
+	unknown, err := decodeCustomResource(map[string]any{"spec": u.Object["spec"]}, &typed)
 	o.DecodeErr = errors.Join(append(unknown, err)...)
 	o.err = err
 	if err != nil {
 		return
 	}
 	for _, e := range unknown[:min(len(unknown), model.MaxWarnings)] {
-		o.notef("the %.200s has no effect", e)
+		o.warnf("the %.200s has no effect", e)
 	}
 	o.err = set(&typed.Spec)
 }
 
-// decodeCustom decodes a custom resource. Its errors name the field, and quote no text, which may be a password.
-func decodeCustom[T any](object map[string]any, to *T) (unknown []error, err error) {
+// decodeCustomResource decodes a custom resource. Its errors name the field, and quote no text, which may be a password.
+func decodeCustomResource[T any](object map[string]any, to *T) (unknown []error, err error) {
 	text, err := json.Marshal(object)
 	if err != nil {
 		return nil, err
 	}
 	unknown, err = strictjson.UnmarshalStrict(text, to, strictjson.DisallowUnknownFields)
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		err = fmt.Errorf("%s must be %s, not %s", wrong.Field, typeInWords(wrong.Type.Kind().String()), wrong.Value)
+	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		err = fmt.Errorf("%s must be %s, not %s", typeErr.Field, describeKind(typeErr.Type.Kind().String()), typeErr.Value)
 	}
 	return unknown, err
 }
 
-// typeInWords describes a kind of Go type to the author of a YAML file.
-func typeInWords(kind string) string {
+// describeKind describes a kind of Go type to the author of a YAML file.
+func describeKind(kind string) string {
 	switch kind {
 	case "string":
 		return "a string"
@@ -117,15 +117,15 @@ func typeInWords(kind string) string {
 
 // BGPSecret is a Secret of type kubernetes.io/basic-auth, from which a BGPPeer may take its password.
 type BGPSecret struct {
-	Name     model.ObjectName
-	password model.Password
-	found    bool // the Secret has the key
+	Name        model.ObjectName
+	password    model.Password
+	hasPassword bool // the Secret has the key
 }
 
 // ConvertBGPSecret converts a Secret; ok is false if it has another type. It is pure.
 func ConvertBGPSecret(o *corev1.Secret) (s BGPSecret, ok bool) {
-	password, found := o.Data[corev1.BasicAuthPasswordKey]
+	password, hasPassword := o.Data[corev1.BasicAuthPasswordKey]
 	password = bytes.TrimRight(password, "\r\n") // from `echo` or an editor; FRR drops it too
-	password = password[:min(len(password), maxBGPPassword+1)]
-	return BGPSecret{model.NameOf(o), model.Password(password), found}, o.Type == corev1.SecretTypeBasicAuth
+	password = password[:min(len(password), maxBGPPasswordLen+1)]
+	return BGPSecret{model.NameOf(o), model.Password(password), hasPassword}, o.Type == corev1.SecretTypeBasicAuth
 }

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	bgpPort        = 179
-	defaultHold    = 90 * time.Second
-	maxBGPTimer    = 65535 * time.Second // BGP's messages have 16 bits for the hold time
-	maxBGPPassword = 80                  // bytes; the kernel's limit for TCP MD5
+	defaultBGPPort    = 179
+	defaultHoldTime   = 90 * time.Second
+	maxBGPTimer       = 65535 * time.Second // BGP's messages have 16 bits for the hold time
+	maxBGPPasswordLen = 80                  // bytes; the kernel's limit for TCP MD5
 	// MetalLB's reference says 254, but the FRR that it configures accepts any TTL from a distant peer.
 	defaultMinimumTTL = 1
 )
@@ -51,19 +51,19 @@ type peerSpec struct {
 // peerConfig is a peer that still lacks the objects that it names.
 type peerConfig struct {
 	model.BGPPeer
-	secret, profile string
+	secretName, profileName string
 }
 
 func (o *BGPObject) setPeer(spec *peerSpec) error {
 	o.peer = peerConfig{
-		secret:  spec.PasswordSecret.Name,
-		profile: spec.BFDProfile,
+		secretName:  spec.PasswordSecret.Name,
+		profileName: spec.BFDProfile,
 		BGPPeer: model.BGPPeer{
 			Name:      o.Name().Name,
 			Object:    o.object,
 			DisableMP: spec.DisableMP,
 			Session: model.BGPSession{
-				Port:            cmp.Or(spec.Port, bgpPort),
+				Port:            cmp.Or(spec.Port, defaultBGPPort),
 				Interface:       spec.Interface,
 				VRF:             spec.VRF,
 				Password:        spec.Password,
@@ -74,12 +74,12 @@ func (o *BGPObject) setPeer(spec *peerSpec) error {
 		},
 	}
 	if spec.DisableMP {
-		o.notef("spec.disableMP has no effect: a session carries only the IP family of its peer, unless " +
+		o.warnf("spec.disableMP has no effect: a session carries only the IP family of its peer, unless " +
 			"spec.dualStackAddressFamily is set")
 	}
 
 	var err error
-	o.peer.Nodes, err = selectors("spec.nodeSelectors", spec.NodeSelectors)
+	o.peer.Nodes, err = convertSelectors("spec.nodeSelectors", spec.NodeSelectors)
 	return cmp.Or(o.setASNs(spec), o.setAddresses(spec), o.setTimers(spec), o.checkPassword(spec), err)
 }
 
@@ -104,7 +104,7 @@ func (o *BGPObject) setASNs(spec *peerSpec) error {
 
 	if s.MultiHop && s.IsIBGP() {
 		s.MultiHop = false
-		o.notef("spec.ebgpMultiHop has no effect, because the session is iBGP")
+		o.warnf("spec.ebgpMultiHop has no effect, because the session is iBGP")
 	}
 	return nil
 }
@@ -119,21 +119,21 @@ func (o *BGPObject) setAddresses(spec *peerSpec) error {
 
 	s := &o.peer.Session
 	var errs [3]error
-	s.Addr, errs[0] = optionalAddr("spec.peerAddress", spec.Address)
-	s.Source, errs[1] = optionalAddr("spec.sourceAddress", spec.Source)
-	s.RouterID, errs[2] = optionalAddr("spec.routerID", spec.RouterID)
+	s.Addr, errs[0] = parseOptionalAddr("spec.peerAddress", spec.Address)
+	s.Source, errs[1] = parseOptionalAddr("spec.sourceAddress", spec.Source)
+	s.RouterID, errs[2] = parseOptionalAddr("spec.routerID", spec.RouterID)
 	if s.Source.IsValid() && s.Source.Is4() != s.Addr.Is4() { // an unnumbered session uses IPv6
 		s.Source = netip.Addr{}
-		o.notef("spec.sourceAddress has no effect, because the session uses the other IP family")
+		o.warnf("spec.sourceAddress has no effect, because the session uses the other IP family")
 	}
 	if s.RouterID.Is6() || s.RouterID.IsUnspecified() {
 		s.RouterID = netip.Addr{}
-		o.notef("spec.routerID has no effect, because a router ID is an IPv4 address other than 0.0.0.0")
+		o.warnf("spec.routerID has no effect, because a router ID is an IPv4 address other than 0.0.0.0")
 	}
 	return cmp.Or(errs[:]...)
 }
 
-func optionalAddr(field, text string) (netip.Addr, error) {
+func parseOptionalAddr(field, text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if text != "" && (err != nil || a.Zone() != "") {
 		return netip.Addr{}, fmt.Errorf("%s: %.60q is not an IP address", field, text)
@@ -144,39 +144,39 @@ func optionalAddr(field, text string) (netip.Addr, error) {
 // setTimers derives a missing one of the hold time and the keepalive time from the other one. A keepalive time of 0
 // counts as missing, because MetalLB stores that for a BGPPeer of v1beta1 without one.
 func (o *BGPObject) setTimers(spec *peerSpec) error {
-	hold, errHold := optionalDuration("spec.holdTime", spec.Hold)
-	keepalive, errKeepalive := optionalDuration("spec.keepaliveTime", spec.Keepalive)
-	connect, errConnect := optionalDuration("spec.connectTime", spec.Connect)
+	hold, errHold := parseOptionalDuration("spec.holdTime", spec.Hold)
+	keepalive, errKeepalive := parseOptionalDuration("spec.keepaliveTime", spec.Keepalive)
+	connect, errConnect := parseOptionalDuration("spec.connectTime", spec.Connect)
 	if err := cmp.Or(errHold, errKeepalive, errConnect); err != nil {
 		return err
 	}
 
 	switch {
 	case spec.Hold == "" && spec.Keepalive == "":
-		hold = defaultHold
+		hold = defaultHoldTime
 	case spec.Hold == "":
 		hold = 3 * min(keepalive, maxBGPTimer)
 	}
 
-	whole := hold.Truncate(time.Second)
+	roundedHold := hold.Truncate(time.Second)
 	switch {
-	case whole != 0 && whole < 3*time.Second && spec.Hold == "":
+	case roundedHold != 0 && roundedHold < 3*time.Second && spec.Hold == "":
 		return fmt.Errorf("spec.keepaliveTime is %s; it must be at least 1s", keepalive)
-	case whole != 0 && whole < 3*time.Second:
+	case roundedHold != 0 && roundedHold < 3*time.Second:
 		return fmt.Errorf("spec.holdTime is %s; it must be 0s or at least 3s", hold)
 	case keepalive > hold && spec.Hold != "":
 		return fmt.Errorf("spec.keepaliveTime is %s; it must not be longer than spec.holdTime, %s", keepalive, hold)
 	case spec.Connect != "" && (connect < time.Second || connect > maxBGPTimer || connect%time.Second != 0):
 		return fmt.Errorf("spec.connectTime is %s; it must be a whole number of seconds from 1s to 65535s", connect)
-	case whole == 0:
-		o.notef("the hold time is 0s, so only BFD can notice that this peer or a node has failed; MetalLB up to v0.14.8 " +
+	case roundedHold == 0:
+		o.warnf("the hold time is 0s, so only BFD can notice that this peer or a node has failed; MetalLB up to v0.14.8 " +
 			"read this value as 90s, so set spec.holdTime to that or remove it")
-	case whole > maxBGPTimer:
-		o.notef("the hold time is shortened to 65535s, which is the longest that BGP allows")
+	case roundedHold > maxBGPTimer:
+		o.warnf("the hold time is shortened to 65535s, which is the longest that BGP allows")
 	}
 
 	s := &o.peer.Session
-	s.Hold = min(whole, maxBGPTimer)
+	s.Hold = min(roundedHold, maxBGPTimer)
 	s.ConnectRetry = connect
 	if keepalive <= 0 {
 		keepalive = s.Hold / 3
@@ -186,7 +186,7 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	return nil
 }
 
-func optionalDuration(field, text string) (time.Duration, error) {
+func parseOptionalDuration(field, text string) (time.Duration, error) {
 	d, err := time.ParseDuration(cmp.Or(text, "0"))
 	if err != nil {
 		return 0, fmt.Errorf("%s: %.40q is not a duration, such as 90s", field, text)
@@ -198,12 +198,12 @@ func (o *BGPObject) checkPassword(spec *peerSpec) error {
 	switch secret := spec.PasswordSecret; {
 	case spec.Password != "" && secret.Name != "":
 		return errors.New("spec.password and spec.passwordSecret are both set; remove one of them")
-	case len(spec.Password) > maxBGPPassword:
-		return fmt.Errorf("spec.password is longer than %d bytes", maxBGPPassword)
+	case len(spec.Password) > maxBGPPasswordLen:
+		return fmt.Errorf("spec.password is longer than %d bytes", maxBGPPasswordLen)
 	case secret.Namespace != "" && secret.Name == "":
-		o.notef("spec.passwordSecret has no effect, because it has no name")
+		o.warnf("spec.passwordSecret has no effect, because it has no name")
 	case secret.Namespace != "" && secret.Namespace != o.Name().Namespace:
-		o.notef("spec.passwordSecret.namespace has no effect: the Secret is read from namespace %s", o.Name().Namespace)
+		o.warnf("spec.passwordSecret.namespace has no effect: the Secret is read from namespace %s", o.Name().Namespace)
 	}
 	return nil
 }
@@ -242,16 +242,16 @@ func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
 	interval("spec.echoInterval", spec.EchoInterval)
 	const noEcho = " has no effect, because minato has no echo mode; BFD detects failures with its control packets"
 	if spec.Echo {
-		o.notef("spec.echoMode" + noEcho)
+		o.warnf("spec.echoMode" + noEcho)
 	} else if spec.EchoInterval != nil {
-		o.notef("spec.echoInterval" + noEcho)
+		o.warnf("spec.echoInterval" + noEcho)
 	}
 	return err
 }
 
-func checkRange(field string, n, least, most int64) error {
-	if n < least || n > most {
-		return fmt.Errorf("%s is %d; it must be from %d to %d", field, n, least, most)
+func checkRange(field string, n, minValue, maxValue int64) error {
+	if n < minValue || n > maxValue {
+		return fmt.Errorf("%s is %d; it must be from %d to %d", field, n, minValue, maxValue)
 	}
 	return nil
 }

@@ -38,50 +38,50 @@ type Objects struct {
 // NewConfiguration returns one without objects.
 func NewConfiguration() *Configuration {
 	return &Configuration{
-		pools:          accepted[*PoolObject]{},
-		advertisements: accepted[*AdvertisementObject]{},
-		bgp:            newCustomBGP(),
+		pools:          lastValid[*PoolObject]{},
+		advertisements: lastValid[*AdvertisementObject]{},
+		bgp:            newBGPState(),
 	}
 }
 
 // Update follows a change of the objects. Of an invalid one, the last valid version stays in force.
 func (c *Configuration) Update(o *Objects) {
-	c.newest = o.ConfigMap
-	if c.newest.replaces(c.valid) {
-		c.valid = c.newest
+	c.newestConfigMap = o.ConfigMap
+	if c.newestConfigMap.shouldReplace(c.validConfigMap) {
+		c.validConfigMap = c.newestConfigMap
 	}
-	c.join(o, cmp.Or(c.valid, &PoolConfig{}))
+	c.resolve(o, cmp.Or(c.validConfigMap, &PoolConfig{}))
 }
 
 // BGPSelectsNodes reports whether the result of Join depends on the labels of nodes.
-func (c *Configuration) BGPSelectsNodes() bool { return len(c.bgp.labels) > 0 }
+func (c *Configuration) BGPSelectsNodes() bool { return len(c.bgp.nodeSelectors) > 0 }
 
 // NeedsSecrets reports whether a peer in force names a Secret.
 func (c *Configuration) NeedsSecrets() bool { return c.bgp.needsSecrets }
 
 // Populate writes the pools, the peers and the notes into l. The defaults count if the namespace configures no pools.
 func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defaults []model.Pool) {
-	config := c.newest
-	l.Peers = c.bgp.joined
-	if !c.poolsHere {
-		configure(l, namespace, defaults, config, c.valid)
+	config := c.newestConfigMap
+	l.Peers = c.bgp.resolvedPeers
+	if !c.hasPools {
+		populateFromConfigMap(l, namespace, defaults, config, c.validConfigMap)
 		l.Objects, l.Notes = append(l.Objects, c.objects...), append(l.Notes, c.notes...)
 	} else {
 		l.Origin = "the IPAddressPools in namespace " + namespace
-		l.Pools = c.joined
+		l.Pools = c.resolvedPools
 		l.Objects = c.objects
 		l.Notes = c.notes
 		l.Problem = c.problem
 		if config != nil {
-			l.Pools = append(slices.Clip(l.Pools), c.valid.replaced()...)
-			l.Objects = append(slices.Clip(l.Objects), config.object())
+			l.Pools = append(slices.Clip(l.Pools), c.validConfigMap.replacedPools()...)
+			l.Objects = append(slices.Clip(l.Objects), config.objectRef())
 			text := "IPAddressPools have taken the place of this ConfigMap, so Services only keep the addresses that they " +
 				"have from it; delete it"
-			if c.valid != nil && len(c.valid.peers) > 0 && c.bgp.fromConfigMap {
+			if c.validConfigMap != nil && len(c.validConfigMap.peers) > 0 && c.bgp.usesConfigMapPeers {
 				text += " when BGPPeers exist for its peers, which are still used"
 			}
 			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{
-				Object: config.object(),
+				Object: config.objectRef(),
 				Reason: model.NotServed,
 				Text:   text,
 			})
@@ -91,7 +91,7 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 	if config != nil {
 		for _, text := range config.BGPErrors {
 			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{
-				Object: config.object(),
+				Object: config.objectRef(),
 				Reason: model.InvalidConfig,
 				Text:   text,
 			})
@@ -100,9 +100,9 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 	c.noteIgnored(l)
 }
 
-// configure sets the pools of MetalLB's ConfigMap, or the default pools if there is no ConfigMap. newest is the present
+// populateFromConfigMap sets the pools of MetalLB's ConfigMap, or the default pools if there is no ConfigMap. newest is the present
 // configuration, and valid is the last one without an error; each may be nil.
-func configure(l *model.LoadBalancing, namespace string, defaults []model.Pool, newest, valid *PoolConfig) {
+func populateFromConfigMap(l *model.LoadBalancing, namespace string, defaults []model.Pool, newest, valid *PoolConfig) {
 	origin := "ConfigMap " + namespace + "/" + PoolConfigName
 	switch {
 	case newest == nil && len(defaults) > 0:
@@ -114,16 +114,16 @@ func configure(l *model.LoadBalancing, namespace string, defaults []model.Pool, 
 		return
 	}
 
-	l.Origin, l.Objects = origin, []model.ConfigObject{newest.object()}
+	l.Origin, l.Objects = origin, []model.ConfigObject{newest.objectRef()}
 	if valid != nil {
 		l.Pools = valid.Pools
 		for _, text := range valid.Unused {
-			l.Notes = append(l.Notes, model.ConfigNote{Object: newest.object(), Reason: model.NotServed, Text: text})
+			l.Notes = append(l.Notes, model.ConfigNote{Object: newest.objectRef(), Reason: model.NotServed, Text: text})
 		}
 	}
 
 	if newest.Err != nil {
 		l.Problem = newest.Err.Error()
-		l.Notes = append(l.Notes, model.ConfigNote{Object: newest.object(), Reason: model.InvalidConfig, Text: l.Problem})
+		l.Notes = append(l.Notes, model.ConfigNote{Object: newest.objectRef(), Reason: model.InvalidConfig, Text: l.Problem})
 	}
 }

@@ -7,7 +7,7 @@ const (
 	maxDerivedSelectors = 1_000 // of a BGPPeer, after the nodes of its duplicates were taken from it
 
 	// The sizes of the parts for BGP in MetalLB's ConfigMap, in keys and values. What an alias stands for counts again.
-	maxBGPConfig = 100_000
-	maxBGPEntry  = 5_000
-	minBGPEntry  = 50 // a smaller entry counts as this
+	maxBGPConfigNodes = 100_000
+	maxBGPEntryNodes  = 5_000
+	minBGPEntryNodes  = 50 // a smaller entry counts as this
 )

@@ -63,25 +63,25 @@ type L2Advertisement struct {
 
 // PoolObject is an IPAddressPool on its own: without its advertisements, and with the ranges that other pools may have.
 type PoolObject struct {
-	pool       model.Pool
-	labels     map[string]string
-	created    time.Time
-	selective  bool // it comes before pools that serve everybody
-	priority   int
-	namespaces model.Selectors // besides those in pool
-	err        error
+	pool                 model.Pool
+	labels               map[string]string
+	created              time.Time
+	hasServiceAllocation bool // it comes before pools that serve everybody
+	priority             int
+	namespaceSelectors   model.Selectors // besides those in pool
+	err                  error
 }
 
 // AdvertisementObject is an L2Advertisement on its own.
 type AdvertisementObject struct {
 	object        model.ConfigObject
 	advertisement model.L2Advertisement
-	poolChoice
+	poolSelection
 	err error
 }
 
-func (o *PoolObject) config() (model.ConfigObject, error)          { return o.pool.Object, o.err }
-func (o *AdvertisementObject) config() (model.ConfigObject, error) { return o.object, o.err }
+func (o *PoolObject) refAndError() (model.ConfigObject, error)          { return o.pool.Object, o.err }
+func (o *AdvertisementObject) refAndError() (model.ConfigObject, error) { return o.object, o.err }
 
 // ConvertAddressPool converts an IPAddressPool. It is pure.
 func ConvertAddressPool(o *IPAddressPool) *PoolObject {
@@ -94,7 +94,7 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 			AutoAssign:    ptr.Deref(spec.AutoAssign, true),
 			AvoidBuggyIPs: spec.AvoidBuggyIPs,
 			Advertised:    true,
-			Object:        configObject("IPAddressPool", o),
+			Object:        newObjectRef("IPAddressPool", o),
 		},
 	}
 
@@ -117,10 +117,10 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 	}
 
 	if a := spec.ServiceAllocation; a != nil {
-		out.selective = true
+		out.hasServiceAllocation = true
 		out.priority = a.Priority
-		out.namespaces, errs[0] = selectors("spec.serviceAllocation.namespaceSelectors", a.NamespaceSelectors)
-		out.pool.Services, errs[1] = selectors("spec.serviceAllocation.serviceSelectors", a.ServiceSelectors)
+		out.namespaceSelectors, errs[0] = convertSelectors("spec.serviceAllocation.namespaceSelectors", a.NamespaceSelectors)
+		out.pool.Services, errs[1] = convertSelectors("spec.serviceAllocation.serviceSelectors", a.ServiceSelectors)
 		if len(a.Namespaces)+len(a.NamespaceSelectors) > 0 {
 			out.pool.Namespaces = append([]string{}, a.Namespaces...)
 		}
@@ -134,19 +134,19 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 	spec := &o.Spec
 	out := &AdvertisementObject{
-		object:        configObject("L2Advertisement", o),
-		poolChoice:    poolChoice{pools: spec.IPAddressPools},
+		object:        newObjectRef("L2Advertisement", o),
+		poolSelection: poolSelection{pools: spec.IPAddressPools},
 		advertisement: model.L2Advertisement{Name: o.Name, Interfaces: spec.Interfaces},
 	}
 
 	a := &out.advertisement
 	var errs [3]error
-	out.selectors, errs[0] = selectors("spec.ipAddressPoolSelectors", spec.IPAddressPoolSelectors)
-	a.Nodes, errs[1] = selectors("spec.nodeSelectors", spec.NodeSelectors)
-	a.Services, errs[2] = selectors("spec.serviceSelectors", spec.ServiceSelectors)
+	out.selectors, errs[0] = convertSelectors("spec.ipAddressPoolSelectors", spec.IPAddressPoolSelectors)
+	a.Nodes, errs[1] = convertSelectors("spec.nodeSelectors", spec.NodeSelectors)
+	a.Services, errs[2] = convertSelectors("spec.serviceSelectors", spec.ServiceSelectors)
 	out.err = cmp.Or(errs[:]...)
 	for _, p := range spec.PreferredNodeSelectors {
-		s, err := selectors("spec.preferredNodeSelectors", []metav1.LabelSelector{p.Preference})
+		s, err := convertSelectors("spec.preferredNodeSelectors", []metav1.LabelSelector{p.Preference})
 		if err != nil {
 			out.err = cmp.Or(out.err, err)
 			break
@@ -157,45 +157,45 @@ func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 }
 
 // DecodeAddressPool is ConvertAddressPool for an object without a Go type. One that does not fit the type is invalid.
-func DecodeAddressPool(u *unstructured.Unstructured) (_ *PoolObject, misfit error) {
+func DecodeAddressPool(u *unstructured.Unstructured) (_ *PoolObject, decodeErr error) {
 	var o IPAddressPool
-	unknown, err := decodeCustom(u.Object, &o)
+	unknown, err := decodeCustomResource(u.Object, &o)
 	if err != nil {
-		return InvalidPool(objectOf(u), err), err
+		return InvalidPool(unstructuredRef(u), err), err
 	}
 	return ConvertAddressPool(&o), errors.Join(unknown...)
 }
 
 // DecodeL2Advertisement is Advertisement for an object without a Go type. One that does not fit the type is invalid.
-func DecodeL2Advertisement(u *unstructured.Unstructured) (_ *AdvertisementObject, misfit error) {
+func DecodeL2Advertisement(u *unstructured.Unstructured) (_ *AdvertisementObject, decodeErr error) {
 	var o L2Advertisement
-	unknown, err := decodeCustom(u.Object, &o)
+	unknown, err := decodeCustomResource(u.Object, &o)
 	if err != nil {
-		return InvalidAdvertisement(objectOf(u), err), err
+		return InvalidAdvertisement(unstructuredRef(u), err), err
 	}
 	return ConvertL2Advertisement(&o), errors.Join(unknown...)
 }
 
-// selectors converts the label selectors of a field.
-func selectors(field string, all []metav1.LabelSelector) (out model.Selectors, err error) {
-	for i := range all {
-		s, err := metav1.LabelSelectorAsSelector(&all[i])
+// convertSelectors converts the label selectors of a field.
+func convertSelectors(field string, labelSelectors []metav1.LabelSelector) (out model.Selectors, err error) {
+	for i := range labelSelectors {
+		s, err := metav1.LabelSelectorAsSelector(&labelSelectors[i])
 		if err != nil {
 			return nil, fmt.Errorf("%s[%d]: %w", field, i, err)
 		}
 
 		requirements, _ := s.Requirements()
-		var one model.Selector
+		var selector model.Selector
 		for _, r := range requirements {
 			op := r.Operator()
-			one = append(one, model.Requirement{
+			selector = append(selector, model.Requirement{
 				Key:    r.Key(),
 				Values: r.ValuesUnsorted(),
 				Not:    op == selection.NotIn || op == selection.DoesNotExist,
 			})
-			slices.Sort(one[len(one)-1].Values)
+			slices.Sort(selector[len(selector)-1].Values)
 		}
-		out = append(out, one)
+		out = append(out, selector)
 	}
 	return out, nil
 }
@@ -208,7 +208,7 @@ func Versions(kind string) []string {
 	return []string{"v1beta1"}
 }
 
-func configObject(kind string, o metav1.Object) model.ConfigObject {
+func newObjectRef(kind string, o metav1.Object) model.ConfigObject {
 	return model.ConfigObject{
 		APIVersion: Group + "/" + Versions(kind)[0],
 		Kind:       kind,
@@ -217,7 +217,9 @@ func configObject(kind string, o metav1.Object) model.ConfigObject {
 	}
 }
 
-func objectOf(u *unstructured.Unstructured) model.ConfigObject { return configObject(u.GetKind(), u) }
+func unstructuredRef(u *unstructured.Unstructured) model.ConfigObject {
+	return newObjectRef(u.GetKind(), u)
+}
 
 // InvalidPool stands for an IPAddressPool that cannot be read.
 func InvalidPool(o model.ConfigObject, err error) *PoolObject {

@@ -37,25 +37,25 @@ type PoolConfig struct {
 	peers, profiles, routes []*BGPObject
 }
 
-// replaces reports whether c takes the place of the configuration in force; each may be nil. A mistake in an entry for
+// shouldReplace reports whether c takes the place of the configuration in force; each may be nil. A mistake in an entry for
 // BGP must not end its session, so c then replaces no configuration that is free of errors.
-func (c *PoolConfig) replaces(valid *PoolConfig) bool {
-	return c == nil || (c.Err == nil && (len(c.BGPErrors) == 0 || valid == nil || len(valid.BGPErrors) > 0))
+func (c *PoolConfig) shouldReplace(active *PoolConfig) bool {
+	return c == nil || (c.Err == nil && (len(c.BGPErrors) == 0 || active == nil || len(active.BGPErrors) > 0))
 }
 
-func (c *PoolConfig) object() model.ConfigObject {
+func (c *PoolConfig) objectRef() model.ConfigObject {
 	return model.ConfigObject{APIVersion: "v1", Kind: "ConfigMap", Name: c.Name, UID: c.UID}
 }
 
-// poolsOfConfigMap reads MetalLB's ConfigMap. It is pure.
-func poolsOfConfigMap(o *corev1.ConfigMap) *PoolConfig {
+// parseConfigMap reads MetalLB's ConfigMap. It is pure.
+func parseConfigMap(o *corev1.ConfigMap) *PoolConfig {
 	text, ok := o.Data[poolConfigKey]
 	if !ok {
-		found := slices.Sorted(maps.Keys(o.Data))
+		keys := slices.Sorted(maps.Keys(o.Data))
 		return &PoolConfig{
 			Name: model.NameOf(o),
 			UID:  string(o.UID),
-			Err:  fmt.Errorf("there is no key %q, only %q", poolConfigKey, found),
+			Err:  fmt.Errorf("there is no key %q, only %q", poolConfigKey, keys),
 		}
 	}
 
@@ -64,16 +64,16 @@ func poolsOfConfigMap(o *corev1.ConfigMap) *PoolConfig {
 		created: o.CreationTimestamp.UTC(),
 		bgp:     bgpSections{advertisements: map[string]*yaml.Node{}},
 	}
-	if err := p.parse(text); err != nil {
+	if err := p.parseYAML(text); err != nil {
 		return &PoolConfig{Name: model.NameOf(o), UID: string(o.UID), Err: err}
 	}
 	return p.config
 }
 
-// parse reads the text strictly. An unknown key is an error, because it may be the one that matters.
-func (p *poolParser) parse(text string) error {
-	d := yaml.NewDecoder(strings.NewReader(text))
-	document, err := nextDocument(d)
+// parseYAML reads the text strictly. An unknown key is an error, because it may be the one that matters.
+func (p *poolParser) parseYAML(text string) error {
+	decoder := yaml.NewDecoder(strings.NewReader(text))
+	document, err := nextDocument(decoder)
 	switch {
 	case errors.Is(err, io.EOF):
 		return nil
@@ -81,20 +81,20 @@ func (p *poolParser) parse(text string) error {
 		return fmt.Errorf("not valid YAML: %s", strings.TrimPrefix(redact.ParseError(err), "yaml: "))
 	}
 
-	err = fields(document, "the configuration", map[string]field{
-		"address-pools":   func(n *yaml.Node) error { return each(n, "address-pools", p.pool) },
-		"peers":           keep(&p.bgp.peers),
-		"bgp-communities": keep(&p.bgp.communities),
-		"bfd-profiles":    keep(&p.bgp.profiles),
+	err = decodeMapping(document, "the configuration", map[string]nodeDecoder{
+		"address-pools":   func(n *yaml.Node) error { return decodeList(n, "address-pools", p.parsePool) },
+		"peers":           storeNode(&p.bgp.peers),
+		"bgp-communities": storeNode(&p.bgp.communities),
+		"bfd-profiles":    storeNode(&p.bgp.profiles),
 	})
 	if err != nil {
 		return err
 	}
 
-	p.readBGP()
+	p.parseBGP()
 	const ignored = "only the first YAML document is read; put everything into it" // as in MetalLB
-	if more, err := nextDocument(d); err == nil {
-		p.unused(more, ignored)
+	if extraDocument, err := nextDocument(decoder); err == nil {
+		p.noteUnused(extraDocument, ignored)
 	} else if !errors.Is(err, io.EOF) {
 		p.config.Unused = append(p.config.Unused, ignored)
 	}
@@ -116,29 +116,29 @@ func nextDocument(d *yaml.Decoder) (*yaml.Node, error) {
 
 // poolParser builds a PoolConfig.
 type poolParser struct {
-	config *PoolConfig
-	ranges int // of all pools
+	config     *PoolConfig
+	rangeCount int // of all pools
 
-	created time.Time // of the ConfigMap
-	bgp     bgpSections
-	size    int // of the entries for BGP
+	created      time.Time // of the ConfigMap
+	bgp          bgpSections
+	bgpNodeCount int // of the entries for BGP
 }
 
-func (p *poolParser) unused(n *yaml.Node, format string, v ...any) {
+func (p *poolParser) noteUnused(n *yaml.Node, format string, v ...any) {
 	p.config.Unused = append(p.config.Unused, fmt.Sprintf("line %d: %s", n.Line, fmt.Sprintf(format, v...)))
 }
 
-func (p *poolParser) pool(n *yaml.Node) error {
-	pool := model.Pool{AutoAssign: true, Object: p.config.object()}
+func (p *poolParser) parsePool(n *yaml.Node) error {
+	pool := model.Pool{AutoAssign: true, Object: p.config.objectRef()}
 	var protocol string
 	var addresses, advertisements *yaml.Node
-	err := fields(n, "a pool", map[string]field{
-		"name":               into(&pool.Name),
-		"protocol":           into(&protocol),
-		"auto-assign":        into(&pool.AutoAssign),
-		"avoid-buggy-ips":    into(&pool.AvoidBuggyIPs),
-		"addresses":          keep(&addresses),
-		"bgp-advertisements": keep(&advertisements),
+	err := decodeMapping(n, "a pool", map[string]nodeDecoder{
+		"name":               decodeScalar(&pool.Name),
+		"protocol":           decodeScalar(&protocol),
+		"auto-assign":        decodeScalar(&pool.AutoAssign),
+		"avoid-buggy-ips":    decodeScalar(&pool.AvoidBuggyIPs),
+		"addresses":          storeNode(&addresses),
+		"bgp-advertisements": storeNode(&advertisements),
 	})
 	if err != nil {
 		return err
@@ -146,28 +146,28 @@ func (p *poolParser) pool(n *yaml.Node) error {
 
 	switch {
 	case pool.Name == "":
-		return at(n, "a pool has no name")
+		return errorAt(n, "a pool has no name")
 	case slices.ContainsFunc(p.config.Pools, func(o model.Pool) bool { return o.Name == pool.Name }):
-		return at(n, "duplicate definition of pool %q", pool.Name)
+		return errorAt(n, "duplicate definition of pool %q", pool.Name)
 	case addresses == nil:
-		return at(n, "pool %q has no addresses", pool.Name)
+		return errorAt(n, "pool %q has no addresses", pool.Name)
 	}
 
 	switch protocol {
 	case "layer2":
 		if !isEmpty(advertisements) {
-			return at(advertisements, "pool %q is a layer2 pool and cannot have bgp-advertisements", pool.Name)
+			return errorAt(advertisements, "pool %q is a layer2 pool and cannot have bgp-advertisements", pool.Name)
 		}
 	case "bgp":
 		pool.Advertised = true
 		p.bgp.advertisements[pool.Name] = advertisements
 	default:
-		return at(n, "pool %q has an unknown protocol %q; the protocols are layer2 and bgp", pool.Name, protocol)
+		return errorAt(n, "pool %q has an unknown protocol %q; the protocols are layer2 and bgp", pool.Name, protocol)
 	}
 
-	err = each(addresses, "addresses", func(n *yaml.Node) error { return p.addRange(&pool, n) })
+	err = decodeList(addresses, "addresses", func(n *yaml.Node) error { return p.addRange(&pool, n) })
 	if err == nil && len(pool.Ranges) == 0 {
-		err = at(addresses, "pool %q has no addresses", pool.Name)
+		err = errorAt(addresses, "pool %q has no addresses", pool.Name)
 	}
 
 	p.config.Pools = append(p.config.Pools, pool)
@@ -177,18 +177,18 @@ func (p *poolParser) pool(n *yaml.Node) error {
 // addRange adds one entry of addresses. Ranges that overlap are an error, as in MetalLB.
 func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 	var s string
-	if err := into(&s)(n); err != nil {
+	if err := decodeScalar(&s)(n); err != nil {
 		return err
 	}
 
 	r, err := model.ParseRange(s)
 	if err != nil {
-		return at(n, "pool %q: %w", pool.Name, err)
+		return errorAt(n, "pool %q: %w", pool.Name, err)
 	}
 
-	p.ranges++
-	if p.ranges > maxPoolRanges {
-		return at(n, "there are more than %d ranges; join some of them", maxPoolRanges)
+	p.rangeCount++
+	if p.rangeCount > maxPoolRanges {
+		return errorAt(n, "there are more than %d ranges; join some of them", maxPoolRanges)
 	}
 
 	for i := range len(p.config.Pools) + 1 {
@@ -198,7 +198,7 @@ func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 		}
 		for _, o := range other.Ranges {
 			if r.Overlaps(o) {
-				return at(n, "pool %q: %s overlaps with %s of pool %q", pool.Name, s, o, other.Name)
+				return errorAt(n, "pool %q: %s overlaps with %s of pool %q", pool.Name, s, o, other.Name)
 			}
 		}
 	}
@@ -214,13 +214,13 @@ func ConfigMapConverter(namespace string) func(*corev1.ConfigMap) (c *PoolConfig
 		if o.Namespace != namespace || o.Name != PoolConfigName {
 			return nil, false
 		}
-		return poolsOfConfigMap(o), true
+		return parseConfigMap(o), true
 	}
 }
 
-// replaced returns the pools for a time in which others take their place. Without them, a Service would lose its
+// replacedPools returns the pools for a time in which others take their place. Without them, a Service would lose its
 // address if its new pool is not the first one that is created.
-func (c *PoolConfig) replaced() (pools []model.Pool) {
+func (c *PoolConfig) replacedPools() (pools []model.Pool) {
 	if c == nil {
 		return nil
 	}
