@@ -20,10 +20,29 @@ func (f *manifestCluster) check() check.Report {
 	r := check.Run(f.cluster.World, "")
 	f.cluster.reportUnread(&r, "")
 
-	findings := r.Findings
+	unknownPorts := f.checkServiceSources(&r)
+	partlyChecked := f.reviseFindings(&r, unknownPorts)
+
+	for g := range f.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
+		if !f.cluster.World.Assumptions[g.Ref].Synthesized && !f.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
+			r.Gateways-- // it is counted in the root that defines it
+		}
+	}
+
+	r.Findings = slices.Concat(r.Findings, f.checkMissingGateways(partlyChecked), f.checkMissingClasses())
+	r.NotChecked = append(r.NotChecked, f.set.UnusedParts()...)
+	r.PartlyChecked = len(partlyChecked)
+	r.NotRendered = f.set.UnrenderedCount()
+
+	f.addProblems(&r)
+	f.finalizeReport(&r)
+	return r
+}
+
+// checkServiceSources removes the Services that are not in the files from the count of r, and records what the files
+// leave open about the others. It returns the target ports that cannot be checked, keyed by "NAMESPACE/NAME FIELD".
+func (f *manifestCluster) checkServiceSources(r *check.Report) map[string]bool {
 	unknownPorts := map[string]bool{}
-	partlyChecked := map[model.ObjectRef]bool{}
-	r.Findings = nil
 	for s := range f.cluster.World.Snapshot.Services() {
 		if !f.set.Has("Service", s.Name.Namespace, s.Name.Name) {
 			r.Services--
@@ -42,7 +61,16 @@ func (f *manifestCluster) check() check.Report {
 			}
 		}
 	}
+	return unknownPorts
+}
 
+// reviseFindings drops or downgrades the findings of r that may be caused only by incomplete files. It returns the
+// objects that could be checked only in part.
+func (f *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[string]bool) map[model.ObjectRef]bool {
+	findings := r.Findings
+	r.Findings = nil
+
+	partlyChecked := map[model.ObjectRef]bool{}
 	for _, entry := range findings {
 		subject, reason := f.uncertaintyReason(entry)
 		isPolicyFinding := entry.Code == model.PolicyBlocks || entry.Code == model.PolicyPeerMissing
@@ -75,21 +103,7 @@ func (f *manifestCluster) check() check.Report {
 			r.Findings = append(r.Findings, entry)
 		}
 	}
-
-	for g := range f.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
-		if !f.cluster.World.Assumptions[g.Ref].Synthesized && !f.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
-			r.Gateways-- // it is counted in the root that defines it
-		}
-	}
-
-	r.Findings = slices.Concat(r.Findings, f.checkMissingGateways(partlyChecked), f.checkMissingClasses())
-	r.NotChecked = append(r.NotChecked, f.set.UnusedParts()...)
-	r.PartlyChecked = len(partlyChecked)
-	r.NotRendered = f.set.UnrenderedCount()
-
-	f.addProblems(&r)
-	f.finalizeReport(&r)
-	return r
+	return partlyChecked
 }
 
 // checkCalls checks the addresses that the workloads in the files are configured to call.

@@ -191,7 +191,7 @@ func (c ingressCheck) addIngressNotes(i *model.Ingress, findings model.Findings)
 		switch f.Code {
 		case model.BackendMissing, model.BackendPortMissing, model.BackendInvalid, model.CertificateMissing:
 			include = false // already reported as findings
-		case model.PathTaken: // with third-party controllers, all classes share our table, but only one class can conflict
+		case model.PathTaken: // the table mixes all classes, but third-party controllers conflict only within one
 			older := c.Snapshot.Ingress(f.Cause.ObjectName)
 			include = include || (older != nil && older.Class == i.Class)
 		case model.SettingIgnored: // in ingress-nginx too, the main Ingress overrides a canary's settings

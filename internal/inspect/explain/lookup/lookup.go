@@ -52,7 +52,7 @@ func ResolvesInCluster(c *cause.Cluster, from explain.Origin, name string) bool 
 	})
 }
 
-// run tries the hosts file, and then each name of the search path until one has an address.
+// run resolves the name through the hosts file, and then through the DNS servers that the origin uses.
 func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	record := &explain.Lookup{Name: strings.TrimSuffix(l.to.Name, ".")}
 	l.result.Lookup = record
@@ -82,6 +82,13 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		}
 	}
 
+	return l.searchClusterDNS(res)
+}
+
+// searchClusterDNS queries the cluster's DNS for each name of the search path, until one has an address or fails for
+// good. Its results are those of Resolve.
+func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *model.Service) {
+	record := l.result.Lookup
 	for _, name := range res.candidateNames(l.to.Name) {
 		answer := l.queryClusterDNS(name)
 		var err error
@@ -96,6 +103,7 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		record.Steps = append(record.Steps, explain.LookupStep{Name: name, Answer: l.describeAnswer(name, answer, err)})
 		record.CNAME = answer.CNAME
 		record.AnsweredBy = describeDirective(answer)
+
 		s := l.ServiceByFQDN(cmp.Or(answer.RewrittenName, name))
 		if len(answer.Addrs) == 0 && l.failIfCorefileOverrides(name, answer) {
 			return addr, nil
@@ -107,7 +115,8 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		record.Addrs = answer.Addrs
 		if len(answer.Addrs) > 0 {
 			record.Chosen = l.PickAddr(l.from, answer.Addrs)
-			if answer.NeedsUpstream && answer.CNAME == "" && answer.RewrittenName == "" && name != record.Name {
+			fromSearchPath := answer.CNAME == "" && answer.RewrittenName == "" && name != record.Name
+			if answer.NeedsUpstream && fromSearchPath {
 				l.warnIfSearchPathShadows(name)
 			}
 			if s != nil && s.Headless && answer.AnsweredBy == "" {

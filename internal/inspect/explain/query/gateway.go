@@ -25,40 +25,51 @@ const anyHost = "any.invalid"
 // parseGatewayDestination parses gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, or a route such as httproute/NAME.
 // A route may end in :INDEX to select one rule.
 func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (dest explain.Destination, err error) {
-	api := ps.Conditions()
-	var r *model.Route
-	if kind != model.KindGateway {
-		name, index, hasIndex := strings.Cut(rest, ":")
-		ref := model.ObjectRef{Kind: kind, ObjectName: parseObjectName(name, q.Namespace)}
-		r = api.All.Route(ref)
-		if r == nil {
-			return dest, ps.notFoundError(kind, ref.ObjectName, "there is no %s%s", ref,
-				ps.listHint("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
-		}
-
-		example := ps.routeExample(r)
-		if hasIndex {
-			rule, err := strconv.Atoi(index)
-			if err != nil || rule < 0 || rule >= len(r.Rules) {
-				return dest, explain.InvalidQueryf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
-			}
-			example = ruleExample(ps.Snapshot, r, rule)
-		}
-
-		_, rest = splitKind(example)
-		if !strings.HasPrefix(example, "gateway/") {
-			for _, p := range r.Parents {
-				if g := api.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
-					return dest, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
-				}
-			}
-			return explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Route: r}, nil
-		}
+	if kind == model.KindGateway {
+		return ps.gatewayDestination(q, rest, nil)
 	}
 
-	name, to, hasURL := strings.Cut(rest, "=")
+	api := ps.Conditions()
+	name, index, hasIndex := strings.Cut(rest, ":")
+	ref := model.ObjectRef{Kind: kind, ObjectName: parseObjectName(name, q.Namespace)}
+	r := api.All.Route(ref)
+	if r == nil {
+		return dest, ps.notFoundError(kind, ref.ObjectName, "there is no %s%s", ref,
+			ps.listHint("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
+	}
+
+	example := ps.routeExample(r)
+	if hasIndex {
+		rule, err := strconv.Atoi(index)
+		if err != nil || rule < 0 || rule >= len(r.Rules) {
+			return dest, explain.InvalidQueryf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
+		}
+		example = ruleExample(ps.Snapshot, r, rule)
+	}
+	if strings.HasPrefix(example, "gateway/") {
+		_, target := splitKind(example)
+		return ps.gatewayDestination(q, target, r)
+	}
+
+	// The route is attached to no listener.
+	for _, p := range r.Parents {
+		if g := api.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
+			return dest, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
+		}
+	}
+	return explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Route: r}, nil
+}
+
+// gatewayDestination returns the destination at the Gateway in target, which is NAME, NAME:PORT or NAME=URL. r is the
+// route that the query names, or nil.
+func (ps parser) gatewayDestination(
+	q explain.Query, target string, r *model.Route,
+) (dest explain.Destination, err error) {
+	name, to, hasURL := strings.Cut(target, "=")
 	name, port, _ := strings.Cut(name, ":")
 	n := parseObjectName(name, q.Namespace)
+
+	api := ps.Conditions()
 	g := api.All.Gateway(n)
 	switch {
 	case g == nil:
@@ -73,8 +84,8 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 			q.To)
 	case !hasURL:
 		i := slices.IndexFunc(g.AllListeners(), func(l *model.Listener) bool {
-			return (port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port) &&
-				(q.Protocol == "" || strings.EqualFold(q.Protocol, l.Protocol.Transport().String()))
+			portMatches := port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port
+			return portMatches && (q.Protocol == "" || strings.EqualFold(q.Protocol, l.Protocol.Transport().String()))
 		})
 		to = anyHost + ":" + cmp.Or(port, "80")
 		if i >= 0 {
