@@ -24,25 +24,26 @@ var aclActions = map[string]directive.Action{
 	"drop":   &directive.Denial{Drop: true},
 }
 
-// aclRules are those of a server block. The first policy that matches counts.
+// aclRules holds the acl directives of a server block. The first policy that matches a query decides.
 type aclRules []aclRule
 
-// aclRule says which clients may ask about the names in some zones.
+// aclRule is one acl directive. It controls which clients may query the names in its zones.
 type aclRule struct {
 	Zones    directive.Zones
 	Policies []aclPolicy
 }
 
-// aclPolicy is a line of an acl.
+// aclPolicy is one line in the block of an acl directive, such as "block type A net 10.0.0.0/8".
 type aclPolicy struct {
 	Action  directive.Action
-	Types   []uint16       // empty: all
-	Clients []netip.Prefix // empty: all
+	Types   []uint16       // empty matches all query types
+	Clients []netip.Prefix // empty matches all clients
 }
 
-// Compile is for directive.Plugin.
+// Compile implements directive.Plugin.
 func (as aclRules) Compile() (directive.Handler, error) { return as.actionFor, nil }
 
+// actionFor returns the action of the first policy that matches q. A nil action lets the query pass.
 func (as aclRules) actionFor(q *directive.Query) directive.Action {
 	client := q.Client.WithZone("").Unmap()
 	containsClient := func(p netip.Prefix) bool { return p.Contains(client) }
@@ -51,8 +52,8 @@ func (as aclRules) actionFor(q *directive.Query) directive.Action {
 			continue
 		}
 		for _, p := range a.Policies {
-			if (len(p.Types) == 0 || slices.Contains(p.Types, q.Type)) &&
-				(len(p.Clients) == 0 || slices.ContainsFunc(p.Clients, containsClient)) {
+			matchesType := len(p.Types) == 0 || slices.Contains(p.Types, q.Type)
+			if matchesType && (len(p.Clients) == 0 || slices.ContainsFunc(p.Clients, containsClient)) {
 				return p.Action
 			}
 		}
@@ -60,7 +61,8 @@ func (as aclRules) actionFor(q *directive.Query) directive.Action {
 	return nil
 }
 
-// parseACL reads which clients may ask.
+// parseACL parses an acl directive. An acl that uses an environment variable cannot be evaluated, so it fails closed
+// and blocks all clients.
 func (r *parser) parseACL(l *line) error {
 	var rule aclRule
 	zones, err := r.directiveZones(l, l.words[1:])
@@ -68,7 +70,8 @@ func (r *parser) parseACL(l *line) error {
 	if v := l.firstEnvVar(); v != "" {
 		r.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", v)
 		policies = []*line{{words: []string{"block"}}}
-		if err != nil || (&line{words: l.words}).firstEnvVar() != "" {
+		zonesUnknown := err != nil || (&line{words: l.words}).firstEnvVar() != ""
+		if zonesUnknown {
 			zones = []string{"."}
 		}
 	} else if err != nil {
@@ -92,7 +95,7 @@ func (r *parser) parseACL(l *line) error {
 	return nil
 }
 
-// parseACLPolicy reads "ACTION [type QTYPE...] [net SOURCE...]".
+// parseACLPolicy parses "ACTION [type QTYPE...] [net SOURCE...]".
 func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 	var ok bool
 	if policy.Action, ok = aclActions[strings.ToLower(option.words[0])]; !ok {
@@ -101,8 +104,10 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 
 	isSection := func(w string) bool { return strings.EqualFold(w, "type") || strings.EqualFold(w, "net") }
 	values := map[string][]string{}
-	for i, section := 1, ""; i < len(option.words); i++ {
-		switch w := option.words[i]; {
+	section := ""
+	for i := 1; i < len(option.words); i++ {
+		w := option.words[i]
+		switch {
 		case !isSection(w) && section == "":
 			return policy, option.errorf("acl: %q is neither type nor net", w)
 		case !isSection(w):
@@ -114,8 +119,9 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 		}
 	}
 
+	// A section with a wildcard matches everything. CoreDNS represents the type * as None.
 	for section, words := range values {
-		if slices.Contains(words, "*") || (section == "type" && slices.Contains(words, "None")) { // CoreDNS's code for *
+		if slices.Contains(words, "*") || (section == "type" && slices.Contains(words, "None")) {
 			delete(values, section)
 		}
 	}

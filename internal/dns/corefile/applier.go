@@ -15,36 +15,38 @@ import (
 	"minato/internal/text/caddytree"
 )
 
-// Applier is an apply.Publisher that configures one node's DNS server from the ConfigMaps. After a broken Corefile the
-// earlier settings stay in force, and Problem returns the error. Without earlier settings, no query is forwarded.
+// Applier is an apply.Publisher that configures one node's DNS server from the CoreDNS ConfigMaps. If the Corefile is
+// invalid, the previous settings stay active and Problem returns the error. If there are no previous settings, no query
+// is forwarded.
 type Applier struct {
 	Env    Environment
 	Table  interface{ SetOptions(dns.Options) }
 	Server interface {
 		Configure(directive.Settings) error
 	}
-	Defaults   directive.Settings // in force while there is no Corefile
+	Defaults   directive.Settings // used while there is no Corefile
 	PodExists  func(namespace, addr string) bool
-	PodsSynced func() bool // whether PodExists knows the pods yet
+	PodsSynced func() bool // reports whether the initial sync of pods has finished
 	Log        *slog.Logger
-	// ReportDifferences shows how the settings in force differ from CoreDNS's; "" if they do not. Publish calls it. It may
-	// be nil.
+	// ReportDifferences is called by Publish with a summary of how the active settings differ from CoreDNS's behavior, or
+	// with "" if they do not. It may be nil.
 	ReportDifferences func(text string)
 
-	lastSeen                         *model.DNSConfig // the newest, even if it is broken
-	differences, reportedDifferences string           // about the settings in force, and what Note has got
-	active                           atomic.Pointer[model.DNSConfig]
-	everApplied                      bool // the server has had valid settings, which may be the defaults or those of the last process
-	process                          ProcessSettings
-	problem                          atomic.Pointer[string]
-	synced                           atomic.Bool // see HasSynced
-	hasValidConfig                   atomic.Bool // see HasValidConfig
+	lastSeen            *model.DNSConfig // the newest configuration, even if it is invalid
+	differences         string           // how the active settings differ from CoreDNS's behavior
+	reportedDifferences string           // the last text passed to ReportDifferences
+	active              atomic.Pointer[model.DNSConfig]
+	everApplied         bool // the server has had valid settings, possibly the defaults or restored ones
+	process             ProcessSettings
+	problem             atomic.Pointer[string]
+	synced              atomic.Bool // see HasSynced
+	hasValidConfig      atomic.Bool // see HasValidConfig
 }
 
-// Name is the component's name in reports.
+// Name returns the name of the component in status reports.
 func (*Applier) Name() string { return "corefile" }
 
-// Withdraw does nothing: settings have no addresses.
+// Withdraw does nothing, because DNS settings hold no addresses to withdraw.
 func (*Applier) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish applies the settings of next, if they have changed. It never fails, because trying again would not help.
@@ -52,11 +54,13 @@ func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 	if next.DNSSynced && !next.DNS.Equal(a.lastSeen) {
 		a.applyOrReport(next.DNS)
 	}
+
 	if next.DNSSynced {
 		a.everApplied = a.everApplied || a.Problem() == ""
 		a.hasValidConfig.Store(a.everApplied)
 		a.synced.Store(true)
 	}
+
 	if a.ReportDifferences != nil && a.differences != a.reportedDifferences {
 		a.reportedDifferences = a.differences
 		a.ReportDifferences(a.differences)
@@ -64,19 +68,22 @@ func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 	return nil
 }
 
-// HasSynced reports whether Publish has seen the API's configuration, valid or not. It may be called at any time.
+// HasSynced reports whether Publish has seen the configuration from the API server, valid or not. It is safe for
+// concurrent use.
 func (a *Applier) HasSynced() bool { return a.synced.Load() }
 
-// HasValidConfig reports whether Publish has seen the API's configuration, and valid settings are in force. It may be
-// called at any time.
+// HasValidConfig reports whether Publish has seen the configuration from the API server and valid settings are active.
+// It is safe for concurrent use.
 func (a *Applier) HasValidConfig() bool { return a.hasValidConfig.Load() }
 
-// ActiveConfig returns the configuration that is in force, nil for none. It may be called at any time.
+// ActiveConfig returns the active configuration, or nil if there is none. It is safe for concurrent use.
 func (a *Applier) ActiveConfig() *model.DNSConfig { return a.active.Load() }
 
-// ProcessSettings returns a part of the configuration in force. It is for Publishers that come after the Applier.
+// ProcessSettings returns the process-wide part of the active configuration. It is meant for Publishers that run after
+// the Applier.
 func (a *Applier) ProcessSettings() ProcessSettings { return a.process }
 
+// applyOrReport applies config. If that fails, it logs the error and stores it for Problem.
 func (a *Applier) applyOrReport(config *model.DNSConfig) {
 	a.lastSeen = config
 	if err := a.apply(config); err != nil {
@@ -84,8 +91,9 @@ func (a *Applier) applyOrReport(config *model.DNSConfig) {
 		if config != nil {
 			name = cmp.Or(config.ConfigMaps[caddytree.MainFile], name)
 		}
-		if at := new(caddytree.Error); errors.As(err, &at) {
-			name = cmp.Or(config.ConfigMaps[at.File], name)
+		var fileErr *caddytree.Error
+		if errors.As(err, &fileErr) {
+			name = cmp.Or(config.ConfigMaps[fileErr.File], name)
 		}
 
 		effect := "the earlier DNS settings stay in force"
@@ -105,8 +113,8 @@ func (a *Applier) applyOrReport(config *model.DNSConfig) {
 	a.problem.Store(nil)
 }
 
-// failClosed restricts the defaults. Their upstreams would get the names of the Corefile's private zones, and they
-// would admit the clients that its acl excludes.
+// failClosed applies the defaults without forwarding, and only for cluster clients. Unrestricted defaults would leak
+// the names in the Corefile's private zones to the default upstreams, and admit clients that its acl blocks.
 func (a *Applier) failClosed() {
 	settings := a.Defaults
 	settings.Forward = nil
@@ -116,7 +124,7 @@ func (a *Applier) failClosed() {
 	}
 }
 
-// Problem says what is wrong with the newest Corefile, "" when it is in force.
+// Problem describes the error in the newest Corefile. It returns "" if that Corefile is active.
 func (a *Applier) Problem() string {
 	if p := a.problem.Load(); p != nil {
 		return *p
@@ -124,6 +132,7 @@ func (a *Applier) Problem() string {
 	return ""
 }
 
+// apply parses config and passes the result to the server and the name table. A nil config selects the defaults.
 func (a *Applier) apply(config *model.DNSConfig) error {
 	parsed := &Config{Server: a.Defaults}
 	if config != nil {
@@ -149,7 +158,7 @@ func (a *Applier) apply(config *model.DNSConfig) error {
 	return nil
 }
 
-// summarizeProblems is the first of some problems, and the number of the others.
+// summarizeProblems returns the text of the first problem, followed by the number of remaining problems.
 func summarizeProblems(problems []model.DNSProblem) string {
 	switch len(problems) {
 	case 0:
@@ -160,16 +169,18 @@ func summarizeProblems(problems []model.DNSProblem) string {
 	return fmt.Sprintf("%s (and %d more: see kubectl get events -n kube-system)", problems[0].Text, len(problems)-1)
 }
 
-// Validate lists what is wrong with a configuration, for its author. A nil configuration has no problems.
+// Validate returns the errors, warnings and notes for a configuration. A nil configuration has no problems.
 func Validate(config *model.DNSConfig, env Environment) []model.DNSProblem {
 	if config == nil {
 		return nil
 	}
+
 	parsed, err := Parse(config.Corefile, config.Custom, env)
 	if err != nil {
 		p := model.DNSProblem{File: "Corefile", Text: err.Error(), Invalid: true}
-		if at := new(caddytree.Error); errors.As(err, &at) {
-			p.File = at.File
+		var fileErr *caddytree.Error
+		if errors.As(err, &fileErr) {
+			p.File = fileErr.File
 		}
 		return []model.DNSProblem{p}
 	}

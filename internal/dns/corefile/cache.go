@@ -17,10 +17,10 @@ var cachePlugin = plugin{
 	doc:        "all options, but [the capacity is fixed](#the-cache)",
 }
 
-// maxFailureTTL is how long a failure may be remembered (RFC 2308, 7).
+// maxFailureTTL is the longest time for which a server failure may be cached (RFC 2308, section 7).
 const maxFailureTTL = 5 * time.Minute
 
-// currentCache returns the cache of the server block being read. Without a cache directive, it caches nothing.
+// currentCache returns the cache settings of the current server block. Without a cache directive, they disable caching.
 func (r *parser) currentCache() *forward.CacheConfig {
 	server := r.currentBlock()
 	if server.Cache == nil {
@@ -29,7 +29,7 @@ func (r *parser) currentCache() *forward.CacheConfig {
 	return server.Cache
 }
 
-// parseCache reads "cache [TTL] [ZONES]" and its options, for the server block being read.
+// parseCache parses "cache [TTL] [ZONES]" and its options into the current server block.
 func (r *parser) parseCache(l *line) error {
 	cache := r.currentCache()
 	if cache.Zones == nil { // CoreDNS's defaults
@@ -66,10 +66,12 @@ func (r *parser) parseCache(l *line) error {
 	return nil
 }
 
+// parseCacheOption parses one line in the block of a cache directive.
 func (r *parser) parseCacheOption(option *line, cache *forward.CacheConfig) (err error) {
 	limitsByKind := map[string]*forward.TTLLimits{"success": &cache.Success, "denial": &cache.Denial}
 	name := option.words[0]
 	args := option.words[1:]
+
 	switch name {
 	case "success", "denial":
 		return r.parseTTLLimits(option, limitsByKind[name])
@@ -81,7 +83,8 @@ func (r *parser) parseCacheOption(option *line, cache *forward.CacheConfig) (err
 		if len(zones) == 0 {
 			zones = []string{"."}
 		}
-		limitsByKind[args[0]].DisabledZones, err = option.parseZones(zones) // as with CoreDNS, a second line replaces the first
+		// As in CoreDNS, a second disable line replaces the first.
+		limitsByKind[args[0]].DisabledZones, err = option.parseZones(zones)
 	case "servfail":
 		cache.FailureTTL, err = parseDurationArg(option)
 		if cache.FailureTTL > maxFailureTTL {
@@ -95,8 +98,8 @@ func (r *parser) parseCacheOption(option *line, cache *forward.CacheConfig) (err
 	case "serve_stale":
 		return parseServeStale(option, &cache.ServeStale)
 	case "serve_stale_policy":
-		cache.ServeStale.PreferPositive = strings.EqualFold(strings.Join(args, " "),
-			"prefer_positive")
+		policy := strings.Join(args, " ")
+		cache.ServeStale.PreferPositive = strings.EqualFold(policy, "prefer_positive")
 		if !cache.ServeStale.PreferPositive {
 			return option.errorf("serve_stale_policy must be prefer_positive")
 		}
@@ -106,17 +109,19 @@ func (r *parser) parseCacheOption(option *line, cache *forward.CacheConfig) (err
 	return err
 }
 
-// parseTTLLimits reads "success CAPACITY [TTL [MINTTL]]", or the same for denial. minato limits the bytes of the cache, and
-// not the number of answers.
+// parseTTLLimits parses "success CAPACITY [TTL [MINTTL]]", or the same for "denial". The capacity is ignored, because
+// minato limits the cache by bytes and not by the number of answers.
 func (r *parser) parseTTLLimits(option *line, limits *forward.TTLLimits) (err error) {
 	args := option.words[1:]
 	if len(args) == 0 || !isNumber(args[0]) {
 		return option.errorf("%s needs the number of answers to keep", option.words[0])
 	}
 	if n, _ := strconv.Atoi(args[0]); n > forward.CacheCapacity {
-		r.warn(option, "%s: the capacity %d has no effect, because minato caches about %d answers at most", option.words[0], n,
+		r.warn(option, "%s: the capacity %d has no effect, because minato caches about %d answers at most",
+			option.words[0], n,
 			forward.CacheCapacity)
 	}
+
 	if len(args) > 1 {
 		limits.Max, err = r.parseMaxTTL(option, args[1])
 	}
@@ -126,6 +131,7 @@ func (r *parser) parseTTLLimits(option *line, limits *forward.TTLLimits) (err er
 	return err
 }
 
+// parseMaxTTL parses a maximum TTL in seconds. It warns about 0, which CoreDNS rejects.
 func (r *parser) parseMaxTTL(l *line, word string) (time.Duration, error) {
 	ttl, err := parseSeconds(l, word)
 	if err == nil && ttl == 0 {
@@ -147,7 +153,7 @@ func isNumber(word string) bool {
 	return err == nil
 }
 
-// parsePrefetch reads "prefetch AMOUNT [DURATION [PERCENTAGE%]]".
+// parsePrefetch parses "prefetch AMOUNT [DURATION [PERCENTAGE%]]".
 func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 	args := option.words[1:]
 	if len(args) == 0 || len(args) > 3 {
@@ -155,7 +161,8 @@ func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 	}
 
 	prefetch = forward.Prefetch{MaxHitInterval: time.Minute, Percent: 10}
-	if prefetch.MinHits, err = strconv.Atoi(args[0]); err != nil || prefetch.MinHits < 0 {
+	prefetch.MinHits, err = strconv.Atoi(args[0])
+	if err != nil || prefetch.MinHits < 0 {
 		return prefetch, option.errorf("prefetch: %q is not a number of questions", args[0])
 	}
 
@@ -167,14 +174,15 @@ func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 
 	if len(args) > 2 {
 		digits, ok := strings.CutSuffix(args[2], "%")
-		if prefetch.Percent, err = strconv.Atoi(digits); !ok || err != nil || prefetch.Percent < 10 || prefetch.Percent > 90 {
+		prefetch.Percent, err = strconv.Atoi(digits)
+		if !ok || err != nil || prefetch.Percent < 10 || prefetch.Percent > 90 {
 			return prefetch, option.errorf("prefetch needs a percentage from 10%% to 90%%, not %q", args[2])
 		}
 	}
 	return prefetch, nil
 }
 
-// parseServeStale reads "serve_stale [DURATION [immediate [TTL [RECHECK]] | verify [TIMEOUT [TTL [RECHECK]]]]]".
+// parseServeStale parses "serve_stale [DURATION [immediate [TTL [RECHECK]] | verify [TIMEOUT [TTL [RECHECK]]]]]".
 func parseServeStale(option *line, stale *forward.ServeStale) (err error) {
 	*stale = forward.ServeStale{MaxAge: time.Hour, PreferPositive: stale.PreferPositive}
 	args := option.words[1:]

@@ -1,10 +1,10 @@
-// Package corefile turns the ConfigMaps coredns and coredns-custom of kube-system into the settings of a node's DNS
-// server, so that stub domains, hosts and rewrites made for CoreDNS go on working.
+// Package corefile converts the ConfigMaps coredns and coredns-custom in kube-system into the settings of a node's DNS
+// server, so that stub domains, hosts and rewrites written for CoreDNS keep working.
 //
-// plugins.go lists the plugins, and each has a file with its parser and its handler. Any other directive causes a
-// warning. A text that cannot be read is an error, and the earlier settings stay in force.
+// plugins.go lists the plugins. Each plugin has a file with its parser and its handler. Any other directive causes a
+// warning. A Corefile that cannot be parsed is an error, and the previous settings stay active.
 //
-// It watches nothing (package source does) and sends no messages (package server does).
+// This package does not watch the ConfigMaps (see package source) or send DNS messages (see package server).
 package corefile
 
 import (
@@ -19,26 +19,27 @@ import (
 	"minato/internal/text/caddytree"
 )
 
-// Environment is what a Corefile does not say: the cluster that it is for, and the resolvers of the machine.
+// Environment describes the cluster and the host that a Corefile is parsed for.
 type Environment struct {
 	Domain          string       // cluster domain
-	Resolvers       forward.Rule // for /etc/resolv.conf
-	PodsUnavailable bool         // nobody knows the pods, so "pods verified" finds none
-	InPod           bool         // the server has a pod of its own, so the Corefile can choose its HTTP ports
-	// CoreDNSHasFile reports whether the pod of CoreDNS may have a file that the ConfigMaps lack. nil: it has none.
+	Resolvers       forward.Rule // the upstreams that /etc/resolv.conf refers to
+	PodsUnavailable bool         // pods are not watched, so "pods verified" matches no pod
+	InPod           bool         // the server runs in its own pod, so the Corefile may choose the HTTP ports
+	// CoreDNSHasFile reports whether the CoreDNS pod may have a file that is not in the ConfigMaps. If it is nil, the pod
+	// has no such files.
 	CoreDNSHasFile func(path string) bool
 }
 
-// Config is what a Corefile says.
+// Config is a parsed Corefile.
 type Config struct {
 	Cluster  dns.Options
 	Server   directive.Settings
 	Process  ProcessSettings
-	Warnings []model.DNSProblem // about what is not supported
-	Notes    []model.DNSProblem // about what works here, but not with CoreDNS
+	Warnings []model.DNSProblem // parts of the Corefile that minato does not support
+	Notes    []model.DNSProblem // parts of the Corefile that work in minato, but not in CoreDNS
 }
 
-// defaultCorefile stands in for a missing Corefile, so that coredns-custom works alone.
+// defaultCorefile is used when there is no Corefile, so that coredns-custom works on its own.
 const defaultCorefile = `. {
     errors
     cache 30 {
@@ -51,10 +52,15 @@ const defaultCorefile = `. {
 import *.server
 `
 
-// Parse reads a Corefile and the other files of the ConfigMaps, which are keyed by name. If there are only such files,
-// the built-in settings import them.
+// Parse parses the Corefile in text. custom holds the other files of the ConfigMaps, by name. If text is empty but
+// custom is not, a built-in Corefile imports the custom files.
 func Parse(text string, custom map[string]string, env Environment) (*Config, error) {
-	r := &parser{env: env, files: custom, reportedProblems: map[model.DNSProblem]bool{}, usesDefault: text == "" && len(custom) > 0}
+	r := &parser{
+		env:              env,
+		files:            custom,
+		reportedProblems: map[model.DNSProblem]bool{},
+		usesDefault:      text == "" && len(custom) > 0,
+	}
 	r.env.Domain = strings.ToLower(strings.Trim(env.Domain, "."))
 	if env.CoreDNSHasFile == nil {
 		r.env.CoreDNSHasFile = func(string) bool { return false }
@@ -82,7 +88,8 @@ func Parse(text string, custom map[string]string, env Environment) (*Config, err
 
 	if len(blocks) == 0 && len(r.config.Warnings) > 0 {
 		return nil, errors.New("the Corefile has no server block that can be served: " + r.config.Warnings[0].Text)
-	} else if len(blocks) == 0 {
+	}
+	if len(blocks) == 0 {
 		return nil, errors.New("the Corefile has no server block")
 	}
 
@@ -94,45 +101,48 @@ func Parse(text string, custom map[string]string, env Environment) (*Config, err
 	return &r.config, nil
 }
 
-// parser builds a Config.
+// parser holds the state of one call to Parse.
 type parser struct {
 	env              Environment
-	files            map[string]string // of the ConfigMaps, by their names
-	usesDefault      bool              // nobody has written the Corefile
-	hasClusterDomain bool              // a kubernetes directive has the cluster domain
-	config           Config            // Server has the settings of the port being read
-	workUsed         int               // words read so far
+	files            map[string]string // contents of the ConfigMaps' files, by name
+	usesDefault      bool              // there is no Corefile, so defaultCorefile is parsed
+	hasClusterDomain bool              // some kubernetes directive serves the cluster domain
+	config           Config            // the result; config.Server holds the port being parsed
+	workUsed         int               // counted against maxWork
 
-	serverIndex map[string]int               // index in c.Server.Servers, by zone
-	steps       map[stepKey]directive.Plugin // those in c.Server.Steps
-	blockZones  []string                     // the zones of the server block being read
-	zone        string                       // one of them
+	serverIndex map[string]int               // index into config.Server.Servers, by zone
+	steps       map[stepKey]directive.Plugin // the plugins in config.Server.Steps
+	blockZones  []string                     // all zones of the current server block
+	zone        string                       // the zone for which the block is being parsed
 
-	seenDirectives   map[string]bool // directives of this server block so far
+	seenDirectives   map[string]bool // directives seen so far in the current server block
 	firstKubeOptions *string         // the options of the first kubernetes directive
-	clusterTTL       *int            // the lowest so far
+	clusterTTL       *int            // the lowest TTL of cluster names so far
 	reportedProblems map[model.DNSProblem]bool
 }
 
-// maxWork limits the words of all server blocks, each counted once for each of its zones. Together with the limit on
-// zones and directives, it keeps the time for any Corefile short.
+// These limits keep the time to parse any Corefile short.
 const (
-	maxWork       = 1 << 20
+	// maxWork limits the words in all server blocks. A block's words count once for each of its zones.
+	maxWork = 1 << 20
+	// maxDirectives limits the total number of zones and directives.
 	maxDirectives = 10_000
-
-	minDirectiveWork = maxWork / maxDirectives // the least; a zone of a server block counts as much
+	// minDirectiveWork is the minimum charge for a directive, and the charge for a zone of a server block.
+	minDirectiveWork = maxWork / maxDirectives
 )
 
-// parseServerBlock reads one server block, for each of its zones.
+// parseServerBlock parses the directives of a server block once for each of its zones.
 func (r *parser) parseServerBlock(b serverBlock) error {
 	r.blockZones = b.zones
-	if i := slices.IndexFunc(b.block, func(l *line) bool { return l.words[0] == viewPlugin.name }); i >= 0 {
+	isView := func(l *line) bool { return l.words[0] == viewPlugin.name }
+	if i := slices.IndexFunc(b.block, isView); i >= 0 {
 		return viewPlugin.parse(r, b.block[i])
 	}
 
 	directives := r.lintLines(b.block, "")
 	cost := max(b.parseCost(), len(directives)*minDirectiveWork)
-	for _, r.zone = range r.blockZones {
+	for _, zone := range r.blockZones {
+		r.zone = zone
 		if err := r.chargeWork(b.line, cost); err != nil {
 			return err
 		}
@@ -157,7 +167,7 @@ func (r *parser) parseServerBlock(b serverBlock) error {
 	return nil
 }
 
-// chargeWork counts words against maxWork.
+// chargeWork adds words to the work done so far, and returns an error once the total exceeds maxWork.
 func (r *parser) chargeWork(l *line, words int) error {
 	r.workUsed += words
 	if r.workUsed > maxWork {
@@ -167,12 +177,12 @@ func (r *parser) chargeWork(l *line, words int) error {
 	return nil
 }
 
-// currentBlock returns the settings of the server block being read.
+// currentBlock returns the settings of the server block being parsed.
 func (r *parser) currentBlock() *directive.BlockSettings {
 	return &r.config.Server.Servers[r.serverIndex[r.zone]]
 }
 
-// directiveZones reads the zones of a directive. Without any, they are those of the server block.
+// directiveZones parses the zone arguments of a directive. They default to the zones of the server block.
 func (r *parser) directiveZones(l *line, words []string) ([]string, error) {
 	if len(words) == 0 {
 		return r.blockZones, r.chargeWork(l, len(r.blockZones))

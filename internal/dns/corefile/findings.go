@@ -15,7 +15,8 @@ const (
 	codeLogFormatIgnored   model.DNSCode = "LogFormatIgnored"
 )
 
-// harmlessWarnings lists the warnings after which clients still get the same addresses, each with its text for the reference.
+// harmlessWarnings lists the warnings that do not change the addresses that clients get. Each value is the text for the
+// reference documentation.
 var harmlessWarnings = map[model.DNSCode]string{
 	codeAutopathIgnored:    "`autopath @kubernetes` has no effect",
 	codeClusterTTLShared:   "the lowest TTL of several `kubernetes` directives applies",
@@ -25,26 +26,34 @@ var harmlessWarnings = map[model.DNSCode]string{
 	codeLogFormatIgnored: "the `log` format has no effect",
 }
 
-// IsHarmless reports whether a warning is only a difference. All others block a move.
+// IsHarmless reports whether a warning leaves the addresses in answers unchanged. Any other warning blocks a migration
+// from CoreDNS.
 func IsHarmless(p model.DNSProblem) bool { return harmlessWarnings[p.Code] != "" }
 
-// warn reports a part of the Corefile that has no effect, or not the one that it has with CoreDNS.
+// warn reports a part of the Corefile that has no effect, or a different effect than in CoreDNS.
 func (r *parser) warn(l *line, format string, v ...any) {
 	r.warnProblem(l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
 }
 
-// warnProblem is warn with a code or advice.
+// warnProblem is like warn, for a problem that has a code or advice.
 func (r *parser) warnProblem(l *line, p model.DNSProblem) { r.recordProblem(&r.config.Warnings, l, p) }
 
-// noteDifference reports a part of the Corefile that works as it was meant, but would not with CoreDNS.
+// noteDifference reports a part of the Corefile that works as intended in minato, but would not work in CoreDNS.
 func (r *parser) noteDifference(l *line, format string, v ...any) {
 	r.recordProblem(&r.config.Notes, l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
 }
 
-// recordProblem adds a problem once: a server block is read again for each of its zones.
+// recordProblem adds the position of l to p, and appends p to problems. It skips duplicates, because a server block is
+// parsed once for each of its zones. It also skips problems in the built-in Corefile.
 func (r *parser) recordProblem(problems *[]model.DNSProblem, l *line, p model.DNSProblem) {
-	p.File, p.Text = l.file, l.errorf("%s", p.Text).Error()
-	if !r.reportedProblems[p] && (!r.usesDefault || l.file != caddytree.MainFile) {
-		*problems, r.reportedProblems[p] = append(*problems, p), true
+	p.File = l.file
+	p.Text = l.errorf("%s", p.Text).Error()
+
+	inDefaultCorefile := r.usesDefault && l.file == caddytree.MainFile
+	if r.reportedProblems[p] || inDefaultCorefile {
+		return
 	}
+
+	*problems = append(*problems, p)
+	r.reportedProblems[p] = true
 }

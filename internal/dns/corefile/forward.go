@@ -24,10 +24,16 @@ var proxyPlugin = plugin{
 	doc:   "like `forward`, without options",
 }
 
+// parseProxy parses the obsolete proxy directive as a forward. The two differ in their options and kinds of upstreams,
+// so a proxy with options, or one that is not a valid forward, is reported as unsupported.
 func (r *parser) parseProxy(l *line) error {
-	if len(l.block) > 0 || r.parseForward(l) != nil { // its options and its kinds of upstreams were not those of forward
+	if len(l.block) > 0 {
 		return r.warnUnsupported(l)
 	}
+	if err := r.parseForward(l); err != nil {
+		return r.warnUnsupported(l)
+	}
+
 	r.noteDifference(l, "proxy is obsolete: minato reads it as forward, but CoreDNS 1.5 and later refuse it")
 	return nil
 }
@@ -35,14 +41,14 @@ func (r *parser) parseProxy(l *line) error {
 // maxUpstreams limits the upstream servers of one forward. CoreDNS allows 15.
 const maxUpstreams = 100
 
-// forwardParser reads one forward.
+// forwardParser builds the rule for one forward directive.
 type forwardParser struct {
 	*parser
 	rule forward.Rule
-	tls  forward.TLSConfig // of all upstreams that use TLS
+	tls  forward.TLSConfig // shared by all upstreams that use TLS
 }
 
-// parseForward reads the upstream servers of a zone.
+// parseForward parses "forward ZONE UPSTREAM..." and its options.
 func (r *parser) parseForward(l *line) error {
 	if len(l.words) < 3 {
 		return l.errorf("forward needs a zone and an upstream server")
@@ -84,22 +90,25 @@ func (r *parser) parseForward(l *line) error {
 	return nil
 }
 
-// isShadowed reports whether an earlier forward of the server block takes all questions of a rule.
+// isShadowed reports whether an earlier forward in the same server block handles every query that rule would match.
 func (r *parser) isShadowed(rule *forward.Rule) bool {
 	for i := range r.config.Server.Forward {
 		earlier := &r.config.Server.Forward[i]
-		if earlier.ServerZone != rule.ServerZone || len(earlier.Except)+len(earlier.NextRcodes) > 0 || earlier.NextOnNoData {
+		passesQueriesOn := len(earlier.Except) > 0 || len(earlier.NextRcodes) > 0 || earlier.NextOnNoData
+		if earlier.ServerZone != rule.ServerZone || passesQueriesOn {
 			continue
 		}
-		labels, ok := strings.CutSuffix(rule.Zone, earlier.Zone)
-		if earlier.Zone == "." || earlier.Zone == earlier.ServerZone || (ok && (labels == "" || strings.HasSuffix(labels, "."))) {
+
+		labels, hasSuffix := strings.CutSuffix(rule.Zone, earlier.Zone)
+		coversZone := hasSuffix && (labels == "" || strings.HasSuffix(labels, "."))
+		if earlier.Zone == "." || earlier.Zone == earlier.ServerZone || coversZone {
 			return true
 		}
 	}
 	return false
 }
 
-// parseUpstream adds an upstream server, or those of a file in the format of resolv.conf.
+// parseUpstream adds one upstream argument to the rule. The argument is an address, or a file in resolv.conf format.
 func (f *forwardParser) parseUpstream(l *line, upstream string) error {
 	scheme, rest, ok := strings.Cut(upstream, "://")
 	if !ok {
@@ -122,13 +131,15 @@ func (f *forwardParser) parseUpstream(l *line, upstream string) error {
 	return nil
 }
 
-// parseTLSUpstream adds ADDRESS, ADDRESS:PORT, ADDRESS%NAME, ADDRESS%NAME:PORT or [ADDRESS%NAME]:PORT.
+// parseTLSUpstream adds a tls:// upstream to the rule. addr is ADDRESS, ADDRESS:PORT, ADDRESS%NAME, ADDRESS%NAME:PORT
+// or [ADDRESS%NAME]:PORT.
 func (f *forwardParser) parseTLSUpstream(l *line, upstream, addr string) error {
 	settings := f.tls
 	if host, name, ok := strings.Cut(addr, "%"); ok {
 		if settings.ServerName != "" {
 			return l.errorf("forward: %s has a name of its own, so tls_servername is not allowed", upstream)
 		}
+
 		name, port, _ := strings.Cut(name, ":")
 		settings.ServerName = strings.TrimSuffix(name, "]")
 		addr = host
@@ -153,7 +164,7 @@ func notAnAddressError(l *line, upstream string) error {
 	return l.errorf("forward: %q is not an address; minato does not look up the names of upstream servers", upstream)
 }
 
-// parseAddrPort reads an address with or without a port.
+// parseAddrPort parses an IP address with an optional port.
 func parseAddrPort(s string, defaultPort uint16) (netip.AddrPort, bool) {
 	if a, err := netip.ParseAddrPort(s); err == nil {
 		return a, true
@@ -162,11 +173,12 @@ func parseAddrPort(s string, defaultPort uint16) (netip.AddrPort, bool) {
 	return netip.AddrPortFrom(a, defaultPort), err == nil
 }
 
-// addUpstream adds an upstream server once. secure is nil for one without TLS.
+// addUpstream adds an upstream server to the rule, unless it is already listed. tlsConfig is nil for plain DNS.
 func (f *forwardParser) addUpstream(l *line, addr netip.AddrPort, tlsConfig *forward.TLSConfig) {
 	if slices.Contains(f.rule.Upstreams, addr) {
 		first, hadTLS := f.rule.TLS[addr]
-		if hadTLS != (tlsConfig != nil) || (hadTLS && !strings.EqualFold(first.ServerName, tlsConfig.ServerName)) {
+		tlsDiffers := hadTLS != (tlsConfig != nil) || (hadTLS && !strings.EqualFold(first.ServerName, tlsConfig.ServerName))
+		if tlsDiffers {
 			f.warn(l, "upstream server %s is listed twice with different settings for TLS; only the first one is used", addr)
 		}
 		return
@@ -184,14 +196,15 @@ func (f *forwardParser) addUpstream(l *line, addr netip.AddrPort, tlsConfig *for
 // addUpstreamsFromFile adds the upstream servers of the host's resolv.conf, or of a file in the ConfigMaps.
 func (f *forwardParser) addUpstreamsFromFile(l *line, name string) error {
 	var addrs []netip.AddrPort
-	switch text, found := f.files[path.Base(name)]; {
+	text, inConfigMaps := f.files[path.Base(name)]
+	switch {
 	case path.Clean(name) == "/etc/resolv.conf":
 		addrs = f.env.Resolvers.Upstreams
 		if len(addrs) == 0 && f.rule.ResolvConf == "" {
 			f.rule.ResolvConf = f.env.Resolvers.ResolvConf
 			f.rule.ResolvConfIndex = len(f.rule.Upstreams)
 		}
-	case found:
+	case inConfigMaps:
 		addrs = forward.ParseNameservers([]byte(text))
 		if len(addrs) == 0 {
 			f.warn(l, "file %s has no effect, because it has no line with a nameserver", name)
@@ -213,7 +226,7 @@ func (f *forwardParser) addUpstreamsFromFile(l *line, name string) error {
 	return nil
 }
 
-// parseTLSOption reads "tls", "tls CA", "tls CERT KEY" or "tls CERT KEY CA". The files are keys of the ConfigMaps.
+// parseTLSOption parses "tls", "tls CA", "tls CERT KEY" or "tls CERT KEY CA". The files are keys of the ConfigMaps.
 func (f *forwardParser) parseTLSOption(option *line) error {
 	args := option.words[1:]
 	if len(args) > 3 {
@@ -229,7 +242,8 @@ func (f *forwardParser) parseTLSOption(option *line) error {
 		}
 	}
 
-	f.tls.RootCAs, f.tls.Certificates = nil, nil
+	f.tls.RootCAs = nil
+	f.tls.Certificates = nil
 	if len(args) >= 2 && texts[0] != nil && texts[1] != nil {
 		pair, err := tls.X509KeyPair(texts[0], texts[1])
 		if err != nil {
@@ -238,7 +252,8 @@ func (f *forwardParser) parseTLSOption(option *line) error {
 		f.tls.Certificates = []tls.Certificate{pair}
 	}
 
-	if ca := len(args) - 1; len(args)%2 == 1 && texts[ca] != nil {
+	hasCA := len(args)%2 == 1
+	if ca := len(args) - 1; hasCA && texts[ca] != nil {
 		f.tls.RootCAs = x509.NewCertPool()
 		if !f.tls.RootCAs.AppendCertsFromPEM(texts[ca]) {
 			return option.errorf("tls: file %s contains no certificate", args[ca])

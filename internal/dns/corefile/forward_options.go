@@ -20,16 +20,22 @@ var forwardPolicies = map[string]forward.Policy{
 	"sequential":  forward.Sequential,
 }
 
-// singleArgOptions are the options of forward after whose argument CoreDNS accepts another option on the same line.
-var singleArgOptions = []string{"policy", "max_fails", "max_connect_attempts", "max_concurrent", "max_idle_conns", "expire",
+// singleArgOptions are the forward options that take exactly one argument. CoreDNS accepts another option after them on
+// the same line.
+var singleArgOptions = []string{"policy", "max_fails", "max_connect_attempts", "max_concurrent",
+	"max_idle_conns", "expire",
 	"max_age", "read_timeout", "tls_servername", "source_address", "doh_method"}
 
-// upstreamOrderOptions are the options of forward that say in which order upstreams are asked, or when they are given up.
-var upstreamOrderOptions = []string{"policy", "failover", "max_fails", "max_connect_attempts", "read_timeout", "health_check",
+// upstreamOrderOptions are the forward options that control the order in which upstreams are tried, or when an upstream
+// counts as failed.
+var upstreamOrderOptions = []string{"policy", "failover", "max_fails", "max_connect_attempts",
+	"read_timeout", "health_check",
 	"failfast_all_unhealthy_upstreams"}
 
-// parseOptions reads the block of a forward. CoreDNS's default policy is random, so without any of the upstreamOrderOptions, every
-// upstream may get every question, and forward.Fastest is allowed.
+// parseOptions parses the block of a forward directive.
+//
+// Any of the upstreamOrderOptions selects CoreDNS's default policy, random, unless another is set. Without them,
+// CoreDNS may send any query to any upstream, so minato is free to use forward.Fastest.
 func (f *forwardParser) parseOptions(l *line) error {
 	for _, s := range l.block {
 		for words := s.words; len(words) > 0; {
@@ -38,9 +44,11 @@ func (f *forwardParser) parseOptions(l *line) error {
 			if slices.Contains(singleArgOptions, words[0]) && len(words) > 2 {
 				option.words = words[:2]
 			}
+
 			if err := f.parseOption(&option); err != nil {
 				return err
 			}
+
 			if slices.Contains(upstreamOrderOptions, words[0]) {
 				f.rule.Policy = cmp.Or(f.rule.Policy, forward.Random)
 			}
@@ -50,10 +58,12 @@ func (f *forwardParser) parseOptions(l *line) error {
 	return nil
 }
 
+// parseOption parses one option of a forward directive into f.rule.
 func (f *forwardParser) parseOption(option *line) (err error) {
 	rule := &f.rule
 	name := option.words[0]
 	args := option.words[1:]
+
 	boolOptions := map[string]*bool{
 		"force_tcp":                        &rule.ForceTCP,
 		"prefer_udp":                       &rule.PreferUDP,
@@ -100,7 +110,8 @@ func (f *forwardParser) parseOption(option *line) (err error) {
 	case "max_age":
 		rule.ConnReuse.MaxAge, err = parseDurationArg(option)
 	case "read_timeout":
-		if rule.Retries.Timeout, err = parseDurationArg(option); err == nil && rule.Retries.Timeout == 0 {
+		rule.Retries.Timeout, err = parseDurationArg(option)
+		if err == nil && rule.Retries.Timeout == 0 {
 			return option.errorf("read_timeout must be longer than 0")
 		}
 	case "health_check":
@@ -122,7 +133,7 @@ func (f *forwardParser) parseOption(option *line) (err error) {
 	return err
 }
 
-// parseHealthCheck reads "health_check DURATION [no_rec] [domain NAME]".
+// parseHealthCheck parses "health_check DURATION [no_rec] [domain NAME]".
 func parseHealthCheck(option *line, retries *forward.RetryConfig) error {
 	if len(option.words) < 2 {
 		return option.errorf("health_check needs a duration, such as 5s")
@@ -152,7 +163,7 @@ func parseHealthCheck(option *line, retries *forward.RetryConfig) error {
 	return nil
 }
 
-// appendRcodes appends the response codes that are the arguments of a line.
+// appendRcodes parses the arguments of option as response codes, and appends them to codes.
 func appendRcodes(codes []int, option *line) ([]int, error) {
 	if len(option.words) < 2 {
 		return nil, option.errorf("%s needs a response code, such as SERVFAIL", option.words[0])
@@ -167,7 +178,8 @@ func appendRcodes(codes []int, option *line) ([]int, error) {
 	return codes, nil
 }
 
-// parseLimitArg reads the one number of a line. It returns none for 0, which means that there is no limit.
+// parseLimitArg parses the single number that an option takes. In a Corefile 0 means no limit, so for 0 it returns
+// unlimited.
 func parseLimitArg(option *line, unlimited int) (int, error) {
 	n, err := parseNumberArg(option, math.MaxInt32)
 	return cmp.Or(n, unlimited), err
@@ -187,7 +199,7 @@ func parseDurationArg(option *line) (time.Duration, error) {
 	return parseDuration(option, option.words[1])
 }
 
-// parseDuration reads a word of a line.
+// parseDuration parses word, an argument of option, as a duration that is not negative.
 func parseDuration(option *line, word string) (time.Duration, error) {
 	d, err := time.ParseDuration(word)
 	if err != nil || d < 0 {

@@ -24,14 +24,15 @@ var hostsPlugin = plugin{
 		"ConfigMaps. `/etc/hosts` is not read",
 }
 
-// parseHosts reads names with their addresses. CoreDNS allows one list in a server block. minato joins several, so that a
-// list in coredns-custom works beside the one that a distribution ships.
+// parseHosts parses a hosts directive. CoreDNS allows only one per server block. minato merges several, so that entries
+// in coredns-custom work alongside the entries that a distribution ships.
 func (r *parser) parseHosts(l *line) error {
 	files := l.words[1:min(2, len(l.words))] // the first argument is a file, even if it looks like a zone
 	zones, err := l.parseZones(l.words[1+len(files):])
 	if err != nil {
 		return err
 	}
+
 	if len(zones) == 0 && !slices.Contains(r.blockZones, ".") {
 		zones = r.blockZones // otherwise an address could get a name of another server block
 	}
@@ -49,12 +50,18 @@ func (r *parser) parseHosts(l *line) error {
 		if err := r.chargeWork(l, len(text)/8); err != nil {
 			return err
 		}
+
 		for s := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
 			words, _, _ := strings.Cut(s, "#")
 			addHostsEntry(list, strings.Fields(words)) // malformed lines are ignored, as in /etc/hosts
 		}
 	}
 
+	return r.parseHostsBlock(l, list)
+}
+
+// parseHostsBlock adds the options and inline entries in the block of a hosts directive to list.
+func (r *parser) parseHostsBlock(l *line, list *Hosts) error {
 	afterFallthrough := false
 	for _, s := range l.block {
 		switch w := s.words; w[0] {
@@ -87,10 +94,11 @@ func (r *parser) parseHosts(l *line) error {
 	return nil
 }
 
-// DefaultHostsFile is the file that CoreDNS reads if hosts names none.
+// DefaultHostsFile is the file that CoreDNS reads when a hosts directive names no file.
 const DefaultHostsFile = "/etc/hosts"
 
-// warnMissingHostsFile reports a file that minato cannot read. People name one that does not exist, so that zones can follow.
+// warnMissingHostsFile reports a hosts file that is not in the ConfigMaps. This is harmless unless the CoreDNS pod has
+// the file: users often name a nonexistent file only so that they can list zones after it.
 func (r *parser) warnMissingHostsFile(l *line, file string) {
 	p := model.DNSProblem{
 		Code: codeHostsFileMissing,
@@ -104,7 +112,7 @@ func (r *parser) warnMissingHostsFile(l *line, file string) {
 	r.warnProblem(l, p)
 }
 
-// hostsListFor finds the list of this server block for zones, or adds one.
+// hostsListFor returns the current server block's hosts list for zones, and creates it if necessary.
 func (r *parser) hostsListFor(zones []string) *Hosts {
 	lists := pluginConfig(r, "hosts", new(HostsLists))
 	i := slices.IndexFunc(*lists, func(h Hosts) bool { return slices.Equal(h.Zones, zones) })
@@ -115,7 +123,8 @@ func (r *parser) hostsListFor(zones []string) *Hosts {
 	return &(*lists)[i]
 }
 
-// addHostsEntry adds the names of one line. It reports whether the words are an address followed by names.
+// addHostsEntry adds one hosts file line, split into words. It reports whether the line is an address followed by valid
+// names.
 func addHostsEntry(hosts *Hosts, words []string) bool {
 	if len(words) < 2 {
 		return false
@@ -148,41 +157,43 @@ func addHostsEntry(hosts *Hosts, words []string) bool {
 	return valid
 }
 
-// maxDedupAddrs is how many addresses of a name are searched for a duplicate, so that a long list takes little time.
+// maxDedupAddrs is the number of addresses per name above which duplicates are no longer detected. This keeps parsing a
+// long list fast.
 const maxDedupAddrs = 256
 
-// Hosts are names with addresses, as in /etc/hosts.
+// Hosts maps names to addresses, like /etc/hosts.
 type Hosts struct {
-	Zones []string // only names in these count; empty: all
+	Zones []string // names outside these zones are ignored; empty means all zones
 	Addrs map[string][]netip.Addr
-	Order []string // of the names in Addrs, for the names of an address; empty: alphabetical
+	Order []string // the keys of Addrs, in the order of PTR answers; empty means alphabetical
 	TTL   int      // seconds
-	// In these zones, an unlisted name goes to the next plugin. Outside them it gets SERVFAIL, as in CoreDNS.
+	// Fallthrough lists the zones in which an unlisted name goes to the next plugin. Outside them it gets SERVFAIL, as in
+	// CoreDNS.
 	Fallthrough []string
-	NoReverse   bool // no answers to questions for the name of an address
-	OnlyAddrs   bool // questions for types other than A, AAAA and PTR fall through, also for names that are here
+	NoReverse   bool // do not answer PTR queries
+	OnlyAddrs   bool // query types other than A, AAAA and PTR fall through, even for listed names
 }
 
-// compiledHosts is a compiled Hosts. Its names are in wire format.
+// compiledHosts is a Hosts list prepared for lookups. Its map keys are names in wire format.
 type compiledHosts struct {
 	zones            directive.Zones
 	addrs            map[string][]netip.Addr
-	wildcards        map[string][]netip.Addr // addresses of all names directly below a name
-	namesByReverse   map[string][]string     // of an address, by its reverse name
+	wildcards        map[string][]netip.Addr // addresses of the entry *.NAME, by NAME
+	namesByReverse   map[string][]string     // host names, by the reverse name of their address
 	ttl              uint32
 	fallthroughZones directive.Zones
 	onlyAddrs        bool
 }
 
-// HostsLists are those of a server block. The first one with a name answers.
+// HostsLists holds the hosts lists of a server block. The first list that contains a name answers for it.
 type HostsLists []Hosts
 
-// Compile is for directive.Plugin.
+// Compile implements directive.Plugin.
 func (lists HostsLists) Compile() (directive.Handler, error) {
 	return compileRules(lists, Hosts.compile, answerFromHosts)
 }
 
-// HostsEntries is the metric coredns_hosts_entries.
+// HostsEntries returns the number of names in all lists, for the metric coredns_hosts_entries.
 func (lists HostsLists) HostsEntries() (n int) {
 	for _, h := range lists {
 		n += len(h.Addrs)
@@ -216,7 +227,7 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 			return nil, fmt.Errorf("hosts: %q is not a domain name", name)
 		}
 		if !compiled.coversName([]byte(wire)) {
-			continue // as with CoreDNS, also for the name of an address
+			continue // as in CoreDNS, such a name gets no PTR record either
 		}
 		if parent, ok := strings.CutPrefix(wire, "\x01*"); ok {
 			compiled.wildcards[parent] = addrs
@@ -234,25 +245,31 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 	return compiled, nil
 }
 
-// coversName reports whether the list is for names like this one.
+// coversName reports whether a name in wire format is in the zones of the list.
 func (h *compiledHosts) coversName(name []byte) bool {
 	return len(h.zones) == 0 || h.zones.Contains(name)
 }
 
-// answerFromHosts answers from the first list with the name. It returns nil if the name must be looked up elsewhere.
+// answerFromHosts answers q from the first list that contains its name. It returns nil to pass q to the next plugin.
 func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
 	reverse := q.Type == mdns.TypePTR
-	covered, fallsThrough := false, reverse
+	covered := false
+	fallsThrough := reverse
 	for _, h := range lists {
 		if !h.coversName(wire) && !reverse {
 			continue
 		}
-		own, wild, names := h.addrs[string(wire)], h.wildcards[string(parentName(wire))], h.namesByReverse[string(wire)]
-		passed := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.fallthroughZones.Contains(wire)
-		if (reverse && names != nil) || (!reverse && !passed && (own != nil || wild != nil)) {
-			return h.buildReply(q, own, wild, names)
+
+		exact := h.addrs[string(wire)]
+		wildcard := h.wildcards[string(parentName(wire))]
+		names := h.namesByReverse[string(wire)]
+		skipsType := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.fallthroughZones.Contains(wire)
+		hasAddrs := !skipsType && (exact != nil || wildcard != nil)
+		if (reverse && names != nil) || (!reverse && hasAddrs) {
+			return h.buildReply(q, exact, wildcard, names)
 		}
+
 		covered = true
 		fallsThrough = fallsThrough || h.fallthroughZones.Contains(wire)
 	}
@@ -263,17 +280,18 @@ func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Actio
 	return &directive.Reply{Rcode: mdns.RcodeServerFailure}
 }
 
-// parentName is a wire name without its first label; empty for the root.
+// parentName strips the first label from a name in wire format. For the root, the result is empty.
 func parentName(wire []byte) []byte { return wire[1+int(wire[0]):] }
 
-// buildReply answers a question about a name with addresses of its own, those of a wildcard, and the names of an address. A
-// wildcard counts where the name itself has no address of that family.
+// buildReply answers an address query from exact, or from wildcard if exact has no address of the queried family. It
+// answers a PTR query from names.
 func (h *compiledHosts) buildReply(q *directive.Query, exact, wildcard []netip.Addr, names []string) *directive.Reply {
 	reply := &directive.Reply{}
 	reply.AddAddrs(q, h.ttl, exact)
 	if len(reply.Answer) == 0 {
 		reply.AddAddrs(q, h.ttl, wildcard)
 	}
+
 	if q.Type == mdns.TypePTR {
 		header := mdns.RR_Header{Name: q.Name.String(), Rrtype: q.Type, Class: mdns.ClassINET, Ttl: h.ttl}
 		for _, n := range names {

@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// This file has the plugins that have no effect.
+// This file defines the plugins that have no effect in minato.
 
 func notSupportedText(l *line) string {
 	return fmt.Sprintf("directive %q is not supported, so it has no effect", l.words[0])
@@ -19,7 +19,8 @@ func (r *parser) warnUnsupported(l *line) error {
 	return nil
 }
 
-// noopPlugin is a plugin that needs no work: minato always does what it asks for, or only CoreDNS needs it.
+// noopPlugin returns a plugin that is accepted silently, because minato always behaves that way or only CoreDNS needs
+// it.
 func noopPlugin(name string, onRepeat repeatPolicy) plugin {
 	return plugin{
 		name:     name,
@@ -29,7 +30,7 @@ func noopPlugin(name string, onRepeat repeatPolicy) plugin {
 	}
 }
 
-// diagnosticPlugin is a plugin that changes no answer.
+// diagnosticPlugin returns an unsupported plugin that does not affect answers, so its warning is harmless.
 func diagnosticPlugin(name string) plugin {
 	return plugin{
 		name: name,
@@ -58,11 +59,13 @@ var autopathPlugin = plugin{
 	doc:   "[ignored](#autopath-and-ndots)",
 }
 
-// parseAutopath is harmless only with the pods' own search path. That of a file may have domains that clients do not try.
+// parseAutopath warns that autopath has no effect. The warning is harmless only for @kubernetes, the pod's own search
+// path. A search path from a file may contain domains that clients do not try.
 func (r *parser) parseAutopath(l *line) error {
 	if l.words[len(l.words)-1] != "@kubernetes" {
 		return r.warnUnsupported(l)
 	}
+
 	r.warnProblem(l, model.DNSProblem{
 		Code:   codeAutopathIgnored,
 		Text:   "autopath has no effect: clients try their search domains by themselves, with more queries",
@@ -71,7 +74,8 @@ func (r *parser) parseAutopath(l *line) error {
 	return nil
 }
 
-// externalZonePlugin is a plugin that serves zones which another server can keep. They start at this word of its line.
+// externalZonePlugin returns an unsupported plugin whose zones can be delegated to another DNS server. firstZone is the
+// index of the first zone among the words of the directive.
 func externalZonePlugin(name string, firstZone int) plugin {
 	return plugin{
 		name: name,
@@ -84,9 +88,11 @@ func externalZonePlugin(name string, firstZone int) plugin {
 	}
 }
 
-// delegationAdvice says how to keep zones on a CoreDNS. It is empty if that would take the cluster's names along.
+// delegationAdvice explains how to keep zones on a separate CoreDNS. It returns "" if there are no zones, or if one of
+// them contains the cluster domain.
 func (r *parser) delegationAdvice(zones []string) string {
-	if len(zones) == 0 || slices.ContainsFunc(zones, func(zone string) bool { return isInZone(r.env.Domain, zone) }) {
+	containsCluster := func(zone string) bool { return isInZone(r.env.Domain, zone) }
+	if len(zones) == 0 || slices.ContainsFunc(zones, containsCluster) {
 		return ""
 	}
 	return fmt.Sprintf("move it to a second CoreDNS with its own Service, and give a server block `%s` the line "+
@@ -100,7 +106,7 @@ var viewPlugin = plugin{
 	doc:   "not supported; the whole server block is skipped",
 }
 
-// parseView is the only directive of its server block that is read.
+// parseView warns that a server block with a view is not served. The other directives in that block are not parsed.
 func (r *parser) parseView(l *line) error {
 	problem := model.DNSProblem{
 		Advice: r.delegationAdvice(r.blockZones),
@@ -108,10 +114,12 @@ func (r *parser) parseView(l *line) error {
 			strings.Join(r.blockZones, " ") + " serves nobody",
 	}
 	for _, option := range l.block {
-		if expr := strings.Join(option.words, " "); strings.Contains(expr, "_ip") || strings.Contains(expr, "metadata") {
+		expr := strings.Join(option.words, " ")
+		if strings.Contains(expr, "_ip") || strings.Contains(expr, "metadata") {
 			problem.Advice = "stay with CoreDNS if you need it: behind `forward`, a view would see minato as its only client"
 		}
 	}
+
 	r.warnProblem(l, problem)
 	return nil
 }

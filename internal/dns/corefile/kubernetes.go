@@ -23,10 +23,10 @@ var kubernetesPlugin = plugin{
 		"`endpoint_pod_names`, `noendpoints`, `namespaces` and `ignore empty_service` apply to all blocks",
 }
 
-// clusterZones is the part of kubernetes that belongs to one server block.
+// clusterZones holds the settings of the kubernetes plugin that are specific to one server block.
 type clusterZones struct {
 	Zones       []string
-	Primary     string // the domain of the targets of PTR records; "": the cluster domain
+	Primary     string // the domain that PTR records point into; empty means the cluster domain
 	Fallthrough []string
 	TTL         int // seconds
 }
@@ -35,7 +35,7 @@ func (r *parser) currentClusterZones() *clusterZones {
 	return pluginConfig(r, "kubernetes", &clusterZones{TTL: dns.DefaultTTL})
 }
 
-// Compile is for directive.Plugin.
+// Compile implements directive.Plugin.
 func (c *clusterZones) Compile() (directive.Handler, error) {
 	zones, err := directive.ParseZones(c.Zones)
 	fallthroughZones, fallthroughErr := directive.ParseZones(c.Fallthrough)
@@ -43,16 +43,18 @@ func (c *clusterZones) Compile() (directive.Handler, error) {
 	if c.Primary != "" {
 		lookup.PrimaryDomain, _ = dns.ParseName(c.Primary) // it is one of the zones
 	}
-	return func(q *directive.Query) directive.Action {
+
+	handler := func(q *directive.Query) directive.Action {
 		if zones.Contains(q.Name.Wire()) {
 			return lookup
 		}
 		return nil
-	}, cmp.Or(err, fallthroughErr)
+	}
+	return handler, cmp.Or(err, fallthroughErr)
 }
 
-// parseKubernetes reads the options of the cluster zone. It does not support "labels": the DNS server does not track the
-// labels of Services, so that changing them causes no work.
+// parseKubernetes parses a kubernetes directive. The option "labels" is not supported: the DNS server does not track
+// the labels of Services, so that label changes cause no work.
 func (r *parser) parseKubernetes(l *line) error {
 	zones, err := r.directiveZones(l, l.words[1:])
 	if err != nil {
@@ -63,29 +65,16 @@ func (r *parser) parseKubernetes(l *line) error {
 	}
 
 	r.warnIfOptionsDiffer(l)
-	var fallthroughZones []string // zones whose unknown names are not ours
-	cluster, block := &r.config.Cluster, r.currentClusterZones()
+
+	var fallthroughZones []string // unknown names in these zones go to the next plugin
+	cluster := &r.config.Cluster
+	block := r.currentClusterZones()
 	for _, option := range l.block {
 		args := option.words[1:]
 		switch option.words[0] {
 		case "pods":
-			modes := map[string]dns.PodMode{
-				"disabled": dns.PodsDisabled,
-				"insecure": dns.PodsInsecure,
-				"verified": dns.PodsVerified,
-			}
-
-			mode, ok := modes[strings.Join(args, " ")]
-			if !ok {
-				return option.errorf("pods must be disabled, insecure or verified")
-			}
-
-			cluster.Pods = mode
-			if mode == dns.PodsVerified && r.env.PodsUnavailable {
-				r.warnProblem(option, model.DNSProblem{
-					Text:   `the DNS server does not know the pods here, so with "pods verified" no pod has a name`,
-					Advice: "set dns.watchPods=true in minato's Helm values, which lets minato-dns watch all pods",
-				})
+			if err := r.parsePodsOption(option); err != nil {
+				return err
 			}
 		case "ttl":
 			if block.TTL, err = parseNumberArg(option, 3600); err != nil {
@@ -109,43 +98,82 @@ func (r *parser) parseKubernetes(l *line) error {
 			}
 			fallthroughZones = append(fallthroughZones, optionZones...)
 		case "upstream", "resyncperiod": // CoreDNS ignored these two before it removed them
-			r.noteDifference(option, "option %q of kubernetes is obsolete: minato ignores it, but CoreDNS refuses it", option.words[0])
+			r.noteDifference(option, "option %q of kubernetes is obsolete: minato ignores it, but CoreDNS refuses it",
+				option.words[0])
 		case "startup_timeout", "apiserver_qps", "apiserver_burst", "apiserver_max_inflight":
 		default:
 			r.warn(option, "option %q of kubernetes is not supported, so it has no effect", option.words[0])
 		}
 	}
 
-	block.Zones, block.Fallthrough = append(block.Zones, zones...), append(block.Fallthrough, fallthroughZones...)
+	block.Zones = append(block.Zones, zones...)
+	block.Fallthrough = append(block.Fallthrough, fallthroughZones...)
 	if len(cluster.ReverseZones) > maxZones {
 		return l.errorf("the kubernetes directives have more than %d reverse zones", maxZones)
 	}
 
-	for _, z := range zones {
-		if isReverseZone(z) && !slices.ContainsFunc(fallthroughZones, func(f string) bool { return isInZone(z, f) }) {
-			if wire, _ := dns.ParseName(z); !slices.Contains(cluster.ReverseZones, wire) {
-				cluster.ReverseZones = append(cluster.ReverseZones, wire)
-			}
-		}
+	r.recordReverseZones(zones, fallthroughZones)
+	return nil
+}
+
+// parsePodsOption parses "pods disabled|insecure|verified".
+func (r *parser) parsePodsOption(option *line) error {
+	modes := map[string]dns.PodMode{
+		"disabled": dns.PodsDisabled,
+		"insecure": dns.PodsInsecure,
+		"verified": dns.PodsVerified,
+	}
+	mode, ok := modes[strings.Join(option.words[1:], " ")]
+	if !ok {
+		return option.errorf("pods must be disabled, insecure or verified")
+	}
+
+	r.config.Cluster.Pods = mode
+	if mode == dns.PodsVerified && r.env.PodsUnavailable {
+		r.warnProblem(option, model.DNSProblem{
+			Text:   `the DNS server does not know the pods here, so with "pods verified" no pod has a name`,
+			Advice: "set dns.watchPods=true in minato's Helm values, which lets minato-dns watch all pods",
+		})
 	}
 	return nil
 }
 
-// maxExtraDomains limits the further domains, because a query for a name outside the cluster is compared with each.
+// recordReverseZones records the reverse zones of a kubernetes directive, except for those that fall through.
+func (r *parser) recordReverseZones(zones, fallthroughZones []string) {
+	cluster := &r.config.Cluster
+	for _, zone := range zones {
+		containsZone := func(parent string) bool { return isInZone(zone, parent) }
+		if !isReverseZone(zone) || slices.ContainsFunc(fallthroughZones, containsZone) {
+			continue
+		}
+
+		wire, _ := dns.ParseName(zone)
+		if !slices.Contains(cluster.ReverseZones, wire) {
+			cluster.ReverseZones = append(cluster.ReverseZones, wire)
+		}
+	}
+}
+
+// maxExtraDomains limits the number of additional cluster domains, because every query for an external name is compared
+// with each of them.
 const maxExtraDomains = 256
 
 // recordClusterDomains records the forward zones of a kubernetes directive. PTR records point into the first one.
 func (r *parser) recordClusterDomains(l *line, zones []string) error {
-	cluster, block := &r.config.Cluster, r.currentClusterZones()
+	cluster := &r.config.Cluster
+	block := r.currentClusterZones()
 	for _, zone := range zones {
 		if isReverseZone(zone) {
 			continue
-		} else if zone == "." || zone == "arpa" {
+		}
+		if zone == "." || zone == "arpa" {
 			r.warn(l, "kubernetes: the zone %q cannot be a domain of the cluster; name one such as %s", zone, r.env.Domain)
 			continue
 		}
+
 		block.Primary = cmp.Or(block.Primary, zone)
-		if wire, _ := dns.ParseName(zone); zone != r.env.Domain && !slices.Contains(cluster.ExtraDomains, wire) {
+		wire, _ := dns.ParseName(zone)
+		if zone != r.env.Domain && !slices.Contains(cluster.ExtraDomains, wire) {
 			cluster.ExtraDomains = append(cluster.ExtraDomains, wire)
 			if len(cluster.ExtraDomains) > maxExtraDomains {
 				return l.errorf("the kubernetes directives have more than %d further domains", maxExtraDomains)
@@ -165,21 +193,25 @@ func isInZone(name, zone string) bool { return mdns.IsSubDomain(mdns.Fqdn(zone),
 // servesClusterDomain reports whether a server block has a kubernetes directive for the cluster domain.
 func (r *parser) servesClusterDomain(b serverBlock) bool {
 	hasDomain := func(zone string) bool { return isInZone(r.env.Domain, zone) }
-	return slices.ContainsFunc(b.zones, hasDomain) && slices.ContainsFunc(b.block, func(l *line) bool {
-		zones, _ := l.parseZones(l.words[1:]) // an error is reported when the directive is read
+	if !slices.ContainsFunc(b.zones, hasDomain) {
+		return false
+	}
+
+	return slices.ContainsFunc(b.block, func(l *line) bool {
+		zones, _ := l.parseZones(l.words[1:]) // an error is reported when the directive is parsed
 		if len(l.words) == 1 {
 			zones = b.zones
 		}
-		return l.words[0] == "kubernetes" && (slices.Contains(zones, r.env.Domain) || slices.Contains(zones, ".")) &&
-			caddytree.FirstEnvVar(l.words...) == ""
+		coversDomain := slices.Contains(zones, r.env.Domain) || slices.Contains(zones, ".")
+		return l.words[0] == "kubernetes" && coversDomain && caddytree.FirstEnvVar(l.words...) == ""
 	})
 }
 
-// sharedOptions decide which names exist.
+// sharedOptions are the kubernetes options that decide which names exist. They apply to all server blocks.
 var sharedOptions = []string{"pods", "endpoint_pod_names", "noendpoints", "namespaces", "ignore"}
 
-// warnIfOptionsDiffer warns if a kubernetes directive has other options than an earlier one, because there is only one table
-// of names.
+// warnIfOptionsDiffer warns if the sharedOptions of a kubernetes directive differ from those of the first one. All
+// server blocks share one name table, so minato cannot keep the options apart.
 func (r *parser) warnIfOptionsDiffer(l *line) {
 	var options []string
 	for _, s := range l.block {
@@ -200,8 +232,8 @@ func (r *parser) warnIfOptionsDiffer(l *line) {
 	}
 }
 
-// updateClusterTTL gives the cluster's names the lowest TTL that a server block has for them. They are never cached, but
-// clients get the TTL that CoreDNS's cache would give them.
+// updateClusterTTL sets the TTL of cluster names to the lowest that any server block has given them so far. minato
+// never caches these names, but clients get the TTL that CoreDNS's cache would return.
 func (r *parser) updateClusterTTL(blockLine *line) {
 	if !r.seenDirectives["kubernetes"] {
 		return
@@ -228,7 +260,8 @@ func (r *parser) updateClusterTTL(blockLine *line) {
 
 	lowest := slices.Min(ttls)
 	if lowest != slices.Max(ttls) {
-		r.noteDifference(blockLine, "ttl and cache give the zones of kubernetes different TTLs, but minato uses the lowest for all of them")
+		r.noteDifference(blockLine,
+			"ttl and cache give the zones of kubernetes different TTLs, but minato uses the lowest for all of them")
 	}
 
 	if r.clusterTTL != nil && *r.clusterTTL != lowest {
@@ -243,8 +276,11 @@ func (r *parser) updateClusterTTL(blockLine *line) {
 	r.config.Cluster.TTL = cmp.Or(lowest, -1)
 }
 
-// completeServers decides who answers the cluster's names on a port. As with CoreDNS, only blocks with a kubernetes
-// directive do. If the Corefile has none, clients get these names anyway, except from a block below the cluster domain.
+// completeServers adds the implicit settings of a port after its server blocks are parsed, starting with an empty root
+// block if there is none.
+//
+// As in CoreDNS, only blocks with a kubernetes directive answer for cluster names. If no directive serves the cluster
+// domain, the client port answers for these names anyway, except in blocks for a subdomain of the cluster domain.
 func (r *parser) completeServers(blocks []serverBlock, forClients bool) {
 	servers := &r.config.Server.Servers
 	if _, ok := r.serverIndex["."]; !ok {

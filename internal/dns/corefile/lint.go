@@ -9,7 +9,7 @@ import (
 	"minato/internal/text/caddytree"
 )
 
-// firstEnvVar returns the first environment variable in a line or its block, "" if there is none.
+// firstEnvVar returns the first environment variable in a line or its block, or "" if there is none.
 func (l *line) firstEnvVar() string {
 	v := caddytree.FirstEnvVar(l.words...)
 	for i := 0; v == "" && i < len(l.block); i++ {
@@ -18,14 +18,16 @@ func (l *line) firstEnvVar() string {
 	return v
 }
 
-// sameLineBraceOptions are the options after which CoreDNS finds a } on the same line. Others take it for an argument.
+// sameLineBraceOptions are the options after which CoreDNS recognizes a closing brace on the same line. After any other
+// option, it treats the brace as an argument.
 var sameLineBraceOptions = []string{"policy", "max_fails", "max_concurrent", "expire", "tls_servername", "rcode"}
 
 // zoneListOptions are the options that take several zones.
 var zoneListOptions = []string{"disable", "except", "fallthrough"}
 
-// lintLines returns the lines without those that have an environment variable: the variables of this process are not
-// CoreDNS's, and may be secrets. It warns about these lines, and about layouts that CoreDNS reads differently.
+// lintLines warns about layouts that CoreDNS parses differently, and returns the usable lines. It drops lines that use
+// an environment variable, with a warning: this process does not have CoreDNS's variables, and its own may hold
+// secrets.
 func (r *parser) lintLines(lines []*line, parent string) (usable []*line) {
 	for _, l := range lines {
 		name := strings.TrimSpace(parent + " " + l.words[0])
@@ -39,7 +41,8 @@ func (r *parser) lintLines(lines []*line, parent string) (usable []*line) {
 		}
 
 		takesZones := slices.Contains(zoneListOptions, l.words[0]) || lookupPlugin(name).takesZones
-		if takesZones && strings.Contains(strings.Join(l.words, " ")+" ", ", ") {
+		hasTrailingComma := strings.Contains(strings.Join(l.words, " ")+" ", ", ")
+		if takesZones && hasTrailingComma {
 			r.noteDifference(l, "%s: minato ignores a comma after a zone, but CoreDNS takes it for a part of the name", name)
 		}
 		if parent != "" && len(l.block) > 0 {
@@ -53,7 +56,7 @@ func (r *parser) lintLines(lines []*line, parent string) (usable []*line) {
 	return usable
 }
 
-// lintImports warns about imports without a file, and about files of coredns-custom without an import.
+// lintImports warns about imports that match no file, and about files in coredns-custom that are never imported.
 func (r *parser) lintImports(tree *caddytree.Tree) {
 	imported := map[string]bool{}
 	for _, imp := range tree.Imports {
@@ -70,7 +73,7 @@ func (r *parser) lintImports(tree *caddytree.Tree) {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
-		l := (&line{file: name, number: 1})
+		l := &line{file: name, number: 1}
 		ext := path.Ext(name)
 		switch {
 		case slices.Contains(tree.ImplicitImports, name):

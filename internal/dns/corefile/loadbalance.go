@@ -8,9 +8,11 @@ var loadbalancePlugin = plugin{
 	doc:   "without options",
 }
 
-// parseLoadbalance shuffles the addresses in answers. Those of the cluster's names always rotate.
+// parseLoadbalance enables the shuffling of addresses in answers. The addresses of cluster names rotate even without
+// it.
 func (r *parser) parseLoadbalance(l *line) error {
-	if args := strings.Join(l.words[1:], " "); (args != "" && args != "round_robin") || len(l.block) > 0 {
+	args := strings.Join(l.words[1:], " ")
+	if (args != "" && args != "round_robin") || len(l.block) > 0 {
 		r.warn(l, "the options of loadbalance are not supported, so they have no effect")
 	}
 	r.currentBlock().Shuffle = true

@@ -30,19 +30,23 @@ var logPlugin = plugin{
 	doc:   "names and `class`, but no custom format",
 }
 
-// logRules are those of a server block. The first one whose zones have a name decides.
+// logRules holds the log directives of a server block. The first rule whose zones contain the queried name decides
+// whether the query is logged.
 type logRules []logRule
 
 type logRule struct {
 	Zones   directive.Zones
-	Classes []string // empty: all
+	Classes []string // response classes to log; empty means all
 }
 
-// parseLog reads "log [NAMES...] [FORMAT]". As with CoreDNS, a single argument is a name.
+// parseLog parses "log [NAMES...] [FORMAT]". As in CoreDNS, a single argument is a name.
 func (r *parser) parseLog(l *line) error {
 	names := l.words[1:]
 	if last := len(names) - 1; last >= 0 && strings.Contains(names[last], "{") {
-		r.warnProblem(l, model.DNSProblem{Code: codeLogFormatIgnored, Text: "the format of log has no effect: minato has its own"})
+		r.warnProblem(l, model.DNSProblem{
+			Code: codeLogFormatIgnored,
+			Text: "the format of log has no effect: minato has its own",
+		})
 		names = names[:max(last, 1)]
 	} else if last < 0 {
 		names = []string{"."}
@@ -76,18 +80,20 @@ func (r *parser) parseLog(l *line) error {
 	return nil
 }
 
-// Compile is for directive.Plugin.
+// Compile implements directive.Plugin.
 func (rs logRules) Compile() (directive.Handler, error) {
 	observer := directive.Observer(rs.logQuery)
 	return func(*directive.Query) directive.Action { return observer }, nil
 }
 
+// logQuery logs q if the first rule for its name selects the response class of reply.
 func (rs logRules) logQuery(log *slog.Logger, q *directive.Query, reply []byte) {
 	class, rcode := classifyReply(reply)
 	matchesClass := func(rule logRule) bool { return len(rule.Classes) == 0 || slices.Contains(rule.Classes, class) }
-	if !slices.ContainsFunc(rs, matchesClass) { // spares most queries the comparison of names
+	if !slices.ContainsFunc(rs, matchesClass) { // avoids comparing names for most queries
 		return
 	}
+
 	i := slices.IndexFunc(rs, func(rule logRule) bool { return rule.Zones.Contains(q.Name.Wire()) })
 	if i >= 0 && matchesClass(rs[i]) {
 		log.Info("dns: question", "name", q.Name.String(), "type", mdns.Type(q.Type).String(), "client", q.Client,
@@ -95,13 +101,16 @@ func (rs logRules) logQuery(log *slog.Logger, q *directive.Query, reply []byte) 
 	}
 }
 
-// classifyReply reads the header of a reply. A dropped query has the response code -1.
+// classifyReply returns the response class (success, denial or error) and the response code of a packed reply. An empty
+// reply means that the query was dropped, and gets the code -1.
 func classifyReply(reply []byte) (class string, rcode int) {
 	if len(reply) == 0 {
 		return "error", -1
 	}
-	rcode = int(reply[3] & 15)
-	switch answers := binary.BigEndian.Uint16(reply[6:]); {
+
+	rcode = int(reply[3] & 0x0f)
+	answers := binary.BigEndian.Uint16(reply[6:])
+	switch {
 	case rcode == mdns.RcodeSuccess && answers > 0:
 		return "success", rcode
 	case rcode == mdns.RcodeSuccess || rcode == mdns.RcodeNameError:

@@ -6,8 +6,9 @@ import (
 	"minato/internal/dns/directive"
 )
 
-// plugins has every plugin that minato knows, in CoreDNS's order. A query passes them in this order, in the server and
-// in explain. The findings about a Corefile and the table in docs/reference/dns.md come from here too.
+// plugins lists every plugin that minato knows, in CoreDNS's order. A query passes through them in this order, both in
+// the server and in explain. The list is also the source of Corefile warnings and of the table in
+// docs/reference/dns.md.
 var plugins = []plugin{
 	diagnosticPlugin("metadata"),
 	noopPlugin("multisocket", repeatAllowed),
@@ -43,29 +44,31 @@ var plugins = []plugin{
 	viewPlugin,
 }
 
-// plugin describes a directive. One that acts on queries fills in pluginConfig when it reads a line.
+// plugin describes a Corefile directive. If the plugin acts on queries, its parse function stores the settings through
+// pluginConfig.
 type plugin struct {
 	name       string
 	parse      func(*parser, *line) error
 	onRepeat   repeatPolicy
 	takesZones bool
-	doc        string // for the reference
+	doc        string // text for the reference documentation
 }
 
-// repeatPolicy says what a second directive of the same name in a server block means.
+// repeatPolicy says how a directive that appears twice in one server block is treated.
 type repeatPolicy uint8
 
 const (
 	repeatAllowed   repeatPolicy = iota
-	repeatMerged                 // CoreDNS refuses it, and minato loses nothing
-	repeatOverrides              // CoreDNS refuses it, and its options replace earlier ones
+	repeatMerged                 // CoreDNS rejects the repeat; minato merges both
+	repeatOverrides              // CoreDNS rejects the repeat; minato uses the later options
 )
 
-// pluginIndex returns the index of a plugin, or -1.
+// pluginIndex returns the position of the named plugin in plugins, or -1 if it is unknown.
 func pluginIndex(name string) int {
 	return slices.IndexFunc(plugins, func(p plugin) bool { return p.name == name })
 }
 
+// lookupPlugin returns the named plugin. For an unknown name, it returns a plugin that only warns.
 func lookupPlugin(name string) plugin {
 	if i := pluginIndex(name); i >= 0 {
 		return plugins[i]
@@ -73,7 +76,7 @@ func lookupPlugin(name string) plugin {
 	return plugin{name: name, parse: (*parser).warnUnsupported}
 }
 
-// PluginOrder returns the names of the plugins.
+// PluginOrder returns the names of all plugins, in the order in which they handle a query.
 func PluginOrder() (names []string) {
 	for _, p := range plugins {
 		names = append(names, p.name)
@@ -81,6 +84,7 @@ func PluginOrder() (names []string) {
 	return names
 }
 
+// parseDirective passes a directive to the parser of its plugin. It reports repeats that CoreDNS would reject.
 func (r *parser) parseDirective(l *line) error {
 	p := lookupPlugin(l.words[0])
 	switch {
@@ -88,18 +92,21 @@ func (r *parser) parseDirective(l *line) error {
 		r.warn(l, "this server block already has a %s: minato uses the options of the last one, "+
 			"but CoreDNS refuses such a Corefile", p.name)
 	case r.seenDirectives[p.name] && p.onRepeat == repeatMerged:
-		r.noteDifference(l, "this server block already has a %s: minato accepts both, but CoreDNS refuses such a Corefile", p.name)
+		r.noteDifference(l, "this server block already has a %s: minato accepts both, but CoreDNS refuses such a Corefile",
+			p.name)
 	}
+
 	r.seenDirectives[p.name] = true
 	return p.parse(r, l)
 }
 
-// stepKey names a plugin in the server block of a zone.
+// stepKey identifies a plugin in the server block of a zone.
 type stepKey struct{ zone, plugin string }
 
-// pluginConfig returns the settings of a plugin in the server block being read. The first call adds it to the chain.
+// pluginConfig returns the settings of the named plugin in the current server block. The first call adds the plugin to
+// the chain, with empty as its settings.
 func pluginConfig[T directive.Plugin](r *parser, name string, empty T) T {
-	key := stepKey{r.zone, name}
+	key := stepKey{zone: r.zone, plugin: name}
 	if r.steps[key] == nil {
 		r.steps[key] = empty
 		r.config.Server.Steps = append(r.config.Server.Steps, directive.Step{ServerZone: r.zone, Name: name, Plugin: empty})
@@ -107,7 +114,7 @@ func pluginConfig[T directive.Plugin](r *parser, name string, empty T) T {
 	return r.steps[key].(T)
 }
 
-// compileRules compiles each rule of a plugin, and returns a Handler that decides with all of them.
+// compileRules compiles each rule of a plugin, and returns a Handler that calls decide with the compiled rules.
 func compileRules[Rule, Compiled any](rules []Rule, compile func(Rule) (Compiled, error),
 	decide func([]Compiled, *directive.Query) directive.Action) (_ directive.Handler, err error) {
 	compiled := make([]Compiled, len(rules))
@@ -119,6 +126,7 @@ func compileRules[Rule, Compiled any](rules []Rule, compile func(Rule) (Compiled
 	return func(q *directive.Query) directive.Action { return decide(compiled, q) }, nil
 }
 
+// sortSteps sorts steps into CoreDNS's plugin order.
 func sortSteps(steps []directive.Step) {
 	slices.SortStableFunc(steps, func(a, b directive.Step) int { return pluginIndex(a.Name) - pluginIndex(b.Name) })
 }

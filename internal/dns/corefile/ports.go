@@ -12,19 +12,20 @@ import (
 	"minato/internal/text/caddytree"
 )
 
-// serverBlock is a server block with the zones that it has on one port.
+// serverBlock is a server block, restricted to the zones that it serves on one port.
 type serverBlock struct {
 	*line
 	port  uint16
 	zones []string
 }
 
-// hasDirective reports whether a block has a directive or option.
+// hasDirective reports whether the block of l contains the named directive or option.
 func (l *line) hasDirective(name string) bool {
 	return slices.ContainsFunc(l.block, func(d *line) bool { return d.words[0] == name })
 }
 
-// parseBlockKeys reads the zones and ports of a server block, and warns about those that cannot be served.
+// parseBlockKeys parses the keys of a server block, such as "example.org:53", and returns one serverBlock per port. It
+// warns about keys that cannot be served.
 func (r *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 	for _, key := range b.words {
 		scheme, rest, ok := strings.Cut(strings.ToLower(key), "://")
@@ -35,13 +36,15 @@ func (r *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 		if v := caddytree.FirstEnvVar(key); v != "" {
 			r.warn(b, "minato does not know CoreDNS's environment variable %s, so %s is not served", v, key)
 			continue
-		} else if scheme != "dns" {
+		}
+		if scheme != "dns" {
 			r.warn(b, "%s has no effect, because only plain DNS is served", key)
 			continue
 		}
 
 		port := uint64(53)
-		if _, text, ok := strings.Cut(rest[strings.LastIndex(rest, "/")+1:], ":"); ok {
+		afterSlash := rest[strings.LastIndex(rest, "/")+1:] // skips the colons of an IPv6 CIDR
+		if _, text, ok := strings.Cut(afterSlash, ":"); ok {
 			if port, err = strconv.ParseUint(text, 10, 16); err != nil {
 				return nil, b.errorf("%s: %q is not a port", key, text)
 			}
@@ -69,17 +72,28 @@ func (r *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 // distributions use 5353 or 8053.
 func guessClientPort(blocks []serverBlock) uint16 {
 	rank := func(b serverBlock) int {
-		cluster := b.hasDirective("kubernetes")
-		root := slices.Contains(b.zones, ".")
-		return slices.Index([]bool{b.port == 53 && (cluster || root), cluster, root, b.port == 53, true}, true)
+		hasKubernetes := b.hasDirective("kubernetes")
+		servesRoot := slices.Contains(b.zones, ".")
+		switch {
+		case b.port == 53 && (hasKubernetes || servesRoot):
+			return 0
+		case hasKubernetes:
+			return 1
+		case servesRoot:
+			return 2
+		case b.port == 53:
+			return 3
+		}
+		return 4
 	}
 	return slices.MinFunc(blocks, func(a, b serverBlock) int { return cmp.Compare(rank(a), rank(b)) }).port
 }
 
-// maxPorts limits the sockets and caches that a Corefile can ask for.
+// maxPorts limits the ports in a Corefile, and with them the number of sockets and caches.
 const maxPorts = 16
 
-// parsePorts reads the server blocks that clients reach, and those on other ports to which forwards lead.
+// parsePorts parses the server blocks on the client port, and on every other port that is reachable from it through a
+// forward to localhost. It warns about the remaining blocks.
 func (r *parser) parsePorts(blocks []serverBlock) error {
 	byPort := map[uint16][]serverBlock{}
 	clientPort := guessClientPort(blocks)
@@ -110,7 +124,8 @@ func (r *parser) parsePorts(blocks []serverBlock) error {
 		r.completeServers(byPort[port], port == clientPort)
 		sortSteps(r.config.Server.Steps)
 		for _, to := range r.resolveLocalUpstreams(byPort, port) {
-			forwardedTo[to], queue = true, append(queue, to)
+			forwardedTo[to] = true
+			queue = append(queue, to)
 		}
 		settingsByPort[port] = r.config.Server
 	}
@@ -130,18 +145,24 @@ func (r *parser) parsePorts(blocks []serverBlock) error {
 	return nil
 }
 
-// resolveLocalUpstreams returns the Corefile's own ports to which the forwards of a port lead, and gives them one spelling. A
-// forward to the same port counts only after a rewrite. Otherwise it would be a loop, and must mean a resolver of the
-// host.
+// resolveLocalUpstreams finds the upstreams that point to one of the Corefile's own ports, normalizes their address to
+// 127.0.0.1, and returns those ports. from is the port being parsed. A forward to that same port counts only if its
+// server block has a rewrite. Otherwise it would loop, so it must refer to a resolver on the host.
 func (r *parser) resolveLocalUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
 	localhost := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	for _, rule := range r.config.Server.Forward {
-		rewrites := r.steps[stepKey{rule.ServerZone, rewritePlugin.name}] != nil
+		hasRewrite := r.steps[stepKey{zone: rule.ServerZone, plugin: rewritePlugin.name}] != nil
 		for i, upstream := range rule.Upstreams {
-			local := upstream.Addr() == localhost || upstream.Addr() == netip.IPv6Loopback()
-			if _, secure := rule.TLS[upstream]; !secure && byPort[upstream.Port()] != nil &&
-				((upstream.Port() != from && upstream.Addr().IsLoopback()) || (local && rewrites)) {
-				rule.Upstreams[i], ports = netip.AddrPortFrom(localhost, upstream.Port()), append(ports, upstream.Port())
+			addr, port := upstream.Addr(), upstream.Port()
+			if _, usesTLS := rule.TLS[upstream]; usesTLS || byPort[port] == nil {
+				continue
+			}
+
+			isLocalhost := addr == localhost || addr == netip.IPv6Loopback()
+			isOtherLocalPort := port != from && addr.IsLoopback()
+			if isOtherLocalPort || (isLocalhost && hasRewrite) {
+				rule.Upstreams[i] = netip.AddrPortFrom(localhost, port)
+				ports = append(ports, port)
 			}
 		}
 	}

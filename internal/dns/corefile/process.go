@@ -7,13 +7,14 @@ import (
 	"time"
 )
 
-// ProcessSettings has the directives that concern the whole process, and not its answers. Only a Host.InPod reads them.
+// ProcessSettings holds the settings that affect the DNS server's process rather than its answers. They are parsed only
+// if Environment.InPod is set.
 type ProcessSettings struct {
 	HTTPAddrs []string      // addresses of health, ready and prometheus, as HOST:PORT
-	Lameduck  time.Duration // how long the server goes on after it is told to end
+	Lameduck  time.Duration // how long the server keeps answering after it is told to stop
 }
 
-// MaxLameduck leaves a pod some of its grace period to close its connections.
+// MaxLameduck caps the lameduck period, so that a pod has some of its grace period left to close connections.
 const MaxLameduck = 30 * time.Second
 
 var (
@@ -31,7 +32,8 @@ var prometheusPlugin = plugin{
 	doc:      "always on, at port 9153 (agents: 10249). DNS pods also use the directive's address",
 }
 
-// httpDirectiveParser reads a directive with an HTTP address. fallback is CoreDNS's default.
+// httpDirectiveParser returns the parser for a directive that takes an HTTP listen address. defaultAddr is CoreDNS's
+// default for that directive.
 func httpDirectiveParser(defaultAddr string) func(*parser, *line) error {
 	return func(r *parser, l *line) error {
 		if r.env.InPod {
@@ -50,7 +52,8 @@ func (r *parser) parseHTTPDirective(l *line, defaultAddr string) {
 	}
 
 	_, port, err := net.SplitHostPort(address)
-	if _, notNumber := strconv.ParseUint(port, 10, 16); err != nil || notNumber != nil || len(l.words) > 2 {
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	if err != nil || portErr != nil || len(l.words) > 2 {
 		r.warn(l, "%s needs one address such as %s, so it has no effect", name, defaultAddr)
 	} else if !slices.Contains(process.HTTPAddrs, address) {
 		process.HTTPAddrs = append(process.HTTPAddrs, address)
@@ -65,6 +68,7 @@ func (r *parser) parseHTTPDirective(l *line, defaultAddr string) {
 	}
 }
 
+// parseLameduck parses "lameduck DURATION". The longest duration in the Corefile wins, up to MaxLameduck.
 func (r *parser) parseLameduck(l *line) {
 	d, err := time.ParseDuration(l.words[len(l.words)-1])
 	switch {

@@ -5,16 +5,17 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Reset makes the next Publish apply its settings in any case, after a phase has panicked.
+// Reset forces the next Publish to apply its settings even if they are unchanged. It is called after a panic.
 func (a *Applier) Reset() {
 	a.lastSeen = &model.DNSConfig{Custom: map[string]string{"": ""}} // no ConfigMap has an empty key
 }
 
-// Restore applies settings that were in force in an earlier process. It is called before the first Publish. The earlier
-// process may have been another version, so even these settings may panic.
+// Restore applies the settings that were active in the previous process. Call it before the first Publish. It recovers
+// from panics, because the previous process may have run a different version.
 func (a *Applier) Restore(config *model.DNSConfig) {
-	if p := guard.Run(func() { a.applyOrReport(config) }); p != nil {
-		a.Log.Error("dns: the settings of the last process are not restored", "error", p)
+	panicked := guard.Run(func() { a.applyOrReport(config) })
+	if panicked != nil {
+		a.Log.Error("dns: the settings of the last process are not restored", "error", panicked)
 		a.problem.Store(new("the DNS settings of the last process cannot be restored"))
 		a.Reset()
 	}

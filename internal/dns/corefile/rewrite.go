@@ -22,7 +22,8 @@ var matchKinds = map[string]MatchKind{
 	"regex":     MatchRegex,
 }
 
-// parseRewrite reads a rule. As with CoreDNS, its words may also be in a block, on any number of lines.
+// parseRewrite parses a rewrite directive. As in CoreDNS, its arguments may continue in a block, on any number of
+// lines.
 func (r *parser) parseRewrite(l *line) error {
 	words := slices.Clone(l.words[1:])
 	for _, s := range l.block {
@@ -47,16 +48,18 @@ func (r *parser) parseRewrite(l *line) error {
 	}
 
 	if rule.Match.Kind == MatchPrefix || rule.Match.Kind == MatchSubstring {
-		// CoreDNS makes these end with a dot too, so they match only up to the end of a label.
+		// CoreDNS appends a dot to these patterns too, so they match only up to the end of a label.
 		rule.Match.Text = mdns.Fqdn(rule.Match.Text)
 		if rule.Field == RewriteName {
 			rule.To = mdns.Fqdn(rule.To)
 		}
 	}
 
-	if rule.Field == RewriteName && rule.Match.Kind != MatchExact && !rule.AnswerAuto &&
-		!slices.ContainsFunc(rule.Answers, func(a AnswerRewrite) bool { return !a.Value }) {
-		r.noteDifference(l, "rewrite: minato gives the records the name that was asked for, but CoreDNS needs `answer auto` for that")
+	isNameRewrite := func(a AnswerRewrite) bool { return !a.Value }
+	restoresNames := rule.Match.Kind == MatchExact || rule.AnswerAuto || slices.ContainsFunc(rule.Answers, isNameRewrite)
+	if rule.Field == RewriteName && !restoresNames {
+		r.noteDifference(l, "rewrite: minato gives the records the name that was asked for, "+
+			"but CoreDNS needs `answer auto` for that")
 	}
 
 	rules := pluginConfig(r, "rewrite", new(Rewrites))
@@ -67,7 +70,8 @@ func (r *parser) parseRewrite(l *line) error {
 	return l.checkCompiles(Rewrites{rule})
 }
 
-// parseRewriteRule reads what is replaced, and by what; ok is false for a rule that is not supported, about which it warns.
+// parseRewriteRule parses "FIELD [MATCH-KIND] ARGS..." into rule. If the rule is not supported, it warns and returns
+// false.
 func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bool, err error) {
 	argCounts := map[string]int{"name": 2, "type": 2, "ttl": 2, "rcode": 3} // arguments after the kind of match
 	fields := map[string]RewriteField{
@@ -76,6 +80,7 @@ func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bo
 		"ttl":   RewriteTTL,
 		"rcode": RewriteRcode,
 	}
+
 	if len(words) > 0 {
 		words[0] = strings.ToLower(words[0])
 	}
@@ -86,10 +91,13 @@ func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bo
 
 	rule.Field = fields[words[0]]
 	args := words[1:]
-	if rule.Field != RewriteType && len(args) > argCounts[words[0]] {
-		if rule.Match.Kind, ok = matchKinds[strings.ToLower(args[0])]; !ok && len(args) > argCounts[words[0]]+1 {
+	wantArgs := argCounts[words[0]]
+	if rule.Field != RewriteType && len(args) > wantArgs {
+		rule.Match.Kind, ok = matchKinds[strings.ToLower(args[0])]
+		if !ok && len(args) > wantArgs+1 {
 			return false, l.errorf("rewrite %s has too many arguments; each rule needs a rewrite of its own", words[0])
-		} else if !ok {
+		}
+		if !ok {
 			r.warn(l, "rewrite %s %s is not supported, so it has no effect", words[0], args[0])
 			return false, nil
 		}
@@ -100,9 +108,9 @@ func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bo
 		r.warn(l, "rewrite with metadata is not supported, so it has no effect")
 		return false, nil
 	}
-	if len(args) != argCounts[words[0]] {
+	if len(args) != wantArgs {
 		return false, l.errorf("rewrite %s needs %d arguments; before them may be exact, prefix, suffix, substring or regex",
-			words[0], argCounts[words[0]])
+			words[0], wantArgs)
 	}
 
 	switch rule.Field {
@@ -123,7 +131,7 @@ func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bo
 	return true, nil
 }
 
-// parseTTLRange reads "30", "5-30", "5-" or "-30".
+// parseTTLRange parses "30", "5-30", "5-" or "-30" into a minimum and a maximum TTL in seconds.
 func parseTTLRange(s string) (ttl [2]int, ok bool) {
 	const maxSeconds = 1<<31 - 1 // RFC 2181, 8
 	from, to, isRange := strings.Cut(s, "-")
@@ -145,14 +153,11 @@ func parseTTLRange(s string) (ttl [2]int, ok bool) {
 	return ttl, ttl[0] <= ttl[1]
 }
 
-// parseAnswerRewrites reads how names in answers are changed. Only the first change needs the word "answer" before it.
+// parseAnswerRewrites parses the "answer" clauses of a rewrite directive. Only the first clause needs the keyword
+// "answer".
 func parseAnswerRewrites(l *line, words []string, rule *Rewrite) error {
-	add := func(value bool, from, to string) {
-		rule.Answers = append(rule.Answers, AnswerRewrite{
-			Value: value,
-			To:    to,
-			Match: Match{Kind: MatchRegex, Text: from},
-		})
+	newAnswerRewrite := func(from, to string) AnswerRewrite {
+		return AnswerRewrite{Match: Match{Kind: MatchRegex, Text: from}, To: to}
 	}
 
 	for len(words) > 0 {
@@ -165,11 +170,13 @@ func parseAnswerRewrites(l *line, words []string, rule *Rewrite) error {
 		case len(words) > 0 && words[0] == "auto" && rule.Field == RewriteName:
 			rule.AnswerAuto = true
 			words = words[1:]
-		case isShortForm: // for `answer name`
-			add(false, words[0], words[1])
+		case isShortForm: // "answer FROM TO" means "answer name FROM TO"
+			rule.Answers = append(rule.Answers, newAnswerRewrite(words[0], words[1]))
 			words = words[2:]
 		case len(words) >= 3 && (words[0] == "name" || words[0] == "value"):
-			add(words[0] == "value", words[1], words[2])
+			answer := newAnswerRewrite(words[1], words[2])
+			answer.Value = words[0] == "value"
+			rule.Answers = append(rule.Answers, answer)
 			words = words[3:]
 		default:
 			return l.errorf("rewrite: \"answer %s\" must be `answer auto`, with a name, or `answer name` or "+

@@ -13,23 +13,23 @@ import (
 	"minato/internal/dns/directive"
 )
 
-// Rewrite replaces the name or type of a question, or changes the reply. In replies, records of the new name get the
-// client's name again.
+// Rewrite is a rule that replaces the name or type of a query, or changes the reply. In the reply, records for the new
+// name are renamed back to the name that the client queried.
 type Rewrite struct {
 	Field      RewriteField
-	Match      Match  // of the question's name; not for RewriteType
-	To         string // a name, or what the match becomes; a type; a response code
-	From       string // of RewriteType and RewriteRcode: what is replaced
-	TTLRange   [2]int // of RewriteTTL: the least and the most, in seconds
-	Continue   bool   // the next Rewrite is tried too
+	Match      Match  // selects queries by name; unused for RewriteType
+	To         string // the replacement: a name or part of one, a type, or a response code
+	From       string // the type or response code to replace
+	TTLRange   [2]int // minimum and maximum TTL in seconds, for RewriteTTL
+	Continue   bool   // also try the next rule after a match
 	Answers    []AnswerRewrite
-	AnswerAuto bool // of RewriteName: names in replies are changed back; MatchExact always does so
+	AnswerAuto bool // undo a RewriteName in replies; implied by MatchExact
 }
 
-// RewriteField is the part of a question or reply that a Rewrite changes.
+// RewriteField is the part of a query or reply that a Rewrite changes.
 type RewriteField uint8
 
-// The supported fields of CoreDNS's plugin rewrite.
+// The supported fields of CoreDNS's rewrite plugin.
 const (
 	RewriteName RewriteField = iota
 	RewriteType
@@ -39,13 +39,14 @@ const (
 
 // AnswerRewrite changes names in replies.
 type AnswerRewrite struct {
-	Value bool // changes the name that a record leads to, otherwise the name of the record
+	Value bool // rewrite the record's target, such as that of a CNAME, instead of its name
 	Match Match
 	To    string
 }
 
-// Match compares a name with Text, both in lower case and with a dot at the end. For MatchRegex, Text is an expression;
-// {1} in its replacement stands for the match of the first group, and {0} for the whole match.
+// Match selects names by comparing them with Text. Names are compared in lower case and with a trailing dot. For
+// MatchRegex, Text is a regular expression; in the replacement, {0} expands to the whole match and {1} to the first
+// group.
 type Match struct {
 	Kind MatchKind
 	Text string
@@ -83,7 +84,7 @@ func (m Match) compile() (compiled matcher, err error) {
 	return compiled, nil
 }
 
-// replaceName returns the new name; ok is false when the name does not match.
+// replaceName returns name with the match replaced by to. ok is false if name does not match.
 func (m *matcher) replaceName(name, to string) (out string, ok bool) {
 	switch m.kind {
 	case MatchExact:
@@ -110,7 +111,7 @@ type compiledRewrite struct {
 	Rewrite
 	match            matcher
 	to               string
-	fromCode, toCode int // types, or response codes
+	fromCode, toCode int // record types or response codes, depending on Field
 	answers          []compiledAnswerRewrite
 }
 
@@ -120,10 +121,11 @@ type compiledAnswerRewrite struct {
 	rewritesTarget bool
 }
 
-// Rewrites are those of a server block. The first one that matches counts, and after one with Continue the next too.
+// Rewrites holds the rewrite rules of a server block. Evaluation stops at the first rule that matches, unless it has
+// Continue set.
 type Rewrites []Rewrite
 
-// Compile is for directive.Plugin.
+// Compile implements directive.Plugin.
 func (rules Rewrites) Compile() (directive.Handler, error) {
 	return compileRules(rules, Rewrite.compile, applyRewrites)
 }
@@ -160,29 +162,35 @@ func (r Rewrite) compile() (compiled *compiledRewrite, err error) {
 		if err != nil {
 			return nil, err
 		}
-		compiled.answers = append(compiled.answers, compiledAnswerRewrite{m, strings.ToLower(a.To), a.Value})
+		compiled.answers = append(compiled.answers, compiledAnswerRewrite{
+			matcher:        m,
+			to:             strings.ToLower(a.To),
+			rewritesTarget: a.Value,
+		})
 	}
 	return compiled, nil
 }
 
 type appliedRewrites []appliedRewrite
 
-// appliedRewrite is a rewrite that matched a question, with the names before and after it.
+// appliedRewrite is a rule that matched a query, with the queried name before and after the rule was applied.
 type appliedRewrite struct {
 	*compiledRewrite
 	oldName, newName string
 }
 
-// applyRewrites returns nil if no rule matches.
+// applyRewrites applies the matching rules to q and returns the rewritten query, or nil if no rule matches.
 func applyRewrites(rules []*compiledRewrite, q *directive.Query) directive.Action {
 	query := directive.QueryRewrite{Name: q.Name.String(), Type: q.Type}
 	var applied appliedRewrites
 	for _, r := range rules {
 		before := query.Name
-		if !r.rewriteQuery(&query) {
+		matched := r.rewriteQuery(&query)
+		if !matched {
 			continue
 		}
-		applied = append(applied, appliedRewrite{r, before, query.Name})
+
+		applied = append(applied, appliedRewrite{compiledRewrite: r, oldName: before, newName: query.Name})
 		if !r.Continue {
 			break
 		}
@@ -194,6 +202,7 @@ func applyRewrites(rules []*compiledRewrite, q *directive.Query) directive.Actio
 	return &directive.QueryRewrite{Name: query.Name, Type: query.Type, RestoreReply: applied.restoreReply}
 }
 
+// rewriteQuery applies the rule to q, and reports whether it matched.
 func (r *compiledRewrite) rewriteQuery(q *directive.QueryRewrite) bool {
 	if r.Field == RewriteType {
 		matches := int(q.Type) == r.fromCode
@@ -202,6 +211,7 @@ func (r *compiledRewrite) rewriteQuery(q *directive.QueryRewrite) bool {
 		}
 		return matches
 	}
+
 	to, ok := r.match.replaceName(q.Name, r.to)
 	if ok && r.Field == RewriteName {
 		q.Name = to
@@ -209,9 +219,9 @@ func (r *compiledRewrite) rewriteQuery(q *directive.QueryRewrite) bool {
 	return ok
 }
 
-// restoreReply turns the reply to the rewritten question into one to the client's question. It applies the rules to the
-// records, the last rule first. Records that still have the rewritten name get the client's name. CoreDNS does not do
-// that, although resolvers ignore such records.
+// restoreReply turns the reply to a rewritten query into a reply to the client's original query. It applies the rules
+// to each record in reverse order. Records that still have the rewritten name then get the original name, because
+// resolvers would ignore them. CoreDNS omits that last step.
 func (rules appliedRewrites) restoreReply(m *mdns.Msg, client mdns.Question) {
 	rewritten := m.Question[0].Name
 	m.Question[0] = client
@@ -265,20 +275,21 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 	}
 }
 
-// restoreName changes a name in a reply back, if it is the rewritten name or below it, or for MatchSuffix if it has the new
-// suffix.
+// restoreName undoes the rewrite for a name in a reply. It changes the rewritten name and its subdomains or, for
+// MatchSuffix, any name with the new suffix.
 func (r *appliedRewrite) restoreName(name *string) {
 	before, after := r.oldName, r.newName
 	if r.match.kind == MatchSuffix {
 		before, after = r.match.text, r.to
 	}
+
 	prefix, ok := strings.CutSuffix(strings.ToLower(*name), after)
 	if ok && (r.match.kind == MatchSuffix || prefix == "" || strings.HasSuffix(prefix, ".")) {
 		*name = prefix + before
 	}
 }
 
-// recordTarget is the name that a record leads to, nil when it leads to none.
+// recordTarget returns a pointer to the name that a record refers to, or nil if its type has no such name.
 func recordTarget(rr mdns.RR) *string {
 	switch rr := rr.(type) {
 	case *mdns.CNAME:

@@ -21,10 +21,10 @@ var templatePlugin = plugin{
 		"`.Type`, `.Match`, `.Group` and `.Remote`",
 }
 
-// unsupportedFieldPattern finds the fields of CoreDNS's templates that minato does not have.
+// unsupportedFieldPattern matches the template fields that CoreDNS provides but minato does not.
 var unsupportedFieldPattern = regexp.MustCompile(`\{\{(?:[^}]*[\s(|])?\.(Regex|Message|Question|Meta)\b`)
 
-// parseTemplate reads how answers are made from questions.
+// parseTemplate parses "template CLASS TYPE [ZONES...]" and its options.
 func (r *parser) parseTemplate(l *line) error {
 	words := l.words[1:]
 	if len(words) < 2 {
@@ -79,39 +79,40 @@ func (r *parser) parseTemplate(l *line) error {
 	return l.checkCompiles(Templates{tmpl})
 }
 
-// Template makes replies from questions, as CoreDNS's plugin template does.
+// Template generates replies from queries, like CoreDNS's template plugin.
 type Template struct {
-	Zones      []string // only names in these count; empty: all
-	Type       string   // of questions; "ANY": all
-	Match      []string // expressions, of which the name must match one; empty: any name
-	Answers    []string // records in the form of a zone file, with {{ .Name }} and the other fields of templateData
+	Zones      []string // the zones that the template applies to; empty means all
+	Type       string   // the query type; "ANY" matches all
+	Match      []string // regular expressions, one of which must match the name; empty matches any name
+	Answers    []string // records in zone file format, which may use the fields of templateData, such as {{ .Name }}
 	Authority  []string
 	Additional []string
-	Rcode      string // "": NOERROR
-	// In these zones, a name without a match goes to the next plugin. Outside them it gets SERVFAIL, as in CoreDNS.
+	Rcode      string // empty means NOERROR
+	// Fallthrough lists the zones in which a name that does not match goes to the next plugin. Outside them it gets
+	// SERVFAIL, as in CoreDNS.
 	Fallthrough []string
 }
 
-// compiledTemplate is a compiled Template.
+// compiledTemplate is a Template with its zones, regular expressions and record templates parsed.
 type compiledTemplate struct {
 	zones, fallthroughZones directive.Zones
 	qtype                   uint16
 	patterns                []*regexp.Regexp
-	sections                [3][]*template.Template
+	sections                [3][]*template.Template // answer, authority and additional
 	rcode                   int
 }
 
-// templateData has the parts of a question that a template can use. The names are those of CoreDNS.
+// templateData holds the parts of a query that a template can use. The field names are the same as in CoreDNS.
 type templateData struct {
 	Zone, Name, Class, Type, Remote string
 	Match                           []string
 	Group                           map[string]string
 }
 
-// Templates are those of a server block. The first one that matches answers.
+// Templates holds the template directives of a server block. The first one that matches a query answers it.
 type Templates []Template
 
-// Compile is for directive.Plugin.
+// Compile implements directive.Plugin.
 func (templates Templates) Compile() (directive.Handler, error) {
 	handle, err := compileRules(templates, Template.compile, answerFromTemplates)
 	if err != nil {
@@ -126,7 +127,7 @@ func (t Template) compile() (compiled *compiledTemplate, err error) {
 		return nil, err
 	}
 	if len(compiled.zones) == 0 {
-		compiled.zones = []string{"\x00"}
+		compiled.zones = []string{"\x00"} // the root zone, in wire format
 	}
 	if compiled.fallthroughZones, err = directive.ParseZones(t.Fallthrough); err != nil {
 		return nil, err
@@ -150,7 +151,6 @@ func (t Template) compile() (compiled *compiledTemplate, err error) {
 		}
 		compiled.patterns = append(compiled.patterns, r)
 	}
-
 	if len(compiled.patterns) == 0 {
 		compiled.patterns = []*regexp.Regexp{regexp.MustCompile(".*")}
 	}
@@ -167,7 +167,8 @@ func (t Template) compile() (compiled *compiledTemplate, err error) {
 	return compiled, nil
 }
 
-// parseRcode reads the name or number of a response code that fits into the header of a message.
+// parseRcode parses a response code, given by name or number. The code must fit into the four bits of the message
+// header.
 func parseRcode(name string) (int, error) {
 	code, ok := mdns.StringToRcode[strings.ToUpper(name)]
 	if n, err := strconv.ParseUint(name, 10, 4); err == nil {
@@ -180,11 +181,12 @@ func parseRcode(name string) (int, error) {
 	return code, nil
 }
 
-// answerFromTemplates answers from the first template that matches. It returns nil if the name must be looked up elsewhere.
+// answerFromTemplates answers q from the first template that matches. It returns nil to pass q to the next plugin.
 func answerFromTemplates(templates []*compiledTemplate, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
 	for _, t := range templates {
-		if !t.zones.Contains(wire) || (t.qtype != mdns.TypeANY && q.Type != mdns.TypeANY && t.qtype != q.Type) {
+		matchesType := t.qtype == mdns.TypeANY || q.Type == mdns.TypeANY || t.qtype == q.Type
+		if !t.zones.Contains(wire) || !matchesType {
 			continue
 		}
 
@@ -206,7 +208,7 @@ func answerFromTemplates(templates []*compiledTemplate, q *directive.Query) dire
 	return nil
 }
 
-// newData is what the texts of the template can use, after match m.
+// newData returns the template data for a query whose name matched pattern with the given groups.
 func (t *compiledTemplate) newData(q *directive.Query, pattern *regexp.Regexp, groups []string) templateData {
 	var apex dns.Name
 	apex.Parse([]byte(t.zones.LongestMatch(q.Name.Wire())))
@@ -232,7 +234,7 @@ func (t *compiledTemplate) newData(q *directive.Query, pattern *regexp.Regexp, g
 	return data
 }
 
-// renderReply makes the records of a reply.
+// renderReply executes the record templates with data, and parses their output into a reply.
 func (t *compiledTemplate) renderReply(data templateData) (*directive.Reply, error) {
 	reply := &directive.Reply{Rcode: t.rcode}
 	for i, section := range []*[]mdns.RR{&reply.Answer, &reply.Ns, &reply.Extra} {
@@ -242,7 +244,7 @@ func (t *compiledTemplate) renderReply(data templateData) (*directive.Reply, err
 				return nil, err
 			}
 
-			// mdns.NewRR would follow $INCLUDE, and so read the files of this machine.
+			// Do not use mdns.NewRR: it follows $INCLUDE, and so could read files on this host.
 			records := mdns.NewZoneParser(strings.NewReader(s.String()+"\n"), ".", "")
 			records.SetDefaultTTL(3600)
 			rr, _ := records.Next()

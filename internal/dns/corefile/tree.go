@@ -18,16 +18,22 @@ type line struct {
 	number int
 }
 
-// convertLines converts the lines of a tree.
+// convertLines recursively converts caddytree lines to this package's line type.
 func convertLines(from []*caddytree.Line) (out []*line) {
 	for _, l := range from {
-		out = append(out, &line{l.Words, convertLines(l.Block), l.ClosesBlock, l.File, l.LineNumber})
+		out = append(out, &line{
+			words:       l.Words,
+			block:       convertLines(l.Block),
+			closesBlock: l.ClosesBlock,
+			file:        l.File,
+			number:      l.LineNumber,
+		})
 	}
 	return out
 }
 
-// parseCost is the number of words in a line and its block. A range of addresses counts for all of its zones, and a long
-// word, such as an expression, for several.
+// parseCost estimates the work of parsing a line and its block, in words. A CIDR counts once for each reverse zone that
+// it expands to. A long word, such as a regular expression, counts as several.
 func (l *line) parseCost() (n int) {
 	for _, w := range l.words {
 		n += 1 + len(w)/16
@@ -45,7 +51,8 @@ func (l *line) errorf(format string, v ...any) error {
 	return caddytree.Position{File: l.file, LineNumber: l.number}.Errorf(format, v...)
 }
 
-// checkCompiles returns the error with which the server would refuse the settings of a line.
+// checkCompiles compiles p, and returns any error with the position of l. The server would reject p with the same
+// error.
 func (l *line) checkCompiles(p directive.Plugin) error {
 	if _, err := p.Compile(); err != nil {
 		return l.errorf("%v", err)
@@ -53,7 +60,7 @@ func (l *line) checkCompiles(p directive.Plugin) error {
 	return nil
 }
 
-// parseNumberArg reads the one argument of a line, which may be from 0 to most.
+// parseNumberArg parses the single argument of a line as a number from 0 to maxValue.
 func parseNumberArg(l *line, maxValue int) (int, error) {
 	if len(l.words) != 2 {
 		return 0, l.errorf("%s needs one number", l.words[0])

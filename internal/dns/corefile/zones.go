@@ -11,13 +11,13 @@ import (
 	"minato/internal/dns"
 )
 
-// maxZones limits the zones of a line, because a short range of addresses stands for up to 128 of them.
+// maxZones limits the zones on one line, because a single CIDR can expand to 128 reverse zones.
 const maxZones = 4096
 
-// ipv4MappedRange has the IPv4 addresses in the form of IPv6.
+// ipv4MappedRange is the range of IPv4-mapped IPv6 addresses.
 var ipv4MappedRange = netip.MustParsePrefix("::ffff:0:0/96")
 
-// parseZones reads the zones that are named by words of a line.
+// parseZones parses words, which are arguments of l, as zones.
 func (l *line) parseZones(words []string) (out []string, err error) {
 	for _, w := range words {
 		zones, err := parseZone(strings.TrimSuffix(w, ","))
@@ -32,7 +32,7 @@ func (l *line) parseZones(words []string) (out []string, err error) {
 	return out, nil
 }
 
-// fallthroughZones are the zones of a "fallthrough" line. Without any, it holds for all names.
+// fallthroughZones returns the zones of a "fallthrough" option. Without arguments, the option applies to the root zone.
 func (l *line) fallthroughZones() ([]string, error) {
 	if len(l.words) == 1 {
 		return []string{"."}, nil
@@ -40,8 +40,8 @@ func (l *line) fallthroughZones() ([]string, error) {
 	return l.parseZones(l.words[1:])
 }
 
-// parseZone reads a zone in any form that CoreDNS accepts: "example.org", "dns://example.org:53", or a range of
-// addresses, which stands for the zones of their reverse names.
+// parseZone parses a zone in any form that CoreDNS accepts: "example.org", "dns://example.org:53" or a CIDR. A CIDR
+// expands to the reverse zones of its addresses.
 func parseZone(word string) ([]string, error) {
 	scheme, rest, ok := strings.Cut(strings.ToLower(word), "://")
 	if !ok {
@@ -71,8 +71,8 @@ func parseZone(word string) ([]string, error) {
 	return []string{zone}, nil
 }
 
-// reverseZones are the zones with the reverse names of all addresses in a range. Each label stands for 8 bits of an
-// IPv4 address or 4 of an IPv6 address, so 10.96.0.0/12 has sixteen of them.
+// reverseZones returns the reverse zones that together cover prefix p. Each label encodes 8 bits of an IPv4 address or
+// 4 bits of an IPv6 address, so 10.96.0.0/12 needs sixteen zones.
 func reverseZones(p netip.Prefix) (zones []string) {
 	bitsPerLabel := 4
 	if p.Addr().Is4() {
@@ -86,9 +86,10 @@ func reverseZones(p netip.Prefix) (zones []string) {
 		if bits > 0 {
 			b[(bits-1)/8] |= byte(i << (-bits & 7))
 		}
+
 		a, _ := netip.AddrFromSlice(b)
 		name, err := mdns.ReverseAddr(a.String())
-		if err != nil { // never for an address
+		if err != nil { // cannot happen for a valid address
 			continue
 		}
 		starts := mdns.Split(name)
