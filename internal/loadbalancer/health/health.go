@@ -1,13 +1,12 @@
-// Package health plans the responses to external load balancers. They ask each node, at a Service's
-// healthCheckNodePort, whether to send traffic for that Service to the node.
+// Package health computes the responses to health checks from external load balancers. A load balancer probes a
+// Service's healthCheckNodePort on each node to decide whether to send that Service's traffic there.
 //
-// This port exists for Services of type LoadBalancer with externalTrafficPolicy Local. The weight of a node is the
-// number of ready endpoints with different addresses on it. Terminating endpoints do not count, although they still
-// receive traffic: so the load balancer turns away before the last endpoint is gone. The responses are those of
-// kube-proxy (k8s.io/kubernetes/pkg/proxy/healthcheck/service_health.go), with separate numbers for the two IP
-// families.
+// The port exists for Services of type LoadBalancer with externalTrafficPolicy Local. A node's weight is the number of
+// distinct ready endpoint addresses on it. Terminating endpoints do not count, although they still receive traffic, so
+// that the load balancer drains the node before its last endpoint is gone. The responses match kube-proxy's
+// (k8s.io/kubernetes/pkg/proxy/healthcheck/service_health.go), with a separate count for each IP family.
 //
-// A plan is a pure function of a snapshot. The package opens no ports: package server does.
+// A plan is a pure function of a snapshot. Package server opens the ports.
 package health
 
 import (
@@ -19,7 +18,7 @@ import (
 	"minato/internal/model"
 )
 
-// Check is one node's response for one Service.
+// Check is the health check state of one Service on one node.
 type Check struct {
 	Service    model.ServiceName
 	Port       uint16
@@ -33,8 +32,8 @@ type Plan struct {
 	snapshot *model.Snapshot
 }
 
-// Next returns the plan of a snapshot. It recalculates only the Services that differ from the snapshot of p, or all if
-// the node has changed.
+// Next returns the plan for snapshot s. It recomputes only the Services that changed since p was computed, or all of
+// them if s is for a different node.
 func (p *Plan) Next(s *model.Snapshot) *Plan {
 	next := &Plan{Checks: map[model.ServiceName]Check{}, snapshot: s}
 	var before *model.Snapshot
@@ -60,17 +59,16 @@ func nodeName(s *model.Snapshot) string {
 	return s.Node.Name
 }
 
-// planService plans one Service. ok is false if the Service has no healthCheckNodePort.
+// planService computes the Check for one Service. ok is false if the Service needs no health check port on the node.
 func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
-	if svc == nil || node == nil || !svc.Proxied || svc.Type != model.TypeLoadBalancer || svc.HealthCheckNodePort == 0 ||
-		svc.ExternalTrafficPolicy != model.Local {
+	if svc == nil || node == nil || !needsHealthCheck(svc) {
 		return Check{}, false
 	}
 
 	addrs := map[netip.Addr]bool{}
 	for _, port := range svc.Ports {
 		if svc.HasShares(port.Name) && len(svc.Shares) < len(svc.Ports) {
-			continue // every node serves this port, so the others decide
+			continue // every node serves this port, so only the other ports count
 		}
 
 		for _, ip := range svc.ClusterIPs {
@@ -100,32 +98,41 @@ func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
 	return check, true
 }
 
-// Min combines two Checks, with the smaller number of endpoints for each family.
+func needsHealthCheck(svc *model.Service) bool {
+	isLocalLoadBalancer := svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local
+	return svc.Proxied && isLocalLoadBalancer && svc.HealthCheckNodePort != 0
+}
+
+// Min returns c with the endpoint count of each IP family capped at the count in other.
 func (c Check) Min(other Check) Check {
-	c.IPv4, c.IPv6 = min(c.IPv4, other.IPv4), min(c.IPv6, other.IPv6)
+	c.IPv4 = min(c.IPv4, other.IPv4)
+	c.IPv6 = min(c.IPv6, other.IPv6)
 	return c
 }
 
-// Response is an HTTP response.
+// Response is the HTTP response to a health check.
 type Response struct {
 	Status int
 	Weight string // header X-Load-Balancing-Endpoint-Weight
 	Body   string // JSON
 }
 
-// Response returns the response at an address of the family. If healthy is false, the node rejects all traffic, because
-// its data path may be out of date.
+// Response returns the response to a health check that arrived over IPv4 or IPv6. If healthy is false, the check fails
+// regardless of the endpoints, because the node's data path may be out of date.
 func (c Check) Response(ipv6, healthy bool) Response {
 	endpoints := c.IPv4
 	if ipv6 {
 		endpoints = c.IPv6
 	}
+
 	resp := Response{Status: 503, Weight: strconv.Itoa(endpoints)}
 	if endpoints > 0 && healthy {
 		resp.Status = 200
 	}
+
 	resp.Body = fmt.Sprintf(
-		"{\n\t\"service\": {\n\t\t\"namespace\": %q,\n\t\t\"name\": %q\n\t},\n\t\"localEndpoints\": %d,\n\t\"serviceProxyHealthy\": %t\n}",
+		"{\n\t\"service\": {\n\t\t\"namespace\": %q,\n\t\t\"name\": %q\n\t},\n"+
+			"\t\"localEndpoints\": %d,\n\t\"serviceProxyHealthy\": %t\n}",
 		c.Service.Namespace, c.Service.Name, endpoints, healthy)
 	return resp
 }

@@ -37,12 +37,12 @@ type nodeHealth struct {
 	Status       map[string]familyHealth `json:"status,omitempty"`
 }
 
-// HealthHandler serves /healthz, /livez and /readyz. Load balancers ask /healthz for Services with
-// externalTrafficPolicy Cluster (KEP-3836). The others ignore whether the node is being deleted.
+// HealthHandler serves /healthz, /livez and /readyz. Load balancers probe /healthz for Services with
+// externalTrafficPolicy Cluster (KEP-3836). Only /healthz fails while the node is being deleted.
 func (s *Server) HealthHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { s.serveNodeHealth(w, true) })
-	mux.HandleFunc("/livez", func(w http.ResponseWriter, _ *http.Request) { s.serveNodeHealth(w, false) })
+	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { s.serveNodeHealth(w, probeHealthz) })
+	mux.HandleFunc("/livez", func(w http.ResponseWriter, _ *http.Request) { s.serveNodeHealth(w, probeLivez) })
 	mux.HandleFunc("/readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if err := s.CheckReady(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -53,14 +53,17 @@ func (s *Server) HealthHandler() http.Handler {
 	return mux
 }
 
-// CheckReady returns an error unless a complete snapshot is applied, and later ones are applied in time.
+// CheckReady returns an error if Config.CheckReady fails, if no snapshot has been applied yet, or if a change has been
+// pending for SyncTimeout.
 func (s *Server) CheckReady() error {
 	if s.cfg.CheckReady != nil {
 		if err := s.cfg.CheckReady(); err != nil {
 			return err
 		}
 	}
-	switch healthy, updated := s.proxyHealth(time.Now()); {
+
+	healthy, updated := s.proxyHealth(time.Now())
+	switch {
 	case updated.IsZero():
 		return errors.New("no state of the cluster has been applied yet")
 	case !healthy:
@@ -69,7 +72,7 @@ func (s *Server) CheckReady() error {
 	return nil
 }
 
-// serverMetrics are the Server's own metrics, under the names of kube-proxy (pkg/proxy/metrics).
+// serverMetrics holds the Server's own metrics. They have the same names as in kube-proxy (pkg/proxy/metrics).
 type serverMetrics struct {
 	healthz, livez *prometheus.CounterVec // responses by status code
 	lastQueued     prometheus.Collector
@@ -84,22 +87,27 @@ func newServerMetrics(progress *apply.Progress) serverMetrics {
 		}, []string{"code"})
 	}
 
-	return serverMetrics{newResponseCounter("healthz"), newResponseCounter("livez"),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	lastQueuedSeconds := func() float64 {
+		queuedAt := progress.QueuedAt()
+		if queuedAt.IsZero() {
+			return 0
+		}
+		return float64(queuedAt.UnixNano()) / 1e9
+	}
+
+	return serverMetrics{
+		healthz: newResponseCounter("healthz"),
+		livez:   newResponseCounter("livez"),
+		lastQueued: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Namespace: "kubeproxy",
 			Name:      "sync_proxy_rules_last_queued_timestamp_seconds",
 			Help:      "When something was last there to be programmed.",
-		},
-			func() float64 {
-				if at := progress.QueuedAt(); !at.IsZero() {
-					return float64(at.UnixNano()) / 1e9
-				}
-				return 0
-			})}
+		}, lastQueuedSeconds),
+	}
 }
 
-// maxConcurrentScrapes limits the requests for /metrics at a time. The data path cannot be programmed while its counters are
-// read, so many requests would delay it.
+// maxConcurrentScrapes limits concurrent requests for /metrics. The data path cannot be programmed while its counters
+// are being read, so many requests would delay updates.
 const maxConcurrentScrapes = 4
 
 // metricsHandler serves the paths of kube-proxy's metrics port. If a collector fails, only its own metrics are missing.
@@ -108,6 +116,7 @@ func (s *Server) metricsHandler() http.Handler {
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	registry.MustRegister(s.metrics.healthz, s.metrics.livez, s.metrics.lastQueued)
 	registry.MustRegister(s.cfg.Collectors...)
+
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorHandling:       promhttp.ContinueOnError,
@@ -118,7 +127,8 @@ func (s *Server) metricsHandler() http.Handler {
 	return mux
 }
 
-// withLoopback adds the loopback addresses of the same IP families, because programs on the node ask kube-proxy there.
+// withLoopback returns addrs plus the loopback address of each IP family in addrs, because local processes expect
+// kube-proxy there.
 func withLoopback(addrs []netip.Addr) []netip.Addr {
 	result := slices.Clone(addrs)
 	for _, loopback := range []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()} {
@@ -130,8 +140,8 @@ func withLoopback(addrs []netip.Addr) []netip.Addr {
 	return result
 }
 
-// serveWithRetry serves h at a port of the addresses until ctx ends, and retries after errors. Without addresses, it listens on
-// all.
+// serveWithRetry serves handler on port at each of addrs until ctx is done, and retries after errors. If addrs is
+// empty, it listens on all addresses.
 func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler) {
 	if len(addrs) == 0 {
 		addrs = []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
@@ -139,8 +149,11 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 
 	retryDelay := 10 * time.Second
 	nextWarnAt := time.Now()
-	if s.cfg.Sockets.HasPredecessor() { // the last process may have the port at other addresses, and frees it soon
-		retryDelay, nextWarnAt = 20*time.Millisecond, nextWarnAt.Add(retryDelay)
+	if s.cfg.Sockets.HasPredecessor() {
+		// The previous process may hold the port on other addresses, but will release it soon. Retry quickly, and do not
+		// warn at first.
+		nextWarnAt = nextWarnAt.Add(retryDelay)
+		retryDelay = 20 * time.Millisecond
 	}
 
 	for {
@@ -148,22 +161,23 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 		if ctx.Err() != nil {
 			return
 		}
+
 		if !time.Now().Before(nextWarnAt) {
 			s.cfg.Log.Warn("the node's health or metrics cannot be asked for; trying again", "port", port, "error", err)
 			nextWarnAt = time.Now().Add(time.Minute)
 		}
+
 		if s.shouldWaitForPort(err) {
 			s.portWaiter.waitForTurn(ctx)
 			continue
 		}
-
-		if wake.Sleep(ctx, retryDelay) != nil {
+		if err := wake.Sleep(ctx, retryDelay); err != nil {
 			return
 		}
 	}
 }
 
-// serveOnce returns when ctx ends or a listener fails.
+// serveOnce serves handler on port at each of addrs, until ctx is done or a listener fails.
 func (s *Server) serveOnce(ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler) error {
 	listeners, err := s.listenAll(ctx, addrs, port)
 	if err != nil {
@@ -186,30 +200,38 @@ func (s *Server) serveOnce(ctx context.Context, addrs []netip.Addr, port uint16,
 	}
 }
 
-func (s *Server) serveNodeHealth(w http.ResponseWriter, checkEligibility bool) {
+// nodeProbe identifies one of the node's health endpoints.
+type nodeProbe int
+
+const (
+	probeLivez   nodeProbe = iota
+	probeHealthz           // also fails if the node is not eligible for traffic
+)
+
+// serveNodeHealth responds to /healthz or /livez in kube-proxy's format.
+func (s *Server) serveNodeHealth(w http.ResponseWriter, probe nodeProbe) {
 	now := time.Now()
 	healthy, lastUpdated := s.proxyHealth(now)
 	report := nodeHealth{LastUpdated: lastUpdated, CurrentTime: now, Healthy: healthy, Status: map[string]familyHealth{}}
 	if n := s.node.Load(); n != nil && !lastUpdated.IsZero() {
-		for name, a := range map[string]bool{"IPv4": n.Addr(false).IsValid(), "IPv6": n.Addr(true).IsValid()} {
-			if a {
-				report.Status[name] = familyHealth{lastUpdated, healthy}
+		families := map[string]bool{"IPv4": n.Addr(false).IsValid(), "IPv6": n.Addr(true).IsValid()}
+		for family, hasAddr := range families {
+			if hasAddr {
+				report.Status[family] = familyHealth{LastUpdated: lastUpdated, Healthy: healthy}
 			}
 		}
 	}
 
 	ok := healthy
-	if checkEligibility {
+	counter := s.metrics.livez
+	if probe == probeHealthz {
+		counter = s.metrics.healthz
 		eligible := s.isNodeEligible()
 		report.NodeEligible = &eligible
 		ok = ok && eligible
 	}
 
 	status := http.StatusServiceUnavailable
-	counter := s.metrics.livez
-	if checkEligibility {
-		counter = s.metrics.healthz
-	}
 	if ok {
 		status = http.StatusOK
 		report.LastUpdated = now

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// portWaiter lets goroutines wait for ports that another program has, usually kube-proxy. The kernel does not tell when
-// a port becomes free, so they try. They take turns, which keeps the cost the same for any number of ports. A program
-// that ends frees all its ports, so after a success all try at once.
+// portWaiter paces goroutines that wait for ports held by another process, usually kube-proxy. The kernel does not
+// signal when a port is released, so they have to poll. They take turns, which keeps the cost constant for any number
+// of ports. An exiting process releases all its ports together, so after one success all waiters retry at once.
 type portWaiter struct {
-	ticker *time.Ticker // costs nothing while nobody waits
+	ticker *time.Ticker // each tick wakes one waiter; costs nothing without waiters
 
 	mu    sync.Mutex
 	freed chan struct{}
@@ -20,11 +20,12 @@ func newPortWaiter() *portWaiter {
 	return &portWaiter{ticker: time.NewTicker(10 * time.Millisecond), freed: make(chan struct{})}
 }
 
-// waitForTurn returns when the caller should try its port again, or ctx ends.
+// waitForTurn blocks until the caller should retry its port, or until ctx is done.
 func (w *portWaiter) waitForTurn(ctx context.Context) {
 	w.mu.Lock()
 	freed := w.freed
 	w.mu.Unlock()
+
 	select {
 	case <-ctx.Done():
 	case <-freed:
@@ -32,7 +33,7 @@ func (w *portWaiter) waitForTurn(ctx context.Context) {
 	}
 }
 
-// wakeAll ends all waits.
+// wakeAll unblocks every goroutine in waitForTurn.
 func (w *portWaiter) wakeAll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

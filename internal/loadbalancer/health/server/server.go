@@ -36,10 +36,11 @@ import (
 
 // Config is the configuration of a Server.
 type Config struct {
-	Netns    netns.NS
-	Sockets  *handover.Set   // sockets of the process; nil: none are handed over
-	Addrs    []netip.Addr    // of the node, until a snapshot provides them; none: /healthz answers at all addresses
-	Progress *apply.Progress // of the node's Loop
+	Netns   netns.NS
+	Sockets *handover.Set // sockets handed over between processes; may be nil
+	// Addrs are the node's addresses, until a snapshot provides them. If empty, /healthz listens on all addresses.
+	Addrs    []netip.Addr
+	Progress *apply.Progress // progress of the node's apply.Loop
 	Log      *slog.Logger
 
 	// SyncTimeout is how long a change may wait to be applied before the node counts as unhealthy. 0 means 1 minute, as in
@@ -52,12 +53,12 @@ type Config struct {
 	Collectors   []prometheus.Collector
 	MetricsAddrs []netip.Addr
 	MetricsPort  uint16
-	// BindEagerly opens a port within milliseconds after another program has freed it. That suits only the successor of
-	// kube-proxy: others would take its ports whenever it restarts.
+	// BindEagerly opens a port within milliseconds after another process releases it. Set it only when replacing
+	// kube-proxy. Otherwise the Server would take over kube-proxy's ports whenever kube-proxy restarts.
 	BindEagerly bool
 	// SkipServicePorts leaves each healthCheckNodePort to another Service proxy.
 	SkipServicePorts bool
-	// CheckReady says why /readyz must fail although a snapshot is applied. It may be nil.
+	// CheckReady is an additional readiness check: /readyz fails if it returns an error. It may be nil.
 	CheckReady func() error
 	// OnListenError is called whenever a Service's port cannot be opened. It must not block; it may be nil.
 	OnListenError func(service model.ServiceName, port uint16, err error)
@@ -78,7 +79,7 @@ type Server struct {
 	goroutines sync.WaitGroup
 }
 
-// servicePort is a healthCheckNodePort that is open, or waits to be.
+// servicePort is a Service's healthCheckNodePort. It is either open or waiting for the port to be released.
 type servicePort struct {
 	number    uint16
 	check     atomic.Pointer[health.Check]
@@ -86,7 +87,7 @@ type servicePort struct {
 	listenErr error // why it is not open yet; guarded by Server.mu
 }
 
-// New makes a Server without open ports.
+// New returns a Server. It does not open any ports yet.
 func New(cfg Config) *Server {
 	cfg.SyncTimeout = cmp.Or(cfg.SyncTimeout, time.Minute)
 	cfg.Port = cmp.Or(cfg.Port, model.HealthPort)
@@ -107,7 +108,7 @@ func New(cfg Config) *Server {
 	}
 }
 
-// Name is the name of the component in the status.
+// Name returns the name of the component in status reports.
 func (s *Server) Name() string { return "health" }
 
 // Withdraw closes the ports that are not in next, and lowers all weights that are higher than in next.
@@ -132,27 +133,30 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	return nil
 }
 
-// updatePlan plans next. If the node's NodePort addresses have changed, it closes all ports, so that Publish opens them at
-// the new addresses. Like kube-proxy, it answers health checks at the same addresses as NodePorts, which include the
-// loopback unless --nodeport-addresses excludes it.
+// updatePlan computes the plan for next. If the node's NodePort addresses have changed, it closes all ports, so that
+// Publish reopens them at the new addresses. As in kube-proxy, health checks are served at the same addresses as
+// NodePorts. These include loopback unless --nodeport-addresses excludes it.
 func (s *Server) updatePlan(next *model.Snapshot) {
 	s.plan = s.plan.Next(next)
 	s.node.Store(next.Node)
-	if len(s.plan.Checks) == 0 || next.Node == nil || (len(next.Node.Addrs) == 0 && next.Node.KubeProxy == nil) {
+	addrsKnown := next.Node != nil && (len(next.Node.Addrs) > 0 || next.Node.KubeProxy != nil)
+	if len(s.plan.Checks) == 0 || !addrsKnown {
 		return
 	}
+
 	addrs := s.nodePortAddrs(next.Node)
 	if slices.Equal(addrs, s.addrs) {
 		return
 	}
+
 	s.addrs = addrs
 	for name := range maps.Clone(s.ports) {
 		s.closePort(name)
 	}
 }
 
-// nodePortAddrs returns the addresses at which a node answers NodePorts. For an agent, these are all of the machine,
-// whatever the Node says.
+// nodePortAddrs returns the addresses at which the node serves NodePorts. An agent uses the addresses of the host,
+// regardless of those in the Node object.
 func (s *Server) nodePortAddrs(node *model.Node) []netip.Addr {
 	addrs := withLoopback(node.Addrs)
 	switch {
@@ -160,17 +164,23 @@ func (s *Server) nodePortAddrs(node *model.Node) []netip.Addr {
 	case len(node.NodePortRanges()) == 0:
 		return []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	default:
-		if err := s.cfg.Netns.Do(func() (err error) { addrs, err = netns.HostAddrs(); return err }); err != nil {
+		err := s.cfg.Netns.Do(func() (err error) {
+			addrs, err = netns.HostAddrs()
+			return err
+		})
+		if err != nil {
 			return s.addrs
 		}
+
 		slices.SortFunc(addrs, netip.Addr.Compare)
-		addrs = slices.DeleteFunc(slices.Compact(addrs), func(a netip.Addr) bool { return a.Is6() && a.IsLinkLocalUnicast() })
+		addrs = slices.Compact(addrs)
+		addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return a.Is6() && a.IsLinkLocalUnicast() })
 	}
 	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !node.ServesNodePortsAt(a) })
 }
 
-// Publish opens the ports in next and updates the responses, except for Services that are held. If a port cannot be
-// opened, Publish returns an error, but still opens all others.
+// Publish opens the ports in next and updates their responses. A held Service keeps its current response, or reports no
+// endpoints if its port is new. If a port cannot be opened, Publish still opens the others and returns an error.
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,19 +219,17 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	return errors.Join(errs...)
 }
 
-// addPort opens the port of a Service. If that fails, the next Publish calls add again, unless the port waits in s.ports
-// for another program to free it.
+// addPort opens the health check port of a Service. If the port is in use and BindEagerly is set, it keeps retrying in
+// the background. After any other failure the port is not added to s.ports, so the next Publish tries again.
 func (s *Server) addPort(name model.ServiceName, number uint16) *servicePort {
 	p := &servicePort{number: number}
 	p.check.Store(new(health.Check))
-	p.server = newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveServiceCheck(w, r, p.check.Load()) }))
+	handler := func(w http.ResponseWriter, r *http.Request) { s.serveServiceCheck(w, r, p.check.Load()) }
+	p.server = newHTTPServer(http.HandlerFunc(handler))
+
 	s.openPort(p)
 	if s.shouldWaitForPort(p.listenErr) {
-		s.goroutines.Go(func() {
-			for s.portWaiter.waitForTurn(context.Background()); s.retryOpen(name, p); {
-				s.portWaiter.waitForTurn(context.Background())
-			}
-		})
+		s.goroutines.Go(func() { s.openWhenFree(name, p) })
 	} else if p.listenErr != nil {
 		return p
 	}
@@ -230,18 +238,31 @@ func (s *Server) addPort(name model.ServiceName, number uint16) *servicePort {
 	return p
 }
 
-// shouldWaitForPort reports whether a port that has failed with an error is to be opened as soon as it is free.
+// openWhenFree retries a port that is in use, until it is open or no longer needed.
+func (s *Server) openWhenFree(name model.ServiceName, p *servicePort) {
+	for {
+		s.portWaiter.waitForTurn(context.Background())
+		again := s.retryOpen(name, p)
+		if !again {
+			return
+		}
+	}
+}
+
+// shouldWaitForPort reports whether a port that failed to open with err should be polled until it is free.
 func (s *Server) shouldWaitForPort(err error) bool {
 	return s.cfg.BindEagerly && errors.Is(err, syscall.EADDRINUSE)
 }
 
-// retryOpen tries a port that was taken, and reports whether it has to be tried again.
+// retryOpen tries once more to open a port that was in use. It reports whether another attempt is needed.
 func (s *Server) retryOpen(name model.ServiceName, p *servicePort) (again bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.ports[name] != p {
 		return false
 	}
+
 	s.openPort(p)
 	if p.listenErr == nil {
 		s.portWaiter.wakeAll()
@@ -249,16 +270,21 @@ func (s *Server) retryOpen(name model.ServiceName, p *servicePort) (again bool) 
 	return p.listenErr != nil
 }
 
-// openPort listens on all addresses, or on none.
+// openPort starts to serve p on all of the Server's addresses. If any address fails, it serves none and sets
+// p.listenErr.
 func (s *Server) openPort(p *servicePort) {
 	var listeners []net.Listener
 	listeners, p.listenErr = s.listenAll(context.Background(), s.addrs, p.number)
 	for _, l := range listeners {
-		s.goroutines.Go(func() { _ = p.server.Serve(l) }) // ends with close
+		s.goroutines.Go(func() { _ = p.server.Serve(l) }) // returns when closePort is called
 	}
 }
 
-func (s *Server) listenAll(ctx context.Context, addrs []netip.Addr, number uint16) (listeners []net.Listener, err error) {
+// listenAll listens on a port at each of addrs, reusing sockets from the previous process. If one address fails, it
+// closes all listeners.
+func (s *Server) listenAll(
+	ctx context.Context, addrs []netip.Addr, number uint16,
+) (listeners []net.Listener, err error) {
 	for _, a := range addrs {
 		hostPort := netip.AddrPortFrom(a, number).String()
 		l, err := s.cfg.Sockets.Listener("health/"+s.cfg.Netns.String()+"/"+hostPort, func() (net.Listener, error) {
@@ -282,8 +308,8 @@ func newHTTPServer(h http.Handler) *http.Server {
 		ReadHeaderTimeout: 5 * time.Second,
 		WriteTimeout:      time.Minute,
 		IdleTimeout:       time.Minute,
-		ErrorLog:          slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
-	} // do not log probes that disconnect
+		ErrorLog:          slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug), // do not log probes that disconnect
+	}
 }
 
 func (s *Server) closePort(name model.ServiceName) {
@@ -291,11 +317,14 @@ func (s *Server) closePort(name model.ServiceName) {
 	delete(s.ports, name)
 }
 
-// serveServiceCheck gives the same response for every path.
+// serveServiceCheck responds to a Service's health check, for the IP family that the request arrived on. The path is
+// ignored.
 func (s *Server) serveServiceCheck(w http.ResponseWriter, r *http.Request, check *health.Check) {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	isIPv6 := local != nil && local.IP.To4() == nil
 	healthy, _ := s.proxyHealth(time.Now())
-	resp := check.Response(local != nil && local.IP.To4() == nil, healthy)
+	resp := check.Response(isIPv6, healthy)
+
 	w.Header().Set("X-Load-Balancing-Endpoint-Weight", resp.Weight)
 	writeJSON(w, resp.Status, resp.Body)
 }
@@ -307,17 +336,19 @@ func writeJSON(w http.ResponseWriter, status int, body string) {
 	_, _ = io.WriteString(w, body) // an error means that the client has gone
 }
 
-// proxyHealth reports whether the data path is up to date, and when it last was. Until the first snapshot is applied, it
-// counts as healthy.
+// proxyHealth reports whether the data path is up to date, and when it was last updated. The data path counts as
+// healthy until the first snapshot is applied.
 func (s *Server) proxyHealth(now time.Time) (healthy bool, updated time.Time) {
 	waitingSince, appliedAt := s.cfg.Progress.Times()
-	return appliedAt.IsZero() || waitingSince.IsZero() || now.Sub(waitingSince) < s.cfg.SyncTimeout, appliedAt
+	healthy = appliedAt.IsZero() || waitingSince.IsZero() || now.Sub(waitingSince) < s.cfg.SyncTimeout
+	return healthy, appliedAt
 }
 
-// Run serves the ports of the node itself until ctx ends, and then closes all ports.
+// Run serves the node's health and metrics ports until ctx is done, and then closes all ports.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.goroutines.Wait()
 	defer s.closeAll()
+
 	var wg sync.WaitGroup
 	wg.Go(func() { s.serveWithRetry(ctx, withLoopback(s.cfg.Addrs), s.cfg.Port, s.HealthHandler()) })
 	wg.Go(func() { s.serveWithRetry(ctx, s.cfg.MetricsAddrs, s.cfg.MetricsPort, s.metricsHandler()) })
