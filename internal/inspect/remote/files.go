@@ -49,10 +49,10 @@ func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string
 }
 
 // explain runs a query, and adds the file positions of the objects involved.
-func (f *manifestCluster) explain(q explain.Query) (explain.Result, error) {
-	q.To = f.set.Placeholders.Substitute(q.To)
-	q.From = f.set.Placeholders.Substitute(q.From)
-	r, err := f.cluster.Explain(q)
+func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
+	q.To = m.set.Placeholders.Substitute(q.To)
+	q.From = m.set.Placeholders.Substitute(q.From)
+	r, err := m.cluster.Explain(q)
 	if err != nil {
 		return r, err
 	}
@@ -64,29 +64,29 @@ func (f *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 		service = r.HTTP.Service
 	}
 
-	f.noteRulePosition(&r)
+	m.noteRulePosition(&r)
 	namespace, name, _ := strings.Cut(service, "/")
-	if at := f.set.FormatPosition("Service", namespace, name, ""); at != "" {
+	if at := m.set.FormatPosition("Service", namespace, name, ""); at != "" {
 		r.Notes = append(r.Notes, fmt.Sprintf("Service %s is at %s", service, at))
-		r.Notes = append(r.Notes, f.set.PodTemplatePositions(namespace, name)...)
+		r.Notes = append(r.Notes, m.set.PodTemplatePositions(namespace, name)...)
 	}
 
-	isRunning := func(c explain.Backend) bool { return !f.isScaledToZero(c.Pod) }
+	isRunning := func(c explain.Backend) bool { return !m.isScaledToZero(c.Pod) }
 	if len(backends) > 0 && !slices.ContainsFunc(backends, isRunning) {
 		r.AddDoubtWithoutAdvice(model.NoEndpoints.Finding(
 			"its workload has `replicas: 0`, so there is no pod until something scales it up",
 			"raise the replicas, unless an autoscaler does"))
 	}
 
-	f.applyUnrenderedSources(&r)
-	r.Notes = append(r.Notes, f.set.Placeholders.Legend()...)
-	for _, p := range f.set.Problems {
+	m.applyUnrenderedSources(&r)
+	r.Notes = append(r.Notes, m.set.Placeholders.Legend()...)
+	for _, p := range m.set.Problems {
 		if p.Code != "" && !p.Harmless {
 			r.Uncheckedf("%s", p)
 		}
 	}
 
-	r.NotChecked.Add(model.Unchecked.Findings(plural.CollapseSimilar(f.set.UnusedParts())...)...)
+	r.NotChecked.Add(model.Unchecked.Findings(plural.CollapseSimilar(m.set.UnusedParts())...)...)
 	r.NotChecked.Add(model.Unchecked.Findingf(
 		"the real cluster and its other objects: here every pod is ready and on one node, and the addresses are made up"))
 	return r, nil
@@ -94,14 +94,14 @@ func (f *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 
 // applyUnrenderedSources marks a result as uncertain if objects outside the files could remove its cause. It then
 // replaces the cause, which would blame a selector or a name that may well be correct.
-func (f *manifestCluster) applyUnrenderedSources(r *explain.Result) {
+func (m *manifestCluster) applyUnrenderedSources(r *explain.Result) {
 	defer r.Finalize()
 
 	if r.Lookup != nil && r.Service == "" {
-		r.RecordUnknown(f.set.Placeholders.ExplainName(r.Lookup.Name))
+		r.RecordUnknown(m.set.Placeholders.ExplainName(r.Lookup.Name))
 	}
 
-	subject, reason := f.describeMissing(r.Code, r.Object)
+	subject, reason := m.describeMissing(r.Code, r.Object)
 	if reason.Text == "" {
 		return
 	}
@@ -118,15 +118,15 @@ func (f *manifestCluster) applyUnrenderedSources(r *explain.Result) {
 
 // describeMissing names the objects whose absence leads to a finding with this code and cause, and gives a reason why
 // they may exist outside the files. The reason is zero if the finding is a real mistake.
-func (f *manifestCluster) describeMissing(
+func (m *manifestCluster) describeMissing(
 	code model.Code, cause model.ObjectRef,
 ) (subject string, reason model.Finding) {
 	kinds := code.Doc().ChangedBy
 	key := missingObjectKey{kinds, cause}
-	reason, cached := f.missingReasons[key]
+	reason, cached := m.missingReasons[key]
 	if !cached {
-		reason = f.set.Unrendered.ExplainMissingKinds(kinds, cause)
-		f.missingReasons[key] = reason
+		reason = m.set.Unrendered.ExplainMissingKinds(kinds, cause)
+		m.missingReasons[key] = reason
 	}
 
 	switch {
@@ -143,7 +143,7 @@ func (f *manifestCluster) describeMissing(
 }
 
 // noteRulePosition adds a note with the file position of the matching Gateway API or Traefik rule.
-func (f *manifestCluster) noteRulePosition(r *explain.Result) {
+func (m *manifestCluster) noteRulePosition(r *explain.Result) {
 	var route model.ObjectRef
 	var field string
 	if g := r.Gateway; g != nil && g.Rule != nil {
@@ -153,12 +153,12 @@ func (f *manifestCluster) noteRulePosition(r *explain.Result) {
 		route = r.HTTP.Source
 		field = r.HTTP.Field
 	}
-	if at := f.set.FormatPosition(route.Kind, route.Namespace, route.Name, field); at != "" {
+	if at := m.set.FormatPosition(route.Kind, route.Namespace, route.Name, field); at != "" {
 		r.Notef("the rule of %s is at %s", route, at)
 	}
 }
 
-func (f *manifestCluster) isScaledToZero(pod string) bool {
+func (m *manifestCluster) isScaledToZero(pod string) bool {
 	namespace, name, _ := strings.Cut(pod, "/")
-	return f.set.IsScaledToZero(namespace, name)
+	return m.set.IsScaledToZero(namespace, name)
 }

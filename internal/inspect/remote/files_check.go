@@ -16,45 +16,45 @@ import (
 // check lists the broken Services, Ingresses, Gateways and routes in the files. A missing object is not reported as a
 // finding if something outside the files probably creates it. The report's Errors do not yet include its Invalid
 // entries.
-func (f *manifestCluster) check() check.Report {
-	r := check.Run(f.cluster.World, "")
-	f.cluster.reportUnread(&r, "")
+func (m *manifestCluster) check() check.Report {
+	r := check.Run(m.cluster.World, "")
+	m.cluster.reportUnread(&r, "")
 
-	unknownPorts := f.checkServiceSources(&r)
-	partlyChecked := f.reviseFindings(&r, unknownPorts)
+	unknownPorts := m.checkServiceSources(&r)
+	partlyChecked := m.reviseFindings(&r, unknownPorts)
 
-	for g := range f.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
-		if !f.cluster.World.Assumptions[g.Ref].Synthesized && !f.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
+	for g := range m.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
+		if !m.cluster.World.Assumptions[g.Ref].Synthesized && !m.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
 			r.Gateways-- // it is counted in the root that defines it
 		}
 	}
 
-	r.Findings = slices.Concat(r.Findings, f.checkMissingGateways(partlyChecked), f.checkMissingClasses())
-	r.NotChecked = append(r.NotChecked, f.set.UnusedParts()...)
+	r.Findings = slices.Concat(r.Findings, m.checkMissingGateways(partlyChecked), m.checkMissingClasses())
+	r.NotChecked = append(r.NotChecked, m.set.UnusedParts()...)
 	r.PartlyChecked = len(partlyChecked)
-	r.NotRendered = f.set.UnrenderedCount()
+	r.NotRendered = m.set.UnrenderedCount()
 
-	f.addProblems(&r)
-	f.finalizeReport(&r)
+	m.addProblems(&r)
+	m.finalizeReport(&r)
 	return r
 }
 
 // checkServiceSources removes the Services that are not in the files from the count of r, and records what the files
 // leave open about the others. It returns the target ports that cannot be checked, keyed by "NAMESPACE/NAME FIELD".
-func (f *manifestCluster) checkServiceSources(r *check.Report) map[string]bool {
+func (m *manifestCluster) checkServiceSources(r *check.Report) map[string]bool {
 	unknownPorts := map[string]bool{}
-	for s := range f.cluster.World.Snapshot.Services() {
-		if !f.set.Has("Service", s.Name.Namespace, s.Name.Name) {
+	for s := range m.cluster.World.Snapshot.Services() {
+		if !m.set.Has("Service", s.Name.Namespace, s.Name.Name) {
 			r.Services--
 			continue
 		}
-		if f.hasOnlyScaledToZero(s) {
+		if m.hasOnlyScaledToZero(s) {
 			r.NotChecked = append(r.NotChecked, fmt.Sprintf("whether something starts the pods of Service %s, whose "+
 				"workload has `replicas: 0`", s.Name))
 		}
 
 		for i, p := range s.Ports {
-			if why := f.set.UnknownPortReason(s.Name.Namespace, s.Name.Name, i); why != "" {
+			if why := m.set.UnknownPortReason(s.Name.Namespace, s.Name.Name, i); why != "" {
 				unknownPorts[fmt.Sprintf("%s spec.ports[%d].targetPort", s.Name, i)] = true
 				r.NotChecked = append(r.NotChecked,
 					fmt.Sprintf("port %d/%s of Service %s: %s", p.Port, p.Protocol, s.Name, why))
@@ -66,36 +66,36 @@ func (f *manifestCluster) checkServiceSources(r *check.Report) map[string]bool {
 
 // reviseFindings drops or downgrades the findings of r that may be caused only by incomplete files. It returns the
 // objects that could be checked only in part.
-func (f *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[string]bool) map[model.ObjectRef]bool {
+func (m *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[string]bool) map[model.ObjectRef]bool {
 	findings := r.Findings
 	r.Findings = nil
 
 	partlyChecked := map[model.ObjectRef]bool{}
 	for _, entry := range findings {
-		subject, reason := f.uncertaintyReason(entry)
+		subject, reason := m.uncertaintyReason(entry)
 		isPolicyFinding := entry.Code == model.PolicyBlocks || entry.Code == model.PolicyPeerMissing
 		switch {
-		case !f.set.Has(entry.Kind, entry.Namespace, entry.Name): // the object is synthesized
+		case !m.set.Has(entry.Kind, entry.Namespace, entry.Name): // the object is synthesized
 		case entry.Code == model.PortUndeclared && unknownPorts[entry.Namespace+"/"+entry.Name+" "+entry.Field]:
 			partlyChecked[entry.Object()] = true
-		case reason != "" && entry.Code == model.BackendMissing && f.suggestReference(entry) != "":
+		case reason != "" && entry.Code == model.BackendMissing && m.suggestReference(entry) != "":
 			entry.Severity = check.Doubtful
-			entry.Advice = []string{"did you mean " + f.suggestReference(entry) + "?"}
+			entry.Advice = []string{"did you mean " + m.suggestReference(entry) + "?"}
 			r.Findings = append(r.Findings, entry)
 		case reason != "":
 			partlyChecked[entry.Object()] = true
 			if text := subject + ": " + reason; !slices.Contains(r.NotChecked, text) {
 				r.NotChecked = append(r.NotChecked, text)
 			}
-		case entry.Kind == "Service" && isPolicyFinding && f.set.IsChartDefault(entry.Object().ObjectName, entry.Field):
+		case entry.Kind == "Service" && isPolicyFinding && m.set.IsChartDefault(entry.Object().ObjectName, entry.Field):
 			// Charts deliberately block the ports of disabled features.
 			entry.Severity = check.Note
 			r.Notes = append(r.Notes, entry)
 		default:
 			if entry.Kind == "Service" {
-				entry.Advice = append(entry.Advice, f.set.PodTemplatePositions(entry.Namespace, entry.Name)...)
+				entry.Advice = append(entry.Advice, m.set.PodTemplatePositions(entry.Namespace, entry.Name)...)
 			}
-			note := cmp.Or(f.set.MissingValuesNote(entry.Object()), f.set.MissingValuesNote(entry.Cause))
+			note := cmp.Or(m.set.MissingValuesNote(entry.Object()), m.set.MissingValuesNote(entry.Cause))
 			if note != "" {
 				entry.Severity = check.Doubtful
 				entry.Advice = append(entry.Advice, note)
@@ -107,12 +107,12 @@ func (f *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[strin
 }
 
 // checkCalls checks the addresses that the workloads in the files are configured to call.
-func (f *manifestCluster) checkCalls() (r check.Report) {
-	calls.AddToReport(f.cluster.World, "", f.applyUnrenderedSources, &r)
+func (m *manifestCluster) checkCalls() (r check.Report) {
+	calls.AddToReport(m.cluster.World, "", m.applyUnrenderedSources, &r)
 	for _, c := range r.Calls {
-		c.Position = f.set.LocateSetting(c.Pod, c.SettingRef).String()
+		c.Position = m.set.LocateSetting(c.Pod, c.SettingRef).String()
 	}
-	f.finalizeReport(&r)
+	m.finalizeReport(&r)
 	return r
 }
 
@@ -125,8 +125,8 @@ func setPosition(entry *check.Entry, p manifest.Position) {
 }
 
 // addProblems adds the errors of the files to a report.
-func (f *manifestCluster) addProblems(r *check.Report) {
-	for _, p := range f.set.Problems {
+func (m *manifestCluster) addProblems(r *check.Report) {
+	for _, p := range m.set.Problems {
 		entry := check.Entry{
 			Code:      cmp.Or(p.Code, model.ManifestInvalid),
 			Kind:      p.Object.Kind,
@@ -155,20 +155,20 @@ func (f *manifestCluster) addProblems(r *check.Report) {
 
 // finalizeReport adds file positions to the findings, applies the ignore annotations, and turns placeholders back into
 // the original variables.
-func (f *manifestCluster) finalizeReport(r *check.Report) {
+func (m *manifestCluster) finalizeReport(r *check.Report) {
 	for _, entries := range [][]check.Entry{r.Findings, r.Notes} {
 		for i, entry := range entries {
 			if c := entry.Call; c != nil {
-				setPosition(&entries[i], f.set.LocateSetting(c.Pod, c.SettingRef))
+				setPosition(&entries[i], m.set.LocateSetting(c.Pod, c.SettingRef))
 			} else if entry.Position == "" {
-				setPosition(&entries[i], f.set.Locate(entry.Kind, entry.Namespace, entry.Name, entry.Field))
+				setPosition(&entries[i], m.set.Locate(entry.Kind, entry.Namespace, entry.Name, entry.Field))
 			}
 		}
 	}
 
-	r.IgnoreAnnotated(func(o model.ObjectRef) string { return f.set.Annotations(o)[model.IgnoreAnnotation] })
+	r.IgnoreAnnotated(func(o model.ObjectRef) string { return m.set.Annotations(o)[model.IgnoreAnnotation] })
 
-	restore := f.set.Placeholders.Restore
+	restore := m.set.Placeholders.Restore
 	restoreAll := func(texts []string) {
 		for i, text := range texts {
 			texts[i] = restore(text)
@@ -194,10 +194,10 @@ func (f *manifestCluster) finalizeReport(r *check.Report) {
 	restoreAll(r.NotChecked)
 }
 
-func (f *manifestCluster) hasOnlyScaledToZero(s *model.Service) (hasBackends bool) {
+func (m *manifestCluster) hasOnlyScaledToZero(s *model.Service) (hasBackends bool) {
 	for b := range s.AllBackends() {
 		hasBackends = true
-		if !f.isScaledToZero(b.Pod) {
+		if !m.isScaledToZero(b.Pod) {
 			return false
 		}
 	}
@@ -206,16 +206,16 @@ func (f *manifestCluster) hasOnlyScaledToZero(s *model.Service) (hasBackends boo
 
 // uncertaintyReason explains why a finding may be wrong because of something outside the files. what names the subject.
 // why is empty if the finding is a real mistake.
-func (f *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string) {
-	if why := f.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause); why != "" {
+func (m *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string) {
+	if why := m.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause); why != "" {
 		return fmt.Sprintf("%s of %s", entry.Field, entry.Object()), why
 	}
 	if entry.Field == "spec.externalName" {
 		return fmt.Sprintf("Service %s/%s, whose externalName is an address", entry.Namespace, entry.Name),
-			f.externalNameProxyReason(model.ServiceName{Namespace: entry.Namespace, Name: entry.Name})
+			m.externalNameProxyReason(model.ServiceName{Namespace: entry.Namespace, Name: entry.Name})
 	}
 
-	what, gap := f.describeMissing(entry.Code, entry.Cause)
+	what, gap := m.describeMissing(entry.Code, entry.Cause)
 	switch kinds := entry.Code.Doc().ChangedBy; {
 	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:
 		what = fmt.Sprintf("%s: %s", entry.Object(), entry.Reason)
@@ -227,9 +227,9 @@ func (f *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string
 
 // externalNameProxyReason explains why an ExternalName Service that holds an IP address may still work, or returns "".
 // ingress-nginx and Traefik read the address from the Service, without DNS.
-func (f *manifestCluster) externalNameProxyReason(name model.ServiceName) string {
-	route := f.set.Routes.RouteToService(name.Namespace, name.Name)
-	if _, err := netip.ParseAddr(f.cluster.World.Snapshot.Service(name).ExternalName); err != nil || route == "" {
+func (m *manifestCluster) externalNameProxyReason(name model.ServiceName) string {
+	route := m.set.Routes.RouteToService(name.Namespace, name.Name)
+	if _, err := netip.ParseAddr(m.cluster.World.Snapshot.Service(name).ExternalName); err != nil || route == "" {
 		return ""
 	}
 	return "pods cannot resolve its name, but the controller of " + route + " may connect to the address"

@@ -9,19 +9,19 @@ import (
 )
 
 // suggestReference returns the existing object that a finding's dangling reference probably means, or "".
-func (f *manifestCluster) suggestReference(entry check.Entry) string {
-	if f.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause) != "" {
+func (m *manifestCluster) suggestReference(entry check.Entry) string {
+	if m.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause) != "" {
 		return ""
 	}
-	return f.set.Unrendered.SuggestName(entry.Cause)
+	return m.set.Unrendered.SuggestName(entry.Cause)
 }
 
 // checkMissingGateways adds the routes whose Gateway is not in the files to partlyChecked. It returns a finding for
 // each such parentRef that looks like a misspelling.
-func (f *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef]bool) (findings []check.Entry) {
-	for route := range f.cluster.World.Snapshot.GatewayAPI.Routes.Values() {
+func (m *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef]bool) (findings []check.Entry) {
+	for route := range m.cluster.World.Snapshot.GatewayAPI.Routes.Values() {
 		for i, p := range route.Parents {
-			if !f.cluster.World.Assumptions[p.Ref.ObjectRef].Synthesized {
+			if !m.cluster.World.Assumptions[p.Ref.ObjectRef].Synthesized {
 				continue
 			}
 
@@ -36,7 +36,7 @@ func (f *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef
 				Reason:    "the files have no " + p.Ref.ObjectRef.String(),
 				Cause:     p.Ref.ObjectRef,
 			}
-			if suggestion := f.suggestReference(entry); suggestion != "" {
+			if suggestion := m.suggestReference(entry); suggestion != "" {
 				entry.Advice = []string{"did you mean " + suggestion + "?"}
 				findings = append(findings, entry)
 			}
@@ -46,15 +46,15 @@ func (f *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef
 }
 
 // checkMissingClasses reports an Ingress whose class is neither defined in the files nor used by another Ingress.
-func (f *manifestCluster) checkMissingClasses() (findings []check.Entry) {
+func (m *manifestCluster) checkMissingClasses() (findings []check.Entry) {
 	checked := map[string]bool{"": true}
-	for i := range f.cluster.World.Snapshot.Ingresses() {
+	for i := range m.cluster.World.Snapshot.Ingresses() {
 		if checked[i.Class] || !i.TakenOver {
 			continue
 		}
 
 		checked[i.Class] = true
-		if known := f.set.Unrendered.SuggestClasses(i.Class); len(known) > 0 {
+		if known := m.set.Unrendered.SuggestClasses(i.Class); len(known) > 0 {
 			findings = append(findings, check.Entry{
 				Severity:  check.Doubtful,
 				Code:      model.ClassUnserved,

@@ -28,10 +28,10 @@ func IsMeshParent(p model.RouteParent) bool {
 }
 
 // DiagnoseAttachment explains why route r is not attached to parent. The reason is empty if it is attached.
-func (a Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent) (reason string, advice []string) {
-	gateway := a.All.Gateway(parent.Gateway)
+func (cs Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent) (reason string, advice []string) {
+	gateway := cs.All.Gateway(parent.Gateway)
 	if gateway != nil {
-		if reason, advice = a.DiagnoseMissingClass(gateway); reason != "" {
+		if reason, advice = cs.DiagnoseMissingClass(gateway); reason != "" {
 			return reason, advice
 		}
 	}
@@ -40,7 +40,7 @@ func (a Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent)
 	case len(parent.Attachments) > 0:
 		return "", nil
 	case gateway == nil && parent.Ref.Kind == model.KindGateway && !IsMeshParent(parent):
-		return "there is no " + parent.Ref.ObjectRef.String(), a.missingGatewayAdvice(parent.Ref.ObjectName)
+		return "there is no " + parent.Ref.ObjectRef.String(), cs.missingGatewayAdvice(parent.Ref.ObjectName)
 	case !parent.Served || gateway == nil:
 		return parent.UnservedReason, nil
 	}
@@ -64,16 +64,16 @@ func (a Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent)
 }
 
 // DiagnoseMissingClass reports a Gateway whose GatewayClass does not exist. The reason is empty otherwise.
-func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advice []string) {
-	if _, ok := a.All.Classes.Get(g.Class); ok || a.Assumptions[g.Ref].Synthesized {
+func (cs Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advice []string) {
+	if _, ok := cs.All.Classes.Get(g.Class); ok || cs.Assumptions[g.Ref].Synthesized {
 		return "", nil
 	}
 
 	reason = fmt.Sprintf("there is no GatewayClass %q, which %s names", g.Class, g.Ref)
 	var names []string
-	for name := range a.All.Classes.All() {
+	for name := range cs.All.Classes.All() {
 		ref := model.ObjectRef{Kind: model.KindGatewayClass, ObjectName: model.ObjectName{Name: name}}
-		if !a.Assumptions[ref].Synthesized {
+		if !cs.Assumptions[ref].Synthesized {
 			names = append(names, name)
 		}
 	}
@@ -85,9 +85,9 @@ func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advic
 }
 
 // missingGatewayAdvice suggests which existing Gateway a parentRef to the missing Gateway n may mean.
-func (a Conditions) missingGatewayAdvice(n model.ObjectName) []string {
+func (cs Conditions) missingGatewayAdvice(n model.ObjectName) []string {
 	var names []string
-	for other := range a.All.Gateways.All() {
+	for other := range cs.All.Gateways.All() {
 		switch {
 		case other.Name == n.Name:
 			return []string{fmt.Sprintf("Gateway %s is in namespace %s: add `namespace: %[2]s` to the parentRef", n.Name,
@@ -105,18 +105,18 @@ func (a Conditions) missingGatewayAdvice(n model.ObjectName) []string {
 }
 
 // IsThirdPartyListener reports whether a listener has a protocol that only another controller knows.
-func (a Conditions) IsThirdPartyListener(g *model.Gateway, l *model.Listener) bool {
+func (cs Conditions) IsThirdPartyListener(g *model.Gateway, l *model.Listener) bool {
 	hasVendorProtocol := strings.Contains(string(l.Protocol), "/") || l.Protocol == "HBONE" // Istio's has no domain prefix
-	return !a.IsManaged(g) && hasVendorProtocol
+	return !cs.IsManaged(g) && hasVendorProtocol
 }
 
 // DiagnoseListener explains why an invalid listener is not served.
-func (a Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reason string, advice []string) {
+func (cs Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reason string, advice []string) {
 	c, _ := route.ListenerProblem(g, l)
 	switch c.Reason {
 	case "InvalidCertificateRef":
 		advice = []string{"name a Secret of type kubernetes.io/tls in tls.certificateRefs" +
-			a.KubectlAdvice("; if cert-manager makes it, `kubectl describe certificates -n %s` says what it waits for",
+			cs.KubectlAdvice("; if cert-manager makes it, `kubectl describe certificates -n %s` says what it waits for",
 				l.Ref.Owner.Namespace)}
 	case "RefNotPermitted":
 		advice = []string{fmt.Sprintf("create a ReferenceGrant in the namespace of the Secret, from the kind %s in "+
@@ -129,12 +129,12 @@ func (a Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reaso
 
 // UnknownBackendReason explains why a backend cannot be checked although it may work. It returns "" for all other
 // backends. managed says whether minato serves the Gateway.
-func (a Conditions) UnknownBackendReason(managed bool, b model.RouteBackend) string {
-	switch s := a.Snapshot.Service(b.Service); {
+func (cs Conditions) UnknownBackendReason(managed bool, b model.RouteBackend) string {
+	switch s := cs.Snapshot.Service(b.Service); {
 	case b.Problem.Is(model.BackendNotPermitted):
 	case b.Kind != "Service" && !managed:
 		return "only the Gateway's controller knows this kind"
-	case b.Kind == "Service" && !a.IsNamespaceVisible(b.Service.Namespace):
+	case b.Kind == "Service" && !cs.IsNamespaceVisible(b.Service.Namespace):
 		return "this account may not list the Services of its namespace"
 	case b.Kind == "Service" && !managed && s != nil && s.Type == model.TypeExternalName:
 		return "only some controllers follow an ExternalName, here to " + s.ExternalName
@@ -145,8 +145,8 @@ func (a Conditions) UnknownBackendReason(managed bool, b model.RouteBackend) str
 }
 
 // DiagnoseBackend says why a backend of a route cannot be used.
-func (a Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (reason string, advice []string) {
-	switch s := a.Snapshot.Service(b.Service); {
+func (cs Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (reason string, advice []string) {
+	switch s := cs.Snapshot.Service(b.Service); {
 	case b.Kind != "Service":
 	case b.Problem.Is(model.BackendNotPermitted):
 		advice = []string{fmt.Sprintf("create a ReferenceGrant in namespace %s, with `from: [{group: %s, kind: %s, "+
@@ -158,14 +158,14 @@ func (a Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (re
 		advice = []string{fmt.Sprintf("a backendRef takes no DNS name: write `name: %s` and `namespace: %s`; another "+
 			"namespace must allow it by a ReferenceGrant", name, namespace)}
 	case b.Problem.Is(model.BackendMissing):
-		for namespace := range a.Snapshot.Namespaces() {
-			if a.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: b.Service.Name}) != nil {
+		for namespace := range cs.Snapshot.Namespaces() {
+			if cs.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: b.Service.Name}) != nil {
 				advice = []string{fmt.Sprintf("Service %s is in namespace %s: add `namespace: %[2]s` to the backendRef, "+
 					"and allow it by a ReferenceGrant there", b.Service.Name, namespace)}
 			}
 		}
 		if advice == nil {
-			advice = a.Ingresses().MissingBackendAdvice(b.Service, model.Port{Port: b.Port})
+			advice = cs.Ingresses().MissingBackendAdvice(b.Service, model.Port{Port: b.Port})
 		}
 	case b.Problem.Is(model.BackendPortMissing):
 		advice = []string{fmt.Sprintf("in the backendRef, name a port of Service %s: %s", s.Name, explain.FormatPorts(s))}
@@ -186,7 +186,7 @@ func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listene
 
 // DiagnoseBackendPolicy explains why a BackendTLSPolicy is not accepted, or which of its references is unresolved. The
 // reason is empty if the policy is valid.
-func (a Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (reason, field string, advice []string) {
+func (cs Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (reason, field string, advice []string) {
 	c, refused := FindFalseCondition(p.Conditions, model.Accepted, 0)
 	reason, field = "is not accepted", "spec.validation"
 	if !refused {
@@ -202,27 +202,27 @@ func (a Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (reason, fi
 	}
 
 	for _, t := range p.Targets {
-		if a.targetsUnknownPort(t) {
+		if cs.targetsUnknownPort(t) {
 			advice = append(advice, fmt.Sprintf("in %s, set sectionName to the name of a port, or remove it; the ports of "+
-				"Service %s are %s", p.Ref, t.Service, explain.FormatPorts(a.Snapshot.Service(t.Service))))
+				"Service %s are %s", p.Ref, t.Service, explain.FormatPorts(cs.Snapshot.Service(t.Service))))
 		}
 	}
 	return fmt.Sprintf("%s: %s (%s)", reason, c.Message, c.Reason), field, advice
 }
 
 // targetsUnknownPort reports whether a target names a port that its Service does not have.
-func (a Conditions) targetsUnknownPort(t model.PolicyTarget) bool {
-	s := a.Snapshot.Service(t.Service)
+func (cs Conditions) targetsUnknownPort(t model.PolicyTarget) bool {
+	s := cs.Snapshot.Service(t.Service)
 	return s != nil && t.Section != "" &&
 		!slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Name == t.Section })
 }
 
 // PolicyTargetsBackend reports whether a policy names the port of a backend, or a port that the backend's Service does
 // not have.
-func (a Conditions) PolicyTargetsBackend(p *model.BackendTLSPolicy, b model.RouteBackend) bool {
-	s := a.Snapshot.Service(b.Service)
+func (cs Conditions) PolicyTargetsBackend(p *model.BackendTLSPolicy, b model.RouteBackend) bool {
+	s := cs.Snapshot.Service(b.Service)
 	return s != nil && b.Kind == "Service" && slices.ContainsFunc(p.Targets, func(t model.PolicyTarget) bool {
 		named := func(port model.Port) bool { return port.Port == b.Port && port.Name == t.Section }
-		return t.Service == b.Service && (t.Section == "" || a.targetsUnknownPort(t) || slices.ContainsFunc(s.Ports, named))
+		return t.Service == b.Service && (t.Section == "" || cs.targetsUnknownPort(t) || slices.ContainsFunc(s.Ports, named))
 	})
 }

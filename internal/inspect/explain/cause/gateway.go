@@ -22,21 +22,21 @@ type Gateways struct {
 func (c *Cluster) Gateways() Gateways { return Gateways{c, &c.Snapshot.GatewayAPI} }
 
 // IsManaged reports whether minato serves the Gateway. If so, the computed routing is exactly what its proxies do.
-func (a Gateways) IsManaged(g *model.Gateway) bool { return g.Controller == model.GatewayController }
+func (gw Gateways) IsManaged(g *model.Gateway) bool { return g.Controller == model.GatewayController }
 
 // ReportedStatus returns the status that a controller has written for an object. It returns an empty status, never nil,
 // if there is none or if the objects come from manifests.
-func (a Gateways) ReportedStatus(o model.ObjectRef) *model.ReportedStatus {
-	if r, _ := a.All.Reported.Get(o); r != nil && !a.FromManifests {
+func (gw Gateways) ReportedStatus(o model.ObjectRef) *model.ReportedStatus {
+	if r, _ := gw.All.Reported.Get(o); r != nil && !gw.FromManifests {
 		return r
 	}
 	return &model.ReportedStatus{}
 }
 
 // Addresses returns the addresses and host names of a Gateway.
-func (a Gateways) Addresses(g *model.Gateway) []string {
-	addrs := slices.Clone(a.ReportedStatus(g.Ref).Addresses)
-	if s := a.Snapshot.Service(model.GatewayService(g.Ref.ObjectName)); s != nil && len(addrs) == 0 {
+func (gw Gateways) Addresses(g *model.Gateway) []string {
+	addrs := slices.Clone(gw.ReportedStatus(g.Ref).Addresses)
+	if s := gw.Snapshot.Service(model.GatewayService(g.Ref.ObjectName)); s != nil && len(addrs) == 0 {
 		addrs = append(addrs, model.Strings(ProxyServiceAddrs(s))...)
 	}
 	return addrs
@@ -56,31 +56,31 @@ func GatewayAddresses(s *model.Snapshot, g *model.Gateway) []string {
 }
 
 // isProxyServiceOf reports whether Service s exposes the proxies of Gateway g.
-func (a Gateways) isProxyServiceOf(s *model.Service, g *model.Gateway) bool {
+func (gw Gateways) isProxyServiceOf(s *model.Service, g *model.Gateway) bool {
 	if s.Name == model.GatewayService(g.Ref.ObjectName) {
 		return true
 	}
-	if a.IsManaged(g) {
+	if gw.IsManaged(g) {
 		return false
 	}
 
-	return slices.ContainsFunc(a.ReportedStatus(g.Ref).Addresses, func(text string) bool {
+	return slices.ContainsFunc(gw.ReportedStatus(g.Ref).Addresses, func(text string) bool {
 		addr, _ := netip.ParseAddr(text)
 		return slices.Contains(s.LoadBalancerAddrs, addr) || slices.Contains(s.ClusterIPs, addr) ||
-			slices.Contains(s.LoadBalancerHosts, text) || text == a.ServiceFQDN(s.Name)
+			slices.Contains(s.LoadBalancerHosts, text) || text == gw.ServiceFQDN(s.Name)
 	})
 }
 
 // ProxyService returns the Service that exposes a Gateway's proxies, or nil if none is known.
-func (a Gateways) ProxyService(g *model.Gateway) *model.Service {
-	if a.IsManaged(g) {
-		return a.Snapshot.Service(model.GatewayService(g.Ref.ObjectName))
+func (gw Gateways) ProxyService(g *model.Gateway) *model.Service {
+	if gw.IsManaged(g) {
+		return gw.Snapshot.Service(model.GatewayService(g.Ref.ObjectName))
 	}
 
 	var proxySvc *model.Service
-	for s := range a.Snapshot.Services() {
+	for s := range gw.Snapshot.Services() {
 		listens := func(p model.Port) bool { return len(ListenersOnPort(g, p.Port, p.Protocol)) > 0 }
-		if a.isProxyServiceOf(s, g) && (proxySvc == nil || slices.ContainsFunc(s.Ports, listens)) {
+		if gw.isProxyServiceOf(s, g) && (proxySvc == nil || slices.ContainsFunc(s.Ports, listens)) {
 			proxySvc = s
 		}
 	}
@@ -88,8 +88,8 @@ func (a Gateways) ProxyService(g *model.Gateway) *model.Service {
 }
 
 // filterServed returns the served Gateways for which keep returns true.
-func (a Gateways) filterServed(keep func(*model.Gateway) bool) (gateways []*model.Gateway) {
-	for g := range a.All.Gateways.Values() {
+func (gw Gateways) filterServed(keep func(*model.Gateway) bool) (gateways []*model.Gateway) {
+	for g := range gw.All.Gateways.Values() {
 		if g.Served && keep(g) {
 			gateways = append(gateways, g)
 		}
@@ -98,13 +98,13 @@ func (a Gateways) filterServed(keep func(*model.Gateway) bool) (gateways []*mode
 }
 
 // ByProxyService returns the Gateways that a Service leads to. Some implementations have one Service for all.
-func (a Gateways) ByProxyService(s *model.Service) []*model.Gateway {
-	return a.filterServed(func(g *model.Gateway) bool { return a.isProxyServiceOf(s, g) })
+func (gw Gateways) ByProxyService(s *model.Service) []*model.Gateway {
+	return gw.filterServed(func(g *model.Gateway) bool { return gw.isProxyServiceOf(s, g) })
 }
 
 // ByAddress returns the Gateways that have an address or a host name.
-func (a Gateways) ByAddress(address string) []*model.Gateway {
-	return a.filterServed(func(g *model.Gateway) bool { return slices.Contains(a.Addresses(g), address) })
+func (gw Gateways) ByAddress(address string) []*model.Gateway {
+	return gw.filterServed(func(g *model.Gateway) bool { return slices.Contains(gw.Addresses(g), address) })
 }
 
 // ListenersOnPort returns the listeners of a port: the valid ones first, and then by how specific their hostnames are.
@@ -119,9 +119,9 @@ func ListenersOnPort(g *model.Gateway, port uint16, p model.Protocol) []*model.L
 
 // FindListener returns the listener that receives connections for host on a port. If there is none, it returns an
 // invalid listener that covers the host, or nil.
-func (a Gateways) FindListener(g *model.Gateway, port uint16, p model.Protocol, host string) *model.Listener {
+func (gw Gateways) FindListener(g *model.Gateway, port uint16, p model.Protocol, host string) *model.Listener {
 	if p == model.TCP {
-		if l := a.RoutePlan("").GatewayPort(g.Ref.ObjectName, port).Listener(host); l != nil {
+		if l := gw.RoutePlan("").GatewayPort(g.Ref.ObjectName, port).Listener(host); l != nil {
 			return l.Spec
 		}
 	}
@@ -149,13 +149,13 @@ const (
 )
 
 // MatchScore rates how well a Gateway matches a destination. MatchNone is the lowest score.
-func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score int) {
+func (gw Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score int) {
 	host := to.Host()
-	l := a.FindListener(g, explain.ParsePort(to.Port), to.Protocol, host)
+	l := gw.FindListener(g, explain.ParsePort(to.Port), to.Protocol, host)
 	namesHost := slices.ContainsFunc(g.AllListeners(),
 		func(l *model.Listener) bool { return l.Hostname != "" && model.HostnameCovers(l.Hostname, host) })
 	attached := false
-	for _, r := range a.ChildRoutes(g.Ref.ObjectName) {
+	for _, r := range gw.ChildRoutes(g.Ref.ObjectName) {
 		namesHost = namesHost || HasHost(r, host)
 		attached = attached || (l != nil && route.IsAttached(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host)))
 	}
@@ -169,32 +169,32 @@ func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score in
 		return MatchHostname
 	case !attached:
 		return matchListener
-	case to.URL != nil && l.Valid && a.RoutePlan("").ExplainGateway(g, l, to.URL, to.IsGRPC()).Rule != nil:
+	case to.URL != nil && l.Valid && gw.RoutePlan("").ExplainGateway(g, l, to.URL, to.IsGRPC()).Rule != nil:
 		return matchRule
 	}
 	return MatchRoute
 }
 
 // ChildRoutes returns the routes whose parentRefs name Gateway g or one of its ListenerSets.
-func (a Gateways) ChildRoutes(g model.ObjectName) []*model.Route {
-	if a.routesByGateway == nil {
-		a.routesByGateway = map[model.ObjectName][]*model.Route{}
-		for r := range a.All.Routes.Values() {
+func (gw Gateways) ChildRoutes(g model.ObjectName) []*model.Route {
+	if gw.routesByGateway == nil {
+		gw.routesByGateway = map[model.ObjectName][]*model.Route{}
+		for r := range gw.All.Routes.Values() {
 			for _, p := range r.Parents {
-				if routes := a.routesByGateway[p.Gateway]; len(routes) == 0 || routes[len(routes)-1] != r {
-					a.routesByGateway[p.Gateway] = append(routes, r)
+				if routes := gw.routesByGateway[p.Gateway]; len(routes) == 0 || routes[len(routes)-1] != r {
+					gw.routesByGateway[p.Gateway] = append(routes, r)
 				}
 			}
 		}
 	}
-	return a.routesByGateway[g]
+	return gw.routesByGateway[g]
 }
 
 // RankByMatch returns the gateways whose MatchScore for the destination is at least minScore, the best first.
-func (a Gateways) RankByMatch(gateways []*model.Gateway, to explain.Destination, minScore int) []*model.Gateway {
+func (gw Gateways) RankByMatch(gateways []*model.Gateway, to explain.Destination, minScore int) []*model.Gateway {
 	scores := map[*model.Gateway]int{}
 	for _, g := range gateways {
-		scores[g] = a.MatchScore(g, to)
+		scores[g] = gw.MatchScore(g, to)
 	}
 
 	gateways = slices.DeleteFunc(slices.Clone(gateways), func(g *model.Gateway) bool { return scores[g] < minScore })
@@ -205,16 +205,16 @@ func (a Gateways) RankByMatch(gateways []*model.Gateway, to explain.Destination,
 }
 
 // ByHost returns the Gateways that the host of a destination may mean, the best first.
-func (a Gateways) ByHost(to explain.Destination, minScore int) []*model.Gateway {
-	if to.Name == "" || a.All.Gateways.Len() == 0 {
+func (gw Gateways) ByHost(to explain.Destination, minScore int) []*model.Gateway {
+	if to.Name == "" || gw.All.Gateways.Len() == 0 {
 		return nil
 	}
-	return a.RankByMatch(slices.Collect(a.All.Gateways.Values()), to, minScore)
+	return gw.RankByMatch(slices.Collect(gw.All.Gateways.Values()), to, minScore)
 }
 
 // Hostnames returns the sorted hostnames of all routes, and a hint for each one that resembles host.
-func (a Gateways) Hostnames(host string) (hostnames, hints []string) {
-	for r := range a.All.Routes.Values() {
+func (gw Gateways) Hostnames(host string) (hostnames, hints []string) {
+	for r := range gw.All.Routes.Values() {
 		for _, h := range r.Hostnames {
 			hostnames = append(hostnames, h)
 			if typo.IsSimilar(h, host) || h == "*."+host {
@@ -228,14 +228,14 @@ func (a Gateways) Hostnames(host string) (hostnames, hints []string) {
 
 // DiagnoseMissingAddress explains why a Gateway has no address. The reason is empty if it has one, or if that is not
 // known.
-func (a Gateways) DiagnoseMissingAddress(g *model.Gateway) (reason string, advice []string) {
-	if len(a.Addresses(g)) > 0 || a.FromManifests || a.Assumptions[g.Ref].Synthesized {
+func (gw Gateways) DiagnoseMissingAddress(g *model.Gateway) (reason string, advice []string) {
+	if len(gw.Addresses(g)) > 0 || gw.FromManifests || gw.Assumptions[g.Ref].Synthesized {
 		return "", nil
 	}
-	if s := a.ProxyService(g); s != nil {
-		return a.LoadBalancers().DiagnosePending(s)
+	if s := gw.ProxyService(g); s != nil {
+		return gw.LoadBalancers().DiagnosePending(s)
 	}
-	if c, ok := a.ReportedStatus(g.Ref).Conditions.Get(model.Programmed); ok && !c.True && c.Reason != reasonPending {
+	if c, ok := gw.ReportedStatus(g.Ref).Conditions.Get(model.Programmed); ok && !c.True && c.Reason != reasonPending {
 		return "its controller reports " + c.String(), nil
 	}
 	return "no controller has given it one", []string{fmt.Sprintf("check that the controller %s runs",

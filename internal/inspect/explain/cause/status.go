@@ -37,18 +37,18 @@ func FindFalseCondition(conditions model.Conditions, kind string, generation int
 
 // UsesReportedStatus reports whether the status that a controller wrote for Gateway g and its routes should be
 // consulted in addition to the computed state.
-func (a Conditions) UsesReportedStatus(g *model.Gateway) bool {
-	return a.APIOnly && !a.FromManifests && g != nil
+func (cs Conditions) UsesReportedStatus(g *model.Gateway) bool {
+	return cs.APIOnly && !cs.FromManifests && g != nil
 }
 
 // ParentConditions returns the conditions that a route has for one of its parents.
-func (a Conditions) ParentConditions(r *model.Route, p model.RouteParent) (conditions model.Conditions) {
-	g := a.All.Gateway(p.Gateway)
-	for _, entry := range a.ReportedStatus(r.Ref).Parents {
+func (cs Conditions) ParentConditions(r *model.Route, p model.RouteParent) (conditions model.Conditions) {
+	g := cs.All.Gateway(p.Gateway)
+	for _, entry := range cs.ReportedStatus(r.Ref).Parents {
 		sameController := g == nil || g.Controller == "" || g.Controller == entry.Controller
 		// A synthesized Gateway does not have the section name that the route's status refers to.
 		sameParent := entry.Ref == p.Ref ||
-			(entry.Ref.ObjectRef == p.Ref.ObjectRef && a.Assumptions[p.Ref.ObjectRef].Synthesized)
+			(entry.Ref.ObjectRef == p.Ref.ObjectRef && cs.Assumptions[p.Ref.ObjectRef].Synthesized)
 		if sameParent && sameController && !conditions.IsTrue(model.Accepted) {
 			conditions = entry.Conditions
 		}
@@ -57,14 +57,14 @@ func (a Conditions) ParentConditions(r *model.Route, p model.RouteParent) (condi
 }
 
 // ListenerConditions returns the conditions of a listener, and the generation of its owner.
-func (a Conditions) ListenerConditions(
+func (cs Conditions) ListenerConditions(
 	g *model.Gateway, l *model.Listener,
 ) (conditions model.Conditions, generation int64) {
 	generation = g.Generation
 	if i := slices.IndexFunc(g.ListenerSets, func(s *model.ListenerSet) bool { return s.Ref == l.Ref.Owner }); i >= 0 {
 		generation = g.ListenerSets[i].Generation
 	}
-	for _, entry := range a.ReportedStatus(l.Ref.Owner).Listeners {
+	for _, entry := range cs.ReportedStatus(l.Ref.Owner).Listeners {
 		if entry.Name == l.Ref.Name {
 			conditions = entry.Conditions
 		}
@@ -76,8 +76,8 @@ func (a Conditions) ListenerConditions(
 const InvalidParametersFix = "create or correct the ConfigMap with the parameters"
 
 // DiagnoseGatewayStatus says why a Gateway may not be served; empty if it seems to be.
-func (a Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, advice []string, certain bool) {
-	if reason, advice = a.DiagnoseMissingClass(g); reason != "" {
+func (cs Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, advice []string, certain bool) {
+	if reason, advice = cs.DiagnoseMissingClass(g); reason != "" {
 		return reason, advice, true
 	}
 
@@ -85,14 +85,14 @@ func (a Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, advi
 		if c.Reason == "InvalidParameters" && g.Parameters != nil {
 			advice = []string{InvalidParametersFix}
 		}
-		return fmt.Sprintf("%s is not accepted: %s (%s)", g.Ref, c.Message, c.Reason), advice, a.IsManaged(g)
+		return fmt.Sprintf("%s is not accepted: %s (%s)", g.Ref, c.Message, c.Reason), advice, cs.IsManaged(g)
 	}
 
-	if !a.UsesReportedStatus(g) || a.Assumptions[g.Ref].Synthesized {
+	if !cs.UsesReportedStatus(g) || cs.Assumptions[g.Ref].Synthesized {
 		return "", nil, false
 	}
 
-	conditions := a.ReportedStatus(g.Ref).Conditions
+	conditions := cs.ReportedStatus(g.Ref).Conditions
 	if c, refused := FindFalseCondition(conditions, model.Accepted, g.Generation); refused {
 		// Some controllers report ListenersNotValid for a single invalid listener, but still serve the others.
 		reason = fmt.Sprintf("the controller of %s reports %s", g.Ref, FormatCondition(c, 0))
@@ -110,12 +110,12 @@ func (a Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, advi
 }
 
 // DiagnoseRouteStatus returns a reason if the reported status of an attached route suggests that it does not work.
-func (a Conditions) DiagnoseRouteStatus(r *model.Route, p model.RouteParent) (reason string, certain bool) {
-	if !a.UsesReportedStatus(a.All.Gateway(p.Gateway)) {
+func (cs Conditions) DiagnoseRouteStatus(r *model.Route, p model.RouteParent) (reason string, certain bool) {
+	if !cs.UsesReportedStatus(cs.All.Gateway(p.Gateway)) {
 		return "", false
 	}
 
-	conditions := a.ParentConditions(r, p)
+	conditions := cs.ParentConditions(r, p)
 	for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
 		if c, refused := FindFalseCondition(conditions, kind, r.Generation); refused {
 			return "its controller reports " + FormatCondition(c, 0), kind == model.Accepted

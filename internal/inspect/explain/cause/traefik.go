@@ -130,38 +130,38 @@ var percentEscapePattern = regexp.MustCompile(`%[0-9a-fA-F]{2}`)
 type traefikRequest struct{ host, path string }
 
 // evaluateMatcher evaluates a Traefik rule for the request. Tristate values are ordered, so min is AND and max is OR.
-func (q traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate {
+func (r traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate {
 	switch m.Name {
 	case "!":
-		return netpol.Yes - q.evaluateMatcher(m.Parts[0])
+		return netpol.Yes - r.evaluateMatcher(m.Parts[0])
 	case "&&":
-		return min(q.evaluateMatcher(m.Parts[0]), q.evaluateMatcher(m.Parts[1]))
+		return min(r.evaluateMatcher(m.Parts[0]), r.evaluateMatcher(m.Parts[1]))
 	}
 
 	result := netpol.No
 	for _, part := range m.Parts {
-		result = max(result, q.evaluateMatcher(part))
+		result = max(result, r.evaluateMatcher(part))
 	}
 
 	for _, value := range m.Args {
-		result = max(result, q.evaluateFunction(m.Name, value))
+		result = max(result, r.evaluateFunction(m.Name, value))
 	}
 	return result
 }
 
 // evaluateFunction evaluates one matcher function, such as Host, for one argument. A regular expression can only rule a
 // request out, because Traefik 2 interprets it differently and has templates in braces.
-func (q traefikRequest) evaluateFunction(function, value string) netpol.Tristate {
+func (r traefikRequest) evaluateFunction(function, value string) netpol.Tristate {
 	switch {
 	case traefikTemplatePattern.MatchString(value), value == "*":
 	case function == "host":
-		return netpol.FromBool(matchesTraefikHost(value, q.host))
+		return netpol.FromBool(matchesTraefikHost(value, r.host))
 	case function == "path":
-		return netpol.FromBool(q.path == value)
+		return netpol.FromBool(r.path == value)
 	case function == "pathprefix":
-		return netpol.FromBool(strings.HasPrefix(q.path, value))
+		return netpol.FromBool(strings.HasPrefix(r.path, value))
 	case function == "hostregexp", function == "pathregexp":
-		text := map[string]string{"hostregexp": q.host, "pathregexp": q.path}[function]
+		text := map[string]string{"hostregexp": r.host, "pathregexp": r.path}[function]
 		if matched, err := regexp.MatchString(value, text); err == nil && !matched {
 			return netpol.No
 		}

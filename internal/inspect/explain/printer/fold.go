@@ -22,88 +22,88 @@ type compactPrinter struct {
 }
 
 // printSteps prints the compact form of every step, in the order of the connection's path.
-func (f compactPrinter) printSteps() {
-	r := f.result
-	f.AddFirstFit("from", r.From.String(), r.From.ShortString())
-	f.printName()
-	f.printService()
-	f.printRouters()
+func (cp compactPrinter) printSteps() {
+	r := cp.result
+	cp.AddFirstFit("from", r.From.String(), r.From.ShortString())
+	cp.printName()
+	cp.printService()
+	cp.printRouters()
 	reachesProxy := isProxied(r) && len(r.Backends) > 0
 	if r.Policy == model.Local.String() && !reachesProxy {
-		f.printTrafficPolicy(r)
+		cp.printTrafficPolicy(r)
 	}
 
-	f.printDSR(r)
+	cp.printDSR(r)
 	backends := r.Backends
 	excluded := r.Excluded
 	if isProxied(r) {
 		if slices.ContainsFunc(backends, isDelivered) && !r.UsesDSR() {
 			excluded = nil // these are just the proxies on other nodes
 		}
-		f.printEndpoints("proxies", backends, excluded)
+		cp.printEndpoints("proxies", backends, excluded)
 		backends, excluded = nil, nil
 	}
 
-	f.printRoute()
+	cp.printRoute()
 	if q := r.HTTP; q != nil {
 		backends = q.Backends
 		excluded = q.Excluded
 	}
 
-	f.printEndpoints("backends", backends, excluded)
+	cp.printEndpoints("backends", backends, excluded)
 	if !mayFail(r) && haveSameSource(backends) {
 		why := "source IP " + backends[0].SourceReason
 		source := "the backend sees " + backends[0].Source
-		f.AddFirstFit("client", why+": "+source, source)
+		cp.AddFirstFit("client", why+": "+source, source)
 	}
 
-	f.printPolicies()
-	f.addLines("kernel", r.KernelDifferences)
-	f.printProbeSummary()
+	cp.printPolicies()
+	cp.addLines("kernel", r.KernelDifferences)
+	cp.printProbeSummary()
 }
 
 // printName prints the answer of a successful DNS lookup. For a failed one it lists the queries; the header already has
 // the reason.
-func (f compactPrinter) printName() {
-	switch l := f.result.Lookup; {
+func (cp compactPrinter) printName() {
+	switch l := cp.result.Lookup; {
 	case l == nil:
 	case len(l.Steps) > 0 && len(l.Addrs) > 0:
 		short := func(addrs string) string {
 			alias := model.PrefixIfNotEmpty(", an alias of ", l.CNAME)
 			return l.Name + alias + ": " + addrs + model.PrefixIfNotEmpty(", by ", l.AnsweredBy)
 		}
-		f.AddFirstFit("name", l.String(), short(explain.SummarizeAddrs(l.Addrs)),
+		cp.AddFirstFit("name", l.String(), short(explain.SummarizeAddrs(l.Addrs)),
 			short(plural.List(model.Strings(l.Addrs), 1)))
 	case len(l.Steps) > 0:
 		for i, s := range l.Steps {
 			answer, _ := cutFirstClause(s.Answer)
-			f.Add(labelIfFirst(i, "asked"), s.Name+": "+answer)
+			cp.Add(labelIfFirst(i, "asked"), s.Name+": "+answer)
 		}
 	default:
-		f.Add("name", l.Name)
+		cp.Add("name", l.Name)
 	}
 }
 
-func (f compactPrinter) printService() {
-	r := f.result
+func (cp compactPrinter) printService() {
+	r := cp.result
 	to := ""
 	if r.Addr.Port() != 0 {
 		to = fmt.Sprintf("%s/%s", r.Addr, r.Protocol)
 	}
 
 	if r.Service == "" {
-		f.addIfNotEmpty("to", to)
+		cp.addIfNotEmpty("to", to)
 		return
 	}
 
 	at := model.PrefixIfNotEmpty(" at ", to)
-	f.AddFirstFit("service", r.Service+model.PrefixIfNotEmpty(", its ", r.Kind)+at, r.Service+at)
+	cp.AddFirstFit("service", r.Service+model.PrefixIfNotEmpty(", its ", r.Kind)+at, r.Service+at)
 }
 
 // printRouters prints the nodes that advertise the address by BGP. One line is enough unless a session is down or a
 // node is draining.
-func (f compactPrinter) printRouters() {
-	b := f.result.BGP
+func (cp compactPrinter) printRouters() {
+	b := cp.result.BGP
 	if b == nil {
 		return
 	}
@@ -111,54 +111,54 @@ func (f compactPrinter) printRouters() {
 	isUnhealthy := func(e explain.EntryNode) bool { return e.Draining || e.HasSession(explain.SessionDown) }
 	switch {
 	case len(b.Entries) == 0 || slices.ContainsFunc(b.Entries, isUnhealthy):
-		f.printBGPRouting(&f.result)
+		cp.printBGPRouting(&cp.result)
 	case len(b.Entries) == 1 && !b.OnLAN:
-		f.Add("bgp", formatEntryNode(b.Entries[0]))
+		cp.Add("bgp", formatEntryNode(b.Entries[0]))
 	default:
-		f.addf("bgp", "advertised by %s; the lines below are for %s", plural.Count(len(b.Entries), "node"), f.result.Node)
+		cp.addf("bgp", "advertised by %s; the lines below are for %s", plural.Count(len(b.Entries), "node"), cp.result.Node)
 	}
 }
 
 // printRoute prints the path through a Gateway or an Ingress, without the details that the header already mentions.
-func (f compactPrinter) printRoute() {
-	gateway := f.result.Gateway
-	req := f.result.HTTP
+func (cp compactPrinter) printRoute() {
+	gateway := cp.result.Gateway
+	req := cp.result.HTTP
 	if gateway != nil && gateway.Name != "" {
-		f.AddFirstFit("gateway", gateway.Name+model.PrefixIfNotEmpty(", listener ", gateway.ListenerText),
+		cp.AddFirstFit("gateway", gateway.Name+model.PrefixIfNotEmpty(", listener ", gateway.ListenerText),
 			gateway.Name+model.PrefixIfNotEmpty(", listener ", gateway.Listener))
 	}
 
 	if req != nil {
-		f.addIfNotEmpty("tls", req.Certificate)
-		f.addIfNotEmpty("route", req.Route)
+		cp.addIfNotEmpty("tls", req.Certificate)
+		cp.addIfNotEmpty("route", req.Route)
 	} else if gateway != nil && !gateway.Proxied {
-		f.addIfNotEmpty("route", gateway.Route)
+		cp.addIfNotEmpty("route", gateway.Route)
 	}
 
 	if gateway != nil {
 		trimmed := *gateway
 		trimmed.NotAttached = slices.DeleteFunc(slices.Clone(gateway.NotAttached), func(n explain.UnattachedRoute) bool {
-			return f.header.mentions(n.Reason)
+			return cp.header.mentions(n.Reason)
 		})
 		trimmed.ReportedConditions = slices.DeleteFunc(slices.Clone(gateway.ReportedConditions), func(text string) bool {
-			return !mayFail(f.result) || f.header.mentions(text)
+			return !mayFail(cp.result) || cp.header.mentions(text)
 		})
-		f.printGatewayRule(&trimmed)
+		cp.printGatewayRule(&trimmed)
 	}
 
-	if req != nil && req.Route == "" && f.header.fix == "" {
-		f.addLines("not used", plural.Truncate(req.UnusedRules, maxCompactLines))
+	if req != nil && req.Route == "" && cp.header.fix == "" {
+		cp.addLines("not used", plural.Truncate(req.UnusedRules, maxCompactLines))
 	}
 }
 
 func isDelivered(c explain.Backend) bool { return c.Verdict == explain.Delivered }
 
 // printEndpoints prints one line for each group of backends with the same outcome, followed by the excluded backends.
-func (f compactPrinter) printEndpoints(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
+func (cp compactPrinter) printEndpoints(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
 	var outcomes []string
 	groups := map[string][]explain.Backend{}
 	for _, c := range backends {
-		outcome := f.outcomeSuffix(c)
+		outcome := cp.outcomeSuffix(c)
 		groups[outcome] = append(groups[outcome], c)
 		if len(groups[outcome]) == 1 {
 			outcomes = append(outcomes, outcome)
@@ -167,11 +167,11 @@ func (f compactPrinter) printEndpoints(label string, backends []explain.Backend,
 
 	for i, outcome := range outcomes[:min(len(outcomes), maxCompactLines)] {
 		texts := summaryVariants(groups[outcome], outcome)
-		f.AddFirstFit(labelIfFirst(i, label), texts[0], texts[1:]...)
+		cp.AddFirstFit(labelIfFirst(i, label), texts[0], texts[1:]...)
 	}
 
 	if len(outcomes) > maxCompactLines {
-		f.Add("", "and "+plural.Count(len(outcomes)-maxCompactLines, "other outcome"))
+		cp.Add("", "and "+plural.Count(len(outcomes)-maxCompactLines, "other outcome"))
 	}
 
 	var unused []string
@@ -188,15 +188,15 @@ func (f compactPrinter) printEndpoints(label string, backends []explain.Backend,
 			return plural.Count(g.endpoints, "endpoint") + ": " + g.detail
 		})
 	}
-	f.addLines("left out", plural.Truncate(unused, maxCompactLines))
+	cp.addLines("left out", plural.Truncate(unused, maxCompactLines))
 }
 
 // outcomeSuffix returns the text that follows a backend on its line. It is empty if the connection simply arrives.
-func (f compactPrinter) outcomeSuffix(c explain.Backend) string {
+func (cp compactPrinter) outcomeSuffix(c explain.Backend) string {
 	switch {
 	case isDelivered(c):
 		return model.PrefixIfNotEmpty(": ", c.OnwardPath)
-	case f.header.mentions(c.OnwardPath):
+	case cp.header.mentions(c.OnwardPath):
 		return ": " + string(c.Verdict)
 	}
 	return ": " + string(c.Verdict) + ": " + c.OnwardPath
@@ -251,8 +251,8 @@ func summaryVariants(backends []explain.Backend, outcome string) []string {
 
 // printPolicies prints one line for everything that NetworkPolicies allow, and then each decision that may deny the
 // connection.
-func (f compactPrinter) printPolicies() {
-	report := f.result.NetworkPolicies
+func (cp compactPrinter) printPolicies() {
+	report := cp.result.NetworkPolicies
 	if report == nil {
 		return
 	}
@@ -271,16 +271,16 @@ func (f compactPrinter) printPolicies() {
 	slices.Sort(allowing)
 	if len(allowing) > 0 {
 		allowing = slices.Compact(allowing)
-		f.AddFirstFit(label, strings.Join(allowing, "; "), plural.List(allowing, 1))
+		cp.AddFirstFit(label, strings.Join(allowing, "; "), plural.List(allowing, 1))
 		label = ""
 	}
-	f.addLines(label, formatPolicyDecisions(&notAllowed))
+	cp.addLines(label, formatPolicyDecisions(&notAllowed))
 }
 
 // printProbeSummary prints the steps of a live probe. Consecutive steps of the same kind and outcome share a line. If
 // nothing failed, all steps share one line.
-func (f compactPrinter) printProbeSummary() {
-	probe := f.result.Probe
+func (cp compactPrinter) printProbeSummary() {
+	probe := cp.result.Probe
 	if probe == nil || probe.Error != "" {
 		return
 	}
@@ -314,10 +314,10 @@ func (f compactPrinter) printProbeSummary() {
 	}
 
 	differs := func(s explain.ProbeStep) bool { return s.Differs }
-	if mayFail(f.result) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {
-		f.addLines("probe", append([]string{"from " + probe.From}, lines...))
+	if mayFail(cp.result) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {
+		cp.addLines("probe", append([]string{"from " + probe.From}, lines...))
 	} else {
-		f.Add("probe", strings.Join(outcomes, ", "))
+		cp.Add("probe", strings.Join(outcomes, ", "))
 	}
-	f.printCalculatedVerdict(probe)
+	cp.printCalculatedVerdict(probe)
 }
