@@ -8,7 +8,8 @@ import (
 	netutils "k8s.io/utils/net"
 )
 
-// The functions in this file are the API's rules for addresses and ranges. Each returns its complaints.
+// The functions in this file implement the API server's validation of IP addresses and CIDRs. Each validator returns
+// its error messages, or nil for a valid value.
 
 func validateIP(s string) []string {
 	if _, err := netip.ParseAddr(s); err != nil {
@@ -17,7 +18,7 @@ func validateIP(s string) []string {
 	return nil
 }
 
-// validateRoutableIP accepts the addresses that endpoints and externalIPs may have.
+// validateRoutableIP checks that s is an address that is allowed in endpoints and externalIPs.
 func validateRoutableIP(s string) []string {
 	a, _ := netip.ParseAddr(s) // validateIP reports the error
 	if a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsLinkLocalMulticast() {
@@ -26,6 +27,7 @@ func validateRoutableIP(s string) []string {
 	return validateIP(s)
 }
 
+// routableIPValidator returns a validator like validateRoutableIP that also requires the given IP family.
 func routableIPValidator(family corev1.IPFamily) func(string) []string {
 	return func(s string) []string {
 		if validateIP(s) == nil && familyOf(s) != family {
@@ -35,7 +37,8 @@ func routableIPValidator(family corev1.IPFamily) func(string) []string {
 	}
 }
 
-// validateCIDR accepts 10.0.0.1/8 too, as an API without the feature gate StrictIPCIDRValidation does.
+// validateCIDR checks that s is a CIDR. It allows host bits, as in 10.0.0.1/8, like an API server without the
+// StrictIPCIDRValidation feature gate.
 func validateCIDR(s string) []string {
 	if _, _, err := netutils.ParseCIDRSloppy(s); err != nil {
 		return []string{"must be an address range such as 10.0.0.0/8"}
@@ -43,12 +46,14 @@ func validateCIDR(s string) []string {
 	return nil
 }
 
-// subnetValidator accepts a part of another range. An invalid outer range has its own complaint.
+// subnetValidator returns a validator that requires a strict subnet of outer. An invalid outer CIDR is ignored here,
+// because it is reported separately.
 func subnetValidator(outer string) func(string) []string {
 	return func(s string) []string {
 		whole, _ := netip.ParsePrefix(outer)
-		if part, err := netip.ParsePrefix(s); err == nil && whole.IsValid() &&
-			(!whole.Contains(part.Addr()) || part.Bits() <= whole.Bits()) {
+		part, err := netip.ParsePrefix(s)
+		isSubnet := whole.Contains(part.Addr()) && part.Bits() > whole.Bits()
+		if err == nil && whole.IsValid() && !isSubnet {
 			return []string{"must be a smaller range within " + outer}
 		}
 		return validateCIDR(s)

@@ -20,7 +20,7 @@ import (
 	"minato/internal/model"
 )
 
-// The made-up cluster has one node and both IP families. Each range has room for maxObjects.
+// The simulated cluster is dual-stack and has one node. Each address range is large enough for maxObjects.
 const (
 	nodeName                     = "node1"
 	nodeIPv4, nodeIPv6           = "192.0.2.1", "2001:db8::1"
@@ -30,7 +30,8 @@ const (
 	firstNodePort, lastNodePort  = 30000, 32767
 )
 
-// systemManifests are the objects that every cluster has. NetworkPolicies select the pods of the DNS by this label.
+// systemManifests defines the objects that every cluster has: the API server's Service and the cluster DNS. The DNS pod
+// has the label k8s-app=kube-dns because NetworkPolicies select it that way.
 const systemManifests = `
 {"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "default", "name": "kubernetes"},
  "spec": {"ports": [{"name": "https", "port": 443, "targetPort": 6443}]}}
@@ -45,9 +46,10 @@ const systemManifests = `
   {"name": "dns", "containerPort": 53, "protocol": "UDP"}, {"name": "dns-tcp", "containerPort": 53},
   {"name": "metrics", "containerPort": 9153}]}]}}`
 
-// buildCluster does the work of the API server, the controllers and the kubelet, and fills Objects.
+// buildCluster fills Objects by emulating the API server, the controllers and the kubelet.
 func (s *Set) buildCluster() error {
 	s.addSystemObjects()
+
 	a := &allocator{owners: map[string]*object{}, lastAddrByRange: map[string]netip.Addr{}, lastPort: firstNodePort - 1}
 	s.allocator = a
 	for _, o := range s.objects {
@@ -87,10 +89,12 @@ func (s *Set) buildCluster() error {
 		switch t := o.typed.(type) {
 		case *corev1.Service:
 			a.allocate(t)
-			s.Objects = append(append(s.Objects, t), s.buildEndpointSlices(t)...)
+			s.Objects = append(s.Objects, t)
+			s.Objects = append(s.Objects, s.buildEndpointSlices(t)...)
 		case *discoveryv1.EndpointSlice:
-			// The controllers' own slices are in the output of `kubectl get`, and have just been computed again.
-			if by := t.Labels[discoveryv1.LabelManagedBy]; by != model.SelectorController && by != model.MirroringController {
+			// The output of `kubectl get` includes the slices written by controllers. Skip them: they are recomputed.
+			manager := t.Labels[discoveryv1.LabelManagedBy]
+			if manager != model.SelectorController && manager != model.MirroringController {
 				s.Objects = append(s.Objects, t)
 			}
 		case *networkingv1.Ingress:
@@ -110,12 +114,13 @@ func (s *Set) buildCluster() error {
 	return nil
 }
 
-// addSystemObjects adds the objects of systemManifests that the files lack.
+// addSystemObjects adds each object of systemManifests unless the files define a valid one with the same name.
 func (s *Set) addSystemObjects() {
 	system := newSet("")
 	for _, d := range document.Split("", []byte(systemManifests)) {
 		system.readDocument(d)
 	}
+
 	for _, o := range system.objects {
 		if existing := s.byKey[o.objectKey]; existing == nil || existing.rejected {
 			o.doc = nil
@@ -137,15 +142,15 @@ func newNode() *corev1.Node {
 	}
 }
 
-// allocator makes up addresses and node ports that the manifests do not use.
+// allocator hands out addresses and node ports that the manifests do not already use.
 type allocator struct {
-	owners          map[string]*object    // by address or node port; the value is nil if several objects may have it
-	lastAddrByRange map[string]netip.Addr // by range
+	owners          map[string]*object // by address or node port; nil for an address that objects may share
+	lastAddrByRange map[string]netip.Addr
 	lastPort        int32
 }
 
-// reserveAddresses records the addresses and node ports that an object names. Like the API, it rejects a Service that asks for
-// the ClusterIP or node port of an earlier one.
+// reserveAddresses records the addresses and node ports that an object uses. Like the API server, it rejects a Service
+// that requests the ClusterIP or node port of an earlier Service.
 func (s *Set) reserveAddresses(o *object, a *allocator) {
 	claim := func(field, value string) {
 		if first := a.owners[value]; first != nil && first != o {
@@ -170,8 +175,8 @@ func (s *Set) reserveAddresses(o *object, a *allocator) {
 				field := fmt.Sprintf("spec.ports[%d].nodePort", i)
 				claim(field, fmt.Sprint(p.NodePort))
 				if p.NodePort < firstNodePort || p.NodePort > lastNodePort {
-					s.reportProblem(o, field, fmt.Sprintf("the API rejects nodePort %d, unless --service-node-port-range is "+
-						"wider than the usual %d-%d", p.NodePort, firstNodePort, lastNodePort), true)
+					s.reportWarning(o, field, fmt.Sprintf("the API rejects nodePort %d, unless --service-node-port-range is "+
+						"wider than the usual %d-%d", p.NodePort, firstNodePort, lastNodePort))
 				}
 			}
 		}
@@ -199,12 +204,14 @@ func (s *Set) reserveAddresses(o *object, a *allocator) {
 	}
 }
 
-// nextAddress returns the next free address of a range. The first address is left to a gateway.
+// nextAddress returns the next free address in a range. It skips the first host address, which a gateway usually has.
 func (a *allocator) nextAddress(prefix string) string {
+	gateway := netip.MustParsePrefix(prefix).Addr().Next()
 	for {
-		a.lastAddrByRange[prefix] = cmp.Or(a.lastAddrByRange[prefix], netip.MustParsePrefix(prefix).Addr().Next()).Next()
-		if _, used := a.owners[a.lastAddrByRange[prefix].String()]; !used {
-			return a.lastAddrByRange[prefix].String()
+		addr := cmp.Or(a.lastAddrByRange[prefix], gateway).Next()
+		a.lastAddrByRange[prefix] = addr
+		if _, used := a.owners[addr.String()]; !used {
+			return addr.String()
 		}
 	}
 }
@@ -234,7 +241,7 @@ func pickByFamily[T ~string](family corev1.IPFamily, ipv4, ipv6 T) T {
 	return ipv4
 }
 
-// allocate gives a Service its IP families, addresses and node ports.
+// allocate assigns IP families, addresses and node ports to a Service.
 func (a *allocator) allocate(svc *corev1.Service) {
 	spec := &svc.Spec
 	if spec.Type == corev1.ServiceTypeExternalName {
@@ -255,21 +262,22 @@ func (a *allocator) allocate(svc *corev1.Service) {
 				corev1.LoadBalancerIngress{IP: ip, IPMode: new(corev1.LoadBalancerIPModeVIP)})
 		}
 	}
-
 	spec.ClusterIP = spec.ClusterIPs[0]
+
 	for i := range spec.Ports {
 		if spec.Ports[i].NodePort == 0 && hasNodePorts(spec) && ptr.Deref(spec.AllocateLoadBalancerNodePorts, true) {
 			spec.Ports[i].NodePort = a.nextPort()
 		}
 	}
 
-	if spec.Type == corev1.ServiceTypeLoadBalancer && spec.HealthCheckNodePort == 0 &&
-		spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
+	needsHealthCheck := spec.Type == corev1.ServiceTypeLoadBalancer &&
+		spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+	if needsHealthCheck && spec.HealthCheckNodePort == 0 {
 		spec.HealthCheckNodePort = a.nextPort()
 	}
 }
 
-// SetLoadBalancerIPs replaces the made-up load balancer addresses of a Service in Objects.
+// SetLoadBalancerIPs replaces the synthetic load balancer addresses of a Service in Objects.
 func (s *Set) SetLoadBalancerIPs(name model.ServiceName, addrs []netip.Addr) {
 	status := &s.lookupService(name.Namespace, name.Name).Status.LoadBalancer
 	status.Ingress = nil
@@ -278,7 +286,8 @@ func (s *Set) SetLoadBalancerIPs(name model.ServiceName, addrs []netip.Addr) {
 	}
 }
 
-// setFamilies chooses the IP families as a dual-stack cluster does whose first family is IPv4.
+// setFamilies defaults a Service's IP families and ipFamilyPolicy as in a dual-stack cluster with IPv4 as the primary
+// family.
 func setFamilies(spec *corev1.ServiceSpec) {
 	for i, ip := range spec.ClusterIPs {
 		if i >= len(spec.IPFamilies) {

@@ -32,11 +32,11 @@ import (
 	"minato/internal/text/typo"
 )
 
-// builtInKind is a kind that the package reads.
+// builtInKind describes a Kubernetes kind that this package decodes into its Go type.
 type builtInKind struct {
 	apiVersion    string
 	prototype     runtime.Object
-	betaRemovedIn string // the release of Kubernetes that removed the last of its beta versions
+	betaRemovedIn string // the Kubernetes release that removed its last beta version
 }
 
 func (b builtInKind) kind() string { return reflect.TypeOf(b.prototype).Elem().Name() }
@@ -60,7 +60,8 @@ var builtInKinds = []builtInKind{
 	{"networking.k8s.io/v1", &networkingv1.NetworkPolicy{}, "1.16"},
 }
 
-// rawHeader has the fields that tell what a document is. They are raw, because other YAML may have them with any type.
+// rawHeader holds the fields that identify a document. They are left undecoded, because YAML that is not a manifest may
+// use the same keys with any type.
 type rawHeader struct {
 	APIVersion json.RawMessage `json:"apiVersion"`
 	Kind       json.RawMessage `json:"kind"`
@@ -70,14 +71,16 @@ type rawHeader struct {
 }
 
 func (s *Set) readDocument(d *document.Document) {
-	if value, problem := d.JSON(); problem != nil {
+	value, problem := d.JSON()
+	if problem != nil {
 		s.addProblems(*problem)
-	} else {
-		s.readObject(&object{doc: d, json: value}, d.Discovered)
+		return
 	}
+	s.readObject(&object{doc: d, json: value}, d.Discovered)
 }
 
-// readObject reads an object, or the items of a List. The kind and apiVersion of o are the defaults.
+// readObject reads a single object, or each item of a List. The kind and apiVersion already set on o serve as defaults.
+// If discovered is true, the document was found in a directory and is ignored unless it resembles a manifest.
 func (s *Set) readObject(o *object, discovered bool) {
 	h := document.DecodeLenient[rawHeader](o.json)
 	o.apiVersion = cmp.Or(document.DecodeLenient[string](h.APIVersion), o.apiVersion)
@@ -90,12 +93,13 @@ func (s *Set) readObject(o *object, discovered bool) {
 	case string(o.json) == "null":
 	case strings.HasPrefix(o.apiVersion, "kustomize.config.k8s.io/"):
 		report("a kustomization counts only in a file with the name kustomization.yaml; give its folder to -k", discovered)
-	case o.json[0] == '[' && (!discovered || (bytes.Contains(o.json, []byte(`"apiVersion"`)) &&
-		document.DecodeLenient[[]rawHeader](o.json)[0].Metadata != nil)):
+	case o.json[0] == '[' && (!discovered || isArrayOfObjects(o.json)):
 		report(`this is an array, not a Kubernetes object; put a line "---" between objects, or use a List`, false)
 	case o.apiVersion == "" || o.kind == "":
-		named := o.doc.Header().Metadata.Name != ""
-		if !discovered || (h.Metadata != nil && (o.apiVersion+o.kind != "" || (h.Spec != nil && named))) {
+		hasName := o.doc.Header().Metadata.Name != ""
+		hasType := o.apiVersion != "" || o.kind != ""
+		resemblesObject := h.Metadata != nil && (hasType || (h.Spec != nil && hasName))
+		if !discovered || resemblesObject {
 			report("this is not a Kubernetes object: it needs both apiVersion and kind", false)
 		}
 	case strings.HasSuffix(o.kind, "List") && h.Items != nil:
@@ -123,23 +127,40 @@ func (s *Set) readObject(o *object, discovered bool) {
 	}
 }
 
-// readByKind reads an object by its kind.
+// isArrayOfObjects reports whether a JSON array appears to contain Kubernetes objects.
+func isArrayOfObjects(array []byte) bool {
+	return bytes.Contains(array, []byte(`"apiVersion"`)) && document.DecodeLenient[[]rawHeader](array)[0].Metadata != nil
+}
+
+// recordNamespacelessSource notes that o is in the default namespace only because neither its source nor -n sets one.
+func (s *Set) recordNamespacelessSource(o *object) {
+	if !s.Unrendered.hasRenderedDocuments || o.doc.Namespace() != "" || s.defaultNamespace != corev1.NamespaceDefault {
+		return
+	}
+	if !slices.Contains([]string{"Service", "Ingress", "Deployment", "StatefulSet", "DaemonSet"}, o.kind) {
+		return
+	}
+
+	s.Unrendered.namespacelessSource = "the kustomization"
+	if _, run := o.doc.Origin(); run == "" {
+		s.Unrendered.namespacelessSource = "a file outside the kustomizations"
+	}
+}
+
+// readByKind determines an object's name and namespace, and passes the object to the reader for its kind.
 func (s *Set) readByKind(o *object) {
 	originalJSON := o.json
 	s.Placeholders.substituteObject(o)
-	o.meta = document.DecodeLenient[metav1.ObjectMeta](document.DecodeLenient[rawHeader](o.json).Metadata)
+
+	header := document.DecodeLenient[rawHeader](o.json)
+	o.meta = document.DecodeLenient[metav1.ObjectMeta](header.Metadata)
 	if o.meta.Name == "" && o.meta.GenerateName != "" {
 		o.meta.Name = fmt.Sprint(o.meta.GenerateName, s.objectCount)
 	}
 
-	o.name, o.namespace = o.meta.Name, cmp.Or(o.meta.Namespace, s.Placeholders.Substitute(o.doc.Namespace()), s.defaultNamespace)
-	_, run := o.doc.Origin()
-	if s.Unrendered.hasRenderedDocuments && o.doc.Namespace() == "" &&
-		s.defaultNamespace == corev1.NamespaceDefault &&
-		slices.Contains([]string{"Service", "Ingress", "Deployment", "StatefulSet", "DaemonSet"}, o.kind) {
-		s.Unrendered.namespacelessSource = map[bool]string{true: "a file outside the kustomizations", false: "the kustomization"}[run == ""]
-	}
-
+	o.name = o.meta.Name
+	o.namespace = cmp.Or(o.meta.Namespace, s.Placeholders.Substitute(o.doc.Namespace()), s.defaultNamespace)
+	s.recordNamespacelessSource(o)
 	if o.kind == "Namespace" || o.kind == "IngressClass" || o.kind == model.KindGatewayClass {
 		o.namespace = ""
 	}
@@ -168,7 +189,8 @@ func (s *Set) readByKind(o *object) {
 		s.rejectKind(o, intendedKind)
 	case group == "rbac.authorization.k8s.io":
 		s.rbac.add(o)
-	case group == admissionv1.GroupName && strings.HasSuffix(o.kind, "WebhookConfiguration"): // both have these fields
+	// the mutating kind has the same fields
+	case group == admissionv1.GroupName && strings.HasSuffix(o.kind, "WebhookConfiguration"):
 		s.Objects = append(s.Objects, new(document.DecodeLenient[admissionv1.ValidatingWebhookConfiguration](o.json)))
 	case slices.Contains(thirdparty.Kinds(group), o.kind):
 		s.readThirdParty(o, originalJSON)
@@ -184,7 +206,7 @@ func (s *Set) readByKind(o *object) {
 	}
 }
 
-// similarKind returns the kind of an API version that an unknown kind is probably a typo for, or "".
+// similarKind returns the known kind in apiVersion that kind is probably a misspelling of, or "".
 func similarKind(apiVersion, kind string) string {
 	version, err := schema.ParseGroupVersion(apiVersion)
 	if err != nil {
@@ -208,8 +230,8 @@ func similarKind(apiVersion, kind string) string {
 	return ""
 }
 
-// rejectKind reports a kind that is close to a known one. Two letters turn a short word into another, as Host into
-// List, so the known kind is only suggested for a likely typo.
+// rejectKind rejects an object whose kind resembles the known kind closest. It suggests closest only for a likely typo,
+// because changing two letters can turn a short word into an unrelated one, such as Host into List.
 func (s *Set) rejectKind(o *object, closest string) {
 	written := strings.ToLower(width.Narrow.String(o.kind))
 	known := strings.ToLower(closest)
@@ -228,13 +250,14 @@ func (o *object) apiGroup() string {
 	return group
 }
 
-// isHelmTest reports whether only `helm test` creates an object. `helm template` prints those too.
+// isHelmTest reports whether an object is created only by `helm test`. The output of `helm template` includes such
+// objects.
 func isHelmTest(o *object) bool {
 	hooks := o.meta.Annotations["helm.sh/hook"]
 	return strings.HasPrefix(hooks, "test") && !strings.Contains(hooks, "install")
 }
 
-// addObject keeps an object. A second one of the same name replaces the first, as with `kubectl apply`.
+// addObject stores an object. As with `kubectl apply`, it replaces an earlier object of the same name.
 func (s *Set) addObject(o *object) {
 	first := s.byKey[o.objectKey]
 	if first != nil && o.rejected {
@@ -243,11 +266,13 @@ func (s *Set) addObject(o *object) {
 	if first != nil && !first.rejected {
 		first.rejected = true
 		if !bytes.Equal(first.json, o.json) && o.meta.Annotations["helm.sh/hook"] == "" {
-			s.reportProblem(o, "", fmt.Sprintf("it replaces the object of the same name at %s, which is not checked",
-				first.locateField("")), true)
+			s.reportWarning(o, "", fmt.Sprintf("it replaces the object of the same name at %s, which is not checked",
+				first.locateField("")))
 		}
 	}
-	s.byKey[o.objectKey], s.objects = o, append(s.objects, o)
+
+	s.byKey[o.objectKey] = o
+	s.objects = append(s.objects, o)
 	s.checkWorkloadAnnotations(o)
 }
 
@@ -275,12 +300,9 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	}
 
 	for _, err := range unknownFields {
-		if f := strictjson.FieldError(nil); errors.As(err, &f) {
-			// A field of a workload may well be one of a newer Kubernetes.
-			affectsConnections := slices.Contains([]string{"Service", "Endpoints", "EndpointSlice", "Ingress", "NetworkPolicy"},
-				o.kind) || o.apiGroup() == model.GatewayGroup || connectionField.MatchString(f.FieldPath())
-			s.reportProblem(o, f.FieldPath(), "unknown field "+f.FieldPath()+"; check its spelling and its indentation",
-				!affectsConnections || o.doc.Chart != nil) // Helm lets the API drop it
+		var unknown strictjson.FieldError
+		if errors.As(err, &unknown) {
+			s.reportUnknownField(o, unknown.FieldPath())
 		}
 	}
 
@@ -289,12 +311,13 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	meta.SetNamespace(o.namespace)
 	setDefaults(o.typed)
 	o.workload = parseWorkload(o)
+
 	for _, fieldErr := range validateObject(o) {
 		switch value := o.variableAt(fieldErr.Field); {
 		case value == nil:
 			s.rejectObject(o, fieldErr.Field, "the API rejects it: "+fieldErr.Error())
 		case value.standIn == "":
-			s.reportProblem(o, fieldErr.Field, dependsOnReason(value.variable), true)
+			s.reportWarning(o, fieldErr.Field, dependsOnReason(value.variable))
 			o.rejected = true
 		}
 	}
@@ -304,16 +327,30 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	}
 }
 
+// connectionField matches the field paths of a workload that affect connections.
 var connectionField = regexp.MustCompile(`(?i)\.(ports?|labels?|selector)\b`)
 
-// describeDecodeError describes an error of decoding in the words of YAML.
+// reportUnknownField reports an unknown field as an error if it may affect connections. Other fields only get a
+// warning, because they may belong to a newer Kubernetes release. So do charts, because Helm lets the API server drop
+// the field.
+func (s *Set) reportUnknownField(o *object, field string) {
+	networkKinds := []string{"Service", "Endpoints", "EndpointSlice", "Ingress", "NetworkPolicy"}
+	affectsConnections := slices.Contains(networkKinds, o.kind) || o.apiGroup() == model.GatewayGroup ||
+		connectionField.MatchString(field)
+
+	isWarning := !affectsConnections || o.doc.Chart != nil
+	s.reportProblem(o, field, "unknown field "+field+"; check its spelling and its indentation", isWarning)
+}
+
+// describeDecodeError returns the field that a JSON decoding error refers to, and a message that uses YAML terms such
+// as "list" and "map".
 func describeDecodeError(text []byte, err error) (field, reason string) {
 	typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err)
 	if !ok {
 		return "", "the API rejects it: " + err.Error()
 	}
 
-	// A type with a decoder of its own, such as that of targetPort, counts the offset from its own start.
+	// The offset is wrong for a type with its own decoder, such as targetPort, because it is relative to that value.
 	field = fieldAtOffset(text, typeErr.Offset)
 	if last := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]; !strings.Contains(field, last) {
 		field = typeErr.Field
@@ -336,7 +373,8 @@ func describeDecodeError(text []byte, err error) (field, reason string) {
 	return field, fmt.Sprintf("the API rejects it: %s must be %s, but is %s", field, want, got)
 }
 
-// fieldAtOffset returns the path of the value that ends or opens at an offset of a JSON text.
+// fieldAtOffset returns the path of the JSON value at the given byte offset: a scalar that ends there, or a map or list
+// that starts there.
 func fieldAtOffset(text []byte, offset int64) string {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	var visit func(path string) (string, bool)
@@ -352,7 +390,7 @@ func fieldAtOffset(text []byte, offset int64) string {
 		for i := 0; decoder.More(); i++ {
 			next := fmt.Sprintf("%s[%d]", path, i)
 			if token == json.Delim('{') {
-				name, _ := decoder.Token() // an error comes again with the value
+				name, _ := decoder.Token() // an error recurs when the value is read
 				next = fmt.Sprint(path, ".", name)
 			}
 			if found, ok := visit(next); ok {

@@ -15,7 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// setDefaults fills in those defaults of the API that connections depend on.
+// setDefaults applies the API server's defaults to the fields that affect connections.
 func setDefaults(o runtime.Object) {
 	switch o := o.(type) {
 	case *corev1.Service:
@@ -79,6 +79,7 @@ func hasNodePorts(spec *corev1.ServiceSpec) bool {
 	return spec.Type == corev1.ServiceTypeNodePort || spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
+// isExternal reports whether a Service is reachable from outside the cluster.
 func isExternal(spec *corev1.ServiceSpec) bool {
 	return hasNodePorts(spec) || (spec.Type == corev1.ServiceTypeClusterIP && len(spec.ExternalIPs) > 0)
 }
@@ -96,11 +97,9 @@ func setPolicyDefaults(spec *networkingv1.NetworkPolicySpec) {
 			ports[i].Protocol = cmp.Or(ports[i].Protocol, new(corev1.ProtocolTCP))
 		}
 	}
-
 	for _, rule := range spec.Ingress {
 		setProtocols(rule.Ports)
 	}
-
 	for _, rule := range spec.Egress {
 		setProtocols(rule.Ports)
 	}

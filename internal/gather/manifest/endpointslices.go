@@ -18,7 +18,7 @@ import (
 	"minato/internal/model"
 )
 
-// sliceBuilder collects the endpoints of a Service in one slice for each IP family and list of ports.
+// sliceBuilder groups the endpoints of a Service into one EndpointSlice per IP family and port list.
 type sliceBuilder struct {
 	set    *Set
 	svc    *corev1.Service
@@ -26,16 +26,18 @@ type sliceBuilder struct {
 	slices []*discoveryv1.EndpointSlice
 }
 
-// buildEndpointSlices returns the EndpointSlices that upstream's controllers write for a Service.
+// buildEndpointSlices returns the EndpointSlices that the Kubernetes controllers would create for a Service.
 func (s *Set) buildEndpointSlices(svc *corev1.Service) (objects []runtime.Object) {
 	builder := sliceBuilder{set: s, svc: svc}
-	switch endpoints := s.byKey[objectKey{"Endpoints", svc.Namespace, svc.Name}]; {
+	endpoints := s.byKey[objectKey{"Endpoints", svc.Namespace, svc.Name}]
+	switch {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 	case len(svc.Spec.Selector) > 0:
 		builder.addPods(s.selectedPods(svc))
 	case endpoints != nil && !endpoints.rejected:
 		builder.mirrorEndpoints(endpoints.typed.(*corev1.Endpoints))
 	}
+
 	for _, slice := range builder.slices {
 		objects = append(objects, slice)
 	}
@@ -43,7 +45,9 @@ func (s *Set) buildEndpointSlices(svc *corev1.Service) (objects []runtime.Object
 }
 
 // ensureSlice returns the slice for a family and ports, and creates it if necessary.
-func (b *sliceBuilder) ensureSlice(family corev1.IPFamily, ports []discoveryv1.EndpointPort) *discoveryv1.EndpointSlice {
+func (b *sliceBuilder) ensureSlice(
+	family corev1.IPFamily, ports []discoveryv1.EndpointPort,
+) *discoveryv1.EndpointSlice {
 	for _, s := range b.slices {
 		if s.AddressType == discoveryv1.AddressType(family) && reflect.DeepEqual(s.Ports, ports) {
 			return s
@@ -70,6 +74,7 @@ func (b *sliceBuilder) ensureSlice(family corev1.IPFamily, ports []discoveryv1.E
 	return s
 }
 
+// addPods adds an endpoint for each selected pod, as the EndpointSlice controller does.
 func (b *sliceBuilder) addPods(pods []*pod) {
 	b.labels = labels.Merge(b.svc.Labels, labels.Set{discoveryv1.LabelManagedBy: model.SelectorController})
 	if b.svc.Spec.ClusterIP == corev1.ClusterIPNone {
@@ -120,7 +125,8 @@ func (p *pod) containerPorts() (ports []corev1.ContainerPort) {
 	return ports
 }
 
-// resolveTargetPort returns the number of a targetPort in the pod.
+// resolveTargetPort returns the port number that a Service port targets in this pod. ok is false if the pod has no
+// container port with the target's name and protocol.
 func (p *pod) resolveTargetPort(port corev1.ServicePort) (number int32, ok bool) {
 	if port.TargetPort.Type == intstr.Int {
 		return port.TargetPort.IntVal, true
@@ -133,8 +139,9 @@ func (p *pod) resolveTargetPort(port corev1.ServicePort) (number int32, ok bool)
 	return 0, false
 }
 
+// mirrorEndpoints converts an Endpoints object to slices, as the EndpointSlice mirroring controller does.
 func (b *sliceBuilder) mirrorEndpoints(endpoints *corev1.Endpoints) {
-	// The API server writes the slice of its own Service, whose Endpoints have this label.
+	// The Endpoints of default/kubernetes have the skip-mirror label too, but the API server writes their slice itself.
 	if endpoints.Labels[discoveryv1.LabelSkipMirror] == "true" && b.svc.Namespace+"/"+b.svc.Name != "default/kubernetes" {
 		return
 	}

@@ -20,14 +20,18 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// gatewayKind is a kind of the Gateway API. Its older versions have no field that v1 lacks.
+// gatewayKind describes a kind of the Gateway API. All versions are decoded as v1, which has every field of the older
+// ones.
 type gatewayKind struct {
 	builtInKind
 	removedVersions []string // versions that only older CRDs serve
 }
 
 func newGatewayKind(prototype runtime.Object, removedVersions string) gatewayKind {
-	return gatewayKind{builtInKind{apiVersion: model.GatewayGroup + "/v1", prototype: prototype}, strings.Fields(removedVersions)}
+	return gatewayKind{
+		builtInKind:     builtInKind{apiVersion: model.GatewayGroup + "/v1", prototype: prototype},
+		removedVersions: strings.Fields(removedVersions),
+	}
 }
 
 var gatewayKinds = []gatewayKind{
@@ -43,7 +47,8 @@ var gatewayKinds = []gatewayKind{
 	newGatewayKind(&gatewayv1.BackendTLSPolicy{}, ""),
 }
 
-// readGatewayAPI reads an object of the Gateway API's group.
+// readGatewayAPI decodes and stores an object of the Gateway API group. A misspelled kind is rejected, and an unknown
+// kind is treated as a custom resource.
 func (s *Set) readGatewayAPI(o *object) {
 	i := slices.IndexFunc(gatewayKinds, func(k gatewayKind) bool { return k.kind() == o.kind })
 	if i < 0 {
@@ -57,8 +62,8 @@ func (s *Set) readGatewayAPI(o *object) {
 	k := gatewayKinds[i]
 	version := strings.TrimPrefix(o.apiVersion, model.GatewayGroup+"/")
 	if slices.Contains(k.removedVersions, version) {
-		s.reportProblem(o, "apiVersion", fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind,
-			version), true)
+		s.reportWarning(o, "apiVersion",
+			fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind, version))
 	}
 
 	servesVersion := func(served gateway.Kind) bool {
@@ -72,10 +77,11 @@ func (s *Set) readGatewayAPI(o *object) {
 	s.addObject(o)
 }
 
-// addGatewayAPI adds an object in the form in which the API returns custom resources. Its status is left out.
+// addGatewayAPI adds a Gateway API object to Objects in unstructured form, without its status. For a route, it also
+// records the backend Services.
 func (s *Set) addGatewayAPI(o *object) error {
 	var fields map[string]any
-	text, err := json.Marshal(o.typed) // the converter would make unsigned numbers, which JSON does not have
+	text, err := json.Marshal(o.typed) // runtime's converter would produce unsigned integers, unlike JSON decoding
 	if err == nil {
 		err = json.Unmarshal(text, &fields)
 	}
@@ -88,6 +94,7 @@ func (s *Set) addGatewayAPI(o *object) error {
 	u.SetAPIVersion(o.apiVersion)
 	u.SetKind(o.kind)
 	s.Objects = append(s.Objects, u)
+
 	for _, rule := range document.DecodeLenient[commonRoute](o.json).Spec.Rules {
 		for _, b := range rule.BackendRefs {
 			if ptr.Deref(b.Kind, "Service") == "Service" {
@@ -99,7 +106,7 @@ func (s *Set) addGatewayAPI(o *object) error {
 }
 
 // AddInternalProxyServices adds the Services that minato would create for internal Gateways, because clients connect to
-// their names. planned is the snapshot of Objects. It reports whether it has added any.
+// them by name. planned must be the snapshot built from Objects. It reports whether it added a Service.
 func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 	for gatewayName, gw := range planned.GatewayAPI.Gateways.All() {
 		name := model.GatewayService(gatewayName)
@@ -132,12 +139,13 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 	return added
 }
 
-// reportAttachedPolicy warns of another vendor's object that is attached to a Gateway or a route. It may demand a login. The
-// known ones close their targets, so they are added to the objects.
+// reportAttachedPolicy warns about a third-party policy that targets a Gateway or a route, because minato does not
+// apply it and it may require authentication. A known access policy makes its target fail closed, so it is added to
+// Objects.
 func (s *Set) reportAttachedPolicy(o *object) {
 	effect := "whatever it protects is open"
-	if u := new(unstructured.Unstructured); gateway.IsSupportedKind(o.apiVersion, o.kind) &&
-		u.UnmarshalJSON(o.json) == nil {
+	u := new(unstructured.Unstructured)
+	if gateway.IsSupportedKind(o.apiVersion, o.kind) && u.UnmarshalJSON(o.json) == nil {
 		u.SetNamespace(cmp.Or(o.namespace, s.defaultNamespace))
 		effect = "it has no effect"
 		if policy, err := source.ConvertGatewayObject(u); err == nil && policy.RestrictsAccess() {
@@ -167,12 +175,12 @@ func (s *Set) reportAttachedPolicy(o *object) {
 	}
 
 	if len(names) > 0 {
-		s.reportProblem(o, "", fmt.Sprintf("minato does not apply this policy to %s, so on a Gateway of minato, %s",
-			strings.Join(names, " and "), effect), true)
+		s.reportWarning(o, "", fmt.Sprintf("minato does not apply this policy to %s, so on a Gateway of minato, %s",
+			strings.Join(names, " and "), effect))
 	}
 }
 
-// commonRoute has the fields that the routes of all kinds share.
+// commonRoute holds the fields that all Gateway API route kinds share.
 type commonRoute struct {
 	Spec struct {
 		ParentRefs []gatewayv1.ParentReference `json:"parentRefs"`
@@ -183,46 +191,35 @@ type commonRoute struct {
 	} `json:"spec"`
 }
 
-// listenerOwner has the fields that a Gateway and a ListenerSet share.
+// listenerOwner holds the fields that Gateway and ListenerSet share.
 type listenerOwner struct {
 	Spec struct {
 		Listeners []gatewayv1.Listener `json:"listeners"`
 	} `json:"spec"`
 }
 
+// refNamespace returns the namespace of a reference, which defaults to the namespace of the referring object.
 func refNamespace(namespace *gatewayv1.Namespace, referrer *object) string {
 	return cmp.Or(string(ptr.Deref(namespace, "")), referrer.namespace)
 }
 
-// UnseenReason says why a Namespace or an object of the Gateway API may exist although it is not in the files. It
-// returns "" if it is in the files, or if its absence looks like a mistake. A ReferenceGrant has no name.
+// UnseenReason explains why a Namespace or Gateway API object may exist although it is not in the files. It returns ""
+// if the object is in the files and valid, or if its absence looks like a mistake. For a ReferenceGrant, ref has no
+// name.
 func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
-	if o := e.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]; o != nil && (o.doc != nil || o.borrowed) {
-		return map[bool]string{true: "it has an error"}[o.rejected]
+	key := objectKey{ref.Kind, ref.Namespace, ref.Name}
+	if o := e.set.byKey[key]; o != nil && (o.doc != nil || o.borrowed) {
+		if o.rejected {
+			return "it has an error"
+		}
+		return ""
 	}
 	if reason, ok := e.unseenReasons[ref]; ok {
 		return reason
 	}
 
-	looksLikeMistake := false
-	mayBeCreated := e.explainByNamespace(ref.Namespace).Text != ""
-	for k, o := range e.set.byKey {
-		switch sameNamespace := k.namespace == ref.Namespace; {
-		case (o.doc == nil && !o.borrowed) || ref.Kind == "Namespace":
-		case ref.Kind == model.KindReferenceGrant: // it belongs beside what it protects
-			looksLikeMistake = looksLikeMistake || (sameNamespace && !o.borrowed)
-		case k.kind != ref.Kind:
-		case sameNamespace: // a root that defines Gateways is likely to have all that its routes need in that namespace
-			looksLikeMistake = looksLikeMistake || isSimilar(k.name, ref.Name) || (!mayBeCreated && !o.borrowed && e.set.Root != "" &&
-				ref.Kind == model.KindGateway)
-		case k.name == ref.Name:
-			looksLikeMistake = looksLikeMistake || (!mayBeCreated && e.explainNamespaceMismatch(k.namespace, ref.Namespace).Text == "" &&
-				!(o.borrowed && ref.Namespace == e.set.defaultNamespace))
-		}
-	}
-
-	reason := e.explainByName(objectKey{ref.Kind, ref.Namespace, ref.Name}).Text
-	if !looksLikeMistake {
+	reason := e.explainByName(key).Text
+	if !e.isLikelyWrongReference(ref) {
 		reason = cmp.Or(reason, "it is not in the files")
 	}
 
@@ -230,13 +227,48 @@ func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
 	return reason
 }
 
-// recordSecret records a Secret of the files, or one that cert-manager makes for a Certificate.
+// isLikelyWrongReference reports whether the other objects in the files suggest that a reference to a missing object is
+// a mistake, for example because an object has a similar name, or the same name in another namespace.
+func (e *UnrenderedSources) isLikelyWrongReference(ref model.ObjectRef) bool {
+	mayBeCreated := e.explainByNamespace(ref.Namespace).Text != ""
+	for key, o := range e.set.byKey {
+		isSynthetic := o.doc == nil && !o.borrowed
+		if isSynthetic || ref.Kind == "Namespace" {
+			continue
+		}
+
+		sameNamespace := key.namespace == ref.Namespace
+		switch {
+		case ref.Kind == model.KindReferenceGrant:
+			// A ReferenceGrant is usually deployed together with the objects in its namespace.
+			if sameNamespace && !o.borrowed {
+				return true
+			}
+		case key.kind != ref.Kind:
+			continue
+		case sameNamespace:
+			// A root that defines one Gateway in a namespace probably defines all that its routes need there.
+			definesGateways := ref.Kind == model.KindGateway && !o.borrowed && e.set.Root != ""
+			if isSimilar(key.name, ref.Name) || (definesGateways && !mayBeCreated) {
+				return true
+			}
+		case key.name == ref.Name:
+			if !mayBeCreated && e.isWrongNamespace(o, ref.Namespace) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// recordSecret records o if it is a Secret, or a Certificate for which cert-manager would create a Secret.
 func (s *Set) recordSecret(o *object) {
 	type certificate struct {
 		Spec struct {
 			SecretName string `json:"secretName"`
 		} `json:"spec"`
 	}
+
 	if o.apiVersion == "v1" && o.kind == "Secret" {
 		s.secrets[objectKey{o.kind, o.namespace, o.name}] = nil
 		s.declaredSecrets = append(s.declaredSecrets, o)
@@ -245,7 +277,7 @@ func (s *Set) recordSecret(o *object) {
 	}
 }
 
-// MissingSecrets lists for each listener the Secrets with its certificates that are not in the files.
+// MissingSecrets returns, for each listener, descriptions of the certificate Secrets that are not in the files.
 func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 	missing := map[model.ListenerRef][]string{}
 	for _, o := range s.objects {
@@ -256,12 +288,18 @@ func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 		owner := model.ObjectRef{Kind: o.kind, ObjectName: model.ObjectName{Namespace: o.namespace, Name: o.name}}
 		for _, l := range document.DecodeLenient[listenerOwner](o.json).Spec.Listeners {
 			for _, c := range ptr.Deref(l.TLS, gatewayv1.ListenerTLSConfig{}).CertificateRefs {
-				ref, secret := model.ListenerRef{Owner: owner, Name: string(l.Name)}, objectKey{"Secret", refNamespace(c.Namespace, o),
-					string(c.Name)}
-				switch maker, known := s.secrets[secret]; {
-				case ptr.Deref(c.Kind, "Secret") != "Secret" || (known && maker == nil):
+				ref := model.ListenerRef{Owner: owner, Name: string(l.Name)}
+				secret := objectKey{"Secret", refNamespace(c.Namespace, o), string(c.Name)}
+				certificate, known := s.secrets[secret]
+				isDeclared := known && certificate == nil
+				if ptr.Deref(c.Kind, "Secret") != "Secret" || isDeclared {
+					continue
+				}
+
+				switch {
 				case known:
-					missing[ref] = append(missing[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, maker.objectKey))
+					missing[ref] = append(missing[ref],
+						fmt.Sprintf("%s, which cert-manager would make for %s", secret, certificate.objectKey))
 				case issuesCertificates(o.meta) && l.Hostname != nil && secret.namespace == o.namespace:
 					missing[ref] = append(missing[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, o.objectKey))
 				default:
@@ -273,6 +311,7 @@ func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 	return missing
 }
 
+// issuesCertificates reports whether an object's annotations ask cert-manager to issue its certificates.
 func issuesCertificates(m metav1.ObjectMeta) bool {
 	return m.Annotations["cert-manager.io/issuer"]+m.Annotations["cert-manager.io/cluster-issuer"] != ""
 }

@@ -1,10 +1,10 @@
-// Package manifest reads Kubernetes manifests, and computes the cluster that they would make.
+// Package manifest reads Kubernetes manifests and simulates the cluster that applying them would produce.
 //
 //	roots ─► documents ─► objects, with the API's defaults ─► pods, addresses, EndpointSlices
 //	             └─ Problems ─┘
 //
-// It parses YAML and JSON with the libraries of kubectl. It does the work of the API server and of the controllers only
-// as far as connections depend on it: all pods are ready and run on one node, and all addresses are made up.
+// It parses YAML and JSON with the same libraries as kubectl. It emulates the API server and the controllers only where
+// they affect connections: all pods are ready and run on one node, and all addresses are synthetic.
 package manifest
 
 import (
@@ -21,41 +21,40 @@ import (
 	"minato/internal/text/redact"
 )
 
-// maxObjects limits the objects that are read, and the pods that are made for them.
+// maxObjects limits the number of objects that are read, and the number of pods simulated for them.
 const maxObjects = 100_000
 
-// Set is the content of the manifests that are deployed together.
+// Set holds a group of manifests that are deployed together, and the cluster simulated from them.
 type Set struct {
 	// Root names the kustomization or the root of Flux or Argo CD; it is empty if there are only plain manifests.
 	Root string
-	// Placeholders has the values that something else fills in.
+	// Placeholders tracks variables such as ${DOMAIN}, which are substituted at deploy time.
 	Placeholders *Placeholders
-	// Unrendered says why something that the Set lacks may exist.
+	// Unrendered explains why an object that is missing from the Set may still exist in the real cluster.
 	Unrendered *UnrenderedSources
-	// Objects are the objects of the cluster that the manifests would make. They include a node, the cluster's DNS and
-	// the Service of the API.
+	// Objects is the content of the simulated cluster. It includes a node, the cluster DNS and the "kubernetes" Service.
 	Objects []runtime.Object
-	// Problems are the faults of files and objects, in the order of reading.
+	// Problems lists the errors and warnings about files and objects, in the order in which they were found.
 	Problems []document.Diagnostic
 	// UnknownKinds are the kinds that were not read, as "ServiceMonitor.monitoring.coreos.com"; sorted.
 	UnknownKinds []string
-	// SkippedFiles are the files in folders that contain no manifest.
+	// SkippedFiles lists the files that were found in a directory but contain no manifest.
 	SkippedFiles []string
-	// Routes are the objects that send requests to Services.
+	// Routes records which Services are backends of an Ingress or a route.
 	Routes Routes
-	// ThirdParty are the policies and routes of other APIs.
+	// ThirdParty holds the policies and routes of third-party APIs.
 	ThirdParty thirdparty.Input
 
 	defaultNamespace  string
-	objectCount       int // objects of any kind
+	objectCount       int // counts objects of all kinds
 	objects           []*object
 	byKey             map[objectKey]*object
-	operatorResources map[string][]*object // resources that may make pods and Services, by namespace
-	podsByNamespace   map[string][]*pod    // by namespace
+	operatorResources map[string][]*object // custom resources that may create pods and Services, by namespace
+	podsByNamespace   map[string][]*pod
 	podsByLabel       map[label][]*pod
 	rbac              rbacIndex
 	allocator         *allocator
-	secrets           map[objectKey]*object // the value is the Certificate that makes one; nil if it is in the files
+	secrets           map[objectKey]*object // nil for a declared Secret; otherwise the Certificate that creates it
 
 	declaredSecrets      []*object
 	unsupportedResources []*object // all custom resources that minato does not read
@@ -64,7 +63,7 @@ type Set struct {
 // Position is a place in a file.
 type Position = document.Position
 
-// objectKey identifies an object. The namespace is empty for the kinds that have none.
+// objectKey identifies an object. The namespace is empty for cluster-scoped kinds.
 type objectKey struct{ kind, namespace, name string }
 
 func (k objectKey) ref() model.ObjectRef {
@@ -75,32 +74,32 @@ func (k objectKey) String() string {
 	return strings.TrimSpace(k.kind + " " + strings.TrimPrefix(k.namespace+"/"+k.name, "/"))
 }
 
-// object is an object of the manifests, or a pod that stands for a template.
+// object is an object read from the manifests, or a synthetic one such as the pod of a pod template.
 type object struct {
 	objectKey
 	apiVersion string
-	doc        *document.Document // nil if the object is made up
-	path       string             // of the object in its document, such as "items[2]."
+	doc        *document.Document // nil if the object is synthetic or borrowed
+	path       string             // field path within the document, such as "items[2]."
 	json       []byte
 	meta       metav1.ObjectMeta
 	typed      runtime.Object     // nil for a custom resource that minato does not read
 	thirdParty *thirdparty.Object // nil unless package thirdparty reads it
 	workload   *workload          // nil if it has no pod template
 	variables  []variableField
-	rejected   bool // the API would not store it
-	borrowed   bool // from another root
-	reported   bool // it has a Problem
+	rejected   bool // the API server would reject it
+	borrowed   bool // it belongs to another root
+	reported   bool // a problem was reported for it
 }
 
-// FormatPosition returns "file:line" of a field such as "spec.ports[1].targetPort". If the field is not written, the
-// line is that of its closest parent, or of the object. The name of Helm's template follows in parentheses, if there is
-// one.
-// The position of a pod is that of its template. Position returns "" for an object that is not in the files.
+// FormatPosition returns "file:line" for a field such as "spec.ports[1].targetPort", followed by the Helm template in
+// parentheses if there is one. It returns "" if the object is not in the files.
+//
+// An omitted field resolves to its closest parent, or to the object. A pod resolves to its pod template.
 func (s *Set) FormatPosition(kind, namespace, name, field string) string {
 	return s.Locate(kind, namespace, name, field).String()
 }
 
-// Locate is Position in parts.
+// Locate is like FormatPosition, but returns the position as a struct.
 func (s *Set) Locate(kind, namespace, name, field string) Position {
 	if o := s.byKey[objectKey{kind, namespace, name}]; o != nil {
 		return o.locateField(field)
@@ -114,7 +113,8 @@ func (s *Set) Has(kind, namespace, name string) bool {
 	return o != nil && o.doc != nil
 }
 
-// sourceChart is zero for an object that Helm has not rendered. o may be nil.
+// sourceChart returns the Helm chart that o was rendered from. It returns the zero value if o is nil or does not come
+// from a chart.
 func (o *object) sourceChart() document.Chart {
 	if o == nil || o.doc == nil || o.doc.Chart == nil {
 		return document.Chart{}
@@ -122,23 +122,30 @@ func (o *object) sourceChart() document.Chart {
 	return *o.doc.Chart
 }
 
-// MissingValuesNote says so if an object was rendered without some values of its release; empty otherwise.
+// MissingValuesNote returns a note if the object was rendered without some values of its Helm release, and ""
+// otherwise.
 func (s *Set) MissingValuesNote(ref model.ObjectRef) string {
 	return s.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}].sourceChart().MissingValuesNote
 }
 
-// IsChartDefault reports whether only the templates of charts decide about a port of a Service: no value of the user
-// leads to the field, no route leads to the Service, and the user has written no NetworkPolicy beside it.
+// IsChartDefault reports whether a Service port is determined by a downloaded chart alone: the user's values do not set
+// the field, no route points to the Service, and the user has written no NetworkPolicy in its namespace.
 func (s *Set) IsChartDefault(name model.ServiceName, field string) bool {
-	o := s.byKey[objectKey{"Service", name.Namespace, name.Name}]
-	return o.sourceChart().Downloaded && o.locateField(field) == o.locateField("") &&
-		s.Routes.RouteToService(name.Namespace, name.Name) == "" &&
-		!slices.ContainsFunc(s.objects, func(p *object) bool {
-			return p.kind == "NetworkPolicy" && p.namespace == o.namespace && !p.sourceChart().Downloaded
-		})
+	svc := s.byKey[objectKey{"Service", name.Namespace, name.Name}]
+	if !svc.sourceChart().Downloaded || svc.locateField(field) != svc.locateField("") {
+		return false
+	}
+	if s.Routes.RouteToService(name.Namespace, name.Name) != "" {
+		return false
+	}
+
+	isUserPolicy := func(o *object) bool {
+		return o.kind == "NetworkPolicy" && o.namespace == svc.namespace && !o.sourceChart().Downloaded
+	}
+	return !slices.ContainsFunc(s.objects, isUserPolicy)
 }
 
-// Annotations returns those of an object in the files, even if the API would reject it.
+// Annotations returns the annotations of an object in the files, even if the API server would reject the object.
 func (s *Set) Annotations(ref model.ObjectRef) map[string]string {
 	if o := s.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]; o != nil {
 		return o.meta.Annotations
@@ -153,21 +160,30 @@ func (o *object) locateField(field string) Position {
 	return o.doc.Locate(o.path + field)
 }
 
-// Warn adds a warning about an object of the files, unless that has a Problem already, which is the likely cause.
+// Warn adds a warning about an object in the files. It does nothing if the object already has a problem, because that
+// problem is the likely cause.
 func (s *Set) Warn(kind string, name model.ObjectName, reason string) {
 	if o := s.byKey[objectKey{kind, name.Namespace, name.Name}]; o != nil && o.doc != nil && !o.reported {
-		s.reportProblem(o, "", reason, true)
+		s.reportWarning(o, "", reason)
 	}
 }
 
-// reportProblem records a Problem of an object.
+// reportWarning records a problem that does not stop the API server from accepting the object.
+func (s *Set) reportWarning(o *object, field, reason string) {
+	s.reportProblem(o, field, reason, true)
+}
+
+// reportProblem records an error or a warning about a field of an object. An error on a line that contains "{{" is
+// reported as an unrendered template instead.
 func (s *Set) reportProblem(o *object, field, reason string, warning bool) {
 	o.reported = true
+
 	position := o.locateField(field)
 	if !warning && (strings.Contains(position.Text, "{{") || reason == document.ReasonUnrendered) {
 		reason = document.ReasonUnrendered
 		warning = o.doc.Discovered
 	}
+
 	s.Problems = append(s.Problems, document.Diagnostic{
 		Position: position,
 		Object:   o.objectKey.ref(),
@@ -177,20 +193,23 @@ func (s *Set) reportProblem(o *object, field, reason string, warning bool) {
 	})
 }
 
-// rejectObject records why the API would not store an object.
+// rejectObject marks an object as rejected by the API server and records the reason.
 func (s *Set) rejectObject(o *object, field, reason string) {
 	s.reportProblem(o, field, reason, false)
 	o.rejected = true
 }
 
-// LocateSetting returns the line of a setting of a pod. Only a literal block, or a file of its own, has the lines of
-// its value.
+// LocateSetting returns the position of a pod's setting. It points to the exact line within a multi-line value only if
+// the value is a YAML literal block or comes from a separate file.
 func (s *Set) LocateSetting(pod model.ObjectName, setting facts.Setting) Position {
 	position := s.Locate("Pod", pod.Namespace, pod.Name, setting.Field)
 	if setting.ConfigMap != "" {
 		position = s.Locate("ConfigMap", pod.Namespace, setting.ConfigMap, setting.Field)
 	}
-	if (position.File != "" && position.Line == 0) || strings.HasSuffix(strings.TrimRight(position.Text, "+- \r\n"), "|") {
+
+	isWholeFile := position.File != "" && position.Line == 0
+	isLiteralBlock := strings.HasSuffix(strings.TrimRight(position.Text, "+- \r\n"), "|")
+	if isWholeFile || isLiteralBlock {
 		position.Line += 1 + setting.Line
 	}
 	return position

@@ -22,7 +22,8 @@ import (
 	"minato/internal/source"
 )
 
-// configKindSuffixes end the kinds of common custom resources that only configure something, and make no pods or Services.
+// configKindSuffixes lists the kind suffixes of common custom resources that only hold configuration and create no pods
+// or Services.
 var configKindSuffixes = []string{
 	"Monitor", "Monitoring", "Scrape", "Probe", "Rule", "Rules", "Dashboard", "Certificate", "Issuer", "Secret", "Store",
 	"Policy", "Route", "RouteTCP", "RouteUDP", "Middleware", "Option", "Class", "Config", "Constraints", "Grant",
@@ -30,19 +31,20 @@ var configKindSuffixes = []string{
 	"Repository", "ReplicationSource", "ReplicationDestination", "Alert", "Provider", "Endpoint",
 }
 
-// readCustomResource reads a custom resource. One with a selector and a pod template is a workload like a Deployment. An
-// operator may make any pods and Services for the others.
+// readCustomResource reads a custom resource. A resource with a selector and a pod template is treated like a
+// Deployment. For other resources, an operator is assumed to be able to create any pods and Services.
 func (s *Set) readCustomResource(o *object) {
-	if in, ok := source.LookupInput(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)); ok && !in.IsGatewayAPI() {
+	in, ok := source.LookupInput(schema.FromAPIVersionAndKind(o.apiVersion, o.kind))
+	if ok && !in.IsGatewayAPI() {
 		s.readSnapshotInput(o, in)
 		return
 	}
 
 	o.workload = parseWorkload(o)
 	if o.workload != nil {
-		// It must not take the place of a built-in object, as Knative's Service would.
-		if !slices.ContainsFunc(builtInKinds, func(b builtInKind) bool { return b.apiVersion == "v1" && b.kind() == o.kind }) &&
-			o.kind != model.KindGateway {
+		// A custom kind must not replace a built-in object of the same kind and name, as Knative's Service would.
+		isSameCoreKind := func(b builtInKind) bool { return b.apiVersion == "v1" && b.kind() == o.kind }
+		if !slices.ContainsFunc(builtInKinds, isSameCoreKind) && o.kind != model.KindGateway {
 			s.addObject(o)
 		}
 		if o.workload.spec.Selector != nil {
@@ -53,23 +55,26 @@ func (s *Set) readCustomResource(o *object) {
 	s.unsupportedResources = append(s.unsupportedResources, o)
 	s.reportAttachedPolicy(o)
 	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.apiGroup())
+
 	isSetting := slices.ContainsFunc(configKindSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
 	if !isSetting && o.name != "" { // without a name, it is the configuration file of a tool
 		s.operatorResources[o.namespace] = append(s.operatorResources[o.namespace], o)
 	}
 }
 
-// readSnapshotInput reads a custom resource that snapshots are made of. A field that does not fit is only a warning, because
-// the cluster may have another definition.
+// readSnapshotInput reads a custom resource that minato itself consumes. An invalid field is only a warning, because
+// the cluster may have a different version of the CRD.
 func (s *Set) readSnapshotInput(o *object, in source.Input) {
 	u := &unstructured.Unstructured{Object: document.DecodeLenient[map[string]any](o.json)}
 	u.SetAPIVersion(o.apiVersion)
 	u.SetKind(o.kind)
 	u.SetNamespace(o.namespace)
 	u.SetName(o.name)
+
 	if err := in.Convert(u).Err(); err != nil {
-		s.reportProblem(o, "", strings.ReplaceAll(err.Error(), "\n", "; "), true)
+		s.reportWarning(o, "", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
+
 	o.typed = u
 	s.addObject(o)
 }
@@ -82,8 +87,8 @@ func (s *Set) lookupService(namespace, name string) *corev1.Service {
 	return nil
 }
 
-// ExplainMissingPods says why the backends of a Service may exist although the files do not make them. It is zero if
-// the files make them, or if their absence looks like a mistake.
+// ExplainMissingPods explains why a Service may have backends although the files define none. It returns the zero
+// Finding if the files do define them, or if their absence looks like a mistake.
 func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Finding {
 	svc := e.set.lookupService(namespace, name)
 	if svc == nil {
@@ -112,17 +117,18 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		return uncheckedFinding("%s has an error, and may make its pods", rejected).Fixf("correct that error")
 	}
 
-	var nearMisses []label // the labels that alone keep a likely pod from being selected
+	var nearMisses []label // labels that are the only reason why a plausible pod is not selected
 	for _, p := range e.set.declaredPods(namespace) {
 		missing := p.missingLabels(svc.Spec.Selector)
 		if len(missing) == 1 && p.hasMisspelledLabel(missing[0]) {
 			return model.Finding{}
 		}
 		if len(missing) < len(svc.Spec.Selector) && e.mayAddLabels(p, missing) {
-			return uncheckedFinding("%s may change the labels of pods, and may add %s while it runs", p.owner.objectKey, missing[0].key)
+			return uncheckedFinding("%s may change the labels of pods, and may add %s while it runs",
+				p.owner.objectKey, missing[0].key)
 		}
 		if len(missing) == 1 && p.declaresAllPorts(svc.Spec.Ports) && !p.hasService {
-			return model.Finding{} // it waits for just such a Service
+			return model.Finding{} // the pod has the right ports and no Service, so the selector is probably wrong
 		}
 		if len(missing) == 1 && (len(svc.Spec.Selector) > 1 || p.declaresAllPorts(svc.Spec.Ports)) {
 			nearMisses = append(nearMisses, missing[0])
@@ -151,8 +157,8 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 	return e.explainByCreator(namespace, "its pods", "pods", "deployments", "statefulsets", "daemonsets")
 }
 
-// likeliestOwner returns the custom resource that mentions the most labels of a selector, or nil. If there are near labels,
-// it must mention one of them.
+// likeliestOwner returns the custom resource that suggests the most labels of a selector, or nil. If nearMisses is not
+// empty, the resource must suggest at least one of those labels.
 func likeliestOwner(resources []*object, selector map[string]string, nearMisses []label) (best *object) {
 	bestScore := 0
 	for _, c := range resources {
@@ -170,18 +176,25 @@ func likeliestOwner(resources []*object, selector map[string]string, nearMisses 
 	return best
 }
 
-// ExplainMissingService says why a Service may exist although it is not in the files. It is zero if it is in the files,
-// or if its absence looks like a mistake.
+// ExplainMissingService explains why a Service may exist although it is not in the files. It returns the zero Finding
+// if the Service is in the files, or if its absence looks like a mistake.
 func (e *UnrenderedSources) ExplainMissingService(namespace, name string) model.Finding {
-	return e.explainMissingObject(objectKey{"Service", namespace, name}, cmp.Or(e.explainByOperator(namespace, name), e.explainByNamespace(namespace),
-		e.explainByRBAC(namespace, "it", "services")))
+	fallback := cmp.Or(
+		e.explainByOperator(namespace, name),
+		e.explainByNamespace(namespace),
+		e.explainByRBAC(namespace, "it", "services"),
+	)
+	return e.explainMissingObject(objectKey{"Service", namespace, name}, fallback)
 }
 
-// explainMissingObject is Service for any kind. made is the reason that holds unless the name looks like a mistake.
+// explainMissingObject is ExplainMissingService for any kind. It returns fallback if it finds no better reason and the
+// name does not look like a mistake.
 func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback model.Finding) model.Finding {
-	if o := e.set.byKey[missing]; o != nil && o.rejected {
+	existing := e.set.byKey[missing]
+	if existing != nil && existing.rejected {
 		return uncheckedFinding("it has an error").Fixf("correct that error")
-	} else if o != nil && (o.doc != nil || o.typed != nil) {
+	}
+	if existing != nil && (existing.doc != nil || existing.typed != nil) {
 		return model.Finding{}
 	}
 
@@ -193,7 +206,10 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 	hasSimilarName := false
 	otherNamespace := ""
 	for _, o := range e.relatedObjects(missing) {
-		hasSimilarName = hasSimilarName || ((o.doc != nil || o.borrowed) && o.namespace == missing.namespace && isSimilar(o.name, missing.name))
+		isDeclared := o.doc != nil || o.borrowed
+		if isDeclared && o.namespace == missing.namespace && isSimilar(o.name, missing.name) {
+			hasSimilarName = true
+		}
 		if o.doc == nil {
 			continue
 		}
@@ -220,7 +236,7 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 	return fallback
 }
 
-// relatedObjects returns the objects of a kind that have the same namespace or the same name.
+// relatedObjects returns the objects of k's kind that share either its namespace or its name.
 func (e *UnrenderedSources) relatedObjects(k objectKey) []*object {
 	if e.byPartialKey == nil {
 		e.byPartialKey = map[objectKey][]*object{}
@@ -230,22 +246,30 @@ func (e *UnrenderedSources) relatedObjects(k objectKey) []*object {
 			}
 		}
 	}
-	return slices.Concat(e.byPartialKey[objectKey{kind: k.kind, namespace: k.namespace}], e.byPartialKey[objectKey{kind: k.kind, name: k.name}])
+
+	sameNamespace := e.byPartialKey[objectKey{kind: k.kind, namespace: k.namespace}]
+	sameName := e.byPartialKey[objectKey{kind: k.kind, name: k.name}]
+	return slices.Concat(sameNamespace, sameName)
 }
 
-// explainByOperator names a custom resource whose Services may have a name. Operators build those from the resource's name, its
-// kind or its product, unless the resource has the name in a field.
+// explainByOperator looks for a custom resource whose operator may create a Service with the given name. Operators take
+// Service names from a field of the resource, or derive them from its name, kind or product.
 func (e *UnrenderedSources) explainByOperator(namespace, name string) model.Finding {
 	var owner *object
 	for _, c := range e.set.operatorResources[namespace] {
-		product := strings.ToLower(c.kind) + " " + c.apiGroup()
 		if hasWords(name, c.name) {
 			owner = c
 			break
-		} else if owner == nil && (c.suggestsLabel(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"),
-			func(word string) bool {
-				return len(word) > 3 && (strings.Contains(product, word) || hasWords(c.name, word))
-			})) {
+		}
+		if owner != nil {
+			continue
+		}
+
+		product := strings.ToLower(c.kind) + " " + c.apiGroup()
+		isRelatedWord := func(word string) bool {
+			return len(word) > 3 && (strings.Contains(product, word) || hasWords(c.name, word))
+		}
+		if c.suggestsLabel(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"), isRelatedWord) {
 			owner = c
 		}
 	}
@@ -256,13 +280,16 @@ func (e *UnrenderedSources) explainByOperator(namespace, name string) model.Find
 	return uncheckedFinding("an operator may make it for %s", owner.objectKey)
 }
 
+// explainMissingEndpoints explains why a Service without a selector may get endpoints that are not in the files.
 func (e *UnrenderedSources) explainMissingEndpoints(svc *corev1.Service) model.Finding {
 	var empty model.Finding
 	for _, o := range e.set.objects {
-		if o.namespace != svc.Namespace || ((o.kind != "Endpoints" || o.name != svc.Name) &&
-			(o.kind != "EndpointSlice" || o.meta.Labels["kubernetes.io/service-name"] != svc.Name)) {
+		isEndpoints := o.kind == "Endpoints" && o.name == svc.Name
+		isSlice := o.kind == "EndpointSlice" && o.meta.Labels["kubernetes.io/service-name"] == svc.Name
+		if o.namespace != svc.Namespace || (!isEndpoints && !isSlice) {
 			continue
 		}
+
 		written := document.DecodeLenient[struct {
 			Endpoints []json.RawMessage `json:"endpoints"`
 			Subsets   []json.RawMessage `json:"subsets"`
@@ -285,7 +312,8 @@ func (e *UnrenderedSources) explainMissingEndpoints(svc *corev1.Service) model.F
 	return e.explainByCreator(svc.Namespace, "its endpoints", "endpoints", "endpointslices")
 }
 
-// explainByCreator names a custom resource or a workload of a namespace that may create one of the resources.
+// explainByCreator looks for an unrendered source, a custom resource or a workload that may create one of the resources
+// in a namespace. description names those resources in the message.
 func (e *UnrenderedSources) explainByCreator(namespace, description string, resources ...string) model.Finding {
 	if why := e.explainByNamespace(namespace); why.Text != "" {
 		return why
@@ -296,7 +324,7 @@ func (e *UnrenderedSources) explainByCreator(namespace, description string, reso
 	return e.explainByRBAC(namespace, description, resources...)
 }
 
-// explainByRBAC names a workload of a namespace whose role lets it create one of the resources.
+// explainByRBAC looks for a workload in a namespace whose RBAC permissions let it create one of the resources.
 func (e *UnrenderedSources) explainByRBAC(namespace, description string, resources ...string) model.Finding {
 	for _, p := range e.set.declaredPods(namespace) {
 		if e.set.rbac.allowsAny(p, []string{"create"}, resources...) {
@@ -306,12 +334,12 @@ func (e *UnrenderedSources) explainByRBAC(namespace, description string, resourc
 	return model.Finding{}
 }
 
-// declaredPods returns the pods of a namespace that are not made up.
+// declaredPods returns the pods in a namespace whose workloads are in the files.
 func (s *Set) declaredPods(namespace string) []*pod {
 	return slices.DeleteFunc(slices.Clone(s.podsByNamespace[namespace]), func(p *pod) bool { return p.owner.doc == nil })
 }
 
-// rejectedWorkload names a workload of a namespace that makes no pods because of its error.
+// rejectedWorkload returns the kind and name of a workload in the namespace that the API server would reject, or "".
 func (e *UnrenderedSources) rejectedWorkload(namespace string) string {
 	kinds := []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"}
 	for _, p := range e.set.Problems {
@@ -323,8 +351,8 @@ func (e *UnrenderedSources) rejectedWorkload(namespace string) string {
 	return ""
 }
 
-// PodTemplatePositions says where the pod templates are that a Service selects. If there is none, it names those that
-// differ only in the spelling of one label.
+// PodTemplatePositions describes where the pod templates selected by a Service are defined, up to three of them. If the
+// Service selects none, it lists the templates that fail to match only because one label is misspelled.
 func (s *Set) PodTemplatePositions(namespace, name string) (positions []string) {
 	svc := s.lookupService(namespace, name)
 	if svc == nil {
@@ -342,22 +370,28 @@ func (s *Set) PodTemplatePositions(namespace, name string) (positions []string) 
 	}
 
 	for _, p := range pods {
-		if at := p.owner.locateField(p.owner.workload.templatePath + "metadata.labels"); at.File != "" && len(positions) < 3 {
-			positions = slices.Compact(append(positions, fmt.Sprintf(format, p.owner.objectKey, at)))
+		position := p.owner.locateField(p.owner.workload.templatePath + "metadata.labels")
+		if position.File != "" && len(positions) < 3 {
+			positions = append(positions, fmt.Sprintf(format, p.owner.objectKey, position))
+			positions = slices.Compact(positions)
 		}
 	}
 	return positions
 }
 
-// stateLabel matches the labels that programs set while they run: roles, switches, and keys in their own domain.
+// stateLabel matches "key=value" for labels that applications typically set at run time: roles, boolean flags, and keys
+// with a domain prefix.
 var stateLabel = regexp.MustCompile(`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$|/`)
 
-// mayAddLabels reports whether a pod may give itself labels, as the leader of a database does.
+// mayAddLabels reports whether a pod may add the missing labels to itself at run time, as a database leader does.
 func (e *UnrenderedSources) mayAddLabels(p *pod, missing []label) bool {
-	return !slices.ContainsFunc(missing, func(l label) bool {
-		_, has := p.Labels[l.key]
-		return has || !stateLabel.MatchString(l.key+"="+l.value) || strings.HasPrefix(l.key, "app.kubernetes.io/")
-	}) && e.set.rbac.allowsAny(p, []string{"patch", "update"}, "pods")
+	for _, l := range missing {
+		_, hasKey := p.Labels[l.key]
+		if hasKey || !stateLabel.MatchString(l.key+"="+l.value) || strings.HasPrefix(l.key, "app.kubernetes.io/") {
+			return false
+		}
+	}
+	return e.set.rbac.allowsAny(p, []string{"patch", "update"}, "pods")
 }
 
 // missingLabels returns the labels of a selector that the pod lacks.
@@ -370,6 +404,7 @@ func (p *pod) missingLabels(selector map[string]string) (missing []label) {
 	return missing
 }
 
+// hasMisspelledLabel reports whether the pod has a label that differs from l only by a typo in the key or the value.
 func (p *pod) hasMisspelledLabel(l label) bool {
 	for k, v := range p.Labels {
 		if (k == l.key && isSimilar(v, l.value)) || (v == l.value && isSimilar(k, l.key)) {
@@ -379,27 +414,34 @@ func (p *pod) hasMisspelledLabel(l label) bool {
 	return false
 }
 
-// declaresAllPorts reports whether the pod has all target ports.
+// declaresAllPorts reports whether the pod declares the targetPort of every Service port. It is false for no ports.
 func (p *pod) declaresAllPorts(ports []corev1.ServicePort) bool {
-	return len(ports) > 0 && !slices.ContainsFunc(ports, func(port corev1.ServicePort) bool {
-		return !slices.ContainsFunc(p.containerPorts(), func(own corev1.ContainerPort) bool {
-			return own.Protocol == port.Protocol &&
-				(port.TargetPort == intstr.FromString(own.Name) || port.TargetPort == intstr.FromInt32(own.ContainerPort))
-		})
-	})
+	for _, port := range ports {
+		isTarget := func(c corev1.ContainerPort) bool {
+			return c.Protocol == port.Protocol &&
+				(port.TargetPort == intstr.FromString(c.Name) || port.TargetPort == intstr.FromInt32(c.ContainerPort))
+		}
+		if !slices.ContainsFunc(p.containerPorts(), isTarget) {
+			return false
+		}
+	}
+	return len(ports) > 0
 }
 
-// suggestsLabel reports whether an operator is likely to give a label to the pods of a custom resource.
+// suggestsLabel reports whether the operator of custom resource o is likely to put label l on its pods.
 func (o *object) suggestsLabel(l label) bool {
 	domain, _, _ := strings.Cut(l.key, "/")
-	return strings.HasSuffix("."+o.apiGroup(), "."+domain) || (len(l.value) > 2 &&
-		strings.Contains(strings.ToLower(o.kind), l.value)) || bytes.Contains(o.json, []byte(strconv.Quote(l.value)))
+	keyMatchesGroup := strings.HasSuffix("."+o.apiGroup(), "."+domain)
+	valueMatchesKind := len(l.value) > 2 && strings.Contains(strings.ToLower(o.kind), l.value)
+	return keyMatchesGroup || valueMatchesKind || bytes.Contains(o.json, []byte(strconv.Quote(l.value)))
 }
 
-// isSimilar reports whether two words differ only by case, or by at most two neighbouring characters.
+// isSimilar reports whether two words differ only in case and in at most two adjacent characters.
 func isSimilar(a, b string) bool {
 	a, b = strings.ToLower(a), strings.ToLower(b)
 	longest := max(len(a), len(b))
+
+	// Strip the common prefix and suffix.
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
 	}

@@ -17,38 +17,39 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Placeholders has the values that something fills in before the objects are applied, such as ${DOMAIN}. Each has a
-// stand-in that the API accepts. So two fields with the same variable are still equal, and the rest of the object is
-// checked.
+// Placeholders tracks variables such as ${DOMAIN}, which are substituted before the objects are applied. Each variable
+// is replaced by a stand-in value that the API server accepts. Two fields with the same variable therefore stay equal,
+// and the rest of the object can still be checked.
 type Placeholders struct {
 	set                *Set
-	variablesByStandIn map[string]string // by stand-in
-	routingVariables   []string          // those that connections depend on
+	variablesByStandIn map[string]string
+	routingVariables   []string // variables in objects that affect connections
 }
 
-// variableField is a field with a variable.
+// variableField records a field whose value contains a variable.
 type variableField struct {
-	field    string // as from document.DottedPath
-	variable string // its first variable
-	standIn  string // for the whole field; empty if the field was removed
+	field    string // path in the format of document.DottedPath
+	variable string // the first variable in the value
+	standIn  string // the field's new value; empty if the field was removed
 }
 
 var (
-	// variablePattern matches those of Flux and envsubst, of kustomize and Azure Pipelines, the placeholders of Argo CD's
-	// Vault plugin and of people, and the values that SOPS has encrypted.
+	// variablePattern matches the variables of Flux, envsubst, kustomize and Azure Pipelines, <placeholders> written by
+	// hand or for Argo CD's Vault plugin, and values encrypted by SOPS.
 	variablePattern = regexp.MustCompile(`\$\{[^{}]+\}|\$\([\w.]+\)|\$[A-Z][A-Z0-9_]+|<[\w:/#.| -]+>|^ENC\[AES.*\]$`)
-	// upperCaseVariablePattern is for annotations and paths, where nginx and regular expressions use $ and < too.
+	// upperCaseVariablePattern is a stricter pattern for annotations and paths, where $ and < also occur in nginx
+	// configuration and regular expressions.
 	upperCaseVariablePattern = regexp.MustCompile(`\$\{[A-Z][^{}]*\}|\$\([A-Z][\w.]*\)|<path:[^<>]+>|^ENC\[AES.*\]$`)
 	// variableDefaultPattern matches a variable with a default, as in ${TOKEN:=abc}.
 	variableDefaultPattern = regexp.MustCompile(`(?s)^\$\{(\w+)(:[-=]?|=)(.*)\}$`)
-	// sedPlaceholderPattern matches a placeholder for sed, where the API allows no capital letters.
+	// sedPlaceholderPattern matches an upper-case placeholder meant for sed, in fields that must be lower case.
 	sedPlaceholderPattern = regexp.MustCompile(`[A-Z_][A-Z0-9_]{3,}`)
 	nonAlphanumeric       = regexp.MustCompile(`[^a-z0-9]+`)
 
-	// variableHintPattern matches JSON that may have one of all these.
+	// variableHintPattern is a quick test for JSON that may match any of the patterns above.
 	variableHintPattern = regexp.MustCompile(`[$<]|\\u003c|[A-Z_]{3}`)
 
-	// The fields, as dotted paths.
+	// The following patterns classify fields by their dotted path. connectionKind matches object kinds.
 	verbatimField  = regexp.MustCompile(`\.(args|command|env)\.|^(stringData|binaryData|status)\.`)
 	settingField   = regexp.MustCompile(`^data\.|\.annotations\.`)
 	lowerCaseField = regexp.MustCompile(`^metadata\.name(space)?$|\.(host|hostname|service\.name)$|\.host(name)?s\.\d+$`)
@@ -61,29 +62,33 @@ var (
 	connectionKind   = regexp.MustCompile(`^(Service|Ingress|Gateway|NetworkPolicy|IPAddressPool|Endpoint.*|.*Route)$`)
 )
 
-// Substitute replaces the variables in a text.
+// Substitute replaces each variable in text with its stand-in.
 func (u *Placeholders) Substitute(text string) string {
 	return u.replaceVariables(variablePattern, text)
 }
 
+// replaceVariables replaces each match of pattern with a stand-in of the form "unknown-NAME", and records the original
+// text for Restore. Default values that may be credentials are redacted.
 func (u *Placeholders) replaceVariables(pattern *regexp.Regexp, text string) string {
 	return pattern.ReplaceAllStringFunc(text, func(written string) string {
-		name, _, _ := strings.Cut(strings.TrimPrefix(written, "<path:"), ":") // without a default
+		name, _, _ := strings.Cut(strings.TrimPrefix(written, "<path:"), ":") // strip the default value
 		name, _, _ = strings.Cut(name, "=")
 		if m := variableDefaultPattern.FindStringSubmatch(written); m != nil {
 			written = "${" + m[1] + m[2] + redact.Value(m[1], m[3]) + "}"
 		}
+
 		name = nonAlphanumeric.ReplaceAllString(strings.ToLower(name), "-")
 		if strings.HasPrefix(written, "ENC[") {
 			name, written = "encrypted", "ENC[…]"
 		}
+
 		standIn := "unknown-" + cmp.Or(strings.Trim(name[max(0, len(name)-32):], "-"), "value")
 		u.variablesByStandIn[standIn] = cmp.Or(u.variablesByStandIn[standIn], written)
 		return standIn
 	})
 }
 
-// Restore replaces the stand-ins in a text by what is written.
+// Restore replaces each stand-in in text with the original variable.
 func (u *Placeholders) Restore(text string) string {
 	if !strings.Contains(text, "unknown-") {
 		return text
@@ -94,18 +99,19 @@ func (u *Placeholders) Restore(text string) string {
 	return text
 }
 
-// sortedStandIns returns each one before those that it starts with.
+// sortedStandIns returns the stand-ins in reverse order, so that each comes before any that is a prefix of it.
 func (u *Placeholders) sortedStandIns() []string {
 	standIns := slices.Sorted(maps.Keys(u.variablesByStandIn))
 	slices.Reverse(standIns)
 	return standIns
 }
 
+// usedVariables returns the sorted, distinct variables that affect connections.
 func (u *Placeholders) usedVariables() []string {
 	return slices.Compact(slices.Sorted(slices.Values(u.routingVariables)))
 }
 
-// Legend names the stand-ins, for an answer that may show them.
+// Legend returns a line that maps the stand-ins to their variables, or nil if no variable affects connections.
 func (u *Placeholders) Legend() (entries []string) {
 	for _, written := range u.usedVariables() {
 		entries = append(entries, u.Substitute(written)+" stands for "+written)
@@ -116,40 +122,47 @@ func (u *Placeholders) Legend() (entries []string) {
 	return []string{plural.List(entries, 5)}
 }
 
-// substituteObject gives an object its stand-ins.
+// substituteObject replaces the variables in o.json with stand-ins and records them in o.variables.
 func (u *Placeholders) substituteObject(o *object) {
 	if o.kind == "Secret" || o.kind == "CustomResourceDefinition" || !variableHintPattern.Match(o.json) {
 		return
 	}
+
 	fields := document.DecodeLenient[map[string]any](o.json)
 	delete(fields, "sops")
 	u.substituteValue(o, "", fields)
 	if len(o.variables) > 0 {
-		o.json, _ = json.Marshal(fields) // it came from JSON
+		o.json, _ = json.Marshal(fields) // cannot fail: the value was decoded from JSON
 	}
 }
 
-// substituteValue returns a value with stand-ins, or nil if it cannot have one.
+// substituteValue recursively replaces the variables in a decoded JSON value. It returns nil if no stand-in fits, in
+// which case the caller removes the field.
 func (u *Placeholders) substituteValue(o *object, field string, value any) any {
 	switch v := value.(type) {
 	case map[string]any:
 		for _, name := range slices.Sorted(maps.Keys(v)) {
 			old := v[name]
-			if replaced := u.substituteValue(o, strings.TrimPrefix(field+"."+name, "."), old); replaced != nil || old == nil {
+			replaced := u.substituteValue(o, strings.TrimPrefix(field+"."+name, "."), old)
+			if replaced != nil || old == nil {
 				v[name] = replaced
 			} else {
 				delete(v, name)
 			}
+
+			// The key may contain a variable too.
 			if kept, ok := v[name]; ok && upperCaseVariablePattern.MatchString(name) {
+				standIn := u.Substitute(name)
 				delete(v, name)
-				v[u.Substitute(name)] = kept
-				o.variables = append(o.variables, variableField{field + "." + u.Substitute(name), name, u.Substitute(name)})
+				v[standIn] = kept
+				o.variables = append(o.variables, variableField{field: field + "." + standIn, variable: name, standIn: standIn})
 			}
 		}
 	case []any:
 		kept := []any{}
 		for i, item := range v {
-			if replaced := u.substituteValue(o, field+"."+strconv.Itoa(i), item); replaced != nil || item == nil {
+			replaced := u.substituteValue(o, field+"."+strconv.Itoa(i), item)
+			if replaced != nil || item == nil {
 				kept = append(kept, replaced)
 			}
 		}
@@ -160,7 +173,8 @@ func (u *Placeholders) substituteValue(o *object, field string, value any) any {
 	return value
 }
 
-// substituteString chooses the stand-in for a field. It removes one that may be a number, a switch or a quantity.
+// substituteString returns a stand-in of the right form for a string field that contains a variable. It returns nil, to
+// remove the field, if the real value may be a number, a boolean or a quantity.
 func (u *Placeholders) substituteString(o *object, field, text string) any {
 	pattern := variablePattern
 	if settingField.MatchString(field) || pathField.MatchString(field) {
@@ -189,13 +203,13 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 	case strings.HasSuffix(field, ".match"), nameField.MatchString(field):
 	case portField.MatchString(field):
 		standIn = strconv.Itoa(int(40000 + crc32.ChecksumIEEE([]byte(standIn))%20000))
-	case o.kind == "Service" && field == "spec.type": // this and the next values allow the most
+	case o.kind == "Service" && field == "spec.type": // here and below, use the most permissive value
 		standIn = "LoadBalancer"
 	default:
 		standIn = map[string]string{".cidr": "0.0.0.0/0", ".pathType": "ImplementationSpecific"}[path.Ext(field)]
 	}
 
-	// A credential may look like a variable, or be the default of one.
+	// Redact before recording: a credential may look like a variable, or be a variable's default value.
 	written = pattern.FindString(o.redactField(field, text))
 	if written == "" {
 		o.variables = append(o.variables, variableField{field, "a variable in a header, a query or a login", standIn})
@@ -228,7 +242,7 @@ func (o *object) redactField(field, text string) string {
 	return redact.Text(text)
 }
 
-// variableAt returns a variable in a field, or in what the field contains.
+// variableAt returns the first variable in the given field or in its children, or nil.
 func (o *object) variableAt(field string) *variableField {
 	field = document.DottedPath(field) + "."
 	for i, value := range o.variables {

@@ -18,7 +18,8 @@ func dependsOnReason(variable string) string {
 	return "it depends on " + variable + ": its value is not in the files"
 }
 
-// ExplainName says why an answer about a name is not known if the name has a variable; it is zero otherwise.
+// ExplainName returns a Finding if name contains the stand-in of a variable, so that results about it are uncertain.
+// Otherwise it returns the zero Finding.
 func (u *Placeholders) ExplainName(name string) model.Finding {
 	if written := u.Restore(name); written != name {
 		return placeholderFinding("the files have the name " + written)
@@ -26,8 +27,9 @@ func (u *Placeholders) ExplainName(name string) model.Finding {
 	return model.Finding{}
 }
 
-// UncertaintyReason says why a finding about a field of an object may be wrong with the real values. It returns "" if
-// no variable can change the finding. Missing pods and Services are not its concern: see Elsewhere.
+// UncertaintyReason explains why a finding about an object's field may be wrong once the variables have their real
+// values. It returns "" if no variable can affect the finding. Missing pods and Services are handled by
+// UnrenderedSources instead.
 func (u *Placeholders) UncertaintyReason(
 	about model.ObjectRef, field string, code model.Code, cause model.ObjectRef,
 ) string {
@@ -62,7 +64,8 @@ func (u *Placeholders) lookupObject(ref model.ObjectRef) *object {
 	return u.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]
 }
 
-// portVariable returns a variable in a port of a Service, or in the ports of its pods.
+// portVariable returns a variable that affects a Service port, either in the port itself or in the container ports of
+// the selected pods. It returns nil if there is none.
 func (u *Placeholders) portVariable(service *object, port string) *variableField {
 	if value := service.variableAt(port + ".targetPort"); value != nil {
 		return value
@@ -77,8 +80,8 @@ func (u *Placeholders) portVariable(service *object, port string) *variableField
 	return service.variableAt(port)
 }
 
-// attachmentVariable returns a variable that only a route has, or only its Gateway. If both have the same ones in their
-// hostnames, the stand-ins match as the real values do.
+// attachmentVariable returns a variable that may decide whether a route attaches to its Gateway, or nil. Variables that
+// occur in the hostnames of both are ignored, because their stand-ins match just as the real values would.
 func (u *Placeholders) attachmentVariable(route *object, field string) *variableField {
 	if value := route.variableAt(field); value != nil {
 		return value
@@ -86,37 +89,38 @@ func (u *Placeholders) attachmentVariable(route *object, field string) *variable
 
 	spec := document.DecodeLenient[commonRoute](route.json).Spec
 	var gatewayVariables []variableField
-	listenerExists := false // no hostname can repair a reference to a listener that does not exist
+	listenerExists := false // hostnames are irrelevant if the listener does not exist
 	for i, p := range spec.ParentRefs {
 		gw := u.set.byKey[objectKey{model.KindGateway, refNamespace(p.Namespace, route), string(p.Name)}]
 		if gw == nil || field != fmt.Sprintf("spec.parentRefs[%d]", i) {
 			continue
 		}
 		gatewayVariables = gw.variables
-		listenerExists = slices.ContainsFunc(document.DecodeLenient[listenerOwner](gw.json).Spec.Listeners,
-			func(l gatewayv1.Listener) bool {
-				return ptr.Deref(p.SectionName, l.Name) == l.Name
-			})
+		listeners := document.DecodeLenient[listenerOwner](gw.json).Spec.Listeners
+		listenerExists = slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool {
+			return ptr.Deref(p.SectionName, l.Name) == l.Name
+		})
 	}
 
 	isHost := func(v variableField) bool { return strings.Contains(v.field, ".hostname") }
+	hasFixedHostnames := listenerExists && len(spec.Hostnames) > 0 && route.variableAt("spec.hostnames") == nil
 	for i, value := range gatewayVariables {
-		if strings.HasPrefix(value.field, "spec.listeners.") && !strings.Contains(value.field, ".tls.") &&
-			(!isHost(value) || (listenerExists && len(spec.Hostnames) > 0 && route.variableAt("spec.hostnames") == nil)) {
+		inListener := strings.HasPrefix(value.field, "spec.listeners.") && !strings.Contains(value.field, ".tls.")
+		if inListener && (!isHost(value) || hasFixedHostnames) {
 			return &gatewayVariables[i]
 		}
 	}
 
 	for i, routeVar := range route.variables {
-		if listenerExists && isHost(routeVar) &&
-			!slices.ContainsFunc(gatewayVariables, func(v variableField) bool { return v.variable == routeVar.variable }) {
+		isSameVariable := func(v variableField) bool { return v.variable == routeVar.variable }
+		if listenerExists && isHost(routeVar) && !slices.ContainsFunc(gatewayVariables, isSameVariable) {
 			return &route.variables[i]
 		}
 	}
 	return nil
 }
 
-// mayEqual reports whether two texts are equal for some values of their variables. It may err towards yes.
+// mayEqual reports whether a and b could be equal for some values of their variables. It may return false positives.
 func (u *Placeholders) mayEqual(a, b string) bool {
 	matches := func(pattern, text string) bool {
 		if !strings.Contains(pattern, "unknown-") {
@@ -126,13 +130,13 @@ func (u *Placeholders) mayEqual(a, b string) bool {
 		for _, standIn := range u.sortedStandIns() {
 			pattern = strings.ReplaceAll(pattern, standIn, ".*")
 		}
-		matched, _ := regexp.MatchString("^"+pattern+"$", text) // it is quoted
+		matched, _ := regexp.MatchString("^"+pattern+"$", text) // cannot fail: the pattern is quoted
 		return matched
 	}
 	return a == b || matches(a, b) || matches(b, a)
 }
 
-// explainSelector says why a Service may select a pod with the real values.
+// explainSelector looks for a workload that svc may select once the variables have their real values.
 func (u *Placeholders) explainSelector(svc *corev1.Service) model.Finding {
 	if len(u.variablesByStandIn) == 0 {
 		return model.Finding{}
@@ -142,24 +146,28 @@ func (u *Placeholders) explainSelector(svc *corev1.Service) model.Finding {
 		if o.workload == nil || o.doc == nil || !u.mayEqual(o.namespace, svc.Namespace) {
 			continue
 		}
-		if !slices.ContainsFunc(sortedKeys(svc.Spec.Selector), func(name string) bool {
-			value, has := o.workload.template.Labels[name]
-			return !has || !u.mayEqual(value, svc.Spec.Selector[name])
-		}) {
+		mismatches := func(key string) bool {
+			value, ok := o.workload.template.Labels[key]
+			return !ok || !u.mayEqual(value, svc.Spec.Selector[key])
+		}
+		if !slices.ContainsFunc(sortedKeys(svc.Spec.Selector), mismatches) {
 			return placeholderFinding(fmt.Sprint("they may be the pods of ", o.objectKey))
 		}
 	}
 	return model.Finding{}
 }
 
-// explainObjectName says why an object of the files may have a name with the real values.
+// explainObjectName looks for an object in the files that may be named k once the variables have their real values.
 func (u *Placeholders) explainObjectName(k objectKey) model.Finding {
 	if len(u.variablesByStandIn) == 0 {
 		return model.Finding{}
 	}
+
 	for _, o := range u.set.objects {
-		if o.kind == k.kind && o.doc != nil && o.objectKey != k && u.mayEqual(o.namespace, k.namespace) &&
-			(u.mayEqual(o.name, k.name) || k.kind == model.KindReferenceGrant) {
+		if o.kind != k.kind || o.doc == nil || o.objectKey == k || !u.mayEqual(o.namespace, k.namespace) {
+			continue
+		}
+		if u.mayEqual(o.name, k.name) || k.kind == model.KindReferenceGrant {
 			return placeholderFinding(fmt.Sprint("it may be ", o.objectKey))
 		}
 	}

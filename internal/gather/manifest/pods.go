@@ -19,21 +19,24 @@ import (
 	"minato/internal/source/annotation"
 )
 
-// maxReplicas limits the pods of a StatefulSet. They all have their own names, so one cannot stand for the others.
+// maxReplicas limits the pods simulated for a StatefulSet. Other workloads get a single pod, but each pod of a
+// StatefulSet has a name of its own.
 const maxReplicas = 100
 
-// cronJobRunSuffix ends the name of the Job of a CronJob. The number is the minute of its start, counted from 1970.
+// cronJobRunSuffix is appended to a CronJob's name to form the name of its Job. Kubernetes uses the start time in
+// minutes since 1970.
 const cronJobRunSuffix = "-30000000"
 
 // workload is an object with a pod template. A Pod is its own template.
 type workload struct {
 	template     corev1.PodTemplateSpec
-	templatePath string // of the template in the object, such as "spec.template."
+	templatePath string // field path of the template, such as "spec.template."
 	selector     *metav1.LabelSelector
 	spec         workloadSpec
 }
 
-// workloadSpec has the fields of all kinds of workloads. Custom resources such as Argo's Rollout use the same names.
+// workloadSpec is the union of the spec fields of all workload kinds. Custom resources such as Argo's Rollout use the
+// same field names.
 type workloadSpec struct {
 	Replicas       *int32                     `json:"replicas"`
 	Selector       json.RawMessage            `json:"selector"`
@@ -48,20 +51,20 @@ type workloadManifest struct {
 	Spec workloadSpec `json:"spec"`
 }
 
-// pod is a pod of the cluster, and the object that it stands for.
+// pod is a simulated pod, together with the workload that it was created for.
 type pod struct {
 	*corev1.Pod
 	owner      *object
 	hasService bool // a Service selects it
 }
 
-// label is a label of pods in any namespace.
+// label is a key-value pair from a pod's labels or from a selector.
 type label struct{ key, value string }
 
 func sortedKeys(m map[string]string) []string { return slices.Sorted(maps.Keys(m)) }
 
-// checkWorkloadAnnotations reports mistakes in minato's own annotations on a workload and its pod template. No snapshot
-// has these annotations, so package check cannot see them.
+// checkWorkloadAnnotations reports mistakes in minato's own annotations on a workload and its pod template. Package
+// check cannot do this, because snapshots do not include these annotations.
 func (s *Set) checkWorkloadAnnotations(o *object) {
 	if o.workload == nil || o.doc == nil || o.rejected {
 		return
@@ -87,7 +90,7 @@ func (s *Set) checkWorkloadAnnotations(o *object) {
 	}
 }
 
-// parseWorkload returns nil for an object that has no pod template.
+// parseWorkload extracts the pod template and selector of an object. It returns nil if the object has no pod template.
 func parseWorkload(o *object) *workload {
 	w := &workload{templatePath: "spec.template."}
 	switch t := o.typed.(type) {
@@ -101,7 +104,9 @@ func parseWorkload(o *object) *workload {
 			w.templatePath = "spec.jobTemplate.spec.template."
 			w.spec = w.spec.JobTemplate.Spec
 		}
-		w.template, w.selector = w.spec.Template, document.DecodeLenient[*metav1.LabelSelector](w.spec.Selector)
+
+		w.template = w.spec.Template
+		w.selector = document.DecodeLenient[*metav1.LabelSelector](w.spec.Selector)
 		if o.kind == "ReplicationController" {
 			w.selector = &metav1.LabelSelector{MatchLabels: document.DecodeLenient[map[string]string](w.spec.Selector)}
 		}
@@ -116,7 +121,7 @@ func parseWorkload(o *object) *workload {
 	return w
 }
 
-// newPods returns the pods that stand for a workload, with the names and labels that its controller gives them.
+// newPods returns the pods that represent a workload, with the names and labels that its controller would give them.
 func (s *Set) newPods(o *object) (pods []*corev1.Pod) {
 	w := o.workload
 	add := func(name string, extraLabels labels.Set) *corev1.Pod {
@@ -147,7 +152,7 @@ func (s *Set) newPods(o *object) (pods []*corev1.Pod) {
 		for i := range min(max(ptr.Deref(w.spec.Replicas, 1), 1), maxReplicas) {
 			index := strconv.Itoa(int(w.spec.Ordinals.Start) + int(i))
 			name := o.name + "-" + index
-			if s.byKey[objectKey{"Pod", o.namespace, name}] == nil { // the output of `kubectl get` has both
+			if s.byKey[objectKey{"Pod", o.namespace, name}] == nil { // the output of `kubectl get` may already include the pod
 				p := add(name, labels.Set{appsv1.StatefulSetPodNameLabel: name, appsv1.PodIndexLabel: index})
 				p.Spec.Hostname = name
 				p.Spec.Subdomain = w.spec.ServiceName
@@ -170,6 +175,7 @@ func (s *Set) newPods(o *object) (pods []*corev1.Pod) {
 	return pods
 }
 
+// freePodName returns an unused pod name for a workload: NAME-pod, NAME-pod2 and so on.
 func (s *Set) freePodName(o *object) string {
 	name := o.name + "-pod"
 	for i := 2; s.byKey[objectKey{"Pod", o.namespace, name}] != nil; i++ {
@@ -178,8 +184,8 @@ func (s *Set) freePodName(o *object) string {
 	return name
 }
 
-// startPods adds the ready pods of a workload. A workload that another one in the files controls makes none: the output
-// of `kubectl get` has the ReplicaSets of all earlier templates.
+// startPods adds the pods of a workload to the cluster, running and ready. It skips a workload that is controlled by
+// another workload in the files, because the output of `kubectl get` includes the ReplicaSets of old revisions.
 func (s *Set) startPods(o *object, a *allocator) {
 	owner := metav1.GetControllerOfNoCopy(&o.meta)
 	if owner != nil && o.kind != "Pod" {
@@ -199,26 +205,30 @@ func (s *Set) startPods(o *object, a *allocator) {
 		if !p.Spec.HostNetwork {
 			p.Status.PodIPs = []corev1.PodIP{{IP: a.nextAddress(podsIPv4)}, {IP: a.nextAddress(podsIPv6)}}
 		}
-
 		p.Status.PodIP = p.Status.PodIPs[0].IP
-		k := objectKey{"Pod", p.Namespace, p.Name}
+
+		key := objectKey{"Pod", p.Namespace, p.Name}
+		s.byKey[key] = &object{objectKey: key, doc: o.doc, path: o.path + o.workload.templatePath, meta: p.ObjectMeta}
+		s.Objects = append(s.Objects, p)
+
 		started := &pod{Pod: p, owner: o}
-		s.byKey[k] = &object{objectKey: k, doc: o.doc, path: o.path + o.workload.templatePath, meta: p.ObjectMeta}
-		s.podsByNamespace[p.Namespace], s.Objects = append(s.podsByNamespace[p.Namespace], started), append(s.Objects, p)
+		s.podsByNamespace[p.Namespace] = append(s.podsByNamespace[p.Namespace], started)
 		for k, v := range p.Labels {
 			s.podsByLabel[label{k, v}] = append(s.podsByLabel[label{k, v}], started)
 		}
 	}
 }
 
-// matchingPods returns the pods of all namespaces that have the labels of a selector. An empty selector selects none.
+// matchingPods returns the pods in all namespaces that match a selector. An empty selector matches no pod.
 func (s *Set) matchingPods(selector map[string]string) (matches []*pod) {
+	// Start from the label with the fewest pods.
 	var candidates []*pod
 	for i, k := range sortedKeys(selector) {
 		if labeled := s.podsByLabel[label{k, selector[k]}]; i == 0 || len(labeled) < len(candidates) {
 			candidates = labeled
 		}
 	}
+
 	for _, p := range candidates {
 		if labels.ValidatedSetSelector(selector).Matches(labels.Set(p.Labels)) {
 			matches = append(matches, p)
@@ -227,12 +237,13 @@ func (s *Set) matchingPods(selector map[string]string) (matches []*pod) {
 	return matches
 }
 
+// selectedPods returns the pods that a Service selects in its own namespace.
 func (s *Set) selectedPods(svc *corev1.Service) []*pod {
 	return slices.DeleteFunc(s.matchingPods(svc.Spec.Selector), func(p *pod) bool { return p.Namespace != svc.Namespace })
 }
 
-// IsScaledToZero reports whether a pod stands for a workload with "replicas: 0". Such a workload still gets a pod,
-// because an autoscaler or an operator may start one.
+// IsScaledToZero reports whether a pod belongs to a workload with "replicas: 0". Such a workload still gets a simulated
+// pod, because an autoscaler or an operator may scale it up.
 func (s *Set) IsScaledToZero(namespace, name string) bool {
 	return slices.ContainsFunc(s.podsByNamespace[namespace], func(p *pod) bool {
 		return p.Name == name && ptr.Deref(p.owner.workload.spec.Replicas, 1) == 0

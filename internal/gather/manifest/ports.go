@@ -10,9 +10,11 @@ import (
 	"minato/internal/gather/podconfig"
 )
 
-// UnknownPortReason says why the files do not show whether the pods of a Service listen at the target of one of its
-// ports. Kubernetes does not require that containers declare their ports. It returns "" if all pods declare the port,
-// or if one declares only others and nothing else speaks for the port.
+// UnknownPortReason explains why the files cannot show whether a Service's pods listen on the targetPort of the port at
+// index. Kubernetes does not require containers to declare their ports.
+//
+// It returns "" if all pods declare the port, or if a pod declares only other ports and nothing suggests that it
+// listens on this one.
 func (s *Set) UnknownPortReason(namespace, name string, index int) (reason string) {
 	svc := s.lookupService(namespace, name)
 	if svc == nil || index >= len(svc.Spec.Ports) || svc.Spec.Ports[index].TargetPort.IntVal == 0 {
@@ -21,9 +23,10 @@ func (s *Set) UnknownPortReason(namespace, name string, index int) (reason strin
 
 	port := svc.Spec.Ports[index].TargetPort.IntVal
 	for _, p := range s.selectedPods(svc) {
-		switch ports := p.containerPorts(); {
-		case slices.ContainsFunc(ports, func(own corev1.ContainerPort) bool { return own.ContainerPort == port }):
-			if !p.declaresAllPorts(svc.Spec.Ports[index : index+1]) { // but for another protocol
+		ports := p.containerPorts()
+		switch {
+		case hasPortNumber(ports, port):
+			if !p.declaresAllPorts(svc.Spec.Ports[index : index+1]) { // declared, but with another protocol
 				return ""
 			}
 		case len(ports) == 0:
@@ -31,7 +34,8 @@ func (s *Set) UnknownPortReason(namespace, name string, index int) (reason strin
 		case mentionsListenPort(s.podSettings(p), port):
 			reason = fmt.Sprintf("%s does not declare port %d, but its settings name it", p.owner.objectKey, port)
 		case p.declaresAnyPort(svc.Spec.Ports) && s.imageDeclaresPort(p, port):
-			reason = fmt.Sprintf("%s does not declare port %d, but another workload with the same image does", p.owner.objectKey, port)
+			reason = fmt.Sprintf("%s does not declare port %d, but another workload with the same image does",
+				p.owner.objectKey, port)
 		default:
 			return ""
 		}
@@ -39,16 +43,23 @@ func (s *Set) UnknownPortReason(namespace, name string, index int) (reason strin
 	return reason
 }
 
-func (p *pod) declaresAnyPort(ports []corev1.ServicePort) bool {
-	return slices.ContainsFunc(ports, func(port corev1.ServicePort) bool { return p.declaresAllPorts([]corev1.ServicePort{port}) })
+func hasPortNumber(ports []corev1.ContainerPort, number int32) bool {
+	return slices.ContainsFunc(ports, func(port corev1.ContainerPort) bool { return port.ContainerPort == number })
 }
 
-// imageDeclaresPort reports whether a container in the pod's namespace declares a port, and has one of the pod's images.
+// declaresAnyPort reports whether the pod declares the targetPort of at least one of the Service ports.
+func (p *pod) declaresAnyPort(ports []corev1.ServicePort) bool {
+	return slices.ContainsFunc(ports, func(port corev1.ServicePort) bool {
+		return p.declaresAllPorts([]corev1.ServicePort{port})
+	})
+}
+
+// imageDeclaresPort reports whether any container in p's namespace runs one of p's images and declares the port.
 func (s *Set) imageDeclaresPort(p *pod, port int32) bool {
 	for _, other := range s.podsByNamespace[p.Namespace] {
 		for _, c := range other.Spec.Containers {
-			if slices.ContainsFunc(c.Ports, func(own corev1.ContainerPort) bool { return own.ContainerPort == port }) &&
-				slices.ContainsFunc(p.Spec.Containers, func(own corev1.Container) bool { return own.Image == c.Image }) {
+			hasSameImage := func(container corev1.Container) bool { return container.Image == c.Image }
+			if hasPortNumber(c.Ports, port) && slices.ContainsFunc(p.Spec.Containers, hasSameImage) {
 				return true
 			}
 		}
@@ -56,11 +67,12 @@ func (s *Set) imageDeclaresPort(p *pod, port int32) bool {
 	return false
 }
 
-// mentionsListenPort reports whether settings look as if they opened a port, as in "--metrics-port 9090" or "addr: 0.0.0.0:80".
-// The port of another host does not count.
+// mentionsListenPort reports whether any of the texts appears to configure port as a listening port, as in
+// "--metrics-port 9090" or "addr: 0.0.0.0:80". Ports of other hosts do not match.
 func mentionsListenPort(texts []string, port int32) bool {
 	const before = `(?i)((port|listen)\w*["']?[\s:=]+["']?|(^|[\s="',]|0\.0\.0\.0|\[::\]|[*+)}]):)`
-	return slices.ContainsFunc(texts, regexp.MustCompile(fmt.Sprint(before, port, `\b`)).MatchString)
+	pattern := regexp.MustCompile(fmt.Sprint(before, port, `\b`))
+	return slices.ContainsFunc(texts, pattern.MatchString)
 }
 
 // podSettings returns the command lines of a pod, its environment, and the ConfigMaps that it uses.
@@ -71,6 +83,7 @@ func (s *Set) podSettings(p *pod) (settings []string) {
 		}
 		return nil
 	}
+
 	for _, v := range podconfig.Values(p.Pod, configMap) {
 		settings = append(settings, v.Name+"="+v.Text, v.Name+"="+v.Unexpanded)
 	}

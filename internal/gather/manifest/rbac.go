@@ -9,12 +9,13 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// rbacIndex are the roles and bindings of the files. They show which programs can make or relabel pods.
+// rbacIndex indexes the RBAC roles and bindings in the files. It shows which workloads may create or relabel pods.
 type rbacIndex struct {
-	rulesByRole    map[objectKey][]rbacv1.PolicyRule // by role
-	rolesBySubject map[objectKey][]objectKey         // by ServiceAccount
+	rulesByRole    map[objectKey][]rbacv1.PolicyRule
+	rolesBySubject map[objectKey][]objectKey
 }
 
+// add indexes a Role, a ClusterRole or a binding.
 func (r *rbacIndex) add(o *object) {
 	if r.rulesByRole == nil {
 		r.rulesByRole = map[objectKey][]rbacv1.PolicyRule{}
@@ -39,13 +40,14 @@ func (r *rbacIndex) add(o *object) {
 	}
 }
 
-// allowsAny reports whether a pod may use one of the verbs on one of the resources.
+// allowsAny reports whether the pod's ServiceAccount may use any of the verbs on any of the resources.
 func (r *rbacIndex) allowsAny(p *pod, verbs []string, resources ...string) bool {
 	overlaps := func(allowed, wanted []string) bool {
 		return slices.ContainsFunc(allowed, func(a string) bool { return a == "*" || slices.Contains(wanted, a) })
 	}
 
-	for _, role := range r.rolesBySubject[objectKey{rbacv1.ServiceAccountKind, p.Namespace, p.Spec.ServiceAccountName}] {
+	account := objectKey{rbacv1.ServiceAccountKind, p.Namespace, p.Spec.ServiceAccountName}
+	for _, role := range r.rolesBySubject[account] {
 		if role.kind == "ClusterRole" && slices.Contains([]string{"cluster-admin", "admin", "edit"}, role.name) {
 			return true
 		}

@@ -15,11 +15,12 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Input names what to read.
+// Input lists the files and directories to read.
 type Input = repository.Input
 
-// ReadPerRoot returns a Set for each root. A fault in a file is one of the Problems; those that belong to no root are
-// in the first Set. Apart returns an error only if it cannot read a path, or finds neither an object nor a Problem.
+// ReadPerRoot returns one Set for each root. Errors within files are reported as Problems; those that belong to no root
+// go into the first Set. It returns an error if a path is unreadable, a limit is exceeded, or the input has neither
+// objects nor problems.
 func ReadPerRoot(in Input) ([]*Set, error) {
 	r, err := openRepository(in)
 	if err != nil {
@@ -28,7 +29,7 @@ func ReadPerRoot(in Input) ([]*Set, error) {
 	return readSets(in, r, r.SeparateClusters())
 }
 
-// ReadMerged is like Apart, but each Set has as many roots as can be in one cluster.
+// ReadMerged is like ReadPerRoot, but each Set combines as many roots as can coexist in one cluster.
 func ReadMerged(in Input) ([]*Set, error) {
 	r, err := openRepository(in)
 	if err != nil {
@@ -37,17 +38,21 @@ func ReadMerged(in Input) ([]*Set, error) {
 	return readSets(in, r, r.MergedClusters())
 }
 
-// ReadPerRootAndMerged returns Apart and Together, and renders the files once. The Sets are the same if no roots can be
-// joined.
+// ReadPerRootAndMerged returns the results of both ReadPerRoot and ReadMerged, but renders the files only once. Both
+// results are the same Sets if no roots can be merged.
 func ReadPerRootAndMerged(in Input) (perRoot, merged []*Set, err error) {
 	r, err := openRepository(in)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	clusters := r.MergedClusters()
-	if perRoot, err = readSets(in, r, r.SeparateClusters()); err != nil || (len(clusters) == len(perRoot) && len(perRoot) <= 2) {
+	perRoot, err = readSets(in, r, r.SeparateClusters())
+	nothingToMerge := len(clusters) == len(perRoot) && len(perRoot) <= 2
+	if err != nil || nothingToMerge {
 		return perRoot, perRoot, err
 	}
+
 	merged, err = readSets(in, r, clusters)
 	return perRoot, merged, err
 }
@@ -59,6 +64,7 @@ func openRepository(in Input) (*repository.Repository, error) {
 	return repository.Read(in)
 }
 
+// readSets builds one Set for each cluster, and links the Sets so that each can refer to the others in explanations.
 func readSets(in Input, repo *repository.Repository, clusters []*repository.Root) (sets []*Set, err error) {
 	namespace := cmp.Or(in.Namespace, corev1.NamespaceDefault)
 	for i, root := range clusters {
@@ -76,13 +82,14 @@ func readSets(in Input, repo *repository.Repository, clusters []*repository.Root
 	}
 
 	collectThirdParty(sets)
+
 	var kinds []string
 	for _, s := range sets {
 		kinds = append(kinds, s.UnknownKinds...)
 	}
-
 	slices.Sort(kinds)
 	kinds = slices.Compact(kinds)
+
 	for _, s := range sets {
 		s.Unrendered.allSets = sets
 		s.Unrendered.unknownKinds = kinds
@@ -109,6 +116,7 @@ func newSet(namespace string) *Set {
 	return s
 }
 
+// readRoot reads all documents of a root into s and simulates the cluster.
 func (s *Set) readRoot(root *repository.Root) error {
 	s.addProblems(root.Problems...)
 	s.Unrendered.hasRenderedDocuments = slices.ContainsFunc(root.Documents, func(d *document.Document) bool {
@@ -133,7 +141,8 @@ func (s *Set) readRoot(root *repository.Root) error {
 	return nil
 }
 
-// borrowObjects adds objects of other roots. Like made-up ones, they have no place in the files and get no findings.
+// borrowObjects adds objects that belong to other roots. Like synthetic objects, they have no position and get no
+// findings.
 func (s *Set) borrowObjects(documents []*document.Document) {
 	others := newSet(s.defaultNamespace)
 	others.Placeholders.variablesByStandIn = s.Placeholders.variablesByStandIn
@@ -142,7 +151,7 @@ func (s *Set) borrowObjects(documents []*document.Document) {
 	}
 
 	for _, o := range others.objects {
-		if svc, ok := o.typed.(*corev1.Service); ok { // only its ports matter, and it must take no address or node port
+		if svc, ok := o.typed.(*corev1.Service); ok { // keep only the ports, so that it claims no ClusterIP
 			o.rejected = o.rejected || svc.Spec.Type == corev1.ServiceTypeExternalName
 			svc.Spec = corev1.ServiceSpec{Ports: svc.Spec.Ports}
 			setDefaults(svc)
@@ -155,11 +164,11 @@ func (s *Set) borrowObjects(documents []*document.Document) {
 	}
 }
 
+// addProblems records problems with their credentials redacted. It skips duplicates, because a root may render the same
+// kustomization several times.
 func (s *Set) addProblems(problems ...document.Diagnostic) {
-	for _, p := range problems {
-		// A root may render one kustomization several times.
-		problem := p
-		problem.Reason = redact.Text(p.Reason)
+	for _, problem := range problems {
+		problem.Reason = redact.Text(problem.Reason)
 		if !slices.Contains(s.Problems, problem) {
 			s.Problems = append(s.Problems, problem)
 		}

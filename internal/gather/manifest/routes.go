@@ -14,10 +14,10 @@ import (
 	"minato/internal/model"
 )
 
-// Routes knows which Services are the backends of Ingresses and of routes.
+// Routes maps each backend Service to an Ingress or route that uses it.
 type Routes struct{ byService map[objectKey]objectKey }
 
-// RouteToService names an object that has a Service as its backend. It returns "" if there is none.
+// RouteToService returns the kind and name of an Ingress or route that uses the Service as a backend, or "".
 func (r Routes) RouteToService(namespace, service string) string {
 	return r.byService[objectKey{"Service", namespace, service}].String()
 }
@@ -28,9 +28,13 @@ func (r Routes) addIngress(ingress objectKey, spec *networkingv1.IngressSpec) {
 			r.byService[objectKey{"Service", ingress.namespace, b.Service.Name}] = ingress
 		}
 	}
+
 	add(spec.DefaultBackend)
 	for _, rule := range spec.Rules {
-		for i := 0; rule.HTTP != nil && i < len(rule.HTTP.Paths); i++ {
+		if rule.HTTP == nil {
+			continue
+		}
+		for i := range rule.HTTP.Paths {
 			add(&rule.HTTP.Paths[i].Backend)
 		}
 	}
@@ -39,29 +43,35 @@ func (r Routes) addIngress(ingress objectKey, spec *networkingv1.IngressSpec) {
 // AddTraefik adds the backends of Traefik's routes.
 func (r Routes) AddTraefik(routes []*facts.TraefikRoute) {
 	for _, route := range routes {
+		routeKey := objectKey{route.Ref.Kind, route.Ref.Namespace, route.Ref.Name}
 		for _, b := range route.Backends {
-			r.byService[objectKey{"Service", b.Service.Namespace, b.Service.Name}] = objectKey{route.Ref.Kind, route.Ref.Namespace,
-				route.Ref.Name}
+			r.byService[objectKey{"Service", b.Service.Namespace, b.Service.Name}] = routeKey
 		}
 	}
 }
 
-// standInHostPattern matches the names with a stand-in in a field such as the rule of an IngressRoute.
+// standInHostPattern finds hostnames that contain a stand-in within a longer value, such as the rule of a Traefik
+// IngressRoute.
 var standInHostPattern = regexp.MustCompile(`[a-z0-9.-]*unknown-[a-z0-9.-]*`)
 
-// ExplainMissingRoute says why an Ingress or a route for a host may exist although the files have none.
+// ExplainMissingRoute explains why an Ingress or route for host may exist although the files contain none.
 func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 	if host == "" {
 		return model.Finding{}
 	}
 
+	mayBeHost := func(word string) bool { return word != host && e.set.Placeholders.mayEqual(word, host) }
 	for _, o := range e.set.objects {
+		if !strings.Contains(o.kind, "Ingress") && !strings.HasSuffix(o.kind, "Route") {
+			continue
+		}
 		for _, value := range o.variables {
-			mayBeHost := func(word string) bool { return word != host && e.set.Placeholders.mayEqual(word, host) }
-			if strings.Contains(o.kind, "Ingress") || strings.HasSuffix(o.kind, "Route") {
-				if hostField.MatchString(value.field) && slices.ContainsFunc(standInHostPattern.FindAllString(value.standIn, -1), mayBeHost) {
-					return placeholderFinding(fmt.Sprint(o.objectKey, " may have it"))
-				}
+			if !hostField.MatchString(value.field) {
+				continue
+			}
+			hosts := standInHostPattern.FindAllString(value.standIn, -1)
+			if slices.ContainsFunc(hosts, mayBeHost) {
+				return placeholderFinding(fmt.Sprint(o.objectKey, " may have it"))
 			}
 		}
 	}
@@ -74,12 +84,14 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 	}
 
 	return e.explainBySource(func(src repository.UnrenderedSource) bool {
-		return bytes.Contains(src.Values, []byte(`"`+firstLabel+".")) || bytes.Contains(src.Values, []byte("`"+firstLabel+".")) ||
-			(src.Release != "" && (hasWords(src.Release, firstLabel) || hasWords(firstLabel, src.Release)))
+		inValues := bytes.Contains(src.Values, []byte(`"`+firstLabel+".")) ||
+			bytes.Contains(src.Values, []byte("`"+firstLabel+"."))
+		inReleaseName := src.Release != "" && (hasWords(src.Release, firstLabel) || hasWords(firstLabel, src.Release))
+		return inValues || inReleaseName
 	})
 }
 
 var hostField = regexp.MustCompile(`\.(host|match|hostnames\.\d+)$`)
 
-// nonRoutingKinds name hosts, and route nothing.
+// nonRoutingKinds lists kinds that mention hostnames but do not route traffic.
 var nonRoutingKinds = []string{"Certificate", "DNSEndpoint", "Probe", "PrometheusRule"}

@@ -13,23 +13,26 @@ import (
 )
 
 var (
-	// serviceAffixPattern matches the words that people add to the name of a Service in one place, and forget in another.
+	// serviceAffixPattern matches prefixes and suffixes such as "-svc", which are often forgotten in references to a
+	// Service.
 	serviceAffixPattern = regexp.MustCompile(`^(svc|service|srv)-|-?(svc|service|srv)$`)
-	// databaseGroupPattern matches the API groups of operators whose Services are no backends of Ingresses or HTTPRoutes.
+	// databaseGroupPattern matches the API groups of database operators. Their Services are never HTTP backends.
 	databaseGroupPattern = regexp.MustCompile(`postgres|mysql|maria|percona|redis|valkey|dragonfly|mongo|zalan\.do`)
 )
 
+// hasWords reports whether part occurs in name as whole, dash-separated words.
 func hasWords(name, part string) bool { return strings.Contains("-"+name+"-", "-"+part+"-") }
 
-// SuggestName returns the Service or Gateway that was probably meant in place of a missing one. It returns "" if there
-// is none, or if a release or a resource explains the missing name.
+// SuggestName returns the Service or Gateway that was probably meant instead of a missing one. It returns "" if there
+// is no candidate, or if an unrendered release or a custom resource may create the missing object.
 func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 	k := objectKey{missing.Kind, missing.Namespace, missing.Name}
 	firstWord, _, _ := strings.Cut(k.name, "-")
 	mentionsFirstWord := func(m repository.UnrenderedSource) bool { // such as the URL of a remote base
 		return m.Release == "" && strings.Contains(strings.ReplaceAll(strings.ToLower(m.Name), "-", ""), firstWord)
 	}
-	if e.set.byKey[k] != nil || e.explainByName(k).Text != "" || e.explainBySourceIn(k.namespace, mentionsFirstWord).Text != "" {
+	if e.set.byKey[k] != nil || e.explainByName(k).Text != "" ||
+		e.explainBySourceIn(k.namespace, mentionsFirstWord).Text != "" {
 		return ""
 	}
 
@@ -38,28 +41,58 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 			continue
 		}
 
-		same := o.namespace == k.namespace && serviceAffixPattern.ReplaceAllString(o.name, "") == serviceAffixPattern.ReplaceAllString(k.name, "")
-		near := same || (o.name == k.name && e.explainNamespaceMismatch(o.namespace, k.namespace).Text == "" &&
-			!(o.borrowed && k.namespace == e.set.defaultNamespace)) ||
-			(o.namespace == k.namespace && k.kind == "Service" && e.set.Routes.RouteToService(o.namespace, o.name) == "" &&
-				(hasWords(k.name, o.name) || (strings.HasPrefix(o.name, k.name) && !hasWords(o.name, k.name)) ||
-					(o.doc != nil && o.doc.Chart != nil && hasWords(o.name, k.name))))
-		if near && !slices.ContainsFunc(e.set.operatorResources[k.namespace], func(c *object) bool {
-			return (hasWords(k.name, c.name) || hasWords(k.name, strings.ToLower(c.kind))) &&
-				!(same && databaseGroupPattern.MatchString(c.apiGroup()))
-		}) {
+		differsByAffix := o.namespace == k.namespace && trimServiceAffix(o.name) == trimServiceAffix(k.name)
+		inOtherNamespace := o.name == k.name && e.isWrongNamespace(o, k.namespace)
+		if !differsByAffix && !inOtherNamespace && !e.isUnroutedServiceLike(o, k) {
+			continue
+		}
+
+		mayCreateMissing := func(resource *object) bool {
+			if differsByAffix && databaseGroupPattern.MatchString(resource.apiGroup()) {
+				return false
+			}
+			return hasWords(k.name, resource.name) || hasWords(k.name, strings.ToLower(resource.kind))
+		}
+		if !slices.ContainsFunc(e.set.operatorResources[k.namespace], mayCreateMissing) {
 			return o.objectKey.String()
 		}
 	}
 	return ""
 }
 
-// SuggestClasses returns the IngressClasses of the files if an Ingress is the only one that names another class, and
-// nothing in the files may install a controller for that. Clusters bring classes of their own, so it takes two
-// Ingresses of the known classes too.
+func trimServiceAffix(name string) string {
+	return serviceAffixPattern.ReplaceAllString(name, "")
+}
+
+// isUnroutedServiceLike reports whether o is a Service that no route uses, in the namespace of the missing Service and
+// with a name that overlaps the missing name.
+func (e *UnrenderedSources) isUnroutedServiceLike(o *object, missing objectKey) bool {
+	if missing.kind != "Service" || o.namespace != missing.namespace {
+		return false
+	}
+	if e.set.Routes.RouteToService(o.namespace, o.name) != "" {
+		return false
+	}
+
+	if hasWords(missing.name, o.name) {
+		return true
+	}
+	if hasWords(o.name, missing.name) {
+		return o.doc != nil && o.doc.Chart != nil // charts add words such as the release name
+	}
+	return strings.HasPrefix(o.name, missing.name)
+}
+
+// SuggestClasses returns the IngressClasses in the files if class looks like a mistake: exactly one Ingress uses it,
+// and nothing in the files may install a controller for it. Clusters often come with their own classes, so at least two
+// Ingresses must also use the classes in the files.
 func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
 	ingressesByClass := map[string]map[objectKey]bool{}
-	knownClassUses := 0
+	mayInstallController := func(src repository.UnrenderedSource) bool {
+		return strings.Contains(src.Name, class) || bytes.Contains(src.Values, []byte(class)) ||
+			strings.Contains(src.Name, "ingress") || strings.Contains(src.Name, "load-balancer")
+	}
+
 	for _, s := range e.allSets {
 		for _, o := range s.objects {
 			if i, ok := o.typed.(*networkingv1.Ingress); ok && i.Spec.IngressClassName != nil {
@@ -73,19 +106,19 @@ func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
 			}
 		}
 
-		if slices.ContainsFunc(s.Unrendered.root.Unrendered, func(m repository.UnrenderedSource) bool {
-			return strings.Contains(m.Name, class) || bytes.Contains(m.Values, []byte(class)) ||
-				strings.Contains(m.Name, "ingress") || strings.Contains(m.Name, "load-balancer")
-		}) {
+		if slices.ContainsFunc(s.Unrendered.root.Unrendered, mayInstallController) {
 			return nil
 		}
 	}
 
+	knownClassUses := 0
 	for _, name := range known {
 		knownClassUses += len(ingressesByClass[name])
 	}
 
-	if slices.Contains(known, class) || len(ingressesByClass[class]) != 1 || knownClassUses < 2 || e.set.Placeholders.Restore(class) != class {
+	isOutlier := !slices.Contains(known, class) && len(ingressesByClass[class]) == 1 && knownClassUses >= 2
+	hasVariable := e.set.Placeholders.Restore(class) != class
+	if !isOutlier || hasVariable {
 		return nil
 	}
 	return known

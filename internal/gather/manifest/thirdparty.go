@@ -8,22 +8,23 @@ import (
 	"minato/internal/model"
 )
 
-// readThirdParty keeps a policy or a route of another API. A policy keeps its variables as written: no stand-in for an
-// address or a port would be right.
+// readThirdParty stores a third-party policy or route. A policy keeps its variables unsubstituted, because any stand-in
+// for an address or a port would be misleading.
 func (s *Set) readThirdParty(o *object, originalJSON []byte) {
 	v := thirdparty.NewObject(o.apiGroup(), o.kind, model.ObjectName{Namespace: o.namespace, Name: o.name}, originalJSON)
 	v.HasPlaceholders = len(o.variables) > 0
 	if !thirdparty.IsPolicyGroup(v.Group) {
 		v.JSON = o.json
 	}
+
 	o.kind = v.Ref.Kind
 	o.namespace = v.Ref.Namespace
 	o.thirdParty = &v
 	s.addObject(o)
 }
 
-// collectThirdParty fills Vendors. Traefik's settings may be in a workload, in the values of a chart, or in k3s's
-// HelmChartConfig, and any root may have them.
+// collectThirdParty fills the ThirdParty field of each Set. Traefik's configuration is gathered from all roots, because
+// it may be in a workload, in chart values or in a k3s HelmChartConfig.
 func collectThirdParty(sets []*Set) {
 	var traefik strings.Builder
 	for _, s := range sets {

@@ -7,7 +7,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Errors lists the documents that cannot be read, and the objects that the API would reject.
+// Errors returns one message for each unreadable document and each object that the API server would reject, without
+// duplicates.
 func Errors(sets []*Set) (messages []string) {
 	for _, s := range sets {
 		for _, text := range s.problemMessages(false) {
@@ -19,7 +20,7 @@ func Errors(sets []*Set) (messages []string) {
 	return messages
 }
 
-// UnrenderedCount counts the charts, remote bases and other sources of the Set's root.
+// UnrenderedCount returns the number of distinct charts, remote bases and other sources that were not rendered.
 func (s *Set) UnrenderedCount() int {
 	distinct := map[[3]string]bool{}
 	for _, src := range s.Unrendered.root.Unrendered {
@@ -28,13 +29,14 @@ func (s *Set) UnrenderedCount() int {
 	return len(distinct)
 }
 
-// IsIncomplete reports whether files or sources that may have objects were not read.
+// IsIncomplete reports whether a file or source that may contain objects was skipped.
 func (s *Set) IsIncomplete() bool {
 	return slices.ContainsFunc(s.Problems, func(p document.Diagnostic) bool {
 		return p.Warning && (p.Object.Kind == "" || p.Reason == document.ReasonUnrendered)
 	})
 }
 
+// problemMessages formats either the warnings or the errors of the Set. It skips problems that have a Code.
 func (s *Set) problemMessages(warnings bool) (messages []string) {
 	for _, p := range s.Problems {
 		if p.Warning == warnings && p.Code == "" {
@@ -44,7 +46,8 @@ func (s *Set) problemMessages(warnings bool) (messages []string) {
 	return messages
 }
 
-// UnusedParts names the parts of the files that no answer has used.
+// UnusedParts describes the input that the analysis ignored: warnings, unresolved variables, unknown kinds and skipped
+// files.
 func (s *Set) UnusedParts() []string {
 	parts := s.problemMessages(true)
 	for _, variable := range s.Placeholders.usedVariables() {

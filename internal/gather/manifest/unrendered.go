@@ -16,26 +16,29 @@ import (
 	"minato/internal/text/plural"
 )
 
-// UnrenderedSources is what may be deployed beside a Set: by its charts, remote bases and operators, and by the other
-// roots. Each method says why something that the Set lacks may exist, and how to find out. The answer is zero if there
-// is no such reason.
+// UnrenderedSources describes everything that may be deployed in addition to a Set: unrendered charts, remote bases,
+// operators and other roots.
+//
+// Its Explain methods return a Finding that says why a missing object may still exist, and how to check. They return
+// the zero Finding if there is no such reason.
 type UnrenderedSources struct {
-	unseenReasons        map[model.ObjectRef]string // the answers of Unseen
-	byPartialKey         map[objectKey][]*object    // by keys without a name or without a namespace
+	unseenReasons        map[model.ObjectRef]string // cached results of UnseenReason
+	byPartialKey         map[objectKey][]*object    // index by kind and name, and by kind and namespace
 	set                  *Set
 	root                 *repository.Root
-	allSets              []*Set   // of all roots
-	unknownKinds         []string // of all roots
-	hasRenderedDocuments bool     // the root has kustomizations or charts, so a plain file is not simply applied as it is
-	namespacelessSource  string   // what leaves an object without a namespace, if the user has named none
+	allSets              []*Set   // the Sets of all roots
+	unknownKinds         []string // the UnknownKinds of all roots
+	hasRenderedDocuments bool     // the root has kustomizations or charts, so plain files may not be applied as is
+	namespacelessSource  string   // describes the source that sets no namespace; empty if there is none, or -n sets one
 }
 
-// uncheckedFinding is a reason that only the cluster can settle.
+// uncheckedFinding returns a Finding for a question that only the live cluster can answer.
 func uncheckedFinding(format string, args ...any) model.Finding {
 	return model.UncheckedObject.Findingf(format, args...).Fixf("ask the cluster with --context")
 }
 
-// explainByName answers for an object whose name points to its source.
+// explainByName looks for a source that the missing object's name points to: an unrendered release, an object whose
+// name contains a variable, or another root.
 func (e *UnrenderedSources) explainByName(k objectKey) model.Finding {
 	return cmp.Or(e.explainByRelease(k.namespace, k.name), e.set.Placeholders.explainObjectName(k),
 		e.explainByOtherRoot(func(other *Set) bool {
@@ -43,6 +46,7 @@ func (e *UnrenderedSources) explainByName(k objectKey) model.Finding {
 		}))
 }
 
+// explainPodsInOtherRoot looks for another root that deploys, or may deploy, the pods selected by svc.
 func (e *UnrenderedSources) explainPodsInOtherRoot(svc *corev1.Service) model.Finding {
 	values := slices.Collect(maps.Values(svc.Spec.Selector))
 	return e.explainByOtherRoot(func(other *Set) bool {
@@ -50,25 +54,36 @@ func (e *UnrenderedSources) explainPodsInOtherRoot(svc *corev1.Service) model.Fi
 	})
 }
 
-// explainNamespaceMismatch answers for two objects in different namespaces. A base often leaves its namespace to whoever applies it.
+// explainNamespaceMismatch explains why objects in namespaces a and b may end up in the same namespace: a base often
+// sets no namespace, and leaves the choice to whoever applies it.
 func (e *UnrenderedSources) explainNamespaceMismatch(a, b string) model.Finding {
 	if e.namespacelessSource != "" && (a == corev1.NamespaceDefault || b == corev1.NamespaceDefault) {
-		return uncheckedFinding("%s sets no namespace, and -n names none", e.namespacelessSource).Fixf("give -n the one that it is applied in")
+		return uncheckedFinding("%s sets no namespace, and -n names none",
+			e.namespacelessSource).Fixf("give -n the one that it is applied in")
 	}
 	return model.Finding{}
 }
 
+// isWrongNamespace reports whether a reference that has o's name but another namespace is probably meant for o.
+func (e *UnrenderedSources) isWrongNamespace(o *object, referenced string) bool {
+	if o.borrowed && referenced == e.set.defaultNamespace {
+		return false
+	}
+	return e.explainNamespaceMismatch(o.namespace, referenced).Text == ""
+}
+
+// explainByOtherRoot names the first other root that matches and that can be deployed together with this one.
 func (e *UnrenderedSources) explainByOtherRoot(matches func(*Set) bool) model.Finding {
 	for _, other := range e.allSets {
-		if root := other.Unrendered.root; other != e.set && matches(other) && !root.ConflictsWith(e.root) {
+		if other != e.set && matches(other) && !other.Unrendered.root.ConflictsWith(e.root) {
 			return uncheckedFinding("see %s: that root is checked apart, but may be deployed too", other.Root)
 		}
 	}
 	return model.Finding{}
 }
 
-// explainByRelease answers for a maker whose release is part of one of the words, or whose values have one of them. Charts keep
-// the name of a release in one piece.
+// explainByRelease looks for an unrendered source whose release name is part of one of the words, or whose values
+// contain one of them. Charts usually embed the whole release name in the names of their objects.
 func (e *UnrenderedSources) explainByRelease(namespace string, words ...string) model.Finding {
 	return e.explainBySourceIn(namespace, func(src repository.UnrenderedSource) bool {
 		return slices.ContainsFunc(words, func(word string) bool {
@@ -78,21 +93,25 @@ func (e *UnrenderedSources) explainByRelease(namespace string, words ...string) 
 	})
 }
 
-// parentRefsPattern matches values that only refer to a Gateway.
+// parentRefsPattern matches the parentRefs in chart values. They refer to a Gateway, but do not create it.
 var parentRefsPattern = regexp.MustCompile(`"parentRefs":\[[^\]]*`)
 
+// hasValue reports whether the JSON values of a chart contain word as a string value, outside of parentRefs.
 func hasValue(values []byte, word string) bool {
 	value := []byte(":" + strconv.Quote(word))
 	return bytes.Contains(values, value) && bytes.Contains(parentRefsPattern.ReplaceAll(values, nil), value)
 }
 
-// explainBySimilarRelease answers for a maker whose release has nearly this name, so that a reader may notice a typing error.
+// explainBySimilarRelease looks for an unrendered source whose release name is close to name. Showing that source helps
+// the user spot a typo.
 func (e *UnrenderedSources) explainBySimilarRelease(namespace, name string) model.Finding {
-	return e.explainBySourceIn(namespace, func(src repository.UnrenderedSource) bool { return isSimilar(src.Release, name) })
+	return e.explainBySourceIn(namespace, func(src repository.UnrenderedSource) bool {
+		return isSimilar(src.Release, name)
+	})
 }
 
-// explainByNamespace answers for any maker of a namespace. One without a namespace counts for the default one, for those in which the
-// files have no pods, and for one that is part of its name.
+// explainByNamespace looks for any unrendered source that deploys to a namespace. A source without a namespace counts
+// only if the namespace is the default one, has no pods in the files, or appears in the source's name.
 func (e *UnrenderedSources) explainByNamespace(namespace string) model.Finding {
 	normalize := func(name string) string { return nonAlphanumeric.ReplaceAllString(strings.ToLower(name), "") }
 	acceptsAnySource := namespace == e.set.defaultNamespace || len(e.set.declaredPods(namespace)) == 0
@@ -101,13 +120,17 @@ func (e *UnrenderedSources) explainByNamespace(namespace string) model.Finding {
 	})
 }
 
-func (e *UnrenderedSources) explainBySourceIn(namespace string, matches func(repository.UnrenderedSource) bool) model.Finding {
+// explainBySourceIn is like explainBySource, but only considers sources that may deploy to the given namespace.
+func (e *UnrenderedSources) explainBySourceIn(
+	namespace string, matches func(repository.UnrenderedSource) bool,
+) model.Finding {
 	return e.explainBySource(func(src repository.UnrenderedSource) bool {
-		return (src.Namespace == namespace || src.Namespace == "" || variablePattern.MatchString(src.Namespace)) && matches(src)
+		mayDeployHere := src.Namespace == namespace || src.Namespace == "" || variablePattern.MatchString(src.Namespace)
+		return mayDeployHere && matches(src)
 	})
 }
 
-// explainBySource answers for the makers of all namespaces.
+// explainBySource returns a Finding that names all matching unrendered sources, or the zero Finding if none match.
 func (e *UnrenderedSources) explainBySource(matches func(repository.UnrenderedSource) bool) model.Finding {
 	var names []string
 	hasChart := false
@@ -123,18 +146,21 @@ func (e *UnrenderedSources) explainBySource(matches func(repository.UnrenderedSo
 		return model.Finding{}
 	}
 
-	why := uncheckedFinding("%s %s not rendered, and may create this", plural.List(names, 2),
-		map[bool]string{true: "was", false: "were"}[len(names) == 1])
-	if hasChart {
-		return why.Fixf("render the charts with --helm --helm-download, or %s", why.Fix)
+	verb := "were"
+	if len(names) == 1 {
+		verb = "was"
 	}
-	return why
+	finding := uncheckedFinding("%s %s not rendered, and may create this", plural.List(names, 2), verb)
+	if hasChart {
+		return finding.Fixf("render the charts with --helm --helm-download, or %s", finding.Fix)
+	}
+	return finding
 }
 
-// policyValuePattern matches the values of a chart that has policies.
+// policyValuePattern matches chart values that mention NetworkPolicies.
 var policyValuePattern = regexp.MustCompile(`(?i)networkpolic`)
 
-// ExplainMissingPolicies says why further policies may hold in a namespace.
+// ExplainMissingPolicies explains why a namespace may have more network policies than the files show.
 func (e *UnrenderedSources) ExplainMissingPolicies(namespace string) model.Finding {
 	chart := e.explainBySourceIn(namespace, func(src repository.UnrenderedSource) bool {
 		return (src.Namespace != "" && policyValuePattern.Match(src.Values)) || strings.Contains(src.Release, "polic")
@@ -147,19 +173,23 @@ func (e *UnrenderedSources) ExplainMissingPolicies(namespace string) model.Findi
 	}))
 }
 
-// ExplainMissingClients says why a namespace may have further pods, or further policies that admit some.
+// ExplainMissingClients explains why a namespace may have more client pods, or more policies that admit clients, than
+// the files show.
 func (e *UnrenderedSources) ExplainMissingClients(namespace string) model.Finding {
-	return cmp.Or(e.ExplainMissingPolicies(namespace), e.explainByCreator(namespace, "the clients", "pods", "jobs", "deployments"),
+	return cmp.Or(e.ExplainMissingPolicies(namespace),
+		e.explainByCreator(namespace, "the clients", "pods", "jobs", "deployments"),
 		e.explainByOtherRoot(func(other *Set) bool { return len(other.declaredPods(namespace)) > 0 }))
 }
 
-// ExplainMissingKinds says why further objects of some kinds may exist, for a finding with a Cause.
+// ExplainMissingKinds explains why more objects of the given kinds may exist. cause is the Cause of the finding that
+// those objects could invalidate.
 func (e *UnrenderedSources) ExplainMissingKinds(kinds model.UnreadKinds, cause model.ObjectRef) model.Finding {
 	switch {
 	case kinds&model.UnreadServices != 0 && cause.Kind == "Service" && cause.Name != "":
 		return e.ExplainMissingService(cause.Namespace, cause.Name)
 	case kinds&(model.UnreadServices|model.UnreadMiddlewares) != 0 && cause.Name != "":
-		return e.explainMissingObject(objectKey{cause.Kind, cause.Namespace, cause.Name}, e.explainByNamespace(cause.Namespace))
+		return e.explainMissingObject(objectKey{cause.Kind, cause.Namespace, cause.Name},
+			e.explainByNamespace(cause.Namespace))
 	case kinds&model.UnreadBackends != 0:
 		return e.ExplainMissingPods(cause.Namespace, cause.Name)
 	case kinds&model.UnreadRoutes != 0:

@@ -24,14 +24,16 @@ import (
 
 const classAnnotation = "kubernetes.io/ingress.class"
 
-// fieldErrors collects the reasons why the API would reject an object.
+// fieldErrors collects the reasons why the API server would reject an object.
 type fieldErrors field.ErrorList
 
-// validateObject applies the API's rules for names, labels, selectors, ports and addresses. The API has many more.
+// validateObject applies a subset of the API server's validation: the rules for names, labels, selectors, ports and
+// addresses.
 func validateObject(o *object) fieldErrors {
 	var f fieldErrors
 	meta := field.NewPath("metadata")
 	spec := field.NewPath("spec")
+
 	isName := validation.IsDNS1123Subdomain
 	if o.kind == "Service" || o.kind == "Namespace" {
 		isName = validation.IsDNS1123Label
@@ -42,8 +44,8 @@ func validateObject(o *object) fieldErrors {
 	if o.namespace != "" {
 		f.checkRule(meta.Child("namespace"), o.namespace, validation.IsDNS1123Label)
 	}
-
 	f.checkLabels(meta.Child("labels"), o.meta.Labels)
+
 	switch t := o.typed.(type) {
 	case *corev1.Service:
 		f.checkService(spec, &t.Spec)
@@ -73,7 +75,8 @@ func validateObject(o *object) fieldErrors {
 	return f
 }
 
-// checkRule records the first complaint of a rule, without the examples and regular expressions that follow it.
+// checkRule validates value with rule and records the first error message, without its trailing examples and regular
+// expressions.
 func (f *fieldErrors) checkRule(path *field.Path, value string, rule func(string) []string) {
 	if complaints := rule(value); len(complaints) > 0 {
 		short, _, _ := strings.Cut(complaints[0], " (e.g.")
@@ -81,6 +84,7 @@ func (f *fieldErrors) checkRule(path *field.Path, value string, rule func(string
 	}
 }
 
+// require records a "required" error unless present is true. It returns present.
 func (f *fieldErrors) require(path *field.Path, present bool, detail string) bool {
 	if !present {
 		*f = append(*f, field.Required(path, detail))
@@ -88,12 +92,14 @@ func (f *fieldErrors) require(path *field.Path, present bool, detail string) boo
 	return present
 }
 
+// forbid records a "forbidden" error if present is true.
 func (f *fieldErrors) forbid(path *field.Path, present bool, detail string) {
 	if present {
 		*f = append(*f, field.Forbidden(path, detail))
 	}
 }
 
+// checkUnique records a "duplicate" error if value is already in seen, and then adds it.
 func (f *fieldErrors) checkUnique(path *field.Path, value string, seen map[string]bool) {
 	if seen[value] {
 		*f = append(*f, field.Duplicate(path, value))
@@ -144,6 +150,7 @@ func (f *fieldErrors) checkService(path *field.Path, spec *corev1.ServiceSpec) {
 	checkOneOf(f, path.Child("type"), spec.Type, "ClusterIP", "NodePort", "LoadBalancer", "ExternalName")
 	checkOneOf(f, path.Child("sessionAffinity"), spec.SessionAffinity, "None", "ClientIP")
 	f.checkLabels(path.Child("selector"), spec.Selector)
+
 	switch {
 	case spec.Type == corev1.ServiceTypeExternalName:
 		f.checkRule(path.Child("externalName"), strings.TrimSuffix(spec.ExternalName, "."), validation.IsDNS1123Subdomain)
@@ -209,12 +216,15 @@ func (f *fieldErrors) checkService(path *field.Path, spec *corev1.ServiceSpec) {
 func (f *fieldErrors) checkLoadBalancer(path *field.Path, spec *corev1.ServiceSpec) {
 	const detail = "only a Service of type LoadBalancer may have it"
 	notLoadBalancer := spec.Type != corev1.ServiceTypeLoadBalancer
+
 	f.forbid(path.Child("loadBalancerSourceRanges"), notLoadBalancer && len(spec.LoadBalancerSourceRanges) > 0, detail)
 	f.forbid(path.Child("loadBalancerClass"), notLoadBalancer && spec.LoadBalancerClass != nil, detail)
-	f.forbid(path.Child("allocateLoadBalancerNodePorts"), notLoadBalancer && spec.AllocateLoadBalancerNodePorts != nil, detail)
-	f.forbid(path.Child("healthCheckNodePort"), spec.HealthCheckNodePort != 0 &&
-		(notLoadBalancer || spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal),
+	f.forbid(path.Child("allocateLoadBalancerNodePorts"), notLoadBalancer && spec.AllocateLoadBalancerNodePorts != nil,
+		detail)
+	needsHealthCheck := !notLoadBalancer && spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+	f.forbid(path.Child("healthCheckNodePort"), spec.HealthCheckNodePort != 0 && !needsHealthCheck,
 		detail+", with externalTrafficPolicy: Local")
+
 	for i, block := range spec.LoadBalancerSourceRanges {
 		f.checkRule(path.Child("loadBalancerSourceRanges").Index(i), strings.TrimSpace(block), validateCIDR)
 	}
@@ -228,6 +238,7 @@ func (f *fieldErrors) checkSubset(path *field.Path, subset corev1.EndpointSubset
 	for i, a := range subset.NotReadyAddresses {
 		f.checkRule(path.Child("notReadyAddresses").Index(i).Child("ip"), a.IP, validateRoutableIP)
 	}
+
 	for i, p := range subset.Ports {
 		path := path.Child("ports").Index(i)
 		f.require(path.Child("name"), p.Name != "" || len(subset.Ports) == 1, "each of several ports needs a name")
@@ -267,10 +278,11 @@ func (f *fieldErrors) checkWorkload(kind string, w *workload) {
 	f.require(root.Child("selector"), !needsSelector || !emptySelector, "")
 	if !emptySelector {
 		f.checkSelector(root.Child("selector"), w.selector)
-		if s, err := metav1.LabelSelectorAsSelector(w.selector); err == nil && kind != "Job" && kind != "CronJob" &&
-			!s.Matches(labels.Set(w.template.Labels)) {
+		selector, err := metav1.LabelSelectorAsSelector(w.selector)
+		isJob := kind == "Job" || kind == "CronJob"
+		if err == nil && !isJob && !selector.Matches(labels.Set(w.template.Labels)) {
 			*f = append(*f, field.Invalid(field.NewPath(w.templatePath+"metadata", "labels"),
-				labels.Set(w.template.Labels).String(), "the labels do not match spec.selector, which is "+s.String()))
+				labels.Set(w.template.Labels).String(), "the labels do not match spec.selector, which is "+selector.String()))
 		}
 	}
 
@@ -278,12 +290,12 @@ func (f *fieldErrors) checkWorkload(kind string, w *workload) {
 	checkOneOf(f, spec.Child("dnsPolicy"), w.template.Spec.DNSPolicy, "ClusterFirst", "ClusterFirstWithHostNet", "Default",
 		"None")
 	dns := ptr.Deref(w.template.Spec.DNSConfig, corev1.PodDNSConfig{})
-	f.require(spec.Child("dnsConfig", "nameservers"), w.template.Spec.DNSPolicy != corev1.DNSNone ||
-		len(dns.Nameservers) > 0, "dnsPolicy is None")
+	hasNameservers := w.template.Spec.DNSPolicy != corev1.DNSNone || len(dns.Nameservers) > 0
+	f.require(spec.Child("dnsConfig", "nameservers"), hasNameservers, "dnsPolicy is None")
+
 	for i, c := range w.template.Spec.Containers {
 		f.checkContainerPorts(spec.Child("containers").Index(i), c.Ports)
 	}
-
 	for i, c := range w.template.Spec.InitContainers {
 		f.checkContainerPorts(spec.Child("initContainers").Index(i), c.Ports)
 	}
@@ -302,6 +314,7 @@ func (f *fieldErrors) checkContainerPorts(container *field.Path, ports []corev1.
 	}
 }
 
+// uncleanPath matches sequences that are not allowed in Ingress paths of type Prefix or Exact.
 var uncleanPath = regexp.MustCompile(`//|%2[fF]|/\.\.?(/|$)`)
 
 func (f *fieldErrors) checkIngress(path *field.Path, spec *networkingv1.IngressSpec) {
@@ -342,6 +355,7 @@ func (f *fieldErrors) checkIngressBackend(path *field.Path, b *networkingv1.Ingr
 		return
 	}
 	f.checkRule(path.Child("service", "name"), b.Service.Name, validation.IsDNS1123Label)
+
 	path = path.Child("service", "port")
 	port := b.Service.Port
 	f.forbid(path, port.Name != "" && port.Number != 0, "a port has either a name or a number")
@@ -365,6 +379,7 @@ func (f *fieldErrors) checkNetworkPolicy(path *field.Path, spec *networkingv1.Ne
 	}
 }
 
+// checkPolicyRule validates one NetworkPolicy rule. side is the name of the field that holds the peers: "from" or "to".
 func (f *fieldErrors) checkPolicyRule(rule *field.Path, side string, peers []networkingv1.NetworkPolicyPeer,
 	ports []networkingv1.NetworkPolicyPort) {
 	for i, p := range ports {
@@ -373,9 +388,10 @@ func (f *fieldErrors) checkPolicyRule(rule *field.Path, side string, peers []net
 		if p.Port != nil {
 			f.checkPort(path.Child("port"), *p.Port)
 		}
-		f.forbid(path.Child("endPort"), p.EndPort != nil &&
-			(p.Port == nil || p.Port.Type == intstr.String || p.Port.IntVal > *p.EndPort),
-			"it needs a port with a number that is not greater")
+		if p.EndPort != nil {
+			isValidRange := p.Port != nil && p.Port.Type != intstr.String && p.Port.IntVal <= *p.EndPort
+			f.forbid(path.Child("endPort"), !isValidRange, "it needs a port with a number that is not greater")
+		}
 	}
 
 	for i, p := range peers {

@@ -14,7 +14,7 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// checkGatewayAPI applies those rules of the Gateway API's CRDs that connections depend on.
+// checkGatewayAPI applies the validation rules of the Gateway API CRDs that affect connections.
 func (f *fieldErrors) checkGatewayAPI(spec *field.Path, o *object) {
 	switch t := o.typed.(type) {
 	case *gatewayv1.GatewayClass:
@@ -38,6 +38,7 @@ func (f *fieldErrors) checkGatewayAPI(spec *field.Path, o *object) {
 	}
 }
 
+// validateHostname checks that s is a DNS name, optionally with a leading wildcard label.
 func validateHostname(s string) []string {
 	return validation.IsDNS1123Subdomain(strings.TrimPrefix(s, "*."))
 }
@@ -50,7 +51,8 @@ func (f *fieldErrors) checkPortNumber(path *field.Path, port gatewayv1.PortNumbe
 
 func (f *fieldErrors) checkListeners(list *field.Path, listeners []gatewayv1.Listener) {
 	f.require(list, len(listeners) > 0, "")
-	names, sockets := map[string]bool{}, map[string]bool{}
+	names := map[string]bool{}
+	sockets := map[string]bool{}
 	for i, l := range listeners {
 		path := list.Index(i)
 		if f.require(path.Child("name"), l.Name != "", "") {
@@ -60,7 +62,8 @@ func (f *fieldErrors) checkListeners(list *field.Path, listeners []gatewayv1.Lis
 
 		f.checkPortNumber(path.Child("port"), l.Port)
 		f.require(path.Child("protocol"), l.Protocol != "", "")
-		f.checkUnique(path, strings.TrimSpace(fmt.Sprint(l.Protocol, " ", l.Port, " ", ptr.Deref(l.Hostname, ""))), sockets)
+		socket := strings.TrimSpace(fmt.Sprint(l.Protocol, " ", l.Port, " ", ptr.Deref(l.Hostname, "")))
+		f.checkUnique(path, socket, sockets)
 		if l.Hostname != nil {
 			f.checkRule(path.Child("hostname"), string(*l.Hostname), validateHostname)
 		}
@@ -112,8 +115,8 @@ func (f *fieldErrors) checkHTTPRule(rulePath *field.Path, rule gatewayv1.HTTPRou
 		kind := ptr.Deref(path.Type, gatewayv1.PathMatchPathPrefix)
 		fieldPath := rulePath.Child("matches").Index(i).Child("path")
 		checkOneOf(f, fieldPath.Child("type"), kind, "Exact", "PathPrefix", "RegularExpression")
-		f.forbid(fieldPath.Child("value"), kind != "RegularExpression" && !strings.HasPrefix(ptr.Deref(path.Value, "/"), "/"),
-			`it must start with "/"`)
+		isAbsolute := strings.HasPrefix(ptr.Deref(path.Value, "/"), "/")
+		f.forbid(fieldPath.Child("value"), kind != "RegularExpression" && !isAbsolute, `it must start with "/"`)
 		hasSinglePrefixMatch = hasSinglePrefixMatch && kind == gatewayv1.PathMatchPathPrefix
 	}
 
@@ -136,11 +139,11 @@ func (f *fieldErrors) checkHTTPRule(rulePath *field.Path, rule gatewayv1.HTTPRou
 		}
 
 		f.forbid(fieldPath, filter.RequestRedirect != nil && len(rule.BackendRefs) > 0, "a redirect has no backendRefs")
+
 		pathModifier := ptr.Deref(filter.URLRewrite, gatewayv1.HTTPURLRewriteFilter{}).Path
 		if filter.RequestRedirect != nil {
 			pathModifier = filter.RequestRedirect.Path
 		}
-
 		f.forbid(fieldPath, pathModifier != nil && pathModifier.ReplacePrefixMatch != nil && !hasSinglePrefixMatch,
 			"replacePrefixMatch needs exactly one match, of the type PathPrefix")
 	}
