@@ -1,5 +1,5 @@
-// Package document cuts files of YAML and JSON into documents, and finds the line of a field in them. A document that a
-// tool has rendered still knows where its fields are written.
+// Package document splits YAML and JSON files into documents and finds the line on which a field is defined. Documents
+// rendered by Helm or kustomize keep the source positions of their fields.
 package document
 
 import (
@@ -21,48 +21,49 @@ import (
 
 // Document is one YAML document or JSON value of a file.
 type Document struct {
-	// Discovered says that it was found in a folder, so it need not be a manifest.
+	// Discovered is true if the document was not named by the user but found in a directory, so it may not be a manifest.
 	Discovered bool
-	// Chart is nil unless minato has had Helm render the document.
+	// Chart is set only if minato ran Helm to render the document.
 	Chart *Chart
 
-	namespace    string // for its objects that name none
+	namespace string // default for objects without a namespace
+	// identifies the kustomize run that produced it, if any
 	renderRun    string
 	file         string
-	firstLine    int // the number of its first line in the file
+	firstLine    int // line number in the file
 	text         []byte
-	helmTemplate string // from Helm's comment "# Source:"
+	helmTemplate string // from Helm's "# Source:" comment
 
 	value   []byte
 	header  *Header
 	problem *Diagnostic
-	tree    *yamlnode.Node              // parsed for the first position
-	locate  func(field string) Position // nil unless it is rendered
+	tree    *yamlnode.Node              // parsed on the first call to Locate
+	locate  func(field string) Position // set only for rendered documents
 }
 
-// Chart says how a document has come out of Helm.
+// Chart describes the Helm chart that a document was rendered from.
 type Chart struct {
 	Downloaded        bool   // the user cannot change its template
-	MissingValuesNote string // a sentence about the values that Helm did not get; empty if it got all
+	MissingValuesNote string // names the values that were unavailable for rendering; empty if none
 }
 
-// ReasonUnrendered is the reason of a Problem in a template.
+// ReasonUnrendered is the Diagnostic reason for a file that is an unrendered template.
 const ReasonUnrendered = "this is a template, not a manifest; render it first, as in " +
 	"`helm template CHART | minato explain --all -f -`"
 
-// NewRendered returns a document that a run of a tool has made from one of a file. locate finds the places that its
-// fields come from.
+// NewRendered returns a document that a tool generated from file. run identifies the tool's run, and locate maps a
+// field to its source position.
 func NewRendered(value []byte, file, run string, locate func(field string) Position) *Document {
 	return &Document{value: value, file: file, renderRun: run, locate: locate}
 }
 
-// Origin returns the file of the document, and the run of the tool that has rendered it, if there is one.
+// Origin returns the document's source file and the ID of the run that rendered it. run is empty for a plain manifest.
 func (d *Document) Origin() (file, run string) { return d.file, d.renderRun }
 
-// Template returns the file of a chart that Helm has rendered the document from, or "".
+// Template returns the chart template that Helm rendered the document from, or "".
 func (d *Document) Template() string { return d.helmTemplate }
 
-// WithContent returns a document with the same positions and another content.
+// WithContent returns a document with new JSON content and the source positions of d.
 func (d *Document) WithContent(value []byte) *Document {
 	changed := NewRendered(value, d.file, d.renderRun, d.Locate)
 	changed.Discovered = d.Discovered
@@ -71,7 +72,7 @@ func (d *Document) WithContent(value []byte) *Document {
 	return changed
 }
 
-// WithNamespace returns the document with a namespace for the objects that name none.
+// WithNamespace returns a copy of d that uses namespace as the default for its objects.
 func (d *Document) WithNamespace(namespace string) *Document {
 	copied := *d
 	copied.namespace = namespace
@@ -81,7 +82,7 @@ func (d *Document) WithNamespace(namespace string) *Document {
 // Namespace returns the namespace of the document's object, or "".
 func (d *Document) Namespace() string { return cmp.Or(d.Header().Metadata.Namespace, d.namespace) }
 
-// Mentions reports whether a word is in the document. It parses nothing.
+// Mentions reports whether the document's raw text contains word. It is cheap, because it does not parse the document.
 func (d *Document) Mentions(word string) bool {
 	if d.text == nil {
 		return bytes.Contains(d.value, []byte(word))
@@ -89,32 +90,36 @@ func (d *Document) Mentions(word string) bool {
 	return bytes.Contains(d.text, []byte(word))
 }
 
-// JSON returns the content. It is "null" for a document of a folder that is neither YAML nor meant as a manifest.
+// JSON returns the document converted to JSON, or a Diagnostic if that fails. A discovered document that is invalid and
+// does not look like a manifest yields "null" instead.
 func (d *Document) JSON() ([]byte, *Diagnostic) {
-	if d.value == nil && d.problem == nil {
-		switch value, line, err := d.toJSON(); {
-		case err == nil:
-			d.value = value
-		case d.Discovered && !typeFieldPattern.Match(d.text): // such as JSON with comments
-			d.value = []byte("null")
-		default:
-			d.problem = &Diagnostic{
-				Position: d.positionAt(line),
-				Reason:   err.Error(),
-				Warning:  err == errUnrendered && d.Discovered,
-			}
+	if d.value != nil || d.problem != nil {
+		return d.value, d.problem
+	}
+
+	value, line, err := d.toJSON()
+	switch {
+	case err == nil:
+		d.value = value
+	case d.Discovered && !typeFieldPattern.Match(d.text): // such as JSON with comments
+		d.value = []byte("null")
+	default:
+		d.problem = &Diagnostic{
+			Position: d.positionAt(line),
+			Reason:   err.Error(),
+			Warning:  err == errUnrendered && d.Discovered,
 		}
 	}
 	return d.value, d.problem
 }
 
-// DecodeLenient decodes the parts of a JSON value that fit the type.
+// DecodeLenient decodes JSON into a T and ignores errors. Fields that do not fit the type keep their zero value.
 func DecodeLenient[T any](raw []byte) (value T) {
 	_ = strictjson.UnmarshalCaseSensitivePreserveInts(raw, &value)
 	return value
 }
 
-// Header identifies the object of a document.
+// Header holds the type and metadata of a Kubernetes object.
 type Header struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -126,7 +131,7 @@ type Header struct {
 	} `json:"metadata"`
 }
 
-// Header is zero for a document that cannot be read.
+// Header returns the document's type and metadata, or the zero Header if the document cannot be parsed.
 func (d *Document) Header() Header {
 	if d.header == nil {
 		value, _ := d.JSON()
@@ -135,7 +140,7 @@ func (d *Document) Header() Header {
 	return *d.header
 }
 
-// IsObject reports whether the document is meant as a Kubernetes object, even if it cannot be read.
+// IsObject reports whether the document has an apiVersion and a kind, or is an apparent manifest that fails to parse.
 func (d *Document) IsObject() bool {
 	_, problem := d.JSON()
 	return problem != nil || (d.Header().APIVersion != "" && d.Header().Kind != "")
@@ -153,8 +158,8 @@ var (
 	unknownAliasError = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 )
 
-// Split cuts a file into documents at the same lines as kubectl does. kubectl's own reader tells no line numbers, and
-// stops at the first fault.
+// Split splits a file into documents at the same separators as kubectl. kubectl's own reader is not used, because it
+// reports no line numbers and stops at the first error.
 func Split(file string, text []byte) (docs []*Document) {
 	start := 0
 	end := 0
@@ -163,7 +168,10 @@ func Split(file string, text []byte) (docs []*Document) {
 	for line := range bytes.Lines(text) {
 		if rest, ok := bytes.CutPrefix(line, []byte("---")); ok {
 			docs = append(docs, splitJSON(file, firstLine, text[start:end])...)
-			start, firstLine = end+len(line), lineNumber+1
+			start = end + len(line)
+			firstLine = lineNumber + 1
+
+			// The next document may start on the same line as the separator.
 			rest = bytes.TrimSpace(rest)
 			if len(rest) > 0 && rest[0] != '#' {
 				start = end + len("---")
@@ -171,14 +179,17 @@ func Split(file string, text []byte) (docs []*Document) {
 			}
 		} else if string(bytes.TrimRight(line, " \n")) == "..." || bytes.HasPrefix(line, []byte("%YAML ")) {
 			docs = append(docs, splitJSON(file, firstLine, text[start:end])...)
-			start, firstLine = end+len(line), lineNumber+1
+			start = end + len(line)
+			firstLine = lineNumber + 1
 		}
-		end, lineNumber = end+len(line), lineNumber+1
+
+		end += len(line)
+		lineNumber++
 	}
 	return append(docs, splitJSON(file, firstLine, text[start:])...)
 }
 
-// splitJSON returns a document for each of the JSON objects that a text starts with, and one for the rest.
+// splitJSON returns one document for each JSON object at the start of text, and one more for any remaining text.
 func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 	for bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
 		decoder := json.NewDecoder(bytes.NewReader(text))
@@ -186,10 +197,11 @@ func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 		if decoder.Decode(&value) != nil {
 			break
 		}
+
 		end := int(decoder.InputOffset())
 		firstLine += bytes.Count(text[:end-len(value)], []byte("\n"))
 		docs = append(docs, &Document{file: file, firstLine: firstLine, text: value})
-		firstLine = firstLine + bytes.Count(value, []byte("\n"))
+		firstLine += bytes.Count(value, []byte("\n"))
 		text = text[end:]
 	}
 
@@ -204,7 +216,7 @@ func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 	return append(docs, d)
 }
 
-// toJSON converts the document. With an error it returns the line of the fault, counted in the document.
+// toJSON converts the document to JSON. On failure it also returns the line of the error, relative to the document.
 func (d *Document) toJSON() (value []byte, line int, err error) {
 	if json.Valid(d.text) && !wholeFloat.Match(d.text) {
 		return bytes.TrimSpace(d.text), 0, nil
@@ -213,35 +225,45 @@ func (d *Document) toJSON() (value []byte, line int, err error) {
 	value, err = yaml.YAMLToJSON(d.text)
 	kinds := kindLine.FindAllIndex(d.text, 2)
 	templateOffset := bytes.Index(d.text, []byte("{{"))
+	looksLikeJSON := bytes.HasPrefix(bytes.TrimSpace(d.text), []byte("{")) && templateOffset < 0
+
 	var syntaxErr *json.SyntaxError
 	switch {
 	case err == nil && len(kinds) > 1: // kubectl would silently use only the second object
 		return nil, d.lineAt(kinds[1][0]), errors.New(`the document has a second "kind"; put a line "---" between objects`)
 	case err == nil:
 		return value, 0, nil
-	case bytes.HasPrefix(bytes.TrimSpace(d.text), []byte("{")) && templateOffset < 0 &&
-		errors.As(json.Unmarshal(d.text, new(json.RawMessage)), &syntaxErr):
+	case looksLikeJSON && errors.As(json.Unmarshal(d.text, new(json.RawMessage)), &syntaxErr):
 		return nil, d.lineAt(max(0, int(syntaxErr.Offset)-1)), fmt.Errorf("invalid JSON: %w", syntaxErr)
 	}
 
-	reason := redact.ParseError(err)
+	line, err = d.describeYAMLError(err, templateOffset)
+	return nil, line, err
+}
+
+// describeYAMLError turns an error of the YAML parser into a helpful message and a line number within the document.
+// templateOffset is the offset of the first "{{", or -1.
+func (d *Document) describeYAMLError(parseErr error, templateOffset int) (line int, err error) {
+	reason := redact.ParseError(parseErr)
 	if m := yamlErrorPattern.FindStringSubmatch(reason); m != nil {
-		line, _ = strconv.Atoi(m[1]) // 0 if the parser tells no line
+		line, _ = strconv.Atoi(m[1]) // 0 if the parser reports no line
 		reason = m[2]
 	}
 
-	// Rendered manifests have braces too, in the text of alerts and dashboards. So only the lines near the fault count.
+	// Only braces near the error indicate a template: rendered manifests have them too, in alerts and dashboards.
 	for _, near := range []int{line - 1, line, line + 1} {
 		if strings.Contains(d.lineText(near), "{{") {
-			return nil, near, errUnrendered
+			return near, errUnrendered
 		}
 	}
-
 	if line == 0 && templateOffset >= 0 {
-		return nil, d.lineAt(templateOffset), errUnrendered
+		return d.lineAt(templateOffset), errUnrendered
 	}
-	if m := unknownAliasError.FindStringSubmatch(err.Error()); m != nil { // the reason lacks both its name and its line
-		line = d.lineAt(max(0, bytes.Index(d.text, []byte("*"+m[1]))))
+
+	// For an unknown alias, the redacted reason has neither a name nor a line, so search for the alias.
+	if m := unknownAliasError.FindStringSubmatch(parseErr.Error()); m != nil {
+		offset := bytes.Index(d.text, []byte("*"+m[1]))
+		line = d.lineAt(max(0, offset))
 	}
 	if strings.HasPrefix(strings.TrimLeft(d.lineText(line), " "), "\t") {
 		reason = "the line is indented with a tab; use spaces"
@@ -249,12 +271,13 @@ func (d *Document) toJSON() (value []byte, line int, err error) {
 	if offset := bytes.Index(d.text, []byte("\u00a0")); offset >= 0 {
 		reason += fmt.Sprintf("; line %d has a no-break space, as text from a web page may", d.firstLine+d.lineAt(offset)-1)
 	}
-	return nil, max(line, 1), errors.New("invalid YAML: " + reason)
+	return max(line, 1), errors.New("invalid YAML: " + reason)
 }
 
+// lineAt returns the line number, within the document, of a byte offset.
 func (d *Document) lineAt(offset int) int { return 1 + bytes.Count(d.text[:offset], []byte("\n")) }
 
-// lineText returns a line of the document, or "" if there is none with this number.
+// lineText returns the text of the document's line with the given number, or "" if there is no such line.
 func (d *Document) lineText(number int) string {
 	for line := range bytes.Lines(d.text) {
 		number--

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Field returns the value of a field such as "spec.ports[1].port"; nil if there is none.
+// Field returns the JSON value of a field such as "spec.ports[1].port", or nil if it does not exist.
 func (d *Document) Field(field string) []byte {
 	value, _ := d.JSON()
 	path := strings.FieldsFunc(DottedPath(field), func(c rune) bool { return c == '.' })
@@ -20,8 +20,9 @@ func (d *Document) Field(field string) []byte {
 				continue
 			}
 		}
+
 		fields := DecodeLenient[map[string]json.RawMessage](value)
-		for fields[key] == nil && pos+1 < len(path) { // the key of a label may have dots
+		for fields[key] == nil && pos+1 < len(path) { // label keys may contain dots
 			pos++
 			key += "." + path[pos]
 		}
@@ -32,7 +33,7 @@ func (d *Document) Field(field string) []byte {
 
 // WalkLeaves calls visit for each string and number in a JSON value, with its path.
 func WalkLeaves(value []byte, path string, visit func(path, text string)) {
-	const maxDepth = 32 // each level parses all that is below it
+	const maxDepth = 32 // bounds the cost: each level parses its whole subtree again
 	switch {
 	case len(value) == 0 || strings.Count(path, ".") > maxDepth:
 	case value[0] == '{':

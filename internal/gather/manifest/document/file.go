@@ -11,13 +11,13 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// maxFileSize limits each file, and stdin.
+// maxFileSize limits the size of each input file and of stdin.
 const maxFileSize = 64 << 20
 
 // ErrNotText is the error for a file that is binary, or in an unknown encoding.
 var ErrNotText = errors.New("this is not text in UTF-8, or in UTF-16 with a byte order mark; save it as UTF-8")
 
-// ReadFile is Read for a file.
+// ReadFile is like Read, but reads the file at path.
 func ReadFile(name, path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if e, ok := errors.AsType[*os.PathError](err); ok {
@@ -27,10 +27,11 @@ func ReadFile(name, path string) ([]byte, error) {
 		return nil, fmt.Errorf("read manifests: %w", err)
 	}
 	defer f.Close()
+
 	return Read(name, f)
 }
 
-// Read returns a text as UTF-8, with the line ends of Unix. name is for errors.
+// Read reads text and normalizes it to UTF-8 with Unix line endings. name is only used in error messages.
 func Read(name string, r io.Reader) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
 	if err != nil {
@@ -50,16 +51,17 @@ func Read(name string, r io.Reader) ([]byte, error) {
 
 	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 	text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
-	return bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")), nil // of files that were joined with cat
+	return bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")), nil // byte order marks of concatenated files
 }
 
-// IsFile reports whether a path leads to a regular file. Opening a named pipe would wait forever.
+// IsFile reports whether path is a regular file, following symlinks. It excludes named pipes, because opening one can
+// block forever.
 func IsFile(path string) bool {
 	stat, err := os.Stat(path)
 	return err == nil && stat.Mode().IsRegular()
 }
 
-// IsDir reports whether a path leads to a folder.
+// IsDir reports whether path is a directory, following symlinks.
 func IsDir(path string) bool {
 	stat, err := os.Stat(path)
 	return err == nil && stat.IsDir()

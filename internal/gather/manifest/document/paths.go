@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// GitRoot returns the top folder of the git repository that has an absolute path, or "".
+// GitRoot returns the root directory of the git repository that contains the absolute path, or "".
 func GitRoot(path string) string {
 	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
 		if _, err := os.Lstat(filepath.Join(path, ".git")); err == nil {
@@ -17,20 +17,30 @@ func GitRoot(path string) string {
 	return ""
 }
 
-// IsWithin reports whether a path is a folder or below it. It follows no links.
+// IsWithin reports whether path is dir or lies below it. It does not follow symlinks.
 func IsWithin(dir, path string) bool {
 	relative, err := filepath.Rel(dir, path)
 	return err == nil && filepath.IsLocal(relative)
 }
 
-// IsSafeToRead reports whether a path exists, and whether a repository's files may lead to it. Whoever writes these
-// must not get other files into a log, such as the token that a checkout keeps in .git. An empty top allows all others.
+// IsSafeToRead reports whether path exists and, after resolving symlinks, lies within rootDir and outside of .git. An
+// empty rootDir allows any path outside of .git.
+//
+// This stops the author of a repository from leaking other files into a log, such as the token that a checkout stores
+// in .git.
 func IsSafeToRead(rootDir, path string) bool {
 	target, err := filepath.EvalSymlinks(path)
-	return err == nil && (rootDir == "" || IsWithin(rootDir, target)) && !IsInGitDir(strings.TrimPrefix(target, rootDir))
+	if err != nil {
+		return false
+	}
+	if rootDir != "" && !IsWithin(rootDir, target) {
+		return false
+	}
+	return !IsInGitDir(strings.TrimPrefix(target, rootDir))
 }
 
-// IsInGitDir reports whether a path passes a folder .git. The file systems of macOS and Windows ignore case.
+// IsInGitDir reports whether any element of path is ".git". It ignores case, as the file systems of macOS and Windows
+// do.
 func IsInGitDir(path string) bool {
 	return slices.Contains(strings.Split(strings.ToLower(path), string(filepath.Separator)), ".git")
 }

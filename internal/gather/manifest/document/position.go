@@ -11,12 +11,12 @@ import (
 	yamlnode "go.yaml.in/yaml/v3"
 )
 
-// Position is a place in a file. The zero value is no place.
+// Position is a location in a file. The zero value means that the location is unknown.
 type Position struct {
 	File     string
-	Line     int    // 0 for a whole file or folder
-	Template string // that Helm has rendered to this place
-	Text     string // of the line
+	Line     int    // 0 for a whole file or directory
+	Template string // the Helm template that produced the object, if any
+	Text     string // the text of the line
 }
 
 func (p Position) String() string {
@@ -30,16 +30,17 @@ func (p Position) String() string {
 	return text
 }
 
-// Diagnostic is a fault of a file or of one object in it, or a part of a file that was left out.
+// Diagnostic reports a problem with a file or with one of its objects, or a part of a file that was skipped.
 type Diagnostic struct {
 	Position Position
-	Object   model.ObjectRef // zero if the fault is not that of an object
+	Object   model.ObjectRef // zero if the problem does not concern an object
 	Field    string
 	Reason   string
-	// Warning says that a cluster may accept the manifest all the same.
+	// Warning is true if a cluster may still accept the manifest.
 	Warning bool
-	// Code makes a Warning a doubt about the Object, or a note if it is Harmless to connections.
-	Code     model.Code
+	// Code, if set, turns a warning into a finding about Object.
+	Code model.Code
+	// Harmless downgrades that finding to a note, because it does not affect connections.
 	Harmless bool
 }
 
@@ -51,7 +52,7 @@ func (d Diagnostic) String() string {
 	return fmt.Sprintf("%s: %s: %s", d.Position, strings.TrimSpace(d.Object.Kind+" "+name), d.Reason)
 }
 
-// NewWarning returns a Problem with a Code.
+// NewWarning returns a warning with the given code about a field of the document's object.
 func (d *Document) NewWarning(code model.Code, field, reason string) Diagnostic {
 	return Diagnostic{
 		Position: d.Locate(field),
@@ -65,12 +66,12 @@ func (d *Document) NewWarning(code model.Code, field, reason string) Diagnostic 
 	}
 }
 
-// positionAt returns a line of the document as a line of its file.
+// positionAt converts a line number within the document to a position in its file.
 func (d *Document) positionAt(line int) Position {
 	return Position{File: d.file, Line: d.firstLine + line - 1, Template: d.helmTemplate, Text: d.lineText(line)}
 }
 
-// FindLine returns the first line that has all words.
+// FindLine returns the position of the first line that contains all of the words.
 func (d *Document) FindLine(words ...string) (Position, bool) {
 	number := 0
 lines:
@@ -86,8 +87,8 @@ lines:
 	return Position{}, false
 }
 
-// Locate returns the position of a field such as "spec.ports[1].port", or that of its closest parent. A key may contain
-// dots, and may be written as in "labels[a.b/c]".
+// Locate returns the position of a field such as "spec.ports[1].port". If the field is absent, it returns the position
+// of the closest parent. Keys may contain dots and may be written in brackets, as in "labels[a.b/c]".
 func (d *Document) Locate(field string) Position {
 	if d.locate != nil {
 		return d.locate(field)
@@ -118,13 +119,13 @@ func (d *Document) Locate(field string) Position {
 	return d.positionAt(line)
 }
 
-// DottedPath writes a field such as "ports[1].name" as "ports.1.name".
+// DottedPath converts a field path such as "ports[1].name" to "ports.1.name".
 func DottedPath(field string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(field, "[", "."), "]", "")
 }
 
-// findChild returns the key or index that a field starts with, and its value. It follows aliases and merge keys, whose
-// cycles toJSON has rejected.
+// findChild returns the key and value nodes for the first element of a dotted field path. It follows aliases and merge
+// keys; toJSON has already rejected cycles among them.
 func findChild(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
 	if node.Alias != nil {
 		node = node.Alias
@@ -147,7 +148,7 @@ func findChild(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
 		case k.Value == "<<":
 			merged = append(merged, v)
 		case strings.HasPrefix(field+".", k.Value+".") && (name == nil || len(k.Value) >= len(name.Value)):
-			name, value = k, v // of two equal keys, the last one counts
+			name, value = k, v // the last of duplicate keys wins
 		}
 	}
 
