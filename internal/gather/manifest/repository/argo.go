@@ -16,7 +16,7 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-// The two ways to name the cluster that Argo CD runs in.
+// Argo CD refers to the cluster that it runs in by this name or by this URL.
 const inClusterName, inClusterServer = "in-cluster", "https://kubernetes.default.svc"
 
 type argoApplication struct {
@@ -58,11 +58,12 @@ type argoSource struct {
 	} `json:"kustomize"`
 }
 
-// applicationDeployers returns a deployer for each source of an Application.
+// applicationDeployers returns one deployer for each source of an Argo CD Application.
 func applicationDeployers(value []byte, origin *location) (deployers []deployer) {
 	a := document.DecodeLenient[argoApplication](value)
 	destination := a.Spec.Destination
-	destination.Namespace = placeholderPattern.ReplaceAllLiteralString(destination.Namespace, "${namespace}") // its ApplicationSet left it open
+	// an unresolved ApplicationSet parameter
+	destination.Namespace = placeholderPattern.ReplaceAllLiteralString(destination.Namespace, "${namespace}")
 	cluster := cmp.Or(destination.Name, strings.TrimSuffix(destination.Server, "/"))
 	if cluster == inClusterName || strings.HasPrefix(cluster, inClusterServer) {
 		cluster = ""
@@ -75,7 +76,7 @@ func applicationDeployers(value []byte, origin *location) (deployers []deployer)
 
 	for i, rawSource := range a.Spec.Sources {
 		s := document.DecodeLenient[argoSource](rawSource)
-		if s.Ref != "" && s.Path+s.Chart == "" { // it only has the values of a chart
+		if s.Ref != "" && s.Path+s.Chart == "" { // the source only provides values files
 			continue
 		}
 
@@ -91,13 +92,19 @@ func applicationDeployers(value []byte, origin *location) (deployers []deployer)
 			},
 		}
 
-		field := map[bool]string{true: "spec.source", false: fmt.Sprintf("spec.sources[%d]", i)}[single]
-		switch dir := origin.resolveDir(s.Path, s.isClonedAt); {
-		case s.Chart != "" || (strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == "."):
+		field := "spec.source"
+		if !single {
+			field = fmt.Sprintf("spec.sources[%d]", i)
+		}
+
+		dir := origin.resolveDir(s.Path, s.isClonedAt)
+		isRemoteChart := s.Chart != "" || (strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == ".")
+		hasHelmOptions := bytes.Contains(rawSource, []byte(`"helm":`))
+		switch {
+		case isRemoteChart:
 			d.chart = s.newRelease(value, field, "", origin)
 			d.sourceField = field
-		case dir != "" && (!helm.IsChart(dir) || (hasKustomization(dir) &&
-			!bytes.Contains(rawSource, []byte(`"helm":`)))):
+		case dir != "" && (!helm.IsChart(dir) || (hasKustomization(dir) && !hasHelmOptions)):
 			d.dir = dir
 		case dir != "" && s.Plugin == nil:
 			d.chart = s.newRelease(value, field, dir, origin)
@@ -108,13 +115,15 @@ func applicationDeployers(value []byte, origin *location) (deployers []deployer)
 	return deployers
 }
 
-// isClonedAt reports whether a folder looks like a clone of the source's repository.
+// isClonedAt reports whether the directory top looks like a clone of the source's repository.
 func (s argoSource) isClonedAt(top string) bool {
 	name := strings.TrimSuffix(path.Base(s.RepoURL), ".git")
-	config, _ := os.ReadFile(filepath.Join(top, ".git", "config")) // without it, only the name counts
-	return filepath.Base(top) == name || regexp.MustCompile(`(?m)/`+regexp.QuoteMeta(name)+`(\.git)?/?$`).Match(config)
+	config, _ := os.ReadFile(filepath.Join(top, ".git", "config")) // if it is missing, only the directory name counts
+	remoteURL := regexp.MustCompile(`(?m)/` + regexp.QuoteMeta(name) + `(\.git)?/?$`)
+	return filepath.Base(top) == name || remoteURL.Match(config)
 }
 
+// newFileFilter returns a filter that implements the source's recurse, include and exclude options.
 func (s argoSource) newFileFilter() func(path string, isFolder bool) bool {
 	include := compileGlob(cmp.Or(s.Directory.Include, "*"))
 	exclude := compileGlob(s.Directory.Exclude)
@@ -126,23 +135,30 @@ func (s argoSource) newFileFilter() func(path string, isFolder bool) bool {
 	}
 }
 
-// compileGlob compiles a pattern of Argo CD, whose * also matches a slash. An invalid one matches no file.
+// compileGlob converts an Argo CD glob, in which * also matches slashes, to a regular expression. An invalid glob
+// matches no file.
 func compileGlob(pattern string) *regexp.Regexp {
-	compiled, err := regexp.Compile("^(" + strings.NewReplacer(`\*\*/`, "(.*/)?", `\*`, ".*", `\?`, ".", `\{`, "(", `\}`,
-		")", ",", "|", `\[`, "[", `\]`, "]").Replace(regexp.QuoteMeta(pattern)) + ")$")
+	globToRegexp := strings.NewReplacer(
+		`\*\*/`, "(.*/)?", `\*`, ".*", `\?`, ".",
+		`\{`, "(", `\}`, ")", ",", "|",
+		`\[`, "[", `\]`, "]",
+	)
+	compiled, err := regexp.Compile("^(" + globToRegexp.Replace(regexp.QuoteMeta(pattern)) + ")$")
 	if err != nil {
 		return regexp.MustCompile("^$")
 	}
 	return compiled
 }
 
+// editKustomization applies the source's kustomize overrides to k.
 func (s argoSource) editKustomization(k *kustomize.Kustomization) {
 	overrides := s.Kustomize
 	k.Namespace = cmp.Or(overrides.Namespace, k.Namespace)
 	k.NamePrefix = cmp.Or(overrides.NamePrefix, k.NamePrefix)
-	k.NameSuffix, k.Patches = cmp.Or(overrides.NameSuffix, k.NameSuffix), append(k.Patches, overrides.Patches...)
-	k.Components, k.CommonAnnotations = append(k.Components, overrides.Components...), mergeMaps(k.CommonAnnotations,
-		overrides.CommonAnnotations)
+	k.NameSuffix = cmp.Or(overrides.NameSuffix, k.NameSuffix)
+	k.Patches = append(k.Patches, overrides.Patches...)
+	k.Components = append(k.Components, overrides.Components...)
+	k.CommonAnnotations = mergeMaps(k.CommonAnnotations, overrides.CommonAnnotations)
 	if len(overrides.CommonLabels) > 0 {
 		k.Labels = append(k.Labels, kustomize.Label{
 			Pairs:            overrides.CommonLabels,
@@ -152,16 +168,17 @@ func (s argoSource) editKustomization(k *kustomize.Kustomization) {
 	}
 }
 
-// argoSkipMarker keeps Argo CD from reading a file of a folder without a kustomization.
+// argoSkipMarker makes Argo CD skip the file that contains it, in a directory without a kustomization.
 const argoSkipMarker = "+argocd:skip-file-rendering"
 
-// argoExcludes reports whether Argo CD leaves an object out. Since version 3, its default settings exclude endpoints.
-// Without a setting in the files, these defaults count.
+// argoExcludes reports whether Argo CD would refuse to deploy an object. Since version 3, it excludes Endpoints and
+// EndpointSlices by default. That default is assumed unless the files override resource.exclusions.
 func (s *scanner) argoExcludes(d *document.Document) bool {
 	kind := d.Header().Kind
 	if kind != "EndpointSlice" && kind != "Endpoints" {
 		return false
 	}
+
 	listed := regexp.MustCompile(`(?m)^[^#\n]*\b` + kind + `\b`)
 	for _, text := range s.argoExclusions() {
 		if !listed.MatchString(text) {
@@ -171,8 +188,8 @@ func (s *scanner) argoExcludes(d *document.Document) bool {
 	return true
 }
 
-// readArgoExclusions returns each value of the setting resource.exclusions, also in patches and in the values of
-// charts.
+// readArgoExclusions returns every value of Argo CD's resource.exclusions setting in the files, including patches and
+// chart values.
 func (s *scanner) readArgoExclusions() (exclusions []string) {
 	for _, chart := range s.charts {
 		if file := filepath.Join(filepath.Dir(chart.files[0]), "values.yaml"); document.IsFile(file) {
@@ -182,14 +199,17 @@ func (s *scanner) readArgoExclusions() (exclusions []string) {
 
 	for _, documents := range s.documentsByFile {
 		for _, d := range documents {
-			if d.Mentions("resource.exclusions") {
-				exclusions = append(exclusions, "")
-				document.WalkLeaves(d.Field(""), "", func(path, text string) {
-					if strings.HasSuffix(path, ".resource.exclusions") {
-						exclusions[len(exclusions)-1] += text
-					}
-				})
+			if !d.Mentions("resource.exclusions") {
+				continue
 			}
+
+			var setting string
+			document.WalkLeaves(d.Field(""), "", func(path, text string) {
+				if strings.HasSuffix(path, ".resource.exclusions") {
+					setting += text
+				}
+			})
+			exclusions = append(exclusions, setting)
 		}
 	}
 	return exclusions

@@ -10,7 +10,7 @@ import (
 	"minato/internal/gather/manifest/helm"
 )
 
-// argoHelm is the field helm of a source.
+// argoHelm is the "helm" field of an Argo CD source.
 type argoHelm struct {
 	ReleaseName             string         `json:"releaseName"`
 	Namespace               string         `json:"namespace"`
@@ -22,7 +22,8 @@ type argoHelm struct {
 	APIVersions             []string       `json:"apiVersions"`
 }
 
-// newRelease returns the chart of a source, which is the field of an Application. folder is empty for a remote chart.
+// newRelease returns the Helm release for a source. field is the path of the source within the Application, and
+// chartDir is empty for a remote chart.
 func (s argoSource) newRelease(application []byte, field, chartDir string, origin *location) *chartRelease {
 	return &chartRelease{
 		origin: origin,
@@ -41,8 +42,13 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 			rel.APIVersions = h.APIVersions
 			rel.Namespace = cmp.Or(h.Namespace, rel.Namespace)
 			for _, entry := range h.ValueFiles {
-				switch file := resolveValuesFile(entry, chartDir, origin); {
-				case file != "" && d.addValuesFile(rel, origin.boundaryDir(), file), entry == "values.yaml": // the chart's own
+				file := resolveValuesFile(entry, chartDir, origin)
+				if file != "" && d.addValuesFile(rel, origin.boundaryDir(), file) {
+					continue
+				}
+
+				switch {
+				case entry == "values.yaml": // Helm reads the chart's default values itself
 				case file == "" || document.IsFile(file) || (entry[0] == '$' && !isLocalValuesSource(application, entry, origin)):
 					rel.AddMissingValuesFile(entry)
 				case !h.IgnoreMissingValueFiles:
@@ -54,16 +60,21 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 				rel.UnreadValues = append(rel.UnreadValues, "the file for "+p.Name)
 			}
 
-			// An ApplicationSet has the Application as its template.
-			written, prefix := rel.Source, map[bool]string{true: "spec.template."}[rel.Source.Header().Kind != "Application"]
-			filled := document.NewRendered(application, "", "", func(f string) document.Position {
-				return written.Locate(prefix + f)
-			})
-			if field := field + ".helm.values"; filled.Field(field+"Object") != nil {
-				rel.AddValuesField(filled, field+"Object")
-			} else {
-				rel.AddValuesField(filled, field)
+			// In an ApplicationSet, the Application's fields are under spec.template.
+			source := rel.Source
+			prefix := ""
+			if source.Header().Kind != "Application" {
+				prefix = "spec.template."
 			}
+			filled := document.NewRendered(application, "", "", func(f string) document.Position {
+				return source.Locate(prefix + f)
+			})
+
+			valuesField := field + ".helm.values"
+			if filled.Field(valuesField+"Object") != nil {
+				valuesField += "Object"
+			}
+			rel.AddValuesField(filled, valuesField)
 
 			if prefix != "" && placeholderPattern.Match(filled.Field(field)) {
 				rel.UnreadValues = append(rel.UnreadValues, "some parameters of its generator")
@@ -72,13 +83,17 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 	}
 }
 
-// resolveValuesFile returns the path of an entry of valueFiles, or "" if that is not known, or not in this repository.
+// resolveValuesFile returns the local path for an entry of valueFiles. It returns "" if the entry is a URL, contains
+// variables or wildcards, or is not in this repository.
 func resolveValuesFile(entry, chartDir string, origin *location) string {
 	_, relPath, _ := strings.Cut(entry, "/")
+	isDynamic := strings.Contains(entry, "$ARGOCD_") || strings.ContainsAny(entry, "{*?[")
+	if entry == "" || strings.Contains(entry, "://") || isDynamic {
+		return ""
+	}
+
 	switch {
-	case entry == "" || strings.Contains(entry, "://") || strings.Contains(entry, "$ARGOCD_") ||
-		strings.ContainsAny(entry, "{*?["):
-	case strings.HasPrefix(entry, "$") || (chartDir != "" && path.IsAbs(entry)): // another source, or the top of the own one
+	case strings.HasPrefix(entry, "$") || (chartDir != "" && path.IsAbs(entry)): // relative to a repository root
 		if folder := origin.resolveDir(path.Dir(relPath), alwaysLocal); folder != "" {
 			return filepath.Join(folder, path.Base(relPath))
 		}
@@ -88,7 +103,7 @@ func resolveValuesFile(entry, chartDir string, origin *location) string {
 	return ""
 }
 
-// isLocalValuesSource reports whether the source that an entry of valueFiles begins with is this repository.
+// isLocalValuesSource reports whether a valueFiles entry of the form "$ref/path" refers to this repository.
 func isLocalValuesSource(application []byte, entry string, origin *location) bool {
 	for _, written := range document.DecodeLenient[argoApplication](application).Spec.Sources {
 		if s := document.DecodeLenient[argoSource](written); strings.HasPrefix(entry, "$"+s.Ref+"/") {

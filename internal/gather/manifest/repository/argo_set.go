@@ -22,7 +22,7 @@ import (
 	"minato/internal/model"
 )
 
-// parameters are the values for one Application of an ApplicationSet. They have the shape that their author chose.
+// parameters holds the template values for one Application of an ApplicationSet. Its structure is user-defined.
 type parameters = map[string]any
 
 type argoSet struct {
@@ -57,22 +57,24 @@ type argoPattern struct {
 	Exclude bool   `json:"exclude"`
 }
 
-// sourceOrDestinationPattern matches the changes of a template that minato would have to apply to know what goes where.
+// sourceOrDestinationPattern matches template overrides that change an Application's source or destination. minato does
+// not apply overrides, so it cannot tell what such an Application deploys.
 var sourceOrDestinationPattern = regexp.MustCompile(`\b(sources?|destination)"?:`)
 
-// applicationSetDeployers returns the deployers of the Applications that the files determine, and one without a folder for each
-// generator that depends on something else.
+// applicationSetDeployers returns the deployers of all Applications that can be generated from the files. Each
+// generator that cannot be evaluated yields one deployer without a directory, which is later reported as unrendered.
 func applicationSetDeployers(value []byte, origin *location) (deployers []deployer) {
 	s := document.DecodeLenient[withSpec[argoSet]](value).Spec
 	for _, generator := range s.Generators {
 		generated := s.runGenerator(generator, origin)
-		if sourceOrDestinationPattern.MatchString(s.TemplatePatch) || (bytes.Contains(generator, []byte(`"template":`)) &&
-			sourceOrDestinationPattern.Match(generator)) {
+		overridesTemplate := bytes.Contains(generator, []byte(`"template":`)) && sourceOrDestinationPattern.Match(generator)
+		if overridesTemplate || sourceOrDestinationPattern.MatchString(s.TemplatePatch) {
 			generated = nil
 		}
 
 		for _, p := range filterBySelector(generated, generator) {
-			deployers = append(deployers, applicationDeployers(s.substituteParameters(s.Template, p), origin)...)
+			application := s.substituteParameters(s.Template, p)
+			deployers = append(deployers, applicationDeployers(application, origin)...)
 		}
 
 		if len(generated) == 0 {
@@ -86,11 +88,12 @@ func applicationSetDeployers(value []byte, origin *location) (deployers []deploy
 	return deployers
 }
 
+// runGenerator returns the parameter sets of a list, clusters, matrix or git generator. It returns nil for other types.
 func (s argoSet) runGenerator(generator []byte, origin *location) (generated []parameters) {
 	switch g := document.DecodeLenient[argoGenerator](generator); {
 	case g.List != nil:
 		return g.List.Elements
-	case g.Clusters != nil: // one stands for all with these labels
+	case g.Clusters != nil: // one synthetic cluster represents all clusters with these labels
 		labels := g.Clusters.Selector.MatchLabels
 		name := cmp.Or(normalizeName(k8slabels.Set(labels).String()), inClusterName)
 		return []parameters{{
@@ -101,7 +104,8 @@ func (s argoSet) runGenerator(generator []byte, origin *location) (generated []p
 			"metadata":       parameters{"labels": labels},
 		}}
 	case g.Matrix != nil:
-		for _, first := range filterBySelector(s.runGenerator(g.Matrix.Generators[0], origin), g.Matrix.Generators[0]) {
+		outer := g.Matrix.Generators[0]
+		for _, first := range filterBySelector(s.runGenerator(outer, origin), outer) {
 			inner := s.substituteParameters(g.Matrix.Generators[1], first)
 			for _, second := range filterBySelector(s.runGenerator(inner, origin), inner) {
 				if len(generated) <= maxDeployers {
@@ -117,14 +121,16 @@ func (s argoSet) runGenerator(generator []byte, origin *location) (generated []p
 			}
 		}
 		for _, p := range generated {
-			values, _ := json.Marshal(g.Git.Values) // they came from JSON
-			p["values"] = mergeMaps(document.DecodeLenient[parameters](s.substituteParameters(values, p)), asParameters(p["values"]))
+			rawValues, _ := json.Marshal(g.Git.Values) // cannot fail: the values were decoded from JSON
+			values := document.DecodeLenient[parameters](s.substituteParameters(rawValues, p))
+			p["values"] = mergeMaps(values, asParameters(p["values"]))
 		}
 	}
 	return generated
 }
 
-// filterBySelector returns the elements that the selector of their generator keeps. Its values need not be valid as labels.
+// filterBySelector returns the elements that match the generator's selector. The selector is built by hand, because its
+// values need not be valid label values.
 func filterBySelector(elements []parameters, generator []byte) []parameters {
 	labelSelector := document.DecodeLenient[struct {
 		Selector metav1.LabelSelector `json:"selector"`
@@ -143,7 +149,7 @@ func filterBySelector(elements []parameters, generator []byte) []parameters {
 		})
 	}
 
-	if bytes.Contains(generator, []byte(`"clusters":`)) { // the files do not tell their names and labels
+	if bytes.Contains(generator, []byte(`"clusters":`)) { // real cluster names and labels are not in the files
 		return elements
 	}
 
@@ -163,14 +169,16 @@ func asParameters(value any) parameters {
 	return p
 }
 
+// generateFromDirs implements the git directory generator: one parameter set for each matching directory below top.
 func (s argoSet) generateFromDirs(top string, patterns []argoPattern) (generated []parameters) {
 	for _, include := range patterns {
 		for _, dir := range globDirs(top, strings.Split(path.Clean(include.Path), "/")) {
 			relPath := filepath.ToSlash(strings.TrimPrefix(dir, top+string(filepath.Separator)))
-			if !slices.ContainsFunc(patterns, func(p argoPattern) bool {
+			excludes := func(p argoPattern) bool {
 				matches, _ := path.Match(path.Clean(p.Path), relPath)
 				return p.Exclude && matches
-			}) {
+			}
+			if !slices.ContainsFunc(patterns, excludes) {
 				generated = append(generated, s.pathParameters(relPath, ""))
 			}
 		}
@@ -178,12 +186,14 @@ func (s argoSet) generateFromDirs(top string, patterns []argoPattern) (generated
 	return generated
 }
 
-// globDirs is filepath.Glob without hidden folders and without links, which could lead anywhere.
+// globDirs is like filepath.Glob for directories, with the pattern split into segments. It skips hidden directories and
+// symlinks, which could point anywhere.
 func globDirs(top string, pattern []string) (dirs []string) {
 	if len(pattern) == 0 {
 		return []string{top}
 	}
-	entries, _ := os.ReadDir(top) // a folder that cannot be read has no match, and an invalid pattern has none
+
+	entries, _ := os.ReadDir(top) // unreadable directories and invalid patterns yield no matches
 	for _, e := range entries {
 		if matches, _ := path.Match(pattern[0], e.Name()); matches && e.IsDir() && e.Name()[0] != '.' {
 			dirs = append(dirs, globDirs(filepath.Join(top, e.Name()), pattern[1:])...)
@@ -192,20 +202,24 @@ func globDirs(top string, pattern []string) (dirs []string) {
 	return dirs
 }
 
+// generateFromFiles implements the git file generator: one parameter set for each object in the matching files below
+// top.
 func (s argoSet) generateFromFiles(top string, patterns []argoPattern, origin *location) (generated []parameters) {
 	for _, include := range patterns {
 		fixed, _, _ := strings.Cut(include.Path, "*")
 		start := filepath.Join(top, path.Dir(fixed+"x"))
 		pattern := compileGlob(path.Clean(include.Path))
-		if include.Exclude || start != realPath(start) || !document.IsSafeToRead(top, start) ||
-			(start == top && top != document.GitRoot(origin.file)) {
+		if include.Exclude || start != realPath(start) || !document.IsSafeToRead(top, start) {
+			continue
+		}
+		if start == top && top != document.GitRoot(origin.file) {
 			continue
 		}
 
-		_ = filepath.WalkDir(start, func(file string, _ fs.DirEntry, _ error) error { // the walk returns no error
+		_ = filepath.WalkDir(start, func(file string, _ fs.DirEntry, _ error) error { // the callback never fails
 			relPath := filepath.ToSlash(strings.TrimPrefix(file, top+string(filepath.Separator)))
-			if !pattern.MatchString(relPath) || !document.IsFile(file) || slices.ContainsFunc(patterns,
-				func(p argoPattern) bool { return p.Exclude && compileGlob(p.Path).MatchString(relPath) }) {
+			excludes := func(p argoPattern) bool { return p.Exclude && compileGlob(p.Path).MatchString(relPath) }
+			if !pattern.MatchString(relPath) || !document.IsFile(file) || slices.ContainsFunc(patterns, excludes) {
 				return nil
 			}
 
@@ -227,10 +241,12 @@ func (s argoSet) generateFromFiles(top string, patterns []argoPattern, origin *l
 
 var invalidNameChar = regexp.MustCompile(`[^a-z0-9.-]`)
 
+// normalizeName converts name to lower case and replaces characters that are invalid in DNS names with dashes.
 func normalizeName(name string) string {
 	return strings.Trim(invalidNameChar.ReplaceAllString(strings.ToLower(name), "-"), "-.")
 }
 
+// pathParameters returns the "path" parameters of the git generator: nested for Go templates, and flat otherwise.
 func (s argoSet) pathParameters(dir, file string) parameters {
 	segments := strings.Split(dir, "/")
 	p := parameters{
@@ -259,13 +275,14 @@ func (s argoSet) pathParameters(dir, file string) parameters {
 var (
 	jsonString         = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 	placeholderPattern = regexp.MustCompile(`\{\{\s*(.*?)\s*\}\}`)
-	// unboundedTemplatePattern matches what lets a template run forever or fill the memory:
-	// loops, variables, and escaping again and again.
+	// unboundedTemplatePattern matches constructs that could make a template run forever or exhaust memory: loops,
+	// variables and repeated escaping.
 	unboundedTemplatePattern = regexp.MustCompile(
 		`\{\{-?\s*(range|template|block|define|with)\b|[\s(|{](js|html|urlquery)[\s|)}]|\$\w*\s*:?=`)
 )
 
-// substituteParameters replaces the parameters in the strings of a JSON value. A string that it cannot fill stays as it is.
+// substituteParameters expands the templates in all strings of a JSON value. Templates that cannot be expanded are left
+// unchanged.
 func (s argoSet) substituteParameters(value []byte, p parameters) []byte {
 	return jsonString.ReplaceAllFunc(value, func(written []byte) []byte {
 		text := document.DecodeLenient[string](written)
@@ -284,12 +301,12 @@ func (s argoSet) substituteParameters(value []byte, p parameters) []byte {
 			})
 		}
 
-		quoted, _ := json.Marshal(text) // a string has no error
+		quoted, _ := json.Marshal(text) // cannot fail for a string
 		return quoted
 	})
 }
 
-// lookupParameter returns the parameter with a name such as "cluster.address".
+// lookupParameter returns a parameter as a string. A dotted name such as "cluster.address" may refer to a nested value.
 func lookupParameter(p parameters, name string) (_ string, found bool) {
 	if value, ok := p[name]; ok {
 		return fmt.Sprint(value), true
@@ -300,13 +317,15 @@ func lookupParameter(p parameters, name string) (_ string, found bool) {
 	return "", false
 }
 
-// printfWidthPattern matches the start of a verb of printf, whose numbers could ask for any amount of memory.
+// printfWidthPattern matches the flags and width of a printf verb. They are removed, because a large width could
+// exhaust memory.
 var printfWidthPattern = regexp.MustCompile(`%[^a-zA-Z%]+`)
 
-// truncateText cuts a text that is longer than any path or name.
+// truncateText limits text to 1024 bytes, which is more than any path or name needs.
 func truncateText(text string) string { return text[:min(len(text), 1024)] }
 
-// executeTemplate knows the functions that paths and names commonly use. Those of Argo CD could also read the environment.
+// executeTemplate expands a Go template, or returns it unchanged on failure. It provides only the functions commonly
+// used in paths and names, because Argo CD's full set could also read the environment.
 func executeTemplate(text string, p parameters) string {
 	t, err := template.New("").Funcs(template.FuncMap{
 		"normalize":  normalizeName,
@@ -316,7 +335,9 @@ func executeTemplate(text string, p parameters) string {
 		"trim":       strings.TrimSpace,
 		"trimPrefix": func(prefix, s string) string { return strings.TrimPrefix(s, prefix) },
 		"trimSuffix": func(suffix, s string) string { return strings.TrimSuffix(s, suffix) },
-		"replace":    func(old, with, s string) string { return strings.ReplaceAll(truncateText(s), old, truncateText(with)) },
+		"replace": func(old, with, s string) string {
+			return strings.ReplaceAll(truncateText(s), old, truncateText(with))
+		},
 		"printf": func(format string, v ...any) string {
 			return fmt.Sprintf(truncateText(printfWidthPattern.ReplaceAllString(format, "%")), v...)
 		},
@@ -327,10 +348,13 @@ func executeTemplate(text string, p parameters) string {
 			return fallback
 		},
 	}).Parse(text)
+	if err != nil || unboundedTemplatePattern.MatchString(text) {
+		return text
+	}
 
 	var filled strings.Builder
-	if err != nil || unboundedTemplatePattern.MatchString(text) || t.Execute(&filled, p) != nil ||
-		strings.Contains(filled.String(), "<no value>") {
+	err = t.Execute(&filled, p)
+	if err != nil || strings.Contains(filled.String(), "<no value>") {
 		return text
 	}
 	return filled.String()

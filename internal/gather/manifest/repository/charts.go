@@ -11,21 +11,24 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-// chartRelease is the chart of a deployer.
+// chartRelease describes the Helm chart that a deployer installs.
 type chartRelease struct {
 	origin *location
-	dir    string // of the chart, if the deployer itself tells that it is in this repository
-	// configure adds the chart and the values. These may be in objects that are deployed after the deployer.
+	dir    string // the chart's directory, if the deployer itself points to a local chart
+	// configure sets the release's chart and values. It is called late, because they may come from objects that are
+	// deployed after the deployer.
 	configure func(*helm.Release, *deployment)
-	// patches are applied to Helm's output, one list after the other.
+	// patches holds one list of patches per post-renderer. They are applied to Helm's output in order.
 	patches [][]kustomize.Patch
 }
 
-// renderCharts renders the charts that wait, several at a time. depth is 1 for those that no chart has created.
+// renderCharts renders the pending releases concurrently. depth is the nesting level: 1 for releases that do not come
+// from another chart.
 func (d *deployment) renderCharts(depth int) {
 	const maxDepth = 5
 	waiting := d.pendingReleases
 	d.pendingReleases = nil
+
 	var waits []func() helm.Result
 	for _, dep := range waiting {
 		rel := helm.Release{
@@ -55,10 +58,12 @@ func (d *deployment) renderCharts(depth int) {
 		for _, patches := range dep.chart.patches {
 			d.postRender(&result, dep, patches)
 		}
+
 		root.Problems = append(root.Problems, result.Problems...)
 		if !result.Complete {
 			root.Unrendered = append(root.Unrendered, dep.UnrenderedSource)
 		}
+
 		for i, doc := range result.Documents {
 			result.Documents[i] = doc.WithNamespace(dep.Namespace)
 		}
@@ -66,6 +71,7 @@ func (d *deployment) renderCharts(depth int) {
 	}
 }
 
+// postRender applies the patches of one Flux post-renderer to Helm's output.
 func (d *deployment) postRender(result *helm.Result, dep deployer, patches []kustomize.Patch) {
 	if len(patches) == 0 || len(result.Documents) == 0 {
 		return
@@ -83,7 +89,8 @@ func (d *deployment) postRender(result *helm.Result, dep deployer, patches []kus
 
 	result.Documents = patched.Documents
 	if patched.Failed { // kustomize's message may quote a Secret
-		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{
+		result.Complete = false
+		result.Problems = append(result.Problems, document.Diagnostic{
 			Position: position,
 			Warning:  true,
 			Reason:   dep.Name + ": its postRenderers do not apply to the output of its chart",
@@ -91,14 +98,16 @@ func (d *deployment) postRender(result *helm.Result, dep deployer, patches []kus
 	}
 }
 
-// addValuesFile reports whether it could read a file of values.
+// addValuesFile adds a values file to a release and reports whether it was readable. Unless the file also contains
+// objects, it is marked as deployed, so that it is not treated as a manifest.
 func (d *deployment) addValuesFile(rel *helm.Release, top, file string) bool {
 	found := rel.AddValuesFile(top, file, d.displayName(file))
-	d.deployed[file] = d.deployed[file] || (found && !slices.ContainsFunc(d.documentsByFile[file], (*document.Document).IsObject))
+	isOnlyValues := found && !slices.ContainsFunc(d.documentsByFile[file], (*document.Document).IsObject)
+	d.deployed[file] = d.deployed[file] || isOnlyValues
 	return found
 }
 
-// addChart adds the folder of a chart that nothing deploys.
+// addChart queues a local chart that no deployer refers to. file is its Chart.yaml.
 func (d *deployment) addChart(file string) {
 	for _, doc := range d.loadDocuments(file) {
 		value, problem := doc.JSON()
@@ -128,33 +137,41 @@ func (d *deployment) addChart(file string) {
 	}
 }
 
-// namedValuesFiles returns the files that the user has named, and that have no objects.
+// namedValuesFiles returns the files named by the user that contain no objects, and are therefore taken to be Helm
+// values.
 func (s *scanner) namedValuesFiles() (files []string) {
 	for _, p := range s.paths {
 		if len(p.dirs) != 1 {
 			continue
 		}
-		if file := p.dirs[0].files[0]; s.namedFiles[file] && !p.isKustomization && !slices.ContainsFunc(s.documentsByFile[file],
-			(*document.Document).IsObject) {
+		file := p.dirs[0].files[0]
+		if !s.namedFiles[file] || p.isKustomization {
+			continue
+		}
+		if !slices.ContainsFunc(s.documentsByFile[file], (*document.Document).IsObject) {
 			files = append(files, file)
 		}
 	}
 	return files
 }
 
-// boundaryDir returns the folder that a chart's links and values must not leave.
+// boundaryDir returns the directory that a chart's symlinks and values files must stay within.
 func (p *location) boundaryDir() string {
 	tops := append([]string{filepath.Dir(p.file)}, p.candidateRoots()...)
 	return cmp.Or(document.GitRoot(p.file), tops[len(tops)-1])
 }
 
-// renderCharts adds the output of the releases among plain manifests. It returns the roots of other clusters.
+// renderCharts renders the Helm releases found among plain manifests and adds their objects to r. It returns new roots
+// for releases that target other clusters.
 func (r *Root) renderCharts(s *scanner) []*Root {
 	if len(r.pendingReleases) == 0 {
 		return nil
 	}
+
 	d := newDeployment(s, entry{files: []string{r.pendingReleases[0].chart.origin.file}, pathIndex: r.pathIndex})
-	d.clusters[""], d.pendingReleases, r.pendingReleases = r, r.pendingReleases, nil
+	d.clusters[""] = r
+	d.pendingReleases = r.pendingReleases
+	r.pendingReleases = nil
 	for _, doc := range r.Documents {
 		d.deployedObjects.add(doc)
 	}

@@ -15,27 +15,29 @@ import (
 	"minato/internal/text/redact"
 )
 
-// maxDeployers ends a root whose deployers make new ones forever.
+// maxDeployers limits the deployers per root, in case they keep generating new ones.
 const maxDeployers = 10_000
 
-// deployer is an object that makes a controller deploy further objects.
+// deployer is an object that tells a controller to deploy more objects, such as a Flux Kustomization, a HelmRelease or
+// an Argo CD Application.
 type deployer struct {
 	UnrenderedSource
 	doc     *document.Document
-	dir     string // empty if it does not deploy a folder of this repository
-	cluster string // empty for the one that it is in
+	dir     string // the local directory that it deploys, if any
+	cluster string // target cluster; empty for the cluster that contains the deployer
 
-	// fileFilter chooses the files of a folder without a kustomization, by their paths below it. If it is nil, the folder
-	// gets a kustomization as from Flux.
+	// fileFilter selects files by relative path in a directory without a kustomization, as Argo CD does. If it is nil, a
+	// kustomization is generated, as Flux does.
 	fileFilter  func(path string, isFolder bool) bool
 	edit        func(*kustomize.Kustomization)
-	namespace   string // of the objects that have none after rendering
+	namespace   string // default for rendered objects without a namespace
 	postBuild   *postBuild
-	chart       *chartRelease // nil unless it deploys one
-	sourceField string        // tells the charts of one object apart
+	chart       *chartRelease // nil unless it deploys a chart
+	sourceField string        // distinguishes several charts of one Application
 }
 
-// parseDeployers returns the deployers that a document stands for. at is nil if they are not to be followed.
+// parseDeployers returns the deployers that a document defines, and whether it is of a deployer kind. If origin is nil,
+// their paths are not resolved.
 func parseDeployers(d *document.Document, origin *location) (deployers []deployer, isDeployer bool) {
 	if !d.Mentions(".toolkit.fluxcd.io/") && !d.Mentions("argoproj.io/v") && !d.Mentions("helm.cattle.io/") {
 		return nil, false
@@ -63,14 +65,14 @@ func parseDeployers(d *document.Document, origin *location) (deployers []deploye
 	return deployers, true
 }
 
-// location is where a deployer was found.
+// location is the file in which a deployer was found. The deployer's paths are resolved relative to it.
 type location struct {
 	*scanner
 	file string
 }
 
-// candidateRoots returns the folders that the paths of deployers may start at, the likeliest first. A controller may get only a
-// part of a repository, as an OCI artifact.
+// candidateRoots returns the directories that a deployer's paths may be relative to, most likely first. The git root is
+// not the only candidate, because a controller may receive just a subtree as an OCI artifact.
 func (p *location) candidateRoots() (roots []string) {
 	if p == nil {
 		return nil
@@ -81,7 +83,7 @@ func (p *location) candidateRoots() (roots []string) {
 		roots = append(roots, gitRoot)
 	}
 
-	// Without git, the folders that the user works in or has named are the limit.
+	// Without git, stay within the working directory and the input paths.
 	isUserDir := func(dir string) bool {
 		return document.IsWithin(p.cwd, dir) ||
 			slices.ContainsFunc(p.paths, func(a inputPath) bool { return a.real != "" && document.IsWithin(a.real, dir) })
@@ -95,29 +97,31 @@ func (p *location) candidateRoots() (roots []string) {
 	return roots
 }
 
-// resolveDir returns the folder that a deployer's path means, or "". The files do not tell which repository they are. So a
-// source counts as this one if the path exists. Every repository has the path ".", so that needs ownSource.
+// resolveDir returns the local directory that a deployer's path refers to, or "". The files do not say which repository
+// they belong to, so a source counts as local if the path exists here. The path "." exists everywhere, so isLocalSource
+// must confirm it.
 func (p *location) resolveDir(path string, isLocalSource func(top string) bool) string {
 	path = filepath.Clean("./" + path)
 	for _, top := range p.candidateRoots() {
 		dir := realPath(filepath.Join(top, path))
-		if document.IsSafeToRead(cmp.Or(document.GitRoot(p.file), top), dir) && document.IsDir(dir) &&
-			(path != "." || isLocalSource(top)) {
+		boundary := cmp.Or(document.GitRoot(p.file), top)
+		isUsable := document.IsSafeToRead(boundary, dir) && document.IsDir(dir)
+		if isUsable && (path != "." || isLocalSource(top)) {
 			return dir
 		}
 	}
 	return ""
 }
 
-// deployment follows the deployers of one entry.
+// deployment renders one entry and, recursively, everything that its deployers deploy.
 type deployment struct {
 	*scanner
 	entry           entry
 	clusters        map[string]*Root
 	visited         map[string]bool
-	deferred        []func()   // what needs the ConfigMaps of all deployers
-	pendingReleases []deployer // whose charts wait for Helm
-	// rawObjects has the objects as they are written, and deployedObjects has them with the values of their variables.
+	deferred        []func()   // work that must wait until all ConfigMaps are known
+	pendingReleases []deployer // Helm releases that are not rendered yet
+	// rawObjects indexes objects before variable substitution, and deployedObjects after it.
 	rawObjects, deployedObjects objectIndex
 }
 
@@ -132,21 +136,25 @@ func newDeployment(s *scanner, e entry) *deployment {
 	}
 }
 
-// deployEntry returns a root for each cluster that an entry deploys to.
+// deployEntry renders an entry and returns one root for each cluster that it deploys to.
 func deployEntry(s *scanner, e entry) []*Root {
 	d := newDeployment(s, e)
 	files := slices.Clone(e.files)
 	deploysItself := func(file string) bool {
-		return slices.ContainsFunc(s.deployTargetsIn(file), func(o deployTarget) bool { return document.IsWithin(o.dir, file) })
+		return slices.ContainsFunc(s.deployTargetsIn(file), func(o deployTarget) bool {
+			return document.IsWithin(o.dir, file)
+		})
 	}
-	if i := slices.IndexFunc(files, deploysItself); i > 0 { // it may deploy the others, with changes
+	// Start with a file that deploys its own directory, because it may deploy patched versions of the other files.
+	if i := slices.IndexFunc(files, deploysItself); i > 0 {
 		files[0], files[i] = files[i], files[0]
 	}
 
 	for _, file := range files {
 		switch {
 		case e.isKustomization:
-			d.addDocuments(d.renderDir(deployer{dir: filepath.Dir(file)}), file, deployer{})
+			docs := d.renderDir(deployer{dir: filepath.Dir(file)})
+			d.addDocuments(docs, file, deployer{})
 		case e.isChart:
 			d.addChart(file)
 		case !s.deployed[file]:
@@ -157,7 +165,8 @@ func deployEntry(s *scanner, e entry) []*Root {
 	return d.finish()
 }
 
-// finish does the work that had to wait. A chart may make further deployers.
+// finish runs the deferred work, renders the pending charts and returns the non-empty roots. It loops because a chart
+// may contain more deployers.
 func (d *deployment) finish() (roots []*Root) {
 	for depth := 1; len(d.deferred)+len(d.pendingReleases) > 0; depth++ {
 		for ; len(d.deferred) > 0; d.deferred = d.deferred[1:] {
@@ -165,6 +174,7 @@ func (d *deployment) finish() (roots []*Root) {
 		}
 		d.renderCharts(depth)
 	}
+
 	for _, cluster := range slices.Sorted(maps.Keys(d.clusters)) {
 		if root := d.clusters[cluster]; len(root.Documents)+len(root.Problems) > 0 {
 			roots = append(roots, root)
@@ -173,6 +183,7 @@ func (d *deployment) finish() (roots []*Root) {
 	return roots
 }
 
+// ensureRoot returns the root for a target cluster, and creates it on first use.
 func (d *deployment) ensureRoot(cluster string) *Root {
 	if d.clusters[cluster] == nil {
 		first := d.entry.files[0]
@@ -191,7 +202,8 @@ func (d *deployment) ensureRoot(cluster string) *Root {
 	return d.clusters[cluster]
 }
 
-// addDocuments adds the documents that a deployer has got from the place of a file, and follows the deployers among them.
+// addDocuments adds the documents that parent deploys from file, and follows the deployers among them. parent is the
+// zero value for the entry's own documents.
 func (d *deployment) addDocuments(documents []*document.Document, file string, parent deployer) {
 	root := d.ensureRoot(parent.cluster)
 	for _, doc := range documents {
@@ -215,7 +227,7 @@ func (d *deployment) addDocuments(documents []*document.Document, file string, p
 		}
 
 		d.deferred = append(d.deferred, func() {
-			// An entry that one of its own deployers has deployed is there already.
+			// Skip the entry's own documents if one of its deployers has already deployed them.
 			if parent.doc == nil && d.deployedBy[file] == d.entry.files[0] {
 				return
 			}
@@ -234,6 +246,8 @@ func (d *deployment) addDocuments(documents []*document.Document, file string, p
 	}
 }
 
+// followDeployer renders the objects of a deployer, queues its chart, or records it as unrendered. Each deployer is
+// followed only once.
 func (d *deployment) followDeployer(next deployer) {
 	key := strings.Join([]string{next.doc.Header().Metadata.Name, next.Release, next.Namespace, next.cluster,
 		next.dir, next.sourceField}, "\x00")
@@ -257,37 +271,24 @@ func (d *deployment) followDeployer(next deployer) {
 		if next.fileFilter != nil && hasJsonnet(next.dir) {
 			d.ensureRoot(next.cluster).recordUnrendered(next)
 		}
-		d.addDocuments(d.renderDir(next), filepath.Join(next.dir, "kustomization.yaml"), next)
+		docs := d.renderDir(next)
+		d.addDocuments(docs, filepath.Join(next.dir, "kustomization.yaml"), next)
 	}
 }
 
-// renderDir returns the objects of a deployer's folder.
+// renderDir returns the objects in a deployer's directory, rendered with kustomize if necessary.
 func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 	root := d.ensureRoot(dep.cluster)
 	target := kustomize.Target{Dir: dep.dir, Edit: dep.edit, DisplayName: d.displayName, Helm: d.helm}
 	if d.helm != nil {
-		target.RootDir = (&location{d.scanner, filepath.Join(dep.dir, helm.ChartFile)}).boundaryDir()
+		origin := &location{d.scanner, filepath.Join(dep.dir, helm.ChartFile)}
+		target.RootDir = origin.boundaryDir()
 	}
 
 	if !hasKustomization(dep.dir) {
 		target.Resources = d.listManifests(dep)
 		if dep.fileFilter != nil {
-			for _, file := range target.Resources {
-				d.markDeployed(file, dep)
-				if slices.ContainsFunc(d.loadDocuments(file),
-					func(doc *document.Document) bool { return doc.Mentions(argoSkipMarker) }) {
-					root.Problems = append(root.Problems, document.Diagnostic{
-						Position: document.Position{File: d.displayName(file)},
-						Warning:  true,
-						Reason:   "Argo CD skips it, because it contains " + argoSkipMarker,
-					})
-					continue
-				}
-				for _, doc := range d.loadDocuments(file) {
-					docs = append(docs, doc.WithNamespace(dep.namespace))
-				}
-			}
-			return docs
+			return d.readArgoManifests(root, target.Resources, dep)
 		}
 	}
 
@@ -322,8 +323,29 @@ func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 	return docs
 }
 
+// readArgoManifests returns the documents of the plain manifests that an Argo CD Application deploys.
+func (d *deployment) readArgoManifests(root *Root, files []string, dep deployer) (docs []*document.Document) {
+	hasSkipMarker := func(doc *document.Document) bool { return doc.Mentions(argoSkipMarker) }
+	for _, file := range files {
+		d.markDeployed(file, dep)
+		if slices.ContainsFunc(d.loadDocuments(file), hasSkipMarker) {
+			root.Problems = append(root.Problems, document.Diagnostic{
+				Position: document.Position{File: d.displayName(file)},
+				Warning:  true,
+				Reason:   "Argo CD skips it, because it contains " + argoSkipMarker,
+			})
+			continue
+		}
+
+		for _, doc := range d.loadDocuments(file) {
+			docs = append(docs, doc.WithNamespace(dep.namespace))
+		}
+	}
+	return docs
+}
+
 func hasJsonnet(dir string) bool {
-	scripts, _ := filepath.Glob(filepath.Join(dir, "*.jsonnet")) // a name that is no valid pattern finds none
+	scripts, _ := filepath.Glob(filepath.Join(dir, "*.jsonnet")) // an invalid pattern yields no matches
 	return len(scripts) > 0
 }
 
@@ -334,43 +356,58 @@ func hasKustomization(dir string) bool {
 
 // markDeployed records that a file is part of a root.
 func (d *deployment) markDeployed(file string, dep deployer) {
-	d.deployed[file], d.deployed[filepath.Dir(file)] = true, true
+	d.deployed[file] = true
+	d.deployed[filepath.Dir(file)] = true
 	if dep.doc != nil {
 		d.deployedBy[file] = d.entry.files[0]
 	}
 }
 
-// markTreeDeployed is take for what a kustomization lists, which kustomize may not have got to.
+// markTreeDeployed marks a kustomization and all its dependencies as deployed. It is needed when kustomize fails before
+// it has read them all.
 func (d *deployment) markTreeDeployed(dir string, dep deployer) {
 	file := kustomize.FindFile(dir)
 	d.markDeployed(cmp.Or(file, dir), dep)
 	if file == "" || d.visited[file] {
 		return
 	}
+
 	d.visited[file] = true
 	for _, used := range d.outlines[file].Dependencies {
 		d.markTreeDeployed(used, dep)
 	}
 }
 
-// listManifests lists what a controller takes from a folder without a kustomization. For Flux, a folder with one stands
-// for all that is below it. Files without objects are left out, since .sourceignore usually names them.
+// listManifests lists the manifests that a controller would deploy from a directory without a kustomization. For Flux,
+// a subdirectory with a kustomization is listed in place of its files. Files without objects are skipped, because
+// .sourceignore usually excludes them.
 func (d *deployment) listManifests(dep deployer) []string {
+	isFlux := dep.fileFilter == nil
+	skipsDir := func(dir, relPath string) bool {
+		return filepath.Base(dir)[0] == '.' || helm.IsChart(dir) || (!isFlux && !dep.fileFilter(relPath, true))
+	}
+	skipsFile := func(file, relPath string) bool {
+		if isFlux {
+			return strings.HasSuffix(file, ".json")
+		}
+		return !dep.fileFilter(relPath, false)
+	}
+
 	manifests := []string{}
-	_ = filepath.WalkDir(dep.dir, func(file string, entry fs.DirEntry, err error) error { // the walk returns no error
+	_ = filepath.WalkDir(dep.dir, func(file string, entry fs.DirEntry, err error) error { // the callback never fails
 		relPath := filepath.ToSlash(strings.TrimPrefix(file, dep.dir+string(filepath.Separator)))
 		switch {
 		case err != nil || file == dep.dir:
-		case entry.IsDir() && (entry.Name()[0] == '.' || helm.IsChart(file) || (dep.fileFilter != nil && !dep.fileFilter(relPath, true))):
+		case entry.IsDir() && skipsDir(file, relPath):
 			return fs.SkipDir
-		case entry.IsDir() && dep.fileFilter == nil && hasKustomization(file):
+		case entry.IsDir() && isFlux && hasKustomization(file):
 			if !kustomize.ReadOutline(kustomize.FindFile(file)).IsComponent {
 				manifests = append(manifests, file)
 			}
 			return fs.SkipDir
 		case !HasManifestName(file) || !document.IsFile(file):
 		case kustomize.IsKustomizationFile(file) && hasKustomization(filepath.Dir(file)):
-		case (dep.fileFilter != nil && !dep.fileFilter(relPath, false)) || (dep.fileFilter == nil && strings.HasSuffix(file, ".json")):
+		case skipsFile(file, relPath):
 		case slices.ContainsFunc(d.loadDocuments(file), (*document.Document).IsObject):
 			manifests = append(manifests, file)
 		}

@@ -22,7 +22,7 @@ type objectRef struct {
 	Namespace string `json:"namespace"`
 }
 
-// fluxSpec has the fields of a Kustomization and of a HelmRelease.
+// fluxSpec combines the spec fields that minato reads from a Flux Kustomization and from a HelmRelease.
 type fluxSpec struct {
 	TargetNamespace string `json:"targetNamespace"`
 	ReleaseName     string `json:"releaseName"`
@@ -46,13 +46,15 @@ type fluxSpec struct {
 	PostBuild *postBuild `json:"postBuild"`
 }
 
+// targetCluster identifies a remote cluster by the name of its kubeconfig. It returns "" for the local cluster.
 func (s fluxSpec) targetCluster() string {
 	return cmp.Or(s.KubeConfig.SecretRef.Name, s.KubeConfig.ConfigMapRef.Name)
 }
 
 func (s fluxSpec) kustomizePatches() (patches []kustomize.Patch) {
 	for _, p := range s.Patches {
-		patches = append(patches, kustomize.Patch{Patch: p.Patch, Target: p.Target, Options: p.Options}) // Flux has no path
+		// Flux supports only inline patches
+		patches = append(patches, kustomize.Patch{Patch: p.Patch, Target: p.Target, Options: p.Options})
 	}
 	for _, patch := range s.PatchesStrategicMerge {
 		patches = append(patches, kustomize.Patch{Patch: string(patch)})
@@ -60,6 +62,7 @@ func (s fluxSpec) kustomizePatches() (patches []kustomize.Patch) {
 	return patches
 }
 
+// fluxKustomizationDeployer returns the deployer for a Flux Kustomization.
 func fluxKustomizationDeployer(d *document.Document, origin *location) deployer {
 	spec := decodeSpec[fluxSpec](d)
 	if spec.SourceRef.Kind == "ExternalArtifact" {
@@ -79,7 +82,8 @@ func fluxKustomizationDeployer(d *document.Document, origin *location) deployer 
 		edit: func(k *kustomize.Kustomization) {
 			k.Namespace = cmp.Or(spec.TargetNamespace, k.Namespace)
 			k.NamePrefix = cmp.Or(spec.NamePrefix, k.NamePrefix)
-			k.NameSuffix, k.Patches = cmp.Or(spec.NameSuffix, k.NameSuffix), append(k.Patches, spec.kustomizePatches()...)
+			k.NameSuffix = cmp.Or(spec.NameSuffix, k.NameSuffix)
+			k.Patches = append(k.Patches, spec.kustomizePatches()...)
 			for _, component := range spec.Components {
 				if !spec.IgnoreMissingComponents || document.IsDir(filepath.Join(dir, component)) {
 					k.Components = append(k.Components, component)
@@ -103,13 +107,14 @@ type artifactGenerator struct {
 	} `json:"artifacts"`
 }
 
-// resolveArtifactPath returns the folder that an ArtifactGenerator beside the deployer copies to a path of an artifact.
+// resolveArtifactPath maps a path within an ExternalArtifact back to the repository path that it is copied from. It
+// looks for the ArtifactGenerator in the deployer's directory, and returns artifactPath unchanged if there is none.
 func (p *location) resolveArtifactPath(artifact, artifactPath string) string {
 	if p == nil {
 		return artifactPath
 	}
 
-	files, _ := os.ReadDir(filepath.Dir(p.file)) // without them, the path is not found
+	files, _ := os.ReadDir(filepath.Dir(p.file)) // on error, there is no generator to find
 	for _, f := range files {
 		file := filepath.Join(filepath.Dir(p.file), f.Name())
 		if !HasManifestName(file) || !document.IsFile(file) {
@@ -120,7 +125,7 @@ func (p *location) resolveArtifactPath(artifact, artifactPath string) string {
 			value, _ := d.JSON()
 			for _, a := range document.DecodeLenient[withSpec[artifactGenerator]](value).Spec.Artifacts {
 				for _, c := range a.Copy {
-					_, from, _ := strings.Cut(c.From, "/") // after the alias of the source
+					_, from, _ := strings.Cut(c.From, "/") // strip the source alias
 					from, copiesTree := strings.CutSuffix(from, "/**")
 					below, err := filepath.Rel(filepath.Clean("./"+strings.TrimPrefix(c.To, "@artifact")), artifactPath)
 					if a.Name == artifact && copiesTree && err == nil && filepath.IsLocal(below) {
@@ -133,6 +138,7 @@ func (p *location) resolveArtifactPath(artifact, artifactPath string) string {
 	return artifactPath
 }
 
+// mergeMaps returns a new map with the entries of all sources. Later sources take precedence.
 func mergeMaps[M ~map[string]V, V any](sources ...M) M {
 	result := M{}
 	for _, m := range sources {

@@ -17,7 +17,7 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-// fluxChart is the spec of a HelmChart of Flux, and of its template in a HelmRelease.
+// fluxChart is the spec of a Flux HelmChart, and of the chart template in a HelmRelease.
 type fluxChart struct {
 	Chart       string    `json:"chart"`
 	Version     string    `json:"version"`
@@ -49,7 +49,7 @@ func decodeSpec[T fluxSpec | fluxRelease | fluxChart | fluxSource | k3sChart](d 
 	return document.DecodeLenient[T](d.Field("spec"))
 }
 
-// helmReleaseDeployer also reads the HelmChart of k3s.
+// helmReleaseDeployer returns the deployer for a Flux HelmRelease or a k3s HelmChart.
 func helmReleaseDeployer(d *document.Document, origin *location) deployer {
 	value, _ := d.JSON()
 	common := decodeSpec[fluxSpec](d)
@@ -77,15 +77,14 @@ func helmReleaseDeployer(d *document.Document, origin *location) deployer {
 		cluster: common.targetCluster(),
 		chart:   chart,
 		UnrenderedSource: UnrenderedSource{
-			Namespace: cmp.Or(common.TargetNamespace,
-				d.Namespace()),
-			Release: cmp.Or(common.ReleaseName, d.Header().Metadata.Name),
-			Values:  value,
+			Namespace: cmp.Or(common.TargetNamespace, d.Namespace()),
+			Release:   cmp.Or(common.ReleaseName, d.Header().Metadata.Name),
+			Values:    value,
 		},
 	}
 }
 
-// shortenReleaseName is how Flux fits a name into Helm's limit.
+// shortenReleaseName fits a release name into Helm's limit of 53 characters, the same way that Flux does.
 func shortenReleaseName(name string) string {
 	if len(name) <= 53 {
 		return name
@@ -93,9 +92,11 @@ func shortenReleaseName(name string) string {
 	return fmt.Sprintf("%.40s-%.6x", name, sha256.Sum256([]byte(name)))
 }
 
+// findChart sets rel.Chart by following the HelmRelease's source reference.
 func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *location) error {
-	chart, ref, namespace := s.Chart.Spec, cmp.Or(s.ChartRef, s.Chart.Spec.SourceRef), rel.Source.Namespace()
-	source := d.findFluxSource(ref, namespace)
+	chart := s.Chart.Spec
+	ref := cmp.Or(s.ChartRef, chart.SourceRef)
+	source := d.findFluxSource(ref, rel.Source.Namespace())
 	if source != nil && ref.Kind == "HelmChart" {
 		chart = decodeSpec[fluxChart](source)
 		ref = chart.SourceRef
@@ -104,17 +105,20 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *locatio
 
 	switch {
 	case ref.Kind == "GitRepository":
-		dir := origin.resolveDir(chart.Chart, func(string) bool { return ref.Name == "flux-system" })
-		if missing := dir == "" || !helm.IsChart(dir); missing && ref.Name == "flux-system" &&
-			document.GitRoot(origin.file) != "" {
-			rel.Failf("this repository has no chart at %s", chart.Chart)
-			return rel.Err
-		} else if missing {
+		isThisRepository := ref.Name == "flux-system"
+		dir := origin.resolveDir(chart.Chart, func(string) bool { return isThisRepository })
+		if dir == "" || !helm.IsChart(dir) {
+			if isThisRepository && document.GitRoot(origin.file) != "" {
+				rel.Failf("this repository has no chart at %s", chart.Chart)
+				return rel.Err
+			}
 			return errors.New("it is in another git repository")
 		}
+
 		rel.Chart.Dir = dir
 		for _, file := range chart.ValuesFiles {
-			if !d.addValuesFile(rel, origin.boundaryDir(), filepath.Join(origin.resolveDir(path.Dir(file), alwaysLocal), path.Base(file))) {
+			localFile := filepath.Join(origin.resolveDir(path.Dir(file), alwaysLocal), path.Base(file))
+			if !d.addValuesFile(rel, origin.boundaryDir(), localFile) {
 				rel.AddMissingValuesFile(file)
 			}
 		}
@@ -132,9 +136,11 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *locatio
 	return nil
 }
 
+// alwaysLocal is an isLocalSource argument for resolveDir that accepts every candidate.
 func alwaysLocal(string) bool { return true }
 
-// findFluxSource finds a source of Flux in the deployment, or else in any file, since the root with the sources may be missing.
+// findFluxSource returns the Flux source object that ref points to, or nil. If the deployment lacks it, all files are
+// searched, because the root that deploys the sources may not be part of the input.
 func (d *deployment) findFluxSource(ref objectRef, namespace string) *document.Document {
 	if d.fluxSources == nil {
 		d.fluxSources = objectIndex{}
@@ -149,14 +155,16 @@ func (d *deployment) findFluxSource(ref objectRef, namespace string) *document.D
 	return cmp.Or(d.deployedObjects.find(ref, namespace), d.fluxSources.find(ref, namespace))
 }
 
-// addValues reads no Secret. A single value from one gets a stand-in, so that a chart that demands it can be rendered.
+// addValues adds the HelmRelease's valuesFrom and values to rel. Secrets are never read. A single value from a Secret
+// is replaced by a variable, so that a chart that requires it still renders.
 func (s fluxRelease) addValues(rel *helm.Release, d *deployment) {
 	for _, from := range s.ValuesFrom {
 		source := d.deployedObjects.find(from.objectRef, rel.Source.Namespace())
 		field := "data." + cmp.Or(from.ValuesKey, "values.yaml")
-		known := from.Kind == "ConfigMap" && source != nil && source.Field("sops") == nil && source.Field(field) != nil
+		isConfigMap := from.Kind == "ConfigMap" && source != nil
+		known := isConfigMap && source.Field("sops") == nil && source.Field(field) != nil
 		switch {
-		case from.Kind == "ConfigMap" && source != nil && source.Field("data") != nil && source.Field(field) == nil:
+		case isConfigMap && source.Field("data") != nil && source.Field(field) == nil:
 			rel.Failf("ConfigMap %s has no %s", from.Name, field)
 		case from.TargetPath != "" && known:
 			value := document.DecodeLenient[string](source.Field(field))
@@ -176,17 +184,19 @@ func (s fluxRelease) addValues(rel *helm.Release, d *deployment) {
 	rel.AddValuesField(rel.Source, "spec.values")
 }
 
-// addConfigMapValues takes the positions of a generated ConfigMap from the file that its kustomization names for the key.
+// addConfigMapValues adds the values stored in a ConfigMap key. If kustomize generated that key from a file, positions
+// point to that file.
 func (d *deployment) addConfigMapValues(rel *helm.Release, source *document.Document, field string) {
 	origin, _ := source.Origin()
-	if file := kustomize.GeneratorFile(origin, source.Header().Metadata.Name,
-		strings.TrimPrefix(field, "data.")); file != "" {
+	file := kustomize.GeneratorFile(origin, source.Header().Metadata.Name, strings.TrimPrefix(field, "data."))
+	if file != "" {
 		rel.AddValuesText(d.displayName(file), []byte(document.DecodeLenient[string](source.Field(field))))
 	} else {
 		rel.AddValuesField(source, field)
 	}
 }
 
+// k3sChart is the spec of a k3s HelmChart.
 type k3sChart struct {
 	Chart         string                     `json:"chart"`
 	Repo          string                     `json:"repo"`
@@ -196,11 +206,12 @@ type k3sChart struct {
 }
 
 func (s k3sChart) configureRelease(rel *helm.Release) {
-	rel.Chart = (helm.Chart{Repository: s.Repo, Name: s.Chart, Version: s.Version})
+	rel.Chart = helm.Chart{Repository: s.Repo, Name: s.Chart, Version: s.Version}
 	if s.Repo == "" {
 		rel.Chart.Repository = s.Chart
 		rel.Chart.Name = ""
 	}
+
 	rel.AddValuesField(rel.Source, "spec.valuesContent")
 	rel.AddValuesField(rel.Source, "spec.values")
 	for _, name := range slices.Sorted(maps.Keys(s.Set)) {
@@ -211,7 +222,7 @@ func (s k3sChart) configureRelease(rel *helm.Release) {
 	}
 }
 
-// unquoteJSON returns a string without its quotes, and any other value as it is written.
+// unquoteJSON returns the content of a JSON string. Any other JSON value is returned verbatim.
 func unquoteJSON(value json.RawMessage) string {
 	if value[0] == '"' {
 		return document.DecodeLenient[string](value)

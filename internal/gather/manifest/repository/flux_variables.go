@@ -17,19 +17,19 @@ import (
 
 const fluxSourceGroup = "source.toolkit.fluxcd.io/"
 
-// objectIndex has the objects that deployers refer to: ConfigMaps, Secrets, and the sources of Flux.
+// objectIndex indexes, by kind and name, the objects that deployers refer to: ConfigMaps, Secrets and Flux sources.
 type objectIndex map[objectRef][]*document.Document
 
 func (s objectIndex) add(d *document.Document) {
 	h := d.Header()
-	if (h.APIVersion == "v1" && (h.Kind == "ConfigMap" || h.Kind == "Secret")) ||
-		strings.HasPrefix(h.APIVersion, fluxSourceGroup) {
+	isConfig := h.APIVersion == "v1" && (h.Kind == "ConfigMap" || h.Kind == "Secret")
+	if isConfig || strings.HasPrefix(h.APIVersion, fluxSourceGroup) {
 		name := objectRef{Kind: h.Kind, Name: h.Metadata.Name}
 		s[name] = append(s[name], d)
 	}
 }
 
-// find returns nil for an object that is not in the files. namespace is that of a reference that has none.
+// find returns the object that ref points to, or nil. namespace is the default if ref has none.
 func (s objectIndex) find(ref objectRef, namespace string) *document.Document {
 	namespace = cmp.Or(ref.Namespace, namespace)
 	ref.Namespace = ""
@@ -41,7 +41,7 @@ func (s objectIndex) find(ref objectRef, namespace string) *document.Document {
 	return nil
 }
 
-// postBuild is the field postBuild of a Kustomization.
+// postBuild is the variable substitution configured in a Flux Kustomization's spec.postBuild.
 type postBuild struct {
 	Substitute     map[string]json.RawMessage `json:"substitute"`
 	SubstituteFrom []objectRef                `json:"substituteFrom"`
@@ -49,8 +49,8 @@ type postBuild struct {
 	namespace string
 }
 
-// collectVariables returns the variables, and whether there are no others. Of a Secret it takes only the names, because the
-// values must not get into a log. Such a variable is nil.
+// collectVariables returns the defined variables, and whether all their sources were found. Variables from Secrets and
+// encrypted ConfigMaps have a nil value, so that they cannot leak into logs.
 func (v *postBuild) collectVariables(s objectIndex) (values map[string]*string, complete bool) {
 	values = map[string]*string{}
 	complete = true
@@ -64,7 +64,7 @@ func (v *postBuild) collectVariables(s objectIndex) (values map[string]*string, 
 		data := mergeMaps(document.DecodeLenient[map[string]string](d.Field("data")),
 			document.DecodeLenient[map[string]string](d.Field("stringData")))
 		plain := from.Kind == "ConfigMap" && d.Field("sops") == nil
-		complete = complete && len(data) > 0 // something else may fill an empty one
+		complete = complete && len(data) > 0 // an empty source may be filled at run time
 		for name, value := range data {
 			values[name] = nil
 			if plain {
@@ -79,27 +79,31 @@ func (v *postBuild) collectVariables(s objectIndex) (values map[string]*string, 
 	return values, complete
 }
 
-// variableReference matches a variable with its default, or an escaped dollar sign.
+// variableReference matches ${NAME} with an optional default value, or an escaped dollar sign.
 var variableReference = regexp.MustCompile(`\$\$|\$\{(\w+)(:?[-=]([^{}]*))?\}`)
 
-// substituteVariables replaces the variables whose values the files have. The others stay. It reports those that no source defines.
-// v may be nil.
-func (v *postBuild) substituteVariables(d *document.Document, s objectIndex) (*document.Document, []document.Diagnostic) {
+// substituteVariables replaces the variables in d whose values are known, and leaves the others unchanged. It returns
+// warnings for variables that no source defines. v may be nil.
+func (v *postBuild) substituteVariables(
+	d *document.Document, s objectIndex,
+) (*document.Document, []document.Diagnostic) {
 	const optOut = "kustomize.toolkit.fluxcd.io/substitute"
-	if v == nil || !d.Mentions("${") || d.Header().Metadata.Annotations[optOut] == "disabled" ||
-		d.Header().Metadata.Labels[optOut] == "disabled" {
+	if v == nil || !d.Mentions("${") {
+		return d, nil
+	}
+	if meta := d.Header().Metadata; meta.Annotations[optOut] == "disabled" || meta.Labels[optOut] == "disabled" {
 		return d, nil
 	}
 
 	values, complete := v.collectVariables(s)
 	value, _ := d.JSON()
-	text, err := yaml.JSONToYAML(value) // Flux replaces in YAML, so a value may turn into a number
+	text, err := yaml.JSONToYAML(value) // Flux substitutes in YAML text, so a value may become a number
 	if err != nil {
 		return d, nil
 	}
 
-	undefined := map[string]string{} // with the reasons
-	value, err = yaml.YAMLToJSON(variableReference.ReplaceAllFunc(text, func(written []byte) []byte {
+	undefined := map[string]string{} // maps each undefined variable to its warning
+	text = variableReference.ReplaceAllFunc(text, func(written []byte) []byte {
 		parts := variableReference.FindSubmatch(written)
 		value, defined := values[string(parts[1])]
 		if intended := findTransposed(string(parts[1]), values); !defined && intended != "" {
@@ -117,7 +121,9 @@ func (v *postBuild) substituteVariables(d *document.Document, s objectIndex) (*d
 				"the object", written)
 		}
 		return written
-	}))
+	})
+
+	value, err = yaml.YAMLToJSON(text)
 	if err != nil {
 		return d, nil
 	}
@@ -131,8 +137,9 @@ func (v *postBuild) substituteVariables(d *document.Document, s objectIndex) (*d
 	return d.WithContent(value), problems
 }
 
-// findTransposed returns the variable that has the letters of a name, but two of them swapped, or "". A default or an unknown
-// source hides such a mistake. Other small differences are common between real variables, as in NAS_IP and DNS_IP.
+// findTransposed returns a defined variable that equals name with two adjacent letters swapped, or "". A default value
+// or an unknown source would otherwise hide such a typo. Other small differences are ignored, because they are common
+// between real variables such as NAS_IP and DNS_IP.
 func findTransposed(name string, values map[string]*string) string {
 	for i := 1; i < len(name); i++ {
 		swapped := name[:i-1] + name[i:i+1] + name[i-1:i] + name[i+1:]
@@ -143,12 +150,14 @@ func findTransposed(name string, values map[string]*string) string {
 	return ""
 }
 
-// connectionFieldPattern matches the kinds and the fields on which connections depend. Scripts and dashboards often have variables
-// of their own.
+// connectionFieldPattern matches the kinds and fields that affect connections. Undefined variables elsewhere are
+// usually harmless, because scripts and dashboards have their own.
 var connectionFieldPattern = regexp.MustCompile(
 	`(?i)^(Service|Ingress|\w*Route\w*|Gateway|NetworkPolicy|Endpoint\w+|IPAddressPool) |` +
 		`\.(ingress|route|httproute|service|hosts?|hostnames?|ports?|labels|selector)\b`)
 
+// undefinedVariableWarning returns a warning located at a field that uses the variable, preferably one that affects
+// connections.
 func undefinedVariableWarning(d *document.Document, variable, reason string) document.Diagnostic {
 	field := ""
 	document.WalkLeaves(d.Field(""), "", func(path, text string) {
@@ -156,6 +165,7 @@ func undefinedVariableWarning(d *document.Document, variable, reason string) doc
 			field = path
 		}
 	})
+
 	p := d.NewWarning(model.VariableUndefined, strings.TrimPrefix(field, "."), reason)
 	p.Harmless = !connectionFieldPattern.MatchString(d.Header().Kind + " " + field)
 	return p

@@ -10,10 +10,11 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-// andOthers ends the name of a root with several folders or files.
+// andOthers is appended to the name of a root that consists of several directories or files.
 const andOthers = " and others"
 
-// addPlainManifests adds the files of a path that no root has. Folders that have objects of the same name are alternatives.
+// addPlainManifests groups the files of an input path that belong to no root. Directories that define the same object
+// differently are alternatives, and go into separate groups.
 func (r *Repository) addPlainManifests(s *scanner, index int) {
 	var groups []*Root
 	for _, dir := range s.paths[index].dirs {
@@ -52,7 +53,8 @@ func (r *Repository) addPlainManifests(s *scanner, index int) {
 	}
 }
 
-// standaloneDocuments returns the documents of a file that no root has, if they are meant to be applied as they are.
+// standaloneDocuments returns the documents of a file that belongs to no root, if the file appears to be applied
+// directly. Otherwise it records why the file was skipped and returns nil.
 func (r *Repository) standaloneDocuments(s *scanner, file string) []*document.Document {
 	documents := s.loadDocuments(file)
 	warn := func(reason string) {
@@ -63,7 +65,8 @@ func (r *Repository) standaloneDocuments(s *scanner, file string) []*document.Do
 		})
 	}
 
-	switch _, isKustomization := s.outlines[file]; {
+	_, isKustomization := s.outlines[file]
+	switch {
 	case isKustomization:
 		warn("no kustomization uses this component")
 	case s.namedFiles[file]:
@@ -84,29 +87,38 @@ func (r *Repository) standaloneDocuments(s *scanner, file string) []*document.Do
 	return nil
 }
 
-// patchPathPattern matches a file with this word in its name, or in that of its folder.
+// patchPathPattern matches a file that has the word "patch" in its own name or in its directory's name.
 var patchPathPattern = regexp.MustCompile(`(?i)(\b|_)patch(es)?([-_.][^/]*)?(/[^/]*)?$`)
 
-// isFixture reports whether a file is in a folder for the data of tests, below the folder that the user has named.
+// isFixture reports whether a file is in a test data directory. Only directories below the input path count.
 func (s *scanner) isFixture(file string) bool {
 	isArgument := func(dir string) bool {
 		return slices.ContainsFunc(s.paths, func(a inputPath) bool { return a.real == dir })
 	}
 	for dir := filepath.Dir(file); !isArgument(dir) && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if name := strings.Trim(filepath.Base(dir), "_"); name == "testdata" || strings.HasSuffix(name, "fixtures") ||
-			slices.ContainsFunc([]string{"chainsaw", "kyverno", "kuttl"}, func(tool string) bool {
-				return document.IsFile(filepath.Join(dir, tool+"-test.yaml"))
-			}) {
+		if isFixtureDir(dir) {
 			return true
 		}
 	}
 	return false
 }
 
-// isMeantAsObject is also true of a document whose apiVersion or kind is misspelled.
+// isFixtureDir reports whether dir is named like a test data directory, or contains a Chainsaw, Kyverno or KUTTL test.
+func isFixtureDir(dir string) bool {
+	name := strings.Trim(filepath.Base(dir), "_")
+	if name == "testdata" || strings.HasSuffix(name, "fixtures") {
+		return true
+	}
+	return slices.ContainsFunc([]string{"chainsaw", "kyverno", "kuttl"}, func(tool string) bool {
+		return document.IsFile(filepath.Join(dir, tool+"-test.yaml"))
+	})
+}
+
+// isMeantAsObject reports whether d looks like a Kubernetes object, even if its apiVersion or kind key is misspelled.
 func isMeantAsObject(d *document.Document) bool { return d.IsObject() || d.Mentions("metadata") }
 
-// belongsToKustomization reports whether a file is likely to be a patch or a resource that is turned off.
+// belongsToKustomization reports whether an unlisted file is probably a patch or a disabled resource of the nearest
+// kustomization.
 func (s *scanner) belongsToKustomization(file string) bool {
 	for dir := filepath.Dir(file); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if outline, found := s.outlines[kustomize.FindFile(dir)]; found {

@@ -1,9 +1,10 @@
-// Package repository finds out what the manifests of some files and folders would deploy, and what belongs together.
+// Package repository determines which objects a set of files and directories would deploy, and which of them are
+// deployed together.
 //
-//	files ─► survey ─► entries ─► kustomize, Flux, Argo CD ─► Roots ─► clusters
+//	files ─► scanner ─► entries ─► kustomize, Flux, Argo CD ─► Roots ─► clusters
 //
-// A root is a kustomization that no other one includes, a set of plain manifests, or all that one entry of Flux or
-// Argo CD deploys to one cluster. Only Input.Helm fetches anything, or runs another program.
+// A root is a top-level kustomization, a set of plain manifests, or everything that one Flux or Argo CD entry point
+// deploys to one cluster. The package uses the network or runs another binary only through Input.Helm.
 package repository
 
 import (
@@ -18,20 +19,20 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Input names what to read.
+// Input lists the files and directories to read.
 type Input struct {
-	Paths          []string // files, folders, and "-" for Stdin
-	Kustomizations []string // folders
+	Paths          []string // files, directories, or "-" for Stdin
+	Kustomizations []string // directories that contain a kustomization
 	Stdin          io.Reader
-	// NonRecursive leaves out the folders below those of Paths, except for those that a root uses.
+	// NonRecursive skips the subdirectories of Paths, unless a root refers to them.
 	NonRecursive bool
-	// Namespace is that of the objects that get none in any other way. The default is "default".
+	// Namespace is used for objects that get no namespace from any other source. It defaults to "default".
 	Namespace string
-	// Helm renders charts. If it is nil, they are left out.
+	// Helm renders charts. If it is nil, charts are skipped.
 	Helm *helm.Renderer
 }
 
-// Name returns the paths for a message.
+// Name returns the input paths as a comma-separated list, for messages.
 func (in Input) Name() string {
 	names := slices.Concat(in.Paths, in.Kustomizations)
 	if i := slices.Index(names, "-"); i >= 0 {
@@ -40,18 +41,19 @@ func (in Input) Name() string {
 	return strings.Join(names, ", ")
 }
 
-// Repository is the content of an Input.
+// Repository holds the roots found in an Input.
 type Repository struct {
-	// Problems are those that belong to no root.
+	// Problems lists the problems that belong to no root.
 	Problems []document.Diagnostic
-	// SkippedFiles are the files in folders that contain no manifest.
+	// SkippedFiles lists the files that were found in a directory but contain no manifest.
 	SkippedFiles []string
 
 	roots []*Root
-	plain *Root // the paths without any other root; they go with each of the roots
+	plain *Root // manifests from input paths without a root; they are added to every cluster
 }
 
-// Read returns an error only if it cannot read one of the paths. A fault in a file is a Problem.
+// Read scans the input and renders its roots. It returns an error only if an input path is unreadable; errors within
+// files are reported as Problems.
 func Read(in Input) (*Repository, error) {
 	s, err := newScanner(in)
 	if err != nil {
@@ -65,10 +67,11 @@ func Read(in Input) (*Repository, error) {
 		}
 	}
 
-	dropDeployed := func() { // the order of the entries is only a guess of which one deploys which
+	// The entries are only heuristically ordered, so a root may turn out to be deployed by a later one.
+	dropDeployed := func() {
 		r.roots = slices.DeleteFunc(r.roots, func(root *Root) bool {
-			by := s.deployedBy[root.entryFile]
-			return by != "" && by != root.entryFile && s.deployedBy[by] != root.entryFile
+			parent := s.deployedBy[root.entryFile]
+			return parent != "" && parent != root.entryFile && s.deployedBy[parent] != root.entryFile
 		})
 	}
 
@@ -76,9 +79,9 @@ func Read(in Input) (*Repository, error) {
 	for i := range s.paths {
 		r.addPlainManifests(s, i)
 	}
-
-	dropDeployed() // plain manifests may deploy the folder of a chart
+	dropDeployed() // plain manifests may deploy a chart directory
 	slices.SortStableFunc(r.roots, func(a, b *Root) int { return cmp.Compare(a.Name, b.Name) })
+
 	r.Problems = append(r.Problems, s.problems...)
 	if len(s.charts) > 0 && s.helm == nil {
 		var dirs []string
@@ -94,22 +97,34 @@ func Read(in Input) (*Repository, error) {
 	return r, nil
 }
 
-// SeparateClusters returns the clusters to check one by one. Two roots are in one cluster only if the user has named
-// both.
+// SeparateClusters returns one cluster per root, so that each root is checked on its own. If all roots come from
+// different input paths and do not conflict, the user has named them together, and they form a single cluster.
 func (r *Repository) SeparateClusters() (clusters []*Root) {
-	for i, root := range r.roots {
-		if slices.ContainsFunc(r.roots[:i], func(o *Root) bool { return o.pathIndex == root.pathIndex || o.ConflictsWith(root) }) {
-			for _, root := range r.roots {
-				clusters = append(clusters, r.newCluster(root))
-			}
-			r.shareObjects(clusters)
-			return clusters
-		}
+	if !r.hasSeparateRoots() {
+		return []*Root{r.newCluster(r.roots...)}
 	}
-	return []*Root{r.newCluster(r.roots...)}
+
+	for _, root := range r.roots {
+		clusters = append(clusters, r.newCluster(root))
+	}
+	r.shareObjects(clusters)
+	return clusters
 }
 
-// MergedClusters returns clusters with as many roots as fit into each, so that each root is in one of them.
+// hasSeparateRoots reports whether any two roots conflict or come from the same input path.
+func (r *Repository) hasSeparateRoots() bool {
+	for i, root := range r.roots {
+		for _, earlier := range r.roots[:i] {
+			if earlier.pathIndex == root.pathIndex || earlier.ConflictsWith(root) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// MergedClusters packs the roots into clusters, each with as many non-conflicting roots as possible. Every root is in
+// at least one cluster.
 func (r *Repository) MergedClusters() (clusters []*Root) {
 	var placed []*Root
 	for remaining := r.roots; len(remaining) > 0 || clusters == nil; {
@@ -123,6 +138,7 @@ func (r *Repository) MergedClusters() (clusters []*Root) {
 				conflicting = append(conflicting, root)
 			}
 		}
+
 		placed = append(placed, members[:len(remaining)-len(conflicting)]...)
 		remaining = conflicting
 		clusters = append(clusters, r.newCluster(members...))
@@ -130,6 +146,7 @@ func (r *Repository) MergedClusters() (clusters []*Root) {
 	return clusters
 }
 
+// newCluster merges the given roots and the plain manifests into one Root.
 func (r *Repository) newCluster(roots ...*Root) *Root {
 	cluster := &Root{members: roots}
 	var names []string
@@ -137,6 +154,7 @@ func (r *Repository) newCluster(roots ...*Root) *Root {
 		cluster.merge(root)
 		names = append(names, root.Name)
 	}
+
 	cluster.merge(r.plain)
 	cluster.Name = strings.Join(plural.Truncate(names, 3), " + ")
 	return cluster

@@ -10,38 +10,41 @@ import (
 	"minato/internal/model"
 )
 
-// Root is what is deployed together.
+// Root is a group of objects that are deployed together.
 type Root struct {
 	Name      string // empty if there are only plain manifests
 	Documents []*document.Document
-	// SharedDocuments are objects of other roots that the Documents may refer to. Their own roots check them.
+	// SharedDocuments holds objects of other roots that Documents may refer to. They are checked as part of their own
+	// roots.
 	SharedDocuments []*document.Document
-	// ExcludedEndpoints are the endpoints that Argo CD does not deploy.
+	// ExcludedEndpoints holds the Endpoints and EndpointSlices that Argo CD would not deploy.
 	ExcludedEndpoints []*document.Document
 	Unrendered        []UnrenderedSource
 	Problems          []document.Diagnostic
 
-	entryFile       string     // the file that it starts at
-	pathIndex       int        // the index of the path that it was found in
-	cluster         string     // that it is deployed to; empty for the usual one
-	members         []*Root    // of a cluster
-	pendingReleases []deployer // of plain manifests, whose charts wait for Helm
+	entryFile       string     // the file that the root starts from
+	pathIndex       int        // index of the input path that contains it
+	cluster         string     // name of the target cluster; empty for the local cluster
+	members         []*Root    // the roots that were merged into this one
+	pendingReleases []deployer // Helm releases among plain manifests that are not rendered yet
 
-	// claims maps the names and the origins of its Services, workloads and routes to their content.
+	// claims maps the IDs and source files of the root's Services, workloads and routes to their content. Two roots
+	// conflict if they have different content for the same key.
 	claims       map[string][]byte
-	claimedCount int // the number of Documents that claims has
+	claimedCount int // number of Documents already indexed in claims
 }
 
-// UnrenderedSource is something that deploys objects which are not in the files, such as a HelmRelease.
+// UnrenderedSource is a source of objects that minato did not render, such as a HelmRelease.
 type UnrenderedSource struct {
 	Name              string // such as "HelmRelease shop/db"
-	Namespace         string // of its objects; empty if they may be in any namespace
-	Release           string // the word that their names are likely to have; may be empty
-	Values            []byte // its settings
-	IsRenderableChart bool   // Helm could render it, and was not asked to
+	Namespace         string // target namespace; empty if it is unknown
+	Release           string // a word that the object names probably contain; may be empty
+	Values            []byte // its configuration, as JSON
+	IsRenderableChart bool   // it is a chart that --helm could render
 }
 
-// addDocuments adds documents of whose deployers only the charts can be followed. at is nil without Helm.
+// addDocuments adds plain manifests to the root. Helm releases among them are queued for rendering, and all other
+// deployers are recorded as unrendered. origin is nil if Helm is disabled.
 func (r *Root) addDocuments(origin *location, documents []*document.Document) {
 	for _, d := range documents {
 		deployers, isDeployer := parseDeployers(d, origin)
@@ -59,12 +62,14 @@ func (r *Root) addDocuments(origin *location, documents []*document.Document) {
 	}
 }
 
+// recordExcluded records an object that Argo CD does not deploy by default, and warns about it.
 func (r *Root) recordExcluded(d *document.Document) {
-	r.ExcludedEndpoints, r.Problems = append(r.ExcludedEndpoints, d), append(r.Problems,
-		d.NewWarning(model.NotDeployed, "kind",
-			"Argo CD 3 does not deploy this kind by default; remove it from resource.exclusions in the ConfigMap argocd-cm"))
+	r.ExcludedEndpoints = append(r.ExcludedEndpoints, d)
+	r.Problems = append(r.Problems, d.NewWarning(model.NotDeployed, "kind",
+		"Argo CD 3 does not deploy this kind by default; remove it from resource.exclusions in the ConfigMap argocd-cm"))
 }
 
+// recordUnrendered records a deployer whose objects cannot be rendered, and warns about it.
 func (r *Root) recordUnrendered(d deployer) {
 	r.Unrendered = append(r.Unrendered, d.UnrenderedSource)
 	if d.chart != nil {
@@ -79,37 +84,44 @@ func (r *Root) recordUnrendered(d deployer) {
 }
 
 func (r *Root) merge(other *Root) {
-	r.Documents, r.Unrendered = append(r.Documents, other.Documents...), append(r.Unrendered, other.Unrendered...)
-	r.Problems, r.ExcludedEndpoints = append(r.Problems, other.Problems...), append(r.ExcludedEndpoints,
-		other.ExcludedEndpoints...)
+	r.Documents = append(r.Documents, other.Documents...)
+	r.Unrendered = append(r.Unrendered, other.Unrendered...)
+	r.Problems = append(r.Problems, other.Problems...)
+	r.ExcludedEndpoints = append(r.ExcludedEndpoints, other.ExcludedEndpoints...)
 	r.pendingReleases = append(r.pendingReleases, other.pendingReleases...)
 }
 
-// ConflictsWith reports whether two roots are alternatives, such as the overlays of one base.
+// ConflictsWith reports whether two roots are alternatives that cannot be deployed together, such as two overlays of
+// the same base.
 func (r *Root) ConflictsWith(other *Root) bool {
-	if r.members != nil && other.members != nil { // the plain manifests of clusters are the same
-		return slices.ContainsFunc(r.members, func(own *Root) bool {
-			return slices.ContainsFunc(other.members, own.ConflictsWith)
+	// All clusters contain the same plain manifests, so compare only their member roots.
+	if r.members != nil && other.members != nil {
+		return slices.ContainsFunc(r.members, func(member *Root) bool {
+			return slices.ContainsFunc(other.members, member.ConflictsWith)
 		})
 	}
 
 	for _, a := range other.pendingReleases {
-		if slices.ContainsFunc(r.pendingReleases, func(b deployer) bool {
-			return a.Release == b.Release && a.Namespace == b.Namespace
-		}) {
-			return true
+		for _, b := range r.pendingReleases {
+			if a.Release == b.Release && a.Namespace == b.Namespace {
+				return true
+			}
 		}
 	}
 
-	own := r.updateClaims()
-	for name, value := range other.updateClaims() {
-		if first, both := own[name]; both && !bytes.Equal(first, value) {
+	claims := r.updateClaims()
+	for key, otherContent := range other.updateClaims() {
+		if content, ok := claims[key]; ok && !bytes.Equal(content, otherContent) {
 			return true
 		}
 	}
 	return false
 }
 
+// claimedKinds lists the kinds, in addition to routes, that decide whether two roots conflict.
+var claimedKinds = []string{"Service", "Ingress", "Gateway", "Deployment", "StatefulSet", "DaemonSet"}
+
+// updateClaims indexes the documents added since the last call, and returns all claims.
 func (r *Root) updateClaims() map[string][]byte {
 	if r.claims == nil {
 		r.claims = map[string][]byte{}
@@ -118,8 +130,7 @@ func (r *Root) updateClaims() map[string][]byte {
 	for ; r.claimedCount < len(r.Documents); r.claimedCount++ {
 		d := r.Documents[r.claimedCount]
 		h := d.Header()
-		if strings.HasSuffix(h.Kind, "Route") || slices.Contains([]string{"Service", "Ingress", "Gateway", "Deployment",
-			"StatefulSet", "DaemonSet"}, h.Kind) {
+		if strings.HasSuffix(h.Kind, "Route") || slices.Contains(claimedKinds, h.Kind) {
 			value, _ := d.JSON()
 			r.claims[objectID(d)] = value
 			if file, run := d.Origin(); run != "" { // two overlays may put one base into different namespaces

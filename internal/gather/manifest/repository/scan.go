@@ -19,33 +19,35 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-// scanner has the files of an Input. Its paths are absolute, and lead through no link to a folder.
+// scanner finds and caches the files of an Input. Its paths are absolute, with symlinks to directories resolved.
 type scanner struct {
 	cwd         string
 	paths       []inputPath
-	namedFiles  map[string]bool              // the files that the user has named
-	outlines    map[string]kustomize.Outline // by the file of each kustomization
-	listedFiles map[string]bool              // what they name
+	namedFiles  map[string]bool              // files that the user named explicitly
+	outlines    map[string]kustomize.Outline // by kustomization file
+	listedFiles map[string]bool              // paths that a kustomization refers to
 	charts      []entry
 	problems    []document.Diagnostic
 
 	helm           *helm.Renderer // may be nil
-	namespace      string         // of a release that has none
-	fluxSources    objectIndex    // of Flux, in all files; nil before the first need
+	namespace      string         // default namespace for Helm releases
+	fluxSources    objectIndex    // Flux sources from all files; built on first use
 	argoExclusions func() []string
 
 	documentsByFile map[string][]*document.Document
-	deployed        map[string]bool   // the files that a root has, and their folders
-	deployedBy      map[string]string // the entry of the last root that has deployed a file
+	deployed        map[string]bool   // files that belong to a root, and their directories
+	deployedBy      map[string]string // maps a file to the entry file of the last root that deployed it
 }
 
-// inputPath is an element of the Input.
+// inputPath is one file, directory or stream of the Input.
 type inputPath struct {
+	// as given by the user, and absolute with symlinks resolved
 	typed, real     string
 	dirs            []directory
-	isKustomization bool // the user has named a kustomization, so it counts even if another one includes it
+	isKustomization bool // the user named a kustomization file, so it is a root even if another one includes it
 }
 
+// directory lists the manifest files directly within one directory.
 type directory struct {
 	path  string
 	files []string
@@ -63,17 +65,18 @@ func newScanner(in Input) (*scanner, error) {
 		helm:            in.Helm,
 		namespace:       cmp.Or(in.Namespace, "default"),
 	}
-
 	s.argoExclusions = sync.OnceValue(s.readArgoExclusions)
+
 	paths := slices.Clone(in.Paths)
 	for _, typed := range in.Kustomizations {
 		if kustomize.IsKustomizationFile(typed) {
 			typed = filepath.Dir(typed)
 		}
-		paths = append(paths, kustomize.FindFile(typed))
-		if paths[len(paths)-1] == "" {
+		file := kustomize.FindFile(typed)
+		if file == "" {
 			return nil, fmt.Errorf("-k needs a folder on this machine with a kustomization.yaml, and %q is none", typed)
 		}
+		paths = append(paths, file)
 	}
 
 	for i, typed := range paths {
@@ -86,6 +89,7 @@ func newScanner(in Input) (*scanner, error) {
 	return s, nil
 }
 
+// addPath scans one input path, as the user typed it.
 func (s *scanner) addPath(typed string, in Input) error {
 	switch {
 	case typed == "-":
@@ -114,20 +118,28 @@ func (s *scanner) addPath(typed string, in Input) error {
 
 	p := inputPath{typed: filepath.Dir(typed), real: realPath(filepath.Dir(typed))}
 	file := filepath.Join(p.real, filepath.Base(typed))
-	p.dirs, p.isKustomization = []directory{{p.real, []string{file}}}, s.recordKustomization(file)
-	s.paths, s.namedFiles[file] = append(s.paths, p), true
+	p.dirs = []directory{{path: p.real, files: []string{file}}}
+	p.isKustomization = s.recordKustomization(file)
+	s.paths = append(s.paths, p)
+	s.namedFiles[file] = true
+
 	text, err := document.ReadFile(typed, file)
 	return s.storeFile(file, typed, text, err)
 }
 
-// addStream reads something that has no place in a repository. Its name is its only path that is not absolute.
+// addStream reads manifests from stdin or a pipe. Streams are stored under a pseudo path, the only kind of path in the
+// scanner that is not absolute.
 func (s *scanner) addStream(name string, r io.Reader) error {
 	file := "stream " + name
-	s.paths, s.namedFiles[file] = append(s.paths, inputPath{typed: name, dirs: []directory{{name, []string{file}}}}), true
+	s.paths = append(s.paths, inputPath{typed: name, dirs: []directory{{path: name, files: []string{file}}}})
+	s.namedFiles[file] = true
+
 	text, err := document.Read(name, r)
 	return s.storeFile(file, name, text, err)
 }
 
+// storeFile caches the documents of a file, given the text and error from reading it. An encrypted or binary file is
+// reported as a problem; any other error is returned.
 func (s *scanner) storeFile(file, name string, text []byte, err error) error {
 	s.documentsByFile[file] = nil
 	if bytes.HasPrefix(text, []byte("\x00GITCRYPT")) {
@@ -137,7 +149,8 @@ func (s *scanner) storeFile(file, name string, text []byte, err error) error {
 			Reason:   "git-crypt has encrypted it",
 		})
 		return nil
-	} else if errors.Is(err, document.ErrNotText) {
+	}
+	if errors.Is(err, document.ErrNotText) {
 		s.problems = append(s.problems, document.Diagnostic{
 			Position: document.Position{File: name, Line: 1},
 			Reason:   err.Error(),
@@ -149,6 +162,7 @@ func (s *scanner) storeFile(file, name string, text []byte, err error) error {
 	return err
 }
 
+// realPath returns the absolute form of a path, with symlinks resolved if it exists.
 func realPath(typed string) string {
 	path, _ := filepath.Abs(typed) // without a working directory, the next read fails
 	if target, err := filepath.EvalSymlinks(path); err == nil {
@@ -157,8 +171,8 @@ func realPath(typed string) string {
 	return path
 }
 
-// walkDir lists the files with the extensions that kubectl reads, in the order of their names. It enters neither hidden
-// folders nor links to folders.
+// walkDir collects the files with extensions that kubectl reads, sorted by name. It does not enter hidden directories
+// or follow symlinks to directories.
 func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
 	indexByDir := map[string]int{}
 	return filepath.WalkDir(p.real, func(file string, e fs.DirEntry, err error) error {
@@ -166,8 +180,7 @@ func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("read manifests: %w", err)
-		case e.IsDir() && file != p.real && (nonRecursive || name[0] == '.' || name == "node_modules" ||
-			(slices.Contains([]string{"templates", "charts", "ci", "tests"}, name) && helm.IsChart(parent))):
+		case e.IsDir() && file != p.real && (nonRecursive || isIgnoredDir(parent, name)):
 			return fs.SkipDir
 		case name == helm.ChartFile:
 			s.charts = append(s.charts, entry{files: []string{file}, isChart: true, pathIndex: len(s.paths) - 1})
@@ -175,7 +188,8 @@ func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
 		case (strings.HasPrefix(name, "values") && helm.IsChart(parent)) || !document.IsFile(file):
 		default:
 			if _, known := indexByDir[parent]; !known {
-				indexByDir[parent], p.dirs = len(p.dirs), append(p.dirs, directory{path: parent})
+				indexByDir[parent] = len(p.dirs)
+				p.dirs = append(p.dirs, directory{path: parent})
 			}
 			p.dirs[indexByDir[parent]].files = append(p.dirs[indexByDir[parent]].files, file)
 			s.recordKustomization(file)
@@ -184,79 +198,99 @@ func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
 	})
 }
 
-// HasManifestName reports whether kubectl would read a file of a folder.
+// isIgnoredDir reports whether the subdirectory name of parent is hidden, holds npm packages, or is part of a chart.
+func isIgnoredDir(parent, name string) bool {
+	if name[0] == '.' || name == "node_modules" {
+		return true
+	}
+	return slices.Contains([]string{"templates", "charts", "ci", "tests"}, name) && helm.IsChart(parent)
+}
+
+// HasManifestName reports whether a file has an extension that kubectl reads when it is given a directory.
 func HasManifestName(name string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name)))
 }
 
+// recordKustomization stores the outline of file if it is a kustomization, and reports whether it is one.
 func (s *scanner) recordKustomization(file string) bool {
 	if !kustomize.IsKustomizationFile(file) {
 		return false
 	}
 	outline := kustomize.ReadOutline(file)
-	if !outline.IsOtherKind {
-		s.outlines[file] = outline
-		for _, part := range slices.Concat(outline.Dependencies, outline.Patches) {
-			s.listedFiles[part] = true
-		}
+	if outline.IsOtherKind {
+		return false
 	}
-	return !outline.IsOtherKind
+
+	s.outlines[file] = outline
+	for _, part := range slices.Concat(outline.Dependencies, outline.Patches) {
+		s.listedFiles[part] = true
+	}
+	return true
 }
 
-// displayName returns a file as the user would write it.
+// displayName returns the path of a file as the user would type it, based on the closest input path.
 func (s *scanner) displayName(file string) string {
 	nearest := file
 	minDistance := 0
 	for _, p := range s.paths {
 		relative, err := filepath.Rel(p.real, file)
-		if distance := 1 + strings.Count(relative, ".."); p.real != "" && err == nil && (minDistance == 0 || distance < minDistance) {
+		if p.real == "" || err != nil {
+			continue
+		}
+		distance := 1 + strings.Count(relative, "..")
+		if minDistance == 0 || distance < minDistance {
 			nearest = filepath.Join(p.typed, relative)
 			minDistance = distance
 		}
 	}
+
 	if strings.HasPrefix(nearest, "..") && document.IsWithin(s.cwd, file) {
-		nearest, _ = filepath.Rel(s.cwd, file) // both are absolute
+		nearest, _ = filepath.Rel(s.cwd, file) // cannot fail: both paths are absolute
 	}
 	return nearest
 }
 
-// loadDocuments reads a file once.
+// loadDocuments returns the documents of a file, which it reads on first use. Read errors are recorded as problems.
 func (s *scanner) loadDocuments(file string) []*document.Document {
-	if _, known := s.documentsByFile[file]; !known {
-		name := s.displayName(file)
-		s.documentsByFile[file] = nil
-		if !document.IsSafeToRead(document.GitRoot(file), file) {
-			s.problems = append(s.problems, document.Diagnostic{
-				Position: document.Position{File: name},
-				Warning:  true,
-				Reason:   "it leads out of the repository, so it is left out",
-			})
-			return nil
-		}
+	if docs, ok := s.documentsByFile[file]; ok {
+		return docs
+	}
 
-		text, err := document.ReadFile(name, file)
-		if err := s.storeFile(file, name, text, err); err != nil {
-			s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Reason: err.Error()})
-		}
+	name := s.displayName(file)
+	s.documentsByFile[file] = nil
+	if !document.IsSafeToRead(document.GitRoot(file), file) {
+		s.problems = append(s.problems, document.Diagnostic{
+			Position: document.Position{File: name},
+			Warning:  true,
+			Reason:   "it leads out of the repository, so it is left out",
+		})
+		return nil
+	}
 
-		for _, d := range s.documentsByFile[file] {
-			d.Discovered = true
-		}
+	text, err := document.ReadFile(name, file)
+	if err := s.storeFile(file, name, text, err); err != nil {
+		s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Reason: err.Error()})
+	}
+
+	for _, d := range s.documentsByFile[file] {
+		d.Discovered = true
 	}
 	return s.documentsByFile[file]
 }
 
-// entry is a place at which a root may start: a kustomization, or the files of a folder that have deployers.
+// entry is a possible starting point of a root: a kustomization, a chart, or the files in one directory that contain
+// deployers.
 type entry struct {
 	files           []string
 	isKustomization bool
 	isChart         bool // the file is a Chart.yaml
-	included        bool // by another kustomization
+	included        bool // another kustomization includes it
 	pathIndex       int
-	rank            int
+	// entries with a lower rank are processed first
+	rank int
 }
 
-// findEntries returns the entries in an order in which one that deploys another is likely to come first.
+// findEntries returns all entries, ordered so that an entry usually comes before the entries that it deploys.
 func (s *scanner) findEntries() (entries []entry) {
 	included := map[string]bool{}
 	for _, outline := range s.outlines {
@@ -270,7 +304,8 @@ func (s *scanner) findEntries() (entries []entry) {
 		for _, f := range p.dirs {
 			plain := entry{pathIndex: i}
 			for _, file := range f.files {
-				if outline, isKustomization := s.outlines[file]; isKustomization && (p.isKustomization || !outline.IsComponent) {
+				outline, hasOutline := s.outlines[file]
+				if hasOutline && (p.isKustomization || !outline.IsComponent) {
 					entries = append(entries, entry{
 						files:           []string{file},
 						isKustomization: true,
@@ -291,7 +326,18 @@ func (s *scanner) findEntries() (entries []entry) {
 		}
 	}
 
-	deploying, deployed := map[string]bool{}, map[string]bool{}
+	sortEntries(entries, targets)
+	if s.helm != nil {
+		entries = append(entries, s.charts...)
+	}
+	return entries
+}
+
+// sortEntries moves self-deploying entries to the front, and entries that are deployed or included by others to the
+// back.
+func sortEntries(entries []entry, targets []deployTarget) {
+	deploying := map[string]bool{}
+	deployed := map[string]bool{}
 	for _, target := range targets {
 		if document.IsWithin(target.dir, target.file) { // as the Kustomization of `flux bootstrap` does
 			deploying[filepath.Dir(target.file)] = true
@@ -302,7 +348,7 @@ func (s *scanner) findEntries() (entries []entry) {
 
 	for i, e := range entries {
 		switch {
-		case e.included: // it is left only in a cycle, or if an unused component has it
+		case e.included: // only becomes a root in a cycle, or if an unused component includes it
 			entries[i].rank = math.MaxInt32 / 2
 		case !deploying[filepath.Dir(e.files[0])]:
 			entries[i].rank = 1
@@ -315,15 +361,12 @@ func (s *scanner) findEntries() (entries []entry) {
 	}
 
 	slices.SortStableFunc(entries, func(a, b entry) int { return cmp.Compare(a.rank, b.rank) })
-	if s.helm != nil {
-		entries = append(entries, s.charts...)
-	}
-	return entries
 }
 
-// deployTarget is a folder that the deployer in a file names.
+// deployTarget pairs a file that contains a deployer with the directory that it deploys.
 type deployTarget struct{ file, dir string }
 
+// deployTargetsIn returns the local directories and charts that the deployers in a file refer to.
 func (s *scanner) deployTargetsIn(file string) (targets []deployTarget) {
 	if !filepath.IsAbs(file) {
 		return nil

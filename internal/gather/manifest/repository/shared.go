@@ -9,7 +9,7 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// sharedObject is a Service, a Gateway or a ReferenceGrant that the routes of other roots may name.
+// sharedObject is a Service, Gateway or ReferenceGrant that routes in other roots may refer to.
 type sharedObject struct {
 	*document.Document
 	root *Root
@@ -22,13 +22,13 @@ func (o sharedObject) referencedFields() []byte {
 	return slices.Concat([]byte("spec"), spec["ports"], spec["externalName"], spec["listeners"], spec["from"], spec["to"])
 }
 
-// shareObjects gives each cluster the objects of the other roots that its Ingresses and routes may name.
+// shareObjects gives each cluster the objects from other roots that its Ingresses and routes may refer to.
 func (r *Repository) shareObjects(clusters []*Root) {
-	candidates := map[string][]sharedObject{} // Services by their namespace, the others under ""
+	candidates := map[string][]sharedObject{} // Services by namespace; other kinds under ""
 	for _, root := range r.roots {
 		for _, d := range root.Documents {
 			switch h := d.Header(); {
-			case d.Namespace() == "" || d.Namespace() == "default": // unrelated examples meet there
+			case d.Namespace() == "" || d.Namespace() == "default": // unrelated examples would get mixed up here
 			case h.Kind == "Service" && h.APIVersion == "v1":
 				candidates[d.Namespace()] = append(candidates[d.Namespace()], sharedObject{d, root})
 			case (h.Kind == "Gateway" || h.Kind == "ReferenceGrant") && strings.HasPrefix(h.APIVersion, "gateway."):
@@ -53,8 +53,8 @@ func (r *Repository) shareObjects(clusters []*Root) {
 	}
 }
 
-// borrowObjects takes the objects that are from neither an alternative nor another cluster, and on which the other roots
-// agree.
+// borrowObjects adds candidates to SharedDocuments. It skips objects from roots that conflict with r or target another
+// cluster, objects that r defines itself, and objects that different roots define differently.
 func (r *Root) borrowObjects(candidates []sharedObject) {
 	own := r.members[0]
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(o sharedObject) bool {
@@ -72,11 +72,13 @@ func (r *Root) borrowObjects(candidates []sharedObject) {
 
 	for _, o := range candidates {
 		if name := objectID(o.Document); !disputed[name] && r.updateClaims()[name] == nil {
-			r.SharedDocuments, disputed[name] = append(r.SharedDocuments, o.Document), true
+			r.SharedDocuments = append(r.SharedDocuments, o.Document)
+			disputed[name] = true // add each object only once
 		}
 	}
 }
 
+// objectID returns "kind/namespace/name" for a document.
 func objectID(d *document.Document) string {
 	return d.Header().Kind + "/" + d.Namespace() + "/" + d.Header().Metadata.Name
 }
