@@ -14,7 +14,7 @@ import (
 	"minato/internal/gather/manifest/helm"
 )
 
-// renderCharts returns the resources that stand for the field helmCharts.
+// renderCharts renders the kustomization's helmCharts and returns the resource entries that replace them.
 func (c *cleaner) renderCharts(k *Kustomization) (entries []string) {
 	var waits []func() helm.Result
 	for i := range k.HelmCharts {
@@ -23,16 +23,23 @@ func (c *cleaner) renderCharts(k *Kustomization) (entries []string) {
 
 	for i, chart := range k.HelmCharts {
 		result := waits[i]()
-		c.Problems, entries = append(c.Problems, result.Problems...), append(entries, c.addRenderedObjects(result.Documents)...)
+		c.Problems = append(c.Problems, result.Problems...)
+		entries = append(entries, c.addRenderedObjects(result.Documents)...)
+
+		// Even a complete result lacks most hooks and all CRDs, which a patch may target.
 		c.partial = true
-		if !result.Complete { // even a complete one lacks most hooks and all CRDs, which a patch may name
-			entries = append(entries,
-				c.addGap(UnrenderedSource{"the chart " + chart.Name, chart.Namespace, cmp.Or(chart.ReleaseName, chart.Name)}))
+		if !result.Complete {
+			entries = append(entries, c.addGap(UnrenderedSource{
+				Source:    "the chart " + chart.Name,
+				Namespace: chart.Namespace,
+				Release:   cmp.Or(chart.ReleaseName, chart.Name),
+			}))
 		}
 	}
 	return entries
 }
 
+// newRelease converts the element of helmCharts at index into a Helm release.
 func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 	chart := k.HelmCharts[index]
 	rel := helm.Release{
@@ -50,7 +57,9 @@ func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 	}
 
 	rel.ValuesGuessed = strings.Contains(rel.Name, "{{")
-	home := resolvePath(c.dir, cmp.Or(cmp.Or(k.HelmGlobals, new(types.HelmGlobals)).ChartHome, types.HelmDefaultHome))
+
+	globals := cmp.Or(k.HelmGlobals, new(types.HelmGlobals))
+	home := resolvePath(c.dir, cmp.Or(globals.ChartHome, types.HelmDefaultHome))
 	if chart.Repo != "" && chart.Version != "" {
 		home = filepath.Join(home, chart.Name+"-"+chart.Version)
 	}
@@ -60,11 +69,14 @@ func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 	}
 
 	addFile := func(entry string) {
-		if path := resolvePath(c.dir, entry); rel.AddValuesFile(c.RootDir, path, c.DisplayName(path)) {
+		path := resolvePath(c.dir, entry)
+		found := rel.AddValuesFile(c.RootDir, path, c.DisplayName(path))
+		switch {
+		case found:
 			c.Files = append(c.Files, path)
-		} else if remotePattern.MatchString(entry) || document.IsFile(path) {
+		case remotePattern.MatchString(entry) || document.IsFile(path):
 			rel.AddMissingValuesFile(entry)
-		} else {
+		default:
 			rel.Failf("there is no file %s", entry)
 		}
 	}
@@ -86,7 +98,8 @@ func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 	return rel
 }
 
-// addRenderedObjects returns the entry of a virtual file with rendered objects, which keep their positions.
+// addRenderedObjects serves already rendered documents as one virtual file, and returns its resource entry. The
+// documents keep their source positions.
 func (c *cleaner) addRenderedObjects(documents []*document.Document) []string {
 	var items [][]byte
 	for _, d := range documents {
@@ -96,11 +109,13 @@ func (c *cleaner) addRenderedObjects(documents []*document.Document) []string {
 	if len(items) == 0 {
 		return nil
 	}
+
 	entry := c.addVirtualFile(encodeList(items))
 	c.documentsByFile[resolvePath(c.dir, entry)] = documents
 	return []string{entry}
 }
 
+// encodeList wraps JSON objects in a v1 List.
 func encodeList(items [][]byte) []byte {
 	return fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "List", "items": [%s]}`, bytes.Join(items, []byte(",")))
 }

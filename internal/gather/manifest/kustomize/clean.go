@@ -18,37 +18,43 @@ import (
 	"minato/internal/text/redact"
 )
 
-// An object of this version stands for a Gap, so that the overlays give it their namespace.
+// A gap is a placeholder object for an UnrenderedSource. It passes through the overlays like any other object, which
+// reveals the namespace that the source's objects would get.
 const gapVersion, gapAnnotation = "kustomize.minato.io/v1", "kustomize.minato.io/gap"
 
 const reasonNoPlugins = "minato runs no plugin of kustomize, so this one is left out"
 
-// remotePattern matches the entries that kustomize takes for a URL. It only chooses the message: see cleaner.localPath.
+// remotePattern matches entries that kustomize treats as URLs. It is only used to choose a message; cleaner.localPath
+// is what prevents downloads.
 var remotePattern = regexp.MustCompile(`(?i)://|^https?:|^[\w-]+@|^github\.com[:/]`)
 
-// cleaner takes out of one kustomization what would use the network or run a program. It also rewrites the deprecated
-// fields, about which the library would print warnings.
+// cleaner removes everything from one kustomization that would use the network or run a binary. It also rewrites
+// deprecated fields, because the library would print warnings about them.
 type cleaner struct {
 	*build
 	dir  string
 	file *document.Document
 }
 
-func (c *cleaner) clean(k *Kustomization) {
+// cleanKustomization rewrites k in place so that it is safe to pass to kustomize.
+func (c *cleaner) cleanKustomization(k *Kustomization) {
 	k.FixKustomization()
 	k.Resources = c.cleanSources("resources", k.Resources, k)
 	k.Components = c.cleanSources("components", k.Components, k)
 	if c.dir == c.Dir {
-		c.outerNamespace, k.Resources = k.Namespace, append(k.Resources, c.addRenderedObjects(c.Objects)...)
+		c.outerNamespace = k.Namespace
+		k.Resources = append(k.Resources, c.addRenderedObjects(c.Objects)...)
 	}
 
 	k.Resources = append(k.Resources, c.renderCharts(k)...)
-	k.Generators, k.Transformers = c.cleanPlugins("generators", k.Generators, k), c.cleanPlugins("transformers", k.Transformers, k)
-	k.Configurations, k.Crds = c.cleanFiles("configurations", k.Configurations), c.cleanFiles("crds", k.Crds)
+	k.Generators = c.cleanPlugins("generators", k.Generators, k)
+	k.Transformers = c.cleanPlugins("transformers", k.Transformers, k)
+	k.Configurations = c.cleanFiles("configurations", k.Configurations)
+	k.Crds = c.cleanFiles("crds", k.Crds)
+
 	for i := range k.ConfigMapGenerator {
 		c.cleanGenerator("configMapGenerator", &k.ConfigMapGenerator[i].GeneratorArgs)
 	}
-
 	for i := range k.SecretGenerator {
 		c.cleanGenerator("secretGenerator", &k.SecretGenerator[i].GeneratorArgs)
 	}
@@ -59,11 +65,11 @@ func (c *cleaner) clean(k *Kustomization) {
 			replacements = append(replacements, r)
 		}
 	}
-
 	k.Replacements = replacements
+
 	c.cleanPatches(k)
 	if path := k.OpenAPI["path"]; path != "" && c.localizeEntry("openapi", &path) {
-		openapi.ResetOpenAPI() // the library parses only the first schema of a process
+		openapi.ResetOpenAPI() // otherwise the library keeps the first schema that it parsed
 		k.OpenAPI = map[string]string{"path": path}
 		c.schemaReplaced = true
 	} else {
@@ -77,22 +83,24 @@ func (c *cleaner) clean(k *Kustomization) {
 		c.warnSkipped("validators", reasonNoPlugins)
 	}
 
-	// The references to vars stay in the objects, where they count as unknown values.
-	k.CommonLabels, k.Vars = nil, nil
+	k.CommonLabels = nil
+	k.Vars = nil // references to vars stay in the objects, where they count as unknown values
 	k.HelmCharts = nil
 	k.HelmGlobals = nil
 	k.Validators = nil
 	k.SortOptions = nil
 }
 
-// localPath returns the path of an entry that is a file or folder of the repository. The path starts with a dot, so
-// kustomize cannot take it for a URL, whatever its name is.
+// localPath returns an entry as a relative path, and whether it exists within the repository. The path starts with
+// "./", so that kustomize can never mistake it for a URL.
 func (c *cleaner) localPath(entry string) (string, bool) {
 	path := resolvePath(c.dir, entry)
 	relative, err := filepath.Rel(c.dir, path)
 	return "./" + filepath.ToSlash(relative), err == nil && c.isInRepository(path)
 }
 
+// reportProblem records that a part of the kustomization was removed. The position is the line that contains entry, or
+// else the field.
 func (c *cleaner) reportProblem(field, entry, reason string, warning bool) {
 	position, found := c.file.FindLine(entry)
 	if entry == "" || !found {
@@ -104,15 +112,17 @@ func (c *cleaner) reportProblem(field, entry, reason string, warning bool) {
 
 func (c *cleaner) warnSkipped(field, reason string) { c.reportProblem(field, "", reason, true) }
 
-// localizeEntry makes an entry local, or reports why it cannot. An empty entry is kept.
+// localizeEntry rewrites *entry to a safe local path and reports whether it may be kept. If not, it records a problem.
+// An empty entry is kept unchanged.
 func (c *cleaner) localizeEntry(field string, entry *string) bool {
 	return c.localizeNamedEntry(field, entry, entryName(*entry))
 }
 
-// localizeNamedEntry is like keeps, but a message calls the entry shown.
+// localizeNamedEntry is like localizeEntry, but refers to the entry as displayName in messages.
 func (c *cleaner) localizeNamedEntry(field string, entry *string, displayName string) bool {
 	path, ok := c.localPath(*entry)
-	switch _, err := os.Stat(resolvePath(c.dir, *entry)); {
+	_, err := os.Stat(resolvePath(c.dir, *entry))
+	switch {
 	case *entry == "":
 		return true
 	case ok:
@@ -121,17 +131,18 @@ func (c *cleaner) localizeNamedEntry(field string, entry *string, displayName st
 		c.reportProblem(field, *entry, displayName+": minato fetches nothing, so this is left out", true)
 	case err == nil:
 		c.reportProblem(field, *entry, displayName+": it is outside the repository, so it is left out", true)
-	default: // the files of generators often have passwords, and are not committed
-		c.reportProblem(field, *entry, displayName+": there is no such file or folder",
-			strings.HasSuffix(field, "Generator") || strings.Contains(*entry, "{"))
+	default:
+		// Generator inputs often contain passwords and are not committed, so a missing one is only a warning.
+		isWarning := strings.HasSuffix(field, "Generator") || strings.Contains(*entry, "{")
+		c.reportProblem(field, *entry, displayName+": there is no such file or folder", isWarning)
 	}
 	return ok
 }
 
-// inlineYAML matches an entry that is an object or a patch, and no path.
+// inlineYAML matches an entry that is an inline object or patch instead of a path.
 var inlineYAML = regexp.MustCompile(`:\s|":`)
 
-// entryName returns an entry for a message, without the credentials of a URL or the content of misplaced YAML.
+// entryName formats an entry for a message. It hides the credentials in a URL and the content of inline YAML.
 func entryName(entry string) string {
 	if inlineYAML.MatchString(entry) && !strings.HasPrefix(entry, "http") {
 		return "YAML in place of a path"
@@ -139,6 +150,7 @@ func entryName(entry string) string {
 	return redact.URL(entry)
 }
 
+// cleanFiles returns the entries that refer to local files, rewritten to safe paths.
 func (c *cleaner) cleanFiles(field string, entries []string) (kept []string) {
 	for _, entry := range entries {
 		if c.localizeEntry(field, &entry) {
@@ -148,7 +160,8 @@ func (c *cleaner) cleanFiles(field string, entries []string) (kept []string) {
 	return kept
 }
 
-// cleanSources is files for the entries that have objects. It adds the gaps of components to the resources of k.
+// cleanSources is like cleanFiles for resources and components, but replaces each removed entry with a gap. A gap is
+// not a valid component, so the gaps for components are added to k.Resources.
 func (c *cleaner) cleanSources(field string, entries []string, k *Kustomization) (kept []string) {
 	for _, entry := range entries {
 		if path := resolvePath(c.dir, entry); entry != "" && isEmptyDir(path) {
@@ -157,6 +170,7 @@ func (c *cleaner) cleanSources(field string, entries []string, k *Kustomization)
 			kept = append(kept, entry)
 			continue
 		}
+
 		gap := c.addGap(UnrenderedSource{Source: "the base " + entryName(entry)})
 		if field == "resources" {
 			kept = append(kept, gap)
@@ -175,39 +189,40 @@ func isEmptyDir(path string) bool {
 	return err == nil && len(entries) == 0
 }
 
-// addGap returns the entry of the object that stands for a Gap.
+// addGap creates a placeholder object for an unrendered source and returns the resource entry for it.
 func (c *cleaner) addGap(g UnrenderedSource) string {
 	name := fmt.Sprint("gap-", len(c.gaps))
-	namespace, _ := json.Marshal(g.Namespace) // a string has no error
+	namespace, _ := json.Marshal(g.Namespace) // cannot fail for a string
 	c.gaps[name] = g
 	return c.addVirtualFile(fmt.Appendf(nil,
 		`{"apiVersion": %q, "kind": "Gap", "metadata": {"name": %q, "namespace": %s, "annotations": {%q: %[2]q}}}`,
 		gapVersion, name, namespace, gapAnnotation))
 }
 
-// addVirtualFile returns the entry of a file that exists only for kustomize. The text itself is no safe entry: kustomize takes
-// it for a path if it is no valid object.
+// addVirtualFile serves text to kustomize as an in-memory file and returns the entry for it. Inlining the text would be
+// unsafe, because kustomize treats an entry that is not a valid object as a path.
 func (c *cleaner) addVirtualFile(text []byte) string {
 	name := fmt.Sprint(".minato-", len(c.servedFiles))
 	c.servedFiles[filepath.Join(c.dir, name)] = text
 	return "./" + name
 }
 
-// cleanPlugins keeps the generators and transformers that are built into kustomize and name no URL. It returns copies of
-// their configurations, so that kustomize reads exactly what was looked at here.
+// cleanPlugins keeps only the built-in generators and transformers that cannot download anything. It returns in-memory
+// copies of their configurations, so that kustomize reads exactly what was checked here.
 func (c *cleaner) cleanPlugins(field string, entries []string, k *Kustomization) (kept []string) {
 	for _, entry := range entries {
 		for _, d := range c.loadPluginConfigs(entry) {
 			value, _ := d.JSON()
-			switch h := d.Header(); {
+			h := d.Header()
+			switch {
 			case string(value) == "null":
-			case h.APIVersion == "builtin" && !strings.HasPrefix(h.Kind, "Helm") &&
-				(offlineTransformerKind.MatchString(h.Kind) || !urlPattern.Match(canonicalJSON(value))):
+			case isOfflineBuiltin(h, value):
 				kept = append(kept, c.addVirtualFile(canonicalJSON(value)))
 			default:
 				c.reportProblem(field, strings.TrimSpace(entry), reasonNoPlugins, true)
 				if field == "generators" && !secretGeneratorKind.MatchString(h.Kind) {
-					k.Resources = append(k.Resources, c.addGap(UnrenderedSource{Source: strings.TrimSpace("the generator " + h.Kind)}))
+					gap := c.addGap(UnrenderedSource{Source: strings.TrimSpace("the generator " + h.Kind)})
+					k.Resources = append(k.Resources, gap)
 				}
 			}
 		}
@@ -215,12 +230,25 @@ func (c *cleaner) cleanPlugins(field string, entries []string, k *Kustomization)
 	return kept
 }
 
-// loadPluginConfigs returns the documents of an entry for plugins. One that is out of reach stands for itself.
+// isOfflineBuiltin reports whether a plugin configuration is for a built-in plugin that neither runs Helm nor
+// downloads.
+func isOfflineBuiltin(h document.Header, config []byte) bool {
+	if h.APIVersion != "builtin" || strings.HasPrefix(h.Kind, "Helm") {
+		return false
+	}
+	return offlineTransformerKind.MatchString(h.Kind) || !urlPattern.Match(canonicalJSON(config))
+}
+
+// loadPluginConfigs returns the documents that a plugin entry refers to. An entry that is not a file in the repository
+// is parsed as inline YAML.
 func (c *cleaner) loadPluginConfigs(entry string) (configs []*document.Document) {
 	files := []string{resolvePath(c.dir, entry)}
-	if file := FindFile(files[0]); file != "" && c.isInRepository(file) { // a folder that only lists configurations is common
-		files, c.Files = ReadOutline(file).Dependencies, append(c.Files, file)
+	// The entry is often a directory whose kustomization only lists the configuration files.
+	if file := FindFile(files[0]); file != "" && c.isInRepository(file) {
+		files = ReadOutline(file).Dependencies
+		c.Files = append(c.Files, file)
 	}
+
 	for _, file := range files {
 		if document.IsFile(file) && c.isInRepository(file) {
 			configs = append(configs, c.loadDocuments(file)...)
@@ -233,24 +261,27 @@ func (c *cleaner) loadPluginConfigs(entry string) (configs []*document.Document)
 }
 
 var (
-	// urlPattern matches a JSON string that kustomize could download: a URL, or one after "key=".
+	// urlPattern matches a JSON string that kustomize could download: a URL, optionally preceded by "key=".
 	urlPattern             = regexp.MustCompile(`(?i)["=]https?:`)
-	offlineTransformerKind = regexp.MustCompile(`^(Annotations|Label|Namespace|Prefix|Suffix|ImageTag|ReplicaCount)Transformer$`)
-	secretGeneratorKind    = regexp.MustCompile(`(?i)sops|secret`)
+	offlineTransformerKind = regexp.MustCompile(
+		`^(Annotations|Label|Namespace|Prefix|Suffix|ImageTag|ReplicaCount)Transformer$`)
+	secretGeneratorKind = regexp.MustCompile(`(?i)sops|secret`)
 )
 
-// canonicalJSON writes JSON without needless escapes and double keys, which could hide a URL.
+// canonicalJSON re-encodes a JSON object without needless escapes and duplicate keys, which could hide a URL.
 func canonicalJSON(value []byte) []byte {
-	text, _ := json.Marshal(document.DecodeLenient[map[string]any](value)) // it came from JSON
+	text, _ := json.Marshal(document.DecodeLenient[map[string]any](value)) // cannot fail: the value was decoded from JSON
 	return text
 }
 
+// cleanGenerator removes the unusable input files of a ConfigMap or Secret generator.
 func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 	var files []string
 	for _, entry := range g.FileSources {
 		key, path := splitFileSource(entry)
 		if c.localizeNamedEntry(field, &path, generatorEntryName(field, entry)) {
-			files, c.generatorFiles[resolvePath(c.dir, path)] = append(files, key+"="+path), true
+			files = append(files, key+"="+path)
+			c.generatorFiles[resolvePath(c.dir, path)] = true
 		}
 	}
 
@@ -261,8 +292,10 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 		}
 	}
 
-	// git-crypt leaves a binary file, which kustomize would refuse as a list of variables.
-	g.FileSources, g.EnvSources = files, slices.DeleteFunc(envs, func(entry string) bool {
+	g.FileSources = files
+
+	// Files encrypted by git-crypt are binary, and kustomize would reject them as env files.
+	g.EnvSources = slices.DeleteFunc(envs, func(entry string) bool {
 		path := resolvePath(c.dir, entry)
 		if !document.IsFile(path) {
 			return false
@@ -273,14 +306,15 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 		}
 		return err != nil
 	})
-	if c.lenient && g.Behavior != "" { // the object to merge with may be in a Gap
+
+	if c.lenient && g.Behavior != "" { // the object to merge with may be in a skipped source
 		g.Name = fmt.Sprint(g.Name, "-", len(c.servedFiles))
 		g.Behavior = ""
 	}
 }
 
-// generatorEntryName returns a file of a generator for a message. KEY=PATH may be a literal in the wrong list, and then
-// the path is a password.
+// generatorEntryName formats a generator's file entry for a message. In KEY=PATH it may mask the path, because the
+// entry could be a literal in the wrong list, and the path a password.
 func generatorEntryName(field, entry string) string {
 	key, path, named := strings.Cut(entry, "=")
 	switch {
@@ -292,7 +326,7 @@ func generatorEntryName(field, entry string) string {
 	return entryName(path)
 }
 
-// splitFileSource reads an entry of the files of a generator.
+// splitFileSource splits a generator's file entry of the form [KEY=]PATH. The key defaults to the file name.
 func splitFileSource(entry string) (key, path string) {
 	if key, path, named := strings.Cut(entry, "="); named {
 		return key, path

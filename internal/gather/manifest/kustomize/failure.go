@@ -14,11 +14,11 @@ import (
 // nameAtEnd matches a name at the end of a phrase, without the punctuation after it.
 const nameAtEnd = `\S*[^\s:"']`
 
-// knownCause matches the phrases of kustomize's errors that may be shown. kustomize also quotes whole patches, objects
-// and the literals of Secrets, in many forms. So all other text is dropped, and a phrase may contain only names: those
-// of files, objects and fields.
+// knownCause is an allowlist of the phrases in kustomize's errors that are safe to show. The errors may also quote
+// whole patches, objects and Secret literals, so all other text is dropped. A phrase may contain only the names of
+// files, objects and fields.
 var knownCause = regexp.MustCompile(strings.Join([]string{
-	// Files and folders.
+	// Files and directories.
 	`accumulating resources from '[^']+'`,
 	`cycle detected: candidate root '[^']+' contains visited root '[^']+'`,
 	`unable to find one of .{1,80}? in directory '[^']+'`,
@@ -94,17 +94,17 @@ var knownCause = regexp.MustCompile(strings.Join([]string{
 }, "|"))
 
 var (
-	// readDirAsFileError matches kustomize's first attempt to read a folder, as a file.
+	// readDirAsFileError matches the error from kustomize first trying to read a directory as a file.
 	readDirAsFileError = regexp.MustCompile(`accumulating resources from '[^']*': file does not exist'`)
-	// definiteFailure matches the errors that a part which is left out cannot cause.
+	// definiteFailure matches errors that cannot be caused by a part that minato removed.
 	definiteFailure = regexp.MustCompile(`already registered id|cycle detected`)
 	// resourceID matches an id that kustomize prints as a Go value.
 	resourceID = regexp.MustCompile(`resid\.ResId\{.*?Kind:"(\w*)".*?Name:"([^"]*)"[^}]*\}`)
 	quotedPath = regexp.MustCompile(`'[^']+'`)
 )
 
-// describeFailure describes an error of kustomize, which names no lines. A fault in the syntax of a file has one, and so has an
-// inline patch.
+// describeFailure converts a kustomize error into a Diagnostic. kustomize reports no line numbers, so a line is known
+// only for syntax errors and inline patches.
 func (b *build) describeFailure(err error) document.Diagnostic {
 	if b.syntaxProblem != nil {
 		return *b.syntaxProblem
@@ -118,7 +118,7 @@ func (b *build) describeFailure(err error) document.Diagnostic {
 		}
 	}
 
-	message := unescape(err.Error())
+	message := unescapeMessage(err.Error())
 	position := b.locateFailure(message)
 	reason := b.extractCauses(message)
 	if b.partial && !definiteFailure.MatchString(reason) {
@@ -131,15 +131,16 @@ func (b *build) describeFailure(err error) document.Diagnostic {
 	return document.Diagnostic{Position: position, Reason: "kustomize cannot render it: " + reason}
 }
 
-// unescape returns a message in one line and without backslashes, because each level of components quotes it again.
-func unescape(message string) string {
+// unescapeMessage collapses a message to one line and removes backslashes, which pile up because each level of
+// components quotes the message again.
+func unescapeMessage(message string) string {
 	return strings.Join(strings.Fields(strings.ReplaceAll(message, `\`, "")), " ")
 }
 
-// locateFailure returns the position of the inline patch that a message is about, or else the kustomization's file.
+// locateFailure returns the position of the inline patch that a message refers to, or else the kustomization file.
 func (b *build) locateFailure(message string) document.Position {
 	for _, p := range b.patches {
-		if p.inline != nil && strings.Contains(message, "[patch: "+unescape(strconv.Quote(p.text))+"]") {
+		if p.inline != nil && strings.Contains(message, "[patch: "+unescapeMessage(strconv.Quote(p.text))+"]") {
 			return p.inline.Locate(p.field)
 		}
 	}
@@ -149,11 +150,12 @@ func (b *build) locateFailure(message string) document.Position {
 	return document.Position{File: b.DisplayName(cmp.Or(FindFile(b.Dir), b.Dir))}
 }
 
-// jsonPatchFailure matches the errors of applying a JSON patch. They name at most the operation and its path.
+// jsonPatchFailure matches errors from applying a JSON patch. They mention at most the operation and its path.
 var jsonPatchFailure = regexp.MustCompile(`(\w+) operation (?:does not apply|failed)|error in (\w+) for|` +
 	`(test)ing value|Unexpected kind: (\w+)`)
 
-// failedJSONPatch returns the only JSON patch with an operation that fits a message, or nil.
+// failedJSONPatch returns the JSON patch whose operation matches an error message. It returns nil if no patch or
+// several patches match.
 func (b *build) failedJSONPatch(message string) *patch {
 	match := jsonPatchFailure.FindStringSubmatch(message)
 	if match == nil {
@@ -185,7 +187,8 @@ func (b *build) failedJSONPatch(message string) *patch {
 	return failed
 }
 
-// extractCauses returns the known phrases of a message, with paths as the user knows them.
+// extractCauses reduces a kustomize error message to its allowlisted phrases, with display names in place of absolute
+// paths.
 func (b *build) extractCauses(message string) string {
 	const maxCauses = 8
 
@@ -206,7 +209,7 @@ func (b *build) extractCauses(message string) string {
 	return strings.Join(causes, ": ")
 }
 
-// shortenPath takes a word in single quotes. If that is an absolute path, it returns the path as the user knows it.
+// shortenPath replaces a single-quoted absolute path with its display name. Other quoted words are returned unchanged.
 func (b *build) shortenPath(quoted string) string {
 	if path := strings.Trim(quoted, "'"); filepath.IsAbs(path) && document.IsDir(filepath.Dir(path)) {
 		return "'" + b.DisplayName(path) + "'"

@@ -17,26 +17,26 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// build is one run of kustomize, and the file system that it reads.
+// build holds the state of one kustomize run. It also implements the file system that kustomize reads from.
 type build struct {
 	filesys.FileSystem
 	Target
 	Result
 
-	repoRoot        string                      // of the git repository
-	outerNamespace  string                      // of the Target, for the charts of its bases
-	lenient         bool                        // a patch need not find its object
-	partial         bool                        // something was taken out
-	schemaReplaced  bool                        // a kustomization has replaced the schemas
-	syntaxProblem   *document.Diagnostic        // of a kustomization that cannot be read
-	servedFiles     map[string][]byte           // by path: cleaned kustomizations, and virtual files
-	gaps            map[string]UnrenderedSource // by the name of such an object
-	patches         []patch                     // those of overlays before those of their bases
-	generatorFiles  map[string]bool             // the files of generators, which need not be YAML
+	repoRoot        string                      // files outside this directory are not read
+	outerNamespace  string                      // the target's namespace, for charts in its bases
+	lenient         bool                        // patches may match no object
+	partial         bool                        // part of a kustomization was removed
+	schemaReplaced  bool                        // a kustomization replaced the OpenAPI schemas
+	syntaxProblem   *document.Diagnostic        // why a file could not be parsed
+	servedFiles     map[string][]byte           // cleaned kustomizations and virtual files, by path
+	gaps            map[string]UnrenderedSource // by name of the placeholder object
+	patches         []patch                     // overlay patches come before base patches
+	generatorFiles  map[string]bool             // inputs of generators, which need not be YAML
 	documentsByFile map[string][]*document.Document
 }
 
-// ReadFile serves every file that kustomize reads.
+// ReadFile implements filesys.FileSystem. It returns a cleaned copy in place of each kustomization.
 func (b *build) ReadFile(path string) ([]byte, error) {
 	if text, ok := b.servedFiles[path]; ok {
 		return text, nil
@@ -68,7 +68,8 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	doc := b.firstDocument(path)
 	var k Kustomization
 	if err := k.Unmarshal(text); err != nil {
-		// The library must never get the text itself: with keys such as 1 and "1", its next attempt may succeed.
+		// Never pass the raw text to the library. With keys such as 1 and "1", parsing may succeed on its next attempt, which
+		// would bypass cleaning.
 		if list := foreignObjects(b.loadDocuments(path)); list != nil {
 			return list, nil
 		}
@@ -81,12 +82,14 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	return b.serveKustomization(path, doc, &k, isTarget)
 }
 
-// foreignObjects returns a List of the objects in a file that only has the name of a kustomization, or nil. The library
-// can read a List as a resource, but never as a kustomization.
+// foreignObjects returns the documents as a List if none of them belongs to kustomize's API, and nil otherwise. It is
+// for files that are only named like a kustomization. The library accepts a List as a resource, but never as a
+// kustomization.
 func foreignObjects(documents []*document.Document) []byte {
 	var items [][]byte
 	for _, d := range documents {
-		switch value, _ := d.JSON(); {
+		value, _ := d.JSON()
+		switch {
 		case isForeignAPI(d.Header().APIVersion):
 			items = append(items, canonicalJSON(value))
 		case string(value) != "null":
@@ -96,7 +99,8 @@ func foreignObjects(documents []*document.Document) []byte {
 	return encodeList(items)
 }
 
-// CleanedAbs keeps kustomize out of a folder with the name of a virtual file, which it tries if that file has a fault.
+// CleanedAbs implements filesys.FileSystem. It fails for virtual files, because kustomize retries an invalid file as a
+// directory, and a real directory could have the same name.
 func (b *build) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
 	if _, virtual := b.servedFiles[path]; virtual {
 		return "", "", fs.ErrInvalid
@@ -104,24 +108,33 @@ func (b *build) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
 	return b.FileSystem.CleanedAbs(path)
 }
 
-var anchorPattern, aliasPattern = regexp.MustCompile(`(^|[^&\w])&[^\s&]`), regexp.MustCompile(`\*[^\s*]`)
+// These patterns match YAML anchors (&name) and aliases (*name).
+var (
+	anchorPattern = regexp.MustCompile(`(^|[^&\w])&[^\s&]`)
+	aliasPattern  = regexp.MustCompile(`\*[^\s*]`)
+)
 
 func hasAlias(text []byte) bool {
 	return bytes.IndexByte(text, '&') >= 0 && anchorPattern.Match(text) && aliasPattern.Match(text)
 }
 
-// checkAliasExpansion finds aliases that contain themselves or multiply, on which kustomize would use up all memory.
+// checkAliasExpansion returns a problem if a file with YAML aliases fails to parse. This catches recursive or
+// exponentially expanding aliases, on which kustomize would run out of memory.
 func (b *build) checkAliasExpansion(path string, text []byte) *document.Diagnostic {
-	if hasAlias(text) {
-		for _, d := range b.loadDocuments(path) {
-			if _, problem := d.JSON(); problem != nil && (!b.generatorFiles[path] || d.Mentions("apiVersion")) {
-				return problem
-			}
+	if !hasAlias(text) {
+		return nil
+	}
+	for _, d := range b.loadDocuments(path) {
+		_, problem := d.JSON()
+		mustBeYAML := !b.generatorFiles[path] || d.Mentions("apiVersion")
+		if problem != nil && mustBeYAML {
+			return problem
 		}
 	}
 	return nil
 }
 
+// readText reads a file within the repository. Binary content is an error only in YAML files.
 func (b *build) readText(path string) ([]byte, error) {
 	if !b.isInRepository(path) {
 		return nil, fmt.Errorf("%s is outside the repository", b.DisplayName(path))
@@ -135,8 +148,11 @@ func (b *build) readText(path string) ([]byte, error) {
 
 func (b *build) isInRepository(path string) bool { return document.IsSafeToRead(b.repoRoot, path) }
 
-// serveKustomization returns the cleaned copy of a kustomization. written is nil if the file does not exist.
-func (b *build) serveKustomization(path string, doc *document.Document, k *Kustomization, isTarget bool) ([]byte, error) {
+// serveKustomization cleans k and returns it as the content of path. doc is the kustomization as written, or nil if it
+// is generated. isTarget is true for the top-level kustomization.
+func (b *build) serveKustomization(
+	path string, doc *document.Document, k *Kustomization, isTarget bool,
+) ([]byte, error) {
 	if doc == nil {
 		doc = document.NewRendered([]byte("{}"), path, b.Dir, func(string) document.Position {
 			return cmp.Or(b.EditPosition, document.Position{File: b.DisplayName(b.Dir)})
@@ -145,14 +161,17 @@ func (b *build) serveKustomization(path string, doc *document.Document, k *Kusto
 	if isTarget && b.Edit != nil {
 		b.Edit(k)
 	}
-	(&cleaner{b, filepath.Dir(path), doc}).clean(k)
+
+	c := &cleaner{build: b, dir: filepath.Dir(path), file: doc}
+	c.cleanKustomization(k)
 	k.BuildMetadata = []string{types.OriginAnnotations}
+
 	text, err := json.Marshal(k)
 	b.servedFiles[path] = text
 	return text, err
 }
 
-// loadDocuments returns the documents of a file as they are written.
+// loadDocuments returns the original documents of a file, which it reads on first use.
 func (b *build) loadDocuments(file string) []*document.Document {
 	docs, known := b.documentsByFile[file]
 	if !known && document.IsFile(file) {
@@ -163,7 +182,7 @@ func (b *build) loadDocuments(file string) []*document.Document {
 	return docs
 }
 
-// firstDocument returns the first document of a file that is more than a comment.
+// firstDocument returns the first non-empty document of a file, or an empty placeholder if there is none.
 func (b *build) firstDocument(file string) *document.Document {
 	for _, d := range b.loadDocuments(file) {
 		if value, _ := d.JSON(); string(value) != "null" {

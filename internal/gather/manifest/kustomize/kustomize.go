@@ -1,7 +1,8 @@
-// Package kustomize renders kustomizations with kustomize's own library, without a network and without plugins.
+// Package kustomize renders kustomizations with the kustomize library, without network access and without plugins.
 //
-// The library has no switch for that: it clones and downloads whatever a kustomization names. So it reads through a
-// file system that gives it only cleaned copies of kustomizations. Each part that was taken out leaves a Gap.
+// The library has no offline mode: it clones and downloads whatever a kustomization refers to. It is therefore given a
+// file system that serves only cleaned copies of the kustomizations. A removed source of objects is replaced by a
+// placeholder object, called a gap, and reported as an UnrenderedSource.
 package kustomize
 
 import (
@@ -26,46 +27,48 @@ import (
 // Kustomization is the content of a kustomization.yaml.
 type Kustomization = types.Kustomization
 
-// Patch is an element of its patches.
+// Patch is an element of a kustomization's "patches" field.
 type Patch = types.Patch
 
-// Label is an element of its labels.
+// Label is an element of a kustomization's "labels" field.
 type Label = types.Label
 
-// Target is something to render. All paths of this package are absolute.
+// Target describes what to render. All paths in this package are absolute.
 type Target struct {
 	Dir string
-	// Resources are the files and folders to render if Folder has no kustomization.
+	// Resources lists the files and directories to render if Dir has no kustomization.
 	Resources []string
-	// Objects are rendered with the Resources, and At is the place of the Edit for them. Both may be empty.
-	Objects      []*document.Document
+	// Objects are rendered in addition to Resources. It may be empty.
+	Objects []*document.Document
+	// EditPosition is where the changes made by Edit are defined, for diagnostics. It may be zero.
 	EditPosition document.Position
-	// Helm renders helmCharts. It may be nil. With it, all files must be below the folder Bound, even without git.
-	Helm    *helm.Renderer
+	// Helm renders the helmCharts field. It may be nil.
+	Helm *helm.Renderer
+	// RootDir is the directory that all files must be within when Helm is used, even outside of a git repository.
 	RootDir string
-	// Edit changes the kustomization first, as Flux and Argo CD do. It may be nil.
+	// Edit modifies the kustomization before rendering, as Flux and Argo CD do. It may be nil.
 	Edit func(*Kustomization)
-	// DisplayName returns the name under which the user knows a file.
+	// DisplayName converts an absolute path to the form shown in messages.
 	DisplayName func(path string) string
 }
 
-// UnrenderedSource stands for objects that were not rendered.
+// UnrenderedSource is a source of objects that was skipped, such as a remote base.
 type UnrenderedSource struct {
 	Source    string // such as "the remote base URL"
 	Namespace string // empty if the objects may be in any namespace
-	Release   string // the name of a chart's release
+	Release   string // the Helm release name, for a chart
 }
 
-// Result is a rendered Target. If kustomize fails, it has no Documents, and the last of the Problems says why.
+// Result is the output of Render. If kustomize fails, Documents is empty and the last of the Problems gives the reason.
 type Result struct {
 	Documents  []*document.Document
 	Unrendered []UnrenderedSource
 	Problems   []document.Diagnostic
-	Files      []string // that it consists of
+	Files      []string // the files that were read
 	Failed     bool
 }
 
-// FindFile returns the kustomization of a folder, or "".
+// FindFile returns the path of the kustomization file in dir, or "".
 func FindFile(dir string) string {
 	for _, name := range konfig.RecognizedKustomizationFileNames() {
 		if file := filepath.Join(dir, name); document.IsFile(file) {
@@ -80,19 +83,20 @@ func IsKustomizationFile(path string) bool {
 	return slices.Contains(konfig.RecognizedKustomizationFileNames(), filepath.Base(path))
 }
 
-// Outline is what a kustomization tells without being rendered.
+// Outline summarizes a kustomization without rendering it.
 type Outline struct {
-	// IsOtherKind says that the file is another object with that file name, such as a Kustomization of Flux.
+	// IsOtherKind is true if the file is only named like a kustomization, but holds another kind such as a Flux
+	// Kustomization.
 	IsOtherKind bool
-	// IsComponent says that it only changes the kustomizations that name it.
+	// IsComponent is true for a Component, which only modifies the kustomizations that include it.
 	IsComponent bool
-	// Dependencies has the files and folders with its objects, components and plugins.
+	// Dependencies lists the paths of its resources, components and plugin configurations.
 	Dependencies []string
-	// Patches has the files with its patches.
+	// Patches lists the paths of its patch files.
 	Patches []string
 }
 
-// ReadOutline reads a kustomization as far as it can.
+// ReadOutline returns the outline of a kustomization file. It ignores errors and returns whatever it could parse.
 func ReadOutline(file string) (outline Outline) {
 	if !document.IsSafeToRead(document.GitRoot(file), file) {
 		return outline
@@ -104,6 +108,7 @@ func ReadOutline(file string) (outline Outline) {
 		k := document.DecodeLenient[Kustomization](value)
 		outline.IsOtherKind = outline.IsOtherKind || isForeignAPI(k.APIVersion)
 		outline.IsComponent = outline.IsComponent || k.Kind == types.ComponentKind
+
 		k.FixKustomization()
 		for _, entry := range slices.Concat(k.Resources, k.Components, k.Transformers, k.Generators) {
 			outline.Dependencies = append(outline.Dependencies, resolvePath(filepath.Dir(file), entry))
@@ -113,22 +118,25 @@ func ReadOutline(file string) (outline Outline) {
 	return outline
 }
 
+// isForeignAPI reports whether apiVersion is set and belongs to an API other than kustomize's.
 func isForeignAPI(apiVersion string) bool {
 	return apiVersion != "" && !strings.HasPrefix(apiVersion, "kustomize.config.k8s.io/")
 }
 
-// libraryMu guards the schemas, which kustomize keeps in global variables.
+// libraryMu serializes calls into kustomize, which keeps its OpenAPI schemas in global variables.
 var libraryMu sync.Mutex
 
-// Render does what `kustomize build` does, without its limit on files outside a kustomization's folder.
+// Render is the equivalent of `kustomize build`, without the restriction to files below the kustomization's directory.
 func Render(t Target) Result {
 	libraryMu.Lock()
 	defer libraryMu.Unlock()
 
-	b := newBuild(t, false)
+	b := newBuild(t)
 	objects, err := b.run()
-	if err != nil && b.partial { // a patch may be for an object of a Gap
-		b = newBuild(t, true)
+	if err != nil && b.partial {
+		// A patch may target an object from a skipped source, so retry and let patches match nothing.
+		b = newBuild(t)
+		b.lenient = true
 		objects, err = b.run()
 	}
 	if err == nil {
@@ -138,17 +146,18 @@ func Render(t Target) Result {
 	if err != nil {
 		problem := b.describeFailure(err)
 		problem.Warning = problem.Warning || problem.Reason == document.ReasonUnrendered
-		b.Documents, b.Failed, b.Problems = nil, true, append(b.Problems, problem)
+		b.Documents = nil
+		b.Failed = true
+		b.Problems = append(b.Problems, problem)
 	}
 	return b.Result
 }
 
-func newBuild(t Target, lenient bool) *build {
+func newBuild(t Target) *build {
 	return &build{
 		FileSystem:      filesys.MakeFsOnDisk(),
 		Target:          t,
 		repoRoot:        cmp.Or(document.GitRoot(t.Dir), t.RootDir),
-		lenient:         lenient,
 		servedFiles:     map[string][]byte{},
 		generatorFiles:  map[string]bool{},
 		documentsByFile: map[string][]*document.Document{},
@@ -156,6 +165,7 @@ func newBuild(t Target, lenient bool) *build {
 	}
 }
 
+// run calls kustomize and converts a panic in the library into an error.
 func (b *build) run() (objects resmap.ResMap, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -165,14 +175,16 @@ func (b *build) run() (objects resmap.ResMap, err error) {
 			openapi.ResetOpenAPI()
 		}
 	}()
-	options := krusty.MakeDefaultOptions() // these allow no plugins and no Helm
+
+	options := krusty.MakeDefaultOptions() // the defaults disable plugins and Helm
 	options.LoadRestrictions = types.LoadRestrictionsNone
 	return krusty.MakeKustomizer(options).Run(b, b.Dir)
 }
 
+// collectDocuments converts kustomize's output into b.Documents, and its gap objects into b.Unrendered.
 func (b *build) collectDocuments(objects resmap.ResMap) error {
 	for _, o := range objects.Resources() {
-		if o.GetKind() == "CustomResourceDefinition" { // they are large, and no connection depends on them
+		if o.GetKind() == "CustomResourceDefinition" { // CRDs are large and do not affect connections
 			continue
 		}
 
@@ -203,7 +215,8 @@ func (b *build) collectDocuments(objects resmap.ResMap) error {
 		if written := b.documentsByFile[file]; len(written) > 0 {
 			d.Chart = written[0].Chart
 		}
-		d.Discovered, b.Documents = true, append(b.Documents, d)
+		d.Discovered = true
+		b.Documents = append(b.Documents, d)
 	}
 	return nil
 }

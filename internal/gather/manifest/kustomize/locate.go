@@ -14,39 +14,41 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// patch is one document of a patch.
+// patch records one document of a patch, and where it is defined.
 type patch struct {
 	*document.Document
 	target *types.Selector    // nil if the document names its object
-	inline *document.Document // the kustomization that contains it; nil if it has a file
-	field  string             // of that kustomization
-	text   string             // of the whole inline patch, as kustomize quotes it
+	inline *document.Document // the kustomization that contains it; nil for a patch file
+	field  string             // its field in that kustomization
+	text   string             // the whole inline patch, as kustomize quotes it
 }
 
-// mayChange reports whether the patch may be for an object. Prefixes and suffixes may have changed its name since.
+// mayChange reports whether the patch may apply to a rendered object. Names match by substring, because a prefix or
+// suffix may have been added after patching.
 func (p patch) mayChange(o document.Header) bool {
 	if p.target == nil {
 		return p.Header().Kind == o.Kind && strings.Contains(o.Metadata.Name, p.Header().Metadata.Name)
 	}
-	kind, _ := regexp.MatchString("^(?:"+cmp.Or(p.target.Kind, ".*")+")$", o.Kind) // kustomize has checked both
+	kind, _ := regexp.MatchString("^(?:"+cmp.Or(p.target.Kind, ".*")+")$", o.Kind) // kustomize validated both patterns
 	name, _ := regexp.MatchString(p.target.Name, o.Metadata.Name)
 	return kind && name
 }
 
-// fieldLocator finds the places that the fields of an object come from. kustomize itself only tells the file.
+// fieldLocator finds the source positions of a rendered object's fields. kustomize itself records only the source file.
 type fieldLocator struct {
 	*build
 	file  string
 	value []byte
 }
 
-// locate returns the place of a field in the object's own file, unless a patch has changed the field.
+// locate returns the position of a field in the object's source file, or in the patch that changed the field.
 func (r *fieldLocator) locate(field string) document.Position {
 	header := document.DecodeLenient[document.Header](r.value)
 	original := r.originalDocument(header)
 	if key, ok := strings.CutPrefix(field, "data["); ok && original.Header().Kind != header.Kind {
-		return cmp.Or(r.locateGeneratedKey(header.Metadata.Name, strings.TrimSuffix(key, "]"),
-			document.DecodeLenient[string](original.WithContent(r.value).Field(field))), original.Locate(field))
+		value := document.DecodeLenient[string](original.WithContent(r.value).Field(field))
+		position := r.locateGeneratedKey(header.Metadata.Name, strings.TrimSuffix(key, "]"), value)
+		return cmp.Or(position, original.Locate(field))
 	}
 
 	path := strings.FieldsFunc(document.DottedPath(field), func(c rune) bool { return c == '.' })
@@ -55,14 +57,17 @@ func (r *fieldLocator) locate(field string) document.Position {
 		return original.Locate(field)
 	}
 
-	keys := slices.DeleteFunc(path, func(key string) bool { _, err := strconv.Atoi(key); return err == nil })
+	// The field was changed. Search the patches for its key and its new value.
+	keys := slices.DeleteFunc(path, isListIndex)
 	key := keys[len(keys)-1]
 	value := strings.Trim(string(renderedValue), `"`)
 	parent := keys[max(0, len(keys)-2)]
+
 	if position, found := r.locateInPatches(header, parent, key, value); found {
 		return position
 	}
-	if position, found := original.FindLine(key, value); found && key == "value" { // a patch has moved the variable in its list
+	// a patch moved the env variable within its list
+	if position, found := original.FindLine(key, value); found && key == "value" {
 		return position
 	}
 	if position, found := r.locateInPatches(header, parent, key); found {
@@ -71,13 +76,24 @@ func (r *fieldLocator) locate(field string) document.Position {
 	return original.Locate(field)
 }
 
-// locateGeneratedKey returns the source of a key of a generated ConfigMap: the line that assigns the value, or a whole file.
+func isListIndex(key string) bool {
+	_, err := strconv.Atoi(key)
+	return err == nil
+}
+
+// locateGeneratedKey returns the source of a key in a generated ConfigMap: either the line that assigns the value, or a
+// whole file.
 func (r *fieldLocator) locateGeneratedKey(name, key, value string) document.Position {
-	for _, kustomization := range slices.DeleteFunc(append([]string{r.file}, r.Files...),
-		func(file string) bool { return !IsKustomizationFile(file) }) {
-		for _, g := range document.DecodeLenient[Kustomization](r.firstDocument(kustomization).Field("")).ConfigMapGenerator {
+	for _, kustomization := range append([]string{r.file}, r.Files...) {
+		if !IsKustomizationFile(kustomization) {
+			continue
+		}
+
+		k := document.DecodeLenient[Kustomization](r.firstDocument(kustomization).Field(""))
+		for _, g := range k.ConfigMapGenerator {
 			for _, file := range append(g.EnvSources, filepath.Base(kustomization)) {
-				position, found := r.firstDocument(resolvePath(filepath.Dir(kustomization), file)).FindLine(key+"=", value)
+				doc := r.firstDocument(resolvePath(filepath.Dir(kustomization), file))
+				position, found := doc.FindLine(key+"=", value)
 				if found && strings.Contains(name, g.Name) {
 					return position
 				}
@@ -91,25 +107,26 @@ func (r *fieldLocator) locateGeneratedKey(name, key, value string) document.Posi
 	return document.Position{}
 }
 
-// locateInPatches returns the first line with some words in the patches of an object. Nearly every patch has a name, so the
-// key of the parent must be there too.
+// locateInPatches returns the first line that contains all words in the patches for an object. The patch must also
+// mention the parent key, because keys such as "name" occur in nearly every patch.
 func (r *fieldLocator) locateInPatches(o document.Header, parent string, words ...string) (document.Position, bool) {
 	for _, p := range r.patches {
-		switch position, found := p.FindLine(words...); {
-		case !found || !p.mayChange(o) || !p.Mentions(parent):
-		case p.inline != nil:
-			return p.inline.Locate(p.field), true
-		default:
-			return position, true
+		position, found := p.FindLine(words...)
+		if !found || !p.mayChange(o) || !p.Mentions(parent) {
+			continue
 		}
+		if p.inline != nil {
+			return p.inline.Locate(p.field), true
+		}
+		return position, true
 	}
 	return document.Position{}, false
 }
 
-// originalDocument returns the document that an object was rendered from, or else the start of its file.
+// originalDocument returns the document that an object was rendered from, or else the first document of its file.
 func (r *fieldLocator) originalDocument(o document.Header) *document.Document {
 	best := r.closestDocument(o, r.file)
-	if best == nil { // a patch may have replaced the annotation with the origin
+	if best == nil { // a patch may have overwritten the origin annotation
 		best = r.closestDocument(o, r.Files...)
 	}
 	if best == nil {
@@ -118,14 +135,23 @@ func (r *fieldLocator) originalDocument(o document.Header) *document.Document {
 	return best
 }
 
-// closestDocument returns the document of some files whose name is the longest part of an object's name, or nil.
+// closestDocument returns the document of the same kind whose name is the longest substring of the object's name, or
+// nil. Among equal names, it prefers the object's namespace.
 func (r *fieldLocator) closestDocument(o document.Header, files ...string) (best *document.Document) {
 	for _, file := range files {
 		for _, d := range r.loadDocuments(file) {
-			name := d.Header().Metadata.Name
-			if d.Header().Kind == o.Kind && strings.Contains(o.Metadata.Name, name) &&
-				(best == nil || len(name) > len(best.Header().Metadata.Name) ||
-					(name == best.Header().Metadata.Name && d.Header().Metadata.Namespace == o.Metadata.Namespace)) {
+			h := d.Header()
+			name := h.Metadata.Name
+			if h.Kind != o.Kind || !strings.Contains(o.Metadata.Name, name) {
+				continue
+			}
+			if best == nil {
+				best = d
+				continue
+			}
+
+			bestName := best.Header().Metadata.Name
+			if len(name) > len(bestName) || (name == bestName && h.Metadata.Namespace == o.Metadata.Namespace) {
 				best = d
 			}
 		}
@@ -133,7 +159,8 @@ func (r *fieldLocator) closestDocument(o document.Header, files ...string) (best
 	return best
 }
 
-// valueAt returns a field with sorted keys; nil if there is none.
+// valueAt returns the JSON value of a field, with map keys sorted for comparison. It returns nil if the field is
+// absent.
 func valueAt(d *document.Document, field string) []byte {
 	value := d.Field(field)
 	if bytes.HasPrefix(value, []byte("{")) {
@@ -142,7 +169,8 @@ func valueAt(d *document.Document, field string) []byte {
 	return value
 }
 
-// GeneratorFile returns the file that a kustomization puts at a key of a ConfigMap, or "". name may have a suffix.
+// GeneratorFile returns the file from which a kustomization generates a ConfigMap key, or "". The ConfigMap's name may
+// include a hash suffix.
 func GeneratorFile(kustomization, name, key string) string {
 	if !IsKustomizationFile(kustomization) || !document.IsFile(kustomization) {
 		return ""

@@ -15,7 +15,8 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// cleanPatches leaves only the field patches, and keeps the order in which kustomize applies the older fields.
+// cleanPatches cleans all patches and rewrites the deprecated fields patchesStrategicMerge and patchesJson6902, while
+// preserving the order in which kustomize applies them.
 func (c *cleaner) cleanPatches(k *Kustomization) {
 	var patches []Patch
 	for i, p := range k.PatchesStrategicMerge {
@@ -30,24 +31,29 @@ func (c *cleaner) cleanPatches(k *Kustomization) {
 		patches = append(patches, c.cleanPatch(fmt.Sprintf("patches[%d]", i), p)...)
 	}
 
-	var transformers []string // these see the namespace and the prefix of their own kustomization
+	// patchesJson6902 run after the kustomization's namespace and prefix are applied, so they become transformers.
+	var transformers []string
 	for i, written := range k.PatchesJson6902 {
 		for _, p := range c.cleanPatch(fmt.Sprintf("patchesJson6902[%d]", i), written) {
-			config, _ := json.Marshal(p) // it came from JSON
+			config, _ := json.Marshal(p) // cannot fail: the value was decoded from JSON
 			transformers = append(transformers, c.addVirtualFile(fmt.Appendf(nil,
 				`{"apiVersion": "builtin", "kind": "PatchTransformer", `+
 					`"metadata": {"name": "json6902-%d"}, %s`, len(transformers), config[1:])))
 		}
 	}
 
-	if len(transformers) > 0 && len(k.Replacements) > 0 { // these come after them
-		config, _ := json.Marshal(k.Replacements) // they came from JSON
+	if len(transformers) > 0 && len(k.Replacements) > 0 { // replacements must still run after them
+		config, _ := json.Marshal(k.Replacements) // cannot fail, as above
 		transformers = append(transformers, c.addVirtualFile(fmt.Appendf(nil,
 			`{"apiVersion": "builtin", "kind": "ReplacementTransformer", `+
 				`"metadata": {"name": "replacements"}, "replacements": %s}`, config)))
 		k.Replacements = nil
 	}
-	k.Patches, k.PatchesStrategicMerge, k.PatchesJson6902, k.Transformers = patches, nil, nil, append(transformers, k.Transformers...)
+
+	k.Patches = patches
+	k.PatchesStrategicMerge = nil
+	k.PatchesJson6902 = nil
+	k.Transformers = append(transformers, k.Transformers...)
 }
 
 func patchFiles(dir string, k Kustomization) (files []string) {
@@ -60,7 +66,7 @@ func patchFiles(dir string, k Kustomization) (files []string) {
 	return files
 }
 
-// cleanPatch returns the patches that kustomize gets in place of one, and records where they are written.
+// cleanPatch returns the patches to pass to kustomize in place of p, and records where p is defined.
 func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
 	if !c.localizeEntry(field, &p.Path) {
 		return nil
@@ -83,9 +89,9 @@ func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
 			record.field = field
 			record.text = strings.TrimSpace(p.Patch)
 		}
-
 		c.patches = append(c.patches, record)
-		// A patch with a target may find nothing.
+
+		// In lenient mode, give the patch an explicit target: kustomize then accepts that it matches nothing.
 		if h := d.Header(); c.lenient && p.Target == nil && h.Kind != "" {
 			value, _ := d.JSON()
 			patches = append(patches, Patch{
