@@ -12,24 +12,24 @@ import (
 	"minato/internal/gather/manifest/document"
 )
 
-// Chart is a folder, or a version of a chart in a repository.
+// Chart identifies either a local chart directory or a chart version in a remote repository.
 type Chart struct {
 	Dir     string `json:"-"` // absolute
-	RootDir string `json:"-"` // its links and dependencies must stay below this folder
+	RootDir string `json:"-"` // symlinks and local dependencies must stay within it
 
-	Repository string `json:"repository"` // an URL of HTTP, or oci://
-	Name       string `json:"name"`       // empty if it is the end of an oci:// Repository
-	Version    string `json:"version"`    // or a range, a tag or a digest; empty: the newest one
-	PlainHTTP  bool   `json:"-"`          // for oci://
+	Repository string `json:"repository"` // an HTTP(S) or oci:// URL
+	Name       string `json:"name"`       // empty if the oci:// URL already ends with it
+	Version    string `json:"version"`    // a version, range, tag or digest; empty for the latest
+	PlainHTTP  bool   `json:"-"`          // use HTTP for an oci:// repository
 }
 
-// ChartFile is the file that makes a folder a chart.
+// ChartFile is the name of the file that marks a directory as a chart.
 const ChartFile = "Chart.yaml"
 
-// IsChart reports whether a folder is a chart.
+// IsChart reports whether dir contains a chart.
 func IsChart(dir string) bool { return document.IsFile(filepath.Join(dir, ChartFile)) }
 
-// Metadata has the fields of a Chart.yaml, and those of a Chart.lock.
+// Metadata holds the fields that minato reads from Chart.yaml and Chart.lock.
 type Metadata struct {
 	Name         string  `json:"name"`
 	Type         string  `json:"type"`
@@ -37,7 +37,7 @@ type Metadata struct {
 }
 
 func readMetadata(dir, name string) Metadata {
-	text, _ := document.ReadFile(name, filepath.Join(dir, name)) // Helm reports the faults of these files
+	text, _ := document.ReadFile(name, filepath.Join(dir, name)) // Helm reports errors in these files
 	for _, d := range document.Split(name, text) {
 		if value, _ := d.JSON(); string(value) != "null" {
 			return document.DecodeLenient[Metadata](value)
@@ -46,21 +46,24 @@ func readMetadata(dir, name string) Metadata {
 	return Metadata{}
 }
 
-// stageChart returns the path of a chart for Helm. A folder is copied to another one, with the dependencies that it lacks.
+// stageChart makes a chart available to Helm and returns its path. A remote chart is downloaded to the cache. A local
+// chart is copied to the directory to, along with any dependencies that it does not vendor.
 func (s *store) stageChart(c Chart, to string) (string, error) {
 	if c.Dir == "" {
 		return s.ensureArchive(c)
 	}
-	return to, (&copier{store: s, rootDir: c.RootDir}).copyChart(c.Dir, to)
+	cp := &copier{store: s, rootDir: c.RootDir}
+	return to, cp.copyChart(c.Dir, to)
 }
 
-// copier follows the links that stay in the repository. Helm would follow all.
+// copier copies a local chart. Unlike Helm, it follows symlinks only if they stay within the repository.
 type copier struct {
 	*store
 	rootDir     string
 	copiedBytes int64
 }
 
+// copyChart copies a chart directory and adds its missing dependencies, in the versions pinned by Chart.lock.
 func (c *copier) copyChart(from, to string) error {
 	if err := c.copyTree(from, to); err != nil {
 		return err
@@ -69,12 +72,9 @@ func (c *copier) copyChart(from, to string) error {
 	wanted := slices.Concat(readMetadata(to, ChartFile).Dependencies, readMetadata(to, "requirements.yaml").Dependencies)
 	locked := readMetadata(to, "Chart.lock").Dependencies
 	done := map[Chart]bool{}
-	vendored, _ := os.ReadDir(filepath.Join(to, "charts")) // most charts have no such folder
+	vendored, _ := os.ReadDir(filepath.Join(to, "charts")) // most charts have no such directory
 	for i, d := range wanted {
-		if done[d] || d.Repository == "" || slices.ContainsFunc(vendored, func(e os.DirEntry) bool {
-			return e.Name() == d.Name || versionSatisfies(strings.TrimSuffix(strings.TrimPrefix(e.Name(), d.Name+"-"), ".tgz"),
-				d.Version)
-		}) {
+		if done[d] || d.Repository == "" || isVendored(d, vendored) {
 			continue
 		}
 
@@ -85,13 +85,23 @@ func (c *copier) copyChart(from, to string) error {
 			}
 		}
 
-		if err := c.copyDependency(d, from, filepath.Join(to, "charts", fmt.Sprint("dependency-", i))); err != nil {
+		target := filepath.Join(to, "charts", fmt.Sprint("dependency-", i))
+		if err := c.copyDependency(d, from, target); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// isVendored reports whether the entries of a charts/ directory include dep, as a directory or as a matching archive.
+func isVendored(dep Chart, entries []os.DirEntry) bool {
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		version := strings.TrimSuffix(strings.TrimPrefix(e.Name(), dep.Name+"-"), ".tgz")
+		return e.Name() == dep.Name || versionSatisfies(version, dep.Version)
+	})
+}
+
+// copyDependency copies a dependency of the chart in from, and downloads it first if it is remote.
 func (c *copier) copyDependency(d Chart, from, to string) error {
 	if dir, local := strings.CutPrefix(d.Repository, "file://"); local {
 		if !IsChart(filepath.Join(from, dir)) {
@@ -99,6 +109,7 @@ func (c *copier) copyDependency(d Chart, from, to string) error {
 		}
 		return c.copyChart(filepath.Join(from, dir), to)
 	}
+
 	archive, err := c.ensureArchive(d)
 	if err != nil {
 		return fmt.Errorf("it needs the chart %s: %w", d.Name, err)
@@ -106,15 +117,16 @@ func (c *copier) copyDependency(d Chart, from, to string) error {
 	return c.copyFile(archive, to+".tgz")
 }
 
+// copyTree copies a file or directory recursively, skipping hidden entries. It fails once maxBytes is exceeded.
 func (c *copier) copyTree(from, to string) error {
-	const perEntry = 8 << 10 // also ends a circle of links
+	const perEntry = 8 << 10 // a fixed cost per entry also stops symlink loops
 	c.copiedBytes += perEntry
 	switch {
 	case c.copiedBytes > maxBytes:
 		return errTooLarge
 	case c.rootDir == "" || !document.IsSafeToRead(c.rootDir, from):
 		return fmt.Errorf("%s is missing, or leads out of the repository", filepath.Base(from))
-	case crossesHiddenPath(filepath.Dir(from), from) && !IsChart(from): // some keep their charts in .helm
+	case crossesHiddenPath(filepath.Dir(from), from) && !IsChart(from): // some repositories keep their chart in .helm
 		return fmt.Errorf("%s leads to a hidden file", filepath.Base(from))
 	case document.IsFile(from):
 		return c.copyFile(from, to)
@@ -140,14 +152,17 @@ func (c *copier) copyFile(from, to string) error {
 	if c.copiedBytes > maxBytes {
 		return errTooLarge
 	}
+
 	content, err := os.ReadFile(from)
-	return cmp.Or(errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o700)), os.WriteFile(to, content, 0o600))
+	mkdirErr := os.MkdirAll(filepath.Dir(to), 0o700)
+	writeErr := os.WriteFile(to, content, 0o600)
+	return cmp.Or(errors.Join(err, mkdirErr), writeErr)
 }
 
 func isHiddenName(name string) bool { return strings.HasPrefix(name, ".") && name != ".helmignore" }
 
-// crossesHiddenPath reports whether the way from a folder to the target of a path passes something hidden, such as the user's own
-// .env.
+// crossesHiddenPath reports whether the relative path from dir to path, with symlinks resolved, includes a hidden file
+// or directory such as the user's .env.
 func crossesHiddenPath(dir, path string) bool {
 	dir, _ = filepath.EvalSymlinks(dir)
 	target, _ := filepath.EvalSymlinks(path)

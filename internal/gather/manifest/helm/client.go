@@ -15,17 +15,18 @@ import (
 	"time"
 )
 
-// AnyHost allows downloads from all public addresses. Any other entry is a host, which may have a port, and a star for
-// a part of its name.
+// AnyHost, as an entry in the list of allowed hosts, permits downloads from all public addresses. Any other entry is a
+// host name, which may include a port or a "*" wildcard.
 const AnyHost = "*"
 
 const downloadTimeout = 2 * time.Minute
 
-// client sends requests without the user's credentials, and only to the allowed hosts. That includes redirects.
+// client sends HTTP requests without the user's credentials, and only to the allowed hosts, even after redirects.
 type client struct {
-	ctx                             context.Context
-	hosts                           []string
-	namedTransport, publicTransport *http.Transport
+	ctx             context.Context
+	hosts           []string
+	namedTransport  *http.Transport // for explicitly allowed hosts, and for proxies
+	publicTransport *http.Transport // for AnyHost; connects only to public addresses
 }
 
 func newClient(ctx context.Context, hosts []string) *client {
@@ -33,10 +34,15 @@ func newClient(ctx context.Context, hosts []string) *client {
 		a, _ := netip.ParseAddrPort(address)
 		return checkPublic(a.Addr())
 	}}
-	return &client{ctx, hosts, &http.Transport{Proxy: http.ProxyFromEnvironment},
-		&http.Transport{DialContext: dialer.DialContext}}
+	return &client{
+		ctx:             ctx,
+		hosts:           hosts,
+		namedTransport:  &http.Transport{Proxy: http.ProxyFromEnvironment},
+		publicTransport: &http.Transport{DialContext: dialer.DialContext},
+	}
 }
 
+// checkPublic returns an error unless a is a public unicast address.
 func checkPublic(a netip.Addr) error {
 	a = a.Unmap()
 	if !a.IsGlobalUnicast() || a.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(a) {
@@ -45,8 +51,9 @@ func checkPublic(a netip.Addr) error {
 	return nil
 }
 
+// transportFor returns the transport to use for a URL, or an error if its host is not allowed.
 func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
-	if strings.Contains(u.Host, "%") { // the zone of an IPv6 address could match a name with a star
+	if strings.Contains(u.Host, "%") { // an IPv6 zone could be crafted to match a wildcard
 		return nil, errors.New("its host has a zone")
 	}
 
@@ -65,12 +72,13 @@ func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
 	if a, err := netip.ParseAddr(u.Hostname()); err == nil && checkPublic(a) != nil {
 		return nil, checkPublic(a)
 	}
-	if proxy, _ := c.namedTransport.Proxy(&http.Request{URL: u}); proxy != nil { // which resolves the name
+	if proxy, _ := c.namedTransport.Proxy(&http.Request{URL: u}); proxy != nil { // the proxy resolves the name
 		return c.namedTransport, nil
 	}
 	return t, nil
 }
 
+// RoundTrip implements http.RoundTripper. It enforces the allowed hosts and limits the size of the response.
 func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
 	t, err := c.transportFor(r.URL)
 	if err != nil {
@@ -78,12 +86,12 @@ func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	r = r.Clone(r.Context())
-	r.Header.Del("Referer") // after a redirect, it has the token in the repository's URL
+	r.Header.Del("Referer") // after a redirect, it could leak a token in the repository URL
 	resp, err := t.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := url.Parse(resp.Header.Get("Location")); err != nil { // net/http would quote it, with its token
+	if _, err := url.Parse(resp.Header.Get("Location")); err != nil { // net/http's error would quote it, token included
 		resp.Header.Del("Location")
 	}
 
@@ -91,14 +99,16 @@ func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// get leaves the URL out of its errors, since that may contain a token.
+// get returns the body of a URL. Its errors omit the URL, which may contain a token.
 func (c *client) get(u *url.URL, header http.Header) ([]byte, error) {
 	request := (&http.Request{Method: http.MethodGet, URL: u, Header: header}).WithContext(c.ctx)
-	resp, err := (&http.Client{Transport: c, Timeout: downloadTimeout}).Do(request)
+	httpClient := &http.Client{Transport: c, Timeout: downloadTimeout}
+	resp, err := httpClient.Do(request)
 	if err != nil {
 		return nil, errors.Unwrap(err)
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		return nil, statusError(u, resp.StatusCode)
 	}

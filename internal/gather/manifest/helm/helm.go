@@ -1,8 +1,8 @@
-// Package helm renders charts with the user's own program helm, which it does not link.
+// Package helm renders charts by running the user's helm binary; Helm is not linked in.
 //
-// Charts and their values are untrusted. So Helm gets a copy of a chart, no plugin, no cluster and an empty
-// environment. It needs no network either: this package downloads charts itself, and so can check the host of every
-// request.
+// Charts and their values are untrusted, so Helm runs on a copy of the chart, with no plugins, no cluster access and an
+// empty environment. Helm needs no network either: this package downloads charts itself, which lets it check the host
+// of every request.
 package helm
 
 import (
@@ -23,17 +23,17 @@ import (
 	"github.com/Masterminds/semver/v3"
 )
 
-// The limits of one run of Helm.
+// Resource limits for a single run of Helm.
 const (
 	runTimeout = time.Minute
 	maxMemory  = 1 << 30
-	maxBytes   = 64 << 20 // of its output, and also of a chart or an index
+	maxBytes   = 64 << 20 // limits Helm's output, and the size of a chart or an index
 )
 
-// maxRenderedBytes limits the output of all runs, which stays in memory.
+// maxRenderedBytes limits the combined output of all runs, because it is kept in memory.
 const maxRenderedBytes = 256 << 20
 
-// apiVersions describes the cluster to charts that ask. Helm itself lists no kinds and no CRDs.
+// apiVersions is passed to charts that check .Capabilities.APIVersions. Helm's built-in list has no kinds and no CRDs.
 const apiVersions = "networking.k8s.io/v1/Ingress,networking.k8s.io/v1/IngressClass," +
 	"networking.k8s.io/v1/NetworkPolicy,apps/v1/Deployment,batch/v1/CronJob," +
 	"policy/v1/PodDisruptionBudget,autoscaling/v2/HorizontalPodAutoscaler," +
@@ -44,18 +44,19 @@ const apiVersions = "networking.k8s.io/v1/Ingress,networking.k8s.io/v1/IngressCl
 
 // Renderer runs Helm. Its methods may be called from several goroutines.
 type Renderer struct {
-	ctx           context.Context
-	binary        string
-	kubeVersion   string
-	store         *store
+	ctx         context.Context
+	binary      string
+	kubeVersion string
+	store       *store
+	// semaphore that limits concurrent runs
 	slots         chan struct{}
 	timeout       time.Duration
 	outputs       memo[[]byte]
-	renderedBytes atomic.Int64 // bytes
+	renderedBytes atomic.Int64
 }
 
-// NewRenderer finds Helm. Charts see kubeVersion, unless their release has its own. They may be downloaded from hosts;
-// see AnyHost. progress gets a line for each download.
+// NewRenderer returns a Renderer that uses the helm binary on the PATH. kubeVersion is the default Kubernetes version
+// that charts see. Charts may be downloaded only from hosts; see AnyHost. Each download is logged to progress.
 func NewRenderer(ctx context.Context, kubeVersion string, hosts []string, progress io.Writer) (*Renderer, error) {
 	binary, err := exec.LookPath("helm")
 	if err != nil {
@@ -73,25 +74,30 @@ func NewRenderer(ctx context.Context, kubeVersion string, hosts []string, progre
 		return nil, err
 	}
 
-	out, err := r.runHelm(nil, func(string) ([]string, error) { return []string{"version", "--template={{.Version}}"}, nil })
+	out, err := r.runHelm(nil, func(string) ([]string, error) {
+		return []string{"version", "--template={{.Version}}"}, nil
+	})
 	if err != nil {
 		return nil, fmt.Errorf("run %s with an empty environment: %w; if that is the shim of a version manager, put the "+
 			"folder of the real program first on the PATH", binary, err)
 	}
-	if v, err := semver.NewVersion(string(bytes.TrimSpace(out))); err != nil || v.LessThan(semver.New(3, 16, 0, "", "")) {
+
+	version, err := semver.NewVersion(string(bytes.TrimSpace(out)))
+	if err != nil || version.LessThan(semver.New(3, 16, 0, "", "")) {
 		return nil, fmt.Errorf("--helm needs Helm 3.16 or later, which can skip the schemas of charts; %s is %.40q", binary,
 			out)
 	}
 	return r, nil
 }
 
-// releaseError is Helm's own message, or another mistake in a release.
+// releaseError is an error in the release itself, such as a failure reported by Helm, as opposed to a download error or
+// an exceeded limit.
 type releaseError string
 
 func (r releaseError) Error() string { return string(r) }
 
-// runTemplate runs `helm template`, once for all releases that are the same. No text of a repository is an argument of
-// its own before "--".
+// runTemplate runs `helm template`. Identical releases are rendered only once. To prevent flag injection, text from the
+// repository appears only inside a flag's value or after "--".
 func (r *Renderer) runTemplate(rel Release, values []byte) ([]byte, error) {
 	args := []string{"template", "--values=-", "--skip-schema-validation", "--namespace=" + rel.Namespace,
 		"--kube-version=" + cmp.Or(rel.KubeVersion, r.kubeVersion),
@@ -99,12 +105,13 @@ func (r *Renderer) runTemplate(rel Release, values []byte) ([]byte, error) {
 	for _, s := range rel.Settings {
 		args = append(args, s.helmFlag())
 	}
-
 	args = append(args, "--", rel.Name)
-	return r.outputs.do(fmt.Sprintf("%q %#v %s", args, rel.Chart, values), func() ([]byte, error) {
+
+	key := fmt.Sprintf("%q %#v %s", args, rel.Chart, values)
+	return r.outputs.getOrCompute(key, func() ([]byte, error) {
 		return r.runHelm(values, func(home string) ([]string, error) {
 			if r.renderedBytes.Load() > maxRenderedBytes {
-				return nil, errTooLarge // Start has the better words
+				return nil, errTooLarge // Start replaces it with a clearer error
 			}
 			chart, err := r.store.stageChart(rel.Chart, filepath.Join(home, "chart"))
 			return append(args, chart), err
@@ -112,7 +119,8 @@ func (r *Renderer) runTemplate(rel Release, values []byte) ([]byte, error) {
 	})
 }
 
-// runHelm runs Helm in a new folder, for which prepare returns the arguments.
+// runHelm runs Helm in a temporary home directory and returns its output. prepare populates that directory and returns
+// the command-line arguments.
 func (r *Renderer) runHelm(input []byte, prepare func(home string) ([]string, error)) ([]byte, error) {
 	r.slots <- struct{}{}
 	defer func() { <-r.slots }()
@@ -130,7 +138,8 @@ func (r *Renderer) runHelm(input []byte, prepare func(home string) ([]string, er
 
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(nil)
-	defer time.AfterFunc(r.timeout, func() { cancel(fmt.Errorf("it takes longer than %v", r.timeout)) }).Stop()
+	timer := time.AfterFunc(r.timeout, func() { cancel(fmt.Errorf("it takes longer than %v", r.timeout)) })
+	defer timer.Stop()
 
 	cmd := exec.CommandContext(ctx, r.binary, args...)
 	cmd.Env = []string{"HELM_NO_PLUGINS=1", "HOME=" + home, "TMPDIR=" + home, "TEMP=" + home, "GOMAXPROCS=2"}
@@ -138,7 +147,8 @@ func (r *Renderer) runHelm(input []byte, prepare func(home string) ([]string, er
 		cmd.Env = append(cmd.Env, name+"="+filepath.Join(home, name))
 	}
 
-	stdout, stderr := &limitedBuffer{onFull: cancel}, &limitedBuffer{onFull: cancel}
+	stdout := &limitedBuffer{onFull: cancel}
+	stderr := &limitedBuffer{onFull: cancel}
 	cmd.Dir = home
 	cmd.Stdin = bytes.NewReader(input)
 	cmd.Stdout = stdout
@@ -150,10 +160,12 @@ func (r *Renderer) runHelm(input []byte, prepare func(home string) ([]string, er
 
 	go watchMemory(ctx, cmd.Process.Pid, cancel)
 	err = cmd.Wait()
-	switch _, message, refused := strings.Cut("\n"+string(stderr.text), "\nError: "); {
-	case ctx.Err() != nil:
+	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
-	case err != nil && refused:
+	}
+
+	_, message, hasMessage := strings.Cut("\n"+string(stderr.text), "\nError: ")
+	if err != nil && hasMessage {
 		message, _, _ = strings.Cut(message, "Use --debug")
 		return nil, releaseError(strings.ReplaceAll(message, home, ""))
 	}
@@ -162,7 +174,7 @@ func (r *Renderer) runHelm(input []byte, prepare func(home string) ([]string, er
 
 var errTooLarge = fmt.Errorf("it is larger than %d MiB", maxBytes>>20)
 
-// limitedBuffer collects up to maxBytes.
+// limitedBuffer is an io.Writer that stores up to maxBytes. Beyond that, it calls onFull and fails.
 type limitedBuffer struct {
 	text   []byte
 	onFull func(error)
@@ -177,10 +189,10 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// memo remembers a result for each key. Its zero value is ready.
+// memo computes a result once per key and caches it, including errors. The zero value is ready to use.
 type memo[T []byte | string | index] struct{ results sync.Map }
 
-func (o *memo[T]) do(key string, compute func() (T, error)) (T, error) {
+func (o *memo[T]) getOrCompute(key string, compute func() (T, error)) (T, error) {
 	result, _ := o.results.LoadOrStore(key, sync.OnceValues(compute))
 	return result.(func() (T, error))()
 }

@@ -7,14 +7,16 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// index has the versions of each chart in the index.yaml of a repository.
+// index maps each chart name in a repository's index.yaml to its versions.
 type index map[string][]indexEntry
 
 type indexEntry struct{ version, url string }
 
+// maxIndexNodes limits the estimated number of YAML nodes in an index.yaml.
 const maxIndexNodes = 5_000_000
 
-// estimateNodes estimates the nodes of a YAML text. The parser needs far more memory for each than the text does.
+// estimateNodes estimates the number of nodes in a YAML text. The parser's memory use depends on that number far more
+// than on the length of the text.
 func estimateNodes(text []byte) (n int) {
 	for _, mark := range []string{",", "[", "{", ":", "?", "-"} {
 		n += bytes.Count(text, []byte(mark))
@@ -22,28 +24,33 @@ func estimateNodes(text []byte) (n int) {
 	return n
 }
 
-// parseIndex reads the nodes itself, because the decoder compares every pair of a map's keys.
+// parseIndex parses an index.yaml. It walks the YAML nodes directly, because the decoder's check for duplicate keys
+// takes quadratic time.
 func parseIndex(text []byte) (index, error) {
-	var root yaml.Node
 	if estimateNodes(text) > maxIndexNodes {
 		return nil, errors.New("its index.yaml has too many entries")
-	} else if yaml.Unmarshal(text, &root) != nil || len(root.Content) == 0 || root.Content[0].Kind != yaml.MappingNode {
+	}
+
+	var root yaml.Node
+	err := yaml.Unmarshal(text, &root)
+	if err != nil || len(root.Content) == 0 || root.Content[0].Kind != yaml.MappingNode {
 		return nil, errors.New("its index.yaml is not valid")
 	}
 
 	result := index{}
-	for charts := mappingValue(root.Content[0], "entries").Content; len(charts) > 1; charts = charts[2:] {
-		for _, e := range charts[1].Content {
-			name, urls := charts[0].Value, mappingValue(e, "urls").Content
-			if len(urls) > 0 {
-				result[name] = append(result[name], indexEntry{mappingValue(e, "version").Value, urls[0].Value})
+	charts := mappingValue(root.Content[0], "entries").Content // alternating keys and values
+	for i := 0; i+1 < len(charts); i += 2 {
+		name := charts[i].Value
+		for _, e := range charts[i+1].Content {
+			if urls := mappingValue(e, "urls").Content; len(urls) > 0 {
+				result[name] = append(result[name], indexEntry{version: mappingValue(e, "version").Value, url: urls[0].Value})
 			}
 		}
 	}
 	return result, nil
 }
 
-// mappingValue returns the value of a key, or an empty node.
+// mappingValue returns the value of a key in a YAML mapping, or an empty node.
 func mappingValue(n *yaml.Node, key string) *yaml.Node {
 	for pairs := n.Content; len(pairs) > 1; pairs = pairs[2:] {
 		if pairs[0].Value == key {

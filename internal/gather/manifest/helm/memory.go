@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// watchMemory calls stop when a process has more than maxMemory. It does nothing on a system without Linux's /proc.
+// watchMemory polls the resident memory of a process and calls stop if it exceeds maxMemory. It does nothing on systems
+// without Linux's /proc.
 //
-// No rlimit fits a Go program: it reserves far more addresses than it uses, and RLIMIT_DATA lets it map any amount over
-// such a reservation once.
+// An rlimit does not work for a Go binary such as Helm. The runtime reserves far more address space than it uses, and
+// RLIMIT_DATA allows one mapping of any size over such a reservation.
 func watchMemory(ctx context.Context, pid int, stop func(error)) {
 	for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))

@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 )
 
-// pullChart gets a chart from an OCI registry, as an anonymous user.
+// pullChart downloads a chart from an OCI registry anonymously.
 func (c *client) pullChart(u *url.URL, version string, plainHTTP bool) ([]byte, error) {
 	var options []name.Option
 	if plainHTTP {
@@ -29,7 +29,7 @@ func (c *client) pullChart(u *url.URL, version string, plainHTTP bool) ([]byte, 
 	defer cancel()
 
 	archive, err := pullChartLayer(repository, version, remote.WithTransport(c), remote.WithContext(ctx))
-	if refused, ok := errors.AsType[*transport.Error](err); ok { // its text has the body of the answer
+	if refused, ok := errors.AsType[*transport.Error](err); ok { // its message would include the response body
 		err = statusError(u, refused.StatusCode)
 	} else if failed, ok := errors.AsType[*url.Error](err); ok {
 		err = failed.Err
@@ -37,7 +37,8 @@ func (c *client) pullChart(u *url.URL, version string, plainHTTP bool) ([]byte, 
 	return archive, err
 }
 
-// pullChartLayer knows that a tag has "_" for the "+" of a version.
+// pullChartLayer resolves a version to a tag or digest, and returns the chart archive from that OCI artifact. Tags
+// cannot contain "+", so Helm writes it as "_".
 func pullChartLayer(repository name.Repository, version string, options ...remote.Option) ([]byte, error) {
 	version = strings.ReplaceAll(version, "_", "+")
 	if !isExactVersion(version) {

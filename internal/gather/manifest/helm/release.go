@@ -18,43 +18,48 @@ import (
 // Release is a chart with its values.
 type Release struct {
 	Title           string             // for messages, such as "HelmRelease shop/web"
-	Source          *document.Document // that asks for the release
-	SourceField     string             // of Written
+	Source          *document.Document // the document that defines the release
+	SourceField     string             // the release's field within Source
 	Name, Namespace string
 	Chart           Chart
-	Values          []Values  // a later one overrides an earlier one
-	Settings        []Setting // override the Values
+	Values          []Values  // later elements take precedence
+	Settings        []Setting // take precedence over Values
 	KubeVersion     string
 	APIVersions     []string
-	// UnreadValues names the sources of values that are not known, such as Secrets.
+	// UnreadValues names the sources of values that could not be read, such as Secrets.
 	UnreadValues []string
-	// ValuesGuessed says that nothing deploys the chart with these values, so it may well demand others.
+	// ValuesGuessed is true if the real values are unknown, so the chart may fail only because required values are
+	// missing.
 	ValuesGuessed bool
 	// Err says why the release cannot be rendered.
 	Err error
 
-	chartDirName string   // of Chart.Dir, for the user
-	defaults     []Values // of that folder; Helm reads them itself
+	chartDirName string   // display name of Chart.Dir
+	defaults     []Values // the chart's values.yaml, which Helm reads itself
 }
 
-// SetChartDir sets a chart of the repository. name returns a path as the user knows it.
+// SetChartDir points the release to a local chart in dir, which must stay within rootDir. displayName formats paths for
+// messages.
 func (rel *Release) SetChartDir(rootDir, dir string, displayName func(string) string) {
 	local := Release{Chart: Chart{Dir: dir, RootDir: rootDir}}
 	values := filepath.Join(dir, "values.yaml")
 	local.AddValuesFile(rootDir, values, displayName(values))
-	rel.Chart, rel.chartDirName, rel.defaults = local.Chart, displayName(dir), local.Values
+
+	rel.Chart = local.Chart
+	rel.chartDirName = displayName(dir)
+	rel.defaults = local.Values
 }
 
-// Failf records a mistake with which the release cannot be deployed.
+// Failf records an error that would prevent the release from being deployed.
 func (rel *Release) Failf(format string, v ...any) { rel.Err = releaseError(fmt.Sprintf(format, v...)) }
 
-// AddMissingValuesFile records a file of values that is out of reach.
+// AddMissingValuesFile records a values file that cannot be read, such as a remote one.
 func (rel *Release) AddMissingValuesFile(file string) {
 	file, _, _ = strings.Cut(redact.URL(file), "?")
 	rel.UnreadValues = append(rel.UnreadValues, path.Base(file))
 }
 
-// Setting is one value, as for Helm's --set.
+// Setting is a single value override, like Helm's --set flag.
 type Setting struct {
 	Name        string `json:"name"`
 	Value       string `json:"value"`
@@ -63,25 +68,33 @@ type Setting struct {
 
 var commaPattern = regexp.MustCompile(`\\?,`)
 
+// helmFlag returns the setting as a --set or --set-string argument. Commas are escaped, except in a list such as {a,b}.
 func (s Setting) helmFlag() string {
-	if !strings.HasPrefix(s.Value, "{") || !strings.HasSuffix(s.Value, "}") { // that is a list
+	isList := strings.HasPrefix(s.Value, "{") && strings.HasSuffix(s.Value, "}")
+	if !isList {
 		s.Value = commaPattern.ReplaceAllString(s.Value, `\,`)
 	}
-	return map[bool]string{false: "--set=", true: "--set-string="}[s.ForceString] + s.Name + "=" + s.Value
+
+	flag := "--set="
+	if s.ForceString {
+		flag = "--set-string="
+	}
+	return flag + s.Name + "=" + s.Value
 }
 
-// Result is a Release after Helm.
+// Result is the outcome of rendering a Release.
 type Result struct {
 	Documents []*document.Document
 	Problems  []document.Diagnostic
-	Complete  bool // the real release has no other objects
+	Complete  bool // false if the real release may have more objects
 }
 
-// crdKindLine matches the CRDs, which are large, and on which no connection depends.
+// crdKindLine identifies CRDs. They are dropped, because they are large and do not affect connections.
 const crdKindLine = "\nkind: CustomResourceDefinition\n"
 
-// Start renders a release in the background. The caller's goroutine calls wait, since documents are not safe for
-// concurrent use. r may be nil.
+// Start begins to render a release in the background, and returns a function that waits for the result. Call wait from
+// the calling goroutine, because documents are not safe for concurrent use. If r is nil, the release is reported as
+// unrendered.
 func (r *Renderer) Start(rel Release) (wait func() Result) {
 	if r == nil {
 		return func() Result { return Result{Problems: []document.Diagnostic{rel.UnrenderedProblem()}} }
@@ -89,6 +102,7 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 
 	values := mergeValues(rel.Values)
 	rel.UnreadValues = append(rel.UnreadValues, rel.portVariables(values)...)
+
 	var rendered []*document.Document
 	done := make(chan error, 1)
 	go func() {
@@ -119,14 +133,22 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 	}
 }
 
-// isPersistent is false for the objects that exist only during a test, an installation or a removal.
+// isPersistent reports whether an object stays in the cluster. Hooks that exist only during a test, an installation or
+// an uninstallation do not.
 func isPersistent(h document.Header) bool {
 	hook := h.Metadata.Annotations["helm.sh/hook"]
-	return hook == "" || (h.Kind != "Job" && h.Kind != "Pod" && strings.Contains(hook, "-install") &&
-		!strings.Contains(h.Metadata.Annotations["helm.sh/hook-delete-policy"], "hook-succeeded"))
+	if hook == "" {
+		return true
+	}
+	if h.Kind == "Job" || h.Kind == "Pod" {
+		return false
+	}
+
+	deletePolicy := h.Metadata.Annotations["helm.sh/hook-delete-policy"]
+	return strings.Contains(hook, "-install") && !strings.Contains(deletePolicy, "hook-succeeded")
 }
 
-// UnrenderedProblem is the Problem of a release without a Renderer.
+// UnrenderedProblem returns the warning for a release that was skipped because Helm is not enabled.
 func (rel Release) UnrenderedProblem() document.Diagnostic {
 	return rel.describeFailure(errors.New("--helm renders it"))
 }
@@ -139,6 +161,8 @@ func (rel Release) newWarning(text string) document.Diagnostic {
 	}
 }
 
+// buildResult wraps Helm's output in documents whose positions point to the release's values, or else to the release
+// itself.
 func (rel Release) buildResult(rendered []*document.Document) Result {
 	result := Result{Complete: len(rel.UnreadValues) == 0}
 	missingValuesNote := ""
@@ -160,7 +184,8 @@ func (rel Release) buildResult(rendered []*document.Document) Result {
 		template, isLocal := rel.templateFile(d)
 		doc := document.NewRendered(value, file, run, func(field string) document.Position {
 			position := locateValue(slices.Concat(rel.defaults, rel.Values), d, field)
-			if position.File == "" && isLocal && filepath.Base(file) == ChartFile { // there is no release to point to
+			// a standalone chart has no release to point to
+			if position.File == "" && isLocal && filepath.Base(file) == ChartFile {
 				return document.Position{File: template}
 			}
 			position = cmp.Or(position, rel.Source.Locate(rel.SourceField))
@@ -176,26 +201,41 @@ func (rel Release) buildResult(rendered []*document.Document) Result {
 	return result
 }
 
-// templateFile returns the file that a document comes from, and whether that is in the chart's folder.
+// templateFile returns the name of the template that produced d, and whether it is a file in the local chart directory.
 func (rel Release) templateFile(d *document.Document) (name string, isLocal bool) {
-	_, relPath, _ := strings.Cut(d.Template(), "/") // after the name of the chart
+	_, relPath, _ := strings.Cut(d.Template(), "/") // strip the chart name
 	if rel.Chart.Dir != "" && filepath.IsLocal(relPath) && document.IsFile(filepath.Join(rel.Chart.Dir, relPath)) {
 		return filepath.Join(rel.chartDirName, relPath), true
 	}
 	return d.Template(), false
 }
 
-// describeFailure is one line. It is a doubt if the chart refuses values that are all known.
+// describeFailure converts a rendering error into a one-line warning without secrets. The warning gets the code
+// ChartFails if the release would also fail in a real cluster.
 func (rel Release) describeFailure(err error) document.Diagnostic {
-	text := []rune(strings.Join(strings.Fields(redact.Text(rel.redactValues(err.Error()))), " "))
-	if len(text) > 300 { // the cause follows the calls of the templates
+	message := redact.Text(rel.redactValues(err.Error()))
+	message = strings.Join(strings.Fields(message), " ")
+	text := []rune(message)
+	if len(text) > 300 { // keep the end: Helm prints the cause after the template call stack
 		text = []rune(fmt.Sprintf("%s … %s", string(text[:80]), string(text[len(text)-220:])))
 	}
-	p := rel.newWarning("its chart was not rendered: " + string(text))
-	_, refused := errors.AsType[releaseError](err)
-	if refused && (!rel.ValuesGuessed || strings.HasPrefix(err.Error(), "parse error")) && len(rel.UnreadValues) == 0 &&
-		!strings.Contains(err.Error(), "${") && !strings.Contains(err.Error(), "kubeVersion") {
-		p = rel.Source.NewWarning(model.ChartFails, rel.SourceField, "its chart cannot be rendered: "+string(text))
+
+	if rel.isDefiniteFailure(err) {
+		return rel.Source.NewWarning(model.ChartFails, rel.SourceField, "its chart cannot be rendered: "+string(text))
 	}
-	return p
+	return rel.newWarning("its chart was not rendered: " + string(text))
+}
+
+// isDefiniteFailure reports whether err is an error in the release that cannot be blamed on missing or guessed values,
+// unresolved variables, or the assumed Kubernetes version.
+func (rel Release) isDefiniteFailure(err error) bool {
+	if _, ok := errors.AsType[releaseError](err); !ok || len(rel.UnreadValues) > 0 {
+		return false
+	}
+
+	message := err.Error()
+	if rel.ValuesGuessed && !strings.HasPrefix(message, "parse error") {
+		return false
+	}
+	return !strings.Contains(message, "${") && !strings.Contains(message, "kubeVersion")
 }

@@ -26,19 +26,21 @@ import (
 	"minato/internal/text/layout"
 )
 
-// versionRangeTTL is how long the chart for a range of versions is used before the repository is asked again.
+// versionRangeTTL is how long a chart downloaded for a version range stays cached before the repository is checked
+// again.
 const versionRangeTTL = 24 * time.Hour
 
-const maxFetchedBytes = 1 << 30 // bytes in one run
+// maxFetchedBytes limits the total size of all downloads in one run.
+const maxFetchedBytes = 1 << 30
 
-// store keeps the archives of charts in the user's cache.
+// store downloads chart archives and keeps them in the user's cache directory.
 type store struct {
 	*client
 	dir          string
 	progress     *log.Logger
 	archives     memo[string]
 	indexes      memo[index]
-	fetchedBytes atomic.Int64 // bytes
+	fetchedBytes atomic.Int64
 }
 
 func newStore(ctx context.Context, hosts []string, progress io.Writer) (*store, error) {
@@ -55,24 +57,27 @@ func newStore(ctx context.Context, hosts []string, progress io.Writer) (*store, 
 
 var errNoDownloads = errors.New("--helm-download fetches it")
 
-// ensureArchive returns the file of a chart from a repository.
+// ensureArchive returns the path of a remote chart's archive. It downloads the archive if it is not cached or has
+// expired.
 func (s *store) ensureArchive(c Chart) (string, error) {
 	if !strings.Contains(c.Repository, "?") { // a token in the query may end with a slash
 		c.Repository = strings.TrimRight(c.Repository, "/")
 	}
 
-	file := filepath.Join(s.dir, fmt.Sprintf("%x.tgz", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", c.Repository,
-		c.Name, c.Version, c.PlainHTTP))))
-	return s.archives.do(file, func() (string, error) {
+	hash := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", c.Repository, c.Name, c.Version, c.PlainHTTP))
+	file := filepath.Join(s.dir, fmt.Sprintf("%x.tgz", hash))
+	return s.archives.getOrCompute(file, func() (string, error) {
+		offline := len(s.hosts) == 0
 		stat, statErr := os.Stat(file)
-		if statErr == nil && (len(s.hosts) == 0 || isExactVersion(c.Version) || time.Since(stat.ModTime()) < versionRangeTTL) {
+		if statErr == nil && (offline || isExactVersion(c.Version) || time.Since(stat.ModTime()) < versionRangeTTL) {
 			return file, nil
-		} else if len(s.hosts) == 0 {
+		}
+		if offline {
 			return "", errNoDownloads
 		}
 
 		u, err := url.Parse(c.Repository)
-		if err != nil || u.Host == "" { // the text may have a password
+		if err != nil || u.Host == "" { // do not quote the URL: it may contain a password
 			return "", fmt.Errorf("the repository of chart %s is no URL", c.Name)
 		}
 
@@ -85,6 +90,8 @@ func (s *store) ensureArchive(c Chart) (string, error) {
 	})
 }
 
+// downloadChart downloads a chart from the repository at u and writes it atomically to file. name is used in the
+// progress message.
 func (s *store) downloadChart(u *url.URL, c Chart, name, file string) (err error) {
 	if _, err := s.transportFor(u); err != nil {
 		return err
@@ -121,9 +128,10 @@ func (s *store) downloadChart(u *url.URL, c Chart, name, file string) (err error
 	return os.Rename(partial, file)
 }
 
+// downloadFromIndex looks up a chart in the index.yaml of an HTTP repository and returns its archive.
 func (s *store) downloadFromIndex(repository *url.URL, c Chart) ([]byte, error) {
 	target := repository.JoinPath("index.yaml")
-	charts, err := s.indexes.do(target.String(), func() (index, error) {
+	charts, err := s.indexes.getOrCompute(target.String(), func() (index, error) {
 		text, err := s.get(target, nil)
 		s.fetchedBytes.Add(int64(len(text)))
 		if err != nil {
@@ -152,7 +160,7 @@ func (s *store) downloadFromIndex(repository *url.URL, c Chart) ([]byte, error) 
 	}
 
 	target = target.ResolveReference(link)
-	if !link.IsAbs() && target.Host == repository.Host { // the query may have a token, which is not for other hosts
+	if !link.IsAbs() && target.Host == repository.Host { // send a token in the query only to the same host
 		target.RawQuery = cmp.Or(repository.RawQuery, target.RawQuery)
 	}
 	if target.Scheme == "oci" {
@@ -160,7 +168,8 @@ func (s *store) downloadFromIndex(repository *url.URL, c Chart) ([]byte, error) 
 		return s.pullChart(target, e.version, false)
 	}
 
-	// Some servers declare the archive's own gzip as a Content-Encoding. With this header, net/http does not unpack it.
+	// Some servers label the archive's own gzip compression as Content-Encoding. This header stops net/http from
+	// decompressing it.
 	content, err := s.get(target, http.Header{"Accept-Encoding": {"identity"}})
 	if err != nil {
 		return content, err
@@ -170,12 +179,14 @@ func (s *store) downloadFromIndex(repository *url.URL, c Chart) ([]byte, error) 
 
 const gzipMagic = "\x1f\x8b"
 
-// stripOuterGzip is for servers that compress every response, also an archive.
+// stripOuterGzip removes one layer from an archive that is gzipped twice. Some servers compress every response, even
+// archives.
 func stripOuterGzip(content []byte) ([]byte, error) {
 	outer, err := gzip.NewReader(bytes.NewReader(content))
 	if err != nil {
 		return content, nil
 	}
+
 	inner := bufio.NewReader(http.MaxBytesReader(nil, outer, maxBytes))
 	if start, _ := inner.Peek(len(gzipMagic)); string(start) != gzipMagic {
 		return content, nil
@@ -185,18 +196,21 @@ func stripOuterGzip(content []byte) ([]byte, error) {
 
 var errNoVersion = errors.New("the repository has no such chart or version")
 
+// isExactVersion reports whether version is a single version or a digest, as opposed to a range.
 func isExactVersion(version string) bool {
 	_, err := semver.StrictNewVersion(strings.TrimPrefix(version, "v"))
 	return err == nil || strings.HasPrefix(version, "sha256:")
 }
 
+// versionSatisfies reports whether version is within the range wanted. An empty range is the same as "*".
 func versionSatisfies(version, wanted string) bool {
 	v, errVersion := semver.NewVersion(version)
 	c, err := semver.NewConstraint(cmp.Or(wanted, "*"))
 	return errVersion == nil && err == nil && c.Check(v)
 }
 
-// chooseVersion returns the index of the version that is written as wanted, or else of the newest one in that range, or -1.
+// chooseVersion returns the index of the version that equals wanted, or else of the newest version within that range.
+// It returns -1 if none matches.
 func chooseVersion(versions []string, wanted string) int {
 	best := slices.Index(versions, wanted)
 	if best >= 0 {

@@ -2,7 +2,6 @@ package helm
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -15,13 +14,13 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Values is one source of the values of a release.
+// Values holds one set of Helm values, and a function that finds the source position of each value.
 type Values struct {
 	JSON   []byte
 	Locate func(field string) document.Position
 }
 
-// AddValuesField adds the values in a field of a document: a map, or a text with YAML.
+// AddValuesField adds the values stored in a field of a document, either as a map or as a string of YAML.
 func (rel *Release) AddValuesField(d *document.Document, field string) {
 	value := d.Field(field)
 	if bytes.Contains(value, []byte("ENC[AES")) {
@@ -38,12 +37,13 @@ func (rel *Release) AddValuesField(d *document.Document, field string) {
 			return at
 		})
 	} else if bytes.HasPrefix(value, []byte("{")) {
-		rel.Values = append(rel.Values, Values{value, func(f string) document.Position { return d.Locate(field + "." + f) }})
+		locate := func(path string) document.Position { return d.Locate(field + "." + path) }
+		rel.Values = append(rel.Values, Values{JSON: value, Locate: locate})
 	}
 }
 
-// AddValuesFile adds the values in a file below top. name is that for the user. It reports whether the file could be
-// read.
+// AddValuesFile adds the values in a file, which must be within rootDir, and reports whether the file was readable.
+// name is its display name. A hidden file is not read, but recorded in UnreadValues.
 func (rel *Release) AddValuesFile(rootDir, path, name string) bool {
 	if !document.IsSafeToRead(rootDir, path) || !document.IsFile(path) {
 		return false
@@ -52,6 +52,7 @@ func (rel *Release) AddValuesFile(rootDir, path, name string) bool {
 		rel.UnreadValues = append(rel.UnreadValues, "the hidden "+name)
 		return true
 	}
+
 	text, err := document.ReadFile(name, path)
 	if err == nil {
 		rel.AddValuesText(name, text)
@@ -59,29 +60,37 @@ func (rel *Release) AddValuesFile(rootDir, path, name string) bool {
 	return err == nil
 }
 
-// AddValuesText adds the values in the content of a file.
+// AddValuesText adds the values in text, which is the content of the file called name.
 func (rel *Release) AddValuesText(name string, text []byte) {
 	rel.addValuesDocuments(document.Split(name, text), func(at document.Position) document.Position { return at })
 }
 
-func (rel *Release) addValuesDocuments(documents []*document.Document, mapPosition func(document.Position) document.Position) {
+// addValuesDocuments adds each document as a set of values. mapPosition converts a position in a document to one in the
+// source file.
+func (rel *Release) addValuesDocuments(
+	documents []*document.Document, mapPosition func(document.Position) document.Position,
+) {
 	for _, doc := range documents {
-		switch value, problem := doc.JSON(); {
-		case problem != nil || !json.Valid(value): // its reason may quote a value
-			rel.Failf("the values at %s are not valid YAML",
-				mapPosition(cmp.Or(problem, &document.Diagnostic{Position: doc.Locate("")}).Position))
+		value, problem := doc.JSON()
+		switch {
+		case problem != nil: // omit the reason, which may quote a value
+			rel.Failf("the values at %s are not valid YAML", mapPosition(problem.Position))
+		case !json.Valid(value):
+			rel.Failf("the values at %s are not valid YAML", mapPosition(doc.Locate("")))
 		case string(value) == "null":
 		case value[0] != '{':
 			rel.Failf("the values at %s are no map", mapPosition(doc.Locate("")))
 		case doc.Field("sops.mac") != nil:
 			rel.UnreadValues = append(rel.UnreadValues, "the encrypted "+doc.Locate("").File)
 		default:
-			rel.Values = append(rel.Values, Values{value, func(f string) document.Position { return mapPosition(doc.Locate(f)) }})
+			locate := func(path string) document.Position { return mapPosition(doc.Locate(path)) }
+			rel.Values = append(rel.Values, Values{JSON: value, Locate: locate})
 		}
 	}
 }
 
-// mergeValues joins values as Helm joins its files: only maps are merged.
+// mergeValues merges sets of values as Helm merges values files: maps are merged recursively, and everything else is
+// replaced.
 func mergeValues(sources []Values) []byte {
 	merged := []byte("{}")
 	for _, v := range sources {
@@ -92,21 +101,24 @@ func mergeValues(sources []Values) []byte {
 
 type jsonObject = map[string]json.RawMessage
 
+// overlayJSON merges override into base if both are JSON objects. Otherwise it returns override.
 func overlayJSON(base, override []byte) []byte {
 	if len(base) <= len("{}") || base[0] != '{' || override[0] != '{' {
 		return override
 	}
+
 	merged := document.DecodeLenient[jsonObject](base)
 	for key, value := range document.DecodeLenient[jsonObject](override) {
 		merged[key] = overlayJSON(merged[key], value)
 	}
-	text, _ := json.Marshal(merged) // it came from JSON
+	text, _ := json.Marshal(merged) // cannot fail: the value was decoded from JSON
 	return text
 }
 
 var portVariable = regexp.MustCompile(`(?i)port":"(\$\{[^"]+\})"`)
 
-// portVariables returns the variables in place of ports. Unlike those in names, they do not survive a template.
+// portVariables returns the unresolved variables that are used as port numbers. Unlike variables in names, they are
+// lost when a template converts them.
 func (rel Release) portVariables(values []byte) (variables []string) {
 	for _, s := range rel.Settings {
 		values = fmt.Appendf(slices.Clip(values), "%q:%q", s.Name, s.Value)
@@ -119,8 +131,9 @@ func (rel Release) portVariables(values []byte) (variables []string) {
 
 var wordPattern = regexp.MustCompile(`[A-Z]?[a-z]{3,}`)
 
-// locateValue returns the place of the value that a field of a rendered object most likely comes from, or nothing. Helm does
-// not tell. That value is equal to the field's, and its path shares the most words with the field and the kind.
+// locateValue guesses which Helm value a field of a rendered object came from, because Helm does not record this. Among
+// the values equal to the field, it picks the one whose path shares the most words, at least two, with the field and
+// the kind. It returns the zero Position if there is none.
 func locateValue(sources []Values, rendered *document.Document, field string) (position document.Position) {
 	if field == "" {
 		return position
@@ -136,10 +149,13 @@ func locateValue(sources []Values, rendered *document.Document, field string) (p
 				}
 				shared := 0
 				for _, w := range words {
-					shared += min(1, strings.Count(strings.ToLower(path), strings.TrimSuffix(strings.ToLower(w), "s")))
+					if strings.Contains(strings.ToLower(path), strings.TrimSuffix(strings.ToLower(w), "s")) {
+						shared++
+					}
 				}
 				if shared > bestScore {
-					bestScore, position = shared, v.Locate(path[1:])
+					bestScore = shared
+					position = v.Locate(path[1:])
 				}
 			})
 		}
@@ -148,12 +164,12 @@ func locateValue(sources []Values, rendered *document.Document, field string) (p
 }
 
 var (
-	// sensitivePath matches the paths of values that are no credentials, but often contain some.
+	// sensitivePath matches the paths of values that are not credentials themselves, but often contain some.
 	sensitivePath = regexp.MustCompile(`(?i)env|config|ur[il]|\b(string)?data|connection|webhook|args|command`)
-	secretValue   = regexp.MustCompile(`[=@]|: `) // settings of its own, or a login
+	secretValue   = regexp.MustCompile(`[=@]|: `) // embedded settings, or user@host
 )
 
-// redactValues takes the values that may be secrets out of a message, since a template can put any value there.
+// redactValues masks all values that may be secrets in a message, because a template can put any value into its errors.
 func (rel Release) redactValues(message string) string {
 	var secrets []string
 	collectSecret := func(path, text string) {
@@ -161,7 +177,7 @@ func (rel Release) redactValues(message string) string {
 		if len(text) > 3 && isSecret {
 			quoted := strconv.Quote(text)
 			secrets = append(secrets, text, quoted[1:len(quoted)-1], base64.StdEncoding.EncodeToString([]byte(text)))
-			for line := range strings.Lines(text) { // toYaml indents them
+			for line := range strings.Lines(text) { // toYaml re-indents multi-line values
 				line = strings.TrimSpace(line)
 				if len(line) > 3 {
 					secrets = append(secrets, line)
@@ -173,7 +189,6 @@ func (rel Release) redactValues(message string) string {
 	for _, v := range slices.Concat(rel.defaults, rel.Values) {
 		document.WalkLeaves(v.JSON, "", collectSecret)
 	}
-
 	for _, s := range rel.Settings {
 		collectSecret(s.Name, s.Value)
 	}
