@@ -7,7 +7,7 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// addLoadBalancerFlags defines the flags of the component loadbalancer.
+// addLoadBalancerFlags defines the flags of the loadbalancer component.
 func addLoadBalancerFlags(fs *flag.FlagSet, cfg *agent.Config) {
 	fs.Func("pool-namespace", "`namespace` of the address pools, and of MetalLB while it runs; default: "+
 		metallb.PoolConfigNamespace, cfg.LoadBalancerDefaults.SetPoolNamespace)

@@ -11,13 +11,17 @@ import (
 	"minato/internal/text/flagfile"
 )
 
-const cleanupKubeProxyFlag, awaitKubeProxyFlag = "cleanup-kube-proxy", "await-kube-proxy"
+const (
+	cleanupKubeProxyFlag = "cleanup-kube-proxy"
+	awaitKubeProxyFlag   = "await-kube-proxy"
+)
 
-// commandLineOnlyFlags are the flags that a configuration file cannot have.
+// commandLineOnlyFlags lists the flags that are not allowed in a configuration file.
 var commandLineOnlyFlags = []string{"config", "cleanup", cleanupKubeProxyFlag, awaitKubeProxyFlag, "started", "version",
 	controlsocket.PodFlag}
 
-// readConfig sets the flags that a configuration file has, except those of the command line. fs fills cfg.
+// readConfig sets flags from a configuration file. Flags given on the command line take precedence. fs must be the flag
+// set that is bound to cfg.
 func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 	given := givenFlags(fs)
 	settingsByName := map[string]flagfile.Setting{}
@@ -45,6 +49,7 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 		return err
 	}
 
+	// If an invalid take-over setting came from the file, report its position there. The caller reports all others.
 	if err := cfg.ValidateTakeOver(); err != nil {
 		name, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "--"), " ")
 		if s, ok := settingsByName[name]; ok {
@@ -61,10 +66,10 @@ func givenFlags(fs *flag.FlagSet) map[string]bool {
 	return given
 }
 
-// flagText returns a setting as it would be on the command line. A list is the same as its values with commas between
-// them. Flags with a type of package flag have one value; all others have a parser that knows whether they take a list.
+// flagText converts a setting from the file to its command-line form, joining lists with commas. A flag that implements
+// flag.Getter takes a single value. Any other flag has its own parser, which decides whether a list is valid.
 func flagText(f *flag.Flag, s flagfile.Setting) (string, error) {
-	if f.Name == "take-over-flag" || f.Name == "take-over-default" { // their values can have commas
+	if f.Name == "take-over-flag" || f.Name == "take-over-default" { // their values may contain commas
 		return strings.Join(s.Values, "\n"), nil
 	}
 
@@ -85,7 +90,7 @@ func flagText(f *flag.Flag, s flagfile.Setting) (string, error) {
 	return text, err
 }
 
-// pathValue is the value of a flag that names a file or a folder.
+// pathValue is a flag.Value for the path of a file or directory.
 type pathValue struct {
 	path    *string
 	resolve func(string) (string, error)
@@ -94,7 +99,7 @@ type pathValue struct {
 func (v pathValue) Get() any { return v.String() }
 
 func (v pathValue) String() string {
-	if v.path == nil { // package flag asks a zero value, to see whether there is a default
+	if v.path == nil { // package flag calls String on a zero value to detect defaults
 		return ""
 	}
 	return *v.path

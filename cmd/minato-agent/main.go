@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	_ "golang.org/x/crypto/x509roots/fallback" // for upstreams of DNS over TLS: the image has no certificates
+	_ "golang.org/x/crypto/x509roots/fallback" // CA roots for DNS over TLS upstreams; the image has none
 	"golang.org/x/sys/unix"
 
 	"minato/internal/dataplane/conntrack"
@@ -46,16 +46,19 @@ func run(ctx context.Context, args []string) error {
 	fs := newFlagSet(&cfg)
 	configFile, cleanup, started := addModeFlags(fs)
 	probe := addProbeFlags(fs)
-	_ = fs.Parse(args) // exits after an error
+	_ = fs.Parse(args) // exits on error
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected arguments %q; minato-agent has only flags", fs.Args())
 	}
-	if fs.Lookup("version").Value.String() == "true" {
+
+	isEnabled := func(name string) bool { return fs.Lookup(name).Value.String() == "true" }
+
+	// These modes ignore the configuration file.
+	if isEnabled("version") {
 		_, err := fmt.Println(version.String("minato-agent"))
 		return err
 	}
-
-	if fs.Lookup(controlsocket.PodFlag).Value.String() == "true" {
+	if isEnabled(controlsocket.PodFlag) {
 		return controlsocket.Pipe(ctx, os.Stdin, os.Stdout)
 	}
 	if probe.server || probe.client || probe.request != "" {
@@ -68,15 +71,15 @@ func run(ctx context.Context, args []string) error {
 		}
 	}
 
-	if fs.Lookup(cleanupKubeProxyFlag).Value.String() == "true" {
-		log.SetOutput(io.Discard) // the netlink library logs each attribute of an ipset that it does not know
+	if isEnabled(cleanupKubeProxyFlag) {
+		log.SetOutput(io.Discard) // the netlink library logs every unknown ipset attribute
 		if *cleanup {
 			return errors.New("give either --cleanup or --cleanup-kube-proxy; both would leave the node without Services")
 		}
 		return kubeproxy.Cleanup(ctx, netns.NS{}, os.Stdout)
 	}
 
-	if fs.Lookup(awaitKubeProxyFlag).Value.String() == "true" {
+	if isEnabled(awaitKubeProxyFlag) {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 		defer cancel()
 		return kubeproxy.WaitForRules(ctx, netns.NS{})
@@ -88,6 +91,7 @@ func run(ctx context.Context, args []string) error {
 	if *started {
 		return agent.CheckStarted(cfg.StateDir)
 	}
+
 	if err := cfg.Proxy.Settings.Validate(); err != nil {
 		return err
 	}
@@ -95,6 +99,13 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 
+	recordExplicitFlags(fs, &cfg)
+	return runWorkload(ctx, fs, cfg)
+}
+
+// recordExplicitFlags notes in cfg which settings the user chose explicitly. NodePort addresses that include loopback
+// imply --localhost-nodeports, unless that flag was given too.
+func recordExplicitFlags(fs *flag.FlagSet, cfg *agent.Config) {
 	given := givenFlags(fs)
 	cfg.ComponentsExplicit = given["components"]
 	cfg.LocalhostExplicit = given["localhost-nodeports"]
@@ -104,10 +115,9 @@ func run(ctx context.Context, args []string) error {
 	}
 
 	cfg.MetricsAddrExplicit = given["metrics-address"]
-	return runWorkload(ctx, fs, cfg)
 }
 
-// addModeFlags defines the flags of commandLineOnlyFlags.
+// addModeFlags defines --config and the flags that select a one-off action, such as --version or --cleanup.
 func addModeFlags(fs *flag.FlagSet) (file *string, cleanup, started *bool) {
 	fs.Bool("version", false, "print the version and exit")
 	fs.Bool(cleanupKubeProxyFlag, false, "remove all rules left by kube-proxy, in any of its modes, and exit")
@@ -117,12 +127,13 @@ func addModeFlags(fs *flag.FlagSet) (file *string, cleanup, started *bool) {
 	file = new(string)
 	fs.Var(pathValue{file, flagfile.ExpandPath}, "config",
 		"YAML `file` with more flags: each key is the name of a flag; the command line takes precedence")
-	return file, fs.Bool("cleanup", false, "remove all rules left by minato-agent and exit"),
-		fs.Bool("started", false,
-			"exit without an error if the agent in this container serves the node; for a startup probe")
+	cleanup = fs.Bool("cleanup", false, "remove all rules left by minato-agent and exit")
+	started = fs.Bool("started", false,
+		"exit without an error if the agent in this container serves the node; for a startup probe")
+	return file, cleanup, started
 }
 
-// newFlagSet defines the flags that fill cfg.
+// newFlagSet sets the defaults in cfg and returns a flag set that is bound to it.
 func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 	host, _ := os.Hostname()
 	cfg.Components = agent.AllComponents
@@ -130,6 +141,7 @@ func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 	fs.Var(&cfg.Components, "components",
 		"comma-separated `components` that the agent runs: proxy, dns, loadbalancer, ingress")
 	addWorkloadFlags(fs, &cfg.Workload)
+
 	fs.Var(pathValue{&cfg.Kubeconfig, flagfile.ExpandFilePath}, "kubeconfig",
 		"kubeconfig `file` for the API server; default: the pod's service account")
 	fs.Func("api-server", "comma-separated `host:port` of each API server. The agent saves the cluster's API servers in "+
@@ -147,14 +159,17 @@ func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 		cidrListSetter(&cfg.Proxy.ServiceCIDRs))
 	fs.StringVar(&cfg.DNS.Domain, "cluster-domain", "cluster.local",
 		"the cluster's DNS `domain`, as configured in the kubelets")
+
 	cfg.DNS.Port = 10053
-	fs.Func("dns-port", "`port` of the DNS server at the node's addresses, and targetPort of Service kube-system/kube-dns; "+
-		"default: 10053",
+	fs.Func("dns-port",
+		"`port` of the DNS server at the node's addresses, and targetPort of Service kube-system/kube-dns; "+
+			"default: 10053",
 		portSetter(&cfg.DNS.Port))
 	fs.Func("health-port", "`port` of the agent's /healthz, /livez and /readyz; default: 10256",
 		portSetter(&cfg.HealthPort))
 	fs.Func("dns-clients", "comma-separated `CIDRs` that may query the DNS server. Nodes and pods are always allowed; "+
 		"default: all private addresses", cidrListSetter(&cfg.DNS.AllowedClients))
+
 	addNamespaceFlag(fs, cfg)
 	fs.Var(pathValue{&cfg.HeartbeatKeyFile, flagfile.ExpandFilePath}, "heartbeat-key-file",
 		"`file` with the heartbeat key that all agents share. With heartbeats, connections and LoadBalancer IPs avoid a "+
@@ -162,6 +177,32 @@ func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 	fs.Var(pathValue{&cfg.ControllerDir, flagfile.ExpandPath}, "controller-dir",
 		"`directory` where the Secret minato-shared is mounted. With it, the agents leave cluster-wide work to the "+
 			"controller")
+	addIngressFlags(fs, cfg)
+
+	fs.TextVar(&cfg.MetricsAddr, "metrics-address", netip.AddrFrom4([4]byte{127, 0, 0, 1}),
+		"`address` to serve /metrics on, port 10249; 0.0.0.0 and :: stand for all addresses")
+
+	cfg.Proxy.Settings = new(model.KubeProxySettings)
+	addProxyFlags(fs, cfg.Proxy.Settings)
+	cfg.Proxy.Conntrack = new(conntrack.Limits)
+	addConntrackFlags(fs, cfg.Proxy.Conntrack)
+	fs.BoolVar(&cfg.Proxy.LocalhostNodePorts, "localhost-nodeports", false,
+		"also serve NodePorts over TCP and UDP at 127.0.0.1 and ::1")
+	fs.BoolVar(&cfg.KeepDeadConnections, "keep-dead-connections", false,
+		"do not reset the connections to pods on a dead node")
+	fs.Func("affinity-clients",
+		"`number` of clients that session affinity remembers for each IP family; default: 262144",
+		func(s string) (err error) {
+			cfg.Proxy.MaxAffinityClients, err = parsePositiveInt(s, maxAffinityClients)
+			return err
+		})
+
+	addLoadBalancerFlags(fs, cfg)
+	return fs
+}
+
+// addIngressFlags defines the flags of the HTTP proxy, which serves Ingresses and Gateways.
+func addIngressFlags(fs *flag.FlagSet, cfg *agent.Config) {
 	fs.Func("take-over-class",
 		"also serve the Ingresses of these `classes`, such as nginx, whose controller has been removed",
 		cfg.AddTakeOverClasses)
@@ -173,6 +214,7 @@ func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 	fs.Func("take-over-default",
 		"default for a key that the replaced controller's ConfigMap does not set, as `[CLASS:]KEY=VALUE`; can be repeated",
 		cfg.AddTakeOverDefault)
+
 	fs.BoolVar(&cfg.EnableGatewayAPI, "gateway-api", true,
 		"let the HTTP proxy also serve the Gateways of the GatewayClass with the same name as its IngressClass")
 	fs.BoolVar(&cfg.ShareHosts, "share-hosts", false,
@@ -205,30 +247,12 @@ func newFlagSet(cfg *agent.Config) *flag.FlagSet {
 		cidrListSetter(&cfg.Ingress.TrustedProxies))
 	fs.Func("proxy-protocol", "`CIDRs` of load balancers that send the PROXY protocol to Ingresses and Gateways",
 		cidrListSetter(&cfg.Ingress.ProxyProtocol))
-	fs.TextVar(&cfg.MetricsAddr, "metrics-address", netip.AddrFrom4([4]byte{127, 0, 0, 1}),
-		"`address` to serve /metrics on, port 10249; 0.0.0.0 and :: stand for all addresses")
-	cfg.Proxy.Settings = new(model.KubeProxySettings)
-	addProxyFlags(fs, cfg.Proxy.Settings)
-	cfg.Proxy.Conntrack = new(conntrack.Limits)
-	addConntrackFlags(fs, cfg.Proxy.Conntrack)
-	fs.BoolVar(&cfg.Proxy.LocalhostNodePorts, "localhost-nodeports", false,
-		"also serve NodePorts over TCP and UDP at 127.0.0.1 and ::1")
-	fs.BoolVar(&cfg.KeepDeadConnections, "keep-dead-connections", false,
-		"do not reset the connections to pods on a dead node")
-	fs.Func("affinity-clients",
-		"`number` of clients that session affinity remembers for each IP family; default: 262144",
-		func(s string) (err error) {
-			cfg.Proxy.MaxAffinityClients, err = parsePositiveInt(s, maxAffinityClients)
-			return err
-		})
-
-	addLoadBalancerFlags(fs, cfg)
-	return fs
 }
 
-// maxAffinityClients bounds the memory that the kernel takes for clients before there are any: 16 bytes for each.
+// maxAffinityClients limits --affinity-clients, because the kernel preallocates 16 bytes for each client.
 const maxAffinityClients = 1 << 22
 
+// parsePositiveInt parses an integer from 1 to limit.
 func parsePositiveInt(s string, limit int) (int, error) {
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 1 || n > limit {
@@ -237,6 +261,7 @@ func parsePositiveInt(s string, limit int) (int, error) {
 	return n, nil
 }
 
+// portSetter returns a flag setter that parses a port number.
 func portSetter(into *uint16) func(string) error {
 	return func(s string) error {
 		n, err := parsePositiveInt(s, 1<<16-1)
@@ -245,7 +270,7 @@ func portSetter(into *uint16) func(string) error {
 	}
 }
 
-// cidrListSetter reads address ranges with commas between them.
+// cidrListSetter returns a flag setter that appends a comma-separated list of CIDRs to *into.
 func cidrListSetter(into *[]netip.Prefix) func(string) error {
 	return func(list string) error {
 		for _, s := range splitList(list) {
@@ -259,5 +284,5 @@ func cidrListSetter(into *[]netip.Prefix) func(string) error {
 	}
 }
 
-// splitList splits a list at commas and white space. An empty text has no elements.
+// splitList splits a list at commas and white space, and drops empty elements.
 func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }

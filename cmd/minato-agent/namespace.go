@@ -12,7 +12,7 @@ import (
 
 var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
-// addNamespaceFlag defines the flag that says where the agents are installed.
+// addNamespaceFlag defines --agent-namespace, the namespace in which the agents are installed.
 func addNamespaceFlag(fs *flag.FlagSet, cfg *agent.Config) {
 	cfg.AgentNamespace = cmp.Or(os.Getenv("POD_NAMESPACE"), "kube-system")
 	fs.Func("agent-namespace", "`namespace` of the agents, with their Service minato-agent and their Lease "+

@@ -9,7 +9,8 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// probeMode holds the flags with which `minato verify` and `explain --probe` run this program in containers.
+// probeMode holds the flags that `minato verify` and `minato explain --probe` use to run this binary as a probe in a
+// container.
 type probeMode struct {
 	server, client bool
 	ports, request string
@@ -33,6 +34,7 @@ func (m *probeMode) run(ctx context.Context) error {
 	if m.client {
 		return probe.HandleRequest(ctx, os.Stdin, os.Stdout)
 	}
+
 	name := os.Getenv("POD_NAME")
 	if name == "" {
 		name, _ = os.Hostname()

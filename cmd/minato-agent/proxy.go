@@ -7,7 +7,7 @@ import (
 	"minato/internal/model"
 )
 
-// addProxyFlags defines the flags that minato-agent has in common with kube-proxy's data path.
+// addProxyFlags defines the data path flags that minato-agent shares with kube-proxy.
 func addProxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 	fs.Func("cluster-cidr", "comma-separated pod `CIDRs` of the cluster. Connections to ClusterIPs from other addresses "+
 		"are masqueraded (SNAT)", cidrListSetter(&s.ClusterCIDRs))
@@ -22,7 +22,8 @@ func addProxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 		"`name` of the pods' bridge, for --detect-local-mode BridgeInterface")
 	fs.StringVar(&s.InterfacePrefix, "pod-interface-name-prefix", "",
 		"`prefix` of the names of the pods' interfaces, for --detect-local-mode InterfaceNamePrefix")
-	var nodePorts []string // of all occurrences of the flag
+
+	var nodePorts []string // accumulates over repeated flags
 	fs.Func("nodeport-addresses", "comma-separated `CIDRs` of the node IPs that serve NodePorts; also \"primary\" (the "+
 		`Node's first IP of each family), "localhost" and "all"; default: all addresses`,
 		func(list string) (err error) {
@@ -35,7 +36,7 @@ func addProxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 	fs.Var(optionalBool{&s.RefuseExternalIPs}, "refuse-external-ips", "ignore spec.externalIPs of Services")
 }
 
-// optionalBool is the value of a boolean flag for which "not given" differs from false.
+// optionalBool is a boolean flag.Value that distinguishes "not given" (nil) from false.
 type optionalBool struct{ value **bool }
 
 func (optionalBool) IsBoolFlag() bool { return true }

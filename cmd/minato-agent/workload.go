@@ -20,7 +20,7 @@ import (
 	"minato/internal/sys/version"
 )
 
-// addWorkloadFlags defines the flags that only ordinary pods need.
+// addWorkloadFlags defines --workload, and the flags that apply only to the dns, ingress and controller workloads.
 func addWorkloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 	fs.Func("workload", "`role` of this pod: agent (the default), dns, ingress or controller", func(s string) error {
 		w.Name = s
@@ -49,33 +49,38 @@ func addWorkloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 		"let --workload=controller create the address pool and BGP CRDs if they are missing")
 }
 
-// The flags that have an effect in the ordinary pods. Agents use all flags but podOnlyFlags.
+// These lists say which flags have an effect in which workload. The agent uses all flags except podOnlyFlags.
 var (
 	commonPodFlags = []string{"workload", "config", "kubeconfig", "api-server", "node-name", "cluster-domain",
 		"metrics-address", "agent-namespace"}
 	ingressOnlyFlags = []string{"ingress-class", "ingress-service", "ingress-host-ports"}
 	podOnlyFlags     = slices.Concat(ingressOnlyFlags, []string{"create-pool-crds", "claim-queries", "dns-watch-pods"})
 	flagsByWorkload  = map[string][]string{
-		"controller": {}, // it has the file of the agents, so no flag is a mistake
+		"controller": {}, // shares the agents' configuration file, so all flags are accepted
 		"dns":        slices.Concat(commonPodFlags, []string{"dns-clients", "state-dir", "claim-queries", "dns-watch-pods"}),
-		"ingress": slices.Concat(commonPodFlags, ingressOnlyFlags, []string{"take-over-class", "take-over-configmap", "share-hosts",
-			"ssl-passthrough", "default-ssl-certificate", "access-log", "trusted-proxies", "proxy-protocol", "http-engine",
-			"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name", "load-balancer-class",
-			"keep-dead-connections"}),
+		"ingress": slices.Concat(commonPodFlags, ingressOnlyFlags,
+			[]string{"take-over-class", "take-over-configmap", "share-hosts",
+				"ssl-passthrough", "default-ssl-certificate", "access-log", "trusted-proxies", "proxy-protocol", "http-engine",
+				"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name", "load-balancer-class",
+				"keep-dead-connections"}),
 	}
 )
 
-// runWorkload runs the workload. It warns about the flags of other workloads, which a shared file may have.
+// runWorkload runs the workload selected by --workload. Flags meant for other workloads only cause a warning, because
+// workloads may share a configuration file.
 func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error {
 	cfg.Log.Info("minato-agent starts", "version", version.Release, "workload", cmp.Or(cfg.Workload.Name, "agent"))
+
 	usedFlags, isPod := flagsByWorkload[cfg.Workload.Name]
 	var metricsAddrs []netip.Addr
 	fs.Visit(func(f *flag.Flag) {
-		if (len(usedFlags) > 0 && !slices.Contains(usedFlags, f.Name)) || (!isPod && slices.Contains(podOnlyFlags, f.Name)) {
+		unusedByPod := len(usedFlags) > 0 && !slices.Contains(usedFlags, f.Name)
+		unusedByAgent := !isPod && slices.Contains(podOnlyFlags, f.Name)
+		if unusedByPod || unusedByAgent {
 			cfg.Log.Warn("this setting has no effect in this workload", "setting", f.Name,
 				"workload", cmp.Or(cfg.Workload.Name, "agent"))
 		}
-		if f.Name == "metrics-address" { // its default is for the host's network
+		if f.Name == "metrics-address" { // only if given: the default suits the host network, not a pod
 			metricsAddrs = []netip.Addr{cfg.MetricsAddr}
 		}
 	})
@@ -90,13 +95,14 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 	}
 
 	pod.MetricsAddrs = metricsAddrs
-	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // older manifests have no writable folder
+	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // older manifests mount no writable directory
 		pod.DNS.NamesFile = filepath.Join(cfg.StateDir, "names")
 	}
 	return workload.Run(ctx, pod)
 }
 
-// newPodConfig joins the flags with the variables of the pod.
+// newPodConfig builds the configuration of a dns, ingress or controller pod from the flags and the pod's environment
+// variables.
 func newPodConfig(cfg agent.Config) (workload.Config, error) {
 	pod := workload.Config{
 		Kubeconfig:     cfg.Kubeconfig,
@@ -166,7 +172,8 @@ func newControllerConfig(cfg agent.Config) (c *workload.ControllerConfig, err er
 	if cfg.Workload.CreateCRDs {
 		c.CRDManifest = deploy.CRDs()
 	}
-	if _, err := os.Stat(cfg.HeartbeatKeyFile); err != nil { // the controller makes one
+
+	if _, err := os.Stat(cfg.HeartbeatKeyFile); err != nil { // without a key file, the controller generates a key
 		return c, nil
 	}
 
