@@ -1,4 +1,4 @@
-// Command minato is the Kubernetes Service layer of one machine. See package internal/cli for its verbs.
+// Command minato runs the Kubernetes Service layer on a single machine. See package internal/cli for its subcommands.
 package main
 
 import (
@@ -9,7 +9,7 @@ import (
 )
 
 func main() {
-	if plugin.IsInvocation(os.Args[0]) { // started by containerd, where no separate plugin was built in
+	if plugin.IsInvocation(os.Args[0]) { // containerd runs this binary as the CNI plugin if no separate one was embedded
 		os.Exit(plugin.Main(os.Args[0], os.Getenv, os.Stdin, os.Stdout))
 	}
 	os.Exit(cli.Main(os.Args[0], os.Args[1:]))
