@@ -1,5 +1,5 @@
-// Command kubectl-minato is a plugin of kubectl with the commands of minato that only need an API. See package
-// internal/cli/client.
+// Command kubectl-minato is a kubectl plugin with the minato commands that need only access to the API server. See
+// package internal/cli/client.
 package main
 
 import (
