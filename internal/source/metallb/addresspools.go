@@ -10,36 +10,48 @@ import (
 	"minato/internal/model"
 )
 
-// Configuration joins MetalLB's custom resources.
+// Configuration combines MetalLB's custom resources and its ConfigMap into address pools and BGP peers.
 type Configuration struct {
-	pools                           lastValid[*PoolObject]
-	advertisements                  lastValid[*AdvertisementObject]
-	bgp                             bgpState
-	newestConfigMap, validConfigMap *PoolConfig // the ConfigMap, and its last version without an error; each may be nil
+	pools          lastValid[*PoolObject]
+	advertisements lastValid[*AdvertisementObject]
+	bgp            bgpState
+
+	newestConfigMap *PoolConfig // nil if there is no ConfigMap
+	validConfigMap  *PoolConfig // the last version without an error; may be nil
 
 	objects       []model.ConfigObject
-	resolvedPools []model.Pool // in the order in which Services get their addresses
+	resolvedPools []model.Pool // in allocation order
 	notes         []model.ConfigNote
-	problem       string // of pools and L2Advertisements; an error in an object for BGP changes no address
+	problem       string // errors in pools and L2Advertisements; errors in BGP objects do not affect addresses
 
-	configMapNoteCount int // about the ConfigMap; each is an Event, so there is a limit
+	configMapNoteCount int // limited, because each note becomes an Event
 
-	namespace                   string               // that counts
-	ignored                     []model.ConfigObject // in other namespaces
-	hasPools, hasPoolsElsewhere bool                 // IPAddressPools exist in the namespace, and in others
+	namespace         string               // only objects in this namespace take effect
+	ignored           []model.ConfigObject // objects in other namespaces
+	hasPools          bool                 // the namespace contains IPAddressPools
+	hasPoolsElsewhere bool                 // other namespaces contain IPAddressPools
 }
 
 // maxIgnoredObjects bounds the work and the Events for the objects of one kind in other namespaces.
 const maxIgnoredObjects = 100
 
-// lastValid has the newest valid version of each object, so that a mistake takes nothing away that works.
-type lastValid[T interface {
+// convertedObject is a custom resource after its conversion.
+type convertedObject interface {
+	// refAndError identifies the resource, and returns an error if it is invalid.
 	refAndError() (model.ConfigObject, error)
-}] map[model.ObjectName]T
+}
 
-// update returns the accepted version of all objects, in the order of their names. It passes over other namespaces.
+// lastValid holds the newest valid version of each object, so that an invalid edit does not break a working setup.
+type lastValid[T convertedObject] map[model.ObjectName]T
+
+// update records the current objects, and returns the last valid version of each, sorted by name. It reports invalid
+// objects to c, and skips objects in other namespaces.
 func (lv lastValid[T]) update(c *Configuration, current map[model.ObjectName]T) (valid []T) {
-	maps.DeleteFunc(lv, func(n model.ObjectName, _ T) bool { _, exists := current[n]; return !exists })
+	maps.DeleteFunc(lv, func(n model.ObjectName, _ T) bool {
+		_, exists := current[n]
+		return !exists
+	})
+
 	limit := len(c.ignored) + maxIgnoredObjects
 	for _, n := range slices.SortedFunc(maps.Keys(current), model.ObjectName.Compare) {
 		object, err := current[n].refAndError()
@@ -64,6 +76,7 @@ func (lv lastValid[T]) update(c *Configuration, current map[model.ObjectName]T) 
 	return valid
 }
 
+// addNotef adds a note about an object. Notes about the ConfigMap are limited in number, and use its key names.
 func (c *Configuration) addNotef(o model.ConfigObject, reason, format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if o.Kind == "ConfigMap" {
@@ -76,7 +89,7 @@ func (c *Configuration) addNotef(o model.ConfigObject, reason, format string, v 
 	c.notes = append(c.notes, model.ConfigNote{Object: o, Reason: reason, Text: text})
 }
 
-// resolve makes the pools and the peers of the present objects. config is the ConfigMap in force.
+// resolve computes the pools and peers from the current objects. config is the active version of the ConfigMap.
 func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	c.objects = nil
 	c.resolvedPools = nil
@@ -84,28 +97,26 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	c.ignored = nil
 	c.configMapNoteCount = 0
 	c.namespace = objs.Namespace
+
 	pools := c.pools.update(c, objs.AddressPools)
 	c.hasPools = len(c.objects) > 0
 	c.hasPoolsElsewhere = len(c.ignored) > 0
 	advertisements := c.advertisements.update(c, objs.L2Advertisements)
 	c.problem = summarizeErrors(c.notes)
 
-	// Of two pools with the same address, the older one keeps it.
-	slices.SortStableFunc(pools, func(a, objs *PoolObject) int { return a.created.Compare(objs.created) })
+	// If two pools overlap, the older one keeps the addresses.
+	slices.SortStableFunc(pools, func(a, b *PoolObject) int { return a.created.Compare(b.created) })
 	ranges := map[*PoolObject][]model.AddrRange{}
 	for i, p := range pools {
 		ranges[p] = c.disjointRanges(p, pools[:i], ranges)
 	}
 
-	slices.SortFunc(pools, func(a, objs *PoolObject) int {
-		return cmp.Or(-model.CompareBool(a.hasServiceAllocation, objs.hasServiceAllocation), model.CompareBool(a.priority == 0, objs.priority == 0),
-			cmp.Compare(a.priority, objs.priority), cmp.Compare(a.pool.Name, objs.pool.Name))
-	})
-
+	slices.SortFunc(pools, compareAllocationOrder)
 	for _, o := range pools {
 		p := o.pool
 		p.Ranges = ranges[o]
 		p.Namespaces = o.selectedNamespaces(objs.Namespaces)
+
 		for _, a := range advertisements {
 			if a.selectsPool(o) {
 				p.Advertisements = append(p.Advertisements, a.advertisement)
@@ -115,22 +126,34 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	}
 
 	c.resolveBGP(objs, config)
-	c.addRoutes(c.bgp.routes, c.resolvedPools, func(a *routeConfig, i int) bool { return a.selectsPool(pools[i]) }, objs.Nodes)
+	selectsPool := func(a *routeConfig, i int) bool { return a.selectsPool(pools[i]) }
+	c.addRoutes(c.bgp.routes, c.resolvedPools, selectsPool, objs.Nodes)
 
-	// The pools of the ConfigMap have their advertisements already, so this is only for the notes.
+	// The ConfigMap's pools already have their advertisements. Adding them again to copies only generates the notes.
 	copies := slices.Clone(config.Pools)
 	for i := range copies {
 		copies[i].BGP = nil
 	}
+	namesPool := func(a *routeConfig, i int) bool { return a.pools[0] == copies[i].Name }
+	c.addRoutes(config.routes, copies, namesPool, objs.Nodes)
+}
 
-	c.addRoutes(config.routes, copies, func(a *routeConfig, i int) bool { return a.pools[0] == copies[i].Name },
-		objs.Nodes)
+// compareAllocationOrder sorts pools with a serviceAllocation first, then by priority with 0 last, then by name.
+func compareAllocationOrder(a, b *PoolObject) int {
+	return cmp.Or(
+		-model.CompareBool(a.hasServiceAllocation, b.hasServiceAllocation),
+		model.CompareBool(a.priority == 0, b.priority == 0),
+		cmp.Compare(a.priority, b.priority),
+		cmp.Compare(a.pool.Name, b.pool.Name),
+	)
 }
 
 // noteIgnored adds a note about each object in another namespace.
 func (c *Configuration) noteIgnored(l *model.LoadBalancing) {
-	l.HasPoolsInOtherNamespaces, l.Objects, l.Notes = c.hasPoolsElsewhere, slices.Concat(l.Objects,
-		c.ignored), slices.Clip(l.Notes)
+	l.HasPoolsInOtherNamespaces = c.hasPoolsElsewhere
+	l.Objects = slices.Concat(l.Objects, c.ignored)
+	l.Notes = slices.Clip(l.Notes)
+
 	for _, o := range c.ignored {
 		l.Notes = append(l.Notes, model.ConfigNote{
 			Object: o,
@@ -150,6 +173,7 @@ func (c *Configuration) NodeLabelKeys() map[string]bool {
 			selectors = append(selectors, p.Nodes)
 		}
 	}
+
 	keys := map[string]bool{}
 	for _, r := range slices.Concat(selectors...) {
 		keys[r.Key] = true
@@ -157,7 +181,8 @@ func (c *Configuration) NodeLabelKeys() map[string]bool {
 	return keys
 }
 
-// disjointRanges returns the ranges of a pool that overlap neither with each other nor with those of older pools.
+// disjointRanges returns the ranges of pool p that overlap neither each other nor the ranges of older pools. It adds a
+// note for each range that it drops.
 func (c *Configuration) disjointRanges(p *PoolObject, older []*PoolObject,
 	ranges map[*PoolObject][]model.AddrRange) (kept []model.AddrRange) {
 	for _, r := range p.pool.Ranges {
@@ -181,7 +206,7 @@ func (c *Configuration) disjointRanges(p *PoolObject, older []*PoolObject,
 	return kept
 }
 
-// selectedNamespaces returns the namespaces that the pool serves; nil if it serves all.
+// selectedNamespaces returns the namespaces that the pool serves, or nil if it serves all of them.
 func (o *PoolObject) selectedNamespaces(matching func(model.Selectors) []string) []string {
 	selected := slices.Clone(o.pool.Namespaces)
 	if len(o.namespaceSelectors) > 0 {
@@ -191,18 +216,23 @@ func (o *PoolObject) selectedNamespaces(matching func(model.Selectors) []string)
 	return slices.Compact(selected)
 }
 
-// poolSelection has the pools of an advertisement, by name and by label. Without both, it is all pools.
+// poolSelection selects the pools of an advertisement by name and by label. If both are empty, it selects all pools.
 type poolSelection struct {
 	pools     []string
 	selectors model.Selectors
 }
 
 func (ps *poolSelection) selectsPool(p *PoolObject) bool {
-	return len(ps.pools)+len(ps.selectors) == 0 || slices.Contains(ps.pools, p.pool.Name) ||
-		(len(ps.selectors) > 0 && ps.selectors.Match(p.labels))
+	if len(ps.pools) == 0 && len(ps.selectors) == 0 {
+		return true
+	}
+	if slices.Contains(ps.pools, p.pool.Name) {
+		return true
+	}
+	return len(ps.selectors) > 0 && ps.selectors.Match(p.labels)
 }
 
-// summarizeErrors joins the errors among some notes.
+// summarizeErrors joins the notes about invalid objects into one message.
 func summarizeErrors(notes []model.ConfigNote) string {
 	var messages []string
 	for _, n := range notes {

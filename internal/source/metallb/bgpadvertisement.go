@@ -28,13 +28,15 @@ type advertisementSpec struct {
 	Communities      []string               `json:"communities"`
 }
 
-// routeConfig is a BGP advertisement with its pools. It has its communities only after withCommunities.
+// routeConfig is a BGP advertisement and the pools that it selects. The communities of the embedded BGPAdvertisement
+// are empty until withCommunities resolves them.
 type routeConfig struct {
 	model.BGPAdvertisement
 	poolSelection
-	communities []string // values and aliases
+	communities []string // as written in the spec: values or aliases
 }
 
+// setAdvertisement validates the spec of a BGPAdvertisement and stores it in o.
 func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 	o.advertisement = routeConfig{
 		poolSelection: poolSelection{pools: spec.Pools},
@@ -62,13 +64,16 @@ func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 			"also covers the addresses of other Services")
 	}
 
-	return cmp.Or(checkRange("spec.aggregationLength", int64(a.Length4), 0, 32),
+	return cmp.Or(
+		checkRange("spec.aggregationLength", int64(a.Length4), 0, 32),
 		checkRange("spec.aggregationLengthV6", int64(a.Length6), 0, 128),
-		checkRange("spec.asPathPrepend", int64(a.Prepend), 0, 10), cmp.Or(errs[:]...))
+		checkRange("spec.asPathPrepend", int64(a.Prepend), 0, 10),
+		cmp.Or(errs[:]...),
+	)
 }
 
-// withCommunities returns a copy of an advertisement that has the values of its communities, sorted. An unknown alias
-// makes the copy invalid: without a community such as no-export, a route may travel further than it should.
+// withCommunities returns a copy of an advertisement with its communities resolved and sorted. An unknown alias makes
+// the copy invalid, because without a community such as no-export a route may propagate further than intended.
 func (o *BGPObject) withCommunities(aliases map[string]community) *BGPObject {
 	if o.err != nil {
 		return o
@@ -94,11 +99,12 @@ func (o *BGPObject) withCommunities(aliases map[string]community) *BGPObject {
 
 	slices.Sort(a.Communities)
 	slices.SortFunc(a.LargeCommunities, func(a, b [3]uint32) int { return slices.Compare(a[:], b[:]) })
-	a.Communities, a.LargeCommunities = slices.Compact(a.Communities), slices.Compact(a.LargeCommunities)
+	a.Communities = slices.Compact(a.Communities)
+	a.LargeCommunities = slices.Compact(a.LargeCommunities)
 	return &out
 }
 
-// community is a BGP community with two parts of 16 bits, or a large one with three parts of 32 bits.
+// community is a standard BGP community (two 16-bit parts) or a large community (three 32-bit parts).
 type community struct {
 	large bool
 	parts [3]uint32
@@ -106,6 +112,7 @@ type community struct {
 
 const communityForms = "a community, such as 64512:100 or large:64512:1:2"
 
+// parseCommunity parses "A:B" or "large:A:B:C".
 func parseCommunity(text string) (c community, ok bool) {
 	count, bits := 2, 16
 	text, c.large = strings.CutPrefix(text, "large:")
@@ -132,6 +139,7 @@ type communitySpec struct {
 	} `json:"communities"`
 }
 
+// setAliases validates the spec of a Community and stores its aliases in o.
 func (o *BGPObject) setAliases(spec *communitySpec) error {
 	o.aliases = map[string]community{}
 	for i, alias := range spec.Aliases {

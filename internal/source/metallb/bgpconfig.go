@@ -15,26 +15,45 @@ import (
 	"minato/internal/model"
 )
 
-// The parts for BGP in MetalLB's ConfigMap. Each entry becomes the BGPObject that its custom resource would.
+// This file parses the BGP sections of MetalLB's ConfigMap. Each entry becomes the same BGPObject as the equivalent
+// custom resource.
 
-// configMapKeyReplacer turns a message about a custom resource into one about the ConfigMap.
-var configMapKeyReplacer = strings.NewReplacer("; set it, or spec.dynamicASN", "", "; set it, or spec.interface", "",
-	" or dualStackAddressFamily", "", "spec.myASN", "my-asn", "spec.peerASN", "peer-asn",
-	"spec.peerAddress", "peer-address", "spec.sourceAddress", "source-address", "spec.routerID", "router-id",
-	"spec.holdTime", "hold-time", "spec.keepaliveTime", "keepalive-time", "spec.nodeSelectors", "node-selectors",
-	"spec.ebgpMultiHop", "ebgp-multihop", "spec.receiveInterval", "receive-interval",
-	"spec.transmitInterval", "transmit-interval", "spec.detectMultiplier", "detect-multiplier",
-	"spec.echoInterval", "echo-interval", "spec.echoMode", "echo-mode", "spec.minimumTtl", "minimum-ttl",
-	"spec.aggregationLengthV6", "aggregation-length-v6", "spec.aggregationLength", "aggregation-length",
-	"spec.localPref", "localpref", "spec.password", "password", "spec.communities", "communities")
+// configMapKeyReplacer adapts a message about a custom resource to the ConfigMap. It translates field names, and drops
+// advice about fields that the ConfigMap does not have.
+var configMapKeyReplacer = strings.NewReplacer(
+	"; set it, or spec.dynamicASN", "",
+	"; set it, or spec.interface", "",
+	" or dualStackAddressFamily", "",
+	"spec.myASN", "my-asn",
+	"spec.peerASN", "peer-asn",
+	"spec.peerAddress", "peer-address",
+	"spec.sourceAddress", "source-address",
+	"spec.routerID", "router-id",
+	"spec.holdTime", "hold-time",
+	"spec.keepaliveTime", "keepalive-time",
+	"spec.nodeSelectors", "node-selectors",
+	"spec.ebgpMultiHop", "ebgp-multihop",
+	"spec.receiveInterval", "receive-interval",
+	"spec.transmitInterval", "transmit-interval",
+	"spec.detectMultiplier", "detect-multiplier",
+	"spec.echoInterval", "echo-interval",
+	"spec.echoMode", "echo-mode",
+	"spec.minimumTtl", "minimum-ttl",
+	"spec.aggregationLengthV6", "aggregation-length-v6",
+	"spec.aggregationLength", "aggregation-length",
+	"spec.localPref", "localpref",
+	"spec.password", "password",
+	"spec.communities", "communities",
+)
 
-// bgpSections are read after the pools, because they refer to each other in any order. Each may be nil.
+// bgpSections holds the unparsed BGP sections of the ConfigMap. They are parsed after the pools, because they can refer
+// to each other in any order. Each node may be nil.
 type bgpSections struct {
 	peers, communities, profiles *yaml.Node
-	advertisements               map[string]*yaml.Node // by the name of the pool
+	advertisements               map[string]*yaml.Node // by pool name
 }
 
-// unknownKeys collects the keys that a type lacks.
+// unknownKeys collects the YAML keys that match no field of the enclosing struct.
 type unknownKeys map[string]yaml.Node
 
 func (keys unknownKeys) checkEmpty() error {
@@ -83,7 +102,7 @@ type advertisementEntry struct {
 	Other       unknownKeys `yaml:",inline"`
 }
 
-// parseBGP leaves out each entry that has an error.
+// parseBGP parses the BGP sections. An invalid entry is reported in BGPErrors and skipped.
 func (p *poolParser) parseBGP() {
 	aliases := p.parseCommunityAliases()
 	c := p.config
@@ -105,7 +124,9 @@ func (p *poolParser) parseBGP() {
 		}
 	}
 
-	c.peers = parseEntries(p, p.bgp.peers, "peers", func(o *BGPObject, e *peerEntry) error { return e.convertTo(o, profiles) })
+	convertPeer := func(o *BGPObject, e *peerEntry) error { return e.convertTo(o, profiles) }
+	c.peers = parseEntries(p, p.bgp.peers, "peers", convertPeer)
+
 	for i := range c.Pools {
 		if pool := &c.Pools[i]; pool.Advertised {
 			p.parseAdvertisements(pool, aliases)
@@ -113,7 +134,8 @@ func (p *poolParser) parseBGP() {
 	}
 }
 
-// convertTo names the peer after its address, so that the name does not depend on the other peers.
+// convertTo validates the entry and stores it in o. The peer is named after its address, so that its name does not
+// depend on the other peers.
 func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfile) error {
 	spec := peerSpec{
 		MyASN:     e.MyASN,
@@ -136,7 +158,8 @@ func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfil
 				metav1.LabelSelectorRequirement{Key: x.Key, Operator: x.Operator, Values: x.Values})
 			err = cmp.Or(err, x.Other.checkEmpty())
 		}
-		spec.NodeSelectors, err = append(spec.NodeSelectors, selector), cmp.Or(err, s.Other.checkEmpty())
+		spec.NodeSelectors = append(spec.NodeSelectors, selector)
+		err = cmp.Or(err, s.Other.checkEmpty())
 	}
 
 	if err = cmp.Or(err, o.setPeer(&spec)); err != nil {
@@ -153,16 +176,18 @@ func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfil
 	return nil
 }
 
-// parseAdvertisements gives a pool of protocol bgp its advertisements. If it lists none, it gets one with the defaults.
+// parseAdvertisements adds the bgp-advertisements to a pool with protocol bgp. A pool that lists none gets one with the
+// defaults.
 func (p *poolParser) parseAdvertisements(pool *model.Pool, aliases map[string]community) {
 	convert := func(o *BGPObject, e *advertisementEntry) error {
-		o.err = cmp.Or(e.Other.checkEmpty(), o.setAdvertisement(&advertisementSpec{
+		spec := &advertisementSpec{
 			Pools:       []string{pool.Name},
 			Length4:     e.Length4,
 			Length6:     e.Length6,
 			LocalPref:   e.LocalPref,
 			Communities: e.Communities,
-		}))
+		}
+		o.err = cmp.Or(e.Other.checkEmpty(), o.setAdvertisement(spec))
 
 		*o = *o.withCommunities(aliases)
 		if o.err == nil {
@@ -181,6 +206,7 @@ func (p *poolParser) parseAdvertisements(pool *model.Pool, aliases map[string]co
 	parseEntries(p, list, "bgp-advertisements", convert)
 }
 
+// parseCommunityAliases parses the bgp-communities section, which maps names to communities.
 func (p *poolParser) parseCommunityAliases() map[string]community {
 	aliases := map[string]community{}
 	n := p.bgp.communities
@@ -195,10 +221,12 @@ func (p *poolParser) parseCommunityAliases() map[string]community {
 	}
 
 	for i := 0; i < len(n.Content); i += 2 {
-		name, value := n.Content[i], resolveAlias(n.Content[i+1]).Value
-		_, twice := aliases[name.Value]
-		switch c, ok := parseCommunity(value); {
-		case twice:
+		name := n.Content[i]
+		value := resolveAlias(n.Content[i+1]).Value
+		_, isDuplicate := aliases[name.Value]
+		c, ok := parseCommunity(value)
+		switch {
+		case isDuplicate:
 			p.recordBGPError(errorAt(name, "key %q is there twice", name.Value))
 		case !ok:
 			p.recordBGPError(errorAt(name, "%.60q is not %s", value, communityForms))
@@ -209,8 +237,11 @@ func (p *poolParser) parseCommunityAliases() map[string]community {
 	return aliases
 }
 
-// parseEntries reads a list, which may be nil, and returns the objects of the entries that are valid.
-func parseEntries[E any](p *poolParser, list *yaml.Node, key string, convert func(*BGPObject, *E) error) (valid []*BGPObject) {
+// parseEntries decodes each entry of a YAML list, which may be nil, and converts it to a BGPObject. It returns the
+// valid objects and records an error for each of the others. key names the list in messages.
+func parseEntries[E any](
+	p *poolParser, list *yaml.Node, key string, convert func(*BGPObject, *E) error,
+) (valid []*BGPObject) {
 	if list == nil {
 		return nil
 	}
@@ -226,11 +257,13 @@ func parseEntries[E any](p *poolParser, list *yaml.Node, key string, convert fun
 		o := &BGPObject{object: p.config.objectRef(), created: p.created, line: n.Line}
 		if err := n.Decode(&entry); err != nil {
 			p.recordBGPError(rewordDecodeError(n, key, err))
-		} else if err := convert(o, &entry); err != nil {
-			p.recordBGPError(errorAt(n, "%s", configMapKeyReplacer.Replace(err.Error())))
-		} else {
-			valid = append(valid, o)
+			return nil
 		}
+		if err := convert(o, &entry); err != nil {
+			p.recordBGPError(errorAt(n, "%s", configMapKeyReplacer.Replace(err.Error())))
+			return nil
+		}
+		valid = append(valid, o)
 		return nil
 	})
 	if err != nil {
@@ -241,7 +274,8 @@ func parseEntries[E any](p *poolParser, list *yaml.Node, key string, convert fun
 
 var wrongTypePattern = regexp.MustCompile(`line (\d+): cannot unmarshal .* into (uint16|uint32|int|bool)\n`)
 
-// rewordDecodeError rewords an error of the library, which names Go types and may quote a password.
+// rewordDecodeError replaces an error from the YAML library, because those errors name Go types and may quote a
+// password.
 func rewordDecodeError(n *yaml.Node, key string, err error) error {
 	if m := wrongTypePattern.FindStringSubmatch(err.Error() + "\n"); m != nil {
 		return fmt.Errorf("line %s: a value in %s must be %s", m[1], key, describeKind(m[2]))
@@ -249,7 +283,7 @@ func rewordDecodeError(n *yaml.Node, key string, err error) error {
 	return errorAt(n, "an entry of %s has a key twice, or mixes up a list, a mapping and a single value", key)
 }
 
-// countNodes follows aliases, and stops counting above a limit.
+// countNodes returns the number of YAML nodes in n, with aliases expanded. It stops early once the count exceeds limit.
 func countNodes(n *yaml.Node, limit int) int {
 	count := 1
 	for _, child := range resolveAlias(n).Content {
@@ -261,6 +295,7 @@ func countNodes(n *yaml.Node, limit int) int {
 	return count
 }
 
+// recordBGPError adds err to BGPErrors, which holds at most model.MaxWarnings errors.
 func (p *poolParser) recordBGPError(err error) {
 	if len(p.config.BGPErrors) < model.MaxWarnings {
 		p.config.BGPErrors = append(p.config.BGPErrors, err.Error())

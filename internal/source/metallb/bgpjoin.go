@@ -14,20 +14,21 @@ import (
 	"minato/internal/model"
 )
 
-// bgpState joins the objects of the kinds for BGP.
+// bgpState holds the BGP custom resources, and the peers and advertisements resolved from them.
 type bgpState struct {
 	peers, advertisements, profiles, communities lastValid[*BGPObject]
 
 	resolvedPeers []model.BGPPeer // sorted by name
-	peerNames     map[string]bool // of all valid peers, also of those that are not in joined
-	routes        []*BGPObject    // the advertisements in force
-	nodeSelectors model.Selectors // by which peers and advertisements select nodes
+	peerNames     map[string]bool // names of all valid peers, including those not in resolvedPeers
+	routes        []*BGPObject    // the active advertisements
+	nodeSelectors model.Selectors // the node selectors of all peers and advertisements
 
-	// lastCompletePeers has each peer as it last was with its Secret and its profile, so that a typing error ends no session.
+	// lastCompletePeers holds the last version of each peer whose Secret and BFDProfile both existed, so that a typo in a
+	// reference does not close a session.
 	lastCompletePeers map[string]model.BGPPeer
 
-	needsSecrets       bool // a peer in force names one
-	usesConfigMapPeers bool // there is no BGPPeer
+	needsSecrets       bool // an active peer refers to a Secret
+	usesConfigMapPeers bool // there is no BGPPeer, so the ConfigMap's peers apply
 }
 
 func newBGPState() bgpState {
@@ -39,10 +40,11 @@ func newBGPState() bgpState {
 	}
 }
 
-// resolveBGP finds the peers and the advertisements that are in force. The peers of the ConfigMap count only while there
-// is no BGPPeer: MetalLB ignores the ConfigMap since v0.13, so many clusters have a forgotten one.
+// resolveBGP computes the active peers and advertisements. The ConfigMap's peers apply only while there is no BGPPeer:
+// MetalLB has ignored the ConfigMap since v0.13, so many clusters have an outdated one.
 func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
-	aliases := c.mergeAliases(c.bgp.communities.update(c, objs.Communities))
+	communities := c.bgp.communities.update(c, objs.Communities)
+	aliases := c.mergeAliases(communities)
 	advertisements := map[model.ObjectName]*BGPObject{}
 	for name, o := range objs.BGPAdvertisements {
 		advertisements[name] = o.withCommunities(aliases)
@@ -51,7 +53,10 @@ func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
 	c.bgp.routes = c.bgp.advertisements.update(c, advertisements)
 	profiles := append(c.bgp.profiles.update(c, objs.BFDProfiles), config.profiles...)
 	peers := c.bgp.peers.update(c, objs.BGPPeers)
-	if c.noteRefused(objs) { // with a part of the configuration, a session could withdraw routes
+	if len(objs.ForbiddenResources) > 0 {
+		// A session with an incomplete configuration could withdraw routes.
+		c.addNotef(model.ConfigObject{}, model.NotServed, "BGPPeers have no effect, because the account may not read %s; "+
+			"install the manifests of this release", strings.Join(objs.ForbiddenResources, ", "))
 		peers = nil
 	}
 
@@ -75,16 +80,19 @@ func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
 
 	c.bgp.nodeSelectors = nil
 	for _, o := range slices.Concat(peers, c.bgp.routes) {
-		c.bgp.nodeSelectors = append(append(c.bgp.nodeSelectors, o.peer.Nodes...), o.advertisement.Nodes...)
+		c.bgp.nodeSelectors = append(c.bgp.nodeSelectors, o.peer.Nodes...)
+		c.bgp.nodeSelectors = append(c.bgp.nodeSelectors, o.advertisement.Nodes...)
 	}
 }
 
-// resolvePeers adds what the peers name. Those of the ConfigMap get a suffix if their name is taken.
+// resolvePeers adds the password and the BFD profile to each peer, and drops duplicate sessions. A peer from the
+// ConfigMap gets a numeric suffix if its name is taken.
 func (c *Configuration) resolvePeers(objs *Objects, peers []*BGPObject) {
 	previous := c.bgp.lastCompletePeers
 	c.bgp.resolvedPeers = nil
 	c.bgp.peerNames = map[string]bool{}
 	c.bgp.lastCompletePeers = map[string]model.BGPPeer{}
+
 	named := make([]*BGPObject, len(peers))
 	suffixes := map[string]int{}
 	for i, o := range peers {
@@ -100,28 +108,31 @@ func (c *Configuration) resolvePeers(objs *Objects, peers []*BGPObject) {
 	secrets := objs.BGPSecrets
 	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).HasPasswordSecret)
 	for _, o := range named {
-		if lack := cmp.Or(c.resolvePassword(&o.peer, secrets, objs), c.resolveProfile(&o.peer)); lack != "" {
+		passwordProblem := c.resolvePassword(&o.peer, secrets, objs)
+		profileProblem := c.resolveProfile(&o.peer)
+		if problem := cmp.Or(passwordProblem, profileProblem); problem != "" {
 			last, known := previous[o.peer.Name]
 			if !known || last.Object != o.peer.Object {
-				c.noteNotServed(o, "no node opens a session with this peer, because %s", lack)
+				c.noteNotServed(o, "no node opens a session with this peer, because %s", problem)
 				continue
 			}
-			c.noteNotServed(o, "%s, so the last complete version of this peer stays in force until the agents restart", lack)
+			c.noteNotServed(o, "%s, so the last complete version of this peer stays in force until the agents restart", problem)
 			o.peer.BGPPeer = last
 		}
 
 		c.noteIfNoNodeSelected(o, objs)
 		c.bgp.lastCompletePeers[o.peer.Name] = o.peer.BGPPeer
-		if c.excludeDuplicateSessions(o, objs.Nodes) {
+		usable := c.excludeDuplicateSessions(o, objs.Nodes)
+		if usable {
 			c.bgp.resolvedPeers = append(c.bgp.resolvedPeers, o.peer.BGPPeer)
 		}
 	}
-	slices.SortFunc(c.bgp.resolvedPeers, func(a, objs model.BGPPeer) int { return cmp.Compare(a.Name, objs.Name) })
+	slices.SortFunc(c.bgp.resolvedPeers, func(a, b model.BGPPeer) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 func compareByAge(a, b *BGPObject) int { return a.created.Compare(b.created) }
 
-// mergeAliases returns the aliases of all Community objects. The older object keeps an alias that two define.
+// mergeAliases returns the aliases of all Community objects. If two objects define the same alias, the older one wins.
 func (c *Configuration) mergeAliases(communities []*BGPObject) map[string]community {
 	slices.SortStableFunc(communities, compareByAge)
 	aliases := map[string]community{}
@@ -146,16 +157,8 @@ func (c *Configuration) mergeAliases(communities []*BGPObject) map[string]commun
 	return aliases
 }
 
-// noteRefused reports whether the account may not read one of the kinds for BGP.
-func (c *Configuration) noteRefused(b *Objects) bool {
-	if len(b.ForbiddenResources) > 0 {
-		c.addNotef(model.ConfigObject{}, model.NotServed, "BGPPeers have no effect, because the account may not read %s; "+
-			"install the manifests of this release", strings.Join(b.ForbiddenResources, ", "))
-	}
-	return len(b.ForbiddenResources) > 0
-}
-
-// resolvePassword gives a peer the password of the Secret that it names, if any. It returns what is lacking for that.
+// resolvePassword sets the peer's password from its Secret, if it refers to one. It returns the reason if that fails,
+// and "" otherwise.
 func (c *Configuration) resolvePassword(p *peerConfig, secrets map[model.ObjectName]BGPSecret, objs *Objects) string {
 	name := model.ObjectName{Namespace: c.namespace, Name: p.secretName}
 	secret, exists := secrets[name]
@@ -181,11 +184,13 @@ func (c *Configuration) resolvePassword(p *peerConfig, secrets map[model.ObjectN
 	return ""
 }
 
-// resolveProfile gives a peer the BFDProfile that it names, if any. It returns what is lacking for that.
+// resolveProfile sets the peer's BFD profile, if it refers to one. It returns the reason if that fails, and ""
+// otherwise.
 func (c *Configuration) resolveProfile(p *peerConfig) string {
 	if p.profileName == "" {
 		return ""
 	}
+
 	name := model.ObjectName{Namespace: c.namespace, Name: p.profileName}
 	o := c.bgp.profiles[name]
 	if o == nil {
@@ -195,19 +200,22 @@ func (c *Configuration) resolveProfile(p *peerConfig) string {
 	return ""
 }
 
-// excludeDuplicateSessions takes those nodes from a peer that have the same connection because of an older one, since a
-// router closes one of two such connections. It returns false if the peer is of no use then.
+// excludeDuplicateSessions narrows a peer's node selectors to exclude the nodes on which an older peer opens the same
+// connection. A router would close one of the two connections. It returns false if the peer cannot be used at all.
 func (c *Configuration) excludeDuplicateSessions(o *BGPObject, nodes map[model.ObjectName]*model.Node) bool {
 	p := &o.peer
-	duplicates := []string(nil)
-	own := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, p.Nodes) })
+	var duplicates []string
+	peerNodes := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, p.Nodes) })
 	for i := range c.bgp.resolvedPeers {
 		older := &c.bgp.resolvedPeers[i]
-		a, b := &p.Session, &older.Session
-		if a.Addr != b.Addr || a.Port != b.Port || a.Interface != b.Interface || a.VRF != b.VRF || a.Source != b.Source ||
-			(len(p.Nodes)+len(older.Nodes) > 0 && !selectsAny(older.Nodes, own())) {
+		if !isSameConnection(&p.Session, &older.Session) {
 			continue
 		}
+		hasNodeSelectors := len(p.Nodes) > 0 || len(older.Nodes) > 0
+		if hasNodeSelectors && !selectsAny(older.Nodes, peerNodes()) {
+			continue
+		}
+
 		p.Nodes = subtractSelectors(p.Nodes, older.Nodes)
 		if p.Nodes == nil {
 			c.noteNotServed(o, "this peer is not used, because the older peer %q is the same router", older.Name)
@@ -217,9 +225,15 @@ func (c *Configuration) excludeDuplicateSessions(o *BGPObject, nodes map[model.O
 	}
 
 	if len(duplicates) > 0 {
-		c.noteNotServed(o, "this peer is not used on the nodes that an older peer for the same router selects: %s", quoteFirstNames(duplicates))
+		c.noteNotServed(o, "this peer is not used on the nodes that an older peer for the same router selects: %s",
+			quoteFirstNames(duplicates))
 	}
 	return true
+}
+
+// isSameConnection reports whether two sessions connect to the same router from the same source.
+func isSameConnection(a, b *model.BGPSession) bool {
+	return a.Addr == b.Addr && a.Port == b.Port && a.Interface == b.Interface && a.VRF == b.VRF && a.Source == b.Source
 }
 
 func selectedNodes(nodes map[model.ObjectName]*model.Node, selectors model.Selectors) (selected []*model.Node) {
@@ -235,8 +249,8 @@ func selectsAny(selectors model.Selectors, nodes []*model.Node) bool {
 	return slices.ContainsFunc(nodes, func(n *model.Node) bool { return selectors.Match(n.Labels) })
 }
 
-// subtractSelectors returns selectors for the objects that from selects and other does not. It returns nil if other selects
-// everything, or if the result would be too large.
+// subtractSelectors returns selectors for the objects that match from but do not match other. It returns nil if other
+// matches everything, or if the result would exceed maxDerivedSelectors.
 func subtractSelectors(from, other model.Selectors) model.Selectors {
 	if len(other) == 0 || len(other) > maxDerivedSelectors {
 		return nil
@@ -251,7 +265,7 @@ func subtractSelectors(from, other model.Selectors) model.Selectors {
 		}
 		var next model.Selectors
 		for _, s := range from {
-			for _, r := range excluded { // an object escapes a selector by failing one of its requirements
+			for _, r := range excluded { // an object fails a selector if it fails any one requirement
 				r.Not = !r.Not
 				next = append(next, append(slices.Clip(s), r))
 			}

@@ -11,9 +11,10 @@ import (
 	"minato/internal/text/plural"
 )
 
-// The notes about settings for BGP that are valid, but have no effect beside the other objects.
+// This file generates the notes about BGP settings that are valid, but have no effect in combination with other
+// objects.
 
-// noteNotServed notes a part of an object that has no effect.
+// noteNotServed adds a note that a part of an object has no effect. For a ConfigMap entry, the note includes the line.
 func (c *Configuration) noteNotServed(o *BGPObject, format string, v ...any) {
 	if o.line > 0 {
 		format = fmt.Sprintf("line %d: %s", o.line, format)
@@ -21,7 +22,8 @@ func (c *Configuration) noteNotServed(o *BGPObject, format string, v ...any) {
 	c.addNotef(o.object, model.NotServed, format, v...)
 }
 
-// noteAdvertisementPeers notes the fields of an advertisement that its peers leave without effect.
+// noteAdvertisementPeers adds notes if an advertisement names unknown peers, or sets fields that do not apply to any of
+// its peers.
 func (c *Configuration) noteAdvertisementPeers(o *BGPObject) {
 	a := &o.advertisement
 	var hasIBGP, hasEBGP bool
@@ -34,7 +36,8 @@ func (c *Configuration) noteAdvertisementPeers(o *BGPObject) {
 	}
 
 	exists := func(name string) bool { return c.bgp.peerNames[name] }
-	if missing := slices.DeleteFunc(slices.Clone(a.Peers), exists); len(missing) > 0 {
+	missing := slices.DeleteFunc(slices.Clone(a.Peers), exists)
+	if len(missing) > 0 {
 		c.noteNotServed(o, "spec.peers: there is no valid BGPPeer %s", quoteFirstNames(missing))
 	}
 	if a.LocalPref != 0 && hasEBGP && !hasIBGP {
@@ -47,7 +50,8 @@ func (c *Configuration) noteAdvertisementPeers(o *BGPObject) {
 	}
 }
 
-// noteIfNoNodeSelected notes a peer that selects no node, if all nodes are known.
+// noteIfNoNodeSelected adds a note if a peer's node selectors match no node. It does nothing unless all nodes are
+// known.
 func (c *Configuration) noteIfNoNodeSelected(o *BGPObject, objs *Objects) {
 	if len(o.peer.Nodes) == 0 || objs.LocalNodeOnly || len(objs.Nodes) == 0 {
 		return
@@ -60,13 +64,16 @@ func (c *Configuration) noteIfNoNodeSelected(o *BGPObject, objs *Objects) {
 	c.noteNotServed(o, "spec.nodeSelectors select no node, so this peer has no session")
 }
 
-// noteUnusedMinimumTTL notes a minimum TTL that only directly connected peers use.
+// noteUnusedMinimumTTL adds a note if a BFD profile sets minimumTtl, but only directly connected peers use the profile.
 func (c *Configuration) noteUnusedMinimumTTL(o *BGPObject) {
 	var hasDirectPeer, hasMultiHopPeer bool
 	for _, p := range c.bgp.resolvedPeers {
 		if p.BFD == &o.profile {
-			distant := p.Session.MultiHop || p.Session.IsIBGP()
-			hasDirectPeer, hasMultiHopPeer = hasDirectPeer || !distant, hasMultiHopPeer || distant
+			if p.Session.MultiHop || p.Session.IsIBGP() {
+				hasMultiHopPeer = true
+			} else {
+				hasDirectPeer = true
+			}
 		}
 	}
 	if o.profile.MinimumTTL != defaultMinimumTTL && hasDirectPeer && !hasMultiHopPeer {
@@ -75,11 +82,13 @@ func (c *Configuration) noteUnusedMinimumTTL(o *BGPObject) {
 	}
 }
 
-// addRoutes gives the pools their BGP advertisements, and notes what has no effect.
+// addRoutes appends each BGP advertisement to the pools that it selects, and adds notes about advertisements and pools
+// that have no effect. selects takes an index into pools.
 func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selects func(a *routeConfig, pool int) bool,
 	nodes map[model.ObjectName]*model.Node) {
 	for _, o := range routes {
 		c.noteAdvertisementPeers(o)
+
 		a := &o.advertisement
 		var used bool
 		var aggregateNote, conflictNote string // only the first one of each is noted
@@ -99,7 +108,8 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 		}
 
 		if !used && len(a.pools) > 0 {
-			c.noteNotServed(o, "this advertisement has no effect, because there is no valid IPAddressPool %s", quoteFirstNames(a.pools))
+			c.noteNotServed(o, "this advertisement has no effect, because there is no valid IPAddressPool %s",
+				quoteFirstNames(a.pools))
 		} else if !used {
 			c.noteNotServed(o, "this advertisement has no effect, because it selects no IPAddressPool")
 		}
@@ -116,7 +126,8 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 	}
 }
 
-// describeWideAggregate describes the first range of a pool beyond which an aggregate would reach; see model.Pool.Prefix.
+// describeWideAggregate returns a note about the first range of pool p that is too small for the advertisement's
+// aggregation length, or "" if there is none. See model.Pool.Prefix.
 func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 	for _, r := range p.Ranges {
 		field := "spec.aggregationLength"
@@ -125,8 +136,13 @@ func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 			field = "spec.aggregationLengthV6"
 			length = a.Length6
 		}
-		if length < r.First.BitLen() && (model.RangeFromPrefix(netip.PrefixFrom(r.First, length)).First != r.First ||
-			model.RangeFromPrefix(netip.PrefixFrom(r.Last, length)).Last != r.Last) {
+		if length >= r.First.BitLen() {
+			continue
+		}
+
+		firstAggregate := model.RangeFromPrefix(netip.PrefixFrom(r.First, length))
+		lastAggregate := model.RangeFromPrefix(netip.PrefixFrom(r.Last, length))
+		if firstAggregate.First != r.First || lastAggregate.Last != r.Last {
 			return fmt.Sprintf("%s: a route of length %d would reach beyond %s of pool %q, so longer prefixes are "+
 				"advertised there", field, length, r, p.Name)
 		}
@@ -134,16 +150,27 @@ func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 	return ""
 }
 
-// describeConflict describes the first advertisement of a pool that gives a route of a another local preference or AS path. As
-// in MetalLB, advertisements that select Services are not compared.
+// describeConflict returns a note about the first advertisement of pool p that announces the same routes as a with a
+// different local preference or AS path, or "" if there is none. As in MetalLB, advertisements that select Services are
+// not compared.
 func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Pool,
 	nodes map[model.ObjectName]*model.Node) string {
 	advertisingNodes := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, a.Nodes) })
 	for i := range p.BGP {
 		b := &p.BGP[i]
-		if (a.LocalPref == b.LocalPref && a.Prepend == b.Prepend) || len(a.Services)+len(b.Services) > 0 ||
-			!((a.Length4 == b.Length4 && p.HasFamily(false)) || (a.Length6 == b.Length6 && p.HasFamily(true))) ||
-			(len(a.Nodes)+len(b.Nodes) > 0 && !selectsAny(b.Nodes, advertisingNodes())) {
+		sameAttributes := a.LocalPref == b.LocalPref && a.Prepend == b.Prepend
+		selectsServices := len(a.Services) > 0 || len(b.Services) > 0
+		if sameAttributes || selectsServices {
+			continue
+		}
+
+		sameRoutes := (a.Length4 == b.Length4 && p.HasFamily(false)) || (a.Length6 == b.Length6 && p.HasFamily(true))
+		if !sameRoutes {
+			continue
+		}
+
+		hasNodeSelectors := len(a.Nodes) > 0 || len(b.Nodes) > 0
+		if hasNodeSelectors && !selectsAny(b.Nodes, advertisingNodes()) {
 			continue
 		}
 
@@ -163,7 +190,7 @@ func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Poo
 	return ""
 }
 
-// noteUnadvertised notes the addresses of a pool that no node announces, or that reach no peer.
+// noteUnadvertised adds a note if no advertisement selects a pool, or if its addresses reach no BGP peer.
 func (c *Configuration) noteUnadvertised(p *model.Pool) {
 	if len(p.BGP) == 0 {
 		if p.Object.Kind != "ConfigMap" && len(p.Advertisements) == 0 {
@@ -185,8 +212,8 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 		reason = model.NotAdvertised
 	}
 
-	const familyFormat = "the %[1]s addresses of pool %[2]q are not advertised by BGP, because none of its peers has an %[1]s " +
-		"address or dualStackAddressFamily"
+	const familyFormat = "the %[1]s addresses of pool %[2]q are not advertised by BGP, because none of " +
+		"its peers has an %[1]s address or dualStackAddressFamily"
 	ipv4, ipv6 := reachesPeer(false), reachesPeer(true)
 	switch {
 	case !ipv4 && !ipv6:
@@ -199,7 +226,7 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 	}
 }
 
-// quoteFirstNames quotes the first few of many names.
+// quoteFirstNames formats names for a message. It quotes each name and truncates long lists.
 func quoteFirstNames(names []string) string {
 	var quoted []string
 	for _, name := range names {

@@ -14,16 +14,17 @@ import (
 	"minato/internal/model"
 )
 
-// BGPObject is an object of one of the kinds for BGP on its own: without the objects that it names.
+// BGPObject is a converted BGPPeer, BGPAdvertisement, BFDProfile or Community. Its references to other objects are not
+// resolved yet.
 type BGPObject struct {
 	object    model.ConfigObject
 	created   time.Time
-	line      int // in the ConfigMap, if it is an entry of that
+	line      int // line in the ConfigMap; 0 for a custom resource
 	err       error
-	DecodeErr error    // the fields that are unknown or have the wrong type
-	warnings  []string // about the fields without effect
+	DecodeErr error    // reports fields that are unknown or have the wrong type
+	warnings  []string // notes about fields that have no effect
 
-	// The kind decides which of these is set.
+	// Only the field for the object's kind is set.
 	peer          peerConfig
 	advertisement routeConfig
 	profile       model.BFDProfile
@@ -32,7 +33,7 @@ type BGPObject struct {
 
 func (o *BGPObject) refAndError() (model.ConfigObject, error) { return o.object, o.err }
 
-// InvalidBGPObject stands for an object that cannot be read.
+// InvalidBGPObject returns a placeholder for an object that cannot be decoded.
 func InvalidBGPObject(o model.ConfigObject, err error) *BGPObject {
 	return &BGPObject{object: o, err: err}
 }
@@ -40,16 +41,17 @@ func InvalidBGPObject(o model.ConfigObject, err error) *BGPObject {
 // Name returns the name of the object.
 func (o *BGPObject) Name() model.ObjectName { return o.object.Name }
 
-// HasPasswordSecret reports whether the object is a BGPPeer with a passwordSecret. Without one, no Secret has to be
-// read.
+// HasPasswordSecret reports whether the object is a BGPPeer with a passwordSecret. Secrets need to be read only if such
+// a peer exists.
 func (o *BGPObject) HasPasswordSecret() bool { return o.peer.secretName != "" }
 
+// warnf records that a field of the object has no effect.
 func (o *BGPObject) warnf(format string, v ...any) {
 	o.warnings = append(o.warnings, fmt.Sprintf(format, v...))
 }
 
-// DecodeBGPObject converts an object of one of the kinds for BGP. It is pure. The fields of a BGPPeer in v1beta1 are a
-// subset of those in v1beta2.
+// DecodeBGPObject converts a BGPPeer, BGPAdvertisement, BFDProfile or Community. It has no side effects. It handles
+// both versions of BGPPeer, because the fields of v1beta1 are a subset of v1beta2.
 func DecodeBGPObject(u *unstructured.Unstructured) *BGPObject {
 	o := &BGPObject{object: unstructuredRef(u), created: u.GetCreationTimestamp().UTC()}
 	switch u.GetKind() {
@@ -65,8 +67,8 @@ func DecodeBGPObject(u *unstructured.Unstructured) *BGPObject {
 	return o
 }
 
-// decodeSpec decodes the spec of u, and passes it to set. An unknown field may come from the definition of a newer
-// MetalLB, so it leaves the object valid.
+// decodeSpec decodes the spec of u and passes it to set. An unknown field does not make the object invalid, because it
+// may come from the CRD of a newer MetalLB.
 func decodeSpec[S any](u *unstructured.Unstructured, o *BGPObject, set func(*S) error) {
 	var typed struct {
 		Spec S `json:"spec"`
@@ -77,18 +79,21 @@ func decodeSpec[S any](u *unstructured.Unstructured, o *BGPObject, set func(*S) 
 	if err != nil {
 		return
 	}
+
 	for _, e := range unknown[:min(len(unknown), model.MaxWarnings)] {
 		o.warnf("the %.200s has no effect", e)
 	}
 	o.err = set(&typed.Spec)
 }
 
-// decodeCustomResource decodes a custom resource. Its errors name the field, and quote no text, which may be a password.
+// decodeCustomResource decodes object into to, and returns an error for each unknown field separately. The errors name
+// the field but never quote a string value, which may be a password.
 func decodeCustomResource[T any](object map[string]any, to *T) (unknown []error, err error) {
 	text, err := json.Marshal(object)
 	if err != nil {
 		return nil, err
 	}
+
 	unknown, err = strictjson.UnmarshalStrict(text, to, strictjson.DisallowUnknownFields)
 	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		err = fmt.Errorf("%s must be %s, not %s", typeErr.Field, describeKind(typeErr.Type.Kind().String()), typeErr.Value)
@@ -96,7 +101,7 @@ func decodeCustomResource[T any](object map[string]any, to *T) (unknown []error,
 	return unknown, err
 }
 
-// describeKind describes a kind of Go type to the author of a YAML file.
+// describeKind describes a reflect.Kind in words that the author of a YAML file understands.
 func describeKind(kind string) string {
 	switch kind {
 	case "string":
@@ -119,13 +124,16 @@ func describeKind(kind string) string {
 type BGPSecret struct {
 	Name        model.ObjectName
 	password    model.Password
-	hasPassword bool // the Secret has the key
+	hasPassword bool // the Secret has a password key
 }
 
-// ConvertBGPSecret converts a Secret; ok is false if it has another type. It is pure.
+// ConvertBGPSecret extracts the password from a Secret. ok is false if the Secret is not of type
+// kubernetes.io/basic-auth. It has no side effects.
 func ConvertBGPSecret(o *corev1.Secret) (s BGPSecret, ok bool) {
 	password, hasPassword := o.Data[corev1.BasicAuthPasswordKey]
-	password = bytes.TrimRight(password, "\r\n") // from `echo` or an editor; FRR drops it too
+	password = bytes.TrimRight(password, "\r\n") // left by `echo` or an editor; FRR strips it too
 	password = password[:min(len(password), maxBGPPasswordLen+1)]
-	return BGPSecret{model.NameOf(o), model.Password(password), hasPassword}, o.Type == corev1.SecretTypeBasicAuth
+
+	s = BGPSecret{Name: model.NameOf(o), password: model.Password(password), hasPassword: hasPassword}
+	return s, o.Type == corev1.SecretTypeBasicAuth
 }

@@ -17,9 +17,9 @@ import (
 const (
 	defaultBGPPort    = 179
 	defaultHoldTime   = 90 * time.Second
-	maxBGPTimer       = 65535 * time.Second // BGP's messages have 16 bits for the hold time
+	maxBGPTimer       = 65535 * time.Second // the hold time is a 16-bit field in BGP
 	maxBGPPasswordLen = 80                  // bytes; the kernel's limit for TCP MD5
-	// MetalLB's reference says 254, but the FRR that it configures accepts any TTL from a distant peer.
+	// MetalLB's reference gives 254 as the default, but the FRR that it configures accepts any TTL from a multihop peer.
 	defaultMinimumTTL = 1
 )
 
@@ -48,12 +48,13 @@ type peerSpec struct {
 	DisableMP      bool                   `json:"disableMP"`
 }
 
-// peerConfig is a peer that still lacks the objects that it names.
+// peerConfig is a BGP peer with the names of its Secret and BFDProfile, which are resolved later.
 type peerConfig struct {
 	model.BGPPeer
 	secretName, profileName string
 }
 
+// setPeer validates the spec of a BGPPeer and stores it in o.
 func (o *BGPObject) setPeer(spec *peerSpec) error {
 	o.peer = peerConfig{
 		secretName:  spec.PasswordSecret.Name,
@@ -133,6 +134,7 @@ func (o *BGPObject) setAddresses(spec *peerSpec) error {
 	return cmp.Or(errs[:]...)
 }
 
+// parseOptionalAddr parses the IP address in a field. An empty text yields the zero Addr.
 func parseOptionalAddr(field, text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if text != "" && (err != nil || a.Zone() != "") {
@@ -141,8 +143,9 @@ func parseOptionalAddr(field, text string) (netip.Addr, error) {
 	return a.Unmap(), nil
 }
 
-// setTimers derives a missing one of the hold time and the keepalive time from the other one. A keepalive time of 0
-// counts as missing, because MetalLB stores that for a BGPPeer of v1beta1 without one.
+// setTimers validates and sets the session's timers. If only one of the hold time and the keepalive time is set, it
+// derives the other. A keepalive time of 0 counts as unset, because MetalLB stores 0 for a v1beta1 BGPPeer that omits
+// it.
 func (o *BGPObject) setTimers(spec *peerSpec) error {
 	hold, errHold := parseOptionalDuration("spec.holdTime", spec.Hold)
 	keepalive, errKeepalive := parseOptionalDuration("spec.keepaliveTime", spec.Keepalive)
@@ -181,11 +184,11 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	if keepalive <= 0 {
 		keepalive = s.Hold / 3
 	}
-
 	s.Keepalive = min(max(keepalive.Truncate(time.Second), time.Second), s.Hold)
 	return nil
 }
 
+// parseOptionalDuration parses the duration in a field. An empty text yields 0.
 func parseOptionalDuration(field, text string) (time.Duration, error) {
 	d, err := time.ParseDuration(cmp.Or(text, "0"))
 	if err != nil {
@@ -195,7 +198,8 @@ func parseOptionalDuration(field, text string) (time.Duration, error) {
 }
 
 func (o *BGPObject) checkPassword(spec *peerSpec) error {
-	switch secret := spec.PasswordSecret; {
+	secret := spec.PasswordSecret
+	switch {
 	case spec.Password != "" && secret.Name != "":
 		return errors.New("spec.password and spec.passwordSecret are both set; remove one of them")
 	case len(spec.Password) > maxBGPPasswordLen:
@@ -219,15 +223,16 @@ type profileSpec struct {
 	Passive      bool    `json:"passiveMode" yaml:"passive-mode"`
 }
 
+// setProfile validates the spec of a BFDProfile and stores it in o. It returns the first error.
 func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
-	number := func(field string, set *uint32, byDefault, least, most uint32) uint32 {
-		n := ptr.Deref(set, byDefault)
-		err = cmp.Or(err, checkRange(field, int64(n), int64(least), int64(most)))
+	number := func(field string, value *uint32, defaultValue, minValue, maxValue uint32) uint32 {
+		n := ptr.Deref(value, defaultValue)
+		err = cmp.Or(err, checkRange(field, int64(n), int64(minValue), int64(maxValue)))
 		return n
 	}
 
-	interval := func(field string, set *uint32) time.Duration {
-		return time.Duration(number(field, set, 300, 10, 60_000)) * time.Millisecond
+	interval := func(field string, value *uint32) time.Duration {
+		return time.Duration(number(field, value, 300, 10, 60_000)) * time.Millisecond
 	}
 
 	o.profile = model.BFDProfile{
@@ -239,7 +244,7 @@ func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
 		MinimumTTL: uint8(number("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254)),
 	}
 
-	interval("spec.echoInterval", spec.EchoInterval)
+	interval("spec.echoInterval", spec.EchoInterval) // only validated
 	const noEcho = " has no effect, because minato has no echo mode; BFD detects failures with its control packets"
 	if spec.Echo {
 		o.warnf("spec.echoMode" + noEcho)

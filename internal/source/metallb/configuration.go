@@ -1,12 +1,12 @@
-// Package metallb reads MetalLB's configuration: its custom resources, and the ConfigMap of its releases up to v0.12.
-// Pure functions convert each object, and a Configuration joins them into pools and BGP peers.
+// Package metallb reads MetalLB's configuration: its custom resources, and the ConfigMap that it used up to v0.12.
+// Pure functions convert each object, and a Configuration combines the results into pools and BGP peers.
 //
-//	configuration.go  what goes in, and what comes out
-//	metallb.go        converts pools and L2Advertisements, which addresspools.go joins
-//	bgpobjects.go     converts the objects for BGP, with bgppeer.go and bgpadvertisement.go
-//	bgpjoin.go        joins them; bgpnotes.go finds the settings that have no effect
-//	poolconfig.go     reads the ConfigMap, with bgpconfig.go and strictyaml.go
-//	limits.go         the limits for their sizes
+//	configuration.go  the inputs and outputs of a Configuration
+//	metallb.go        converts IPAddressPools and L2Advertisements; addresspools.go combines them
+//	bgpobjects.go     converts the BGP objects, with bgppeer.go and bgpadvertisement.go
+//	bgpjoin.go        combines the BGP objects; bgpnotes.go reports settings that have no effect
+//	poolconfig.go     parses the ConfigMap, with bgpconfig.go and strictyaml.go
+//	limits.go         size limits
 package metallb
 
 import (
@@ -16,7 +16,7 @@ import (
 	"minato/internal/model"
 )
 
-// Objects are those that a Configuration is made of.
+// Objects holds the cluster objects that a Configuration is computed from.
 type Objects struct {
 	Namespace        string      // objects in other namespaces are only reported
 	ConfigMap        *PoolConfig // nil if there is none
@@ -25,17 +25,17 @@ type Objects struct {
 
 	BGPPeers, BGPAdvertisements, BFDProfiles, Communities map[model.ObjectName]*BGPObject
 
-	ForbiddenResources []string // the resources for BGP that RBAC hides
+	ForbiddenResources []string // BGP resources that RBAC does not allow minato to read
 	BGPSecrets         map[model.ObjectName]BGPSecret
 	SecretsForbidden   bool
-	AssumeBGPSecrets   bool // a peer counts without its Secret
+	AssumeBGPSecrets   bool // treat peers as complete without reading their Secrets
 
 	Nodes         map[model.ObjectName]*model.Node
-	LocalNodeOnly bool // Nodes has only the agent's own
+	LocalNodeOnly bool // Nodes contains only the agent's own node
 	Namespaces    func(by model.Selectors) []string
 }
 
-// NewConfiguration returns one without objects.
+// NewConfiguration returns an empty Configuration.
 func NewConfiguration() *Configuration {
 	return &Configuration{
 		pools:          lastValid[*PoolObject]{},
@@ -44,7 +44,8 @@ func NewConfiguration() *Configuration {
 	}
 }
 
-// Update follows a change of the objects. Of an invalid one, the last valid version stays in force.
+// Update recomputes the configuration from the current objects. If an object is invalid, its last valid version stays
+// active.
 func (c *Configuration) Update(o *Objects) {
 	c.newestConfigMap = o.ConfigMap
 	if c.newestConfigMap.shouldReplace(c.validConfigMap) {
@@ -53,19 +54,21 @@ func (c *Configuration) Update(o *Objects) {
 	c.resolve(o, cmp.Or(c.validConfigMap, &PoolConfig{}))
 }
 
-// BGPSelectsNodes reports whether the result of Join depends on the labels of nodes.
+// BGPSelectsNodes reports whether the result of Update depends on node labels.
 func (c *Configuration) BGPSelectsNodes() bool { return len(c.bgp.nodeSelectors) > 0 }
 
-// NeedsSecrets reports whether a peer in force names a Secret.
+// NeedsSecrets reports whether an active peer refers to a Secret.
 func (c *Configuration) NeedsSecrets() bool { return c.bgp.needsSecrets }
 
-// Populate writes the pools, the peers and the notes into l. The defaults count if the namespace configures no pools.
+// Populate writes the pools, peers and notes into l. The default pools apply if the namespace has neither an
+// IPAddressPool nor the ConfigMap.
 func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defaults []model.Pool) {
 	config := c.newestConfigMap
 	l.Peers = c.bgp.resolvedPeers
 	if !c.hasPools {
 		populateFromConfigMap(l, namespace, defaults, config, c.validConfigMap)
-		l.Objects, l.Notes = append(l.Objects, c.objects...), append(l.Notes, c.notes...)
+		l.Objects = append(l.Objects, c.objects...)
+		l.Notes = append(l.Notes, c.notes...)
 	} else {
 		l.Origin = "the IPAddressPools in namespace " + namespace
 		l.Pools = c.resolvedPools
@@ -73,18 +76,7 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 		l.Notes = c.notes
 		l.Problem = c.problem
 		if config != nil {
-			l.Pools = append(slices.Clip(l.Pools), c.validConfigMap.replacedPools()...)
-			l.Objects = append(slices.Clip(l.Objects), config.objectRef())
-			text := "IPAddressPools have taken the place of this ConfigMap, so Services only keep the addresses that they " +
-				"have from it; delete it"
-			if c.validConfigMap != nil && len(c.validConfigMap.peers) > 0 && c.bgp.usesConfigMapPeers {
-				text += " when BGPPeers exist for its peers, which are still used"
-			}
-			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{
-				Object: config.objectRef(),
-				Reason: model.NotServed,
-				Text:   text,
-			})
+			c.addReplacedConfigMap(l)
 		}
 	}
 
@@ -100,8 +92,23 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 	c.noteIgnored(l)
 }
 
-// populateFromConfigMap sets the pools of MetalLB's ConfigMap, or the default pools if there is no ConfigMap. newest is the present
-// configuration, and valid is the last one without an error; each may be nil.
+// addReplacedConfigMap adds the pools of a ConfigMap that IPAddressPools have replaced, and a note that asks the user
+// to delete it.
+func (c *Configuration) addReplacedConfigMap(l *model.LoadBalancing) {
+	ref := c.newestConfigMap.objectRef()
+	l.Pools = append(slices.Clip(l.Pools), c.validConfigMap.replacedPools()...)
+	l.Objects = append(slices.Clip(l.Objects), ref)
+
+	text := "IPAddressPools have taken the place of this ConfigMap, so Services only keep the addresses that they " +
+		"have from it; delete it"
+	if c.validConfigMap != nil && len(c.validConfigMap.peers) > 0 && c.bgp.usesConfigMapPeers {
+		text += " when BGPPeers exist for its peers, which are still used"
+	}
+	l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{Object: ref, Reason: model.NotServed, Text: text})
+}
+
+// populateFromConfigMap sets the pools from MetalLB's ConfigMap, or the default pools if there is no ConfigMap. newest
+// is the current version of the ConfigMap, and valid is the last one without an error. Either may be nil.
 func populateFromConfigMap(l *model.LoadBalancing, namespace string, defaults []model.Pool, newest, valid *PoolConfig) {
 	origin := "ConfigMap " + namespace + "/" + PoolConfigName
 	switch {
@@ -114,7 +121,8 @@ func populateFromConfigMap(l *model.LoadBalancing, namespace string, defaults []
 		return
 	}
 
-	l.Origin, l.Objects = origin, []model.ConfigObject{newest.objectRef()}
+	l.Origin = origin
+	l.Objects = []model.ConfigObject{newest.objectRef()}
 	if valid != nil {
 		l.Pools = valid.Pools
 		for _, text := range valid.Unused {

@@ -1,13 +1,17 @@
 package metallb
 
 const (
-	maxPoolRanges = 5_000 // of an IPAddressPool, or of MetalLB's ConfigMap
+	// maxPoolRanges limits the address ranges in an IPAddressPool, or in all pools of MetalLB's ConfigMap.
+	maxPoolRanges = 5_000
+	// maxCommunities limits the communities of a BGPAdvertisement, so that a route fits into one BGP message.
+	maxCommunities = 200
+	// maxDerivedSelectors limits the node selectors of a BGPPeer after the nodes of duplicate peers are excluded.
+	maxDerivedSelectors = 1_000
+)
 
-	maxCommunities      = 200   // of a BGPAdvertisement, so that a route fits into one BGP message
-	maxDerivedSelectors = 1_000 // of a BGPPeer, after the nodes of its duplicates were taken from it
-
-	// The sizes of the parts for BGP in MetalLB's ConfigMap, in keys and values. What an alias stands for counts again.
+// These limits apply to the BGP sections of MetalLB's ConfigMap. They count YAML nodes, with aliases expanded.
+const (
 	maxBGPConfigNodes = 100_000
 	maxBGPEntryNodes  = 5_000
-	minBGPEntryNodes  = 50 // a smaller entry counts as this
+	minBGPEntryNodes  = 50 // a smaller entry is counted as this size
 )

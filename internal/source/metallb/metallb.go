@@ -15,11 +15,11 @@ import (
 	"minato/internal/model"
 )
 
-// APIVersion is the API group and version of MetalLB's custom resources. Only those in the namespace of the pools
-// count, because whoever may write there may give away every address of the nodes' network.
+// APIVersion is the API group and version of MetalLB's custom resources. Only resources in the pool namespace take
+// effect, because anyone who can write them can assign any address of the nodes' network.
 const APIVersion = Group + "/v1beta1"
 
-// Group is the API group of Version.
+// Group is MetalLB's API group.
 const Group = "metallb.io"
 
 // IPAddressPool is MetalLB's custom resource for a pool.
@@ -37,13 +37,13 @@ type IPAddressPool struct {
 
 // ServiceAllocation is the part of an IPAddressPool that says which Services get addresses.
 type ServiceAllocation struct {
-	Priority           int                    `json:"priority"` // the lowest comes first, and 0 last
+	Priority           int                    `json:"priority"` // lower values come first, but 0 comes last
 	Namespaces         []string               `json:"namespaces"`
 	NamespaceSelectors []metav1.LabelSelector `json:"namespaceSelectors"`
 	ServiceSelectors   []metav1.LabelSelector `json:"serviceSelectors"`
 }
 
-// L2Advertisement is MetalLB's custom resource that has the addresses of pools announced by ARP and NDP.
+// L2Advertisement is MetalLB's custom resource for announcing the addresses of pools with ARP and NDP.
 type L2Advertisement struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -61,18 +61,18 @@ type L2Advertisement struct {
 	Status map[string]any `json:"status"`
 }
 
-// PoolObject is an IPAddressPool on its own: without its advertisements, and with the ranges that other pools may have.
+// PoolObject is a converted IPAddressPool. It has no advertisements yet, and its ranges may still overlap other pools.
 type PoolObject struct {
 	pool                 model.Pool
 	labels               map[string]string
 	created              time.Time
-	hasServiceAllocation bool // it comes before pools that serve everybody
+	hasServiceAllocation bool // such pools are tried before unrestricted ones
 	priority             int
-	namespaceSelectors   model.Selectors // besides those in pool
+	namespaceSelectors   model.Selectors // selects namespaces in addition to pool.Namespaces
 	err                  error
 }
 
-// AdvertisementObject is an L2Advertisement on its own.
+// AdvertisementObject is a converted L2Advertisement that has not been matched with pools yet.
 type AdvertisementObject struct {
 	object        model.ConfigObject
 	advertisement model.L2Advertisement
@@ -80,10 +80,11 @@ type AdvertisementObject struct {
 	err error
 }
 
-func (o *PoolObject) refAndError() (model.ConfigObject, error)          { return o.pool.Object, o.err }
+func (o *PoolObject) refAndError() (model.ConfigObject, error) { return o.pool.Object, o.err }
+
 func (o *AdvertisementObject) refAndError() (model.ConfigObject, error) { return o.object, o.err }
 
-// ConvertAddressPool converts an IPAddressPool. It is pure.
+// ConvertAddressPool validates and converts an IPAddressPool. It has no side effects.
 func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 	spec := &o.Spec
 	out := &PoolObject{
@@ -98,39 +99,40 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 		},
 	}
 
-	var errs [3]error
+	var addressesErr, namespacesErr, servicesErr error
 	if len(spec.Addresses) == 0 {
-		errs[2] = errors.New("spec.addresses is empty")
+		addressesErr = errors.New("spec.addresses is empty")
 	}
 
 	for i, s := range spec.Addresses {
 		r, err := model.ParseRange(s)
 		if err != nil {
-			errs[2] = fmt.Errorf("spec.addresses[%d]: %w", i, err)
+			addressesErr = fmt.Errorf("spec.addresses[%d]: %w", i, err)
 			break
 		}
 		out.pool.Ranges = append(out.pool.Ranges, r)
 	}
 
 	if len(spec.Addresses) > maxPoolRanges {
-		errs[2] = fmt.Errorf("spec.addresses has more than %d ranges; join some of them", maxPoolRanges)
+		addressesErr = fmt.Errorf("spec.addresses has more than %d ranges; join some of them", maxPoolRanges)
 	}
 
 	if a := spec.ServiceAllocation; a != nil {
 		out.hasServiceAllocation = true
 		out.priority = a.Priority
-		out.namespaceSelectors, errs[0] = convertSelectors("spec.serviceAllocation.namespaceSelectors", a.NamespaceSelectors)
-		out.pool.Services, errs[1] = convertSelectors("spec.serviceAllocation.serviceSelectors", a.ServiceSelectors)
+		out.namespaceSelectors, namespacesErr = convertSelectors("spec.serviceAllocation.namespaceSelectors",
+			a.NamespaceSelectors)
+		out.pool.Services, servicesErr = convertSelectors("spec.serviceAllocation.serviceSelectors", a.ServiceSelectors)
 		if len(a.Namespaces)+len(a.NamespaceSelectors) > 0 {
 			out.pool.Namespaces = append([]string{}, a.Namespaces...)
 		}
 	}
 
-	out.err = cmp.Or(errs[:]...)
+	out.err = cmp.Or(namespacesErr, servicesErr, addressesErr)
 	return out
 }
 
-// ConvertL2Advertisement converts an L2Advertisement. It is pure.
+// ConvertL2Advertisement validates and converts an L2Advertisement. It has no side effects.
 func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 	spec := &o.Spec
 	out := &AdvertisementObject{
@@ -145,6 +147,7 @@ func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 	a.Nodes, errs[1] = convertSelectors("spec.nodeSelectors", spec.NodeSelectors)
 	a.Services, errs[2] = convertSelectors("spec.serviceSelectors", spec.ServiceSelectors)
 	out.err = cmp.Or(errs[:]...)
+
 	for _, p := range spec.PreferredNodeSelectors {
 		s, err := convertSelectors("spec.preferredNodeSelectors", []metav1.LabelSelector{p.Preference})
 		if err != nil {
@@ -156,7 +159,8 @@ func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 	return out
 }
 
-// DecodeAddressPool is ConvertAddressPool for an object without a Go type. One that does not fit the type is invalid.
+// DecodeAddressPool is like ConvertAddressPool for an unstructured object. decodeErr reports unknown fields and fields
+// of the wrong type. Only a wrong type makes the pool invalid.
 func DecodeAddressPool(u *unstructured.Unstructured) (_ *PoolObject, decodeErr error) {
 	var o IPAddressPool
 	unknown, err := decodeCustomResource(u.Object, &o)
@@ -166,7 +170,8 @@ func DecodeAddressPool(u *unstructured.Unstructured) (_ *PoolObject, decodeErr e
 	return ConvertAddressPool(&o), errors.Join(unknown...)
 }
 
-// DecodeL2Advertisement is Advertisement for an object without a Go type. One that does not fit the type is invalid.
+// DecodeL2Advertisement is like ConvertL2Advertisement for an unstructured object. decodeErr reports unknown fields and
+// fields of the wrong type. Only a wrong type makes the advertisement invalid.
 func DecodeL2Advertisement(u *unstructured.Unstructured) (_ *AdvertisementObject, decodeErr error) {
 	var o L2Advertisement
 	unknown, err := decodeCustomResource(u.Object, &o)
@@ -176,7 +181,7 @@ func DecodeL2Advertisement(u *unstructured.Unstructured) (_ *AdvertisementObject
 	return ConvertL2Advertisement(&o), errors.Join(unknown...)
 }
 
-// convertSelectors converts the label selectors of a field.
+// convertSelectors converts Kubernetes label selectors to the model's form. field names them in errors.
 func convertSelectors(field string, labelSelectors []metav1.LabelSelector) (out model.Selectors, err error) {
 	for i := range labelSelectors {
 		s, err := metav1.LabelSelectorAsSelector(&labelSelectors[i])
@@ -188,19 +193,20 @@ func convertSelectors(field string, labelSelectors []metav1.LabelSelector) (out 
 		var selector model.Selector
 		for _, r := range requirements {
 			op := r.Operator()
+			values := r.ValuesUnsorted()
+			slices.Sort(values)
 			selector = append(selector, model.Requirement{
 				Key:    r.Key(),
-				Values: r.ValuesUnsorted(),
+				Values: values,
 				Not:    op == selection.NotIn || op == selection.DoesNotExist,
 			})
-			slices.Sort(selector[len(selector)-1].Values)
 		}
 		out = append(out, selector)
 	}
 	return out, nil
 }
 
-// Versions returns the versions of a kind that minato reads, the newest first.
+// Versions returns the API versions of a kind that minato reads, newest first.
 func Versions(kind string) []string {
 	if kind == "BGPPeer" {
 		return []string{"v1beta2", "v1beta1"}
@@ -221,12 +227,12 @@ func unstructuredRef(u *unstructured.Unstructured) model.ConfigObject {
 	return newObjectRef(u.GetKind(), u)
 }
 
-// InvalidPool stands for an IPAddressPool that cannot be read.
+// InvalidPool returns a placeholder for an IPAddressPool that cannot be decoded.
 func InvalidPool(o model.ConfigObject, err error) *PoolObject {
 	return &PoolObject{pool: model.Pool{Name: o.Name.Name, Object: o}, err: err}
 }
 
-// InvalidAdvertisement stands for an L2Advertisement that cannot be read.
+// InvalidAdvertisement returns a placeholder for an L2Advertisement that cannot be decoded.
 func InvalidAdvertisement(o model.ConfigObject, err error) *AdvertisementObject {
 	return &AdvertisementObject{object: o, err: err}
 }

@@ -16,38 +16,44 @@ import (
 	"minato/internal/text/redact"
 )
 
-// The ConfigMap that MetalLB read up to v0.12 (its internal/config/config.go), and the key in it. The namespace is the
-// default for all pools.
+// These constants locate the ConfigMap that MetalLB read up to v0.12 (see its internal/config/config.go).
+// PoolConfigNamespace is also the default namespace for the custom resources.
 const (
 	PoolConfigNamespace = "metallb-system"
 	PoolConfigName      = "config"
 	poolConfigKey       = "config"
 )
 
-// PoolConfig is the pools and the peers of one configuration. With an Err there are none.
+// PoolConfig holds the pools and peers from one version of MetalLB's ConfigMap. If Err is set, it has neither.
 type PoolConfig struct {
 	Pools  []model.Pool
-	Unused []string // parts that are valid and have no effect
-	Err    error    // with the line, for the user
-	// BGPErrors are the errors in the parts for BGP. Unlike Err, they leave the pools and the other entries usable.
+	Unused []string // notes about parts that are valid but have no effect
+	Err    error    // shown to the user; includes the line number
+	// BGPErrors are the errors in the BGP sections. Unlike Err, they leave the pools and the other entries usable.
 	BGPErrors []string
 
-	Name                    model.ObjectName // of the ConfigMap
+	Name                    model.ObjectName // the ConfigMap's name
 	UID                     string
 	peers, profiles, routes []*BGPObject
 }
 
-// shouldReplace reports whether c takes the place of the configuration in force; each may be nil. A mistake in an entry for
-// BGP must not end its session, so c then replaces no configuration that is free of errors.
+// shouldReplace reports whether c should replace the active configuration. Either may be nil. A version with BGP errors
+// does not replace one without, so that a mistake in an entry does not close its session.
 func (c *PoolConfig) shouldReplace(active *PoolConfig) bool {
-	return c == nil || (c.Err == nil && (len(c.BGPErrors) == 0 || active == nil || len(active.BGPErrors) > 0))
+	if c == nil {
+		return true
+	}
+	if c.Err != nil {
+		return false
+	}
+	return len(c.BGPErrors) == 0 || active == nil || len(active.BGPErrors) > 0
 }
 
 func (c *PoolConfig) objectRef() model.ConfigObject {
 	return model.ConfigObject{APIVersion: "v1", Kind: "ConfigMap", Name: c.Name, UID: c.UID}
 }
 
-// parseConfigMap reads MetalLB's ConfigMap. It is pure.
+// parseConfigMap parses MetalLB's ConfigMap. It has no side effects.
 func parseConfigMap(o *corev1.ConfigMap) *PoolConfig {
 	text, ok := o.Data[poolConfigKey]
 	if !ok {
@@ -70,7 +76,7 @@ func parseConfigMap(o *corev1.ConfigMap) *PoolConfig {
 	return p.config
 }
 
-// parseYAML reads the text strictly. An unknown key is an error, because it may be the one that matters.
+// parseYAML parses the configuration strictly. An unknown key is an error, because it may be an important setting.
 func (p *poolParser) parseYAML(text string) error {
 	decoder := yaml.NewDecoder(strings.NewReader(text))
 	document, err := nextDocument(decoder)
@@ -92,6 +98,7 @@ func (p *poolParser) parseYAML(text string) error {
 	}
 
 	p.parseBGP()
+
 	const ignored = "only the first YAML document is read; put everything into it" // as in MetalLB
 	if extraDocument, err := nextDocument(decoder); err == nil {
 		p.noteUnused(extraDocument, ignored)
@@ -101,7 +108,7 @@ func (p *poolParser) parseYAML(text string) error {
 	return nil
 }
 
-// nextDocument returns the content of the next document that has any. At the end, the error is io.EOF.
+// nextDocument returns the root node of the next YAML document that is not empty, or io.EOF if there is none.
 func nextDocument(d *yaml.Decoder) (*yaml.Node, error) {
 	for {
 		var document yaml.Node
@@ -117,17 +124,19 @@ func nextDocument(d *yaml.Decoder) (*yaml.Node, error) {
 // poolParser builds a PoolConfig.
 type poolParser struct {
 	config     *PoolConfig
-	rangeCount int // of all pools
+	rangeCount int // address ranges in all pools so far
 
-	created      time.Time // of the ConfigMap
+	created      time.Time // the ConfigMap's creation time
 	bgp          bgpSections
-	bgpNodeCount int // of the entries for BGP
+	bgpNodeCount int // YAML nodes in the BGP entries so far
 }
 
+// noteUnused records that the part of the configuration at n has no effect.
 func (p *poolParser) noteUnused(n *yaml.Node, format string, v ...any) {
 	p.config.Unused = append(p.config.Unused, fmt.Sprintf("line %d: %s", n.Line, fmt.Sprintf(format, v...)))
 }
 
+// parsePool parses one entry of address-pools, and adds it to the configuration.
 func (p *poolParser) parsePool(n *yaml.Node) error {
 	pool := model.Pool{AutoAssign: true, Object: p.config.objectRef()}
 	var protocol string
@@ -174,7 +183,7 @@ func (p *poolParser) parsePool(n *yaml.Node) error {
 	return err
 }
 
-// addRange adds one entry of addresses. Ranges that overlap are an error, as in MetalLB.
+// addRange parses one entry of a pool's addresses. As in MetalLB, overlapping ranges are an error.
 func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 	var s string
 	if err := decodeScalar(&s)(n); err != nil {
@@ -191,6 +200,7 @@ func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 		return errorAt(n, "there are more than %d ranges; join some of them", maxPoolRanges)
 	}
 
+	// Compare with all earlier pools, and then with this pool itself.
 	for i := range len(p.config.Pools) + 1 {
 		other := pool
 		if i < len(p.config.Pools) {
@@ -207,8 +217,8 @@ func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 	return nil
 }
 
-// ConfigMapConverter returns a pure function that converts the ConfigMap PoolConfigName of a namespace; ok is false for
-// any other.
+// ConfigMapConverter returns a pure function that parses the ConfigMap named PoolConfigName in namespace. For any other
+// ConfigMap, the function returns false.
 func ConfigMapConverter(namespace string) func(*corev1.ConfigMap) (c *PoolConfig, ok bool) {
 	return func(o *corev1.ConfigMap) (*PoolConfig, bool) {
 		if o.Namespace != namespace || o.Name != PoolConfigName {
@@ -218,8 +228,8 @@ func ConfigMapConverter(namespace string) func(*corev1.ConfigMap) (c *PoolConfig
 	}
 }
 
-// replacedPools returns the pools for a time in which others take their place. Without them, a Service would lose its
-// address if its new pool is not the first one that is created.
+// replacedPools returns copies of the pools marked as Replaced, for use while IPAddressPools take over. Without them, a
+// Service would lose its address unless its new pool happened to be created first.
 func (c *PoolConfig) replacedPools() (pools []model.Pool) {
 	if c == nil {
 		return nil

@@ -9,18 +9,18 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Strict reading of a small YAML language. It is not the library's own, because its errors name Go types, and a user
-// wants to know the line and the key.
+// This file implements strict decoding for a small subset of YAML. The library's strict mode is not used, because its
+// errors name Go types, and users need the line and the key.
 
-// nodeDecoder takes the value of one key.
+// nodeDecoder decodes one YAML node: the value of a key, or an item of a list.
 type nodeDecoder func(*yaml.Node) error
 
-// errorAt is an error with the line of n. It may wrap another.
+// errorAt is like fmt.Errorf, but prefixes the message with the line of n.
 func errorAt(n *yaml.Node, format string, v ...any) error {
 	return fmt.Errorf("line %d: "+format, append([]any{n.Line}, v...)...)
 }
 
-// resolveAlias returns what an alias stands for, or else n.
+// resolveAlias returns the target of n if n is an alias, and n otherwise.
 func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias
@@ -37,8 +37,8 @@ func isEmpty(n *yaml.Node) bool {
 	return n.Tag == "!!null" || (n.Kind != yaml.ScalarNode && len(n.Content) == 0)
 }
 
-// redactKey shortens an unknown key. If the space after a colon is missing, it includes the value, which may be a
-// password.
+// redactKey truncates an unknown key for use in a message. If the space after a colon is missing, the key includes the
+// value, which may be a password.
 func redactKey(key string) string {
 	if i := strings.IndexAny(key, ":= "); i >= 0 {
 		return key[:i+1] + "..."
@@ -46,14 +46,21 @@ func redactKey(key string) string {
 	return key
 }
 
-// storeNode stores the value of a key, to read it later.
-func storeNode(to **yaml.Node) nodeDecoder { return func(n *yaml.Node) error { *to = n; return nil } }
+// storeNode returns a nodeDecoder that saves the node in *to, so that it can be decoded later.
+func storeNode(to **yaml.Node) nodeDecoder {
+	return func(n *yaml.Node) error {
+		*to = n
+		return nil
+	}
+}
 
-// decodeMapping reads a mapping: each key must be known and may be there once.
+// decodeMapping passes each value of a mapping to the decoder for its key. Unknown and duplicate keys are errors.
+// description names the mapping in errors.
 func decodeMapping(n *yaml.Node, description string, decoders map[string]nodeDecoder) error {
 	n = resolveAlias(n)
 	if n.Kind != yaml.MappingNode {
-		return errorAt(n, "%s must be a mapping with the keys %s", description, strings.Join(slices.Sorted(maps.Keys(decoders)), ", "))
+		return errorAt(n, "%s must be a mapping with the keys %s", description,
+			strings.Join(slices.Sorted(maps.Keys(decoders)), ", "))
 	}
 
 	seen := map[string]bool{}
@@ -67,6 +74,7 @@ func decodeMapping(n *yaml.Node, description string, decoders map[string]nodeDec
 		case seen[key.Value]:
 			return errorAt(key, "key %q is there twice", key.Value)
 		}
+
 		seen[key.Value] = true
 		if err := decode(value); err != nil {
 			return err
@@ -75,7 +83,7 @@ func decodeMapping(n *yaml.Node, description string, decoders map[string]nodeDec
 	return nil
 }
 
-// decodeList reads a list. One without content is empty.
+// decodeList calls decodeItem for each item of a list. A null value counts as an empty list.
 func decodeList(n *yaml.Node, description string, decodeItem nodeDecoder) error {
 	n = resolveAlias(n)
 	if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
@@ -84,15 +92,16 @@ func decodeList(n *yaml.Node, description string, decodeItem nodeDecoder) error 
 	if n.Kind != yaml.SequenceNode {
 		return errorAt(n, "%s must be a list", description)
 	}
-	for _, i := range n.Content {
-		if err := decodeItem(i); err != nil {
+
+	for _, item := range n.Content {
+		if err := decodeItem(item); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// decodeScalar reads a value of a simple type.
+// decodeScalar returns a nodeDecoder that decodes a string or a boolean into *to.
 func decodeScalar[T string | bool](to *T) nodeDecoder {
 	return func(n *yaml.Node) error {
 		if n.Kind != yaml.ScalarNode || n.Decode(to) != nil {
