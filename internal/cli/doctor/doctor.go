@@ -33,12 +33,13 @@ type Options struct {
 	StateDir    string // need not exist yet
 	RootCommand string // optional: the command that repeats the checks as root
 	APIPort     uint16
-	Running     bool // the instance is already running, so its own ports and files are no problem
+	Running     bool // the instance is running, so its own ports and files are not conflicts
 
 	HostIsNode bool // this machine itself is the node
 }
 
-// check examines one thing. An error becomes a warning that the check was not possible.
+// check examines one property of the machine. If run returns an error, the result is a warning that the check could not
+// be performed.
 type check struct {
 	name  string
 	quick bool // cheap enough for every start
@@ -46,49 +47,51 @@ type check struct {
 }
 
 var checks = []check{
-	{"kernel", true, checkKernelVersion},
-	{"privileges", true, checkPrivileges},
-	{"nf_tables", true, checkServiceFeatures}, // an upgrade of the kernel can take modules away
-	{"links", true, checkNodeFeatures},
-	{"containerd", true, checkContainerd},
-	{"cgroups", true, checkCgroups},
-	{"memory", true, checkMemory},
-	{"disk", true, checkDisk},
-	{"limits", true, checkLimits},
-	{"clock", true, checkClock},
-	{"forwarding", true, checkIPForwarding},
-	{"ranges", false, checkAddressRanges},
-	{"firewall", false, checkFirewalls},
-	{"saved rules", false, CheckSavedTables},
-	{"port 10250", true, checkKubeletPort},
-	{"port 80", false, checkHTTPPorts},
-	{"API port", false, checkAPIPort},
+	{name: "kernel", quick: true, run: checkKernelVersion},
+	{name: "privileges", quick: true, run: checkPrivileges},
+	{name: "nf_tables", quick: true, run: checkServiceFeatures}, // a kernel upgrade can remove modules
+	{name: "links", quick: true, run: checkNodeFeatures},
+	{name: "containerd", quick: true, run: checkContainerd},
+	{name: "cgroups", quick: true, run: checkCgroups},
+	{name: "memory", quick: true, run: checkMemory},
+	{name: "disk", quick: true, run: checkDisk},
+	{name: "limits", quick: true, run: checkLimits},
+	{name: "clock", quick: true, run: checkClock},
+	{name: "forwarding", quick: true, run: checkIPForwarding},
+	{name: "ranges", run: checkAddressRanges},
+	{name: "firewall", run: checkFirewalls},
+	{name: "saved rules", run: CheckSavedTables},
+	{name: "port 10250", quick: true, run: checkKubeletPort},
+	{name: "port 80", run: checkHTTPPorts},
+	{name: "API port", run: checkAPIPort},
 }
 
-// Run makes all checks. The basic ones come first.
+// Run performs all checks, starting with the most basic ones.
 func Run(ctx context.Context, sys System, opts Options) []Finding {
 	return runChecks(ctx, sys, opts, func(check) bool { return true })
 }
 
-// RunQuick makes the cheap checks, for every start. There, only findings with level Fail matter.
+// RunQuick performs the checks that are cheap enough for every start. At startup, only findings with level Fail matter.
 func RunQuick(ctx context.Context, sys System, opts Options) []Finding {
 	return runChecks(ctx, sys, opts, func(c check) bool { return c.quick })
 }
 
-// CheckKernel fails if the kernel is too old, or denies what minato needs. Anything else would then fail with errors
-// that do not name this cause.
+// CheckKernel returns an error if the kernel is too old or denies the privileges that minato needs. Without this check,
+// later steps would fail with errors that hide the cause.
 func CheckKernel(ctx context.Context) error {
-	return FatalError(runChecks(ctx, Host{}, Options{}, func(c check) bool {
-		return c.name == "kernel" || c.name == "privileges"
-	}))
+	isKernelCheck := func(c check) bool { return c.name == "kernel" || c.name == "privileges" }
+	findings := runChecks(ctx, Host{}, Options{}, isKernelCheck)
+	return FatalError(findings)
 }
 
+// runChecks performs the checks that include selects, and returns one finding for each.
 func runChecks(ctx context.Context, sys System, opts Options, include func(check) bool) []Finding {
 	var findings []Finding
 	for _, c := range checks {
 		if !include(c) {
 			continue
 		}
+
 		f, err := c.run(ctx, sys, opts)
 		if err != nil {
 			f = Finding{

@@ -16,24 +16,25 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Feature is a kernel feature with the result of trying it.
+// Feature is a kernel feature and the result of probing for it.
 type Feature struct {
 	Name         string
-	Module       string // the kernel module that has it, if any
-	KernelOption string // that builds the module, without CONFIG_
-	Impact       string // the consequence if it is missing; empty if no instance can run then
-	Fix          string // for a feature without a module
+	Module       string // the kernel module that provides it, if any
+	KernelOption string // the build option for the module, without the prefix CONFIG_
+	Impact       string // the consequence if it is missing; empty if the feature is required
+	Fix          string // advice for a feature that has no module
 	Err          error
 }
 
 func checkServiceFeatures(_ context.Context, s System, _ Options) (Finding, error) {
 	return evaluateFeatures(s, s.ProbeServiceFeatures())
 }
+
 func checkNodeFeatures(_ context.Context, s System, _ Options) (Finding, error) {
 	return evaluateFeatures(s, s.ProbeNodeFeatures())
 }
 
-// evaluateFeatures fails if a needed feature is missing, and warns of the other missing ones.
+// evaluateFeatures fails if a required feature is missing, and warns if only optional ones are.
 func evaluateFeatures(s System, probed []Feature) (Finding, error) {
 	var working []string
 	var missingRequired, missingOptional []Feature
@@ -54,11 +55,13 @@ func evaluateFeatures(s System, probed []Feature) (Finding, error) {
 	case len(missingRequired) > 0:
 		return failFinding(suggestFix(s, missingRequired), "missing: %s", describeMissing(missingRequired))
 	case len(missingOptional) > 0:
-		return warnFinding(suggestFix(s, missingOptional), "%s; missing: %s", strings.Join(working, ", "), describeMissing(missingOptional))
+		return warnFinding(suggestFix(s, missingOptional), "%s; missing: %s", strings.Join(working, ", "),
+			describeMissing(missingOptional))
 	}
 	return okFinding("%s", strings.Join(working, ", "))
 }
 
+// describeMissing lists the missing features with their impact, followed by the error of the first one.
 func describeMissing(missing []Feature) string {
 	var names []string
 	for _, f := range missing {
@@ -70,19 +73,22 @@ func describeMissing(missing []Feature) string {
 	return strings.Join(names, ", ") + ": " + missing[0].Err.Error()
 }
 
-// suggestFix advises modprobe only for modules that are absent, and that the kernel may have.
+// suggestFix returns advice on how to get the missing features. It suggests modprobe only for modules that are not
+// loaded and that the kernel may have been built with.
 func suggestFix(s System, missing []Feature) string {
 	var modprobes, options, unbuiltOptions, advice []string
 	config := readKernelConfig(s)
 	for _, f := range missing {
-		switch option := "CONFIG_" + f.KernelOption; {
+		option := "CONFIG_" + f.KernelOption
+		switch {
 		case f.Fix != "":
 			return f.Fix
-		case !nfnl.IsUnsupported(f.Err) || f.Module == "":
+		case !nfnl.IsUnsupported(f.Err) || f.Module == "": // not caused by a missing module
 		case config != "" && !strings.Contains(config, "\n"+option+"="):
 			unbuiltOptions = append(unbuiltOptions, option)
 		default:
-			modprobes, options = append(modprobes, "modprobe "+f.Module), append(options, option)
+			modprobes = append(modprobes, "modprobe "+f.Module)
+			options = append(options, option)
 		}
 	}
 
@@ -91,7 +97,8 @@ func suggestFix(s System, missing []Feature) string {
 	}
 
 	if len(modprobes) > 0 {
-		load := strings.Join(modprobes, "; ") + " (as root and outside of containers; reboot first if the kernel was upgraded)"
+		load := strings.Join(modprobes,
+			"; ") + " (as root and outside of containers; reboot first if the kernel was upgraded)"
 		if config == "" {
 			load += ", or use a kernel with " + strings.Join(options, ", ")
 		}
@@ -102,7 +109,7 @@ func suggestFix(s System, missing []Feature) string {
 		"no module is missing; try a newer kernel, and report this error with the output of `uname -a`")
 }
 
-// readKernelConfig returns the options with which the running kernel was built; empty if the machine does not tell.
+// readKernelConfig returns the build configuration of the running kernel, or "" if it is not available.
 func readKernelConfig(s System) string {
 	packed, _ := s.ReadFile("/proc/config.gz")
 	if r, err := gzip.NewReader(bytes.NewReader(packed)); err == nil {
@@ -110,6 +117,7 @@ func readKernelConfig(s System) string {
 			return string(text)
 		}
 	}
+
 	release, _ := s.ReadFile("/proc/sys/kernel/osrelease")
 	text, _ := s.ReadFile("/boot/config-" + strings.TrimSpace(string(release)))
 	return string(text)

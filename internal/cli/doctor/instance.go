@@ -13,8 +13,8 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// InstanceFindings returns what the instance behind a control socket has observed and cannot repair, for the parts that
-// depend on the machine.
+// InstanceFindings asks the running instance at a control socket for the problems that it cannot fix itself. It returns
+// only those in components that depend on the machine.
 func InstanceFindings(ctx context.Context, socket string) (findings []Finding) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

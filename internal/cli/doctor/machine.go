@@ -21,28 +21,34 @@ import (
 // MinFreeDiskBytes is the free disk space, in bytes, that an instance needs to start.
 const MinFreeDiskBytes = 256 << 20
 
-// The minimum for an instance to run, and the recommended values.
+// The minimum requirements for running an instance.
 const (
-	minContainerdVersion                   = "1.6"
-	minMemoryBytes, recommendedMemoryBytes = 384 << 20, 768 << 20
-	recommendedDiskBytes                   = 2 << 30
-	recommendedInotifyInstances            = 128
-	recommendedOpenFiles                   = 16384
+	minContainerdVersion = "1.6"
+	minMemoryBytes       = 384 << 20
+)
+
+// Values below these cause a warning.
+const (
+	recommendedMemoryBytes      = 768 << 20
+	recommendedDiskBytes        = 2 << 30
+	recommendedInotifyInstances = 128
+	recommendedOpenFiles        = 16384
 )
 
 func checkKernelVersion(_ context.Context, s System, _ Options) (Finding, error) {
-	b, err := s.ReadFile("/proc/sys/kernel/osrelease")
+	data, err := s.ReadFile("/proc/sys/kernel/osrelease")
 	if err != nil {
 		return Finding{}, err
 	}
-	release := strings.TrimSpace(string(b))
+	release := strings.TrimSpace(string(data))
 	if version.IsOlder(release, version.MinimumKernel) {
 		return failFinding("boot Linux "+version.MinimumKernel+" or newer", "Linux %s", release)
 	}
 	return okFinding("Linux %s", release)
 }
 
-// checkPrivileges looks at the limits that also hold for root, so it gives the same answer to every user.
+// checkPrivileges checks the capability bounding set and the cgroup mounts. These restrict root too, so the result is
+// the same for every user.
 func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 	const fixPrivileged = "in a container, start the container with --privileged (Compose: privileged: true)"
 	status, err := s.ReadFile("/proc/self/status")
@@ -55,7 +61,8 @@ func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 	if _, err := fmt.Sscanf(line, "%x", &boundingSet); err != nil {
 		return Finding{}, fmt.Errorf("read the capabilities: %w", err)
 	}
-	if needed := uint64(1<<unix.CAP_SYS_ADMIN | 1<<unix.CAP_NET_ADMIN); boundingSet&needed != needed {
+	const needed uint64 = 1<<unix.CAP_SYS_ADMIN | 1<<unix.CAP_NET_ADMIN
+	if boundingSet&needed != needed {
 		return failFinding(fixPrivileged, "even root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN")
 	}
 
@@ -64,10 +71,12 @@ func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 		return Finding{}, err
 	}
 
-	readOnly := map[string]bool{} // systemd protects the tmpfs above the hierarchies of version 1
+	// With cgroup v1, systemd mounts the tmpfs above the hierarchies read-only, which is harmless.
+	readOnly := map[string]bool{}
 	for line := range strings.Lines(string(mounts)) {
-		if f := strings.Fields(line); len(f) > 3 {
-			readOnly[f[1]] = f[2] != "tmpfs" && strings.HasPrefix(f[3]+",", "ro,")
+		if fields := strings.Fields(line); len(fields) > 3 {
+			mountPoint, fsType, options := fields[1], fields[2], fields[3]
+			readOnly[mountPoint] = fsType != "tmpfs" && strings.HasPrefix(options+",", "ro,")
 		}
 	}
 
@@ -114,11 +123,12 @@ func checkContainerd(ctx context.Context, s System, _ Options) (Finding, error) 
 const fixEnableMemoryCgroup = "add cgroup_enable=memory to the kernel's command line and reboot (on a Raspberry Pi: " +
 	"/boot/firmware/cmdline.txt)"
 
-// checkCgroups supports both layouts: version 2 lists the available controllers, version 1 all that the kernel knows.
+// checkCgroups checks that the memory controller is available. It reads cgroup.controllers for cgroup v2, and falls
+// back to /proc/cgroups for v1.
 func checkCgroups(_ context.Context, s System, _ Options) (Finding, error) {
 	layout := "version 2"
-	b, err := s.ReadFile("/sys/fs/cgroup/cgroup.controllers")
-	controllers := strings.Fields(string(b))
+	data, err := s.ReadFile("/sys/fs/cgroup/cgroup.controllers")
+	controllers := strings.Fields(string(data))
 	switch {
 	case isRootless(s) && err == nil:
 		return checkRootlessCgroups(s, controllers)
@@ -126,12 +136,12 @@ func checkCgroups(_ context.Context, s System, _ Options) (Finding, error) {
 		return failFinding(fixUseCgroupV2, "version 1, which rootless containers cannot use")
 	case err != nil:
 		layout = "version 1"
-		if b, err = s.ReadFile("/proc/cgroups"); err != nil {
+		if data, err = s.ReadFile("/proc/cgroups"); err != nil {
 			return Finding{}, err
 		}
-		for line := range strings.Lines(string(b)) { // subsys_name hierarchy num_cgroups enabled
-			if v := strings.Fields(line); len(v) == 4 && v[3] == "1" {
-				controllers = append(controllers, v[0])
+		for line := range strings.Lines(string(data)) { // subsys_name hierarchy num_cgroups enabled
+			if fields := strings.Fields(line); len(fields) == 4 && fields[3] == "1" {
+				controllers = append(controllers, fields[0])
 			}
 		}
 	}
@@ -143,15 +153,15 @@ func checkCgroups(_ context.Context, s System, _ Options) (Finding, error) {
 }
 
 func checkMemory(_ context.Context, s System, opts Options) (Finding, error) {
-	b, err := s.ReadFile("/proc/meminfo")
+	meminfo, err := s.ReadFile("/proc/meminfo")
 	if err != nil {
 		return Finding{}, err
 	}
 
 	var available uint64
-	for line := range strings.Lines(string(b)) {
-		if v := strings.Fields(line); len(v) == 3 && v[0] == "MemAvailable:" {
-			kilobytes, err := strconv.ParseUint(v[1], 10, 64)
+	for line := range strings.Lines(string(meminfo)) {
+		if fields := strings.Fields(line); len(fields) == 3 && fields[0] == "MemAvailable:" {
+			kilobytes, err := strconv.ParseUint(fields[1], 10, 64)
 			if err != nil {
 				return Finding{}, err
 			}
@@ -186,25 +196,27 @@ func checkDisk(_ context.Context, s System, opts Options) (Finding, error) {
 
 	switch {
 	case readOnly:
-		return failFinding("mount it writable, or choose another directory with --state-dir", "%s is on a read-only file system",
+		return failFinding("mount it writable, or choose another directory with --state-dir",
+			"%s is on a read-only file system",
 			opts.StateDir)
 	case free < MinFreeDiskBytes:
 		return failFinding("free some space, or choose another directory with --state-dir",
 			"%s free for %s, but at least %s is needed", formatBytes(free), opts.StateDir, formatBytes(MinFreeDiskBytes))
 	case free < recommendedDiskBytes:
-		return warnFinding("free some space for images, or choose another directory with --state-dir", "%s free for %s", formatBytes(free),
+		return warnFinding("free some space for images, or choose another directory with --state-dir",
+			"%s free for %s", formatBytes(free),
 			opts.StateDir)
 	}
 	return okFinding("%s free for %s", formatBytes(free), opts.StateDir)
 }
 
 func checkLimits(_ context.Context, s System, _ Options) (Finding, error) {
-	b, err := s.ReadFile("/proc/sys/fs/inotify/max_user_instances")
+	data, err := s.ReadFile("/proc/sys/fs/inotify/max_user_instances")
 	if err != nil {
 		return Finding{}, err
 	}
 
-	instances, err := strconv.Atoi(strings.TrimSpace(string(b)))
+	instances, err := strconv.Atoi(strings.TrimSpace(string(data)))
 	if err != nil {
 		return Finding{}, err
 	}
@@ -224,19 +236,15 @@ func checkLimits(_ context.Context, s System, _ Options) (Finding, error) {
 	return okFinding("%d open files, %d inotify instances", files, instances)
 }
 
-// checkClock compares the time with the instance's CA certificate, if it exists. On a board without a battery, the clock may
-// start in the past. The cluster runs then, but the certificates of registries are not yet valid.
+// checkClock checks that the clock is plausible and synchronized. On a board without a battery, the clock may start in
+// the past. The cluster still runs then, but the certificates of registries are not valid yet.
 func checkClock(_ context.Context, s System, opts Options) (Finding, error) {
 	now := s.Now()
 	const fixSetClock = "image pulls and older copies of the kubeconfig can fail; " +
 		"set the clock: timedatectl set-ntp true, or date -s"
-	if b, err := s.ReadFile(filepath.Join(opts.StateDir, "pki", "ca.pem")); err == nil {
-		if p, _ := pem.Decode(b); p != nil {
-			if ca, err := x509.ParseCertificate(p.Bytes); err == nil && now.Before(ca.NotBefore) {
-				return warnFinding(fixSetClock, "%s is before the instance was created, %s", now.UTC().Format(time.DateTime),
-					ca.NotBefore.UTC().Format(time.DateTime))
-			}
-		}
+	if ca := readInstanceCA(s, opts.StateDir); ca != nil && now.Before(ca.NotBefore) {
+		return warnFinding(fixSetClock, "%s is before the instance was created, %s", now.UTC().Format(time.DateTime),
+			ca.NotBefore.UTC().Format(time.DateTime))
 	}
 
 	if now.Year() < 2025 {
@@ -252,4 +260,23 @@ func checkClock(_ context.Context, s System, opts Options) (Finding, error) {
 			now.UTC().Format(time.DateTime))
 	}
 	return okFinding("%s UTC, synchronized", now.UTC().Format(time.DateTime))
+}
+
+// readInstanceCA returns the instance's CA certificate, or nil if it is missing or invalid.
+func readInstanceCA(s System, stateDir string) *x509.Certificate {
+	data, err := s.ReadFile(filepath.Join(stateDir, "pki", "ca.pem"))
+	if err != nil {
+		return nil
+	}
+
+	block, _ := pem.Decode(data)
+	if block == nil {
+		return nil
+	}
+
+	ca, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil
+	}
+	return ca
 }

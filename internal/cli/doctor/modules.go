@@ -17,21 +17,23 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// module is a kernel module of netfilter, with a rule that needs it.
+// module is a netfilter kernel module, with a rule that the kernel accepts only if the module is available.
 type module struct {
 	name, kernelOption string
-	chainType          string // the type of the rule's chain
+	chainType          string // "filter" or "nat"
 	rule               []nfnl.Expr
-	impact             string // as in Feature
+	impact             string // see Feature.Impact
 }
 
+// toFeature returns the module as a Feature, with err as the result of probing it.
 func (m module) toFeature(err error) Feature {
 	return Feature{Name: "module " + m.name, Module: m.name, KernelOption: m.kernelOption, Impact: m.impact, Err: err}
 }
 
 var nfTablesModule = module{name: "nf_tables", kernelOption: "NF_TABLES", chainType: "filter"}
 
-// netfilterModules lists the modules that minato's rules need. One without a rule brings the type of chain for those after it.
+// netfilterModules lists the modules that minato's rules need. A module without a rule provides the chain type that the
+// modules after it depend on.
 func netfilterModules(f nfnl.Family) []module {
 	r := nfnl.R(0)
 	ip := "ipv4"
@@ -41,20 +43,36 @@ func netfilterModules(f nfnl.Family) []module {
 		addr = nfnl.Immediate(r, make([]byte, 16))
 	}
 
-	const iptables = "minato cannot open the firewall of iptables, ufw or Docker"
 	return []module{
 		nfTablesModule,
-		{"nft_counter", "NFT_COUNTER", "filter", []nfnl.Expr{nfnl.Counter()}, ""}, // part of nf_tables from Linux 5.17 on
-		{"nft_ct", "NFT_CT", "filter", []nfnl.Expr{nfnl.Ct(nfnl.CtState, r)}, ""},
-		{"nft_numgen", "NFT_NUMGEN", "filter", []nfnl.Expr{nfnl.Random(2, r)}, ""},
-		{"nft_reject_" + ip, "NFT_REJECT", "filter", []nfnl.Expr{nfnl.RejectPortUnreachable(f)}, ""},
-		{"nft_dup_" + ip, "NFT_DUP_" + strings.ToUpper(ip), "filter", []nfnl.Expr{addr, nfnl.Duplicate(r)},
-			"connections break when a LoadBalancer IP moves to another node, and direct server return is unavailable"},
-		{"nft_compat", "NFT_COMPAT", "filter", []nfnl.Expr{xtables.MatchState(xtables.StateEstablishedRelated).Expr()},
-			iptables},
-		{"nft_chain_nat", "NFT_NAT", "nat", nil, ""},
-		{"nft_nat", "NFT_NAT", "nat", []nfnl.Expr{addr, nfnl.SNAT(f, r)}, ""},
-		{"nft_masq", "NFT_MASQ", "nat", []nfnl.Expr{nfnl.Masquerade()}, ""},
+		// nft_counter is part of nf_tables since Linux 5.17.
+		{name: "nft_counter", kernelOption: "NFT_COUNTER", chainType: "filter", rule: []nfnl.Expr{nfnl.Counter()}},
+		{name: "nft_ct", kernelOption: "NFT_CT", chainType: "filter", rule: []nfnl.Expr{nfnl.Ct(nfnl.CtState, r)}},
+		{name: "nft_numgen", kernelOption: "NFT_NUMGEN", chainType: "filter", rule: []nfnl.Expr{nfnl.Random(2, r)}},
+		{
+			name:         "nft_reject_" + ip,
+			kernelOption: "NFT_REJECT",
+			chainType:    "filter",
+			rule:         []nfnl.Expr{nfnl.RejectPortUnreachable(f)},
+		},
+		{
+			name:         "nft_dup_" + ip,
+			kernelOption: "NFT_DUP_" + strings.ToUpper(ip),
+			chainType:    "filter",
+			rule:         []nfnl.Expr{addr, nfnl.Duplicate(r)},
+			impact: "connections break when a LoadBalancer IP moves to another node, " +
+				"and direct server return is unavailable",
+		},
+		{
+			name:         "nft_compat",
+			kernelOption: "NFT_COMPAT",
+			chainType:    "filter",
+			rule:         []nfnl.Expr{xtables.MatchState(xtables.StateEstablishedRelated).Expr()},
+			impact:       "minato cannot open the firewall of iptables, ufw or Docker",
+		},
+		{name: "nft_chain_nat", kernelOption: "NFT_NAT", chainType: "nat"},
+		{name: "nft_nat", kernelOption: "NFT_NAT", chainType: "nat", rule: []nfnl.Expr{addr, nfnl.SNAT(f, r)}},
+		{name: "nft_masq", kernelOption: "NFT_MASQ", chainType: "nat", rule: []nfnl.Expr{nfnl.Masquerade()}},
 	}
 }
 
@@ -62,7 +80,7 @@ func netfilterModules(f nfnl.Family) []module {
 func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	for _, m := range netfilterModules(f) {
 		if m.name == "nft_numgen" && c.LacksExpr(f, m.rule...) {
-			m.rule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash serves as well
+			m.rule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash works as a substitute
 		}
 
 		chain := nfnl.Chain{Family: f, Table: "doctor", Name: m.name, Type: m.chainType, Hook: nfnl.Input}
@@ -83,7 +101,7 @@ func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	}
 
 	if err := c.Flows(f, unix.IPPROTO_UDP, func(nfnl.Flow) {}); err != nil {
-		if errors.Is(err, unix.EINVAL) { // the answer of nfnetlink for a subsystem that it does not have
+		if errors.Is(err, unix.EINVAL) { // nfnetlink returns EINVAL for a missing subsystem
 			err = unix.EOPNOTSUPP
 		}
 		missing = append(missing, module{name: "nf_conntrack_netlink", kernelOption: "NF_CT_NETLINK"}.toFeature(err))
@@ -91,7 +109,8 @@ func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	return missing
 }
 
-// probeServiceRules installs every kind of rule for Services, unless a module for them is missing.
+// probeServiceRules installs every kind of Service rule, and returns the results along with any missing modules. If a
+// required module is missing, it returns only the modules.
 func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Feature) {
 	b := nfnl.NewBatch()
 	name := "rules for Services"
@@ -102,6 +121,7 @@ func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Featu
 				features = append(features, m)
 			}
 		}
+
 		table := rules.Table{Family: f, Name: "services", MaxAffinityClients: 1, NodePortsOnAllAddrs: true}.AdaptToKernel(c)
 		noNumgen = noNumgen || table.NoNumgen
 		noFib = noFib || table.NoFib
@@ -118,7 +138,9 @@ func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Featu
 	if noFib {
 		name += ", without fib"
 	}
-	return append(features, Feature{Name: name, Err: c.Commit(b)}, probeTCPResets(c, families))
+
+	serviceRules := Feature{Name: name, Err: c.Commit(b)}
+	return append(features, serviceRules, probeTCPResets(c, families))
 }
 
 func probeTCPResets(c *nfnl.Conn, families []*rules.Family) Feature {

@@ -16,11 +16,11 @@ import (
 )
 
 func checkIPForwarding(_ context.Context, s System, _ Options) (Finding, error) {
-	b, err := s.ReadFile("/proc/sys/net/ipv4/ip_forward")
+	data, err := s.ReadFile("/proc/sys/net/ipv4/ip_forward")
 	if err != nil {
 		return Finding{}, err
 	}
-	if strings.TrimSpace(string(b)) == "1" {
+	if strings.TrimSpace(string(data)) == "1" {
 		return okFinding("net.ipv4.ip_forward is on")
 	}
 
@@ -30,7 +30,11 @@ func checkIPForwarding(_ context.Context, s System, _ Options) (Finding, error) 
 	}
 
 	for line := range strings.Lines(string(mounts)) { // device mountpoint type options
-		if v := strings.Fields(line); len(v) > 3 && v[1] == "/proc/sys" && slices.Contains(strings.Split(v[3], ","), "ro") {
+		fields := strings.Fields(line)
+		if len(fields) <= 3 || fields[1] != "/proc/sys" {
+			continue
+		}
+		if slices.Contains(strings.Split(fields[3], ","), "ro") {
 			return warnFinding("set it outside of this container: sysctl net.ipv4.ip_forward=1",
 				"net.ipv4.ip_forward is off and cannot be set here: pods will not reach the outside")
 		}
@@ -38,6 +42,8 @@ func checkIPForwarding(_ context.Context, s System, _ Options) (Finding, error) 
 	return okFinding("net.ipv4.ip_forward is off; minato up turns it on, and minato down turns it off again")
 }
 
+// checkAddressRanges checks that the instance's address ranges do not overlap with networks that the machine already
+// uses.
 func checkAddressRanges(_ context.Context, s System, _ Options) (Finding, error) {
 	preflight, err := s.InspectFirewall()
 	var rangeErr *nodes.RangeError
@@ -79,10 +85,12 @@ func checkKubeletPort(_ context.Context, s System, opts Options) (Finding, error
 	if !opts.HostIsNode || opts.Running {
 		return okFinding("owned by the cluster's nodes")
 	}
+
 	err := s.TryListen(":10250")
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
-		return failFinding("stop the other Kubernetes on this machine (k3s: k3s-killall.sh, kubeadm: kubeadm reset), or omit --host",
+		return failFinding("stop the other Kubernetes on this machine "+
+			"(k3s: k3s-killall.sh, kubeadm: kubeadm reset), or omit --host",
 			"used by %s, probably the kubelet of another cluster", s.PortOwner(10250))
 	case err != nil:
 		return Finding{}, err
@@ -94,11 +102,13 @@ func checkHTTPPorts(_ context.Context, s System, opts Options) (Finding, error) 
 	if !opts.HostIsNode || opts.Running {
 		return okFinding("owned by the cluster's nodes")
 	}
+
 	for _, port := range []uint16{80, 443} {
 		err := s.TryListen(":" + strconv.Itoa(int(port)))
 		switch {
 		case errors.Is(err, unix.EADDRINUSE):
-			return okFinding("%d is used by %s, so Ingresses are served only at an address of --lb-range", port, s.PortOwner(port))
+			return okFinding("%d is used by %s, so Ingresses are served only at an address of --lb-range",
+				port, s.PortOwner(port))
 		case err != nil:
 			return Finding{}, err
 		}
@@ -110,10 +120,12 @@ func checkAPIPort(_ context.Context, s System, opts Options) (Finding, error) {
 	if opts.Running {
 		return okFinding("%d, used by the running instance", opts.APIPort)
 	}
+
 	err := s.TryListen(net.JoinHostPort("127.0.0.1", strconv.Itoa(int(opts.APIPort))))
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
-		return warnFinding("minato will use the next free port; to choose one, use --api-port", "%d is used by %s", opts.APIPort,
+		return warnFinding("minato will use the next free port; to choose one, use --api-port",
+			"%d is used by %s", opts.APIPort,
 			s.PortOwner(opts.APIPort))
 	case err != nil:
 		return Finding{}, err

@@ -13,15 +13,20 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// probeInTempNetns runs f in a temporary network namespace. That needs no file, so it works on a full disk.
-func probeInTempNetns(f func() []Feature) (features []Feature) {
-	if err := netns.DoInNewNamespace(func() error { features = f(); return nil }); err != nil {
+// probeInTempNetns runs probe in a temporary network namespace. The namespace needs no file, so this works on a full
+// disk.
+func probeInTempNetns(probe func() []Feature) (features []Feature) {
+	err := netns.DoInNewNamespace(func() error {
+		features = probe()
+		return nil
+	})
+	if err != nil {
 		return []Feature{{Name: "network namespaces", Err: err}}
 	}
 	return features
 }
 
-// ProbeServiceFeatures tries the rules for Services in a temporary network namespace, and SCTP.
+// ProbeServiceFeatures tests the nftables rules for Services and SCTP support, in a temporary network namespace.
 func (h Host) ProbeServiceFeatures() []Feature {
 	return probeInTempNetns(func() []Feature {
 		families := []*rules.Family{rules.IPv4}
@@ -60,7 +65,7 @@ func probeSocket(family, kind, protocol int) error {
 	return err
 }
 
-// ProbeNodeFeatures tries the kernel features that nodes need.
+// ProbeNodeFeatures tests the kernel features that nodes need, in a temporary network namespace.
 func (h Host) ProbeNodeFeatures() []Feature {
 	return probeInTempNetns(func() (features []Feature) {
 		nl, err := netlink.NewHandle(unix.NETLINK_ROUTE)
@@ -70,8 +75,10 @@ func (h Host) ProbeNodeFeatures() []Feature {
 		defer nl.Close()
 
 		bridge := netlink.NewLinkAttrs()
+		bridge.Name = "br"
 		veth := netlink.NewLinkAttrs()
-		bridge.Name, veth.Name = "br", "one"
+		veth.Name = "one"
+
 		if !h.IsNode {
 			features = append(features, Feature{
 				Name:         "bridge",
@@ -104,7 +111,7 @@ func (h Host) ProbeNodeFeatures() []Feature {
 	})
 }
 
-// probeFilesystem opens a file system by name. The kernel then loads its module; nothing is mounted.
+// probeFilesystem opens a file system type by name, which makes the kernel load its module. Nothing is mounted.
 func probeFilesystem(name string) error {
 	fd, err := unix.Fsopen(name, unix.FSOPEN_CLOEXEC)
 	if err != nil {

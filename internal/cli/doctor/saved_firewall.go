@@ -17,11 +17,13 @@ var (
 	includePattern     = regexp.MustCompile(`(?m)^\s*include\s+"([^"]+)"`)
 )
 
-// SaveFirewallCommand writes the ruleset without minato's tables, and without its rules in those of iptables.
+// SaveFirewallCommand is a shell command that prints the nftables ruleset without minato's tables, and without minato's
+// rules in the iptables tables.
 const SaveFirewallCommand = `nft list ruleset | sed -E '/^table ip6? minato(-.*)? \{/,/^\}/d' | ` +
 	`sed -E '/chain MINATO-/,/^\t\}/d; /jump MINATO-|comment "minato /d'`
 
-// CheckSavedTables looks for minato's tables in the files that systems load at boot.
+// CheckSavedTables warns if the nftables files that are loaded at boot, or the files that they include, contain copies
+// of minato's tables.
 func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
 	const maxFiles = 1000
 	var problems []string
@@ -36,7 +38,6 @@ func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
 		for _, m := range minatoTablePattern.FindAllSubmatch(text, -1) {
 			tables = append(tables, string(m[1]))
 		}
-
 		if len(tables) > 0 {
 			problems = append(problems, files[i]+" has a copy of table "+strings.Join(tables, ", "))
 		}
@@ -46,8 +47,9 @@ func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
 			if !filepath.IsAbs(pattern) {
 				pattern = "/etc/" + pattern
 			}
-			matches, _ := filepath.Glob(pattern) // nft cannot read a malformed one either
-			files = append(files, slices.DeleteFunc(matches, func(f string) bool { return slices.Contains(files, f) })...)
+			matches, _ := filepath.Glob(pattern) // nft rejects a malformed pattern too
+			unseen := slices.DeleteFunc(matches, func(f string) bool { return slices.Contains(files, f) })
+			files = append(files, unseen...)
 		}
 	}
 

@@ -18,7 +18,7 @@ import (
 	"minato/internal/cluster/nodes"
 )
 
-// System is the machine under examination. Host is the real one.
+// System gives the checks access to the machine. Host is the real implementation.
 type System interface {
 	ReadFile(path string) ([]byte, error)
 	IsOwnedByRoot(path string) bool
@@ -35,7 +35,7 @@ type System interface {
 	Now() time.Time
 }
 
-// Host is this machine, with the network that the instance will use.
+// Host implements System for the local machine and the network that the instance will use.
 type Host struct {
 	Network nodes.Config
 	IPv6    bool // the instance has IPv6 addresses
@@ -45,7 +45,7 @@ type Host struct {
 // ReadFile is os.ReadFile.
 func (Host) ReadFile(path string) ([]byte, error) { return os.ReadFile(path) }
 
-// IsOwnedByRoot reports whether a file belongs to root of this user namespace.
+// IsOwnedByRoot reports whether a file is owned by the root user of this user namespace.
 func (Host) IsOwnedByRoot(path string) bool {
 	var s unix.Stat_t
 	return unix.Stat(path, &s) == nil && s.Uid == 0
@@ -54,7 +54,7 @@ func (Host) IsOwnedByRoot(path string) bool {
 // LookPath is exec.LookPath.
 func (Host) LookPath(program string) (string, error) { return exec.LookPath(program) }
 
-// Output returns the standard output of a program.
+// Output runs a command and returns its standard output.
 func (Host) Output(ctx context.Context, program string, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, program, args...).Output()
 	return string(out), err
@@ -72,15 +72,18 @@ func (Host) TryListen(address string) error {
 	return err
 }
 
-// PortOwner names the program that listens on a TCP port, if the permissions allow it.
+// PortOwner returns the name and PID of the process that listens on a TCP port. It returns "another process" if it
+// cannot find out, for example for lack of permissions.
 func (Host) PortOwner(port uint16) string {
+	const tcpListen = "0A" // the socket state TCP_LISTEN
+	portSuffix := fmt.Sprintf(":%04X", port)
 	socketLinks := map[string]bool{}
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		b, _ := os.ReadFile(table) // without IPv6, the second one is missing
+		b, _ := os.ReadFile(table) // tcp6 is missing if IPv6 is disabled
 		for line := range strings.Lines(string(b)) {
-			v := strings.Fields(line) // sl local_address rem_address st ... inode
-			if len(v) > 9 && strings.HasSuffix(v[1], fmt.Sprintf(":%04X", port)) && v[3] == "0A" {
-				socketLinks["socket:["+v[9]+"]"] = true
+			fields := strings.Fields(line) // sl local_address rem_address st ... inode
+			if len(fields) > 9 && strings.HasSuffix(fields[1], portSuffix) && fields[3] == tcpListen {
+				socketLinks["socket:["+fields[9]+"]"] = true
 			}
 		}
 	}
@@ -96,8 +99,8 @@ func (Host) PortOwner(port uint16) string {
 	return "another process"
 }
 
-// FreeSpace returns the free space on the file system of dir. If dir does not exist, its nearest existing parent
-// counts.
+// FreeSpace returns the free space on the file system that contains dir. If dir does not exist, it uses the nearest
+// existing parent.
 func (Host) FreeSpace(dir string) (bytes uint64, readOnly bool, err error) {
 	var s unix.Statfs_t
 	for {
