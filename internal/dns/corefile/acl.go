@@ -63,12 +63,12 @@ func (as aclRules) actionFor(q *directive.Query) directive.Action {
 
 // parseACL parses an acl directive. An acl that uses an environment variable cannot be evaluated, so it fails closed
 // and blocks all clients.
-func (r *parser) parseACL(l *line) error {
+func (p *parser) parseACL(l *line) error {
 	var rule aclRule
-	zones, err := r.directiveZones(l, l.words[1:])
+	zones, err := p.directiveZones(l, l.words[1:])
 	policies := l.block
 	if v := l.firstEnvVar(); v != "" {
-		r.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", v)
+		p.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", v)
 		policies = []*line{{words: []string{"block"}}}
 		zonesUnknown := err != nil || (&line{words: l.words}).firstEnvVar() != ""
 		if zonesUnknown {
@@ -83,14 +83,14 @@ func (r *parser) parseACL(l *line) error {
 	}
 
 	for _, s := range policies {
-		p, err := parseACLPolicy(s)
+		policy, err := parseACLPolicy(s)
 		if err != nil {
 			return err
 		}
-		rule.Policies = append(rule.Policies, p)
+		rule.Policies = append(rule.Policies, policy)
 	}
 
-	rules := pluginConfig(r, "acl", new(aclRules))
+	rules := pluginConfig(p, "acl", new(aclRules))
 	*rules = append(*rules, rule)
 	return nil
 }

@@ -21,8 +21,8 @@ var cachePlugin = plugin{
 const maxFailureTTL = 5 * time.Minute
 
 // currentCache returns the cache settings of the current server block. Without a cache directive, they disable caching.
-func (r *parser) currentCache() *forward.CacheConfig {
-	server := r.currentBlock()
+func (p *parser) currentCache() *forward.CacheConfig {
+	server := p.currentBlock()
 	if server.Cache == nil {
 		server.Cache = new(forward.CacheConfig)
 	}
@@ -30,8 +30,8 @@ func (r *parser) currentCache() *forward.CacheConfig {
 }
 
 // parseCache parses "cache [TTL] [ZONES]" and its options into the current server block.
-func (r *parser) parseCache(l *line) error {
-	cache := r.currentCache()
+func (p *parser) parseCache(l *line) error {
+	cache := p.currentCache()
 	if cache.Zones == nil { // CoreDNS's defaults
 		*cache = forward.CacheConfig{
 			Success:    forward.TTLLimits{Min: 5 * time.Second, Max: time.Hour},
@@ -43,38 +43,38 @@ func (r *parser) parseCache(l *line) error {
 	args := l.words[1:]
 	var err error
 	if len(args) > 0 && isNumber(args[0]) {
-		if cache.Success.Max, err = r.parseMaxTTL(l, args[0]); err != nil {
+		if cache.Success.Max, err = p.parseMaxTTL(l, args[0]); err != nil {
 			return err
 		}
 		cache.Denial.Max = cache.Success.Max
 		args = args[1:]
 	}
 
-	if cache.Zones, err = r.directiveZones(l, args); err != nil {
+	if cache.Zones, err = p.directiveZones(l, args); err != nil {
 		return err
 	}
 
 	for _, s := range l.block {
-		if err := r.parseCacheOption(s, cache); err != nil {
+		if err := p.parseCacheOption(s, cache); err != nil {
 			return err
 		}
 	}
 
 	if cache.ServeStale.PreferPositive && cache.ServeStale.MaxAge == 0 {
-		r.warn(l, "serve_stale_policy has no effect without serve_stale")
+		p.warn(l, "serve_stale_policy has no effect without serve_stale")
 	}
 	return nil
 }
 
 // parseCacheOption parses one line in the block of a cache directive.
-func (r *parser) parseCacheOption(option *line, cache *forward.CacheConfig) (err error) {
+func (p *parser) parseCacheOption(option *line, cache *forward.CacheConfig) (err error) {
 	limitsByKind := map[string]*forward.TTLLimits{"success": &cache.Success, "denial": &cache.Denial}
 	name := option.words[0]
 	args := option.words[1:]
 
 	switch name {
 	case "success", "denial":
-		return r.parseTTLLimits(option, limitsByKind[name])
+		return p.parseTTLLimits(option, limitsByKind[name])
 	case "disable":
 		if len(args) == 0 || limitsByKind[args[0]] == nil {
 			return option.errorf("disable must be followed by success or denial")
@@ -104,26 +104,26 @@ func (r *parser) parseCacheOption(option *line, cache *forward.CacheConfig) (err
 			return option.errorf("serve_stale_policy must be prefer_positive")
 		}
 	default:
-		r.warn(option, "option %q of cache is not supported, so it has no effect", name)
+		p.warn(option, "option %q of cache is not supported, so it has no effect", name)
 	}
 	return err
 }
 
 // parseTTLLimits parses "success CAPACITY [TTL [MINTTL]]", or the same for "denial". The capacity is ignored, because
 // minato limits the cache by bytes and not by the number of answers.
-func (r *parser) parseTTLLimits(option *line, limits *forward.TTLLimits) (err error) {
+func (p *parser) parseTTLLimits(option *line, limits *forward.TTLLimits) (err error) {
 	args := option.words[1:]
 	if len(args) == 0 || !isNumber(args[0]) {
 		return option.errorf("%s needs the number of answers to keep", option.words[0])
 	}
 	if n, _ := strconv.Atoi(args[0]); n > forward.CacheCapacity {
-		r.warn(option, "%s: the capacity %d has no effect, because minato caches about %d answers at most",
+		p.warn(option, "%s: the capacity %d has no effect, because minato caches about %d answers at most",
 			option.words[0], n,
 			forward.CacheCapacity)
 	}
 
 	if len(args) > 1 {
-		limits.Max, err = r.parseMaxTTL(option, args[1])
+		limits.Max, err = p.parseMaxTTL(option, args[1])
 	}
 	if len(args) > 2 && err == nil {
 		limits.Min, err = parseSeconds(option, args[2])
@@ -132,10 +132,10 @@ func (r *parser) parseTTLLimits(option *line, limits *forward.TTLLimits) (err er
 }
 
 // parseMaxTTL parses a maximum TTL in seconds. It warns about 0, which CoreDNS rejects.
-func (r *parser) parseMaxTTL(l *line, word string) (time.Duration, error) {
+func (p *parser) parseMaxTTL(l *line, word string) (time.Duration, error) {
 	ttl, err := parseSeconds(l, word)
 	if err == nil && ttl == 0 {
-		r.warn(l, "with a TTL of 0, minato caches no such answers, but CoreDNS refuses such a Corefile")
+		p.warn(l, "with a TTL of 0, minato caches no such answers, but CoreDNS refuses such a Corefile")
 	}
 	return ttl, err
 }

@@ -55,21 +55,21 @@ import *.server
 // Parse parses the Corefile in text. custom holds the other files of the ConfigMaps, by name. If text is empty but
 // custom is not, a built-in Corefile imports the custom files.
 func Parse(text string, custom map[string]string, env Environment) (*Config, error) {
-	r := &parser{
+	p := &parser{
 		env:              env,
 		files:            custom,
 		reportedProblems: map[model.DNSProblem]bool{},
 		usesDefault:      text == "" && len(custom) > 0,
 	}
-	r.env.Domain = strings.ToLower(strings.Trim(env.Domain, "."))
+	p.env.Domain = strings.ToLower(strings.Trim(env.Domain, "."))
 	if env.CoreDNSHasFile == nil {
-		r.env.CoreDNSHasFile = func(string) bool { return false }
+		p.env.CoreDNSHasFile = func(string) bool { return false }
 	}
 
-	r.config.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
-	if r.usesDefault {
+	p.config.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
+	if p.usesDefault {
 		text = defaultCorefile
-		r.config.Cluster.Pods = dns.PodsInsecure
+		p.config.Cluster.Pods = dns.PodsInsecure
 	}
 
 	tree, err := caddytree.Parse(text, custom)
@@ -79,26 +79,26 @@ func Parse(text string, custom map[string]string, env Environment) (*Config, err
 
 	var blocks []serverBlock
 	for _, b := range convertLines(tree.Servers) {
-		keyed, err := r.parseBlockKeys(b)
+		keyed, err := p.parseBlockKeys(b)
 		if err != nil {
 			return nil, err
 		}
 		blocks = append(blocks, keyed...)
 	}
 
-	if len(blocks) == 0 && len(r.config.Warnings) > 0 {
-		return nil, errors.New("the Corefile has no server block that can be served: " + r.config.Warnings[0].Text)
+	if len(blocks) == 0 && len(p.config.Warnings) > 0 {
+		return nil, errors.New("the Corefile has no server block that can be served: " + p.config.Warnings[0].Text)
 	}
 	if len(blocks) == 0 {
 		return nil, errors.New("the Corefile has no server block")
 	}
 
-	r.lintImports(tree)
-	r.hasClusterDomain = slices.ContainsFunc(blocks, r.servesClusterDomain)
-	if err := r.parsePorts(blocks); err != nil {
+	p.lintImports(tree)
+	p.hasClusterDomain = slices.ContainsFunc(blocks, p.servesClusterDomain)
+	if err := p.parsePorts(blocks); err != nil {
 		return nil, err
 	}
-	return &r.config, nil
+	return &p.config, nil
 }
 
 // parser holds the state of one call to Parse.
@@ -132,45 +132,45 @@ const (
 )
 
 // parseServerBlock parses the directives of a server block once for each of its zones.
-func (r *parser) parseServerBlock(b serverBlock) error {
-	r.blockZones = b.zones
+func (p *parser) parseServerBlock(b serverBlock) error {
+	p.blockZones = b.zones
 	isView := func(l *line) bool { return l.words[0] == viewPlugin.name }
 	if i := slices.IndexFunc(b.block, isView); i >= 0 {
-		return viewPlugin.parse(r, b.block[i])
+		return viewPlugin.parse(p, b.block[i])
 	}
 
-	directives := r.lintLines(b.block, "")
+	directives := p.lintLines(b.block, "")
 	cost := max(b.parseCost(), len(directives)*minDirectiveWork)
-	for _, zone := range r.blockZones {
-		r.zone = zone
-		if err := r.chargeWork(b.line, cost); err != nil {
+	for _, zone := range p.blockZones {
+		p.zone = zone
+		if err := p.chargeWork(b.line, cost); err != nil {
 			return err
 		}
 
-		r.seenDirectives = map[string]bool{}
-		if _, ok := r.serverIndex[r.zone]; ok {
-			r.warn(b.line, "there is already a server block for %s: minato uses both, but CoreDNS refuses such a Corefile",
-				r.zone)
+		p.seenDirectives = map[string]bool{}
+		if _, ok := p.serverIndex[p.zone]; ok {
+			p.warn(b.line, "there is already a server block for %s: minato uses both, but CoreDNS refuses such a Corefile",
+				p.zone)
 		} else {
-			r.serverIndex[r.zone] = len(r.config.Server.Servers)
-			r.config.Server.Servers = append(r.config.Server.Servers, directive.BlockSettings{Zone: r.zone, Empty: true})
+			p.serverIndex[p.zone] = len(p.config.Server.Servers)
+			p.config.Server.Servers = append(p.config.Server.Servers, directive.BlockSettings{Zone: p.zone, Empty: true})
 		}
 
 		for _, l := range directives {
-			r.currentBlock().Empty = false
-			if err := r.parseDirective(l); err != nil {
+			p.currentBlock().Empty = false
+			if err := p.parseDirective(l); err != nil {
 				return err
 			}
 		}
-		r.updateClusterTTL(b.line)
+		p.updateClusterTTL(b.line)
 	}
 	return nil
 }
 
 // chargeWork adds words to the work done so far, and returns an error once the total exceeds maxWork.
-func (r *parser) chargeWork(l *line, words int) error {
-	r.workUsed += words
-	if r.workUsed > maxWork {
+func (p *parser) chargeWork(l *line, words int) error {
+	p.workUsed += words
+	if p.workUsed > maxWork {
 		return l.errorf("the Corefile is too large: it has more than %d zones and directives or %d words, "+
 			"counted once for each zone of their server block", maxDirectives, maxWork)
 	}
@@ -178,14 +178,14 @@ func (r *parser) chargeWork(l *line, words int) error {
 }
 
 // currentBlock returns the settings of the server block being parsed.
-func (r *parser) currentBlock() *directive.BlockSettings {
-	return &r.config.Server.Servers[r.serverIndex[r.zone]]
+func (p *parser) currentBlock() *directive.BlockSettings {
+	return &p.config.Server.Servers[p.serverIndex[p.zone]]
 }
 
 // directiveZones parses the zone arguments of a directive. They default to the zones of the server block.
-func (r *parser) directiveZones(l *line, words []string) ([]string, error) {
+func (p *parser) directiveZones(l *line, words []string) ([]string, error) {
 	if len(words) == 0 {
-		return r.blockZones, r.chargeWork(l, len(r.blockZones))
+		return p.blockZones, p.chargeWork(l, len(p.blockZones))
 	}
 	return l.parseZones(words)
 }

@@ -31,29 +31,31 @@ var harmlessWarnings = map[model.DNSCode]string{
 func IsHarmless(p model.DNSProblem) bool { return harmlessWarnings[p.Code] != "" }
 
 // warn reports a part of the Corefile that has no effect, or a different effect than in CoreDNS.
-func (r *parser) warn(l *line, format string, v ...any) {
-	r.warnProblem(l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
+func (p *parser) warn(l *line, format string, v ...any) {
+	p.warnProblem(l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
 }
 
 // warnProblem is like warn, for a problem that has a code or advice.
-func (r *parser) warnProblem(l *line, p model.DNSProblem) { r.recordProblem(&r.config.Warnings, l, p) }
-
-// noteDifference reports a part of the Corefile that works as intended in minato, but would not work in CoreDNS.
-func (r *parser) noteDifference(l *line, format string, v ...any) {
-	r.recordProblem(&r.config.Notes, l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
+func (p *parser) warnProblem(l *line, problem model.DNSProblem) {
+	p.recordProblem(&p.config.Warnings, l, problem)
 }
 
-// recordProblem adds the position of l to p, and appends p to problems. It skips duplicates, because a server block is
-// parsed once for each of its zones. It also skips problems in the built-in Corefile.
-func (r *parser) recordProblem(problems *[]model.DNSProblem, l *line, p model.DNSProblem) {
-	p.File = l.file
-	p.Text = l.errorf("%s", p.Text).Error()
+// noteDifference reports a part of the Corefile that works as intended in minato, but would not work in CoreDNS.
+func (p *parser) noteDifference(l *line, format string, v ...any) {
+	p.recordProblem(&p.config.Notes, l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
+}
 
-	inDefaultCorefile := r.usesDefault && l.file == caddytree.MainFile
-	if r.reportedProblems[p] || inDefaultCorefile {
+// recordProblem appends problem to problems, with the position of l. It skips duplicates, because a server block is
+// parsed once for each of its zones. It also skips problems in the built-in Corefile.
+func (p *parser) recordProblem(problems *[]model.DNSProblem, l *line, problem model.DNSProblem) {
+	problem.File = l.file
+	problem.Text = l.errorf("%s", problem.Text).Error()
+
+	inDefaultCorefile := p.usesDefault && l.file == caddytree.MainFile
+	if p.reportedProblems[problem] || inDefaultCorefile {
 		return
 	}
 
-	*problems = append(*problems, p)
-	r.reportedProblems[p] = true
+	*problems = append(*problems, problem)
+	p.reportedProblems[problem] = true
 }

@@ -26,15 +26,15 @@ var proxyPlugin = plugin{
 
 // parseProxy parses the obsolete proxy directive as a forward. The two differ in their options and kinds of upstreams,
 // so a proxy with options, or one that is not a valid forward, is reported as unsupported.
-func (r *parser) parseProxy(l *line) error {
+func (p *parser) parseProxy(l *line) error {
 	if len(l.block) > 0 {
-		return r.warnUnsupported(l)
+		return p.warnUnsupported(l)
 	}
-	if err := r.parseForward(l); err != nil {
-		return r.warnUnsupported(l)
+	if err := p.parseForward(l); err != nil {
+		return p.warnUnsupported(l)
 	}
 
-	r.noteDifference(l, "proxy is obsolete: minato reads it as forward, but CoreDNS 1.5 and later refuse it")
+	p.noteDifference(l, "proxy is obsolete: minato reads it as forward, but CoreDNS 1.5 and later refuse it")
 	return nil
 }
 
@@ -49,7 +49,7 @@ type forwardParser struct {
 }
 
 // parseForward parses "forward ZONE UPSTREAM..." and its options.
-func (r *parser) parseForward(l *line) error {
+func (p *parser) parseForward(l *line) error {
 	if len(l.words) < 3 {
 		return l.errorf("forward needs a zone and an upstream server")
 	}
@@ -62,11 +62,11 @@ func (r *parser) parseForward(l *line) error {
 		return err
 	}
 	if len(zones) > 1 {
-		r.warn(l, "%s stands for %d zones, and as with CoreDNS, only the first one (%s) is forwarded; use a server block",
+		p.warn(l, "%s stands for %d zones, and as with CoreDNS, only the first one (%s) is forwarded; use a server block",
 			l.words[1], len(zones), zones[0])
 	}
 
-	f := &forwardParser{parser: r, rule: forward.Rule{ServerZone: r.zone, Zone: zones[0], Cache: r.currentCache()}}
+	f := &forwardParser{parser: p, rule: forward.Rule{ServerZone: p.zone, Zone: zones[0], Cache: p.currentCache()}}
 	if err := f.parseOptions(l); err != nil {
 		return err
 	}
@@ -81,19 +81,19 @@ func (r *parser) parseForward(l *line) error {
 		return l.errorf("no upstream server for %s can be used: minato supports addresses, dns://, tls://, "+
 			"/etc/resolv.conf and files of the ConfigMaps", zones[0])
 	}
-	if r.isShadowed(&f.rule) {
-		r.warn(l, "this forward is never used, because an earlier one handles %s; put this one first, "+
+	if p.isShadowed(&f.rule) {
+		p.warn(l, "this forward is never used, because an earlier one handles %s; put this one first, "+
 			"or into a server block of its own", f.rule)
 	}
 
-	r.config.Server.Forward = append(r.config.Server.Forward, f.rule)
+	p.config.Server.Forward = append(p.config.Server.Forward, f.rule)
 	return nil
 }
 
 // isShadowed reports whether an earlier forward in the same server block handles every query that rule would match.
-func (r *parser) isShadowed(rule *forward.Rule) bool {
-	for i := range r.config.Server.Forward {
-		earlier := &r.config.Server.Forward[i]
+func (p *parser) isShadowed(rule *forward.Rule) bool {
+	for i := range p.config.Server.Forward {
+		earlier := &p.config.Server.Forward[i]
 		passesQueriesOn := len(earlier.Except) > 0 || len(earlier.NextRcodes) > 0 || earlier.NextOnNoData
 		if earlier.ServerZone != rule.ServerZone || passesQueriesOn {
 			continue

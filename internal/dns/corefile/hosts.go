@@ -26,28 +26,28 @@ var hostsPlugin = plugin{
 
 // parseHosts parses a hosts directive. CoreDNS allows only one per server block. minato merges several, so that entries
 // in coredns-custom work alongside the entries that a distribution ships.
-func (r *parser) parseHosts(l *line) error {
+func (p *parser) parseHosts(l *line) error {
 	files := l.words[1:min(2, len(l.words))] // the first argument is a file, even if it looks like a zone
 	zones, err := l.parseZones(l.words[1+len(files):])
 	if err != nil {
 		return err
 	}
 
-	if len(zones) == 0 && !slices.Contains(r.blockZones, ".") {
-		zones = r.blockZones // otherwise an address could get a name of another server block
+	if len(zones) == 0 && !slices.Contains(p.blockZones, ".") {
+		zones = p.blockZones // otherwise an address could get a name of another server block
 	}
-	if len(files) == 0 && r.env.CoreDNSHasFile(DefaultHostsFile) {
-		r.warnMissingHostsFile(l, DefaultHostsFile)
+	if len(files) == 0 && p.env.CoreDNSHasFile(DefaultHostsFile) {
+		p.warnMissingHostsFile(l, DefaultHostsFile)
 	}
 
-	list := r.hostsListFor(zones)
+	list := p.hostsListFor(zones)
 	for _, file := range files {
-		text, ok := r.files[path.Base(file)]
+		text, ok := p.files[path.Base(file)]
 		if !ok {
-			r.warnMissingHostsFile(l, file)
+			p.warnMissingHostsFile(l, file)
 			continue
 		}
-		if err := r.chargeWork(l, len(text)/8); err != nil {
+		if err := p.chargeWork(l, len(text)/8); err != nil {
 			return err
 		}
 
@@ -57,11 +57,11 @@ func (r *parser) parseHosts(l *line) error {
 		}
 	}
 
-	return r.parseHostsBlock(l, list)
+	return p.parseHostsBlock(l, list)
 }
 
 // parseHostsBlock adds the options and inline entries in the block of a hosts directive to list.
-func (r *parser) parseHostsBlock(l *line, list *Hosts) error {
+func (p *parser) parseHostsBlock(l *line, list *Hosts) error {
 	afterFallthrough := false
 	for _, s := range l.block {
 		switch w := s.words; w[0] {
@@ -85,9 +85,9 @@ func (r *parser) parseHostsBlock(l *line, list *Hosts) error {
 		case "reload":
 		default:
 			if !addHostsEntry(list, w) {
-				r.warn(s, "hosts: %q is not an address followed by names; only its valid names count", strings.Join(w, " "))
+				p.warn(s, "hosts: %q is not an address followed by names; only its valid names count", strings.Join(w, " "))
 			} else if afterFallthrough {
-				r.noteDifference(s, "hosts: minato accepts this line after fallthrough, but CoreDNS refuses it")
+				p.noteDifference(s, "hosts: minato accepts this line after fallthrough, but CoreDNS refuses it")
 			}
 		}
 	}
@@ -99,22 +99,22 @@ const DefaultHostsFile = "/etc/hosts"
 
 // warnMissingHostsFile reports a hosts file that is not in the ConfigMaps. This is harmless unless the CoreDNS pod has
 // the file: users often name a nonexistent file only so that they can list zones after it.
-func (r *parser) warnMissingHostsFile(l *line, file string) {
-	p := model.DNSProblem{
+func (p *parser) warnMissingHostsFile(l *line, file string) {
+	problem := model.DNSProblem{
 		Code: codeHostsFileMissing,
 		Text: "hosts: file " + file + " is in none of the ConfigMaps, so only the lines in the block count",
 	}
-	if r.env.CoreDNSHasFile(file) {
-		p.Code = ""
-		p.Advice = "CoreDNS's pod has names in this file; copy them into a key of ConfigMap coredns, " +
+	if p.env.CoreDNSHasFile(file) {
+		problem.Code = ""
+		problem.Advice = "CoreDNS's pod has names in this file; copy them into a key of ConfigMap coredns, " +
 			"and give hosts that file"
 	}
-	r.warnProblem(l, p)
+	p.warnProblem(l, problem)
 }
 
 // hostsListFor returns the current server block's hosts list for zones, and creates it if necessary.
-func (r *parser) hostsListFor(zones []string) *Hosts {
-	lists := pluginConfig(r, "hosts", new(HostsLists))
+func (p *parser) hostsListFor(zones []string) *Hosts {
+	lists := pluginConfig(p, "hosts", new(HostsLists))
 	i := slices.IndexFunc(*lists, func(h Hosts) bool { return slices.Equal(h.Zones, zones) })
 	if i < 0 {
 		i = len(*lists)

@@ -14,8 +14,8 @@ func notSupportedText(l *line) string {
 	return fmt.Sprintf("directive %q is not supported, so it has no effect", l.words[0])
 }
 
-func (r *parser) warnUnsupported(l *line) error {
-	r.warn(l, "%s", notSupportedText(l))
+func (p *parser) warnUnsupported(l *line) error {
+	p.warn(l, "%s", notSupportedText(l))
 	return nil
 }
 
@@ -35,8 +35,8 @@ func diagnosticPlugin(name string) plugin {
 	return plugin{
 		name: name,
 		doc:  "ignored, with an Event",
-		parse: func(r *parser, l *line) error {
-			r.warnProblem(l, model.DNSProblem{Code: codeDiagnosticsIgnored, Text: notSupportedText(l)})
+		parse: func(p *parser, l *line) error {
+			p.warnProblem(l, model.DNSProblem{Code: codeDiagnosticsIgnored, Text: notSupportedText(l)})
 			return nil
 		},
 	}
@@ -45,9 +45,9 @@ func diagnosticPlugin(name string) plugin {
 var bufsizePlugin = plugin{
 	name: "bufsize",
 	doc:  "only 1232",
-	parse: func(r *parser, l *line) error {
+	parse: func(p *parser, l *line) error {
 		if args := strings.Join(l.words[1:], " "); args != "" && args != "1232" {
-			r.warn(l, "bufsize %s has no effect, because minato's limit is always 1232 bytes", args)
+			p.warn(l, "bufsize %s has no effect, because minato's limit is always 1232 bytes", args)
 		}
 		return nil
 	},
@@ -61,12 +61,12 @@ var autopathPlugin = plugin{
 
 // parseAutopath warns that autopath has no effect. The warning is harmless only for @kubernetes, the pod's own search
 // path. A search path from a file may contain domains that clients do not try.
-func (r *parser) parseAutopath(l *line) error {
+func (p *parser) parseAutopath(l *line) error {
 	if l.words[len(l.words)-1] != "@kubernetes" {
-		return r.warnUnsupported(l)
+		return p.warnUnsupported(l)
 	}
 
-	r.warnProblem(l, model.DNSProblem{
+	p.warnProblem(l, model.DNSProblem{
 		Code:   codeAutopathIgnored,
 		Text:   "autopath has no effect: clients try their search domains by themselves, with more queries",
 		Advice: `to save queries, give pods ndots: 2 with dnsConfig: {options: [{name: ndots, value: "2"}]}`,
@@ -80,9 +80,9 @@ func externalZonePlugin(name string, firstZone int) plugin {
 	return plugin{
 		name: name,
 		doc:  "not supported; [keep the zone on a CoreDNS](../migrate/coredns.md#keep-a-zone-on-coredns)",
-		parse: func(r *parser, l *line) error {
-			zones, _ := r.directiveZones(l, l.words[min(firstZone, len(l.words)):]) // without zones, there is no advice
-			r.warnProblem(l, model.DNSProblem{Text: notSupportedText(l), Advice: r.delegationAdvice(zones)})
+		parse: func(p *parser, l *line) error {
+			zones, _ := p.directiveZones(l, l.words[min(firstZone, len(l.words)):]) // without zones, there is no advice
+			p.warnProblem(l, model.DNSProblem{Text: notSupportedText(l), Advice: p.delegationAdvice(zones)})
 			return nil
 		},
 	}
@@ -90,8 +90,8 @@ func externalZonePlugin(name string, firstZone int) plugin {
 
 // delegationAdvice explains how to keep zones on a separate CoreDNS. It returns "" if there are no zones, or if one of
 // them contains the cluster domain.
-func (r *parser) delegationAdvice(zones []string) string {
-	containsCluster := func(zone string) bool { return isInZone(r.env.Domain, zone) }
+func (p *parser) delegationAdvice(zones []string) string {
+	containsCluster := func(zone string) bool { return isInZone(p.env.Domain, zone) }
 	if len(zones) == 0 || slices.ContainsFunc(zones, containsCluster) {
 		return ""
 	}
@@ -107,11 +107,11 @@ var viewPlugin = plugin{
 }
 
 // parseView warns that a server block with a view is not served. The other directives in that block are not parsed.
-func (r *parser) parseView(l *line) error {
+func (p *parser) parseView(l *line) error {
 	problem := model.DNSProblem{
-		Advice: r.delegationAdvice(r.blockZones),
+		Advice: p.delegationAdvice(p.blockZones),
 		Text: "minato cannot evaluate a view, so the server block " +
-			strings.Join(r.blockZones, " ") + " serves nobody",
+			strings.Join(p.blockZones, " ") + " serves nobody",
 	}
 	for _, option := range l.block {
 		expr := strings.Join(option.words, " ")
@@ -120,6 +120,6 @@ func (r *parser) parseView(l *line) error {
 		}
 	}
 
-	r.warnProblem(l, problem)
+	p.warnProblem(l, problem)
 	return nil
 }

@@ -31,8 +31,8 @@ type clusterZones struct {
 	TTL         int // seconds
 }
 
-func (r *parser) currentClusterZones() *clusterZones {
-	return pluginConfig(r, "kubernetes", &clusterZones{TTL: dns.DefaultTTL})
+func (p *parser) currentClusterZones() *clusterZones {
+	return pluginConfig(p, "kubernetes", &clusterZones{TTL: dns.DefaultTTL})
 }
 
 // Compile implements directive.Plugin.
@@ -55,25 +55,25 @@ func (c *clusterZones) Compile() (directive.Handler, error) {
 
 // parseKubernetes parses a kubernetes directive. The option "labels" is not supported: the DNS server does not track
 // the labels of Services, so that label changes cause no work.
-func (r *parser) parseKubernetes(l *line) error {
-	zones, err := r.directiveZones(l, l.words[1:])
+func (p *parser) parseKubernetes(l *line) error {
+	zones, err := p.directiveZones(l, l.words[1:])
 	if err != nil {
 		return err
 	}
-	if err := r.recordClusterDomains(l, zones); err != nil {
+	if err := p.recordClusterDomains(l, zones); err != nil {
 		return err
 	}
 
-	r.warnIfOptionsDiffer(l)
+	p.warnIfOptionsDiffer(l)
 
 	var fallthroughZones []string // unknown names in these zones go to the next plugin
-	cluster := &r.config.Cluster
-	block := r.currentClusterZones()
+	cluster := &p.config.Cluster
+	block := p.currentClusterZones()
 	for _, option := range l.block {
 		args := option.words[1:]
 		switch option.words[0] {
 		case "pods":
-			if err := r.parsePodsOption(option); err != nil {
+			if err := p.parsePodsOption(option); err != nil {
 				return err
 			}
 		case "ttl":
@@ -98,11 +98,11 @@ func (r *parser) parseKubernetes(l *line) error {
 			}
 			fallthroughZones = append(fallthroughZones, optionZones...)
 		case "upstream", "resyncperiod": // CoreDNS ignored these two before it removed them
-			r.noteDifference(option, "option %q of kubernetes is obsolete: minato ignores it, but CoreDNS refuses it",
+			p.noteDifference(option, "option %q of kubernetes is obsolete: minato ignores it, but CoreDNS refuses it",
 				option.words[0])
 		case "startup_timeout", "apiserver_qps", "apiserver_burst", "apiserver_max_inflight":
 		default:
-			r.warn(option, "option %q of kubernetes is not supported, so it has no effect", option.words[0])
+			p.warn(option, "option %q of kubernetes is not supported, so it has no effect", option.words[0])
 		}
 	}
 
@@ -112,12 +112,12 @@ func (r *parser) parseKubernetes(l *line) error {
 		return l.errorf("the kubernetes directives have more than %d reverse zones", maxZones)
 	}
 
-	r.recordReverseZones(zones, fallthroughZones)
+	p.recordReverseZones(zones, fallthroughZones)
 	return nil
 }
 
 // parsePodsOption parses "pods disabled|insecure|verified".
-func (r *parser) parsePodsOption(option *line) error {
+func (p *parser) parsePodsOption(option *line) error {
 	modes := map[string]dns.PodMode{
 		"disabled": dns.PodsDisabled,
 		"insecure": dns.PodsInsecure,
@@ -128,9 +128,9 @@ func (r *parser) parsePodsOption(option *line) error {
 		return option.errorf("pods must be disabled, insecure or verified")
 	}
 
-	r.config.Cluster.Pods = mode
-	if mode == dns.PodsVerified && r.env.PodsUnavailable {
-		r.warnProblem(option, model.DNSProblem{
+	p.config.Cluster.Pods = mode
+	if mode == dns.PodsVerified && p.env.PodsUnavailable {
+		p.warnProblem(option, model.DNSProblem{
 			Text:   `the DNS server does not know the pods here, so with "pods verified" no pod has a name`,
 			Advice: "set dns.watchPods=true in minato's Helm values, which lets minato-dns watch all pods",
 		})
@@ -139,8 +139,8 @@ func (r *parser) parsePodsOption(option *line) error {
 }
 
 // recordReverseZones records the reverse zones of a kubernetes directive, except for those that fall through.
-func (r *parser) recordReverseZones(zones, fallthroughZones []string) {
-	cluster := &r.config.Cluster
+func (p *parser) recordReverseZones(zones, fallthroughZones []string) {
+	cluster := &p.config.Cluster
 	for _, zone := range zones {
 		containsZone := func(parent string) bool { return isInZone(zone, parent) }
 		if !isReverseZone(zone) || slices.ContainsFunc(fallthroughZones, containsZone) {
@@ -159,21 +159,21 @@ func (r *parser) recordReverseZones(zones, fallthroughZones []string) {
 const maxExtraDomains = 256
 
 // recordClusterDomains records the forward zones of a kubernetes directive. PTR records point into the first one.
-func (r *parser) recordClusterDomains(l *line, zones []string) error {
-	cluster := &r.config.Cluster
-	block := r.currentClusterZones()
+func (p *parser) recordClusterDomains(l *line, zones []string) error {
+	cluster := &p.config.Cluster
+	block := p.currentClusterZones()
 	for _, zone := range zones {
 		if isReverseZone(zone) {
 			continue
 		}
 		if zone == "." || zone == "arpa" {
-			r.warn(l, "kubernetes: the zone %q cannot be a domain of the cluster; name one such as %s", zone, r.env.Domain)
+			p.warn(l, "kubernetes: the zone %q cannot be a domain of the cluster; name one such as %s", zone, p.env.Domain)
 			continue
 		}
 
 		block.Primary = cmp.Or(block.Primary, zone)
 		wire, _ := dns.ParseName(zone)
-		if zone != r.env.Domain && !slices.Contains(cluster.ExtraDomains, wire) {
+		if zone != p.env.Domain && !slices.Contains(cluster.ExtraDomains, wire) {
 			cluster.ExtraDomains = append(cluster.ExtraDomains, wire)
 			if len(cluster.ExtraDomains) > maxExtraDomains {
 				return l.errorf("the kubernetes directives have more than %d further domains", maxExtraDomains)
@@ -191,8 +191,8 @@ func isReverseZone(zone string) bool {
 func isInZone(name, zone string) bool { return mdns.IsSubDomain(mdns.Fqdn(zone), mdns.Fqdn(name)) }
 
 // servesClusterDomain reports whether a server block has a kubernetes directive for the cluster domain.
-func (r *parser) servesClusterDomain(b serverBlock) bool {
-	hasDomain := func(zone string) bool { return isInZone(r.env.Domain, zone) }
+func (p *parser) servesClusterDomain(b serverBlock) bool {
+	hasDomain := func(zone string) bool { return isInZone(p.env.Domain, zone) }
 	if !slices.ContainsFunc(b.zones, hasDomain) {
 		return false
 	}
@@ -202,7 +202,7 @@ func (r *parser) servesClusterDomain(b serverBlock) bool {
 		if len(l.words) == 1 {
 			zones = b.zones
 		}
-		coversDomain := slices.Contains(zones, r.env.Domain) || slices.Contains(zones, ".")
+		coversDomain := slices.Contains(zones, p.env.Domain) || slices.Contains(zones, ".")
 		return l.words[0] == "kubernetes" && coversDomain && caddytree.FirstEnvVar(l.words...) == ""
 	})
 }
@@ -212,7 +212,7 @@ var sharedOptions = []string{"pods", "endpoint_pod_names", "noendpoints", "names
 
 // warnIfOptionsDiffer warns if the sharedOptions of a kubernetes directive differ from those of the first one. All
 // server blocks share one name table, so minato cannot keep the options apart.
-func (r *parser) warnIfOptionsDiffer(l *line) {
+func (p *parser) warnIfOptionsDiffer(l *line) {
 	var options []string
 	for _, s := range l.block {
 		if slices.Contains(sharedOptions, s.words[0]) {
@@ -222,25 +222,25 @@ func (r *parser) warnIfOptionsDiffer(l *line) {
 
 	slices.Sort(options)
 	text := strings.Join(options, "; ")
-	if r.firstKubeOptions == nil {
-		r.firstKubeOptions = &text
-	} else if text != *r.firstKubeOptions {
-		r.warnProblem(l, model.DNSProblem{
+	if p.firstKubeOptions == nil {
+		p.firstKubeOptions = &text
+	} else if text != *p.firstKubeOptions {
+		p.warnProblem(l, model.DNSProblem{
 			Text:   "an earlier kubernetes has other options: minato combines them, and uses them in all server blocks",
-			Advice: "give both the same options; that one has {" + *r.firstKubeOptions + "}, and this one {" + text + "}",
+			Advice: "give both the same options; that one has {" + *p.firstKubeOptions + "}, and this one {" + text + "}",
 		})
 	}
 }
 
 // updateClusterTTL sets the TTL of cluster names to the lowest that any server block has given them so far. minato
 // never caches these names, but clients get the TTL that CoreDNS's cache would return.
-func (r *parser) updateClusterTTL(blockLine *line) {
-	if !r.seenDirectives["kubernetes"] {
+func (p *parser) updateClusterTTL(blockLine *line) {
+	if !p.seenDirectives["kubernetes"] {
 		return
 	}
 
-	block := r.currentClusterZones()
-	cache := r.currentCache()
+	block := p.currentClusterZones()
+	cache := p.currentCache()
 	zones := slices.DeleteFunc(slices.Clone(block.Zones), isReverseZone)
 	if len(zones) == 0 {
 		zones = block.Zones
@@ -249,7 +249,7 @@ func (r *parser) updateClusterTTL(blockLine *line) {
 	var ttls []int
 	for _, zone := range zones {
 		if zone == "." {
-			zone = r.env.Domain
+			zone = p.env.Domain
 		}
 		ttl := time.Duration(block.TTL) * time.Second
 		if cache.Covers(zone + ".") {
@@ -260,20 +260,20 @@ func (r *parser) updateClusterTTL(blockLine *line) {
 
 	lowest := slices.Min(ttls)
 	if lowest != slices.Max(ttls) {
-		r.noteDifference(blockLine,
+		p.noteDifference(blockLine,
 			"ttl and cache give the zones of kubernetes different TTLs, but minato uses the lowest for all of them")
 	}
 
-	if r.clusterTTL != nil && *r.clusterTTL != lowest {
-		lowest = min(lowest, *r.clusterTTL)
-		r.warnProblem(blockLine, model.DNSProblem{
+	if p.clusterTTL != nil && *p.clusterTTL != lowest {
+		lowest = min(lowest, *p.clusterTTL)
+		p.warnProblem(blockLine, model.DNSProblem{
 			Code: codeClusterTTLShared,
 			Text: "an earlier kubernetes has another TTL: minato uses the lowest in all server blocks",
 		})
 	}
 
-	r.clusterTTL = &lowest
-	r.config.Cluster.TTL = cmp.Or(lowest, -1)
+	p.clusterTTL = &lowest
+	p.config.Cluster.TTL = cmp.Or(lowest, -1)
 }
 
 // completeServers adds the implicit settings of a port after its server blocks are parsed, starting with an empty root
@@ -281,22 +281,22 @@ func (r *parser) updateClusterTTL(blockLine *line) {
 //
 // As in CoreDNS, only blocks with a kubernetes directive answer for cluster names. If no directive serves the cluster
 // domain, the client port answers for these names anyway, except in blocks for a subdomain of the cluster domain.
-func (r *parser) completeServers(blocks []serverBlock, forClients bool) {
-	servers := &r.config.Server.Servers
-	if _, ok := r.serverIndex["."]; !ok {
+func (p *parser) completeServers(blocks []serverBlock, forClients bool) {
+	servers := &p.config.Server.Servers
+	if _, ok := p.serverIndex["."]; !ok {
 		*servers = append(*servers, directive.BlockSettings{Zone: ".", Empty: true})
 	}
-	if r.hasClusterDomain || !forClients {
+	if p.hasClusterDomain || !forClients {
 		return
 	}
 
-	r.noteDifference(blocks[0].line, "no kubernetes directive has %s: minato answers the cluster's names anyway, "+
-		"but CoreDNS does not", r.env.Domain)
+	p.noteDifference(blocks[0].line, "no kubernetes directive has %s: minato answers the cluster's names anyway, "+
+		"but CoreDNS does not", p.env.Domain)
 	for _, s := range *servers {
-		if s.Zone == r.env.Domain || !isInZone(s.Zone, r.env.Domain) {
-			r.zone = s.Zone
-			block := r.currentClusterZones()
-			block.Zones = append(block.Zones, r.env.Domain, "in-addr.arpa", "ip6.arpa")
+		if s.Zone == p.env.Domain || !isInZone(s.Zone, p.env.Domain) {
+			p.zone = s.Zone
+			block := p.currentClusterZones()
+			block.Zones = append(block.Zones, p.env.Domain, "in-addr.arpa", "ip6.arpa")
 		}
 	}
 }

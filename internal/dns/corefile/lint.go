@@ -28,58 +28,58 @@ var zoneListOptions = []string{"disable", "except", "fallthrough"}
 // lintLines warns about layouts that CoreDNS parses differently, and returns the usable lines. It drops lines that use
 // an environment variable, with a warning: this process does not have CoreDNS's variables, and its own may hold
 // secrets.
-func (r *parser) lintLines(lines []*line, parent string) (usable []*line) {
+func (p *parser) lintLines(lines []*line, parent string) (usable []*line) {
 	for _, l := range lines {
 		name := strings.TrimSpace(parent + " " + l.words[0])
 		if v := caddytree.FirstEnvVar(l.words...); v != "" && !strings.HasPrefix(name, "acl") {
-			r.warn(l, "minato does not know CoreDNS's environment variable %s, so this %s has no effect", v, name)
+			p.warn(l, "minato does not know CoreDNS's environment variable %s, so this %s has no effect", v, name)
 			continue
 		}
 		if l.closesBlock && !slices.Contains(sameLineBraceOptions, l.words[0]) && parent != "rewrite" {
-			r.noteDifference(l, "%s: minato ends the block at this }, but CoreDNS takes it for an argument; "+
+			p.noteDifference(l, "%s: minato ends the block at this }, but CoreDNS takes it for an argument; "+
 				"put it on a line of its own", name)
 		}
 
 		takesZones := slices.Contains(zoneListOptions, l.words[0]) || lookupPlugin(name).takesZones
 		hasTrailingComma := strings.Contains(strings.Join(l.words, " ")+" ", ", ")
 		if takesZones && hasTrailingComma {
-			r.noteDifference(l, "%s: minato ignores a comma after a zone, but CoreDNS takes it for a part of the name", name)
+			p.noteDifference(l, "%s: minato ignores a comma after a zone, but CoreDNS takes it for a part of the name", name)
 		}
 		if parent != "" && len(l.block) > 0 {
-			r.warn(l, "%s takes no block, so the lines in it have no effect", name)
+			p.warn(l, "%s takes no block, so the lines in it have no effect", name)
 		}
 
 		kept := *l
-		kept.block = r.lintLines(l.block, name)
+		kept.block = p.lintLines(l.block, name)
 		usable = append(usable, &kept)
 	}
 	return usable
 }
 
 // lintImports warns about imports that match no file, and about files in coredns-custom that are never imported.
-func (r *parser) lintImports(tree *caddytree.Tree) {
+func (p *parser) lintImports(tree *caddytree.Tree) {
 	imported := map[string]bool{}
 	for _, imp := range tree.Imports {
 		l := &line{file: imp.File, number: imp.LineNumber}
 		base := path.Base(imp.Pattern)
 		if v := caddytree.FirstEnvVar(base); v != "" {
-			r.warn(l, "minato does not know CoreDNS's environment variable %s, so this import has no effect", v)
+			p.warn(l, "minato does not know CoreDNS's environment variable %s, so this import has no effect", v)
 		} else if len(imp.Files) == 0 && base != "*.server" && base != "*.override" { // these two are often unused
-			r.warn(l, "import %s has no effect, because it is neither a snippet nor a file in the ConfigMaps", imp.Pattern)
+			p.warn(l, "import %s has no effect, because it is neither a snippet nor a file in the ConfigMaps", imp.Pattern)
 		}
 		for _, name := range imp.Files {
 			imported[name] = true
 		}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(r.files)) {
+	for _, name := range slices.Sorted(maps.Keys(p.files)) {
 		l := &line{file: name, number: 1}
 		ext := path.Ext(name)
 		switch {
 		case slices.Contains(tree.ImplicitImports, name):
-			r.noteDifference(l, "the Corefile has no import for this file: minato uses it, but CoreDNS does not")
+			p.noteDifference(l, "the Corefile has no import for this file: minato uses it, but CoreDNS does not")
 		case !imported[name] && (ext == ".server" || ext == ".override"):
-			r.warn(l, "this file has no effect, because the Corefile has no import for it")
+			p.warn(l, "this file has no effect, because the Corefile has no import for it")
 		}
 	}
 }

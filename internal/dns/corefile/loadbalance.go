@@ -10,11 +10,11 @@ var loadbalancePlugin = plugin{
 
 // parseLoadbalance enables the shuffling of addresses in answers. The addresses of cluster names rotate even without
 // it.
-func (r *parser) parseLoadbalance(l *line) error {
+func (p *parser) parseLoadbalance(l *line) error {
 	args := strings.Join(l.words[1:], " ")
 	if (args != "" && args != "round_robin") || len(l.block) > 0 {
-		r.warn(l, "the options of loadbalance are not supported, so they have no effect")
+		p.warn(l, "the options of loadbalance are not supported, so they have no effect")
 	}
-	r.currentBlock().Shuffle = true
+	p.currentBlock().Shuffle = true
 	return nil
 }

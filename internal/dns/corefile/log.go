@@ -19,8 +19,8 @@ var errorsPlugin = plugin{
 	doc:      "logs queries that no upstream answered",
 }
 
-func (r *parser) parseErrors(*line) error {
-	r.config.Server.LogErrors = true
+func (p *parser) parseErrors(*line) error {
+	p.config.Server.LogErrors = true
 	return nil
 }
 
@@ -40,10 +40,10 @@ type logRule struct {
 }
 
 // parseLog parses "log [NAMES...] [FORMAT]". As in CoreDNS, a single argument is a name.
-func (r *parser) parseLog(l *line) error {
+func (p *parser) parseLog(l *line) error {
 	names := l.words[1:]
 	if last := len(names) - 1; last >= 0 && strings.Contains(names[last], "{") {
-		r.warnProblem(l, model.DNSProblem{
+		p.warnProblem(l, model.DNSProblem{
 			Code: codeLogFormatIgnored,
 			Text: "the format of log has no effect: minato has its own",
 		})
@@ -60,12 +60,12 @@ func (r *parser) parseLog(l *line) error {
 
 	for _, option := range l.block {
 		if option.words[0] != "class" {
-			r.warn(option, "option %q of log is not supported, so it has no effect", option.words[0])
+			p.warn(option, "option %q of log is not supported, so it has no effect", option.words[0])
 			continue
 		}
 		for _, class := range option.words[1:] {
 			if !slices.Contains([]string{"success", "denial", "error", "all"}, class) {
-				r.warn(option, "log: class %q is not success, denial, error or all, so it has no effect", class)
+				p.warn(option, "log: class %q is not success, denial, error or all, so it has no effect", class)
 			}
 			rule.Classes = append(rule.Classes, class)
 		}
@@ -75,7 +75,7 @@ func (r *parser) parseLog(l *line) error {
 		rule.Classes = nil
 	}
 
-	rules := pluginConfig(r, "log", new(logRules))
+	rules := pluginConfig(p, "log", new(logRules))
 	*rules = append(*rules, rule)
 	return nil
 }

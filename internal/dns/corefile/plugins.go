@@ -85,19 +85,19 @@ func PluginOrder() (names []string) {
 }
 
 // parseDirective passes a directive to the parser of its plugin. It reports repeats that CoreDNS would reject.
-func (r *parser) parseDirective(l *line) error {
-	p := lookupPlugin(l.words[0])
+func (p *parser) parseDirective(l *line) error {
+	plug := lookupPlugin(l.words[0])
 	switch {
-	case r.seenDirectives[p.name] && p.onRepeat == repeatOverrides:
-		r.warn(l, "this server block already has a %s: minato uses the options of the last one, "+
-			"but CoreDNS refuses such a Corefile", p.name)
-	case r.seenDirectives[p.name] && p.onRepeat == repeatMerged:
-		r.noteDifference(l, "this server block already has a %s: minato accepts both, but CoreDNS refuses such a Corefile",
-			p.name)
+	case p.seenDirectives[plug.name] && plug.onRepeat == repeatOverrides:
+		p.warn(l, "this server block already has a %s: minato uses the options of the last one, "+
+			"but CoreDNS refuses such a Corefile", plug.name)
+	case p.seenDirectives[plug.name] && plug.onRepeat == repeatMerged:
+		p.noteDifference(l, "this server block already has a %s: minato accepts both, but CoreDNS refuses such a Corefile",
+			plug.name)
 	}
 
-	r.seenDirectives[p.name] = true
-	return p.parse(r, l)
+	p.seenDirectives[plug.name] = true
+	return plug.parse(p, l)
 }
 
 // stepKey identifies a plugin in the server block of a zone.
@@ -105,13 +105,13 @@ type stepKey struct{ zone, plugin string }
 
 // pluginConfig returns the settings of the named plugin in the current server block. The first call adds the plugin to
 // the chain, with empty as its settings.
-func pluginConfig[T directive.Plugin](r *parser, name string, empty T) T {
-	key := stepKey{zone: r.zone, plugin: name}
-	if r.steps[key] == nil {
-		r.steps[key] = empty
-		r.config.Server.Steps = append(r.config.Server.Steps, directive.Step{ServerZone: r.zone, Name: name, Plugin: empty})
+func pluginConfig[T directive.Plugin](p *parser, name string, empty T) T {
+	key := stepKey{zone: p.zone, plugin: name}
+	if p.steps[key] == nil {
+		p.steps[key] = empty
+		p.config.Server.Steps = append(p.config.Server.Steps, directive.Step{ServerZone: p.zone, Name: name, Plugin: empty})
 	}
-	return r.steps[key].(T)
+	return p.steps[key].(T)
 }
 
 // compileRules compiles each rule of a plugin, and returns a Handler that calls decide with the compiled rules.

@@ -26,7 +26,7 @@ func (l *line) hasDirective(name string) bool {
 
 // parseBlockKeys parses the keys of a server block, such as "example.org:53", and returns one serverBlock per port. It
 // warns about keys that cannot be served.
-func (r *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
+func (p *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 	for _, key := range b.words {
 		scheme, rest, ok := strings.Cut(strings.ToLower(key), "://")
 		if !ok {
@@ -34,11 +34,11 @@ func (r *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 		}
 
 		if v := caddytree.FirstEnvVar(key); v != "" {
-			r.warn(b, "minato does not know CoreDNS's environment variable %s, so %s is not served", v, key)
+			p.warn(b, "minato does not know CoreDNS's environment variable %s, so %s is not served", v, key)
 			continue
 		}
 		if scheme != "dns" {
-			r.warn(b, "%s has no effect, because only plain DNS is served", key)
+			p.warn(b, "%s has no effect, because only plain DNS is served", key)
 			continue
 		}
 
@@ -54,7 +54,7 @@ func (r *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := r.chargeWork(b, len(zones)*minDirectiveWork); err != nil {
+		if err := p.chargeWork(b, len(zones)*minDirectiveWork); err != nil {
 			return nil, err
 		}
 
@@ -94,7 +94,7 @@ const maxPorts = 16
 
 // parsePorts parses the server blocks on the client port, and on every other port that is reachable from it through a
 // forward to localhost. It warns about the remaining blocks.
-func (r *parser) parsePorts(blocks []serverBlock) error {
+func (p *parser) parsePorts(blocks []serverBlock) error {
 	byPort := map[uint16][]serverBlock{}
 	clientPort := guessClientPort(blocks)
 	for _, b := range blocks {
@@ -112,35 +112,35 @@ func (r *parser) parsePorts(blocks []serverBlock) error {
 			continue
 		}
 
-		r.config.Server = directive.Settings{}
-		r.serverIndex = map[string]int{}
-		r.steps = map[stepKey]directive.Plugin{}
+		p.config.Server = directive.Settings{}
+		p.serverIndex = map[string]int{}
+		p.steps = map[stepKey]directive.Plugin{}
 		for _, b := range byPort[port] {
-			if err := r.parseServerBlock(b); err != nil {
+			if err := p.parseServerBlock(b); err != nil {
 				return err
 			}
 		}
 
-		r.completeServers(byPort[port], port == clientPort)
-		sortSteps(r.config.Server.Steps)
-		for _, to := range r.resolveLocalUpstreams(byPort, port) {
+		p.completeServers(byPort[port], port == clientPort)
+		sortSteps(p.config.Server.Steps)
+		for _, to := range p.resolveLocalUpstreams(byPort, port) {
 			forwardedTo[to] = true
 			queue = append(queue, to)
 		}
-		settingsByPort[port] = r.config.Server
+		settingsByPort[port] = p.config.Server
 	}
 
 	for _, b := range blocks {
 		if _, done := settingsByPort[b.port]; !done {
-			r.warn(b.line, "the server block %s has no effect on port %d: clients get the server blocks of port %d, "+
+			p.warn(b.line, "the server block %s has no effect on port %d: clients get the server blocks of port %d, "+
 				"and no forward leads to 127.0.0.1:%[2]d", strings.Join(b.words, " "), b.port, clientPort)
 		}
 	}
 
-	r.config.Server = settingsByPort[clientPort]
+	p.config.Server = settingsByPort[clientPort]
 	maps.DeleteFunc(settingsByPort, func(port uint16, _ directive.Settings) bool { return !forwardedTo[port] })
 	if len(settingsByPort) > 0 {
-		r.config.Server.Ports = settingsByPort
+		p.config.Server.Ports = settingsByPort
 	}
 	return nil
 }
@@ -148,10 +148,10 @@ func (r *parser) parsePorts(blocks []serverBlock) error {
 // resolveLocalUpstreams finds the upstreams that point to one of the Corefile's own ports, normalizes their address to
 // 127.0.0.1, and returns those ports. from is the port being parsed. A forward to that same port counts only if its
 // server block has a rewrite. Otherwise it would loop, so it must refer to a resolver on the host.
-func (r *parser) resolveLocalUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
+func (p *parser) resolveLocalUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
 	localhost := netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	for _, rule := range r.config.Server.Forward {
-		hasRewrite := r.steps[stepKey{zone: rule.ServerZone, plugin: rewritePlugin.name}] != nil
+	for _, rule := range p.config.Server.Forward {
+		hasRewrite := p.steps[stepKey{zone: rule.ServerZone, plugin: rewritePlugin.name}] != nil
 		for i, upstream := range rule.Upstreams {
 			addr, port := upstream.Addr(), upstream.Port()
 			if _, usesTLS := rule.TLS[upstream]; usesTLS || byPort[port] == nil {

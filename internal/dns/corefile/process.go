@@ -35,17 +35,17 @@ var prometheusPlugin = plugin{
 // httpDirectiveParser returns the parser for a directive that takes an HTTP listen address. defaultAddr is CoreDNS's
 // default for that directive.
 func httpDirectiveParser(defaultAddr string) func(*parser, *line) error {
-	return func(r *parser, l *line) error {
-		if r.env.InPod {
-			r.parseHTTPDirective(l, defaultAddr)
+	return func(p *parser, l *line) error {
+		if p.env.InPod {
+			p.parseHTTPDirective(l, defaultAddr)
 		}
 		return nil
 	}
 }
 
-func (r *parser) parseHTTPDirective(l *line, defaultAddr string) {
+func (p *parser) parseHTTPDirective(l *line, defaultAddr string) {
 	name := l.words[0]
-	process := &r.config.Process
+	process := &p.config.Process
 	address := defaultAddr
 	if len(l.words) > 1 {
 		address = l.words[1]
@@ -54,29 +54,29 @@ func (r *parser) parseHTTPDirective(l *line, defaultAddr string) {
 	_, port, err := net.SplitHostPort(address)
 	_, portErr := strconv.ParseUint(port, 10, 16)
 	if err != nil || portErr != nil || len(l.words) > 2 {
-		r.warn(l, "%s needs one address such as %s, so it has no effect", name, defaultAddr)
+		p.warn(l, "%s needs one address such as %s, so it has no effect", name, defaultAddr)
 	} else if !slices.Contains(process.HTTPAddrs, address) {
 		process.HTTPAddrs = append(process.HTTPAddrs, address)
 	}
 
 	for _, option := range l.block {
 		if name == "health" && option.words[0] == "lameduck" {
-			r.parseLameduck(option)
+			p.parseLameduck(option)
 		} else {
-			r.warn(option, "option %q of %s is not supported, so it has no effect", option.words[0], name)
+			p.warn(option, "option %q of %s is not supported, so it has no effect", option.words[0], name)
 		}
 	}
 }
 
 // parseLameduck parses "lameduck DURATION". The longest duration in the Corefile wins, up to MaxLameduck.
-func (r *parser) parseLameduck(l *line) {
+func (p *parser) parseLameduck(l *line) {
 	d, err := time.ParseDuration(l.words[len(l.words)-1])
 	switch {
 	case err != nil || len(l.words) != 2:
-		r.warn(l, "lameduck needs one duration such as 5s, so it has no effect")
+		p.warn(l, "lameduck needs one duration such as 5s, so it has no effect")
 		return
 	case d > MaxLameduck:
-		r.warn(l, "lameduck is cut to %s, the longest time for which a pod drains", MaxLameduck)
+		p.warn(l, "lameduck is cut to %s, the longest time for which a pod drains", MaxLameduck)
 	}
-	r.config.Process.Lameduck = max(r.config.Process.Lameduck, min(d, MaxLameduck))
+	p.config.Process.Lameduck = max(p.config.Process.Lameduck, min(d, MaxLameduck))
 }

@@ -24,7 +24,7 @@ var matchKinds = map[string]MatchKind{
 
 // parseRewrite parses a rewrite directive. As in CoreDNS, its arguments may continue in a block, on any number of
 // lines.
-func (r *parser) parseRewrite(l *line) error {
+func (p *parser) parseRewrite(l *line) error {
 	words := slices.Clone(l.words[1:])
 	for _, s := range l.block {
 		words = append(words, s.words...)
@@ -40,7 +40,7 @@ func (r *parser) parseRewrite(l *line) error {
 	if i := slices.Index(words, "answer"); i >= 0 {
 		words, answers = words[:i], words[i:]
 	}
-	if ok, err := r.parseRewriteRule(l, words, &rule); err != nil || !ok {
+	if ok, err := p.parseRewriteRule(l, words, &rule); err != nil || !ok {
 		return err
 	}
 	if err := parseAnswerRewrites(l, answers, &rule); err != nil {
@@ -58,21 +58,21 @@ func (r *parser) parseRewrite(l *line) error {
 	isNameRewrite := func(a AnswerRewrite) bool { return !a.Value }
 	restoresNames := rule.Match.Kind == MatchExact || rule.AnswerAuto || slices.ContainsFunc(rule.Answers, isNameRewrite)
 	if rule.Field == RewriteName && !restoresNames {
-		r.noteDifference(l, "rewrite: minato gives the records the name that was asked for, "+
+		p.noteDifference(l, "rewrite: minato gives the records the name that was asked for, "+
 			"but CoreDNS needs `answer auto` for that")
 	}
 
-	rules := pluginConfig(r, "rewrite", new(Rewrites))
+	rules := pluginConfig(p, "rewrite", new(Rewrites))
 	*rules = append(*rules, rule)
 	if rule.Field == RewriteName {
-		r.currentBlock().RewritesNames = true
+		p.currentBlock().RewritesNames = true
 	}
 	return l.checkCompiles(Rewrites{rule})
 }
 
 // parseRewriteRule parses "FIELD [MATCH-KIND] ARGS..." into rule. If the rule is not supported, it warns and returns
 // false.
-func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bool, err error) {
+func (p *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bool, err error) {
 	argCounts := map[string]int{"name": 2, "type": 2, "ttl": 2, "rcode": 3} // arguments after the kind of match
 	fields := map[string]RewriteField{
 		"name":  RewriteName,
@@ -85,7 +85,7 @@ func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bo
 		words[0] = strings.ToLower(words[0])
 	}
 	if len(words) == 0 || argCounts[words[0]] == 0 {
-		r.warn(l, "rewrite %s is not supported, so it has no effect", strings.Join(words[:min(1, len(words))], " "))
+		p.warn(l, "rewrite %s is not supported, so it has no effect", strings.Join(words[:min(1, len(words))], " "))
 		return false, nil
 	}
 
@@ -98,14 +98,14 @@ func (r *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bo
 			return false, l.errorf("rewrite %s has too many arguments; each rule needs a rewrite of its own", words[0])
 		}
 		if !ok {
-			r.warn(l, "rewrite %s %s is not supported, so it has no effect", words[0], args[0])
+			p.warn(l, "rewrite %s %s is not supported, so it has no effect", words[0], args[0])
 			return false, nil
 		}
 		args = args[1:]
 	}
 
 	if len(args) == 3 && rule.Field == RewriteName && args[2] == "metadata" {
-		r.warn(l, "rewrite with metadata is not supported, so it has no effect")
+		p.warn(l, "rewrite with metadata is not supported, so it has no effect")
 		return false, nil
 	}
 	if len(args) != wantArgs {

@@ -25,17 +25,17 @@ var templatePlugin = plugin{
 var unsupportedFieldPattern = regexp.MustCompile(`\{\{(?:[^}]*[\s(|])?\.(Regex|Message|Question|Meta)\b`)
 
 // parseTemplate parses "template CLASS TYPE [ZONES...]" and its options.
-func (r *parser) parseTemplate(l *line) error {
+func (p *parser) parseTemplate(l *line) error {
 	words := l.words[1:]
 	if len(words) < 2 {
 		return l.errorf("template needs a class and a type, which zones may follow")
 	}
 	if !strings.EqualFold(words[0], "IN") && !strings.EqualFold(words[0], "ANY") {
-		r.warn(l, "template %s has no effect, because there are names of class IN only", words[0])
+		p.warn(l, "template %s has no effect, because there are names of class IN only", words[0])
 		return nil
 	}
 
-	zones, err := r.directiveZones(l, words[2:])
+	zones, err := p.directiveZones(l, words[2:])
 	if err != nil {
 		return err
 	}
@@ -47,13 +47,13 @@ func (r *parser) parseTemplate(l *line) error {
 			return option.errorf("template: %s needs an argument", option.words[0])
 		}
 		if field := unsupportedFieldPattern.FindStringSubmatch(strings.Join(args, " ")); field != nil {
-			r.warn(option, "template: the field .%s is not supported, so questions that match get SERVFAIL", field[1])
+			p.warn(option, "template: the field .%s is not supported, so questions that match get SERVFAIL", field[1])
 		}
 
 		switch option.words[0] {
 		case "upstream": // CoreDNS ignores it too
 		case "expr", "var":
-			r.warn(option, "minato cannot evaluate the %s of a template, so this template answers nobody", option.words[0])
+			p.warn(option, "minato cannot evaluate the %s of a template, so this template answers nobody", option.words[0])
 			return nil
 		case "match":
 			tmpl.Match = append(tmpl.Match, args...)
@@ -70,11 +70,11 @@ func (r *parser) parseTemplate(l *line) error {
 				return err
 			}
 		default:
-			r.warn(option, "option %q of template is not supported, so it has no effect", option.words[0])
+			p.warn(option, "option %q of template is not supported, so it has no effect", option.words[0])
 		}
 	}
 
-	templates := pluginConfig(r, "template", new(Templates))
+	templates := pluginConfig(p, "template", new(Templates))
 	*templates = append(*templates, tmpl)
 	return l.checkCompiles(Templates{tmpl})
 }
