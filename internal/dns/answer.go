@@ -315,8 +315,13 @@ func (v View) appendCNAMEChain(
 			}
 		}
 		if pod, ok := v.lookupPodAddr(&name, depth); ok && pod.Is4() == (qtype == TypeA) {
+			out := appendAddr(msg, owner, z.ttl, pod)
+			if len(out) > limit {
+				answer.Truncated = true
+				return msg, answer
+			}
 			answer.Answers++
-			return appendAddr(msg, owner, z.ttl, pod), answer
+			return out, answer
 		}
 
 		entry = v.findName(&name)

@@ -329,6 +329,18 @@ func TestWhatDoesNotFitIsMarkedTruncated(t *testing.T) {
 	}
 }
 
+func TestAnAliasIsWholeOrMarkedTruncatedAtEveryLimit(t *testing.T) {
+	v := tableOf(t, cluster()).View()
+	for _, name := range []string{"alias.default.svc.cluster.local.", "podalias.default.svc.cluster.local."} {
+		for limit := 64; limit <= 512; limit++ {
+			m, a := ask(t, v, name, mdns.TypeA, limit, 0)
+			if whole := len(m.Answer) == 2; whole == a.Truncated {
+				t.Errorf("%s in %d bytes: %d records, truncated %t", name, limit, len(m.Answer), a.Truncated)
+			}
+		}
+	}
+}
+
 func TestAdditionalRecordsAreLeftOutBeforeAnswers(t *testing.T) {
 	v := tableOf(t, with(model.EmptySnapshot(), many(1))).View()
 	for limit := 512; ; limit-- {
