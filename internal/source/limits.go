@@ -77,7 +77,7 @@ func checkConfigMapSize(configMap *corev1.ConfigMap) error {
 
 // checkSecretSize limits the size of the first private key in tls.key.
 func checkSecretSize(secret *corev1.Secret) error {
-	keyPEM := secret.Data[corev1.TLSPrivateKeyKey]
+	keyPEM := stripBOMs(secret.Data[corev1.TLSPrivateKeyKey])
 	for block, rest := pem.Decode(keyPEM); block != nil; block, rest = pem.Decode(rest) {
 		if strings.HasSuffix(block.Type, "PRIVATE KEY") {
 			return checkLimit(maxKeySize, "bytes in its private key", len(block.Bytes))

@@ -70,6 +70,8 @@ func TestObjectsThatWouldTakeTooMuchAreRefused(t *testing.T) {
 		{"500000 pairs of a port and an endpoint", apiFields("discovery.k8s.io/v1", "EndpointSlice", "default", "large", nil,
 			fields{"ports": manyPorts(500), "endpoints": endpoints})},
 		{"20000 bytes in its private key", secretFields("cert", "Opaque", map[string][]byte{"tls.key": key})},
+		{"20000 bytes in its private key", secretFields("cert", "Opaque",
+			map[string][]byte{"tls.key": append([]byte("\ufeff"), key...)})},
 		{"steps in regular", configMapFields("a", "b",
 			map[string]string{"block-referers": repeated(1000, "~*#a{1000}", ",")})},
 		{"8000 aliases", withAnnotations("server-alias", repeated(8000, "a#", ","))},
