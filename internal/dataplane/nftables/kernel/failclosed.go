@@ -37,6 +37,7 @@ func (e *SourceRangeError) Unwrap() error { return e.Cause }
 func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErrors) {
 	a.failedClosed = serviceSet{}
 	for name, cause := range failed {
+		var result *SourceRangeError
 		for _, t := range a.tables {
 			change, exposed := assign.FailClosed(t.state, a.planService(next, name, keepRemoved))
 			if len(exposed) == 0 {
@@ -48,8 +49,16 @@ func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErro
 			if err != nil {
 				a.needsResync = true
 			}
-			a.failedClosed[name] = err == nil
-			failed[name] = &SourceRangeError{Frontend: exposed[0], FailClosedErr: err, Cause: cause}
+
+			// An IP family that stays open matters more than one that was closed.
+			if result == nil || result.FailClosedErr == nil {
+				result = &SourceRangeError{Frontend: exposed[0], FailClosedErr: err, Cause: cause}
+			}
+		}
+
+		if result != nil {
+			a.failedClosed[name] = result.FailClosedErr == nil
+			failed[name] = result
 		}
 	}
 }

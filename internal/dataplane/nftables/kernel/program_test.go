@@ -201,6 +201,33 @@ func TestClientsThatAreExcludedStayOutWhenTheirExclusionCannotBeProgrammed(t *te
 	}
 }
 
+func TestAServiceThatStaysOpenInOneIPFamilyIsNotReportedAsClosed(t *testing.T) {
+	addrs := []netip.AddrPort{netip.MustParseAddrPort("172.30.0.200:80"), netip.MustParseAddrPort("[fd00:30::200]:80")}
+	open, restricted := web("web", 1, "10.244.1.5"), web("web", 1, "10.244.1.5")
+	for _, addr := range addrs {
+		frontend := model.Frontend{Addr: addr, Protocol: model.TCP, Kind: model.LoadBalancer, PortName: "http"}
+		open.Frontends = append(open.Frontends, frontend)
+		restricted.Frontends = append(restricted.Frontends, frontend)
+	}
+	restricted.SourceRanges = []netip.Prefix{netip.MustParsePrefix("192.0.77.0/24"), netip.MustParsePrefix("fd00:77::/64")}
+
+	for _, refused := range addrs {
+		k := &refusing{Kernel: nfnltest.New()}
+		a, err := kernel.Open(kernel.Config{Kernel: k, ServiceCIDRs: serviceCIDRs})
+		if err != nil {
+			t.Fatal(err)
+		}
+		apply(t, a, snapshot(open))
+
+		k.bytes = refused.Addr().AsSlice()
+		failed, err := a.Program(t.Context(), snapshot(restricted))
+		exposed, ok := errors.AsType[*kernel.SourceRangeError](failed[open.Name])
+		if err != nil || !ok || exposed.FailClosedErr == nil {
+			t.Errorf("%s cannot be changed, and the errors are %v and %v", refused, err, failed)
+		}
+	}
+}
+
 func TestAServiceWhoseNamesAreTooLongDoesNotHoldUpTheOthers(t *testing.T) {
 	k := nfnltest.New()
 	a := open(t, k)
