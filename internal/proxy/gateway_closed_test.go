@@ -42,10 +42,14 @@ func TestNoSpellingGetsPastARuleThatFails(t *testing.T) {
 	regex := func(value, filters string) string {
 		return "{matches: [{path: {type: RegularExpression, value: '" + value + "'}}], " + filters + refs("a") + "},"
 	}
-	s := startRoutes(t, "{matches: [{path: {value: /admin}}], "+login+refs("a")+"}, {matches: [{path: {value: /metrics}}]},"+
-		regex("^/users?(?!/public).*", login)+regex("/open(?!/x)", "")+to("a"), serviceAt("a", saying(t, "a")))
+	loginAtBackend := "{matches: [{path: {type: RegularExpression, value: '/staff(?!/x).*'}}], " +
+		"backendRefs: [{" + login + "name: a, port: 80}]},"
+	rules := "{matches: [{path: {value: /admin}}], " + login + refs("a") + "}, {matches: [{path: {value: /metrics}}]}," +
+		regex("^/users?(?!/public).*", login) + regex("/open(?!/x)", "") + loginAtBackend + to("a")
+
+	s := startRoutes(t, rules, serviceAt("a", saying(t, "a")))
 	for path, want := range map[string]int{"/admin/x": 500, "/admin;x/y": 500, "/admin%2Fy": 500, "/metrics;x": 500,
-		"/user/1": 500, "/users": 500, "/open": 200, "/other": 200} {
+		"/user/1": 500, "/users": 500, "/staff/1": 500, "/open": 200, "/other": 200} {
 		if res, _ := s.send(http.MethodGet, "http://x"+path); res.StatusCode != want {
 			t.Errorf("%s: status %d, want %d", path, res.StatusCode, want)
 		}

@@ -144,14 +144,14 @@ func ruleProblem(index int, rule *model.RouteRule, failure *problem) *problem {
 // addMatch adds a match to a rule. An invalid match selects nothing, unless the rule restricts access: then it is
 // widened, so that its requests fail closed. Third-party policies are not known yet, so the widened match is saved in
 // case one targets the rule.
-func (r *ruleReader) addMatch(rule *model.RouteRule, match model.RouteMatch, valid bool, filters []v1.HTTPRouteFilter) {
+func (r *ruleReader) addMatch(rule *model.RouteRule, match model.RouteMatch, valid, restricted bool) {
 	if !valid {
 		usable := widenMatch(&match)
 		if !usable {
 			return
 		}
 	}
-	if valid || mayRequireAuth(filters) {
+	if valid || restricted {
 		rule.Matches = append(rule.Matches, match)
 		return
 	}
@@ -180,9 +180,13 @@ func (r *ruleReader) readHTTPRule(api v1.HTTPRouteRule) model.RouteRule {
 		api.Matches = make([]v1.HTTPRouteMatch, 1)
 	}
 
+	restricted := mayRequireAuth(api.Filters)
+	for _, b := range api.BackendRefs {
+		restricted = restricted || mayRequireAuth(b.Filters)
+	}
 	for _, m := range api.Matches {
-		match, ok := r.readHTTPMatch(m)
-		r.addMatch(&rule, match, ok, api.Filters)
+		match, valid := r.readHTTPMatch(m)
+		r.addMatch(&rule, match, valid, restricted)
 	}
 
 	if len(api.Filters) > 0 || api.Timeouts != nil || api.Retry != nil || api.SessionPersistence != nil {
@@ -206,9 +210,13 @@ func (r *ruleReader) readGRPCRule(api v1.GRPCRouteRule) model.RouteRule {
 		api.Matches = make([]v1.GRPCRouteMatch, 1)
 	}
 
+	restricted := mayRequireAuth(toHTTPFilters(api.Filters))
+	for _, b := range api.BackendRefs {
+		restricted = restricted || mayRequireAuth(toHTTPFilters(b.Filters))
+	}
 	for _, m := range api.Matches {
-		match, ok := r.readGRPCMatch(m)
-		r.addMatch(&rule, match, ok, toHTTPFilters(api.Filters))
+		match, valid := r.readGRPCMatch(m)
+		r.addMatch(&rule, match, valid, restricted)
 	}
 
 	if len(api.Filters) > 0 || api.SessionPersistence != nil {
