@@ -23,7 +23,8 @@ func (t *trace) notePendingAddress(s *model.Service) {
 // followExternalAddress continues at a Service's load balancer address, external IP or NodePort, in this order of
 // preference. It returns false if the Service has none of them.
 func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
-	if (svc.Type != model.TypeLoadBalancer && svc.Type != model.TypeNodePort) || t.usedExternalAddress {
+	isExposed := svc.Type == model.TypeLoadBalancer || svc.Type == model.TypeNodePort
+	if !isExposed || len(svc.Ports) == 0 || t.usedExternalAddress {
 		return false, nil
 	}
 

@@ -265,6 +265,9 @@ func (t *trace) resolvePort(addr netip.Addr) (uint16, error) {
 		if t.to.Port == "" && t.to.Name != "" {
 			return 0, nil
 		}
+		if svc != nil {
+			return 0, explain.InvalidQueryf("Service %s has no ports; add one to its spec.ports", svc.Name)
+		}
 		if t.to.Port != "" {
 			return 0, explain.InvalidQueryf("no Service has the address %s, so a port can only be a number there, not %q", addr,
 				t.to.Port)
