@@ -136,7 +136,8 @@ func (r *rollout) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		content, _ := io.ReadAll(req.Body)
 		if r.requests.Add(1)%40 == 0 {
 			r.replace()
-			time.Sleep(2 * time.Second) // so that the client gets GOAWAY during this request
+			// GOAWAY must arrive during this request. A spare connection without requests gets it after two seconds.
+			time.Sleep(4 * time.Second)
 		}
 		w.Write(content)
 	}

@@ -193,8 +193,8 @@ func (c *conn) CloseWhenIdle(bool) {
 }
 
 // scheduleShutdown starts draining at the next pause between requests, because Chromium fails a request that it is
-// preparing just as GOAWAY arrives. If the client never pauses or has sent no request, draining starts after
-// roundTripTimeout.
+// preparing just as GOAWAY arrives. A client has roundTripTimeout to send its first request, and as long again to
+// pause.
 func (c *conn) scheduleShutdown() {
 	if !c.shutdownScheduled {
 		c.shutdownScheduled = true
@@ -208,6 +208,10 @@ func (c *conn) drainWhenQuiet(remaining time.Duration) {
 	time.AfterFunc(quietInterval, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+
+		if previousID == 0 && c.lastStreamID != 0 {
+			remaining = roundTripTimeout // do not interrupt the first burst on a browser's spare connection
+		}
 
 		quiet := c.lastStreamID == previousID && previousID != 0 && c.fullSince.IsZero()
 		if quiet || remaining <= quietInterval {

@@ -64,3 +64,20 @@ func TestShutdownWaitsASecondForAPause(t *testing.T) {
 		})
 	}
 }
+
+// Browsers keep a spare connection, and may begin to use it at any moment.
+func TestShutdownCountsItsSecondFromALateFirstRequest(t *testing.T) {
+	connected(t, func(c *client) {
+		c.server.Shutdown(c.t.Context(), 0, time.Hour)
+		time.Sleep(roundTripTimeout - quietInterval/2)
+
+		start := time.Now()
+		for n := 0; n < 99 && !slices.Contains(c.received(), leaveNow); n++ {
+			c.get(uint32(2*n+1), "/")
+			time.Sleep(quietInterval)
+		}
+		if got := time.Since(start); got != roundTripTimeout {
+			c.t.Errorf("GOAWAY comes %s after the first request, want %s", got, roundTripTimeout)
+		}
+	})
+}
