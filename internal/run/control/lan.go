@@ -40,9 +40,11 @@ func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) 
 
 	dialer := net.Dialer{
 		Timeout: connectTimeout,
-		Control: func(_, _ string, c syscall.RawConn) (err error) {
+		Control: func(_, _ string, c syscall.RawConn) error {
 			// Bind to the interface, so that no host route can send the connection elsewhere.
-			return errors.Join(c.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), l.Interface) }), err)
+			var bindErr error
+			err := c.Control(func(fd uintptr) { bindErr = unix.BindToDevice(int(fd), l.Interface) })
+			return errors.Join(err, bindErr)
 		},
 	}
 
