@@ -44,7 +44,7 @@ func closeFDsOnExec() error {
 // runInForeground runs the instance until a signal ends it. After an interrupt, it also takes the instance down. After
 // SIGTERM, the pods keep running, and the next start continues with them.
 func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.Config, opts run.Options,
-	old *predecessor, stderr io.Writer) error {
+	previous *predecessor, stderr io.Writer) error {
 	opts.Progress = stderr
 	finishProgress := func(error) {}
 	if fd, err := strconv.Atoi(os.Getenv(progressFDEnv)); err == nil {
@@ -54,11 +54,11 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 		opts.Progress = pipe
 		opts.Detached = true
 		finishProgress = func(err error) { // the parent process may be gone, so ignore errors
-			last := progressEndMarker
+			message := progressEndMarker
 			if err != nil {
-				last += err.Error()
+				message += err.Error()
 			}
-			_, _ = io.WriteString(pipe, last)
+			_, _ = io.WriteString(pipe, message)
 			pipe.Close()
 		}
 	}
@@ -73,7 +73,7 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 	running, err := upAfterBackup(runCtx, inst, cfg, opts)
 	err = client.WithDiskFullHint(err)
 	finishProgress(err)
-	if err = old.rollBackOnError(ctx, err, stderr); err != nil {
+	if err = previous.rollBackOnError(ctx, err, stderr); err != nil {
 		return err
 	}
 
@@ -168,8 +168,8 @@ const detachTimeout = 30 * time.Minute
 var errStopped = errors.New("the start was stopped from outside, as by `minato down`")
 
 // awaitStart copies the progress of a background process from the pipe r until the process is ready or has failed.
-func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, timeout time.Duration, stderr io.Writer) error {
-	if err := r.SetReadDeadline(time.Now().Add(timeout)); err != nil {
+func awaitStart(ctx context.Context, cmd *exec.Cmd, pipe *os.File, timeout time.Duration, stderr io.Writer) error {
+	if err := pipe.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return fmt.Errorf("limit the wait for the start: %w", err)
 	}
 
@@ -182,7 +182,7 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, timeout time.Dur
 	})
 	defer stop()
 
-	sawEnd, failure, err := copyProgress(stderr, r)
+	sawEnd, failure, err := copyProgress(stderr, pipe)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return errors.Join(fmt.Errorf("gave up waiting for the start after %v, and killed the background process", timeout),
@@ -221,11 +221,11 @@ func copyProgress(w io.Writer, r io.Reader) (sawEnd bool, failure string, err er
 			if pipe, ok := r.(*os.File); ok { // the first release leaves it open in containerd
 				_ = pipe.SetReadDeadline(time.Now().Add(3 * time.Second))
 			}
-			more, err := io.ReadAll(r)
+			remainder, err := io.ReadAll(r)
 			if errors.Is(err, os.ErrDeadlineExceeded) {
 				err = nil
 			}
-			return true, string(rest) + string(more), err
+			return true, string(rest) + string(remainder), err
 		case errors.Is(err, io.EOF):
 			return false, "", nil
 		case err != nil:
@@ -236,23 +236,23 @@ func copyProgress(w io.Writer, r io.Reader) (sawEnd bool, failure string, err er
 
 // fileOwner returns the user who gets the control socket and the kubeconfig. With sudo, this is the user who called it.
 func fileOwner() run.Owner {
-	o := run.Owner{UID: os.Getuid(), GID: os.Getgid()}
-	if uid, err := strconv.Atoi(os.Getenv("SUDO_UID")); err == nil && o.UID == 0 {
-		o.UID = uid
+	owner := run.Owner{UID: os.Getuid(), GID: os.Getgid()}
+	if uid, err := strconv.Atoi(os.Getenv("SUDO_UID")); err == nil && owner.UID == 0 {
+		owner.UID = uid
 		if gid, err := strconv.Atoi(os.Getenv("SUDO_GID")); err == nil {
-			o.GID = gid
+			owner.GID = gid
 		}
 	}
-	return o
+	return owner
 }
 
 // kubeconfigPath returns the path of the kubeconfig that the calling user's kubectl reads.
-func kubeconfigPath(flag string) string {
-	if flag != "" {
-		if abs, err := filepath.Abs(flag); err == nil {
+func kubeconfigPath(flagValue string) string {
+	if flagValue != "" {
+		if abs, err := filepath.Abs(flagValue); err == nil {
 			return abs
 		}
-		return flag
+		return flagValue
 	}
 
 	if list := filepath.SplitList(os.Getenv("KUBECONFIG")); len(list) > 0 && list[0] != "" {

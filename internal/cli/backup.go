@@ -35,13 +35,13 @@ func backupCommand(o *options) *cobra.Command {
 				return err
 			}
 
-			n, head, err := writeBackup(c.Context(), inst, args[0])
+			objects, header, err := writeBackup(c.Context(), inst, args[0])
 			if err != nil {
 				return err
 			}
 
-			fmt.Fprintf(c.OutOrStdout(), "saved %s of instance %s to %s\n", plural.Count(n, "object"), inst.Name, args[0])
-			if volumes := len(head.Volumes); volumes > 0 {
+			fmt.Fprintf(c.OutOrStdout(), "saved %s of instance %s to %s\n", plural.Count(objects, "object"), inst.Name, args[0])
+			if volumes := len(header.Volumes); volumes > 0 {
 				fmt.Fprintf(c.OutOrStdout(),
 					"the data of %s is not in the backup; to save it, stop the cluster and copy the directory %s\n",
 					plural.Count(volumes, "persistent volume"), inst.VolumesDir())
@@ -122,7 +122,7 @@ func restoreCommand(o *options) *cobra.Command {
 			defer f.Close()
 			defer context.AfterFunc(c.Context(), func() { f.Close() })() // reading from a pipe could block forever
 
-			head, err := backup.Restore(c.Context(), inst, f, force)
+			header, err := backup.Restore(c.Context(), inst, f, force)
 			if errors.Is(err, backup.ErrInvalid) {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
@@ -130,17 +130,17 @@ func restoreCommand(o *options) *cobra.Command {
 				return err
 			}
 
-			start := "start it with `sudo minato up" + o.NameFlag() + "`"
+			startHint := "start it with `sudo minato up" + o.NameFlag() + "`"
 			if container.InMinatoImage() {
-				start = "start its container"
+				startHint = "start its container"
 			}
 
-			fmt.Fprintf(c.OutOrStdout(), "instance %s restored from a backup of %s, created at %s; %s\n", inst.Name, head.Name,
-				head.CreatedAt.Format("2006-01-02 15:04:05 MST"), start)
-			if len(head.EmptyVolumes) > 0 {
+			fmt.Fprintf(c.OutOrStdout(), "instance %s restored from a backup of %s, created at %s; %s\n", inst.Name, header.Name,
+				header.CreatedAt.Format("2006-01-02 15:04:05 MST"), startHint)
+			if len(header.EmptyVolumes) > 0 {
 				fmt.Fprintf(c.OutOrStdout(),
 					"these claims have empty volumes: %s; if you have their directories, copy them to %s\n",
-					strings.Join(localpv.ClaimNames(head.EmptyVolumes), ", "), inst.VolumesDir())
+					strings.Join(localpv.ClaimNames(header.EmptyVolumes), ", "), inst.VolumesDir())
 			}
 			return nil
 		}),

@@ -20,7 +20,7 @@ type configFile struct {
 
 // readConfigFile sets the flags of c that a YAML file contains, except those of the command line. A list gives a flag
 // several times, and an empty list gives it an empty value.
-func readConfigFile(c *cobra.Command, file string) (read configFile, err error) {
+func readConfigFile(c *cobra.Command, file string) (config configFile, err error) {
 	err = flagfile.Read(file, func(s flagfile.Setting) error {
 		if s.Name == "config" || s.Name == "help" {
 			return fmt.Errorf("--%s works only on the command line", s.Name)
@@ -49,13 +49,13 @@ func readConfigFile(c *cobra.Command, file string) (read configFile, err error) 
 			if err := c.Flags().Set(s.Name, value); err != nil {
 				return client.FlagError(c, err)
 			}
-			read.args = append(read.args, "--"+s.Name+"="+value)
+			config.args = append(config.args, "--"+s.Name+"="+value)
 		}
 
-		read.settings = append(read.settings, s)
+		config.settings = append(config.settings, s)
 		return nil
 	})
-	return read, err
+	return config, err
 }
 
 var (
@@ -70,12 +70,12 @@ func (f configFile) addErrorLocation(err error) error {
 		return nil
 	}
 
-	about := flagPattern.FindAllString(err.Error(), -1)
+	mentionedFlags := flagPattern.FindAllString(err.Error(), -1)
 	if nodeWordPattern.MatchString(err.Error()) {
-		about = append(about, "--node", "--nodes")
+		mentionedFlags = append(mentionedFlags, "--node", "--nodes")
 	}
 
-	for _, flag := range about {
+	for _, flag := range mentionedFlags {
 		for _, s := range f.settings {
 			if s.Name != strings.TrimPrefix(flag, "--") {
 				continue

@@ -48,13 +48,13 @@ func doctorCommand(o *options) *cobra.Command {
 }
 
 // markUncheckable replaces the findings that depend on the settings of an instance that the user may not read.
-func markUncheckable(findings []doctor.Finding, inst instance.Instance, asRoot string) []doctor.Finding {
+func markUncheckable(findings []doctor.Finding, inst instance.Instance, rootCommand string) []doctor.Finding {
 	for i, f := range findings {
 		if slices.Contains([]string{"ranges", "firewall", "port 10250", "port 80", "API port"}, f.Check) {
 			findings[i] = doctor.Finding{
 				Check:   f.Check,
 				Level:   doctor.Warn,
-				Fix:     "run it as root: " + asRoot,
+				Fix:     "run it as root: " + rootCommand,
 				Message: "cannot be checked: only root can read the settings in " + inst.StateDir,
 			}
 		}

@@ -125,8 +125,8 @@ func (o *options) completeImageNames(c *cobra.Command, _ []string, word string) 
 	defer cancel()
 
 	if socket, err := o.Client(); err == nil {
-		all, _ := socket.Images(ctx)
-		for _, name := range all {
+		loaded, _ := socket.Images(ctx)
+		for _, name := range loaded {
 			if !strings.HasPrefix(word, "docker.") {
 				name = strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/library/"), "docker.io/")
 			}
@@ -164,8 +164,8 @@ func (o *options) loadImage(c *cobra.Command, source string) error {
 		return fmt.Errorf("load %s: %w", source, err)
 	}
 
-	for _, n := range names {
-		fmt.Fprintln(c.OutOrStdout(), "loaded", n)
+	for _, name := range names {
+		fmt.Fprintln(c.OutOrStdout(), "loaded", name)
 	}
 	return nil
 }

@@ -85,12 +85,12 @@ func prependContextFile(list, context string) (string, error) {
 		list = filepath.Join(home, ".kube", "config")
 	}
 
-	cache, cacheErr := os.UserCacheDir()
+	cacheDir, cacheErr := os.UserCacheDir()
 	if err := errors.Join(err, cacheErr); err != nil {
 		return "", fmt.Errorf("find the home directory with kubectl's settings: %w; set HOME", err)
 	}
 
-	file := filepath.Join(cache, "minato", "context-"+context)
+	file := filepath.Join(cacheDir, "minato", "context-"+context)
 	content := fmt.Sprintf("apiVersion: v1\nkind: Config\ncurrent-context: %s\n", context)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(content), 0o644)); err != nil {
 		return "", fmt.Errorf("write the context for a plugin: %w", err)

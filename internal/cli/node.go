@@ -66,14 +66,14 @@ const (
 )
 
 // nodeStateCommand returns a command that changes the state of a node.
-func (o *options) nodeStateCommand(name, short, long string) *cobra.Command {
+func (o *options) nodeStateCommand(verb, short, long string) *cobra.Command {
 	return &cobra.Command{
-		Use:     name + " NODE",
+		Use:     verb + " NODE",
 		Short:   short,
 		Long:    long,
 		Args:    cobra.ExactArgs(1),
-		Example: "  minato node " + name + " node2",
-		RunE:    func(c *cobra.Command, args []string) error { return o.changeNodeState(c, name, args[0], 0) },
+		Example: "  minato node " + verb + " node2",
+		RunE:    func(c *cobra.Command, args []string) error { return o.changeNodeState(c, verb, args[0], 0) },
 	}
 }
 
@@ -128,17 +128,17 @@ func (o *options) listNodes(c *cobra.Command, output string) error {
 	fmt.Fprintln(w, "NAME\tADDRESS\tSTATUS\tNAMESPACE")
 	for _, n := range nodes {
 		status := "NotReady"
-		ns := n.Netns
+		namespace := n.Netns
 		if n.Ready {
 			status = "Ready"
 		}
 		if n.Condition != "" {
 			status += " (" + n.Condition + ")"
 		}
-		if ns == "" {
-			ns = "(host)"
+		if namespace == "" {
+			namespace = "(host)"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", n.Name, n.Addr, status, ns)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", n.Name, n.Addr, status, namespace)
 	}
 	return w.Flush()
 }
@@ -173,13 +173,13 @@ func (o *options) execOnNode(ctx context.Context, name string, argv []string) er
 	if err := requireRoot(); err != nil {
 		return err
 	}
-	n, err := o.findNode(ctx, name)
+	node, err := o.findNode(ctx, name)
 	if err != nil {
 		return err
 	}
-	program, err := exec.LookPath(argv[0])
+	binary, err := exec.LookPath(argv[0])
 	if err == nil {
-		err = netns.FromPath(n.Netns).Do(func() error { return syscall.Exec(program, argv, os.Environ()) })
+		err = netns.FromPath(node.Netns).Do(func() error { return syscall.Exec(binary, argv, os.Environ()) })
 	}
 	return fmt.Errorf("run %s on node %s: %w", argv[0], name, err)
 }

@@ -27,16 +27,16 @@ func (o *options) addNodeCommand() *cobra.Command {
 		Example: "  sudo minato node add\n  sudo minato node add edge=172.30.0.50",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
-			n, err := parseNode(strings.Join(args, ""))
+			node, err := parseNode(strings.Join(args, ""))
 			if err != nil {
 				return client.UsageError(fmt.Errorf("invalid node %q: %w", args[0], err))
 			}
 			return o.changeMembership(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
-				if cfg, n, err = cfg.WithNode(n); err != nil {
+				if cfg, node, err = cfg.WithNode(node); err != nil {
 					return cfg, "", err
 				}
-				done := fmt.Sprintf("node %s is added, at %s", n.Name, commaList(n.Addrs))
-				return cfg, done, api.ValidateNewNode(c.Context(), n.Name, n.Addrs)
+				message := fmt.Sprintf("node %s is added, at %s", node.Name, joinWithCommas(node.Addrs))
+				return cfg, message, api.ValidateNewNode(c.Context(), node.Name, node.Addrs)
 			})
 		}),
 	}
@@ -80,13 +80,13 @@ func (o *options) removeNodeCommand() *cobra.Command {
 func (o *options) drainNode(
 	ctx context.Context, api membership.API, opts membership.DrainOptions, grace time.Duration,
 ) error {
-	n, err := o.findNode(ctx, opts.Node)
+	node, err := o.findNode(ctx, opts.Node)
 	if err != nil {
 		return err
 	}
 
-	paused := n.Condition == fleet.AgentPaused
-	opts.NodeUnreachable = n.Condition != "" && !paused
+	paused := node.Condition == fleet.AgentPaused
+	opts.NodeUnreachable = node.Condition != "" && !paused
 	if err := api.Drain(ctx, opts); err != nil {
 		return err
 	}
@@ -100,9 +100,9 @@ func (o *options) drainNode(
 	}
 
 	// Until a killed node is NotReady, only its missing heartbeats keep connections away, and a successor expects none.
-	for err == nil && opts.NodeUnreachable && n.Ready && n.Condition != "" {
+	for err == nil && opts.NodeUnreachable && node.Ready && node.Condition != "" {
 		if err = wake.Sleep(ctx, pollInterval); err == nil {
-			n, err = o.findNode(ctx, opts.Node)
+			node, err = o.findNode(ctx, opts.Node)
 		}
 	}
 	return err
@@ -132,7 +132,7 @@ func (o *options) changeMembership(c *cobra.Command,
 		return err
 	}
 
-	old, _, err := inst.LoadConfig()
+	current, _, err := inst.LoadConfig()
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (o *options) changeMembership(c *cobra.Command,
 		return err
 	}
 
-	next, done, err := prepare(old, api)
+	next, done, err := prepare(current, api)
 	if err != nil {
 		return err
 	}
@@ -156,14 +156,14 @@ func (o *options) changeMembership(c *cobra.Command,
 
 // parseNode parses NAME or NAME=ADDRESS[,ADDRESS].
 func parseNode(text string) (instance.Node, error) {
-	name, addrs, given := strings.Cut(text, "=")
-	n := instance.Node{Name: name}
-	if given {
-		if err := client.AppendList(&n.Addrs, addrs, netip.ParseAddr); err != nil {
-			return n, fmt.Errorf("must be NAME or NAME=ADDRESS: %w", err)
+	name, addrs, hasAddrs := strings.Cut(text, "=")
+	node := instance.Node{Name: name}
+	if hasAddrs {
+		if err := client.AppendList(&node.Addrs, addrs, netip.ParseAddr); err != nil {
+			return node, fmt.Errorf("must be NAME or NAME=ADDRESS: %w", err)
 		}
 	}
-	return n, nil
+	return node, nil
 }
 
 // changedNodesError is for flags of `minato up` that differ from the nodes of an existing instance.

@@ -26,16 +26,16 @@ func checkRegistryHosts(dir, savedDir string) error {
 		return nil
 	}
 	var errs []error
-	for _, p := range registries.Check(dir) {
-		if p.Broken {
-			errs = append(errs, fmt.Errorf("--registry-hosts: %w", p.Err))
+	for _, problem := range registries.Check(dir) {
+		if problem.Broken {
+			errs = append(errs, fmt.Errorf("--registry-hosts: %w", problem.Err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 func warnAboutRegistryHosts(w io.Writer, dir string) {
-	for _, p := range registries.Check(dir) {
-		fmt.Fprintln(w, "minato:", p)
+	for _, problem := range registries.Check(dir) {
+		fmt.Fprintln(w, "minato:", problem)
 	}
 }

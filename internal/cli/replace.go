@@ -101,7 +101,7 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 // launchSettings has the settings of a `minato up` that are not saved.
 type launchSettings struct {
 	environment []string // names the owner of its files, and its proxies
-	level       slog.Level
+	logLevel    slog.Level
 	detached    bool
 }
 
@@ -118,20 +118,20 @@ func readLaunchSettings(pid int) (l launchSettings, err error) {
 	l.environment = slices.DeleteFunc(lists[0], func(v string) bool { return strings.HasPrefix(v, progressFDEnv+"=") })
 	l.detached = len(l.environment) < len(lists[0])
 	c := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
-	c.Flags().Var(client.SingleValue(&l.level, "info", parseLogLevel), "log-level", "")
+	c.Flags().Var(client.SingleValue(&l.logLevel, "info", parseLogLevel), "log-level", "")
 	err = c.ParseFlags(lists[1])
 	return l, err
 }
 
 // startReplacement lets a program take over the instance in the background, with the saved settings and those of the launch. An
 // interrupt does not reach it, because it would end together with its predecessor.
-func (l launchSettings) startReplacement(ctx context.Context, inst instance.Instance, program string, stderr io.Writer) error {
-	cmd := exec.Command(program, replaceArgs(inst, l.level)...)
+func (l launchSettings) startReplacement(ctx context.Context, inst instance.Instance, binary string, stderr io.Writer) error {
+	cmd := exec.Command(binary, upReplaceArgs(inst, l.logLevel)...)
 	cmd.Env = l.environment
 	return startDetached(context.WithoutCancel(ctx), inst, cmd, stderr)
 }
 
-func replaceArgs(inst instance.Instance, level slog.Level) []string {
+func upReplaceArgs(inst instance.Instance, level slog.Level) []string {
 	return []string{"up", "--replace", "--name", inst.Name, "--state-dir", inst.StateDir, "--log-level", level.String()}
 }
 
@@ -157,7 +157,7 @@ func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.
 
 	exe, err := os.Executable()
 	if err == nil {
-		err = syscall.Exec(exe, append(os.Args[:1:1], replaceArgs(inst, level)...), os.Environ())
+		err = syscall.Exec(exe, append(os.Args[:1:1], upReplaceArgs(inst, level)...), os.Environ())
 	}
 	return fmt.Errorf("resume running the cluster after its nodes changed: %w", err)
 }

@@ -33,7 +33,7 @@ func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags [
 }
 
 // flagsForConfig returns the flags of `minato up` that lead to a configuration.
-func flagsForConfig(c instance.Config) (flags []string) {
+func flagsForConfig(cfg instance.Config) (flags []string) {
 	add := func(name, value string) {
 		if value == "true" {
 			flags = append(flags, "--"+name)
@@ -42,76 +42,76 @@ func flagsForConfig(c instance.Config) (flags []string) {
 		}
 	}
 
-	numbered := instance.Config{Families: c.Families}
-	numbered, _ = numbered.Complete(len(c.Nodes)) // after an error, the nodes differ
-	if c.ChangedImmutableFlag(withNodes(c, numbered.Nodes)) == "" {
-		add("nodes", fmt.Sprint(len(c.Nodes)))
+	numbered := instance.Config{Families: cfg.Families}
+	numbered, _ = numbered.Complete(len(cfg.Nodes)) // after an error, the nodes differ
+	if cfg.ChangedImmutableFlag(withNodes(cfg, numbered.Nodes)) == "" {
+		add("nodes", fmt.Sprint(len(cfg.Nodes)))
 	} else {
-		for _, n := range c.Nodes {
-			add("node", n.Name+"="+commaList(n.Addrs))
+		for _, n := range cfg.Nodes {
+			add("node", n.Name+"="+joinWithCommas(n.Addrs))
 		}
 	}
 
-	add("host", fmt.Sprint(c.HostIsNode))
+	add("host", fmt.Sprint(cfg.HostIsNode))
 	switch {
-	case len(c.Families) > 1:
+	case len(cfg.Families) > 1:
 		add("ip-family", "dual")
-	case c.HasIPv6():
+	case cfg.HasIPv6():
 		add("ip-family", "ipv6")
 	}
 
-	add("node-cidr", commaList(c.NodeCIDRs()))
-	add("pod-cidr", commaList(c.PodCIDRs()))
-	add("service-cidr", commaList(c.ServiceCIDRs()))
-	add("lb-range", commaList(c.LoadBalancerRanges))
-	add("cluster-domain", c.ClusterDomain)
-	add("api-port", fmt.Sprint(c.APIPort))
-	add("upstream-dns", commaList(c.UpstreamDNS))
-	add("nodeport-addresses", commaList(c.NodePortAddresses))
-	add("refuse-external-ips", fmt.Sprint(c.RefuseExternalIPs))
-	add("keep-dead-connections", fmt.Sprint(c.KeepDeadConnections))
-	add("take-over-class", c.TakeOverClass)
-	add("take-over-configmap", c.TakeOverConfigMap)
-	for line := range strings.SplitSeq(c.TakeOverFlags, "\n") {
+	add("node-cidr", joinWithCommas(cfg.NodeCIDRs()))
+	add("pod-cidr", joinWithCommas(cfg.PodCIDRs()))
+	add("service-cidr", joinWithCommas(cfg.ServiceCIDRs()))
+	add("lb-range", joinWithCommas(cfg.LoadBalancerRanges))
+	add("cluster-domain", cfg.ClusterDomain)
+	add("api-port", fmt.Sprint(cfg.APIPort))
+	add("upstream-dns", joinWithCommas(cfg.UpstreamDNS))
+	add("nodeport-addresses", joinWithCommas(cfg.NodePortAddresses))
+	add("refuse-external-ips", fmt.Sprint(cfg.RefuseExternalIPs))
+	add("keep-dead-connections", fmt.Sprint(cfg.KeepDeadConnections))
+	add("take-over-class", cfg.TakeOverClass)
+	add("take-over-configmap", cfg.TakeOverConfigMap)
+	for line := range strings.SplitSeq(cfg.TakeOverFlags, "\n") {
 		add("take-over-flag", line)
 	}
 
-	for line := range strings.SplitSeq(c.TakeOverDefaults, "\n") {
+	for line := range strings.SplitSeq(cfg.TakeOverDefaults, "\n") {
 		add("take-over-default", line)
 	}
 
-	add("share-hosts", fmt.Sprint(c.ShareHosts))
-	add("disable-svc-external-name", fmt.Sprint(c.NoExternalNames))
-	add("ssl-passthrough", fmt.Sprint(c.SSLPassthrough))
-	if c.DefaultCertificate.Name != "" {
-		add("default-ssl-certificate", c.DefaultCertificate.String())
+	add("share-hosts", fmt.Sprint(cfg.ShareHosts))
+	add("disable-svc-external-name", fmt.Sprint(cfg.NoExternalNames))
+	add("ssl-passthrough", fmt.Sprint(cfg.SSLPassthrough))
+	if cfg.DefaultCertificate.Name != "" {
+		add("default-ssl-certificate", cfg.DefaultCertificate.String())
 	}
 
-	add("access-log", string(c.Ingress.AccessLog))
-	add("http-engine", string(c.Ingress.Engine))
-	add("trusted-proxies", commaList(c.Ingress.TrustedProxies))
-	add("proxy-protocol", commaList(c.Ingress.ProxyProtocol))
-	if c.NoGatewayAPI {
+	add("access-log", string(cfg.Ingress.AccessLog))
+	add("http-engine", string(cfg.Ingress.Engine))
+	add("trusted-proxies", joinWithCommas(cfg.Ingress.TrustedProxies))
+	add("proxy-protocol", joinWithCommas(cfg.Ingress.ProxyProtocol))
+	if cfg.NoGatewayAPI {
 		flags = append(flags, "--gateway-api=false")
 	}
 
-	add("network-policy", string(c.NetworkPolicy))
-	add("lan-access", fmt.Sprint(c.LANAccess))
-	add("publish", fmt.Sprint(c.Publish))
-	add("lan-zone", c.LANZone)
-	add("registry-port", fmt.Sprint(c.RegistryPort))
-	if c.EventTTL != 0 {
-		add("event-ttl", c.EventTTL.String())
+	add("network-policy", string(cfg.NetworkPolicy))
+	add("lan-access", fmt.Sprint(cfg.LANAccess))
+	add("publish", fmt.Sprint(cfg.Publish))
+	add("lan-zone", cfg.LANZone)
+	add("registry-port", fmt.Sprint(cfg.RegistryPort))
+	if cfg.EventTTL != 0 {
+		add("event-ttl", cfg.EventTTL.String())
 	}
-	if c.CertificateLifetime != 0 {
-		add("certificate-lifetime", c.CertificateLifetime.String())
+	if cfg.CertificateLifetime != 0 {
+		add("certificate-lifetime", cfg.CertificateLifetime.String())
 	}
-	if c.ShutdownGracePeriod != 0 {
-		add("shutdown-grace", c.ShutdownGracePeriod.String())
+	if cfg.ShutdownGracePeriod != 0 {
+		add("shutdown-grace", cfg.ShutdownGracePeriod.String())
 	}
 
-	add("registry-hosts", c.RegistryHostsDir)
-	add("kubeconfig", c.Kubeconfig)
+	add("registry-hosts", cfg.RegistryHostsDir)
+	add("kubeconfig", cfg.Kubeconfig)
 	return flags
 }
 
@@ -120,4 +120,6 @@ func withNodes(c instance.Config, nodes []instance.Node) instance.Config {
 	return c
 }
 
-func commaList[T fmt.Stringer](all []T) string { return strings.Join(model.Strings(all), ",") }
+func joinWithCommas[T fmt.Stringer](values []T) string {
+	return strings.Join(model.Strings(values), ",")
+}

@@ -23,8 +23,8 @@ import (
 
 // tutorialFlags are the flags of `minato tutorial` as written.
 type tutorialFlags struct {
-	lang       string
-	yes, clean bool
+	lang             string
+	assumeYes, clean bool
 }
 
 func tutorialCommand(o *options) *cobra.Command {
@@ -48,11 +48,11 @@ func tutorialCommand(o *options) *cobra.Command {
 				return err
 			}
 
-			t := &tutorialRun{options: o, lang: lang, lessons: lessons, yes: f.yes, in: c.InOrStdin(), out: c.OutOrStdout()}
+			t := &tutorialRun{options: o, lang: lang, lessons: lessons, assumeYes: f.assumeYes, in: c.InOrStdin(), out: c.OutOrStdout()}
 			switch {
 			case len(args) == 0 && f.clean:
 				return t.cleanUp(c.Context(), lessons)
-			case len(args) == 0 && f.yes:
+			case len(args) == 0 && f.assumeYes:
 				return client.UsageError(errors.New("--yes needs a lesson; `minato tutorial` lists them"))
 			case len(args) == 0:
 				return t.listLessons(c.Context())
@@ -67,7 +67,7 @@ func tutorialCommand(o *options) *cobra.Command {
 			}
 
 			err = t.runLesson(c.Context(), lesson)
-			if f.yes && c.Context().Err() != nil { // a script must learn that the lesson did not finish
+			if f.assumeYes && c.Context().Err() != nil { // a script must learn that the lesson did not finish
 				return context.Cause(c.Context())
 			}
 			return err
@@ -75,7 +75,7 @@ func tutorialCommand(o *options) *cobra.Command {
 	}
 
 	c.Flags().StringVar(&f.lang, "lang", "", "language: en or ja (default: from LC_ALL, LC_MESSAGES or LANG)")
-	c.Flags().BoolVarP(&f.yes, "yes", "y", false,
+	c.Flags().BoolVarP(&f.assumeYes, "yes", "y", false,
 		"run all commands without asking, and stop with exit code 1 if a step fails")
 	c.Flags().BoolVar(&f.clean, "clean", false,
 		"delete everything that the lesson has created; without LESSON, that all lessons have created")
@@ -92,25 +92,25 @@ func (f *tutorialFlags) selectLanguage() (tutorial.Lang, error) {
 }
 
 // findLesson returns the lesson with the given name or number.
-func findLesson(lessons []tutorial.Lesson, word string) (tutorial.Lesson, error) {
+func findLesson(lessons []tutorial.Lesson, nameOrNumber string) (tutorial.Lesson, error) {
 	names := make([]string, len(lessons))
 	for i, l := range lessons {
-		if word == l.Name || word == strconv.Itoa(i+1) {
+		if nameOrNumber == l.Name || nameOrNumber == strconv.Itoa(i+1) {
 			return l, nil
 		}
 		names[i] = l.Name
 	}
-	return tutorial.Lesson{}, fmt.Errorf("unknown lesson %q; the lessons are %s", word, strings.Join(names, ", "))
+	return tutorial.Lesson{}, fmt.Errorf("unknown lesson %q; the lessons are %s", nameOrNumber, strings.Join(names, ", "))
 }
 
 // tutorialRun is one call of `minato tutorial`.
 type tutorialRun struct {
 	*options
-	lang    tutorial.Lang
-	lessons []tutorial.Lesson
-	yes     bool
-	in      io.Reader
-	out     io.Writer
+	lang      tutorial.Lang
+	lessons   []tutorial.Lesson
+	assumeYes bool
+	in        io.Reader
+	out       io.Writer
 }
 
 func (t *tutorialRun) printf(en, ja string, args ...any) {
@@ -128,15 +128,15 @@ func (t *tutorialRun) listLessons(ctx context.Context) error {
 	t.printf("Lessons about Services on the running cluster. Each one uses its own namespace.\n",
 		"動いているクラスタの上で Service を学ぶレッスンです。それぞれ専用の Namespace を使います。\n")
 	host, hostErr := t.newHost(ctx)
-	for i, l := range t.lessons {
+	for i, lesson := range t.lessons {
 		state := ""
 		if hostErr == nil {
-			state = t.describeProgress(ctx, host, l)
+			state = t.describeProgress(ctx, host, lesson)
 		}
-		fmt.Fprintf(t.out, "  %d  %-9s %s\n", i+1, l.Name, colorize(client.Bold, l.Title))
-		fmt.Fprintf(t.out, "     %-9s %s\n", "", l.Summary)
+		fmt.Fprintf(t.out, "  %d  %-9s %s\n", i+1, lesson.Name, colorize(client.Bold, lesson.Title))
+		fmt.Fprintf(t.out, "     %-9s %s\n", "", lesson.Summary)
 		fmt.Fprintf(t.out, "     %-9s %s%s\n\n", "",
-			t.lang.Sprintf("%d steps, about %d minutes", "%d ステップ、およそ %d 分", len(l.Steps), l.Minutes), state)
+			t.lang.Sprintf("%d steps, about %d minutes", "%d ステップ、およそ %d 分", len(lesson.Steps), lesson.Minutes), state)
 	}
 
 	t.printf("Start or continue a lesson with `minato tutorial LESSON%s`, by name or number.",
@@ -152,13 +152,13 @@ func (t *tutorialRun) listLessons(ctx context.Context) error {
 	return nil
 }
 
-func (t *tutorialRun) describeProgress(ctx context.Context, host *tutorialHost, l tutorial.Lesson) string {
-	started, step, err := guide.LoadProgress(ctx, host, l.Name)
-	stepsDone := slices.IndexFunc(l.Steps, func(s tutorial.Step) bool { return s.ID == step }) + 1
+func (t *tutorialRun) describeProgress(ctx context.Context, host *tutorialHost, lesson tutorial.Lesson) string {
+	started, step, err := guide.LoadProgress(ctx, host, lesson.Name)
+	stepsDone := slices.IndexFunc(lesson.Steps, func(s tutorial.Step) bool { return s.ID == step }) + 1
 	switch {
 	case err != nil || !started:
 		return ""
-	case stepsDone == len(l.Steps):
+	case stepsDone == len(lesson.Steps):
 		return t.lang.Sprintf("; done", "、完了")
 	}
 	return t.lang.Sprintf("; %d done", "、%d まで完了", stepsDone)
@@ -178,7 +178,7 @@ func (t *tutorialRun) listNodes(ctx context.Context) ([]controlsocket.Node, []tu
 }
 
 // checkRequirements returns an error if the lesson cannot run on these nodes or this machine.
-func (t *tutorialRun) checkRequirements(l tutorial.Lesson, nodes []controlsocket.Node) error {
+func (t *tutorialRun) checkRequirements(lesson tutorial.Lesson, nodes []controlsocket.Node) error {
 	for _, n := range nodes {
 		if !n.Ready || n.Condition != "" {
 			return t.errorf("node %[1]s is not ready; start it with `minato node start %[1]s%[2]s`, or wait until it is ready",
@@ -190,31 +190,31 @@ func (t *tutorialRun) checkRequirements(l tutorial.Lesson, nodes []controlsocket
 		}
 	}
 
-	if len(nodes) < l.MinNodes {
+	if len(nodes) < lesson.MinNodes {
 		if nodes[0].Netns != "" { // not --host
 			return t.errorf("%s needs %d nodes, and this cluster has %d; add one with `sudo minato node add%s`",
 				"%s には %d ノード必要ですが、ここには %d しかありません。`sudo minato node add%s` で 1 つずつ追加してください",
-				l.Name, l.MinNodes, len(nodes), t.NameFlag())
+				lesson.Name, lesson.MinNodes, len(nodes), t.NameFlag())
 		}
-		const lab = "sudo minato up --detach --name lab --node-cidr 172.31.0.0/24 --pod-cidr 10.245.0.0/16 --service-cidr 10.112.0.0/16"
+		const startLabCommand = "sudo minato up --detach --name lab --node-cidr 172.31.0.0/24 --pod-cidr 10.245.0.0/16 --service-cidr 10.112.0.0/16"
 		return t.errorf("%s needs %d nodes, and this cluster has %d; start a second cluster for the lesson:\n  %s\n  minato tutorial %s --name lab",
 			"ノードの多いクラスタを別に作り、そこで試してください(%s には %d ノード必要ですが、ここには %d しかありません):\n  %s\n  minato tutorial %s --name lab",
-			l.Name, l.MinNodes, len(nodes), lab, l.Name)
+			lesson.Name, lesson.MinNodes, len(nodes), startLabCommand, lesson.Name)
 	}
 
-	for _, program := range l.RequiredBinaries {
-		if _, err := exec.LookPath(program); err != nil {
+	for _, binary := range lesson.RequiredBinaries {
+		if _, err := exec.LookPath(binary); err != nil {
 			return t.errorf("the lesson uses %[1]s, which is not installed; install it with `sudo apt-get install %[1]s`",
-				"先に %[1]s を入れてください(sudo apt-get install %[1]s)。このレッスンで使います", program)
+				"先に %[1]s を入れてください(sudo apt-get install %[1]s)。このレッスンで使います", binary)
 		}
 	}
 	return nil
 }
 
 // runLesson leads the user through a lesson.
-func (t *tutorialRun) runLesson(ctx context.Context, l tutorial.Lesson) error {
+func (t *tutorialRun) runLesson(ctx context.Context, lesson tutorial.Lesson) error {
 	terminal, _ := t.in.(*os.File)
-	if !t.yes && !client.IsTerminal(t.in) {
+	if !t.assumeYes && !client.IsTerminal(t.in) {
 		return client.UsageError(
 			t.errorf("the tutorial needs a terminal; without one, use --yes to run all commands without questions",
 				"端末で実行するか、何も尋ねない --yes を付けてください"))
@@ -225,7 +225,7 @@ func (t *tutorialRun) runLesson(ctx context.Context, l tutorial.Lesson) error {
 	if err != nil {
 		return err
 	}
-	if err := t.checkRequirements(l, instanceNodes); err != nil {
+	if err := t.checkRequirements(lesson, instanceNodes); err != nil {
 		return err
 	}
 
@@ -235,20 +235,20 @@ func (t *tutorialRun) runLesson(ctx context.Context, l tutorial.Lesson) error {
 	}
 
 	host.terminal = terminal
-	if err := host.writeLessonFiles(l, tutorial.NodeValues(nodes)); err != nil {
+	if err := host.writeLessonFiles(lesson, tutorial.NodeValues(nodes)); err != nil {
 		return err
 	}
 
-	t.printHeader(l, host)
+	t.printHeader(lesson, host)
 	colorize := client.Colorizer(t.out)
 	g := &guide.Guide{
-		Lesson:      l,
+		Lesson:      lesson,
 		Lang:        t.lang,
 		Nodes:       nodes,
 		Host:        host,
 		Out:         t.out,
 		IsTerminal:  client.IsTerminal(t.out),
-		Interactive: !t.yes,
+		Interactive: !t.assumeYes,
 		Colorize: func(s guide.Style, text string) string {
 			if c := map[guide.Style]client.Color{
 				guide.StyleTitle:   client.Bold,
@@ -262,15 +262,15 @@ func (t *tutorialRun) runLesson(ctx context.Context, l tutorial.Lesson) error {
 			return text
 		},
 	}
-	return t.printOutcome(l, g.Run(ctx))
+	return t.printOutcome(lesson, g.Run(ctx))
 }
 
 // printHeader prints the title of a lesson, and how to follow it from another terminal.
-func (t *tutorialRun) printHeader(l tutorial.Lesson, host *tutorialHost) {
-	t.printf("%s\n%s\n", "%s\n%s\n", client.Colorizer(t.out)(client.Bold, l.Title),
+func (t *tutorialRun) printHeader(lesson tutorial.Lesson, host *tutorialHost) {
+	t.printf("%s\n%s\n", "%s\n%s\n", client.Colorizer(t.out)(client.Bold, lesson.Title),
 		t.lang.Sprintf("%d steps, about %d minutes, in namespace %s; images: %s",
-			"%d ステップ、およそ %d 分。Namespace は %s、イメージは %s", len(l.Steps), l.Minutes, l.Name, strings.Join(l.Images, ", ")))
-	if !t.yes {
+			"%d ステップ、およそ %d 分。Namespace は %s、イメージは %s", len(lesson.Steps), lesson.Minutes, lesson.Name, strings.Join(lesson.Images, ", ")))
+	if !t.assumeYes {
 		t.printf("To type the commands yourself, open another terminal and begin there with\n",
 			"コマンドを自分で打つときは、別の端末を開き、最初に次を実行してください。\n")
 		fmt.Fprintf(t.out, "    source %s\n", host.envFile())
@@ -278,8 +278,8 @@ func (t *tutorialRun) printHeader(l tutorial.Lesson, host *tutorialHost) {
 }
 
 // printOutcome prints how the lesson ended, and how to continue.
-func (t *tutorialRun) printOutcome(l tutorial.Lesson, err error) error {
-	resumeArgs := l.Name + t.NameFlag()
+func (t *tutorialRun) printOutcome(lesson tutorial.Lesson, err error) error {
+	resumeArgs := lesson.Name + t.NameFlag()
 	switch {
 	case errors.Is(err, guide.ErrQuit), errors.Is(err, context.Canceled):
 		t.printf(
@@ -299,7 +299,7 @@ func (t *tutorialRun) printOutcome(l tutorial.Lesson, err error) error {
 	t.printf(
 		"\nThat was the last step. `minato tutorial %s --clean` deletes\neverything that the lesson has created, so that you can start again.",
 		"\nこれで最後のステップまで終わりました。`minato tutorial %s --clean` で片付けると、\nもう一度はじめから試せます。", resumeArgs)
-	if i := slices.IndexFunc(t.lessons, func(x tutorial.Lesson) bool { return x.Name == l.Name }); i+1 < len(t.lessons) {
+	if i := slices.IndexFunc(t.lessons, func(x tutorial.Lesson) bool { return x.Name == lesson.Name }); i+1 < len(t.lessons) {
 		t.printf("Next lesson: `minato tutorial %s%s`, %s.", "次のレッスンは `minato tutorial %s%s`(%s)です。", t.lessons[i+1].Name,
 			t.NameFlag(), t.lessons[i+1].Title)
 	}
@@ -319,17 +319,17 @@ func (t *tutorialRun) cleanUp(ctx context.Context, lessons []tutorial.Lesson) er
 	}
 
 	removed := 0
-	for _, l := range lessons {
-		started, _, err := guide.LoadProgress(ctx, host, l.Name)
+	for _, lesson := range lessons {
+		started, _, err := guide.LoadProgress(ctx, host, lesson.Name)
 		if err == nil && started {
 			removed++
-			t.printf("deleting namespace %s with everything in it ...", "Namespace %s とその中身を消しています ...", l.Name)
-			err = guide.Cleanup(ctx, host, l, nodes)
+			t.printf("deleting namespace %s with everything in it ...", "Namespace %s とその中身を消しています ...", lesson.Name)
+			err = guide.Cleanup(ctx, host, lesson, nodes)
 		}
 		if err != nil && len(lessons) == 1 {
 			return err
 		}
-		if err := host.removeLessonFiles(l); err != nil {
+		if err := host.removeLessonFiles(lesson); err != nil {
 			return err
 		}
 	}

@@ -41,17 +41,17 @@ func (t *tutorialRun) newHost(ctx context.Context) (*tutorialHost, error) {
 		return nil, err
 	}
 
-	cache, err := os.UserCacheDir()
+	cacheDir, err := os.UserCacheDir()
 	if err != nil {
 		return nil, fmt.Errorf("set HOME or XDG_CACHE_HOME, where the files of lessons are kept: %w", err)
 	}
 
-	self, err := os.Executable()
+	exe, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find the program itself: %w", err)
 	}
 
-	h := &tutorialHost{baseDir: filepath.Join(cache, "minato", "tutorial", inst.Name), out: t.out}
+	h := &tutorialHost{baseDir: filepath.Join(cacheDir, "minato", "tutorial", inst.Name), out: t.out}
 	h.dir = h.baseDir
 	if err := os.MkdirAll(h.binDir(), 0o755); err != nil {
 		return nil, fmt.Errorf("make the folder of the lessons: %w", err)
@@ -59,8 +59,8 @@ func (t *tutorialRun) newHost(ctx context.Context) (*tutorialHost, error) {
 
 	flags := []string{"--name", inst.Name, "--state-dir", inst.StateDir}
 	for name, words := range map[string][]string{
-		"kubectl": append([]string{self, "kubectl"}, flags...),
-		"minato":  append([]string{self}, flags...),
+		"kubectl": append([]string{exe, "kubectl"}, flags...),
+		"minato":  append([]string{exe}, flags...),
 	} {
 		if err := os.WriteFile(filepath.Join(h.binDir(), name),
 			[]byte("#!/bin/sh\nexec "+tutorial.ShellJoin(words...)+" \"$@\"\n"),
@@ -75,22 +75,22 @@ func (h *tutorialHost) binDir() string  { return filepath.Join(h.baseDir, "bin")
 func (h *tutorialHost) envFile() string { return filepath.Join(h.dir, "env") }
 
 // writeLessonFiles writes the files of a lesson, and the file env, which the user sources in another terminal.
-func (h *tutorialHost) writeLessonFiles(l tutorial.Lesson, values map[string]string) error {
-	h.dir = filepath.Join(h.baseDir, l.Name)
+func (h *tutorialHost) writeLessonFiles(lesson tutorial.Lesson, values map[string]string) error {
+	h.dir = filepath.Join(h.baseDir, lesson.Name)
 	if err := os.MkdirAll(h.dir, 0o755); err != nil {
 		return fmt.Errorf("make the folder of the lesson: %w", err)
 	}
 
 	files := map[string]string{"env": "cd " + tutorial.ShellJoin(h.dir) + "\nPATH=" +
 		tutorial.ShellJoin(h.binDir()) + ":$PATH\n"}
-	for _, name := range l.Files {
-		text, err := examples.Files.ReadFile(l.ExampleDir + "/" + name)
+	for _, name := range lesson.Files {
+		text, err := examples.Files.ReadFile(lesson.ExampleDir + "/" + name)
 		if err != nil {
-			return fmt.Errorf("example %s/%s: %w", l.ExampleDir, name, err)
+			return fmt.Errorf("example %s/%s: %w", lesson.ExampleDir, name, err)
 		}
 		files[name] = string(text)
-		for _, a := range l.Replacements {
-			files[name] = strings.ReplaceAll(files[name], a.Old, tutorial.Expand(a.New, values))
+		for _, replacement := range lesson.Replacements {
+			files[name] = strings.ReplaceAll(files[name], replacement.Old, tutorial.Expand(replacement.New, values))
 		}
 	}
 

@@ -89,12 +89,12 @@ func upCommand(o *options) *cobra.Command {
 			return err
 		}
 
-		var old *predecessor
+		var previous *predecessor
 		if f.replace && !detached {
-			old = findPredecessor(inst, c.ErrOrStderr())
+			previous = findPredecessor(inst, c.ErrOrStderr())
 		}
 		if f.detach {
-			return old.rollBackOnError(c.Context(), startInBackground(c.Context(), inst, args, c.ErrOrStderr()), c.ErrOrStderr())
+			return previous.rollBackOnError(c.Context(), startInBackground(c.Context(), inst, args, c.ErrOrStderr()), c.ErrOrStderr())
 		}
 		if err := machine.BypassProxy(cfg); err != nil {
 			return err
@@ -102,8 +102,8 @@ func upCommand(o *options) *cobra.Command {
 
 		logOptions := &slog.HandlerOptions{Level: f.logLevel, ReplaceAttr: redact.LogAttr}
 		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), logOptions))
-		opt := run.Options{Log: log, Owner: fileOwner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
-		err = runInForeground(c.Context(), inst, cfg, opt, old, c.ErrOrStderr())
+		runOpts := run.Options{Log: log, Owner: fileOwner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
+		err = runInForeground(c.Context(), inst, cfg, runOpts, previous, c.ErrOrStderr())
 		if errors.Is(err, machine.ErrAddressChanged) {
 			log.Warn("restarting", "error", err)
 			return restartProcess(inst, f.logLevel.String())
@@ -142,87 +142,87 @@ func newUpCommand(f *upFlags) *cobra.Command {
 		Args:    cobra.NoArgs,
 	}
 
-	fl := c.Flags()
-	fl.BoolVarP(&f.detach, "detach", "d", false, "start in the background, and return when the cluster is ready")
-	fl.Var(client.SingleValue(&f.configPath, "", flagfile.ExpandPath), "config",
+	flags := c.Flags()
+	flags.BoolVarP(&f.detach, "detach", "d", false, "start in the background, and return when the cluster is ready")
+	flags.Var(client.SingleValue(&f.configPath, "", flagfile.ExpandPath), "config",
 		"YAML file with more flags: each key is the name of a flag, and flags on the command line take precedence")
-	fl.BoolVar(&f.replace, "replace", false,
+	flags.BoolVar(&f.replace, "replace", false,
 		"replace the running minato process, for example after an upgrade; pods and connections continue")
-	fl.Var(client.NumberValue(&f.numNodes, instance.DefaultNodes, instance.MaxNodes), "nodes",
+	flags.Var(client.NumberValue(&f.numNodes, instance.DefaultNodes, instance.MaxNodes), "nodes",
 		"number of nodes, named node1, node2, ...")
-	fl.Var(client.RepeatedValue("stringArray", f.addNode), "node",
+	flags.Var(client.RepeatedValue("stringArray", f.addNode), "node",
 		"add a node, as NAME or NAME=ADDRESS[,ADDRESS]; use this flag several times instead of --nodes")
-	fl.BoolVar(&f.cfg.HostIsNode, "host", false,
+	flags.BoolVar(&f.cfg.HostIsNode, "host", false,
 		"use this machine itself as the only node; everyone on its network can reach the Services")
-	fl.Var(client.ListValue(&f.cfg.LoadBalancerRanges, model.ParseRange), "lb-range",
+	flags.Var(client.ListValue(&f.cfg.LoadBalancerRanges, model.ParseRange), "lb-range",
 		"IP range for Services of type LoadBalancer, as FIRST-LAST (default .200 to .250 of --node-cidr; none with --host)")
-	fl.Var(client.SingleValue(&f.cfg.Families, "ipv4", instance.ParseFamilies), "ip-family",
+	flags.Var(client.SingleValue(&f.cfg.Families, "ipv4", instance.ParseFamilies), "ip-family",
 		"ipv4, ipv6 or dual (both, with IPv4 first)")
-	fl.Var(client.ListValue(&f.nodeCIDR, parsePrefix), "node-cidr",
+	flags.Var(client.ListValue(&f.nodeCIDR, parsePrefix), "node-cidr",
 		"node CIDR, one for each IP family; the host gets the first address (default 172.30.0.0/24, fd00:172:30::/64)")
-	fl.Var(client.ListValue(&f.podCIDR, parsePrefix), "pod-cidr",
+	flags.Var(client.ListValue(&f.podCIDR, parsePrefix), "pod-cidr",
 		"pod CIDR; each node gets a /24 or an IPv6 /64 (default 10.244.0.0/16, fd00:10:244::/56)")
-	fl.Var(client.ListValue(&f.serviceCIDR, parsePrefix), "service-cidr",
+	flags.Var(client.ListValue(&f.serviceCIDR, parsePrefix), "service-cidr",
 		"Service CIDR, the range of ClusterIPs (default 10.96.0.0/12, fd00:10:96::/112)")
-	fl.StringVar(&f.cfg.ClusterDomain, "cluster-domain", instance.DefaultClusterDomain, "DNS domain of the cluster")
-	fl.Var(client.NumberValue(&f.cfg.APIPort, 0, math.MaxUint16), "api-port",
+	flags.StringVar(&f.cfg.ClusterDomain, "cluster-domain", instance.DefaultClusterDomain, "DNS domain of the cluster")
+	flags.Var(client.NumberValue(&f.cfg.APIPort, 0, math.MaxUint16), "api-port",
 		"port of the Kubernetes API (default 6443, or the next free one)")
-	fl.Var(client.ListValue(&f.cfg.UpstreamDNS, parseDNSServer), "upstream-dns",
+	flags.Var(client.ListValue(&f.cfg.UpstreamDNS, parseDNSServer), "upstream-dns",
 		"DNS servers for names outside the cluster (default: the host's resolv.conf)")
-	fl.Var(client.ListValue(&f.cfg.NodePortAddresses, parsePrefix), "nodeport-addresses",
+	flags.Var(client.ListValue(&f.cfg.NodePortAddresses, parsePrefix), "nodeport-addresses",
 		"serve NodePorts only on node IPs in these CIDRs (default: all)")
-	fl.BoolVar(&f.cfg.RefuseExternalIPs, "refuse-external-ips", false,
+	flags.BoolVar(&f.cfg.RefuseExternalIPs, "refuse-external-ips", false,
 		"ignore spec.externalIPs, with which any Service can claim any address")
-	fl.Var(client.RepeatedValue("stringSlice", f.cfg.AddTakeOverClasses), "take-over-class",
+	flags.Var(client.RepeatedValue("stringSlice", f.cfg.AddTakeOverClasses), "take-over-class",
 		"also serve the Ingresses of these classes, such as nginx, whose controller has been removed")
-	fl.Var(client.RepeatedValue("stringSlice", f.cfg.AddTakeOverConfigMaps), "take-over-configmap",
+	flags.Var(client.RepeatedValue("stringSlice", f.cfg.AddTakeOverConfigMaps), "take-over-configmap",
 		"ConfigMap of the replaced Ingress controller, as [CLASS=]NAMESPACE/NAME or none (default: auto-detect)")
-	fl.Var(client.RepeatedValue("stringArray", f.cfg.AddTakeOverFlag), "take-over-flag",
+	flags.Var(client.RepeatedValue("stringArray", f.cfg.AddTakeOverFlag), "take-over-flag",
 		"a flag of the replaced Ingress controller, as [CLASS:]--FLAG=VALUE; can be repeated")
-	fl.Var(client.RepeatedValue("stringArray", f.cfg.AddTakeOverDefault), "take-over-default",
+	flags.Var(client.RepeatedValue("stringArray", f.cfg.AddTakeOverDefault), "take-over-default",
 		"default for a key that the replaced controller's ConfigMap does not set, as [CLASS:]KEY=VALUE; can be repeated")
-	fl.BoolVar(&f.cfg.KeepDeadConnections, "keep-dead-connections", false,
+	flags.BoolVar(&f.cfg.KeepDeadConnections, "keep-dead-connections", false,
 		"do not reset the connections to pods on a dead node")
-	fl.BoolVar(&f.cfg.ShareHosts, "share-hosts", false,
+	flags.BoolVar(&f.cfg.ShareHosts, "share-hosts", false,
 		"let Ingresses of several namespaces use the same host; otherwise it belongs to the namespace of the oldest one")
-	fl.BoolVar(&f.cfg.NoExternalNames, "disable-svc-external-name", false,
+	flags.BoolVar(&f.cfg.NoExternalNames, "disable-svc-external-name", false,
 		"reject ExternalName Services as backends, in all IngressClasses")
-	fl.BoolVar(&f.cfg.SSLPassthrough, "ssl-passthrough", false,
+	flags.BoolVar(&f.cfg.SSLPassthrough, "ssl-passthrough", false,
 		"enable TLS passthrough for Ingresses with the ssl-passthrough annotation")
-	fl.Var(client.SingleValue(&f.cfg.DefaultCertificate, "", model.ParseObjectName), "default-ssl-certificate",
+	flags.Var(client.SingleValue(&f.cfg.DefaultCertificate, "", model.ParseObjectName), "default-ssl-certificate",
 		"default TLS certificate for Ingress hosts without their own, as NAMESPACE/SECRET")
-	fl.Var(client.SingleValue(&f.cfg.Ingress.AccessLog, "", route.ParseLogFormat), "access-log",
+	flags.Var(client.SingleValue(&f.cfg.Ingress.AccessLog, "", route.ParseLogFormat), "access-log",
 		"write the HTTP proxy's access log to standard output: json or combined (default: log only the classes taken over "+
 			"from ingress-nginx)")
-	fl.Var(client.SingleValue(&f.cfg.Ingress.Engine, "", route.ParseEngine), "http-engine",
+	flags.Var(client.SingleValue(&f.cfg.Ingress.Engine, "", route.ParseEngine), "http-engine",
 		"HTTP implementation of the proxy: minato, or standard for Go's net/http (default: minato)")
-	fl.Var(client.ListValue(&f.cfg.Ingress.TrustedProxies, parsePrefix), "trusted-proxies",
+	flags.Var(client.ListValue(&f.cfg.Ingress.TrustedProxies, parsePrefix), "trusted-proxies",
 		"addresses of HTTP proxies whose X-Forwarded headers are trusted for the client IP (default: none)")
-	fl.Var(client.ListValue(&f.cfg.Ingress.ProxyProtocol, parsePrefix), "proxy-protocol",
+	flags.Var(client.ListValue(&f.cfg.Ingress.ProxyProtocol, parsePrefix), "proxy-protocol",
 		"addresses of load balancers that send the PROXY protocol to Ingresses and Gateways (default: none)")
-	fl.BoolVar(&f.gatewayAPI, "gateway-api", true,
+	flags.BoolVar(&f.gatewayAPI, "gateway-api", true,
 		"install the CRDs of the Gateway API and the GatewayClass minato; --gateway-api=false leaves them out")
-	fl.Var(client.SingleValue(&f.cfg.NetworkPolicy, "", netpol.ParseMode), "network-policy",
+	flags.Var(client.SingleValue(&f.cfg.NetworkPolicy, "", netpol.ParseMode), "network-policy",
 		"NetworkPolicy mode: enforce, audit or off (default: enforce; audit if an earlier release has stored some)")
-	fl.BoolVar(&f.cfg.LANAccess, "lan-access", false,
+	flags.BoolVar(&f.cfg.LANAccess, "lan-access", false,
 		"allow other machines to reach LoadBalancer IPs, NodePorts and the API through this machine")
-	fl.BoolVar(&f.cfg.Publish, "publish", false,
+	flags.BoolVar(&f.cfg.Publish, "publish", false,
 		"serve the API, HTTP and HTTPS at this machine's addresses, for the published ports of a container")
-	fl.Var(client.SingleValue(&f.cfg.LANZone, "", instance.ParseZone), "lan-zone",
+	flags.Var(client.SingleValue(&f.cfg.LANZone, "", instance.ParseZone), "lan-zone",
 		"answer the LAN's DNS queries for Ingresses, Gateways and load balancers in ZONE[:PORT], such as home.arpa")
-	fl.Var(client.NumberValue(&f.cfg.RegistryPort, 0, math.MaxUint16), "registry-port",
+	flags.Var(client.NumberValue(&f.cfg.RegistryPort, 0, math.MaxUint16), "registry-port",
 		"serve an image registry at localhost:PORT, for docker push and development tools (default: none)")
-	fl.Var(client.SingleValue(&f.cfg.RegistryHostsDir, "", parseDir), "registry-hosts",
+	flags.Var(client.SingleValue(&f.cfg.RegistryHostsDir, "", parseDir), "registry-hosts",
 		"directory with mirrors, private CAs and plain HTTP for registries, like /etc/containerd/certs.d (default: none)")
-	fl.Var(client.SingleValue(&f.cfg.Kubeconfig, "", flagfile.ExpandFilePath), "kubeconfig",
+	flags.Var(client.SingleValue(&f.cfg.Kubeconfig, "", flagfile.ExpandFilePath), "kubeconfig",
 		"add the cluster to this kubeconfig (default $KUBECONFIG or ~/.kube/config)")
-	fl.Var(client.SingleValue(&f.cfg.CertificateLifetime, "", parseLifetime), "certificate-lifetime",
+	flags.Var(client.SingleValue(&f.cfg.CertificateLifetime, "", parseLifetime), "certificate-lifetime",
 		"lifetime of the cluster's certificates, such as 720h; they are renewed after half of it (default: two years)")
-	fl.Var(client.SingleValue(&f.cfg.EventTTL, "", parseLifetime), "event-ttl",
+	flags.Var(client.SingleValue(&f.cfg.EventTTL, "", parseLifetime), "event-ttl",
 		"how long new Events are kept, such as 24h (default: one hour)")
-	fl.Var(client.SingleValue(&f.cfg.ShutdownGracePeriod, "", parseShutdownGrace), "shutdown-grace",
+	flags.Var(client.SingleValue(&f.cfg.ShutdownGracePeriod, "", parseShutdownGrace), "shutdown-grace",
 		"maximum grace period for each pod when systemd shuts the machine down, such as 5m (default: one minute)")
-	fl.Var(client.SingleValue(&f.logLevel, "info", parseLogLevel), "log-level",
+	flags.Var(client.SingleValue(&f.logLevel, "info", parseLogLevel), "log-level",
 		"log level: debug, info, warn or error")
 	return c
 }
@@ -246,20 +246,20 @@ func (f *upFlags) awaitConfig(c *cobra.Command, inst instance.Instance) (instanc
 // buildConfig returns the configuration that the flags request. For an existing instance, flags that are not given keep
 // their values, and some settings can no longer change.
 func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
-	old, exists, err := inst.LoadConfig()
+	saved, exists, err := inst.LoadConfig()
 	if err != nil {
-		return old, err
+		return saved, err
 	}
 
 	f.instanceExisted = exists
-	cfg, given := old, c.Flags().Changed
+	cfg, given := saved, c.Flags().Changed
 	if err := f.applyTo(&cfg, given); err != nil {
 		return cfg, client.UsageError(err)
 	}
-	if err := checkRegistryHosts(cfg.RegistryHostsDir, old.RegistryHostsDir); err != nil {
+	if err := checkRegistryHosts(cfg.RegistryHostsDir, saved.RegistryHostsDir); err != nil {
 		return cfg, client.UsageError(err)
 	}
-	if exists && cfg.HostIsNode != old.HostIsNode {
+	if exists && cfg.HostIsNode != saved.HostIsNode {
 		return cfg, immutableFlagError(inst, "--host")
 	}
 
@@ -277,19 +277,19 @@ func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instanc
 
 		if cfg, routers, err = machine.ConfigureHostNode(cfg); err != nil {
 			if n := f.cfg.Nodes; len(n) == 1 && len(n[0].Addrs) > 0 &&
-				(!exists || !slices.Contains(old.Nodes[0].Addrs, n[0].Addrs[0])) {
+				(!exists || !slices.Contains(saved.Nodes[0].Addrs, n[0].Addrs[0])) {
 				return cfg, client.UsageError(errors.New(err.Error())) // a new address is not worth a wait
 			}
 			return cfg, err
 		}
 	}
 
-	if err := f.completeConfig(&cfg, old, routers); err != nil {
+	if err := f.completeConfig(&cfg, saved, routers); err != nil {
 		return cfg, client.UsageError(err)
 	}
 
-	if flag := old.ChangedImmutableFlag(cfg); exists && flag == "--nodes/--node" && !cfg.HostIsNode {
-		return cfg, changedNodesError(inst, old)
+	if flag := saved.ChangedImmutableFlag(cfg); exists && flag == "--nodes/--node" && !cfg.HostIsNode {
+		return cfg, changedNodesError(inst, saved)
 	} else if exists && flag != "" {
 		return cfg, immutableFlagError(inst, flag)
 	}
@@ -341,15 +341,15 @@ func (f *upFlags) applyTo(cfg *instance.Config, given func(flag string) bool) er
 			func(f *instance.Family) *netip.Prefix { return &f.ServiceCIDR }))
 }
 
-func setIf[T any](given bool, field *T, value T) {
-	if given {
+func setIf[T any](condition bool, field *T, value T) {
+	if condition {
 		*field = value
 	}
 }
 
 // completeConfig fills in missing settings, and checks addresses that the user has chosen. routers are other machines on the
 // network of the nodes.
-func (f *upFlags) completeConfig(cfg *instance.Config, old instance.Config, routers []netip.Addr) (err error) {
+func (f *upFlags) completeConfig(cfg *instance.Config, saved instance.Config, routers []netip.Addr) (err error) {
 	for _, n := range f.cfg.Nodes {
 		for _, a := range n.Addrs {
 			if cfg.HostIsNode && !slices.Contains(cfg.Nodes[0].Addrs, a) {
@@ -362,7 +362,7 @@ func (f *upFlags) completeConfig(cfg *instance.Config, old instance.Config, rout
 	if *cfg, err = cfg.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancerRanges) == 0 {
 		return err
 	}
-	if cfg.HostIsNode && slices.Equal(cfg.LoadBalancerRanges, old.LoadBalancerRanges) {
+	if cfg.HostIsNode && slices.Equal(cfg.LoadBalancerRanges, saved.LoadBalancerRanges) {
 		return nil // the machine may have moved since; status and Events say so
 	}
 	return cfg.CheckLoadBalancer(routers)

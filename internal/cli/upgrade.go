@@ -18,29 +18,29 @@ import (
 // upAfterBackup is run.Up, but first saves a cluster whose last start had another version of Kubernetes. A process that
 // is to be replaced serves the backup itself, and goes on if that fails.
 func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Config,
-	o run.Options) (*run.RunningInstance, error) {
+	opts run.Options) (*run.RunningInstance, error) {
 	saved, exists, err := inst.LoadConfig()
 	if err != nil {
 		return nil, err
 	}
-	if exists && saved.KubernetesVersion != kubeversion.Minor && (o.Replace || !client.IsRunning(inst)) {
-		if err := backUpOnce(ctx, inst, o.Progress); err != nil {
+	if exists && saved.KubernetesVersion != kubeversion.Minor && (opts.Replace || !client.IsRunning(inst)) {
+		if err := backUpOnce(ctx, inst, opts.Progress); err != nil {
 			return nil, fmt.Errorf("the cluster was not upgraded, because its backup has failed: %w", err)
 		}
 	}
 	cfg.KubernetesVersion = kubeversion.Minor
-	return run.Up(ctx, inst, cfg, o)
+	return run.Up(ctx, inst, cfg, opts)
 }
 
 // backUpOnce keeps the backup of an earlier attempt, which may have damaged the cluster.
 func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer) error {
 	file := inst.UpgradeBackupPath(kubeversion.Minor)
 	if _, err := os.Lstat(file); err == nil {
-		_, head, err := verifyBackup(file)
+		_, header, err := verifyBackup(file)
 		if err != nil {
 			return fmt.Errorf("%s: %w; delete it to get a new one", file, err)
 		}
-		fmt.Fprintf(progress, "minato: keeping %s of %s\n", file, head.CreatedAt.Format(time.RFC3339))
+		fmt.Fprintf(progress, "minato: keeping %s of %s\n", file, header.CreatedAt.Format(time.RFC3339))
 		return nil
 	}
 	fmt.Fprintf(progress, "minato: saving %s before the first start with Kubernetes %s\n", file, kubeversion.Minor)

@@ -23,9 +23,9 @@ func browserCommand() []string {
 // OpenURL opens a URL in a browser. Without a browser it prints a hint; the caller has printed the URL.
 func OpenURL(c *cobra.Command, url string) {
 	command := browserCommand()
-	program, err := exec.LookPath(command[0])
+	binary, err := exec.LookPath(command[0])
 	if err == nil && strings.HasPrefix(url, "http") {
-		cmd := exec.CommandContext(c.Context(), program, append(command[1:], url)...)
+		cmd := exec.CommandContext(c.Context(), binary, append(command[1:], url)...)
 		cmd.Stdin, cmd.Stdout = c.InOrStdin(), c.OutOrStdout() // no stderr: it lists the browsers that are missing
 		if cmd.Run() == nil {
 			return

@@ -92,8 +92,8 @@ func (o *Options) completeServiceNames(prefix string) cobra.CompletionFunc {
 			namespace = f.Value.String()
 		}
 		if client, err := o.Client(); err == nil {
-			all, _ := client.ServiceNames(ctx, namespace)
-			for _, name := range all {
+			services, _ := client.ServiceNames(ctx, namespace)
+			for _, name := range services {
 				names = append(names, prefix+name)
 			}
 		}

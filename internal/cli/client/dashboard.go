@@ -40,14 +40,14 @@ func dashboardCommand(o *Options) *cobra.Command {
 				return err
 			}
 
-			l, err := net.Listen("tcp", listen)
+			listener, err := net.Listen("tcp", listen)
 			if err != nil {
 				return fmt.Errorf("listen on %s: %w; choose another address with --listen", listen, err)
 			}
 
-			secret := "/" + rand.Text()
-			address := l.Addr().(*net.TCPAddr).AddrPort()
-			url := "http://" + browserAddress(address).String() + secret + "/"
+			secretPath := "/" + rand.Text()
+			address := listener.Addr().(*net.TCPAddr).AddrPort()
+			url := "http://" + browserAddress(address).String() + secretPath + "/"
 			if !target.IsCluster() && address.Addr().IsLoopback() {
 				o.printContainerHint(c, "dashboard")
 			}
@@ -58,12 +58,12 @@ func dashboardCommand(o *Options) *cobra.Command {
 			}
 
 			server := http.Server{
-				Handler:           http.StripPrefix(secret, handler),
+				Handler:           http.StripPrefix(secretPath, handler),
 				ReadHeaderTimeout: 10 * time.Second,
 				IdleTimeout:       2 * time.Minute,
 			}
 
-			limited := connlimit.New(slog.Default(), 0).Listener("dashboard", l)
+			limited := connlimit.New(slog.Default(), 0).Listener("dashboard", listener)
 			return fmt.Errorf("serve the page: %w", server.Serve(limited))
 		},
 	}
@@ -87,9 +87,9 @@ func browserAddress(listener netip.AddrPort) netip.AddrPort {
 }
 
 // newDashboardHandler returns the page of the target. It fails early if the target does not answer.
-func newDashboardHandler(ctx context.Context, t *Target, namespace string) (http.Handler, error) {
-	if !t.IsCluster() {
-		client, err := t.options.Client()
+func newDashboardHandler(ctx context.Context, target *Target, namespace string) (http.Handler, error) {
+	if !target.IsCluster() {
+		client, err := target.options.Client()
 		if err != nil {
 			return nil, err
 		}
@@ -98,25 +98,25 @@ func newDashboardHandler(ctx context.Context, t *Target, namespace string) (http
 	}
 
 	kube.SetClientLogger(slog.New(slog.DiscardHandler)) // the page shows an outage; client-go would log it for every watch
-	if client := t.remoteInstance(ctx); client != nil {
+	if client := target.remoteInstance(ctx); client != nil {
 		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), nil
 	}
 
-	m, err := mirror.New(ctx, t.Kubeconfig, t.Context)
+	clusterMirror, err := mirror.New(ctx, target.Kubeconfig, target.Context)
 	if err != nil {
 		return nil, err
 	}
 
-	pods, err := installed.Open(t.Kubeconfig, t.Context, "")
+	installation, err := installed.Open(target.Kubeconfig, target.Context, "")
 	if err != nil {
 		return nil, err
 	}
 
 	config, err := dashboard.NewClusterConfig(ctx, dashboard.Cluster{
-		Name:              kube.ContextName(t.Kubeconfig, t.Context),
-		Mirror:            m,
-		Installed:         pods,
-		FallbackNamespace: cmp.Or(namespace, kube.UserNamespace(t.Kubeconfig, t.Context)),
+		Name:              kube.ContextName(target.Kubeconfig, target.Context),
+		Mirror:            clusterMirror,
+		Installed:         installation,
+		FallbackNamespace: cmp.Or(namespace, kube.UserNamespace(target.Kubeconfig, target.Context)),
 		NamespaceFilter:   namespace,
 	})
 	if err != nil {

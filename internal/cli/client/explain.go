@@ -58,7 +58,7 @@ func explainCommand(o *Options) *cobra.Command {
 				return UsageError(err)
 			}
 
-			e.text.attach(c, e.output)
+			e.text.adaptToTerminal(c, e.output)
 			if e.files.hasInput() {
 				return e.explainFromFiles(c)
 			}

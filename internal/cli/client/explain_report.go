@@ -31,17 +31,17 @@ func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 		return err
 	}
 
-	r := check.Report{Namespace: query.Get("namespace")}
-	if err := json.Unmarshal(response.Bytes(), &r); err != nil {
+	report := check.Report{Namespace: query.Get("namespace")}
+	if err := json.Unmarshal(response.Bytes(), &report); err != nil {
 		return fmt.Errorf("read the answer: %w", err)
 	}
-	return e.printReport(c, r)
+	return e.printReport(c, report)
 }
 
-func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
-	r.Ignore(e.exceptions)
+func (e *explainFlags) printReport(c *cobra.Command, report check.Report) error {
+	report.Ignore(e.exceptions)
 	if !e.calls {
-		r.Calls = nil
+		report.Calls = nil
 	}
 
 	output := e.output
@@ -49,12 +49,12 @@ func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
 	switch output {
 	case outputSARIF:
 		output = controlsocket.OutputText
-		writeText = func(w io.Writer, r check.Report) error {
-			return printer.WriteSARIF(w, r, version.Release)
+		writeText = func(w io.Writer, report check.Report) error {
+			return printer.WriteSARIF(w, report, version.Release)
 		}
 	case outputGitHub:
 		output = controlsocket.OutputText
 		writeText = printer.WriteGitHub
 	}
-	return printResult(c.OutOrStdout(), output, r, writeText, r.ExitCode(e.strict))
+	return printResult(c.OutOrStdout(), output, report, writeText, report.ExitCode(e.strict))
 }

@@ -19,14 +19,14 @@ import (
 
 // Instance returns the instance that --name and --state-dir select.
 func (o *Options) Instance() (instance.Instance, error) {
-	i, err := instance.New(o.Name, o.StateDir)
+	inst, err := instance.New(o.Name, o.StateDir)
 	if err != nil {
-		return i, UsageError(err)
+		return inst, UsageError(err)
 	}
 	if !o.NameGiven() {
 		o.WarnOtherInstances(os.Stderr)
 	}
-	return i, nil
+	return inst, nil
 }
 
 // WarnOtherInstances prints, once, which instance a command without --name uses if other instances run too.
@@ -50,11 +50,11 @@ func (o *Options) otherRunningInstances() (names []string) {
 
 // Client returns a client of the running instance.
 func (o *Options) Client() (*controlsocket.Client, error) {
-	i, err := o.Instance()
+	inst, err := o.Instance()
 	if err != nil {
 		return nil, err
 	}
-	return controlsocket.NewClient(i.ControlSocket()), nil
+	return controlsocket.NewClient(inst.ControlSocket()), nil
 }
 
 // addStartHint makes c and its subcommands say how to start an instance that is not running.
@@ -95,12 +95,12 @@ func (o *Options) printResponse(ctx context.Context, path string, q url.Values, 
 }
 
 func copyResponse(ctx context.Context, c *controlsocket.Client, path string, q url.Values, out io.Writer) error {
-	exit, err := c.Get(ctx, path, q, out)
+	exitCode, err := c.Get(ctx, path, q, out)
 	if err != nil {
 		return err
 	}
-	if exit != 0 {
-		return &ExitError{Code: exit}
+	if exitCode != 0 {
+		return &ExitError{Code: exitCode}
 	}
 	return nil
 }

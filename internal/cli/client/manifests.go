@@ -41,14 +41,14 @@ func (m *manifestFlags) addFlags(c *cobra.Command) {
 }
 
 func (m *manifestFlags) setUpHelm(c *cobra.Command) (err error) {
-	wanted := m.helm || c.Flags().Changed("helm-download")
-	version, errVersion := semver.NewVersion(strings.TrimSuffix(m.kubeVersion, "+")) // as EKS and GKE write it
+	useHelm := m.helm || c.Flags().Changed("helm-download")
+	version, versionErr := semver.NewVersion(strings.TrimSuffix(m.kubeVersion, "+")) // as EKS and GKE write it
 	switch {
-	case !wanted && c.Flags().Changed("kube-version"):
+	case !useHelm && c.Flags().Changed("kube-version"):
 		return UsageError(errors.New("--kube-version is for charts, so it needs --helm"))
-	case !wanted:
+	case !useHelm:
 		return nil
-	case errVersion != nil || !strings.Contains(m.kubeVersion, "."):
+	case versionErr != nil || !strings.Contains(m.kubeVersion, "."):
 		return UsageError(errors.New("--kube-version takes a version, as in --kube-version=1.33"))
 	case !m.hasInput():
 		return UsageError(errors.New("--helm and --helm-download are for manifests, so they need -f or -k"))

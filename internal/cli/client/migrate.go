@@ -70,7 +70,7 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 	return c
 }
 
-func (f *migrateIngressFlags) check(c *cobra.Command) (ingress.Migration, error) {
+func (f *migrateIngressFlags) checkIngresses(c *cobra.Command) (ingress.Migration, error) {
 	var misuse string
 	switch {
 	case f.valuesOnly && c.Flags().Changed("output"):
@@ -92,25 +92,25 @@ func (f *migrateIngressFlags) check(c *cobra.Command) (ingress.Migration, error)
 }
 
 func (f *migrateIngressFlags) run(c *cobra.Command) error {
-	m, err := f.check(c)
+	migration, err := f.checkIngresses(c)
 	if err != nil {
 		return err
 	}
 
 	// An object with an error is missing from the results, so the error decides the exit code.
-	if err = manifestErrors(m.Errors); err == nil && f.strict && !m.IsLossless() {
+	if err = manifestErrors(migration.Errors); err == nil && f.strict && !migration.IsLossless() {
 		err = &ExitError{exitLossy, errors.New("something differs from ingress-nginx, or fails closed")}
 	}
 
 	switch {
 	case !f.valuesOnly:
-		text := func(w io.Writer, m ingress.Migration) error { return m.WriteText(w) }
-		return cmp.Or(printResult(c.OutOrStdout(), f.output, m, text, 0), err)
+		writeText := func(w io.Writer, migration ingress.Migration) error { return migration.WriteText(w) }
+		return cmp.Or(printResult(c.OutOrStdout(), f.output, migration, writeText, 0), err)
 	case err != nil: // so that no script installs them
 		return err
-	case len(m.OtherValues) > 0:
+	case len(migration.OtherValues) > 0:
 		return fmt.Errorf("the manifests have alternatives that need different values: %s; choose one with -k or -f",
-			plural.List(m.OtherValues, 3))
+			plural.List(migration.OtherValues, 3))
 	}
-	return m.WriteValues(c.OutOrStdout())
+	return migration.WriteValues(c.OutOrStdout())
 }

@@ -130,29 +130,29 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 
 // run makes the move, if there is one, and prints the report about the cluster as it is then.
 func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) error {
-	api, err := kube.UserConfig(m.target.Kubeconfig, m.target.Context)
+	restConfig, err := kube.UserConfig(m.target.Kubeconfig, m.target.Context)
 	if err != nil {
 		return err
 	}
 
 	// ten nodes are moved at a time
-	api.QPS = 100
-	api.Burst = 200
-	api.Timeout = 30 * time.Second
-	if m.Client, err = kube.NewCommandClient(api); err != nil {
+	restConfig.QPS = 100
+	restConfig.Burst = 200
+	restConfig.Timeout = 30 * time.Second
+	if m.Client, err = kube.NewCommandClient(restConfig); err != nil {
 		return err
 	}
 
 	m.Progress = progress
 	if !m.skipVerify {
-		agents, err := installed.New(api, "")
+		agents, err := installed.New(restConfig, "")
 		if err != nil {
 			return err
 		}
 		defer agents.Close()
-		m.Agents, m.ProbeHTTP = agents, cutover.NewPortForwardProber(api, m.Client)
+		m.Agents, m.ProbeHTTP = agents, cutover.NewPortForwardProber(restConfig, m.Client)
 		m.StartProbes = func(ctx context.Context, image string, nodes []string) (cutover.Prober, error) {
-			return verify.Start(ctx, verify.Config{REST: api, Image: image, Nodes: nodes})
+			return verify.Start(ctx, verify.Config{REST: restConfig, Image: image, Nodes: nodes})
 		}
 	}
 

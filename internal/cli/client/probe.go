@@ -56,33 +56,33 @@ func (p *probeFlags) runInInstance(c *cobra.Command, o *Options, q url.Values) e
 	if err != nil {
 		return err
 	}
-	exit, err := instance.Probe(c.Context(), q, probeNotifier(c), c.OutOrStdout())
-	if err == nil && exit != 0 {
-		return &ExitError{Code: exit}
+	exitCode, err := instance.Probe(c.Context(), q, probeNotifier(c), c.OutOrStdout())
+	if err == nil && exitCode != 0 {
+		return &ExitError{Code: exitCode}
 	}
 	return err
 }
 
 // runInCluster makes the connection if --probe is given, and corrects r. After an error, r is still worth printing.
-func (p *probeFlags) runInCluster(c *cobra.Command, t Target, cluster *remote.Cluster, q explain.Query,
-	r *explain.Result) error {
+func (p *probeFlags) runInCluster(c *cobra.Command, target Target, cluster *remote.Cluster, q explain.Query,
+	result *explain.Result) error {
 	if !p.enabled {
 		return nil
 	}
 
 	return WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 		cfg := incluster.Config{
-			Kubeconfig: t.Kubeconfig,
-			Context:    t.Context,
+			Kubeconfig: target.Kubeconfig,
+			Context:    target.Context,
 			Namespace:  cmp.Or(q.Namespace, cluster.Namespace),
 			Image:      p.image,
 			Notify:     probeNotifier(c),
 		}
-		if pods, err := installed.Open(t.Kubeconfig, t.Context, ""); err == nil && !c.Flags().Changed("probe-image") {
-			cfg.AgentImage = pods.Image(c.Context())
+		if installation, err := installed.Open(target.Kubeconfig, target.Context, ""); err == nil && !c.Flags().Changed("probe-image") {
+			cfg.AgentImage = installation.Image(c.Context())
 		}
 
-		return incluster.Probe(c.Context(), cfg, r, func(to string) (explain.Result, error) {
+		return incluster.Probe(c.Context(), cfg, result, func(to string) (explain.Result, error) {
 			q.To = to
 			return cluster.Explain(q)
 		})

@@ -141,11 +141,11 @@ func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 
 	var urls []string
 	for _, p := range ports {
-		to := f.tunnelTarget
-		to.Port = p.Port
-		to.Protocol = p.Protocol
-		localAddr, port, err := listenLocally(forwarder, p.Protocol, localPorts[p.Port], func(context.Context) (net.Conn, error) {
-			conn, err := api.Dial(c.Context(), to) // Ctrl-C ends it before the ports are closed
+		target := f.tunnelTarget
+		target.Port = p.Port
+		target.Protocol = p.Protocol
+		localAddr, listener, err := listenLocally(forwarder, p.Protocol, localPorts[p.Port], func(context.Context) (net.Conn, error) {
+			conn, err := api.Dial(c.Context(), target) // Ctrl-C ends it before the ports are closed
 			if err != nil {
 				logLine(err.Error())
 				return nil, portforward.ErrNoTarget
@@ -155,7 +155,7 @@ func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 		if err != nil {
 			return fmt.Errorf("%w; choose another local port with --port", err)
 		}
-		defer port.Close()
+		defer listener.Close()
 
 		logLine(fmt.Sprintf("%s forwards to port %d/%s, now at %s", localAddr, p.Port, p.Protocol, p.Address))
 		urls = append(urls, p.Scheme+"://"+localAddr.String())
@@ -183,7 +183,7 @@ func usablePorts(ports []tunnel.Port, warn func(string)) (usable []tunnel.Port, 
 }
 
 // portMapping is a value of --port. Without a port of the Service, it is for the first one.
-type portMapping struct{ local, service uint16 }
+type portMapping struct{ localPort, servicePort uint16 }
 
 func parsePortMapping(text string) (portMapping, error) {
 	var ports [2]uint16
@@ -198,19 +198,19 @@ func parsePortMapping(text string) (portMapping, error) {
 }
 
 // assignPorts returns the local ports that the user has chosen, by the Service's port.
-func assignPorts(ports []tunnel.Port, chosen []portMapping) (map[uint16]uint16, error) {
-	locals := map[uint16]uint16{}
-	for _, c := range chosen {
-		port := cmp.Or(c.service, ports[0].Port)
+func assignPorts(ports []tunnel.Port, mappings []portMapping) (map[uint16]uint16, error) {
+	localPorts := map[uint16]uint16{}
+	for _, mapping := range mappings {
+		port := cmp.Or(mapping.servicePort, ports[0].Port)
 		if !slices.ContainsFunc(ports, func(p tunnel.Port) bool { return p.Port == port }) {
 			return nil, fmt.Errorf("the Service has no usable port %d; its first is %d", port, ports[0].Port)
 		}
-		if locals[port] != 0 {
+		if localPorts[port] != 0 {
 			return nil, fmt.Errorf("--port is given twice for port %d; write LOCAL:PORT for each port", port)
 		}
-		locals[port] = c.local
+		localPorts[port] = mapping.localPort
 	}
-	return locals, nil
+	return localPorts, nil
 }
 
 // listenLocally serves a port, 0 for any. It is at the loopback only, because its clients use this user's right.

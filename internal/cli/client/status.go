@@ -29,7 +29,7 @@ func statusCommand(o *Options) *cobra.Command {
 			"component is down.",
 		Example: "  minato status\n  minato status --watch\n  minato status -o json\n  minato status --context production",
 		RunE: func(c *cobra.Command, _ []string) error {
-			text.attach(c, output)
+			text.adaptToTerminal(c, output)
 			out := c.OutOrStdout()
 			if cluster.usesPods("node") {
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {

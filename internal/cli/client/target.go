@@ -43,14 +43,14 @@ func (t *Target) IsCluster() bool {
 		return false
 	}
 
-	i, err := instance.New(o.Name, o.StateDir)
+	inst, err := instance.New(o.Name, o.StateDir)
 	if err != nil {
 		return false // the request to the instance reports it
 	}
-	if current := kube.CurrentContext(); current != "" && current != i.KubeContext() {
+	if current := kube.CurrentContext(); current != "" && current != inst.KubeContext() {
 		return true
 	}
-	return o.standalone && !isReachable(i) // the instance may be another user's, or on another machine
+	return o.standalone && !isReachable(inst) // the instance may be another user's, or on another machine
 }
 
 // remoteInstance returns a client for the instance behind the cluster's API. It is nil if the cluster is not one of
@@ -70,8 +70,8 @@ func (t *Target) remoteInstance(ctx context.Context) *controlsocket.Client {
 }
 
 // isReachable reports whether this user can ask the instance.
-func isReachable(i instance.Instance) bool {
-	c, err := net.Dial("unix", i.ControlSocket())
+func isReachable(inst instance.Instance) bool {
+	c, err := net.Dial("unix", inst.ControlSocket())
 	if err == nil {
 		c.Close()
 	}
@@ -81,10 +81,10 @@ func isReachable(i instance.Instance) bool {
 // instanceNamespace returns that of the instance's context: in the user's kubeconfig, or else in the instance's own one, which
 // `minato kubectl` prefers.
 func (o *Options) instanceNamespace() string {
-	i, err := instance.New(o.Name, o.StateDir)
+	inst, err := instance.New(o.Name, o.StateDir)
 	if err != nil {
 		return "default" // the request to the instance reports it
 	}
-	return cmp.Or(kube.ContextNamespace("", i.KubeContext()), kube.ContextNamespace(i.KubeconfigPath(), i.KubeContext()),
+	return cmp.Or(kube.ContextNamespace("", inst.KubeContext()), kube.ContextNamespace(inst.KubeconfigPath(), inst.KubeContext()),
 		"default")
 }

@@ -86,14 +86,14 @@ func FlagError(c *cobra.Command, err error) error {
 // invalidValueError says which values a flag accepts.
 func invalidValueError(e *pflag.InvalidValueError) error {
 	flag := e.GetFlag()
-	accepts := errors.Unwrap(e)
+	reason := errors.Unwrap(e)
 	switch flag.Value.Type() {
 	case "bool":
-		accepts = errors.New("must be true or false")
+		reason = errors.New("must be true or false")
 	case "duration":
-		accepts = errors.New("must be a duration such as 500ms or 2s")
+		reason = errors.New("must be a duration such as 500ms or 2s")
 	}
-	return fmt.Errorf("invalid --%s %q: %w", flag.Name, e.GetValue(), accepts)
+	return fmt.Errorf("invalid --%s %q: %w", flag.Name, e.GetValue(), reason)
 }
 
 // unknownWordError reports an unknown command, flag or argument, and suggests the words that resemble it.
@@ -112,11 +112,11 @@ func helpCommand() *cobra.Command {
 		Short:  "Show the help of a command",
 		Hidden: true,
 		RunE: func(c *cobra.Command, args []string) error {
-			found, rest, err := c.Root().Find(args)
-			if err != nil || (len(rest) > 0 && found.HasSubCommands()) {
-				return rejectUnknownCommand(found, rest)
+			command, rest, err := c.Root().Find(args)
+			if err != nil || (len(rest) > 0 && command.HasSubCommands()) {
+				return rejectUnknownCommand(command, rest)
 			}
-			return found.Help()
+			return command.Help()
 		},
 	}
 }

@@ -17,7 +17,7 @@ import (
 func verifyCommand(o *Options) *cobra.Command {
 	var output string
 	var target Target
-	var all bool
+	var showAll bool
 	cfg := verify.Config{DSR: true}
 	c := &cobra.Command{
 		Use:   "verify",
@@ -54,7 +54,7 @@ func verifyCommand(o *Options) *cobra.Command {
 
 			report, err := session.Probe(c.Context())
 			if err == nil {
-				err = writeReport(c.OutOrStdout(), report, output, all)
+				err = writeVerifyReport(c.OutOrStdout(), report, output, showAll)
 			}
 			if err = errors.Join(err, session.Close(c.Context())); err == nil && !report.OK() {
 				return &ExitError{Code: ExitFailed}
@@ -74,15 +74,15 @@ func verifyCommand(o *Options) *cobra.Command {
 		"expect a proxy that runs with --masquerade-all (default: as in the ConfigMap of kube-proxy)")
 	f.Var(SingleValue(&cfg.SettleTimeout, "20s", parseSettleTimeout), "settle",
 		"how long probes are retried before they count as failed")
-	f.BoolVar(&all, "all", false, "print a row for each probe")
+	f.BoolVar(&showAll, "all", false, "print a row for each probe")
 	o.AddTargetFlags(c, &target, "check")
 	addDefaultOutputFlag(c, &output)
 	return c
 }
 
-func writeReport(w io.Writer, r verify.Report, output string, all bool) error {
+func writeVerifyReport(w io.Writer, r verify.Report, output string, showAll bool) error {
 	if output == controlsocket.OutputText {
-		return r.WriteText(w, all)
+		return r.WriteText(w, showAll)
 	}
 	return controlsocket.Encode(w, output, r)
 }
