@@ -15,14 +15,14 @@ import (
 // addons are kube-proxy and CoreDNS as the distribution knows them.
 type addons struct{ *env }
 
-func (a addons) kubeadmConfig() (kubeadm.Config, bool) {
+func (a addons) editableKubeadmConfig() (kubeadm.Config, bool) {
 	config, err := kubeadm.Parse(a.cluster.ConfigMaps.Data(preflight.SystemNamespace,
 		kubeadm.ConfigMapName)[kubeadm.ConfigMapKey])
 	return config, err == nil && config.CanDisable()
 }
 
 func (a addons) isDisabled(component preflight.Component) bool {
-	config, _ := a.kubeadmConfig()
+	config, _ := a.editableKubeadmConfig()
 	return config.IsDisabled(string(component))
 }
 
@@ -30,12 +30,12 @@ func (a addons) isDisabled(component preflight.Component) bool {
 // between, enabling restores it exactly. An add-on that somebody else has disabled stays so: Kubespray, for example,
 // installs a CoreDNS of its own.
 func (a addons) setDisabled(ctx context.Context, component preflight.Component, disabled bool) error {
-	if _, possible := a.kubeadmConfig(); !possible || component == preflight.Ingress {
+	if _, editable := a.editableKubeadmConfig(); !editable || component == preflight.Ingress {
 		return nil
 	}
 
 	addon := string(component)
-	savedKey := beforeAnnotation + "-" + addon
+	savedKey := savedStateAnnotation + "-" + addon
 	api := a.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
 	_, err := patchObject(ctx, a.env, api, kubeadm.ConfigMapName, func(o *corev1.ConfigMap) error {
 		text := o.Data[kubeadm.ConfigMapKey]
@@ -77,26 +77,26 @@ func (a addons) updateHealthLabels(ctx context.Context, component preflight.Comp
 	case component == preflight.Proxy:
 		for _, d := range a.cluster.KubeProxies() {
 			errs = append(errs, mutateObject(ctx, a.env, api.DaemonSets(d.Namespace), d.Name,
-				func(d *appsv1.DaemonSet) { setLabelHidden(&d.ObjectMeta, preflight.IsStopped(d)) }))
+				func(d *appsv1.DaemonSet) { setAppLabelHidden(&d.ObjectMeta, preflight.IsStopped(d)) }))
 		}
 	case component == preflight.DNS:
 		for _, d := range a.cluster.CoreDNS() {
 			errs = append(errs, mutateObject(ctx, a.env, api.Deployments(d.Namespace), d.Name,
-				func(d *appsv1.Deployment) { setLabelHidden(&d.ObjectMeta, preflight.Replicas(d) == 0) }))
+				func(d *appsv1.Deployment) { setAppLabelHidden(&d.ObjectMeta, preflight.Replicas(d) == 0) }))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// setLabelHidden moves preflight.AppLabel into an annotation, or back.
-func setLabelHidden(o *metav1.ObjectMeta, hidden bool) {
-	const saved = beforeAnnotation + "-label"
-	if value, found := o.Labels[preflight.AppLabel]; found && hidden {
-		setAnnotation(o, saved, value)
-		delete(o.Labels, preflight.AppLabel)
+// setAppLabelHidden moves preflight.AppLabel into an annotation, or back.
+func setAppLabelHidden(meta *metav1.ObjectMeta, hidden bool) {
+	const savedKey = savedStateAnnotation + "-label"
+	if value, found := meta.Labels[preflight.AppLabel]; found && hidden {
+		setAnnotation(meta, savedKey, value)
+		delete(meta.Labels, preflight.AppLabel)
 	}
-	if value, found := o.Annotations[saved]; found && !hidden {
-		metav1.SetMetaDataLabel(o, preflight.AppLabel, value)
-		delete(o.Annotations, saved)
+	if value, found := meta.Annotations[savedKey]; found && !hidden {
+		metav1.SetMetaDataLabel(meta, preflight.AppLabel, value)
+		delete(meta.Annotations, savedKey)
 	}
 }

@@ -37,7 +37,7 @@ func (e *env) retry(ctx context.Context, action string, step func() error) error
 
 func retryWithTimeout(ctx context.Context, e *env, timeout time.Duration, action string, step func() error) error {
 	start := time.Now()
-	for said := start; ; {
+	for loggedAt := start; ; {
 		err := step()
 		switch {
 		case err == nil:
@@ -47,9 +47,9 @@ func retryWithTimeout(ctx context.Context, e *env, timeout time.Duration, action
 			return fmt.Errorf("%s: %w", action, err)
 		case time.Since(start) >= timeout:
 			return fmt.Errorf("%s: after %s, %w", action, timeout, err)
-		case time.Since(said) >= progressInterval:
+		case time.Since(loggedAt) >= progressInterval:
 			e.logf("  %s: %v", action, err)
-			said = time.Now()
+			loggedAt = time.Now()
 		}
 
 		if err := wake.Sleep(ctx, pollInterval); err != nil {
@@ -163,16 +163,16 @@ func podNotReadyError(p *corev1.Pod) error {
 }
 
 // releaseManagedFields gives up the fields that this package has written. While it owns one, Helm cannot change it.
-func releaseManagedFields[T metav1.Object](o T) error {
-	o.SetManagedFields(slices.DeleteFunc(o.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
+func releaseManagedFields[T metav1.Object](obj T) error {
+	obj.SetManagedFields(slices.DeleteFunc(obj.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
 		return f.Manager == fieldManager
 	}))
 	return nil
 }
 
-// beforeAnnotation holds the values that an object had before this package changed it.
-const beforeAnnotation = "minato.io/before-migration"
+// savedStateAnnotation holds the values that an object had before this package changed it.
+const savedStateAnnotation = "minato.io/before-migration"
 
-func setAnnotation(o metav1.Object, key, value string) {
-	o.SetAnnotations(labels.Merge(o.GetAnnotations(), labels.Set{key: value}))
+func setAnnotation(obj metav1.Object, key, value string) {
+	obj.SetAnnotations(labels.Merge(obj.GetAnnotations(), labels.Set{key: value}))
 }

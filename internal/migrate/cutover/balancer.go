@@ -29,21 +29,21 @@ type lbMigration struct {
 }
 
 func planLoadBalancer(m *migrator) (plan, error) {
-	c := m.cluster
-	sets, controllers := c.MetalLBWorkloads()
+	cluster := m.cluster
+	sets, controllers := cluster.MetalLBWorkloads()
 	switch {
 	case len(sets) == 0:
-		return plan{}, fmt.Errorf("MetalLB is not installed in namespace %s, where the agents look for it", c.PoolNamespace())
-	case m.Direction == Switch && !c.AgentsServeLoadBalancers():
+		return plan{}, fmt.Errorf("MetalLB is not installed in namespace %s, where the agents look for it", cluster.PoolNamespace())
+	case m.Direction == Switch && !cluster.AgentsServeLoadBalancers():
 		return plan{}, errors.New("no agents run with the component loadbalancer; install minato with it as in " +
 			"docs/start/install.md, or after a revert run `minato migrate cluster --switch proxy` first")
-	case c.LoadBalancers == nil:
-		return plan{}, errors.Join(append(c.ReadErrors, errors.New("MetalLB's configuration cannot be read"))...)
+	case cluster.LoadBalancers == nil:
+		return plan{}, errors.Join(append(cluster.ReadErrors, errors.New("MetalLB's configuration cannot be read"))...)
 	}
 
 	b := &lbMigration{daemonSets: daemonSets{m, sets, model.BGPNodeLabel, "true"}, controllers: controllers}
-	p := plan{record: b.recordSessions, runNodeByNode: b.run}
-	p.from, p.to = m.orderPrograms(provider{name: "MetalLB"}, provider{name: "minato"})
+	p := plan{record: b.recordSessions, runNodeByNode: b.migrateNodes}
+	p.from, p.to = m.orderProviders(provider{name: "MetalLB"}, provider{name: "minato"})
 	return p, nil
 }
 
@@ -52,29 +52,31 @@ func (b *lbMigration) agentsCanPeer() bool {
 	return b.cluster.AgentsServeLoadBalancers() && !b.cluster.IsWorkloadDown(preflight.AgentName)
 }
 
-func (b *lbMigration) run(ctx context.Context, e *journalEntry) error {
+func (b *lbMigration) migrateNodes(ctx context.Context, entry *journalEntry) error {
 	if b.Direction == Switch && !preflight.AnyRunning(b.sets) {
 		return b.stopMetalLB(ctx)
 	}
 
-	wasMigrated := func(d *appsv1.DaemonSet) bool { return preflight.IsStopped(d) || d.Annotations[beforeAnnotation] != "" }
+	wasMigrated := func(d *appsv1.DaemonSet) bool {
+		return preflight.IsStopped(d) || d.Annotations[savedStateAnnotation] != ""
+	}
 	if b.Direction == Revert && !slices.ContainsFunc(b.sets, wasMigrated) { // a failure must not give minato a node
 		return runSteps(ctx, b.startController, b.restoreMetalLB)
 	}
 	if err := b.enterSharedState(ctx); err != nil {
-		return b.rollBackStep(ctx, e, nil, err)
+		return b.rollBackStep(ctx, entry, nil, err)
 	}
 
 	for _, nodes := range b.nodeGroups() {
-		if err := b.handOver(ctx, e, nodes, b.Direction); err != nil {
-			return b.rollBackStep(ctx, e, nodes, err)
+		if err := b.handOver(ctx, entry, nodes, b.Direction); err != nil {
+			return b.rollBackStep(ctx, entry, nodes, err)
 		}
 	}
-	return b.finish(ctx, b.Direction)
+	return b.finishMigration(ctx, b.Direction)
 }
 
-func (b *lbMigration) finish(ctx context.Context, d Direction) error {
-	if d == Switch {
+func (b *lbMigration) finishMigration(ctx context.Context, direction Direction) error {
+	if direction == Switch {
 		return b.stopMetalLB(ctx)
 	}
 	return b.restoreMetalLB(ctx)
@@ -122,26 +124,26 @@ func (b *lbMigration) nodeGroups() [][]string {
 }
 
 // handOver moves nodes to minato or to MetalLB, and waits until their sessions are up.
-func (b *lbMigration) handOver(ctx context.Context, e *journalEntry, nodes []string, d Direction) error {
-	to := map[Direction]string{Switch: "minato", Revert: "MetalLB"}[d]
+func (b *lbMigration) handOver(ctx context.Context, entry *journalEntry, nodes []string, direction Direction) error {
+	to := map[Direction]string{Switch: "minato", Revert: "MetalLB"}[direction]
 	b.logf("loadbalancer: handing over %s to %s", preflight.AbbreviateList(nodes), to)
-	err := inBatches(ctx, nodes, func(node string) error {
-		if d == Switch && b.hasSpeaker[node] {
+	err := forEachNodeInBatches(ctx, nodes, func(node string) error {
+		if direction == Switch && b.hasSpeaker[node] {
 			if err := b.awaitAgent(ctx, node); err != nil {
 				return err
 			}
 		}
-		return b.setExcluded(ctx, node, d == Switch)
+		return b.setExcluded(ctx, node, direction == Switch)
 	})
 	if err != nil {
 		return err
 	}
 
-	err = inBatches(ctx, nodes, func(node string) error {
-		if err := b.awaitPods(ctx, node, d == Revert); err != nil || !b.hasSpeaker[node] {
+	err = forEachNodeInBatches(ctx, nodes, func(node string) error {
+		if err := b.awaitMetalLBPods(ctx, node, direction == Revert); err != nil || !b.hasSpeaker[node] {
 			return err
 		}
-		return b.awaitSessions(ctx, e, node, d)
+		return b.awaitSessions(ctx, entry, node, direction)
 	})
 	if err != nil {
 		return err
@@ -157,12 +159,12 @@ func (b *lbMigration) awaitAgent(ctx context.Context, node string) error {
 
 // rollBackStep gives the nodes of a step that has failed back. The nodes before them work, and a second move would only
 // break more connections, so they stay moved.
-func (b *lbMigration) rollBackStep(ctx context.Context, e *journalEntry, nodes []string, cause error) error {
-	lbPart := migrationUnit{component: preflight.LoadBalancer}
+func (b *lbMigration) rollBackStep(ctx context.Context, entry *journalEntry, nodes []string, cause error) error {
+	unit := migrationUnit{component: preflight.LoadBalancer}
 	opposite := map[Direction]Direction{Switch: Revert, Revert: Switch}[b.Direction]
 	advice := "fix the cause, then run `" + preflight.MigrateCommand(string(b.Direction),
 		b.Components, b.Classes) + "` again"
-	if errors.Is(cause, errSession) {
+	if errors.Is(cause, errBGPSession) {
 		advice += "\nto continue without this session, exclude the node in the nodeSelectors of the BGPPeer; --skip-verify " +
 			"waits for no session at all"
 	}
@@ -177,11 +179,11 @@ func (b *lbMigration) rollBackStep(ctx context.Context, e *journalEntry, nodes [
 	b.logf("loadbalancer: stopping the migration, because: %v", cause)
 	var err error
 	if len(nodes) > 0 {
-		err = b.handOver(ctx, e, nodes, opposite)
+		err = b.handOver(ctx, entry, nodes, opposite)
 	}
 
-	e.Down = nil // the next run looks again
-	if err := errors.Join(err, b.journal.save(ctx, lbPart, e)); err != nil {
+	entry.Down = nil // the next run looks again
+	if err := errors.Join(err, b.journal.saveEntry(ctx, unit, entry)); err != nil {
 		return fmt.Errorf("%w\nthe step could not be rolled back either: %w\n%s", cause, err, advice)
 	}
 
@@ -205,6 +207,6 @@ func (b *lbMigration) rollBackStep(ctx context.Context, e *journalEntry, nodes [
 			preflight.AbbreviateList(moved), advice)
 	}
 
-	return errors.Join(fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice), b.finish(ctx, opposite),
-		b.journal.removeEntry(ctx, lbPart, opposite == Revert))
+	return errors.Join(fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice), b.finishMigration(ctx, opposite),
+		b.journal.removeEntry(ctx, unit, opposite == Revert))
 }

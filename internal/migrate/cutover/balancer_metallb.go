@@ -32,9 +32,9 @@ func (b *lbMigration) enterSharedState(ctx context.Context) error {
 	}
 
 	if b.Direction == Switch {
-		return b.patchDaemonSets(ctx, b.fence)
+		return b.patchDaemonSets(ctx, b.fenceDaemonSet)
 	}
-	if err := b.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error { return errors.Join(resumeDaemonSet(d), b.fence(d)) }); err != nil {
+	if err := b.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error { return errors.Join(resumeDaemonSet(d), b.fenceDaemonSet(d)) }); err != nil {
 		return err
 	}
 	return b.startController(ctx)
@@ -49,7 +49,7 @@ func (b *lbMigration) startController(ctx context.Context) error {
 
 	workloads := deployments{b.migrator}
 	for _, d := range b.controllers {
-		if _, stopped := d.Annotations[beforeAnnotation]; !stopped && preflight.Replicas(d) == 0 {
+		if _, stopped := d.Annotations[savedStateAnnotation]; !stopped && preflight.Replicas(d) == 0 {
 			continue // not by a switch
 		}
 		if err := workloads.rollOut(ctx, d, restoreReplicas); err != nil {
@@ -62,9 +62,9 @@ func (b *lbMigration) startController(ctx context.Context) error {
 	return webhooks{b.env}.patchAdmission(ctx, b.selectsController, restoreFailurePolicy)
 }
 
-func (b *lbMigration) selectsController(s *corev1.Service) bool {
+func (b *lbMigration) selectsController(svc *corev1.Service) bool {
 	return slices.ContainsFunc(b.controllers, func(d *appsv1.Deployment) bool {
-		return d.Namespace == s.Namespace && preflight.SelectsPods(s, d.Spec.Template.Labels)
+		return d.Namespace == svc.Namespace && preflight.SelectsPods(svc, d.Spec.Template.Labels)
 	})
 }
 
@@ -86,7 +86,7 @@ func (b *lbMigration) stopMetalLB(ctx context.Context) error {
 
 	if err := b.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error {
 		d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
-		return unfence(d)
+		return restorePlacement(d)
 	}); err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 	}
 
 	if err := b.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error {
-		err := unfence(d)
+		err := restorePlacement(d)
 		disableRollingUpdate(d)
 		return err
 	}); err != nil {
@@ -132,23 +132,23 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 		}
 	}
 
-	if err := b.patchDaemonSets(ctx, unfence); err != nil {
+	if err := b.patchDaemonSets(ctx, restorePlacement); err != nil {
 		return err
 	}
 	return b.patchDaemonSets(ctx, releaseManagedFields)
 }
 
 // markPodsCurrent gives the pods that were made from the fenced template the revision of the present one.
-func (b *lbMigration) markPodsCurrent(ctx context.Context, d *appsv1.DaemonSet) error {
-	const key = appsv1.DefaultDaemonSetUniqueLabelKey
-	fenced := d.DeepCopy()
-	if err := b.fence(fenced); err != nil {
+func (b *lbMigration) markPodsCurrent(ctx context.Context, set *appsv1.DaemonSet) error {
+	const revisionLabel = appsv1.DefaultDaemonSetUniqueLabelKey
+	fenced := set.DeepCopy()
+	if err := b.fenceDaemonSet(fenced); err != nil {
 		return err
 	}
 
-	return b.retry(ctx, "keep the pods of DaemonSet "+d.Name, func() error {
-		revisions, err := b.Client.AppsV1().ControllerRevisions(d.Namespace).List(ctx,
-			metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(d.Spec.Selector)})
+	return b.retry(ctx, "keep the pods of DaemonSet "+set.Name, func() error {
+		revisions, err := b.Client.AppsV1().ControllerRevisions(set.Namespace).List(ctx,
+			metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(set.Spec.Selector)})
 		if err != nil {
 			return err
 		}
@@ -157,22 +157,22 @@ func (b *lbMigration) markPodsCurrent(ctx context.Context, d *appsv1.DaemonSet) 
 			for _, r := range revisions.Items {
 				var revision appsv1.DaemonSet
 				if json.Unmarshal(r.Data.Raw, &revision) == nil && equality.Semantic.DeepEqual(revision.Spec.Template, target.Spec.Template) {
-					return r.Labels[key]
+					return r.Labels[revisionLabel]
 				}
 			}
 			return ""
 		}
 
-		old, current := hashOf(fenced), hashOf(d)
-		if old == "" || current == "" {
+		fencedHash, currentHash := hashOf(fenced), hashOf(set)
+		if fencedHash == "" || currentHash == "" {
 			return nil
 		}
 
-		pods, err := b.listPods(ctx, d.Namespace, d.Spec.Selector, "")
+		pods, err := b.listPods(ctx, set.Namespace, set.Spec.Selector, "")
 		for _, p := range pods {
-			if p.Labels[key] == old && err == nil {
+			if p.Labels[revisionLabel] == fencedHash && err == nil {
 				err = mutateObject(ctx, b.env, b.Client.CoreV1().Pods(p.Namespace), p.Name,
-					func(p *corev1.Pod) { p.Labels[key] = current })
+					func(p *corev1.Pod) { p.Labels[revisionLabel] = currentHash })
 			}
 		}
 		return ignoreNotFound(err)
@@ -199,14 +199,14 @@ func (b *lbMigration) findSpeakers(ctx context.Context) error {
 	return nil
 }
 
-// awaitPods waits until MetalLB's pods are ready on a node, or else until they are gone.
-func (b *lbMigration) awaitPods(ctx context.Context, node string, ready bool) error {
+// awaitMetalLBPods waits until MetalLB's pods are ready on a node, or else until they are gone.
+func (b *lbMigration) awaitMetalLBPods(ctx context.Context, node string, wantReady bool) error {
 	n := &b.cluster.Nodes[slices.IndexFunc(b.cluster.Nodes, func(n corev1.Node) bool { return n.Name == node })]
 	for _, d := range b.sets {
 		if err := b.retry(ctx, "wait for DaemonSet "+d.Name+" on "+node, func() error {
 			pods, err := b.listPods(ctx, d.Namespace, d.Spec.Selector, node)
 			switch {
-			case err != nil || !ready:
+			case err != nil || !wantReady:
 				return requireNoPods(pods, err)
 			case slices.ContainsFunc(pods, isPodReady) || !preflight.SchedulesOnNode(d, n):
 				return nil

@@ -23,14 +23,14 @@ type AgentClient interface {
 	Connections(ctx context.Context, node string, port uint16) ([]report.Connection, error)
 }
 
-// errSession marks the error of a session that does not come up.
-var errSession = errors.New("a BGP session does not work")
+// errBGPSession marks the error of a session that does not come up.
+var errBGPSession = errors.New("a BGP session does not work")
 
 // minSessionAge is how long a connection must stay open to count as a session. A router that refuses one closes it at once.
 const minSessionAge = 2 * time.Second
 
 // recordSessions finds the sessions that are down before the move. Nobody waits for them later.
-func (b *lbMigration) recordSessions(ctx context.Context, e *journalEntry) error {
+func (b *lbMigration) recordSessions(ctx context.Context, entry *journalEntry) error {
 	if err := b.findSpeakers(ctx); err != nil {
 		return err
 	}
@@ -41,13 +41,13 @@ func (b *lbMigration) recordSessions(ctx context.Context, e *journalEntry) error
 		return nil
 	}
 
-	if e.Down != nil {
+	if entry.Down != nil {
 		return nil
 	}
 
 	var mu sync.Mutex
 	down := map[string][]string{}
-	err := inBatches(ctx, readyNodes(b.cluster.Nodes), func(node string) error {
+	err := forEachNodeInBatches(ctx, readyNodes(b.cluster.Nodes), func(node string) error {
 		if !b.hasSpeaker[node] {
 			return nil
 		}
@@ -81,7 +81,7 @@ func (b *lbMigration) recordSessions(ctx context.Context, e *journalEntry) error
 			"check", err)
 	}
 
-	e.Down = down
+	entry.Down = down
 	return nil
 }
 
@@ -121,37 +121,37 @@ func (b *lbMigration) disconnectedPeers(ctx context.Context, node string, peers 
 }
 
 // awaitSessions waits until the program that has got a node has the sessions that were up before the move.
-func (b *lbMigration) awaitSessions(ctx context.Context, e *journalEntry, node string, d Direction) error {
+func (b *lbMigration) awaitSessions(ctx context.Context, entry *journalEntry, node string, direction Direction) error {
 	peers := slices.DeleteFunc(announce.NodeBGPPeers(b.cluster.LoadBalancers, node),
-		func(p model.BGPPeer) bool { return slices.Contains(e.Down[node], p.Name) })
+		func(p model.BGPPeer) bool { return slices.Contains(entry.Down[node], p.Name) })
 	if b.Agents == nil || len(peers) == 0 {
 		return nil
 	}
-	check := b.checkMetalLB
-	if d == Switch {
-		check = b.checkMinato
+	check := b.checkMetalLBSessions
+	if direction == Switch {
+		check = b.checkMinatoSessions
 	}
 	return b.retry(ctx, "wait for the sessions of "+node, func() error { return check(ctx, node, peers) })
 }
 
-func (b *lbMigration) checkMetalLB(ctx context.Context, node string, peers []model.BGPPeer) error {
-	r, err := b.Agents.AgentReport(ctx, node)
+func (b *lbMigration) checkMetalLBSessions(ctx context.Context, node string, peers []model.BGPPeer) error {
+	agentReport, err := b.Agents.AgentReport(ctx, node)
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(r.Sessions, func(s status.BGPSession) bool { return s.Up }) {
+	if slices.ContainsFunc(agentReport.Sessions, func(s status.BGPSession) bool { return s.Up }) {
 		return errors.New("minato has not closed its sessions")
 	}
 	down, err := b.disconnectedPeers(ctx, node, peers)
 	if err == nil && len(down) > 0 {
-		err = fmt.Errorf("%w: MetalLB has no connection to BGPPeer %s; its log has the reason", errSession,
+		err = fmt.Errorf("%w: MetalLB has no connection to BGPPeer %s; its log has the reason", errBGPSession,
 			strings.Join(down, ", "))
 	}
 	return err
 }
 
-// checkMinato asks twice, because a router may end a session when it sees the routes.
-func (b *lbMigration) checkMinato(ctx context.Context, node string, peers []model.BGPPeer) error {
+// checkMinatoSessions asks twice, because a router may end a session when it sees the routes.
+func (b *lbMigration) checkMinatoSessions(ctx context.Context, node string, peers []model.BGPPeer) error {
 	first, err := b.establishedSessions(ctx, node, peers)
 	if err == nil {
 		err = wake.Sleep(ctx, minSessionAge)
@@ -169,12 +169,12 @@ func (b *lbMigration) checkMinato(ctx context.Context, node string, peers []mode
 	for i, s := range sessions {
 		switch {
 		case !s.Since.Equal(first[i].Since):
-			return fmt.Errorf("%w: BGPPeer %s has closed the session", errSession, s.Peer)
+			return fmt.Errorf("%w: BGPPeer %s has closed the session", errBGPSession, s.Peer)
 		case lacksRoutes(s, planned[s.Peer]):
 			if fresh, err := b.cluster.ReadLoadBalancers(ctx, b.Client); err == nil && fresh != nil { // Services may have changed
 				b.cluster.LoadBalancers = fresh
 			}
-			return fmt.Errorf("%w: BGPPeer %s has received %d of %d routes%s", errSession, s.Peer, s.Routes, planned[s.Peer],
+			return fmt.Errorf("%w: BGPPeer %s has received %d of %d routes%s", errBGPSession, s.Peer, s.Routes, planned[s.Peer],
 				strings.TrimSuffix("; "+s.Reason, "; "))
 		}
 	}
@@ -197,19 +197,19 @@ func lacksRoutes(s status.BGPSession, planned int) bool {
 // establishedSessions returns the agent's session with each of the peers, or an error if one is not up.
 func (b *lbMigration) establishedSessions(ctx context.Context, node string,
 	peers []model.BGPPeer) (up []status.BGPSession, err error) {
-	r, err := b.Agents.AgentReport(ctx, node)
+	agentReport, err := b.Agents.AgentReport(ctx, node)
 	if err != nil {
 		return nil, err
 	}
 
 	for _, p := range peers {
-		switch i := slices.IndexFunc(r.Sessions, func(s status.BGPSession) bool { return s.Peer == p.Name }); {
+		switch i := slices.IndexFunc(agentReport.Sessions, func(s status.BGPSession) bool { return s.Peer == p.Name }); {
 		case i < 0:
-			return nil, fmt.Errorf("%w: the agent has no session with BGPPeer %s; see `minato status`", errSession, p.Name)
-		case !r.Sessions[i].Up:
-			return nil, fmt.Errorf("%w: BGPPeer %s: %s", errSession, p.Name, r.Sessions[i].Reason)
+			return nil, fmt.Errorf("%w: the agent has no session with BGPPeer %s; see `minato status`", errBGPSession, p.Name)
+		case !agentReport.Sessions[i].Up:
+			return nil, fmt.Errorf("%w: BGPPeer %s: %s", errBGPSession, p.Name, agentReport.Sessions[i].Reason)
 		default:
-			up = append(up, r.Sessions[i])
+			up = append(up, agentReport.Sessions[i])
 		}
 	}
 	return up, nil

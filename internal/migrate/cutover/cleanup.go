@@ -26,7 +26,7 @@ const xtablesLock = "/run/xtables.lock"
 
 var errOldImage = errors.New("the image does not know this flag; update minato, or name a newer image with --image")
 
-var errNoImage = errors.New("the node cannot pull the image; name another one with --image")
+var errImagePull = errors.New("the node cannot pull the image; name another one with --image")
 
 // cleaner runs the pods that remove a proxy's rules from nodes, or wait for them.
 type cleaner struct {
@@ -93,8 +93,8 @@ func (c *cleaner) buildPod(node, flag string) *corev1.Pod {
 	}
 }
 
-// runOn runs minato-agent with a flag on a node, and waits until it has succeeded.
-func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
+// runCleanupPod runs minato-agent with a flag on a node, and waits until it has succeeded.
+func (c *cleaner) runCleanupPod(ctx context.Context, node, flag string) error {
 	pod := c.buildPod(node, flag)
 	api := c.Client.CoreV1().Pods(pod.Namespace)
 	action := "run minato-agent " + flag + " on " + node
@@ -110,7 +110,7 @@ func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
 		case err != nil || current.Status.Phase == corev1.PodSucceeded:
 			return err
 		case c.Direction == Revert && kube.DiagnosePod(current).IsImagePullError():
-			err = fmt.Errorf("%w (%w)", errNoImage, podNotReadyError(current))
+			err = fmt.Errorf("%w (%w)", errImagePull, podNotReadyError(current))
 			if !c.cluster.MinatoPods.HasRunningAgent(node) {
 				return permanentError{err} // the revert goes on without this pod
 			}

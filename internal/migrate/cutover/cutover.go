@@ -71,7 +71,7 @@ type migrationUnit struct {
 	class     string
 }
 
-func (p migrationUnit) String() string { return strings.TrimSpace(string(p.component) + " " + p.class) }
+func (u migrationUnit) String() string { return strings.TrimSpace(string(u.component) + " " + u.class) }
 
 // plan has the steps of one part.
 type plan struct {
@@ -96,8 +96,8 @@ type plan struct {
 // Run moves the components one after another. If one fails, it is undone, and those before it stay moved. If ctx ends,
 // nothing is undone.
 func Run(ctx context.Context, cfg Config) error {
-	e := &env{Config: cfg}
-	m := &migrator{e, journal{e}, addons{e}, &probes{env: e}, &cleaner{env: e}}
+	runEnv := &env{Config: cfg}
+	m := &migrator{runEnv, journal{runEnv}, addons{runEnv}, &probes{env: runEnv}, &cleaner{env: runEnv}}
 	order := []preflight.Component{preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress}
 	if m.Direction == Revert {
 		slices.Reverse(order) // the agents can only go when they no longer answer queries
@@ -109,7 +109,7 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 
-	ctx, unlock, err := lock{e}.hold(ctx)
+	ctx, unlock, err := migrationLock{runEnv}.acquireAndRenew(ctx)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func Run(ctx context.Context, cfg Config) error {
 	defer m.probes.close(ctx)
 
 	for _, unit := range units {
-		if err := m.migrate(ctx, unit); err != nil {
+		if err := m.migrateUnit(ctx, unit); err != nil {
 			return fmt.Errorf("%s %s: %w", m.Direction, unit, err)
 		}
 	}
@@ -137,18 +137,18 @@ func (m *migrator) checkPreconditions(ctx context.Context, components []prefligh
 
 	report := preflight.Check(m.cluster)
 	var blockers []string
-	for _, f := range report.Findings {
+	for _, finding := range report.Findings {
 		switch {
-		case m.Direction == Revert || f.Level == preflight.Note || f.Topic == preflight.TopicUnfinished:
-		case f.Component != preflight.AllComponents && !slices.Contains(components, f.Component):
-		case f.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, f.Class):
-		case f.Topic == preflight.TopicPods, // the kubelet tries again, and the switch waits for the pods
-			f.Topic == preflight.TopicUnserved: // the switch may be the cure
-			m.logf("warning: %s", f)
-		case f.Level == preflight.Blocks && !m.Force:
-			blockers = append(blockers, fmt.Sprintf("  %s: %s", f.Component, f))
+		case m.Direction == Revert || finding.Level == preflight.Note || finding.Topic == preflight.TopicUnfinished:
+		case finding.Component != preflight.AllComponents && !slices.Contains(components, finding.Component):
+		case finding.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, finding.Class):
+		case finding.Topic == preflight.TopicPods, // the kubelet tries again, and the switch waits for the pods
+			finding.Topic == preflight.TopicUnserved: // the switch may be the cure
+			m.logf("warning: %s", finding)
+		case finding.Level == preflight.Blocks && !m.Force:
+			blockers = append(blockers, fmt.Sprintf("  %s: %s", finding.Component, finding))
 		default:
-			m.logf("%s: %s", f.Level, f)
+			m.logf("%s: %s", finding.Level, finding)
 		}
 	}
 
@@ -191,11 +191,11 @@ func (m *migrator) buildPlan(unit migrationUnit) (p plan, err error) {
 		p, err = m.planDNS()
 	}
 	p.record = m.probes.recordBaseline
-	p.verify = m.probes.verify
+	p.verify = m.probes.verifyAll
 	return p, err
 }
 
-func (m *migrator) migrate(ctx context.Context, unit migrationUnit) (err error) {
+func (m *migrator) migrateUnit(ctx context.Context, unit migrationUnit) (err error) {
 	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
 		return err
 	}
@@ -205,12 +205,12 @@ func (m *migrator) migrate(ctx context.Context, unit migrationUnit) (err error) 
 		return err
 	}
 
-	e, err := m.journal.begin(ctx, unit, p)
+	entry, err := m.journal.beginEntry(ctx, unit, p)
 	if err != nil {
 		return err
 	}
 
-	err = m.applyPlan(ctx, unit, p, e)
+	err = m.applyPlan(ctx, unit, p, entry)
 	retryCommand := "`" + preflight.MigrateCommand(string(m.Direction), m.Components, m.Classes) + "`"
 	if err == nil && len(m.cleaner.uncleanedNodes) > 0 {
 		slices.Sort(m.cleaner.uncleanedNodes)
@@ -224,7 +224,7 @@ func (m *migrator) migrate(ctx context.Context, unit migrationUnit) (err error) 
 		for _, text := range p.advice {
 			m.logf("%s: now %s", unit, text)
 		}
-		return m.journal.finish(ctx, unit, p, e)
+		return m.journal.finishEntry(ctx, unit, p, entry)
 	}
 
 	if ctx.Err() != nil {
@@ -234,26 +234,26 @@ func (m *migrator) migrate(ctx context.Context, unit migrationUnit) (err error) 
 	if p.runNodeByNode != nil {
 		return err
 	}
-	if m.Direction == Revert && (errors.Is(err, errNoImage) || p.minatoUnavailable || m.isMinatoDown(unit.component, e)) {
+	if m.Direction == Revert && (errors.Is(err, errImagePull) || p.minatoUnavailable || m.isMinatoDown(unit.component, entry)) {
 		return errors.Join(err, fmt.Errorf("nothing was rolled back, because minato's pods cannot start or are not "+
 			"installed; fix the cause, then run %s again", retryCommand))
 	}
 
 	m.logf("%s: rolling back the migration, because: %v", unit, err)
-	if undoErr := m.rollBack(ctx, unit.component, p, e); undoErr != nil {
+	if undoErr := m.rollBack(ctx, unit.component, p, entry); undoErr != nil {
 		return fmt.Errorf("%w\nthe migration could not be rolled back either: %w\nfix the cause, then run %s again, or run "+
 			"the opposite command", err, undoErr, retryCommand)
 	}
 
-	reverted := m.Direction == Switch && e.FromServed
+	reverted := m.Direction == Switch && entry.FromServed
 	return errors.Join(fmt.Errorf("the migration was rolled back: %w", err), m.journal.removeEntry(ctx, unit, reverted))
 }
 
-func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, e *journalEntry) error {
+func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, entry *journalEntry) error {
 	if p.runNodeByNode != nil {
-		return p.runNodeByNode(ctx, e)
+		return p.runNodeByNode(ctx, entry)
 	}
-	if err := p.canary(ctx, e); err != nil {
+	if err := p.canary(ctx, entry); err != nil {
 		return err
 	}
 	if err := p.to.start(ctx); err != nil {
@@ -266,34 +266,34 @@ func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, e 
 	if err := p.from.stop(ctx); err != nil {
 		return err
 	}
-	if err := p.verify(ctx, e, unit.String()+" without "+p.from.name); err != nil {
+	if err := p.verify(ctx, entry, unit.String()+" without "+p.from.name); err != nil {
 		return err
 	}
 	return errors.Join(m.addons.updateHealthLabels(ctx, unit.component), m.addons.setDisabled(ctx, unit.component, m.Direction == Switch))
 }
 
 // isMinatoDown reports whether undoing a revert would give the work to pods that do not run.
-func (m *migrator) isMinatoDown(component preflight.Component, e *journalEntry) bool {
-	return ((component == preflight.Proxy || e.Agents != nil) && m.cluster.IsWorkloadDown(preflight.AgentName)) ||
-		(component == preflight.DNS && e.FromServed && m.cluster.IsWorkloadDown(preflight.DNSName))
+func (m *migrator) isMinatoDown(component preflight.Component, entry *journalEntry) bool {
+	return ((component == preflight.Proxy || entry.Agents != nil) && m.cluster.IsWorkloadDown(preflight.AgentName)) ||
+		(component == preflight.DNS && entry.FromServed && m.cluster.IsWorkloadDown(preflight.DNSName))
 }
 
 // rollBack restores the state from before the move.
-func (m *migrator) rollBack(ctx context.Context, component preflight.Component, p plan, e *journalEntry) error {
-	if e.FromServed {
+func (m *migrator) rollBack(ctx context.Context, component preflight.Component, p plan, entry *journalEntry) error {
+	if entry.FromServed {
 		if err := p.from.start(ctx); err != nil {
 			return err
 		}
 	}
 
-	if err := p.setDNSRoutes(ctx, e.Agents); err != nil {
+	if err := p.setDNSRoutes(ctx, entry.Agents); err != nil {
 		return err
 	}
 
-	if !e.ToServed && (e.FromServed || e.Agents != nil) { // never stop the only program
+	if !entry.ToServed && (entry.FromServed || entry.Agents != nil) { // never stop the only program
 		if err := p.to.stop(ctx); err != nil {
 			return err
 		}
 	}
-	return errors.Join(m.addons.updateHealthLabels(ctx, component), m.addons.setDisabled(ctx, component, e.AddonDisabled))
+	return errors.Join(m.addons.updateHealthLabels(ctx, component), m.addons.setDisabled(ctx, component, entry.AddonDisabled))
 }

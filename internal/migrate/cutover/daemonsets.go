@@ -18,7 +18,7 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// savedPlacement is the value of beforeAnnotation on a DaemonSet.
+// savedPlacement is the value of savedStateAnnotation on a DaemonSet.
 type savedPlacement struct {
 	Strategy appsv1.DaemonSetUpdateStrategyType `json:"strategy"`
 	Affinity *corev1.Affinity                   `json:"affinity,omitempty"`
@@ -34,111 +34,111 @@ type daemonSets struct {
 }
 
 // disableRollingUpdate sets the strategy OnDelete, so that a change of the template restarts no pod.
-func disableRollingUpdate(d *appsv1.DaemonSet) {
-	pod := &d.Spec.Template.Spec
-	if _, fenced := d.Annotations[beforeAnnotation]; !fenced {
-		before, _ := json.Marshal(savedPlacement{d.Spec.UpdateStrategy.Type, pod.Affinity})
-		setAnnotation(d, beforeAnnotation, string(before))
+func disableRollingUpdate(set *appsv1.DaemonSet) {
+	pod := &set.Spec.Template.Spec
+	if _, fenced := set.Annotations[savedStateAnnotation]; !fenced {
+		before, _ := json.Marshal(savedPlacement{set.Spec.UpdateStrategy.Type, pod.Affinity})
+		setAnnotation(set, savedStateAnnotation, string(before))
 	}
-	d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
+	set.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
 }
 
-// fence prepares the pods to stop forwarding on single nodes.
-func (p *proxyWorkload) fence(d *appsv1.DaemonSet) error {
-	if len(p.keptComponents) == 0 || preflight.IsStopped(d) {
-		return p.daemonSets.fence(d)
+// prepareEviction prepares the pods to stop forwarding on single nodes.
+func (p *proxyWorkload) prepareEviction(set *appsv1.DaemonSet) error {
+	if len(p.keptComponents) == 0 || preflight.IsStopped(set) {
+		return p.daemonSets.fenceDaemonSet(set)
 	}
-	disableRollingUpdate(d)
-	overrideComponents(&d.Spec.Template.Spec.Containers[0], p.keptComponents)
+	disableRollingUpdate(set)
+	overrideComponents(&set.Spec.Template.Spec.Containers[0], p.keptComponents)
 	return nil
 }
 
-// fence prepares a DaemonSet to leave single nodes.
-func (p *daemonSets) fence(d *appsv1.DaemonSet) error {
-	if preflight.IsStopped(d) {
+// fenceDaemonSet prepares a DaemonSet to leave single nodes.
+func (s *daemonSets) fenceDaemonSet(set *appsv1.DaemonSet) error {
+	if preflight.IsStopped(set) {
 		return nil
 	}
 
-	disableRollingUpdate(d)
-	pod := &d.Spec.Template.Spec
+	disableRollingUpdate(set)
+	pod := &set.Spec.Template.Spec
 	pod.Affinity = cmp.Or(pod.Affinity, &corev1.Affinity{})
 	pod.Affinity.NodeAffinity = cmp.Or(pod.Affinity.NodeAffinity, &corev1.NodeAffinity{})
 	required := &pod.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	*required = cmp.Or(*required, &corev1.NodeSelector{NodeSelectorTerms: make([]corev1.NodeSelectorTerm, 1)})
-	off := corev1.NodeSelectorRequirement{Key: p.exclusionLabel, Operator: corev1.NodeSelectorOpNotIn, Values: []string{p.exclusionValue}}
+	exclusion := corev1.NodeSelectorRequirement{Key: s.exclusionLabel, Operator: corev1.NodeSelectorOpNotIn, Values: []string{s.exclusionValue}}
 	for i, term := range (*required).NodeSelectorTerms { // a node needs to match only one of them
 		if !slices.ContainsFunc(term.MatchExpressions, func(r corev1.NodeSelectorRequirement) bool {
-			return reflect.DeepEqual(r, off)
+			return reflect.DeepEqual(r, exclusion)
 		}) {
-			(*required).NodeSelectorTerms[i].MatchExpressions = append(term.MatchExpressions, off)
+			(*required).NodeSelectorTerms[i].MatchExpressions = append(term.MatchExpressions, exclusion)
 		}
 	}
 	return nil
 }
 
-func unfence(d *appsv1.DaemonSet) error {
-	text, fenced := d.Annotations[beforeAnnotation]
+func restorePlacement(set *appsv1.DaemonSet) error {
+	text, fenced := set.Annotations[savedStateAnnotation]
 	if !fenced {
 		return nil
 	}
 	var before savedPlacement
 	if err := json.Unmarshal([]byte(text), &before); err != nil {
-		return fmt.Errorf("read the annotation %s: %w", beforeAnnotation, err)
+		return fmt.Errorf("read the annotation %s: %w", savedStateAnnotation, err)
 	}
-	d.Spec.UpdateStrategy.Type = before.Strategy
-	d.Spec.Template.Spec.Affinity = before.Affinity
-	delete(d.Annotations, beforeAnnotation)
+	set.Spec.UpdateStrategy.Type = before.Strategy
+	set.Spec.Template.Spec.Affinity = before.Affinity
+	delete(set.Annotations, savedStateAnnotation)
 	return nil
 }
 
 // resumeDaemonSet lets a DaemonSet run on all its nodes again, whether this package or the user has stopped it. The agents also
 // get all their components back.
-func resumeDaemonSet(d *appsv1.DaemonSet) error {
-	pod := &d.Spec.Template.Spec
+func resumeDaemonSet(set *appsv1.DaemonSet) error {
+	pod := &set.Spec.Template.Spec
 	if pod.NodeName == preflight.StoppedNodeName {
 		pod.NodeName = ""
 	}
 	if pod.NodeSelector[preflight.ManualStopLabel] == "off" {
 		delete(pod.NodeSelector, preflight.ManualStopLabel)
 	}
-	if d.Spec.Template.Labels[preflight.NameLabel] == preflight.AgentName {
+	if set.Spec.Template.Labels[preflight.NameLabel] == preflight.AgentName {
 		overrideComponents(&pod.Containers[0], nil)
 	}
-	return unfence(d)
+	return restorePlacement(set)
 }
 
 // overrideComponents limits the jobs of the agents, or ends the limit. It uses the command and not the arguments,
 // because no manifest has that field: an upgrade keeps it.
-func overrideComponents(c *corev1.Container, components []preflight.Component) {
+func overrideComponents(container *corev1.Container, components []preflight.Component) {
 	const flag = "--components="
-	if i := len(c.Command) - 1; i > 0 && strings.HasPrefix(c.Command[i], flag) {
-		c.Command = c.Command[:i]
-		if slices.Equal(c.Command, []string{agentBinary}) {
-			c.Command = nil
+	if i := len(container.Command) - 1; i > 0 && strings.HasPrefix(container.Command[i], flag) {
+		container.Command = container.Command[:i]
+		if slices.Equal(container.Command, []string{agentBinary}) {
+			container.Command = nil
 		}
 	}
 
 	if len(components) == 0 {
 		return
 	}
-	if len(c.Command) == 0 {
-		c.Command = []string{agentBinary}
+	if len(container.Command) == 0 {
+		container.Command = []string{agentBinary}
 	}
-	c.Command = append(c.Command, flag+preflight.JoinComponents(components, ","))
+	container.Command = append(container.Command, flag+preflight.JoinComponents(components, ","))
 }
 
 // patchDaemonSets changes the DaemonSets, and waits until their controller knows it. It could see the labels of nodes first.
-func (p *daemonSets) patchDaemonSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
-	for i, d := range p.sets {
-		api := p.Client.AppsV1().DaemonSets(d.Namespace)
-		changed, err := patchObject(ctx, p.env, api, d.Name, change)
+func (s *daemonSets) patchDaemonSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
+	for i, set := range s.sets {
+		api := s.Client.AppsV1().DaemonSets(set.Namespace)
+		changed, err := patchObject(ctx, s.env, api, set.Name, change)
 		if err != nil {
 			return err
 		}
 
-		p.sets[i] = changed
-		err = p.retry(ctx, "wait for DaemonSet "+d.Name, func() error {
-			current, err := api.Get(ctx, d.Name, metav1.GetOptions{})
+		s.sets[i] = changed
+		err = s.retry(ctx, "wait for DaemonSet "+set.Name, func() error {
+			current, err := api.Get(ctx, set.Name, metav1.GetOptions{})
 			if err == nil && current.Status.ObservedGeneration < changed.Generation {
 				err = errors.New("its controller has not seen the change")
 			}
@@ -212,28 +212,28 @@ func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
 }
 
 // setExcluded sets or removes the label that keeps the program off a node.
-func (p *daemonSets) setExcluded(ctx context.Context, node string, excluded bool) error {
-	return mutateObject(ctx, p.env, p.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
-		delete(n.Labels, p.exclusionLabel)
+func (s *daemonSets) setExcluded(ctx context.Context, node string, excluded bool) error {
+	return mutateObject(ctx, s.env, s.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
+		delete(n.Labels, s.exclusionLabel)
 		if excluded {
-			metav1.SetMetaDataLabel(&n.ObjectMeta, p.exclusionLabel, p.exclusionValue)
+			metav1.SetMetaDataLabel(&n.ObjectMeta, s.exclusionLabel, s.exclusionValue)
 		}
 	})
 }
 
-func (p *daemonSets) unlabelNodes(ctx context.Context) error {
-	nodes, err := p.listNodes(ctx)
+func (s *daemonSets) unlabelNodes(ctx context.Context) error {
+	nodes, err := s.listNodes(ctx)
 	for _, n := range nodes {
-		if _, labelled := n.Labels[p.exclusionLabel]; labelled && err == nil {
-			err = ignoreNotFound(p.setExcluded(ctx, n.Name, false))
+		if _, labelled := n.Labels[s.exclusionLabel]; labelled && err == nil {
+			err = ignoreNotFound(s.setExcluded(ctx, n.Name, false))
 		}
 	}
 	return err
 }
 
-func (p *daemonSets) listNodes(ctx context.Context) ([]corev1.Node, error) {
-	list, err := retryValue(ctx, p.env, "list the Nodes", func() (*corev1.NodeList, error) {
-		return p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+func (s *daemonSets) listNodes(ctx context.Context) ([]corev1.Node, error) {
+	list, err := retryValue(ctx, s.env, "list the Nodes", func() (*corev1.NodeList, error) {
+		return s.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	})
 	if err != nil {
 		return nil, err
@@ -241,16 +241,16 @@ func (p *daemonSets) listNodes(ctx context.Context) ([]corev1.Node, error) {
 	return list.Items, nil
 }
 
-// inBatches works on some nodes at a time, and stops after a batch with an error.
-func inBatches(ctx context.Context, nodes []string, work func(node string) error) error {
-	const size = 10
-	for batch := range slices.Chunk(nodes, size) {
+// forEachNodeInBatches works on some nodes at a time, and stops after a batch with an error.
+func forEachNodeInBatches(ctx context.Context, nodes []string, work func(node string) error) error {
+	const batchSize = 10
+	for batch := range slices.Chunk(nodes, batchSize) {
 		errs := make([]error, len(batch))
-		var running sync.WaitGroup
+		var wg sync.WaitGroup
 		for i, node := range batch {
-			running.Go(func() { errs[i] = work(node) })
+			wg.Go(func() { errs[i] = work(node) })
 		}
-		running.Wait()
+		wg.Wait()
 		if err := errors.Join(append(errs, context.Cause(ctx))...); err != nil {
 			return err
 		}

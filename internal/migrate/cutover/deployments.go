@@ -36,27 +36,27 @@ func (d deployments) deploymentPods(ctx context.Context, deployment *appsv1.Depl
 	}), err
 }
 
-func (d deployments) patchDeployment(ctx context.Context, o *appsv1.Deployment,
+func (d deployments) patchDeployment(ctx context.Context, deployment *appsv1.Deployment,
 	change func(*appsv1.Deployment) error) error {
-	_, err := patchObject(ctx, d.env, d.Client.AppsV1().Deployments(o.Namespace), o.Name, change)
+	_, err := patchObject(ctx, d.env, d.Client.AppsV1().Deployments(deployment.Namespace), deployment.Name, change)
 	return err
 }
 
 // rollOut changes a Deployment, and waits until its pods follow.
-func (d deployments) rollOut(ctx context.Context, o *appsv1.Deployment, change func(*appsv1.Deployment) error) error {
-	if err := d.patchDeployment(ctx, o, change); err != nil {
+func (d deployments) rollOut(ctx context.Context, deployment *appsv1.Deployment, change func(*appsv1.Deployment) error) error {
+	if err := d.patchDeployment(ctx, deployment, change); err != nil {
 		return err
 	}
-	_, err := d.awaitRollout(ctx, o)
+	_, err := d.awaitRollout(ctx, deployment)
 	return err
 }
 
-// reload reads a Deployment again. It may stand for a DaemonSet; see preflight.AsDeployment.
-func (d deployments) reload(ctx context.Context, o *appsv1.Deployment) (*appsv1.Deployment, error) {
-	if o.Kind != "DaemonSet" {
-		return d.Client.AppsV1().Deployments(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
+// getDeployment reads a Deployment again. It may stand for a DaemonSet; see preflight.AsDeployment.
+func (d deployments) getDeployment(ctx context.Context, deployment *appsv1.Deployment) (*appsv1.Deployment, error) {
+	if deployment.Kind != "DaemonSet" {
+		return d.Client.AppsV1().Deployments(deployment.Namespace).Get(ctx, deployment.Name, metav1.GetOptions{})
 	}
-	set, err := d.Client.AppsV1().DaemonSets(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
+	set, err := d.Client.AppsV1().DaemonSets(deployment.Namespace).Get(ctx, deployment.Name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -65,9 +65,9 @@ func (d deployments) reload(ctx context.Context, o *appsv1.Deployment) (*appsv1.
 
 // awaitRollout waits until all pods of a Deployment are new and ready, and returns one. It prefers one that already
 // gets queries.
-func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*corev1.Pod, error) {
-	return retryValue(ctx, d.env, "wait for "+cmp.Or(o.Kind, "Deployment")+" "+o.Name, func() (*corev1.Pod, error) {
-		current, err := d.reload(ctx, o)
+func (d deployments) awaitRollout(ctx context.Context, deployment *appsv1.Deployment) (*corev1.Pod, error) {
+	return retryValue(ctx, d.env, "wait for "+cmp.Or(deployment.Kind, "Deployment")+" "+deployment.Name, func() (*corev1.Pod, error) {
+		current, err := d.getDeployment(ctx, deployment)
 		if err != nil {
 			return nil, err
 		}
@@ -93,17 +93,17 @@ func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*c
 }
 
 // scaleToZero stops a Deployment, and waits until its pods are gone.
-func (d deployments) scaleToZero(ctx context.Context, o *appsv1.Deployment) error {
-	if err := d.patchDeployment(ctx, o, zeroReplicas); err != nil {
+func (d deployments) scaleToZero(ctx context.Context, deployment *appsv1.Deployment) error {
+	if err := d.patchDeployment(ctx, deployment, zeroReplicas); err != nil {
 		return err
 	}
-	return d.retry(ctx, "stop Deployment "+o.Name, func() error { return requireNoPods(d.deploymentPods(ctx, o)) })
+	return d.retry(ctx, "stop Deployment "+deployment.Name, func() error { return requireNoPods(d.deploymentPods(ctx, deployment)) })
 }
 
-func zeroReplicas(o *appsv1.Deployment) error {
-	if n := preflight.Replicas(o); n > 0 {
-		rememberReplicas(o, n)
-		o.Spec.Replicas = ptr.To[int32](0)
+func zeroReplicas(deployment *appsv1.Deployment) error {
+	if n := preflight.Replicas(deployment); n > 0 {
+		saveReplicas(deployment, n)
+		deployment.Spec.Replicas = ptr.To[int32](0)
 	}
 	return nil
 }

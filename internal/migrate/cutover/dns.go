@@ -33,7 +33,7 @@ func (m *migrator) planDNS() (plan, error) {
 	p := plan{canary: d.canaryMinato, setDNSRoutes: d.setRoutes, advice: d.chartAdvice()}
 	switch {
 	case m.Direction == Switch &&
-		(d.minatoDNS == nil || (preflight.Replicas(d.minatoDNS) == 0 && d.minatoDNS.Annotations[beforeAnnotation] == "")):
+		(d.minatoDNS == nil || (preflight.Replicas(d.minatoDNS) == 0 && d.minatoDNS.Annotations[savedStateAnnotation] == "")):
 		return p, errors.New("minato's DNS pods are not installed (Deployment kube-system/minato-dns); " +
 			"install them as in docs/start/install.md")
 	case m.Direction == Revert && len(d.coreDNS) == 0:
@@ -49,13 +49,13 @@ func (m *migrator) planDNS() (plan, error) {
 		}
 	}
 
-	selected := !slices.ContainsFunc(m.cluster.DNSServices(), m.cluster.NeedsWiderSelector)
-	p.from, p.to = m.orderPrograms(
+	selectsMinato := !slices.ContainsFunc(m.cluster.DNSServices(), m.cluster.NeedsWiderSelector)
+	p.from, p.to = m.orderProviders(
 		provider{"CoreDNS", slices.ContainsFunc(d.coreDNS, func(o *appsv1.Deployment) bool {
 			return preflight.Replicas(o) > 0
 		}),
 			d.startCoreDNS, d.stopCoreDNS},
-		provider{preflight.DNSName, selected && m.cluster.MinatoServesDNS(), d.startMinato, d.stopMinato})
+		provider{preflight.DNSName, selectsMinato && m.cluster.MinatoServesDNS(), d.startMinato, d.stopMinato})
 	return p, nil
 }
 
@@ -63,7 +63,7 @@ func hasDNSLabel(labels map[string]string) bool { return labels[model.DNSLabel] 
 
 // canaryMinato lets one pod get queries, and verifies it. If no policy can depend on the label, the pod is verified before
 // too, so that no client meets a broken one.
-func (d dnsMigration) canaryMinato(ctx context.Context, e *journalEntry) error {
+func (d dnsMigration) canaryMinato(ctx context.Context, entry *journalEntry) error {
 	if err := d.patchDeployment(ctx, d.minatoDNS, restoreReplicas); err != nil { // after an interrupted revert
 		return err
 	}
@@ -74,7 +74,7 @@ func (d dnsMigration) canaryMinato(ctx context.Context, e *journalEntry) error {
 	}
 
 	if !d.cluster.MayRestrictTraffic(preflight.SystemNamespace) {
-		if err := d.probes.verifyDNS(ctx, e, pod); err != nil {
+		if err := d.probes.verifyDNS(ctx, entry, pod); err != nil {
 			return err
 		}
 	}
@@ -85,7 +85,7 @@ func (d dnsMigration) canaryMinato(ctx context.Context, e *journalEntry) error {
 	}); err != nil {
 		return err
 	}
-	return d.probes.verifyDNS(ctx, e, pod)
+	return d.probes.verifyDNS(ctx, entry, pod)
 }
 
 func (d dnsMigration) startMinato(ctx context.Context) error {
@@ -134,11 +134,11 @@ func (d dnsMigration) stopMinato(ctx context.Context) error {
 }
 
 // canaryCoreDNS starts one pod of CoreDNS, and verifies it.
-func (d dnsMigration) canaryCoreDNS(ctx context.Context, e *journalEntry) error {
+func (d dnsMigration) canaryCoreDNS(ctx context.Context, entry *journalEntry) error {
 	d.logf("dns: starting one pod of CoreDNS")
 	if err := d.patchDeployment(ctx, d.coreDNS[0], func(o *appsv1.Deployment) error {
 		if preflight.Replicas(o) == 0 {
-			rememberReplicas(o, defaultReplicas)
+			saveReplicas(o, defaultReplicas)
 			o.Spec.Replicas = ptr.To[int32](1)
 		}
 		return nil
@@ -150,7 +150,7 @@ func (d dnsMigration) canaryCoreDNS(ctx context.Context, e *journalEntry) error 
 	if err != nil {
 		return err
 	}
-	return d.probes.verifyDNS(ctx, e, pod)
+	return d.probes.verifyDNS(ctx, entry, pod)
 }
 
 func (d dnsMigration) startCoreDNS(ctx context.Context) error {
@@ -185,7 +185,7 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 	// CoreDNS leaves the Services while it still answers. Its lameduck is not enough: until the proxies know that it
 	// has ended, conntrack sends it every query from a port that has asked it before.
 	for _, s := range services {
-		if err := d.reroute(ctx, s.Name, selectOnlyMinato); err != nil {
+		if err := d.rerouteService(ctx, s.Name, selectOnlyMinato); err != nil {
 			return err
 		}
 	}
@@ -201,39 +201,39 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 	}
 
 	for _, s := range services {
-		if err := d.reroute(ctx, s.Name, selectDNSPods); err != nil {
+		if err := d.rerouteService(ctx, s.Name, selectDNSPods); err != nil {
 			return err
 		}
 	}
 	return d.releaseReplicaFields(ctx)
 }
 
-// rememberReplicas records a number of replicas, unless an earlier step has.
-func rememberReplicas(o *appsv1.Deployment, n int32) {
-	if _, known := o.Annotations[beforeAnnotation]; !known {
-		setAnnotation(o, beforeAnnotation, fmt.Sprint(n))
+// saveReplicas records a number of replicas, unless an earlier step has.
+func saveReplicas(deployment *appsv1.Deployment, replicas int32) {
+	if _, known := deployment.Annotations[savedStateAnnotation]; !known {
+		setAnnotation(deployment, savedStateAnnotation, fmt.Sprint(replicas))
 	}
 }
 
-func restoreReplicas(o *appsv1.Deployment) error {
-	text, known := o.Annotations[beforeAnnotation]
+func restoreReplicas(deployment *appsv1.Deployment) error {
+	text, known := deployment.Annotations[savedStateAnnotation]
 	if !known {
 		return nil
 	}
-	n, err := strconv.ParseInt(text, 10, 32)
+	replicas, err := strconv.ParseInt(text, 10, 32)
 	if err != nil {
-		return fmt.Errorf("read the annotation %s: %w", beforeAnnotation, err)
+		return fmt.Errorf("read the annotation %s: %w", savedStateAnnotation, err)
 	}
-	o.Spec.Replicas = ptr.To(int32(n))
-	delete(o.Annotations, beforeAnnotation)
+	deployment.Spec.Replicas = ptr.To(int32(replicas))
+	delete(deployment.Annotations, savedStateAnnotation)
 	return nil
 }
 
 // restoreReplicasOr is restoreReplicas, but gives n replicas to a Deployment that somebody else has stopped.
-func restoreReplicasOr(n int32) func(*appsv1.Deployment) error {
+func restoreReplicasOr(fallback int32) func(*appsv1.Deployment) error {
 	return func(o *appsv1.Deployment) error {
 		if preflight.Replicas(o) == 0 {
-			rememberReplicas(o, n)
+			saveReplicas(o, fallback)
 		}
 		return restoreReplicas(o)
 	}

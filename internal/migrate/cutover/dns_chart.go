@@ -13,9 +13,9 @@ import (
 // widenSelectors lets the Services of CoreDNS's Helm chart select minato's pods too.
 func (d dnsMigration) widenSelectors(ctx context.Context) error {
 	for _, s := range d.cluster.DNSServices() {
-		if err := d.reroute(ctx, s.Name, func(s *corev1.Service) {
+		if err := d.rerouteService(ctx, s.Name, func(s *corev1.Service) {
 			if d.cluster.NeedsWiderSelector(s) {
-				setAnnotation(s, beforeAnnotation, labels.Set(s.Spec.Selector).String())
+				setAnnotation(s, savedStateAnnotation, labels.Set(s.Spec.Selector).String())
 				s.Spec.Selector = map[string]string{model.DNSLabel: model.DNSLabelValue}
 			}
 		}); err != nil {
@@ -58,12 +58,12 @@ func (d dnsMigration) releaseReplicaFields(ctx context.Context) error {
 }
 
 // restoreSelector keeps the wide selector if CoreDNS has got other labels since the switch.
-func (d dnsMigration) restoreSelector(s *corev1.Service) {
-	saved, err := labels.ConvertSelectorToLabelsMap(s.Annotations[beforeAnnotation])
+func (d dnsMigration) restoreSelector(svc *corev1.Service) {
+	saved, err := labels.ConvertSelectorToLabelsMap(svc.Annotations[savedStateAnnotation])
 	if err == nil && d.cluster.SelectsAllCoreDNS(&corev1.Service{Spec: corev1.ServiceSpec{Selector: saved}}) {
-		s.Spec.Selector = saved
+		svc.Spec.Selector = saved
 	}
-	delete(s.Annotations, beforeAnnotation)
+	delete(svc.Annotations, savedStateAnnotation)
 }
 
 func (d dnsMigration) chartAdvice() (advice []string) {

@@ -16,8 +16,8 @@ type env struct {
 	mu sync.Mutex // for Progress
 }
 
-// orderPrograms returns the programs in the order of the move.
-func (e *env) orderPrograms(old, minato provider) (from, to provider) {
+// orderProviders returns the programs in the order of the move.
+func (e *env) orderProviders(old, minato provider) (from, to provider) {
 	if e.Direction == Switch {
 		return old, minato
 	}
@@ -32,7 +32,7 @@ func (e *env) helperImage() string {
 	} else if d := e.cluster.MinatoDNS(); d != nil {
 		installed = d.Spec.Template.Spec.Containers[0].Image
 	}
-	return cmp.Or(e.Image, installed, journal{e}.data()[preflight.JournalImageKey])
+	return cmp.Or(e.Image, installed, journal{e}.configMapData()[preflight.JournalImageKey])
 }
 
 func (e *env) logf(format string, args ...any) {

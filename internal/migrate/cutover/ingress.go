@@ -68,29 +68,29 @@ func planIngress(m *migrator, class string) (plan, error) {
 			"docs/migrate/ingress-nginx.md", class)
 	}
 
-	i := ingressMigration{deployments{m}, takeOvers[index]}
-	nginx := nginxPods{i}
-	minato := minatoPods{i}
-	r := httpComparison{ingressMigration: i, from: nginx.httpServer(), to: minato.httpServer()}
+	migration := ingressMigration{deployments{m}, takeOvers[index]}
+	nginx := nginxPods{migration}
+	minato := minatoPods{migration}
+	comparison := httpComparison{ingressMigration: migration, from: nginx.httpServer(), to: minato.httpServer()}
 	p := plan{
 		setDNSRoutes:      func(context.Context, []dnsRoute) error { return nil },
-		minatoUnavailable: i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0,
+		minatoUnavailable: migration.Deployment == nil || migration.Deployment.Status.AvailableReplicas == 0,
 	}
 
 	prepare := minato.awaitReady
 	if m.Direction == Revert {
-		r.from, r.to, prepare = r.to, r.from, nginx.startFenced
+		comparison.from, comparison.to, prepare = comparison.to, comparison.from, nginx.startFenced
 	}
 
-	p.record = r.recordBaseline
-	p.verify = r.verify
-	p.from, p.to = m.orderPrograms(provider{"ingress-nginx", !i.Nginx.Stopped, nginx.start, nginx.stop},
-		provider{"minato", i.SwitchStarted(), minato.start, minato.stop})
+	p.record = comparison.recordBaseline
+	p.verify = comparison.verifyResponses
+	p.from, p.to = m.orderProviders(provider{"ingress-nginx", !migration.Nginx.Stopped, nginx.start, nginx.stop},
+		provider{"minato", migration.SwitchStarted(), minato.start, minato.stop})
 	p.canary = func(ctx context.Context, e *journalEntry) error {
 		if err := prepare(ctx); err != nil {
 			return err
 		}
-		return r.verify(ctx, e, "a pod of "+p.to.name)
+		return comparison.verifyResponses(ctx, e, "a pod of "+p.to.name)
 	}
 	return p, nil
 }
@@ -105,7 +105,7 @@ func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 	return nil
 }
 
-func (i ingressMigration) namespace() string { return i.Nginx.GetNamespace() }
+func (i ingressMigration) nginxNamespace() string { return i.Nginx.GetNamespace() }
 
 func (i ingressMigration) logClassf(format string, args ...any) {
 	i.logf("%s: %s", migrationUnit{preflight.Ingress, i.Class}, fmt.Sprintf(format, args...))
@@ -124,8 +124,8 @@ func (i ingressMigration) awaitPropagation(ctx context.Context) error {
 	return wake.Sleep(ctx, wait)
 }
 
-// editServices changes all Services for clients.
-func (i ingressMigration) editServices(ctx context.Context, change func(*corev1.Service)) error {
+// patchServices changes all Services for clients.
+func (i ingressMigration) patchServices(ctx context.Context, change func(*corev1.Service)) error {
 	for _, s := range i.Services {
 		if err := mutateObject(ctx, i.env, i.Client.CoreV1().Services(s.Namespace), s.Name, change); err != nil {
 			return err
@@ -166,8 +166,8 @@ func (i ingressMigration) deleteSlices(ctx context.Context, suffixes ...string) 
 }
 
 // slicesManagedBy returns the slices of one manager.
-func slicesManagedBy(all []discoveryv1.EndpointSlice, manager string) []discoveryv1.EndpointSlice {
-	return slices.DeleteFunc(slices.Clone(all), func(s discoveryv1.EndpointSlice) bool {
+func slicesManagedBy(endpointSlices []discoveryv1.EndpointSlice, manager string) []discoveryv1.EndpointSlice {
+	return slices.DeleteFunc(slices.Clone(endpointSlices), func(s discoveryv1.EndpointSlice) bool {
 		return s.Labels[discoveryv1.LabelManagedBy] != manager
 	})
 }

@@ -47,7 +47,7 @@ func (p minatoPods) stop(ctx context.Context) error {
 // because a revert finds the class by it after minato was uninstalled.
 func (p minatoPods) markUsed(ctx context.Context) error {
 	mark := func(o *metav1.ObjectMeta) { metav1.SetMetaDataLabel(o, preflight.UsedByLabelPrefix+p.Class, "true") }
-	if err := p.editServices(ctx, func(s *corev1.Service) { mark(&s.ObjectMeta) }); err != nil {
+	if err := p.patchServices(ctx, func(s *corev1.Service) { mark(&s.ObjectMeta) }); err != nil {
 		return err
 	}
 	return p.patchNamespaceAndConfigMaps(ctx, mark)
@@ -58,13 +58,13 @@ func (p minatoPods) unmarkUsed(ctx context.Context) error {
 	if err := p.patchNamespaceAndConfigMaps(ctx, unmark); err != nil {
 		return err
 	}
-	return p.editServices(ctx, func(s *corev1.Service) { unmark(&s.ObjectMeta) })
+	return p.patchServices(ctx, func(s *corev1.Service) { unmark(&s.ObjectMeta) })
 }
 
 // patchNamespaceAndConfigMaps changes the namespace and the ConfigMaps of ingress-nginx.
 func (p minatoPods) patchNamespaceAndConfigMaps(ctx context.Context, change func(*metav1.ObjectMeta)) error {
 	core := p.Client.CoreV1()
-	err := mutateObject(ctx, p.env, core.Namespaces(), p.namespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
+	err := mutateObject(ctx, p.env, core.Namespaces(), p.nginxNamespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
 	for _, flag := range []string{"configmap", "tcp-services-configmap", "udp-services-configmap"} {
 		if name, _ := model.ParseObjectName(p.Nginx.Flags.Value(flag)); name.Name != "" && err == nil {
 			err = ignoreNotFound(mutateObject(ctx, p.env, core.ConfigMaps(name.Namespace), name.Name,
@@ -80,11 +80,11 @@ func (p minatoPods) roleName() string { return "minato-moved-" + p.Class }
 // sliceSuffix ends the name of the slice that has minato's pods, after that of the Service.
 func sliceSuffix(family corev1.IPFamily) string { return "-minato-" + strings.ToLower(string(family)) }
 
-func ipFamilies(s *corev1.Service) []corev1.IPFamily {
-	if len(s.Spec.IPFamilies) == 0 {
+func ipFamilies(svc *corev1.Service) []corev1.IPFamily {
+	if len(svc.Spec.IPFamilies) == 0 {
 		return []corev1.IPFamily{corev1.IPv4Protocol}
 	}
-	return s.Spec.IPFamilies
+	return svc.Spec.IPFamilies
 }
 
 // createRole lets the pods change their slices, and nothing else.
@@ -109,12 +109,12 @@ func (p minatoPods) createRole(ctx context.Context) error {
 			Namespace: p.Deployment.Namespace,
 			Name:      p.Deployment.Spec.Template.Spec.ServiceAccountName,
 		}}
-	if err := createOrPatch(ctx, p.env, api.Roles(p.namespace()), &rbacv1.Role{ObjectMeta: meta},
+	if err := createOrPatch(ctx, p.env, api.Roles(p.nginxNamespace()), &rbacv1.Role{ObjectMeta: meta},
 		func(o *rbacv1.Role) { o.Rules = []rbacv1.PolicyRule{rule} }); err != nil {
 		return err
 	}
 
-	return createOrPatch(ctx, p.env, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{
+	return createOrPatch(ctx, p.env, api.RoleBindings(p.nginxNamespace()), &rbacv1.RoleBinding{
 		ObjectMeta: meta,
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.roleName()},
 	},
@@ -124,8 +124,8 @@ func (p minatoPods) createRole(ctx context.Context) error {
 func (p minatoPods) deleteRole(ctx context.Context) error {
 	api := p.Client.RbacV1()
 	return p.retry(ctx, "delete Role "+p.roleName(), func() error {
-		return errors.Join(ignoreNotFound(api.RoleBindings(p.namespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})),
-			ignoreNotFound(api.Roles(p.namespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})))
+		return errors.Join(ignoreNotFound(api.RoleBindings(p.nginxNamespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})),
+			ignoreNotFound(api.Roles(p.nginxNamespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})))
 	})
 }
 
@@ -136,11 +136,11 @@ type createClient[T metav1.Object] interface {
 }
 
 // createOrPatch creates an object with a change, or makes that change in the object that exists.
-func createOrPatch[T metav1.Object](ctx context.Context, env *env, api createClient[T], o T, change func(T)) error {
-	change(o)
+func createOrPatch[T metav1.Object](ctx context.Context, env *env, api createClient[T], obj T, change func(T)) error {
+	change(obj)
 	exists := false
-	err := env.retry(ctx, "create "+o.GetName(), func() error {
-		_, err := api.Create(ctx, o, metav1.CreateOptions{FieldManager: fieldManager})
+	err := env.retry(ctx, "create "+obj.GetName(), func() error {
+		_, err := api.Create(ctx, obj, metav1.CreateOptions{FieldManager: fieldManager})
 		exists = apierrors.IsAlreadyExists(err)
 		if exists {
 			return nil
@@ -148,7 +148,7 @@ func createOrPatch[T metav1.Object](ctx context.Context, env *env, api createCli
 		return err
 	})
 	if exists {
-		return mutateObject(ctx, env, api, o.GetName(), change)
+		return mutateObject(ctx, env, api, obj.GetName(), change)
 	}
 	return err
 }

@@ -23,7 +23,7 @@ import (
 type nginxPods struct{ ingressMigration }
 
 func (p nginxPods) httpServer() httpServer {
-	return httpServer{p.namespace(), p.Nginx.Selector, p.Nginx.Flags.Port("http-port", 80),
+	return httpServer{p.nginxNamespace(), p.Nginx.Selector, p.Nginx.Flags.Port("http-port", 80),
 		p.Nginx.Flags.Port("https-port", 443)}
 }
 
@@ -57,11 +57,11 @@ func (p nginxPods) stop(ctx context.Context) error {
 }
 
 func (p nginxPods) fenceServices(ctx context.Context) error {
-	return p.editServices(ctx, func(s *corev1.Service) { s.Spec.Selector[preflight.FenceLabel] = "true" })
+	return p.patchServices(ctx, func(s *corev1.Service) { s.Spec.Selector[preflight.FenceLabel] = "true" })
 }
 
 func (p nginxPods) unfenceServices(ctx context.Context) error {
-	return p.editServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, preflight.FenceLabel) })
+	return p.patchServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, preflight.FenceLabel) })
 }
 
 func (p nginxPods) deleteLeavingSlices(ctx context.Context) error {
@@ -113,7 +113,7 @@ func (p nginxPods) startPods(ctx context.Context) error {
 		return p.patchDeployment(ctx, d, releaseManagedFields)
 	}
 
-	api := p.Client.AppsV1().DaemonSets(p.namespace())
+	api := p.Client.AppsV1().DaemonSets(p.nginxNamespace())
 	name := p.Nginx.GetName()
 	if _, err := patchObject(ctx, p.env, api, name, resumeDaemonSet); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (p nginxPods) startPods(ctx context.Context) error {
 
 	return p.retry(ctx, "wait for DaemonSet "+name, func() error {
 		d, getErr := api.Get(ctx, name, metav1.GetOptions{})
-		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
+		pods, err := p.livePods(ctx, p.nginxNamespace(), p.Nginx.Selector)
 		if err := errors.Join(getErr, err); err != nil {
 			return err
 		}
@@ -141,7 +141,7 @@ func (p nginxPods) stopPods(ctx context.Context) (err error) {
 	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
 		err = p.patchDeployment(ctx, d, zeroReplicas)
 	} else {
-		err = mutateObject(ctx, p.env, p.Client.AppsV1().DaemonSets(p.namespace()), p.Nginx.GetName(),
+		err = mutateObject(ctx, p.env, p.Client.AppsV1().DaemonSets(p.nginxNamespace()), p.Nginx.GetName(),
 			func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName })
 	}
 	if err != nil {
@@ -149,7 +149,7 @@ func (p nginxPods) stopPods(ctx context.Context) (err error) {
 	}
 	grace := time.Duration(ptr.Deref(p.Nginx.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
 	return retryWithTimeout(ctx, p.env, p.Timeout+grace, "stop ingress-nginx", func() error {
-		return requireNoPods(p.livePods(ctx, p.namespace(), p.Nginx.Selector))
+		return requireNoPods(p.livePods(ctx, p.nginxNamespace(), p.Nginx.Selector))
 	})
 }
 
@@ -164,7 +164,7 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 	}
 
 	return p.retry(ctx, "create a placeholder for ingress-nginx", func() error {
-		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
+		pods, err := p.livePods(ctx, p.nginxNamespace(), p.Nginx.Selector)
 		for _, original := range pods {
 			// With an owner, the pod is not adopted by the workload whose labels it has.
 			pod := &corev1.Pod{
@@ -191,7 +191,7 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 
 func (p nginxPods) deletePlaceholders(ctx context.Context) error {
 	return p.retry(ctx, "delete the placeholders", func() error {
-		pods, err := p.listPods(ctx, p.namespace(),
+		pods, err := p.listPods(ctx, p.nginxNamespace(),
 			&metav1.LabelSelector{MatchLabels: map[string]string{placeholderLabel: p.Class}}, "")
 		for i := range pods {
 			err = errors.Join(err, p.deletePod(ctx, &pods[i]))

@@ -23,15 +23,15 @@ import (
 type HTTPProber func(ctx context.Context, pod *corev1.Pod, port int32, url string) (status int, err error)
 
 const (
-	maxPaths    = 100 // that are asked for, each with HTTP and HTTPS
-	unknownHost = "minato-migrate.invalid"
+	maxProbePaths = 100 // that are asked for, each with HTTP and HTTPS
+	unknownHost   = "minato-migrate.invalid"
 )
 
 // httpServer says where the pods of an HTTP proxy listen.
 type httpServer struct {
-	namespace   string
-	selector    *metav1.LabelSelector // nil: it is not installed
-	http, https int32
+	namespace           string
+	selector            *metav1.LabelSelector // nil: it is not installed
+	httpPort, httpsPort int32
 }
 
 // httpComparison compares the answers of the two HTTP proxies. It asks single pods, so that the new one can be verified
@@ -42,20 +42,20 @@ type httpComparison struct {
 }
 
 // probeURLs returns the first path of each rule. It leaves out the hosts that a forced switch closes.
-func (r httpComparison) probeURLs() (urls []string) {
-	var closed []string
-	if check := r.cluster.TakeOverChecks[r.Class]; check != nil {
-		closed = check.FailClosed
+func (c httpComparison) probeURLs() (urls []string) {
+	var failClosed []string
+	if check := c.cluster.TakeOverChecks[c.Class]; check != nil {
+		failClosed = check.FailClosed
 	}
 
 	hostsByPath := map[string]string{}
 	closedHosts := map[string]bool{}
-	for _, o := range r.cluster.Ingresses {
-		if !r.Serves(&o) {
+	for _, ingress := range c.cluster.Ingresses {
+		if !c.Serves(&ingress) {
 			continue
 		}
 
-		for _, rule := range o.Spec.Rules {
+		for _, rule := range ingress.Spec.Rules {
 			host := strings.Replace(cmp.Or(rule.Host, unknownHost), "*", "minato-migrate", 1)
 			path := ""
 			if rule.HTTP != nil && len(rule.HTTP.Paths) > 0 {
@@ -65,31 +65,31 @@ func (r httpComparison) probeURLs() (urls []string) {
 				path = path[:special]
 			}
 			hostsByPath[host+"/"+strings.TrimPrefix(path, "/")] = host
-			closedHosts[host] = closedHosts[host] || slices.Contains(closed, o.Namespace+"/"+o.Name)
+			closedHosts[host] = closedHosts[host] || slices.Contains(failClosed, ingress.Namespace+"/"+ingress.Name)
 		}
 	}
 
 	hostsByPath[unknownHost+"/"] = "" // so that there is always a request
 	for _, path := range slices.Sorted(maps.Keys(hostsByPath)) {
-		if !closedHosts[hostsByPath[path]] && len(urls) < 2*maxPaths {
+		if !closedHosts[hostsByPath[path]] && len(urls) < 2*maxProbePaths {
 			urls = append(urls, "http://"+path, "https://"+path)
 		}
 	}
 	return urls
 }
 
-var errNoPod = errors.New("no pod is ready")
+var errNoReadyPod = errors.New("no pod is ready")
 
 // sendRequests returns the answers of one pod.
-func (r httpComparison) sendRequests(ctx context.Context, server httpServer, urls []string) (map[string]int, error) {
+func (c httpComparison) sendRequests(ctx context.Context, server httpServer, urls []string) (map[string]int, error) {
 	if server.selector == nil {
-		return nil, errNoPod
+		return nil, errNoReadyPod
 	}
 
-	pods, err := r.livePods(ctx, server.namespace, server.selector)
+	pods, err := c.livePods(ctx, server.namespace, server.selector)
 	index := slices.IndexFunc(pods, isPodReady)
 	if index < 0 {
-		return nil, cmp.Or(err, errNoPod)
+		return nil, cmp.Or(err, errNoReadyPod)
 	}
 
 	var mu sync.Mutex
@@ -98,11 +98,11 @@ func (r httpComparison) sendRequests(ctx context.Context, server httpServer, url
 	group.SetLimit(4)
 	for _, url := range urls {
 		group.Go(func() error {
-			port := server.http
+			port := server.httpPort
 			if strings.HasPrefix(url, "https:") {
-				port = server.https
+				port = server.httpsPort
 			}
-			status, err := r.ProbeHTTP(ctx, &pods[index], port, url)
+			status, err := c.ProbeHTTP(ctx, &pods[index], port, url)
 			mu.Lock()
 			defer mu.Unlock()
 			statuses[url] = status
@@ -113,60 +113,60 @@ func (r httpComparison) sendRequests(ctx context.Context, server httpServer, url
 }
 
 // recordBaseline asks the proxy that is to go. A revert goes on without its answers, because minato may be broken.
-func (r httpComparison) recordBaseline(ctx context.Context, e *journalEntry) error {
-	if r.ProbeHTTP == nil || e.Answers != nil {
+func (c httpComparison) recordBaseline(ctx context.Context, entry *journalEntry) error {
+	if c.ProbeHTTP == nil || entry.Answers != nil {
 		return nil
 	}
 
-	statuses, err := r.sendRequests(ctx, r.from, r.probeURLs())
+	statuses, err := c.sendRequests(ctx, c.from, c.probeURLs())
 	if err == nil && slices.Max(slices.Collect(maps.Values(statuses))) == 0 {
 		err = errors.New("no request is answered; with the PROXY protocol, add --skip-verify")
 	}
 
 	switch {
 	case err == nil:
-		e.Answers = statuses
-		r.logf("before the change: sent %s", plural.Count(len(statuses), "request"))
-	case ctx.Err() == nil && (r.Direction == Revert || !e.FromServed):
-		r.logf("warning: the %s is not verified: %v", r.Direction, err)
+		entry.Answers = statuses
+		c.logf("before the change: sent %s", plural.Count(len(statuses), "request"))
+	case ctx.Err() == nil && (c.Direction == Revert || !entry.FromServed):
+		c.logf("warning: the %s is not verified: %v", c.Direction, err)
 	default:
 		return fmt.Errorf("ask ingress-nginx before the change: %w", err)
 	}
 	return nil
 }
 
-// verify asks the proxy that is to serve, and fails if an answer is worse than before the move.
-func (r httpComparison) verify(ctx context.Context, e *journalEntry, what string) error {
-	if r.ProbeHTTP == nil || e.Answers == nil {
+// verifyResponses asks the proxy that is to serve, and fails if an answer is worse than before the move.
+func (c httpComparison) verifyResponses(ctx context.Context, entry *journalEntry, subject string) error {
+	if c.ProbeHTTP == nil || entry.Answers == nil {
 		return nil
 	}
 
-	urls := slices.Sorted(maps.Keys(e.Answers))
-	statuses, err := r.sendRequests(ctx, r.to, urls)
+	urls := slices.Sorted(maps.Keys(entry.Answers))
+	statuses, err := c.sendRequests(ctx, c.to, urls)
 	if err != nil {
-		return fmt.Errorf("verify %s: %w", what, err)
+		return fmt.Errorf("verify %s: %w", subject, err)
 	}
 
-	var worse []string
+	var regressions []string
 	for _, url := range urls {
-		before, after := e.Answers[url], statuses[url]
+		before, after := entry.Answers[url], statuses[url]
 		line := fmt.Sprintf("%s: %s before, now %s", url, describeStatus(before), describeStatus(after))
-		if isWorseStatus(r.Direction, before, after) {
-			worse = append(worse, "  "+line)
+		if isWorseStatus(c.Direction, before, after) {
+			regressions = append(regressions, "  "+line)
 		} else if before != after {
-			r.logf("differs: %s", line)
+			c.logf("differs: %s", line)
 		}
 	}
-	return r.probes.reportVerification(what, "request", worse)
+	return c.probes.reportVerification(subject, "request", regressions)
 }
 
 // isWorseStatus counts an answer that is more open too, but only in a switch: on the way back, ingress-nginx is right.
-func isWorseStatus(d Direction, before, after int) bool {
+func isWorseStatus(direction Direction, before, after int) bool {
 	failed := func(status int) bool { return status == 0 || status >= http.StatusInternalServerError }
 	switch {
 	case failed(before) || before == after:
 		return false
-	case failed(after) || d == Revert:
+	case failed(after) || direction == Revert:
 		return failed(after)
 	}
 	return before >= http.StatusBadRequest || before/100 != after/100

@@ -33,45 +33,47 @@ type journalEntry struct {
 // journal keeps in the API what a move has begun, and guards what minato serves against `helm uninstall`.
 type journal struct{ *env }
 
-func (j journal) data() map[string]string {
+func (j journal) configMapData() map[string]string {
 	return j.cluster.ConfigMaps.Data(preflight.SystemNamespace, preflight.JournalName)
 }
 
-// begin returns the entry of an interrupted move in the same direction, or else writes a new one.
-func (j journal) begin(ctx context.Context, unit migrationUnit, p plan) (*journalEntry, error) {
-	e := &journalEntry{}
+// beginEntry returns the entry of an interrupted move in the same direction, or else writes a new one.
+func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*journalEntry, error) {
+	entry := &journalEntry{}
 	key := preflight.JournalKey(unit.component, unit.class)
-	if json.Unmarshal([]byte(j.data()[key]), e) == nil && e.Direction == j.Direction {
+	if json.Unmarshal([]byte(j.configMapData()[key]), entry) == nil && entry.Direction == j.Direction {
 		j.logf("%s: resuming an interrupted migration", unit)
 	} else {
-		e = &journalEntry{
+		entry = &journalEntry{
 			Direction:     j.Direction,
 			FromServed:    p.from.wasServing,
 			ToServed:      p.to.wasServing,
 			Agents:        p.agentRoutes,
 			AddonDisabled: addons(j).isDisabled(unit.component),
-			Down:          e.Down, // the interrupted move may have left a node without sessions
+			Down:          entry.Down, // the interrupted move may have left a node without sessions
 		}
 	}
 
-	e.Components = j.Components
-	e.Classes = j.Classes
-	if err := p.record(ctx, e); err != nil {
+	entry.Components = j.Components
+	entry.Classes = j.Classes
+	if err := p.record(ctx, entry); err != nil {
 		return nil, err
 	}
-	if err := j.save(ctx, unit, e); err != nil || j.Direction == Revert || !isReversible(p, e) {
-		return e, err
+	if err := j.saveEntry(ctx, unit, entry); err != nil || j.Direction == Revert || !isReversible(p, entry) {
+		return entry, err
 	}
-	return e, j.addUninstallGuard(ctx, unit)
+	return entry, j.addUninstallGuard(ctx, unit)
 }
 
 // isReversible reports whether a switch has a program to go back to. If it has none, it is only guarded once it has
 // succeeded, because no revert could remove the guard after a failure.
-func isReversible(p plan, e *journalEntry) bool { return e.FromServed || p.runNodeByNode != nil }
+func isReversible(p plan, entry *journalEntry) bool {
+	return entry.FromServed || p.runNodeByNode != nil
+}
 
-// finish records that a move has succeeded.
-func (j journal) finish(ctx context.Context, unit migrationUnit, p plan, e *journalEntry) error {
-	if j.Direction == Switch && !isReversible(p, e) {
+// finishEntry records that a move has succeeded.
+func (j journal) finishEntry(ctx context.Context, unit migrationUnit, p plan, entry *journalEntry) error {
+	if j.Direction == Switch && !isReversible(p, entry) {
 		if err := j.addUninstallGuard(ctx, unit); err != nil {
 			return err
 		}
@@ -79,12 +81,12 @@ func (j journal) finish(ctx context.Context, unit migrationUnit, p plan, e *jour
 	return j.removeEntry(ctx, unit, j.Direction == Revert)
 }
 
-func (j journal) save(ctx context.Context, unit migrationUnit, e *journalEntry) error {
-	text, err := json.Marshal(e)
+func (j journal) saveEntry(ctx context.Context, unit migrationUnit, entry *journalEntry) error {
+	text, err := json.Marshal(entry)
 	if err != nil {
 		return fmt.Errorf("encode the journal: %w", err)
 	}
-	return j.update(ctx, func(data map[string]string) {
+	return j.updateConfigMap(ctx, func(data map[string]string) {
 		data[preflight.JournalKey(unit.component, unit.class)] = string(text)
 		if unit.component == preflight.Proxy {
 			data[preflight.JournalImageKey] = j.helperImage()
@@ -99,7 +101,7 @@ func (j journal) removeEntry(ctx context.Context, unit migrationUnit, reverted b
 			return err
 		}
 	}
-	return j.update(ctx, func(data map[string]string) {
+	return j.updateConfigMap(ctx, func(data map[string]string) {
 		delete(data, preflight.JournalKey(unit.component, unit.class))
 		if reverted && unit.component == preflight.Proxy {
 			delete(data, preflight.JournalImageKey)
@@ -107,8 +109,8 @@ func (j journal) removeEntry(ctx context.Context, unit migrationUnit, reverted b
 	})
 }
 
-// update changes the journal, which exists only while it has a key.
-func (j journal) update(ctx context.Context, change func(map[string]string)) error {
+// updateConfigMap changes the journal, which exists only while it has a key.
+func (j journal) updateConfigMap(ctx context.Context, change func(map[string]string)) error {
 	api := j.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
 	return j.retry(ctx, "write ConfigMap "+preflight.JournalName, func() error {
 		configMap, err := api.Get(ctx, preflight.JournalName, metav1.GetOptions{})

@@ -12,9 +12,9 @@ import (
 )
 
 // resyncSlices are empty EndpointSlices of no Service. kube-proxy syncs each IP family on its own.
-func resyncSlices() (all []*discoveryv1.EndpointSlice) {
+func resyncSlices() (result []*discoveryv1.EndpointSlice) {
 	for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
-		all = append(all, &discoveryv1.EndpointSlice{
+		result = append(result, &discoveryv1.EndpointSlice{
 			AddressType: family,
 			ObjectMeta: metav1.ObjectMeta{
 				Name:   fieldManager + "-" + strings.ToLower(string(family)),
@@ -22,7 +22,7 @@ func resyncSlices() (all []*discoveryv1.EndpointSlice) {
 			},
 		})
 	}
-	return all
+	return result
 }
 
 // resyncKubeProxy makes kube-proxy open the health check ports that an agent has just closed. It tries them again only

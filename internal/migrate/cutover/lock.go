@@ -24,28 +24,28 @@ const (
 	leaseDuration      = 30 * time.Second
 )
 
-// lock is the Lease that keeps other runs away.
-type lock struct{ *env }
+// migrationLock is the Lease that keeps other runs away.
+type migrationLock struct{ *env }
 
-// hold holds the lock until unlock is called. The context ends if the lock is lost.
-func (l lock) hold(ctx context.Context) (_ context.Context, unlock func(), err error) {
+// acquireAndRenew holds the lock until unlock is called. The context ends if the lock is lost.
+func (l migrationLock) acquireAndRenew(ctx context.Context) (_ context.Context, unlock func(), err error) {
 	host, _ := os.Hostname()
 	holder := fmt.Sprintf("process %d on %s (%s)", os.Getpid(), host, rand.String(5))
-	if err := l.acquire(ctx, holder); err != nil {
+	if err := l.acquireLease(ctx, holder); err != nil {
 		return nil, nil, err
 	}
 
 	lockedCtx, cancelLocked := context.WithCancelCause(ctx)
 	// The Lease is renewed after an interruption too, while the nodes in progress are finished.
-	renewCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
 	renewDone := make(chan struct{})
 	go func() { // ends with unlock
 		defer close(renewDone)
-		cancelLocked(l.renew(renewCtx, holder))
+		cancelLocked(l.renewLease(renewCtx, holder))
 	}()
 
 	return lockedCtx, func() {
-		stop()
+		stopRenewing()
 		<-renewDone
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseRenewDeadline)
 		defer cancel()
@@ -58,11 +58,11 @@ func (l lock) hold(ctx context.Context) (_ context.Context, unlock func(), err e
 
 func leaseHolder(lease *coordinationv1.Lease) string { return ptr.Deref(lease.Spec.HolderIdentity, "") }
 
-// acquire takes the Lease. It watches whether one that exists is renewed, because the clocks of two users can differ.
-func (l lock) acquire(ctx context.Context, holder string) error {
+// acquireLease takes the Lease. It watches whether one that exists is renewed, because the clocks of two users can differ.
+func (l migrationLock) acquireLease(ctx context.Context, holder string) error {
 	api := l.Client.CoordinationV1().Leases(preflight.SystemNamespace)
 	spec := coordinationv1.LeaseSpec{HolderIdentity: &holder, RenewTime: ptr.To(metav1.NowMicro())}
-	var first *coordinationv1.Lease
+	var firstSeen *coordinationv1.Lease
 	for start := time.Now(); ; {
 		lease, err := api.Get(ctx, preflight.JournalName, metav1.GetOptions{})
 		switch {
@@ -72,11 +72,11 @@ func (l lock) acquire(ctx context.Context, holder string) error {
 				return nil
 			}
 		case err != nil:
-		case first == nil:
-			first = lease
+		case firstSeen == nil:
+			firstSeen = lease
 			start = time.Now()
 			l.logf("%s holds the lock; waiting up to %s to see whether it still runs", leaseHolder(lease), leaseDuration)
-		case leaseHolder(lease) != leaseHolder(first) || !lease.Spec.RenewTime.Equal(first.Spec.RenewTime):
+		case leaseHolder(lease) != leaseHolder(firstSeen) || !lease.Spec.RenewTime.Equal(firstSeen.Spec.RenewTime):
 			return fmt.Errorf("another migration is in progress, run by %s; wait until it has finished", leaseHolder(lease))
 		case time.Since(start) >= leaseDuration:
 			lease.Spec = spec
@@ -94,17 +94,17 @@ func (l lock) acquire(ctx context.Context, holder string) error {
 	}
 }
 
-// renew keeps the Lease until ctx ends, and returns why it has stopped.
-func (l lock) renew(ctx context.Context, holder string) error {
+// renewLease keeps the Lease until ctx ends, and returns why it has stopped.
+func (l migrationLock) renewLease(ctx context.Context, holder string) error {
 	api := l.Client.CoordinationV1().Leases(preflight.SystemNamespace)
 	for deadline := time.Now().Add(leaseRenewDeadline); wake.Sleep(ctx, leaseRenewInterval) == nil; {
-		attempt, cancel := context.WithDeadline(ctx, deadline)
+		attemptCtx, cancel := context.WithDeadline(ctx, deadline)
 		now := metav1.NowMicro()
-		lease, err := api.Get(attempt, preflight.JournalName, metav1.GetOptions{})
+		lease, err := api.Get(attemptCtx, preflight.JournalName, metav1.GetOptions{})
 		lost := apierrors.IsNotFound(err) || (err == nil && leaseHolder(lease) != holder)
 		if err == nil && !lost {
 			lease.Spec.RenewTime = &now
-			_, err = api.Update(attempt, lease, metav1.UpdateOptions{})
+			_, err = api.Update(attemptCtx, lease, metav1.UpdateOptions{})
 		}
 
 		cancel()

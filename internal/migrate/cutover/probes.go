@@ -51,17 +51,17 @@ func readyNodes(nodes []corev1.Node) (names []string) {
 }
 
 // chooseNodes chooses the node that moves first, and a second one for the probes. It prefers those of an earlier run.
-func (v *probes) chooseNodes(earlier []string) (chosen []string, err error) {
-	ready := readyNodes(v.cluster.Nodes)
+func (p *probes) chooseNodes(previous []string) (chosen []string, err error) {
+	ready := readyNodes(p.cluster.Nodes)
 	switch {
 	case len(ready) == 0:
 		return nil, errors.New("the cluster has no Linux node that is Ready")
-	case v.FirstNode != "" && !slices.Contains(ready, v.FirstNode):
-		return nil, fmt.Errorf("%q is not a Linux node that is Ready; these are: %s", v.FirstNode,
+	case p.FirstNode != "" && !slices.Contains(ready, p.FirstNode):
+		return nil, fmt.Errorf("%q is not a Linux node that is Ready; these are: %s", p.FirstNode,
 			preflight.AbbreviateList(ready))
 	}
 
-	for _, name := range slices.Concat([]string{v.FirstNode}, earlier, ready) {
+	for _, name := range slices.Concat([]string{p.FirstNode}, previous, ready) {
 		if len(chosen) < 2 && slices.Contains(ready, name) && !slices.Contains(chosen, name) {
 			chosen = append(chosen, name)
 		}
@@ -76,13 +76,13 @@ func (v *probes) startProber(ctx context.Context, nodes []string) (Prober, error
 	}
 	v.close(ctx)
 	v.logf("starting the probes on %s", strings.Join(nodes, " and "))
-	p, err := v.StartProbes(ctx, v.helperImage(), nodes)
+	prober, err := v.StartProbes(ctx, v.helperImage(), nodes)
 	if err != nil {
 		return nil, fmt.Errorf("start the probes: %w", err)
 	}
-	v.session = p
+	v.session = prober
 	v.nodes = nodes
-	return p, nil
+	return prober, nil
 }
 
 func (v *probes) close(ctx context.Context) {
@@ -95,11 +95,11 @@ func (v *probes) close(ctx context.Context) {
 }
 
 // recordBaseline gives an entry its nodes and their results, unless it has them from an interrupted run.
-func (v *probes) recordBaseline(ctx context.Context, e *journalEntry) error {
-	nodes, err := v.chooseNodes(e.Nodes)
-	if err == nil && (e.Before == nil || !slices.Equal(nodes, e.Nodes)) {
-		e.Nodes = nodes
-		e.Before, err = v.probeBaseline(ctx, nodes, !e.FromServed)
+func (p *probes) recordBaseline(ctx context.Context, entry *journalEntry) error {
+	nodes, err := p.chooseNodes(entry.Nodes)
+	if err == nil && (entry.Before == nil || !slices.Equal(nodes, entry.Nodes)) {
+		entry.Nodes = nodes
+		entry.Before, err = p.probeBaseline(ctx, nodes, !entry.FromServed)
 	}
 	return err
 }
@@ -111,18 +111,18 @@ func (v *probes) probeBaseline(ctx context.Context, nodes []string, isRepair boo
 		return nil, nil
 	}
 
-	var r verify.Report
-	p, err := v.startProber(ctx, nodes)
+	var result verify.Report
+	prober, err := v.startProber(ctx, nodes)
 	if err == nil {
-		r, err = p.Probe(ctx)
+		result, err = prober.Probe(ctx)
 	}
-	if err == nil && !r.OK() && v.Direction == Switch { // pods that have just started may be the cause
-		v.logf("%s failed before the change; probing again", plural.Count(len(r.WithVerdict(verify.Failed)), "probe"))
-		r, err = p.Probe(ctx)
+	if err == nil && !result.OK() && v.Direction == Switch { // pods that have just started may be the cause
+		v.logf("%s failed before the change; probing again", plural.Count(len(result.WithVerdict(verify.Failed)), "probe"))
+		result, err = prober.Probe(ctx)
 	}
 
-	passed := r.WithVerdict(verify.Passed)
-	failed := r.WithVerdict(verify.Failed)
+	passed := result.WithVerdict(verify.Passed)
+	failed := result.WithVerdict(verify.Failed)
 	switch {
 	case err != nil:
 	case len(passed) == 0:
@@ -142,41 +142,41 @@ func (v *probes) probeBaseline(ctx context.Context, nodes []string, isRepair boo
 	}
 
 	v.logf("before the change: %s passed, %d failed", plural.Count(len(passed), "probe"), len(failed))
-	return &r, nil
+	return &result, nil
 }
 
-// verify runs all probes, and fails if one is worse than before the move.
-func (v *probes) verify(ctx context.Context, e *journalEntry, what string) error {
-	return v.compare(ctx, e, what, func(p Prober) ([]verify.Difference, error) {
+// verifyAll runs all probes, and fails if one is worse than before the move.
+func (p *probes) verifyAll(ctx context.Context, entry *journalEntry, subject string) error {
+	return p.compareWithBaseline(ctx, entry, subject, func(p Prober) ([]verify.Difference, error) {
 		after, err := p.Probe(ctx)
-		return verify.Compare(*e.Before, after), err
+		return verify.Compare(*entry.Before, after), err
 	})
 }
 
 // verifyDNS asks one DNS pod directly. Through the Service, the other pods would hide its failure.
-func (v *probes) verifyDNS(ctx context.Context, e *journalEntry, pod *corev1.Pod) error {
-	return v.compare(ctx, e, "pod "+pod.Name, func(p Prober) ([]verify.Difference, error) {
+func (p *probes) verifyDNS(ctx context.Context, entry *journalEntry, pod *corev1.Pod) error {
+	return p.compareWithBaseline(ctx, entry, "pod "+pod.Name, func(p Prober) ([]verify.Difference, error) {
 		addr, err := netip.ParseAddr(pod.Status.PodIP)
 		if err != nil {
 			return nil, err
 		}
 		after, err := p.ProbeDNS(ctx, addr)
-		return slices.DeleteFunc(verify.Compare(*e.Before, after), func(d verify.Difference) bool {
+		return slices.DeleteFunc(verify.Compare(*entry.Before, after), func(d verify.Difference) bool {
 			return d.After.Verdict == verify.Skipped // not a query
 		}), err
 	})
 }
 
-func (v *probes) compare(ctx context.Context, e *journalEntry, what string,
+func (v *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, subject string,
 	run func(Prober) ([]verify.Difference, error)) error {
-	if v.StartProbes == nil || e.Before == nil {
+	if v.StartProbes == nil || entry.Before == nil {
 		return nil
 	}
 
-	p, err := v.startProber(ctx, e.Nodes)
+	prober, err := v.startProber(ctx, entry.Nodes)
 	if err != nil && v.Direction == Revert && ctx.Err() == nil { // they did start before an interruption
 		v.logf("warning: the revert is not verified: %v", err)
-		e.Before = nil
+		entry.Before = nil
 		return nil
 	}
 
@@ -184,30 +184,30 @@ func (v *probes) compare(ctx context.Context, e *journalEntry, what string,
 		return err
 	}
 
-	differences, err := run(p)
+	differences, err := run(prober)
 	if err != nil {
-		return fmt.Errorf("verify %s: %w", what, err)
+		return fmt.Errorf("verify %s: %w", subject, err)
 	}
 
-	var worse []string
+	var regressions []string
 	for _, d := range differences {
 		// NetworkPolicies and access lists depend on the client's address. On the way back, kube-proxy is right.
 		lostSource := v.Direction == Switch && d.Before.Source == verify.SourceClient && d.After.Source != d.Before.Source
 		if d.IsRegression() || lostSource {
-			worse = append(worse, "  "+d.String())
+			regressions = append(regressions, "  "+d.String())
 		} else {
 			v.logf("differs: %s", d)
 		}
 	}
-	return v.reportVerification(what, "probe", worse)
+	return v.reportVerification(subject, "probe", regressions)
 }
 
 // reportVerification ends a verification. worse has a line for each probe or request that is worse than before the move.
-func (v *probes) reportVerification(what, unit string, worse []string) error {
-	if len(worse) > 0 {
-		return fmt.Errorf("%s is worse than before in %s:\n%s", what, plural.Count(len(worse), unit),
-			strings.Join(worse, "\n"))
+func (v *probes) reportVerification(subject, noun string, regressions []string) error {
+	if len(regressions) > 0 {
+		return fmt.Errorf("%s is worse than before in %s:\n%s", subject, plural.Count(len(regressions), noun),
+			strings.Join(regressions, "\n"))
 	}
-	v.logf("verified: %s", what)
+	v.logf("verified: %s", subject)
 	return nil
 }

@@ -15,38 +15,38 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// kubeProxyWarmUp is the time that kube-proxy gets to write all its rules; awaitServing sees only that it has begun.
-const kubeProxyWarmUp = 10 * time.Second
+// kubeProxyWarmUpDelay is the time that kube-proxy gets to write all its rules; awaitServing sees only that it has begun.
+const kubeProxyWarmUpDelay = 10 * time.Second
 
 func (m *migrator) planProxy() (plan, error) {
-	c := m.cluster
+	cluster := m.cluster
 	kubeProxy := &proxyWorkload{
-		daemonSets:  daemonSets{m, c.KubeProxies(), "minato.io/kube-proxy", "off"},
+		daemonSets:  daemonSets{m, cluster.KubeProxies(), "minato.io/kube-proxy", "off"},
 		name:        "kube-proxy",
 		cleanupFlag: "--cleanup-kube-proxy",
-		warmUp:      kubeProxyWarmUp,
+		warmUpDelay: kubeProxyWarmUpDelay,
 	}
 
 	agents := &proxyWorkload{daemonSets: daemonSets{m, nil, "minato.io/agent", "off"}, name: preflight.AgentName, cleanupFlag: "--cleanup"}
-	for _, d := range c.Agents() {
-		if slices.Contains(c.AgentComponents(d), preflight.Proxy) {
+	for _, d := range cluster.Agents() {
+		if slices.Contains(cluster.AgentComponents(d), preflight.Proxy) {
 			agents.sets = append(agents.sets, d)
 			if !preflight.IsStopped(d) {
-				agents.keptComponents = c.NonProxyComponents(d)
+				agents.keptComponents = cluster.NonProxyComponents(d)
 			}
 		}
 	}
 
 	kubeProxy.counterpart, agents.counterpart = agents, kubeProxy
-	if err := m.checkProxy(agents); err != nil {
+	if err := m.checkProxyTarget(agents); err != nil {
 		return plan{}, err
 	}
 
 	p := plan{setDNSRoutes: func(context.Context, []dnsRoute) error { return nil }}
-	p.from, p.to = m.orderPrograms(
+	p.from, p.to = m.orderProviders(
 		provider{kubeProxy.name, preflight.AnyRunning(kubeProxy.sets) || (len(kubeProxy.sets) == 0 && m.Direction == Revert),
 			kubeProxy.start, kubeProxy.stop},
-		provider{agents.name, slices.ContainsFunc(agents.sets, c.AgentsServeProxy), agents.start, agents.stop})
+		provider{agents.name, slices.ContainsFunc(agents.sets, cluster.AgentsServeProxy), agents.start, agents.stop})
 	leaving := kubeProxy
 	if m.Direction == Revert {
 		leaving = agents
@@ -59,7 +59,7 @@ func (m *migrator) planProxy() (plan, error) {
 		if err := leaving.stopOnNodes(ctx, e.Nodes[:1]); err != nil {
 			return err
 		}
-		return m.probes.verify(ctx, e, e.Nodes[0]+" without "+leaving.name)
+		return m.probes.verifyAll(ctx, e, e.Nodes[0]+" without "+leaving.name)
 	}
 	return p, nil
 }
@@ -67,16 +67,16 @@ func (m *migrator) planProxy() (plan, error) {
 // reorderForDeadAgents lets a revert begin with the proxy if agents are dead. Their rules come before kube-proxy's, and
 // would go on sending queries to the DNS pods that the revert replaces.
 func (m *migrator) reorderForDeadAgents(order []preflight.Component) ([]preflight.Component, error) {
-	c := m.cluster
+	cluster := m.cluster
 	last := len(order) - 1
-	stale := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool { return !m.isAgentDead(node) })
+	deadNodes := slices.DeleteFunc(readyNodes(cluster.Nodes), func(node string) bool { return !m.isAgentDead(node) })
 	switch {
-	case m.Direction == Switch || len(stale) == 0 || c.IsWorkloadDown(preflight.DNSName) ||
+	case m.Direction == Switch || len(deadNodes) == 0 || cluster.IsWorkloadDown(preflight.DNSName) ||
 		!slices.Contains(order, preflight.DNS) ||
-		!slices.ContainsFunc(c.Agents(), c.AgentsServeProxy):
+		!slices.ContainsFunc(cluster.Agents(), cluster.AgentsServeProxy):
 	case order[last] == preflight.Proxy:
-		m.logf("no agent is ready on %s, so the proxy is rolled back first", preflight.AbbreviateList(stale))
-		if slices.ContainsFunc(c.NonProxyComponents(c.Agents()[0]), func(job preflight.Component) bool {
+		m.logf("no agent is ready on %s, so the proxy is rolled back first", preflight.AbbreviateList(deadNodes))
+		if slices.ContainsFunc(cluster.NonProxyComponents(cluster.Agents()[0]), func(job preflight.Component) bool {
 			return slices.Contains(order, job)
 		}) {
 			return slices.Concat(order[last:], order), nil // the agents can stop only after their other jobs
@@ -84,7 +84,7 @@ func (m *migrator) reorderForDeadAgents(order []preflight.Component) ([]prefligh
 		return slices.Concat(order[last:], order[:last]), nil
 	case !m.Force:
 		return nil, fmt.Errorf("no agent is ready on %s, so these nodes would not find the pods of CoreDNS; fix the agents, "+
-			"revert the proxy too, or override with --force", preflight.AbbreviateList(stale))
+			"revert the proxy too, or override with --force", preflight.AbbreviateList(deadNodes))
 	}
 	return order, nil
 }
@@ -96,12 +96,12 @@ func (m *migrator) isAgentDead(node string) bool {
 		!slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return isPodReady(*p) })
 }
 
-// checkProxy returns an error if there is no program to move to.
-func (m *migrator) checkProxy(agents *proxyWorkload) error {
-	c := m.cluster
+// checkProxyTarget returns an error if there is no program to move to.
+func (m *migrator) checkProxyTarget(agents *proxyWorkload) error {
+	cluster := m.cluster
 	if m.Direction == Switch {
 		switch {
-		case len(c.Agents()) == 0:
+		case len(cluster.Agents()) == 0:
 			return errors.New("minato-agent is not installed; install it as in docs/start/install.md")
 		case len(agents.sets) == 0:
 			return errors.New("the agents run without the component proxy; add it to their components")
@@ -121,18 +121,18 @@ func (m *migrator) checkProxy(agents *proxyWorkload) error {
 		}
 	}
 
-	if len(c.KubeProxies()) > 0 || c.HasBuiltInKubeProxy() {
+	if len(cluster.KubeProxies()) > 0 || cluster.HasBuiltInKubeProxy() {
 		return nil
 	}
 
-	missing := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool {
-		return slices.ContainsFunc(c.StaticKubeProxies(), func(p *corev1.Pod) bool {
+	missing := slices.DeleteFunc(readyNodes(cluster.Nodes), func(node string) bool {
+		return slices.ContainsFunc(cluster.StaticKubeProxies(), func(p *corev1.Pod) bool {
 			return p.Spec.NodeName == node && isPodReady(*p)
 		})
 	})
 	if len(missing) > 0 && !m.Force {
 		return fmt.Errorf("no kube-proxy was found on %s; %s, then try again (with --force if it runs outside of pods)",
-			preflight.AbbreviateList(missing), c.KubeProxyStartHint())
+			preflight.AbbreviateList(missing), cluster.KubeProxyStartHint())
 	}
 	return nil
 }
@@ -142,7 +142,7 @@ type proxyWorkload struct {
 	daemonSets
 	name           string
 	cleanupFlag    string // the flag of minato-agent that removes its rules
-	warmUp         time.Duration
+	warmUpDelay    time.Duration
 	keptComponents []preflight.Component // if there are any, the agents stay for these jobs
 	counterpart    *proxyWorkload
 
@@ -167,14 +167,14 @@ func (p *proxyWorkload) start(ctx context.Context) error {
 
 	nodes, err := p.listNodes(ctx)
 	if err == nil {
-		err = inBatches(ctx, readyNodes(nodes), func(node string) error { return p.awaitPod(ctx, node) })
+		err = forEachNodeInBatches(ctx, readyNodes(nodes), func(node string) error { return p.awaitPod(ctx, node) })
 	}
 	if err != nil {
 		return err
 	}
 
 	p.started = true
-	return wake.Sleep(ctx, p.warmUp)
+	return wake.Sleep(ctx, p.warmUpDelay)
 }
 
 // stop removes the program and its rules from all nodes, and keeps it off new ones.
@@ -187,7 +187,7 @@ func (p *proxyWorkload) stop(ctx context.Context) error {
 		if len(p.keptComponents) == 0 {
 			d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
 		}
-		return unfence(d)
+		return restorePlacement(d)
 	})
 	if err != nil {
 		return err
@@ -200,16 +200,16 @@ func (p *proxyWorkload) stop(ctx context.Context) error {
 		p.logf("proxy: the agents stay for %s", preflight.JoinComponents(p.keptComponents, " and "))
 	}
 
-	var down []string
+	var skippedNodes []string
 	for _, n := range p.cluster.Nodes {
 		if preflight.NeedsProxy(&n) && !p.stoppedNodes[n.Name] {
-			down = append(down, n.Name)
+			skippedNodes = append(skippedNodes, n.Name)
 		}
 	}
 
-	if len(down) > 0 {
+	if len(skippedNodes) > 0 {
 		p.logf("warning: the rules of %s stay on nodes that are not Ready: %s; reboot them, or repeat this command later",
-			p.name, preflight.AbbreviateList(down))
+			p.name, preflight.AbbreviateList(skippedNodes))
 	}
 	return nil
 }
@@ -229,13 +229,13 @@ func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 	}
 
 	p.started = false
-	if err := p.patchDaemonSets(ctx, p.fence); err != nil {
+	if err := p.patchDaemonSets(ctx, p.prepareEviction); err != nil {
 		return err
 	}
 
-	err := inBatches(ctx, nodes, func(node string) error {
+	err := forEachNodeInBatches(ctx, nodes, func(node string) error {
 		err := p.counterpart.awaitServing(ctx, node)
-		if err != nil && (!errors.Is(err, errNoImage) || p.cluster.MinatoPods.HasRunningAgent(node)) {
+		if err != nil && (!errors.Is(err, errImagePull) || p.cluster.MinatoPods.HasRunningAgent(node)) {
 			return err
 		}
 
@@ -253,9 +253,9 @@ func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 		}
 
 		if err == nil {
-			err = p.cleaner.runOn(ctx, node, p.cleanupFlag)
+			err = p.cleaner.runCleanupPod(ctx, node, p.cleanupFlag)
 		}
-		if errors.Is(err, errNoImage) && p.name == preflight.AgentName {
+		if errors.Is(err, errImagePull) && p.name == preflight.AgentName {
 			p.cleaner.skipNode(node, err)
 			return nil
 		}
@@ -284,7 +284,7 @@ func (p *proxyWorkload) awaitServing(ctx context.Context, node string) error {
 	if err := p.awaitPod(ctx, node); err != nil || p.name == preflight.AgentName {
 		return err
 	}
-	err := p.cleaner.runOn(ctx, node, "--await-kube-proxy")
+	err := p.cleaner.runCleanupPod(ctx, node, "--await-kube-proxy")
 	if errors.Is(err, errOldImage) {
 		return nil
 	}

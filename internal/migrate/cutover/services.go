@@ -33,34 +33,36 @@ type dnsRoute struct {
 	Distribution *string              `json:"trafficDistribution,omitempty"`
 }
 
-func (r dnsRoute) apply(s *corev1.Service) {
-	s.Spec.Selector, s.Spec.Ports, s.Spec.TrafficDistribution = maps.Clone(r.Selector), r.Ports, r.Distribution
+func (r dnsRoute) applyTo(svc *corev1.Service) {
+	svc.Spec.Selector, svc.Spec.Ports, svc.Spec.TrafficDistribution = maps.Clone(r.Selector), r.Ports, r.Distribution
 }
 
 // selectDNSPods points a Service at all pods with the label of the cluster's DNS.
-func selectDNSPods(s *corev1.Service) {
-	if preflight.SelectsAgents(s) {
-		s.Spec.Selector[model.DNSLabel], s.Spec.TrafficDistribution = model.DNSLabelValue, nil
-		for i, p := range s.Spec.Ports {
-			s.Spec.Ports[i].TargetPort = intstr.FromInt32(p.Port)
+func selectDNSPods(svc *corev1.Service) {
+	if preflight.SelectsAgents(svc) {
+		svc.Spec.Selector[model.DNSLabel], svc.Spec.TrafficDistribution = model.DNSLabelValue, nil
+		for i, p := range svc.Spec.Ports {
+			svc.Spec.Ports[i].TargetPort = intstr.FromInt32(p.Port)
 		}
-	} else if s.Spec.Selector[preflight.NameLabel] != preflight.DNSName {
+	} else if svc.Spec.Selector[preflight.NameLabel] != preflight.DNSName {
 		return
 	}
-	delete(s.Spec.Selector, preflight.NameLabel)
+	delete(svc.Spec.Selector, preflight.NameLabel)
 }
 
 // selectOnlyMinato takes CoreDNS out of a Service.
-func selectOnlyMinato(s *corev1.Service) { s.Spec.Selector[preflight.NameLabel] = preflight.DNSName }
+func selectOnlyMinato(svc *corev1.Service) {
+	svc.Spec.Selector[preflight.NameLabel] = preflight.DNSName
+}
 
 // setRoutes points the DNS Services at the pods, except those with a route to the agents.
-func (d dnsMigration) setRoutes(ctx context.Context, agents []dnsRoute) error {
+func (d dnsMigration) setRoutes(ctx context.Context, agentRoutes []dnsRoute) error {
 	for _, s := range d.cluster.DNSServices() {
 		change := selectDNSPods
-		if i := slices.IndexFunc(agents, func(r dnsRoute) bool { return r.Service == s.Name }); i >= 0 {
-			change = agents[i].apply
+		if i := slices.IndexFunc(agentRoutes, func(r dnsRoute) bool { return r.Service == s.Name }); i >= 0 {
+			change = agentRoutes[i].applyTo
 		}
-		if err := d.reroute(ctx, s.Name, change); err != nil {
+		if err := d.rerouteService(ctx, s.Name, change); err != nil {
 			return err
 		}
 	}
@@ -68,14 +70,14 @@ func (d dnsMigration) setRoutes(ctx context.Context, agents []dnsRoute) error {
 }
 
 // getServices returns the DNS Services as they are now.
-func (d dnsMigration) getServices(ctx context.Context) (all []*corev1.Service, err error) {
+func (d dnsMigration) getServices(ctx context.Context) (services []*corev1.Service, err error) {
 	for _, s := range d.cluster.DNSServices() {
 		if s, err = d.getService(ctx, s.Name); err != nil {
 			return nil, err
 		}
-		all = append(all, s)
+		services = append(services, s)
 	}
-	return all, nil
+	return services, nil
 }
 
 func (d dnsMigration) getService(ctx context.Context, name string) (*corev1.Service, error) {
@@ -98,32 +100,32 @@ func isOwnSlice(s discoveryv1.EndpointSlice) bool {
 }
 
 // endpointMatcher returns a test for endpoints: whether their pod has these labels.
-func (d dnsMigration) endpointMatcher(ctx context.Context, set labels.Set) (func(discoveryv1.Endpoint) bool, error) {
-	pods, err := d.listPods(ctx, preflight.SystemNamespace, &metav1.LabelSelector{MatchLabels: set}, "")
+func (d dnsMigration) endpointMatcher(ctx context.Context, podLabels labels.Set) (func(discoveryv1.Endpoint) bool, error) {
+	pods, err := d.listPods(ctx, preflight.SystemNamespace, &metav1.LabelSelector{MatchLabels: podLabels}, "")
 	return func(e discoveryv1.Endpoint) bool {
 		return e.TargetRef != nil && slices.ContainsFunc(pods, func(p corev1.Pod) bool { return p.Name == e.TargetRef.Name })
 	}, err
 }
 
 // awaitEndpoint waits until a Service has a pod with these labels as a ready endpoint.
-func (d dnsMigration) awaitEndpoint(ctx context.Context, service string, set labels.Set) error {
+func (d dnsMigration) awaitEndpoint(ctx context.Context, service string, podLabels labels.Set) error {
 	return d.retry(ctx, "wait for Service "+service, func() error {
-		wanted, podsErr := d.endpointMatcher(ctx, set)
-		all, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, service)
-		for _, slice := range slices.DeleteFunc(all, isOwnSlice) {
+		matches, podsErr := d.endpointMatcher(ctx, podLabels)
+		endpointSlices, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, service)
+		for _, slice := range slices.DeleteFunc(endpointSlices, isOwnSlice) {
 			for _, e := range slice.Endpoints {
-				if ptr.Deref(e.Conditions.Ready, true) && wanted(e) {
+				if ptr.Deref(e.Conditions.Ready, true) && matches(e) {
 					return nil
 				}
 			}
 		}
-		return errors.Join(fmt.Errorf("no pod with the labels %s is a ready endpoint", set), podsErr, err)
+		return errors.Join(fmt.Errorf("no pod with the labels %s is a ready endpoint", podLabels), podsErr, err)
 	})
 }
 
-// reroute changes the selector of a Service without losing an answer. The endpoints that leave stay for a while as
+// rerouteService changes the selector of a Service without losing an answer. The endpoints that leave stay for a while as
 // terminating ones, in EndpointSlices of this package: proxies send them no new queries, but keep their flows.
-func (d dnsMigration) reroute(ctx context.Context, name string, change func(*corev1.Service)) error {
+func (d dnsMigration) rerouteService(ctx context.Context, name string, change func(*corev1.Service)) error {
 	before, err := d.getService(ctx, name)
 	if err != nil {
 		return err
@@ -133,8 +135,8 @@ func (d dnsMigration) reroute(ctx context.Context, name string, change func(*cor
 	change(after)
 	if !reflect.DeepEqual(before.Spec, after.Spec) {
 		d.logf("dns: pointing Service %s at %s", name, labels.Set(after.Spec.Selector))
-		keep := func() error { return d.preserveLeavingEndpoints(ctx, after) }
-		if err := d.retry(ctx, "keep the endpoints of Service "+name, keep); err != nil {
+		preserve := func() error { return d.preserveLeavingEndpoints(ctx, after) }
+		if err := d.retry(ctx, "keep the endpoints of Service "+name, preserve); err != nil {
 			return err
 		}
 		if err := mutateObject(ctx, d.env, d.Client.CoreV1().Services(preflight.SystemNamespace), name, change); err != nil {
@@ -163,11 +165,11 @@ func (d dnsMigration) reroute(ctx context.Context, name string, change func(*cor
 // preserveLeavingEndpoints copies the endpoints that a Service will no longer select.
 func (d dnsMigration) preserveLeavingEndpoints(ctx context.Context, next *corev1.Service) error {
 	stays, podsErr := d.endpointMatcher(ctx, next.Spec.Selector)
-	all, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, next.Name)
+	endpointSlices, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, next.Name)
 	if err := errors.Join(podsErr, err); err != nil {
 		return err
 	}
-	return copyLeavingEndpoints(ctx, d.env, next, slices.DeleteFunc(all, isOwnSlice), stays)
+	return copyLeavingEndpoints(ctx, d.env, next, slices.DeleteFunc(endpointSlices, isOwnSlice), stays)
 }
 
 // terminatingConditions are the conditions of an endpoint that gets new connections only if there is no ready one.
@@ -176,18 +178,18 @@ func terminatingConditions() discoveryv1.EndpointConditions {
 }
 
 // sliceMeta returns the metadata of an EndpointSlice that ends with its Service.
-func sliceMeta(s *corev1.Service, name, manager string) metav1.ObjectMeta {
+func sliceMeta(svc *corev1.Service, name, manager string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{
 		Name:            name,
-		Labels:          map[string]string{discoveryv1.LabelServiceName: s.Name, discoveryv1.LabelManagedBy: manager},
-		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: s.Name, UID: s.UID}},
+		Labels:          map[string]string{discoveryv1.LabelServiceName: svc.Name, discoveryv1.LabelManagedBy: manager},
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: svc.Name, UID: svc.UID}},
 	}
 }
 
 // copyLeavingEndpoints copies the endpoints that serve and do not stay into slices of this package, as terminating ones.
-func copyLeavingEndpoints(ctx context.Context, env *env, s *corev1.Service, from []discoveryv1.EndpointSlice,
+func copyLeavingEndpoints(ctx context.Context, env *env, svc *corev1.Service, sources []discoveryv1.EndpointSlice,
 	stays func(discoveryv1.Endpoint) bool) error {
-	for _, slice := range from {
+	for _, slice := range sources {
 		leaving := slices.DeleteFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
 			return stays(e) || !ptr.Deref(e.Conditions.Serving, true)
 		})
@@ -199,8 +201,8 @@ func copyLeavingEndpoints(ctx context.Context, env *env, s *corev1.Service, from
 			leaving[i].Conditions = terminatingConditions()
 		}
 
-		_, err := env.Client.DiscoveryV1().EndpointSlices(s.Namespace).Create(ctx, &discoveryv1.EndpointSlice{
-			ObjectMeta:  sliceMeta(s, slice.Name+leavingSuffix, fieldManager),
+		_, err := env.Client.DiscoveryV1().EndpointSlices(svc.Namespace).Create(ctx, &discoveryv1.EndpointSlice{
+			ObjectMeta:  sliceMeta(svc, slice.Name+leavingSuffix, fieldManager),
 			AddressType: slice.AddressType,
 			Ports:       slice.Ports,
 			Endpoints:   leaving,

@@ -21,14 +21,14 @@ import (
 // webhooks are what the API calls in the programs that a move stops.
 type webhooks struct{ *env }
 
-// patchAdmission changes the admission webhooks behind some Services. beforeAnnotation lists those that a switch has
+// patchAdmission changes the admission webhooks behind some Services. savedStateAnnotation lists those that a switch has
 // changed.
 func (h webhooks) patchAdmission(ctx context.Context, isBackend func(*corev1.Service) bool,
 	change func(w *admissionv1.ValidatingWebhook, changed []string) []string) error {
 	isAffected := func(w admissionv1.ValidatingWebhook) bool {
-		to := w.ClientConfig.Service
-		return to != nil && slices.ContainsFunc(h.cluster.Services, func(s corev1.Service) bool {
-			return s.Namespace == to.Namespace && s.Name == to.Name && isBackend(&s)
+		ref := w.ClientConfig.Service
+		return ref != nil && slices.ContainsFunc(h.cluster.Services, func(s corev1.Service) bool {
+			return s.Namespace == ref.Namespace && s.Name == ref.Name && isBackend(&s)
 		})
 	}
 
@@ -47,15 +47,15 @@ func (h webhooks) patchAdmission(ctx context.Context, isBackend func(*corev1.Ser
 		}
 
 		if err := mutateObject(ctx, h.env, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) {
-			changed := strings.Fields(o.Annotations[beforeAnnotation])
+			changed := strings.Fields(o.Annotations[savedStateAnnotation])
 			for i, w := range o.Webhooks {
 				if isAffected(w) {
 					changed = change(&o.Webhooks[i], changed)
 				}
 			}
-			delete(o.Annotations, beforeAnnotation)
+			delete(o.Annotations, savedStateAnnotation)
 			if len(changed) > 0 {
-				setAnnotation(o, beforeAnnotation, strings.Join(changed, " "))
+				setAnnotation(o, savedStateAnnotation, strings.Join(changed, " "))
 			}
 		}); err != nil {
 			return fmt.Errorf("change the admission webhook: %w", err)
@@ -84,15 +84,15 @@ func restoreFailurePolicy(w *admissionv1.ValidatingWebhook, changed []string) []
 // dynamicClient makes the client of a custom resource editable.
 type dynamicClient struct{ dynamic.ResourceInterface }
 
-func (u dynamicClient) Get(ctx context.Context, name string, o metav1.GetOptions) (*unstructured.Unstructured, error) {
-	return u.ResourceInterface.Get(ctx, name, o)
+func (c dynamicClient) Get(ctx context.Context, name string, options metav1.GetOptions) (*unstructured.Unstructured, error) {
+	return c.ResourceInterface.Get(ctx, name, options)
 }
 
 // patchCRD changes a CustomResourceDefinition, if the cluster has it.
-func (h webhooks) patchCRD(ctx context.Context, name string,
+func (w webhooks) patchCRD(ctx context.Context, name string,
 	change func(*unstructured.Unstructured) error) error {
-	kind := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
-	_, err := patchObject(ctx, h.env, dynamicClient{kube.DynamicClient(h.Client).Resource(kind)}, name, change)
+	resource := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
+	_, err := patchObject(ctx, w.env, dynamicClient{kube.DynamicClient(w.Client).Resource(resource)}, name, change)
 	return ignoreNotFound(err)
 }
 
@@ -103,20 +103,20 @@ func disableConversionWebhook(crd *unstructured.Unstructured) error {
 	}
 	conversion, _, _ := unstructured.NestedMap(crd.Object, "spec", "conversion")
 	before, _ := json.Marshal(conversion) // it was decoded from JSON
-	setAnnotation(crd, beforeAnnotation, string(before))
+	setAnnotation(crd, savedStateAnnotation, string(before))
 	return unstructured.SetNestedStringMap(crd.Object, map[string]string{"strategy": "None"}, "spec", "conversion")
 }
 
 // restoreConversionWebhook undoes disableConversionWebhook.
 func restoreConversionWebhook(crd *unstructured.Unstructured) error {
-	text, changed := crd.GetAnnotations()[beforeAnnotation]
+	text, changed := crd.GetAnnotations()[savedStateAnnotation]
 	if !changed {
 		return nil
 	}
 	var before unstructured.Unstructured
 	if err := json.Unmarshal([]byte(text), &before.Object); err != nil {
-		return fmt.Errorf("read the annotation %s: %w", beforeAnnotation, err)
+		return fmt.Errorf("read the annotation %s: %w", savedStateAnnotation, err)
 	}
-	unstructured.RemoveNestedField(crd.Object, "metadata", "annotations", beforeAnnotation)
+	unstructured.RemoveNestedField(crd.Object, "metadata", "annotations", savedStateAnnotation)
 	return unstructured.SetNestedMap(crd.Object, before.Object, "spec", "conversion")
 }
