@@ -11,17 +11,17 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// enforceLabel sets the level of Pod Security in a namespace.
-const enforceLabel = "pod-security.kubernetes.io/enforce"
+// podSecurityEnforceLabel sets the level of Pod Security in a namespace.
+const podSecurityEnforceLabel = "pod-security.kubernetes.io/enforce"
 
-// tryAgentPod returns the error with which the API would refuse a pod in the host's network. Talos and RKE2 set a
+// dryRunAgentPod returns the error with which the API would refuse a pod in the host's network. Talos and RKE2 set a
 // default level of Pod Security in a file, so only a dry run shows it. Until minato's namespace exists, another one
 // without a level stands for it.
-func tryAgentPod(ctx context.Context, client kubernetes.Interface) error {
+func dryRunAgentPod(ctx context.Context, client kubernetes.Interface) error {
 	for _, name := range []string{InstallNamespace, corev1.NamespaceNodeLease, metav1.NamespacePublic,
 		metav1.NamespaceDefault} {
 		namespace, err := client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) || (err == nil && name != InstallNamespace && namespace.Labels[enforceLabel] != "") {
+		if apierrors.IsNotFound(err) || (err == nil && name != InstallNamespace && namespace.Labels[podSecurityEnforceLabel] != "") {
 			continue
 		}
 		if err != nil {
@@ -42,8 +42,8 @@ func tryAgentPod(ctx context.Context, client kubernetes.Interface) error {
 	return errors.New("no namespace has the default level")
 }
 
-func labelCommand(namespace string) string {
-	return "kubectl label --overwrite namespace " + namespace + " " + enforceLabel + "=privileged"
+func labelPrivilegedCommand(namespace string) string {
+	return "kubectl label --overwrite namespace " + namespace + " " + podSecurityEnforceLabel + "=privileged"
 }
 
 func checkAdmission(c *checker) {
@@ -56,10 +56,10 @@ func checkAdmission(c *checker) {
 	_, violation, refused := strings.Cut(c.AdmissionErr.Error(), "violates PodSecurity ")
 	level, _, _ := strings.Cut(violation, ": ")
 	if refused {
-		c.block(bySteps, components[0], "pod-security", "Pod Security enforces "+level+", which rejects the agents, because "+
+		c.addBlocker(remedySteps, components[0], "pod-security", "Pod Security enforces "+level+", which rejects the agents, because "+
 			"they need hostNetwork", "label only minato's namespace, as in the steps")
 	} else {
-		c.add(Note, AllComponents, "pod-security",
+		c.addFinding(Note, AllComponents, "pod-security",
 			"a dry run did not show whether the API admits the agents: "+c.AdmissionErr.Error(),
 			"exempt namespace "+InstallNamespace+" from policies that forbid hostNetwork")
 	}

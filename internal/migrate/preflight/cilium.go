@@ -16,23 +16,23 @@ import (
 	"minato/internal/model"
 )
 
-// ciliumConfig is the ConfigMap with the settings of Cilium, in its namespace.
-const ciliumConfig = "cilium-config"
+// ciliumConfigMapName is the ConfigMap with the settings of Cilium, in its namespace.
+const ciliumConfigMapName = "cilium-config"
 
 const ciliumPools = "ciliumloadbalancerippools.cilium.io"
 
-// ciliumClasses is the prefix of the load balancer classes that Cilium serves.
-const ciliumClasses = "io.cilium/"
+// ciliumClassPrefix is the prefix of the load balancer classes that Cilium serves.
+const ciliumClassPrefix = "io.cilium/"
 
-// liberal is the setting with which the agents accept the packets that Cilium accepts.
-const liberal = "conntrack-tcp-be-liberal"
+// beLiberalSetting is the setting with which the agents accept the packets that Cilium accepts.
+const beLiberalSetting = "conntrack-tcp-be-liberal"
 
-func (w *Workloads) ciliums() []*appsv1.DaemonSet {
-	return w.ofAdministrators(w.running("cilium-agent"))
+func (w *Workloads) ciliumDaemonSets() []*appsv1.DaemonSet {
+	return w.onlyTrusted(w.daemonSetsRunning("cilium-agent"))
 }
 
 func (c *Cluster) ciliumSetting(d *appsv1.DaemonSet, key string) string {
-	return strings.ToLower(strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, ciliumConfig)[key]))
+	return strings.ToLower(strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, ciliumConfigMapName)[key]))
 }
 
 func (c *Cluster) ciliumReplacesProxy(d *appsv1.DaemonSet) bool {
@@ -58,19 +58,19 @@ func (c *Cluster) ciliumHoldsHealthPort(d *appsv1.DaemonSet) bool {
 }
 
 func checkCilium(c *checker) {
-	for _, d := range c.ciliums() {
+	for _, d := range c.ciliumDaemonSets() {
 		if c.ciliumAllocates(d) {
 			checkCiliumPools(c, d)
 		}
 		if c.ciliumReplacesProxy(d) {
 			continue
 		}
-		c.add(Differs, Proxy, "cilium", "Cilium translates connections from pods to ClusterIPs itself, "+
+		c.addFinding(Differs, Proxy, "cilium", "Cilium translates connections from pods to ClusterIPs itself, "+
 			"so minato gets only the other ones", "")
-		if c.balancerSetting(liberal) != "true" {
-			c.add(Differs, Proxy, "cilium-invalid", "Cilium accepts TCP packets that conntrack calls invalid, but minato "+
+		if c.effectiveAgentSetting(beLiberalSetting) != "true" {
+			c.addFinding(Differs, Proxy, "cilium-invalid", "Cilium accepts TCP packets that conntrack calls invalid, but minato "+
 				"drops them. With native routing, that can cut connections between pods as soon as minato is installed",
-				"install it with --set agent.config."+liberal+"=true")
+				"install it with --set agent.config."+beLiberalSetting+"=true")
 		}
 	}
 }
@@ -78,38 +78,38 @@ func checkCilium(c *checker) {
 func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 	const advice = "agent.config.load-balancer-class=" + model.LoadBalancerClass +
 		" and ingress.service.loadBalancerClass=none in the chart's values"
-	c.program(LoadBalancer, "Cilium", "DaemonSet "+nameOf(d), readiness(d))
-	if own := c.ownIngress(); c.ciliumAnnouncesAnywhere(d) && (own == nil || own.Kind != "DaemonSet") {
-		c.add(Differs, Ingress, "cilium-l2", "Cilium's L2 announcements ignore externalTrafficPolicy: Local, so Ingresses "+
+	c.addImplementation(LoadBalancer, "Cilium", "DaemonSet "+namespacedName(d), formatReadiness(d))
+	if workload := c.defaultIngressWorkload(); c.ciliumAnnouncesAnywhere(d) && (workload == nil || workload.Kind != "DaemonSet") {
+		c.addFinding(Differs, Ingress, "cilium-l2", "Cilium's L2 announcements ignore externalTrafficPolicy: Local, so Ingresses "+
 			"and Gateways fail while a node without an Ingress pod has their address",
 			"set ingress.kind=DaemonSet in the chart's values, with tolerations for all announcing nodes")
 	}
 
-	if !c.ciliumServesFront() {
-		c.add(Differs, Ingress, "cilium-pools", "no enabled pool of Cilium has a serviceSelector that matches Service "+
+	if !c.ciliumServesIngressService() {
+		c.addFinding(Differs, Ingress, "cilium-pools", "no enabled pool of Cilium has a serviceSelector that matches Service "+
 			ingressName+", so it gets no address", "set ingress.service.labels in the chart's values to the labels that a "+
 			"pool selects. A Gateway takes them in spec.infrastructure.labels")
 	}
 
 	switch {
-	case c.balancerSetting("load-balancer-class") != "":
+	case c.effectiveAgentSetting("load-balancer-class") != "":
 	case c.AgentsServeLoadBalancers() && c.hasPools():
-		c.add(Blocks, LoadBalancer, "other-balancer", "Cilium and minato both have pools, so they replace each other's "+
+		c.addFinding(Blocks, LoadBalancer, "other-balancer", "Cilium and minato both have pools, so they replace each other's "+
 			"addresses in the Services without a class", "delete the pools of one of them, or set "+advice)
 	default:
-		c.add(Note, LoadBalancer, "other-balancer", "Cilium's pools serve the load balancers without a class, also those "+
+		c.addFinding(Note, LoadBalancer, "other-balancer", "Cilium's pools serve the load balancers without a class, also those "+
 			"of minato's Ingresses and Gateways if a pool's serviceSelector admits them",
 			"to use minato's pools too, add loadbalancer to agent.components, and set "+advice)
 	}
 }
 
-// ciliumServesFront reports whether one of Cilium's pools selects the Service of minato's Ingress pods, or need not.
-func (c *Cluster) ciliumServesFront() bool {
-	front := c.front()
-	if front == nil && !c.installed() {
+// ciliumServesIngressService reports whether one of Cilium's pools selects the Service of minato's Ingress pods, or need not.
+func (c *Cluster) ciliumServesIngressService() bool {
+	front := c.defaultIngressService()
+	if front == nil && !c.isInstalled() {
 		front = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: InstallNamespace, Name: ingressName}}
 	} else if front == nil || front.Spec.Type != corev1.ServiceTypeLoadBalancer ||
-		!strings.HasPrefix(ptr.Deref(front.Spec.LoadBalancerClass, ciliumClasses), ciliumClasses) {
+		!strings.HasPrefix(ptr.Deref(front.Spec.LoadBalancerClass, ciliumClassPrefix), ciliumClassPrefix) {
 		return true
 	}
 
@@ -123,6 +123,6 @@ func (c *Cluster) ciliumServesFront() bool {
 			} `json:"spec"`
 		}
 		return runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &pool) == nil &&
-			!pool.Spec.Disabled && selects(&pool.Spec.ServiceSelector, set)
+			!pool.Spec.Disabled && selectorMatches(&pool.Spec.ServiceSelector, set)
 	})
 }

@@ -27,56 +27,56 @@ const TopicUnserved = "unserved"
 
 // ReadOverview reads who serves the jobs of a cluster. It knows nothing about single addresses.
 func ReadOverview(ctx context.Context, client kubernetes.Interface) (report.Overview, error) {
-	c, err := readJobs(ctx, client)
+	c, err := readComponents(ctx, client)
 	if err != nil {
 		return report.Overview{}, err
 	}
-	return overviewOf(c), cmp.Or(c.ReadErrors...)
+	return buildOverview(c), cmp.Or(c.ReadErrors...)
 }
 
-func overviewOf(c *Cluster) report.Overview {
-	o := report.Overview{
-		Installed:       c.installed(),
-		Hints:           neededValues(c),
-		AdvertisedByCNI: podNetworkRoutes(c),
-		Warnings:        append(withoutPool(c), c.undoneSteps()...),
+func buildOverview(c *Cluster) report.Overview {
+	overview := report.Overview{
+		Installed:       c.isInstalled(),
+		Hints:           missingChartValues(c),
+		AdvertisedByCNI: cniAdvertisesAddresses(c),
+		Warnings:        append(missingPoolWarnings(c), c.missingSteps()...),
 	}
 
-	for _, judge := range []func(*Cluster, *report.ClusterComponent){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
-		j := report.ClusterComponent{ServedBy: []string{}}
-		judge(c, &j)
-		if !c.knowsAll() { // the server may be among the objects that were not read
-			j.Outages = nil
+	for _, assess := range []func(*Cluster, *report.ClusterComponent){assessProxy, assessDNS, assessLoadBalancer, assessIngress} {
+		status := report.ClusterComponent{ServedBy: []string{}}
+		assess(c, &status)
+		if !c.isFullyRead() { // the server may be among the objects that were not read
+			status.Outages = nil
 		}
-		o.Components = append(o.Components, j)
+		overview.Components = append(overview.Components, status)
 	}
 
-	for _, r := range refusedPods(c) {
-		o.Faults = append(o.Faults, r.Fault)
+	for _, r := range findRejectedWorkloads(c) {
+		overview.Faults = append(overview.Faults, r.Fault)
 	}
-	return o
+	return overview
 }
 
-func checkJobs(c *checker) {
-	o := overviewOf(c.Cluster)
-	if s := c.LoadBalancers; s != nil && c.AgentsServeLoadBalancers() && !slices.ContainsFunc(c.speakers(), c.yieldsTo) {
+func checkComponents(c *checker) {
+	overview := buildOverview(c.Cluster)
+	if s := c.LoadBalancers; s != nil && c.AgentsServeLoadBalancers() && !slices.ContainsFunc(c.metalLBSpeakers(), c.agentsYieldTo) {
 		plan := announce.New(s)
-		o.AddAddressOutages(report.PlannedAddresses(plan), report.CountAllocation(s, plan))
+		overview.AddAddressOutages(report.PlannedAddresses(plan), report.CountAllocation(s, plan))
 	}
 
-	c.report.Components = o.Components
-	for _, j := range o.Components {
-		for _, f := range j.Outages {
-			c.block(bySteps, Component(j.Name), TopicUnserved, f.Text, f.Advice)
+	c.report.Components = overview.Components
+	for _, status := range overview.Components {
+		for _, f := range status.Outages {
+			c.addBlocker(remedySteps, Component(status.Name), TopicUnserved, f.Text, f.Advice)
 		}
 	}
 
-	for _, r := range refusedPods(c.Cluster) {
-		c.add(Blocks, r.component, TopicPods, r.Text, r.Advice)
+	for _, r := range findRejectedWorkloads(c.Cluster) {
+		c.addFinding(Blocks, r.component, TopicPods, r.Text, r.Advice)
 	}
 
-	for _, f := range o.Hints {
-		c.add(Differs, AllComponents, "values", f.Text, f.Advice)
+	for _, f := range overview.Hints {
+		c.addFinding(Differs, AllComponents, "values", f.Text, f.Advice)
 	}
 }
 
@@ -84,52 +84,52 @@ func hasReadyPod(d *appsv1.Deployment) bool {
 	return d.Status.ReadyReplicas+d.Status.AvailableReplicas > 0
 }
 
-// judgeProxy looks for nodes without a proxy. It knows none that runs outside of pods, unless the distribution has it.
-func judgeProxy(c *Cluster, j *report.ClusterComponent) {
-	j.Name = report.ComponentProxy
-	j.Needed = true
-	for _, o := range otherProxies(c) {
-		j.AddProvider(o.name)
+// assessProxy looks for nodes without a proxy. It knows none that runs outside of pods, unless the distribution has it.
+func assessProxy(c *Cluster, status *report.ClusterComponent) {
+	status.Name = report.ComponentProxy
+	status.Needed = true
+	for _, o := range findOtherProxies(c) {
+		status.AddProvider(o.name)
 	}
 
 	if c.HasBuiltInKubeProxy() {
-		j.AddProvider("kube-proxy")
+		status.AddProvider("kube-proxy")
 	}
 
-	everywhere := len(j.ServedBy) > 0
-	kubeProxy, agent := map[string]bool{}, map[string]bool{} // by node
-	for _, p := range where(c.SystemPods, kube.IsPodReady) {
-		kubeProxy[p.Spec.NodeName] = kubeProxy[p.Spec.NodeName] || containerOf(&p.Spec, "kube-proxy") != nil
+	coversAllNodes := len(status.ServedBy) > 0
+	kubeProxyReady, agentReady := map[string]bool{}, map[string]bool{} // by node
+	for _, p := range filterItems(c.SystemPods, kube.IsPodReady) {
+		kubeProxyReady[p.Spec.NodeName] = kubeProxyReady[p.Spec.NodeName] || findContainer(&p.Spec, "kube-proxy") != nil
 	}
 
 	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !c.AgentsServeProxy(d) })
-	for _, p := range c.MinatoPods.podsOf(AgentName) {
-		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || (len(agents) > 0 && kube.IsPodReady(p))
+	for _, p := range c.MinatoPods.forWorkload(AgentName) {
+		agentReady[p.Spec.NodeName] = agentReady[p.Spec.NodeName] || (len(agents) > 0 && kube.IsPodReady(p))
 	}
 
-	sets := c.KubeProxies()
-	var bare []string
-	for _, n := range where(c.Nodes, func(n *corev1.Node) bool { return NeedsProxy(n) && IsNodeReady(n) }) {
+	kubeProxies := c.KubeProxies()
+	var nodesWithoutProxy []string
+	for _, n := range filterItems(c.Nodes, func(n *corev1.Node) bool { return NeedsProxy(n) && IsNodeReady(n) }) {
 		covers := func(d *appsv1.DaemonSet) bool { // its pods may be in another namespace
 			return !IsStopped(d) && SchedulesOnNode(d, n) && d.Status.NumberReady >= max(1, d.Status.DesiredNumberScheduled)
 		}
 
-		old, own := kubeProxy[n.Name] || slices.ContainsFunc(sets, covers), agent[n.Name] || slices.ContainsFunc(agents,
+		old, own := kubeProxyReady[n.Name] || slices.ContainsFunc(kubeProxies, covers), agentReady[n.Name] || slices.ContainsFunc(agents,
 			covers)
 		if old {
-			j.AddProvider("kube-proxy")
+			status.AddProvider("kube-proxy")
 		}
 		if own {
-			j.AddProvider(AgentName)
+			status.AddProvider(AgentName)
 		}
 		if !old && !own {
-			bare = append(bare, n.Name)
+			nodesWithoutProxy = append(nodesWithoutProxy, n.Name)
 		}
 	}
 
-	slices.Sort(j.ServedBy)
-	if len(bare) > 0 && !everywhere && len(sets)+len(agents)+len(c.StaticKubeProxies()) > 0 {
-		j.AddOutage("neither kube-proxy nor an agent is ready on "+AbbreviateList(bare)+
+	slices.Sort(status.ServedBy)
+	if len(nodesWithoutProxy) > 0 && !coversAllNodes && len(kubeProxies)+len(agents)+len(c.StaticKubeProxies()) > 0 {
+		status.AddOutage("neither kube-proxy nor an agent is ready on "+AbbreviateList(nodesWithoutProxy)+
 			", so Services fail there, or route to stale "+
 			"endpoints",
 			"`kubectl describe daemonset` says why; `"+MigrateCommand("revert", []Component{Proxy},
@@ -137,18 +137,18 @@ func judgeProxy(c *Cluster, j *report.ClusterComponent) {
 	}
 }
 
-// judgeDNS goes by the endpoints of the DNS Services, because they decide who gets the queries.
-func judgeDNS(c *Cluster, j *report.ClusterComponent) {
-	j.Name = report.ComponentDNS
-	j.Needed = true
+// assessDNS goes by the endpoints of the DNS Services, because they decide who gets the queries.
+func assessDNS(c *Cluster, status *report.ClusterComponent) {
+	status.Name = report.ComponentDNS
+	status.Needed = true
 	services := c.DNSServices()
 	if len(services) == 0 && c.MinatoDNS() != nil && c.Distribution() != OpenShift {
-		j.AddOutage("kube-system has no DNS Service, so no pod gets queries",
+		status.AddOutage("kube-system has no DNS Service, so no pod gets queries",
 			"set dns.clusterIP in the chart's values to the clusterDNS of the kubelets")
 	}
-	if addr := strayClusterDNS(c); addr != "" && len(services) > 0 {
-		j.AddOutage("the kubelets send queries to "+addr+", but no Service has this address",
-			"create Service "+nameOf(services[0])+" again with this clusterIP, or correct the ConfigMap "+kubeletConfig)
+	if addr := danglingClusterDNS(c); addr != "" && len(services) > 0 {
+		status.AddOutage("the kubelets send queries to "+addr+", but no Service has this address",
+			"create Service "+namespacedName(services[0])+" again with this clusterIP, or correct the ConfigMap "+kubeletConfigMapName)
 	}
 
 	for _, s := range services {
@@ -158,36 +158,36 @@ func judgeDNS(c *Cluster, j *report.ClusterComponent) {
 				if slice.Labels[discoveryv1.LabelServiceName] == s.Name &&
 					(ptr.Deref(e.Conditions.Ready, true) || ptr.Deref(e.Conditions.Serving, false)) {
 					served = true
-					j.AddProvider(dnsProgram(c, e.TargetRef))
+					status.AddProvider(dnsServerName(c, e.TargetRef))
 				}
 			}
 		}
 
 		if !served && (c.Distribution() != GKE || c.MinatoServesDNS()) { // Cloud DNS needs no pods
-			j.AddOutage("Service "+nameOf(s)+" has no ready endpoint, so DNS is down; it selects {"+
-				labels.Set(s.Spec.Selector).String()+"}", dnsAdvice(c, s))
+			status.AddOutage("Service "+namespacedName(s)+" has no ready endpoint, so DNS is down; it selects {"+
+				labels.Set(s.Spec.Selector).String()+"}", dnsOutageAdvice(c, s))
 		}
 	}
-	slices.Sort(j.ServedBy)
+	slices.Sort(status.ServedBy)
 }
 
-// strayClusterDNS returns the DNS address of pods if it is in the range of Services, and leads nowhere. Other addresses
+// danglingClusterDNS returns the DNS address of pods if it is in the range of Services, and leads nowhere. Other addresses
 // belong to caches on the nodes.
-func strayClusterDNS(c *Cluster) string {
-	addr := kubeadmNetwork(c).dns
+func danglingClusterDNS(c *Cluster) string {
+	addr := kubeadmNetwork(c).clusterDNS
 	inRange := false
-	if !addr.IsValid() || len(c.running("node-cache")) > 0 {
+	if !addr.IsValid() || len(c.daemonSetsRunning("node-cache")) > 0 {
 		return ""
 	}
 
-	near := netip.PrefixFrom(addr, addr.BitLen()-8) // kubeadm takes the tenth address, and the API has the first
+	serviceRange := netip.PrefixFrom(addr, addr.BitLen()-8) // kubeadm takes the tenth address, and the API has the first
 	for _, s := range c.Services {
 		for _, text := range append([]string{s.Spec.ClusterIP}, s.Spec.ClusterIPs...) {
-			own, _ := netip.ParseAddr(text)
-			if own == addr {
+			clusterIP, _ := netip.ParseAddr(text)
+			if clusterIP == addr {
 				return ""
 			}
-			inRange = inRange || near.Contains(own)
+			inRange = inRange || serviceRange.Contains(clusterIP)
 		}
 	}
 
@@ -197,8 +197,8 @@ func strayClusterDNS(c *Cluster) string {
 	return addr.String()
 }
 
-func dnsAdvice(c *Cluster, s *corev1.Service) string {
-	if c.MinatoServesDNS() && c.missesMinato(s) != "" { // a switch would refuse to run
+func dnsOutageAdvice(c *Cluster, s *corev1.Service) string {
+	if c.MinatoServesDNS() && c.dnsServiceMismatch(s) != "" { // a switch would refuse to run
 		return "give it the selector " + model.DNSSelector + " and the targetPort 53"
 	}
 	if d := c.MinatoDNS(); d != nil && hasReadyPod(d) {
@@ -210,60 +210,60 @@ func dnsAdvice(c *Cluster, s *corev1.Service) string {
 		"` starts a stopped CoreDNS"
 }
 
-// dnsProgram names the program behind an endpoint.
-func dnsProgram(c *Cluster, target *corev1.ObjectReference) string {
-	p := first(c.SystemPods, func(p *corev1.Pod) bool { return target != nil && p.Name == target.Name })
+// dnsServerName names the program behind an endpoint.
+func dnsServerName(c *Cluster, target *corev1.ObjectReference) string {
+	p := findItem(c.SystemPods, func(p *corev1.Pod) bool { return target != nil && p.Name == target.Name })
 	switch {
 	case p != nil && strings.HasPrefix(p.Labels[NameLabel], "minato-"):
 		return p.Labels[NameLabel]
-	case p != nil && containerOf(&p.Spec, "coredns") != nil:
+	case p != nil && findContainer(&p.Spec, "coredns") != nil:
 		return "CoreDNS"
 	}
 	return "another server"
 }
 
-// judgeBalancer needs a program only if there are pools and Services for them. Without pools, a cloud may do the job.
-func judgeBalancer(c *Cluster, j *report.ClusterComponent) {
-	j.Name = report.ComponentLoadBalancer
-	j.Needed = c.hasPools() && len(balanced(c)) > 0
+// assessLoadBalancer needs a program only if there are pools and Services for them. Without pools, a cloud may do the job.
+func assessLoadBalancer(c *Cluster, status *report.ClusterComponent) {
+	status.Name = report.ComponentLoadBalancer
+	status.Needed = c.hasPools() && len(agentClassServices(c)) > 0
 	ready := func(d *appsv1.DaemonSet) bool { return !IsStopped(d) && d.Status.NumberReady > 0 }
-	yields := slices.ContainsFunc(c.speakers(), c.yieldsTo)
-	if slices.ContainsFunc(c.speakers(), ready) {
-		j.AddProvider("MetalLB")
+	yields := slices.ContainsFunc(c.metalLBSpeakers(), c.agentsYieldTo)
+	if slices.ContainsFunc(c.metalLBSpeakers(), ready) {
+		status.AddProvider("MetalLB")
 	}
-	if j.Needed && c.AgentsServeLoadBalancers() && slices.ContainsFunc(c.Agents(), ready) &&
-		(!yields || len(where(c.Nodes, IsNodeTakenOver)) > 0) {
-		j.AddProvider(AgentName)
+	if status.Needed && c.AgentsServeLoadBalancers() && slices.ContainsFunc(c.Agents(), ready) &&
+		(!yields || len(filterItems(c.Nodes, IsNodeTakenOver)) > 0) {
+		status.AddProvider(AgentName)
 	}
-	if j.Needed && len(j.ServedBy) == 0 && (len(c.speakers()) > 0 || c.AgentsServeLoadBalancers()) {
-		j.AddOutage("neither a speaker of MetalLB nor an agent announces the addresses of the pools",
+	if status.Needed && len(status.ServedBy) == 0 && (len(c.metalLBSpeakers()) > 0 || c.AgentsServeLoadBalancers()) {
+		status.AddOutage("neither a speaker of MetalLB nor an agent announces the addresses of the pools",
 			"`kubectl describe daemonset` says why. The agents leave the addresses alone while MetalLB has pods")
 	}
 
-	if all := c.own(controllerName); j.Needed && !yields && len(all) > 0 && !slices.ContainsFunc(all, hasReadyPod) {
-		j.AddOutage("no pod of "+controllerName+" is ready, so new Services get no address",
+	if all := c.minatoWorkloads(controllerName); status.Needed && !yields && len(all) > 0 && !slices.ContainsFunc(all, hasReadyPod) {
+		status.AddOutage("no pod of "+controllerName+" is ready, so new Services get no address",
 			"`kubectl describe deployment` says why")
 	}
 }
 
-// balanced returns the Services of type LoadBalancer that have the class of the agents.
-func balanced(c *Cluster) []*corev1.Service {
-	balancing := model.LoadBalancing{Class: c.balancerSetting("load-balancer-class")}
-	return where(c.Services, func(o *corev1.Service) bool {
+// agentClassServices returns the Services of type LoadBalancer that have the class of the agents.
+func agentClassServices(c *Cluster) []*corev1.Service {
+	balancing := model.LoadBalancing{Class: c.effectiveAgentSetting("load-balancer-class")}
+	return filterItems(c.Services, func(o *corev1.Service) bool {
 		return o.Spec.Type == corev1.ServiceTypeLoadBalancer && balancing.Serves(&source.ConvertService(o).Service)
 	})
 }
 
-// withoutPool warns of Services that wait for a pool. That is no outage, because a new installation has none either.
-func withoutPool(c *Cluster) []report.Fault {
-	if c.hasPools() || !c.AgentsServeLoadBalancers() || c.MayUseCloudLB() || !c.knowsAll() {
+// missingPoolWarnings warns of Services that wait for a pool. That is no outage, because a new installation has none either.
+func missingPoolWarnings(c *Cluster) []report.Fault {
+	if c.hasPools() || !c.AgentsServeLoadBalancers() || c.MayUseCloudLB() || !c.isFullyRead() {
 		return nil
 	}
 
 	var waiting []string
-	for _, s := range balanced(c) {
+	for _, s := range agentClassServices(c) {
 		if len(s.Status.LoadBalancer.Ingress) == 0 {
-			waiting = append(waiting, nameOf(s))
+			waiting = append(waiting, namespacedName(s))
 		}
 	}
 
@@ -282,13 +282,13 @@ func withoutPool(c *Cluster) []report.Fault {
 	}}
 }
 
-// podNetworkRoutes reports whether Calico or kube-router is set up to advertise load balancer addresses.
-func podNetworkRoutes(c *Cluster) bool {
-	return slices.ContainsFunc(c.CustomObjects[calicoBGP], func(o unstructured.Unstructured) bool {
+// cniAdvertisesAddresses reports whether Calico or kube-router is set up to advertise load balancer addresses.
+func cniAdvertisesAddresses(c *Cluster) bool {
+	return slices.ContainsFunc(c.CustomObjects[calicoBGPConfigurations], func(o unstructured.Unstructured) bool {
 		ranges, _, _ := unstructured.NestedSlice(o.Object, "spec", "serviceLoadBalancerIPs")
 		return len(ranges) > 0
-	}) || slices.ContainsFunc(c.running("kube-router"), func(d *appsv1.DaemonSet) bool {
-		on, _ := ContainerFlag(containerOf(&d.Spec.Template.Spec, "kube-router"), "advertise-loadbalancer-ip")
+	}) || slices.ContainsFunc(c.daemonSetsRunning("kube-router"), func(d *appsv1.DaemonSet) bool {
+		on, _ := ContainerFlag(findContainer(&d.Spec.Template.Spec, "kube-router"), "advertise-loadbalancer-ip")
 		return on == "true"
 	})
 }

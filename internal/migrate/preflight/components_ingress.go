@@ -15,64 +15,64 @@ import (
 	"minato/internal/source/ingress"
 )
 
-// judgeIngress judges each class that has Ingresses or Gateways, if it is minato's or that of ingress-nginx.
-func judgeIngress(c *Cluster, j *report.ClusterComponent) {
-	j.Name = report.ComponentIngress
-	ready := readyClasses(c)
+// assessIngress judges each class that has Ingresses or Gateways, if it is minato's or that of ingress-nginx.
+func assessIngress(c *Cluster, status *report.ClusterComponent) {
+	status.Name = report.ComponentIngress
+	ready := readyProxiesByClass(c)
 	used := usedClasses(c)
 	for _, class := range used {
 		programs, known := ready[class]
 		for _, name := range programs {
-			j.AddProvider(name)
+			status.AddProvider(name)
 		}
-		j.Needed = true
+		status.Needed = true
 		if known && len(programs) == 0 {
-			j.AddOutage(fmt.Sprintf("class %s has Ingresses or Gateways, but no proxy is ready for it", class),
+			status.AddOutage(fmt.Sprintf("class %s has Ingresses or Gateways, but no proxy is ready for it", class),
 				"`kubectl describe` of its pods says why; minato serves the classes in ingress.classes of the chart's values")
 		}
 	}
 
 	for _, d := range c.ingressDeployments() {
 		if hasReadyPod(d) {
-			judgePods(c, j, d, used)
+			assessIngressPods(c, status, d, used)
 		}
 	}
-	slices.Sort(j.ServedBy)
+	slices.Sort(status.ServedBy)
 }
 
-// judgePods looks for the objects without which ready Ingress pods get no requests, or no routes.
-func judgePods(c *Cluster, j *report.ClusterComponent, d *appsv1.Deployment, used []string) {
+// assessIngressPods looks for the objects without which ready Ingress pods get no requests, or no routes.
+func assessIngressPods(c *Cluster, status *report.ClusterComponent, d *appsv1.Deployment, used []string) {
 	const advice = "apply the chart again"
 	pod := &d.Spec.Template
-	own, takenOver := pod.Labels[classLabel], c.ConfigMaps.policyOf(d.Namespace, &pod.Spec).TakenOverClasses()
+	podClass, takenOver := pod.Labels[classLabel], c.ConfigMaps.ingressPolicy(d.Namespace, &pod.Spec).TakenOverClasses()
 	name, named := ContainerFlag(&pod.Spec.Containers[0], "ingress-service")
-	s := first(c.Services, func(s *corev1.Service) bool { return nameOf(s) == name })
+	svc := findItem(c.Services, func(svc *corev1.Service) bool { return namespacedName(svc) == name })
 	switch {
-	case !named || (s != nil && (SelectsAgents(s) || SelectsPods(s, pod.Labels))):
-	case !slices.ContainsFunc(append(takenOver, own), func(class string) bool { return slices.Contains(used, class) }):
-	case s == nil:
-		j.AddOutage("Service "+name+" is missing, so clients and Gateways cannot reach the pods of class "+own, advice)
+	case !named || (svc != nil && (SelectsAgents(svc) || SelectsPods(svc, pod.Labels))):
+	case !slices.ContainsFunc(append(takenOver, podClass), func(class string) bool { return slices.Contains(used, class) }):
+	case svc == nil:
+		status.AddOutage("Service "+name+" is missing, so clients and Gateways cannot reach the pods of class "+podClass, advice)
 	default:
-		j.AddOutage("Service "+name+" does not select the pods of class "+own, advice)
+		status.AddOutage("Service "+name+" does not select the pods of class "+podClass, advice)
 	}
 
-	if slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool { return ingress.ClassName(&o) == own }) &&
-		!slices.ContainsFunc(c.IngressClasses, func(o networkingv1.IngressClass) bool { return o.Name == own }) &&
-		!slices.Contains(takenOver, own) {
-		j.AddOutage("IngressClass "+own+" is missing, so its Ingresses are not served", advice)
+	if slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool { return ingress.ClassName(&o) == podClass }) &&
+		!slices.ContainsFunc(c.IngressClasses, func(o networkingv1.IngressClass) bool { return o.Name == podClass }) &&
+		!slices.Contains(takenOver, podClass) {
+		status.AddOutage("IngressClass "+podClass+" is missing, so its Ingresses are not served", advice)
 	}
 }
 
 // usedClasses lists the classes of all Ingresses, and of minato's Gateways.
 func usedClasses(c *Cluster) []string {
-	byDefault := first(c.IngressClasses, func(o *networkingv1.IngressClass) bool {
+	defaultClass := findItem(c.IngressClasses, func(o *networkingv1.IngressClass) bool {
 		return o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
 	})
 
 	used := map[string]bool{}
 	for i := range c.Ingresses {
-		if class := ingress.ClassName(&c.Ingresses[i]); class == "" && byDefault != nil {
-			used[byDefault.Name] = true
+		if class := ingress.ClassName(&c.Ingresses[i]); class == "" && defaultClass != nil {
+			used[defaultClass.Name] = true
 		} else {
 			used[class] = true
 		}
@@ -86,15 +86,15 @@ func usedClasses(c *Cluster) []string {
 	return slices.Sorted(maps.Keys(used))
 }
 
-// readyClasses returns the programs that are ready for each class whose programs are known.
-func readyClasses(c *Cluster) map[string][]string {
-	all := map[string][]string{}
+// readyProxiesByClass returns the programs that are ready for each class whose programs are known.
+func readyProxiesByClass(c *Cluster) map[string][]string {
+	proxiesByClass := map[string][]string{}
 	add := func(class, program string, ready bool) {
-		programs := all[class]
+		programs := proxiesByClass[class]
 		if ready {
 			programs = append(programs, program)
 		}
-		all[class] = programs
+		proxiesByClass[class] = programs
 	}
 
 	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
@@ -105,36 +105,36 @@ func readyClasses(c *Cluster) map[string][]string {
 		return !IsStopped(d) && d.Status.NumberReady > 0
 	})
 
-	controllers := c.controllers()
+	controllers := c.nginxControllers()
 	for _, o := range c.IngressClasses {
 		if o.Spec.Controller == ingress.ControllerName {
 			add(o.Name, AgentName, agentsReady)
 		}
-		for _, old := range controllers {
-			if o.Spec.Controller == cmp.Or(old.Flags.Value("controller-class"), "k8s.io/ingress-nginx") {
-				add(o.Name, "ingress-nginx", old.ready)
+		for _, controller := range controllers {
+			if o.Spec.Controller == cmp.Or(controller.Flags.Value("controller-class"), "k8s.io/ingress-nginx") {
+				add(o.Name, "ingress-nginx", controller.ready)
 			}
 		}
 	}
 
 	for _, d := range agents {
-		for _, class := range c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses() {
+		for _, class := range c.ConfigMaps.ingressPolicy(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses() {
 			add(class, AgentName, agentsReady)
 		}
 	}
 
 	pending := map[string]bool{} // the pods get no clients yet
 	for _, t := range c.TakeOvers() {
-		pending[t.Class] = t.pending() && !t.SwitchStarted()
+		pending[t.Class] = t.isPending() && !t.SwitchStarted()
 	}
 
 	for _, d := range c.ingressDeployments() {
-		own := d.Spec.Template.Labels[classLabel]
-		for _, class := range append(c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses(), own) {
-			if !pending[own] {
+		podClass := d.Spec.Template.Labels[classLabel]
+		for _, class := range append(c.ConfigMaps.ingressPolicy(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses(), podClass) {
+			if !pending[podClass] {
 				add(class, ingressName, hasReadyPod(d))
 			}
 		}
 	}
-	return all
+	return proxiesByClass
 }

@@ -40,32 +40,32 @@ func checkCorefile(c *checker) {
 
 	level := Blocks
 	advice := "remove it, with its block if it has one, or switch with --force if you can do without it"
-	if c.MinatoServesDNS() && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
+	if c.MinatoServesDNS() && !slices.ContainsFunc(c.CoreDNS(), receivesQueries) {
 		level = Differs
 		advice = "if you need it, roll back with `minato migrate cluster --revert dns`"
 	}
 
 	parsed, err := c.parseCorefile(c.dnsWatchesPods())
 	if err != nil {
-		c.add(level, DNS, "corefile", "minato cannot use the Corefile: "+err.Error(), "correct it in its ConfigMap")
+		c.addFinding(level, DNS, "corefile", "minato cannot use the Corefile: "+err.Error(), "correct it in its ConfigMap")
 		return
 	}
 
 	withPods, _ := c.parseCorefile(true)
 	for _, p := range parsed.Warnings {
-		f := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
+		finding := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
 		if !corefile.IsHarmless(p) {
-			f.Level = level
-			f.Advice = cmp.Or(p.Advice, advice)
+			finding.Level = level
+			finding.Advice = cmp.Or(p.Advice, advice)
 		}
-		if !c.installed() && !slices.Contains(withPods.Warnings, p) {
-			f.remedy = bySteps
+		if !c.isInstalled() && !slices.Contains(withPods.Warnings, p) {
+			finding.remedy = remedySteps
 		}
-		c.report.Findings = append(c.report.Findings, f)
+		c.report.Findings = append(c.report.Findings, finding)
 	}
 
 	for _, p := range parsed.Notes {
-		c.add(Differs, DNS, "corefile", p.Text, "")
+		c.addFinding(Differs, DNS, "corefile", p.Text, "")
 	}
 }
 
@@ -76,7 +76,7 @@ func (c *Cluster) parseCorefile(withPods bool) (*corefile.Config, error) {
 		PodsUnavailable: !withPods,
 		InPod:           true,
 		Resolvers:       forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"},
-		CoreDNSHasFile:  c.coreDNSHas,
+		CoreDNSHasFile:  c.coreDNSHasFile,
 	})
 }
 
@@ -97,19 +97,19 @@ func (c *Cluster) dnsWatchesPods() bool {
 	if value, found := ContainerFlag(&pod.Containers[0], flag); found {
 		return value != "false"
 	}
-	return slices.Contains(c.ConfigMaps.setting(d.Namespace, pod, flag), "true")
+	return slices.Contains(c.ConfigMaps.settingValues(d.Namespace, pod, flag), "true")
 }
 
-// coreDNSHas is corefile.Environment.CoreDNSHas. Without a Deployment, nothing shows that a named file is missing.
-func (w *Workloads) coreDNSHas(file string) bool {
-	all := w.CoreDNS()
-	return (len(all) == 0 && file != corefile.DefaultHostsFile && !getsQueries(w.MinatoDNS())) ||
-		slices.ContainsFunc(all, func(d *appsv1.Deployment) bool { return mayHaveFile(&d.Spec.Template.Spec, file) })
+// coreDNSHasFile is corefile.Environment.CoreDNSHas. Without a Deployment, nothing shows that a named file is missing.
+func (w *Workloads) coreDNSHasFile(file string) bool {
+	deployments := w.CoreDNS()
+	return (len(deployments) == 0 && file != corefile.DefaultHostsFile && !receivesQueries(w.MinatoDNS())) ||
+		slices.ContainsFunc(deployments, func(d *appsv1.Deployment) bool { return mayHaveFile(&d.Spec.Template.Spec, file) })
 }
 
 // mayHaveFile reports whether a pod may have a file that is no key of the ConfigMaps which minato reads.
 func mayHaveFile(pod *corev1.PodSpec, file string) bool {
-	container := cmp.Or(containerOf(pod, "coredns"), &pod.Containers[0])
+	container := cmp.Or(findContainer(pod, "coredns"), &pod.Containers[0])
 	if !path.IsAbs(file) {
 		file = path.Join("/", container.WorkingDir, file)
 	}
@@ -120,17 +120,17 @@ func mayHaveFile(pod *corev1.PodSpec, file string) bool {
 	}
 
 	return slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool {
-		below, mounted := strings.CutPrefix(file+"/", strings.TrimSuffix(path.Clean(m.MountPath), "/")+"/")
+		relPath, mounted := strings.CutPrefix(file+"/", strings.TrimSuffix(path.Clean(m.MountPath), "/")+"/")
 		if !mounted {
 			return false
 		}
-		v := first(pod.Volumes, func(v *corev1.Volume) bool { return v.Name == m.Name })
-		if v == nil || v.ConfigMap == nil || below == "" ||
+		v := findItem(pod.Volumes, func(v *corev1.Volume) bool { return v.Name == m.Name })
+		if v == nil || v.ConfigMap == nil || relPath == "" ||
 			(v.ConfigMap.Name != source.DNSConfigName && v.ConfigMap.Name != source.DNSConfigCustomName) {
 			return true
 		}
 		return slices.ContainsFunc(v.ConfigMap.Items, func(renamed corev1.KeyToPath) bool {
-			return path.Clean(renamed.Path) == path.Join(m.SubPath, below)
+			return path.Clean(renamed.Path) == path.Join(m.SubPath, relPath)
 		})
 	})
 }

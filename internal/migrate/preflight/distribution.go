@@ -33,41 +33,41 @@ const (
 
 // distro is what minato knows about a distribution. Each has a file distro_NAME.go, and sets the fields that it needs.
 type distro struct {
-	name    Distribution
-	made    func(*corev1.Node) bool // recognizes its Nodes
-	network func(*Cluster) network
+	name        Distribution
+	matchesNode func(*corev1.Node) bool // recognizes its Nodes
+	readNetwork func(*Cluster) networkSettings
 
-	// stopProxy and startProxy say how users turn off and on a kube-proxy that no switch can stop. Without stopProxy,
+	// stopProxyHint and startProxyHint say how users turn off and on a kube-proxy that no switch can stop. Without stopProxyHint,
 	// such a kube-proxy stays.
-	stopProxy, startProxy string
-	builtInProxy          func(*Cluster) bool // kube-proxy runs outside of pods
-	deletesProxyConfig    bool                // kube-proxy's ConfigMap goes with it
-	// countsPods says that its health check wants ready pods of each workload with the label of kube-proxy or CoreDNS.
-	countsPods bool
+	stopProxyHint, startProxyHint string
+	hasBuiltInProxy               func(*Cluster) bool // kube-proxy runs outside of pods
+	deletesProxyConfig            bool                // kube-proxy's ConfigMap goes with it
+	// healthCheckCountsPods says that its health check wants ready pods of each workload with the label of kube-proxy or CoreDNS.
+	healthCheckCountsPods bool
 
 	// checkProxy and checkDNS report how it manages these workloads. By default, the add-on manager's label decides.
-	checkProxy func(*checker, *appsv1.DaemonSet)
-	checkDNS   func(*checker, *appsv1.Deployment)
-	check      func(*checker)                // reports anything else
-	configMap  string                        // in kube-system, which undone needs
-	undone     func(*Cluster) []report.Fault // finds the steps that are missing after a switch
-	addSteps   func(*Cluster, *guide)
-	// unexclude says how a node loses the label that excludes it from load balancers, if kubectl cannot do that.
-	unexclude func(*Cluster) string
+	checkProxy       func(*checker, *appsv1.DaemonSet)
+	checkDNS         func(*checker, *appsv1.Deployment)
+	checkOther       func(*checker)                // reports anything else
+	extraConfigMap   string                        // in kube-system, which undone needs
+	findMissingSteps func(*Cluster) []report.Fault // finds the steps that are missing after a switch
+	addSteps         func(*Cluster, *migrationPlan)
+	// removeExclusionHint says how a node loses the label that excludes it from load balancers, if kubectl cannot do that.
+	removeExclusionHint func(*Cluster) string
 }
 
-// network has the settings with which a cluster was created. Those that are not known are zero.
-type network struct {
-	pods   string // ranges, with commas between them
-	domain string
-	dns    netip.Addr // the kubelets' clusterDNS
+// networkSettings has the settings with which a cluster was created. Those that are not known are zero.
+type networkSettings struct {
+	podCIDRs   string // ranges, with commas between them
+	domain     string
+	clusterDNS netip.Addr // the kubelets' clusterDNS
 }
 
-func (c *Cluster) distro() distro {
+func (c *Cluster) detectDistro() distro {
 	known := append([]distro{k3sDistro(), rke2Distro(), k0sDistro(), talosDistro(), microK8sDistro()}, hostedDistros()...)
 	for i := range c.Nodes {
 		for _, d := range known {
-			if d.made(&c.Nodes[i]) {
+			if d.matchesNode(&c.Nodes[i]) {
 				return d
 			}
 		}
@@ -78,52 +78,52 @@ func (c *Cluster) distro() distro {
 	return distro{name: UnknownDistribution}
 }
 
-func versionHas(mark string) func(*corev1.Node) bool {
-	return func(n *corev1.Node) bool { return strings.Contains(n.Status.NodeInfo.KubeletVersion, mark) }
+func kubeletVersionContains(substr string) func(*corev1.Node) bool {
+	return func(n *corev1.Node) bool { return strings.Contains(n.Status.NodeInfo.KubeletVersion, substr) }
 }
 
 func hasLabel(key string) func(*corev1.Node) bool {
 	return func(n *corev1.Node) bool { return n.Labels[key] != "" }
 }
 
-func always(*Cluster) bool { return true }
+func alwaysTrue(*Cluster) bool { return true }
 
 // Distribution recognizes the product by the marks that it leaves on Nodes.
-func (c *Cluster) Distribution() Distribution { return c.distro().name }
+func (c *Cluster) Distribution() Distribution { return c.detectDistro().name }
 
 // HasBuiltInKubeProxy reports whether the distribution runs kube-proxy outside of pods.
 func (c *Cluster) HasBuiltInKubeProxy() bool {
-	builtIn := c.distro().builtInProxy
+	builtIn := c.detectDistro().hasBuiltInProxy
 	return builtIn != nil && builtIn(c)
 }
 
 // KubeProxyStartHint says how users get back a kube-proxy that they have turned off.
 func (c *Cluster) KubeProxyStartHint() string {
-	return cmp.Or(c.distro().startProxy, "start kube-proxy with the tool that created the cluster")
+	return cmp.Or(c.detectDistro().startProxyHint, "start kube-proxy with the tool that created the cluster")
 }
 
 // HealthCheckCountsPods reports whether the distribution's health check fails while a stopped kube-proxy or CoreDNS has
 // AppLabel.
-func (c *Cluster) HealthCheckCountsPods() bool { return c.distro().countsPods }
+func (c *Cluster) HealthCheckCountsPods() bool { return c.detectDistro().healthCheckCountsPods }
 
-func (c *Cluster) howToUnexclude() string {
+func (c *Cluster) removeExclusionAdvice() string {
 	advice := "remove the label " + corev1.LabelNodeExcludeBalancers + " from the nodes that should announce addresses"
-	if how := c.distro().unexclude; how != nil {
-		advice += ". " + how(c)
+	if hint := c.detectDistro().removeExclusionHint; hint != nil {
+		advice += ". " + hint(c)
 	}
 	return advice
 }
 
-func (c *Cluster) network() network {
-	if read := c.distro().network; read != nil {
+func (c *Cluster) networkSettings() networkSettings {
+	if read := c.detectDistro().readNetwork; read != nil {
 		return read(c)
 	}
 	return kubeadmNetwork(c)
 }
 
-// usualDNS returns the tenth ClusterIP. The API has the first one.
-func (c *Cluster) usualDNS() (addr netip.Addr) {
-	if api := first(c.Services, func(s *corev1.Service) bool { return nameOf(s) == "default/kubernetes" }); api != nil {
+// defaultClusterDNS returns the tenth ClusterIP. The API has the first one.
+func (c *Cluster) defaultClusterDNS() (addr netip.Addr) {
+	if api := findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == "default/kubernetes" }); api != nil {
 		addr, _ = netip.ParseAddr(api.Spec.ClusterIP) // zero stays zero
 	}
 	for range 9 {
@@ -132,18 +132,18 @@ func (c *Cluster) usualDNS() (addr netip.Addr) {
 	return addr
 }
 
-func (c *Cluster) undoneSteps() []report.Fault {
-	if find := c.distro().undone; find != nil {
+func (c *Cluster) missingSteps() []report.Fault {
+	if find := c.detectDistro().findMissingSteps; find != nil {
 		return find(c)
 	}
 	return nil
 }
 
 func checkDistribution(c *checker) {
-	if check := c.distro().check; check != nil {
+	if check := c.detectDistro().checkOther; check != nil {
 		check(c)
 	}
-	for _, f := range c.undoneSteps() {
-		c.add(Differs, AllComponents, "steps", f.Text, f.Advice)
+	for _, f := range c.missingSteps() {
+		c.addFinding(Differs, AllComponents, "steps", f.Text, f.Advice)
 	}
 }

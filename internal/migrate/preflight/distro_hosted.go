@@ -9,29 +9,29 @@ import (
 func hostedDistros() []distro {
 	return []distro{
 		{
-			name: EKS,
-			made: versionHas("-eks-"),
+			name:        EKS,
+			matchesNode: kubeletVersionContains("-eks-"),
 			checkProxy: func(c *checker, _ *appsv1.DaemonSet) {
-				c.add(Differs, Proxy, "managed", "an update of the EKS add-on kube-proxy can start it again",
+				c.addFinding(Differs, Proxy, "managed", "an update of the EKS add-on kube-proxy can start it again",
 					"remove the add-on with `aws eks delete-addon --preserve`, which keeps the DaemonSet")
 			},
 			checkDNS: func(c *checker, _ *appsv1.Deployment) {
-				c.add(Differs, DNS, "managed", "an upgrade of EKS can start CoreDNS again, alongside minato",
+				c.addFinding(Differs, DNS, "managed", "an upgrade of EKS can start CoreDNS again, alongside minato",
 					"run `minato migrate cluster --switch dns` again after each upgrade")
 			},
 		},
-		{name: GKE, made: versionHas("-gke.")},
+		{name: GKE, matchesNode: kubeletVersionContains("-gke.")},
 		{
-			name:       AKS,
-			made:       hasLabel("kubernetes.azure.com/cluster"),
-			stopProxy:  "set `enabled: false` with `az aks update --kube-proxy-config`",
-			startProxy: "set `enabled: true` with `az aks update --kube-proxy-config`",
+			name:           AKS,
+			matchesNode:    hasLabel("kubernetes.azure.com/cluster"),
+			stopProxyHint:  "set `enabled: false` with `az aks update --kube-proxy-config`",
+			startProxyHint: "set `enabled: true` with `az aks update --kube-proxy-config`",
 		},
-		{name: OpenShift, made: hasLabel("node.openshift.io/os_id")},
+		{name: OpenShift, matchesNode: hasLabel("node.openshift.io/os_id")},
 		{
-			name:         RKE,
-			builtInProxy: always,
-			made:         func(n *corev1.Node) bool { return n.Annotations["rke.cattle.io/internal-ip"] != "" },
+			name:            RKE,
+			hasBuiltInProxy: alwaysTrue,
+			matchesNode:     func(n *corev1.Node) bool { return n.Annotations["rke.cattle.io/internal-ip"] != "" },
 		},
 	}
 }

@@ -4,16 +4,16 @@ import "fmt"
 
 // k0sDistro restores its manifests all the time, and deletes all objects of a component that is turned off.
 func k0sDistro() distro {
-	const set = "set `spec.network.kubeProxy.disabled: %t` in k0s.yaml and restart the controllers, or with " +
+	const hintFormat = "set `spec.network.kubeProxy.disabled: %t` in k0s.yaml and restart the controllers, or with " +
 		"`k0s config edit` if the configuration is dynamic"
 	return distro{
 		name:               K0s,
-		made:               versionHas("+k0s"),
+		matchesNode:        kubeletVersionContains("+k0s"),
 		deletesProxyConfig: true,
-		checkProxy:         addManagedProxy,
-		checkDNS:           addManagedDNS,
-		startProxy:         fmt.Sprintf(set, false),
-		stopProxy: fmt.Sprintf(set, true) + ". That deletes kube-proxy's ConfigMap, so the agents must have the values of " +
+		checkProxy:         blockManagedProxy,
+		checkDNS:           blockManagedDNS,
+		startProxyHint:     fmt.Sprintf(hintFormat, false),
+		stopProxyHint: fmt.Sprintf(hintFormat, true) + ". That deletes kube-proxy's ConfigMap, so the agents must have the values of " +
 			"`minato migrate cluster --values` first",
 	}
 }

@@ -9,45 +9,45 @@ import (
 	"minato/internal/migrate/kubeadm"
 )
 
-// kubeletConfig is the ConfigMap in which kubeadm keeps the settings of all kubelets.
-const kubeletConfig = "kubelet-config"
+// kubeletConfigMapName is the ConfigMap in which kubeadm keeps the settings of all kubelets.
+const kubeletConfigMapName = "kubelet-config"
 
 func kubeadmDistro() distro {
 	return distro{
-		name:       Kubeadm,
-		network:    kubeadmNetwork,
-		startProxy: "run `kubeadm init phase addon kube-proxy` with the cluster's configuration",
+		name:           Kubeadm,
+		readNetwork:    kubeadmNetwork,
+		startProxyHint: "run `kubeadm init phase addon kube-proxy` with the cluster's configuration",
 		checkProxy: func(c *checker, d *appsv1.DaemonSet) {
-			if reconciled(d) {
-				c.addReapplied(Proxy, "DaemonSet "+nameOf(d))
+			if isManagedAddon(d) {
+				c.addReappliedFinding(Proxy, "DaemonSet "+namespacedName(d))
 			}
 		},
 		checkDNS: func(c *checker, d *appsv1.Deployment) {
-			if reconciled(d) {
-				c.addReapplied(DNS, "Deployment "+nameOf(d))
+			if isManagedAddon(d) {
+				c.addReappliedFinding(DNS, "Deployment "+namespacedName(d))
 			}
 		},
 	}
 }
 
-func kubeadmNetwork(c *Cluster) network {
+func kubeadmNetwork(c *Cluster) networkSettings {
 	// checkKubeadm reports errors
 	config, _ := kubeadm.Parse(c.ConfigMaps.Data(SystemNamespace, kubeadm.ConfigMapName)[kubeadm.ConfigMapKey])
-	n := network{pods: config.Networking.PodSubnet, domain: config.Networking.DNSDomain}
+	n := networkSettings{podCIDRs: config.Networking.PodSubnet, domain: config.Networking.DNSDomain}
 	var kubelet struct {
 		ClusterDNS []netip.Addr `json:"clusterDNS"`
 	}
 	// then nothing is known
-	_ = yaml.Unmarshal([]byte(c.ConfigMaps.Data(SystemNamespace, kubeletConfig)["kubelet"]), &kubelet)
+	_ = yaml.Unmarshal([]byte(c.ConfigMaps.Data(SystemNamespace, kubeletConfigMapName)["kubelet"]), &kubelet)
 	if len(kubelet.ClusterDNS) == 1 {
-		n.dns = kubelet.ClusterDNS[0]
+		n.clusterDNS = kubelet.ClusterDNS[0]
 	}
 	return n
 }
 
-// addReapplied reports an object with the label of the add-on manager, in a cluster of kubeadm, which runs none.
-func (c *checker) addReapplied(component Component, object string) {
-	c.add(Differs, component, "managed", object+" comes from a tool such as Kubespray, whose next run can start it again",
+// addReappliedFinding reports an object with the label of the add-on manager, in a cluster of kubeadm, which runs none.
+func (c *checker) addReappliedFinding(component Component, object string) {
+	c.addFinding(Differs, component, "managed", object+" comes from a tool such as Kubespray, whose next run can start it again",
 		"run `minato migrate cluster --switch "+string(component)+"` again after each run of that tool")
 }
 
@@ -65,13 +65,13 @@ func checkKubeadm(c *checker) {
 
 		switch {
 		case err != nil:
-			c.add(Blocks, component, "kubeadm", err.Error(), "")
+			c.addFinding(Blocks, component, "kubeadm", err.Error(), "")
 		case config.CanDisable():
 		case component == Proxy:
-			c.add(Differs, Proxy, "kubeadm", config.APIVersion+" has no field proxy.disabled, so `kubeadm upgrade` starts "+
+			c.addFinding(Differs, Proxy, "kubeadm", config.APIVersion+" has no field proxy.disabled, so `kubeadm upgrade` starts "+
 				"kube-proxy again", "run `minato migrate cluster --switch proxy` again after each upgrade")
 		default: // kubeadm replaces the Deployment, and keeps only its replicas
-			c.add(Differs, DNS, "kubeadm", config.APIVersion+" has no field dns.disabled. CoreDNS stays stopped after "+
+			c.addFinding(Differs, DNS, "kubeadm", config.APIVersion+" has no field dns.disabled. CoreDNS stays stopped after "+
 				"`kubeadm upgrade`, but a revert then gives it two pods", "")
 		}
 	}

@@ -5,11 +5,11 @@ import appsv1 "k8s.io/api/apps/v1"
 // microK8sDistro always starts kube-proxy. Its CoreDNS has the label of the add-on manager, but it runs none.
 func microK8sDistro() distro {
 	return distro{
-		name:         MicroK8s,
-		made:         hasLabel("microk8s.io/cluster"),
-		builtInProxy: always,
+		name:            MicroK8s,
+		matchesNode:     hasLabel("microk8s.io/cluster"),
+		hasBuiltInProxy: alwaysTrue,
 		checkDNS: func(c *checker, _ *appsv1.Deployment) {
-			c.add(Differs, DNS, "managed", "`microk8s disable dns` deletes the DNS Service and the kubelets' cluster-dns, "+
+			c.addFinding(Differs, DNS, "managed", "`microk8s disable dns` deletes the DNS Service and the kubelets' cluster-dns, "+
 				"which minato needs too", "leave the add-on dns enabled after the switch")
 		},
 	}

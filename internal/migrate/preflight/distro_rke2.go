@@ -4,13 +4,13 @@ import "fmt"
 
 // rke2Distro has the flags of k3s, but runs kube-proxy as static pods. Its agents follow the servers' setting.
 func rke2Distro() distro {
-	const set = "set `disable-kube-proxy: %t` in /etc/rancher/rke2/config.yaml on every server, restart rke2-server on " +
+	const hintFormat = "set `disable-kube-proxy: %t` in /etc/rancher/rke2/config.yaml on every server, restart rke2-server on " +
 		"the servers one after another, then rke2-agent on the other nodes"
 	return distro{
-		name:       RKE2,
-		made:       versionHas("+rke2"),
-		network:    k3sNetwork,
-		stopProxy:  fmt.Sprintf(set, true),
-		startProxy: fmt.Sprintf(set, false),
+		name:           RKE2,
+		matchesNode:    kubeletVersionContains("+rke2"),
+		readNetwork:    k3sNetwork,
+		stopProxyHint:  fmt.Sprintf(hintFormat, true),
+		startProxyHint: fmt.Sprintf(hintFormat, false),
 	}
 }

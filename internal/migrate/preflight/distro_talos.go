@@ -20,29 +20,29 @@ const (
 	talosInventory                 = "talos-bootstrap-manifests-inventory"
 	talosDNSService, talosCorefile = "kube-system_kube-dns__Service", "kube-system_coredns__ConfigMap"
 
-	keepTalosDNS = "kubectl -n kube-system patch configmap " + talosInventory + " --type merge " +
+	keepTalosDNSCommand = "kubectl -n kube-system patch configmap " + talosInventory + " --type merge " +
 		`-p '{"data":{"` + talosDNSService + `":null,"` + talosCorefile + `":null}}'`
 )
 
 // talosDistro creates missing manifests at each boot, and applies all of them at `talosctl upgrade-k8s`.
 func talosDistro() distro {
 	return distro{
-		name:       Talos,
-		made:       runsTalos,
-		network:    talosNetwork,
-		countsPods: true,
-		configMap:  talosInventory,
-		undone:     undoneOnTalos,
-		addSteps:   addTalosSteps,
-		unexclude:  unexcludeOnTalos,
-		startProxy: "enable kube-proxy in the machine configuration, with the patch that `minato migrate cluster` prints",
+		name:                  Talos,
+		matchesNode:           runsTalos,
+		readNetwork:           talosNetwork,
+		healthCheckCountsPods: true,
+		extraConfigMap:        talosInventory,
+		findMissingSteps:      missingTalosSteps,
+		addSteps:              addTalosSteps,
+		removeExclusionHint:   talosExclusionHint,
+		startProxyHint:        "enable kube-proxy in the machine configuration, with the patch that `minato migrate cluster` prints",
 		checkProxy: func(c *checker, _ *appsv1.DaemonSet) {
-			c.add(Differs, Proxy, "managed", "`talosctl upgrade-k8s` can start kube-proxy again",
+			c.addFinding(Differs, Proxy, "managed", "`talosctl upgrade-k8s` can start kube-proxy again",
 				"after the switch, disable it with the patch in the steps of `minato migrate cluster`")
 		},
 		checkDNS: func(c *checker, d *appsv1.Deployment) {
-			if !fromCoreDNSChart(d) {
-				c.add(Differs, DNS, "managed", "`talosctl upgrade-k8s` starts CoreDNS again. If CoreDNS is disabled, it "+
+			if !isFromCoreDNSChart(d) {
+				c.addFinding(Differs, DNS, "managed", "`talosctl upgrade-k8s` starts CoreDNS again. If CoreDNS is disabled, it "+
 					"deletes the DNS Service and the Corefile instead, from Talos 1.13",
 					"after the switch, follow the steps of `minato migrate cluster`, which prevent both")
 			}
@@ -52,34 +52,34 @@ func talosDistro() distro {
 
 func runsTalos(n *corev1.Node) bool { return strings.HasPrefix(n.Status.NodeInfo.OSImage, "Talos") }
 
-func talosNetwork(c *Cluster) network {
-	n := network{dns: c.usualDNS()}
+func talosNetwork(c *Cluster) networkSettings {
+	n := networkSettings{clusterDNS: c.defaultClusterDNS()}
 	for _, p := range c.SystemPods {
-		if manager := containerOf(&p.Spec, "kube-controller-manager"); manager != nil {
-			n.pods, _ = ContainerFlag(manager, "cluster-cidr")
+		if manager := findContainer(&p.Spec, "kube-controller-manager"); manager != nil {
+			n.podCIDRs, _ = ContainerFlag(manager, "cluster-cidr")
 		}
 	}
 	return n
 }
 
 func talosControlPlanes(c *Cluster) []*corev1.Node {
-	return where(c.Nodes, func(n *corev1.Node) bool {
+	return filterItems(c.Nodes, func(n *corev1.Node) bool {
 		_, control := n.Labels["node-role.kubernetes.io/control-plane"]
 		return control
 	})
 }
 
-// mayHaveDocuments reports whether the machine configuration can have the documents of Talos 1.14. A cluster that was
+// mayUseTalosDocuments reports whether the machine configuration can have the documents of Talos 1.14. A cluster that was
 // upgraded keeps the older fields, and Talos refuses a configuration with both.
-func mayHaveDocuments(c *Cluster) bool {
-	return slices.ContainsFunc(where(c.Nodes, runsTalos), func(n *corev1.Node) bool {
+func mayUseTalosDocuments(c *Cluster) bool {
+	return slices.ContainsFunc(filterItems(c.Nodes, runsTalos), func(n *corev1.Node) bool {
 		_, release, _ := strings.Cut(n.Status.NodeInfo.OSImage, "(")
 		return !version.IsOlder(release, "1.14")
 	})
 }
 
-// talosPatch returns the command that applies the first of the patches that Talos accepts.
-func talosPatch(nodes []*corev1.Node, patches ...string) string {
+// talosPatchCommand returns the command that applies the first of the patches that Talos accepts.
+func talosPatchCommand(nodes []*corev1.Node, patches ...string) string {
 	var addrs, commands []string
 	for _, n := range nodes {
 		addrs = append(addrs, append(model.Strings(internalIPs(n)), n.Name)[0])
@@ -94,40 +94,40 @@ func talosPatch(nodes []*corev1.Node, patches ...string) string {
 	return strings.Join(commands, " ||\n  ")
 }
 
-func internalIPs(n *corev1.Node) (all []netip.Addr) {
+func internalIPs(n *corev1.Node) (addrs []netip.Addr) {
 	for _, a := range n.Status.Addresses {
 		if addr, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
-			all = append(all, addr.WithZone(""))
+			addrs = append(addrs, addr.WithZone(""))
 		}
 	}
-	return all
+	return addrs
 }
 
-// setOnTalos returns the command that enables or disables kube-proxy or CoreDNS.
-func setOnTalos(c *Cluster, job Component, on bool) string {
+// talosToggleCommand returns the command that enables or disables kube-proxy or CoreDNS.
+func talosToggleCommand(c *Cluster, component Component, enabled bool) string {
 	kind, field := "KubeCoreDNSConfig", "coreDNS"
-	if job == Proxy {
+	if component == Proxy {
 		kind, field = "KubeProxyConfig", "proxy"
 	}
 
-	patches := []string{fmt.Sprintf("{apiVersion: v1alpha1, kind: %s, enabled: %t}", kind, on),
-		fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !on)}
-	if sets := c.ofAdministrators(c.KubeProxies()); job == Proxy && len(sets) > 0 && mayHaveDocuments(c) {
+	patches := []string{fmt.Sprintf("{apiVersion: v1alpha1, kind: %s, enabled: %t}", kind, enabled),
+		fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !enabled)}
+	if sets := c.onlyTrusted(c.KubeProxies()); component == Proxy && len(sets) > 0 && mayUseTalosDocuments(c) {
 		// Only the document gives kube-proxy a file. A DaemonSet without one may be older than the configuration.
-		if _, hasFile := ContainerFlag(containerOf(&sets[0].Spec.Template.Spec, "kube-proxy"), "config"); hasFile {
+		if _, hasFile := ContainerFlag(findContainer(&sets[0].Spec.Template.Spec, "kube-proxy"), "config"); hasFile {
 			patches = patches[:1]
 		} else {
 			slices.Reverse(patches)
 		}
-	} else if !mayHaveDocuments(c) {
+	} else if !mayUseTalosDocuments(c) {
 		patches = patches[1:]
 	}
-	return talosPatch(talosControlPlanes(c), patches...)
+	return talosPatchCommand(talosControlPlanes(c), patches...)
 }
 
-func unexcludeOnTalos(c *Cluster) string {
+func talosExclusionHint(c *Cluster) string {
 	place := "machine.nodeLabels"
-	if mayHaveDocuments(c) {
+	if mayUseTalosDocuments(c) {
 		place = "the labels of KubeNodeConfig, or from " + place
 	}
 	return "Talos restores it unless you delete it from " + place + " in the machine configuration"
@@ -139,12 +139,12 @@ func inventoryHasDNS(c *Cluster) bool {
 	return service || corefile
 }
 
-func undoneOnTalos(c *Cluster) (all []report.Fault) {
+func missingTalosSteps(c *Cluster) (faults []report.Fault) {
 	if c.MinatoServesDNS() && inventoryHasDNS(c) {
-		all = append(all, report.Fault{
+		faults = append(faults, report.Fault{
 			Text: "the next `talosctl upgrade-k8s` deletes the DNS Service if CoreDNS is " +
 				"disabled, and starts CoreDNS otherwise",
-			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" + keepTalosDNS + "`",
+			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" + keepTalosDNSCommand + "`",
 		})
 	}
 
@@ -162,61 +162,61 @@ func undoneOnTalos(c *Cluster) (all []report.Fault) {
 	}
 
 	if len(counted) > 0 {
-		all = append(all, report.Fault{
+		faults = append(faults, report.Fault{
 			Text: "`talosctl health` fails, because it counts the pods of a workload that " +
 				"minato has replaced",
 			Advice: "run `" + MigrateCommand("switch", counted, nil) + "` again",
 		})
 	}
-	return all
+	return faults
 }
 
-func addTalosSteps(c *Cluster, g *guide) {
-	forms := ""
-	if mayHaveDocuments(c) {
-		forms = " Talos 1.14 has two forms of such settings; if it refuses one patch, the one after || applies."
+func addTalosSteps(c *Cluster, g *migrationPlan) {
+	formsNote := ""
+	if mayUseTalosDocuments(c) {
+		formsNote = " Talos 1.14 has two forms of such settings; if it refuses one patch, the one after || applies."
 	}
 
-	var off, on, waits []string
-	add := func(job Component, exists bool, workload string) {
+	var disableCommands, enableCommands, waitCommands []string
+	add := func(component Component, exists bool, workload string) {
 		if exists {
-			off = append(off, setOnTalos(c, job, false))
+			disableCommands = append(disableCommands, talosToggleCommand(c, component, false))
 		}
-		on = append(on, setOnTalos(c, job, true))
-		waits = append(waits, "kubectl -n kube-system wait --for create --timeout 2m "+workload)
+		enableCommands = append(enableCommands, talosToggleCommand(c, component, true))
+		waitCommands = append(waitCommands, "kubectl -n kube-system wait --for create --timeout 2m "+workload)
 	}
-	if g.serves(Proxy) {
-		add(Proxy, len(c.ofAdministrators(c.KubeProxies())) > 0, "daemonset/kube-proxy")
+	if g.willServe(Proxy) {
+		add(Proxy, len(c.onlyTrusted(c.KubeProxies())) > 0, "daemonset/kube-proxy")
 	}
-	if g.serves(DNS) && len(c.CoreDNSCharts()) == 0 {
+	if g.willServe(DNS) && len(c.CoreDNSCharts()) == 0 {
 		add(DNS, len(c.CoreDNS()) > 0, "deployment/coredns")
 	}
 
-	if len(off) > 0 {
-		g.afterSwitch = append(g.afterSwitch, step("Keep Talos from starting the replaced components again. This needs no "+
-			"reboot. Add the patches to the files from which you generate the machine configuration too."+forms, off...))
+	if len(disableCommands) > 0 {
+		g.afterSwitch = append(g.afterSwitch, newStep("Keep Talos from starting the replaced components again. This needs no "+
+			"reboot. Add the patches to the files from which you generate the machine configuration too."+formsNote, disableCommands...))
 	}
 
-	if g.serves(DNS) && inventoryHasDNS(c) {
-		g.afterSwitch = append(g.afterSwitch, step("Take the DNS Service and the Corefile out of Talos's inventory. "+
+	if g.willServe(DNS) && inventoryHasDNS(c) {
+		g.afterSwitch = append(g.afterSwitch, newStep("Take the DNS Service and the Corefile out of Talos's inventory. "+
 			"Without this step, the next talosctl upgrade-k8s deletes them, and all DNS fails. Talos rewrites the "+
-			"inventory just after a patch, so wait first.", "sleep 10", keepTalosDNS))
+			"inventory just after a patch, so wait first.", "sleep 10", keepTalosDNSCommand))
 	}
 
 	if g.hasAgents && len(c.Nodes) > 1 {
-		g.optional = append(g.optional, step("Only if Talos's ingress firewall blocks by default, allow the agents' "+
-			"heartbeats. Widen the subnets if other nodes will join.", talosPatch(where(c.Nodes, runsTalos), heartbeatRule(c))))
+		g.optional = append(g.optional, newStep("Only if Talos's ingress firewall blocks by default, allow the agents' "+
+			"heartbeats. Widen the subnets if other nodes will join.", talosPatchCommand(filterItems(c.Nodes, runsTalos), talosHeartbeatRule(c))))
 	}
 
-	if len(on) > 0 {
-		g.beforeRevert = append(g.beforeRevert, step("Enable the replaced components again, also in your own files. Leave "+
-			"one disabled if you deploy it yourself."+forms, on...),
-			step("Wait until Talos has recreated the components that an upgrade has deleted. If you have deleted one yourself, "+
-				"run talosctl upgrade-k8s with the current version.", waits...))
+	if len(enableCommands) > 0 {
+		g.beforeRevert = append(g.beforeRevert, newStep("Enable the replaced components again, also in your own files. Leave "+
+			"one disabled if you deploy it yourself."+formsNote, enableCommands...),
+			newStep("Wait until Talos has recreated the components that an upgrade has deleted. If you have deleted one yourself, "+
+				"run talosctl upgrade-k8s with the current version.", waitCommands...))
 	}
 }
 
-func heartbeatRule(c *Cluster) string {
+func talosHeartbeatRule(c *Cluster) string {
 	var subnets []string
 	for i := range c.Nodes {
 		for _, addr := range internalIPs(&c.Nodes[i]) {

@@ -15,15 +15,15 @@ import (
 	"minato/internal/source"
 )
 
-func fromCoreDNSChart(o metav1.Object) bool {
+func isFromCoreDNSChart(o metav1.Object) bool {
 	return strings.HasPrefix(o.GetLabels()["helm.sh/chart"], "coredns-")
 }
 
 // NeedsWiderSelector reports whether the switch reduces the selector of a Service to k8s-app=kube-dns. CoreDNS's Helm
 // chart adds two labels. If these tell two installations apart, they must stay.
 func (w *Workloads) NeedsWiderSelector(s *corev1.Service) bool {
-	return fromCoreDNSChart(s) && s.Spec.Selector[model.DNSLabel] == model.DNSLabelValue &&
-		!SelectsPods(s, w.dnsLabels()) &&
+	return isFromCoreDNSChart(s) && s.Spec.Selector[model.DNSLabel] == model.DNSLabelValue &&
+		!SelectsPods(s, w.dnsPodLabels()) &&
 		w.SelectsAllCoreDNS(s)
 }
 
@@ -40,21 +40,21 @@ type CoreDNSChart struct {
 }
 
 // CoreDNSCharts returns those releases.
-func (c *Cluster) CoreDNSCharts() (all []CoreDNSChart) {
+func (c *Cluster) CoreDNSCharts() (charts []CoreDNSChart) {
 	for _, d := range c.CoreDNS() {
-		if fromCoreDNSChart(d) {
-			all = append(all, CoreDNSChart{c, d})
+		if isFromCoreDNSChart(d) {
+			charts = append(charts, CoreDNSChart{c, d})
 		}
 	}
-	return all
+	return charts
 }
 
-func (h CoreDNSChart) release() string {
+func (h CoreDNSChart) releaseName() string {
 	return cmp.Or(h.deployment.Annotations["meta.helm.sh/release-name"], h.deployment.Labels["app.kubernetes.io/instance"])
 }
 
-// flux returns the command that suspends or resumes the release, or "" if Flux does not manage it.
-func (h CoreDNSChart) flux(verb string) string {
+// fluxCommand returns the command that suspends or resumes the release, or "" if Flux does not manage it.
+func (h CoreDNSChart) fluxCommand(verb string) string {
 	labels := h.deployment.Labels
 	if name := labels["helm.toolkit.fluxcd.io/name"]; name != "" {
 		return fmt.Sprintf("`flux %s helmrelease %s -n %s`", verb, name, labels["helm.toolkit.fluxcd.io/namespace"])
@@ -62,35 +62,35 @@ func (h CoreDNSChart) flux(verb string) string {
 	return ""
 }
 
-const wideSelector = "service: {selector: {" + model.DNSLabel + ": " + model.DNSLabelValue + "}}"
+const wideSelectorValues = "service: {selector: {" + model.DNSLabel + ": " + model.DNSLabelValue + "}}"
 
-func lacksTCP(s *corev1.Service) bool {
+func lacksTCPPort(s *corev1.Service) bool {
 	overTCP := func(p corev1.ServicePort) bool { return p.Port == 53 && p.Protocol != corev1.ProtocolUDP }
-	return fromCoreDNSChart(s) && !slices.ContainsFunc(s.Spec.Ports, overTCP)
+	return isFromCoreDNSChart(s) && !slices.ContainsFunc(s.Spec.Ports, overTCP)
 }
 
-func (h CoreDNSChart) beforeSwitch() string {
+func (h CoreDNSChart) preSwitchAdvice() string {
 	tcp := ""
-	if slices.ContainsFunc(h.cluster.DNSServices(), lacksTCP) {
+	if slices.ContainsFunc(h.cluster.DNSServices(), lacksTCPPort) {
 		tcp = " and with use_tcp: true for the zones in its servers"
 	}
-	return "upgrade it with the values `{" + wideSelector + "}`" + tcp + model.PrefixIfNotEmpty(", and run ",
-		h.flux("suspend"))
+	return "upgrade it with the values `{" + wideSelectorValues + "}`" + tcp + model.PrefixIfNotEmpty(", and run ",
+		h.fluxCommand("suspend"))
 }
 
 // PostSwitchAdvice says how to make a switch last.
 func (h CoreDNSChart) PostSwitchAdvice() string {
-	values := "replicaCount: 0, " + wideSelector
+	values := "replicaCount: 0, " + wideSelectorValues
 	if len(h.cluster.DNSAutoscalers()) > 0 {
 		values += ", autoscaler: {enabled: false}"
 	}
-	return "give the Helm release " + h.release() + " the values `{" + values + "}` before its next upgrade" +
-		model.PrefixIfNotEmpty(", then run ", h.flux("resume"))
+	return "give the Helm release " + h.releaseName() + " the values `{" + values + "}` before its next upgrade" +
+		model.PrefixIfNotEmpty(", then run ", h.fluxCommand("resume"))
 }
 
 // PostRevertAdvice says how to make a revert last.
 func (h CoreDNSChart) PostRevertAdvice() string {
-	return "make sure that the Helm release " + h.release() + " has its former values: with replicaCount: 0, " +
+	return "make sure that the Helm release " + h.releaseName() + " has its former values: with replicaCount: 0, " +
 		"an upgrade or a drift correction stops all DNS"
 }
 
@@ -100,17 +100,17 @@ func (h CoreDNSChart) ignoresSelector() bool {
 	return err == nil && v.LessThan(version.MajorMinor(1, 31))
 }
 
-// removal has three steps, because `helm uninstall` ignores an annotation that is not in the chart, but an upgrade
+// removalAdvice has three steps, because `helm uninstall` ignores an annotation that is not in the chart, but an upgrade
 // honours it. The chart would render trafficDistribution even without its Service.
-func (h CoreDNSChart) removal() string {
+func (h CoreDNSChart) removalAdvice() string {
 	kept := "configmap/" + source.DNSConfigName
 	for _, s := range h.cluster.DNSServices() {
-		if fromCoreDNSChart(s) {
+		if isFromCoreDNSChart(s) {
 			kept += " service/" + s.Name
 		}
 	}
-	last := "run `helm uninstall " + h.release() + " -n " + SystemNamespace + "`"
-	if h.flux("resume") != "" {
+	last := "run `helm uninstall " + h.releaseName() + " -n " + SystemNamespace + "`"
+	if h.fluxCommand("resume") != "" {
 		last = "delete the HelmRelease"
 	}
 	return "1. run `kubectl annotate -n " + SystemNamespace + " " + kept + " helm.sh/resource-policy=keep`; " +
@@ -119,26 +119,26 @@ func (h CoreDNSChart) removal() string {
 }
 
 func checkCoreDNSCharts(c *checker) {
-	for _, h := range c.CoreDNSCharts() {
-		origin := nameOf(h.deployment) + " comes from CoreDNS's Helm chart, "
+	for _, chart := range c.CoreDNSCharts() {
+		origin := namespacedName(chart.deployment) + " comes from CoreDNS's Helm chart, "
 		switch {
-		case h.ignoresSelector():
-			c.add(Blocks, DNS, "chart", origin+"which ignores service.selector before 1.31, so an upgrade would stop all DNS",
+		case chart.ignoresSelector():
+			c.addFinding(Blocks, DNS, "chart", origin+"which ignores service.selector before 1.31, so an upgrade would stop all DNS",
 				"upgrade that chart first")
-		case Replicas(h.deployment) == 0 && c.MinatoServesDNS():
-			c.add(Note, DNS, "chart", origin+"whose next upgrade must keep it stopped",
-				h.PostSwitchAdvice()+". Before a revert, upgrade it with its former replicaCount")
-			c.add(Note, DNS, "chart-removal", "CoreDNS's chart can be removed, but its Service and Corefile must stay",
-				h.removal())
+		case Replicas(chart.deployment) == 0 && c.MinatoServesDNS():
+			c.addFinding(Note, DNS, "chart", origin+"whose next upgrade must keep it stopped",
+				chart.PostSwitchAdvice()+". Before a revert, upgrade it with its former replicaCount")
+			c.addFinding(Note, DNS, "chart-removal", "CoreDNS's chart can be removed, but its Service and Corefile must stay",
+				chart.removalAdvice())
 		default:
-			c.add(Differs, DNS, "chart", origin+"whose next upgrade would undo a switch, and can stop all DNS",
-				"before the switch, "+h.beforeSwitch()+". After the switch, "+h.PostSwitchAdvice())
+			c.addFinding(Differs, DNS, "chart", origin+"whose next upgrade would undo a switch, and can stop all DNS",
+				"before the switch, "+chart.preSwitchAdvice()+". After the switch, "+chart.PostSwitchAdvice())
 		}
 	}
 
 	for _, s := range c.DNSServices() {
-		if lacksTCP(s) {
-			c.add(Differs, DNS, "service", "Service "+nameOf(s)+" has no TCP port 53, so the probes of a switch fail",
+		if lacksTCPPort(s) {
+			c.addFinding(Differs, DNS, "service", "Service "+namespacedName(s)+" has no TCP port 53, so the probes of a switch fail",
 				"set use_tcp: true for the zones in the servers of CoreDNS's chart")
 		}
 	}

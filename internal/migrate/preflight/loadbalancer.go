@@ -15,8 +15,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// balancerSetting returns a setting of the agents, or "".
-func (c *Cluster) balancerSetting(key string) string {
+// effectiveAgentSetting returns a setting of the agents, or "".
+func (c *Cluster) effectiveAgentSetting(key string) string {
 	agents := c.Agents()
 	if len(agents) == 0 {
 		return ""
@@ -27,41 +27,43 @@ func (c *Cluster) balancerSetting(key string) string {
 
 // PoolNamespace returns the namespace in which the agents look for pools, and for MetalLB.
 func (c *Cluster) PoolNamespace() string {
-	return cmp.Or(c.balancerSetting("pool-namespace"), metallb.PoolConfigNamespace)
+	return cmp.Or(c.effectiveAgentSetting("pool-namespace"), metallb.PoolConfigNamespace)
 }
 
-// oldPools returns the pools in the format of MetalLB up to v0.12.
-func (c *Cluster) oldPools() string {
+// legacyPoolConfig returns the pools in the format of MetalLB up to v0.12.
+func (c *Cluster) legacyPoolConfig() string {
 	return c.ConfigMaps.Data(c.PoolNamespace(), metallb.PoolConfigName)["config"]
 }
 
 // hasPools reports whether load balancer addresses are configured in MetalLB's way.
 func (c *Cluster) hasPools() bool {
-	return len(c.CustomObjects[metalLBPools]) > 0 || c.oldPools() != ""
+	return len(c.CustomObjects[metalLBPools]) > 0 || c.legacyPoolConfig() != ""
 }
 
-// speakers returns the DaemonSets of MetalLB. Charts give their containers and labels various names.
-func (c *Cluster) speakers() []*appsv1.DaemonSet {
-	all := where(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
+// metalLBSpeakers returns the DaemonSets of MetalLB. Charts give their containers and labels various names.
+func (c *Cluster) metalLBSpeakers() []*appsv1.DaemonSet {
+	speakers := filterItems(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		pod := &d.Spec.Template.Spec
-		return (hasRivalLabel(d) && containerOf(pod, "speaker") != nil) || (len(pod.Containers) > 0 &&
+		return (hasMetalLBPodLabel(d) && findContainer(pod, "speaker") != nil) || (len(pod.Containers) > 0 &&
 			slices.ContainsFunc(pod.Containers[0].Env, func(v corev1.EnvVar) bool { return v.Name == "METALLB_NODE_NAME" }))
 	})
-	return slices.DeleteFunc(all, func(d *appsv1.DaemonSet) bool {
-		return c.mayBeTenants(d) && d.Namespace != c.PoolNamespace()
+	return slices.DeleteFunc(speakers, func(d *appsv1.DaemonSet) bool {
+		return c.mayBelongToTenant(d) && d.Namespace != c.PoolNamespace()
 	})
 }
 
-// hasRivalLabel reports whether the agents recognize the pods as MetalLB's.
-func hasRivalLabel(d *appsv1.DaemonSet) bool { return source.HasMetalLBLabel(d.Spec.Template.Labels) }
+// hasMetalLBPodLabel reports whether the agents recognize the pods as MetalLB's.
+func hasMetalLBPodLabel(d *appsv1.DaemonSet) bool {
+	return source.HasMetalLBLabel(d.Spec.Template.Labels)
+}
 
-// yieldsTo reports whether the agents now leave the load balancers to this MetalLB.
-func (c *Cluster) yieldsTo(speaker *appsv1.DaemonSet) bool {
-	return speaker.Namespace == c.PoolNamespace() && hasRivalLabel(speaker) && speaker.Status.CurrentNumberScheduled > 0
+// agentsYieldTo reports whether the agents now leave the load balancers to this MetalLB.
+func (c *Cluster) agentsYieldTo(speaker *appsv1.DaemonSet) bool {
+	return speaker.Namespace == c.PoolNamespace() && hasMetalLBPodLabel(speaker) && speaker.Status.CurrentNumberScheduled > 0
 }
 
 func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
-	c.program(LoadBalancer, "MetalLB", "DaemonSet "+nameOf(d), daemonSetState(d))
+	c.addImplementation(LoadBalancer, "MetalLB", "DaemonSet "+namespacedName(d), daemonSetState(d))
 	advice := "migrate them with `" + MigrateCommand("switch", []Component{LoadBalancer}, nil) + "`"
 	text := "MetalLB keeps the addresses while it runs"
 	if IsStopped(d) {
@@ -72,41 +74,41 @@ func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 		advice += ". `helm uninstall` deletes the pools too"
 	}
 
-	c.add(Note, LoadBalancer, "metallb", text, advice)
-	if !hasRivalLabel(d) {
-		c.add(Blocks, LoadBalancer, "metallb", "the agents do not recognize the pods of "+nameOf(d)+" as MetalLB, so both "+
+	c.addFinding(Note, LoadBalancer, "metallb", text, advice)
+	if !hasMetalLBPodLabel(d) {
+		c.addFinding(Blocks, LoadBalancer, "metallb", "the agents do not recognize the pods of "+namespacedName(d)+" as MetalLB, so both "+
 			"would allocate addresses from the same pools",
 			"give these pods the label "+source.MetalLBLabels[0]+", or install minato without the component loadbalancer")
 	}
 
 	if d.Namespace != c.PoolNamespace() {
-		c.add(Differs, LoadBalancer, "metallb", "MetalLB runs in namespace "+d.Namespace+
+		c.addFinding(Differs, LoadBalancer, "metallb", "MetalLB runs in namespace "+d.Namespace+
 			", but the agents look for it and its pools in "+c.PoolNamespace(),
 			"set agent.config.pool-namespace="+d.Namespace+" in the chart's values")
 	}
 
-	class, _ := ContainerFlag(speakerOf(d), "lb-class")
-	if class != "" && class != c.balancerSetting("load-balancer-class") {
+	class, _ := ContainerFlag(speakerContainer(d), "lb-class")
+	if class != "" && class != c.effectiveAgentSetting("load-balancer-class") {
 		level := Differs
 		if len(c.Agents()) > 0 {
 			level = Blocks
 		}
-		c.add(level, LoadBalancer, "metallb", "MetalLB serves the load balancer class "+class+", and the agents do not",
+		c.addFinding(level, LoadBalancer, "metallb", "MetalLB serves the load balancer class "+class+", and the agents do not",
 			"set agent.config.load-balancer-class="+class+" in the chart's values before the switch")
 	}
 }
 
-// inCloud reports whether a cloud controller that makes load balancers may have set the providerID of a node.
-func inCloud(n corev1.Node) bool {
+// isCloudNode reports whether a cloud controller that makes load balancers may have set the providerID of a node.
+func isCloudNode(n corev1.Node) bool {
 	provider, _, _ := strings.Cut(n.Spec.ProviderID, ":")
 	return !slices.Contains([]string{"", "k3s", "rke2", "kind", "talos", "metal3"}, provider)
 }
 
-// finalized names the Services that have the finalizer of a cloud controller.
-func finalized(c *Cluster) (names []string) {
+// servicesWithCloudFinalizer names the Services that have the finalizer of a cloud controller.
+func servicesWithCloudFinalizer(c *Cluster) (names []string) {
 	for _, s := range c.Services {
 		if slices.Contains(s.Finalizers, source.CloudFinalizer) {
-			names = append(names, nameOf(&s))
+			names = append(names, namespacedName(&s))
 		}
 	}
 	return names
@@ -114,8 +116,8 @@ func finalized(c *Cluster) (names []string) {
 
 // checkFinalizers finds the Services that still wait for a cloud controller, in a cluster that has none.
 func checkFinalizers(c *checker) {
-	if stale := finalized(c.Cluster); len(stale) > 0 && !c.MayUseCloudLB() {
-		c.add(Differs, LoadBalancer, "finalizer", "no cloud controller was found, but these Services have its finalizer: "+
+	if stale := servicesWithCloudFinalizer(c.Cluster); len(stale) > 0 && !c.MayUseCloudLB() {
+		c.addFinding(Differs, LoadBalancer, "finalizer", "no cloud controller was found, but these Services have its finalizer: "+
 			AbbreviateList(stale)+
 			". They cannot be deleted, and minato leaves their addresses alone unless MetalLB has written them",
 			"if that controller is gone, remove "+source.CloudFinalizer+" from their metadata.finalizers, and clear "+
@@ -126,55 +128,55 @@ func checkFinalizers(c *checker) {
 // checkAllocation says whether the installation starts to allocate addresses, and finds the Services that request
 // theirs with an annotation of kube-vip or Cilium.
 func checkAllocation(c *checker) {
-	read := func(pool unstructured.Unstructured) bool { return pool.GetNamespace() == c.PoolNamespace() }
-	if len(c.Agents()) == 0 && !slices.ContainsFunc(c.speakers(), c.yieldsTo) &&
-		(c.oldPools() != "" || slices.ContainsFunc(c.CustomObjects[metalLBPools], read)) {
-		c.add(Note, LoadBalancer, "allocation", "namespace "+c.PoolNamespace()+" has address pools and no running MetalLB, "+
+	inPoolNamespace := func(pool unstructured.Unstructured) bool { return pool.GetNamespace() == c.PoolNamespace() }
+	if len(c.Agents()) == 0 && !slices.ContainsFunc(c.metalLBSpeakers(), c.agentsYieldTo) &&
+		(c.legacyPoolConfig() != "" || slices.ContainsFunc(c.CustomObjects[metalLBPools], inPoolNamespace)) {
+		c.addFinding(Note, LoadBalancer, "allocation", "namespace "+c.PoolNamespace()+" has address pools and no running MetalLB, "+
 			"so minato allocates and announces addresses as soon as it is installed",
 			"to prevent that, set agent.components={proxy} in the chart's values")
 	}
 
-	balancing := model.LoadBalancing{Class: c.balancerSetting("load-balancer-class")}
-	services := map[string][]string{} // by warning
+	balancing := model.LoadBalancing{Class: c.effectiveAgentSetting("load-balancer-class")}
+	servicesByWarning := map[string][]string{} // by warning
 	for _, o := range c.Services {
 		s := &source.ConvertService(&o).Service
 		for _, warning := range s.LoadBalancer.IgnoredAnnotations {
 			// The other warnings are about annotations that have no effect without minato either.
 			if warning.Code == model.ForeignAnnotation && balancing.Serves(s) {
-				services[warning.Text] = append(services[warning.Text], nameOf(&o))
+				servicesByWarning[warning.Text] = append(servicesByWarning[warning.Text], namespacedName(&o))
 			}
 		}
 	}
 
-	for _, warning := range slices.Sorted(maps.Keys(services)) {
+	for _, warning := range slices.Sorted(maps.Keys(servicesByWarning)) {
 		text, advice, _ := strings.Cut(warning, "; ")
-		c.add(Differs, LoadBalancer, "annotations", AbbreviateList(services[warning])+": "+text, advice)
+		c.addFinding(Differs, LoadBalancer, "annotations", AbbreviateList(servicesByWarning[warning])+": "+text, advice)
 	}
 }
 
 func checkLoadBalancers(c *checker) {
-	known := []string{c.PoolNamespace()}
-	for _, d := range c.speakers() {
+	knownNamespaces := []string{c.PoolNamespace()}
+	for _, d := range c.metalLBSpeakers() {
 		checkMetalLB(c, d)
-		known = append(known, d.Namespace)
+		knownNamespaces = append(knownNamespaces, d.Namespace)
 	}
 
-	var elsewhere []string
+	var ignoredPools []string
 	for _, o := range c.CustomObjects[metalLBPools] {
-		if !slices.Contains(known, o.GetNamespace()) {
-			elsewhere = append(elsewhere, nameOf(&o))
+		if !slices.Contains(knownNamespaces, o.GetNamespace()) {
+			ignoredPools = append(ignoredPools, namespacedName(&o))
 		}
 	}
 
-	c.addFor(elsewhere, Differs, LoadBalancer, "pools", "the agents read pools in "+c.PoolNamespace()+", not %s",
+	c.addFindingFor(ignoredPools, Differs, LoadBalancer, "pools", "the agents read pools in "+c.PoolNamespace()+", not %s",
 		"set agent.config.pool-namespace in the chart's values")
-	for _, d := range c.running("kube-vip") {
-		off := func(v corev1.EnvVar) bool { return v.Name == "svc_enable" && v.Value == "false" }
-		if slices.ContainsFunc(containerOf(&d.Spec.Template.Spec, "kube-vip").Env, off) { // it serves only the API
+	for _, d := range c.daemonSetsRunning("kube-vip") {
+		disablesServices := func(v corev1.EnvVar) bool { return v.Name == "svc_enable" && v.Value == "false" }
+		if slices.ContainsFunc(findContainer(&d.Spec.Template.Spec, "kube-vip").Env, disablesServices) { // it serves only the API
 			continue
 		}
-		c.program(LoadBalancer, "kube-vip", "DaemonSet "+nameOf(d), readiness(d))
-		c.add(Differs, LoadBalancer, "other-balancer", "kube-vip can announce the addresses of Services too",
+		c.addImplementation(LoadBalancer, "kube-vip", "DaemonSet "+namespacedName(d), formatReadiness(d))
+		c.addFinding(Differs, LoadBalancer, "other-balancer", "kube-vip can announce the addresses of Services too",
 			"give minato no pool while it does, or give it its own load balancer class")
 	}
 
@@ -186,23 +188,23 @@ func checkLoadBalancers(c *checker) {
 }
 
 func checkIngress(c *checker) {
-	controller := func(object string, pods map[string]string, state string) {
-		name := pods[NameLabel]
+	addController := func(object string, podLabels map[string]string, state string) {
+		name := podLabels[NameLabel]
 		if slices.Contains([]string{"ingress-nginx", "rke2-ingress-nginx", "traefik", ingressName}, name) {
-			c.program(Ingress, name, object, state)
+			c.addImplementation(Ingress, name, object, state)
 		}
 	}
 
 	for _, d := range c.Deployments {
-		controller("Deployment "+nameOf(&d), d.Spec.Template.Labels, deploymentState(&d))
+		addController("Deployment "+namespacedName(&d), d.Spec.Template.Labels, deploymentState(&d))
 	}
 
 	for _, d := range c.DaemonSets {
-		controller("DaemonSet "+nameOf(&d), d.Spec.Template.Labels, readiness(&d))
+		addController("DaemonSet "+namespacedName(&d), d.Spec.Template.Labels, formatReadiness(&d))
 	}
 
 	if len(c.Ingresses) > 0 {
-		c.add(Note, Ingress, "ingresses", "Ingresses stay with the controllers of their classes",
+		c.addFinding(Note, Ingress, "ingresses", "Ingresses stay with the controllers of their classes",
 			"`minato migrate ingress` checks each of them")
 	}
 }

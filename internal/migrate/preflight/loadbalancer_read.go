@@ -18,25 +18,25 @@ import (
 // It reads no Secret, and takes the passwords for granted.
 func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Interface) (*model.Snapshot, error) {
 	namespace := c.PoolNamespace()
-	s, unread, err := source.Load(ctx, poolReader{kube.ClientReader(client), namespace}, source.LoadOptions{
+	snapshot, unread, err := source.Load(ctx, poolReader{kube.ClientReader(client), namespace}, source.LoadOptions{
 		Components:    source.Components{Nodes: true, LoadBalancing: true},
 		SkipSecrets:   true,
-		LoadBalancing: source.LoadBalancerDefaults{PoolNamespace: namespace, Class: c.balancerSetting("load-balancer-class")},
+		LoadBalancing: source.LoadBalancerDefaults{PoolNamespace: namespace, Class: c.effectiveAgentSetting("load-balancer-class")},
 		Omit:          func(in source.Input) bool { return in.IsOneOf(source.PodKind) },
 	})
 
 	for _, u := range unread {
 		if !u.Kind.IsOneOf(source.ConfigMapKind) { // Read reports that one
-			s = nil
+			snapshot = nil
 			err = errors.Join(err, u)
 		}
 	}
-	return s, err
+	return snapshot, err
 }
 
 // poolReader lists MetalLB's kinds only in the namespace where they count, which needs fewer rights.
 type poolReader struct {
-	api       source.Reader
+	reader    source.Reader
 	namespace string
 }
 
@@ -44,7 +44,7 @@ func (r poolReader) Each(ctx context.Context, k source.Kind, q source.Query, yie
 	if k.Group == metallb.Group {
 		q.Namespace = r.namespace
 	}
-	return r.api.Each(ctx, k, q, yield)
+	return r.reader.Each(ctx, k, q, yield)
 }
 
 // RouteCounts returns how many routes a node advertises to each peer.

@@ -16,7 +16,8 @@ const manifestLabels, chartLabels = "app: metallb", "app.kubernetes.io/name: met
 func speaker(namespace, labels, args string) string {
 	return object("apps/v1", "DaemonSet", namespace, "speaker", "status: {currentNumberScheduled: 1}, spec: {template: "+
 		"{metadata: {labels: {"+labels+"}}, spec: {hostNetwork: true, containers: [{name: speaker, "+
-		"env: [{name: METALLB_NODE_NAME}], args: ["+args+"]}]}}}") + object("v1", "Pod", namespace, "speaker", admitted)
+		"env: [{name: METALLB_NODE_NAME}], args: ["+args+"]}]}}}") + object("v1", "Pod", namespace,
+		"speaker", convertWithSourceRanges)
 }
 
 func agents(config string) string {

@@ -22,14 +22,14 @@ const (
 	frrK8sMode = "frr-k8s"
 )
 
-func speakerOf(d *appsv1.DaemonSet) *corev1.Container {
+func speakerContainer(d *appsv1.DaemonSet) *corev1.Container {
 	pod := &d.Spec.Template.Spec
-	return cmp.Or(containerOf(pod, "speaker"), &pod.Containers[0])
+	return cmp.Or(findContainer(pod, "speaker"), &pod.Containers[0])
 }
 
 // speakerSetting returns a flag of MetalLB's speaker, or else the variable that is its default. Each may be "".
 func speakerSetting(d *appsv1.DaemonSet, flag, variable string) string {
-	speaker := speakerOf(d)
+	speaker := speakerContainer(d)
 	value, _ := ContainerFlag(speaker, flag)
 	for _, v := range speaker.Env {
 		if v.Name == variable {
@@ -43,16 +43,16 @@ func bgpMode(d *appsv1.DaemonSet) string {
 	return cmp.Or(speakerSetting(d, "", "METALLB_BGP_TYPE"), nativeMode)
 }
 
-// ownSpeakers returns the speakers whose place the agents would take.
-func (c *Cluster) ownSpeakers() []*appsv1.DaemonSet {
-	return slices.DeleteFunc(c.speakers(), func(d *appsv1.DaemonSet) bool { return d.Namespace != c.PoolNamespace() })
+// replaceableSpeakers returns the speakers whose place the agents would take.
+func (c *Cluster) replaceableSpeakers() []*appsv1.DaemonSet {
+	return slices.DeleteFunc(c.metalLBSpeakers(), func(d *appsv1.DaemonSet) bool { return d.Namespace != c.PoolNamespace() })
 }
 
-// frrDaemons returns the DaemonSets of frr-k8s that hold the sessions of the speakers.
-func (c *Cluster) frrDaemons() []*appsv1.DaemonSet {
-	return where(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
+// frrK8sDaemonSets returns the DaemonSets of frr-k8s that hold the sessions of the speakers.
+func (c *Cluster) frrK8sDaemonSets() []*appsv1.DaemonSet {
+	return filterItems(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		return d.Spec.Template.Labels["app.kubernetes.io/component"] == frrK8sMode &&
-			slices.ContainsFunc(c.ownSpeakers(), func(s *appsv1.DaemonSet) bool {
+			slices.ContainsFunc(c.replaceableSpeakers(), func(s *appsv1.DaemonSet) bool {
 				return bgpMode(s) == frrK8sMode &&
 					d.Namespace == cmp.Or(speakerSetting(s, "frrk8s-namespace", "FRRK8S_NAMESPACE"), s.Namespace)
 			})
@@ -62,7 +62,7 @@ func (c *Cluster) frrDaemons() []*appsv1.DaemonSet {
 // MetalLBWorkloads returns the workloads of the MetalLB in the namespace of the pools, also stopped ones: its speakers
 // with frr-k8s, and its controller.
 func (c *Cluster) MetalLBWorkloads() (sets []*appsv1.DaemonSet, controllers []*appsv1.Deployment) {
-	return append(c.ownSpeakers(), c.frrDaemons()...), where(c.Deployments, func(d *appsv1.Deployment) bool {
+	return append(c.replaceableSpeakers(), c.frrK8sDaemonSets()...), filterItems(c.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Namespace == c.PoolNamespace() && source.HasMetalLBLabel(d.Spec.Template.Labels)
 	})
 }

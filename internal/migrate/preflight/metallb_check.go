@@ -13,12 +13,12 @@ import (
 	"minato/internal/model"
 )
 
-// frrExtras is the ConfigMap whose text MetalLB appends to the configuration of FRR.
-const frrExtras = "bgpextras"
+// frrExtrasConfigMap is the ConfigMap whose text MetalLB appends to the configuration of FRR.
+const frrExtrasConfigMap = "bgpextras"
 
-// checkBalancerSwitch reports what the switch from a running MetalLB changes.
-func checkBalancerSwitch(c *checker) {
-	speakers := slices.DeleteFunc(c.ownSpeakers(), IsStopped)
+// checkMetalLBSwitch reports what the switch from a running MetalLB changes.
+func checkMetalLBSwitch(c *checker) {
+	speakers := slices.DeleteFunc(c.replaceableSpeakers(), IsStopped)
 	if len(speakers) == 0 {
 		return
 	}
@@ -32,122 +32,122 @@ func checkBalancerSwitch(c *checker) {
 		return
 	}
 
-	l := c.LoadBalancers.LoadBalancing
-	for _, n := range l.Notes {
+	config := c.LoadBalancers.LoadBalancing
+	for _, n := range config.Notes {
 		switch n.Reason {
 		case model.InvalidConfig:
-			c.add(Blocks, LoadBalancer, "config", n.String(), "correct the object; minato would ignore it")
+			c.addFinding(Blocks, LoadBalancer, "config", n.String(), "correct the object; minato would ignore it")
 		case model.NotServed:
-			c.add(Differs, LoadBalancer, "config", n.String(), "")
+			c.addFinding(Differs, LoadBalancer, "config", n.String(), "")
 		}
 	}
 
 	plan := announce.New(c.LoadBalancers)
 	addresses := plan.Announcements()
-	var lost []string
+	var outsidePools []string
 	for _, a := range addresses {
 		if a.Reason == announce.NoPool &&
 			c.LoadBalancers.Service(a.Services[0]).LoadBalancer.StatusAuthor == model.AuthorMetalLB {
-			lost = append(lost, describe(a))
+			outsidePools = append(outsidePools, describeAddress(a))
 		}
 	}
 
-	c.addFor(lost, Blocks, LoadBalancer, "config", "these addresses are in no pool that minato reads: %s",
+	c.addFindingFor(outsidePools, Blocks, LoadBalancer, "config", "these addresses are in no pool that minato reads: %s",
 		"create an IPAddressPool and an advertisement for them")
-	speaks := map[string]bool{}
+	hasSpeaker := map[string]bool{}
 	for _, n := range c.Nodes {
-		speaks[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return SchedulesOnNode(d, &n) })
+		hasSpeaker[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return SchedulesOnNode(d, &n) })
 	}
 
-	compareWithMetalLB(c, speakers[0], plan, speaks)
-	if len(l.Peers) > 0 {
-		checkPeers(c, speakers, speaks)
-		checkRoutes(c, speakers, speaks, addresses)
+	compareWithMetalLB(c, speakers[0], plan, hasSpeaker)
+	if len(config.Peers) > 0 {
+		checkPeers(c, speakers, hasSpeaker)
+		checkRoutes(c, speakers, hasSpeaker, addresses)
 	}
 }
 
-func describe(a *announce.Announcement) string {
+func describeAddress(a *announce.Announcement) string {
 	return a.Addr.String() + " (" + a.Services[0].String() + ")"
 }
 
 func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 	if owner := metav1.GetControllerOf(d); owner != nil {
-		c.add(Blocks, LoadBalancer, "managed",
-			"the operator of "+owner.Kind+" "+owner.Name+" would start "+nameOf(d)+" again",
+		c.addFinding(Blocks, LoadBalancer, "managed",
+			"the operator of "+owner.Kind+" "+owner.Name+" would start "+namespacedName(d)+" again",
 			"scale the operator to 0, and switch with --force")
 	}
 
-	if bgpMode(d) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, frrExtras)["extras"]) != "" {
-		c.add(Blocks, LoadBalancer, "frr", "minato has no FRR, so the configuration in ConfigMap "+d.Namespace+"/"+frrExtras+
+	if bgpMode(d) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, frrExtrasConfigMap)["extras"]) != "" {
+		c.addFinding(Blocks, LoadBalancer, "frr", "minato has no FRR, so the configuration in ConfigMap "+d.Namespace+"/"+frrExtrasConfigMap+
 			" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")
 	}
 
-	excluded := where(c.Nodes, func(n *corev1.Node) bool {
+	excluded := filterItems(c.Nodes, func(n *corev1.Node) bool {
 		_, found := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return found
 	})
 	if ignoresExclusion(d) && len(excluded) > 0 && len(excluded) < len(c.Nodes) {
-		c.add(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
-			", and minato does not", c.howToUnexclude())
+		c.addFinding(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
+			", and minato does not", c.removeExclusionAdvice())
 	}
 }
 
 // checkFRRConfigurations finds those that no speaker has written. frr-k8s stops with the speakers.
 func checkFRRConfigurations(c *checker) {
-	var own []string
+	var userDefined []string
 	for _, o := range c.CustomObjects[frrConfigurations] {
 		node, _, _ := unstructured.NestedString(o.Object, "spec", "nodeSelector", "matchLabels", corev1.LabelHostname)
 		if node == "" || !strings.HasPrefix(o.GetName(), "metallb-") {
-			own = append(own, nameOf(&o))
+			userDefined = append(userDefined, namespacedName(&o))
 		}
 	}
-	if len(own) > 0 && len(c.frrDaemons()) > 0 {
-		c.add(Blocks, LoadBalancer, "frr", "frr-k8s stops with MetalLB, so the sessions and routes of these "+
-			"FRRConfigurations would be lost: "+AbbreviateList(own), "do without them and delete them, or keep MetalLB")
+	if len(userDefined) > 0 && len(c.frrK8sDaemonSets()) > 0 {
+		c.addFinding(Blocks, LoadBalancer, "frr", "frr-k8s stops with MetalLB, so the sessions and routes of these "+
+			"FRRConfigurations would be lost: "+AbbreviateList(userDefined), "do without them and delete them, or keep MetalLB")
 	}
 }
 
-func checkPeers(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool) {
-	l := c.LoadBalancers.LoadBalancing
-	var internal, restarting, added []string
-	for _, p := range l.Peers {
-		unset := func(ad model.BGPAdvertisement) bool { return ad.AppliesToPeer(p.Name) && ad.LocalPref == 0 }
+func checkPeers(c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]bool) {
+	config := c.LoadBalancers.LoadBalancing
+	var defaultPrefPeers, gracefulPeers, newBGPNodes []string
+	for _, p := range config.Peers {
+		lacksLocalPref := func(ad model.BGPAdvertisement) bool { return ad.AppliesToPeer(p.Name) && ad.LocalPref == 0 }
 		if p.Session.IsIBGP() &&
-			slices.ContainsFunc(l.Pools, func(pool model.Pool) bool { return slices.ContainsFunc(pool.BGP, unset) }) {
-			internal = append(internal, p.Name)
+			slices.ContainsFunc(config.Pools, func(pool model.Pool) bool { return slices.ContainsFunc(pool.BGP, lacksLocalPref) }) {
+			defaultPrefPeers = append(defaultPrefPeers, p.Name)
 		}
 		if p.Session.GracefulRestart {
-			restarting = append(restarting, p.Name)
+			gracefulPeers = append(gracefulPeers, p.Name)
 		}
 	}
 
 	for _, n := range c.Nodes {
-		if NeedsProxy(&n) && len(announce.NodeBGPPeers(c.LoadBalancers, n.Name)) > 0 && !speaks[n.Name] {
-			added = append(added, n.Name)
+		if NeedsProxy(&n) && len(announce.NodeBGPPeers(c.LoadBalancers, n.Name)) > 0 && !hasSpeaker[n.Name] {
+			newBGPNodes = append(newBGPNodes, n.Name)
 		}
 	}
 
-	if len(internal) > 0 && bgpMode(speakers[0]) == nativeMode {
-		c.add(Differs, LoadBalancer, "local-pref", "without localPref, MetalLB's native speaker sends the local preference "+
-			"0, and minato 100, to the iBGP peers "+AbbreviateList(internal)+
+	if len(defaultPrefPeers) > 0 && bgpMode(speakers[0]) == nativeMode {
+		c.addFinding(Differs, LoadBalancer, "local-pref", "without localPref, MetalLB's native speaker sends the local preference "+
+			"0, and minato 100, to the iBGP peers "+AbbreviateList(defaultPrefPeers)+
 			". During the migration, they prefer the nodes that have "+
 			"been migrated",
 			"set localPref in the BGPAdvertisements first")
 	}
 
-	c.addFor(restarting, Note, LoadBalancer, "graceful-restart", "with graceful restart, the peers %s may keep the "+
+	c.addFindingFor(gracefulPeers, Note, LoadBalancer, "graceful-restart", "with graceful restart, the peers %s may keep the "+
 		"routes of a node while its session is handed over. The node keeps forwarding, but a route in the router's table "+
 		"does not show that the new session works", "")
-	c.addFor(added, Differs, LoadBalancer, "nodes", "these nodes have no speaker, but their agents will open BGP "+
+	c.addFindingFor(newBGPNodes, Differs, LoadBalancer, "nodes", "these nodes have no speaker, but their agents will open BGP "+
 		"sessions: %s", "to prevent that, set nodeSelectors in the BGPPeers")
 }
 
-func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool, addresses []*announce.Announcement) {
-	var single, layer2 []string
+func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]bool, addresses []*announce.Announcement) {
+	var singlePath, layer2 []string
 	for _, a := range addresses {
 		paths := 0
 		for _, n := range c.Nodes {
-			if speaks[n.Name] && len(a.Routes(n.Name)) > 0 {
+			if hasSpeaker[n.Name] && len(a.Routes(n.Name)) > 0 {
 				paths++
 				if paths > 1 {
 					break
@@ -156,26 +156,26 @@ func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]boo
 		}
 
 		if paths == 1 {
-			single = append(single, describe(a))
+			singlePath = append(singlePath, describeAddress(a))
 		}
 		if a.UsesLayer2() {
-			layer2 = append(layer2, describe(a))
+			layer2 = append(layer2, describeAddress(a))
 		}
 	}
 
-	c.add(Differs, LoadBalancer, "ecmp", "the routers lose the path through each node for some seconds. They then send "+
+	c.addFinding(Differs, LoadBalancer, "ecmp", "the routers lose the path through each node for some seconds. They then send "+
 		"open connections to other nodes, which breaks them",
 		"migrate when traffic is low; resilient hashing in the routers preserves the connections of the other nodes")
-	c.addFor(single, Differs, LoadBalancer, "single-path",
+	c.addFindingFor(singlePath, Differs, LoadBalancer, "single-path",
 		"only one node advertises these addresses, so they have no route for some seconds while that node is migrated: %s",
 		"with externalTrafficPolicy Local, run their pods on two nodes")
 	switch {
 	case len(layer2) == 0:
 	case slices.ContainsFunc(speakers, lacksMemberlist):
-		c.add(Blocks, LoadBalancer, "layer2", "MetalLB runs without memberlist, so it would not notice that a speaker has "+
+		c.addFinding(Blocks, LoadBalancer, "layer2", "MetalLB runs without memberlist, so it would not notice that a speaker has "+
 			"left, and these addresses could stay unannounced: "+AbbreviateList(layer2), "turn memberlist on in MetalLB")
 	default:
-		c.add(Differs, LoadBalancer, "layer2", "these layer 2 addresses stay announced, but can move to another node during "+
+		c.addFinding(Differs, LoadBalancer, "layer2", "these layer 2 addresses stay announced, but can move to another node during "+
 			"the migration, which breaks open connections: "+AbbreviateList(layer2), "")
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"minato/internal/sys/version"
 )
 
-// releaseOf returns the release of a speaker, such as v0.14.9; empty if neither its image nor its labels tell.
-func releaseOf(d *appsv1.DaemonSet) string {
-	image, _, _ := strings.Cut(speakerOf(d).Image, "@")
+// speakerVersion returns the release of a speaker, such as v0.14.9; empty if neither its image nor its labels tell.
+func speakerVersion(d *appsv1.DaemonSet) string {
+	image, _, _ := strings.Cut(speakerContainer(d).Image, "@")
 	_, tag, _ := strings.Cut(path.Base(image), ":")
 	for _, release := range []string{tag, d.Labels["app.kubernetes.io/version"]} {
 		if version.IsOlder(release, "1.0") {
@@ -29,20 +29,20 @@ func releaseOf(d *appsv1.DaemonSet) string {
 	return ""
 }
 
-// asSpeakerReads returns a snapshot with which minato would plan what a speaker announces today. An unknown release may
+// snapshotForSpeaker returns a snapshot with which minato would plan what a speaker announces today. An unknown release may
 // be an old one.
-func asSpeakerReads(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
-	release := releaseOf(d)
-	l := *s.LoadBalancing
+func snapshotForSpeaker(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
+	release := speakerVersion(d)
+	config := *s.LoadBalancing
 	if bgpMode(d) != nativeMode && (release == "" || version.IsOlder(release, "0.15")) {
-		l.Peers = slices.Clone(l.Peers)
-		for i := range l.Peers {
-			l.Peers[i].Session.DualStack = l.Peers[i].Session.DualStack || !l.Peers[i].DisableMP
+		config.Peers = slices.Clone(config.Peers)
+		for i := range config.Peers {
+			config.Peers[i].Session.DualStack = config.Peers[i].Session.DualStack || !config.Peers[i].DisableMP
 		}
 	}
 
 	return s.Edit(func(e *model.Editor) {
-		e.SetLoadBalancing(&l)
+		e.SetLoadBalancing(&config)
 		for n := range s.Nodes() {
 			if n.NoLoadBalancers && ignoresExclusion(d) {
 				included := *n
@@ -55,7 +55,7 @@ func asSpeakerReads(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
 
 // ignoresExclusion reports whether a speaker announces from nodes that are excluded from load balancers.
 func ignoresExclusion(d *appsv1.DaemonSet) bool {
-	return speakerSetting(d, "ignore-exclude-lb", "") == "true" || version.IsOlder(releaseOf(d), "0.14")
+	return speakerSetting(d, "ignore-exclude-lb", "") == "true" || version.IsOlder(speakerVersion(d), "0.14")
 }
 
 // peerRoute is a route as a peer has it, from whichever node.
@@ -64,83 +64,83 @@ type peerRoute struct {
 	prefix netip.Prefix
 }
 
-// routesOf returns the routes that some nodes advertise for an address. With whole, an aggregate has the length that
+// advertisedRoutes returns the routes that some nodes advertise for an address. With whole, an aggregate has the length that
 // its advertisement says, as in MetalLB.
-func routesOf(a *announce.Announcement, nodes []string, whole bool) map[peerRoute]bool {
-	all := map[peerRoute]bool{}
+func advertisedRoutes(a *announce.Announcement, nodes []string, fullAggregate bool) map[peerRoute]bool {
+	routes := map[peerRoute]bool{}
 	for _, node := range nodes {
 		for _, r := range a.Routes(node) {
 			length := r.Advertisement.Length4
-			if whole {
+			if fullAggregate {
 				if a.Addr.Is6() {
 					length = r.Advertisement.Length6
 				}
 				r.Prefix = netip.PrefixFrom(a.Addr, length).Masked()
 			}
-			all[peerRoute{r.Peer, r.Prefix}] = true
+			routes[peerRoute{r.Peer, r.Prefix}] = true
 		}
 	}
-	return all
+	return routes
 }
 
-// comparison finds what MetalLB has in force today, and minato would not.
-type comparison struct {
+// metalLBComparison finds what MetalLB has in force today, and minato would not.
+type metalLBComparison struct {
 	*checker
-	after    *announce.Plan
-	nodes    []string
-	findings map[[2]string][]string // the names for each text and advice
+	after          *announce.Plan
+	nodes          []string
+	namesByFinding map[[2]string][]string // the names for each text and advice
 }
 
-func (c comparison) lose(name, text, advice string) {
-	if key := [2]string{text, advice}; !slices.Contains(c.findings[key], name) {
-		c.findings[key] = append(c.findings[key], name)
+func (c metalLBComparison) recordLoss(name, text, advice string) {
+	if key := [2]string{text, advice}; !slices.Contains(c.namesByFinding[key], name) {
+		c.namesByFinding[key] = append(c.namesByFinding[key], name)
 	}
 }
 
 // compareWithMetalLB blocks the switch for each address and each route that it would change.
-func compareWithMetalLB(all *checker, speaker *appsv1.DaemonSet, after *announce.Plan, speaks map[string]bool) {
-	c := comparison{all, after, slices.Sorted(maps.Keys(speaks)), map[[2]string][]string{}}
+func compareWithMetalLB(parent *checker, speaker *appsv1.DaemonSet, after *announce.Plan, hasSpeaker map[string]bool) {
+	c := metalLBComparison{parent, after, slices.Sorted(maps.Keys(hasSpeaker)), map[[2]string][]string{}}
 	c.compareAddresses()
-	speaking := slices.DeleteFunc(slices.Clone(c.nodes), func(node string) bool { return !speaks[node] })
-	for _, before := range announce.New(asSpeakerReads(c.LoadBalancers, speaker)).Announcements() {
-		c.compareAnnouncement(before, speaking, cmp.Or(releaseOf(speaker), "of an unknown release"))
+	speakerNodes := slices.DeleteFunc(slices.Clone(c.nodes), func(node string) bool { return !hasSpeaker[node] })
+	for _, before := range announce.New(snapshotForSpeaker(c.LoadBalancers, speaker)).Announcements() {
+		c.compareAnnouncement(before, speakerNodes, cmp.Or(speakerVersion(speaker), "of an unknown release"))
 	}
 
-	if len(c.findings) == 0 {
+	if len(c.namesByFinding) == 0 {
 		c.compareStatuses()
 	}
 
-	for _, key := range slices.SortedFunc(maps.Keys(c.findings), func(a, b [2]string) int {
+	for _, key := range slices.SortedFunc(maps.Keys(c.namesByFinding), func(a, b [2]string) int {
 		return cmp.Compare(a[0], b[0])
 	}) {
-		c.addFor(c.findings[key], Blocks, LoadBalancer, "changes", key[0], key[1])
+		c.addFindingFor(c.namesByFinding[key], Blocks, LoadBalancer, "changes", key[0], key[1])
 	}
 }
 
-func (c comparison) compareAddresses() {
+func (c metalLBComparison) compareAddresses() {
 	plan := ipam.Allocate(c.LoadBalancers, nil)
 	if plan == nil {
 		return
 	}
 	for _, d := range plan.Decisions {
-		for _, had := range d.PreviousAddrs {
-			if a := c.after.Lookup(had); !slices.Contains(d.Addrs, had) && a != nil && a.Reason != announce.NoPool {
-				c.lose(had.String()+" ("+d.Service.String()+": "+d.ReleaseReason+")", "these Services would lose an address: %s",
+		for _, addr := range d.PreviousAddrs {
+			if a := c.after.Lookup(addr); !slices.Contains(d.Addrs, addr) && a != nil && a.Reason != announce.NoPool {
+				c.recordLoss(addr.String()+" ("+d.Service.String()+": "+d.ReleaseReason+")", "these Services would lose an address: %s",
 					"change the Service or its pool, so that the address fits both")
 			}
 		}
 	}
 }
 
-func (c comparison) compareAnnouncement(before *announce.Announcement, speaking []string, release string) {
+func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, speakerNodes []string, release string) {
 	after := c.after.Lookup(before.Addr)
 	if before.Node != "" && after.Node == "" {
-		c.lose(describe(before), "no node would announce these addresses on the LAN any more: %s", c.howToUnexclude())
+		c.recordLoss(describeAddress(before), "no node would announce these addresses on the LAN any more: %s", c.removeExclusionAdvice())
 	}
 
-	kept := routesOf(after, c.nodes, false)
-	planned := routesOf(after, c.nodes, true)
-	for _, r := range slices.SortedFunc(maps.Keys(routesOf(before, speaking, true)), func(a, b peerRoute) int {
+	kept := advertisedRoutes(after, c.nodes, false)
+	planned := advertisedRoutes(after, c.nodes, true)
+	for _, r := range slices.SortedFunc(maps.Keys(advertisedRoutes(before, speakerNodes, true)), func(a, b peerRoute) int {
 		return cmp.Or(cmp.Compare(a.peer, b.peer), a.prefix.Bits()-b.prefix.Bits())
 	}) {
 		name := r.prefix.String() + " to peer " + r.peer
@@ -148,21 +148,21 @@ func (c comparison) compareAnnouncement(before *announce.Announcement, speaking 
 		switch {
 		case kept[r]:
 		case planned[r]:
-			c.lose(name, "minato would advertise longer prefixes for these routes, which reach beyond their pool: %s",
+			c.recordLoss(name, "minato would advertise longer prefixes for these routes, which reach beyond their pool: %s",
 				"make sure that the routers accept them, and switch with --force")
 		case !slices.ContainsFunc(c.LoadBalancers.LoadBalancing.Peers, carries):
-			c.lose(name, "MetalLB "+release+" sends these routes over a session of the other IP family, and minato "+
+			c.recordLoss(name, "MetalLB "+release+" sends these routes over a session of the other IP family, and minato "+
 				"would not: %s", "set dualStackAddressFamily in these BGPPeers, which needs the CRDs of MetalLB v0.15 or of "+
 				"minato; if the routers do not use these routes, set disableMP")
 		default:
-			c.lose(name, "no node would advertise these routes any more: %s", c.howToUnexclude())
+			c.recordLoss(name, "no node would advertise these routes any more: %s", c.removeExclusionAdvice())
 		}
 	}
 }
 
 // compareStatuses takes MetalLB's own word for what it announces, which also covers differences that are not known
 // here.
-func (c comparison) compareStatuses() {
+func (c metalLBComparison) compareStatuses() {
 	const advice = "`minato explain ADDRESS:PORT --from lan` says why; if the status object is outdated, delete it"
 	for _, kind := range []string{layer2Statuses, bgpStatuses} {
 		for _, o := range c.CustomObjects[kind] {
@@ -197,10 +197,10 @@ func (c comparison) compareStatuses() {
 			switch {
 			case idle:
 			case kind == layer2Statuses && !onLAN:
-				c.lose(s.Name.String(), "MetalLB says that it announces these Services on the LAN, and minato would not: %s",
+				c.recordLoss(s.Name.String(), "MetalLB says that it announces these Services on the LAN, and minato would not: %s",
 					advice)
 			case len(peers) > 0:
-				c.lose(s.Name.String()+" from "+field("node")+" to "+strings.Join(peers, " and "),
+				c.recordLoss(s.Name.String()+" from "+field("node")+" to "+strings.Join(peers, " and "),
 					"MetalLB says that it advertises these Services, and minato would not: %s", advice)
 			}
 		}

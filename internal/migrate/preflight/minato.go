@@ -15,21 +15,21 @@ const TopicUnfinished = "unfinished"
 
 // NonProxyComponents returns the components, apart from the proxy, on which the cluster depends in the agents.
 func (c *Cluster) NonProxyComponents(agents *appsv1.DaemonSet) []Component {
-	return slices.DeleteFunc(c.AgentComponents(agents), func(job Component) bool {
-		switch job {
+	return slices.DeleteFunc(c.AgentComponents(agents), func(component Component) bool {
+		switch component {
 		case DNS:
 			return !slices.ContainsFunc(c.DNSServices(), SelectsAgents)
 		case LoadBalancer:
-			return c.knowsAll() && len(where(c.Nodes, IsNodeTakenOver)) == 0 &&
-				(!c.hasPools() || slices.ContainsFunc(c.speakers(), c.yieldsTo))
+			return c.isFullyRead() && len(filterItems(c.Nodes, IsNodeTakenOver)) == 0 &&
+				(!c.hasPools() || slices.ContainsFunc(c.metalLBSpeakers(), c.agentsYieldTo))
 		case Ingress:
-			return c.knowsAll() && len(c.Ingresses) == 0
+			return c.isFullyRead() && len(c.Ingresses) == 0
 		}
 		return true
 	})
 }
 
-func (c *Cluster) knowsAll() bool { return len(c.ReadErrors) == 0 }
+func (c *Cluster) isFullyRead() bool { return len(c.ReadErrors) == 0 }
 
 // AgentsServeProxy reports whether the agents are set up to forward Services now.
 func (c *Cluster) AgentsServeProxy(agents *appsv1.DaemonSet) bool {
@@ -41,15 +41,15 @@ func (c *Cluster) AgentsServeProxy(agents *appsv1.DaemonSet) bool {
 func checkMinato(c *checker) {
 	agents := c.Agents()
 	for _, d := range agents {
-		for _, job := range c.AgentComponents(d) {
-			if (job == Proxy && (c.AgentsServeProxy(d) || IsStopped(d))) || slices.Contains(c.NonProxyComponents(d), job) {
-				c.program(job, AgentName, "DaemonSet "+nameOf(d), daemonSetState(d))
+		for _, component := range c.AgentComponents(d) {
+			if (component == Proxy && (c.AgentsServeProxy(d) || IsStopped(d))) || slices.Contains(c.NonProxyComponents(d), component) {
+				c.addImplementation(component, AgentName, "DaemonSet "+namespacedName(d), daemonSetState(d))
 			}
 		}
 	}
 
 	if len(agents) > 1 {
-		c.add(Blocks, Proxy, "installations", "minato is installed twice: "+nameOf(agents[0])+" and "+nameOf(agents[1]),
+		c.addFinding(Blocks, Proxy, "installations", "minato is installed twice: "+namespacedName(agents[0])+" and "+namespacedName(agents[1]),
 			"remove one of them")
 	}
 
@@ -58,13 +58,13 @@ func checkMinato(c *checker) {
 		if !c.MinatoServesDNS() {
 			state += ", gets no queries"
 		}
-		c.program(DNS, DNSName, "Deployment "+nameOf(d), state)
+		c.addImplementation(DNS, DNSName, "Deployment "+namespacedName(d), state)
 	}
 
 	for _, component := range []Component{Proxy, DNS, LoadBalancer, Ingress} {
 		checkPods(c, component)
-		if command := c.ConfigMaps.unfinished(component); command != "" {
-			c.add(Differs, component, TopicUnfinished, "a migration is in progress, or was interrupted",
+		if command := c.ConfigMaps.resumeCommand(component); command != "" {
+			c.addFinding(Differs, component, TopicUnfinished, "a migration is in progress, or was interrupted",
 				"finish it with `"+command+"`")
 		}
 	}
@@ -84,8 +84,8 @@ func MigrateCommand(direction string, components []Component, classes []string) 
 	return command
 }
 
-// unfinished returns the command that continues an interrupted move of a component, or "".
-func (m ConfigMaps) unfinished(component Component) string {
+// resumeCommand returns the command that continues an interrupted move of a component, or "".
+func (m ConfigMaps) resumeCommand(component Component) string {
 	journal := m.Data(SystemNamespace, JournalName)
 	for _, key := range slices.Sorted(maps.Keys(journal)) {
 		entry := struct {
@@ -100,22 +100,22 @@ func (m ConfigMaps) unfinished(component Component) string {
 	return ""
 }
 
-// next returns the command that takes the cluster a step further.
-func (c *checker) next(g *guide) string {
-	var open []Component
-	if AnyRunning(c.KubeProxies()) || g.switches(Proxy) {
-		open = append(open, Proxy)
+// nextCommand returns the command that takes the cluster a step further.
+func (c *checker) nextCommand(g *migrationPlan) string {
+	var pending []Component
+	if AnyRunning(c.KubeProxies()) || g.willSwitch(Proxy) {
+		pending = append(pending, Proxy)
 	}
-	if c.dnsIsOpen() {
-		open = append(open, DNS)
+	if c.needsDNSSwitch() {
+		pending = append(pending, DNS)
 	}
-	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).pending) {
-		open = append(open, Ingress)
+	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).isPending) {
+		pending = append(pending, Ingress)
 	}
 
-	open = slices.DeleteFunc(open, func(job Component) bool { return slices.Contains(c.report.Blocked, job) })
+	pending = slices.DeleteFunc(pending, func(job Component) bool { return slices.Contains(c.report.Blocked, job) })
 	for _, job := range []Component{Ingress, LoadBalancer, DNS, Proxy} {
-		command := c.ConfigMaps.unfinished(job)
+		command := c.ConfigMaps.resumeCommand(job)
 		named := func(blocked Component) bool { return strings.Contains(command, string(blocked)) }
 		switch {
 		case strings.Contains(command, "--switch") && slices.ContainsFunc(c.report.Blocked, named):
@@ -126,12 +126,12 @@ func (c *checker) next(g *guide) string {
 	}
 
 	switch {
-	case !c.installed():
+	case !c.isInstalled():
 		return "install minato with the steps of this report"
 	case len(g.beforeSwitch) > 0:
 		return "continue with the steps of this report"
-	case len(open) == 0:
+	case len(pending) == 0:
 		return ""
 	}
-	return "minato migrate cluster --switch " + JoinComponents(open, ",")
+	return "minato migrate cluster --switch " + JoinComponents(pending, ",")
 }

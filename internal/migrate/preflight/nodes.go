@@ -2,8 +2,8 @@ package preflight
 
 import "minato/internal/sys/version"
 
-// version returns that of the first kubelet, or "".
-func (c *Cluster) version() string {
+// kubeletVersion returns that of the first kubelet, or "".
+func (c *Cluster) kubeletVersion() string {
 	if len(c.Nodes) == 0 {
 		return ""
 	}
@@ -11,27 +11,27 @@ func (c *Cluster) version() string {
 }
 
 func checkNodes(c *checker) {
-	var old, down, foreign []string
+	var oldKernel, notReady, unsupported []string
 	for _, n := range c.Nodes {
 		if !NeedsProxy(&n) {
-			foreign = append(foreign, n.Name)
+			unsupported = append(unsupported, n.Name)
 			continue
 		}
 		kernel := n.Status.NodeInfo.KernelVersion
 		if version.IsOlder(kernel, version.MinimumKernel) {
-			old = append(old, n.Name+" ("+kernel+")")
+			oldKernel = append(oldKernel, n.Name+" ("+kernel+")")
 		}
 		if !IsNodeReady(&n) {
-			down = append(down, n.Name)
+			notReady = append(notReady, n.Name)
 		}
 	}
 
-	c.addFor(old, Blocks, Proxy, "kernel",
+	c.addFindingFor(oldKernel, Blocks, Proxy, "kernel",
 		"minato needs Linux "+version.MinimumKernel+" or later, but these nodes have an older one: %s",
 		"upgrade their kernels")
-	c.addFor(down, Blocks, Proxy, "not-ready", "kube-proxy's rules cannot be removed from nodes that are not Ready: %s",
+	c.addFindingFor(notReady, Blocks, Proxy, "not-ready", "kube-proxy's rules cannot be removed from nodes that are not Ready: %s",
 		"repair or delete these nodes")
-	c.addFor(foreign, Differs, Proxy, "other-nodes",
+	c.addFindingFor(unsupported, Differs, Proxy, "other-nodes",
 		"Windows and virtual nodes get no agent, and keep their own proxy: %s", "")
 }
 
@@ -39,7 +39,7 @@ func checkFirewall(c *checker) {
 	if len(c.report.Values.Agent.Components) == 0 {
 		return
 	}
-	c.add(Note, AllComponents, "firewall",
+	c.addFinding(Note, AllComponents, "firewall",
 		"firewalls cannot be seen from here. Agents send heartbeats to UDP port 10262 of the "+
 			"other nodes; the proxy and DNS need no other new port",
 		"open it between the nodes, or a dead node is avoided only when it becomes NotReady")

@@ -16,61 +16,61 @@ import (
 // packets.
 type otherProxy struct {
 	name, setting string
-	pods          *appsv1.DaemonSet
+	daemonSet     *appsv1.DaemonSet
 }
 
 func checkOtherProxies(c *checker) {
-	others := otherProxies(c.Cluster)
+	others := findOtherProxies(c.Cluster)
 	for _, o := range others {
-		c.program(Proxy, o.name, "DaemonSet "+nameOf(o.pods), readiness(o.pods))
-		c.block(never, Proxy, "other-proxy", o.name+" forwards Services itself ("+o.setting+")", withoutProxy)
+		c.addImplementation(Proxy, o.name, "DaemonSet "+namespacedName(o.daemonSet), formatReadiness(o.daemonSet))
+		c.addBlocker(remedyNone, Proxy, "other-proxy", o.name+" forwards Services itself ("+o.setting+")", withoutProxyAdvice)
 	}
 
 	if len(others) == 0 {
 		return
 	}
 
-	c.add(Note, AllComponents, "needs-proxy",
+	c.addFinding(Note, AllComponents, "needs-proxy",
 		"alongside "+others[0].name+", minato serves DNS, Ingresses and Gateways. TCPRoutes, "+
 			"UDPRoutes, `minato flows` and the fast failover of Services need its own proxy", "see docs/migrate/cilium.md")
 	var routes []string
 	for _, o := range slices.Concat(c.CustomObjects[tcpRoutes], c.CustomObjects[udpRoutes]) {
-		routes = append(routes, o.GetKind()+" "+nameOf(&o))
+		routes = append(routes, o.GetKind()+" "+namespacedName(&o))
 	}
 
-	c.addFor(routes, Differs, Ingress, "needs-proxy", "without its proxy, minato cannot serve %s",
+	c.addFindingFor(routes, Differs, Ingress, "needs-proxy", "without its proxy, minato cannot serve %s",
 		"keep them on another Gateway controller, or replace them with Services of type LoadBalancer")
 }
 
-const withoutProxy = "keep it, and install minato without the component proxy"
+const withoutProxyAdvice = "keep it, and install minato without the component proxy"
 
-func otherProxies(c *Cluster) (all []otherProxy) {
-	replaces := func(name string, d *appsv1.DaemonSet, setting string) {
-		if !c.mayBeTenants(d) {
-			all = append(all, otherProxy{name, setting, d})
+func findOtherProxies(c *Cluster) (proxies []otherProxy) {
+	addProxy := func(name string, d *appsv1.DaemonSet, setting string) {
+		if !c.mayBelongToTenant(d) {
+			proxies = append(proxies, otherProxy{name, setting, d})
 		}
 	}
 
-	for _, d := range c.ciliums() {
+	for _, d := range c.ciliumDaemonSets() {
 		if c.ciliumReplacesProxy(d) {
-			replaces("Cilium", d, "kube-proxy-replacement: "+c.ciliumSetting(d, "kube-proxy-replacement"))
+			addProxy("Cilium", d, "kube-proxy-replacement: "+c.ciliumSetting(d, "kube-proxy-replacement"))
 		}
 	}
 
-	for _, d := range c.running("calico-node") {
-		if setting := c.CustomObjects.calicoBPF(containerOf(&d.Spec.Template.Spec, "calico-node")); setting != "" {
-			replaces("Calico", d, "eBPF mode, by "+setting)
+	for _, d := range c.daemonSetsRunning("calico-node") {
+		if setting := c.CustomObjects.calicoBPFSetting(findContainer(&d.Spec.Template.Spec, "calico-node")); setting != "" {
+			addProxy("Calico", d, "eBPF mode, by "+setting)
 		}
 	}
 
-	for _, d := range c.running("kube-router") {
-		if on, _ := ContainerFlag(containerOf(&d.Spec.Template.Spec, "kube-router"), "run-service-proxy"); on != "false" {
-			replaces("kube-router", d, "--run-service-proxy")
+	for _, d := range c.daemonSetsRunning("kube-router") {
+		if on, _ := ContainerFlag(findContainer(&d.Spec.Template.Spec, "kube-router"), "run-service-proxy"); on != "false" {
+			addProxy("kube-router", d, "--run-service-proxy")
 		}
 	}
 
-	for _, d := range c.running("antrea-agent") {
-		for _, name := range configMapsOf(&d.Spec.Template.Spec) {
+	for _, d := range c.daemonSetsRunning("antrea-agent") {
+		for _, name := range configMapVolumes(&d.Spec.Template.Spec) {
 			var config struct {
 				AntreaProxy struct {
 					ProxyAll bool `json:"proxyAll"`
@@ -78,32 +78,32 @@ func otherProxies(c *Cluster) (all []otherProxy) {
 			}
 			if yaml.Unmarshal([]byte(c.ConfigMaps.Data(d.Namespace, name)["antrea-agent.conf"]), &config) == nil &&
 				config.AntreaProxy.ProxyAll {
-				replaces("Antrea", d, "proxyAll: true")
+				addProxy("Antrea", d, "proxyAll: true")
 			}
 		}
 	}
 
-	for _, d := range where(c.DaemonSets, func(d *appsv1.DaemonSet) bool { return d.Name == "ovnkube-node" }) {
-		replaces("OVN-Kubernetes", d, "always")
+	for _, d := range filterItems(c.DaemonSets, func(d *appsv1.DaemonSet) bool { return d.Name == "ovnkube-node" }) {
+		addProxy("OVN-Kubernetes", d, "always")
 	}
-	return all
+	return proxies
 }
 
-// calicoBPF returns the setting that turns on Calico's eBPF mode, or "".
-func (all CustomObjects) calicoBPF(node *corev1.Container) string {
+// calicoBPFSetting returns the setting that turns on Calico's eBPF mode, or "".
+func (co CustomObjects) calicoBPFSetting(node *corev1.Container) string {
 	for _, v := range node.Env {
 		if strings.EqualFold(v.Name, "FELIX_BPFENABLED") && strings.EqualFold(v.Value, "true") {
 			return v.Name
 		}
 	}
 
-	for _, o := range all[felixConfigurations] {
+	for _, o := range co[felixConfigurations] {
 		if on, _, _ := unstructured.NestedBool(o.Object, "spec", "bpfEnabled"); on {
 			return "FelixConfiguration " + o.GetName()
 		}
 	}
 
-	for _, o := range all[calicoInstallations] {
+	for _, o := range co[calicoInstallations] {
 		if mode, _, _ := unstructured.NestedString(o.Object, "spec", "calicoNetwork", "linuxDataplane"); mode == "BPF" {
 			return "Installation " + o.GetName()
 		}
@@ -113,10 +113,10 @@ func (all CustomObjects) calicoBPF(node *corev1.Container) string {
 
 // checkFelix reports a Calico that uses nftables only because it sees the table of kube-proxy.
 func checkFelix(c *checker) {
-	for _, d := range c.running("calico-node") {
-		node := containerOf(&d.Spec.Template.Spec, "calico-node")
-		if strings.EqualFold(c.CustomObjects.felixMode(node), "Auto") && c.CustomObjects.calicoBPF(node) == "" {
-			c.add(Differs, Proxy, "calico-nftables", "Calico's nftablesMode is Auto, the default since 3.32. "+
+	for _, d := range c.daemonSetsRunning("calico-node") {
+		node := findContainer(&d.Spec.Template.Spec, "calico-node")
+		if strings.EqualFold(c.CustomObjects.felixNFTablesMode(node), "Auto") && c.CustomObjects.calicoBPFSetting(node) == "" {
+			c.addFinding(Differs, Proxy, "calico-nftables", "Calico's nftablesMode is Auto, the default since 3.32. "+
 				"So Felix restarts with iptables when the table of kube-proxy is gone",
 				"before the switch, set nftablesMode: Enabled in the FelixConfiguration default, "+
 					"and give its iptables* settings their nftables* names")
@@ -124,15 +124,15 @@ func checkFelix(c *checker) {
 	}
 }
 
-// felixMode returns Felix's setting nftablesMode. An image of unknown version counts as a new one.
-func (all CustomObjects) felixMode(node *corev1.Container) string {
+// felixNFTablesMode returns Felix's setting nftablesMode. An image of unknown version counts as a new one.
+func (co CustomObjects) felixNFTablesMode(node *corev1.Container) string {
 	for _, v := range node.Env {
 		if strings.EqualFold(v.Name, "FELIX_NFTABLESMODE") {
 			return v.Value
 		}
 	}
 
-	for _, o := range all[felixConfigurations] {
+	for _, o := range co[felixConfigurations] {
 		if mode, _, _ := unstructured.NestedString(o.Object, "spec", "nftablesMode"); mode != "" && o.GetName() == "default" {
 			return mode
 		}

@@ -17,28 +17,28 @@ const TopicPods = "pods"
 
 const ingressName, controllerName = "minato-ingress", "minato-controller"
 
-// podsOf returns the pods of one of minato's workloads, except those that have ended.
-func (all Pods) podsOf(workload string) []*corev1.Pod {
-	return where(all, func(p *corev1.Pod) bool {
+// forWorkload returns the pods of one of minato's workloads, except those that have ended.
+func (ps Pods) forWorkload(workload string) []*corev1.Pod {
+	return filterItems(ps, func(p *corev1.Pod) bool {
 		return p.Labels[NameLabel] == workload && p.Status.Phase != corev1.PodFailed
 	})
 }
 
-// stuck leaves out the pods that remain after an eviction or the shutdown of a node, since others have replaced them.
-func stuck(p *corev1.Pod) bool { return !kube.IsPodFinished(p) && kube.DiagnosePod(p).Stuck }
+// isPodStuck leaves out the pods that remain after an eviction or the shutdown of a node, since others have replaced them.
+func isPodStuck(p *corev1.Pod) bool { return !kube.IsPodFinished(p) && kube.DiagnosePod(p).Stuck }
 
-func runs(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !stuck(p) }
+func isPodRunning(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !isPodStuck(p) }
 
 // checkPods reports the first pod that cannot start. The others mostly have the same reason.
 func checkPods(c *checker, component Component) {
-	pods := c.MinatoPods.podsOf(map[Component]string{
+	pods := c.MinatoPods.forWorkload(map[Component]string{
 		Proxy:        AgentName,
 		DNS:          DNSName,
 		LoadBalancer: controllerName,
 		Ingress:      ingressName,
 	}[component])
-	if i := slices.IndexFunc(pods, stuck); i >= 0 {
-		c.add(Blocks, component, TopicPods, "pod "+nameOf(pods[i])+" cannot start: "+kube.DiagnosePod(pods[i]).Message,
+	if i := slices.IndexFunc(pods, isPodStuck); i >= 0 {
+		c.addFinding(Blocks, component, TopicPods, "pod "+namespacedName(pods[i])+" cannot start: "+kube.DiagnosePod(pods[i]).Message,
 			`correct the image or the settings; see docs/operate/troubleshooting.md`)
 	}
 }
@@ -46,19 +46,19 @@ func checkPods(c *checker, component Component) {
 // IsWorkloadDown reports whether the workload AgentName or DNSName is not installed, or has no pod that runs because
 // its pods cannot start.
 func (c *Cluster) IsWorkloadDown(workload string) bool {
-	pods := c.MinatoPods.podsOf(workload)
+	pods := c.MinatoPods.forWorkload(workload)
 	return (workload == AgentName && len(c.Agents()) == 0) || (workload == DNSName && c.MinatoDNS() == nil) ||
-		(slices.ContainsFunc(pods, stuck) && !slices.ContainsFunc(pods, runs))
+		(slices.ContainsFunc(pods, isPodStuck) && !slices.ContainsFunc(pods, isPodRunning))
 }
 
 // AgentsOnNode returns the pods of the agents on a node.
-func (all Pods) AgentsOnNode(node string) []*corev1.Pod {
-	return slices.DeleteFunc(all.podsOf(AgentName), func(p *corev1.Pod) bool { return p.Spec.NodeName != node })
+func (ps Pods) AgentsOnNode(node string) []*corev1.Pod {
+	return slices.DeleteFunc(ps.forWorkload(AgentName), func(p *corev1.Pod) bool { return p.Spec.NodeName != node })
 }
 
 // HasRunningAgent reports whether an agent runs on a node.
-func (all Pods) HasRunningAgent(node string) bool {
-	return slices.ContainsFunc(all.AgentsOnNode(node), runs)
+func (ps Pods) HasRunningAgent(node string) bool {
+	return slices.ContainsFunc(ps.AgentsOnNode(node), isPodRunning)
 }
 
 // AgentNeverStarted reports whether a node's first agent is still pending. A pod that is much younger than its
@@ -71,13 +71,13 @@ func (c *Cluster) AgentNeverStarted(node string) bool {
 		})
 }
 
-// ownDeployments returns the Deployments of minato.
-func ownDeployments(c *Cluster) []*appsv1.Deployment {
-	all := append(c.ingressDeployments(), c.own(controllerName)...)
+// minatoDeployments returns the Deployments of minato.
+func minatoDeployments(c *Cluster) []*appsv1.Deployment {
+	deployments := append(c.ingressDeployments(), c.minatoWorkloads(controllerName)...)
 	if d := c.MinatoDNS(); d != nil {
-		all = append(all, d)
+		deployments = append(deployments, d)
 	}
-	return all
+	return deployments
 }
 
 // lacksPods reports whether a DaemonSet has not created all pods of its template.
@@ -85,57 +85,57 @@ func lacksPods(d *appsv1.DaemonSet) bool {
 	return !IsStopped(d) && d.Status.UpdatedNumberScheduled < max(1, d.Status.DesiredNumberScheduled)
 }
 
-// refusal is a workload of minato whose pods the API refuses to create.
-type refusal struct {
+// rejectedWorkload is a workload of minato whose pods the API refuses to create.
+type rejectedWorkload struct {
 	component Component
 	report.Fault
 }
 
-// refusedPods finds these workloads. They have no pod that could show the cause.
-func refusedPods(c *Cluster) (all []refusal) {
+// findRejectedWorkloads finds these workloads. They have no pod that could show the cause.
+func findRejectedWorkloads(c *Cluster) (rejected []rejectedWorkload) {
 	for _, d := range c.Agents() {
-		events := where(c.FailedCreateEvents, func(e *corev1.Event) bool { return e.InvolvedObject.UID == d.UID })
+		events := filterItems(c.FailedCreateEvents, func(e *corev1.Event) bool { return e.InvolvedObject.UID == d.UID })
 		if lacksPods(d) && len(events) > 0 {
 			last := slices.MaxFunc(events, func(a, b *corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
-			all = append(all, refusal{Proxy, report.Fault{
-				Text:   "the API rejects the pods of DaemonSet " + nameOf(d) + ": " + last.Message,
-				Advice: admit(d.Namespace),
+			rejected = append(rejected, rejectedWorkload{Proxy, report.Fault{
+				Text:   "the API rejects the pods of DaemonSet " + namespacedName(d) + ": " + last.Message,
+				Advice: admissionAdvice(d.Namespace),
 			}})
 		}
 	}
 
-	for _, d := range ownDeployments(c) {
+	for _, d := range minatoDeployments(c) {
 		component := map[string]Component{DNSName: DNS, ingressName: Ingress}[d.Spec.Template.Labels[NameLabel]]
 		for _, condition := range d.Status.Conditions {
 			if condition.Type == appsv1.DeploymentReplicaFailure && condition.Status == corev1.ConditionTrue {
-				all = append(all, refusal{cmp.Or(component, LoadBalancer), report.Fault{
-					Text:   "the API rejects the pods of Deployment " + nameOf(d) + ": " + condition.Message,
-					Advice: admit(d.Namespace),
+				rejected = append(rejected, rejectedWorkload{cmp.Or(component, LoadBalancer), report.Fault{
+					Text:   "the API rejects the pods of Deployment " + namespacedName(d) + ": " + condition.Message,
+					Advice: admissionAdvice(d.Namespace),
 				}})
 			}
 		}
 	}
-	return all
+	return rejected
 }
 
-func admit(namespace string) string {
-	return "change the quota or the policy; for Pod Security, run `" + labelCommand(namespace) + "`"
+func admissionAdvice(namespace string) string {
+	return "change the quota or the policy; for Pod Security, run `" + labelPrivilegedCommand(namespace) + "`"
 }
 
-// own returns the workloads of minato's pods with a name. A switch gives them the traffic, so they count only in the
+// minatoWorkloads returns the workloads of minato's pods with a name. A switch gives them the traffic, so they count only in the
 // namespaces of administrators.
-func (w *Workloads) own(name string) []*appsv1.Deployment {
+func (w *Workloads) minatoWorkloads(name string) []*appsv1.Deployment {
 	trusted := []string{SystemNamespace, InstallNamespace}
 	for _, d := range w.Agents() {
 		trusted = append(trusted, d.Namespace)
 	}
-	all := where(w.Deployments, func(d *appsv1.Deployment) bool { return d.Spec.Template.Labels[NameLabel] == name })
-	for _, d := range where(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
+	workloads := filterItems(w.Deployments, func(d *appsv1.Deployment) bool { return d.Spec.Template.Labels[NameLabel] == name })
+	for _, d := range filterItems(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		return d.Spec.Template.Labels[NameLabel] == name
 	}) {
-		all = append(all, AsDeployment(d))
+		workloads = append(workloads, AsDeployment(d))
 	}
-	return slices.DeleteFunc(all, func(d *appsv1.Deployment) bool { return !slices.Contains(trusted, d.Namespace) })
+	return slices.DeleteFunc(workloads, func(d *appsv1.Deployment) bool { return !slices.Contains(trusted, d.Namespace) })
 }
 
 // AsDeployment describes a DaemonSet as a Deployment with a replica for each of its nodes. Its Kind stays DaemonSet.

@@ -56,13 +56,15 @@ func daemon(name, container string) string {
 	return object("apps/v1", "DaemonSet", "net", name,
 		"status: {currentNumberScheduled: 1}, spec: {template: {metadata: {labels: {app: metallb}}, "+
 			"spec: {hostNetwork: true, containers: [{name: "+container+"}]}}}") +
-		object("v1", "Pod", "net", name, admitted)
+		object("v1", "Pod", "net", name, convertWithSourceRanges)
 }
 
-const admitted = "spec: {hostNetwork: true}"
+const convertWithSourceRanges = "spec: {hostNetwork: true}"
 
 // ofTenant has the objects as a tenant can make them: Pod Security only warns about a template with hostNetwork.
-func ofTenant(objects string) string { return strings.ReplaceAll(objects, admitted, "spec: {}") }
+func ofTenant(objects string) string {
+	return strings.ReplaceAll(objects, convertWithSourceRanges, "spec: {}")
+}
 
 func serviceLB(service string) string {
 	return object("apps/v1", "DaemonSet", "kube-system", "svclb-"+service,

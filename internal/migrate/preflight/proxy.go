@@ -9,67 +9,67 @@ import (
 )
 
 func checkKubeProxy(c *checker) {
-	distro := c.distro()
+	distro := c.detectDistro()
 	sets := c.KubeProxies()
 	static := c.StaticKubeProxies()
 	for _, d := range sets {
 		if IsStopped(d) {
-			c.program(Proxy, "kube-proxy", "DaemonSet "+nameOf(d), "stopped")
+			c.addImplementation(Proxy, "kube-proxy", "DaemonSet "+namespacedName(d), "stopped")
 			continue
 		}
 		mode := checkProxyPod(c, d.Namespace, &d.Spec.Template.Spec)
-		c.program(Proxy, "kube-proxy", "DaemonSet "+nameOf(d), readiness(d)+", mode "+mode)
+		c.addImplementation(Proxy, "kube-proxy", "DaemonSet "+namespacedName(d), formatReadiness(d)+", mode "+mode)
 		if distro.checkProxy != nil {
 			distro.checkProxy(c, d)
-		} else if reconciled(d) {
-			addManagedProxy(c, d)
+		} else if isManagedAddon(d) {
+			blockManagedProxy(c, d)
 		}
 	}
 
 	switch {
 	case len(static) > 0:
 		mode := checkProxyPod(c, SystemNamespace, &static[0].Spec)
-		c.program(Proxy, "kube-proxy", "", plural.Count(len(static), "static pod")+", mode "+mode)
-		addUnstoppable(c, "no-daemonset", "kube-proxy runs as static pods, which the API cannot stop")
+		c.addImplementation(Proxy, "kube-proxy", "", plural.Count(len(static), "static pod")+", mode "+mode)
+		blockUnstoppableProxy(c, "no-daemonset", "kube-proxy runs as static pods, which the API cannot stop")
 	case c.HasBuiltInKubeProxy():
 		checkNodeArgs(c)
-		c.program(Proxy, "kube-proxy", "", "built into "+string(distro.name))
-		addUnstoppable(c, "no-daemonset", "kube-proxy is a part of "+string(distro.name)+", which the API cannot stop")
+		c.addImplementation(Proxy, "kube-proxy", "", "built into "+string(distro.name))
+		blockUnstoppableProxy(c, "no-daemonset", "kube-proxy is a part of "+string(distro.name)+", which the API cannot stop")
 	case !c.hasOtherProxy():
-		c.add(Note, Proxy, "no-kube-proxy", "no kube-proxy was found, so --switch proxy only removes its leftover rules",
+		c.addFinding(Note, Proxy, "no-kube-proxy", "no kube-proxy was found, so --switch proxy only removes its leftover rules",
 			"if it runs outside of pods, stop it after you have installed minato")
 	}
 }
 
-func addManagedProxy(c *checker, d *appsv1.DaemonSet) {
-	addUnstoppable(c, "managed", "the distribution reverts changes to DaemonSet "+nameOf(d))
+func blockManagedProxy(c *checker, d *appsv1.DaemonSet) {
+	blockUnstoppableProxy(c, "managed", "the distribution reverts changes to DaemonSet "+namespacedName(d))
 }
 
-// addUnstoppable reports a kube-proxy that no switch can stop.
-func addUnstoppable(c *checker, topic, text string) {
+// blockUnstoppableProxy reports a kube-proxy that no switch can stop.
+func blockUnstoppableProxy(c *checker, topic, text string) {
 	const then = ". After that, --switch proxy removes the rules that it has left"
-	switch d := c.distro(); {
-	case len(otherProxies(c.Cluster)) > 0 || (d.stopProxy == "" && d.made != nil):
-		c.block(never, Proxy, topic, text, withoutProxy)
-	case d.stopProxy == "":
-		c.block(byUser, Proxy, topic, text,
+	switch d := c.detectDistro(); {
+	case len(findOtherProxies(c.Cluster)) > 0 || (d.stopProxyHint == "" && d.matchesNode != nil):
+		c.addBlocker(remedyNone, Proxy, topic, text, withoutProxyAdvice)
+	case d.stopProxyHint == "":
+		c.addBlocker(remedyUserAction, Proxy, topic, text,
 			"install minato, then turn kube-proxy off with the tool that created the cluster, if it allows that"+then)
 	default:
-		c.block(bySteps, Proxy, topic, text, "install minato, then "+d.stopProxy+then)
+		c.addBlocker(remedySteps, Proxy, topic, text, "install minato, then "+d.stopProxyHint+then)
 	}
 }
 
-// hiddenKubeProxy reports whether kube-proxy runs without a DaemonSet.
-func (c *Cluster) hiddenKubeProxy() bool {
+// hasKubeProxyWithoutDaemonSet reports whether kube-proxy runs without a DaemonSet.
+func (c *Cluster) hasKubeProxyWithoutDaemonSet() bool {
 	return len(c.StaticKubeProxies()) > 0 || c.HasBuiltInKubeProxy()
 }
 
 // hasOtherProxy reports whether a Service proxy other than minato is installed, even if it is stopped.
 func (c *Cluster) hasOtherProxy() bool {
-	return len(c.KubeProxies())+len(otherProxies(c)) > 0 || c.hiddenKubeProxy()
+	return len(c.KubeProxies())+len(findOtherProxies(c)) > 0 || c.hasKubeProxyWithoutDaemonSet()
 }
 
-func readiness(d *appsv1.DaemonSet) string {
+func formatReadiness(d *appsv1.DaemonSet) string {
 	return fmt.Sprintf("%d of %d ready", d.Status.NumberReady, d.Status.DesiredNumberScheduled)
 }
 
@@ -77,14 +77,14 @@ func daemonSetState(d *appsv1.DaemonSet) string {
 	if IsStopped(d) {
 		return "stopped"
 	}
-	return readiness(d)
+	return formatReadiness(d)
 }
 
 // checkKubeProxyAlert finds the Service by which kube-prometheus-stack reads kube-proxy.
 func checkKubeProxyAlert(c *checker) {
 	for _, s := range c.Services {
 		if s.Namespace == SystemNamespace && s.Labels["jobLabel"] == "kube-proxy" {
-			c.add(Differs, Proxy, "alert", "Prometheus scrapes kube-proxy through Service "+nameOf(&s)+", so the alert "+
+			c.addFinding(Differs, Proxy, "alert", "Prometheus scrapes kube-proxy through Service "+namespacedName(&s)+", so the alert "+
 				"KubeProxyDown fires without it", "set kubeProxy.enabled=false in the values of "+
 				"kube-prometheus-stack, and monitoring.monitors=true and monitoring.alerts=true in those of minato")
 		}

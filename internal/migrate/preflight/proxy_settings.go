@@ -29,7 +29,7 @@ type proxySettings struct {
 }
 
 func (c *Cluster) parseProxySettings(text string) (s proxySettings, err error) {
-	text = kubeproxy.AddVersionDefaults(text, c.version())
+	text = kubeproxy.AddVersionDefaults(text, c.kubeletVersion())
 	if s.config, err = kubeproxy.ParseConfig(text); err == nil {
 		err = yaml.Unmarshal([]byte(text), &s)
 	}
@@ -37,78 +37,78 @@ func (c *Cluster) parseProxySettings(text string) (s proxySettings, err error) {
 	return s, err
 }
 
-// forAgent returns the flags with which an agent does the same as kube-proxy.
-func forAgent(c kubeproxy.Config) AgentFlags {
-	all := AgentFlags{}
-	s := c.Proxy
-	add := func(key, value string, set bool) {
-		if set {
-			all.set(key, value)
+// equivalentAgentFlags returns the flags with which an agent does the same as kube-proxy.
+func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
+	flags := AgentFlags{}
+	proxy := c.Proxy
+	setIf := func(key, value string, condition bool) {
+		if condition {
+			flags.setIfNotEmpty(key, value)
 		}
 	}
 
-	list := func(ranges []netip.Prefix) string {
+	joinRanges := func(ranges []netip.Prefix) string {
 		return strings.ReplaceAll(strings.Trim(fmt.Sprint(ranges), "[]"), " ", ",")
 	}
 
-	add("cluster-cidr", list(s.ClusterCIDRs), true)
-	add("detect-local-mode", string(s.DetectLocal), s.DetectLocal != model.LocalByClusterCIDR)
-	add("pod-bridge-interface", s.BridgeInterface, true)
-	add("pod-interface-name-prefix", s.InterfacePrefix, true)
-	add("nodeport-addresses", list(s.NodePorts.Ranges), !s.NodePorts.Primary)
-	add("nodeport-addresses", strings.TrimSuffix("primary,"+list(s.NodePorts.Ranges), ","), s.NodePorts.Primary)
-	add("masquerade-all", "true", ptr.Deref(s.MasqueradeAll, false))
-	add("refuse-external-ips", "true", ptr.Deref(s.RefuseExternalIPs, false))
-	add("localhost-nodeports", fmt.Sprint(c.LocalhostNodePorts), c.LocalhostNodePorts != s.NodePorts.IncludesLoopback())
-	add("metrics-address", c.MetricsAddr.String(), c.MetricsAddr.IsValid() && !c.MetricsAddr.IsLoopback())
-	add(liberal, "true", ptr.Deref(c.Conntrack.BeLiberal, false))
-	all.set("conntrack-max-per-core", optional(c.Conntrack.MaxPerCore))
-	all.set("conntrack-min", optional(c.Conntrack.Min))
-	all.set("conntrack-tcp-timeout-established", optional(c.Conntrack.EstablishedTimeout))
-	all.set("conntrack-tcp-timeout-close-wait", optional(c.Conntrack.CloseWaitTimeout))
-	add("conntrack-udp-timeout", optional(c.Conntrack.UDPTimeout), ptr.Deref(c.Conntrack.UDPTimeout, 0) > 0)
-	add("conntrack-udp-timeout-stream", optional(c.Conntrack.UDPStreamTimeout),
+	setIf("cluster-cidr", joinRanges(proxy.ClusterCIDRs), true)
+	setIf("detect-local-mode", string(proxy.DetectLocal), proxy.DetectLocal != model.LocalByClusterCIDR)
+	setIf("pod-bridge-interface", proxy.BridgeInterface, true)
+	setIf("pod-interface-name-prefix", proxy.InterfacePrefix, true)
+	setIf("nodeport-addresses", joinRanges(proxy.NodePorts.Ranges), !proxy.NodePorts.Primary)
+	setIf("nodeport-addresses", strings.TrimSuffix("primary,"+joinRanges(proxy.NodePorts.Ranges), ","), proxy.NodePorts.Primary)
+	setIf("masquerade-all", "true", ptr.Deref(proxy.MasqueradeAll, false))
+	setIf("refuse-external-ips", "true", ptr.Deref(proxy.RefuseExternalIPs, false))
+	setIf("localhost-nodeports", fmt.Sprint(c.LocalhostNodePorts), c.LocalhostNodePorts != proxy.NodePorts.IncludesLoopback())
+	setIf("metrics-address", c.MetricsAddr.String(), c.MetricsAddr.IsValid() && !c.MetricsAddr.IsLoopback())
+	setIf(beLiberalSetting, "true", ptr.Deref(c.Conntrack.BeLiberal, false))
+	flags.setIfNotEmpty("conntrack-max-per-core", formatOptional(c.Conntrack.MaxPerCore))
+	flags.setIfNotEmpty("conntrack-min", formatOptional(c.Conntrack.Min))
+	flags.setIfNotEmpty("conntrack-tcp-timeout-established", formatOptional(c.Conntrack.EstablishedTimeout))
+	flags.setIfNotEmpty("conntrack-tcp-timeout-close-wait", formatOptional(c.Conntrack.CloseWaitTimeout))
+	setIf("conntrack-udp-timeout", formatOptional(c.Conntrack.UDPTimeout), ptr.Deref(c.Conntrack.UDPTimeout, 0) > 0)
+	setIf("conntrack-udp-timeout-stream", formatOptional(c.Conntrack.UDPStreamTimeout),
 		ptr.Deref(c.Conntrack.UDPStreamTimeout, 0) > 0)
-	return all
+	return flags
 }
 
-func optional[T ~int | ~int64](value *T) string {
+func formatOptional[T ~int | ~int64](value *T) string {
 	if value == nil {
 		return ""
 	}
 	return fmt.Sprint(*value)
 }
 
-// unreadProxySettings returns the settings that the agents need as flags, because they cannot read them anywhere.
-func unreadProxySettings(c *Cluster) AgentFlags {
+// requiredProxyFlags returns the settings that the agents need as flags, because they cannot read them anywhere.
+func requiredProxyFlags(c *Cluster) AgentFlags {
 	var text, origin string
-	if sets := c.ofAdministrators(c.KubeProxies()); len(sets) > 0 { // the check reports errors
+	if sets := c.onlyTrusted(c.KubeProxies()); len(sets) > 0 { // the check reports errors
 		text, origin, _ = c.proxyConfig(sets[0].Namespace, &sets[0].Spec.Template.Spec)
 	} else if static := c.StaticKubeProxies(); len(static) > 0 {
 		text, origin, _ = c.proxyConfig(SystemNamespace, &static[0].Spec)
 	}
-	all := AgentFlags{}
+	flags := AgentFlags{}
 	if s, err := c.parseProxySettings(text); err == nil && origin == "" {
-		all = forAgent(s.config)
-	} else if c.ConfigMaps.Data(SystemNamespace, "kube-proxy") == nil && c.balancerSetting("detect-local-mode") == "" {
-		all.set("cluster-cidr", c.network().pods)
+		flags = equivalentAgentFlags(s.config)
+	} else if c.ConfigMaps.Data(SystemNamespace, "kube-proxy") == nil && c.effectiveAgentSetting("detect-local-mode") == "" {
+		flags.setIfNotEmpty("cluster-cidr", c.networkSettings().podCIDRs)
 	}
-	return all
+	return flags
 }
 
 // proxyConfig returns the configuration of a kube-proxy in a pod. origin says where the agents read it too; it is empty
 // if they do not.
 func (c *Cluster) proxyConfig(namespace string, pod *corev1.PodSpec) (text, origin string, err error) {
-	container := containerOf(pod, "kube-proxy")
+	container := findContainer(pod, "kube-proxy")
 	configMap, text := c.ConfigMaps.configFile(namespace, pod, container)
 	file, found := ContainerFlag(container, "config")
 	switch {
 	case !found: // with a file, kube-proxy ignores its flags
-		return kubeproxy.ConfigFromFlags(flagsOf(container)), "", nil
+		return kubeproxy.ConfigFromFlags(containerFlags(container)), "", nil
 	case configMap == "":
 		return "", "", errors.New(file + " is in no ConfigMap")
 	case namespace == SystemNamespace && slices.Contains(kube.KubeProxyConfigMaps(), configMap) &&
-		!c.distro().deletesProxyConfig:
+		!c.detectDistro().deletesProxyConfig:
 		return text, "ConfigMap " + configMap, nil
 	}
 	return text, "", nil
@@ -118,13 +118,13 @@ func (c *Cluster) proxyConfig(namespace string, pod *corev1.PodSpec) (text, orig
 func checkProxyPod(c *checker, namespace string, pod *corev1.PodSpec) string {
 	text, origin, err := c.proxyConfig(namespace, pod)
 	if err != nil {
-		return uncheckedProxy(c, err)
+		return addUncheckedProxyFinding(c, err)
 	}
 	return checkProxySettings(c, text, origin)
 }
 
-func uncheckedProxy(c *checker, err error) (mode string) {
-	c.add(Differs, Proxy, "settings", "kube-proxy's settings were not checked: "+err.Error(),
+func addUncheckedProxyFinding(c *checker, err error) (mode string) {
+	c.addFinding(Differs, Proxy, "settings", "kube-proxy's settings were not checked: "+err.Error(),
 		"compare them with the settings in docs/reference/agent.md")
 	return "unknown"
 }
@@ -145,61 +145,61 @@ func checkNodeArgs(c *checker) {
 func checkProxySettings(c *checker, text, origin string) string {
 	s, err := c.parseProxySettings(text)
 	if err != nil {
-		return uncheckedProxy(c, err)
+		return addUncheckedProxyFinding(c, err)
 	}
 	if s.Mode == "nftables" {
 		checkFelix(c)
 	}
 
-	followed := origin != ""
-	reported := append(checkProxyAddresses(c, s, followed), "ipvs.scheduler")
+	readByAgents := origin != ""
+	reported := append(checkProxyAddresses(c, s, readByAgents), "ipvs.scheduler")
 	if ignored := slices.DeleteFunc(s.config.Ignored, func(setting string) bool {
 		key, _, _ := strings.Cut(setting, ":")
 		return slices.Contains(reported, key)
 	}); len(ignored) > 0 {
-		c.add(Differs, Proxy, "settings", "minato ignores these kube-proxy settings: "+strings.Join(ignored, "; "), "")
+		c.addFinding(Differs, Proxy, "settings", "minato ignores these kube-proxy settings: "+strings.Join(ignored, "; "), "")
 	}
 
-	shared := forAgent(s.config)
-	missing := c.missingSettings(shared)
+	agentFlags := equivalentAgentFlags(s.config)
+	missing := c.missingSettings(agentFlags)
 	localhost := missing["localhost-nodeports"] == "true"
 	delete(missing, "localhost-nodeports") // these two have findings of their own
 	delete(missing, "metrics-address")
-	if followed && len(shared) > 0 {
-		c.add(Note, Proxy, "settings", "the agents take these settings from "+origin+": "+shared.String(), "")
+	if readByAgents && len(agentFlags) > 0 {
+		c.addFinding(Note, Proxy, "settings", "the agents take these settings from "+origin+": "+agentFlags.String(), "")
 	} else if len(missing) > 0 {
-		c.add(Differs, Proxy, "settings", "the agents need these settings of kube-proxy as values: "+missing.String(),
+		c.addFinding(Differs, Proxy, "settings", "the agents need these settings of kube-proxy as values: "+missing.String(),
 			"put them under agent.config, as the steps do")
 	}
 
 	if s.Mode == "ipvs" {
-		c.add(Differs, Proxy, "ipvs", "minato chooses endpoints at random, not by the IPVS scheduler "+
+		c.addFinding(Differs, Proxy, "ipvs", "minato chooses endpoints at random, not by the IPVS scheduler "+
 			cmp.Or(s.IPVS.Scheduler, "rr")+", and ClusterIPs do not answer pings. Connections that are open in IPVS break when "+
 			"its rules are removed", "")
 	}
 
-	if at := s.config.Proxy.NodePorts; !followed && localhost && !at.Primary && len(at.Ranges) == 0 {
-		c.add(Differs, Proxy, "localhost", "kube-proxy serves NodePorts at 127.0.0.1, and minato only on request",
+	if at := s.config.Proxy.NodePorts; !readByAgents && localhost && !at.Primary && len(at.Ranges) == 0 {
+		c.addFinding(Differs, Proxy, "localhost", "kube-proxy serves NodePorts at 127.0.0.1, and minato only on request",
 			"if processes on the nodes use them, set `localhost-nodeports: true` below agent.config in the chart's values")
 	}
 	return s.Mode
 }
 
 // checkProxyAddresses returns the keys of the settings that it has reported.
-func checkProxyAddresses(c *checker, s proxySettings, followed bool) (reported []string) {
+func checkProxyAddresses(c *checker, s proxySettings, readByAgents bool) (reported []string) {
 	otherPort := func(at, port string) bool {
 		return (strings.Count(at, ":") == 1 || strings.Contains(at, "]:")) && !strings.HasSuffix(at, port)
 	}
 
-	followed = followed || c.balancerSetting("metrics-address") != ""
-	if at := s.MetricsBindAddress; otherPort(at, ":10249") || (!followed && at != "" && !strings.HasPrefix(at, "127.")) {
-		c.add(Differs, Proxy, "metrics", "kube-proxy serves metrics at "+at+", and minato by default at 127.0.0.1:10249",
+	readByAgents = readByAgents || c.effectiveAgentSetting("metrics-address") != ""
+	if at := s.MetricsBindAddress; otherPort(at, ":10249") || (!readByAgents && at != "" && !strings.HasPrefix(at, "127.")) {
+		c.addFinding(Differs, Proxy, "metrics", "kube-proxy serves metrics at "+at+", and minato by default at 127.0.0.1:10249",
 			"set metrics-address below agent.config in the chart's values, and let Prometheus scrape the agents")
 		reported = append(reported, "metricsBindAddress")
 	}
 
 	if at := s.HealthzBindAddress; otherPort(at, ":10256") {
-		c.add(Blocks, Proxy, "health-port", "kube-proxy answers health checks at "+at+", and minato at port 10256",
+		c.addFinding(Blocks, Proxy, "health-port", "kube-proxy answers health checks at "+at+", and minato at port 10256",
 			"point the checks of your load balancers at port 10256, then switch with --force")
 		reported = append(reported, "healthzBindAddress")
 	}

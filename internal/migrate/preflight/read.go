@@ -58,10 +58,10 @@ type Cluster struct {
 
 // Workloads say which programs are installed.
 type Workloads struct {
-	DaemonSets  []appsv1.DaemonSet
-	Deployments []appsv1.Deployment
-	privileged  map[string]bool // the namespaces that have a hostNetwork pod
-	unproven    []error         // about namespaces whose pods could not be listed
+	DaemonSets           []appsv1.DaemonSet
+	Deployments          []appsv1.Deployment
+	privilegedNamespaces map[string]bool // the namespaces that have a hostNetwork pod
+	podListErrors        []error         // about namespaces whose pods could not be listed
 }
 
 // ConfigMaps have the settings of the programs, by NAMESPACE/NAME. There are only those that the checks need.
@@ -75,19 +75,19 @@ type CustomObjects map[string][]unstructured.Unstructured
 
 // The custom resources that the checks read.
 const (
-	metalLBPools        = "ipaddresspools.metallb.io"
-	layer2Statuses      = "servicel2statuses.metallb.io"
-	bgpStatuses         = "servicebgpstatuses.metallb.io"
-	frrConfigurations   = "frrconfigurations.frrk8s.metallb.io"
-	felixConfigurations = "felixconfigurations.crd.projectcalico.org"
-	calicoBGP           = "bgpconfigurations.crd.projectcalico.org"
-	calicoInstallations = "installations.operator.tigera.io"
-	calicoPolicies      = "networkpolicies.crd.projectcalico.org"
-	calicoGlobal        = "globalnetworkpolicies.crd.projectcalico.org"
-	tcpRoutes           = "tcproutes." + model.GatewayGroup
-	udpRoutes           = "udproutes." + model.GatewayGroup
-	ciliumPolicies      = "ciliumnetworkpolicies.cilium.io"
-	ciliumGlobal        = "ciliumclusterwidenetworkpolicies.cilium.io"
+	metalLBPools            = "ipaddresspools.metallb.io"
+	layer2Statuses          = "servicel2statuses.metallb.io"
+	bgpStatuses             = "servicebgpstatuses.metallb.io"
+	frrConfigurations       = "frrconfigurations.frrk8s.metallb.io"
+	felixConfigurations     = "felixconfigurations.crd.projectcalico.org"
+	calicoBGPConfigurations = "bgpconfigurations.crd.projectcalico.org"
+	calicoInstallations     = "installations.operator.tigera.io"
+	calicoPolicies          = "networkpolicies.crd.projectcalico.org"
+	calicoGlobalPolicies    = "globalnetworkpolicies.crd.projectcalico.org"
+	tcpRoutes               = "tcproutes." + model.GatewayGroup
+	udpRoutes               = "udproutes." + model.GatewayGroup
+	ciliumPolicies          = "ciliumnetworkpolicies.cilium.io"
+	ciliumGlobalPolicies    = "ciliumclusterwidenetworkpolicies.cilium.io"
 )
 
 // BGPPeersResource is the only kind of MetalLB that has several versions.
@@ -95,106 +95,106 @@ const BGPPeersResource = "bgppeers.metallb.io"
 
 // CustomResources lists the kinds of other projects that Read asks for.
 func CustomResources() []schema.GroupVersionResource {
-	all := slices.Concat(jobResources(), checkedResources(), neighbourResources())
-	for _, in := range source.DefaultInputs() {
-		for _, version := range in.Versions {
-			if in.Group == metallb.Group {
-				all = append(all, in.GroupVersionResource(version))
+	resources := slices.Concat(componentResources(), migrationResources(), otherProxyResources())
+	for _, input := range source.DefaultInputs() {
+		for _, version := range input.Versions {
+			if input.Group == metallb.Group {
+				resources = append(resources, input.GroupVersionResource(version))
 			}
 		}
 	}
-	return all
+	return resources
 }
 
-// jobResources say who serves the jobs, and checkedResources only matter for a move.
-func jobResources() []schema.GroupVersionResource {
-	return append(inVersion("v1beta1", metalLBPools), inVersion("v1", felixConfigurations, calicoInstallations,
-		calicoBGP)...)
+// componentResources say who serves the jobs, and migrationResources only matter for a move.
+func componentResources() []schema.GroupVersionResource {
+	return append(withVersion("v1beta1", metalLBPools), withVersion("v1", felixConfigurations, calicoInstallations,
+		calicoBGPConfigurations)...)
 }
 
-func checkedResources() []schema.GroupVersionResource {
-	return slices.Concat(inVersion("v1beta1", frrConfigurations, layer2Statuses, bgpStatuses),
-		inVersion("v1", calicoPolicies, calicoGlobal), inVersion("v2", ciliumPolicies, ciliumGlobal))
+func migrationResources() []schema.GroupVersionResource {
+	return slices.Concat(withVersion("v1beta1", frrConfigurations, layer2Statuses, bgpStatuses),
+		withVersion("v1", calicoPolicies, calicoGlobalPolicies), withVersion("v2", ciliumPolicies, ciliumGlobalPolicies))
 }
 
-// neighbourResources matter only beside Cilium or another Service proxy. A kind may have either of its versions.
-func neighbourResources() []schema.GroupVersionResource {
-	return slices.Concat(inVersion("v2", ciliumPools), inVersion("v2alpha1", ciliumPools),
-		inVersion("v1", tcpRoutes, udpRoutes), inVersion("v1alpha2", tcpRoutes, udpRoutes))
+// otherProxyResources matter only beside Cilium or another Service proxy. A kind may have either of its versions.
+func otherProxyResources() []schema.GroupVersionResource {
+	return slices.Concat(withVersion("v2", ciliumPools), withVersion("v2alpha1", ciliumPools),
+		withVersion("v1", tcpRoutes, udpRoutes), withVersion("v1alpha2", tcpRoutes, udpRoutes))
 }
 
-func inVersion(version string, resources ...string) (all []schema.GroupVersionResource) {
+func withVersion(version string, resources ...string) (versioned []schema.GroupVersionResource) {
 	for _, resource := range resources {
-		all = append(all, schema.ParseGroupResource(resource).WithVersion(version))
+		versioned = append(versioned, schema.ParseGroupResource(resource).WithVersion(version))
 	}
-	return all
+	return versioned
 }
 
 // Read reads a cluster. It fails without the Nodes, Services and workloads; other objects that it cannot read are in
 // Unread.
 func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
-	c, err := readJobs(ctx, client)
+	c, err := readComponents(ctx, client)
 	if err != nil {
 		return nil, err
 	}
 
-	c.ReadErrors = append(c.ReadErrors, c.unproven...)
-	all := metav1.ListOptions{}
-	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, all); c.found("NetworkPolicies", err) {
+	c.ReadErrors = append(c.ReadErrors, c.podListErrors...)
+	listAll := metav1.ListOptions{}
+	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, listAll); c.checkRead("NetworkPolicies", err) {
 		c.NetworkPolicies = list.Items
 	}
 	if list, err := client.PolicyV1().PodDisruptionBudgets(SystemNamespace).List(ctx,
-		all); c.found("disruption budgets", err) {
+		listAll); c.checkRead("disruption budgets", err) {
 		c.DisruptionBudgets = list.Items
 	}
 
-	c.readCustom(ctx, client, checkedResources())
-	if len(c.ciliums())+len(otherProxies(c)) > 0 {
-		c.readCustom(ctx, client, neighbourResources())
+	c.readCustomObjects(ctx, client, migrationResources())
+	if len(c.ciliumDaemonSets())+len(findOtherProxies(c)) > 0 {
+		c.readCustomObjects(ctx, client, otherProxyResources())
 	}
-	if !c.installed() {
-		c.AdmissionErr = tryAgentPod(ctx, client)
+	if !c.isInstalled() {
+		c.AdmissionErr = dryRunAgentPod(ctx, client)
 	}
-	if !c.installed() && !c.hasOtherProxy() {
+	if !c.isInstalled() && !c.hasOtherProxy() {
 		c.readAPIServers(ctx, client)
 	}
-	if len(c.ownSpeakers()) > 0 {
-		c.readConfigMap(ctx, client, c.PoolNamespace(), frrExtras)
+	if len(c.replaceableSpeakers()) > 0 {
+		c.readConfigMap(ctx, client, c.PoolNamespace(), frrExtrasConfigMap)
 	}
 
-	if len(c.ownSpeakers()) > 0 || (c.AgentsServeLoadBalancers() && c.hasPools()) {
-		if s, err := c.ReadLoadBalancers(ctx, client); c.found("MetalLB's configuration", err) {
+	if len(c.replaceableSpeakers()) > 0 || (c.AgentsServeLoadBalancers() && c.hasPools()) {
+		if s, err := c.ReadLoadBalancers(ctx, client); c.checkRead("MetalLB's configuration", err) {
 			c.LoadBalancers = s
 		}
 	}
 
 	c.TakeOverChecks = map[string]*TakeOverCheck{}
 	for _, t := range c.TakeOvers() {
-		if t.pending() {
-			c.TakeOverChecks[t.Class] = c.readOutlook(ctx, client, t)
+		if t.isPending() {
+			c.TakeOverChecks[t.Class] = c.readTakeOverCheck(ctx, client, t)
 		}
 	}
 	return c, ctx.Err()
 }
 
-// readJobs reads only the objects that say who serves the jobs.
-func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
-	all := metav1.ListOptions{}
-	nodes, err := client.CoreV1().Nodes().List(ctx, all)
+// readComponents reads only the objects that say who serves the jobs.
+func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
+	listAll := metav1.ListOptions{}
+	nodes, err := client.CoreV1().Nodes().List(ctx, listAll)
 	if err != nil && !apierrors.IsForbidden(err) {
 		return nil, fmt.Errorf("list the Nodes: %w", err)
 	}
 
-	sets, setsErr := client.AppsV1().DaemonSets("").List(ctx, all)
-	deployments, deploymentsErr := client.AppsV1().Deployments("").List(ctx, all)
-	services, servicesErr := client.CoreV1().Services("").List(ctx, all)
-	pods, podsErr := client.CoreV1().Pods(SystemNamespace).List(ctx, all)
-	if err := errors.Join(err, setsErr, deploymentsErr, servicesErr, podsErr); err != nil {
+	daemonSets, daemonSetsErr := client.AppsV1().DaemonSets("").List(ctx, listAll)
+	deployments, deploymentsErr := client.AppsV1().Deployments("").List(ctx, listAll)
+	services, servicesErr := client.CoreV1().Services("").List(ctx, listAll)
+	pods, podsErr := client.CoreV1().Pods(SystemNamespace).List(ctx, listAll)
+	if err := errors.Join(err, daemonSetsErr, deploymentsErr, servicesErr, podsErr); err != nil {
 		return nil, fmt.Errorf("read the cluster: %w", err)
 	}
 
 	c := &Cluster{
-		Workloads:     Workloads{DaemonSets: sets.Items, Deployments: deployments.Items},
+		Workloads:     Workloads{DaemonSets: daemonSets.Items, Deployments: deployments.Items},
 		Nodes:         nodes.Items,
 		Services:      services.Items,
 		SystemPods:    pods.Items,
@@ -202,15 +202,15 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 		CustomObjects: CustomObjects{},
 	}
 
-	c.readPrivileged(ctx, client)
-	if list, err := client.NetworkingV1().Ingresses("").List(ctx, all); c.found("Ingresses", err) {
+	c.readPrivilegedNamespaces(ctx, client)
+	if list, err := client.NetworkingV1().Ingresses("").List(ctx, listAll); c.checkRead("Ingresses", err) {
 		c.Ingresses = list.Items
 	}
-	if list, err := client.NetworkingV1().IngressClasses().List(ctx, all); c.found("IngressClasses", err) {
+	if list, err := client.NetworkingV1().IngressClasses().List(ctx, listAll); c.checkRead("IngressClasses", err) {
 		c.IngressClasses = list.Items
 	}
 	if list, err := client.DiscoveryV1().EndpointSlices(SystemNamespace).List(ctx,
-		all); c.found("the endpoints of DNS", err) {
+		listAll); c.checkRead("the endpoints of DNS", err) {
 		c.DNSSlices = append([]discoveryv1.EndpointSlice{}, list.Items...)
 	}
 
@@ -220,47 +220,47 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 		if !lacksPods(d) {
 			continue
 		}
-		refusals := metav1.ListOptions{FieldSelector: "reason=FailedCreate,involvedObject.name=" + d.Name}
-		if list, err := client.CoreV1().Events(d.Namespace).List(ctx, refusals); c.found("the agents' Events", err) {
+		failedCreates := metav1.ListOptions{FieldSelector: "reason=FailedCreate,involvedObject.name=" + d.Name}
+		if list, err := client.CoreV1().Events(d.Namespace).List(ctx, failedCreates); c.checkRead("the agents' Events", err) {
 			c.FailedCreateEvents = append(c.FailedCreateEvents, list.Items...)
 		}
 	}
 
-	own := metav1.ListOptions{LabelSelector: NameLabel + " in (" +
+	minatoPods := metav1.ListOptions{LabelSelector: NameLabel + " in (" +
 		strings.Join([]string{AgentName, DNSName, ingressName, controllerName}, ",") + ")"}
 	for _, namespace := range slices.Compact(namespaces) {
-		if list, err := client.CoreV1().Pods(namespace).List(ctx, own); c.found("minato's pods", err) {
+		if list, err := client.CoreV1().Pods(namespace).List(ctx, minatoPods); c.checkRead("minato's pods", err) {
 			c.MinatoPods = append(c.MinatoPods, list.Items...)
 		}
 	}
 
-	for _, at := range c.wantedConfigMaps() {
-		c.readConfigMap(ctx, client, at[0], at[1])
+	for _, ref := range c.wantedConfigMaps() {
+		c.readConfigMap(ctx, client, ref[0], ref[1])
 	}
 
 	c.readConfigMap(ctx, client, c.PoolNamespace(), metallb.PoolConfigName) // the agents' ConfigMap names the namespace
-	c.readCustom(ctx, client, jobResources())
+	c.readCustomObjects(ctx, client, componentResources())
 	return c, ctx.Err()
 }
 
-// readPrivileged checks the claim of each DaemonSet to run in the host's network. The role for `minato status` may not
+// readPrivilegedNamespaces checks the claim of each DaemonSet to run in the host's network. The role for `minato status` may not
 // list the pods of every namespace, so only Read reports the errors.
-func (c *Cluster) readPrivileged(ctx context.Context, client kubernetes.Interface) {
-	c.privileged = map[string]bool{SystemNamespace: true}
-	for _, d := range where(c.DaemonSets, claimsHostNetwork) {
-		if _, asked := c.privileged[d.Namespace]; asked {
+func (c *Cluster) readPrivilegedNamespaces(ctx context.Context, client kubernetes.Interface) {
+	c.privilegedNamespaces = map[string]bool{SystemNamespace: true}
+	for _, d := range filterItems(c.DaemonSets, claimsHostNetwork) {
+		if _, asked := c.privilegedNamespaces[d.Namespace]; asked {
 			continue
 		}
 		var err error
-		if c.privileged[d.Namespace], err = kube.HasHostNetworkPod(ctx, client, d.Namespace); err != nil {
-			c.unproven = append(c.unproven, fmt.Errorf("read the pods of namespace %s: %w", d.Namespace, err))
+		if c.privilegedNamespaces[d.Namespace], err = kube.HasHostNetworkPod(ctx, client, d.Namespace); err != nil {
+			c.podListErrors = append(c.podListErrors, fmt.Errorf("read the pods of namespace %s: %w", d.Namespace, err))
 		}
 	}
 }
 
 func (c *Cluster) readAPIServers(ctx context.Context, client kubernetes.Interface) {
 	slice, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
-	if !c.found("the endpoints of the API", err) || len(slice.Ports) == 0 || slice.Ports[0].Port == nil {
+	if !c.checkRead("the endpoints of the API", err) || len(slice.Ports) == 0 || slice.Ports[0].Port == nil {
 		return
 	}
 	for _, e := range slice.Endpoints {
@@ -272,12 +272,12 @@ func (c *Cluster) readAPIServers(ctx context.Context, client kubernetes.Interfac
 
 func (c *Cluster) readConfigMap(ctx context.Context, client kubernetes.Interface, namespace, name string) {
 	m, err := client.CoreV1().ConfigMaps(namespace).Get(ctx, name, metav1.GetOptions{})
-	if c.found("ConfigMap "+namespace+"/"+name, err) {
+	if c.checkRead("ConfigMap "+namespace+"/"+name, err) {
 		c.ConfigMaps[namespace+"/"+name] = m
 	}
 }
 
-func (c *Cluster) readCustom(ctx context.Context, client kubernetes.Interface, kinds []schema.GroupVersionResource) {
+func (c *Cluster) readCustomObjects(ctx context.Context, client kubernetes.Interface, kinds []schema.GroupVersionResource) {
 	custom := kube.DynamicClient(client)
 	if custom == nil {
 		return
@@ -287,14 +287,14 @@ func (c *Cluster) readCustom(ctx context.Context, client kubernetes.Interface, k
 		if len(c.CustomObjects[name]) > 0 { // in another version
 			continue
 		}
-		if list, err := custom.Resource(kind).List(ctx, metav1.ListOptions{}); c.found(name, err) {
+		if list, err := custom.Resource(kind).List(ctx, metav1.ListOptions{}); c.checkRead(name, err) {
 			c.CustomObjects[name] = list.Items
 		}
 	}
 }
 
-// found reports whether a request has brought objects, and records an error other than their absence.
-func (c *Cluster) found(what string, err error) bool {
+// checkRead reports whether a request has brought objects, and records an error other than their absence.
+func (c *Cluster) checkRead(what string, err error) bool {
 	if err != nil && !apierrors.IsNotFound(err) {
 		c.ReadErrors = append(c.ReadErrors, fmt.Errorf("read %s: %w", what, err))
 	}
@@ -303,48 +303,48 @@ func (c *Cluster) found(what string, err error) bool {
 
 // wantedConfigMaps returns namespaces and names. Asking by name needs fewer rights and bytes than a list.
 func (c *Cluster) wantedConfigMaps() [][2]string {
-	all := [][2]string{
+	refs := [][2]string{
 		{SystemNamespace, kubeadm.ConfigMapName}, {SystemNamespace, source.DNSConfigName},
 		{SystemNamespace, source.DNSConfigCustomName},
-		{SystemNamespace, JournalName}, {SystemNamespace, "kube-proxy"}, {SystemNamespace, kubeletConfig},
+		{SystemNamespace, JournalName}, {SystemNamespace, "kube-proxy"}, {SystemNamespace, kubeletConfigMapName},
 	}
 
 	add := func(namespace, name string) {
-		if at := [2]string{namespace, name}; !slices.Contains(all, at) {
-			all = append(all, at)
+		if ref := [2]string{namespace, name}; !slices.Contains(refs, ref) {
+			refs = append(refs, ref)
 		}
 	}
 
-	mounted := func(namespace string, pod *corev1.PodSpec) {
-		for _, name := range configMapsOf(pod) {
+	addMounted := func(namespace string, pod *corev1.PodSpec) {
+		for _, name := range configMapVolumes(pod) {
 			add(namespace, name)
 		}
 	}
 
-	for _, d := range slices.Concat(c.KubeProxies(), c.Agents(), c.running("antrea-agent")) {
-		mounted(d.Namespace, &d.Spec.Template.Spec)
+	for _, d := range slices.Concat(c.KubeProxies(), c.Agents(), c.daemonSetsRunning("antrea-agent")) {
+		addMounted(d.Namespace, &d.Spec.Template.Spec)
 	}
 
 	if d := c.MinatoDNS(); d != nil {
-		mounted(d.Namespace, &d.Spec.Template.Spec)
+		addMounted(d.Namespace, &d.Spec.Template.Spec)
 	}
 
 	for _, d := range slices.Concat(c.CoreDNS(), c.ingressDeployments()) {
-		mounted(d.Namespace, &d.Spec.Template.Spec)
+		addMounted(d.Namespace, &d.Spec.Template.Spec)
 	}
 
-	c.controllersWith(func(namespace, name string) map[string]string { add(namespace, name); return nil })
-	for _, d := range c.ciliums() {
-		add(d.Namespace, ciliumConfig)
+	c.findNginxControllers(func(namespace, name string) map[string]string { add(namespace, name); return nil })
+	for _, d := range c.ciliumDaemonSets() {
+		add(d.Namespace, ciliumConfigMapName)
 	}
 
-	if name := c.distro().configMap; name != "" {
+	if name := c.detectDistro().extraConfigMap; name != "" {
 		add(SystemNamespace, name)
 	}
-	return all
+	return refs
 }
 
-func configMapsOf(pod *corev1.PodSpec) (names []string) {
+func configMapVolumes(pod *corev1.PodSpec) (names []string) {
 	for _, v := range pod.Volumes {
 		if v.ConfigMap != nil {
 			names = append(names, v.ConfigMap.Name)

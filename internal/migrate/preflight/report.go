@@ -78,9 +78,9 @@ type Item struct {
 type remedy int
 
 const (
-	byUser  remedy = iota
-	bySteps        // of the report
-	never          // the component stays with its program
+	remedyUserAction remedy = iota
+	remedySteps             // of the report
+	remedyNone              // the component stays with its program
 )
 
 func (f Item) String() string { return strings.TrimSuffix(f.Text+"; "+f.Advice, "; ") }
@@ -95,7 +95,7 @@ type checker struct {
 func Check(cluster *Cluster) Report {
 	c := checker{cluster, Report{
 		Distribution: cluster.Distribution(),
-		Version:      cluster.version(),
+		Version:      cluster.kubeletVersion(),
 		Nodes:        len(cluster.Nodes),
 		Programs:     []Implementation{},
 		Findings:     []Item{},
@@ -104,17 +104,17 @@ func Check(cluster *Cluster) Report {
 
 	for _, check := range []func(checker *checker){
 		checkKubeProxy, checkOtherProxies, checkCilium, checkNodes, checkDNS, checkCorefile, checkLoadBalancers,
-		checkAllocation, checkBalancerSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
-		checkKubeProxyAlert, checkCoreDNSCharts, checkDistribution, checkJobs,
+		checkAllocation, checkMetalLBSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
+		checkKubeProxyAlert, checkCoreDNSCharts, checkDistribution, checkComponents,
 	} {
 		check(&c)
 	}
 
-	c.report.Values = valuesOf(&c)
+	c.report.Values = chartValues(&c)
 	checkAdmission(&c)
 	checkFirewall(&c)
 	for _, err := range c.ReadErrors {
-		c.add(Differs, AllComponents, "unread", "not checked: "+err.Error(),
+		c.addFinding(Differs, AllComponents, "unread", "not checked: "+err.Error(),
 			"run the check with an account that may read this")
 	}
 
@@ -131,34 +131,34 @@ func Check(cluster *Cluster) Report {
 		}
 	}
 
-	g := newGuide(&c)
-	r.NextCommand, r.Steps = c.next(g), g.steps(&c)
+	plan := newMigrationPlan(&c)
+	r.NextCommand, r.Steps = c.nextCommand(plan), plan.buildSteps(&c)
 	return *r
 }
 
-func (c *checker) add(level Level, component Component, topic, text, advice string) {
+func (c *checker) addFinding(level Level, component Component, topic, text, advice string) {
 	c.report.Findings = append(c.report.Findings,
 		Item{Level: level, Component: component, Topic: topic, Text: redact.Text(text), Advice: advice})
 }
 
-// block adds a finding that blocks, with its remedy.
-func (c *checker) block(r remedy, component Component, topic, text, advice string) {
-	c.add(Blocks, component, topic, text, advice)
+// addBlocker adds a finding that blocks, with its remedy.
+func (c *checker) addBlocker(r remedy, component Component, topic, text, advice string) {
+	c.addFinding(Blocks, component, topic, text, advice)
 	c.report.Findings[len(c.report.Findings)-1].remedy = r
 }
 
-func (c *checker) blocked(component Component, r remedy) bool {
+func (c *checker) hasBlocker(component Component, r remedy) bool {
 	return slices.ContainsFunc(c.report.Blockers(component), func(f Item) bool { return f.remedy == r })
 }
 
-// addFor adds a finding about some objects, unless there are none. Their names take the place of %s in the text.
-func (c *checker) addFor(names []string, level Level, component Component, topic, text, advice string) {
+// addFindingFor adds a finding about some objects, unless there are none. Their names take the place of %s in the text.
+func (c *checker) addFindingFor(names []string, level Level, component Component, topic, text, advice string) {
 	if len(names) > 0 {
-		c.add(level, component, topic, strings.Replace(text, "%s", AbbreviateList(names), 1), advice)
+		c.addFinding(level, component, topic, strings.Replace(text, "%s", AbbreviateList(names), 1), advice)
 	}
 }
 
-func (c *checker) program(component Component, name, object, state string) {
+func (c *checker) addImplementation(component Component, name, object, state string) {
 	c.report.Programs = append(c.report.Programs, Implementation{component, name, object, state})
 }
 

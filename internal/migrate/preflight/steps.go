@@ -36,191 +36,195 @@ const (
 	OnAgents  NodeRole = "agent node"
 )
 
-func step(text string, commands ...string) Step { return Step{Text: text, Commands: commands} }
+func newStep(text string, commands ...string) Step { return Step{Text: text, Commands: commands} }
 
-// guide has the plan of a move, to which a distribution adds its steps.
-type guide struct {
-	open, served        []Component // to be switched; served by minato afterwards
-	blocked             []Component
-	hasAgents, balances bool // after the installation
+// migrationPlan has the plan of a move, to which a distribution adds its steps.
+type migrationPlan struct {
+	toSwitch, served               []Component // to be switched; served by minato afterwards
+	blocked                        []Component
+	hasAgents, servesLoadBalancers bool // after the installation
 
 	beforeSwitch, afterSwitch, optional, beforeRevert, afterRemoval []Step
 }
 
-func (g *guide) switches(job Component) bool { return slices.Contains(g.open, job) }
-func (g *guide) serves(job Component) bool   { return slices.Contains(g.served, job) }
+func (g *migrationPlan) willSwitch(component Component) bool {
+	return slices.Contains(g.toSwitch, component)
+}
+func (g *migrationPlan) willServe(component Component) bool {
+	return slices.Contains(g.served, component)
+}
 
-// newGuide decides which of the proxy and DNS move, and collects the steps around that.
-func newGuide(c *checker) *guide {
+// newMigrationPlan decides which of the proxy and DNS move, and collects the steps around that.
+func newMigrationPlan(c *checker) *migrationPlan {
 	values := c.report.Values
 	components := values.Agent.Components
-	g := &guide{hasAgents: len(components) > 0, balances: slices.Contains(components, LoadBalancer)}
-	plan := func(job Component, open, served bool) {
+	g := &migrationPlan{hasAgents: len(components) > 0, servesLoadBalancers: slices.Contains(components, LoadBalancer)}
+	classify := func(component Component, needsSwitch, served bool) {
 		switch {
-		case open && (c.blocked(job, byUser) || c.blocked(job, never)):
-			g.blocked = append(g.blocked, job)
-		case open:
-			g.open, g.served = append(g.open, job), append(g.served, job)
+		case needsSwitch && (c.hasBlocker(component, remedyUserAction) || c.hasBlocker(component, remedyNone)):
+			g.blocked = append(g.blocked, component)
+		case needsSwitch:
+			g.toSwitch, g.served = append(g.toSwitch, component), append(g.served, component)
 		case served:
-			g.served = append(g.served, job)
+			g.served = append(g.served, component)
 		}
 	}
-	if slices.Contains(components, Proxy) && !c.blocked(Proxy, never) {
+	if slices.Contains(components, Proxy) && !c.hasBlocker(Proxy, remedyNone) {
 		// A kube-proxy that the user has just turned off has left its rules.
-		leftovers := c.installed() && c.dnsIsOpen() && c.ConfigMaps.Data(SystemNamespace, JournalName)[JournalImageKey] == ""
-		plan(Proxy, AnyRunning(c.KubeProxies()) || c.hiddenKubeProxy() || leftovers, true)
+		leftovers := c.isInstalled() && c.needsDNSSwitch() && c.ConfigMaps.Data(SystemNamespace, JournalName)[JournalImageKey] == ""
+		classify(Proxy, AnyRunning(c.KubeProxies()) || c.hasKubeProxyWithoutDaemonSet() || leftovers, true)
 	}
 
-	if !c.blocked(DNS, never) && (!c.installed() || c.MinatoDNS() != nil) {
-		plan(DNS, c.dnsIsOpen(), values.DNS.Serve || c.MinatoServesDNS())
+	if !c.hasBlocker(DNS, remedyNone) && (!c.isInstalled() || c.MinatoDNS() != nil) {
+		classify(DNS, c.needsDNSSwitch(), values.DNS.Serve || c.MinatoServesDNS())
 	}
 
-	if d := c.distro(); d.addSteps != nil {
+	if d := c.detectDistro(); d.addSteps != nil {
 		d.addSteps(c.Cluster, g)
 	} else {
-		g.addManualProxy(c, d)
+		g.addManualProxySteps(c, d)
 	}
 
-	g.addCoreDNSCharts(c.Cluster)
-	g.addEdge(c.Cluster)
+	g.addCoreDNSChartSteps(c.Cluster)
+	g.addEdgeSteps(c.Cluster)
 	return g
 }
 
-func (g *guide) steps(c *checker) Steps {
+func (g *migrationPlan) buildSteps(c *checker) Steps {
 	var s Steps
 	if len(g.blocked) > 0 {
-		s.Move = append(s.Move, step("These steps do not switch "+JoinComponents(g.blocked, " and ")+
+		s.Move = append(s.Move, newStep("These steps do not switch "+JoinComponents(g.blocked, " and ")+
 			". Fix what blocks that, and run this check again."))
 	}
 
 	s.Move = slices.Concat(s.Move, installSteps(c), g.beforeSwitch)
-	if len(g.open) > 0 {
-		s.Move = append(s.Move, step("Switch over. The command verifies each change, and rolls back one that fails.",
-			MigrateCommand("switch", g.open, nil)))
+	if len(g.toSwitch) > 0 {
+		s.Move = append(s.Move, newStep("Switch over. The command verifies each change, and rolls back one that fails.",
+			MigrateCommand("switch", g.toSwitch, nil)))
 	}
 
 	s.Move = append(s.Move, g.afterSwitch...)
 	if len(s.Move) > 0 {
-		s.Move = append(s.Move, step("Check the result.", "minato verify",
+		s.Move = append(s.Move, newStep("Check the result.", "minato verify",
 			`minato doctor --context "$(kubectl config current-context)"`))
 	}
 
-	s.Optional, s.Rollback = g.optional, slices.Concat(g.beforeRevert, g.removal(c), g.afterRemoval)
+	s.Optional, s.Rollback = g.optional, slices.Concat(g.beforeRevert, g.rollbackSteps(c), g.afterRemoval)
 	return s
 }
 
-func installSteps(c *checker) (all []Step) {
+func installSteps(c *checker) (steps []Step) {
 	values := c.report.Values
 	hasAgents := len(values.Agent.Components) > 0
-	if c.installed() {
+	if c.isInstalled() {
 		if missing := c.missingSettings(values.Agent.Config); len(missing) > 0 {
-			all = append(all, step("Upgrade the chart with these values below agent.config: "+missing.String()+"."))
+			steps = append(steps, newStep("Upgrade the chart with these values below agent.config: "+missing.String()+"."))
 		}
-		return all
+		return steps
 	}
 
 	if values.Image.Repository == "" {
-		all = append(all, step("Push the image to a registry as in docs/start/programs.md, and run this check again with "+
+		steps = append(steps, newStep("Push the image to a registry as in docs/start/programs.md, and run this check again with "+
 			"--image NAME:TAG. You need no registry only where each node can import the image."))
 	}
 
 	if hasAgents && c.AdmissionErr != nil {
-		all = append(all, step("Create the namespace, and let Pod Security admit the agents there.",
+		steps = append(steps, newStep("Create the namespace, and let Pod Security admit the agents there.",
 			"kubectl get namespace "+InstallNamespace+" 2>/dev/null || kubectl create namespace "+InstallNamespace,
-			labelCommand(InstallNamespace)+" pod-security.kubernetes.io/warn=privileged"))
+			labelPrivilegedCommand(InstallNamespace)+" pod-security.kubernetes.io/warn=privileged"))
 	}
 
-	install := step("Install minato, from a checkout. A release has the chart as minato-chart.tgz.",
+	install := newStep("Install minato, from a checkout. A release has the chart as minato-chart.tgz.",
 		"helm install minato deploy/chart -n "+InstallNamespace+" --create-namespace -f - <<'END'\n"+values.String()+"END")
-	await := func(namespace, workloads string) {
+	addRolloutWait := func(namespace, workloads string) {
 		install.Commands = append(install.Commands, "kubectl -n "+namespace+" rollout status --timeout 5m "+workloads)
 	}
-	if len(where(c.Nodes, IsNodeReady)) == 0 {
-		return append(all, install, step("Install the CNI plugin, and wait until all nodes and pods are Ready."))
+	if len(filterItems(c.Nodes, IsNodeReady)) == 0 {
+		return append(steps, install, newStep("Install the CNI plugin, and wait until all nodes and pods are Ready."))
 	}
 
-	await(InstallNamespace, "deployments,daemonsets")
+	addRolloutWait(InstallNamespace, "deployments,daemonsets")
 	if values.DNS.Serve {
-		await(SystemNamespace, "deployment/"+DNSName)
+		addRolloutWait(SystemNamespace, "deployment/"+DNSName)
 	}
-	return append(all, install)
+	return append(steps, install)
 }
 
-// addManualProxy adds the steps for a kube-proxy that only the distribution can stop and start.
-func (g *guide) addManualProxy(c *checker, d distro) {
-	if g.switches(Proxy) && d.stopProxy != "" {
-		g.beforeSwitch = append(g.beforeSwitch, step("Turn off kube-proxy: "+d.stopProxy+"."))
+// addManualProxySteps adds the steps for a kube-proxy that only the distribution can stop and start.
+func (g *migrationPlan) addManualProxySteps(c *checker, d distro) {
+	if g.willSwitch(Proxy) && d.stopProxyHint != "" {
+		g.beforeSwitch = append(g.beforeSwitch, newStep("Turn off kube-proxy: "+d.stopProxyHint+"."))
 	}
-	if g.serves(Proxy) && (d.stopProxy != "" || len(c.KubeProxies()) == 0) {
-		g.beforeRevert = append(g.beforeRevert, step("Turn on kube-proxy: "+c.KubeProxyStartHint()+"."))
+	if g.willServe(Proxy) && (d.stopProxyHint != "" || len(c.KubeProxies()) == 0) {
+		g.beforeRevert = append(g.beforeRevert, newStep("Turn on kube-proxy: "+c.KubeProxyStartHint()+"."))
 	}
-	if g.serves(DNS) && len(c.CoreDNS()) == 0 {
-		g.beforeRevert = append(g.beforeRevert, step("Install CoreDNS with the tool that created the cluster."))
+	if g.willServe(DNS) && len(c.CoreDNS()) == 0 {
+		g.beforeRevert = append(g.beforeRevert, newStep("Install CoreDNS with the tool that created the cluster."))
 	}
 }
 
-func (g *guide) addCoreDNSCharts(c *Cluster) {
-	for _, h := range c.CoreDNSCharts() {
-		if g.switches(DNS) {
-			g.beforeSwitch = append(g.beforeSwitch, step("Prepare CoreDNS's Helm release: "+h.beforeSwitch()+"."))
-			g.afterSwitch = append(g.afterSwitch, step("To make the switch last, "+h.PostSwitchAdvice()+"."))
+func (g *migrationPlan) addCoreDNSChartSteps(c *Cluster) {
+	for _, chart := range c.CoreDNSCharts() {
+		if g.willSwitch(DNS) {
+			g.beforeSwitch = append(g.beforeSwitch, newStep("Prepare CoreDNS's Helm release: "+chart.preSwitchAdvice()+"."))
+			g.afterSwitch = append(g.afterSwitch, newStep("To make the switch last, "+chart.PostSwitchAdvice()+"."))
 		}
-		if g.switches(DNS) && c.HealthCheckCountsPods() {
-			g.afterSwitch = append(g.afterSwitch, step("Each upgrade of that release makes the distribution's health check "+
+		if g.willSwitch(DNS) && c.HealthCheckCountsPods() {
+			g.afterSwitch = append(g.afterSwitch, newStep("Each upgrade of that release makes the distribution's health check "+
 				"wait for CoreDNS again. Repeat the switch then, or remove the chart as this check shows after the switch.",
 				MigrateCommand("switch", []Component{DNS}, nil)))
 		}
-		if g.serves(DNS) {
-			g.beforeRevert = append(g.beforeRevert, step("Upgrade the Helm release "+h.release()+
+		if g.willServe(DNS) {
+			g.beforeRevert = append(g.beforeRevert, newStep("Upgrade the Helm release "+chart.releaseName()+
 				" with its former replicaCount, and keep its service.selector."))
 		}
 	}
 }
 
-// addEdge adds the moves from MetalLB and ingress-nginx.
-func (g *guide) addEdge(c *Cluster) {
-	if g.balances && AnyRunning(c.speakers()) {
-		g.optional = append(g.optional, step("Replace MetalLB; see docs/migrate/metallb.md.",
+// addEdgeSteps adds the moves from MetalLB and ingress-nginx.
+func (g *migrationPlan) addEdgeSteps(c *Cluster) {
+	if g.servesLoadBalancers && AnyRunning(c.metalLBSpeakers()) {
+		g.optional = append(g.optional, newStep("Replace MetalLB; see docs/migrate/metallb.md.",
 			MigrateCommand("switch", []Component{LoadBalancer}, nil)))
 	}
 	switch takeOvers := c.TakeOvers(); {
-	case slices.ContainsFunc(takeOvers, (*TakeOver).pending):
-		g.optional = append(g.optional, step("Move the address of ingress-nginx to minato.",
+	case slices.ContainsFunc(takeOvers, (*TakeOver).isPending):
+		g.optional = append(g.optional, newStep("Move the address of ingress-nginx to minato.",
 			MigrateCommand("switch", []Component{Ingress}, nil)))
-	case len(takeOvers) == 0 && len(c.controllers()) > 0:
-		g.optional = append(g.optional, step("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
+	case len(takeOvers) == 0 && len(c.nginxControllers()) > 0:
+		g.optional = append(g.optional, newStep("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
 			"see docs/migrate/ingress-nginx.md.", "minato migrate ingress"))
 	}
 }
 
-// removal reverts the proxy even without a switch, because that removes the agents' rules.
-func (g *guide) removal(c *checker) (all []Step) {
-	jobs := slices.Clone(g.served)
-	if slices.Contains(c.report.Values.Agent.Components, Proxy) && !g.serves(Proxy) {
-		jobs = slices.Insert(jobs, 0, Proxy)
+// rollbackSteps reverts the proxy even without a switch, because that removes the agents' rules.
+func (g *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
+	components := slices.Clone(g.served)
+	if slices.Contains(c.report.Values.Agent.Components, Proxy) && !g.willServe(Proxy) {
+		components = slices.Insert(components, 0, Proxy)
 	}
-	if g.balances && slices.ContainsFunc(c.speakers(), IsStopped) {
-		jobs = append(jobs, LoadBalancer)
+	if g.servesLoadBalancers && slices.ContainsFunc(c.metalLBSpeakers(), IsStopped) {
+		components = append(components, LoadBalancer)
 	}
 	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).SwitchStarted) {
-		jobs = append(jobs, Ingress)
+		components = append(components, Ingress)
 	}
-	if len(jobs) > 0 {
-		all = append(all, step("Switch back. After an optional switch, run this check again to get the full command.",
-			MigrateCommand("revert", jobs, nil)))
+	if len(components) > 0 {
+		steps = append(steps, newStep("Switch back. After an optional switch, run this check again to get the full command.",
+			MigrateCommand("revert", components, nil)))
 	}
 
 	const text = "Uninstall minato. The LoadBalancer IPs, Ingresses and Gateways that it serves stop working."
-	if !c.installed() {
-		return append(all, step(text, "helm uninstall minato -n "+InstallNamespace))
+	if !c.isInstalled() {
+		return append(steps, newStep(text, "helm uninstall minato -n "+InstallNamespace))
 	}
 
-	marks := cmp.Or(append(ownDeployments(c.Cluster), new(appsv1.Deployment))...).Annotations
-	if release := marks["meta.helm.sh/release-name"]; release != "" {
-		return append(all, step(text, "helm uninstall "+shellWord(release)+" -n "+
-			shellWord(marks["meta.helm.sh/release-namespace"])))
+	annotations := cmp.Or(append(minatoDeployments(c.Cluster), new(appsv1.Deployment))...).Annotations
+	if release := annotations["meta.helm.sh/release-name"]; release != "" {
+		return append(steps, newStep(text, "helm uninstall "+shellQuote(release)+" -n "+
+			shellQuote(annotations["meta.helm.sh/release-namespace"])))
 	}
-	return append(all, step(text+" Use the tool that has installed it."))
+	return append(steps, newStep(text+" Use the tool that has installed it."))
 }
 
 // SetInvocation makes the steps reach the cluster and the program that the check has used. kubeconfig and context may
@@ -228,24 +232,24 @@ func (g *guide) removal(c *checker) (all []Step) {
 func (s *Steps) SetInvocation(kubeconfig, context string, plugin bool) {
 	var commands []string
 	if kubeconfig != "" {
-		commands = append(commands, "export KUBECONFIG="+shellWord(kubeconfig))
+		commands = append(commands, "export KUBECONFIG="+shellQuote(kubeconfig))
 	}
 	if context != "" {
-		commands = append(commands, "kubectl config use-context "+shellWord(context))
+		commands = append(commands, "kubectl config use-context "+shellQuote(context))
 	}
 	if plugin {
 		commands = append(commands, `minato() { kubectl minato "$@"; }`)
 	}
 	if len(commands) > 0 {
-		s.Prepare = []Step{step("Set up your shell for this cluster.", commands...)}
+		s.Prepare = []Step{newStep("Set up your shell for this cluster.", commands...)}
 	}
 }
 
-var plainWord = regexp.MustCompile(`^[\w./-]+$`)
+var shellSafePattern = regexp.MustCompile(`^[\w./-]+$`)
 
-// shellWord quotes a text from the cluster, which users paste into a shell.
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
+// shellQuote quotes a text from the cluster, which users paste into a shell.
+func shellQuote(text string) string {
+	if shellSafePattern.MatchString(text) {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"

@@ -19,20 +19,20 @@ import (
 // TakeOverCheck has what only the check of a pending take-over needs.
 type TakeOverCheck struct {
 	ingress.Verdict
-	oldNodes, ownNodes []string // with a running pod of ingress-nginx, and of minato
+	nginxNodes, minatoNodes []string // with a running pod of ingress-nginx, and of minato
 }
 
-// readOutlook returns nil if something cannot be read.
-func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, t *TakeOver) *TakeOverCheck {
-	o := new(TakeOverCheck)
-	nodes := func(namespace string, of *metav1.LabelSelector) (names []string, ok bool) {
+// readTakeOverCheck returns nil if something cannot be read.
+func (c *Cluster) readTakeOverCheck(ctx context.Context, client kubernetes.Interface, t *TakeOver) *TakeOverCheck {
+	check := new(TakeOverCheck)
+	listNodes := func(namespace string, selector *metav1.LabelSelector) (names []string, ok bool) {
 		pods, err := client.CoreV1().Pods(namespace).List(ctx,
-			metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(of)})
-		if !c.found("the pods in namespace "+namespace, err) {
+			metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(selector)})
+		if !c.checkRead("the pods in namespace "+namespace, err) {
 			return nil, false
 		}
 		for _, p := range pods.Items {
-			if runs(&p) && p.DeletionTimestamp == nil {
+			if isPodRunning(&p) && p.DeletionTimestamp == nil {
 				names = append(names, p.Spec.NodeName)
 			}
 		}
@@ -40,19 +40,19 @@ func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, 
 		return slices.Compact(names), true
 	}
 
-	var oldRead, ownRead bool
-	o.oldNodes, oldRead = nodes(t.Nginx.GetNamespace(), t.Nginx.Selector)
-	o.ownNodes, ownRead = nodes(t.Deployment.Namespace, t.Deployment.Spec.Selector)
+	var nginxRead, minatoRead bool
+	check.nginxNodes, nginxRead = listNodes(t.Nginx.GetNamespace(), t.Nginx.Selector)
+	check.minatoNodes, minatoRead = listNodes(t.Deployment.Namespace, t.Deployment.Spec.Selector)
 	var err error
-	o.Verdict, err = ingress.CheckCutover(ctx, client, ingress.Cutover{
+	check.Verdict, err = ingress.CheckCutover(ctx, client, ingress.Cutover{
 		From:   model.NameOf(t.Nginx),
 		Class:  t.Class,
 		Policy: t.policy,
 	})
-	if !c.found("the routes of class "+t.Class, err) || !oldRead || !ownRead {
+	if !c.checkRead("the routes of class "+t.Class, err) || !nginxRead || !minatoRead {
 		return nil
 	}
-	return o
+	return check
 }
 
 // takeOverChecker checks the switch of one class.
@@ -62,7 +62,7 @@ type takeOverChecker struct {
 	*TakeOverCheck
 }
 
-func (c takeOverChecker) add(level Level, topic, text, advice string) {
+func (c takeOverChecker) addClassFinding(level Level, topic, text, advice string) {
 	c.report.Findings = append(c.report.Findings, Item{
 		Level:     level,
 		Component: Ingress,
@@ -73,25 +73,27 @@ func (c takeOverChecker) add(level Level, topic, text, advice string) {
 	})
 }
 
-// value names a value of the chart.
-func (c takeOverChecker) value(key string) string { return "ingress.classes." + c.Class + "." + key }
+// chartValuePath names a value of the chart.
+func (c takeOverChecker) chartValuePath(key string) string {
+	return "ingress.classes." + c.Class + "." + key
+}
 
-func checkTakeOvers(all *checker) {
-	for _, t := range all.TakeOvers() {
-		switch c := (takeOverChecker{all, t, all.TakeOverChecks[t.Class]}); {
+func checkTakeOvers(parent *checker) {
+	for _, t := range parent.TakeOvers() {
+		switch c := (takeOverChecker{parent, t, parent.TakeOverChecks[t.Class]}); {
 		case t.Deployment == nil:
-			c.add(Differs, "uninstalled", "Service "+nameOf(t.Services[0])+" points at minato pods that no longer exist",
+			c.addClassFinding(Differs, "uninstalled", "Service "+namespacedName(t.Services[0])+" points at minato pods that no longer exist",
 				"run `minato migrate cluster --revert ingress`")
-		case t.Nginx == nil && len(all.controllers()) > 0:
-			c.add(Note, "no-controller", "no installation of ingress-nginx has the ConfigMap that the pods name",
-				"to migrate an IP address, set "+c.value("config.take-over-configmap")+" to the flag --configmap of ingress-nginx")
+		case t.Nginx == nil && len(parent.nginxControllers()) > 0:
+			c.addClassFinding(Note, "no-controller", "no installation of ingress-nginx has the ConfigMap that the pods name",
+				"to migrate an IP address, set "+c.chartValuePath("config.take-over-configmap")+" to the flag --configmap of ingress-nginx")
 		case t.Nginx == nil:
-		case !t.pending() && t.SwitchStarted():
-			c.add(Note, "moved", "Service "+nameOf(t.Services[0])+" points at minato, and must stay",
+		case !t.isPending() && t.SwitchStarted():
+			c.addClassFinding(Note, "moved", "Service "+namespacedName(t.Services[0])+" points at minato, and must stay",
 				`before you uninstall ingress-nginx, see "Remove ingress-nginx" in docs/migrate/ingress-nginx.md`)
-		case !t.pending():
+		case !t.isPending():
 		case c.TakeOverCheck == nil:
-			c.add(Blocks, "unread", "the switch could not be checked", "run it with an account that may read the cluster")
+			c.addClassFinding(Blocks, "unread", "the switch could not be checked", "run it with an account that may read the cluster")
 		default:
 			c.checkIngresses()
 			c.checkStatus()
@@ -107,22 +109,22 @@ func checkTakeOvers(all *checker) {
 
 func (c takeOverChecker) checkIngresses() {
 	if len(c.FailClosed) > 0 {
-		c.add(Blocks, "closed", "minato cannot enforce the access control of these Ingresses, so they would fail closed "+
+		c.addClassFinding(Blocks, "closed", "minato cannot enforce the access control of these Ingresses, so they would fail closed "+
 			"(503): "+AbbreviateList(c.FailClosed), "`minato migrate ingress` gives the reasons")
 	}
 	if len(c.NotRead) > 0 {
-		c.add(Note, "not-checked", "not checked, and assumed to be fine: "+strings.Join(c.NotRead, "; "),
+		c.addClassFinding(Note, "not-checked", "not checked, and assumed to be fine: "+strings.Join(c.NotRead, "; "),
 			"run it with an account that may read them")
 	}
 
 	advice := "give each installation of ingress-nginx pods of its own, with its classes in " +
-		c.value("config.take-over-class")
+		c.chartValuePath("config.take-over-class")
 	if len(c.Lost) > 0 {
-		c.add(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+AbbreviateList(c.Lost), advice)
+		c.addClassFinding(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+AbbreviateList(c.Lost), advice)
 	}
 
 	if len(c.Gained) > 0 {
-		c.add(Blocks, "classes",
+		c.addClassFinding(Blocks, "classes",
 			"Ingresses that ingress-nginx does not serve would answer at its address: "+AbbreviateList(c.Gained),
 			advice)
 	}
@@ -130,31 +132,31 @@ func (c takeOverChecker) checkIngresses() {
 
 // checkStatus finds the reasons for which external-dns would see another address after the switch.
 func (c takeOverChecker) checkStatus() {
-	const fixed, service = "publish-status-address", "publish-service"
+	const addressFlag, serviceFlag = "publish-status-address", "publish-service"
 	advice := func(flag, value string) string {
-		return "add --" + flag + "=" + value + " to " + c.value("config.take-over-flag")
+		return "add --" + flag + "=" + value + " to " + c.chartValuePath("config.take-over-flag")
 	}
 
 	for _, class := range c.policy.TakenOverClasses() {
-		own := c.flags(class)
-		old := c.Nginx.Flags
-		moves := slices.ContainsFunc(c.Services, func(s *corev1.Service) bool { return nameOf(s) == c.published(class) })
+		minatoFlags := c.classFlags(class)
+		nginxFlags := c.Nginx.Flags
+		publishesClientService := slices.ContainsFunc(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == c.publishedService(class) })
 		switch {
-		case len(c.Services) == 0 || old.HasBool("update-status", false):
+		case len(c.Services) == 0 || nginxFlags.HasBool("update-status", false):
 			return
-		case !moves:
-			c.add(Blocks, "status", "the Ingresses would show the address of minato's own Service",
-				advice(service, nameOf(c.Services[0])))
-		case old.Value(fixed) != "" && own.Value(fixed) != old.Value(fixed):
-			c.add(Blocks, "status", "the Ingresses would no longer show "+old.Value(fixed), advice(fixed, old.Value(fixed)))
-		case own.Value(fixed) != "":
+		case !publishesClientService:
+			c.addClassFinding(Blocks, "status", "the Ingresses would show the address of minato's own Service",
+				advice(serviceFlag, namespacedName(c.Services[0])))
+		case nginxFlags.Value(addressFlag) != "" && minatoFlags.Value(addressFlag) != nginxFlags.Value(addressFlag):
+			c.addClassFinding(Blocks, "status", "the Ingresses would no longer show "+nginxFlags.Value(addressFlag), advice(addressFlag, nginxFlags.Value(addressFlag)))
+		case minatoFlags.Value(addressFlag) != "":
 			continue
-		case old.Value(service) == "":
-			c.add(Blocks, "status", "the Ingresses show the addresses of nodes, and would show that of Service "+
-				c.published(class), advice(fixed, "ADDRESS,ADDRESS"))
-		case old.Value(service) != c.published(class):
-			c.add(Blocks, "status", "the Ingresses would no longer show the address of Service "+old.Value(service),
-				advice(service, old.Value(service)))
+		case nginxFlags.Value(serviceFlag) == "":
+			c.addClassFinding(Blocks, "status", "the Ingresses show the addresses of nodes, and would show that of Service "+
+				c.publishedService(class), advice(addressFlag, "ADDRESS,ADDRESS"))
+		case nginxFlags.Value(serviceFlag) != c.publishedService(class):
+			c.addClassFinding(Blocks, "status", "the Ingresses would no longer show the address of Service "+nginxFlags.Value(serviceFlag),
+				advice(serviceFlag, nginxFlags.Value(serviceFlag)))
 		default:
 			continue
 		}
@@ -176,17 +178,17 @@ func hasHostPorts(pod *corev1.PodSpec) bool {
 
 func (c takeOverChecker) checkController() {
 	if hasHostPorts(&c.Nginx.Template.Spec) || len(c.Services) == 0 {
-		c.add(Blocks, "host-ports", "clients reach "+nameOf(c.Nginx)+" at ports of its nodes, which two pods cannot share",
+		c.addClassFinding(Blocks, "host-ports", "clients reach "+namespacedName(c.Nginx)+" at ports of its nodes, which two pods cannot share",
 			`migrate one node at a time; see "Host ports" in docs/migrate/ingress-nginx.md`)
 	}
-	if reconciled(c.Nginx) {
-		c.add(Blocks, "managed", "the distribution would start "+nameOf(c.Nginx)+" again", "turn its add-on off first")
+	if isManagedAddon(c.Nginx) {
+		c.addClassFinding(Blocks, "managed", "the distribution would start "+namespacedName(c.Nginx)+" again", "turn its add-on off first")
 	}
 
 	for _, mark := range gitOpsKeys {
 		if c.Nginx.GetLabels()[mark[0]]+c.Nginx.GetAnnotations()[mark[0]] != "" {
-			c.add(Differs, "gitops",
-				mark[1]+" manages "+nameOf(c.Nginx)+", and may start it again. Both would then get requests",
+			c.addClassFinding(Differs, "gitops",
+				mark[1]+" manages "+namespacedName(c.Nginx)+", and may start it again. Both would then get requests",
 				"suspend it for ingress-nginx before the switch")
 			break
 		}
@@ -196,19 +198,19 @@ func (c takeOverChecker) checkController() {
 func (c takeOverChecker) checkPorts(s *corev1.Service) {
 	_, missing := c.MapPorts(s)
 	for _, p := range missing {
-		advice := fmt.Sprintf("if it is in tcp-services or udp-services, add %d to %s", c.Nginx.target(p),
-			c.value(strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)))+"Ports"))
+		advice := fmt.Sprintf("if it is in tcp-services or udp-services, add %d to %s", c.Nginx.clientTargetPort(p),
+			c.chartValuePath(strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)))+"Ports"))
 		if s.Spec.ClusterIP == corev1.ClusterIPNone {
 			advice = "the Service is headless; give its clients one with a ClusterIP"
 		}
-		c.add(Blocks, "ports", fmt.Sprintf("minato's pods would not answer at port %d of Service %s", p.Port, nameOf(s)),
+		c.addClassFinding(Blocks, "ports", fmt.Sprintf("minato's pods would not answer at port %d of Service %s", p.Port, namespacedName(s)),
 			advice)
 	}
 
 	const aws = "service.beta.kubernetes.io/aws-load-balancer-"
 	if a := s.Annotations; a[aws+"nlb-target-type"] == "ip" || a[aws+"type"] == "nlb-ip" ||
 		strings.Contains(a["cloud.google.com/neg"], "exposed_ports") {
-		c.add(Blocks, "pod-targets", "the load balancer of Service "+nameOf(s)+" sends clients straight to the pods that "+
+		c.addClassFinding(Blocks, "pod-targets", "the load balancer of Service "+namespacedName(s)+" sends clients straight to the pods that "+
 			"the Service selects, and may not find minato's", "give minato a load balancer of its own, and change DNS")
 	}
 }
@@ -219,44 +221,44 @@ func (c takeOverChecker) checkNodes(s *corev1.Service) {
 		return
 	}
 
-	has := func(s *corev1.Service, addr string) bool {
+	hasAddress := func(s *corev1.Service, addr string) bool {
 		return slices.ContainsFunc(s.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return addr != "" && in.IP == addr })
 	}
 
-	ofNodes := s.Spec.Type != corev1.ServiceTypeLoadBalancer || len(s.Spec.ExternalIPs) > 0 ||
+	usesNodeAddresses := s.Spec.Type != corev1.ServiceTypeLoadBalancer || len(s.Spec.ExternalIPs) > 0 ||
 		slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
-			return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return has(s, a.Address) })
+			return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return hasAddress(s, a.Address) })
 		})
 
-	shared := slices.ContainsFunc(c.checker.Services, func(o corev1.Service) bool {
-		return nameOf(&o) != nameOf(s) && slices.ContainsFunc(o.Status.LoadBalancer.Ingress,
-			func(in corev1.LoadBalancerIngress) bool { return has(s, in.IP) })
+	sharesAddress := slices.ContainsFunc(c.checker.Services, func(o corev1.Service) bool {
+		return namespacedName(&o) != namespacedName(s) && slices.ContainsFunc(o.Status.LoadBalancer.Ingress,
+			func(in corev1.LoadBalancerIngress) bool { return hasAddress(s, in.IP) })
 	})
 
-	left := slices.DeleteFunc(slices.Clone(c.oldNodes), func(n string) bool { return slices.Contains(c.ownNodes, n) })
-	advice := "run minato's pods on " + AbbreviateList(c.oldNodes) + ", with " + c.value("nodeSelector") + " and replicas"
+	uncoveredNodes := slices.DeleteFunc(slices.Clone(c.nginxNodes), func(n string) bool { return slices.Contains(c.minatoNodes, n) })
+	advice := "run minato's pods on " + AbbreviateList(c.nginxNodes) + ", with " + c.chartValuePath("nodeSelector") + " and replicas"
 	switch {
-	case ofNodes && len(left) > 0:
-		c.add(Blocks, "nodes",
-			"Service "+nameOf(s)+" has externalTrafficPolicy Local, so it would no longer answer at "+AbbreviateList(left),
+	case usesNodeAddresses && len(uncoveredNodes) > 0:
+		c.addClassFinding(Blocks, "nodes",
+			"Service "+namespacedName(s)+" has externalTrafficPolicy Local, so it would no longer answer at "+AbbreviateList(uncoveredNodes),
 			advice)
-	case ofNodes:
-	case len(c.ownNodes) > 0 && c.balanced(c.oldNodes) && !c.balanced(c.ownNodes):
-		c.add(Blocks, "nodes", "Service "+nameOf(s)+" has externalTrafficPolicy Local, and the nodes of minato's pods have "+
+	case usesNodeAddresses:
+	case len(c.minatoNodes) > 0 && c.anyNodeInLoadBalancers(c.nginxNodes) && !c.anyNodeInLoadBalancers(c.minatoNodes):
+		c.addClassFinding(Blocks, "nodes", "Service "+namespacedName(s)+" has externalTrafficPolicy Local, and the nodes of minato's pods have "+
 			"the label "+corev1.LabelNodeExcludeBalancers, advice)
-	case shared:
-		c.add(Blocks, "shared-address", "Service "+nameOf(s)+" shares its address and has externalTrafficPolicy Local, so "+
+	case sharesAddress:
+		c.addClassFinding(Blocks, "shared-address", "Service "+namespacedName(s)+" shares its address and has externalTrafficPolicy Local, so "+
 			"it would lose the address while the switch changes its selector",
 			"give these Services externalTrafficPolicy Cluster for the switch")
-	case !c.MayUseCloudLB() && !slices.Equal(c.oldNodes, c.ownNodes):
-		c.add(Differs, "nodes", "Service "+nameOf(s)+" has externalTrafficPolicy Local, so its address may move to another "+
+	case !c.MayUseCloudLB() && !slices.Equal(c.nginxNodes, c.minatoNodes):
+		c.addClassFinding(Differs, "nodes", "Service "+namespacedName(s)+" has externalTrafficPolicy Local, so its address may move to another "+
 			"node. MetalLB then breaks the connections that are open", "to avoid that, "+advice)
 	}
 }
 
-// balanced reports whether load balancers use one of these nodes.
-func (c takeOverChecker) balanced(nodes []string) bool {
+// anyNodeInLoadBalancers reports whether load balancers use one of these nodes.
+func (c takeOverChecker) anyNodeInLoadBalancers(nodes []string) bool {
 	return slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
 		_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return !excluded && slices.Contains(nodes, n.Name)
@@ -265,32 +267,32 @@ func (c takeOverChecker) balanced(nodes []string) bool {
 
 // checkExposure finds the ways to minato's pods that admit more clients than any Service of ingress-nginx does.
 func (c takeOverChecker) checkExposure() {
-	if c.front == nil {
-		c.add(Blocks, "service", "there is no Service "+nameOf(c.Deployment)+", whose endpoints the old address would get",
+	if c.proxyService == nil {
+		c.addClassFinding(Blocks, "service", "there is no Service "+namespacedName(c.Deployment)+", whose endpoints the old address would get",
 			"install the chart, and leave ingress out of agent.components")
 		return
 	}
 
-	own := admitted(c.front)
+	own := convertWithSourceRanges(c.proxyService)
 	hostPorts := hasHostPorts(&c.Deployment.Spec.Template.Spec)
-	if (c.front.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts) || len(c.Services) == 0 {
+	if (c.proxyService.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts) || len(c.Services) == 0 {
 		return
 	}
 
 	if !slices.ContainsFunc(c.Services, func(s *corev1.Service) bool {
-		old := admitted(s)
+		old := convertWithSourceRanges(s)
 		return (s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort) &&
-			(!internal(s) || internal(c.front) || c.front.Spec.Type != corev1.ServiceTypeLoadBalancer) &&
+			(!isInternalLoadBalancer(s) || isInternalLoadBalancer(c.proxyService) || c.proxyService.Spec.Type != corev1.ServiceTypeLoadBalancer) &&
 			(len(old.SourceRanges) == 0 ||
 				(len(own.SourceRanges) > 0 && model.PrefixesCover(old.SourceRanges, own.SourceRanges)))
 	}) {
-		c.add(Blocks, "exposure", "Service "+nameOf(c.front)+" or its host ports allow clients that the Services of "+
-			"ingress-nginx block", "set "+c.value("service.type")+"=ClusterIP, or give it the same ranges and annotations")
+		c.addClassFinding(Blocks, "exposure", "Service "+namespacedName(c.proxyService)+" or its host ports allow clients that the Services of "+
+			"ingress-nginx block", "set "+c.chartValuePath("service.type")+"=ClusterIP, or give it the same ranges and annotations")
 	}
 }
 
-// admitted converts a Service, with the source ranges of the annotation that came before the field.
-func admitted(s *corev1.Service) *model.Service {
+// convertWithSourceRanges converts a Service, with the source ranges of the annotation that came before the field.
+func convertWithSourceRanges(s *corev1.Service) *model.Service {
 	if text := s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey]; text != "" &&
 		len(s.Spec.LoadBalancerSourceRanges) == 0 {
 		s = s.DeepCopy()
@@ -299,8 +301,8 @@ func admitted(s *corev1.Service) *model.Service {
 	return &source.ConvertService(s).Service
 }
 
-// internal reports whether an annotation asks a cloud for a load balancer that the internet cannot reach.
-func internal(s *corev1.Service) bool {
+// isInternalLoadBalancer reports whether an annotation asks a cloud for a load balancer that the internet cannot reach.
+func isInternalLoadBalancer(s *corev1.Service) bool {
 	for key, value := range s.Annotations {
 		if strings.Contains(key, "load-balancer") &&
 			(strings.EqualFold(value, "internal") || (strings.Contains(key, "internal") && value != "false")) {

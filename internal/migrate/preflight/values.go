@@ -72,11 +72,11 @@ type Image struct {
 	Tag        string `json:"tag"`
 }
 
-var imageName = regexp.MustCompile(`^((?:[\w.:\[\]-]+/)*[\w.-]+):(\w[\w.-]*(?:@\w+:\w+)?)$`)
+var imageNamePattern = regexp.MustCompile(`^((?:[\w.:\[\]-]+/)*[\w.-]+):(\w[\w.-]*(?:@\w+:\w+)?)$`)
 
 // ParseImage splits the name of an image for the chart, which needs a tag.
 func ParseImage(name string) (Image, error) {
-	parts := imageName.FindStringSubmatch(name)
+	parts := imageNamePattern.FindStringSubmatch(name)
 	if parts == nil {
 		return Image{}, errors.New("give a name with a tag, such as registry.example.com/minato-agent:1")
 	}
@@ -86,24 +86,24 @@ func ParseImage(name string) (Image, error) {
 // AgentFlags are flags of minato-agent, with commas between the values of a list.
 type AgentFlags map[string]string
 
-func (s AgentFlags) set(key, value string) {
+func (f AgentFlags) setIfNotEmpty(key, value string) {
 	if value != "" {
-		s[key] = value
+		f[key] = value
 	}
 }
 
-func (s AgentFlags) String() string {
+func (f AgentFlags) String() string {
 	var lines []string
-	for _, key := range slices.Sorted(maps.Keys(s)) {
-		lines = append(lines, key+": "+s[key])
+	for _, key := range slices.Sorted(maps.Keys(f)) {
+		lines = append(lines, key+": "+f[key])
 	}
 	return strings.Join(lines, "; ")
 }
 
 // MarshalJSON writes booleans and numbers without quotes, as people do.
-func (s AgentFlags) MarshalJSON() ([]byte, error) {
+func (f AgentFlags) MarshalJSON() ([]byte, error) {
 	typed := map[string]json.RawMessage{}
-	for key, value := range s {
+	for key, value := range f {
 		typed[key], _ = json.Marshal(value)
 		if n, _ := strconv.Atoi(value); value == "true" || value == "false" || value == strconv.Itoa(n) {
 			typed[key] = json.RawMessage(value)
@@ -115,24 +115,24 @@ func (s AgentFlags) MarshalJSON() ([]byte, error) {
 // missingSettings returns those that the installed agents lack. A value of the user's own counts as present.
 func (c *Cluster) missingSettings(wanted AgentFlags) AgentFlags {
 	missing := maps.Clone(wanted)
-	maps.DeleteFunc(missing, func(key, _ string) bool { return c.balancerSetting(key) != "" })
+	maps.DeleteFunc(missing, func(key, _ string) bool { return c.effectiveAgentSetting(key) != "" })
 	return missing
 }
 
-func valuesOf(c *checker) Values {
-	v := Values{Image: c.Image, Agent: AgentValues{Components: componentsOf(c)}, DNS: dnsValues(c)}
-	if own := ownDeployments(c.Cluster); len(own) > 0 && c.Image == (Image{}) {
-		v.Image, _ = ParseImage(own[0].Spec.Template.Spec.Containers[0].Image) // the chart always writes a tag
+func chartValues(c *checker) Values {
+	v := Values{Image: c.Image, Agent: AgentValues{Components: chooseAgentComponents(c)}, DNS: dnsValues(c)}
+	if deployments := minatoDeployments(c.Cluster); len(deployments) > 0 && c.Image == (Image{}) {
+		v.Image, _ = ParseImage(deployments[0].Spec.Template.Spec.Containers[0].Image) // the chart always writes a tag
 	}
 
 	config := c.ConfigMaps.dnsConfig()
-	if domain := cmp.Or(c.network().domain,
+	if domain := cmp.Or(c.networkSettings().domain,
 		kube.CorefileDomain(config.Corefile, config.Custom)); domain != "cluster.local" {
 		v.ClusterDomain = domain
 	}
 	if len(v.Agent.Components) > 0 {
-		v.Agent.Config = agentSettings(c.Cluster, v.Agent.Components)
-		v.Agent.PoolNamespaceExists = slices.Contains(v.Agent.Components, LoadBalancer) && len(c.speakers()) > 0
+		v.Agent.Config = agentConfigValues(c.Cluster, v.Agent.Components)
+		v.Agent.PoolNamespaceExists = slices.Contains(v.Agent.Components, LoadBalancer) && len(c.metalLBSpeakers()) > 0
 	}
 
 	v.Ingress = ingressValues(c.Cluster, v.Agent.Config["load-balancer-class"])
@@ -140,112 +140,112 @@ func valuesOf(c *checker) Values {
 }
 
 func ingressValues(c *Cluster, agentsClass string) (v IngressValues) {
-	if own := c.ownIngress(); own != nil && own.Kind == "DaemonSet" {
+	if own := c.defaultIngressWorkload(); own != nil && own.Kind == "DaemonSet" {
 		v.Kind = own.Kind
 		v.Tolerations = own.Spec.Template.Spec.Tolerations
-	} else if own == nil && slices.ContainsFunc(c.ciliums(), c.ciliumAnnouncesAnywhere) {
+	} else if own == nil && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAnnouncesAnywhere) {
 		v.Kind = "DaemonSet"
 		v.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 	}
 
-	front := c.front()
-	balanced := front != nil && front.Spec.Type == corev1.ServiceTypeLoadBalancer
+	svc := c.defaultIngressService()
+	isLoadBalancer := svc != nil && svc.Spec.Type == corev1.ServiceTypeLoadBalancer
 	switch {
-	case front == nil && c.MayUseCloudLB():
+	case svc == nil && c.MayUseCloudLB():
 		v.Service.Type = corev1.ServiceTypeNodePort
-	case front != nil && (!balanced || c.MayUseCloudLB()):
-		v.Service.Type = front.Spec.Type
+	case svc != nil && (!isLoadBalancer || c.MayUseCloudLB()):
+		v.Service.Type = svc.Spec.Type
 	}
 
 	switch {
-	case balanced && ptr.Deref(front.Spec.LoadBalancerClass, "") != agentsClass:
-		v.Service.Class = ptr.Deref(front.Spec.LoadBalancerClass, "none")
-	case !balanced && agentsClass == "" && webPortsTaken(c):
+	case isLoadBalancer && ptr.Deref(svc.Spec.LoadBalancerClass, "") != agentsClass:
+		v.Service.Class = ptr.Deref(svc.Spec.LoadBalancerClass, "none")
+	case !isLoadBalancer && agentsClass == "" && webPortsTaken(c):
 		v.Service.Class = model.LoadBalancerClass
 	}
 	return v
 }
 
-// ownIngress returns the workload of the Ingress class minato, or nil.
-func (c *Cluster) ownIngress() *appsv1.Deployment {
+// defaultIngressWorkload returns the workload of the Ingress class minato, or nil.
+func (c *Cluster) defaultIngressWorkload() *appsv1.Deployment {
 	other := func(d *appsv1.Deployment) bool { return d.Name != ingressName }
 	return cmp.Or(slices.DeleteFunc(c.ingressDeployments(), other)...)
 }
 
-// front returns its Service, or nil.
-func (c *Cluster) front() *corev1.Service {
-	own := c.ownIngress()
-	return first(c.Services, func(s *corev1.Service) bool { return own != nil && nameOf(s) == nameOf(own) })
+// defaultIngressService returns its Service, or nil.
+func (c *Cluster) defaultIngressService() *corev1.Service {
+	workload := c.defaultIngressWorkload()
+	return findItem(c.Services, func(s *corev1.Service) bool { return workload != nil && namespacedName(s) == namespacedName(workload) })
 }
 
-func (c *Cluster) installed() bool { return len(c.Agents())+len(ownDeployments(c)) > 0 }
+func (c *Cluster) isInstalled() bool { return len(c.Agents())+len(minatoDeployments(c)) > 0 }
 
-func componentsOf(c *checker) []Component {
+func chooseAgentComponents(c *checker) []Component {
 	if agents := c.Agents(); len(agents) > 0 {
 		return c.AgentComponents(agents[0])
 	}
-	all := []Component{}
-	if !c.installed() && !c.blocked(Proxy, never) {
-		all = append(all, Proxy)
+	components := []Component{}
+	if !c.isInstalled() && !c.hasBlocker(Proxy, remedyNone) {
+		components = append(components, Proxy)
 	}
-	if !c.installed() && !slices.ContainsFunc(c.ciliums(), c.ciliumAllocates) {
-		all = append(all, LoadBalancer)
+	if !c.isInstalled() && !slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAllocates) {
+		components = append(components, LoadBalancer)
 	}
-	return all
+	return components
 }
 
-func agentSettings(c *Cluster, components []Component) AgentFlags {
-	s := AgentFlags{}
+func agentConfigValues(c *Cluster, components []Component) AgentFlags {
+	flags := AgentFlags{}
 	if slices.Contains(components, Proxy) {
-		s = unreadProxySettings(c)
-		if !c.hasOtherProxy() && !c.installed() {
-			s.set("api-server", strings.Join(c.APIServers, ","))
+		flags = requiredProxyFlags(c)
+		if !c.hasOtherProxy() && !c.isInstalled() {
+			flags.setIfNotEmpty("api-server", strings.Join(c.APIServers, ","))
 		}
-		if len(c.ciliums()) > 0 {
-			s[liberal] = "true"
+		if len(c.ciliumDaemonSets()) > 0 {
+			flags[beLiberalSetting] = "true"
 		}
 	}
 
-	if (len(otherProxies(c)) > 0 && !c.installed()) || slices.ContainsFunc(c.ciliums(), c.ciliumHoldsHealthPort) {
-		s["health-port"] = fmt.Sprint(model.AlternateHealthPort)
+	if (len(findOtherProxies(c)) > 0 && !c.isInstalled()) || slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumHoldsHealthPort) {
+		flags["health-port"] = fmt.Sprint(model.AlternateHealthPort)
 	}
 
-	if speakers := c.speakers(); len(speakers) > 0 && slices.Contains(components, LoadBalancer) {
+	if speakers := c.metalLBSpeakers(); len(speakers) > 0 && slices.Contains(components, LoadBalancer) {
 		if namespace := speakers[0].Namespace; namespace != metallb.PoolConfigNamespace {
-			s["pool-namespace"] = namespace
+			flags["pool-namespace"] = namespace
 		}
-		class, _ := ContainerFlag(speakerOf(speakers[0]), "lb-class")
-		s.set("load-balancer-class", class)
+		class, _ := ContainerFlag(speakerContainer(speakers[0]), "lb-class")
+		flags.setIfNotEmpty("load-balancer-class", class)
 	}
 
 	for _, d := range c.Agents() { // kube-proxy may be gone by now, and the user's own values win
-		for key, values := range c.ConfigMaps.settings(d.Namespace, &d.Spec.Template.Spec) {
-			s.set(key, strings.Join(values, ","))
+		for key, values := range c.ConfigMaps.parseSettings(d.Namespace, &d.Spec.Template.Spec) {
+			flags.setIfNotEmpty(key, strings.Join(values, ","))
 		}
 	}
 
-	maps.DeleteFunc(s, func(key, _ string) bool { // the lists of a take-over cannot be joined with commas
+	maps.DeleteFunc(flags, func(key, _ string) bool { // the lists of a take-over cannot be joined with commas
 		return key == "components" || key == "cluster-domain" || strings.HasPrefix(key, "take-over-")
 	})
-	return s
+	return flags
 }
 
 func dnsValues(c *checker) DNSValues {
-	own := c.MinatoDNS()
-	if own == nil && (c.installed() || c.blocked(DNS, never)) {
+	minatoDNS := c.MinatoDNS()
+	if minatoDNS == nil && (c.isInstalled() || c.hasBlocker(DNS, remedyNone)) {
 		return DNSValues{Enabled: new(false)}
 	}
 
-	v := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.vacantDNS()}
-	v.Serve = v.ClusterIP != "" || (own != nil && own.Annotations["minato.io/served-by-chart"] != "")
+	v := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.unclaimedClusterDNS()}
+	v.Serve = v.ClusterIP != "" || (minatoDNS != nil && minatoDNS.Annotations["minato.io/served-by-chart"] != "")
 	for _, s := range c.DNSServices() {
 		if v.Serve && s.Name == model.DNSLabelValue && s.Annotations["helm.sh/resource-policy"] != "" &&
-			!fromCoreDNSChart(s) {
+			!isFromCoreDNSChart(s) {
 			v.ClusterIP = s.Spec.ClusterIP // minato's chart has created it
 		}
 	}
 
-	for _, d := range append(c.CoreDNS(), own) {
+	for _, d := range append(c.CoreDNS(), minatoDNS) {
 		if d != nil && Replicas(d) > max(2, v.Replicas) {
 			v.Replicas = Replicas(d)
 		}

@@ -40,23 +40,23 @@ const (
 	JournalImageKey = "image"
 )
 
-// where returns pointers to the items that match.
-func where[T any](items []T, match func(*T) bool) (all []*T) {
+// filterItems returns pointers to the items that match.
+func filterItems[T any](items []T, match func(*T) bool) (matches []*T) {
 	for i := range items {
 		if match(&items[i]) {
-			all = append(all, &items[i])
+			matches = append(matches, &items[i])
 		}
 	}
-	return all
+	return matches
 }
 
-// first returns the first item that matches, or nil.
-func first[T any](items []T, match func(*T) bool) *T { return cmp.Or(where(items, match)...) }
+// findItem returns the first item that matches, or nil.
+func findItem[T any](items []T, match func(*T) bool) *T { return cmp.Or(filterItems(items, match)...) }
 
-func nameOf(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
+func namespacedName(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
 
-// containerOf returns the container that runs a program, by its name or that of its image.
-func containerOf(pod *corev1.PodSpec, program string) *corev1.Container {
+// findContainer returns the container that runs a program, by its name or that of its image.
+func findContainer(pod *corev1.PodSpec, program string) *corev1.Container {
 	for i, c := range pod.Containers {
 		image, _, _ := strings.Cut(c.Image, "@")
 		if image, _, _ = strings.Cut(path.Base(image), ":"); c.Name == program || image == program {
@@ -69,19 +69,19 @@ func containerOf(pod *corev1.PodSpec, program string) *corev1.Container {
 // ContainerFlag returns the last value of a flag of a container, also inside a shell command. It is "true" if there is
 // none.
 func ContainerFlag(c *corev1.Container, name string) (value string, found bool) {
-	value, found = flagsOf(c)[name]
+	value, found = containerFlags(c)[name]
 	return value, found
 }
 
-func flagsOf(c *corev1.Container) map[string]string {
+func containerFlags(c *corev1.Container) map[string]string {
 	return kubeproxy.ParseFlags(strings.Fields(strings.Join(slices.Concat(c.Command, c.Args), " ")))
 }
 
-// running returns the DaemonSets for Linux that have a program.
-func (w *Workloads) running(program string) []*appsv1.DaemonSet {
-	return where(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
+// daemonSetsRunning returns the DaemonSets for Linux that have a program.
+func (w *Workloads) daemonSetsRunning(program string) []*appsv1.DaemonSet {
+	return filterItems(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		pod := &d.Spec.Template.Spec
-		return containerOf(pod, program) != nil && pod.NodeSelector[corev1.LabelOSStable] != "windows"
+		return findContainer(pod, program) != nil && pod.NodeSelector[corev1.LabelOSStable] != "windows"
 	})
 }
 
@@ -99,20 +99,20 @@ func AnyRunning(sets []*appsv1.DaemonSet) bool {
 // KubeProxies returns the DaemonSets of kube-proxy for Linux, also stopped ones. A stopped one has no pod that
 // could prove an administrator's namespace, so there it counts if the cluster has no other.
 func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
-	all := slices.DeleteFunc(w.running("kube-proxy"), func(d *appsv1.DaemonSet) bool {
-		return !d.Spec.Template.Spec.HostNetwork || (w.mayBeTenants(d) && !IsStopped(d))
+	candidates := slices.DeleteFunc(w.daemonSetsRunning("kube-proxy"), func(d *appsv1.DaemonSet) bool {
+		return !d.Spec.Template.Spec.HostNetwork || (w.mayBelongToTenant(d) && !IsStopped(d))
 	})
-	if proven := w.ofAdministrators(slices.Clone(all)); len(proven) > 0 {
-		return proven
+	if trusted := w.onlyTrusted(slices.Clone(candidates)); len(trusted) > 0 {
+		return trusted
 	}
-	return all
+	return candidates
 }
 
 // StaticKubeProxies returns the pods of kube-proxy that kubelets start from files.
 func (c *Cluster) StaticKubeProxies() []*corev1.Pod {
-	return where(c.SystemPods, func(p *corev1.Pod) bool {
+	return filterItems(c.SystemPods, func(p *corev1.Pod) bool {
 		_, static := p.Annotations[corev1.MirrorPodAnnotationKey]
-		return static && containerOf(&p.Spec, "kube-proxy") != nil
+		return static && findContainer(&p.Spec, "kube-proxy") != nil
 	})
 }
 
@@ -125,8 +125,8 @@ func (w *Workloads) Agents() []*appsv1.DaemonSet {
 		namespace, _ := ContainerFlag(&d.Spec.Template.Spec.Containers[0], "agent-namespace")
 		trusted = append(trusted, namespace)
 	}
-	return where(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
-		return d.Spec.Template.Labels[NameLabel] == AgentName && (slices.Contains(trusted, d.Namespace) || w.runsOnHosts(d))
+	return filterItems(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
+		return d.Spec.Template.Labels[NameLabel] == AgentName && (slices.Contains(trusted, d.Namespace) || w.hasHostNetworkPods(d))
 	})
 }
 
@@ -134,17 +134,17 @@ func claimsHostNetwork(d *appsv1.DaemonSet) bool {
 	return d.Spec.Template.Spec.HostNetwork && d.Status.CurrentNumberScheduled > 0
 }
 
-func (w *Workloads) runsOnHosts(d *appsv1.DaemonSet) bool {
-	return claimsHostNetwork(d) && w.privileged[d.Namespace]
+func (w *Workloads) hasHostNetworkPods(d *appsv1.DaemonSet) bool {
+	return claimsHostNetwork(d) && w.privilegedNamespaces[d.Namespace]
 }
 
-// ofAdministrators leaves out the DaemonSets that a tenant may have created. Those must not choose minato's values.
-func (w *Workloads) ofAdministrators(sets []*appsv1.DaemonSet) []*appsv1.DaemonSet {
-	return slices.DeleteFunc(sets, w.mayBeTenants)
+// onlyTrusted leaves out the DaemonSets that a tenant may have created. Those must not choose minato's values.
+func (w *Workloads) onlyTrusted(sets []*appsv1.DaemonSet) []*appsv1.DaemonSet {
+	return slices.DeleteFunc(sets, w.mayBelongToTenant)
 }
 
-func (w *Workloads) mayBeTenants(d *appsv1.DaemonSet) bool {
-	return d.Namespace != SystemNamespace && d.Namespace != metallb.PoolConfigNamespace && !w.runsOnHosts(d)
+func (w *Workloads) mayBelongToTenant(d *appsv1.DaemonSet) bool {
+	return d.Namespace != SystemNamespace && d.Namespace != metallb.PoolConfigNamespace && !w.hasHostNetworkPods(d)
 }
 
 // AgentComponents returns the jobs that the configuration of the agents names. It ignores the container's command, in
@@ -157,24 +157,24 @@ func (c *Cluster) AgentComponents(agents *appsv1.DaemonSet) []Component {
 	if text == "" {
 		return []Component{Proxy, DNS, LoadBalancer, Ingress}
 	}
-	var all []Component
+	var components []Component
 	for name := range strings.FieldsSeq(strings.ReplaceAll(text, ",", " ")) {
-		all = append(all, Component(name))
+		components = append(components, Component(name))
 	}
-	return all
+	return components
 }
 
 // agentSetting returns a key of the agents' configuration file, with commas between the values of a list.
 func (m ConfigMaps) agentSetting(agents *appsv1.DaemonSet, key string) string {
-	return strings.Join(m.setting(agents.Namespace, &agents.Spec.Template.Spec, key), ",")
+	return strings.Join(m.settingValues(agents.Namespace, &agents.Spec.Template.Spec, key), ",")
 }
 
-// setting returns the values of a key in the configuration file of minato's pods.
-func (m ConfigMaps) setting(namespace string, pod *corev1.PodSpec, key string) []string {
-	return m.settings(namespace, pod)[key]
+// settingValues returns the values of a key in the configuration file of minato's pods.
+func (m ConfigMaps) settingValues(namespace string, pod *corev1.PodSpec, key string) []string {
+	return m.parseSettings(namespace, pod)[key]
 }
 
-func (m ConfigMaps) settings(namespace string, pod *corev1.PodSpec) map[string][]string {
+func (m ConfigMaps) parseSettings(namespace string, pod *corev1.PodSpec) map[string][]string {
 	values := map[string][]string{}
 	_, text := m.configFile(namespace, pod, &pod.Containers[0])
 	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
@@ -194,9 +194,9 @@ func (m ConfigMaps) settings(namespace string, pod *corev1.PodSpec) map[string][
 }
 
 // configFile returns the file that a container's flag --config names, and the ConfigMap that has it.
-func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, of *corev1.Container) (configMap, text string) {
-	file, _ := ContainerFlag(of, "config")
-	for _, name := range configMapsOf(pod) {
+func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, container *corev1.Container) (configMap, text string) {
+	file, _ := ContainerFlag(container, "config")
+	for _, name := range configMapVolumes(pod) {
 		if text, ok := m.Data(namespace, name)[path.Base(file)]; ok {
 			return name, text
 		}
@@ -206,7 +206,7 @@ func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, of *corev1
 
 // CoreDNS returns the Deployments of other programs whose pods have the label of the cluster's DNS.
 func (w *Workloads) CoreDNS() []*appsv1.Deployment {
-	return where(w.Deployments, func(d *appsv1.Deployment) bool {
+	return filterItems(w.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Namespace == SystemNamespace && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue &&
 			d.Name != DNSName
 	})
@@ -214,7 +214,7 @@ func (w *Workloads) CoreDNS() []*appsv1.Deployment {
 
 // MinatoDNS returns the Deployment of minato's DNS pods, or nil.
 func (w *Workloads) MinatoDNS() *appsv1.Deployment {
-	return first(w.Deployments, func(d *appsv1.Deployment) bool {
+	return findItem(w.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Namespace == SystemNamespace && d.Name == DNSName
 	})
 }
@@ -226,7 +226,7 @@ func Replicas(d *appsv1.Deployment) int32 { return ptr.Deref(d.Spec.Replicas, 1)
 // would start it again. A HorizontalPodAutoscaler does not: it leaves a Deployment without replicas alone.
 func (w *Workloads) DNSAutoscalers() []*appsv1.Deployment {
 	coreDNS := w.CoreDNS()
-	return where(w.Deployments, func(d *appsv1.Deployment) bool {
+	return filterItems(w.Deployments, func(d *appsv1.Deployment) bool {
 		return slices.ContainsFunc(d.Spec.Template.Spec.Containers, func(container corev1.Container) bool {
 			target, _ := ContainerFlag(&container, "target")
 			namespace, named := ContainerFlag(&container, "namespace")
@@ -240,7 +240,7 @@ func (w *Workloads) DNSAutoscalers() []*appsv1.Deployment {
 
 // DNSServices returns the cluster's DNS Service, and others for the same pods, such as that of NodeLocal DNSCache.
 func (c *Cluster) DNSServices() []*corev1.Service {
-	return where(c.Services, func(s *corev1.Service) bool {
+	return filterItems(c.Services, func(s *corev1.Service) bool {
 		return s.Namespace == SystemNamespace &&
 			(s.Name == model.DNSLabelValue || s.Spec.Selector[model.DNSLabel] == model.DNSLabelValue || SelectsAgents(s)) &&
 			slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return p.Port == 53 })
@@ -257,11 +257,11 @@ func SelectsPods(s *corev1.Service, pods labels.Set) bool {
 
 // NeedsProxy reports whether a node is one on which kube-proxy for Linux or an agent runs.
 func NeedsProxy(n *corev1.Node) bool {
-	return !windows(n) && n.Labels["type"] != "virtual-kubelet" &&
+	return !isWindowsNode(n) && n.Labels["type"] != "virtual-kubelet" &&
 		!slices.Contains([]string{"fargate", "auto"}, n.Labels["eks.amazonaws.com/compute-type"])
 }
 
-func windows(n *corev1.Node) bool {
+func isWindowsNode(n *corev1.Node) bool {
 	return n.Labels[corev1.LabelOSStable] == "windows" || n.Status.NodeInfo.OperatingSystem == "windows"
 }
 
@@ -272,7 +272,7 @@ func IsNodeReady(n *corev1.Node) bool {
 	})
 }
 
-// reconciled reports whether the add-on manager of a cloud undoes every change of an object.
-func reconciled(o metav1.Object) bool {
+// isManagedAddon reports whether the add-on manager of a cloud undoes every change of an object.
+func isManagedAddon(o metav1.Object) bool {
 	return o.GetLabels()["addonmanager.kubernetes.io/mode"] == "Reconcile"
 }

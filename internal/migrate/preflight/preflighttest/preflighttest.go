@@ -20,7 +20,7 @@ import (
 // NewFakeClients returns an API with the objects of Kubernetes' own kinds, and one with the others.
 func NewFakeClients(t testing.TB, manifests string) (*fake.Clientset, *dynamicfake.FakeDynamicClient) {
 	t.Helper()
-	var own, custom []runtime.Object
+	var builtIn, custom []runtime.Object
 	for documents := yaml.NewYAMLToJSONDecoder(strings.NewReader(manifests)); ; {
 		u := &unstructured.Unstructured{}
 		if err := documents.Decode(&u.Object); err == io.EOF {
@@ -33,22 +33,22 @@ func NewFakeClients(t testing.TB, manifests string) (*fake.Clientset, *dynamicfa
 			continue
 		}
 
-		o, err := scheme.Scheme.New(u.GroupVersionKind())
+		typed, err := scheme.Scheme.New(u.GroupVersionKind())
 		if err != nil {
 			custom = append(custom, u)
 			continue
 		}
-		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, o); err != nil {
+		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, typed); err != nil {
 			t.Fatalf("%s: %v", u.GetName(), err)
 		}
-		own = append(own, o)
+		builtIn = append(builtIn, typed)
 	}
 
-	lists := map[schema.GroupVersionResource]string{}
+	listKinds := map[schema.GroupVersionResource]string{}
 	for _, kind := range preflight.CustomResources() {
-		lists[kind] = kind.Resource + "List"
+		listKinds[kind] = kind.Resource + "List"
 	}
 
-	return fake.NewSimpleClientset(own...),
-		dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists, custom...)
+	return fake.NewSimpleClientset(builtIn...),
+		dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), listKinds, custom...)
 }
