@@ -14,37 +14,37 @@ import (
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 )
 
-// acceptPause is the time between two checks of waitAccepted.
-const acceptPause = 10 * time.Millisecond
+// acceptPollInterval is the time between two checks of waitAccepted.
+const acceptPollInterval = 10 * time.Millisecond
 
 // waitAccepted waits until the programs of a pod have accepted every connection that clients have opened, or ctx ends.
 // The kernel resets the others when a program closes its listener, which many do as soon as they are told to stop.
-func (s *containerStopper) waitAccepted(ctx context.Context, runtime *kubecontainer.PodStatus) {
-	proc, err := s.sandboxProc(ctx, runtime)
+func (s *containerStopper) waitAccepted(ctx context.Context, observed *kubecontainer.PodStatus) {
+	proc, err := s.sandboxProcDir(ctx, observed)
 	for err == nil {
 		var pending bool
-		if pending, err = hasUnaccepted(proc); err != nil || !pending {
+		if pending, err = hasUnacceptedConns(proc); err != nil || !pending {
 			break
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(acceptPause):
+		case <-time.After(acceptPollInterval):
 		}
 	}
 
 	if err != nil && ctx.Err() == nil {
-		s.log.Debug("cannot check for unaccepted connections; stopping the pod anyway", "pod", runtime.Name, "error", err)
+		s.log.Debug("cannot check for unaccepted connections; stopping the pod anyway", "pod", observed.Name, "error", err)
 	}
 }
 
-// sandboxProc returns the /proc folder of the process that holds the pod's namespaces.
-func (s *containerStopper) sandboxProc(ctx context.Context, runtime *kubecontainer.PodStatus) (string, error) {
-	if len(runtime.SandboxStatuses) == 0 {
+// sandboxProcDir returns the /proc folder of the process that holds the pod's namespaces.
+func (s *containerStopper) sandboxProcDir(ctx context.Context, observed *kubecontainer.PodStatus) (string, error) {
+	if len(observed.SandboxStatuses) == 0 {
 		return "", errors.New("the pod has no sandbox")
 	}
 
-	response, err := s.runtime.PodSandboxStatus(ctx, runtime.SandboxStatuses[0].Id, true)
+	response, err := s.runtime.PodSandboxStatus(ctx, observed.SandboxStatuses[0].Id, true)
 	if err != nil {
 		return "", fmt.Errorf("read the status of the sandbox: %w", err)
 	}
@@ -59,11 +59,11 @@ func (s *containerStopper) sandboxProc(ctx context.Context, runtime *kubecontain
 	return fmt.Sprintf("/proc/%d", info.PID), nil
 }
 
-// hasUnaccepted reports whether some listener, in the network namespace of a process, has connections that no program
+// hasUnacceptedConns reports whether some listener, in the network namespace of a process, has connections that no program
 // has accepted. For listeners, the kernel shows their number as the length of the receive queue (get_tcp4_sock of
 // net/ipv4/tcp_ipv4.c).
-func hasUnaccepted(proc string) (bool, error) {
-	process, err := procfs.NewFS(proc)
+func hasUnacceptedConns(procDir string) (bool, error) {
+	process, err := procfs.NewFS(procDir)
 	if err != nil {
 		return false, err
 	}

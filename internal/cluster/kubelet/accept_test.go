@@ -15,7 +15,7 @@ func TestConnectionsThatNobodyHasAcceptedAreSeen(t *testing.T) {
 		pending := func(want bool) {
 			t.Helper()
 			err := ns.Do(func() error {
-				got, err := hasUnaccepted("/proc/thread-self")
+				got, err := hasUnacceptedConns("/proc/thread-self")
 				if got != want {
 					t.Errorf("%s: connections that wait: %t, want %t", address, got, want)
 				}

@@ -21,10 +21,10 @@ import (
 // admission decides whether a new pod may run on the node, with upstream's rules, reasons and messages
 // (pkg/kubelet/lifecycle). The scheduler does not check pods that name their node themselves.
 type admission struct {
-	handlers []lifecycle.PodAdmitHandler
-	node     func(ctx context.Context, cached bool) (*v1.Node, error)
-	admitted func() []*v1.Pod // all that have not ended
-	mu       sync.Mutex       // held while a pod is admitted: two pods must not both get the last free resources
+	handlers     []lifecycle.PodAdmitHandler
+	getNode      func(ctx context.Context, cached bool) (*v1.Node, error)
+	admittedPods func() []*v1.Pod // all that have not ended
+	mu           sync.Mutex       // held while a pod is admitted: two pods must not both get the last free resources
 }
 
 func newAdmission(ctx context.Context, disk lifecycle.PodAdmitHandler) (*admission, error) {
@@ -37,27 +37,27 @@ func newAdmission(ctx context.Context, disk lifecycle.PodAdmitHandler) (*admissi
 	}}, nil
 }
 
-// admit reports whether the pod may run. This is decided once; a rejected pod has failed.
-func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (bool, error) {
+// admitPod reports whether the pod may run. This is decided once; a rejected pod has failed.
+func (w *worker) admitPod(ctx context.Context, observed *kubecontainer.PodStatus) (bool, error) {
 	w.admission.mu.Lock()
 	defer w.admission.mu.Unlock()
 
 	switch {
 	case w.desired.isAdmitted():
 		return true, nil
-	case terminal(w.pod.Status.Phase) || w.reported:
+	case isTerminal(w.pod.Status.Phase) || w.reported:
 		return false, nil // already rejected
-	case len(runtime.SandboxStatuses) > 0:
-		w.desired.admit()
+	case len(observed.SandboxStatuses) > 0:
+		w.desired.markAdmitted()
 		return true, nil
 	}
 
-	result, err := w.admission.judgeNew(ctx, w.pod)
+	result, err := w.admission.checkNewPod(ctx, w.pod)
 	if err != nil {
 		return false, err
 	}
 	if result.Admit {
-		w.desired.admit()
+		w.desired.markAdmitted()
 		return true, nil
 	}
 
@@ -72,14 +72,14 @@ func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (b
 	return false, nil
 }
 
-// judgeNew asks the API before it rejects a pod: the scheduler may know of a change that the cached Node lacks.
-func (a *admission) judgeNew(ctx context.Context, pod *v1.Pod) (result lifecycle.PodAdmitResult, err error) {
+// checkNewPod asks the API before it rejects a pod: the scheduler may know of a change that the cached Node lacks.
+func (a *admission) checkNewPod(ctx context.Context, pod *v1.Pod) (result lifecycle.PodAdmitResult, err error) {
 	for _, cached := range []bool{true, false} {
-		node, err := a.node(ctx, cached)
+		node, err := a.getNode(ctx, cached)
 		if err != nil {
 			return result, err
 		}
-		result = a.judge(ctx, pod, a.admitted(), node)
+		result = a.runHandlers(ctx, pod, a.admittedPods(), node)
 		if result.Admit {
 			break
 		}
@@ -87,7 +87,7 @@ func (a *admission) judgeNew(ctx context.Context, pod *v1.Pod) (result lifecycle
 	return result, nil
 }
 
-func (a *admission) judge(ctx context.Context, pod *v1.Pod, others []*v1.Pod, node *v1.Node) lifecycle.PodAdmitResult {
+func (a *admission) runHandlers(ctx context.Context, pod *v1.Pod, others []*v1.Pod, node *v1.Node) lifecycle.PodAdmitResult {
 	getNode := func(context.Context, bool) (*v1.Node, error) { return node, nil }
 	attributes := &lifecycle.PodAdmitAttributes{Pod: pod, OtherPods: others, Operation: lifecycle.AddOperation}
 	fits := lifecycle.NewPredicateAdmitHandler(getNode, lifecycle.NewAdmissionFailureHandlerStub(),
@@ -100,9 +100,9 @@ func (a *admission) judge(ctx context.Context, pod *v1.Pod, others []*v1.Pod, no
 	return lifecycle.PodAdmitResult{Admit: true}
 }
 
-// judgeResize returns why the node cannot allocate the resources that a running pod asks for. The reason is empty if it
+// checkResize returns why the node cannot allocate the resources that a running pod asks for. The reason is empty if it
 // can.
-func (a *admission) judgeResize(ctx context.Context, want *v1.Pod) (reason, message string, err error) {
+func (a *admission) checkResize(ctx context.Context, want *v1.Pod) (reason, message string, err error) {
 	if isStatic(want) {
 		return v1.PodReasonInfeasible, "In-place resize of static-pods is not supported", nil
 	}
@@ -110,22 +110,22 @@ func (a *admission) judgeResize(ctx context.Context, want *v1.Pod) (reason, mess
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	node, err := a.node(ctx, true)
+	node, err := a.getNode(ctx, true)
 	if err != nil {
 		return "", "", err
 	}
 
 	requests := resourcehelper.PodRequests(want, resourcehelper.PodResourcesOptions{})
 	for _, name := range []v1.ResourceName{v1.ResourceCPU, v1.ResourceMemory} {
-		asked, has := requests[name], node.Status.Allocatable[name]
-		if asked.Cmp(has) > 0 {
+		requested, allocatable := requests[name], node.Status.Allocatable[name]
+		if requested.Cmp(allocatable) > 0 {
 			return v1.PodReasonInfeasible, fmt.Sprintf("Node didn't have enough capacity: %s, requested: %s, capacity: %s", name,
-				asked.String(), has.String()), nil
+				requested.String(), allocatable.String()), nil
 		}
 	}
 
-	others := slices.DeleteFunc(a.admitted(), func(pod *v1.Pod) bool { return pod.UID == want.UID })
-	result := a.judge(ctx, want, others, node)
+	others := slices.DeleteFunc(a.admittedPods(), func(pod *v1.Pod) bool { return pod.UID == want.UID })
+	result := a.runHandlers(ctx, want, others, node)
 	if !result.Admit {
 		return v1.PodReasonDeferred, result.Message, nil
 	}

@@ -83,15 +83,15 @@ func TestANodeRejectsWhatItCannotRunWithKubernetesReasons(t *testing.T) {
 
 func TestOnlyATaintThatTheAPIStillHasRejectsAPod(t *testing.T) {
 	for _, removed := range []bool{true, false} {
-		a := &admission{admitted: func() []*v1.Pod { return nil }}
-		a.node = func(_ context.Context, cached bool) (*v1.Node, error) {
+		a := &admission{admittedPods: func() []*v1.Pod { return nil }}
+		a.getNode = func(_ context.Context, cached bool) (*v1.Node, error) {
 			node := roomyNode()
 			if cached || !removed {
 				node.Spec.Taints = []v1.Taint{{Key: "repair", Effect: v1.TaintEffectNoExecute}}
 			}
 			return node, nil
 		}
-		if got, err := a.judgeNew(t.Context(), simple(v1.RestartPolicyAlways)); err != nil || got.Admit != removed {
+		if got, err := a.checkNewPod(t.Context(), simple(v1.RestartPolicyAlways)); err != nil || got.Admit != removed {
 			t.Errorf("removed %t: got %+v, %v", removed, got, err)
 		}
 	}
@@ -139,12 +139,12 @@ func TestADeletedPodHoldsNothingThatItsSuccessorNeeds(t *testing.T) {
 		b.start()
 		defer b.stop()
 		b.within(time.Second, "running", b.running)
-		if n := len(b.k.pods.admitted()); n != 1 {
+		if n := len(b.k.pods.admittedPods()); n != 1 {
 			t.Errorf("%d pods hold a share, want 1", n)
 		}
 		b.runtime.StopDelay = time.Minute // it is still there when the API has forgotten it
-		b.k.gone(&v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "u"}})
-		if n := len(b.k.pods.admitted()); n != 0 {
+		b.k.onPodDeleted(&v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "u"}})
+		if n := len(b.k.pods.admittedPods()); n != 0 {
 			t.Errorf("%d pods hold a share", n)
 		}
 	})
@@ -161,7 +161,7 @@ func TestAHostPortIsGivenOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := a.judge(t.Context(), port("second"), []*v1.Pod{port("first")}, roomyNode())
+	got := a.runHandlers(t.Context(), port("second"), []*v1.Pod{port("first")}, roomyNode())
 	if got.Admit || got.Reason != "NodePorts" {
 		t.Errorf("got %+v", got)
 	}

@@ -30,24 +30,24 @@ type allocation struct {
 	Actuated map[string]v1.ResourceRequirements `json:"applied,omitempty"`
 }
 
-// longRunning returns the containers that run as long as the pod: the regular ones and sidecars.
-func longRunning(pod *v1.Pod) (all []*v1.Container) {
+// longRunningContainers returns the containers that run as long as the pod: the regular ones and sidecars.
+func longRunningContainers(pod *v1.Pod) (containers []*v1.Container) {
 	for c, kind := range podutil.ContainerIter(&pod.Spec, podutil.InitContainers|podutil.Containers) {
 		if kind == podutil.Containers || podutil.IsRestartableInitContainer(c) {
-			all = append(all, c)
+			containers = append(containers, c)
 		}
 	}
-	return all
+	return containers
 }
 
-// allocate allocates what a specification asks for.
-func allocate(pod *v1.Pod, actuated map[string]v1.ResourceRequirements) *allocation {
+// newAllocation allocates what a specification asks for.
+func newAllocation(pod *v1.Pod, actuated map[string]v1.ResourceRequirements) *allocation {
 	a := &allocation{
 		Pod:        pod.Spec.Resources.DeepCopy(),
 		Containers: make(map[string]v1.ResourceRequirements),
 		Actuated:   actuated,
 	}
-	for _, c := range longRunning(pod) {
+	for _, c := range longRunningContainers(pod) {
 		a.Containers[c.Name] = *c.Resources.DeepCopy()
 	}
 	return a
@@ -60,30 +60,30 @@ func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 	}
 
 	result := pod
-	change := func() {
+	copyOnce := func() {
 		if result == pod {
 			result = pod.DeepCopy()
 		}
 	}
 	if !apiequality.Semantic.DeepEqual(pod.Spec.Resources, a.Pod) {
-		change()
+		copyOnce()
 		result.Spec.Resources = a.Pod.DeepCopy()
 	}
 
-	for _, c := range longRunning(pod) {
+	for _, c := range longRunningContainers(pod) {
 		if allocated, ok := a.Containers[c.Name]; ok && !apiequality.Semantic.DeepEqual(c.Resources, allocated) {
-			change()
+			copyOnce()
 			kubecontainer.GetContainerSpec(result, c.Name).Resources = *allocated.DeepCopy()
 		}
 	}
 	return result
 }
 
-// load reads the allocation that an earlier process has saved.
-func (r *podResizer) load(pod *v1.Pod, runtime *kubecontainer.PodStatus) error {
-	data, err := os.ReadFile(r.file)
+// loadAllocation reads the allocation that an earlier process has saved.
+func (r *podResizer) loadAllocation(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
+	data, err := os.ReadFile(r.allocationFile)
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && len(data) == 0) { // earlier versions did not sync the file
-		return r.infer(pod, runtime)
+		return r.inferAllocation(pod, observed)
 	}
 	a := new(allocation)
 	if err == nil {
@@ -96,47 +96,47 @@ func (r *podResizer) load(pod *v1.Pod, runtime *kubecontainer.PodStatus) error {
 	return nil
 }
 
-// infer is for pods without a saved allocation: it takes the resources of the running containers. Such a pod was never
+// inferAllocation is for pods without a saved allocation: it takes the resources of the running containers. Such a pod was never
 // resized, or the resize was requested while no minato ran. It had no resources at the pod level, and its cgroup has
 // what was allocated.
-func (r *podResizer) infer(pod *v1.Pod, runtime *kubecontainer.PodStatus) error {
-	a := allocate(pod, nil)
-	for _, s := range runtime.ActiveContainerStatuses {
+func (r *podResizer) inferAllocation(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
+	a := newAllocation(pod, nil)
+	for _, s := range observed.ActiveContainerStatuses {
 		if _, ok := a.Containers[s.Name]; ok && s.State == kubecontainer.ContainerStateRunning && s.Resources != nil {
-			a.Containers[s.Name] = createdRequirements(s.Resources, a.Containers[s.Name])
+			a.Containers[s.Name] = withCreatedResources(s.Resources, a.Containers[s.Name])
 			a.Pod = nil
 		}
 	}
 	if a.Pod != nil {
-		return r.save(a)
+		return r.saveAllocation(a)
 	}
 	r.allocation.Store(a)
 	r.actuated = podResources(a.applyTo(pod))
 	return nil
 }
 
-// save replaces the pod's allocation and saves it for later processes.
-func (r *podResizer) save(a *allocation) error {
+// saveAllocation replaces the pod's allocation and saves it for later processes.
+func (r *podResizer) saveAllocation(a *allocation) error {
 	data, err := json.Marshal(a)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(r.file), 0o750), atomicfile.Write(r.file, data)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(r.allocationFile), 0o750), atomicfile.Write(r.allocationFile, data)); err != nil {
 		return fmt.Errorf("save the pod's allocated resources: %w", err)
 	}
 	r.allocation.Store(a)
 	return nil
 }
 
-// showActuated replaces the resources that containers were created with by those that they have after a resize.
-func (r *podResizer) showActuated(runtime *kubecontainer.PodStatus) {
+// overlayActuatedResources replaces the resources that containers were created with by those that they have after a resize.
+func (r *podResizer) overlayActuatedResources(observed *kubecontainer.PodStatus) {
 	a := r.allocation.Load()
 	if a == nil {
 		return
 	}
-	for _, s := range runtime.ContainerStatuses {
+	for _, s := range observed.ContainerStatuses {
 		if actuated, ok := a.Actuated[s.ID.ID]; ok {
-			s.Resources = quantities(actuated)
+			s.Resources = toContainerResources(actuated)
 		}
 	}
 }

@@ -12,12 +12,12 @@ import (
 )
 
 func TestAnAllocationThatAPowerCutLeftEmptyCountsAsMissing(t *testing.T) {
-	r := &podResizer{file: filepath.Join(t.TempDir(), "allocation")}
-	if err := os.WriteFile(r.file, nil, 0o600); err != nil {
+	r := &podResizer{allocationFile: filepath.Join(t.TempDir(), "allocation")}
+	if err := os.WriteFile(r.allocationFile, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	pod := &v1.Pod{Spec: v1.PodSpec{Containers: []v1.Container{{Name: "c"}}}}
-	if err := r.load(pod, &kubecontainer.PodStatus{}); err != nil {
+	if err := r.loadAllocation(pod, &kubecontainer.PodStatus{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, ok := r.allocation.Load().Containers["c"]; !ok {

@@ -19,10 +19,10 @@ func TestMoreMemoryEndsTheBackOffOfAContainer(t *testing.T) {
 	s := podStarter{restarts: map[string]*restartBackOff{}}
 	for _, memory := range []string{"30Mi", "90Mi"} {
 		c.Resources.Limits = v1.ResourceList{v1.ResourceMemory: resource.MustParse(memory)}
-		if err := s.backOff(&v1.Pod{}, c, runtime); err != nil {
+		if err := s.checkRestartBackOff(&v1.Pod{}, c, runtime); err != nil {
 			t.Fatalf("with %s: %v", memory, err)
 		}
-		if _, ok := s.restarts["a"].take(ended); ok {
+		if _, ok := s.restarts["a"].tryRestart(ended); ok {
 			t.Fatalf("with %s, a second restart need not wait", memory)
 		}
 	}

@@ -38,14 +38,14 @@ func newCertificates(client kubernetes.Interface, node string, events record.Eve
 	c := &certificates{pods: make(map[types.UID]*v1.Pod)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.bundles = clustertrustbundle.NewLazyInformerManager(c.ctx, client, cachedBundles)
-	own := func(field string) informers.SharedInformerFactory {
+	factoryForNode := func(field string) informers.SharedInformerFactory {
 		return informers.NewSharedInformerFactoryWithOptions(client, 0,
 			informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = field + "=" + node }))
 	}
 
 	c.issuer = sync.OnceValue(func() podcertificate.Manager {
-		requests := own("spec.nodeName").Certificates().V1().PodCertificateRequests()
-		nodes := own("metadata.name").Core().V1().Nodes()
+		requests := factoryForNode("spec.nodeName").Certificates().V1().PodCertificateRequests()
+		nodes := factoryForNode("metadata.name").Core().V1().Nodes()
 		m := podcertificate.NewIssuingManager(client, c, events, requests, nodes, types.NodeName(node), clock.RealClock{})
 		c.running.Go(func() { requests.Informer().RunWithContext(c.ctx) })
 		c.running.Go(func() { nodes.Informer().RunWithContext(c.ctx) })
@@ -79,8 +79,8 @@ func (c *certificates) Credentials(pod *v1.Pod, volume string, source int) (key,
 	return c.issuer().GetPodCertificateCredentialBundle(c.ctx, pod.Namespace, pod.Name, string(pod.UID), volume, source)
 }
 
-// forget drops a pod's keys, and ends their renewal.
-func (c *certificates) forget(uid types.UID) {
+// forgetPod drops a pod's keys, and ends their renewal.
+func (c *certificates) forgetPod(uid types.UID) {
 	c.mu.Lock()
 	pod := c.pods[uid]
 	delete(c.pods, uid)

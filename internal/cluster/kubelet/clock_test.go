@@ -128,20 +128,20 @@ func TestRotationKeepsTheNewestLogWhenOlderOnesAreFromTheFuture(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for i := range logFiles - 1 {
+	for i := range maxLogFiles - 1 {
 		if err := os.WriteFile(fmt.Sprintf("%s.29990101-00000%d", file, i), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := os.WriteFile(file, make([]byte, logSize), 0o600); err != nil {
+	if err := os.WriteFile(file, make([]byte, maxLogSize), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c := &cri.Container{Labels: runtime.labels(b.id), Metadata: &cri.ContainerMetadata{Name: "a"}}
+	c := &cri.Container{Labels: runtime.podLabels(b.id), Metadata: &cri.ContainerMetadata{Name: "a"}}
 	if err := rotateLog(t.Context(), runtime, c); err != nil {
 		t.Fatal(err)
 	}
 	rotated, _ := filepath.Glob(file + ".*")
-	if fi, err := os.Stat(slices.Max(rotated)); err != nil || fi.Size() != logSize || len(rotated) != logFiles-1 {
+	if fi, err := os.Stat(slices.Max(rotated)); err != nil || fi.Size() != maxLogSize || len(rotated) != maxLogFiles-1 {
 		t.Errorf("the last of %q is not the log that was just rotated: %v", rotated, err)
 	}
 }

@@ -22,57 +22,57 @@ import (
 	"minato/internal/cluster/kubelet/volumes"
 )
 
-// podConfigs makes the configurations of sandboxes and containers for the runtime.
-type podConfigs struct {
-	client     kubernetes.Interface // for RuntimeClasses
-	runtime    *nodeRuntime
-	images     *imagePuller
-	dns        podResolvers
-	volumes    volumes.Volumes
-	sources    *podSources
-	domain     string // Config.ClusterDomain
-	seccompDir string
-	nodeIsHost bool // the node has no network namespace of its own
-	ids        usableIDs
-	memory     int64 // of the node, in bytes
+// podConfigGenerator makes the configurations of sandboxes and containers for the runtime.
+type podConfigGenerator struct {
+	client        kubernetes.Interface // for RuntimeClasses
+	runtime       *nodeRuntime
+	images        *imagePuller
+	dns           podDNSConfigurer
+	volumes       volumes.Volumes
+	sources       *podSources
+	clusterDomain string // Config.ClusterDomain
+	seccompDir    string
+	nodeIsHost    bool // the node has no network namespace of its own
+	ids           usableIDs
+	nodeMemory    int64 // of the node, in bytes
 }
 
-// container returns the configuration of a new container (generateContainerConfig of pkg/kubelet/kuberuntime).
-func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container, ref string,
-	p podSandbox) (*cri.ContainerConfig, error) {
-	if err := containerSupported(c); err != nil {
+// containerConfig returns the configuration of a new container (generateContainerConfig of pkg/kubelet/kuberuntime).
+func (g *podConfigGenerator) containerConfig(ctx context.Context, pod *v1.Pod, c *v1.Container, imageRef string,
+	sandbox podSandbox) (*cri.ContainerConfig, error) {
+	if err := checkContainerSupported(c); err != nil {
 		return nil, err
 	}
 
-	if len(p.images) > 0 {
-		if err := g.runtime.checkMountsImages(ctx, c, p.images); err != nil {
+	if len(sandbox.imageVolumeIDs) > 0 {
+		if err := g.runtime.checkImageVolumeSupport(ctx, c, sandbox.imageVolumeIDs); err != nil {
 			return nil, err
 		}
 	}
 
-	user, err := g.images.user(ctx, ref)
+	user, err := g.images.readImageUser(ctx, imageRef)
 	if err != nil {
 		return nil, err
 	}
 
-	security, err := g.security(pod, c, user)
+	security, err := g.containerSecurityContext(pod, c, user)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, v := range p.volumes {
+	for _, v := range sandbox.volumes {
 		if v.GID != 0 {
 			security.SupplementalGroups = append(security.SupplementalGroups, v.GID)
 		}
 	}
 
-	src, err := g.sources.get(ctx, pod, p.ips)
+	src, err := g.sources.forPod(ctx, pod, sandbox.ips)
 	if err != nil {
 		return nil, err
 	}
 
 	src.FileValue = func(volume, path, key string) (string, error) {
-		return volumes.ReadEnvFileValue(p.volumes[volume], path, key)
+		return volumes.ReadEnvFileValue(sandbox.volumes[volume], path, key)
 	}
 
 	vars, err := src.ContainerVars(pod, c)
@@ -80,46 +80,46 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 		return nil, err
 	}
 
-	attempt, err := g.attempt(pod, c, p.status)
+	attempt, err := g.nextAttempt(pod, c, sandbox.status)
 	if err != nil {
 		return nil, err
 	}
 
-	mounts, err := g.mounts(pod, c, attempt, vars, p)
+	mounts, err := g.containerMounts(pod, c, attempt, vars, sandbox)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(filepath.Join(g.runtime.logDir(identify(pod)), c.Name), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(g.runtime.logDir(identityOfPod(pod)), c.Name), 0o755); err != nil {
 		return nil, err
 	}
 
 	command, args := kubecontainer.ExpandContainerCommandAndArgs(c, vars)
 	config := &cri.ContainerConfig{
 		Metadata:   &cri.ContainerMetadata{Name: c.Name, Attempt: uint32(attempt)},
-		Image:      &cri.ImageSpec{Image: ref, UserSpecifiedImage: c.Image},
+		Image:      &cri.ImageSpec{Image: imageRef, UserSpecifiedImage: c.Image},
 		Command:    command,
 		Args:       args,
 		WorkingDir: c.WorkingDir,
-		Labels:     g.runtime.labels(identify(pod)),
+		Labels:     g.runtime.podLabels(identityOfPod(pod)),
 		LogPath:    filepath.Join(c.Name, strconv.Itoa(attempt)+".log"),
 		Stdin:      c.Stdin,
 		StdinOnce:  c.StdinOnce,
 		Tty:        c.TTY,
 		Mounts:     mounts,
 		Annotations: map[string]string{
-			annotationHash:        strconv.FormatUint(kubecontainer.HashContainer(c), 16),
-			annotationRestarts:    strconv.Itoa(attempt),
-			annotationMessagePath: c.TerminationMessagePath,
-			annotationMessageFrom: string(c.TerminationMessagePolicy),
+			annotationHash:          strconv.FormatUint(kubecontainer.HashContainer(c), 16),
+			annotationRestarts:      strconv.Itoa(attempt),
+			annotationMessagePath:   c.TerminationMessagePath,
+			annotationMessagePolicy: string(c.TerminationMessagePolicy),
 		},
-		Linux: &cri.LinuxContainerConfig{Resources: g.resources(pod, c), SecurityContext: security},
+		Linux: &cri.LinuxContainerConfig{Resources: g.linuxResources(pod, c), SecurityContext: security},
 	}
 
 	config.Labels[kubelettypes.KubernetesContainerNameLabel] = c.Name
-	if err := noteResources(config, containerResources(pod, c)); err != nil {
+	if err := annotateResources(config, containerResources(pod, c)); err != nil {
 		return nil, err
 	}
-	if err := target(pod, c, p.status, security.NamespaceOptions); err != nil {
+	if err := shareTargetPIDNamespace(pod, c, sandbox.status, security.NamespaceOptions); err != nil {
 		return nil, err
 	}
 	if c.Lifecycle != nil && c.Lifecycle.StopSignal != nil {
@@ -132,8 +132,8 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 	return config, nil
 }
 
-// target shares the process namespace of the target container with an ephemeral container.
-func target(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, namespaces *cri.NamespaceOption) error {
+// shareTargetPIDNamespace shares the process namespace of the target container with an ephemeral container.
+func shareTargetPIDNamespace(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, namespaces *cri.NamespaceOption) error {
 	for _, e := range pod.Spec.EphemeralContainers {
 		if e.Name != c.Name || e.TargetContainerName == "" {
 			continue
@@ -148,9 +148,9 @@ func target(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, names
 	return nil
 }
 
-// attempt returns the number of the next instance of a container, starting at 0. If the runtime no longer has an
+// nextAttempt returns the number of the next instance of a container, starting at 0. If the runtime no longer has an
 // instance, the log files show the last number.
-func (g *podConfigs) attempt(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus) (int, error) {
+func (g *podConfigGenerator) nextAttempt(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus) (int, error) {
 	s := status.FindContainerStatusByName(c.Name)
 	switch {
 	case s != nil && s.State == kubecontainer.ContainerStateCreated: // removed just now
@@ -159,7 +159,7 @@ func (g *podConfigs) attempt(pod *v1.Pod, c *v1.Container, status *kubecontainer
 		return s.RestartCount + 1, nil
 	}
 
-	entries, err := os.ReadDir(filepath.Join(g.runtime.logDir(identify(pod)), c.Name))
+	entries, err := os.ReadDir(filepath.Join(g.runtime.logDir(identityOfPod(pod)), c.Name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
@@ -174,22 +174,22 @@ func (g *podConfigs) attempt(pod *v1.Pod, c *v1.Container, status *kubecontainer
 	return next, nil
 }
 
-// mounts returns the mounts of a container: its volumes, /etc/hosts and the termination message file.
-func (g *podConfigs) mounts(pod *v1.Pod, c *v1.Container, attempt int, vars []kubecontainer.EnvVar,
-	p podSandbox) ([]*cri.Mount, error) {
+// containerMounts returns the mounts of a container: its volumes, /etc/hosts and the termination message file.
+func (g *podConfigGenerator) containerMounts(pod *v1.Pod, c *v1.Container, attempt int, vars []kubecontainer.EnvVar,
+	sandbox podSandbox) ([]*cri.Mount, error) {
 	var mounts []*cri.Mount
-	ownHosts := false
+	mountsHostsFile := false
 	for i, m := range c.VolumeMounts {
-		ownHosts = ownHosts || m.MountPath == hostsPath
-		mount, err := g.mount(pod, c, i, vars, p)
+		mountsHostsFile = mountsHostsFile || m.MountPath == hostsPath
+		mount, err := g.volumeMount(pod, c, i, vars, sandbox)
 		if err != nil {
 			return nil, err
 		}
 		mounts = append(mounts, mount)
 	}
 
-	if !ownHosts && (len(p.ips) > 0 || pod.Spec.HostNetwork) {
-		file, err := g.writeHosts(pod, p.ips)
+	if !mountsHostsFile && (len(sandbox.ips) > 0 || pod.Spec.HostNetwork) {
+		file, err := g.writeHosts(pod, sandbox.ips)
 		if err != nil {
 			return nil, fmt.Errorf("write the pod's hosts file: %w", err)
 		}
@@ -208,11 +208,11 @@ func (g *podConfigs) mounts(pod *v1.Pod, c *v1.Container, attempt int, vars []ku
 	return append(mounts, &cri.Mount{HostPath: file, ContainerPath: c.TerminationMessagePath}), nil
 }
 
-// mount returns the mount for a volumeMount.
-func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubecontainer.EnvVar,
-	p podSandbox) (*cri.Mount, error) {
-	m := c.VolumeMounts[i]
-	volume, ok := p.volumes[m.Name]
+// volumeMount returns the mount for a volumeMount.
+func (g *podConfigGenerator) volumeMount(pod *v1.Pod, c *v1.Container, index int, vars []kubecontainer.EnvVar,
+	sandbox podSandbox) (*cri.Mount, error) {
+	m := c.VolumeMounts[index]
+	volume, ok := sandbox.volumes[m.Name]
 	if !ok {
 		return nil, fmt.Errorf("cannot find volume %q to mount into container %q", m.Name, c.Name)
 	}
@@ -221,42 +221,42 @@ func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubeconta
 		HostPath:      volume.Path,
 		ContainerPath: m.MountPath,
 		Readonly:      m.ReadOnly || volume.ReadOnly,
-		Propagation:   propagation(m),
+		Propagation:   mountPropagation(m),
 	}
 	if !filepath.IsAbs(mount.ContainerPath) {
 		mount.ContainerPath = "/" + mount.ContainerPath
 	}
 
-	sub := m.SubPath
+	subPath := m.SubPath
 	var err error
 	if m.SubPathExpr != "" {
-		if sub, err = kubecontainer.ExpandContainerVolumeMounts(m, vars); err != nil {
+		if subPath, err = kubecontainer.ExpandContainerVolumeMounts(m, vars); err != nil {
 			return nil, err
 		}
 	}
 
-	if image, ok := p.images[m.Name]; ok {
+	if image, ok := sandbox.imageVolumeIDs[m.Name]; ok {
 		mount.Image = &cri.ImageSpec{Image: image}
-		mount.ImageSubPath = sub
+		mount.ImageSubPath = subPath
 		mount.Readonly = true
 		return mount, nil
 	}
 
-	if sub == "" {
+	if subPath == "" {
 		return mount, nil
 	}
-	if filepath.IsAbs(sub) {
-		return nil, fmt.Errorf("error SubPath `%s` must not be an absolute path", sub)
+	if filepath.IsAbs(subPath) {
+		return nil, fmt.Errorf("error SubPath `%s` must not be an absolute path", subPath)
 	}
-	if err := volumevalidation.ValidatePathNoBacksteps(sub); err != nil {
-		return nil, fmt.Errorf("unable to provision SubPath `%s`: %w", sub, err)
+	if err := volumevalidation.ValidatePathNoBacksteps(subPath); err != nil {
+		return nil, fmt.Errorf("unable to provision SubPath `%s`: %w", subPath, err)
 	}
 
-	mount.HostPath, err = g.volumes.PrepareSubpath(pod, c.Name, i, m.Name, volume, sub)
+	mount.HostPath, err = g.volumes.PrepareSubpath(pod, c.Name, index, m.Name, volume, subPath)
 	return mount, err
 }
 
-func propagation(m v1.VolumeMount) cri.MountPropagation {
+func mountPropagation(m v1.VolumeMount) cri.MountPropagation {
 	switch {
 	case m.MountPropagation == nil:
 		return cri.MountPropagation_PROPAGATION_PRIVATE
@@ -269,22 +269,22 @@ func propagation(m v1.VolumeMount) cri.MountPropagation {
 }
 
 // writeHosts writes the pod's /etc/hosts and returns its path.
-func (g *podConfigs) writeHosts(pod *v1.Pod, ips []string) (string, error) {
+func (g *podConfigGenerator) writeHosts(pod *v1.Pod, ips []string) (string, error) {
 	dir := g.volumes.PodDir(pod.UID)
 	file := filepath.Join(dir, "etc-hosts")
-	host, domain := hostname(pod, g.domain)
-	content := hosts(ips, host, domain, pod.Spec.HostAliases)
+	host, domain := podHostname(pod, g.clusterDomain)
+	content := podHostsFile(ips, host, domain, pod.Spec.HostAliases)
 	if pod.Spec.HostNetwork {
 		var err error
-		if content, err = nodeHosts(hostsPath, pod.Spec.HostAliases); err != nil {
+		if content, err = hostNetworkHostsFile(hostsPath, pod.Spec.HostAliases); err != nil {
 			return "", err
 		}
 	}
 	return file, errors.Join(os.MkdirAll(dir, 0o750), os.WriteFile(file, content, 0o644), os.Chmod(file, 0o644))
 }
 
-// containerSupported returns an error for fields of a container that minato would otherwise silently ignore.
-func containerSupported(c *v1.Container) error {
+// checkContainerSupported returns an error for fields of a container that minato would otherwise silently ignore.
+func checkContainerSupported(c *v1.Container) error {
 	if len(c.VolumeDevices) > 0 {
 		return fmt.Errorf("volumeDevice %q: minato has no block volumes", c.VolumeDevices[0].Name)
 	}

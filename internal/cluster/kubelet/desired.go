@@ -19,27 +19,27 @@ import (
 type desiredPod struct {
 	changed wake.Signal
 
-	mu       sync.Mutex
-	newest   *v1.Pod            // nil if the API has never had the pod
-	gone     bool               // the API no longer has the pod
-	admitted bool               // see isAdmitted
-	evicted  *verdict           // nil unless the node has evicted the pod
-	stale    bool               // a ConfigMap or Secret that the pod uses has changed
-	loaded   []string           // newly loaded images that the pod uses
-	cancel   context.CancelFunc // cancels the current sync
-	synced   chan struct{}      // closed when that sync has ended
+	mu           sync.Mutex
+	latest       *v1.Pod            // nil if the API has never had the pod
+	deleted      bool               // the API no longer has the pod
+	admitted     bool               // see isAdmitted
+	evictedBy    *failureCause      // nil unless the node has evicted the pod
+	volumesStale bool               // a ConfigMap or Secret that the pod uses has changed
+	loadedImages []string           // newly loaded images that the pod uses
+	cancelSync   context.CancelFunc // cancels the current sync
+	syncDone     chan struct{}      // closed when that sync has ended
 }
 
 // update sets the newest version of the pod; nil means that the API no longer has it.
 func (d *desiredPod) update(pod *v1.Pod) {
 	d.mu.Lock()
 	if pod == nil {
-		d.gone = true
+		d.deleted = true
 	} else {
-		d.newest = pod
+		d.latest = pod
 	}
-	if d.cancel != nil && (pod == nil || pod.DeletionTimestamp != nil) {
-		d.cancel()
+	if d.cancelSync != nil && (pod == nil || pod.DeletionTimestamp != nil) {
+		d.cancelSync()
 	}
 	d.mu.Unlock()
 	d.changed.Notify()
@@ -49,29 +49,29 @@ func (d *desiredPod) update(pod *v1.Pod) {
 func (d *desiredPod) get() (pod *v1.Pod, gone bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.newest, d.gone
+	return d.latest, d.deleted
 }
 
-// untilDeleted returns a context that also ends when the pod is deleted, or by interrupt. The worker cancels it
+// beginSync returns a context that also ends when the pod is deleted, or by interrupt. The worker cancels it
 // after its sync.
-func (d *desiredPod) untilDeleted(ctx context.Context) (context.Context, context.CancelFunc) {
+func (d *desiredPod) beginSync(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	synced := make(chan struct{})
-	d.cancel = cancel
-	d.synced = synced
-	if d.gone || d.newest.DeletionTimestamp != nil {
+	d.cancelSync = cancel
+	d.syncDone = synced
+	if d.deleted || d.latest.DeletionTimestamp != nil {
 		cancel()
 	}
 	return ctx, sync.OnceFunc(func() { cancel(); close(synced) })
 }
 
-// interrupt cancels the current sync, and waits until it or ctx has ended.
-func (d *desiredPod) interrupt(ctx context.Context) {
+// interruptSync cancels the current sync, and waits until it or ctx has ended.
+func (d *desiredPod) interruptSync(ctx context.Context) {
 	d.mu.Lock()
-	cancel := d.cancel
-	synced := d.synced
+	cancel := d.cancelSync
+	synced := d.syncDone
 	d.mu.Unlock()
 	if cancel == nil {
 		return
@@ -89,66 +89,66 @@ func (d *desiredPod) interrupt(ctx context.Context) {
 func (d *desiredPod) isAdmitted() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return !d.gone && (d.admitted || (d.newest != nil && d.newest.Status.StartTime != nil))
+	return !d.deleted && (d.admitted || (d.latest != nil && d.latest.Status.StartTime != nil))
 }
 
-func (d *desiredPod) admit() {
+func (d *desiredPod) markAdmitted() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.admitted = true
 }
 
-// evict makes the worker end the pod.
-func (d *desiredPod) evict(why *verdict) {
+// markEvicted makes the worker end the pod.
+func (d *desiredPod) markEvicted(cause *failureCause) {
 	d.mu.Lock()
-	d.evicted = why
+	d.evictedBy = cause
 	d.mu.Unlock()
 	d.changed.Notify()
 }
 
-func (d *desiredPod) eviction() *verdict {
+func (d *desiredPod) evictionCause() *failureCause {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.evicted
+	return d.evictedBy
 }
 
-// refresh makes the worker update the pod's volumes if the pod uses an object, which has changed.
-func (d *desiredPod) refresh(kind volumes.Kind, namespace, name string) {
+// notifyObjectChanged makes the worker update the pod's volumes if the pod uses an object, which has changed.
+func (d *desiredPod) notifyObjectChanged(kind volumes.Kind, namespace, name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.newest != nil && d.newest.Namespace == namespace && volumes.PodReferences(d.newest, kind, name) {
-		d.stale = true
+	if d.latest != nil && d.latest.Namespace == namespace && volumes.PodReferences(d.latest, kind, name) {
+		d.volumesStale = true
 		d.changed.Notify()
 	}
 }
 
-// takeStale reports whether an object that the pod uses has changed since the last call.
-func (d *desiredPod) takeStale() bool {
+// takeVolumesStale reports whether an object that the pod uses has changed since the last call.
+func (d *desiredPod) takeVolumesStale() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	stale := d.stale
-	d.stale = false
+	stale := d.volumesStale
+	d.volumesStale = false
 	return stale
 }
 
-// offer makes the worker try newly loaded images if the pod uses one of them.
-func (d *desiredPod) offer(images []string) {
+// notifyImagesLoaded makes the worker try newly loaded images if the pod uses one of them.
+func (d *desiredPod) notifyImagesLoaded(images []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.newest != nil && !podutil.VisitContainers(&d.newest.Spec, podutil.AllContainers,
+	if d.latest != nil && !podutil.VisitContainers(&d.latest.Spec, podutil.AllContainers,
 		func(c *v1.Container, _ podutil.ContainerType) bool {
-			return !slices.ContainsFunc(imagesOf(d.newest, c), func(image string) bool { return contains(images, image) })
+			return !slices.ContainsFunc(requiredImages(d.latest, c), func(image string) bool { return containsImage(images, image) })
 		}) {
-		d.loaded = append(d.loaded, images...)
+		d.loadedImages = append(d.loadedImages, images...)
 		d.changed.Notify()
 	}
 }
 
-// takeLoaded returns the images that were loaded since the last call.
-func (d *desiredPod) takeLoaded() []string {
+// takeLoadedImages returns the images that were loaded since the last call.
+func (d *desiredPod) takeLoadedImages() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	loaded := d.loaded
-	d.loaded = nil
+	loaded := d.loadedImages
+	d.loadedImages = nil
 	return loaded
 }

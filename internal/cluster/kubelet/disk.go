@@ -32,8 +32,8 @@ type podDisk struct {
 	volumes volumes.Volumes
 }
 
-// deleteFiles deletes what a pod's containers have written to their layers and to emptyDir volumes.
-func (d podDisk) deleteFiles(pod *v1.Pod, runtime *kubecontainer.PodStatus) error {
+// deleteWrittenFiles deletes what a pod's containers have written to their layers and to emptyDir volumes.
+func (d podDisk) deleteWrittenFiles(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
 	var dirs []string
 	for i := range pod.Spec.Volumes {
 		if pod.Spec.Volumes[i].EmptyDir != nil {
@@ -41,13 +41,13 @@ func (d podDisk) deleteFiles(pod *v1.Pod, runtime *kubecontainer.PodStatus) erro
 		}
 	}
 
-	table, err := mount.NewWithoutSystemd("").List()
+	mountPoints, err := mount.NewWithoutSystemd("").List()
 	if err != nil {
 		return fmt.Errorf("list mounts: %w", err)
 	}
 
-	for _, c := range runtime.ContainerStatuses {
-		for _, m := range table {
+	for _, c := range observed.ContainerStatuses {
+		for _, m := range mountPoints {
 			if !strings.HasSuffix(m.Path, "/"+c.ID.ID+"/rootfs") {
 				continue
 			}
@@ -70,23 +70,23 @@ func (d podDisk) deleteFiles(pod *v1.Pod, runtime *kubecontainer.PodStatus) erro
 	return errors.Join(errs...)
 }
 
-// prune removes old instances of containers with their files, and old sandboxes without containers. It keeps the newest
+// pruneOldInstances removes old instances of containers with their files, and old sandboxes without containers. It keeps the newest
 // two instances of each container, whose logs can be read.
-func (d podDisk) prune(ctx context.Context, id identity, runtime *kubecontainer.PodStatus) error {
+func (d podDisk) pruneOldInstances(ctx context.Context, id podIdentity, observed *kubecontainer.PodStatus) error {
 	var errs []error
-	seen := make(map[string]int)
-	for _, s := range runtime.ContainerStatuses {
-		seen[s.Name]++
+	instanceCount := make(map[string]int)
+	for _, s := range observed.ContainerStatuses {
+		instanceCount[s.Name]++
 		switch {
-		case seen[s.Name] == 1:
-			errs = append(errs, d.removeFiles(id, s))
-		case seen[s.Name] > 2 && s.State == kubecontainer.ContainerStateExited:
+		case instanceCount[s.Name] == 1:
+			errs = append(errs, d.removeOldLogs(id, s))
+		case instanceCount[s.Name] > 2 && s.State == kubecontainer.ContainerStateExited:
 			errs = append(errs, d.runtime.RemoveContainer(ctx, s.ID.ID))
 		}
 	}
 
-	for i, s := range runtime.SandboxStatuses {
-		if i == 0 || isReady(s) {
+	for i, s := range observed.SandboxStatuses {
+		if i == 0 || isSandboxReady(s) {
 			continue
 		}
 		containers, err := d.runtime.ListContainers(ctx, &cri.ContainerFilter{PodSandboxId: s.Id})
@@ -98,9 +98,9 @@ func (d podDisk) prune(ctx context.Context, id identity, runtime *kubecontainer.
 	return errors.Join(errs...)
 }
 
-// removeFiles removes the logs, including rotated ones, and the termination messages of the instances of a container
+// removeOldLogs removes the logs, including rotated ones, and the termination messages of the instances of a container
 // that are older than the last two. The runtime may have lost these instances, for example by `minato down`.
-func (d podDisk) removeFiles(id identity, newest *kubecontainer.Status) error {
+func (d podDisk) removeOldLogs(id podIdentity, newest *kubecontainer.Status) error {
 	var errs []error
 	for _, dir := range []string{d.runtime.logDir(id), filepath.Join(d.volumes.PodDir(id.uid), "containers")} {
 		dir = filepath.Join(dir, newest.Name)
@@ -118,33 +118,33 @@ func (d podDisk) removeFiles(id identity, newest *kubecontainer.Status) error {
 	return errors.Join(errs...)
 }
 
-// remove removes the stopped containers, the sandboxes and the files of a pod.
-func (d podDisk) remove(ctx context.Context, id identity, runtime *kubecontainer.PodStatus) error {
-	for _, s := range runtime.ContainerStatuses {
+// removePod removes the stopped containers, the sandboxes and the files of a pod.
+func (d podDisk) removePod(ctx context.Context, id podIdentity, observed *kubecontainer.PodStatus) error {
+	for _, s := range observed.ContainerStatuses {
 		if err := d.runtime.RemoveContainer(ctx, s.ID.ID); err != nil {
 			return fmt.Errorf("remove container %s: %w", s.Name, err)
 		}
 	}
 
-	for _, s := range runtime.SandboxStatuses {
+	for _, s := range observed.SandboxStatuses {
 		if err := d.runtime.RemovePodSandbox(ctx, s.Id); err != nil {
 			return fmt.Errorf("remove the sandbox: %w", err)
 		}
 	}
 
-	if err := errors.Join(d.volumes.RemovePodDir(id.uid), cgroup.Remove(d.runtime.cgroup(id))); err != nil {
+	if err := errors.Join(d.volumes.RemovePodDir(id.uid), cgroup.Remove(d.runtime.podCgroup(id))); err != nil {
 		return err
 	}
 	return os.RemoveAll(d.runtime.logDir(id)) // last: by this folder a later process finds the pod (removeOrphans)
 }
 
-// discard removes the volumes and containers of an ended pod to free disk space; its logs stay. It returns the number
+// reclaimSpace removes the volumes and containers of an ended pod to free disk space; its logs stay. It returns the number
 // of removed containers.
-func (d podDisk) discard(ctx context.Context, uid types.UID) (int, error) {
+func (d podDisk) reclaimSpace(ctx context.Context, uid types.UID) (int, error) {
 	if err := d.volumes.RemovePodDir(uid); err != nil {
 		return 0, err
 	}
-	containers, err := d.runtime.containersOf(ctx, uid)
+	containers, err := d.runtime.listPodContainers(ctx, uid)
 	if err != nil {
 		return 0, err
 	}
@@ -156,8 +156,8 @@ func (d podDisk) discard(ctx context.Context, uid types.UID) (int, error) {
 	return len(containers), nil
 }
 
-// limitsStorage reports whether a pod has any limit on disk space.
-func limitsStorage(pod *v1.Pod) bool {
+// hasStorageLimit reports whether a pod has any limit on disk space.
+func hasStorageLimit(pod *v1.Pod) bool {
 	for i := range pod.Spec.Volumes {
 		if e := pod.Spec.Volumes[i].EmptyDir; e != nil && e.SizeLimit != nil && e.SizeLimit.Sign() > 0 {
 			return true
@@ -167,9 +167,9 @@ func limitsStorage(pod *v1.Pod) bool {
 	return limited
 }
 
-// usage measures the disk usage of a pod. After an error, the result has what could be measured.
-func (d podDisk) usage(ctx context.Context, pod *v1.Pod) (stats.PodStats, error) {
-	p := stats.PodStats{PodRef: stats.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)}}
+// measurePod measures the disk usage of a pod. After an error, the result has what could be measured.
+func (d podDisk) measurePod(ctx context.Context, pod *v1.Pod) (stats.PodStats, error) {
+	podStats := stats.PodStats{PodRef: stats.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)}}
 	var total uint64
 	var errs []error
 	for i := range pod.Spec.Volumes {
@@ -177,40 +177,40 @@ func (d podDisk) usage(ctx context.Context, pod *v1.Pod) (stats.PodStats, error)
 		if spec.EmptyDir == nil {
 			continue
 		}
-		used, err := folderStats(d.volumes.Path(pod, spec))
+		used, err := measureDir(d.volumes.Path(pod, spec))
 		errs = append(errs, err)
-		p.VolumeStats = append(p.VolumeStats, stats.VolumeStats{Name: spec.Name, FsStats: *used})
+		podStats.VolumeStats = append(podStats.VolumeStats, stats.VolumeStats{Name: spec.Name, FsStats: *used})
 		if spec.EmptyDir.Medium == v1.StorageMediumDefault {
 			total += *used.UsedBytes
 		}
 	}
 
-	layers, err := d.layers(ctx, pod)
+	layers, err := d.measureWritableLayers(ctx, pod)
 	errs = append(errs, err)
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		logs, err := folderStats(filepath.Join(d.runtime.logDir(identify(pod)), c.Name))
+		logs, err := measureDir(filepath.Join(d.runtime.logDir(identityOfPod(pod)), c.Name))
 		errs = append(errs, err)
-		layer := cmp.Or(layers[c.Name], fsStats(0, 0))
-		p.Containers = append(p.Containers, stats.ContainerStats{Name: c.Name, Logs: logs, Rootfs: layer})
+		layer := cmp.Or(layers[c.Name], newFsStats(0, 0))
+		podStats.Containers = append(podStats.Containers, stats.ContainerStats{Name: c.Name, Logs: logs, Rootfs: layer})
 		total += *logs.UsedBytes + *layer.UsedBytes
 	}
 
-	p.EphemeralStorage = fsStats(total, 0)
-	return p, errors.Join(errs...)
+	podStats.EphemeralStorage = newFsStats(total, 0)
+	return podStats, errors.Join(errs...)
 }
 
-func fsStats(bytes, inodes uint64) *stats.FsStats {
+func newFsStats(bytes, inodes uint64) *stats.FsStats {
 	return &stats.FsStats{UsedBytes: &bytes, InodesUsed: &inodes}
 }
 
-func folderStats(dir string) (*stats.FsStats, error) {
+func measureDir(dir string) (*stats.FsStats, error) {
 	bytes, inodes, err := volumes.DiskUsage(dir)
-	return fsStats(bytes, inodes), err
+	return newFsStats(bytes, inodes), err
 }
 
-// layers returns the size of the files that a pod's containers have written outside their volumes, by name.
-func (d podDisk) layers(ctx context.Context, pod *v1.Pod) (map[string]*stats.FsStats, error) {
-	list, err := d.runtime.ListContainerStats(ctx, &cri.ContainerStatsFilter{LabelSelector: selectPod(pod.UID)})
+// measureWritableLayers returns the size of the files that a pod's containers have written outside their volumes, by name.
+func (d podDisk) measureWritableLayers(ctx context.Context, pod *v1.Pod) (map[string]*stats.FsStats, error) {
+	list, err := d.runtime.ListContainerStats(ctx, &cri.ContainerStatsFilter{LabelSelector: podSelector(pod.UID)})
 	if err != nil {
 		return nil, fmt.Errorf("read the disk usage of containers: %w", err)
 	}
@@ -220,7 +220,7 @@ func (d podDisk) layers(ctx context.Context, pod *v1.Pod) (map[string]*stats.FsS
 		name := s.GetAttributes().GetMetadata().GetName()
 		used := s.GetWritableLayer()
 		if layers[name] == nil {
-			layers[name] = fsStats(0, 0)
+			layers[name] = newFsStats(0, 0)
 		}
 		*layers[name].UsedBytes += used.GetUsedBytes().GetValue()
 		*layers[name].InodesUsed += used.GetInodesUsed().GetValue()

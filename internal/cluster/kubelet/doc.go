@@ -15,7 +15,7 @@
 // The files, in reading order:
 //
 //	kubelet.go       Kubelet: makes and runs all the parts below
-//	node.go          nodeObject: the Node and its Lease; nodestatus.go describes the status
+//	node.go          nodeUpdater: the Node and its Lease; nodestatus.go describes the status
 //	workers.go       podWorkers: a worker for each pod
 //	desired.go       desiredPod: what a worker has to achieve
 //	worker.go        worker: syncs one pod; terminate.go ends it
@@ -23,7 +23,7 @@
 //	plan.go          plan: the differences between a pod and its containers; execute.go carries them out
 //	start.go         containerStarter, podStarter: pull, create, start; backoff.go delays restarts
 //	pull.go          imagePuller
-//	sandbox.go       podConfigs: the configuration of sandboxes; container.go, security.go and hostname.go: of containers
+//	sandbox.go       podConfigGenerator: the configuration of sandboxes; container.go, security.go and hostname.go: of containers
 //	sources.go       podSources: Services, ConfigMaps and Secrets for variables and volumes
 //	mount.go         podVolumes: keeps the volumes of a pod up to date; refresh.go notices changes
 //	stop.go          containerStopper: stop gracefully; accept.go waits for connections that are being opened

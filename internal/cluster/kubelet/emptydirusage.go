@@ -32,22 +32,22 @@ func ListEmptyDirUsage(stateDir, podLogsDir string) ([]EmptyDirUsage, error) {
 	}
 
 	v := volumes.Volumes{Dir: podsDir(stateDir)}
-	var all []EmptyDirUsage
+	var usages []EmptyDirUsage
 	for _, entry := range logs {
-		id, ok := podOfLogs(entry.Name())
+		id, ok := parseLogDirName(entry.Name())
 		if !ok {
 			continue
 		}
-		l := EmptyDirUsage{Pod: id.namespace + "/" + id.name, uid: id.uid, volumes: v}
-		if l.Bytes, _, err = volumes.DiskUsage(filepath.Join(v.PodDir(l.uid), "volumes")); err != nil {
+		usage := EmptyDirUsage{Pod: id.namespace + "/" + id.name, uid: id.uid, volumes: v}
+		if usage.Bytes, _, err = volumes.DiskUsage(filepath.Join(v.PodDir(usage.uid), "volumes")); err != nil {
 			return nil, err
 		}
-		all = append(all, l)
+		usages = append(usages, usage)
 	}
 
-	slices.SortFunc(all, func(a, b EmptyDirUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	return all, nil
+	slices.SortFunc(usages, func(a, b EmptyDirUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	return usages, nil
 }
 
 // RemoveVolumes removes the volumes. The pod gets new ones when it starts.
-func (l EmptyDirUsage) RemoveVolumes() error { return l.volumes.RemovePodDir(l.uid) }
+func (u EmptyDirUsage) RemoveVolumes() error { return u.volumes.RemovePodDir(u.uid) }

@@ -24,21 +24,21 @@ import (
 )
 
 const (
-	// diskPeriod is the time between two checks of the disk: a pod can write gigabytes within seconds.
-	diskPeriod = time.Second
-	// storagePeriod is the time between two measurements of pods with storage limits. Measuring walks through all their
+	// diskCheckInterval is the time between two checks of the disk: a pod can write gigabytes within seconds.
+	diskCheckInterval = time.Second
+	// storageCheckInterval is the time between two measurements of pods with storage limits. Measuring walks through all their
 	// files.
-	storagePeriod = 10 * time.Second
-	// pressurePeriod is how long nodes keep the condition DiskPressure after the disk was last nearly full.
-	pressurePeriod = 5 * time.Minute
-	// layerPatience is how long to wait for containerd, which frees disk space some time after removing a container.
-	layerPatience = 10 * time.Second
-	// amplyFree is the free space that is always enough. Upstream's thresholds are percentages, for a disk that belongs to
+	storageCheckInterval = 10 * time.Second
+	// pressureTransitionDelay is how long nodes keep the condition DiskPressure after the disk was last nearly full.
+	pressureTransitionDelay = 5 * time.Minute
+	// layerRemovalTimeout is how long to wait for containerd, which frees disk space some time after removing a container.
+	layerRemovalTimeout = 10 * time.Second
+	// maxEvictionThreshold is the free space that is always enough. Upstream's thresholds are percentages, for a disk that belongs to
 	// the node. A large disk may be full of the user's own files, which is no reason to evict pods.
-	amplyFree = 2 << 30
+	maxEvictionThreshold = 2 << 30
 )
 
-var errUnmeasured = errors.New("cannot read the free space of the disk")
+var errNoDiskStats = errors.New("cannot read the free space of the disk")
 
 // Evictor evicts pods that use more disk space than their limits allow and, when the disk is nearly full, those that
 // use the most.
@@ -46,13 +46,13 @@ var errUnmeasured = errors.New("cannot read the free space of the disk")
 // It wraps upstream's eviction manager. All nodes share a disk, so they share one Evictor: with one for each node, the
 // largest pod of every node would be evicted, however small.
 type Evictor struct {
-	disk    func() *stats.FsStats // returns nil if the disk cannot be read
-	log     *slog.Logger
-	manager eviction.Manager
-	handler lifecycle.PodAdmitHandler
+	readDiskStats func() *stats.FsStats // returns nil if the disk cannot be read
+	log           *slog.Logger
+	manager       eviction.Manager
+	handler       lifecycle.PodAdmitHandler
 
-	leastBytes, leastInodes uint64    // with less free, pods are evicted
-	measure                 time.Time // of pods with limits, next; only the manager's goroutine uses it
+	minFreeBytes, minFreeInodes uint64    // with less free, pods are evicted
+	nextStorageCheckAt          time.Time // of pods with limits, next; only the manager's goroutine uses it
 
 	mu    sync.Mutex
 	nodes []evictorNode
@@ -70,42 +70,42 @@ func NewEvictor(dir string, images eviction.ImageGC, log *slog.Logger) (*Evictor
 	return newEvictor(func() *stats.FsStats { return diskStats(dir) }, images, log)
 }
 
-func newEvictor(measure func() *stats.FsStats, images eviction.ImageGC, log *slog.Logger) (*Evictor, error) {
-	disk := measure()
+func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, log *slog.Logger) (*Evictor, error) {
+	disk := readDiskStats()
 	if disk == nil {
-		return nil, errUnmeasured
+		return nil, errNoDiskStats
 	}
 
-	free := func(percent uint64) uint64 { return min(*disk.CapacityBytes/100*percent, amplyFree) }
-	e := &Evictor{disk: measure, log: log, leastBytes: free(15), leastInodes: *disk.Inodes / 100 * 5}
+	thresholdBytes := func(percent uint64) uint64 { return min(*disk.CapacityBytes/100*percent, maxEvictionThreshold) }
+	e := &Evictor{readDiskStats: readDiskStats, log: log, minFreeBytes: thresholdBytes(15), minFreeInodes: *disk.Inodes / 100 * 5}
 	var thresholds []evictionapi.Threshold
-	for signal, least := range map[evictionapi.Signal]uint64{ // eviction.DefaultEvictionHard
-		evictionapi.SignalNodeFsAvailable:  free(10),
-		evictionapi.SignalImageFsAvailable: e.leastBytes,
-		evictionapi.SignalNodeFsInodesFree: e.leastInodes,
+	for signal, minFree := range map[evictionapi.Signal]uint64{ // eviction.DefaultEvictionHard
+		evictionapi.SignalNodeFsAvailable:  thresholdBytes(10),
+		evictionapi.SignalImageFsAvailable: e.minFreeBytes,
+		evictionapi.SignalNodeFsInodesFree: e.minFreeInodes,
 	} {
 		thresholds = append(thresholds, evictionapi.Threshold{
 			Signal:   signal,
 			Operator: evictionapi.OpLessThan,
-			Value:    evictionapi.ThresholdValue{Quantity: resource.NewQuantity(int64(least), resource.BinarySI)},
+			Value:    evictionapi.ThresholdValue{Quantity: resource.NewQuantity(int64(minFree), resource.BinarySI)},
 		})
 	}
 
-	config := eviction.Config{PressureTransitionPeriod: pressurePeriod, Thresholds: thresholds}
-	e.manager, e.handler = eviction.NewManager(diskSummary{e}, config, e.evict, images, e, nodeEvents{e},
+	config := eviction.Config{PressureTransitionPeriod: pressureTransitionDelay, Thresholds: thresholds}
+	e.manager, e.handler = eviction.NewManager(diskSummary{e}, config, e.evictPod, images, e, nodeEvents{e},
 		&v1.ObjectReference{}, clock.RealClock{}, true)
 	return e, nil
 }
 
 // Run checks the disk until ctx ends.
 func (e *Evictor) Run(ctx context.Context) error {
-	e.manager.Start(ctx, diskSummary{e}, e.pods, func(pod *v1.Pod) bool { return e.freed(ctx, pod) }, diskPeriod)
+	e.manager.Start(ctx, diskSummary{e}, e.activePods, func(pod *v1.Pod) bool { return e.isSpaceReclaimed(ctx, pod) }, diskCheckInterval)
 	<-ctx.Done()
 	return nil
 }
 
-// add makes the pods of a node that has registered subject to eviction.
-func (e *Evictor) add(n evictorNode) {
+// addNode makes the pods of a node that has registered subject to eviction.
+func (e *Evictor) addNode(n evictorNode) {
 	if e == nil {
 		return
 	}
@@ -114,14 +114,14 @@ func (e *Evictor) add(n evictorNode) {
 	e.nodes = append(e.nodes, n)
 }
 
-func (e *Evictor) registered() []evictorNode {
+func (e *Evictor) listNodes() []evictorNode {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.Clone(e.nodes)
 }
 
-// pressure reports whether the nodes have DiskPressure.
-func (e *Evictor) pressure() bool { return e != nil && e.manager.IsUnderDiskPressure() }
+// hasDiskPressure reports whether the nodes have DiskPressure.
+func (e *Evictor) hasDiskPressure() bool { return e != nil && e.manager.IsUnderDiskPressure() }
 
 // Admit refuses pods while there is DiskPressure.
 func (e *Evictor) Admit(ctx context.Context, a *lifecycle.PodAdmitAttributes) lifecycle.PodAdmitResult {
@@ -131,54 +131,54 @@ func (e *Evictor) Admit(ctx context.Context, a *lifecycle.PodAdmitAttributes) li
 	return e.handler.Admit(ctx, a)
 }
 
-// pods returns the pods of all nodes that can be evicted.
-func (e *Evictor) pods() (all []*v1.Pod) {
-	for _, n := range e.registered() {
-		all = append(all, n.admitted()...)
+// activePods returns the pods of all nodes that can be evicted.
+func (e *Evictor) activePods() (pods []*v1.Pod) {
+	for _, n := range e.listNodes() {
+		pods = append(pods, n.admittedPods()...)
 	}
-	return all
+	return pods
 }
 
-func (e *Evictor) scarce() bool {
-	disk := e.disk()
-	return disk != nil && e.short(disk)
+func (e *Evictor) isDiskLow() bool {
+	disk := e.readDiskStats()
+	return disk != nil && e.isBelowThreshold(disk)
 }
 
-func (e *Evictor) short(disk *stats.FsStats) bool {
-	return *disk.AvailableBytes < e.leastBytes || *disk.InodesFree < e.leastInodes
+func (e *Evictor) isBelowThreshold(disk *stats.FsStats) bool {
+	return *disk.AvailableBytes < e.minFreeBytes || *disk.InodesFree < e.minFreeInodes
 }
 
-func (e *Evictor) evict(pod *v1.Pod, _ bool, _ *int64, set func(*v1.PodStatus)) error {
+func (e *Evictor) evictPod(pod *v1.Pod, _ bool, _ *int64, updateStatus func(*v1.PodStatus)) error {
 	status := pod.Status.DeepCopy()
-	set(status)
-	for _, n := range e.registered() {
-		if w := n.find(pod.UID); w != nil {
-			w.desired.evict(&verdict{
-				event:      v1.EventTypeWarning,
+	updateStatus(status)
+	for _, n := range e.listNodes() {
+		if w := n.findWorker(pod.UID); w != nil {
+			w.desired.markEvicted(&failureCause{
+				eventType:  v1.EventTypeWarning,
 				reason:     status.Reason,
 				message:    status.Message,
-				disruption: disruption(status),
+				disruption: disruptionCondition(status),
 			})
 		}
 	}
 	return nil
 }
 
-// freed reports whether evicting a pod has freed its disk space. The manager waits for it before it evicts the next
+// isSpaceReclaimed reports whether evicting a pod has freed its disk space. The manager waits for it before it evicts the next
 // pod: containerd frees the space some time after removing a container.
-func (e *Evictor) freed(ctx context.Context, pod *v1.Pod) bool {
-	containers, err := e.registered()[0].disk.runtime.containersOf(ctx, pod.UID) // all nodes have the same runtime
-	return err == nil && len(containers) == 0 && !e.scarce()
+func (e *Evictor) isSpaceReclaimed(ctx context.Context, pod *v1.Pod) bool {
+	containers, err := e.listNodes()[0].disk.runtime.listPodContainers(ctx, pod.UID) // all nodes have the same runtime
+	return err == nil && len(containers) == 0 && !e.isDiskLow()
 }
 
 // DeleteAllUnusedContainers removes the containers and volumes of pods that have ended.
 func (e *Evictor) DeleteAllUnusedContainers(ctx context.Context) error {
 	var removed int
 	var errs []error
-	for _, n := range e.registered() {
+	for _, n := range e.listNodes() {
 		for _, pod := range n.Pods() {
-			if terminal(pod.Status.Phase) {
-				count, err := n.disk.discard(ctx, pod.UID)
+			if isTerminal(pod.Status.Phase) {
+				count, err := n.disk.reclaimSpace(ctx, pod.UID)
 				removed += count
 				errs = append(errs, err)
 			}
@@ -186,8 +186,8 @@ func (e *Evictor) DeleteAllUnusedContainers(ctx context.Context) error {
 	}
 
 	if removed > 0 { // containerd frees the disk some time later
-		_ = wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, layerPatience, true,
-			func(context.Context) (bool, error) { return !e.scarce(), nil })
+		_ = wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, layerRemovalTimeout, true,
+			func(context.Context) (bool, error) { return !e.isDiskLow(), nil })
 	}
 	return errors.Join(errs...)
 }
@@ -195,16 +195,16 @@ func (e *Evictor) DeleteAllUnusedContainers(ctx context.Context) error {
 // diskSummary provides the manager with the usage of the disk.
 type diskSummary struct{ *Evictor }
 
-// Get returns the usage of the disk. Every storagePeriod it includes the pods with limits, and it includes all pods
+// Get returns the usage of the disk. Every storageCheckInterval it includes the pods with limits, and it includes all pods
 // when the disk is nearly full. The manager has no way to stop it, so its goroutine ends here once ctx has ended.
 func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 	if ctx.Err() != nil {
 		goruntime.Goexit()
 	}
 
-	disk := s.disk()
+	disk := s.readDiskStats()
 	if disk == nil {
-		return nil, errUnmeasured
+		return nil, errNoDiskStats
 	}
 
 	summary := &stats.Summary{Node: stats.NodeStats{
@@ -213,21 +213,21 @@ func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 		SystemContainers: []stats.ContainerStats{{Name: stats.SystemContainerPods}},
 	}}
 
-	due := !time.Now().Before(s.measure)
-	if due {
-		s.measure = time.Now().Add(storagePeriod)
+	limitsCheckDue := !time.Now().Before(s.nextStorageCheckAt)
+	if limitsCheckDue {
+		s.nextStorageCheckAt = time.Now().Add(storageCheckInterval)
 	}
 
-	for _, n := range s.registered() {
-		for _, pod := range n.admitted() {
-			if !s.short(disk) && !(due && limitsStorage(pod)) {
+	for _, n := range s.listNodes() {
+		for _, pod := range n.admittedPods() {
+			if !s.isBelowThreshold(disk) && !(limitsCheckDue && hasStorageLimit(pod)) {
 				continue
 			}
-			use, err := n.disk.usage(ctx, pod)
+			podStats, err := n.disk.measurePod(ctx, pod)
 			if err != nil && ctx.Err() == nil {
-				s.log.Warn("measuring a pod's disk usage failed", "pod", podFormat(pod), "error", err)
+				s.log.Warn("measuring a pod's disk usage failed", "pod", formatPod(pod), "error", err)
 			}
-			summary.Pods = append(summary.Pods, use)
+			summary.Pods = append(summary.Pods, podStats)
 		}
 	}
 	return summary, nil
@@ -244,7 +244,7 @@ func (diskSummary) HasDedicatedContainerFs(context.Context) (bool, error) { retu
 type nodeEvents struct{ *Evictor }
 
 func (n nodeEvents) Event(_ runtime.Object, kind, reason, message string) {
-	for _, node := range n.registered() {
+	for _, node := range n.listNodes() {
 		node.recorder.Event(node.recorder.node, kind, reason, message)
 	}
 }

@@ -66,13 +66,13 @@ func TestAPodThatUsesTooMuchOfTheDiskIsEvicted(t *testing.T) {
 					t.Fatal(err)
 				}
 				if c.message == "" {
-					time.Sleep(5 * storagePeriod)
+					time.Sleep(5 * storageCheckInterval)
 					if !b.running() {
 						t.Errorf("status %+v", b.pod().Status)
 					}
 					return
 				}
-				b.within(storagePeriod+5*time.Second, "evicted", func() bool { return b.pod().Status.Phase == v1.PodFailed })
+				b.within(storageCheckInterval+5*time.Second, "evicted", func() bool { return b.pod().Status.Phase == v1.PodFailed })
 				if s := b.pod().Status; s.Reason != "Evicted" || s.Message != c.message {
 					t.Errorf("status %+v", s)
 				}
@@ -159,7 +159,7 @@ func TestOfAllNodesThePodThatTakesMostOfAFullDiskIsEvicted(t *testing.T) {
 		large.within(time.Minute, "evicted", func() bool { return large.pod().Status.Phase == v1.PodFailed })
 		large.sync()
 		time.Sleep(time.Minute)
-		if s := large.pod().Status; s.Reason != eviction.Reason || disruption(&s) == nil ||
+		if s := large.pod().Status; s.Reason != eviction.Reason || disruptionCondition(&s) == nil ||
 			!strings.HasPrefix(s.Message, "The node was low on resource: ephemeral-storage. Threshold quantity: ") {
 			t.Errorf("status %+v", s)
 		}
@@ -173,12 +173,12 @@ func TestOfAllNodesThePodThatTakesMostOfAFullDiskIsEvicted(t *testing.T) {
 			t.Error("images that nobody uses were not removed first")
 		}
 		admitted := func() bool { return d.evictor.Admit(t.Context(), &lifecycle.PodAdmitAttributes{Pod: other}).Admit }
-		if !d.evictor.pressure() || admitted() {
-			t.Errorf("a minute later DiskPressure is %t, and a new pod is admitted: %t", d.evictor.pressure(), admitted())
+		if !d.evictor.hasDiskPressure() || admitted() {
+			t.Errorf("a minute later DiskPressure is %t, and a new pod is admitted: %t", d.evictor.hasDiskPressure(), admitted())
 		}
-		time.Sleep(pressurePeriod)
-		if d.evictor.pressure() || !admitted() {
-			t.Errorf("long after it DiskPressure is %t, and a new pod is admitted: %t", d.evictor.pressure(), admitted())
+		time.Sleep(pressureTransitionDelay)
+		if d.evictor.hasDiskPressure() || !admitted() {
+			t.Errorf("long after it DiskPressure is %t, and a new pod is admitted: %t", d.evictor.hasDiskPressure(), admitted())
 		}
 	})
 }
@@ -200,7 +200,7 @@ func TestAPodThatHasEndedGivesItsSpaceBeforeOthersAreEvicted(t *testing.T) {
 		ended.sync()
 		filled.Store(true)
 		ended.within(time.Minute, "removed", func() bool { return ended.removed("a") })
-		time.Sleep(2 * syncPeriod)
+		time.Sleep(2 * maxSyncInterval)
 		if s := ended.pod().Status; s.Phase != v1.PodSucceeded || s.ContainerStatuses[0].State.Terminated == nil ||
 			s.ContainerStatuses[0].State.Terminated.ExitCode != 0 {
 			t.Errorf("its status became %+v", s)

@@ -21,12 +21,12 @@ func TestFailedPullsAreForgottenWithTheirPod(t *testing.T) {
 		b.start()
 		defer b.stop()
 		puller, key := b.k.pods.services.starter.images, pullKey(pod, "nowhere")
-		b.within(time.Second, "in back-off", func() bool { return puller.failed(key).message != "" })
+		b.within(time.Second, "in back-off", func() bool { return puller.getLastFailure(key).message != "" })
 		b.delete(5)
 		b.within(10*time.Second, "gone", b.gone)
 		synctest.Wait()
-		if len(puller.last) > 0 || puller.backOff.Get(key) != 0 {
-			t.Errorf("still known: %v, with a back-off of %v", puller.last, puller.backOff.Get(key))
+		if len(puller.lastFailure) > 0 || puller.backOff.Get(key) != 0 {
+			t.Errorf("still known: %v, with a back-off of %v", puller.lastFailure, puller.backOff.Get(key))
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestLogsOfContainersThatTheRuntimeNoLongerHasAreRemoved(t *testing.T) {
 		b.start()
 		defer b.stop()
 		b.within(time.Second, "running", b.restartedTo(11))
-		if left := entryNames(dir, b.cfg.Log); !slices.Equal(left, []string{"10.log"}) {
+		if left := readDirNames(dir, b.cfg.Log); !slices.Equal(left, []string{"10.log"}) {
 			t.Errorf("left: %q, want only the log of the previous instance", left)
 		}
 	})

@@ -28,37 +28,37 @@ type hookRunner struct {
 // run runs a lifecycle hook until it is done or ctx ends (pkg/kubelet/lifecycle). It returns why the hook has failed,
 // or "" if it succeeded.
 func (r *hookRunner) run(ctx context.Context, pod *v1.Pod, c *v1.Container, id string, ips []string,
-	h *v1.LifecycleHandler) (failure string) {
-	where := fmt.Sprintf("for Container %q in Pod %q failed - error: ", c.Name, podFormat(pod))
+	hook *v1.LifecycleHandler) (failure string) {
+	where := fmt.Sprintf("for Container %q in Pod %q failed - error: ", c.Name, formatPod(pod))
 	switch {
-	case h.Exec != nil:
-		output, code, err := r.runtime.exec(ctx, id, h.Exec.Command, 0)
+	case hook.Exec != nil:
+		output, code, err := r.runtime.execInContainer(ctx, id, hook.Exec.Command, 0)
 		if err == nil && code != 0 {
-			err = fmt.Errorf("command '%v' exited with %d", h.Exec.Command, code)
+			err = fmt.Errorf("command '%v' exited with %d", hook.Exec.Command, code)
 		}
 		if err != nil {
-			return fmt.Sprintf("Exec lifecycle hook (%v) %s%v, message: %q", h.Exec.Command, where, err, output)
+			return fmt.Sprintf("Exec lifecycle hook (%v) %s%v, message: %q", hook.Exec.Command, where, err, output)
 		}
-	case h.HTTPGet != nil:
-		if err := r.http(ctx, pod, c, ips, h.HTTPGet); err != nil {
-			return fmt.Sprintf("HTTP lifecycle hook (%s) %s%v", h.HTTPGet.Path, where, err)
+	case hook.HTTPGet != nil:
+		if err := r.runHTTPHook(ctx, pod, c, ips, hook.HTTPGet); err != nil {
+			return fmt.Sprintf("HTTP lifecycle hook (%s) %s%v", hook.HTTPGet.Path, where, err)
 		}
-	case h.Sleep != nil:
+	case hook.Sleep != nil:
 		select {
-		case <-time.After(time.Duration(h.Sleep.Seconds) * time.Second):
+		case <-time.After(time.Duration(hook.Sleep.Seconds) * time.Second):
 		case <-ctx.Done():
 			return fmt.Sprintf("Sleep lifecycle hook (%d) %scontainer terminated before sleep hook finished",
-				h.Sleep.Seconds, where)
+				hook.Sleep.Seconds, where)
 		}
 	default: // tcpSocket: the API only accepts it for compatibility
-		return fmt.Sprintf("Cannot run handler: invalid handler: %v", h)
+		return fmt.Sprintf("Cannot run handler: invalid handler: %v", hook)
 	}
 	return ""
 }
 
-// http sends a request; any response is a success. If a server answers an HTTPS request with HTTP, http tries
+// runHTTPHook sends a request; any response is a success. If a server answers an HTTPS request with HTTP, http tries
 // again with HTTP.
-func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips []string,
+func (r *hookRunner) runHTTPHook(ctx context.Context, pod *v1.Pod, c *v1.Container, ips []string,
 	get *v1.HTTPGetAction) error {
 	request, err := httpprobe.NewRequestForHTTPGetAction(get, c, podIP(pod, ips, r.nodeIP), "lifecycle")
 	if err != nil {
@@ -76,27 +76,27 @@ func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips
 
 	response, err := client.Do(request.WithContext(ctx))
 	if err == nil {
-		return awaitBody(response)
+		return drainBody(response)
 	}
 	if !errors.Is(err, http.ErrSchemeMismatch) {
 		return err
 	}
 
-	again := request.Clone(ctx)
-	again.URL.Scheme = "http"
-	again.Header.Del("Authorization")
-	response, errAgain := client.Do(again)
-	if errAgain != nil {
+	retry := request.Clone(ctx)
+	retry.URL.Scheme = "http"
+	retry.Header.Del("Authorization")
+	response, retryErr := client.Do(retry)
+	if retryErr != nil {
 		return err
 	}
 
 	r.recorder.Event(pod, v1.EventTypeWarning, "LifecycleHTTPFallback",
 		fmt.Sprintf("request to HTTPS lifecycle hook %s got HTTP response, retry with HTTP succeeded", request.URL.Host))
-	return awaitBody(response)
+	return drainBody(response)
 }
 
-// awaitBody waits for the end of a short response, as upstream does: a handler may send its header before it works.
-func awaitBody(response *http.Response) error {
+// drainBody waits for the end of a short response, as upstream does: a handler may send its header before it works.
+func drainBody(response *http.Response) error {
 	const limit = 10 << 10
 	if response.ContentLength <= limit {
 		_, _ = io.CopyN(io.Discard, response.Body, limit) // a response that breaks off is a success too

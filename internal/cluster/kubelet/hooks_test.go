@@ -47,7 +47,7 @@ func TestAnHTTPHookAwaitsAShortResponseAndStaysAtItsHost(t *testing.T) {
 					return client, nil
 				}}
 				start := time.Now()
-				err := hooks.http(t.Context(), &v1.Pod{}, &v1.Container{}, []string{"10.244.1.2"},
+				err := hooks.runHTTPHook(t.Context(), &v1.Pod{}, &v1.Container{}, []string{"10.244.1.2"},
 					&v1.HTTPGetAction{Path: "/" + path, Port: intstr.FromInt32(80)})
 				if took := time.Since(start); err != nil || took != want {
 					t.Errorf("took %v with the error %v, want %v", took, err, want)
@@ -64,7 +64,7 @@ func TestAnHTTPHookThatOutlastsItsTimeHasFailed(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	response := &http.Response{Request: new(http.Request).WithContext(ctx), Body: http.NoBody}
-	if err := awaitBody(response); !errors.Is(err, context.Canceled) {
+	if err := drainBody(response); !errors.Is(err, context.Canceled) {
 		t.Errorf("the error is %v", err)
 	}
 }

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	hostsPath     = "/etc/hosts"
-	hostnameLimit = 63
+	hostsPath         = "/etc/hosts"
+	maxHostnameLength = 63
 )
 
-// hostname is a pod's hostname and, with a subdomain, its domain (GeneratePodHostNameAndDomain of pkg/kubelet).
-func hostname(pod *v1.Pod, clusterDomain string) (host, domain string) {
+// podHostname is a pod's hostname and, with a subdomain, its domain (GeneratePodHostNameAndDomain of pkg/kubelet).
+func podHostname(pod *v1.Pod, clusterDomain string) (host, domain string) {
 	if pod.Spec.HostnameOverride != nil {
-		return truncate(*pod.Spec.HostnameOverride), ""
+		return truncateHostname(*pod.Spec.HostnameOverride), ""
 	}
 	host = pod.Name
 	if pod.Spec.Hostname != "" {
@@ -28,19 +28,19 @@ func hostname(pod *v1.Pod, clusterDomain string) (host, domain string) {
 	if pod.Spec.Subdomain != "" {
 		domain = fmt.Sprintf("%s.%s.svc.%s", pod.Spec.Subdomain, pod.Namespace, clusterDomain)
 	}
-	return truncate(host), domain
+	return truncateHostname(host), domain
 }
 
-// truncate shortens a name to the kernel's limit. The result does not end in a dash or a dot.
-func truncate(host string) string {
-	if len(host) > hostnameLimit {
-		host = strings.TrimRight(host[:hostnameLimit], "-.")
+// truncateHostname shortens a name to the kernel's limit. The result does not end in a dash or a dot.
+func truncateHostname(host string) string {
+	if len(host) > maxHostnameLength {
+		host = strings.TrimRight(host[:maxHostnameLength], "-.")
 	}
 	return host
 }
 
-// hosts is the content of a pod's /etc/hosts, byte for byte as the kubelet writes it.
-func hosts(ips []string, host, domain string, aliases []v1.HostAlias) []byte {
+// podHostsFile is the content of a pod's /etc/hosts, byte for byte as the kubelet writes it.
+func podHostsFile(ips []string, host, domain string, aliases []v1.HostAlias) []byte {
 	var b bytes.Buffer
 	b.WriteString("# Kubernetes-managed hosts file.\n" +
 		"127.0.0.1\tlocalhost\n" +
@@ -61,15 +61,15 @@ func hosts(ips []string, host, domain string, aliases []v1.HostAlias) []byte {
 	return b.Bytes()
 }
 
-// nodeHosts is the content of a hostNetwork pod's: the host's own file and the aliases.
-func nodeHosts(path string, aliases []v1.HostAlias) ([]byte, error) {
-	own, err := os.ReadFile(path)
+// hostNetworkHostsFile is the content of a hostNetwork pod's: the host's own file and the aliases.
+func hostNetworkHostsFile(path string, aliases []v1.HostAlias) ([]byte, error) {
+	hostFile, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
 	var b bytes.Buffer
 	b.WriteString("# Kubernetes-managed hosts file (host network).\n")
-	b.Write(own)
+	b.Write(hostFile)
 	writeAliases(&b, aliases)
 	return b.Bytes(), nil
 }

@@ -28,7 +28,7 @@ func TestHostname(t *testing.T) {
 		"too long": {named(long, v1.PodSpec{}), strings.Repeat("a", 62), "", strings.Repeat("a", 62)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			host, domain := hostname(&c.pod, "cluster.local")
+			host, domain := podHostname(&c.pod, "cluster.local")
 			if uts, err := util.GetNodenameForKernel(host, domain, c.pod.Spec.SetHostnameAsFQDN); err != nil || host != c.host || domain != c.domain || uts != c.uts {
 				t.Errorf("%q %q %q, want %q %q %q", host, domain, uts, c.host, c.domain, c.uts)
 			}
@@ -39,7 +39,7 @@ func TestHostname(t *testing.T) {
 func TestAHostnameThatLinuxDoesNotTakeIsRefused(t *testing.T) {
 	fqdn := true
 	pod := named(strings.Repeat("a", 30), v1.PodSpec{Subdomain: strings.Repeat("s", 30), SetHostnameAsFQDN: &fqdn})
-	host, domain := hostname(&pod, "cluster.local")
+	host, domain := podHostname(&pod, "cluster.local")
 	if _, err := util.GetNodenameForKernel(host, domain, pod.Spec.SetHostnameAsFQDN); err == nil ||
 		!strings.Contains(err.Error(), "is too long (64 characters is the max, 82 characters requested)") {
 		t.Errorf("error %v", err)
@@ -65,7 +65,7 @@ func TestHosts(t *testing.T) {
 		{[]string{"10.0.0.1", "fd00::1"}, "h", "s.ns.svc.d", nil, "10.0.0.1\th.s.ns.svc.d\th\nfd00::1\th.s.ns.svc.d\th\n"},
 		{[]string{"10.0.0.1"}, "h", "", aliases, "10.0.0.1\th\n\n# Entries added by HostAliases.\n192.0.2.1\ta\tb\n"},
 	} {
-		if got := string(hosts(c.ips, c.host, c.domain, c.aliases)); got != hostsHead+c.want {
+		if got := string(podHostsFile(c.ips, c.host, c.domain, c.aliases)); got != hostsHead+c.want {
 			t.Errorf("got:\n%s\nwant:\n%s", got, hostsHead+c.want)
 		}
 	}
@@ -76,7 +76,7 @@ func TestHostsOfAHostNetworkPodAreTheHosts(t *testing.T) {
 	if err := os.WriteFile(file, []byte("127.0.0.1 me\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	got, err := nodeHosts(file, []v1.HostAlias{{IP: "192.0.2.1", Hostnames: []string{"a"}}})
+	got, err := hostNetworkHostsFile(file, []v1.HostAlias{{IP: "192.0.2.1", Hostnames: []string{"a"}}})
 	if want := "# Kubernetes-managed hosts file (host network).\n127.0.0.1 me\n\n# Entries added by HostAliases.\n192.0.2.1\ta\n"; err != nil || string(got) != want {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}

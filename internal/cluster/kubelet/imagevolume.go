@@ -15,12 +15,12 @@ import (
 // The first versions of containerd that can mount an image as a volume, and a folder of it. Earlier ones ignore the
 // request.
 var (
-	mountsImages   = version.MajorMinor(2, 1)
-	mountsSubPaths = version.MajorMinor(2, 2)
+	minImageVolumeVersion  = version.MajorMinor(2, 1)
+	minImageSubPathVersion = version.MajorMinor(2, 2)
 )
 
-// imagesOf returns the images that a container needs: its own, and the volumes of its pod that are images.
-func imagesOf(pod *v1.Pod, c *v1.Container) []string {
+// requiredImages returns the images that a container needs: its own, and the volumes of its pod that are images.
+func requiredImages(pod *v1.Pod, c *v1.Container) []string {
 	images := []string{c.Image}
 	for _, v := range pod.Spec.Volumes {
 		if v.Image != nil {
@@ -30,9 +30,9 @@ func imagesOf(pod *v1.Pod, c *v1.Container) []string {
 	return images
 }
 
-// imageVolumes pulls the images that a container mounts as volumes. It returns the runtime's IDs of these images by the
+// pullImageVolumes pulls the images that a container mounts as volumes. It returns the runtime's IDs of these images by the
 // names of the volumes.
-func (s *containerStarter) imageVolumes(ctx context.Context, pod *v1.Pod, c *v1.Container,
+func (s *containerStarter) pullImageVolumes(ctx context.Context, pod *v1.Pod, c *v1.Container,
 	sandbox *cri.PodSandboxConfig) (map[string]string, error) {
 	ids := make(map[string]string)
 	for _, v := range pod.Spec.Volumes {
@@ -41,7 +41,7 @@ func (s *containerStarter) imageVolumes(ctx context.Context, pod *v1.Pod, c *v1.
 		}
 		volume := *c // so that Events and back-off are the container's
 		volume.Image, volume.ImagePullPolicy = v.Image.Reference, v.Image.PullPolicy
-		id, err := s.images.image(ctx, pod, &volume, sandbox)
+		id, err := s.images.ensureImage(ctx, pod, &volume, sandbox)
 		if err != nil {
 			return nil, err
 		}
@@ -50,14 +50,14 @@ func (s *containerStarter) imageVolumes(ctx context.Context, pod *v1.Pod, c *v1.
 	return ids, nil
 }
 
-// checkMountsImages returns an error if containerd cannot mount these images, which are volumes, into a container.
-func (r *nodeRuntime) checkMountsImages(ctx context.Context, c *v1.Container, images map[string]string) error {
-	needed := mountsImages
-	what := "volumes that are images"
+// checkImageVolumeSupport returns an error if containerd cannot mount these images, which are volumes, into a container.
+func (r *nodeRuntime) checkImageVolumeSupport(ctx context.Context, c *v1.Container, images map[string]string) error {
+	minVersion := minImageVolumeVersion
+	feature := "volumes that are images"
 	for _, m := range c.VolumeMounts {
 		if images[m.Name] != "" && (m.SubPath != "" || m.SubPathExpr != "") {
-			needed = mountsSubPaths
-			what = "subPaths of images"
+			minVersion = minImageSubPathVersion
+			feature = "subPaths of images"
 		}
 	}
 
@@ -70,8 +70,8 @@ func (r *nodeRuntime) checkMountsImages(ctx context.Context, c *v1.Container, im
 	if err != nil {
 		return fmt.Errorf("read the version of containerd: %w", err)
 	}
-	if installed.LessThan(needed) {
-		return fmt.Errorf("%s need containerd %s or later, and %s is installed", what, needed, response.RuntimeVersion)
+	if installed.LessThan(minVersion) {
+		return fmt.Errorf("%s need containerd %s or later, and %s is installed", feature, minVersion, response.RuntimeVersion)
 	}
 	return nil
 }

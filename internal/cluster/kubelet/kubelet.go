@@ -107,19 +107,19 @@ type Config struct {
 
 // Kubelet runs the pods of one node.
 type Kubelet struct {
-	cfg      Config
-	recorder *recorder
-	node     *nodeObject
-	pods     *podWorkers
-	mirrors  *mirrorPods
-	statics  *staticPods
-	usage    *usageStats
-	watcher  *runtimeWatcher
+	cfg        Config
+	recorder   *recorder
+	node       *nodeUpdater
+	pods       *podWorkers
+	mirrors    *mirrorPods
+	staticPods *staticPods
+	usage      *usageStats
+	watcher    *runtimeWatcher
 }
 
 // New makes a kubelet. It only checks the configuration and connects to nothing.
 func New(cfg Config) (*Kubelet, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.validateAndSetDefaults(); err != nil {
 		return nil, fmt.Errorf("kubelet: %w", err)
 	}
 
@@ -138,51 +138,51 @@ func New(cfg Config) (*Kubelet, error) {
 		cfg.Log.Warn("cannot read cgroup usage; `kubectl top` will be empty", "error", err)
 	}
 
-	begun := time.Now()
+	startedAt := time.Now()
 	recorder := newRecorder(cfg.NodeName)
 	mirrors := newMirrorPods()
 	runtime := &nodeRuntime{cfg.Runtime, cfg.NodeName, cfg.PodLogsDir, cfg.CgroupRoot}
-	node := newNodeObject(cfg, capacity, recorder)
+	node := newNodeUpdater(cfg, capacity, recorder)
 
 	// A static pod may start when the last pod of its name has ended.
-	pods := &podWorkers{ended: mirrors.changed.Notify, workers: make(map[types.UID]*worker)}
-	admission.node = node.get
-	admission.admitted = pods.admitted
-	pods.services = newPodServices(cfg, runtime, capacity, recorder, begun)
+	pods := &podWorkers{onWorkerExit: mirrors.changed.Notify, workers: make(map[types.UID]*worker)}
+	admission.getNode = node.getNode
+	admission.admittedPods = pods.admittedPods
+	pods.services = newPodServices(cfg, runtime, capacity, recorder, startedAt)
 	pods.services.admission = admission
 	pods.services.mirrors = mirrors
-	pods.services.leaving = &node.leaving
+	pods.services.shuttingDown = &node.shuttingDown
 	pods.services.cgroups = &podCgroups{cgroup.SetLimits, cgroup.GetLimits, meter.Read}
-	pods.services.monitor.OnChange = func(pod *v1.Pod) { pods.sync(pod.UID) }
+	pods.services.monitor.OnChange = func(pod *v1.Pod) { pods.triggerSync(pod.UID) }
 	return &Kubelet{
-		cfg:      cfg,
-		recorder: recorder,
-		node:     node,
-		pods:     pods,
-		mirrors:  mirrors,
-		statics:  newStaticPods(cfg, node, pods, mirrors, recorder),
+		cfg:        cfg,
+		recorder:   recorder,
+		node:       node,
+		pods:       pods,
+		mirrors:    mirrors,
+		staticPods: newStaticPods(cfg, node, pods, mirrors, recorder),
 		usage: &usageStats{
-			pods:         pods,
-			runtime:      runtime,
-			node:         cfg.NodeName,
-			memory:       capacity.Memory().Value(),
-			stateDir:     cfg.StateDir,
-			begun:        begun,
-			ofPods:       usage.Sampler{Read: meter.Read},
-			ofContainers: usage.Sampler{Read: meter.Read},
+			pods:             pods,
+			runtime:          runtime,
+			node:             cfg.NodeName,
+			nodeMemory:       capacity.Memory().Value(),
+			stateDir:         cfg.StateDir,
+			startedAt:        startedAt,
+			podSampler:       usage.Sampler{Read: meter.Read},
+			containerSampler: usage.Sampler{Read: meter.Read},
 		},
 		watcher: &runtimeWatcher{
-			runtime: runtime,
-			exits:   cfg.WatchExits,
-			changed: pods.sync,
-			log:     cfg.Log,
-			exited:  wake.New(),
+			runtime:      runtime,
+			watchExits:   cfg.WatchExits,
+			onPodChanged: pods.triggerSync,
+			log:          cfg.Log,
+			exited:       wake.New(),
 		},
 	}, nil
 }
 
-// complete checks the configuration and sets the defaults.
-func (cfg *Config) complete() error {
+// validateAndSetDefaults checks the configuration and sets the defaults.
+func (cfg *Config) validateAndSetDefaults() error {
 	if cfg.NodeName == "" || len(cfg.Addresses) == 0 || cfg.Client == nil || cfg.Runtime == nil || cfg.Images == nil {
 		return errors.New("name, address, API client and runtime are needed")
 	}
@@ -203,13 +203,13 @@ func (cfg *Config) complete() error {
 
 // newPodServices makes what the workers of the pods need to run them.
 func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, recorder *recorder,
-	begun time.Time) *podServices {
+	startedAt time.Time) *podServices {
 	memory := *capacity.Memory()
-	tokens := newTokens(cfg.Client)
+	tokens := newTokenCache(cfg.Client)
 	certificates := newCertificates(cfg.Client, cfg.NodeName, recorder)
 	volumes := volumes.Volumes{
 		Dir:            podsDir(cfg.StateDir),
-		RequestToken:   tokens.get,
+		RequestToken:   tokens.getToken,
 		NodeMemory:     memory,
 		Client:         cfg.Client,
 		ProvisionedDir: cfg.VolumeDir,
@@ -217,38 +217,38 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 	}
 
 	monitor := &probe.Monitor{
-		Prober: probe.Prober{Dial: cfg.Netns.DialContext, Exec: runtime.exec},
+		Prober: probe.Prober{Dial: cfg.Netns.DialContext, Exec: runtime.execInContainer},
 		RecordEvent: func(c probe.Container, kind, reason, message string) {
-			recorder.container(c.Pod, c.Spec, kind, reason, message)
+			recorder.containerEvent(c.Pod, c.Spec, kind, reason, message)
 		},
 	}
 
 	hooks := &hookRunner{runtime, cfg.Netns.DialContext, cfg.Addresses[0].String(), recorder}
 	stopper := &containerStopper{
-		runtime:   runtime,
-		monitor:   monitor,
-		hooks:     hooks,
-		recorder:  recorder,
-		log:       cfg.Log,
-		begun:     begun,
-		withdrawn: cfg.WaitPodWithdrawn,
-		settled:   cfg.WaitDataplaneSynced,
+		runtime:             runtime,
+		monitor:             monitor,
+		hooks:               hooks,
+		recorder:            recorder,
+		log:                 cfg.Log,
+		startedAt:           startedAt,
+		waitPodWithdrawn:    cfg.WaitPodWithdrawn,
+		waitDataplaneSynced: cfg.WaitDataplaneSynced,
 	}
 
 	images := newImagePuller(cfg.Client, cfg.Images, recorder, cfg.Log)
 	images.registries = cfg.Registries
-	configs := &podConfigs{
-		client:     cfg.Client,
-		runtime:    runtime,
-		images:     images,
-		volumes:    volumes,
-		domain:     cfg.ClusterDomain,
-		seccompDir: cfg.SeccompDir,
-		nodeIsHost: cfg.Netns.IsHost(),
-		memory:     memory.Value(),
-		ids:        usableIDs{idmap.Read(idmap.UIDMapFile), idmap.Read(idmap.GIDMapFile)},
-		dns: podResolvers{dns.NewConfigurer(recorder, recorder.node, netIPs(cfg.Addresses), netIPs(cfg.ClusterDNS),
-			cfg.ClusterDomain, cfg.HostResolvConf), resolvedConf, cfg.ClusterDNS, cfg.Addresses, cfg.Netns.IsHost()},
+	configs := &podConfigGenerator{
+		client:        cfg.Client,
+		runtime:       runtime,
+		images:        images,
+		volumes:       volumes,
+		clusterDomain: cfg.ClusterDomain,
+		seccompDir:    cfg.SeccompDir,
+		nodeIsHost:    cfg.Netns.IsHost(),
+		nodeMemory:    memory.Value(),
+		ids:           usableIDs{idmap.Read(idmap.UIDMapFile), idmap.Read(idmap.GIDMapFile)},
+		dns: podDNSConfigurer{dns.NewConfigurer(recorder, recorder.node, toNetIPs(cfg.Addresses), toNetIPs(cfg.ClusterDNS),
+			cfg.ClusterDomain, cfg.HostResolvConf), systemdResolvConf, cfg.ClusterDNS, cfg.Addresses, cfg.Netns.IsHost()},
 		sources: &podSources{cfg.Client, cfg.Services, cfg.ServicesSynced, capacity, cfg.Addresses},
 	}
 
@@ -270,7 +270,7 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 	}
 }
 
-func netIPs(addrs []netip.Addr) (ips []net.IP) {
+func toNetIPs(addrs []netip.Addr) (ips []net.IP) {
 	for _, a := range addrs {
 		ips = append(ips, a.AsSlice())
 	}
@@ -284,10 +284,10 @@ func (k *Kubelet) Registered() <-chan struct{} { return k.node.registered }
 // SetShuttingDown marks the node as being stopped, or undoes that. While it is set, the node and its pods run on but
 // are not ready, so that they get no new connections. SetShuttingDown returns at once; the API is updated a moment
 // later.
-func (k *Kubelet) SetShuttingDown(leaving bool) {
-	k.node.leaving.Store(leaving)
-	k.node.stale.Notify()
-	for _, w := range k.pods.all() {
+func (k *Kubelet) SetShuttingDown(shuttingDown bool) {
+	k.node.shuttingDown.Store(shuttingDown)
+	k.node.needsSync.Notify()
+	for _, w := range k.pods.listWorkers() {
 		w.desired.changed.Notify()
 	}
 }
@@ -295,8 +295,8 @@ func (k *Kubelet) SetShuttingDown(leaving bool) {
 // NotifyImagesLoaded starts containers at once that wait for one of these images (full names). Otherwise, a user who
 // has just loaded an image would wait for the end of a back-off, up to five minutes. It is safe for concurrent use.
 func (k *Kubelet) NotifyImagesLoaded(refs []string) {
-	for _, w := range k.pods.all() {
-		w.desired.offer(refs)
+	for _, w := range k.pods.listWorkers() {
+		w.desired.notifyImagesLoaded(refs)
 	}
 }
 
@@ -313,9 +313,9 @@ func (k *Kubelet) Run(ctx context.Context) error {
 
 	var parts sync.WaitGroup
 	for _, run := range []func(context.Context){
-		func(ctx context.Context) { k.serve(ctx, listener) },
-		k.node.run, k.node.watch, k.watchPods, k.statics.run, k.watcher.run, k.pods.services.statuses.run, k.usage.run,
-		k.rotateLogs, k.refreshVolumes, k.joinEvictor, k.checkStarts,
+		func(ctx context.Context) { k.serveHTTPS(ctx, listener) },
+		k.node.run, k.node.watchReadyCondition, k.watchPods, k.staticPods.run, k.watcher.run, k.pods.services.statuses.run, k.usage.run,
+		k.rotateLogs, k.refreshVolumes, k.joinEvictor, k.runStartChecks,
 	} {
 		parts.Go(func() { run(ctx) })
 	}
@@ -327,8 +327,8 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve answers requests of the API server for logs, exec, attach and port-forward.
-func (k *Kubelet) serve(ctx context.Context, listener net.Listener) {
+// serveHTTPS answers requests of the API server for logs, exec, attach and port-forward.
+func (k *Kubelet) serveHTTPS(ctx context.Context, listener net.Listener) {
 	if err := os.MkdirAll(k.cfg.PodLogsDir, 0o755); err != nil { // it is served before the first pod makes it
 		k.cfg.Log.Error("cannot create the folder for pod logs", "error", err)
 	}
@@ -359,21 +359,21 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 		o.FieldSelector = "spec.nodeName=" + k.cfg.NodeName
 	})
 
-	watched, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc: func(o any) { k.update(ctx, o.(*v1.Pod)) },
+	registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc: func(o any) { k.onPodUpdated(ctx, o.(*v1.Pod)) },
 		UpdateFunc: func(old, o any) {
 			// the watch missed that the pod was deleted and created again
 			was, is := old.(*v1.Pod), o.(*v1.Pod)
 			if was.UID != is.UID {
-				k.gone(was)
+				k.onPodDeleted(was)
 			}
-			k.update(ctx, o.(*v1.Pod))
+			k.onPodUpdated(ctx, o.(*v1.Pod))
 		},
 		DeleteFunc: func(o any) {
 			if unknown, ok := o.(cache.DeletedFinalStateUnknown); ok {
 				o = unknown.Obj
 			}
-			k.gone(o.(*v1.Pod))
+			k.onPodDeleted(o.(*v1.Pod))
 		},
 	})
 	if err != nil { // only of a stopped informer
@@ -385,32 +385,32 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 	defer watching.Wait()
 
 	watching.Go(func() { informer.RunWithContext(ctx) })
-	if cache.WaitForCacheSync(ctx.Done(), watched.HasSynced) {
+	if cache.WaitForCacheSync(ctx.Done(), registration.HasSynced) {
 		close(k.mirrors.synced)
 		select {
-		case <-k.statics.started: // by now static pods are known
+		case <-k.staticPods.started: // by now static pods are known
 			k.pods.removeOrphans(ctx)
 		case <-ctx.Done():
 		}
 	}
 }
 
-// update passes a pod of the API to its worker, or to the mirror pods if it is one.
-func (k *Kubelet) update(ctx context.Context, pod *v1.Pod) {
+// onPodUpdated passes a pod of the API to its worker, or to the mirror pods if it is one.
+func (k *Kubelet) onPodUpdated(ctx context.Context, pod *v1.Pod) {
 	if kubetypes.IsMirrorPod(pod) {
 		k.mirrors.set(pod)
 		return
 	}
-	k.pods.update(ctx, identify(pod), pod)
+	k.pods.updatePod(ctx, identityOfPod(pod), pod)
 }
 
-// gone takes up that the API no longer has a pod.
-func (k *Kubelet) gone(pod *v1.Pod) {
+// onPodDeleted takes up that the API no longer has a pod.
+func (k *Kubelet) onPodDeleted(pod *v1.Pod) {
 	if kubetypes.IsMirrorPod(pod) {
 		k.mirrors.remove(pod)
 		return
 	}
-	k.pods.gone(pod.UID)
+	k.pods.markDeleted(pod.UID)
 }
 
 func (k *Kubelet) rotateLogs(ctx context.Context) {
@@ -419,7 +419,7 @@ func (k *Kubelet) rotateLogs(ctx context.Context) {
 
 // refreshVolumes updates volumes as soon as a ConfigMap or Secret in them changes.
 func (k *Kubelet) refreshVolumes(ctx context.Context) {
-	if err := followObjects(ctx, k.cfg.ConfigMaps, k.cfg.Secrets, k.pods.refresh); err != nil {
+	if err := watchConfigMapsAndSecrets(ctx, k.cfg.ConfigMaps, k.cfg.Secrets, k.pods.notifyObjectChanged); err != nil {
 		k.cfg.Log.Error("watching ConfigMaps and Secrets failed; volumes refresh every 30 s", "error", err)
 	}
 }
@@ -429,7 +429,7 @@ func (k *Kubelet) joinEvictor(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 	case <-k.node.registered:
-		k.cfg.Evictor.add(evictorNode{k.pods, k.pods.services.disk, k.recorder})
+		k.cfg.Evictor.addNode(evictorNode{k.pods, k.pods.services.disk, k.recorder})
 	}
 }
 

@@ -18,18 +18,18 @@ import (
 
 // The kubelet's containerLogMaxSize, containerLogMaxFiles and containerLogMonitorInterval.
 const (
-	logSize   = 10 << 20
-	logFiles  = 5
-	logPeriod = 10 * time.Second
+	maxLogSize        = 10 << 20
+	maxLogFiles       = 5
+	logRotateInterval = 10 * time.Second
 )
 
-// logSuffix is the time layout of the end of a rotated log's name.
-const logSuffix = ".20060102-150405"
+// logSuffixLayout is the time layout of the end of a rotated log's name.
+const logSuffixLayout = ".20060102-150405"
 
 // rotateLogs rotates the logs of running containers until ctx ends. As in upstream, `kubectl logs` only shows the
 // newest file.
 func rotateLogs(ctx context.Context, runtime *nodeRuntime, log *slog.Logger) {
-	tick := time.NewTicker(logPeriod)
+	tick := time.NewTicker(logRotateInterval)
 	defer tick.Stop()
 
 	for {
@@ -38,7 +38,7 @@ func rotateLogs(ctx context.Context, runtime *nodeRuntime, log *slog.Logger) {
 			return
 		case <-tick.C:
 		}
-		containers, err := runtime.containers(ctx,
+		containers, err := runtime.listNodeContainers(ctx,
 			&cri.ContainerStateValue{State: cri.ContainerState_CONTAINER_RUNNING})
 		for _, c := range containers {
 			err = errors.Join(err, rotateLog(ctx, runtime, c))
@@ -49,12 +49,12 @@ func rotateLogs(ctx context.Context, runtime *nodeRuntime, log *slog.Logger) {
 	}
 }
 
-// rotateLog makes the runtime start a new file if the log has reached logSize.
+// rotateLog makes the runtime start a new file if the log has reached maxLogSize.
 func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) error {
-	file := filepath.Join(runtime.logDir(identityOf(c.Labels)), c.GetMetadata().GetName(),
+	file := filepath.Join(runtime.logDir(identityFromLabels(c.Labels)), c.GetMetadata().GetName(),
 		strconv.Itoa(int(c.GetMetadata().GetAttempt()))+".log")
 	fi, err := os.Stat(file)
-	if errors.Is(err, fs.ErrNotExist) || (err == nil && fi.Size() < logSize) {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && fi.Size() < maxLogSize) {
 		return nil
 	}
 	if err != nil {
@@ -66,21 +66,21 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 		return err
 	}
 
-	at := time.Now().UTC().Truncate(time.Second)
+	timestamp := time.Now().UTC().Truncate(time.Second)
 	for _, name := range rotated { // the new name comes last even if the clock was set back
-		if before, err := time.Parse(logSuffix, filepath.Ext(name)); err == nil && !at.After(before) {
-			at = before.Add(time.Second)
+		if previous, err := time.Parse(logSuffixLayout, filepath.Ext(name)); err == nil && !timestamp.After(previous) {
+			timestamp = previous.Add(time.Second)
 		}
 	}
 
-	if err := os.Rename(file, file+at.Format(logSuffix)); err != nil {
+	if err := os.Rename(file, file+timestamp.Format(logSuffixLayout)); err != nil {
 		return err
 	}
 	if err := runtime.ReopenContainerLog(ctx, c.Id); err != nil {
 		return fmt.Errorf("reopen the log of container %s: %w", c.GetMetadata().GetName(), err)
 	}
 
-	for _, old := range rotated[:max(0, len(rotated)-(logFiles-2))] {
+	for _, old := range rotated[:max(0, len(rotated)-(maxLogFiles-2))] {
 		err = errors.Join(err, os.Remove(old))
 	}
 	return err

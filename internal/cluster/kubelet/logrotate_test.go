@@ -18,7 +18,7 @@ import (
 func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 	pod := simple(v1.RestartPolicyAlways)
 	b := newBench(t, pod, 1)
-	dir := filepath.Join(b.k.pods.services.runtime.logDir(identify(pod)), "a")
+	dir := filepath.Join(b.k.pods.services.runtime.logDir(identityOfPod(pod)), "a")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -29,8 +29,8 @@ func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 		}
 	}
 	container := &cri.Container{Id: "c", Metadata: &cri.ContainerMetadata{Name: "a", Attempt: 3},
-		Labels: b.k.pods.services.runtime.labels(identify(pod))}
-	for size, want := range map[int64]int{logSize - 1: 0, logSize: 1} {
+		Labels: b.k.pods.services.runtime.podLabels(identityOfPod(pod))}
+	for size, want := range map[int64]int{maxLogSize - 1: 0, maxLogSize: 1} {
 		f, err := os.Create(file)
 		if err != nil {
 			t.Fatal(err)
@@ -48,7 +48,7 @@ func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 		}
 	}
 	files, err := filepath.Glob(file + ".*")
-	if err != nil || len(files) != logFiles-1 {
+	if err != nil || len(files) != maxLogFiles-1 {
 		t.Errorf("rotated files %v, %v", files, err)
 	}
 	if _, err := os.Stat(file + ".20200101-000001"); !os.IsNotExist(err) {
@@ -76,11 +76,11 @@ func TestOldInstancesLeaveNoLogs(t *testing.T) {
 		}
 		b.within(10*time.Minute, "running", b.restartedTo(5))
 		time.Sleep(time.Second)
-		left := entryNames(logs, b.cfg.Log)
+		left := readDirNames(logs, b.cfg.Log)
 		if want := []string{"4.log", "4.log.20260102-030405"}; !slices.Equal(left, want) {
 			t.Errorf("logs %q, want %q", left, want)
 		}
-		messages := entryNames(filepath.Join(b.k.pods.services.volumes.PodDir(b.id.uid), "containers", "a"), b.cfg.Log)
+		messages := readDirNames(filepath.Join(b.k.pods.services.volumes.PodDir(b.id.uid), "containers", "a"), b.cfg.Log)
 		if want := []string{"4", "5"}; !slices.Equal(messages, want) {
 			t.Errorf("messages %q, want %q", messages, want)
 		}

@@ -30,19 +30,19 @@ func isStatic(pod *v1.Pod) bool {
 	return pod.Annotations[kubetypes.ConfigSourceAnnotationKey] == kubetypes.FileSource && !kubetypes.IsMirrorPod(pod)
 }
 
-// mirrors reports whether a mirror pod represents a static pod.
-func mirrors(mirror, pod *v1.Pod) bool {
+// isMirrorOf reports whether a mirror pod represents a static pod.
+func isMirrorOf(mirror, pod *v1.Pod) bool {
 	return mirror.Annotations[kubetypes.ConfigMirrorAnnotationKey] == string(pod.UID)
 }
 
-func nameOf(pod *v1.Pod) types.NamespacedName {
+func namespacedName(pod *v1.Pod) types.NamespacedName {
 	return types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
 }
 
 // set takes up a new version of a mirror pod.
 func (m *mirrorPods) set(mirror *v1.Pod) {
 	m.mu.Lock()
-	m.pods[nameOf(mirror)] = mirror
+	m.pods[namespacedName(mirror)] = mirror
 	m.mu.Unlock()
 	m.changed.Notify()
 }
@@ -50,14 +50,14 @@ func (m *mirrorPods) set(mirror *v1.Pod) {
 // remove takes up the deletion of a mirror pod.
 func (m *mirrorPods) remove(mirror *v1.Pod) {
 	m.mu.Lock()
-	if now := m.pods[nameOf(mirror)]; now != nil && now.UID == mirror.UID {
-		delete(m.pods, nameOf(mirror))
+	if current := m.pods[namespacedName(mirror)]; current != nil && current.UID == mirror.UID {
+		delete(m.pods, namespacedName(mirror))
 	}
 	m.mu.Unlock()
 	m.changed.Notify()
 }
 
-func (m *mirrorPods) all() map[types.NamespacedName]*v1.Pod {
+func (m *mirrorPods) snapshot() map[types.NamespacedName]*v1.Pod {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return maps.Clone(m.pods)
@@ -71,7 +71,7 @@ func (m *mirrorPods) objectUID(pod *v1.Pod) types.UID {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if mirror := m.pods[nameOf(pod)]; mirror != nil && mirrors(mirror, pod) {
+	if mirror := m.pods[namespacedName(pod)]; mirror != nil && isMirrorOf(mirror, pod) {
 		return mirror.UID
 	}
 	return ""

@@ -16,8 +16,8 @@ import (
 	"minato/internal/cluster/kubelet/volumes"
 )
 
-// volumesPeriod is how often volumes are refreshed: tokens are renewed, and changes that a watch missed are found.
-const volumesPeriod = 30 * time.Second
+// volumeRefreshInterval is how often volumes are refreshed: tokens are renewed, and changes that a watch missed are found.
+const volumeRefreshInterval = 30 * time.Second
 
 // podVolumes are the volumes of one pod.
 type podVolumes struct {
@@ -25,15 +25,15 @@ type podVolumes struct {
 	sources  *podSources
 	recorder *recorder
 
-	mounted map[string]volumes.Volume // by name; nil before the first success
-	renew   time.Time                 // time of the next refresh
-	shown   *v1.Pod                   // whose labels and annotations the volumes contain
+	mounted       map[string]volumes.Volume // by name; nil before the first success
+	nextRefreshAt time.Time                 // time of the next refresh
+	syncedPod     *v1.Pod                   // whose labels and annotations the volumes contain
 }
 
 // sync makes the volumes and refreshes them periodically, or at once if they are stale. After the first time, an error
 // leaves them as they are.
-func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, runtime *kubecontainer.PodStatus, stale bool) error {
-	if !slices.ContainsFunc(runtime.ContainerStatuses, mayRun) {
+func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, observed *kubecontainer.PodStatus, stale bool) error {
+	if !slices.ContainsFunc(observed.ContainerStatuses, mayBeRunning) {
 		removed, err := v.RemoveSecretsOnDisk(pod)
 		if removed {
 			v.mounted = nil
@@ -43,13 +43,13 @@ func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, runtime *kubecontain
 		}
 	}
 
-	stale = stale || v.shown == nil || !maps.Equal(v.shown.Labels, pod.Labels) ||
-		!maps.Equal(v.shown.Annotations, pod.Annotations)
-	if v.mounted != nil && !stale && time.Now().Before(v.renew) {
+	stale = stale || v.syncedPod == nil || !maps.Equal(v.syncedPod.Labels, pod.Labels) ||
+		!maps.Equal(v.syncedPod.Annotations, pod.Annotations)
+	if v.mounted != nil && !stale && time.Now().Before(v.nextRefreshAt) {
 		return nil
 	}
 
-	src, err := v.sources.get(ctx, pod, runtime.IPs)
+	src, err := v.sources.forPod(ctx, pod, observed.IPs)
 	if err != nil {
 		return err
 	}
@@ -62,12 +62,12 @@ func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, runtime *kubecontain
 		if v.mounted == nil {
 			return fmt.Errorf("volumes: %w", err)
 		}
-		v.renew = time.Now().Add(retryFirst)
+		v.nextRefreshAt = time.Now().Add(minRetryDelay)
 		return nil
 	}
 
 	v.mounted = mounted
-	v.renew = time.Now().Add(volumesPeriod)
-	v.shown = pod
+	v.nextRefreshAt = time.Now().Add(volumeRefreshInterval)
+	v.syncedPod = pod
 	return nil
 }

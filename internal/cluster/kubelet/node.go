@@ -32,30 +32,30 @@ import (
 	"minato/internal/sys/wake"
 )
 
-const nodeCheck = 10 * time.Second
+const nodeSyncInterval = 10 * time.Second
 
-// nodeObject keeps the Node and its Lease up to date.
-type nodeObject struct {
-	client    kubernetes.Interface
-	runtime   internalapi.RuntimeService
-	images    internalapi.ImageManagerService
-	recorder  *recorder
-	log       *slog.Logger
-	name      string
-	addresses []netip.Addr
-	podCIDRs  []string
-	labels    map[string]string
-	capacity  v1.ResourceList
-	lease     time.Duration // between two renewals
-	pressure  func() bool   // reports DiskPressure
+// nodeUpdater keeps the Node and its Lease up to date.
+type nodeUpdater struct {
+	client          kubernetes.Interface
+	runtime         internalapi.RuntimeService
+	images          internalapi.ImageManagerService
+	recorder        *recorder
+	log             *slog.Logger
+	name            string
+	addresses       []netip.Addr
+	podCIDRs        []string
+	labels          map[string]string
+	capacity        v1.ResourceList
+	leaseInterval   time.Duration // between two renewals
+	hasDiskPressure func() bool   // reports DiskPressure
 
-	registered chan struct{}           // closed when the status was first written
-	written    atomic.Pointer[v1.Node] // the last version that was written
-	leaving    atomic.Bool             // see Kubelet.SetShuttingDown
-	stale      wake.Signal
+	registered   chan struct{}           // closed when the status was first written
+	lastWritten  atomic.Pointer[v1.Node] // the last version that was written
+	shuttingDown atomic.Bool             // see Kubelet.SetShuttingDown
+	needsSync    wake.Signal
 }
 
-func newNodeObject(cfg Config, capacity v1.ResourceList, recorder *recorder) *nodeObject {
+func newNodeUpdater(cfg Config, capacity v1.ResourceList, recorder *recorder) *nodeUpdater {
 	labels := map[string]string{
 		v1.LabelHostname:          cfg.NodeName,
 		v1.LabelOSStable:          goruntime.GOOS,
@@ -65,27 +65,27 @@ func newNodeObject(cfg Config, capacity v1.ResourceList, recorder *recorder) *no
 	}
 
 	maps.Copy(labels, cfg.Labels)
-	return &nodeObject{
-		client:     cfg.Client,
-		runtime:    cfg.Runtime,
-		images:     cfg.Images,
-		recorder:   recorder,
-		log:        cfg.Log,
-		name:       cfg.NodeName,
-		addresses:  cfg.Addresses,
-		podCIDRs:   cfg.PodCIDRs,
-		labels:     labels,
-		capacity:   capacity,
-		lease:      cfg.LeaseInterval,
-		pressure:   cfg.Evictor.pressure,
-		registered: make(chan struct{}),
-		stale:      wake.New(),
+	return &nodeUpdater{
+		client:          cfg.Client,
+		runtime:         cfg.Runtime,
+		images:          cfg.Images,
+		recorder:        recorder,
+		log:             cfg.Log,
+		name:            cfg.NodeName,
+		addresses:       cfg.Addresses,
+		podCIDRs:        cfg.PodCIDRs,
+		labels:          labels,
+		capacity:        capacity,
+		leaseInterval:   cfg.LeaseInterval,
+		hasDiskPressure: cfg.Evictor.hasDiskPressure,
+		registered:      make(chan struct{}),
+		needsSync:       wake.New(),
 	}
 }
 
-// get returns the Node. With cached, it prefers the version that was last written.
-func (n *nodeObject) get(ctx context.Context, cached bool) (*v1.Node, error) {
-	if node := n.written.Load(); cached && node != nil {
+// getNode returns the Node. With cached, it prefers the version that was last written.
+func (n *nodeUpdater) getNode(ctx context.Context, cached bool) (*v1.Node, error) {
+	if node := n.lastWritten.Load(); cached && node != nil {
 		return node, nil
 	}
 	node, err := n.client.CoreV1().Nodes().Get(ctx, n.name, metav1.GetOptions{})
@@ -100,23 +100,23 @@ func (n *nodeObject) get(ctx context.Context, cached bool) (*v1.Node, error) {
 }
 
 // run updates the Node and its Lease until ctx ends.
-func (n *nodeObject) run(ctx context.Context) {
-	leased := make(chan struct{})
-	tick := time.NewTicker(nodeCheck)
+func (n *nodeUpdater) run(ctx context.Context) {
+	leaseDone := make(chan struct{})
+	tick := time.NewTicker(nodeSyncInterval)
 	defer tick.Stop()
 
-	var leasing bool
+	var leaseStarted bool
 	for {
 		node, err := n.sync(ctx)
 		switch {
 		case err != nil && ctx.Err() == nil:
 			n.log.Warn("updating the Node failed; trying again", "error", err)
-		case err == nil && !leasing:
-			leasing = true
+		case err == nil && !leaseStarted:
+			leaseStarted = true
 			close(n.registered)
 			go func() { // waited for below
-				defer close(leased)
-				n.newLease(node).Run(ctx)
+				defer close(leaseDone)
+				n.newLeaseController(node).Run(ctx)
 			}()
 		}
 
@@ -127,26 +127,26 @@ func (n *nodeObject) run(ctx context.Context) {
 
 		select {
 		case <-ctx.Done():
-			if leasing {
-				<-leased
+			if leaseStarted {
+				<-leaseDone
 			}
 			return
-		case <-n.stale:
+		case <-n.needsSync:
 		case <-wait:
 		}
 	}
 }
 
-// watch corrects the Node at once when the node controller has marked it as unreachable. This happens after the machine
+// watchReadyCondition corrects the Node at once when the node controller has marked it as unreachable. This happens after the machine
 // was suspended, because all Leases have expired by then.
-func (n *nodeObject) watch(ctx context.Context) {
+func (n *nodeUpdater) watchReadyCondition(ctx context.Context) {
 	informer := informers.NewFilteredNodeInformer(n.client, 0, nil, func(o *metav1.ListOptions) {
 		o.FieldSelector = "metadata.name=" + n.name
 	})
 	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{UpdateFunc: func(_, o any) {
 		_, c := nodeutil.GetNodeCondition(&o.(*v1.Node).Status, v1.NodeReady)
 		if c != nil && c.Status == v1.ConditionUnknown { // which a kubelet never writes
-			n.stale.Notify()
+			n.needsSync.Notify()
 		}
 	}})
 	if err != nil { // only of a stopped informer
@@ -155,32 +155,32 @@ func (n *nodeObject) watch(ctx context.Context) {
 	informer.RunWithContext(ctx)
 }
 
-// newLease returns the controller of the node's Lease (kube-node-lease), which the Node owns.
-func (n *nodeObject) newLease(node *v1.Node) lease.Controller {
-	seconds := int32(max(1, 4*n.lease/time.Second))
-	own := func(l *coordinationv1.Lease) error {
+// newLeaseController returns the controller of the node's Lease (kube-node-lease), which the Node owns.
+func (n *nodeUpdater) newLeaseController(node *v1.Node) lease.Controller {
+	seconds := int32(max(1, 4*n.leaseInterval/time.Second))
+	setOwner := func(l *coordinationv1.Lease) error {
 		l.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}}
 		return nil
 	}
-	return lease.NewController(clock.RealClock{}, n.client, n.name, seconds, nil, n.lease, n.name,
-		v1.NamespaceNodeLease, own)
+	return lease.NewController(clock.RealClock{}, n.client, n.name, seconds, nil, n.leaseInterval, n.name,
+		v1.NamespaceNodeLease, setOwner)
 }
 
 // sync writes the labels, pod ranges and status of the Node, and keeps what others have written, also meanwhile.
-func (n *nodeObject) sync(ctx context.Context) (node *v1.Node, err error) {
+func (n *nodeUpdater) sync(ctx context.Context) (node *v1.Node, err error) {
 	err = retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		node, err = n.write(ctx)
+		node, err = n.syncOnce(ctx)
 		return err
 	})
 	return node, err
 }
 
-func (n *nodeObject) write(ctx context.Context) (*v1.Node, error) {
+func (n *nodeUpdater) syncOnce(ctx context.Context) (*v1.Node, error) {
 	nodes := n.client.CoreV1().Nodes()
 	node, err := nodes.Get(ctx, n.name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name}}
-		n.specify(node)
+		n.setLabelsAndPodCIDRs(node)
 		if node, err = nodes.Create(ctx, node, metav1.CreateOptions{}); err == nil {
 			n.recorder.Event(n.recorder.node, v1.EventTypeNormal, "RegisteredNode", "Node "+n.name+" is registered")
 		}
@@ -191,27 +191,27 @@ func (n *nodeObject) write(ctx context.Context) (*v1.Node, error) {
 	}
 
 	wanted := node.DeepCopy()
-	n.specify(wanted)
+	n.setLabelsAndPodCIDRs(wanted)
 	if !apiequality.Semantic.DeepEqual(node, wanted) {
-		if node, err = n.patch(ctx, node, wanted); err != nil {
+		if node, err = n.patchNode(ctx, node, wanted); err != nil {
 			return nil, err
 		}
 	}
 
 	wanted = node.DeepCopy()
-	n.describe(ctx, &wanted.Status)
+	n.fillStatus(ctx, &wanted.Status)
 	if !apiequality.Semantic.DeepEqual(node.Status, wanted.Status) {
-		if node, err = n.patch(ctx, node, wanted, "status"); err != nil {
+		if node, err = n.patchNode(ctx, node, wanted, "status"); err != nil {
 			return nil, err
 		}
 	}
 
-	n.written.Store(node)
+	n.lastWritten.Store(node)
 	return node, nil
 }
 
-// specify sets the labels, and the pod ranges unless they are set already: they cannot be changed.
-func (n *nodeObject) specify(node *v1.Node) {
+// setLabelsAndPodCIDRs sets the labels, and the pod ranges unless they are set already: they cannot be changed.
+func (n *nodeUpdater) setLabelsAndPodCIDRs(node *v1.Node) {
 	if node.Labels == nil {
 		node.Labels = make(map[string]string)
 	}
@@ -222,8 +222,8 @@ func (n *nodeObject) specify(node *v1.Node) {
 	}
 }
 
-// patch changes a Node that was read before. If somebody else has changed it since then, the error is a conflict.
-func (n *nodeObject) patch(ctx context.Context, from, to *v1.Node, subresource ...string) (*v1.Node, error) {
+// patchNode changes a Node that was read before. If somebody else has changed it since then, the error is a conflict.
+func (n *nodeUpdater) patchNode(ctx context.Context, from, to *v1.Node, subresource ...string) (*v1.Node, error) {
 	before := *from
 	before.ResourceVersion = "" // so that the patch has that of to
 	patch, err := mergePatch(&before, to)

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	maxPods       = 110
-	nodeHeartbeat = 5 * time.Minute // of conditions that do not change; the Lease shows that the node is alive
+	maxPods                    = 110
+	conditionHeartbeatInterval = 5 * time.Minute // of conditions that do not change; the Lease shows that the node is alive
 )
 
 // machineCapacity returns the capacity of the machine. Virtual nodes share it, and each of them shows all of it.
@@ -46,9 +46,9 @@ func machineCapacity() (v1.ResourceList, error) {
 	}, nil
 }
 
-// describe sets the status. It keeps the extended resources that others have added to the capacity, and makes them
+// fillStatus sets the status. It keeps the extended resources that others have added to the capacity, and makes them
 // allocatable.
-func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
+func (n *nodeUpdater) fillStatus(ctx context.Context, s *v1.NodeStatus) {
 	capacity := make(v1.ResourceList)
 	maps.Copy(capacity, s.Capacity)
 	maps.Copy(capacity, n.capacity)
@@ -61,9 +61,9 @@ func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
 	s.Addresses = append(s.Addresses, v1.NodeAddress{Type: v1.NodeHostName, Address: n.name})
 	s.DaemonEndpoints.KubeletEndpoint.Port = Port
 	s.NodeInfo = n.nodeInfo(ctx)
-	runtime, err := n.runtime.Status(ctx, false)
+	runtimeStatus, err := n.runtime.Status(ctx, false)
 	s.Features = nil
-	if f := runtime.GetFeatures(); f != nil { // not of containerd before 2.0
+	if f := runtimeStatus.GetFeatures(); f != nil { // not of containerd before 2.0
 		s.Features = &v1.NodeFeatures{SupplementalGroupsPolicy: &f.SupplementalGroupsPolicy}
 	}
 	if images, err := n.images.ListImages(ctx, nil); err == nil {
@@ -73,7 +73,7 @@ func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
 	// Pods are never evicted for memory or processes, so there is never such pressure.
 	setCondition(s, v1.NodeMemoryPressure, v1.ConditionFalse, "KubeletHasSufficientMemory",
 		"kubelet has sufficient memory available")
-	if n.pressure() {
+	if n.hasDiskPressure() {
 		setCondition(s, v1.NodeDiskPressure, v1.ConditionTrue, "KubeletHasDiskPressure", "kubelet has disk pressure")
 	} else {
 		setCondition(s, v1.NodeDiskPressure, v1.ConditionFalse, "KubeletHasNoDiskPressure", "kubelet has no disk pressure")
@@ -81,8 +81,8 @@ func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
 
 	setCondition(s, v1.NodePIDPressure, v1.ConditionFalse, "KubeletHasSufficientPID",
 		"kubelet has sufficient PID available")
-	problem := runtimeProblem(runtime, err)
-	if n.leaving.Load() {
+	problem := runtimeProblem(runtimeStatus, err)
+	if n.shuttingDown.Load() {
 		problem = "node is shutting down"
 	}
 	if problem != "" {
@@ -93,7 +93,7 @@ func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
 }
 
 // setCondition sets a condition. If nothing has changed, it keeps the times, except for a heartbeat every
-// nodeHeartbeat.
+// conditionHeartbeatInterval.
 func setCondition(s *v1.NodeStatus, kind v1.NodeConditionType, status v1.ConditionStatus, reason, message string) {
 	now := metav1.Now()
 	c := v1.NodeCondition{
@@ -113,7 +113,7 @@ func setCondition(s *v1.NodeStatus, kind v1.NodeConditionType, status v1.Conditi
 
 	if old.Status == status {
 		c.LastTransitionTime = old.LastTransitionTime
-		if old.Reason == reason && old.Message == message && now.Sub(old.LastHeartbeatTime.Time) < nodeHeartbeat {
+		if old.Reason == reason && old.Message == message && now.Sub(old.LastHeartbeatTime.Time) < conditionHeartbeatInterval {
 			c.LastHeartbeatTime = old.LastHeartbeatTime
 		}
 	}
@@ -134,10 +134,10 @@ func runtimeProblem(response *cri.StatusResponse, err error) string {
 }
 
 func nodeImages(images []*cri.Image) []v1.ContainerImage {
-	const most = 50 // kubelet's nodeStatusMaxImages
+	const maxImages = 50 // kubelet's nodeStatusMaxImages
 	slices.SortFunc(images, func(a, b *cri.Image) int { return int(b.Size) - int(a.Size) })
 	var list []v1.ContainerImage
-	for _, image := range images[:min(len(images), most)] {
+	for _, image := range images[:min(len(images), maxImages)] {
 		list = append(list, v1.ContainerImage{
 			Names:     append(slices.Clone(image.RepoDigests), image.RepoTags...),
 			SizeBytes: int64(image.Size),
@@ -146,7 +146,7 @@ func nodeImages(images []*cri.Image) []v1.ContainerImage {
 	return list
 }
 
-func (n *nodeObject) nodeInfo(ctx context.Context) v1.NodeSystemInfo {
+func (n *nodeUpdater) nodeInfo(ctx context.Context) v1.NodeSystemInfo {
 	info := v1.NodeSystemInfo{
 		MachineID:       firstLine("/etc/machine-id"),
 		SystemUUID:      firstLine("/sys/class/dmi/id/product_uuid"),

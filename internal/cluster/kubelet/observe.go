@@ -24,21 +24,21 @@ import (
 
 // The labels and annotations by which a later process finds its sandboxes and containers.
 const (
-	labelNode             = "minato.io/node"
-	annotationHash        = "io.kubernetes.container.hash"
-	annotationRestarts    = "io.kubernetes.container.restartCount"
-	annotationMessagePath = "io.kubernetes.container.terminationMessagePath"
-	annotationResources   = "minato.io/resources" // requests and limits that a container was made with, as JSON
-	annotationMessageFrom = "io.kubernetes.container.terminationMessagePolicy"
+	labelNode               = "minato.io/node"
+	annotationHash          = "io.kubernetes.container.hash"
+	annotationRestarts      = "io.kubernetes.container.restartCount"
+	annotationMessagePath   = "io.kubernetes.container.terminationMessagePath"
+	annotationResources     = "minato.io/resources" // requests and limits that a container was made with, as JSON
+	annotationMessagePolicy = "io.kubernetes.container.terminationMessagePolicy"
 )
 
 const runtimeName = "containerd"
 
-// observe reads the sandboxes and containers of a pod from the runtime, the newest first. The attempt decides
+// readPodStatus reads the sandboxes and containers of a pod from the runtime, the newest first. The attempt decides
 // which one is newer, because the clock may have been set back in between, as on a board without a battery.
-func (r *nodeRuntime) observe(ctx context.Context, pod identity) (*kubecontainer.PodStatus, error) {
+func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kubecontainer.PodStatus, error) {
 	status := &kubecontainer.PodStatus{ID: pod.uid, Name: pod.name, Namespace: pod.namespace, TimeStamp: time.Now()}
-	sandboxes, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: selectPod(pod.uid)})
+	sandboxes, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: podSelector(pod.uid)})
 	if err != nil {
 		return nil, fmt.Errorf("list sandboxes: %w", err)
 	}
@@ -55,12 +55,12 @@ func (r *nodeRuntime) observe(ctx context.Context, pod identity) (*kubecontainer
 		s := response.GetStatus()
 		markHostNetwork(s)
 		status.SandboxStatuses = append(status.SandboxStatuses, s)
-		if i == 0 && isReady(s) {
+		if i == 0 && isSandboxReady(s) {
 			status.IPs = sandboxIPs(s)
 		}
 	}
 
-	containers, err := r.containersOf(ctx, pod.uid)
+	containers, err := r.listPodContainers(ctx, pod.uid)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (r *nodeRuntime) observe(ctx context.Context, pod identity) (*kubecontainer
 		if err != nil {
 			return nil, fmt.Errorf("read the status of a container: %w", err)
 		}
-		s := containerStatus(ctx, r, response.GetStatus())
+		s := convertContainerStatus(ctx, r, response.GetStatus())
 		status.ContainerStatuses = append(status.ContainerStatuses, s)
 		if len(sandboxes) > 0 && container.PodSandboxId == sandboxes[0].Id {
 			status.ActiveContainerStatuses = append(status.ActiveContainerStatuses, s)
@@ -83,8 +83,10 @@ func (r *nodeRuntime) observe(ctx context.Context, pod identity) (*kubecontainer
 	return status, nil
 }
 
-// isReady reports whether a sandbox is up.
-func isReady(s *cri.PodSandboxStatus) bool { return s.State == cri.PodSandboxState_SANDBOX_READY }
+// isSandboxReady reports whether a sandbox is up.
+func isSandboxReady(s *cri.PodSandboxStatus) bool {
+	return s.State == cri.PodSandboxState_SANDBOX_READY
+}
 
 // markHostNetwork marks the sandbox of a hostNetwork pod on a virtual node as upstream's code expects it. For the
 // runtime it is an ordinary sandbox.
@@ -106,7 +108,7 @@ func sandboxIPs(s *cri.PodSandboxStatus) []string {
 	return ips
 }
 
-func containerStatus(ctx context.Context, runtime internalapi.RuntimeService,
+func convertContainerStatus(ctx context.Context, runtime internalapi.RuntimeService,
 	s *cri.ContainerStatus) *kubecontainer.Status {
 	hash, _ := strconv.ParseUint(s.Annotations[annotationHash], 16, 64)
 	restarts, _ := strconv.Atoi(s.Annotations[annotationRestarts])
@@ -118,11 +120,11 @@ func containerStatus(ctx context.Context, runtime internalapi.RuntimeService,
 		ImageRef:     s.ImageRef,
 		Hash:         hash,
 		RestartCount: restarts,
-		State:        containerState(s.State),
+		State:        convertContainerState(s.State),
 		CreatedAt:    time.Unix(0, s.CreatedAt),
 	}
 
-	status.Resources = createdWith(s.Annotations[annotationResources])
+	status.Resources = parseResourcesAnnotation(s.Annotations[annotationResources])
 	if u := s.GetUser().GetLinux(); u != nil {
 		status.User = &kubecontainer.ContainerUser{Linux: &kubecontainer.LinuxContainerUser{
 			UID:                u.Uid,
@@ -150,7 +152,7 @@ func containerStatus(ctx context.Context, runtime internalapi.RuntimeService,
 	return status
 }
 
-func containerState(s cri.ContainerState) kubecontainer.State {
+func convertContainerState(s cri.ContainerState) kubecontainer.State {
 	switch s {
 	case cri.ContainerState_CONTAINER_CREATED:
 		return kubecontainer.ContainerStateCreated
@@ -165,7 +167,7 @@ func containerState(s cri.ContainerState) kubecontainer.State {
 // terminationMessage returns the contents of the termination message file. If the file is empty, the container has
 // failed and its terminationMessagePolicy allows it, it returns the end of the log.
 func terminationMessage(ctx context.Context, runtime internalapi.RuntimeService, s *cri.ContainerStatus) string {
-	fallback := s.Annotations[annotationMessageFrom] == string(v1.TerminationMessageFallbackToLogsOnError) &&
+	fallback := s.Annotations[annotationMessagePolicy] == string(v1.TerminationMessageFallbackToLogsOnError) &&
 		s.ExitCode != 0
 	for _, mount := range s.Mounts {
 		if path := s.Annotations[annotationMessagePath]; path == "" || mount.ContainerPath != path {

@@ -7,109 +7,109 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 )
 
-// tally counts the containers that decide about the pod's phase.
-type tally struct {
-	unknown, running, waiting    int
-	stopped, stays, succeeded    int // stays: stopped, and will not be started again
-	pendingInit, pendingSidecars int
-	failedInit                   bool // for good
+// phaseCounts counts the containers that decide about the pod's phase.
+type phaseCounts struct {
+	unknown, running, waiting              int
+	stopped, stoppedPermanently, succeeded int // stays: stopped, and will not be started again
+	pendingInit, pendingSidecars           int
+	failedInit                             bool // for good
 }
 
-// phase returns the phase of a pod with these container statuses (getPhase of pkg/kubelet). stopped says that no
+// podPhase returns the phase of a pod with these container statuses (getPhase of pkg/kubelet). stopped says that no
 // container runs or will run, initialized that a regular container was started in this sandbox.
-func phase(pod *v1.Pod, statuses []v1.ContainerStatus, stopped, initialized bool) v1.PodPhase {
-	var t tally
+func podPhase(pod *v1.Pod, statuses []v1.ContainerStatus, stopped, initialized bool) v1.PodPhase {
+	var counts phaseCounts
 	for i := range pod.Spec.InitContainers {
 		c := &pod.Spec.InitContainers[i]
 		if podutil.IsRestartableInitContainer(c) {
-			t.sidecar(find(statuses, c.Name))
+			counts.addSidecar(findContainerStatus(statuses, c.Name))
 		} else {
-			t.init(pod, c, find(statuses, c.Name))
+			counts.addInitContainer(pod, c, findContainerStatus(statuses, c.Name))
 		}
 	}
 
 	for i := range pod.Spec.Containers {
 		c := &pod.Spec.Containers[i]
-		t.regular(pod, c, find(statuses, c.Name))
+		counts.addRegularContainer(pod, c, findContainerStatus(statuses, c.Name))
 	}
 
 	switch {
-	case t.failedInit:
+	case counts.failedInit:
 		return v1.PodFailed
-	case stopped && t.running == 0:
-		return t.end()
-	case t.pendingInit > 0 || (t.pendingSidecars > 0 && !initialized) || t.waiting > 0:
+	case stopped && counts.running == 0:
+		return counts.terminalPhase()
+	case counts.pendingInit > 0 || (counts.pendingSidecars > 0 && !initialized) || counts.waiting > 0:
 		return v1.PodPending
-	case t.running > 0 && t.unknown == 0:
+	case counts.running > 0 && counts.unknown == 0:
 		return v1.PodRunning
-	case t.running == 0 && t.stopped > 0 && t.unknown == 0:
-		if t.stopped != t.stays {
+	case counts.running == 0 && counts.stopped > 0 && counts.unknown == 0:
+		if counts.stopped != counts.stoppedPermanently {
 			return v1.PodRunning // about to restart
 		}
-		return t.end()
+		return counts.terminalPhase()
 	}
 	return v1.PodPending
 }
 
-func (t *tally) end() v1.PodPhase {
-	if t.stopped > 0 && t.stopped == t.succeeded && t.unknown == 0 && t.waiting == 0 && t.pendingInit == 0 {
+func (p *phaseCounts) terminalPhase() v1.PodPhase {
+	if p.stopped > 0 && p.stopped == p.succeeded && p.unknown == 0 && p.waiting == 0 && p.pendingInit == 0 {
 		return v1.PodSucceeded
 	}
 	return v1.PodFailed
 }
 
-func (t *tally) init(pod *v1.Pod, c *v1.Container, s *v1.ContainerStatus) {
-	ended := lastEnd(s)
+func (p *phaseCounts) addInitContainer(pod *v1.Pod, c *v1.Container, s *v1.ContainerStatus) {
+	termination := lastTermination(s)
 	switch {
-	case ended == nil:
-		t.pendingInit++
-	case ended.ExitCode != 0 && !podutil.ContainerShouldRestart(*c, pod.Spec, ended.ExitCode):
-		t.failedInit = true
-	case s.State.Waiting != nil && ended.ExitCode == 0:
-		t.pendingInit++ // runs once more, in a new sandbox
-	case ended.ExitCode != 0:
-		t.pendingInit++
+	case termination == nil:
+		p.pendingInit++
+	case termination.ExitCode != 0 && !podutil.ContainerShouldRestart(*c, pod.Spec, termination.ExitCode):
+		p.failedInit = true
+	case s.State.Waiting != nil && termination.ExitCode == 0:
+		p.pendingInit++ // runs once more, in a new sandbox
+	case termination.ExitCode != 0:
+		p.pendingInit++
 	}
 }
 
-func (t *tally) sidecar(s *v1.ContainerStatus) {
+func (p *phaseCounts) addSidecar(s *v1.ContainerStatus) {
 	switch {
 	case s == nil:
-		t.unknown++
+		p.unknown++
 	case s.State.Running != nil:
-		t.running++
+		p.running++
 		if s.Started == nil || !*s.Started {
-			t.pendingSidecars++
+			p.pendingSidecars++
 		}
 	case s.State.Waiting != nil && s.LastTerminationState.Terminated == nil:
-		t.waiting++
-		t.pendingSidecars++
+		p.waiting++
+		p.pendingSidecars++
 	}
 }
 
-func (t *tally) regular(pod *v1.Pod, c *v1.Container, s *v1.ContainerStatus) {
-	ended := lastEnd(s)
+func (p *phaseCounts) addRegularContainer(pod *v1.Pod, c *v1.Container, s *v1.ContainerStatus) {
+	termination := lastTermination(s)
 	switch {
 	case s == nil:
-		t.unknown++
+		p.unknown++
 	case s.State.Running != nil:
-		t.running++
-	case ended == nil:
-		t.waiting++
+		p.running++
+	case termination == nil:
+		p.waiting++
 	default:
-		t.stopped++
-		if !podutil.ContainerShouldRestart(*c, pod.Spec, ended.ExitCode) {
-			t.stays++
+		p.stopped++
+		if !podutil.ContainerShouldRestart(*c, pod.Spec, termination.ExitCode) {
+			p.stoppedPermanently++
 		}
-		if s.State.Terminated != nil && ended.ExitCode == 0 {
-			t.succeeded++
+		if s.State.Terminated != nil && termination.ExitCode == 0 {
+			p.succeeded++
 		}
 	}
 }
 
-// lastEnd returns how a stopped container has ended, also if it is already waiting for its restart. It returns nil for
+// lastTermination returns how a stopped container has ended, also if it is already waiting for its restart. It returns nil for
 // a running one.
-func lastEnd(s *v1.ContainerStatus) *v1.ContainerStateTerminated {
+func lastTermination(s *v1.ContainerStatus) *v1.ContainerStateTerminated {
 	switch {
 	case s == nil || s.State.Running != nil:
 		return nil

@@ -14,16 +14,16 @@ import (
 	"minato/internal/cluster/kubelet/probe"
 )
 
-// actions are the steps that bring the containers of a pod in line with its specification.
-type actions struct {
-	killPod       bool // all containers and the sandbox
-	createSandbox bool
-	sandboxID     string // the newest, if any
-	attempt       uint32 // of the sandbox to create
-	kill          []killAction
-	start         []startAction // in this order
-	resize        []resizeAction
-	limits        bool // the limits of the pod's cgroup have to change
+// podActions are the steps that bring the containers of a pod in line with its specification.
+type podActions struct {
+	killPod         bool // all containers and the sandbox
+	createSandbox   bool
+	sandboxID       string // the newest, if any
+	attempt         uint32 // of the sandbox to create
+	kill            []killAction
+	start           []startAction // in this order
+	resize          []resizeAction
+	updatePodLimits bool // the limits of the pod's cgroup have to change
 }
 
 // resizeAction changes the resources of a running container.
@@ -49,37 +49,37 @@ type startAction struct {
 type killReason string
 
 const (
-	killedByStartup  killReason = "StartupProbe"
-	killedByLiveness killReason = "LivenessProbe"
-	killedOtherwise  killReason = ""
+	killReasonStartupProbe  killReason = "StartupProbe"
+	killReasonLivenessProbe killReason = "LivenessProbe"
+	killReasonOther         killReason = ""
 )
 
-// states returns the results of the probes of a container.
-type states func(containerID string) (probe.State, bool)
+// probeStateFunc returns the results of the probes of a container.
+type probeStateFunc func(containerID string) (probe.State, bool)
 
-// plan decides what to do for a pod that is not being deleted (computePodActions of pkg/kubelet/kuberuntime). It is a
+// planPod decides what to do for a pod that is not being deleted (computePodActions of pkg/kubelet/kuberuntime). It is a
 // pure function: the worker handles back-off.
-func plan(pod *v1.Pod, status *kubecontainer.PodStatus, probes states) actions {
+func planPod(pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc) podActions {
 	create, attempt, sandboxID, _ := runtimeutil.PodSandboxChanged(pod, status)
-	a := actions{createSandbox: create, killPod: create, sandboxID: sandboxID, attempt: attempt}
+	a := podActions{createSandbox: create, killPod: create, sandboxID: sandboxID, attempt: attempt}
 	if create {
 		planSandbox(pod, status, &a)
 		return a
 	}
 
-	planEphemeral(pod, status, &a)
-	if initialized := planInit(pod, status, probes, &a); a.killPod || !initialized {
+	planEphemeralContainers(pod, status, &a)
+	if initialized := planInitContainers(pod, status, probes, &a); a.killPod || !initialized {
 		return a
 	}
 
-	keep := 0
+	keepCount := 0
 	for i := range pod.Spec.Containers {
 		if planContainer(pod, &pod.Spec.Containers[i], status, probes, &a) {
-			keep++
+			keepCount++
 		}
 	}
 
-	if keep == 0 && !startsRegular(a.start) {
+	if keepCount == 0 && !startsRegularContainer(a.start) {
 		// all have ended: sidecars do not keep a pod alive
 		a.killPod = true
 		a.start = nil
@@ -87,7 +87,7 @@ func plan(pod *v1.Pod, status *kubecontainer.PodStatus, probes states) actions {
 	return a
 }
 
-func startsRegular(starts []startAction) bool {
+func startsRegularContainer(starts []startAction) bool {
 	for _, s := range starts {
 		if !s.init && !s.ephemeral {
 			return true
@@ -98,7 +98,7 @@ func startsRegular(starts []startAction) bool {
 
 // planSandbox plans a pod without a usable sandbox: everything starts from the beginning, unless the pod has already
 // ended.
-func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *actions) {
+func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *podActions) {
 	if pod.Spec.RestartPolicy == v1.RestartPolicyNever && a.attempt != 0 && len(status.ContainerStatuses) != 0 {
 		a.createSandbox = false
 		return
@@ -107,13 +107,13 @@ func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *actions) {
 	var start []startAction
 	for i := range pod.Spec.Containers {
 		c := &pod.Spec.Containers[i]
-		if runsOnce(pod, c) && succeeded(status.FindContainerStatusByName(c.Name)) {
+		if restartsOnlyOnFailure(pod, c) && hasSucceeded(status.FindContainerStatusByName(c.Name)) {
 			continue
 		}
 		start = append(start, startAction{container: c})
 	}
 
-	if len(start) == 0 && anyCreated(pod, status) {
+	if len(start) == 0 && anyRegularContainerExists(pod, status) {
 		a.createSandbox = false
 		return
 	}
@@ -124,20 +124,20 @@ func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *actions) {
 	a.start = start
 }
 
-// runsOnce reports whether a container that has succeeded is not started again.
-func runsOnce(pod *v1.Pod, c *v1.Container) bool {
+// restartsOnlyOnFailure reports whether a container that has succeeded is not started again.
+func restartsOnlyOnFailure(pod *v1.Pod, c *v1.Container) bool {
 	if c.RestartPolicy != nil {
 		return *c.RestartPolicy == v1.ContainerRestartPolicyOnFailure
 	}
 	return pod.Spec.RestartPolicy == v1.RestartPolicyOnFailure
 }
 
-func succeeded(s *kubecontainer.Status) bool {
+func hasSucceeded(s *kubecontainer.Status) bool {
 	return s != nil && s.State == kubecontainer.ContainerStateExited && s.ExitCode == 0
 }
 
-// anyCreated reports whether a regular container exists, which means that the init containers have completed once.
-func anyCreated(pod *v1.Pod, status *kubecontainer.PodStatus) bool {
+// anyRegularContainerExists reports whether a regular container exists, which means that the init containers have completed once.
+func anyRegularContainerExists(pod *v1.Pod, status *kubecontainer.PodStatus) bool {
 	for i := range pod.Spec.Containers {
 		if status.FindContainerStatusByName(pod.Spec.Containers[i].Name) != nil {
 			return true
@@ -146,8 +146,8 @@ func anyCreated(pod *v1.Pod, status *kubecontainer.PodStatus) bool {
 	return false
 }
 
-// planEphemeral starts the ephemeral containers that have never run.
-func planEphemeral(pod *v1.Pod, status *kubecontainer.PodStatus, a *actions) {
+// planEphemeralContainers starts the ephemeral containers that have never run.
+func planEphemeralContainers(pod *v1.Pod, status *kubecontainer.PodStatus, a *podActions) {
 	for i := range pod.Spec.EphemeralContainers {
 		c := (*v1.Container)(&pod.Spec.EphemeralContainers[i].EphemeralContainerCommon)
 		if status.FindContainerStatusByName(c.Name) == nil {
@@ -157,8 +157,8 @@ func planEphemeral(pod *v1.Pod, status *kubecontainer.PodStatus, a *actions) {
 }
 
 // planContainer plans one regular container and reports whether it runs and may keep running.
-func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, probes states,
-	a *actions) (keep bool) {
+func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, probes probeStateFunc,
+	a *podActions) (keep bool) {
 	s := status.FindContainerStatusByName(c.Name)
 	if s == nil || s.State != kubecontainer.ContainerStateRunning {
 		if !kubecontainer.ShouldContainerBeRestarted(klog.Logger{}, c, pod, status) {
@@ -166,15 +166,15 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		}
 		if s != nil && s.State == kubecontainer.ContainerStateUnknown {
 			a.kill = append(a.kill, killAction{s.ID, c,
-				fmt.Sprintf("Container is in %q state, try killing it before restart", s.State), killedOtherwise})
+				fmt.Sprintf("Container is in %q state, try killing it before restart", s.State), killReasonOther})
 		}
 		a.start = append(a.start, startAction{container: c})
 		return false
 	}
 
-	message, reason, changed := wrong(c, s, probes, "Container")
+	message, reason, changed := reasonToKill(c, s, probes, "Container")
 	if message == "" {
-		differs, restart := resized(pod, c, s)
+		differs, restart := needsResize(pod, c, s)
 		if differs && !restart {
 			a.resize = append(a.resize, resizeAction{c, s})
 		}
@@ -185,7 +185,7 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		changed = true
 	}
 
-	if changed || restarts(pod, c) {
+	if changed || policyAllowsRestart(pod, c) {
 		message += ", will be restarted"
 		a.start = append(a.start, startAction{container: c})
 	}
@@ -194,39 +194,39 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 	return false
 }
 
-// wrong returns why a running container has to be stopped. The message is empty if it may keep running.
-func wrong(c *v1.Container, s *kubecontainer.Status, probes states, kind string) (message string, reason killReason,
+// reasonToKill returns why a running container has to be stopped. The message is empty if it may keep running.
+func reasonToKill(c *v1.Container, s *kubecontainer.Status, probes probeStateFunc, kind string) (message string, reason killReason,
 	changed bool) {
 	if s.Hash != kubecontainer.HashContainer(c) {
-		return fmt.Sprintf("%s %s definition changed", kind, c.Name), killedOtherwise, true
+		return fmt.Sprintf("%s %s definition changed", kind, c.Name), killReasonOther, true
 	}
 	state, ok := probes(s.ID.ID)
 	switch {
 	case !ok || state.Alive:
-		return "", killedOtherwise, false
+		return "", killReasonOther, false
 	case state.FailedProbe == "Startup":
-		return fmt.Sprintf("%s %s failed startup probe", kind, c.Name), killedByStartup, false
+		return fmt.Sprintf("%s %s failed startup probe", kind, c.Name), killReasonStartupProbe, false
 	}
-	return fmt.Sprintf("%s %s failed liveness probe", kind, c.Name), killedByLiveness, false
+	return fmt.Sprintf("%s %s failed liveness probe", kind, c.Name), killReasonLivenessProbe, false
 }
 
-func restarts(pod *v1.Pod, c *v1.Container) bool {
+func policyAllowsRestart(pod *v1.Pod, c *v1.Container) bool {
 	if c.RestartPolicy != nil {
 		return *c.RestartPolicy != v1.ContainerRestartPolicyNever
 	}
 	return pod.Spec.RestartPolicy != v1.RestartPolicyNever
 }
 
-// planInit plans init containers and reports whether the regular ones may start. It goes backwards, because the runtime
+// planInitContainers plans init containers and reports whether the regular ones may start. It goes backwards, because the runtime
 // may no longer have the earlier init containers: the last one that exists shows how far initialization has come.
-func planInit(pod *v1.Pod, status *kubecontainer.PodStatus, probes states, a *actions) (initialized bool) {
+func planInitContainers(pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc, a *podActions) (initialized bool) {
 	if len(pod.Spec.InitContainers) == 0 {
 		return true
 	}
 
 	before := wasInitialized(pod, status)
 	initialized = before
-	decided := before // the next one to start is known
+	nextKnown := before // the next one to start is known
 	var start []int
 	last := len(pod.Spec.InitContainers) - 1
 	for i := last; i >= 0; i-- {
@@ -234,13 +234,13 @@ func planInit(pod *v1.Pod, status *kubecontainer.PodStatus, probes states, a *ac
 		sidecar := podutil.IsRestartableInitContainer(c)
 		s := status.FindContainerStatusByName(c.Name)
 		if s == nil {
-			if decided && sidecar {
+			if nextKnown && sidecar {
 				start = append(start, i)
 			}
 			continue
 		}
 
-		if decided && !sidecar {
+		if nextKnown && !sidecar {
 			continue
 		}
 
@@ -252,17 +252,17 @@ func planInit(pod *v1.Pod, status *kubecontainer.PodStatus, probes states, a *ac
 			start = append(start, i)
 		}
 
-		if !decided && done {
+		if !nextKnown && done {
 			if i == last {
 				initialized = true
 			} else {
 				start = append(start, i+1)
 			}
 		}
-		decided = true
+		nextKnown = true
 	}
 
-	if !decided {
+	if !nextKnown {
 		start = []int{0}
 	}
 
@@ -275,7 +275,7 @@ func planInit(pod *v1.Pod, status *kubecontainer.PodStatus, probes states, a *ac
 // planInitContainer reports whether an existing init container has to start again, and whether it is done, so that the
 // next one may start.
 func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, status *kubecontainer.PodStatus,
-	probes states, a *actions) (restart, done bool) {
+	probes probeStateFunc, a *podActions) (restart, done bool) {
 	sidecar := podutil.IsRestartableInitContainer(c)
 	switch s.State {
 	case kubecontainer.ContainerStateCreated:
@@ -287,14 +287,14 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 
 		state, ok := probes(s.ID.ID)
 		done = ok && state.Started // whatever its liveness
-		message, reason, _ := wrong(c, s, probes, "Init container")
-		if differs, restart := resized(pod, c, s); message == "" && restart {
+		message, reason, _ := reasonToKill(c, s, probes, "Init container")
+		if differs, restart := needsResize(pod, c, s); message == "" && restart {
 			message = fmt.Sprintf("Init container %s resize requires restart", c.Name)
 		} else if message == "" && differs {
 			a.resize = append(a.resize, resizeAction{c, s})
 		}
 
-		if message == "" || (!done && reason != killedByStartup) {
+		if message == "" || (!done && reason != killReasonStartupProbe) {
 			return false, done
 		}
 
@@ -316,14 +316,14 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 	}
 
 	// In state unknown it may be running. Restart rules for exit codes do not apply.
-	if !sidecar && !restarts(pod, c) {
+	if !sidecar && !policyAllowsRestart(pod, c) {
 		a.killPod = true
 		a.start = nil
 		return false, false
 	}
 
 	a.kill = append(a.kill, killAction{s.ID, c,
-		fmt.Sprintf("Init container is in %q state, try killing it before restart", s.State), killedOtherwise})
+		fmt.Sprintf("Init container is in %q state, try killing it before restart", s.State), killReasonOther})
 	return true, false
 }
 
@@ -338,7 +338,7 @@ func wasInitialized(pod *v1.Pod, status *kubecontainer.PodStatus) bool {
 	return false
 }
 
-// changes reports whether there is anything to do.
-func (a actions) changes() bool {
-	return a.killPod || a.createSandbox || a.limits || len(a.kill)+len(a.start)+len(a.resize) > 0
+// hasChanges reports whether there is anything to do.
+func (a podActions) hasChanges() bool {
+	return a.killPod || a.createSandbox || a.updatePodLimits || len(a.kill)+len(a.start)+len(a.resize) > 0
 }

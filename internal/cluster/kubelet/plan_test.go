@@ -90,7 +90,7 @@ func observed(pod *v1.Pod, state string) *kubecontainer.PodStatus {
 	return status
 }
 
-func (a actions) String() string {
+func (a podActions) String() string {
 	var words []string
 	if a.killPod {
 		words = append(words, "kill-pod")
@@ -187,7 +187,7 @@ func TestPlan(t *testing.T) {
 				}
 				return probe.State{Started: true, Ready: true, Alive: true}, true
 			}
-			if got := plan(pod, observed(pod, c.observed), states).String(); got != c.want {
+			if got := planPod(pod, observed(pod, c.observed), states).String(); got != c.want {
 				t.Errorf("plan %q, want %q", got, c.want)
 			}
 		})
@@ -197,9 +197,9 @@ func TestPlan(t *testing.T) {
 func TestPlanSaysWhyItKills(t *testing.T) {
 	pod := specified("a", v1.RestartPolicyAlways)
 	dead := func(string) (probe.State, bool) { return probe.State{FailedProbe: "Liveness"}, true }
-	a := plan(pod, observed(pod, "a:running"), dead)
+	a := planPod(pod, observed(pod, "a:running"), dead)
 	if want := "Container a failed liveness probe, will be restarted"; a.kill[0].message != want ||
-		a.kill[0].reason != killedByLiveness {
+		a.kill[0].reason != killReasonLivenessProbe {
 		t.Errorf("kill %+v, want %q", a.kill[0], want)
 	}
 }
@@ -234,8 +234,8 @@ func TestPhase(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			pod := specified(c.containers, c.policy)
-			r := report{pod: pod, runtime: observed(pod, c.observed), stopped: c.stopped, probes: allWell}
-			if got := r.status().Phase; got != c.want {
+			r := statusReport{pod: pod, observed: observed(pod, c.observed), stopped: c.stopped, probes: allWell}
+			if got := r.computeStatus().Phase; got != c.want {
 				t.Errorf("phase %s, want %s", got, c.want)
 			}
 		})

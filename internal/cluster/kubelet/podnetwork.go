@@ -21,8 +21,8 @@ type PodNetwork struct {
 // PodNetwork finds the network of a pod that runs on this node.
 func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNetwork, error) {
 	runtime := k.watcher.runtime
-	id := identity{namespace: namespace, name: name}
-	labels := runtime.labels(id)
+	id := podIdentity{namespace: namespace, name: name}
+	labels := runtime.podLabels(id)
 	for key, value := range labels {
 		if value == "" { // the UID
 			delete(labels, key)
@@ -52,11 +52,11 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 		return PodNetwork{}, fmt.Errorf("the sandbox of pod %s has no process", id)
 	}
 
-	proc := "/proc/" + strconv.Itoa(sandbox.Pid)
+	procDir := "/proc/" + strconv.Itoa(sandbox.Pid)
 	return PodNetwork{
-		Netns:      proc + "/ns/net",
-		ResolvConf: proc + "/root/etc/resolv.conf",
-		ProcNetDir: proc + "/net",
-		Hosts:      filepath.Join(podsDir(k.cfg.StateDir), string(identityOf(sandboxes[0].Labels).uid), "etc-hosts"),
+		Netns:      procDir + "/ns/net",
+		ResolvConf: procDir + "/root/etc/resolv.conf",
+		ProcNetDir: procDir + "/net",
+		Hosts:      filepath.Join(podsDir(k.cfg.StateDir), string(identityFromLabels(sandboxes[0].Labels).uid), "etc-hosts"),
 	}, nil
 }

@@ -29,15 +29,15 @@ import (
 
 // The waiting reasons of a container without its image (pkg/kubelet/images).
 const (
-	reasonErrImagePull     = "ErrImagePull"
-	reasonImagePullBackOff = "ImagePullBackOff"
-	reasonNeverPull        = "ErrImageNeverPull"
-	reasonInspect          = "ImageInspectError"
-	reasonInvalidName      = "InvalidImageName"
+	reasonErrImagePull      = "ErrImagePull"
+	reasonImagePullBackOff  = "ImagePullBackOff"
+	reasonErrImageNeverPull = "ErrImageNeverPull"
+	reasonImageInspectError = "ImageInspectError"
+	reasonInvalidImageName  = "InvalidImageName"
 )
 
-// pullNotice is how long a failed pull shows as ErrImagePull before it shows as ImagePullBackOff.
-const pullNotice = 2 * time.Second
+// pullBackOffStatusDelay is how long a failed pull shows as ErrImagePull before it shows as ImagePullBackOff.
+const pullBackOffStatusDelay = 2 * time.Second
 
 // Registries are the runtime's settings for registries, see registries.HostsDir.
 type Registries interface {
@@ -56,45 +56,45 @@ type imagePuller struct {
 
 	registries Registries // may be nil
 
-	backOff *flowcontrol.Backoff
-	mu      sync.Mutex
-	last    map[string]failedPull // by back-off key
+	backOff     *flowcontrol.Backoff
+	mu          sync.Mutex
+	lastFailure map[string]failedPull // by back-off key
 }
 
 func newImagePuller(client kubernetes.Interface, images internalapi.ImageManagerService, recorder *recorder,
 	log *slog.Logger) *imagePuller {
 	return &imagePuller{
-		client:   client,
-		images:   images,
-		recorder: recorder,
-		log:      log,
-		backOff:  flowcontrol.NewBackOff(backOffBase, backOffLimit),
-		last:     make(map[string]failedPull),
+		client:      client,
+		images:      images,
+		recorder:    recorder,
+		log:         log,
+		backOff:     flowcontrol.NewBackOff(initialBackOff, maxBackOff),
+		lastFailure: make(map[string]failedPull),
 	}
 }
 
 // failedPull is the error of the last pull, and the time of the next attempt.
 type failedPull struct {
 	message string
-	next    time.Time
+	retryAt time.Time
 }
 
 // pullKey returns the back-off key of an image.
 func pullKey(pod *v1.Pod, image string) string { return string(pod.UID) + "_" + image }
 
-// image pulls the image of a container if its pull policy says so (EnsureImageExists of pkg/kubelet/images), and
+// ensureImage pulls the image of a container if its pull policy says so (EnsureImageExists of pkg/kubelet/images), and
 // returns the runtime's ID of the image. An error is a *startError.
-func (p *imagePuller) image(ctx context.Context, pod *v1.Pod, c *v1.Container,
+func (p *imagePuller) ensureImage(ctx context.Context, pod *v1.Pod, c *v1.Container,
 	sandbox *cri.PodSandboxConfig) (string, error) {
 	fail := func(event, reason, format string, args ...any) (string, error) {
 		message := fmt.Sprintf(format, args...)
-		p.recorder.container(pod, c, v1.EventTypeWarning, event, message)
+		p.recorder.containerEvent(pod, c, v1.EventTypeWarning, event, message)
 		return "", &startError{reason: reason, message: message}
 	}
 
 	repository, tag, digest, err := parsers.ParseImageName(c.Image)
 	if err != nil {
-		return fail(events.FailedToInspectImage, reasonInvalidName, "Failed to apply default image tag %q: %v", c.Image, err)
+		return fail(events.FailedToInspectImage, reasonInvalidImageName, "Failed to apply default image tag %q: %v", c.Image, err)
 	}
 
 	name := c.Image
@@ -102,43 +102,43 @@ func (p *imagePuller) image(ctx context.Context, pod *v1.Pod, c *v1.Container,
 		name += ":" + tag
 	}
 	if c.ImagePullPolicy == v1.PullAlways {
-		return p.pull(ctx, pod, c, sandbox, name, repository)
+		return p.pullImage(ctx, pod, c, sandbox, name, repository)
 	}
 
 	response, err := p.images.ImageStatus(ctx, &cri.ImageSpec{Image: name}, false)
 	switch {
 	case err != nil:
-		return fail(events.FailedToInspectImage, reasonInspect, "Failed to inspect image %q: %v", name, err)
+		return fail(events.FailedToInspectImage, reasonImageInspectError, "Failed to inspect image %q: %v", name, err)
 	case response.GetImage() != nil:
-		p.recorder.container(pod, c, v1.EventTypeNormal, events.PulledImage,
+		p.recorder.containerEvent(pod, c, v1.EventTypeNormal, events.PulledImage,
 			fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", c.Image))
 		return response.Image.Id, nil
 	case c.ImagePullPolicy == v1.PullNever:
-		return fail(events.ErrImageNeverPullPolicy, reasonNeverPull,
+		return fail(events.ErrImageNeverPullPolicy, reasonErrImageNeverPull,
 			"Container image %q is not present with pull policy of Never", c.Image)
 	}
-	return p.pull(ctx, pod, c, sandbox, name, repository)
+	return p.pullImage(ctx, pod, c, sandbox, name, repository)
 }
 
-func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *cri.PodSandboxConfig, name,
+func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *cri.PodSandboxConfig, name,
 	repository string) (string, error) {
 	key := pullKey(pod, c.Image)
 	if p.backOff.IsInBackOffSinceUpdate(key, time.Now()) {
 		message := fmt.Sprintf("Back-off pulling image %q", c.Image)
-		p.recorder.container(pod, c, v1.EventTypeNormal, events.BackOffPullImage, message)
-		last := p.failed(key)
+		p.recorder.containerEvent(pod, c, v1.EventTypeNormal, events.BackOffPullImage, message)
+		last := p.getLastFailure(key)
 		if last.message != "" {
 			message += ": " + last.message
 		}
-		return "", &startError{reasonImagePullBackOff, message, last.next}
+		return "", &startError{reasonImagePullBackOff, message, last.retryAt}
 	}
 
-	auths, err := p.credentials(ctx, pod, repository)
+	auths, err := p.lookupCredentials(ctx, pod, repository)
 	if err != nil {
 		return "", &startError{reason: reasonErrImagePull, message: err.Error()}
 	}
 
-	p.recorder.container(pod, c, v1.EventTypeNormal, events.PullingImage, fmt.Sprintf("Pulling image %q", c.Image))
+	p.recorder.containerEvent(pod, c, v1.EventTypeNormal, events.PullingImage, fmt.Sprintf("Pulling image %q", c.Image))
 	if p.registries != nil {
 		p.registries.Refresh()
 	}
@@ -161,38 +161,38 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 			login := authn.Basic{Username: last.GetUsername(), Password: last.GetPassword()}
 			message = p.registries.Diagnose(ctx, name, login, message)
 		}
-		p.recorder.container(pod, c, v1.EventTypeWarning, events.FailedToPullImage,
+		p.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.FailedToPullImage,
 			fmt.Sprintf("Failed to pull image %q: %s", c.Image, message))
-		p.fail(key, reasonErrImagePull+": "+message)
-		return "", &startError{reasonErrImagePull, message, time.Now().Add(pullNotice)}
+		p.recordFailure(key, reasonErrImagePull+": "+message)
+		return "", &startError{reasonErrImagePull, message, time.Now().Add(pullBackOffStatusDelay)}
 	}
 
 	took := time.Since(start).Truncate(time.Millisecond)
 	response, _ := p.images.ImageStatus(ctx, &cri.ImageSpec{Image: ref}, false) // only for the size in the Event
-	p.recorder.container(pod, c, v1.EventTypeNormal, events.PulledImage,
+	p.recorder.containerEvent(pod, c, v1.EventTypeNormal, events.PulledImage,
 		fmt.Sprintf("Successfully pulled image %q in %v (%v including waiting). Image size: %v bytes.", c.Image, took, took,
 			response.GetImage().GetSize()))
-	p.succeed(key)
+	p.recordSuccess(key)
 	return ref, nil
 }
 
-// credentials returns the credentials to try for a repository, from the pod's imagePullSecrets. Without any it returns
+// lookupCredentials returns the credentials to try for a repository, from the pod's imagePullSecrets. Without any it returns
 // a single nil: pull anonymously.
-func (p *imagePuller) credentials(ctx context.Context, pod *v1.Pod, repository string) ([]*cri.AuthConfig, error) {
-	var found []v1.Secret
+func (p *imagePuller) lookupCredentials(ctx context.Context, pod *v1.Pod, repository string) ([]*cri.AuthConfig, error) {
+	var pullSecrets []v1.Secret
 	for _, ref := range pod.Spec.ImagePullSecrets {
 		secret, err := p.client.CoreV1().Secrets(pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
-			p.log.Warn("the image pull secret does not exist", "pod", podFormat(pod), "secret", ref.Name)
+			p.log.Warn("the image pull secret does not exist", "pod", formatPod(pod), "secret", ref.Name)
 			continue
 		}
 		if err != nil {
 			return nil, fmt.Errorf("image pull secret %s: %w", ref.Name, err)
 		}
-		found = append(found, *secret)
+		pullSecrets = append(pullSecrets, *secret)
 	}
 
-	keyring, err := secrets.MakeDockerKeyring(found, credentialprovider.UnionDockerKeyring{})
+	keyring, err := secrets.MakeDockerKeyring(pullSecrets, credentialprovider.UnionDockerKeyring{})
 	if err != nil {
 		return nil, fmt.Errorf("image pull secrets: %w", err)
 	}
@@ -216,8 +216,8 @@ func (p *imagePuller) credentials(ctx context.Context, pod *v1.Pod, repository s
 	return auths, nil
 }
 
-// user returns the user that an image is configured with.
-func (p *imagePuller) user(ctx context.Context, ref string) (imageUser, error) {
+// readImageUser returns the user that an image is configured with.
+func (p *imagePuller) readImageUser(ctx context.Context, ref string) (imageUser, error) {
 	response, err := p.images.ImageStatus(ctx, &cri.ImageSpec{Image: ref}, false)
 	if err != nil {
 		return imageUser{}, err
@@ -233,31 +233,31 @@ func (p *imagePuller) user(ctx context.Context, ref string) (imageUser, error) {
 	return imageUser{name: image.Username}, nil
 }
 
-func (p *imagePuller) failed(key string) failedPull {
+func (p *imagePuller) getLastFailure(key string) failedPull {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.last[key]
+	return p.lastFailure[key]
 }
 
-func (p *imagePuller) fail(key, message string) {
+func (p *imagePuller) recordFailure(key, message string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	p.backOff.Next(key, now)
-	p.last[key] = failedPull{message, now.Add(p.backOff.Get(key))}
+	p.lastFailure[key] = failedPull{message, now.Add(p.backOff.Get(key))}
 }
 
-func (p *imagePuller) succeed(key string) {
+func (p *imagePuller) recordSuccess(key string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.last, key)
+	delete(p.lastFailure, key)
 	p.backOff.GC()
 }
 
-// forget ends the back-off of a pull.
-func (p *imagePuller) forget(key string) {
+// resetBackOff ends the back-off of a pull.
+func (p *imagePuller) resetBackOff(key string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.last, key)
+	delete(p.lastFailure, key)
 	p.backOff.DeleteEntry(key)
 }

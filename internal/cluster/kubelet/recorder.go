@@ -33,8 +33,8 @@ func (r *recorder) start(ctx context.Context, client kubernetes.Interface) (stop
 	return broadcaster.Shutdown
 }
 
-// container records an Event about a container of a pod.
-func (r *recorder) container(pod *v1.Pod, c *v1.Container, eventType, reason, message string) {
+// containerEvent records an Event about a container of a pod.
+func (r *recorder) containerEvent(pod *v1.Pod, c *v1.Container, eventType, reason, message string) {
 	if ref, err := kubecontainer.GenerateContainerRef(pod, c); err == nil { // no pod causes an error
 		r.Event(ref, eventType, reason, message)
 	}

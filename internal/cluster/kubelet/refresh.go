@@ -12,8 +12,8 @@ import (
 	"minato/internal/cluster/kubelet/volumes"
 )
 
-// followObjects calls changed for each ConfigMap and Secret that changes, until ctx ends. The informers may be nil.
-func followObjects(ctx context.Context, configMaps, secrets cache.SharedIndexInformer,
+// watchConfigMapsAndSecrets calls changed for each ConfigMap and Secret that changes, until ctx ends. The informers may be nil.
+func watchConfigMapsAndSecrets(ctx context.Context, configMaps, secrets cache.SharedIndexInformer,
 	changed func(kind volumes.Kind, namespace, name string)) error {
 	for kind, informer := range map[volumes.Kind]cache.SharedIndexInformer{
 		volumes.ConfigMap: configMaps,

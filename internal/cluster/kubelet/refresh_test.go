@@ -28,7 +28,7 @@ func TestAVolumeFollowsItsConfigMapAtOnce(t *testing.T) {
 		informer := factory.Core().V1().ConfigMaps().Informer()
 		ctx, cancel := context.WithCancel(t.Context())
 		var following sync.WaitGroup
-		following.Go(func() { followObjects(ctx, informer, nil, b.k.pods.refresh) })
+		following.Go(func() { watchConfigMapsAndSecrets(ctx, informer, nil, b.k.pods.notifyObjectChanged) })
 		factory.Start(ctx.Done())
 		defer func() { cancel(); factory.Shutdown(); following.Wait() }()
 		b.start()

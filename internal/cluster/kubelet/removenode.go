@@ -18,7 +18,7 @@ import (
 func RemoveNodeSandboxes(ctx context.Context, service internalapi.RuntimeService, node, stateDir, cgroupRoot string,
 	log *slog.Logger) error {
 	runtime := &nodeRuntime{RuntimeService: service, node: node, cgroupRoot: cgroupRoot}
-	sandboxes, err := runtime.sandboxes(ctx)
+	sandboxes, err := runtime.listNodeSandboxes(ctx)
 	if err != nil {
 		return err
 	}
@@ -28,12 +28,12 @@ func RemoveNodeSandboxes(ctx context.Context, service internalapi.RuntimeService
 			err = runtime.RemovePodSandbox(ctx, s.Id)
 		}
 		if err != nil {
-			return fmt.Errorf("remove the sandbox of pod %s: %w", identityOf(s.Labels), err)
+			return fmt.Errorf("remove the sandbox of pod %s: %w", identityFromLabels(s.Labels), err)
 		}
 	}
 
-	for _, uid := range entryNames(podsDir(stateDir), log) { // a pod has a cgroup even if its sandbox has failed
-		if err := cgroup.Remove(runtime.cgroup(identity{uid: types.UID(uid)})); err != nil {
+	for _, uid := range readDirNames(podsDir(stateDir), log) { // a pod has a cgroup even if its sandbox has failed
+		if err := cgroup.Remove(runtime.podCgroup(podIdentity{uid: types.UID(uid)})); err != nil {
 			return err
 		}
 	}

@@ -21,14 +21,14 @@ import (
 	"minato/internal/cluster/kubelet/cgroup"
 )
 
-// resizeRetry is the time between attempts of a resize that has failed, or that the node has no room for yet.
-const resizeRetry = 5 * time.Second
+// resizeRetryInterval is the time between attempts of a resize that has failed, or that the node has no room for yet.
+const resizeRetryInterval = 5 * time.Second
 
-// resizing says what a resize is waiting for.
-type resizing struct {
+// resizeState says what a resize is waiting for.
+type resizeState struct {
 	pending *pendingResize // the node has not allocated it
 	failure string         // why the pod or a container does not have yet what is allocated
-	retry   time.Time      // earliest time of the next attempt: the worker also syncs for the events about the failure
+	retryAt time.Time      // earliest time of the next attempt: the worker also syncs for the events about the failure
 }
 
 type pendingResize struct {
@@ -39,35 +39,35 @@ type pendingResize struct {
 // podResizer changes the resources of a running pod: it allocates what the specification asks for, and then gives that
 // to the pod's cgroup and to its containers.
 type podResizer struct {
-	cgroup    string // of the pod
-	file      string // contains the allocation for later processes
-	runtime   *nodeRuntime
-	cgroups   *podCgroups
-	configs   *podConfigs
-	admission *admission
-	recorder  *recorder
+	cgroup         string // of the pod
+	allocationFile string // contains the allocation for later processes
+	runtime        *nodeRuntime
+	cgroups        *podCgroups
+	configs        *podConfigGenerator
+	admission      *admission
+	recorder       *recorder
 
 	allocation atomic.Pointer[allocation] // nil before it is known; other goroutines read it
 	actuated   *v1.ResourceRequirements   // resources of the pod's cgroup; nil if unknown
-	resizing
+	resizeState
 }
 
 // podCgroups has the functions of package cgroup, which tests replace.
 type podCgroups struct {
-	set   func(path string, l cgroup.Limits) error
-	get   func(path string) (cgroup.Limits, error)
-	usage func(path string) (cgroup.Usage, error)
+	setLimits func(path string, l cgroup.Limits) error
+	getLimits func(path string) (cgroup.Limits, error)
+	readUsage func(path string) (cgroup.Usage, error)
 }
 
-// allocate allocates the resources that the specification asks for if the node has them (handlePodResourcesResize of
+// updateAllocation allocates the resources that the specification asks for if the node has them (handlePodResourcesResize of
 // pkg/kubelet/allocation). It returns how long to wait before the next attempt; 0 means that none is needed.
-func (r *podResizer) allocate(ctx context.Context, want *v1.Pod, runtime *kubecontainer.PodStatus) (time.Duration,
+func (r *podResizer) updateAllocation(ctx context.Context, want *v1.Pod, observed *kubecontainer.PodStatus) (time.Duration,
 	error) {
 	if r.allocation.Load() == nil {
-		if err := r.load(want, runtime); err != nil {
+		if err := r.loadAllocation(want, observed); err != nil {
 			return 0, err
 		}
-		r.showActuated(runtime)
+		r.overlayActuatedResources(observed)
 	}
 
 	current := r.allocation.Load()
@@ -76,25 +76,25 @@ func (r *podResizer) allocate(ctx context.Context, want *v1.Pod, runtime *kubeco
 		return 0, nil
 	}
 
-	reason, message, err := r.admission.judgeResize(ctx, want)
+	reason, message, err := r.admission.checkResize(ctx, want)
 	if err != nil {
 		return 0, err
 	}
 
 	if reason == "" {
-		if err := r.save(allocate(want, current.Actuated)); err != nil {
+		if err := r.saveAllocation(newAllocation(want, current.Actuated)); err != nil {
 			return 0, err
 		}
-		r.resizing = resizing{}
+		r.resizeState = resizeState{}
 		r.recorder.Event(want, v1.EventTypeNormal, events.ResizeStarted,
 			events.PodResizeStartedMsg(klog.Logger{}, want, want.Generation))
 		return 0, nil
 	}
 
-	now := &pendingResize{reason, message, want.Generation}
-	if r.pending == nil || r.pending.reason != now.reason || r.pending.generation != now.generation {
+	pending := &pendingResize{reason, message, want.Generation}
+	if r.pending == nil || r.pending.reason != pending.reason || r.pending.generation != pending.generation {
 		// else a later process would take the requested resources for allocated ones
-		if err := r.save(current); err != nil {
+		if err := r.saveAllocation(current); err != nil {
 			return 0, err
 		}
 		event := events.ResizeDeferred
@@ -105,21 +105,21 @@ func (r *podResizer) allocate(ctx context.Context, want *v1.Pod, runtime *kubeco
 			events.PodResizePendingMsg(klog.Logger{}, want, reason, message, want.Generation))
 	}
 
-	r.pending = now
+	r.pending = pending
 	if reason == v1.PodReasonInfeasible {
 		return 0, nil
 	}
-	return resizeRetry, nil
+	return resizeRetryInterval, nil
 }
 
-// differs reports whether the limits of the pod's cgroup differ from the allocated resources, or are unknown.
-func (r *podResizer) differs(pod *v1.Pod) bool {
+// needsLimitsUpdate reports whether the limits of the pod's cgroup differ from the allocated resources, or are unknown.
+func (r *podResizer) needsLimitsUpdate(pod *v1.Pod) bool {
 	return r.actuated == nil || !apiequality.Semantic.DeepEqual(r.actuated, podResources(pod))
 }
 
 // setLimits sets the limits of the pod's cgroup to the allocated resources.
 func (r *podResizer) setLimits(pod *v1.Pod) error {
-	if err := r.cgroups.set(r.cgroup, podLimits(pod)); err != nil {
+	if err := r.cgroups.setLimits(r.cgroup, podLimits(pod)); err != nil {
 		return err
 	}
 	r.actuated = podResources(pod)
@@ -129,27 +129,27 @@ func (r *podResizer) setLimits(pod *v1.Pod) error {
 // raiseLimits raises those limits of the pod's cgroup that are below the allocated resources. This has to happen before
 // its containers get more.
 func (r *podResizer) raiseLimits(pod *v1.Pod) error {
-	has, err := r.cgroups.get(r.cgroup)
+	current, err := r.cgroups.getLimits(r.cgroup)
 	if err != nil {
 		return err
 	}
-	if raised := has.Max(podLimits(pod)); raised != has {
-		return r.cgroups.set(r.cgroup, raised)
+	if raised := current.Max(podLimits(pod)); raised != current {
+		return r.cgroups.setLimits(r.cgroup, raised)
 	}
 	return nil
 }
 
-// actuate gives the running pod and its containers the allocated resources (doPodResizeAction of
-// pkg/kubelet/kuberuntime). A failure shows in the pod's status, and resizeRetry later there is another attempt.
-func (r *podResizer) actuate(ctx context.Context, pod *v1.Pod, all []resizeAction) time.Duration {
+// actuateResize gives the running pod and its containers the allocated resources (doPodResizeAction of
+// pkg/kubelet/kuberuntime). A failure shows in the pod's status, and resizeRetryInterval later there is another attempt.
+func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []resizeAction) time.Duration {
 	// After a start, the limits of the pod's cgroup are unknown. Most likely they are right, so no Event is recorded.
-	quiet := r.actuated == nil && len(all) == 0 && r.failure == ""
-	err := r.checkMemory(pod, all)
+	quiet := r.actuated == nil && len(resizes) == 0 && r.failure == ""
+	err := r.checkMemoryLimits(pod, resizes)
 	if err == nil {
 		err = r.raiseLimits(pod)
 	}
 	if err == nil {
-		err = r.updateContainers(ctx, pod, all)
+		err = r.updateContainers(ctx, pod, resizes)
 	}
 	if err == nil {
 		err = r.setLimits(pod)
@@ -161,7 +161,7 @@ func (r *podResizer) actuate(ctx context.Context, pod *v1.Pod, all []resizeActio
 				events.PodResizeCompletedMsg(klog.Logger{}, pod, pod.Generation))
 		}
 		r.failure = ""
-		r.retry = time.Time{}
+		r.retryAt = time.Time{}
 		return 0
 	}
 
@@ -171,14 +171,14 @@ func (r *podResizer) actuate(ctx context.Context, pod *v1.Pod, all []resizeActio
 	}
 
 	r.failure = err.Error()
-	r.retry = time.Now().Add(resizeRetry)
-	return resizeRetry
+	r.retryAt = time.Now().Add(resizeRetryInterval)
+	return resizeRetryInterval
 }
 
 // updateContainers gives containers their allocated resources.
-func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, all []resizeAction) error {
-	for _, a := range all {
-		resources := &cri.ContainerResources{Linux: r.configs.resources(pod, a.container)}
+func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, resizes []resizeAction) error {
+	for _, a := range resizes {
+		resources := &cri.ContainerResources{Linux: r.configs.linuxResources(pod, a.container)}
 		if err := r.runtime.UpdateContainerResources(ctx, a.status.ID.ID, resources); err != nil {
 			return err
 		}
@@ -191,34 +191,34 @@ func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, all []re
 
 		actuated := containerResources(pod, a.container)
 		next.Actuated[a.status.ID.ID] = *actuated.DeepCopy()
-		if err := r.save(&next); err != nil {
+		if err := r.saveAllocation(&next); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkMemory returns an error for a memory limit below the current usage of the pod or a container: the kernel would
+// checkMemoryLimits returns an error for a memory limit below the current usage of the pod or a container: the kernel would
 // kill a process at once.
-func (r *podResizer) checkMemory(pod *v1.Pod, all []resizeAction) error {
-	has, err := r.cgroups.get(r.cgroup)
+func (r *podResizer) checkMemoryLimits(pod *v1.Pod, resizes []resizeAction) error {
+	current, err := r.cgroups.getLimits(r.cgroup)
 	if err != nil {
 		return err
 	}
 
 	var errs []error
-	if limit := podLimits(pod).Memory; limit > 0 && (has.Memory <= 0 || limit < has.Memory) {
-		errs = append(errs, r.fits("pod", r.cgroup, limit))
+	if limit := podLimits(pod).Memory; limit > 0 && (current.Memory <= 0 || limit < current.Memory) {
+		errs = append(errs, r.checkUsageBelowLimit("pod", r.cgroup, limit))
 	}
 
-	for _, a := range all {
+	for _, a := range resizes {
 		wanted := containerResources(pod, a.container)
 		limit := wanted.Limits.Memory()
 		if old := a.status.Resources.MemoryLimit; limit.IsZero() || (old != nil && limit.Cmp(*old) >= 0) {
 			continue
 		}
 		errs = append(errs,
-			r.fits(fmt.Sprintf("container %q", a.container.Name), r.cgroup+"/"+a.status.ID.ID, limit.Value()))
+			r.checkUsageBelowLimit(fmt.Sprintf("container %q", a.container.Name), r.cgroup+"/"+a.status.ID.ID, limit.Value()))
 	}
 
 	if err := errors.Join(errs...); err != nil {
@@ -227,22 +227,22 @@ func (r *podResizer) checkMemory(pod *v1.Pod, all []resizeAction) error {
 	return nil
 }
 
-// fits returns an error if a cgroup uses more memory than limit, or if its usage is unknown.
-func (r *podResizer) fits(what, cgroup string, limit int64) error {
-	use, err := r.cgroups.usage(cgroup)
+// checkUsageBelowLimit returns an error if a cgroup uses more memory than limit, or if its usage is unknown.
+func (r *podResizer) checkUsageBelowLimit(subject, cgroup string, limit int64) error {
+	usage, err := r.cgroups.readUsage(cgroup)
 	switch {
 	case err != nil:
-		return fmt.Errorf("missing %s memory usage: %w", what, err)
-	case use.Memory >= uint64(limit):
-		return fmt.Errorf("attempting to set %s memory limit (%d) below current usage (%d)", what, limit, use.Memory)
+		return fmt.Errorf("missing %s memory usage: %w", subject, err)
+	case usage.Memory >= uint64(limit):
+		return fmt.Errorf("attempting to set %s memory limit (%d) below current usage (%d)", subject, limit, usage.Memory)
 	}
 	return nil
 }
 
 // resizeConditions returns the conditions of a resize that is pending or in progress.
-func (r report) resizeConditions() (all []v1.PodCondition) {
-	if p := r.resizing.pending; p != nil {
-		all = append(all, v1.PodCondition{
+func (r statusReport) resizeConditions() (conditions []v1.PodCondition) {
+	if p := r.resize.pending; p != nil {
+		conditions = append(conditions, v1.PodCondition{
 			Type:               v1.PodResizePending,
 			Status:             v1.ConditionTrue,
 			Reason:             p.reason,
@@ -251,39 +251,39 @@ func (r report) resizeConditions() (all []v1.PodCondition) {
 		})
 	}
 
-	if r.resizes() {
+	if r.isResizeInProgress() {
 		progress := v1.PodCondition{
 			Type:               v1.PodResizeInProgress,
 			Status:             v1.ConditionTrue,
 			ObservedGeneration: r.pod.Generation,
 		}
-		if r.resizing.failure != "" {
+		if r.resize.failure != "" {
 			progress.Reason = v1.PodReasonError
-			progress.Message = r.resizing.failure
+			progress.Message = r.resize.failure
 		}
-		all = append(all, progress)
+		conditions = append(conditions, progress)
 	}
-	return all
+	return conditions
 }
 
-// resizes reports whether the pod or a running container does not have its allocated resources yet.
-func (r report) resizes() bool {
-	for _, c := range longRunning(r.pod) {
-		if s := r.runtime.FindContainerStatusByName(c.Name); s != nil {
-			if differs, _ := resized(r.pod, c, s); differs {
+// isResizeInProgress reports whether the pod or a running container does not have its allocated resources yet.
+func (r statusReport) isResizeInProgress() bool {
+	for _, c := range longRunningContainers(r.pod) {
+		if s := r.observed.FindContainerStatusByName(c.Name); s != nil {
+			if differs, _ := needsResize(r.pod, c, s); differs {
 				return true
 			}
 		}
 	}
 	if r.actuated == nil { // unknown: keep what was reported before
 		_, before := podutil.GetPodConditionFromList(r.old.Conditions, v1.PodResizeInProgress)
-		return before != nil || r.resizing.failure != ""
+		return before != nil || r.resize.failure != ""
 	}
 	return !apiequality.Semantic.DeepEqual(r.actuated, r.allocated)
 }
 
 // podResources returns the resources of the pod's cgroup or, before there is one, the allocated resources.
-func (r report) podResources() *v1.ResourceRequirements {
+func (r statusReport) podResources() *v1.ResourceRequirements {
 	switch {
 	case r.actuated != nil:
 		return r.actuated

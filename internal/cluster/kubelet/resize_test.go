@@ -141,7 +141,7 @@ func TestAResizeWaitsForRoom(t *testing.T) {
 		other.Name, other.UID = "other", "other"
 		other.Spec.Containers[0].Name = "b"
 		other.Spec.Containers[0].Resources.Requests = list("7", "32Mi")
-		b.k.update(b.ctx, other)
+		b.k.onPodUpdated(b.ctx, other)
 		time.Sleep(time.Second)
 		b.ask("4", "64Mi") // of 8
 		b.within(time.Second, "told", b.pending(v1.PodReasonDeferred))
@@ -149,7 +149,7 @@ func TestAResizeWaitsForRoom(t *testing.T) {
 		if n := b.events.count("ResizeDeferred"); n != 1 || !b.has("100m", "64Mi")() {
 			t.Errorf("told %d times, it has %+v", n, b.pod().Status.ContainerStatuses[0].Resources)
 		}
-		b.k.gone(other)
+		b.k.onPodDeleted(other)
 		b.within(10*time.Second, "resized", b.has("4", "64Mi"))
 	})
 }
@@ -158,7 +158,9 @@ func TestMemoryInUseIsNotTakenAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newResizable(t)
 		defer b.stop()
-		b.k.pods.services.cgroups.usage = func(string) (cgroup.Usage, error) { return cgroup.Usage{Memory: 50 << 20}, nil }
+		b.k.pods.services.cgroups.readUsage = func(string) (cgroup.Usage, error) {
+			return cgroup.Usage{Memory: 50 << 20}, nil
+		}
 		progress := func() v1.PodCondition { return conditionOf(b.pod().Status, v1.PodResizeInProgress) }
 		b.ask("100m", "40Mi")
 		b.within(time.Second, "told", func() bool { return progress().Reason == v1.PodReasonError })

@@ -51,7 +51,7 @@ func TestPodsGetNameServersThatTheyCanReach(t *testing.T) {
 			node := []netip.Addr{netip.MustParseAddr("172.30.0.11")}
 			cluster := []netip.Addr{netip.MustParseAddr("10.96.0.10")}
 			events := newRecorder("node1")
-			r := podResolvers{dns.NewConfigurer(events, events.node, netIPs(node), netIPs(cluster), "cluster.local",
+			r := podDNSConfigurer{dns.NewConfigurer(events, events.node, toNetIPs(node), toNetIPs(cluster), "cluster.local",
 				write(tt.host)), write(tt.resolved), cluster, node, tt.nodeIsHost}
 			config, err := r.GetPodDNS(t.Context(), &v1.Pod{Spec: tt.pod})
 			if got := strings.Join(config.GetServers(), " "); err != nil || got != tt.want {

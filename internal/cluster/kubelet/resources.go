@@ -65,20 +65,20 @@ func containerResources(pod *v1.Pod, c *v1.Container) v1.ResourceRequirements {
 	return r
 }
 
-// resources returns the cgroup settings of a container (generateLinuxContainerResources of pkg/kubelet/kuberuntime).
-func (g *podConfigs) resources(pod *v1.Pod, c *v1.Container) *cri.LinuxContainerResources {
-	has := containerResources(pod, c)
-	request, ok := has.Requests[v1.ResourceCPU]
+// linuxResources returns the cgroup settings of a container (generateLinuxContainerResources of pkg/kubelet/kuberuntime).
+func (g *podConfigGenerator) linuxResources(pod *v1.Pod, c *v1.Container) *cri.LinuxContainerResources {
+	wanted := containerResources(pod, c)
+	request, ok := wanted.Requests[v1.ResourceCPU]
 	if !ok {
-		request = *has.Limits.Cpu()
+		request = *wanted.Limits.Cpu()
 	}
 
 	r := &cri.LinuxContainerResources{
 		CpuShares:          int64(cm.MilliCPUToShares(request.MilliValue())),
 		CpuPeriod:          cm.QuotaPeriod,
-		CpuQuota:           cm.MilliCPUToQuota(has.Limits.Cpu().MilliValue(), cm.QuotaPeriod),
-		OomScoreAdj:        int64(qos.GetContainerOOMScoreAdjust(pod, c, g.memory)),
-		MemoryLimitInBytes: has.Limits.Memory().Value(),
+		CpuQuota:           cm.MilliCPUToQuota(wanted.Limits.Cpu().MilliValue(), cm.QuotaPeriod),
+		OomScoreAdj:        int64(qos.GetContainerOOMScoreAdjust(pod, c, g.nodeMemory)),
+		MemoryLimitInBytes: wanted.Limits.Memory().Value(),
 	}
 	if cgroup.IsUnified() { // the whole container ends when one of its processes is killed for memory
 		r.Unified = map[string]string{"memory.oom.group": "1"}
@@ -86,36 +86,36 @@ func (g *podConfigs) resources(pod *v1.Pod, c *v1.Container) *cri.LinuxContainer
 	return r
 }
 
-// noteResources records, in an annotation of a container, the resources that it is created with.
-func noteResources(config *cri.ContainerConfig, r v1.ResourceRequirements) error {
-	note, err := json.Marshal(r)
+// annotateResources records, in an annotation of a container, the resources that it is created with.
+func annotateResources(config *cri.ContainerConfig, r v1.ResourceRequirements) error {
+	annotation, err := json.Marshal(r)
 	if err != nil {
 		return fmt.Errorf("record resources: %w", err)
 	}
-	config.Annotations[annotationResources] = string(note)
+	config.Annotations[annotationResources] = string(annotation)
 	return nil
 }
 
-// createdWith reads the annotation of noteResources. It returns nil for a container without one, as of older builds.
-func createdWith(note string) *kubecontainer.ContainerResources {
+// parseResourcesAnnotation reads the annotation of annotateResources. It returns nil for a container without one, as of older builds.
+func parseResourcesAnnotation(annotation string) *kubecontainer.ContainerResources {
 	var r v1.ResourceRequirements
-	if note == "" || json.Unmarshal([]byte(note), &r) != nil {
+	if annotation == "" || json.Unmarshal([]byte(annotation), &r) != nil {
 		return nil
 	}
-	return quantities(r)
+	return toContainerResources(r)
 }
 
-func quantities(r v1.ResourceRequirements) *kubecontainer.ContainerResources {
+func toContainerResources(r v1.ResourceRequirements) *kubecontainer.ContainerResources {
 	return &kubecontainer.ContainerResources{
-		CPURequest:    quantity(r.Requests, v1.ResourceCPU),
-		CPULimit:      quantity(r.Limits, v1.ResourceCPU),
-		MemoryRequest: quantity(r.Requests, v1.ResourceMemory),
-		MemoryLimit:   quantity(r.Limits, v1.ResourceMemory),
+		CPURequest:    lookupQuantity(r.Requests, v1.ResourceCPU),
+		CPULimit:      lookupQuantity(r.Limits, v1.ResourceCPU),
+		MemoryRequest: lookupQuantity(r.Requests, v1.ResourceMemory),
+		MemoryLimit:   lookupQuantity(r.Limits, v1.ResourceMemory),
 	}
 }
 
-// createdRequirements returns r with the CPU and memory that a container was created with.
-func createdRequirements(created *kubecontainer.ContainerResources, r v1.ResourceRequirements) v1.ResourceRequirements {
+// withCreatedResources returns r with the CPU and memory that a container was created with.
+func withCreatedResources(created *kubecontainer.ContainerResources, r v1.ResourceRequirements) v1.ResourceRequirements {
 	r = *r.DeepCopy()
 	set := func(list *v1.ResourceList, name v1.ResourceName, q *resource.Quantity) {
 		switch {
@@ -135,37 +135,37 @@ func createdRequirements(created *kubecontainer.ContainerResources, r v1.Resourc
 	return r
 }
 
-// actual returns the resources that a container runs with, for its status. As in upstream's kubelet, limits inherited
+// actualResources returns the resources that a container runs with, for its status. As in upstream's kubelet, limits inherited
 // from the pod only show if the container has limits of its own.
-func actual(c *v1.Container, s *kubecontainer.Status) *v1.ResourceRequirements {
+func actualResources(c *v1.Container, s *kubecontainer.Status) *v1.ResourceRequirements {
 	if s.State != kubecontainer.ContainerStateRunning || s.Resources == nil {
 		return c.Resources.DeepCopy()
 	}
-	r := createdRequirements(s.Resources, c.Resources)
+	r := withCreatedResources(s.Resources, c.Resources)
 	if len(c.Resources.Limits) == 0 {
 		r.Limits = nil
 	}
 	return &r
 }
 
-func quantity(list v1.ResourceList, name v1.ResourceName) *resource.Quantity {
+func lookupQuantity(list v1.ResourceList, name v1.ResourceName) *resource.Quantity {
 	if q, ok := list[name]; ok {
 		return &q
 	}
 	return nil
 }
 
-// resized reports whether a container's resources differ from those allocated to it, and whether it has to restart to
+// needsResize reports whether a container's resources differ from those allocated to it, and whether it has to restart to
 // get them.
-func resized(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs, restart bool) {
+func needsResize(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs, restart bool) {
 	if s.State != kubecontainer.ContainerStateRunning || s.Resources == nil {
 		return false, false
 	}
 
 	wanted := containerResources(pod, c)
-	compare := func(list v1.ResourceList, name v1.ResourceName, has *resource.Quantity) {
-		want := quantity(list, name)
-		if (want == nil) == (has == nil) && (want == nil || want.Cmp(*has) == 0) {
+	compare := func(list v1.ResourceList, name v1.ResourceName, current *resource.Quantity) {
+		want := lookupQuantity(list, name)
+		if (want == nil) == (current == nil) && (want == nil || want.Cmp(*current) == 0) {
 			return
 		}
 		differs = true

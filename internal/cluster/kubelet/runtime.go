@@ -24,21 +24,21 @@ import (
 	"minato/internal/cluster/kubelet/probe"
 )
 
-// identity identifies a pod, even when the API no longer has it.
-type identity struct {
+// podIdentity identifies a pod, even when the API no longer has it.
+type podIdentity struct {
 	namespace, name string
 	uid             types.UID
 }
 
-func identify(pod *v1.Pod) identity { return identity{pod.Namespace, pod.Name, pod.UID} }
+func identityOfPod(pod *v1.Pod) podIdentity { return podIdentity{pod.Namespace, pod.Name, pod.UID} }
 
-// identityOf returns the pod that a sandbox or container belongs to, by its labels.
-func identityOf(labels map[string]string) identity {
-	return identity{labels[kubelettypes.KubernetesPodNamespaceLabel], labels[kubelettypes.KubernetesPodNameLabel],
+// identityFromLabels returns the pod that a sandbox or container belongs to, by its labels.
+func identityFromLabels(labels map[string]string) podIdentity {
+	return podIdentity{labels[kubelettypes.KubernetesPodNamespaceLabel], labels[kubelettypes.KubernetesPodNameLabel],
 		types.UID(labels[kubelettypes.KubernetesPodUIDLabel])}
 }
 
-func (id identity) String() string { return id.namespace + "/" + id.name }
+func (id podIdentity) String() string { return id.namespace + "/" + id.name }
 
 // nodeRuntime is the container runtime as one node uses it. All nodes share the runtime, and labels say to which node
 // and pod a sandbox or a container belongs.
@@ -49,8 +49,8 @@ type nodeRuntime struct {
 	cgroupRoot string
 }
 
-// labels returns the labels by which the sandbox and the containers of a pod are found again.
-func (r *nodeRuntime) labels(id identity) map[string]string {
+// podLabels returns the labels by which the sandbox and the containers of a pod are found again.
+func (r *nodeRuntime) podLabels(id podIdentity) map[string]string {
 	return map[string]string{
 		kubelettypes.KubernetesPodNameLabel:      id.name,
 		kubelettypes.KubernetesPodNamespaceLabel: id.namespace,
@@ -59,27 +59,27 @@ func (r *nodeRuntime) labels(id identity) map[string]string {
 	}
 }
 
-// cgroup returns the cgroup of a pod, which contains those of its containers.
-func (r *nodeRuntime) cgroup(id identity) string {
+// podCgroup returns the cgroup of a pod, which contains those of its containers.
+func (r *nodeRuntime) podCgroup(id podIdentity) string {
 	return path.Join(r.cgroupRoot, "pod"+string(id.uid))
 }
 
 // logDir returns the folder of a pod's logs.
-func (r *nodeRuntime) logDir(id identity) string {
+func (r *nodeRuntime) logDir(id podIdentity) string {
 	return filepath.Join(r.logsDir, fmt.Sprintf("%s_%s_%s", id.namespace, id.name, id.uid))
 }
 
-// podOfLogs returns the pod that the name of a folder in PodLogsDir names; see logDir.
-func podOfLogs(folder string) (id identity, ok bool) {
-	part := strings.Split(folder, "_")
-	if len(part) != 3 {
-		return identity{}, false
+// parseLogDirName returns the pod that the name of a folder in PodLogsDir names; see logDir.
+func parseLogDirName(name string) (id podIdentity, ok bool) {
+	parts := strings.Split(name, "_")
+	if len(parts) != 3 {
+		return podIdentity{}, false
 	}
-	return identity{part[0], part[1], types.UID(part[2])}, true
+	return podIdentity{parts[0], parts[1], types.UID(parts[2])}, true
 }
 
-// sandboxes lists the sandboxes of the node.
-func (r *nodeRuntime) sandboxes(ctx context.Context) ([]*cri.PodSandbox, error) {
+// listNodeSandboxes lists the sandboxes of the node.
+func (r *nodeRuntime) listNodeSandboxes(ctx context.Context) ([]*cri.PodSandbox, error) {
 	list, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: map[string]string{labelNode: r.node}})
 	if err != nil {
 		return nil, fmt.Errorf("list sandboxes: %w", err)
@@ -87,8 +87,8 @@ func (r *nodeRuntime) sandboxes(ctx context.Context) ([]*cri.PodSandbox, error) 
 	return list, nil
 }
 
-// containers lists the containers of the node, or only those in a state.
-func (r *nodeRuntime) containers(ctx context.Context, state *cri.ContainerStateValue) ([]*cri.Container, error) {
+// listNodeContainers lists the containers of the node, or only those in a state.
+func (r *nodeRuntime) listNodeContainers(ctx context.Context, state *cri.ContainerStateValue) ([]*cri.Container, error) {
 	list, err := r.ListContainers(ctx, &cri.ContainerFilter{
 		State:         state,
 		LabelSelector: map[string]string{labelNode: r.node},
@@ -99,34 +99,34 @@ func (r *nodeRuntime) containers(ctx context.Context, state *cri.ContainerStateV
 	return list, nil
 }
 
-// containersOf lists the containers of a pod.
-func (r *nodeRuntime) containersOf(ctx context.Context, uid types.UID) ([]*cri.Container, error) {
-	list, err := r.ListContainers(ctx, &cri.ContainerFilter{LabelSelector: selectPod(uid)})
+// listPodContainers lists the containers of a pod.
+func (r *nodeRuntime) listPodContainers(ctx context.Context, uid types.UID) ([]*cri.Container, error) {
+	list, err := r.ListContainers(ctx, &cri.ContainerFilter{LabelSelector: podSelector(uid)})
 	if err != nil {
 		return nil, fmt.Errorf("list the pod's containers: %w", err)
 	}
 	return list, nil
 }
 
-func selectPod(uid types.UID) map[string]string {
+func podSelector(uid types.UID) map[string]string {
 	return map[string]string{kubelettypes.KubernetesPodUIDLabel: string(uid)}
 }
 
-// fingerprints returns, for each pod of the node, the states of its sandboxes and containers as one string.
-func (r *nodeRuntime) fingerprints(ctx context.Context) (map[types.UID]string, error) {
-	sandboxes, err := r.sandboxes(ctx)
+// podFingerprints returns, for each pod of the node, the states of its sandboxes and containers as one string.
+func (r *nodeRuntime) podFingerprints(ctx context.Context) (map[types.UID]string, error) {
+	sandboxes, err := r.listNodeSandboxes(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	containers, err := r.containers(ctx, nil)
+	containers, err := r.listNodeContainers(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
 
 	parts := make(map[types.UID][]string)
 	add := func(labels map[string]string, part string) {
-		uid := identityOf(labels).uid
+		uid := identityFromLabels(labels).uid
 		parts[uid] = append(parts[uid], part)
 	}
 
@@ -156,8 +156,8 @@ func (r *nodeRuntime) stopSandboxes(ctx context.Context, status *kubecontainer.P
 	return nil
 }
 
-// exec runs a command in a container and waits for it.
-func (r *nodeRuntime) exec(ctx context.Context, id string, command []string, timeout time.Duration) (output []byte,
+// execInContainer runs a command in a container and waits for it.
+func (r *nodeRuntime) execInContainer(ctx context.Context, id string, command []string, timeout time.Duration) (output []byte,
 	code int, err error) {
 	stdout, stderr, err := r.ExecSync(ctx, id, command, timeout)
 	output = append(stdout, stderr...)

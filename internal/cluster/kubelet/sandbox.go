@@ -20,9 +20,9 @@ import (
 	"minato/internal/cluster/cni"
 )
 
-// sandbox returns the configuration of a pod's sandbox (generatePodSandboxConfig of pkg/kubelet/kuberuntime).
-func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (*cri.PodSandboxConfig, error) {
-	if err := g.sandboxSupported(ctx, pod); err != nil {
+// sandboxConfig returns the configuration of a pod's sandbox (generatePodSandboxConfig of pkg/kubelet/kuberuntime).
+func (g *podConfigGenerator) sandboxConfig(ctx context.Context, pod *v1.Pod, attempt uint32) (*cri.PodSandboxConfig, error) {
+	if err := g.checkSandboxSupported(ctx, pod); err != nil {
 		return nil, err
 	}
 
@@ -31,7 +31,7 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 		return nil, fmt.Errorf("configure the DNS of the pod: %w", err)
 	}
 
-	uts, err := g.kernelHostname(pod)
+	hostname, err := g.kernelHostname(pod)
 	if err != nil {
 		return nil, err
 	}
@@ -43,20 +43,20 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 			Uid:       string(pod.UID),
 			Attempt:   attempt,
 		},
-		Hostname:     uts,
-		LogDirectory: g.runtime.logDir(identify(pod)),
+		Hostname:     hostname,
+		LogDirectory: g.runtime.logDir(identityOfPod(pod)),
 		DnsConfig:    dns,
 		Labels:       map[string]string{},
 		Annotations:  map[string]string{},
 		Linux: &cri.LinuxPodSandboxConfig{
-			CgroupParent:    g.runtime.cgroup(identify(pod)),
+			CgroupParent:    g.runtime.podCgroup(identityOfPod(pod)),
 			Sysctls:         map[string]string{},
-			SecurityContext: g.sandboxSecurity(pod),
+			SecurityContext: g.sandboxSecurityContext(pod),
 		},
 	}
 
 	maps.Copy(config.Labels, pod.Labels)
-	maps.Copy(config.Labels, g.runtime.labels(identify(pod)))
+	maps.Copy(config.Labels, g.runtime.podLabels(identityOfPod(pod)))
 	maps.Copy(config.Annotations, pod.Annotations)
 	config.Annotations[cni.AnnotationNode] = g.runtime.node // last: a pod must not choose another node's network
 	delete(config.Annotations, cni.AnnotationHostNetwork)
@@ -75,28 +75,28 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 
 // kernelHostname returns the hostname that the runtime sets in a sandbox. A pod in the machine's own network shares its
 // UTS namespace too, so the runtime refuses to set one.
-func (g *podConfigs) kernelHostname(pod *v1.Pod) (string, error) {
+func (g *podConfigGenerator) kernelHostname(pod *v1.Pod) (string, error) {
 	switch {
 	case pod.Spec.HostNetwork && g.nodeIsHost:
 		return "", nil
 	case pod.Spec.HostNetwork:
 		return g.runtime.node, nil
 	}
-	host, domain := hostname(pod, g.domain)
+	host, domain := podHostname(pod, g.clusterDomain)
 	return kubeletutil.GetNodenameForKernel(host, domain, pod.Spec.SetHostnameAsFQDN)
 }
 
 // portMappings returns the hostPorts of a pod. With hostNetwork there are none to map, because the pod listens on the
 // node's ports itself.
-func portMappings(pod *v1.Pod) (all []*cri.PortMapping) {
+func portMappings(pod *v1.Pod) (mappings []*cri.PortMapping) {
 	if pod.Spec.HostNetwork {
 		return nil
 	}
 
-	for _, c := range longRunning(pod) {
+	for _, c := range longRunningContainers(pod) {
 		for _, p := range c.Ports {
 			if p.HostPort != 0 {
-				all = append(all, &cri.PortMapping{
+				mappings = append(mappings, &cri.PortMapping{
 					Protocol:      cri.Protocol(cri.Protocol_value[string(p.Protocol)]),
 					ContainerPort: p.ContainerPort,
 					HostPort:      p.HostPort,
@@ -105,12 +105,12 @@ func portMappings(pod *v1.Pod) (all []*cri.PortMapping) {
 			}
 		}
 	}
-	return all
+	return mappings
 }
 
-// namespaces returns the namespaces that the containers of a pod share. On a virtual node, the runtime treats a
+// namespaceOptions returns the namespaces that the containers of a pod share. On a virtual node, the runtime treats a
 // hostNetwork pod like any other: the CNI plugin replaces its network namespace by the node's.
-func (g *podConfigs) namespaces(pod *v1.Pod) *cri.NamespaceOption {
+func (g *podConfigGenerator) namespaceOptions(pod *v1.Pod) *cri.NamespaceOption {
 	network := cri.NamespaceMode_POD
 	if pod.Spec.HostNetwork && g.nodeIsHost {
 		network = cri.NamespaceMode_NODE
@@ -122,26 +122,26 @@ func (g *podConfigs) namespaces(pod *v1.Pod) *cri.NamespaceOption {
 	}
 }
 
-// sandboxSecurity returns the security context of the pause container.
-func (g *podConfigs) sandboxSecurity(pod *v1.Pod) *cri.LinuxSandboxSecurityContext {
+// sandboxSecurityContext returns the security context of the pause container.
+func (g *podConfigGenerator) sandboxSecurityContext(pod *v1.Pod) *cri.LinuxSandboxSecurityContext {
 	sc := cmp.Or(pod.Spec.SecurityContext, new(v1.PodSecurityContext))
 	return &cri.LinuxSandboxSecurityContext{
-		NamespaceOptions:         g.namespaces(pod),
+		NamespaceOptions:         g.namespaceOptions(pod),
 		Privileged:               kubecontainer.HasPrivilegedContainer(pod),
 		Seccomp:                  &cri.SecurityProfile{ProfileType: cri.SecurityProfile_RuntimeDefault},
 		RunAsUser:                int64Value(sc.RunAsUser),
 		RunAsGroup:               int64Value(sc.RunAsGroup),
-		SupplementalGroups:       groups(sc),
-		SupplementalGroupsPolicy: groupsPolicy(sc),
-		SelinuxOptions:           selinux(sc.SELinuxOptions),
+		SupplementalGroups:       supplementalGroups(sc),
+		SupplementalGroupsPolicy: supplementalGroupsPolicy(sc),
+		SelinuxOptions:           convertSELinuxOptions(sc.SELinuxOptions),
 	}
 }
 
 // runtimeHandler is the only handler that minato configures in containerd.
 const runtimeHandler = "runc"
 
-// sandboxSupported returns an error for fields of a pod that minato would otherwise silently ignore.
-func (g *podConfigs) sandboxSupported(ctx context.Context, pod *v1.Pod) error {
+// checkSandboxSupported returns an error for fields of a pod that minato would otherwise silently ignore.
+func (g *podConfigGenerator) checkSandboxSupported(ctx context.Context, pod *v1.Pod) error {
 	if pod.Spec.HostUsers != nil && !*pod.Spec.HostUsers {
 		return errors.New("minato does not support user namespaces; remove hostUsers: false")
 	}

@@ -79,7 +79,7 @@ func (b *bench) unmountAll(volumes string) {
 	if err := mounts.UnmountBelow(b.cfg.StateDir); err != nil {
 		b.t.Fatal(err)
 	}
-	if left := entryNames(filepath.Join(volumes, "secret"), b.cfg.Log); len(left) > 0 {
+	if left := readDirNames(filepath.Join(volumes, "secret"), b.cfg.Log); len(left) > 0 {
 		b.t.Errorf("on the disk: %q", left)
 	}
 }
@@ -156,7 +156,7 @@ func TestAPodThatHasEndedLosesItsVolumes(t *testing.T) {
 		b.runtime.ExitContainer("a", 0)
 		b.within(5*time.Second, "succeeded", func() bool { return b.pod().Status.Phase == v1.PodSucceeded })
 		synctest.Wait()
-		if left := entryNames(volumes, b.cfg.Log); len(left) > 0 {
+		if left := readDirNames(volumes, b.cfg.Log); len(left) > 0 {
 			t.Errorf("left: %q", left)
 		}
 	})

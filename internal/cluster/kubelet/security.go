@@ -20,14 +20,14 @@ type imageUser struct {
 	name string
 }
 
-// security returns the security context of a container (determineEffectiveSecurityContext of pkg/kubelet/kuberuntime).
-func (g *podConfigs) security(pod *v1.Pod, c *v1.Container,
+// containerSecurityContext returns the security context of a container (determineEffectiveSecurityContext of pkg/kubelet/kuberuntime).
+func (g *podConfigGenerator) containerSecurityContext(pod *v1.Pod, c *v1.Container,
 	user imageUser) (*cri.LinuxContainerSecurityContext, error) {
 	effective := securitycontext.DetermineEffectiveSecurityContext(pod, c)
 	if err := checkNonRoot(pod, c, effective, user); err != nil {
 		return nil, err
 	}
-	if err := g.ids.check(cmp.Or(effective.RunAsUser, user.uid), effective.RunAsGroup); err != nil {
+	if err := g.ids.checkIDs(cmp.Or(effective.RunAsUser, user.uid), effective.RunAsGroup); err != nil {
 		return nil, err
 	}
 
@@ -38,7 +38,7 @@ func (g *podConfigs) security(pod *v1.Pod, c *v1.Container,
 
 	sc := cmp.Or(pod.Spec.SecurityContext, new(v1.PodSecurityContext))
 	s := &cri.LinuxContainerSecurityContext{
-		NamespaceOptions:         g.namespaces(pod),
+		NamespaceOptions:         g.namespaceOptions(pod),
 		Seccomp:                  seccomp,
 		NoNewPrivs:               securitycontext.AddNoNewPrivileges(effective),
 		MaskedPaths:              securitycontext.ConvertToRuntimeMaskedPaths(effective.ProcMount),
@@ -47,9 +47,9 @@ func (g *podConfigs) security(pod *v1.Pod, c *v1.Container,
 		ReadonlyRootfs:           isTrue(effective.ReadOnlyRootFilesystem),
 		RunAsUser:                int64Value(cmp.Or(effective.RunAsUser, user.uid)),
 		RunAsGroup:               int64Value(effective.RunAsGroup),
-		SupplementalGroups:       groups(sc),
-		SupplementalGroupsPolicy: groupsPolicy(sc),
-		SelinuxOptions:           selinux(effective.SELinuxOptions),
+		SupplementalGroups:       supplementalGroups(sc),
+		SupplementalGroupsPolicy: supplementalGroupsPolicy(sc),
+		SelinuxOptions:           convertSELinuxOptions(effective.SELinuxOptions),
 	}
 	if s.RunAsUser == nil {
 		s.RunAsUsername = user.name
@@ -59,8 +59,8 @@ func (g *podConfigs) security(pod *v1.Pod, c *v1.Container,
 	s.Apparmor, s.ApparmorProfile = apparmorProfile(pod, c)
 	if effective.Capabilities != nil {
 		s.Capabilities = &cri.Capability{
-			AddCapabilities:  capabilities(effective.Capabilities.Add),
-			DropCapabilities: capabilities(effective.Capabilities.Drop),
+			AddCapabilities:  capabilityNames(effective.Capabilities.Add),
+			DropCapabilities: capabilityNames(effective.Capabilities.Drop),
 		}
 	}
 	return s, nil
@@ -73,22 +73,22 @@ func int64Value(n *int64) *cri.Int64Value {
 	return &cri.Int64Value{Value: *n}
 }
 
-// groups returns a new list of the groups that the processes of a pod belong to, besides their users' own.
-func groups(sc *v1.PodSecurityContext) []int64 {
+// supplementalGroups returns a new list of the groups that the processes of a pod belong to, besides their users' own.
+func supplementalGroups(sc *v1.PodSecurityContext) []int64 {
 	if sc.FSGroup == nil {
 		return slices.Clone(sc.SupplementalGroups)
 	}
 	return append([]int64{*sc.FSGroup}, sc.SupplementalGroups...)
 }
 
-func groupsPolicy(sc *v1.PodSecurityContext) cri.SupplementalGroupsPolicy {
+func supplementalGroupsPolicy(sc *v1.PodSecurityContext) cri.SupplementalGroupsPolicy {
 	if sc.SupplementalGroupsPolicy == nil {
 		return cri.SupplementalGroupsPolicy_Merge
 	}
 	return cri.SupplementalGroupsPolicy(cri.SupplementalGroupsPolicy_value[string(*sc.SupplementalGroupsPolicy)])
 }
 
-func selinux(o *v1.SELinuxOptions) *cri.SELinuxOption {
+func convertSELinuxOptions(o *v1.SELinuxOptions) *cri.SELinuxOption {
 	if o == nil {
 		return nil
 	}
@@ -113,7 +113,7 @@ func apparmorProfile(pod *v1.Pod, c *v1.Container) (*cri.SecurityProfile, string
 		v1.DeprecatedAppArmorBetaProfileNameUnconfined
 }
 
-func capabilities(list []v1.Capability) []string {
+func capabilityNames(list []v1.Capability) []string {
 	var names []string
 	for _, c := range list {
 		names = append(names, string(c))
@@ -123,7 +123,7 @@ func capabilities(list []v1.Capability) []string {
 
 // checkNonRoot returns an error if a container must not run as root but would, or might.
 func checkNonRoot(pod *v1.Pod, c *v1.Container, effective *v1.SecurityContext, user imageUser) error {
-	where := fmt.Sprintf("(pod: %q, container: %s)", podFormat(pod), c.Name)
+	where := fmt.Sprintf("(pod: %q, container: %s)", formatPod(pod), c.Name)
 	switch {
 	case !isTrue(effective.RunAsNonRoot):
 		return nil
@@ -140,12 +140,12 @@ func checkNonRoot(pod *v1.Pod, c *v1.Container, effective *v1.SecurityContext, u
 	return nil
 }
 
-// podFormat names a pod in messages as upstream does (pkg/kubelet/util/format).
-func podFormat(pod *v1.Pod) string { return fmt.Sprintf("%s_%s(%s)", pod.Name, pod.Namespace, pod.UID) }
+// formatPod names a pod in messages as upstream does (pkg/kubelet/util/format).
+func formatPod(pod *v1.Pod) string { return fmt.Sprintf("%s_%s(%s)", pod.Name, pod.Namespace, pod.UID) }
 
 // seccompProfile returns the profile of the container, or else that of the pod, or none. Profiles of type Localhost are
 // files in SeccompDir.
-func (g *podConfigs) seccompProfile(pod *v1.Pod, c *v1.Container) (*cri.SecurityProfile, error) {
+func (g *podConfigGenerator) seccompProfile(pod *v1.Pod, c *v1.Container) (*cri.SecurityProfile, error) {
 	var profile *v1.SeccompProfile
 	if pod.Spec.SecurityContext != nil {
 		profile = pod.Spec.SecurityContext.SeccompProfile

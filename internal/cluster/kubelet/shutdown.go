@@ -30,15 +30,15 @@ import (
 // PauseSync keeps the kubelet from syncing its pods until ctx ends, and returns when no sync is in progress. Containers
 // that stop meanwhile are neither restarted nor reported, so a shutdown does not fail or complete a Job.
 func (k *Kubelet) PauseSync(ctx context.Context) {
-	k.pods.services.holds.Add(1)
+	k.pods.services.pauseCount.Add(1)
 	context.AfterFunc(ctx, func() {
-		k.pods.services.holds.Add(-1)
-		for _, w := range k.pods.all() {
+		k.pods.services.pauseCount.Add(-1)
+		for _, w := range k.pods.listWorkers() {
 			w.desired.changed.Notify()
 		}
 	})
-	for _, w := range k.pods.all() {
-		w.desired.interrupt(ctx)
+	for _, w := range k.pods.listWorkers() {
+		w.desired.interruptSync(ctx)
 	}
 }
 
@@ -108,23 +108,23 @@ type RunningPod struct {
 // RunningPods lists the pods that have a running container.
 func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 	runtime := &nodeRuntime{RuntimeService: s.Runtime, node: s.NodeName}
-	containers, err := runtime.containers(ctx, &cri.ContainerStateValue{State: cri.ContainerState_CONTAINER_RUNNING})
+	containers, err := runtime.listNodeContainers(ctx, &cri.ContainerStateValue{State: cri.ContainerState_CONTAINER_RUNNING})
 	if err != nil {
 		return nil, err
 	}
 
 	noEvents := &recorder{EventRecorderLogger: &record.FakeRecorder{}}
 	stopper := &containerStopper{
-		runtime:    runtime,
-		monitor:    new(probe.Monitor),
-		recorder:   noEvents,
-		hooks:      &hookRunner{runtime, s.Netns.DialContext, s.Address.String(), noEvents},
-		hookFailed: func(pod *v1.Pod, failure string) { s.Warn(identify(pod).String(), failure) },
+		runtime:      runtime,
+		monitor:      new(probe.Monitor),
+		recorder:     noEvents,
+		hooks:        &hookRunner{runtime, s.Netns.DialContext, s.Address.String(), noEvents},
+		onHookFailed: func(pod *v1.Pod, failure string) { s.Warn(identityOfPod(pod).String(), failure) },
 	}
 
-	pods := make(map[identity]RunningPod)
+	pods := make(map[podIdentity]RunningPod)
 	for _, c := range containers {
-		id := identityOf(c.Labels)
+		id := identityFromLabels(c.Labels)
 		if _, listed := pods[id]; listed {
 			continue
 		}
@@ -132,7 +132,7 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 		if pod.Spec, err = loadStopSpec(volumes.Volumes{Dir: podsDir(s.StateDir)}.PodDir(id.uid)); err != nil {
 			s.Warn(id.String(), fmt.Sprintf("using the default grace period and no hooks, because its own are unknown: %v", err))
 		}
-		period := min(grace(pod, nil, killedOtherwise), s.MaxGracePeriod)
+		period := min(gracePeriod(pod, nil, killReasonOther), s.MaxGracePeriod)
 		pod.DeletionGracePeriodSeconds = new(int64(math.Ceil(period.Seconds()))) // 0 would skip the hooks
 		pods[id] = RunningPod{id.String(), period, pod, stopper}
 	}
@@ -141,7 +141,7 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 
 // Stop stops the containers of the pod as its deletion would. The sandbox and the volumes stay.
 func (p RunningPod) Stop(ctx context.Context) error {
-	status, err := p.stopper.runtime.observe(ctx, identify(p.pod))
+	status, err := p.stopper.runtime.readPodStatus(ctx, identityOfPod(p.pod))
 	if err != nil {
 		return err
 	}

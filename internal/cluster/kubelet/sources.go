@@ -18,17 +18,17 @@ import (
 
 // podSources provides the data that the environment variables and volumes of pods refer to.
 type podSources struct {
-	client    kubernetes.Interface
-	services  corelisters.ServiceLister
-	synced    func() bool // reports whether services is complete
-	capacity  v1.ResourceList
-	addresses []netip.Addr // of the node
+	client         kubernetes.Interface
+	services       corelisters.ServiceLister
+	servicesSynced func() bool // reports whether services is complete
+	capacity       v1.ResourceList
+	addresses      []netip.Addr // of the node
 }
 
-// get returns the data for a pod. ConfigMaps and Secrets are read from the API each time, because a new container must
+// forPod returns the data for a pod. ConfigMaps and Secrets are read from the API each time, because a new container must
 // get the newest version.
-func (s *podSources) get(ctx context.Context, pod *v1.Pod, ips []string) (env.Sources, error) {
-	if !s.synced() {
+func (s *podSources) forPod(ctx context.Context, pod *v1.Pod, ips []string) (env.Sources, error) {
+	if !s.servicesSynced() {
 		return env.Sources{}, errors.New("services have not yet been read at least once, cannot construct envvars")
 	}
 

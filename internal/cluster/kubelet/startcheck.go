@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	startCheckPeriod = 3 * time.Second
-	runtimePatience  = 10 * time.Second
-	// trialRest follows a trial that succeeded, because a broken pod fails again and again.
-	trialRest = 30 * time.Second
+	startCheckInterval   = 3 * time.Second
+	runtimeStatusTimeout = 10 * time.Second
+	// minTrialInterval follows a trial that succeeded, because a broken pod fails again and again.
+	minTrialInterval = 30 * time.Second
 	// labelTrial has the node of a trial sandbox. Such a sandbox has no labelNode, so nothing takes it for a pod.
 	labelTrial = "minato.io/trial"
 )
@@ -36,36 +36,36 @@ const (
 // startCheck finds out whether the node can start any pod. It inspects what all pods need. And when the sandbox of a
 // pod has failed, it tries a plain sandbox, to tell a fault of the pod from a fault of the machine.
 type startCheck struct {
-	inspect, try func(context.Context) error
-	failed       *atomic.Bool // a sandbox has failed since the last trial
-	restUntil    time.Time
+	checkPrerequisites, runTrial func(context.Context) error
+	sandboxFailed                *atomic.Bool // a sandbox has failed since the last trial
+	nextTrialAt                  time.Time
 }
 
 func (c *startCheck) check(ctx context.Context) error {
-	if err := c.inspect(ctx); err != nil || time.Now().Before(c.restUntil) || !c.failed.Swap(false) {
+	if err := c.checkPrerequisites(ctx); err != nil || time.Now().Before(c.nextTrialAt) || !c.sandboxFailed.Swap(false) {
 		return err
 	}
-	if err := c.try(ctx); err != nil {
-		c.failed.Store(true)
+	if err := c.runTrial(ctx); err != nil {
+		c.sandboxFailed.Store(true)
 		return err
 	}
-	c.restUntil = time.Now().Add(trialRest)
+	c.nextTrialAt = time.Now().Add(minTrialInterval)
 	return nil
 }
 
-// checkStarts keeps Config.OnStartCheck informed until ctx ends.
-func (k *Kubelet) checkStarts(ctx context.Context) {
+// runStartChecks keeps Config.OnStartCheck informed until ctx ends.
+func (k *Kubelet) runStartChecks(ctx context.Context) {
 	if k.cfg.OnStartCheck == nil {
 		return
 	}
 
 	trial := trialSandbox{k.pods.services.configs}
-	c := startCheck{inspect: k.cfg.inspect, try: trial.run, failed: &k.pods.services.sandboxFailed}
+	c := startCheck{checkPrerequisites: k.cfg.checkPrerequisites, runTrial: trial.run, sandboxFailed: &k.pods.services.sandboxFailed}
 	if trial.remove(ctx) != nil { // of a process that crashed
-		c.failed.Store(true)
+		c.sandboxFailed.Store(true)
 	}
 
-	for broken := false; ; _ = wake.Sleep(ctx, startCheckPeriod) {
+	for broken := false; ; _ = wake.Sleep(ctx, startCheckInterval) {
 		if ctx.Err() != nil {
 			return
 		}
@@ -78,23 +78,23 @@ func (k *Kubelet) checkStarts(ctx context.Context) {
 	}
 }
 
-// inspect returns the first missing thing that every pod needs. It writes nothing, so it wears out no SD card.
-func (cfg *Config) inspect(ctx context.Context) error {
-	ctx, cancel := busy.WithTimeout(ctx, runtimePatience, os.Getpid())
+// checkPrerequisites returns the first missing thing that every pod needs. It writes nothing, so it wears out no SD card.
+func (cfg *Config) checkPrerequisites(ctx context.Context) error {
+	ctx, cancel := busy.WithTimeout(ctx, runtimeStatusTimeout, os.Getpid())
 	defer cancel()
 
 	problem := runtimeProblem(cfg.Runtime.Status(ctx, false))
 	switch {
 	case problem != "" && ctx.Err() != nil:
-		return fmt.Errorf("containerd has not answered for %v", runtimePatience)
+		return fmt.Errorf("containerd has not answered for %v", runtimeStatusTimeout)
 	case problem != "":
 		return fmt.Errorf("containerd: %s", problem)
-	case cfg.Evictor.pressure():
+	case cfg.Evictor.hasDiskPressure():
 		return fmt.Errorf("the node has DiskPressure; free some space on the disk of %s", cfg.StateDir)
 	}
 
-	for _, program := range cfg.RuntimeBinaries {
-		if _, err := exec.LookPath(program); err != nil {
+	for _, binary := range cfg.RuntimeBinaries {
+		if _, err := exec.LookPath(binary); err != nil {
 			return err
 		}
 	}
@@ -105,18 +105,18 @@ func (cfg *Config) inspect(ctx context.Context) error {
 	}
 
 	for _, dir := range slices.Concat(cgroups, cfg.RuntimeDirs, []string{podsDir(cfg.StateDir), cfg.PodLogsDir}) {
-		if err := writable(dir); err != nil {
+		if err := checkWritable(dir); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// writable checks that a folder can be written, or be created if it is missing.
-func writable(dir string) error {
+// checkWritable checks that a folder can be written, or be created if it is missing.
+func checkWritable(dir string) error {
 	err := unix.Access(dir+"/", unix.W_OK)
 	if parent := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && parent != dir {
-		return writable(parent)
+		return checkWritable(parent)
 	} else if err != nil {
 		return fmt.Errorf("cannot write to %s: %w", dir, err)
 	}
@@ -124,9 +124,9 @@ func writable(dir string) error {
 }
 
 // trialSandbox is a sandbox without any setting of a user.
-type trialSandbox struct{ configs *podConfigs }
+type trialSandbox struct{ configs *podConfigGenerator }
 
-func (s trialSandbox) cgroup() string {
+func (s trialSandbox) cgroupPath() string {
 	return filepath.Join(s.configs.runtime.cgroupRoot, "trial-"+s.configs.runtime.node)
 }
 
@@ -138,7 +138,7 @@ func (s trialSandbox) run(ctx context.Context) error {
 	}
 	defer s.remove(ctx) // after an error, the next trial removes it
 
-	if err := cgroup.SetLimits(s.cgroup(), cgroup.Limits{CPUShares: 1024, CPUPeriod: 100_000}); err != nil {
+	if err := cgroup.SetLimits(s.cgroupPath(), cgroup.Limits{CPUShares: 1024, CPUPeriod: 100_000}); err != nil {
 		return err
 	}
 
@@ -148,8 +148,8 @@ func (s trialSandbox) run(ctx context.Context) error {
 		Labels:      map[string]string{labelTrial: r.node},
 		Annotations: map[string]string{cni.AnnotationNode: r.node},
 		Linux: &cri.LinuxPodSandboxConfig{
-			CgroupParent:    s.cgroup(),
-			SecurityContext: s.configs.sandboxSecurity(new(v1.Pod)),
+			CgroupParent:    s.cgroupPath(),
+			SecurityContext: s.configs.sandboxSecurityContext(new(v1.Pod)),
 		},
 	}, "")
 	return err
@@ -157,14 +157,14 @@ func (s trialSandbox) run(ctx context.Context) error {
 
 func (s trialSandbox) remove(ctx context.Context) error {
 	r := s.configs.runtime
-	all, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: map[string]string{labelTrial: r.node}})
+	sandboxes, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: map[string]string{labelTrial: r.node}})
 	if err != nil {
 		return err
 	}
-	for _, sandbox := range all {
+	for _, sandbox := range sandboxes {
 		if err := r.RemovePodSandbox(ctx, sandbox.Id); err != nil { // stops it too
 			return err
 		}
 	}
-	return cgroup.Remove(s.cgroup())
+	return cgroup.Remove(s.cgroupPath())
 }

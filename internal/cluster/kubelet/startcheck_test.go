@@ -19,8 +19,8 @@ func TestATrialTellsABrokenPodFromABrokenMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var machine error
 		trials := 0
-		c := startCheck{inspect: func(context.Context) error { return nil }, failed: new(atomic.Bool),
-			try: func(context.Context) error { trials++; return machine }}
+		c := startCheck{checkPrerequisites: func(context.Context) error { return nil }, sandboxFailed: new(atomic.Bool),
+			runTrial: func(context.Context) error { trials++; return machine }}
 		expect := func(what string, want int) {
 			t.Helper()
 			if err := c.check(t.Context()); !errors.Is(err, machine) || trials != want {
@@ -28,11 +28,11 @@ func TestATrialTellsABrokenPodFromABrokenMachine(t *testing.T) {
 			}
 		}
 		expect("no failure", 0)
-		c.failed.Store(true)
+		c.sandboxFailed.Store(true)
 		expect("a broken pod", 1)
-		c.failed.Store(true)
+		c.sandboxFailed.Store(true)
 		expect("the same pod again", 1)
-		time.Sleep(trialRest)
+		time.Sleep(minTrialInterval)
 		machine = unix.EROFS
 		expect("a broken machine", 2)
 		expect("no pod tries any more", 3)
@@ -43,13 +43,13 @@ func TestATrialTellsABrokenPodFromABrokenMachine(t *testing.T) {
 
 func TestAMissingFolderIsWritableIfItCanBeMade(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "cni")
-	if err := writable(dir + "/results"); err != nil {
+	if err := checkWritable(dir + "/results"); err != nil {
 		t.Error(err)
 	}
 	if err := os.WriteFile(dir, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := writable(dir + "/results"); !errors.Is(err, unix.ENOTDIR) {
+	if err := checkWritable(dir + "/results"); !errors.Is(err, unix.ENOTDIR) {
 		t.Errorf("below a file: %v", err)
 	}
 }

@@ -21,41 +21,41 @@ import (
 )
 
 const (
-	manifestPeriod = 20 * time.Second // how often the folder is read even without a notification, as upstream
-	staticPatience = 5 * time.Second  // how long the first static pods wait for their mirror pods to be read
+	manifestRescanInterval = 20 * time.Second // how often the folder is read even without a notification, as upstream
+	mirrorSyncTimeout      = 5 * time.Second  // how long the first static pods wait for their mirror pods to be read
 )
 
 // staticPods runs the pods that are defined by files, and shows them in the API by mirror pods. A static pod starts
 // when no other pod of its name is running, and ends like a pod that was deleted in the API.
 type staticPods struct {
 	client   kubernetes.Interface
-	node     *nodeObject
+	node     *nodeUpdater
 	dir      string // Config.ManifestDir
 	workers  *podWorkers
 	mirrors  *mirrorPods
 	recorder *recorder
 	log      *slog.Logger
 
-	started  chan struct{}                    // closed when the manifests were first read and their pods have workers
-	wanted   map[types.NamespacedName]*v1.Pod // from the manifests
-	running  map[types.NamespacedName]*v1.Pod // those with a worker
-	ending   map[types.UID]bool               // those of running that have to end
-	problems map[string]string                // reported problems, by file
+	started        chan struct{}                    // closed when the manifests were first read and their pods have workers
+	wanted         map[types.NamespacedName]*v1.Pod // from the manifests
+	running        map[types.NamespacedName]*v1.Pod // those with a worker
+	terminating    map[types.UID]bool               // those of running that have to end
+	reportedErrors map[string]string                // reported problems, by file
 }
 
-func newStaticPods(cfg Config, node *nodeObject, workers *podWorkers, mirrors *mirrorPods,
+func newStaticPods(cfg Config, node *nodeUpdater, workers *podWorkers, mirrors *mirrorPods,
 	recorder *recorder) *staticPods {
 	return &staticPods{
-		client:   cfg.Client,
-		node:     node,
-		dir:      cfg.ManifestDir,
-		workers:  workers,
-		mirrors:  mirrors,
-		recorder: recorder,
-		log:      cfg.Log,
-		started:  make(chan struct{}),
-		running:  make(map[types.NamespacedName]*v1.Pod),
-		ending:   make(map[types.UID]bool),
+		client:      cfg.Client,
+		node:        node,
+		dir:         cfg.ManifestDir,
+		workers:     workers,
+		mirrors:     mirrors,
+		recorder:    recorder,
+		log:         cfg.Log,
+		started:     make(chan struct{}),
+		running:     make(map[types.NamespacedName]*v1.Pod),
+		terminating: make(map[types.UID]bool),
 	}
 }
 
@@ -71,18 +71,18 @@ func (s *staticPods) run(ctx context.Context) {
 	watching.Go(func() {
 		if err := manifests.Watch(ctx, s.dir, s.mirrors.changed.Notify); err != nil {
 			s.log.Warn("cannot watch the static pod manifests; reading them periodically", "error", err, "period",
-				manifestPeriod)
+				manifestRescanInterval)
 		}
 	})
 
 	select { // static pods have to start even if the API does not answer
 	case <-s.mirrors.synced:
 	case <-ctx.Done():
-	case <-time.After(staticPatience):
+	case <-time.After(mirrorSyncTimeout):
 	}
 
 	for begun := false; ctx.Err() == nil; begun = true {
-		next := manifestPeriod
+		next := manifestRescanInterval
 		if err := s.sync(ctx); err != nil && ctx.Err() == nil {
 			s.log.Warn("syncing static pods failed; trying again", "error", err)
 			next = time.Second
@@ -104,31 +104,31 @@ func (s *staticPods) sync(ctx context.Context) error {
 		return err
 	}
 
-	shown := s.mirrors.all()
+	mirrors := s.mirrors.snapshot()
 	for name, pod := range s.running {
-		if want := s.wanted[name]; !s.ending[pod.UID] && (want == nil || want.UID != pod.UID) {
-			if err := s.end(ctx, pod, shown[name]); err != nil {
+		if want := s.wanted[name]; !s.terminating[pod.UID] && (want == nil || want.UID != pod.UID) {
+			if err := s.terminatePod(ctx, pod, mirrors[name]); err != nil {
 				return err
 			}
 		}
-		if s.ending[pod.UID] && !s.workers.has(name) {
+		if s.terminating[pod.UID] && !s.workers.hasPodNamed(name) {
 			delete(s.running, name)
-			delete(s.ending, pod.UID)
+			delete(s.terminating, pod.UID)
 		}
 	}
 
 	for name, pod := range s.wanted {
-		if s.running[name] == nil && !s.workers.has(name) {
+		if s.running[name] == nil && !s.workers.hasPodNamed(name) {
 			s.running[name] = pod
 		}
 	}
 
 	for name, pod := range s.running {
-		if !s.ending[pod.UID] {
-			s.workers.update(ctx, identify(pod), shownBy(pod, shown[name]))
+		if !s.terminating[pod.UID] {
+			s.workers.updatePod(ctx, identityOfPod(pod), withMirrorStatus(pod, mirrors[name]))
 		}
 	}
-	return s.syncMirrors(ctx, shown)
+	return s.syncMirrors(ctx, mirrors)
 }
 
 // readManifests reads the manifests, and reports each problem once.
@@ -140,26 +140,26 @@ func (s *staticPods) readManifests() error {
 
 	s.wanted = make(map[types.NamespacedName]*v1.Pod, len(pods))
 	for _, pod := range pods {
-		s.wanted[nameOf(pod)] = pod
+		s.wanted[namespacedName(pod)] = pod
 	}
 
 	reported := make(map[string]string)
 	for _, p := range problems {
 		reported[p.File] = p.Err.Error()
-		if s.problems[p.File] != reported[p.File] {
+		if s.reportedErrors[p.File] != reported[p.File] {
 			s.log.Error("ignoring an invalid static pod manifest", "file", p.File, "error", p.Err)
 			s.recorder.Eventf(s.recorder.node, v1.EventTypeWarning, "InvalidManifest", "Ignoring the static pod manifest %s: %v",
 				p.File, p.Err)
 		}
 	}
 
-	s.problems = reported
+	s.reportedErrors = reported
 	return nil
 }
 
-// shownBy returns a static pod with the status and version of its mirror pod.
-func shownBy(pod, mirror *v1.Pod) *v1.Pod {
-	if mirror == nil || !mirrors(mirror, pod) {
+// withMirrorStatus returns a static pod with the status and version of its mirror pod.
+func withMirrorStatus(pod, mirror *v1.Pod) *v1.Pod {
+	if mirror == nil || !isMirrorOf(mirror, pod) {
 		return pod
 	}
 	pod = pod.DeepCopy()
@@ -170,39 +170,39 @@ func shownBy(pod, mirror *v1.Pod) *v1.Pod {
 	return pod
 }
 
-// end ends a static pod within its grace period. It deletes the mirror pod first, so that Services stop sending
+// terminatePod ends a static pod within its grace period. It deletes the mirror pod first, so that Services stop sending
 // connections.
-func (s *staticPods) end(ctx context.Context, pod, mirror *v1.Pod) error {
+func (s *staticPods) terminatePod(ctx context.Context, pod, mirror *v1.Pod) error {
 	if mirror != nil && mirror.DeletionTimestamp == nil {
 		if err := s.deleteMirror(ctx, mirror, pod.Spec.TerminationGracePeriodSeconds); err != nil {
 			return err
 		}
 	}
-	s.ending[pod.UID] = true
+	s.terminating[pod.UID] = true
 	now := metav1.Now()
-	pod = shownBy(pod, mirror).DeepCopy()
+	pod = withMirrorStatus(pod, mirror).DeepCopy()
 	pod.DeletionTimestamp = &now
 	pod.DeletionGracePeriodSeconds = pod.Spec.TerminationGracePeriodSeconds
-	s.workers.update(ctx, identify(pod), pod)
+	s.workers.updatePod(ctx, identityOfPod(pod), pod)
 	return nil
 }
 
 // syncMirrors makes a mirror pod for every static pod that keeps running, and removes all others.
-func (s *staticPods) syncMirrors(ctx context.Context, shown map[types.NamespacedName]*v1.Pod) error {
-	for name, mirror := range shown {
+func (s *staticPods) syncMirrors(ctx context.Context, mirrors map[types.NamespacedName]*v1.Pod) error {
+	for name, mirror := range mirrors {
 		pod := s.running[name]
 		switch {
-		case pod == nil && s.workers.has(name): // the pod of an earlier process is being removed
-		case pod == nil, !s.ending[pod.UID] && (mirror.DeletionTimestamp != nil || !mirrors(mirror, pod)):
+		case pod == nil && s.workers.hasPodNamed(name): // the pod of an earlier process is being removed
+		case pod == nil, !s.terminating[pod.UID] && (mirror.DeletionTimestamp != nil || !isMirrorOf(mirror, pod)):
 			if err := s.deleteMirror(ctx, mirror, new(int64)); err != nil {
 				return err
 			}
 		}
 	}
 
-	node := s.node.written.Load()
+	node := s.node.lastWritten.Load()
 	for name, pod := range s.running {
-		if shown[name] == nil && !s.ending[pod.UID] && node != nil {
+		if mirrors[name] == nil && !s.terminating[pod.UID] && node != nil {
 			if err := s.createMirror(ctx, pod, node); err != nil {
 				return err
 			}
@@ -244,9 +244,9 @@ func (s *staticPods) createMirror(ctx context.Context, pod *v1.Pod, node *v1.Nod
 		return nil
 	case apierrors.IsInvalid(err), apierrors.IsForbidden(err), apierrors.IsNotFound(err):
 		// for example because the namespace does not exist
-		s.log.Warn("the API rejected the mirror pod; the static pod runs without one", "pod", podFormat(pod),
+		s.log.Warn("the API rejected the mirror pod; the static pod runs without one", "pod", formatPod(pod),
 			"error", err)
 		return nil
 	}
-	return fmt.Errorf("create the mirror pod of %s: %w", podFormat(pod), err)
+	return fmt.Errorf("create the mirror pod of %s: %w", formatPod(pod), err)
 }

@@ -42,7 +42,7 @@ func newStatically(t *testing.T) *statically {
 		t.Fatal(err)
 	}
 	b.start()
-	b.k.node.written.Store(roomyNode())
+	b.k.node.lastWritten.Store(roomyNode())
 	return s
 }
 
@@ -65,15 +65,15 @@ func (s *statically) settle() {
 		now := map[types.UID]*v1.Pod{}
 		for i := range list.Items {
 			now[list.Items[i].UID] = &list.Items[i]
-			s.k.update(s.ctx, &list.Items[i])
+			s.k.onPodUpdated(s.ctx, &list.Items[i])
 		}
 		for uid, pod := range s.seen {
 			if now[uid] == nil {
-				s.k.gone(pod)
+				s.k.onPodDeleted(pod)
 			}
 		}
 		s.seen = now
-		if err := s.k.statics.sync(s.ctx); err != nil {
+		if err := s.k.staticPods.sync(s.ctx); err != nil {
 			s.t.Fatal(err)
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -151,7 +151,7 @@ func TestAnotherLifeAdoptsAStaticPod(t *testing.T) {
 		started, before := len(s.runtime.StartedContainers()), s.mirror()
 		s.stop()
 		s.build()
-		s.k.node.written.Store(roomyNode())
+		s.k.node.lastWritten.Store(roomyNode())
 		s.start()
 		defer s.stop()
 		s.settle()

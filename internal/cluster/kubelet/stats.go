@@ -21,29 +21,29 @@ import (
 	"minato/internal/cluster/kubelet/usage"
 )
 
-// usagePeriod is the time between two samples of CPU and memory usage, as in metrics-server.
-const usagePeriod = 15 * time.Second
+// usageSampleInterval is the time between two samples of CPU and memory usage, as in metrics-server.
+const usageSampleInterval = 15 * time.Second
 
 // usageStats measures the CPU and memory usage of the node's pods.
 type usageStats struct {
-	pods     *podWorkers
-	runtime  *nodeRuntime
-	node     string
-	memory   int64 // of the node, in bytes
-	stateDir string
-	begun    time.Time
+	pods       *podWorkers
+	runtime    *nodeRuntime
+	node       string
+	nodeMemory int64 // of the node, in bytes
+	stateDir   string
+	startedAt  time.Time
 
-	ofPods, ofContainers usage.Sampler
+	podSampler, containerSampler usage.Sampler
 }
 
 // run takes samples until ctx ends.
 func (u *usageStats) run(ctx context.Context) {
-	tick := time.NewTicker(usagePeriod)
+	tick := time.NewTicker(usageSampleInterval)
 	defer tick.Stop()
 	for {
-		pods, containers := u.groups(u.pods.Pods())
-		u.ofPods.SampleAll(time.Now(), pods)
-		u.ofContainers.SampleAll(time.Now(), containers)
+		pods, containers := u.listCgroups(u.pods.Pods())
+		u.podSampler.SampleAll(time.Now(), pods)
+		u.containerSampler.SampleAll(time.Now(), containers)
 		select {
 		case <-ctx.Done():
 			return
@@ -52,24 +52,24 @@ func (u *usageStats) run(ctx context.Context) {
 	}
 }
 
-// groups returns the cgroups of pods and of their running containers.
-func (u *usageStats) groups(pods []*v1.Pod) (ofPods, ofContainers []usage.Cgroup) {
+// listCgroups returns the cgroups of pods and of their running containers.
+func (u *usageStats) listCgroups(pods []*v1.Pod) (podGroups, containerGroups []usage.Cgroup) {
 	for _, pod := range pods {
-		if pod.Status.StartTime == nil || terminal(pod.Status.Phase) {
+		if pod.Status.StartTime == nil || isTerminal(pod.Status.Phase) {
 			continue
 		}
-		ofPods = append(ofPods, usage.Cgroup{Path: u.runtime.cgroup(identify(pod)), CreatedAt: pod.Status.StartTime.Time})
+		podGroups = append(podGroups, usage.Cgroup{Path: u.runtime.podCgroup(identityOfPod(pod)), CreatedAt: pod.Status.StartTime.Time})
 		for _, c := range server.RunningContainers(pod) {
-			ofContainers = append(ofContainers,
+			containerGroups = append(containerGroups,
 				usage.Cgroup{Path: u.containerCgroup(pod, c), CreatedAt: c.State.Running.StartedAt.Time})
 		}
 	}
-	return ofPods, ofContainers
+	return podGroups, containerGroups
 }
 
 // containerCgroup returns the cgroup of a container.
 func (u *usageStats) containerCgroup(pod *v1.Pod, c *v1.ContainerStatus) string {
-	return path.Join(u.runtime.cgroup(identify(pod)), runtimeID(c.ContainerID))
+	return path.Join(u.runtime.podCgroup(identityOfPod(pod)), trimRuntimePrefix(c.ContainerID))
 }
 
 // Summary returns the usage of the node and its pods from the last samples, and samples pods that have none yet. The
@@ -80,53 +80,53 @@ func (u *usageStats) Summary() stats.Summary {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 
-	ofPods, ofContainers := u.groups(pods)
+	podGroups, containerGroups := u.listCgroups(pods)
 	now := time.Now()
-	u.ofPods.SampleMissing(now, ofPods)
-	u.ofContainers.SampleMissing(now, ofContainers)
+	u.podSampler.SampleMissing(now, podGroups)
+	u.containerSampler.SampleMissing(now, containerGroups)
 	summary := stats.Summary{Pods: []stats.PodStats{}}
-	node := usage.Sample{At: now, Usage: cgroup.Usage{CPU: u.ofPods.TotalCPUTime()}}
+	node := usage.Sample{At: now, Usage: cgroup.Usage{CPU: u.podSampler.TotalCPUTime()}}
 	for _, pod := range pods {
-		use, ok := u.ofPods.LastSample(u.runtime.cgroup(identify(pod)))
+		sample, ok := u.podSampler.LastSample(u.runtime.podCgroup(identityOfPod(pod)))
 		if !ok {
 			continue
 		}
 
-		summary.Pods = append(summary.Pods, u.podStats(pod, use))
-		node.NanoCores += use.NanoCores
-		node.Memory += use.Memory
-		node.WorkingSet += use.WorkingSet
-		node.RSS += use.RSS
-		node.PageFaults += use.PageFaults
-		node.MajorPageFaults += use.MajorPageFaults
-		if use.At.Before(node.At) {
-			node.At = use.At
+		summary.Pods = append(summary.Pods, u.podStats(pod, sample))
+		node.NanoCores += sample.NanoCores
+		node.Memory += sample.Memory
+		node.WorkingSet += sample.WorkingSet
+		node.RSS += sample.RSS
+		node.PageFaults += sample.PageFaults
+		node.MajorPageFaults += sample.MajorPageFaults
+		if sample.At.Before(node.At) {
+			node.At = sample.At
 		}
 	}
 
 	disk := diskStats(u.stateDir)
 	summary.Node = stats.NodeStats{
 		NodeName:  u.node,
-		StartTime: metav1.NewTime(u.begun),
+		StartTime: metav1.NewTime(u.startedAt),
 		CPU:       cpuStats(node),
-		Memory:    memoryStats(node, u.memory),
+		Memory:    memoryStats(node, u.nodeMemory),
 		Fs:        disk,
 		Runtime:   &stats.RuntimeStats{ImageFs: disk, ContainerFs: disk},
 	}
 	return summary
 }
 
-func (u *usageStats) podStats(pod *v1.Pod, use usage.Sample) stats.PodStats {
+func (u *usageStats) podStats(pod *v1.Pod, podSample usage.Sample) stats.PodStats {
 	p := stats.PodStats{
 		PodRef:     stats.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
 		StartTime:  *pod.Status.StartTime,
 		Containers: []stats.ContainerStats{},
-		CPU:        cpuStats(use),
-		Memory:     memoryStats(use, 0),
+		CPU:        cpuStats(podSample),
+		Memory:     memoryStats(podSample, 0),
 	}
 
 	for _, c := range server.RunningContainers(pod) {
-		sample, ok := u.ofContainers.LastSample(u.containerCgroup(pod, c))
+		sample, ok := u.containerSampler.LastSample(u.containerCgroup(pod, c))
 		if !ok {
 			continue
 		}
@@ -162,8 +162,8 @@ func memoryStats(s usage.Sample, limit int64) *stats.MemoryStats {
 		MajorPageFaults: &s.MajorPageFaults,
 	}
 	if limit > 0 {
-		left := uint64(limit) - min(uint64(limit), s.WorkingSet)
-		m.AvailableBytes = &left
+		available := uint64(limit) - min(uint64(limit), s.WorkingSet)
+		m.AvailableBytes = &available
 	}
 	return m
 }
@@ -191,5 +191,7 @@ func diskStats(dir string) *stats.FsStats {
 	}
 }
 
-// runtimeID returns the ID of a container without the name of the runtime.
-func runtimeID(id string) string { return kubecontainer.ParseContainerID(klog.Background(), id).ID }
+// trimRuntimePrefix returns the ID of a container without the name of the runtime.
+func trimRuntimePrefix(id string) string {
+	return kubecontainer.ParseContainerID(klog.Background(), id).ID
+}

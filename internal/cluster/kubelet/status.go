@@ -23,26 +23,26 @@ const (
 	reasonPodInitializing   = "PodInitializing"
 )
 
-// report holds everything that a pod's status is computed from.
-type report struct {
-	pod     *v1.Pod
-	old     v1.PodStatus // the last computed status, or the API's if there is none
-	runtime *kubecontainer.PodStatus
-	waiting map[string]waiting // by container name
-	probes  states
-	hostIPs []netip.Addr
-	stopped bool     // no container runs or will run
-	verdict *verdict // why the node has ended the pod; nil if it has not
-	leaving bool     // the node is being stopped
+// statusReport holds everything that a pod's status is computed from.
+type statusReport struct {
+	pod          *v1.Pod
+	old          v1.PodStatus // the last computed status, or the API's if there is none
+	observed     *kubecontainer.PodStatus
+	waiting      map[string]waitingState // by container name
+	probes       probeStateFunc
+	hostIPs      []netip.Addr
+	stopped      bool          // no container runs or will run
+	failure      *failureCause // why the node has ended the pod; nil if it has not
+	shuttingDown bool          // the node is being stopped
 
-	resizing  resizing
+	resize    resizeState
 	actuated  *v1.ResourceRequirements // resources of the pod's cgroup; nil if unknown
 	allocated *v1.ResourceRequirements // resources that it should have; set by status
 }
 
-// status computes the status of a pod for the API (generateAPIPodStatus of pkg/kubelet). It is a pure function, except
+// computeStatus computes the status of a pod for the API (generateAPIPodStatus of pkg/kubelet). It is a pure function, except
 // for the transition times of conditions.
-func (r report) status() v1.PodStatus {
+func (r statusReport) computeStatus() v1.PodStatus {
 	r.allocated = podResources(r.pod)
 	s := v1.PodStatus{
 		QOSClass:              qos.GetPodQOS(r.pod),
@@ -57,69 +57,69 @@ func (r report) status() v1.PodStatus {
 		s.StartTime = &now
 	}
 
-	s.InitContainerStatuses = r.containers(r.pod.Spec.InitContainers, r.old.InitContainerStatuses, true)
-	s.ContainerStatuses = r.containers(r.pod.Spec.Containers, r.old.ContainerStatuses, false)
+	s.InitContainerStatuses = r.containerStatuses(r.pod.Spec.InitContainers, r.old.InitContainerStatuses, true)
+	s.ContainerStatuses = r.containerStatuses(r.pod.Spec.Containers, r.old.ContainerStatuses, false)
 	var ephemeral []v1.Container
 	for _, e := range r.pod.Spec.EphemeralContainers {
 		ephemeral = append(ephemeral, v1.Container(e.EphemeralContainerCommon))
 	}
 
-	s.EphemeralContainerStatuses = r.containers(ephemeral, r.old.EphemeralContainerStatuses, false)
-	r.readiness(&s)
-	all := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
-	s.Phase = phase(r.pod, all, r.stopped, kubecontainer.HasAnyActiveRegularContainerStarted(&r.pod.Spec, r.runtime))
-	if terminal(r.old.Phase) {
+	s.EphemeralContainerStatuses = r.containerStatuses(ephemeral, r.old.EphemeralContainerStatuses, false)
+	r.setReadiness(&s)
+	statuses := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
+	s.Phase = podPhase(r.pod, statuses, r.stopped, kubecontainer.HasAnyActiveRegularContainerStarted(&r.pod.Spec, r.observed))
+	if isTerminal(r.old.Phase) {
 		s.Phase = r.old.Phase // never left
 	}
 
-	if r.verdict != nil {
+	if r.failure != nil {
 		s.Phase = v1.PodFailed
-		s.Reason = r.verdict.reason
-		s.Message = r.verdict.message
+		s.Reason = r.failure.reason
+		s.Message = r.failure.message
 	} else if s.Phase == r.old.Phase {
 		s.Reason, s.Message = r.old.Reason, r.old.Message
 	}
 
 	s.AllocatedResources, s.Resources = r.allocated.Requests, r.podResources()
-	r.conditions(&s)
-	r.addresses(&s)
+	r.setConditions(&s)
+	r.setAddresses(&s)
 	return s
 }
 
-func terminal(phase v1.PodPhase) bool { return phase == v1.PodFailed || phase == v1.PodSucceeded }
+func isTerminal(phase v1.PodPhase) bool { return phase == v1.PodFailed || phase == v1.PodSucceeded }
 
-// conditions sets the conditions of the kubelet and keeps those of others.
-func (r report) conditions(s *v1.PodStatus) {
+// setConditions sets the conditions of the kubelet and keeps those of others.
+func (r statusReport) setConditions(s *v1.PodStatus) {
 	for _, c := range r.pod.Status.Conditions {
-		if !ownCondition(c) {
+		if !isKubeletCondition(c) {
 			s.Conditions = append(s.Conditions, c)
 		}
 	}
 
-	if r.verdict != nil && r.verdict.disruption != nil {
-		s.Conditions = append(s.Conditions, *r.verdict.disruption)
-	} else if c := disruption(&r.old); c != nil {
+	if r.failure != nil && r.failure.disruption != nil {
+		s.Conditions = append(s.Conditions, *r.failure.disruption)
+	} else if c := disruptionCondition(&r.old); c != nil {
 		s.Conditions = append(s.Conditions, *c)
 	}
 
-	all := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
-	own := []v1.PodCondition{
-		podstatus.GeneratePodReadyToStartContainersCondition(r.pod, &r.old, r.runtime),
-		podstatus.GeneratePodInitializedCondition(r.pod, &r.old, all, s.Phase),
-		podstatus.GeneratePodReadyCondition(r.pod, &r.old, s.Conditions, all, s.Phase),
-		podstatus.GenerateContainersReadyCondition(r.pod, &r.old, all, s.Phase),
+	statuses := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
+	kubeletConditions := []v1.PodCondition{
+		podstatus.GeneratePodReadyToStartContainersCondition(r.pod, &r.old, r.observed),
+		podstatus.GeneratePodInitializedCondition(r.pod, &r.old, statuses, s.Phase),
+		podstatus.GeneratePodReadyCondition(r.pod, &r.old, s.Conditions, statuses, s.Phase),
+		podstatus.GenerateContainersReadyCondition(r.pod, &r.old, statuses, s.Phase),
 		{
 			Type:               v1.PodScheduled,
 			Status:             v1.ConditionTrue,
 			ObservedGeneration: podutil.CalculatePodConditionObservedGeneration(&r.old, r.pod.Generation, v1.PodScheduled),
 		},
 	}
-	if !terminal(s.Phase) {
-		own = append(own, r.resizeConditions()...)
+	if !isTerminal(s.Phase) {
+		kubeletConditions = append(kubeletConditions, r.resizeConditions()...)
 	}
 
-	for _, c := range own {
-		if r.leaving && c.Type == v1.PodReady {
+	for _, c := range kubeletConditions {
+		if r.shuttingDown && c.Type == v1.PodReady {
 			c.Status = v1.ConditionFalse
 			c.Reason = "NodeShutdown"
 			c.Message = "The node is being stopped"
@@ -134,23 +134,23 @@ func (r report) conditions(s *v1.PodStatus) {
 	}
 }
 
-// ownCondition reports whether a condition was written by a kubelet. Others write DisruptionTarget too, with other
+// isKubeletCondition reports whether a condition was written by a kubelet. Others write DisruptionTarget too, with other
 // reasons.
-func ownCondition(c v1.PodCondition) bool {
+func isKubeletCondition(c v1.PodCondition) bool {
 	return kubetypes.PodConditionByKubelet(c.Type) || (c.Type == v1.DisruptionTarget &&
 		c.Reason == v1.PodReasonTerminationByKubelet)
 }
 
-// disruption returns the condition of a pod that was evicted because the disk was full, or nil.
-func disruption(s *v1.PodStatus) *v1.PodCondition {
-	if _, c := podutil.GetPodCondition(s, v1.DisruptionTarget); c != nil && ownCondition(*c) {
+// disruptionCondition returns the condition of a pod that was evicted because the disk was full, or nil.
+func disruptionCondition(s *v1.PodStatus) *v1.PodCondition {
+	if _, c := podutil.GetPodCondition(s, v1.DisruptionTarget); c != nil && isKubeletCondition(*c) {
 		return c
 	}
 	return nil
 }
 
-// addresses sets the addresses of the pod and of its node. A pod that has ended keeps its last address.
-func (r report) addresses(s *v1.PodStatus) {
+// setAddresses sets the addresses of the pod and of its node. A pod that has ended keeps its last address.
+func (r statusReport) setAddresses(s *v1.PodStatus) {
 	for _, ip := range r.hostIPs {
 		s.HostIPs = append(s.HostIPs, v1.HostIP{IP: ip.String()})
 	}
@@ -165,7 +165,7 @@ func (r report) addresses(s *v1.PodStatus) {
 	}
 }
 
-func (r report) podIPs() []string {
+func (r statusReport) podIPs() []string {
 	switch {
 	case r.pod.Spec.HostNetwork:
 		var ips []string
@@ -173,8 +173,8 @@ func (r report) podIPs() []string {
 			ips = append(ips, ip.String())
 		}
 		return ips
-	case len(r.runtime.IPs) > 0 || (!r.stopped && r.pod.DeletionTimestamp == nil && !terminal(r.old.Phase)):
-		return r.runtime.IPs
+	case len(r.observed.IPs) > 0 || (!r.stopped && r.pod.DeletionTimestamp == nil && !isTerminal(r.old.Phase)):
+		return r.observed.IPs
 	}
 
 	var ips []string
@@ -184,14 +184,14 @@ func (r report) podIPs() []string {
 	return ips
 }
 
-// readiness sets started and ready from the results of the probes (UpdatePodStatus of pkg/kubelet/prober).
-func (r report) readiness(s *v1.PodStatus) {
+// setReadiness sets started and ready from the results of the probes (UpdatePodStatus of pkg/kubelet/prober).
+func (r statusReport) setReadiness(s *v1.PodStatus) {
 	update := func(c *v1.ContainerStatus, sidecar, init bool) {
 		running := c.State.Running != nil
 		started, ready := false, false
 		if running {
 			// A container that is not watched yet is the zero State.
-			state, _ := r.probes(runtimeID(c.ContainerID))
+			state, _ := r.probes(trimRuntimePrefix(c.ContainerID))
 			started, ready = state.Started, state.Ready
 		}
 		c.Started = &started
@@ -212,11 +212,11 @@ func (r report) readiness(s *v1.PodStatus) {
 	}
 }
 
-// containers returns the statuses of the containers of one kind, in the order in which the API shows them.
-func (r report) containers(specs []v1.Container, old []v1.ContainerStatus, init bool) []v1.ContainerStatus {
+// containerStatuses returns the statuses of the containers of one kind, in the order in which the API shows them.
+func (r statusReport) containerStatuses(specs []v1.Container, old []v1.ContainerStatus, init bool) []v1.ContainerStatus {
 	byName := make(map[string]*v1.ContainerStatus, len(specs))
 	for i := range specs {
-		status := r.container(&specs[i], find(old, specs[i].Name), init)
+		status := r.containerStatus(&specs[i], findContainerStatus(old, specs[i].Name), init)
 		byName[specs[i].Name] = &status
 	}
 
@@ -233,7 +233,7 @@ func (r report) containers(specs []v1.Container, old []v1.ContainerStatus, init 
 	return statuses
 }
 
-func find(statuses []v1.ContainerStatus, name string) *v1.ContainerStatus {
+func findContainerStatus(statuses []v1.ContainerStatus, name string) *v1.ContainerStatus {
 	for i := range statuses {
 		if statuses[i].Name == name {
 			return &statuses[i]
@@ -242,45 +242,45 @@ func find(statuses []v1.ContainerStatus, name string) *v1.ContainerStatus {
 	return nil
 }
 
-// container returns the status of a container: that of its newest instance, or of waiting for the first one.
-func (r report) container(spec *v1.Container, old *v1.ContainerStatus, init bool) v1.ContainerStatus {
+// containerStatus returns the status of a container: that of its newest instance, or of waiting for the first one.
+func (r statusReport) containerStatus(spec *v1.Container, old *v1.ContainerStatus, init bool) v1.ContainerStatus {
 	var instances []*kubecontainer.Status
-	for _, s := range r.runtime.ContainerStatuses { // the newest first
+	for _, s := range r.observed.ContainerStatuses { // the newest first
 		if s.Name == spec.Name {
 			instances = append(instances, s)
 		}
 	}
 
 	if len(instances) == 0 {
-		return r.absent(spec, old, init)
+		return r.missingContainerStatus(spec, old, init)
 	}
 
-	status := instance(instances[0])
+	status := instanceStatus(instances[0])
 	if old != nil && old.RestartCount > status.RestartCount {
 		status.RestartCount = old.RestartCount
 	}
 
 	switch {
 	case len(instances) > 1:
-		status.LastTerminationState = instance(instances[1]).State
+		status.LastTerminationState = instanceStatus(instances[1]).State
 	case old != nil && old.ContainerID != status.ContainerID && old.State.Terminated != nil:
 		status.LastTerminationState = old.State
 	case old != nil:
 		status.LastTerminationState = old.LastTerminationState
 	}
 
-	status.AllocatedResources, status.Resources = spec.Resources.Requests, actual(spec, instances[0])
-	status.User = user(instances[0].User)
-	status.VolumeMounts = volumeMounts(spec)
-	return r.orWaiting(spec, status, init)
+	status.AllocatedResources, status.Resources = spec.Resources.Requests, actualResources(spec, instances[0])
+	status.User = convertContainerUser(instances[0].User)
+	status.VolumeMounts = volumeMountStatuses(spec)
+	return r.withWaitingReason(spec, status, init)
 }
 
-// absent returns the status of a container that the runtime does not have: not yet, or no longer.
-func (r report) absent(spec *v1.Container, old *v1.ContainerStatus, init bool) v1.ContainerStatus {
+// missingContainerStatus returns the status of a container that the runtime does not have: not yet, or no longer.
+func (r statusReport) missingContainerStatus(spec *v1.Container, old *v1.ContainerStatus, init bool) v1.ContainerStatus {
 	status := v1.ContainerStatus{
 		Name:         spec.Name,
 		Image:        spec.Image,
-		VolumeMounts: volumeMounts(spec),
+		VolumeMounts: volumeMountStatuses(spec),
 		State:        v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reasonContainerCreating}},
 	}
 	if len(r.pod.Spec.InitContainers) > 0 {
@@ -297,7 +297,7 @@ func (r report) absent(spec *v1.Container, old *v1.ContainerStatus, init bool) v
 
 		if old.State.Running != nil && status.LastTerminationState.Terminated == nil {
 			// It did run, so the pod must not fall back to Pending.
-			status.LastTerminationState.Terminated = unknownEnd(
+			status.LastTerminationState.Terminated = unknownTermination(
 				"The container could not be located when the pod was deleted.  The container used to be Running")
 			if r.pod.DeletionTimestamp == nil {
 				status.RestartCount++
@@ -306,22 +306,22 @@ func (r report) absent(spec *v1.Container, old *v1.ContainerStatus, init bool) v
 	}
 
 	switch {
-	case init && !podutil.IsRestartableInitContainer(spec) && status.State.Waiting != nil && anyCreated(r.pod, r.runtime):
+	case init && !podutil.IsRestartableInitContainer(spec) && status.State.Waiting != nil && anyRegularContainerExists(r.pod, r.observed):
 		status.State = v1.ContainerState{Terminated: &v1.ContainerStateTerminated{
 			Reason:  "Completed",
 			Message: "Unable to get init container status from container runtime and pod has been initialized, treat it as exited normally",
 		}}
 		return status
-	case r.stopped && status.State.Terminated == nil && !r.blocked(spec.Name):
-		status.State = v1.ContainerState{Terminated: unknownEnd(
+	case r.stopped && status.State.Terminated == nil && !r.isBlockedByInit(spec.Name):
+		status.State = v1.ContainerState{Terminated: unknownTermination(
 			"The container could not be located when the pod was terminated")}
 		return status
 	}
-	return r.orWaiting(spec, status, init)
+	return r.withWaitingReason(spec, status, init)
 }
 
-// blocked reports whether it was never the turn of a container, because an init container before it is not done.
-func (r report) blocked(name string) bool {
+// isBlockedByInit reports whether it was never the turn of a container, because an init container before it is not done.
+func (r statusReport) isBlockedByInit(name string) bool {
 	if _, c := podutil.GetPodCondition(&r.old, v1.PodInitialized); c != nil && c.Status == v1.ConditionTrue {
 		return false
 	}
@@ -331,16 +331,16 @@ func (r report) blocked(name string) bool {
 		if c.Name == name {
 			return false
 		}
-		s := r.runtime.FindContainerStatusByName(c.Name)
-		if !succeeded(s) && (s == nil || !podutil.IsRestartableInitContainer(c)) {
+		s := r.observed.FindContainerStatusByName(c.Name)
+		if !hasSucceeded(s) && (s == nil || !podutil.IsRestartableInitContainer(c)) {
 			return true
 		}
 	}
 	return false
 }
 
-// unknownEnd is the termination state of a container whose end was not seen. Exit code 137 marks it as failed.
-func unknownEnd(message string) *v1.ContainerStateTerminated {
+// unknownTermination is the termination state of a container whose end was not seen. Exit code 137 marks it as failed.
+func unknownTermination(message string) *v1.ContainerStateTerminated {
 	return &v1.ContainerStateTerminated{
 		Reason:   kubecontainer.ContainerReasonStatusUnknown,
 		Message:  message,
@@ -348,11 +348,11 @@ func unknownEnd(message string) *v1.ContainerStateTerminated {
 	}
 }
 
-// orWaiting adds the waiting reason to the status of a container that should run and cannot be started yet.
-func (r report) orWaiting(spec *v1.Container, status v1.ContainerStatus, init bool) v1.ContainerStatus {
+// withWaitingReason adds the waiting reason to the status of a container that should run and cannot be started yet.
+func (r statusReport) withWaitingReason(spec *v1.Container, status v1.ContainerStatus, init bool) v1.ContainerStatus {
 	why, ok := r.waiting[spec.Name]
-	if !ok || (init && succeeded(r.runtime.FindContainerStatusByName(spec.Name))) ||
-		!kubecontainer.ShouldContainerBeRestarted(klog.Logger{}, spec, r.pod, r.runtime) {
+	if !ok || (init && hasSucceeded(r.observed.FindContainerStatusByName(spec.Name))) ||
+		!kubecontainer.ShouldContainerBeRestarted(klog.Logger{}, spec, r.pod, r.observed) {
 		return status
 	}
 	if status.State.Terminated != nil {
@@ -362,8 +362,8 @@ func (r report) orWaiting(spec *v1.Container, status v1.ContainerStatus, init bo
 	return status
 }
 
-// instance returns the status of one instance of a container.
-func instance(s *kubecontainer.Status) v1.ContainerStatus {
+// instanceStatus returns the status of one instance of a container.
+func instanceStatus(s *kubecontainer.Status) v1.ContainerStatus {
 	status := v1.ContainerStatus{
 		Name:         s.Name,
 		RestartCount: int32(s.RestartCount),
@@ -390,8 +390,8 @@ func instance(s *kubecontainer.Status) v1.ContainerStatus {
 	return status
 }
 
-// user returns the user that a container runs as. containerd reports it since 2.0.
-func user(u *kubecontainer.ContainerUser) *v1.ContainerUser {
+// convertContainerUser returns the user that a container runs as. containerd reports it since 2.0.
+func convertContainerUser(u *kubecontainer.ContainerUser) *v1.ContainerUser {
 	if u == nil || u.Linux == nil {
 		return nil
 	}
@@ -402,7 +402,7 @@ func user(u *kubecontainer.ContainerUser) *v1.ContainerUser {
 	}}
 }
 
-func volumeMounts(spec *v1.Container) []v1.VolumeMountStatus {
+func volumeMountStatuses(spec *v1.Container) []v1.VolumeMountStatus {
 	var list []v1.VolumeMountStatus
 	for _, m := range spec.VolumeMounts {
 		s := v1.VolumeMountStatus{Name: m.Name, MountPath: m.MountPath, ReadOnly: m.ReadOnly}

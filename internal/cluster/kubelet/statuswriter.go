@@ -29,67 +29,67 @@ type statusWriter struct {
 	log    *slog.Logger
 
 	mu      sync.Mutex
-	pods    map[types.UID]*written
+	pods    map[types.UID]*statusEntry
 	changed wake.Signal
 }
 
-// written is the status of a pod that is being written. It contains only the conditions that kubelets write.
-type written struct {
-	id      identity
-	object  types.UID // UID of the pod in the API; empty if the API has no such pod
-	wanted  v1.PodStatus
-	api     v1.PodStatus    // the API's, as of version
-	version uint64          // newest resource version seen in a watch or an answer
-	queued  bool            // wanted may have to be written
-	waiters []chan struct{} // closed when wanted is written or the pod is gone
+// statusEntry is the status of a pod that is being written. It contains only the conditions that kubelets write.
+type statusEntry struct {
+	id        podIdentity
+	objectUID types.UID // UID of the pod in the API; empty if the API has no such pod
+	wanted    v1.PodStatus
+	inAPI     v1.PodStatus    // the API's, as of version
+	version   uint64          // newest resource version seen in a watch or an answer
+	queued    bool            // wanted may have to be written
+	waiters   []chan struct{} // closed when wanted is written or the pod is gone
 }
 
 func newStatusWriter(client kubernetes.Interface, log *slog.Logger) *statusWriter {
-	return &statusWriter{client: client, log: log, pods: make(map[types.UID]*written), changed: wake.New()}
+	return &statusWriter{client: client, log: log, pods: make(map[types.UID]*statusEntry), changed: wake.New()}
 }
 
-// set replaces the status to write for a pod. object is the UID of the pod in the API; while it is empty, the status is
+// setStatus replaces the status to write for a pod. object is the UID of the pod in the API; while it is empty, the status is
 // kept and not written. Conditions that others write stay as they are.
-func (w *statusWriter) set(pod *v1.Pod, object types.UID, s v1.PodStatus) {
+func (w *statusWriter) setStatus(pod *v1.Pod, objectUID types.UID, s v1.PodStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	p := w.pods[pod.UID]
-	if p == nil {
-		p = &written{id: identify(pod)}
-		w.pods[pod.UID] = p
+	entry := w.pods[pod.UID]
+	if entry == nil {
+		entry = &statusEntry{id: identityOfPod(pod)}
+		w.pods[pod.UID] = entry
 	}
-	if p.object != object { // the first time, or a static pod has a new mirror pod
-		p.object, p.api, p.version = object, ownStatus(pod.Status), versionOf(pod)
+	if entry.objectUID != objectUID { // the first time, or a static pod has a new mirror pod
+		entry.objectUID, entry.inAPI, entry.version = objectUID, withoutForeignConditions(pod.Status), resourceVersion(pod)
 	}
 
-	p.observe(pod)
-	p.wanted = ownStatus(s)
-	if p.queued || p.object == "" || apiequality.Semantic.DeepEqual(p.api, p.wanted) {
+	entry.observePod(pod)
+	entry.wanted = withoutForeignConditions(s)
+	if entry.queued || entry.objectUID == "" || apiequality.Semantic.DeepEqual(entry.inAPI, entry.wanted) {
 		return
 	}
 
-	p.queued = true
+	entry.queued = true
 	w.changed.Notify()
 }
 
-// observe takes up a version of the pod, unless a newer one is known: the watch and the answer to a write can arrive in
+// observePod takes up a version of the pod, unless a newer one is known: the watch and the answer to a write can arrive in
 // any order.
-func (p *written) observe(pod *v1.Pod) {
-	if v := versionOf(pod); v > p.version {
-		p.api = ownStatus(pod.Status)
-		p.version = v
+func (e *statusEntry) observePod(pod *v1.Pod) {
+	if v := resourceVersion(pod); v > e.version {
+		e.inAPI = withoutForeignConditions(pod.Status)
+		e.version = v
 	}
 }
 
-// ownStatus returns a status without the conditions that others write.
-func ownStatus(s v1.PodStatus) v1.PodStatus {
-	s.Conditions = slices.DeleteFunc(slices.Clone(s.Conditions), func(c v1.PodCondition) bool { return !ownCondition(c) })
+// withoutForeignConditions returns a status without the conditions that others write.
+func withoutForeignConditions(s v1.PodStatus) v1.PodStatus {
+	s.Conditions = slices.DeleteFunc(slices.Clone(s.Conditions), func(c v1.PodCondition) bool { return !isKubeletCondition(c) })
 	return s
 }
 
-// versionOf returns the pod's resource version, which increases with every write, or 0 if there is none.
-func versionOf(pod *v1.Pod) uint64 {
+// resourceVersion returns the pod's resource version, which increases with every write, or 0 if there is none.
+func resourceVersion(pod *v1.Pod) uint64 {
 	v, err := strconv.ParseUint(pod.ResourceVersion, 10, 64)
 	if err != nil {
 		return 0
@@ -97,17 +97,17 @@ func versionOf(pod *v1.Pod) uint64 {
 	return v
 }
 
-// flush waits until the last status set for a pod is written, or the pod no longer exists.
-func (w *statusWriter) flush(ctx context.Context, uid types.UID) error {
+// waitWritten waits until the last status set for a pod is written, or the pod no longer exists.
+func (w *statusWriter) waitWritten(ctx context.Context, uid types.UID) error {
 	w.mu.Lock()
-	p := w.pods[uid]
-	if p == nil || !p.queued {
+	entry := w.pods[uid]
+	if entry == nil || !entry.queued {
 		w.mu.Unlock()
 		return nil
 	}
 
 	done := make(chan struct{})
-	p.waiters = append(p.waiters, done)
+	entry.waiters = append(entry.waiters, done)
 	w.mu.Unlock()
 	select {
 	case <-done:
@@ -117,30 +117,30 @@ func (w *statusWriter) flush(ctx context.Context, uid types.UID) error {
 	}
 }
 
-// forget drops a pod that is gone.
-func (w *statusWriter) forget(uid types.UID) {
+// forgetPod drops a pod that is gone.
+func (w *statusWriter) forgetPod(uid types.UID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p := w.pods[uid]; p != nil {
-		p.release()
+		p.markWritten()
 		delete(w.pods, uid)
 	}
 }
 
-// release marks the status as written and wakes those who wait for it.
-func (p *written) release() {
-	p.queued = false
-	for _, waiter := range p.waiters {
+// markWritten marks the status as written and wakes those who wait for it.
+func (e *statusEntry) markWritten() {
+	e.queued = false
+	for _, waiter := range e.waiters {
 		close(waiter)
 	}
-	p.waiters = nil
+	e.waiters = nil
 }
 
 // run writes until ctx ends.
 func (w *statusWriter) run(ctx context.Context) {
 	for {
-		p := w.next()
-		if p == nil {
+		entry := w.nextQueued()
+		if entry == nil {
 			select {
 			case <-ctx.Done():
 				return
@@ -149,7 +149,7 @@ func (w *statusWriter) run(ctx context.Context) {
 			continue
 		}
 
-		if err := w.write(ctx, p); err != nil {
+		if err := w.writeStatus(ctx, entry); err != nil {
 			if ctx.Err() != nil {
 				return
 			}
@@ -163,8 +163,8 @@ func (w *statusWriter) run(ctx context.Context) {
 	}
 }
 
-// next returns any pod with something to write, or nil.
-func (w *statusWriter) next() *written {
+// nextQueued returns any pod with something to write, or nil.
+func (w *statusWriter) nextQueued() *statusEntry {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, p := range w.pods {
@@ -175,42 +175,42 @@ func (w *statusWriter) next() *written {
 	return nil
 }
 
-// write patches a pod if the status in the API differs from the wanted one. After a patch, the pod stays queued, to
+// writeStatus patches a pod if the status in the API differs from the wanted one. After a patch, the pod stays queued, to
 // compare again: the node controller, for example, may have written the same conditions meanwhile.
-func (w *statusWriter) write(ctx context.Context, p *written) error {
+func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) error {
 	w.mu.Lock()
-	id := p.id
-	sent := p.wanted
-	version := p.version
-	patch, err := statusPatch(p.object, p.api, sent)
+	id := entry.id
+	sent := entry.wanted
+	version := entry.version
+	patch, err := statusPatch(entry.objectUID, entry.inAPI, sent)
 	if err != nil || patch == nil {
-		p.release()
+		entry.markWritten()
 		w.mu.Unlock()
 		return err
 	}
 
 	w.mu.Unlock()
 
-	answer, err := w.client.CoreV1().Pods(id.namespace).Patch(ctx, id.name, types.StrategicMergePatchType, patch,
+	patched, err := w.client.CoreV1().Pods(id.namespace).Patch(ctx, id.name, types.StrategicMergePatchType, patch,
 		metav1.PatchOptions{}, "status")
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	switch {
 	case apierrors.IsNotFound(err) || apierrors.IsConflict(err): // the pod was deleted, or another pod has its name
-		p.release()
+		entry.markWritten()
 		return nil
 	case apierrors.IsInvalid(err): // trying again would not help, and would delay other pods
 		w.log.Error("the API rejected a pod's status", "pod", id, "error", err)
-		p.release()
+		entry.markWritten()
 		return nil
 	case err != nil:
 		return fmt.Errorf("patch the status of pod %s: %w", id, err)
 	}
 
-	p.observe(answer)
-	if p.version == version {
-		p.api = sent // the patch changed nothing, so both statuses mean the same
+	entry.observePod(patched)
+	if entry.version == version {
+		entry.inAPI = sent // the patch changed nothing, so both statuses mean the same
 	}
 	return nil
 }

@@ -65,14 +65,14 @@ func TestOnlyTheNewestStatusIsWrittenAndAnEqualOneIsNot(t *testing.T) {
 	pod := specified("a", v1.RestartPolicyAlways)
 	writing(t, pod, always(nil), func(w *statusWriter, client *fake.Clientset, patches func() int) {
 		for _, phase := range []v1.PodPhase{v1.PodPending, v1.PodRunning, v1.PodSucceeded} {
-			w.set(pod, pod.UID, v1.PodStatus{Phase: phase})
+			w.setStatus(pod, pod.UID, v1.PodStatus{Phase: phase})
 		}
 		synctest.Wait()
 		if got := phaseOf(t, client); got != v1.PodSucceeded {
 			t.Errorf("phase %s", got)
 		}
 		before := patches()
-		w.set(pod, pod.UID, v1.PodStatus{Phase: v1.PodSucceeded})
+		w.setStatus(pod, pod.UID, v1.PodStatus{Phase: v1.PodSucceeded})
 		synctest.Wait()
 		if before > 2 || patches() != before {
 			t.Errorf("%d patches, then %d", before, patches())
@@ -89,13 +89,13 @@ func TestAnOutageOfTheAPIIsWaitedFor(t *testing.T) {
 		return nil
 	}
 	writing(t, pod, outage, func(w *statusWriter, client *fake.Clientset, _ func() int) {
-		w.set(pod, pod.UID, v1.PodStatus{Phase: v1.PodRunning})
+		w.setStatus(pod, pod.UID, v1.PodStatus{Phase: v1.PodRunning})
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		if err := w.flush(ctx, pod.UID); !errors.Is(err, context.DeadlineExceeded) {
+		if err := w.waitWritten(ctx, pod.UID); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("flush in an outage: %v", err)
 		}
-		if err := w.flush(context.Background(), pod.UID); err != nil {
+		if err := w.waitWritten(context.Background(), pod.UID); err != nil {
 			t.Error(err)
 		}
 		if got := phaseOf(t, client); got != v1.PodRunning {
@@ -113,8 +113,8 @@ func TestTheStatusOfAPodThatIsGoneIsDropped(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			pod := specified("a", v1.RestartPolicyAlways)
 			writing(t, pod, always(err), func(w *statusWriter, _ *fake.Clientset, patches func() int) {
-				w.set(pod, pod.UID, v1.PodStatus{Phase: v1.PodRunning})
-				if err := w.flush(context.Background(), pod.UID); err != nil {
+				w.setStatus(pod, pod.UID, v1.PodStatus{Phase: v1.PodRunning})
+				if err := w.waitWritten(context.Background(), pod.UID); err != nil {
 					t.Error(err)
 				}
 				time.Sleep(time.Minute)
@@ -133,7 +133,7 @@ func TestConditionsOfOthersStay(t *testing.T) {
 		s := v1.PodStatus{Phase: v1.PodRunning,
 			Conditions: []v1.PodCondition{{Type: "gate", Status: v1.ConditionTrue},
 				{Type: v1.PodReady, Status: v1.ConditionTrue}}}
-		w.set(pod, pod.UID, s)
+		w.setStatus(pod, pod.UID, s)
 		synctest.Wait()
 		got, err := client.CoreV1().Pods("ns").Get(context.Background(), "p", metav1.GetOptions{})
 		if err != nil || len(got.Status.Conditions) != 2 {
@@ -147,7 +147,7 @@ func TestWhatOthersSetOfOursIsSetBack(t *testing.T) {
 	pod.ResourceVersion = "7"
 	writing(t, pod, always(nil), func(w *statusWriter, client *fake.Clientset, _ func() int) {
 		ready := v1.PodStatus{Conditions: []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}}}
-		w.set(pod, pod.UID, ready)
+		w.setStatus(pod, pod.UID, ready)
 		synctest.Wait()
 		marked, err := client.CoreV1().Pods("ns").Get(context.Background(), "p", metav1.GetOptions{})
 		if err != nil || len(marked.Status.Conditions) != 1 {
@@ -159,7 +159,7 @@ func TestWhatOthersSetOfOursIsSetBack(t *testing.T) {
 			metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		w.set(marked, marked.UID, ready)
+		w.setStatus(marked, marked.UID, ready)
 		synctest.Wait()
 		if got, err := client.CoreV1().Pods("ns").Get(context.Background(), "p", metav1.GetOptions{}); err != nil ||
 			got.Status.Conditions[0].Status != v1.ConditionTrue {
@@ -180,7 +180,7 @@ func (c *contestedPod) change(change func(*v1.Pod)) *v1.Pod {
 	defer c.mu.Unlock()
 	next := c.pod.DeepCopy()
 	if change(next); !apiequality.Semantic.DeepEqual(next, c.pod) {
-		next.ResourceVersion = fmt.Sprint(versionOf(c.pod) + 1)
+		next.ResourceVersion = fmt.Sprint(resourceVersion(c.pod) + 1)
 		c.pod = next
 		c.versions <- next
 	}
@@ -232,7 +232,7 @@ func TestTheNodeControllerDoesNotHaveTheLastWord(t *testing.T) {
 						status := *shown.Status.DeepCopy()
 						status.Phase = v1.PodRunning
 						status.Conditions[0].Status = v1.ConditionTrue
-						w.set(shown, shown.UID, status)
+						w.setStatus(shown, shown.UID, status)
 					}
 				}
 			})
@@ -263,11 +263,11 @@ func TestAStatusThatTheAPIRefusesDoesNotHoldUpOthers(t *testing.T) {
 	}
 	writing(t, pod, invalid, func(w *statusWriter, client *fake.Clientset, patches func() int) {
 		began := time.Now()
-		w.set(bad, bad.UID, v1.PodStatus{Phase: v1.PodRunning})
+		w.setStatus(bad, bad.UID, v1.PodStatus{Phase: v1.PodRunning})
 		synctest.Wait() // so that this is the first patch
-		w.set(pod, pod.UID, v1.PodStatus{Phase: v1.PodRunning})
+		w.setStatus(pod, pod.UID, v1.PodStatus{Phase: v1.PodRunning})
 		for _, p := range []*v1.Pod{bad, pod} {
-			if err := w.flush(context.Background(), p.UID); err != nil {
+			if err := w.waitWritten(context.Background(), p.UID); err != nil {
 				t.Error(err)
 			}
 		}
@@ -282,7 +282,7 @@ func TestTimesThatOnlyDifferInFractionsOfASecondAreNotWritten(t *testing.T) {
 	at := metav1.NewTime(time.Date(2026, 1, 1, 0, 0, 0, 5, time.UTC))
 	writing(t, pod, always(nil), func(w *statusWriter, _ *fake.Clientset, patches func() int) {
 		for range 3 {
-			w.set(pod, pod.UID, v1.PodStatus{StartTime: &at})
+			w.setStatus(pod, pod.UID, v1.PodStatus{StartTime: &at})
 			synctest.Wait()
 		}
 		if patches() != 1 {

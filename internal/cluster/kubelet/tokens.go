@@ -15,35 +15,35 @@ import (
 )
 
 const (
-	tokenTimeout = 10 * time.Second
-	tokenLeeway  = time.Minute // the API refuses a token that is further in the future, as after the clock was set back
-	tokenMaxAge  = 24 * time.Hour
+	tokenTimeout      = 10 * time.Second
+	maxTokenClockSkew = time.Minute // the API refuses a token that is further in the future, as after the clock was set back
+	tokenMaxAge       = 24 * time.Hour
 )
 
-// tokens caches the ServiceAccount tokens of pods. They are renewed after 80 % of their lifetime or after a day
+// tokenCache caches the ServiceAccount tokens of pods. They are renewed after 80 % of their lifetime or after a day
 // (pkg/kubelet/token).
-type tokens struct {
+type tokenCache struct {
 	client kubernetes.Interface
 	mu     sync.Mutex
-	kept   map[types.UID]map[string]*authenticationv1.TokenRequest
+	byPod  map[types.UID]map[string]*authenticationv1.TokenRequest
 }
 
-func newTokens(client kubernetes.Interface) *tokens {
-	return &tokens{client: client, kept: make(map[types.UID]map[string]*authenticationv1.TokenRequest)}
+func newTokenCache(client kubernetes.Interface) *tokenCache {
+	return &tokenCache{client: client, byPod: make(map[types.UID]map[string]*authenticationv1.TokenRequest)}
 }
 
-// get returns a token for the pod in the request. If the API is down, it returns a cached token as long as that is
+// getToken returns a token for the pod in the request. If the API is down, it returns a cached token as long as that is
 // valid.
-func (t *tokens) get(namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest,
+func (t *tokenCache) getToken(namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest,
 	error) {
 	uid := request.Spec.BoundObjectRef.UID
-	key := fmt.Sprintf("%s/%s %q %d", namespace, account, request.Spec.Audiences, seconds(request))
+	key := fmt.Sprintf("%s/%s %q %d", namespace, account, request.Spec.Audiences, expirationSeconds(request))
 	t.mu.Lock()
-	old := t.kept[uid][key]
+	cached := t.byPod[uid][key]
 	t.mu.Unlock()
 	now := time.Now()
-	if old != nil && now.Before(renewal(old)) && !now.Before(issuedAt(old).Add(-tokenLeeway)) {
-		return old, nil
+	if cached != nil && now.Before(renewalTime(cached)) && !now.Before(issuedAt(cached).Add(-maxTokenClockSkew)) {
+		return cached, nil
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), tokenTimeout)
@@ -51,8 +51,8 @@ func (t *tokens) get(namespace, account string, request *authenticationv1.TokenR
 
 	token, err := t.client.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, account, request, metav1.CreateOptions{})
 	if err != nil {
-		if old != nil && now.Before(old.Status.ExpirationTimestamp.Time) {
-			return old, nil
+		if cached != nil && now.Before(cached.Status.ExpirationTimestamp.Time) {
+			return cached, nil
 		}
 		return nil, fmt.Errorf("failed to fetch token: %w", err)
 	}
@@ -60,15 +60,15 @@ func (t *tokens) get(namespace, account string, request *authenticationv1.TokenR
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if t.kept[uid] == nil {
-		t.kept[uid] = make(map[string]*authenticationv1.TokenRequest)
+	if t.byPod[uid] == nil {
+		t.byPod[uid] = make(map[string]*authenticationv1.TokenRequest)
 	}
 
-	t.kept[uid][key] = token
+	t.byPod[uid][key] = token
 	return token, nil
 }
 
-func renewal(token *authenticationv1.TokenRequest) time.Time {
+func renewalTime(token *authenticationv1.TokenRequest) time.Time {
 	issued := issuedAt(token)
 	return issued.Add(min(token.Status.ExpirationTimestamp.Sub(issued)/10*8, tokenMaxAge))
 }
@@ -81,14 +81,14 @@ func issuedAt(token *authenticationv1.TokenRequest) time.Time {
 	return token.Status.ExpirationTimestamp.Add(-life)
 }
 
-// forget drops a pod's tokens.
-func (t *tokens) forget(uid types.UID) {
+// forgetPod drops a pod's tokens.
+func (t *tokenCache) forgetPod(uid types.UID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.kept, uid)
+	delete(t.byPod, uid)
 }
 
-func seconds(request *authenticationv1.TokenRequest) int64 {
+func expirationSeconds(request *authenticationv1.TokenRequest) int64 {
 	if request.Spec.ExpirationSeconds == nil {
 		return 0
 	}

@@ -26,9 +26,9 @@ func TestTokenIsRenewedAfterTheClockWasSetBack(t *testing.T) {
 			token.Status.ExpirationTimestamp = metav1.NewTime(now.Add(time.Hour))
 			return true, token, nil
 		})
-		cache := newTokens(client)
+		cache := newTokenCache(client)
 		for range 3 {
-			if _, err := cache.get("default", "default", request); err != nil {
+			if _, err := cache.getToken("default", "default", request); err != nil {
 				t.Fatal(err)
 			}
 		}

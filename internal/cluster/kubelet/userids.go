@@ -18,18 +18,18 @@ type usableIDs struct{ users, groups idmap.Map }
 // checkPod checks the ids that the sandbox and the volumes of a pod need.
 func (u usableIDs) checkPod(pod *v1.Pod) error {
 	sc := cmp.Or(pod.Spec.SecurityContext, new(v1.PodSecurityContext))
-	err := u.check(sc.RunAsUser, sc.RunAsGroup)
-	for _, group := range groups(sc) {
-		err = cmp.Or(err, u.check(nil, &group))
+	err := u.checkIDs(sc.RunAsUser, sc.RunAsGroup)
+	for _, group := range supplementalGroups(sc) {
+		err = cmp.Or(err, u.checkIDs(nil, &group))
 	}
 	for i := range pod.Spec.Containers { // a token belongs to the user that they all have
 		user, _ := securitycontext.DetermineEffectiveRunAsUser(pod, &pod.Spec.Containers[i])
-		err = cmp.Or(err, u.check(user, nil))
+		err = cmp.Or(err, u.checkIDs(user, nil))
 	}
 	return err
 }
 
-func (u usableIDs) check(user, group *int64) error {
+func (u usableIDs) checkIDs(user, group *int64) error {
 	const format = "%s %d does not exist in this rootless container; choose an id below %d, or give your account more " +
 		"ids in the host's %s"
 	switch {

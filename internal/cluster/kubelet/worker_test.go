@@ -35,7 +35,7 @@ import (
 type bench struct {
 	t       *testing.T
 	cfg     Config
-	id      identity
+	id      podIdentity
 	k       *Kubelet
 	ctx     context.Context // of the kubelet that runs
 	runtime *fakecri.Runtime
@@ -62,7 +62,7 @@ func newBench(t *testing.T, pod *v1.Pod, seed uint64) *bench {
 	if err := os.WriteFile(resolv, []byte("nameserver 192.0.2.53\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b := &bench{t: t, id: identify(pod), runtime: fakecri.New(seed),
+	b := &bench{t: t, id: identityOfPod(pod), runtime: fakecri.New(seed),
 		images: fakecri.NewImages("image:latest"), client: fake.NewClientset(pod, roomyNode()),
 		events: &told{EventRecorderLogger: &record.FakeRecorder{}}}
 	b.cfg = Config{
@@ -85,12 +85,12 @@ func (b *bench) build() {
 		b.t.Fatal(err)
 	}
 	k.recorder.EventRecorderLogger = b.events
-	k.pods.services.cgroups.set = func(path string, l cgroup.Limits) error {
+	k.pods.services.cgroups.setLimits = func(path string, l cgroup.Limits) error {
 		b.limits = append(b.limits, l)
 		b.cgroups.Store(path, l)
 		return nil
 	}
-	k.pods.services.cgroups.get = func(path string) (cgroup.Limits, error) {
+	k.pods.services.cgroups.getLimits = func(path string) (cgroup.Limits, error) {
 		if l, ok := b.cgroups.Load(path); ok {
 			return l.(cgroup.Limits), nil
 		}
@@ -145,13 +145,13 @@ func (b *bench) sync() {
 	b.t.Helper()
 	pod, err := b.client.CoreV1().Pods(b.id.namespace).Get(context.Background(), b.id.name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		b.k.gone(&v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: b.id.uid}})
+		b.k.onPodDeleted(&v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: b.id.uid}})
 		return
 	}
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	b.k.update(b.ctx, pod)
+	b.k.onPodUpdated(b.ctx, pod)
 }
 
 // rebirth ends the kubelet, as far as its goroutines have not noticed that they are dead, and starts another on what it

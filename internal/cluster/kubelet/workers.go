@@ -20,17 +20,17 @@ import (
 
 // podWorkers holds the worker of each pod of the node. It is safe for concurrent use.
 type podWorkers struct {
-	services *podServices
-	ended    func() // called when a worker has ended
+	services     *podServices
+	onWorkerExit func() // called when a worker has ended
 
 	mu      sync.Mutex
 	workers map[types.UID]*worker
 	running sync.WaitGroup
 }
 
-// update passes a version of a pod to its worker, and starts a worker if there is none; nil means that the API does not
+// updatePod passes a version of a pod to its worker, and starts a worker if there is none; nil means that the API does not
 // have the pod. A worker ends when nothing is left of its pod.
-func (p *podWorkers) update(ctx context.Context, id identity, pod *v1.Pod) {
+func (p *podWorkers) updatePod(ctx context.Context, id podIdentity, pod *v1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -43,15 +43,15 @@ func (p *podWorkers) update(ctx context.Context, id identity, pod *v1.Pod) {
 			p.mu.Lock()
 			delete(p.workers, id.uid)
 			p.mu.Unlock()
-			p.ended()
+			p.onWorkerExit()
 		})
 	}
 	w.desired.update(pod)
 }
 
-// gone tells a pod's worker, if there is one, that the API no longer has the pod.
-func (p *podWorkers) gone(uid types.UID) {
-	if w := p.find(uid); w != nil {
+// markDeleted tells a pod's worker, if there is one, that the API no longer has the pod.
+func (p *podWorkers) markDeleted(uid types.UID) {
+	if w := p.findWorker(uid); w != nil {
 		w.desired.update(nil)
 	}
 }
@@ -61,8 +61,8 @@ func (p *podWorkers) gone(uid types.UID) {
 func (p *podWorkers) removeOrphans(ctx context.Context) {
 	runtime := p.services.runtime
 	log := p.services.log
-	sandboxes, err := runtime.sandboxes(ctx)
-	for ; err != nil && ctx.Err() == nil; sandboxes, err = runtime.sandboxes(ctx) {
+	sandboxes, err := runtime.listNodeSandboxes(ctx)
+	for ; err != nil && ctx.Err() == nil; sandboxes, err = runtime.listNodeSandboxes(ctx) {
 		log.Warn("looking for deleted pods failed; trying again", "error", err)
 		select {
 		case <-ctx.Done():
@@ -71,31 +71,31 @@ func (p *podWorkers) removeOrphans(ctx context.Context) {
 		}
 	}
 
-	var found []identity
+	var candidates []podIdentity
 	for _, s := range sandboxes {
-		found = append(found, identityOf(s.Labels))
+		candidates = append(candidates, identityFromLabels(s.Labels))
 	}
 
-	for _, folder := range entryNames(runtime.logsDir, log) { // podDisk.remove removes this folder last
-		if id, ok := podOfLogs(folder); ok {
-			found = append(found, id)
+	for _, dirName := range readDirNames(runtime.logsDir, log) { // podDisk.removePod removes this folder last
+		if id, ok := parseLogDirName(dirName); ok {
+			candidates = append(candidates, id)
 		}
 	}
 
-	for _, uid := range entryNames(p.services.volumes.Dir, log) {
-		found = append(found, identity{uid: types.UID(uid)})
+	for _, uid := range readDirNames(p.services.volumes.Dir, log) {
+		candidates = append(candidates, podIdentity{uid: types.UID(uid)})
 	}
 
-	for _, id := range found {
-		if p.find(id.uid) == nil {
+	for _, id := range candidates {
+		if p.findWorker(id.uid) == nil {
 			log.Info("removing a pod that is no longer in the API", "pod", id, "uid", id.uid)
-			p.update(ctx, id, nil)
+			p.updatePod(ctx, id, nil)
 		}
 	}
 }
 
-// entryNames returns the names of the entries of a folder, and none if the folder does not exist.
-func entryNames(dir string, log *slog.Logger) (names []string) {
+// readDirNames returns the names of the entries of a folder, and none if the folder does not exist.
+func readDirNames(dir string, log *slog.Logger) (names []string) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !os.IsNotExist(err) {
 		log.Warn("cannot look for files of deleted pods", "error", err)
@@ -106,37 +106,37 @@ func entryNames(dir string, log *slog.Logger) (names []string) {
 	return names
 }
 
-// find returns the worker of a pod, or nil.
-func (p *podWorkers) find(uid types.UID) *worker {
+// findWorker returns the worker of a pod, or nil.
+func (p *podWorkers) findWorker(uid types.UID) *worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.workers[uid]
 }
 
-// has reports whether any pod of this name has a worker.
-func (p *podWorkers) has(name types.NamespacedName) bool {
-	return slices.ContainsFunc(p.all(), func(w *worker) bool {
+// hasPodNamed reports whether any pod of this name has a worker.
+func (p *podWorkers) hasPodNamed(name types.NamespacedName) bool {
+	return slices.ContainsFunc(p.listWorkers(), func(w *worker) bool {
 		return w.id.namespace == name.Namespace && w.id.name == name.Name
 	})
 }
 
-func (p *podWorkers) all() []*worker {
+func (p *podWorkers) listWorkers() []*worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.workers))
 }
 
-// sync makes a pod's worker sync it at once.
-func (p *podWorkers) sync(uid types.UID) {
-	if w := p.find(uid); w != nil {
+// triggerSync makes a pod's worker sync it at once.
+func (p *podWorkers) triggerSync(uid types.UID) {
+	if w := p.findWorker(uid); w != nil {
 		w.desired.changed.Notify()
 	}
 }
 
-// refresh updates the volumes of the pods that use an object.
-func (p *podWorkers) refresh(kind volumes.Kind, namespace, name string) {
-	for _, w := range p.all() {
-		w.desired.refresh(kind, namespace, name)
+// notifyObjectChanged updates the volumes of the pods that use an object.
+func (p *podWorkers) notifyObjectChanged(kind volumes.Kind, namespace, name string) {
+	for _, w := range p.listWorkers() {
+		w.desired.notifyObjectChanged(kind, namespace, name)
 	}
 }
 
@@ -152,7 +152,7 @@ func (p *podWorkers) Pod(namespace, name string) (*v1.Pod, bool) {
 
 // Pods returns the newest version of every pod.
 func (p *podWorkers) Pods() (pods []*v1.Pod) {
-	for _, w := range p.all() {
+	for _, w := range p.listWorkers() {
 		if pod, _ := w.desired.get(); pod != nil {
 			pods = append(pods, pod)
 		}
@@ -160,18 +160,18 @@ func (p *podWorkers) Pods() (pods []*v1.Pod) {
 	return pods
 }
 
-// admitted returns the admitted pods that have not ended, with the resources that are allocated to them.
-func (p *podWorkers) admitted() (pods []*v1.Pod) {
-	for _, w := range p.all() {
-		if pod, _ := w.desired.get(); pod != nil && w.desired.isAdmitted() && !terminal(pod.Status.Phase) {
+// admittedPods returns the admitted pods that have not ended, with the resources that are allocated to them.
+func (p *podWorkers) admittedPods() (pods []*v1.Pod) {
+	for _, w := range p.listWorkers() {
+		if pod, _ := w.desired.get(); pod != nil && w.desired.isAdmitted() && !isTerminal(pod.Status.Phase) {
 			pods = append(pods, w.resizer.allocation.Load().applyTo(pod))
 		}
 	}
 	return pods
 }
 
-// contains reports whether refs, which are full names, has an image, written as in the specification of a container.
-func contains(refs []string, image string) bool {
+// containsImage reports whether refs, which are full names, has an image, written as in the specification of a container.
+func containsImage(refs []string, image string) bool {
 	full, err := images.NormalizeRef(image)
 	return err == nil && slices.Contains(refs, full)
 }
