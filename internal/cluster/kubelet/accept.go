@@ -14,18 +14,20 @@ import (
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 )
 
-// acceptPollInterval is the time between two checks of waitAccepted.
+// acceptPollInterval is how often waitAccepted checks for pending connections.
 const acceptPollInterval = 10 * time.Millisecond
 
-// waitAccepted waits until the programs of a pod have accepted every connection that clients have opened, or ctx ends.
-// The kernel resets the others when a program closes its listener, which many do as soon as they are told to stop.
+// waitAccepted waits until the pod has accepted all pending TCP connections, or ctx is done. The kernel resets pending
+// connections when their listener is closed, and many servers close it as soon as they get the stop signal.
 func (s *containerStopper) waitAccepted(ctx context.Context, observed *kubecontainer.PodStatus) {
 	proc, err := s.sandboxProcDir(ctx, observed)
 	for err == nil {
 		var pending bool
-		if pending, err = hasUnacceptedConns(proc); err != nil || !pending {
+		pending, err = hasUnacceptedConns(proc)
+		if err != nil || !pending {
 			break
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -38,7 +40,7 @@ func (s *containerStopper) waitAccepted(ctx context.Context, observed *kubeconta
 	}
 }
 
-// sandboxProcDir returns the /proc folder of the process that holds the pod's namespaces.
+// sandboxProcDir returns the /proc directory of the process that holds the pod's namespaces.
 func (s *containerStopper) sandboxProcDir(ctx context.Context, observed *kubecontainer.PodStatus) (string, error) {
 	if len(observed.SandboxStatuses) == 0 {
 		return "", errors.New("the pod has no sandbox")
@@ -52,15 +54,14 @@ func (s *containerStopper) sandboxProcDir(ctx context.Context, observed *kubecon
 	var info struct {
 		PID int `json:"pid"`
 	}
-
 	if err := json.Unmarshal([]byte(response.Info["info"]), &info); err != nil || info.PID == 0 {
 		return "", errors.New("the runtime did not return the process of the sandbox")
 	}
 	return fmt.Sprintf("/proc/%d", info.PID), nil
 }
 
-// hasUnacceptedConns reports whether some listener, in the network namespace of a process, has connections that no program
-// has accepted. For listeners, the kernel shows their number as the length of the receive queue (get_tcp4_sock of
+// hasUnacceptedConns reports whether any TCP listener in the network namespace of a process has connections waiting to
+// be accepted. For a listener, the kernel reports their number as the length of the receive queue (see get_tcp4_sock in
 // net/ipv4/tcp_ipv4.c).
 func hasUnacceptedConns(procDir string) (bool, error) {
 	process, err := procfs.NewFS(procDir)

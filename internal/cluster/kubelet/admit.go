@@ -23,7 +23,7 @@ import (
 type admission struct {
 	handlers     []lifecycle.PodAdmitHandler
 	getNode      func(ctx context.Context, cached bool) (*v1.Node, error)
-	admittedPods func() []*v1.Pod // all that have not ended
+	admittedPods func() []*v1.Pod // returns the admitted pods that have not finished
 	mu           sync.Mutex       // held while a pod is admitted: two pods must not both get the last free resources
 }
 
@@ -37,7 +37,8 @@ func newAdmission(ctx context.Context, disk lifecycle.PodAdmitHandler) (*admissi
 	}}, nil
 }
 
-// admitPod reports whether the pod may run. This is decided once; a rejected pod has failed.
+// admitPod reports whether the pod may run on this node. The decision is made only once, and a rejected pod is marked
+// as Failed.
 func (w *worker) admitPod(ctx context.Context, observed *kubecontainer.PodStatus) (bool, error) {
 	w.admission.mu.Lock()
 	defer w.admission.mu.Unlock()
@@ -72,7 +73,8 @@ func (w *worker) admitPod(ctx context.Context, observed *kubecontainer.PodStatus
 	return false, nil
 }
 
-// checkNewPod asks the API before it rejects a pod: the scheduler may know of a change that the cached Node lacks.
+// checkNewPod decides whether to admit a new pod. Before rejecting it, it checks again with a fresh Node from the API,
+// because the scheduler may know of a change that the cached Node lacks.
 func (a *admission) checkNewPod(ctx context.Context, pod *v1.Pod) (result lifecycle.PodAdmitResult, err error) {
 	for _, cached := range []bool{true, false} {
 		node, err := a.getNode(ctx, cached)
@@ -87,11 +89,16 @@ func (a *admission) checkNewPod(ctx context.Context, pod *v1.Pod) (result lifecy
 	return result, nil
 }
 
-func (a *admission) runHandlers(ctx context.Context, pod *v1.Pod, others []*v1.Pod, node *v1.Node) lifecycle.PodAdmitResult {
+// runHandlers runs the admission handlers and checks that pod fits on the node beside others. It returns the first
+// rejection, if any.
+func (a *admission) runHandlers(
+	ctx context.Context, pod *v1.Pod, others []*v1.Pod, node *v1.Node,
+) lifecycle.PodAdmitResult {
 	getNode := func(context.Context, bool) (*v1.Node, error) { return node, nil }
 	attributes := &lifecycle.PodAdmitAttributes{Pod: pod, OtherPods: others, Operation: lifecycle.AddOperation}
 	fits := lifecycle.NewPredicateAdmitHandler(getNode, lifecycle.NewAdmissionFailureHandlerStub(),
 		func(*schedulerframework.NodeInfo, *lifecycle.PodAdmitAttributes) error { return nil })
+
 	for _, handler := range append(slices.Clone(a.handlers), fits) {
 		if result := handler.Admit(ctx, attributes); !result.Admit {
 			return result
@@ -100,8 +107,8 @@ func (a *admission) runHandlers(ctx context.Context, pod *v1.Pod, others []*v1.P
 	return lifecycle.PodAdmitResult{Admit: true}
 }
 
-// checkResize returns why the node cannot allocate the resources that a running pod asks for. The reason is empty if it
-// can.
+// checkResize returns why the node cannot allocate the new resources of a running pod. The reason is empty if the
+// resize fits.
 func (a *admission) checkResize(ctx context.Context, want *v1.Pod) (reason, message string, err error) {
 	if isStatic(want) {
 		return v1.PodReasonInfeasible, "In-place resize of static-pods is not supported", nil
@@ -110,14 +117,16 @@ func (a *admission) checkResize(ctx context.Context, want *v1.Pod) (reason, mess
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	node, err := a.getNode(ctx, true)
+	const useCache = true
+	node, err := a.getNode(ctx, useCache)
 	if err != nil {
 		return "", "", err
 	}
 
 	requests := resourcehelper.PodRequests(want, resourcehelper.PodResourcesOptions{})
 	for _, name := range []v1.ResourceName{v1.ResourceCPU, v1.ResourceMemory} {
-		requested, allocatable := requests[name], node.Status.Allocatable[name]
+		requested := requests[name]
+		allocatable := node.Status.Allocatable[name]
 		if requested.Cmp(allocatable) > 0 {
 			return v1.PodReasonInfeasible, fmt.Sprintf("Node didn't have enough capacity: %s, requested: %s, capacity: %s", name,
 				requested.String(), allocatable.String()), nil

@@ -18,19 +18,19 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// allocation is the CPU and memory that the node has allocated to a pod. It differs from the specification while a
-// resize (the subresource resize) is pending. It is never modified, only replaced.
+// allocation is the CPU and memory that the node has allocated to a pod. It differs from the pod's spec while an
+// in-place resize is pending. It is never modified, only replaced.
 //
-// An allocation is saved in the pod's folder at the first resize. A pod with resources at the pod level has it saved
-// from the start, because they cannot be read back from the running containers.
+// An allocation is saved in the pod's directory at the first resize. For a pod with pod-level resources it is saved
+// from the start, because those cannot be read back from the running containers.
 type allocation struct {
 	Pod        *v1.ResourceRequirements           `json:"pod,omitempty"`
 	Containers map[string]v1.ResourceRequirements `json:"containers"`
-	// Actuated has the resources of containers that were resized while they ran, by container ID.
+	// Actuated holds the resources of containers that were resized in place, keyed by container ID.
 	Actuated map[string]v1.ResourceRequirements `json:"applied,omitempty"`
 }
 
-// longRunningContainers returns the containers that run as long as the pod: the regular ones and sidecars.
+// longRunningContainers returns the regular containers and the sidecars of a pod.
 func longRunningContainers(pod *v1.Pod) (containers []*v1.Container) {
 	for c, kind := range podutil.ContainerIter(&pod.Spec, podutil.InitContainers|podutil.Containers) {
 		if kind == podutil.Containers || podutil.IsRestartableInitContainer(c) {
@@ -40,7 +40,7 @@ func longRunningContainers(pod *v1.Pod) (containers []*v1.Container) {
 	return containers
 }
 
-// newAllocation allocates what a specification asks for.
+// newAllocation returns an allocation of the resources that the pod's spec asks for.
 func newAllocation(pod *v1.Pod, actuated map[string]v1.ResourceRequirements) *allocation {
 	a := &allocation{
 		Pod:        pod.Spec.Resources.DeepCopy(),
@@ -53,7 +53,7 @@ func newAllocation(pod *v1.Pod, actuated map[string]v1.ResourceRequirements) *al
 	return a
 }
 
-// applyTo returns the pod with the allocated resources in its specification, or pod itself if it has them already.
+// applyTo returns the pod with the allocated resources in its spec, or pod itself if it has them already.
 func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 	if a == nil {
 		return pod
@@ -65,6 +65,7 @@ func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 			result = pod.DeepCopy()
 		}
 	}
+
 	if !apiequality.Semantic.DeepEqual(pod.Spec.Resources, a.Pod) {
 		copyOnce()
 		result.Spec.Resources = a.Pod.DeepCopy()
@@ -79,12 +80,13 @@ func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 	return result
 }
 
-// loadAllocation reads the allocation that an earlier process has saved.
+// loadAllocation reads the allocation that an earlier process saved, or infers it if there is none.
 func (r *podResizer) loadAllocation(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
 	data, err := os.ReadFile(r.allocationFile)
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && len(data) == 0) { // earlier versions did not sync the file
 		return r.inferAllocation(pod, observed)
 	}
+
 	a := new(allocation)
 	if err == nil {
 		err = json.Unmarshal(data, a)
@@ -92,24 +94,28 @@ func (r *podResizer) loadAllocation(pod *v1.Pod, observed *kubecontainer.PodStat
 	if err != nil {
 		return fmt.Errorf("read the pod's allocated resources: %w", err)
 	}
+
 	r.allocation.Store(a)
 	return nil
 }
 
-// inferAllocation is for pods without a saved allocation: it takes the resources of the running containers. Such a pod was never
-// resized, or the resize was requested while no minato ran. It had no resources at the pod level, and its cgroup has
-// what was allocated.
+// inferAllocation derives the allocation of a pod that has no saved one from its running containers. Such a pod was
+// never resized, or the resize was requested while minato was down. If it is running, it had no pod-level resources,
+// and its cgroup matches the allocation.
 func (r *podResizer) inferAllocation(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
 	a := newAllocation(pod, nil)
 	for _, s := range observed.ActiveContainerStatuses {
-		if _, ok := a.Containers[s.Name]; ok && s.State == kubecontainer.ContainerStateRunning && s.Resources != nil {
+		_, allocated := a.Containers[s.Name]
+		if allocated && s.State == kubecontainer.ContainerStateRunning && s.Resources != nil {
 			a.Containers[s.Name] = withCreatedResources(s.Resources, a.Containers[s.Name])
 			a.Pod = nil
 		}
 	}
+
 	if a.Pod != nil {
 		return r.saveAllocation(a)
 	}
+
 	r.allocation.Store(a)
 	r.actuated = podResources(a.applyTo(pod))
 	return nil
@@ -121,14 +127,19 @@ func (r *podResizer) saveAllocation(a *allocation) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(r.allocationFile), 0o750), atomicfile.Write(r.allocationFile, data)); err != nil {
+
+	mkdirErr := os.MkdirAll(filepath.Dir(r.allocationFile), 0o750)
+	writeErr := atomicfile.Write(r.allocationFile, data)
+	if err := errors.Join(mkdirErr, writeErr); err != nil {
 		return fmt.Errorf("save the pod's allocated resources: %w", err)
 	}
+
 	r.allocation.Store(a)
 	return nil
 }
 
-// overlayActuatedResources replaces the resources that containers were created with by those that they have after a resize.
+// overlayActuatedResources updates the observed status of each container that was resized in place. The runtime only
+// reports the resources that a container was created with.
 func (r *podResizer) overlayActuatedResources(observed *kubecontainer.PodStatus) {
 	a := r.allocation.Load()
 	if a == nil {

@@ -10,8 +10,8 @@ import (
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 )
 
-// toMonotonic moves a time that the runtime or the API has recorded to the monotonic clock, so that later steps of the
-// machine's clock do not affect it. A time in the future, which a clock that was set back leaves, becomes now.
+// toMonotonic converts a timestamp from the runtime or the API to the monotonic clock, so that later changes of the
+// system clock do not affect it. A timestamp in the future, left by a clock that was set back, becomes now.
 func toMonotonic(recorded time.Time) time.Time {
 	now := time.Now()
 	return now.Add(-max(0, now.Sub(recorded)))
@@ -21,31 +21,35 @@ func toMonotonic(recorded time.Time) time.Time {
 // doubled each time up to 300 s, and starts over after 10 minutes without a failure (doBackOff of
 // pkg/kubelet/kuberuntime).
 type restartBackOff struct {
-	spec         string // image and resources; a change starts over, as upstream
+	spec         string // image and resources; a change resets the back-off, as upstream
 	delay        time.Duration
 	restartedAt  time.Time
-	lastExitedID kubecontainer.ContainerID // the last one that has ended
+	lastExitedID kubecontainer.ContainerID // the last instance that exited
 	exitedAt     time.Time
 }
 
-// tryRestart counts a restart after the end of an instance. If it is too early for one, take only returns when it is due.
+// tryRestart reports whether the container may restart after its last instance exited, and when the restart is due. If
+// it may, tryRestart records the restart and increases the delay.
 func (b *restartBackOff) tryRestart(last *kubecontainer.Status) (due time.Time, ok bool) {
 	if last.ID != b.lastExitedID {
-		b.lastExitedID, b.exitedAt = last.ID, toMonotonic(last.FinishedAt)
+		b.lastExitedID = last.ID
+		b.exitedAt = toMonotonic(last.FinishedAt)
 	}
 	if b.exitedAt.Sub(b.restartedAt) > 2*maxBackOff {
 		b.delay = 0
 	}
+
 	due = b.exitedAt.Add(b.delay)
 	if time.Now().Before(due) {
 		return due, false
 	}
+
 	b.delay = min(max(2*b.delay, initialBackOff), maxBackOff)
 	b.restartedAt = time.Now()
 	return due, true
 }
 
-// forgetPod drops the failed pulls of a pod that has ended.
+// forgetPod drops the pull failures and back-offs of a pod that is gone.
 func (p *imagePuller) forgetPod(uid types.UID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,5 +59,5 @@ func (p *imagePuller) forgetPod(uid types.UID) {
 			p.backOff.DeleteEntry(key)
 		}
 	}
-	p.backOff.GC() // of pulls that have succeeded in the end
+	p.backOff.GC() // expires the entries of pulls that eventually succeeded
 }

@@ -23,14 +23,14 @@ import (
 // certificates implements volumes.Certificates with upstream's managers. They begin to watch the API when the first pod
 // needs them.
 type certificates struct {
-	ctx     context.Context // of the managers
+	ctx     context.Context // bounds the lifetime of the managers
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	bundles clustertrustbundle.Manager
 	issuer  func() podcertificate.Manager
 
 	mu   sync.Mutex
-	pods map[types.UID]*v1.Pod // that have asked for a certificate
+	pods map[types.UID]*v1.Pod // pods that have asked for a certificate
 }
 
 func newCertificates(client kubernetes.Interface, node string, events record.EventRecorder) *certificates {
@@ -38,6 +38,7 @@ func newCertificates(client kubernetes.Interface, node string, events record.Eve
 	c := &certificates{pods: make(map[types.UID]*v1.Pod)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.bundles = clustertrustbundle.NewLazyInformerManager(c.ctx, client, cachedBundles)
+
 	factoryForNode := func(field string) informers.SharedInformerFactory {
 		return informers.NewSharedInformerFactoryWithOptions(client, 0,
 			informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = field + "=" + node }))
@@ -60,6 +61,7 @@ func (c *certificates) stop() {
 	c.running.Wait()
 }
 
+// Anchors returns the trust anchors of the ClusterTrustBundles that spec selects.
 func (c *certificates) Anchors(spec *v1.ClusterTrustBundleProjection) ([]byte, error) {
 	if spec.Name != nil {
 		return c.bundles.GetTrustAnchorsByName(c.ctx, *spec.Name, isTrue(spec.Optional))
@@ -68,18 +70,21 @@ func (c *certificates) Anchors(spec *v1.ClusterTrustBundleProjection) ([]byte, e
 		isTrue(spec.Optional))
 }
 
+// Credentials returns the private key and certificate chain for one source of a pod's projected volume. The first call
+// for a pod starts issuing its certificates.
 func (c *certificates) Credentials(pod *v1.Pod, volume string, source int) (key, chain []byte, err error) {
 	c.mu.Lock()
 	known := c.pods[pod.UID] != nil
 	c.pods[pod.UID] = pod
 	c.mu.Unlock()
+
 	if !known {
 		c.issuer().TrackPod(c.ctx, pod)
 	}
 	return c.issuer().GetPodCertificateCredentialBundle(c.ctx, pod.Namespace, pod.Name, string(pod.UID), volume, source)
 }
 
-// forgetPod drops a pod's keys, and ends their renewal.
+// forgetPod drops a pod's keys and stops renewing them.
 func (c *certificates) forgetPod(uid types.UID) {
 	c.mu.Lock()
 	pod := c.pods[uid]

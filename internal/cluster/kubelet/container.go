@@ -22,7 +22,7 @@ import (
 	"minato/internal/cluster/kubelet/volumes"
 )
 
-// podConfigGenerator makes the configurations of sandboxes and containers for the runtime.
+// podConfigGenerator generates the CRI configurations of sandboxes and containers.
 type podConfigGenerator struct {
 	client        kubernetes.Interface // for RuntimeClasses
 	runtime       *nodeRuntime
@@ -34,7 +34,7 @@ type podConfigGenerator struct {
 	seccompDir    string
 	nodeIsHost    bool // the node has no network namespace of its own
 	ids           usableIDs
-	nodeMemory    int64 // of the node, in bytes
+	nodeMemory    int64 // in bytes
 }
 
 // containerConfig returns the configuration of a new container (generateContainerConfig of pkg/kubelet/kuberuntime).
@@ -89,6 +89,7 @@ func (g *podConfigGenerator) containerConfig(ctx context.Context, pod *v1.Pod, c
 	if err != nil {
 		return nil, err
 	}
+
 	if err := os.MkdirAll(filepath.Join(g.runtime.logDir(identityOfPod(pod)), c.Name), 0o755); err != nil {
 		return nil, err
 	}
@@ -132,12 +133,16 @@ func (g *podConfigGenerator) containerConfig(ctx context.Context, pod *v1.Pod, c
 	return config, nil
 }
 
-// shareTargetPIDNamespace shares the process namespace of the target container with an ephemeral container.
-func shareTargetPIDNamespace(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, namespaces *cri.NamespaceOption) error {
+// shareTargetPIDNamespace puts an ephemeral container into the PID namespace of its target container. It does nothing
+// for other containers.
+func shareTargetPIDNamespace(
+	pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, namespaces *cri.NamespaceOption,
+) error {
 	for _, e := range pod.Spec.EphemeralContainers {
 		if e.Name != c.Name || e.TargetContainerName == "" {
 			continue
 		}
+
 		s := status.FindContainerStatusByName(e.TargetContainerName)
 		if s == nil || s.State != kubecontainer.ContainerStateRunning {
 			return fmt.Errorf("target container %s of ephemeral container %s is not running", e.TargetContainerName, c.Name)
@@ -153,7 +158,8 @@ func shareTargetPIDNamespace(pod *v1.Pod, c *v1.Container, status *kubecontainer
 func (g *podConfigGenerator) nextAttempt(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus) (int, error) {
 	s := status.FindContainerStatusByName(c.Name)
 	switch {
-	case s != nil && s.State == kubecontainer.ContainerStateCreated: // removed just now
+	// The instance was never started and has just been removed, so its number is reused.
+	case s != nil && s.State == kubecontainer.ContainerStateCreated:
 		return s.RestartCount, nil
 	case s != nil:
 		return s.RestartCount + 1, nil
@@ -164,7 +170,7 @@ func (g *podConfigGenerator) nextAttempt(pod *v1.Pod, c *v1.Container, status *k
 		return 0, err
 	}
 
-	next := 0
+	var next int
 	for _, entry := range entries {
 		number, _, _ := strings.Cut(entry.Name(), ".log")
 		if n, err := strconv.Atoi(number); err == nil && n >= next {
@@ -178,7 +184,7 @@ func (g *podConfigGenerator) nextAttempt(pod *v1.Pod, c *v1.Container, status *k
 func (g *podConfigGenerator) containerMounts(pod *v1.Pod, c *v1.Container, attempt int, vars []kubecontainer.EnvVar,
 	sandbox podSandbox) ([]*cri.Mount, error) {
 	var mounts []*cri.Mount
-	mountsHostsFile := false
+	var mountsHostsFile bool
 	for i, m := range c.VolumeMounts {
 		mountsHostsFile = mountsHostsFile || m.MountPath == hostsPath
 		mount, err := g.volumeMount(pod, c, i, vars, sandbox)
@@ -208,7 +214,7 @@ func (g *podConfigGenerator) containerMounts(pod *v1.Pod, c *v1.Container, attem
 	return append(mounts, &cri.Mount{HostPath: file, ContainerPath: c.TerminationMessagePath}), nil
 }
 
-// volumeMount returns the mount for a volumeMount.
+// volumeMount returns the CRI mount for the container's volumeMount at index.
 func (g *podConfigGenerator) volumeMount(pod *v1.Pod, c *v1.Container, index int, vars []kubecontainer.EnvVar,
 	sandbox podSandbox) (*cri.Mount, error) {
 	m := c.VolumeMounts[index]
@@ -230,7 +236,8 @@ func (g *podConfigGenerator) volumeMount(pod *v1.Pod, c *v1.Container, index int
 	subPath := m.SubPath
 	var err error
 	if m.SubPathExpr != "" {
-		if subPath, err = kubecontainer.ExpandContainerVolumeMounts(m, vars); err != nil {
+		subPath, err = kubecontainer.ExpandContainerVolumeMounts(m, vars)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -272,14 +279,17 @@ func mountPropagation(m v1.VolumeMount) cri.MountPropagation {
 func (g *podConfigGenerator) writeHosts(pod *v1.Pod, ips []string) (string, error) {
 	dir := g.volumes.PodDir(pod.UID)
 	file := filepath.Join(dir, "etc-hosts")
+
 	host, domain := podHostname(pod, g.clusterDomain)
 	content := podHostsFile(ips, host, domain, pod.Spec.HostAliases)
 	if pod.Spec.HostNetwork {
 		var err error
-		if content, err = hostNetworkHostsFile(hostsPath, pod.Spec.HostAliases); err != nil {
+		content, err = hostNetworkHostsFile(hostsPath, pod.Spec.HostAliases)
+		if err != nil {
 			return "", err
 		}
 	}
+
 	return file, errors.Join(os.MkdirAll(dir, 0o750), os.WriteFile(file, content, 0o644), os.Chmod(file, 0o644))
 }
 

@@ -4,7 +4,6 @@ package kubelet
 
 import (
 	"context"
-	"slices"
 	"sync"
 
 	v1 "k8s.io/api/core/v1"
@@ -14,8 +13,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// desiredPod is what the worker of a pod has to achieve: above all, the pod as the API has it. Others change it, and
-// the worker reads it. It is safe for concurrent use.
+// desiredPod is the desired state that a worker reconciles: mainly the pod as the API has it. Other goroutines update
+// it and the worker reads it. It is safe for concurrent use.
 type desiredPod struct {
 	changed wake.Signal
 
@@ -27,7 +26,7 @@ type desiredPod struct {
 	volumesStale bool               // a ConfigMap or Secret that the pod uses has changed
 	loadedImages []string           // newly loaded images that the pod uses
 	cancelSync   context.CancelFunc // cancels the current sync
-	syncDone     chan struct{}      // closed when that sync has ended
+	syncDone     chan struct{}      // closed when the current sync has finished
 }
 
 // update sets the newest version of the pod; nil means that the API no longer has it.
@@ -52,30 +51,37 @@ func (d *desiredPod) get() (pod *v1.Pod, gone bool) {
 	return d.latest, d.deleted
 }
 
-// beginSync returns a context that also ends when the pod is deleted, or by interrupt. The worker cancels it
-// after its sync.
+// beginSync returns the context for one sync. It is canceled when the pod is deleted or interruptSync is called. The
+// worker must call the returned function when the sync has finished.
 func (d *desiredPod) beginSync(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	synced := make(chan struct{})
 	d.cancelSync = cancel
 	d.syncDone = synced
 	if d.deleted || d.latest.DeletionTimestamp != nil {
 		cancel()
 	}
-	return ctx, sync.OnceFunc(func() { cancel(); close(synced) })
+
+	return ctx, sync.OnceFunc(func() {
+		cancel()
+		close(synced)
+	})
 }
 
-// interruptSync cancels the current sync, and waits until it or ctx has ended.
+// interruptSync cancels the current sync and waits until it has finished or ctx is done.
 func (d *desiredPod) interruptSync(ctx context.Context) {
 	d.mu.Lock()
 	cancel := d.cancelSync
 	synced := d.syncDone
 	d.mu.Unlock()
+
 	if cancel == nil {
 		return
 	}
+
 	cancel()
 	select {
 	case <-synced:
@@ -84,12 +90,14 @@ func (d *desiredPod) interruptSync(ctx context.Context) {
 }
 
 // isAdmitted reports whether the pod was admitted, by this or an earlier process, and so uses resources of the node.
-// Only admitted pods have a start time. A pod that the API has deleted no longer counts, because its replacement may
-// arrive before the last of it is removed.
+// Only admitted pods have a start time. A pod that is gone from the API no longer counts, because its replacement may
+// arrive before the cleanup has finished.
 func (d *desiredPod) isAdmitted() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return !d.deleted && (d.admitted || (d.latest != nil && d.latest.Status.StartTime != nil))
+
+	hasStartTime := d.latest != nil && d.latest.Status.StartTime != nil
+	return !d.deleted && (d.admitted || hasStartTime)
 }
 
 func (d *desiredPod) markAdmitted() {
@@ -98,7 +106,7 @@ func (d *desiredPod) markAdmitted() {
 	d.admitted = true
 }
 
-// markEvicted makes the worker end the pod.
+// markEvicted tells the worker to stop the pod and mark it as Failed.
 func (d *desiredPod) markEvicted(cause *failureCause) {
 	d.mu.Lock()
 	d.evictedBy = cause
@@ -106,13 +114,14 @@ func (d *desiredPod) markEvicted(cause *failureCause) {
 	d.changed.Notify()
 }
 
+// evictionCause returns why the pod was evicted, or nil if it was not.
 func (d *desiredPod) evictionCause() *failureCause {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.evictedBy
 }
 
-// notifyObjectChanged makes the worker update the pod's volumes if the pod uses an object, which has changed.
+// notifyObjectChanged tells the worker to refresh the pod's volumes if the pod uses the changed ConfigMap or Secret.
 func (d *desiredPod) notifyObjectChanged(kind volumes.Kind, namespace, name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -131,17 +140,27 @@ func (d *desiredPod) takeVolumesStale() bool {
 	return stale
 }
 
-// notifyImagesLoaded makes the worker try newly loaded images if the pod uses one of them.
+// notifyImagesLoaded wakes the worker if the pod uses one of the newly loaded images.
 func (d *desiredPod) notifyImagesLoaded(images []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.latest != nil && !podutil.VisitContainers(&d.latest.Spec, podutil.AllContainers,
-		func(c *v1.Container, _ podutil.ContainerType) bool {
-			return !slices.ContainsFunc(requiredImages(d.latest, c), func(image string) bool { return containsImage(images, image) })
-		}) {
+
+	if d.latest != nil && usesAnyImage(d.latest, images) {
 		d.loadedImages = append(d.loadedImages, images...)
 		d.changed.Notify()
 	}
+}
+
+// usesAnyImage reports whether a container of the pod needs one of the images, which are fully qualified.
+func usesAnyImage(pod *v1.Pod, images []string) bool {
+	for c := range podutil.ContainerIter(&pod.Spec, podutil.AllContainers) {
+		for _, image := range requiredImages(pod, c) {
+			if containsImage(images, image) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // takeLoadedImages returns the images that were loaded since the last call.

@@ -25,14 +25,13 @@ import (
 	"minato/internal/cluster/kubelet/volumes"
 )
 
-// podDisk is what pods take up on the node: sandboxes, containers with their layers, volumes and logs. It measures
-// and removes them.
+// podDisk measures and frees the disk space of pods: their sandboxes, writable layers, volumes and logs.
 type podDisk struct {
 	runtime *nodeRuntime
 	volumes volumes.Volumes
 }
 
-// deleteWrittenFiles deletes what a pod's containers have written to their layers and to emptyDir volumes.
+// deleteWrittenFiles deletes the files in a pod's emptyDir volumes and in the writable layers of its containers.
 func (d podDisk) deleteWrittenFiles(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
 	var dirs []string
 	for i := range pod.Spec.Volumes {
@@ -46,6 +45,7 @@ func (d podDisk) deleteWrittenFiles(pod *v1.Pod, observed *kubecontainer.PodStat
 		return fmt.Errorf("list mounts: %w", err)
 	}
 
+	// The writable layer of a container is the upper directory of its overlay mount.
 	for _, c := range observed.ContainerStatuses {
 		for _, m := range mountPoints {
 			if !strings.HasSuffix(m.Path, "/"+c.ID.ID+"/rootfs") {
@@ -70,8 +70,8 @@ func (d podDisk) deleteWrittenFiles(pod *v1.Pod, observed *kubecontainer.PodStat
 	return errors.Join(errs...)
 }
 
-// pruneOldInstances removes old instances of containers with their files, and old sandboxes without containers. It keeps the newest
-// two instances of each container, whose logs can be read.
+// pruneOldInstances removes old instances of containers with their files, and old sandboxes without containers. It
+// keeps the newest two instances of each container, whose logs can be read.
 func (d podDisk) pruneOldInstances(ctx context.Context, id podIdentity, observed *kubecontainer.PodStatus) error {
 	var errs []error
 	instanceCount := make(map[string]int)
@@ -89,6 +89,7 @@ func (d podDisk) pruneOldInstances(ctx context.Context, id podIdentity, observed
 		if i == 0 || isSandboxReady(s) {
 			continue
 		}
+
 		containers, err := d.runtime.ListContainers(ctx, &cri.ContainerFilter{PodSandboxId: s.Id})
 		if err == nil && len(containers) == 0 {
 			err = d.runtime.RemovePodSandbox(ctx, s.Id)
@@ -98,8 +99,9 @@ func (d podDisk) pruneOldInstances(ctx context.Context, id podIdentity, observed
 	return errors.Join(errs...)
 }
 
-// removeOldLogs removes the logs, including rotated ones, and the termination messages of the instances of a container
-// that are older than the last two. The runtime may have lost these instances, for example by `minato down`.
+// removeOldLogs removes the logs, including rotated ones, and the termination messages of all but the last two
+// instances of a container. It goes by file name, because the runtime may no longer know these instances, for example
+// after `minato down`.
 func (d podDisk) removeOldLogs(id podIdentity, newest *kubecontainer.Status) error {
 	var errs []error
 	for _, dir := range []string{d.runtime.logDir(id), filepath.Join(d.volumes.PodDir(id.uid), "containers")} {
@@ -108,6 +110,7 @@ func (d podDisk) removeOldLogs(id podIdentity, newest *kubecontainer.Status) err
 		if !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}
+
 		for _, file := range files {
 			number, _, _ := strings.Cut(file.Name(), ".")
 			if attempt, err := strconv.Atoi(number); err == nil && attempt < newest.RestartCount-1 {
@@ -135,19 +138,23 @@ func (d podDisk) removePod(ctx context.Context, id podIdentity, observed *kubeco
 	if err := errors.Join(d.volumes.RemovePodDir(id.uid), cgroup.Remove(d.runtime.podCgroup(id))); err != nil {
 		return err
 	}
-	return os.RemoveAll(d.runtime.logDir(id)) // last: by this folder a later process finds the pod (removeOrphans)
+
+	// The log directory goes last, because removeOrphans uses it to find a pod whose cleanup was interrupted.
+	return os.RemoveAll(d.runtime.logDir(id))
 }
 
-// reclaimSpace removes the volumes and containers of an ended pod to free disk space; its logs stay. It returns the number
-// of removed containers.
+// reclaimSpace removes the volumes and containers of a finished pod, but keeps its logs. It returns the number of
+// removed containers.
 func (d podDisk) reclaimSpace(ctx context.Context, uid types.UID) (int, error) {
 	if err := d.volumes.RemovePodDir(uid); err != nil {
 		return 0, err
 	}
+
 	containers, err := d.runtime.listPodContainers(ctx, uid)
 	if err != nil {
 		return 0, err
 	}
+
 	for _, c := range containers {
 		if err := d.runtime.RemoveContainer(ctx, c.Id); err != nil {
 			return 0, fmt.Errorf("remove container %s: %w", c.GetMetadata().GetName(), err)
@@ -163,20 +170,25 @@ func hasStorageLimit(pod *v1.Pod) bool {
 			return true
 		}
 	}
-	_, limited := resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})[v1.ResourceEphemeralStorage]
+
+	limits := resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})
+	_, limited := limits[v1.ResourceEphemeralStorage]
 	return limited
 }
 
-// measurePod measures the disk usage of a pod. After an error, the result has what could be measured.
+// measurePod measures the disk usage of a pod. If it returns an error, the result still holds everything that could be
+// measured.
 func (d podDisk) measurePod(ctx context.Context, pod *v1.Pod) (stats.PodStats, error) {
 	podStats := stats.PodStats{PodRef: stats.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)}}
 	var total uint64
 	var errs []error
+
 	for i := range pod.Spec.Volumes {
 		spec := &pod.Spec.Volumes[i]
 		if spec.EmptyDir == nil {
 			continue
 		}
+
 		used, err := measureDir(d.volumes.Path(pod, spec))
 		errs = append(errs, err)
 		podStats.VolumeStats = append(podStats.VolumeStats, stats.VolumeStats{Name: spec.Name, FsStats: *used})
@@ -208,7 +220,7 @@ func measureDir(dir string) (*stats.FsStats, error) {
 	return newFsStats(bytes, inodes), err
 }
 
-// measureWritableLayers returns the size of the files that a pod's containers have written outside their volumes, by name.
+// measureWritableLayers returns the size of the writable layers of a pod's containers, keyed by container name.
 func (d podDisk) measureWritableLayers(ctx context.Context, pod *v1.Pod) (map[string]*stats.FsStats, error) {
 	list, err := d.runtime.ListContainerStats(ctx, &cri.ContainerStatsFilter{LabelSelector: podSelector(pod.UID)})
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"minato/internal/cluster/kubelet/volumes"
 )
 
-// EmptyDirUsage is the disk space that a pod takes in its emptyDir volumes while its kubelet does not run.
+// EmptyDirUsage is the disk space used by the emptyDir volumes of a pod whose kubelet is stopped.
 type EmptyDirUsage struct {
 	Pod   string // namespace/name
 	Bytes uint64
@@ -24,7 +24,8 @@ type EmptyDirUsage struct {
 	volumes volumes.Volumes
 }
 
-// ListEmptyDirUsage lists the pods of a stopped kubelet, the largest first. The folders are those of its Config.
+// ListEmptyDirUsage returns the usage of each pod of a stopped kubelet, largest first. The arguments are the kubelet's
+// Config.StateDir and Config.PodLogsDir.
 func ListEmptyDirUsage(stateDir, podLogsDir string) ([]EmptyDirUsage, error) {
 	logs, err := os.ReadDir(podLogsDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -38,8 +39,10 @@ func ListEmptyDirUsage(stateDir, podLogsDir string) ([]EmptyDirUsage, error) {
 		if !ok {
 			continue
 		}
+
 		usage := EmptyDirUsage{Pod: id.namespace + "/" + id.name, uid: id.uid, volumes: v}
-		if usage.Bytes, _, err = volumes.DiskUsage(filepath.Join(v.PodDir(usage.uid), "volumes")); err != nil {
+		usage.Bytes, _, err = volumes.DiskUsage(filepath.Join(v.PodDir(usage.uid), "volumes"))
+		if err != nil {
 			return nil, err
 		}
 		usages = append(usages, usage)
@@ -49,5 +52,5 @@ func ListEmptyDirUsage(stateDir, podLogsDir string) ([]EmptyDirUsage, error) {
 	return usages, nil
 }
 
-// RemoveVolumes removes the volumes. The pod gets new ones when it starts.
+// RemoveVolumes removes the pod's volumes. They are created again when the pod starts.
 func (u EmptyDirUsage) RemoveVolumes() error { return u.volumes.RemovePodDir(u.uid) }

@@ -24,26 +24,26 @@ import (
 )
 
 const (
-	// diskCheckInterval is the time between two checks of the disk: a pod can write gigabytes within seconds.
+	// diskCheckInterval is how often the free disk space is checked. A pod can write gigabytes within seconds.
 	diskCheckInterval = time.Second
-	// storageCheckInterval is the time between two measurements of pods with storage limits. Measuring walks through all their
-	// files.
+	// storageCheckInterval is how often pods with storage limits are measured, which walks through all their files.
 	storageCheckInterval = 10 * time.Second
 	// pressureTransitionDelay is how long nodes keep the condition DiskPressure after the disk was last nearly full.
 	pressureTransitionDelay = 5 * time.Minute
 	// layerRemovalTimeout is how long to wait for containerd, which frees disk space some time after removing a container.
 	layerRemovalTimeout = 10 * time.Second
-	// maxEvictionThreshold is the free space that is always enough. Upstream's thresholds are percentages, for a disk that belongs to
-	// the node. A large disk may be full of the user's own files, which is no reason to evict pods.
+	// maxEvictionThreshold caps the free space, in bytes, below which pods are evicted. Upstream's thresholds are
+	// percentages, which suit a dedicated disk. A large disk may be full of the user's own files, which is no reason to
+	// evict pods.
 	maxEvictionThreshold = 2 << 30
 )
 
 var errNoDiskStats = errors.New("cannot read the free space of the disk")
 
-// Evictor evicts pods that use more disk space than their limits allow and, when the disk is nearly full, those that
-// use the most.
+// Evictor evicts pods that exceed their storage limits. When the disk is nearly full, it also evicts the pods that use
+// the most space.
 //
-// It wraps upstream's eviction manager. All nodes share a disk, so they share one Evictor: with one for each node, the
+// It wraps upstream's eviction manager. All nodes share a disk, so they share one Evictor. With one for each node, the
 // largest pod of every node would be evicted, however small.
 type Evictor struct {
 	readDiskStats func() *stats.FsStats // returns nil if the disk cannot be read
@@ -51,8 +51,10 @@ type Evictor struct {
 	manager       eviction.Manager
 	handler       lifecycle.PodAdmitHandler
 
-	minFreeBytes, minFreeInodes uint64    // with less free, pods are evicted
-	nextStorageCheckAt          time.Time // of pods with limits, next; only the manager's goroutine uses it
+	minFreeBytes, minFreeInodes uint64 // pods are evicted below these thresholds
+
+	// nextStorageCheckAt is when pods with storage limits are measured next. Only the manager's goroutine uses it.
+	nextStorageCheckAt time.Time
 
 	mu    sync.Mutex
 	nodes []evictorNode
@@ -65,7 +67,7 @@ type evictorNode struct {
 	recorder *recorder
 }
 
-// NewEvictor makes the Evictor for the disk that dir is on. It removes unused images before it evicts pods.
+// NewEvictor returns an Evictor for the disk that holds dir. The Evictor removes unused images before it evicts pods.
 func NewEvictor(dir string, images eviction.ImageGC, log *slog.Logger) (*Evictor, error) {
 	return newEvictor(func() *stats.FsStats { return diskStats(dir) }, images, log)
 }
@@ -77,7 +79,13 @@ func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, lo
 	}
 
 	thresholdBytes := func(percent uint64) uint64 { return min(*disk.CapacityBytes/100*percent, maxEvictionThreshold) }
-	e := &Evictor{readDiskStats: readDiskStats, log: log, minFreeBytes: thresholdBytes(15), minFreeInodes: *disk.Inodes / 100 * 5}
+	e := &Evictor{
+		readDiskStats: readDiskStats,
+		log:           log,
+		minFreeBytes:  thresholdBytes(15),
+		minFreeInodes: *disk.Inodes / 100 * 5,
+	}
+
 	var thresholds []evictionapi.Threshold
 	for signal, minFree := range map[evictionapi.Signal]uint64{ // eviction.DefaultEvictionHard
 		evictionapi.SignalNodeFsAvailable:  thresholdBytes(10),
@@ -97,14 +105,15 @@ func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, lo
 	return e, nil
 }
 
-// Run checks the disk until ctx ends.
+// Run checks the disk until ctx is done.
 func (e *Evictor) Run(ctx context.Context) error {
-	e.manager.Start(ctx, diskSummary{e}, e.activePods, func(pod *v1.Pod) bool { return e.isSpaceReclaimed(ctx, pod) }, diskCheckInterval)
+	isCleanedUp := func(pod *v1.Pod) bool { return e.isSpaceReclaimed(ctx, pod) }
+	e.manager.Start(ctx, diskSummary{e}, e.activePods, isCleanedUp, diskCheckInterval)
 	<-ctx.Done()
 	return nil
 }
 
-// addNode makes the pods of a node that has registered subject to eviction.
+// addNode makes a node's pods subject to eviction. It does nothing on a nil Evictor.
 func (e *Evictor) addNode(n evictorNode) {
 	if e == nil {
 		return
@@ -139,6 +148,7 @@ func (e *Evictor) activePods() (pods []*v1.Pod) {
 	return pods
 }
 
+// isDiskLow reports whether the free space or the free inodes are currently below the eviction thresholds.
 func (e *Evictor) isDiskLow() bool {
 	disk := e.readDiskStats()
 	return disk != nil && e.isBelowThreshold(disk)
@@ -148,9 +158,11 @@ func (e *Evictor) isBelowThreshold(disk *stats.FsStats) bool {
 	return *disk.AvailableBytes < e.minFreeBytes || *disk.InodesFree < e.minFreeInodes
 }
 
+// evictPod is the eviction manager's callback. It passes the eviction on to the pod's worker.
 func (e *Evictor) evictPod(pod *v1.Pod, _ bool, _ *int64, updateStatus func(*v1.PodStatus)) error {
 	status := pod.Status.DeepCopy()
 	updateStatus(status)
+
 	for _, n := range e.listNodes() {
 		if w := n.findWorker(pod.UID); w != nil {
 			w.desired.markEvicted(&failureCause{
@@ -164,14 +176,15 @@ func (e *Evictor) evictPod(pod *v1.Pod, _ bool, _ *int64, updateStatus func(*v1.
 	return nil
 }
 
-// isSpaceReclaimed reports whether evicting a pod has freed its disk space. The manager waits for it before it evicts the next
-// pod: containerd frees the space some time after removing a container.
+// isSpaceReclaimed reports whether the containers of an evicted pod are gone and the disk has enough free space again.
+// The eviction manager waits for this before it evicts the next pod, because containerd frees space with a delay.
 func (e *Evictor) isSpaceReclaimed(ctx context.Context, pod *v1.Pod) bool {
-	containers, err := e.listNodes()[0].disk.runtime.listPodContainers(ctx, pod.UID) // all nodes have the same runtime
+	runtime := e.listNodes()[0].disk.runtime // all nodes share the runtime
+	containers, err := runtime.listPodContainers(ctx, pod.UID)
 	return err == nil && len(containers) == 0 && !e.isDiskLow()
 }
 
-// DeleteAllUnusedContainers removes the containers and volumes of pods that have ended.
+// DeleteAllUnusedContainers removes the containers and volumes of pods that have succeeded or failed.
 func (e *Evictor) DeleteAllUnusedContainers(ctx context.Context) error {
 	var removed int
 	var errs []error
@@ -192,11 +205,13 @@ func (e *Evictor) DeleteAllUnusedContainers(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// diskSummary provides the manager with the usage of the disk.
+// diskSummary reports disk usage to upstream's eviction manager.
 type diskSummary struct{ *Evictor }
 
-// Get returns the usage of the disk. Every storageCheckInterval it includes the pods with limits, and it includes all pods
-// when the disk is nearly full. The manager has no way to stop it, so its goroutine ends here once ctx has ended.
+// Get returns the disk usage. The summary includes pods with storage limits once per storageCheckInterval, and all pods
+// when the disk is nearly full.
+//
+// The eviction manager cannot be stopped, so Get exits the calling goroutine once ctx is done.
 func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 	if ctx.Err() != nil {
 		goruntime.Goexit()
@@ -220,9 +235,11 @@ func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 
 	for _, n := range s.listNodes() {
 		for _, pod := range n.admittedPods() {
-			if !s.isBelowThreshold(disk) && !(limitsCheckDue && hasStorageLimit(pod)) {
+			needsMeasuring := s.isBelowThreshold(disk) || (limitsCheckDue && hasStorageLimit(pod))
+			if !needsMeasuring {
 				continue
 			}
+
 			podStats, err := n.disk.measurePod(ctx, pod)
 			if err != nil && ctx.Err() == nil {
 				s.log.Warn("measuring a pod's disk usage failed", "pod", formatPod(pod), "error", err)
@@ -240,7 +257,8 @@ func (s diskSummary) GetCPUAndMemoryStats(ctx context.Context) (*stats.Summary, 
 func (diskSummary) HasDedicatedImageFs(context.Context) (bool, error)     { return false, nil }
 func (diskSummary) HasDedicatedContainerFs(context.Context) (bool, error) { return false, nil }
 
-// nodeEvents records the manager's Events about its node for every node. Events about pods are left to their workers.
+// nodeEvents records the eviction manager's node Events on every node. It drops Events about pods, which their workers
+// record.
 type nodeEvents struct{ *Evictor }
 
 func (n nodeEvents) Event(_ runtime.Object, kind, reason, message string) {

@@ -14,9 +14,12 @@ import (
 	"k8s.io/kubernetes/pkg/kubelet/events"
 )
 
-// executePlan carries out a plan. It returns how long to wait until containers in back-off may be tried again. A container
-// that cannot be started is no error; the reason is in w.starts.waiting.
-func (w *worker) executePlan(ctx context.Context, observed *kubecontainer.PodStatus, plan podActions) (next time.Duration,
+// executePlan performs the planned actions. It returns the delay until a container in back-off or a failed resize may
+// be retried, or 0 if there is none. A container that fails to start is not an error; the reason is recorded in
+// w.starts.waiting.
+func (w *worker) executePlan(
+	ctx context.Context, observed *kubecontainer.PodStatus, plan podActions,
+) (next time.Duration,
 	err error) {
 	if plan.killPod {
 		if err := w.killPod(ctx, observed, plan); err != nil || !plan.createSandbox {
@@ -61,6 +64,7 @@ func (w *worker) killPod(ctx context.Context, observed *kubecontainer.PodStatus,
 		w.recorder.Event(w.pod, v1.EventTypeNormal, events.SandboxChanged,
 			"Pod sandbox changed, it will be killed and re-created.")
 	}
+
 	if err := w.stopper.stopAll(ctx, w.pod, observed); err != nil {
 		return err
 	}
@@ -81,8 +85,10 @@ func (w *worker) killPod(ctx context.Context, observed *kubecontainer.PodStatus,
 	return nil
 }
 
-// ensureSandbox returns the pod's sandbox, and creates it if the plan says so.
-func (w *worker) ensureSandbox(ctx context.Context, observed *kubecontainer.PodStatus, plan podActions) (podSandbox, error) {
+// ensureSandbox returns the pod's sandbox, creating it if the plan asks for that.
+func (w *worker) ensureSandbox(
+	ctx context.Context, observed *kubecontainer.PodStatus, plan podActions,
+) (podSandbox, error) {
 	fail := func(event, action string, err error) (podSandbox, error) {
 		w.recorder.Event(w.pod, v1.EventTypeWarning, event, action+": "+err.Error())
 		return podSandbox{}, fmt.Errorf("prepare the sandbox: %w", err)
@@ -93,9 +99,16 @@ func (w *worker) ensureSandbox(ctx context.Context, observed *kubecontainer.PodS
 		return fail(events.FailedCreatePodSandBox, "Failed to create pod sandbox", err)
 	}
 
-	sandbox := podSandbox{id: plan.sandboxID, config: config, ips: observed.IPs, volumes: w.mounts.mounted, status: observed}
+	sandbox := podSandbox{
+		id:      plan.sandboxID,
+		config:  config,
+		ips:     observed.IPs,
+		volumes: w.mounts.mounted,
+		status:  observed,
+	}
 	if !plan.createSandbox {
-		if w.resizer.needsLimitsUpdate(w.pod) { // the new limits do not fit yet, but a container that starts now may already need more
+		// A resize has not been applied yet, but a container that starts now may already need the higher limits.
+		if w.resizer.needsLimitsUpdate(w.pod) {
 			if err := w.resizer.raiseLimits(w.pod); err != nil {
 				w.log.Warn("raising the pod's cgroup limits failed", "pod", w.id, "error", err)
 			}
@@ -108,7 +121,9 @@ func (w *worker) ensureSandbox(ctx context.Context, observed *kubecontainer.PodS
 		w.sandboxFailed.Store(true)
 		return fail(events.FailedToCreatePodContainer, "unable to ensure pod container exists", err)
 	}
-	if sandbox.id, err = w.runtime.RunPodSandbox(ctx, config, ""); err != nil {
+
+	sandbox.id, err = w.runtime.RunPodSandbox(ctx, config, "")
+	if err != nil {
 		w.sandboxFailed.Store(true)
 		return fail(events.FailedCreatePodSandBox, "Failed to create pod sandbox", err)
 	}
@@ -123,7 +138,9 @@ func (w *worker) ensureSandbox(ctx context.Context, observed *kubecontainer.PodS
 
 	// Report the address now: pulling images may take long.
 	updated := *observed
-	updated.IPs, updated.SandboxStatuses, updated.ActiveContainerStatuses = sandbox.ips, []*cri.PodSandboxStatus{response.GetStatus()}, nil
-	w.reportStatus(&updated, false, nil)
+	updated.IPs = sandbox.ips
+	updated.SandboxStatuses = []*cri.PodSandboxStatus{response.GetStatus()}
+	updated.ActiveContainerStatuses = nil
+	w.reportStatus(&updated, podActive, nil)
 	return sandbox, nil
 }

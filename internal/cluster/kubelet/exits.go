@@ -17,7 +17,9 @@ const (
 	fastRelistInterval    = 100 * time.Millisecond // right after a container has exited
 	defaultRelistInterval = time.Second            // like upstream
 	slowRelistInterval    = 10 * time.Second       // while Config.WatchExits reports exits
-	fastRelistDuration    = time.Second
+
+	// fastRelistDuration is how long fastRelistInterval applies after an exit.
+	fastRelistDuration = time.Second
 )
 
 // runtimeWatcher lists the containers of the node periodically, and after exits, to find the pods that have changed.
@@ -29,10 +31,10 @@ type runtimeWatcher struct {
 
 	exited          wake.Signal
 	mu              sync.Mutex
-	fastRelistUntil time.Time // until then, the runtime may not list yet what it has reported
+	fastRelistUntil time.Time // the runtime's list may lag behind a reported exit until this time
 }
 
-// run calls changed for pods whose sandboxes or containers have changed, until ctx ends.
+// run calls onPodChanged for each pod whose sandboxes or containers change, until ctx is done.
 func (w *runtimeWatcher) run(ctx context.Context) {
 	if w.watchExits != nil {
 		var following sync.WaitGroup
@@ -48,35 +50,42 @@ func (w *runtimeWatcher) run(ctx context.Context) {
 		}
 
 		if err == nil {
-			for uid, state := range current {
-				if previous[uid] != state {
-					w.onPodChanged(uid)
-				}
-			}
-			for uid := range previous {
-				if current[uid] == "" {
-					w.onPodChanged(uid)
-				}
-			}
+			w.notifyChangedPods(previous, current)
 			previous = current
 		}
 
+		exitsReported := w.watchExits != nil && err == nil
 		select {
 		case <-ctx.Done():
 			return
 		case <-w.exited:
-		case <-time.After(w.relistInterval(w.watchExits != nil && err == nil)):
+		case <-time.After(w.relistInterval(exitsReported)):
 		}
 	}
 }
 
-// followExits has the containers listed whenever one has exited.
+// notifyChangedPods calls onPodChanged for each pod whose fingerprint is new, different or gone.
+func (w *runtimeWatcher) notifyChangedPods(previous, current map[types.UID]string) {
+	for uid, state := range current {
+		if previous[uid] != state {
+			w.onPodChanged(uid)
+		}
+	}
+	for uid := range previous {
+		if current[uid] == "" {
+			w.onPodChanged(uid)
+		}
+	}
+}
+
+// followExits triggers a relist whenever the runtime reports a container exit. It reconnects after errors.
 func (w *runtimeWatcher) followExits(ctx context.Context) {
 	for ctx.Err() == nil {
 		err := w.watchExits(ctx, func(string) { w.triggerRelist() })
 		if ctx.Err() != nil {
 			return
 		}
+
 		w.log.Warn("watching for container exits failed; trying again", "error", err)
 		w.triggerRelist() // containers may have exited meanwhile
 		select {
@@ -86,7 +95,7 @@ func (w *runtimeWatcher) followExits(ctx context.Context) {
 	}
 }
 
-// triggerRelist has the containers listed at once, and frequently for a while.
+// triggerRelist makes run list the containers at once, and then frequently for fastRelistDuration.
 func (w *runtimeWatcher) triggerRelist() {
 	w.mu.Lock()
 	w.fastRelistUntil = time.Now().Add(fastRelistDuration)

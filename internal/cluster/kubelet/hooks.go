@@ -19,17 +19,19 @@ import (
 
 // hookRunner runs the lifecycle hooks of containers.
 type hookRunner struct {
-	runtime  *nodeRuntime
-	dial     func(ctx context.Context, network, address string) (net.Conn, error) // in the node's network namespace
+	runtime *nodeRuntime
+	// dial connects from the node's network namespace.
+	dial     func(ctx context.Context, network, address string) (net.Conn, error)
 	nodeIP   string
 	recorder *recorder
 }
 
-// run runs a lifecycle hook until it is done or ctx ends (pkg/kubelet/lifecycle). It returns why the hook has failed,
-// or "" if it succeeded.
+// run runs a lifecycle hook until it completes or ctx is done (see pkg/kubelet/lifecycle). It returns a failure
+// message, or "" if the hook succeeded.
 func (r *hookRunner) run(ctx context.Context, pod *v1.Pod, c *v1.Container, id string, ips []string,
 	hook *v1.LifecycleHandler) (failure string) {
 	where := fmt.Sprintf("for Container %q in Pod %q failed - error: ", c.Name, formatPod(pod))
+
 	switch {
 	case hook.Exec != nil:
 		output, code, err := r.runtime.execInContainer(ctx, id, hook.Exec.Command, 0)
@@ -56,8 +58,8 @@ func (r *hookRunner) run(ctx context.Context, pod *v1.Pod, c *v1.Container, id s
 	return ""
 }
 
-// runHTTPHook sends a request; any response is a success. If a server answers an HTTPS request with HTTP, http tries
-// again with HTTP.
+// runHTTPHook sends the request of an httpGet hook; any response counts as success. If the server answers an HTTPS
+// request with plain HTTP, the request is retried over HTTP.
 func (r *hookRunner) runHTTPHook(ctx context.Context, pod *v1.Pod, c *v1.Container, ips []string,
 	get *v1.HTTPGetAction) error {
 	request, err := httpprobe.NewRequestForHTTPGetAction(get, c, podIP(pod, ips, r.nodeIP), "lifecycle")
@@ -95,11 +97,12 @@ func (r *hookRunner) runHTTPHook(ctx context.Context, pod *v1.Pod, c *v1.Contain
 	return drainBody(response)
 }
 
-// drainBody waits for the end of a short response, as upstream does: a handler may send its header before it works.
+// drainBody reads a short response to its end and closes it, as upstream does. A handler may send its headers before it
+// has done its work.
 func drainBody(response *http.Response) error {
 	const limit = 10 << 10
 	if response.ContentLength <= limit {
-		_, _ = io.CopyN(io.Discard, response.Body, limit) // a response that breaks off is a success too
+		_, _ = io.CopyN(io.Discard, response.Body, limit) // a truncated response also counts as success
 	}
 	return cmp.Or(response.Request.Context().Err(), response.Body.Close())
 }

@@ -16,11 +16,13 @@ const (
 	maxHostnameLength = 63
 )
 
-// podHostname is a pod's hostname and, with a subdomain, its domain (GeneratePodHostNameAndDomain of pkg/kubelet).
+// podHostname returns a pod's hostname and, if the pod has a subdomain, its domain (GeneratePodHostNameAndDomain of
+// pkg/kubelet).
 func podHostname(pod *v1.Pod, clusterDomain string) (host, domain string) {
 	if pod.Spec.HostnameOverride != nil {
 		return truncateHostname(*pod.Spec.HostnameOverride), ""
 	}
+
 	host = pod.Name
 	if pod.Spec.Hostname != "" {
 		host = pod.Spec.Hostname
@@ -39,7 +41,7 @@ func truncateHostname(host string) string {
 	return host
 }
 
-// podHostsFile is the content of a pod's /etc/hosts, byte for byte as the kubelet writes it.
+// podHostsFile returns the contents of a pod's /etc/hosts, byte for byte as the upstream kubelet writes it.
 func podHostsFile(ips []string, host, domain string, aliases []v1.HostAlias) []byte {
 	var b bytes.Buffer
 	b.WriteString("# Kubernetes-managed hosts file.\n" +
@@ -61,12 +63,13 @@ func podHostsFile(ips []string, host, domain string, aliases []v1.HostAlias) []b
 	return b.Bytes()
 }
 
-// hostNetworkHostsFile is the content of a hostNetwork pod's: the host's own file and the aliases.
+// hostNetworkHostsFile returns the /etc/hosts of a hostNetwork pod: the host's file at path, followed by the aliases.
 func hostNetworkHostsFile(path string, aliases []v1.HostAlias) ([]byte, error) {
 	hostFile, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
+
 	var b bytes.Buffer
 	b.WriteString("# Kubernetes-managed hosts file (host network).\n")
 	b.Write(hostFile)

@@ -12,14 +12,14 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// The first versions of containerd that can mount an image as a volume, and a folder of it. Earlier ones ignore the
-// request.
+// The first containerd versions that can mount an image as a volume, and a subPath of such a volume. Earlier versions
+// ignore the request.
 var (
 	minImageVolumeVersion  = version.MajorMinor(2, 1)
 	minImageSubPathVersion = version.MajorMinor(2, 2)
 )
 
-// requiredImages returns the images that a container needs: its own, and the volumes of its pod that are images.
+// requiredImages returns the container's own image and the images of all its pod's image volumes.
 func requiredImages(pod *v1.Pod, c *v1.Container) []string {
 	images := []string{c.Image}
 	for _, v := range pod.Spec.Volumes {
@@ -30,17 +30,20 @@ func requiredImages(pod *v1.Pod, c *v1.Container) []string {
 	return images
 }
 
-// pullImageVolumes pulls the images that a container mounts as volumes. It returns the runtime's IDs of these images by the
-// names of the volumes.
+// pullImageVolumes pulls the images that a container mounts as volumes. It returns their image IDs, keyed by volume
+// name.
 func (s *containerStarter) pullImageVolumes(ctx context.Context, pod *v1.Pod, c *v1.Container,
 	sandbox *cri.PodSandboxConfig) (map[string]string, error) {
 	ids := make(map[string]string)
 	for _, v := range pod.Spec.Volumes {
-		if v.Image == nil || !slices.ContainsFunc(c.VolumeMounts, func(m v1.VolumeMount) bool { return m.Name == v.Name }) {
+		isThisVolume := func(m v1.VolumeMount) bool { return m.Name == v.Name }
+		if v.Image == nil || !slices.ContainsFunc(c.VolumeMounts, isThisVolume) {
 			continue
 		}
-		volume := *c // so that Events and back-off are the container's
-		volume.Image, volume.ImagePullPolicy = v.Image.Reference, v.Image.PullPolicy
+
+		volume := *c // attributes Events and back-off to the container
+		volume.Image = v.Image.Reference
+		volume.ImagePullPolicy = v.Image.PullPolicy
 		id, err := s.images.ensureImage(ctx, pod, &volume, sandbox)
 		if err != nil {
 			return nil, err
@@ -50,7 +53,8 @@ func (s *containerStarter) pullImageVolumes(ctx context.Context, pod *v1.Pod, c 
 	return ids, nil
 }
 
-// checkImageVolumeSupport returns an error if containerd cannot mount these images, which are volumes, into a container.
+// checkImageVolumeSupport returns an error if the installed containerd is too old to mount the container's image
+// volumes.
 func (r *nodeRuntime) checkImageVolumeSupport(ctx context.Context, c *v1.Container, images map[string]string) error {
 	minVersion := minImageVolumeVersion
 	feature := "volumes that are images"

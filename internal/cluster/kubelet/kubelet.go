@@ -48,19 +48,19 @@ const Port = model.KubeletPort
 // Config configures the kubelet of a node. All fields without "optional" are required.
 type Config struct {
 	NodeName  string
-	Addresses []netip.Addr // of the node, the primary first; at most one of each family
-	Netns     netns.NS     // the node's; the zero value is a node that is the host
+	Addresses []netip.Addr // the node's addresses, primary first; at most one per IP family
+	Netns     netns.NS     // the node's network namespace; the zero value is the host's
 	// Listen, optional, opens the port at address, in Netns.
 	Listen   func(ctx context.Context, address string) (net.Listener, error)
-	PodCIDRs []string // optional: of the Node object, if the API has none for it
+	PodCIDRs []string // optional: set on the Node object if it has no pod CIDRs yet
 	Labels   map[string]string
 
 	Client         kubernetes.Interface
-	Services       corelisters.ServiceLister // of all namespaces
+	Services       corelisters.ServiceLister // lists the Services of all namespaces
 	ServicesSynced func() bool
 
-	// ConfigMaps and Secrets, optional, watch these objects, so that volumes are updated at once. Without them it takes up
-	// to half a minute.
+	// ConfigMaps and Secrets, optional, let volumes be updated as soon as one of these objects changes. Without them an
+	// update takes up to 30 seconds.
 	ConfigMaps, Secrets cache.SharedIndexInformer
 
 	Runtime internalapi.RuntimeService
@@ -71,37 +71,37 @@ type Config struct {
 	// see containerd.Daemon. Without it, an exit is noticed within a second.
 	WatchExits func(ctx context.Context, exited func(id string)) error
 
-	// WaitPodWithdrawn, optional, returns nil when no node sends new connections to a pod that is being deleted, at once
-	// for a pod that no Service selects, and an error when ctx ends before.
+	// WaitPodWithdrawn, optional, blocks until no node sends new connections to a terminating pod. It returns at once for
+	// a pod that no Service selects, and returns an error if ctx is done first.
 	WaitPodWithdrawn func(ctx context.Context, namespace, name string) error
-	// WaitDataplaneSynced, optional, returns when the data path of every node has applied the state of the API. Right
-	// after a start, the data path still has the state of an earlier process. Settled is called once.
+	// WaitDataplaneSynced, optional, blocks until the data plane of every node has caught up with the API. Right after
+	// startup, the data plane still has the state of an earlier process. It is called at most once.
 	WaitDataplaneSynced func(ctx context.Context) error
 
 	ClusterDNS     []netip.Addr
 	ClusterDomain  string
 	HostResolvConf string // optional: /etc/resolv.conf
 
-	ServingCert func() *tls.Certificate // for the node's address and name
-	ClientCA    *x509.CertPool          // of client certificates; those of system:masters may do everything here
+	ServingCert func() *tls.Certificate // valid for the node's address and name
+	ClientCA    *x509.CertPool          // verifies client certificates; members of system:masters have full access
 
-	VolumeDir  localpv.Dir // of persistent volumes; may be all nodes'
-	StateDir   string      // pods' volumes and files, a folder per pod; the node's alone
-	PodLogsDir string      // pods' logs; the node's alone
+	VolumeDir  localpv.Dir // holds persistent volumes; nodes may share it
+	StateDir   string      // holds a directory of volumes and files for each pod; not shared with other nodes
+	PodLogsDir string      // holds pod logs; not shared with other nodes
 	// ManifestDir holds the manifests of static pods. It is created if missing. Optional: by default it is "manifests" in
 	// StateDir.
 	ManifestDir string
-	SeccompDir  string // optional: where profiles of type Localhost are; may be all nodes'
+	SeccompDir  string // optional: holds seccomp profiles of type Localhost; nodes may share it
 	CgroupRoot  string // "/minato-NAME"
 
 	Evictor *Evictor // optional: without it, no pod is evicted for its disk usage
 
 	// OnStartCheck, optional, is called every few seconds with the reason why no pod can start, or with nil.
 	OnStartCheck func(error)
-	// RuntimeDirs and RuntimeBinaries, optional, are what the runtime writes to and runs for every pod.
+	// RuntimeDirs and RuntimeBinaries, optional, are the directories and binaries that the runtime needs to start any pod.
 	RuntimeDirs, RuntimeBinaries []string
 
-	LeaseInterval time.Duration // optional: 3 s. The node controller allows a few of them to be missed
+	LeaseInterval time.Duration // optional: 3 s by default; the node controller tolerates a few missed renewals
 	Log           *slog.Logger
 }
 
@@ -117,7 +117,7 @@ type Kubelet struct {
 	watcher    *runtimeWatcher
 }
 
-// New makes a kubelet. It only checks the configuration and connects to nothing.
+// New returns a kubelet for cfg. It validates the configuration but does not connect to anything.
 func New(cfg Config) (*Kubelet, error) {
 	if err := cfg.validateAndSetDefaults(); err != nil {
 		return nil, fmt.Errorf("kubelet: %w", err)
@@ -141,19 +141,26 @@ func New(cfg Config) (*Kubelet, error) {
 	startedAt := time.Now()
 	recorder := newRecorder(cfg.NodeName)
 	mirrors := newMirrorPods()
-	runtime := &nodeRuntime{cfg.Runtime, cfg.NodeName, cfg.PodLogsDir, cfg.CgroupRoot}
+	runtime := &nodeRuntime{
+		RuntimeService: cfg.Runtime,
+		node:           cfg.NodeName,
+		logsDir:        cfg.PodLogsDir,
+		cgroupRoot:     cfg.CgroupRoot,
+	}
 	node := newNodeUpdater(cfg, capacity, recorder)
 
-	// A static pod may start when the last pod of its name has ended.
+	// A static pod waits until the previous pod of the same name is gone, so a worker's exit wakes the static pods.
 	pods := &podWorkers{onWorkerExit: mirrors.changed.Notify, workers: make(map[types.UID]*worker)}
 	admission.getNode = node.getNode
 	admission.admittedPods = pods.admittedPods
+
 	pods.services = newPodServices(cfg, runtime, capacity, recorder, startedAt)
 	pods.services.admission = admission
 	pods.services.mirrors = mirrors
 	pods.services.shuttingDown = &node.shuttingDown
-	pods.services.cgroups = &podCgroups{cgroup.SetLimits, cgroup.GetLimits, meter.Read}
+	pods.services.cgroups = &podCgroups{setLimits: cgroup.SetLimits, getLimits: cgroup.GetLimits, readUsage: meter.Read}
 	pods.services.monitor.OnChange = func(pod *v1.Pod) { pods.triggerSync(pod.UID) }
+
 	return &Kubelet{
 		cfg:        cfg,
 		recorder:   recorder,
@@ -181,7 +188,6 @@ func New(cfg Config) (*Kubelet, error) {
 	}, nil
 }
 
-// validateAndSetDefaults checks the configuration and sets the defaults.
 func (cfg *Config) validateAndSetDefaults() error {
 	if cfg.NodeName == "" || len(cfg.Addresses) == 0 || cfg.Client == nil || cfg.Runtime == nil || cfg.Images == nil {
 		return errors.New("name, address, API client and runtime are needed")
@@ -201,7 +207,7 @@ func (cfg *Config) validateAndSetDefaults() error {
 	return nil
 }
 
-// newPodServices makes what the workers of the pods need to run them.
+// newPodServices creates the components that all pod workers share.
 func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, recorder *recorder,
 	startedAt time.Time) *podServices {
 	memory := *capacity.Memory()
@@ -223,7 +229,12 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 		},
 	}
 
-	hooks := &hookRunner{runtime, cfg.Netns.DialContext, cfg.Addresses[0].String(), recorder}
+	hooks := &hookRunner{
+		runtime:  runtime,
+		dial:     cfg.Netns.DialContext,
+		nodeIP:   cfg.Addresses[0].String(),
+		recorder: recorder,
+	}
 	stopper := &containerStopper{
 		runtime:             runtime,
 		monitor:             monitor,
@@ -237,6 +248,9 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 
 	images := newImagePuller(cfg.Client, cfg.Images, recorder, cfg.Log)
 	images.registries = cfg.Registries
+
+	upstreamDNS := dns.NewConfigurer(recorder, recorder.node, toNetIPs(cfg.Addresses), toNetIPs(cfg.ClusterDNS),
+		cfg.ClusterDomain, cfg.HostResolvConf)
 	configs := &podConfigGenerator{
 		client:        cfg.Client,
 		runtime:       runtime,
@@ -246,10 +260,21 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 		seccompDir:    cfg.SeccompDir,
 		nodeIsHost:    cfg.Netns.IsHost(),
 		nodeMemory:    memory.Value(),
-		ids:           usableIDs{idmap.Read(idmap.UIDMapFile), idmap.Read(idmap.GIDMapFile)},
-		dns: podDNSConfigurer{dns.NewConfigurer(recorder, recorder.node, toNetIPs(cfg.Addresses), toNetIPs(cfg.ClusterDNS),
-			cfg.ClusterDomain, cfg.HostResolvConf), systemdResolvConf, cfg.ClusterDNS, cfg.Addresses, cfg.Netns.IsHost()},
-		sources: &podSources{cfg.Client, cfg.Services, cfg.ServicesSynced, capacity, cfg.Addresses},
+		ids:           usableIDs{users: idmap.Read(idmap.UIDMapFile), groups: idmap.Read(idmap.GIDMapFile)},
+		dns: podDNSConfigurer{
+			upstream:         upstreamDNS,
+			resolvedConfPath: systemdResolvConf,
+			clusterDNS:       cfg.ClusterDNS,
+			nodeAddrs:        cfg.Addresses,
+			nodeIsHost:       cfg.Netns.IsHost(),
+		},
+		sources: &podSources{
+			client:         cfg.Client,
+			services:       cfg.Services,
+			servicesSynced: cfg.ServicesSynced,
+			capacity:       capacity,
+			addresses:      cfg.Addresses,
+		},
 	}
 
 	return &podServices{
@@ -281,9 +306,8 @@ func toNetIPs(addrs []netip.Addr) (ips []net.IP) {
 // the Node has the status of an earlier process.
 func (k *Kubelet) Registered() <-chan struct{} { return k.node.registered }
 
-// SetShuttingDown marks the node as being stopped, or undoes that. While it is set, the node and its pods run on but
-// are not ready, so that they get no new connections. SetShuttingDown returns at once; the API is updated a moment
-// later.
+// SetShuttingDown sets or clears the node's shutting-down state. In this state the node and its pods keep running but
+// are reported as not ready, so that they get no new connections. The API is updated asynchronously.
 func (k *Kubelet) SetShuttingDown(shuttingDown bool) {
 	k.node.shuttingDown.Store(shuttingDown)
 	k.node.needsSync.Notify()
@@ -292,35 +316,48 @@ func (k *Kubelet) SetShuttingDown(shuttingDown bool) {
 	}
 }
 
-// NotifyImagesLoaded starts containers at once that wait for one of these images (full names). Otherwise, a user who
-// has just loaded an image would wait for the end of a back-off, up to five minutes. It is safe for concurrent use.
+// NotifyImagesLoaded immediately retries containers that are waiting for one of the given fully qualified images.
+// Otherwise, a user who has just loaded an image would wait up to five minutes for the back-off to expire. It is safe
+// for concurrent use.
 func (k *Kubelet) NotifyImagesLoaded(refs []string) {
 	for _, w := range k.pods.listWorkers() {
 		w.desired.notifyImagesLoaded(refs)
 	}
 }
 
-// Run registers the node and runs its pods until ctx ends. Then it finishes what it has begun and leaves the containers
-// running. It adopts pods that run already. While the API or the runtime is down, Run keeps trying. It returns an error
-// only if its port cannot be opened.
+// Run registers the node and runs its pods until ctx is done, adopting pods that are already running. On exit it
+// finishes the operations in progress and leaves the containers running. It keeps retrying while the API or the runtime
+// is down, and returns an error only if it cannot open its port.
 func (k *Kubelet) Run(ctx context.Context) error {
 	address := net.JoinHostPort(k.cfg.Addresses[0].String(), strconv.Itoa(Port))
 	listener, err := k.cfg.Listen(ctx, address)
 	if err != nil {
 		return fmt.Errorf("kubelet of %s: %w", k.cfg.NodeName, err)
 	}
-	defer k.recorder.start(ctx, k.cfg.Client)()
 
-	var parts sync.WaitGroup
-	for _, run := range []func(context.Context){
+	stopRecorder := k.recorder.start(ctx, k.cfg.Client)
+	defer stopRecorder()
+
+	loops := []func(context.Context){
 		func(ctx context.Context) { k.serveHTTPS(ctx, listener) },
-		k.node.run, k.node.watchReadyCondition, k.watchPods, k.staticPods.run, k.watcher.run, k.pods.services.statuses.run, k.usage.run,
-		k.rotateLogs, k.refreshVolumes, k.joinEvictor, k.runStartChecks,
-	} {
-		parts.Go(func() { run(ctx) })
+		k.node.run,
+		k.node.watchReadyCondition,
+		k.watchPods,
+		k.staticPods.run,
+		k.watcher.run,
+		k.pods.services.statuses.run,
+		k.usage.run,
+		k.rotateLogs,
+		k.refreshVolumes,
+		k.joinEvictor,
+		k.runStartChecks,
+	}
+	var wg sync.WaitGroup
+	for _, run := range loops {
+		wg.Go(func() { run(ctx) })
 	}
 
-	parts.Wait()
+	wg.Wait()
 	k.pods.running.Wait()
 	k.pods.services.monitor.Stop()
 	k.pods.services.certificates.stop()
@@ -329,7 +366,8 @@ func (k *Kubelet) Run(ctx context.Context) error {
 
 // serveHTTPS answers requests of the API server for logs, exec, attach and port-forward.
 func (k *Kubelet) serveHTTPS(ctx context.Context, listener net.Listener) {
-	if err := os.MkdirAll(k.cfg.PodLogsDir, 0o755); err != nil { // it is served before the first pod makes it
+	// The server exposes the log directory, so it has to exist before the first pod does.
+	if err := os.MkdirAll(k.cfg.PodLogsDir, 0o755); err != nil {
 		k.cfg.Log.Error("cannot create the folder for pod logs", "error", err)
 	}
 
@@ -353,7 +391,8 @@ func (k *Kubelet) serveHTTPS(ctx context.Context, listener net.Listener) {
 	}
 }
 
-// watchPods starts a worker for every pod of the node until ctx ends, also for pods that only the runtime still has.
+// watchPods passes the node's pods from the API to their workers until ctx is done. After the initial sync it also
+// starts the removal of pods that only the runtime still has.
 func (k *Kubelet) watchPods(ctx context.Context) {
 	informer := informers.NewFilteredPodInformer(k.cfg.Client, v1.NamespaceAll, 0, nil, func(o *metav1.ListOptions) {
 		o.FieldSelector = "spec.nodeName=" + k.cfg.NodeName
@@ -361,13 +400,12 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 
 	registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: func(o any) { k.onPodUpdated(ctx, o.(*v1.Pod)) },
-		UpdateFunc: func(old, o any) {
-			// the watch missed that the pod was deleted and created again
-			was, is := old.(*v1.Pod), o.(*v1.Pod)
-			if was.UID != is.UID {
-				k.onPodDeleted(was)
+		UpdateFunc: func(oldObj, newObj any) {
+			oldPod, newPod := oldObj.(*v1.Pod), newObj.(*v1.Pod)
+			if oldPod.UID != newPod.UID { // the watch missed that the pod was deleted and recreated
+				k.onPodDeleted(oldPod)
 			}
-			k.onPodUpdated(ctx, o.(*v1.Pod))
+			k.onPodUpdated(ctx, newPod)
 		},
 		DeleteFunc: func(o any) {
 			if unknown, ok := o.(cache.DeletedFinalStateUnknown); ok {
@@ -376,7 +414,7 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 			k.onPodDeleted(o.(*v1.Pod))
 		},
 	})
-	if err != nil { // only of a stopped informer
+	if err != nil { // only happens if the informer is stopped
 		k.cfg.Log.Error("cannot watch pods", "error", err)
 		return
 	}
@@ -395,7 +433,7 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 	}
 }
 
-// onPodUpdated passes a pod of the API to its worker, or to the mirror pods if it is one.
+// onPodUpdated passes a new or changed pod to its worker. Mirror pods have no worker and are only recorded.
 func (k *Kubelet) onPodUpdated(ctx context.Context, pod *v1.Pod) {
 	if kubetypes.IsMirrorPod(pod) {
 		k.mirrors.set(pod)
@@ -404,7 +442,7 @@ func (k *Kubelet) onPodUpdated(ctx context.Context, pod *v1.Pod) {
 	k.pods.updatePod(ctx, identityOfPod(pod), pod)
 }
 
-// onPodDeleted takes up that the API no longer has a pod.
+// onPodDeleted handles a pod that was removed from the API.
 func (k *Kubelet) onPodDeleted(pod *v1.Pod) {
 	if kubetypes.IsMirrorPod(pod) {
 		k.mirrors.remove(pod)
@@ -433,7 +471,7 @@ func (k *Kubelet) joinEvictor(ctx context.Context) {
 	}
 }
 
-// RemoveStateDir removes the StateDir of a stopped kubelet without running containers. In contrast to os.RemoveAll, it
+// RemoveStateDir removes the StateDir of a stopped kubelet that has no running containers. Unlike os.RemoveAll, it
 // unmounts the pods' volumes first.
 func RemoveStateDir(stateDir string) error {
 	v := volumes.Volumes{Dir: podsDir(stateDir)}
@@ -441,6 +479,7 @@ func RemoveStateDir(stateDir string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	for _, pod := range pods {
 		if err := v.RemovePodDir(types.UID(pod.Name())); err != nil {
 			return fmt.Errorf("remove the volumes of pod %s: %w", pod.Name(), err)

@@ -23,10 +23,10 @@ const (
 	logRotateInterval = 10 * time.Second
 )
 
-// logSuffixLayout is the time layout of the end of a rotated log's name.
+// logSuffixLayout is the time layout of the suffix that is appended to the name of a rotated log.
 const logSuffixLayout = ".20060102-150405"
 
-// rotateLogs rotates the logs of running containers until ctx ends. As in upstream, `kubectl logs` only shows the
+// rotateLogs rotates the logs of running containers until ctx is done. As in upstream, `kubectl logs` only shows the
 // newest file.
 func rotateLogs(ctx context.Context, runtime *nodeRuntime, log *slog.Logger) {
 	tick := time.NewTicker(logRotateInterval)
@@ -38,6 +38,7 @@ func rotateLogs(ctx context.Context, runtime *nodeRuntime, log *slog.Logger) {
 			return
 		case <-tick.C:
 		}
+
 		containers, err := runtime.listNodeContainers(ctx,
 			&cri.ContainerStateValue{State: cri.ContainerState_CONTAINER_RUNNING})
 		for _, c := range containers {
@@ -51,8 +52,9 @@ func rotateLogs(ctx context.Context, runtime *nodeRuntime, log *slog.Logger) {
 
 // rotateLog makes the runtime start a new file if the log has reached maxLogSize.
 func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) error {
-	file := filepath.Join(runtime.logDir(identityFromLabels(c.Labels)), c.GetMetadata().GetName(),
-		strconv.Itoa(int(c.GetMetadata().GetAttempt()))+".log")
+	logDir := runtime.logDir(identityFromLabels(c.Labels))
+	attempt := strconv.Itoa(int(c.GetMetadata().GetAttempt()))
+	file := filepath.Join(logDir, c.GetMetadata().GetName(), attempt+".log")
 	fi, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && fi.Size() < maxLogSize) {
 		return nil
@@ -61,13 +63,13 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 		return err
 	}
 
-	rotated, err := filepath.Glob(file + ".*") // sorted, and so by time
+	rotated, err := filepath.Glob(file + ".*") // sorted by name, so oldest first
 	if err != nil {
 		return err
 	}
 
 	timestamp := time.Now().UTC().Truncate(time.Second)
-	for _, name := range rotated { // the new name comes last even if the clock was set back
+	for _, name := range rotated { // the new name must sort last even if the clock was set back
 		if previous, err := time.Parse(logSuffixLayout, filepath.Ext(name)); err == nil && !timestamp.After(previous) {
 			timestamp = previous.Add(time.Second)
 		}
@@ -80,7 +82,9 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 		return fmt.Errorf("reopen the log of container %s: %w", c.GetMetadata().GetName(), err)
 	}
 
-	for _, old := range rotated[:max(0, len(rotated)-(maxLogFiles-2))] {
+	// The file that was just rotated and the new log also count towards maxLogFiles.
+	excess := max(0, len(rotated)-(maxLogFiles-2))
+	for _, old := range rotated[:excess] {
 		err = errors.Join(err, os.Remove(old))
 	}
 	return err

@@ -26,11 +26,12 @@ func newMirrorPods() *mirrorPods {
 	return &mirrorPods{changed: wake.New(), synced: make(chan struct{}), pods: make(map[types.NamespacedName]*v1.Pod)}
 }
 
+// isStatic reports whether pod is defined by a manifest file. It is false for mirror pods.
 func isStatic(pod *v1.Pod) bool {
 	return pod.Annotations[kubetypes.ConfigSourceAnnotationKey] == kubetypes.FileSource && !kubetypes.IsMirrorPod(pod)
 }
 
-// isMirrorOf reports whether a mirror pod represents a static pod.
+// isMirrorOf reports whether mirror represents the static pod in the API.
 func isMirrorOf(mirror, pod *v1.Pod) bool {
 	return mirror.Annotations[kubetypes.ConfigMirrorAnnotationKey] == string(pod.UID)
 }
@@ -39,7 +40,7 @@ func namespacedName(pod *v1.Pod) types.NamespacedName {
 	return types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
 }
 
-// set takes up a new version of a mirror pod.
+// set records a new or updated mirror pod.
 func (m *mirrorPods) set(mirror *v1.Pod) {
 	m.mu.Lock()
 	m.pods[namespacedName(mirror)] = mirror
@@ -47,7 +48,7 @@ func (m *mirrorPods) set(mirror *v1.Pod) {
 	m.changed.Notify()
 }
 
-// remove takes up the deletion of a mirror pod.
+// remove forgets a deleted mirror pod, unless another pod has already taken its name.
 func (m *mirrorPods) remove(mirror *v1.Pod) {
 	m.mu.Lock()
 	if current := m.pods[namespacedName(mirror)]; current != nil && current.UID == mirror.UID {
@@ -69,6 +70,7 @@ func (m *mirrorPods) objectUID(pod *v1.Pod) types.UID {
 	if !isStatic(pod) {
 		return pod.UID
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if mirror := m.pods[namespacedName(pod)]; mirror != nil && isMirrorOf(mirror, pod) {

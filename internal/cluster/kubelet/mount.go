@@ -16,22 +16,22 @@ import (
 	"minato/internal/cluster/kubelet/volumes"
 )
 
-// volumeRefreshInterval is how often volumes are refreshed: tokens are renewed, and changes that a watch missed are found.
+// volumeRefreshInterval is how often volumes are refreshed, to renew tokens and pick up changes that a watch missed.
 const volumeRefreshInterval = 30 * time.Second
 
-// podVolumes are the volumes of one pod.
+// podVolumes sets up the volumes of one pod and keeps them up to date.
 type podVolumes struct {
 	volumes.Volumes
 	sources  *podSources
 	recorder *recorder
 
 	mounted       map[string]volumes.Volume // by name; nil before the first success
-	nextRefreshAt time.Time                 // time of the next refresh
-	syncedPod     *v1.Pod                   // whose labels and annotations the volumes contain
+	nextRefreshAt time.Time
+	syncedPod     *v1.Pod // the version of the pod whose labels and annotations the volumes contain
 }
 
-// sync makes the volumes and refreshes them periodically, or at once if they are stale. After the first time, an error
-// leaves them as they are.
+// sync sets up the pod's volumes and refreshes them periodically, or at once if they are stale. If writing them fails
+// during a refresh, the old contents stay and sync tries again soon.
 func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, observed *kubecontainer.PodStatus, stale bool) error {
 	if !slices.ContainsFunc(observed.ContainerStatuses, mayBeRunning) {
 		removed, err := v.RemoveSecretsOnDisk(pod)
@@ -43,9 +43,11 @@ func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, observed *kubecontai
 		}
 	}
 
-	stale = stale || v.syncedPod == nil || !maps.Equal(v.syncedPod.Labels, pod.Labels) ||
+	podChanged := v.syncedPod == nil ||
+		!maps.Equal(v.syncedPod.Labels, pod.Labels) ||
 		!maps.Equal(v.syncedPod.Annotations, pod.Annotations)
-	if v.mounted != nil && !stale && time.Now().Before(v.nextRefreshAt) {
+	upToDate := v.mounted != nil && !stale && !podChanged
+	if upToDate && time.Now().Before(v.nextRefreshAt) {
 		return nil
 	}
 

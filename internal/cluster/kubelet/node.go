@@ -46,11 +46,11 @@ type nodeUpdater struct {
 	podCIDRs        []string
 	labels          map[string]string
 	capacity        v1.ResourceList
-	leaseInterval   time.Duration // between two renewals
-	hasDiskPressure func() bool   // reports DiskPressure
+	leaseInterval   time.Duration
+	hasDiskPressure func() bool
 
 	registered   chan struct{}           // closed when the status was first written
-	lastWritten  atomic.Pointer[v1.Node] // the last version that was written
+	lastWritten  atomic.Pointer[v1.Node] // the Node as of the last successful sync
 	shuttingDown atomic.Bool             // see Kubelet.SetShuttingDown
 	needsSync    wake.Signal
 }
@@ -63,8 +63,8 @@ func newNodeUpdater(cfg Config, capacity v1.ResourceList, recorder *recorder) *n
 		"beta.kubernetes.io/os":   goruntime.GOOS,
 		"beta.kubernetes.io/arch": goruntime.GOARCH,
 	}
-
 	maps.Copy(labels, cfg.Labels)
+
 	return &nodeUpdater{
 		client:          cfg.Client,
 		runtime:         cfg.Runtime,
@@ -83,23 +83,26 @@ func newNodeUpdater(cfg Config, capacity v1.ResourceList, recorder *recorder) *n
 	}
 }
 
-// getNode returns the Node. With cached, it prefers the version that was last written.
+// getNode returns the Node. If cached is set, it returns the last written version if there is one, instead of asking
+// the API.
 func (n *nodeUpdater) getNode(ctx context.Context, cached bool) (*v1.Node, error) {
 	if node := n.lastWritten.Load(); cached && node != nil {
 		return node, nil
 	}
+
 	node, err := n.client.CoreV1().Nodes().Get(ctx, n.name, metav1.GetOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("read the Node to check whether the pod fits: %w", err)
 	}
-	if len(node.Status.Allocatable) == 0 { // this kubelet has not described it yet
+
+	if len(node.Status.Allocatable) == 0 { // this kubelet has not written the status yet
 		node = node.DeepCopy()
 		node.Status.Allocatable = n.capacity
 	}
 	return node, nil
 }
 
-// run updates the Node and its Lease until ctx ends.
+// run updates the Node and its Lease until ctx is done.
 func (n *nodeUpdater) run(ctx context.Context) {
 	leaseDone := make(chan struct{})
 	tick := time.NewTicker(nodeSyncInterval)
@@ -137,21 +140,23 @@ func (n *nodeUpdater) run(ctx context.Context) {
 	}
 }
 
-// watchReadyCondition corrects the Node at once when the node controller has marked it as unreachable. This happens after the machine
-// was suspended, because all Leases have expired by then.
+// watchReadyCondition triggers a sync as soon as the node controller marks the Node as unreachable. This happens after
+// the machine was suspended, because all Leases have expired by then.
 func (n *nodeUpdater) watchReadyCondition(ctx context.Context) {
 	informer := informers.NewFilteredNodeInformer(n.client, 0, nil, func(o *metav1.ListOptions) {
 		o.FieldSelector = "metadata.name=" + n.name
 	})
+
 	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{UpdateFunc: func(_, o any) {
 		_, c := nodeutil.GetNodeCondition(&o.(*v1.Node).Status, v1.NodeReady)
-		if c != nil && c.Status == v1.ConditionUnknown { // which a kubelet never writes
+		if c != nil && c.Status == v1.ConditionUnknown { // only the node controller writes Unknown
 			n.needsSync.Notify()
 		}
 	}})
-	if err != nil { // only of a stopped informer
+	if err != nil { // only happens if the informer is stopped
 		n.log.Error("cannot watch the Node", "error", err)
 	}
+
 	informer.RunWithContext(ctx)
 }
 
@@ -166,7 +171,8 @@ func (n *nodeUpdater) newLeaseController(node *v1.Node) lease.Controller {
 		v1.NamespaceNodeLease, setOwner)
 }
 
-// sync writes the labels, pod ranges and status of the Node, and keeps what others have written, also meanwhile.
+// sync writes the labels, pod CIDRs and status of the Node. It retries on conflicts, so that concurrent changes by
+// others are kept.
 func (n *nodeUpdater) sync(ctx context.Context) (node *v1.Node, err error) {
 	err = retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		node, err = n.syncOnce(ctx)
@@ -175,17 +181,18 @@ func (n *nodeUpdater) sync(ctx context.Context) (node *v1.Node, err error) {
 	return node, err
 }
 
+// syncOnce creates the Node if it is missing, and patches its metadata, spec and status where they differ.
 func (n *nodeUpdater) syncOnce(ctx context.Context) (*v1.Node, error) {
 	nodes := n.client.CoreV1().Nodes()
 	node, err := nodes.Get(ctx, n.name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name}}
 		n.setLabelsAndPodCIDRs(node)
-		if node, err = nodes.Create(ctx, node, metav1.CreateOptions{}); err == nil {
+		node, err = nodes.Create(ctx, node, metav1.CreateOptions{})
+		if err == nil {
 			n.recorder.Event(n.recorder.node, v1.EventTypeNormal, "RegisteredNode", "Node "+n.name+" is registered")
 		}
 	}
-
 	if err != nil {
 		return nil, fmt.Errorf("node %s: %w", n.name, err)
 	}
@@ -193,7 +200,8 @@ func (n *nodeUpdater) syncOnce(ctx context.Context) (*v1.Node, error) {
 	wanted := node.DeepCopy()
 	n.setLabelsAndPodCIDRs(wanted)
 	if !apiequality.Semantic.DeepEqual(node, wanted) {
-		if node, err = n.patchNode(ctx, node, wanted); err != nil {
+		node, err = n.patchNode(ctx, node, wanted)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -201,7 +209,8 @@ func (n *nodeUpdater) syncOnce(ctx context.Context) (*v1.Node, error) {
 	wanted = node.DeepCopy()
 	n.fillStatus(ctx, &wanted.Status)
 	if !apiequality.Semantic.DeepEqual(node.Status, wanted.Status) {
-		if node, err = n.patchNode(ctx, node, wanted, "status"); err != nil {
+		node, err = n.patchNode(ctx, node, wanted, "status")
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -210,7 +219,7 @@ func (n *nodeUpdater) syncOnce(ctx context.Context) (*v1.Node, error) {
 	return node, nil
 }
 
-// setLabelsAndPodCIDRs sets the labels, and the pod ranges unless they are set already: they cannot be changed.
+// setLabelsAndPodCIDRs sets the node's labels and pod CIDRs. Existing pod CIDRs are kept, because they are immutable.
 func (n *nodeUpdater) setLabelsAndPodCIDRs(node *v1.Node) {
 	if node.Labels == nil {
 		node.Labels = make(map[string]string)
@@ -222,14 +231,16 @@ func (n *nodeUpdater) setLabelsAndPodCIDRs(node *v1.Node) {
 	}
 }
 
-// patchNode changes a Node that was read before. If somebody else has changed it since then, the error is a conflict.
+// patchNode sends the differences between two versions of the Node. It returns a conflict error if the Node has changed
+// since it was read.
 func (n *nodeUpdater) patchNode(ctx context.Context, from, to *v1.Node, subresource ...string) (*v1.Node, error) {
 	before := *from
-	before.ResourceVersion = "" // so that the patch has that of to
+	before.ResourceVersion = "" // forces the resource version into the patch, as a precondition
 	patch, err := mergePatch(&before, to)
 	if err != nil {
 		return nil, err
 	}
+
 	node, err := n.client.CoreV1().Nodes().Patch(ctx, n.name, types.StrategicMergePatchType, patch,
 		metav1.PatchOptions{}, subresource...)
 	if err != nil {

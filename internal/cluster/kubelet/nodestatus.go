@@ -22,11 +22,14 @@ import (
 )
 
 const (
-	maxPods                    = 110
-	conditionHeartbeatInterval = 5 * time.Minute // of conditions that do not change; the Lease shows that the node is alive
+	maxPods = 110
+	// conditionHeartbeatInterval is how often unchanged Node conditions get a new heartbeat time. It can be long,
+	// because the Lease shows that the node is alive.
+	conditionHeartbeatInterval = 5 * time.Minute
 )
 
-// machineCapacity returns the capacity of the machine. Virtual nodes share it, and each of them shows all of it.
+// machineCapacity returns the capacity of the machine. Virtual nodes share the machine, and each reports its full
+// capacity.
 func machineCapacity() (v1.ResourceList, error) {
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {
@@ -46,24 +49,26 @@ func machineCapacity() (v1.ResourceList, error) {
 	}, nil
 }
 
-// fillStatus sets the status. It keeps the extended resources that others have added to the capacity, and makes them
-// allocatable.
+// fillStatus updates s with the node's current state. It keeps extended resources that others have added to the
+// capacity, and makes them allocatable.
 func (n *nodeUpdater) fillStatus(ctx context.Context, s *v1.NodeStatus) {
 	capacity := make(v1.ResourceList)
 	maps.Copy(capacity, s.Capacity)
 	maps.Copy(capacity, n.capacity)
 	s.Capacity, s.Allocatable = capacity, capacity
+
 	s.Addresses = nil
 	for _, a := range n.addresses {
 		s.Addresses = append(s.Addresses, v1.NodeAddress{Type: v1.NodeInternalIP, Address: a.String()})
 	}
-
 	s.Addresses = append(s.Addresses, v1.NodeAddress{Type: v1.NodeHostName, Address: n.name})
+
 	s.DaemonEndpoints.KubeletEndpoint.Port = Port
 	s.NodeInfo = n.nodeInfo(ctx)
+
 	runtimeStatus, err := n.runtime.Status(ctx, false)
 	s.Features = nil
-	if f := runtimeStatus.GetFeatures(); f != nil { // not of containerd before 2.0
+	if f := runtimeStatus.GetFeatures(); f != nil { // nil before containerd 2.0
 		s.Features = &v1.NodeFeatures{SupplementalGroupsPolicy: &f.SupplementalGroupsPolicy}
 	}
 	if images, err := n.images.ListImages(ctx, nil); err == nil {
@@ -78,9 +83,9 @@ func (n *nodeUpdater) fillStatus(ctx context.Context, s *v1.NodeStatus) {
 	} else {
 		setCondition(s, v1.NodeDiskPressure, v1.ConditionFalse, "KubeletHasNoDiskPressure", "kubelet has no disk pressure")
 	}
-
 	setCondition(s, v1.NodePIDPressure, v1.ConditionFalse, "KubeletHasSufficientPID",
 		"kubelet has sufficient PID available")
+
 	problem := runtimeProblem(runtimeStatus, err)
 	if n.shuttingDown.Load() {
 		problem = "node is shutting down"
@@ -92,8 +97,8 @@ func (n *nodeUpdater) fillStatus(ctx context.Context, s *v1.NodeStatus) {
 	setCondition(s, v1.NodeReady, v1.ConditionTrue, "KubeletReady", "kubelet is posting ready status")
 }
 
-// setCondition sets a condition. If nothing has changed, it keeps the times, except for a heartbeat every
-// conditionHeartbeatInterval.
+// setCondition adds or updates a Node condition. An unchanged condition keeps its timestamps, except for a heartbeat
+// every conditionHeartbeatInterval.
 func setCondition(s *v1.NodeStatus, kind v1.NodeConditionType, status v1.ConditionStatus, reason, message string) {
 	now := metav1.Now()
 	c := v1.NodeCondition{
@@ -113,7 +118,8 @@ func setCondition(s *v1.NodeStatus, kind v1.NodeConditionType, status v1.Conditi
 
 	if old.Status == status {
 		c.LastTransitionTime = old.LastTransitionTime
-		if old.Reason == reason && old.Message == message && now.Sub(old.LastHeartbeatTime.Time) < conditionHeartbeatInterval {
+		unchanged := old.Reason == reason && old.Message == message
+		if unchanged && now.Sub(old.LastHeartbeatTime.Time) < conditionHeartbeatInterval {
 			c.LastHeartbeatTime = old.LastHeartbeatTime
 		}
 	}
@@ -133,9 +139,11 @@ func runtimeProblem(response *cri.StatusResponse, err error) string {
 	return ""
 }
 
+// nodeImages returns the largest images, for the Node's status.
 func nodeImages(images []*cri.Image) []v1.ContainerImage {
 	const maxImages = 50 // kubelet's nodeStatusMaxImages
 	slices.SortFunc(images, func(a, b *cri.Image) int { return int(b.Size) - int(a.Size) })
+
 	var list []v1.ContainerImage
 	for _, image := range images[:min(len(images), maxImages)] {
 		list = append(list, v1.ContainerImage{
@@ -163,6 +171,7 @@ func (n *nodeUpdater) nodeInfo(ctx context.Context) v1.NodeSystemInfo {
 	return info
 }
 
+// firstLine returns the first line of a file, or "" if the file cannot be read.
 func firstLine(file string) string {
 	data, err := os.ReadFile(file)
 	if err != nil {

@@ -28,14 +28,14 @@ const (
 	annotationHash          = "io.kubernetes.container.hash"
 	annotationRestarts      = "io.kubernetes.container.restartCount"
 	annotationMessagePath   = "io.kubernetes.container.terminationMessagePath"
-	annotationResources     = "minato.io/resources" // requests and limits that a container was made with, as JSON
+	annotationResources     = "minato.io/resources" // the container's initial requests and limits, as JSON
 	annotationMessagePolicy = "io.kubernetes.container.terminationMessagePolicy"
 )
 
 const runtimeName = "containerd"
 
-// readPodStatus reads the sandboxes and containers of a pod from the runtime, the newest first. The attempt decides
-// which one is newer, because the clock may have been set back in between, as on a board without a battery.
+// readPodStatus reads the sandboxes and containers of a pod from the runtime, newest first. They are ordered by attempt
+// rather than by time, because the clock may have been set back, as on a board without a clock battery.
 func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kubecontainer.PodStatus, error) {
 	status := &kubecontainer.PodStatus{ID: pod.uid, Name: pod.name, Namespace: pod.namespace, TimeStamp: time.Now()}
 	sandboxes, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: podSelector(pod.uid)})
@@ -46,12 +46,12 @@ func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kube
 	slices.SortFunc(sandboxes, func(a, b *cri.PodSandbox) int {
 		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
 	})
-
 	for i, sandbox := range sandboxes {
 		response, err := r.PodSandboxStatus(ctx, sandbox.Id, false)
 		if err != nil {
 			return nil, fmt.Errorf("read the status of a sandbox: %w", err)
 		}
+
 		s := response.GetStatus()
 		markHostNetwork(s)
 		status.SandboxStatuses = append(status.SandboxStatuses, s)
@@ -68,12 +68,12 @@ func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kube
 	slices.SortFunc(containers, func(a, b *cri.Container) int {
 		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
 	})
-
 	for _, container := range containers {
 		response, err := r.ContainerStatus(ctx, container.Id, false)
 		if err != nil {
 			return nil, fmt.Errorf("read the status of a container: %w", err)
 		}
+
 		s := convertContainerStatus(ctx, r, response.GetStatus())
 		status.ContainerStatuses = append(status.ContainerStatuses, s)
 		if len(sandboxes) > 0 && container.PodSandboxId == sandboxes[0].Id {
@@ -88,8 +88,8 @@ func isSandboxReady(s *cri.PodSandboxStatus) bool {
 	return s.State == cri.PodSandboxState_SANDBOX_READY
 }
 
-// markHostNetwork marks the sandbox of a hostNetwork pod on a virtual node as upstream's code expects it. For the
-// runtime it is an ordinary sandbox.
+// markHostNetwork sets the network mode of a hostNetwork sandbox on a virtual node to NODE, as upstream's code expects.
+// The runtime treats such a sandbox as an ordinary one.
 func markHostNetwork(s *cri.PodSandboxStatus) {
 	if s.GetAnnotations()[cni.AnnotationHostNetwork] == "true" {
 		s.GetLinux().GetNamespaces().GetOptions().Network = cri.NamespaceMode_NODE
@@ -98,9 +98,11 @@ func markHostNetwork(s *cri.PodSandboxStatus) {
 
 // sandboxIPs returns a pod's own addresses. A pod with hostNetwork has none.
 func sandboxIPs(s *cri.PodSandboxStatus) []string {
-	if s.GetLinux().GetNamespaces().GetOptions().GetNetwork() == cri.NamespaceMode_NODE || s.GetNetwork().GetIp() == "" {
+	hostNetwork := s.GetLinux().GetNamespaces().GetOptions().GetNetwork() == cri.NamespaceMode_NODE
+	if hostNetwork || s.GetNetwork().GetIp() == "" {
 		return nil
 	}
+
 	ips := []string{s.Network.Ip}
 	for _, ip := range s.Network.AdditionalIps {
 		ips = append(ips, ip.Ip)
@@ -108,6 +110,8 @@ func sandboxIPs(s *cri.PodSandboxStatus) []string {
 	return ips
 }
 
+// convertContainerStatus converts a CRI container status to upstream's type. For an exited container it also reads the
+// termination message.
 func convertContainerStatus(ctx context.Context, runtime internalapi.RuntimeService,
 	s *cri.ContainerStatus) *kubecontainer.Status {
 	hash, _ := strconv.ParseUint(s.Annotations[annotationHash], 16, 64)
@@ -169,10 +173,13 @@ func convertContainerState(s cri.ContainerState) kubecontainer.State {
 func terminationMessage(ctx context.Context, runtime internalapi.RuntimeService, s *cri.ContainerStatus) string {
 	fallback := s.Annotations[annotationMessagePolicy] == string(v1.TerminationMessageFallbackToLogsOnError) &&
 		s.ExitCode != 0
+
+	messagePath := s.Annotations[annotationMessagePath]
 	for _, mount := range s.Mounts {
-		if path := s.Annotations[annotationMessagePath]; path == "" || mount.ContainerPath != path {
+		if messagePath == "" || mount.ContainerPath != messagePath {
 			continue
 		}
+
 		message, _, err := tail.ReadAtMost(mount.HostPath, kubecontainer.MaxContainerTerminationMessageLength)
 		if err != nil && !os.IsNotExist(err) {
 			return fmt.Sprintf("Error on reading termination log %s: %v", mount.HostPath, err)

@@ -7,16 +7,16 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 )
 
-// phaseCounts counts the containers that decide about the pod's phase.
+// phaseCounts counts a pod's containers by state, to determine the pod's phase.
 type phaseCounts struct {
 	unknown, running, waiting              int
-	stopped, stoppedPermanently, succeeded int // stays: stopped, and will not be started again
+	stopped, stoppedPermanently, succeeded int
 	pendingInit, pendingSidecars           int
-	failedInit                             bool // for good
+	failedInit                             bool // an init container failed and will not be restarted
 }
 
-// podPhase returns the phase of a pod with these container statuses (getPhase of pkg/kubelet). stopped says that no
-// container runs or will run, initialized that a regular container was started in this sandbox.
+// podPhase computes the phase of a pod from its container statuses (getPhase of pkg/kubelet). stopped means that no
+// container runs or will run. initialized means that a regular container has started in the current sandbox.
 func podPhase(pod *v1.Pod, statuses []v1.ContainerStatus, stopped, initialized bool) v1.PodPhase {
 	var counts phaseCounts
 	for i := range pod.Spec.InitContainers {
@@ -33,12 +33,13 @@ func podPhase(pod *v1.Pod, statuses []v1.ContainerStatus, stopped, initialized b
 		counts.addRegularContainer(pod, c, findContainerStatus(statuses, c.Name))
 	}
 
+	initializing := counts.pendingInit > 0 || (counts.pendingSidecars > 0 && !initialized)
 	switch {
 	case counts.failedInit:
 		return v1.PodFailed
 	case stopped && counts.running == 0:
 		return counts.terminalPhase()
-	case counts.pendingInit > 0 || (counts.pendingSidecars > 0 && !initialized) || counts.waiting > 0:
+	case initializing || counts.waiting > 0:
 		return v1.PodPending
 	case counts.running > 0 && counts.unknown == 0:
 		return v1.PodRunning
@@ -51,8 +52,10 @@ func podPhase(pod *v1.Pod, statuses []v1.ContainerStatus, stopped, initialized b
 	return v1.PodPending
 }
 
+// terminalPhase returns Succeeded if all regular containers have run and succeeded, and Failed otherwise.
 func (p *phaseCounts) terminalPhase() v1.PodPhase {
-	if p.stopped > 0 && p.stopped == p.succeeded && p.unknown == 0 && p.waiting == 0 && p.pendingInit == 0 {
+	nonePending := p.unknown == 0 && p.waiting == 0 && p.pendingInit == 0
+	if nonePending && p.stopped > 0 && p.stopped == p.succeeded {
 		return v1.PodSucceeded
 	}
 	return v1.PodFailed
@@ -107,8 +110,8 @@ func (p *phaseCounts) addRegularContainer(pod *v1.Pod, c *v1.Container, s *v1.Co
 	}
 }
 
-// lastTermination returns how a stopped container has ended, also if it is already waiting for its restart. It returns nil for
-// a running one.
+// lastTermination returns how a stopped container terminated, even if it is already waiting to restart. It returns nil
+// for a container that is running or has never run.
 func lastTermination(s *v1.ContainerStatus) *v1.ContainerStateTerminated {
 	switch {
 	case s == nil || s.State.Running != nil:

@@ -14,12 +14,12 @@ import (
 	"minato/internal/cluster/kubelet/probe"
 )
 
-// podActions are the steps that bring the containers of a pod in line with its specification.
+// podActions are the steps that bring the containers of a pod in line with its spec.
 type podActions struct {
-	killPod         bool // all containers and the sandbox
+	killPod         bool // stop all containers and the sandbox
 	createSandbox   bool
-	sandboxID       string // the newest, if any
-	attempt         uint32 // of the sandbox to create
+	sandboxID       string // the newest sandbox, if any
+	attempt         uint32 // attempt number of the sandbox to create
 	kill            []killAction
 	start           []startAction // in this order
 	resize          []resizeAction
@@ -41,11 +41,11 @@ type killAction struct {
 
 type startAction struct {
 	container *v1.Container
-	init      bool // a failure stops the ones after it
+	init      bool // if it fails to start, the following containers are not started
 	ephemeral bool // `kubectl debug`: it runs once, even if it fails
 }
 
-// killReason chooses the grace period.
+// killReason is why a container is killed. It selects the grace period.
 type killReason string
 
 const (
@@ -54,11 +54,11 @@ const (
 	killReasonOther         killReason = ""
 )
 
-// probeStateFunc returns the results of the probes of a container.
+// probeStateFunc returns the probe results of a container, and whether the container is being probed.
 type probeStateFunc func(containerID string) (probe.State, bool)
 
-// planPod decides what to do for a pod that is not being deleted (computePodActions of pkg/kubelet/kuberuntime). It is a
-// pure function: the worker handles back-off.
+// planPod computes the actions for a pod that is not being deleted (computePodActions of pkg/kubelet/kuberuntime). It
+// is a pure function; the worker handles back-off.
 func planPod(pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc) podActions {
 	create, attempt, sandboxID, _ := runtimeutil.PodSandboxChanged(pod, status)
 	a := podActions{createSandbox: create, killPod: create, sandboxID: sandboxID, attempt: attempt}
@@ -68,11 +68,12 @@ func planPod(pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc
 	}
 
 	planEphemeralContainers(pod, status, &a)
-	if initialized := planInitContainers(pod, status, probes, &a); a.killPod || !initialized {
+	initialized := planInitContainers(pod, status, probes, &a)
+	if a.killPod || !initialized {
 		return a
 	}
 
-	keepCount := 0
+	var keepCount int
 	for i := range pod.Spec.Containers {
 		if planContainer(pod, &pod.Spec.Containers[i], status, probes, &a) {
 			keepCount++
@@ -80,7 +81,7 @@ func planPod(pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc
 	}
 
 	if keepCount == 0 && !startsRegularContainer(a.start) {
-		// all have ended: sidecars do not keep a pod alive
+		// All regular containers have finished, and sidecars do not keep a pod alive.
 		a.killPod = true
 		a.start = nil
 	}
@@ -96,8 +97,8 @@ func startsRegularContainer(starts []startAction) bool {
 	return false
 }
 
-// planSandbox plans a pod without a usable sandbox: everything starts from the beginning, unless the pod has already
-// ended.
+// planSandbox plans the actions for a pod without a usable sandbox. The pod starts from the beginning, unless it has
+// already finished.
 func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *podActions) {
 	if pod.Spec.RestartPolicy == v1.RestartPolicyNever && a.attempt != 0 && len(status.ContainerStatuses) != 0 {
 		a.createSandbox = false
@@ -124,7 +125,7 @@ func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *podActions) {
 	a.start = start
 }
 
-// restartsOnlyOnFailure reports whether a container that has succeeded is not started again.
+// restartsOnlyOnFailure reports whether the container's effective restart policy is OnFailure.
 func restartsOnlyOnFailure(pod *v1.Pod, c *v1.Container) bool {
 	if c.RestartPolicy != nil {
 		return *c.RestartPolicy == v1.ContainerRestartPolicyOnFailure
@@ -136,7 +137,8 @@ func hasSucceeded(s *kubecontainer.Status) bool {
 	return s != nil && s.State == kubecontainer.ContainerStateExited && s.ExitCode == 0
 }
 
-// anyRegularContainerExists reports whether a regular container exists, which means that the init containers have completed once.
+// anyRegularContainerExists reports whether a regular container exists, which means that the init containers have
+// completed once.
 func anyRegularContainerExists(pod *v1.Pod, status *kubecontainer.PodStatus) bool {
 	for i := range pod.Spec.Containers {
 		if status.FindContainerStatusByName(pod.Spec.Containers[i].Name) != nil {
@@ -156,7 +158,8 @@ func planEphemeralContainers(pod *v1.Pod, status *kubecontainer.PodStatus, a *po
 	}
 }
 
-// planContainer plans one regular container and reports whether it runs and may keep running.
+// planContainer plans the actions for one regular container. It reports whether the container is running and should
+// keep running.
 func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, probes probeStateFunc,
 	a *podActions) (keep bool) {
 	s := status.FindContainerStatusByName(c.Name)
@@ -165,8 +168,8 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 			return false
 		}
 		if s != nil && s.State == kubecontainer.ContainerStateUnknown {
-			a.kill = append(a.kill, killAction{s.ID, c,
-				fmt.Sprintf("Container is in %q state, try killing it before restart", s.State), killReasonOther})
+			message := fmt.Sprintf("Container is in %q state, try killing it before restart", s.State)
+			a.kill = append(a.kill, killAction{id: s.ID, container: c, message: message, reason: killReasonOther})
 		}
 		a.start = append(a.start, startAction{container: c})
 		return false
@@ -190,16 +193,20 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		a.start = append(a.start, startAction{container: c})
 	}
 
-	a.kill = append(a.kill, killAction{s.ID, c, message, reason})
+	a.kill = append(a.kill, killAction{id: s.ID, container: c, message: message, reason: reason})
 	return false
 }
 
-// reasonToKill returns why a running container has to be stopped. The message is empty if it may keep running.
-func reasonToKill(c *v1.Container, s *kubecontainer.Status, probes probeStateFunc, kind string) (message string, reason killReason,
+// reasonToKill returns why a running container has to be killed: its spec has changed, or a probe has failed. The
+// message is empty if the container may keep running.
+func reasonToKill(
+	c *v1.Container, s *kubecontainer.Status, probes probeStateFunc, kind string,
+) (message string, reason killReason,
 	changed bool) {
 	if s.Hash != kubecontainer.HashContainer(c) {
 		return fmt.Sprintf("%s %s definition changed", kind, c.Name), killReasonOther, true
 	}
+
 	state, ok := probes(s.ID.ID)
 	switch {
 	case !ok || state.Alive:
@@ -217,16 +224,18 @@ func policyAllowsRestart(pod *v1.Pod, c *v1.Container) bool {
 	return pod.Spec.RestartPolicy != v1.RestartPolicyNever
 }
 
-// planInitContainers plans init containers and reports whether the regular ones may start. It goes backwards, because the runtime
-// may no longer have the earlier init containers: the last one that exists shows how far initialization has come.
-func planInitContainers(pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc, a *podActions) (initialized bool) {
+// planInitContainers plans the actions for init containers and reports whether the regular containers may start. It
+// iterates backwards, because the runtime may no longer have the earlier init containers. The last one that exists
+// shows how far initialization has progressed.
+func planInitContainers(
+	pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc, a *podActions,
+) (initialized bool) {
 	if len(pod.Spec.InitContainers) == 0 {
 		return true
 	}
 
-	before := wasInitialized(pod, status)
-	initialized = before
-	nextKnown := before // the next one to start is known
+	initialized = wasInitialized(pod, status)
+	nextKnown := initialized // whether it is known which init container starts next
 	var start []int
 	last := len(pod.Spec.InitContainers) - 1
 	for i := last; i >= 0; i-- {
@@ -272,8 +281,8 @@ func planInitContainers(pod *v1.Pod, status *kubecontainer.PodStatus, probes pro
 	return initialized
 }
 
-// planInitContainer reports whether an existing init container has to start again, and whether it is done, so that the
-// next one may start.
+// planInitContainer plans the actions for an existing init container. It reports whether the container has to restart,
+// and whether it is done, so that the next one may start.
 func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, status *kubecontainer.PodStatus,
 	probes probeStateFunc, a *podActions) (restart, done bool) {
 	sidecar := podutil.IsRestartableInitContainer(c)
@@ -286,19 +295,21 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 		}
 
 		state, ok := probes(s.ID.ID)
-		done = ok && state.Started // whatever its liveness
+		done = ok && state.Started // regardless of liveness
+
 		message, reason, _ := reasonToKill(c, s, probes, "Init container")
-		if differs, restart := needsResize(pod, c, s); message == "" && restart {
+		differs, needsRestart := needsResize(pod, c, s)
+		if message == "" && needsRestart {
 			message = fmt.Sprintf("Init container %s resize requires restart", c.Name)
 		} else if message == "" && differs {
-			a.resize = append(a.resize, resizeAction{c, s})
+			a.resize = append(a.resize, resizeAction{container: c, status: s})
 		}
 
 		if message == "" || (!done && reason != killReasonStartupProbe) {
 			return false, done
 		}
 
-		a.kill = append(a.kill, killAction{s.ID, c, message, reason})
+		a.kill = append(a.kill, killAction{id: s.ID, container: c, message: message, reason: reason})
 		return true, done
 	case kubecontainer.ContainerStateExited:
 		if sidecar {
@@ -315,19 +326,19 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 		return true, false
 	}
 
-	// In state unknown it may be running. Restart rules for exit codes do not apply.
+	// The state is unknown, so the container may still be running. Restart rules for exit codes do not apply.
 	if !sidecar && !policyAllowsRestart(pod, c) {
 		a.killPod = true
 		a.start = nil
 		return false, false
 	}
 
-	a.kill = append(a.kill, killAction{s.ID, c,
-		fmt.Sprintf("Init container is in %q state, try killing it before restart", s.State), killReasonOther})
+	message := fmt.Sprintf("Init container is in %q state, try killing it before restart", s.State)
+	a.kill = append(a.kill, killAction{id: s.ID, container: c, message: message, reason: killReasonOther})
 	return true, false
 }
 
-// wasInitialized reports whether a regular container of the pod runs or was made.
+// wasInitialized reports whether a regular container of the pod is running or in state Created.
 func wasInitialized(pod *v1.Pod, status *kubecontainer.PodStatus) bool {
 	for i := range pod.Spec.Containers {
 		s := status.FindContainerStatusByName(pod.Spec.Containers[i].Name)

@@ -15,7 +15,7 @@ import (
 // PodNetwork holds the paths that make up the network of a running pod.
 type PodNetwork struct {
 	Netns, ResolvConf, Hosts string
-	ProcNetDir               string // the folder that the pod sees as /proc/net
+	ProcNetDir               string // the directory that the pod sees as /proc/net
 }
 
 // PodNetwork finds the network of a pod that runs on this node.
@@ -24,7 +24,7 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 	id := podIdentity{namespace: namespace, name: name}
 	labels := runtime.podLabels(id)
 	for key, value := range labels {
-		if value == "" { // the UID
+		if value == "" { // the UID is not known here
 			delete(labels, key)
 		}
 	}
@@ -35,7 +35,8 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 	})
 	if err != nil {
 		return PodNetwork{}, fmt.Errorf("find the sandbox of pod %s: %w", id, err)
-	} else if len(sandboxes) == 0 {
+	}
+	if len(sandboxes) == 0 {
 		return PodNetwork{}, fmt.Errorf("pod %s does not run on %s", id, runtime.node)
 	}
 
@@ -47,16 +48,17 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 	var sandbox struct {
 		Pid int `json:"pid"`
 	}
-
-	if json.Unmarshal([]byte(status.Info["info"]), &sandbox) != nil || sandbox.Pid == 0 {
+	err = json.Unmarshal([]byte(status.Info["info"]), &sandbox)
+	if err != nil || sandbox.Pid == 0 {
 		return PodNetwork{}, fmt.Errorf("the sandbox of pod %s has no process", id)
 	}
 
 	procDir := "/proc/" + strconv.Itoa(sandbox.Pid)
+	uid := identityFromLabels(sandboxes[0].Labels).uid
 	return PodNetwork{
 		Netns:      procDir + "/ns/net",
 		ResolvConf: procDir + "/root/etc/resolv.conf",
 		ProcNetDir: procDir + "/net",
-		Hosts:      filepath.Join(podsDir(k.cfg.StateDir), string(identityFromLabels(sandboxes[0].Labels).uid), "etc-hosts"),
+		Hosts:      filepath.Join(podsDir(k.cfg.StateDir), string(uid), "etc-hosts"),
 	}, nil
 }

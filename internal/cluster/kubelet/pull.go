@@ -43,7 +43,7 @@ const pullBackOffStatusDelay = 2 * time.Second
 type Registries interface {
 	// Refresh makes the runtime use the current settings.
 	Refresh()
-	// Diagnose returns the real cause of a pull that the runtime has ended with the message "not found".
+	// Diagnose returns the real cause of a pull failure that the runtime reported as "not found".
 	Diagnose(ctx context.Context, image string, login authn.Basic, message string) string
 }
 
@@ -58,7 +58,7 @@ type imagePuller struct {
 
 	backOff     *flowcontrol.Backoff
 	mu          sync.Mutex
-	lastFailure map[string]failedPull // by back-off key
+	lastFailure map[string]failedPull // keyed by pullKey
 }
 
 func newImagePuller(client kubernetes.Interface, images internalapi.ImageManagerService, recorder *recorder,
@@ -94,7 +94,8 @@ func (p *imagePuller) ensureImage(ctx context.Context, pod *v1.Pod, c *v1.Contai
 
 	repository, tag, digest, err := parsers.ParseImageName(c.Image)
 	if err != nil {
-		return fail(events.FailedToInspectImage, reasonInvalidImageName, "Failed to apply default image tag %q: %v", c.Image, err)
+		return fail(events.FailedToInspectImage, reasonInvalidImageName, "Failed to apply default image tag %q: %v",
+			c.Image, err)
 	}
 
 	name := c.Image
@@ -120,6 +121,8 @@ func (p *imagePuller) ensureImage(ctx context.Context, pod *v1.Pod, c *v1.Contai
 	return p.pullImage(ctx, pod, c, sandbox, name, repository)
 }
 
+// pullImage pulls an image unless its back-off is still running, and returns the image ID. It tries each matching pull
+// secret in turn.
 func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *cri.PodSandboxConfig, name,
 	repository string) (string, error) {
 	key := pullKey(pod, c.Image)
@@ -130,7 +133,7 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 		if last.message != "" {
 			message += ": " + last.message
 		}
-		return "", &startError{reasonImagePullBackOff, message, last.retryAt}
+		return "", &startError{reason: reasonImagePullBackOff, message: message, retryAt: last.retryAt}
 	}
 
 	auths, err := p.lookupCredentials(ctx, pod, repository)
@@ -146,7 +149,8 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 	start := time.Now()
 	var ref string
 	for _, auth := range auths {
-		if ref, err = p.images.PullImage(ctx, &cri.ImageSpec{Image: name}, auth, sandbox); err == nil {
+		ref, err = p.images.PullImage(ctx, &cri.ImageSpec{Image: name}, auth, sandbox)
+		if err == nil {
 			break
 		}
 	}
@@ -155,16 +159,19 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 		if ctx.Err() != nil { // the pod is being deleted
 			return "", &startError{reason: reasonErrImagePull, message: ctx.Err().Error()}
 		}
+
 		message := status.Convert(err).Message()
 		if status.Code(err) == codes.NotFound && p.registries != nil {
 			last := auths[len(auths)-1] // a pull secret has only a name and a password
 			login := authn.Basic{Username: last.GetUsername(), Password: last.GetPassword()}
 			message = p.registries.Diagnose(ctx, name, login, message)
 		}
+
 		p.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.FailedToPullImage,
 			fmt.Sprintf("Failed to pull image %q: %s", c.Image, message))
 		p.recordFailure(key, reasonErrImagePull+": "+message)
-		return "", &startError{reasonErrImagePull, message, time.Now().Add(pullBackOffStatusDelay)}
+		retryAt := time.Now().Add(pullBackOffStatusDelay)
+		return "", &startError{reason: reasonErrImagePull, message: message, retryAt: retryAt}
 	}
 
 	took := time.Since(start).Truncate(time.Millisecond)
@@ -176,9 +183,11 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 	return ref, nil
 }
 
-// lookupCredentials returns the credentials to try for a repository, from the pod's imagePullSecrets. Without any it returns
-// a single nil: pull anonymously.
-func (p *imagePuller) lookupCredentials(ctx context.Context, pod *v1.Pod, repository string) ([]*cri.AuthConfig, error) {
+// lookupCredentials returns the credentials to try for a repository, from the pod's imagePullSecrets. If none match, it
+// returns a single nil entry, which pulls anonymously.
+func (p *imagePuller) lookupCredentials(
+	ctx context.Context, pod *v1.Pod, repository string,
+) ([]*cri.AuthConfig, error) {
 	var pullSecrets []v1.Secret
 	for _, ref := range pod.Spec.ImagePullSecrets {
 		secret, err := p.client.CoreV1().Secrets(pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
@@ -222,6 +231,7 @@ func (p *imagePuller) readImageUser(ctx context.Context, ref string) (imageUser,
 	if err != nil {
 		return imageUser{}, err
 	}
+
 	image := response.GetImage()
 	switch {
 	case image == nil:
@@ -239,6 +249,7 @@ func (p *imagePuller) getLastFailure(key string) failedPull {
 	return p.lastFailure[key]
 }
 
+// recordFailure stores the error of a pull and extends its back-off.
 func (p *imagePuller) recordFailure(key, message string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -254,7 +265,7 @@ func (p *imagePuller) recordSuccess(key string) {
 	p.backOff.GC()
 }
 
-// resetBackOff ends the back-off of a pull.
+// resetBackOff lets the next pull of an image proceed at once.
 func (p *imagePuller) resetBackOff(key string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

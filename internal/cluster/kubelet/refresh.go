@@ -12,7 +12,8 @@ import (
 	"minato/internal/cluster/kubelet/volumes"
 )
 
-// watchConfigMapsAndSecrets calls changed for each ConfigMap and Secret that changes, until ctx ends. The informers may be nil.
+// watchConfigMapsAndSecrets calls changed for each ConfigMap and Secret that changes, until ctx is done. The informers
+// may be nil.
 func watchConfigMapsAndSecrets(ctx context.Context, configMaps, secrets cache.SharedIndexInformer,
 	changed func(kind volumes.Kind, namespace, name string)) error {
 	for kind, informer := range map[volumes.Kind]cache.SharedIndexInformer{
@@ -32,9 +33,11 @@ func watchConfigMapsAndSecrets(ctx context.Context, configMaps, secrets cache.Sh
 		registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 			AddFunc:    notify,
 			DeleteFunc: notify,
-			UpdateFunc: func(old, o any) {
-				if old.(metav1.Object).GetResourceVersion() != o.(metav1.Object).GetResourceVersion() { // not just a resync
-					notify(o)
+			UpdateFunc: func(oldObj, newObj any) {
+				oldVersion := oldObj.(metav1.Object).GetResourceVersion()
+				newVersion := newObj.(metav1.Object).GetResourceVersion()
+				if oldVersion != newVersion { // not just a resync
+					notify(newObj)
 				}
 			},
 		})

@@ -13,8 +13,8 @@ import (
 	"minato/internal/cluster/kubelet/cgroup"
 )
 
-// RemoveNodeSandboxes kills the pods of a node without a kubelet, and removes their containers, sandboxes and cgroups.
-// The arguments are those of its former Config.
+// RemoveNodeSandboxes kills the pods of a node whose kubelet has stopped, and removes their containers, sandboxes and
+// cgroups. The arguments must match the Config that the kubelet had.
 func RemoveNodeSandboxes(ctx context.Context, service internalapi.RuntimeService, node, stateDir, cgroupRoot string,
 	log *slog.Logger) error {
 	runtime := &nodeRuntime{RuntimeService: service, node: node, cgroupRoot: cgroupRoot}
@@ -24,7 +24,8 @@ func RemoveNodeSandboxes(ctx context.Context, service internalapi.RuntimeService
 	}
 
 	for _, s := range sandboxes {
-		if err = runtime.StopPodSandbox(ctx, s.Id); err == nil {
+		err := runtime.StopPodSandbox(ctx, s.Id)
+		if err == nil {
 			err = runtime.RemovePodSandbox(ctx, s.Id)
 		}
 		if err != nil {

@@ -21,26 +21,27 @@ import (
 	"minato/internal/cluster/kubelet/cgroup"
 )
 
-// resizeRetryInterval is the time between attempts of a resize that has failed, or that the node has no room for yet.
+// resizeRetryInterval is how often a resize is retried if it has failed or does not fit on the node yet.
 const resizeRetryInterval = 5 * time.Second
 
-// resizeState says what a resize is waiting for.
+// resizeState describes an unfinished in-place resize.
 type resizeState struct {
-	pending *pendingResize // the node has not allocated it
-	failure string         // why the pod or a container does not have yet what is allocated
-	retryAt time.Time      // earliest time of the next attempt: the worker also syncs for the events about the failure
+	pending *pendingResize // set while the node cannot allocate the new resources
+	failure string         // why applying the allocated resources failed
+	retryAt time.Time      // earliest next attempt; needed because the worker may sync again right after a failure
 }
 
+// pendingResize is the reason why a resize of the given pod generation is deferred or infeasible.
 type pendingResize struct {
 	reason, message string
 	generation      int64
 }
 
-// podResizer changes the resources of a running pod: it allocates what the specification asks for, and then gives that
-// to the pod's cgroup and to its containers.
+// podResizer resizes a running pod in place. It first allocates the resources that the spec asks for, and then applies
+// them to the pod's cgroup and containers.
 type podResizer struct {
-	cgroup         string // of the pod
-	allocationFile string // contains the allocation for later processes
+	cgroup         string // path of the pod's cgroup
+	allocationFile string // persists the allocation across restarts
 	runtime        *nodeRuntime
 	cgroups        *podCgroups
 	configs        *podConfigGenerator
@@ -52,16 +53,19 @@ type podResizer struct {
 	resizeState
 }
 
-// podCgroups has the functions of package cgroup, which tests replace.
+// podCgroups holds functions of package cgroup, so that tests can replace them.
 type podCgroups struct {
 	setLimits func(path string, l cgroup.Limits) error
 	getLimits func(path string) (cgroup.Limits, error)
 	readUsage func(path string) (cgroup.Usage, error)
 }
 
-// updateAllocation allocates the resources that the specification asks for if the node has them (handlePodResourcesResize of
-// pkg/kubelet/allocation). It returns how long to wait before the next attempt; 0 means that none is needed.
-func (r *podResizer) updateAllocation(ctx context.Context, want *v1.Pod, observed *kubecontainer.PodStatus) (time.Duration,
+// updateAllocation allocates the resources that the spec asks for if the node has them
+// (handlePodResourcesResize of pkg/kubelet/allocation). It returns how long to wait before the next attempt; 0 means
+// that none is needed.
+func (r *podResizer) updateAllocation(
+	ctx context.Context, want *v1.Pod, observed *kubecontainer.PodStatus,
+) (time.Duration,
 	error) {
 	if r.allocation.Load() == nil {
 		if err := r.loadAllocation(want, observed); err != nil {
@@ -91,12 +95,14 @@ func (r *podResizer) updateAllocation(ctx context.Context, want *v1.Pod, observe
 		return 0, nil
 	}
 
-	pending := &pendingResize{reason, message, want.Generation}
-	if r.pending == nil || r.pending.reason != pending.reason || r.pending.generation != pending.generation {
-		// else a later process would take the requested resources for allocated ones
+	pending := &pendingResize{reason: reason, message: message, generation: want.Generation}
+	isNew := r.pending == nil || r.pending.reason != pending.reason || r.pending.generation != pending.generation
+	if isNew {
+		// Without a saved allocation, a later process would mistake the requested resources for allocated ones.
 		if err := r.saveAllocation(current); err != nil {
 			return 0, err
 		}
+
 		event := events.ResizeDeferred
 		if reason == v1.PodReasonInfeasible {
 			event = events.ResizeInfeasible
@@ -139,11 +145,13 @@ func (r *podResizer) raiseLimits(pod *v1.Pod) error {
 	return nil
 }
 
-// actuateResize gives the running pod and its containers the allocated resources (doPodResizeAction of
-// pkg/kubelet/kuberuntime). A failure shows in the pod's status, and resizeRetryInterval later there is another attempt.
+// actuateResize applies the allocated resources to the running pod and its containers (doPodResizeAction of
+// pkg/kubelet/kuberuntime). A failure shows in the pod's status. It returns the delay until the next attempt, or 0 on
+// success.
 func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []resizeAction) time.Duration {
-	// After a start, the limits of the pod's cgroup are unknown. Most likely they are right, so no Event is recorded.
+	// After startup, the limits of the pod's cgroup are unknown. They are most likely correct, so no Event is recorded.
 	quiet := r.actuated == nil && len(resizes) == 0 && r.failure == ""
+
 	err := r.checkMemoryLimits(pod, resizes)
 	if err == nil {
 		err = r.raiseLimits(pod)
@@ -175,7 +183,7 @@ func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []r
 	return resizeRetryInterval
 }
 
-// updateContainers gives containers their allocated resources.
+// updateContainers applies the allocated resources to running containers and saves what was applied.
 func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, resizes []resizeAction) error {
 	for _, a := range resizes {
 		resources := &cri.ContainerResources{Linux: r.configs.linuxResources(pod, a.container)}
@@ -198,8 +206,8 @@ func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, resizes 
 	return nil
 }
 
-// checkMemoryLimits returns an error for a memory limit below the current usage of the pod or a container: the kernel would
-// kill a process at once.
+// checkMemoryLimits returns an error for a memory limit below the current usage of the pod or a container: the kernel
+// would kill a process at once.
 func (r *podResizer) checkMemoryLimits(pod *v1.Pod, resizes []resizeAction) error {
 	current, err := r.cgroups.getLimits(r.cgroup)
 	if err != nil {
@@ -207,18 +215,22 @@ func (r *podResizer) checkMemoryLimits(pod *v1.Pod, resizes []resizeAction) erro
 	}
 
 	var errs []error
-	if limit := podLimits(pod).Memory; limit > 0 && (current.Memory <= 0 || limit < current.Memory) {
+	limit := podLimits(pod).Memory
+	lowersPodLimit := limit > 0 && (current.Memory <= 0 || limit < current.Memory)
+	if lowersPodLimit {
 		errs = append(errs, r.checkUsageBelowLimit("pod", r.cgroup, limit))
 	}
 
 	for _, a := range resizes {
 		wanted := containerResources(pod, a.container)
 		limit := wanted.Limits.Memory()
-		if old := a.status.Resources.MemoryLimit; limit.IsZero() || (old != nil && limit.Cmp(*old) >= 0) {
+		oldLimit := a.status.Resources.MemoryLimit
+		if limit.IsZero() || (oldLimit != nil && limit.Cmp(*oldLimit) >= 0) {
 			continue
 		}
-		errs = append(errs,
-			r.checkUsageBelowLimit(fmt.Sprintf("container %q", a.container.Name), r.cgroup+"/"+a.status.ID.ID, limit.Value()))
+
+		subject := fmt.Sprintf("container %q", a.container.Name)
+		errs = append(errs, r.checkUsageBelowLimit(subject, r.cgroup+"/"+a.status.ID.ID, limit.Value()))
 	}
 
 	if err := errors.Join(errs...); err != nil {
@@ -275,6 +287,7 @@ func (r statusReport) isResizeInProgress() bool {
 			}
 		}
 	}
+
 	if r.actuated == nil { // unknown: keep what was reported before
 		_, before := podutil.GetPodConditionFromList(r.old.Conditions, v1.PodResizeInProgress)
 		return before != nil || r.resize.failure != ""

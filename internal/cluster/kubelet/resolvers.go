@@ -20,11 +20,11 @@ import (
 // systemdResolvConf lists the upstream servers of systemd-resolved. kubeadm and k3s give this file to the kubelet.
 const systemdResolvConf = "/run/systemd/resolve/resolv.conf"
 
-// podDNSConfigurer makes the resolv.conf of pods as upstream's kubelet does, but with name servers that a pod can reach.
-// It reads the files of the host for each sandbox, because they change with the network.
+// podDNSConfigurer generates the DNS settings of pods like the upstream kubelet, but only with name servers that a pod
+// can reach. It rereads the host's files for each sandbox, because they change with the network.
 type podDNSConfigurer struct {
 	upstream         *dns.Configurer
-	resolvedConfPath string // see systemdResolvConf
+	resolvedConfPath string // systemdResolvConf, except in tests
 	clusterDNS       []netip.Addr
 	nodeAddrs        []netip.Addr
 	nodeIsHost       bool
@@ -34,11 +34,12 @@ type podDNSConfigurer struct {
 func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSConfig, error) {
 	upstream := *r.upstream
 	if _, err := os.Stat(upstream.ResolverConfig); errors.Is(err, fs.ErrNotExist) {
-		upstream.ResolverConfig = os.DevNull // a link to a file that DHCP has not written yet
+		upstream.ResolverConfig = os.DevNull // may be a symlink to a file that DHCP has not written yet
 	}
 
 	config, err := upstream.GetPodDNS(ctx, pod)
-	usesHostDNS := pod.Spec.DNSPolicy == v1.DNSDefault || (pod.Spec.DNSPolicy == v1.DNSClusterFirst && pod.Spec.HostNetwork)
+	policy := pod.Spec.DNSPolicy
+	usesHostDNS := policy == v1.DNSDefault || (policy == v1.DNSClusterFirst && pod.Spec.HostNetwork)
 	if err != nil || !usesHostDNS {
 		return config, err
 	}
@@ -52,7 +53,6 @@ func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSC
 	for _, a := range r.reachableServers(hostServers) {
 		servers = append(servers, a.String())
 	}
-
 	if podConfig := pod.Spec.DNSConfig; podConfig != nil {
 		servers = append(servers, podConfig.Nameservers...)
 	}
@@ -66,14 +66,17 @@ func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSC
 	return config, nil
 }
 
-// reachableServers returns the servers that stand for those of the host in a pod. The cluster's DNS stands for a server on
-// the loopback, because it forwards queries from the host's namespace.
+// reachableServers maps the host's name servers to servers that a pod can reach. The stub of systemd-resolved is
+// replaced by its upstreams. Other loopback servers are replaced by the cluster DNS, which forwards queries from the
+// host's network namespace.
 func (r podDNSConfigurer) reachableServers(hostServers []netip.Addr) (servers []netip.Addr) {
 	for _, a := range hostServers {
 		var upstreams []netip.Addr
 		if stub := a.String(); stub == "127.0.0.53" || stub == "127.0.0.54" {
-			upstreams = slices.DeleteFunc(readNameservers(r.resolvedConfPath), func(a netip.Addr) bool { return !r.isRoutable(a) })
+			upstreams = readNameservers(r.resolvedConfPath)
+			upstreams = slices.DeleteFunc(upstreams, func(a netip.Addr) bool { return !r.isRoutable(a) })
 		}
+
 		switch {
 		case len(upstreams) > 0:
 			servers = append(servers, upstreams...)
@@ -90,10 +93,12 @@ func (r podDNSConfigurer) reachableServers(hostServers []netip.Addr) (servers []
 	return servers
 }
 
-// isRoutable reports whether a pod has a route to an address. Clouds have resolvers at link-local IPv4 addresses.
+// isRoutable reports whether a pod has a route to an address. Link-local IPv4 addresses count, because cloud providers
+// put their resolvers there.
 func (r podDNSConfigurer) isRoutable(a netip.Addr) bool {
-	return (a.IsGlobalUnicast() || (a.Is4() && a.IsLinkLocalUnicast())) &&
-		slices.ContainsFunc(r.nodeAddrs, func(own netip.Addr) bool { return own.Is4() == a.Is4() })
+	unicast := a.IsGlobalUnicast() || (a.Is4() && a.IsLinkLocalUnicast())
+	sameFamily := func(nodeAddr netip.Addr) bool { return nodeAddr.Is4() == a.Is4() }
+	return unicast && slices.ContainsFunc(r.nodeAddrs, sameFamily)
 }
 
 // readNameservers returns the servers in a resolv.conf; none if it cannot be read.

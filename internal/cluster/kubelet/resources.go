@@ -36,13 +36,14 @@ func podLimits(pod *v1.Pod) cgroup.Limits {
 	return l
 }
 
-// podResources returns podLimits in the terms of the API: the resources of the pod itself or, if it has none, the sum
-// of its containers' resources. There is no limit if any container has none.
+// podResources returns podLimits as API resources: the pod-level resources or, if there are none, the sum over the
+// containers. The sum has no limit if any container has none.
 func podResources(pod *v1.Pod) *v1.ResourceRequirements {
 	r := &v1.ResourceRequirements{
 		Requests: resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{}),
 		Limits:   resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{}),
 	}
+
 	l := podLimits(pod)
 	if l.CPUQuota <= 0 {
 		delete(r.Limits, v1.ResourceCPU)
@@ -65,7 +66,8 @@ func containerResources(pod *v1.Pod, c *v1.Container) v1.ResourceRequirements {
 	return r
 }
 
-// linuxResources returns the cgroup settings of a container (generateLinuxContainerResources of pkg/kubelet/kuberuntime).
+// linuxResources returns the cgroup settings of a container (generateLinuxContainerResources of
+// pkg/kubelet/kuberuntime).
 func (g *podConfigGenerator) linuxResources(pod *v1.Pod, c *v1.Container) *cri.LinuxContainerResources {
 	wanted := containerResources(pod, c)
 	request, ok := wanted.Requests[v1.ResourceCPU]
@@ -80,13 +82,13 @@ func (g *podConfigGenerator) linuxResources(pod *v1.Pod, c *v1.Container) *cri.L
 		OomScoreAdj:        int64(qos.GetContainerOOMScoreAdjust(pod, c, g.nodeMemory)),
 		MemoryLimitInBytes: wanted.Limits.Memory().Value(),
 	}
-	if cgroup.IsUnified() { // the whole container ends when one of its processes is killed for memory
+	if cgroup.IsUnified() { // kill the whole container when one of its processes is OOM-killed
 		r.Unified = map[string]string{"memory.oom.group": "1"}
 	}
 	return r
 }
 
-// annotateResources records, in an annotation of a container, the resources that it is created with.
+// annotateResources records the resources that a container is created with in one of its annotations.
 func annotateResources(config *cri.ContainerConfig, r v1.ResourceRequirements) error {
 	annotation, err := json.Marshal(r)
 	if err != nil {
@@ -96,10 +98,15 @@ func annotateResources(config *cri.ContainerConfig, r v1.ResourceRequirements) e
 	return nil
 }
 
-// parseResourcesAnnotation reads the annotation of annotateResources. It returns nil for a container without one, as of older builds.
+// parseResourcesAnnotation parses the annotation written by annotateResources. It returns nil if the annotation is
+// invalid or missing, as on containers created by older builds.
 func parseResourcesAnnotation(annotation string) *kubecontainer.ContainerResources {
+	if annotation == "" {
+		return nil
+	}
+
 	var r v1.ResourceRequirements
-	if annotation == "" || json.Unmarshal([]byte(annotation), &r) != nil {
+	if err := json.Unmarshal([]byte(annotation), &r); err != nil {
 		return nil
 	}
 	return toContainerResources(r)
@@ -115,7 +122,9 @@ func toContainerResources(r v1.ResourceRequirements) *kubecontainer.ContainerRes
 }
 
 // withCreatedResources returns r with the CPU and memory that a container was created with.
-func withCreatedResources(created *kubecontainer.ContainerResources, r v1.ResourceRequirements) v1.ResourceRequirements {
+func withCreatedResources(
+	created *kubecontainer.ContainerResources, r v1.ResourceRequirements,
+) v1.ResourceRequirements {
 	r = *r.DeepCopy()
 	set := func(list *v1.ResourceList, name v1.ResourceName, q *resource.Quantity) {
 		switch {
@@ -135,8 +144,8 @@ func withCreatedResources(created *kubecontainer.ContainerResources, r v1.Resour
 	return r
 }
 
-// actualResources returns the resources that a container runs with, for its status. As in upstream's kubelet, limits inherited
-// from the pod only show if the container has limits of its own.
+// actualResources returns the resources that a container runs with, for its status. As in upstream's kubelet, limits
+// inherited from the pod only show if the container has limits of its own.
 func actualResources(c *v1.Container, s *kubecontainer.Status) *v1.ResourceRequirements {
 	if s.State != kubecontainer.ContainerStateRunning || s.Resources == nil {
 		return c.Resources.DeepCopy()
@@ -155,8 +164,8 @@ func lookupQuantity(list v1.ResourceList, name v1.ResourceName) *resource.Quanti
 	return nil
 }
 
-// needsResize reports whether a container's resources differ from those allocated to it, and whether it has to restart to
-// get them.
+// needsResize reports whether a container's resources differ from those allocated to it, and whether it has to restart
+// to get them.
 func needsResize(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs, restart bool) {
 	if s.State != kubecontainer.ContainerStateRunning || s.Resources == nil {
 		return false, false
@@ -165,9 +174,11 @@ func needsResize(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs
 	wanted := containerResources(pod, c)
 	compare := func(list v1.ResourceList, name v1.ResourceName, current *resource.Quantity) {
 		want := lookupQuantity(list, name)
-		if (want == nil) == (current == nil) && (want == nil || want.Cmp(*current) == 0) {
+		bothUnset := want == nil && current == nil
+		if bothUnset || (want != nil && current != nil && want.Cmp(*current) == 0) {
 			return
 		}
+
 		differs = true
 		for _, policy := range c.ResizePolicy {
 			restart = restart || (policy.ResourceName == name && policy.RestartPolicy == v1.RestartContainer)

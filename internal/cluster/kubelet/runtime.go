@@ -30,12 +30,17 @@ type podIdentity struct {
 	uid             types.UID
 }
 
-func identityOfPod(pod *v1.Pod) podIdentity { return podIdentity{pod.Namespace, pod.Name, pod.UID} }
+func identityOfPod(pod *v1.Pod) podIdentity {
+	return podIdentity{namespace: pod.Namespace, name: pod.Name, uid: pod.UID}
+}
 
 // identityFromLabels returns the pod that a sandbox or container belongs to, by its labels.
 func identityFromLabels(labels map[string]string) podIdentity {
-	return podIdentity{labels[kubelettypes.KubernetesPodNamespaceLabel], labels[kubelettypes.KubernetesPodNameLabel],
-		types.UID(labels[kubelettypes.KubernetesPodUIDLabel])}
+	return podIdentity{
+		namespace: labels[kubelettypes.KubernetesPodNamespaceLabel],
+		name:      labels[kubelettypes.KubernetesPodNameLabel],
+		uid:       types.UID(labels[kubelettypes.KubernetesPodUIDLabel]),
+	}
 }
 
 func (id podIdentity) String() string { return id.namespace + "/" + id.name }
@@ -49,7 +54,7 @@ type nodeRuntime struct {
 	cgroupRoot string
 }
 
-// podLabels returns the labels by which the sandbox and the containers of a pod are found again.
+// podLabels returns the labels that identify the sandbox and the containers of a pod.
 func (r *nodeRuntime) podLabels(id podIdentity) map[string]string {
 	return map[string]string{
 		kubelettypes.KubernetesPodNameLabel:      id.name,
@@ -59,23 +64,23 @@ func (r *nodeRuntime) podLabels(id podIdentity) map[string]string {
 	}
 }
 
-// podCgroup returns the cgroup of a pod, which contains those of its containers.
+// podCgroup returns the path of a pod's cgroup, which is the parent of its containers' cgroups.
 func (r *nodeRuntime) podCgroup(id podIdentity) string {
 	return path.Join(r.cgroupRoot, "pod"+string(id.uid))
 }
 
-// logDir returns the folder of a pod's logs.
+// logDir returns the directory of a pod's logs.
 func (r *nodeRuntime) logDir(id podIdentity) string {
 	return filepath.Join(r.logsDir, fmt.Sprintf("%s_%s_%s", id.namespace, id.name, id.uid))
 }
 
-// parseLogDirName returns the pod that the name of a folder in PodLogsDir names; see logDir.
+// parseLogDirName returns the pod that a directory in PodLogsDir belongs to. It is the inverse of logDir.
 func parseLogDirName(name string) (id podIdentity, ok bool) {
 	parts := strings.Split(name, "_")
 	if len(parts) != 3 {
 		return podIdentity{}, false
 	}
-	return podIdentity{parts[0], parts[1], types.UID(parts[2])}, true
+	return podIdentity{namespace: parts[0], name: parts[1], uid: types.UID(parts[2])}, true
 }
 
 // listNodeSandboxes lists the sandboxes of the node.
@@ -87,8 +92,10 @@ func (r *nodeRuntime) listNodeSandboxes(ctx context.Context) ([]*cri.PodSandbox,
 	return list, nil
 }
 
-// listNodeContainers lists the containers of the node, or only those in a state.
-func (r *nodeRuntime) listNodeContainers(ctx context.Context, state *cri.ContainerStateValue) ([]*cri.Container, error) {
+// listNodeContainers lists the containers of the node. A non-nil state filters the list.
+func (r *nodeRuntime) listNodeContainers(
+	ctx context.Context, state *cri.ContainerStateValue,
+) ([]*cri.Container, error) {
 	list, err := r.ListContainers(ctx, &cri.ContainerFilter{
 		State:         state,
 		LabelSelector: map[string]string{labelNode: r.node},
@@ -133,7 +140,6 @@ func (r *nodeRuntime) podFingerprints(ctx context.Context) (map[types.UID]string
 	for _, s := range sandboxes {
 		add(s.Labels, s.Id+s.State.String())
 	}
-
 	for _, c := range containers {
 		add(c.Labels, c.Id+c.State.String())
 	}
@@ -156,11 +162,15 @@ func (r *nodeRuntime) stopSandboxes(ctx context.Context, status *kubecontainer.P
 	return nil
 }
 
-// execInContainer runs a command in a container and waits for it.
-func (r *nodeRuntime) execInContainer(ctx context.Context, id string, command []string, timeout time.Duration) (output []byte,
+// execInContainer runs a command in a container and returns its combined output and exit code. A non-zero exit code is
+// not an error.
+func (r *nodeRuntime) execInContainer(
+	ctx context.Context, id string, command []string, timeout time.Duration,
+) (output []byte,
 	code int, err error) {
 	stdout, stderr, err := r.ExecSync(ctx, id, command, timeout)
 	output = append(stdout, stderr...)
+
 	var exit utilexec.CodeExitError
 	switch {
 	case errors.As(err, &exit):

@@ -21,7 +21,9 @@ import (
 )
 
 // sandboxConfig returns the configuration of a pod's sandbox (generatePodSandboxConfig of pkg/kubelet/kuberuntime).
-func (g *podConfigGenerator) sandboxConfig(ctx context.Context, pod *v1.Pod, attempt uint32) (*cri.PodSandboxConfig, error) {
+func (g *podConfigGenerator) sandboxConfig(
+	ctx context.Context, pod *v1.Pod, attempt uint32,
+) (*cri.PodSandboxConfig, error) {
 	if err := g.checkSandboxSupported(ctx, pod); err != nil {
 		return nil, err
 	}
@@ -58,7 +60,9 @@ func (g *podConfigGenerator) sandboxConfig(ctx context.Context, pod *v1.Pod, att
 	maps.Copy(config.Labels, pod.Labels)
 	maps.Copy(config.Labels, g.runtime.podLabels(identityOfPod(pod)))
 	maps.Copy(config.Annotations, pod.Annotations)
-	config.Annotations[cni.AnnotationNode] = g.runtime.node // last: a pod must not choose another node's network
+
+	// These annotations override the pod's own: a pod must not be able to choose another node's network.
+	config.Annotations[cni.AnnotationNode] = g.runtime.node
 	delete(config.Annotations, cni.AnnotationHostNetwork)
 	config.PortMappings = portMappings(pod)
 	if pod.Spec.HostNetwork && !g.nodeIsHost {
@@ -73,8 +77,8 @@ func (g *podConfigGenerator) sandboxConfig(ctx context.Context, pod *v1.Pod, att
 	return config, nil
 }
 
-// kernelHostname returns the hostname that the runtime sets in a sandbox. A pod in the machine's own network shares its
-// UTS namespace too, so the runtime refuses to set one.
+// kernelHostname returns the hostname that the runtime sets in a sandbox. It is empty for a pod in the machine's own
+// network: such a pod also shares the UTS namespace, so the runtime refuses to set one.
 func (g *podConfigGenerator) kernelHostname(pod *v1.Pod) (string, error) {
 	switch {
 	case pod.Spec.HostNetwork && g.nodeIsHost:

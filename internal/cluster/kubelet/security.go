@@ -20,7 +20,8 @@ type imageUser struct {
 	name string
 }
 
-// containerSecurityContext returns the security context of a container (determineEffectiveSecurityContext of pkg/kubelet/kuberuntime).
+// containerSecurityContext returns the security context of a container (determineEffectiveSecurityContext of
+// pkg/kubelet/kuberuntime).
 func (g *podConfigGenerator) containerSecurityContext(pod *v1.Pod, c *v1.Container,
 	user imageUser) (*cri.LinuxContainerSecurityContext, error) {
 	effective := securitycontext.DetermineEffectiveSecurityContext(pod, c)
@@ -73,7 +74,7 @@ func int64Value(n *int64) *cri.Int64Value {
 	return &cri.Int64Value{Value: *n}
 }
 
-// supplementalGroups returns a new list of the groups that the processes of a pod belong to, besides their users' own.
+// supplementalGroups returns a new slice with the pod's fsGroup and supplementalGroups.
 func supplementalGroups(sc *v1.PodSecurityContext) []int64 {
 	if sc.FSGroup == nil {
 		return slices.Clone(sc.SupplementalGroups)
@@ -95,8 +96,8 @@ func convertSELinuxOptions(o *v1.SELinuxOptions) *cri.SELinuxOption {
 	return &cri.SELinuxOption{User: o.User, Role: o.Role, Type: o.Type, Level: o.Level}
 }
 
-// apparmorProfile is a container's profile, in the form of today and in the one that containerd before 2.0 reads. On a
-// host without AppArmor, a pod that asks for a profile was not admitted.
+// apparmorProfile returns a container's AppArmor profile, both in the current form and as the deprecated string that
+// containerd before 2.0 reads. Admission has already rejected pods that ask for a profile on a host without AppArmor.
 func apparmorProfile(pod *v1.Pod, c *v1.Container) (*cri.SecurityProfile, string) {
 	profile := apparmor.GetProfile(pod, c)
 	switch {
@@ -143,8 +144,8 @@ func checkNonRoot(pod *v1.Pod, c *v1.Container, effective *v1.SecurityContext, u
 // formatPod names a pod in messages as upstream does (pkg/kubelet/util/format).
 func formatPod(pod *v1.Pod) string { return fmt.Sprintf("%s_%s(%s)", pod.Name, pod.Namespace, pod.UID) }
 
-// seccompProfile returns the profile of the container, or else that of the pod, or none. Profiles of type Localhost are
-// files in SeccompDir.
+// seccompProfile returns the container's seccomp profile, falling back to the pod's and then to Unconfined. Profiles of
+// type Localhost are files in Config.SeccompDir.
 func (g *podConfigGenerator) seccompProfile(pod *v1.Pod, c *v1.Container) (*cri.SecurityProfile, error) {
 	var profile *v1.SeccompProfile
 	if pod.Spec.SecurityContext != nil {

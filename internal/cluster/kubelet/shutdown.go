@@ -27,8 +27,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// PauseSync keeps the kubelet from syncing its pods until ctx ends, and returns when no sync is in progress. Containers
-// that stop meanwhile are neither restarted nor reported, so a shutdown does not fail or complete a Job.
+// PauseSync keeps the kubelet from syncing its pods until ctx is done, and returns once no sync is in progress.
+// Containers that stop meanwhile are neither restarted nor reported, so a shutdown does not fail or complete a Job.
 func (k *Kubelet) PauseSync(ctx context.Context) {
 	k.pods.services.pauseCount.Add(1)
 	context.AfterFunc(ctx, func() {
@@ -37,15 +37,17 @@ func (k *Kubelet) PauseSync(ctx context.Context) {
 			w.desired.changed.Notify()
 		}
 	})
+
 	for _, w := range k.pods.listWorkers() {
 		w.desired.interruptSync(ctx)
 	}
 }
 
-// stopSpecFile, in the folder of a pod, has the fields that containerStopper reads, for a shutdown without the API.
+// stopSpecFile is a file in each pod's directory. It holds the parts of the pod's spec that containerStopper needs, so
+// that a Shutdown works without the API.
 const stopSpecFile = "stop.json"
 
-// saveStopSpec writes stopSpecFile. It does not wait for the disk, because no container survives a power cut.
+// saveStopSpec writes stopSpecFile. It does not sync the file, because no container survives a power failure.
 func saveStopSpec(dir string, pod *v1.Pod) error {
 	trim := func(containers []v1.Container) (trimmed []v1.Container) {
 		for _, c := range containers {
@@ -72,7 +74,7 @@ func saveStopSpec(dir string, pod *v1.Pod) error {
 	return errors.Join(os.MkdirAll(dir, 0o750), os.WriteFile(file, data, 0o600))
 }
 
-// loadStopSpec reads stopSpecFile. After an error, it returns the defaults of Kubernetes.
+// loadStopSpec reads stopSpecFile. On error, it also returns a spec with the default grace period of Kubernetes.
 func loadStopSpec(dir string) (spec v1.PodSpec, err error) {
 	data, err := os.ReadFile(filepath.Join(dir, stopSpecFile))
 	if err == nil {
@@ -84,7 +86,7 @@ func loadStopSpec(dir string) (spec v1.PodSpec, err error) {
 	return spec, err
 }
 
-// Shutdown stops the pods of a node without the API. The node's kubelet must have ended, or be held by
+// Shutdown stops the pods of a node without the API. The node's kubelet must be stopped, or paused by
 // Kubelet.PauseSync.
 type Shutdown struct {
 	NodeName       string
@@ -92,14 +94,14 @@ type Shutdown struct {
 	Netns          netns.NS
 	StateDir       string
 	Runtime        internalapi.RuntimeService
-	MaxGracePeriod time.Duration             // shortens the grace periods that are longer
-	Warn           func(pod, message string) // is called concurrently
+	MaxGracePeriod time.Duration             // caps the grace period of each pod
+	Warn           func(pod, message string) // may be called concurrently
 }
 
 // RunningPod is a pod that a Shutdown has to stop.
 type RunningPod struct {
-	Name        string        // with its namespace
-	GracePeriod time.Duration // within Shutdown.MaxGracePeriod
+	Name        string        // namespace/name
+	GracePeriod time.Duration // at most Shutdown.MaxGracePeriod
 
 	pod     *v1.Pod
 	stopper *containerStopper
@@ -108,17 +110,23 @@ type RunningPod struct {
 // RunningPods lists the pods that have a running container.
 func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 	runtime := &nodeRuntime{RuntimeService: s.Runtime, node: s.NodeName}
-	containers, err := runtime.listNodeContainers(ctx, &cri.ContainerStateValue{State: cri.ContainerState_CONTAINER_RUNNING})
+	containers, err := runtime.listNodeContainers(ctx,
+		&cri.ContainerStateValue{State: cri.ContainerState_CONTAINER_RUNNING})
 	if err != nil {
 		return nil, err
 	}
 
 	noEvents := &recorder{EventRecorderLogger: &record.FakeRecorder{}}
 	stopper := &containerStopper{
-		runtime:      runtime,
-		monitor:      new(probe.Monitor),
-		recorder:     noEvents,
-		hooks:        &hookRunner{runtime, s.Netns.DialContext, s.Address.String(), noEvents},
+		runtime:  runtime,
+		monitor:  new(probe.Monitor),
+		recorder: noEvents,
+		hooks: &hookRunner{
+			runtime:  runtime,
+			dial:     s.Netns.DialContext,
+			nodeIP:   s.Address.String(),
+			recorder: noEvents,
+		},
 		onHookFailed: func(pod *v1.Pod, failure string) { s.Warn(identityOfPod(pod).String(), failure) },
 	}
 
@@ -128,13 +136,17 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 		if _, listed := pods[id]; listed {
 			continue
 		}
+
 		pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: id.namespace, Name: id.name, UID: id.uid}}
-		if pod.Spec, err = loadStopSpec(volumes.Volumes{Dir: podsDir(s.StateDir)}.PodDir(id.uid)); err != nil {
+		podDir := volumes.Volumes{Dir: podsDir(s.StateDir)}.PodDir(id.uid)
+		pod.Spec, err = loadStopSpec(podDir)
+		if err != nil {
 			s.Warn(id.String(), fmt.Sprintf("using the default grace period and no hooks, because its own are unknown: %v", err))
 		}
+
 		period := min(gracePeriod(pod, nil, killReasonOther), s.MaxGracePeriod)
-		pod.DeletionGracePeriodSeconds = new(int64(math.Ceil(period.Seconds()))) // 0 would skip the hooks
-		pods[id] = RunningPod{id.String(), period, pod, stopper}
+		pod.DeletionGracePeriodSeconds = new(int64(math.Ceil(period.Seconds()))) // round up: 0 would skip the hooks
+		pods[id] = RunningPod{Name: id.String(), GracePeriod: period, pod: pod, stopper: stopper}
 	}
 	return slices.Collect(maps.Values(pods)), nil
 }

@@ -20,13 +20,13 @@ import (
 type podSources struct {
 	client         kubernetes.Interface
 	services       corelisters.ServiceLister
-	servicesSynced func() bool // reports whether services is complete
+	servicesSynced func() bool
 	capacity       v1.ResourceList
-	addresses      []netip.Addr // of the node
+	addresses      []netip.Addr // the node's addresses
 }
 
-// forPod returns the data for a pod. ConfigMaps and Secrets are read from the API each time, because a new container must
-// get the newest version.
+// forPod returns the data sources for a pod. ConfigMaps and Secrets are read from the API each time, because a new
+// container must get the newest version.
 func (s *podSources) forPod(ctx context.Context, pod *v1.Pod, ips []string) (env.Sources, error) {
 	if !s.servicesSynced() {
 		return env.Sources{}, errors.New("services have not yet been read at least once, cannot construct envvars")

@@ -30,7 +30,7 @@ const (
 )
 
 const (
-	initialBackOff = 10 * time.Second // of restarts and of pulls
+	initialBackOff = 10 * time.Second // applies to both restarts and image pulls
 	maxBackOff     = 300 * time.Second
 )
 
@@ -42,20 +42,20 @@ type startError struct {
 
 func (e *startError) Error() string { return e.reason + ": " + e.message }
 
-// waitingState is the reason why a container does not start.
+// waitingState records why a container could not be started, and when to try again.
 type waitingState struct {
 	reason, message string
-	retryAt         time.Time // time of the next attempt
-	hash            uint64    // of the specification that could not be started
+	retryAt         time.Time
+	hash            uint64 // hash of the container spec that failed to start
 }
 
-// podSandbox is the sandbox that a container is started in, with what the container needs to know about its pod.
+// podSandbox is the sandbox that a container is started in, together with the pod's addresses, volumes and status.
 type podSandbox struct {
 	id             string
 	config         *cri.PodSandboxConfig
 	ips            []string
 	volumes        map[string]volumes.Volume
-	imageVolumeIDs map[string]string // the runtime's IDs of the images that are volumes, by the names of the volumes
+	imageVolumeIDs map[string]string // image IDs of the image volumes, keyed by volume name
 	status         *kubecontainer.PodStatus
 }
 
@@ -77,7 +77,8 @@ type podStarter struct {
 	restarts map[string]*restartBackOff // by container name
 }
 
-// tryStart starts one container, unless it is in back-off. If it did not start, wait is the time until the next attempt.
+// tryStart starts one container, unless it is in back-off. If it did not start, wait is the time until the next
+// attempt.
 func (s podStarter) tryStart(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox podSandbox) (wait time.Duration,
 	started bool) {
 	if ctx.Err() != nil {
@@ -85,33 +86,38 @@ func (s podStarter) tryStart(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 	}
 
 	hash := kubecontainer.HashContainer(c)
-	if why, ok := s.waiting[c.Name]; ok && why.hash == hash && time.Now().Before(why.retryAt) {
-		return time.Until(why.retryAt), false // still in back-off
+	state, isWaiting := s.waiting[c.Name]
+	if isWaiting && state.hash == hash && time.Now().Before(state.retryAt) {
+		return time.Until(state.retryAt), false // still in back-off
 	}
 
 	err := s.checkRestartBackOff(pod, c, sandbox.status)
 	if err == nil {
 		err = s.startContainer(ctx, pod, c, sandbox)
 	}
-
-	var why *startError
-	switch {
-	case err == nil:
+	if err == nil {
 		delete(s.waiting, c.Name)
 		return 0, true
-	case !errors.As(err, &why):
-		why = &startError{reason: reasonRunError, message: err.Error()}
 	}
 
-	if why.retryAt.IsZero() {
-		why.retryAt = time.Now().Add(initialBackOff)
+	var startErr *startError
+	if !errors.As(err, &startErr) {
+		startErr = &startError{reason: reasonRunError, message: err.Error()}
+	}
+	if startErr.retryAt.IsZero() {
+		startErr.retryAt = time.Now().Add(initialBackOff)
 	}
 
-	s.waiting[c.Name] = waitingState{why.reason, why.message, why.retryAt, hash}
-	return max(time.Until(why.retryAt), time.Millisecond), false
+	s.waiting[c.Name] = waitingState{
+		reason:  startErr.reason,
+		message: startErr.message,
+		retryAt: startErr.retryAt,
+		hash:    hash,
+	}
+	return max(time.Until(startErr.retryAt), time.Millisecond), false
 }
 
-// clearWaitingOfRunning deletes the waiting reasons of containers that run by now.
+// clearWaitingOfRunning deletes the waiting state of containers that are now running.
 func (s podStarter) clearWaitingOfRunning(observed *kubecontainer.PodStatus) {
 	for name := range s.waiting {
 		if c := observed.FindContainerStatusByName(name); c != nil && c.State == kubecontainer.ContainerStateRunning {
@@ -120,13 +126,14 @@ func (s podStarter) clearWaitingOfRunning(observed *kubecontainer.PodStatus) {
 	}
 }
 
-// retryLoadedImages ends the back-off of containers that wait for one of these images, which were just loaded.
+// retryLoadedImages resets the back-off of containers that are waiting for one of the newly loaded images.
 func (s podStarter) retryLoadedImages(pod *v1.Pod, images []string) {
 	for name, state := range s.waiting {
 		c := kubecontainer.GetContainerSpec(pod, name)
-		if c == nil || !slices.Contains([]string{reasonErrImagePull, reasonImagePullBackOff, reasonErrImageNeverPull}, state.reason) {
+		if c == nil || !isImageMissing(state.reason) {
 			continue
 		}
+
 		for _, image := range requiredImages(pod, c) {
 			if containsImage(images, image) {
 				s.images.resetBackOff(pullKey(pod, image))
@@ -137,7 +144,12 @@ func (s podStarter) retryLoadedImages(pod *v1.Pod, images []string) {
 	}
 }
 
-// checkRestartBackOff returns a *startError while a container that has ended has to wait for its restart.
+// isImageMissing reports whether a waiting reason means that the container's image is not on the node.
+func isImageMissing(reason string) bool {
+	return reason == reasonErrImagePull || reason == reasonImagePullBackOff || reason == reasonErrImageNeverPull
+}
+
+// checkRestartBackOff returns a *startError if the container has exited and its restart is not due yet.
 func (s podStarter) checkRestartBackOff(pod *v1.Pod, c *v1.Container, observed *kubecontainer.PodStatus) error {
 	i := slices.IndexFunc(observed.ContainerStatuses, func(s *kubecontainer.Status) bool {
 		return s.Name == c.Name && s.State == kubecontainer.ContainerStateExited
@@ -147,7 +159,8 @@ func (s podStarter) checkRestartBackOff(pod *v1.Pod, c *v1.Container, observed *
 	}
 
 	backOff := s.restarts[c.Name]
-	if spec := c.Image + " " + c.Resources.String(); backOff == nil || backOff.spec != spec {
+	spec := c.Image + " " + c.Resources.String()
+	if backOff == nil || backOff.spec != spec {
 		backOff = &restartBackOff{spec: spec}
 		s.restarts[c.Name] = backOff
 	}
@@ -160,18 +173,19 @@ func (s podStarter) checkRestartBackOff(pod *v1.Pod, c *v1.Container, observed *
 	s.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.BackOffStartContainer,
 		fmt.Sprintf("Back-off restarting failed container %s in pod %s", c.Name, formatPod(pod)))
 	message := fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", backOff.delay, c.Name, formatPod(pod))
-	return &startError{reasonCrashLoop, message, due}
+	return &startError{reason: reasonCrashLoop, message: message, retryAt: due}
 }
 
-// startContainer pulls, creates and starts one container, and runs its postStart hook (startContainer of pkg/kubelet/kuberuntime).
-// Its error is a *startError, for which it has recorded an Event. The end of ctx cancels a pull or a hook, but not the
-// creation and start of the container, which are quick.
+// startContainer pulls, creates and starts one container, and runs its postStart hook (startContainer of
+// pkg/kubelet/kuberuntime). On failure it records an Event and returns a *startError. Canceling ctx aborts a pull or a
+// hook, but not the creation and start of the container, which are quick.
 func (s *containerStarter) startContainer(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox podSandbox) error {
 	ref, err := s.images.ensureImage(ctx, pod, c, sandbox.config)
 	if err != nil {
 		return s.reportFailure(pod, c, "", err, "")
 	}
-	if sandbox.imageVolumeIDs, err = s.pullImageVolumes(ctx, pod, c, sandbox.config); err != nil {
+	sandbox.imageVolumeIDs, err = s.pullImageVolumes(ctx, pod, c, sandbox.config)
+	if err != nil {
 		return s.reportFailure(pod, c, "", err, "")
 	}
 
@@ -184,13 +198,18 @@ func (s *containerStarter) startContainer(ctx context.Context, pod *v1.Pod, c *v
 	switch {
 	case failure == "":
 		return nil
-	case ctx.Err() != nil: // the pod is being deleted, or this process ends
+	case ctx.Err() != nil: // the pod is being deleted, or the process is exiting
 		return &startError{reason: reasonPostStartError, message: ctx.Err().Error()}
 	}
 
 	// The Event leaves out the output, which may contain secrets.
 	s.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.FailedPostStartHook, "PostStartHook failed")
-	kill := killAction{kubecontainer.ContainerID{Type: runtimeName, ID: id}, c, "FailedPostStartHook", killReasonOther}
+	kill := killAction{
+		id:        kubecontainer.ContainerID{Type: runtimeName, ID: id},
+		container: c,
+		message:   "FailedPostStartHook",
+		reason:    killReasonOther,
+	}
 	if err := s.stopper.stopContainer(ctx, pod, kill, sandbox.ips, nil); err != nil {
 		s.log.Warn("cannot kill the container whose postStart hook failed", "pod", formatPod(pod), "container", c.Name,
 			"error", err)
@@ -201,12 +220,13 @@ func (s *containerStarter) startContainer(ctx context.Context, pod *v1.Pod, c *v
 // createAndStart creates a container from a pulled image, and starts it.
 func (s *containerStarter) createAndStart(ctx context.Context, pod *v1.Pod, c *v1.Container, ref string,
 	sandbox podSandbox) (id string, err error) {
-	// An instance that was created but never started is left of a process that ended in between. It does not count as a
-	// restart, so its number is used again.
+	// An instance that was created but never started is left over from a process that exited between the two steps. It
+	// does not count as a restart, so its attempt number is reused.
 	old := sandbox.status.FindContainerStatusByName(c.Name)
 	if old != nil && old.State == kubecontainer.ContainerStateCreated {
 		if err := s.runtime.RemoveContainer(ctx, old.ID.ID); err != nil {
-			return "", s.reportFailure(pod, c, "", fmt.Errorf("remove a container that was never started: %w", err), reasonCreateError)
+			err = fmt.Errorf("remove a container that was never started: %w", err)
+			return "", s.reportFailure(pod, c, "", err, reasonCreateError)
 		}
 	}
 
@@ -229,13 +249,14 @@ func (s *containerStarter) createAndStart(ctx context.Context, pod *v1.Pod, c *v
 	return id, nil
 }
 
-// reportFailure records an Event about a container that could not be started. The Event has no container ID, so that Events
-// with the same cause are counted together.
+// reportFailure records an Event about a container that could not be started, and returns err as a *startError. The
+// Event leaves out the container ID, so that Events with the same cause are aggregated.
 func (s *containerStarter) reportFailure(pod *v1.Pod, c *v1.Container, id string, err error, reason string) error {
 	var startErr *startError
 	if !errors.As(err, &startErr) {
 		startErr = &startError{reason: reason, message: status.Convert(err).Message()}
 	}
+
 	message := "Error: " + startErr.message
 	if reason == "" {
 		message = "Error: " + startErr.reason
@@ -243,6 +264,7 @@ func (s *containerStarter) reportFailure(pod *v1.Pod, c *v1.Container, id string
 	if id != "" {
 		message = strings.ReplaceAll(message, id, c.Name)
 	}
+
 	s.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.FailedToCreateContainer, message)
 	return startErr
 }

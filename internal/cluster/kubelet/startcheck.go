@@ -27,24 +27,36 @@ import (
 const (
 	startCheckInterval   = 3 * time.Second
 	runtimeStatusTimeout = 10 * time.Second
-	// minTrialInterval follows a trial that succeeded, because a broken pod fails again and again.
+	// minTrialInterval is the pause after a successful trial. Without it, a broken pod that keeps failing would trigger
+	// one trial after another.
 	minTrialInterval = 30 * time.Second
-	// labelTrial has the node of a trial sandbox. Such a sandbox has no labelNode, so nothing takes it for a pod.
+	// labelTrial marks a trial sandbox with the name of its node. Such a sandbox has no labelNode, so it is never mistaken
+	// for a pod.
 	labelTrial = "minato.io/trial"
 )
 
-// startCheck finds out whether the node can start any pod. It inspects what all pods need. And when the sandbox of a
-// pod has failed, it tries a plain sandbox, to tell a fault of the pod from a fault of the machine.
+// startCheck detects when the node cannot start any pod. It checks the prerequisites that all pods share. After a pod's
+// sandbox has failed, it also starts a trial sandbox, to tell a broken pod from a broken machine.
 type startCheck struct {
 	checkPrerequisites, runTrial func(context.Context) error
 	sandboxFailed                *atomic.Bool // a sandbox has failed since the last trial
 	nextTrialAt                  time.Time
 }
 
+// check returns why no pod can start, or nil.
 func (c *startCheck) check(ctx context.Context) error {
-	if err := c.checkPrerequisites(ctx); err != nil || time.Now().Before(c.nextTrialAt) || !c.sandboxFailed.Swap(false) {
+	if err := c.checkPrerequisites(ctx); err != nil {
 		return err
 	}
+	if time.Now().Before(c.nextTrialAt) {
+		return nil
+	}
+
+	needsTrial := c.sandboxFailed.Swap(false)
+	if !needsTrial {
+		return nil
+	}
+
 	if err := c.runTrial(ctx); err != nil {
 		c.sandboxFailed.Store(true)
 		return err
@@ -53,32 +65,37 @@ func (c *startCheck) check(ctx context.Context) error {
 	return nil
 }
 
-// runStartChecks keeps Config.OnStartCheck informed until ctx ends.
+// runStartChecks periodically passes the result of a startCheck to Config.OnStartCheck, until ctx is done.
 func (k *Kubelet) runStartChecks(ctx context.Context) {
 	if k.cfg.OnStartCheck == nil {
 		return
 	}
 
 	trial := trialSandbox{k.pods.services.configs}
-	c := startCheck{checkPrerequisites: k.cfg.checkPrerequisites, runTrial: trial.run, sandboxFailed: &k.pods.services.sandboxFailed}
-	if trial.remove(ctx) != nil { // of a process that crashed
+	c := startCheck{
+		checkPrerequisites: k.cfg.checkPrerequisites,
+		runTrial:           trial.run,
+		sandboxFailed:      &k.pods.services.sandboxFailed,
+	}
+	if err := trial.remove(ctx); err != nil { // a crashed process may have left a trial sandbox
 		c.sandboxFailed.Store(true)
 	}
 
-	for broken := false; ; _ = wake.Sleep(ctx, startCheckInterval) {
-		if ctx.Err() != nil {
-			return
-		}
+	var broken bool
+	for ctx.Err() == nil {
 		err := c.check(ctx)
 		if err != nil && !broken && ctx.Err() == nil {
 			k.cfg.Log.Error("no pod can start", "error", err)
 		}
 		broken = err != nil
 		k.cfg.OnStartCheck(err)
+
+		_ = wake.Sleep(ctx, startCheckInterval) // the loop condition handles cancellation
 	}
 }
 
-// checkPrerequisites returns the first missing thing that every pod needs. It writes nothing, so it wears out no SD card.
+// checkPrerequisites returns an error if something that every pod needs is missing: the runtime, disk space, a binary
+// or a writable directory. It writes nothing, so it does not wear out SD cards.
 func (cfg *Config) checkPrerequisites(ctx context.Context) error {
 	ctx, cancel := busy.WithTimeout(ctx, runtimeStatusTimeout, os.Getpid())
 	defer cancel()
@@ -112,18 +129,20 @@ func (cfg *Config) checkPrerequisites(ctx context.Context) error {
 	return nil
 }
 
-// checkWritable checks that a folder can be written, or be created if it is missing.
+// checkWritable returns an error unless dir is writable or, if it is missing, can be created.
 func checkWritable(dir string) error {
 	err := unix.Access(dir+"/", unix.W_OK)
-	if parent := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && parent != dir {
+	parent := filepath.Dir(dir)
+	if errors.Is(err, fs.ErrNotExist) && parent != dir {
 		return checkWritable(parent)
-	} else if err != nil {
+	}
+	if err != nil {
 		return fmt.Errorf("cannot write to %s: %w", dir, err)
 	}
 	return nil
 }
 
-// trialSandbox is a sandbox without any setting of a user.
+// trialSandbox is a minimal sandbox without user settings. Starting it tests whether the node can run pods at all.
 type trialSandbox struct{ configs *podConfigGenerator }
 
 func (s trialSandbox) cgroupPath() string {
@@ -136,7 +155,7 @@ func (s trialSandbox) run(ctx context.Context) error {
 	if err := s.remove(ctx); err != nil {
 		return err
 	}
-	defer s.remove(ctx) // after an error, the next trial removes it
+	defer s.remove(ctx) // if this fails, the next trial removes the sandbox
 
 	if err := cgroup.SetLimits(s.cgroupPath(), cgroup.Limits{CPUShares: 1024, CPUPeriod: 100_000}); err != nil {
 		return err
@@ -161,6 +180,7 @@ func (s trialSandbox) remove(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, sandbox := range sandboxes {
 		if err := r.RemovePodSandbox(ctx, sandbox.Id); err != nil { // stops it too
 			return err

@@ -21,12 +21,14 @@ import (
 )
 
 const (
-	manifestRescanInterval = 20 * time.Second // how often the folder is read even without a notification, as upstream
-	mirrorSyncTimeout      = 5 * time.Second  // how long the first static pods wait for their mirror pods to be read
+	// manifestRescanInterval is how often the manifests are read even without a change notification, as upstream.
+	manifestRescanInterval = 20 * time.Second
+	// mirrorSyncTimeout is how long to wait at startup for the list of mirror pods before static pods start anyway.
+	mirrorSyncTimeout = 5 * time.Second
 )
 
-// staticPods runs the pods that are defined by files, and shows them in the API by mirror pods. A static pod starts
-// when no other pod of its name is running, and ends like a pod that was deleted in the API.
+// staticPods runs the pods that are defined by manifest files, and represents them in the API by mirror pods. A static
+// pod starts once no other pod of the same name is running. It terminates like a pod that was deleted in the API.
 type staticPods struct {
 	client   kubernetes.Interface
 	node     *nodeUpdater
@@ -36,11 +38,11 @@ type staticPods struct {
 	recorder *recorder
 	log      *slog.Logger
 
-	started        chan struct{}                    // closed when the manifests were first read and their pods have workers
-	wanted         map[types.NamespacedName]*v1.Pod // from the manifests
-	running        map[types.NamespacedName]*v1.Pod // those with a worker
-	terminating    map[types.UID]bool               // those of running that have to end
-	reportedErrors map[string]string                // reported problems, by file
+	started        chan struct{}                    // closed after the first sync
+	wanted         map[types.NamespacedName]*v1.Pod // pods that the manifests define
+	running        map[types.NamespacedName]*v1.Pod // pods that have a worker
+	terminating    map[types.UID]bool               // running pods that were told to stop
+	reportedErrors map[string]string                // manifest errors already reported, by file
 }
 
 func newStaticPods(cfg Config, node *nodeUpdater, workers *podWorkers, mirrors *mirrorPods,
@@ -59,7 +61,7 @@ func newStaticPods(cfg Config, node *nodeUpdater, workers *podWorkers, mirrors *
 	}
 }
 
-// run runs the static pods until ctx ends.
+// run runs the static pods until ctx is done.
 func (s *staticPods) run(ctx context.Context) {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		s.log.Error("cannot create the folder for static pod manifests", "error", err)
@@ -81,15 +83,19 @@ func (s *staticPods) run(ctx context.Context) {
 	case <-time.After(mirrorSyncTimeout):
 	}
 
-	for begun := false; ctx.Err() == nil; begun = true {
+	var synced bool
+	for ctx.Err() == nil {
 		next := manifestRescanInterval
 		if err := s.sync(ctx); err != nil && ctx.Err() == nil {
 			s.log.Warn("syncing static pods failed; trying again", "error", err)
 			next = time.Second
 		}
-		if !begun {
+
+		if !synced {
+			synced = true
 			close(s.started)
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-s.mirrors.changed:
@@ -106,7 +112,9 @@ func (s *staticPods) sync(ctx context.Context) error {
 
 	mirrors := s.mirrors.snapshot()
 	for name, pod := range s.running {
-		if want := s.wanted[name]; !s.terminating[pod.UID] && (want == nil || want.UID != pod.UID) {
+		want := s.wanted[name]
+		outdated := want == nil || want.UID != pod.UID
+		if outdated && !s.terminating[pod.UID] {
 			if err := s.terminatePod(ctx, pod, mirrors[name]); err != nil {
 				return err
 			}
@@ -170,14 +178,15 @@ func withMirrorStatus(pod, mirror *v1.Pod) *v1.Pod {
 	return pod
 }
 
-// terminatePod ends a static pod within its grace period. It deletes the mirror pod first, so that Services stop sending
-// connections.
+// terminatePod starts the graceful termination of a static pod. It deletes the mirror pod first, so that Services stop
+// sending connections.
 func (s *staticPods) terminatePod(ctx context.Context, pod, mirror *v1.Pod) error {
 	if mirror != nil && mirror.DeletionTimestamp == nil {
 		if err := s.deleteMirror(ctx, mirror, pod.Spec.TerminationGracePeriodSeconds); err != nil {
 			return err
 		}
 	}
+
 	s.terminating[pod.UID] = true
 	now := metav1.Now()
 	pod = withMirrorStatus(pod, mirror).DeepCopy()
@@ -187,13 +196,19 @@ func (s *staticPods) terminatePod(ctx context.Context, pod, mirror *v1.Pod) erro
 	return nil
 }
 
-// syncMirrors makes a mirror pod for every static pod that keeps running, and removes all others.
+// syncMirrors creates the missing mirror pods, and deletes mirror pods that are orphaned or outdated.
 func (s *staticPods) syncMirrors(ctx context.Context, mirrors map[types.NamespacedName]*v1.Pod) error {
 	for name, mirror := range mirrors {
 		pod := s.running[name]
-		switch {
-		case pod == nil && s.workers.hasPodNamed(name): // the pod of an earlier process is being removed
-		case pod == nil, !s.terminating[pod.UID] && (mirror.DeletionTimestamp != nil || !isMirrorOf(mirror, pod)):
+		if pod == nil && s.workers.hasPodNamed(name) {
+			continue // a pod of an earlier process is still being removed
+		}
+		if pod != nil && s.terminating[pod.UID] {
+			continue
+		}
+
+		obsolete := pod == nil || mirror.DeletionTimestamp != nil || !isMirrorOf(mirror, pod)
+		if obsolete {
 			if err := s.deleteMirror(ctx, mirror, new(int64)); err != nil {
 				return err
 			}
@@ -223,7 +238,8 @@ func (s *staticPods) deleteMirror(ctx context.Context, mirror *v1.Pod, grace *in
 	return nil
 }
 
-// createMirror makes the mirror pod of a static pod. If the API rejects it, the other static pods still get theirs.
+// createMirror creates the mirror pod of a static pod. A rejection by the API is only logged, so that the other static
+// pods still get their mirror pods.
 func (s *staticPods) createMirror(ctx context.Context, pod *v1.Pod, node *v1.Node) error {
 	mirror := pod.DeepCopy()
 	mirror.UID = ""

@@ -29,14 +29,14 @@ type usageStats struct {
 	pods       *podWorkers
 	runtime    *nodeRuntime
 	node       string
-	nodeMemory int64 // of the node, in bytes
+	nodeMemory int64 // in bytes
 	stateDir   string
 	startedAt  time.Time
 
 	podSampler, containerSampler usage.Sampler
 }
 
-// run takes samples until ctx ends.
+// run takes samples until ctx is done.
 func (u *usageStats) run(ctx context.Context) {
 	tick := time.NewTicker(usageSampleInterval)
 	defer tick.Stop()
@@ -44,6 +44,7 @@ func (u *usageStats) run(ctx context.Context) {
 		pods, containers := u.listCgroups(u.pods.Pods())
 		u.podSampler.SampleAll(time.Now(), pods)
 		u.containerSampler.SampleAll(time.Now(), containers)
+
 		select {
 		case <-ctx.Done():
 			return
@@ -58,7 +59,11 @@ func (u *usageStats) listCgroups(pods []*v1.Pod) (podGroups, containerGroups []u
 		if pod.Status.StartTime == nil || isTerminal(pod.Status.Phase) {
 			continue
 		}
-		podGroups = append(podGroups, usage.Cgroup{Path: u.runtime.podCgroup(identityOfPod(pod)), CreatedAt: pod.Status.StartTime.Time})
+
+		podGroups = append(podGroups, usage.Cgroup{
+			Path:      u.runtime.podCgroup(identityOfPod(pod)),
+			CreatedAt: pod.Status.StartTime.Time,
+		})
 		for _, c := range server.RunningContainers(pod) {
 			containerGroups = append(containerGroups,
 				usage.Cgroup{Path: u.containerCgroup(pod, c), CreatedAt: c.State.Running.StartedAt.Time})
@@ -84,6 +89,7 @@ func (u *usageStats) Summary() stats.Summary {
 	now := time.Now()
 	u.podSampler.SampleMissing(now, podGroups)
 	u.containerSampler.SampleMissing(now, containerGroups)
+
 	summary := stats.Summary{Pods: []stats.PodStats{}}
 	node := usage.Sample{At: now, Usage: cgroup.Usage{CPU: u.podSampler.TotalCPUTime()}}
 	for _, pod := range pods {
@@ -191,7 +197,7 @@ func diskStats(dir string) *stats.FsStats {
 	}
 }
 
-// trimRuntimePrefix returns the ID of a container without the name of the runtime.
+// trimRuntimePrefix returns a container ID without its "containerd://" prefix.
 func trimRuntimePrefix(id string) string {
 	return kubecontainer.ParseContainerID(klog.Background(), id).ID
 }

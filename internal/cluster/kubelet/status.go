@@ -23,6 +23,15 @@ const (
 	reasonPodInitializing   = "PodInitializing"
 )
 
+// containerKind says which list of the pod's spec a container is in. Sidecars are of kindInit.
+type containerKind int
+
+const (
+	kindRegular containerKind = iota
+	kindInit
+	kindEphemeral
+)
+
 // statusReport holds everything that a pod's status is computed from.
 type statusReport struct {
 	pod          *v1.Pod
@@ -32,16 +41,16 @@ type statusReport struct {
 	probes       probeStateFunc
 	hostIPs      []netip.Addr
 	stopped      bool          // no container runs or will run
-	failure      *failureCause // why the node has ended the pod; nil if it has not
-	shuttingDown bool          // the node is being stopped
+	failure      *failureCause // why the node has failed the pod; nil if it has not
+	shuttingDown bool          // the node is shutting down
 
 	resize    resizeState
 	actuated  *v1.ResourceRequirements // resources of the pod's cgroup; nil if unknown
-	allocated *v1.ResourceRequirements // resources that it should have; set by status
+	allocated *v1.ResourceRequirements // resources that the cgroup should have; set by computeStatus
 }
 
-// computeStatus computes the status of a pod for the API (generateAPIPodStatus of pkg/kubelet). It is a pure function, except
-// for the transition times of conditions.
+// computeStatus computes the status of a pod for the API (generateAPIPodStatus of pkg/kubelet). It is a pure function,
+// except for the transition times of conditions.
 func (r statusReport) computeStatus() v1.PodStatus {
 	r.allocated = podResources(r.pod)
 	s := v1.PodStatus{
@@ -57,19 +66,20 @@ func (r statusReport) computeStatus() v1.PodStatus {
 		s.StartTime = &now
 	}
 
-	s.InitContainerStatuses = r.containerStatuses(r.pod.Spec.InitContainers, r.old.InitContainerStatuses, true)
-	s.ContainerStatuses = r.containerStatuses(r.pod.Spec.Containers, r.old.ContainerStatuses, false)
+	s.InitContainerStatuses = r.containerStatuses(r.pod.Spec.InitContainers, r.old.InitContainerStatuses, kindInit)
+	s.ContainerStatuses = r.containerStatuses(r.pod.Spec.Containers, r.old.ContainerStatuses, kindRegular)
 	var ephemeral []v1.Container
 	for _, e := range r.pod.Spec.EphemeralContainers {
 		ephemeral = append(ephemeral, v1.Container(e.EphemeralContainerCommon))
 	}
-
-	s.EphemeralContainerStatuses = r.containerStatuses(ephemeral, r.old.EphemeralContainerStatuses, false)
+	s.EphemeralContainerStatuses = r.containerStatuses(ephemeral, r.old.EphemeralContainerStatuses, kindEphemeral)
 	r.setReadiness(&s)
+
 	statuses := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
-	s.Phase = podPhase(r.pod, statuses, r.stopped, kubecontainer.HasAnyActiveRegularContainerStarted(&r.pod.Spec, r.observed))
+	initialized := kubecontainer.HasAnyActiveRegularContainerStarted(&r.pod.Spec, r.observed)
+	s.Phase = podPhase(r.pod, statuses, r.stopped, initialized)
 	if isTerminal(r.old.Phase) {
-		s.Phase = r.old.Phase // never left
+		s.Phase = r.old.Phase // a terminal phase is final
 	}
 
 	if r.failure != nil {
@@ -80,7 +90,8 @@ func (r statusReport) computeStatus() v1.PodStatus {
 		s.Reason, s.Message = r.old.Reason, r.old.Message
 	}
 
-	s.AllocatedResources, s.Resources = r.allocated.Requests, r.podResources()
+	s.AllocatedResources = r.allocated.Requests
+	s.Resources = r.podResources()
 	r.setConditions(&s)
 	r.setAddresses(&s)
 	return s
@@ -88,7 +99,7 @@ func (r statusReport) computeStatus() v1.PodStatus {
 
 func isTerminal(phase v1.PodPhase) bool { return phase == v1.PodFailed || phase == v1.PodSucceeded }
 
-// setConditions sets the conditions of the kubelet and keeps those of others.
+// setConditions computes the conditions that the kubelet owns, and copies the pod's other conditions unchanged.
 func (r statusReport) setConditions(s *v1.PodStatus) {
 	for _, c := range r.pod.Status.Conditions {
 		if !isKubeletCondition(c) {
@@ -124,6 +135,7 @@ func (r statusReport) setConditions(s *v1.PodStatus) {
 			c.Reason = "NodeShutdown"
 			c.Message = "The node is being stopped"
 		}
+
 		c.LastTransitionTime = metav1.Now()
 		_, old := podutil.GetPodConditionFromList(r.old.Conditions, c.Type)
 		// A time in the future is not kept, because controllers count minReadySeconds from it.
@@ -134,14 +146,15 @@ func (r statusReport) setConditions(s *v1.PodStatus) {
 	}
 }
 
-// isKubeletCondition reports whether a condition was written by a kubelet. Others write DisruptionTarget too, with other
-// reasons.
+// isKubeletCondition reports whether the kubelet owns a condition. Other components also write DisruptionTarget, but
+// with different reasons.
 func isKubeletCondition(c v1.PodCondition) bool {
-	return kubetypes.PodConditionByKubelet(c.Type) || (c.Type == v1.DisruptionTarget &&
-		c.Reason == v1.PodReasonTerminationByKubelet)
+	evictedByKubelet := c.Type == v1.DisruptionTarget && c.Reason == v1.PodReasonTerminationByKubelet
+	return kubetypes.PodConditionByKubelet(c.Type) || evictedByKubelet
 }
 
-// disruptionCondition returns the condition of a pod that was evicted because the disk was full, or nil.
+// disruptionCondition returns the DisruptionTarget condition that the kubelet sets when it evicts a pod for disk
+// pressure, or nil.
 func disruptionCondition(s *v1.PodStatus) *v1.PodCondition {
 	if _, c := podutil.GetPodCondition(s, v1.DisruptionTarget); c != nil && isKubeletCondition(*c) {
 		return c
@@ -149,7 +162,7 @@ func disruptionCondition(s *v1.PodStatus) *v1.PodCondition {
 	return nil
 }
 
-// setAddresses sets the addresses of the pod and of its node. A pod that has ended keeps its last address.
+// setAddresses sets the IPs of the pod and of its node.
 func (r statusReport) setAddresses(s *v1.PodStatus) {
 	for _, ip := range r.hostIPs {
 		s.HostIPs = append(s.HostIPs, v1.HostIP{IP: ip.String()})
@@ -165,15 +178,18 @@ func (r statusReport) setAddresses(s *v1.PodStatus) {
 	}
 }
 
+// podIPs returns the IPs to report for the pod. A pod that has finished or is terminating keeps its last IPs.
 func (r statusReport) podIPs() []string {
-	switch {
-	case r.pod.Spec.HostNetwork:
+	if r.pod.Spec.HostNetwork {
 		var ips []string
 		for _, ip := range r.hostIPs {
 			ips = append(ips, ip.String())
 		}
 		return ips
-	case len(r.observed.IPs) > 0 || (!r.stopped && r.pod.DeletionTimestamp == nil && !isTerminal(r.old.Phase)):
+	}
+
+	active := !r.stopped && r.pod.DeletionTimestamp == nil && !isTerminal(r.old.Phase)
+	if len(r.observed.IPs) > 0 || active {
 		return r.observed.IPs
 	}
 
@@ -184,43 +200,47 @@ func (r statusReport) podIPs() []string {
 	return ips
 }
 
-// setReadiness sets started and ready from the results of the probes (UpdatePodStatus of pkg/kubelet/prober).
+// setReadiness sets Started and Ready of each container from its probe results (UpdatePodStatus of
+// pkg/kubelet/prober). An init container that is not a sidecar is ready once it has succeeded.
 func (r statusReport) setReadiness(s *v1.PodStatus) {
-	update := func(c *v1.ContainerStatus, sidecar, init bool) {
-		running := c.State.Running != nil
-		started, ready := false, false
-		if running {
-			// A container that is not watched yet is the zero State.
-			state, _ := r.probes(trimRuntimePrefix(c.ContainerID))
-			started, ready = state.Started, state.Ready
-		}
-		c.Started = &started
-		c.Ready = ready
-		if init && !sidecar {
-			c.Ready = c.State.Terminated != nil && c.State.Terminated.ExitCode == 0
-		}
-	}
-
 	for i := range s.ContainerStatuses {
-		update(&s.ContainerStatuses[i], false, false)
+		r.applyProbeResults(&s.ContainerStatuses[i])
 	}
 
 	for i := range s.InitContainerStatuses {
 		c := &s.InitContainerStatuses[i]
+		r.applyProbeResults(c)
+
 		spec := kubecontainer.GetContainerSpec(r.pod, c.Name)
-		update(c, spec != nil && podutil.IsRestartableInitContainer(spec), true)
+		sidecar := spec != nil && podutil.IsRestartableInitContainer(spec)
+		if !sidecar {
+			c.Ready = c.State.Terminated != nil && c.State.Terminated.ExitCode == 0
+		}
 	}
 }
 
+// applyProbeResults sets Started and Ready. Both are false for a container that is not running or not probed yet.
+func (r statusReport) applyProbeResults(c *v1.ContainerStatus) {
+	var started, ready bool
+	if c.State.Running != nil {
+		state, _ := r.probes(trimRuntimePrefix(c.ContainerID))
+		started, ready = state.Started, state.Ready
+	}
+	c.Started = &started
+	c.Ready = ready
+}
+
 // containerStatuses returns the statuses of the containers of one kind, in the order in which the API shows them.
-func (r statusReport) containerStatuses(specs []v1.Container, old []v1.ContainerStatus, init bool) []v1.ContainerStatus {
+func (r statusReport) containerStatuses(
+	specs []v1.Container, old []v1.ContainerStatus, kind containerKind,
+) []v1.ContainerStatus {
 	byName := make(map[string]*v1.ContainerStatus, len(specs))
 	for i := range specs {
-		status := r.containerStatus(&specs[i], findContainerStatus(old, specs[i].Name), init)
+		status := r.containerStatus(&specs[i], findContainerStatus(old, specs[i].Name), kind)
 		byName[specs[i].Name] = &status
 	}
 
-	if init {
+	if kind == kindInit {
 		return kubetypes.SortStatusesOfInitContainers(r.pod, byName)
 	}
 
@@ -242,8 +262,10 @@ func findContainerStatus(statuses []v1.ContainerStatus, name string) *v1.Contain
 	return nil
 }
 
-// containerStatus returns the status of a container: that of its newest instance, or of waiting for the first one.
-func (r statusReport) containerStatus(spec *v1.Container, old *v1.ContainerStatus, init bool) v1.ContainerStatus {
+// containerStatus computes the API status of a container from its newest instance, if it has one.
+func (r statusReport) containerStatus(
+	spec *v1.Container, old *v1.ContainerStatus, kind containerKind,
+) v1.ContainerStatus {
 	var instances []*kubecontainer.Status
 	for _, s := range r.observed.ContainerStatuses { // the newest first
 		if s.Name == spec.Name {
@@ -252,7 +274,7 @@ func (r statusReport) containerStatus(spec *v1.Container, old *v1.ContainerStatu
 	}
 
 	if len(instances) == 0 {
-		return r.missingContainerStatus(spec, old, init)
+		return r.missingContainerStatus(spec, old, kind)
 	}
 
 	status := instanceStatus(instances[0])
@@ -269,14 +291,18 @@ func (r statusReport) containerStatus(spec *v1.Container, old *v1.ContainerStatu
 		status.LastTerminationState = old.LastTerminationState
 	}
 
-	status.AllocatedResources, status.Resources = spec.Resources.Requests, actualResources(spec, instances[0])
+	status.AllocatedResources = spec.Resources.Requests
+	status.Resources = actualResources(spec, instances[0])
 	status.User = convertContainerUser(instances[0].User)
 	status.VolumeMounts = volumeMountStatuses(spec)
-	return r.withWaitingReason(spec, status, init)
+	return r.withWaitingReason(spec, status, kind)
 }
 
-// missingContainerStatus returns the status of a container that the runtime does not have: not yet, or no longer.
-func (r statusReport) missingContainerStatus(spec *v1.Container, old *v1.ContainerStatus, init bool) v1.ContainerStatus {
+// missingContainerStatus returns the status of a container that the runtime does not have, because it has not been
+// created yet or was removed.
+func (r statusReport) missingContainerStatus(
+	spec *v1.Container, old *v1.ContainerStatus, kind containerKind,
+) v1.ContainerStatus {
 	status := v1.ContainerStatus{
 		Name:         spec.Name,
 		Image:        spec.Image,
@@ -296,7 +322,7 @@ func (r statusReport) missingContainerStatus(spec *v1.Container, old *v1.Contain
 		}
 
 		if old.State.Running != nil && status.LastTerminationState.Terminated == nil {
-			// It did run, so the pod must not fall back to Pending.
+			// The container did run, so the pod must not fall back to Pending.
 			status.LastTerminationState.Terminated = unknownTermination(
 				"The container could not be located when the pod was deleted.  The container used to be Running")
 			if r.pod.DeletionTimestamp == nil {
@@ -305,8 +331,9 @@ func (r statusReport) missingContainerStatus(spec *v1.Container, old *v1.Contain
 		}
 	}
 
+	plainInit := kind == kindInit && !podutil.IsRestartableInitContainer(spec)
 	switch {
-	case init && !podutil.IsRestartableInitContainer(spec) && status.State.Waiting != nil && anyRegularContainerExists(r.pod, r.observed):
+	case plainInit && status.State.Waiting != nil && anyRegularContainerExists(r.pod, r.observed):
 		status.State = v1.ContainerState{Terminated: &v1.ContainerStateTerminated{
 			Reason:  "Completed",
 			Message: "Unable to get init container status from container runtime and pod has been initialized, treat it as exited normally",
@@ -317,10 +344,10 @@ func (r statusReport) missingContainerStatus(spec *v1.Container, old *v1.Contain
 			"The container could not be located when the pod was terminated")}
 		return status
 	}
-	return r.withWaitingReason(spec, status, init)
+	return r.withWaitingReason(spec, status, kind)
 }
 
-// isBlockedByInit reports whether it was never the turn of a container, because an init container before it is not done.
+// isBlockedByInit reports whether a container could never start, because an earlier init container has not completed.
 func (r statusReport) isBlockedByInit(name string) bool {
 	if _, c := podutil.GetPodCondition(&r.old, v1.PodInitialized); c != nil && c.Status == v1.ConditionTrue {
 		return false
@@ -339,7 +366,8 @@ func (r statusReport) isBlockedByInit(name string) bool {
 	return false
 }
 
-// unknownTermination is the termination state of a container whose end was not seen. Exit code 137 marks it as failed.
+// unknownTermination returns the terminated state of a container whose exit was not observed. Exit code 137 marks it as
+// failed.
 func unknownTermination(message string) *v1.ContainerStateTerminated {
 	return &v1.ContainerStateTerminated{
 		Reason:   kubecontainer.ContainerReasonStatusUnknown,
@@ -349,16 +377,24 @@ func unknownTermination(message string) *v1.ContainerStateTerminated {
 }
 
 // withWaitingReason adds the waiting reason to the status of a container that should run and cannot be started yet.
-func (r statusReport) withWaitingReason(spec *v1.Container, status v1.ContainerStatus, init bool) v1.ContainerStatus {
-	why, ok := r.waiting[spec.Name]
-	if !ok || (init && hasSucceeded(r.observed.FindContainerStatusByName(spec.Name))) ||
-		!kubecontainer.ShouldContainerBeRestarted(klog.Logger{}, spec, r.pod, r.observed) {
+func (r statusReport) withWaitingReason(
+	spec *v1.Container, status v1.ContainerStatus, kind containerKind,
+) v1.ContainerStatus {
+	state, ok := r.waiting[spec.Name]
+	if !ok {
 		return status
 	}
+	if kind == kindInit && hasSucceeded(r.observed.FindContainerStatusByName(spec.Name)) {
+		return status
+	}
+	if !kubecontainer.ShouldContainerBeRestarted(klog.Logger{}, spec, r.pod, r.observed) {
+		return status
+	}
+
 	if status.State.Terminated != nil {
 		status.LastTerminationState = status.State
 	}
-	status.State = v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: why.reason, Message: why.message}}
+	status.State = v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: state.reason, Message: state.message}}
 	return status
 }
 
@@ -390,7 +426,7 @@ func instanceStatus(s *kubecontainer.Status) v1.ContainerStatus {
 	return status
 }
 
-// convertContainerUser returns the user that a container runs as. containerd reports it since 2.0.
+// convertContainerUser converts a container's user to the API type. containerd reports the user since 2.0.
 func convertContainerUser(u *kubecontainer.ContainerUser) *v1.ContainerUser {
 	if u == nil || u.Linux == nil {
 		return nil

@@ -21,9 +21,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// statusWriter writes the newest status of each pod to the API, one pod after the other, and tries again while the API
-// is down. It skips a status that was replaced by a newer one. A status counts as written when it matches the newest
-// known version of the pod, be it from a watch or from the answer to a write.
+// statusWriter writes the latest status of each pod to the API, one pod at a time, and retries while the API is down. A
+// status that is superseded before it is written is skipped. A status counts as written once it matches the newest
+// known version of the pod, from either the watch or a patch response.
 type statusWriter struct {
 	client kubernetes.Interface
 	log    *slog.Logger
@@ -33,13 +33,14 @@ type statusWriter struct {
 	changed wake.Signal
 }
 
-// statusEntry is the status of a pod that is being written. It contains only the conditions that kubelets write.
+// statusEntry tracks the wanted and the stored status of one pod. Both contain only the conditions that the kubelet
+// owns.
 type statusEntry struct {
 	id        podIdentity
 	objectUID types.UID // UID of the pod in the API; empty if the API has no such pod
 	wanted    v1.PodStatus
-	inAPI     v1.PodStatus    // the API's, as of version
-	version   uint64          // newest resource version seen in a watch or an answer
+	inAPI     v1.PodStatus    // the stored status, as of version
+	version   uint64          // newest resource version seen in the watch or a patch response
 	queued    bool            // wanted may have to be written
 	waiters   []chan struct{} // closed when wanted is written or the pod is gone
 }
@@ -48,8 +49,8 @@ func newStatusWriter(client kubernetes.Interface, log *slog.Logger) *statusWrite
 	return &statusWriter{client: client, log: log, pods: make(map[types.UID]*statusEntry), changed: wake.New()}
 }
 
-// setStatus replaces the status to write for a pod. object is the UID of the pod in the API; while it is empty, the status is
-// kept and not written. Conditions that others write stay as they are.
+// setStatus queues a new status for a pod. objectUID is the UID of the pod in the API; while it is empty, the status is
+// kept but not written. Conditions owned by other components are left alone.
 func (w *statusWriter) setStatus(pod *v1.Pod, objectUID types.UID, s v1.PodStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -60,7 +61,9 @@ func (w *statusWriter) setStatus(pod *v1.Pod, objectUID types.UID, s v1.PodStatu
 		w.pods[pod.UID] = entry
 	}
 	if entry.objectUID != objectUID { // the first time, or a static pod has a new mirror pod
-		entry.objectUID, entry.inAPI, entry.version = objectUID, withoutForeignConditions(pod.Status), resourceVersion(pod)
+		entry.objectUID = objectUID
+		entry.inAPI = withoutForeignConditions(pod.Status)
+		entry.version = resourceVersion(pod)
 	}
 
 	entry.observePod(pod)
@@ -73,8 +76,8 @@ func (w *statusWriter) setStatus(pod *v1.Pod, objectUID types.UID, s v1.PodStatu
 	w.changed.Notify()
 }
 
-// observePod takes up a version of the pod, unless a newer one is known: the watch and the answer to a write can arrive in
-// any order.
+// observePod records the stored status of pod, unless a newer version is already known. Watch events and patch
+// responses can arrive in any order.
 func (e *statusEntry) observePod(pod *v1.Pod) {
 	if v := resourceVersion(pod); v > e.version {
 		e.inAPI = withoutForeignConditions(pod.Status)
@@ -82,9 +85,10 @@ func (e *statusEntry) observePod(pod *v1.Pod) {
 	}
 }
 
-// withoutForeignConditions returns a status without the conditions that others write.
+// withoutForeignConditions returns s with only the conditions that the kubelet owns.
 func withoutForeignConditions(s v1.PodStatus) v1.PodStatus {
-	s.Conditions = slices.DeleteFunc(slices.Clone(s.Conditions), func(c v1.PodCondition) bool { return !isKubeletCondition(c) })
+	isForeign := func(c v1.PodCondition) bool { return !isKubeletCondition(c) }
+	s.Conditions = slices.DeleteFunc(slices.Clone(s.Conditions), isForeign)
 	return s
 }
 
@@ -109,6 +113,7 @@ func (w *statusWriter) waitWritten(ctx context.Context, uid types.UID) error {
 	done := make(chan struct{})
 	entry.waiters = append(entry.waiters, done)
 	w.mu.Unlock()
+
 	select {
 	case <-done:
 		return nil
@@ -127,7 +132,7 @@ func (w *statusWriter) forgetPod(uid types.UID) {
 	}
 }
 
-// markWritten marks the status as written and wakes those who wait for it.
+// markWritten dequeues the entry and wakes the callers of waitWritten.
 func (e *statusEntry) markWritten() {
 	e.queued = false
 	for _, waiter := range e.waiters {
@@ -136,7 +141,7 @@ func (e *statusEntry) markWritten() {
 	e.waiters = nil
 }
 
-// run writes until ctx ends.
+// run writes queued statuses until ctx is done.
 func (w *statusWriter) run(ctx context.Context) {
 	for {
 		entry := w.nextQueued()
@@ -175,8 +180,8 @@ func (w *statusWriter) nextQueued() *statusEntry {
 	return nil
 }
 
-// writeStatus patches a pod if the status in the API differs from the wanted one. After a patch, the pod stays queued, to
-// compare again: the node controller, for example, may have written the same conditions meanwhile.
+// writeStatus patches a pod if the status in the API differs from the wanted one. After a patch, the pod stays queued,
+// to compare again: the node controller, for example, may have written the same conditions meanwhile.
 func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) error {
 	w.mu.Lock()
 	id := entry.id
@@ -188,11 +193,11 @@ func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) erro
 		w.mu.Unlock()
 		return err
 	}
-
 	w.mu.Unlock()
 
 	patched, err := w.client.CoreV1().Pods(id.namespace).Patch(ctx, id.name, types.StrategicMergePatchType, patch,
 		metav1.PatchOptions{}, "status")
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -215,8 +220,8 @@ func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) erro
 	return nil
 }
 
-// statusPatch returns a patch with only the differences, so that it keeps what others write, or nil if there are none.
-// With the UID in it, the patch fails for another pod of the same name.
+// statusPatch returns a patch from one pod status to another, or nil if they are equal. The patch holds only the
+// differences, so it keeps what others write. It includes the UID, so it fails for another pod of the same name.
 func statusPatch(object types.UID, from, to v1.PodStatus) ([]byte, error) {
 	patch, err := mergePatch(&v1.Pod{Status: from}, &v1.Pod{Status: to})
 	if err != nil || string(patch) == "{}" {

@@ -20,11 +20,11 @@ import (
 	"minato/internal/cluster/kubelet/probe"
 )
 
-// minGracePeriod is what every container gets between its stop signal and SIGKILL (kubelet's
+// minGracePeriod is the least time that a container gets between its stop signal and SIGKILL (kubelet's
 // minimumGracePeriodInSeconds).
 const minGracePeriod = 2 * time.Second
 
-// gracePeriod is how long a container has to stop (setTerminationGracePeriod of pkg/kubelet/kuberuntime).
+// gracePeriod returns how long a container may take to stop (setTerminationGracePeriod of pkg/kubelet/kuberuntime).
 func gracePeriod(pod *v1.Pod, c *v1.Container, reason killReason) time.Duration {
 	seconds := func(n int64) time.Duration { return time.Duration(n) * time.Second }
 	switch {
@@ -32,7 +32,8 @@ func gracePeriod(pod *v1.Pod, c *v1.Container, reason killReason) time.Duration 
 		return seconds(*pod.DeletionGracePeriodSeconds)
 	case reason == killReasonStartupProbe && c.StartupProbe != nil && c.StartupProbe.TerminationGracePeriodSeconds != nil:
 		return seconds(*c.StartupProbe.TerminationGracePeriodSeconds)
-	case reason == killReasonLivenessProbe && c.LivenessProbe != nil && c.LivenessProbe.TerminationGracePeriodSeconds != nil:
+	case reason == killReasonLivenessProbe && c.LivenessProbe != nil &&
+		c.LivenessProbe.TerminationGracePeriodSeconds != nil:
 		return seconds(*c.LivenessProbe.TerminationGracePeriodSeconds)
 	case pod.Spec.TerminationGracePeriodSeconds != nil:
 		return seconds(*pod.Spec.TerminationGracePeriodSeconds)
@@ -47,13 +48,13 @@ type containerStopper struct {
 	hooks     *hookRunner
 	recorder  *recorder
 	log       *slog.Logger
-	startedAt time.Time // start of this process's kubelet
+	startedAt time.Time // when this kubelet was created
 
 	waitPodWithdrawn    func(ctx context.Context, namespace, name string) error // Config.WaitPodWithdrawn
 	waitDataplaneSynced func(ctx context.Context) error                         // Config.WaitDataplaneSynced
 	dataplaneSyncOnce   sync.Once
 
-	onHookFailed func(pod *v1.Pod, failure string) // optional: gets the cause, which the Event leaves out
+	onHookFailed func(pod *v1.Pod, failure string) // optional: receives the failure message, which the Event omits
 }
 
 // remainingGrace returns the grace period that a pod has left. It is shorter than grace if the deletion began before
@@ -62,7 +63,8 @@ func (s *containerStopper) remainingGrace(pod *v1.Pod, grace time.Duration) time
 	if pod.DeletionTimestamp == nil {
 		return grace
 	}
-	requestedAt := pod.DeletionTimestamp.Add(-grace) // in whole seconds
+
+	requestedAt := pod.DeletionTimestamp.Add(-grace) // has a resolution of one second
 	if !requestedAt.Before(s.startedAt.Truncate(time.Second)) {
 		return grace
 	}
@@ -70,8 +72,8 @@ func (s *containerStopper) remainingGrace(pod *v1.Pod, grace time.Duration) time
 }
 
 // stopContainer runs the preStop hook and stops a container within its grace period (killContainer of
-// pkg/kubelet/kuberuntime). In between it waits until before is closed, if not nil: other containers have to end first.
-// A container that no longer exists is no error.
+// pkg/kubelet/kuberuntime). If predecessorsDone is not nil, the stop signal waits until it is closed or the grace
+// period is over. A container that no longer exists is not an error.
 func (s *containerStopper) stopContainer(ctx context.Context, pod *v1.Pod, kill killAction, ips []string,
 	predecessorsDone <-chan struct{}) error {
 	remaining := s.remainingGrace(pod, gracePeriod(pod, kill.container, kill.reason))
@@ -82,20 +84,11 @@ func (s *containerStopper) stopContainer(ctx context.Context, pod *v1.Pod, kill 
 
 	s.monitor.MarkTerminating(kill.id.ID)
 	s.recorder.containerEvent(pod, kill.container, v1.EventTypeNormal, events.KillingContainer, message)
+
 	start := time.Now()
-	if kill.container.Lifecycle != nil && kill.container.Lifecycle.PreStop != nil && remaining > 0 {
-		hooking, cancel := context.WithTimeout(ctx, remaining)
-		if failure := s.hooks.run(hooking, pod, kill.container, kill.id.ID, ips, kill.container.Lifecycle.PreStop); failure != "" &&
-			ctx.Err() == nil {
-			s.recorder.containerEvent(pod, kill.container, v1.EventTypeWarning, events.FailedPreStopHook, "PreStopHook failed")
-			if time.Since(start) >= remaining { // the hook's own error does not name this limit
-				failure = "the preStop hook of container " + kill.container.Name + " did not end within " + remaining.String()
-			}
-			if s.onHookFailed != nil {
-				s.onHookFailed(pod, failure)
-			}
-		}
-		cancel()
+	hasPreStop := kill.container.Lifecycle != nil && kill.container.Lifecycle.PreStop != nil
+	if hasPreStop && remaining > 0 {
+		s.runPreStopHook(ctx, pod, kill, ips, remaining)
 	}
 
 	if predecessorsDone != nil && remaining > 0 {
@@ -114,11 +107,33 @@ func (s *containerStopper) stopContainer(ctx context.Context, pod *v1.Pod, kill 
 	return nil
 }
 
-// withdrawTimeout bounds the wait of waitWithdrawn. A load balancer address may have to move to another node, and some
-// clients ignore the new announcement for a second. dataplaneSyncTimeout bounds the wait for the data paths after a start:
-// before they are up, no endpoint can be withdrawn.
+// runPreStopHook runs the preStop hook of a container for at most timeout, and reports a failure.
+func (s *containerStopper) runPreStopHook(ctx context.Context, pod *v1.Pod, kill killAction, ips []string,
+	timeout time.Duration) {
+	start := time.Now()
+	hookCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	failure := s.hooks.run(hookCtx, pod, kill.container, kill.id.ID, ips, kill.container.Lifecycle.PreStop)
+	if failure == "" || ctx.Err() != nil {
+		return
+	}
+
+	s.recorder.containerEvent(pod, kill.container, v1.EventTypeWarning, events.FailedPreStopHook, "PreStopHook failed")
+	if time.Since(start) >= timeout { // the hook's own error does not mention the timeout
+		failure = "the preStop hook of container " + kill.container.Name + " did not end within " + timeout.String()
+	}
+	if s.onHookFailed != nil {
+		s.onHookFailed(pod, failure)
+	}
+}
+
 const (
-	withdrawTimeout      = 2 * time.Second
+	// withdrawTimeout bounds the wait for a pod's endpoints to be withdrawn. A load balancer IP may have to move to
+	// another node, and some clients ignore the new announcement for a second.
+	withdrawTimeout = 2 * time.Second
+	// dataplaneSyncTimeout bounds the wait for the data planes after startup. No endpoint can be withdrawn before they
+	// are up.
 	dataplaneSyncTimeout = 10 * time.Second
 )
 
@@ -152,13 +167,13 @@ func (s *containerStopper) waitWithdrawn(ctx context.Context, pod *v1.Pod, obser
 		s.recorder.Event(pod, v1.EventTypeWarning, "EndpointsNotWithdrawn",
 			fmt.Sprintf("Stopped after %v although not every node has withdrawn the pod's endpoints: %v", timeout, err))
 	}
-	if !pod.Spec.HostNetwork { // else the listeners of other programs would count too
+	if !pod.Spec.HostNetwork { // with hostNetwork, the listeners of other processes would count too
 		s.waitAccepted(waitCtx, observed)
 	}
 }
 
-// stopAll stops all running containers of a pod in parallel. Sidecars end after the regular containers, in reverse
-// order.
+// stopAll stops all running containers of a pod. Regular containers stop in parallel, and sidecars stop after them, in
+// reverse order.
 func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kubecontainer.PodStatus) error {
 	var regular, wg sync.WaitGroup
 	errs := make(chan error, len(status.ContainerStatuses))
@@ -167,11 +182,12 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 		if c.State == kubecontainer.ContainerStateExited || c.State == kubecontainer.ContainerStateCreated {
 			continue
 		}
+
 		spec := kubecontainer.GetContainerSpec(pod, c.Name)
 		if spec == nil {
 			spec = &v1.Container{Name: c.Name}
 		}
-		kill := killAction{c.ID, spec, "", killReasonOther}
+		kill := killAction{id: c.ID, container: spec, reason: killReasonOther}
 		if podutil.IsRestartableInitContainer(spec) {
 			sidecars[c.Name] = kill
 			continue
@@ -180,19 +196,27 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 	}
 
 	regularDone := make(chan struct{})
-	wg.Go(func() { regular.Wait(); close(regularDone) })
+	wg.Go(func() {
+		regular.Wait()
+		close(regularDone)
+	})
+
 	previous := regularDone
 	for _, c := range slices.Backward(pod.Spec.InitContainers) {
 		if kill, ok := sidecars[c.Name]; ok {
-			before := previous
-			ended := make(chan struct{})
-			wg.Go(func() { errs <- s.stopContainer(ctx, pod, kill, status.IPs, before); close(ended) })
-			previous = ended
+			predecessorsDone := previous
+			done := make(chan struct{})
+			wg.Go(func() {
+				errs <- s.stopContainer(ctx, pod, kill, status.IPs, predecessorsDone)
+				close(done)
+			})
+			previous = done
 		}
 	}
 
 	wg.Wait()
 	close(errs)
+
 	var joined error
 	for err := range errs {
 		joined = errors.Join(joined, err)
@@ -200,7 +224,7 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 	return joined
 }
 
-// podIP returns the address of a pod's ports: its own or, if it has none, the node's.
+// podIP returns the IP at which a pod's ports are reachable: the pod's own IP or, if it has none, the node's.
 func podIP(pod *v1.Pod, ips []string, nodeIP string) string {
 	if pod.Spec.HostNetwork || len(ips) == 0 {
 		return nodeIP

@@ -14,10 +14,10 @@ import (
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 )
 
-// terminatePod ends the pod: it stops the containers within their grace period, removes the network, deletes the API
-// object, and removes the files. After an error it can be called again.
+// terminatePod cleans up a deleted pod. It stops the containers within their grace period, removes the network, deletes
+// the API object and removes the files. It can be retried after an error.
 func (w *worker) terminatePod(ctx context.Context) error {
-	if w.pod == nil { // the runtime has the pod, the API has not
+	if w.pod == nil { // an orphan that only the runtime has
 		w.pod = &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: w.id.namespace, Name: w.id.name, UID: w.id.uid}}
 	}
 
@@ -27,14 +27,16 @@ func (w *worker) terminatePod(ctx context.Context) error {
 	}
 
 	w.updateProbes(observed)
-	w.reportUnlessDeleted(observed, false)
+	w.reportUnlessDeleted(observed, podActive)
 	if err := w.stopGracefully(ctx, observed); err != nil {
 		return err
 	}
 	if err := w.runtime.stopSandboxes(ctx, observed); err != nil {
 		return err
 	}
-	if observed, err = w.observePod(ctx); err != nil {
+
+	observed, err = w.observePod(ctx)
+	if err != nil {
 		return err
 	}
 	if isAnythingRunning(observed) { // started in the meantime
@@ -42,7 +44,7 @@ func (w *worker) terminatePod(ctx context.Context) error {
 	}
 
 	w.updateProbes(observed)
-	w.reportUnlessDeleted(observed, true)
+	w.reportUnlessDeleted(observed, podStopped)
 	if err := w.deleteFromAPI(ctx); err != nil {
 		return err
 	}
@@ -51,24 +53,25 @@ func (w *worker) terminatePod(ctx context.Context) error {
 	w.starter.images.forgetPod(w.id.uid)
 	w.tokens.forgetPod(w.id.uid)
 	w.certificates.forgetPod(w.id.uid)
-	return w.disk.removePod(context.WithoutCancel(ctx), w.id, observed) // quick, so it ignores the end of ctx
+	return w.disk.removePod(context.WithoutCancel(ctx), w.id, observed) // quick, so it is not canceled
 }
 
 // reportUnlessDeleted reports the status while the API still has the pod.
-func (w *worker) reportUnlessDeleted(observed *kubecontainer.PodStatus, stopped bool) {
+func (w *worker) reportUnlessDeleted(observed *kubecontainer.PodStatus, state podRunState) {
 	if _, gone := w.desired.get(); !gone {
-		w.reportStatus(observed, stopped, nil)
+		w.reportStatus(observed, state, nil)
 	}
 }
 
-// stopGracefully stops the containers. Meanwhile it updates the status, and applies a grace period that was shortened.
+// stopGracefully stops the containers of a deleted pod. While it waits, it keeps reporting the status, and applies the
+// new grace period if a second deletion shortens it.
 func (w *worker) stopGracefully(ctx context.Context, observed *kubecontainer.PodStatus) error {
 	stopped := make(chan error, 1)
 	var earlyStops sync.WaitGroup
 	defer earlyStops.Wait()
 
 	pod := w.pod
-	go func() { // every way out of the loop waits for it
+	go func() { // the loop below only returns once this is done
 		w.stopper.waitWithdrawn(ctx, pod, observed)
 		stopped <- w.stopper.stopAll(ctx, pod, observed)
 	}()
@@ -80,20 +83,22 @@ func (w *worker) stopGracefully(ctx context.Context, observed *kubecontainer.Pod
 		case <-w.desired.changed:
 		}
 
-		if seconds, shorter := w.refreshGracePeriod(); shorter {
+		seconds, shortened := w.refreshGracePeriod()
+		if shortened {
 			for _, s := range observed.ContainerStatuses {
-				earlyStops.Go(func() { w.runtime.StopContainer(ctx, s.ID.ID, seconds) }) // stopAll has the errors
+				earlyStops.Go(func() { w.runtime.StopContainer(ctx, s.ID.ID, seconds) }) // stopAll reports errors
 			}
 		}
 
 		if current, err := w.observePod(ctx); err == nil {
 			w.updateProbes(current)
-			w.reportUnlessDeleted(current, false)
+			w.reportUnlessDeleted(current, podActive)
 		}
 	}
 }
 
-// refreshGracePeriod takes up the newest specification and returns its grace period if it has become shorter.
+// refreshGracePeriod loads the latest version of the pod. If its deletion grace period has become shorter, it returns
+// the new one and true.
 func (w *worker) refreshGracePeriod() (seconds int64, ok bool) {
 	before := w.pod.DeletionGracePeriodSeconds
 	w.refreshPod()
@@ -107,14 +112,16 @@ func (w *worker) refreshGracePeriod() (seconds int64, ok bool) {
 // deleteFromAPI writes the last status and then deletes the pod from the API. It never deletes another pod of the same
 // name.
 func (w *worker) deleteFromAPI(ctx context.Context) error {
-	if _, gone := w.desired.get(); gone || w.pod.DeletionTimestamp == nil { // nobody has asked for the deletion
+	_, gone := w.desired.get()
+	if gone || w.pod.DeletionTimestamp == nil { // already deleted, or nobody has asked for it
 		return nil
 	}
+
 	if err := w.statuses.waitWritten(ctx, w.id.uid); err != nil {
 		return err
 	}
 	if isStatic(w.pod) {
-		return nil // staticPods.syncMirrors does it
+		return nil // staticPods.syncMirrors deletes the mirror pod
 	}
 
 	err := w.client.CoreV1().Pods(w.id.namespace).Delete(ctx, w.id.name, metav1.DeleteOptions{

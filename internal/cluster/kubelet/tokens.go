@@ -15,8 +15,10 @@ import (
 )
 
 const (
-	tokenTimeout      = 10 * time.Second
-	maxTokenClockSkew = time.Minute // the API refuses a token that is further in the future, as after the clock was set back
+	tokenTimeout = 10 * time.Second
+	// maxTokenClockSkew is how far in the future a token may have been issued, as happens when the clock is set back.
+	// The API refuses tokens beyond that.
+	maxTokenClockSkew = time.Minute
 	tokenMaxAge       = 24 * time.Hour
 )
 
@@ -34,15 +36,19 @@ func newTokenCache(client kubernetes.Interface) *tokenCache {
 
 // getToken returns a token for the pod in the request. If the API is down, it returns a cached token as long as that is
 // valid.
-func (t *tokenCache) getToken(namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest,
+func (t *tokenCache) getToken(
+	namespace, account string, request *authenticationv1.TokenRequest,
+) (*authenticationv1.TokenRequest,
 	error) {
 	uid := request.Spec.BoundObjectRef.UID
 	key := fmt.Sprintf("%s/%s %q %d", namespace, account, request.Spec.Audiences, expirationSeconds(request))
+
 	t.mu.Lock()
 	cached := t.byPod[uid][key]
 	t.mu.Unlock()
+
 	now := time.Now()
-	if cached != nil && now.Before(renewalTime(cached)) && !now.Before(issuedAt(cached).Add(-maxTokenClockSkew)) {
+	if cached != nil && isTokenFresh(cached, now) {
 		return cached, nil
 	}
 
@@ -63,16 +69,23 @@ func (t *tokenCache) getToken(namespace, account string, request *authentication
 	if t.byPod[uid] == nil {
 		t.byPod[uid] = make(map[string]*authenticationv1.TokenRequest)
 	}
-
 	t.byPod[uid][key] = token
 	return token, nil
 }
 
-func renewalTime(token *authenticationv1.TokenRequest) time.Time {
-	issued := issuedAt(token)
-	return issued.Add(min(token.Status.ExpirationTimestamp.Sub(issued)/10*8, tokenMaxAge))
+// isTokenFresh reports whether a token is not yet due for renewal and was not issued too far in the future.
+func isTokenFresh(token *authenticationv1.TokenRequest, now time.Time) bool {
+	notBefore := issuedAt(token).Add(-maxTokenClockSkew)
+	return now.Before(renewalTime(token)) && !now.Before(notBefore)
 }
 
+func renewalTime(token *authenticationv1.TokenRequest) time.Time {
+	issued := issuedAt(token)
+	lifetime := token.Status.ExpirationTimestamp.Sub(issued)
+	return issued.Add(min(lifetime/10*8, tokenMaxAge))
+}
+
+// issuedAt derives the time at which a token was issued from its expiration time and lifetime.
 func issuedAt(token *authenticationv1.TokenRequest) time.Time {
 	life := tokenMaxAge
 	if seconds := token.Spec.ExpirationSeconds; seconds != nil {

@@ -12,23 +12,25 @@ import (
 	"minato/internal/sys/idmap"
 )
 
-// usableIDs are the users and groups that pods can have. For any other one, runc and chown only say "invalid argument".
+// usableIDs are the user and group IDs that are mapped into this user namespace. They are checked up front, because
+// runc and chown only report "invalid argument" for any other ID.
 type usableIDs struct{ users, groups idmap.Map }
 
-// checkPod checks the ids that the sandbox and the volumes of a pod need.
+// checkPod returns an error if the sandbox or the volumes of a pod need a user or group ID that is not mapped.
 func (u usableIDs) checkPod(pod *v1.Pod) error {
 	sc := cmp.Or(pod.Spec.SecurityContext, new(v1.PodSecurityContext))
 	err := u.checkIDs(sc.RunAsUser, sc.RunAsGroup)
 	for _, group := range supplementalGroups(sc) {
 		err = cmp.Or(err, u.checkIDs(nil, &group))
 	}
-	for i := range pod.Spec.Containers { // a token belongs to the user that they all have
+	for i := range pod.Spec.Containers { // token files are owned by the user that all containers share
 		user, _ := securitycontext.DetermineEffectiveRunAsUser(pod, &pod.Spec.Containers[i])
 		err = cmp.Or(err, u.checkIDs(user, nil))
 	}
 	return err
 }
 
+// checkIDs returns an error if user or group is set but not mapped.
 func (u usableIDs) checkIDs(user, group *int64) error {
 	const format = "%s %d does not exist in this rootless container; choose an id below %d, or give your account more " +
 		"ids in the host's %s"

@@ -26,7 +26,7 @@ import (
 const (
 	minRetryDelay   = 500 * time.Millisecond // after an error of the runtime, the API or a volume
 	maxRetryDelay   = 10 * time.Second
-	maxSyncInterval = 30 * time.Second // the longest time between two syncs, which repair whatever went unnoticed
+	maxSyncInterval = 30 * time.Second // periodic syncs repair changes that went unnoticed
 
 	evictionGracePeriod = time.Second // how long an evicted pod has to stop
 )
@@ -56,7 +56,8 @@ type podServices struct {
 	sandboxFailed atomic.Bool // see startCheck
 }
 
-// worker runs one pod, until nothing of it is left. Others only use desired and the resizer's allocation.
+// worker runs one pod until it is deleted and cleaned up. Other goroutines may only use desired and the resizer's
+// allocation.
 type worker struct {
 	*podServices
 	id      podIdentity
@@ -66,28 +67,40 @@ type worker struct {
 	resizer podResizer
 
 	apiPod        *v1.Pod // as the API has it; nil if only the runtime has the pod
-	pod           *v1.Pod // newest, with the resources that are allocated to it
+	pod           *v1.Pod // apiPod with the resources that are allocated to it
 	status        v1.PodStatus
-	reported      bool          // status is the last one that was reported
-	retryDelay    time.Duration // after the next error
+	reported      bool          // whether status has been set
+	retryDelay    time.Duration // current back-off after failed syncs
 	startedAt     time.Time     // status.StartTime on the monotonic clock
 	probedIDs     []string      // IDs of the containers that the monitor watches
-	stopSpecSaved bool          // stopSpecFile is written; its fields never change
+	stopSpecSaved bool          // stopSpecFile is written; the fields in it are immutable
 }
 
-// failureCause is the reason why a node ends a pod.
+// failureCause is the reason why the node fails a pod: an eviction or an exceeded deadline.
 type failureCause struct {
 	eventType, reason, message string
 	disruption                 *v1.PodCondition // optional: DisruptionTarget
 }
+
+// podRunState tells reportStatus whether any container of the pod can still run.
+type podRunState int
+
+const (
+	podActive  podRunState = iota // containers are running or may start
+	podStopped                    // no container is running or will start
+)
 
 func newWorker(s *podServices, id podIdentity) *worker {
 	return &worker{
 		podServices: s,
 		id:          id,
 		desired:     desiredPod{changed: wake.New()},
-		starts:      podStarter{s.starter, make(map[string]waitingState), make(map[string]*restartBackOff)},
-		mounts:      podVolumes{Volumes: s.volumes, sources: s.configs.sources, recorder: s.recorder},
+		starts: podStarter{
+			containerStarter: s.starter,
+			waiting:          make(map[string]waitingState),
+			restarts:         make(map[string]*restartBackOff),
+		},
+		mounts: podVolumes{Volumes: s.volumes, sources: s.configs.sources, recorder: s.recorder},
 		resizer: podResizer{
 			cgroup:         s.runtime.podCgroup(id),
 			allocationFile: filepath.Join(s.volumes.PodDir(id.uid), "resources.json"),
@@ -100,26 +113,20 @@ func newWorker(s *podServices, id podIdentity) *worker {
 	}
 }
 
-// run syncs the pod until it is gone or ctx ends.
+// run syncs the pod until it is gone or ctx is done.
 func (w *worker) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		var next time.Duration
 		var err error
-		switch known, ending := w.refreshPod(); {
-		case ending:
-			if err = w.terminatePod(ctx); err == nil {
+		known, terminating := w.refreshPod()
+		switch {
+		case terminating:
+			err = w.terminatePod(ctx)
+			if err == nil {
 				return
 			}
 		case known:
-			untilDeleted, cancel := w.desired.beginSync(ctx)
-			if w.pauseCount.Load() == 0 { // read only now, so that a later Hold finds the sync
-				next, err = w.syncPod(untilDeleted)
-			}
-			if untilDeleted.Err() != nil {
-				err = nil
-				w.desired.changed.Notify()
-			}
-			cancel()
+			next, err = w.syncUnlessPaused(ctx)
 		}
 
 		if err != nil && ctx.Err() == nil {
@@ -138,18 +145,40 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// refreshPod takes up the newest specification and reports whether the pod has to end. Nothing may be done to a pod that is
-// not known: the API has not answered yet.
+// syncUnlessPaused runs one sync, unless Kubelet.PauseSync is in effect. A sync that is canceled, for example by the
+// pod's deletion, is not an error; the worker is woken again instead.
+func (w *worker) syncUnlessPaused(ctx context.Context) (next time.Duration, err error) {
+	syncCtx, endSync := w.desired.beginSync(ctx)
+	defer endSync()
+
+	// Check for a pause only after beginSync, so that a later PauseSync can interrupt this sync.
+	if w.pauseCount.Load() == 0 {
+		next, err = w.syncPod(syncCtx)
+	}
+
+	if syncCtx.Err() != nil {
+		w.desired.changed.Notify()
+		return next, nil
+	}
+	return next, err
+}
+
+// refreshPod loads the latest version of the pod and reports whether it has to terminate. known is false until the API
+// has answered; the worker must not touch the pod before then.
 func (w *worker) refreshPod() (known, terminating bool) {
 	pod, gone := w.desired.get()
 	if pod != nil {
-		w.apiPod, w.pod = pod, w.resizer.allocation.Load().applyTo(pod)
+		w.apiPod = pod
+		w.pod = w.resizer.allocation.Load().applyTo(pod)
 	}
-	return w.pod != nil || gone, gone || (w.pod != nil && w.pod.DeletionTimestamp != nil)
+
+	known = w.pod != nil || gone
+	terminating = gone || (w.pod != nil && w.pod.DeletionTimestamp != nil)
+	return known, terminating
 }
 
-// syncPod brings the pod closer to its specification and reports its status. It returns how long to wait for the next sync
-// at most; 0 means maxSyncInterval.
+// syncPod reconciles the pod with its spec and reports its status. It returns the maximum delay until the next sync; 0
+// means maxSyncInterval.
 func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 	observed, err := w.observePod(ctx)
 	if err != nil {
@@ -167,9 +196,11 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 	w.pod = w.resizer.allocation.Load().applyTo(w.apiPod)
 	w.updateProbes(observed)
 	w.starts.clearWaitingOfRunning(observed)
-	w.reportStatus(observed, false, nil)
-	if why := w.causeToFail(); why != nil || isTerminal(w.status.Phase) {
-		return 0, w.finishPod(ctx, observed, why)
+	w.reportStatus(observed, podActive, nil)
+
+	cause := w.causeToFail()
+	if cause != nil || isTerminal(w.status.Phase) {
+		return 0, w.finishPod(ctx, observed, cause)
 	}
 
 	if !w.stopSpecSaved {
@@ -211,7 +242,7 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 			w.log.Warn("removing old containers failed", "pod", w.id, "error", err)
 		}
 		w.updateProbes(after)
-		w.reportStatus(after, false, nil)
+		w.reportStatus(after, podActive, nil)
 	}
 	return w.nextSyncDelay(next), err
 }
@@ -225,7 +256,8 @@ func (w *worker) observePod(ctx context.Context) (*kubecontainer.PodStatus, erro
 	return observed, err
 }
 
-// nextSyncDelay returns the shorter of next and the time until the volumes or the deadline of the pod are due.
+// nextSyncDelay shortens next, if necessary, so that the pod is synced when its volumes need a refresh or its deadline
+// expires.
 func (w *worker) nextSyncDelay(next time.Duration) time.Duration {
 	if len(w.mounts.mounted) > 0 {
 		next = shorterDelay(next, time.Until(w.mounts.nextRefreshAt))
@@ -236,7 +268,8 @@ func (w *worker) nextSyncDelay(next time.Duration) time.Duration {
 	return next
 }
 
-// activeDuration returns how long the pod has been on the node. A start time in the future does not extend its deadline.
+// activeDuration returns how long the pod has been on the node. A start time in the future does not extend its
+// deadline.
 func (w *worker) activeDuration() time.Duration {
 	if w.startedAt.IsZero() {
 		w.startedAt = toMonotonic(w.status.StartTime.Time)
@@ -244,7 +277,7 @@ func (w *worker) activeDuration() time.Duration {
 	return max(time.Since(w.startedAt), time.Since(w.status.StartTime.Time))
 }
 
-// shorterDelay returns the shorter wait; for a, 0 means "no wait".
+// shorterDelay returns the shorter of two delays, treating a == 0 as unset. It raises b to at least a millisecond.
 func shorterDelay(a, b time.Duration) time.Duration {
 	b = max(b, time.Millisecond)
 	if a == 0 || b < a {
@@ -261,8 +294,8 @@ func activeDeadline(pod *v1.Pod) time.Duration {
 	return time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second
 }
 
-// causeToFail returns why the pod has to end: it was evicted, or its deadline has passed. It returns nil if the pod may go
-// on.
+// causeToFail returns why the node has to fail the pod: it was evicted, or its deadline has passed. It returns nil if
+// the pod may keep running.
 func (w *worker) causeToFail() *failureCause {
 	if evicted := w.desired.evictionCause(); evicted != nil {
 		return evicted
@@ -277,12 +310,12 @@ func (w *worker) causeToFail() *failureCause {
 	return nil
 }
 
-// finishPod stops the remaining containers of a pod that has succeeded, failed, outlived its deadline or been evicted. The
-// stopped containers are kept, unless the pod was evicted, so that their logs can be read until the pod is deleted.
+// finishPod stops the remaining containers of a pod that has succeeded, failed, outlived its deadline or been evicted.
+// The stopped containers are kept, unless the pod was evicted, so that their logs can be read until the pod is deleted.
 // Its volumes are removed, as upstream does.
 func (w *worker) finishPod(ctx context.Context, observed *kubecontainer.PodStatus, cause *failureCause) error {
 	if isTerminal(w.status.Phase) {
-		cause = nil // it ended before
+		cause = nil // the pod has already finished, so its status stays
 	}
 
 	if isAnythingRunning(observed) {
@@ -304,7 +337,8 @@ func (w *worker) finishPod(ctx context.Context, observed *kubecontainer.PodStatu
 	}
 
 	w.updateProbes(observed)
-	w.reportStatus(observed, true, cause)
+	w.reportStatus(observed, podStopped, cause)
+
 	w.mounts.mounted = nil
 	w.certificates.forgetPod(w.id.uid)
 	if eviction.PodIsEvicted(w.status) {
@@ -316,15 +350,17 @@ func (w *worker) finishPod(ctx context.Context, observed *kubecontainer.PodStatu
 
 // isAnythingRunning reports whether a container runs or a sandbox is up.
 func isAnythingRunning(observed *kubecontainer.PodStatus) bool {
-	return slices.ContainsFunc(observed.ContainerStatuses, mayBeRunning) || slices.ContainsFunc(observed.SandboxStatuses, isSandboxReady)
+	return slices.ContainsFunc(observed.ContainerStatuses, mayBeRunning) ||
+		slices.ContainsFunc(observed.SandboxStatuses, isSandboxReady)
 }
 
 func mayBeRunning(s *kubecontainer.Status) bool {
 	return s.State == kubecontainer.ContainerStateRunning || s.State == kubecontainer.ContainerStateUnknown
 }
 
-// killContainers stops the pod's containers. The runtime writes to the disk to stop a container, which fails on a full disk. So
-// the files of an evicted pod, which would be removed anyway, are deleted repeatedly until its containers have stopped.
+// killContainers stops the pod's containers. The runtime writes to the disk to stop a container, which fails on a full
+// disk. So the files of an evicted pod, which would be removed anyway, are deleted repeatedly until its containers have
+// stopped.
 func (w *worker) killContainers(ctx context.Context, observed *kubecontainer.PodStatus, cause *failureCause) error {
 	if cause == nil || cause.reason != eviction.Reason {
 		return w.stopper.stopAll(ctx, w.pod, observed)
@@ -332,9 +368,10 @@ func (w *worker) killContainers(ctx context.Context, observed *kubecontainer.Pod
 
 	pod := w.pod.DeepCopy()
 	grace := int64(evictionGracePeriod.Seconds())
-	stopped := make(chan error, 1)
 	pod.DeletionGracePeriodSeconds = &grace
+	stopped := make(chan error, 1)
 	go func() { stopped <- w.stopper.stopAll(ctx, pod, observed) }() // waited for below
+
 	tick := time.NewTicker(2 * evictionGracePeriod)
 	defer tick.Stop()
 
@@ -350,7 +387,7 @@ func (w *worker) killContainers(ctx context.Context, observed *kubecontainer.Pod
 	}
 }
 
-// updateProbes probes the running containers, and no others.
+// updateProbes starts probing the pod's running containers, and stops probing all others.
 func (w *worker) updateProbes(observed *kubecontainer.PodStatus) {
 	var probed []string
 	for _, s := range observed.ContainerStatuses {
@@ -385,27 +422,27 @@ func (w *worker) updateProbes(observed *kubecontainer.PodStatus) {
 	w.probedIDs = probed
 }
 
-// reportStatus computes the status and has it written. stopped says that no container runs or will run; why is nil unless the
-// node has ended the pod.
-func (w *worker) reportStatus(observed *kubecontainer.PodStatus, stopped bool, cause *failureCause) {
+// reportStatus computes the pod's status and queues it for writing. cause is nil unless the node has failed the pod.
+func (w *worker) reportStatus(observed *kubecontainer.PodStatus, state podRunState, cause *failureCause) {
 	old := w.status
 	if !w.reported {
 		old = w.pod.Status
 	}
 
-	w.setStatus(statusReport{
+	report := statusReport{
 		pod:          w.pod,
 		old:          old,
 		observed:     observed,
 		waiting:      w.starts.waiting,
-		stopped:      stopped,
+		stopped:      state == podStopped,
 		failure:      cause,
 		probes:       w.monitor.State,
 		hostIPs:      w.hostIPs,
 		shuttingDown: w.shuttingDown.Load(),
 		resize:       w.resizer.resizeState,
 		actuated:     w.resizer.actuated,
-	}.computeStatus())
+	}
+	w.setStatus(report.computeStatus())
 }
 
 func (w *worker) setStatus(s v1.PodStatus) {

@@ -21,15 +21,15 @@ import (
 // podWorkers holds the worker of each pod of the node. It is safe for concurrent use.
 type podWorkers struct {
 	services     *podServices
-	onWorkerExit func() // called when a worker has ended
+	onWorkerExit func()
 
 	mu      sync.Mutex
 	workers map[types.UID]*worker
 	running sync.WaitGroup
 }
 
-// updatePod passes a version of a pod to its worker, and starts a worker if there is none; nil means that the API does not
-// have the pod. A worker ends when nothing is left of its pod.
+// updatePod passes a version of a pod to its worker, starting the worker if necessary. A nil pod means that the API
+// does not have it. A worker exits once its pod is deleted and cleaned up.
 func (p *podWorkers) updatePod(ctx context.Context, id podIdentity, pod *v1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -56,32 +56,32 @@ func (p *podWorkers) markDeleted(uid types.UID) {
 	}
 }
 
-// removeOrphans finds what an earlier process has left of pods that the API no longer has, and starts workers to remove
-// it.
+// removeOrphans looks for sandboxes, logs and volumes that an earlier process left behind for pods that are no longer
+// in the API, and starts workers to remove them.
 func (p *podWorkers) removeOrphans(ctx context.Context) {
 	runtime := p.services.runtime
 	log := p.services.log
+
 	sandboxes, err := runtime.listNodeSandboxes(ctx)
-	for ; err != nil && ctx.Err() == nil; sandboxes, err = runtime.listNodeSandboxes(ctx) {
+	for err != nil && ctx.Err() == nil {
 		log.Warn("looking for deleted pods failed; trying again", "error", err)
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(time.Second):
 		}
+		sandboxes, err = runtime.listNodeSandboxes(ctx)
 	}
 
 	var candidates []podIdentity
 	for _, s := range sandboxes {
 		candidates = append(candidates, identityFromLabels(s.Labels))
 	}
-
-	for _, dirName := range readDirNames(runtime.logsDir, log) { // podDisk.removePod removes this folder last
+	for _, dirName := range readDirNames(runtime.logsDir, log) { // podDisk.removePod removes this directory last
 		if id, ok := parseLogDirName(dirName); ok {
 			candidates = append(candidates, id)
 		}
 	}
-
 	for _, uid := range readDirNames(p.services.volumes.Dir, log) {
 		candidates = append(candidates, podIdentity{uid: types.UID(uid)})
 	}
@@ -94,7 +94,7 @@ func (p *podWorkers) removeOrphans(ctx context.Context) {
 	}
 }
 
-// readDirNames returns the names of the entries of a folder, and none if the folder does not exist.
+// readDirNames returns the names of the entries in dir, or nil if it does not exist. Other errors are logged.
 func readDirNames(dir string, log *slog.Logger) (names []string) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !os.IsNotExist(err) {
@@ -133,7 +133,7 @@ func (p *podWorkers) triggerSync(uid types.UID) {
 	}
 }
 
-// notifyObjectChanged updates the volumes of the pods that use an object.
+// notifyObjectChanged triggers a volume refresh in the pods that use a changed ConfigMap or Secret.
 func (p *podWorkers) notifyObjectChanged(kind volumes.Kind, namespace, name string) {
 	for _, w := range p.listWorkers() {
 		w.desired.notifyObjectChanged(kind, namespace, name)
@@ -160,17 +160,19 @@ func (p *podWorkers) Pods() (pods []*v1.Pod) {
 	return pods
 }
 
-// admittedPods returns the admitted pods that have not ended, with the resources that are allocated to them.
+// admittedPods returns the admitted pods that have not finished, with the resources that are allocated to them.
 func (p *podWorkers) admittedPods() (pods []*v1.Pod) {
 	for _, w := range p.listWorkers() {
-		if pod, _ := w.desired.get(); pod != nil && w.desired.isAdmitted() && !isTerminal(pod.Status.Phase) {
+		pod, _ := w.desired.get()
+		if pod != nil && w.desired.isAdmitted() && !isTerminal(pod.Status.Phase) {
 			pods = append(pods, w.resizer.allocation.Load().applyTo(pod))
 		}
 	}
 	return pods
 }
 
-// containsImage reports whether refs, which are full names, has an image, written as in the specification of a container.
+// containsImage reports whether refs, a list of fully qualified references, contains image, which may be abbreviated as
+// in a container spec.
 func containsImage(refs []string, image string) bool {
 	full, err := images.NormalizeRef(image)
 	return err == nil && slices.Contains(refs, full)
