@@ -152,7 +152,7 @@ func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {
 	}
 }
 
-// TestResponsesAreSentAtTheirRate: the first second's bytes and those of the burst are sent at once.
+// TestResponsesAreSentAtTheirRate: the first second's bytes and those of ResponseRateAfter are sent at once.
 func TestResponsesAreSentAtTheirRate(t *testing.T) {
 	body := strings.Repeat("a", 150_000)
 	w := start(t, nil)
