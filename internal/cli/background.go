@@ -29,7 +29,7 @@ import (
 // messages.
 const progressFDEnv = "MINATO_PROGRESS_FD"
 
-// progressEndMarker ends the progress messages. If the start has failed, the error follows.
+// progressEndMarker follows the last progress message. If the start failed, the error text comes after it.
 const progressEndMarker = "\x00"
 
 // closeFDsOnExec marks all file descriptors except the standard ones as close-on-exec. The background instance and its
@@ -41,8 +41,8 @@ func closeFDsOnExec() error {
 	return nil
 }
 
-// runInForeground runs the instance until a signal ends it. After an interrupt, it also takes the instance down. After
-// SIGTERM, the pods keep running, and the next start continues with them.
+// runInForeground runs the instance until it stops or receives a signal. SIGINT also shuts down the pods. After SIGTERM
+// the pods keep running, and the next start adopts them. If the start fails, previous (which may be nil) is restarted.
 func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.Config, opts run.Options,
 	previous *predecessor, stderr io.Writer) error {
 	opts.Progress = stderr
@@ -50,9 +50,10 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 	if fd, err := strconv.Atoi(os.Getenv(progressFDEnv)); err == nil {
 		pipe := os.NewFile(uintptr(fd), "progress")
 		os.Unsetenv(progressFDEnv)
-		_ = os.Chdir("/") // not before, because flags may have relative paths
+		_ = os.Chdir("/") // only now, because flags may contain relative paths
 		opts.Progress = pipe
 		opts.Detached = true
+
 		finishProgress = func(err error) { // the parent process may be gone, so ignore errors
 			message := progressEndMarker
 			if err != nil {
@@ -63,13 +64,15 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 		}
 	}
 
-	// A signal ends a start at once. Later, the instance outlives an interrupt until its pods have stopped.
+	// During startup, a signal cancels the instance immediately. Once it is ready, signals are no longer forwarded
+	// automatically, because after SIGINT the instance must keep running until its pods have stopped.
 	runCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	forwardSignal := func() { cancel(context.Cause(ctx)) }
 	defer forwardSignal()
 
 	stopForwarding := context.AfterFunc(ctx, forwardSignal)
 	opts.OnReady = func() { stopForwarding() }
+
 	running, err := upAfterBackup(runCtx, inst, cfg, opts)
 	err = client.WithDiskFullHint(err)
 	finishProgress(err)
@@ -92,27 +95,28 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 		<-running.Done()
 	})
 	if err != nil {
-		fmt.Fprintln(stderr, "minato:", err) // CleansUp reports only the signal
+		fmt.Fprintln(stderr, "minato:", err) // WithGracefulInterrupt reports only the signal
 	}
 	return client.ErrInterrupted
 }
 
-// runAsInit runs the instance below this process, which is the first one of a container.
+// runAsInit acts as the container's init process, and runs the instance as its child. It returns only on error.
 func runAsInit(ctx context.Context, inst instance.Instance, args []string) error {
 	code, err := container.RunInit(ctx, inst, args)
 	if err != nil {
 		return err
 	}
-	os.Exit(code) // the signals that stop the container are no errors here
+	os.Exit(code) // bypass WithGracefulInterrupt, which would report a stop signal as an error
 	return nil
 }
 
-// restartProcess replaces this process by a new run of the instance with its saved configuration.
+// restartProcess replaces this process with a new `minato up` that uses the saved configuration.
 func restartProcess(inst instance.Instance, logLevel string) error {
 	exe, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find the minato binary: %w", err)
 	}
+
 	argv := []string{os.Args[0], "up", "--name", inst.Name, "--state-dir", inst.StateDir, "--log-level", logLevel}
 	if err := syscall.Exec(exe, argv, os.Environ()); err != nil {
 		return fmt.Errorf("start again: %w", err)
@@ -120,7 +124,7 @@ func restartProcess(inst instance.Instance, logLevel string) error {
 	return nil // never reached
 }
 
-// startInBackground starts this program again in the background, in its own session, and shows its progress until it is ready.
+// startInBackground runs this binary again as a background process, and shows its progress until it is ready.
 func startInBackground(ctx context.Context, inst instance.Instance, args []string, stderr io.Writer) error {
 	exe, err := os.Executable()
 	if err != nil {
@@ -129,6 +133,8 @@ func startInBackground(ctx context.Context, inst instance.Instance, args []strin
 	return startDetached(ctx, inst, exec.Command(exe, append(args, "--detach=false")...), stderr)
 }
 
+// startDetached starts cmd in its own session, with its output going to the instance's log file. It copies progress
+// messages to stderr until the instance is ready or has failed.
 func startDetached(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, stderr io.Writer) error {
 	if err := inst.MakeDirs(); err != nil {
 		return err
@@ -162,18 +168,19 @@ func startDetached(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 	return nil
 }
 
-// detachTimeout ends a background start that does not even notice its own, shorter limits.
+// detachTimeout is the last-resort limit for a background start that hangs despite its own, shorter timeouts.
 const detachTimeout = 30 * time.Minute
 
 var errStopped = errors.New("the start was stopped from outside, as by `minato down`")
 
-// awaitStart copies the progress of a background process from the pipe r until the process is ready or has failed.
+// awaitStart copies a background process's progress messages from pipe to stderr until the process is ready or has
+// failed. It kills the process after timeout.
 func awaitStart(ctx context.Context, cmd *exec.Cmd, pipe *os.File, timeout time.Duration, stderr io.Writer) error {
 	if err := pipe.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return fmt.Errorf("limit the wait for the start: %w", err)
 	}
 
-	stop := context.AfterFunc(ctx, func() { // pass on the signal that this command has received
+	stop := context.AfterFunc(ctx, func() { // forward the signal that this command received
 		signal := syscall.SIGTERM
 		if context.Cause(ctx) == client.ErrInterrupted {
 			signal = syscall.SIGINT
@@ -185,8 +192,8 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, pipe *os.File, timeout time.
 	sawEnd, failure, err := copyProgress(stderr, pipe)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return errors.Join(fmt.Errorf("gave up waiting for the start after %v, and killed the background process", timeout),
-			cmd.Process.Kill())
+		timeoutErr := fmt.Errorf("gave up waiting for the start after %v, and killed the background process", timeout)
+		return errors.Join(timeoutErr, cmd.Process.Kill())
 	case err != nil:
 		return fmt.Errorf("read the progress: %w", err)
 	case sawEnd && failure == "" && ctx.Err() == nil:
@@ -194,7 +201,8 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, pipe *os.File, timeout time.
 	}
 
 	err = progress.RunWithTimeout("the background process to exit", time.Minute, cmd.Wait)
-	switch exit, exited := errors.AsType[*exec.ExitError](err); {
+	exit, exited := errors.AsType[*exec.ExitError](err)
+	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case exited && client.IsSignalExitCode(exit.ExitCode()):
@@ -205,8 +213,8 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, pipe *os.File, timeout time.
 	return errors.New(failure)
 }
 
-// copyProgress copies the progress messages until progressEndMarker, and returns the error that follows, if any. ended is
-// false if the instance was killed before it could write progressEndMarker.
+// copyProgress copies progress messages up to progressEndMarker, and returns any error text after the marker as
+// failure. sawEnd is false if the instance was killed before it could write the marker.
 func copyProgress(w io.Writer, r io.Reader) (sawEnd bool, failure string, err error) {
 	buf := make([]byte, 4096)
 	for {
@@ -218,7 +226,8 @@ func copyProgress(w io.Writer, r io.Reader) (sawEnd bool, failure string, err er
 
 		switch {
 		case found:
-			if pipe, ok := r.(*os.File); ok { // the first release leaves it open in containerd
+			// minato's first release leaks the pipe to containerd, so EOF may never come.
+			if pipe, ok := r.(*os.File); ok {
 				_ = pipe.SetReadDeadline(time.Now().Add(3 * time.Second))
 			}
 			remainder, err := io.ReadAll(r)
@@ -234,7 +243,8 @@ func copyProgress(w io.Writer, r io.Reader) (sawEnd bool, failure string, err er
 	}
 }
 
-// fileOwner returns the user who gets the control socket and the kubeconfig. With sudo, this is the user who called it.
+// fileOwner returns the user who should own the control socket and the kubeconfig. Under sudo, this is the invoking
+// user.
 func fileOwner() run.Owner {
 	owner := run.Owner{UID: os.Getuid(), GID: os.Getgid()}
 	if uid, err := strconv.Atoi(os.Getenv("SUDO_UID")); err == nil && owner.UID == 0 {
@@ -246,7 +256,8 @@ func fileOwner() run.Owner {
 	return owner
 }
 
-// kubeconfigPath returns the path of the kubeconfig that the calling user's kubectl reads.
+// kubeconfigPath returns the path given with --kubeconfig, or else the kubeconfig that the invoking user's kubectl
+// reads. It returns "" if the home directory is unknown.
 func kubeconfigPath(flagValue string) string {
 	if flagValue != "" {
 		if abs, err := filepath.Abs(flagValue); err == nil {

@@ -51,14 +51,16 @@ func backupCommand(o *options) *cobra.Command {
 	}
 }
 
-// writeBackup writes the backup to a temporary file and reads it back. Only a readable backup gets the final name.
+// writeBackup saves the cluster's state to file. It writes a temporary file first, and renames it only after verifying
+// that it can be read back.
 func writeBackup(ctx context.Context, inst instance.Instance, file string) (objects int, header backup.Header,
 	err error) {
-	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.new") // not another user's, or another backup's
+	// The random name avoids reusing a file of another user or of a concurrent backup.
+	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.new")
 	if err != nil {
 		return 0, header, fmt.Errorf("create the backup: %w", err)
 	}
-	defer os.Remove(f.Name()) // already renamed if all went well
+	defer os.Remove(f.Name()) // a no-op after a successful rename
 	defer f.Close()
 
 	_, err = controlsocket.NewClient(inst.ControlSocket()).Get(ctx, "/backup", nil, f)
@@ -68,13 +70,14 @@ func writeBackup(ctx context.Context, inst instance.Instance, file string) (obje
 	if err != nil {
 		return 0, header, err
 	}
+
 	if objects, header, err = verifyBackup(f.Name()); err != nil {
 		return 0, header, fmt.Errorf("read the backup again: %w", err)
 	}
 	return objects, header, atomicfile.Commit(f, file)
 }
 
-// verifyBackup reads a backup to its end.
+// verifyBackup reads a whole backup to check that it is intact, and returns its object count and header.
 func verifyBackup(file string) (objects int, header backup.Header, err error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -120,7 +123,9 @@ func restoreCommand(o *options) *cobra.Command {
 				return fmt.Errorf("open the backup: %w", err)
 			}
 			defer f.Close()
-			defer context.AfterFunc(c.Context(), func() { f.Close() })() // reading from a pipe could block forever
+
+			stopClosing := context.AfterFunc(c.Context(), func() { f.Close() }) // reading from a pipe could block forever
+			defer stopClosing()
 
 			header, err := backup.Restore(c.Context(), inst, f, force)
 			if errors.Is(err, backup.ErrInvalid) {

@@ -1,5 +1,5 @@
-// Package cli is the command line of minato. It adds the commands that run or change a cluster on this machine to those
-// of package client, with one file per command. The package contains no rules about Services.
+// Package cli implements the minato command line. It extends package client with the commands that run or change a
+// cluster on this machine, one file per command. It contains no Service logic.
 package cli
 
 import (
@@ -9,9 +9,11 @@ import (
 )
 
 // Main runs a command line and returns the exit code. program is the name by which minato was called.
-func Main(program string, args []string) int { return client.Run(newRoot(), program, args) }
+func Main(program string, args []string) int {
+	return client.Run(newRoot(), program, args)
+}
 
-// options lets the commands of this package be methods.
+// options wraps client.Options so that this package can define methods on it.
 type options struct{ client.Options }
 
 func newRoot() *cobra.Command {

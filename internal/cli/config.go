@@ -12,14 +12,14 @@ import (
 	"minato/internal/text/flagfile"
 )
 
-// configFile holds the settings that a file of --config has contributed.
+// configFile holds the settings that were taken from the --config file.
 type configFile struct {
 	settings []flagfile.Setting
-	args     []string // the same, for a command line
+	args     []string // the same settings as command-line arguments
 }
 
-// readConfigFile sets the flags of c that a YAML file contains, except those of the command line. A list gives a flag
-// several times, and an empty list gives it an empty value.
+// readConfigFile sets the flags of c from a YAML file. Flags given on the command line take precedence. A YAML list
+// sets its flag once per element, and an empty list sets it to the empty string.
 func readConfigFile(c *cobra.Command, file string) (config configFile, err error) {
 	err = flagfile.Read(file, func(s flagfile.Setting) error {
 		if s.Name == "config" || s.Name == "help" {
@@ -35,8 +35,10 @@ func readConfigFile(c *cobra.Command, file string) (config configFile, err error
 		}
 
 		if f := c.Flags().Lookup(s.Name); f != nil {
-			switch kind := f.Value.Type(); {
+			kind := f.Value.Type()
+			switch {
 			case kind == "stringSlice" || kind == "stringArray":
+				// These flags accept any number of values.
 			case len(values) > 1:
 				_, err := s.SingleValue()
 				return err
@@ -63,8 +65,8 @@ var (
 	nodeWordPattern = regexp.MustCompile(`(^| )nodes?\b`)
 )
 
-// addErrorLocation adds the file and the line to an error about a flag that the file has set. Such errors come from the checks of
-// all flags together, which do not know where a value came from.
+// addErrorLocation adds the file name and line number to an error that mentions a flag set by the config file. It is
+// needed for errors from validating all flags together, where the origin of a value is no longer known.
 func (f configFile) addErrorLocation(err error) error {
 	if err == nil {
 		return nil
@@ -80,6 +82,7 @@ func (f configFile) addErrorLocation(err error) error {
 			if s.Name != strings.TrimPrefix(flag, "--") {
 				continue
 			}
+
 			located := s.WrapError(fmt.Errorf("%s: %w", s.Name, err))
 			if exit := new(client.ExitError); errors.As(err, &exit) {
 				return &client.ExitError{Code: exit.Code, Err: located}

@@ -47,7 +47,8 @@ func doctorCommand(o *options) *cobra.Command {
 	})
 }
 
-// markUncheckable replaces the findings that depend on the settings of an instance that the user may not read.
+// markUncheckable replaces the findings that depend on the instance's settings with a warning to run as root. It is
+// used when the user lacks permission to read those settings.
 func markUncheckable(findings []doctor.Finding, inst instance.Instance, rootCommand string) []doctor.Finding {
 	for i, f := range findings {
 		if slices.Contains([]string{"ranges", "firewall", "port 10250", "port 80", "API port"}, f.Check) {
@@ -64,20 +65,22 @@ func markUncheckable(findings []doctor.Finding, inst instance.Instance, rootComm
 
 // doctorInputs returns the machine that doctor checks, and the requirements of the instance.
 func doctorInputs(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.Options) {
-	return doctor.Host{
-			IPv6:    cfg.HasIPv6(),
-			IsNode:  cfg.HostIsNode,
-			Network: run.NetworkConfig(inst, cfg, slog.New(slog.DiscardHandler)),
-		},
-		doctor.Options{
-			StateDir:   inst.StateDir,
-			APIPort:    cfg.APIPort,
-			HostIsNode: cfg.HostIsNode,
-			Running:    client.IsRunning(inst),
-		}
+	host := doctor.Host{
+		IPv6:    cfg.HasIPv6(),
+		IsNode:  cfg.HostIsNode,
+		Network: run.NetworkConfig(inst, cfg, slog.New(slog.DiscardHandler)),
+	}
+	opts := doctor.Options{
+		StateDir:   inst.StateDir,
+		APIPort:    cfg.APIPort,
+		HostIsNode: cfg.HostIsNode,
+		Running:    client.IsRunning(inst),
+	}
+	return host, opts
 }
 
-// checkMachine fails if the instance cannot start. The first start runs all checks, later ones only the quick ones.
+// checkMachine returns an error if this machine cannot run the instance. The first start runs all doctor checks; later
+// starts run only the quick ones.
 func checkMachine(ctx context.Context, inst instance.Instance, cfg instance.Config) error {
 	return progress.RunWithTimeout("the checks of `minato doctor`", 2*time.Minute, func() error {
 		host, opts := doctorInputs(inst, cfg)

@@ -38,6 +38,7 @@ func downCommand(o *options) *cobra.Command {
 	return c
 }
 
+// parseGracePeriod parses the --grace flag of `minato down`. An empty value means no limit.
 func parseGracePeriod(text string) (time.Duration, error) {
 	if text == "" {
 		return teardown.UnlimitedGracePeriod, nil
@@ -49,8 +50,8 @@ func parseGracePeriod(text string) (time.Duration, error) {
 	return d, nil
 }
 
-// parseShutdownGrace parses the flag of `minato up`. An empty text restores the default. The upper bound is there
-// because systemd forces a shutdown after 30 minutes.
+// parseShutdownGrace parses the --shutdown-grace flag of `minato up`. An empty value restores the default. The maximum
+// is 25 minutes because systemd forces a shutdown after 30.
 func parseShutdownGrace(text string) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if text != "" && (err != nil || d < time.Second || d > 25*time.Minute) {
@@ -62,9 +63,10 @@ func parseShutdownGrace(text string) (time.Duration, error) {
 func deleteCommand(o *options) *cobra.Command {
 	var keepImages bool
 	cmd := &cobra.Command{
-		Use:     "delete",
-		Short:   "Stop the cluster and delete everything that belongs to it",
-		Long:    "This includes the data of persistent volumes. The command first lists their claims, with the size of the data.",
+		Use:   "delete",
+		Short: "Stop the cluster and delete everything that belongs to it",
+		Long: "This includes the data of persistent volumes. " +
+			"The command first lists their claims, with the size of the data.",
 		Example: "  sudo minato delete --name lab",
 		Args:    cobra.NoArgs,
 		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
@@ -76,17 +78,21 @@ func deleteCommand(o *options) *cobra.Command {
 				return err
 			}
 
-			_, exists, err := inst.LoadConfig()
+			_, hasConfig, configErr := inst.LoadConfig()
 			_, imagesErr := os.Stat(inst.ImagesDir())
+			nothingToDelete := configErr == nil && !hasConfig && imagesErr != nil
+
 			if err := teardown.Delete(c.Context(), inst, keepImages, c.ErrOrStderr()); err != nil {
 				return err
 			}
-			if saved, _ := doctor.CheckSavedTables(c.Context(), doctor.Host{}, doctor.Options{}); saved.Fix != "" {
+
+			saved, _ := doctor.CheckSavedTables(c.Context(), doctor.Host{}, doctor.Options{})
+			if saved.Fix != "" {
 				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", saved.Message, saved.Fix)
 			}
 
 			switch {
-			case err == nil && !exists && imagesErr != nil:
+			case nothingToDelete:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s does not exist (no state in %s)\n", inst.Name, inst.StateDir)
 			case keepImages:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted; its images stay until `minato delete --name %[1]s "+

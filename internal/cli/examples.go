@@ -21,7 +21,11 @@ func examplesCommand() *cobra.Command {
 		Example: `  minato examples
   kubectl apply -f examples/004-dns/namespace.yaml`,
 		RunE: func(c *cobra.Command, args []string) error {
-			dir := append(args, "examples")[0]
+			dir := "examples"
+			if len(args) > 0 {
+				dir = args[0]
+			}
+
 			err := os.Mkdir(dir, 0o777)
 			if errors.Is(err, fs.ErrExist) {
 				return fmt.Errorf("%s already exists; name a new directory, as in `minato examples DIRECTORY`", dir)
@@ -32,6 +36,7 @@ func examplesCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("write the examples: %w", err)
 			}
+
 			fmt.Fprintf(c.OutOrStdout(), "wrote the examples to %s; its README.md lists them\n", dir)
 			return nil
 		},

@@ -119,26 +119,33 @@ func (o *options) removeImagesCommand() *cobra.Command {
 	return c
 }
 
-// completeImageNames completes the names of loaded images, in the short form unless the word begins like the full one.
-func (o *options) completeImageNames(c *cobra.Command, _ []string, word string) (names []string, _ cobra.ShellCompDirective) {
+// completeImageNames completes the names of loaded images. It omits the docker.io prefix unless the user has started to
+// type it.
+func (o *options) completeImageNames(
+	c *cobra.Command, _ []string, word string,
+) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(c.Context(), client.CompletionTimeout)
 	defer cancel()
 
-	if socket, err := o.Client(); err == nil {
-		loaded, _ := socket.Images(ctx)
-		for _, name := range loaded {
-			if !strings.HasPrefix(word, "docker.") {
-				name = strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/library/"), "docker.io/")
-			}
-			if name != images.PauseImage {
-				names = append(names, name)
-			}
+	socket, err := o.Client()
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+
+	loaded, _ := socket.Images(ctx)
+	for _, name := range loaded {
+		if !strings.HasPrefix(word, "docker.") {
+			name = strings.TrimPrefix(name, "docker.io/library/")
+			name = strings.TrimPrefix(name, "docker.io/")
+		}
+		if name != images.PauseImage {
+			names = append(names, name)
 		}
 	}
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// loadImage loads the images of an archive, or an image of the machine's own container engine.
+// loadImage loads images into the instance. source is "-" for standard input, or any source that openImage accepts.
 func (o *options) loadImage(c *cobra.Command, source string) error {
 	socket, err := o.Client()
 	if err != nil {
@@ -170,23 +177,26 @@ func (o *options) loadImage(c *cobra.Command, source string) error {
 	return nil
 }
 
-// openImage returns the archive of a file, of a folder with an OCI layout, or of an image of the container engine.
+// openImage returns source as an image archive. source is an archive file, a directory with an OCI layout, or the name
+// of an image in Docker or Podman.
 func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 	fileProblem := "there is no such file"
-	switch info, err := os.Stat(source); {
+	info, err := os.Stat(source)
+	switch {
 	case errors.Is(err, fs.ErrPermission):
 		fileProblem = err.Error()
 	case err != nil:
+		// Not a file; it may be an image name.
 	case !info.IsDir():
 		return os.Open(source)
 	case images.IsOCILayout(source):
 		return pipeArchive(func(w io.Writer) error { return images.ArchiveOCILayout(w, source) }), nil
-	case !strings.Contains(source, ":"): // images are often named as their folder; with a tag, the image is meant
+	case !strings.Contains(source, ":"): // an image is often named after its directory, so a tag selects the image
 		fileProblem = "the directory is not an OCI layout (no index.json and blobs)"
 	}
 
 	if strings.HasPrefix(source, "/") || strings.HasPrefix(source, ".") || strings.HasSuffix(source, "/") {
-		return nil, errors.New(fileProblem) // no image has such a name
+		return nil, errors.New(fileProblem) // a path cannot be an image name
 	}
 
 	engine, err := exec.LookPath("docker")
@@ -210,12 +220,13 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 	}), nil
 }
 
-// imageSourceError is an error of the source of an archive, as opposed to one of the instance that reads it.
+// imageSourceError is a failure to produce an archive, as opposed to a failure of the instance that loads it.
 type imageSourceError string
 
 func (e imageSourceError) Error() string { return string(e) }
 
-// pipeArchive returns the output of write. If write fails, reading returns a imageSourceError.
+// pipeArchive runs write in a goroutine and returns a reader for its output. If write fails, Read returns an
+// imageSourceError.
 func pipeArchive(write func(io.Writer) error) io.ReadCloser {
 	r, w := io.Pipe()
 	go func() {

@@ -16,7 +16,8 @@ import (
 	"minato/internal/run/instance"
 )
 
-// kubectlCommand passes all its arguments to kubectl, except a leading --name or --state-dir.
+// kubectlCommand returns `minato kubectl`, which passes all its arguments to kubectl except a leading --name or
+// --state-dir.
 func kubectlCommand(o *options) *cobra.Command {
 	return &cobra.Command{
 		Use:                "kubectl [--name NAME] ARG...",
@@ -24,7 +25,9 @@ func kubectlCommand(o *options) *cobra.Command {
 		Example:            "  minato kubectl get nodes\n  minato kubectl --name lab get pods -A",
 		DisableFlagParsing: true,
 		RunE: func(c *cobra.Command, args []string) error {
-			name, stateDir, nameGiven := o.Name, o.StateDir, o.NameGiven()
+			name := o.Name
+			stateDir := o.StateDir
+			nameGiven := o.NameGiven()
 			for len(args) >= 2 && (args[0] == "--name" || args[0] == "--state-dir") {
 				if args[0] == "--name" {
 					name = args[1]
@@ -47,16 +50,18 @@ func kubectlCommand(o *options) *cobra.Command {
 				o.WarnOtherInstances(os.Stderr)
 			}
 
-			if isReadable(inst.KubeconfigPath()) {
+			switch {
+			case isReadable(inst.KubeconfigPath()):
 				os.Setenv("KUBECONFIG", inst.KubeconfigPath())
-			} else if isPlugin(args) {
+			case isPlugin(args):
 				list, err := prependContextFile(os.Getenv("KUBECONFIG"), inst.KubeContext())
 				if err != nil {
 					return err
 				}
 				os.Setenv("KUBECONFIG", list)
-			} else if !hasClusterFlag {
-				args = append([]string{"--context=" + inst.KubeContext()}, args...) // the user's kubeconfig contains this context
+			case !hasClusterFlag:
+				// The user's own kubeconfig contains the instance's context.
+				args = append([]string{"--context=" + inst.KubeContext()}, args...)
 			}
 
 			if code := kubectl.Main(args); code != 0 {
@@ -67,8 +72,8 @@ func kubectlCommand(o *options) *cobra.Command {
 	}
 }
 
-// isPlugin reports whether args call a kubectl plugin. These need different arguments: kubectl accepts no flags before
-// a plugin's name, and a plugin need not know --context.
+// isPlugin reports whether args invoke a kubectl plugin. A plugin cannot be given --context: kubectl accepts no flags
+// before the plugin's name, and the plugin itself may not support the flag.
 func isPlugin(args []string) bool {
 	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
 		return false
@@ -77,8 +82,8 @@ func isPlugin(args []string) bool {
 	return err == nil
 }
 
-// prependContextFile puts a file that sets only the current context in front of a KUBECONFIG list. kubectl uses the first
-// current context in the list.
+// prependContextFile writes a kubeconfig that sets only current-context, and prepends it to a KUBECONFIG path list.
+// This selects the context, because kubectl uses the first current-context in the list.
 func prependContextFile(list, context string) (string, error) {
 	home, err := os.UserHomeDir()
 	if list == "" && err == nil {
@@ -92,7 +97,9 @@ func prependContextFile(list, context string) (string, error) {
 
 	file := filepath.Join(cacheDir, "minato", "context-"+context)
 	content := fmt.Sprintf("apiVersion: v1\nkind: Config\ncurrent-context: %s\n", context)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(content), 0o644)); err != nil {
+	mkdirErr := os.MkdirAll(filepath.Dir(file), 0o755)
+	writeErr := os.WriteFile(file, []byte(content), 0o644)
+	if err := errors.Join(mkdirErr, writeErr); err != nil {
 		return "", fmt.Errorf("write the context for a plugin: %w", err)
 	}
 	return file + string(filepath.ListSeparator) + list, nil

@@ -34,7 +34,9 @@ func nodeCommand(o *options) *cobra.Command {
 			Short:   "Run a command in the network namespace of a node",
 			Example: "  sudo minato node exec node1 -- ip address",
 			Args:    cobra.MinimumNArgs(2),
-			RunE:    func(c *cobra.Command, args []string) error { return o.execOnNode(c.Context(), args[0], args[1:]) },
+			RunE: func(c *cobra.Command, args []string) error {
+				return o.execOnNode(c.Context(), args[0], args[1:])
+			},
 		},
 		&cobra.Command{
 			Use:     "shell NODE",
@@ -57,12 +59,14 @@ const (
 	stopNodeHelp = "First the node becomes NotReady, its pods leave all endpoints, and other nodes take over its\n" +
 		"LoadBalancer IPs. Open connections may finish within --grace. Then the node's interface goes down. Its\n" +
 		"pods keep running without a network."
-	killNodeHelp = "LoadBalancer IPs move to other nodes within a second. Within 10 seconds the node becomes NotReady and\n" +
+	killNodeHelp = "LoadBalancer IPs move to other nodes within a second. " +
+		"Within 10 seconds the node becomes NotReady and\n" +
 		"its pods leave all endpoints. The pods keep running without a network."
-	pauseAgentHelp = "The node keeps forwarding packets and answering DNS with its last state, but it applies no changes.\n" +
+	pauseAgentHelp = "The node keeps forwarding packets and answering DNS with its last state, " +
+		"but it applies no changes.\n" +
 		"Other nodes take over its LoadBalancer IPs. The pods and the Node object do not change."
-	startNodeHelp = "The node applies all changes that it has missed. After a few seconds it can announce LoadBalancer IPs " +
-		"again."
+	startNodeHelp = "The node applies all changes that it has missed. " +
+		"After a few seconds it can announce LoadBalancer IPs again."
 )
 
 // nodeStateCommand returns a command that changes the state of a node.
@@ -73,7 +77,9 @@ func (o *options) nodeStateCommand(verb, short, long string) *cobra.Command {
 		Long:    long,
 		Args:    cobra.ExactArgs(1),
 		Example: "  minato node " + verb + " node2",
-		RunE:    func(c *cobra.Command, args []string) error { return o.changeNodeState(c, verb, args[0], 0) },
+		RunE: func(c *cobra.Command, args []string) error {
+			return o.changeNodeState(c, verb, args[0], 0)
+		},
 	}
 }
 
@@ -85,19 +91,25 @@ func (o *options) stopNodeCommand() *cobra.Command {
 	var grace time.Duration
 	c := o.nodeStateCommand("stop", "Move all traffic away from a node, then disconnect it", stopNodeHelp)
 	addGraceFlag(c, &grace)
-	c.RunE = func(c *cobra.Command, args []string) error { return o.changeNodeState(c, "stop", args[0], grace) }
+	c.RunE = func(c *cobra.Command, args []string) error {
+		return o.changeNodeState(c, "stop", args[0], grace)
+	}
 	return c
 }
 
+// changeNodeState asks the running instance to apply a change, such as "stop" or "kill", to a node, and prints the
+// reply.
 func (o *options) changeNodeState(c *cobra.Command, change, node string, grace time.Duration) error {
 	socket, err := o.Client()
 	if err != nil {
 		return err
 	}
+
 	message, err := socket.ChangeNode(c.Context(), change, node, grace)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.WriteString(c.OutOrStdout(), message)
 	return err
 }
@@ -128,13 +140,14 @@ func (o *options) listNodes(c *cobra.Command, output string) error {
 	fmt.Fprintln(w, "NAME\tADDRESS\tSTATUS\tNAMESPACE")
 	for _, n := range nodes {
 		status := "NotReady"
-		namespace := n.Netns
 		if n.Ready {
 			status = "Ready"
 		}
 		if n.Condition != "" {
 			status += " (" + n.Condition + ")"
 		}
+
+		namespace := n.Netns
 		if namespace == "" {
 			namespace = "(host)"
 		}
@@ -148,8 +161,7 @@ func (o *options) fetchNodes(ctx context.Context) ([]controlsocket.Node, error) 
 	if err != nil {
 		return nil, err
 	}
-	all, err := socket.Nodes(ctx)
-	return all, err
+	return socket.Nodes(ctx)
 }
 
 func (o *options) findNode(ctx context.Context, name string) (controlsocket.Node, error) {
@@ -157,6 +169,7 @@ func (o *options) findNode(ctx context.Context, name string) (controlsocket.Node
 	if err != nil {
 		return controlsocket.Node{}, err
 	}
+
 	var names []string
 	for _, n := range nodes {
 		if n.Name == name {
@@ -167,16 +180,18 @@ func (o *options) findNode(ctx context.Context, name string) (controlsocket.Node
 	return controlsocket.Node{}, fmt.Errorf("node %q does not exist; the nodes are %s", name, strings.Join(names, ", "))
 }
 
-// execOnNode replaces this process by a command in a node's network. Signals, the terminal and the exit code then
-// belong to the command directly.
+// execOnNode replaces this process with a command that runs in a node's network namespace. The command then owns the
+// terminal, receives signals directly, and determines the exit code.
 func (o *options) execOnNode(ctx context.Context, name string, argv []string) error {
 	if err := requireRoot(); err != nil {
 		return err
 	}
+
 	node, err := o.findNode(ctx, name)
 	if err != nil {
 		return err
 	}
+
 	binary, err := exec.LookPath(argv[0])
 	if err == nil {
 		err = netns.FromPath(node.Netns).Do(func() error { return syscall.Exec(binary, argv, os.Environ()) })

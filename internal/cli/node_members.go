@@ -31,6 +31,7 @@ func (o *options) addNodeCommand() *cobra.Command {
 			if err != nil {
 				return client.UsageError(fmt.Errorf("invalid node %q: %w", args[0], err))
 			}
+
 			return o.changeMembership(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
 				if cfg, node, err = cfg.WithNode(node); err != nil {
 					return cfg, "", err
@@ -56,7 +57,9 @@ func (o *options) removeNodeCommand() *cobra.Command {
 			if drainOpts.Timeout < 0 || grace < 0 {
 				return client.UsageError(errors.New("--timeout and --grace must be 0 or a duration such as 30s"))
 			}
-			drainOpts.Node, drainOpts.Out = args[0], c.ErrOrStderr()
+
+			drainOpts.Node = args[0]
+			drainOpts.Out = c.ErrOrStderr()
 			return o.changeMembership(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
 				cfg, err := cfg.WithoutNode(drainOpts.Node)
 				drainOpts.RemainingNodes = cfg.NodeNames()
@@ -76,7 +79,7 @@ func (o *options) removeNodeCommand() *cobra.Command {
 	return c
 }
 
-// drainNode drains a node, and returns when it gets no new connections.
+// drainNode evicts a node's pods, and returns once the node no longer receives new connections.
 func (o *options) drainNode(
 	ctx context.Context, api membership.API, opts membership.DrainOptions, grace time.Duration,
 ) error {
@@ -92,23 +95,34 @@ func (o *options) drainNode(
 	}
 
 	socket, err := o.Client()
-	if err == nil && paused {
-		_, err = socket.ChangeNode(ctx, "start", opts.Node, 0)
+	if err != nil {
+		return err
 	}
-	if err == nil && !opts.NodeUnreachable {
-		_, err = socket.ChangeNode(ctx, "stop", opts.Node, grace)
-	}
-
-	// Until a killed node is NotReady, only its missing heartbeats keep connections away, and a successor expects none.
-	for err == nil && opts.NodeUnreachable && node.Ready && node.Condition != "" {
-		if err = wake.Sleep(ctx, pollInterval); err == nil {
-			node, err = o.findNode(ctx, opts.Node)
+	if paused {
+		if _, err := socket.ChangeNode(ctx, "start", opts.Node, 0); err != nil {
+			return err
 		}
 	}
-	return err
+	if !opts.NodeUnreachable {
+		_, err := socket.ChangeNode(ctx, "stop", opts.Node, grace)
+		return err
+	}
+
+	// Wait until a killed node is NotReady. Before that, only its missed heartbeats keep connections away from it,
+	// and the new minato process does not track the heartbeats of a removed node.
+	for node.Ready && node.Condition != "" {
+		if err := wake.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+		if node, err = o.findNode(ctx, opts.Node); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// changeMembership gives the running instance the nodes that prepare returns, and then prints done.
+// changeMembership adds or removes nodes of the running instance. prepare returns the configuration with the new set of
+// nodes, and the message to print on success.
 func (o *options) changeMembership(c *cobra.Command,
 	prepare func(instance.Config, membership.API) (next instance.Config, done string, err error)) error {
 	inst, err := o.Instance()
@@ -166,7 +180,7 @@ func parseNode(text string) (instance.Node, error) {
 	return node, nil
 }
 
-// changedNodesError is for flags of `minato up` that differ from the nodes of an existing instance.
+// changedNodesError returns the error for a --nodes or --node flag that differs from the nodes of an existing instance.
 func changedNodesError(inst instance.Instance, old instance.Config) error {
 	return fmt.Errorf("--nodes/--node cannot change after the first start, and the nodes are %s; omit the flag, and "+
 		"then use `sudo minato node add%[2]s` or `sudo minato node remove NODE%[2]s`",

@@ -10,7 +10,8 @@ import (
 	"minato/internal/run/teardown"
 )
 
-// checkCanManage refuses a command that would start, change or stop an instance without root, or with the wrong folder.
+// checkCanManage returns an error if the instance cannot be started, changed or stopped, because the user is not root
+// or has given the wrong state directory.
 func checkCanManage(inst instance.Instance) error {
 	if err := requireRoot(); err != nil {
 		return err
@@ -18,7 +19,7 @@ func checkCanManage(inst instance.Instance) error {
 	return inst.CheckStateDir(teardown.HasRunningPods)
 }
 
-// requireRoot refuses a command early, before it has changed anything.
+// requireRoot returns an error unless the process runs as root. Commands call it before they change anything.
 func requireRoot() error {
 	if os.Geteuid() != 0 {
 		return fmt.Errorf("network namespaces and containers need root; run `%s`", sudoCommandLine(os.Args[1:]))
@@ -26,6 +27,7 @@ func requireRoot() error {
 	return nil
 }
 
+// shellSafeWord matches arguments that need no quoting in a shell.
 var shellSafeWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
 // sudoCommandLine returns the command line that runs minato as root with the same arguments, quoted for a shell.

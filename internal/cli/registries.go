@@ -10,7 +10,7 @@ import (
 	"minato/internal/text/flagfile"
 )
 
-// parseDir returns an absolute path, because later starts may have another current folder.
+// parseDir parses a directory flag into an absolute path, because later starts may have a different working directory.
 func parseDir(text string) (string, error) {
 	path, err := flagfile.ExpandPath(text)
 	if err != nil || path == "" {
@@ -19,12 +19,13 @@ func parseDir(text string) (string, error) {
 	return filepath.Abs(path)
 }
 
-// checkRegistryHosts refuses a new folder with broken files. The folder of an earlier start is accepted, so that one
-// broken file does not keep the whole cluster down after a reboot.
+// checkRegistryHosts returns an error if a new --registry-hosts directory contains invalid files. The directory saved
+// by an earlier start is not checked, so that one invalid file cannot keep the whole cluster down after a reboot.
 func checkRegistryHosts(dir, savedDir string) error {
 	if dir == savedDir {
 		return nil
 	}
+
 	var errs []error
 	for _, problem := range registries.Check(dir) {
 		if problem.Broken {

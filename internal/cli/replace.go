@@ -22,14 +22,16 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// The nodes of a process never change. So `minato node add` and `remove` save the new nodes, and start a successor in
-// the background. A process in the foreground then replaces that successor in turn, and keeps its process id. So its
-// terminal, systemd or container still has the cluster.
+// The set of nodes is fixed for the lifetime of a process. `minato node add` and `remove` therefore save the new nodes
+// and start a successor process in the background. If the old process ran in the foreground, it then re-executes itself
+// and takes over from that successor. It keeps its PID, so the cluster stays attached to the same terminal, systemd
+// unit or container.
 
+// pollInterval is how often a command checks on a handover or a node that it is waiting for.
 const pollInterval = 50 * time.Millisecond
 
-// restartWithNodes lets a process with the nodes of next take over the instance. If that fails, it goes back to the saved
-// ones. The caller holds LockNodes.
+// restartWithNodes hands the instance over to a new process that runs the nodes of next. If that fails, it rolls back
+// to the previous nodes. The caller must hold LockNodes.
 func restartWithNodes(ctx context.Context, inst instance.Instance, next instance.Config, stderr io.Writer) error {
 	if err := awaitHandover(ctx, inst); err != nil { // a drain may have taken minutes
 		return err
@@ -85,47 +87,73 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 	}
 
 	if !settings.detached && !isReadyInProcess(inst, pid) {
-		fmt.Fprintf(stderr, "  waiting for process %d, in the foreground, to resume running the cluster\n", pid)
-		for !isReadyInProcess(inst, pid) && !hasExited(pidfd) {
-			if err := wake.Sleep(ctx, pollInterval); err != nil {
-				return err
-			}
-		}
-		if hasExited(pidfd) && client.IsRunning(inst) {
-			fmt.Fprintf(stderr, "  process %d has exited, so the cluster now runs in the background\n", pid)
+		if err := awaitForegroundProcess(ctx, inst, pid, pidfd, stderr); err != nil {
+			return err
 		}
 	}
 	return errors.Join(err, awaitHandover(ctx, inst))
 }
 
-// launchSettings has the settings of a `minato up` that are not saved.
+// awaitForegroundProcess waits until the foreground process pid runs the instance again or has exited. pidfd refers to
+// the same process.
+func awaitForegroundProcess(ctx context.Context, inst instance.Instance, pid, pidfd int, stderr io.Writer) error {
+	fmt.Fprintf(stderr, "  waiting for process %d, in the foreground, to resume running the cluster\n", pid)
+	for !isReadyInProcess(inst, pid) && !hasExited(pidfd) {
+		if err := wake.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+
+	if hasExited(pidfd) && client.IsRunning(inst) {
+		fmt.Fprintf(stderr, "  process %d has exited, so the cluster now runs in the background\n", pid)
+	}
+	return nil
+}
+
+// launchSettings holds the settings of a `minato up` process that are not part of the saved configuration.
 type launchSettings struct {
-	environment []string // names the owner of its files, and its proxies
+	environment []string // determines the file owner (SUDO_UID) and the HTTP proxies
 	logLevel    slog.Level
 	detached    bool
 }
 
-func readLaunchSettings(pid int) (l launchSettings, err error) {
-	var lists [2][]string
-	for i, file := range []string{"environ", "cmdline"} {
-		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
-		if err != nil {
-			return l, err
-		}
-		lists[i] = strings.FieldsFunc(string(b), func(r rune) bool { return r == 0 })
+// readLaunchSettings recovers the launch settings of a running process from its environment and command line.
+func readLaunchSettings(pid int) (launchSettings, error) {
+	var settings launchSettings
+	environ, err := readProcList(pid, "environ")
+	if err != nil {
+		return settings, err
+	}
+	cmdline, err := readProcList(pid, "cmdline")
+	if err != nil {
+		return settings, err
 	}
 
-	l.environment = slices.DeleteFunc(lists[0], func(v string) bool { return strings.HasPrefix(v, progressFDEnv+"=") })
-	l.detached = len(l.environment) < len(lists[0])
+	// Only a background process has progressFDEnv.
+	isProgressFD := func(variable string) bool { return strings.HasPrefix(variable, progressFDEnv+"=") }
+	settings.detached = slices.ContainsFunc(environ, isProgressFD)
+	settings.environment = slices.DeleteFunc(environ, isProgressFD)
+
 	c := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
-	c.Flags().Var(client.SingleValue(&l.logLevel, "info", parseLogLevel), "log-level", "")
-	err = c.ParseFlags(lists[1])
-	return l, err
+	c.Flags().Var(client.SingleValue(&settings.logLevel, "info", parseLogLevel), "log-level", "")
+	err = c.ParseFlags(cmdline)
+	return settings, err
 }
 
-// startReplacement lets a program take over the instance in the background, with the saved settings and those of the launch. An
-// interrupt does not reach it, because it would end together with its predecessor.
-func (l launchSettings) startReplacement(ctx context.Context, inst instance.Instance, binary string, stderr io.Writer) error {
+// readProcList reads the NUL-separated list in /proc/PID/FILE.
+func readProcList(pid int, file string) ([]string, error) {
+	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+	if err != nil {
+		return nil, err
+	}
+	return strings.FieldsFunc(string(data), func(r rune) bool { return r == 0 }), nil
+}
+
+// startReplacement runs binary in the background to take over the instance, with the saved configuration and these
+// launch settings. Interrupts are not forwarded to it, because both the old and the new process would then exit.
+func (l launchSettings) startReplacement(
+	ctx context.Context, inst instance.Instance, binary string, stderr io.Writer,
+) error {
 	cmd := exec.Command(binary, upReplaceArgs(inst, l.logLevel)...)
 	cmd.Env = l.environment
 	return startDetached(context.WithoutCancel(ctx), inst, cmd, stderr)
@@ -135,8 +163,8 @@ func upReplaceArgs(inst instance.Instance, level slog.Level) []string {
 	return []string{"up", "--replace", "--name", inst.Name, "--state-dir", inst.StateDir, "--log-level", level.String()}
 }
 
-// resumeInForeground replaces this process by one that takes the instance over again, if it was replaced because of a change of
-// the nodes. Otherwise it returns nil.
+// resumeInForeground re-executes this process to take the instance back after `minato node add` or `remove` has
+// replaced it. It returns nil if no node change is in progress.
 func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.Level) error {
 	nodesAreChanging := func() bool {
 		unlock, err := inst.LockNodes()
@@ -149,7 +177,8 @@ func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.
 		return nil
 	}
 
-	for !canHandOver(inst) && nodesAreChanging() { // after a failure, the command first goes back to the former nodes
+	// Wait for a successor that is ready. If the change fails, the node command first rolls back to the old nodes.
+	for !canHandOver(inst) && nodesAreChanging() {
 		if wake.Sleep(ctx, pollInterval) != nil {
 			return nil
 		}
@@ -157,12 +186,13 @@ func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.
 
 	exe, err := os.Executable()
 	if err == nil {
-		err = syscall.Exec(exe, append(os.Args[:1:1], upReplaceArgs(inst, level)...), os.Environ())
+		argv := append(os.Args[:1:1], upReplaceArgs(inst, level)...)
+		err = syscall.Exec(exe, argv, os.Environ())
 	}
 	return fmt.Errorf("resume running the cluster after its nodes changed: %w", err)
 }
 
-// awaitHandover waits until the instance's process can be replaced without a gap, which it cannot while it starts.
+// awaitHandover waits until the instance's process has finished starting, and so can be replaced without downtime.
 func awaitHandover(ctx context.Context, inst instance.Instance) error {
 	for !canHandOver(inst) {
 		if !client.IsRunning(inst) {
@@ -180,7 +210,7 @@ func canHandOver(inst instance.Instance) bool {
 	return err == nil
 }
 
-// isReadyInProcess reports whether the process pid runs the instance, and has finished its start.
+// isReadyInProcess reports whether process pid runs the instance and has finished starting.
 func isReadyInProcess(inst instance.Instance, pid int) bool {
 	holder, err := inst.LockHolder()
 	return err == nil && holder == pid && canHandOver(inst)

@@ -10,29 +10,34 @@ import (
 	"minato/internal/run/instance"
 )
 
-// rememberedFlags returns the flags that are in force although this start was not given them, because an earlier one was.
+// rememberedFlags returns the flags that still apply from an earlier start, although they were not given this time.
 func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags []string) {
 	defaultCfg := instance.Config{Kubeconfig: kubeconfigPath(""), NetworkPolicy: netpol.Enforce}
 	for _, f := range cfg.Families {
 		defaultCfg.Families = append(defaultCfg.Families, instance.Family{IPv6: f.IPv6})
 	}
-
 	defaultCfg, _ = defaultCfg.Complete(instance.DefaultNodes) // the defaults are valid
 	defaults := flagsForConfig(defaultCfg)
+
 	for _, flag := range flagsForConfig(cfg) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
+		isNodeFlag := name == "node" || name == "nodes"
 		switch {
-		case given(name), name != "ip-family" && slices.Contains(defaults, flag):
-		case (name == "node" || name == "nodes") && (given("node") || given("nodes") || cfg.HostIsNode):
-		case name == "node-cidr" && cfg.HostIsNode: // the machine's own network
-		default:
-			flags = append(flags, flag)
+		case given(name):
+			continue
+		case name != "ip-family" && slices.Contains(defaults, flag): // defaultCfg copies the IP families of cfg
+			continue
+		case isNodeFlag && (given("node") || given("nodes") || cfg.HostIsNode):
+			continue
+		case name == "node-cidr" && cfg.HostIsNode: // the CIDR comes from the machine's own network
+			continue
 		}
+		flags = append(flags, flag)
 	}
 	return flags
 }
 
-// flagsForConfig returns the flags of `minato up` that lead to a configuration.
+// flagsForConfig returns the `minato up` flags that would produce cfg.
 func flagsForConfig(cfg instance.Config) (flags []string) {
 	add := func(name, value string) {
 		if value == "true" {
@@ -42,8 +47,9 @@ func flagsForConfig(cfg instance.Config) (flags []string) {
 		}
 	}
 
+	// If the nodes have their default names and addresses, --nodes is enough to describe them.
 	numbered := instance.Config{Families: cfg.Families}
-	numbered, _ = numbered.Complete(len(cfg.Nodes)) // after an error, the nodes differ
+	numbered, _ = numbered.Complete(len(cfg.Nodes)) // on error the nodes differ, so each is listed with --node
 	if cfg.ChangedImmutableFlag(withNodes(cfg, numbered.Nodes)) == "" {
 		add("nodes", fmt.Sprint(len(cfg.Nodes)))
 	} else {

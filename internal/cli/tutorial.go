@@ -21,7 +21,7 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// tutorialFlags are the flags of `minato tutorial` as written.
+// tutorialFlags holds the flags of `minato tutorial`.
 type tutorialFlags struct {
 	lang             string
 	assumeYes, clean bool
@@ -32,8 +32,10 @@ func tutorialCommand(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "tutorial [LESSON]",
 		Short: "Learn Services on this cluster, step by step, in English or Japanese",
-		Long: "Without LESSON it lists all lessons. Each step shows its commands. Press Enter to run them, or type them in another\n" +
-			"terminal. The lesson continues when the cluster is in the expected state; if it is not, it says what is wrong. Leave\n" +
+		Long: "Without LESSON it lists all lessons. Each step shows its commands. " +
+			"Press Enter to run them, or type them in another\n" +
+			"terminal. The lesson continues when the cluster is in the expected state; " +
+			"if it is not, it says what is wrong. Leave\n" +
 			"with q or Ctrl-C at any time, and continue later. Every lesson uses its own namespace, which --clean deletes.",
 		Example: "  minato tutorial\n  minato tutorial kinds\n  minato tutorial 3 --lang ja\n  minato tutorial kinds --clean",
 		Args:    cobra.MaximumNArgs(1),
@@ -48,7 +50,14 @@ func tutorialCommand(o *options) *cobra.Command {
 				return err
 			}
 
-			t := &tutorialRun{options: o, lang: lang, lessons: lessons, assumeYes: f.assumeYes, in: c.InOrStdin(), out: c.OutOrStdout()}
+			t := &tutorialRun{
+				options:   o,
+				lang:      lang,
+				lessons:   lessons,
+				assumeYes: f.assumeYes,
+				in:        c.InOrStdin(),
+				out:       c.OutOrStdout(),
+			}
 			switch {
 			case len(args) == 0 && f.clean:
 				return t.cleanUp(c.Context(), lessons)
@@ -103,7 +112,7 @@ func findLesson(lessons []tutorial.Lesson, nameOrNumber string) (tutorial.Lesson
 	return tutorial.Lesson{}, fmt.Errorf("unknown lesson %q; the lessons are %s", nameOrNumber, strings.Join(names, ", "))
 }
 
-// tutorialRun is one call of `minato tutorial`.
+// tutorialRun holds the state of one invocation of `minato tutorial`.
 type tutorialRun struct {
 	*options
 	lang      tutorial.Lang
@@ -113,11 +122,12 @@ type tutorialRun struct {
 	out       io.Writer
 }
 
+// printf prints a line in the user's language, given its English and Japanese formats.
 func (t *tutorialRun) printf(en, ja string, args ...any) {
 	fmt.Fprintln(t.out, t.lang.Sprintf(en, ja, args...))
 }
 
-// errorf returns an error in the language of the lesson.
+// errorf returns an error in the user's language, given its English and Japanese formats.
 func (t *tutorialRun) errorf(en, ja string, args ...any) error {
 	return errors.New(t.lang.Sprintf(en, ja, args...))
 }
@@ -127,6 +137,7 @@ func (t *tutorialRun) listLessons(ctx context.Context) error {
 	colorize := client.Colorizer(t.out)
 	t.printf("Lessons about Services on the running cluster. Each one uses its own namespace.\n",
 		"動いているクラスタの上で Service を学ぶレッスンです。それぞれ専用の Namespace を使います。\n")
+
 	host, hostErr := t.newHost(ctx)
 	for i, lesson := range t.lessons {
 		state := ""
@@ -142,16 +153,17 @@ func (t *tutorialRun) listLessons(ctx context.Context) error {
 	t.printf("Start or continue a lesson with `minato tutorial LESSON%s`, by name or number.",
 		"`minato tutorial LESSON%s` で始めます(名前か番号)。途中からも続けられます。", t.NameFlag())
 	switch {
-	case hostErr == nil:
-	case !errors.Is(hostErr, controlsocket.ErrNotRunning):
-		fmt.Fprintln(t.out, hostErr)
-	default:
+	case errors.Is(hostErr, controlsocket.ErrNotRunning):
 		t.printf("minato is not running; start it with `sudo minato up --detach%s`.",
 			"いまは動いていません。`sudo minato up --detach%s` で起動してください。", t.NameFlag())
+	case hostErr != nil:
+		fmt.Fprintln(t.out, hostErr)
 	}
 	return nil
 }
 
+// describeProgress returns a suffix for the lesson list, such as "; 3 done". It returns "" if the lesson has not been
+// started or its progress cannot be read.
 func (t *tutorialRun) describeProgress(ctx context.Context, host *tutorialHost, lesson tutorial.Lesson) string {
 	started, step, err := guide.LoadProgress(ctx, host, lesson.Name)
 	stepsDone := slices.IndexFunc(lesson.Steps, func(s tutorial.Step) bool { return s.ID == step }) + 1
@@ -164,12 +176,14 @@ func (t *tutorialRun) describeProgress(ctx context.Context, host *tutorialHost, 
 	return t.lang.Sprintf("; %d done", "、%d まで完了", stepsDone)
 }
 
-// listNodes returns the nodes of the running instance.
+// listNodes returns the nodes of the running instance, both as the control socket reports them and in the tutorial's
+// form.
 func (t *tutorialRun) listNodes(ctx context.Context) ([]controlsocket.Node, []tutorial.Node, error) {
 	instanceNodes, err := t.options.fetchNodes(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var nodes []tutorial.Node
 	for _, n := range instanceNodes {
 		nodes = append(nodes, tutorial.Node{Name: n.Name, Addr: n.Addr})
@@ -185,19 +199,23 @@ func (t *tutorialRun) checkRequirements(lesson tutorial.Lesson, nodes []controls
 				"先にノード %[1]s を戻すか(minato node start %[1]s%[2]s)、Ready になるまで待ってください", n.Name, t.NameFlag())
 		}
 		if a, err := netip.ParseAddr(n.Addr); err != nil || !a.Is4() {
-			return t.errorf("the lessons need IPv4, and node %s has no IPv4 address; use a cluster made with `--ip-family ipv4` or `dual`",
+			return t.errorf("the lessons need IPv4, and node %s has no IPv4 address; "+
+				"use a cluster made with `--ip-family ipv4` or `dual`",
 				"レッスンには `--ip-family ipv4` か `dual` で作ったクラスタが必要です(ノード %s に IPv4 アドレスがありません)", n.Name)
 		}
 	}
 
 	if len(nodes) < lesson.MinNodes {
-		if nodes[0].Netns != "" { // not --host
+		if nodes[0].Netns != "" { // nodes can be added only to a cluster without --host
 			return t.errorf("%s needs %d nodes, and this cluster has %d; add one with `sudo minato node add%s`",
 				"%s には %d ノード必要ですが、ここには %d しかありません。`sudo minato node add%s` で 1 つずつ追加してください",
 				lesson.Name, lesson.MinNodes, len(nodes), t.NameFlag())
 		}
-		const startLabCommand = "sudo minato up --detach --name lab --node-cidr 172.31.0.0/24 --pod-cidr 10.245.0.0/16 --service-cidr 10.112.0.0/16"
-		return t.errorf("%s needs %d nodes, and this cluster has %d; start a second cluster for the lesson:\n  %s\n  minato tutorial %s --name lab",
+
+		const startLabCommand = "sudo minato up --detach --name lab --node-cidr 172.31.0.0/24 " +
+			"--pod-cidr 10.245.0.0/16 --service-cidr 10.112.0.0/16"
+		return t.errorf("%s needs %d nodes, and this cluster has %d; start a second cluster for the lesson:\n"+
+			"  %s\n  minato tutorial %s --name lab",
 			"ノードの多いクラスタを別に作り、そこで試してください(%s には %d ノード必要ですが、ここには %d しかありません):\n  %s\n  minato tutorial %s --name lab",
 			lesson.Name, lesson.MinNodes, len(nodes), startLabCommand, lesson.Name)
 	}
@@ -218,7 +236,6 @@ func (t *tutorialRun) runLesson(ctx context.Context, lesson tutorial.Lesson) err
 		return client.UsageError(
 			t.errorf("the tutorial needs a terminal; without one, use --yes to run all commands without questions",
 				"端末で実行するか、何も尋ねない --yes を付けてください"))
-
 	}
 
 	instanceNodes, nodes, err := t.listNodes(ctx)
@@ -240,6 +257,7 @@ func (t *tutorialRun) runLesson(ctx context.Context, lesson tutorial.Lesson) err
 	}
 
 	t.printHeader(lesson, host)
+
 	colorize := client.Colorizer(t.out)
 	g := &guide.Guide{
 		Lesson:      lesson,
@@ -249,15 +267,9 @@ func (t *tutorialRun) runLesson(ctx context.Context, lesson tutorial.Lesson) err
 		Out:         t.out,
 		IsTerminal:  client.IsTerminal(t.out),
 		Interactive: !t.assumeYes,
-		Colorize: func(s guide.Style, text string) string {
-			if c := map[guide.Style]client.Color{
-				guide.StyleTitle:   client.Bold,
-				guide.StyleCommand: client.Cyan,
-				guide.StyleSuccess: client.Green,
-				guide.StyleFailure: client.Red,
-				guide.StyleDim:     client.Dim,
-			}[s]; c != "" {
-				return colorize(c, text)
+		Colorize: func(style guide.Style, text string) string {
+			if color := styleColors[style]; color != "" {
+				return colorize(color, text)
 			}
 			return text
 		},
@@ -265,11 +277,23 @@ func (t *tutorialRun) runLesson(ctx context.Context, lesson tutorial.Lesson) err
 	return t.printOutcome(lesson, g.Run(ctx))
 }
 
+// styleColors maps the guide's text styles to terminal colors.
+var styleColors = map[guide.Style]client.Color{
+	guide.StyleTitle:   client.Bold,
+	guide.StyleCommand: client.Cyan,
+	guide.StyleSuccess: client.Green,
+	guide.StyleFailure: client.Red,
+	guide.StyleDim:     client.Dim,
+}
+
 // printHeader prints the title of a lesson, and how to follow it from another terminal.
 func (t *tutorialRun) printHeader(lesson tutorial.Lesson, host *tutorialHost) {
-	t.printf("%s\n%s\n", "%s\n%s\n", client.Colorizer(t.out)(client.Bold, lesson.Title),
-		t.lang.Sprintf("%d steps, about %d minutes, in namespace %s; images: %s",
-			"%d ステップ、およそ %d 分。Namespace は %s、イメージは %s", len(lesson.Steps), lesson.Minutes, lesson.Name, strings.Join(lesson.Images, ", ")))
+	colorize := client.Colorizer(t.out)
+	summary := t.lang.Sprintf("%d steps, about %d minutes, in namespace %s; images: %s",
+		"%d ステップ、およそ %d 分。Namespace は %s、イメージは %s",
+		len(lesson.Steps), lesson.Minutes, lesson.Name, strings.Join(lesson.Images, ", "))
+	t.printf("%s\n%s\n", "%s\n%s\n", colorize(client.Bold, lesson.Title), summary)
+
 	if !t.assumeYes {
 		t.printf("To type the commands yourself, open another terminal and begin there with\n",
 			"コマンドを自分で打つときは、別の端末を開き、最初に次を実行してください。\n")
@@ -283,13 +307,15 @@ func (t *tutorialRun) printOutcome(lesson tutorial.Lesson, err error) error {
 	switch {
 	case errors.Is(err, guide.ErrQuit), errors.Is(err, context.Canceled):
 		t.printf(
-			"\nStopped; nothing was deleted. Continue here with `minato tutorial %[1]s`.\nAdd --clean to delete everything that the lesson has created.",
+			"\nStopped; nothing was deleted. Continue here with `minato tutorial %[1]s`.\n"+
+				"Add --clean to delete everything that the lesson has created.",
 			"\n中断しました。作ったものはそのままです。`minato tutorial %[1]s` で続きから、\n--clean を付けると片付けます。", resumeArgs)
 		return nil
 	case errors.Is(err, guide.ErrCheckFailed):
 		return &client.ExitError{
 			Code: client.ExitFailed,
-			Err: t.errorf("the cluster is not in the state that the step expects; fix it, and continue with `minato tutorial %s`",
+			Err: t.errorf("the cluster is not in the state that the step expects; "+
+				"fix it, and continue with `minato tutorial %s`",
 				"直してから `minato tutorial %s` で続けてください", resumeArgs),
 		}
 	case err != nil:
@@ -297,11 +323,15 @@ func (t *tutorialRun) printOutcome(lesson tutorial.Lesson, err error) error {
 	}
 
 	t.printf(
-		"\nThat was the last step. `minato tutorial %s --clean` deletes\neverything that the lesson has created, so that you can start again.",
+		"\nThat was the last step. `minato tutorial %s --clean` deletes\n"+
+			"everything that the lesson has created, so that you can start again.",
 		"\nこれで最後のステップまで終わりました。`minato tutorial %s --clean` で片付けると、\nもう一度はじめから試せます。", resumeArgs)
-	if i := slices.IndexFunc(t.lessons, func(x tutorial.Lesson) bool { return x.Name == lesson.Name }); i+1 < len(t.lessons) {
-		t.printf("Next lesson: `minato tutorial %s%s`, %s.", "次のレッスンは `minato tutorial %s%s`(%s)です。", t.lessons[i+1].Name,
-			t.NameFlag(), t.lessons[i+1].Title)
+
+	i := slices.IndexFunc(t.lessons, func(l tutorial.Lesson) bool { return l.Name == lesson.Name })
+	if i+1 < len(t.lessons) {
+		next := t.lessons[i+1]
+		t.printf("Next lesson: `minato tutorial %s%s`, %s.", "次のレッスンは `minato tutorial %s%s`(%s)です。",
+			next.Name, t.NameFlag(), next.Title)
 	}
 	return nil
 }

@@ -21,17 +21,18 @@ import (
 	"minato/internal/cli/tutorial/guide"
 )
 
-// tutorialHost runs the commands of a lesson on this machine, in a folder with the lesson's files. It is a guide.Host.
+// tutorialHost implements guide.Host. It runs a lesson's commands on this machine, in the directory with the lesson's
+// files.
 type tutorialHost struct {
-	baseDir  string // parent folder of all lessons of the instance
-	dir      string // folder of the current lesson
+	baseDir  string // parent directory of all lessons for this instance
+	dir      string // directory of the current lesson
 	out      io.Writer
 	terminal *os.File
-	reader   *bufio.Reader // buffers keys
+	reader   *bufio.Reader // buffers input from terminal
 }
 
-// newHost creates the scripts kubectl and minato for the current instance, which the lessons use. It fails if the instance
-// is not running.
+// newHost returns a host for running lessons. It writes kubectl and minato wrapper scripts that select the current
+// instance. It fails if the instance is not running.
 func (t *tutorialRun) newHost(ctx context.Context) (*tutorialHost, error) {
 	inst, err := t.Instance()
 	if err != nil {
@@ -58,13 +59,13 @@ func (t *tutorialRun) newHost(ctx context.Context) (*tutorialHost, error) {
 	}
 
 	flags := []string{"--name", inst.Name, "--state-dir", inst.StateDir}
-	for name, words := range map[string][]string{
+	wrappers := map[string][]string{
 		"kubectl": append([]string{exe, "kubectl"}, flags...),
 		"minato":  append([]string{exe}, flags...),
-	} {
-		if err := os.WriteFile(filepath.Join(h.binDir(), name),
-			[]byte("#!/bin/sh\nexec "+tutorial.ShellJoin(words...)+" \"$@\"\n"),
-			0o755); err != nil {
+	}
+	for name, argv := range wrappers {
+		script := "#!/bin/sh\nexec " + tutorial.ShellJoin(argv...) + " \"$@\"\n"
+		if err := os.WriteFile(filepath.Join(h.binDir(), name), []byte(script), 0o755); err != nil {
 			return nil, fmt.Errorf("write the program %s for lessons: %w", name, err)
 		}
 	}
@@ -74,15 +75,16 @@ func (t *tutorialRun) newHost(ctx context.Context) (*tutorialHost, error) {
 func (h *tutorialHost) binDir() string  { return filepath.Join(h.baseDir, "bin") }
 func (h *tutorialHost) envFile() string { return filepath.Join(h.dir, "env") }
 
-// writeLessonFiles writes the files of a lesson, and the file env, which the user sources in another terminal.
+// writeLessonFiles writes a lesson's files to its directory. It also writes an env file, which the user can source in
+// another terminal.
 func (h *tutorialHost) writeLessonFiles(lesson tutorial.Lesson, values map[string]string) error {
 	h.dir = filepath.Join(h.baseDir, lesson.Name)
 	if err := os.MkdirAll(h.dir, 0o755); err != nil {
 		return fmt.Errorf("make the folder of the lesson: %w", err)
 	}
 
-	files := map[string]string{"env": "cd " + tutorial.ShellJoin(h.dir) + "\nPATH=" +
-		tutorial.ShellJoin(h.binDir()) + ":$PATH\n"}
+	envScript := "cd " + tutorial.ShellJoin(h.dir) + "\nPATH=" + tutorial.ShellJoin(h.binDir()) + ":$PATH\n"
+	files := map[string]string{"env": envScript}
 	for _, name := range lesson.Files {
 		text, err := examples.Files.ReadFile(lesson.ExampleDir + "/" + name)
 		if err != nil {
@@ -102,7 +104,6 @@ func (h *tutorialHost) writeLessonFiles(lesson tutorial.Lesson, values map[strin
 	return nil
 }
 
-// removeLessonFiles deletes the files of a lesson.
 func (h *tutorialHost) removeLessonFiles(l tutorial.Lesson) error {
 	if err := os.RemoveAll(filepath.Join(h.baseDir, l.Name)); err != nil {
 		return fmt.Errorf("remove the files of the lesson: %w", err)
@@ -110,13 +111,15 @@ func (h *tutorialHost) removeLessonFiles(l tutorial.Lesson) error {
 	return nil
 }
 
+// shellCommand returns a command that runs line with sh in the lesson's directory, with the wrapper scripts first on
+// the PATH.
 func (h *tutorialHost) shellCommand(ctx context.Context, line string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)
 	cmd.Dir = h.dir
 	cmd.Env = append(os.Environ(), "PATH="+h.binDir()+":"+os.Getenv("PATH"),
 		"no_proxy=*", "NO_PROXY=*") // lessons connect only to the cluster
 
-	// A loop or a pipe has more processes than the shell, and they would keep its output open.
+	// Kill the whole process group on cancellation. Otherwise, children of the shell would keep its output open.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
 	return cmd
@@ -129,7 +132,8 @@ func (h *tutorialHost) Run(ctx context.Context, line string) (int, error) {
 	return commandExitCode(ctx, cmd.Run())
 }
 
-// commandExitCode returns the exit code of a command. It returns an error only if the command could not run.
+// commandExitCode converts the result of exec.Cmd.Run to an exit code. It returns an error only if the command could
+// not run or ctx is done.
 func commandExitCode(ctx context.Context, err error) (int, error) {
 	var exit *exec.ExitError
 	switch {
@@ -158,7 +162,8 @@ func (h *tutorialHost) ReadLine(ctx context.Context, timeout time.Duration) (str
 		h.reader = bufio.NewReader(h.terminal)
 	}
 
-	for deadline := time.Now().Add(timeout); h.reader.Buffered() == 0; {
+	deadline := time.Now().Add(timeout)
+	for h.reader.Buffered() == 0 {
 		hasInput, err := waitForInput(h.terminal, 100*time.Millisecond)
 		switch {
 		case ctx.Err() != nil || err != nil:
@@ -172,6 +177,7 @@ func (h *tutorialHost) ReadLine(ctx context.Context, timeout time.Duration) (str
 	return lineResult(h.reader.ReadString('\n'))
 }
 
+// lineResult converts the result of reading a line from the terminal to the return values of ReadLine.
 func lineResult(line string, err error) (string, bool, error) {
 	switch {
 	case errors.Is(err, io.EOF): // Ctrl-D
@@ -182,7 +188,7 @@ func lineResult(line string, err error) (string, bool, error) {
 	return strings.TrimSpace(line), true, nil
 }
 
-// waitForInput waits until f has input, or patience has passed.
+// waitForInput waits up to timeout for f to become readable, and reports whether it did.
 func waitForInput(f *os.File, timeout time.Duration) (bool, error) {
 	n, err := unix.Poll([]unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}, int(timeout.Milliseconds()))
 	if err != nil && !errors.Is(err, unix.EINTR) {

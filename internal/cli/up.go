@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -30,13 +29,13 @@ import (
 
 // upFlags holds the values of the flags of `minato up`.
 type upFlags struct {
-	cfg             instance.Config // only the fields with a flag of their own
+	cfg             instance.Config // only the fields that map directly to a flag are set
 	numNodes        int
 	detach, replace bool
 	gatewayAPI      bool
 	configPath      string
 	logLevel        slog.Level
-	instanceExisted bool // config has found the settings of an earlier start
+	instanceExisted bool // set by buildConfig if an earlier start saved a configuration
 
 	nodeCIDR, podCIDR, serviceCIDR []netip.Prefix
 }
@@ -52,7 +51,8 @@ func upCommand(o *options) *cobra.Command {
 			if file, err = readConfigFile(c, f.configPath); err != nil {
 				return client.UsageError(err)
 			}
-			args = slices.Concat(args, file.args, []string{"--config="}) // a pipe can be read only once
+			// children must not read the file again, as it may be a pipe
+			args = slices.Concat(args, file.args, []string{"--config="})
 		}
 
 		inst, err := o.Instance()
@@ -94,8 +94,10 @@ func upCommand(o *options) *cobra.Command {
 			previous = findPredecessor(inst, c.ErrOrStderr())
 		}
 		if f.detach {
-			return previous.rollBackOnError(c.Context(), startInBackground(c.Context(), inst, args, c.ErrOrStderr()), c.ErrOrStderr())
+			err := startInBackground(c.Context(), inst, args, c.ErrOrStderr())
+			return previous.rollBackOnError(c.Context(), err, c.ErrOrStderr())
 		}
+
 		if err := machine.BypassProxy(cfg); err != nil {
 			return err
 		}
@@ -116,13 +118,16 @@ func upCommand(o *options) *cobra.Command {
 	return c
 }
 
-// printSettingNotes says where the settings in force differ from what the flags of this start suggest.
+// printSettingNotes tells the user where the effective settings differ from the flags they gave, such as remembered or
+// ignored flags.
 func (f *upFlags) printSettingNotes(c *cobra.Command, cfg instance.Config) {
 	given := c.Flags().Changed
 	if flags := rememberedFlags(cfg, given); f.instanceExisted && len(flags) > 0 {
 		fmt.Fprintln(c.ErrOrStderr(), "minato: remembered from earlier starts:", strings.Join(flags, " "))
 	}
+
 	warnAboutRegistryHosts(c.ErrOrStderr(), cfg.RegistryHostsDir)
+
 	if cfg.NodesChanged && (given("nodes") || given("node")) {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: --nodes and --node are ignored since `minato node add` or `remove`; "+
 			"the nodes are %s\n", strings.Join(cfg.NodeNames(), ", "))
@@ -131,15 +136,18 @@ func (f *upFlags) printSettingNotes(c *cobra.Command, cfg instance.Config) {
 	}
 }
 
-// newUpCommand returns the command with its flags, which it stores in f.
+// newUpCommand returns the `up` command without its RunE, with all flags bound to f.
 func newUpCommand(f *upFlags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "up",
 		Short: "Start a cluster on this machine",
-		Long: "Starts a Kubernetes API, virtual nodes with real containers, and the Service layer on every node. If the cluster\n" +
+		Long: "Starts a Kubernetes API, virtual nodes with real containers, and the Service layer on every node. " +
+			"If the cluster\n" +
 			"existed before, it continues with its state and its running containers. Ctrl-C stops it, as `minato down` does.",
-		Example: "  sudo minato up --detach\n  sudo minato up --name lab --node-cidr 172.31.0.0/24 --pod-cidr 10.245.0.0/16 --service-cidr 10.112.0.0/12",
-		Args:    cobra.NoArgs,
+		Example: "  sudo minato up --detach\n" +
+			"  sudo minato up --name lab --node-cidr 172.31.0.0/24 --pod-cidr 10.245.0.0/16 " +
+			"--service-cidr 10.112.0.0/12",
+		Args: cobra.NoArgs,
 	}
 
 	flags := c.Flags()
@@ -227,153 +235,7 @@ func newUpCommand(f *upFlags) *cobra.Command {
 	return c
 }
 
-// networkTimeout is how long `up --detach` waits for the machine's network. In the foreground there is no limit,
-// because nobody would start the instance again.
-const networkTimeout = 30 * time.Second
-
-// awaitConfig is config for a machine whose network may come later.
-func (f *upFlags) awaitConfig(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
-	ctx := c.Context()
-	if _, detached := os.LookupEnv(progressFDEnv); detached || f.detach {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, networkTimeout)
-		defer cancel()
-	}
-	return machine.AwaitNetwork(ctx, inst, fileOwner().UID, c.ErrOrStderr(),
-		func() (instance.Config, error) { return f.buildConfig(c, inst) })
-}
-
-// buildConfig returns the configuration that the flags request. For an existing instance, flags that are not given keep
-// their values, and some settings can no longer change.
-func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
-	saved, exists, err := inst.LoadConfig()
-	if err != nil {
-		return saved, err
-	}
-
-	f.instanceExisted = exists
-	cfg, given := saved, c.Flags().Changed
-	if err := f.applyTo(&cfg, given); err != nil {
-		return cfg, client.UsageError(err)
-	}
-	if err := checkRegistryHosts(cfg.RegistryHostsDir, saved.RegistryHostsDir); err != nil {
-		return cfg, client.UsageError(err)
-	}
-	if exists && cfg.HostIsNode != saved.HostIsNode {
-		return cfg, immutableFlagError(inst, "--host")
-	}
-
-	var routers []netip.Addr
-	if cfg.HostIsNode {
-		if given("node-cidr") || (given("nodes") && f.numNodes != 1) {
-			return cfg, client.UsageError(
-				errors.New("--host uses this machine as the only node; remove --nodes and --node-cidr"))
-
-		}
-
-		for i, n := range f.cfg.Nodes {
-			cfg.Nodes[i].ExplicitAddrs = n.Addrs
-		}
-
-		if cfg, routers, err = machine.ConfigureHostNode(cfg); err != nil {
-			if n := f.cfg.Nodes; len(n) == 1 && len(n[0].Addrs) > 0 &&
-				(!exists || !slices.Contains(saved.Nodes[0].Addrs, n[0].Addrs[0])) {
-				return cfg, client.UsageError(errors.New(err.Error())) // a new address is not worth a wait
-			}
-			return cfg, err
-		}
-	}
-
-	if err := f.completeConfig(&cfg, saved, routers); err != nil {
-		return cfg, client.UsageError(err)
-	}
-
-	if flag := saved.ChangedImmutableFlag(cfg); exists && flag == "--nodes/--node" && !cfg.HostIsNode {
-		return cfg, changedNodesError(inst, saved)
-	} else if exists && flag != "" {
-		return cfg, immutableFlagError(inst, flag)
-	}
-	return cfg, nil
-}
-
-// applyTo changes the settings whose flags are given.
-func (f *upFlags) applyTo(cfg *instance.Config, given func(flag string) bool) error {
-	setIf((given("nodes") || given("node")) && !cfg.NodesChanged, &cfg.Nodes, f.cfg.Nodes)
-	setIf(given("host"), &cfg.HostIsNode, f.cfg.HostIsNode)
-	setIf(given("lb-range"), &cfg.LoadBalancerRanges, f.cfg.LoadBalancerRanges)
-	setIf(given("cluster-domain"), &cfg.ClusterDomain, f.cfg.ClusterDomain)
-	setIf(given("api-port"), &cfg.APIPort, f.cfg.APIPort)
-	setIf(given("upstream-dns"), &cfg.UpstreamDNS, f.cfg.UpstreamDNS)
-	setIf(given("nodeport-addresses"), &cfg.NodePortAddresses, f.cfg.NodePortAddresses)
-	setIf(given("refuse-external-ips"), &cfg.RefuseExternalIPs, f.cfg.RefuseExternalIPs)
-	setIf(given("keep-dead-connections"), &cfg.KeepDeadConnections, f.cfg.KeepDeadConnections)
-	setIf(given("take-over-class"), &cfg.TakeOverClass, f.cfg.TakeOverClass)
-	setIf(given("take-over-configmap"), &cfg.TakeOverConfigMap, f.cfg.TakeOverConfigMap)
-	setIf(given("take-over-flag"), &cfg.TakeOverFlags, f.cfg.TakeOverFlags)
-	setIf(given("take-over-default"), &cfg.TakeOverDefaults, f.cfg.TakeOverDefaults)
-	setIf(given("share-hosts"), &cfg.ShareHosts, f.cfg.ShareHosts)
-	setIf(given("disable-svc-external-name"), &cfg.NoExternalNames, f.cfg.NoExternalNames)
-	setIf(given("ssl-passthrough"), &cfg.SSLPassthrough, f.cfg.SSLPassthrough)
-	setIf(given("default-ssl-certificate"), &cfg.DefaultCertificate, f.cfg.DefaultCertificate)
-	setIf(given("access-log"), &cfg.Ingress.AccessLog, f.cfg.Ingress.AccessLog)
-	setIf(given("http-engine"), &cfg.Ingress.Engine, f.cfg.Ingress.Engine)
-	setIf(given("trusted-proxies"), &cfg.Ingress.TrustedProxies, f.cfg.Ingress.TrustedProxies)
-	setIf(given("proxy-protocol"), &cfg.Ingress.ProxyProtocol, f.cfg.Ingress.ProxyProtocol)
-	setIf(given("gateway-api"), &cfg.NoGatewayAPI, !f.gatewayAPI)
-	setIf(given("network-policy"), &cfg.NetworkPolicy, f.cfg.NetworkPolicy)
-	setIf(given("lan-access"), &cfg.LANAccess, f.cfg.LANAccess)
-	setIf(given("publish"), &cfg.Publish, f.cfg.Publish)
-	setIf(given("lan-zone"), &cfg.LANZone, f.cfg.LANZone)
-	setIf(given("registry-port"), &cfg.RegistryPort, f.cfg.RegistryPort)
-	setIf(given("certificate-lifetime"), &cfg.CertificateLifetime, f.cfg.CertificateLifetime)
-	setIf(given("event-ttl"), &cfg.EventTTL, f.cfg.EventTTL)
-	setIf(given("shutdown-grace"), &cfg.ShutdownGracePeriod, f.cfg.ShutdownGracePeriod)
-	setIf(given("registry-hosts"), &cfg.RegistryHostsDir, f.cfg.RegistryHostsDir)
-	setIf(cfg.Kubeconfig == "" || given("kubeconfig"), &cfg.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
-	setIf(given("ip-family") || len(cfg.Families) == 0, &cfg.Families, f.cfg.Families)
-	cfg.Families = slices.Clone(cfg.Families)
-	return errors.Join(
-		instance.SetRanges(cfg.Families, "node-cidr", f.nodeCIDR,
-			func(f *instance.Family) *netip.Prefix { return &f.NodeCIDR }),
-		instance.SetRanges(cfg.Families, "pod-cidr", f.podCIDR,
-			func(f *instance.Family) *netip.Prefix { return &f.PodCIDR }),
-		instance.SetRanges(cfg.Families, "service-cidr", f.serviceCIDR,
-			func(f *instance.Family) *netip.Prefix { return &f.ServiceCIDR }))
-}
-
-func setIf[T any](condition bool, field *T, value T) {
-	if condition {
-		*field = value
-	}
-}
-
-// completeConfig fills in missing settings, and checks addresses that the user has chosen. routers are other machines on the
-// network of the nodes.
-func (f *upFlags) completeConfig(cfg *instance.Config, saved instance.Config, routers []netip.Addr) (err error) {
-	for _, n := range f.cfg.Nodes {
-		for _, a := range n.Addrs {
-			if cfg.HostIsNode && !slices.Contains(cfg.Nodes[0].Addrs, a) {
-				return fmt.Errorf("this machine does not have the address %s on an Ethernet or wireless interface; it has %s", a,
-					cfg.Nodes[0].Addrs[0])
-			}
-		}
-	}
-
-	if *cfg, err = cfg.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancerRanges) == 0 {
-		return err
-	}
-	if cfg.HostIsNode && slices.Equal(cfg.LoadBalancerRanges, saved.LoadBalancerRanges) {
-		return nil // the machine may have moved since; status and Events say so
-	}
-	return cfg.CheckLoadBalancer(routers)
-}
-
-func immutableFlagError(inst instance.Instance, flag string) error {
-	return fmt.Errorf("%s cannot change after the first start; omit it, or delete the cluster with `sudo minato delete%s`",
-		flag, (&client.Options{Name: inst.Name}).NameFlag())
-}
-
-// addNode adds the node of a flag --node.
+// addNode parses one --node flag and appends the node.
 func (f *upFlags) addNode(text string) error {
 	n, err := parseNode(text)
 	f.cfg.Nodes = append(f.cfg.Nodes, n)
@@ -400,7 +262,7 @@ func parseDNSServer(text string) (netip.AddrPort, error) {
 	return server, err
 }
 
-// parseLifetime parses the lifetime of certificates or Events. An empty text restores the default.
+// parseLifetime parses the lifetime of certificates or Events. An empty value restores the default.
 func parseLifetime(text string) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if text != "" && (err != nil || d < 10*time.Second || d > 87600*time.Hour) {

@@ -15,24 +15,28 @@ import (
 	"minato/internal/run/instance"
 )
 
-// upAfterBackup is run.Up, but first saves a cluster whose last start had another version of Kubernetes. A process that
-// is to be replaced serves the backup itself, and goes on if that fails.
+// upAfterBackup calls run.Up. If the cluster last ran a different Kubernetes version, it takes a backup first. With
+// --replace, the old process serves that backup, and keeps running if the backup fails.
 func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Config,
 	opts run.Options) (*run.RunningInstance, error) {
 	saved, exists, err := inst.LoadConfig()
 	if err != nil {
 		return nil, err
 	}
-	if exists && saved.KubernetesVersion != kubeversion.Minor && (opts.Replace || !client.IsRunning(inst)) {
+
+	versionChanged := exists && saved.KubernetesVersion != kubeversion.Minor
+	if versionChanged && (opts.Replace || !client.IsRunning(inst)) {
 		if err := backUpOnce(ctx, inst, opts.Progress); err != nil {
 			return nil, fmt.Errorf("the cluster was not upgraded, because its backup has failed: %w", err)
 		}
 	}
+
 	cfg.KubernetesVersion = kubeversion.Minor
 	return run.Up(ctx, inst, cfg, opts)
 }
 
-// backUpOnce keeps the backup of an earlier attempt, which may have damaged the cluster.
+// backUpOnce writes the pre-upgrade backup unless it already exists. An existing backup is kept because the earlier
+// upgrade attempt may have damaged the cluster.
 func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer) error {
 	file := inst.UpgradeBackupPath(kubeversion.Minor)
 	if _, err := os.Lstat(file); err == nil {
@@ -43,23 +47,26 @@ func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer)
 		fmt.Fprintf(progress, "minato: keeping %s of %s\n", file, header.CreatedAt.Format(time.RFC3339))
 		return nil
 	}
+
 	fmt.Fprintf(progress, "minato: saving %s before the first start with Kubernetes %s\n", file, kubeversion.Minor)
 	_, _, err := writeBackup(ctx, inst, file)
 	return err
 }
 
-// predecessor is the process that `up --replace` takes over from. It ends even if its successor fails.
+// predecessor describes the process that `up --replace` takes over from. That process exits even if its successor
+// fails, so this holds everything needed to start it again.
 type predecessor struct {
 	inst        instance.Instance
 	pid         int
-	binary      *os.File // an upgrade has usually deleted it
+	binary      *os.File // kept open because an upgrade has usually deleted the file
 	savedConfig instance.Config
 	launch      launchSettings
 }
 
-// findPredecessor returns nil if the instance does not run, or could not be started again.
+// findPredecessor returns the process that runs the instance. It returns nil if there is none, or if the binary and
+// settings needed to restart it cannot be read.
 func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
-	running := client.IsRunning(inst) // first, because the number of a holder that has ended may be a stranger's
+	running := client.IsRunning(inst) // check first: the PID of an exited lock holder may have been reused
 	pid, err := inst.LockHolder()
 	if err != nil || !running {
 		return nil
@@ -79,16 +86,18 @@ func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
 	return p
 }
 
-// rollBackOnError takes the result of the successor's start. After a failure, it runs the predecessor's program again,
-// with its settings. It may be called on nil.
+// rollBackOnError restarts the predecessor's binary with its settings if the successor's start failed with startErr. It
+// returns startErr, extended by the outcome of any rollback. p may be nil.
 func (p *predecessor) rollBackOnError(ctx context.Context, startErr error, stderr io.Writer) error {
 	if p == nil {
 		return startErr
 	}
 	defer p.binary.Close()
+
 	if startErr == nil || ctx.Err() != nil || errors.Is(startErr, errStopped) || isReadyInProcess(p.inst, p.pid) {
 		return startErr
 	}
+
 	fmt.Fprintln(stderr, "minato: the start has failed; rolling back to the previous binary and its settings")
 	if err := p.restart(ctx, stderr); err != nil {
 		return fmt.Errorf("%w; the rollback has failed too, and pods continue to run: %w", startErr, err)
@@ -96,28 +105,35 @@ func (p *predecessor) rollBackOnError(ctx context.Context, startErr error, stder
 	return fmt.Errorf("%w; the previous binary runs the cluster again, in the background", startErr)
 }
 
+// restart runs the predecessor's binary again in the background, with its previous configuration.
 func (p *predecessor) restart(ctx context.Context, stderr io.Writer) error {
 	if err := p.restoreSettings(); err != nil {
 		return err
 	}
+
 	dir, err := os.MkdirTemp(p.inst.RunDir, "former")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	link := filepath.Join(dir, "minato") // gives the process its name
-	if err := os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.binary.Fd()), link); err != nil {
+
+	link := filepath.Join(dir, "minato") // the link's name becomes the process name
+	openBinary := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.binary.Fd())
+	if err := os.Symlink(openBinary, link); err != nil {
 		return err
 	}
 	return p.launch.startReplacement(ctx, p.inst, link, stderr)
 }
 
-// restoreSettings fails if a third process has taken the instance meanwhile.
+// restoreSettings saves the predecessor's configuration again. It fails if a third process has locked the instance in
+// the meantime.
 func (p *predecessor) restoreSettings() error {
 	if err := p.inst.MakeDirs(); err != nil {
 		return err
 	}
-	if unlock, err := p.inst.Lock(); err == nil {
+
+	unlock, err := p.inst.Lock()
+	if err == nil {
 		defer unlock()
 	} else if holder, _ := p.inst.LockHolder(); holder != p.pid {
 		return err

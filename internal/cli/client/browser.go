@@ -20,13 +20,16 @@ func browserCommand() []string {
 	return []string{"xdg-open"} // freedesktop.org, xdg-utils
 }
 
-// OpenURL opens a URL in a browser. Without a browser it prints a hint; the caller has printed the URL.
+// OpenURL opens an HTTP or HTTPS URL in a browser. If that fails, it prints a hint, which assumes that the caller has
+// already printed the URL.
 func OpenURL(c *cobra.Command, url string) {
 	command := browserCommand()
 	binary, err := exec.LookPath(command[0])
 	if err == nil && strings.HasPrefix(url, "http") {
 		cmd := exec.CommandContext(c.Context(), binary, append(command[1:], url)...)
-		cmd.Stdin, cmd.Stdout = c.InOrStdin(), c.OutOrStdout() // no stderr: it lists the browsers that are missing
+		// Stderr is discarded, because it only lists the browsers that are not installed.
+		cmd.Stdin = c.InOrStdin()
+		cmd.Stdout = c.OutOrStdout()
 		if cmd.Run() == nil {
 			return
 		}

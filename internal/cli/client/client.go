@@ -1,6 +1,6 @@
-// Package client has the commands that only need a Kubernetes API or the control socket, with one file per command,
-// and the parts that all commands share. Both minato and kubectl-minato have these commands, so the package must build
-// for Linux, macOS and Windows, and stay small. It contains no rules about Services.
+// Package client implements the commands that need only a Kubernetes API or the control socket, one file per command,
+// and the code that all commands share. Both minato and kubectl-minato include it, so it must stay small and build for
+// Linux, macOS and Windows. It contains no Service logic.
 //
 // The first line of every error says what happened, and then what the user can do.
 package client
@@ -24,7 +24,7 @@ func Main(program string, args []string) int {
 	return Run(newPluginRoot(), program, args)
 }
 
-// newPluginRoot returns the commands of kubectl-minato.
+// newPluginRoot returns the root command of kubectl-minato.
 func newPluginRoot() *cobra.Command {
 	o := &Options{standalone: true}
 	root := NewRoot(o, DoctorCommand(o, nil))
@@ -37,7 +37,8 @@ func newPluginRoot() *cobra.Command {
 	return root
 }
 
-// Run runs a command line and returns the exit code. program is the name by which the program was called.
+// Run executes root with args, prints any error, and returns the exit code. program is the name by which the binary was
+// called.
 func Run(root *cobra.Command, program string, args []string) int {
 	root.SetArgs(AdaptToBinaryName(program, root, args))
 	err := root.ExecuteContext(context.Background())
@@ -58,30 +59,33 @@ func Run(root *cobra.Command, program string, args []string) int {
 	return ExitFailed
 }
 
-// Options holds the flags that all commands have. NewRoot fills it.
+// Options holds the global flags. NewRoot binds them.
 type Options struct {
 	Name, StateDir    string
 	NameGiven         func() bool // reports whether --name was given
-	standalone        bool        // the program is kubectl-minato, and not a link to minato
+	standalone        bool        // true in the kubectl-minato binary, false in minato or a symlink to it
 	warnedAboutOthers bool        // see WarnOtherInstances
 }
 
-// NewRoot returns the command line with the commands of this package, and with the program's own commands.
+// NewRoot returns the root command, with this package's commands and extraCommands as its subcommands.
 func NewRoot(o *Options, extraCommands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{Use: "minato", Version: o.versionLine(), SilenceUsage: true, SilenceErrors: true}
 	root.SetVersionTemplate("{{.Version}}\n")
+
 	root.Flags().Bool("version", false, "print the version") // without cobra's -v, which kubectl uses for its log
 	root.PersistentFlags().StringVar(&o.Name, "name", instance.DefaultName, "name of the instance")
 	o.NameGiven = func() bool { return root.PersistentFlags().Changed("name") }
 	root.PersistentFlags().Var(SingleValue(&o.StateDir, "", flagfile.ExpandPath), "state-dir",
 		"directory for the state of the instance (default /var/lib/minato/NAME)")
 	root.SetFlagErrorFunc(FlagError)
+
 	root.AddCommand(extraCommands...)
 	root.AddCommand(statusCommand(o), showCommand(o), diffCommand(o), explainCommand(o), flowsCommand(o),
 		migrateCommand(o), verifyCommand(o), dashboardCommand(o), serviceCommand(o), crdsCommand(),
 		completionCommand(), versionCommand())
 	root.SetHelpCommand(helpCommand())
 	groupCommands(root)
+
 	installUsageErrors(root)
 	o.addStartHint(root)
 	o.addNameCompletions(root)

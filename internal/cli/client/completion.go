@@ -38,15 +38,16 @@ func completionCommand() *cobra.Command {
 	}
 }
 
-// addNameCompletions adds completions to c and its subcommands, with names from the running instance: nodes for --node and
-// NODE, and Services for commands that take one.
+// addNameCompletions makes c and its subcommands complete node names (for --node and NODE) and Service names from the
+// running instance.
 func (o *Options) addNameCompletions(c *cobra.Command) {
 	if f := c.Flags().Lookup("node"); f != nil && f.Value.Type() == "string" { // the --node of `up` names new nodes
 		_ = c.RegisterFlagCompletionFunc("node", o.completeNodeNames)
 	}
 
-	switch first, _, _ := strings.Cut(strings.TrimPrefix(c.Use, c.Name()+" "), " "); {
-	case first == "NODE":
+	firstArg, _, _ := strings.Cut(strings.TrimPrefix(c.Use, c.Name()+" "), " ")
+	switch {
+	case firstArg == "NODE":
 		c.ValidArgsFunction = completeFirstArg(o.completeNodeNames)
 	case c.Name() == "service":
 		c.ValidArgsFunction = completeFirstArg(o.completeServiceNames(""))
@@ -59,7 +60,7 @@ func (o *Options) addNameCompletions(c *cobra.Command) {
 	}
 }
 
-// completeFirstArg completes only the first argument.
+// completeFirstArg restricts a completion function to the first positional argument.
 func completeFirstArg(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
@@ -69,10 +70,13 @@ func completeFirstArg(complete cobra.CompletionFunc) cobra.CompletionFunc {
 	}
 }
 
-// completeNodeNames completes the names of nodes. After an error there are none, because a completion must not print errors.
-func (o *Options) completeNodeNames(c *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+// completeNodeNames completes node names. On error it offers none, because a completion must not print errors.
+func (o *Options) completeNodeNames(
+	c *cobra.Command, _ []string, _ string,
+) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(c.Context(), CompletionTimeout)
 	defer cancel()
+
 	if client, err := o.Client(); err == nil {
 		nodes, _ := client.Nodes(ctx)
 		for _, n := range nodes {
@@ -82,15 +86,18 @@ func (o *Options) completeNodeNames(c *cobra.Command, _ []string, _ string) (nam
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeServiceNames completes the Services of the namespace on the command line, each with a prefix.
+// completeServiceNames returns a function that completes the Service names in the namespace given with --namespace.
+// Each name is preceded by prefix.
 func (o *Options) completeServiceNames(prefix string) cobra.CompletionFunc {
 	return func(c *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(c.Context(), CompletionTimeout)
 		defer cancel()
+
 		namespace := "default"
 		if f := c.Flags().Lookup("namespace"); f != nil && f.Value.String() != "" {
 			namespace = f.Value.String()
 		}
+
 		if client, err := o.Client(); err == nil {
 			services, _ := client.ServiceNames(ctx, namespace)
 			for _, name := range services {

@@ -76,8 +76,8 @@ func dashboardCommand(o *Options) *cobra.Command {
 	return c
 }
 
-// browserAddress returns the address at which a local browser reaches a listener. For a listener on all addresses, the
-// loopback address also works outside of a container that publishes the port.
+// browserAddress returns the address at which a local browser can reach a listener. A wildcard address becomes
+// 127.0.0.1, which also works from outside a container that publishes the port.
 func browserAddress(listener netip.AddrPort) netip.AddrPort {
 	addr := listener.Addr().Unmap()
 	if addr.IsUnspecified() {
@@ -86,7 +86,8 @@ func browserAddress(listener netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(addr, listener.Port())
 }
 
-// newDashboardHandler returns the page of the target. It fails early if the target does not answer.
+// newDashboardHandler returns the handler that serves the dashboard for target. It fails early if the target is
+// unreachable.
 func newDashboardHandler(ctx context.Context, target *Target, namespace string) (http.Handler, error) {
 	if !target.IsCluster() {
 		client, err := target.options.Client()
@@ -97,7 +98,8 @@ func newDashboardHandler(ctx context.Context, target *Target, namespace string) 
 		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), err
 	}
 
-	kube.SetClientLogger(slog.New(slog.DiscardHandler)) // the page shows an outage; client-go would log it for every watch
+	// The dashboard already shows an API outage; client-go would also log it for every watch.
+	kube.SetClientLogger(slog.New(slog.DiscardHandler))
 	if client := target.remoteInstance(ctx); client != nil {
 		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), nil
 	}

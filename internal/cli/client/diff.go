@@ -25,10 +25,13 @@ func diffCommand(o *Options) *cobra.Command {
 					return in.Diff(c.Context(), controlsocket.Query{Node: node, Output: output}, c.OutOrStdout())
 				})
 			}
+
 			if err := rejectClusterFlags(c); err != nil {
 				return err
 			}
-			return cluster.printResponse(c.Context(), "/diff", url.Values{"node": {node}, "output": {output}}, c.OutOrStdout())
+
+			query := url.Values{"node": {node}, "output": {output}}
+			return cluster.printResponse(c.Context(), "/diff", query, c.OutOrStdout())
 		},
 	}
 

@@ -9,7 +9,8 @@ import (
 	"minato/internal/text/checklist"
 )
 
-// DoctorCommand returns `doctor`. machine examines this machine; it is nil in a program that only examines clusters.
+// DoctorCommand returns the doctor command. checkMachine checks the local machine; it is nil in kubectl-minato, which
+// only checks clusters.
 func DoctorCommand(o *Options, checkMachine func(*cobra.Command) ([]checklist.Result, error)) *cobra.Command {
 	var output string
 	var cluster Installation
@@ -43,14 +44,17 @@ func DoctorCommand(o *Options, checkMachine func(*cobra.Command) ([]checklist.Re
 		} else if err = rejectClusterFlags(c); err == nil {
 			results, err = checkMachine(c)
 		}
-
-		if err == nil {
-			err = printFindings(c.OutOrStdout(), results, output)
+		if err != nil {
+			return err
 		}
-		if err == nil && checklist.WorstLevel(results) == checklist.Fail {
+
+		if err := printFindings(c.OutOrStdout(), results, output); err != nil {
+			return err
+		}
+		if checklist.WorstLevel(results) == checklist.Fail {
 			return &ExitError{Code: ExitFailed}
 		}
-		return err
+		return nil
 	})
 	return c
 }
@@ -59,6 +63,7 @@ func printFindings(w io.Writer, results []checklist.Result, output string) error
 	if output == "json" {
 		return checklist.PrintJSON(w, results)
 	}
+
 	colorize := Colorizer(w)
 	colors := map[checklist.Level]Color{checklist.OK: Green, checklist.Warn: Yellow, checklist.Fail: Red}
 	return checklist.Print(w, results, func(l checklist.Level) string { return colorize(colors[l], string(l)) })

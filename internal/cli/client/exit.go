@@ -6,13 +6,13 @@ import (
 	"syscall"
 )
 
-// The exit codes after errors, for scripts. explain has additional ones for its verdicts.
+// Exit codes for errors. The explain command has additional codes for its verdicts.
 const (
 	ExitFailed = 1
 	ExitUsage  = 2
 )
 
-// ExitError ends the program with an exit code. If Err is nil, nothing is printed.
+// ExitError is an error that sets the process's exit code. If Err is nil, no message is printed.
 type ExitError struct {
 	Code int
 	Err  error
@@ -24,6 +24,7 @@ func (e *ExitError) Error() string {
 	}
 	return e.Err.Error()
 }
+
 func (e *ExitError) Unwrap() error { return e.Err }
 
 // UsageError marks err as a mistake on the command line.
@@ -31,7 +32,7 @@ func UsageError(err error) error { return &ExitError{Code: ExitUsage, Err: err} 
 
 var errFreeSpaceHint = errors.New("free some space there, then try again")
 
-// WithDiskFullHint adds advice to the error of a full disk, unless the error already has it.
+// WithDiskFullHint adds a hint to free disk space to an ENOSPC error, unless the error already has that hint.
 func WithDiskFullHint(err error) error {
 	if errors.Is(err, syscall.ENOSPC) && !errors.Is(err, errFreeSpaceHint) {
 		return fmt.Errorf("%w; %w", err, errFreeSpaceHint)

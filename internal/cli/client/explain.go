@@ -19,7 +19,7 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// explainFlags are the flags of explain.
+// explainFlags holds the flags of `minato explain`.
 type explainFlags struct {
 	query              explain.Query
 	all, allNamespaces bool
@@ -109,7 +109,7 @@ func explainCommand(o *Options) *cobra.Command {
 	return c
 }
 
-// parseArgs takes the destination, and checks that the flags fit together.
+// parseArgs reads the destination from args, and rejects invalid flag combinations.
 func (e *explainFlags) parseArgs(args []string) error {
 	e.all = e.all || e.allNamespaces || e.calls
 	args = e.files.extractPaths(args, !e.all)
@@ -125,13 +125,13 @@ func (e *explainFlags) parseArgs(args []string) error {
 	case len(args) > 0:
 		return errors.New("--all and -A check every Service, so they take no destination; use -n to set the namespace of a " +
 			"destination")
-	case e.query.From+e.query.Protocol != "":
+	case e.query.From != "" || e.query.Protocol != "":
 		return errors.New("--all checks Services for any client, so it takes neither --from nor --protocol")
 	}
 	return nil
 }
 
-// effectiveNamespace returns the namespace of the question; "" stands for all.
+// effectiveNamespace returns the namespace to query, or "" for all namespaces.
 func (e *explainFlags) effectiveNamespace(fallback string) string {
 	if e.allNamespaces {
 		return ""
@@ -139,37 +139,42 @@ func (e *explainFlags) effectiveNamespace(fallback string) string {
 	return cmp.Or(e.query.Namespace, fallback)
 }
 
+// explainInCluster explains a connection, or checks all Services, in the cluster of a kubeconfig.
 func (e *explainFlags) explainInCluster(c *cobra.Command) error {
-	cluster, err := remote.Open(c.Context(),
-		remote.Target{Kubeconfig: e.target.Kubeconfig, Context: e.target.Context, Namespace: e.query.Namespace},
-		query.CandidateNamespaces(e.query)...)
+	target := remote.Target{Kubeconfig: e.target.Kubeconfig, Context: e.target.Context, Namespace: e.query.Namespace}
+	cluster, err := remote.Open(c.Context(), target, query.CandidateNamespaces(e.query)...)
 	if err != nil {
 		return err
 	}
 
 	if e.all {
-		r := cluster.Check(e.effectiveNamespace(cluster.Namespace))
-		cluster.IgnoreAnnotated(c.Context(), &r, e.effectiveNamespace(cluster.Namespace))
-		return e.printReport(c, r)
+		namespace := e.effectiveNamespace(cluster.Namespace)
+		report := cluster.Check(namespace)
+		cluster.IgnoreAnnotated(c.Context(), &report, namespace)
+		return e.printReport(c, report)
 	}
 
-	r, err := cluster.Explain(e.query)
+	result, err := cluster.Explain(e.query)
 	if err != nil {
 		return err
 	}
 
-	err = e.probe.runInCluster(c, e.target, cluster, e.query, &r)
-	return cmp.Or(err, printResult(c.OutOrStdout(), e.output, r, e.text.writeResult, r.ExitCode(e.strict)))
+	probeErr := e.probe.runInCluster(c, e.target, cluster, e.query, &result)
+	printErr := printResult(c.OutOrStdout(), e.output, result, e.text.writeResult, result.ExitCode(e.strict))
+	return cmp.Or(probeErr, printErr)
 }
 
-// printResult prints an answer in a format, and returns its exit code as an error.
+// printResult prints result in the given output format, using writeText for text. It returns a non-zero code as an
+// ExitError.
 func printResult[T explain.Result | check.Report | ingress.Migration](w io.Writer, output string, result T,
 	writeText func(io.Writer, T) error, code int) error {
-	write := func() error { return controlsocket.Encode(w, output, result) }
+	var err error
 	if output == controlsocket.OutputText {
-		write = func() error { return writeText(w, result) }
+		err = writeText(w, result)
+	} else {
+		err = controlsocket.Encode(w, output, result)
 	}
-	if err := write(); err != nil || code == 0 {
+	if err != nil || code == 0 {
 		return err
 	}
 	return &ExitError{Code: code}

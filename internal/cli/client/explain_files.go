@@ -9,30 +9,32 @@ import (
 	"minato/internal/inspect/remote"
 )
 
-// explainFromFiles answers from manifests. It reads no kubeconfig, so that the answer is the same on every machine.
+// explainFromFiles runs explain on manifests instead of a cluster. It reads no kubeconfig, so that the result is the
+// same on every machine.
 func (e *explainFlags) explainFromFiles(c *cobra.Command) error {
-	if e.target.Kubeconfig+e.target.Context != "" {
+	if e.target.Kubeconfig != "" || e.target.Context != "" {
 		return UsageError(errors.New("-f reads no cluster, so it takes neither --kubeconfig nor --context"))
 	}
 	if e.probe.enabled {
 		return UsageError(errors.New("--probe makes a real connection, so it needs a cluster and cannot be used with -f"))
 	}
 
-	in := e.files.buildInput(c, e.query.Namespace)
+	input := e.files.buildInput(c, e.query.Namespace)
 	if e.all {
-		r, err := remote.CheckFiles(c.Context(), in)
+		report, err := remote.CheckFiles(c.Context(), input)
 		if err != nil {
 			return err
 		}
-		return e.printReport(c, r)
+		return e.printReport(c, report)
 	}
 
-	r, readErrors, err := remote.ExplainFiles(c.Context(), in, e.query)
+	result, readErrors, err := remote.ExplainFiles(c.Context(), input, e.query)
+	manifestErr := manifestErrors(readErrors)
 	if err != nil {
-		return errors.Join(err, manifestErrors(readErrors))
+		return errors.Join(err, manifestErr)
 	}
 
-	// An object with an error is missing from the answer, so the error decides the exit code.
-	return cmp.Or(manifestErrors(readErrors),
-		printResult(c.OutOrStdout(), e.output, r, e.text.writeResult, r.ExitCode(e.strict)))
+	// The result ignores invalid objects, so a manifest error takes precedence over the result's exit code.
+	printErr := printResult(c.OutOrStdout(), e.output, result, e.text.writeResult, result.ExitCode(e.strict))
+	return cmp.Or(manifestErr, printErr)
 }

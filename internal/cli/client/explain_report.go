@@ -15,10 +15,14 @@ import (
 	"minato/internal/sys/version"
 )
 
-// The formats that only `explain --all` has.
-const outputSARIF, outputGitHub = "sarif", "github"
+// Output formats that only `explain --all` supports.
+const (
+	outputSARIF  = "sarif"
+	outputGitHub = "github"
+)
 
-// checkInstance asks for JSON, so that the flags work with an instance of any release.
+// checkInstance runs `explain --all` against the running instance. It requests JSON and formats the report locally, so
+// that all flags work with an instance of any release.
 func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 	instance, err := o.Client()
 	if err != nil {
@@ -38,6 +42,7 @@ func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 	return e.printReport(c, report)
 }
 
+// printReport applies --ignore and --calls to report and prints it. It returns a non-zero exit code as an ExitError.
 func (e *explainFlags) printReport(c *cobra.Command, report check.Report) error {
 	report.Ignore(e.exceptions)
 	if !e.calls {

@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// flagValue is the value of a flag that is checked while the command line is parsed.
+// flagValue is a pflag.Value that validates its input while the command line is parsed.
 type flagValue struct {
-	typeName    string // pflag's name of the type, for the help
-	defaultText string // for the help
+	typeName    string // pflag's name for the type, shown in --help
+	defaultText string // the default value, shown in --help
 	set         func(text string) error
 }
 
@@ -22,22 +22,26 @@ func (v *flagValue) String() string        { return v.defaultText }
 func (v *flagValue) Type() string          { return v.typeName }
 func (v *flagValue) Set(text string) error { return v.set(text) }
 
-// RepeatedValue passes each value of a flag to add. kind is pflag's name of the type.
+// RepeatedValue returns a flag value that calls add for each occurrence of the flag. kind is pflag's name for the type.
 func RepeatedValue(kind string, add func(text string) error) pflag.Value {
-	return &flagValue{kind, "", add}
+	return &flagValue{typeName: kind, set: add}
 }
 
-// SingleValue stores what parse returns in field. initial is the text of the default value, and must be valid.
+// SingleValue returns a flag value that parses its input with parse and stores the result in field. initial is the
+// default value, and must be valid.
 func SingleValue[T any](field *T, initial string, parse func(string) (T, error)) *flagValue {
-	set := func(text string) (err error) { *field, err = parse(text); return err }
+	set := func(text string) (err error) {
+		*field, err = parse(text)
+		return err
+	}
 	_ = set(initial)
-	return &flagValue{"string", initial, set}
+	return &flagValue{typeName: "string", defaultText: initial, set: set}
 }
 
-// ListValue adds all elements of a comma-separated list to field. An empty text adds none, so that a user can remove a
-// saved list.
+// ListValue returns a flag value that appends the elements of a comma-separated list to field. An empty string appends
+// nothing, which lets a user clear a saved list.
 func ListValue[T any](field *[]T, parse func(string) (T, error)) *flagValue {
-	return &flagValue{"stringSlice", "", func(text string) error {
+	return &flagValue{typeName: "stringSlice", set: func(text string) error {
 		if text == "" {
 			return nil
 		}
@@ -45,7 +49,7 @@ func ListValue[T any](field *[]T, parse func(string) (T, error)) *flagValue {
 	}}
 }
 
-// AppendList adds all elements of a comma-separated list to field.
+// AppendList parses each element of a comma-separated list and appends it to field.
 func AppendList[T any](field *[]T, text string, parse func(string) (T, error)) error {
 	for word := range strings.SplitSeq(text, ",") {
 		element, err := parse(strings.TrimSpace(word))
@@ -57,7 +61,8 @@ func AppendList[T any](field *[]T, text string, parse func(string) (T, error)) e
 	return nil
 }
 
-// NumberValue stores a number from 0 to most in field. Unlike pflag, it does not read 010 as octal.
+// NumberValue returns a flag value that stores a number from 0 to maxValue in field. Unlike pflag, it does not read 010
+// as octal.
 func NumberValue[T int | uint16](field *T, initial, maxValue T) *flagValue {
 	v := SingleValue(field, fmt.Sprint(initial), func(text string) (T, error) {
 		n, err := strconv.ParseInt(text, 10, 64)
@@ -80,12 +85,14 @@ func NumberValue[T int | uint16](field *T, initial, maxValue T) *flagValue {
 // AddOutputFlag adds the flag --output, which accepts these formats. The first one is the default.
 func AddOutputFlag(c *cobra.Command, output *string, formats ...string) {
 	accepted := joinWithOr(formats)
-	c.Flags().VarP(SingleValue(output, formats[0], func(text string) (string, error) {
+	parseFormat := func(text string) (string, error) {
 		if !slices.Contains(formats, text) {
 			return "", errors.New("must be " + accepted)
 		}
 		return text, nil
-	}), "output", "o", "output format: "+accepted)
+	}
+
+	c.Flags().VarP(SingleValue(output, formats[0], parseFormat), "output", "o", "output format: "+accepted)
 	_ = c.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 }
 

@@ -18,7 +18,8 @@ func flowsCommand(o *Options) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "flows [svc/NAME|NAMESPACE/NAME]",
 		Short: "Show live connections to Services, and why they go to their backends",
-		Long: "Reads the connection tracking table of every node. LEFT is how long the kernel remembers the connection without\n" +
+		Long: "Reads the connection tracking table of every node. " +
+			"LEFT is how long the kernel remembers the connection without\n" +
 			"another packet. REASON says why the connection goes to its backend. With -o json, each line is one JSON object.",
 		Example: "  minato flows svc/nginx\n  minato flows --watch -o json\n  minato flows svc/nginx --context production",
 		Args:    cobra.MaximumNArgs(1),
@@ -26,9 +27,9 @@ func flowsCommand(o *Options) *cobra.Command {
 			selector := strings.Join(args, "")
 			if cluster.usesPods() {
 				q := controlsocket.Query{Node: node, Namespace: namespace, Selector: selector, Output: output, Watch: watch}
+				warn := func(lost error) { fmt.Fprintln(c.ErrOrStderr(), "minato:", lost) }
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
-					return true, in.Flows(c.Context(), q, c.OutOrStdout(),
-						func(lost error) { fmt.Fprintln(c.ErrOrStderr(), "minato:", lost) })
+					return true, in.Flows(c.Context(), q, c.OutOrStdout(), warn)
 				})
 			}
 

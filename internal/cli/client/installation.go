@@ -14,11 +14,11 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// Installation is the Target of a command that asks the pods of minato in a cluster.
+// Installation is the Target of a command that can query the minato pods installed in a cluster.
 type Installation struct {
 	Target
 	namespace string
-	remote    *controlsocket.Client // set by usesPods, if the cluster is an instance
+	remote    *controlsocket.Client // set by usesPods if the cluster is a `minato up` instance
 }
 
 // AddInstallationFlags adds the flags of AddTargetFlags and --agent-namespace to c, and stores their values in i.
@@ -28,8 +28,8 @@ func (o *Options) AddInstallationFlags(c *cobra.Command, i *Installation) {
 		"namespace in which minato is installed (default: auto-detect)")
 }
 
-// usesPods reports whether the command asks the pods of a cluster. Otherwise it asks an instance, by get. podFlags are
-// the command's flags that only make sense for pods.
+// usesPods reports whether the command should query minato's pods in a cluster. If not, it queries an instance with
+// printResponse. podFlags names the command's flags that apply only to pods.
 func (i *Installation) usesPods(podFlags ...string) bool {
 	if !i.IsCluster() {
 		return false
@@ -40,7 +40,7 @@ func (i *Installation) usesPods(podFlags ...string) bool {
 	return i.remote == nil
 }
 
-// printResponse is like Options.printResponse, but also for an instance behind an API.
+// printResponse is like Options.printResponse, but can also reach a remote instance through its Kubernetes API.
 func (i *Installation) printResponse(ctx context.Context, path string, q url.Values, out io.Writer) error {
 	if i.remote != nil {
 		return copyResponse(ctx, i.remote, path, q, out)
@@ -48,7 +48,8 @@ func (i *Installation) printResponse(ctx context.Context, path string, q url.Val
 	return i.options.printResponse(ctx, path, q, out)
 }
 
-// withCluster calls f with the cluster. If f returns false without an error, the command fails without a further message.
+// withCluster connects to the cluster and calls f. If f returns false and no error, the command fails without printing
+// a message.
 func (i *Installation) withCluster(f func(*installed.Cluster) (ok bool, err error)) error {
 	cluster, err := installed.Open(i.Kubeconfig, i.Context, i.namespace)
 	if err != nil {
@@ -57,7 +58,8 @@ func (i *Installation) withCluster(f func(*installed.Cluster) (ok bool, err erro
 	defer cluster.Close()
 
 	cluster.ReadOverview = preflight.ReadOverview
-	switch ok, err := f(cluster); {
+	ok, err := f(cluster)
+	switch {
 	case errors.Is(err, installed.ErrNotInstalled):
 		return fmt.Errorf("%w, so `%s` has no pods to ask; `explain`, `dashboard`, `verify` and `migrate` work without "+
 			"them\nif its pods are in another namespace, give --agent-namespace; for an instance on this machine, give "+
@@ -68,7 +70,8 @@ func (i *Installation) withCluster(f func(*installed.Cluster) (ok bool, err erro
 	return &ExitError{Code: ExitFailed}
 }
 
-// rejectClusterFlags returns an error if a command that asks the instance has one of these flags, or --agent-namespace.
+// rejectClusterFlags returns a usage error if --agent-namespace or one of flags was given. Commands call it when they
+// query an instance, where these flags do not apply.
 func rejectClusterFlags(c *cobra.Command, flags ...string) error {
 	for _, name := range append(flags, "agent-namespace") {
 		if c.Flags().Changed(name) {

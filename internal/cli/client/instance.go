@@ -29,7 +29,8 @@ func (o *Options) Instance() (instance.Instance, error) {
 	return inst, nil
 }
 
-// WarnOtherInstances prints, once, which instance a command without --name uses if other instances run too.
+// WarnOtherInstances tells the user which instance is being used if other instances are running too. It warns at most
+// once.
 func (o *Options) WarnOtherInstances(w io.Writer) {
 	if others := o.otherRunningInstances(); len(others) > 0 && !o.warnedAboutOthers {
 		fmt.Fprintf(w, "minato: using instance %s; choose another with --name (running: %s)\n", o.Name,
@@ -38,17 +39,18 @@ func (o *Options) WarnOtherInstances(w io.Writer) {
 	o.warnedAboutOthers = true
 }
 
-// otherRunningInstances lists the other running instances.
+// otherRunningInstances returns the names of all running instances except the selected one.
 func (o *Options) otherRunningInstances() (names []string) {
 	for _, name := range instance.ListNames() {
-		if i, err := instance.New(name, ""); name != o.Name && err == nil && IsRunning(i) {
+		inst, err := instance.New(name, "")
+		if name != o.Name && err == nil && IsRunning(inst) {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// Client returns a client of the running instance.
+// Client returns a client for the instance's control socket.
 func (o *Options) Client() (*controlsocket.Client, error) {
 	inst, err := o.Instance()
 	if err != nil {
@@ -57,7 +59,7 @@ func (o *Options) Client() (*controlsocket.Client, error) {
 	return controlsocket.NewClient(inst.ControlSocket()), nil
 }
 
-// addStartHint makes c and its subcommands say how to start an instance that is not running.
+// addStartHint wraps c and its subcommands so that a "not running" error also says how to start the instance.
 func (o *Options) addStartHint(c *cobra.Command) {
 	if run := c.RunE; run != nil {
 		c.RunE = func(c *cobra.Command, args []string) error {
@@ -77,7 +79,7 @@ func (o *Options) addStartHint(c *cobra.Command) {
 	}
 }
 
-// NameFlag returns the --name flag that selects the instance, or nothing for the default instance.
+// NameFlag returns " --name NAME" for use in suggested commands, or "" for the default instance.
 func (o *Options) NameFlag() string {
 	if o.Name == instance.DefaultName {
 		return ""
@@ -85,7 +87,8 @@ func (o *Options) NameFlag() string {
 	return " --name " + o.Name
 }
 
-// printResponse prints the answer of the running instance, and returns its exit code as an error.
+// printResponse sends a request to the running instance and copies the response to out. It returns a non-zero exit code
+// as an ExitError.
 func (o *Options) printResponse(ctx context.Context, path string, q url.Values, out io.Writer) error {
 	c, err := o.Client()
 	if err != nil {
@@ -111,12 +114,13 @@ func IsRunning(inst instance.Instance) bool {
 	if err == nil {
 		c.Close()
 	}
-	return err == nil || errors.Is(err, fs.ErrPermission) // the socket is another user's
+	return err == nil || errors.Is(err, fs.ErrPermission) // a permission error means that another user owns the socket
 }
 
-// printContainerHint names the command that works outside a container, where the addresses of an instance lead nowhere.
+// printContainerHint suggests running command through `kubectl minato` if the instance was started with --publish. Such
+// an instance usually runs in a container, and its addresses may be unreachable from outside.
 func (o *Options) printContainerHint(c *cobra.Command, command ...string) {
-	inst, _ := o.Instance() // the caller has asked it already
+	inst, _ := o.Instance() // the caller has already checked this error
 	if cfg, _, err := inst.LoadConfig(); err == nil && cfg.Publish {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: outside a container, such an address may have no route; there, run "+
 			"`kubectl minato %s`\n", strings.Join(command, " "))

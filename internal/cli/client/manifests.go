@@ -17,7 +17,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// manifestFlags name the manifests that a command reads instead of a cluster.
+// manifestFlags holds the flags that make a command read manifests instead of a cluster.
 type manifestFlags struct {
 	manifest.Input
 	recursive, helm bool
@@ -40,9 +40,11 @@ func (m *manifestFlags) addFlags(c *cobra.Command) {
 	c.PreRunE = func(c *cobra.Command, _ []string) error { return m.setUpHelm(c) }
 }
 
+// setUpHelm validates the Helm flags, and creates the chart renderer if they ask for one.
 func (m *manifestFlags) setUpHelm(c *cobra.Command) (err error) {
 	useHelm := m.helm || c.Flags().Changed("helm-download")
-	version, versionErr := semver.NewVersion(strings.TrimSuffix(m.kubeVersion, "+")) // as EKS and GKE write it
+	// EKS and GKE report versions with a trailing "+".
+	version, versionErr := semver.NewVersion(strings.TrimSuffix(m.kubeVersion, "+"))
 	switch {
 	case !useHelm && c.Flags().Changed("kube-version"):
 		return UsageError(errors.New("--kube-version is for charts, so it needs --helm"))
@@ -52,9 +54,7 @@ func (m *manifestFlags) setUpHelm(c *cobra.Command) (err error) {
 		return UsageError(errors.New("--kube-version takes a version, as in --kube-version=1.33"))
 	case !m.hasInput():
 		return UsageError(errors.New("--helm and --helm-download are for manifests, so they need -f or -k"))
-	case slices.ContainsFunc(m.chartHosts, func(host string) bool {
-		return host == "" || strings.ContainsAny(host, "/ ")
-	}):
+	case slices.ContainsFunc(m.chartHosts, isInvalidHost):
 		return UsageError(errors.New("--helm-download takes hosts, as in --helm-download=charts.example.com,*.example.org"))
 	}
 
@@ -62,19 +62,27 @@ func (m *manifestFlags) setUpHelm(c *cobra.Command) (err error) {
 	return err
 }
 
+func isInvalidHost(host string) bool {
+	return host == "" || strings.ContainsAny(host, "/ ")
+}
+
+// hasInput reports whether -f or -k was given.
 func (m *manifestFlags) hasInput() bool { return len(m.Paths)+len(m.Kustomizations) > 0 }
 
-// extractPaths takes the arguments that a shell makes of `-f *.yaml`, and returns the others. If a destination is needed,
-// that is an argument that is no file, or else the first one that does not look like a manifest.
+// extractPaths adds the positional arguments that name manifests to m.Paths, and returns the others. Such arguments
+// appear when the shell expands `-f *.yaml`. If a destination is needed and all arguments are paths, the first one that
+// does not look like a manifest is returned as the destination.
 func (m *manifestFlags) extractPaths(args []string, needsDestination bool) (others []string) {
 	if !m.hasInput() {
 		return args
 	}
 
 	var paths []string
+	mayBeManifest := len(args) > 1 || !needsDestination // otherwise the only argument is the destination
 	for _, arg := range args {
-		if _, err := os.Stat(arg); err == nil || arg == "-" || (repository.HasManifestName(arg) && len(args) > 1) ||
-			(!needsDestination && repository.HasManifestName(arg)) {
+		_, err := os.Stat(arg)
+		exists := err == nil
+		if exists || arg == "-" || (mayBeManifest && repository.HasManifestName(arg)) {
 			paths = append(paths, arg)
 		} else {
 			others = append(others, arg)
@@ -82,8 +90,9 @@ func (m *manifestFlags) extractPaths(args []string, needsDestination bool) (othe
 	}
 
 	i := slices.IndexFunc(paths, func(path string) bool { return !repository.HasManifestName(path) })
-	if needsDestination && len(others) == 0 && i >= 0 { // a folder may have the name of a Service
-		others, paths = []string{paths[i]}, slices.Delete(paths, i, i+1)
+	if needsDestination && len(others) == 0 && i >= 0 { // a directory may have the same name as a Service
+		others = []string{paths[i]}
+		paths = slices.Delete(paths, i, i+1)
 	}
 
 	m.Paths = append(m.Paths, paths...)
@@ -97,10 +106,11 @@ func (m *manifestFlags) buildInput(c *cobra.Command, namespace string) manifest.
 	return m.Input
 }
 
-// manifestErrors returns nil if there is none.
+// manifestErrors combines the messages about invalid manifests into one error. It returns nil if there are none.
 func manifestErrors(messages []string) error {
 	if len(messages) == 0 {
 		return nil
 	}
-	return errors.New("the manifests have errors:\n  " + layout.Escape(strings.Join(plural.CollapseSimilar(messages), "\n  ")))
+	list := strings.Join(plural.CollapseSimilar(messages), "\n  ")
+	return errors.New("the manifests have errors:\n  " + layout.Escape(list))
 }

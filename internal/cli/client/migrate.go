@@ -14,7 +14,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// exitLossy is the exit code of `migrate ingress --strict` if anything differs or is closed.
+// exitLossy is the exit code of `migrate ingress --strict` if any Ingress would behave differently or fail closed.
 const exitLossy = 3
 
 func migrateCommand(o *Options) *cobra.Command {
@@ -23,6 +23,7 @@ func migrateCommand(o *Options) *cobra.Command {
 	return c
 }
 
+// migrateIngressFlags holds the flags of `minato migrate ingress`.
 type migrateIngressFlags struct {
 	output, namespace  string
 	target             Target
@@ -63,19 +64,20 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 	c.Flags().BoolVar(&f.strict, "strict", false, "exit with code 3 if anything differs or fails closed")
 	c.Flags().BoolVar(&f.policy.ShareHosts, "share-hosts", false,
 		"let namespaces share hosts in all classes (default: only in classes where they already do)")
-	c.Flags().Var(&flagValue{"stringSlice", "", f.policy.AddTakeOverConfigMaps}, "take-over-configmap",
+	c.Flags().Var(RepeatedValue("stringSlice", f.policy.AddTakeOverConfigMaps), "take-over-configmap",
 		"ConfigMap of ingress-nginx, as [CLASS=]NAMESPACE/NAME or none (default: auto-detect)")
 	o.AddTargetFlags(c, &f.target, "check")
 	addDefaultOutputFlag(c, &f.output)
 	return c
 }
 
+// checkIngresses validates the flags, and checks the ingress-nginx installation in the manifests or the cluster.
 func (f *migrateIngressFlags) checkIngresses(c *cobra.Command) (ingress.Migration, error) {
 	var misuse string
 	switch {
 	case f.valuesOnly && c.Flags().Changed("output"):
 		misuse = "--values prints YAML, so it takes no -o; the output of -o json has the values too"
-	case f.files.hasInput() && f.target.Kubeconfig+f.target.Context != "":
+	case f.files.hasInput() && (f.target.Kubeconfig != "" || f.target.Context != ""):
 		misuse = "-f reads no cluster, so it takes neither --kubeconfig nor --context"
 	case f.files.hasInput():
 		return ingress.CheckFiles(c.Context(), f.files.buildInput(c, f.namespace), f.policy)
@@ -97,16 +99,17 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 		return err
 	}
 
-	// An object with an error is missing from the results, so the error decides the exit code.
-	if err = manifestErrors(migration.Errors); err == nil && f.strict && !migration.IsLossless() {
-		err = &ExitError{exitLossy, errors.New("something differs from ingress-nginx, or fails closed")}
+	// The result ignores invalid objects, so a manifest error takes precedence over exitLossy.
+	err = manifestErrors(migration.Errors)
+	if err == nil && f.strict && !migration.IsLossless() {
+		err = &ExitError{Code: exitLossy, Err: errors.New("something differs from ingress-nginx, or fails closed")}
 	}
 
 	switch {
 	case !f.valuesOnly:
 		writeText := func(w io.Writer, migration ingress.Migration) error { return migration.WriteText(w) }
 		return cmp.Or(printResult(c.OutOrStdout(), f.output, migration, writeText, 0), err)
-	case err != nil: // so that no script installs them
+	case err != nil: // print no values, so that a script cannot install them
 		return err
 	case len(migration.OtherValues) > 0:
 		return fmt.Errorf("the manifests have alternatives that need different values: %s; choose one with -k or -f",

@@ -25,8 +25,9 @@ type clusterMigration struct {
 	output                 string
 	toSwitch, toRevert     []preflight.Component
 	skipVerify, valuesOnly bool
-	isPlugin               bool
-	installImage           preflight.Image // of the printed steps
+	// isPlugin is set if the command was invoked as `kubectl minato`.
+	isPlugin     bool
+	installImage preflight.Image // the image that the printed installation steps use
 }
 
 func migrateClusterCommand(o *Options) *cobra.Command {
@@ -59,15 +60,12 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 	f.StringVar(&m.FirstNode, "node", "", "migrate this node first (default: a worker)")
 	f.StringVar(&m.Image, "image", "",
 		"image of minato-agent for the printed steps and the temporary pods (default: the installed one)")
-	f.BoolVar(&m.valuesOnly, "values", false, "print only the Helm values for this cluster; the exit code ignores findings")
+	f.BoolVar(&m.valuesOnly, "values", false,
+		"print only the Helm values for this cluster; the exit code ignores findings")
 	f.BoolVar(&m.Force, "force", false, "migrate despite blocking findings, or probes that already fail")
 	f.BoolVar(&m.skipVerify, "skip-verify", false, "migrate without running probes")
-	f.Var(SingleValue(&m.Timeout, "5m", func(text string) (time.Duration, error) {
-		if d, err := time.ParseDuration(text); err == nil && d > 0 {
-			return d, nil
-		}
-		return 0, errors.New("must be a time such as 5m")
-	}), "timeout", "how long one step may take before the migration is rolled back")
+	f.Var(SingleValue(&m.Timeout, "5m", parseStepTimeout), "timeout",
+		"how long one step may take before the migration is rolled back")
 
 	for _, name := range []string{"switch", "revert"} {
 		_ = c.RegisterFlagCompletionFunc(name,
@@ -80,20 +78,33 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 	return c
 }
 
-// componentsValue is the value of --switch and --revert. An empty one is an error, so that a script with an unset
-// variable does not report success.
+func parseStepTimeout(text string) (time.Duration, error) {
+	d, err := time.ParseDuration(text)
+	if err != nil || d <= 0 {
+		return 0, errors.New("must be a time such as 5m")
+	}
+	return d, nil
+}
+
+// componentsValue returns the flag value for --switch and --revert. An empty list is an error, so that a script with
+// an unset variable does not report success.
 func componentsValue(field *[]preflight.Component) *flagValue {
-	return &flagValue{"stringSlice", "", func(text string) error {
-		return AppendList(field, text, func(word string) (preflight.Component, error) {
-			switch c := preflight.Component(word); c {
-			case preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress:
-				return c, nil
-			}
-			return "", errors.New("must be proxy, dns, loadbalancer or ingress, or a list of them")
-		})
+	return &flagValue{typeName: "stringSlice", set: func(text string) error {
+		return AppendList(field, text, parseComponent)
 	}}
 }
 
+func parseComponent(name string) (preflight.Component, error) {
+	component := preflight.Component(name)
+	switch component {
+	case preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress:
+		return component, nil
+	}
+	return "", errors.New("must be proxy, dns, loadbalancer or ingress, or a list of them")
+}
+
+// checkFlags rejects invalid flag combinations. It also sets the direction and components of a migration, or the image
+// for a dry run.
 func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 	switch {
 	case m.toSwitch != nil && m.toRevert != nil:
@@ -112,6 +123,7 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 				return fmt.Errorf("--%s has no effect without --switch or --revert", name)
 			}
 		}
+
 		var err error
 		m.installImage, err = preflight.ParseImage(m.Image)
 		if err != nil && c.Flags().Changed("image") {
@@ -119,23 +131,25 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 		}
 	}
 
-	switch given := c.Flags().Changed("class"); {
-	case given && !slices.Contains(m.Components, preflight.Ingress):
+	classGiven := c.Flags().Changed("class")
+	switch {
+	case classGiven && !slices.Contains(m.Components, preflight.Ingress):
 		return errors.New("--class has no effect without --switch ingress or --revert ingress")
-	case given && len(m.Classes) == 0:
+	case classGiven && len(m.Classes) == 0:
 		return errors.New("--class needs the name of a class")
 	}
 	return nil
 }
 
-// run makes the move, if there is one, and prints the report about the cluster as it is then.
+// run performs the migration or rollback, if one was requested. It then prints the preflight report on the cluster's
+// current state, except after a migration with text output.
 func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) error {
 	restConfig, err := kube.UserConfig(m.target.Kubeconfig, m.target.Context)
 	if err != nil {
 		return err
 	}
 
-	// ten nodes are moved at a time
+	// Raise the client's rate limit, because ten nodes are migrated at a time.
 	restConfig.QPS = 100
 	restConfig.Burst = 200
 	restConfig.Timeout = 30 * time.Second
@@ -150,7 +164,9 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 			return err
 		}
 		defer agents.Close()
-		m.Agents, m.ProbeHTTP = agents, cutover.NewPortForwardProber(restConfig, m.Client)
+
+		m.Agents = agents
+		m.ProbeHTTP = cutover.NewPortForwardProber(restConfig, m.Client)
 		m.StartProbes = func(ctx context.Context, image string, nodes []string) (cutover.Prober, error) {
 			return verify.Start(ctx, verify.Config{REST: restConfig, Image: image, Nodes: nodes})
 		}
@@ -186,7 +202,8 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 	return err
 }
 
-// printValues fails if objects were not read: without Cilium's settings, for example, the values start a second proxy.
+// printValues prints the Helm values for the cluster. It fails if any objects could not be read, because the values
+// could then be wrong: without Cilium's settings, for example, they would start a second proxy.
 func (m *clusterMigration) printValues(out io.Writer, values preflight.Values, readErrors []error) error {
 	if len(readErrors) > 0 {
 		return fmt.Errorf("the values could be wrong: %w", errors.Join(readErrors...))

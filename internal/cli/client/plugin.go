@@ -7,14 +7,15 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Links to minato with these names make it a kubectl plugin (see kubectl plugin --help): the first name is the plugin
-// itself, the second completes its command lines.
+// A symlink to minato with one of these names acts as a kubectl plugin (see kubectl plugin --help). kubectl runs the
+// first for commands, and the second for shell completion.
 const (
 	pluginName           = "kubectl-minato"
 	completionPluginName = "kubectl_complete-minato"
 )
 
-// AdaptToBinaryName adapts the help texts and the arguments to the name by which the program was called.
+// AdaptToBinaryName adjusts the help texts if the binary was called as a kubectl plugin, and returns the arguments to
+// run.
 func AdaptToBinaryName(program string, root *cobra.Command, args []string) []string {
 	switch strings.TrimSuffix(filepath.Base(program), ".exe") {
 	case pluginName:
@@ -25,7 +26,7 @@ func AdaptToBinaryName(program string, root *cobra.Command, args []string) []str
 	return args
 }
 
-// nameAsPlugin makes the help call the program "kubectl minato".
+// nameAsPlugin makes the help texts refer to the command as "kubectl minato".
 func nameAsPlugin(root *cobra.Command) {
 	if root.Annotations == nil {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl minato"}
@@ -34,7 +35,8 @@ func nameAsPlugin(root *cobra.Command) {
 }
 
 func renameExamples(c *cobra.Command) {
-	c.Example = strings.NewReplacer(" minato ", " kubectl minato ", "(minato ", "(kubectl minato ").Replace(c.Example)
+	replacer := strings.NewReplacer(" minato ", " kubectl minato ", "(minato ", "(kubectl minato ")
+	c.Example = replacer.Replace(c.Example)
 	for _, sub := range c.Commands() {
 		renameExamples(sub)
 	}

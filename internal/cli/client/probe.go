@@ -15,7 +15,7 @@ import (
 	"minato/internal/text/layout"
 )
 
-// probeFlags are the flags of explain for the real connection.
+// probeFlags holds the flags that make `minato explain` test its result with a real connection.
 type probeFlags struct {
 	enabled bool
 	image   string
@@ -28,7 +28,7 @@ func (p *probeFlags) addFlags(c *cobra.Command) {
 		"image with busybox, for --probe on a cluster; without this flag, the image of an installed minato is preferred")
 }
 
-// validate returns an error if the flags do not fit together.
+// validate rejects invalid combinations of the probe flags.
 func (p *probeFlags) validate(c *cobra.Command) error {
 	switch {
 	case c.Flags().Changed("probe-image") && !p.enabled:
@@ -43,19 +43,20 @@ func (p *probeFlags) validate(c *cobra.Command) error {
 	return nil
 }
 
-// probeNotifier returns a function that says what the probe is about to do.
+// probeNotifier returns a function that prints the probe's progress messages to stderr.
 func probeNotifier(c *cobra.Command) func(string) {
 	return func(text string) {
 		fmt.Fprintln(c.ErrOrStderr(), layout.Wrap("probe: ", text, terminalWidth(c.ErrOrStderr())))
 	}
 }
 
-// runInInstance prints the answer of the running instance, which makes the connection itself.
+// runInInstance asks the running instance to explain and probe the connection, and prints its response.
 func (p *probeFlags) runInInstance(c *cobra.Command, o *Options, q url.Values) error {
 	instance, err := o.Client()
 	if err != nil {
 		return err
 	}
+
 	exitCode, err := instance.Probe(c.Context(), q, probeNotifier(c), c.OutOrStdout())
 	if err == nil && exitCode != 0 {
 		return &ExitError{Code: exitCode}
@@ -63,14 +64,15 @@ func (p *probeFlags) runInInstance(c *cobra.Command, o *Options, q url.Values) e
 	return err
 }
 
-// runInCluster makes the connection if --probe is given, and corrects r. After an error, r is still worth printing.
+// runInCluster makes the real connection if --probe is given, and updates result with the outcome. The result is still
+// worth printing after an error.
 func (p *probeFlags) runInCluster(c *cobra.Command, target Target, cluster *remote.Cluster, q explain.Query,
 	result *explain.Result) error {
 	if !p.enabled {
 		return nil
 	}
 
-	return WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
+	probe := WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 		cfg := incluster.Config{
 			Kubeconfig: target.Kubeconfig,
 			Context:    target.Context,
@@ -78,7 +80,9 @@ func (p *probeFlags) runInCluster(c *cobra.Command, target Target, cluster *remo
 			Image:      p.image,
 			Notify:     probeNotifier(c),
 		}
-		if installation, err := installed.Open(target.Kubeconfig, target.Context, ""); err == nil && !c.Flags().Changed("probe-image") {
+
+		installation, err := installed.Open(target.Kubeconfig, target.Context, "")
+		if err == nil && !c.Flags().Changed("probe-image") {
 			cfg.AgentImage = installation.Image(c.Context())
 		}
 
@@ -86,5 +90,6 @@ func (p *probeFlags) runInCluster(c *cobra.Command, target Target, cluster *remo
 			q.To = to
 			return cluster.Explain(q)
 		})
-	})(c, nil)
+	})
+	return probe(c, nil)
 }

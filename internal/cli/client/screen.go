@@ -16,19 +16,20 @@ import (
 	"minato/internal/text/layout"
 )
 
-// textOutput is the place where the text of explain or status goes: a terminal, or a pipe.
+// textOutput formats the text output of explain and status for a terminal or a pipe.
 type textOutput struct{ layout.Layout }
 
 func (t *textOutput) addVerboseFlag(c *cobra.Command, usage string) {
 	c.Flags().BoolVarP(&t.Verbose, "verbose", "v", false, usage)
 }
 
-// adaptToTerminal measures the terminal of c, if text goes to one. It then replaces the output of c by a writer that colours the
-// lines. That writer also escapes control characters, because an instance of an older release does not.
+// adaptToTerminal records the terminal's width if c writes text to a terminal, and wraps c's output in a colorWriter.
+// That writer also escapes control characters, because instances of older releases do not.
 func (t *textOutput) adaptToTerminal(c *cobra.Command, output string) {
 	if output != controlsocket.OutputText {
 		return
 	}
+
 	out := c.OutOrStdout()
 	t.Width = terminalWidth(out)
 	if t.IsTerminal() {
@@ -36,7 +37,8 @@ func (t *textOutput) adaptToTerminal(c *cobra.Command, output string) {
 	}
 }
 
-// addToQuery adds the layout to a request for an instance. One of an older release ignores it, and answers as for a pipe.
+// addToQuery adds the layout parameters to a request for an instance. Older releases ignore them, and format the
+// response for a pipe.
 func (t *textOutput) addToQuery(q url.Values) {
 	q.Set("width", strconv.Itoa(t.Width))
 	q.Set("verbose", strconv.FormatBool(t.Verbose))
@@ -45,20 +47,22 @@ func (t *textOutput) addToQuery(q url.Values) {
 func (t *textOutput) writeResult(w io.Writer, r explain.Result) error {
 	return printer.WriteResult(w, r, t.Layout)
 }
+
 func (t *textOutput) writeReport(w io.Writer, r check.Report) error {
 	return printer.WriteReport(w, r, t.Layout)
 }
 
-// newColorWriter returns a writer that colours the important labels, and the column STATE of tables.
+// newColorWriter returns a writer that colors important labels and the STATE column of tables.
 func newColorWriter(w io.Writer, colorize func(Color, string) string) io.Writer {
 	return &colorWriter{out: w, colorize: colorize, stateColumn: -1}
 }
 
+// colorWriter colors text line by line. It holds back a line until its newline arrives.
 type colorWriter struct {
 	out         io.Writer
 	colorize    func(Color, string) string
-	partialLine []byte // an incomplete line
-	stateColumn int    // position of the column STATE; -1 outside a table
+	partialLine []byte
+	stateColumn int // byte offset of the STATE column, or -1 outside a table
 }
 
 func (w *colorWriter) Write(b []byte) (int, error) {
@@ -68,13 +72,17 @@ func (w *colorWriter) Write(b []byte) (int, error) {
 		if !complete {
 			return len(b), nil
 		}
-		if _, err := io.WriteString(w.out, w.colorLine(layout.Escape(string(line)))+"\n"); err != nil {
+
+		colored := w.colorLine(layout.Escape(string(line)))
+		if _, err := io.WriteString(w.out, colored+"\n"); err != nil {
 			return 0, err
 		}
 		w.partialLine = rest
 	}
 }
 
+// colorLine colors the STATE column of a table row, or the label of any other line. It recognizes a table by its
+// header.
 func (w *colorWriter) colorLine(text string) string {
 	switch {
 	case strings.HasSuffix(text, "   STATE"):
@@ -96,23 +104,26 @@ func (w *colorWriter) colorLine(text string) string {
 	return text[:w.stateColumn] + w.colorize(color, state)
 }
 
-// colorLabel colours the label of a line, if it is one that a reader looks for.
+// labelColors holds the colors of the line labels that should stand out.
+var labelColors = map[string]Color{
+	"verdict":   Bold,
+	"cause":     Red,
+	"fix":       Green,
+	"try":       Green,
+	"healthy":   Green,
+	"unhealthy": Red,
+	"problem":   Red,
+	"broken":    Red,
+	"error":     Red,
+	"warning":   Yellow,
+	"doubtful":  Yellow,
+}
+
+// colorLabel colors the label at the start of a line if it is in labelColors.
 func (w *colorWriter) colorLabel(text string) string {
-	label, _, labelled := strings.Cut(text, "  ")
-	color, ok := map[string]Color{
-		"verdict":   Bold,
-		"cause":     Red,
-		"fix":       Green,
-		"try":       Green,
-		"healthy":   Green,
-		"unhealthy": Red,
-		"problem":   Red,
-		"broken":    Red,
-		"error":     Red,
-		"warning":   Yellow,
-		"doubtful":  Yellow,
-	}[label]
-	if !labelled || !ok {
+	label, _, hasLabel := strings.Cut(text, "  ")
+	color, ok := labelColors[label]
+	if !hasLabel || !ok {
 		return text
 	}
 	return w.colorize(color, label) + text[len(label):]

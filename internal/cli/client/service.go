@@ -20,7 +20,7 @@ import (
 	"minato/internal/text/layout"
 )
 
-// serviceFlags are the flags of `service`.
+// serviceFlags holds the flags of `minato service`.
 type serviceFlags struct {
 	Target
 	tunnelTarget tunnel.Target
@@ -65,7 +65,7 @@ func serviceCommand(o *Options) *cobra.Command {
 	return c
 }
 
-// parseServiceArg returns the name of the Service that an argument stands for.
+// parseServiceArg returns the Service name for an argument of the form NAME, service/NAME, svc/NAME or gateway/NAME.
 func parseServiceArg(arg string) (string, error) {
 	kind, name, found := strings.Cut(arg, "/")
 	if !found {
@@ -84,29 +84,34 @@ func parseServiceArg(arg string) (string, error) {
 	return "", fmt.Errorf("cannot read %q; write NAME or gateway/NAME, and give a namespace with -n", arg)
 }
 
-// printAddresses prints the URLs at which this machine reaches a Service of its instance.
+// printAddresses prints the URLs at which this machine can reach the Service in the local instance.
 func (f *serviceFlags) printAddresses(c *cobra.Command) error {
 	socket, err := f.options.Client()
 	if err != nil {
 		return err
 	}
+
 	urls, err := socket.ServiceURLs(c.Context(), f.tunnelTarget.Namespace, f.tunnelTarget.Service)
 	if err != nil {
 		return err
 	}
+
 	f.options.printContainerHint(c, "service", c.Flags().Arg(0), "-n", f.tunnelTarget.Namespace)
 	f.printURLs(c, urls)
 	return nil
 }
 
+// printURLs prints urls, and opens the first HTTP or HTTPS one in a browser unless --url is given.
 func (f *serviceFlags) printURLs(c *cobra.Command, urls []string) {
 	fmt.Fprintln(c.OutOrStdout(), strings.Join(urls, "\n"))
-	if i := slices.IndexFunc(urls, func(u string) bool { return strings.HasPrefix(u, "http") }); i >= 0 && !f.urlOnly {
+
+	i := slices.IndexFunc(urls, func(u string) bool { return strings.HasPrefix(u, "http") })
+	if i >= 0 && !f.urlOnly {
 		OpenURL(c, urls[i])
 	}
 }
 
-// forwardPorts gives each port of a Service a local port, and serves them until the command ends.
+// forwardPorts forwards a local port to each port of the Service until the command is interrupted.
 func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 	var api tunnel.Client
 	if api.API, api.Transport, err = kube.UserTransport(f.Kubeconfig, f.Context); err != nil {
@@ -121,10 +126,10 @@ func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 	if err == nil {
 		ports, err = usablePorts(ports, logLine)
 	}
-
-	if arg := c.Flags().Arg(0); err != nil && strings.HasPrefix(arg, "gateway/") {
-		return fmt.Errorf("use the Service of %s, which only a Gateway of minato's class has: %w", arg, err)
-	} else if err != nil {
+	if err != nil {
+		if arg := c.Flags().Arg(0); strings.HasPrefix(arg, "gateway/") {
+			return fmt.Errorf("use the Service of %s, which only a Gateway of minato's class has: %w", arg, err)
+		}
 		return err
 	}
 
@@ -144,14 +149,17 @@ func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 		target := f.tunnelTarget
 		target.Port = p.Port
 		target.Protocol = p.Protocol
-		localAddr, listener, err := listenLocally(forwarder, p.Protocol, localPorts[p.Port], func(context.Context) (net.Conn, error) {
-			conn, err := api.Dial(c.Context(), target) // Ctrl-C ends it before the ports are closed
+		dial := func(context.Context) (net.Conn, error) {
+			// Use the command's context, so that Ctrl-C cancels the dial before the listeners are closed.
+			conn, err := api.Dial(c.Context(), target)
 			if err != nil {
 				logLine(err.Error())
 				return nil, portforward.ErrNoTarget
 			}
 			return conn, nil
-		})
+		}
+
+		localAddr, listener, err := listenLocally(forwarder, p.Protocol, localPorts[p.Port], dial)
 		if err != nil {
 			return fmt.Errorf("%w; choose another local port with --port", err)
 		}
@@ -167,11 +175,15 @@ func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 	return nil
 }
 
-// usablePorts returns the ports that have an address, and says what is wrong with the others. It fails if none is left.
+// usablePorts returns the ports that can be forwarded, and warns about the others. It fails if no port is usable.
 func usablePorts(ports []tunnel.Port, warn func(string)) (usable []tunnel.Port, _ error) {
-	if !slices.ContainsFunc(ports, func(p tunnel.Port) bool { return p.Problem == "" }) {
-		return nil, errors.New(append(ports, tunnel.Port{Problem: "the Service has no port"})[0].Problem)
+	if len(ports) == 0 {
+		return nil, errors.New("the Service has no port")
 	}
+	if !slices.ContainsFunc(ports, func(p tunnel.Port) bool { return p.Problem == "" }) {
+		return nil, errors.New(ports[0].Problem)
+	}
+
 	for _, p := range ports {
 		if p.Problem == "" {
 			usable = append(usable, p)
@@ -182,7 +194,7 @@ func usablePorts(ports []tunnel.Port, warn func(string)) (usable []tunnel.Port, 
 	return usable, nil
 }
 
-// portMapping is a value of --port. Without a port of the Service, it is for the first one.
+// portMapping is a parsed --port flag. A servicePort of 0 selects the Service's first port.
 type portMapping struct{ localPort, servicePort uint16 }
 
 func parsePortMapping(text string) (portMapping, error) {
@@ -194,10 +206,10 @@ func parsePortMapping(text string) (portMapping, error) {
 			return portMapping{}, errors.New("must be LOCAL or LOCAL:PORT, such as 8080:80")
 		}
 	}
-	return portMapping{ports[0], ports[1]}, nil
+	return portMapping{localPort: ports[0], servicePort: ports[1]}, nil
 }
 
-// assignPorts returns the local ports that the user has chosen, by the Service's port.
+// assignPorts resolves the --port flags to a map from Service port to local port.
 func assignPorts(ports []tunnel.Port, mappings []portMapping) (map[uint16]uint16, error) {
 	localPorts := map[uint16]uint16{}
 	for _, mapping := range mappings {
@@ -213,11 +225,11 @@ func assignPorts(ports []tunnel.Port, mappings []portMapping) (map[uint16]uint16
 	return localPorts, nil
 }
 
-// listenLocally serves a port, 0 for any. It is at the loopback only, because its clients use this user's right.
+// listenLocally listens on a local port (0 picks a free one), and forwards its traffic through dial. It binds only to
+// loopback, because every client connects with this user's permissions.
 func listenLocally(
 	f *portforward.Forwarder, protocol string, port uint16, dial portforward.DialFunc,
-) (net.Addr, io.Closer,
-	error) {
+) (net.Addr, io.Closer, error) {
 	addr := fmt.Sprintf("127.0.0.1:%d", port)
 	if protocol == "udp" {
 		conn, err := net.ListenPacket("udp", addr)
@@ -231,7 +243,6 @@ func listenLocally(
 	if err != nil {
 		return nil, nil, err
 	}
-
 	f.ServeTCP(l, dial)
 	return l.Addr(), l, nil
 }

@@ -10,20 +10,20 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The errors of commands that a signal has interrupted, with the exit codes that shells use for these signals.
+// Errors for commands that were stopped by a signal. The exit codes follow the shell convention of 128 plus the signal.
 var (
-	ErrInterrupted = &ExitError{128 + int(syscall.SIGINT), errors.New("interrupted")}
-	errTerminated  = &ExitError{128 + int(syscall.SIGTERM), errors.New("terminated")}
+	ErrInterrupted = &ExitError{Code: 128 + int(syscall.SIGINT), Err: errors.New("interrupted")}
+	errTerminated  = &ExitError{Code: 128 + int(syscall.SIGTERM), Err: errors.New("terminated")}
 )
 
-// IsSignalExitCode reports whether an exit code is that of a command which WithGracefulInterrupt has ended.
+// IsSignalExitCode reports whether code is the exit code of a command that was stopped by SIGINT or SIGTERM.
 func IsSignalExitCode(code int) bool {
 	return code == ErrInterrupted.Code || code == errTerminated.Code
 }
 
-// WithGracefulInterrupt wraps commands that must not stop halfway. The first SIGINT or SIGTERM only ends their context,
-// a second one ends the program. All other commands, including kubectl, are ended by the signal or handle it
-// themselves.
+// WithGracefulInterrupt wraps a command that must not be killed halfway. The first SIGINT or SIGTERM only cancels the
+// command's context, and a second one kills the process. Unwrapped commands, including kubectl, are killed by the first
+// signal or handle it themselves.
 func WithGracefulInterrupt(run func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(c *cobra.Command, args []string) error {
 		ctx, cancel := context.WithCancelCause(c.Context())
@@ -33,7 +33,7 @@ func WithGracefulInterrupt(run func(*cobra.Command, []string) error) func(*cobra
 		signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 		defer signal.Stop(signals)
 
-		go func() { // ends with the command or a signal
+		go func() { // exits on the first signal, or when the command returns
 			select {
 			case s := <-signals:
 				signal.Stop(signals)

@@ -32,14 +32,15 @@ func statusCommand(o *Options) *cobra.Command {
 			text.adaptToTerminal(c, output)
 			out := c.OutOrStdout()
 			if cluster.usesPods("node") {
+				query := controlsocket.Query{
+					Node:    node,
+					Output:  output,
+					Watch:   watch,
+					Width:   text.Width,
+					Verbose: text.Verbose,
+				}
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
-					return in.WriteStatus(c.Context(), controlsocket.Query{
-						Node:    node,
-						Output:  output,
-						Watch:   watch,
-						Width:   text.Width,
-						Verbose: text.Verbose,
-					}, out)
+					return in.WriteStatus(c.Context(), query, out)
 				})
 			}
 

@@ -14,7 +14,7 @@ import (
 	"minato/internal/text/flagfile"
 )
 
-// Target is what a command asks: the instance on this machine, or the cluster of a kubeconfig.
+// Target selects whether a command queries the instance on this machine or a cluster from a kubeconfig.
 type Target struct {
 	Kubeconfig, Context string // empty for kubectl's defaults
 
@@ -22,7 +22,7 @@ type Target struct {
 	command *cobra.Command
 }
 
-// AddTargetFlags adds --kubeconfig and --context to c, and stores their values in t. verb begins their help.
+// AddTargetFlags adds --kubeconfig and --context to c, and stores their values in t. Their help texts start with verb.
 func (o *Options) AddTargetFlags(c *cobra.Command, t *Target, verb string) {
 	t.options = o
 	t.command = c
@@ -31,37 +31,42 @@ func (o *Options) AddTargetFlags(c *cobra.Command, t *Target, verb string) {
 	c.Flags().StringVar(&t.Context, "context", "", verb+" the cluster of this kubeconfig context")
 }
 
-// IsCluster reports whether the command asks a cluster through its API, and not the instance through its control
-// socket. The flags decide. Without them, minato asks the instance, and a plugin follows kubectl's current context.
+// IsCluster reports whether the command queries a cluster through its API, rather than the local instance through its
+// control socket. Without --kubeconfig, --context or --name, minato queries the instance, and `kubectl minato` follows
+// kubectl's current context.
 func (t *Target) IsCluster() bool {
 	if t.Kubeconfig != "" || t.Context != "" {
 		return true
 	}
 
 	o := t.options
-	if t.command.Root().Annotations[cobra.CommandDisplayNameAnnotation] == "" || o.NameGiven() {
+	isPlugin := t.command.Root().Annotations[cobra.CommandDisplayNameAnnotation] != ""
+	if !isPlugin || o.NameGiven() {
 		return false
 	}
 
 	inst, err := instance.New(o.Name, o.StateDir)
 	if err != nil {
-		return false // the request to the instance reports it
+		return false // the request to the instance will report this error
 	}
 	if current := kube.CurrentContext(); current != "" && current != inst.KubeContext() {
 		return true
 	}
-	return o.standalone && !isReachable(inst) // the instance may be another user's, or on another machine
+	return o.standalone && !isReachable(inst) // the instance may belong to another user, or run on another machine
 }
 
-// remoteInstance returns a client for the instance behind the cluster's API. It is nil if the cluster is not one of
-// `minato up`, if the account lacks the right, and after any other error, which the caller's next request reports.
+// remoteInstance returns a client that reaches a `minato up` instance through its Kubernetes API. It returns nil for
+// any other kind of cluster, or if the account lacks permission. It also returns nil on other errors, which the
+// caller's next request will report.
 func (t *Target) remoteInstance(ctx context.Context) *controlsocket.Client {
 	api, transport, err := kube.UserTransport(t.Kubeconfig, t.Context)
 	if err != nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	client := controlsocket.NewAPIClient(api, transport)
 	if nodes, err := client.Nodes(ctx); err != nil || len(nodes) == 0 {
 		return nil
@@ -69,7 +74,7 @@ func (t *Target) remoteInstance(ctx context.Context) *controlsocket.Client {
 	return client
 }
 
-// isReachable reports whether this user can ask the instance.
+// isReachable reports whether this user can connect to the instance's control socket.
 func isReachable(inst instance.Instance) bool {
 	c, err := net.Dial("unix", inst.ControlSocket())
 	if err == nil {
@@ -78,13 +83,15 @@ func isReachable(inst instance.Instance) bool {
 	return err == nil
 }
 
-// instanceNamespace returns that of the instance's context: in the user's kubeconfig, or else in the instance's own one, which
-// `minato kubectl` prefers.
+// instanceNamespace returns the namespace of the instance's kubeconfig context. It looks in the user's kubeconfig
+// first, and then in the instance's own kubeconfig, which `minato kubectl` prefers.
 func (o *Options) instanceNamespace() string {
 	inst, err := instance.New(o.Name, o.StateDir)
 	if err != nil {
-		return "default" // the request to the instance reports it
+		return "default" // the request to the instance will report this error
 	}
-	return cmp.Or(kube.ContextNamespace("", inst.KubeContext()), kube.ContextNamespace(inst.KubeconfigPath(), inst.KubeContext()),
-		"default")
+
+	userNamespace := kube.ContextNamespace("", inst.KubeContext())
+	adminNamespace := kube.ContextNamespace(inst.KubeconfigPath(), inst.KubeContext())
+	return cmp.Or(userNamespace, adminNamespace, "default")
 }

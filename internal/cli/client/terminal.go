@@ -8,7 +8,7 @@ import (
 	"golang.org/x/term"
 )
 
-// Color is an SGR parameter (ECMA-48 §8.3.117).
+// Color is a terminal color or text style, as an SGR parameter of an ANSI escape sequence (ECMA-48 §8.3.117).
 type Color string
 
 const (
@@ -38,8 +38,8 @@ func terminalWidth(w io.Writer) int {
 	return width
 }
 
-// Colorizer returns a function that colours text. It does nothing if w is not a terminal, or if the user has disabled
-// colours (https://no-color.org).
+// Colorizer returns a function that colors text for w. The function returns text unchanged if w is not a terminal, or
+// if the user has disabled colors (https://no-color.org).
 func Colorizer(w io.Writer) func(c Color, text string) string {
 	if os.Getenv("NO_COLOR") != "" || os.Getenv("TERM") == "dumb" || !IsTerminal(w) {
 		return func(_ Color, text string) string { return text }

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// installUsageErrors makes c and its subcommands answer every invalid command line with exit code 2 and a hint.
+// installUsageErrors makes c and its subcommands reject invalid arguments with exit code 2 and a hint.
 func installUsageErrors(c *cobra.Command) {
 	if c.HasSubCommands() {
 		c.Args = rejectUnknownCommand
@@ -34,7 +34,8 @@ func installUsageErrors(c *cobra.Command) {
 	}
 }
 
-// rejectUnknownCommand refuses the arguments of a command that only has subcommands.
+// rejectUnknownCommand is the argument validator for commands that only have subcommands. It reports any argument as an
+// unknown command, with suggestions.
 func rejectUnknownCommand(c *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -60,8 +61,8 @@ func similarWords(word string, list []string) []string {
 	return words.SuggestionsFor(word)
 }
 
-// FlagError suggests the flag that the user probably meant. If the command is unknown too, flagError reports that
-// instead.
+// FlagError converts a flag parsing error to a usage error, and suggests the flag that the user probably meant. If the
+// command is unknown too, it reports that instead.
 func FlagError(c *cobra.Command, err error) error {
 	if c.HasSubCommands() && c.Flags().NArg() > 0 {
 		return rejectUnknownCommand(c, c.Flags().Args())
@@ -83,7 +84,7 @@ func FlagError(c *cobra.Command, err error) error {
 	return unknownWordError(c, "flag", name, similarWords(name, flags))
 }
 
-// invalidValueError says which values a flag accepts.
+// invalidValueError rewrites pflag's error for an invalid value to say which values the flag accepts.
 func invalidValueError(e *pflag.InvalidValueError) error {
 	flag := e.GetFlag()
 	reason := errors.Unwrap(e)
@@ -121,14 +122,18 @@ func helpCommand() *cobra.Command {
 	}
 }
 
-// groupCommands orders the help by task. A group is added with its first command, because kubectl-minato lacks some.
+// commandGroups lists the sections of the help, each with the space-separated names of its commands.
+var commandGroups = []struct{ title, commands string }{
+	{"Run a cluster on this machine:", "up down delete backup restore node"},
+	{"Use that cluster:", "kubectl kubeconfig image service crds tutorial examples"},
+	{"Check or migrate any cluster:", "explain dashboard verify migrate"},
+	{"Inspect minato, on this machine or on a cluster:", "status doctor show diff flows"},
+}
+
+// groupCommands sorts the commands in the help into commandGroups. It omits empty groups, because kubectl-minato has
+// only some of the commands.
 func groupCommands(root *cobra.Command) {
-	for _, group := range []struct{ title, commands string }{
-		{"Run a cluster on this machine:", "up down delete backup restore node"},
-		{"Use that cluster:", "kubectl kubeconfig image service crds tutorial examples"},
-		{"Check or migrate any cluster:", "explain dashboard verify migrate"},
-		{"Inspect minato, on this machine or on a cluster:", "status doctor show diff flows"},
-	} {
+	for _, group := range commandGroups {
 		for _, c := range root.Commands() {
 			if !slices.Contains(strings.Fields(group.commands), c.Name()) {
 				continue

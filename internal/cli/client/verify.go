@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,7 +33,8 @@ func verifyCommand(o *Options) *cobra.Command {
 				return UsageError(errors.New("--load-balancer-class needs load balancers; remove --load-balancers=no"))
 			}
 
-			if (o.NameGiven() || o.StateDir != "") && target.Kubeconfig == "" && target.Context == "" {
+			instanceGiven := o.NameGiven() || o.StateDir != ""
+			if instanceGiven && target.Kubeconfig == "" && target.Context == "" {
 				i, err := o.Instance()
 				if err != nil {
 					return err
@@ -56,7 +56,9 @@ func verifyCommand(o *Options) *cobra.Command {
 			if err == nil {
 				err = writeVerifyReport(c.OutOrStdout(), report, output, showAll)
 			}
-			if err = errors.Join(err, session.Close(c.Context())); err == nil && !report.OK() {
+
+			err = errors.Join(err, session.Close(c.Context()))
+			if err == nil && !report.OK() {
 				return &ExitError{Code: ExitFailed}
 			}
 			return err
@@ -95,13 +97,12 @@ func parseVerifyNode(name string) (string, error) {
 }
 
 func parseLoadBalancers(text string) (verify.LoadBalancerMode, error) {
-	choice := verify.LoadBalancerMode(text)
-	if !slices.Contains([]verify.LoadBalancerMode{verify.LoadBalancersAuto, verify.LoadBalancersYes,
-		verify.LoadBalancersNo},
-		choice) {
-		return "", errors.New("give yes, no or auto")
+	mode := verify.LoadBalancerMode(text)
+	switch mode {
+	case verify.LoadBalancersAuto, verify.LoadBalancersYes, verify.LoadBalancersNo:
+		return mode, nil
 	}
-	return choice, nil
+	return "", errors.New("give yes, no or auto")
 }
 
 func parseSettleTimeout(text string) (time.Duration, error) {

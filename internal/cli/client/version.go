@@ -20,7 +20,8 @@ func versionCommand() *cobra.Command {
 	}
 }
 
-// versionLine returns the line that `version` and --version print. Only minato contains a Kubernetes.
+// versionLine returns the line that `version` and --version print. kubectl-minato omits the Kubernetes version, because
+// only minato embeds Kubernetes.
 func (o *Options) versionLine() string {
 	if o.standalone {
 		return version.String(pluginName)
