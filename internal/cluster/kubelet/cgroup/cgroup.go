@@ -27,25 +27,25 @@ func Remove(path string) error {
 	if clean := filepath.Clean("/" + path); clean == "/" {
 		return fmt.Errorf("refusing to remove the root cgroup")
 	}
-	roots, err := hierarchies()
+	hierarchies, err := mountedHierarchies()
 	if err != nil {
 		return fmt.Errorf("find cgroup hierarchies: %w", err)
 	}
 	var errs []error
-	for _, root := range roots {
-		errs = append(errs, removeTree(filepath.Join(root.root, path)))
+	for _, h := range hierarchies {
+		errs = append(errs, removeTree(filepath.Join(h.root, path)))
 	}
 	return errors.Join(errs...)
 }
 
 // Dirs returns the folders of the cgroup at path that Set writes to. They need not exist.
 func Dirs(path string) (dirs []string, err error) {
-	roots, err := hierarchies()
+	hierarchies, err := mountedHierarchies()
 	if err != nil {
 		return nil, fmt.Errorf("find cgroup hierarchies: %w", err)
 	}
-	for _, h := range roots {
-		if slices.ContainsFunc(h.settings(Limits{}), func(s setting) bool { return h.controls(s.file) }) {
+	for _, h := range hierarchies {
+		if slices.ContainsFunc(h.limitSettings(Limits{}), func(s setting) bool { return h.hasControllerFor(s.file) }) {
 			dirs = append(dirs, filepath.Join(h.root, path))
 		}
 	}
@@ -54,11 +54,11 @@ func Dirs(path string) (dirs []string, err error) {
 
 // hierarchy is a mounted cgroup file system.
 type hierarchy struct {
-	root     string
-	version2 bool
+	root string
+	isV2 bool
 }
 
-func hierarchies() ([]hierarchy, error) {
+func mountedHierarchies() ([]hierarchy, error) {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
 		return nil, err

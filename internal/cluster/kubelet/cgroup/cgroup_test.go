@@ -17,7 +17,7 @@ import (
 func aRoot(t *testing.T) string {
 	t.Helper()
 	testenv.RequirePrivileges(t)
-	roots, err := hierarchies()
+	roots, err := mountedHierarchies()
 	if err != nil || len(roots) == 0 {
 		t.Fatalf("hierarchies: %v, %v", roots, err)
 	}

@@ -24,13 +24,13 @@ type Limits struct {
 
 // SetLimits creates the cgroup at path and sets its limits, in those hierarchies that have the controllers. It can be
 // called again to change the limits.
-func SetLimits(path string, l Limits) error {
-	roots, err := hierarchies()
+func SetLimits(path string, limits Limits) error {
+	hierarchies, err := mountedHierarchies()
 	if err != nil {
 		return fmt.Errorf("find cgroup hierarchies: %w", err)
 	}
-	for _, root := range roots {
-		if err := set(root, path, root.settings(l)); err != nil {
+	for _, h := range hierarchies {
+		if err := writeSettings(h, path, h.limitSettings(limits)); err != nil {
 			return fmt.Errorf("limits of cgroup %s: %w", path, err)
 		}
 	}
@@ -40,20 +40,20 @@ func SetLimits(path string, l Limits) error {
 // setting is a control file and its value.
 type setting struct{ file, value string }
 
-// settings returns limits as control files of the hierarchy's version.
-func (h hierarchy) settings(l Limits) []setting {
-	if h.version2 {
-		return l.version2()
+// limitSettings returns limits as control files of the hierarchy's version.
+func (h hierarchy) limitSettings(l Limits) []setting {
+	if h.isV2 {
+		return l.settingsV2()
 	}
-	return l.version1()
+	return l.settingsV1()
 }
 
-func (l Limits) version1() []setting {
+func (l Limits) settingsV1() []setting {
 	return []setting{
 		{"cpu.shares", strconv.FormatUint(l.CPUShares, 10)},
 		{"cpu.cfs_period_us", strconv.FormatUint(l.CPUPeriod, 10)},
-		{"cpu.cfs_quota_us", strconv.FormatInt(orMinus(l.CPUQuota), 10)},
-		{"memory.limit_in_bytes", strconv.FormatInt(orMinus(l.Memory), 10)},
+		{"cpu.cfs_quota_us", strconv.FormatInt(formatLimitV1(l.CPUQuota), 10)},
+		{"memory.limit_in_bytes", strconv.FormatInt(formatLimitV1(l.Memory), 10)},
 	}
 }
 
@@ -61,32 +61,32 @@ func (l Limits) version1() []setting {
 // rounds CPUShares, so Get returns the smallest number that is rounded in the same way. The error wraps fs.ErrNotExist
 // if there is no such cgroup.
 func GetLimits(path string) (Limits, error) {
-	roots, err := hierarchies()
+	hierarchies, err := mountedHierarchies()
 	if err != nil {
 		return Limits{}, fmt.Errorf("find cgroup hierarchies: %w", err)
 	}
 
-	var l Limits
-	for _, root := range roots {
-		for _, f := range root.settings(l) {
-			if !root.controls(f.file) {
+	var limits Limits
+	for _, h := range hierarchies {
+		for _, f := range h.limitSettings(limits) {
+			if !h.hasControllerFor(f.file) {
 				continue
 			}
-			content, err := os.ReadFile(filepath.Join(root.root, path, f.file))
+			content, err := os.ReadFile(filepath.Join(h.root, path, f.file))
 			if err == nil {
-				err = l.parse(setting{f.file, strings.TrimSpace(string(content))})
+				err = limits.parseSetting(setting{f.file, strings.TrimSpace(string(content))})
 			}
 			if err != nil {
 				return Limits{}, fmt.Errorf("read the limits of cgroup %s: %w", path, err)
 			}
 		}
 	}
-	return l, nil
+	return limits, nil
 }
 
-// parse sets the limits that a control file contains.
-func (l *Limits) parse(s setting) (err error) {
-	number := func(word string) (n int64) {
+// parseSetting sets the limits that a control file contains.
+func (l *Limits) parseSetting(s setting) (err error) {
+	parseLimit := func(word string) (n int64) {
 		if word == "max" {
 			return 0
 		}
@@ -97,18 +97,18 @@ func (l *Limits) parse(s setting) (err error) {
 
 	switch s.file {
 	case "cpu.shares":
-		l.CPUShares = uint64(number(s.value))
+		l.CPUShares = uint64(parseLimit(s.value))
 	case "cpu.weight":
-		l.CPUShares = uint64(2 + ((number(s.value)-1)*262142+9998)/9999)
+		l.CPUShares = uint64(2 + ((parseLimit(s.value)-1)*262142+9998)/9999)
 	case "cpu.cfs_period_us":
-		l.CPUPeriod = uint64(number(s.value))
+		l.CPUPeriod = uint64(parseLimit(s.value))
 	case "cpu.cfs_quota_us":
-		l.CPUQuota = number(s.value)
+		l.CPUQuota = parseLimit(s.value)
 	case "cpu.max":
 		quota, period, _ := strings.Cut(s.value, " ")
-		l.CPUQuota, l.CPUPeriod = number(quota), uint64(number(period))
+		l.CPUQuota, l.CPUPeriod = parseLimit(quota), uint64(parseLimit(period))
 	case "memory.limit_in_bytes", "memory.max":
-		l.Memory = number(s.value)
+		l.Memory = parseLimit(s.value)
 		if l.Memory > 1<<60 { // version 1 shows a huge number if there is no limit
 			l.Memory = 0
 		}
@@ -133,15 +133,15 @@ func (l Limits) Max(other Limits) Limits {
 	}
 }
 
-func orMinus(n int64) int64 {
+func formatLimitV1(n int64) int64 {
 	if n <= 0 {
 		return -1
 	}
 	return n
 }
 
-// version2 returns limits as control files of version 2. It converts shares to weights as runc does (KEP-2254).
-func (l Limits) version2() []setting {
+// settingsV2 returns limits as control files of version 2. It converts shares to weights as runc does (KEP-2254).
+func (l Limits) settingsV2() []setting {
 	word := func(n int64) string {
 		if n <= 0 {
 			return "max"
@@ -155,10 +155,10 @@ func (l Limits) version2() []setting {
 	}
 }
 
-// controls reports whether a hierarchy has the controller of a control file, such as "cpu" for "cpu.shares".
-func (h hierarchy) controls(file string) bool {
+// hasControllerFor reports whether a hierarchy has the controller of a control file, such as "cpu" for "cpu.shares".
+func (h hierarchy) hasControllerFor(file string) bool {
 	controller, _, _ := strings.Cut(file, ".")
-	if !h.version2 {
+	if !h.isV2 {
 		_, err := os.Stat(filepath.Join(h.root, file))
 		return err == nil
 	}
@@ -166,17 +166,17 @@ func (h hierarchy) controls(file string) bool {
 	return err == nil && strings.Contains(" "+strings.TrimSpace(string(controllers))+" ", " "+controller+" ")
 }
 
-func set(h hierarchy, path string, files []setting) error {
-	made := false
-	for _, f := range files {
-		if !h.controls(f.file) {
+func writeSettings(h hierarchy, path string, settings []setting) error {
+	created := false
+	for _, f := range settings {
+		if !h.hasControllerFor(f.file) {
 			continue
 		}
-		if !made {
-			if err := h.make(path); err != nil {
+		if !created {
+			if err := h.createCgroup(path); err != nil {
 				return err
 			}
-			made = true
+			created = true
 		}
 		if err := os.WriteFile(filepath.Join(h.root, path, f.file), []byte(f.value), 0); err != nil {
 			return err
@@ -185,11 +185,11 @@ func set(h hierarchy, path string, files []setting) error {
 	return nil
 }
 
-// make creates the cgroup and, in version 2, enables the controllers for it.
-func (h hierarchy) make(path string) error {
+// createCgroup creates the cgroup and, in version 2, enables the controllers for it.
+func (h hierarchy) createCgroup(path string) error {
 	dir := h.root
 	for part := range strings.SplitSeq(strings.Trim(filepath.Clean(path), "/"), "/") {
-		if h.version2 {
+		if h.isV2 {
 			for _, controller := range []string{"cpu", "memory"} {
 				err := os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+controller), 0)
 				// These two errors mean that the hierarchy does not have this controller.

@@ -34,12 +34,12 @@ func TestLimitsReachTheKernel(t *testing.T) {
 		if err := SetLimits(path, c.limits); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := GetLimits(path); err != nil || got.version1()[0] != c.limits.version1()[0] &&
-			got.version2()[0] != c.limits.version2()[0] ||
+		if got, err := GetLimits(path); err != nil || got.settingsV1()[0] != c.limits.settingsV1()[0] &&
+			got.settingsV2()[0] != c.limits.settingsV2()[0] ||
 			got.CPUQuota != c.limits.CPUQuota || got.CPUPeriod != c.limits.CPUPeriod || got.Memory != c.limits.Memory {
 			t.Errorf("read back: %+v (%v), want %+v", got, err, c.limits)
 		}
-		roots, err := hierarchies()
+		roots, err := mountedHierarchies()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +80,8 @@ func TestVersion2HandsControllersDown(t *testing.T) {
 	for _, file := range []string{"cpu.weight", "cpu.max", "memory.max"} {
 		write("minato/pod1/"+file, "")
 	}
-	if err := set(h, "/minato/pod1", Limits{CPUShares: 1024, CPUPeriod: 100_000, Memory: 1 << 20}.version2()); err != nil {
+	if err := writeSettings(h, "/minato/pod1",
+		Limits{CPUShares: 1024, CPUPeriod: 100_000, Memory: 1 << 20}.settingsV2()); err != nil {
 		t.Fatal(err)
 	}
 	for file, want := range map[string]string{
@@ -100,12 +101,12 @@ func TestWhatVersion2SaysIsWhatItWasGiven(t *testing.T) {
 			given.CPUQuota, given.Memory = 0, 0
 		}
 		var read Limits
-		for _, s := range given.version2() {
-			if err := read.parse(s); err != nil {
+		for _, s := range given.settingsV2() {
+			if err := read.parseSetting(s); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if !slices.Equal(read.version2(), given.version2()) || read.CPUShares > shares {
+		if !slices.Equal(read.settingsV2(), given.settingsV2()) || read.CPUShares > shares {
 			t.Fatalf("given %+v, read %+v", given, read)
 		}
 	}
@@ -113,7 +114,7 @@ func TestWhatVersion2SaysIsWhatItWasGiven(t *testing.T) {
 
 func TestAControlFileOfWordsIsAnError(t *testing.T) {
 	for _, file := range []string{"cpu.shares", "cpu.weight", "cpu.max", "memory.max", "memory.limit_in_bytes"} {
-		if err := new(Limits).parse(setting{file, "much"}); err == nil {
+		if err := new(Limits).parseSetting(setting{file, "much"}); err == nil {
 			t.Errorf("%s of much is fine", file)
 		}
 	}

@@ -27,17 +27,17 @@ type Meter struct{ cpu, memory hierarchy }
 
 // NewMeter finds the hierarchies that measure CPU time and memory.
 func NewMeter() (Meter, error) {
-	roots, err := hierarchies()
+	hierarchies, err := mountedHierarchies()
 	if err != nil {
 		return Meter{}, fmt.Errorf("find cgroup hierarchies: %w", err)
 	}
 
 	var m Meter
-	for _, h := range roots {
-		if (h.controls("cpuacct.usage") && !h.version2) || (h.version2 && h.controls("cpu.stat")) {
+	for _, h := range hierarchies {
+		if (h.hasControllerFor("cpuacct.usage") && !h.isV2) || (h.isV2 && h.hasControllerFor("cpu.stat")) {
 			m.cpu = h
 		}
-		if h.controls("memory.stat") {
+		if h.hasControllerFor("memory.stat") {
 			m.memory = h
 		}
 	}
@@ -50,65 +50,65 @@ func NewMeter() (Meter, error) {
 
 // Read returns the resource usage of the cgroup at path, including all cgroups below it. The error wraps fs.ErrNotExist
 // if there is no such cgroup.
-func (m Meter) Read(path string) (u Usage, err error) {
+func (m Meter) Read(path string) (usage Usage, err error) {
 	unit := time.Nanosecond
-	file := "cpuacct.usage"
-	of := ""
-	if m.cpu.version2 {
+	cpuFile := "cpuacct.usage"
+	cpuKey := ""
+	if m.cpu.isV2 {
 		unit = time.Microsecond
-		file = "cpu.stat"
-		of = "usage_usec"
+		cpuFile = "cpu.stat"
+		cpuKey = "usage_usec"
 	}
 
-	cpu, err := numbers(filepath.Join(m.cpu.root, path, file))
+	cpu, err := readCounters(filepath.Join(m.cpu.root, path, cpuFile))
 	if err != nil {
-		return u, err
+		return usage, err
 	}
 
-	u.CPU = time.Duration(cpu[of]) * unit
-	current := "memory.usage_in_bytes"
-	prefix := "total_"
-	anonymous := "total_rss"
-	if m.memory.version2 {
-		current = "memory.current"
-		prefix = ""
-		anonymous = "anon"
+	usage.CPU = time.Duration(cpu[cpuKey]) * unit
+	memoryFile := "memory.usage_in_bytes"
+	keyPrefix := "total_"
+	rssKey := "total_rss"
+	if m.memory.isV2 {
+		memoryFile = "memory.current"
+		keyPrefix = ""
+		rssKey = "anon"
 	}
 
 	dir := filepath.Join(m.memory.root, path)
-	memory, err := numbers(filepath.Join(dir, current))
+	memory, err := readCounters(filepath.Join(dir, memoryFile))
 	if err != nil {
-		return u, err
+		return usage, err
 	}
 
-	stat, err := numbers(filepath.Join(dir, "memory.stat"))
+	stat, err := readCounters(filepath.Join(dir, "memory.stat"))
 	if err != nil {
-		return u, err
+		return usage, err
 	}
 
-	u.Memory, u.RSS = memory[""], stat[anonymous]
-	u.WorkingSet = u.Memory - min(u.Memory, stat[prefix+"inactive_file"]) // as in cAdvisor
-	u.PageFaults = stat[prefix+"pgfault"]
-	u.MajorPageFaults = stat[prefix+"pgmajfault"]
-	return u, nil
+	usage.Memory, usage.RSS = memory[""], stat[rssKey]
+	usage.WorkingSet = usage.Memory - min(usage.Memory, stat[keyPrefix+"inactive_file"]) // as in cAdvisor
+	usage.PageFaults = stat[keyPrefix+"pgfault"]
+	usage.MajorPageFaults = stat[keyPrefix+"pgmajfault"]
+	return usage, nil
 }
 
-// numbers reads a file of lines "name number". A line with only a number has an empty name.
-func numbers(file string) (map[string]uint64, error) {
+// readCounters reads a file of lines "name number". A line with only a number has an empty name.
+func readCounters(file string) (map[string]uint64, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
 
-	found := make(map[string]uint64)
+	counters := make(map[string]uint64)
 	for line := range strings.Lines(string(data)) {
 		name, number, named := strings.Cut(strings.TrimSpace(line), " ")
 		if !named {
 			name, number = "", name
 		}
-		if found[name], err = strconv.ParseUint(number, 10, 64); err != nil {
+		if counters[name], err = strconv.ParseUint(number, 10, 64); err != nil {
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}
 	}
-	return found, nil
+	return counters, nil
 }

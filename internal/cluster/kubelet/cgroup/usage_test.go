@@ -58,7 +58,7 @@ func TestAMeterReadsTheKernel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(m.cpu.make(path), m.memory.make(path)); err != nil {
+	if err := errors.Join(m.cpu.createCgroup(path), m.memory.createCgroup(path)); err != nil {
 		t.Fatal(err)
 	}
 	if u, err := m.Read(path); err != nil || u != (Usage{}) {

@@ -44,27 +44,27 @@ func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecont
 	}
 
 	services := s.serviceVars(pod.Namespace, *pod.Spec.EnableServiceLinks)
-	vars, err := s.fromAll(pod, container)
+	vars, err := s.envFromVars(pod, container)
 	if err != nil {
 		return nil, err
 	}
 
 	expand := expansion.MappingFuncFor(vars, services)
-	for _, e := range container.Env {
-		value := e.Value
+	for _, envVar := range container.Env {
+		value := envVar.Value
 		switch {
 		case value != "":
 			value = expansion.Expand(value, expand)
-		case e.ValueFrom != nil:
+		case envVar.ValueFrom != nil:
 			var ok bool
-			if value, ok, err = s.valueFrom(pod, container, e.ValueFrom); err != nil {
+			if value, ok, err = s.resolveValueFrom(pod, container, envVar.ValueFrom); err != nil {
 				return nil, err
 			}
 			if !ok {
 				continue
 			}
 		}
-		vars[e.Name] = value
+		vars[envVar.Name] = value
 	}
 
 	for name, value := range services {
@@ -85,44 +85,44 @@ func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecont
 // serviceVars returns the variables of the Services that a pod sees. These are default/kubernetes and, with
 // enableServiceLinks, the Services of the pod's namespace. If that namespace has a Service called kubernetes, it
 // replaces default/kubernetes.
-func (s Sources) serviceVars(namespace string, links bool) map[string]string {
-	seen := make(map[string]*v1.Service)
+func (s Sources) serviceVars(namespace string, enableServiceLinks bool) map[string]string {
+	servicesByName := make(map[string]*v1.Service)
 	for _, service := range s.Services {
 		if !v1helper.IsServiceIPSet(service) {
 			continue
 		}
 		switch {
 		case service.Namespace == v1.NamespaceDefault && service.Name == "kubernetes":
-			if _, ok := seen[service.Name]; !ok {
-				seen[service.Name] = service
+			if _, ok := servicesByName[service.Name]; !ok {
+				servicesByName[service.Name] = service
 			}
-		case service.Namespace == namespace && links:
-			seen[service.Name] = service
+		case service.Namespace == namespace && enableServiceLinks:
+			servicesByName[service.Name] = service
 		}
 	}
 
-	list := make([]*v1.Service, 0, len(seen))
-	for _, service := range seen {
-		list = append(list, service)
+	services := make([]*v1.Service, 0, len(servicesByName))
+	for _, service := range servicesByName {
+		services = append(services, service)
 	}
 
-	slices.SortFunc(list, func(a, b *v1.Service) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(services, func(a, b *v1.Service) int { return cmp.Compare(a.Name, b.Name) })
 	vars := make(map[string]string)
-	for _, v := range envvars.FromServices(list) {
+	for _, v := range envvars.FromServices(services) {
 		vars[v.Name] = v.Value
 	}
 	return vars
 }
 
-// fromAll returns the variables of envFrom. Later sources win over earlier ones.
-func (s Sources) fromAll(pod *v1.Pod, container *v1.Container) (map[string]string, error) {
+// envFromVars returns the variables of envFrom. Later sources win over earlier ones.
+func (s Sources) envFromVars(pod *v1.Pod, container *v1.Container) (map[string]string, error) {
 	vars := make(map[string]string)
 	for _, from := range container.EnvFrom {
 		switch {
 		case from.ConfigMapRef != nil:
 			configMap, err := s.ConfigMap(pod.Namespace, from.ConfigMapRef.Name)
 			if err != nil {
-				if missing(err, from.ConfigMapRef.Optional) {
+				if isOptionalAndMissing(err, from.ConfigMapRef.Optional) {
 					continue
 				}
 				return nil, err
@@ -133,7 +133,7 @@ func (s Sources) fromAll(pod *v1.Pod, container *v1.Container) (map[string]strin
 		case from.SecretRef != nil:
 			secret, err := s.Secret(pod.Namespace, from.SecretRef.Name)
 			if err != nil {
-				if missing(err, from.SecretRef.Optional) {
+				if isOptionalAndMissing(err, from.SecretRef.Optional) {
 					continue
 				}
 				return nil, err
@@ -146,8 +146,8 @@ func (s Sources) fromAll(pod *v1.Pod, container *v1.Container) (map[string]strin
 	return vars, nil
 }
 
-// valueFrom resolves one source. ok is false if the source is optional and missing.
-func (s Sources) valueFrom(pod *v1.Pod, container *v1.Container, from *v1.EnvVarSource) (value string, ok bool,
+// resolveValueFrom resolves one source. ok is false if the source is optional and missing.
+func (s Sources) resolveValueFrom(pod *v1.Pod, container *v1.Container, from *v1.EnvVarSource) (value string, ok bool,
 	err error) {
 	switch {
 	case from.FieldRef != nil:
@@ -160,7 +160,7 @@ func (s Sources) valueFrom(pod *v1.Pod, container *v1.Container, from *v1.EnvVar
 		ref := from.ConfigMapKeyRef
 		configMap, err := s.ConfigMap(pod.Namespace, ref.Name)
 		if err != nil {
-			return "", false, unlessMissing(err, ref.Optional)
+			return "", false, ignoreOptionalMissing(err, ref.Optional)
 		}
 		if value, ok := configMap.Data[ref.Key]; ok || isTrue(ref.Optional) {
 			return value, ok, nil
@@ -170,7 +170,7 @@ func (s Sources) valueFrom(pod *v1.Pod, container *v1.Container, from *v1.EnvVar
 		ref := from.SecretKeyRef
 		secret, err := s.Secret(pod.Namespace, ref.Name)
 		if err != nil {
-			return "", false, unlessMissing(err, ref.Optional)
+			return "", false, ignoreOptionalMissing(err, ref.Optional)
 		}
 		if value, ok := secret.Data[ref.Key]; ok || isTrue(ref.Optional) {
 			return string(value), ok, nil
@@ -200,11 +200,11 @@ func (s Sources) FieldValue(pod *v1.Pod, ref *v1.ObjectFieldSelector) (string, e
 	case "spec.serviceAccountName":
 		return pod.Spec.ServiceAccountName, nil
 	case "status.hostIP":
-		return first(FormatAddrs(s.HostIPs)), nil
+		return firstOrEmpty(FormatAddrs(s.HostIPs)), nil
 	case "status.hostIPs":
 		return strings.Join(FormatAddrs(s.HostIPs), ","), nil
 	case "status.podIP":
-		return first(s.PodIPs), nil
+		return firstOrEmpty(s.PodIPs), nil
 	case "status.podIPs":
 		return strings.Join(s.PodIPs, ","), nil
 	}
@@ -228,10 +228,12 @@ func (s Sources) ResourceValue(pod *v1.Pod, container *v1.Container, ref *v1.Res
 	return resource.ExtractContainerResourceValue(ref, container)
 }
 
-func missing(err error, optional *bool) bool { return apierrors.IsNotFound(err) && isTrue(optional) }
+func isOptionalAndMissing(err error, optional *bool) bool {
+	return apierrors.IsNotFound(err) && isTrue(optional)
+}
 
-func unlessMissing(err error, optional *bool) error {
-	if missing(err, optional) {
+func ignoreOptionalMissing(err error, optional *bool) error {
+	if isOptionalAndMissing(err, optional) {
 		return nil
 	}
 	return err
@@ -239,7 +241,7 @@ func unlessMissing(err error, optional *bool) error {
 
 func isTrue(b *bool) bool { return b != nil && *b }
 
-func first(list []string) string {
+func firstOrEmpty(list []string) string {
 	if len(list) == 0 {
 		return ""
 	}
@@ -247,10 +249,10 @@ func first(list []string) string {
 }
 
 // FormatAddrs returns addresses as text.
-func FormatAddrs(list []netip.Addr) []string {
-	var s []string
-	for _, a := range list {
-		s = append(s, a.String())
+func FormatAddrs(addrs []netip.Addr) []string {
+	var formatted []string
+	for _, addr := range addrs {
+		formatted = append(formatted, addr.String())
 	}
-	return s
+	return formatted
 }

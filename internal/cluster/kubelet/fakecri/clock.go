@@ -11,10 +11,10 @@ func (r *Runtime) SetClockBack(d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range r.sandboxes {
-		s.created = s.created.Add(d)
+		s.createdAt = s.createdAt.Add(d)
 	}
 	for _, c := range r.containers {
-		for _, t := range []*time.Time{&c.created, &c.started, &c.finished} {
+		for _, t := range []*time.Time{&c.createdAt, &c.startedAt, &c.finishedAt} {
 			if !t.IsZero() {
 				*t = t.Add(d)
 			}
@@ -31,7 +31,7 @@ func (r *Runtime) CutPower() {
 	}
 	for _, c := range r.containers {
 		if c.state == cri.ContainerState_CONTAINER_RUNNING {
-			r.end(c, 255)
+			r.markExited(c, 255)
 		}
 	}
 }
@@ -42,12 +42,12 @@ func (r *Runtime) Backdate(attempt uint32, d time.Duration) {
 	defer r.mu.Unlock()
 	for _, s := range r.sandboxes {
 		if s.config.Metadata.Attempt == attempt {
-			s.created = s.created.Add(-d)
+			s.createdAt = s.createdAt.Add(-d)
 		}
 	}
 	for _, c := range r.containers {
 		if c.config.Metadata.Attempt == attempt {
-			c.created = c.created.Add(-d)
+			c.createdAt = c.createdAt.Add(-d)
 		}
 	}
 }

@@ -12,39 +12,39 @@ func (r *Runtime) CrashAt(n int, crash func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.crashAt = n
-	r.crash = crash
+	r.onCrash = crash
 }
 
 // EndCrash ends the simulated crash.
 func (r *Runtime) EndCrash() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.dead = false
+	r.crashed = false
 }
 
 // BoundaryCount returns how many boundaries were passed.
 func (r *Runtime) BoundaryCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.boundaries
+	return r.boundaryCount
 }
 
 // PassBoundary is a boundary of a call to something else than this runtime. It fails if the caller has crashed.
 func (r *Runtime) PassBoundary() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.boundary()
+	return r.passBoundaryLocked()
 }
 
-func (r *Runtime) boundary() error {
-	if !r.dead {
-		r.boundaries++
-		if r.boundaries == r.crashAt {
-			r.dead = true
-			r.crash()
+func (r *Runtime) passBoundaryLocked() error {
+	if !r.crashed {
+		r.boundaryCount++
+		if r.boundaryCount == r.crashAt {
+			r.crashed = true
+			r.onCrash()
 		}
 	}
-	if r.dead {
+	if r.crashed {
 		return status.Error(codes.Canceled, "the caller is dead")
 	}
 	return nil

@@ -34,33 +34,33 @@ type Runtime struct {
 	// RuntimeVersion is the version of the runtime.
 	RuntimeVersion string
 
-	mu         sync.Mutex
-	random     *rand.Rand
-	next       int
-	sandboxes  map[string]*sandbox
-	containers map[string]*container
-	calls      []string
-	codes      []int32
-	started    []string // names of containers, in the order of their starts
+	mu           sync.Mutex
+	random       *rand.Rand
+	lastID       int
+	sandboxes    map[string]*sandbox
+	containers   map[string]*container
+	calls        []string
+	exitCodes    []int32
+	startedNames []string // names of containers, in the order of their starts
 
-	boundaries int    // how many were passed
-	crashAt    int    // the boundary at which the caller dies; 0 for none
-	crash      func() // called at the crash
-	dead       bool
+	boundaryCount int    // how many were passed
+	crashAt       int    // the boundary at which the caller dies; 0 for none
+	onCrash       func() // called at the crash
+	crashed       bool
 }
 
 type sandbox struct {
-	config  *cri.PodSandboxConfig
-	ready   bool
-	created time.Time
+	config    *cri.PodSandboxConfig
+	ready     bool
+	createdAt time.Time
 }
 
 type container struct {
-	sandbox                    string
-	config                     *cri.ContainerConfig
-	state                      cri.ContainerState
-	created, started, finished time.Time
-	code                       int32
+	sandboxID                        string
+	config                           *cri.ContainerConfig
+	state                            cri.ContainerState
+	createdAt, startedAt, finishedAt time.Time
+	exitCode                         int32
 }
 
 // New returns an empty runtime. With the same seed, the same calls fail.
@@ -72,21 +72,21 @@ func New(seed uint64) *Runtime {
 	}
 }
 
-// call records a call and does its work. At random, it fails before or after the work.
-func (r *Runtime) call(name string, work func() error) error {
+// runCall records a call and does its work. At random, it fails before or after the work.
+func (r *Runtime) runCall(name string, work func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.boundary(); err != nil {
+	if err := r.passBoundaryLocked(); err != nil {
 		return err
 	}
 	r.calls = append(r.calls, name)
-	if err := r.faulty(name, work); err != nil {
+	if err := r.runWithFaults(name, work); err != nil {
 		return err
 	}
-	return r.boundary()
+	return r.passBoundaryLocked()
 }
 
-func (r *Runtime) faulty(name string, work func() error) error {
+func (r *Runtime) runWithFaults(name string, work func() error) error {
 	fault := status.Error(codes.Unavailable, "injected fault in "+name)
 	switch f := r.random.Float64(); {
 	case f < r.FailureRate/2:
@@ -118,7 +118,7 @@ func (r *Runtime) ExitContainer(name string, code int32) {
 	defer r.mu.Unlock()
 	for _, c := range r.containers {
 		if c.config.Metadata.Name == name && c.state == cri.ContainerState_CONTAINER_RUNNING {
-			r.end(c, code)
+			r.markExited(c, code)
 			return
 		}
 	}
@@ -141,21 +141,21 @@ func (r *Runtime) IsRunning(name string) bool {
 func (r *Runtime) ExitCodes() []int32 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.codes)
+	return slices.Clone(r.exitCodes)
 }
 
 // StartedContainers returns the names of all started containers, in the order in which they were started.
 func (r *Runtime) StartedContainers() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.started)
+	return slices.Clone(r.startedNames)
 }
 
-func (r *Runtime) end(c *container, code int32) {
-	r.codes = append(r.codes, code)
+func (r *Runtime) markExited(c *container, code int32) {
+	r.exitCodes = append(r.exitCodes, code)
 	c.state = cri.ContainerState_CONTAINER_EXITED
-	c.code = code
-	c.finished = time.Now()
+	c.exitCode = code
+	c.finishedAt = time.Now()
 }
 
 // ContainerConfig returns the configuration of the newest container with a name, and that of its sandbox. Both are nil
@@ -165,14 +165,14 @@ func (r *Runtime) ContainerConfig(name string) (*cri.ContainerConfig, *cri.PodSa
 	defer r.mu.Unlock()
 	var newest *container
 	for _, c := range r.containers {
-		if c.config.Metadata.Name == name && (newest == nil || c.created.After(newest.created)) {
+		if c.config.Metadata.Name == name && (newest == nil || c.createdAt.After(newest.createdAt)) {
 			newest = c
 		}
 	}
 	if newest == nil {
 		return nil, nil
 	}
-	return newest.config, r.sandboxes[newest.sandbox].config
+	return newest.config, r.sandboxes[newest.sandboxID].config
 }
 
 // IsEmpty reports whether there are no sandboxes and no containers.
@@ -182,19 +182,19 @@ func (r *Runtime) IsEmpty() bool {
 	return len(r.sandboxes)+len(r.containers) == 0
 }
 
-func (r *Runtime) id(kind string) string {
-	r.next++
-	return fmt.Sprintf("%s%d", kind, r.next)
+func (r *Runtime) newID(kind string) string {
+	r.lastID++
+	return fmt.Sprintf("%s%d", kind, r.lastID)
 }
 
-// now returns the time for a new object. It is later than that of all earlier objects, even if the clock stands still.
-func (r *Runtime) now() time.Time { return time.Now().Add(time.Duration(r.next)) }
+// creationTime returns the time for a new object. It is later than that of all earlier objects, even if the clock stands still.
+func (r *Runtime) creationTime() time.Time { return time.Now().Add(time.Duration(r.lastID)) }
 
-func notFound(kind, id string) error { return status.Errorf(codes.NotFound, "no %s %s", kind, id) }
+func notFoundError(kind, id string) error { return status.Errorf(codes.NotFound, "no %s %s", kind, id) }
 
 // RunPodSandbox creates a sandbox with the address 10.0.0.1.
 func (r *Runtime) RunPodSandbox(_ context.Context, config *cri.PodSandboxConfig, _ string) (id string, err error) {
-	err = r.call("RunPodSandbox", func() error {
+	err = r.runCall("RunPodSandbox", func() error {
 		for _, s := range r.sandboxes {
 			if s.ready && s.config.Metadata.Uid == config.Metadata.Uid {
 				panic("a second sandbox beside a ready one of pod " + config.Metadata.Name)
@@ -203,8 +203,8 @@ func (r *Runtime) RunPodSandbox(_ context.Context, config *cri.PodSandboxConfig,
 				return status.Errorf(codes.Unknown, "failed to reserve sandbox name of pod %s", config.Metadata.Name)
 			}
 		}
-		id = r.id("sandbox")
-		r.sandboxes[id] = &sandbox{config: config, ready: true, created: r.now()}
+		id = r.newID("sandbox")
+		r.sandboxes[id] = &sandbox{config: config, ready: true, createdAt: r.creationTime()}
 		return nil
 	})
 	return id, err
@@ -212,13 +212,13 @@ func (r *Runtime) RunPodSandbox(_ context.Context, config *cri.PodSandboxConfig,
 
 // StopPodSandbox stops a sandbox and its containers.
 func (r *Runtime) StopPodSandbox(_ context.Context, id string) error {
-	return r.call("StopPodSandbox", func() error {
+	return r.runCall("StopPodSandbox", func() error {
 		if s := r.sandboxes[id]; s != nil {
 			s.ready = false
 		}
 		for _, c := range r.containers {
-			if c.sandbox == id && c.state == cri.ContainerState_CONTAINER_RUNNING {
-				r.end(c, 137)
+			if c.sandboxID == id && c.state == cri.ContainerState_CONTAINER_RUNNING {
+				r.markExited(c, 137)
 			}
 		}
 		return nil
@@ -227,12 +227,12 @@ func (r *Runtime) StopPodSandbox(_ context.Context, id string) error {
 
 // RemovePodSandbox removes a sandbox that was stopped.
 func (r *Runtime) RemovePodSandbox(_ context.Context, id string) error {
-	return r.call("RemovePodSandbox", func() error {
+	return r.runCall("RemovePodSandbox", func() error {
 		if s := r.sandboxes[id]; s != nil && s.ready {
 			panic("removing a ready sandbox")
 		}
 		delete(r.sandboxes, id)
-		maps.DeleteFunc(r.containers, func(_ string, c *container) bool { return c.sandbox == id })
+		maps.DeleteFunc(r.containers, func(_ string, c *container) bool { return c.sandboxID == id })
 		return nil
 	})
 }
@@ -240,17 +240,17 @@ func (r *Runtime) RemovePodSandbox(_ context.Context, id string) error {
 // PodSandboxStatus returns the status of a sandbox.
 func (r *Runtime) PodSandboxStatus(_ context.Context, id string, _ bool) (response *cri.PodSandboxStatusResponse,
 	err error) {
-	err = r.call("PodSandboxStatus", func() error {
+	err = r.runCall("PodSandboxStatus", func() error {
 		s := r.sandboxes[id]
 		if s == nil {
-			return notFound("sandbox", id)
+			return notFoundError("sandbox", id)
 		}
 
 		response = &cri.PodSandboxStatusResponse{Status: &cri.PodSandboxStatus{
 			Id:          id,
 			Metadata:    s.config.Metadata,
-			State:       s.state(),
-			CreatedAt:   s.created.UnixNano(),
+			State:       s.criState(),
+			CreatedAt:   s.createdAt.UnixNano(),
 			Network:     &cri.PodSandboxNetworkStatus{Ip: "10.0.0.1"},
 			Labels:      s.config.Labels,
 			Annotations: s.config.Annotations,
@@ -262,7 +262,7 @@ func (r *Runtime) PodSandboxStatus(_ context.Context, id string, _ bool) (respon
 	return response, err
 }
 
-func (s *sandbox) state() cri.PodSandboxState {
+func (s *sandbox) criState() cri.PodSandboxState {
 	if s.ready {
 		return cri.PodSandboxState_SANDBOX_READY
 	}
@@ -271,14 +271,14 @@ func (s *sandbox) state() cri.PodSandboxState {
 
 // ListPodSandbox returns the sandboxes that have the labels of filter.
 func (r *Runtime) ListPodSandbox(_ context.Context, filter *cri.PodSandboxFilter) (list []*cri.PodSandbox, err error) {
-	err = r.call("ListPodSandbox", func() error {
+	err = r.runCall("ListPodSandbox", func() error {
 		for id, s := range r.sandboxes {
-			if selects(filter.GetLabelSelector(), s.config.Labels) {
+			if matchesSelector(filter.GetLabelSelector(), s.config.Labels) {
 				list = append(list, &cri.PodSandbox{
 					Id:        id,
 					Metadata:  s.config.Metadata,
-					State:     s.state(),
-					CreatedAt: s.created.UnixNano(),
+					State:     s.criState(),
+					CreatedAt: s.createdAt.UnixNano(),
 					Labels:    s.config.Labels,
 				})
 			}
@@ -288,7 +288,7 @@ func (r *Runtime) ListPodSandbox(_ context.Context, filter *cri.PodSandboxFilter
 	return list, err
 }
 
-func selects(selector, labels map[string]string) bool {
+func matchesSelector(selector, labels map[string]string) bool {
 	for name, value := range selector {
 		if labels[name] != value {
 			return false
@@ -300,13 +300,13 @@ func selects(selector, labels map[string]string) bool {
 // CreateContainer creates a container in a ready sandbox.
 func (r *Runtime) CreateContainer(_ context.Context, sandboxID string, config *cri.ContainerConfig,
 	_ *cri.PodSandboxConfig) (id string, err error) {
-	err = r.call("CreateContainer", func() error {
+	err = r.runCall("CreateContainer", func() error {
 		if s := r.sandboxes[sandboxID]; s == nil || !s.ready {
-			return notFound("ready sandbox", sandboxID)
+			return notFoundError("ready sandbox", sandboxID)
 		}
 
 		for _, c := range r.containers {
-			if c.sandbox != sandboxID || c.config.Metadata.Name != config.Metadata.Name {
+			if c.sandboxID != sandboxID || c.config.Metadata.Name != config.Metadata.Name {
 				continue
 			}
 			if c.state == cri.ContainerState_CONTAINER_RUNNING {
@@ -317,8 +317,8 @@ func (r *Runtime) CreateContainer(_ context.Context, sandboxID string, config *c
 			}
 		}
 
-		id = r.id("container")
-		r.containers[id] = &container{sandbox: sandboxID, config: config, created: r.now()}
+		id = r.newID("container")
+		r.containers[id] = &container{sandboxID: sandboxID, config: config, createdAt: r.creationTime()}
 		return nil
 	})
 	return id, err
@@ -326,41 +326,41 @@ func (r *Runtime) CreateContainer(_ context.Context, sandboxID string, config *c
 
 // StartContainer starts a container that was never started.
 func (r *Runtime) StartContainer(_ context.Context, id string) error {
-	return r.call("StartContainer", func() error {
+	return r.runCall("StartContainer", func() error {
 		c := r.containers[id]
 		if c == nil {
-			return notFound("container", id)
+			return notFoundError("container", id)
 		}
 		if c.state != cri.ContainerState_CONTAINER_CREATED {
 			panic("starting a container twice")
 		}
 		c.state = cri.ContainerState_CONTAINER_RUNNING
-		c.started = time.Now()
-		r.started = append(r.started, c.config.Metadata.Name)
+		c.startedAt = time.Now()
+		r.startedNames = append(r.startedNames, c.config.Metadata.Name)
 		return nil
 	})
 }
 
 // StopContainer waits for the container to stop, and kills it after its grace period.
 func (r *Runtime) StopContainer(ctx context.Context, id string, grace int64) error {
-	patience := min(r.StopDelay, time.Duration(grace)*time.Second)
+	delay := min(r.StopDelay, time.Duration(grace)*time.Second)
 	select {
-	case <-time.After(patience):
+	case <-time.After(delay):
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
 
-	return r.call("StopContainer", func() error {
+	return r.runCall("StopContainer", func() error {
 		c := r.containers[id]
 		if c == nil {
-			return notFound("container", id)
+			return notFoundError("container", id)
 		}
 		if c.state == cri.ContainerState_CONTAINER_RUNNING {
 			code := int32(0)
-			if patience < r.StopDelay {
+			if delay < r.StopDelay {
 				code = 137
 			}
-			r.end(c, code)
+			r.markExited(c, code)
 		}
 		return nil
 	})
@@ -368,10 +368,10 @@ func (r *Runtime) StopContainer(ctx context.Context, id string, grace int64) err
 
 // UpdateContainerResources changes the resources of a running container.
 func (r *Runtime) UpdateContainerResources(_ context.Context, id string, resources *cri.ContainerResources) error {
-	return r.call("UpdateContainerResources", func() error {
+	return r.runCall("UpdateContainerResources", func() error {
 		c := r.containers[id]
 		if c == nil || c.state != cri.ContainerState_CONTAINER_RUNNING {
-			return notFound("running container", id)
+			return notFoundError("running container", id)
 		}
 		c.config.Linux.Resources = resources.Linux
 		return nil
@@ -380,7 +380,7 @@ func (r *Runtime) UpdateContainerResources(_ context.Context, id string, resourc
 
 // RemoveContainer removes a container that is not running.
 func (r *Runtime) RemoveContainer(_ context.Context, id string) error {
-	return r.call("RemoveContainer", func() error {
+	return r.runCall("RemoveContainer", func() error {
 		if c := r.containers[id]; c != nil && c.state == cri.ContainerState_CONTAINER_RUNNING {
 			panic("removing a running container")
 		}
@@ -391,16 +391,16 @@ func (r *Runtime) RemoveContainer(_ context.Context, id string) error {
 
 // ListContainers returns the containers that have the labels of filter.
 func (r *Runtime) ListContainers(_ context.Context, filter *cri.ContainerFilter) (list []*cri.Container, err error) {
-	err = r.call("ListContainers", func() error {
+	err = r.runCall("ListContainers", func() error {
 		for id, c := range r.containers {
-			if selects(filter.GetLabelSelector(), c.config.Labels) &&
-				(filter.GetPodSandboxId() == "" || filter.GetPodSandboxId() == c.sandbox) {
+			if matchesSelector(filter.GetLabelSelector(), c.config.Labels) &&
+				(filter.GetPodSandboxId() == "" || filter.GetPodSandboxId() == c.sandboxID) {
 				list = append(list, &cri.Container{
 					Id:           id,
-					PodSandboxId: c.sandbox,
+					PodSandboxId: c.sandboxID,
 					Metadata:     c.config.Metadata,
 					State:        c.state,
-					CreatedAt:    c.created.UnixNano(),
+					CreatedAt:    c.createdAt.UnixNano(),
 					Labels:       c.config.Labels,
 				})
 			}
@@ -413,30 +413,30 @@ func (r *Runtime) ListContainers(_ context.Context, filter *cri.ContainerFilter)
 // ContainerStatus returns the status of a container.
 func (r *Runtime) ContainerStatus(_ context.Context, id string, _ bool) (response *cri.ContainerStatusResponse,
 	err error) {
-	err = r.call("ContainerStatus", func() error {
+	err = r.runCall("ContainerStatus", func() error {
 		c := r.containers[id]
 		if c == nil {
-			return notFound("container", id)
+			return notFoundError("container", id)
 		}
 
 		s := &cri.ContainerStatus{
 			Id:          id,
 			Metadata:    c.config.Metadata,
 			State:       c.state,
-			CreatedAt:   c.created.UnixNano(),
+			CreatedAt:   c.createdAt.UnixNano(),
 			Image:       c.config.Image,
 			Labels:      c.config.Labels,
 			Annotations: c.config.Annotations,
-			ExitCode:    c.code,
+			ExitCode:    c.exitCode,
 		}
-		if !c.started.IsZero() {
-			s.StartedAt = c.started.UnixNano()
+		if !c.startedAt.IsZero() {
+			s.StartedAt = c.startedAt.UnixNano()
 		}
 
 		if c.state == cri.ContainerState_CONTAINER_EXITED {
-			s.FinishedAt = c.finished.UnixNano()
+			s.FinishedAt = c.finishedAt.UnixNano()
 			s.Reason = "Error"
-			if c.code == 0 {
+			if c.exitCode == 0 {
 				s.Reason = "Completed"
 			}
 		}
@@ -450,9 +450,9 @@ func (r *Runtime) ContainerStatus(_ context.Context, id string, _ bool) (respons
 // ListContainerStats reports that every container has written Written bytes.
 func (r *Runtime) ListContainerStats(_ context.Context, filter *cri.ContainerStatsFilter) (list []*cri.ContainerStats,
 	err error) {
-	err = r.call("ListContainerStats", func() error {
+	err = r.runCall("ListContainerStats", func() error {
 		for id, c := range r.containers {
-			if selects(filter.GetLabelSelector(), c.config.Labels) {
+			if matchesSelector(filter.GetLabelSelector(), c.config.Labels) {
 				list = append(list, &cri.ContainerStats{
 					Attributes:    &cri.ContainerAttributes{Id: id, Metadata: c.config.Metadata},
 					WritableLayer: &cri.FilesystemUsage{UsedBytes: &cri.UInt64Value{Value: r.WritableLayerBytes}},
@@ -476,10 +476,10 @@ func (r *Runtime) Status(context.Context, bool) (*cri.StatusResponse, error) {
 
 // ExecSync runs nothing and succeeds.
 func (r *Runtime) ExecSync(context.Context, string, []string, time.Duration) (stdout, stderr []byte, err error) {
-	return nil, nil, r.call("ExecSync", func() error { return nil })
+	return nil, nil, r.runCall("ExecSync", func() error { return nil })
 }
 
 // ReopenContainerLog does nothing.
 func (r *Runtime) ReopenContainerLog(context.Context, string) error {
-	return r.call("ReopenContainerLog", func() error { return nil })
+	return r.runCall("ReopenContainerLog", func() error { return nil })
 }

@@ -14,15 +14,15 @@ import (
 type Images struct {
 	internalapi.ImageManagerService
 
-	mu       sync.Mutex
-	registry map[string]bool
-	present  map[string]bool
-	pulls    int
+	mu        sync.Mutex
+	registry  map[string]bool
+	pulled    map[string]bool
+	pullCount int
 }
 
 // NewImages returns an image service with the images in registry, none of which has been pulled yet.
 func NewImages(registry ...string) *Images {
-	i := &Images{registry: make(map[string]bool), present: make(map[string]bool)}
+	i := &Images{registry: make(map[string]bool), pulled: make(map[string]bool)}
 	i.Publish(registry...)
 	return i
 }
@@ -40,14 +40,14 @@ func (i *Images) Publish(names ...string) {
 func (i *Images) PullCount() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.pulls
+	return i.pullCount
 }
 
 // ImageStatus returns a response without Image if the image was not pulled.
 func (i *Images) ImageStatus(_ context.Context, spec *cri.ImageSpec, _ bool) (*cri.ImageStatusResponse, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if !i.present[spec.Image] {
+	if !i.pulled[spec.Image] {
 		return &cri.ImageStatusResponse{}, nil
 	}
 	return &cri.ImageStatusResponse{Image: &cri.Image{Id: spec.Image, Size: 1}}, nil
@@ -57,7 +57,7 @@ func (i *Images) ImageStatus(_ context.Context, spec *cri.ImageSpec, _ bool) (*c
 func (i *Images) ListImages(context.Context, *cri.ImageFilter) (list []*cri.Image, err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for name := range i.present {
+	for name := range i.pulled {
 		list = append(list, &cri.Image{Id: name, Size: 1})
 	}
 	return list, nil
@@ -68,10 +68,10 @@ func (i *Images) PullImage(_ context.Context, spec *cri.ImageSpec, _ *cri.AuthCo
 	_ *cri.PodSandboxConfig) (string, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.pulls++
+	i.pullCount++
 	if !i.registry[spec.Image] {
 		return "", status.Errorf(codes.Unknown, "%s: not found", spec.Image)
 	}
-	i.present[spec.Image] = true
+	i.pulled[spec.Image] = true
 	return spec.Image, nil
 }

@@ -35,8 +35,8 @@ import (
 	kubetypes "k8s.io/kubernetes/pkg/kubelet/types"
 )
 
-// longest is the maximum size of a file, in bytes.
-const longest = 10 << 20
+// maxFileSize is the maximum size of a file, in bytes.
+const maxFileSize = 10 << 20
 
 // FileError is a file that cannot be used, and the reason.
 type FileError struct {
@@ -46,38 +46,38 @@ type FileError struct {
 
 // Read returns the pods in a folder, for the node with this name, in the order of their file names. It ignores files
 // whose names start with a dot. A missing folder has no pods.
-func Read(dir, node string) (pods []*v1.Pod, problems []FileError, err error) {
+func Read(dir, node string) (pods []*v1.Pod, fileErrors []FileError, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, fmt.Errorf("static pods: %w", err)
 	}
 
-	from := make(map[types.NamespacedName]string) // the file of each pod
+	filesByPod := make(map[types.NamespacedName]string) // the file of each pod
 	for _, entry := range entries {
 		file := filepath.Join(dir, entry.Name())
 		if strings.HasPrefix(entry.Name(), ".") {
 			continue
 		}
 
-		pod, err := read(file, node)
+		pod, err := readPod(file, node)
 		switch {
 		case errors.Is(err, fs.ErrNotExist): // removed just now
 		case err != nil:
-			problems = append(problems, FileError{file, err})
+			fileErrors = append(fileErrors, FileError{file, err})
 		default:
 			name := types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
-			if first, twice := from[name]; twice {
-				problems = append(problems, FileError{file, fmt.Errorf("pod %s is in %s already", name, first)})
+			if firstFile, duplicate := filesByPod[name]; duplicate {
+				fileErrors = append(fileErrors, FileError{file, fmt.Errorf("pod %s is in %s already", name, firstFile)})
 				continue
 			}
-			from[name] = file
+			filesByPod[name] = file
 			pods = append(pods, pod)
 		}
 	}
-	return pods, problems, nil
+	return pods, fileErrors, nil
 }
 
-func read(file, node string) (*v1.Pod, error) {
+func readPod(file, node string) (*v1.Pod, error) {
 	fi, err := os.Stat(file)
 	if err != nil {
 		return nil, err
@@ -92,18 +92,18 @@ func read(file, node string) (*v1.Pod, error) {
 	}
 	defer f.Close()
 
-	data, err := io.ReadAll(io.LimitReader(f, longest+1))
+	data, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(data) > longest {
-		return nil, fmt.Errorf("longer than %d bytes", longest)
+	if len(data) > maxFileSize {
+		return nil, fmt.Errorf("longer than %d bytes", maxFileSize)
 	}
-	return decode(data, file, node)
+	return decodePod(data, file, node)
 }
 
-// decode converts a file to a pod, sets the defaults, marks the pod as static, and validates it.
-func decode(data []byte, file, node string) (*v1.Pod, error) {
+// decodePod converts a file to a pod, sets the defaults, marks the pod as static, and validates it.
+func decodePod(data []byte, file, node string) (*v1.Pod, error) {
 	json, err := utilyaml.ToJSON(data)
 	if err != nil {
 		return nil, err
@@ -122,15 +122,15 @@ func decode(data []byte, file, node string) (*v1.Pod, error) {
 		return nil, errors.New("the pod needs a name")
 	}
 
-	var written unstructured.Unstructured // without its layout, and the order of its keys
-	if err := written.UnmarshalJSON(json); err != nil {
+	var manifest unstructured.Unstructured // without its layout, and the order of its keys
+	if err := manifest.UnmarshalJSON(json); err != nil {
 		return nil, err
 	}
-	if json, err = written.MarshalJSON(); err != nil {
+	if json, err = manifest.MarshalJSON(); err != nil {
 		return nil, err
 	}
 
-	mark(pod, json, file, node)
+	applyStaticPodDefaults(pod, json, file, node)
 	podutil.DefaultPodLevelResources(pod)
 	options := podutil.GetValidationOptionsFromPodSpecAndMeta(&pod.Spec, nil, &pod.ObjectMeta, nil)
 	if errs := validation.ValidatePodCreate(pod, options); len(errs) > 0 {
@@ -147,8 +147,8 @@ func decode(data []byte, file, node string) (*v1.Pod, error) {
 	return result, nil
 }
 
-// mark turns the pod into a static pod of this node (applyDefaults of pkg/kubelet/config).
-func mark(pod *api.Pod, json []byte, file, node string) {
+// applyStaticPodDefaults turns the pod into a static pod of this node (applyDefaults of pkg/kubelet/config).
+func applyStaticPodDefaults(pod *api.Pod, json []byte, file, node string) {
 	if pod.UID == "" {
 		h := fnv.New128a()
 		// Upstream hashes the struct, whose new fields would replace the pod in every upgrade.

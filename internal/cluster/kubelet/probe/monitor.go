@@ -10,8 +10,8 @@ import (
 	"k8s.io/kubernetes/pkg/probe"
 )
 
-// maxTries is how often a probe is sent if it gives no result (kubelet's maxProbeRetries).
-const maxTries = 3
+// maxProbeAttempts is how often a probe is sent if it gives no result (kubelet's maxProbeRetries).
+const maxProbeAttempts = 3
 
 // Container is a running container to watch. Monitor does not modify it.
 type Container struct {
@@ -41,19 +41,19 @@ type Monitor struct {
 	OnChange    func(*v1.Pod)
 	RecordEvent func(c Container, eventType, reason, message string)
 
-	mu      sync.Mutex
-	watched map[string]*watch
-	stopped bool
-	running sync.WaitGroup
+	mu             sync.Mutex
+	containersByID map[string]*watchedContainer
+	stopped        bool
+	workers        sync.WaitGroup
 }
 
-// watch holds the state of one container and ends its probes.
-type watch struct {
+// watchedContainer holds the state of one container and ends its probes.
+type watchedContainer struct {
 	Container
-	mu       sync.Mutex
-	state    State
-	cancel   context.CancelFunc // ends all probes
-	demanded context.CancelFunc // ends the startup and liveness probes
+	mu             sync.Mutex
+	state          State
+	cancel         context.CancelFunc // ends all probes
+	cancelLiveness context.CancelFunc // ends the startup and liveness probes
 }
 
 // Watch starts the probes of a container. They end with Forget or Stop. A second call for the same ID does nothing.
@@ -61,20 +61,20 @@ func (m *Monitor) Watch(c Container) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if m.stopped || m.watched[c.ID] != nil {
+	if m.stopped || m.containersByID[c.ID] != nil {
 		return
 	}
-	if m.watched == nil {
-		m.watched = make(map[string]*watch)
+	if m.containersByID == nil {
+		m.containersByID = make(map[string]*watchedContainer)
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
-	demanding, demanded := context.WithCancel(ctx)
+	livenessCtx, cancelLiveness := context.WithCancel(ctx)
 	started := c.Spec.StartupProbe == nil || c.WasStarted
-	w := &watch{
-		Container: c,
-		cancel:    cancel,
-		demanded:  demanded,
+	w := &watchedContainer{
+		Container:      c,
+		cancel:         cancel,
+		cancelLiveness: cancelLiveness,
 		state: State{
 			Started: started,
 			Ready:   started && (c.Spec.ReadinessProbe == nil || c.WasReady),
@@ -82,16 +82,16 @@ func (m *Monitor) Watch(c Container) {
 		},
 	}
 
-	m.watched[c.ID] = w
+	m.containersByID[c.ID] = w
 	if c.Spec.StartupProbe != nil || c.Spec.ReadinessProbe != nil || c.Spec.LivenessProbe != nil {
-		m.running.Go(func() { m.run(ctx, demanding, w) })
+		m.workers.Go(func() { m.runProbes(ctx, livenessCtx, w) })
 	}
 }
 
 // State returns the state of a container; ok is false if it is not watched.
 func (m *Monitor) State(id string) (state State, ok bool) {
 	m.mu.Lock()
-	w := m.watched[id]
+	w := m.containersByID[id]
 	m.mu.Unlock()
 	if w == nil {
 		return State{}, false
@@ -105,9 +105,9 @@ func (m *Monitor) State(id string) (state State, ok bool) {
 func (m *Monitor) Forget(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if w := m.watched[id]; w != nil {
+	if w := m.containersByID[id]; w != nil {
 		w.cancel()
-		delete(m.watched, id)
+		delete(m.containersByID, id)
 	}
 }
 
@@ -116,8 +116,8 @@ func (m *Monitor) Forget(id string) {
 func (m *Monitor) MarkTerminating(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if w := m.watched[id]; w != nil {
-		w.demanded()
+	if w := m.containersByID[id]; w != nil {
+		w.cancelLiveness()
 	}
 }
 
@@ -125,25 +125,25 @@ func (m *Monitor) MarkTerminating(id string) {
 func (m *Monitor) Stop() {
 	m.mu.Lock()
 	m.stopped = true
-	for _, w := range m.watched {
+	for _, w := range m.containersByID {
 		w.cancel()
 	}
 	m.mu.Unlock()
-	m.running.Wait()
+	m.workers.Wait()
 }
 
-// run sends the startup probe of a container until it succeeds, and then the other probes concurrently.
-func (m *Monitor) run(ctx, demanding context.Context, w *watch) {
-	if spec := w.Spec.StartupProbe; spec != nil && !w.WasStarted && !m.startup(demanding, w, spec) {
+// runProbes sends the startup probe of a container until it succeeds, and then the other probes concurrently.
+func (m *Monitor) runProbes(ctx, livenessCtx context.Context, w *watchedContainer) {
+	if spec := w.Spec.StartupProbe; spec != nil && !w.WasStarted && !m.waitForStartup(livenessCtx, w, spec) {
 		return
 	}
 
-	var both sync.WaitGroup
+	var wg sync.WaitGroup
 	if spec := w.Spec.LivenessProbe; spec != nil {
-		both.Go(func() {
-			m.repeat(demanding, w, spec, "Liveness", func(r Result) bool {
+		wg.Go(func() {
+			m.probePeriodically(livenessCtx, w, spec, "Liveness", func(r Result) bool {
 				if r == probe.Failure {
-					m.set(w, func(s *State) {
+					m.updateState(w, func(s *State) {
 						s.Alive = false
 						s.FailedProbe = "Liveness"
 					})
@@ -154,20 +154,20 @@ func (m *Monitor) run(ctx, demanding context.Context, w *watch) {
 	}
 
 	if spec := w.Spec.ReadinessProbe; spec != nil {
-		both.Go(func() {
-			m.repeat(ctx, w, spec, "Readiness", func(r Result) bool {
-				m.set(w, func(s *State) { s.Ready = r == probe.Success })
+		wg.Go(func() {
+			m.probePeriodically(ctx, w, spec, "Readiness", func(r Result) bool {
+				m.updateState(w, func(s *State) { s.Ready = r == probe.Success })
 				return true
 			})
 		})
 	}
-	both.Wait()
+	wg.Wait()
 }
 
-// startup reports whether the startup probe succeeded.
-func (m *Monitor) startup(ctx context.Context, w *watch, spec *v1.Probe) (started bool) {
-	m.repeat(ctx, w, spec, "Startup", func(r Result) bool {
-		m.set(w, func(s *State) {
+// waitForStartup reports whether the startup probe succeeded.
+func (m *Monitor) waitForStartup(ctx context.Context, w *watchedContainer, spec *v1.Probe) (started bool) {
+	m.probePeriodically(ctx, w, spec, "Startup", func(r Result) bool {
+		m.updateState(w, func(s *State) {
 			if r == probe.Failure {
 				s.Alive = false
 				s.FailedProbe = "Startup"
@@ -181,15 +181,15 @@ func (m *Monitor) startup(ctx context.Context, w *watch, spec *v1.Probe) (starte
 	return started
 }
 
-// repeat sends a probe right after its initial delay, and then once per period. It calls decide when the same result
+// probePeriodically sends a probe right after its initial delay, and then once per period. It calls decide when the same result
 // has come as many times in a row as its threshold requires. It ends when decide returns false.
-func (m *Monitor) repeat(ctx context.Context, w *watch, spec *v1.Probe, kind string, decide func(Result) bool) {
-	ran := max(0, time.Since(w.StartedAt)) // the start is in the future if the clock was set back
-	timer := time.NewTimer(max(0, time.Duration(spec.InitialDelaySeconds)*time.Second-ran))
+func (m *Monitor) probePeriodically(ctx context.Context, w *watchedContainer, spec *v1.Probe, kind string, onResult func(Result) bool) {
+	uptime := max(0, time.Since(w.StartedAt)) // the start is in the future if the clock was set back
+	timer := time.NewTimer(max(0, time.Duration(spec.InitialDelaySeconds)*time.Second-uptime))
 	defer timer.Stop()
 
-	var last Result
-	var run int32
+	var lastResult Result
+	var streak int32
 	for {
 		select {
 		case <-ctx.Done():
@@ -198,7 +198,7 @@ func (m *Monitor) repeat(ctx context.Context, w *watch, spec *v1.Probe, kind str
 		}
 
 		timer.Reset(time.Duration(spec.PeriodSeconds) * time.Second)
-		result, ok := m.once(ctx, w, spec, kind)
+		result, ok := m.probeWithRetries(ctx, w, spec, kind)
 		if ctx.Err() != nil {
 			return
 		}
@@ -206,29 +206,29 @@ func (m *Monitor) repeat(ctx context.Context, w *watch, spec *v1.Probe, kind str
 			continue
 		}
 
-		if result == last {
-			run++
+		if result == lastResult {
+			streak++
 		} else {
-			last = result
-			run = 1
+			lastResult = result
+			streak = 1
 		}
 
 		threshold := spec.FailureThreshold
 		if result == probe.Success {
 			threshold = spec.SuccessThreshold
 		}
-		if run >= threshold && !decide(result) {
+		if streak >= threshold && !onResult(result) {
 			return
 		}
 	}
 }
 
-// once sends a probe, again if it gives no result, and reports failures as Events. A warning counts as a success.
-func (m *Monitor) once(ctx context.Context, w *watch, spec *v1.Probe, kind string) (Result, bool) {
+// probeWithRetries sends a probe, again if it gives no result, and reports failures as Events. A warning counts as a success.
+func (m *Monitor) probeWithRetries(ctx context.Context, w *watchedContainer, spec *v1.Probe, kind string) (Result, bool) {
 	var result Result
 	var output string
 	var err error
-	for range maxTries {
+	for range maxProbeAttempts {
 		if result, output, err = m.Prober.Probe(ctx, spec, w.Container); err == nil || ctx.Err() != nil {
 			break
 		}
@@ -254,7 +254,7 @@ func (m *Monitor) once(ctx context.Context, w *watch, spec *v1.Probe, kind strin
 	return probe.Failure, true
 }
 
-func (m *Monitor) set(w *watch, change func(*State)) {
+func (m *Monitor) updateState(w *watchedContainer, change func(*State)) {
 	w.mu.Lock()
 	old := w.state
 	change(&w.state)

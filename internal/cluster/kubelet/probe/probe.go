@@ -34,8 +34,8 @@ type Result = probe.Result
 // ErrCommandTimedOut is the error of Exec for a command that did not end in time.
 var ErrCommandTimedOut = errors.New("command timed out")
 
-// maxOutput is how many bytes of a command's output are reported (kubelet's maxReadLength).
-const maxOutput = 10 << 10
+// maxOutputBytes is how many bytes of a command's output are reported (kubelet's maxReadLength).
+const maxOutputBytes = 10 << 10
 
 // Prober sends probes.
 type Prober struct {
@@ -51,21 +51,21 @@ func (p Prober) Probe(ctx context.Context, spec *v1.Probe, c Container) (Result,
 	timeout := time.Duration(spec.TimeoutSeconds) * time.Second
 	switch {
 	case spec.Exec != nil:
-		return p.exec(ctx, spec, c, timeout)
+		return p.probeExec(ctx, spec, c, timeout)
 	case spec.HTTPGet != nil:
-		return p.http(ctx, spec, c, timeout)
+		return p.probeHTTP(ctx, spec, c, timeout)
 	case spec.TCPSocket != nil:
-		return p.tcp(ctx, spec, c, timeout)
+		return p.probeTCP(ctx, spec, c, timeout)
 	case spec.GRPC != nil:
-		return p.grpc(ctx, spec, c, timeout)
+		return p.probeGRPC(ctx, spec, c, timeout)
 	}
 	return probe.Unknown, "", fmt.Errorf("missing probe handler for %s:%s", c.Pod.Name, c.Spec.Name)
 }
 
-func (p Prober) exec(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
+func (p Prober) probeExec(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
 	output, code, err := p.Exec(ctx, c.ID, kubecontainer.ExpandContainerCommandOnlyStatic(spec.Exec.Command, c.Spec.Env),
 		timeout)
-	output = output[:min(len(output), maxOutput)]
+	output = output[:min(len(output), maxOutputBytes)]
 	switch {
 	case errors.Is(err, ErrCommandTimedOut):
 		return probe.Failure, err.Error(), nil
@@ -77,7 +77,7 @@ func (p Prober) exec(ctx context.Context, spec *v1.Probe, c Container, timeout t
 	return probe.Success, string(output), nil
 }
 
-func (p Prober) http(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
+func (p Prober) probeHTTP(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
 	request, err := httpprobe.NewRequestForHTTPGetAction(spec.HTTPGet, c.Spec, c.PodIP, "probe")
 	if err != nil {
 		return probe.Unknown, "", err
@@ -96,7 +96,7 @@ func (p Prober) http(ctx context.Context, spec *v1.Probe, c Container, timeout t
 	return httpprobe.DoHTTPProbe(request.WithContext(ctx), &client)
 }
 
-func (p Prober) tcp(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
+func (p Prober) probeTCP(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
 	port, err := probe.ResolveContainerPort(spec.TCPSocket.Port, c.Spec)
 	if err != nil {
 		return probe.Unknown, "", err
@@ -119,7 +119,7 @@ func (p Prober) tcp(ctx context.Context, spec *v1.Probe, c Container, timeout ti
 	return probe.Success, "", nil
 }
 
-func (p Prober) grpc(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
+func (p Prober) probeGRPC(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
 	address := net.JoinHostPort(c.PodIP, strconv.Itoa(int(spec.GRPC.Port)))
 	conn, err := grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),

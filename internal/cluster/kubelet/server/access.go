@@ -24,95 +24,95 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// access decides which clients may send which requests to a node.
-type access struct {
-	node string
-	// reviews asks the API who a client is and what it may do. Most clusters never need it, so it is made when the first
+// accessControl decides which clients may send which requests to a node.
+type accessControl struct {
+	nodeName string
+	// getAuth asks the API who a client is and what it may do. Most clusters never need it, so it is made when the first
 	// client comes that is not the API itself.
-	reviews func() (reviews, error)
+	getAuth func() (delegatedAuth, error)
 }
 
-type reviews struct {
+type delegatedAuth struct {
 	authenticator.Request
 	authorizer.Authorizer
 }
 
-func newAccess(node string, clients *x509.CertPool, api kubernetes.Interface) access {
-	return access{node, sync.OnceValues(func() (reviews, error) {
+func newAccessControl(nodeName string, clientCAs *x509.CertPool, client kubernetes.Interface) accessControl {
+	return accessControl{nodeName, sync.OnceValues(func() (delegatedAuth, error) {
 		// The durations are the kubelet's defaults.
 		backoff := webhook.DefaultRetryBackoffWithInitialDelay(500 * time.Millisecond)
 		tokens, _, err := authenticatorfactory.DelegatingAuthenticatorConfig{
-			TokenAccessReviewClient:  api.AuthenticationV1(),
+			TokenAccessReviewClient:  client.AuthenticationV1(),
 			TokenAccessReviewTimeout: 10 * time.Second,
 			WebhookRetryBackoff:      &backoff,
 			CacheTTL:                 2 * time.Minute,
 		}.New()
 		if err != nil {
-			return reviews{}, fmt.Errorf("review tokens: %w", err)
+			return delegatedAuth{}, fmt.Errorf("review tokens: %w", err)
 		}
 
 		permissions, err := authorizerfactory.DelegatingAuthorizerConfig{
-			SubjectAccessReviewClient: api.AuthorizationV1(),
+			SubjectAccessReviewClient: client.AuthorizationV1(),
 			AllowCacheTTL:             5 * time.Minute,
 			DenyCacheTTL:              30 * time.Second,
 			WebhookRetryBackoff:       &backoff,
 		}.New()
 		if err != nil {
-			return reviews{}, fmt.Errorf("review permissions: %w", err)
+			return delegatedAuth{}, fmt.Errorf("review permissions: %w", err)
 		}
 
 		options := clientcert.DefaultVerifyOptions()
-		options.Roots = clients
+		options.Roots = clientCAs
 		certificates := clientcert.New(options, clientcert.CommonNameUserConversion)
-		return reviews{group.NewAuthenticatedGroupAdder(union.New(certificates, tokens)), permissions}, nil
+		return delegatedAuth{group.NewAuthenticatedGroupAdder(union.New(certificates, tokens)), permissions}, nil
 	})}
 }
 
-// guard serves only requests that are allowed. Clients with a certificate of system:masters, as the API has, may do
+// requireAuth serves only requests that are allowed. Clients with a certificate of system:masters, as the API has, may do
 // everything, even while the API cannot be asked.
-func (a access) guard(private http.Handler) http.Handler {
+func (a accessControl) requireAuth(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 &&
 			slices.Contains(r.TLS.VerifiedChains[0][0].Subject.Organization, user.SystemPrivilegedGroup) {
-			private.ServeHTTP(w, r)
+			next.ServeHTTP(w, r)
 			return
 		}
 
-		reviews, err := a.reviews()
+		auth, err := a.getAuth()
 		if err != nil {
-			fail(w, err)
+			writeError(w, err)
 			return
 		}
 
-		client, ok, err := reviews.AuthenticateRequest(r)
+		client, ok, err := auth.AuthenticateRequest(r)
 		if err != nil || !ok {
 			http.Error(w, "Unauthorized", http.StatusUnauthorized)
 			return
 		}
 
-		needed := a.needed(client.User, r)
-		for _, attributes := range needed {
-			decision, _, refused := reviews.Authorize(r.Context(), attributes)
+		permissions := a.requestAttributes(client.User, r)
+		for _, attributes := range permissions {
+			decision, _, authorizeErr := auth.Authorize(r.Context(), attributes)
 			if decision == authorizer.DecisionAllow {
-				private.ServeHTTP(w, r)
+				next.ServeHTTP(w, r)
 				return
 			}
-			err = cmp.Or(err, refused)
+			err = cmp.Or(err, authorizeErr)
 		}
 
 		if err != nil {
-			fail(w, fmt.Errorf("ask the API for permission: %w", err))
+			writeError(w, fmt.Errorf("ask the API for permission: %w", err))
 			return
 		}
 
-		http.Error(w, fmt.Sprintf("Forbidden: user %s may not %s nodes/%s", client.User.GetName(), needed[0].GetVerb(),
-			needed[0].GetSubresource()), http.StatusForbidden)
+		http.Error(w, fmt.Sprintf("Forbidden: user %s may not %s nodes/%s", client.User.GetName(), permissions[0].GetVerb(),
+			permissions[0].GetSubresource()), http.StatusForbidden)
 	})
 }
 
-// needed returns the permissions for a request. A client needs only one of them. They are those of upstream's kubelet,
+// requestAttributes returns the permissions for a request. A client needs only one of them. They are those of upstream's kubelet,
 // with one exception: a WebSocket that runs a command needs the verb create, although it begins with a GET.
-func (a access) needed(client user.Info, r *http.Request) (all []authorizer.Attributes) {
+func (a accessControl) requestAttributes(client user.Info, r *http.Request) (attributes []authorizer.Attributes) {
 	verb := "create"
 	if r.Method == http.MethodGet && r.Header.Get("Upgrade") == "" {
 		verb = "get"
@@ -129,16 +129,16 @@ func (a access) needed(client user.Info, r *http.Request) (all []authorizer.Attr
 	}
 
 	for _, subresource := range subresources {
-		all = append(all, authorizer.AttributesRecord{
+		attributes = append(attributes, authorizer.AttributesRecord{
 			User:            client,
 			Verb:            verb,
 			APIVersion:      "v1",
 			Resource:        "nodes",
 			Subresource:     subresource,
-			Name:            a.node,
+			Name:            a.nodeName,
 			ResourceRequest: true,
 			Path:            r.URL.Path,
 		})
 	}
-	return all
+	return attributes
 }

@@ -75,7 +75,7 @@ func TestTheAPIDecidesWhatATokenMayDo(t *testing.T) {
 			r.Header.Set("Upgrade", "websocket")
 		}
 		w := httptest.NewRecorder()
-		s.handler(nil).ServeHTTP(w, r)
+		s.newHandler(nil).ServeHTTP(w, r)
 		if w.Code != c.want {
 			t.Errorf("%s %s with token %q and permission %q: %d, want %d\n%s", c.method, c.path, c.token, c.permission, w.Code,
 				c.want, w.Body)

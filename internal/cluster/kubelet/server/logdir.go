@@ -9,16 +9,16 @@ import (
 	"strings"
 )
 
-// logFolder serves /logs/, where a kubelet usually shows /var/log. Here it has only the folder pods, with the logs of
+// serveLogDir serves /logs/, where a kubelet usually shows /var/log. Here it has only the folder pods, with the logs of
 // all containers.
-func (s Server) logFolder(w http.ResponseWriter, r *http.Request) {
+func (s Server) serveLogDir(w http.ResponseWriter, r *http.Request) {
 	const pods = "/logs/pods/"
 	switch {
 	case r.URL.Query().Has("query"):
 		http.Error(w, "minato writes the messages of all its components to one log, which nodes do not serve",
 			http.StatusBadRequest)
 	case strings.HasPrefix(r.URL.Path, pods):
-		http.StripPrefix(pods, http.FileServer(rooted(s.LogDir))).ServeHTTP(w, r)
+		http.StripPrefix(pods, http.FileServer(rootedDir(s.LogDir))).ServeHTTP(w, r)
 	case r.URL.Path == "/logs/":
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		// An error means that the client has disconnected.
@@ -28,10 +28,10 @@ func (s Server) logFolder(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// rooted serves the files of a folder. It does not follow symbolic links out of the folder, because pods may be able to
+// rootedDir serves the files of a folder. It does not follow symbolic links out of the folder, because pods may be able to
 // create them there.
-type rooted string
+type rootedDir string
 
-func (dir rooted) Open(name string) (http.File, error) {
+func (dir rootedDir) Open(name string) (http.File, error) {
 	return os.OpenInRoot(string(dir), "."+name) // http.FileServer passes a clean name that starts with a slash
 }

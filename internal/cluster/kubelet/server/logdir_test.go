@@ -38,7 +38,7 @@ func TestLogFolderHasTheLogsOfPodsAlone(t *testing.T) {
 		"/logs/?query=kubelet":                {400, "one log"},
 	} {
 		w := httptest.NewRecorder()
-		Server{LogDir: logs}.logFolder(w, httptest.NewRequest("GET", path, nil))
+		Server{LogDir: logs}.serveLogDir(w, httptest.NewRequest("GET", path, nil))
 		if w.Code != want.code || !strings.Contains(w.Body.String(), want.body) ||
 			strings.Contains(w.Body.String(), "secret") && path != "/logs/pods/" {
 			t.Errorf("%s: %d %s, want %d %s", path, w.Code, w.Body, want.code, want.body)

@@ -22,8 +22,8 @@ import (
 	kubelettypes "k8s.io/kubelet/pkg/types"
 )
 
-// instances returns all instances of a container, the newest first.
-func (s Server) instances(ctx context.Context, pod *v1.Pod, container string) ([]*cri.Container, error) {
+// listInstances returns all instances of a container, the newest first.
+func (s Server) listInstances(ctx context.Context, pod *v1.Pod, container string) ([]*cri.Container, error) {
 	list, err := s.Runtime.ListContainers(ctx, &cri.ContainerFilter{LabelSelector: map[string]string{
 		kubelettypes.KubernetesPodUIDLabel:        string(pod.UID),
 		kubelettypes.KubernetesContainerNameLabel: container,
@@ -34,36 +34,36 @@ func (s Server) instances(ctx context.Context, pod *v1.Pod, container string) ([
 	return list, err
 }
 
-// logs sends a container's log, each line as soon as it is written.
-func (s Server) logs(w http.ResponseWriter, r *http.Request) {
-	pod, err := s.pod(r)
+// serveContainerLogs sends a container's log, each line as soon as it is written.
+func (s Server) serveContainerLogs(w http.ResponseWriter, r *http.Request) {
+	pod, err := s.findPod(r)
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
 
-	options, previous, err := logOptions(r.URL.Query(), time.Now())
+	options, previous, err := parseLogOptions(r.URL.Query(), time.Now())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 
 	name := r.PathValue("container")
-	c, err := s.logged(r.Context(), pod, name, previous)
+	instance, err := s.instanceForLogs(r.Context(), pod, name, previous)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 
-	path := s.logFile(pod, c)
+	path := s.logFile(pod, instance)
 	w.Header().Set("Content-Type", "text/plain")
-	out, errs := streams(r.URL.Query().Get("stream"), &flusher{w})
-	stdout := &counter{Writer: out}
-	stderr := &counter{Writer: errs}
+	out, errs := selectStreams(r.URL.Query().Get("stream"), &flushWriter{w})
+	stdout := &countingWriter{Writer: out}
+	stderr := &countingWriter{Writer: errs}
 	file, _ := os.Stat(path) // nil if there is no log
-	err = logs.ReadLogs(r.Context(), path, c.Id, options, settled{s.Runtime}, stdout, stderr)
-	if file != nil && *options == (logs.LogOptions{}) && forOneClient(pod, name) {
-		s.shown.remember(c.Id, shownLog{file, stdout.n, stderr.n, time.Now()})
+	err = logs.ReadLogs(r.Context(), path, instance.Id, options, logAwareRuntime{s.Runtime}, stdout, stderr)
+	if file != nil && *options == (logs.LogOptions{}) && isStdinOnce(pod, name) {
+		s.logOffsets.store(instance.Id, logOffset{file, stdout.written, stderr.written, time.Now()})
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
 		s.Log.Warn("reading a container log failed", "pod", pod.Namespace+"/"+pod.Name, "container", name, "error", err)
@@ -73,13 +73,13 @@ func (s Server) logs(w http.ResponseWriter, r *http.Request) {
 
 // logFile returns the path of the newest log file of a container instance.
 func (s Server) logFile(pod *v1.Pod, c *cri.Container) string {
-	folder := fmt.Sprintf("%s_%s_%s", pod.Namespace, pod.Name, pod.UID)
-	return filepath.Join(s.LogDir, folder, c.GetMetadata().GetName(), fmt.Sprintf("%d.log", c.GetMetadata().GetAttempt()))
+	podDir := fmt.Sprintf("%s_%s_%s", pod.Namespace, pod.Name, pod.UID)
+	return filepath.Join(s.LogDir, podDir, c.GetMetadata().GetName(), fmt.Sprintf("%d.log", c.GetMetadata().GetAttempt()))
 }
 
-// logged returns the instance whose log was requested. The error texts are the kubelet's (validateContainerLogStatus).
-func (s Server) logged(ctx context.Context, pod *v1.Pod, container string, previous bool) (*cri.Container, error) {
-	instances, err := s.instances(ctx, pod, container)
+// instanceForLogs returns the instance whose log was requested. The error texts are the kubelet's (validateContainerLogStatus).
+func (s Server) instanceForLogs(ctx context.Context, pod *v1.Pod, container string, previous bool) (*cri.Container, error) {
+	instances, err := s.listInstances(ctx, pod, container)
 	if err != nil {
 		return nil, err
 	}
@@ -88,18 +88,18 @@ func (s Server) logged(ctx context.Context, pod *v1.Pod, container string, previ
 	case previous && len(instances) > 1:
 		return instances[1], nil
 	case previous && len(instances) == 1 && instances[0].State == cri.ContainerState_CONTAINER_EXITED &&
-		waiting(pod, container) != nil: // for its next start, so the newest instance is the previous one
+		waitingState(pod, container) != nil: // for its next start, so the newest instance is the previous one
 		return instances[0], nil
 	case previous:
 		return nil, fmt.Errorf("previous terminated container %q in pod %q not found", container, pod.Name)
 	case len(instances) == 0:
-		return nil, fmt.Errorf("container %q in pod %q is waiting to start: %s", container, pod.Name, reason(pod, container))
+		return nil, fmt.Errorf("container %q in pod %q is waiting to start: %s", container, pod.Name, waitingReason(pod, container))
 	}
 	return instances[0], nil
 }
 
-// waiting returns the waiting state of a container, or nil.
-func waiting(pod *v1.Pod, container string) *v1.ContainerStateWaiting {
+// waitingState returns the waiting state of a container, or nil.
+func waitingState(pod *v1.Pod, container string) *v1.ContainerStateWaiting {
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		if s.Name == container {
 			return s.State.Waiting
@@ -108,9 +108,9 @@ func waiting(pod *v1.Pod, container string) *v1.ContainerStateWaiting {
 	return nil
 }
 
-// reason returns why a container has not started.
-func reason(pod *v1.Pod, container string) string {
-	state := waiting(pod, container)
+// waitingReason returns why a container has not started.
+func waitingReason(pod *v1.Pod, container string) string {
+	state := waitingState(pod, container)
 	switch {
 	case state == nil:
 		return "no status yet"
@@ -122,11 +122,11 @@ func reason(pod *v1.Pod, container string) string {
 	return state.Reason
 }
 
-// logOptions parses the query parameters of v1.PodLogOptions.
-func logOptions(q url.Values, now time.Time) (options *logs.LogOptions, previous bool, err error) {
-	options = &logs.LogOptions{Follow: isTrue(q, "follow"), Timestamp: isTrue(q, "timestamps")}
+// parseLogOptions parses the query parameters of v1.PodLogOptions.
+func parseLogOptions(query url.Values, now time.Time) (options *logs.LogOptions, previous bool, err error) {
+	options = &logs.LogOptions{Follow: boolParam(query, "follow"), Timestamp: boolParam(query, "timestamps")}
 	for name, field := range map[string]**int64{"tailLines": &options.TailLines, "limitBytes": &options.LimitBytes} {
-		text := q.Get(name)
+		text := query.Get(name)
 		if text == "" {
 			continue
 		}
@@ -137,7 +137,7 @@ func logOptions(q url.Values, now time.Time) (options *logs.LogOptions, previous
 		*field = &n
 	}
 
-	if text := q.Get("sinceSeconds"); text != "" {
+	if text := query.Get("sinceSeconds"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || n < 1 {
 			return nil, false, fmt.Errorf("sinceSeconds %q is not a number of at least 1", text)
@@ -145,16 +145,16 @@ func logOptions(q url.Values, now time.Time) (options *logs.LogOptions, previous
 		options.Since = now.Add(-time.Duration(n) * time.Second)
 	}
 
-	if text := q.Get("sinceTime"); text != "" {
+	if text := query.Get("sinceTime"); text != "" {
 		if options.Since, err = time.Parse(time.RFC3339, text); err != nil {
 			return nil, false, fmt.Errorf("sinceTime: %w", err)
 		}
 	}
-	return options, isTrue(q, "previous"), nil
+	return options, boolParam(query, "previous"), nil
 }
 
-// streams returns w for the requested streams of a log, and discards the others.
-func streams(name string, w io.Writer) (stdout, stderr io.Writer) {
+// selectStreams returns w for the requested streams of a log, and discards the others.
+func selectStreams(name string, w io.Writer) (stdout, stderr io.Writer) {
 	switch name {
 	case v1.LogStreamStdout:
 		return w, io.Discard
@@ -164,10 +164,10 @@ func streams(name string, w io.Writer) (stdout, stderr io.Writer) {
 	return w, w
 }
 
-// flusher sends each line at once.
-type flusher struct{ http.ResponseWriter }
+// flushWriter sends each line at once.
+type flushWriter struct{ http.ResponseWriter }
 
-func (f *flusher) Write(p []byte) (int, error) {
+func (f *flushWriter) Write(p []byte) (int, error) {
 	n, err := f.ResponseWriter.Write(p)
 	if err == nil {
 		err = http.NewResponseController(f.ResponseWriter).Flush()

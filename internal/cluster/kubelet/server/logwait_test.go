@@ -33,16 +33,16 @@ func TestAnExitIsToldWhenTheLogIsWhole(t *testing.T) {
 		wait  time.Duration
 	}{
 		"running":           {cri.ContainerState_CONTAINER_RUNNING, 0, 0},
-		"ended now":         {cri.ContainerState_CONTAINER_EXITED, 0, settleTime},
+		"ended now":         {cri.ContainerState_CONTAINER_EXITED, 0, logFlushDelay},
 		"ended just before": {cri.ContainerState_CONTAINER_EXITED, 60 * time.Millisecond, 40 * time.Millisecond},
 		"ended long ago":    {cri.ContainerState_CONTAINER_EXITED, time.Hour, 0},
-		"clock went back":   {cri.ContainerState_CONTAINER_EXITED, -time.Hour, settleTime},
+		"clock went back":   {cri.ContainerState_CONTAINER_EXITED, -time.Hour, logFlushDelay},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
 				f := &fixed{status: cri.ContainerStatus{State: tt.state, FinishedAt: start.Add(-tt.ago).UnixNano()}}
-				r, err := settled{f}.ContainerStatus(t.Context(), "id", false)
+				r, err := logAwareRuntime{f}.ContainerStatus(t.Context(), "id", false)
 				if err != nil || r.Status.State != tt.state {
 					t.Fatalf("%v, %v", r, err)
 				}
@@ -60,10 +60,10 @@ func TestAStartIsToldWhenTheContainerRuns(t *testing.T) {
 			starts: time.Now().Add(time.Second)}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
 		defer cancel()
-		if r, err := (settled{f}).ContainerStatus(ctx, "id", false); err == nil {
+		if r, err := (logAwareRuntime{f}).ContainerStatus(ctx, "id", false); err == nil {
 			t.Errorf("a client that leaves before the start gets %v", r)
 		}
-		r, err := settled{f}.ContainerStatus(t.Context(), "id", false)
+		r, err := logAwareRuntime{f}.ContainerStatus(t.Context(), "id", false)
 		if err != nil || r.Status.State != cri.ContainerState_CONTAINER_RUNNING {
 			t.Errorf("%v, %v", r, err)
 		}

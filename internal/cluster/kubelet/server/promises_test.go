@@ -13,7 +13,8 @@ import (
 func TestPromisesOfMetrics(t *testing.T) {
 	today, s := promises.Set{}, Server{Pods: measuredPods{}}
 	for path, h := range map[string]http.Handler{
-		"/metrics": s.metrics(), "/metrics/resource": s.resourceMetrics(), "/metrics/cadvisor": s.containerMetrics(),
+		"/metrics": s.metricsHandler(), "/metrics/resource": s.resourceMetricsHandler(),
+		"/metrics/cadvisor": s.cadvisorMetricsHandler(),
 	} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest("GET", path, nil))

@@ -4,7 +4,7 @@
 // resource usage. The paths are those of the kubelet (pkg/kubelet/server).
 //
 // Streams are forwarded unchanged to the runtime's own streaming server, so SPDY and WebSocket work if the runtime
-// supports them. There is one exception, see forOneClient.
+// supports them. There is one exception, see isStdinOnce.
 //
 // The API has a certificate with which it may do everything, and decides itself which of its users may send requests
 // through it. Other clients, such as a metrics-server, need the same permissions as with upstream's kubelet.
@@ -53,7 +53,7 @@ type Server struct {
 	Client   kubernetes.Interface // decides about clients, see access
 	Log      *slog.Logger
 
-	shown *shown
+	logOffsets *logOffsetCache
 }
 
 // errNotFound says that a pod or container does not exist on this node.
@@ -61,18 +61,18 @@ var errNotFound = errors.New("not found")
 
 // Serve answers requests on listener until ctx ends. Then it closes the listener and ends open streams.
 func (s Server) Serve(ctx context.Context, listener net.Listener, certificate func() *tls.Certificate,
-	clients *x509.CertPool) error {
-	base, end := context.WithCancel(context.WithoutCancel(ctx))
-	defer end()
+	clientCAs *x509.CertPool) error {
+	baseCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
 
 	server := &http.Server{
-		Handler:           s.handler(clients),
+		Handler:           s.newHandler(clientCAs),
 		ErrorLog:          slog.NewLogLogger(s.Log.Handler(), slog.LevelDebug),
 		ReadHeaderTimeout: 30 * time.Second,
-		BaseContext:       func(net.Listener) context.Context { return base },
+		BaseContext:       func(net.Listener) context.Context { return baseCtx },
 		TLSConfig: &tls.Config{
 			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return certificate(), nil },
-			ClientCAs:      clients,
+			ClientCAs:      clientCAs,
 			ClientAuth:     tls.VerifyClientCertIfGiven,
 			MinVersion:     tls.VersionTLS12,
 			NextProtos:     []string{"http/1.1"}, // SPDY and WebSocket take over the connection; HTTP/2 does not allow that
@@ -80,36 +80,36 @@ func (s Server) Serve(ctx context.Context, listener net.Listener, certificate fu
 	}
 
 	// The grace period is for clients that have just connected. Long requests, such as following a log, end with base.
-	const grace = time.Second
-	return graceful.ServeUntilDone(ctx, server, listener, grace)
+	const gracePeriod = time.Second
+	return graceful.ServeUntilDone(ctx, server, listener, gracePeriod)
 }
 
-func (s Server) handler(clients *x509.CertPool) http.Handler {
-	s.shown = new(shown)
+func (s Server) newHandler(clientCAs *x509.CertPool) http.Handler {
+	s.logOffsets = new(logOffsetCache)
 	private := http.NewServeMux()
-	private.HandleFunc("GET /pods", s.pods)
-	private.HandleFunc("GET /stats/summary", s.summary)
-	private.Handle("GET /metrics", s.metrics())
-	private.Handle("GET /metrics/resource", s.resourceMetrics())
-	private.Handle("GET /metrics/cadvisor", s.containerMetrics())
-	private.HandleFunc("GET /logs/", s.logFolder)
-	private.HandleFunc("GET /containerLogs/{namespace}/{pod}/{container}", s.logs)
+	private.HandleFunc("GET /pods", s.servePods)
+	private.HandleFunc("GET /stats/summary", s.serveSummary)
+	private.Handle("GET /metrics", s.metricsHandler())
+	private.Handle("GET /metrics/resource", s.resourceMetricsHandler())
+	private.Handle("GET /metrics/cadvisor", s.cadvisorMetricsHandler())
+	private.HandleFunc("GET /logs/", s.serveLogDir)
+	private.HandleFunc("GET /containerLogs/{namespace}/{pod}/{container}", s.serveContainerLogs)
 	for _, method := range []string{"GET", "POST"} {
-		private.HandleFunc(method+" /exec/{namespace}/{pod}/{container}", s.exec)
-		private.HandleFunc(method+" /exec/{namespace}/{pod}/{uid}/{container}", s.exec)
-		private.HandleFunc(method+" /attach/{namespace}/{pod}/{container}", s.attach)
-		private.HandleFunc(method+" /attach/{namespace}/{pod}/{uid}/{container}", s.attach)
-		private.HandleFunc(method+" /portForward/{namespace}/{pod}", s.portForward)
-		private.HandleFunc(method+" /portForward/{namespace}/{pod}/{uid}", s.portForward)
+		private.HandleFunc(method+" /exec/{namespace}/{pod}/{container}", s.serveExec)
+		private.HandleFunc(method+" /exec/{namespace}/{pod}/{uid}/{container}", s.serveExec)
+		private.HandleFunc(method+" /attach/{namespace}/{pod}/{container}", s.serveAttach)
+		private.HandleFunc(method+" /attach/{namespace}/{pod}/{uid}/{container}", s.serveAttach)
+		private.HandleFunc(method+" /portForward/{namespace}/{pod}", s.servePortForward)
+		private.HandleFunc(method+" /portForward/{namespace}/{pod}/{uid}", s.servePortForward)
 	}
 
 	public := http.NewServeMux()
 	public.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) { w.Write([]byte("ok")) })
-	public.Handle("/", newAccess(s.NodeName, clients, s.Client).guard(private))
+	public.Handle("/", newAccessControl(s.NodeName, clientCAs, s.Client).requireAuth(private))
 	return public
 }
 
-func (s Server) pods(w http.ResponseWriter, r *http.Request) {
+func (s Server) servePods(w http.ResponseWriter, r *http.Request) {
 	list := v1.PodList{}
 	list.Kind, list.APIVersion = "PodList", "v1"
 	for _, pod := range s.Pods.Pods() {
@@ -119,59 +119,59 @@ func (s Server) pods(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(list)
 }
 
-func (s Server) exec(w http.ResponseWriter, r *http.Request) {
-	s.stream(w, r, func(ctx context.Context) (string, error) {
-		c, err := s.running(ctx, r)
+func (s Server) serveExec(w http.ResponseWriter, r *http.Request) {
+	s.proxyStream(w, r, func(ctx context.Context) (string, error) {
+		container, err := s.findRunningContainer(ctx, r)
 		if err != nil {
 			return "", err
 		}
 
-		q := r.URL.Query()
+		query := r.URL.Query()
 		response, err := s.Runtime.Exec(ctx, &cri.ExecRequest{
-			ContainerId: c.Id,
-			Cmd:         q["command"],
-			Tty:         isTrue(q, v1.ExecTTYParam),
-			Stdin:       isTrue(q, v1.ExecStdinParam),
-			Stdout:      isTrue(q, v1.ExecStdoutParam),
-			Stderr:      isTrue(q, v1.ExecStderrParam) && !isTrue(q, v1.ExecTTYParam),
+			ContainerId: container.Id,
+			Cmd:         query["command"],
+			Tty:         boolParam(query, v1.ExecTTYParam),
+			Stdin:       boolParam(query, v1.ExecStdinParam),
+			Stdout:      boolParam(query, v1.ExecStdoutParam),
+			Stderr:      boolParam(query, v1.ExecStderrParam) && !boolParam(query, v1.ExecTTYParam),
 		})
 		return response.GetUrl(), err
 	})
 }
 
-func (s Server) attach(w http.ResponseWriter, r *http.Request) {
-	pod, err := s.pod(r)
+func (s Server) serveAttach(w http.ResponseWriter, r *http.Request) {
+	pod, err := s.findPod(r)
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
-	if name := r.PathValue("container"); forOneClient(pod, name) {
-		s.attachOnce(w, r, pod, name)
+	if name := r.PathValue("container"); isStdinOnce(pod, name) {
+		s.serveStdinOnceAttach(w, r, pod, name)
 		return
 	}
 
-	s.stream(w, r, func(ctx context.Context) (string, error) {
-		c, err := s.running(ctx, r)
+	s.proxyStream(w, r, func(ctx context.Context) (string, error) {
+		container, err := s.findRunningContainer(ctx, r)
 		if err != nil {
 			return "", err
 		}
 
-		q := r.URL.Query()
-		tty := isTrue(q, v1.ExecTTYParam)
+		query := r.URL.Query()
+		tty := boolParam(query, v1.ExecTTYParam)
 		response, err := s.Runtime.Attach(ctx, &cri.AttachRequest{
-			ContainerId: c.Id,
+			ContainerId: container.Id,
 			Tty:         tty,
-			Stdin:       isTrue(q, v1.ExecStdinParam),
-			Stdout:      isTrue(q, v1.ExecStdoutParam),
-			Stderr:      isTrue(q, v1.ExecStderrParam) && !tty,
+			Stdin:       boolParam(query, v1.ExecStdinParam),
+			Stdout:      boolParam(query, v1.ExecStdoutParam),
+			Stderr:      boolParam(query, v1.ExecStderrParam) && !tty,
 		})
 		return response.GetUrl(), err
 	})
 }
 
-func (s Server) portForward(w http.ResponseWriter, r *http.Request) {
-	s.stream(w, r, func(ctx context.Context) (string, error) {
-		pod, err := s.pod(r)
+func (s Server) servePortForward(w http.ResponseWriter, r *http.Request) {
+	s.proxyStream(w, r, func(ctx context.Context) (string, error) {
+		pod, err := s.findPod(r)
 		if err != nil {
 			return "", err
 		}
@@ -201,31 +201,31 @@ func (s Server) portForward(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// stream forwards the connection to the URL that locate returns, where the runtime serves it.
-func (s Server) stream(w http.ResponseWriter, r *http.Request, locate func(context.Context) (string, error)) {
-	target, err := locate(r.Context())
+// proxyStream forwards the connection to the URL that locate returns, where the runtime serves it.
+func (s Server) proxyStream(w http.ResponseWriter, r *http.Request, getStreamURL func(context.Context) (string, error)) {
+	target, err := getStreamURL(r.Context())
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
 	location, err := url.Parse(target)
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
-	handler := proxy.NewUpgradeAwareHandler(location, nil, false, true, responder{s.Log})
+	handler := proxy.NewUpgradeAwareHandler(location, nil, false, true, proxyErrorResponder{s.Log})
 	handler.ServeHTTP(w, r)
 }
 
-// responder answers the client if the runtime cannot be reached.
-type responder struct{ log *slog.Logger }
+// proxyErrorResponder answers the client if the runtime cannot be reached.
+type proxyErrorResponder struct{ log *slog.Logger }
 
-func (e responder) Error(w http.ResponseWriter, r *http.Request, err error) {
+func (e proxyErrorResponder) Error(w http.ResponseWriter, r *http.Request, err error) {
 	e.log.Warn("forwarding a stream to the container runtime failed", "path", r.URL.Path, "error", err)
-	fail(w, err)
+	writeError(w, err)
 }
 
-func fail(w http.ResponseWriter, err error) {
+func writeError(w http.ResponseWriter, err error) {
 	code := http.StatusInternalServerError
 	if errors.Is(err, errNotFound) {
 		code = http.StatusNotFound
@@ -233,8 +233,8 @@ func fail(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), code)
 }
 
-// pod returns the pod that the path names. If the path has a UID, it must be the pod's.
-func (s Server) pod(r *http.Request) (*v1.Pod, error) {
+// findPod returns the pod that the path names. If the path has a UID, it must be the pod's.
+func (s Server) findPod(r *http.Request) (*v1.Pod, error) {
 	pod, ok := s.Pods.Pod(r.PathValue("namespace"), r.PathValue("pod"))
 	if uid := r.PathValue("uid"); !ok || (uid != "" && uid != string(pod.UID)) {
 		return nil, fmt.Errorf("pod %s/%s: %w", r.PathValue("namespace"), r.PathValue("pod"), errNotFound)
@@ -242,14 +242,14 @@ func (s Server) pod(r *http.Request) (*v1.Pod, error) {
 	return pod, nil
 }
 
-// running returns the container that the path names, which must be running.
-func (s Server) running(ctx context.Context, r *http.Request) (*cri.Container, error) {
-	pod, err := s.pod(r)
+// findRunningContainer returns the container that the path names, which must be running.
+func (s Server) findRunningContainer(ctx context.Context, r *http.Request) (*cri.Container, error) {
+	pod, err := s.findPod(r)
 	if err != nil {
 		return nil, err
 	}
 
-	containers, err := s.instances(ctx, pod, r.PathValue("container"))
+	containers, err := s.listInstances(ctx, pod, r.PathValue("container"))
 	if err != nil {
 		return nil, err
 	}
@@ -264,7 +264,7 @@ func (s Server) running(ctx context.Context, r *http.Request) (*cri.Container, e
 		errNotFound)
 }
 
-func isTrue(q url.Values, name string) bool {
-	value := q.Get(name)
+func boolParam(query url.Values, name string) bool {
+	value := query.Get(name)
 	return value == "1" || value == "true"
 }

@@ -17,19 +17,19 @@ import (
 	resourcemetrics "k8s.io/kubernetes/pkg/kubelet/metrics/collectors"
 )
 
-// summary sends the resource usage of the node and its pods, as JSON.
-func (s Server) summary(w http.ResponseWriter, _ *http.Request) {
+// serveSummary sends the resource usage of the node and its pods, as JSON.
+func (s Server) serveSummary(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	// An error means that the client has disconnected.
 	json.NewEncoder(w).Encode(s.Pods.Summary())
 }
 
-// metrics serves the metrics of the kubelet itself, under upstream's names (pkg/kubelet/metrics), and those of the
+// metricsHandler serves the metrics of the kubelet itself, under upstream's names (pkg/kubelet/metrics), and those of the
 // whole process.
-func (s Server) metrics() http.Handler {
+func (s Server) metricsHandler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	running := func(name, help string, count func(*v1.Pod) int) {
+	registerGauge := func(name, help string, count func(*v1.Pod) int) {
 		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() (n float64) {
 			for _, pod := range s.Pods.Pods() {
 				n += float64(count(pod))
@@ -38,9 +38,9 @@ func (s Server) metrics() http.Handler {
 		}))
 	}
 
-	running("kubelet_running_pods", "Number of pods that have a running container.",
+	registerGauge("kubelet_running_pods", "Number of pods that have a running container.",
 		func(pod *v1.Pod) int { return min(1, len(RunningContainers(pod))) })
-	running("kubelet_running_containers", "Number of containers that run.",
+	registerGauge("kubelet_running_containers", "Number of containers that run.",
 		func(pod *v1.Pod) int { return len(RunningContainers(pod)) })
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
@@ -59,49 +59,49 @@ func RunningContainers(pod *v1.Pod) (running []*v1.ContainerStatus) {
 	return running
 }
 
-// resourceMetrics serves the data of summary for Prometheus, under the names that metrics-server reads.
-func (s Server) resourceMetrics() http.Handler {
+// resourceMetricsHandler serves the data of summary for Prometheus, under the names that metrics-server reads.
+func (s Server) resourceMetricsHandler() http.Handler {
 	registry := metrics.NewKubeRegistry()
-	registry.CustomMustRegister(resourcemetrics.NewResourceMetricsCollector(summaries{s.Pods}))
+	registry.CustomMustRegister(resourcemetrics.NewResourceMetricsCollector(summaryProvider{s.Pods}))
 	return metrics.HandlerFor(registry, metrics.HandlerOpts{})
 }
 
-// summaries provides upstream's collector with the resource usage.
-type summaries struct{ Pods }
+// summaryProvider provides upstream's collector with the resource usage.
+type summaryProvider struct{ Pods }
 
-func (s summaries) Get(context.Context, bool) (*stats.Summary, error) {
+func (s summaryProvider) Get(context.Context, bool) (*stats.Summary, error) {
 	summary := s.Summary()
 	return &summary, nil
 }
 
-func (s summaries) GetCPUAndMemoryStats(ctx context.Context) (*stats.Summary, error) {
+func (s summaryProvider) GetCPUAndMemoryStats(ctx context.Context) (*stats.Summary, error) {
 	return s.Get(ctx, false)
 }
 
-// containerMetrics serves the CPU and memory usage of containers as upstream's kubelet does at /metrics/cadvisor. The
+// cadvisorMetricsHandler serves the CPU and memory usage of containers as upstream's kubelet does at /metrics/cadvisor. The
 // rules and dashboards of Prometheus need these names and labels.
-func (s Server) containerMetrics() http.Handler {
+func (s Server) cadvisorMetricsHandler() http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(containers{s.Pods})
+	registry.MustRegister(containerCollector{s.Pods})
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
-type containers struct{ Pods }
+type containerCollector struct{ Pods }
 
 var (
-	containerLabels = []string{"namespace", "pod", "container", "image", "name"}
-	containerCPU    = prometheus.NewDesc("container_cpu_usage_seconds_total", "CPU time that the container has used.",
+	containerLabels  = []string{"namespace", "pod", "container", "image", "name"}
+	containerCPUDesc = prometheus.NewDesc("container_cpu_usage_seconds_total", "CPU time that the container has used.",
 		containerLabels, prometheus.Labels{"cpu": "total"})
-	containerMemory = prometheus.NewDesc("container_memory_working_set_bytes",
+	containerMemoryDesc = prometheus.NewDesc("container_memory_working_set_bytes",
 		"Memory of the container, without what the kernel can free.", containerLabels, nil)
 )
 
-func (containers) Describe(descriptions chan<- *prometheus.Desc) {
-	descriptions <- containerCPU
-	descriptions <- containerMemory
+func (containerCollector) Describe(descriptions chan<- *prometheus.Desc) {
+	descriptions <- containerCPUDesc
+	descriptions <- containerMemoryDesc
 }
 
-func (c containers) Collect(samples chan<- prometheus.Metric) {
+func (c containerCollector) Collect(samples chan<- prometheus.Metric) {
 	running := map[[3]string]*v1.ContainerStatus{}
 	for _, pod := range c.Pods.Pods() {
 		for _, status := range RunningContainers(pod) {
@@ -110,17 +110,17 @@ func (c containers) Collect(samples chan<- prometheus.Metric) {
 	}
 
 	for _, pod := range c.Summary().Pods {
-		for _, used := range pod.Containers {
-			status := running[[3]string{pod.PodRef.Namespace, pod.PodRef.Name, used.Name}]
+		for _, usage := range pod.Containers {
+			status := running[[3]string{pod.PodRef.Namespace, pod.PodRef.Name, usage.Name}]
 			if status == nil {
 				continue
 			}
 			_, id, _ := strings.Cut(status.ContainerID, "://")
-			labels := []string{pod.PodRef.Namespace, pod.PodRef.Name, used.Name, status.Image, id}
-			samples <- prometheus.MustNewConstMetric(containerCPU, prometheus.CounterValue,
-				float64(*used.CPU.UsageCoreNanoSeconds)/1e9, labels...)
-			samples <- prometheus.MustNewConstMetric(containerMemory, prometheus.GaugeValue,
-				float64(*used.Memory.WorkingSetBytes), labels...)
+			labels := []string{pod.PodRef.Namespace, pod.PodRef.Name, usage.Name, status.Image, id}
+			samples <- prometheus.MustNewConstMetric(containerCPUDesc, prometheus.CounterValue,
+				float64(*usage.CPU.UsageCoreNanoSeconds)/1e9, labels...)
+			samples <- prometheus.MustNewConstMetric(containerMemoryDesc, prometheus.GaugeValue,
+				float64(*usage.Memory.WorkingSetBytes), labels...)
 		}
 	}
 }

@@ -36,7 +36,8 @@ func (measuredPods) Summary() stats.Summary {
 
 func TestResourceMetricsHaveTheNamesThatMetricsServerReads(t *testing.T) {
 	w := httptest.NewRecorder()
-	Server{Pods: measuredPods{}}.resourceMetrics().ServeHTTP(w, httptest.NewRequest("GET", "/metrics/resource", nil))
+	Server{Pods: measuredPods{}}.resourceMetricsHandler().ServeHTTP(w,
+		httptest.NewRequest("GET", "/metrics/resource", nil))
 	for _, want := range []string{
 		"node_cpu_usage_seconds_total 2", "node_memory_working_set_bytes 3",
 		`pod_cpu_usage_seconds_total{namespace="ns",pod="web"} 2`,
@@ -53,7 +54,8 @@ func TestResourceMetricsHaveTheNamesThatMetricsServerReads(t *testing.T) {
 
 func TestContainerMetricsHaveTheLabelsThatPrometheusRulesSelect(t *testing.T) {
 	w := httptest.NewRecorder()
-	Server{Pods: measuredPods{}}.containerMetrics().ServeHTTP(w, httptest.NewRequest("GET", "/metrics/cadvisor", nil))
+	Server{Pods: measuredPods{}}.cadvisorMetricsHandler().ServeHTTP(w,
+		httptest.NewRequest("GET", "/metrics/cadvisor", nil))
 	for _, want := range []string{
 		`container_cpu_usage_seconds_total{container="c",cpu="total",image="nginx:1",name="1f",namespace="ns",pod="web"} 2`,
 		`container_memory_working_set_bytes{container="c",image="nginx:1",name="1f",namespace="ns",pod="web"} 3`,

@@ -20,27 +20,27 @@ import (
 	streaming "k8s.io/cri-streaming/pkg/streaming/remotecommand"
 )
 
-// idleTimeout ends a stream without traffic, as the runtime's own server does.
-const idleTimeout = 4 * time.Hour
+// streamIdleTimeout ends a stream without traffic, as the runtime's own server does.
+const streamIdleTimeout = 4 * time.Hour
 
-// forOneClient reports whether a container takes the input of only one client, without a terminal (`kubectl run -i`).
+// isStdinOnce reports whether a container takes the input of only one client, without a terminal (`kubectl run -i`).
 // That client expects the container's whole output. An ordinary attach leaves out everything that was written before
 // the client connected.
-func forOneClient(pod *v1.Pod, container string) bool {
+func isStdinOnce(pod *v1.Pod, container string) bool {
 	return slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool {
 		return c.Name == container && c.StdinOnce && !c.TTY
 	})
 }
 
-// attachOnce serves the client of such a container. It sends the output from the container's log, and attaches only the
+// serveStdinOnceAttach serves the client of such a container. It sends the output from the container's log, and attaches only the
 // input. It is no error if the container has ended meanwhile, because kubectl would then fetch the whole log again.
-func (s Server) attachOnce(w http.ResponseWriter, r *http.Request, pod *v1.Pod, name string) {
-	instances, err := s.instances(r.Context(), pod, name)
+func (s Server) serveStdinOnceAttach(w http.ResponseWriter, r *http.Request, pod *v1.Pod, name string) {
+	instances, err := s.listInstances(r.Context(), pod, name)
 	if err == nil && len(instances) == 0 {
 		err = fmt.Errorf("container %s of pod %s/%s: %w", name, pod.Namespace, pod.Name, errNotFound)
 	}
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
 
@@ -50,20 +50,20 @@ func (s Server) attachOnce(w http.ResponseWriter, r *http.Request, pod *v1.Pod, 
 		return
 	}
 
-	a := once{Server: s, pod: pod, container: instances[0]}
-	streaming.ServeAttach(w, r, a, pod.Name, string(pod.UID), name, options, idleTimeout,
+	attacher := stdinOnceAttacher{Server: s, pod: pod, container: instances[0]}
+	streaming.ServeAttach(w, r, attacher, pod.Name, string(pod.UID), name, options, streamIdleTimeout,
 		streaming.DefaultStreamCreationTimeout, streaming.SupportedStreamingProtocols)
 }
 
-// once is the attacher of one request.
-type once struct {
+// stdinOnceAttacher is the attacher of one request.
+type stdinOnceAttacher struct {
 	Server
 	pod       *v1.Pod
 	container *cri.Container
 }
 
 // AttachContainer returns when the container has ended and all of its output was sent.
-func (a once) AttachContainer(ctx context.Context, _, _, _ string, in io.Reader, out, errs io.WriteCloser, _ bool,
+func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, in io.Reader, out, errs io.WriteCloser, _ bool,
 	_ <-chan streaming.TerminalSize) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var input sync.WaitGroup
@@ -72,21 +72,21 @@ func (a once) AttachContainer(ctx context.Context, _, _, _ string, in io.Reader,
 
 	if in != nil && a.container.State != cri.ContainerState_CONTAINER_EXITED {
 		input.Go(func() {
-			if err := a.input(ctx, in); err != nil && ctx.Err() == nil {
+			if err := a.forwardStdin(ctx, in); err != nil && ctx.Err() == nil {
 				a.Log.Debug("the input of a container ended", "pod", a.pod.Namespace+"/"+a.pod.Name, "error", err)
 			}
 		})
 	}
 
 	path := a.logFile(a.pod, a.container)
-	seen := a.shown.take(a.container.Id, path)
-	stdout, stderr := &skipper{orDiscard(out), seen.stdout}, &skipper{orDiscard(errs), seen.stderr}
-	return logs.ReadLogs(ctx, path, a.container.Id, &logs.LogOptions{Follow: true}, settled{a.Runtime}, stdout, stderr)
+	sent := a.logOffsets.take(a.container.Id, path)
+	stdout, stderr := &skippingWriter{orDiscard(out), sent.stdout}, &skippingWriter{orDiscard(errs), sent.stderr}
+	return logs.ReadLogs(ctx, path, a.container.Id, &logs.LogOptions{Follow: true}, logAwareRuntime{a.Runtime}, stdout, stderr)
 }
 
-// input copies in to the container until in or ctx ends. A client can attach only once the runtime says that it runs.
-func (a once) input(ctx context.Context, in io.Reader) error {
-	if _, err := (settled{a.Runtime}).ContainerStatus(ctx, a.container.Id, false); err != nil {
+// forwardStdin copies in to the container until in or ctx ends. A client can attach only once the runtime says that it runs.
+func (a stdinOnceAttacher) forwardStdin(ctx context.Context, in io.Reader) error {
+	if _, err := (logAwareRuntime{a.Runtime}).ContainerStatus(ctx, a.container.Id, false); err != nil {
 		return err
 	}
 

@@ -23,7 +23,8 @@ func TestInputWaitsForTheStartOfItsContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		f := &fixed{status: cri.ContainerStatus{State: cri.ContainerState_CONTAINER_RUNNING}, starts: start.Add(time.Second)}
-		err := once{Server: Server{Runtime: f}, container: &cri.Container{}}.input(t.Context(), strings.NewReader("x"))
+		err := stdinOnceAttacher{Server: Server{Runtime: f}, container: &cri.Container{}}.forwardStdin(t.Context(),
+			strings.NewReader("x"))
 		if took := time.Since(start); !errors.Is(err, errAttached) || took < time.Second {
 			t.Errorf("after %v: %v", took, err)
 		}

@@ -31,19 +31,19 @@ type Sampler struct {
 	// Read reads the usage of a cgroup. After an error, the cgroup is left out: it does not exist yet, or no longer.
 	Read func(path string) (cgroup.Usage, error)
 
-	mu    sync.Mutex
-	last  map[string]Sample
-	total time.Duration
+	mu            sync.Mutex
+	samplesByPath map[string]Sample
+	totalCPUTime  time.Duration
 }
 
 // SampleAll samples exactly these cgroups at now, and forgets all others.
 func (s *Sampler) SampleAll(now time.Time, groups []Cgroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	before := s.last
-	s.last = make(map[string]Sample, len(groups))
+	previous := s.samplesByPath
+	s.samplesByPath = make(map[string]Sample, len(groups))
 	for _, g := range groups {
-		s.take(now, g, before[g.Path])
+		s.takeSample(now, g, previous[g.Path])
 	}
 }
 
@@ -51,48 +51,48 @@ func (s *Sampler) SampleAll(now time.Time, groups []Cgroup) {
 func (s *Sampler) SampleMissing(now time.Time, groups []Cgroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.last == nil {
-		s.last = make(map[string]Sample, len(groups))
+	if s.samplesByPath == nil {
+		s.samplesByPath = make(map[string]Sample, len(groups))
 	}
 	for _, g := range groups {
-		if _, known := s.last[g.Path]; !known {
-			s.take(now, g, Sample{})
+		if _, known := s.samplesByPath[g.Path]; !known {
+			s.takeSample(now, g, Sample{})
 		}
 	}
 }
 
-// take samples one cgroup. before is its last sample, or zero if there is none. The caller holds the mutex.
-func (s *Sampler) take(now time.Time, g Cgroup, before Sample) {
-	u, err := s.Read(g.Path)
+// takeSample samples one cgroup. before is its last sample, or zero if there is none. The caller holds the mutex.
+func (s *Sampler) takeSample(now time.Time, group Cgroup, previous Sample) {
+	current, err := s.Read(group.Path)
 	if err != nil {
 		return
 	}
-	if before.At.IsZero() || u.CPU < before.CPU { // a new cgroup, or one that was created again with the same name
-		before = Sample{At: g.CreatedAt}
+	if previous.At.IsZero() || current.CPU < previous.CPU { // a new cgroup, or one that was created again with the same name
+		previous = Sample{At: group.CreatedAt}
 	}
 
-	sample := Sample{Usage: u, At: now}
-	used := u.CPU - before.CPU
-	passed := now.Sub(before.At)
-	if passed > 0 {
-		sample.NanoCores = uint64(float64(used) / passed.Seconds())
+	sample := Sample{Usage: current, At: now}
+	used := current.CPU - previous.CPU
+	elapsed := now.Sub(previous.At)
+	if elapsed > 0 {
+		sample.NanoCores = uint64(float64(used) / elapsed.Seconds())
 	}
 
-	s.last[g.Path] = sample
-	s.total += used
+	s.samplesByPath[group.Path] = sample
+	s.totalCPUTime += used
 }
 
 // TotalCPUTime returns the CPU time of all cgroups that were ever sampled. It never decreases.
 func (s *Sampler) TotalCPUTime() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.total
+	return s.totalCPUTime
 }
 
 // LastSample returns the newest sample of a cgroup.
 func (s *Sampler) LastSample(path string) (Sample, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sample, ok := s.last[path]
+	sample, ok := s.samplesByPath[path]
 	return sample, ok
 }

@@ -17,17 +17,17 @@ type Certificates interface {
 	Credentials(pod *v1.Pod, volume string, source int) (key, chain []byte, err error)
 }
 
-func (v Volumes) anchorFile(pod *v1.Pod, spec *v1.ClusterTrustBundleProjection, mode int32) (files, error) {
+func (v Volumes) trustBundleFile(pod *v1.Pod, spec *v1.ClusterTrustBundleProjection, mode int32) (fileSet, error) {
 	anchors, err := v.Certificates.Anchors(spec)
-	return files{spec.Path: privateFile(pod, anchors, mode)}, err
+	return fileSet{spec.Path: privateFile(pod, anchors, mode)}, err
 }
 
-// credentialFiles keeps the files of an earlier process until the signer has answered this one. Otherwise no container
+// podCertificateFiles keeps the files of an earlier process until the signer has answered this one. Otherwise no container
 // of the pod could restart meanwhile, and no other source would be updated.
-func (v Volumes) credentialFiles(pod *v1.Pod, volume *v1.Volume, source int) (files, error) {
+func (v Volumes) podCertificateFiles(pod *v1.Pod, volume *v1.Volume, source int) (fileSet, error) {
 	spec := volume.Projected.Sources[source].PodCertificate
-	result := make(files)
-	key, chain, missing := v.Certificates.Credentials(pod, volume.Name, source)
+	result := make(fileSet)
+	key, chain, credentialsErr := v.Certificates.Credentials(pod, volume.Name, source)
 	contents := map[string][]byte{
 		spec.KeyPath:              key,
 		spec.CertificateChainPath: chain,
@@ -36,10 +36,10 @@ func (v Volumes) credentialFiles(pod *v1.Pod, volume *v1.Volume, source int) (fi
 
 	delete(contents, "")
 	for path, content := range contents {
-		if missing != nil {
+		if credentialsErr != nil {
 			var err error
-			if content, err = readInside(v.Path(pod, volume), path); err != nil {
-				return nil, fmt.Errorf("wait for the signer %s: %w", spec.SignerName, missing)
+			if content, err = readFileInRoot(v.Path(pod, volume), path); err != nil {
+				return nil, fmt.Errorf("wait for the signer %s: %w", spec.SignerName, credentialsErr)
 			}
 		}
 		result[path] = privateFile(pod, content, *volume.Projected.DefaultMode)
@@ -47,8 +47,8 @@ func (v Volumes) credentialFiles(pod *v1.Pod, volume *v1.Volume, source int) (fi
 	return result, nil
 }
 
-// readInside follows no symbolic link out of a folder.
-func readInside(dir, path string) ([]byte, error) {
+// readFileInRoot follows no symbolic link out of a folder.
+func readFileInRoot(dir, path string) ([]byte, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, err

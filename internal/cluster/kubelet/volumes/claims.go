@@ -19,10 +19,10 @@ import (
 	volumeutil "k8s.io/kubernetes/pkg/volume/util"
 )
 
-// claimed returns the persistent volume of a claim. When the volume is ready for the pod, a symbolic link in the pod's
+// syncClaimVolume returns the persistent volume of a claim. When the volume is ready for the pod, a symbolic link in the pod's
 // folder points to it, and belongs to the volume's group. So the pod's containers can restart while the API is down,
 // and the access rights of a large volume are changed only once for each pod.
-func (v Volumes) claimed(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Volume, error) {
+func (v Volumes) syncClaimVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Volume, error) {
 	readOnly := spec.PersistentVolumeClaim != nil && spec.PersistentVolumeClaim.ReadOnly
 	link := v.Path(pod, spec)
 	if path, err := os.Readlink(link); err == nil {
@@ -33,7 +33,7 @@ func (v Volumes) claimed(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Vol
 		return Volume{Path: path, ReadOnly: readOnly, GID: int64(fi.Sys().(*syscall.Stat_t).Gid)}, nil
 	}
 
-	pv, err := v.bound(ctx, pod, spec)
+	pv, err := v.getBoundVolume(ctx, pod, spec)
 	if err != nil {
 		return Volume{}, err
 	}
@@ -41,11 +41,11 @@ func (v Volumes) claimed(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Vol
 	var path string
 	switch {
 	case pv.Spec.HostPath != nil:
-		path, err = pv.Spec.HostPath.Path, hostPath(pv.Spec.HostPath)
+		path, err = pv.Spec.HostPath.Path, prepareHostPath(pv.Spec.HostPath)
 	case pv.Spec.Local != nil:
-		path, err = v.local(pod, pv, readOnly)
+		path, err = v.prepareLocalVolume(pod, pv, readOnly)
 	default:
-		err = unsupported(pv.Spec.PersistentVolumeSource, "hostPath, local or a claim without storageClassName")
+		err = unsupportedSourceError(pv.Spec.PersistentVolumeSource, "hostPath, local or a claim without storageClassName")
 	}
 
 	if err == nil {
@@ -55,20 +55,20 @@ func (v Volumes) claimed(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Vol
 		return Volume{}, err
 	}
 
-	group, err := strconv.ParseUint(pv.Annotations[volumeutil.VolumeGidAnnotationKey], 10, 31)
+	gid, err := strconv.ParseUint(pv.Annotations[volumeutil.VolumeGidAnnotationKey], 10, 31)
 	if err != nil {
-		group = 0 // as upstream, which ignores what is no group
+		gid = 0 // as upstream, which ignores what is no group
 	}
 
 	tmp := link + ".new" // renamed once it has its group
-	if err := errors.Join(os.RemoveAll(tmp), os.Symlink(path, tmp), os.Lchown(tmp, -1, int(group))); err != nil {
+	if err := errors.Join(os.RemoveAll(tmp), os.Symlink(path, tmp), os.Lchown(tmp, -1, int(gid))); err != nil {
 		return Volume{}, err
 	}
-	return Volume{Path: path, ReadOnly: readOnly, GID: int64(group)}, os.Rename(tmp, link)
+	return Volume{Path: path, ReadOnly: readOnly, GID: int64(gid)}, os.Rename(tmp, link)
 }
 
-// local returns the folder of a volume of type local. Pods with an fsGroup get access to it.
-func (v Volumes) local(pod *v1.Pod, pv *v1.PersistentVolume, readOnly bool) (string, error) {
+// prepareLocalVolume returns the folder of a volume of type local. Pods with an fsGroup get access to it.
+func (v Volumes) prepareLocalVolume(pod *v1.Pod, pv *v1.PersistentVolume, readOnly bool) (string, error) {
 	path, ok := v.ProvisionedDir.VolumePath(pv)
 	if !ok {
 		path = pv.Spec.Local.Path
@@ -81,12 +81,12 @@ func (v Volumes) local(pod *v1.Pod, pv *v1.PersistentVolume, readOnly bool) (str
 	if readOnly {
 		return path, nil
 	}
-	return path, own(pod, path, false)
+	return path, applyFSGroup(pod, path, false)
 }
 
-// bound returns the volume that is bound to a claim of the pod, if the pod may use it on its node
+// getBoundVolume returns the volume that is bound to a claim of the pod, if the pod may use it on its node
 // (createVolumeSpec of pkg/kubelet/volumemanager/populator).
-func (v Volumes) bound(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (*v1.PersistentVolume, error) {
+func (v Volumes) getBoundVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (*v1.PersistentVolume, error) {
 	name := ephemeral.VolumeClaimName(pod, spec)
 	if spec.PersistentVolumeClaim != nil {
 		name = spec.PersistentVolumeClaim.ClaimName

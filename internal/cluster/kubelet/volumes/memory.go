@@ -15,14 +15,14 @@ import (
 	"k8s.io/kubernetes/pkg/kubelet/cm"
 )
 
-// inMemory reports whether a volume with content from the API belongs on a tmpfs. As upstream, that is every kind but
+// needsTmpfs reports whether a volume with content from the API belongs on a tmpfs. As upstream, that is every kind but
 // configMap.
-func inMemory(spec *v1.Volume) bool {
+func needsTmpfs(spec *v1.Volume) bool {
 	return spec.Secret != nil || spec.Projected != nil || spec.DownwardAPI != nil
 }
 
-// memoryDir mounts the tmpfs of an emptyDir, unless dir is a mount point already. After a reboot, it is mounted again.
-func (v Volumes) memoryDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource) error {
+// mountMemoryEmptyDir mounts the tmpfs of an createEmptyDir, unless dir is a mount point already. After a reboot, it is mounted again.
+func (v Volumes) mountMemoryEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err
 	}
@@ -34,15 +34,15 @@ func (v Volumes) memoryDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSourc
 	if err := mountTmpfs(dir, 0o777, v.memoryLimit(pod, spec)); err != nil {
 		return err
 	}
-	if err := own(pod, dir, false); err != nil {
-		return errors.Join(err, unmount(dir))
+	if err := applyFSGroup(pod, dir, false); err != nil {
+		return errors.Join(err, lazyUnmount(dir))
 	}
 	return nil
 }
 
-// secretDir mounts the tmpfs of a volume that is inMemory. A folder in which an earlier version of minato has written
+// mountSecretDir mounts the tmpfs of a volume that is needsTmpfs. A folder in which an earlier version of minato has written
 // files stays on the disk: running containers would not see a new mount, and their tokens would expire.
-func (v Volumes) secretDir(pod *v1.Pod, dir string) error {
+func (v Volumes) mountSecretDir(pod *v1.Pod, dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (v Volumes) secretDir(pod *v1.Pod, dir string) error {
 func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
 	for i := range pod.Spec.Volumes {
 		spec := &pod.Spec.Volumes[i]
-		if !inMemory(spec) {
+		if !needsTmpfs(spec) {
 			continue
 		}
 
@@ -83,15 +83,15 @@ func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
 // mountTmpfs mounts a tmpfs that is never swapped out, if the kernel has that option (Linux 6.4).
 func mountTmpfs(dir string, mode fs.FileMode, size int64) error {
 	options := fmt.Sprintf("mode=%#o,size=%d", uint32(mode), size)
-	if hasNoSwap() {
+	if supportsNoSwap() {
 		options += ",noswap"
 	}
 	return os.NewSyscallError("mount tmpfs", unix.Mount("tmpfs", dir, "tmpfs", 0, options))
 }
 
-// hasNoSwap reports whether we may use that option of tmpfs. It asks without a mount, because the kernel prints each
+// supportsNoSwap reports whether we may use that option of tmpfs. It asks without a mount, because the kernel prints each
 // option of a mount that it refuses on the console.
-func hasNoSwap() bool {
+func supportsNoSwap() bool {
 	tmpfs, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		return false

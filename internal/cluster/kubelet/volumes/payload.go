@@ -17,10 +17,10 @@ import (
 	"minato/internal/cluster/kubelet/env"
 )
 
-type files = map[string]volumeutil.FileProjection
+type fileSet = map[string]volumeutil.FileProjection
 
-// payload returns the files of a volume whose content comes from the API.
-func (v Volumes) payload(pod *v1.Pod, spec *v1.Volume, src env.Sources) (files, error) {
+// buildPayload returns the files of a volume whose content comes from the API.
+func (v Volumes) buildPayload(pod *v1.Pod, spec *v1.Volume, src env.Sources) (fileSet, error) {
 	switch {
 	case spec.ConfigMap != nil:
 		s := spec.ConfigMap
@@ -29,17 +29,17 @@ func (v Volumes) payload(pod *v1.Pod, spec *v1.Volume, src env.Sources) (files, 
 		s := spec.Secret
 		return secretFiles(pod, src, s.SecretName, s.Items, s.DefaultMode, s.Optional)
 	case spec.DownwardAPI != nil:
-		return downwardFiles(pod, src, spec.DownwardAPI.Items, spec.DownwardAPI.DefaultMode)
+		return downwardAPIFiles(pod, src, spec.DownwardAPI.Items, spec.DownwardAPI.DefaultMode)
 	case spec.Projected != nil:
-		return v.projected(pod, src, spec)
+		return v.projectedFiles(pod, src, spec)
 	}
 
-	return nil, unsupported(spec.VolumeSource,
+	return nil, unsupportedSourceError(spec.VolumeSource,
 		"persistentVolumeClaim, emptyDir, hostPath, configMap, secret, downwardAPI, projected or image")
 }
 
 func configMapFiles(pod *v1.Pod, src env.Sources, name string, items []v1.KeyToPath, mode *int32,
-	optional *bool) (files, error) {
+	optional *bool) (fileSet, error) {
 	object, err := src.ConfigMap(pod.Namespace, name)
 	if err != nil {
 		if !apierrors.IsNotFound(err) || !isTrue(optional) {
@@ -51,7 +51,7 @@ func configMapFiles(pod *v1.Pod, src env.Sources, name string, items []v1.KeyToP
 }
 
 func secretFiles(pod *v1.Pod, src env.Sources, name string, items []v1.KeyToPath, mode *int32,
-	optional *bool) (files, error) {
+	optional *bool) (fileSet, error) {
 	object, err := src.Secret(pod.Namespace, name)
 	if err != nil {
 		if !apierrors.IsNotFound(err) || !isTrue(optional) {
@@ -62,8 +62,8 @@ func secretFiles(pod *v1.Pod, src env.Sources, name string, items []v1.KeyToPath
 	return secret.MakePayload(items, object, mode, nil, isTrue(optional))
 }
 
-func downwardFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFile, defaultMode *int32) (files, error) {
-	result := make(files)
+func downwardAPIFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFile, defaultMode *int32) (fileSet, error) {
+	result := make(fileSet)
 	for _, item := range items {
 		var value string
 		var err error
@@ -92,17 +92,17 @@ func downwardFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFil
 	return result, nil
 }
 
-// projected joins the files of all sources. If two sources have the same file, the later one wins
+// projectedFiles joins the files of all sources. If two sources have the same file, the later one wins
 // (pkg/volume/projected).
-func (v Volumes) projected(pod *v1.Pod, src env.Sources, volume *v1.Volume) (files, error) {
+func (v Volumes) projectedFiles(pod *v1.Pod, src env.Sources, volume *v1.Volume) (fileSet, error) {
 	spec := volume.Projected
 	if spec.DefaultMode == nil {
 		return nil, fmt.Errorf("no defaultMode used, not even the default value for it")
 	}
 
-	result := make(files)
+	result := make(fileSet)
 	for i, source := range spec.Sources {
-		var part files
+		var part fileSet
 		var err error
 		switch {
 		case source.ConfigMap != nil:
@@ -112,15 +112,15 @@ func (v Volumes) projected(pod *v1.Pod, src env.Sources, volume *v1.Volume) (fil
 			s := source.Secret
 			part, err = secretFiles(pod, src, s.Name, s.Items, spec.DefaultMode, s.Optional)
 		case source.DownwardAPI != nil:
-			part, err = downwardFiles(pod, src, source.DownwardAPI.Items, spec.DefaultMode)
+			part, err = downwardAPIFiles(pod, src, source.DownwardAPI.Items, spec.DefaultMode)
 		case source.ServiceAccountToken != nil:
 			part, err = v.tokenFile(pod, source.ServiceAccountToken, *spec.DefaultMode)
 		case source.ClusterTrustBundle != nil:
-			part, err = v.anchorFile(pod, source.ClusterTrustBundle, *spec.DefaultMode)
+			part, err = v.trustBundleFile(pod, source.ClusterTrustBundle, *spec.DefaultMode)
 		case source.PodCertificate != nil:
-			part, err = v.credentialFiles(pod, volume, i)
+			part, err = v.podCertificateFiles(pod, volume, i)
 		default:
-			err = unsupported(source,
+			err = unsupportedSourceError(source,
 				"configMap, secret, downwardAPI, serviceAccountToken, clusterTrustBundle or podCertificate")
 		}
 
@@ -143,7 +143,7 @@ func privateFile(pod *v1.Pod, content []byte, mode int32) volumeutil.FileProject
 }
 
 // tokenFile returns a file with a token that is bound to the pod.
-func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, mode int32) (files, error) {
+func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, mode int32) (fileSet, error) {
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		ExpirationSeconds: spec.ExpirationSeconds,
 		BoundObjectRef: &authenticationv1.BoundObjectReference{
@@ -161,7 +161,7 @@ func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, 
 	if err != nil {
 		return nil, err
 	}
-	return files{spec.Path: privateFile(pod, []byte(token.Status.Token), mode)}, nil
+	return fileSet{spec.Path: privateFile(pod, []byte(token.Status.Token), mode)}, nil
 }
 
 func isTrue(b *bool) bool { return b != nil && *b }

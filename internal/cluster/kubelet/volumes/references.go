@@ -29,15 +29,15 @@ func PodReferences(pod *v1.Pod, kind Kind, name string) bool {
 	return !visit(pod, func(used string) bool { return used != name })
 }
 
-// unsupported returns an ErrUnsupported that names the set field of source, a struct of pointers, and the fields to use
+// unsupportedSourceError returns an ErrUnsupported that names the set field of source, a struct of pointers, and the fields to use
 // instead.
-func unsupported(source any, instead string) error {
+func unsupportedSourceError(source any, alternatives string) error {
 	v := reflect.ValueOf(source)
 	for i := range v.NumField() {
 		if f := v.Field(i); f.Kind() == reflect.Pointer && !f.IsNil() {
 			name, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ",")
-			return fmt.Errorf("%s: %w; use %s", name, ErrUnsupported, instead)
+			return fmt.Errorf("%s: %w; use %s", name, ErrUnsupported, alternatives)
 		}
 	}
-	return fmt.Errorf("%w; use %s", ErrUnsupported, instead)
+	return fmt.Errorf("%w; use %s", ErrUnsupported, alternatives)
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package volumes creates the volumes of pods: emptyDir, hostPath, configMap, secret, downwardAPI and projected. It
+// Package volumes creates the volumes of pods: createEmptyDir, prepareHostPath, configMap, secret, downwardAPI and projected. It
 // also finds the persistent volumes of their claims.
 //
 // Volumes with content from the API are written by upstream's AtomicWriter, so a container sees either all of an update
@@ -65,49 +65,49 @@ func (v Volumes) PodDir(uid types.UID) string { return filepath.Join(v.Dir, stri
 // Sync creates or updates the volumes of a pod, and returns them by name. After an error, some of them may be ready
 // already. Sync can be repeated.
 func (v Volumes) Sync(ctx context.Context, pod *v1.Pod, src env.Sources) (map[string]Volume, error) {
-	made := make(map[string]Volume, len(pod.Spec.Volumes))
+	volumesByName := make(map[string]Volume, len(pod.Spec.Volumes))
 	for i := range pod.Spec.Volumes {
 		spec := &pod.Spec.Volumes[i]
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		one, err := v.sync(ctx, pod, spec, src)
+		vol, err := v.syncVolume(ctx, pod, spec, src)
 		if err != nil {
 			return nil, fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", spec.Name, err)
 		}
-		made[spec.Name] = one
+		volumesByName[spec.Name] = vol
 	}
-	return made, nil
+	return volumesByName, nil
 }
 
-func (v Volumes) sync(ctx context.Context, pod *v1.Pod, spec *v1.Volume, src env.Sources) (Volume, error) {
+func (v Volumes) syncVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume, src env.Sources) (Volume, error) {
 	dir := v.Path(pod, spec)
 	switch {
 	case spec.EmptyDir != nil:
-		return Volume{Path: dir}, v.emptyDir(pod, dir, spec.EmptyDir)
+		return Volume{Path: dir}, v.createEmptyDir(pod, dir, spec.EmptyDir)
 	case spec.HostPath != nil:
-		return Volume{Path: spec.HostPath.Path}, hostPath(spec.HostPath)
+		return Volume{Path: spec.HostPath.Path}, prepareHostPath(spec.HostPath)
 	case spec.PersistentVolumeClaim != nil, spec.Ephemeral != nil:
-		return v.claimed(ctx, pod, spec)
+		return v.syncClaimVolume(ctx, pod, spec)
 	case spec.Image != nil:
 		return Volume{}, nil // the runtime mounts the image into each container
 	}
 
-	payload, err := v.payload(pod, spec, src)
-	if err == nil && inMemory(spec) {
-		err = v.secretDir(pod, dir)
+	payload, err := v.buildPayload(pod, spec, src)
+	if err == nil && needsTmpfs(spec) {
+		err = v.mountSecretDir(pod, dir)
 	}
 	if err != nil {
 		return Volume{}, err
 	}
-	return Volume{Path: dir, ReadOnly: true}, write(pod, spec.Name, dir, payload)
+	return Volume{Path: dir, ReadOnly: true}, writePayload(pod, spec.Name, dir, payload)
 }
 
-// emptyDir creates the folder only once: a second call must not change what the containers have done to it.
-func (v Volumes) emptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource) error {
+// createEmptyDir creates the folder only once: a second call must not change what the containers have done to it.
+func (v Volumes) createEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource) error {
 	switch spec.Medium {
 	case v1.StorageMediumMemory:
-		return v.memoryDir(pod, dir, spec)
+		return v.mountMemoryEmptyDir(pod, dir, spec)
 	case v1.StorageMediumDefault:
 	default:
 		return fmt.Errorf("emptyDir of medium %q: %w", spec.Medium, ErrUnsupported)
@@ -119,15 +119,15 @@ func (v Volumes) emptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource
 
 	tmp := dir + ".new" // renamed once it is complete
 	if err := errors.Join(os.RemoveAll(tmp), os.MkdirAll(tmp, 0o777), os.Chmod(tmp, 0o777),
-		own(pod, tmp, false)); err != nil {
+		applyFSGroup(pod, tmp, false)); err != nil {
 		return err
 	}
 	return os.Rename(tmp, dir)
 }
 
-// write writes files into dir atomically. It also makes the mount points of other volumes that a container mounts below
+// writePayload writes files into dir atomically. It also makes the mount points of other volumes that a container mounts below
 // this one, because the runtime cannot make them in a volume that is read-only.
-func write(pod *v1.Pod, name, dir string, payload map[string]volumeutil.FileProjection) error {
+func writePayload(pod *v1.Pod, name, dir string, payload map[string]volumeutil.FileProjection) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -138,31 +138,31 @@ func write(pod *v1.Pod, name, dir string, payload map[string]volumeutil.FileProj
 	if err != nil {
 		return err
 	}
-	return writer.Write(payload, func(string) error { return own(pod, dir, true) })
+	return writer.Write(payload, func(string) error { return applyFSGroup(pod, dir, true) })
 }
 
-// own gives the pod's fsGroup access to dir, for reading or also for writing.
-func own(pod *v1.Pod, dir string, readOnly bool) error {
+// applyFSGroup gives the pod's fsGroup access to dir, for reading or also for writing.
+func applyFSGroup(pod *v1.Pod, dir string, readOnly bool) error {
 	if pod.Spec.SecurityContext == nil {
 		return nil
 	}
 	context := pod.Spec.SecurityContext
-	return volume.NewVolumeOwnership(attributes{readOnly: readOnly}, dir, context.FSGroup, context.FSGroupChangePolicy,
+	return volume.NewVolumeOwnership(ownershipMounter{readOnly: readOnly}, dir, context.FSGroup, context.FSGroupChangePolicy,
 		nil).ChangePermissions()
 }
 
-// attributes tells upstream's ownership code about a volume.
-type attributes struct {
+// ownershipMounter tells upstream's ownership code about a volume.
+type ownershipMounter struct {
 	volume.Mounter
 	readOnly bool
 }
 
-func (a attributes) GetAttributes() volume.Attributes {
-	return volume.Attributes{Managed: true, ReadOnly: a.readOnly}
+func (m ownershipMounter) GetAttributes() volume.Attributes {
+	return volume.Attributes{Managed: true, ReadOnly: m.readOnly}
 }
 
-// hostPath checks the path, and creates it if the type says so (k8s.io/api HostPathType).
-func hostPath(spec *v1.HostPathVolumeSource) error {
+// prepareHostPath checks the path, and creates it if the type says so (k8s.io/api HostPathType).
+func prepareHostPath(spec *v1.HostPathVolumeSource) error {
 	if spec.Type == nil {
 		return nil
 	}
@@ -187,7 +187,7 @@ func hostPath(spec *v1.HostPathVolumeSource) error {
 		return fmt.Errorf("hostPath type check failed: %w", err)
 	}
 
-	is := map[v1.HostPathType]bool{
+	matchesType := map[v1.HostPathType]bool{
 		v1.HostPathDirectoryOrCreate: fi.IsDir(),
 		v1.HostPathDirectory:         fi.IsDir(),
 		v1.HostPathFileOrCreate:      fi.Mode().IsRegular(),
@@ -196,7 +196,7 @@ func hostPath(spec *v1.HostPathVolumeSource) error {
 		v1.HostPathCharDev:           fi.Mode()&fs.ModeCharDevice != 0,
 		v1.HostPathBlockDev:          fi.Mode()&fs.ModeDevice != 0 && fi.Mode()&fs.ModeCharDevice == 0,
 	}
-	if !is[*spec.Type] {
+	if !matchesType[*spec.Type] {
 		return fmt.Errorf("hostPath type check failed: %s is not a %s", spec.Path, *spec.Type)
 	}
 	return nil
@@ -220,22 +220,22 @@ func ReadEnvFileValue(vol Volume, path, key string) (string, error) {
 // symbolic link to get out of the volume. Remove cleans it up.
 func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name string, vol Volume,
 	path string) (string, error) {
-	paths := subpath.New(mount.NewWithoutSystemd(""))
-	full := filepath.Join(vol.Path, path)
-	if _, err := os.Stat(full); errors.Is(err, fs.ErrNotExist) {
+	subpather := subpath.New(mount.NewWithoutSystemd(""))
+	fullPath := filepath.Join(vol.Path, path)
+	if _, err := os.Stat(fullPath); errors.Is(err, fs.ErrNotExist) {
 		fi, err := os.Stat(vol.Path)
 		if err != nil {
 			return "", err
 		}
-		if err := paths.SafeMakeDir(path, vol.Path, fi.Mode()); err != nil {
+		if err := subpather.SafeMakeDir(path, vol.Path, fi.Mode()); err != nil {
 			return "", fmt.Errorf("failed to create subPath directory for volumeMount %q of container %q: %w", name,
 				container, err)
 		}
 	}
 
-	host, _, err := paths.PrepareSafeSubpath(subpath.Subpath{ // on Linux, the cleanup function does nothing
+	mountSource, _, err := subpather.PrepareSafeSubpath(subpath.Subpath{ // on Linux, the cleanup function does nothing
 		VolumeMountIndex: index,
-		Path:             full,
+		Path:             fullPath,
 		VolumeName:       name,
 		VolumePath:       vol.Path,
 		PodDir: v.PodDir(
@@ -245,7 +245,7 @@ func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name s
 	if err != nil {
 		return "", fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", name, container, err)
 	}
-	return host, nil
+	return mountSource, nil
 }
 
 // RemovePodDir removes the folder of a pod with all its volumes. A second call does nothing.
@@ -259,8 +259,8 @@ func (v Volumes) RemovePodDir(uid types.UID) error {
 // RemoveVolumes removes the volumes of a pod whose containers have ended, and keeps its other files. The data of
 // persistent volumes and of hostPaths stays.
 func (v Volumes) RemoveVolumes(uid types.UID) error {
-	for _, folder := range []string{"volume-subpaths", "volumes"} {
-		entries, err := os.ReadDir(filepath.Join(v.PodDir(uid), folder))
+	for _, subdir := range []string{"volume-subpaths", "volumes"} {
+		entries, err := os.ReadDir(filepath.Join(v.PodDir(uid), subdir))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -281,13 +281,13 @@ func (v Volumes) removeVolume(uid types.UID, name string) error {
 		}
 	}
 	dir := filepath.Join(v.PodDir(uid), "volumes", name)
-	if err := unmount(dir); err != nil {
+	if err := lazyUnmount(dir); err != nil {
 		return err
 	}
 	return os.RemoveAll(dir)
 }
 
-func unmount(path string) error {
+func lazyUnmount(path string) error {
 	// Detach, because a program that scans the state folder would keep the mount busy.
 	err := unix.Unmount(path, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
 	if err == nil || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
