@@ -16,24 +16,24 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// blobs is a folder of files that are named by their SHA-256 digests. Its methods are safe for concurrent use.
-type blobs string
+// blobDir is a folder of files that are named by their SHA-256 digests. Its methods are safe for concurrent use.
+type blobDir string
 
-func (b blobs) path(h v1.Hash) string { return filepath.Join(string(b), h.Hex) }
+func (b blobDir) blobPath(h v1.Hash) string { return filepath.Join(string(b), h.Hex) }
 
-func (b blobs) has(h v1.Hash) bool {
-	_, err := os.Stat(b.path(h))
+func (b blobDir) hasBlob(h v1.Hash) bool {
+	_, err := os.Stat(b.blobPath(h))
 	return err == nil
 }
 
 var errWrongDigest = errors.New("the archive is damaged")
 
-// put stores the content of r, which must have the digest h. It does not read r if the blob is whole.
-func (b blobs) put(ctx context.Context, h v1.Hash, r io.Reader) error {
+// putBlob stores the content of r, which must have the digest h. It does not read r if the blob is whole.
+func (b blobDir) putBlob(ctx context.Context, h v1.Hash, r io.Reader) error {
 	if h.Algorithm != "sha256" || strings.ContainsRune(h.Hex, filepath.Separator) {
 		return fmt.Errorf("unsupported digest %s", h)
 	}
-	if got, err := b.digest(h); err == nil && got == h {
+	if got, err := b.computeDigest(h); err == nil && got == h {
 		return nil
 	}
 
@@ -60,7 +60,7 @@ func (b blobs) put(ctx context.Context, h v1.Hash, r io.Reader) error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), b.path(h))
+	return os.Rename(f.Name(), b.blobPath(h))
 }
 
 type readerFunc func([]byte) (int, error)
@@ -68,45 +68,45 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // putBytes stores data and returns its descriptor.
-func (b blobs) putBytes(ctx context.Context, data []byte, mediaType types.MediaType) (v1.Descriptor, error) {
+func (b blobDir) putBytes(ctx context.Context, data []byte, mediaType types.MediaType) (v1.Descriptor, error) {
 	h, n, err := v1.SHA256(bytes.NewReader(data))
 	if err != nil {
 		return v1.Descriptor{}, err
 	}
-	return v1.Descriptor{MediaType: mediaType, Digest: h, Size: n}, b.put(ctx, h, bytes.NewReader(data))
+	return v1.Descriptor{MediaType: mediaType, Digest: h, Size: n}, b.putBlob(ctx, h, bytes.NewReader(data))
 }
 
-// reachable returns the given descriptors and everything that they refer to, each blob once. It skips missing blobs,
+// reachableFrom returns the given descriptors and everything that they refer to, each blob once. It skips missing blobs,
 // because an archive with the image of one platform may contain the index of all platforms. A blob that is no manifest,
 // although an index says so, refers to nothing: one bad image must not stop the work with all others.
-func (b blobs) reachable(from []v1.Descriptor) (found []v1.Descriptor, err error) {
+func (b blobDir) reachableFrom(queue []v1.Descriptor) (reachable []v1.Descriptor, err error) {
 	seen := map[v1.Hash]bool{}
-	for len(from) > 0 {
-		d := from[0]
-		from = from[1:]
-		if seen[d.Digest] || !b.has(d.Digest) {
+	for len(queue) > 0 {
+		desc := queue[0]
+		queue = queue[1:]
+		if seen[desc.Digest] || !b.hasBlob(desc.Digest) {
 			continue
 		}
 
-		seen[d.Digest] = true
-		found = append(found, d)
-		if !isManifest(d) {
+		seen[desc.Digest] = true
+		reachable = append(reachable, desc)
+		if !isManifest(desc) {
 			continue
 		}
 
-		data, err := os.ReadFile(b.path(d.Digest))
+		data, err := os.ReadFile(b.blobPath(desc.Digest))
 		if err != nil {
 			return nil, err
 		}
-		if parts, err := partsOf(data); err == nil {
-			from = append(from, parts...)
+		if parts, err := parseChildren(data); err == nil {
+			queue = append(queue, parts...)
 		}
 	}
-	return found, nil
+	return reachable, nil
 }
 
-// partsOf returns what a manifest or an index refers to.
-func partsOf(manifest []byte) ([]v1.Descriptor, error) {
+// parseChildren returns what a manifest or an index refers to.
+func parseChildren(manifest []byte) ([]v1.Descriptor, error) {
 	var m struct { // the union of v1.IndexManifest and v1.Manifest
 		Manifests []v1.Descriptor `json:"manifests"`
 		Layers    []v1.Descriptor `json:"layers"`
@@ -120,11 +120,11 @@ func partsOf(manifest []byte) ([]v1.Descriptor, error) {
 		m.Layers = append(m.Layers, *m.Config)
 	}
 
-	parts := slices.Concat(m.Manifests, m.Layers)
-	if slices.ContainsFunc(parts, func(d v1.Descriptor) bool { return d.Digest == v1.Hash{} }) {
+	children := slices.Concat(m.Manifests, m.Layers)
+	if slices.ContainsFunc(children, func(d v1.Descriptor) bool { return d.Digest == v1.Hash{} }) {
 		return nil, errors.New("a part of the image has no digest")
 	}
-	return parts, nil
+	return children, nil
 }
 
 // isManifest reports whether d describes the manifest of an image, or an index of manifests.

@@ -7,23 +7,23 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// smallBlob is the size up to which Open reads a blob to check it. A larger blob is read only if its size is wrong.
-const smallBlob = 64 << 10
+// maxSmallBlobSize is the size up to which Open reads a blob to check it. A larger blob is read only if its size is wrong.
+const maxSmallBlobSize = 64 << 10
 
-// removeDamaged removes blobs that a power cut has damaged, and their images. Earlier versions did not sync blobs.
-func (s *Store) removeDamaged() error {
-	index, err := s.index()
+// removeCorruptImages removes blobs that a power cut has damaged, and their images. Earlier versions did not sync blobs.
+func (s *Store) removeCorruptImages() error {
+	index, err := s.readIndex()
 	if err != nil {
 		return err
 	}
 
 	var refs []string
 	for _, image := range index.Manifests {
-		parts, err := s.blobs.reachable([]v1.Descriptor{image})
+		parts, err := s.blobs.reachableFrom([]v1.Descriptor{image})
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(parts, s.blobs.damaged) {
+		if slices.ContainsFunc(parts, s.blobs.isCorrupt) {
 			ref := image.Annotations[refAnnotation]
 			refs = append(refs, ref)
 			if ref != PauseImage { // EnsurePauseImage adds it again
@@ -35,21 +35,21 @@ func (s *Store) removeDamaged() error {
 	if len(refs) == 0 {
 		return nil
 	}
-	return s.replace(refs)
+	return s.updateIndex(refs)
 }
 
-// damaged reports whether the content of a blob is known to be wrong.
-func (b blobs) damaged(d v1.Descriptor) bool {
-	if fi, err := os.Stat(b.path(d.Digest)); err != nil || (fi.Size() == d.Size && d.Size > smallBlob) {
+// isCorrupt reports whether the content of a blob is known to be wrong.
+func (b blobDir) isCorrupt(d v1.Descriptor) bool {
+	if fi, err := os.Stat(b.blobPath(d.Digest)); err != nil || (fi.Size() == d.Size && d.Size > maxSmallBlobSize) {
 		return false
 	}
-	got, err := b.digest(d.Digest)
+	got, err := b.computeDigest(d.Digest)
 	return err == nil && got != d.Digest
 }
 
-// digest returns the digest of what is stored as the blob h.
-func (b blobs) digest(h v1.Hash) (v1.Hash, error) {
-	f, err := os.Open(b.path(h))
+// computeDigest returns the digest of what is stored as the blob h.
+func (b blobDir) computeDigest(h v1.Hash) (v1.Hash, error) {
+	f, err := os.Open(b.blobPath(h))
 	if err != nil {
 		return v1.Hash{}, err
 	}

@@ -53,48 +53,48 @@ func NormalizeRef(ref string) (string, error) {
 
 // Store is a folder of images in OCI layout. It is safe for concurrent use by one process.
 type Store struct {
-	dir   string
-	blobs blobs
-	log   *slog.Logger
-	mu    sync.Mutex // guards index.json
+	dir     string
+	blobs   blobDir
+	log     *slog.Logger
+	indexMu sync.Mutex // guards index.json
 
-	pushed blobs // they belong to no image yet; emptied by Open, with the files of CreateTemp
+	pendingBlobs blobDir // they belong to no image yet; emptied by Open, with the files of CreateTemp
 
-	loading sync.Mutex // held by Load, because sweep would remove the new blobs of another Load
+	writeMu sync.Mutex // held by Load, because sweep would remove the new blobs of another Load
 }
 
 // Open opens or creates the store in dir, and removes damaged images, and blobs that no image refers to.
 func Open(dir string, log *slog.Logger) (*Store, error) {
 	s := &Store{
-		dir:    dir,
-		blobs:  blobs(filepath.Join(dir, "blobs", "sha256")),
-		pushed: blobs(filepath.Join(dir, "pushed")),
-		log:    log,
+		dir:          dir,
+		blobs:        blobDir(filepath.Join(dir, "blobs", "sha256")),
+		pendingBlobs: blobDir(filepath.Join(dir, "pushed")),
+		log:          log,
 	}
-	if err := errors.Join(os.MkdirAll(string(s.blobs), 0o700), os.RemoveAll(string(s.pushed)),
-		os.Mkdir(string(s.pushed), 0o700)); err != nil {
+	if err := errors.Join(os.MkdirAll(string(s.blobs), 0o700), os.RemoveAll(string(s.pendingBlobs)),
+		os.Mkdir(string(s.pendingBlobs), 0o700)); err != nil {
 		return nil, fmt.Errorf("make the image store: %w", err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "oci-layout"), []byte(`{"imageLayoutVersion":"1.0.0"}`), 0o600); err != nil {
 		return nil, fmt.Errorf("make the image store: %w", err)
 	}
 
-	if err := s.removeDamaged(); err != nil {
+	if err := s.removeCorruptImages(); err != nil {
 		log.Warn("checking the loaded images failed", "error", err)
 	}
 
-	s.sweep()
+	s.collectGarbage()
 	return s, nil
 }
 
 // CreateTemp returns a new file, which the caller removes. If the process ends before that, Open removes it.
 func (s *Store) CreateTemp() (*os.File, error) {
-	return os.CreateTemp(string(s.pushed), temporaryPrefix)
+	return os.CreateTemp(string(s.pendingBlobs), temporaryPrefix)
 }
 
 // List returns the images of the store, sorted by reference.
 func (s *Store) List() ([]Image, error) {
-	index, err := s.index()
+	index, err := s.readIndex()
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
@@ -106,23 +106,23 @@ func (s *Store) List() ([]Image, error) {
 	return list, nil
 }
 
-// tag makes ref refer to the manifest or index d. Entries for the parts of an index, which clients push by digest
+// tagImage makes ref refer to the manifest or index d. Entries for the parts of an index, which clients push by digest
 // before the index, are no longer needed then.
-func (s *Store) tag(ref string, d v1.Descriptor) (Image, error) {
-	full, err := NormalizeRef(ref)
+func (s *Store) tagImage(ref string, desc v1.Descriptor) (Image, error) {
+	fullRef, err := NormalizeRef(ref)
 	if err != nil {
 		return Image{}, err
 	}
 
-	parts, err := s.blobs.reachable([]v1.Descriptor{d})
+	parts, err := s.blobs.reachableFrom([]v1.Descriptor{desc})
 	if err != nil {
 		return Image{}, err
 	}
 
-	obsolete := []string{full}
+	obsolete := []string{fullRef}
 	for _, part := range parts {
-		if part.Digest != d.Digest {
-			obsolete = append(obsolete, Image{full, part.Digest.String()}.DigestRef())
+		if part.Digest != desc.Digest {
+			obsolete = append(obsolete, Image{fullRef, part.Digest.String()}.DigestRef())
 		}
 	}
 
@@ -130,20 +130,20 @@ func (s *Store) tag(ref string, d v1.Descriptor) (Image, error) {
 		return Image{}, err
 	}
 
-	d.Annotations = map[string]string{refAnnotation: full}
-	return Image{full, d.Digest.String()}, s.replace(obsolete, d)
+	desc.Annotations = map[string]string{refAnnotation: fullRef}
+	return Image{fullRef, desc.Digest.String()}, s.updateIndex(obsolete, desc)
 }
 
-// replace removes the entries with these references from the index, and adds others at the end.
-func (s *Store) replace(refs []string, others ...v1.Descriptor) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	index, err := s.index()
+// updateIndex removes the entries with these references from the index, and adds others at the end.
+func (s *Store) updateIndex(removeRefs []string, add ...v1.Descriptor) error {
+	s.indexMu.Lock()
+	defer s.indexMu.Unlock()
+	index, err := s.readIndex()
 	if err != nil {
 		return err
 	}
 	index.Manifests = append(slices.DeleteFunc(index.Manifests,
-		func(d v1.Descriptor) bool { return slices.Contains(refs, d.Annotations[refAnnotation]) }), others...)
+		func(d v1.Descriptor) bool { return slices.Contains(removeRefs, d.Annotations[refAnnotation]) }), add...)
 	data, err := json.Marshal(index)
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func (s *Store) replace(refs []string, others ...v1.Descriptor) error {
 	return atomicfile.Write(filepath.Join(s.dir, "index.json"), data)
 }
 
-func (s *Store) index() (*v1.IndexManifest, error) {
+func (s *Store) readIndex() (*v1.IndexManifest, error) {
 	index := &v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex}
 	data, err := os.ReadFile(filepath.Join(s.dir, "index.json"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -163,15 +163,15 @@ func (s *Store) index() (*v1.IndexManifest, error) {
 	return index, json.Unmarshal(data, index)
 }
 
-// find returns the manifest or index with a tag or digest, among the images of a repository. It returns nil if there is
+// findManifest returns the manifest or index with a tag or digest, among the images of a repository. It returns nil if there is
 // none.
-func (s *Store) find(repository, reference string) (*v1.Descriptor, error) {
-	index, err := s.index()
+func (s *Store) findManifest(repository, reference string) (*v1.Descriptor, error) {
+	index, err := s.readIndex()
 	if err != nil {
 		return nil, err
 	}
 
-	all := slices.DeleteFunc(index.Manifests, func(d v1.Descriptor) bool {
+	candidates := slices.DeleteFunc(index.Manifests, func(d v1.Descriptor) bool {
 		ref := d.Annotations[refAnnotation]
 		return !strings.HasPrefix(ref, repository+":") && !strings.HasPrefix(ref, repository+"@")
 	})
@@ -179,32 +179,32 @@ func (s *Store) find(repository, reference string) (*v1.Descriptor, error) {
 	matches := func(d v1.Descriptor) bool { return d.Annotations[refAnnotation] == repository+":"+reference }
 	if strings.Contains(reference, ":") {
 		matches = func(d v1.Descriptor) bool { return d.Digest.String() == reference && isManifest(d) }
-		if all, err = s.blobs.reachable(all); err != nil {
+		if candidates, err = s.blobs.reachableFrom(candidates); err != nil {
 			return nil, err
 		}
 	}
 
-	if i := slices.IndexFunc(all, matches); i >= 0 {
-		return &all[i], nil
+	if i := slices.IndexFunc(candidates, matches); i >= 0 {
+		return &candidates[i], nil
 	}
 	return nil, nil
 }
 
-// sweep removes blobs that no image refers to, and the files of an interrupted load. An error is only logged, because
+// collectGarbage removes blobs that no image refers to, and the files of an interrupted load. An error is only logged, because
 // all images still work.
-func (s *Store) sweep() {
-	if err := s.removeUnused(); err != nil {
+func (s *Store) collectGarbage() {
+	if err := s.removeUnusedBlobs(); err != nil {
 		s.log.Warn("removing replaced images failed", "error", err)
 	}
 }
 
-func (s *Store) removeUnused() error {
-	index, err := s.index()
+func (s *Store) removeUnusedBlobs() error {
+	index, err := s.readIndex()
 	if err != nil {
 		return err
 	}
 
-	used, err := s.blobs.reachable(index.Manifests)
+	used, err := s.blobs.reachableFrom(index.Manifests)
 	if err != nil {
 		return err
 	}
@@ -233,12 +233,12 @@ func (s *Store) removeUnused() error {
 // EnsurePauseImage adds the built-in pause image if it is missing.
 func (s *Store) EnsurePauseImage() error {
 	repository, tag, _ := strings.Cut(PauseImage, ":")
-	if found, err := s.find(repository, tag); err != nil || found != nil {
+	if found, err := s.findManifest(repository, tag); err != nil || found != nil {
 		return err
 	}
-	image, err := pauseImage()
+	image, err := buildPauseImage()
 	if err == nil {
-		_, err = s.add(context.Background(), image, PauseImage)
+		_, err = s.addImage(context.Background(), image, PauseImage)
 	}
 	if err != nil {
 		return fmt.Errorf("add the pause image: %w", err)

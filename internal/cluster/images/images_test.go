@@ -221,10 +221,10 @@ func TestADamagedBlobIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.blobs.put(t.Context(), h, bytes.NewReader([]byte("wrong"))); err == nil {
+	if err := s.blobs.putBlob(t.Context(), h, bytes.NewReader([]byte("wrong"))); err == nil {
 		t.Error("put accepted content of another digest")
 	}
-	if s.blobs.has(h) {
+	if s.blobs.hasBlob(h) {
 		t.Error("the damaged blob was kept")
 	}
 }
@@ -318,7 +318,7 @@ func TestThePauseImageIsServed(t *testing.T) {
 
 func TestPauseProgramsAreWellFormed(t *testing.T) {
 	for arch, machine := range map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64} {
-		program, err := pauseProgram(arch)
+		program, err := pauseBinary(arch)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -333,7 +333,7 @@ func TestPauseProgramsAreWellFormed(t *testing.T) {
 }
 
 func TestPauseStopsBySignal(t *testing.T) {
-	program, err := pauseProgram(runtime.GOARCH)
+	program, err := pauseBinary(runtime.GOARCH)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,13 +27,13 @@ func IsOCILayout(dir string) bool {
 // ArchiveOCILayout writes a folder with the OCI layout as an archive for Load. It follows symbolic links, with which
 // build tools share blobs.
 func ArchiveOCILayout(w io.Writer, dir string) error {
-	index, err := namedIndex(dir)
+	index, err := readIndexWithNames(dir)
 	if err != nil {
 		return err
 	}
 
 	archive := tar.NewWriter(w)
-	if err := addEntry(archive, "index.json", int64(len(index)), bytes.NewReader(index)); err != nil {
+	if err := addTarEntry(archive, "index.json", int64(len(index)), bytes.NewReader(index)); err != nil {
 		return err
 	}
 
@@ -46,18 +46,18 @@ func ArchiveOCILayout(w io.Writer, dir string) error {
 		if _, err := v1.NewHash("sha256:" + file.Name()); err != nil {
 			continue // such as .DS_Store
 		}
-		if err := addFile(archive, dir, "blobs/sha256/"+file.Name()); err != nil {
+		if err := addTarFile(archive, dir, "blobs/sha256/"+file.Name()); err != nil {
 			return err
 		}
 	}
 	return archive.Close()
 }
 
-// onlyTag matches the values of refAnnotation that are tags rather than names, as `skopeo copy ... oci:DIR:TAG` writes.
-var onlyTag = regexp.MustCompile(`^(latest|v?[0-9][\w.-]*)$`)
+// bareTagPattern matches the values of refAnnotation that are tags rather than names, as `skopeo copy ... oci:DIR:TAG` writes.
+var bareTagPattern = regexp.MustCompile(`^(latest|v?[0-9][\w.-]*)$`)
 
-// namedIndex returns the index.json of a layout. Images without a name get that of the folder.
-func namedIndex(dir string) ([]byte, error) {
+// readIndexWithNames returns the index.json of a layout. Images without a name get that of the folder.
+func readIndexWithNames(dir string) ([]byte, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func namedIndex(dir string) ([]byte, error) {
 
 	for i, d := range index.Manifests {
 		tag := d.Annotations[refAnnotation]
-		if d.Annotations[nameAnnotation] != "" || (!onlyTag.MatchString(tag) && (tag != "" || len(index.Manifests) > 1)) {
+		if d.Annotations[nameAnnotation] != "" || (!bareTagPattern.MatchString(tag) && (tag != "" || len(index.Manifests) > 1)) {
 			continue
 		}
 		ref, err := NormalizeRef(strings.ToLower(filepath.Base(dir)) + ":" + cmp.Or(tag, "latest"))
@@ -87,7 +87,7 @@ func namedIndex(dir string) ([]byte, error) {
 	return json.Marshal(index)
 }
 
-func addFile(archive *tar.Writer, dir, name string) error {
+func addTarFile(archive *tar.Writer, dir, name string) error {
 	f, err := os.Open(filepath.Join(dir, name))
 	if err != nil {
 		return err
@@ -97,10 +97,10 @@ func addFile(archive *tar.Writer, dir, name string) error {
 	if err != nil {
 		return err
 	}
-	return addEntry(archive, name, info.Size(), f)
+	return addTarEntry(archive, name, info.Size(), f)
 }
 
-func addEntry(archive *tar.Writer, name string, size int64, content io.Reader) error {
+func addTarEntry(archive *tar.Writer, name string, size int64, content io.Reader) error {
 	if err := archive.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600}); err != nil {
 		return err
 	}

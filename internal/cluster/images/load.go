@@ -31,37 +31,37 @@ var ErrNoName = errors.New(
 // the images before it, and returns them with the error. Errors do not name the file, which is only a copy of the
 // user's.
 func (s *Store) Load(ctx context.Context, file string) ([]Image, error) {
-	s.loading.Lock()
-	defer s.loading.Unlock()
-	images, err := s.load(ctx, file)
-	s.sweep()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	images, err := s.loadArchive(ctx, file)
+	s.collectGarbage()
 	return images, err
 }
 
-func (s *Store) load(ctx context.Context, file string) ([]Image, error) {
-	plain, err := s.decompress(ctx, file)
+func (s *Store) loadArchive(ctx context.Context, file string) ([]Image, error) {
+	tarFile, err := s.decompressArchive(ctx, file)
 	if err != nil {
 		return nil, err
 	}
 
-	open := func() (io.ReadCloser, error) { return os.Open(plain) }
-	docker, oci, err := inspectArchive(plain)
+	open := func() (io.ReadCloser, error) { return os.Open(tarFile) }
+	isDocker, isOCI, err := inspectArchive(tarFile)
 	if err != nil {
 		return nil, err
 	}
 
-	if docker {
+	if isDocker {
 		manifest, err := tarball.LoadManifest(open)
 		if err == nil && len(manifest) > 0 {
 			return s.loadDocker(ctx, open, manifest)
 		}
 	}
 
-	if !oci {
+	if !isOCI {
 		return nil, fmt.Errorf("the tar file has no manifest.json or index.json that lists images, so it is %w",
 			ErrNotAnArchive)
 	}
-	return s.loadOCI(ctx, plain)
+	return s.loadOCI(ctx, tarFile)
 }
 
 func (s *Store) loadDocker(ctx context.Context, open tarball.Opener, manifest tarball.Manifest) (loaded []Image,
@@ -80,7 +80,7 @@ func (s *Store) loadDocker(ctx context.Context, open tarball.Opener, manifest ta
 			if err != nil {
 				return loaded, err
 			}
-			added, err := s.add(ctx, image, repoTag)
+			added, err := s.addImage(ctx, image, repoTag)
 			if err != nil {
 				return loaded, fmt.Errorf("%s: %w", repoTag, err)
 			}
@@ -90,8 +90,8 @@ func (s *Store) loadDocker(ctx context.Context, open tarball.Opener, manifest ta
 	return loaded, nil
 }
 
-// add stores an image under the name ref, with uncompressed layers.
-func (s *Store) add(ctx context.Context, image v1.Image, ref string) (Image, error) {
+// addImage stores an image under the name ref, with uncompressed layers.
+func (s *Store) addImage(ctx context.Context, image v1.Image, ref string) (Image, error) {
 	config, err := image.RawConfigFile()
 	if err != nil {
 		return Image{}, err
@@ -124,11 +124,11 @@ func (s *Store) add(ctx context.Context, image v1.Image, ref string) (Image, err
 	if err != nil {
 		return Image{}, err
 	}
-	return s.tag(ref, d)
+	return s.tagImage(ref, d)
 }
 
 func (s *Store) addLayer(ctx context.Context, layer v1.Layer) (v1.Descriptor, error) {
-	id, err := layer.DiffID()
+	diffID, err := layer.DiffID()
 	if err != nil {
 		return v1.Descriptor{}, err
 	}
@@ -139,15 +139,15 @@ func (s *Store) addLayer(ctx context.Context, layer v1.Layer) (v1.Descriptor, er
 	}
 	defer r.Close()
 
-	if err := s.blobs.put(ctx, id, r); err != nil {
+	if err := s.blobs.putBlob(ctx, diffID, r); err != nil {
 		return v1.Descriptor{}, err
 	}
 
-	fi, err := os.Stat(s.blobs.path(id))
+	fi, err := os.Stat(s.blobs.blobPath(diffID))
 	if err != nil {
 		return v1.Descriptor{}, err
 	}
-	return v1.Descriptor{MediaType: types.OCIUncompressedLayer, Digest: id, Size: fi.Size()}, nil
+	return v1.Descriptor{MediaType: types.OCIUncompressedLayer, Digest: diffID, Size: fi.Size()}, nil
 }
 
 // loadOCI copies all blobs, verifies their digests, and adds the images in the archive's index.
@@ -175,7 +175,7 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 				err = fmt.Errorf("read index.json: %w", err)
 			}
 		case dir == "blobs/sha256/":
-			err = s.blobs.put(ctx, v1.Hash{Algorithm: "sha256", Hex: hex}, archive)
+			err = s.blobs.putBlob(ctx, v1.Hash{Algorithm: "sha256", Hex: hex}, archive)
 		}
 
 		if err != nil {
@@ -187,19 +187,19 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		return nil, ErrNotAnArchive
 	}
 
-	for _, d := range index.Manifests {
-		ref := d.Annotations[nameAnnotation]
+	for _, desc := range index.Manifests {
+		ref := desc.Annotations[nameAnnotation]
 		if ref == "" {
-			ref = d.Annotations[refAnnotation]
+			ref = desc.Annotations[refAnnotation]
 		}
 		if ref == "" {
 			return loaded, ErrNoName
 		}
-		if err := s.checkComplete(d); err != nil {
+		if err := s.checkComplete(desc); err != nil {
 			return loaded, fmt.Errorf("%s: %w", ref, err)
 		}
 
-		added, err := s.tag(ref, d)
+		added, err := s.tagImage(ref, desc)
 		if err != nil {
 			return loaded, err
 		}
@@ -214,27 +214,27 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 
 // checkComplete returns an error if a blob of an image is missing. An index needs only one complete image, because
 // archives often have the image of one platform and the index of all.
-func (s *Store) checkComplete(d v1.Descriptor) error {
-	if !s.blobs.has(d.Digest) && len(d.URLs) == 0 {
-		return fmt.Errorf("the image is incomplete: blobs/%s/%s is missing", d.Digest.Algorithm, d.Digest.Hex)
+func (s *Store) checkComplete(desc v1.Descriptor) error {
+	if !s.blobs.hasBlob(desc.Digest) && len(desc.URLs) == 0 {
+		return fmt.Errorf("the image is incomplete: blobs/%s/%s is missing", desc.Digest.Algorithm, desc.Digest.Hex)
 	}
-	if !isManifest(d) {
+	if !isManifest(desc) {
 		return nil
 	}
 
-	data, err := os.ReadFile(s.blobs.path(d.Digest))
+	data, err := os.ReadFile(s.blobs.blobPath(desc.Digest))
 	if err != nil {
 		return err
 	}
 
-	parts, err := partsOf(data)
+	parts, err := parseChildren(data)
 	if err != nil {
-		return fmt.Errorf("read the manifest %s: %w", d.Digest, err)
+		return fmt.Errorf("read the manifest %s: %w", desc.Digest, err)
 	}
 
 	for _, part := range parts {
 		err = s.checkComplete(part)
-		if decided := (err == nil) == d.MediaType.IsIndex(); decided {
+		if decided := (err == nil) == desc.MediaType.IsIndex(); decided {
 			break
 		}
 	}

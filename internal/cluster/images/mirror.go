@@ -19,37 +19,37 @@ func (s *Store) MirrorHandler(authorization string) http.Handler {
 			http.Error(w, "only containerd may read the images", http.StatusForbidden)
 			return
 		}
-		if err := s.pull(w, r, r.URL.Query().Get("ns")); err != nil {
+		if err := s.servePull(w, r, r.URL.Query().Get("ns")); err != nil {
 			s.writeError(w, r, err)
 		}
 	})
 }
 
-// pull answers the requests for a registry's version, manifests and blobs.
-func (s *Store) pull(w http.ResponseWriter, r *http.Request, registry string) error {
+// servePull answers the requests for a registry's version, manifests and blobs.
+func (s *Store) servePull(w http.ResponseWriter, r *http.Request, registry string) error {
 	w.Header().Set("Docker-Distribution-API-Version", "registry/2.0")
 	if r.URL.Path == "/v2/" {
 		w.Write([]byte("{}"))
 		return nil
 	}
 
-	t := parseTarget(r.URL.Path)
-	switch t.resource {
+	target := parseTarget(r.URL.Path)
+	switch target.resource {
 	case resourceBlob:
-		return s.serveBlob(w, r, t.reference, "application/octet-stream")
+		return s.serveBlob(w, r, target.reference, "application/octet-stream")
 	case resourceManifest:
-		return s.serveManifest(w, r, registry, t)
+		return s.serveManifest(w, r, registry, target)
 	}
 	return fmt.Errorf("%w: %s", errPathUnknown, r.URL.Path)
 }
 
-func (s *Store) serveManifest(w http.ResponseWriter, r *http.Request, registry string, t target) error {
-	manifest, err := s.find(registry+"/"+t.repository, t.reference)
+func (s *Store) serveManifest(w http.ResponseWriter, r *http.Request, registry string, target requestTarget) error {
+	manifest, err := s.findManifest(registry+"/"+target.repository, target.reference)
 	if err != nil {
 		return err
 	}
 	if manifest == nil {
-		return fmt.Errorf("%w: %s has no %s", errManifestUnknown, t.repository, t.reference)
+		return fmt.Errorf("%w: %s has no %s", errManifestUnknown, target.repository, target.reference)
 	}
 	return s.serveBlob(w, r, manifest.Digest.String(), manifest.MediaType)
 }

@@ -98,8 +98,8 @@ var (
 	}
 )
 
-// pauseProgram returns the pause program for an architecture, as a static ELF file.
-func pauseProgram(arch string) ([]byte, error) {
+// pauseBinary returns the pause program for an architecture, as a static ELF file.
+func pauseBinary(arch string) ([]byte, error) {
 	switch arch {
 	case "amd64":
 		return staticELF(elf.EM_X86_64, pauseAMD64)
@@ -143,9 +143,9 @@ func staticELF(machine elf.Machine, code []byte) ([]byte, error) {
 	return append(file, code...), err
 }
 
-// pauseImage returns an image with the pause program for this machine.
-func pauseImage() (v1.Image, error) {
-	program, err := pauseProgram(runtime.GOARCH)
+// buildPauseImage returns an image with the pause program for this machine.
+func buildPauseImage() (v1.Image, error) {
+	program, err := pauseBinary(runtime.GOARCH)
 	if err != nil {
 		return nil, err
 	}

@@ -15,21 +15,21 @@ const (
 	resourceTags     = "tags"
 )
 
-// target is what a request's path names: /v2/REPOSITORY/RESOURCE/REFERENCE.
-type target struct {
+// requestTarget is what a request's path names: /v2/REPOSITORY/RESOURCE/REFERENCE.
+type requestTarget struct {
 	repository string
 	resource   string // empty for any other path
 	reference  string // a tag, a digest, or the id of an upload
 }
 
-var targetPath = regexp.MustCompile(`^/v2/(.+)/(manifests|blobs|blobs/uploads|tags)/([^/]*)$`)
+var targetPathPattern = regexp.MustCompile(`^/v2/(.+)/(manifests|blobs|blobs/uploads|tags)/([^/]*)$`)
 
-func parseTarget(path string) target {
-	match := targetPath.FindStringSubmatch(path)
+func parseTarget(path string) requestTarget {
+	match := targetPathPattern.FindStringSubmatch(path)
 	if match == nil {
-		return target{}
+		return requestTarget{}
 	}
-	return target{repository: match[1], resource: match[2], reference: match[3]}
+	return requestTarget{repository: match[1], resource: match[2], reference: match[3]}
 }
 
 // protocolError is an error with a code of the OCI distribution spec. Clients decide by the code.
@@ -57,10 +57,10 @@ var (
 
 // writeError answers with an error in the spec's format.
 func (s *Store) writeError(w http.ResponseWriter, r *http.Request, err error) {
-	known, ok := errors.AsType[protocolError](err)
+	protocolErr, ok := errors.AsType[protocolError](err)
 	if !ok {
 		s.log.Error("serving a request for an image failed", "method", r.Method, "path", r.URL.Path, "error", err)
-		known = protocolError{status: http.StatusInternalServerError, code: "UNKNOWN"}
+		protocolErr = protocolError{status: http.StatusInternalServerError, code: "UNKNOWN"}
 	}
 
 	type entry struct {
@@ -68,6 +68,6 @@ func (s *Store) writeError(w http.ResponseWriter, r *http.Request, err error) {
 		Message string `json:"message"`
 	}
 	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(known.status)
-	_ = json.NewEncoder(w).Encode(map[string][]entry{"errors": {{known.code, err.Error()}}}) // the client may be gone
+	w.WriteHeader(protocolErr.status)
+	_ = json.NewEncoder(w).Encode(map[string][]entry{"errors": {{protocolErr.code, err.Error()}}}) // the client may be gone
 }

@@ -69,7 +69,7 @@ func (c registryClient) pushBlob(content string) {
 
 func (c registryClient) expectLeftovers(want int) {
 	c.t.Helper()
-	if files, err := os.ReadDir(string(c.store.pushed)); err != nil || len(files) != want {
+	if files, err := os.ReadDir(string(c.store.pendingBlobs)); err != nil || len(files) != want {
 		c.t.Errorf("%v are left (%v), want %d files", files, err, want)
 	}
 }
@@ -148,9 +148,9 @@ func TestAnAbandonedPushIsRemovedByALaterOne(t *testing.T) {
 	c.startUpload()
 	c.pushBlob("abandoned")
 	c.pushBlob("resumed")
-	files, _ := filepath.Glob(filepath.Join(string(c.store.pushed), "*"))
+	files, _ := filepath.Glob(filepath.Join(string(c.store.pendingBlobs), "*"))
 	for _, file := range files {
-		if err := os.Chtimes(file, time.Time{}, time.Now().Add(-abandonedAfter-time.Minute)); err != nil {
+		if err := os.Chtimes(file, time.Time{}, time.Now().Add(-uploadTTL-time.Minute)); err != nil {
 			t.Fatal(err)
 		}
 	}

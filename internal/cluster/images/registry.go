@@ -14,9 +14,9 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// maxManifest is the largest manifest, in bytes. Registries accept at least this much (OCI distribution-spec, "Pushing
+// maxManifestSize is the largest manifest, in bytes. Registries accept at least this much (OCI distribution-spec, "Pushing
 // Manifests").
-const maxManifest = 4 << 20
+const maxManifestSize = 4 << 20
 
 // Registry is an OCI registry (OCI distribution-spec, pull and push). Its images are in the store of the instance, with
 // names that start with Host. The registry has no users and no passwords, so only this machine may reach it.
@@ -37,57 +37,57 @@ func (g *Registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
-	if err := g.route(w, r); err != nil {
+	if err := g.routeRequest(w, r); err != nil {
 		g.Store.writeError(w, r, err)
 	}
 }
 
-func (g *Registry) route(w http.ResponseWriter, r *http.Request) error {
-	t := parseTarget(r.URL.Path)
+func (g *Registry) routeRequest(w http.ResponseWriter, r *http.Request) error {
+	target := parseTarget(r.URL.Path)
 	switch {
-	case t.resource == resourceUpload && t.reference == "" && r.Method == http.MethodPost:
-		return g.startUpload(w, r, t)
-	case t.resource == resourceUpload:
-		return g.continueUpload(w, r, t)
-	case t.resource == resourceManifest && r.Method == http.MethodPut:
-		return g.receiveManifest(w, r, t)
-	case t.resource == resourceTags && t.reference == "list" && r.Method == http.MethodGet:
-		return g.serveTags(w, r, t)
+	case target.resource == resourceUpload && target.reference == "" && r.Method == http.MethodPost:
+		return g.startUpload(w, r, target)
+	case target.resource == resourceUpload:
+		return g.continueUpload(w, r, target)
+	case target.resource == resourceManifest && r.Method == http.MethodPut:
+		return g.receiveManifest(w, r, target)
+	case target.resource == resourceTags && target.reference == "list" && r.Method == http.MethodGet:
+		return g.serveTags(w, r, target)
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
-		return g.Store.pull(w, r, g.Host)
+		return g.Store.servePull(w, r, g.Host)
 	}
 	return fmt.Errorf("%w: %s %s", errUnsupported, r.Method, r.URL.Path)
 }
 
 // startUpload begins an upload, unless the client asks to mount a blob that exists. All repositories share their blobs.
-func (g *Registry) startUpload(w http.ResponseWriter, r *http.Request, t target) (err error) {
+func (g *Registry) startUpload(w http.ResponseWriter, r *http.Request, target requestTarget) (err error) {
 	mount := r.URL.Query().Get("mount")
 	if blob, err := g.Store.openBlob(mount); err == nil {
 		blob.Close()
-		writeBlobCreated(w, t, mount)
+		writeBlobCreated(w, target, mount)
 		return nil
 	}
 
-	if t.reference, err = g.Store.newUpload(); err != nil {
+	if target.reference, err = g.Store.newUpload(); err != nil {
 		return err
 	}
-	return g.receiveChunk(w, r, t)
+	return g.receiveChunk(w, r, target)
 }
 
-func (g *Registry) continueUpload(w http.ResponseWriter, r *http.Request, t target) error {
-	_, size, err := g.Store.findUpload(t.reference)
+func (g *Registry) continueUpload(w http.ResponseWriter, r *http.Request, target requestTarget) error {
+	_, size, err := g.Store.findUpload(target.reference)
 	if err != nil {
 		return err
 	}
 
 	switch r.Method {
 	case http.MethodGet:
-		setUploadHeaders(w, t, size)
+		setUploadHeaders(w, target, size)
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 
 	case http.MethodDelete:
-		if err := g.Store.cancelUpload(t.reference); err != nil {
+		if err := g.Store.cancelUpload(target.reference); err != nil {
 			return err
 		}
 		w.WriteHeader(http.StatusNoContent)
@@ -96,68 +96,68 @@ func (g *Registry) continueUpload(w http.ResponseWriter, r *http.Request, t targ
 	case http.MethodPatch, http.MethodPut:
 		chunkRange := r.Header.Get("Content-Range")
 		if chunkRange != "" && !strings.HasPrefix(chunkRange, strconv.FormatInt(size, 10)+"-") {
-			setUploadHeaders(w, t, size)
+			setUploadHeaders(w, target, size)
 			return fmt.Errorf("%w: the next chunk begins at byte %d", errChunkOutOfOrder, size)
 		}
-		return g.receiveChunk(w, r, t)
+		return g.receiveChunk(w, r, target)
 	}
 	return fmt.Errorf("%w: %s %s", errUnsupported, r.Method, r.URL.Path)
 }
 
 // receiveChunk adds the body of a request to an upload. A PUT, or a request with a digest, makes the upload a blob.
-func (g *Registry) receiveChunk(w http.ResponseWriter, r *http.Request, t target) error {
-	size, err := g.Store.appendUpload(t.reference, r.Body)
+func (g *Registry) receiveChunk(w http.ResponseWriter, r *http.Request, target requestTarget) error {
+	size, err := g.Store.appendUpload(target.reference, r.Body)
 	if err != nil {
 		return err
 	}
 
 	digest := r.URL.Query().Get("digest")
 	if digest == "" && r.Method != http.MethodPut {
-		setUploadHeaders(w, t, size)
+		setUploadHeaders(w, target, size)
 		w.WriteHeader(http.StatusAccepted)
 		return nil
 	}
 
-	if err := g.Store.finishUpload(r.Context(), t.reference, digest); err != nil {
+	if err := g.Store.finishUpload(r.Context(), target.reference, digest); err != nil {
 		return err
 	}
 
-	writeBlobCreated(w, t, digest)
+	writeBlobCreated(w, target, digest)
 	return nil
 }
 
-func setUploadHeaders(w http.ResponseWriter, t target, size int64) {
-	w.Header().Set("Location", "/v2/"+t.repository+"/blobs/uploads/"+t.reference)
-	w.Header().Set("Docker-Upload-UUID", t.reference)
+func setUploadHeaders(w http.ResponseWriter, target requestTarget, size int64) {
+	w.Header().Set("Location", "/v2/"+target.repository+"/blobs/uploads/"+target.reference)
+	w.Header().Set("Docker-Upload-UUID", target.reference)
 	w.Header().Set("Range", fmt.Sprintf("0-%d", max(size-1, 0)))
 }
 
-func writeBlobCreated(w http.ResponseWriter, t target, digest string) {
-	w.Header().Set("Location", "/v2/"+t.repository+"/blobs/"+digest)
+func writeBlobCreated(w http.ResponseWriter, target requestTarget, digest string) {
+	w.Header().Set("Location", "/v2/"+target.repository+"/blobs/"+digest)
 	w.Header().Set("Docker-Content-Digest", digest)
 	w.WriteHeader(http.StatusCreated)
 }
 
 // receiveManifest gives an image its name. The layers must have arrived before.
-func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, t target) error {
-	manifest, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxManifest))
+func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, target requestTarget) error {
+	manifest, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxManifestSize))
 	if err != nil {
 		return fmt.Errorf("%w: %w", errManifestInvalid, err)
 	}
 
-	isTag := !strings.Contains(t.reference, ":")
+	isTag := !strings.Contains(target.reference, ":")
 	separator := "@"
 	if isTag {
 		separator = ":"
 	}
 
-	ref, err := NormalizeRef(g.Host + "/" + t.repository + separator + t.reference)
+	ref, err := NormalizeRef(g.Host + "/" + target.repository + separator + target.reference)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNameInvalid, err)
 	}
 
 	mediaType, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
-	image, err := g.Store.addPushed(r.Context(), ref, manifest, types.MediaType(mediaType))
+	image, err := g.Store.addPushedImage(r.Context(), ref, manifest, types.MediaType(mediaType))
 	if err != nil {
 		return err
 	}
@@ -172,13 +172,13 @@ func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, t tar
 }
 
 // serveTags lists the tags of a repository in order: those after the query parameter last, and at most n of them.
-func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, t target) error {
+func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, target requestTarget) error {
 	images, err := g.Store.List()
 	if err != nil {
 		return err
 	}
 
-	repository := g.Host + "/" + t.repository
+	repository := g.Host + "/" + target.repository
 	query := r.URL.Query()
 	tags := []string{}
 	exists := false
@@ -191,7 +191,7 @@ func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, t target) e
 	}
 
 	if !exists {
-		return fmt.Errorf("%w: %s", errNameUnknown, t.repository)
+		return fmt.Errorf("%w: %s", errNameUnknown, target.repository)
 	}
 	if n, err := strconv.Atoi(query.Get("n")); err == nil && n >= 0 {
 		tags = tags[:min(n, len(tags))]
@@ -201,5 +201,5 @@ func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, t target) e
 	return json.NewEncoder(w).Encode(struct {
 		Name string   `json:"name"`
 		Tags []string `json:"tags"`
-	}{t.repository, tags})
+	}{target.repository, tags})
 }

@@ -191,7 +191,7 @@ func TestAnInterruptedUploadIsRemoved(t *testing.T) {
 	if _, err := s.appendUpload(id, iotest.TimeoutReader(iotest.OneByteReader(strings.NewReader("xx")))); err == nil {
 		t.Error("an upload that breaks off is accepted")
 	}
-	if files, err := os.ReadDir(string(s.pushed)); err != nil || len(files) > 0 {
+	if files, err := os.ReadDir(string(s.pendingBlobs)); err != nil || len(files) > 0 {
 		t.Errorf("%v are left (%v)", files, err)
 	}
 }
@@ -227,7 +227,7 @@ func TestABadIndexDoesNotStopTheStore(t *testing.T) {
 	if err := crane.Push(image, host+"/app:good", crane.Insecure); err != nil { // with the layer
 		t.Fatal(err)
 	}
-	if err := s.removeUnused(); err != nil {
+	if err := s.removeUnusedBlobs(); err != nil {
 		t.Error(err)
 	}
 	if _, err := crane.Pull(host+"/app@"+digest(t, image), crane.Insecure); err != nil {
@@ -248,7 +248,7 @@ func TestAnIndexThatRepeatsItselfIsReadOnce(t *testing.T) {
 		}
 		parts = slices.Repeat([]v1.Descriptor{d}, 100)
 	}
-	if found, err := s.blobs.reachable(parts); err != nil || len(found) != 8 {
+	if found, err := s.blobs.reachableFrom(parts); err != nil || len(found) != 8 {
 		t.Errorf("%d blobs (%v), want 8", len(found), err)
 	}
 }

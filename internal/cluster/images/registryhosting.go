@@ -15,25 +15,25 @@ import (
 // The ConfigMap through which development tools find the registry (KEP-1755). Only one with this label is deleted:
 // users write the same ConfigMap for registries of their own.
 const (
-	hosting   = "local-registry-hosting"
-	managedBy = "app.kubernetes.io/managed-by"
-	manager   = "minato"
+	hostingConfigMapName = "local-registry-hosting"
+	managedByLabel       = "app.kubernetes.io/managed-by"
+	managerName          = "minato"
 )
 
 // PublishRegistryHost tells development tools the address of the registry. An empty host withdraws the address. known
 // must be running.
-func PublishRegistryHost(ctx context.Context, client kubernetes.Interface, known coreinformers.ConfigMapInformer,
+func PublishRegistryHost(ctx context.Context, client kubernetes.Interface, informer coreinformers.ConfigMapInformer,
 	host string) error {
 	maps := client.CoreV1().ConfigMaps(metav1.NamespacePublic)
 	var err error
 	if host != "" {
-		object := applycorev1.ConfigMap(hosting, metav1.NamespacePublic).WithLabels(map[string]string{managedBy: manager}).
+		object := applycorev1.ConfigMap(hostingConfigMapName, metav1.NamespacePublic).WithLabels(map[string]string{managedByLabel: managerName}).
 			WithData(map[string]string{"localRegistryHosting.v1": fmt.Sprintf("host: %q\n", host)})
-		_, err = maps.Apply(ctx, object, metav1.ApplyOptions{FieldManager: manager, Force: true})
-	} else if cache.WaitForCacheSync(ctx.Done(), known.Informer().HasSynced) {
-		old, missing := known.Lister().ConfigMaps(metav1.NamespacePublic).Get(hosting)
-		if missing == nil && old.Labels[managedBy] == manager {
-			err = maps.Delete(ctx, hosting, metav1.DeleteOptions{})
+		_, err = maps.Apply(ctx, object, metav1.ApplyOptions{FieldManager: managerName, Force: true})
+	} else if cache.WaitForCacheSync(ctx.Done(), informer.Informer().HasSynced) {
+		old, missing := informer.Lister().ConfigMaps(metav1.NamespacePublic).Get(hostingConfigMapName)
+		if missing == nil && old.Labels[managedByLabel] == managerName {
+			err = maps.Delete(ctx, hostingConfigMapName, metav1.DeleteOptions{})
 		}
 	}
 

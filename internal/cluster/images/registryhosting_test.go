@@ -10,7 +10,8 @@ import (
 )
 
 func TestOnlyTheAddressOfTheOwnRegistryIsWithdrawn(t *testing.T) {
-	users := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespacePublic, Name: hosting}}
+	users := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespacePublic,
+		Name: hostingConfigMapName}}
 	for name, tt := range map[string]struct {
 		before  []*corev1.ConfigMap
 		hosts   []string // of one start after the other

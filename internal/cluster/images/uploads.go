@@ -24,31 +24,31 @@ const (
 	uploadPrefix    = "upload-"
 	temporaryPrefix = "temporary-" // see CreateTemp
 
-	// abandonedAfter is how long the parts of an unfinished push are kept without any activity.
-	abandonedAfter = 24 * time.Hour
+	// uploadTTL is how long the parts of an unfinished push are kept without any activity.
+	uploadTTL = 24 * time.Hour
 )
 
 // newUpload returns the id of a new upload, which is the name of its file among the pushed blobs.
 func (s *Store) newUpload() (id string, err error) {
-	s.removeAbandoned()
+	s.removeAbandonedUploads()
 
-	f, err := os.CreateTemp(string(s.pushed), uploadPrefix)
+	f, err := os.CreateTemp(string(s.pendingBlobs), uploadPrefix)
 	if err != nil {
 		return "", err
 	}
 	return filepath.Base(f.Name()), f.Close()
 }
 
-// removeAbandoned removes what interrupted pushes have left. Errors are only logged, because Open removes it too.
-func (s *Store) removeAbandoned() {
-	entries, err := os.ReadDir(string(s.pushed))
+// removeAbandonedUploads removes what interrupted pushes have left. Errors are only logged, because Open removes it too.
+func (s *Store) removeAbandonedUploads() {
+	entries, err := os.ReadDir(string(s.pendingBlobs))
 	for _, entry := range entries {
 		info, statErr := entry.Info()
 		if statErr != nil || strings.HasPrefix(entry.Name(), temporaryPrefix) {
 			continue
 		}
-		if time.Since(info.ModTime()) > abandonedAfter {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(string(s.pushed), entry.Name())))
+		if time.Since(info.ModTime()) > uploadTTL {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(string(s.pendingBlobs), entry.Name())))
 		}
 	}
 	if err != nil {
@@ -58,7 +58,7 @@ func (s *Store) removeAbandoned() {
 
 // findUpload returns the file of an upload, and its size.
 func (s *Store) findUpload(id string) (file string, size int64, err error) {
-	file = filepath.Join(string(s.pushed), id)
+	file = filepath.Join(string(s.pendingBlobs), id)
 	info, err := os.Stat(file)
 	if !strings.HasPrefix(id, uploadPrefix) || errors.Is(err, fs.ErrNotExist) {
 		return "", 0, fmt.Errorf("%w: %q", errUploadUnknown, id)
@@ -100,7 +100,7 @@ func (s *Store) cancelUpload(id string) error {
 
 // finishUpload makes an upload a pushed blob, which must have the digest. The upload is gone in any case.
 func (s *Store) finishUpload(ctx context.Context, id, digest string) error {
-	file := filepath.Join(string(s.pushed), id)
+	file := filepath.Join(string(s.pendingBlobs), id)
 	defer os.Remove(file)
 
 	h, err := v1.NewHash(digest)
@@ -114,7 +114,7 @@ func (s *Store) finishUpload(ctx context.Context, id, digest string) error {
 	}
 	defer f.Close()
 
-	err = s.pushed.put(ctx, h, f)
+	err = s.pendingBlobs.putBlob(ctx, h, f)
 	if errors.Is(err, errWrongDigest) {
 		return fmt.Errorf("%w: the uploaded data is not %s", errDigestInvalid, h)
 	}
@@ -130,21 +130,21 @@ func (s *Store) openBlob(digest string) (*os.File, error) {
 	}
 
 	// A blob only moves from pushed to blobs, so this order cannot miss it.
-	if f, err := os.Open(s.pushed.path(h)); err == nil {
+	if f, err := os.Open(s.pendingBlobs.blobPath(h)); err == nil {
 		_ = os.Chtimes(f.Name(), time.Time{}, time.Now()) // the client counts on it now; it may have moved already
 		return f, nil
 	}
 
-	f, err := os.Open(s.blobs.path(h))
+	f, err := os.Open(s.blobs.blobPath(h))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s", errBlobUnknown, h)
 	}
 	return f, err
 }
 
-// addPushed adds an image whose blobs were pushed. An index may lack the manifests of some platforms.
-func (s *Store) addPushed(ctx context.Context, ref string, manifest []byte, mediaType types.MediaType) (Image, error) {
-	parts, err := partsOf(manifest)
+// addPushedImage adds an image whose blobs were pushed. An index may lack the manifests of some platforms.
+func (s *Store) addPushedImage(ctx context.Context, ref string, manifest []byte, mediaType types.MediaType) (Image, error) {
+	children, err := parseChildren(manifest)
 	if err != nil {
 		return Image{}, fmt.Errorf("%w: %w", errManifestInvalid, err)
 	}
@@ -152,37 +152,37 @@ func (s *Store) addPushed(ctx context.Context, ref string, manifest []byte, medi
 		return Image{}, fmt.Errorf("%w: %q is not the media type of an image or an index", errManifestInvalid, mediaType)
 	}
 
-	s.loading.Lock() // sweep would remove the blobs before they belong to an image
-	defer s.loading.Unlock()
+	s.writeMu.Lock() // sweep would remove the blobs before they belong to an image
+	defer s.writeMu.Unlock()
 
 	// A refused manifest must leave the pushed blobs where they are, for the client's next attempt.
-	for _, part := range parts {
+	for _, part := range children {
 		isOptional := isManifest(part) || len(part.URLs) > 0
-		if !isOptional && !s.pushed.has(part.Digest) && !s.blobs.has(part.Digest) {
+		if !isOptional && !s.pendingBlobs.hasBlob(part.Digest) && !s.blobs.hasBlob(part.Digest) {
 			return Image{}, fmt.Errorf("%w: %s", errManifestBlobUnknown, part.Digest)
 		}
 	}
 
-	d, err := s.blobs.putBytes(ctx, manifest, mediaType)
+	desc, err := s.blobs.putBytes(ctx, manifest, mediaType)
 	if err != nil {
 		return Image{}, err
 	}
-	if _, digest, ok := strings.Cut(ref, "@"); ok && digest != d.Digest.String() {
-		return Image{}, fmt.Errorf("%w: the manifest is %s, not %s", errDigestInvalid, d.Digest, digest)
+	if _, digest, ok := strings.Cut(ref, "@"); ok && digest != desc.Digest.String() {
+		return Image{}, fmt.Errorf("%w: the manifest is %s, not %s", errDigestInvalid, desc.Digest, digest)
 	}
 
-	for _, part := range parts {
-		err := os.Rename(s.pushed.path(part.Digest), s.blobs.path(part.Digest))
+	for _, part := range children {
+		err := os.Rename(s.pendingBlobs.blobPath(part.Digest), s.blobs.blobPath(part.Digest))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return Image{}, err
 		}
 	}
 
-	image, err := s.tag(ref, d)
+	image, err := s.tagImage(ref, desc)
 	if err != nil {
 		return Image{}, err
 	}
 
-	s.sweep()
+	s.collectGarbage()
 	return image, nil
 }

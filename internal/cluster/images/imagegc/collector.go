@@ -43,8 +43,8 @@ func StatDisk(dir string) (DiskStats, error) {
 	return DiskStats{fs.Blocks * uint64(fs.Bsize), fs.Bavail * uint64(fs.Bsize)}, nil
 }
 
-// excess returns how many bytes must be freed.
-func (d DiskStats) excess() uint64 {
+// bytesToFree returns how many bytes must be freed.
+func (d DiskStats) bytesToFree() uint64 {
 	if d.Capacity == 0 || 100-d.Available*100/d.Capacity < HighThresholdPercent {
 		return 0
 	}
@@ -62,12 +62,12 @@ type Collector struct {
 	StatDisk func() (DiskStats, error)
 	Log      *slog.Logger
 
-	mu   sync.Mutex
-	seen map[string]record // by the ID of the image
+	mu          sync.Mutex
+	recordsByID map[string]imageRecord // by the ID of the image
 }
 
-// record says when an image was first seen and last used since this program started.
-type record struct{ first, used time.Time }
+// imageRecord says when an image was first seen and last used since this program started.
+type imageRecord struct{ firstSeenAt, lastUsedAt time.Time }
 
 // Run calls Collect every Period until ctx ends.
 func (c *Collector) Run(ctx context.Context) error {
@@ -91,7 +91,7 @@ func (c *Collector) Collect(ctx context.Context, now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	unused, err := c.unused(ctx, now)
+	unused, err := c.findUnusedImages(ctx, now)
 	if err != nil {
 		return err
 	}
@@ -101,15 +101,15 @@ func (c *Collector) Collect(ctx context.Context, now time.Time) error {
 		return err
 	}
 
-	excess := disk.excess()
-	if excess == 0 {
+	bytesToFree := disk.bytesToFree()
+	if bytesToFree == 0 {
 		return nil
 	}
 
-	freed, err := c.remove(ctx, unused, excess)
-	if err == nil && freed < excess {
+	freed, err := c.removeImages(ctx, unused, bytesToFree)
+	if err == nil && freed < bytesToFree {
 		err = fmt.Errorf("the disk is %d%% full, and removing all unused images freed only %d of %d bytes",
-			100-disk.Available*100/disk.Capacity, freed, excess)
+			100-disk.Available*100/disk.Capacity, freed, bytesToFree)
 	}
 	return err
 }
@@ -118,15 +118,15 @@ func (c *Collector) Collect(ctx context.Context, now time.Time) error {
 func (c *Collector) DeleteUnusedImages(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	unused, err := c.unused(ctx, time.Now())
+	unused, err := c.findUnusedImages(ctx, time.Now())
 	if err == nil {
-		_, err = c.remove(ctx, unused, math.MaxUint64)
+		_, err = c.removeImages(ctx, unused, math.MaxUint64)
 	}
 	return err
 }
 
-// unused records which images are in use, and returns those that may be removed, in the order of their removal.
-func (c *Collector) unused(ctx context.Context, now time.Time) (unused []*cri.Image, err error) {
+// findUnusedImages records which images are in use, and returns those that may be removed, in the order of their removal.
+func (c *Collector) findUnusedImages(ctx context.Context, now time.Time) (unused []*cri.Image, err error) {
 	images, err := c.Images.ListImages(ctx, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
@@ -137,7 +137,7 @@ func (c *Collector) unused(ctx context.Context, now time.Time) (unused []*cri.Im
 		return nil, fmt.Errorf("list containers: %w", err)
 	}
 
-	keep, err := c.PinnedRefs()
+	pinned, err := c.PinnedRefs()
 	if err != nil {
 		return nil, err
 	}
@@ -147,40 +147,40 @@ func (c *Collector) unused(ctx context.Context, now time.Time) (unused []*cri.Im
 		used[container.ImageRef], used[container.GetImage().GetImage()] = true, true
 	}
 
-	before := c.seen
-	c.seen = make(map[string]record, len(images))
+	previous := c.recordsByID
+	c.recordsByID = make(map[string]imageRecord, len(images))
 	for _, image := range images {
-		r, known := before[image.Id]
+		record, known := previous[image.Id]
 		if !known {
-			r.first = now
+			record.firstSeenAt = now
 		}
-		if names(image, used) {
-			r.used = now
+		if hasNameIn(image, used) {
+			record.lastUsedAt = now
 		}
-		c.seen[image.Id] = r
-		if !image.Pinned && !names(image, keep) && r.used.Before(now) && now.Sub(r.first) >= MinAge {
+		c.recordsByID[image.Id] = record
+		if !image.Pinned && !hasNameIn(image, pinned) && record.lastUsedAt.Before(now) && now.Sub(record.firstSeenAt) >= MinAge {
 			unused = append(unused, image)
 		}
 	}
 
 	slices.SortFunc(unused, func(a, b *cri.Image) int {
-		x, y := c.seen[a.Id], c.seen[b.Id]
-		return cmp.Or(x.used.Compare(y.used), x.first.Compare(y.first))
+		x, y := c.recordsByID[a.Id], c.recordsByID[b.Id]
+		return cmp.Or(x.lastUsedAt.Compare(y.lastUsedAt), x.firstSeenAt.Compare(y.firstSeenAt))
 	})
 	return unused, nil
 }
 
-// names reports whether the ID, a tag or a digest of an image is in a set.
-func names(image *cri.Image, set map[string]bool) bool {
+// hasNameIn reports whether the ID, a tag or a digest of an image is in a set.
+func hasNameIn(image *cri.Image, set map[string]bool) bool {
 	in := func(name string) bool { return set[name] }
 	return in(image.Id) || slices.ContainsFunc(image.RepoTags, in) || slices.ContainsFunc(image.RepoDigests, in)
 }
 
-// remove removes images until it has freed excess bytes.
-func (c *Collector) remove(ctx context.Context, images []*cri.Image, excess uint64) (freed uint64, err error) {
+// removeImages removes images until it has freed excess bytes.
+func (c *Collector) removeImages(ctx context.Context, images []*cri.Image, bytesToFree uint64) (freed uint64, err error) {
 	var errs []error
 	for _, image := range images {
-		if freed >= excess {
+		if freed >= bytesToFree {
 			break
 		}
 		if err := c.Images.RemoveImage(ctx, &cri.ImageSpec{Image: image.Id}); err != nil {
@@ -193,7 +193,7 @@ func (c *Collector) remove(ctx context.Context, images []*cri.Image, excess uint
 
 		c.Log.Info("removed an unused image because the disk is nearly full", "image", image.RepoTags, "id", image.Id,
 			"bytes", image.Size)
-		delete(c.seen, image.Id)
+		delete(c.recordsByID, image.Id)
 		freed += image.Size
 	}
 	return freed, errors.Join(errs...)

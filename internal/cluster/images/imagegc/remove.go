@@ -27,19 +27,19 @@ type Remover struct {
 	Untag   func(ctx context.Context, ref string) error // removes one name from the runtime
 }
 
-// imageID matches an ID or its beginning. Shorter ones are not accepted, because "db" or "cafe" may be mistyped names.
-var imageID = regexp.MustCompile(`^(?:sha256:)?([0-9a-f]{12,64})$`)
+// imageIDPattern matches an ID or its beginning. Shorter ones are not accepted, because "db" or "cafe" may be mistyped names.
+var imageIDPattern = regexp.MustCompile(`^(?:sha256:)?([0-9a-f]{12,64})$`)
 
-var errPause = errors.New("every pod needs the pause image, so it cannot be removed")
+var errPauseImageRequired = errors.New("every pod needs the pause image, so it cannot be removed")
 
 // Remove removes an image by name, digest or ID, with the rules of `docker rmi`, and returns the names that are gone.
 func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string, error) {
-	ref, image, err := r.find(ctx, name)
+	ref, image, err := r.findImage(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	if ref == images.PauseImage {
-		return nil, errPause
+		return nil, errPauseImageRequired
 	}
 
 	loaded, err := r.Store.List()
@@ -47,22 +47,22 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 		return nil, err
 	}
 
-	var refs []string // of the store; an image that could not be unpacked is only there
-	for _, l := range loaded {
-		if l.Ref == ref || l.DigestRef() == ref {
-			refs = append(refs, l.Ref)
+	var storeRefs []string // of the store; an image that could not be unpacked is only there
+	for _, stored := range loaded {
+		if stored.Ref == ref || stored.DigestRef() == ref {
+			storeRefs = append(storeRefs, stored.Ref)
 		}
 	}
 
 	switch tags := image.GetRepoTags(); {
-	case image == nil && len(refs) == 0:
+	case image == nil && len(storeRefs) == 0:
 		return nil, fmt.Errorf("there is no image %s; `minato image list` shows the loaded ones", ref)
 	case image == nil:
-		return refs, r.Store.Remove(refs)
+		return storeRefs, r.Store.Remove(storeRefs)
 	case len(tags) > 1 && slices.Contains(tags, ref):
-		return []string{ref}, r.untag(ctx, ref)
+		return []string{ref}, r.removeTag(ctx, ref)
 	case slices.Contains(tags, images.PauseImage):
-		return nil, errPause
+		return nil, errPauseImageRequired
 	case len(tags) > 1 && !force:
 		return nil, fmt.Errorf("the image has the tags %s; remove them by name, or add --force", strings.Join(tags, ", "))
 	}
@@ -74,7 +74,7 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 	}
 
 	// The store comes first, because the next start would unpack its images again.
-	if err := r.Store.Remove(slices.Concat(refs, image.RepoTags, image.RepoDigests)); err != nil {
+	if err := r.Store.Remove(slices.Concat(storeRefs, image.RepoTags, image.RepoDigests)); err != nil {
 		return nil, err
 	}
 	if err := r.Images.RemoveImage(ctx, &cri.ImageSpec{Image: image.Id}); err != nil {
@@ -86,15 +86,15 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 	return image.RepoTags, nil
 }
 
-// find returns the full form of a name or ID, and the runtime's image, which is nil if there is none.
-func (r Remover) find(ctx context.Context, name string) (ref string, _ *cri.Image, err error) {
-	all, err := r.Images.ListImages(ctx, nil)
+// findImage returns the full form of a name or ID, and the runtime's image, which is nil if there is none.
+func (r Remover) findImage(ctx context.Context, name string) (ref string, _ *cri.Image, err error) {
+	runtimeImages, err := r.Images.ListImages(ctx, nil)
 	if err != nil {
 		return "", nil, fmt.Errorf("list images: %w", err)
 	}
 
-	if id := imageID.FindStringSubmatch(name); id != nil {
-		for _, image := range all {
+	if id := imageIDPattern.FindStringSubmatch(name); id != nil {
+		for _, image := range runtimeImages {
 			if strings.HasPrefix(image.Id, "sha256:"+id[1]) {
 				return image.Id, image, nil
 			}
@@ -105,16 +105,16 @@ func (r Remover) find(ctx context.Context, name string) (ref string, _ *cri.Imag
 		return "", nil, err
 	}
 
-	for _, image := range all {
-		if names(image, map[string]bool{ref: true}) {
+	for _, image := range runtimeImages {
+		if hasNameIn(image, map[string]bool{ref: true}) {
 			return ref, image, nil
 		}
 	}
 	return ref, nil, nil
 }
 
-// untag removes one of several tags. It waits until the CRI has noticed, so that the next Remove counts the tags right.
-func (r Remover) untag(ctx context.Context, ref string) error {
+// removeTag removes one of several tags. It waits until the CRI has noticed, so that the next Remove counts the tags right.
+func (r Remover) removeTag(ctx context.Context, ref string) error {
 	if err := r.Store.Remove([]string{ref}); err != nil {
 		return err
 	}
@@ -123,14 +123,14 @@ func (r Remover) untag(ctx context.Context, ref string) error {
 	}
 	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, time.Minute, true,
 		func(ctx context.Context) (bool, error) {
-			_, image, err := r.find(ctx, ref)
+			_, image, err := r.findImage(ctx, ref)
 			return image == nil, err
 		})
 }
 
 // checkUnused returns an error that names the pods with containers of an image.
 func (r Remover) checkUnused(ctx context.Context, image *cri.Image) error {
-	const named = 3
+	const maxListedPods = 3
 	containers, err := r.Runtime.ListContainers(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("list containers: %w", err)
@@ -138,7 +138,7 @@ func (r Remover) checkUnused(ctx context.Context, image *cri.Image) error {
 
 	var pods []string
 	for _, c := range containers {
-		if names(image, map[string]bool{c.ImageRef: true, c.GetImage().GetImage(): true}) {
+		if hasNameIn(image, map[string]bool{c.ImageRef: true, c.GetImage().GetImage(): true}) {
 			pods = append(pods, c.Labels["io.kubernetes.pod.namespace"]+"/"+c.Labels["io.kubernetes.pod.name"])
 		}
 	}
@@ -148,6 +148,6 @@ func (r Remover) checkUnused(ctx context.Context, image *cri.Image) error {
 	}
 
 	slices.Sort(pods)
-	pods = plural.Truncate(slices.Compact(pods), named)
+	pods = plural.Truncate(slices.Compact(pods), maxListedPods)
 	return fmt.Errorf("the image is used by pod %s; delete the pods first, or add --force", strings.Join(pods, ", "))
 }

@@ -14,8 +14,8 @@ import (
 	"minato/internal/cluster/images"
 )
 
-// retryAfter is how long images wait for the next attempt after an error.
-const retryAfter = 10 * time.Second
+// retryDelay is how long images wait for the next attempt after an error.
+const retryDelay = 10 * time.Second
 
 // Loader takes the archives of `minato image load`, and unpacks their images at once.
 type Loader struct {
@@ -35,11 +35,11 @@ func (l *Loader) Run(ctx context.Context) error {
 	for first := true; ctx.Err() == nil; first = false {
 		loaded, err := l.Store.List()
 		if err == nil {
-			var check []string
+			var refsToCheck []string
 			if first { // an image that can never be unpacked must not cause a check of all files at every attempt
-				check = names(loaded)
+				refsToCheck = imageRefs(loaded)
 			}
-			err = l.unpack(ctx, loaded, check)
+			err = l.unpackAndRepair(ctx, loaded, refsToCheck)
 		}
 
 		if err == nil {
@@ -50,16 +50,16 @@ func (l *Loader) Run(ctx context.Context) error {
 		l.Log.Warn("unpacking loaded images failed; trying again", "error", err)
 		select {
 		case <-ctx.Done():
-		case <-time.After(retryAfter):
+		case <-time.After(retryDelay):
 		}
 	}
 	return nil
 }
 
-// unpack unpacks loaded images, and repairs those that check names.
-func (l *Loader) unpack(ctx context.Context, loaded []images.Image, check []string) error {
+// unpackAndRepair unpacks loaded images, and repairs those that check names.
+func (l *Loader) unpackAndRepair(ctx context.Context, loaded []images.Image, refsToCheck []string) error {
 	err := PullImages(ctx, l.Runtime, loaded)
-	removed, checkErr := l.RemoveCorruptImages(ctx, check)
+	removed, checkErr := l.RemoveCorruptImages(ctx, refsToCheck)
 	if removed {
 		if loaded, err = l.Store.List(); err == nil {
 			err = PullImages(ctx, l.Runtime, loaded)
@@ -68,8 +68,8 @@ func (l *Loader) unpack(ctx context.Context, loaded []images.Image, check []stri
 
 	err = errors.Join(err, checkErr)
 	var refs []string
-	for _, i := range loaded {
-		refs = append(refs, i.Ref, i.DigestRef())
+	for _, image := range loaded {
+		refs = append(refs, image.Ref, image.DigestRef())
 	}
 
 	l.OnLoad(refs)
@@ -89,13 +89,13 @@ func (l *Loader) Load(ctx context.Context, r io.Reader) ([]string, error) {
 		return nil, fmt.Errorf("store the archive: %w", err)
 	}
 	loaded, err := l.Store.Load(ctx, f.Name())
-	return names(loaded), errors.Join(err, l.unpack(ctx, loaded, names(loaded)))
+	return imageRefs(loaded), errors.Join(err, l.unpackAndRepair(ctx, loaded, imageRefs(loaded)))
 }
 
 // UnpackPushed unpacks an image that has arrived at the registry of the store. If that fails, the runtime pulls the
 // image when a pod needs it.
 func (l *Loader) UnpackPushed(ctx context.Context, image images.Image) {
-	if err := l.unpack(ctx, []images.Image{image}, []string{image.Ref}); err != nil {
+	if err := l.unpackAndRepair(ctx, []images.Image{image}, []string{image.Ref}); err != nil {
 		l.Log.Warn("unpacking a pushed image failed", "image", image.Ref, "error", err)
 	}
 }
@@ -103,12 +103,12 @@ func (l *Loader) UnpackPushed(ctx context.Context, image images.Image) {
 // ListImages lists the names of all loaded images.
 func (l *Loader) ListImages(context.Context) ([]string, error) {
 	loaded, err := l.Store.List()
-	return names(loaded), err
+	return imageRefs(loaded), err
 }
 
-func names(loaded []images.Image) (all []string) {
-	for _, i := range loaded {
-		all = append(all, i.Ref)
+func imageRefs(loaded []images.Image) (refs []string) {
+	for _, image := range loaded {
+		refs = append(refs, image.Ref)
 	}
-	return all
+	return refs
 }

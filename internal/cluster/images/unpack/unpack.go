@@ -28,7 +28,7 @@ func PullImages(ctx context.Context, runtime internalapi.ImageManagerService, lo
 
 	var errs []error
 	for _, image := range loaded {
-		if slices.ContainsFunc(present, func(p *cri.Image) bool { return is(p, image) }) {
+		if slices.ContainsFunc(present, func(p *cri.Image) bool { return isSameImage(p, image) }) {
 			continue
 		}
 		if _, err := runtime.PullImage(ctx, &cri.ImageSpec{Image: image.Ref}, nil, nil); err != nil {
@@ -38,8 +38,8 @@ func PullImages(ctx context.Context, runtime internalapi.ImageManagerService, lo
 	return errors.Join(errs...)
 }
 
-// is reports whether an image of the runtime has the same name and content as a loaded one.
-func is(present *cri.Image, loaded images.Image) bool {
-	named := strings.Contains(loaded.Ref, "@") || slices.Contains(present.RepoTags, loaded.Ref)
-	return named && slices.Contains(present.RepoDigests, loaded.DigestRef())
+// isSameImage reports whether an image of the runtime has the same name and content as a loaded one.
+func isSameImage(present *cri.Image, loaded images.Image) bool {
+	sameName := strings.Contains(loaded.Ref, "@") || slices.Contains(present.RepoTags, loaded.Ref)
+	return sameName && slices.Contains(present.RepoDigests, loaded.DigestRef())
 }
