@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Limits apply to all processes of a cgroup together.
+// Limits are the CPU and memory limits of a cgroup. They apply to the sum of all its processes.
 type Limits struct {
 	CPUShares uint64 // weight relative to sibling cgroups, from 2 to 262144
 	CPUQuota  int64  // µs in each CPUPeriod; 0 or less means no limit
@@ -22,13 +22,14 @@ type Limits struct {
 	Memory    int64  // bytes; 0 or less means no limit
 }
 
-// SetLimits creates the cgroup at path and sets its limits, in those hierarchies that have the controllers. It can be
-// called again to change the limits.
+// SetLimits creates the cgroup at path and sets its limits, in every hierarchy that has the cpu or memory controller.
+// It can be called again to change the limits.
 func SetLimits(path string, limits Limits) error {
 	hierarchies, err := mountedHierarchies()
 	if err != nil {
 		return fmt.Errorf("find cgroup hierarchies: %w", err)
 	}
+
 	for _, h := range hierarchies {
 		if err := writeSettings(h, path, h.limitSettings(limits)); err != nil {
 			return fmt.Errorf("limits of cgroup %s: %w", path, err)
@@ -37,10 +38,10 @@ func SetLimits(path string, limits Limits) error {
 	return nil
 }
 
-// setting is a control file and its value.
+// setting is the name of a cgroup control file and the value to write to it.
 type setting struct{ file, value string }
 
-// limitSettings returns limits as control files of the hierarchy's version.
+// limitSettings converts limits to the control files of the hierarchy's cgroup version.
 func (h hierarchy) limitSettings(l Limits) []setting {
 	if h.isV2 {
 		return l.settingsV2()
@@ -48,18 +49,18 @@ func (h hierarchy) limitSettings(l Limits) []setting {
 	return l.settingsV1()
 }
 
+// settingsV1 converts the limits to cgroup v1 control files.
 func (l Limits) settingsV1() []setting {
 	return []setting{
 		{"cpu.shares", strconv.FormatUint(l.CPUShares, 10)},
 		{"cpu.cfs_period_us", strconv.FormatUint(l.CPUPeriod, 10)},
-		{"cpu.cfs_quota_us", strconv.FormatInt(formatLimitV1(l.CPUQuota), 10)},
-		{"memory.limit_in_bytes", strconv.FormatInt(formatLimitV1(l.Memory), 10)},
+		{"cpu.cfs_quota_us", formatLimitV1(l.CPUQuota)},
+		{"memory.limit_in_bytes", formatLimitV1(l.Memory)},
 	}
 }
 
-// GetLimits returns the limits of the cgroup at path, from those hierarchies that have the controllers. Version 2
-// rounds CPUShares, so Get returns the smallest number that is rounded in the same way. The error wraps fs.ErrNotExist
-// if there is no such cgroup.
+// GetLimits reads the limits of the cgroup at path. Cgroup v2 stores CPU shares as a coarser weight, so there CPUShares
+// is the smallest value that maps to the stored weight. The error wraps fs.ErrNotExist if the cgroup does not exist.
 func GetLimits(path string) (Limits, error) {
 	hierarchies, err := mountedHierarchies()
 	if err != nil {
@@ -68,13 +69,13 @@ func GetLimits(path string) (Limits, error) {
 
 	var limits Limits
 	for _, h := range hierarchies {
-		for _, f := range h.limitSettings(limits) {
-			if !h.hasControllerFor(f.file) {
+		for _, control := range h.limitSettings(limits) {
+			if !h.hasControllerFor(control.file) {
 				continue
 			}
-			content, err := os.ReadFile(filepath.Join(h.root, path, f.file))
+			content, err := os.ReadFile(filepath.Join(h.root, path, control.file))
 			if err == nil {
-				err = limits.parseSetting(setting{f.file, strings.TrimSpace(string(content))})
+				err = limits.parseSetting(setting{file: control.file, value: strings.TrimSpace(string(content))})
 			}
 			if err != nil {
 				return Limits{}, fmt.Errorf("read the limits of cgroup %s: %w", path, err)
@@ -84,7 +85,7 @@ func GetLimits(path string) (Limits, error) {
 	return limits, nil
 }
 
-// parseSetting sets the limits that a control file contains.
+// parseSetting parses the value of one control file into the matching fields of l.
 func (l *Limits) parseSetting(s setting) (err error) {
 	parseLimit := func(word string) (n int64) {
 		if word == "max" {
@@ -99,6 +100,7 @@ func (l *Limits) parseSetting(s setting) (err error) {
 	case "cpu.shares":
 		l.CPUShares = uint64(parseLimit(s.value))
 	case "cpu.weight":
+		// The inverse of the conversion in settingsV2, rounded up.
 		l.CPUShares = uint64(2 + ((parseLimit(s.value)-1)*262142+9998)/9999)
 	case "cpu.cfs_period_us":
 		l.CPUPeriod = uint64(parseLimit(s.value))
@@ -106,18 +108,19 @@ func (l *Limits) parseSetting(s setting) (err error) {
 		l.CPUQuota = parseLimit(s.value)
 	case "cpu.max":
 		quota, period, _ := strings.Cut(s.value, " ")
-		l.CPUQuota, l.CPUPeriod = parseLimit(quota), uint64(parseLimit(period))
+		l.CPUQuota = parseLimit(quota)
+		l.CPUPeriod = uint64(parseLimit(period))
 	case "memory.limit_in_bytes", "memory.max":
 		l.Memory = parseLimit(s.value)
-		if l.Memory > 1<<60 { // version 1 shows a huge number if there is no limit
+		if l.Memory > 1<<60 { // cgroup v1 reports "no limit" as a huge number
 			l.Memory = 0
 		}
 	}
 	return err
 }
 
-// Max returns the higher one of each limit of l and other, where no limit is the highest. Both must have the same
-// CPUPeriod.
+// Max returns the field-by-field maximum of l and other. "No limit" counts as higher than any limit. Both must have the
+// same CPUPeriod.
 func (l Limits) Max(other Limits) Limits {
 	higher := func(a, b int64) int64 {
 		if a <= 0 || b <= 0 {
@@ -133,43 +136,55 @@ func (l Limits) Max(other Limits) Limits {
 	}
 }
 
-func formatLimitV1(n int64) int64 {
-	if n <= 0 {
-		return -1
+// formatLimitV1 formats a limit for cgroup v1, where -1 means no limit.
+func formatLimitV1(limit int64) string {
+	if limit <= 0 {
+		return "-1"
 	}
-	return n
+	return strconv.FormatInt(limit, 10)
 }
 
-// settingsV2 returns limits as control files of version 2. It converts shares to weights as runc does (KEP-2254).
+// formatLimitV2 formats a limit for cgroup v2, where "max" means no limit.
+func formatLimitV2(limit int64) string {
+	if limit <= 0 {
+		return "max"
+	}
+	return strconv.FormatInt(limit, 10)
+}
+
+// settingsV2 converts the limits to cgroup v2 control files. It converts shares to a weight as runc does (KEP-2254).
 func (l Limits) settingsV2() []setting {
-	word := func(n int64) string {
-		if n <= 0 {
-			return "max"
-		}
-		return strconv.FormatInt(n, 10)
-	}
+	weight := 1 + (max(l.CPUShares, 2)-2)*9999/262142
 	return []setting{
-		{"cpu.weight", strconv.FormatUint(1+(max(l.CPUShares, 2)-2)*9999/262142, 10)},
-		{"cpu.max", fmt.Sprintf("%s %d", word(l.CPUQuota), l.CPUPeriod)},
-		{"memory.max", word(l.Memory)},
+		{"cpu.weight", strconv.FormatUint(weight, 10)},
+		{"cpu.max", fmt.Sprintf("%s %d", formatLimitV2(l.CPUQuota), l.CPUPeriod)},
+		{"memory.max", formatLimitV2(l.Memory)},
 	}
 }
 
-// hasControllerFor reports whether a hierarchy has the controller of a control file, such as "cpu" for "cpu.shares".
+// hasControllerFor reports whether the hierarchy has the controller that a control file belongs to, such as "cpu" for
+// "cpu.shares".
 func (h hierarchy) hasControllerFor(file string) bool {
-	controller, _, _ := strings.Cut(file, ".")
 	if !h.isV2 {
 		_, err := os.Stat(filepath.Join(h.root, file))
 		return err == nil
 	}
-	controllers, err := os.ReadFile(filepath.Join(h.root, "cgroup.controllers"))
-	return err == nil && strings.Contains(" "+strings.TrimSpace(string(controllers))+" ", " "+controller+" ")
+
+	content, err := os.ReadFile(filepath.Join(h.root, "cgroup.controllers"))
+	if err != nil {
+		return false
+	}
+	controller, _, _ := strings.Cut(file, ".")
+	available := " " + strings.TrimSpace(string(content)) + " "
+	return strings.Contains(available, " "+controller+" ")
 }
 
+// writeSettings writes the settings that h has a controller for to the cgroup at path. It creates the cgroup only if
+// there is something to write.
 func writeSettings(h hierarchy, path string, settings []setting) error {
 	created := false
-	for _, f := range settings {
-		if !h.hasControllerFor(f.file) {
+	for _, s := range settings {
+		if !h.hasControllerFor(s.file) {
 			continue
 		}
 		if !created {
@@ -178,14 +193,15 @@ func writeSettings(h hierarchy, path string, settings []setting) error {
 			}
 			created = true
 		}
-		if err := os.WriteFile(filepath.Join(h.root, path, f.file), []byte(f.value), 0); err != nil {
+		if err := os.WriteFile(filepath.Join(h.root, path, s.file), []byte(s.value), 0); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// createCgroup creates the cgroup and, in version 2, enables the controllers for it.
+// createCgroup creates the cgroup at path and its parents. On cgroup v2, it also enables the cpu and memory controllers
+// at each level.
 func (h hierarchy) createCgroup(path string) error {
 	dir := h.root
 	for part := range strings.SplitSeq(strings.Trim(filepath.Clean(path), "/"), "/") {
@@ -198,6 +214,7 @@ func (h hierarchy) createCgroup(path string) error {
 				}
 			}
 		}
+
 		dir = filepath.Join(dir, part)
 		if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
@@ -206,8 +223,9 @@ func (h hierarchy) createCgroup(path string) error {
 	return nil
 }
 
-// IsUnified reports whether the machine has only cgroups of version 2.
+// IsUnified reports whether the machine uses only the unified (cgroup v2) hierarchy.
 func IsUnified() bool {
-	var s unix.Statfs_t
-	return unix.Statfs("/sys/fs/cgroup", &s) == nil && s.Type == unix.CGROUP2_SUPER_MAGIC
+	var stat unix.Statfs_t
+	err := unix.Statfs("/sys/fs/cgroup", &stat)
+	return err == nil && stat.Type == unix.CGROUP2_SUPER_MAGIC
 }

@@ -14,7 +14,7 @@ import (
 
 // Usage is the resource usage of all processes of a cgroup.
 type Usage struct {
-	CPU             time.Duration // since the cgroup was created
+	CPU             time.Duration // CPU time since the cgroup was created
 	Memory          uint64        // bytes, including the page cache
 	WorkingSet      uint64        // bytes, without the inactive page cache
 	RSS             uint64        // bytes of anonymous memory
@@ -34,7 +34,11 @@ func NewMeter() (Meter, error) {
 
 	var m Meter
 	for _, h := range hierarchies {
-		if (h.hasControllerFor("cpuacct.usage") && !h.isV2) || (h.isV2 && h.hasControllerFor("cpu.stat")) {
+		cpuFile := "cpuacct.usage"
+		if h.isV2 {
+			cpuFile = "cpu.stat"
+		}
+		if h.hasControllerFor(cpuFile) {
 			m.cpu = h
 		}
 		if h.hasControllerFor("memory.stat") {
@@ -64,8 +68,8 @@ func (m Meter) Read(path string) (usage Usage, err error) {
 	if err != nil {
 		return usage, err
 	}
-
 	usage.CPU = time.Duration(cpu[cpuKey]) * unit
+
 	memoryFile := "memory.usage_in_bytes"
 	keyPrefix := "total_"
 	rssKey := "total_rss"
@@ -86,14 +90,16 @@ func (m Meter) Read(path string) (usage Usage, err error) {
 		return usage, err
 	}
 
-	usage.Memory, usage.RSS = memory[""], stat[rssKey]
+	usage.Memory = memory[""]
+	usage.RSS = stat[rssKey]
 	usage.WorkingSet = usage.Memory - min(usage.Memory, stat[keyPrefix+"inactive_file"]) // as in cAdvisor
 	usage.PageFaults = stat[keyPrefix+"pgfault"]
 	usage.MajorPageFaults = stat[keyPrefix+"pgmajfault"]
 	return usage, nil
 }
 
-// readCounters reads a file of lines "name number". A line with only a number has an empty name.
+// readCounters parses a control file with lines of the form "name number". A line with only a number is stored under
+// the empty name.
 func readCounters(file string) (map[string]uint64, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package env computes the environment variables of containers, and the values of the downward API. It follows the
-// rules of the kubelet (makeEnvironmentVariables of pkg/kubelet/kubelet_pods.go): env wins over envFrom, and envFrom
-// over the variables of Services.
+// Package env computes the environment variables of containers and the values of the downward API. It follows the rules
+// of the kubelet (makeEnvironmentVariables in pkg/kubelet/kubelet_pods.go): env overrides envFrom, and envFrom
+// overrides the Service variables.
 //
-// It does not read the API: the caller provides the objects.
+// It does not query the API server: the caller provides the objects.
 package env
 
 import (
@@ -25,19 +25,18 @@ import (
 
 // Sources provide the values that do not come from the pod itself.
 type Sources struct {
-	Services  []*v1.Service // of the pod's namespace and of default; others are ignored
+	Services  []*v1.Service // only Services in the pod's namespace and in "default" are used
 	ConfigMap func(namespace, name string) (*v1.ConfigMap, error)
 	Secret    func(namespace, name string) (*v1.Secret, error)
-	// FileValue returns the value of a key in a file of variables (FileKeySelector) in a volume, or "" if the file does
-	// not have the key.
+	// FileValue returns the value of key in an env file inside a volume (FileKeySelector), or "" if the key is missing.
 	FileValue   func(volume, path, key string) (string, error)
-	Allocatable v1.ResourceList // of the node; it limits containers without limits of their own
+	Allocatable v1.ResourceList // the node's allocatable resources, which are the default for unset limits
 	HostIPs     []netip.Addr
 	PodIPs      []string
 }
 
-// ContainerVars returns the variables of a container, sorted by name. A missing reference that is not optional is an
-// error.
+// ContainerVars returns the environment variables of a container, sorted by name. It fails if a referenced object or
+// key is missing and the reference is not optional.
 func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecontainer.EnvVar, error) {
 	if pod.Spec.EnableServiceLinks == nil {
 		return nil, fmt.Errorf("nil pod.spec.enableServiceLinks encountered, cannot construct envvars")
@@ -77,14 +76,13 @@ func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecont
 	for name, value := range vars {
 		result = append(result, kubecontainer.EnvVar{Name: name, Value: value})
 	}
-
 	slices.SortFunc(result, func(a, b kubecontainer.EnvVar) int { return cmp.Compare(a.Name, b.Name) })
 	return result, nil
 }
 
-// serviceVars returns the variables of the Services that a pod sees. These are default/kubernetes and, with
-// enableServiceLinks, the Services of the pod's namespace. If that namespace has a Service called kubernetes, it
-// replaces default/kubernetes.
+// serviceVars returns variables such as FOO_SERVICE_HOST for a pod in namespace. They cover default/kubernetes and,
+// with enableServiceLinks, the Services in namespace. A Service named "kubernetes" among these replaces
+// default/kubernetes.
 func (s Sources) serviceVars(namespace string, enableServiceLinks bool) map[string]string {
 	servicesByName := make(map[string]*v1.Service)
 	for _, service := range s.Services {
@@ -105,8 +103,8 @@ func (s Sources) serviceVars(namespace string, enableServiceLinks bool) map[stri
 	for _, service := range servicesByName {
 		services = append(services, service)
 	}
-
 	slices.SortFunc(services, func(a, b *v1.Service) int { return cmp.Compare(a.Name, b.Name) })
+
 	vars := make(map[string]string)
 	for _, v := range envvars.FromServices(services) {
 		vars[v.Name] = v.Value
@@ -114,7 +112,7 @@ func (s Sources) serviceVars(namespace string, enableServiceLinks bool) map[stri
 	return vars
 }
 
-// envFromVars returns the variables of envFrom. Later sources win over earlier ones.
+// envFromVars returns the variables from the container's envFrom sources. Later sources override earlier ones.
 func (s Sources) envFromVars(pod *v1.Pod, container *v1.Container) (map[string]string, error) {
 	vars := make(map[string]string)
 	for _, from := range container.EnvFrom {
@@ -130,6 +128,7 @@ func (s Sources) envFromVars(pod *v1.Pod, container *v1.Container) (map[string]s
 			for key, value := range configMap.Data {
 				vars[from.Prefix+key] = value
 			}
+
 		case from.SecretRef != nil:
 			secret, err := s.Secret(pod.Namespace, from.SecretRef.Name)
 			if err != nil {
@@ -146,7 +145,8 @@ func (s Sources) envFromVars(pod *v1.Pod, container *v1.Container) (map[string]s
 	return vars, nil
 }
 
-// resolveValueFrom resolves one source. ok is false if the source is optional and missing.
+// resolveValueFrom returns the value of a variable's valueFrom source. ok is false if the source is optional and
+// missing.
 func (s Sources) resolveValueFrom(pod *v1.Pod, container *v1.Container, from *v1.EnvVarSource) (value string, ok bool,
 	err error) {
 	switch {
@@ -156,6 +156,7 @@ func (s Sources) resolveValueFrom(pod *v1.Pod, container *v1.Container, from *v1
 	case from.ResourceFieldRef != nil:
 		value, err = s.ResourceValue(pod, container, from.ResourceFieldRef)
 		return value, true, err
+
 	case from.ConfigMapKeyRef != nil:
 		ref := from.ConfigMapKeyRef
 		configMap, err := s.ConfigMap(pod.Namespace, ref.Name)
@@ -166,6 +167,7 @@ func (s Sources) resolveValueFrom(pod *v1.Pod, container *v1.Container, from *v1
 			return value, ok, nil
 		}
 		return "", false, fmt.Errorf("couldn't find key %v in ConfigMap %v/%v", ref.Key, pod.Namespace, ref.Name)
+
 	case from.SecretKeyRef != nil:
 		ref := from.SecretKeyRef
 		secret, err := s.Secret(pod.Namespace, ref.Name)
@@ -176,6 +178,7 @@ func (s Sources) resolveValueFrom(pod *v1.Pod, container *v1.Container, from *v1
 			return string(value), ok, nil
 		}
 		return "", false, fmt.Errorf("couldn't find key %v in Secret %v/%v", ref.Key, pod.Namespace, ref.Name)
+
 	case from.FileKeyRef != nil:
 		ref := from.FileKeyRef
 		value, err := s.FileValue(ref.VolumeName, ref.Path, ref.Key)
@@ -211,8 +214,8 @@ func (s Sources) FieldValue(pod *v1.Pod, ref *v1.ObjectFieldSelector) (string, e
 	return fieldpath.ExtractFieldPathAsString(pod, path)
 }
 
-// ResourceValue returns the value of a resource reference. container may be nil if the reference names a container. A
-// container without a limit of its own has the pod's limit or, without that, the node's.
+// ResourceValue returns the value of a resourceFieldRef (downward API). container may be nil if ref names a container.
+// An unset container limit defaults to the pod's limit, and then to the node's allocatable resources.
 func (s Sources) ResourceValue(pod *v1.Pod, container *v1.Container, ref *v1.ResourceFieldSelector) (string, error) {
 	limits := s.Allocatable.DeepCopy()
 	if pod.Spec.Resources != nil {
@@ -220,18 +223,22 @@ func (s Sources) ResourceValue(pod *v1.Pod, container *v1.Container, ref *v1.Res
 			limits[name] = quantity
 		}
 	}
+
 	if ref.ContainerName != "" {
 		return resource.ExtractResourceValueByContainerNameAndNodeAllocatable(ref, pod, ref.ContainerName, limits)
 	}
+
 	container = container.DeepCopy()
 	resource.MergeContainerResourceLimits(container, limits)
 	return resource.ExtractContainerResourceValue(ref, container)
 }
 
+// isOptionalAndMissing reports whether err is a NotFound error for an optional reference.
 func isOptionalAndMissing(err error, optional *bool) bool {
 	return apierrors.IsNotFound(err) && isTrue(optional)
 }
 
+// ignoreOptionalMissing returns err, or nil if err is a NotFound error for an optional reference.
 func ignoreOptionalMissing(err error, optional *bool) error {
 	if isOptionalAndMissing(err, optional) {
 		return nil
@@ -248,7 +255,7 @@ func firstOrEmpty(list []string) string {
 	return list[0]
 }
 
-// FormatAddrs returns addresses as text.
+// FormatAddrs converts IP addresses to strings.
 func FormatAddrs(addrs []netip.Addr) []string {
 	var formatted []string
 	for _, addr := range addrs {

@@ -6,10 +6,11 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// SetClockBack imitates a step of the machine's clock: all times that were recorded so far move into the future.
+// SetClockBack simulates setting the system clock back by d: it moves all recorded timestamps d into the future.
 func (r *Runtime) SetClockBack(d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for _, s := range r.sandboxes {
 		s.createdAt = s.createdAt.Add(d)
 	}
@@ -22,10 +23,11 @@ func (r *Runtime) SetClockBack(d time.Duration) {
 	}
 }
 
-// CutPower ends all sandboxes and containers, and keeps their records.
+// CutPower simulates a power failure. It stops all sandboxes and containers but keeps their records.
 func (r *Runtime) CutPower() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for _, s := range r.sandboxes {
 		s.ready = false
 	}
@@ -36,10 +38,11 @@ func (r *Runtime) CutPower() {
 	}
 }
 
-// Backdate makes the sandboxes and containers of one attempt look as if they were created earlier.
+// Backdate moves the creation time of all sandboxes and containers with the given attempt number back by d.
 func (r *Runtime) Backdate(attempt uint32, d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for _, s := range r.sandboxes {
 		if s.config.Metadata.Attempt == attempt {
 			s.createdAt = s.createdAt.Add(-d)

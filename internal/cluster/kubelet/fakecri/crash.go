@@ -5,9 +5,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// CrashAt simulates a crash of the caller at the n-th boundary. There is a boundary before and after the work of each
-// call, to this runtime or to the API (see Boundary). At the crash, the function crash is called; it must not call the
-// runtime. After that, every call fails and does nothing until Revive, because a killed process makes no calls.
+// CrashAt simulates a crash of the caller at the n-th call boundary. Every call to this runtime or to the API server
+// (see PassBoundary) has one boundary before its work and one after it. The crash callback runs at that point and must
+// not call the runtime. Every later call fails without effect until EndCrash, because a killed process makes no calls.
 func (r *Runtime) CrashAt(n int, crash func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -22,20 +22,22 @@ func (r *Runtime) EndCrash() {
 	r.crashed = false
 }
 
-// BoundaryCount returns how many boundaries were passed.
+// BoundaryCount returns the number of call boundaries passed so far, see CrashAt.
 func (r *Runtime) BoundaryCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.boundaryCount
 }
 
-// PassBoundary is a boundary of a call to something else than this runtime. It fails if the caller has crashed.
+// PassBoundary counts a boundary of a call that does not go to this runtime, such as an API request. It returns an
+// error if the caller has crashed.
 func (r *Runtime) PassBoundary() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.passBoundaryLocked()
 }
 
+// passBoundaryLocked counts a call boundary and triggers the simulated crash when it is due. The caller must hold r.mu.
 func (r *Runtime) passBoundaryLocked() error {
 	if !r.crashed {
 		r.boundaryCount++

@@ -1,5 +1,5 @@
-// Package fakecri is a container runtime without containers, for tests of the kubelet. It records the sandboxes and
-// containers that it should run, lets tests end containers, and makes calls fail at random.
+// Package fakecri is an in-memory container runtime for kubelet tests. It records the sandboxes and containers that it
+// is asked to run, lets tests make containers exit, and injects random failures.
 //
 // It panics if its caller violates the rules of the CRI, for example by starting a container twice or by removing a
 // running one. It runs no processes. It uses the clock of the time package, so tests can use a fake clock.
@@ -8,7 +8,6 @@ package fakecri
 import (
 	"context"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -20,18 +19,18 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Runtime is the fake runtime. Methods of the interface that it does not implement panic.
+// Runtime is a fake CRI runtime service. Calling a RuntimeService method that it does not implement panics.
 type Runtime struct {
 	internalapi.RuntimeService
 
-	// FailureRate is the share of calls that fail, from 0 to 1. Half of the failing calls still do their work.
+	// FailureRate is the fraction of calls that fail, from 0 to 1. Half of the failing calls still take effect.
 	FailureRate float64
 	// StopDelay is how long a container takes to stop after its signal. If that is longer than the grace period, the
 	// container is killed.
 	StopDelay time.Duration
-	// WritableLayerBytes is what each container has written to its own layer, in bytes.
+	// WritableLayerBytes is the writable layer usage that is reported for every container.
 	WritableLayerBytes uint64
-	// RuntimeVersion is the version of the runtime.
+	// RuntimeVersion is the version that Version reports.
 	RuntimeVersion string
 
 	mu           sync.Mutex
@@ -41,18 +40,12 @@ type Runtime struct {
 	containers   map[string]*container
 	calls        []string
 	exitCodes    []int32
-	startedNames []string // names of containers, in the order of their starts
+	startedNames []string // container names, in start order
 
-	boundaryCount int    // how many were passed
-	crashAt       int    // the boundary at which the caller dies; 0 for none
+	boundaryCount int    // number of call boundaries passed, see CrashAt
+	crashAt       int    // the boundary at which the caller crashes; 0 for never
 	onCrash       func() // called at the crash
 	crashed       bool
-}
-
-type sandbox struct {
-	config    *cri.PodSandboxConfig
-	ready     bool
-	createdAt time.Time
 }
 
 type container struct {
@@ -72,13 +65,15 @@ func New(seed uint64) *Runtime {
 	}
 }
 
-// runCall records a call and does its work. At random, it fails before or after the work.
+// runCall records a CRI call and runs work under the lock, subject to simulated crashes and injected failures.
 func (r *Runtime) runCall(name string, work func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if err := r.passBoundaryLocked(); err != nil {
 		return err
 	}
+
 	r.calls = append(r.calls, name)
 	if err := r.runWithFaults(name, work); err != nil {
 		return err
@@ -86,12 +81,14 @@ func (r *Runtime) runCall(name string, work func() error) error {
 	return r.passBoundaryLocked()
 }
 
+// runWithFaults runs work, but fails at random according to FailureRate, either before or after the work.
 func (r *Runtime) runWithFaults(name string, work func() error) error {
 	fault := status.Error(codes.Unavailable, "injected fault in "+name)
-	switch f := r.random.Float64(); {
-	case f < r.FailureRate/2:
+	roll := r.random.Float64()
+	switch {
+	case roll < r.FailureRate/2:
 		return fault
-	case f < r.FailureRate:
+	case roll < r.FailureRate:
 		if err := work(); err != nil {
 			return err
 		}
@@ -100,7 +97,7 @@ func (r *Runtime) runWithFaults(name string, work func() error) error {
 	return work()
 }
 
-// CallCount returns how often a method was called.
+// CallCount returns how many times the named CRI method was called.
 func (r *Runtime) CallCount(name string) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -112,7 +109,7 @@ func (r *Runtime) CallCount(name string) (n int) {
 	return n
 }
 
-// ExitContainer ends the newest running container with a name.
+// ExitContainer makes a running container with the given name exit with code. It panics if there is none.
 func (r *Runtime) ExitContainer(name string, code int32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -125,7 +122,7 @@ func (r *Runtime) ExitContainer(name string, code int32) {
 	panic("no running container " + name)
 }
 
-// IsRunning reports whether a container with a name is running.
+// IsRunning reports whether a container with the given name is running.
 func (r *Runtime) IsRunning(name string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -137,7 +134,7 @@ func (r *Runtime) IsRunning(name string) bool {
 	return false
 }
 
-// ExitCodes returns the exit codes of all ended containers, in the order in which they ended.
+// ExitCodes returns the exit codes of all exited containers, in the order in which they exited.
 func (r *Runtime) ExitCodes() []int32 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -151,6 +148,7 @@ func (r *Runtime) StartedContainers() []string {
 	return slices.Clone(r.startedNames)
 }
 
+// markExited moves a container to the exited state. The caller must hold r.mu.
 func (r *Runtime) markExited(c *container, code int32) {
 	r.exitCodes = append(r.exitCodes, code)
 	c.state = cri.ContainerState_CONTAINER_EXITED
@@ -158,17 +156,19 @@ func (r *Runtime) markExited(c *container, code int32) {
 	c.finishedAt = time.Now()
 }
 
-// ContainerConfig returns the configuration of the newest container with a name, and that of its sandbox. Both are nil
-// if there is no such container.
+// ContainerConfig returns the configurations of the newest container with the given name and of its sandbox. Both are
+// nil if there is no such container.
 func (r *Runtime) ContainerConfig(name string) (*cri.ContainerConfig, *cri.PodSandboxConfig) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	var newest *container
 	for _, c := range r.containers {
 		if c.config.Metadata.Name == name && (newest == nil || c.createdAt.After(newest.createdAt)) {
 			newest = c
 		}
 	}
+
 	if newest == nil {
 		return nil, nil
 	}
@@ -187,105 +187,14 @@ func (r *Runtime) newID(kind string) string {
 	return fmt.Sprintf("%s%d", kind, r.lastID)
 }
 
-// creationTime returns the time for a new object. It is later than that of all earlier objects, even if the clock stands still.
-func (r *Runtime) creationTime() time.Time { return time.Now().Add(time.Duration(r.lastID)) }
-
-func notFoundError(kind, id string) error { return status.Errorf(codes.NotFound, "no %s %s", kind, id) }
-
-// RunPodSandbox creates a sandbox with the address 10.0.0.1.
-func (r *Runtime) RunPodSandbox(_ context.Context, config *cri.PodSandboxConfig, _ string) (id string, err error) {
-	err = r.runCall("RunPodSandbox", func() error {
-		for _, s := range r.sandboxes {
-			if s.ready && s.config.Metadata.Uid == config.Metadata.Uid {
-				panic("a second sandbox beside a ready one of pod " + config.Metadata.Name)
-			}
-			if s.config.Metadata.Uid == config.Metadata.Uid && s.config.Metadata.Attempt == config.Metadata.Attempt {
-				return status.Errorf(codes.Unknown, "failed to reserve sandbox name of pod %s", config.Metadata.Name)
-			}
-		}
-		id = r.newID("sandbox")
-		r.sandboxes[id] = &sandbox{config: config, ready: true, createdAt: r.creationTime()}
-		return nil
-	})
-	return id, err
+// creationTime returns the timestamp for a new sandbox or container. It is later than all earlier timestamps, even if a
+// fake clock stands still.
+func (r *Runtime) creationTime() time.Time {
+	return time.Now().Add(time.Duration(r.lastID))
 }
 
-// StopPodSandbox stops a sandbox and its containers.
-func (r *Runtime) StopPodSandbox(_ context.Context, id string) error {
-	return r.runCall("StopPodSandbox", func() error {
-		if s := r.sandboxes[id]; s != nil {
-			s.ready = false
-		}
-		for _, c := range r.containers {
-			if c.sandboxID == id && c.state == cri.ContainerState_CONTAINER_RUNNING {
-				r.markExited(c, 137)
-			}
-		}
-		return nil
-	})
-}
-
-// RemovePodSandbox removes a sandbox that was stopped.
-func (r *Runtime) RemovePodSandbox(_ context.Context, id string) error {
-	return r.runCall("RemovePodSandbox", func() error {
-		if s := r.sandboxes[id]; s != nil && s.ready {
-			panic("removing a ready sandbox")
-		}
-		delete(r.sandboxes, id)
-		maps.DeleteFunc(r.containers, func(_ string, c *container) bool { return c.sandboxID == id })
-		return nil
-	})
-}
-
-// PodSandboxStatus returns the status of a sandbox.
-func (r *Runtime) PodSandboxStatus(_ context.Context, id string, _ bool) (response *cri.PodSandboxStatusResponse,
-	err error) {
-	err = r.runCall("PodSandboxStatus", func() error {
-		s := r.sandboxes[id]
-		if s == nil {
-			return notFoundError("sandbox", id)
-		}
-
-		response = &cri.PodSandboxStatusResponse{Status: &cri.PodSandboxStatus{
-			Id:          id,
-			Metadata:    s.config.Metadata,
-			State:       s.criState(),
-			CreatedAt:   s.createdAt.UnixNano(),
-			Network:     &cri.PodSandboxNetworkStatus{Ip: "10.0.0.1"},
-			Labels:      s.config.Labels,
-			Annotations: s.config.Annotations,
-			Linux: &cri.LinuxPodSandboxStatus{
-				Namespaces: &cri.Namespace{Options: s.config.Linux.SecurityContext.NamespaceOptions}},
-		}}
-		return nil
-	})
-	return response, err
-}
-
-func (s *sandbox) criState() cri.PodSandboxState {
-	if s.ready {
-		return cri.PodSandboxState_SANDBOX_READY
-	}
-	return cri.PodSandboxState_SANDBOX_NOTREADY
-}
-
-// ListPodSandbox returns the sandboxes that have the labels of filter.
-func (r *Runtime) ListPodSandbox(_ context.Context, filter *cri.PodSandboxFilter) (list []*cri.PodSandbox, err error) {
-	err = r.runCall("ListPodSandbox", func() error {
-		for id, s := range r.sandboxes {
-			if matchesSelector(filter.GetLabelSelector(), s.config.Labels) {
-				list = append(list, &cri.PodSandbox{
-					Id:        id,
-					Metadata:  s.config.Metadata,
-					State:     s.criState(),
-					CreatedAt: s.createdAt.UnixNano(),
-					Labels:    s.config.Labels,
-				})
-			}
-		}
-		return nil
-	})
-	return list, err
+func notFoundError(kind, id string) error {
+	return status.Errorf(codes.NotFound, "no %s %s", kind, id)
 }
 
 func matchesSelector(selector, labels map[string]string) bool {
@@ -334,6 +243,7 @@ func (r *Runtime) StartContainer(_ context.Context, id string) error {
 		if c.state != cri.ContainerState_CONTAINER_CREATED {
 			panic("starting a container twice")
 		}
+
 		c.state = cri.ContainerState_CONTAINER_RUNNING
 		c.startedAt = time.Now()
 		r.startedNames = append(r.startedNames, c.config.Metadata.Name)
@@ -341,7 +251,8 @@ func (r *Runtime) StartContainer(_ context.Context, id string) error {
 	})
 }
 
-// StopContainer waits for the container to stop, and kills it after its grace period.
+// StopContainer waits StopDelay for the container to stop. If the grace period (in seconds) expires first, the
+// container is killed and exits with code 137.
 func (r *Runtime) StopContainer(ctx context.Context, id string, grace int64) error {
 	delay := min(r.StopDelay, time.Duration(grace)*time.Second)
 	select {
@@ -356,7 +267,7 @@ func (r *Runtime) StopContainer(ctx context.Context, id string, grace int64) err
 			return notFoundError("container", id)
 		}
 		if c.state == cri.ContainerState_CONTAINER_RUNNING {
-			code := int32(0)
+			var code int32
 			if delay < r.StopDelay {
 				code = 137
 			}
@@ -389,12 +300,12 @@ func (r *Runtime) RemoveContainer(_ context.Context, id string) error {
 	})
 }
 
-// ListContainers returns the containers that have the labels of filter.
+// ListContainers returns the containers that match the filter's label selector and sandbox ID.
 func (r *Runtime) ListContainers(_ context.Context, filter *cri.ContainerFilter) (list []*cri.Container, err error) {
 	err = r.runCall("ListContainers", func() error {
 		for id, c := range r.containers {
-			if matchesSelector(filter.GetLabelSelector(), c.config.Labels) &&
-				(filter.GetPodSandboxId() == "" || filter.GetPodSandboxId() == c.sandboxID) {
+			inSandbox := filter.GetPodSandboxId() == "" || filter.GetPodSandboxId() == c.sandboxID
+			if matchesSelector(filter.GetLabelSelector(), c.config.Labels) && inSandbox {
 				list = append(list, &cri.Container{
 					Id:           id,
 					PodSandboxId: c.sandboxID,
@@ -447,7 +358,7 @@ func (r *Runtime) ContainerStatus(_ context.Context, id string, _ bool) (respons
 	return response, err
 }
 
-// ListContainerStats reports that every container has written Written bytes.
+// ListContainerStats reports WritableLayerBytes for every container that matches the filter's label selector.
 func (r *Runtime) ListContainerStats(_ context.Context, filter *cri.ContainerStatsFilter) (list []*cri.ContainerStats,
 	err error) {
 	err = r.runCall("ListContainerStats", func() error {
@@ -464,7 +375,7 @@ func (r *Runtime) ListContainerStats(_ context.Context, filter *cri.ContainerSta
 	return list, err
 }
 
-// Version returns Release.
+// Version reports RuntimeVersion under the runtime name "fake".
 func (r *Runtime) Version(context.Context, string) (*cri.VersionResponse, error) {
 	return &cri.VersionResponse{RuntimeName: "fake", RuntimeVersion: r.RuntimeVersion}, nil
 }

@@ -10,7 +10,7 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Images is a fake image service with a registry from which it can pull images.
+// Images is a fake CRI image service that pulls from an in-memory registry.
 type Images struct {
 	internalapi.ImageManagerService
 
@@ -36,14 +36,14 @@ func (i *Images) Publish(names ...string) {
 	}
 }
 
-// PullCount returns how many pulls there were, including failed ones.
+// PullCount returns the number of PullImage calls, including failed ones.
 func (i *Images) PullCount() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.pullCount
 }
 
-// ImageStatus returns a response without Image if the image was not pulled.
+// ImageStatus returns the status of an image. The response's Image is nil if the image has not been pulled.
 func (i *Images) ImageStatus(_ context.Context, spec *cri.ImageSpec, _ bool) (*cri.ImageStatusResponse, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -1,11 +1,10 @@
 //go:build linux
 
-// Package manifests reads static pods. They are defined by files in a folder of a node instead of the API
-// (pkg/kubelet/config).
+// Package manifests reads static pods, which are defined by files in a directory on the node instead of through the API
+// (see pkg/kubelet/config).
 //
-// The UID of a static pod is a hash of its definition, so a changed file defines another pod. A file with an error is
-// reported and left out, and the others are still used. The package does not run the pods, and does not show them in
-// the API.
+// The UID of a static pod is a hash of its manifest, so a changed file defines a new pod. An invalid file is reported
+// and skipped, and the other files are still used. The package neither runs the pods nor creates mirror pods for them.
 package manifests
 
 import (
@@ -29,30 +28,30 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/pod"
 	api "k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/core/helper"
-	_ "k8s.io/kubernetes/pkg/apis/core/install" // pods are decoded with its defaults
+	_ "k8s.io/kubernetes/pkg/apis/core/install" // registers the Pod type and its defaults
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 	kubetypes "k8s.io/kubernetes/pkg/kubelet/types"
 )
 
-// maxFileSize is the maximum size of a file, in bytes.
+// maxFileSize is the maximum size of a manifest, in bytes.
 const maxFileSize = 10 << 20
 
-// FileError is a file that cannot be used, and the reason.
+// FileError describes why a manifest file cannot be used.
 type FileError struct {
 	File string
 	Err  error
 }
 
-// Read returns the pods in a folder, for the node with this name, in the order of their file names. It ignores files
-// whose names start with a dot. A missing folder has no pods.
+// Read returns the static pods that the files in dir define for the named node, sorted by file name. It ignores files
+// whose names start with a dot, and treats a missing directory as empty.
 func Read(dir, node string) (pods []*v1.Pod, fileErrors []FileError, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, fmt.Errorf("static pods: %w", err)
 	}
 
-	filesByPod := make(map[types.NamespacedName]string) // the file of each pod
+	filesByPod := make(map[types.NamespacedName]string)
 	for _, entry := range entries {
 		file := filepath.Join(dir, entry.Name())
 		if strings.HasPrefix(entry.Name(), ".") {
@@ -60,23 +59,27 @@ func Read(dir, node string) (pods []*v1.Pod, fileErrors []FileError, err error) 
 		}
 
 		pod, err := readPod(file, node)
-		switch {
-		case errors.Is(err, fs.ErrNotExist): // removed just now
-		case err != nil:
-			fileErrors = append(fileErrors, FileError{file, err})
-		default:
-			name := types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
-			if firstFile, duplicate := filesByPod[name]; duplicate {
-				fileErrors = append(fileErrors, FileError{file, fmt.Errorf("pod %s is in %s already", name, firstFile)})
-				continue
-			}
-			filesByPod[name] = file
-			pods = append(pods, pod)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // removed since ReadDir
 		}
+		if err != nil {
+			fileErrors = append(fileErrors, FileError{File: file, Err: err})
+			continue
+		}
+
+		name := types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
+		if firstFile, duplicate := filesByPod[name]; duplicate {
+			err := fmt.Errorf("pod %s is in %s already", name, firstFile)
+			fileErrors = append(fileErrors, FileError{File: file, Err: err})
+			continue
+		}
+		filesByPod[name] = file
+		pods = append(pods, pod)
 	}
 	return pods, fileErrors, nil
 }
 
+// readPod reads and decodes one manifest, which must be a regular file of at most maxFileSize bytes.
 func readPod(file, node string) (*v1.Pod, error) {
 	fi, err := os.Stat(file)
 	if err != nil {
@@ -102,7 +105,7 @@ func readPod(file, node string) (*v1.Pod, error) {
 	return decodePod(data, file, node)
 }
 
-// decodePod converts a file to a pod, sets the defaults, marks the pod as static, and validates it.
+// decodePod decodes a YAML or JSON manifest, applies the defaults for static pods, and validates the result.
 func decodePod(data []byte, file, node string) (*v1.Pod, error) {
 	json, err := utilyaml.ToJSON(data)
 	if err != nil {
@@ -122,7 +125,8 @@ func decodePod(data []byte, file, node string) (*v1.Pod, error) {
 		return nil, errors.New("the pod needs a name")
 	}
 
-	var manifest unstructured.Unstructured // without its layout, and the order of its keys
+	// Normalize the JSON, so that formatting and key order do not affect the pod's UID.
+	var manifest unstructured.Unstructured
 	if err := manifest.UnmarshalJSON(json); err != nil {
 		return nil, err
 	}
@@ -132,6 +136,7 @@ func decodePod(data []byte, file, node string) (*v1.Pod, error) {
 
 	applyStaticPodDefaults(pod, json, file, node)
 	podutil.DefaultPodLevelResources(pod)
+
 	options := podutil.GetValidationOptionsFromPodSpecAndMeta(&pod.Spec, nil, &pod.ObjectMeta, nil)
 	if errs := validation.ValidatePodCreate(pod, options); len(errs) > 0 {
 		return nil, errs.ToAggregate()
@@ -147,11 +152,11 @@ func decodePod(data []byte, file, node string) (*v1.Pod, error) {
 	return result, nil
 }
 
-// applyStaticPodDefaults turns the pod into a static pod of this node (applyDefaults of pkg/kubelet/config).
+// applyStaticPodDefaults turns pod into a static pod on the given node, like applyDefaults in pkg/kubelet/config.
 func applyStaticPodDefaults(pod *api.Pod, json []byte, file, node string) {
 	if pod.UID == "" {
 		h := fnv.New128a()
-		// Upstream hashes the struct, whose new fields would replace the pod in every upgrade.
+		// Upstream hashes the struct. Then every upgrade that adds a field would change the UID and replace the pod.
 		fmt.Fprintf(h, "%shost:%sfile:%s", json, node, file)
 		pod.UID = types.UID(hex.EncodeToString(h.Sum(nil)))
 	}
@@ -160,14 +165,14 @@ func applyStaticPodDefaults(pod *api.Pod, json []byte, file, node string) {
 	if pod.Namespace == "" {
 		pod.Namespace = metav1.NamespaceDefault
 	}
-
 	pod.Spec.NodeName = node
+
 	if pod.Annotations == nil {
 		pod.Annotations = make(map[string]string)
 	}
-
 	pod.Annotations[kubetypes.ConfigHashAnnotationKey] = string(pod.UID)
 	pod.Annotations[kubetypes.ConfigSourceAnnotationKey] = kubetypes.FileSource
+
 	helper.AddOrUpdateTolerationInPod(pod, &api.Toleration{Operator: "Exists", Effect: api.TaintEffectNoExecute})
 	pod.Status.Phase = api.PodPending
 }

@@ -10,14 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Watch calls changed at the start and after each change of a folder, until ctx ends. The folder must exist. A file is
-// reported once it has been written and closed, or moved into the folder.
+// Watch calls changed once at the start and after every change in dir, until ctx is canceled. The directory must exist.
+// A new file counts as a change once it has been written and closed, or moved into dir.
 func Watch(ctx context.Context, dir string, changed func()) error {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
 		return fmt.Errorf("watch %s: %w", dir, err)
 	}
-
 	events := os.NewFile(uintptr(fd), "inotify")
 	defer events.Close()
 
@@ -29,8 +28,10 @@ func Watch(ctx context.Context, dir string, changed func()) error {
 	stop := context.AfterFunc(ctx, func() { events.Close() })
 	defer stop()
 
-	changed() // for changes before the watch
-	for buffer := make([]byte, 4096); ; {
+	changed() // covers changes from before the watch was added
+
+	buffer := make([]byte, 4096)
+	for {
 		if _, err := events.Read(buffer); err != nil {
 			if ctx.Err() != nil {
 				return nil

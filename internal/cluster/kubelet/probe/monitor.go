@@ -10,7 +10,7 @@ import (
 	"k8s.io/kubernetes/pkg/probe"
 )
 
-// maxProbeAttempts is how often a probe is sent if it gives no result (kubelet's maxProbeRetries).
+// maxProbeAttempts is how many times a probe is tried if it returns an error (the kubelet's maxProbeRetries).
 const maxProbeAttempts = 3
 
 // Container is a running container to watch. Monitor does not modify it.
@@ -20,13 +20,12 @@ type Container struct {
 	Spec      *v1.Container
 	PodIP     string
 	StartedAt time.Time
-	// WasStarted and WasReady are the container's state before a restart of this program. Such a restart must not make
-	// a container unready.
+	// WasStarted and WasReady are the container's state before minato restarted. Restarting minato must not make a
+	// container unready.
 	WasStarted, WasReady bool
 }
 
-// State is what the probes of a container have found so far. The field of a probe that the container does not have is
-// true.
+// State is the current result of a container's probes. A probe that the container does not define counts as successful.
 type State struct {
 	Started     bool   // the startup probe has succeeded
 	Ready       bool   // started, and the readiness probe succeeds
@@ -34,8 +33,8 @@ type State struct {
 	FailedProbe string // the kind of probe that failed, "Liveness" or "Startup"; empty while Alive
 }
 
-// Monitor sends the probes of containers. It calls Changed when the State of a container has changed, and Event when a
-// probe fails. Both are called from several goroutines and must not block.
+// Monitor runs the probes of containers. It calls OnChange when a container's State changes, and RecordEvent when a
+// probe fails. Both are called from multiple goroutines and must not block.
 type Monitor struct {
 	Prober      Prober
 	OnChange    func(*v1.Pod)
@@ -47,16 +46,17 @@ type Monitor struct {
 	workers        sync.WaitGroup
 }
 
-// watchedContainer holds the state of one container and ends its probes.
+// watchedContainer holds the probe state of one container and the functions that stop its probes.
 type watchedContainer struct {
 	Container
 	mu             sync.Mutex
 	state          State
-	cancel         context.CancelFunc // ends all probes
-	cancelLiveness context.CancelFunc // ends the startup and liveness probes
+	cancel         context.CancelFunc // stops all probes
+	cancelLiveness context.CancelFunc // stops only the startup and liveness probes
 }
 
-// Watch starts the probes of a container. They end with Forget or Stop. A second call for the same ID does nothing.
+// Watch starts the probes of a container. They run until Forget or Stop is called. A second call for the same ID does
+// nothing.
 func (m *Monitor) Watch(c Container) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -81,8 +81,8 @@ func (m *Monitor) Watch(c Container) {
 			Alive:   true,
 		},
 	}
-
 	m.containersByID[c.ID] = w
+
 	if c.Spec.StartupProbe != nil || c.Spec.ReadinessProbe != nil || c.Spec.LivenessProbe != nil {
 		m.workers.Go(func() { m.runProbes(ctx, livenessCtx, w) })
 	}
@@ -96,12 +96,13 @@ func (m *Monitor) State(id string) (state State, ok bool) {
 	if w == nil {
 		return State{}, false
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.state, true
 }
 
-// Forget ends the probes of a container that has ended.
+// Forget stops the probes of an exited container and discards its state.
 func (m *Monitor) Forget(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -111,7 +112,7 @@ func (m *Monitor) Forget(id string) {
 	}
 }
 
-// MarkTerminating ends the startup and liveness probes of a container that is being stopped. The readiness probe
+// MarkTerminating stops the startup and liveness probes of a container that is shutting down. The readiness probe
 // continues, so that the pod's readiness stays correct.
 func (m *Monitor) MarkTerminating(id string) {
 	m.mu.Lock()
@@ -121,7 +122,7 @@ func (m *Monitor) MarkTerminating(id string) {
 	}
 }
 
-// Stop ends all probes and waits for them.
+// Stop cancels all probes and waits for them to finish.
 func (m *Monitor) Stop() {
 	m.mu.Lock()
 	m.stopped = true
@@ -132,10 +133,14 @@ func (m *Monitor) Stop() {
 	m.workers.Wait()
 }
 
-// runProbes sends the startup probe of a container until it succeeds, and then the other probes concurrently.
+// runProbes runs a container's startup probe until it succeeds, and then its liveness and readiness probes
+// concurrently. Canceling livenessCtx stops only the startup and liveness probes.
 func (m *Monitor) runProbes(ctx, livenessCtx context.Context, w *watchedContainer) {
-	if spec := w.Spec.StartupProbe; spec != nil && !w.WasStarted && !m.waitForStartup(livenessCtx, w, spec) {
-		return
+	if spec := w.Spec.StartupProbe; spec != nil && !w.WasStarted {
+		started := m.waitForStartup(livenessCtx, w, spec)
+		if !started {
+			return
+		}
 	}
 
 	var wg sync.WaitGroup
@@ -164,7 +169,8 @@ func (m *Monitor) runProbes(ctx, livenessCtx context.Context, w *watchedContaine
 	wg.Wait()
 }
 
-// waitForStartup reports whether the startup probe succeeded.
+// waitForStartup runs the startup probe until it reaches its success or failure threshold, and reports whether it
+// succeeded.
 func (m *Monitor) waitForStartup(ctx context.Context, w *watchedContainer, spec *v1.Probe) (started bool) {
 	m.probePeriodically(ctx, w, spec, "Startup", func(r Result) bool {
 		m.updateState(w, func(s *State) {
@@ -173,7 +179,8 @@ func (m *Monitor) waitForStartup(ctx context.Context, w *watchedContainer, spec 
 				s.FailedProbe = "Startup"
 				return
 			}
-			s.Started, started = true, true
+			started = true
+			s.Started = true
 			s.Ready = w.Spec.ReadinessProbe == nil
 		})
 		return false
@@ -181,11 +188,15 @@ func (m *Monitor) waitForStartup(ctx context.Context, w *watchedContainer, spec 
 	return started
 }
 
-// probePeriodically sends a probe right after its initial delay, and then once per period. It calls decide when the same result
-// has come as many times in a row as its threshold requires. It ends when decide returns false.
-func (m *Monitor) probePeriodically(ctx context.Context, w *watchedContainer, spec *v1.Probe, kind string, onResult func(Result) bool) {
-	uptime := max(0, time.Since(w.StartedAt)) // the start is in the future if the clock was set back
-	timer := time.NewTimer(max(0, time.Duration(spec.InitialDelaySeconds)*time.Second-uptime))
+// probePeriodically runs a probe after its initial delay, and then once per period. It calls onResult whenever the
+// number of consecutive equal results has reached the success or failure threshold. It returns when onResult returns
+// false or ctx is canceled.
+func (m *Monitor) probePeriodically(
+	ctx context.Context, w *watchedContainer, spec *v1.Probe, kind string, onResult func(Result) bool,
+) {
+	uptime := max(0, time.Since(w.StartedAt)) // StartedAt is in the future if the clock was set back
+	initialDelay := time.Duration(spec.InitialDelaySeconds) * time.Second
+	timer := time.NewTimer(max(0, initialDelay-uptime))
 	defer timer.Stop()
 
 	var lastResult Result
@@ -217,19 +228,26 @@ func (m *Monitor) probePeriodically(ctx context.Context, w *watchedContainer, sp
 		if result == probe.Success {
 			threshold = spec.SuccessThreshold
 		}
-		if streak >= threshold && !onResult(result) {
+		if streak < threshold {
+			continue
+		}
+		if keepProbing := onResult(result); !keepProbing {
 			return
 		}
 	}
 }
 
-// probeWithRetries sends a probe, again if it gives no result, and reports failures as Events. A warning counts as a success.
-func (m *Monitor) probeWithRetries(ctx context.Context, w *watchedContainer, spec *v1.Probe, kind string) (Result, bool) {
+// probeWithRetries runs a probe, retries it on errors, and records failures as Events. A warning counts as a success.
+// The boolean is false if there is no result.
+func (m *Monitor) probeWithRetries(
+	ctx context.Context, w *watchedContainer, spec *v1.Probe, kind string,
+) (Result, bool) {
 	var result Result
 	var output string
 	var err error
 	for range maxProbeAttempts {
-		if result, output, err = m.Prober.Probe(ctx, spec, w.Container); err == nil || ctx.Err() != nil {
+		result, output, err = m.Prober.Probe(ctx, spec, w.Container)
+		if err == nil || ctx.Err() != nil {
 			break
 		}
 	}
@@ -254,12 +272,14 @@ func (m *Monitor) probeWithRetries(ctx context.Context, w *watchedContainer, spe
 	return probe.Failure, true
 }
 
+// updateState applies change to the container's state, and calls OnChange if the state differs afterwards.
 func (m *Monitor) updateState(w *watchedContainer, change func(*State)) {
 	w.mu.Lock()
 	old := w.state
 	change(&w.state)
 	changed := w.state != old
 	w.mu.Unlock()
+
 	if changed {
 		m.OnChange(w.Pod)
 	}

@@ -1,8 +1,8 @@
-// Package probe checks containers by exec, HTTP, TCP and gRPC. It records for each running container whether it is
-// started, ready and alive. The rules are the kubelet's (pkg/kubelet/prober). The requests are upstream's (pkg/probe),
-// and are sent from the node's network namespace.
+// Package probe runs exec, HTTP, TCP and gRPC probes, and tracks whether each running container is started, ready and
+// alive. It follows the kubelet's rules (pkg/kubelet/prober) and sends the same requests as upstream (pkg/probe), from
+// the node's network namespace.
 //
-// The package does not restart containers or write their status. It reports when a result changes.
+// The package does not restart containers or write their status. It only reports when a result changes.
 package probe
 
 import (
@@ -31,22 +31,23 @@ import (
 // Result is the outcome of a probe.
 type Result = probe.Result
 
-// ErrCommandTimedOut is the error of Exec for a command that did not end in time.
+// ErrCommandTimedOut is returned by Prober.Exec if the command does not finish in time.
 var ErrCommandTimedOut = errors.New("command timed out")
 
-// maxOutputBytes is how many bytes of a command's output are reported (kubelet's maxReadLength).
+// maxOutputBytes limits how much of an exec probe's output is reported (the kubelet's maxReadLength).
 const maxOutputBytes = 10 << 10
 
-// Prober sends probes.
+// Prober runs individual probes against containers.
 type Prober struct {
-	// Dial connects from the node's namespace to a numeric address.
+	// Dial connects to an IP address and port from the node's network namespace.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Exec runs a command in a container and returns its output. An exit code that is not 0 is no error.
+	// Exec runs a command in a container and returns its output. A non-zero exit code is not an error.
 	Exec func(ctx context.Context, containerID string, command []string, timeout time.Duration) (output []byte,
 		exitCode int, err error)
 }
 
-// Probe sends one probe and returns its result and output. An error means that there is no result.
+// Probe runs one probe and returns its result and output. An error means that the probe could not be run, not that it
+// failed.
 func (p Prober) Probe(ctx context.Context, spec *v1.Probe, c Container) (Result, string, error) {
 	timeout := time.Duration(spec.TimeoutSeconds) * time.Second
 	switch {
@@ -62,10 +63,13 @@ func (p Prober) Probe(ctx context.Context, spec *v1.Probe, c Container) (Result,
 	return probe.Unknown, "", fmt.Errorf("missing probe handler for %s:%s", c.Pod.Name, c.Spec.Name)
 }
 
-func (p Prober) probeExec(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
-	output, code, err := p.Exec(ctx, c.ID, kubecontainer.ExpandContainerCommandOnlyStatic(spec.Exec.Command, c.Spec.Env),
-		timeout)
+func (p Prober) probeExec(
+	ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration,
+) (Result, string, error) {
+	command := kubecontainer.ExpandContainerCommandOnlyStatic(spec.Exec.Command, c.Spec.Env)
+	output, code, err := p.Exec(ctx, c.ID, command, timeout)
 	output = output[:min(len(output), maxOutputBytes)]
+
 	switch {
 	case errors.Is(err, ErrCommandTimedOut):
 		return probe.Failure, err.Error(), nil
@@ -77,7 +81,9 @@ func (p Prober) probeExec(ctx context.Context, spec *v1.Probe, c Container, time
 	return probe.Success, string(output), nil
 }
 
-func (p Prober) probeHTTP(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
+func (p Prober) probeHTTP(
+	ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration,
+) (Result, string, error) {
 	request, err := httpprobe.NewRequestForHTTPGetAction(spec.HTTPGet, c.Spec, c.PodIP, "probe")
 	if err != nil {
 		return probe.Unknown, "", err
@@ -90,13 +96,15 @@ func (p Prober) probeHTTP(ctx context.Context, spec *v1.Probe, c Container, time
 			DialContext:        p.Dial,
 			DisableKeepAlives:  true,
 			DisableCompression: true,
-			TLSClientConfig:    &tls.Config{InsecureSkipVerify: true}, // as upstream: probes do not check identity
+			TLSClientConfig:    &tls.Config{InsecureSkipVerify: true}, // like upstream, probes do not verify certificates
 		},
 	}
 	return httpprobe.DoHTTPProbe(request.WithContext(ctx), &client)
 }
 
-func (p Prober) probeTCP(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
+func (p Prober) probeTCP(
+	ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration,
+) (Result, string, error) {
 	port, err := probe.ResolveContainerPort(spec.TCPSocket.Port, c.Spec)
 	if err != nil {
 		return probe.Unknown, "", err
@@ -119,15 +127,19 @@ func (p Prober) probeTCP(ctx context.Context, spec *v1.Probe, c Container, timeo
 	return probe.Success, "", nil
 }
 
-func (p Prober) probeGRPC(ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration) (Result, string, error) {
+func (p Prober) probeGRPC(
+	ctx context.Context, spec *v1.Probe, c Container, timeout time.Duration,
+) (Result, string, error) {
 	address := net.JoinHostPort(c.PodIP, strconv.Itoa(int(spec.GRPC.Port)))
+	userAgent := fmt.Sprintf("kube-probe/%s.%s", version.Get().Major, version.Get().Minor)
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
+		return p.Dial(ctx, "tcp", address)
+	}
+
 	conn, err := grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithUserAgent(fmt.Sprintf("kube-probe/%s.%s", version.Get().Major, version.Get().Minor)),
-		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn,
-			error) {
-			return p.Dial(ctx, "tcp", address)
-		}))
+		grpc.WithUserAgent(userAgent),
+		grpc.WithContextDialer(dial))
 	if err != nil {
 		return probe.Unknown, "", err
 	}
@@ -142,12 +154,13 @@ func (p Prober) probeGRPC(ctx context.Context, spec *v1.Probe, c Container, time
 	defer cancel()
 
 	response, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service})
+	code := status.Code(err)
 	switch {
-	case status.Code(err) == codes.Unimplemented:
+	case code == codes.Unimplemented:
 		return probe.Failure,
 			fmt.Sprintf("error: this server does not implement the grpc health protocol (grpc.health.v1.Health): %s",
 				status.Convert(err).Message()), nil
-	case status.Code(err) == codes.DeadlineExceeded || (status.Code(err) == codes.Unavailable && ctx.Err() != nil):
+	case code == codes.DeadlineExceeded || (code == codes.Unavailable && ctx.Err() != nil):
 		return probe.Failure, fmt.Sprintf("timeout: failed to connect service %q within %v: %v", address, timeout, err), nil
 	case err != nil:
 		return probe.Failure, fmt.Sprintf("error: health rpc probe failed: %v", err), nil

@@ -24,56 +24,64 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// accessControl decides which clients may send which requests to a node.
+// accessControl authenticates and authorizes requests to a node.
 type accessControl struct {
 	nodeName string
-	// getAuth asks the API who a client is and what it may do. Most clusters never need it, so it is made when the first
-	// client comes that is not the API itself.
+	// getAuth returns the authenticator and authorizer. Most clusters never need them, so they are created on the first
+	// request from a client other than the API server.
 	getAuth func() (delegatedAuth, error)
 }
 
+// delegatedAuth authenticates clients by certificate or TokenReview, and authorizes them by SubjectAccessReview.
 type delegatedAuth struct {
 	authenticator.Request
 	authorizer.Authorizer
 }
 
 func newAccessControl(nodeName string, clientCAs *x509.CertPool, client kubernetes.Interface) accessControl {
-	return accessControl{nodeName, sync.OnceValues(func() (delegatedAuth, error) {
-		// The durations are the kubelet's defaults.
-		backoff := webhook.DefaultRetryBackoffWithInitialDelay(500 * time.Millisecond)
-		tokens, _, err := authenticatorfactory.DelegatingAuthenticatorConfig{
-			TokenAccessReviewClient:  client.AuthenticationV1(),
-			TokenAccessReviewTimeout: 10 * time.Second,
-			WebhookRetryBackoff:      &backoff,
-			CacheTTL:                 2 * time.Minute,
-		}.New()
-		if err != nil {
-			return delegatedAuth{}, fmt.Errorf("review tokens: %w", err)
-		}
-
-		permissions, err := authorizerfactory.DelegatingAuthorizerConfig{
-			SubjectAccessReviewClient: client.AuthorizationV1(),
-			AllowCacheTTL:             5 * time.Minute,
-			DenyCacheTTL:              30 * time.Second,
-			WebhookRetryBackoff:       &backoff,
-		}.New()
-		if err != nil {
-			return delegatedAuth{}, fmt.Errorf("review permissions: %w", err)
-		}
-
-		options := clientcert.DefaultVerifyOptions()
-		options.Roots = clientCAs
-		certificates := clientcert.New(options, clientcert.CommonNameUserConversion)
-		return delegatedAuth{group.NewAuthenticatedGroupAdder(union.New(certificates, tokens)), permissions}, nil
-	})}
+	getAuth := sync.OnceValues(func() (delegatedAuth, error) {
+		return newDelegatedAuth(clientCAs, client)
+	})
+	return accessControl{nodeName: nodeName, getAuth: getAuth}
 }
 
-// requireAuth serves only requests that are allowed. Clients with a certificate of system:masters, as the API has, may do
-// everything, even while the API cannot be asked.
+func newDelegatedAuth(clientCAs *x509.CertPool, client kubernetes.Interface) (delegatedAuth, error) {
+	// The durations are the kubelet's defaults.
+	backoff := webhook.DefaultRetryBackoffWithInitialDelay(500 * time.Millisecond)
+	tokens, _, err := authenticatorfactory.DelegatingAuthenticatorConfig{
+		TokenAccessReviewClient:  client.AuthenticationV1(),
+		TokenAccessReviewTimeout: 10 * time.Second,
+		WebhookRetryBackoff:      &backoff,
+		CacheTTL:                 2 * time.Minute,
+	}.New()
+	if err != nil {
+		return delegatedAuth{}, fmt.Errorf("review tokens: %w", err)
+	}
+
+	permissions, err := authorizerfactory.DelegatingAuthorizerConfig{
+		SubjectAccessReviewClient: client.AuthorizationV1(),
+		AllowCacheTTL:             5 * time.Minute,
+		DenyCacheTTL:              30 * time.Second,
+		WebhookRetryBackoff:       &backoff,
+	}.New()
+	if err != nil {
+		return delegatedAuth{}, fmt.Errorf("review permissions: %w", err)
+	}
+
+	options := clientcert.DefaultVerifyOptions()
+	options.Roots = clientCAs
+	certificates := clientcert.New(options, clientcert.CommonNameUserConversion)
+	return delegatedAuth{
+		Request:    group.NewAuthenticatedGroupAdder(union.New(certificates, tokens)),
+		Authorizer: permissions,
+	}, nil
+}
+
+// requireAuth passes only authorized requests to next. Clients with a system:masters certificate, such as the API
+// server, are always allowed, even while the API server is unreachable.
 func (a accessControl) requireAuth(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 &&
-			slices.Contains(r.TLS.VerifiedChains[0][0].Subject.Organization, user.SystemPrivilegedGroup) {
+		if hasPrivilegedCert(r) {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -110,8 +118,18 @@ func (a accessControl) requireAuth(next http.Handler) http.Handler {
 	})
 }
 
-// requestAttributes returns the permissions for a request. A client needs only one of them. They are those of upstream's kubelet,
-// with one exception: a WebSocket that runs a command needs the verb create, although it begins with a GET.
+// hasPrivilegedCert reports whether the request comes with a verified client certificate for the group system:masters.
+func hasPrivilegedCert(r *http.Request) bool {
+	if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
+		return false
+	}
+	leaf := r.TLS.VerifiedChains[0][0]
+	return slices.Contains(leaf.Subject.Organization, user.SystemPrivilegedGroup)
+}
+
+// requestAttributes returns the permissions that allow a request; the client needs any one of them. They match the
+// upstream kubelet, with one exception: a WebSocket that runs a command needs the verb "create", although it starts
+// with a GET.
 func (a accessControl) requestAttributes(client user.Info, r *http.Request) (attributes []authorizer.Attributes) {
 	verb := "create"
 	if r.Method == http.MethodGet && r.Header.Get("Upgrade") == "" {
@@ -119,9 +137,10 @@ func (a accessControl) requestAttributes(client user.Info, r *http.Request) (att
 	}
 
 	subresources := []string{"proxy"}
-	switch first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/"); first {
+	firstSegment, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	switch firstSegment {
 	case "metrics", "stats":
-		subresources = []string{first}
+		subresources = []string{firstSegment}
 	case "logs":
 		subresources = []string{"log"}
 	case "pods":

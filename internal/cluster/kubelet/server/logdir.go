@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// serveLogDir serves /logs/, where a kubelet usually shows /var/log. Here it has only the folder pods, with the logs of
-// all containers.
+// serveLogDir serves /logs/, where an upstream kubelet exposes /var/log. Here it contains only the directory "pods",
+// which holds the logs of all containers.
 func (s Server) serveLogDir(w http.ResponseWriter, r *http.Request) {
 	const pods = "/logs/pods/"
 	switch {
@@ -28,8 +28,8 @@ func (s Server) serveLogDir(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// rootedDir serves the files of a folder. It does not follow symbolic links out of the folder, because pods may be able to
-// create them there.
+// rootedDir is an http.FileSystem that does not follow symbolic links out of its directory, because pods may be able to
+// create such links.
 type rootedDir string
 
 func (dir rootedDir) Open(name string) (http.File, error) {

@@ -10,40 +10,47 @@ import (
 	"time"
 )
 
-// logOffsetTTL is how long shown remembers a log. kubectl attaches right after it has printed the log.
+// logOffsetTTL is how long a log offset is kept. It can be short, because kubectl attaches right after it has printed
+// the log.
 const logOffsetTTL = time.Minute
 
-// logOffsetCache remembers how much of a container's output was already sent as its log, for containers with only one client.
-// kubectl 1.36 prints the log and then attaches. Earlier versions only attach. Both must get the whole output, and only
-// once.
+// logOffsetCache remembers how much of a stdinOnce container's output was already sent in response to a log request.
+// kubectl 1.36 prints the log and then attaches, while earlier versions only attach. Both must get the whole output
+// exactly once.
 type logOffsetCache struct {
 	mu            sync.Mutex
-	byContainerID map[string]logOffset // by container id
+	byContainerID map[string]logOffset
 }
 
+// logOffset records how much of a log file was sent to a client.
 type logOffset struct {
 	file           os.FileInfo
-	stdout, stderr int64 // bytes
+	stdout, stderr int64 // bytes sent per stream
 	sentAt         time.Time
 }
 
+// store saves the log offset of a container, and evicts expired entries.
 func (c *logOffsetCache) store(id string, offset logOffset) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.byContainerID == nil {
 		c.byContainerID = make(map[string]logOffset)
 	}
-	maps.DeleteFunc(c.byContainerID, func(_ string, l logOffset) bool { return offset.sentAt.Sub(l.sentAt) > logOffsetTTL })
+	maps.DeleteFunc(c.byContainerID, func(_ string, old logOffset) bool {
+		return offset.sentAt.Sub(old.sentAt) > logOffsetTTL
+	})
 	c.byContainerID[id] = offset
 }
 
-// take returns how much of a container's log was sent, and forgets it. It returns zero if the log is a different file
-// by now.
+// take removes and returns the log offset of a container. It returns a zero offset if there is none, or if the log file
+// at path has been replaced since.
 func (c *logOffsetCache) take(id, path string) logOffset {
 	c.mu.Lock()
 	offset, ok := c.byContainerID[id]
 	delete(c.byContainerID, id)
 	c.mu.Unlock()
+
 	current, err := os.Stat(path)
 	if !ok || err != nil || !os.SameFile(offset.file, current) {
 		return logOffset{}
@@ -51,7 +58,7 @@ func (c *logOffsetCache) take(id, path string) logOffset {
 	return offset
 }
 
-// countingWriter counts the bytes that are written.
+// countingWriter counts the bytes written through it.
 type countingWriter struct {
 	io.Writer
 	written int64
@@ -63,7 +70,7 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// skippingWriter leaves out the first bytes that are written.
+// skippingWriter discards the first bytesToSkip bytes, and passes the rest to Writer.
 type skippingWriter struct {
 	io.Writer
 	bytesToSkip int64

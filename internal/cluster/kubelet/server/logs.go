@@ -22,19 +22,21 @@ import (
 	kubelettypes "k8s.io/kubelet/pkg/types"
 )
 
-// listInstances returns all instances of a container, the newest first.
+// listInstances returns the runtime's containers for one container of a pod (one per restart), newest first.
 func (s Server) listInstances(ctx context.Context, pod *v1.Pod, container string) ([]*cri.Container, error) {
 	list, err := s.Runtime.ListContainers(ctx, &cri.ContainerFilter{LabelSelector: map[string]string{
 		kubelettypes.KubernetesPodUIDLabel:        string(pod.UID),
 		kubelettypes.KubernetesContainerNameLabel: container,
 	}})
-	slices.SortFunc(list, func(a, b *cri.Container) int { // not by time: the clock may have been set back
+
+	// Sort by attempt instead of creation time, because the clock may have been set back.
+	slices.SortFunc(list, func(a, b *cri.Container) int {
 		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
 	})
 	return list, err
 }
 
-// serveContainerLogs sends a container's log, each line as soon as it is written.
+// serveContainerLogs streams a container's log, and flushes each line as soon as it is written.
 func (s Server) serveContainerLogs(w http.ResponseWriter, r *http.Request) {
 	pod, err := s.findPod(r)
 	if err != nil {
@@ -60,11 +62,20 @@ func (s Server) serveContainerLogs(w http.ResponseWriter, r *http.Request) {
 	out, errs := selectStreams(r.URL.Query().Get("stream"), &flushWriter{w})
 	stdout := &countingWriter{Writer: out}
 	stderr := &countingWriter{Writer: errs}
+
 	file, _ := os.Stat(path) // nil if there is no log
 	err = logs.ReadLogs(r.Context(), path, instance.Id, options, logAwareRuntime{s.Runtime}, stdout, stderr)
+
+	// If the client got the whole log, a following attach must not send the same output again.
 	if file != nil && *options == (logs.LogOptions{}) && isStdinOnce(pod, name) {
-		s.logOffsets.store(instance.Id, logOffset{file, stdout.written, stderr.written, time.Now()})
+		s.logOffsets.store(instance.Id, logOffset{
+			file:   file,
+			stdout: stdout.written,
+			stderr: stderr.written,
+			sentAt: time.Now(),
+		})
 	}
+
 	if err != nil && !errors.Is(err, context.Canceled) {
 		s.Log.Warn("reading a container log failed", "pod", pod.Namespace+"/"+pod.Name, "container", name, "error", err)
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -74,31 +85,37 @@ func (s Server) serveContainerLogs(w http.ResponseWriter, r *http.Request) {
 // logFile returns the path of the newest log file of a container instance.
 func (s Server) logFile(pod *v1.Pod, c *cri.Container) string {
 	podDir := fmt.Sprintf("%s_%s_%s", pod.Namespace, pod.Name, pod.UID)
-	return filepath.Join(s.LogDir, podDir, c.GetMetadata().GetName(), fmt.Sprintf("%d.log", c.GetMetadata().GetAttempt()))
+	fileName := fmt.Sprintf("%d.log", c.GetMetadata().GetAttempt())
+	return filepath.Join(s.LogDir, podDir, c.GetMetadata().GetName(), fileName)
 }
 
-// instanceForLogs returns the instance whose log was requested. The error texts are the kubelet's (validateContainerLogStatus).
-func (s Server) instanceForLogs(ctx context.Context, pod *v1.Pod, container string, previous bool) (*cri.Container, error) {
+// instanceForLogs returns the current or previous instance of a container. The error messages match the kubelet's
+// validateContainerLogStatus.
+func (s Server) instanceForLogs(
+	ctx context.Context, pod *v1.Pod, container string, previous bool,
+) (*cri.Container, error) {
 	instances, err := s.listInstances(ctx, pod, container)
 	if err != nil {
 		return nil, err
 	}
 
+	onlyInstanceExited := len(instances) == 1 && instances[0].State == cri.ContainerState_CONTAINER_EXITED
 	switch {
 	case previous && len(instances) > 1:
 		return instances[1], nil
-	case previous && len(instances) == 1 && instances[0].State == cri.ContainerState_CONTAINER_EXITED &&
-		waitingState(pod, container) != nil: // for its next start, so the newest instance is the previous one
+	case previous && onlyInstanceExited && waitingState(pod, container) != nil:
+		// The container is waiting to restart, so its newest instance counts as the previous one.
 		return instances[0], nil
 	case previous:
 		return nil, fmt.Errorf("previous terminated container %q in pod %q not found", container, pod.Name)
 	case len(instances) == 0:
-		return nil, fmt.Errorf("container %q in pod %q is waiting to start: %s", container, pod.Name, waitingReason(pod, container))
+		return nil, fmt.Errorf("container %q in pod %q is waiting to start: %s",
+			container, pod.Name, waitingReason(pod, container))
 	}
 	return instances[0], nil
 }
 
-// waitingState returns the waiting state of a container, or nil.
+// waitingState returns the waiting state of the named container, or nil if it is not waiting.
 func waitingState(pod *v1.Pod, container string) *v1.ContainerStateWaiting {
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		if s.Name == container {
@@ -108,7 +125,7 @@ func waitingState(pod *v1.Pod, container string) *v1.ContainerStateWaiting {
 	return nil
 }
 
-// waitingReason returns why a container has not started.
+// waitingReason describes why a container has not started yet.
 func waitingReason(pod *v1.Pod, container string) string {
 	state := waitingState(pod, container)
 	switch {
@@ -122,10 +139,12 @@ func waitingReason(pod *v1.Pod, container string) string {
 	return state.Reason
 }
 
-// parseLogOptions parses the query parameters of v1.PodLogOptions.
+// parseLogOptions parses the query parameters that correspond to v1.PodLogOptions.
 func parseLogOptions(query url.Values, now time.Time) (options *logs.LogOptions, previous bool, err error) {
 	options = &logs.LogOptions{Follow: boolParam(query, "follow"), Timestamp: boolParam(query, "timestamps")}
-	for name, field := range map[string]**int64{"tailLines": &options.TailLines, "limitBytes": &options.LimitBytes} {
+
+	limitFields := map[string]**int64{"tailLines": &options.TailLines, "limitBytes": &options.LimitBytes}
+	for name, field := range limitFields {
 		text := query.Get(name)
 		if text == "" {
 			continue
@@ -153,7 +172,8 @@ func parseLogOptions(query url.Values, now time.Time) (options *logs.LogOptions,
 	return options, boolParam(query, "previous"), nil
 }
 
-// selectStreams returns w for the requested streams of a log, and discards the others.
+// selectStreams returns the writers for a log's stdout and stderr. If name selects one stream, the other one is
+// discarded; otherwise both go to w.
 func selectStreams(name string, w io.Writer) (stdout, stderr io.Writer) {
 	switch name {
 	case v1.LogStreamStdout:
@@ -164,13 +184,13 @@ func selectStreams(name string, w io.Writer) (stdout, stderr io.Writer) {
 	return w, w
 }
 
-// flushWriter sends each line at once.
+// flushWriter flushes the HTTP response after every write.
 type flushWriter struct{ http.ResponseWriter }
 
 func (f *flushWriter) Write(p []byte) (int, error) {
 	n, err := f.ResponseWriter.Write(p)
-	if err == nil {
-		err = http.NewResponseController(f.ResponseWriter).Flush()
+	if err != nil {
+		return n, err
 	}
-	return n, err
+	return n, http.NewResponseController(f.ResponseWriter).Flush()
 }

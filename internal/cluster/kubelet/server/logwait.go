@@ -11,37 +11,43 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// logFlushDelay is how long it may take until the last lines of an ended container are in its log. containerd writes the
+// logFlushDelay is how long the last lines of an exited container may take to reach its log file. containerd writes the
 // log and reports the exit in parallel.
 const logFlushDelay = 100 * time.Millisecond
 
-// statusPollInterval is how often the runtime is asked whether a container runs.
+// statusPollInterval is how often the runtime is polled while waiting for a container to start.
 const statusPollInterval = 50 * time.Millisecond
 
-// logAwareRuntime is a runtime that reports a container only while it runs, or once its log is complete. After any other state
-// than "running", ReadLogs of k8s.io/cri-client/pkg/logs reads a followed log for the last time.
+// logAwareRuntime delays ContainerStatus until the container is running or its log is complete. This is needed because
+// ReadLogs (k8s.io/cri-client/pkg/logs) stops following a log as soon as it sees any state other than "running".
 type logAwareRuntime struct{ internalapi.RuntimeService }
 
-// ContainerStatus returns the runtime's answer. It waits for the start of a container, which can write its first lines
-// before the runtime says that it runs. It also waits if the container has ended less than logFlushDelay ago.
-func (s logAwareRuntime) ContainerStatus(ctx context.Context, id string, verbose bool) (*cri.ContainerStatusResponse, error) {
-	var r *cri.ContainerStatusResponse
-	if err := wait.PollUntilContextCancel(ctx, statusPollInterval, true, func(ctx context.Context) (_ bool, err error) {
-		r, err = s.RuntimeService.ContainerStatus(ctx, id, verbose)
-		return r.GetStatus().GetState() != cri.ContainerState_CONTAINER_CREATED, err
-	}); err != nil || r.GetStatus().GetState() != cri.ContainerState_CONTAINER_EXITED {
-		return r, err
+// ContainerStatus returns the status of a container once it has started, because a container can write its first lines
+// before the runtime reports it as running. For an exited container, it waits until logFlushDelay after the exit.
+func (r logAwareRuntime) ContainerStatus(ctx context.Context, id string,
+	verbose bool) (*cri.ContainerStatusResponse, error) {
+	var response *cri.ContainerStatusResponse
+	hasStarted := func(ctx context.Context) (_ bool, err error) {
+		response, err = r.RuntimeService.ContainerStatus(ctx, id, verbose)
+		return response.GetStatus().GetState() != cri.ContainerState_CONTAINER_CREATED, err
+	}
+	if err := wait.PollUntilContextCancel(ctx, statusPollInterval, true, hasStarted); err != nil {
+		return response, err
+	}
+	if response.GetStatus().GetState() != cri.ContainerState_CONTAINER_EXITED {
+		return response, nil
 	}
 
-	left := logFlushDelay - time.Since(time.Unix(0, r.GetStatus().GetFinishedAt()))
-	if left <= 0 {
-		return r, nil
+	finishedAt := time.Unix(0, response.GetStatus().GetFinishedAt())
+	remaining := logFlushDelay - time.Since(finishedAt)
+	if remaining <= 0 {
+		return response, nil
 	}
 
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-time.After(min(left, logFlushDelay)):
-		return r, nil
+	case <-time.After(min(remaining, logFlushDelay)):
+		return response, nil
 	}
 }

@@ -1,15 +1,15 @@
 //go:build linux
 
-// Package server answers the API's requests to a node: logs, exec, attach, port-forward, the list of its pods and their
-// resource usage. The paths are those of the kubelet (pkg/kubelet/server).
+// Package server implements the kubelet's HTTPS API: logs, exec, attach, port-forward, the pod list and resource usage.
+// The paths match the upstream kubelet (pkg/kubelet/server).
 //
-// Streams are forwarded unchanged to the runtime's own streaming server, so SPDY and WebSocket work if the runtime
-// supports them. There is one exception, see isStdinOnce.
+// Streams are proxied unchanged to the runtime's streaming server, so SPDY and WebSocket work if the runtime supports
+// them. The one exception is attaching to a stdinOnce container, see isStdinOnce.
 //
-// The API has a certificate with which it may do everything, and decides itself which of its users may send requests
-// through it. Other clients, such as a metrics-server, need the same permissions as with upstream's kubelet.
+// The API server's client certificate grants full access, and the API server authorizes its own users. Other clients,
+// such as metrics-server, need the same permissions as with the upstream kubelet.
 //
-// The package has no endpoints for debugging. It does not serve the kubelet's own log, which is part of minato's log.
+// The package has no debug endpoints. It does not serve the kubelet's own log, which is part of minato's log.
 package server
 
 import (
@@ -41,25 +41,25 @@ import (
 type Pods interface {
 	Pod(namespace, name string) (*v1.Pod, bool)
 	Pods() []*v1.Pod
-	Summary() stats.Summary // every CPU and Memory in it has its values
+	Summary() stats.Summary // all CPU and Memory stats in the summary are filled in
 }
 
-// Server serves one node.
+// Server serves the kubelet API of one node.
 type Server struct {
 	Pods     Pods
 	Runtime  internalapi.RuntimeService
 	LogDir   string // holds NAMESPACE_NAME_UID/CONTAINER/N.log
 	NodeName string
-	Client   kubernetes.Interface // decides about clients, see access
+	Client   kubernetes.Interface // used to authenticate and authorize clients, see accessControl
 	Log      *slog.Logger
 
 	logOffsets *logOffsetCache
 }
 
-// errNotFound says that a pod or container does not exist on this node.
+// errNotFound indicates that a pod or container does not exist on this node.
 var errNotFound = errors.New("not found")
 
-// Serve answers requests on listener until ctx ends. Then it closes the listener and ends open streams.
+// Serve serves requests on listener until ctx is canceled. It then closes the listener and all open streams.
 func (s Server) Serve(ctx context.Context, listener net.Listener, certificate func() *tls.Certificate,
 	clientCAs *x509.CertPool) error {
 	baseCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -75,17 +75,20 @@ func (s Server) Serve(ctx context.Context, listener net.Listener, certificate fu
 			ClientCAs:      clientCAs,
 			ClientAuth:     tls.VerifyClientCertIfGiven,
 			MinVersion:     tls.VersionTLS12,
-			NextProtos:     []string{"http/1.1"}, // SPDY and WebSocket take over the connection; HTTP/2 does not allow that
+			NextProtos:     []string{"http/1.1"}, // SPDY and WebSocket hijack the connection, which HTTP/2 forbids
 		},
 	}
 
-	// The grace period is for clients that have just connected. Long requests, such as following a log, end with base.
+	// The grace period is for clients that have just connected. Long-running requests, such as following a log, stop when
+	// baseCtx is canceled.
 	const gracePeriod = time.Second
 	return graceful.ServeUntilDone(ctx, server, listener, gracePeriod)
 }
 
+// newHandler returns the router for the kubelet API. Every path except /healthz requires authorization.
 func (s Server) newHandler(clientCAs *x509.CertPool) http.Handler {
 	s.logOffsets = new(logOffsetCache)
+
 	private := http.NewServeMux()
 	private.HandleFunc("GET /pods", s.servePods)
 	private.HandleFunc("GET /stats/summary", s.serveSummary)
@@ -110,11 +113,13 @@ func (s Server) newHandler(clientCAs *x509.CertPool) http.Handler {
 }
 
 func (s Server) servePods(w http.ResponseWriter, r *http.Request) {
-	list := v1.PodList{}
-	list.Kind, list.APIVersion = "PodList", "v1"
+	var list v1.PodList
+	list.Kind = "PodList"
+	list.APIVersion = "v1"
 	for _, pod := range s.Pods.Pods() {
 		list.Items = append(list.Items, *pod)
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	json.NewEncoder(w).Encode(list)
 }
@@ -201,8 +206,10 @@ func (s Server) servePortForward(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// proxyStream forwards the connection to the URL that locate returns, where the runtime serves it.
-func (s Server) proxyStream(w http.ResponseWriter, r *http.Request, getStreamURL func(context.Context) (string, error)) {
+// proxyStream proxies an upgrade request to the runtime's streaming server, at the URL that getStreamURL returns.
+func (s Server) proxyStream(
+	w http.ResponseWriter, r *http.Request, getStreamURL func(context.Context) (string, error),
+) {
 	target, err := getStreamURL(r.Context())
 	if err != nil {
 		writeError(w, err)
@@ -213,18 +220,20 @@ func (s Server) proxyStream(w http.ResponseWriter, r *http.Request, getStreamURL
 		writeError(w, err)
 		return
 	}
+
 	handler := proxy.NewUpgradeAwareHandler(location, nil, false, true, proxyErrorResponder{s.Log})
 	handler.ServeHTTP(w, r)
 }
 
-// proxyErrorResponder answers the client if the runtime cannot be reached.
+// proxyErrorResponder logs the error and reports it to the client when a stream cannot be proxied to the runtime.
 type proxyErrorResponder struct{ log *slog.Logger }
 
-func (e proxyErrorResponder) Error(w http.ResponseWriter, r *http.Request, err error) {
-	e.log.Warn("forwarding a stream to the container runtime failed", "path", r.URL.Path, "error", err)
+func (p proxyErrorResponder) Error(w http.ResponseWriter, r *http.Request, err error) {
+	p.log.Warn("forwarding a stream to the container runtime failed", "path", r.URL.Path, "error", err)
 	writeError(w, err)
 }
 
+// writeError responds with 404 if err wraps errNotFound, and with 500 otherwise.
 func writeError(w http.ResponseWriter, err error) {
 	code := http.StatusInternalServerError
 	if errors.Is(err, errNotFound) {
@@ -233,16 +242,17 @@ func writeError(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), code)
 }
 
-// findPod returns the pod that the path names. If the path has a UID, it must be the pod's.
+// findPod returns the pod named in the request path. If the path includes a UID, it must match the pod's UID.
 func (s Server) findPod(r *http.Request) (*v1.Pod, error) {
-	pod, ok := s.Pods.Pod(r.PathValue("namespace"), r.PathValue("pod"))
-	if uid := r.PathValue("uid"); !ok || (uid != "" && uid != string(pod.UID)) {
-		return nil, fmt.Errorf("pod %s/%s: %w", r.PathValue("namespace"), r.PathValue("pod"), errNotFound)
+	namespace, name, uid := r.PathValue("namespace"), r.PathValue("pod"), r.PathValue("uid")
+	pod, ok := s.Pods.Pod(namespace, name)
+	if !ok || (uid != "" && uid != string(pod.UID)) {
+		return nil, fmt.Errorf("pod %s/%s: %w", namespace, name, errNotFound)
 	}
 	return pod, nil
 }
 
-// findRunningContainer returns the container that the path names, which must be running.
+// findRunningContainer returns the running instance of the container named in the request path.
 func (s Server) findRunningContainer(ctx context.Context, r *http.Request) (*cri.Container, error) {
 	pod, err := s.findPod(r)
 	if err != nil {
@@ -264,6 +274,7 @@ func (s Server) findRunningContainer(ctx context.Context, r *http.Request) (*cri
 		errNotFound)
 }
 
+// boolParam reports whether the named query parameter is "1" or "true".
 func boolParam(query url.Values, name string) bool {
 	value := query.Get(name)
 	return value == "1" || value == "true"

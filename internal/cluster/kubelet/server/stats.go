@@ -17,25 +17,28 @@ import (
 	resourcemetrics "k8s.io/kubernetes/pkg/kubelet/metrics/collectors"
 )
 
-// serveSummary sends the resource usage of the node and its pods, as JSON.
+// serveSummary serves the resource usage of the node and its pods as JSON.
 func (s Server) serveSummary(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	// An error means that the client has disconnected.
 	json.NewEncoder(w).Encode(s.Pods.Summary())
 }
 
-// metricsHandler serves the metrics of the kubelet itself, under upstream's names (pkg/kubelet/metrics), and those of the
-// whole process.
+// metricsHandler serves the kubelet's own metrics under their upstream names (pkg/kubelet/metrics), along with the Go
+// runtime and process metrics.
 func (s Server) metricsHandler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+
 	registerGauge := func(name, help string, count func(*v1.Pod) int) {
-		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() (n float64) {
+		sumOverPods := func() float64 {
+			var sum float64
 			for _, pod := range s.Pods.Pods() {
-				n += float64(count(pod))
+				sum += float64(count(pod))
 			}
-			return n
-		}))
+			return sum
+		}
+		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, sumOverPods))
 	}
 
 	registerGauge("kubelet_running_pods", "Number of pods that have a running container.",
@@ -45,11 +48,14 @@ func (s Server) metricsHandler() http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
-// RunningContainers returns the statuses of a pod's running containers of all kinds.
+// RunningContainers returns the statuses of a pod's running init, regular and ephemeral containers.
 func RunningContainers(pod *v1.Pod) (running []*v1.ContainerStatus) {
-	for _, list := range [][]v1.ContainerStatus{
-		pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses,
-	} {
+	statusLists := [][]v1.ContainerStatus{
+		pod.Status.InitContainerStatuses,
+		pod.Status.ContainerStatuses,
+		pod.Status.EphemeralContainerStatuses,
+	}
+	for _, list := range statusLists {
 		for i := range list {
 			if list[i].State.Running != nil {
 				running = append(running, &list[i])
@@ -59,14 +65,14 @@ func RunningContainers(pod *v1.Pod) (running []*v1.ContainerStatus) {
 	return running
 }
 
-// resourceMetricsHandler serves the data of summary for Prometheus, under the names that metrics-server reads.
+// resourceMetricsHandler serves the stats summary in Prometheus format, under the names that metrics-server reads.
 func (s Server) resourceMetricsHandler() http.Handler {
 	registry := metrics.NewKubeRegistry()
 	registry.CustomMustRegister(resourcemetrics.NewResourceMetricsCollector(summaryProvider{s.Pods}))
 	return metrics.HandlerFor(registry, metrics.HandlerOpts{})
 }
 
-// summaryProvider provides upstream's collector with the resource usage.
+// summaryProvider adapts Pods to the interface from which upstream's resource metrics collector reads.
 type summaryProvider struct{ Pods }
 
 func (s summaryProvider) Get(context.Context, bool) (*stats.Summary, error) {
@@ -78,14 +84,15 @@ func (s summaryProvider) GetCPUAndMemoryStats(ctx context.Context) (*stats.Summa
 	return s.Get(ctx, false)
 }
 
-// cadvisorMetricsHandler serves the CPU and memory usage of containers as upstream's kubelet does at /metrics/cadvisor. The
-// rules and dashboards of Prometheus need these names and labels.
+// cadvisorMetricsHandler serves the CPU and memory usage of containers as the upstream kubelet does at
+// /metrics/cadvisor. Prometheus rules and dashboards depend on these names and labels.
 func (s Server) cadvisorMetricsHandler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(containerCollector{s.Pods})
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
+// containerCollector is a prometheus.Collector for the CPU and memory usage of running containers.
 type containerCollector struct{ Pods }
 
 var (
@@ -102,19 +109,21 @@ func (containerCollector) Describe(descriptions chan<- *prometheus.Desc) {
 }
 
 func (c containerCollector) Collect(samples chan<- prometheus.Metric) {
-	running := map[[3]string]*v1.ContainerStatus{}
+	type containerKey struct{ namespace, pod, container string }
+	running := map[containerKey]*v1.ContainerStatus{}
 	for _, pod := range c.Pods.Pods() {
 		for _, status := range RunningContainers(pod) {
-			running[[3]string{pod.Namespace, pod.Name, status.Name}] = status
+			running[containerKey{pod.Namespace, pod.Name, status.Name}] = status
 		}
 	}
 
 	for _, pod := range c.Summary().Pods {
 		for _, usage := range pod.Containers {
-			status := running[[3]string{pod.PodRef.Namespace, pod.PodRef.Name, usage.Name}]
+			status := running[containerKey{pod.PodRef.Namespace, pod.PodRef.Name, usage.Name}]
 			if status == nil {
 				continue
 			}
+
 			_, id, _ := strings.Cut(status.ContainerID, "://")
 			labels := []string{pod.PodRef.Namespace, pod.PodRef.Name, usage.Name, status.Image, id}
 			samples <- prometheus.MustNewConstMetric(containerCPUDesc, prometheus.CounterValue,

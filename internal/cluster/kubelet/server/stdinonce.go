@@ -20,20 +20,20 @@ import (
 	streaming "k8s.io/cri-streaming/pkg/streaming/remotecommand"
 )
 
-// streamIdleTimeout ends a stream without traffic, as the runtime's own server does.
+// streamIdleTimeout is how long a stream may stay idle before it is closed. It matches the runtime's streaming server.
 const streamIdleTimeout = 4 * time.Hour
 
-// isStdinOnce reports whether a container takes the input of only one client, without a terminal (`kubectl run -i`).
-// That client expects the container's whole output. An ordinary attach leaves out everything that was written before
-// the client connected.
+// isStdinOnce reports whether a container has stdinOnce set and no TTY, as with `kubectl run -i`. Its single client
+// expects the container's whole output, but an ordinary attach omits everything written before the client connected.
 func isStdinOnce(pod *v1.Pod, container string) bool {
 	return slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool {
 		return c.Name == container && c.StdinOnce && !c.TTY
 	})
 }
 
-// serveStdinOnceAttach serves the client of such a container. It sends the output from the container's log, and attaches only the
-// input. It is no error if the container has ended meanwhile, because kubectl would then fetch the whole log again.
+// serveStdinOnceAttach serves an attach request for a stdinOnce container. It sends the output from the container's log
+// and attaches only stdin. It succeeds even if the container has already exited, because after an error kubectl would
+// fetch the whole log again.
 func (s Server) serveStdinOnceAttach(w http.ResponseWriter, r *http.Request, pod *v1.Pod, name string) {
 	instances, err := s.listInstances(r.Context(), pod, name)
 	if err == nil && len(instances) == 0 {
@@ -55,15 +55,17 @@ func (s Server) serveStdinOnceAttach(w http.ResponseWriter, r *http.Request, pod
 		streaming.DefaultStreamCreationTimeout, streaming.SupportedStreamingProtocols)
 }
 
-// stdinOnceAttacher is the attacher of one request.
+// stdinOnceAttacher handles one attach request for a stdinOnce container.
 type stdinOnceAttacher struct {
 	Server
 	pod       *v1.Pod
 	container *cri.Container
 }
 
-// AttachContainer returns when the container has ended and all of its output was sent.
-func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, in io.Reader, out, errs io.WriteCloser, _ bool,
+// AttachContainer forwards stdin to the container and streams its log. It returns once the container has exited and all
+// of its output has been sent.
+func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, in io.Reader,
+	out, errs io.WriteCloser, _ bool,
 	_ <-chan streaming.TerminalSize) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var input sync.WaitGroup
@@ -80,13 +82,17 @@ func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, 
 
 	path := a.logFile(a.pod, a.container)
 	sent := a.logOffsets.take(a.container.Id, path)
-	stdout, stderr := &skippingWriter{orDiscard(out), sent.stdout}, &skippingWriter{orDiscard(errs), sent.stderr}
-	return logs.ReadLogs(ctx, path, a.container.Id, &logs.LogOptions{Follow: true}, logAwareRuntime{a.Runtime}, stdout, stderr)
+	stdout := &skippingWriter{Writer: orDiscard(out), bytesToSkip: sent.stdout}
+	stderr := &skippingWriter{Writer: orDiscard(errs), bytesToSkip: sent.stderr}
+	options := &logs.LogOptions{Follow: true}
+	return logs.ReadLogs(ctx, path, a.container.Id, options, logAwareRuntime{a.Runtime}, stdout, stderr)
 }
 
-// forwardStdin copies in to the container until in or ctx ends. A client can attach only once the runtime says that it runs.
+// forwardStdin copies in to the container's stdin until EOF or until ctx is canceled.
 func (a stdinOnceAttacher) forwardStdin(ctx context.Context, in io.Reader) error {
-	if _, err := (logAwareRuntime{a.Runtime}).ContainerStatus(ctx, a.container.Id, false); err != nil {
+	// Attaching works only once the runtime reports the container as running. This call waits for that.
+	runtime := logAwareRuntime{a.Runtime}
+	if _, err := runtime.ContainerStatus(ctx, a.container.Id, false); err != nil {
 		return err
 	}
 

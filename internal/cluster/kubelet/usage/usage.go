@@ -1,9 +1,6 @@
 //go:build linux
 
-// Package usage computes the current CPU usage of cgroups. The kernel only counts the CPU time since a cgroup was
-// created, so the usage is the difference between two samples.
-//
-// It has no clock, and takes samples only when it is called.
+// The package has no timer: it takes samples only when it is called.
 package usage
 
 import (
@@ -16,7 +13,7 @@ import (
 // Cgroup is a cgroup to be sampled.
 type Cgroup struct {
 	Path      string
-	CreatedAt time.Time // about when it was created; the first sample gives the average since then
+	CreatedAt time.Time // approximate; the first sample reports the average since this time
 }
 
 // Sample is the resource usage of a cgroup at one point in time.
@@ -28,7 +25,7 @@ type Sample struct {
 
 // Sampler keeps the last sample of each cgroup. It is safe for concurrent use.
 type Sampler struct {
-	// Read reads the usage of a cgroup. After an error, the cgroup is left out: it does not exist yet, or no longer.
+	// Read reads the usage of a cgroup. On an error the cgroup is skipped, because it does not exist yet or was removed.
 	Read func(path string) (cgroup.Usage, error)
 
 	mu            sync.Mutex
@@ -36,7 +33,7 @@ type Sampler struct {
 	totalCPUTime  time.Duration
 }
 
-// SampleAll samples exactly these cgroups at now, and forgets all others.
+// SampleAll takes a new sample of each of the given cgroups, and forgets all other cgroups.
 func (s *Sampler) SampleAll(now time.Time, groups []Cgroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,13 +58,14 @@ func (s *Sampler) SampleMissing(now time.Time, groups []Cgroup) {
 	}
 }
 
-// takeSample samples one cgroup. before is its last sample, or zero if there is none. The caller holds the mutex.
+// takeSample samples one cgroup. previous is its last sample, or the zero value if there is none. The caller must hold
+// s.mu.
 func (s *Sampler) takeSample(now time.Time, group Cgroup, previous Sample) {
 	current, err := s.Read(group.Path)
 	if err != nil {
 		return
 	}
-	if previous.At.IsZero() || current.CPU < previous.CPU { // a new cgroup, or one that was created again with the same name
+	if previous.At.IsZero() || current.CPU < previous.CPU { // the cgroup is new, or was recreated under the same path
 		previous = Sample{At: group.CreatedAt}
 	}
 

@@ -10,20 +10,23 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// Certificates provides the PEM of the projections clusterTrustBundle and podCertificate.
+// Certificates provides the PEM data for clusterTrustBundle and podCertificate projections.
 type Certificates interface {
 	Anchors(*v1.ClusterTrustBundleProjection) ([]byte, error)
-	// Credentials fails until a signer has answered. source is the index in the volume.
+	// Credentials returns the private key and certificate chain for the projection at index source in the volume. It fails
+	// until the signer has issued the certificate.
 	Credentials(pod *v1.Pod, volume string, source int) (key, chain []byte, err error)
 }
 
+// trustBundleFile returns the file for a clusterTrustBundle projection.
 func (v Volumes) trustBundleFile(pod *v1.Pod, spec *v1.ClusterTrustBundleProjection, mode int32) (fileSet, error) {
 	anchors, err := v.Certificates.Anchors(spec)
 	return fileSet{spec.Path: privateFile(pod, anchors, mode)}, err
 }
 
-// podCertificateFiles keeps the files of an earlier process until the signer has answered this one. Otherwise no container
-// of the pod could restart meanwhile, and no other source would be updated.
+// podCertificateFiles returns the files for a podCertificate projection. After minato restarts, it reuses the files on
+// disk until the signer has issued a new certificate. Otherwise the pod's containers could not restart in the meantime,
+// and the volume's other sources would not be updated.
 func (v Volumes) podCertificateFiles(pod *v1.Pod, volume *v1.Volume, source int) (fileSet, error) {
 	spec := volume.Projected.Sources[source].PodCertificate
 	result := make(fileSet)
@@ -33,8 +36,8 @@ func (v Volumes) podCertificateFiles(pod *v1.Pod, volume *v1.Volume, source int)
 		spec.CertificateChainPath: chain,
 		spec.CredentialBundlePath: slices.Concat(key, chain),
 	}
+	delete(contents, "") // paths that the projection leaves unset
 
-	delete(contents, "")
 	for path, content := range contents {
 		if credentialsErr != nil {
 			var err error
@@ -47,7 +50,7 @@ func (v Volumes) podCertificateFiles(pod *v1.Pod, volume *v1.Volume, source int)
 	return result, nil
 }
 
-// readFileInRoot follows no symbolic link out of a folder.
+// readFileInRoot reads a file below dir without following symbolic links out of dir.
 func readFileInRoot(dir, path string) ([]byte, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {

@@ -19,9 +19,9 @@ import (
 	volumeutil "k8s.io/kubernetes/pkg/volume/util"
 )
 
-// syncClaimVolume returns the persistent volume of a claim. When the volume is ready for the pod, a symbolic link in the pod's
-// folder points to it, and belongs to the volume's group. So the pod's containers can restart while the API is down,
-// and the access rights of a large volume are changed only once for each pod.
+// syncClaimVolume prepares the persistent volume that is bound to a claim. It records the result as a symbolic link in
+// the pod's directory, owned by the volume's GID. The link lets containers restart while the API server is down, and
+// ensures that the permissions of a large volume are changed only once per pod.
 func (v Volumes) syncClaimVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Volume, error) {
 	readOnly := spec.PersistentVolumeClaim != nil && spec.PersistentVolumeClaim.ReadOnly
 	link := v.Path(pod, spec)
@@ -41,51 +41,57 @@ func (v Volumes) syncClaimVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volu
 	var path string
 	switch {
 	case pv.Spec.HostPath != nil:
-		path, err = pv.Spec.HostPath.Path, prepareHostPath(pv.Spec.HostPath)
+		path = pv.Spec.HostPath.Path
+		err = prepareHostPath(pv.Spec.HostPath)
 	case pv.Spec.Local != nil:
 		path, err = v.prepareLocalVolume(pod, pv, readOnly)
 	default:
 		err = unsupportedSourceError(pv.Spec.PersistentVolumeSource, "hostPath, local or a claim without storageClassName")
 	}
-
-	if err == nil {
-		err = os.MkdirAll(filepath.Dir(link), 0o755)
-	}
 	if err != nil {
+		return Volume{}, err
+	}
+
+	if err := os.MkdirAll(filepath.Dir(link), 0o755); err != nil {
 		return Volume{}, err
 	}
 
 	gid, err := strconv.ParseUint(pv.Annotations[volumeutil.VolumeGidAnnotationKey], 10, 31)
 	if err != nil {
-		gid = 0 // as upstream, which ignores what is no group
+		gid = 0 // like upstream, ignore a missing or invalid annotation
 	}
 
-	tmp := link + ".new" // renamed once it has its group
+	tmp := link + ".new" // renamed once its group is set
 	if err := errors.Join(os.RemoveAll(tmp), os.Symlink(path, tmp), os.Lchown(tmp, -1, int(gid))); err != nil {
 		return Volume{}, err
 	}
 	return Volume{Path: path, ReadOnly: readOnly, GID: int64(gid)}, os.Rename(tmp, link)
 }
 
-// prepareLocalVolume returns the folder of a volume of type local. Pods with an fsGroup get access to it.
+// prepareLocalVolume returns the directory of a local PersistentVolume. Unless the volume is read-only, it gives the
+// pod's fsGroup access to the directory.
 func (v Volumes) prepareLocalVolume(pod *v1.Pod, pv *v1.PersistentVolume, readOnly bool) (string, error) {
 	path, ok := v.ProvisionedDir.VolumePath(pv)
 	if !ok {
 		path = pv.Spec.Local.Path
 	}
-	if fi, err := os.Stat(path); err != nil {
+
+	info, err := os.Stat(path)
+	if err != nil {
 		return "", fmt.Errorf("the folder of PersistentVolume %s is missing: %w", pv.Name, err)
-	} else if !fi.IsDir() {
+	}
+	if !info.IsDir() {
 		return "", fmt.Errorf("%s is not a folder; mount the device yourself, and use the folder", path)
 	}
+
 	if readOnly {
 		return path, nil
 	}
-	return path, applyFSGroup(pod, path, false)
+	return path, applyFSGroup(pod, path, accessReadWrite)
 }
 
-// getBoundVolume returns the volume that is bound to a claim of the pod, if the pod may use it on its node
-// (createVolumeSpec of pkg/kubelet/volumemanager/populator).
+// getBoundVolume returns the PersistentVolume that is bound to one of the pod's claims. It fails if the pod cannot use
+// the volume on its node (see createVolumeSpec in pkg/kubelet/volumemanager/populator).
 func (v Volumes) getBoundVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (*v1.PersistentVolume, error) {
 	name := ephemeral.VolumeClaimName(pod, spec)
 	if spec.PersistentVolumeClaim != nil {

@@ -15,13 +15,14 @@ import (
 	"k8s.io/kubernetes/pkg/kubelet/cm"
 )
 
-// needsTmpfs reports whether a volume with content from the API belongs on a tmpfs. As upstream, that is every kind but
-// configMap.
+// needsTmpfs reports whether a volume with content from the API must be kept in memory. As in upstream, this applies to
+// every such volume type except configMap.
 func needsTmpfs(spec *v1.Volume) bool {
 	return spec.Secret != nil || spec.Projected != nil || spec.DownwardAPI != nil
 }
 
-// mountMemoryEmptyDir mounts the tmpfs of an createEmptyDir, unless dir is a mount point already. After a reboot, it is mounted again.
+// mountMemoryEmptyDir mounts the tmpfs for an emptyDir with medium Memory. It does nothing if dir is already a mount
+// point, and mounts it again after a reboot.
 func (v Volumes) mountMemoryEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err
@@ -34,30 +35,33 @@ func (v Volumes) mountMemoryEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirV
 	if err := mountTmpfs(dir, 0o777, v.memoryLimit(pod, spec)); err != nil {
 		return err
 	}
-	if err := applyFSGroup(pod, dir, false); err != nil {
+	if err := applyFSGroup(pod, dir, accessReadWrite); err != nil {
 		return errors.Join(err, lazyUnmount(dir))
 	}
 	return nil
 }
 
-// mountSecretDir mounts the tmpfs of a volume that is needsTmpfs. A folder in which an earlier version of minato has written
-// files stays on the disk: running containers would not see a new mount, and their tokens would expire.
+// mountSecretDir mounts the tmpfs for a secret, projected or downwardAPI volume. If an earlier version of minato has
+// already written files to dir, they stay on disk: running containers would not see a new mount, and their tokens would
+// expire.
 func (v Volumes) mountSecretDir(pod *v1.Pod, dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+
 	mounted, err := mountinfo.Mounted(dir)
 	if err != nil || mounted {
 		return err
 	}
+
 	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
 		return err
 	}
 	return mountTmpfs(dir, 0o755, v.memoryLimit(pod, &v1.EmptyDirVolumeSource{}))
 }
 
-// RemoveSecretsOnDisk removes the volumes of a pod that belong in memory but are on the disk, and reports whether there
-// were any. No container of the pod may run. The next Sync makes them again, in memory.
+// RemoveSecretsOnDisk removes the pod's volumes that belong in memory but are on disk, and reports whether there were
+// any. The pod must have no running containers. The next Sync recreates the volumes on tmpfs.
 func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
 	for i := range pod.Spec.Volumes {
 		spec := &pod.Spec.Volumes[i]
@@ -80,7 +84,8 @@ func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
 	return removed, nil
 }
 
-// mountTmpfs mounts a tmpfs that is never swapped out, if the kernel has that option (Linux 6.4).
+// mountTmpfs mounts a tmpfs at dir. It disables swapping for the mount if the kernel supports that (Linux 6.4 and
+// later).
 func mountTmpfs(dir string, mode fs.FileMode, size int64) error {
 	options := fmt.Sprintf("mode=%#o,size=%d", uint32(mode), size)
 	if supportsNoSwap() {
@@ -89,8 +94,8 @@ func mountTmpfs(dir string, mode fs.FileMode, size int64) error {
 	return os.NewSyscallError("mount tmpfs", unix.Mount("tmpfs", dir, "tmpfs", 0, options))
 }
 
-// supportsNoSwap reports whether we may use that option of tmpfs. It asks without a mount, because the kernel prints each
-// option of a mount that it refuses on the console.
+// supportsNoSwap reports whether the tmpfs option "noswap" can be used. It checks with fsopen instead of a trial mount,
+// because the kernel prints every rejected mount option on the console.
 func supportsNoSwap() bool {
 	tmpfs, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -100,13 +105,13 @@ func supportsNoSwap() bool {
 	return unix.FsconfigSetFlag(tmpfs, "noswap") == nil
 }
 
-// memoryLimit returns the smallest of three limits: the volume's own, the memory limit of the pod, and the memory of
-// the node (calculateEmptyDirMemorySize of pkg/volume/emptydir).
+// memoryLimit returns the size for a tmpfs volume: the smallest of the volume's sizeLimit, the pod's memory limit and
+// the node's memory (see calculateEmptyDirMemorySize in pkg/volume/emptydir).
 func (v Volumes) memoryLimit(pod *v1.Pod, spec *v1.EmptyDirVolumeSource) int64 {
 	limit := v.NodeMemory.Value()
-	if pods := cm.ResourceConfigForPod(pod, false, cm.QuotaPeriod, false,
-		kubeletconfig.NoneMemoryReservationPolicy).Memory; pods != nil && *pods > 0 {
-		limit = min(limit, *pods)
+	podConfig := cm.ResourceConfigForPod(pod, false, cm.QuotaPeriod, false, kubeletconfig.NoneMemoryReservationPolicy)
+	if podConfig.Memory != nil && *podConfig.Memory > 0 {
+		limit = min(limit, *podConfig.Memory)
 	}
 	if spec.SizeLimit != nil && spec.SizeLimit.Value() > 0 {
 		limit = min(limit, spec.SizeLimit.Value())

@@ -17,6 +17,7 @@ import (
 	"minato/internal/cluster/kubelet/env"
 )
 
+// fileSet holds the files of a volume, keyed by their path within the volume.
 type fileSet = map[string]volumeutil.FileProjection
 
 // buildPayload returns the files of a volume whose content comes from the API.
@@ -62,7 +63,9 @@ func secretFiles(pod *v1.Pod, src env.Sources, name string, items []v1.KeyToPath
 	return secret.MakePayload(items, object, mode, nil, isTrue(optional))
 }
 
-func downwardAPIFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFile, defaultMode *int32) (fileSet, error) {
+func downwardAPIFiles(
+	pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFile, defaultMode *int32,
+) (fileSet, error) {
 	result := make(fileSet)
 	for _, item := range items {
 		var value string
@@ -75,7 +78,6 @@ func downwardAPIFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolume
 		default:
 			err = fmt.Errorf("downwardAPI item %q has no source", item.Path)
 		}
-
 		if err != nil {
 			return nil, err
 		}
@@ -92,8 +94,8 @@ func downwardAPIFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolume
 	return result, nil
 }
 
-// projectedFiles joins the files of all sources. If two sources have the same file, the later one wins
-// (pkg/volume/projected).
+// projectedFiles merges the files of all sources of a projected volume. If two sources use the same path, the later one
+// wins, as in pkg/volume/projected.
 func (v Volumes) projectedFiles(pod *v1.Pod, src env.Sources, volume *v1.Volume) (fileSet, error) {
 	spec := volume.Projected
 	if spec.DefaultMode == nil {
@@ -123,7 +125,6 @@ func (v Volumes) projectedFiles(pod *v1.Pod, src env.Sources, volume *v1.Volume)
 			err = unsupportedSourceError(source,
 				"configMap, secret, downwardAPI, serviceAccountToken, clusterTrustBundle or podCertificate")
 		}
-
 		if err != nil {
 			return nil, err
 		}
@@ -132,17 +133,18 @@ func (v Volumes) projectedFiles(pod *v1.Pod, src env.Sources, volume *v1.Volume)
 	return result, nil
 }
 
-// privateFile returns a file that only the user of the containers may read, if all run as the same one. The group of
-// fsGroup gets access later, when the owner of the volume is changed.
+// privateFile returns a file for credentials. If all containers run as the same user, or the pod has an fsGroup, only
+// the owner may read the file. The fsGroup gets access later, in applyFSGroup.
 func privateFile(pod *v1.Pod, content []byte, mode int32) volumeutil.FileProjection {
 	user := volumeutil.FsUserFrom(pod)
-	if user != nil || (pod.Spec.SecurityContext != nil && pod.Spec.SecurityContext.FSGroup != nil) {
+	hasFSGroup := pod.Spec.SecurityContext != nil && pod.Spec.SecurityContext.FSGroup != nil
+	if user != nil || hasFSGroup {
 		mode = 0o600
 	}
 	return volumeutil.FileProjection{Data: content, Mode: mode, FsUser: user}
 }
 
-// tokenFile returns a file with a token that is bound to the pod.
+// tokenFile requests a ServiceAccount token that is bound to the pod, and returns it as a file.
 func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, mode int32) (fileSet, error) {
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		ExpirationSeconds: spec.ExpirationSeconds,

@@ -1,11 +1,11 @@
 //go:build linux
 
-// Package volumes creates the volumes of pods: createEmptyDir, prepareHostPath, configMap, secret, downwardAPI and projected. It
-// also finds the persistent volumes of their claims.
+// Package volumes creates the volumes of pods: emptyDir, hostPath, configMap, secret, downwardAPI and projected. It
+// also resolves PersistentVolumeClaims to their volumes.
 //
-// Volumes with content from the API are written by upstream's AtomicWriter, so a container sees either all of an update
-// or nothing of it. Sync is called again to update them. It does not write what has not changed.
-// Volumes that can hold Secrets or tokens are in memory.
+// Volumes with content from the API are written by upstream's AtomicWriter, so a container never sees a partial update.
+// Calling Sync again updates them, and skips unchanged content. Volumes that can hold Secrets or tokens are kept on
+// tmpfs.
 //
 // The package does not support CSI or quotas.
 package volumes
@@ -34,7 +34,7 @@ import (
 	"minato/internal/cluster/localpv"
 )
 
-// ErrUnsupported says that a pod needs a kind of volume that this package does not support.
+// ErrUnsupported indicates that a pod uses a volume type that this package does not support.
 var ErrUnsupported = errors.New("minato has no volumes of this kind")
 
 // TokenFunc requests a ServiceAccount token from the API.
@@ -46,24 +46,24 @@ type Volumes struct {
 	Dir          string
 	RequestToken TokenFunc
 	Certificates Certificates
-	NodeMemory   resource.Quantity // memory of the node, which limits volumes in memory
+	NodeMemory   resource.Quantity // the node's memory, which caps the size of tmpfs volumes
 
-	Client         kubernetes.Interface // for claims and their volumes
-	ProvisionedDir localpv.Dir          // of the volumes that minato has provisioned
+	Client         kubernetes.Interface // used to look up claims and their volumes
+	ProvisionedDir localpv.Dir          // holds the persistent volumes that minato has provisioned
 }
 
-// Volume is a volume that is ready for its containers.
+// Volume is a prepared volume that can be mounted into containers.
 type Volume struct {
-	Path     string // on the host; empty for an image
-	ReadOnly bool   // even if the container asks for write access
-	GID      int64  // that the pod's processes must belong to; 0 for none
+	Path     string // path on the host; empty for an image volume
+	ReadOnly bool   // mount read-only even if the container requests write access
+	GID      int64  // supplemental group that the pod's processes need; 0 for none
 }
 
-// PodDir returns the folder for all files of a pod.
+// PodDir returns the directory that holds all files of a pod.
 func (v Volumes) PodDir(uid types.UID) string { return filepath.Join(v.Dir, string(uid)) }
 
-// Sync creates or updates the volumes of a pod, and returns them by name. After an error, some of them may be ready
-// already. Sync can be repeated.
+// Sync creates or updates the volumes of a pod, and returns them by name. It is idempotent. After an error, some of the
+// volumes may already be set up.
 func (v Volumes) Sync(ctx context.Context, pod *v1.Pod, src env.Sources) (map[string]Volume, error) {
 	volumesByName := make(map[string]Volume, len(pod.Spec.Volumes))
 	for i := range pod.Spec.Volumes {
@@ -80,6 +80,7 @@ func (v Volumes) Sync(ctx context.Context, pod *v1.Pod, src env.Sources) (map[st
 	return volumesByName, nil
 }
 
+// syncVolume creates or updates one volume of a pod.
 func (v Volumes) syncVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume, src env.Sources) (Volume, error) {
 	dir := v.Path(pod, spec)
 	switch {
@@ -103,7 +104,8 @@ func (v Volumes) syncVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume, s
 	return Volume{Path: dir, ReadOnly: true}, writePayload(pod, spec.Name, dir, payload)
 }
 
-// createEmptyDir creates the folder only once: a second call must not change what the containers have done to it.
+// createEmptyDir creates an emptyDir volume. An existing directory is left untouched, so that changes made by the
+// containers are preserved.
 func (v Volumes) createEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource) error {
 	switch spec.Medium {
 	case v1.StorageMediumMemory:
@@ -118,15 +120,20 @@ func (v Volumes) createEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolume
 	}
 
 	tmp := dir + ".new" // renamed once it is complete
-	if err := errors.Join(os.RemoveAll(tmp), os.MkdirAll(tmp, 0o777), os.Chmod(tmp, 0o777),
-		applyFSGroup(pod, tmp, false)); err != nil {
+	err := errors.Join(
+		os.RemoveAll(tmp),
+		os.MkdirAll(tmp, 0o777),
+		os.Chmod(tmp, 0o777),
+		applyFSGroup(pod, tmp, accessReadWrite),
+	)
+	if err != nil {
 		return err
 	}
 	return os.Rename(tmp, dir)
 }
 
-// writePayload writes files into dir atomically. It also makes the mount points of other volumes that a container mounts below
-// this one, because the runtime cannot make them in a volume that is read-only.
+// writePayload atomically writes the files of a volume into dir. It also creates the mount points for volumes nested
+// below this one, because the runtime cannot create them inside a read-only volume.
 func writePayload(pod *v1.Pod, name, dir string, payload map[string]volumeutil.FileProjection) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -134,24 +141,35 @@ func writePayload(pod *v1.Pod, name, dir string, payload map[string]volumeutil.F
 	if err := volumeutil.MakeNestedMountpoints(name, dir, *pod); err != nil {
 		return err
 	}
+
 	writer, err := volumeutil.NewAtomicWriter(dir, "pod "+pod.Namespace+"/"+pod.Name)
 	if err != nil {
 		return err
 	}
-	return writer.Write(payload, func(string) error { return applyFSGroup(pod, dir, true) })
+	return writer.Write(payload, func(string) error { return applyFSGroup(pod, dir, accessReadOnly) })
 }
 
-// applyFSGroup gives the pod's fsGroup access to dir, for reading or also for writing.
-func applyFSGroup(pod *v1.Pod, dir string, readOnly bool) error {
-	if pod.Spec.SecurityContext == nil {
+// groupAccess is the access that a pod's fsGroup gets to a volume.
+type groupAccess int
+
+const (
+	accessReadWrite groupAccess = iota
+	accessReadOnly
+)
+
+// applyFSGroup changes the group and permissions of dir so that the pod's fsGroup has the given access.
+func applyFSGroup(pod *v1.Pod, dir string, access groupAccess) error {
+	security := pod.Spec.SecurityContext
+	if security == nil {
 		return nil
 	}
-	context := pod.Spec.SecurityContext
-	return volume.NewVolumeOwnership(ownershipMounter{readOnly: readOnly}, dir, context.FSGroup, context.FSGroupChangePolicy,
-		nil).ChangePermissions()
+
+	mounter := ownershipMounter{readOnly: access == accessReadOnly}
+	ownership := volume.NewVolumeOwnership(mounter, dir, security.FSGroup, security.FSGroupChangePolicy, nil)
+	return ownership.ChangePermissions()
 }
 
-// ownershipMounter tells upstream's ownership code about a volume.
+// ownershipMounter is a stub volume.Mounter that passes a volume's attributes to upstream's fsGroup code.
 type ownershipMounter struct {
 	volume.Mounter
 	readOnly bool
@@ -161,7 +179,8 @@ func (m ownershipMounter) GetAttributes() volume.Attributes {
 	return volume.Attributes{Managed: true, ReadOnly: m.readOnly}
 }
 
-// prepareHostPath checks the path, and creates it if the type says so (k8s.io/api HostPathType).
+// prepareHostPath checks that a hostPath matches its HostPathType. For the "OrCreate" types, it first creates a missing
+// path.
 func prepareHostPath(spec *v1.HostPathVolumeSource) error {
 	if spec.Type == nil {
 		return nil
@@ -202,12 +221,13 @@ func prepareHostPath(spec *v1.HostPathVolumeSource) error {
 	return nil
 }
 
-// ReadEnvFileValue returns the value of a key in a file of variables within a volume, or "" if the file does not have
-// the key (kubelet's EnvFiles). It does not follow symbolic links out of the volume.
+// ReadEnvFileValue returns the value of key in an env file inside a volume, or "" if the key is missing (the kubelet's
+// EnvFiles feature). It does not follow symbolic links out of the volume.
 func ReadEnvFileValue(vol Volume, path, key string) (string, error) {
 	if vol.Path == "" {
 		return "", errors.New("cannot find the volume of the file of variables")
 	}
+
 	f, err := os.OpenInRoot(vol.Path, path)
 	if err != nil {
 		return "", err
@@ -216,8 +236,8 @@ func ReadEnvFileValue(vol Volume, path, key string) (string, error) {
 	return envutil.ParseEnv(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), key)
 }
 
-// PrepareSubpath returns a path through which a subPath of a volume can be mounted safely: a container cannot use a
-// symbolic link to get out of the volume. Remove cleans it up.
+// PrepareSubpath returns a host path from which a subPath of a volume can be mounted safely: a container cannot escape
+// the volume through a symbolic link. RemoveVolumes cleans the path up.
 func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name string, vol Volume,
 	path string) (string, error) {
 	subpather := subpath.New(mount.NewWithoutSystemd(""))
@@ -238,9 +258,8 @@ func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name s
 		Path:             fullPath,
 		VolumeName:       name,
 		VolumePath:       vol.Path,
-		PodDir: v.PodDir(
-			pod.UID),
-		ContainerName: container,
+		PodDir:           v.PodDir(pod.UID),
+		ContainerName:    container,
 	})
 	if err != nil {
 		return "", fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", name, container, err)
@@ -248,7 +267,7 @@ func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name s
 	return mountSource, nil
 }
 
-// RemovePodDir removes the folder of a pod with all its volumes. A second call does nothing.
+// RemovePodDir removes a pod's directory, including all its volumes. It is idempotent.
 func (v Volumes) RemovePodDir(uid types.UID) error {
 	if err := v.RemoveVolumes(uid); err != nil {
 		return err
@@ -256,8 +275,8 @@ func (v Volumes) RemovePodDir(uid types.UID) error {
 	return os.RemoveAll(v.PodDir(uid))
 }
 
-// RemoveVolumes removes the volumes of a pod whose containers have ended, and keeps its other files. The data of
-// persistent volumes and of hostPaths stays.
+// RemoveVolumes removes the volumes of a pod whose containers have exited, and keeps the pod's other files. Data in
+// persistent volumes and hostPaths is not deleted.
 func (v Volumes) RemoveVolumes(uid types.UID) error {
 	for _, subdir := range []string{"volume-subpaths", "volumes"} {
 		entries, err := os.ReadDir(filepath.Join(v.PodDir(uid), subdir))
@@ -275,11 +294,14 @@ func (v Volumes) RemoveVolumes(uid types.UID) error {
 
 // removeVolume unmounts and removes one volume, with its subPaths.
 func (v Volumes) removeVolume(uid types.UID, name string) error {
-	if _, err := os.Stat(filepath.Join(v.PodDir(uid), "volume-subpaths", name)); !errors.Is(err, fs.ErrNotExist) {
-		if err := subpath.New(mount.NewWithoutSystemd("")).CleanSubPaths(v.PodDir(uid), name); err != nil {
+	subpathDir := filepath.Join(v.PodDir(uid), "volume-subpaths", name)
+	if _, err := os.Stat(subpathDir); !errors.Is(err, fs.ErrNotExist) {
+		subpather := subpath.New(mount.NewWithoutSystemd(""))
+		if err := subpather.CleanSubPaths(v.PodDir(uid), name); err != nil {
 			return fmt.Errorf("remove subPaths of volume %s: %w", name, err)
 		}
 	}
+
 	dir := filepath.Join(v.PodDir(uid), "volumes", name)
 	if err := lazyUnmount(dir); err != nil {
 		return err
@@ -287,8 +309,9 @@ func (v Volumes) removeVolume(uid types.UID, name string) error {
 	return os.RemoveAll(dir)
 }
 
+// lazyUnmount detaches the mount at path, if there is one. A normal unmount would fail while another process, such as
+// one that scans the state directory, keeps the mount busy.
 func lazyUnmount(path string) error {
-	// Detach, because a program that scans the state folder would keep the mount busy.
 	err := unix.Unmount(path, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
 	if err == nil || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
 		return nil
