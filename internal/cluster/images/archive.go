@@ -18,12 +18,13 @@ import (
 	"github.com/ulikunitz/xz"
 )
 
-// ErrCorruptArchive says that an archive ends too early or cannot be decompressed.
+// ErrCorruptArchive indicates that an archive is truncated or cannot be decompressed.
 var ErrCorruptArchive = errors.New("the archive is damaged or incomplete; copy or save it again")
 
-// newDecompressor returns a reader of the content of r, or nil if r is not compressed. The first bytes decide.
+// newDecompressor detects gzip, zstd, xz or bzip2 by the magic bytes of r, and returns a reader for the decompressed
+// content. It returns nil if r is not compressed.
 func newDecompressor(r *bufio.Reader) (io.ReadCloser, error) {
-	header, _ := r.Peek(10) // a shorter file matches fewer formats
+	header, _ := r.Peek(10) // a short read is fine: it just matches fewer formats
 	hasMagic := func(offset int, magic string) bool {
 		return len(header) > offset && strings.HasPrefix(string(header[offset:]), magic)
 	}
@@ -32,7 +33,8 @@ func newDecompressor(r *bufio.Reader) (io.ReadCloser, error) {
 	case hasMagic(0, "\x1f\x8b"):
 		return gzip.NewReader(r)
 	case hasMagic(0, "\x28\xb5\x2f\xfd"), hasMagic(1, "\x2a\x4d\x18"): // pzstd begins with a skippable frame
-		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(1<<31)) // --long=31
+		// Allow the 2 GiB window that `zstd --long=31` uses.
+		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(1<<31))
 		if err != nil {
 			return nil, err
 		}
@@ -46,7 +48,8 @@ func newDecompressor(r *bufio.Reader) (io.ReadCloser, error) {
 	return nil, nil
 }
 
-// decompressArchive returns the path of the uncompressed archive. If this is a new file, sweep removes it.
+// decompressArchive returns the path of an uncompressed copy of file, or file itself if it is not compressed. The copy
+// is in the blob directory, so the next collectGarbage removes it.
 func (s *Store) decompressArchive(ctx context.Context, file string) (string, error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -69,19 +72,17 @@ func (s *Store) decompressArchive(ctx context.Context, file string) (string, err
 	}
 	defer tarFile.Close()
 
-	_, err = io.Copy(tarFile, readerFunc(func(p []byte) (int, error) {
-		if err := ctx.Err(); err != nil {
-			return 0, err
-		}
-		return decompressor.Read(p)
-	}))
-	if disk := new(fs.PathError); err != nil && ctx.Err() == nil && !errors.As(err, &disk) {
+	_, err = io.Copy(tarFile, cancelableReader(ctx, decompressor))
+
+	// Cancellation and disk errors do not mean that the archive is corrupt.
+	var pathErr *fs.PathError
+	if err != nil && ctx.Err() == nil && !errors.As(err, &pathErr) {
 		err = fmt.Errorf("decompress: %w: %w", err, ErrCorruptArchive)
 	}
 	return tarFile.Name(), err
 }
 
-// unsupportedFormats are the first bytes of files that people mistake for image archives.
+// unsupportedFormats describes, by their magic bytes, the files that people mistake for image archives.
 var unsupportedFormats = map[string]string{
 	"PK\x03\x04":       "a zip file",
 	"7z\xbc\xaf":       "a 7z file",
@@ -90,8 +91,8 @@ var unsupportedFormats = map[string]string{
 	"\x1f\x8b\x08\x08": "compressed twice",
 }
 
-// inspectArchive checks that a file is a whole tar file, and reports whether it has the list of images of `docker save`
-// and that of an OCI layout.
+// inspectArchive checks that file is a complete tar archive. It reports whether the archive contains manifest.json
+// (`docker save`) and index.json (OCI layout).
 func inspectArchive(file string) (isDocker, isOCI bool, err error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -107,17 +108,23 @@ func inspectArchive(file string) (isDocker, isOCI bool, err error) {
 		return false, false, fmt.Errorf("the file is %s; unpack it first", format)
 	}
 
-	for archive, first := tar.NewReader(f), true; ; first = false {
-		switch entry, err := archive.Next(); {
+	archive := tar.NewReader(f)
+	for first := true; ; first = false {
+		entry, err := archive.Next()
+		switch {
 		case errors.Is(err, io.EOF):
 			return isDocker, isOCI, nil
 		case err != nil && first:
 			return false, false, fmt.Errorf("the file is not a tar file, so it is %w", ErrNotAnArchive)
 		case err != nil:
 			return false, false, fmt.Errorf("%w: %w", err, ErrCorruptArchive)
-		default:
-			isDocker = isDocker || path.Clean(entry.Name) == "manifest.json"
-			isOCI = isOCI || path.Clean(entry.Name) == "index.json"
+		}
+
+		switch path.Clean(entry.Name) {
+		case "manifest.json":
+			isDocker = true
+		case "index.json":
+			isOCI = true
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// blobDir is a folder of files that are named by their SHA-256 digests. Its methods are safe for concurrent use.
+// blobDir is a directory of files that are named by their SHA-256 digests. Its methods are safe for concurrent use.
 type blobDir string
 
 func (b blobDir) blobPath(h v1.Hash) string { return filepath.Join(string(b), h.Hex) }
@@ -28,7 +28,8 @@ func (b blobDir) hasBlob(h v1.Hash) bool {
 
 var errWrongDigest = errors.New("the archive is damaged")
 
-// putBlob stores the content of r, which must have the digest h. It does not read r if the blob is whole.
+// putBlob stores the content of r, which must have the digest h. It does not read r if an intact copy of the blob
+// already exists.
 func (b blobDir) putBlob(ctx context.Context, h v1.Hash, r io.Reader) error {
 	if h.Algorithm != "sha256" || strings.ContainsRune(h.Hex, filepath.Separator) {
 		return fmt.Errorf("unsupported digest %s", h)
@@ -44,12 +45,7 @@ func (b blobDir) putBlob(ctx context.Context, h v1.Hash, r io.Reader) error {
 	defer os.Remove(f.Name())
 	defer f.Close()
 
-	got, _, err := v1.SHA256(io.TeeReader(readerFunc(func(p []byte) (int, error) {
-		if err := ctx.Err(); err != nil {
-			return 0, err
-		}
-		return r.Read(p)
-	}), f))
+	got, _, err := v1.SHA256(io.TeeReader(cancelableReader(ctx, r), f))
 	if err != nil {
 		return err
 	}
@@ -63,6 +59,17 @@ func (b blobDir) putBlob(ctx context.Context, h v1.Hash, r io.Reader) error {
 	return os.Rename(f.Name(), b.blobPath(h))
 }
 
+// cancelableReader returns a reader that reads from r until ctx is canceled, and then fails with the context's error.
+func cancelableReader(ctx context.Context, r io.Reader) io.Reader {
+	return readerFunc(func(p []byte) (int, error) {
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+		return r.Read(p)
+	})
+}
+
+// readerFunc adapts a function to io.Reader.
 type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
@@ -76,9 +83,9 @@ func (b blobDir) putBytes(ctx context.Context, data []byte, mediaType types.Medi
 	return v1.Descriptor{MediaType: mediaType, Digest: h, Size: n}, b.putBlob(ctx, h, bytes.NewReader(data))
 }
 
-// reachableFrom returns the given descriptors and everything that they refer to, each blob once. It skips missing blobs,
-// because an archive with the image of one platform may contain the index of all platforms. A blob that is no manifest,
-// although an index says so, refers to nothing: one bad image must not stop the work with all others.
+// reachableFrom returns the given descriptors and all blobs that they refer to, directly or indirectly, each once. It
+// skips missing blobs, because an archive may contain a multi-platform index but the image of only one platform. A
+// manifest that cannot be parsed is treated as having no children, so that one bad image does not block the others.
 func (b blobDir) reachableFrom(queue []v1.Descriptor) (reachable []v1.Descriptor, err error) {
 	seen := map[v1.Hash]bool{}
 	for len(queue) > 0 {
@@ -105,14 +112,13 @@ func (b blobDir) reachableFrom(queue []v1.Descriptor) (reachable []v1.Descriptor
 	return reachable, nil
 }
 
-// parseChildren returns what a manifest or an index refers to.
+// parseChildren returns the descriptors that a manifest or index refers to: manifests, layers and the config.
 func parseChildren(manifest []byte) ([]v1.Descriptor, error) {
 	var m struct { // the union of v1.IndexManifest and v1.Manifest
 		Manifests []v1.Descriptor `json:"manifests"`
 		Layers    []v1.Descriptor `json:"layers"`
 		Config    *v1.Descriptor  `json:"config"`
 	}
-
 	if err := json.Unmarshal(manifest, &m); err != nil {
 		return nil, err
 	}

@@ -7,10 +7,12 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// maxSmallBlobSize is the size up to which Open reads a blob to check it. A larger blob is read only if its size is wrong.
+// maxSmallBlobSize is the size up to which Open always verifies a blob's digest. A larger blob is verified only if its
+// size is wrong.
 const maxSmallBlobSize = 64 << 10
 
-// removeCorruptImages removes blobs that a power cut has damaged, and their images. Earlier versions did not sync blobs.
+// removeCorruptImages removes images with corrupt blobs from the index. Earlier versions of minato did not fsync blobs,
+// so a power failure could corrupt them.
 func (s *Store) removeCorruptImages() error {
 	index, err := s.readIndex()
 	if err != nil {
@@ -38,16 +40,22 @@ func (s *Store) removeCorruptImages() error {
 	return s.updateIndex(refs)
 }
 
-// isCorrupt reports whether the content of a blob is known to be wrong.
+// isCorrupt reports whether a blob's content is known not to match its digest. A missing or unreadable blob does not
+// count as corrupt.
 func (b blobDir) isCorrupt(d v1.Descriptor) bool {
-	if fi, err := os.Stat(b.blobPath(d.Digest)); err != nil || (fi.Size() == d.Size && d.Size > maxSmallBlobSize) {
+	info, err := os.Stat(b.blobPath(d.Digest))
+	if err != nil {
 		return false
 	}
+	if info.Size() == d.Size && d.Size > maxSmallBlobSize {
+		return false
+	}
+
 	got, err := b.computeDigest(d.Digest)
 	return err == nil && got != d.Digest
 }
 
-// computeDigest returns the digest of what is stored as the blob h.
+// computeDigest returns the actual SHA-256 digest of the file that is stored under h.
 func (b blobDir) computeDigest(h v1.Hash) (v1.Hash, error) {
 	f, err := os.Open(b.blobPath(h))
 	if err != nil {

@@ -24,10 +24,10 @@ import (
 // refAnnotation is the annotation with the full reference of an index entry (OCI image-spec, annotations.md).
 const refAnnotation = "org.opencontainers.image.ref.name"
 
-// Image is one image of the store.
+// Image identifies an image in the store.
 type Image struct {
 	Ref    string // full reference, such as docker.io/library/nginx:latest
-	Digest string // of the manifest or index, sha256:...
+	Digest string // digest of the manifest or index, sha256:...
 }
 
 // DigestRef returns the image's reference by digest, such as docker.io/library/nginx@sha256:...
@@ -51,19 +51,21 @@ func NormalizeRef(ref string) (string, error) {
 	return r.Name(), nil
 }
 
-// Store is a folder of images in OCI layout. It is safe for concurrent use by one process.
+// Store is a directory of images in OCI layout. It is safe for concurrent use within one process.
 type Store struct {
 	dir     string
 	blobs   blobDir
 	log     *slog.Logger
 	indexMu sync.Mutex // guards index.json
 
-	pendingBlobs blobDir // they belong to no image yet; emptied by Open, with the files of CreateTemp
+	// pendingBlobs holds uploads, pushed blobs that belong to no image yet, and the files of CreateTemp. Open empties it.
+	pendingBlobs blobDir
 
-	writeMu sync.Mutex // held by Load, because sweep would remove the new blobs of another Load
+	// writeMu serializes loads, pushes and removals. Otherwise one of them could garbage-collect the new blobs of another.
+	writeMu sync.Mutex
 }
 
-// Open opens or creates the store in dir, and removes damaged images, and blobs that no image refers to.
+// Open opens or creates the store in dir. It removes corrupt images and unreferenced blobs.
 func Open(dir string, log *slog.Logger) (*Store, error) {
 	s := &Store{
 		dir:          dir,
@@ -71,11 +73,18 @@ func Open(dir string, log *slog.Logger) (*Store, error) {
 		pendingBlobs: blobDir(filepath.Join(dir, "pushed")),
 		log:          log,
 	}
-	if err := errors.Join(os.MkdirAll(string(s.blobs), 0o700), os.RemoveAll(string(s.pendingBlobs)),
-		os.Mkdir(string(s.pendingBlobs), 0o700)); err != nil {
+
+	err := errors.Join(
+		os.MkdirAll(string(s.blobs), 0o700),
+		os.RemoveAll(string(s.pendingBlobs)),
+		os.Mkdir(string(s.pendingBlobs), 0o700),
+	)
+	if err != nil {
 		return nil, fmt.Errorf("make the image store: %w", err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "oci-layout"), []byte(`{"imageLayoutVersion":"1.0.0"}`), 0o600); err != nil {
+
+	layoutMarker := []byte(`{"imageLayoutVersion":"1.0.0"}`)
+	if err := os.WriteFile(filepath.Join(dir, "oci-layout"), layoutMarker, 0o600); err != nil {
 		return nil, fmt.Errorf("make the image store: %w", err)
 	}
 
@@ -87,7 +96,8 @@ func Open(dir string, log *slog.Logger) (*Store, error) {
 	return s, nil
 }
 
-// CreateTemp returns a new file, which the caller removes. If the process ends before that, Open removes it.
+// CreateTemp creates a temporary file in the store, which the caller must remove. If the process exits first, the next
+// Open removes it.
 func (s *Store) CreateTemp() (*os.File, error) {
 	return os.CreateTemp(string(s.pendingBlobs), temporaryPrefix)
 }
@@ -98,16 +108,17 @@ func (s *Store) List() ([]Image, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
+
 	var list []Image
 	for _, d := range index.Manifests {
-		list = append(list, Image{d.Annotations[refAnnotation], d.Digest.String()})
+		list = append(list, Image{Ref: d.Annotations[refAnnotation], Digest: d.Digest.String()})
 	}
 	slices.SortFunc(list, func(a, b Image) int { return cmp.Compare(a.Ref, b.Ref) })
 	return list, nil
 }
 
-// tagImage makes ref refer to the manifest or index d. Entries for the parts of an index, which clients push by digest
-// before the index, are no longer needed then.
+// tagImage points ref at the manifest or index desc. Clients push the manifests of an index by digest before the index
+// itself, so it also drops those entries, which are no longer needed.
 func (s *Store) tagImage(ref string, desc v1.Descriptor) (Image, error) {
 	fullRef, err := NormalizeRef(ref)
 	if err != nil {
@@ -122,28 +133,36 @@ func (s *Store) tagImage(ref string, desc v1.Descriptor) (Image, error) {
 	obsolete := []string{fullRef}
 	for _, part := range parts {
 		if part.Digest != desc.Digest {
-			obsolete = append(obsolete, Image{fullRef, part.Digest.String()}.DigestRef())
+			child := Image{Ref: fullRef, Digest: part.Digest.String()}
+			obsolete = append(obsolete, child.DigestRef())
 		}
 	}
 
-	if err := atomicfile.SyncDir(string(s.blobs)); err != nil { // the index must not get to the disk before its blobs
+	// The blobs must be durable before the index refers to them.
+	if err := atomicfile.SyncDir(string(s.blobs)); err != nil {
 		return Image{}, err
 	}
 
 	desc.Annotations = map[string]string{refAnnotation: fullRef}
-	return Image{fullRef, desc.Digest.String()}, s.updateIndex(obsolete, desc)
+	image := Image{Ref: fullRef, Digest: desc.Digest.String()}
+	return image, s.updateIndex(obsolete, desc)
 }
 
-// updateIndex removes the entries with these references from the index, and adds others at the end.
+// updateIndex rewrites index.json: it removes the entries named in removeRefs, and appends the entries in add.
 func (s *Store) updateIndex(removeRefs []string, add ...v1.Descriptor) error {
 	s.indexMu.Lock()
 	defer s.indexMu.Unlock()
+
 	index, err := s.readIndex()
 	if err != nil {
 		return err
 	}
-	index.Manifests = append(slices.DeleteFunc(index.Manifests,
-		func(d v1.Descriptor) bool { return slices.Contains(removeRefs, d.Annotations[refAnnotation]) }), add...)
+
+	index.Manifests = slices.DeleteFunc(index.Manifests, func(d v1.Descriptor) bool {
+		return slices.Contains(removeRefs, d.Annotations[refAnnotation])
+	})
+	index.Manifests = append(index.Manifests, add...)
+
 	data, err := json.Marshal(index)
 	if err != nil {
 		return err
@@ -151,6 +170,7 @@ func (s *Store) updateIndex(removeRefs []string, add ...v1.Descriptor) error {
 	return atomicfile.Write(filepath.Join(s.dir, "index.json"), data)
 }
 
+// readIndex reads index.json. It returns an empty index if the file does not exist.
 func (s *Store) readIndex() (*v1.IndexManifest, error) {
 	index := &v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex}
 	data, err := os.ReadFile(filepath.Join(s.dir, "index.json"))
@@ -163,8 +183,8 @@ func (s *Store) readIndex() (*v1.IndexManifest, error) {
 	return index, json.Unmarshal(data, index)
 }
 
-// findManifest returns the manifest or index with a tag or digest, among the images of a repository. It returns nil if there is
-// none.
+// findManifest looks up a manifest or index in a repository. reference is a tag or a digest. It returns nil if there is
+// no match.
 func (s *Store) findManifest(repository, reference string) (*v1.Descriptor, error) {
 	index, err := s.readIndex()
 	if err != nil {
@@ -177,7 +197,7 @@ func (s *Store) findManifest(repository, reference string) (*v1.Descriptor, erro
 	})
 
 	matches := func(d v1.Descriptor) bool { return d.Annotations[refAnnotation] == repository+":"+reference }
-	if strings.Contains(reference, ":") {
+	if strings.Contains(reference, ":") { // a digest, which may also name a manifest inside an index
 		matches = func(d v1.Descriptor) bool { return d.Digest.String() == reference && isManifest(d) }
 		if candidates, err = s.blobs.reachableFrom(candidates); err != nil {
 			return nil, err
@@ -190,14 +210,15 @@ func (s *Store) findManifest(repository, reference string) (*v1.Descriptor, erro
 	return nil, nil
 }
 
-// collectGarbage removes blobs that no image refers to, and the files of an interrupted load. An error is only logged, because
-// all images still work.
+// collectGarbage removes unreferenced blobs and the leftovers of interrupted loads. It only logs errors, because all
+// images still work.
 func (s *Store) collectGarbage() {
 	if err := s.removeUnusedBlobs(); err != nil {
 		s.log.Warn("removing replaced images failed", "error", err)
 	}
 }
 
+// removeUnusedBlobs deletes every file in the blob directory that is not reachable from the index.
 func (s *Store) removeUnusedBlobs() error {
 	index, err := s.readIndex()
 	if err != nil {
@@ -236,6 +257,7 @@ func (s *Store) EnsurePauseImage() error {
 	if found, err := s.findManifest(repository, tag); err != nil || found != nil {
 		return err
 	}
+
 	image, err := buildPauseImage()
 	if err == nil {
 		_, err = s.addImage(context.Background(), image, PauseImage)

@@ -15,7 +15,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// IsOCILayout reports whether a folder has the OCI layout, or a part of it.
+// IsOCILayout reports whether dir looks like an OCI image layout, even an incomplete one.
 func IsOCILayout(dir string) bool {
 	has := func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
@@ -24,8 +24,8 @@ func IsOCILayout(dir string) bool {
 	return has("oci-layout") || (has("index.json") && has("blobs"))
 }
 
-// ArchiveOCILayout writes a folder with the OCI layout as an archive for Load. It follows symbolic links, with which
-// build tools share blobs.
+// ArchiveOCILayout writes the OCI layout in dir to w, as a tar archive that Load accepts. It follows symbolic links,
+// because build tools use them to share blobs.
 func ArchiveOCILayout(w io.Writer, dir string) error {
 	index, err := readIndexWithNames(dir)
 	if err != nil {
@@ -44,7 +44,7 @@ func ArchiveOCILayout(w io.Writer, dir string) error {
 
 	for _, file := range files {
 		if _, err := v1.NewHash("sha256:" + file.Name()); err != nil {
-			continue // such as .DS_Store
+			continue // not a blob, for example .DS_Store
 		}
 		if err := addTarFile(archive, dir, "blobs/sha256/"+file.Name()); err != nil {
 			return err
@@ -53,10 +53,12 @@ func ArchiveOCILayout(w io.Writer, dir string) error {
 	return archive.Close()
 }
 
-// bareTagPattern matches the values of refAnnotation that are tags rather than names, as `skopeo copy ... oci:DIR:TAG` writes.
+// bareTagPattern matches a refAnnotation value that is only a tag instead of a full image name. `skopeo copy ...
+// oci:DIR:TAG` writes such values.
 var bareTagPattern = regexp.MustCompile(`^(latest|v?[0-9][\w.-]*)$`)
 
-// readIndexWithNames returns the index.json of a layout. Images without a name get that of the folder.
+// readIndexWithNames returns the index.json of an OCI layout, with missing image names filled in. An image that has
+// only a tag, or that is the only image and has no reference at all, is named after the directory.
 func readIndexWithNames(dir string) ([]byte, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -75,9 +77,13 @@ func readIndexWithNames(dir string) ([]byte, error) {
 
 	for i, d := range index.Manifests {
 		tag := d.Annotations[refAnnotation]
-		if d.Annotations[nameAnnotation] != "" || (!bareTagPattern.MatchString(tag) && (tag != "" || len(index.Manifests) > 1)) {
+		hasName := d.Annotations[nameAnnotation] != ""
+		isSoleUntagged := tag == "" && len(index.Manifests) == 1
+		needsName := !hasName && (bareTagPattern.MatchString(tag) || isSoleUntagged)
+		if !needsName {
 			continue
 		}
+
 		ref, err := NormalizeRef(strings.ToLower(filepath.Base(dir)) + ":" + cmp.Or(tag, "latest"))
 		if err != nil {
 			return nil, fmt.Errorf("the layout does not name its image, so rename the folder to a valid name: %w", err)
@@ -93,6 +99,7 @@ func addTarFile(archive *tar.Writer, dir, name string) error {
 		return err
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return err

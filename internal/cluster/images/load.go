@@ -16,20 +16,22 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// nameAnnotation is where containerd and Docker write the full name of an image. refAnnotation may be only its tag.
+// nameAnnotation is the annotation in which containerd and Docker store the full name of an image. In their archives,
+// refAnnotation may contain only the tag.
 const nameAnnotation = "io.containerd.image.name"
 
-// ErrNotAnArchive says that a file is neither a `docker save` archive nor a tar of an OCI layout.
+// ErrNotAnArchive indicates that a file is neither a `docker save` archive nor a tar of an OCI layout.
 var ErrNotAnArchive = errors.New("not an image archive; make one with `docker save NAME:TAG -o FILE.tar`")
 
-// ErrNoName says that an image in an archive has no name by which pods could refer to it.
+// ErrNoName indicates that an image in an archive has no name by which pods could refer to it.
 var ErrNoName = errors.New(
 	"the archive does not name its image; save the image by name and not by ID: `docker save NAME:TAG`")
 
-// Load adds the images of an archive to the store, and returns them. The archive comes from `docker save` or has the
-// OCI layout, and may be compressed. Load removes the images that are replaced. If an image is broken, Load still adds
-// the images before it, and returns them with the error. Errors do not name the file, which is only a copy of the
-// user's.
+// Load adds the images in an archive to the store, replacing any with the same names, and returns them. The archive
+// comes from `docker save` or has the OCI layout, and may be compressed.
+//
+// If an image is invalid, Load still adds the images before it, and returns them with the error. Errors do not name the
+// file, because it is only a temporary copy of the user's archive.
 func (s *Store) Load(ctx context.Context, file string) ([]Image, error) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
@@ -38,6 +40,7 @@ func (s *Store) Load(ctx context.Context, file string) ([]Image, error) {
 	return images, err
 }
 
+// loadArchive detects the compression and format of an archive, and adds its images. The caller must hold s.writeMu.
 func (s *Store) loadArchive(ctx context.Context, file string) ([]Image, error) {
 	tarFile, err := s.decompressArchive(ctx, file)
 	if err != nil {
@@ -64,6 +67,7 @@ func (s *Store) loadArchive(ctx context.Context, file string) ([]Image, error) {
 	return s.loadOCI(ctx, tarFile)
 }
 
+// loadDocker adds the images in a `docker save` archive, once for each of their tags.
 func (s *Store) loadDocker(ctx context.Context, open tarball.Opener, manifest tarball.Manifest) (loaded []Image,
 	err error) {
 	for _, entry := range manifest {
@@ -127,6 +131,7 @@ func (s *Store) addImage(ctx context.Context, image v1.Image, ref string) (Image
 	return s.tagImage(ref, d)
 }
 
+// addLayer stores a layer uncompressed, and returns its descriptor.
 func (s *Store) addLayer(ctx context.Context, layer v1.Layer) (v1.Descriptor, error) {
 	diffID, err := layer.DiffID()
 	if err != nil {
@@ -150,41 +155,11 @@ func (s *Store) addLayer(ctx context.Context, layer v1.Layer) (v1.Descriptor, er
 	return v1.Descriptor{MediaType: types.OCIUncompressedLayer, Digest: diffID, Size: fi.Size()}, nil
 }
 
-// loadOCI copies all blobs, verifies their digests, and adds the images in the archive's index.
+// loadOCI adds the images that the index of an OCI layout archive lists.
 func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err error) {
-	f, err := os.Open(file)
+	index, err := s.importOCIBlobs(ctx, file)
 	if err != nil {
 		return nil, err
-	}
-	defer f.Close()
-
-	var index *v1.IndexManifest
-	for archive := tar.NewReader(f); ; {
-		entry, err := archive.Next()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrNotAnArchive, err)
-		}
-
-		switch dir, hex := path.Split(path.Clean(entry.Name)); {
-		case entry.Typeflag != tar.TypeReg:
-		case dir == "" && hex == "index.json":
-			if err = json.NewDecoder(archive).Decode(&index); err != nil {
-				err = fmt.Errorf("read index.json: %w", err)
-			}
-		case dir == "blobs/sha256/":
-			err = s.blobs.putBlob(ctx, v1.Hash{Algorithm: "sha256", Hex: hex}, archive)
-		}
-
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	if index == nil {
-		return nil, ErrNotAnArchive
 	}
 
 	for _, desc := range index.Manifests {
@@ -212,8 +187,49 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 	return loaded, nil
 }
 
+// importOCIBlobs verifies and stores all blobs in an OCI layout archive, and returns the archive's index.
+func (s *Store) importOCIBlobs(ctx context.Context, file string) (*v1.IndexManifest, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+
+	var index *v1.IndexManifest
+	archive := tar.NewReader(f)
+	for {
+		entry, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrNotAnArchive, err)
+		}
+		if entry.Typeflag != tar.TypeReg {
+			continue
+		}
+
+		dir, base := path.Split(path.Clean(entry.Name))
+		switch {
+		case dir == "" && base == "index.json":
+			if err := json.NewDecoder(archive).Decode(&index); err != nil {
+				return nil, fmt.Errorf("read index.json: %w", err)
+			}
+		case dir == "blobs/sha256/":
+			if err := s.blobs.putBlob(ctx, v1.Hash{Algorithm: "sha256", Hex: base}, archive); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	if index == nil {
+		return nil, ErrNotAnArchive
+	}
+	return index, nil
+}
+
 // checkComplete returns an error if a blob of an image is missing. An index needs only one complete image, because
-// archives often have the image of one platform and the index of all.
+// archives often contain a multi-platform index but the image of only one platform.
 func (s *Store) checkComplete(desc v1.Descriptor) error {
 	if !s.blobs.hasBlob(desc.Digest) && len(desc.URLs) == 0 {
 		return fmt.Errorf("the image is incomplete: blobs/%s/%s is missing", desc.Digest.Algorithm, desc.Digest.Hex)
@@ -232,10 +248,14 @@ func (s *Store) checkComplete(desc v1.Descriptor) error {
 		return fmt.Errorf("read the manifest %s: %w", desc.Digest, err)
 	}
 
+	isIndex := desc.MediaType.IsIndex()
 	for _, part := range parts {
 		err = s.checkComplete(part)
-		if decided := (err == nil) == desc.MediaType.IsIndex(); decided {
-			break
+		if isIndex && err == nil {
+			return nil
+		}
+		if !isIndex && err != nil {
+			return err
 		}
 	}
 	return err

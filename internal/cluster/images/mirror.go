@@ -10,9 +10,10 @@ import (
 )
 
 // MirrorHandler serves the store as a read-only OCI registry (OCI distribution-spec, pull). It is meant to be the first
-// mirror of every registry: containerd names the registry in the query parameter ns. If the store does not have an
-// image, the answer is 404, and containerd then asks that registry. Images may be private, so requests must have the
-// value authorization in their header Authorization.
+// mirror for every registry; containerd passes the upstream registry in the query parameter "ns". A missing image
+// returns 404, and containerd then falls back to the upstream registry.
+//
+// Images may be private, so the Authorization header of each request must equal authorization.
 func (s *Store) MirrorHandler(authorization string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte(authorization)) == 0 {
@@ -25,7 +26,7 @@ func (s *Store) MirrorHandler(authorization string) http.Handler {
 	})
 }
 
-// servePull answers the requests for a registry's version, manifests and blobs.
+// servePull serves the pull side of the registry API: the version check, manifests and blobs.
 func (s *Store) servePull(w http.ResponseWriter, r *http.Request, registry string) error {
 	w.Header().Set("Docker-Distribution-API-Version", "registry/2.0")
 	if r.URL.Path == "/v2/" {

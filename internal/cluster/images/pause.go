@@ -29,8 +29,9 @@ const PauseImage = "minato.local/pause:1"
 //	      default: exit_group(0) }
 //	      goto wait
 //
-// The kernel discards most signals to PID 1, but not blocked ones, so the program can wait for them. It has about two
-// hundred bytes of machine code, so that no pod needs a compiler, a download or a megabyte. TestPause runs it.
+// The kernel discards most signals to PID 1, but not blocked ones, so the program can wait for them. It is written in
+// machine code (about two hundred bytes), so that pods need no compiler, no download and no megabyte-sized binary.
+// TestPause runs it.
 var (
 	pauseAMD64 = []byte{
 		0x48, 0x83, 0xec, 0x10, // sub  rsp, 16
@@ -98,7 +99,7 @@ var (
 	}
 )
 
-// pauseBinary returns the pause program for an architecture, as a static ELF file.
+// pauseBinary returns the pause program for a GOARCH, as a static ELF executable.
 func pauseBinary(arch string) ([]byte, error) {
 	switch arch {
 	case "amd64":
@@ -113,19 +114,25 @@ func pauseBinary(arch string) ([]byte, error) {
 	return nil, fmt.Errorf("no pause program for %s", arch)
 }
 
-// staticELF returns an executable with one segment, which contains position-independent code for an ELF machine.
+// staticELF wraps position-independent machine code in a minimal ELF executable with a single segment.
 func staticELF(machine elf.Machine, code []byte) ([]byte, error) {
-	const base, headers = 0x400000, 64 + 56
-	size := uint64(headers + len(code))
+	const (
+		baseAddress    = 0x400000
+		fileHeaderSize = 64
+		progHeaderSize = 56
+		codeOffset     = fileHeaderSize + progHeaderSize
+	)
+	size := uint64(codeOffset + len(code))
+
 	file, err := binary.Append(nil, binary.LittleEndian, elf.Header64{
 		Ident:     [16]byte{0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS64), byte(elf.ELFDATA2LSB), byte(elf.EV_CURRENT)},
 		Type:      uint16(elf.ET_EXEC),
 		Machine:   uint16(machine),
 		Version:   uint32(elf.EV_CURRENT),
-		Entry:     base + headers,
-		Phoff:     64,
-		Ehsize:    64,
-		Phentsize: 56,
+		Entry:     baseAddress + codeOffset,
+		Phoff:     fileHeaderSize,
+		Ehsize:    fileHeaderSize,
+		Phentsize: progHeaderSize,
 		Phnum:     1,
 		Shentsize: 64,
 	})
@@ -133,17 +140,17 @@ func staticELF(machine elf.Machine, code []byte) ([]byte, error) {
 		file, err = binary.Append(file, binary.LittleEndian, elf.Prog64{
 			Type:   uint32(elf.PT_LOAD),
 			Flags:  uint32(elf.PF_R | elf.PF_X),
-			Vaddr:  base,
-			Paddr:  base,
+			Vaddr:  baseAddress,
+			Paddr:  baseAddress,
 			Filesz: size,
 			Memsz:  size,
-			Align:  0x10000, // the largest pages
+			Align:  0x10000, // 64 KiB, the largest page size
 		})
 	}
 	return append(file, code...), err
 }
 
-// buildPauseImage returns an image with the pause program for this machine.
+// buildPauseImage builds a single-layer image that contains the pause program for this machine's architecture.
 func buildPauseImage() (v1.Image, error) {
 	program, err := pauseBinary(runtime.GOARCH)
 	if err != nil {
@@ -178,5 +185,5 @@ func buildPauseImage() (v1.Image, error) {
 	return mutate.ConfigFile(image, config)
 }
 
-// PauseUID is the user and the group of a sandbox, unless its pod names others.
+// PauseUID is the user and group ID that a sandbox runs as, unless its pod specifies others.
 const PauseUID = 65535

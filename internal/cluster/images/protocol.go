@@ -7,7 +7,7 @@ import (
 	"regexp"
 )
 
-// The resources of the OCI distribution spec.
+// The resource types in request paths, as defined by the OCI distribution spec.
 const (
 	resourceManifest = "manifests"
 	resourceBlob     = "blobs"
@@ -15,10 +15,10 @@ const (
 	resourceTags     = "tags"
 )
 
-// requestTarget is what a request's path names: /v2/REPOSITORY/RESOURCE/REFERENCE.
+// requestTarget is a parsed request path of the form /v2/REPOSITORY/RESOURCE/REFERENCE.
 type requestTarget struct {
 	repository string
-	resource   string // empty for any other path
+	resource   string // empty if the path does not have this form
 	reference  string // a tag, a digest, or the id of an upload
 }
 
@@ -32,7 +32,7 @@ func parseTarget(path string) requestTarget {
 	return requestTarget{repository: match[1], resource: match[2], reference: match[3]}
 }
 
-// protocolError is an error with a code of the OCI distribution spec. Clients decide by the code.
+// protocolError is an error with an HTTP status and an OCI distribution spec error code, which clients act on.
 type protocolError struct {
 	status  int
 	code    string
@@ -55,7 +55,8 @@ var (
 	errChunkOutOfOrder     = protocolError{http.StatusRequestedRangeNotSatisfiable, "BLOB_UPLOAD_INVALID", "wrong range"}
 )
 
-// writeError answers with an error in the spec's format.
+// writeError sends err in the JSON format of the OCI distribution spec. Any error other than a protocolError is logged
+// and sent with status 500.
 func (s *Store) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	protocolErr, ok := errors.AsType[protocolError](err)
 	if !ok {
@@ -67,7 +68,9 @@ func (s *Store) writeError(w http.ResponseWriter, r *http.Request, err error) {
 		Code    string `json:"code"`
 		Message string `json:"message"`
 	}
+	body := map[string][]entry{"errors": {{Code: protocolErr.code, Message: err.Error()}}}
+
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(protocolErr.status)
-	_ = json.NewEncoder(w).Encode(map[string][]entry{"errors": {{protocolErr.code, err.Error()}}}) // the client may be gone
+	_ = json.NewEncoder(w).Encode(body) // the client may have disconnected
 }

@@ -14,68 +14,72 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// maxManifestSize is the largest manifest, in bytes. Registries accept at least this much (OCI distribution-spec, "Pushing
-// Manifests").
+// maxManifestSize is the size limit for a pushed manifest, in bytes. Registries should accept at least this much (OCI
+// distribution-spec, "Pushing Manifests").
 const maxManifestSize = 4 << 20
 
-// Registry is an OCI registry (OCI distribution-spec, pull and push). Its images are in the store of the instance, with
-// names that start with Host. The registry has no users and no passwords, so only this machine may reach it.
+// Registry is an OCI registry that supports pull and push (OCI distribution-spec). It keeps its images in Store, under
+// names that start with Host. It has no authentication, so it must be reachable only from this machine.
 type Registry struct {
 	Store  *Store
 	Host   string                       // the address that clients use, such as localhost:5001
-	OnPush func(context.Context, Image) // called when a tag has got an image
+	OnPush func(context.Context, Image) // called after a tag has been pushed
 }
 
-// ServeHTTP refuses requests that a web page makes through the browser of a user: those from another origin, and those
-// to the page's own name, which can mean this machine (DNS rebinding).
-func (g *Registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if host := (&url.URL{Host: r.Host}).Hostname(); host != "localhost" && net.ParseIP(host) == nil {
-		http.Error(w, "this registry is "+g.Host, http.StatusMisdirectedRequest)
+// ServeHTTP serves the registry API. To keep web pages from reaching it through a user's browser, it rejects
+// cross-origin writes, and any Host other than localhost or an IP address (DNS rebinding).
+func (rg *Registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	host := (&url.URL{Host: r.Host}).Hostname()
+	if host != "localhost" && net.ParseIP(host) == nil {
+		http.Error(w, "this registry is "+rg.Host, http.StatusMisdirectedRequest)
 		return
 	}
 	if err := new(http.CrossOriginProtection).Check(r); err != nil {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
-	if err := g.routeRequest(w, r); err != nil {
-		g.Store.writeError(w, r, err)
+
+	if err := rg.routeRequest(w, r); err != nil {
+		rg.Store.writeError(w, r, err)
 	}
 }
 
-func (g *Registry) routeRequest(w http.ResponseWriter, r *http.Request) error {
+// routeRequest dispatches a request by its path and method.
+func (rg *Registry) routeRequest(w http.ResponseWriter, r *http.Request) error {
 	target := parseTarget(r.URL.Path)
 	switch {
 	case target.resource == resourceUpload && target.reference == "" && r.Method == http.MethodPost:
-		return g.startUpload(w, r, target)
+		return rg.startUpload(w, r, target)
 	case target.resource == resourceUpload:
-		return g.continueUpload(w, r, target)
+		return rg.continueUpload(w, r, target)
 	case target.resource == resourceManifest && r.Method == http.MethodPut:
-		return g.receiveManifest(w, r, target)
+		return rg.receiveManifest(w, r, target)
 	case target.resource == resourceTags && target.reference == "list" && r.Method == http.MethodGet:
-		return g.serveTags(w, r, target)
+		return rg.serveTags(w, r, target)
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
-		return g.Store.servePull(w, r, g.Host)
+		return rg.Store.servePull(w, r, rg.Host)
 	}
 	return fmt.Errorf("%w: %s %s", errUnsupported, r.Method, r.URL.Path)
 }
 
 // startUpload begins an upload, unless the client asks to mount a blob that exists. All repositories share their blobs.
-func (g *Registry) startUpload(w http.ResponseWriter, r *http.Request, target requestTarget) (err error) {
+func (rg *Registry) startUpload(w http.ResponseWriter, r *http.Request, target requestTarget) (err error) {
 	mount := r.URL.Query().Get("mount")
-	if blob, err := g.Store.openBlob(mount); err == nil {
+	if blob, err := rg.Store.openBlob(mount); err == nil {
 		blob.Close()
 		writeBlobCreated(w, target, mount)
 		return nil
 	}
 
-	if target.reference, err = g.Store.newUpload(); err != nil {
+	if target.reference, err = rg.Store.newUpload(); err != nil {
 		return err
 	}
-	return g.receiveChunk(w, r, target)
+	return rg.receiveChunk(w, r, target)
 }
 
-func (g *Registry) continueUpload(w http.ResponseWriter, r *http.Request, target requestTarget) error {
-	_, size, err := g.Store.findUpload(target.reference)
+// continueUpload handles requests for an existing upload: status (GET), cancellation (DELETE) and data (PATCH, PUT).
+func (rg *Registry) continueUpload(w http.ResponseWriter, r *http.Request, target requestTarget) error {
+	_, size, err := rg.Store.findUpload(target.reference)
 	if err != nil {
 		return err
 	}
@@ -87,7 +91,7 @@ func (g *Registry) continueUpload(w http.ResponseWriter, r *http.Request, target
 		return nil
 
 	case http.MethodDelete:
-		if err := g.Store.cancelUpload(target.reference); err != nil {
+		if err := rg.Store.cancelUpload(target.reference); err != nil {
 			return err
 		}
 		w.WriteHeader(http.StatusNoContent)
@@ -99,14 +103,15 @@ func (g *Registry) continueUpload(w http.ResponseWriter, r *http.Request, target
 			setUploadHeaders(w, target, size)
 			return fmt.Errorf("%w: the next chunk begins at byte %d", errChunkOutOfOrder, size)
 		}
-		return g.receiveChunk(w, r, target)
+		return rg.receiveChunk(w, r, target)
 	}
 	return fmt.Errorf("%w: %s %s", errUnsupported, r.Method, r.URL.Path)
 }
 
-// receiveChunk adds the body of a request to an upload. A PUT, or a request with a digest, makes the upload a blob.
-func (g *Registry) receiveChunk(w http.ResponseWriter, r *http.Request, target requestTarget) error {
-	size, err := g.Store.appendUpload(target.reference, r.Body)
+// receiveChunk appends the request body to an upload. A PUT, or any request with a digest parameter, completes the
+// upload.
+func (rg *Registry) receiveChunk(w http.ResponseWriter, r *http.Request, target requestTarget) error {
+	size, err := rg.Store.appendUpload(target.reference, r.Body)
 	if err != nil {
 		return err
 	}
@@ -118,7 +123,7 @@ func (g *Registry) receiveChunk(w http.ResponseWriter, r *http.Request, target r
 		return nil
 	}
 
-	if err := g.Store.finishUpload(r.Context(), target.reference, digest); err != nil {
+	if err := rg.Store.finishUpload(r.Context(), target.reference, digest); err != nil {
 		return err
 	}
 
@@ -138,8 +143,8 @@ func writeBlobCreated(w http.ResponseWriter, target requestTarget, digest string
 	w.WriteHeader(http.StatusCreated)
 }
 
-// receiveManifest gives an image its name. The layers must have arrived before.
-func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, target requestTarget) error {
+// receiveManifest stores a pushed manifest under its tag or digest. Its layers must have been pushed already.
+func (rg *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, target requestTarget) error {
 	manifest, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxManifestSize))
 	if err != nil {
 		return fmt.Errorf("%w: %w", errManifestInvalid, err)
@@ -151,18 +156,18 @@ func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, targe
 		separator = ":"
 	}
 
-	ref, err := NormalizeRef(g.Host + "/" + target.repository + separator + target.reference)
+	ref, err := NormalizeRef(rg.Host + "/" + target.repository + separator + target.reference)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNameInvalid, err)
 	}
 
 	mediaType, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
-	image, err := g.Store.addPushedImage(r.Context(), ref, manifest, types.MediaType(mediaType))
+	image, err := rg.Store.addPushedImage(r.Context(), ref, manifest, types.MediaType(mediaType))
 	if err != nil {
 		return err
 	}
 	if isTag {
-		g.OnPush(r.Context(), image)
+		rg.OnPush(r.Context(), image)
 	}
 
 	w.Header().Set("Location", r.URL.Path)
@@ -171,21 +176,24 @@ func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, targe
 	return nil
 }
 
-// serveTags lists the tags of a repository in order: those after the query parameter last, and at most n of them.
-func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, target requestTarget) error {
-	images, err := g.Store.List()
+// serveTags lists the tags of a repository in sorted order. It supports pagination with the query parameters "last" and
+// "n".
+func (rg *Registry) serveTags(w http.ResponseWriter, r *http.Request, target requestTarget) error {
+	images, err := rg.Store.List()
 	if err != nil {
 		return err
 	}
 
-	repository := g.Host + "/" + target.repository
+	repository := rg.Host + "/" + target.repository
 	query := r.URL.Query()
 	tags := []string{}
 	exists := false
 	for _, image := range images {
-		tag, ok := strings.CutPrefix(image.Ref, repository+":")
-		exists = exists || ok || strings.HasPrefix(image.Ref, repository+"@")
-		if ok && tag > query.Get("last") {
+		tag, hasTag := strings.CutPrefix(image.Ref, repository+":")
+		if hasTag || strings.HasPrefix(image.Ref, repository+"@") {
+			exists = true
+		}
+		if hasTag && tag > query.Get("last") {
 			tags = append(tags, tag)
 		}
 	}
@@ -197,9 +205,10 @@ func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, target requ
 		tags = tags[:min(n, len(tags))]
 	}
 
-	w.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(w).Encode(struct {
+	type tagList struct {
 		Name string   `json:"name"`
 		Tags []string `json:"tags"`
-	}{target.repository, tags})
+	}
+	w.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(w).Encode(tagList{Name: target.repository, Tags: tags})
 }

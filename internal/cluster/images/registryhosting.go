@@ -12,33 +12,42 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// The ConfigMap through which development tools find the registry (KEP-1755). Only one with this label is deleted:
-// users write the same ConfigMap for registries of their own.
+// These constants identify the ConfigMap through which development tools discover the registry (KEP-1755). Users create
+// the same ConfigMap for their own registries, so minato deletes it only if it has minato's managed-by label.
 const (
 	hostingConfigMapName = "local-registry-hosting"
 	managedByLabel       = "app.kubernetes.io/managed-by"
 	managerName          = "minato"
 )
 
-// PublishRegistryHost tells development tools the address of the registry. An empty host withdraws the address. known
-// must be running.
+// PublishRegistryHost advertises the registry's address to development tools in a ConfigMap. An empty host removes the
+// ConfigMap. The informer must be running.
 func PublishRegistryHost(ctx context.Context, client kubernetes.Interface, informer coreinformers.ConfigMapInformer,
 	host string) error {
-	maps := client.CoreV1().ConfigMaps(metav1.NamespacePublic)
+	configMaps := client.CoreV1().ConfigMaps(metav1.NamespacePublic)
+
 	var err error
 	if host != "" {
-		object := applycorev1.ConfigMap(hostingConfigMapName, metav1.NamespacePublic).WithLabels(map[string]string{managedByLabel: managerName}).
+		configMap := applycorev1.ConfigMap(hostingConfigMapName, metav1.NamespacePublic).
+			WithLabels(map[string]string{managedByLabel: managerName}).
 			WithData(map[string]string{"localRegistryHosting.v1": fmt.Sprintf("host: %q\n", host)})
-		_, err = maps.Apply(ctx, object, metav1.ApplyOptions{FieldManager: managerName, Force: true})
-	} else if cache.WaitForCacheSync(ctx.Done(), informer.Informer().HasSynced) {
-		old, missing := informer.Lister().ConfigMaps(metav1.NamespacePublic).Get(hostingConfigMapName)
-		if missing == nil && old.Labels[managedByLabel] == managerName {
-			err = maps.Delete(ctx, hostingConfigMapName, metav1.DeleteOptions{})
-		}
+		_, err = configMaps.Apply(ctx, configMap, metav1.ApplyOptions{FieldManager: managerName, Force: true})
+	} else if ownsHostingConfigMap(ctx, informer) {
+		err = configMaps.Delete(ctx, hostingConfigMapName, metav1.DeleteOptions{})
 	}
 
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("announce the image registry: %w", err)
 	}
 	return nil
+}
+
+// ownsHostingConfigMap waits for the informer to sync, and reports whether the registry ConfigMap exists and is managed
+// by minato.
+func ownsHostingConfigMap(ctx context.Context, informer coreinformers.ConfigMapInformer) bool {
+	if !cache.WaitForCacheSync(ctx.Done(), informer.Informer().HasSynced) {
+		return false
+	}
+	configMap, err := informer.Lister().ConfigMaps(metav1.NamespacePublic).Get(hostingConfigMapName)
+	return err == nil && configMap.Labels[managedByLabel] == managerName
 }

@@ -5,22 +5,22 @@ import (
 	"strings"
 )
 
-// PinnedRefs returns the references of the images that must stay when the disk is full: all that the user has loaded,
-// and the newest image of each repository of the registry. Development tools push every build with a new tag, and never
-// remove the older ones.
+// PinnedRefs returns the references of the images that garbage collection must keep: every loaded image, and the newest
+// pushed image of each repository. Older pushed images are not pinned, because development tools push every build under
+// a new tag and never remove the old ones.
 func (s *Store) PinnedRefs() (map[string]bool, error) {
 	index, err := s.readIndex()
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
 
-	// newest is by repository
 	pinned := map[string]bool{}
 	newestByRepository := map[string]string{}
-	for _, desc := range index.Manifests { // the image that got its name last comes last
+	for _, desc := range index.Manifests { // ordered by the time of tagging, oldest first
 		ref := desc.Annotations[refAnnotation]
-		if strings.HasPrefix(ref, "localhost:") { // see Registry.Host
-			repository, _, _ := strings.Cut(Image{ref, desc.Digest.String()}.DigestRef(), "@")
+		if strings.HasPrefix(ref, "localhost:") { // a pushed image, see Registry.Host
+			image := Image{Ref: ref, Digest: desc.Digest.String()}
+			repository, _, _ := strings.Cut(image.DigestRef(), "@")
 			delete(pinned, newestByRepository[repository])
 			newestByRepository[repository] = ref
 		}
@@ -29,10 +29,11 @@ func (s *Store) PinnedRefs() (map[string]bool, error) {
 	return pinned, nil
 }
 
-// Remove removes the images with these references, if the store has any, and frees their disk space.
+// Remove removes the images with the given references and frees their disk space. Unknown references are ignored.
 func (s *Store) Remove(refs []string) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
+
 	err := s.updateIndex(refs)
 	if err == nil {
 		err = s.removeUnusedBlobs()

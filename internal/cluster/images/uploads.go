@@ -24,11 +24,11 @@ const (
 	uploadPrefix    = "upload-"
 	temporaryPrefix = "temporary-" // see CreateTemp
 
-	// uploadTTL is how long the parts of an unfinished push are kept without any activity.
+	// uploadTTL is how long the files of an unfinished push are kept after their last activity.
 	uploadTTL = 24 * time.Hour
 )
 
-// newUpload returns the id of a new upload, which is the name of its file among the pushed blobs.
+// newUpload creates an empty upload and returns its ID, which is also the name of its file in pendingBlobs.
 func (s *Store) newUpload() (id string, err error) {
 	s.removeAbandonedUploads()
 
@@ -39,7 +39,8 @@ func (s *Store) newUpload() (id string, err error) {
 	return filepath.Base(f.Name()), f.Close()
 }
 
-// removeAbandonedUploads removes what interrupted pushes have left. Errors are only logged, because Open removes it too.
+// removeAbandonedUploads removes the expired files of interrupted pushes. It only logs errors, because the next Open
+// removes these files too.
 func (s *Store) removeAbandonedUploads() {
 	entries, err := os.ReadDir(string(s.pendingBlobs))
 	for _, entry := range entries {
@@ -56,7 +57,7 @@ func (s *Store) removeAbandonedUploads() {
 	}
 }
 
-// findUpload returns the file of an upload, and its size.
+// findUpload returns the path and current size of an upload.
 func (s *Store) findUpload(id string) (file string, size int64, err error) {
 	file = filepath.Join(string(s.pendingBlobs), id)
 	info, err := os.Stat(file)
@@ -69,8 +70,8 @@ func (s *Store) findUpload(id string) (file string, size int64, err error) {
 	return file, info.Size(), nil
 }
 
-// appendUpload adds data to an upload, and returns the size of the upload. If the data breaks off, the upload is gone:
-// clients start again, and the disk may be full.
+// appendUpload appends data to an upload, and returns the upload's new size. If the copy fails, it deletes the upload,
+// because clients restart from the beginning and the disk may be full.
 func (s *Store) appendUpload(id string, data io.Reader) (size int64, err error) {
 	file, size, err := s.findUpload(id)
 	if err != nil {
@@ -98,7 +99,8 @@ func (s *Store) cancelUpload(id string) error {
 	return os.Remove(file)
 }
 
-// finishUpload makes an upload a pushed blob, which must have the digest. The upload is gone in any case.
+// finishUpload verifies an upload against digest and stores it as a pending blob. It always removes the upload file,
+// even on failure.
 func (s *Store) finishUpload(ctx context.Context, id, digest string) error {
 	file := filepath.Join(string(s.pendingBlobs), id)
 	defer os.Remove(file)
@@ -121,17 +123,18 @@ func (s *Store) finishUpload(ctx context.Context, id, digest string) error {
 	return err
 }
 
-// openBlob opens a blob of an image, or one that waits for its manifest. Clients ask for each blob before they upload
-// it, and Docker asks again afterwards.
+// openBlob opens a stored or pending blob. Pending blobs must be visible too: clients check for each blob before they
+// upload it, and Docker checks again afterwards.
 func (s *Store) openBlob(digest string) (*os.File, error) {
 	h, err := v1.NewHash(digest)
 	if err != nil || h.Algorithm != "sha256" {
 		return nil, fmt.Errorf("%w: %q", errBlobUnknown, digest)
 	}
 
-	// A blob only moves from pushed to blobs, so this order cannot miss it.
+	// Blobs only ever move from pendingBlobs to blobs, so checking in this order cannot miss one.
 	if f, err := os.Open(s.pendingBlobs.blobPath(h)); err == nil {
-		_ = os.Chtimes(f.Name(), time.Time{}, time.Now()) // the client counts on it now; it may have moved already
+		// The client now relies on this blob, so restart its uploadTTL. An error means that it has already moved.
+		_ = os.Chtimes(f.Name(), time.Time{}, time.Now())
 		return f, nil
 	}
 
@@ -142,8 +145,11 @@ func (s *Store) openBlob(digest string) (*os.File, error) {
 	return f, err
 }
 
-// addPushedImage adds an image whose blobs were pushed. An index may lack the manifests of some platforms.
-func (s *Store) addPushedImage(ctx context.Context, ref string, manifest []byte, mediaType types.MediaType) (Image, error) {
+// addPushedImage stores a pushed manifest under ref and moves its pending blobs into the store. An index may lack the
+// manifests of some platforms.
+func (s *Store) addPushedImage(
+	ctx context.Context, ref string, manifest []byte, mediaType types.MediaType,
+) (Image, error) {
 	children, err := parseChildren(manifest)
 	if err != nil {
 		return Image{}, fmt.Errorf("%w: %w", errManifestInvalid, err)
@@ -152,10 +158,10 @@ func (s *Store) addPushedImage(ctx context.Context, ref string, manifest []byte,
 		return Image{}, fmt.Errorf("%w: %q is not the media type of an image or an index", errManifestInvalid, mediaType)
 	}
 
-	s.writeMu.Lock() // sweep would remove the blobs before they belong to an image
+	s.writeMu.Lock() // otherwise collectGarbage could remove the blobs before they belong to an image
 	defer s.writeMu.Unlock()
 
-	// A refused manifest must leave the pushed blobs where they are, for the client's next attempt.
+	// Check before moving anything: a rejected manifest must leave the pending blobs for the client's next attempt.
 	for _, part := range children {
 		isOptional := isManifest(part) || len(part.URLs) > 0
 		if !isOptional && !s.pendingBlobs.hasBlob(part.Digest) && !s.blobs.hasBlob(part.Digest) {

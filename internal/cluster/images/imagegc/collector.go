@@ -1,10 +1,10 @@
 //go:build linux
 
-// Package imagegc removes unused images from the container runtime when the disk fills up (pkg/kubelet/images).
+// Package imagegc removes unused images from the container runtime when the disk fills up (see pkg/kubelet/images).
 //
-// The rules and limits are the kubelet's, but one collector serves all nodes, because they share one set of images. It
-// keeps images that are in use or listed by Keep, such as those that a user has loaded. It does not remove the writable
-// layers and logs of containers.
+// It uses the kubelet's rules and thresholds, but one collector serves all nodes, because they share one set of images.
+// It keeps images that are in use or listed by Collector.PinnedRefs, such as the images that a user has loaded. It does
+// not remove the writable layers or logs of containers.
 package imagegc
 
 import (
@@ -23,7 +23,8 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// The kubelet's imageGCHighThresholdPercent, imageGCLowThresholdPercent and imageMinimumGCAge, and its interval.
+// These values match the kubelet's imageGCHighThresholdPercent, imageGCLowThresholdPercent, imageMinimumGCAge and
+// garbage collection interval.
 const (
 	HighThresholdPercent = 85 // percentage of disk usage at which images are removed
 	LowThresholdPercent  = 80 // percentage of disk usage at which the removal stops
@@ -31,21 +32,29 @@ const (
 	Interval             = 5 * time.Minute
 )
 
-// DiskStats is the size of the file system with the images.
+// DiskStats is the capacity and free space of the file system that holds the images.
 type DiskStats struct{ Capacity, Available uint64 } // bytes
 
-// StatDisk returns the size of the file system that contains dir.
+// StatDisk returns the capacity and free space of the file system that contains dir.
 func StatDisk(dir string) (DiskStats, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
 		return DiskStats{}, fmt.Errorf("disk of images: %w", err)
 	}
-	return DiskStats{fs.Blocks * uint64(fs.Bsize), fs.Bavail * uint64(fs.Bsize)}, nil
+
+	blockSize := uint64(fs.Bsize)
+	return DiskStats{Capacity: fs.Blocks * blockSize, Available: fs.Bavail * blockSize}, nil
 }
 
-// bytesToFree returns how many bytes must be freed.
+// usedPercent returns the disk usage from 0 to 100. Capacity must not be zero.
+func (d DiskStats) usedPercent() uint64 {
+	return 100 - d.Available*100/d.Capacity
+}
+
+// bytesToFree returns how many bytes must be freed to get down to LowThresholdPercent, or 0 if the disk usage is below
+// HighThresholdPercent.
 func (d DiskStats) bytesToFree() uint64 {
-	if d.Capacity == 0 || 100-d.Available*100/d.Capacity < HighThresholdPercent {
+	if d.Capacity == 0 || d.usedPercent() < HighThresholdPercent {
 		return 0
 	}
 	return d.Capacity*(100-LowThresholdPercent)/100 - d.Available
@@ -63,16 +72,20 @@ type Collector struct {
 	Log      *slog.Logger
 
 	mu          sync.Mutex
-	recordsByID map[string]imageRecord // by the ID of the image
+	recordsByID map[string]imageRecord
 }
 
-// imageRecord says when an image was first seen and last used since this program started.
-type imageRecord struct{ firstSeenAt, lastUsedAt time.Time }
+// imageRecord tracks when an image was first seen and last used since this process started.
+type imageRecord struct {
+	firstSeenAt time.Time
+	lastUsedAt  time.Time
+}
 
-// Run calls Collect every Period until ctx ends.
+// Run calls Collect every Interval until ctx is canceled.
 func (c *Collector) Run(ctx context.Context) error {
 	tick := time.NewTicker(Interval)
 	defer tick.Stop()
+
 	for {
 		if err := c.Collect(ctx, time.Now()); err != nil && ctx.Err() == nil {
 			c.Log.Warn("removing unused images failed", "error", err)
@@ -85,8 +98,8 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-// Collect records which images are in use. If the disk is too full, it removes unused images, beginning with those that
-// have been unused for the longest time.
+// Collect records which images are in use. If the disk usage has reached HighThresholdPercent, it removes unused
+// images, least recently used first.
 func (c *Collector) Collect(ctx context.Context, now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -109,23 +122,25 @@ func (c *Collector) Collect(ctx context.Context, now time.Time) error {
 	freed, err := c.removeImages(ctx, unused, bytesToFree)
 	if err == nil && freed < bytesToFree {
 		err = fmt.Errorf("the disk is %d%% full, and removing all unused images freed only %d of %d bytes",
-			100-disk.Available*100/disk.Capacity, freed, bytesToFree)
+			disk.usedPercent(), freed, bytesToFree)
 	}
 	return err
 }
 
-// DeleteUnusedImages removes all images that may be removed, regardless of the disk usage.
+// DeleteUnusedImages removes all images that are eligible for garbage collection, regardless of the disk usage.
 func (c *Collector) DeleteUnusedImages(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	unused, err := c.findUnusedImages(ctx, time.Now())
-	if err == nil {
-		_, err = c.removeImages(ctx, unused, math.MaxUint64)
+	if err != nil {
+		return err
 	}
+	_, err = c.removeImages(ctx, unused, math.MaxUint64)
 	return err
 }
 
-// findUnusedImages records which images are in use, and returns those that may be removed, in the order of their removal.
+// findUnusedImages updates the usage records, and returns the images that may be removed, least recently used first.
 func (c *Collector) findUnusedImages(ctx context.Context, now time.Time) (unused []*cri.Image, err error) {
 	images, err := c.Images.ListImages(ctx, nil)
 	if err != nil {
@@ -144,7 +159,8 @@ func (c *Collector) findUnusedImages(ctx context.Context, now time.Time) (unused
 
 	used := make(map[string]bool) // the IDs and references of the images of all containers
 	for _, container := range containers {
-		used[container.ImageRef], used[container.GetImage().GetImage()] = true, true
+		used[container.ImageRef] = true
+		used[container.GetImage().GetImage()] = true
 	}
 
 	previous := c.recordsByID
@@ -158,7 +174,10 @@ func (c *Collector) findUnusedImages(ctx context.Context, now time.Time) (unused
 			record.lastUsedAt = now
 		}
 		c.recordsByID[image.Id] = record
-		if !image.Pinned && !hasNameIn(image, pinned) && record.lastUsedAt.Before(now) && now.Sub(record.firstSeenAt) >= MinAge {
+
+		isPinned := image.Pinned || hasNameIn(image, pinned)
+		isOldEnough := now.Sub(record.firstSeenAt) >= MinAge
+		if !isPinned && record.lastUsedAt.Before(now) && isOldEnough {
 			unused = append(unused, image)
 		}
 	}
@@ -170,14 +189,17 @@ func (c *Collector) findUnusedImages(ctx context.Context, now time.Time) (unused
 	return unused, nil
 }
 
-// hasNameIn reports whether the ID, a tag or a digest of an image is in a set.
+// hasNameIn reports whether set contains the image's ID, one of its tags or one of its digests.
 func hasNameIn(image *cri.Image, set map[string]bool) bool {
 	in := func(name string) bool { return set[name] }
 	return in(image.Id) || slices.ContainsFunc(image.RepoTags, in) || slices.ContainsFunc(image.RepoDigests, in)
 }
 
-// removeImages removes images until it has freed excess bytes.
-func (c *Collector) removeImages(ctx context.Context, images []*cri.Image, bytesToFree uint64) (freed uint64, err error) {
+// removeImages removes images in order until it has freed bytesToFree. It continues after errors and returns all of
+// them.
+func (c *Collector) removeImages(
+	ctx context.Context, images []*cri.Image, bytesToFree uint64,
+) (freed uint64, err error) {
 	var errs []error
 	for _, image := range images {
 		if freed >= bytesToFree {

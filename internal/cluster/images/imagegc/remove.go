@@ -19,7 +19,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Remover removes the images that a user names, from the store and from the runtime. All fields are required.
+// Remover removes images at a user's request, from both the store and the runtime. All fields are required.
 type Remover struct {
 	Store   *images.Store
 	Runtime internalapi.RuntimeService
@@ -27,12 +27,13 @@ type Remover struct {
 	Untag   func(ctx context.Context, ref string) error // removes one name from the runtime
 }
 
-// imageIDPattern matches an ID or its beginning. Shorter ones are not accepted, because "db" or "cafe" may be mistyped names.
+// imageIDPattern matches an image ID or a prefix of at least 12 digits. Shorter prefixes are not accepted, because "db"
+// or "cafe" could be mistyped image names.
 var imageIDPattern = regexp.MustCompile(`^(?:sha256:)?([0-9a-f]{12,64})$`)
 
 var errPauseImageRequired = errors.New("every pod needs the pause image, so it cannot be removed")
 
-// Remove removes an image by name, digest or ID, with the rules of `docker rmi`, and returns the names that are gone.
+// Remove removes an image by name, digest or ID, following the rules of `docker rmi`. It returns the removed names.
 func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string, error) {
 	ref, image, err := r.findImage(ctx, name)
 	if err != nil {
@@ -47,14 +48,16 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 		return nil, err
 	}
 
-	var storeRefs []string // of the store; an image that could not be unpacked is only there
+	// An image that could not be unpacked exists only in the store, not in the runtime.
+	var storeRefs []string
 	for _, stored := range loaded {
 		if stored.Ref == ref || stored.DigestRef() == ref {
 			storeRefs = append(storeRefs, stored.Ref)
 		}
 	}
 
-	switch tags := image.GetRepoTags(); {
+	tags := image.GetRepoTags()
+	switch {
 	case image == nil && len(storeRefs) == 0:
 		return nil, fmt.Errorf("there is no image %s; `minato image list` shows the loaded ones", ref)
 	case image == nil:
@@ -73,20 +76,22 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 		}
 	}
 
-	// The store comes first, because the next start would unpack its images again.
+	// Remove the image from the store first. If it stayed there, the next start would unpack it again.
 	if err := r.Store.Remove(slices.Concat(storeRefs, image.RepoTags, image.RepoDigests)); err != nil {
 		return nil, err
 	}
 	if err := r.Images.RemoveImage(ctx, &cri.ImageSpec{Image: image.Id}); err != nil {
 		return nil, err
 	}
+
 	if len(image.RepoTags) == 0 {
 		return []string{ref}, nil
 	}
 	return image.RepoTags, nil
 }
 
-// findImage returns the full form of a name or ID, and the runtime's image, which is nil if there is none.
+// findImage resolves a name or ID to its full form and to the runtime's image. The image is nil if the runtime does not
+// have it.
 func (r Remover) findImage(ctx context.Context, name string) (ref string, _ *cri.Image, err error) {
 	runtimeImages, err := r.Images.ListImages(ctx, nil)
 	if err != nil {
@@ -113,7 +118,8 @@ func (r Remover) findImage(ctx context.Context, name string) (ref string, _ *cri
 	return ref, nil, nil
 }
 
-// removeTag removes one of several tags. It waits until the CRI has noticed, so that the next Remove counts the tags right.
+// removeTag removes one tag from an image that has several. It waits until the CRI no longer lists the tag, so that the
+// next Remove counts the tags correctly.
 func (r Remover) removeTag(ctx context.Context, ref string) error {
 	if err := r.Store.Remove([]string{ref}); err != nil {
 		return err
@@ -121,14 +127,15 @@ func (r Remover) removeTag(ctx context.Context, ref string) error {
 	if err := r.Untag(ctx, ref); err != nil {
 		return err
 	}
-	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, time.Minute, true,
-		func(ctx context.Context) (bool, error) {
-			_, image, err := r.findImage(ctx, ref)
-			return image == nil, err
-		})
+
+	tagRemoved := func(ctx context.Context) (bool, error) {
+		_, image, err := r.findImage(ctx, ref)
+		return image == nil, err
+	}
+	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, time.Minute, true, tagRemoved)
 }
 
-// checkUnused returns an error that names the pods with containers of an image.
+// checkUnused returns an error if any container uses the image. The error names the affected pods.
 func (r Remover) checkUnused(ctx context.Context, image *cri.Image) error {
 	const maxListedPods = 3
 	containers, err := r.Runtime.ListContainers(ctx, nil)

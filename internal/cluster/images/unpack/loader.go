@@ -14,34 +14,34 @@ import (
 	"minato/internal/cluster/images"
 )
 
-// retryDelay is how long images wait for the next attempt after an error.
+// retryDelay is how long Run waits before it retries a failed unpack.
 const retryDelay = 10 * time.Second
 
-// Loader takes the archives of `minato image load`, and unpacks their images at once.
+// Loader adds the archives from `minato image load` to the store, and immediately unpacks their images in the runtime.
 type Loader struct {
 	Store   *images.Store
 	Runtime internalapi.ImageManagerService
-	OnLoad  func(refs []string) // called with the names of unpacked images, so that pods that wait for them start
+	OnLoad  func(refs []string) // called with the unpacked images, so that pods waiting for them can start
 	Log     *slog.Logger
 
-	// RemoveCorruptImages checks unpacked images, and reports whether it has removed any, also others with the same
-	// layers.
+	// RemoveCorruptImages verifies the given unpacked images. It removes corrupt ones, along with other images that share
+	// their layers, and reports whether it removed any.
 	RemoveCorruptImages func(ctx context.Context, refs []string) (bool, error)
 }
 
-// Run unpacks images that were loaded before this process began, because that may have been interrupted, and
-// repairs damaged ones.
+// Run unpacks all images in the store and repairs corrupt ones, because an earlier process may have been interrupted
+// while unpacking. It retries until this succeeds, and then blocks until ctx is canceled.
 func (l *Loader) Run(ctx context.Context) error {
-	for first := true; ctx.Err() == nil; first = false {
+	for firstAttempt := true; ctx.Err() == nil; firstAttempt = false {
 		loaded, err := l.Store.List()
 		if err == nil {
+			// Verify only once. Otherwise an image that can never be unpacked would cause a full check on every retry.
 			var refsToCheck []string
-			if first { // an image that can never be unpacked must not cause a check of all files at every attempt
+			if firstAttempt {
 				refsToCheck = imageRefs(loaded)
 			}
 			err = l.unpackAndRepair(ctx, loaded, refsToCheck)
 		}
-
 		if err == nil {
 			<-ctx.Done()
 			return nil
@@ -56,44 +56,48 @@ func (l *Loader) Run(ctx context.Context) error {
 	return nil
 }
 
-// unpackAndRepair unpacks loaded images, and repairs those that check names.
+// unpackAndRepair unpacks the loaded images and verifies the images in refsToCheck. If corrupt images were removed from
+// the runtime, it unpacks all images in the store again.
 func (l *Loader) unpackAndRepair(ctx context.Context, loaded []images.Image, refsToCheck []string) error {
 	err := PullImages(ctx, l.Runtime, loaded)
 	removed, checkErr := l.RemoveCorruptImages(ctx, refsToCheck)
 	if removed {
-		if loaded, err = l.Store.List(); err == nil {
+		loaded, err = l.Store.List()
+		if err == nil {
 			err = PullImages(ctx, l.Runtime, loaded)
 		}
 	}
-
 	err = errors.Join(err, checkErr)
+
 	var refs []string
 	for _, image := range loaded {
 		refs = append(refs, image.Ref, image.DigestRef())
 	}
-
 	l.OnLoad(refs)
 	return err
 }
 
-// Load loads an archive, and returns the names of its images. The archive is kept in a file meanwhile, because it is
-// read more than once.
+// Load reads an image archive from r, stores and unpacks its images, and returns their names. It buffers the archive in
+// a temporary file, because the archive is read more than once.
 func (l *Loader) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	f, err := l.Store.CreateTemp()
 	if err != nil {
 		return nil, fmt.Errorf("store the archive: %w", err)
 	}
 	defer os.Remove(f.Name())
+
 	_, err = io.Copy(f, r)
 	if err := errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("store the archive: %w", err)
 	}
-	loaded, err := l.Store.Load(ctx, f.Name())
-	return imageRefs(loaded), errors.Join(err, l.unpackAndRepair(ctx, loaded, imageRefs(loaded)))
+
+	loaded, loadErr := l.Store.Load(ctx, f.Name())
+	unpackErr := l.unpackAndRepair(ctx, loaded, imageRefs(loaded))
+	return imageRefs(loaded), errors.Join(loadErr, unpackErr)
 }
 
-// UnpackPushed unpacks an image that has arrived at the registry of the store. If that fails, the runtime pulls the
-// image when a pod needs it.
+// UnpackPushed unpacks an image that was pushed to the built-in registry. A failure is only logged, because the runtime
+// pulls the image anyway when a pod needs it.
 func (l *Loader) UnpackPushed(ctx context.Context, image images.Image) {
 	if err := l.unpackAndRepair(ctx, []images.Image{image}, []string{image.Ref}); err != nil {
 		l.Log.Warn("unpacking a pushed image failed", "image", image.Ref, "error", err)

@@ -1,8 +1,8 @@
 // Package unpack copies loaded images to the container runtime, which all nodes share.
 //
-// The runtime pulls them from the mirror of package images. If a name belonged to an older image, it belongs to the new
-// one afterwards, as with kind and k3d. So a rollout uses the new image with any pull policy. The older image stays
-// until the garbage collector needs its space.
+// The runtime pulls them from the mirror in package images. Loading an image under an existing name moves the name to
+// the new image, as in kind and k3d, so a rollout uses the new image with any pull policy. The old image stays until
+// the garbage collector needs its space.
 package unpack
 
 import (
@@ -38,7 +38,7 @@ func PullImages(ctx context.Context, runtime internalapi.ImageManagerService, lo
 	return errors.Join(errs...)
 }
 
-// isSameImage reports whether an image of the runtime has the same name and content as a loaded one.
+// isSameImage reports whether an image in the runtime has the same name and digest as a loaded image.
 func isSameImage(present *cri.Image, loaded images.Image) bool {
 	sameName := strings.Contains(loaded.Ref, "@") || slices.Contains(present.RepoTags, loaded.Ref)
 	return sameName && slices.Contains(present.RepoDigests, loaded.DigestRef())
