@@ -347,25 +347,35 @@ func (t *tutorialRun) cleanUp(ctx context.Context, lessons []tutorial.Lesson) er
 	if err != nil {
 		return err
 	}
+	return t.cleanUpLessons(ctx, host, lessons, nodes)
+}
 
-	removed := 0
+// cleanUpLessons deletes the namespaces and files of the lessons. A lesson that fails does not stop the others.
+func (t *tutorialRun) cleanUpLessons(
+	ctx context.Context, host *tutorialHost, lessons []tutorial.Lesson, nodes []tutorial.Node,
+) error {
+	var errs []error
+	startedLessons := 0
 	for _, lesson := range lessons {
+		// A foreign namespace with a lesson's name is an error only if the user has named that lesson.
 		started, _, err := guide.LoadProgress(ctx, host, lesson.Name)
-		if err == nil && started {
-			removed++
-			t.printf("deleting namespace %s with everything in it ...", "Namespace %s とその中身を消しています ...", lesson.Name)
-			err = guide.Cleanup(ctx, host, lesson, nodes)
-		}
 		if err != nil && len(lessons) == 1 {
 			return err
 		}
-		if err := host.removeLessonFiles(lesson); err != nil {
-			return err
+
+		if started {
+			startedLessons++
+			t.printf("deleting namespace %s with everything in it ...", "Namespace %s とその中身を消しています ...", lesson.Name)
+			if err := guide.Cleanup(ctx, host, lesson, nodes); err != nil {
+				errs = append(errs, err)
+				continue
+			}
 		}
+		errs = append(errs, host.removeLessonFiles(lesson))
 	}
 
-	if removed == 0 {
+	if startedLessons == 0 {
 		t.printf("There is nothing to delete.", "片付けるものはありません。")
 	}
-	return nil
+	return errors.Join(errs...)
 }
