@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -25,20 +26,13 @@ func kubectlCommand(o *options) *cobra.Command {
 		Example:            "  minato kubectl get nodes\n  minato kubectl --name lab get pods -A",
 		DisableFlagParsing: true,
 		RunE: func(c *cobra.Command, args []string) error {
-			name := o.Name
-			stateDir := o.StateDir
-			nameGiven := o.NameGiven()
-			for len(args) >= 2 && (args[0] == "--name" || args[0] == "--state-dir") {
-				if args[0] == "--name" {
-					name = args[1]
-					nameGiven = true
-				} else {
-					stateDir = args[1]
-				}
-				args = args[2:]
+			flags, args := cutInstanceFlags(args)
+			name, nameGiven := flags["--name"]
+			if !nameGiven {
+				name = o.Name
 			}
 
-			inst, err := instance.New(name, stateDir)
+			inst, err := instance.New(name, cmp.Or(flags["--state-dir"], o.StateDir))
 			if err != nil {
 				return client.UsageError(err)
 			}
@@ -46,7 +40,7 @@ func kubectlCommand(o *options) *cobra.Command {
 			hasClusterFlag := slices.ContainsFunc(args, func(a string) bool {
 				return strings.HasPrefix(a, "--context") || strings.HasPrefix(a, "--kubeconfig")
 			})
-			if !nameGiven && !hasClusterFlag {
+			if !nameGiven && !o.NameGiven() && !hasClusterFlag {
 				o.WarnOtherInstances(os.Stderr)
 			}
 
@@ -70,6 +64,28 @@ func kubectlCommand(o *options) *cobra.Command {
 			return nil
 		},
 	}
+}
+
+// cutInstanceFlags removes leading --name and --state-dir flags from args, and returns their values by flag. A later
+// --name belongs to kubectl, as in `expose --name`.
+func cutInstanceFlags(args []string) (flags map[string]string, rest []string) {
+	flags = map[string]string{}
+	for len(args) > 0 {
+		flag, value, hasValue := strings.Cut(args[0], "=")
+		switch {
+		case flag != "--name" && flag != "--state-dir":
+			return flags, args
+		case hasValue:
+			flags[flag] = value
+			args = args[1:]
+		case len(args) > 1:
+			flags[flag] = args[1]
+			args = args[2:]
+		default:
+			return flags, args
+		}
+	}
+	return flags, args
 }
 
 // isPlugin reports whether args invoke a kubectl plugin. A plugin cannot be given --context: kubectl accepts no flags

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -79,5 +80,19 @@ func TestAPluginOfKubectlGetsTheContextWithoutAFlag(t *testing.T) {
 	if err := errors.Join(err, readErr); err != nil || rest != "a:b" ||
 		!strings.Contains(string(content), "current-context: minato-lab\n") {
 		t.Errorf("%v, %s with\n%s", err, list, content)
+	}
+}
+
+func TestKubectlKeepsOnlyTheLeadingFlagsOfTheInstance(t *testing.T) {
+	for line, want := range map[string]string{
+		"--name lab get pods":                 "map[--name:lab] [get pods]",
+		"--name=lab --state-dir=/a=b get pod": "map[--name:lab --state-dir:/a=b] [get pod]",
+		"expose pod web --name=shop":          "map[] [expose pod web --name=shop]",
+		"--namespace=a get pods":              "map[] [--namespace=a get pods]",
+		"--name":                              "map[] [--name]",
+	} {
+		if got := fmt.Sprint(cutInstanceFlags(strings.Fields(line))); got != want {
+			t.Errorf("%s: got %s, want %s", line, got, want)
+		}
 	}
 }
