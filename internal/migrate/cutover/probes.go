@@ -70,28 +70,28 @@ func (p *probes) chooseNodes(previous []string) (chosen []string, err error) {
 }
 
 // startProber returns the pods for probes on these nodes.
-func (v *probes) startProber(ctx context.Context, nodes []string) (Prober, error) {
-	if v.session != nil && slices.Equal(v.nodes, nodes) {
-		return v.session, nil
+func (p *probes) startProber(ctx context.Context, nodes []string) (Prober, error) {
+	if p.session != nil && slices.Equal(p.nodes, nodes) {
+		return p.session, nil
 	}
-	v.close(ctx)
-	v.logf("starting the probes on %s", strings.Join(nodes, " and "))
-	prober, err := v.StartProbes(ctx, v.helperImage(), nodes)
+	p.close(ctx)
+	p.logf("starting the probes on %s", strings.Join(nodes, " and "))
+	prober, err := p.StartProbes(ctx, p.helperImage(), nodes)
 	if err != nil {
 		return nil, fmt.Errorf("start the probes: %w", err)
 	}
-	v.session = prober
-	v.nodes = nodes
+	p.session = prober
+	p.nodes = nodes
 	return prober, nil
 }
 
-func (v *probes) close(ctx context.Context) {
-	if v.session != nil {
-		if err := v.session.Close(ctx); err != nil {
-			v.logf("warning: %v", err)
+func (p *probes) close(ctx context.Context) {
+	if p.session != nil {
+		if err := p.session.Close(ctx); err != nil {
+			p.logf("warning: %v", err)
 		}
 	}
-	v.session, v.nodes = nil, nil
+	p.session, p.nodes = nil, nil
 }
 
 // recordBaseline gives an entry its nodes and their results, unless it has them from an interrupted run.
@@ -106,18 +106,18 @@ func (p *probes) recordBaseline(ctx context.Context, entry *journalEntry) error 
 
 // probeBaseline returns the results before a move, or nil if the move is not verified. A revert goes on without them,
 // because the cluster may be too broken for the probes. So does a switch that repairs, after failed ones.
-func (v *probes) probeBaseline(ctx context.Context, nodes []string, isRepair bool) (*verify.Report, error) {
-	if v.StartProbes == nil {
+func (p *probes) probeBaseline(ctx context.Context, nodes []string, isRepair bool) (*verify.Report, error) {
+	if p.StartProbes == nil {
 		return nil, nil
 	}
 
 	var result verify.Report
-	prober, err := v.startProber(ctx, nodes)
+	prober, err := p.startProber(ctx, nodes)
 	if err == nil {
 		result, err = prober.Probe(ctx)
 	}
-	if err == nil && !result.OK() && v.Direction == Switch { // pods that have just started may be the cause
-		v.logf("%s failed before the change; probing again", plural.Count(len(result.WithVerdict(verify.Failed)), "probe"))
+	if err == nil && !result.OK() && p.Direction == Switch { // pods that have just started may be the cause
+		p.logf("%s failed before the change; probing again", plural.Count(len(result.WithVerdict(verify.Failed)), "probe"))
 		result, err = prober.Probe(ctx)
 	}
 
@@ -127,21 +127,21 @@ func (v *probes) probeBaseline(ctx context.Context, nodes []string, isRepair boo
 	case err != nil:
 	case len(passed) == 0:
 		err = errors.New("no probe passes; `minato verify` shows why")
-	case len(failed) > 0 && v.Direction == Switch && !v.Force && !isRepair:
+	case len(failed) > 0 && p.Direction == Switch && !p.Force && !isRepair:
 		err = fmt.Errorf("%d of %d probes fail already, so they could not show what the switch breaks; the first is %s\n"+
 			"`minato verify` lists them; fix the cause, or switch with --force", len(failed), len(failed)+len(passed),
 			failed[0])
 	}
 
 	switch {
-	case err != nil && v.Direction == Revert && ctx.Err() == nil:
-		v.logf("warning: the revert is not verified: %v", err)
+	case err != nil && p.Direction == Revert && ctx.Err() == nil:
+		p.logf("warning: the revert is not verified: %v", err)
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("probe the cluster before the change: %w", err)
 	}
 
-	v.logf("before the change: %s passed, %d failed", plural.Count(len(passed), "probe"), len(failed))
+	p.logf("before the change: %s passed, %d failed", plural.Count(len(passed), "probe"), len(failed))
 	return &result, nil
 }
 
@@ -167,15 +167,15 @@ func (p *probes) verifyDNS(ctx context.Context, entry *journalEntry, pod *corev1
 	})
 }
 
-func (v *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, subject string,
+func (p *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, subject string,
 	run func(Prober) ([]verify.Difference, error)) error {
-	if v.StartProbes == nil || entry.Before == nil {
+	if p.StartProbes == nil || entry.Before == nil {
 		return nil
 	}
 
-	prober, err := v.startProber(ctx, entry.Nodes)
-	if err != nil && v.Direction == Revert && ctx.Err() == nil { // they did start before an interruption
-		v.logf("warning: the revert is not verified: %v", err)
+	prober, err := p.startProber(ctx, entry.Nodes)
+	if err != nil && p.Direction == Revert && ctx.Err() == nil { // they did start before an interruption
+		p.logf("warning: the revert is not verified: %v", err)
 		entry.Before = nil
 		return nil
 	}
@@ -192,22 +192,22 @@ func (v *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, s
 	var regressions []string
 	for _, d := range differences {
 		// NetworkPolicies and access lists depend on the client's address. On the way back, kube-proxy is right.
-		lostSource := v.Direction == Switch && d.Before.Source == verify.SourceClient && d.After.Source != d.Before.Source
+		lostSource := p.Direction == Switch && d.Before.Source == verify.SourceClient && d.After.Source != d.Before.Source
 		if d.IsRegression() || lostSource {
 			regressions = append(regressions, "  "+d.String())
 		} else {
-			v.logf("differs: %s", d)
+			p.logf("differs: %s", d)
 		}
 	}
-	return v.reportVerification(subject, "probe", regressions)
+	return p.reportVerification(subject, "probe", regressions)
 }
 
 // reportVerification ends a verification. worse has a line for each probe or request that is worse than before the move.
-func (v *probes) reportVerification(subject, noun string, regressions []string) error {
+func (p *probes) reportVerification(subject, noun string, regressions []string) error {
 	if len(regressions) > 0 {
 		return fmt.Errorf("%s is worse than before in %s:\n%s", subject, plural.Count(len(regressions), noun),
 			strings.Join(regressions, "\n"))
 	}
-	v.logf("verified: %s", subject)
+	p.logf("verified: %s", subject)
 	return nil
 }

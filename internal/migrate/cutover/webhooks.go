@@ -89,10 +89,10 @@ func (c dynamicClient) Get(ctx context.Context, name string, options metav1.GetO
 }
 
 // patchCRD changes a CustomResourceDefinition, if the cluster has it.
-func (w webhooks) patchCRD(ctx context.Context, name string,
+func (h webhooks) patchCRD(ctx context.Context, name string,
 	change func(*unstructured.Unstructured) error) error {
 	resource := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
-	_, err := patchObject(ctx, w.env, dynamicClient{kube.DynamicClient(w.Client).Resource(resource)}, name, change)
+	_, err := patchObject(ctx, h.env, dynamicClient{kube.DynamicClient(h.Client).Resource(resource)}, name, change)
 	return ignoreNotFound(err)
 }
 
