@@ -12,12 +12,13 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// addons are kube-proxy and CoreDNS as the distribution knows them.
+// addons updates the settings through which the Kubernetes distribution manages kube-proxy and CoreDNS.
 type addons struct{ *env }
 
+// editableKubeadmConfig returns the cluster's kubeadm configuration, and whether add-ons can be disabled in it.
 func (a addons) editableKubeadmConfig() (kubeadm.Config, bool) {
-	config, err := kubeadm.Parse(a.cluster.ConfigMaps.Data(preflight.SystemNamespace,
-		kubeadm.ConfigMapName)[kubeadm.ConfigMapKey])
+	data := a.cluster.ConfigMaps.Data(preflight.SystemNamespace, kubeadm.ConfigMapName)
+	config, err := kubeadm.Parse(data[kubeadm.ConfigMapKey])
 	return config, err == nil && config.CanDisable()
 }
 
@@ -26,9 +27,9 @@ func (a addons) isDisabled(component preflight.Component) bool {
 	return config.IsDisabled(string(component))
 }
 
-// setDisabled tells `kubeadm upgrade` whether to leave kube-proxy or CoreDNS alone. If nobody has changed the text in
-// between, enabling restores it exactly. An add-on that somebody else has disabled stays so: Kubespray, for example,
-// installs a CoreDNS of its own.
+// setDisabled tells `kubeadm upgrade` whether to skip the kube-proxy or CoreDNS add-on. Enabling restores the exact
+// text of the configuration, unless it was edited since the switch. An add-on that was not disabled by a switch stays
+// disabled: Kubespray, for example, installs its own CoreDNS.
 func (a addons) setDisabled(ctx context.Context, component preflight.Component, disabled bool) error {
 	if _, editable := a.editableKubeadmConfig(); !editable || component == preflight.Ingress {
 		return nil
@@ -37,58 +38,68 @@ func (a addons) setDisabled(ctx context.Context, component preflight.Component, 
 	addon := string(component)
 	savedKey := savedStateAnnotation + "-" + addon
 	api := a.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
-	_, err := patchObject(ctx, a.env, api, kubeadm.ConfigMapName, func(o *corev1.ConfigMap) error {
-		text := o.Data[kubeadm.ConfigMapKey]
-		original, changedByUs := o.Annotations[savedKey]
+	_, err := patchObject(ctx, a.env, api, kubeadm.ConfigMapName, func(configMap *corev1.ConfigMap) error {
+		text := configMap.Data[kubeadm.ConfigMapKey]
+		original, changedByUs := configMap.Annotations[savedKey]
 		if !disabled {
-			delete(o.Annotations, savedKey)
+			delete(configMap.Annotations, savedKey)
 		}
 
 		edited, err := kubeadm.SetDisabled(text, addon, disabled)
-		switch again, _ := kubeadm.SetDisabled(original, addon, true); {
+		originalDisabled, _ := kubeadm.SetDisabled(original, addon, true)
+		switch {
 		case err != nil: // the cluster works without the edit
 			a.logf("warning: %v", err)
 			return nil
 		case edited == text:
 			return nil
 		case disabled:
-			setAnnotation(o, savedKey, text)
+			setAnnotation(configMap, savedKey, text)
 		case !changedByUs:
 			a.logf("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it",
 				component, kubeadm.ConfigMapName)
 			return nil
-		case again == text:
+		case originalDisabled == text: // not edited since the switch
 			edited = original
 		}
 
 		a.logf("%s: setting %s.disabled to %t in ConfigMap %s", component, addon, disabled, kubeadm.ConfigMapName)
-		o.Data[kubeadm.ConfigMapKey] = edited
+		configMap.Data[kubeadm.ConfigMapKey] = edited
 		return nil
 	})
 	return err
 }
 
-// updateHealthLabels hides the stopped workloads of a component from a health check that would wait for their pods, and shows it
-// those that run again. Elsewhere the label stays: kubeadm finds CoreDNS by it.
+// updateHealthLabels hides the stopped workloads of a component from the distribution's health check, which would wait
+// for their pods, and restores the label of running workloads. Without such a health check the label is left alone,
+// because kubeadm finds CoreDNS by it.
 func (a addons) updateHealthLabels(ctx context.Context, component preflight.Component) error {
+	api := a.Client.AppsV1()
+	if !a.cluster.HealthCheckCountsPods() {
+		return nil
+	}
+
 	var errs []error
-	switch api := a.Client.AppsV1(); {
-	case !a.cluster.HealthCheckCountsPods():
-	case component == preflight.Proxy:
-		for _, d := range a.cluster.KubeProxies() {
-			errs = append(errs, mutateObject(ctx, a.env, api.DaemonSets(d.Namespace), d.Name,
-				func(d *appsv1.DaemonSet) { setAppLabelHidden(&d.ObjectMeta, preflight.IsStopped(d)) }))
+	switch component {
+	case preflight.Proxy:
+		for _, set := range a.cluster.KubeProxies() {
+			err := mutateObject(ctx, a.env, api.DaemonSets(set.Namespace), set.Name, func(d *appsv1.DaemonSet) {
+				setAppLabelHidden(&d.ObjectMeta, preflight.IsStopped(d))
+			})
+			errs = append(errs, err)
 		}
-	case component == preflight.DNS:
-		for _, d := range a.cluster.CoreDNS() {
-			errs = append(errs, mutateObject(ctx, a.env, api.Deployments(d.Namespace), d.Name,
-				func(d *appsv1.Deployment) { setAppLabelHidden(&d.ObjectMeta, preflight.Replicas(d) == 0) }))
+	case preflight.DNS:
+		for _, coreDNS := range a.cluster.CoreDNS() {
+			err := mutateObject(ctx, a.env, api.Deployments(coreDNS.Namespace), coreDNS.Name, func(d *appsv1.Deployment) {
+				setAppLabelHidden(&d.ObjectMeta, preflight.Replicas(d) == 0)
+			})
+			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// setAppLabelHidden moves preflight.AppLabel into an annotation, or back.
+// setAppLabelHidden moves preflight.AppLabel into an annotation if hidden is true, and back into the labels otherwise.
 func setAppLabelHidden(meta *metav1.ObjectMeta, hidden bool) {
 	const savedKey = savedStateAnnotation + "-label"
 	if value, found := meta.Labels[preflight.AppLabel]; found && hidden {

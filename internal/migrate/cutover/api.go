@@ -21,29 +21,37 @@ import (
 )
 
 const (
-	pollInterval     = 500 * time.Millisecond
-	progressInterval = 10 * time.Second
+	pollInterval     = 500 * time.Millisecond // between two attempts of a step
+	progressInterval = 10 * time.Second       // between two log lines about a step that keeps failing
 )
 
-// permanentError is an error after which retry does not try again.
+// permanentError wraps an error that makes retry give up immediately.
 type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// retry repeats a step until it succeeds, or for Timeout. It serves for waiting too: the error says what is missing.
+// isPermanent reports whether repeating a failed step is pointless.
+func isPermanent(err error) bool {
+	return errors.As(err, &permanentError{}) || apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) ||
+		apierrors.IsInvalid(err) || apierrors.IsNotFound(err)
+}
+
+// retry calls step until it succeeds, fails permanently, or Config.Timeout expires. It is also used to wait for a
+// condition: step then returns an error that describes what is still missing.
 func (e *env) retry(ctx context.Context, action string, step func() error) error {
 	return retryWithTimeout(ctx, e, e.Timeout, action, step)
 }
 
+// retryWithTimeout is like env.retry, but takes the timeout as an argument.
 func retryWithTimeout(ctx context.Context, e *env, timeout time.Duration, action string, step func() error) error {
 	start := time.Now()
-	for loggedAt := start; ; {
+	loggedAt := start
+	for {
 		err := step()
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, &permanentError{}), apierrors.IsForbidden(err), apierrors.IsUnauthorized(err),
-			apierrors.IsInvalid(err), apierrors.IsNotFound(err):
+		case isPermanent(err):
 			return fmt.Errorf("%s: %w", action, err)
 		case time.Since(start) >= timeout:
 			return fmt.Errorf("%s: after %s, %w", action, timeout, err)
@@ -58,7 +66,7 @@ func retryWithTimeout(ctx context.Context, e *env, timeout time.Duration, action
 	}
 }
 
-// retryValue is retry for a step that has a result.
+// retryValue is like env.retry, for a step that also returns a value.
 func retryValue[T any](ctx context.Context, e *env, action string, step func() (T, error)) (result T, err error) {
 	err = e.retry(ctx, action, func() (err error) {
 		result, err = step()
@@ -67,25 +75,26 @@ func retryValue[T any](ctx context.Context, e *env, action string, step func() (
 	return result, err
 }
 
-// patchClient is the client of one kind of object.
+// patchClient is the part of a typed Kubernetes client that patchObject needs.
 type patchClient[T metav1.Object] interface {
 	Get(context.Context, string, metav1.GetOptions) (T, error)
 	Patch(context.Context, string, types.PatchType, []byte, metav1.PatchOptions, ...string) (T, error)
 }
 
-// patchObject changes an object, and returns it. It sends a patch, because an update would drop the fields of newer versions
-// of Kubernetes, and nothing if the object is already right.
+// patchObject reads an object, applies change to it, and returns the result. It sends a merge patch, because an update
+// would drop fields added by newer Kubernetes versions. Nothing is sent if change leaves the object as it is.
 func patchObject[T metav1.Object](ctx context.Context, e *env, api patchClient[T], name string,
 	change func(T) error) (T, error) {
 	var obj T
 	err := e.retry(ctx, "change "+name, func() (err error) {
-		if obj, err = api.Get(ctx, name, metav1.GetOptions{}); err != nil {
+		obj, err = api.Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
 			return err
 		}
 
 		version := obj.GetResourceVersion()
 		obj.SetResourceVersion("")
-		before, _ := json.Marshal(obj) // objects of the API can always be encoded
+		before, _ := json.Marshal(obj) // API objects can always be encoded
 		if err := change(obj); err != nil {
 			return permanentError{err}
 		}
@@ -93,7 +102,8 @@ func patchObject[T metav1.Object](ctx context.Context, e *env, api patchClient[T
 			return nil
 		}
 
-		obj.SetResourceVersion(version) // in the patch, it makes the API refuse it if the object has changed
+		// With the resource version in the patch, the API server rejects it if the object changed concurrently.
+		obj.SetResourceVersion(version)
 		after, _ := json.Marshal(obj)
 		patch, err := jsonmergepatch.CreateThreeWayJSONMergePatch(before, after, before)
 		if err != nil {
@@ -106,32 +116,38 @@ func patchObject[T metav1.Object](ctx context.Context, e *env, api patchClient[T
 	return obj, err
 }
 
-// mutateObject is edit for a change that cannot fail.
+// mutateObject is like patchObject, for a change that cannot fail.
 func mutateObject[T metav1.Object](ctx context.Context, e *env, api patchClient[T], name string, change func(T)) error {
-	_, err := patchObject(ctx, e, api, name, func(o T) error { change(o); return nil })
+	_, err := patchObject(ctx, e, api, name, func(obj T) error {
+		change(obj)
+		return nil
+	})
 	return err
 }
 
-// fieldManager marks the fields, pods and EndpointSlices of this package.
+// fieldManager is the field manager name of this package's API writes. It is also the label value that identifies the
+// pods and EndpointSlices that this package creates.
 const fieldManager = "minato-migrate"
 
-// listPods lists the pods with a selector, on one node or on all, except those that have ended.
+// listPods lists the pods that match selector, except finished ones. An empty node means all nodes.
 func (e *env) listPods(ctx context.Context, namespace string, selector *metav1.LabelSelector,
 	node string) ([]corev1.Pod, error) {
 	options := metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(selector)}
 	if node != "" {
 		options.FieldSelector = "spec.nodeName=" + node
 	}
+
 	list, err := e.Client.CoreV1().Pods(namespace).List(ctx, options)
 	if err != nil {
 		return nil, err
 	}
+
 	return slices.DeleteFunc(list.Items, func(p corev1.Pod) bool {
 		return kube.IsPodFinished(&p)
 	}), nil
 }
 
-// deletePod lets a pod end in its grace period.
+// deletePod deletes a pod with its normal grace period, unless it is already terminating.
 func (e *env) deletePod(ctx context.Context, p *corev1.Pod) error {
 	if p.DeletionTimestamp != nil {
 		return nil
@@ -146,7 +162,7 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// requireNoPods takes a list of pods, and returns an error unless it is empty.
+// requireNoPods takes the results of a pod listing, and returns an error if the listing failed or found a pod.
 func requireNoPods(pods []corev1.Pod, err error) error {
 	if err == nil && len(pods) > 0 {
 		return fmt.Errorf("pod %s still runs", pods[0].Name)
@@ -156,13 +172,14 @@ func requireNoPods(pods []corev1.Pod, err error) error {
 
 func isPodReady(p corev1.Pod) bool { return kube.IsPodReady(&p) }
 
-// podNotReadyError says what a pod waits for.
+// podNotReadyError returns an error that names an unready pod and, if known, the reason.
 func podNotReadyError(p *corev1.Pod) error {
 	return fmt.Errorf("pod %s/%s is not ready%s", p.Namespace, p.Name,
 		model.PrefixIfNotEmpty(": ", kube.DiagnosePod(p).Message))
 }
 
-// releaseManagedFields gives up the fields that this package has written. While it owns one, Helm cannot change it.
+// releaseManagedFields removes this package's entries from an object's managedFields. Helm cannot change a field while
+// another manager owns it.
 func releaseManagedFields[T metav1.Object](obj T) error {
 	obj.SetManagedFields(slices.DeleteFunc(obj.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
 		return f.Manager == fieldManager
@@ -170,7 +187,8 @@ func releaseManagedFields[T metav1.Object](obj T) error {
 	return nil
 }
 
-// savedStateAnnotation holds the values that an object had before this package changed it.
+// savedStateAnnotation holds the values that an object had before this package changed it, so that they can be
+// restored.
 const savedStateAnnotation = "minato.io/before-migration"
 
 func setAnnotation(obj metav1.Object, key, value string) {

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
-	corev1 "k8s.io/api/core/v1"
 
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/migrate/preflight"
@@ -15,25 +14,28 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// lbMigration moves load balancer addresses between MetalLB and the agents. A router accepts one session from a node, so
-// the two cannot overlap, and the nodes move one at a time. A move in either direction passes through the same state:
+// lbMigration migrates load balancer addresses between MetalLB and the agents. A router accepts only one BGP session
+// per node, so the two cannot overlap, and nodes are migrated one at a time. Both directions pass through the same
+// state:
 //
-//	MetalLB alone  ◄──►  shared: the label of each node says who speaks there  ◄──►  minato alone
+//	MetalLB alone  ◄──►  shared: a label on each node selects its BGP speaker  ◄──►  minato alone
 //
-// The label keeps MetalLB's pods off a node, and tells its agent to open the sessions. MetalLB's controller allocates
-// addresses for as long as the nodes are shared.
+// The label keeps MetalLB's pods off a node, and tells the node's agent to open the sessions. In the shared state,
+// MetalLB's controller allocates the addresses.
 type lbMigration struct {
-	daemonSets  // the speakers, and frr-k8s
+	daemonSets  // MetalLB's speakers and frr-k8s
 	controllers []*appsv1.Deployment
-	hasSpeaker  map[string]bool // the nodes for which MetalLB has pods
+	hasSpeaker  map[string]bool // by node name: whether MetalLB runs pods there when it is enabled
 }
 
+// planLoadBalancer returns the plan for migrating between MetalLB and the agents, or an error if either is missing.
 func planLoadBalancer(m *migrator) (plan, error) {
 	cluster := m.cluster
 	sets, controllers := cluster.MetalLBWorkloads()
 	switch {
 	case len(sets) == 0:
-		return plan{}, fmt.Errorf("MetalLB is not installed in namespace %s, where the agents look for it", cluster.PoolNamespace())
+		return plan{}, fmt.Errorf("MetalLB is not installed in namespace %s, where the agents look for it",
+			cluster.PoolNamespace())
 	case m.Direction == Switch && !cluster.AgentsServeLoadBalancers():
 		return plan{}, errors.New("no agents run with the component loadbalancer; install minato with it as in " +
 			"docs/start/install.md, or after a revert run `minato migrate cluster --switch proxy` first")
@@ -41,28 +43,35 @@ func planLoadBalancer(m *migrator) (plan, error) {
 		return plan{}, errors.Join(append(cluster.ReadErrors, errors.New("MetalLB's configuration cannot be read"))...)
 	}
 
-	b := &lbMigration{daemonSets: daemonSets{m, sets, model.BGPNodeLabel, "true"}, controllers: controllers}
+	b := &lbMigration{
+		daemonSets:  daemonSets{migrator: m, sets: sets, exclusionLabel: model.BGPNodeLabel, exclusionValue: "true"},
+		controllers: controllers,
+	}
 	p := plan{record: b.recordSessions, runNodeByNode: b.migrateNodes}
 	p.from, p.to = m.orderProviders(provider{name: "MetalLB"}, provider{name: "minato"})
 	return p, nil
 }
 
-// agentsCanPeer reports whether the agents can have sessions.
+// agentsCanPeer reports whether the agents are up and run the load balancer component, which opens BGP sessions.
 func (b *lbMigration) agentsCanPeer() bool {
 	return b.cluster.AgentsServeLoadBalancers() && !b.cluster.IsWorkloadDown(preflight.AgentName)
 }
 
+// migrateNodes runs the whole load balancer migration, one group of nodes at a time. If a group fails, only that group
+// is rolled back.
 func (b *lbMigration) migrateNodes(ctx context.Context, entry *journalEntry) error {
 	if b.Direction == Switch && !preflight.AnyRunning(b.sets) {
 		return b.stopMetalLB(ctx)
 	}
 
-	wasMigrated := func(d *appsv1.DaemonSet) bool {
-		return preflight.IsStopped(d) || d.Annotations[savedStateAnnotation] != ""
+	wasMigrated := func(set *appsv1.DaemonSet) bool {
+		return preflight.IsStopped(set) || set.Annotations[savedStateAnnotation] != ""
 	}
-	if b.Direction == Revert && !slices.ContainsFunc(b.sets, wasMigrated) { // a failure must not give minato a node
+	if b.Direction == Revert && !slices.ContainsFunc(b.sets, wasMigrated) {
+		// Skip the handover: rolling back a failed step would give minato a node that it never had.
 		return runSteps(ctx, b.startController, b.restoreMetalLB)
 	}
+
 	if err := b.enterSharedState(ctx); err != nil {
 		return b.rollBackStep(ctx, entry, nil, err)
 	}
@@ -75,6 +84,7 @@ func (b *lbMigration) migrateNodes(ctx context.Context, entry *journalEntry) err
 	return b.finishMigration(ctx, b.Direction)
 }
 
+// finishMigration leaves the shared state, so that only minato (Switch) or only MetalLB (Revert) remains.
 func (b *lbMigration) finishMigration(ctx context.Context, direction Direction) error {
 	if direction == Switch {
 		return b.stopMetalLB(ctx)
@@ -82,14 +92,15 @@ func (b *lbMigration) finishMigration(ctx context.Context, direction Direction) 
 	return b.restoreMetalLB(ctx)
 }
 
-// nodeGroups returns the nodes in the groups in which they move. A node with peers moves alone.
+// nodeGroups returns the ready nodes, grouped and ordered for migration. Each node with BGP peers is its own group.
 //
-// The speakers that remain share the layer 2 addresses, so the nodes that have these move last. The nodes without a
-// speaker move first, or else the agents would expect MetalLB to announce there.
+// In a switch, the remaining speakers share the layer 2 addresses, so nodes that announce such addresses come after the
+// BGP-only nodes. Nodes without a speaker come first; otherwise the agents would expect MetalLB to announce from them.
+// A revert uses the opposite order.
 func (b *lbMigration) nodeGroups() [][]string {
 	announcesL2 := map[string]bool{}
-	for _, a := range announce.New(b.cluster.LoadBalancers).Announcements() {
-		announcesL2[a.Node] = true
+	for _, announcement := range announce.New(b.cluster.LoadBalancers).Announcements() {
+		announcesL2[announcement.Node] = true
 	}
 
 	var withoutSpeaker, peerless []string
@@ -98,7 +109,7 @@ func (b *lbMigration) nodeGroups() [][]string {
 		switch {
 		case !b.hasSpeaker[name]:
 			withoutSpeaker = append(withoutSpeaker, name)
-		case len(announce.NodeBGPPeers(b.cluster.LoadBalancers, name)) == 0 || (b.Direction == Revert && !b.agentsCanPeer()):
+		case !b.hasSessionsToMigrate(name):
 			peerless = append(peerless, name)
 		case announcesL2[name]:
 			bgpAndL2 = append(bgpAndL2, []string{name})
@@ -111,7 +122,9 @@ func (b *lbMigration) nodeGroups() [][]string {
 	if b.Direction == Revert {
 		slices.Reverse(groups)
 	}
-	if i := slices.IndexFunc(groups, func(nodes []string) bool { return slices.Contains(nodes, b.FirstNode) }); i > 0 {
+
+	hasFirstNode := func(nodes []string) bool { return slices.Contains(nodes, b.FirstNode) }
+	if i := slices.IndexFunc(groups, hasFirstNode); i > 0 {
 		groups = slices.Concat(groups[i:i+1], groups[:i], groups[i+1:])
 	}
 
@@ -123,10 +136,20 @@ func (b *lbMigration) nodeGroups() [][]string {
 	return slices.DeleteFunc(groups, func(nodes []string) bool { return len(nodes) == 0 })
 }
 
-// handOver moves nodes to minato or to MetalLB, and waits until their sessions are up.
+// hasSessionsToMigrate reports whether migrating a node can interrupt BGP sessions. In a revert, that also requires
+// agents that can peer.
+func (b *lbMigration) hasSessionsToMigrate(node string) bool {
+	if len(announce.NodeBGPPeers(b.cluster.LoadBalancers, node)) == 0 {
+		return false
+	}
+	return b.Direction != Revert || b.agentsCanPeer()
+}
+
+// handOver hands nodes over to minato (Switch) or to MetalLB (Revert), and waits until their BGP sessions are up.
 func (b *lbMigration) handOver(ctx context.Context, entry *journalEntry, nodes []string, direction Direction) error {
 	to := map[Direction]string{Switch: "minato", Revert: "MetalLB"}[direction]
 	b.logf("loadbalancer: handing over %s to %s", preflight.AbbreviateList(nodes), to)
+
 	err := forEachNodeInBatches(ctx, nodes, func(node string) error {
 		if direction == Switch && b.hasSpeaker[node] {
 			if err := b.awaitAgent(ctx, node); err != nil {
@@ -140,34 +163,41 @@ func (b *lbMigration) handOver(ctx context.Context, entry *journalEntry, nodes [
 	}
 
 	err = forEachNodeInBatches(ctx, nodes, func(node string) error {
-		if err := b.awaitMetalLBPods(ctx, node, direction == Revert); err != nil || !b.hasSpeaker[node] {
+		if err := b.awaitMetalLBPods(ctx, node, direction == Revert); err != nil {
 			return err
+		}
+		if !b.hasSpeaker[node] {
+			return nil
 		}
 		return b.awaitSessions(ctx, entry, node, direction)
 	})
 	if err != nil {
 		return err
 	}
-	return wake.Sleep(ctx, propagationDelay) // routers pass the routes on
+	return wake.Sleep(ctx, propagationDelay) // give the routers time to propagate the routes
 }
 
-// awaitAgent makes sure that a speaker leaves only a node on which an agent can take its place.
+// awaitAgent waits for a ready agent on a node, so that a speaker is only removed where an agent can replace it.
 func (b *lbMigration) awaitAgent(ctx context.Context, node string) error {
-	agents := proxyWorkload{daemonSets: daemonSets{migrator: b.migrator, sets: b.cluster.Agents()}, name: preflight.AgentName}
+	agents := proxyWorkload{
+		daemonSets: daemonSets{migrator: b.migrator, sets: b.cluster.Agents()},
+		name:       preflight.AgentName,
+	}
 	return agents.awaitPod(ctx, node)
 }
 
-// rollBackStep gives the nodes of a step that has failed back. The nodes before them work, and a second move would only
-// break more connections, so they stay moved.
+// rollBackStep hands back the nodes of a failed step, and returns cause together with advice for the user. Nodes from
+// earlier steps stay migrated: they work, and migrating them again would only break more connections.
 func (b *lbMigration) rollBackStep(ctx context.Context, entry *journalEntry, nodes []string, cause error) error {
 	unit := migrationUnit{component: preflight.LoadBalancer}
 	opposite := map[Direction]Direction{Switch: Revert, Revert: Switch}[b.Direction]
-	advice := "fix the cause, then run `" + preflight.MigrateCommand(string(b.Direction),
-		b.Components, b.Classes) + "` again"
+	command := preflight.MigrateCommand(string(b.Direction), b.Components, b.Classes)
+	advice := "fix the cause, then run `" + command + "` again"
 	if errors.Is(cause, errBGPSession) {
 		advice += "\nto continue without this session, exclude the node in the nodeSelectors of the BGPPeer; --skip-verify " +
 			"waits for no session at all"
 	}
+
 	if ctx.Err() != nil {
 		return cause
 	}
@@ -182,31 +212,42 @@ func (b *lbMigration) rollBackStep(ctx context.Context, entry *journalEntry, nod
 		err = b.handOver(ctx, entry, nodes, opposite)
 	}
 
-	entry.Down = nil // the next run looks again
-	if err := errors.Join(err, b.journal.saveEntry(ctx, unit, entry)); err != nil {
+	entry.Down = nil // the next run checks the sessions again
+	err = errors.Join(err, b.journal.saveEntry(ctx, unit, entry))
+	if err != nil {
 		return fmt.Errorf("%w\nthe step could not be rolled back either: %w\n%s", cause, err, advice)
 	}
 
-	allNodes, err := b.listNodes(ctx)
+	migrated, err := b.listMigratedNodes(ctx)
 	if err != nil {
 		return errors.Join(cause, err)
 	}
+	if len(migrated) > 0 {
+		return fmt.Errorf("the migration has stopped: %w\nthese nodes stay migrated until you run it with --%s: %s\n%s",
+			cause, opposite, preflight.AbbreviateList(migrated), advice)
+	}
 
-	var moved []string
-	for _, n := range slices.DeleteFunc(allNodes, func(n corev1.Node) bool {
-		return !preflight.IsNodeReady(&n) || !b.hasSpeaker[n.Name]
-	}) {
-		if preflight.IsNodeTakenOver(&n) == (b.Direction == Switch) {
-			moved = append(moved, n.Name)
+	rolledBackErr := fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice)
+	finishErr := b.finishMigration(ctx, opposite)
+	journalErr := b.journal.removeEntry(ctx, unit, opposite == Revert)
+	return errors.Join(rolledBackErr, finishErr, journalErr)
+}
+
+// listMigratedNodes returns the ready speaker nodes that have already been handed over in the direction of this run.
+func (b *lbMigration) listMigratedNodes(ctx context.Context) ([]string, error) {
+	nodes, err := b.listNodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	var migrated []string
+	for _, node := range nodes {
+		if !preflight.IsNodeReady(&node) || !b.hasSpeaker[node.Name] {
+			continue
+		}
+		if preflight.IsNodeTakenOver(&node) == (b.Direction == Switch) {
+			migrated = append(migrated, node.Name)
 		}
 	}
-
-	if len(moved) > 0 {
-		return fmt.Errorf("the migration has stopped: %w\nthese nodes stay migrated until you run it with --%s: %s\n%s",
-			cause, opposite,
-			preflight.AbbreviateList(moved), advice)
-	}
-
-	return errors.Join(fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice), b.finishMigration(ctx, opposite),
-		b.journal.removeEntry(ctx, unit, opposite == Revert))
+	return migrated, nil
 }

@@ -17,16 +17,18 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// enterSharedState lets MetalLB run on the nodes without the label. Nothing changes for any node yet.
+// enterSharedState configures MetalLB to run only on nodes without the exclusion label. No node is handed over yet.
 func (b *lbMigration) enterSharedState(ctx context.Context) error {
-	if !preflight.AnyRunning(b.sets) { // all agents must know their label before they see a pod of MetalLB
+	if !preflight.AnyRunning(b.sets) {
+		// Every agent must see the label on its node before it sees a MetalLB pod.
 		nodes, err := b.listNodes(ctx)
 		for _, n := range nodes {
 			if err == nil {
 				err = ignoreNotFound(b.setExcluded(ctx, n.Name, true))
 			}
 		}
-		if err := errors.Join(err, wake.Sleep(ctx, propagationDelay)); err != nil {
+		err = errors.Join(err, wake.Sleep(ctx, propagationDelay))
+		if err != nil {
 			return err
 		}
 	}
@@ -34,32 +36,40 @@ func (b *lbMigration) enterSharedState(ctx context.Context) error {
 	if b.Direction == Switch {
 		return b.patchDaemonSets(ctx, b.fenceDaemonSet)
 	}
-	if err := b.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error { return errors.Join(resumeDaemonSet(d), b.fenceDaemonSet(d)) }); err != nil {
+
+	resumeFenced := func(set *appsv1.DaemonSet) error {
+		return errors.Join(resumeDaemonSet(set), b.fenceDaemonSet(set))
+	}
+	if err := b.patchDaemonSets(ctx, resumeFenced); err != nil {
 		return err
 	}
 	return b.startController(ctx)
 }
 
-// startController restores the conversion first: the controller writes its certificate there before it is ready.
+// startController starts MetalLB's controller and restores its webhooks. The conversion webhook is restored first,
+// because the controller writes its certificate there before it becomes ready.
 func (b *lbMigration) startController(ctx context.Context) error {
 	b.logf("loadbalancer: starting MetalLB's controller")
-	if err := (webhooks{b.env}).patchCRD(ctx, preflight.BGPPeersResource, restoreConversionWebhook); err != nil {
+	hooks := webhooks{b.env}
+	if err := hooks.patchCRD(ctx, preflight.BGPPeersResource, restoreConversionWebhook); err != nil {
 		return err
 	}
 
 	workloads := deployments{b.migrator}
-	for _, d := range b.controllers {
-		if _, stopped := d.Annotations[savedStateAnnotation]; !stopped && preflight.Replicas(d) == 0 {
-			continue // not by a switch
+	for _, controller := range b.controllers {
+		_, stoppedBySwitch := controller.Annotations[savedStateAnnotation]
+		if !stoppedBySwitch && preflight.Replicas(controller) == 0 {
+			continue
 		}
-		if err := workloads.rollOut(ctx, d, restoreReplicas); err != nil {
+		if err := workloads.rollOut(ctx, controller, restoreReplicas); err != nil {
 			return err
 		}
-		if err := workloads.patchDeployment(ctx, d, releaseManagedFields); err != nil {
+		if err := workloads.patchDeployment(ctx, controller, releaseManagedFields); err != nil {
 			return err
 		}
 	}
-	return webhooks{b.env}.patchAdmission(ctx, b.selectsController, restoreFailurePolicy)
+
+	return hooks.patchAdmission(ctx, b.selectsController, restoreFailurePolicy)
 }
 
 func (b *lbMigration) selectsController(svc *corev1.Service) bool {
@@ -68,61 +78,68 @@ func (b *lbMigration) selectsController(svc *corev1.Service) bool {
 	})
 }
 
-// stopMetalLB leaves the cluster to minato. The labels go last: while any pod of MetalLB runs, they keep the sessions open.
+// stopMetalLB stops all of MetalLB's workloads and leaves the load balancers to minato. The node labels are removed
+// last, because the agents need them to keep their sessions open while any MetalLB pod runs.
 func (b *lbMigration) stopMetalLB(ctx context.Context) error {
 	b.logf("loadbalancer: stopping MetalLB's controller")
-	if err := (webhooks{b.env}).patchAdmission(ctx, b.selectsController, ignoreFailures); err != nil {
+	hooks := webhooks{b.env}
+	if err := hooks.patchAdmission(ctx, b.selectsController, ignoreFailures); err != nil {
 		return err
 	}
-	if err := (webhooks{b.env}).patchCRD(ctx, preflight.BGPPeersResource, disableConversionWebhook); err != nil {
+	if err := hooks.patchCRD(ctx, preflight.BGPPeersResource, disableConversionWebhook); err != nil {
 		return err
 	}
 
-	for _, d := range b.controllers {
-		if err := (deployments{b.migrator}).scaleToZero(ctx, d); err != nil {
+	workloads := deployments{b.migrator}
+	for _, controller := range b.controllers {
+		if err := workloads.scaleToZero(ctx, controller); err != nil {
 			return err
 		}
 	}
 
-	if err := b.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error {
-		d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
-		return restorePlacement(d)
-	}); err != nil {
+	err := b.patchDaemonSets(ctx, func(set *appsv1.DaemonSet) error {
+		set.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
+		return restorePlacement(set)
+	})
+	if err != nil {
 		return err
 	}
 
-	return runSteps(ctx, b.awaitMetalLBGone, func(ctx context.Context) error { return wake.Sleep(ctx, propagationDelay) },
-		b.unlabelNodes)
+	return runSteps(ctx, b.awaitMetalLBGone, sleepForPropagation, b.unlabelNodes)
 }
 
+// awaitMetalLBGone waits until no MetalLB pod is left that would keep minato from allocating addresses.
 func (b *lbMigration) awaitMetalLBGone(ctx context.Context) error {
 	return b.retry(ctx, "wait for MetalLB to stop", func() error {
 		pods, err := b.Client.CoreV1().Pods(b.cluster.PoolNamespace()).List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return err
 		}
-		for _, p := range pods.Items {
-			if r, rival := source.ConvertMetalLBPod(&p); rival && !r.Idle {
+
+		for _, pod := range pods.Items {
+			if metalLBPod, ok := source.ConvertMetalLBPod(&pod); ok && !metalLBPod.Idle {
 				return fmt.Errorf("minato allocates no addresses, because pod %s/%s has a label of MetalLB; delete it, and "+
-					"run the command again", p.Namespace, p.Name)
+					"run the command again", pod.Namespace, pod.Name)
 			}
 		}
 		return nil
 	})
 }
 
-// restoreMetalLB leaves the cluster to MetalLB, with its DaemonSets as they were. The pods that have started during the move
-// differ from these only in the fence. They are marked as current, so that no rolling update ends their sessions again.
+// restoreMetalLB gives all nodes back to MetalLB and restores its DaemonSets. Pods started during the migration differ
+// from the restored template only in their node affinity. They are marked as current, so that no rolling update
+// interrupts their BGP sessions again.
 func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 	if err := b.unlabelNodes(ctx); err != nil {
 		return err
 	}
 
-	if err := b.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error {
-		err := restorePlacement(d)
-		disableRollingUpdate(d)
+	err := b.patchDaemonSets(ctx, func(set *appsv1.DaemonSet) error {
+		err := restorePlacement(set)
+		disableRollingUpdate(set)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 
@@ -138,7 +155,8 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 	return b.patchDaemonSets(ctx, releaseManagedFields)
 }
 
-// markPodsCurrent gives the pods that were made from the fenced template the revision of the present one.
+// markPodsCurrent relabels the pods created from the fenced template with the revision hash of the current template, so
+// that the DaemonSet controller does not replace them.
 func (b *lbMigration) markPodsCurrent(ctx context.Context, set *appsv1.DaemonSet) error {
 	const revisionLabel = appsv1.DefaultDaemonSetUniqueLabelKey
 	fenced := set.DeepCopy()
@@ -153,17 +171,8 @@ func (b *lbMigration) markPodsCurrent(ctx context.Context, set *appsv1.DaemonSet
 			return err
 		}
 
-		hashOf := func(target *appsv1.DaemonSet) string {
-			for _, r := range revisions.Items {
-				var revision appsv1.DaemonSet
-				if json.Unmarshal(r.Data.Raw, &revision) == nil && equality.Semantic.DeepEqual(revision.Spec.Template, target.Spec.Template) {
-					return r.Labels[revisionLabel]
-				}
-			}
-			return ""
-		}
-
-		fencedHash, currentHash := hashOf(fenced), hashOf(set)
+		fencedHash := revisionHash(revisions.Items, fenced)
+		currentHash := revisionHash(revisions.Items, set)
 		if fencedHash == "" || currentHash == "" {
 			return nil
 		}
@@ -179,42 +188,62 @@ func (b *lbMigration) markPodsCurrent(ctx context.Context, set *appsv1.DaemonSet
 	})
 }
 
-// findSpeakers notes the nodes on which MetalLB runs when it may. A pod stays on a node that gets a taint later.
+// revisionHash returns the hash of the revision that has the same pod template as set, or "" if there is none.
+func revisionHash(revisions []appsv1.ControllerRevision, set *appsv1.DaemonSet) string {
+	for _, revision := range revisions {
+		var recorded appsv1.DaemonSet
+		if err := json.Unmarshal(revision.Data.Raw, &recorded); err != nil {
+			continue
+		}
+		if equality.Semantic.DeepEqual(recorded.Spec.Template, set.Spec.Template) {
+			return revision.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]
+		}
+	}
+	return ""
+}
+
+// findSpeakers fills hasSpeaker with the nodes on which MetalLB would be scheduled or already has a pod. Existing pods
+// count too, because a pod stays on a node that is tainted later.
 func (b *lbMigration) findSpeakers(ctx context.Context) error {
 	b.hasSpeaker = map[string]bool{}
-	for _, d := range b.sets {
-		for _, n := range b.cluster.Nodes {
-			b.hasSpeaker[n.Name] = b.hasSpeaker[n.Name] || preflight.SchedulesOnNode(d, &n)
+	for _, set := range b.sets {
+		for _, node := range b.cluster.Nodes {
+			b.hasSpeaker[node.Name] = b.hasSpeaker[node.Name] || preflight.SchedulesOnNode(set, &node)
 		}
-		if err := b.retry(ctx, "list the pods of DaemonSet "+d.Name, func() error {
-			pods, err := b.listPods(ctx, d.Namespace, d.Spec.Selector, "")
-			for _, p := range pods {
-				b.hasSpeaker[p.Spec.NodeName] = true
+
+		err := b.retry(ctx, "list the pods of DaemonSet "+set.Name, func() error {
+			pods, err := b.listPods(ctx, set.Namespace, set.Spec.Selector, "")
+			for _, pod := range pods {
+				b.hasSpeaker[pod.Spec.NodeName] = true
 			}
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// awaitMetalLBPods waits until MetalLB's pods are ready on a node, or else until they are gone.
-func (b *lbMigration) awaitMetalLBPods(ctx context.Context, node string, wantReady bool) error {
-	n := &b.cluster.Nodes[slices.IndexFunc(b.cluster.Nodes, func(n corev1.Node) bool { return n.Name == node })]
-	for _, d := range b.sets {
-		if err := b.retry(ctx, "wait for DaemonSet "+d.Name+" on "+node, func() error {
-			pods, err := b.listPods(ctx, d.Namespace, d.Spec.Selector, node)
+// awaitMetalLBPods waits until MetalLB's pods on a node are ready or, if wantReady is false, until they are gone.
+func (b *lbMigration) awaitMetalLBPods(ctx context.Context, nodeName string, wantReady bool) error {
+	index := slices.IndexFunc(b.cluster.Nodes, func(n corev1.Node) bool { return n.Name == nodeName })
+	node := &b.cluster.Nodes[index]
+
+	for _, set := range b.sets {
+		err := b.retry(ctx, "wait for DaemonSet "+set.Name+" on "+nodeName, func() error {
+			pods, err := b.listPods(ctx, set.Namespace, set.Spec.Selector, nodeName)
 			switch {
 			case err != nil || !wantReady:
 				return requireNoPods(pods, err)
-			case slices.ContainsFunc(pods, isPodReady) || !preflight.SchedulesOnNode(d, n):
+			case slices.ContainsFunc(pods, isPodReady) || !preflight.SchedulesOnNode(set, node):
 				return nil
 			case len(pods) == 0:
 				return errors.New("it has no pod there")
 			}
 			return podNotReadyError(&pods[0])
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}

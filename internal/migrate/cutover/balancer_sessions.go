@@ -17,19 +17,21 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// AgentClient asks the agent of a node. *installed.Cluster is one.
+// AgentClient queries the agent on a node. It is implemented by *installed.Cluster.
 type AgentClient interface {
 	AgentReport(ctx context.Context, node string) (*report.Pod, error)
 	Connections(ctx context.Context, node string, port uint16) ([]report.Connection, error)
 }
 
-// errBGPSession marks the error of a session that does not come up.
+// errBGPSession is wrapped by errors about a BGP session that does not come up or does not work.
 var errBGPSession = errors.New("a BGP session does not work")
 
-// minSessionAge is how long a connection must stay open to count as a session. A router that refuses one closes it at once.
+// minSessionAge is how long a TCP connection must stay open to count as a BGP session. A router that rejects a session
+// closes the connection immediately.
 const minSessionAge = 2 * time.Second
 
-// recordSessions finds the sessions that are down before the move. Nobody waits for them later.
+// recordSessions stores in entry the BGP sessions that are already down before the migration, so that later steps do
+// not wait for them. It keeps the result of an interrupted run.
 func (b *lbMigration) recordSessions(ctx context.Context, entry *journalEntry) error {
 	if err := b.findSpeakers(ctx); err != nil {
 		return err
@@ -64,14 +66,12 @@ func (b *lbMigration) recordSessions(ctx context.Context, entry *journalEntry) e
 		case len(peers) == 0:
 			return nil
 		default:
-			b.logf("warning: %s has no session with BGPPeer %s even before the migration, so the migration does not wait for one",
-				node,
-				strings.Join(peers, ", "))
+			b.logf("warning: %s has no session with BGPPeer %s even before the migration, so the migration does not "+
+				"wait for one", node, strings.Join(peers, ", "))
 		}
 
 		mu.Lock()
 		defer mu.Unlock()
-
 		down[node] = peers
 		return nil
 	})
@@ -85,48 +85,75 @@ func (b *lbMigration) recordSessions(ctx context.Context, entry *journalEntry) e
 	return nil
 }
 
-// disconnectedPeers returns the names of the peers to which no program on a node has a lasting connection. This works for all
-// modes and releases of MetalLB, whose own reports differ.
-func (b *lbMigration) disconnectedPeers(ctx context.Context, node string, peers []model.BGPPeer) (names []string, err error) {
+// disconnectedPeers returns the names of the peers to which no process on a node keeps a connection open for
+// minSessionAge. Looking at connections works for all modes and releases of MetalLB, whose own status reports differ.
+func (b *lbMigration) disconnectedPeers(ctx context.Context, node string, peers []model.BGPPeer) ([]string, error) {
 	if len(peers) == 0 {
 		return nil, nil
 	}
 
+	// Take two samples, minSessionAge apart.
 	var samples [2]map[uint16][]report.Connection
 	for i := range samples {
 		if err := wake.Sleep(ctx, time.Duration(i)*minSessionAge); err != nil {
 			return nil, err
 		}
-		samples[i] = map[uint16][]report.Connection{}
-		for _, p := range peers {
-			if _, asked := samples[i][p.Session.Port]; !asked {
-				if samples[i][p.Session.Port], err = b.Agents.Connections(ctx, node, p.Session.Port); err != nil {
-					return nil, err
-				}
-			}
+		sample, err := b.connectionsByPort(ctx, node, peers)
+		if err != nil {
+			return nil, err
 		}
+		samples[i] = sample
 	}
 
-	for _, p := range peers {
-		s := &p.Session
-		if !slices.ContainsFunc(samples[0][s.Port], func(c report.Connection) bool {
-			// The address of an unnumbered peer is not known.
-			return (c.Remote == s.Addr.WithZone("") || (s.Interface != "" && c.Remote.IsLinkLocalUnicast())) &&
-				slices.Contains(samples[1][s.Port], c)
-		}) {
-			names = append(names, p.Name)
+	var names []string
+	for _, peer := range peers {
+		port := peer.Session.Port
+		connected := slices.ContainsFunc(samples[0][port], func(conn report.Connection) bool {
+			return isConnectionToPeer(conn, &peer) && slices.Contains(samples[1][port], conn)
+		})
+		if !connected {
+			names = append(names, peer.Name)
 		}
 	}
 	return names, nil
 }
 
-// awaitSessions waits until the program that has got a node has the sessions that were up before the move.
+// connectionsByPort asks a node's agent for the connections on each BGP port that the peers use.
+func (b *lbMigration) connectionsByPort(ctx context.Context, node string,
+	peers []model.BGPPeer) (map[uint16][]report.Connection, error) {
+	byPort := map[uint16][]report.Connection{}
+	for _, peer := range peers {
+		port := peer.Session.Port
+		if _, queried := byPort[port]; queried {
+			continue
+		}
+
+		conns, err := b.Agents.Connections(ctx, node, port)
+		if err != nil {
+			return nil, err
+		}
+		byPort[port] = conns
+	}
+	return byPort, nil
+}
+
+// isConnectionToPeer reports whether the remote address of conn can belong to peer. The address of an unnumbered peer
+// is unknown, so any link-local address matches it.
+func isConnectionToPeer(conn report.Connection, peer *model.BGPPeer) bool {
+	if conn.Remote == peer.Session.Addr.WithZone("") {
+		return true
+	}
+	return peer.Session.Interface != "" && conn.Remote.IsLinkLocalUnicast()
+}
+
+// awaitSessions waits until the new BGP speaker of a node has all the sessions that were up before the migration.
 func (b *lbMigration) awaitSessions(ctx context.Context, entry *journalEntry, node string, direction Direction) error {
 	peers := slices.DeleteFunc(announce.NodeBGPPeers(b.cluster.LoadBalancers, node),
 		func(p model.BGPPeer) bool { return slices.Contains(entry.Down[node], p.Name) })
 	if b.Agents == nil || len(peers) == 0 {
 		return nil
 	}
+
 	check := b.checkMetalLBSessions
 	if direction == Switch {
 		check = b.checkMinatoSessions
@@ -134,6 +161,8 @@ func (b *lbMigration) awaitSessions(ctx context.Context, entry *journalEntry, no
 	return b.retry(ctx, "wait for the sessions of "+node, func() error { return check(ctx, node, peers) })
 }
 
+// checkMetalLBSessions returns an error unless a node's agent has closed its sessions and MetalLB is connected to all
+// peers.
 func (b *lbMigration) checkMetalLBSessions(ctx context.Context, node string, peers []model.BGPPeer) error {
 	agentReport, err := b.Agents.AgentReport(ctx, node)
 	if err != nil {
@@ -142,6 +171,7 @@ func (b *lbMigration) checkMetalLBSessions(ctx context.Context, node string, pee
 	if slices.ContainsFunc(agentReport.Sessions, func(s status.BGPSession) bool { return s.Up }) {
 		return errors.New("minato has not closed its sessions")
 	}
+
 	down, err := b.disconnectedPeers(ctx, node, peers)
 	if err == nil && len(down) > 0 {
 		err = fmt.Errorf("%w: MetalLB has no connection to BGPPeer %s; its log has the reason", errBGPSession,
@@ -150,13 +180,14 @@ func (b *lbMigration) checkMetalLBSessions(ctx context.Context, node string, pee
 	return err
 }
 
-// checkMinatoSessions asks twice, because a router may end a session when it sees the routes.
+// checkMinatoSessions returns an error unless a node's agent has a stable session with each peer and has sent its
+// routes. It queries the agent twice, because a router may close a session when it receives the routes.
 func (b *lbMigration) checkMinatoSessions(ctx context.Context, node string, peers []model.BGPPeer) error {
 	first, err := b.establishedSessions(ctx, node, peers)
-	if err == nil {
-		err = wake.Sleep(ctx, minSessionAge)
-	}
 	if err != nil {
+		return err
+	}
+	if err := wake.Sleep(ctx, minSessionAge); err != nil {
 		return err
 	}
 
@@ -171,7 +202,8 @@ func (b *lbMigration) checkMinatoSessions(ctx context.Context, node string, peer
 		case !s.Since.Equal(first[i].Since):
 			return fmt.Errorf("%w: BGPPeer %s has closed the session", errBGPSession, s.Peer)
 		case lacksRoutes(s, planned[s.Peer]):
-			if fresh, err := b.cluster.ReadLoadBalancers(ctx, b.Client); err == nil && fresh != nil { // Services may have changed
+			// Services may have changed, so refresh the expected routes for the next attempt.
+			if fresh, err := b.cluster.ReadLoadBalancers(ctx, b.Client); err == nil && fresh != nil {
 				b.cluster.LoadBalancers = fresh
 			}
 			return fmt.Errorf("%w: BGPPeer %s has received %d of %d routes%s", errBGPSession, s.Peer, s.Routes, planned[s.Peer],
@@ -189,7 +221,8 @@ func (b *lbMigration) checkMinatoSessions(ctx context.Context, node string, peer
 	return nil
 }
 
-// lacksRoutes reports whether a peer has got fewer routes than MetalLB could have sent it.
+// lacksRoutes reports whether a peer has received fewer routes than planned. If the peer has not enabled an IP family,
+// MetalLB could not have sent all routes either, so one route is enough.
 func lacksRoutes(s status.BGPSession, planned int) bool {
 	return s.Routes < planned && (s.Routes == 0 || !s.PeerLacksFamily())
 }
@@ -202,15 +235,17 @@ func (b *lbMigration) establishedSessions(ctx context.Context, node string,
 		return nil, err
 	}
 
-	for _, p := range peers {
-		switch i := slices.IndexFunc(agentReport.Sessions, func(s status.BGPSession) bool { return s.Peer == p.Name }); {
-		case i < 0:
-			return nil, fmt.Errorf("%w: the agent has no session with BGPPeer %s; see `minato status`", errBGPSession, p.Name)
-		case !agentReport.Sessions[i].Up:
-			return nil, fmt.Errorf("%w: BGPPeer %s: %s", errBGPSession, p.Name, agentReport.Sessions[i].Reason)
-		default:
-			up = append(up, agentReport.Sessions[i])
+	for _, peer := range peers {
+		i := slices.IndexFunc(agentReport.Sessions, func(s status.BGPSession) bool { return s.Peer == peer.Name })
+		if i < 0 {
+			return nil, fmt.Errorf("%w: the agent has no session with BGPPeer %s; see `minato status`", errBGPSession, peer.Name)
 		}
+
+		session := agentReport.Sessions[i]
+		if !session.Up {
+			return nil, fmt.Errorf("%w: BGPPeer %s: %s", errBGPSession, peer.Name, session.Reason)
+		}
+		up = append(up, session)
 	}
 	return up, nil
 }

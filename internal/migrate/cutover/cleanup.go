@@ -18,25 +18,26 @@ import (
 	"minato/internal/source/kube"
 )
 
-// exitUsage is the exit code of minato-agent after an unknown flag.
+// exitUsage is the exit code of minato-agent when it is given an unknown flag.
 const exitUsage = 2
 
-// xtablesLock is shared by all programs that change iptables-legacy, which replace whole tables.
+// xtablesLock is the lock file shared by all users of iptables-legacy. They need it because each write replaces a whole
+// table.
 const xtablesLock = "/run/xtables.lock"
 
 var errOldImage = errors.New("the image does not know this flag; update minato, or name a newer image with --image")
 
 var errImagePull = errors.New("the node cannot pull the image; name another one with --image")
 
-// cleaner runs the pods that remove a proxy's rules from nodes, or wait for them.
+// cleaner runs temporary pods that remove a proxy's rules from a node, or wait for kube-proxy's rules to appear.
 type cleaner struct {
 	*env
 	mu             sync.Mutex
 	uncleanedNodes []string // the nodes on which a revert could not remove the agents' rules
 }
 
-// buildPod returns a pod that runs minato-agent with one flag in the network of a node. It has the namespace and the
-// account of the agents, because the cluster admits such pods there.
+// buildPod returns a host-network pod that runs minato-agent with one flag on a node. The pod uses the agents'
+// namespace and service account, because the cluster already admits such pods there.
 func (c *cleaner) buildPod(node, flag string) *corev1.Pod {
 	namespace := preflight.SystemNamespace
 	agentSpec := &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
@@ -93,12 +94,12 @@ func (c *cleaner) buildPod(node, flag string) *corev1.Pod {
 	}
 }
 
-// runCleanupPod runs minato-agent with a flag on a node, and waits until it has succeeded.
+// runCleanupPod runs minato-agent with one flag in a pod on a node, and waits until the pod has succeeded.
 func (c *cleaner) runCleanupPod(ctx context.Context, node, flag string) error {
 	pod := c.buildPod(node, flag)
 	api := c.Client.CoreV1().Pods(pod.Namespace)
 	action := "run minato-agent " + flag + " on " + node
-	defer func() { _ = c.deletePod(context.WithoutCancel(ctx), pod) }() // or the next run deletes it
+	defer func() { _ = c.deletePod(context.WithoutCancel(ctx), pod) }() // on failure, the next run deletes the pod
 
 	return c.retry(ctx, action, func() error {
 		current, err := api.Get(ctx, pod.Name, metav1.GetOptions{})
@@ -112,46 +113,62 @@ func (c *cleaner) runCleanupPod(ctx context.Context, node, flag string) error {
 		case c.Direction == Revert && kube.DiagnosePod(current).IsImagePullError():
 			err = fmt.Errorf("%w (%w)", errImagePull, podNotReadyError(current))
 			if !c.cluster.MinatoPods.HasRunningAgent(node) {
-				return permanentError{err} // the revert goes on without this pod
+				return permanentError{err} // the revert continues without this pod
 			}
 			return err
 		case current.Status.Phase != corev1.PodFailed:
 			return podNotReadyError(current)
 		}
 
-		reason := current.Status.Message
-		for _, status := range current.Status.ContainerStatuses {
-			if t := status.State.Terminated; t != nil {
-				if t.ExitCode == exitUsage {
-					return permanentError{errOldImage}
-				}
-				reason = cmp.Or(strings.TrimSpace(t.Message), t.Reason)
-			}
-		}
-		return permanentError{fmt.Errorf("the pod failed: %s", reason)}
+		return permanentError{podFailureError(current)}
 	})
 }
 
-// skipNode records a node on which the agents' rules cannot be removed, unless it has none.
+// podFailureError returns the reason why a cleanup pod failed. It returns errOldImage if the flag was not recognized.
+func podFailureError(pod *corev1.Pod) error {
+	reason := pod.Status.Message
+	for _, status := range pod.Status.ContainerStatuses {
+		terminated := status.State.Terminated
+		if terminated == nil {
+			continue
+		}
+		if terminated.ExitCode == exitUsage {
+			return errOldImage
+		}
+		reason = cmp.Or(strings.TrimSpace(terminated.Message), terminated.Reason)
+	}
+	return fmt.Errorf("the pod failed: %s", reason)
+}
+
+// skipNode records that the agent's rules could not be removed from a node. A node whose agent never started has no
+// such rules, and is not recorded.
 func (c *cleaner) skipNode(node string, cause error) {
 	if c.cluster.AgentNeverStarted(node) {
 		c.logf("proxy: the agent on %s has never started, so it has left no rules", node)
 		return
 	}
+
 	c.logf("warning: %v", cause)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.uncleanedNodes = append(c.uncleanedNodes, node)
 }
 
-// deleteStalePods deletes the pods that a killed run has left. One that starts late would remove rules that are in use.
+// deleteStalePods deletes the cleanup pods left behind by a killed run. If such a pod started late, it would remove
+// rules that are in use.
 func (c *cleaner) deleteStalePods(ctx context.Context) error {
 	api := c.Client.CoreV1().Pods(c.buildPod("", "").Namespace)
 	return c.retry(ctx, "delete the pods of an earlier run", func() error {
 		list, err := api.List(ctx, metav1.ListOptions{LabelSelector: preflight.NameLabel + "=" + fieldManager})
-		for i := 0; err == nil && i < len(list.Items); i++ {
-			err = c.deletePod(ctx, &list.Items[i])
+		if err != nil {
+			return err
 		}
-		return err
+
+		for i := range list.Items {
+			if err := c.deletePod(ctx, &list.Items[i]); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }

@@ -1,10 +1,11 @@
 // Package cutover switches the components of a cluster from kube-proxy, CoreDNS, MetalLB and ingress-nginx to minato,
 // and back. See docs/migrate/README.md.
 //
-// A move starts the new program before it stops the old one, so every state on the way has one that works. Only a BGP
-// session has to end first, while other nodes keep the routes. Each step describes a state and can be repeated. An
-// interrupted move is therefore continued by running all steps again, or turned around by a move in the other
-// direction.
+// A migration starts the new implementation before it stops the old one, so one of them works at all times. The
+// exception is a BGP session, which has to be closed first; other nodes keep advertising the routes meanwhile.
+//
+// Every step is idempotent. An interrupted migration is therefore resumed by running all steps again, or undone by a
+// migration in the opposite direction.
 package cutover
 
 import (
@@ -21,35 +22,35 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// Direction says which way a move goes. Its values are the names of the flags.
+// Direction is the direction of a migration. Its values are the names of the command-line flags.
 type Direction string
 
-// The directions.
+// The directions of a migration.
 const (
 	Switch Direction = "switch" // to minato
-	Revert Direction = "revert" // back
+	Revert Direction = "revert" // back to the original components
 )
 
-// Config describes a move.
+// Config configures a migration.
 type Config struct {
 	Client     kubernetes.Interface
 	Direction  Direction
-	Components []preflight.Component // in any order
-	Classes    []string              // of Ingresses; by default all that minato's pods take over
-	FirstNode  string                // moves first; by default a worker
-	Image      string                // of the temporary pods; by default that of the installation
-	Force      bool                  // go on in spite of findings that block
-	Timeout    time.Duration         // of each wait
-	// StartProbes starts the pods that verify a move. If it is nil, nothing is verified.
+	Components []preflight.Component // components to migrate, in any order
+	Classes    []string              // Ingress classes to migrate; defaults to all that minato's pods take over
+	FirstNode  string                // node to migrate first; defaults to a worker
+	Image      string                // image of the temporary pods; defaults to the installed minato image
+	Force      bool                  // continue despite blocking preflight findings
+	Timeout    time.Duration         // limit for each single wait
+	// StartProbes starts the pods that verify a proxy or DNS migration. If it is nil, these are not verified.
 	StartProbes func(ctx context.Context, image string, nodes []string) (Prober, error)
-	// ProbeHTTP sends the requests that verify a move of Ingresses. If it is nil, that is not verified.
+	// ProbeHTTP sends the requests that verify an Ingress migration. If it is nil, Ingresses are not verified.
 	ProbeHTTP HTTPProber
-	// Agents tells the state of BGP sessions. If it is nil, a move of load balancers only waits for pods.
+	// Agents reports the state of BGP sessions. If it is nil, a load balancer migration only waits for pods.
 	Agents   AgentClient
 	Progress io.Writer
 }
 
-// migrator carries out one run.
+// migrator holds the state of one call to Run.
 type migrator struct {
 	*env
 	journal journal
@@ -58,14 +59,14 @@ type migrator struct {
 	cleaner *cleaner
 }
 
-// provider is one side of a move.
+// provider is one implementation of a component, such as kube-proxy or minato's agents.
 type provider struct {
 	name        string
-	wasServing  bool // before this run
+	wasServing  bool // whether it served traffic before this run
 	start, stop func(context.Context) error
 }
 
-// migrationUnit is moved as a whole: a component, or one class of Ingresses.
+// migrationUnit is what gets migrated or rolled back as a whole: a component, or one Ingress class.
 type migrationUnit struct {
 	component preflight.Component
 	class     string
@@ -73,37 +74,48 @@ type migrationUnit struct {
 
 func (u migrationUnit) String() string { return strings.TrimSpace(string(u.component) + " " + u.class) }
 
-// plan has the steps of one part.
+// plan holds the steps that migrate one migrationUnit.
 type plan struct {
 	from, to provider
-	// record puts the results of the probes before the move into an entry, and verify compares new ones with them.
+	// record stores the probe results from before the migration in the journal entry.
 	record func(context.Context, *journalEntry) error
-	verify func(ctx context.Context, e *journalEntry, what string) error
-	// minatoUnavailable says that minato's pods cannot take the work back.
+	// verify probes again and compares the results with the recorded ones. subject names what is verified in messages.
+	verify func(ctx context.Context, entry *journalEntry, subject string) error
+	// minatoUnavailable is true if minato's pods could not serve again after a failed revert.
 	minatoUnavailable bool
-	// canary moves one node or pod, and verifies it.
+	// canary migrates a single node or pod, and verifies it.
 	canary func(context.Context, *journalEntry) error
-	// agentRoutes has the routes of the DNS Services that lead to the agents. route sets these, and points all other DNS
-	// Services at the pods.
-	agentRoutes  []dnsRoute
+	// agentRoutes holds the routes of the DNS Services that currently point at the agents.
+	agentRoutes []dnsRoute
+	// setDNSRoutes applies the given routes, and points all other DNS Services at the DNS pods.
 	setDNSRoutes func(context.Context, []dnsRoute) error
-	// runNodeByNode, if set, makes the whole move, and undoes only the step that fails.
+	// runNodeByNode, if set, performs the whole migration, and rolls back only the step that fails.
 	runNodeByNode func(context.Context, *journalEntry) error
-	// advice says what the user has to do after the move.
+	// advice lists what the user has to do after the migration.
 	advice []string
 }
 
-// Run moves the components one after another. If one fails, it is undone, and those before it stay moved. If ctx ends,
-// nothing is undone.
+// skipDNSRoutes is the plan.setDNSRoutes of components other than DNS. It does nothing.
+func skipDNSRoutes(context.Context, []dnsRoute) error { return nil }
+
+// Run migrates the configured components one after another. If one fails, it is rolled back, and the earlier ones stay
+// migrated. If ctx is canceled, nothing is rolled back.
 func Run(ctx context.Context, cfg Config) error {
 	runEnv := &env{Config: cfg}
-	m := &migrator{runEnv, journal{runEnv}, addons{runEnv}, &probes{env: runEnv}, &cleaner{env: runEnv}}
-	order := []preflight.Component{preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress}
-	if m.Direction == Revert {
-		slices.Reverse(order) // the agents can only go when they no longer answer queries
+	m := &migrator{
+		env:     runEnv,
+		journal: journal{runEnv},
+		addons:  addons{runEnv},
+		probes:  &probes{env: runEnv},
+		cleaner: &cleaner{env: runEnv},
 	}
 
+	order := []preflight.Component{preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress}
+	if m.Direction == Revert {
+		slices.Reverse(order) // the agents can only be stopped once they no longer answer DNS queries
+	}
 	order = slices.DeleteFunc(order, func(c preflight.Component) bool { return !slices.Contains(m.Components, c) })
+
 	units, err := m.checkPreconditions(ctx, order)
 	if err != nil {
 		return err
@@ -129,21 +141,63 @@ func Run(ctx context.Context, cfg Config) error {
 	return nil
 }
 
-// checkPreconditions refuses a run before it has changed anything, or returns its parts.
-func (m *migrator) checkPreconditions(ctx context.Context, components []preflight.Component) (units []migrationUnit, err error) {
-	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
+// checkPreconditions checks that the components can be migrated, and returns the units to migrate in order. It changes
+// nothing in the cluster.
+func (m *migrator) checkPreconditions(ctx context.Context,
+	components []preflight.Component) (units []migrationUnit, err error) {
+	m.cluster, err = preflight.Read(ctx, m.Client)
+	if err != nil {
 		return nil, err
 	}
 
+	if err := m.checkFindings(components); err != nil {
+		return nil, err
+	}
+	if _, err := m.probes.chooseNodes(nil); err != nil {
+		return nil, err
+	}
+
+	components, err = m.reorderForDeadAgents(components)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, component := range components {
+		classes := []string{""}
+		if component == preflight.Ingress {
+			classes, err = chooseClasses(m)
+			if err != nil {
+				return nil, err
+			}
+		}
+
+		for _, class := range classes {
+			unit := migrationUnit{component: component, class: class}
+			if _, err := m.buildPlan(unit); err != nil {
+				return nil, err
+			}
+			units = append(units, unit)
+		}
+	}
+	return units, nil
+}
+
+// checkFindings runs the preflight checks. It returns the findings that block a switch as an error, and logs the other
+// findings that concern this run.
+func (m *migrator) checkFindings(components []preflight.Component) error {
 	report := preflight.Check(m.cluster)
+
 	var blockers []string
 	for _, finding := range report.Findings {
 		switch {
 		case m.Direction == Revert || finding.Level == preflight.Note || finding.Topic == preflight.TopicUnfinished:
+			// Irrelevant to this run.
 		case finding.Component != preflight.AllComponents && !slices.Contains(components, finding.Component):
+			// About a component that is not being migrated.
 		case finding.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, finding.Class):
-		case finding.Topic == preflight.TopicPods, // the kubelet tries again, and the switch waits for the pods
-			finding.Topic == preflight.TopicUnserved: // the switch may be the cure
+			// About an Ingress class that is not being migrated.
+		case finding.Topic == preflight.TopicPods, // the kubelet retries, and the switch waits for the pods
+			finding.Topic == preflight.TopicUnserved: // the switch may fix this
 			m.logf("warning: %s", finding)
 		case finding.Level == preflight.Blocks && !m.Force:
 			blockers = append(blockers, fmt.Sprintf("  %s: %s", finding.Component, finding))
@@ -153,32 +207,12 @@ func (m *migrator) checkPreconditions(ctx context.Context, components []prefligh
 	}
 
 	if len(blockers) > 0 {
-		return nil, errors.New("the switch is blocked, and nothing was changed\n" + strings.Join(blockers, "\n"))
+		return errors.New("the switch is blocked, and nothing was changed\n" + strings.Join(blockers, "\n"))
 	}
-	if _, err := m.probes.chooseNodes(nil); err != nil {
-		return nil, err
-	}
-	if components, err = m.reorderForDeadAgents(components); err != nil {
-		return nil, err
-	}
-
-	for _, component := range components {
-		classes := []string{""}
-		if component == preflight.Ingress {
-			if classes, err = chooseClasses(m); err != nil {
-				return nil, err
-			}
-		}
-		for _, class := range classes {
-			units = append(units, migrationUnit{component, class})
-			if _, err := m.buildPlan(migrationUnit{component, class}); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return units, nil
+	return nil
 }
 
+// buildPlan returns the plan for one unit, or an error if the unit cannot be migrated.
 func (m *migrator) buildPlan(unit migrationUnit) (p plan, err error) {
 	switch unit.component {
 	case preflight.Ingress:
@@ -190,13 +224,16 @@ func (m *migrator) buildPlan(unit migrationUnit) (p plan, err error) {
 	default:
 		p, err = m.planDNS()
 	}
+
 	p.record = m.probes.recordBaseline
 	p.verify = m.probes.verifyAll
 	return p, err
 }
 
+// migrateUnit migrates one unit, and rolls it back on failure if that is possible.
 func (m *migrator) migrateUnit(ctx context.Context, unit migrationUnit) (err error) {
-	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
+	m.cluster, err = preflight.Read(ctx, m.Client)
+	if err != nil {
 		return err
 	}
 
@@ -214,9 +251,10 @@ func (m *migrator) migrateUnit(ctx context.Context, unit migrationUnit) (err err
 	retryCommand := "`" + preflight.MigrateCommand(string(m.Direction), m.Components, m.Classes) + "`"
 	if err == nil && len(m.cleaner.uncleanedNodes) > 0 {
 		slices.Sort(m.cleaner.uncleanedNodes)
-		return errors.Join(fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
+		rulesErr := fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
 			"connections to old endpoints\nrun %s again with an --image that these nodes can pull, or reboot them",
-			strings.Join(m.cleaner.uncleanedNodes, ", "), retryCommand), m.journal.removeEntry(ctx, unit, false))
+			strings.Join(m.cleaner.uncleanedNodes, ", "), retryCommand)
+		return errors.Join(rulesErr, m.journal.removeEntry(ctx, unit, false))
 	}
 
 	if err == nil {
@@ -232,9 +270,9 @@ func (m *migrator) migrateUnit(ctx context.Context, unit migrationUnit) (err err
 		return context.Cause(ctx)
 	}
 	if p.runNodeByNode != nil {
-		return err
+		return err // it has done its own rollback
 	}
-	if m.Direction == Revert && (errors.Is(err, errImagePull) || p.minatoUnavailable || m.isMinatoDown(unit.component, entry)) {
+	if m.Direction == Revert && !m.canRollBackToMinato(unit.component, p, entry, err) {
 		return errors.Join(err, fmt.Errorf("nothing was rolled back, because minato's pods cannot start or are not "+
 			"installed; fix the cause, then run %s again", retryCommand))
 	}
@@ -246,13 +284,17 @@ func (m *migrator) migrateUnit(ctx context.Context, unit migrationUnit) (err err
 	}
 
 	reverted := m.Direction == Switch && entry.FromServed
-	return errors.Join(fmt.Errorf("the migration was rolled back: %w", err), m.journal.removeEntry(ctx, unit, reverted))
+	rolledBackErr := fmt.Errorf("the migration was rolled back: %w", err)
+	return errors.Join(rolledBackErr, m.journal.removeEntry(ctx, unit, reverted))
 }
 
+// applyPlan runs the steps of a plan: it tries a canary, starts the new provider, stops the old one, and verifies the
+// result.
 func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, entry *journalEntry) error {
 	if p.runNodeByNode != nil {
 		return p.runNodeByNode(ctx, entry)
 	}
+
 	if err := p.canary(ctx, entry); err != nil {
 		return err
 	}
@@ -269,16 +311,32 @@ func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, en
 	if err := p.verify(ctx, entry, unit.String()+" without "+p.from.name); err != nil {
 		return err
 	}
-	return errors.Join(m.addons.updateHealthLabels(ctx, unit.component), m.addons.setDisabled(ctx, unit.component, m.Direction == Switch))
+
+	labelErr := m.addons.updateHealthLabels(ctx, unit.component)
+	addonErr := m.addons.setDisabled(ctx, unit.component, m.Direction == Switch)
+	return errors.Join(labelErr, addonErr)
 }
 
-// isMinatoDown reports whether undoing a revert would give the work to pods that do not run.
+// canRollBackToMinato reports whether minato's pods can serve again after a revert has failed with cause.
+func (m *migrator) canRollBackToMinato(component preflight.Component, p plan, entry *journalEntry, cause error) bool {
+	if errors.Is(cause, errImagePull) || p.minatoUnavailable {
+		return false
+	}
+	return !m.isMinatoDown(component, entry)
+}
+
+// isMinatoDown reports whether a minato workload that served the component before the revert is down.
 func (m *migrator) isMinatoDown(component preflight.Component, entry *journalEntry) bool {
-	return ((component == preflight.Proxy || entry.Agents != nil) && m.cluster.IsWorkloadDown(preflight.AgentName)) ||
-		(component == preflight.DNS && entry.FromServed && m.cluster.IsWorkloadDown(preflight.DNSName))
+	needsAgents := component == preflight.Proxy || entry.Agents != nil
+	if needsAgents && m.cluster.IsWorkloadDown(preflight.AgentName) {
+		return true
+	}
+
+	needsDNSPods := component == preflight.DNS && entry.FromServed
+	return needsDNSPods && m.cluster.IsWorkloadDown(preflight.DNSName)
 }
 
-// rollBack restores the state from before the move.
+// rollBack restores the state that the journal entry recorded before the migration.
 func (m *migrator) rollBack(ctx context.Context, component preflight.Component, p plan, entry *journalEntry) error {
 	if entry.FromServed {
 		if err := p.from.start(ctx); err != nil {
@@ -290,10 +348,14 @@ func (m *migrator) rollBack(ctx context.Context, component preflight.Component, 
 		return err
 	}
 
-	if !entry.ToServed && (entry.FromServed || entry.Agents != nil) { // never stop the only program
+	hasFallback := entry.FromServed || entry.Agents != nil // never stop the only provider
+	if !entry.ToServed && hasFallback {
 		if err := p.to.stop(ctx); err != nil {
 			return err
 		}
 	}
-	return errors.Join(m.addons.updateHealthLabels(ctx, component), m.addons.setDisabled(ctx, component, entry.AddonDisabled))
+
+	labelErr := m.addons.updateHealthLabels(ctx, component)
+	addonErr := m.addons.setDisabled(ctx, component, entry.AddonDisabled)
+	return errors.Join(labelErr, addonErr)
 }

@@ -18,81 +18,98 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// savedPlacement is the value of savedStateAnnotation on a DaemonSet.
+// savedPlacement is the original update strategy and affinity of a DaemonSet. It is stored in savedStateAnnotation.
 type savedPlacement struct {
 	Strategy appsv1.DaemonSetUpdateStrategyType `json:"strategy"`
 	Affinity *corev1.Affinity                   `json:"affinity,omitempty"`
 }
 
+// agentBinary is the path of minato-agent in its image.
 const agentBinary = "/minato-agent"
 
-// daemonSets are the DaemonSets of one program.
+// daemonSets controls the DaemonSets of one provider, and the nodes on which they run.
 type daemonSets struct {
 	*migrator
-	sets                           []*appsv1.DaemonSet // none if it runs in another way, or is uninstalled
-	exclusionLabel, exclusionValue string              // a label and its value, which keep the program off a node
+	sets []*appsv1.DaemonSet // empty if the provider is not installed or does not run as a DaemonSet
+	// exclusionLabel and exclusionValue form the node label that keeps a fenced DaemonSet off a node.
+	exclusionLabel, exclusionValue string
 }
 
-// disableRollingUpdate sets the strategy OnDelete, so that a change of the template restarts no pod.
+// disableRollingUpdate sets the update strategy to OnDelete, so that changing the pod template restarts no pod. The
+// first call saves the original strategy and affinity for restorePlacement.
 func disableRollingUpdate(set *appsv1.DaemonSet) {
 	pod := &set.Spec.Template.Spec
 	if _, fenced := set.Annotations[savedStateAnnotation]; !fenced {
-		before, _ := json.Marshal(savedPlacement{set.Spec.UpdateStrategy.Type, pod.Affinity})
+		before, _ := json.Marshal(savedPlacement{Strategy: set.Spec.UpdateStrategy.Type, Affinity: pod.Affinity})
 		setAnnotation(set, savedStateAnnotation, string(before))
 	}
 	set.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
 }
 
-// prepareEviction prepares the pods to stop forwarding on single nodes.
+// prepareEviction changes a DaemonSet so that its proxy can be stopped node by node. Agents that must stay for other
+// components get a pod template without the proxy; any other DaemonSet is fenced.
 func (p *proxyWorkload) prepareEviction(set *appsv1.DaemonSet) error {
 	if len(p.keptComponents) == 0 || preflight.IsStopped(set) {
-		return p.daemonSets.fenceDaemonSet(set)
+		return p.fenceDaemonSet(set)
 	}
+
 	disableRollingUpdate(set)
 	overrideComponents(&set.Spec.Template.Spec.Containers[0], p.keptComponents)
 	return nil
 }
 
-// fenceDaemonSet prepares a DaemonSet to leave single nodes.
+// fenceDaemonSet adds a node affinity that keeps a DaemonSet off nodes with the exclusion label, so that it can be
+// removed node by node. A stopped DaemonSet is left unchanged.
 func (s *daemonSets) fenceDaemonSet(set *appsv1.DaemonSet) error {
 	if preflight.IsStopped(set) {
 		return nil
 	}
 
 	disableRollingUpdate(set)
+
 	pod := &set.Spec.Template.Spec
 	pod.Affinity = cmp.Or(pod.Affinity, &corev1.Affinity{})
 	pod.Affinity.NodeAffinity = cmp.Or(pod.Affinity.NodeAffinity, &corev1.NodeAffinity{})
 	required := &pod.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	*required = cmp.Or(*required, &corev1.NodeSelector{NodeSelectorTerms: make([]corev1.NodeSelectorTerm, 1)})
-	exclusion := corev1.NodeSelectorRequirement{Key: s.exclusionLabel, Operator: corev1.NodeSelectorOpNotIn, Values: []string{s.exclusionValue}}
-	for i, term := range (*required).NodeSelectorTerms { // a node needs to match only one of them
-		if !slices.ContainsFunc(term.MatchExpressions, func(r corev1.NodeSelectorRequirement) bool {
-			return reflect.DeepEqual(r, exclusion)
-		}) {
-			(*required).NodeSelectorTerms[i].MatchExpressions = append(term.MatchExpressions, exclusion)
+
+	exclusion := corev1.NodeSelectorRequirement{
+		Key:      s.exclusionLabel,
+		Operator: corev1.NodeSelectorOpNotIn,
+		Values:   []string{s.exclusionValue},
+	}
+	isExclusion := func(r corev1.NodeSelectorRequirement) bool { return reflect.DeepEqual(r, exclusion) }
+
+	// A node only has to match one term, so every term needs the exclusion.
+	terms := (*required).NodeSelectorTerms
+	for i, term := range terms {
+		if !slices.ContainsFunc(term.MatchExpressions, isExclusion) {
+			terms[i].MatchExpressions = append(term.MatchExpressions, exclusion)
 		}
 	}
 	return nil
 }
 
+// restorePlacement restores the update strategy and affinity that disableRollingUpdate saved, if any.
 func restorePlacement(set *appsv1.DaemonSet) error {
 	text, fenced := set.Annotations[savedStateAnnotation]
 	if !fenced {
 		return nil
 	}
+
 	var before savedPlacement
 	if err := json.Unmarshal([]byte(text), &before); err != nil {
 		return fmt.Errorf("read the annotation %s: %w", savedStateAnnotation, err)
 	}
+
 	set.Spec.UpdateStrategy.Type = before.Strategy
 	set.Spec.Template.Spec.Affinity = before.Affinity
 	delete(set.Annotations, savedStateAnnotation)
 	return nil
 }
 
-// resumeDaemonSet lets a DaemonSet run on all its nodes again, whether this package or the user has stopped it. The agents also
-// get all their components back.
+// resumeDaemonSet lets a DaemonSet run on all its nodes again, whether this package or the user stopped it. For the
+// agents, it also removes the override of their components.
 func resumeDaemonSet(set *appsv1.DaemonSet) error {
 	pod := &set.Spec.Template.Spec
 	if pod.NodeName == preflight.StoppedNodeName {
@@ -107,12 +124,13 @@ func resumeDaemonSet(set *appsv1.DaemonSet) error {
 	return restorePlacement(set)
 }
 
-// overrideComponents limits the jobs of the agents, or ends the limit. It uses the command and not the arguments,
-// because no manifest has that field: an upgrade keeps it.
+// overrideComponents limits an agent container to the given components, or removes the limit if there are none. The
+// flag goes into the command instead of the args: no manifest sets the command, so an upgrade preserves it.
 func overrideComponents(container *corev1.Container, components []preflight.Component) {
 	const flag = "--components="
-	if i := len(container.Command) - 1; i > 0 && strings.HasPrefix(container.Command[i], flag) {
-		container.Command = container.Command[:i]
+	last := len(container.Command) - 1
+	if last > 0 && strings.HasPrefix(container.Command[last], flag) {
+		container.Command = container.Command[:last]
 		if slices.Equal(container.Command, []string{agentBinary}) {
 			container.Command = nil
 		}
@@ -127,7 +145,8 @@ func overrideComponents(container *corev1.Container, components []preflight.Comp
 	container.Command = append(container.Command, flag+preflight.JoinComponents(components, ","))
 }
 
-// patchDaemonSets changes the DaemonSets, and waits until their controller knows it. It could see the labels of nodes first.
+// patchDaemonSets applies change to each DaemonSet, and waits until the DaemonSet controller has observed it. Otherwise
+// the controller might see a later change of node labels first.
 func (s *daemonSets) patchDaemonSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
 	for i, set := range s.sets {
 		api := s.Client.AppsV1().DaemonSets(set.Namespace)
@@ -151,30 +170,34 @@ func (s *daemonSets) patchDaemonSets(ctx context.Context, change func(*appsv1.Da
 	return nil
 }
 
-// podsOnNode returns the program's pods on a node: those with the command of their template, and the others.
+// podsOnNode returns the workload's pods on a node. Agent pods whose command differs from their DaemonSet's template
+// are returned as outdated, and all other pods as current.
 func (p *proxyWorkload) podsOnNode(ctx context.Context, node string) (current, outdated []corev1.Pod, err error) {
 	for _, d := range p.sets {
 		pods, err := p.listPods(ctx, d.Namespace, d.Spec.Selector, node)
 		if err != nil {
 			return nil, nil, err
 		}
+
 		for _, pod := range pods {
-			if p.name != preflight.AgentName ||
-				slices.Equal(pod.Spec.Containers[0].Command, d.Spec.Template.Spec.Containers[0].Command) {
-				current = append(current, pod)
-			} else {
+			isOutdated := p.name == preflight.AgentName &&
+				!slices.Equal(pod.Spec.Containers[0].Command, d.Spec.Template.Spec.Containers[0].Command)
+			if isOutdated {
 				outdated = append(outdated, pod)
+			} else {
+				current = append(current, pod)
 			}
 		}
 	}
 	return current, outdated, nil
 }
 
-// awaitPod waits until the program is ready on a node, if it has a DaemonSet that runs.
+// awaitPod waits until the workload has a ready pod on a node. It returns at once if none of its DaemonSets is running.
 func (p *proxyWorkload) awaitPod(ctx context.Context, node string) error {
 	if !preflight.AnyRunning(p.sets) {
 		return nil
 	}
+
 	return p.retry(ctx, "wait for "+p.name+" on "+node, func() error {
 		pods, _, err := p.podsOnNode(ctx, node)
 		switch {
@@ -187,7 +210,7 @@ func (p *proxyWorkload) awaitPod(ctx context.Context, node string) error {
 	})
 }
 
-// evictFromNode ends the pods that write the program's rules on a node.
+// evictFromNode terminates the pods that write the workload's proxy rules on a node, and waits until they are gone.
 func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
 	leavesNode := len(p.keptComponents) == 0
 	if leavesNode && preflight.AnyRunning(p.sets) {
@@ -204,14 +227,15 @@ func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
 		if err != nil || len(outdated) == 0 {
 			return err
 		}
-		if !leavesNode { // otherwise its controller deletes it
+
+		if !leavesNode { // otherwise the DaemonSet controller deletes the pod
 			err = p.deletePod(ctx, &outdated[0])
 		}
 		return errors.Join(fmt.Errorf("pod %s still runs", outdated[0].Name), err)
 	})
 }
 
-// setExcluded sets or removes the label that keeps the program off a node.
+// setExcluded sets or removes the exclusion label on a node.
 func (s *daemonSets) setExcluded(ctx context.Context, node string, excluded bool) error {
 	return mutateObject(ctx, s.env, s.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
 		delete(n.Labels, s.exclusionLabel)
@@ -221,14 +245,22 @@ func (s *daemonSets) setExcluded(ctx context.Context, node string, excluded bool
 	})
 }
 
+// unlabelNodes removes the exclusion label from all nodes.
 func (s *daemonSets) unlabelNodes(ctx context.Context) error {
 	nodes, err := s.listNodes(ctx)
-	for _, n := range nodes {
-		if _, labelled := n.Labels[s.exclusionLabel]; labelled && err == nil {
-			err = ignoreNotFound(s.setExcluded(ctx, n.Name, false))
+	if err != nil {
+		return err
+	}
+
+	for _, node := range nodes {
+		if _, labeled := node.Labels[s.exclusionLabel]; !labeled {
+			continue
+		}
+		if err := s.setExcluded(ctx, node.Name, false); ignoreNotFound(err) != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (s *daemonSets) listNodes(ctx context.Context) ([]corev1.Node, error) {
@@ -241,7 +273,8 @@ func (s *daemonSets) listNodes(ctx context.Context) ([]corev1.Node, error) {
 	return list.Items, nil
 }
 
-// forEachNodeInBatches works on some nodes at a time, and stops after a batch with an error.
+// forEachNodeInBatches calls work for each node, concurrently within a batch. It stops after the first batch in which a
+// call fails or ctx is canceled.
 func forEachNodeInBatches(ctx context.Context, nodes []string, work func(node string) error) error {
 	const batchSize = 10
 	for batch := range slices.Chunk(nodes, batchSize) {
@@ -251,7 +284,9 @@ func forEachNodeInBatches(ctx context.Context, nodes []string, work func(node st
 			wg.Go(func() { errs[i] = work(node) })
 		}
 		wg.Wait()
-		if err := errors.Join(append(errs, context.Cause(ctx))...); err != nil {
+
+		errs = append(errs, context.Cause(ctx))
+		if err := errors.Join(errs...); err != nil {
 			return err
 		}
 	}

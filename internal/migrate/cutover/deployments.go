@@ -14,36 +14,50 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// deployments starts and stops pods.
+// deployments scales Deployments and waits for their pods.
 type deployments struct{ *migrator }
 
-// livePods returns the pods of a workload on nodes that are Ready; the others may never end.
-func (d deployments) livePods(ctx context.Context, namespace string, selector *metav1.LabelSelector) ([]corev1.Pod, error) {
+// livePods returns the pods that match selector, except placeholders and pods on nodes that are not Ready. Pods on such
+// nodes may never finish terminating.
+func (d deployments) livePods(ctx context.Context, namespace string,
+	selector *metav1.LabelSelector) ([]corev1.Pod, error) {
 	pods, err := d.listPods(ctx, namespace, selector, "")
-	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
-		return p.Labels[placeholderLabel] != "" || slices.ContainsFunc(d.cluster.Nodes, func(n corev1.Node) bool {
-			return n.Name == p.Spec.NodeName && !preflight.IsNodeReady(&n)
-		})
-	}), err
+	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool {
+		return pod.Labels[placeholderLabel] != "" || d.isNodeUnready(pod.Spec.NodeName)
+	})
+	return pods, err
 }
 
-// deploymentPods returns the live pods of a Deployment. The selector of CoreDNS also matches minato's pods, so those are left
-// out.
+// isNodeUnready reports whether the named node exists and is not Ready.
+func (d deployments) isNodeUnready(name string) bool {
+	return slices.ContainsFunc(d.cluster.Nodes, func(node corev1.Node) bool {
+		return node.Name == name && !preflight.IsNodeReady(&node)
+	})
+}
+
+// deploymentPods returns the live pods of a Deployment. CoreDNS's selector also matches minato's DNS pods, so these
+// only count for minato's own Deployment.
 func (d deployments) deploymentPods(ctx context.Context, deployment *appsv1.Deployment) ([]corev1.Pod, error) {
 	pods, err := d.livePods(ctx, deployment.Namespace, deployment.Spec.Selector)
-	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
-		return (p.Labels[preflight.NameLabel] == preflight.DNSName) != (deployment.Name == preflight.DNSName)
-	}), err
+	wantMinato := deployment.Name == preflight.DNSName
+	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool {
+		isMinato := pod.Labels[preflight.NameLabel] == preflight.DNSName
+		return isMinato != wantMinato
+	})
+	return pods, err
 }
 
 func (d deployments) patchDeployment(ctx context.Context, deployment *appsv1.Deployment,
 	change func(*appsv1.Deployment) error) error {
-	_, err := patchObject(ctx, d.env, d.Client.AppsV1().Deployments(deployment.Namespace), deployment.Name, change)
+	api := d.Client.AppsV1().Deployments(deployment.Namespace)
+	_, err := patchObject(ctx, d.env, api, deployment.Name, change)
 	return err
 }
 
-// rollOut changes a Deployment, and waits until its pods follow.
-func (d deployments) rollOut(ctx context.Context, deployment *appsv1.Deployment, change func(*appsv1.Deployment) error) error {
+// rollOut applies change to a Deployment, and waits until the rollout is complete.
+func (d deployments) rollOut(
+	ctx context.Context, deployment *appsv1.Deployment, change func(*appsv1.Deployment) error,
+) error {
 	if err := d.patchDeployment(ctx, deployment, change); err != nil {
 		return err
 	}
@@ -51,11 +65,13 @@ func (d deployments) rollOut(ctx context.Context, deployment *appsv1.Deployment,
 	return err
 }
 
-// getDeployment reads a Deployment again. It may stand for a DaemonSet; see preflight.AsDeployment.
+// getDeployment reads the current version of a Deployment from the API. The argument may also be a DaemonSet that was
+// converted by preflight.AsDeployment.
 func (d deployments) getDeployment(ctx context.Context, deployment *appsv1.Deployment) (*appsv1.Deployment, error) {
 	if deployment.Kind != "DaemonSet" {
 		return d.Client.AppsV1().Deployments(deployment.Namespace).Get(ctx, deployment.Name, metav1.GetOptions{})
 	}
+
 	set, err := d.Client.AppsV1().DaemonSets(deployment.Namespace).Get(ctx, deployment.Name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
@@ -63,10 +79,11 @@ func (d deployments) getDeployment(ctx context.Context, deployment *appsv1.Deplo
 	return preflight.AsDeployment(set), nil
 }
 
-// awaitRollout waits until all pods of a Deployment are new and ready, and returns one. It prefers one that already
-// gets queries.
+// awaitRollout waits until all pods of a Deployment are updated and ready, and returns one of them. It prefers a pod
+// that already receives DNS queries.
 func (d deployments) awaitRollout(ctx context.Context, deployment *appsv1.Deployment) (*corev1.Pod, error) {
-	return retryValue(ctx, d.env, "wait for "+cmp.Or(deployment.Kind, "Deployment")+" "+deployment.Name, func() (*corev1.Pod, error) {
+	action := "wait for " + cmp.Or(deployment.Kind, "Deployment") + " " + deployment.Name
+	return retryValue(ctx, d.env, action, func() (*corev1.Pod, error) {
 		current, err := d.getDeployment(ctx, deployment)
 		if err != nil {
 			return nil, err
@@ -82,14 +99,28 @@ func (d deployments) awaitRollout(ctx context.Context, deployment *appsv1.Deploy
 			return nil, podNotReadyError(&pods[i])
 		}
 
-		replicas := preflight.Replicas(current)
-		status := current.Status
-		if status.ObservedGeneration < current.Generation || len(pods) == 0 ||
-			status.Replicas != replicas || status.UpdatedReplicas != replicas || status.AvailableReplicas != replicas {
-			return nil, fmt.Errorf("%d of %d pods are new and available", min(status.UpdatedReplicas, status.AvailableReplicas), replicas)
+		if len(pods) == 0 || !isRolloutComplete(current) {
+			done := min(current.Status.UpdatedReplicas, current.Status.AvailableReplicas)
+			return nil, fmt.Errorf("%d of %d pods are new and available", done, preflight.Replicas(current))
 		}
-		return &pods[max(0, slices.IndexFunc(pods, func(p corev1.Pod) bool { return hasDNSLabel(p.Labels) }))], nil
+
+		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return hasDNSLabel(p.Labels) }); i >= 0 {
+			return &pods[i], nil
+		}
+		return &pods[0], nil
 	})
+}
+
+// isRolloutComplete reports whether a Deployment's status is up to date and shows exactly the desired number of
+// replicas, all updated and available.
+func isRolloutComplete(deployment *appsv1.Deployment) bool {
+	status := deployment.Status
+	if status.ObservedGeneration < deployment.Generation {
+		return false
+	}
+
+	replicas := preflight.Replicas(deployment)
+	return status.Replicas == replicas && status.UpdatedReplicas == replicas && status.AvailableReplicas == replicas
 }
 
 // scaleToZero stops a Deployment, and waits until its pods are gone.
@@ -97,9 +128,12 @@ func (d deployments) scaleToZero(ctx context.Context, deployment *appsv1.Deploym
 	if err := d.patchDeployment(ctx, deployment, zeroReplicas); err != nil {
 		return err
 	}
-	return d.retry(ctx, "stop Deployment "+deployment.Name, func() error { return requireNoPods(d.deploymentPods(ctx, deployment)) })
+	return d.retry(ctx, "stop Deployment "+deployment.Name, func() error {
+		return requireNoPods(d.deploymentPods(ctx, deployment))
+	})
 }
 
+// zeroReplicas scales a Deployment to zero, and saves its replica count for restoreReplicas.
 func zeroReplicas(deployment *appsv1.Deployment) error {
 	if n := preflight.Replicas(deployment); n > 0 {
 		saveReplicas(deployment, n)

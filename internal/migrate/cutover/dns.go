@@ -17,23 +17,24 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// defaultReplicas is what kubeadm gives CoreDNS. It is used if somebody else has stopped CoreDNS.
+// defaultReplicas is kubeadm's replica count for CoreDNS. A revert uses it if CoreDNS was not stopped by a switch, so
+// that no count was saved.
 const defaultReplicas = 2
 
-// dnsMigration moves the queries of the cluster between CoreDNS and minato's pods. Pods leave the Service by terminating, and
-// never by losing their label: proxies drop the answers of an endpoint that has vanished.
+// dnsMigration migrates cluster DNS between CoreDNS and minato's DNS pods. Pods leave the Service by terminating, never
+// by losing their label, because proxies drop the responses of an endpoint that has disappeared.
 type dnsMigration struct {
 	deployments
 	coreDNS   []*appsv1.Deployment
 	minatoDNS *appsv1.Deployment // nil if it is not installed
 }
 
+// planDNS returns the plan for migrating between CoreDNS and minato's DNS pods, or an error if the target is missing.
 func (m *migrator) planDNS() (plan, error) {
-	d := dnsMigration{deployments{m}, m.cluster.CoreDNS(), m.cluster.MinatoDNS()}
+	d := dnsMigration{deployments: deployments{m}, coreDNS: m.cluster.CoreDNS(), minatoDNS: m.cluster.MinatoDNS()}
 	p := plan{canary: d.canaryMinato, setDNSRoutes: d.setRoutes, advice: d.chartAdvice()}
 	switch {
-	case m.Direction == Switch &&
-		(d.minatoDNS == nil || (preflight.Replicas(d.minatoDNS) == 0 && d.minatoDNS.Annotations[savedStateAnnotation] == "")):
+	case m.Direction == Switch && !d.isMinatoInstalled():
 		return p, errors.New("minato's DNS pods are not installed (Deployment kube-system/minato-dns); " +
 			"install them as in docs/start/install.md")
 	case m.Direction == Revert && len(d.coreDNS) == 0:
@@ -43,28 +44,51 @@ func (m *migrator) planDNS() (plan, error) {
 		p.canary = d.canaryCoreDNS
 	}
 
-	for _, s := range m.cluster.DNSServices() {
-		if preflight.SelectsAgents(s) {
-			p.agentRoutes = append(p.agentRoutes, dnsRoute{s.Name, s.Spec.Selector, s.Spec.Ports, s.Spec.TrafficDistribution})
+	for _, svc := range m.cluster.DNSServices() {
+		if preflight.SelectsAgents(svc) {
+			p.agentRoutes = append(p.agentRoutes, dnsRoute{
+				Service:      svc.Name,
+				Selector:     svc.Spec.Selector,
+				Ports:        svc.Spec.Ports,
+				Distribution: svc.Spec.TrafficDistribution,
+			})
 		}
 	}
 
 	selectsMinato := !slices.ContainsFunc(m.cluster.DNSServices(), m.cluster.NeedsWiderSelector)
-	p.from, p.to = m.orderProviders(
-		provider{"CoreDNS", slices.ContainsFunc(d.coreDNS, func(o *appsv1.Deployment) bool {
-			return preflight.Replicas(o) > 0
-		}),
-			d.startCoreDNS, d.stopCoreDNS},
-		provider{preflight.DNSName, selectsMinato && m.cluster.MinatoServesDNS(), d.startMinato, d.stopMinato})
+	hasReplicas := func(deployment *appsv1.Deployment) bool { return preflight.Replicas(deployment) > 0 }
+	coreDNS := provider{
+		name:       "CoreDNS",
+		wasServing: slices.ContainsFunc(d.coreDNS, hasReplicas),
+		start:      d.startCoreDNS,
+		stop:       d.stopCoreDNS,
+	}
+	minato := provider{
+		name:       preflight.DNSName,
+		wasServing: selectsMinato && m.cluster.MinatoServesDNS(),
+		start:      d.startMinato,
+		stop:       d.stopMinato,
+	}
+	p.from, p.to = m.orderProviders(coreDNS, minato)
 	return p, nil
 }
 
+// isMinatoInstalled reports whether minato's DNS Deployment exists and has replicas, or was scaled down by a migration.
+func (d dnsMigration) isMinatoInstalled() bool {
+	if d.minatoDNS == nil {
+		return false
+	}
+	return preflight.Replicas(d.minatoDNS) != 0 || d.minatoDNS.Annotations[savedStateAnnotation] != ""
+}
+
+// hasDNSLabel reports whether labels contain the label by which the DNS Service selects its pods.
 func hasDNSLabel(labels map[string]string) bool { return labels[model.DNSLabel] == model.DNSLabelValue }
 
-// canaryMinato lets one pod get queries, and verifies it. If no policy can depend on the label, the pod is verified before
-// too, so that no client meets a broken one.
+// canaryMinato adds the DNS label to one minato pod, so that it receives queries, and verifies the pod. If no network
+// policy can depend on the label, the pod is also verified beforehand, so that clients never reach a broken one.
 func (d dnsMigration) canaryMinato(ctx context.Context, entry *journalEntry) error {
-	if err := d.patchDeployment(ctx, d.minatoDNS, restoreReplicas); err != nil { // after an interrupted revert
+	// An interrupted revert may have left the Deployment scaled to zero.
+	if err := d.patchDeployment(ctx, d.minatoDNS, restoreReplicas); err != nil {
 		return err
 	}
 
@@ -80,27 +104,31 @@ func (d dnsMigration) canaryMinato(ctx context.Context, entry *journalEntry) err
 	}
 
 	d.logf("dns: sending queries to pod %s", pod.Name)
-	if err := mutateObject(ctx, d.env, d.Client.CoreV1().Pods(preflight.SystemNamespace), pod.Name, func(p *corev1.Pod) {
+	err = mutateObject(ctx, d.env, d.Client.CoreV1().Pods(preflight.SystemNamespace), pod.Name, func(p *corev1.Pod) {
 		metav1.SetMetaDataLabel(&p.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	return d.probes.verifyDNS(ctx, entry, pod)
 }
 
+// startMinato rolls out the DNS label to all of minato's DNS pods, and makes the DNS Services select them.
 func (d dnsMigration) startMinato(ctx context.Context) error {
 	d.logf("dns: sending queries to all pods of %s", preflight.DNSName)
-	if err := d.rollOut(ctx, d.minatoDNS, func(o *appsv1.Deployment) error {
-		metav1.SetMetaDataLabel(&o.Spec.Template.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
-		return restoreReplicas(o)
-	}); err != nil {
+	err := d.rollOut(ctx, d.minatoDNS, func(deployment *appsv1.Deployment) error {
+		metav1.SetMetaDataLabel(&deployment.Spec.Template.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
+		return restoreReplicas(deployment)
+	})
+	if err != nil {
 		return err
 	}
 	return d.widenSelectors(ctx)
 }
 
-// stopMinato ends the pods that get queries, and only then starts pods without the label. A proxy loses the answers
-// that are under way while it moves UDP flows, and pods that start meanwhile make the answers slow.
+// stopMinato terminates the minato pods that receive queries, and only then starts pods without the DNS label. The
+// order matters: a proxy drops in-flight responses while it moves UDP flows, and pods that start at the same time slow
+// the responses down.
 func (d dnsMigration) stopMinato(ctx context.Context) error {
 	if d.minatoDNS == nil {
 		return d.restoreChartObjects(ctx)
@@ -120,10 +148,11 @@ func (d dnsMigration) stopMinato(ctx context.Context) error {
 		}
 	}
 
-	if err := d.patchDeployment(ctx, d.minatoDNS, func(o *appsv1.Deployment) error {
-		delete(o.Spec.Template.Labels, model.DNSLabel)
-		return restoreReplicas(o)
-	}); err != nil {
+	err = d.patchDeployment(ctx, d.minatoDNS, func(deployment *appsv1.Deployment) error {
+		delete(deployment.Spec.Template.Labels, model.DNSLabel)
+		return restoreReplicas(deployment)
+	})
+	if err != nil {
 		return err
 	}
 
@@ -136,13 +165,14 @@ func (d dnsMigration) stopMinato(ctx context.Context) error {
 // canaryCoreDNS starts one pod of CoreDNS, and verifies it.
 func (d dnsMigration) canaryCoreDNS(ctx context.Context, entry *journalEntry) error {
 	d.logf("dns: starting one pod of CoreDNS")
-	if err := d.patchDeployment(ctx, d.coreDNS[0], func(o *appsv1.Deployment) error {
-		if preflight.Replicas(o) == 0 {
-			saveReplicas(o, defaultReplicas)
-			o.Spec.Replicas = ptr.To[int32](1)
+	err := d.patchDeployment(ctx, d.coreDNS[0], func(deployment *appsv1.Deployment) error {
+		if preflight.Replicas(deployment) == 0 {
+			saveReplicas(deployment, defaultReplicas)
+			deployment.Spec.Replicas = ptr.To[int32](1)
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 
@@ -153,21 +183,25 @@ func (d dnsMigration) canaryCoreDNS(ctx context.Context, entry *journalEntry) er
 	return d.probes.verifyDNS(ctx, entry, pod)
 }
 
+// startCoreDNS restores the replica counts of CoreDNS and its autoscalers.
 func (d dnsMigration) startCoreDNS(ctx context.Context) error {
 	d.logf("dns: running all pods of CoreDNS")
-	for _, o := range d.coreDNS {
-		if err := d.rollOut(ctx, o, restoreReplicasOr(defaultReplicas)); err != nil {
+	for _, deployment := range d.coreDNS {
+		if err := d.rollOut(ctx, deployment, restoreReplicasOr(defaultReplicas)); err != nil {
 			return err
 		}
 	}
-	for _, o := range d.cluster.DNSAutoscalers() {
-		if err := d.patchDeployment(ctx, o, restoreReplicas); err != nil {
+
+	for _, autoscaler := range d.cluster.DNSAutoscalers() {
+		if err := d.patchDeployment(ctx, autoscaler, restoreReplicas); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// stopCoreDNS takes CoreDNS out of the DNS Services once minato has a ready endpoint, and then scales CoreDNS and its
+// autoscalers to zero.
 func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 	services, err := d.getServices(ctx)
 	if err != nil {
@@ -182,8 +216,8 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 	}
 
 	d.logf("dns: stopping CoreDNS")
-	// CoreDNS leaves the Services while it still answers. Its lameduck is not enough: until the proxies know that it
-	// has ended, conntrack sends it every query from a port that has asked it before.
+	// Remove CoreDNS from the Services while it still answers. Its lameduck period is not enough: until the proxies learn
+	// that it has exited, conntrack sends it every query from a source port that has queried it before.
 	for _, s := range services {
 		if err := d.rerouteService(ctx, s.Name, selectOnlyMinato); err != nil {
 			return err
@@ -194,8 +228,8 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 		return err
 	}
 
-	for _, o := range slices.Concat(d.cluster.DNSAutoscalers(), d.coreDNS) {
-		if err := d.scaleToZero(ctx, o); err != nil {
+	for _, deployment := range slices.Concat(d.cluster.DNSAutoscalers(), d.coreDNS) {
+		if err := d.scaleToZero(ctx, deployment); err != nil {
 			return err
 		}
 	}
@@ -208,28 +242,32 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 	return d.releaseReplicaFields(ctx)
 }
 
-// saveReplicas records a number of replicas, unless an earlier step has.
+// saveReplicas stores a replica count in savedStateAnnotation, unless an earlier step has already stored one.
 func saveReplicas(deployment *appsv1.Deployment, replicas int32) {
 	if _, known := deployment.Annotations[savedStateAnnotation]; !known {
 		setAnnotation(deployment, savedStateAnnotation, fmt.Sprint(replicas))
 	}
 }
 
+// restoreReplicas sets a Deployment's replica count to the saved value, if there is one, and removes the annotation.
 func restoreReplicas(deployment *appsv1.Deployment) error {
 	text, known := deployment.Annotations[savedStateAnnotation]
 	if !known {
 		return nil
 	}
+
 	replicas, err := strconv.ParseInt(text, 10, 32)
 	if err != nil {
 		return fmt.Errorf("read the annotation %s: %w", savedStateAnnotation, err)
 	}
+
 	deployment.Spec.Replicas = ptr.To(int32(replicas))
 	delete(deployment.Annotations, savedStateAnnotation)
 	return nil
 }
 
-// restoreReplicasOr is restoreReplicas, but gives n replicas to a Deployment that somebody else has stopped.
+// restoreReplicasOr returns a variant of restoreReplicas that gives fallback replicas to a stopped Deployment without a
+// saved count.
 func restoreReplicasOr(fallback int32) func(*appsv1.Deployment) error {
 	return func(o *appsv1.Deployment) error {
 		if preflight.Replicas(o) == 0 {

@@ -10,27 +10,31 @@ import (
 	"minato/internal/model"
 )
 
-// widenSelectors lets the Services of CoreDNS's Helm chart select minato's pods too.
+// widenSelectors changes the Services of the CoreDNS Helm chart to select minato's pods too. It saves the original
+// selectors for restoreSelector.
 func (d dnsMigration) widenSelectors(ctx context.Context) error {
-	for _, s := range d.cluster.DNSServices() {
-		if err := d.rerouteService(ctx, s.Name, func(s *corev1.Service) {
-			if d.cluster.NeedsWiderSelector(s) {
-				setAnnotation(s, savedStateAnnotation, labels.Set(s.Spec.Selector).String())
-				s.Spec.Selector = map[string]string{model.DNSLabel: model.DNSLabelValue}
-			}
-		}); err != nil {
+	widen := func(svc *corev1.Service) {
+		if d.cluster.NeedsWiderSelector(svc) {
+			setAnnotation(svc, savedStateAnnotation, labels.Set(svc.Spec.Selector).String())
+			svc.Spec.Selector = map[string]string{model.DNSLabel: model.DNSLabelValue}
+		}
+	}
+
+	for _, svc := range d.cluster.DNSServices() {
+		if err := d.rerouteService(ctx, svc.Name, widen); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// restoreChartObjects restores the selectors, and lets Helm change the fields that a move has written. Only CoreDNS has endpoints
-// by now, so none leaves.
+// restoreChartObjects restores the selectors of the CoreDNS chart's Services, and lets Helm manage the changed fields
+// again. Only CoreDNS has endpoints at this point, so none need to be drained.
 func (d dnsMigration) restoreChartObjects(ctx context.Context) error {
 	if len(d.cluster.CoreDNSCharts()) == 0 {
 		return nil
 	}
+
 	services := d.Client.CoreV1().Services(preflight.SystemNamespace)
 	for _, s := range d.cluster.DNSServices() {
 		if err := mutateObject(ctx, d.env, services, s.Name, d.restoreSelector); err != nil {
@@ -43,21 +47,23 @@ func (d dnsMigration) restoreChartObjects(ctx context.Context) error {
 	return d.releaseReplicaFields(ctx)
 }
 
-// releaseReplicaFields lets Helm start CoreDNS again, which harms nobody. The selector stays ours until a revert, so that
-// Helm 4 refuses to narrow it.
+// releaseReplicaFields gives up ownership of the CoreDNS replica counts, so that Helm can start CoreDNS again, which is
+// harmless. This package keeps owning the Service selector until a revert, so that Helm 4 refuses to narrow it.
 func (d dnsMigration) releaseReplicaFields(ctx context.Context) error {
 	if len(d.cluster.CoreDNSCharts()) == 0 {
 		return nil
 	}
-	for _, o := range d.coreDNS {
-		if err := d.patchDeployment(ctx, o, releaseManagedFields); err != nil {
+
+	for _, deployment := range d.coreDNS {
+		if err := d.patchDeployment(ctx, deployment, releaseManagedFields); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// restoreSelector keeps the wide selector if CoreDNS has got other labels since the switch.
+// restoreSelector restores the selector that widenSelectors saved. It keeps the wide selector if CoreDNS's labels have
+// changed since the switch, so that the saved one no longer matches.
 func (d dnsMigration) restoreSelector(svc *corev1.Service) {
 	saved, err := labels.ConvertSelectorToLabelsMap(svc.Annotations[savedStateAnnotation])
 	if err == nil && d.cluster.SelectsAllCoreDNS(&corev1.Service{Spec: corev1.ServiceSpec{Selector: saved}}) {
@@ -66,6 +72,7 @@ func (d dnsMigration) restoreSelector(svc *corev1.Service) {
 	delete(svc.Annotations, savedStateAnnotation)
 }
 
+// chartAdvice returns what the user has to do about each CoreDNS Helm chart after the migration.
 func (d dnsMigration) chartAdvice() (advice []string) {
 	for _, chart := range d.cluster.CoreDNSCharts() {
 		if d.Direction == Revert {

@@ -8,15 +8,15 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// env is what all steps of a run work with.
+// env holds the configuration and cluster state shared by all steps of a run.
 type env struct {
 	Config
-	cluster *preflight.Cluster // as it was before the current component
+	cluster *preflight.Cluster // snapshot taken before the current unit was started
 
-	mu sync.Mutex // for Progress
+	mu sync.Mutex // serializes writes to Progress
 }
 
-// orderProviders returns the programs in the order of the move.
+// orderProviders returns the source and the target of the migration, according to its direction.
 func (e *env) orderProviders(old, minato provider) (from, to provider) {
 	if e.Direction == Switch {
 		return old, minato
@@ -26,7 +26,7 @@ func (e *env) orderProviders(old, minato provider) (from, to provider) {
 
 // helperImage returns the image of the temporary pods, or "" if there is none.
 func (e *env) helperImage() string {
-	installed := ""
+	var installed string
 	if agents := e.cluster.Agents(); len(agents) > 0 {
 		installed = agents[0].Spec.Template.Spec.Containers[0].Image
 	} else if d := e.cluster.MinatoDNS(); d != nil {
@@ -35,6 +35,7 @@ func (e *env) helperImage() string {
 	return cmp.Or(e.Image, installed, journal{e}.configMapData()[preflight.JournalImageKey])
 }
 
+// logf writes one line to Config.Progress. It is safe for concurrent use.
 func (e *env) logf(format string, args ...any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -10,22 +10,24 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// uninstallGuardPolicy is the chart's ValidatingAdmissionPolicy that refuses `helm uninstall` while it has a binding.
+// uninstallGuardPolicy is the name of the chart's ValidatingAdmissionPolicy that rejects `helm uninstall` as long as it
+// has a binding.
 const uninstallGuardPolicy = "minato-uninstall"
 
-// bindingName names the binding that says that minato serves a part.
+// bindingName returns the name of the policy binding that exists while minato serves the unit.
 func (u migrationUnit) bindingName() string {
 	return "minato-serves-" + strings.ReplaceAll(u.String(), " ", "-")
 }
 
-// addUninstallGuard binds the policy. Kubernetes 1.29 has no such objects, and a switch works without the right to them.
+// addUninstallGuard binds uninstallGuardPolicy for a unit. It only warns if the API is missing, as in Kubernetes 1.29,
+// or the user lacks the permission, because a switch works without the guard.
 func (j journal) addUninstallGuard(ctx context.Context, unit migrationUnit) error {
-	err := createOrPatch(ctx, j.env, j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings(),
-		&admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: unit.bindingName()}},
-		func(o *admissionv1.ValidatingAdmissionPolicyBinding) {
-			o.Spec.PolicyName = uninstallGuardPolicy
-			o.Spec.ValidationActions = []admissionv1.ValidationAction{admissionv1.Deny}
-		})
+	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
+	binding := &admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: unit.bindingName()}}
+	err := createOrPatch(ctx, j.env, api, binding, func(b *admissionv1.ValidatingAdmissionPolicyBinding) {
+		b.Spec.PolicyName = uninstallGuardPolicy
+		b.Spec.ValidationActions = []admissionv1.ValidationAction{admissionv1.Deny}
+	})
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 		j.logf("warning: nothing will keep `helm uninstall` from stopping %s: %v", unit, err)
 		return nil
@@ -33,12 +35,15 @@ func (j journal) addUninstallGuard(ctx context.Context, unit migrationUnit) erro
 	return err
 }
 
-// removeUninstallGuard deletes the binding, and the one that the chart makes for the switches of older releases.
+// removeUninstallGuard deletes a unit's policy binding. It also deletes the binding that the chart creates for switches
+// done by older releases.
 func (j journal) removeUninstallGuard(ctx context.Context, unit migrationUnit) error {
 	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
-	err := j.retry(ctx, "delete "+unit.bindingName(), func() error {
-		return errors.Join(ignoreNotFound(api.Delete(ctx, unit.bindingName(), metav1.DeleteOptions{})),
-			ignoreNotFound(api.Delete(ctx, unit.bindingName()+".chart", metav1.DeleteOptions{})))
+	name := unit.bindingName()
+	err := j.retry(ctx, "delete "+name, func() error {
+		bindingErr := api.Delete(ctx, name, metav1.DeleteOptions{})
+		chartErr := api.Delete(ctx, name+".chart", metav1.DeleteOptions{})
+		return errors.Join(ignoreNotFound(bindingErr), ignoreNotFound(chartErr))
 	})
 	if apierrors.IsForbidden(err) {
 		j.logf("warning: `helm uninstall` may need --no-hooks: %v", err)

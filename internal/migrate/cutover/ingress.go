@@ -17,33 +17,34 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// With policy Local, a load balancer has to notice that a node has got its first endpoint, or has lost its last one.
-// Clouds need several health checks for that.
+// These delays give an external load balancer time to notice that a node has gained its first endpoint or lost its last
+// one, which matters with traffic policy Local. Cloud load balancers need several health checks for that.
 const (
 	lbHealthCheckDelay      = 15 * time.Second
 	cloudLBHealthCheckDelay = time.Minute
 )
 
-// ingressMigration moves the clients of one class between ingress-nginx and minato's pods. The Services of ingress-nginx stay,
-// with their addresses, node ports and source ranges, and only their endpoints change:
+// ingressMigration migrates one Ingress class between ingress-nginx and minato's pods. The Services of ingress-nginx
+// keep their addresses, node ports and source ranges; only their endpoints change:
 //
-//	ingress-nginx  is found by the selector, as always (ingress_nginx.go)
-//	minato         is in EndpointSlices beside those of the selector, which its leader keeps current (ingress_minato.go)
+//   - ingress-nginx's pods are matched by the Service selector, as usual (ingress_nginx.go).
+//   - minato's pods are listed in additional EndpointSlices, which their leader keeps up to date (ingress_minato.go).
 //
-// So if a tool starts ingress-nginx again, both serve, and no request fails.
+// So if some tool restarts ingress-nginx, both serve traffic and no request fails.
 type ingressMigration struct {
 	deployments
 	*preflight.TakeOver
 }
 
-// chooseClasses returns the classes that a run moves.
+// chooseClasses returns the Ingress classes to migrate: the configured ones, or by default all that can be migrated.
 func chooseClasses(m *migrator) (classes []string, err error) {
 	if len(m.Classes) > 0 {
 		return m.Classes, nil
 	}
-	for _, t := range m.cluster.TakeOvers() {
-		if t.Nginx != nil && (t.Deployment != nil || m.Direction == Revert) {
-			classes = append(classes, t.Class)
+
+	for _, takeOver := range m.cluster.TakeOvers() {
+		if takeOver.Nginx != nil && (takeOver.Deployment != nil || m.Direction == Revert) {
+			classes = append(classes, takeOver.Class)
 		}
 	}
 	if len(classes) == 0 {
@@ -53,6 +54,7 @@ func chooseClasses(m *migrator) (classes []string, err error) {
 	return classes, nil
 }
 
+// planIngress returns the plan for migrating one Ingress class, or an error if a required installation is missing.
 func planIngress(m *migrator, class string) (plan, error) {
 	takeOvers := m.cluster.TakeOvers()
 	index := slices.IndexFunc(takeOvers, func(t *preflight.TakeOver) bool { return t.Class == class })
@@ -68,34 +70,37 @@ func planIngress(m *migrator, class string) (plan, error) {
 			"docs/migrate/ingress-nginx.md", class)
 	}
 
-	migration := ingressMigration{deployments{m}, takeOvers[index]}
+	migration := ingressMigration{deployments: deployments{m}, TakeOver: takeOvers[index]}
 	nginx := nginxPods{migration}
 	minato := minatoPods{migration}
-	comparison := httpComparison{ingressMigration: migration, from: nginx.httpServer(), to: minato.httpServer()}
-	p := plan{
-		setDNSRoutes:      func(context.Context, []dnsRoute) error { return nil },
-		minatoUnavailable: migration.Deployment == nil || migration.Deployment.Status.AvailableReplicas == 0,
-	}
 
+	comparison := httpComparison{ingressMigration: migration, from: nginx.httpServer(), to: minato.httpServer()}
 	prepare := minato.awaitReady
 	if m.Direction == Revert {
-		comparison.from, comparison.to, prepare = comparison.to, comparison.from, nginx.startFenced
+		comparison.from, comparison.to = comparison.to, comparison.from
+		prepare = nginx.startFenced
 	}
 
-	p.record = comparison.recordBaseline
-	p.verify = comparison.verifyResponses
-	p.from, p.to = m.orderProviders(provider{"ingress-nginx", !migration.Nginx.Stopped, nginx.start, nginx.stop},
-		provider{"minato", migration.SwitchStarted(), minato.start, minato.stop})
-	p.canary = func(ctx context.Context, e *journalEntry) error {
+	p := plan{
+		record:            comparison.recordBaseline,
+		verify:            comparison.verifyResponses,
+		setDNSRoutes:      skipDNSRoutes,
+		minatoUnavailable: migration.Deployment == nil || migration.Deployment.Status.AvailableReplicas == 0,
+	}
+	p.from, p.to = m.orderProviders(
+		provider{name: "ingress-nginx", wasServing: !migration.Nginx.Stopped, start: nginx.start, stop: nginx.stop},
+		provider{name: "minato", wasServing: migration.SwitchStarted(), start: minato.start, stop: minato.stop},
+	)
+	p.canary = func(ctx context.Context, entry *journalEntry) error {
 		if err := prepare(ctx); err != nil {
 			return err
 		}
-		return comparison.verifyResponses(ctx, e, "a pod of "+p.to.name)
+		return comparison.verifyResponses(ctx, entry, "a pod of "+p.to.name)
 	}
 	return p, nil
 }
 
-// runSteps runs steps until one fails.
+// runSteps runs steps in order, and returns the first error.
 func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -107,11 +112,13 @@ func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 
 func (i ingressMigration) nginxNamespace() string { return i.Nginx.GetNamespace() }
 
+// logClassf logs a progress line prefixed with the Ingress class.
 func (i ingressMigration) logClassf(format string, args ...any) {
-	i.logf("%s: %s", migrationUnit{preflight.Ingress, i.Class}, fmt.Sprintf(format, args...))
+	unit := migrationUnit{component: preflight.Ingress, class: i.Class}
+	i.logf("%s: %s", unit, fmt.Sprintf(format, args...))
 }
 
-// awaitPropagation waits until proxies and load balancers have followed a change of endpoints.
+// awaitPropagation sleeps long enough for proxies and external load balancers to pick up a change of endpoints.
 func (i ingressMigration) awaitPropagation(ctx context.Context) error {
 	wait := propagationDelay
 	if slices.ContainsFunc(i.Services, preflight.HasLocalTrafficPolicy) {
@@ -124,7 +131,7 @@ func (i ingressMigration) awaitPropagation(ctx context.Context) error {
 	return wake.Sleep(ctx, wait)
 }
 
-// patchServices changes all Services for clients.
+// patchServices applies change to each client-facing Service of ingress-nginx.
 func (i ingressMigration) patchServices(ctx context.Context, change func(*corev1.Service)) error {
 	for _, s := range i.Services {
 		if err := mutateObject(ctx, i.env, i.Client.CoreV1().Services(s.Namespace), s.Name, change); err != nil {
@@ -134,38 +141,44 @@ func (i ingressMigration) patchServices(ctx context.Context, change func(*corev1
 	return nil
 }
 
-// retryWithSlices repeats a step for each Service, with its present EndpointSlices, until the step succeeds.
+// retryWithSlices calls step for each client-facing Service with its current EndpointSlices, and retries each call
+// until it succeeds.
 func (i ingressMigration) retryWithSlices(ctx context.Context, action string,
 	step func(*corev1.Service, []discoveryv1.EndpointSlice) error) error {
-	for _, s := range i.Services {
-		if err := i.retry(ctx, action+" Service "+s.Name, func() error {
-			endpointSlices, err := listEndpointSlices(ctx, i.env, s.Namespace, s.Name)
+	for _, svc := range i.Services {
+		err := i.retry(ctx, action+" Service "+svc.Name, func() error {
+			endpointSlices, err := listEndpointSlices(ctx, i.env, svc.Namespace, svc.Name)
 			if err != nil {
 				return err
 			}
-			return step(s, endpointSlices)
-		}); err != nil {
+			return step(svc, endpointSlices)
+		})
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// deleteSlices deletes the EndpointSlices whose names end with one of the suffixes.
+// deleteSlices deletes the EndpointSlices that this package manages and whose names end with one of the suffixes.
 func (i ingressMigration) deleteSlices(ctx context.Context, suffixes ...string) error {
-	return i.retryWithSlices(ctx, "remove endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) (err error) {
-		for _, slice := range all {
-			if isOwnSlice(slice) &&
-				slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(slice.Name, suffix) }) {
-				err = errors.Join(err, ignoreNotFound(
-					i.Client.DiscoveryV1().EndpointSlices(s.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})))
+	deleteMatching := func(svc *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
+		api := i.Client.DiscoveryV1().EndpointSlices(svc.Namespace)
+
+		var err error
+		for _, slice := range endpointSlices {
+			hasSuffix := func(suffix string) bool { return strings.HasSuffix(slice.Name, suffix) }
+			if isOwnSlice(slice) && slices.ContainsFunc(suffixes, hasSuffix) {
+				deleteErr := api.Delete(ctx, slice.Name, metav1.DeleteOptions{})
+				err = errors.Join(err, ignoreNotFound(deleteErr))
 			}
 		}
 		return err
-	})
+	}
+	return i.retryWithSlices(ctx, "remove endpoints of", deleteMatching)
 }
 
-// slicesManagedBy returns the slices of one manager.
+// slicesManagedBy returns the EndpointSlices whose managed-by label equals manager.
 func slicesManagedBy(endpointSlices []discoveryv1.EndpointSlice, manager string) []discoveryv1.EndpointSlice {
 	return slices.DeleteFunc(slices.Clone(endpointSlices), func(s discoveryv1.EndpointSlice) bool {
 		return s.Labels[discoveryv1.LabelManagedBy] != manager

@@ -18,14 +18,19 @@ import (
 	"minato/internal/model"
 )
 
-// minatoPods puts minato's Ingress pods into the Services of ingress-nginx, and takes them out.
+// minatoPods adds minato's Ingress pods to the Services of ingress-nginx, and removes them again.
 type minatoPods struct{ ingressMigration }
 
 func (p minatoPods) httpServer() httpServer {
 	if p.Deployment == nil {
 		return httpServer{}
 	}
-	return httpServer{p.Deployment.Namespace, p.Deployment.Spec.Selector, 10080, 10443}
+	return httpServer{
+		namespace: p.Deployment.Namespace,
+		selector:  p.Deployment.Spec.Selector,
+		httpPort:  10080,
+		httpsPort: 10443,
+	}
 }
 
 func (p minatoPods) awaitReady(ctx context.Context) error {
@@ -43,16 +48,19 @@ func (p minatoPods) stop(ctx context.Context) error {
 	return runSteps(ctx, p.drainEndpoints, p.deleteRole, p.unmarkUsed)
 }
 
-// markUsed labels the objects that must outlive ingress-nginx. The Services come first, and lose the label last,
-// because a revert finds the class by it after minato was uninstalled.
+// markUsed labels the objects that minato needs even after ingress-nginx is uninstalled. The Services are labeled first
+// and unlabeled last, because a revert finds the class by this label if minato has been uninstalled.
 func (p minatoPods) markUsed(ctx context.Context) error {
-	mark := func(o *metav1.ObjectMeta) { metav1.SetMetaDataLabel(o, preflight.UsedByLabelPrefix+p.Class, "true") }
+	mark := func(meta *metav1.ObjectMeta) {
+		metav1.SetMetaDataLabel(meta, preflight.UsedByLabelPrefix+p.Class, "true")
+	}
 	if err := p.patchServices(ctx, func(s *corev1.Service) { mark(&s.ObjectMeta) }); err != nil {
 		return err
 	}
 	return p.patchNamespaceAndConfigMaps(ctx, mark)
 }
 
+// unmarkUsed removes the labels that markUsed added.
 func (p minatoPods) unmarkUsed(ctx context.Context) error {
 	unmark := func(o *metav1.ObjectMeta) { delete(o.Labels, preflight.UsedByLabelPrefix+p.Class) }
 	if err := p.patchNamespaceAndConfigMaps(ctx, unmark); err != nil {
@@ -61,25 +69,40 @@ func (p minatoPods) unmarkUsed(ctx context.Context) error {
 	return p.patchServices(ctx, func(s *corev1.Service) { unmark(&s.ObjectMeta) })
 }
 
-// patchNamespaceAndConfigMaps changes the namespace and the ConfigMaps of ingress-nginx.
+// patchNamespaceAndConfigMaps applies change to the metadata of ingress-nginx's namespace and of the ConfigMaps named
+// in its flags. Missing ConfigMaps are skipped.
 func (p minatoPods) patchNamespaceAndConfigMaps(ctx context.Context, change func(*metav1.ObjectMeta)) error {
 	core := p.Client.CoreV1()
-	err := mutateObject(ctx, p.env, core.Namespaces(), p.nginxNamespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
+	err := mutateObject(ctx, p.env, core.Namespaces(), p.nginxNamespace(), func(ns *corev1.Namespace) {
+		change(&ns.ObjectMeta)
+	})
+	if err != nil {
+		return err
+	}
+
 	for _, flag := range []string{"configmap", "tcp-services-configmap", "udp-services-configmap"} {
-		if name, _ := model.ParseObjectName(p.Nginx.Flags.Value(flag)); name.Name != "" && err == nil {
-			err = ignoreNotFound(mutateObject(ctx, p.env, core.ConfigMaps(name.Namespace), name.Name,
-				func(o *corev1.ConfigMap) { change(&o.ObjectMeta) }))
+		ref, _ := model.ParseObjectName(p.Nginx.Flags.Value(flag))
+		if ref.Name == "" {
+			continue
+		}
+
+		err := mutateObject(ctx, p.env, core.ConfigMaps(ref.Namespace), ref.Name, func(configMap *corev1.ConfigMap) {
+			change(&configMap.ObjectMeta)
+		})
+		if ignoreNotFound(err) != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
-// roleName names the Role and its binding.
+// roleName returns the name of the Role and RoleBinding that createRole creates.
 func (p minatoPods) roleName() string { return "minato-moved-" + p.Class }
 
-// sliceSuffix ends the name of the slice that has minato's pods, after that of the Service.
+// sliceSuffix returns the suffix that is appended to a Service's name to name the EndpointSlice with minato's pods.
 func sliceSuffix(family corev1.IPFamily) string { return "-minato-" + strings.ToLower(string(family)) }
 
+// ipFamilies returns the IP families of a Service, defaulting to IPv4.
 func ipFamilies(svc *corev1.Service) []corev1.IPFamily {
 	if len(svc.Spec.IPFamilies) == 0 {
 		return []corev1.IPFamily{corev1.IPv4Protocol}
@@ -87,58 +110,64 @@ func ipFamilies(svc *corev1.Service) []corev1.IPFamily {
 	return svc.Spec.IPFamilies
 }
 
-// createRole lets the pods change their slices, and nothing else.
+// createRole creates a Role and RoleBinding that allow minato's pods to patch their own EndpointSlices, and nothing
+// else.
 func (p minatoPods) createRole(ctx context.Context) error {
 	rule := rbacv1.PolicyRule{
 		APIGroups: []string{discoveryv1.GroupName},
 		Resources: []string{"endpointslices"},
 		Verbs:     []string{"patch"},
 	}
-
 	for _, s := range p.Services {
 		for _, family := range ipFamilies(s) {
 			rule.ResourceNames = append(rule.ResourceNames, s.Name+sliceSuffix(family))
 		}
 	}
 
-	meta := metav1.ObjectMeta{Name: p.roleName()}
 	api := p.Client.RbacV1()
-	subjects := []rbacv1.Subject{
-		{
-			Kind:      rbacv1.ServiceAccountKind,
-			Namespace: p.Deployment.Namespace,
-			Name:      p.Deployment.Spec.Template.Spec.ServiceAccountName,
-		}}
-	if err := createOrPatch(ctx, p.env, api.Roles(p.nginxNamespace()), &rbacv1.Role{ObjectMeta: meta},
-		func(o *rbacv1.Role) { o.Rules = []rbacv1.PolicyRule{rule} }); err != nil {
+	meta := metav1.ObjectMeta{Name: p.roleName()}
+	err := createOrPatch(ctx, p.env, api.Roles(p.nginxNamespace()), &rbacv1.Role{ObjectMeta: meta}, func(r *rbacv1.Role) {
+		r.Rules = []rbacv1.PolicyRule{rule}
+	})
+	if err != nil {
 		return err
 	}
 
-	return createOrPatch(ctx, p.env, api.RoleBindings(p.nginxNamespace()), &rbacv1.RoleBinding{
+	subjects := []rbacv1.Subject{{
+		Kind:      rbacv1.ServiceAccountKind,
+		Namespace: p.Deployment.Namespace,
+		Name:      p.Deployment.Spec.Template.Spec.ServiceAccountName,
+	}}
+	binding := &rbacv1.RoleBinding{
 		ObjectMeta: meta,
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.roleName()},
-	},
-		func(o *rbacv1.RoleBinding) { o.Subjects = subjects })
+	}
+	return createOrPatch(ctx, p.env, api.RoleBindings(p.nginxNamespace()), binding, func(b *rbacv1.RoleBinding) {
+		b.Subjects = subjects
+	})
 }
 
 func (p minatoPods) deleteRole(ctx context.Context) error {
 	api := p.Client.RbacV1()
 	return p.retry(ctx, "delete Role "+p.roleName(), func() error {
-		return errors.Join(ignoreNotFound(api.RoleBindings(p.nginxNamespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})),
-			ignoreNotFound(api.Roles(p.nginxNamespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})))
+		bindingErr := api.RoleBindings(p.nginxNamespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})
+		roleErr := api.Roles(p.nginxNamespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})
+		return errors.Join(ignoreNotFound(bindingErr), ignoreNotFound(roleErr))
 	})
 }
 
-// createClient is the client of one kind of object.
+// createClient is the part of a typed Kubernetes client that createOrPatch needs.
 type createClient[T metav1.Object] interface {
 	patchClient[T]
 	Create(context.Context, T, metav1.CreateOptions) (T, error)
 }
 
-// createOrPatch creates an object with a change, or makes that change in the object that exists.
+// createOrPatch applies change to obj and creates it. If the object already exists, it applies change to the existing
+// one instead.
 func createOrPatch[T metav1.Object](ctx context.Context, env *env, api createClient[T], obj T, change func(T)) error {
 	change(obj)
-	exists := false
+
+	var exists bool
 	err := env.retry(ctx, "create "+obj.GetName(), func() error {
 		_, err := api.Create(ctx, obj, metav1.CreateOptions{FieldManager: fieldManager})
 		exists = apierrors.IsAlreadyExists(err)
@@ -153,25 +182,29 @@ func createOrPatch[T metav1.Object](ctx context.Context, env *env, api createCli
 	return err
 }
 
-// addSlices makes the slices without endpoints, and waits for the pods' leader to write those. That shows that it will
-// also follow when pods are replaced.
+// addSlices creates empty EndpointSlices for minato's pods, and waits until the pods' leader has filled them. That
+// proves that the leader will also update them when pods are replaced.
 func (p minatoPods) addSlices(ctx context.Context) error {
-	for _, s := range p.Services {
-		ports, _ := p.MapPorts(s)
-		for _, family := range ipFamilies(s) {
-			if err := createOrPatch(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), &discoveryv1.EndpointSlice{
-				ObjectMeta:  sliceMeta(s, s.Name+sliceSuffix(family), p.Deployment.Name),
+	for _, svc := range p.Services {
+		api := p.Client.DiscoveryV1().EndpointSlices(svc.Namespace)
+		ports, _ := p.MapPorts(svc)
+		for _, family := range ipFamilies(svc) {
+			slice := &discoveryv1.EndpointSlice{
+				ObjectMeta:  sliceMeta(svc, svc.Name+sliceSuffix(family), p.Deployment.Name),
 				AddressType: discoveryv1.AddressType(family),
-			}, func(o *discoveryv1.EndpointSlice) {
-				o.Labels[discoveryv1.LabelManagedBy], o.Ports = p.Deployment.Name, ports
-			}); err != nil {
+			}
+			err := createOrPatch(ctx, p.env, api, slice, func(s *discoveryv1.EndpointSlice) {
+				s.Labels[discoveryv1.LabelManagedBy] = p.Deployment.Name
+				s.Ports = ports
+			})
+			if err != nil {
 				return err
 			}
 		}
 	}
 
-	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
-		for _, slice := range slicesManagedBy(all, p.Deployment.Name) {
+	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
+		for _, slice := range slicesManagedBy(endpointSlices, p.Deployment.Name) {
 			if len(slice.Ports) > 0 && !hasReadyEndpoint(slice) {
 				return fmt.Errorf("the pods of %s have written no ready endpoint into EndpointSlice %s; their log may say why, "+
 					"and their release must match this binary's", p.Deployment.Name, slice.Name)
@@ -181,27 +214,31 @@ func (p minatoPods) addSlices(ctx context.Context) error {
 	})
 }
 
-// drainEndpoints takes the slices away from the pods' leader, and deletes them after their endpoints were terminating for a
-// while.
+// drainEndpoints takes over the EndpointSlices from the leader of minato's pods, and marks their endpoints as
+// terminating. It deletes the slices once proxies and load balancers have had time to notice.
 func (p minatoPods) drainEndpoints(ctx context.Context) error {
+	markTerminating := func(slice *discoveryv1.EndpointSlice) {
+		metav1.SetMetaDataLabel(&slice.ObjectMeta, discoveryv1.LabelManagedBy, fieldManager)
+		slice.Endpoints = slices.DeleteFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
+			return !ptr.Deref(e.Conditions.Serving, true) || p.Deployment == nil
+		})
+		for i := range slice.Endpoints {
+			slice.Endpoints[i].Conditions = terminatingConditions()
+		}
+	}
+
 	var suffixes []string
-	for _, s := range p.Services {
-		for _, family := range ipFamilies(s) {
-			err := mutateObject(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), s.Name+sliceSuffix(family),
-				func(o *discoveryv1.EndpointSlice) {
-					metav1.SetMetaDataLabel(&o.ObjectMeta, discoveryv1.LabelManagedBy, fieldManager)
-					o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e discoveryv1.Endpoint) bool {
-						return !ptr.Deref(e.Conditions.Serving, true) || p.Deployment == nil
-					})
-					for i := range o.Endpoints {
-						o.Endpoints[i].Conditions = terminatingConditions()
-					}
-				})
-			if err == nil {
-				suffixes = append(suffixes, sliceSuffix(family))
-			} else if !apierrors.IsNotFound(err) {
+	for _, svc := range p.Services {
+		api := p.Client.DiscoveryV1().EndpointSlices(svc.Namespace)
+		for _, family := range ipFamilies(svc) {
+			err := mutateObject(ctx, p.env, api, svc.Name+sliceSuffix(family), markTerminating)
+			if apierrors.IsNotFound(err) {
+				continue
+			}
+			if err != nil {
 				return err
 			}
+			suffixes = append(suffixes, sliceSuffix(family))
 		}
 	}
 

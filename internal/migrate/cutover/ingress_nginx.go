@@ -16,18 +16,22 @@ import (
 
 	"minato/internal/migrate/preflight"
 	"minato/internal/model"
-	"minato/internal/sys/wake"
 )
 
 // nginxPods starts and stops ingress-nginx.
 type nginxPods struct{ ingressMigration }
 
 func (p nginxPods) httpServer() httpServer {
-	return httpServer{p.nginxNamespace(), p.Nginx.Selector, p.Nginx.Flags.Port("http-port", 80),
-		p.Nginx.Flags.Port("https-port", 443)}
+	return httpServer{
+		namespace: p.nginxNamespace(),
+		selector:  p.Nginx.Selector,
+		httpPort:  p.Nginx.Flags.Port("http-port", 80),
+		httpsPort: p.Nginx.Flags.Port("https-port", 443),
+	}
 }
 
-// startFenced starts pods that get no connections yet.
+// startFenced starts ingress-nginx. If it was stopped, the Services are fenced first, so that the new pods receive no
+// connections yet.
 func (p nginxPods) startFenced(ctx context.Context) error {
 	if p.Nginx.Stopped {
 		if err := p.fenceServices(ctx); err != nil {
@@ -37,25 +41,31 @@ func (p nginxPods) startFenced(ctx context.Context) error {
 	return p.startPods(ctx)
 }
 
+// start starts ingress-nginx, and makes its pods endpoints of the Services again.
 func (p nginxPods) start(ctx context.Context) error {
 	p.logClassf("pointing the Services at ingress-nginx")
 	return runSteps(ctx, p.startPods, p.unfenceServices, p.awaitEndpoints, p.deleteLeavingSlices, p.deletePlaceholders,
-		func(ctx context.Context) error {
-			return webhooks{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, restoreFailurePolicy)
-		}, p.awaitPropagation)
+		p.restoreWebhooks, p.awaitPropagation)
 }
 
-// stop takes the pods out of the Services before it ends them: nginx stops listening at once, while the proxies of the
-// nodes would still send it connections.
+// stop removes the ingress-nginx pods from the Services, and only then terminates them. nginx stops listening
+// immediately, while the nodes' proxies would still send it connections.
 func (p nginxPods) stop(ctx context.Context) error {
 	p.logClassf("stopping ingress-nginx")
-	return runSteps(ctx,
-		func(ctx context.Context) error {
-			return webhooks{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, ignoreFailures)
-		},
-		p.drainEndpoints, p.addPlaceholders, p.stopPods, p.deletePlaceholders, p.unfenceServices)
+	return runSteps(ctx, p.ignoreWebhookFailures, p.drainEndpoints, p.addPlaceholders, p.stopPods, p.deletePlaceholders,
+		p.unfenceServices)
 }
 
+func (p nginxPods) ignoreWebhookFailures(ctx context.Context) error {
+	return webhooks{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, ignoreFailures)
+}
+
+func (p nginxPods) restoreWebhooks(ctx context.Context) error {
+	return webhooks{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, restoreFailurePolicy)
+}
+
+// fenceServices adds a label that no pod has to the selectors of the Services, so that they select no ingress-nginx
+// pod.
 func (p nginxPods) fenceServices(ctx context.Context) error {
 	return p.patchServices(ctx, func(s *corev1.Service) { s.Spec.Selector[preflight.FenceLabel] = "true" })
 }
@@ -68,43 +78,58 @@ func (p nginxPods) deleteLeavingSlices(ctx context.Context) error {
 	return p.deleteSlices(ctx, leavingSuffix)
 }
 
+// awaitEndpoints waits until each Service has an ingress-nginx pod as a ready endpoint.
 func (p nginxPods) awaitEndpoints(ctx context.Context) error {
-	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
-		if !slices.ContainsFunc(slicesManagedBy(all, model.SelectorController), hasReadyEndpoint) {
+	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
+		if !hasReadySelectedEndpoint(endpointSlices) {
 			return errors.New("no pod of ingress-nginx is a ready endpoint")
 		}
 		return nil
 	})
 }
 
-// drainEndpoints keeps the endpoints as terminating ones for a while. With policy Local, a node without a pod of minato goes on
-// using them until the load balancer has left it.
-func (p nginxPods) drainEndpoints(ctx context.Context) error {
-	hasEndpoints := false
-	err := p.retryWithSlices(ctx, "keep the endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) error {
-		selected := slicesManagedBy(all, model.SelectorController)
-		hasEndpoints = hasEndpoints || slices.ContainsFunc(slices.Concat(selected, slicesManagedBy(all, fieldManager)),
-			func(s discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
-		return copyLeavingEndpoints(ctx, p.env, s, selected, func(discoveryv1.Endpoint) bool { return false })
+// awaitDeselected waits until no Service has an ingress-nginx pod as a ready endpoint.
+func (p nginxPods) awaitDeselected(ctx context.Context) error {
+	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
+		if hasReadySelectedEndpoint(endpointSlices) {
+			return errors.New("ingress-nginx is still a ready endpoint; a tool may have restored the selector")
+		}
+		return nil
 	})
-	if err != nil || !hasEndpoints {
+}
+
+// hasReadySelectedEndpoint reports whether a pod matched by the Service's selector is a ready endpoint.
+func hasReadySelectedEndpoint(endpointSlices []discoveryv1.EndpointSlice) bool {
+	return slices.ContainsFunc(slicesManagedBy(endpointSlices, model.SelectorController), hasReadyEndpoint)
+}
+
+// drainEndpoints removes the ingress-nginx pods from the Services, but keeps them as terminating endpoints for a while.
+// With traffic policy Local, a node without a minato pod uses them until the load balancer stops sending it traffic.
+func (p nginxPods) drainEndpoints(ctx context.Context) error {
+	isNonEmpty := func(slice discoveryv1.EndpointSlice) bool { return len(slice.Endpoints) > 0 }
+	noneStays := func(discoveryv1.Endpoint) bool { return false }
+
+	var hasEndpoints bool
+	preserve := func(svc *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
+		selected := slicesManagedBy(endpointSlices, model.SelectorController)
+		copied := slicesManagedBy(endpointSlices, fieldManager)
+		if slices.ContainsFunc(selected, isNonEmpty) || slices.ContainsFunc(copied, isNonEmpty) {
+			hasEndpoints = true
+		}
+		return copyLeavingEndpoints(ctx, p.env, svc, selected, noneStays)
+	}
+	if err := p.retryWithSlices(ctx, "keep the endpoints of", preserve); err != nil {
 		return err
 	}
 
-	awaitDeselected := func(ctx context.Context) error {
-		return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
-			if slices.ContainsFunc(slicesManagedBy(all, model.SelectorController), hasReadyEndpoint) {
-				return errors.New("ingress-nginx is still a ready endpoint; a tool may have restored the selector")
-			}
-			return nil
-		})
+	if !hasEndpoints {
+		return nil
 	}
-
-	return runSteps(ctx, p.fenceServices, awaitDeselected, p.awaitPropagation, p.deleteLeavingSlices,
-		func(ctx context.Context) error { return wake.Sleep(ctx, propagationDelay) })
+	return runSteps(ctx, p.fenceServices, p.awaitDeselected, p.awaitPropagation, p.deleteLeavingSlices,
+		sleepForPropagation)
 }
 
-// startPods starts the pods, and waits until they are ready.
+// startPods starts the Deployment or DaemonSet of ingress-nginx, and waits until its pods are ready.
 func (p nginxPods) startPods(ctx context.Context) error {
 	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
 		if err := p.rollOut(ctx, d, restoreReplicasOr(1)); err != nil {
@@ -120,23 +145,27 @@ func (p nginxPods) startPods(ctx context.Context) error {
 	}
 
 	return p.retry(ctx, "wait for DaemonSet "+name, func() error {
-		d, getErr := api.Get(ctx, name, metav1.GetOptions{})
-		pods, err := p.livePods(ctx, p.nginxNamespace(), p.Nginx.Selector)
-		if err := errors.Join(getErr, err); err != nil {
+		set, getErr := api.Get(ctx, name, metav1.GetOptions{})
+		pods, listErr := p.livePods(ctx, p.nginxNamespace(), p.Nginx.Selector)
+		if err := errors.Join(getErr, listErr); err != nil {
 			return err
 		}
+
 		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !isPodReady(p) }); i >= 0 {
 			return podNotReadyError(&pods[i])
 		}
-		if s := d.Status; len(pods) == 0 || s.ObservedGeneration < d.Generation ||
-			s.CurrentNumberScheduled < s.DesiredNumberScheduled {
+
+		observed := set.Status.ObservedGeneration >= set.Generation
+		scheduled := set.Status.CurrentNumberScheduled >= set.Status.DesiredNumberScheduled
+		if len(pods) == 0 || !observed || !scheduled {
 			return errors.New("not all nodes have a pod")
 		}
 		return nil
 	})
 }
 
-// stopPods ends the pods, and waits until they are gone. They may use their whole grace period for open connections.
+// stopPods terminates the ingress-nginx pods, and waits until they are gone. The timeout is extended by their grace
+// period, which they may use up to finish open connections.
 func (p nginxPods) stopPods(ctx context.Context) (err error) {
 	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
 		err = p.patchDeployment(ctx, d, zeroReplicas)
@@ -147,17 +176,19 @@ func (p nginxPods) stopPods(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	grace := time.Duration(ptr.Deref(p.Nginx.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
 	return retryWithTimeout(ctx, p.env, p.Timeout+grace, "stop ingress-nginx", func() error {
 		return requireNoPods(p.livePods(ctx, p.nginxNamespace(), p.Nginx.Selector))
 	})
 }
 
-// placeholderLabel marks a pod that is never scheduled. Its value is the class.
+// placeholderLabel marks the placeholder pods, which are never scheduled. Its value is the Ingress class.
 const placeholderLabel = "minato.io/placeholder"
 
-// addPlaceholders keeps the address in the status of the Ingresses. A pod of ingress-nginx removes it when it ends,
-// unless another pod has the same labels, and external-dns would then delete the records.
+// addPlaceholders creates an unschedulable copy of each ingress-nginx pod, to keep the address in the status of the
+// Ingresses. ingress-nginx removes that address on shutdown unless another pod has the same labels, and external-dns
+// would then delete the DNS records.
 func (p nginxPods) addPlaceholders(ctx context.Context) error {
 	if p.Nginx.Flags.HasBool("update-status", false) || p.Nginx.Flags.HasBool("update-status-on-shutdown", false) {
 		return nil
@@ -165,34 +196,50 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 
 	return p.retry(ctx, "create a placeholder for ingress-nginx", func() error {
 		pods, err := p.livePods(ctx, p.nginxNamespace(), p.Nginx.Selector)
-		for _, original := range pods {
-			// With an owner, the pod is not adopted by the workload whose labels it has.
-			pod := &corev1.Pod{
-				Spec: *p.Nginx.Template.Spec.DeepCopy(),
-				ObjectMeta: metav1.ObjectMeta{
-					Name:   original.Name + "-placeholder",
-					Labels: maps.Clone(original.Labels),
-					OwnerReferences: []metav1.OwnerReference{
-						{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
-				},
-			}
+		if err != nil {
+			return err
+		}
 
-			pod.Labels[placeholderLabel] = p.Class
-			pod.Spec.NodeName = ""
-			pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: placeholderLabel}}
-			_, err := p.Client.CoreV1().Pods(original.Namespace).Create(ctx, pod, metav1.CreateOptions{})
+		for _, original := range pods {
+			placeholder := p.buildPlaceholder(&original)
+			_, err := p.Client.CoreV1().Pods(original.Namespace).Create(ctx, placeholder, metav1.CreateOptions{})
 			if err != nil && !apierrors.IsAlreadyExists(err) {
 				return err
 			}
 		}
-		return err
+		return nil
 	})
 }
 
+// buildPlaceholder returns a pod with the labels of original and a scheduling gate that keeps it from running.
+func (p nginxPods) buildPlaceholder(original *corev1.Pod) *corev1.Pod {
+	// The owner keeps the pod from being adopted by the workload whose labels it has.
+	owner := metav1.OwnerReference{
+		APIVersion: "v1",
+		Kind:       "Service",
+		Name:       p.Services[0].Name,
+		UID:        p.Services[0].UID,
+		Controller: new(true),
+	}
+
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{
+			Name:            original.Name + "-placeholder",
+			Labels:          maps.Clone(original.Labels),
+			OwnerReferences: []metav1.OwnerReference{owner},
+		},
+		Spec: *p.Nginx.Template.Spec.DeepCopy(),
+	}
+	pod.Labels[placeholderLabel] = p.Class
+	pod.Spec.NodeName = ""
+	pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: placeholderLabel}}
+	return pod
+}
+
 func (p nginxPods) deletePlaceholders(ctx context.Context) error {
+	selector := &metav1.LabelSelector{MatchLabels: map[string]string{placeholderLabel: p.Class}}
 	return p.retry(ctx, "delete the placeholders", func() error {
-		pods, err := p.listPods(ctx, p.nginxNamespace(),
-			&metav1.LabelSelector{MatchLabels: map[string]string{placeholderLabel: p.Class}}, "")
+		pods, err := p.listPods(ctx, p.nginxNamespace(), selector, "")
 		for i := range pods {
 			err = errors.Join(err, p.deletePod(ctx, &pods[i]))
 		}

@@ -13,35 +13,39 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/text/plural"
 )
 
-// HTTPProber sends a request for a URL to a port of a pod, and returns the status. That is 0 if the pod gives no
-// answer. After an error, nothing is known about the pod.
+// HTTPProber sends a request for a URL to a port of a pod, and returns the HTTP status code, or 0 if the pod does not
+// respond. An error means that the probe itself failed, and says nothing about the pod.
 type HTTPProber func(ctx context.Context, pod *corev1.Pod, port int32, url string) (status int, err error)
 
 const (
-	maxProbePaths = 100 // that are asked for, each with HTTP and HTTPS
-	unknownHost   = "minato-migrate.invalid"
+	// maxProbePaths limits the number of paths to probe. Each is requested over both HTTP and HTTPS.
+	maxProbePaths = 100
+	// unknownHost is a host name that no Ingress uses. It reaches rules without a host, or the default backend.
+	unknownHost = "minato-migrate.invalid"
 )
 
-// httpServer says where the pods of an HTTP proxy listen.
+// httpServer identifies the pods of an ingress controller and the ports on which they listen.
 type httpServer struct {
 	namespace           string
-	selector            *metav1.LabelSelector // nil: it is not installed
+	selector            *metav1.LabelSelector // nil if the controller is not installed
 	httpPort, httpsPort int32
 }
 
-// httpComparison compares the answers of the two HTTP proxies. It asks single pods, so that the new one can be verified
-// before any client meets it.
+// httpComparison compares the responses of the old and the new ingress controller. It sends requests to individual
+// pods, so that the new controller can be verified before it receives client traffic.
 type httpComparison struct {
 	ingressMigration
 	from, to httpServer
 }
 
-// probeURLs returns the first path of each rule. It leaves out the hosts that a forced switch closes.
+// probeURLs returns an HTTP and an HTTPS URL for the first path of each Ingress rule. It skips hosts that fail closed
+// after a forced switch.
 func (c httpComparison) probeURLs() (urls []string) {
 	var failClosed []string
 	if check := c.cluster.TakeOverChecks[c.Class]; check != nil {
@@ -57,15 +61,10 @@ func (c httpComparison) probeURLs() (urls []string) {
 
 		for _, rule := range ingress.Spec.Rules {
 			host := strings.Replace(cmp.Or(rule.Host, unknownHost), "*", "minato-migrate", 1)
-			path := ""
-			if rule.HTTP != nil && len(rule.HTTP.Paths) > 0 {
-				path = rule.HTTP.Paths[0].Path
+			hostsByPath[host+"/"+strings.TrimPrefix(firstLiteralPath(rule), "/")] = host
+			if slices.Contains(failClosed, ingress.Namespace+"/"+ingress.Name) {
+				closedHosts[host] = true
 			}
-			if special := strings.IndexAny(path, `\^$*+?()[]{}|%# `); special >= 0 {
-				path = path[:special]
-			}
-			hostsByPath[host+"/"+strings.TrimPrefix(path, "/")] = host
-			closedHosts[host] = closedHosts[host] || slices.Contains(failClosed, ingress.Namespace+"/"+ingress.Name)
 		}
 	}
 
@@ -78,9 +77,23 @@ func (c httpComparison) probeURLs() (urls []string) {
 	return urls
 }
 
+// firstLiteralPath returns the first path of a rule, cut off at the first character that is special in a regular
+// expression or URL. It returns "" if the rule has no paths.
+func firstLiteralPath(rule networkingv1.IngressRule) string {
+	if rule.HTTP == nil || len(rule.HTTP.Paths) == 0 {
+		return ""
+	}
+
+	path := rule.HTTP.Paths[0].Path
+	if special := strings.IndexAny(path, `\^$*+?()[]{}|%# `); special >= 0 {
+		return path[:special]
+	}
+	return path
+}
+
 var errNoReadyPod = errors.New("no pod is ready")
 
-// sendRequests returns the answers of one pod.
+// sendRequests requests each URL from one ready pod of server, and returns the status codes by URL.
 func (c httpComparison) sendRequests(ctx context.Context, server httpServer, urls []string) (map[string]int, error) {
 	if server.selector == nil {
 		return nil, errNoReadyPod
@@ -103,6 +116,7 @@ func (c httpComparison) sendRequests(ctx context.Context, server httpServer, url
 				port = server.httpsPort
 			}
 			status, err := c.ProbeHTTP(ctx, &pods[index], port, url)
+
 			mu.Lock()
 			defer mu.Unlock()
 			statuses[url] = status
@@ -112,7 +126,9 @@ func (c httpComparison) sendRequests(ctx context.Context, server httpServer, url
 	return statuses, group.Wait()
 }
 
-// recordBaseline asks the proxy that is to go. A revert goes on without its answers, because minato may be broken.
+// recordBaseline stores the old controller's responses in entry, unless an interrupted run has already done so. A
+// revert continues without them if the requests fail, because minato may be broken. So does a switch from a stopped
+// ingress-nginx.
 func (c httpComparison) recordBaseline(ctx context.Context, entry *journalEntry) error {
 	if c.ProbeHTTP == nil || entry.Answers != nil {
 		return nil
@@ -135,7 +151,8 @@ func (c httpComparison) recordBaseline(ctx context.Context, entry *journalEntry)
 	return nil
 }
 
-// verifyResponses asks the proxy that is to serve, and fails if an answer is worse than before the move.
+// verifyResponses repeats the recorded requests against the new controller, and fails if any response is worse than
+// before the migration.
 func (c httpComparison) verifyResponses(ctx context.Context, entry *journalEntry, subject string) error {
 	if c.ProbeHTTP == nil || entry.Answers == nil {
 		return nil
@@ -160,14 +177,18 @@ func (c httpComparison) verifyResponses(ctx context.Context, entry *journalEntry
 	return c.probes.reportVerification(subject, "request", regressions)
 }
 
-// isWorseStatus counts an answer that is more open too, but only in a switch: on the way back, ingress-nginx is right.
+// isWorseStatus reports whether a change of HTTP status is a regression. A new 5xx or missing response always is. In a
+// switch, so is a different status class, or any change from a 4xx, which could mean that access was opened up. A
+// revert accepts those changes, because ingress-nginx is the reference.
 func isWorseStatus(direction Direction, before, after int) bool {
 	failed := func(status int) bool { return status == 0 || status >= http.StatusInternalServerError }
 	switch {
 	case failed(before) || before == after:
 		return false
-	case failed(after) || direction == Revert:
-		return failed(after)
+	case failed(after):
+		return true
+	case direction == Revert:
+		return false
 	}
 	return before >= http.StatusBadRequest || before/100 != after/100
 }

@@ -13,35 +13,40 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// journalEntry records the state before a move, until the move is finished or undone. The values that a revert restores are
-// not here but in annotations, which change in the same write as their object.
+// journalEntry records the state before a migration, until the migration is finished or rolled back. The values that a
+// revert restores are kept in annotations instead, so that they are written atomically with their object.
 type journalEntry struct {
-	Direction     Direction             `json:"direction"`
-	Components    []preflight.Component `json:"components"`        // of the whole run, for the advice how to continue it
-	Classes       []string              `json:"classes,omitempty"` // the same
-	Answers       map[string]int        `json:"answers,omitempty"` // of the HTTP proxy before the move, by URL
-	Nodes         []string              `json:"nodes"`             // of the probes; the first one moves first
-	Before        *verify.Report        `json:"before,omitempty"`
-	FromServed    bool                  `json:"fromServed"`
-	ToServed      bool                  `json:"toServed"`
-	AddonDisabled bool                  `json:"addonDisabled"`
-	Agents        []dnsRoute            `json:"agents,omitempty"`
-	// Down has the peers with which each node had no BGP session before the move. It is nil if that is not known.
+	Direction Direction `json:"direction"`
+	// Components and Classes are the arguments of the whole run. They are used to tell the user how to resume it.
+	Components []preflight.Component `json:"components"`
+	Classes    []string              `json:"classes,omitempty"`
+
+	Answers       map[string]int `json:"answers,omitempty"` // the old ingress controller's status codes, by URL
+	Nodes         []string       `json:"nodes"`             // nodes that run the probes; the first is the canary
+	Before        *verify.Report `json:"before,omitempty"`  // probe results; nil if the migration is not verified
+	FromServed    bool           `json:"fromServed"`        // whether the old provider was serving
+	ToServed      bool           `json:"toServed"`          // whether the new provider was already serving
+	AddonDisabled bool           `json:"addonDisabled"`     // whether the kubeadm add-on was disabled
+	Agents        []dnsRoute     `json:"agents,omitempty"`  // routes of the DNS Services that pointed at the agents
+	// Down lists, by node, the BGP peers that had no session before the migration. It is nil if that is unknown.
 	Down map[string][]string `json:"down,omitzero"`
 }
 
-// journal keeps in the API what a move has begun, and guards what minato serves against `helm uninstall`.
+// journal records unfinished migrations in a ConfigMap. It also blocks `helm uninstall` while minato serves a
+// component.
 type journal struct{ *env }
 
 func (j journal) configMapData() map[string]string {
 	return j.cluster.ConfigMaps.Data(preflight.SystemNamespace, preflight.JournalName)
 }
 
-// beginEntry returns the entry of an interrupted move in the same direction, or else writes a new one.
+// beginEntry saves and returns the journal entry for a unit. It reuses the entry of an interrupted migration in the
+// same direction. For a reversible switch, it also adds the uninstall guard.
 func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*journalEntry, error) {
 	entry := &journalEntry{}
 	key := preflight.JournalKey(unit.component, unit.class)
-	if json.Unmarshal([]byte(j.configMapData()[key]), entry) == nil && entry.Direction == j.Direction {
+	decodeErr := json.Unmarshal([]byte(j.configMapData()[key]), entry)
+	if decodeErr == nil && entry.Direction == j.Direction {
 		j.logf("%s: resuming an interrupted migration", unit)
 	} else {
 		entry = &journalEntry{
@@ -50,7 +55,7 @@ func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*j
 			ToServed:      p.to.wasServing,
 			Agents:        p.agentRoutes,
 			AddonDisabled: addons(j).isDisabled(unit.component),
-			Down:          entry.Down, // the interrupted move may have left a node without sessions
+			Down:          entry.Down, // the interrupted migration may have left a node without sessions
 		}
 	}
 
@@ -59,19 +64,23 @@ func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*j
 	if err := p.record(ctx, entry); err != nil {
 		return nil, err
 	}
-	if err := j.saveEntry(ctx, unit, entry); err != nil || j.Direction == Revert || !isReversible(p, entry) {
+	if err := j.saveEntry(ctx, unit, entry); err != nil {
 		return entry, err
+	}
+
+	if j.Direction == Revert || !isReversible(p, entry) {
+		return entry, nil
 	}
 	return entry, j.addUninstallGuard(ctx, unit)
 }
 
-// isReversible reports whether a switch has a program to go back to. If it has none, it is only guarded once it has
-// succeeded, because no revert could remove the guard after a failure.
+// isReversible reports whether a switch has an old provider to go back to. If not, the uninstall guard is only added
+// once the switch has succeeded, because no revert could remove it after a failure.
 func isReversible(p plan, entry *journalEntry) bool {
 	return entry.FromServed || p.runNodeByNode != nil
 }
 
-// finishEntry records that a move has succeeded.
+// finishEntry removes the entry of a successful migration, and adds or removes the uninstall guard as needed.
 func (j journal) finishEntry(ctx context.Context, unit migrationUnit, p plan, entry *journalEntry) error {
 	if j.Direction == Switch && !isReversible(p, entry) {
 		if err := j.addUninstallGuard(ctx, unit); err != nil {
@@ -81,11 +90,14 @@ func (j journal) finishEntry(ctx context.Context, unit migrationUnit, p plan, en
 	return j.removeEntry(ctx, unit, j.Direction == Revert)
 }
 
+// saveEntry writes a unit's entry to the journal. For the proxy it also records minato's image, which a revert needs
+// for the cleanup if minato has been uninstalled.
 func (j journal) saveEntry(ctx context.Context, unit migrationUnit, entry *journalEntry) error {
 	text, err := json.Marshal(entry)
 	if err != nil {
 		return fmt.Errorf("encode the journal: %w", err)
 	}
+
 	return j.updateConfigMap(ctx, func(data map[string]string) {
 		data[preflight.JournalKey(unit.component, unit.class)] = string(text)
 		if unit.component == preflight.Proxy {
@@ -94,13 +106,15 @@ func (j journal) saveEntry(ctx context.Context, unit migrationUnit, entry *journ
 	})
 }
 
-// removeEntry removes the entry of a part.
+// removeEntry removes a unit's entry from the journal. If reverted is true, minato no longer serves the unit, so the
+// uninstall guard and the proxy's recorded image are removed too.
 func (j journal) removeEntry(ctx context.Context, unit migrationUnit, reverted bool) error {
 	if reverted {
 		if err := j.removeUninstallGuard(ctx, unit); err != nil {
 			return err
 		}
 	}
+
 	return j.updateConfigMap(ctx, func(data map[string]string) {
 		delete(data, preflight.JournalKey(unit.component, unit.class))
 		if reverted && unit.component == preflight.Proxy {
@@ -109,7 +123,8 @@ func (j journal) removeEntry(ctx context.Context, unit migrationUnit, reverted b
 	})
 }
 
-// updateConfigMap changes the journal, which exists only while it has a key.
+// updateConfigMap applies change to the data of the journal's ConfigMap. The ConfigMap is created when it gets its
+// first key, and deleted when it becomes empty.
 func (j journal) updateConfigMap(ctx context.Context, change func(map[string]string)) error {
 	api := j.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
 	return j.retry(ctx, "write ConfigMap "+preflight.JournalName, func() error {
@@ -117,9 +132,7 @@ func (j journal) updateConfigMap(ctx context.Context, change func(map[string]str
 		exists := err == nil
 		if apierrors.IsNotFound(err) {
 			configMap = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: preflight.JournalName}}
-			err = nil
-		}
-		if err != nil {
+		} else if err != nil {
 			return err
 		}
 		if configMap.Data == nil {

@@ -11,7 +11,8 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// resyncSlices are empty EndpointSlices of no Service. kube-proxy syncs each IP family on its own.
+// resyncSlices returns empty EndpointSlices that belong to no real Service. There is one per IP family, because
+// kube-proxy syncs each family separately.
 func resyncSlices() (result []*discoveryv1.EndpointSlice) {
 	for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 		result = append(result, &discoveryv1.EndpointSlice{
@@ -25,17 +26,19 @@ func resyncSlices() (result []*discoveryv1.EndpointSlice) {
 	return result
 }
 
-// resyncKubeProxy makes kube-proxy open the health check ports that an agent has just closed. It tries them again only
-// after a change of endpoints, so the resyncSlices come and go.
+// resyncKubeProxy makes kube-proxy open the health check ports that an agent has just closed. kube-proxy only retries
+// these ports after an endpoint change, so this creates and deletes dummy EndpointSlices.
 func (p *proxyWorkload) resyncKubeProxy(ctx context.Context) error {
+	api := p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace)
 	for _, slice := range resyncSlices() {
-		if err := p.retry(ctx, "create EndpointSlice "+slice.Name, func() error {
-			_, err := p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace).Create(ctx, slice, metav1.CreateOptions{})
-			if apierrors.IsAlreadyExists(err) { // for another node; deleting it is a change too
-				return nil
+		err := p.retry(ctx, "create EndpointSlice "+slice.Name, func() error {
+			_, err := api.Create(ctx, slice, metav1.CreateOptions{})
+			if apierrors.IsAlreadyExists(err) {
+				return nil // created for another node; deleting it triggers a sync too
 			}
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -43,11 +46,12 @@ func (p *proxyWorkload) resyncKubeProxy(ctx context.Context) error {
 }
 
 func (p *proxyWorkload) deleteResyncSlices(ctx context.Context) error {
+	api := p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace)
 	for _, slice := range resyncSlices() {
-		if err := p.retry(ctx, "delete EndpointSlice "+slice.Name, func() error {
-			return ignoreNotFound(p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace).Delete(ctx, slice.Name,
-				metav1.DeleteOptions{}))
-		}); err != nil {
+		err := p.retry(ctx, "delete EndpointSlice "+slice.Name, func() error {
+			return ignoreNotFound(api.Delete(ctx, slice.Name, metav1.DeleteOptions{}))
+		})
+		if err != nil {
 			return err
 		}
 	}

@@ -17,17 +17,19 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// A run that cannot renew its Lease stops before another run takes the Lease.
+// Timing of the lock's Lease. The renew deadline is shorter than the duration, so a run that cannot renew its Lease
+// stops before another run can take it over.
 const (
 	leaseRenewInterval = 2 * time.Second
 	leaseRenewDeadline = 20 * time.Second
 	leaseDuration      = 30 * time.Second
 )
 
-// migrationLock is the Lease that keeps other runs away.
+// migrationLock is a Lease that prevents concurrent migrations.
 type migrationLock struct{ *env }
 
-// acquireAndRenew holds the lock until unlock is called. The context ends if the lock is lost.
+// acquireAndRenew acquires the lock, and keeps renewing it until unlock is called. The returned context is canceled if
+// the lock is lost.
 func (l migrationLock) acquireAndRenew(ctx context.Context) (_ context.Context, unlock func(), err error) {
 	host, _ := os.Hostname()
 	holder := fmt.Sprintf("process %d on %s (%s)", os.Getpid(), host, rand.String(5))
@@ -36,34 +38,47 @@ func (l migrationLock) acquireAndRenew(ctx context.Context) (_ context.Context, 
 	}
 
 	lockedCtx, cancelLocked := context.WithCancelCause(ctx)
-	// The Lease is renewed after an interruption too, while the nodes in progress are finished.
+
+	// Keep renewing after ctx is canceled, because the nodes in progress are still finished then.
 	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
 	renewDone := make(chan struct{})
-	go func() { // ends with unlock
+	go func() { // exits when unlock is called
 		defer close(renewDone)
 		cancelLocked(l.renewLease(renewCtx, holder))
 	}()
 
-	return lockedCtx, func() {
+	unlock = func() {
 		stopRenewing()
 		<-renewDone
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseRenewDeadline)
-		defer cancel()
-		api := l.Client.CoordinationV1().Leases(preflight.SystemNamespace)
-		if lease, err := api.Get(ctx, preflight.JournalName, metav1.GetOptions{}); err == nil && leaseHolder(lease) == holder {
-			_ = api.Delete(ctx, lease.Name, *metav1.NewRVDeletionPrecondition(lease.ResourceVersion)) // or it expires
-		}
-	}, nil
+		l.releaseLease(ctx, holder)
+	}
+	return lockedCtx, unlock, nil
+}
+
+// releaseLease deletes the Lease if holder still holds it, even if ctx is canceled. Errors are ignored, because the
+// Lease expires anyway.
+func (l migrationLock) releaseLease(ctx context.Context, holder string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaseRenewDeadline)
+	defer cancel()
+
+	api := l.Client.CoordinationV1().Leases(preflight.SystemNamespace)
+	lease, err := api.Get(ctx, preflight.JournalName, metav1.GetOptions{})
+	if err == nil && leaseHolder(lease) == holder {
+		_ = api.Delete(ctx, lease.Name, *metav1.NewRVDeletionPrecondition(lease.ResourceVersion))
+	}
 }
 
 func leaseHolder(lease *coordinationv1.Lease) string { return ptr.Deref(lease.Spec.HolderIdentity, "") }
 
-// acquireLease takes the Lease. It watches whether one that exists is renewed, because the clocks of two users can differ.
+// acquireLease creates the Lease, or takes over one that is not renewed for leaseDuration. It watches for renewals
+// instead of comparing timestamps, because the clocks of two users can differ.
 func (l migrationLock) acquireLease(ctx context.Context, holder string) error {
 	api := l.Client.CoordinationV1().Leases(preflight.SystemNamespace)
 	spec := coordinationv1.LeaseSpec{HolderIdentity: &holder, RenewTime: ptr.To(metav1.NowMicro())}
+
 	var firstSeen *coordinationv1.Lease
-	for start := time.Now(); ; {
+	start := time.Now()
+	for {
 		lease, err := api.Get(ctx, preflight.JournalName, metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
@@ -71,7 +86,7 @@ func (l migrationLock) acquireLease(ctx context.Context, holder string) error {
 			if _, err = api.Create(ctx, lease, metav1.CreateOptions{}); err == nil {
 				return nil
 			}
-		case err != nil:
+		case err != nil: // handled below
 		case firstSeen == nil:
 			firstSeen = lease
 			start = time.Now()
@@ -94,10 +109,16 @@ func (l migrationLock) acquireLease(ctx context.Context, holder string) error {
 	}
 }
 
-// renewLease keeps the Lease until ctx ends, and returns why it has stopped.
+// renewLease renews the Lease until ctx is canceled. It returns an error if the Lease is lost or cannot be renewed
+// within leaseRenewDeadline.
 func (l migrationLock) renewLease(ctx context.Context, holder string) error {
 	api := l.Client.CoordinationV1().Leases(preflight.SystemNamespace)
-	for deadline := time.Now().Add(leaseRenewDeadline); wake.Sleep(ctx, leaseRenewInterval) == nil; {
+	deadline := time.Now().Add(leaseRenewDeadline)
+	for {
+		if err := wake.Sleep(ctx, leaseRenewInterval); err != nil {
+			return nil
+		}
+
 		attemptCtx, cancel := context.WithDeadline(ctx, deadline)
 		now := metav1.NowMicro()
 		lease, err := api.Get(attemptCtx, preflight.JournalName, metav1.GetOptions{})
@@ -106,8 +127,8 @@ func (l migrationLock) renewLease(ctx context.Context, holder string) error {
 			lease.Spec.RenewTime = &now
 			_, err = api.Update(attemptCtx, lease, metav1.UpdateOptions{})
 		}
-
 		cancel()
+
 		switch {
 		case lost:
 			return errors.New("another run has taken the lock")
@@ -117,5 +138,4 @@ func (l migrationLock) renewLease(ctx context.Context, holder string) error {
 			return fmt.Errorf("renew the lock: %w", err)
 		}
 	}
-	return nil
 }

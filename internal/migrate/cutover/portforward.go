@@ -16,11 +16,11 @@ import (
 	"k8s.io/client-go/transport/spdy"
 )
 
-// responseTimeout is how long a pod may take for the head of a response.
+// responseTimeout is how long a probe waits for the response headers.
 const responseTimeout = 15 * time.Second
 
-// NewPortForwardProber returns an Asker that reaches pods as `kubectl port-forward` does. It sends HEAD, which changes
-// nothing in an application, and follows no redirect.
+// NewPortForwardProber returns an HTTPProber that reaches pods the way `kubectl port-forward` does. It sends HEAD
+// requests, which change nothing in an application, and does not follow redirects.
 func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPProber {
 	return func(ctx context.Context, pod *corev1.Pod, port int32, url string) (int, error) {
 		conn, closeConn, err := forwardPort(ctx, cfg, client, pod, port)
@@ -34,15 +34,16 @@ func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPPro
 
 		request, err := http.NewRequestWithContext(requestCtx, http.MethodHead, url, nil)
 		if err != nil {
-			return 0, nil // no client can ask for this path
+			return 0, nil // the URL is invalid, so no client can request it either
 		}
-
 		request.Header.Set("User-Agent", fieldManager)
-		response, err := (&http.Transport{
+
+		transport := &http.Transport{
 			DisableKeepAlives: true,
 			DialContext:       func(context.Context, string, string) (net.Conn, error) { return conn, nil },
-			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // the API has vouched for the pod
-		}).RoundTrip(request)
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // the API server's tunnel identifies the pod
+		}
+		response, err := transport.RoundTrip(request)
 		if err != nil {
 			return 0, ctx.Err()
 		}
@@ -50,7 +51,7 @@ func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPPro
 	}
 }
 
-// forwardPort connects to a port of a pod, until end is called.
+// forwardPort opens a connection to a port of a pod through the API server. The caller must call closeConn.
 func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interface, pod *corev1.Pod,
 	port int32) (conn net.Conn, closeConn func(), err error) {
 	transport, upgrader, err := spdy.RoundTripperFor(cfg)
@@ -77,12 +78,13 @@ func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interf
 		header.Set(corev1.StreamType, kind)
 		header.Set(corev1.PortHeader, fmt.Sprint(port))
 		header.Set(corev1.PortForwardRequestIDHeader, "0")
-		if stream, err = tunnel.CreateStream(header); err != nil {
+		stream, err = tunnel.CreateStream(header)
+		if err != nil {
 			tunnel.Close()
 			return nil, nil, err
 		}
 		if kind == corev1.StreamTypeError {
-			go io.Copy(io.Discard, stream) // an unread stream would hold up the other one
+			go io.Copy(io.Discard, stream) // an unread error stream would block the data stream
 		}
 	}
 
@@ -90,7 +92,12 @@ func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interf
 	go io.Copy(stream, remote)
 	go func() {
 		defer remote.Close()
-		_, _ = io.Copy(remote, stream) // the request fails if this does
+		_, _ = io.Copy(remote, stream) // an error here makes the request fail
 	}()
-	return local, func() { local.Close(); tunnel.Close() }, nil
+
+	closeConn = func() {
+		local.Close()
+		tunnel.Close()
+	}
+	return local, closeConn, nil
 }

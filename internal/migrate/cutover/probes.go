@@ -16,41 +16,43 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Prober sends real traffic through the cluster. *verify.Session is one.
+// Prober sends real traffic through the cluster. It is implemented by *verify.Session.
 type Prober interface {
 	Probe(context.Context) (verify.Report, error)
-	// ProbeDNS sends only the queries of Probe, to one server instead of the DNS Service.
+	// ProbeDNS runs only the DNS probes, against one server instead of the DNS Service.
 	ProbeDNS(context.Context, netip.Addr) (verify.Report, error)
 	Close(context.Context) error
 }
 
-// probes verify the steps of a run. Their pods stay for all its rounds.
+// probes verifies the steps of a migration with real traffic. The probe pods are reused between steps.
 type probes struct {
 	*env
-	session Prober // nil: there are no pods
+	session Prober // nil while no probe pods are running
 	nodes   []string
 }
 
-// readyNodes returns the names of the nodes that can be moved, workers first.
+// readyNodes returns the names of the Ready nodes that need a proxy, sorted by name with workers first.
 func readyNodes(nodes []corev1.Node) (names []string) {
 	rank := func(n corev1.Node) int {
-		if _, control := n.Labels["node-role.kubernetes.io/control-plane"]; control {
+		if _, isControlPlane := n.Labels["node-role.kubernetes.io/control-plane"]; isControlPlane {
 			return 1
 		}
 		return 0
 	}
-
-	for _, n := range slices.SortedFunc(slices.Values(nodes), func(a, b corev1.Node) int {
+	sorted := slices.SortedFunc(slices.Values(nodes), func(a, b corev1.Node) int {
 		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name))
-	}) {
-		if preflight.NeedsProxy(&n) && preflight.IsNodeReady(&n) {
-			names = append(names, n.Name)
+	})
+
+	for _, node := range sorted {
+		if preflight.NeedsProxy(&node) && preflight.IsNodeReady(&node) {
+			names = append(names, node.Name)
 		}
 	}
 	return names
 }
 
-// chooseNodes chooses the node that moves first, and a second one for the probes. It prefers those of an earlier run.
+// chooseNodes returns up to two nodes for the probes; the first is also migrated first. It prefers Config.FirstNode,
+// then the nodes of a previous run.
 func (p *probes) chooseNodes(previous []string) (chosen []string, err error) {
 	ready := readyNodes(p.cluster.Nodes)
 	switch {
@@ -69,17 +71,19 @@ func (p *probes) chooseNodes(previous []string) (chosen []string, err error) {
 	return chosen, nil
 }
 
-// startProber returns the pods for probes on these nodes.
+// startProber returns a Prober whose pods run on the given nodes. It reuses the running one if the nodes are the same.
 func (p *probes) startProber(ctx context.Context, nodes []string) (Prober, error) {
 	if p.session != nil && slices.Equal(p.nodes, nodes) {
 		return p.session, nil
 	}
+
 	p.close(ctx)
 	p.logf("starting the probes on %s", strings.Join(nodes, " and "))
 	prober, err := p.StartProbes(ctx, p.helperImage(), nodes)
 	if err != nil {
 		return nil, fmt.Errorf("start the probes: %w", err)
 	}
+
 	p.session = prober
 	p.nodes = nodes
 	return prober, nil
@@ -94,18 +98,26 @@ func (p *probes) close(ctx context.Context) {
 	p.session, p.nodes = nil, nil
 }
 
-// recordBaseline gives an entry its nodes and their results, unless it has them from an interrupted run.
+// recordBaseline chooses the probe nodes, and stores them in entry together with their probe results. It keeps the
+// results of an interrupted run if the nodes are unchanged.
 func (p *probes) recordBaseline(ctx context.Context, entry *journalEntry) error {
 	nodes, err := p.chooseNodes(entry.Nodes)
-	if err == nil && (entry.Before == nil || !slices.Equal(nodes, entry.Nodes)) {
-		entry.Nodes = nodes
-		entry.Before, err = p.probeBaseline(ctx, nodes, !entry.FromServed)
+	if err != nil {
+		return err
 	}
+	if entry.Before != nil && slices.Equal(nodes, entry.Nodes) {
+		return nil
+	}
+
+	entry.Nodes = nodes
+	isRepair := !entry.FromServed
+	entry.Before, err = p.probeBaseline(ctx, nodes, isRepair)
 	return err
 }
 
-// probeBaseline returns the results before a move, or nil if the move is not verified. A revert goes on without them,
-// because the cluster may be too broken for the probes. So does a switch that repairs, after failed ones.
+// probeBaseline returns the probe results before a migration, or nil if the migration is not verified. A revert
+// continues without results, because the cluster may be too broken for the probes. A switch accepts some failed probes
+// only if it is forced or isRepair is true, which means that the old provider is not serving.
 func (p *probes) probeBaseline(ctx context.Context, nodes []string, isRepair bool) (*verify.Report, error) {
 	if p.StartProbes == nil {
 		return nil, nil
@@ -116,7 +128,9 @@ func (p *probes) probeBaseline(ctx context.Context, nodes []string, isRepair boo
 	if err == nil {
 		result, err = prober.Probe(ctx)
 	}
-	if err == nil && !result.OK() && p.Direction == Switch { // pods that have just started may be the cause
+
+	// Probe pods that have only just started can cause failures, so try once more.
+	if err == nil && !result.OK() && p.Direction == Switch {
 		p.logf("%s failed before the change; probing again", plural.Count(len(result.WithVerdict(verify.Failed)), "probe"))
 		result, err = prober.Probe(ctx)
 	}
@@ -124,7 +138,7 @@ func (p *probes) probeBaseline(ctx context.Context, nodes []string, isRepair boo
 	passed := result.WithVerdict(verify.Passed)
 	failed := result.WithVerdict(verify.Failed)
 	switch {
-	case err != nil:
+	case err != nil: // handled below
 	case len(passed) == 0:
 		err = errors.New("no probe passes; `minato verify` shows why")
 	case len(failed) > 0 && p.Direction == Switch && !p.Force && !isRepair:
@@ -145,28 +159,33 @@ func (p *probes) probeBaseline(ctx context.Context, nodes []string, isRepair boo
 	return &result, nil
 }
 
-// verifyAll runs all probes, and fails if one is worse than before the move.
+// verifyAll runs all probes, and fails if any result is worse than before the migration.
 func (p *probes) verifyAll(ctx context.Context, entry *journalEntry, subject string) error {
-	return p.compareWithBaseline(ctx, entry, subject, func(p Prober) ([]verify.Difference, error) {
-		after, err := p.Probe(ctx)
+	return p.compareWithBaseline(ctx, entry, subject, func(prober Prober) ([]verify.Difference, error) {
+		after, err := prober.Probe(ctx)
 		return verify.Compare(*entry.Before, after), err
 	})
 }
 
-// verifyDNS asks one DNS pod directly. Through the Service, the other pods would hide its failure.
+// verifyDNS queries one DNS pod directly, and fails if any result is worse than before the migration. Through the
+// Service, the other pods would hide its failures.
 func (p *probes) verifyDNS(ctx context.Context, entry *journalEntry, pod *corev1.Pod) error {
-	return p.compareWithBaseline(ctx, entry, "pod "+pod.Name, func(p Prober) ([]verify.Difference, error) {
+	return p.compareWithBaseline(ctx, entry, "pod "+pod.Name, func(prober Prober) ([]verify.Difference, error) {
 		addr, err := netip.ParseAddr(pod.Status.PodIP)
 		if err != nil {
 			return nil, err
 		}
-		after, err := p.ProbeDNS(ctx, addr)
-		return slices.DeleteFunc(verify.Compare(*entry.Before, after), func(d verify.Difference) bool {
-			return d.After.Verdict == verify.Skipped // not a query
-		}), err
+
+		after, err := prober.ProbeDNS(ctx, addr)
+		differences := slices.DeleteFunc(verify.Compare(*entry.Before, after), func(d verify.Difference) bool {
+			return d.After.Verdict == verify.Skipped // not a DNS probe
+		})
+		return differences, err
 	})
 }
 
+// compareWithBaseline calls run to get the differences from the baseline. It returns the regressions as an error, and
+// logs the other differences. It does nothing if the migration is not verified.
 func (p *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, subject string,
 	run func(Prober) ([]verify.Difference, error)) error {
 	if p.StartProbes == nil || entry.Before == nil {
@@ -174,12 +193,12 @@ func (p *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, s
 	}
 
 	prober, err := p.startProber(ctx, entry.Nodes)
-	if err != nil && p.Direction == Revert && ctx.Err() == nil { // they did start before an interruption
+	if err != nil && p.Direction == Revert && ctx.Err() == nil {
+		// The baseline is from an interrupted run, and the probe pods no longer start.
 		p.logf("warning: the revert is not verified: %v", err)
 		entry.Before = nil
 		return nil
 	}
-
 	if err != nil {
 		return err
 	}
@@ -191,7 +210,8 @@ func (p *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, s
 
 	var regressions []string
 	for _, d := range differences {
-		// NetworkPolicies and access lists depend on the client's address. On the way back, kube-proxy is right.
+		// Losing the client's source IP is a regression, because NetworkPolicies and allowlists depend on it. A revert
+		// accepts it, because kube-proxy is the reference.
 		lostSource := p.Direction == Switch && d.Before.Source == verify.SourceClient && d.After.Source != d.Before.Source
 		if d.IsRegression() || lostSource {
 			regressions = append(regressions, "  "+d.String())
@@ -202,7 +222,8 @@ func (p *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, s
 	return p.reportVerification(subject, "probe", regressions)
 }
 
-// reportVerification ends a verification. worse has a line for each probe or request that is worse than before the move.
+// reportVerification returns an error that lists the regressions, or logs success if there are none. noun is the word
+// by which they are counted: "probe" or "request".
 func (p *probes) reportVerification(subject, noun string, regressions []string) error {
 	if len(regressions) > 0 {
 		return fmt.Errorf("%s is worse than before in %s:\n%s", subject, plural.Count(len(regressions), noun),

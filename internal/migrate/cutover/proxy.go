@@ -15,19 +15,30 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// kubeProxyWarmUpDelay is the time that kube-proxy gets to write all its rules; awaitServing sees only that it has begun.
+// kubeProxyWarmUpDelay is how long kube-proxy is given to write all its rules. awaitServing can only tell that it has
+// started to write them.
 const kubeProxyWarmUpDelay = 10 * time.Second
 
+// planProxy returns the plan for migrating between kube-proxy and the agents, or an error if the target is missing.
 func (m *migrator) planProxy() (plan, error) {
 	cluster := m.cluster
 	kubeProxy := &proxyWorkload{
-		daemonSets:  daemonSets{m, cluster.KubeProxies(), "minato.io/kube-proxy", "off"},
+		daemonSets: daemonSets{
+			migrator:       m,
+			sets:           cluster.KubeProxies(),
+			exclusionLabel: "minato.io/kube-proxy",
+			exclusionValue: "off",
+		},
 		name:        "kube-proxy",
 		cleanupFlag: "--cleanup-kube-proxy",
 		warmUpDelay: kubeProxyWarmUpDelay,
 	}
 
-	agents := &proxyWorkload{daemonSets: daemonSets{m, nil, "minato.io/agent", "off"}, name: preflight.AgentName, cleanupFlag: "--cleanup"}
+	agents := &proxyWorkload{
+		daemonSets:  daemonSets{migrator: m, exclusionLabel: "minato.io/agent", exclusionValue: "off"},
+		name:        preflight.AgentName,
+		cleanupFlag: "--cleanup",
+	}
 	for _, d := range cluster.Agents() {
 		if slices.Contains(cluster.AgentComponents(d), preflight.Proxy) {
 			agents.sets = append(agents.sets, d)
@@ -37,66 +48,88 @@ func (m *migrator) planProxy() (plan, error) {
 		}
 	}
 
-	kubeProxy.counterpart, agents.counterpart = agents, kubeProxy
+	kubeProxy.counterpart = agents
+	agents.counterpart = kubeProxy
 	if err := m.checkProxyTarget(agents); err != nil {
 		return plan{}, err
 	}
 
-	p := plan{setDNSRoutes: func(context.Context, []dnsRoute) error { return nil }}
+	// A revert assumes that a kube-proxy without a DaemonSet runs in some other way.
+	kubeProxyServed := preflight.AnyRunning(kubeProxy.sets) || (len(kubeProxy.sets) == 0 && m.Direction == Revert)
+	agentsServed := slices.ContainsFunc(agents.sets, cluster.AgentsServeProxy)
+	p := plan{setDNSRoutes: skipDNSRoutes}
 	p.from, p.to = m.orderProviders(
-		provider{kubeProxy.name, preflight.AnyRunning(kubeProxy.sets) || (len(kubeProxy.sets) == 0 && m.Direction == Revert),
-			kubeProxy.start, kubeProxy.stop},
-		provider{agents.name, slices.ContainsFunc(agents.sets, cluster.AgentsServeProxy), agents.start, agents.stop})
+		provider{name: kubeProxy.name, wasServing: kubeProxyServed, start: kubeProxy.start, stop: kubeProxy.stop},
+		provider{name: agents.name, wasServing: agentsServed, start: agents.start, stop: agents.stop},
+	)
+
 	leaving := kubeProxy
 	if m.Direction == Revert {
 		leaving = agents
 	}
 
-	p.canary = func(ctx context.Context, e *journalEntry) error {
-		if err := errors.Join(m.cleaner.deleteStalePods(ctx), leaving.counterpart.start(ctx)); err != nil {
+	p.canary = func(ctx context.Context, entry *journalEntry) error {
+		deleteErr := m.cleaner.deleteStalePods(ctx)
+		startErr := leaving.counterpart.start(ctx)
+		if err := errors.Join(deleteErr, startErr); err != nil {
 			return err
 		}
-		if err := leaving.stopOnNodes(ctx, e.Nodes[:1]); err != nil {
+
+		if err := leaving.stopOnNodes(ctx, entry.Nodes[:1]); err != nil {
 			return err
 		}
-		return m.probes.verifyAll(ctx, e, e.Nodes[0]+" without "+leaving.name)
+		return m.probes.verifyAll(ctx, entry, entry.Nodes[0]+" without "+leaving.name)
 	}
 	return p, nil
 }
 
-// reorderForDeadAgents lets a revert begin with the proxy if agents are dead. Their rules come before kube-proxy's, and
-// would go on sending queries to the DNS pods that the revert replaces.
+// reorderForDeadAgents moves the proxy to the front of a revert that includes DNS if some agents are dead. Their stale
+// rules take precedence over kube-proxy's, and would keep sending queries to the DNS pods that the revert replaces.
 func (m *migrator) reorderForDeadAgents(order []preflight.Component) ([]preflight.Component, error) {
 	cluster := m.cluster
-	last := len(order) - 1
 	deadNodes := slices.DeleteFunc(readyNodes(cluster.Nodes), func(node string) bool { return !m.isAgentDead(node) })
-	switch {
-	case m.Direction == Switch || len(deadNodes) == 0 || cluster.IsWorkloadDown(preflight.DNSName) ||
-		!slices.Contains(order, preflight.DNS) ||
-		!slices.ContainsFunc(cluster.Agents(), cluster.AgentsServeProxy):
-	case order[last] == preflight.Proxy:
-		m.logf("no agent is ready on %s, so the proxy is rolled back first", preflight.AbbreviateList(deadNodes))
-		if slices.ContainsFunc(cluster.NonProxyComponents(cluster.Agents()[0]), func(job preflight.Component) bool {
-			return slices.Contains(order, job)
-		}) {
-			return slices.Concat(order[last:], order), nil // the agents can stop only after their other jobs
+	if m.Direction == Switch || len(deadNodes) == 0 {
+		return order, nil
+	}
+
+	replacesDNSPods := !cluster.IsWorkloadDown(preflight.DNSName) && slices.Contains(order, preflight.DNS)
+	if !replacesDNSPods || !slices.ContainsFunc(cluster.Agents(), cluster.AgentsServeProxy) {
+		return order, nil
+	}
+
+	last := len(order) - 1
+	if order[last] != preflight.Proxy {
+		if m.Force {
+			return order, nil
 		}
-		return slices.Concat(order[last:], order[:last]), nil
-	case !m.Force:
 		return nil, fmt.Errorf("no agent is ready on %s, so these nodes would not find the pods of CoreDNS; fix the agents, "+
 			"revert the proxy too, or override with --force", preflight.AbbreviateList(deadNodes))
 	}
-	return order, nil
+
+	m.logf("no agent is ready on %s, so the proxy is rolled back first", preflight.AbbreviateList(deadNodes))
+	otherComponents := cluster.NonProxyComponents(cluster.Agents()[0])
+	isReverted := func(component preflight.Component) bool { return slices.Contains(order, component) }
+	if slices.ContainsFunc(otherComponents, isReverted) {
+		// Revert the proxy again at the end: the agents can only stop after their other components are reverted.
+		return slices.Concat(order[last:], order), nil
+	}
+	return slices.Concat(order[last:], order[:last]), nil
 }
 
-// isAgentDead reports whether a node had no ready agent before this move, but may have the rules of one.
+// isAgentDead reports whether a node had no ready agent before this migration, but may still have an agent's rules.
 func (m *migrator) isAgentDead(node string) bool {
 	pods := m.cluster.MinatoPods.AgentsOnNode(node)
-	return (len(pods) > 0 || !preflight.AnyRunning(m.cluster.KubeProxies())) && !m.cluster.AgentNeverStarted(node) &&
-		!slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return isPodReady(*p) })
+	if len(pods) == 0 && preflight.AnyRunning(m.cluster.KubeProxies()) {
+		return false
+	}
+	if m.cluster.AgentNeverStarted(node) {
+		return false
+	}
+	return !slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return isPodReady(*pod) })
 }
 
-// checkProxyTarget returns an error if there is no program to move to.
+// checkProxyTarget returns an error if the proxy to migrate to is missing, or if a revert could not stop the agents'
+// proxy.
 func (m *migrator) checkProxyTarget(agents *proxyWorkload) error {
 	cluster := m.cluster
 	if m.Direction == Switch {
@@ -137,20 +170,20 @@ func (m *migrator) checkProxyTarget(agents *proxyWorkload) error {
 	return nil
 }
 
-// proxyWorkload is kube-proxy or the agents, on all nodes.
+// proxyWorkload starts and stops one Service proxy, kube-proxy or minato's agents, on all nodes.
 type proxyWorkload struct {
 	daemonSets
 	name           string
-	cleanupFlag    string // the flag of minato-agent that removes its rules
-	warmUpDelay    time.Duration
-	keptComponents []preflight.Component // if there are any, the agents stay for these jobs
-	counterpart    *proxyWorkload
+	cleanupFlag    string                // the minato-agent flag that removes this proxy's rules
+	warmUpDelay    time.Duration         // how long to wait after the pods are ready
+	keptComponents []preflight.Component // components for which the agents keep running without the proxy
+	counterpart    *proxyWorkload        // the other proxy
 
 	started      bool
-	stoppedNodes map[string]bool // the nodes from which this run has removed it
+	stoppedNodes map[string]bool // the nodes from which this run has removed the proxy
 }
 
-// start runs the program on all nodes, and waits until it serves.
+// start runs the proxy on all nodes, and waits until it is ready and has warmed up.
 func (p *proxyWorkload) start(ctx context.Context) error {
 	if p.started {
 		return nil
@@ -166,9 +199,10 @@ func (p *proxyWorkload) start(ctx context.Context) error {
 	}
 
 	nodes, err := p.listNodes(ctx)
-	if err == nil {
-		err = forEachNodeInBatches(ctx, readyNodes(nodes), func(node string) error { return p.awaitPod(ctx, node) })
+	if err != nil {
+		return err
 	}
+	err = forEachNodeInBatches(ctx, readyNodes(nodes), func(node string) error { return p.awaitPod(ctx, node) })
 	if err != nil {
 		return err
 	}
@@ -177,9 +211,11 @@ func (p *proxyWorkload) start(ctx context.Context) error {
 	return wake.Sleep(ctx, p.warmUpDelay)
 }
 
-// stop removes the program and its rules from all nodes, and keeps it off new ones.
+// stop removes the proxy and its rules from all Ready nodes, and keeps it off new nodes.
 func (p *proxyWorkload) stop(ctx context.Context) error {
-	if err := errors.Join(p.stopOnAllNodes(ctx), p.deleteResyncSlices(ctx)); err != nil { // a killed run may have left them
+	stopErr := p.stopOnAllNodes(ctx)
+	deleteErr := p.deleteResyncSlices(ctx) // a killed run may have left them behind
+	if err := errors.Join(stopErr, deleteErr); err != nil {
 		return err
 	}
 
@@ -192,7 +228,10 @@ func (p *proxyWorkload) stop(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(p.unlabelNodes(ctx), p.stopOnAllNodes(ctx)); err != nil { // again, for nodes that have just joined
+
+	unlabelErr := p.unlabelNodes(ctx)
+	stopErr = p.stopOnAllNodes(ctx) // again, for nodes that have just joined
+	if err := errors.Join(unlabelErr, stopErr); err != nil {
 		return err
 	}
 
@@ -206,7 +245,6 @@ func (p *proxyWorkload) stop(ctx context.Context) error {
 			skippedNodes = append(skippedNodes, n.Name)
 		}
 	}
-
 	if len(skippedNodes) > 0 {
 		p.logf("warning: the rules of %s stay on nodes that are not Ready: %s; reboot them, or repeat this command later",
 			p.name, preflight.AbbreviateList(skippedNodes))
@@ -214,15 +252,17 @@ func (p *proxyWorkload) stop(ctx context.Context) error {
 	return nil
 }
 
+// stopOnAllNodes stops the proxy on all Ready nodes on which this run has not stopped it yet.
 func (p *proxyWorkload) stopOnAllNodes(ctx context.Context) error {
 	nodes, err := p.listNodes(ctx)
 	if err != nil {
 		return err
 	}
-	return p.stopOnNodes(ctx, slices.DeleteFunc(readyNodes(nodes), func(node string) bool { return p.stoppedNodes[node] }))
+	remaining := slices.DeleteFunc(readyNodes(nodes), func(node string) bool { return p.stoppedNodes[node] })
+	return p.stopOnNodes(ctx, remaining)
 }
 
-// stopOnNodes removes the program and its rules from some nodes.
+// stopOnNodes removes the proxy and its rules from the given nodes.
 func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 	if len(nodes) == 0 {
 		return nil
@@ -233,37 +273,7 @@ func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 		return err
 	}
 
-	err := forEachNodeInBatches(ctx, nodes, func(node string) error {
-		err := p.counterpart.awaitServing(ctx, node)
-		if err != nil && (!errors.Is(err, errImagePull) || p.cluster.MinatoPods.HasRunningAgent(node)) {
-			return err
-		}
-
-		// Rules without their program go stale, so an interruption waits until they are gone.
-		ctx := context.WithoutCancel(ctx)
-		p.logf("proxy: removing %s from %s", strings.Replace(p.name, preflight.AgentName, "minato's proxy", 1), node)
-		if err := p.evictFromNode(ctx, node); err != nil {
-			return err
-		}
-
-		if p.name == preflight.AgentName {
-			if err := p.resyncKubeProxy(ctx); err != nil {
-				return err
-			}
-		}
-
-		if err == nil {
-			err = p.cleaner.runCleanupPod(ctx, node, p.cleanupFlag)
-		}
-		if errors.Is(err, errImagePull) && p.name == preflight.AgentName {
-			p.cleaner.skipNode(node, err)
-			return nil
-		}
-		if err != nil || len(p.keptComponents) == 0 || p.isAgentDead(node) {
-			return err
-		}
-		return p.awaitPod(ctx, node)
-	})
+	err := forEachNodeInBatches(ctx, nodes, func(node string) error { return p.stopOnNode(ctx, node) })
 	if err != nil {
 		return err
 	}
@@ -271,19 +281,62 @@ func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 	if p.stoppedNodes == nil {
 		p.stoppedNodes = map[string]bool{}
 	}
-
 	for _, node := range nodes {
 		p.stoppedNodes[node] = true
 	}
 	return nil
 }
 
-// awaitServing waits until the program forwards connections on a node. A ready agent does. kube-proxy has no readiness
-// probe, and its health port belongs to the agent, so a pod looks for its rules.
-func (p *proxyWorkload) awaitServing(ctx context.Context, node string) error {
-	if err := p.awaitPod(ctx, node); err != nil || p.name == preflight.AgentName {
+// stopOnNode waits until the other proxy serves a node, and then removes this proxy and its rules from the node.
+func (p *proxyWorkload) stopOnNode(ctx context.Context, node string) error {
+	// If the node cannot pull the image and has no running agent, continue without the check and the cleanup pod.
+	err := p.counterpart.awaitServing(ctx, node)
+	canSkipPods := errors.Is(err, errImagePull) && !p.cluster.MinatoPods.HasRunningAgent(node)
+	if err != nil && !canSkipPods {
 		return err
 	}
+
+	// Rules go stale without their proxy, so finish removing them even if the run is interrupted.
+	ctx = context.WithoutCancel(ctx)
+	p.logf("proxy: removing %s from %s", strings.Replace(p.name, preflight.AgentName, "minato's proxy", 1), node)
+	if err := p.evictFromNode(ctx, node); err != nil {
+		return err
+	}
+
+	isAgent := p.name == preflight.AgentName
+	if isAgent {
+		if err := p.resyncKubeProxy(ctx); err != nil {
+			return err
+		}
+	}
+
+	if err == nil {
+		err = p.cleaner.runCleanupPod(ctx, node, p.cleanupFlag)
+	}
+	if errors.Is(err, errImagePull) && isAgent {
+		p.cleaner.skipNode(node, err)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	if len(p.keptComponents) == 0 || p.isAgentDead(node) {
+		return nil
+	}
+	return p.awaitPod(ctx, node) // the agent restarts with its remaining components
+}
+
+// awaitServing waits until the proxy forwards connections on a node. For an agent, readiness is enough. kube-proxy has
+// no readiness probe, and the agent occupies its health port, so a temporary pod checks for its rules.
+func (p *proxyWorkload) awaitServing(ctx context.Context, node string) error {
+	if err := p.awaitPod(ctx, node); err != nil {
+		return err
+	}
+	if p.name == preflight.AgentName {
+		return nil
+	}
+
 	err := p.cleaner.runCleanupPod(ctx, node, "--await-kube-proxy")
 	if errors.Is(err, errOldImage) {
 		return nil

@@ -22,10 +22,18 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// propagationDelay is the time that the proxies of all nodes get to follow a change of endpoints.
+// propagationDelay is how long the proxies on all nodes are given to pick up a change of endpoints.
 const propagationDelay = 5 * time.Second
 
-// dnsRoute is the part of a DNS Service that says where its queries go.
+// leavingSuffix is the name suffix of the EndpointSlices that copyLeavingEndpoints creates.
+const leavingSuffix = "-leaving"
+
+// sleepForPropagation sleeps for propagationDelay. It is meant as a step for runSteps.
+func sleepForPropagation(ctx context.Context) error {
+	return wake.Sleep(ctx, propagationDelay)
+}
+
+// dnsRoute holds the fields of a DNS Service that determine where its queries go.
 type dnsRoute struct {
 	Service      string               `json:"service"`
 	Selector     map[string]string    `json:"selector"`
@@ -34,28 +42,33 @@ type dnsRoute struct {
 }
 
 func (r dnsRoute) applyTo(svc *corev1.Service) {
-	svc.Spec.Selector, svc.Spec.Ports, svc.Spec.TrafficDistribution = maps.Clone(r.Selector), r.Ports, r.Distribution
+	svc.Spec.Selector = maps.Clone(r.Selector)
+	svc.Spec.Ports = r.Ports
+	svc.Spec.TrafficDistribution = r.Distribution
 }
 
-// selectDNSPods points a Service at all pods with the label of the cluster's DNS.
+// selectDNSPods points a Service at all pods with the cluster DNS label, if it selects the agents or only minato's DNS
+// pods. Other Services are left unchanged.
 func selectDNSPods(svc *corev1.Service) {
-	if preflight.SelectsAgents(svc) {
-		svc.Spec.Selector[model.DNSLabel], svc.Spec.TrafficDistribution = model.DNSLabelValue, nil
-		for i, p := range svc.Spec.Ports {
-			svc.Spec.Ports[i].TargetPort = intstr.FromInt32(p.Port)
+	switch {
+	case preflight.SelectsAgents(svc):
+		svc.Spec.Selector[model.DNSLabel] = model.DNSLabelValue
+		delete(svc.Spec.Selector, preflight.NameLabel)
+		svc.Spec.TrafficDistribution = nil
+		for i, port := range svc.Spec.Ports {
+			svc.Spec.Ports[i].TargetPort = intstr.FromInt32(port.Port)
 		}
-	} else if svc.Spec.Selector[preflight.NameLabel] != preflight.DNSName {
-		return
+	case svc.Spec.Selector[preflight.NameLabel] == preflight.DNSName:
+		delete(svc.Spec.Selector, preflight.NameLabel)
 	}
-	delete(svc.Spec.Selector, preflight.NameLabel)
 }
 
-// selectOnlyMinato takes CoreDNS out of a Service.
+// selectOnlyMinato narrows a Service's selector to minato's DNS pods, which excludes CoreDNS.
 func selectOnlyMinato(svc *corev1.Service) {
 	svc.Spec.Selector[preflight.NameLabel] = preflight.DNSName
 }
 
-// setRoutes points the DNS Services at the pods, except those with a route to the agents.
+// setRoutes applies agentRoutes to the DNS Services that they name, and points all other DNS Services at the DNS pods.
 func (d dnsMigration) setRoutes(ctx context.Context, agentRoutes []dnsRoute) error {
 	for _, s := range d.cluster.DNSServices() {
 		change := selectDNSPods
@@ -69,13 +82,14 @@ func (d dnsMigration) setRoutes(ctx context.Context, agentRoutes []dnsRoute) err
 	return wake.Sleep(ctx, propagationDelay)
 }
 
-// getServices returns the DNS Services as they are now.
+// getServices reads the current versions of the DNS Services from the API.
 func (d dnsMigration) getServices(ctx context.Context) (services []*corev1.Service, err error) {
-	for _, s := range d.cluster.DNSServices() {
-		if s, err = d.getService(ctx, s.Name); err != nil {
+	for _, svc := range d.cluster.DNSServices() {
+		current, err := d.getService(ctx, svc.Name)
+		if err != nil {
 			return nil, err
 		}
-		services = append(services, s)
+		services = append(services, current)
 	}
 	return services, nil
 }
@@ -95,19 +109,23 @@ func listEndpointSlices(ctx context.Context, env *env, namespace, service string
 	return list.Items, nil
 }
 
+// isOwnSlice reports whether an EndpointSlice is managed by this package.
 func isOwnSlice(s discoveryv1.EndpointSlice) bool {
 	return s.Labels[discoveryv1.LabelManagedBy] == fieldManager
 }
 
-// endpointMatcher returns a test for endpoints: whether their pod has these labels.
-func (d dnsMigration) endpointMatcher(ctx context.Context, podLabels labels.Set) (func(discoveryv1.Endpoint) bool, error) {
+// endpointMatcher returns a predicate that reports whether an endpoint belongs to a pod with podLabels.
+func (d dnsMigration) endpointMatcher(
+	ctx context.Context, podLabels labels.Set,
+) (func(discoveryv1.Endpoint) bool, error) {
 	pods, err := d.listPods(ctx, preflight.SystemNamespace, &metav1.LabelSelector{MatchLabels: podLabels}, "")
-	return func(e discoveryv1.Endpoint) bool {
+	matches := func(e discoveryv1.Endpoint) bool {
 		return e.TargetRef != nil && slices.ContainsFunc(pods, func(p corev1.Pod) bool { return p.Name == e.TargetRef.Name })
-	}, err
+	}
+	return matches, err
 }
 
-// awaitEndpoint waits until a Service has a pod with these labels as a ready endpoint.
+// awaitEndpoint waits until a Service has a ready endpoint whose pod has podLabels.
 func (d dnsMigration) awaitEndpoint(ctx context.Context, service string, podLabels labels.Set) error {
 	return d.retry(ctx, "wait for Service "+service, func() error {
 		matches, podsErr := d.endpointMatcher(ctx, podLabels)
@@ -123,8 +141,9 @@ func (d dnsMigration) awaitEndpoint(ctx context.Context, service string, podLabe
 	})
 }
 
-// rerouteService changes the selector of a Service without losing an answer. The endpoints that leave stay for a while as
-// terminating ones, in EndpointSlices of this package: proxies send them no new queries, but keep their flows.
+// rerouteService changes the selector of a DNS Service without dropping responses. Endpoints that are no longer
+// selected stay for a while as terminating endpoints, in EndpointSlices of this package. Proxies send them no new
+// queries, but keep their existing flows.
 func (d dnsMigration) rerouteService(ctx context.Context, name string, change func(*corev1.Service)) error {
 	before, err := d.getService(ctx, name)
 	if err != nil {
@@ -148,21 +167,37 @@ func (d dnsMigration) rerouteService(ctx context.Context, name string, change fu
 	}
 
 	return d.retry(ctx, "release the old endpoints of Service "+name, func() error {
-		all, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, name)
-		if slices.ContainsFunc(all, isOwnSlice) {
-			err = wake.Sleep(ctx, propagationDelay)
-		}
-		for _, slice := range all {
-			if err == nil && isOwnSlice(slice) {
-				err = ignoreNotFound(d.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace).Delete(ctx, slice.Name,
-					metav1.DeleteOptions{}))
-			}
-		}
-		return err
+		return d.deleteLeavingSlices(ctx, name)
 	})
 }
 
-// preserveLeavingEndpoints copies the endpoints that a Service will no longer select.
+// deleteLeavingSlices deletes the EndpointSlices that this package created for a DNS Service. If there are any, it
+// first gives the proxies time to move to the new endpoints.
+func (d dnsMigration) deleteLeavingSlices(ctx context.Context, service string) error {
+	endpointSlices, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, service)
+	if err != nil {
+		return err
+	}
+
+	leaving := slicesManagedBy(endpointSlices, fieldManager)
+	if len(leaving) == 0 {
+		return nil
+	}
+	if err := wake.Sleep(ctx, propagationDelay); err != nil {
+		return err
+	}
+
+	api := d.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace)
+	for _, slice := range leaving {
+		if err := api.Delete(ctx, slice.Name, metav1.DeleteOptions{}); ignoreNotFound(err) != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// preserveLeavingEndpoints keeps the endpoints that next, the new version of a Service, no longer selects as
+// terminating endpoints.
 func (d dnsMigration) preserveLeavingEndpoints(ctx context.Context, next *corev1.Service) error {
 	stays, podsErr := d.endpointMatcher(ctx, next.Spec.Selector)
 	endpointSlices, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, next.Name)
@@ -172,12 +207,13 @@ func (d dnsMigration) preserveLeavingEndpoints(ctx context.Context, next *corev1
 	return copyLeavingEndpoints(ctx, d.env, next, slices.DeleteFunc(endpointSlices, isOwnSlice), stays)
 }
 
-// terminatingConditions are the conditions of an endpoint that gets new connections only if there is no ready one.
+// terminatingConditions returns the conditions of a terminating endpoint that is still serving. Such an endpoint
+// receives new connections only if no ready one exists.
 func terminatingConditions() discoveryv1.EndpointConditions {
 	return discoveryv1.EndpointConditions{Ready: ptr.To(false), Serving: ptr.To(true), Terminating: ptr.To(true)}
 }
 
-// sliceMeta returns the metadata of an EndpointSlice that ends with its Service.
+// sliceMeta returns the metadata for an EndpointSlice that is owned by svc, and so is garbage-collected with it.
 func sliceMeta(svc *corev1.Service, name, manager string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{
 		Name:            name,
@@ -186,7 +222,8 @@ func sliceMeta(svc *corev1.Service, name, manager string) metav1.ObjectMeta {
 	}
 }
 
-// copyLeavingEndpoints copies the endpoints that serve and do not stay into slices of this package, as terminating ones.
+// copyLeavingEndpoints copies the serving endpoints for which stays returns false into new EndpointSlices managed by
+// this package, and marks them as terminating.
 func copyLeavingEndpoints(ctx context.Context, env *env, svc *corev1.Service, sources []discoveryv1.EndpointSlice,
 	stays func(discoveryv1.Endpoint) bool) error {
 	for _, slice := range sources {
@@ -213,5 +250,3 @@ func copyLeavingEndpoints(ctx context.Context, env *env, svc *corev1.Service, so
 	}
 	return nil
 }
-
-const leavingSuffix = "-leaving"

@@ -18,11 +18,11 @@ import (
 	"minato/internal/source/kube"
 )
 
-// webhooks are what the API calls in the programs that a move stops.
+// webhooks relaxes and restores the admission and conversion webhooks served by the workloads that a migration stops.
 type webhooks struct{ *env }
 
-// patchAdmission changes the admission webhooks behind some Services. savedStateAnnotation lists those that a switch has
-// changed.
+// patchAdmission applies change to the validating webhooks whose Service satisfies isBackend. change receives and
+// returns the names of the webhooks that a switch has modified; that list is stored in savedStateAnnotation.
 func (h webhooks) patchAdmission(ctx context.Context, isBackend func(*corev1.Service) bool,
 	change func(w *admissionv1.ValidatingWebhook, changed []string) []string) error {
 	isAffected := func(w admissionv1.ValidatingWebhook) bool {
@@ -41,39 +41,44 @@ func (h webhooks) patchAdmission(ctx context.Context, isBackend func(*corev1.Ser
 		return err
 	}
 
-	for _, o := range configs.Items {
-		if !slices.ContainsFunc(o.Webhooks, isAffected) {
-			continue
+	update := func(config *admissionv1.ValidatingWebhookConfiguration) {
+		changed := strings.Fields(config.Annotations[savedStateAnnotation])
+		for i, webhook := range config.Webhooks {
+			if isAffected(webhook) {
+				changed = change(&config.Webhooks[i], changed)
+			}
 		}
 
-		if err := mutateObject(ctx, h.env, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) {
-			changed := strings.Fields(o.Annotations[savedStateAnnotation])
-			for i, w := range o.Webhooks {
-				if isAffected(w) {
-					changed = change(&o.Webhooks[i], changed)
-				}
-			}
-			delete(o.Annotations, savedStateAnnotation)
-			if len(changed) > 0 {
-				setAnnotation(o, savedStateAnnotation, strings.Join(changed, " "))
-			}
-		}); err != nil {
+		delete(config.Annotations, savedStateAnnotation)
+		if len(changed) > 0 {
+			setAnnotation(config, savedStateAnnotation, strings.Join(changed, " "))
+		}
+	}
+
+	for _, config := range configs.Items {
+		if !slices.ContainsFunc(config.Webhooks, isAffected) {
+			continue
+		}
+		if err := mutateObject(ctx, h.env, api, config.Name, update); err != nil {
 			return fmt.Errorf("change the admission webhook: %w", err)
 		}
 	}
 	return nil
 }
 
-// ignoreFailures lets the API take objects while nobody answers a webhook.
+// ignoreFailures changes a webhook's failure policy from Fail to Ignore, so that the API server accepts objects while
+// the webhook is down. It adds the webhook's name to changed.
 func ignoreFailures(w *admissionv1.ValidatingWebhook, changed []string) []string {
-	if ptr.Deref(w.FailurePolicy, admissionv1.Fail) == admissionv1.Fail {
-		w.FailurePolicy = ptr.To(admissionv1.Ignore)
-		return append(slices.DeleteFunc(changed, func(name string) bool { return name == w.Name }), w.Name)
+	if ptr.Deref(w.FailurePolicy, admissionv1.Fail) != admissionv1.Fail {
+		return changed
 	}
-	return changed
+
+	w.FailurePolicy = ptr.To(admissionv1.Ignore)
+	changed = slices.DeleteFunc(changed, func(name string) bool { return name == w.Name })
+	return append(changed, w.Name)
 }
 
-// restoreFailurePolicy undoes tolerate.
+// restoreFailurePolicy undoes ignoreFailures for a webhook that is listed in changed, and removes it from the list.
 func restoreFailurePolicy(w *admissionv1.ValidatingWebhook, changed []string) []string {
 	if slices.Contains(changed, w.Name) {
 		w.FailurePolicy = ptr.To(admissionv1.Fail)
@@ -81,28 +86,35 @@ func restoreFailurePolicy(w *admissionv1.ValidatingWebhook, changed []string) []
 	return slices.DeleteFunc(changed, func(name string) bool { return name == w.Name })
 }
 
-// dynamicClient makes the client of a custom resource editable.
+// dynamicClient adapts a dynamic.ResourceInterface to patchClient.
 type dynamicClient struct{ dynamic.ResourceInterface }
 
-func (c dynamicClient) Get(ctx context.Context, name string, options metav1.GetOptions) (*unstructured.Unstructured, error) {
+func (c dynamicClient) Get(
+	ctx context.Context, name string, options metav1.GetOptions,
+) (*unstructured.Unstructured, error) {
 	return c.ResourceInterface.Get(ctx, name, options)
 }
 
-// patchCRD changes a CustomResourceDefinition, if the cluster has it.
+// patchCRD applies change to a CustomResourceDefinition. It does nothing if the CRD does not exist.
 func (h webhooks) patchCRD(ctx context.Context, name string,
 	change func(*unstructured.Unstructured) error) error {
 	resource := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
-	_, err := patchObject(ctx, h.env, dynamicClient{kube.DynamicClient(h.Client).Resource(resource)}, name, change)
+	api := dynamicClient{kube.DynamicClient(h.Client).Resource(resource)}
+	_, err := patchObject(ctx, h.env, api, name, change)
 	return ignoreNotFound(err)
 }
 
-// disableConversionWebhook lets the API serve all versions of a kind without a webhook. They must have the same fields.
+// disableConversionWebhook sets a CRD's conversion strategy to None, so that the API server can serve all versions
+// without the webhook. This requires that all versions have the same fields. The old settings are saved in
+// savedStateAnnotation.
 func disableConversionWebhook(crd *unstructured.Unstructured) error {
-	if strategy, _, _ := unstructured.NestedString(crd.Object, "spec", "conversion", "strategy"); strategy != "Webhook" {
+	strategy, _, _ := unstructured.NestedString(crd.Object, "spec", "conversion", "strategy")
+	if strategy != "Webhook" {
 		return nil
 	}
+
 	conversion, _, _ := unstructured.NestedMap(crd.Object, "spec", "conversion")
-	before, _ := json.Marshal(conversion) // it was decoded from JSON
+	before, _ := json.Marshal(conversion) // cannot fail: the value was decoded from JSON
 	setAnnotation(crd, savedStateAnnotation, string(before))
 	return unstructured.SetNestedStringMap(crd.Object, map[string]string{"strategy": "None"}, "spec", "conversion")
 }
@@ -113,10 +125,12 @@ func restoreConversionWebhook(crd *unstructured.Unstructured) error {
 	if !changed {
 		return nil
 	}
+
 	var before unstructured.Unstructured
 	if err := json.Unmarshal([]byte(text), &before.Object); err != nil {
 		return fmt.Errorf("read the annotation %s: %w", savedStateAnnotation, err)
 	}
+
 	unstructured.RemoveNestedField(crd.Object, "metadata", "annotations", savedStateAnnotation)
 	return unstructured.SetNestedMap(crd.Object, before.Object, "spec", "conversion")
 }
