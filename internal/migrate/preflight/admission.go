@@ -11,21 +11,24 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// podSecurityEnforceLabel sets the level of Pod Security in a namespace.
+// podSecurityEnforceLabel is the namespace label that sets the enforced Pod Security level.
 const podSecurityEnforceLabel = "pod-security.kubernetes.io/enforce"
 
-// dryRunAgentPod returns the error with which the API would refuse a pod in the host's network. Talos and RKE2 set a
-// default level of Pod Security in a file, so only a dry run shows it. Until minato's namespace exists, another one
-// without a level stands for it.
+// dryRunAgentPod creates a hostNetwork pod as a dry run and returns the API server's error, if any. Talos and RKE2 set
+// the default Pod Security level in a file, so only a dry run reveals it. If minato's namespace does not exist yet, the
+// dry run uses another namespace that has the default level.
 func dryRunAgentPod(ctx context.Context, client kubernetes.Interface) error {
-	for _, name := range []string{InstallNamespace, corev1.NamespaceNodeLease, metav1.NamespacePublic,
-		metav1.NamespaceDefault} {
+	candidates := []string{InstallNamespace, corev1.NamespaceNodeLease, metav1.NamespacePublic, metav1.NamespaceDefault}
+	for _, name := range candidates {
 		namespace, err := client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) || (err == nil && name != InstallNamespace && namespace.Labels[podSecurityEnforceLabel] != "") {
+		if apierrors.IsNotFound(err) {
 			continue
 		}
 		if err != nil {
 			return err
+		}
+		if name != InstallNamespace && namespace.Labels[podSecurityEnforceLabel] != "" {
+			continue
 		}
 
 		pod := &corev1.Pod{
@@ -46,18 +49,20 @@ func labelPrivilegedCommand(namespace string) string {
 	return "kubectl label --overwrite namespace " + namespace + " " + podSecurityEnforceLabel + "=privileged"
 }
 
+// checkAdmission reports a failed dry run of the agent pod. Only a Pod Security violation blocks the migration.
 func checkAdmission(c *checker) {
 	components := c.report.Values.Agent.Components
 	if c.AdmissionErr == nil || len(components) == 0 {
 		return
 	}
 
-	// The status of this refusal differs from that of RBAC only in its text.
+	// Only the message distinguishes a Pod Security rejection from an RBAC denial.
 	_, violation, refused := strings.Cut(c.AdmissionErr.Error(), "violates PodSecurity ")
 	level, _, _ := strings.Cut(violation, ": ")
 	if refused {
-		c.addBlocker(remedySteps, components[0], "pod-security", "Pod Security enforces "+level+", which rejects the agents, because "+
-			"they need hostNetwork", "label only minato's namespace, as in the steps")
+		c.addBlocker(remedySteps, components[0], "pod-security",
+			"Pod Security enforces "+level+", which rejects the agents, because "+
+				"they need hostNetwork", "label only minato's namespace, as in the steps")
 	} else {
 		c.addFinding(Note, AllComponents, "pod-security",
 			"a dry run did not show whether the API admits the agents: "+c.AdmissionErr.Error(),

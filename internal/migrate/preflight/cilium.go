@@ -16,7 +16,7 @@ import (
 	"minato/internal/model"
 )
 
-// ciliumConfigMapName is the ConfigMap with the settings of Cilium, in its namespace.
+// ciliumConfigMapName is the name of Cilium's ConfigMap, in the namespace of its DaemonSet.
 const ciliumConfigMapName = "cilium-config"
 
 const ciliumPools = "ciliumloadbalancerippools.cilium.io"
@@ -24,7 +24,7 @@ const ciliumPools = "ciliumloadbalancerippools.cilium.io"
 // ciliumClassPrefix is the prefix of the load balancer classes that Cilium serves.
 const ciliumClassPrefix = "io.cilium/"
 
-// beLiberalSetting is the setting with which the agents accept the packets that Cilium accepts.
+// beLiberalSetting is the agent setting that accepts TCP packets that conntrack considers invalid, as Cilium does.
 const beLiberalSetting = "conntrack-tcp-be-liberal"
 
 func (w *Workloads) ciliumDaemonSets() []*appsv1.DaemonSet {
@@ -39,19 +39,20 @@ func (c *Cluster) ciliumReplacesProxy(d *appsv1.DaemonSet) bool {
 	return slices.Contains([]string{"true", "strict", "probe"}, c.ciliumSetting(d, "kube-proxy-replacement"))
 }
 
-// ciliumAllocates reports whether Cilium's LB IPAM owns the load balancers without a class. With its first pool, it
-// removes all other addresses from them.
+// ciliumAllocates reports whether Cilium's LB IPAM owns the LoadBalancer Services without a class. As soon as it has a
+// pool, it removes all other addresses from those Services.
 func (c *Cluster) ciliumAllocates(d *appsv1.DaemonSet) bool {
 	return len(c.CustomObjects[ciliumPools]) > 0 && c.ciliumSetting(d, "enable-lb-ipam") != "false" &&
 		cmp.Or(c.ciliumSetting(d, "default-lb-service-ipam"), "lbipam") == "lbipam"
 }
 
-// ciliumAnnouncesAnywhere reports whether Cilium answers ARP for its addresses, which it does on any node, even for a
-// Service with policy Local.
+// ciliumAnnouncesAnywhere reports whether Cilium's L2 announcements are enabled for its addresses. Cilium may answer
+// ARP from any node, even for a Service with externalTrafficPolicy Local.
 func (c *Cluster) ciliumAnnouncesAnywhere(d *appsv1.DaemonSet) bool {
 	return c.ciliumAllocates(d) && c.ciliumSetting(d, "enable-l2-announcements") == "true"
 }
 
+// ciliumHoldsHealthPort reports whether Cilium listens on port 10256, the health check port of kube-proxy.
 func (c *Cluster) ciliumHoldsHealthPort(d *appsv1.DaemonSet) bool {
 	return c.ciliumReplacesProxy(d) &&
 		strings.HasSuffix(c.ciliumSetting(d, "kube-proxy-replacement-healthz-bind-address"), ":10256")
@@ -65,56 +66,67 @@ func checkCilium(c *checker) {
 		if c.ciliumReplacesProxy(d) {
 			continue
 		}
+
 		c.addFinding(Differs, Proxy, "cilium", "Cilium translates connections from pods to ClusterIPs itself, "+
 			"so minato gets only the other ones", "")
 		if c.effectiveAgentSetting(beLiberalSetting) != "true" {
-			c.addFinding(Differs, Proxy, "cilium-invalid", "Cilium accepts TCP packets that conntrack calls invalid, but minato "+
-				"drops them. With native routing, that can cut connections between pods as soon as minato is installed",
+			c.addFinding(Differs, Proxy, "cilium-invalid",
+				"Cilium accepts TCP packets that conntrack calls invalid, but minato "+
+					"drops them. With native routing, that can cut connections between pods as soon as minato is installed",
 				"install it with --set agent.config."+beLiberalSetting+"=true")
 		}
 	}
 }
 
+// checkCiliumPools reports how Cilium's LB IPAM affects minato's Ingress pods and address pools.
 func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 	const advice = "agent.config.load-balancer-class=" + model.LoadBalancerClass +
 		" and ingress.service.loadBalancerClass=none in the chart's values"
 	c.addImplementation(LoadBalancer, "Cilium", "DaemonSet "+namespacedName(d), formatReadiness(d))
-	if workload := c.defaultIngressWorkload(); c.ciliumAnnouncesAnywhere(d) && (workload == nil || workload.Kind != "DaemonSet") {
-		c.addFinding(Differs, Ingress, "cilium-l2", "Cilium's L2 announcements ignore externalTrafficPolicy: Local, so Ingresses "+
-			"and Gateways fail while a node without an Ingress pod has their address",
+
+	workload := c.defaultIngressWorkload()
+	runsOnAllNodes := workload != nil && workload.Kind == "DaemonSet"
+	if c.ciliumAnnouncesAnywhere(d) && !runsOnAllNodes {
+		c.addFinding(Differs, Ingress, "cilium-l2",
+			"Cilium's L2 announcements ignore externalTrafficPolicy: Local, so Ingresses "+
+				"and Gateways fail while a node without an Ingress pod has their address",
 			"set ingress.kind=DaemonSet in the chart's values, with tolerations for all announcing nodes")
 	}
 
 	if !c.ciliumServesIngressService() {
-		c.addFinding(Differs, Ingress, "cilium-pools", "no enabled pool of Cilium has a serviceSelector that matches Service "+
-			ingressName+", so it gets no address", "set ingress.service.labels in the chart's values to the labels that a "+
-			"pool selects. A Gateway takes them in spec.infrastructure.labels")
+		c.addFinding(Differs, Ingress, "cilium-pools",
+			"no enabled pool of Cilium has a serviceSelector that matches Service "+
+				ingressName+", so it gets no address", "set ingress.service.labels in the chart's values to the labels that a "+
+				"pool selects. A Gateway takes them in spec.infrastructure.labels")
 	}
 
 	switch {
 	case c.effectiveAgentSetting("load-balancer-class") != "":
+		// The agents serve a class of their own, so they do not compete with Cilium.
 	case c.AgentsServeLoadBalancers() && c.hasPools():
-		c.addFinding(Blocks, LoadBalancer, "other-balancer", "Cilium and minato both have pools, so they replace each other's "+
-			"addresses in the Services without a class", "delete the pools of one of them, or set "+advice)
+		c.addFinding(Blocks, LoadBalancer, "other-balancer",
+			"Cilium and minato both have pools, so they replace each other's "+
+				"addresses in the Services without a class", "delete the pools of one of them, or set "+advice)
 	default:
-		c.addFinding(Note, LoadBalancer, "other-balancer", "Cilium's pools serve the load balancers without a class, also those "+
-			"of minato's Ingresses and Gateways if a pool's serviceSelector admits them",
+		c.addFinding(Note, LoadBalancer, "other-balancer",
+			"Cilium's pools serve the load balancers without a class, also those "+
+				"of minato's Ingresses and Gateways if a pool's serviceSelector admits them",
 			"to use minato's pools too, add loadbalancer to agent.components, and set "+advice)
 	}
 }
 
-// ciliumServesIngressService reports whether one of Cilium's pools selects the Service of minato's Ingress pods, or need not.
+// ciliumServesIngressService reports whether an enabled Cilium pool selects the Service of minato's Ingress pods. It
+// also returns true if that Service needs no address from Cilium.
 func (c *Cluster) ciliumServesIngressService() bool {
-	front := c.defaultIngressService()
-	if front == nil && !c.isInstalled() {
-		front = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: InstallNamespace, Name: ingressName}}
-	} else if front == nil || front.Spec.Type != corev1.ServiceTypeLoadBalancer ||
-		!strings.HasPrefix(ptr.Deref(front.Spec.LoadBalancerClass, ciliumClassPrefix), ciliumClassPrefix) {
+	svc := c.defaultIngressService()
+	if svc == nil && !c.isInstalled() {
+		svc = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: InstallNamespace, Name: ingressName}}
+	} else if svc == nil || !needsCiliumAddress(svc) {
 		return true
 	}
 
-	set := labels.Merge(front.Labels,
-		labels.Set{"io.kubernetes.service.namespace": front.Namespace, "io.kubernetes.service.name": front.Name})
+	serviceLabels := labels.Merge(svc.Labels,
+		labels.Set{"io.kubernetes.service.namespace": svc.Namespace, "io.kubernetes.service.name": svc.Name})
 	return slices.ContainsFunc(c.CustomObjects[ciliumPools], func(o unstructured.Unstructured) bool {
 		var pool struct {
 			Spec struct {
@@ -122,7 +134,15 @@ func (c *Cluster) ciliumServesIngressService() bool {
 				Disabled        bool                 `json:"disabled"`
 			} `json:"spec"`
 		}
-		return runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &pool) == nil &&
-			!pool.Spec.Disabled && selectorMatches(&pool.Spec.ServiceSelector, set)
+		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &pool); err != nil {
+			return false
+		}
+		return !pool.Spec.Disabled && selectorMatches(&pool.Spec.ServiceSelector, serviceLabels)
 	})
+}
+
+// needsCiliumAddress reports whether svc is a LoadBalancer Service with no class or with one of Cilium's classes.
+func needsCiliumAddress(svc *corev1.Service) bool {
+	class := ptr.Deref(svc.Spec.LoadBalancerClass, ciliumClassPrefix)
+	return svc.Spec.Type == corev1.ServiceTypeLoadBalancer && strings.HasPrefix(class, ciliumClassPrefix)
 }

@@ -22,10 +22,11 @@ import (
 	"minato/internal/source/kube"
 )
 
-// TopicUnserved is the topic of findings about a job that is needed, and that nobody serves.
+// TopicUnserved is the topic of findings about a required component that is down.
 const TopicUnserved = "unserved"
 
-// ReadOverview reads who serves the jobs of a cluster. It knows nothing about single addresses.
+// ReadOverview reads the cluster and reports which software serves each component. It does not check individual load
+// balancer addresses.
 func ReadOverview(ctx context.Context, client kubernetes.Interface) (report.Overview, error) {
 	c, err := readComponents(ctx, client)
 	if err != nil {
@@ -42,10 +43,11 @@ func buildOverview(c *Cluster) report.Overview {
 		Warnings:        append(missingPoolWarnings(c), c.missingSteps()...),
 	}
 
-	for _, assess := range []func(*Cluster, *report.ClusterComponent){assessProxy, assessDNS, assessLoadBalancer, assessIngress} {
+	assessors := []func(*Cluster, *report.ClusterComponent){assessProxy, assessDNS, assessLoadBalancer, assessIngress}
+	for _, assess := range assessors {
 		status := report.ClusterComponent{ServedBy: []string{}}
 		assess(c, &status)
-		if !c.isFullyRead() { // the server may be among the objects that were not read
+		if !c.isFullyRead() { // a provider may be among the unread objects
 			status.Outages = nil
 		}
 		overview.Components = append(overview.Components, status)
@@ -57,11 +59,13 @@ func buildOverview(c *Cluster) report.Overview {
 	return overview
 }
 
+// checkComponents adds the overview to the report, and turns its outages and hints into findings.
 func checkComponents(c *checker) {
 	overview := buildOverview(c.Cluster)
-	if s := c.LoadBalancers; s != nil && c.AgentsServeLoadBalancers() && !slices.ContainsFunc(c.metalLBSpeakers(), c.agentsYieldTo) {
-		plan := announce.New(s)
-		overview.AddAddressOutages(report.PlannedAddresses(plan), report.CountAllocation(s, plan))
+	snapshot := c.LoadBalancers
+	if snapshot != nil && c.AgentsServeLoadBalancers() && !c.yieldsToMetalLB() {
+		plan := announce.New(snapshot)
+		overview.AddAddressOutages(report.PlannedAddresses(plan), report.CountAllocation(snapshot, plan))
 	}
 
 	c.report.Components = overview.Components
@@ -84,63 +88,72 @@ func hasReadyPod(d *appsv1.Deployment) bool {
 	return d.Status.ReadyReplicas+d.Status.AvailableReplicas > 0
 }
 
-// assessProxy looks for nodes without a proxy. It knows none that runs outside of pods, unless the distribution has it.
+// assessProxy records which Service proxies run, and reports an outage for nodes without one. It cannot see a proxy
+// that runs outside of pods, unless the distribution has one built in.
 func assessProxy(c *Cluster, status *report.ClusterComponent) {
 	status.Name = report.ComponentProxy
 	status.Needed = true
 	for _, o := range findOtherProxies(c) {
 		status.AddProvider(o.name)
 	}
-
 	if c.HasBuiltInKubeProxy() {
 		status.AddProvider("kube-proxy")
 	}
 
 	coversAllNodes := len(status.ServedBy) > 0
-	kubeProxyReady, agentReady := map[string]bool{}, map[string]bool{} // by node
+
+	kubeProxyReady := map[string]bool{} // by node name
 	for _, p := range filterItems(c.SystemPods, kube.IsPodReady) {
-		kubeProxyReady[p.Spec.NodeName] = kubeProxyReady[p.Spec.NodeName] || findContainer(&p.Spec, "kube-proxy") != nil
+		if findContainer(&p.Spec, "kube-proxy") != nil {
+			kubeProxyReady[p.Spec.NodeName] = true
+		}
 	}
 
 	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !c.AgentsServeProxy(d) })
+	agentReady := map[string]bool{} // by node name
 	for _, p := range c.MinatoPods.forWorkload(AgentName) {
-		agentReady[p.Spec.NodeName] = agentReady[p.Spec.NodeName] || (len(agents) > 0 && kube.IsPodReady(p))
+		if len(agents) > 0 && kube.IsPodReady(p) {
+			agentReady[p.Spec.NodeName] = true
+		}
 	}
 
 	kubeProxies := c.KubeProxies()
 	var nodesWithoutProxy []string
 	for _, n := range filterItems(c.Nodes, func(n *corev1.Node) bool { return NeedsProxy(n) && IsNodeReady(n) }) {
-		covers := func(d *appsv1.DaemonSet) bool { // its pods may be in another namespace
+		// The DaemonSet's status counts too, because its pods may be in a namespace that was not read.
+		coversNode := func(d *appsv1.DaemonSet) bool {
 			return !IsStopped(d) && SchedulesOnNode(d, n) && d.Status.NumberReady >= max(1, d.Status.DesiredNumberScheduled)
 		}
+		hasKubeProxy := kubeProxyReady[n.Name] || slices.ContainsFunc(kubeProxies, coversNode)
+		hasAgent := agentReady[n.Name] || slices.ContainsFunc(agents, coversNode)
 
-		old, own := kubeProxyReady[n.Name] || slices.ContainsFunc(kubeProxies, covers), agentReady[n.Name] || slices.ContainsFunc(agents,
-			covers)
-		if old {
+		if hasKubeProxy {
 			status.AddProvider("kube-proxy")
 		}
-		if own {
+		if hasAgent {
 			status.AddProvider(AgentName)
 		}
-		if !old && !own {
+		if !hasKubeProxy && !hasAgent {
 			nodesWithoutProxy = append(nodesWithoutProxy, n.Name)
 		}
 	}
-
 	slices.Sort(status.ServedBy)
-	if len(nodesWithoutProxy) > 0 && !coversAllNodes && len(kubeProxies)+len(agents)+len(c.StaticKubeProxies()) > 0 {
+
+	proxyInstalled := len(kubeProxies)+len(agents)+len(c.StaticKubeProxies()) > 0
+	if len(nodesWithoutProxy) > 0 && !coversAllNodes && proxyInstalled {
+		revert := MigrateCommand("revert", []Component{Proxy}, nil)
 		status.AddOutage("neither kube-proxy nor an agent is ready on "+AbbreviateList(nodesWithoutProxy)+
-			", so Services fail there, or route to stale "+
-			"endpoints",
-			"`kubectl describe daemonset` says why; `"+MigrateCommand("revert", []Component{Proxy},
-				nil)+"` starts a stopped kube-proxy")
+			", so Services fail there, or route to stale endpoints",
+			"`kubectl describe daemonset` says why; `"+revert+"` starts a stopped kube-proxy")
 	}
 }
 
-// assessDNS goes by the endpoints of the DNS Services, because they decide who gets the queries.
+// assessDNS records which servers answer DNS queries, and reports DNS outages. It looks at the endpoints of the DNS
+// Services, because they determine which pods receive the queries.
 func assessDNS(c *Cluster, status *report.ClusterComponent) {
 	status.Name = report.ComponentDNS
 	status.Needed = true
+
 	services := c.DNSServices()
 	if len(services) == 0 && c.MinatoDNS() != nil && c.Distribution() != OpenShift {
 		status.AddOutage("kube-system has no DNS Service, so no pod gets queries",
@@ -148,15 +161,18 @@ func assessDNS(c *Cluster, status *report.ClusterComponent) {
 	}
 	if addr := danglingClusterDNS(c); addr != "" && len(services) > 0 {
 		status.AddOutage("the kubelets send queries to "+addr+", but no Service has this address",
-			"create Service "+namespacedName(services[0])+" again with this clusterIP, or correct the ConfigMap "+kubeletConfigMapName)
+			"create Service "+namespacedName(services[0])+" again with this clusterIP, or correct the ConfigMap "+
+				kubeletConfigMapName)
 	}
 
 	for _, s := range services {
-		served := c.DNSSlices == nil // then nothing is known
+		served := c.DNSSlices == nil // without EndpointSlices, assume that DNS works
 		for _, slice := range c.DNSSlices {
+			if slice.Labels[discoveryv1.LabelServiceName] != s.Name {
+				continue
+			}
 			for _, e := range slice.Endpoints {
-				if slice.Labels[discoveryv1.LabelServiceName] == s.Name &&
-					(ptr.Deref(e.Conditions.Ready, true) || ptr.Deref(e.Conditions.Serving, false)) {
+				if ptr.Deref(e.Conditions.Ready, true) || ptr.Deref(e.Conditions.Serving, false) {
 					served = true
 					status.AddProvider(dnsServerName(c, e.TargetRef))
 				}
@@ -171,16 +187,17 @@ func assessDNS(c *Cluster, status *report.ClusterComponent) {
 	slices.Sort(status.ServedBy)
 }
 
-// danglingClusterDNS returns the DNS address of pods if it is in the range of Services, and leads nowhere. Other addresses
-// belong to caches on the nodes.
+// danglingClusterDNS returns the kubelets' clusterDNS address if it is in the Service range but no Service has it, and
+// "" otherwise. An address outside that range belongs to a node-local cache.
 func danglingClusterDNS(c *Cluster) string {
 	addr := kubeadmNetwork(c).clusterDNS
-	inRange := false
 	if !addr.IsValid() || len(c.daemonSetsRunning("node-cache")) > 0 {
 		return ""
 	}
 
-	serviceRange := netip.PrefixFrom(addr, addr.BitLen()-8) // kubeadm takes the tenth address, and the API has the first
+	// kubeadm gives DNS the tenth address of the range and the API server the first, so only the last byte differs.
+	serviceRange := netip.PrefixFrom(addr, addr.BitLen()-8)
+	inRange := false
 	for _, s := range c.Services {
 		for _, text := range append([]string{s.Spec.ClusterIP}, s.Spec.ClusterIPs...) {
 			clusterIP, _ := netip.ParseAddr(text)
@@ -197,20 +214,20 @@ func danglingClusterDNS(c *Cluster) string {
 	return addr.String()
 }
 
+// dnsOutageAdvice says how to repair a DNS Service that has no ready endpoint.
 func dnsOutageAdvice(c *Cluster, s *corev1.Service) string {
 	if c.MinatoServesDNS() && c.dnsServiceMismatch(s) != "" { // a switch would refuse to run
 		return "give it the selector " + model.DNSSelector + " and the targetPort 53"
 	}
 	if d := c.MinatoDNS(); d != nil && hasReadyPod(d) {
 		return "the pods of minato-dns are ready; send the queries to them with `" +
-			MigrateCommand("switch", []Component{DNS},
-				nil) + "`"
+			MigrateCommand("switch", []Component{DNS}, nil) + "`"
 	}
 	return "`kubectl -n kube-system describe deployments` says why; `" + MigrateCommand("revert", []Component{DNS}, nil) +
 		"` starts a stopped CoreDNS"
 }
 
-// dnsServerName names the program behind an endpoint.
+// dnsServerName returns the name of the DNS server that runs in an endpoint's target pod.
 func dnsServerName(c *Cluster, target *corev1.ObjectReference) string {
 	p := findItem(c.SystemPods, func(p *corev1.Pod) bool { return target != nil && p.Name == target.Name })
 	switch {
@@ -222,31 +239,40 @@ func dnsServerName(c *Cluster, target *corev1.ObjectReference) string {
 	return "another server"
 }
 
-// assessLoadBalancer needs a program only if there are pools and Services for them. Without pools, a cloud may do the job.
+// assessLoadBalancer records whether MetalLB or the agents announce addresses, and reports outages. The component is
+// required only if there are pools and Services that use them. Without pools, a cloud provider may serve the load
+// balancers.
 func assessLoadBalancer(c *Cluster, status *report.ClusterComponent) {
 	status.Name = report.ComponentLoadBalancer
 	status.Needed = c.hasPools() && len(agentClassServices(c)) > 0
-	ready := func(d *appsv1.DaemonSet) bool { return !IsStopped(d) && d.Status.NumberReady > 0 }
-	yields := slices.ContainsFunc(c.metalLBSpeakers(), c.agentsYieldTo)
-	if slices.ContainsFunc(c.metalLBSpeakers(), ready) {
+
+	isReady := func(d *appsv1.DaemonSet) bool { return !IsStopped(d) && d.Status.NumberReady > 0 }
+	if slices.ContainsFunc(c.metalLBSpeakers(), isReady) {
 		status.AddProvider("MetalLB")
 	}
-	if status.Needed && c.AgentsServeLoadBalancers() && slices.ContainsFunc(c.Agents(), ready) &&
-		(!yields || len(filterItems(c.Nodes, IsNodeTakenOver)) > 0) {
+	if !status.Needed {
+		return
+	}
+
+	yields := c.yieldsToMetalLB()
+	agentsReady := c.AgentsServeLoadBalancers() && slices.ContainsFunc(c.Agents(), isReady)
+	if agentsReady && (!yields || len(filterItems(c.Nodes, IsNodeTakenOver)) > 0) {
 		status.AddProvider(AgentName)
 	}
-	if status.Needed && len(status.ServedBy) == 0 && (len(c.metalLBSpeakers()) > 0 || c.AgentsServeLoadBalancers()) {
+
+	if len(status.ServedBy) == 0 && (len(c.metalLBSpeakers()) > 0 || c.AgentsServeLoadBalancers()) {
 		status.AddOutage("neither a speaker of MetalLB nor an agent announces the addresses of the pools",
 			"`kubectl describe daemonset` says why. The agents leave the addresses alone while MetalLB has pods")
 	}
 
-	if all := c.minatoWorkloads(controllerName); status.Needed && !yields && len(all) > 0 && !slices.ContainsFunc(all, hasReadyPod) {
+	controllers := c.minatoWorkloads(controllerName)
+	if !yields && len(controllers) > 0 && !slices.ContainsFunc(controllers, hasReadyPod) {
 		status.AddOutage("no pod of "+controllerName+" is ready, so new Services get no address",
 			"`kubectl describe deployment` says why")
 	}
 }
 
-// agentClassServices returns the Services of type LoadBalancer that have the class of the agents.
+// agentClassServices returns the LoadBalancer Services whose class the agents serve.
 func agentClassServices(c *Cluster) []*corev1.Service {
 	balancing := model.LoadBalancing{Class: c.effectiveAgentSetting("load-balancer-class")}
 	return filterItems(c.Services, func(o *corev1.Service) bool {
@@ -254,7 +280,8 @@ func agentClassServices(c *Cluster) []*corev1.Service {
 	})
 }
 
-// missingPoolWarnings warns of Services that wait for a pool. That is no outage, because a new installation has none either.
+// missingPoolWarnings warns about LoadBalancer Services that have no address because no pool exists. This is not an
+// outage, because a new installation has no pool either.
 func missingPoolWarnings(c *Cluster) []report.Fault {
 	if c.hasPools() || !c.AgentsServeLoadBalancers() || c.MayUseCloudLB() || !c.isFullyRead() {
 		return nil
@@ -266,7 +293,6 @@ func missingPoolWarnings(c *Cluster) []report.Fault {
 			waiting = append(waiting, namespacedName(s))
 		}
 	}
-
 	if len(waiting) == 0 {
 		return nil
 	}
@@ -282,13 +308,19 @@ func missingPoolWarnings(c *Cluster) []report.Fault {
 	}}
 }
 
-// cniAdvertisesAddresses reports whether Calico or kube-router is set up to advertise load balancer addresses.
+// cniAdvertisesAddresses reports whether Calico or kube-router is configured to advertise load balancer addresses.
 func cniAdvertisesAddresses(c *Cluster) bool {
-	return slices.ContainsFunc(c.CustomObjects[calicoBGPConfigurations], func(o unstructured.Unstructured) bool {
-		ranges, _, _ := unstructured.NestedSlice(o.Object, "spec", "serviceLoadBalancerIPs")
+	calicoAdvertises := func(config unstructured.Unstructured) bool {
+		ranges, _, _ := unstructured.NestedSlice(config.Object, "spec", "serviceLoadBalancerIPs")
 		return len(ranges) > 0
-	}) || slices.ContainsFunc(c.daemonSetsRunning("kube-router"), func(d *appsv1.DaemonSet) bool {
-		on, _ := ContainerFlag(findContainer(&d.Spec.Template.Spec, "kube-router"), "advertise-loadbalancer-ip")
-		return on == "true"
+	}
+	if slices.ContainsFunc(c.CustomObjects[calicoBGPConfigurations], calicoAdvertises) {
+		return true
+	}
+
+	return slices.ContainsFunc(c.daemonSetsRunning("kube-router"), func(d *appsv1.DaemonSet) bool {
+		container := findContainer(&d.Spec.Template.Spec, "kube-router")
+		advertise, _ := ContainerFlag(container, "advertise-loadbalancer-ip")
+		return advertise == "true"
 	})
 }

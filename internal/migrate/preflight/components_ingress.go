@@ -15,7 +15,8 @@ import (
 	"minato/internal/source/ingress"
 )
 
-// assessIngress judges each class that has Ingresses or Gateways, if it is minato's or that of ingress-nginx.
+// assessIngress records the proxies of each class that has Ingresses or Gateways. It reports an outage if a class of
+// minato or ingress-nginx has no ready proxy.
 func assessIngress(c *Cluster, status *report.ClusterComponent) {
 	status.Name = report.ComponentIngress
 	ready := readyProxiesByClass(c)
@@ -40,30 +41,39 @@ func assessIngress(c *Cluster, status *report.ClusterComponent) {
 	slices.Sort(status.ServedBy)
 }
 
-// assessIngressPods looks for the objects without which ready Ingress pods get no requests, or no routes.
+// assessIngressPods reports an outage if ready Ingress pods get no requests or no routes, because their Service or
+// IngressClass is missing or does not match them.
 func assessIngressPods(c *Cluster, status *report.ClusterComponent, d *appsv1.Deployment, used []string) {
 	const advice = "apply the chart again"
 	pod := &d.Spec.Template
-	podClass, takenOver := pod.Labels[classLabel], c.ConfigMaps.ingressPolicy(d.Namespace, &pod.Spec).TakenOverClasses()
-	name, named := ContainerFlag(&pod.Spec.Containers[0], "ingress-service")
-	svc := findItem(c.Services, func(svc *corev1.Service) bool { return namespacedName(svc) == name })
-	switch {
-	case !named || (svc != nil && (SelectsAgents(svc) || SelectsPods(svc, pod.Labels))):
-	case !slices.ContainsFunc(append(takenOver, podClass), func(class string) bool { return slices.Contains(used, class) }):
-	case svc == nil:
-		status.AddOutage("Service "+name+" is missing, so clients and Gateways cannot reach the pods of class "+podClass, advice)
-	default:
-		status.AddOutage("Service "+name+" does not select the pods of class "+podClass, advice)
+	podClass := pod.Labels[classLabel]
+	takenOver := c.ConfigMaps.ingressPolicy(d.Namespace, &pod.Spec).TakenOverClasses()
+	inUse := slices.ContainsFunc(append(takenOver, podClass), func(class string) bool {
+		return slices.Contains(used, class)
+	})
+
+	if name, ok := ContainerFlag(&pod.Spec.Containers[0], "ingress-service"); ok && inUse {
+		svc := findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == name })
+		if svc == nil {
+			status.AddOutage("Service "+name+" is missing, so clients and Gateways cannot reach the pods of class "+podClass,
+				advice)
+		} else if !SelectsAgents(svc) && !SelectsPods(svc, pod.Labels) {
+			status.AddOutage("Service "+name+" does not select the pods of class "+podClass, advice)
+		}
 	}
 
-	if slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool { return ingress.ClassName(&o) == podClass }) &&
-		!slices.ContainsFunc(c.IngressClasses, func(o networkingv1.IngressClass) bool { return o.Name == podClass }) &&
-		!slices.Contains(takenOver, podClass) {
+	hasIngresses := slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool {
+		return ingress.ClassName(&o) == podClass
+	})
+	classExists := slices.ContainsFunc(c.IngressClasses, func(o networkingv1.IngressClass) bool {
+		return o.Name == podClass
+	})
+	if hasIngresses && !classExists && !slices.Contains(takenOver, podClass) {
 		status.AddOutage("IngressClass "+podClass+" is missing, so its Ingresses are not served", advice)
 	}
 }
 
-// usedClasses lists the classes of all Ingresses, and of minato's Gateways.
+// usedClasses returns the sorted class names of all Ingresses and of minato's Gateways.
 func usedClasses(c *Cluster) []string {
 	defaultClass := findItem(c.IngressClasses, func(o *networkingv1.IngressClass) bool {
 		return o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
@@ -86,7 +96,8 @@ func usedClasses(c *Cluster) []string {
 	return slices.Sorted(maps.Keys(used))
 }
 
-// readyProxiesByClass returns the programs that are ready for each class whose programs are known.
+// readyProxiesByClass returns the names of the ready proxies for each class of minato or ingress-nginx. A class without
+// a ready proxy maps to nil. Classes of other controllers are absent.
 func readyProxiesByClass(c *Cluster) map[string][]string {
 	proxiesByClass := map[string][]string{}
 	add := func(class, program string, ready bool) {
@@ -100,7 +111,6 @@ func readyProxiesByClass(c *Cluster) map[string][]string {
 	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
 		return !slices.Contains(c.AgentComponents(d), Ingress)
 	})
-
 	agentsReady := slices.ContainsFunc(agents, func(d *appsv1.DaemonSet) bool {
 		return !IsStopped(d) && d.Status.NumberReady > 0
 	})
@@ -123,17 +133,20 @@ func readyProxiesByClass(c *Cluster) map[string][]string {
 		}
 	}
 
-	pending := map[string]bool{} // the pods get no clients yet
+	pending := map[string]bool{} // classes whose pods receive no traffic yet
 	for _, t := range c.TakeOvers() {
 		pending[t.Class] = t.isPending() && !t.SwitchStarted()
 	}
 
 	for _, d := range c.ingressDeployments() {
 		podClass := d.Spec.Template.Labels[classLabel]
-		for _, class := range append(c.ConfigMaps.ingressPolicy(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses(), podClass) {
-			if !pending[podClass] {
-				add(class, ingressName, hasReadyPod(d))
-			}
+		if pending[podClass] {
+			continue
+		}
+
+		takenOver := c.ConfigMaps.ingressPolicy(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses()
+		for _, class := range append(takenOver, podClass) {
+			add(class, ingressName, hasReadyPod(d))
 		}
 	}
 	return proxiesByClass

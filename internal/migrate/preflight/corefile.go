@@ -17,12 +17,13 @@ import (
 	"minato/internal/source/kube"
 )
 
-// dnsConfig returns the files that minato's DNS would read.
+// dnsConfig returns the Corefile and the additional files that minato's DNS server would read.
 func (m ConfigMaps) dnsConfig() *model.DNSConfig {
 	main := m.Data(SystemNamespace, source.DNSConfigName)
-	if main == nil { // the user will copy this one
+	if main == nil { // the user will copy RKE2's ConfigMap
 		main = m.Data(SystemNamespace, source.RKE2DNSConfigName)
 	}
+
 	config := &model.DNSConfig{Corefile: main["Corefile"], Custom: map[string]string{}}
 	maps.Copy(config.Custom, main)
 	maps.Copy(config.Custom, m.Data(SystemNamespace, source.DNSConfigCustomName))
@@ -30,8 +31,8 @@ func (m ConfigMaps) dnsConfig() *model.DNSConfig {
 	return config
 }
 
-// checkCorefile reports the lines that minato does not carry out. Unless they are harmless, clients would get other
-// answers, so these lines block until minato has replaced CoreDNS.
+// checkCorefile reports the Corefile directives that minato does not implement. Unless a directive is harmless, clients
+// would get different answers, so it blocks the migration until minato has replaced CoreDNS.
 func checkCorefile(c *checker) {
 	config := c.ConfigMaps.dnsConfig()
 	if config.Corefile == "" && len(config.Custom) == 0 {
@@ -51,7 +52,7 @@ func checkCorefile(c *checker) {
 		return
 	}
 
-	withPods, _ := c.parseCorefile(true)
+	withPods, _ := c.parseCorefile(podsWatched)
 	for _, p := range parsed.Warnings {
 		finding := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
 		if !corefile.IsHarmless(p) {
@@ -69,6 +70,13 @@ func checkCorefile(c *checker) {
 	}
 }
 
+// Values for the withPods argument of parseCorefile.
+const (
+	podsWatched    = true
+	podsNotWatched = false
+)
+
+// parseCorefile parses the Corefile as minato's DNS pods would. withPods says whether they watch the cluster's pods.
 func (c *Cluster) parseCorefile(withPods bool) (*corefile.Config, error) {
 	config := c.ConfigMaps.dnsConfig()
 	return corefile.Parse(config.Corefile, config.Custom, corefile.Environment{
@@ -82,9 +90,9 @@ func (c *Cluster) parseCorefile(withPods bool) (*corefile.Config, error) {
 
 // corefileNeedsPods reports whether a line of the Corefile works only if the DNS pods watch all pods.
 func (c *Cluster) corefileNeedsPods() bool {
-	with, err := c.parseCorefile(true)
-	without, _ := c.parseCorefile(false)
-	return err == nil && len(with.Warnings) < len(without.Warnings)
+	withPods, err := c.parseCorefile(podsWatched)
+	withoutPods, _ := c.parseCorefile(podsNotWatched)
+	return err == nil && len(withPods.Warnings) < len(withoutPods.Warnings)
 }
 
 func (c *Cluster) dnsWatchesPods() bool {
@@ -93,6 +101,7 @@ func (c *Cluster) dnsWatchesPods() bool {
 	if d == nil {
 		return false
 	}
+
 	pod := &d.Spec.Template.Spec
 	if value, found := ContainerFlag(&pod.Containers[0], flag); found {
 		return value != "false"
@@ -100,35 +109,47 @@ func (c *Cluster) dnsWatchesPods() bool {
 	return slices.Contains(c.ConfigMaps.settingValues(d.Namespace, pod, flag), "true")
 }
 
-// coreDNSHasFile is corefile.Environment.CoreDNSHas. Without a Deployment, nothing shows that a named file is missing.
+// coreDNSHasFile reports whether CoreDNS may be able to read a file that the Corefile names. Without a CoreDNS
+// Deployment, nothing shows that the file is missing. It then counts as present, unless it is the default hosts file or
+// minato already receives the queries.
 func (w *Workloads) coreDNSHasFile(file string) bool {
 	deployments := w.CoreDNS()
-	return (len(deployments) == 0 && file != corefile.DefaultHostsFile && !receivesQueries(w.MinatoDNS())) ||
-		slices.ContainsFunc(deployments, func(d *appsv1.Deployment) bool { return mayHaveFile(&d.Spec.Template.Spec, file) })
+	if len(deployments) == 0 {
+		return file != corefile.DefaultHostsFile && !receivesQueries(w.MinatoDNS())
+	}
+	return slices.ContainsFunc(deployments, func(d *appsv1.Deployment) bool {
+		return mayHaveFile(&d.Spec.Template.Spec, file)
+	})
 }
 
-// mayHaveFile reports whether a pod may have a file that is no key of the ConfigMaps which minato reads.
+// mayHaveFile reports whether a pod may get a file from a source that minato cannot read, that is, from anything but a
+// key of the DNS ConfigMaps.
 func mayHaveFile(pod *corev1.PodSpec, file string) bool {
 	container := cmp.Or(findContainer(pod, "coredns"), &pod.Containers[0])
 	if !path.IsAbs(file) {
 		file = path.Join("/", container.WorkingDir, file)
 	}
-
 	file = path.Clean(file)
+
 	if file == corefile.DefaultHostsFile && (pod.HostNetwork || len(pod.HostAliases) > 0) {
 		return true
 	}
 
 	return slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool {
-		relPath, mounted := strings.CutPrefix(file+"/", strings.TrimSuffix(path.Clean(m.MountPath), "/")+"/")
+		mountDir := strings.TrimSuffix(path.Clean(m.MountPath), "/") + "/"
+		relPath, mounted := strings.CutPrefix(file+"/", mountDir)
 		if !mounted {
 			return false
 		}
+
 		v := findItem(pod.Volumes, func(v *corev1.Volume) bool { return v.Name == m.Name })
-		if v == nil || v.ConfigMap == nil || relPath == "" ||
-			(v.ConfigMap.Name != source.DNSConfigName && v.ConfigMap.Name != source.DNSConfigCustomName) {
+		if v == nil || v.ConfigMap == nil || relPath == "" {
 			return true
 		}
+		if v.ConfigMap.Name != source.DNSConfigName && v.ConfigMap.Name != source.DNSConfigCustomName {
+			return true
+		}
+
 		return slices.ContainsFunc(v.ConfigMap.Items, func(renamed corev1.KeyToPath) bool {
 			return path.Clean(renamed.Path) == path.Join(m.SubPath, relPath)
 		})

@@ -12,10 +12,10 @@ import (
 	"minato/internal/migrate/kubeadm"
 )
 
-// Distribution is the product that has made a cluster.
+// Distribution is the Kubernetes distribution or installer that created a cluster.
 type Distribution string
 
-// The distributions that the checks treat in a way of their own.
+// The distributions that the checks recognize.
 const (
 	Kubeadm             Distribution = "kubeadm"
 	K3s                 Distribution = "k3s"
@@ -31,38 +31,43 @@ const (
 	UnknownDistribution Distribution = "unknown distribution"
 )
 
-// distro is what minato knows about a distribution. Each has a file distro_NAME.go, and sets the fields that it needs.
+// distro describes how a distribution affects the migration. Each is defined in a file distro_NAME.go, and sets only
+// the fields that it needs.
 type distro struct {
 	name        Distribution
-	matchesNode func(*corev1.Node) bool // recognizes its Nodes
+	matchesNode func(*corev1.Node) bool // reports whether a Node belongs to the distribution
 	readNetwork func(*Cluster) networkSettings
 
-	// stopProxyHint and startProxyHint say how users turn off and on a kube-proxy that no switch can stop. Without stopProxyHint,
-	// such a kube-proxy stays.
+	// stopProxyHint and startProxyHint tell users how to disable and enable a kube-proxy that a switch cannot stop. If
+	// stopProxyHint is empty, such a kube-proxy cannot be replaced.
 	stopProxyHint, startProxyHint string
-	hasBuiltInProxy               func(*Cluster) bool // kube-proxy runs outside of pods
-	deletesProxyConfig            bool                // kube-proxy's ConfigMap goes with it
-	// healthCheckCountsPods says that its health check wants ready pods of each workload with the label of kube-proxy or CoreDNS.
+	hasBuiltInProxy               func(*Cluster) bool // reports whether kube-proxy runs outside of pods
+	deletesProxyConfig            bool                // disabling kube-proxy deletes its ConfigMap
+	// healthCheckCountsPods is true if the distribution's health check expects ready pods for every workload with the
+	// label of kube-proxy or CoreDNS.
 	healthCheckCountsPods bool
 
-	// checkProxy and checkDNS report how it manages these workloads. By default, the add-on manager's label decides.
+	// checkProxy and checkDNS report how the distribution manages kube-proxy and CoreDNS. If they are nil, the add-on
+	// manager's label decides.
 	checkProxy       func(*checker, *appsv1.DaemonSet)
 	checkDNS         func(*checker, *appsv1.Deployment)
-	checkOther       func(*checker)                // reports anything else
-	extraConfigMap   string                        // in kube-system, which undone needs
-	findMissingSteps func(*Cluster) []report.Fault // finds the steps that are missing after a switch
+	checkOther       func(*checker)                // adds any other findings
+	extraConfigMap   string                        // ConfigMap in kube-system that findMissingSteps needs
+	findMissingSteps func(*Cluster) []report.Fault // finds manual steps that were skipped after a switch
 	addSteps         func(*Cluster, *migrationPlan)
-	// removeExclusionHint says how a node loses the label that excludes it from load balancers, if kubectl cannot do that.
+	// removeExclusionHint explains how to remove the label that excludes a node from load balancers. It is set only if
+	// kubectl is not enough.
 	removeExclusionHint func(*Cluster) string
 }
 
-// networkSettings has the settings with which a cluster was created. Those that are not known are zero.
+// networkSettings holds the network settings that a cluster was created with. Unknown settings are zero.
 type networkSettings struct {
-	podCIDRs   string // ranges, with commas between them
+	podCIDRs   string // comma-separated
 	domain     string
 	clusterDNS netip.Addr // the kubelets' clusterDNS
 }
 
+// detectDistro identifies the distribution by its Nodes, or else by kubeadm's ConfigMap.
 func (c *Cluster) detectDistro() distro {
 	known := append([]distro{k3sDistro(), rke2Distro(), k0sDistro(), talosDistro(), microK8sDistro()}, hostedDistros()...)
 	for i := range c.Nodes {
@@ -72,6 +77,7 @@ func (c *Cluster) detectDistro() distro {
 			}
 		}
 	}
+
 	if c.ConfigMaps.Data(SystemNamespace, kubeadm.ConfigMapName) != nil {
 		return kubeadmDistro()
 	}
@@ -88,7 +94,7 @@ func hasLabel(key string) func(*corev1.Node) bool {
 
 func alwaysTrue(*Cluster) bool { return true }
 
-// Distribution recognizes the product by the marks that it leaves on Nodes.
+// Distribution returns the cluster's distribution, detected mainly from the labels and versions of its Nodes.
 func (c *Cluster) Distribution() Distribution { return c.detectDistro().name }
 
 // HasBuiltInKubeProxy reports whether the distribution runs kube-proxy outside of pods.
@@ -97,7 +103,7 @@ func (c *Cluster) HasBuiltInKubeProxy() bool {
 	return builtIn != nil && builtIn(c)
 }
 
-// KubeProxyStartHint says how users get back a kube-proxy that they have turned off.
+// KubeProxyStartHint returns instructions for enabling a kube-proxy that the user has disabled.
 func (c *Cluster) KubeProxyStartHint() string {
 	return cmp.Or(c.detectDistro().startProxyHint, "start kube-proxy with the tool that created the cluster")
 }
@@ -121,17 +127,21 @@ func (c *Cluster) networkSettings() networkSettings {
 	return kubeadmNetwork(c)
 }
 
-// defaultClusterDNS returns the tenth ClusterIP. The API has the first one.
+// defaultClusterDNS returns the tenth address of the Service range, the conventional ClusterIP for DNS. It counts from
+// the ClusterIP of default/kubernetes, which is the first. Without that Service it returns the zero Addr.
 func (c *Cluster) defaultClusterDNS() (addr netip.Addr) {
-	if api := findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == "default/kubernetes" }); api != nil {
-		addr, _ = netip.ParseAddr(api.Spec.ClusterIP) // zero stays zero
+	api := findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == "default/kubernetes" })
+	if api != nil {
+		addr, _ = netip.ParseAddr(api.Spec.ClusterIP) // on error, addr is zero and Next keeps it zero
 	}
+
 	for range 9 {
 		addr = addr.Next()
 	}
 	return addr
 }
 
+// missingSteps returns the distribution's manual steps that were skipped after a switch.
 func (c *Cluster) missingSteps() []report.Fault {
 	if find := c.detectDistro().findMissingSteps; find != nil {
 		return find(c)

@@ -5,7 +5,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// hostedDistros are the clouds and the platforms about which minato knows little more than their marks.
+// hostedDistros describes the managed services and platforms that minato detects, but has little special handling for.
 func hostedDistros() []distro {
 	return []distro{
 		{

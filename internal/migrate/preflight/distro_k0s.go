@@ -2,7 +2,7 @@ package preflight
 
 import "fmt"
 
-// k0sDistro restores its manifests all the time, and deletes all objects of a component that is turned off.
+// k0sDistro describes k0s. It continuously reapplies its manifests, and deletes all objects of a disabled component.
 func k0sDistro() distro {
 	const hintFormat = "set `spec.network.kubeProxy.disabled: %t` in k0s.yaml and restart the controllers, or with " +
 		"`k0s config edit` if the configuration is dynamic"
@@ -13,7 +13,8 @@ func k0sDistro() distro {
 		checkProxy:         blockManagedProxy,
 		checkDNS:           blockManagedDNS,
 		startProxyHint:     fmt.Sprintf(hintFormat, false),
-		stopProxyHint: fmt.Sprintf(hintFormat, true) + ". That deletes kube-proxy's ConfigMap, so the agents must have the values of " +
+		stopProxyHint: fmt.Sprintf(hintFormat,
+			true) + ". That deletes kube-proxy's ConfigMap, so the agents must have the values of " +
 			"`minato migrate cluster --values` first",
 	}
 }

@@ -19,11 +19,11 @@ import (
 	"minato/internal/text/plural"
 )
 
-// k3sDistro has kube-proxy and the load balancer ServiceLB built in. Each start of a server applies the manifests of
-// CoreDNS and Traefik, and deletes the objects of those that are disabled.
+// k3sDistro describes k3s, which has kube-proxy and the ServiceLB load balancer built in. Whenever a server starts, it
+// applies the manifests of CoreDNS and Traefik, and deletes the objects of disabled add-ons.
 func k3sDistro() distro {
-	const hintFormat = "set `disable-kube-proxy: %t` in /etc/rancher/k3s on every server, restart k3s on the servers one " +
-		"after another, then k3s-agent on the other nodes"
+	const hintFormat = "set `disable-kube-proxy: %t` in /etc/rancher/k3s on every server, restart k3s on the servers " +
+		"one after another, then k3s-agent on the other nodes"
 	return distro{
 		name:            K3s,
 		matchesNode:     kubeletVersionContains("+k3s"),
@@ -42,7 +42,7 @@ func k3sDistro() distro {
 	}
 }
 
-// k3sServerArgs returns the command line of each server that has a Node.
+// k3sServerArgs returns the command line of each k3s server that is registered as a Node.
 func k3sServerArgs(c *Cluster) (servers [][]string) {
 	for _, n := range c.Nodes {
 		if words := kubeproxy.NodeArgs(n.Annotations); slices.Contains(words, "server") {
@@ -52,7 +52,7 @@ func k3sServerArgs(c *Cluster) (servers [][]string) {
 	return servers
 }
 
-// k3sSetting returns the values of a flag in the first server that has it, with commas between them.
+// k3sSetting returns the comma-separated values of a flag, from the first server that sets it.
 func k3sSetting(c *Cluster, name string) string {
 	for _, words := range k3sServerArgs(c) {
 		if values := kubeproxy.FlagValues(words, name); len(values) > 0 {
@@ -62,27 +62,35 @@ func k3sSetting(c *Cluster, name string) string {
 	return ""
 }
 
-// k3sPath returns a path that servers get from a flag, from its first letter, or from a variable.
+// k3sPath returns a path setting of the first k3s server. It tries the flag, the flag's one-letter form and the
+// environment variable, then falls back to defaultPath.
 func k3sPath(c *Cluster, flag, variable, defaultPath string) string {
 	for _, n := range c.Nodes {
-		if words := kubeproxy.NodeArgs(n.Annotations); slices.Contains(words, "server") {
-			var env map[string]string
-			_ = json.Unmarshal([]byte(n.Annotations["k3s.io/node-env"]), &env) // then it has none
-			flags := kubeproxy.ParseFlags(words)
-			return cmp.Or(flags[flag], flags[flag[:1]], releaseDirPattern.ReplaceAllString(env[variable], ""), defaultPath)
+		words := kubeproxy.NodeArgs(n.Annotations)
+		if !slices.Contains(words, "server") {
+			continue
 		}
+
+		var env map[string]string
+		_ = json.Unmarshal([]byte(n.Annotations["k3s.io/node-env"]), &env) // a missing annotation means no variables
+		fromEnv := releaseDirPattern.ReplaceAllString(env[variable], "")
+
+		flags := kubeproxy.ParseFlags(words)
+		return cmp.Or(flags[flag], flags[flag[:1]], fromEnv, defaultPath)
 	}
 	return defaultPath
 }
 
-// releaseDirPattern is what older releases append to K3S_DATA_DIR.
+// releaseDirPattern matches the suffix that older k3s releases append to K3S_DATA_DIR.
 var releaseDirPattern = regexp.MustCompile(`/data/[0-9a-f]{64}$`)
 
 func k3sDisables(c *Cluster, addon string) bool {
-	return slices.Contains(strings.Fields(strings.ReplaceAll(k3sSetting(c, "disable"), ",", " ")), addon)
+	disabled := strings.Fields(strings.ReplaceAll(k3sSetting(c, "disable"), ",", " "))
+	return slices.Contains(disabled, addon)
 }
 
-// k3sRunsProxy needs only one such server, because an agent takes the setting from any of them.
+// k3sRunsProxy reports whether k3s runs its built-in kube-proxy. One server that enables it is enough, because an agent
+// node may take the setting from any server.
 func k3sRunsProxy(c *Cluster) bool {
 	servers := k3sServerArgs(c)
 	return len(servers) == 0 || slices.ContainsFunc(servers, func(words []string) bool {
@@ -91,10 +99,15 @@ func k3sRunsProxy(c *Cluster) bool {
 }
 
 func k3sNetwork(c *Cluster) networkSettings {
-	n := networkSettings{podCIDRs: k3sSetting(c, "cluster-cidr"), domain: k3sSetting(c, "cluster-domain"), clusterDNS: c.defaultClusterDNS()}
+	n := networkSettings{
+		podCIDRs:   k3sSetting(c, "cluster-cidr"),
+		domain:     k3sSetting(c, "cluster-domain"),
+		clusterDNS: c.defaultClusterDNS(),
+	}
 	if n.podCIDRs == "" && len(k3sServerArgs(c)) > 0 && !n.clusterDNS.Is6() {
 		n.podCIDRs = "10.42.0.0/16"
 	}
+
 	given, _, _ := strings.Cut(k3sSetting(c, "cluster-dns"), ",")
 	if addr, err := netip.ParseAddr(given); err == nil {
 		n.clusterDNS = addr
@@ -102,7 +115,7 @@ func k3sNetwork(c *Cluster) networkSettings {
 	return n
 }
 
-// serviceLBDaemonSets returns the DaemonSets that hold the ports of load balancers on the nodes.
+// serviceLBDaemonSets returns the svclb DaemonSets, which bind the ports of LoadBalancer Services on the nodes.
 func serviceLBDaemonSets(c *Cluster) []*appsv1.DaemonSet {
 	namespace := cmp.Or(k3sSetting(c, "servicelb-namespace"), SystemNamespace)
 	return filterItems(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
@@ -118,12 +131,12 @@ func k3sEnables(c *Cluster, addon string) bool {
 	return c.Distribution() == K3s && len(k3sServerArgs(c)) > 0 && !k3sDisables(c, addon)
 }
 
-// webPortHolders returns those DaemonSets that want port 80 or 443.
+// webPortHolders returns the names of the ServiceLB DaemonSets that request host port 80 or 443.
 func webPortHolders(c *Cluster) (names []string) {
 	isWebPort := func(p corev1.ContainerPort) bool { return p.HostPort == 80 || p.HostPort == 443 }
+	hasWebPort := func(container corev1.Container) bool { return slices.ContainsFunc(container.Ports, isWebPort) }
 	for _, d := range serviceLBDaemonSets(c) {
-		if slices.ContainsFunc(d.Spec.Template.Spec.Containers,
-			func(o corev1.Container) bool { return slices.ContainsFunc(o.Ports, isWebPort) }) {
+		if slices.ContainsFunc(d.Spec.Template.Spec.Containers, hasWebPort) {
 			names = append(names, namespacedName(d))
 		}
 	}
@@ -137,13 +150,15 @@ func webPortsTaken(c *Cluster) bool {
 
 func checkServiceLB(c *checker) {
 	c.addImplementation(LoadBalancer, "ServiceLB", "", plural.Count(len(serviceLBDaemonSets(c.Cluster)), "DaemonSet"))
-	c.addFinding(Differs, LoadBalancer, "other-balancer", "ServiceLB gives load balancers the addresses of the nodes, and "+
-		"erases other addresses. When it is disabled, its finalizers keep these Services from getting minato's addresses",
+	c.addFinding(Differs, LoadBalancer, "other-balancer",
+		"ServiceLB gives load balancers the addresses of the nodes, and "+
+			"erases other addresses. When it is disabled, its finalizers keep these Services from getting minato's addresses",
 		"give minato no pool while it runs; the optional steps replace it")
+
 	svc := c.defaultIngressService()
 	holders := webPortHolders(c.Cluster)
-	if svc != nil && len(holders) > 1 &&
-		svc.Spec.Type == corev1.ServiceTypeLoadBalancer && svc.Spec.LoadBalancerClass == nil {
+	usesServiceLB := svc != nil && svc.Spec.Type == corev1.ServiceTypeLoadBalancer && svc.Spec.LoadBalancerClass == nil
+	if usesServiceLB && len(holders) > 1 {
 		c.addFinding(Differs, Ingress, "host-ports",
 			AbbreviateList(holders)+" request the same host ports, and any of them can win when "+
 				"their pods are replaced", "delete Service "+namespacedName(svc)+", upgrade the chart with "+
@@ -156,14 +171,18 @@ func hasBundledTraefik(c *Cluster) bool {
 	return !k3sDisables(c, "traefik") && slices.ContainsFunc(c.Services, bundled)
 }
 
+// checkTraefik warns that disabling the bundled Traefik can delete the Gateway API CRDs.
 func checkTraefik(c *checker) {
 	if hasBundledTraefik(c.Cluster) && version.IsOlder(c.report.Version, "1.37") {
-		c.addFinding(Differs, Ingress, "traefik", "in older patch releases of k3s, `--disable=traefik` deletes the CRDs of the "+
-			"Gateway API, and with them all Gateways and routes", "remove Traefik only with the optional steps, which keep them")
+		c.addFinding(Differs, Ingress, "traefik",
+			"in older patch releases of k3s, `--disable=traefik` deletes the CRDs of the "+
+				"Gateway API, and with them all Gateways and routes",
+			"remove Traefik only with the optional steps, which keep them")
 	}
 }
 
-// addK3sSteps writes drop-in files, so that the user's config.yaml stays as it is.
+// addK3sSteps adds the k3s-specific steps to the plan. The steps write drop-in files, so the user's config.yaml is not
+// modified.
 func addK3sSteps(c *Cluster, g *migrationPlan) {
 	const restart = "sudo systemctl restart k3s"
 	dropInDir := shellQuote(k3sPath(c, "config", "K3S_CONFIG_FILE", "/etc/rancher/k3s/config.yaml") + ".d")
@@ -191,7 +210,7 @@ func addK3sSteps(c *Cluster, g *migrationPlan) {
 		}}
 	}
 
-	if g.willSwitch(Proxy) { // the API does not show whether they have restarted
+	if g.willSwitch(Proxy) { // the API does not show whether the agent nodes have restarted
 		g.beforeSwitch = append(g.beforeSwitch, agentSteps...)
 	}
 
@@ -221,8 +240,9 @@ func addK3sSteps(c *Cluster, g *migrationPlan) {
 		g.optional = append(g.optional, serviceLBCleanupSteps(c)...)
 	}
 	if g.willServe(DNS) && k3sDisables(c, "coredns") && len(c.CoreDNS()) == 0 && !g.willServe(Proxy) {
-		g.beforeRevert = []Step{newStep("Enable CoreDNS: remove coredns from `disable` in the configuration of each server, " +
-			"restart k3s there, and wait for Deployment kube-system/coredns.")}
+		g.beforeRevert = []Step{newStep(
+			"Enable CoreDNS: remove coredns from `disable` in the configuration of each server, " +
+				"restart k3s there, and wait for Deployment kube-system/coredns.")}
 	}
 
 	if g.willServe(Proxy) {
@@ -234,7 +254,7 @@ func addK3sSteps(c *Cluster, g *migrationPlan) {
 			agentSteps...)
 	}
 
-	// This comes last, because ServiceLB and minato's pools replace each other's addresses.
+	// Re-enable ServiceLB last, because it and minato's pools overwrite each other's addresses.
 	if k3sEnables(c, "traefik") || g.servesLoadBalancers {
 		g.afterRemoval = []Step{{
 			NodeRole: OnServers,
@@ -245,8 +265,8 @@ func addK3sSteps(c *Cluster, g *migrationPlan) {
 	}
 }
 
-// serviceLBCleanupSteps remove what ServiceLB leaves on Services. They find these when they run, because Traefik's may be gone
-// by then.
+// serviceLBCleanupSteps returns the steps that remove ServiceLB's finalizers and addresses from Services. The commands
+// look up the Services when they run, because Traefik's Service may be gone by then.
 func serviceLBCleanupSteps(c *Cluster) []Step {
 	const (
 		forEachService = `kubectl get services -A \
@@ -257,6 +277,7 @@ grep ` + source.CloudFinalizer + ` | while read -r namespace name rest; do`
 		removeFinalizer = patch + `\
     -p '{"metadata":{"$deleteFromPrimitiveList/finalizers":["` + source.CloudFinalizer + `"]}}'`
 	)
+
 	if AnyRunning(c.metalLBSpeakers()) { // with an empty status, MetalLB may choose another address
 		return []Step{newStep("Remove the finalizers of ServiceLB. The Services keep the addresses that MetalLB gives them.",
 			forEachService, removeFinalizer, "done")}
@@ -266,5 +287,6 @@ grep ` + source.CloudFinalizer + ` | while read -r namespace name rest; do`
 		newStep("Install the CRDs of address pools, and create a pool as in docs/guides/loadbalancer.md.",
 			"kubectl get crd "+metalLBPools+" || kubectl apply -f deploy/crds.yaml"),
 		newStep("Release the Services of ServiceLB. Each gets an address of the pool, and stops answering at the nodes' "+
-			"addresses, so clients fail until you have updated DNS records and port forwards.", forEachService, clearStatus, removeFinalizer, "done")}
+			"addresses, so clients fail until you have updated DNS records and port forwards.",
+			forEachService, clearStatus, removeFinalizer, "done")}
 }

@@ -9,7 +9,7 @@ import (
 	"minato/internal/migrate/kubeadm"
 )
 
-// kubeletConfigMapName is the ConfigMap in which kubeadm keeps the settings of all kubelets.
+// kubeletConfigMapName is the name of the ConfigMap in which kubeadm stores the configuration of all kubelets.
 const kubeletConfigMapName = "kubelet-config"
 
 func kubeadmDistro() distro {
@@ -31,26 +31,30 @@ func kubeadmDistro() distro {
 }
 
 func kubeadmNetwork(c *Cluster) networkSettings {
-	// checkKubeadm reports errors
-	config, _ := kubeadm.Parse(c.ConfigMaps.Data(SystemNamespace, kubeadm.ConfigMapName)[kubeadm.ConfigMapKey])
+	text := c.ConfigMaps.Data(SystemNamespace, kubeadm.ConfigMapName)[kubeadm.ConfigMapKey]
+	config, _ := kubeadm.Parse(text) // checkKubeadm reports the error
 	n := networkSettings{podCIDRs: config.Networking.PodSubnet, domain: config.Networking.DNSDomain}
+
 	var kubelet struct {
 		ClusterDNS []netip.Addr `json:"clusterDNS"`
 	}
-	// then nothing is known
-	_ = yaml.Unmarshal([]byte(c.ConfigMaps.Data(SystemNamespace, kubeletConfigMapName)["kubelet"]), &kubelet)
+	kubeletYAML := c.ConfigMaps.Data(SystemNamespace, kubeletConfigMapName)["kubelet"]
+	_ = yaml.Unmarshal([]byte(kubeletYAML), &kubelet) // on error, clusterDNS stays unknown
 	if len(kubelet.ClusterDNS) == 1 {
 		n.clusterDNS = kubelet.ClusterDNS[0]
 	}
 	return n
 }
 
-// addReappliedFinding reports an object with the label of the add-on manager, in a cluster of kubeadm, which runs none.
+// addReappliedFinding reports an object that has the add-on manager's label in a kubeadm cluster. kubeadm runs no
+// add-on manager, so the object comes from another tool, which may apply it again.
 func (c *checker) addReappliedFinding(component Component, object string) {
-	c.addFinding(Differs, component, "managed", object+" comes from a tool such as Kubespray, whose next run can start it again",
+	c.addFinding(Differs, component, "managed",
+		object+" comes from a tool such as Kubespray, whose next run can start it again",
 		"run `minato migrate cluster --switch "+string(component)+"` again after each run of that tool")
 }
 
+// checkKubeadm checks that kube-proxy and CoreDNS can be disabled in kubeadm's ClusterConfiguration.
 func checkKubeadm(c *checker) {
 	text, found := c.ConfigMaps.Data(SystemNamespace, kubeadm.ConfigMapName)[kubeadm.ConfigMapKey]
 	if !found {
@@ -68,8 +72,9 @@ func checkKubeadm(c *checker) {
 			c.addFinding(Blocks, component, "kubeadm", err.Error(), "")
 		case config.CanDisable():
 		case component == Proxy:
-			c.addFinding(Differs, Proxy, "kubeadm", config.APIVersion+" has no field proxy.disabled, so `kubeadm upgrade` starts "+
-				"kube-proxy again", "run `minato migrate cluster --switch proxy` again after each upgrade")
+			c.addFinding(Differs, Proxy, "kubeadm",
+				config.APIVersion+" has no field proxy.disabled, so `kubeadm upgrade` starts "+
+					"kube-proxy again", "run `minato migrate cluster --switch proxy` again after each upgrade")
 		default: // kubeadm replaces the Deployment, and keeps only its replicas
 			c.addFinding(Differs, DNS, "kubeadm", config.APIVersion+" has no field dns.disabled. CoreDNS stays stopped after "+
 				"`kubeadm upgrade`, but a revert then gives it two pods", "")

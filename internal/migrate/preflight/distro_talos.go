@@ -14,18 +14,22 @@ import (
 	"minato/internal/sys/version"
 )
 
-// From Talos 1.13, `talosctl upgrade-k8s` deletes the objects that are in this inventory but no longer in the machine
-// configuration. No annotation protects an object from that.
+// Talos records the objects that it has applied in an inventory ConfigMap. From Talos 1.13, `talosctl upgrade-k8s`
+// deletes objects that are in the inventory but no longer in the machine configuration. No annotation prevents that.
 const (
-	talosInventory                 = "talos-bootstrap-manifests-inventory"
-	talosDNSService, talosCorefile = "kube-system_kube-dns__Service", "kube-system_coredns__ConfigMap"
+	talosInventory  = "talos-bootstrap-manifests-inventory"
+	talosDNSService = "kube-system_kube-dns__Service"
+	talosCorefile   = "kube-system_coredns__ConfigMap"
 
 	keepTalosDNSCommand = "kubectl -n kube-system patch configmap " + talosInventory + " --type merge " +
 		`-p '{"data":{"` + talosDNSService + `":null,"` + talosCorefile + `":null}}'`
 )
 
-// talosDistro creates missing manifests at each boot, and applies all of them at `talosctl upgrade-k8s`.
+// talosDistro describes Talos. It creates missing manifests at each boot, and applies all of them during `talosctl
+// upgrade-k8s`.
 func talosDistro() distro {
+	const startProxyHint = "enable kube-proxy in the machine configuration, with the patch that " +
+		"`minato migrate cluster` prints"
 	return distro{
 		name:                  Talos,
 		matchesNode:           runsTalos,
@@ -35,7 +39,7 @@ func talosDistro() distro {
 		findMissingSteps:      missingTalosSteps,
 		addSteps:              addTalosSteps,
 		removeExclusionHint:   talosExclusionHint,
-		startProxyHint:        "enable kube-proxy in the machine configuration, with the patch that `minato migrate cluster` prints",
+		startProxyHint:        startProxyHint,
 		checkProxy: func(c *checker, _ *appsv1.DaemonSet) {
 			c.addFinding(Differs, Proxy, "managed", "`talosctl upgrade-k8s` can start kube-proxy again",
 				"after the switch, disable it with the patch in the steps of `minato migrate cluster`")
@@ -69,8 +73,8 @@ func talosControlPlanes(c *Cluster) []*corev1.Node {
 	})
 }
 
-// mayUseTalosDocuments reports whether the machine configuration can have the documents of Talos 1.14. A cluster that was
-// upgraded keeps the older fields, and Talos refuses a configuration with both.
+// mayUseTalosDocuments reports whether the machine configuration may use the separate documents of Talos 1.14. An
+// upgraded cluster keeps the older fields, and Talos rejects a configuration that has both.
 func mayUseTalosDocuments(c *Cluster) bool {
 	return slices.ContainsFunc(filterItems(c.Nodes, runsTalos), func(n *corev1.Node) bool {
 		_, release, _ := strings.Cut(n.Status.NodeInfo.OSImage, "(")
@@ -78,15 +82,17 @@ func mayUseTalosDocuments(c *Cluster) bool {
 	})
 }
 
-// talosPatchCommand returns the command that applies the first of the patches that Talos accepts.
+// talosPatchCommand returns a shell command that tries the patches in order until Talos accepts one.
 func talosPatchCommand(nodes []*corev1.Node, patches ...string) string {
 	var addrs, commands []string
 	for _, n := range nodes {
-		addrs = append(addrs, append(model.Strings(internalIPs(n)), n.Name)[0])
+		candidates := append(model.Strings(internalIPs(n)), n.Name)
+		addrs = append(addrs, candidates[0])
 	}
-	if len(addrs) == 0 { // with skipNodeRegistration
+	if len(addrs) == 0 { // the control planes use skipNodeRegistration
 		addrs = []string{`"${CONTROL_PLANES:?set it to their addresses}"`}
 	}
+
 	for _, patch := range patches {
 		commands = append(commands, "talosctl patch machineconfig --nodes "+strings.Join(addrs, ",")+
 			" --patch '"+patch+"' --mode no-reboot")
@@ -103,24 +109,30 @@ func internalIPs(n *corev1.Node) (addrs []netip.Addr) {
 	return addrs
 }
 
-// talosToggleCommand returns the command that enables or disables kube-proxy or CoreDNS.
+// talosToggleCommand returns the command that enables or disables kube-proxy or CoreDNS in the machine configuration.
 func talosToggleCommand(c *Cluster, component Component, enabled bool) string {
 	kind, field := "KubeCoreDNSConfig", "coreDNS"
 	if component == Proxy {
 		kind, field = "KubeProxyConfig", "proxy"
 	}
 
-	patches := []string{fmt.Sprintf("{apiVersion: v1alpha1, kind: %s, enabled: %t}", kind, enabled),
-		fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !enabled)}
-	if sets := c.onlyTrusted(c.KubeProxies()); component == Proxy && len(sets) > 0 && mayUseTalosDocuments(c) {
-		// Only the document gives kube-proxy a file. A DaemonSet without one may be older than the configuration.
-		if _, hasFile := ContainerFlag(findContainer(&sets[0].Spec.Template.Spec, "kube-proxy"), "config"); hasFile {
-			patches = patches[:1]
+	documentPatch := fmt.Sprintf("{apiVersion: v1alpha1, kind: %s, enabled: %t}", kind, enabled)
+	legacyPatch := fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !enabled)
+
+	patches := []string{documentPatch, legacyPatch}
+	kubeProxies := c.onlyTrusted(c.KubeProxies())
+	switch {
+	case !mayUseTalosDocuments(c):
+		patches = []string{legacyPatch}
+	case component == Proxy && len(kubeProxies) > 0:
+		// kube-proxy has a configuration file only with the document form. A DaemonSet without one may predate the
+		// machine configuration, so both forms are tried.
+		container := findContainer(&kubeProxies[0].Spec.Template.Spec, "kube-proxy")
+		if _, hasFile := ContainerFlag(container, "config"); hasFile {
+			patches = []string{documentPatch}
 		} else {
-			slices.Reverse(patches)
+			patches = []string{legacyPatch, documentPatch}
 		}
-	} else if !mayUseTalosDocuments(c) {
-		patches = patches[1:]
 	}
 	return talosPatchCommand(talosControlPlanes(c), patches...)
 }
@@ -139,32 +151,32 @@ func inventoryHasDNS(c *Cluster) bool {
 	return service || corefile
 }
 
+// missingTalosSteps finds the steps that were skipped after a switch, and that Talos needs for upgrades and health
+// checks.
 func missingTalosSteps(c *Cluster) (faults []report.Fault) {
 	if c.MinatoServesDNS() && inventoryHasDNS(c) {
 		faults = append(faults, report.Fault{
 			Text: "the next `talosctl upgrade-k8s` deletes the DNS Service if CoreDNS is " +
 				"disabled, and starts CoreDNS otherwise",
-			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" + keepTalosDNSCommand + "`",
+			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" +
+				keepTalosDNSCommand + "`",
 		})
 	}
 
-	var counted []Component
-	if slices.ContainsFunc(c.KubeProxies(), func(d *appsv1.DaemonSet) bool {
-		return IsStopped(d) && d.Labels[AppLabel] == "kube-proxy"
-	}) {
+	isLabelledStoppedProxy := func(d *appsv1.DaemonSet) bool { return IsStopped(d) && d.Labels[AppLabel] == "kube-proxy" }
+	isLabelledDNS := func(d *appsv1.Deployment) bool { return d.Labels[AppLabel] == model.DNSLabelValue }
+
+	var counted []Component // replaced, but still counted by `talosctl health`
+	if slices.ContainsFunc(c.KubeProxies(), isLabelledStoppedProxy) {
 		counted = append(counted, Proxy)
 	}
-
-	if c.MinatoServesDNS() && slices.ContainsFunc(c.CoreDNS(), func(d *appsv1.Deployment) bool {
-		return d.Labels[AppLabel] == model.DNSLabelValue
-	}) {
+	if c.MinatoServesDNS() && slices.ContainsFunc(c.CoreDNS(), isLabelledDNS) {
 		counted = append(counted, DNS)
 	}
 
 	if len(counted) > 0 {
 		faults = append(faults, report.Fault{
-			Text: "`talosctl health` fails, because it counts the pods of a workload that " +
-				"minato has replaced",
+			Text:   "`talosctl health` fails, because it counts the pods of a workload that minato has replaced",
 			Advice: "run `" + MigrateCommand("switch", counted, nil) + "` again",
 		})
 	}
@@ -179,10 +191,11 @@ func addTalosSteps(c *Cluster, g *migrationPlan) {
 
 	var disableCommands, enableCommands, waitCommands []string
 	add := func(component Component, exists bool, workload string) {
+		const enable, disable = true, false
 		if exists {
-			disableCommands = append(disableCommands, talosToggleCommand(c, component, false))
+			disableCommands = append(disableCommands, talosToggleCommand(c, component, disable))
 		}
-		enableCommands = append(enableCommands, talosToggleCommand(c, component, true))
+		enableCommands = append(enableCommands, talosToggleCommand(c, component, enable))
 		waitCommands = append(waitCommands, "kubectl -n kube-system wait --for create --timeout 2m "+workload)
 	}
 	if g.willServe(Proxy) {
@@ -193,8 +206,10 @@ func addTalosSteps(c *Cluster, g *migrationPlan) {
 	}
 
 	if len(disableCommands) > 0 {
-		g.afterSwitch = append(g.afterSwitch, newStep("Keep Talos from starting the replaced components again. This needs no "+
-			"reboot. Add the patches to the files from which you generate the machine configuration too."+formsNote, disableCommands...))
+		g.afterSwitch = append(g.afterSwitch,
+			newStep("Keep Talos from starting the replaced components again. This needs no "+
+				"reboot. Add the patches to the files from which you generate the machine configuration too."+formsNote,
+				disableCommands...))
 	}
 
 	if g.willServe(DNS) && inventoryHasDNS(c) {
@@ -205,17 +220,21 @@ func addTalosSteps(c *Cluster, g *migrationPlan) {
 
 	if g.hasAgents && len(c.Nodes) > 1 {
 		g.optional = append(g.optional, newStep("Only if Talos's ingress firewall blocks by default, allow the agents' "+
-			"heartbeats. Widen the subnets if other nodes will join.", talosPatchCommand(filterItems(c.Nodes, runsTalos), talosHeartbeatRule(c))))
+			"heartbeats. Widen the subnets if other nodes will join.",
+			talosPatchCommand(filterItems(c.Nodes, runsTalos), talosHeartbeatRule(c))))
 	}
 
 	if len(enableCommands) > 0 {
-		g.beforeRevert = append(g.beforeRevert, newStep("Enable the replaced components again, also in your own files. Leave "+
-			"one disabled if you deploy it yourself."+formsNote, enableCommands...),
-			newStep("Wait until Talos has recreated the components that an upgrade has deleted. If you have deleted one yourself, "+
-				"run talosctl upgrade-k8s with the current version.", waitCommands...))
+		g.beforeRevert = append(g.beforeRevert,
+			newStep("Enable the replaced components again, also in your own files. Leave "+
+				"one disabled if you deploy it yourself."+formsNote, enableCommands...),
+			newStep("Wait until Talos has recreated the components that an upgrade has deleted. "+
+				"If you have deleted one yourself, run talosctl upgrade-k8s with the current version.", waitCommands...))
 	}
 }
 
+// talosHeartbeatRule returns a patch for the Talos ingress firewall that allows the agents' heartbeats from all current
+// nodes.
 func talosHeartbeatRule(c *Cluster) string {
 	var subnets []string
 	for i := range c.Nodes {

@@ -13,7 +13,7 @@ import (
 	"minato/internal/source"
 )
 
-// dnsPodLabels returns the labels of minato's DNS pods after the switch.
+// dnsPodLabels returns the labels that minato's DNS pods have after the switch.
 func (w *Workloads) dnsPodLabels() labels.Set {
 	podLabels := labels.Set{NameLabel: DNSName, model.DNSLabel: model.DNSLabelValue}
 	if d := w.MinatoDNS(); d != nil {
@@ -40,8 +40,10 @@ func isUnlabelledCoreDNS(d appsv1.Deployment) bool {
 		findContainer(&pods.Spec, "coredns") != nil
 }
 
+const manualDNSAdvice = "see \"Move DNS by hand\" in docs/migrate/coredns.md"
+
+// checkDNS lists the cluster's DNS servers, and reports anything that affects the switch to minato-dns.
 func checkDNS(c *checker) {
-	const manual = "see \"Move DNS by hand\" in docs/migrate/coredns.md"
 	for _, d := range c.CoreDNS() {
 		name := "CoreDNS"
 		if findContainer(&d.Spec.Template.Spec, "kubedns") != nil {
@@ -56,56 +58,73 @@ func checkDNS(c *checker) {
 	for _, d := range c.Deployments {
 		if isUnlabelledCoreDNS(d) {
 			c.addImplementation(DNS, "CoreDNS", "Deployment "+namespacedName(&d), deploymentState(&d))
-			c.addFinding(Differs, DNS, "service", namespacedName(&d)+" lacks the label k8s-app=kube-dns, so it is not switched", manual)
+			c.addFinding(Differs, DNS, "service",
+				namespacedName(&d)+" lacks the label k8s-app=kube-dns, so it is not switched", manualDNSAdvice)
 		}
 	}
 
 	for _, d := range c.DNSAutoscalers() {
 		c.addImplementation(DNS, "autoscaler", "Deployment "+namespacedName(d), deploymentState(d))
-		c.addFinding(Differs, DNS, "autoscaler", namespacedName(d)+" stops with CoreDNS, and minato-dns has a fixed number of pods",
+		c.addFinding(Differs, DNS, "autoscaler",
+			namespacedName(d)+" stops with CoreDNS, and minato-dns has a fixed number of pods",
 			"set dns.replicas in minato's Helm values")
 	}
 
 	for _, d := range c.DaemonSets {
 		if d.Namespace == SystemNamespace && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue {
 			c.addImplementation(DNS, "CoreDNS", "DaemonSet "+namespacedName(&d), formatReadiness(&d))
-			c.addFinding(Blocks, DNS, "no-deployment", "the DNS server is a DaemonSet, and only a Deployment is switched", manual)
+			c.addFinding(Blocks, DNS, "no-deployment",
+				"the DNS server is a DaemonSet, and only a Deployment is switched", manualDNSAdvice)
 		}
 	}
 
 	for _, d := range c.daemonSetsRunning("node-cache") {
 		c.addImplementation(DNS, "NodeLocal DNSCache", "DaemonSet "+namespacedName(d), formatReadiness(d))
-		c.addFinding(Note, DNS, "nodelocal", "NodeLocal DNSCache stays, and queries minato's pods instead of CoreDNS. Its cache "+
-			"can hide a failure from the probes for some seconds", "")
+		c.addFinding(Note, DNS, "nodelocal",
+			"NodeLocal DNSCache stays, and queries minato's pods instead of CoreDNS. Its cache "+
+				"can hide a failure from the probes for some seconds", "")
 	}
 
-	services := c.DNSServices()
-	if addr := c.unclaimedClusterDNS(); addr != "" && !c.isInstalled() {
-		c.addFinding(Note, DNS, "service", "the cluster has no DNS, so the steps create the Service kube-dns at "+addr,
-			"change dns.clusterIP in the values if the kubelets have another clusterDNS")
-	} else if s := c.serviceAtClusterDNS(); len(services) == 0 && s != nil && s.Namespace != SystemNamespace {
-		c.addBlocker(remedyNone, DNS, "service", "pods send their queries to Service "+namespacedName(s)+", which cannot select minato's "+
-			"DNS pods, because they run in kube-system",
-			"if that is the cluster's DNS server, keep it, and install minato with dns.enabled=false")
-	} else if len(services) == 0 {
-		c.addFinding(Blocks, DNS, "service", "no Service in kube-system selects pods with k8s-app=kube-dns at port 53", manual)
-	}
-
-	for _, s := range services {
-		if problem := c.dnsServiceMismatch(s); problem != "" {
-			c.addFinding(Blocks, DNS, "service", "Service "+namespacedName(s)+" would not reach minato's pods: "+problem, manual)
-		}
-	}
+	checkDNSServices(c)
 
 	for _, b := range c.DisruptionBudgets {
 		if b.Name != DNSName && selectorMatches(b.Spec.Selector, c.dnsPodLabels()) {
-			c.addFinding(Differs, DNS, "budget", "PodDisruptionBudget "+namespacedName(&b)+" also selects minato's DNS pods, and a pod "+
-				"with two budgets cannot be evicted", "delete it after the switch, or `kubectl drain` fails")
+			c.addFinding(Differs, DNS, "budget",
+				"PodDisruptionBudget "+namespacedName(&b)+" also selects minato's DNS pods, and a pod "+
+					"with two budgets cannot be evicted", "delete it after the switch, or `kubectl drain` fails")
 		}
 	}
 }
 
-// dnsServiceMismatch says why a DNS Service would not send queries to minato's pods, or returns "".
+// checkDNSServices checks that a DNS Service exists and would send queries to minato's pods.
+func checkDNSServices(c *checker) {
+	services := c.DNSServices()
+	unclaimedAddr := c.unclaimedClusterDNS()
+	current := c.serviceAtClusterDNS()
+	switch {
+	case unclaimedAddr != "" && !c.isInstalled():
+		c.addFinding(Note, DNS, "service",
+			"the cluster has no DNS, so the steps create the Service kube-dns at "+unclaimedAddr,
+			"change dns.clusterIP in the values if the kubelets have another clusterDNS")
+	case len(services) == 0 && current != nil && current.Namespace != SystemNamespace:
+		c.addBlocker(remedyNone, DNS, "service",
+			"pods send their queries to Service "+namespacedName(current)+", which cannot select minato's "+
+				"DNS pods, because they run in kube-system",
+			"if that is the cluster's DNS server, keep it, and install minato with dns.enabled=false")
+	case len(services) == 0:
+		c.addFinding(Blocks, DNS, "service",
+			"no Service in kube-system selects pods with k8s-app=kube-dns at port 53", manualDNSAdvice)
+	}
+
+	for _, s := range services {
+		if problem := c.dnsServiceMismatch(s); problem != "" {
+			c.addFinding(Blocks, DNS, "service",
+				"Service "+namespacedName(s)+" would not reach minato's pods: "+problem, manualDNSAdvice)
+		}
+	}
+}
+
+// dnsServiceMismatch returns the reason why a DNS Service would not send queries to minato's pods, or "" if it would.
 func (w *Workloads) dnsServiceMismatch(s *corev1.Service) string {
 	if SelectsAgents(s) { // the switch sets its selector and ports
 		return ""
@@ -113,16 +132,18 @@ func (w *Workloads) dnsServiceMismatch(s *corev1.Service) string {
 	if !SelectsPods(s, w.dnsPodLabels()) && !w.NeedsWiderSelector(s) {
 		return "its selector is {" + labels.Set(s.Spec.Selector).String() + "}"
 	}
+
 	for _, p := range s.Spec.Ports {
 		name := dnsPortName(p.Protocol)
-		if target := p.TargetPort.String(); p.Port == 53 && !slices.Contains([]string{"0", "53", name}, target) {
+		target := p.TargetPort.String()
+		if p.Port == 53 && !slices.Contains([]string{"0", "53", name}, target) {
 			return "its targetPort is " + target
 		}
 	}
 	return ""
 }
 
-// dnsPortName is the name of port 53 in minato's pods.
+// dnsPortName returns the name of port 53 in minato's pods for a protocol.
 func dnsPortName(protocol corev1.Protocol) string {
 	if protocol == corev1.ProtocolUDP {
 		return "dns"
@@ -135,27 +156,34 @@ func blockManagedDNS(c *checker, d *appsv1.Deployment) {
 		"keep it, and install minato with dns.enabled=false. Turning the add-on off can delete the DNS Service")
 }
 
-// unclaimedClusterDNS returns the address to which pods send their queries, if the cluster has no DNS at all.
+// unclaimedClusterDNS returns the kubelets' clusterDNS address if the cluster has no DNS server at all, and ""
+// otherwise.
 func (c *Cluster) unclaimedClusterDNS() string {
 	addr := c.networkSettings().clusterDNS
-	if !addr.IsValid() || addr.IsLinkLocalUnicast() || len(c.DNSServices())+len(c.CoreDNS()) > 0 ||
-		slices.ContainsFunc(c.Deployments, isUnlabelledCoreDNS) || c.serviceAtClusterDNS() != nil {
+	if !addr.IsValid() || addr.IsLinkLocalUnicast() {
+		return ""
+	}
+
+	hasDNS := len(c.DNSServices())+len(c.CoreDNS()) > 0 || slices.ContainsFunc(c.Deployments, isUnlabelledCoreDNS)
+	if hasDNS || c.serviceAtClusterDNS() != nil {
 		return ""
 	}
 	return addr.String()
 }
 
-// serviceAtClusterDNS returns the Service with the address to which pods send their queries, or nil.
+// serviceAtClusterDNS returns the Service whose ClusterIP is the kubelets' clusterDNS address, or nil.
 func (c *Cluster) serviceAtClusterDNS() *corev1.Service {
 	addr := c.networkSettings().clusterDNS.String()
 	return findItem(c.Services, func(s *corev1.Service) bool { return s.Spec.ClusterIP == addr })
 }
 
-// needsDNSSwitch reports whether a switch of DNS has something to move.
+// needsDNSSwitch reports whether queries still go to CoreDNS or to the agents instead of minato-dns.
 func (c *Cluster) needsDNSSwitch() bool {
 	return slices.ContainsFunc(c.DNSServices(), SelectsAgents) || slices.ContainsFunc(c.CoreDNS(), receivesQueries)
 }
 
+// checkCoreDNS checks who manages a running CoreDNS Deployment, which ConfigMap it uses, and whether minato-dns has as
+// many replicas.
 func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 	if check := c.detectDistro().checkDNS; check != nil {
 		check(c, d)
@@ -168,26 +196,33 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 		if c.ConfigMaps.Data(SystemNamespace, source.DNSConfigName) != nil {
 			level = Differs
 		}
-		c.addFinding(level, DNS, "corefile", namespacedName(d)+" does not use ConfigMap coredns, and minato reads no other one",
+		c.addFinding(level, DNS, "corefile",
+			namespacedName(d)+" does not use ConfigMap coredns, and minato reads no other one",
 			"write its settings as a Corefile into ConfigMap kube-system/coredns")
 	}
 
 	if minatoDNS := c.MinatoDNS(); minatoDNS != nil && Replicas(minatoDNS) < Replicas(d) {
-		c.addFinding(Differs, DNS, "replicas", fmt.Sprintf("CoreDNS has %d pods, and minato-dns %d", Replicas(d), Replicas(minatoDNS)),
+		c.addFinding(Differs, DNS, "replicas",
+			fmt.Sprintf("CoreDNS has %d pods, and minato-dns %d", Replicas(d), Replicas(minatoDNS)),
 			"set dns.replicas in minato's Helm values")
 	}
 }
 
-// receivesQueries reports whether a Deployment has pods that the DNS Service selects.
+// receivesQueries reports whether a Deployment has pods that the DNS Service selects. d may be nil.
 func receivesQueries(d *appsv1.Deployment) bool {
 	return d != nil && Replicas(d) > 0 && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue
 }
 
-// MinatoServesDNS reports whether minato's DNS pods have the label of the cluster's DNS: from their template, or
-// because they have taken it in the absence of CoreDNS.
+// MinatoServesDNS reports whether minato's DNS pods have the label k8s-app=kube-dns. They get it from their pod
+// template, or add it themselves when no CoreDNS runs.
 func (c *Cluster) MinatoServesDNS() bool {
-	return receivesQueries(c.MinatoDNS()) || (!slices.ContainsFunc(c.CoreDNS(), receivesQueries) &&
-		slices.ContainsFunc(c.MinatoPods.forWorkload(DNSName), func(p *corev1.Pod) bool {
-			return p.Labels[model.DNSLabel] == model.DNSLabelValue
-		}))
+	if receivesQueries(c.MinatoDNS()) {
+		return true
+	}
+	if slices.ContainsFunc(c.CoreDNS(), receivesQueries) {
+		return false
+	}
+	return slices.ContainsFunc(c.MinatoPods.forWorkload(DNSName), func(p *corev1.Pod) bool {
+		return p.Labels[model.DNSLabel] == model.DNSLabelValue
+	})
 }

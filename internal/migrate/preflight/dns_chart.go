@@ -19,31 +19,32 @@ func isFromCoreDNSChart(o metav1.Object) bool {
 	return strings.HasPrefix(o.GetLabels()["helm.sh/chart"], "coredns-")
 }
 
-// NeedsWiderSelector reports whether the switch reduces the selector of a Service to k8s-app=kube-dns. CoreDNS's Helm
-// chart adds two labels. If these tell two installations apart, they must stay.
+// NeedsWiderSelector reports whether the switch must reduce a Service's selector to k8s-app=kube-dns. CoreDNS's Helm
+// chart adds two more labels to the selector. They must stay if they distinguish two CoreDNS installations.
 func (w *Workloads) NeedsWiderSelector(s *corev1.Service) bool {
-	return isFromCoreDNSChart(s) && s.Spec.Selector[model.DNSLabel] == model.DNSLabelValue &&
-		!SelectsPods(s, w.dnsPodLabels()) &&
-		w.SelectsAllCoreDNS(s)
+	if !isFromCoreDNSChart(s) || s.Spec.Selector[model.DNSLabel] != model.DNSLabelValue {
+		return false
+	}
+	return !SelectsPods(s, w.dnsPodLabels()) && w.SelectsAllCoreDNS(s)
 }
 
-// SelectsAllCoreDNS reports whether a Service leaves out no Deployment of CoreDNS.
+// SelectsAllCoreDNS reports whether a Service selects the pods of every CoreDNS Deployment.
 func (w *Workloads) SelectsAllCoreDNS(s *corev1.Service) bool {
 	missed := func(d *appsv1.Deployment) bool { return !SelectsPods(s, d.Spec.Template.Labels) }
 	return !slices.ContainsFunc(w.CoreDNS(), missed)
 }
 
-// CoreDNSChart is a release of CoreDNS's Helm chart that has the cluster's DNS.
+// CoreDNSChart is a release of CoreDNS's Helm chart that provides the cluster's DNS.
 type CoreDNSChart struct {
 	cluster    *Cluster
 	deployment *appsv1.Deployment
 }
 
-// CoreDNSCharts returns those releases.
+// CoreDNSCharts returns a CoreDNSChart for each CoreDNS Deployment that comes from the Helm chart.
 func (c *Cluster) CoreDNSCharts() (charts []CoreDNSChart) {
 	for _, d := range c.CoreDNS() {
 		if isFromCoreDNSChart(d) {
-			charts = append(charts, CoreDNSChart{c, d})
+			charts = append(charts, CoreDNSChart{cluster: c, deployment: d})
 		}
 	}
 	return charts
@@ -74,11 +75,11 @@ func (h CoreDNSChart) preSwitchAdvice() string {
 	if slices.ContainsFunc(h.cluster.DNSServices(), lacksTCPPort) {
 		tcp = " and with use_tcp: true for the zones in its servers"
 	}
-	return "upgrade it with the values `{" + wideSelectorValues + "}`" + tcp + model.PrefixIfNotEmpty(", and run ",
-		h.fluxCommand("suspend"))
+	suspend := model.PrefixIfNotEmpty(", and run ", h.fluxCommand("suspend"))
+	return "upgrade it with the values `{" + wideSelectorValues + "}`" + tcp + suspend
 }
 
-// PostSwitchAdvice says how to make a switch last.
+// PostSwitchAdvice explains how to keep the next Helm upgrade from undoing a switch.
 func (h CoreDNSChart) PostSwitchAdvice() string {
 	values := "replicaCount: 0, " + wideSelectorValues
 	if len(h.cluster.DNSAutoscalers()) > 0 {
@@ -88,20 +89,21 @@ func (h CoreDNSChart) PostSwitchAdvice() string {
 		model.PrefixIfNotEmpty(", then run ", h.fluxCommand("resume"))
 }
 
-// PostRevertAdvice says how to make a revert last.
+// PostRevertAdvice explains how to keep the next Helm upgrade from stopping CoreDNS after a revert.
 func (h CoreDNSChart) PostRevertAdvice() string {
 	return "make sure that the Helm release " + h.releaseName() + " has its former values: with replicaCount: 0, " +
 		"an upgrade or a drift correction stops all DNS"
 }
 
-// ignoresSelector reports whether the chart is older than its value service.selector.
+// ignoresSelector reports whether the chart predates version 1.31, which added the value service.selector.
 func (h CoreDNSChart) ignoresSelector() bool {
 	v, err := version.ParseGeneric(strings.TrimPrefix(h.deployment.Labels["helm.sh/chart"], "coredns-"))
 	return err == nil && v.LessThan(version.MajorMinor(1, 31))
 }
 
-// removalAdvice has three steps, because `helm uninstall` ignores an annotation that is not in the chart, but an upgrade
-// honours it. The chart would render trafficDistribution even without its Service.
+// removalAdvice explains how to uninstall the release but keep its Service and Corefile. This takes three steps,
+// because `helm uninstall` ignores a keep annotation that is not in the chart, while an upgrade honours it.
+// trafficDistribution is cleared because the chart would render it even without its Service.
 func (h CoreDNSChart) removalAdvice() string {
 	kept := "configmap/" + source.DNSConfigName
 	for _, s := range h.cluster.DNSServices() {
@@ -109,10 +111,12 @@ func (h CoreDNSChart) removalAdvice() string {
 			kept += " service/" + s.Name
 		}
 	}
+
 	last := "run `helm uninstall " + h.releaseName() + " -n " + SystemNamespace + "`"
 	if h.fluxCommand("resume") != "" {
 		last = "delete the HelmRelease"
 	}
+
 	return "1. run `kubectl annotate -n " + SystemNamespace + " " + kept + " helm.sh/resource-policy=keep`; " +
 		"2. upgrade the release with the values `{deployment: {enabled: false}, service: {trafficDistribution: ''}}`, " +
 		"after which --revert dns is no longer possible; 3. only when that upgrade has succeeded, " + last
@@ -123,7 +127,8 @@ func checkCoreDNSCharts(c *checker) {
 		origin := namespacedName(chart.deployment) + " comes from CoreDNS's Helm chart, "
 		switch {
 		case chart.ignoresSelector():
-			c.addFinding(Blocks, DNS, "chart", origin+"which ignores service.selector before 1.31, so an upgrade would stop all DNS",
+			c.addFinding(Blocks, DNS, "chart",
+				origin+"which ignores service.selector before 1.31, so an upgrade would stop all DNS",
 				"upgrade that chart first")
 		case Replicas(chart.deployment) == 0 && c.MinatoServesDNS():
 			c.addFinding(Note, DNS, "chart", origin+"whose next upgrade must keep it stopped",
@@ -138,7 +143,8 @@ func checkCoreDNSCharts(c *checker) {
 
 	for _, s := range c.DNSServices() {
 		if lacksTCPPort(s) {
-			c.addFinding(Differs, DNS, "service", "Service "+namespacedName(s)+" has no TCP port 53, so the probes of a switch fail",
+			c.addFinding(Differs, DNS, "service",
+				"Service "+namespacedName(s)+" has no TCP port 53, so the probes of a switch fail",
 				"set use_tcp: true for the zones in the servers of CoreDNS's chart")
 		}
 	}

@@ -15,7 +15,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// effectiveAgentSetting returns a setting of the agents, or "".
+// effectiveAgentSetting returns a setting of the first agent DaemonSet, from its flags or else from its configuration
+// file. It returns "" if the setting is unset or no agents are installed.
 func (c *Cluster) effectiveAgentSetting(key string) string {
 	agents := c.Agents()
 	if len(agents) == 0 {
@@ -30,54 +31,69 @@ func (c *Cluster) PoolNamespace() string {
 	return cmp.Or(c.effectiveAgentSetting("pool-namespace"), metallb.PoolConfigNamespace)
 }
 
-// legacyPoolConfig returns the pools in the format of MetalLB up to v0.12.
+// legacyPoolConfig returns the pool configuration from the ConfigMap that MetalLB used up to v0.12, or "".
 func (c *Cluster) legacyPoolConfig() string {
 	return c.ConfigMaps.Data(c.PoolNamespace(), metallb.PoolConfigName)["config"]
 }
 
-// hasPools reports whether load balancer addresses are configured in MetalLB's way.
+// hasPools reports whether the cluster has MetalLB address pools, as IPAddressPools or in the legacy ConfigMap.
 func (c *Cluster) hasPools() bool {
 	return len(c.CustomObjects[metalLBPools]) > 0 || c.legacyPoolConfig() != ""
 }
 
-// metalLBSpeakers returns the DaemonSets of MetalLB. Charts give their containers and labels various names.
+// metalLBSpeakers returns MetalLB's speaker DaemonSets, except for any that a tenant may have created.
 func (c *Cluster) metalLBSpeakers() []*appsv1.DaemonSet {
-	speakers := filterItems(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
-		pod := &d.Spec.Template.Spec
-		return (hasMetalLBPodLabel(d) && findContainer(pod, "speaker") != nil) || (len(pod.Containers) > 0 &&
-			slices.ContainsFunc(pod.Containers[0].Env, func(v corev1.EnvVar) bool { return v.Name == "METALLB_NODE_NAME" }))
-	})
+	speakers := filterItems(c.DaemonSets, isSpeaker)
 	return slices.DeleteFunc(speakers, func(d *appsv1.DaemonSet) bool {
 		return c.mayBelongToTenant(d) && d.Namespace != c.PoolNamespace()
 	})
 }
 
-// hasMetalLBPodLabel reports whether the agents recognize the pods as MetalLB's.
+// isSpeaker reports whether a DaemonSet runs MetalLB's speaker. Charts differ in their container names and labels, so
+// the variable METALLB_NODE_NAME identifies a speaker too.
+func isSpeaker(d *appsv1.DaemonSet) bool {
+	pod := &d.Spec.Template.Spec
+	if hasMetalLBPodLabel(d) && findContainer(pod, "speaker") != nil {
+		return true
+	}
+
+	isNodeNameVar := func(v corev1.EnvVar) bool { return v.Name == "METALLB_NODE_NAME" }
+	return len(pod.Containers) > 0 && slices.ContainsFunc(pod.Containers[0].Env, isNodeNameVar)
+}
+
+// hasMetalLBPodLabel reports whether a DaemonSet's pods have a label by which the agents recognize MetalLB.
 func hasMetalLBPodLabel(d *appsv1.DaemonSet) bool {
 	return source.HasMetalLBLabel(d.Spec.Template.Labels)
 }
 
-// agentsYieldTo reports whether the agents now leave the load balancers to this MetalLB.
-func (c *Cluster) agentsYieldTo(speaker *appsv1.DaemonSet) bool {
-	return speaker.Namespace == c.PoolNamespace() && hasMetalLBPodLabel(speaker) && speaker.Status.CurrentNumberScheduled > 0
+// yieldsToMetalLB reports whether the agents leave the load balancers to MetalLB. They do so while a speaker that they
+// recognize has pods in the pool namespace.
+func (c *Cluster) yieldsToMetalLB() bool {
+	return slices.ContainsFunc(c.metalLBSpeakers(), func(d *appsv1.DaemonSet) bool {
+		return d.Namespace == c.PoolNamespace() && hasMetalLBPodLabel(d) && d.Status.CurrentNumberScheduled > 0
+	})
 }
 
+// checkMetalLB lists a speaker DaemonSet in the report, and checks that its labels, namespace and load balancer class
+// match the agents' settings.
 func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 	c.addImplementation(LoadBalancer, "MetalLB", "DaemonSet "+namespacedName(d), daemonSetState(d))
+
 	advice := "migrate them with `" + MigrateCommand("switch", []Component{LoadBalancer}, nil) + "`"
 	text := "MetalLB keeps the addresses while it runs"
 	if IsStopped(d) {
 		text = "MetalLB is stopped"
 		advice = `to remove it, see "Remove MetalLB" in docs/migrate/metallb.md`
 	}
-	if d.Spec.Template.Labels[NameLabel] != "" { // its chart has the CRDs among its templates
+	if d.Spec.Template.Labels[NameLabel] != "" { // installed by Helm, whose chart includes the CRDs as templates
 		advice += ". `helm uninstall` deletes the pools too"
 	}
-
 	c.addFinding(Note, LoadBalancer, "metallb", text, advice)
+
 	if !hasMetalLBPodLabel(d) {
-		c.addFinding(Blocks, LoadBalancer, "metallb", "the agents do not recognize the pods of "+namespacedName(d)+" as MetalLB, so both "+
-			"would allocate addresses from the same pools",
+		c.addFinding(Blocks, LoadBalancer, "metallb",
+			"the agents do not recognize the pods of "+namespacedName(d)+" as MetalLB, so both "+
+				"would allocate addresses from the same pools",
 			"give these pods the label "+source.MetalLBLabels[0]+", or install minato without the component loadbalancer")
 	}
 
@@ -93,18 +109,19 @@ func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 		if len(c.Agents()) > 0 {
 			level = Blocks
 		}
-		c.addFinding(level, LoadBalancer, "metallb", "MetalLB serves the load balancer class "+class+", and the agents do not",
+		c.addFinding(level, LoadBalancer, "metallb",
+			"MetalLB serves the load balancer class "+class+", and the agents do not",
 			"set agent.config.load-balancer-class="+class+" in the chart's values before the switch")
 	}
 }
 
-// isCloudNode reports whether a cloud controller that makes load balancers may have set the providerID of a node.
+// isCloudNode reports whether a node's providerID may come from a cloud controller that creates load balancers.
 func isCloudNode(n corev1.Node) bool {
 	provider, _, _ := strings.Cut(n.Spec.ProviderID, ":")
 	return !slices.Contains([]string{"", "k3s", "rke2", "kind", "talos", "metal3"}, provider)
 }
 
-// servicesWithCloudFinalizer names the Services that have the finalizer of a cloud controller.
+// servicesWithCloudFinalizer returns the names of the Services that have a cloud controller's finalizer.
 func servicesWithCloudFinalizer(c *Cluster) (names []string) {
 	for _, s := range c.Services {
 		if slices.Contains(s.Finalizers, source.CloudFinalizer) {
@@ -114,30 +131,33 @@ func servicesWithCloudFinalizer(c *Cluster) (names []string) {
 	return names
 }
 
-// checkFinalizers finds the Services that still wait for a cloud controller, in a cluster that has none.
+// checkFinalizers reports Services that still have a cloud controller's finalizer in a cluster without such a
+// controller.
 func checkFinalizers(c *checker) {
 	if stale := servicesWithCloudFinalizer(c.Cluster); len(stale) > 0 && !c.MayUseCloudLB() {
-		c.addFinding(Differs, LoadBalancer, "finalizer", "no cloud controller was found, but these Services have its finalizer: "+
-			AbbreviateList(stale)+
-			". They cannot be deleted, and minato leaves their addresses alone unless MetalLB has written them",
+		c.addFinding(Differs, LoadBalancer, "finalizer",
+			"no cloud controller was found, but these Services have its finalizer: "+
+				AbbreviateList(stale)+
+				". They cannot be deleted, and minato leaves their addresses alone unless MetalLB has written them",
 			"if that controller is gone, remove "+source.CloudFinalizer+" from their metadata.finalizers, and clear "+
 				"their status.loadBalancer")
 	}
 }
 
-// checkAllocation says whether the installation starts to allocate addresses, and finds the Services that request
-// theirs with an annotation of kube-vip or Cilium.
+// checkAllocation reports if minato would start to allocate addresses as soon as it is installed. It also reports
+// Services that request an address through a kube-vip or Cilium annotation.
 func checkAllocation(c *checker) {
 	inPoolNamespace := func(pool unstructured.Unstructured) bool { return pool.GetNamespace() == c.PoolNamespace() }
-	if len(c.Agents()) == 0 && !slices.ContainsFunc(c.metalLBSpeakers(), c.agentsYieldTo) &&
-		(c.legacyPoolConfig() != "" || slices.ContainsFunc(c.CustomObjects[metalLBPools], inPoolNamespace)) {
-		c.addFinding(Note, LoadBalancer, "allocation", "namespace "+c.PoolNamespace()+" has address pools and no running MetalLB, "+
-			"so minato allocates and announces addresses as soon as it is installed",
+	hasUsablePools := c.legacyPoolConfig() != "" || slices.ContainsFunc(c.CustomObjects[metalLBPools], inPoolNamespace)
+	if len(c.Agents()) == 0 && !c.yieldsToMetalLB() && hasUsablePools {
+		c.addFinding(Note, LoadBalancer, "allocation",
+			"namespace "+c.PoolNamespace()+" has address pools and no running MetalLB, "+
+				"so minato allocates and announces addresses as soon as it is installed",
 			"to prevent that, set agent.components={proxy} in the chart's values")
 	}
 
 	balancing := model.LoadBalancing{Class: c.effectiveAgentSetting("load-balancer-class")}
-	servicesByWarning := map[string][]string{} // by warning
+	servicesByWarning := map[string][]string{}
 	for _, o := range c.Services {
 		s := &source.ConvertService(&o).Service
 		for _, warning := range s.LoadBalancer.IgnoredAnnotations {
@@ -154,6 +174,8 @@ func checkAllocation(c *checker) {
 	}
 }
 
+// checkLoadBalancers reports the load balancer implementations in the cluster, and pools that the agents would not
+// read.
 func checkLoadBalancers(c *checker) {
 	knownNamespaces := []string{c.PoolNamespace()}
 	for _, d := range c.metalLBSpeakers() {
@@ -167,12 +189,13 @@ func checkLoadBalancers(c *checker) {
 			ignoredPools = append(ignoredPools, namespacedName(&o))
 		}
 	}
-
 	c.addFindingFor(ignoredPools, Differs, LoadBalancer, "pools", "the agents read pools in "+c.PoolNamespace()+", not %s",
 		"set agent.config.pool-namespace in the chart's values")
+
 	for _, d := range c.daemonSetsRunning("kube-vip") {
 		disablesServices := func(v corev1.EnvVar) bool { return v.Name == "svc_enable" && v.Value == "false" }
-		if slices.ContainsFunc(findContainer(&d.Spec.Template.Spec, "kube-vip").Env, disablesServices) { // it serves only the API
+		env := findContainer(&d.Spec.Template.Spec, "kube-vip").Env
+		if slices.ContainsFunc(env, disablesServices) { // it serves only the API server's address
 			continue
 		}
 		c.addImplementation(LoadBalancer, "kube-vip", "DaemonSet "+namespacedName(d), formatReadiness(d))
@@ -187,6 +210,7 @@ func checkLoadBalancers(c *checker) {
 	}
 }
 
+// checkIngress lists the known ingress controllers in the report.
 func checkIngress(c *checker) {
 	addController := func(object string, podLabels map[string]string, state string) {
 		name := podLabels[NameLabel]
@@ -198,7 +222,6 @@ func checkIngress(c *checker) {
 	for _, d := range c.Deployments {
 		addController("Deployment "+namespacedName(&d), d.Spec.Template.Labels, deploymentState(&d))
 	}
-
 	for _, d := range c.DaemonSets {
 		addController("DaemonSet "+namespacedName(&d), d.Spec.Template.Labels, formatReadiness(&d))
 	}

@@ -3,7 +3,6 @@ package preflight
 import (
 	"context"
 	"errors"
-	"net/netip"
 
 	"k8s.io/client-go/kubernetes"
 
@@ -14,19 +13,23 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// ReadLoadBalancers returns the load balancers as the agents will see them without MetalLB, with the agents' settings.
-// It reads no Secret, and takes the passwords for granted.
+// ReadLoadBalancers returns a snapshot of the load balancers as the agents would see them, with their own settings,
+// once MetalLB is gone. It reads no Secrets, and assumes that the BGP passwords exist.
 func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Interface) (*model.Snapshot, error) {
 	namespace := c.PoolNamespace()
-	snapshot, unread, err := source.Load(ctx, poolReader{kube.ClientReader(client), namespace}, source.LoadOptions{
-		Components:    source.Components{Nodes: true, LoadBalancing: true},
-		SkipSecrets:   true,
-		LoadBalancing: source.LoadBalancerDefaults{PoolNamespace: namespace, Class: c.effectiveAgentSetting("load-balancer-class")},
-		Omit:          func(in source.Input) bool { return in.IsOneOf(source.PodKind) },
+	reader := poolReader{reader: kube.ClientReader(client), namespace: namespace}
+	snapshot, unread, err := source.Load(ctx, reader, source.LoadOptions{
+		Components:  source.Components{Nodes: true, LoadBalancing: true},
+		SkipSecrets: true,
+		LoadBalancing: source.LoadBalancerDefaults{
+			PoolNamespace: namespace,
+			Class:         c.effectiveAgentSetting("load-balancer-class"),
+		},
+		Omit: func(in source.Input) bool { return in.IsOneOf(source.PodKind) },
 	})
 
 	for _, u := range unread {
-		if !u.Kind.IsOneOf(source.ConfigMapKind) { // Read reports that one
+		if !u.Kind.IsOneOf(source.ConfigMapKind) { // Read reports an unreadable ConfigMap itself
 			snapshot = nil
 			err = errors.Join(err, u)
 		}
@@ -34,7 +37,8 @@ func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Inter
 	return snapshot, err
 }
 
-// poolReader lists MetalLB's kinds only in the namespace where they count, which needs fewer rights.
+// poolReader is a source.Reader that lists MetalLB's resources only in the pool namespace, so it needs fewer
+// permissions.
 type poolReader struct {
 	reader    source.Reader
 	namespace string
@@ -49,17 +53,13 @@ func (r poolReader) Each(ctx context.Context, k source.Kind, q source.Query, yie
 
 // RouteCounts returns how many routes a node advertises to each peer.
 func RouteCounts(s *model.Snapshot, node string) map[string]int {
-	type key struct {
-		peer   string
-		prefix netip.Prefix
-	}
-
 	counts := map[string]int{}
-	seen := map[key]bool{}
+	seen := map[peerRoute]bool{}
 	for _, a := range announce.New(s).Announcements() {
 		for _, r := range a.Routes(node) {
-			if k := (key{r.Peer, r.Prefix}); !seen[k] {
-				seen[k] = true
+			route := peerRoute{peer: r.Peer, prefix: r.Prefix}
+			if !seen[route] {
+				seen[route] = true
 				counts[r.Peer]++
 			}
 		}

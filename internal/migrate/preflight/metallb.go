@@ -15,7 +15,7 @@ import (
 	"minato/internal/source"
 )
 
-// The ways in which MetalLB speaks BGP.
+// MetalLB's BGP implementations, as named in METALLB_BGP_TYPE.
 const (
 	nativeMode = "native"
 	frrMode    = "frr"
@@ -27,7 +27,8 @@ func speakerContainer(d *appsv1.DaemonSet) *corev1.Container {
 	return cmp.Or(findContainer(pod, "speaker"), &pod.Containers[0])
 }
 
-// speakerSetting returns a flag of MetalLB's speaker, or else the variable that is its default. Each may be "".
+// speakerSetting returns the value of a speaker's flag, or else of the environment variable that provides its default.
+// Pass "" for flag or variable if the setting has only one form.
 func speakerSetting(d *appsv1.DaemonSet, flag, variable string) string {
 	speaker := speakerContainer(d)
 	value, _ := ContainerFlag(speaker, flag)
@@ -43,55 +44,72 @@ func bgpMode(d *appsv1.DaemonSet) string {
 	return cmp.Or(speakerSetting(d, "", "METALLB_BGP_TYPE"), nativeMode)
 }
 
-// replaceableSpeakers returns the speakers whose place the agents would take.
+// replaceableSpeakers returns the speakers in the pool namespace, which are the ones that the agents would replace.
 func (c *Cluster) replaceableSpeakers() []*appsv1.DaemonSet {
-	return slices.DeleteFunc(c.metalLBSpeakers(), func(d *appsv1.DaemonSet) bool { return d.Namespace != c.PoolNamespace() })
+	return slices.DeleteFunc(c.metalLBSpeakers(), func(d *appsv1.DaemonSet) bool {
+		return d.Namespace != c.PoolNamespace()
+	})
 }
 
-// frrK8sDaemonSets returns the DaemonSets of frr-k8s that hold the sessions of the speakers.
+// frrK8sDaemonSets returns the frr-k8s DaemonSets that hold the BGP sessions of the replaceable speakers.
 func (c *Cluster) frrK8sDaemonSets() []*appsv1.DaemonSet {
 	return filterItems(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
-		return d.Spec.Template.Labels["app.kubernetes.io/component"] == frrK8sMode &&
-			slices.ContainsFunc(c.replaceableSpeakers(), func(s *appsv1.DaemonSet) bool {
-				return bgpMode(s) == frrK8sMode &&
-					d.Namespace == cmp.Or(speakerSetting(s, "frrk8s-namespace", "FRRK8S_NAMESPACE"), s.Namespace)
-			})
+		if d.Spec.Template.Labels["app.kubernetes.io/component"] != frrK8sMode {
+			return false
+		}
+		return slices.ContainsFunc(c.replaceableSpeakers(), func(speaker *appsv1.DaemonSet) bool {
+			frrNamespace := cmp.Or(speakerSetting(speaker, "frrk8s-namespace", "FRRK8S_NAMESPACE"), speaker.Namespace)
+			return bgpMode(speaker) == frrK8sMode && d.Namespace == frrNamespace
+		})
 	})
 }
 
-// MetalLBWorkloads returns the workloads of the MetalLB in the namespace of the pools, also stopped ones: its speakers
-// with frr-k8s, and its controller.
+// MetalLBWorkloads returns the workloads of the MetalLB installation in the pool namespace, including stopped ones:
+// the speaker and frr-k8s DaemonSets, and the controller Deployments.
 func (c *Cluster) MetalLBWorkloads() (sets []*appsv1.DaemonSet, controllers []*appsv1.Deployment) {
-	return append(c.replaceableSpeakers(), c.frrK8sDaemonSets()...), filterItems(c.Deployments, func(d *appsv1.Deployment) bool {
+	sets = append(c.replaceableSpeakers(), c.frrK8sDaemonSets()...)
+	controllers = filterItems(c.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Namespace == c.PoolNamespace() && source.HasMetalLBLabel(d.Spec.Template.Labels)
 	})
+	return sets, controllers
 }
 
-// AgentsServeLoadBalancers reports whether the agents are set up to serve load balancers now.
+// AgentsServeLoadBalancers reports whether the agents are currently configured to serve load balancers.
 func (c *Cluster) AgentsServeLoadBalancers() bool {
 	return slices.ContainsFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
-		jobs, overridden := ContainerFlag(&corev1.Container{Command: d.Spec.Template.Spec.Containers[0].Command},
-			"components")
-		return !IsStopped(d) && slices.Contains(c.AgentComponents(d), LoadBalancer) &&
-			(!overridden || strings.Contains(jobs, string(LoadBalancer)))
+		if IsStopped(d) || !slices.Contains(c.AgentComponents(d), LoadBalancer) {
+			return false
+		}
+		components, overridden := componentsOverride(d)
+		return !overridden || strings.Contains(components, string(LoadBalancer))
 	})
 }
 
-// IsNodeTakenOver reports whether a move has given the BGP sessions of a node to minato.
+// IsNodeTakenOver reports whether a migration has handed a node's BGP sessions to minato.
 func IsNodeTakenOver(n *corev1.Node) bool { return n.Labels[model.BGPNodeLabel] == "true" }
 
-// SchedulesOnNode reports whether a DaemonSet of MetalLB has a pod for a node, unless a move keeps it off.
+// SchedulesOnNode reports whether a DaemonSet's node selector, affinity and tolerations allow a pod on a node. It
+// ignores the node label with which a migration keeps MetalLB off that node.
 func SchedulesOnNode(d *appsv1.DaemonSet, n *corev1.Node) bool {
 	pod := &corev1.Pod{Spec: d.Spec.Template.Spec}
 	node := *n
 	node.Labels = maps.Clone(n.Labels)
 	delete(node.Labels, model.BGPNodeLabel)
 	selected, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(&node) // the API has validated the selectors
-	return selected && !slices.ContainsFunc(n.Spec.Taints, func(taint corev1.Taint) bool {
-		// The pods of all DaemonSets tolerate the taints that Kubernetes sets for the state of a node.
-		return taint.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(taint.Key, "node.kubernetes.io/") &&
-			!slices.ContainsFunc(pod.Spec.Tolerations, func(t corev1.Toleration) bool {
-				return t.ToleratesTaint(klog.Logger{}, &taint, false)
-			})
-	})
+	if !selected {
+		return false
+	}
+
+	for _, taint := range n.Spec.Taints {
+		// All DaemonSet pods tolerate the taints that Kubernetes sets for node conditions.
+		if taint.Effect == corev1.TaintEffectPreferNoSchedule || strings.HasPrefix(taint.Key, "node.kubernetes.io/") {
+			continue
+		}
+
+		toleratesTaint := func(t corev1.Toleration) bool { return t.ToleratesTaint(klog.Logger{}, &taint, false) }
+		if !slices.ContainsFunc(pod.Spec.Tolerations, toleratesTaint) {
+			return false
+		}
+	}
+	return true
 }

@@ -13,10 +13,10 @@ import (
 	"minato/internal/model"
 )
 
-// frrExtrasConfigMap is the ConfigMap whose text MetalLB appends to the configuration of FRR.
+// frrExtrasConfigMap is the name of the ConfigMap whose contents MetalLB appends to the FRR configuration.
 const frrExtrasConfigMap = "bgpextras"
 
-// checkMetalLBSwitch reports what the switch from a running MetalLB changes.
+// checkMetalLBSwitch reports what would change if minato replaced a running MetalLB.
 func checkMetalLBSwitch(c *checker) {
 	speakers := slices.DeleteFunc(c.replaceableSpeakers(), IsStopped)
 	if len(speakers) == 0 {
@@ -26,8 +26,8 @@ func checkMetalLBSwitch(c *checker) {
 	for _, d := range speakers {
 		checkSpeaker(c, d)
 	}
-
 	checkFRRConfigurations(c)
+
 	if c.LoadBalancers == nil || c.LoadBalancers.LoadBalancing == nil {
 		return
 	}
@@ -46,14 +46,16 @@ func checkMetalLBSwitch(c *checker) {
 	addresses := plan.Announcements()
 	var outsidePools []string
 	for _, a := range addresses {
-		if a.Reason == announce.NoPool &&
-			c.LoadBalancers.Service(a.Services[0]).LoadBalancer.StatusAuthor == model.AuthorMetalLB {
+		if a.Reason != announce.NoPool {
+			continue
+		}
+		if c.LoadBalancers.Service(a.Services[0]).LoadBalancer.StatusAuthor == model.AuthorMetalLB {
 			outsidePools = append(outsidePools, describeAddress(a))
 		}
 	}
-
 	c.addFindingFor(outsidePools, Blocks, LoadBalancer, "config", "these addresses are in no pool that minato reads: %s",
 		"create an IPAddressPool and an advertisement for them")
+
 	hasSpeaker := map[string]bool{}
 	for _, n := range c.Nodes {
 		hasSpeaker[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return SchedulesOnNode(d, &n) })
@@ -70,6 +72,7 @@ func describeAddress(a *announce.Announcement) string {
 	return a.Addr.String() + " (" + a.Services[0].String() + ")"
 }
 
+// checkSpeaker reports speaker settings that block the switch or that minato does not follow.
 func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 	if owner := metav1.GetControllerOf(d); owner != nil {
 		c.addFinding(Blocks, LoadBalancer, "managed",
@@ -78,8 +81,9 @@ func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 	}
 
 	if bgpMode(d) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, frrExtrasConfigMap)["extras"]) != "" {
-		c.addFinding(Blocks, LoadBalancer, "frr", "minato has no FRR, so the configuration in ConfigMap "+d.Namespace+"/"+frrExtrasConfigMap+
-			" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")
+		c.addFinding(Blocks, LoadBalancer, "frr",
+			"minato has no FRR, so the configuration in ConfigMap "+d.Namespace+"/"+frrExtrasConfigMap+
+				" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")
 	}
 
 	excluded := filterItems(c.Nodes, func(n *corev1.Node) bool {
@@ -92,7 +96,8 @@ func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 	}
 }
 
-// checkFRRConfigurations finds those that no speaker has written. frr-k8s stops with the speakers.
+// checkFRRConfigurations reports FRRConfigurations that no speaker generated. Their sessions and routes would be lost,
+// because frr-k8s is stopped together with the speakers.
 func checkFRRConfigurations(c *checker) {
 	var userDefined []string
 	for _, o := range c.CustomObjects[frrConfigurations] {
@@ -107,13 +112,14 @@ func checkFRRConfigurations(c *checker) {
 	}
 }
 
+// checkPeers reports how the BGP sessions would differ under minato. hasSpeaker is keyed by node name.
 func checkPeers(c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]bool) {
 	config := c.LoadBalancers.LoadBalancing
 	var defaultPrefPeers, gracefulPeers, newBGPNodes []string
 	for _, p := range config.Peers {
 		lacksLocalPref := func(ad model.BGPAdvertisement) bool { return ad.AppliesToPeer(p.Name) && ad.LocalPref == 0 }
-		if p.Session.IsIBGP() &&
-			slices.ContainsFunc(config.Pools, func(pool model.Pool) bool { return slices.ContainsFunc(pool.BGP, lacksLocalPref) }) {
+		poolLacksLocalPref := func(pool model.Pool) bool { return slices.ContainsFunc(pool.BGP, lacksLocalPref) }
+		if p.Session.IsIBGP() && slices.ContainsFunc(config.Pools, poolLacksLocalPref) {
 			defaultPrefPeers = append(defaultPrefPeers, p.Name)
 		}
 		if p.Session.GracefulRestart {
@@ -128,21 +134,26 @@ func checkPeers(c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]
 	}
 
 	if len(defaultPrefPeers) > 0 && bgpMode(speakers[0]) == nativeMode {
-		c.addFinding(Differs, LoadBalancer, "local-pref", "without localPref, MetalLB's native speaker sends the local preference "+
-			"0, and minato 100, to the iBGP peers "+AbbreviateList(defaultPrefPeers)+
-			". During the migration, they prefer the nodes that have "+
-			"been migrated",
+		c.addFinding(Differs, LoadBalancer, "local-pref",
+			"without localPref, MetalLB's native speaker sends the local preference "+
+				"0, and minato 100, to the iBGP peers "+AbbreviateList(defaultPrefPeers)+
+				". During the migration, they prefer the nodes that have been migrated",
 			"set localPref in the BGPAdvertisements first")
 	}
 
-	c.addFindingFor(gracefulPeers, Note, LoadBalancer, "graceful-restart", "with graceful restart, the peers %s may keep the "+
-		"routes of a node while its session is handed over. The node keeps forwarding, but a route in the router's table "+
-		"does not show that the new session works", "")
-	c.addFindingFor(newBGPNodes, Differs, LoadBalancer, "nodes", "these nodes have no speaker, but their agents will open BGP "+
-		"sessions: %s", "to prevent that, set nodeSelectors in the BGPPeers")
+	c.addFindingFor(gracefulPeers, Note, LoadBalancer, "graceful-restart",
+		"with graceful restart, the peers %s may keep the "+
+			"routes of a node while its session is handed over. The node keeps forwarding, but a route in the router's table "+
+			"does not show that the new session works", "")
+	c.addFindingFor(newBGPNodes, Differs, LoadBalancer, "nodes",
+		"these nodes have no speaker, but their agents will open BGP "+
+			"sessions: %s", "to prevent that, set nodeSelectors in the BGPPeers")
 }
 
-func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]bool, addresses []*announce.Announcement) {
+// checkRoutes reports how the switch interrupts traffic to the announced addresses.
+func checkRoutes(
+	c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]bool, addresses []*announce.Announcement,
+) {
 	var singlePath, layer2 []string
 	for _, a := range addresses {
 		paths := 0
@@ -163,20 +174,25 @@ func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string
 		}
 	}
 
-	c.addFinding(Differs, LoadBalancer, "ecmp", "the routers lose the path through each node for some seconds. They then send "+
-		"open connections to other nodes, which breaks them",
+	c.addFinding(Differs, LoadBalancer, "ecmp",
+		"the routers lose the path through each node for some seconds. They then send "+
+			"open connections to other nodes, which breaks them",
 		"migrate when traffic is low; resilient hashing in the routers preserves the connections of the other nodes")
 	c.addFindingFor(singlePath, Differs, LoadBalancer, "single-path",
 		"only one node advertises these addresses, so they have no route for some seconds while that node is migrated: %s",
 		"with externalTrafficPolicy Local, run their pods on two nodes")
-	switch {
-	case len(layer2) == 0:
-	case slices.ContainsFunc(speakers, lacksMemberlist):
-		c.addFinding(Blocks, LoadBalancer, "layer2", "MetalLB runs without memberlist, so it would not notice that a speaker has "+
-			"left, and these addresses could stay unannounced: "+AbbreviateList(layer2), "turn memberlist on in MetalLB")
-	default:
-		c.addFinding(Differs, LoadBalancer, "layer2", "these layer 2 addresses stay announced, but can move to another node during "+
-			"the migration, which breaks open connections: "+AbbreviateList(layer2), "")
+
+	if len(layer2) == 0 {
+		return
+	}
+	if slices.ContainsFunc(speakers, lacksMemberlist) {
+		c.addFinding(Blocks, LoadBalancer, "layer2",
+			"MetalLB runs without memberlist, so it would not notice that a speaker has "+
+				"left, and these addresses could stay unannounced: "+AbbreviateList(layer2), "turn memberlist on in MetalLB")
+	} else {
+		c.addFinding(Differs, LoadBalancer, "layer2",
+			"these layer 2 addresses stay announced, but can move to another node during "+
+				"the migration, which breaks open connections: "+AbbreviateList(layer2), "")
 	}
 }
 

@@ -17,7 +17,8 @@ import (
 	"minato/internal/sys/version"
 )
 
-// speakerVersion returns the release of a speaker, such as v0.14.9; empty if neither its image nor its labels tell.
+// speakerVersion returns a speaker's version, such as v0.14.9, from its image tag or its labels. It returns "" if
+// neither has one.
 func speakerVersion(d *appsv1.DaemonSet) string {
 	image, _, _ := strings.Cut(speakerContainer(d).Image, "@")
 	_, tag, _ := strings.Cut(path.Base(image), ":")
@@ -29,8 +30,8 @@ func speakerVersion(d *appsv1.DaemonSet) string {
 	return ""
 }
 
-// snapshotForSpeaker returns a snapshot with which minato would plan what a speaker announces today. An unknown release may
-// be an old one.
+// snapshotForSpeaker returns a copy of s, adjusted so that minato's planner reproduces what the speaker announces
+// today. A speaker of unknown version may be old, so it is assumed to send both IP families over a session.
 func snapshotForSpeaker(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
 	release := speakerVersion(d)
 	config := *s.LoadBalancing
@@ -58,51 +59,72 @@ func ignoresExclusion(d *appsv1.DaemonSet) bool {
 	return speakerSetting(d, "ignore-exclude-lb", "") == "true" || version.IsOlder(speakerVersion(d), "0.14")
 }
 
-// peerRoute is a route as a peer has it, from whichever node.
+// peerRoute identifies a route by its peer and prefix, regardless of the node that advertises it.
 type peerRoute struct {
 	peer   string
 	prefix netip.Prefix
 }
 
-// advertisedRoutes returns the routes that some nodes advertise for an address. With whole, an aggregate has the length that
-// its advertisement says, as in MetalLB.
-func advertisedRoutes(a *announce.Announcement, nodes []string, fullAggregate bool) map[peerRoute]bool {
+// aggregation selects the prefix length that advertisedRoutes gives to aggregate routes.
+type aggregation int
+
+const (
+	aggregateAsMinato  aggregation = iota // the planned length, which stays within the pool
+	aggregateAsMetalLB                    // the length in the BGPAdvertisement
+)
+
+// advertisedRoutes returns the set of routes that the given nodes advertise for an address.
+func advertisedRoutes(a *announce.Announcement, nodes []string, mode aggregation) map[peerRoute]bool {
 	routes := map[peerRoute]bool{}
 	for _, node := range nodes {
 		for _, r := range a.Routes(node) {
 			length := r.Advertisement.Length4
-			if fullAggregate {
+			if mode == aggregateAsMetalLB {
 				if a.Addr.Is6() {
 					length = r.Advertisement.Length6
 				}
 				r.Prefix = netip.PrefixFrom(a.Addr, length).Masked()
 			}
-			routes[peerRoute{r.Peer, r.Prefix}] = true
+			routes[peerRoute{peer: r.Peer, prefix: r.Prefix}] = true
 		}
 	}
 	return routes
 }
 
-// metalLBComparison finds what MetalLB has in force today, and minato would not.
+// metalLBComparison finds the addresses and routes that MetalLB announces today and minato would not.
 type metalLBComparison struct {
 	*checker
-	after          *announce.Plan
+	after          *announce.Plan // minato's plan after the switch
 	nodes          []string
-	namesByFinding map[[2]string][]string // the names for each text and advice
+	namesByFinding map[lossFinding][]string
 }
 
+// lossFinding is the message shared by all addresses or routes that would be lost for the same reason.
+type lossFinding struct {
+	text, advice string
+}
+
+// recordLoss adds the name of a lost address or route to the finding with the given text and advice.
 func (c metalLBComparison) recordLoss(name, text, advice string) {
-	if key := [2]string{text, advice}; !slices.Contains(c.namesByFinding[key], name) {
-		c.namesByFinding[key] = append(c.namesByFinding[key], name)
+	finding := lossFinding{text: text, advice: advice}
+	if !slices.Contains(c.namesByFinding[finding], name) {
+		c.namesByFinding[finding] = append(c.namesByFinding[finding], name)
 	}
 }
 
-// compareWithMetalLB blocks the switch for each address and each route that it would change.
+// compareWithMetalLB adds blocking findings for the addresses and routes that the switch would change.
 func compareWithMetalLB(parent *checker, speaker *appsv1.DaemonSet, after *announce.Plan, hasSpeaker map[string]bool) {
-	c := metalLBComparison{parent, after, slices.Sorted(maps.Keys(hasSpeaker)), map[[2]string][]string{}}
+	c := metalLBComparison{
+		checker:        parent,
+		after:          after,
+		nodes:          slices.Sorted(maps.Keys(hasSpeaker)),
+		namesByFinding: map[lossFinding][]string{},
+	}
 	c.compareAddresses()
+
 	speakerNodes := slices.DeleteFunc(slices.Clone(c.nodes), func(node string) bool { return !hasSpeaker[node] })
-	for _, before := range announce.New(snapshotForSpeaker(c.LoadBalancers, speaker)).Announcements() {
+	metalLBPlan := announce.New(snapshotForSpeaker(c.LoadBalancers, speaker))
+	for _, before := range metalLBPlan.Announcements() {
 		c.compareAnnouncement(before, speakerNodes, cmp.Or(speakerVersion(speaker), "of an unknown release"))
 	}
 
@@ -110,39 +132,48 @@ func compareWithMetalLB(parent *checker, speaker *appsv1.DaemonSet, after *annou
 		c.compareStatuses()
 	}
 
-	for _, key := range slices.SortedFunc(maps.Keys(c.namesByFinding), func(a, b [2]string) int {
-		return cmp.Compare(a[0], b[0])
-	}) {
-		c.addFindingFor(c.namesByFinding[key], Blocks, LoadBalancer, "changes", key[0], key[1])
+	byText := func(a, b lossFinding) int { return cmp.Compare(a.text, b.text) }
+	for _, finding := range slices.SortedFunc(maps.Keys(c.namesByFinding), byText) {
+		c.addFindingFor(c.namesByFinding[finding], Blocks, LoadBalancer, "changes", finding.text, finding.advice)
 	}
 }
 
+// compareAddresses records the addresses that minato's allocator would take away from their Services.
 func (c metalLBComparison) compareAddresses() {
 	plan := ipam.Allocate(c.LoadBalancers, nil)
 	if plan == nil {
 		return
 	}
+
 	for _, d := range plan.Decisions {
 		for _, addr := range d.PreviousAddrs {
-			if a := c.after.Lookup(addr); !slices.Contains(d.Addrs, addr) && a != nil && a.Reason != announce.NoPool {
-				c.recordLoss(addr.String()+" ("+d.Service.String()+": "+d.ReleaseReason+")", "these Services would lose an address: %s",
+			a := c.after.Lookup(addr)
+			inPool := a != nil && a.Reason != announce.NoPool
+			if inPool && !slices.Contains(d.Addrs, addr) {
+				c.recordLoss(addr.String()+" ("+d.Service.String()+": "+d.ReleaseReason+")",
+					"these Services would lose an address: %s",
 					"change the Service or its pool, so that the address fits both")
 			}
 		}
 	}
 }
 
+// compareAnnouncement records the layer 2 announcement and the BGP routes of one address that minato would not keep.
 func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, speakerNodes []string, release string) {
 	after := c.after.Lookup(before.Addr)
 	if before.Node != "" && after.Node == "" {
-		c.recordLoss(describeAddress(before), "no node would announce these addresses on the LAN any more: %s", c.removeExclusionAdvice())
+		c.recordLoss(describeAddress(before), "no node would announce these addresses on the LAN any more: %s",
+			c.removeExclusionAdvice())
 	}
 
-	kept := advertisedRoutes(after, c.nodes, false)
-	planned := advertisedRoutes(after, c.nodes, true)
-	for _, r := range slices.SortedFunc(maps.Keys(advertisedRoutes(before, speakerNodes, true)), func(a, b peerRoute) int {
+	kept := advertisedRoutes(after, c.nodes, aggregateAsMinato)
+	planned := advertisedRoutes(after, c.nodes, aggregateAsMetalLB)
+	current := advertisedRoutes(before, speakerNodes, aggregateAsMetalLB)
+	byPeerAndLength := func(a, b peerRoute) int {
 		return cmp.Or(cmp.Compare(a.peer, b.peer), a.prefix.Bits()-b.prefix.Bits())
-	}) {
+	}
+
+	for _, r := range slices.SortedFunc(maps.Keys(current), byPeerAndLength) {
 		name := r.prefix.String() + " to peer " + r.peer
 		carries := func(p model.BGPPeer) bool { return p.Name == r.peer && p.Session.CarriesFamily(before.Addr.Is6()) }
 		switch {
@@ -160,49 +191,61 @@ func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, sp
 	}
 }
 
-// compareStatuses takes MetalLB's own word for what it announces, which also covers differences that are not known
-// here.
+// compareStatuses compares minato's plan with MetalLB's ServiceL2Status and ServiceBGPStatus objects. This catches
+// differences that the other comparisons do not model.
 func (c metalLBComparison) compareStatuses() {
-	const advice = "`minato explain ADDRESS:PORT --from lan` says why; if the status object is outdated, delete it"
-	for _, kind := range []string{layer2Statuses, bgpStatuses} {
-		for _, o := range c.CustomObjects[kind] {
-			field := func(name string) string {
-				text, _, _ := unstructured.NestedString(o.Object, "status", name)
-				return text
-			}
-
-			s := c.LoadBalancers.Service(model.ServiceName{Namespace: field("serviceNamespace"), Name: field("serviceName")})
-			if s == nil || o.GetNamespace() != c.PoolNamespace() {
-				continue
-			}
-
-			peers, _, _ := unstructured.NestedStringSlice(o.Object, "status", "peers")
-			for _, p := range c.LoadBalancers.LoadBalancing.Peers { // the status also names those of the other IP family
-				if !slices.ContainsFunc(s.LoadBalancerAddrs, func(a netip.Addr) bool { return p.Session.CarriesFamily(a.Is6()) }) {
-					peers = slices.DeleteFunc(peers, func(name string) bool { return name == p.Name })
-				}
-			}
-
-			onLAN, idle := false, true
-			for _, addr := range s.LoadBalancerAddrs {
-				if a := c.after.Lookup(addr); a != nil && a.Reason != announce.NoEndpoint && a.Reason != announce.NoPool {
-					onLAN = onLAN || a.Node != ""
-					idle = false
-					for _, r := range a.Routes(field("node")) {
-						peers = slices.DeleteFunc(peers, func(p string) bool { return p == r.Peer })
-					}
-				}
-			}
-
-			switch {
-			case idle:
-			case kind == layer2Statuses && !onLAN:
-				c.recordLoss(s.Name.String(), "MetalLB says that it announces these Services on the LAN, and minato would not: %s",
-					advice)
-			case len(peers) > 0:
-				c.recordLoss(s.Name.String()+" from "+field("node")+" to "+strings.Join(peers, " and "),
-					"MetalLB says that it advertises these Services, and minato would not: %s", advice)
-			}
+	for _, resource := range []string{layer2Statuses, bgpStatuses} {
+		for _, status := range c.CustomObjects[resource] {
+			c.compareStatus(resource, status)
 		}
+	}
+}
+
+// compareStatus records a loss if minato would not announce a Service as one of MetalLB's status objects describes.
+func (c metalLBComparison) compareStatus(resource string, status unstructured.Unstructured) {
+	const advice = "`minato explain ADDRESS:PORT --from lan` says why; if the status object is outdated, delete it"
+	field := func(name string) string {
+		text, _, _ := unstructured.NestedString(status.Object, "status", name)
+		return text
+	}
+
+	svc := c.LoadBalancers.Service(model.ServiceName{Namespace: field("serviceNamespace"), Name: field("serviceName")})
+	if svc == nil || status.GetNamespace() != c.PoolNamespace() {
+		return
+	}
+
+	// The status also lists peers of the other IP family, which get no routes for this Service.
+	lostPeers, _, _ := unstructured.NestedStringSlice(status.Object, "status", "peers")
+	for _, p := range c.LoadBalancers.LoadBalancing.Peers {
+		carriesFamily := func(a netip.Addr) bool { return p.Session.CarriesFamily(a.Is6()) }
+		if !slices.ContainsFunc(svc.LoadBalancerAddrs, carriesFamily) {
+			lostPeers = slices.DeleteFunc(lostPeers, func(name string) bool { return name == p.Name })
+		}
+	}
+
+	var active, onLAN bool
+	for _, addr := range svc.LoadBalancerAddrs {
+		a := c.after.Lookup(addr)
+		if a == nil || a.Reason == announce.NoEndpoint || a.Reason == announce.NoPool {
+			continue
+		}
+
+		active = true
+		onLAN = onLAN || a.Node != ""
+		for _, r := range a.Routes(field("node")) {
+			lostPeers = slices.DeleteFunc(lostPeers, func(name string) bool { return name == r.Peer })
+		}
+	}
+	if !active {
+		return
+	}
+
+	switch {
+	case resource == layer2Statuses && !onLAN:
+		c.recordLoss(svc.Name.String(),
+			"MetalLB says that it announces these Services on the LAN, and minato would not: %s", advice)
+	case len(lostPeers) > 0:
+		c.recordLoss(svc.Name.String()+" from "+field("node")+" to "+strings.Join(lostPeers, " and "),
+			"MetalLB says that it advertises these Services, and minato would not: %s", advice)
 	}
 }

@@ -10,18 +10,20 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// TopicUnfinished is the topic of findings about a move that is under way, or was interrupted.
+// TopicUnfinished is the topic of findings about a migration that is in progress or was interrupted.
 const TopicUnfinished = "unfinished"
 
-// NonProxyComponents returns the components, apart from the proxy, on which the cluster depends in the agents.
+// NonProxyComponents returns the agents' components, other than the proxy, that the cluster currently depends on.
 func (c *Cluster) NonProxyComponents(agents *appsv1.DaemonSet) []Component {
 	return slices.DeleteFunc(c.AgentComponents(agents), func(component Component) bool {
 		switch component {
 		case DNS:
 			return !slices.ContainsFunc(c.DNSServices(), SelectsAgents)
 		case LoadBalancer:
-			return c.isFullyRead() && len(filterItems(c.Nodes, IsNodeTakenOver)) == 0 &&
-				(!c.hasPools() || slices.ContainsFunc(c.metalLBSpeakers(), c.agentsYieldTo))
+			if !c.isFullyRead() || len(filterItems(c.Nodes, IsNodeTakenOver)) > 0 {
+				return false
+			}
+			return !c.hasPools() || c.yieldsToMetalLB()
 		case Ingress:
 			return c.isFullyRead() && len(c.Ingresses) == 0
 		}
@@ -31,25 +33,35 @@ func (c *Cluster) NonProxyComponents(agents *appsv1.DaemonSet) []Component {
 
 func (c *Cluster) isFullyRead() bool { return len(c.ReadErrors) == 0 }
 
-// AgentsServeProxy reports whether the agents are set up to forward Services now.
+// AgentsServeProxy reports whether the agents are currently configured to act as the Service proxy.
 func (c *Cluster) AgentsServeProxy(agents *appsv1.DaemonSet) bool {
-	_, overridden := ContainerFlag(&corev1.Container{Command: agents.Spec.Template.Spec.Containers[0].Command},
-		"components")
+	_, overridden := componentsOverride(agents)
 	return !IsStopped(agents) && !overridden && slices.Contains(c.AgentComponents(agents), Proxy)
 }
 
+// componentsOverride returns the --components flag in the agents' container command. Package cutover sets it there to
+// override the configured components.
+func componentsOverride(agents *appsv1.DaemonSet) (components string, found bool) {
+	command := agents.Spec.Template.Spec.Containers[0].Command
+	return ContainerFlag(&corev1.Container{Command: command}, "components")
+}
+
+// checkMinato lists minato's own workloads in the report. It also reports duplicate installations, pods that cannot
+// start and unfinished migrations.
 func checkMinato(c *checker) {
 	agents := c.Agents()
 	for _, d := range agents {
 		for _, component := range c.AgentComponents(d) {
-			if (component == Proxy && (c.AgentsServeProxy(d) || IsStopped(d))) || slices.Contains(c.NonProxyComponents(d), component) {
+			listsProxy := component == Proxy && (c.AgentsServeProxy(d) || IsStopped(d))
+			if listsProxy || slices.Contains(c.NonProxyComponents(d), component) {
 				c.addImplementation(component, AgentName, "DaemonSet "+namespacedName(d), daemonSetState(d))
 			}
 		}
 	}
 
 	if len(agents) > 1 {
-		c.addFinding(Blocks, Proxy, "installations", "minato is installed twice: "+namespacedName(agents[0])+" and "+namespacedName(agents[1]),
+		c.addFinding(Blocks, Proxy, "installations",
+			"minato is installed twice: "+namespacedName(agents[0])+" and "+namespacedName(agents[1]),
 			"remove one of them")
 	}
 
@@ -70,12 +82,12 @@ func checkMinato(c *checker) {
 	}
 }
 
-// JournalKey returns the key of the journal for the move of a component. Each class of Ingresses has its own.
+// JournalKey returns the journal key for the migration of a component. Each Ingress class has its own key.
 func JournalKey(component Component, class string) string {
 	return strings.TrimSuffix(string(component)+"."+class, ".")
 }
 
-// MigrateCommand returns the command line of a move.
+// MigrateCommand returns the `minato migrate cluster` command line for a migration. direction is "switch" or "revert".
 func MigrateCommand(direction string, components []Component, classes []string) string {
 	command := "minato migrate cluster --" + direction + " " + JoinComponents(components, ",")
 	if len(classes) > 0 {
@@ -84,23 +96,27 @@ func MigrateCommand(direction string, components []Component, classes []string) 
 	return command
 }
 
-// resumeCommand returns the command that continues an interrupted move of a component, or "".
+// resumeCommand returns the command that continues an interrupted migration of a component, or "".
 func (m ConfigMaps) resumeCommand(component Component) string {
 	journal := m.Data(SystemNamespace, JournalName)
 	for _, key := range slices.Sorted(maps.Keys(journal)) {
+		if keyComponent, _, _ := strings.Cut(key, "."); keyComponent != string(component) {
+			continue
+		}
+
 		entry := struct {
 			Direction  string      `json:"direction"`
-			Components []Component `json:"components"` // of the whole run
+			Components []Component `json:"components"` // all components of the interrupted command
 			Classes    []string    `json:"classes"`
 		}{Components: []Component{component}}
-		if of, _, _ := strings.Cut(key, "."); of == string(component) && json.Unmarshal([]byte(journal[key]), &entry) == nil {
+		if err := json.Unmarshal([]byte(journal[key]), &entry); err == nil {
 			return MigrateCommand(entry.Direction, entry.Components, entry.Classes)
 		}
 	}
 	return ""
 }
 
-// nextCommand returns the command that takes the cluster a step further.
+// nextCommand returns the command or instruction that advances the migration, or "" if nothing is left to switch.
 func (c *checker) nextCommand(g *migrationPlan) string {
 	var pending []Component
 	if AnyRunning(c.KubeProxies()) || g.willSwitch(Proxy) {
@@ -112,13 +128,16 @@ func (c *checker) nextCommand(g *migrationPlan) string {
 	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).isPending) {
 		pending = append(pending, Ingress)
 	}
+	pending = slices.DeleteFunc(pending, func(component Component) bool {
+		return slices.Contains(c.report.Blocked, component)
+	})
 
-	pending = slices.DeleteFunc(pending, func(job Component) bool { return slices.Contains(c.report.Blocked, job) })
-	for _, job := range []Component{Ingress, LoadBalancer, DNS, Proxy} {
-		command := c.ConfigMaps.resumeCommand(job)
-		named := func(blocked Component) bool { return strings.Contains(command, string(blocked)) }
+	// An interrupted migration must be finished first.
+	for _, component := range []Component{Ingress, LoadBalancer, DNS, Proxy} {
+		command := c.ConfigMaps.resumeCommand(component)
+		inCommand := func(blocked Component) bool { return strings.Contains(command, string(blocked)) }
 		switch {
-		case strings.Contains(command, "--switch") && slices.ContainsFunc(c.report.Blocked, named):
+		case strings.Contains(command, "--switch") && slices.ContainsFunc(c.report.Blocked, inCommand):
 			return "fix what blocks it, then run " + command
 		case command != "":
 			return command

@@ -2,7 +2,7 @@ package preflight
 
 import "minato/internal/sys/version"
 
-// kubeletVersion returns that of the first kubelet, or "".
+// kubeletVersion returns the kubelet version of the first node, or "" if there are no nodes.
 func (c *Cluster) kubeletVersion() string {
 	if len(c.Nodes) == 0 {
 		return ""
@@ -10,6 +10,7 @@ func (c *Cluster) kubeletVersion() string {
 	return c.Nodes[0].Status.NodeInfo.KubeletVersion
 }
 
+// checkNodes reports nodes that have an old kernel, are not Ready, or cannot run an agent.
 func checkNodes(c *checker) {
 	var oldKernel, notReady, unsupported []string
 	for _, n := range c.Nodes {
@@ -17,6 +18,7 @@ func checkNodes(c *checker) {
 			unsupported = append(unsupported, n.Name)
 			continue
 		}
+
 		kernel := n.Status.NodeInfo.KernelVersion
 		if version.IsOlder(kernel, version.MinimumKernel) {
 			oldKernel = append(oldKernel, n.Name+" ("+kernel+")")
@@ -29,12 +31,14 @@ func checkNodes(c *checker) {
 	c.addFindingFor(oldKernel, Blocks, Proxy, "kernel",
 		"minato needs Linux "+version.MinimumKernel+" or later, but these nodes have an older one: %s",
 		"upgrade their kernels")
-	c.addFindingFor(notReady, Blocks, Proxy, "not-ready", "kube-proxy's rules cannot be removed from nodes that are not Ready: %s",
+	c.addFindingFor(notReady, Blocks, Proxy, "not-ready",
+		"kube-proxy's rules cannot be removed from nodes that are not Ready: %s",
 		"repair or delete these nodes")
 	c.addFindingFor(unsupported, Differs, Proxy, "other-nodes",
 		"Windows and virtual nodes get no agent, and keep their own proxy: %s", "")
 }
 
+// checkFirewall reminds the user to open the agents' heartbeat port.
 func checkFirewall(c *checker) {
 	if len(c.report.Values.Agent.Components) == 0 {
 		return

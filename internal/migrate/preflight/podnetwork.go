@@ -12,11 +12,11 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// otherProxy is a pod network that translates Services itself, because of a setting. minato would never see those
-// packets.
+// otherProxy is a CNI plugin that is configured to implement Services itself, so minato would never see their packets.
 type otherProxy struct {
-	name, setting string
-	daemonSet     *appsv1.DaemonSet
+	name      string
+	setting   string // the setting that enables its Service proxy
+	daemonSet *appsv1.DaemonSet
 }
 
 func checkOtherProxies(c *checker) {
@@ -44,10 +44,11 @@ func checkOtherProxies(c *checker) {
 
 const withoutProxyAdvice = "keep it, and install minato without the component proxy"
 
+// findOtherProxies returns the CNI plugins that implement Services themselves.
 func findOtherProxies(c *Cluster) (proxies []otherProxy) {
 	addProxy := func(name string, d *appsv1.DaemonSet, setting string) {
 		if !c.mayBelongToTenant(d) {
-			proxies = append(proxies, otherProxy{name, setting, d})
+			proxies = append(proxies, otherProxy{name: name, setting: setting, daemonSet: d})
 		}
 	}
 
@@ -58,13 +59,15 @@ func findOtherProxies(c *Cluster) (proxies []otherProxy) {
 	}
 
 	for _, d := range c.daemonSetsRunning("calico-node") {
-		if setting := c.CustomObjects.calicoBPFSetting(findContainer(&d.Spec.Template.Spec, "calico-node")); setting != "" {
+		container := findContainer(&d.Spec.Template.Spec, "calico-node")
+		if setting := c.CustomObjects.calicoBPFSetting(container); setting != "" {
 			addProxy("Calico", d, "eBPF mode, by "+setting)
 		}
 	}
 
 	for _, d := range c.daemonSetsRunning("kube-router") {
-		if on, _ := ContainerFlag(findContainer(&d.Spec.Template.Spec, "kube-router"), "run-service-proxy"); on != "false" {
+		container := findContainer(&d.Spec.Template.Spec, "kube-router")
+		if enabled, _ := ContainerFlag(container, "run-service-proxy"); enabled != "false" {
 			addProxy("kube-router", d, "--run-service-proxy")
 		}
 	}
@@ -76,8 +79,8 @@ func findOtherProxies(c *Cluster) (proxies []otherProxy) {
 					ProxyAll bool `json:"proxyAll"`
 				} `json:"antreaProxy"`
 			}
-			if yaml.Unmarshal([]byte(c.ConfigMaps.Data(d.Namespace, name)["antrea-agent.conf"]), &config) == nil &&
-				config.AntreaProxy.ProxyAll {
+			text := c.ConfigMaps.Data(d.Namespace, name)["antrea-agent.conf"]
+			if err := yaml.Unmarshal([]byte(text), &config); err == nil && config.AntreaProxy.ProxyAll {
 				addProxy("Antrea", d, "proxyAll: true")
 			}
 		}
@@ -89,7 +92,7 @@ func findOtherProxies(c *Cluster) (proxies []otherProxy) {
 	return proxies
 }
 
-// calicoBPFSetting returns the setting that turns on Calico's eBPF mode, or "".
+// calicoBPFSetting returns the name of the setting that enables Calico's eBPF mode, or "" if the mode is off.
 func (co CustomObjects) calicoBPFSetting(node *corev1.Container) string {
 	for _, v := range node.Env {
 		if strings.EqualFold(v.Name, "FELIX_BPFENABLED") && strings.EqualFold(v.Value, "true") {
@@ -111,11 +114,12 @@ func (co CustomObjects) calicoBPFSetting(node *corev1.Container) string {
 	return ""
 }
 
-// checkFelix reports a Calico that uses nftables only because it sees the table of kube-proxy.
+// checkFelix reports a Calico installation that uses nftables only because it detects kube-proxy's nftables table.
 func checkFelix(c *checker) {
 	for _, d := range c.daemonSetsRunning("calico-node") {
 		node := findContainer(&d.Spec.Template.Spec, "calico-node")
-		if strings.EqualFold(c.CustomObjects.felixNFTablesMode(node), "Auto") && c.CustomObjects.calicoBPFSetting(node) == "" {
+		if strings.EqualFold(c.CustomObjects.felixNFTablesMode(node), "Auto") &&
+			c.CustomObjects.calicoBPFSetting(node) == "" {
 			c.addFinding(Differs, Proxy, "calico-nftables", "Calico's nftablesMode is Auto, the default since 3.32. "+
 				"So Felix restarts with iptables when the table of kube-proxy is gone",
 				"before the switch, set nftablesMode: Enabled in the FelixConfiguration default, "+
@@ -124,7 +128,8 @@ func checkFelix(c *checker) {
 	}
 }
 
-// felixNFTablesMode returns Felix's setting nftablesMode. An image of unknown version counts as a new one.
+// felixNFTablesMode returns Felix's nftablesMode setting or its default. An image of unknown version is assumed to have
+// the default of Calico 3.32 and later.
 func (co CustomObjects) felixNFTablesMode(node *corev1.Container) string {
 	for _, v := range node.Env {
 		if strings.EqualFold(v.Name, "FELIX_NFTABLESMODE") {
@@ -133,7 +138,8 @@ func (co CustomObjects) felixNFTablesMode(node *corev1.Container) string {
 	}
 
 	for _, o := range co[felixConfigurations] {
-		if mode, _, _ := unstructured.NestedString(o.Object, "spec", "nftablesMode"); mode != "" && o.GetName() == "default" {
+		mode, _, _ := unstructured.NestedString(o.Object, "spec", "nftablesMode")
+		if mode != "" && o.GetName() == "default" {
 			return mode
 		}
 	}

@@ -12,43 +12,57 @@ import (
 	"minato/internal/source/kube"
 )
 
-// TopicPods is the topic of findings about pods of minato that cannot start.
+// TopicPods is the topic of findings about minato pods that cannot start.
 const TopicPods = "pods"
 
-const ingressName, controllerName = "minato-ingress", "minato-controller"
+// Values of NameLabel for minato's Ingress pods and its controller.
+const (
+	ingressName    = "minato-ingress"
+	controllerName = "minato-controller"
+)
 
-// forWorkload returns the pods of one of minato's workloads, except those that have ended.
+// forWorkload returns the pods of one of minato's workloads, except for failed pods.
 func (ps Pods) forWorkload(workload string) []*corev1.Pod {
 	return filterItems(ps, func(p *corev1.Pod) bool {
 		return p.Labels[NameLabel] == workload && p.Status.Phase != corev1.PodFailed
 	})
 }
 
-// isPodStuck leaves out the pods that remain after an eviction or the shutdown of a node, since others have replaced them.
+// isPodStuck reports whether a pod cannot start. Finished pods left over from an eviction or a node shutdown do not
+// count, because they have been replaced.
 func isPodStuck(p *corev1.Pod) bool { return !kube.IsPodFinished(p) && kube.DiagnosePod(p).Stuck }
 
 func isPodRunning(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !isPodStuck(p) }
 
-// checkPods reports the first pod that cannot start. The others mostly have the same reason.
+// checkPods reports the first pod of a component that cannot start. Any other stuck pods usually have the same cause.
 func checkPods(c *checker, component Component) {
-	pods := c.MinatoPods.forWorkload(map[Component]string{
+	workloads := map[Component]string{
 		Proxy:        AgentName,
 		DNS:          DNSName,
 		LoadBalancer: controllerName,
 		Ingress:      ingressName,
-	}[component])
+	}
+
+	pods := c.MinatoPods.forWorkload(workloads[component])
 	if i := slices.IndexFunc(pods, isPodStuck); i >= 0 {
-		c.addFinding(Blocks, component, TopicPods, "pod "+namespacedName(pods[i])+" cannot start: "+kube.DiagnosePod(pods[i]).Message,
+		c.addFinding(Blocks, component, TopicPods,
+			"pod "+namespacedName(pods[i])+" cannot start: "+kube.DiagnosePod(pods[i]).Message,
 			`correct the image or the settings; see docs/operate/troubleshooting.md`)
 	}
 }
 
-// IsWorkloadDown reports whether the workload AgentName or DNSName is not installed, or has no pod that runs because
-// its pods cannot start.
+// IsWorkloadDown reports whether a workload is not installed, or has stuck pods and no running pod. workload is
+// AgentName or DNSName.
 func (c *Cluster) IsWorkloadDown(workload string) bool {
+	if workload == AgentName && len(c.Agents()) == 0 {
+		return true
+	}
+	if workload == DNSName && c.MinatoDNS() == nil {
+		return true
+	}
+
 	pods := c.MinatoPods.forWorkload(workload)
-	return (workload == AgentName && len(c.Agents()) == 0) || (workload == DNSName && c.MinatoDNS() == nil) ||
-		(slices.ContainsFunc(pods, isPodStuck) && !slices.ContainsFunc(pods, isPodRunning))
+	return slices.ContainsFunc(pods, isPodStuck) && !slices.ContainsFunc(pods, isPodRunning)
 }
 
 // AgentsOnNode returns the pods of the agents on a node.
@@ -61,17 +75,19 @@ func (ps Pods) HasRunningAgent(node string) bool {
 	return slices.ContainsFunc(ps.AgentsOnNode(node), isPodRunning)
 }
 
-// AgentNeverStarted reports whether a node's first agent is still pending. A pod that is much younger than its
-// DaemonSet may have replaced one that has written rules.
+// AgentNeverStarted reports whether the first agent pod on a node is still Pending. A pod that is much younger than its
+// DaemonSet does not count, because it may have replaced a pod that already wrote rules.
 func (c *Cluster) AgentNeverStarted(node string) bool {
 	pods := c.MinatoPods.AgentsOnNode(node)
-	return len(pods) == 1 && pods[0].Status.Phase == corev1.PodPending &&
-		slices.ContainsFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
-			return pods[0].CreationTimestamp.Sub(d.CreationTimestamp.Time).Abs() < time.Minute
-		})
+	if len(pods) != 1 || pods[0].Status.Phase != corev1.PodPending {
+		return false
+	}
+	return slices.ContainsFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
+		return pods[0].CreationTimestamp.Sub(d.CreationTimestamp.Time).Abs() < time.Minute
+	})
 }
 
-// minatoDeployments returns the Deployments of minato.
+// minatoDeployments returns minato's Ingress, controller and DNS workloads.
 func minatoDeployments(c *Cluster) []*appsv1.Deployment {
 	deployments := append(c.ingressDeployments(), c.minatoWorkloads(controllerName)...)
 	if d := c.MinatoDNS(); d != nil {
@@ -80,18 +96,19 @@ func minatoDeployments(c *Cluster) []*appsv1.Deployment {
 	return deployments
 }
 
-// lacksPods reports whether a DaemonSet has not created all pods of its template.
+// lacksPods reports whether a DaemonSet that is not stopped has fewer up-to-date pods than it should, or none at all.
 func lacksPods(d *appsv1.DaemonSet) bool {
 	return !IsStopped(d) && d.Status.UpdatedNumberScheduled < max(1, d.Status.DesiredNumberScheduled)
 }
 
-// rejectedWorkload is a workload of minato whose pods the API refuses to create.
+// rejectedWorkload is a minato workload whose pods the API server refuses to create.
 type rejectedWorkload struct {
 	component Component
 	report.Fault
 }
 
-// findRejectedWorkloads finds these workloads. They have no pod that could show the cause.
+// findRejectedWorkloads returns minato's workloads whose pods the API server refuses to create. There is no pod to show
+// the cause, so it comes from Events and Deployment conditions.
 func findRejectedWorkloads(c *Cluster) (rejected []rejectedWorkload) {
 	for _, d := range c.Agents() {
 		events := filterItems(c.FailedCreateEvents, func(e *corev1.Event) bool { return e.InvolvedObject.UID == d.UID })
@@ -122,23 +139,27 @@ func admissionAdvice(namespace string) string {
 	return "change the quota or the policy; for Pod Security, run `" + labelPrivilegedCommand(namespace) + "`"
 }
 
-// minatoWorkloads returns the workloads of minato's pods with a name. A switch gives them the traffic, so they count only in the
-// namespaces of administrators.
+// minatoWorkloads returns the Deployments and DaemonSets whose pods have the given NameLabel; see AsDeployment. Only
+// administrators' namespaces count, because a switch sends traffic to these pods.
 func (w *Workloads) minatoWorkloads(name string) []*appsv1.Deployment {
 	trusted := []string{SystemNamespace, InstallNamespace}
 	for _, d := range w.Agents() {
 		trusted = append(trusted, d.Namespace)
 	}
-	workloads := filterItems(w.Deployments, func(d *appsv1.Deployment) bool { return d.Spec.Template.Labels[NameLabel] == name })
-	for _, d := range filterItems(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
+
+	workloads := filterItems(w.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Spec.Template.Labels[NameLabel] == name
-	}) {
-		workloads = append(workloads, AsDeployment(d))
+	})
+	for i := range w.DaemonSets {
+		if d := &w.DaemonSets[i]; d.Spec.Template.Labels[NameLabel] == name {
+			workloads = append(workloads, AsDeployment(d))
+		}
 	}
+
 	return slices.DeleteFunc(workloads, func(d *appsv1.Deployment) bool { return !slices.Contains(trusted, d.Namespace) })
 }
 
-// AsDeployment describes a DaemonSet as a Deployment with a replica for each of its nodes. Its Kind stays DaemonSet.
+// AsDeployment converts a DaemonSet to a Deployment with one replica per node. The result's Kind is "DaemonSet".
 func AsDeployment(d *appsv1.DaemonSet) *appsv1.Deployment {
 	s := d.Status
 	view := &appsv1.Deployment{

@@ -18,17 +18,17 @@ func checkPolicies(c *checker) {
 	minatoLabels := c.dnsPodLabels()
 	var clientPolicies, serverPolicies, namedPortPolicies []string
 	for _, d := range c.CoreDNS() {
-		theirs := labels.Set(d.Spec.Template.Labels)
+		coreDNSLabels := labels.Set(d.Spec.Template.Labels)
 		for _, p := range c.NetworkPolicies {
-			if allowsEgressTo(&p, theirs) && !allowsEgressTo(&p, minatoLabels) {
+			if allowsEgressTo(&p, coreDNSLabels) && !allowsEgressTo(&p, minatoLabels) {
 				clientPolicies = append(clientPolicies, namespacedName(&p))
 			}
 			if usesCoreDNSPortName(&p, &d.Spec.Template) {
 				namedPortPolicies = append(namedPortPolicies, namespacedName(&p))
 			}
-			if at := &p.Spec.PodSelector; p.Namespace == SystemNamespace && selectorMatches(at, theirs) && !selectorMatches(at, minatoLabels) &&
-				((len(p.Spec.Ingress) > 0 && c.isIsolated(minatoLabels, networkingv1.PolicyTypeIngress)) ||
-					(len(p.Spec.Egress) > 0 && c.isIsolated(minatoLabels, networkingv1.PolicyTypeEgress))) {
+
+			onlyCoreDNS := appliesToSystemPod(&p, coreDNSLabels) && !appliesToSystemPod(&p, minatoLabels)
+			if onlyCoreDNS && c.needsAllowRules(minatoLabels, &p) {
 				serverPolicies = append(serverPolicies, namespacedName(&p))
 			}
 		}
@@ -39,14 +39,16 @@ func checkPolicies(c *checker) {
 		"NetworkPolicies allow queries to CoreDNS by labels that minato's pods lack: %s", advice)
 	c.addFindingFor(serverPolicies, Blocks, DNS, "policy",
 		"NetworkPolicies allow the traffic of CoreDNS, but not that of minato's pods: %s", advice)
-	c.addFindingFor(namedPortPolicies, Blocks, DNS, "policy", "NetworkPolicies name a port of CoreDNS that minato's pods lack: %s",
+	c.addFindingFor(namedPortPolicies, Blocks, DNS, "policy",
+		"NetworkPolicies name a port of CoreDNS that minato's pods lack: %s",
 		"replace that name with the number 53")
+
 	preSwitchLabels := maps.Clone(minatoLabels)
 	delete(preSwitchLabels, model.DNSLabel)
-	if c.isIsolated(preSwitchLabels, networkingv1.PolicyTypeEgress) && !slices.ContainsFunc(c.NetworkPolicies,
-		func(p networkingv1.NetworkPolicy) bool {
-			return p.Namespace == SystemNamespace && selectorMatches(&p.Spec.PodSelector, preSwitchLabels) && len(p.Spec.Egress) > 0
-		}) {
+	allowsPreSwitchEgress := slices.ContainsFunc(c.NetworkPolicies, func(p networkingv1.NetworkPolicy) bool {
+		return appliesToSystemPod(&p, preSwitchLabels) && len(p.Spec.Egress) > 0
+	})
+	if c.isIsolated(preSwitchLabels, networkingv1.PolicyTypeEgress) && !allowsPreSwitchEgress {
 		c.addFinding(Blocks, DNS, "policy",
 			"NetworkPolicies in kube-system block minato's DNS pods from reaching the API until the switch",
 			"allow egress for pods with "+NameLabel+"="+DNSName)
@@ -59,7 +61,21 @@ func checkPolicies(c *checker) {
 	}
 }
 
-// usesCoreDNSPortName reports whether a policy uses a name for port 53 that only CoreDNS has, such as udp-53 of its chart.
+// appliesToSystemPod reports whether a policy selects a pod in kube-system with the given labels.
+func appliesToSystemPod(p *networkingv1.NetworkPolicy, pod labels.Set) bool {
+	return p.Namespace == SystemNamespace && selectorMatches(&p.Spec.PodSelector, pod)
+}
+
+// needsAllowRules reports whether a pod in kube-system is isolated in a direction for which p has allow rules.
+func (c *Cluster) needsAllowRules(pod labels.Set, p *networkingv1.NetworkPolicy) bool {
+	if len(p.Spec.Ingress) > 0 && c.isIsolated(pod, networkingv1.PolicyTypeIngress) {
+		return true
+	}
+	return len(p.Spec.Egress) > 0 && c.isIsolated(pod, networkingv1.PolicyTypeEgress)
+}
+
+// usesCoreDNSPortName reports whether a policy refers to port 53 by a name that CoreDNS's pods have and minato's do
+// not, such as udp-53 in CoreDNS's Helm chart.
 func usesCoreDNSPortName(p *networkingv1.NetworkPolicy, coreDNS *corev1.PodTemplateSpec) bool {
 	var ports []networkingv1.NetworkPolicyPort
 	for _, rule := range p.Spec.Egress {
@@ -69,25 +85,28 @@ func usesCoreDNSPortName(p *networkingv1.NetworkPolicy, coreDNS *corev1.PodTempl
 	}
 
 	for _, rule := range p.Spec.Ingress {
-		if p.Namespace == SystemNamespace && selectorMatches(&p.Spec.PodSelector, coreDNS.Labels) {
+		if appliesToSystemPod(p, coreDNS.Labels) {
 			ports = append(ports, rule.Ports...)
 		}
 	}
 
 	return slices.ContainsFunc(coreDNS.Spec.Containers[0].Ports, func(port corev1.ContainerPort) bool {
-		return port.ContainerPort == 53 && port.Name != dnsPortName(port.Protocol) &&
-			slices.ContainsFunc(ports, func(used networkingv1.NetworkPolicyPort) bool {
-				return used.Port != nil && used.Port.String() == port.Name
-			})
+		if port.ContainerPort != 53 || port.Name == dnsPortName(port.Protocol) {
+			return false
+		}
+		return slices.ContainsFunc(ports, func(used networkingv1.NetworkPolicyPort) bool {
+			return used.Port != nil && used.Port.String() == port.Name
+		})
 	})
 }
 
-// allowsEgressTo reports whether a policy names pods of kube-system with these labels as a destination.
+// allowsEgressTo reports whether a policy has an egress rule that selects pods in kube-system with the given labels.
 func allowsEgressTo(p *networkingv1.NetworkPolicy, pod labels.Set) bool {
 	for _, rule := range p.Spec.Egress {
 		for _, to := range rule.To {
-			if to.IPBlock == nil && (to.PodSelector == nil || selectorMatches(to.PodSelector, pod)) &&
-				((to.NamespaceSelector == nil && p.Namespace == SystemNamespace) || maySelectKubeSystem(to.NamespaceSelector)) {
+			matchesPod := to.IPBlock == nil && (to.PodSelector == nil || selectorMatches(to.PodSelector, pod))
+			sameNamespace := to.NamespaceSelector == nil && p.Namespace == SystemNamespace
+			if matchesPod && (sameNamespace || maySelectKubeSystem(to.NamespaceSelector)) {
 				return true
 			}
 		}
@@ -95,30 +114,31 @@ func allowsEgressTo(p *networkingv1.NetworkPolicy, pod labels.Set) bool {
 	return false
 }
 
-// maySelectKubeSystem is false if a selector names another namespace. The other labels of namespaces are not read.
+// maySelectKubeSystem reports whether a namespace selector could match kube-system. It checks only the name label,
+// because the other labels of namespaces are not read.
 func maySelectKubeSystem(s *metav1.LabelSelector) bool {
 	return s != nil && slices.Contains([]string{"", SystemNamespace}, s.MatchLabels[corev1.LabelMetadataName])
 }
 
-// isIsolated reports whether policies limit one direction of a pod in kube-system.
+// isIsolated reports whether any policy restricts the ingress or egress traffic of a pod in kube-system.
 func (c *Cluster) isIsolated(pod labels.Set, direction networkingv1.PolicyType) bool {
 	return slices.ContainsFunc(c.NetworkPolicies, func(p networkingv1.NetworkPolicy) bool {
-		return p.Namespace == SystemNamespace && selectorMatches(&p.Spec.PodSelector, pod) &&
-			slices.Contains(p.Spec.PolicyTypes, direction)
+		return appliesToSystemPod(&p, pod) && slices.Contains(p.Spec.PolicyTypes, direction)
 	})
 }
 
-// checkIngressPolicies finds policies that limit who may reach pods, in namespaces with Ingresses.
+// checkIngressPolicies reports NetworkPolicies that restrict the sources of incoming traffic in namespaces with
+// Ingresses.
 func checkIngressPolicies(c *checker) {
 	hasIngress := map[string]bool{}
 	for _, i := range c.Ingresses {
 		hasIngress[i.Namespace] = true
 	}
 
+	restrictsSources := func(rule networkingv1.NetworkPolicyIngressRule) bool { return len(rule.From) > 0 }
 	var names []string
 	for _, p := range c.NetworkPolicies {
-		if hasIngress[p.Namespace] && slices.ContainsFunc(p.Spec.Ingress,
-			func(rule networkingv1.NetworkPolicyIngressRule) bool { return len(rule.From) > 0 }) {
+		if hasIngress[p.Namespace] && slices.ContainsFunc(p.Spec.Ingress, restrictsSources) {
 			names = append(names, namespacedName(&p))
 		}
 	}
@@ -128,8 +148,10 @@ func checkIngressPolicies(c *checker) {
 		"before minato serves these Ingresses, allow its namespace or pods with "+NameLabel+"=minato-ingress")
 }
 
+// countPolicies returns the number of Calico and Cilium policy objects.
 func (co CustomObjects) countPolicies() int {
-	return len(co[calicoPolicies]) + len(co[calicoGlobalPolicies]) + len(co[ciliumPolicies]) + len(co[ciliumGlobalPolicies])
+	return len(co[calicoPolicies]) + len(co[calicoGlobalPolicies]) + len(co[ciliumPolicies]) +
+		len(co[ciliumGlobalPolicies])
 }
 
 // MayRestrictTraffic reports whether policies may limit the traffic of pods in a namespace.

@@ -8,6 +8,7 @@ import (
 	"minato/internal/text/plural"
 )
 
+// checkKubeProxy lists how kube-proxy runs, checks its settings, and reports if a switch cannot stop it.
 func checkKubeProxy(c *checker) {
 	distro := c.detectDistro()
 	sets := c.KubeProxies()
@@ -17,6 +18,7 @@ func checkKubeProxy(c *checker) {
 			c.addImplementation(Proxy, "kube-proxy", "DaemonSet "+namespacedName(d), "stopped")
 			continue
 		}
+
 		mode := checkProxyPod(c, d.Namespace, &d.Spec.Template.Spec)
 		c.addImplementation(Proxy, "kube-proxy", "DaemonSet "+namespacedName(d), formatReadiness(d)+", mode "+mode)
 		if distro.checkProxy != nil {
@@ -36,7 +38,8 @@ func checkKubeProxy(c *checker) {
 		c.addImplementation(Proxy, "kube-proxy", "", "built into "+string(distro.name))
 		blockUnstoppableProxy(c, "no-daemonset", "kube-proxy is a part of "+string(distro.name)+", which the API cannot stop")
 	case !c.hasOtherProxy():
-		c.addFinding(Note, Proxy, "no-kube-proxy", "no kube-proxy was found, so --switch proxy only removes its leftover rules",
+		c.addFinding(Note, Proxy, "no-kube-proxy",
+			"no kube-proxy was found, so --switch proxy only removes its leftover rules",
 			"if it runs outside of pods, stop it after you have installed minato")
 	}
 }
@@ -45,11 +48,14 @@ func blockManagedProxy(c *checker, d *appsv1.DaemonSet) {
 	blockUnstoppableProxy(c, "managed", "the distribution reverts changes to DaemonSet "+namespacedName(d))
 }
 
-// blockUnstoppableProxy reports a kube-proxy that no switch can stop.
+// blockUnstoppableProxy adds a blocking finding for a kube-proxy that a switch cannot stop. The advice and the remedy
+// depend on whether the distribution lets users disable it.
 func blockUnstoppableProxy(c *checker, topic, text string) {
 	const then = ". After that, --switch proxy removes the rules that it has left"
-	switch d := c.detectDistro(); {
-	case len(findOtherProxies(c.Cluster)) > 0 || (d.stopProxyHint == "" && d.matchesNode != nil):
+	d := c.detectDistro()
+	cannotBeDisabled := d.stopProxyHint == "" && d.matchesNode != nil
+	switch {
+	case len(findOtherProxies(c.Cluster)) > 0 || cannotBeDisabled:
 		c.addBlocker(remedyNone, Proxy, topic, text, withoutProxyAdvice)
 	case d.stopProxyHint == "":
 		c.addBlocker(remedyUserAction, Proxy, topic, text,
@@ -59,7 +65,7 @@ func blockUnstoppableProxy(c *checker, topic, text string) {
 	}
 }
 
-// hasKubeProxyWithoutDaemonSet reports whether kube-proxy runs without a DaemonSet.
+// hasKubeProxyWithoutDaemonSet reports whether kube-proxy runs as static pods or is built into the distribution.
 func (c *Cluster) hasKubeProxyWithoutDaemonSet() bool {
 	return len(c.StaticKubeProxies()) > 0 || c.HasBuiltInKubeProxy()
 }
@@ -80,13 +86,14 @@ func daemonSetState(d *appsv1.DaemonSet) string {
 	return formatReadiness(d)
 }
 
-// checkKubeProxyAlert finds the Service by which kube-prometheus-stack reads kube-proxy.
+// checkKubeProxyAlert reports the Service through which kube-prometheus-stack scrapes kube-proxy.
 func checkKubeProxyAlert(c *checker) {
 	for _, s := range c.Services {
 		if s.Namespace == SystemNamespace && s.Labels["jobLabel"] == "kube-proxy" {
-			c.addFinding(Differs, Proxy, "alert", "Prometheus scrapes kube-proxy through Service "+namespacedName(&s)+", so the alert "+
-				"KubeProxyDown fires without it", "set kubeProxy.enabled=false in the values of "+
-				"kube-prometheus-stack, and monitoring.monitors=true and monitoring.alerts=true in those of minato")
+			c.addFinding(Differs, Proxy, "alert",
+				"Prometheus scrapes kube-proxy through Service "+namespacedName(&s)+", so the alert "+
+					"KubeProxyDown fires without it", "set kubeProxy.enabled=false in the values of "+
+					"kube-prometheus-stack, and monitoring.monitors=true and monitoring.alerts=true in those of minato")
 		}
 	}
 }

@@ -17,7 +17,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// proxySettings is a KubeProxyConfiguration as the agents read it, and the fields that have findings of their own.
+// proxySettings is a parsed KubeProxyConfiguration. config holds the settings that the agents understand; the other
+// fields are checked separately.
 type proxySettings struct {
 	config             kubeproxy.Config
 	Mode               string `json:"mode"`
@@ -30,14 +31,15 @@ type proxySettings struct {
 
 func (c *Cluster) parseProxySettings(text string) (s proxySettings, err error) {
 	text = kubeproxy.AddVersionDefaults(text, c.kubeletVersion())
-	if s.config, err = kubeproxy.ParseConfig(text); err == nil {
+	s.config, err = kubeproxy.ParseConfig(text)
+	if err == nil {
 		err = yaml.Unmarshal([]byte(text), &s)
 	}
 	s.Mode = cmp.Or(s.Mode, "iptables")
 	return s, err
 }
 
-// equivalentAgentFlags returns the flags with which an agent does the same as kube-proxy.
+// equivalentAgentFlags returns the flags that make an agent behave like a kube-proxy with configuration c.
 func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 	flags := AgentFlags{}
 	proxy := c.Proxy
@@ -55,12 +57,16 @@ func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 	setIf("detect-local-mode", string(proxy.DetectLocal), proxy.DetectLocal != model.LocalByClusterCIDR)
 	setIf("pod-bridge-interface", proxy.BridgeInterface, true)
 	setIf("pod-interface-name-prefix", proxy.InterfacePrefix, true)
+
 	setIf("nodeport-addresses", joinRanges(proxy.NodePorts.Ranges), !proxy.NodePorts.Primary)
-	setIf("nodeport-addresses", strings.TrimSuffix("primary,"+joinRanges(proxy.NodePorts.Ranges), ","), proxy.NodePorts.Primary)
+	setIf("nodeport-addresses", strings.TrimSuffix("primary,"+joinRanges(proxy.NodePorts.Ranges), ","),
+		proxy.NodePorts.Primary)
 	setIf("masquerade-all", "true", ptr.Deref(proxy.MasqueradeAll, false))
 	setIf("refuse-external-ips", "true", ptr.Deref(proxy.RefuseExternalIPs, false))
-	setIf("localhost-nodeports", fmt.Sprint(c.LocalhostNodePorts), c.LocalhostNodePorts != proxy.NodePorts.IncludesLoopback())
+	setIf("localhost-nodeports", fmt.Sprint(c.LocalhostNodePorts),
+		c.LocalhostNodePorts != proxy.NodePorts.IncludesLoopback())
 	setIf("metrics-address", c.MetricsAddr.String(), c.MetricsAddr.IsValid() && !c.MetricsAddr.IsLoopback())
+
 	setIf(beLiberalSetting, "true", ptr.Deref(c.Conntrack.BeLiberal, false))
 	flags.setIfNotEmpty("conntrack-max-per-core", formatOptional(c.Conntrack.MaxPerCore))
 	flags.setIfNotEmpty("conntrack-min", formatOptional(c.Conntrack.Min))
@@ -72,6 +78,7 @@ func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 	return flags
 }
 
+// formatOptional formats a number, or returns "" for nil.
 func formatOptional[T ~int | ~int64](value *T) string {
 	if value == nil {
 		return ""
@@ -79,36 +86,41 @@ func formatOptional[T ~int | ~int64](value *T) string {
 	return fmt.Sprint(*value)
 }
 
-// requiredProxyFlags returns the settings that the agents need as flags, because they cannot read them anywhere.
+// requiredProxyFlags returns the kube-proxy settings that the agents need as flags, because they cannot read them from
+// the cluster.
 func requiredProxyFlags(c *Cluster) AgentFlags {
 	var text, origin string
-	if sets := c.onlyTrusted(c.KubeProxies()); len(sets) > 0 { // the check reports errors
+	if sets := c.onlyTrusted(c.KubeProxies()); len(sets) > 0 { // checkKubeProxy reports errors
 		text, origin, _ = c.proxyConfig(sets[0].Namespace, &sets[0].Spec.Template.Spec)
 	} else if static := c.StaticKubeProxies(); len(static) > 0 {
 		text, origin, _ = c.proxyConfig(SystemNamespace, &static[0].Spec)
 	}
+
 	flags := AgentFlags{}
 	if s, err := c.parseProxySettings(text); err == nil && origin == "" {
 		flags = equivalentAgentFlags(s.config)
-	} else if c.ConfigMaps.Data(SystemNamespace, "kube-proxy") == nil && c.effectiveAgentSetting("detect-local-mode") == "" {
+	} else if c.ConfigMaps.Data(SystemNamespace, "kube-proxy") == nil &&
+		c.effectiveAgentSetting("detect-local-mode") == "" {
 		flags.setIfNotEmpty("cluster-cidr", c.networkSettings().podCIDRs)
 	}
 	return flags
 }
 
-// proxyConfig returns the configuration of a kube-proxy in a pod. origin says where the agents read it too; it is empty
-// if they do not.
+// proxyConfig returns the configuration of a kube-proxy pod. origin names the ConfigMap from which the agents read the
+// same configuration, and is empty if they do not read it.
 func (c *Cluster) proxyConfig(namespace string, pod *corev1.PodSpec) (text, origin string, err error) {
 	container := findContainer(pod, "kube-proxy")
 	configMap, text := c.ConfigMaps.configFile(namespace, pod, container)
 	file, found := ContainerFlag(container, "config")
-	switch {
-	case !found: // with a file, kube-proxy ignores its flags
+	if !found { // kube-proxy uses its flags only if it has no configuration file
 		return kubeproxy.ConfigFromFlags(containerFlags(container)), "", nil
-	case configMap == "":
+	}
+	if configMap == "" {
 		return "", "", errors.New(file + " is in no ConfigMap")
-	case namespace == SystemNamespace && slices.Contains(kube.KubeProxyConfigMaps(), configMap) &&
-		!c.detectDistro().deletesProxyConfig:
+	}
+
+	readByAgents := namespace == SystemNamespace && slices.Contains(kube.KubeProxyConfigMaps(), configMap)
+	if readByAgents && !c.detectDistro().deletesProxyConfig {
 		return text, "ConfigMap " + configMap, nil
 	}
 	return text, "", nil
@@ -129,19 +141,20 @@ func addUncheckedProxyFinding(c *checker, err error) (mode string) {
 	return "unknown"
 }
 
-// checkNodeArgs reports the settings of the kube-proxy of k3s, once for all nodes that have the same.
+// checkNodeArgs reports the settings of k3s's built-in kube-proxy, once for each distinct configuration.
 func checkNodeArgs(c *checker) {
 	seen := map[string]bool{"": true}
 	for _, n := range c.Nodes {
-		if text := kubeproxy.ConfigFromNodeArgs(kubeproxy.NodeArgs(n.Annotations)); !seen[text] {
+		text := kubeproxy.ConfigFromNodeArgs(kubeproxy.NodeArgs(n.Annotations))
+		if !seen[text] {
 			seen[text] = true
 			checkProxySettings(c, text, "the command line of node "+n.Name)
 		}
 	}
 }
 
-// checkProxySettings reports the settings in a configuration of kube-proxy, and returns its mode. origin is as in
-// proxyConfig.
+// checkProxySettings reports how minato treats a kube-proxy configuration, and returns the proxy mode. origin names the
+// place where the agents read the configuration, and is empty if they do not read it.
 func checkProxySettings(c *checker, text, origin string) string {
 	s, err := c.parseProxySettings(text)
 	if err != nil {
@@ -153,17 +166,18 @@ func checkProxySettings(c *checker, text, origin string) string {
 
 	readByAgents := origin != ""
 	reported := append(checkProxyAddresses(c, s, readByAgents), "ipvs.scheduler")
-	if ignored := slices.DeleteFunc(s.config.Ignored, func(setting string) bool {
+	ignored := slices.DeleteFunc(s.config.Ignored, func(setting string) bool {
 		key, _, _ := strings.Cut(setting, ":")
 		return slices.Contains(reported, key)
-	}); len(ignored) > 0 {
+	})
+	if len(ignored) > 0 {
 		c.addFinding(Differs, Proxy, "settings", "minato ignores these kube-proxy settings: "+strings.Join(ignored, "; "), "")
 	}
 
 	agentFlags := equivalentAgentFlags(s.config)
 	missing := c.missingSettings(agentFlags)
 	localhost := missing["localhost-nodeports"] == "true"
-	delete(missing, "localhost-nodeports") // these two have findings of their own
+	delete(missing, "localhost-nodeports") // these two settings get separate findings
 	delete(missing, "metrics-address")
 	if readByAgents && len(agentFlags) > 0 {
 		c.addFinding(Note, Proxy, "settings", "the agents take these settings from "+origin+": "+agentFlags.String(), "")
@@ -178,28 +192,36 @@ func checkProxySettings(c *checker, text, origin string) string {
 			"its rules are removed", "")
 	}
 
-	if at := s.config.Proxy.NodePorts; !readByAgents && localhost && !at.Primary && len(at.Ranges) == 0 {
+	nodePorts := s.config.Proxy.NodePorts
+	onAllAddresses := !nodePorts.Primary && len(nodePorts.Ranges) == 0
+	if !readByAgents && localhost && onAllAddresses {
 		c.addFinding(Differs, Proxy, "localhost", "kube-proxy serves NodePorts at 127.0.0.1, and minato only on request",
 			"if processes on the nodes use them, set `localhost-nodeports: true` below agent.config in the chart's values")
 	}
 	return s.Mode
 }
 
-// checkProxyAddresses returns the keys of the settings that it has reported.
+// checkProxyAddresses reports metrics and health check addresses that differ from minato's defaults. It returns the
+// keys of the reported settings.
 func checkProxyAddresses(c *checker, s proxySettings, readByAgents bool) (reported []string) {
-	otherPort := func(at, port string) bool {
-		return (strings.Count(at, ":") == 1 || strings.Contains(at, "]:")) && !strings.HasSuffix(at, port)
+	hasOtherPort := func(addr, port string) bool {
+		hasPort := strings.Count(addr, ":") == 1 || strings.Contains(addr, "]:")
+		return hasPort && !strings.HasSuffix(addr, port)
 	}
 
-	readByAgents = readByAgents || c.effectiveAgentSetting("metrics-address") != ""
-	if at := s.MetricsBindAddress; otherPort(at, ":10249") || (!readByAgents && at != "" && !strings.HasPrefix(at, "127.")) {
-		c.addFinding(Differs, Proxy, "metrics", "kube-proxy serves metrics at "+at+", and minato by default at 127.0.0.1:10249",
+	metricsAddr := s.MetricsBindAddress
+	agentsHaveAddr := readByAgents || c.effectiveAgentSetting("metrics-address") != ""
+	beyondLoopback := metricsAddr != "" && !strings.HasPrefix(metricsAddr, "127.")
+	if hasOtherPort(metricsAddr, ":10249") || (beyondLoopback && !agentsHaveAddr) {
+		c.addFinding(Differs, Proxy, "metrics",
+			"kube-proxy serves metrics at "+metricsAddr+", and minato by default at 127.0.0.1:10249",
 			"set metrics-address below agent.config in the chart's values, and let Prometheus scrape the agents")
 		reported = append(reported, "metricsBindAddress")
 	}
 
-	if at := s.HealthzBindAddress; otherPort(at, ":10256") {
-		c.addFinding(Blocks, Proxy, "health-port", "kube-proxy answers health checks at "+at+", and minato at port 10256",
+	if hasOtherPort(s.HealthzBindAddress, ":10256") {
+		c.addFinding(Blocks, Proxy, "health-port",
+			"kube-proxy answers health checks at "+s.HealthzBindAddress+", and minato at port 10256",
 			"point the checks of your load balancers at port 10256, then switch with --force")
 		reported = append(reported, "healthzBindAddress")
 	}

@@ -1,7 +1,8 @@
-// Package preflight reads a cluster in which minato need not run, and reports what a move to minato would change and
-// what blocks it. See docs/migrate/README.md.
+// Package preflight inspects a cluster and reports what a migration to minato would change and what blocks it. minato
+// does not have to be installed. See docs/migrate/README.md.
 //
-// It only reads, and creates one pod as a dry run. Package cutover changes the cluster.
+// The package never modifies the cluster: its only write request is a dry run that creates one pod. Package cutover
+// performs the migration.
 package preflight
 
 import (
@@ -33,7 +34,7 @@ import (
 // SystemNamespace is the namespace of kube-proxy, CoreDNS and minato's DNS pods.
 const SystemNamespace = metav1.NamespaceSystem
 
-// Cluster holds the objects that say who does the jobs of the Service layer.
+// Cluster holds the API objects that show which software implements each component of the Service layer.
 type Cluster struct {
 	Workloads
 	Nodes              []corev1.Node
@@ -43,34 +44,34 @@ type Cluster struct {
 	NetworkPolicies    []networkingv1.NetworkPolicy
 	Ingresses          []networkingv1.Ingress
 	IngressClasses     []networkingv1.IngressClass
-	DNSSlices          []discoveryv1.EndpointSlice    // of kube-system; nil if they were not read
-	FailedCreateEvents []corev1.Event                 // that say why pods of the agents were not created
-	DisruptionBudgets  []policyv1.PodDisruptionBudget // of kube-system
+	DNSSlices          []discoveryv1.EndpointSlice    // EndpointSlices in kube-system; nil if they were not read
+	FailedCreateEvents []corev1.Event                 // Events that explain why agent pods were not created
+	DisruptionBudgets  []policyv1.PodDisruptionBudget // only from kube-system
 	ConfigMaps         ConfigMaps
 	CustomObjects      CustomObjects
-	TakeOverChecks     map[string]*TakeOverCheck // by the class of a take-over that is pending
+	TakeOverChecks     map[string]*TakeOverCheck // pending take-overs, by Ingress class
 	LoadBalancers      *model.Snapshot           // see ReadLoadBalancers; nil without MetalLB and without pools
-	Image              Image                     // that the steps are to install; the caller sets it
-	AdmissionErr       error                     // why the API might refuse the agents, before they are installed
+	Image              Image                     // image that the steps install; set by the caller
+	AdmissionErr       error                     // error of the agent pod's dry run, before installation
 	APIServers         []string                  // as HOST:PORT; read only for a cluster without any proxy
-	ReadErrors         []error                   // about objects that the account may not read
+	ReadErrors         []error                   // failed reads, usually for lack of permissions
 }
 
-// Workloads say which programs are installed.
+// Workloads holds the DaemonSets and Deployments of all namespaces.
 type Workloads struct {
 	DaemonSets           []appsv1.DaemonSet
 	Deployments          []appsv1.Deployment
-	privilegedNamespaces map[string]bool // the namespaces that have a hostNetwork pod
-	podListErrors        []error         // about namespaces whose pods could not be listed
+	privilegedNamespaces map[string]bool // true if the namespace has a hostNetwork pod
+	podListErrors        []error         // one for each namespace whose pods could not be listed
 }
 
-// ConfigMaps have the settings of the programs, by NAMESPACE/NAME. There are only those that the checks need.
+// ConfigMaps holds the ConfigMaps that the checks need, keyed by NAMESPACE/NAME.
 type ConfigMaps map[string]*corev1.ConfigMap
 
-// Pods are those of minato's workloads.
+// Pods is a list of pods that belong to minato's workloads.
 type Pods []corev1.Pod
 
-// CustomObjects has the objects of other projects, by RESOURCE.GROUP.
+// CustomObjects holds custom resources of other projects, keyed by RESOURCE.GROUP.
 type CustomObjects map[string][]unstructured.Unstructured
 
 // The custom resources that the checks read.
@@ -90,10 +91,10 @@ const (
 	ciliumGlobalPolicies    = "ciliumclusterwidenetworkpolicies.cilium.io"
 )
 
-// BGPPeersResource is the only kind of MetalLB that has several versions.
+// BGPPeersResource names MetalLB's BGPPeer resource, the only one of its resources with several API versions.
 const BGPPeersResource = "bgppeers.metallb.io"
 
-// CustomResources lists the kinds of other projects that Read asks for.
+// CustomResources returns all custom resources that Read may request.
 func CustomResources() []schema.GroupVersionResource {
 	resources := slices.Concat(componentResources(), migrationResources(), otherProxyResources())
 	for _, input := range source.DefaultInputs() {
@@ -106,21 +107,32 @@ func CustomResources() []schema.GroupVersionResource {
 	return resources
 }
 
-// componentResources say who serves the jobs, and migrationResources only matter for a move.
+// componentResources returns the custom resources that show which software implements each component.
 func componentResources() []schema.GroupVersionResource {
-	return append(withVersion("v1beta1", metalLBPools), withVersion("v1", felixConfigurations, calicoInstallations,
-		calicoBGPConfigurations)...)
+	return append(
+		withVersion("v1beta1", metalLBPools),
+		withVersion("v1", felixConfigurations, calicoInstallations, calicoBGPConfigurations)...,
+	)
 }
 
+// migrationResources returns the custom resources that only the migration checks need.
 func migrationResources() []schema.GroupVersionResource {
-	return slices.Concat(withVersion("v1beta1", frrConfigurations, layer2Statuses, bgpStatuses),
-		withVersion("v1", calicoPolicies, calicoGlobalPolicies), withVersion("v2", ciliumPolicies, ciliumGlobalPolicies))
+	return slices.Concat(
+		withVersion("v1beta1", frrConfigurations, layer2Statuses, bgpStatuses),
+		withVersion("v1", calicoPolicies, calicoGlobalPolicies),
+		withVersion("v2", ciliumPolicies, ciliumGlobalPolicies),
+	)
 }
 
-// otherProxyResources matter only beside Cilium or another Service proxy. A kind may have either of its versions.
+// otherProxyResources returns the custom resources that matter only if Cilium or another Service proxy is installed.
+// Each is listed in two versions, because a cluster may serve either one.
 func otherProxyResources() []schema.GroupVersionResource {
-	return slices.Concat(withVersion("v2", ciliumPools), withVersion("v2alpha1", ciliumPools),
-		withVersion("v1", tcpRoutes, udpRoutes), withVersion("v1alpha2", tcpRoutes, udpRoutes))
+	return slices.Concat(
+		withVersion("v2", ciliumPools),
+		withVersion("v2alpha1", ciliumPools),
+		withVersion("v1", tcpRoutes, udpRoutes),
+		withVersion("v1alpha2", tcpRoutes, udpRoutes),
+	)
 }
 
 func withVersion(version string, resources ...string) (versioned []schema.GroupVersionResource) {
@@ -130,8 +142,8 @@ func withVersion(version string, resources ...string) (versioned []schema.GroupV
 	return versioned
 }
 
-// Read reads a cluster. It fails without the Nodes, Services and workloads; other objects that it cannot read are in
-// Unread.
+// Read fetches the objects that Check needs. It fails if it cannot list the Nodes, Services, workloads or the pods in
+// kube-system. Errors for other objects are collected in Cluster.ReadErrors.
 func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	c, err := readComponents(ctx, client)
 	if err != nil {
@@ -139,32 +151,36 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	}
 
 	c.ReadErrors = append(c.ReadErrors, c.podListErrors...)
+
 	listAll := metav1.ListOptions{}
-	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, listAll); c.checkRead("NetworkPolicies", err) {
-		c.NetworkPolicies = list.Items
+	policies, err := client.NetworkingV1().NetworkPolicies("").List(ctx, listAll)
+	if c.checkRead("NetworkPolicies", err) {
+		c.NetworkPolicies = policies.Items
 	}
-	if list, err := client.PolicyV1().PodDisruptionBudgets(SystemNamespace).List(ctx,
-		listAll); c.checkRead("disruption budgets", err) {
-		c.DisruptionBudgets = list.Items
+	budgets, err := client.PolicyV1().PodDisruptionBudgets(SystemNamespace).List(ctx, listAll)
+	if c.checkRead("disruption budgets", err) {
+		c.DisruptionBudgets = budgets.Items
 	}
 
 	c.readCustomObjects(ctx, client, migrationResources())
 	if len(c.ciliumDaemonSets())+len(findOtherProxies(c)) > 0 {
 		c.readCustomObjects(ctx, client, otherProxyResources())
 	}
+
 	if !c.isInstalled() {
 		c.AdmissionErr = dryRunAgentPod(ctx, client)
 	}
 	if !c.isInstalled() && !c.hasOtherProxy() {
 		c.readAPIServers(ctx, client)
 	}
+
 	if len(c.replaceableSpeakers()) > 0 {
 		c.readConfigMap(ctx, client, c.PoolNamespace(), frrExtrasConfigMap)
 	}
-
 	if len(c.replaceableSpeakers()) > 0 || (c.AgentsServeLoadBalancers() && c.hasPools()) {
-		if s, err := c.ReadLoadBalancers(ctx, client); c.checkRead("MetalLB's configuration", err) {
-			c.LoadBalancers = s
+		snapshot, err := c.ReadLoadBalancers(ctx, client)
+		if c.checkRead("MetalLB's configuration", err) {
+			c.LoadBalancers = snapshot
 		}
 	}
 
@@ -177,7 +193,7 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	return c, ctx.Err()
 }
 
-// readComponents reads only the objects that say who serves the jobs.
+// readComponents fetches only the objects that show which software implements each component.
 func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	listAll := metav1.ListOptions{}
 	nodes, err := client.CoreV1().Nodes().List(ctx, listAll)
@@ -203,36 +219,21 @@ func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster,
 	}
 
 	c.readPrivilegedNamespaces(ctx, client)
-	if list, err := client.NetworkingV1().Ingresses("").List(ctx, listAll); c.checkRead("Ingresses", err) {
-		c.Ingresses = list.Items
+
+	ingresses, err := client.NetworkingV1().Ingresses("").List(ctx, listAll)
+	if c.checkRead("Ingresses", err) {
+		c.Ingresses = ingresses.Items
 	}
-	if list, err := client.NetworkingV1().IngressClasses().List(ctx, listAll); c.checkRead("IngressClasses", err) {
-		c.IngressClasses = list.Items
+	classes, err := client.NetworkingV1().IngressClasses().List(ctx, listAll)
+	if c.checkRead("IngressClasses", err) {
+		c.IngressClasses = classes.Items
 	}
-	if list, err := client.DiscoveryV1().EndpointSlices(SystemNamespace).List(ctx,
-		listAll); c.checkRead("the endpoints of DNS", err) {
-		c.DNSSlices = append([]discoveryv1.EndpointSlice{}, list.Items...)
+	endpointSlices, err := client.DiscoveryV1().EndpointSlices(SystemNamespace).List(ctx, listAll)
+	if c.checkRead("the endpoints of DNS", err) {
+		c.DNSSlices = append([]discoveryv1.EndpointSlice{}, endpointSlices.Items...)
 	}
 
-	namespaces := []string{SystemNamespace}
-	for _, d := range c.Agents() {
-		namespaces = append(namespaces, d.Namespace)
-		if !lacksPods(d) {
-			continue
-		}
-		failedCreates := metav1.ListOptions{FieldSelector: "reason=FailedCreate,involvedObject.name=" + d.Name}
-		if list, err := client.CoreV1().Events(d.Namespace).List(ctx, failedCreates); c.checkRead("the agents' Events", err) {
-			c.FailedCreateEvents = append(c.FailedCreateEvents, list.Items...)
-		}
-	}
-
-	minatoPods := metav1.ListOptions{LabelSelector: NameLabel + " in (" +
-		strings.Join([]string{AgentName, DNSName, ingressName, controllerName}, ",") + ")"}
-	for _, namespace := range slices.Compact(namespaces) {
-		if list, err := client.CoreV1().Pods(namespace).List(ctx, minatoPods); c.checkRead("minato's pods", err) {
-			c.MinatoPods = append(c.MinatoPods, list.Items...)
-		}
-	}
+	c.readMinatoPods(ctx, client)
 
 	for _, ref := range c.wantedConfigMaps() {
 		c.readConfigMap(ctx, client, ref[0], ref[1])
@@ -243,26 +244,58 @@ func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster,
 	return c, ctx.Err()
 }
 
-// readPrivilegedNamespaces checks the claim of each DaemonSet to run in the host's network. The role for `minato status` may not
-// list the pods of every namespace, so only Read reports the errors.
+// readMinatoPods lists minato's pods in kube-system and in the agents' namespaces. For an agent DaemonSet that is
+// missing pods, it also lists the FailedCreate Events.
+func (c *Cluster) readMinatoPods(ctx context.Context, client kubernetes.Interface) {
+	namespaces := []string{SystemNamespace}
+	for _, d := range c.Agents() {
+		namespaces = append(namespaces, d.Namespace)
+		if !lacksPods(d) {
+			continue
+		}
+
+		failedCreates := metav1.ListOptions{FieldSelector: "reason=FailedCreate,involvedObject.name=" + d.Name}
+		events, err := client.CoreV1().Events(d.Namespace).List(ctx, failedCreates)
+		if c.checkRead("the agents' Events", err) {
+			c.FailedCreateEvents = append(c.FailedCreateEvents, events.Items...)
+		}
+	}
+
+	names := []string{AgentName, DNSName, ingressName, controllerName}
+	minatoPods := metav1.ListOptions{LabelSelector: NameLabel + " in (" + strings.Join(names, ",") + ")"}
+	for _, namespace := range slices.Compact(namespaces) {
+		pods, err := client.CoreV1().Pods(namespace).List(ctx, minatoPods)
+		if c.checkRead("minato's pods", err) {
+			c.MinatoPods = append(c.MinatoPods, pods.Items...)
+		}
+	}
+}
+
+// readPrivilegedNamespaces records, for the namespace of each hostNetwork DaemonSet, whether it really has a
+// hostNetwork pod. Errors go to podListErrors and only Read reports them, because the role for `minato status` may not
+// list pods in every namespace.
 func (c *Cluster) readPrivilegedNamespaces(ctx context.Context, client kubernetes.Interface) {
 	c.privilegedNamespaces = map[string]bool{SystemNamespace: true}
 	for _, d := range filterItems(c.DaemonSets, claimsHostNetwork) {
-		if _, asked := c.privilegedNamespaces[d.Namespace]; asked {
+		if _, checked := c.privilegedNamespaces[d.Namespace]; checked {
 			continue
 		}
-		var err error
-		if c.privilegedNamespaces[d.Namespace], err = kube.HasHostNetworkPod(ctx, client, d.Namespace); err != nil {
+
+		privileged, err := kube.HasHostNetworkPod(ctx, client, d.Namespace)
+		c.privilegedNamespaces[d.Namespace] = privileged
+		if err != nil {
 			c.podListErrors = append(c.podListErrors, fmt.Errorf("read the pods of namespace %s: %w", d.Namespace, err))
 		}
 	}
 }
 
+// readAPIServers fills APIServers from the EndpointSlice of the Service default/kubernetes.
 func (c *Cluster) readAPIServers(ctx context.Context, client kubernetes.Interface) {
 	slice, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
 	if !c.checkRead("the endpoints of the API", err) || len(slice.Ports) == 0 || slice.Ports[0].Port == nil {
 		return
 	}
+
 	for _, e := range slice.Endpoints {
 		for _, addr := range e.Addresses {
 			c.APIServers = append(c.APIServers, net.JoinHostPort(addr, fmt.Sprint(*slice.Ports[0].Port)))
@@ -277,23 +310,28 @@ func (c *Cluster) readConfigMap(ctx context.Context, client kubernetes.Interface
 	}
 }
 
-func (c *Cluster) readCustomObjects(ctx context.Context, client kubernetes.Interface, kinds []schema.GroupVersionResource) {
+func (c *Cluster) readCustomObjects(
+	ctx context.Context, client kubernetes.Interface, kinds []schema.GroupVersionResource,
+) {
 	custom := kube.DynamicClient(client)
 	if custom == nil {
 		return
 	}
+
 	for _, kind := range kinds {
 		name := kind.GroupResource().String()
-		if len(c.CustomObjects[name]) > 0 { // in another version
+		if len(c.CustomObjects[name]) > 0 { // already read in another API version
 			continue
 		}
-		if list, err := custom.Resource(kind).List(ctx, metav1.ListOptions{}); c.checkRead(name, err) {
+
+		list, err := custom.Resource(kind).List(ctx, metav1.ListOptions{})
+		if c.checkRead(name, err) {
 			c.CustomObjects[name] = list.Items
 		}
 	}
 }
 
-// checkRead reports whether a request has brought objects, and records an error other than their absence.
+// checkRead reports whether a read succeeded. It records any error other than NotFound in ReadErrors.
 func (c *Cluster) checkRead(what string, err error) bool {
 	if err != nil && !apierrors.IsNotFound(err) {
 		c.ReadErrors = append(c.ReadErrors, fmt.Errorf("read %s: %w", what, err))
@@ -301,12 +339,16 @@ func (c *Cluster) checkRead(what string, err error) bool {
 	return err == nil
 }
 
-// wantedConfigMaps returns namespaces and names. Asking by name needs fewer rights and bytes than a list.
+// wantedConfigMaps returns the namespace and name of each ConfigMap that the checks need. Getting them by name needs
+// fewer permissions and transfers less data than listing them.
 func (c *Cluster) wantedConfigMaps() [][2]string {
 	refs := [][2]string{
-		{SystemNamespace, kubeadm.ConfigMapName}, {SystemNamespace, source.DNSConfigName},
+		{SystemNamespace, kubeadm.ConfigMapName},
+		{SystemNamespace, source.DNSConfigName},
 		{SystemNamespace, source.DNSConfigCustomName},
-		{SystemNamespace, JournalName}, {SystemNamespace, "kube-proxy"}, {SystemNamespace, kubeletConfigMapName},
+		{SystemNamespace, JournalName},
+		{SystemNamespace, "kube-proxy"},
+		{SystemNamespace, kubeletConfigMapName},
 	}
 
 	add := func(namespace, name string) {
@@ -314,7 +356,6 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 			refs = append(refs, ref)
 		}
 	}
-
 	addMounted := func(namespace string, pod *corev1.PodSpec) {
 		for _, name := range configMapVolumes(pod) {
 			add(namespace, name)
@@ -324,26 +365,29 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 	for _, d := range slices.Concat(c.KubeProxies(), c.Agents(), c.daemonSetsRunning("antrea-agent")) {
 		addMounted(d.Namespace, &d.Spec.Template.Spec)
 	}
-
 	if d := c.MinatoDNS(); d != nil {
 		addMounted(d.Namespace, &d.Spec.Template.Spec)
 	}
-
 	for _, d := range slices.Concat(c.CoreDNS(), c.ingressDeployments()) {
 		addMounted(d.Namespace, &d.Spec.Template.Spec)
 	}
 
-	c.findNginxControllers(func(namespace, name string) map[string]string { add(namespace, name); return nil })
+	// Only the lookups matter here: they name the ConfigMaps that the flags of ingress-nginx refer to.
+	c.findNginxControllers(func(namespace, name string) map[string]string {
+		add(namespace, name)
+		return nil
+	})
+
 	for _, d := range c.ciliumDaemonSets() {
 		add(d.Namespace, ciliumConfigMapName)
 	}
-
 	if name := c.detectDistro().extraConfigMap; name != "" {
 		add(SystemNamespace, name)
 	}
 	return refs
 }
 
+// configMapVolumes returns the names of the ConfigMaps that a pod uses as volumes.
 func configMapVolumes(pod *corev1.PodSpec) (names []string) {
 	for _, v := range pod.Volumes {
 		if v.ConfigMap != nil {
@@ -353,7 +397,7 @@ func configMapVolumes(pod *corev1.PodSpec) (names []string) {
 	return names
 }
 
-// Data returns the files of a ConfigMap, or none.
+// Data returns the files in a ConfigMap, or nil if the ConfigMap was not read.
 func (m ConfigMaps) Data(namespace, name string) map[string]string {
 	if o := m[namespace+"/"+name]; o != nil {
 		return source.ConfigMapFiles(o)

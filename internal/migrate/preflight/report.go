@@ -15,33 +15,33 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Component is a job of the Service layer.
+// Component is a part of the Service layer that can be migrated on its own.
 type Component string
 
-// The components, with the names of minato-agent's flag.
+// The components. Their names match minato-agent's --components flag.
 const (
 	Proxy        Component = "proxy"
 	DNS          Component = "dns"
 	LoadBalancer Component = "loadbalancer"
 	Ingress      Component = "ingress"
-	// AllComponents stands in findings about the whole cluster.
+	// AllComponents marks a finding that concerns the whole cluster.
 	AllComponents Component = "all"
 )
 
-// Level says what a finding means for the move.
+// Level is the severity of a finding for the migration.
 type Level string
 
 // The levels, the most severe one first.
 const (
-	Blocks  Level = "blocks"  // traffic would fail, or the move would not last
-	Differs Level = "differs" // the move works, and something is different afterwards
+	Blocks  Level = "blocks"  // traffic would fail, or the migration would be undone
+	Differs Level = "differs" // the migration works, but behaviour changes
 	Note    Level = "note"
 )
 
-// Report is the result of a survey.
+// Report is the result of a preflight check.
 type Report struct {
 	Distribution Distribution              `json:"distribution"`
-	Version      string                    `json:"version"` // of the first kubelet
+	Version      string                    `json:"version"` // kubelet version of the first node
 	Nodes        int                       `json:"nodes"`
 	Programs     []Implementation          `json:"programs"`
 	Components   []report.ClusterComponent `json:"jobs"`
@@ -52,7 +52,7 @@ type Report struct {
 	Values       Values                    `json:"-"`
 }
 
-// Implementation is something that does a job in the cluster, or was stopped.
+// Implementation is the software behind a component, such as kube-proxy or MetalLB. It may be stopped.
 type Implementation struct {
 	Component Component `json:"component"`
 	Name      string    `json:"name"`
@@ -60,40 +60,40 @@ type Implementation struct {
 	State     string    `json:"state"`
 }
 
-// Item is a fact that matters for the move.
+// Item is a finding: a fact about the cluster that affects the migration.
 type Item struct {
 	Level     Level     `json:"level"`
 	Component Component `json:"component"`
-	Class     string    `json:"class,omitempty"` // of Ingresses, if the finding is about one
-	Topic     string    `json:"topic"`           // a fixed word, for scripts
+	Class     string    `json:"class,omitempty"` // Ingress class, if the finding concerns one
+	Topic     string    `json:"topic"`           // stable keyword for scripts
 	Text      string    `json:"text"`
 	Advice    string    `json:"advice,omitempty"`
 
-	Code model.DNSCode `json:"code,omitempty"` // of a harmless finding about the Corefile
+	Code model.DNSCode `json:"code,omitempty"` // Corefile warning code, if any
 
 	remedy remedy
 }
 
-// remedy says how a finding that blocks goes away.
+// remedy says how a blocking finding can be resolved.
 type remedy int
 
 const (
-	remedyUserAction remedy = iota
-	remedySteps             // of the report
-	remedyNone              // the component stays with its program
+	remedyUserAction remedy = iota // the user must fix the cause first
+	remedySteps                    // the steps in the report resolve it
+	remedyNone                     // the component cannot be migrated
 )
 
 func (f Item) String() string { return strings.TrimSuffix(f.Text+"; "+f.Advice, "; ") }
 
-// checker collects the report of one cluster.
+// checker runs the checks on one cluster and collects their findings in a report.
 type checker struct {
 	*Cluster
 	report Report
 }
 
-// Check returns the report about a cluster. It does no I/O.
+// Check runs all preflight checks on a cluster and returns the report. It does no I/O.
 func Check(cluster *Cluster) Report {
-	c := checker{cluster, Report{
+	c := checker{Cluster: cluster, report: Report{
 		Distribution: cluster.Distribution(),
 		Version:      cluster.kubeletVersion(),
 		Nodes:        len(cluster.Nodes),
@@ -102,11 +102,12 @@ func Check(cluster *Cluster) Report {
 		Blocked:      []Component{},
 	}}
 
-	for _, check := range []func(checker *checker){
+	checks := []func(*checker){
 		checkKubeProxy, checkOtherProxies, checkCilium, checkNodes, checkDNS, checkCorefile, checkLoadBalancers,
 		checkAllocation, checkMetalLBSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
 		checkKubeProxyAlert, checkCoreDNSCharts, checkDistribution, checkComponents,
-	} {
+	}
+	for _, check := range checks {
 		check(&c)
 	}
 
@@ -123,35 +124,45 @@ func Check(cluster *Cluster) Report {
 	slices.SortStableFunc(r.Programs, func(a, b Implementation) int {
 		return slices.Index(components, a.Component) - slices.Index(components, b.Component)
 	})
-
+	// The levels sort alphabetically from most to least severe.
 	slices.SortStableFunc(r.Findings, func(a, b Item) int { return cmp.Compare(a.Level, b.Level) })
-	for _, component := range components[1:] {
+
+	for _, component := range components[1:] { // skip AllComponents
 		if len(r.Blockers(component)) > 0 {
 			r.Blocked = append(r.Blocked, component)
 		}
 	}
 
 	plan := newMigrationPlan(&c)
-	r.NextCommand, r.Steps = c.nextCommand(plan), plan.buildSteps(&c)
+	r.NextCommand = c.nextCommand(plan)
+	r.Steps = plan.buildSteps(&c)
 	return *r
 }
 
+// addFinding adds a finding to the report, with any credentials in its text redacted.
 func (c *checker) addFinding(level Level, component Component, topic, text, advice string) {
-	c.report.Findings = append(c.report.Findings,
-		Item{Level: level, Component: component, Topic: topic, Text: redact.Text(text), Advice: advice})
+	c.report.Findings = append(c.report.Findings, Item{
+		Level:     level,
+		Component: component,
+		Topic:     topic,
+		Text:      redact.Text(text),
+		Advice:    advice,
+	})
 }
 
-// addBlocker adds a finding that blocks, with its remedy.
+// addBlocker adds a finding of level Blocks and records how it can be resolved.
 func (c *checker) addBlocker(r remedy, component Component, topic, text, advice string) {
 	c.addFinding(Blocks, component, topic, text, advice)
 	c.report.Findings[len(c.report.Findings)-1].remedy = r
 }
 
+// hasBlocker reports whether the component has a blocking finding with the given remedy.
 func (c *checker) hasBlocker(component Component, r remedy) bool {
 	return slices.ContainsFunc(c.report.Blockers(component), func(f Item) bool { return f.remedy == r })
 }
 
-// addFindingFor adds a finding about some objects, unless there are none. Their names take the place of %s in the text.
+// addFindingFor adds a finding about the named objects, and does nothing if names is empty. The names replace the first
+// %s in text.
 func (c *checker) addFindingFor(names []string, level Level, component Component, topic, text, advice string) {
 	if len(names) > 0 {
 		c.addFinding(level, component, topic, strings.Replace(text, "%s", AbbreviateList(names), 1), advice)
@@ -159,17 +170,22 @@ func (c *checker) addFindingFor(names []string, level Level, component Component
 }
 
 func (c *checker) addImplementation(component Component, name, object, state string) {
-	c.report.Programs = append(c.report.Programs, Implementation{component, name, object, state})
+	c.report.Programs = append(c.report.Programs, Implementation{
+		Component: component,
+		Name:      name,
+		Object:    object,
+		State:     state,
+	})
 }
 
-// Blockers returns the findings that block the move of a component.
+// Blockers returns the findings that block the migration of a component.
 func (r Report) Blockers(component Component) []Item {
 	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Item) bool {
 		return f.Level != Blocks || f.Component != component
 	})
 }
 
-// WriteText prints the report for people.
+// WriteText writes the report in human-readable form.
 func (r Report) WriteText(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintf(w, "%s, %s\n\n", strings.TrimSpace(string(r.Distribution)+" "+r.Version), plural.Count(r.Nodes, "node"))
@@ -204,7 +220,7 @@ func (r Report) WriteText(out io.Writer) error {
 	return w.Flush()
 }
 
-// JoinComponents writes components with a separator between them.
+// JoinComponents joins the names of the components with separator.
 func JoinComponents(components []Component, separator string) string {
 	names := make([]string, len(components))
 	for i, c := range components {
@@ -213,5 +229,5 @@ func JoinComponents(components []Component, separator string) string {
 	return strings.Join(names, separator)
 }
 
-// AbbreviateList writes the first names of a list that can be long.
+// AbbreviateList formats a list of names for a message, and truncates it if it is long.
 func AbbreviateList(names []string) string { return plural.List(names, 4) }

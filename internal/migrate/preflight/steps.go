@@ -1,18 +1,15 @@
 package preflight
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode"
-
-	appsv1 "k8s.io/api/apps/v1"
 )
 
-// Steps say what to type, from the state in which the cluster is now.
+// Steps holds the instructions for migrating the cluster from its current state, and for rolling back.
 type Steps struct {
 	Prepare  []Step `json:"prepare,omitempty"`
 	Move     []Step `json:"move,omitempty"`
@@ -20,9 +17,9 @@ type Steps struct {
 	Rollback []Step `json:"rollback,omitempty"`
 }
 
-// Step is one thing to do. Without commands, its text says how.
+// Step is one instruction for the user. If it has no commands, Text describes what to do by hand.
 type Step struct {
-	NodeRole NodeRole `json:"on,omitempty"` // empty: the user's computer
+	NodeRole NodeRole `json:"on,omitempty"` // empty means the user's own machine
 	Text     string   `json:"text"`
 	Commands []string `json:"commands,omitempty"` // for a POSIX shell
 }
@@ -30,49 +27,66 @@ type Step struct {
 // NodeRole names the nodes on which a step runs, one after another.
 type NodeRole string
 
-// The places, in the words of k3s.
+// The node roles, named as in k3s.
 const (
 	OnServers NodeRole = "server"
 	OnAgents  NodeRole = "agent node"
 )
 
-func newStep(text string, commands ...string) Step { return Step{Text: text, Commands: commands} }
+func newStep(text string, commands ...string) Step {
+	return Step{Text: text, Commands: commands}
+}
 
-// migrationPlan has the plan of a move, to which a distribution adds its steps.
+// migrationPlan records which components will be migrated, and collects the steps that distributions and Helm charts
+// add around the switch and the rollback.
 type migrationPlan struct {
-	toSwitch, served               []Component // to be switched; served by minato afterwards
-	blocked                        []Component
-	hasAgents, servesLoadBalancers bool // after the installation
+	toSwitch []Component // switched by the steps
+	served   []Component // served by minato after the steps
+	blocked  []Component // need a switch, but the steps cannot unblock it
 
-	beforeSwitch, afterSwitch, optional, beforeRevert, afterRemoval []Step
+	hasAgents           bool // the installation includes agents
+	servesLoadBalancers bool // the agents include the loadbalancer component
+
+	beforeSwitch []Step
+	afterSwitch  []Step
+	optional     []Step
+	beforeRevert []Step
+	afterRemoval []Step
 }
 
 func (g *migrationPlan) willSwitch(component Component) bool {
 	return slices.Contains(g.toSwitch, component)
 }
+
 func (g *migrationPlan) willServe(component Component) bool {
 	return slices.Contains(g.served, component)
 }
 
-// newMigrationPlan decides which of the proxy and DNS move, and collects the steps around that.
+// newMigrationPlan decides whether the proxy and DNS will be switched, and collects the steps around the switch.
 func newMigrationPlan(c *checker) *migrationPlan {
 	values := c.report.Values
 	components := values.Agent.Components
 	g := &migrationPlan{hasAgents: len(components) > 0, servesLoadBalancers: slices.Contains(components, LoadBalancer)}
+
 	classify := func(component Component, needsSwitch, served bool) {
 		switch {
 		case needsSwitch && (c.hasBlocker(component, remedyUserAction) || c.hasBlocker(component, remedyNone)):
 			g.blocked = append(g.blocked, component)
 		case needsSwitch:
-			g.toSwitch, g.served = append(g.toSwitch, component), append(g.served, component)
+			g.toSwitch = append(g.toSwitch, component)
+			g.served = append(g.served, component)
 		case served:
 			g.served = append(g.served, component)
 		}
 	}
+
 	if slices.Contains(components, Proxy) && !c.hasBlocker(Proxy, remedyNone) {
-		// A kube-proxy that the user has just turned off has left its rules.
-		leftovers := c.isInstalled() && c.needsDNSSwitch() && c.ConfigMaps.Data(SystemNamespace, JournalName)[JournalImageKey] == ""
-		classify(Proxy, AnyRunning(c.KubeProxies()) || c.hasKubeProxyWithoutDaemonSet() || leftovers, true)
+		// A kube-proxy that the user has just disabled leaves its rules behind, and only a switch removes them.
+		proxySwitched := c.ConfigMaps.Data(SystemNamespace, JournalName)[JournalImageKey] != ""
+		hasLeftoverRules := c.isInstalled() && c.needsDNSSwitch() && !proxySwitched
+		needsSwitch := AnyRunning(c.KubeProxies()) || c.hasKubeProxyWithoutDaemonSet() || hasLeftoverRules
+		const served = true
+		classify(Proxy, needsSwitch, served)
 	}
 
 	if !c.hasBlocker(DNS, remedyNone) && (!c.isInstalled() || c.MinatoDNS() != nil) {
@@ -90,6 +104,7 @@ func newMigrationPlan(c *checker) *migrationPlan {
 	return g
 }
 
+// buildSteps puts the plan's steps in order, around the installation, the switch and the rollback.
 func (g *migrationPlan) buildSteps(c *checker) Steps {
 	var s Steps
 	if len(g.blocked) > 0 {
@@ -109,10 +124,12 @@ func (g *migrationPlan) buildSteps(c *checker) Steps {
 			`minato doctor --context "$(kubectl config current-context)"`))
 	}
 
-	s.Optional, s.Rollback = g.optional, slices.Concat(g.beforeRevert, g.rollbackSteps(c), g.afterRemoval)
+	s.Optional = g.optional
+	s.Rollback = slices.Concat(g.beforeRevert, g.rollbackSteps(c), g.afterRemoval)
 	return s
 }
 
+// installSteps returns the steps that install minato. If it is already installed, they only add missing agent settings.
 func installSteps(c *checker) (steps []Step) {
 	values := c.report.Values
 	hasAgents := len(values.Agent.Components) > 0
@@ -124,8 +141,9 @@ func installSteps(c *checker) (steps []Step) {
 	}
 
 	if values.Image.Repository == "" {
-		steps = append(steps, newStep("Push the image to a registry as in docs/start/programs.md, and run this check again with "+
-			"--image NAME:TAG. You need no registry only where each node can import the image."))
+		steps = append(steps,
+			newStep("Push the image to a registry as in docs/start/programs.md, and run this check again with "+
+				"--image NAME:TAG. You need no registry only where each node can import the image."))
 	}
 
 	if hasAgents && c.AdmissionErr != nil {
@@ -150,7 +168,8 @@ func installSteps(c *checker) (steps []Step) {
 	return append(steps, install)
 }
 
-// addManualProxySteps adds the steps for a kube-proxy that only the distribution can stop and start.
+// addManualProxySteps adds the steps for a kube-proxy that only the distribution can stop and start, and for
+// reinstalling a missing CoreDNS.
 func (g *migrationPlan) addManualProxySteps(c *checker, d distro) {
 	if g.willSwitch(Proxy) && d.stopProxyHint != "" {
 		g.beforeSwitch = append(g.beforeSwitch, newStep("Turn off kube-proxy: "+d.stopProxyHint+"."))
@@ -181,13 +200,15 @@ func (g *migrationPlan) addCoreDNSChartSteps(c *Cluster) {
 	}
 }
 
-// addEdgeSteps adds the moves from MetalLB and ingress-nginx.
+// addEdgeSteps adds the optional steps that replace MetalLB and ingress-nginx.
 func (g *migrationPlan) addEdgeSteps(c *Cluster) {
 	if g.servesLoadBalancers && AnyRunning(c.metalLBSpeakers()) {
 		g.optional = append(g.optional, newStep("Replace MetalLB; see docs/migrate/metallb.md.",
 			MigrateCommand("switch", []Component{LoadBalancer}, nil)))
 	}
-	switch takeOvers := c.TakeOvers(); {
+
+	takeOvers := c.TakeOvers()
+	switch {
 	case slices.ContainsFunc(takeOvers, (*TakeOver).isPending):
 		g.optional = append(g.optional, newStep("Move the address of ingress-nginx to minato.",
 			MigrateCommand("switch", []Component{Ingress}, nil)))
@@ -197,7 +218,8 @@ func (g *migrationPlan) addEdgeSteps(c *Cluster) {
 	}
 }
 
-// rollbackSteps reverts the proxy even without a switch, because that removes the agents' rules.
+// rollbackSteps returns the steps that revert the switch and uninstall minato. The proxy is reverted even if it was
+// never switched, because the revert removes the agents' rules.
 func (g *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
 	components := slices.Clone(g.served)
 	if slices.Contains(c.report.Values.Agent.Components, Proxy) && !g.willServe(Proxy) {
@@ -219,7 +241,10 @@ func (g *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
 		return append(steps, newStep(text, "helm uninstall minato -n "+InstallNamespace))
 	}
 
-	annotations := cmp.Or(append(minatoDeployments(c.Cluster), new(appsv1.Deployment))...).Annotations
+	var annotations map[string]string
+	if deployments := minatoDeployments(c.Cluster); len(deployments) > 0 {
+		annotations = deployments[0].Annotations
+	}
 	if release := annotations["meta.helm.sh/release-name"]; release != "" {
 		return append(steps, newStep(text, "helm uninstall "+shellQuote(release)+" -n "+
 			shellQuote(annotations["meta.helm.sh/release-namespace"])))
@@ -227,8 +252,8 @@ func (g *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
 	return append(steps, newStep(text+" Use the tool that has installed it."))
 }
 
-// SetInvocation makes the steps reach the cluster and the program that the check has used. kubeconfig and context may
-// be empty; plugin says that it ran as a plugin of kubectl.
+// SetInvocation adds a step that points the user's shell at the cluster and the binary that the check used. kubeconfig
+// and context may be empty. plugin is true if minato ran as a kubectl plugin.
 func (s *Steps) SetInvocation(kubeconfig, context string, plugin bool) {
 	var commands []string
 	if kubeconfig != "" {
@@ -247,7 +272,8 @@ func (s *Steps) SetInvocation(kubeconfig, context string, plugin bool) {
 
 var shellSafePattern = regexp.MustCompile(`^[\w./-]+$`)
 
-// shellQuote quotes a text from the cluster, which users paste into a shell.
+// shellQuote quotes text for a POSIX shell, if needed. Users paste the steps into a shell, and the text may come from
+// the cluster.
 func shellQuote(text string) string {
 	if shellSafePattern.MatchString(text) {
 		return text
@@ -255,32 +281,39 @@ func shellQuote(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-// writeText prints the texts as comments, and the commands without indentation, which would break a here-document.
+// writeText prints the steps as a shell script with a heading for each section.
 func (s Steps) writeText(w io.Writer) {
-	write := func(title string, steps []Step) {
-		if len(steps) > 0 {
-			fmt.Fprintf(w, "\n## %s\n", title)
-		}
+	writeSection(w, "Before any other step", s.Prepare)
+	writeSection(w, "Steps. Run one at a time, and stop if one fails. In zsh, first run: setopt interactivecomments",
+		s.Move)
+	writeSection(w, "Optional steps", s.Optional)
+	writeSection(w, "To roll back", s.Rollback)
+}
 
-		for i, step := range steps {
-			text := strings.ReplaceAll(step.Text, "`", `"`) // by default, zsh would run what is between them
-			if step.NodeRole != "" {
-				text = "On each " + string(step.NodeRole) + ", one at a time: " + text
-			}
-			line := fmt.Sprintf("\n# %d.", i+1)
-			for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }) {
-				if len(line)+len(word) >= 100 {
-					fmt.Fprintln(w, line)
-					line = "#   "
-				}
-				line += " " + word
-			}
-			fmt.Fprintln(w, strings.Join(append([]string{line}, step.Commands...), "\n"))
-		}
+// writeSection prints each step's text as a wrapped shell comment, followed by its commands. The commands are not
+// indented, because that would break here-documents.
+func writeSection(w io.Writer, title string, steps []Step) {
+	const maxLineWidth = 100
+	isSeparator := func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }
+
+	if len(steps) > 0 {
+		fmt.Fprintf(w, "\n## %s\n", title)
 	}
 
-	write("Before any other step", s.Prepare)
-	write("Steps. Run one at a time, and stop if one fails. In zsh, first run: setopt interactivecomments", s.Move)
-	write("Optional steps", s.Optional)
-	write("To roll back", s.Rollback)
+	for i, step := range steps {
+		text := strings.ReplaceAll(step.Text, "`", `"`) // by default, interactive zsh runs backticks even in comments
+		if step.NodeRole != "" {
+			text = "On each " + string(step.NodeRole) + ", one at a time: " + text
+		}
+
+		line := fmt.Sprintf("\n# %d.", i+1)
+		for word := range strings.FieldsFuncSeq(text, isSeparator) {
+			if len(line)+len(word) >= maxLineWidth {
+				fmt.Fprintln(w, line)
+				line = "#   "
+			}
+			line += " " + word
+		}
+		fmt.Fprintln(w, strings.Join(append([]string{line}, step.Commands...), "\n"))
+	}
 }

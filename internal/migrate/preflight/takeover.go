@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	// UsedByLabelPrefix, followed by a class, is the label of the objects of ingress-nginx that minato needs after a
-	// switch. A policy of the chart keeps them from being deleted.
+	// UsedByLabelPrefix, followed by a class name, labels the ingress-nginx objects that minato still needs after a
+	// switch. A policy in the chart prevents their deletion.
 	UsedByLabelPrefix = "used-by.minato.io/"
-	// FenceLabel is a key in the selector of a Service while the pods of ingress-nginx are to get no connections.
+	// FenceLabel is added to a Service's selector to keep new connections away from the ingress-nginx pods.
 	FenceLabel = "minato.io/moving"
 	classLabel = "minato.io/class"
 )
@@ -36,22 +36,37 @@ type NginxController struct {
 	Template      *corev1.PodTemplateSpec
 	Flags         nginx.Flags
 	Stopped       bool
-	ready         bool // it has a ready pod
+	ready         bool // at least one pod is ready
 	container     *corev1.Container
 }
 
-// nginxControllers returns the installations of ingress-nginx, also stopped ones.
+// nginxControllers returns the installations of ingress-nginx, including stopped ones.
 func (c *Cluster) nginxControllers() []*NginxController {
 	return c.findNginxControllers(c.ConfigMaps.Data)
 }
 
-// findNginxControllers takes the ConfigMaps with the variables of their flags from data.
-func (w *Workloads) findNginxControllers(configMapData func(namespace, name string) map[string]string) (controllers []*NginxController) {
+// findNginxControllers returns the installations of ingress-nginx. It calls configMapData for the ConfigMaps that
+// define variables used in their flags.
+func (w *Workloads) findNginxControllers(
+	configMapData func(namespace, name string) map[string]string,
+) (controllers []*NginxController) {
 	add := func(o metav1.Object, selector *metav1.LabelSelector, t *corev1.PodTemplateSpec, stopped, ready bool) {
-		if p := installation.FindNginxContainer(&t.Spec); p != nil {
-			flags := p.Flags(o.GetNamespace(), func(name string) map[string]string { return configMapData(o.GetNamespace(), name) })
-			controllers = append(controllers, &NginxController{o, selector, t, flags, stopped, ready, p.Container})
+		found := installation.FindNginxContainer(&t.Spec)
+		if found == nil {
+			return
 		}
+
+		namespace := o.GetNamespace()
+		flags := found.Flags(namespace, func(name string) map[string]string { return configMapData(namespace, name) })
+		controllers = append(controllers, &NginxController{
+			Object:    o,
+			Selector:  selector,
+			Template:  t,
+			Flags:     flags,
+			Stopped:   stopped,
+			ready:     ready,
+			container: found.Container,
+		})
 	}
 
 	for i := range w.Deployments {
@@ -66,13 +81,14 @@ func (w *Workloads) findNginxControllers(configMapData func(namespace, name stri
 	return controllers
 }
 
-// isClientService reports whether a Service is one for clients, and not only for the webhook or the metrics.
+// isClientService reports whether a Service sends client traffic to the controller, and not only webhook or metrics
+// requests.
 func (c *NginxController) isClientService(s *corev1.Service) bool {
 	return c.IsSelectedBy(s) &&
 		slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return c.clientTargetPort(p) != 0 })
 }
 
-// IsSelectedBy reports whether a Service leads to the pods, or would without the Fence.
+// IsSelectedBy reports whether a Service selects the controller's pods, ignoring FenceLabel in its selector.
 func (c *NginxController) IsSelectedBy(s *corev1.Service) bool {
 	selector := maps.Clone(s.Spec.Selector)
 	delete(selector, FenceLabel)
@@ -80,8 +96,8 @@ func (c *NginxController) IsSelectedBy(s *corev1.Service) bool {
 		labels.SelectorFromSet(selector).Matches(labels.Set(c.Template.Labels))
 }
 
-// clientTargetPort returns the port of the pods to which clients of a Service's port get. It is 0 if there is none, and for the
-// ports of the webhook and of the metrics, which end with ingress-nginx.
+// clientTargetPort returns the container port behind a Service port. It returns 0 if there is none, and for the webhook
+// and metrics ports, which go away with ingress-nginx.
 func (c *NginxController) clientTargetPort(p corev1.ServicePort) int32 {
 	number := installation.TargetPort(c.container, p)
 	if number == c.Flags.Port("validating-webhook", 0) || number == c.Flags.Port("healthz-port", 10254) {
@@ -90,42 +106,48 @@ func (c *NginxController) clientTargetPort(p corev1.ServicePort) int32 {
 	return number
 }
 
-// TakeOver is a class of minato's Ingress pods, with the installation of ingress-nginx that they replace.
+// TakeOver pairs a class of minato's Ingress pods with the ingress-nginx installation that they replace.
 type TakeOver struct {
 	Class        string
 	Deployment   *appsv1.Deployment // nil after minato was uninstalled
 	Nginx        *NginxController   // nil if there is none
-	Services     []*corev1.Service  // that lead clients to Old, or did before the switch
+	Services     []*corev1.Service  // send clients to Nginx, or did so before the switch
 	policy       model.IngressPolicy
-	proxyService *corev1.Service // of Pods; nil if it is missing
+	proxyService *corev1.Service // Service of Deployment; nil if it is missing
 }
 
 // ingressDeployments returns the workloads of minato's Ingress pods.
 func (w *Workloads) ingressDeployments() []*appsv1.Deployment { return w.minatoWorkloads(ingressName) }
 
-// ingressPolicy returns the settings of HTTP proxies. The pods themselves report invalid ones.
+// ingressPolicy returns the Ingress settings from the configuration file of one of minato's pods. It ignores invalid
+// values, which the pods report themselves.
 func (m ConfigMaps) ingressPolicy(namespace string, pod *corev1.PodSpec) (p model.IngressPolicy) {
-	boolean := func(field *bool) func(string) error {
-		return func(v string) (err error) { *field, err = strconv.ParseBool(v); return err }
+	boolSetter := func(field *bool) func(string) error {
+		return func(value string) (err error) {
+			*field, err = strconv.ParseBool(value)
+			return err
+		}
 	}
-
-	for key, add := range map[string]func(string) error{
+	setters := map[string]func(string) error{
 		"take-over-class":           p.AddTakeOverClasses,
 		"take-over-configmap":       p.AddTakeOverConfigMaps,
 		"take-over-flag":            p.AddTakeOverFlag,
 		"take-over-default":         p.AddTakeOverDefault,
-		"share-hosts":               boolean(&p.ShareHosts),
-		"ssl-passthrough":           boolean(&p.SSLPassthrough),
-		"disable-svc-external-name": boolean(&p.NoExternalNames),
-	} {
+		"share-hosts":               boolSetter(&p.ShareHosts),
+		"ssl-passthrough":           boolSetter(&p.SSLPassthrough),
+		"disable-svc-external-name": boolSetter(&p.NoExternalNames),
+	}
+
+	for key, set := range setters {
 		for _, value := range m.settingValues(namespace, pod, key) {
-			_ = add(value)
+			_ = set(value)
 		}
 	}
 	return p
 }
 
-// TakeOvers returns the classes that take over from ingress-nginx, and those that a switch has left traces of.
+// TakeOvers returns the classes that take over from ingress-nginx, sorted by name. It includes classes that are known
+// only from the labels that a switch left on Services.
 func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 	byClass := map[string]*TakeOver{}
 	controllers := c.nginxControllers()
@@ -138,10 +160,12 @@ func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 		if len(t.policy.TakenOverClasses()) == 0 {
 			continue
 		}
+
 		if i := slices.IndexFunc(controllers, t.replacesController); i >= 0 {
 			t.Nginx = controllers[i]
 		}
-		t.proxyService, byClass[t.Class] = findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == namespacedName(d) }), t
+		t.proxyService = findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == namespacedName(d) })
+		byClass[t.Class] = t
 	}
 
 	for i := range c.Services {
@@ -167,14 +191,21 @@ func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 	return takeOvers
 }
 
-// replacesController reports whether the settings of the pods name the ConfigMap or the Service of an installation. A class is
-// not enough, because anybody can start an ingress-nginx for it.
+// replacesController reports whether the settings of minato's pods name the controller's ConfigMap or published
+// Service. A matching class is not enough, because anybody can start an ingress-nginx for that class.
 func (t *TakeOver) replacesController(c *NginxController) bool {
 	return slices.ContainsFunc(t.policy.TakenOverClasses(), func(class string) bool {
+		if !strings.HasPrefix(t.publishedService(class), c.GetNamespace()+"/") {
+			return false
+		}
+
 		configMap, _ := t.policy.ClassConfigMap(class)
+		if c.Flags.Value("configmap") == configMap.String() {
+			return true
+		}
+
 		service := t.classFlags(class).Value("publish-service")
-		return strings.HasPrefix(t.publishedService(class), c.GetNamespace()+"/") &&
-			(c.Flags.Value("configmap") == configMap.String() || (service != "" && c.Flags.Value("publish-service") == service))
+		return service != "" && c.Flags.Value("publish-service") == service
 	})
 }
 
@@ -182,23 +213,24 @@ func (t *TakeOver) classFlags(class string) nginx.Flags {
 	return nginx.ParseFlags(t.policy.ClassFlags(class))
 }
 
-// publishedService returns the Service whose address minato gives the Ingresses of a class after the switch.
+// publishedService returns the Service whose address minato writes to the status of a class's Ingresses after the
+// switch.
 func (t *TakeOver) publishedService(class string) string {
 	configMap, _ := t.policy.ClassConfigMap(class)
 	return cmp.Or(t.classFlags(class).Value("publish-service"), configMap.String())
 }
 
-// SwitchStarted reports whether a switch has begun to lead the Services to minato.
+// SwitchStarted reports whether a switch has begun to point the Services at minato.
 func (t *TakeOver) SwitchStarted() bool {
 	return slices.ContainsFunc(t.Services, func(s *corev1.Service) bool {
 		return s.Labels[UsedByLabelPrefix+t.Class] != ""
 	})
 }
 
-// isPending reports whether a switch has still to stop ingress-nginx.
+// isPending reports whether both minato's pods and ingress-nginx exist, and ingress-nginx has not been stopped yet.
 func (t *TakeOver) isPending() bool { return t.Deployment != nil && t.Nginx != nil && !t.Nginx.Stopped }
 
-// Serves reports whether minato's pods serve an Ingress in the place of ingress-nginx.
+// Serves reports whether minato's pods serve an Ingress in place of ingress-nginx.
 func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
 	class := ingress.ClassName(o)
 	return slices.ContainsFunc(t.policy.TakenOverClasses(), func(takenOver string) bool {
@@ -206,7 +238,8 @@ func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
 	})
 }
 
-// MapPorts returns the ports of minato's pods for those of a Service, and the ports of the Service that they lack.
+// MapPorts maps each client port of an ingress-nginx Service to the matching port of minato's pods. It returns the
+// Service ports without a match as missing.
 func (t *TakeOver) MapPorts(s *corev1.Service) (mapped []discoveryv1.EndpointPort, missing []corev1.ServicePort) {
 	for _, p := range s.Spec.Ports {
 		number := t.Nginx.clientTargetPort(p)
@@ -225,20 +258,24 @@ func (t *TakeOver) MapPorts(s *corev1.Service) (mapped []discoveryv1.EndpointPor
 		podPorts := t.Deployment.Spec.Template.Spec.Containers[0].Ports
 		i := slices.IndexFunc(podPorts, func(o corev1.ContainerPort) bool { return o.Name == name })
 
-		// The clients of a headless Service connect to the pods themselves.
+		// Clients of a headless Service connect directly to the pods, so the port number must stay the same.
 		if i < 0 || (s.Spec.ClusterIP == corev1.ClusterIPNone && podPorts[i].ContainerPort != number) {
 			missing = append(missing, p)
 			continue
 		}
-		mapped = append(mapped, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &protocol, Port: &podPorts[i].ContainerPort})
+		mapped = append(mapped, discoveryv1.EndpointPort{
+			Name:     &p.Name,
+			Protocol: &protocol,
+			Port:     &podPorts[i].ContainerPort,
+		})
 	}
 	return mapped, missing
 }
 
-// HasLocalTrafficPolicy reports whether a node passes the connections of a Service only to its own pods.
+// HasLocalTrafficPolicy reports whether a Service has externalTrafficPolicy Local.
 func HasLocalTrafficPolicy(s *corev1.Service) bool {
 	return s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// MayUseCloudLB reports whether the load balancers of the cluster may be those of a cloud.
+// MayUseCloudLB reports whether a cloud provider may implement the cluster's load balancers.
 func (c *Cluster) MayUseCloudLB() bool { return slices.ContainsFunc(c.Nodes, isCloudNode) }

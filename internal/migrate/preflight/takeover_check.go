@@ -16,21 +16,22 @@ import (
 	"minato/internal/source"
 )
 
-// TakeOverCheck has what only the check of a pending take-over needs.
+// TakeOverCheck holds the additional cluster state that is needed to check a pending take-over.
 type TakeOverCheck struct {
 	ingress.Verdict
-	nginxNodes, minatoNodes []string // with a running pod of ingress-nginx, and of minato
+	nginxNodes  []string // nodes with a running ingress-nginx pod
+	minatoNodes []string // nodes with a running minato Ingress pod
 }
 
-// readTakeOverCheck returns nil if something cannot be read.
+// readTakeOverCheck reads the pods and routes of a pending take-over. It returns nil if any of them cannot be read.
 func (c *Cluster) readTakeOverCheck(ctx context.Context, client kubernetes.Interface, t *TakeOver) *TakeOverCheck {
-	check := new(TakeOverCheck)
 	listNodes := func(namespace string, selector *metav1.LabelSelector) (names []string, ok bool) {
-		pods, err := client.CoreV1().Pods(namespace).List(ctx,
-			metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(selector)})
+		options := metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(selector)}
+		pods, err := client.CoreV1().Pods(namespace).List(ctx, options)
 		if !c.checkRead("the pods in namespace "+namespace, err) {
 			return nil, false
 		}
+
 		for _, p := range pods.Items {
 			if isPodRunning(&p) && p.DeletionTimestamp == nil {
 				names = append(names, p.Spec.NodeName)
@@ -40,11 +41,9 @@ func (c *Cluster) readTakeOverCheck(ctx context.Context, client kubernetes.Inter
 		return slices.Compact(names), true
 	}
 
-	var nginxRead, minatoRead bool
-	check.nginxNodes, nginxRead = listNodes(t.Nginx.GetNamespace(), t.Nginx.Selector)
-	check.minatoNodes, minatoRead = listNodes(t.Deployment.Namespace, t.Deployment.Spec.Selector)
-	var err error
-	check.Verdict, err = ingress.CheckCutover(ctx, client, ingress.Cutover{
+	nginxNodes, nginxRead := listNodes(t.Nginx.GetNamespace(), t.Nginx.Selector)
+	minatoNodes, minatoRead := listNodes(t.Deployment.Namespace, t.Deployment.Spec.Selector)
+	verdict, err := ingress.CheckCutover(ctx, client, ingress.Cutover{
 		From:   model.NameOf(t.Nginx),
 		Class:  t.Class,
 		Policy: t.policy,
@@ -52,10 +51,10 @@ func (c *Cluster) readTakeOverCheck(ctx context.Context, client kubernetes.Inter
 	if !c.checkRead("the routes of class "+t.Class, err) || !nginxRead || !minatoRead {
 		return nil
 	}
-	return check
+	return &TakeOverCheck{Verdict: verdict, nginxNodes: nginxNodes, minatoNodes: minatoNodes}
 }
 
-// takeOverChecker checks the switch of one class.
+// takeOverChecker checks the switch of one Ingress class from ingress-nginx to minato.
 type takeOverChecker struct {
 	*checker
 	*TakeOver
@@ -73,27 +72,34 @@ func (c takeOverChecker) addClassFinding(level Level, topic, text, advice string
 	})
 }
 
-// chartValuePath names a value of the chart.
+// chartValuePath returns the full path of one of the class's chart values.
 func (c takeOverChecker) chartValuePath(key string) string {
 	return "ingress.classes." + c.Class + "." + key
 }
 
+// checkTakeOvers reports the state of each take-over, and runs the detailed checks on the pending ones.
 func checkTakeOvers(parent *checker) {
 	for _, t := range parent.TakeOvers() {
-		switch c := (takeOverChecker{parent, t, parent.TakeOverChecks[t.Class]}); {
+		c := takeOverChecker{checker: parent, TakeOver: t, TakeOverCheck: parent.TakeOverChecks[t.Class]}
+		switch {
 		case t.Deployment == nil:
-			c.addClassFinding(Differs, "uninstalled", "Service "+namespacedName(t.Services[0])+" points at minato pods that no longer exist",
+			c.addClassFinding(Differs, "uninstalled",
+				"Service "+namespacedName(t.Services[0])+" points at minato pods that no longer exist",
 				"run `minato migrate cluster --revert ingress`")
 		case t.Nginx == nil && len(parent.nginxControllers()) > 0:
 			c.addClassFinding(Note, "no-controller", "no installation of ingress-nginx has the ConfigMap that the pods name",
-				"to migrate an IP address, set "+c.chartValuePath("config.take-over-configmap")+" to the flag --configmap of ingress-nginx")
+				"to migrate an IP address, set "+c.chartValuePath("config.take-over-configmap")+
+					" to the flag --configmap of ingress-nginx")
 		case t.Nginx == nil:
+			// There is no ingress-nginx to replace.
 		case !t.isPending() && t.SwitchStarted():
 			c.addClassFinding(Note, "moved", "Service "+namespacedName(t.Services[0])+" points at minato, and must stay",
 				`before you uninstall ingress-nginx, see "Remove ingress-nginx" in docs/migrate/ingress-nginx.md`)
 		case !t.isPending():
+			// ingress-nginx was stopped without a switch.
 		case c.TakeOverCheck == nil:
-			c.addClassFinding(Blocks, "unread", "the switch could not be checked", "run it with an account that may read the cluster")
+			c.addClassFinding(Blocks, "unread", "the switch could not be checked",
+				"run it with an account that may read the cluster")
 		default:
 			c.checkIngresses()
 			c.checkStatus()
@@ -107,10 +113,12 @@ func checkTakeOvers(parent *checker) {
 	}
 }
 
+// checkIngresses reports Ingresses that minato's pods would serve differently than ingress-nginx does.
 func (c takeOverChecker) checkIngresses() {
 	if len(c.FailClosed) > 0 {
-		c.addClassFinding(Blocks, "closed", "minato cannot enforce the access control of these Ingresses, so they would fail closed "+
-			"(503): "+AbbreviateList(c.FailClosed), "`minato migrate ingress` gives the reasons")
+		c.addClassFinding(Blocks, "closed",
+			"minato cannot enforce the access control of these Ingresses, so they would fail closed "+
+				"(503): "+AbbreviateList(c.FailClosed), "`minato migrate ingress` gives the reasons")
 	}
 	if len(c.NotRead) > 0 {
 		c.addClassFinding(Note, "not-checked", "not checked, and assumed to be fine: "+strings.Join(c.NotRead, "; "),
@@ -120,9 +128,9 @@ func (c takeOverChecker) checkIngresses() {
 	advice := "give each installation of ingress-nginx pods of its own, with its classes in " +
 		c.chartValuePath("config.take-over-class")
 	if len(c.Lost) > 0 {
-		c.addClassFinding(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+AbbreviateList(c.Lost), advice)
+		c.addClassFinding(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+AbbreviateList(c.Lost),
+			advice)
 	}
-
 	if len(c.Gained) > 0 {
 		c.addClassFinding(Blocks, "classes",
 			"Ingresses that ingress-nginx does not serve would answer at its address: "+AbbreviateList(c.Gained),
@@ -130,7 +138,8 @@ func (c takeOverChecker) checkIngresses() {
 	}
 }
 
-// checkStatus finds the reasons for which external-dns would see another address after the switch.
+// checkStatus reports the first reason why the address in the Ingresses' status would change after the switch.
+// external-dns would publish such a change.
 func (c takeOverChecker) checkStatus() {
 	const addressFlag, serviceFlag = "publish-status-address", "publish-service"
 	advice := func(flag, value string) string {
@@ -140,7 +149,9 @@ func (c takeOverChecker) checkStatus() {
 	for _, class := range c.policy.TakenOverClasses() {
 		minatoFlags := c.classFlags(class)
 		nginxFlags := c.Nginx.Flags
-		publishesClientService := slices.ContainsFunc(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == c.publishedService(class) })
+		publishesClientService := slices.ContainsFunc(c.Services, func(s *corev1.Service) bool {
+			return namespacedName(s) == c.publishedService(class)
+		})
 		switch {
 		case len(c.Services) == 0 || nginxFlags.HasBool("update-status", false):
 			return
@@ -148,14 +159,16 @@ func (c takeOverChecker) checkStatus() {
 			c.addClassFinding(Blocks, "status", "the Ingresses would show the address of minato's own Service",
 				advice(serviceFlag, namespacedName(c.Services[0])))
 		case nginxFlags.Value(addressFlag) != "" && minatoFlags.Value(addressFlag) != nginxFlags.Value(addressFlag):
-			c.addClassFinding(Blocks, "status", "the Ingresses would no longer show "+nginxFlags.Value(addressFlag), advice(addressFlag, nginxFlags.Value(addressFlag)))
+			c.addClassFinding(Blocks, "status", "the Ingresses would no longer show "+nginxFlags.Value(addressFlag),
+				advice(addressFlag, nginxFlags.Value(addressFlag)))
 		case minatoFlags.Value(addressFlag) != "":
 			continue
 		case nginxFlags.Value(serviceFlag) == "":
 			c.addClassFinding(Blocks, "status", "the Ingresses show the addresses of nodes, and would show that of Service "+
 				c.publishedService(class), advice(addressFlag, "ADDRESS,ADDRESS"))
 		case nginxFlags.Value(serviceFlag) != c.publishedService(class):
-			c.addClassFinding(Blocks, "status", "the Ingresses would no longer show the address of Service "+nginxFlags.Value(serviceFlag),
+			c.addClassFinding(Blocks, "status",
+				"the Ingresses would no longer show the address of Service "+nginxFlags.Value(serviceFlag),
 				advice(serviceFlag, nginxFlags.Value(serviceFlag)))
 		default:
 			continue
@@ -164,10 +177,12 @@ func (c takeOverChecker) checkStatus() {
 	}
 }
 
-// gitOpsKeys are the labels and annotations with which GitOps tools mark the objects that they manage.
-var gitOpsKeys = [][2]string{
-	{"argocd.argoproj.io/tracking-id", "Argo CD"}, {"argocd.argoproj.io/instance", "Argo CD"},
-	{"helm.toolkit.fluxcd.io/name", "Flux"}, {"kustomize.toolkit.fluxcd.io/name", "Flux"},
+// gitOpsKeys lists the label and annotation keys that GitOps tools put on the objects they manage.
+var gitOpsKeys = []struct{ key, tool string }{
+	{"argocd.argoproj.io/tracking-id", "Argo CD"},
+	{"argocd.argoproj.io/instance", "Argo CD"},
+	{"helm.toolkit.fluxcd.io/name", "Flux"},
+	{"kustomize.toolkit.fluxcd.io/name", "Flux"},
 }
 
 func hasHostPorts(pod *corev1.PodSpec) bool {
@@ -176,46 +191,56 @@ func hasHostPorts(pod *corev1.PodSpec) bool {
 	})
 }
 
+// checkController reports an ingress-nginx that clients reach through host ports, or that another tool would restart.
 func (c takeOverChecker) checkController() {
 	if hasHostPorts(&c.Nginx.Template.Spec) || len(c.Services) == 0 {
-		c.addClassFinding(Blocks, "host-ports", "clients reach "+namespacedName(c.Nginx)+" at ports of its nodes, which two pods cannot share",
+		c.addClassFinding(Blocks, "host-ports",
+			"clients reach "+namespacedName(c.Nginx)+" at ports of its nodes, which two pods cannot share",
 			`migrate one node at a time; see "Host ports" in docs/migrate/ingress-nginx.md`)
 	}
 	if isManagedAddon(c.Nginx) {
-		c.addClassFinding(Blocks, "managed", "the distribution would start "+namespacedName(c.Nginx)+" again", "turn its add-on off first")
+		c.addClassFinding(Blocks, "managed", "the distribution would start "+namespacedName(c.Nginx)+" again",
+			"turn its add-on off first")
 	}
 
-	for _, mark := range gitOpsKeys {
-		if c.Nginx.GetLabels()[mark[0]]+c.Nginx.GetAnnotations()[mark[0]] != "" {
+	for _, marker := range gitOpsKeys {
+		if c.Nginx.GetLabels()[marker.key] != "" || c.Nginx.GetAnnotations()[marker.key] != "" {
 			c.addClassFinding(Differs, "gitops",
-				mark[1]+" manages "+namespacedName(c.Nginx)+", and may start it again. Both would then get requests",
+				marker.tool+" manages "+namespacedName(c.Nginx)+", and may start it again. Both would then get requests",
 				"suspend it for ingress-nginx before the switch")
 			break
 		}
 	}
 }
 
+// checkPorts reports Service ports that minato's pods would not serve, and cloud load balancers that target pods
+// directly.
 func (c takeOverChecker) checkPorts(s *corev1.Service) {
 	_, missing := c.MapPorts(s)
 	for _, p := range missing {
-		advice := fmt.Sprintf("if it is in tcp-services or udp-services, add %d to %s", c.Nginx.clientTargetPort(p),
-			c.chartValuePath(strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)))+"Ports"))
+		portsKey := strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP))) + "Ports"
+		advice := fmt.Sprintf("if it is in tcp-services or udp-services, add %d to %s",
+			c.Nginx.clientTargetPort(p), c.chartValuePath(portsKey))
 		if s.Spec.ClusterIP == corev1.ClusterIPNone {
 			advice = "the Service is headless; give its clients one with a ClusterIP"
 		}
-		c.addClassFinding(Blocks, "ports", fmt.Sprintf("minato's pods would not answer at port %d of Service %s", p.Port, namespacedName(s)),
+		c.addClassFinding(Blocks, "ports",
+			fmt.Sprintf("minato's pods would not answer at port %d of Service %s", p.Port, namespacedName(s)),
 			advice)
 	}
 
 	const aws = "service.beta.kubernetes.io/aws-load-balancer-"
-	if a := s.Annotations; a[aws+"nlb-target-type"] == "ip" || a[aws+"type"] == "nlb-ip" ||
-		strings.Contains(a["cloud.google.com/neg"], "exposed_ports") {
-		c.addClassFinding(Blocks, "pod-targets", "the load balancer of Service "+namespacedName(s)+" sends clients straight to the pods that "+
-			"the Service selects, and may not find minato's", "give minato a load balancer of its own, and change DNS")
+	awsTargetsPods := s.Annotations[aws+"nlb-target-type"] == "ip" || s.Annotations[aws+"type"] == "nlb-ip"
+	googleTargetsPods := strings.Contains(s.Annotations["cloud.google.com/neg"], "exposed_ports")
+	if awsTargetsPods || googleTargetsPods {
+		c.addClassFinding(Blocks, "pod-targets",
+			"the load balancer of Service "+namespacedName(s)+" sends clients straight to the pods that "+
+				"the Service selects, and may not find minato's", "give minato a load balancer of its own, and change DNS")
 	}
 }
 
-// checkNodes finds what policy Local means for a Service.
+// checkNodes reports how the switch affects a Service with externalTrafficPolicy Local, which answers only on nodes
+// that run one of its pods.
 func (c takeOverChecker) checkNodes(s *corev1.Service) {
 	if !HasLocalTrafficPolicy(s) {
 		return
@@ -226,38 +251,48 @@ func (c takeOverChecker) checkNodes(s *corev1.Service) {
 			func(in corev1.LoadBalancerIngress) bool { return addr != "" && in.IP == addr })
 	}
 
+	publishesNodeAddress := slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
+		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return hasAddress(s, a.Address) })
+	})
 	usesNodeAddresses := s.Spec.Type != corev1.ServiceTypeLoadBalancer || len(s.Spec.ExternalIPs) > 0 ||
-		slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
-			return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return hasAddress(s, a.Address) })
-		})
+		publishesNodeAddress
 
 	sharesAddress := slices.ContainsFunc(c.checker.Services, func(o corev1.Service) bool {
 		return namespacedName(&o) != namespacedName(s) && slices.ContainsFunc(o.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return hasAddress(s, in.IP) })
 	})
 
-	uncoveredNodes := slices.DeleteFunc(slices.Clone(c.nginxNodes), func(n string) bool { return slices.Contains(c.minatoNodes, n) })
-	advice := "run minato's pods on " + AbbreviateList(c.nginxNodes) + ", with " + c.chartValuePath("nodeSelector") + " and replicas"
+	uncoveredNodes := slices.DeleteFunc(slices.Clone(c.nginxNodes), func(n string) bool {
+		return slices.Contains(c.minatoNodes, n)
+	})
+	advice := "run minato's pods on " + AbbreviateList(c.nginxNodes) + ", with " +
+		c.chartValuePath("nodeSelector") + " and replicas"
+
 	switch {
 	case usesNodeAddresses && len(uncoveredNodes) > 0:
 		c.addClassFinding(Blocks, "nodes",
-			"Service "+namespacedName(s)+" has externalTrafficPolicy Local, so it would no longer answer at "+AbbreviateList(uncoveredNodes),
+			"Service "+namespacedName(s)+" has externalTrafficPolicy Local, so it would no longer answer at "+
+				AbbreviateList(uncoveredNodes),
 			advice)
 	case usesNodeAddresses:
+		// minato's pods run on every node that answers today.
 	case len(c.minatoNodes) > 0 && c.anyNodeInLoadBalancers(c.nginxNodes) && !c.anyNodeInLoadBalancers(c.minatoNodes):
-		c.addClassFinding(Blocks, "nodes", "Service "+namespacedName(s)+" has externalTrafficPolicy Local, and the nodes of minato's pods have "+
-			"the label "+corev1.LabelNodeExcludeBalancers, advice)
+		c.addClassFinding(Blocks, "nodes",
+			"Service "+namespacedName(s)+" has externalTrafficPolicy Local, and the nodes of minato's pods have "+
+				"the label "+corev1.LabelNodeExcludeBalancers, advice)
 	case sharesAddress:
-		c.addClassFinding(Blocks, "shared-address", "Service "+namespacedName(s)+" shares its address and has externalTrafficPolicy Local, so "+
-			"it would lose the address while the switch changes its selector",
+		c.addClassFinding(Blocks, "shared-address",
+			"Service "+namespacedName(s)+" shares its address and has externalTrafficPolicy Local, so "+
+				"it would lose the address while the switch changes its selector",
 			"give these Services externalTrafficPolicy Cluster for the switch")
 	case !c.MayUseCloudLB() && !slices.Equal(c.nginxNodes, c.minatoNodes):
-		c.addClassFinding(Differs, "nodes", "Service "+namespacedName(s)+" has externalTrafficPolicy Local, so its address may move to another "+
-			"node. MetalLB then breaks the connections that are open", "to avoid that, "+advice)
+		c.addClassFinding(Differs, "nodes",
+			"Service "+namespacedName(s)+" has externalTrafficPolicy Local, so its address may move to another "+
+				"node. MetalLB then breaks the connections that are open", "to avoid that, "+advice)
 	}
 }
 
-// anyNodeInLoadBalancers reports whether load balancers use one of these nodes.
+// anyNodeInLoadBalancers reports whether at least one of the named nodes is not excluded from load balancers.
 func (c takeOverChecker) anyNodeInLoadBalancers(nodes []string) bool {
 	return slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
 		_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
@@ -265,47 +300,68 @@ func (c takeOverChecker) anyNodeInLoadBalancers(nodes []string) bool {
 	})
 }
 
-// checkExposure finds the ways to minato's pods that admit more clients than any Service of ingress-nginx does.
+// checkExposure blocks the switch if minato's Service or host ports would admit more clients than any ingress-nginx
+// Service does.
 func (c takeOverChecker) checkExposure() {
 	if c.proxyService == nil {
-		c.addClassFinding(Blocks, "service", "there is no Service "+namespacedName(c.Deployment)+", whose endpoints the old address would get",
+		c.addClassFinding(Blocks, "service",
+			"there is no Service "+namespacedName(c.Deployment)+", whose endpoints the old address would get",
 			"install the chart, and leave ingress out of agent.components")
 		return
 	}
 
-	own := convertWithSourceRanges(c.proxyService)
 	hostPorts := hasHostPorts(&c.Deployment.Spec.Template.Spec)
-	if (c.proxyService.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts) || len(c.Services) == 0 {
+	clusterInternal := c.proxyService.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts
+	if clusterInternal || len(c.Services) == 0 {
 		return
 	}
 
-	if !slices.ContainsFunc(c.Services, func(s *corev1.Service) bool {
-		old := convertWithSourceRanges(s)
-		return (s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort) &&
-			(!isInternalLoadBalancer(s) || isInternalLoadBalancer(c.proxyService) || c.proxyService.Spec.Type != corev1.ServiceTypeLoadBalancer) &&
-			(len(old.SourceRanges) == 0 ||
-				(len(own.SourceRanges) > 0 && model.PrefixesCover(old.SourceRanges, own.SourceRanges)))
-	}) {
-		c.addClassFinding(Blocks, "exposure", "Service "+namespacedName(c.proxyService)+" or its host ports allow clients that the Services of "+
-			"ingress-nginx block", "set "+c.chartValuePath("service.type")+"=ClusterIP, or give it the same ranges and annotations")
+	if !slices.ContainsFunc(c.Services, c.admitsAllProxyClients) {
+		c.addClassFinding(Blocks, "exposure",
+			"Service "+namespacedName(c.proxyService)+" or its host ports allow clients that the Services of "+
+				"ingress-nginx block",
+			"set "+c.chartValuePath("service.type")+"=ClusterIP, or give it the same ranges and annotations")
 	}
 }
 
-// convertWithSourceRanges converts a Service, with the source ranges of the annotation that came before the field.
+// admitsAllProxyClients reports whether an ingress-nginx Service admits every client that minato's own Service admits.
+func (c takeOverChecker) admitsAllProxyClients(s *corev1.Service) bool {
+	if s.Spec.Type != corev1.ServiceTypeLoadBalancer && s.Spec.Type != corev1.ServiceTypeNodePort {
+		return false
+	}
+
+	proxyIsPublic := c.proxyService.Spec.Type == corev1.ServiceTypeLoadBalancer && !isInternalLoadBalancer(c.proxyService)
+	if proxyIsPublic && isInternalLoadBalancer(s) {
+		return false
+	}
+
+	nginxRanges := convertWithSourceRanges(s).SourceRanges
+	if len(nginxRanges) == 0 {
+		return true
+	}
+	proxyRanges := convertWithSourceRanges(c.proxyService).SourceRanges
+	return len(proxyRanges) > 0 && model.PrefixesCover(nginxRanges, proxyRanges)
+}
+
+// convertWithSourceRanges converts a Service to the model. If loadBalancerSourceRanges is empty, it takes the ranges
+// from the older annotation.
 func convertWithSourceRanges(s *corev1.Service) *model.Service {
-	if text := s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey]; text != "" &&
-		len(s.Spec.LoadBalancerSourceRanges) == 0 {
+	annotation := s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey]
+	if annotation != "" && len(s.Spec.LoadBalancerSourceRanges) == 0 {
 		s = s.DeepCopy()
-		s.Spec.LoadBalancerSourceRanges = strings.Split(text, ",")
+		s.Spec.LoadBalancerSourceRanges = strings.Split(annotation, ",")
 	}
 	return &source.ConvertService(s).Service
 }
 
-// isInternalLoadBalancer reports whether an annotation asks a cloud for a load balancer that the internet cannot reach.
+// isInternalLoadBalancer reports whether a Service's annotations request a cloud load balancer that is not reachable
+// from the internet.
 func isInternalLoadBalancer(s *corev1.Service) bool {
 	for key, value := range s.Annotations {
-		if strings.Contains(key, "load-balancer") &&
-			(strings.EqualFold(value, "internal") || (strings.Contains(key, "internal") && value != "false")) {
+		if !strings.Contains(key, "load-balancer") {
+			continue
+		}
+		if strings.EqualFold(value, "internal") || (strings.Contains(key, "internal") && value != "false") {
 			return true
 		}
 	}

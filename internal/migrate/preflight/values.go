@@ -21,8 +21,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// Values are the values of minato's chart that depend on the cluster. They suffice for `helm template`, which cannot
-// ask it. An installation keeps its components and its Service.
+// Values holds the values of minato's chart that depend on the cluster. They are complete enough for `helm template`,
+// which cannot query the cluster. An existing installation keeps its components and its Ingress Service.
 type Values struct {
 	Image         Image         `json:"image,omitzero"`
 	ClusterDomain string        `json:"clusterDomain,omitempty"`
@@ -31,14 +31,14 @@ type Values struct {
 	Ingress       IngressValues `json:"ingress,omitzero"`
 }
 
-// AgentValues are the values below agent.
+// AgentValues holds the chart values under the key agent.
 type AgentValues struct {
 	Components          []Component `json:"components"`
 	PoolNamespaceExists bool        `json:"poolNamespaceExists,omitempty"`
 	Config              AgentFlags  `json:"config,omitempty"`
 }
 
-// DNSValues are the values below dns.
+// DNSValues holds the chart values under the key dns.
 type DNSValues struct {
 	Enabled   *bool  `json:"enabled,omitempty"`
 	Serve     bool   `json:"serve,omitempty"`
@@ -47,26 +47,26 @@ type DNSValues struct {
 	Replicas  int32  `json:"replicas,omitempty"`
 }
 
-// IngressValues are the values below ingress.
+// IngressValues holds the chart values under the key ingress.
 type IngressValues struct {
 	Kind        string              `json:"kind,omitempty"`
 	Tolerations []corev1.Toleration `json:"tolerations,omitempty"`
 	Service     ProxyServiceValues  `json:"service,omitzero"`
 }
 
-// ProxyServiceValues are the values below ingress.service.
+// ProxyServiceValues holds the chart values under the key ingress.service.
 type ProxyServiceValues struct {
 	Type  corev1.ServiceType `json:"type,omitempty"`
 	Class string             `json:"loadBalancerClass,omitempty"`
 }
 
-// String returns YAML.
+// String returns the values as YAML.
 func (v Values) String() string {
 	text, _ := yaml.Marshal(v) // these types can always be encoded
 	return string(text)
 }
 
-// Image is that of minato-agent. The zero value stands for the chart's default.
+// Image is the container image of minato-agent. The zero value selects the chart's default.
 type Image struct {
 	Repository string `json:"repository"`
 	Tag        string `json:"tag"`
@@ -74,16 +74,17 @@ type Image struct {
 
 var imageNamePattern = regexp.MustCompile(`^((?:[\w.:\[\]-]+/)*[\w.-]+):(\w[\w.-]*(?:@\w+:\w+)?)$`)
 
-// ParseImage splits the name of an image for the chart, which needs a tag.
+// ParseImage splits an image reference into repository and tag. The chart requires a tag, so a reference without one is
+// an error.
 func ParseImage(name string) (Image, error) {
 	parts := imageNamePattern.FindStringSubmatch(name)
 	if parts == nil {
 		return Image{}, errors.New("give a name with a tag, such as registry.example.com/minato-agent:1")
 	}
-	return Image{parts[1], parts[2]}, nil
+	return Image{Repository: parts[1], Tag: parts[2]}, nil
 }
 
-// AgentFlags are flags of minato-agent, with commas between the values of a list.
+// AgentFlags maps the names of minato-agent's flags to their values. Lists are comma-separated.
 type AgentFlags map[string]string
 
 func (f AgentFlags) setIfNotEmpty(key, value string) {
@@ -100,25 +101,29 @@ func (f AgentFlags) String() string {
 	return strings.Join(lines, "; ")
 }
 
-// MarshalJSON writes booleans and numbers without quotes, as people do.
+// MarshalJSON encodes booleans and integers without quotes, as in a hand-written values file.
 func (f AgentFlags) MarshalJSON() ([]byte, error) {
 	typed := map[string]json.RawMessage{}
 	for key, value := range f {
 		typed[key], _ = json.Marshal(value)
-		if n, _ := strconv.Atoi(value); value == "true" || value == "false" || value == strconv.Itoa(n) {
+		n, _ := strconv.Atoi(value)
+		isInteger := value == strconv.Itoa(n)
+		if isInteger || value == "true" || value == "false" {
 			typed[key] = json.RawMessage(value)
 		}
 	}
 	return json.Marshal(typed)
 }
 
-// missingSettings returns those that the installed agents lack. A value of the user's own counts as present.
+// missingSettings returns the wanted flags that the installed agents lack. A flag that the user has set to another
+// value counts as present.
 func (c *Cluster) missingSettings(wanted AgentFlags) AgentFlags {
 	missing := maps.Clone(wanted)
 	maps.DeleteFunc(missing, func(key, _ string) bool { return c.effectiveAgentSetting(key) != "" })
 	return missing
 }
 
+// chartValues derives the chart values from the cluster and from the findings so far.
 func chartValues(c *checker) Values {
 	v := Values{Image: c.Image, Agent: AgentValues{Components: chooseAgentComponents(c)}, DNS: dnsValues(c)}
 	if deployments := minatoDeployments(c.Cluster); len(deployments) > 0 && c.Image == (Image{}) {
@@ -126,10 +131,11 @@ func chartValues(c *checker) Values {
 	}
 
 	config := c.ConfigMaps.dnsConfig()
-	if domain := cmp.Or(c.networkSettings().domain,
-		kube.CorefileDomain(config.Corefile, config.Custom)); domain != "cluster.local" {
+	domain := cmp.Or(c.networkSettings().domain, kube.CorefileDomain(config.Corefile, config.Custom))
+	if domain != "cluster.local" {
 		v.ClusterDomain = domain
 	}
+
 	if len(v.Agent.Components) > 0 {
 		v.Agent.Config = agentConfigValues(c.Cluster, v.Agent.Components)
 		v.Agent.PoolNamespaceExists = slices.Contains(v.Agent.Components, LoadBalancer) && len(c.metalLBSpeakers()) > 0
@@ -140,10 +146,11 @@ func chartValues(c *checker) Values {
 }
 
 func ingressValues(c *Cluster, agentsClass string) (v IngressValues) {
-	if own := c.defaultIngressWorkload(); own != nil && own.Kind == "DaemonSet" {
-		v.Kind = own.Kind
-		v.Tolerations = own.Spec.Template.Spec.Tolerations
-	} else if own == nil && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAnnouncesAnywhere) {
+	workload := c.defaultIngressWorkload()
+	if workload != nil && workload.Kind == "DaemonSet" {
+		v.Kind = workload.Kind
+		v.Tolerations = workload.Spec.Template.Spec.Tolerations
+	} else if workload == nil && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAnnouncesAnywhere) {
 		v.Kind = "DaemonSet"
 		v.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 	}
@@ -166,24 +173,29 @@ func ingressValues(c *Cluster, agentsClass string) (v IngressValues) {
 	return v
 }
 
-// defaultIngressWorkload returns the workload of the Ingress class minato, or nil.
+// defaultIngressWorkload returns the workload of the Ingress class "minato", or nil.
 func (c *Cluster) defaultIngressWorkload() *appsv1.Deployment {
 	other := func(d *appsv1.Deployment) bool { return d.Name != ingressName }
 	return cmp.Or(slices.DeleteFunc(c.ingressDeployments(), other)...)
 }
 
-// defaultIngressService returns its Service, or nil.
+// defaultIngressService returns the Service of the Ingress class "minato", or nil.
 func (c *Cluster) defaultIngressService() *corev1.Service {
 	workload := c.defaultIngressWorkload()
-	return findItem(c.Services, func(s *corev1.Service) bool { return workload != nil && namespacedName(s) == namespacedName(workload) })
+	return findItem(c.Services, func(s *corev1.Service) bool {
+		return workload != nil && namespacedName(s) == namespacedName(workload)
+	})
 }
 
 func (c *Cluster) isInstalled() bool { return len(c.Agents())+len(minatoDeployments(c)) > 0 }
 
+// chooseAgentComponents returns the value for agent.components. An existing installation keeps its components. A new
+// one gets the proxy and the load balancer, unless other software has to keep them.
 func chooseAgentComponents(c *checker) []Component {
 	if agents := c.Agents(); len(agents) > 0 {
 		return c.AgentComponents(agents[0])
 	}
+
 	components := []Component{}
 	if !c.isInstalled() && !c.hasBlocker(Proxy, remedyNone) {
 		components = append(components, Proxy)
@@ -194,6 +206,7 @@ func chooseAgentComponents(c *checker) []Component {
 	return components
 }
 
+// agentConfigValues returns the values for agent.config.
 func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 	flags := AgentFlags{}
 	if slices.Contains(components, Proxy) {
@@ -206,7 +219,8 @@ func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 		}
 	}
 
-	if (len(findOtherProxies(c)) > 0 && !c.isInstalled()) || slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumHoldsHealthPort) {
+	installsBesideProxy := len(findOtherProxies(c)) > 0 && !c.isInstalled()
+	if installsBesideProxy || slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumHoldsHealthPort) {
 		flags["health-port"] = fmt.Sprint(model.AlternateHealthPort)
 	}
 
@@ -218,13 +232,15 @@ func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 		flags.setIfNotEmpty("load-balancer-class", class)
 	}
 
-	for _, d := range c.Agents() { // kube-proxy may be gone by now, and the user's own values win
+	// The installed agents' settings take precedence: the user may have changed them, and kube-proxy may be gone by now.
+	for _, d := range c.Agents() {
 		for key, values := range c.ConfigMaps.parseSettings(d.Namespace, &d.Spec.Template.Spec) {
 			flags.setIfNotEmpty(key, strings.Join(values, ","))
 		}
 	}
 
-	maps.DeleteFunc(flags, func(key, _ string) bool { // the lists of a take-over cannot be joined with commas
+	// components and cluster-domain have chart values of their own, and take-over lists cannot be joined with commas.
+	maps.DeleteFunc(flags, func(key, _ string) bool {
 		return key == "components" || key == "cluster-domain" || strings.HasPrefix(key, "take-over-")
 	})
 	return flags
@@ -239,9 +255,9 @@ func dnsValues(c *checker) DNSValues {
 	v := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.unclaimedClusterDNS()}
 	v.Serve = v.ClusterIP != "" || (minatoDNS != nil && minatoDNS.Annotations["minato.io/served-by-chart"] != "")
 	for _, s := range c.DNSServices() {
-		if v.Serve && s.Name == model.DNSLabelValue && s.Annotations["helm.sh/resource-policy"] != "" &&
-			!isFromCoreDNSChart(s) {
-			v.ClusterIP = s.Spec.ClusterIP // minato's chart has created it
+		fromMinatoChart := s.Annotations["helm.sh/resource-policy"] != "" && !isFromCoreDNSChart(s)
+		if v.Serve && s.Name == model.DNSLabelValue && fromMinatoChart {
+			v.ClusterIP = s.Spec.ClusterIP
 		}
 	}
 

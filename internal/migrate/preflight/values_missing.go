@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// missingChartValues names the values of the chart that an installation lacks. Helm finds them if it can ask the cluster, but
-// `helm template` cannot.
+// missingChartValues returns a fault for each chart value that an installation needs but lacks. Helm detects these
+// values when it can query the cluster, but `helm template` cannot.
 func missingChartValues(c *Cluster) (faults []report.Fault) {
 	addFault := func(text, value string) {
 		faults = append(faults, report.Fault{Text: text, Advice: "set " + value + " in the chart's values"})
@@ -22,12 +22,14 @@ func missingChartValues(c *Cluster) (faults []report.Fault) {
 	}
 
 	for _, d := range c.ingressDeployments() {
-		otherDomain = otherDomain || lacksDomain(c.ConfigMaps.settingValues(d.Namespace, &d.Spec.Template.Spec, "cluster-domain"))
+		otherDomain = otherDomain ||
+			lacksDomain(c.ConfigMaps.settingValues(d.Namespace, &d.Spec.Template.Spec, "cluster-domain"))
+	}
+	if d := c.MinatoDNS(); d != nil {
+		otherDomain = otherDomain ||
+			lacksDomain(c.ConfigMaps.settingValues(d.Namespace, &d.Spec.Template.Spec, "cluster-domain"))
 	}
 
-	if d := c.MinatoDNS(); d != nil {
-		otherDomain = otherDomain || lacksDomain(c.ConfigMaps.settingValues(d.Namespace, &d.Spec.Template.Spec, "cluster-domain"))
-	}
 	if otherDomain {
 		addFault("the cluster's domain is "+domain+", and minato's pods assume another one", "clusterDomain="+domain)
 	}
@@ -40,8 +42,8 @@ func missingChartValues(c *Cluster) (faults []report.Fault) {
 		})
 	}
 
-	if len(c.Agents()) > 0 && c.effectiveAgentSetting("health-port") == "" &&
-		slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumHoldsHealthPort) {
+	usesDefaultHealthPort := len(c.Agents()) > 0 && c.effectiveAgentSetting("health-port") == ""
+	if usesDefaultHealthPort && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumHoldsHealthPort) {
 		addFault("Cilium uses port 10256, so the probes of the agents fail",
 			fmt.Sprint("agent.config.health-port=", model.AlternateHealthPort))
 	}
@@ -51,15 +53,19 @@ func missingChartValues(c *Cluster) (faults []report.Fault) {
 	}
 
 	hasOtherProxy := c.hasOtherProxy()
-	canFindAPI := c.effectiveAgentSetting("api-server") != "" || slices.ContainsFunc(c.minatoWorkloads(controllerName), hasReadyPod)
-	if !canFindAPI && (!hasOtherProxy || (len(c.KubeProxies()) > 0 && !AnyRunning(c.KubeProxies()))) {
+	canFindAPI := c.effectiveAgentSetting("api-server") != "" ||
+		slices.ContainsFunc(c.minatoWorkloads(controllerName), hasReadyPod)
+	kubeProxyStopped := len(c.KubeProxies()) > 0 && !AnyRunning(c.KubeProxies())
+	if !canFindAPI && (!hasOtherProxy || kubeProxyStopped) {
 		addFault("without kube-proxy, the agent of a new node cannot find the API", "agent.config.api-server")
 	}
 
-	if pods := c.networkSettings().podCIDRs; pods != "" && !hasOtherProxy && c.ConfigMaps.Data(SystemNamespace, "kube-proxy") == nil &&
-		c.effectiveAgentSetting("cluster-cidr")+c.effectiveAgentSetting("detect-local-mode") == "" {
+	podCIDRs := c.networkSettings().podCIDRs
+	hasProxyConfig := hasOtherProxy || c.ConfigMaps.Data(SystemNamespace, "kube-proxy") != nil
+	canDetectLocal := c.effectiveAgentSetting("cluster-cidr") != "" || c.effectiveAgentSetting("detect-local-mode") != ""
+	if podCIDRs != "" && !hasProxyConfig && !canDetectLocal {
 		addFault("without kube-proxy's ConfigMap, the agent of a new node does not know the pod CIDR",
-			"agent.config.cluster-cidr={"+pods+"}")
+			"agent.config.cluster-cidr={"+podCIDRs+"}")
 	}
 	return faults
 }

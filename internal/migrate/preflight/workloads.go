@@ -19,24 +19,25 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// Names and labels by which the programs are known.
+// Names and labels that identify the workloads.
 const (
 	NameLabel = "app.kubernetes.io/name"
-	// AppLabel marks the workloads and the pods of kube-proxy and CoreDNS.
+	// AppLabel is the label key that identifies the workloads and pods of kube-proxy and CoreDNS.
 	AppLabel = model.DNSLabel
-	// InstallNamespace is where the instructions install minato.
+	// InstallNamespace is the namespace in which the generated steps install minato.
 	InstallNamespace = kube.InstallNamespace
 	AgentName        = "minato-agent"
 	DNSName          = "minato-dns"
-	// StoppedNodeName is the nodeName in the template of a DaemonSet that is stopped. No node has this name. Unlike
-	// nodeSelector and affinity, the field is in no manifest, so Helm and kubectl neither reset it nor report a conflict.
+	// StoppedNodeName is set as nodeName in a DaemonSet's pod template to stop the DaemonSet; no node has this name.
+	// Unlike nodeSelector and affinity, manifests do not set nodeName, so Helm and kubectl neither reset it nor report a
+	// conflict.
 	StoppedNodeName = "stopped-by-minato-migrate"
 	// ManualStopLabel is the key of the nodeSelector with which users stop kube-proxy by hand. Its value is "off".
 	ManualStopLabel = "kube-proxy"
-	// JournalName is the name of the ConfigMap in kube-system that records moves until they are finished.
+	// JournalName is the name of the ConfigMap in kube-system that records migrations until they are finished.
 	JournalName = "minato-migration"
-	// JournalImageKey is the key of the journal that has minato's image, from a switch of the proxy until its revert. The
-	// other keys are those of JournalKey.
+	// JournalImageKey is the journal key that stores minato's image from the switch of the proxy until its revert.
+	// JournalKey builds the other keys.
 	JournalImageKey = "image"
 )
 
@@ -50,34 +51,40 @@ func filterItems[T any](items []T, match func(*T) bool) (matches []*T) {
 	return matches
 }
 
-// findItem returns the first item that matches, or nil.
-func findItem[T any](items []T, match func(*T) bool) *T { return cmp.Or(filterItems(items, match)...) }
+// findItem returns a pointer to the first item that matches, or nil.
+func findItem[T any](items []T, match func(*T) bool) *T {
+	return cmp.Or(filterItems(items, match)...)
+}
 
-func namespacedName(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
+func namespacedName(o metav1.Object) string {
+	return o.GetNamespace() + "/" + o.GetName()
+}
 
-// findContainer returns the container that runs a program, by its name or that of its image.
+// findContainer returns the first container whose name or image name is program, or nil.
 func findContainer(pod *corev1.PodSpec, program string) *corev1.Container {
 	for i, c := range pod.Containers {
 		image, _, _ := strings.Cut(c.Image, "@")
-		if image, _, _ = strings.Cut(path.Base(image), ":"); c.Name == program || image == program {
+		image, _, _ = strings.Cut(path.Base(image), ":")
+		if c.Name == program || image == program {
 			return &pod.Containers[i]
 		}
 	}
 	return nil
 }
 
-// ContainerFlag returns the last value of a flag of a container, also inside a shell command. It is "true" if there is
-// none.
+// ContainerFlag returns the last value of a container's command-line flag, even inside a shell command. A flag without
+// a value yields "true".
 func ContainerFlag(c *corev1.Container, name string) (value string, found bool) {
 	value, found = containerFlags(c)[name]
 	return value, found
 }
 
 func containerFlags(c *corev1.Container) map[string]string {
-	return kubeproxy.ParseFlags(strings.Fields(strings.Join(slices.Concat(c.Command, c.Args), " ")))
+	commandLine := strings.Join(slices.Concat(c.Command, c.Args), " ")
+	return kubeproxy.ParseFlags(strings.Fields(commandLine))
 }
 
-// daemonSetsRunning returns the DaemonSets for Linux that have a program.
+// daemonSetsRunning returns the Linux DaemonSets with a container for program, including stopped ones.
 func (w *Workloads) daemonSetsRunning(program string) []*appsv1.DaemonSet {
 	return filterItems(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		pod := &d.Spec.Template.Spec
@@ -85,7 +92,7 @@ func (w *Workloads) daemonSetsRunning(program string) []*appsv1.DaemonSet {
 	})
 }
 
-// IsStopped reports whether a DaemonSet was taken off all nodes.
+// IsStopped reports whether a DaemonSet was removed from all nodes, by a migration or by hand.
 func IsStopped(d *appsv1.DaemonSet) bool {
 	pod := &d.Spec.Template.Spec
 	return pod.NodeName == StoppedNodeName || pod.NodeSelector[ManualStopLabel] == "off"
@@ -96,8 +103,9 @@ func AnyRunning(sets []*appsv1.DaemonSet) bool {
 	return slices.ContainsFunc(sets, func(d *appsv1.DaemonSet) bool { return !IsStopped(d) })
 }
 
-// KubeProxies returns the DaemonSets of kube-proxy for Linux, also stopped ones. A stopped one has no pod that
-// could prove an administrator's namespace, so there it counts if the cluster has no other.
+// KubeProxies returns kube-proxy's Linux DaemonSets, including stopped ones. A stopped DaemonSet has no pod to prove
+// that its namespace belongs to an administrator. It is therefore returned from an untrusted namespace only if the
+// cluster has no trusted one.
 func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
 	candidates := slices.DeleteFunc(w.daemonSetsRunning("kube-proxy"), func(d *appsv1.DaemonSet) bool {
 		return !d.Spec.Template.Spec.HostNetwork || (w.mayBelongToTenant(d) && !IsStopped(d))
@@ -108,7 +116,7 @@ func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
 	return candidates
 }
 
-// StaticKubeProxies returns the pods of kube-proxy that kubelets start from files.
+// StaticKubeProxies returns the kube-proxy pods that run as static pods.
 func (c *Cluster) StaticKubeProxies() []*corev1.Pod {
 	return filterItems(c.SystemPods, func(p *corev1.Pod) bool {
 		_, static := p.Annotations[corev1.MirrorPodAnnotationKey]
@@ -116,17 +124,19 @@ func (c *Cluster) StaticKubeProxies() []*corev1.Pod {
 	})
 }
 
-// Agents returns the DaemonSets of minato-agent. Their image is run on the nodes, and any tenant can create such a
-// DaemonSet. So one counts only if the cluster admits its pods to the host's network, or in a namespace of
-// administrators: kube-system, minato-system, or the one that minato-dns names.
+// Agents returns minato-agent's DaemonSets. Their image gets run on the nodes, and any tenant can create a DaemonSet
+// with their label. A DaemonSet therefore counts only if the cluster admits its hostNetwork pods, or if it is in an
+// administrator's namespace: kube-system, minato-system, or the --agent-namespace of minato-dns.
 func (w *Workloads) Agents() []*appsv1.DaemonSet {
 	trusted := []string{SystemNamespace, InstallNamespace}
 	if d := w.MinatoDNS(); d != nil {
 		namespace, _ := ContainerFlag(&d.Spec.Template.Spec.Containers[0], "agent-namespace")
 		trusted = append(trusted, namespace)
 	}
+
 	return filterItems(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
-		return d.Spec.Template.Labels[NameLabel] == AgentName && (slices.Contains(trusted, d.Namespace) || w.hasHostNetworkPods(d))
+		isAgent := d.Spec.Template.Labels[NameLabel] == AgentName
+		return isAgent && (slices.Contains(trusted, d.Namespace) || w.hasHostNetworkPods(d))
 	})
 }
 
@@ -134,21 +144,25 @@ func claimsHostNetwork(d *appsv1.DaemonSet) bool {
 	return d.Spec.Template.Spec.HostNetwork && d.Status.CurrentNumberScheduled > 0
 }
 
+// hasHostNetworkPods reports whether a DaemonSet asks for hostNetwork and its namespace really has such a pod.
 func (w *Workloads) hasHostNetworkPods(d *appsv1.DaemonSet) bool {
 	return claimsHostNetwork(d) && w.privilegedNamespaces[d.Namespace]
 }
 
-// onlyTrusted leaves out the DaemonSets that a tenant may have created. Those must not choose minato's values.
+// onlyTrusted removes, in place, the DaemonSets that a tenant may have created. Tenants must not be able to influence
+// minato's chart values.
 func (w *Workloads) onlyTrusted(sets []*appsv1.DaemonSet) []*appsv1.DaemonSet {
 	return slices.DeleteFunc(sets, w.mayBelongToTenant)
 }
 
+// mayBelongToTenant reports whether nothing shows that an administrator created a DaemonSet: it is outside kube-system
+// and MetalLB's default namespace, and has no hostNetwork pods.
 func (w *Workloads) mayBelongToTenant(d *appsv1.DaemonSet) bool {
 	return d.Namespace != SystemNamespace && d.Namespace != metallb.PoolConfigNamespace && !w.hasHostNetworkPods(d)
 }
 
-// AgentComponents returns the jobs that the configuration of the agents names. It ignores the container's command, in
-// which package cutover overrides them.
+// AgentComponents returns the components that are enabled in the agents' args or configuration file. It ignores the
+// container's command, where package cutover overrides them.
 func (c *Cluster) AgentComponents(agents *appsv1.DaemonSet) []Component {
 	text, found := ContainerFlag(&corev1.Container{Args: agents.Spec.Template.Spec.Containers[0].Args}, "components")
 	if !found {
@@ -157,6 +171,7 @@ func (c *Cluster) AgentComponents(agents *appsv1.DaemonSet) []Component {
 	if text == "" {
 		return []Component{Proxy, DNS, LoadBalancer, Ingress}
 	}
+
 	var components []Component
 	for name := range strings.FieldsSeq(strings.ReplaceAll(text, ",", " ")) {
 		components = append(components, Component(name))
@@ -164,24 +179,28 @@ func (c *Cluster) AgentComponents(agents *appsv1.DaemonSet) []Component {
 	return components
 }
 
-// agentSetting returns a key of the agents' configuration file, with commas between the values of a list.
+// agentSetting returns a setting from the agents' configuration file. A list is joined with commas.
 func (m ConfigMaps) agentSetting(agents *appsv1.DaemonSet, key string) string {
 	return strings.Join(m.settingValues(agents.Namespace, &agents.Spec.Template.Spec, key), ",")
 }
 
-// settingValues returns the values of a key in the configuration file of minato's pods.
+// settingValues returns the values of a key in the configuration file of one of minato's pods.
 func (m ConfigMaps) settingValues(namespace string, pod *corev1.PodSpec, key string) []string {
 	return m.parseSettings(namespace, pod)[key]
 }
 
+// parseSettings parses the configuration file of one of minato's pods. It collects the values of each key from all YAML
+// documents in the file.
 func (m ConfigMaps) parseSettings(namespace string, pod *corev1.PodSpec) map[string][]string {
 	values := map[string][]string{}
 	_, text := m.configFile(namespace, pod, &pod.Containers[0])
-	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
+	decoder := yaml.NewDecoder(strings.NewReader(text))
+	for {
 		var settings map[string]yaml.Node
-		if documents.Decode(&settings) != nil { // also at the end; the agent itself reports a broken file
-			return values
+		if err := decoder.Decode(&settings); err != nil {
+			return values // end of file, or a syntax error that the agent reports itself
 		}
+
 		for key, node := range settings {
 			if node.Value != "" {
 				values[key] = append(values[key], node.Value)
@@ -193,8 +212,11 @@ func (m ConfigMaps) parseSettings(namespace string, pod *corev1.PodSpec) map[str
 	}
 }
 
-// configFile returns the file that a container's flag --config names, and the ConfigMap that has it.
-func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, container *corev1.Container) (configMap, text string) {
+// configFile returns the contents of the file in a container's --config flag, and the name of the ConfigMap that holds
+// it. Both are empty if none of the pod's ConfigMaps has the file.
+func (m ConfigMaps) configFile(
+	namespace string, pod *corev1.PodSpec, container *corev1.Container,
+) (configMap, text string) {
 	file, _ := ContainerFlag(container, "config")
 	for _, name := range configMapVolumes(pod) {
 		if text, ok := m.Data(namespace, name)[path.Base(file)]; ok {
@@ -204,7 +226,7 @@ func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, container 
 	return "", ""
 }
 
-// CoreDNS returns the Deployments of other programs whose pods have the label of the cluster's DNS.
+// CoreDNS returns the Deployments in kube-system, other than minato-dns, whose pods have the label k8s-app=kube-dns.
 func (w *Workloads) CoreDNS() []*appsv1.Deployment {
 	return filterItems(w.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Namespace == SystemNamespace && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue &&
@@ -219,43 +241,50 @@ func (w *Workloads) MinatoDNS() *appsv1.Deployment {
 	})
 }
 
-// Replicas returns how many pods a Deployment is to have.
+// Replicas returns the desired number of pods of a Deployment.
 func Replicas(d *appsv1.Deployment) int32 { return ptr.Deref(d.Spec.Replicas, 1) }
 
-// DNSAutoscalers returns the Deployments of cluster-proportional-autoscaler that set the replicas of CoreDNS. They
-// would start it again. A HorizontalPodAutoscaler does not: it leaves a Deployment without replicas alone.
+// DNSAutoscalers returns the cluster-proportional-autoscaler Deployments that scale CoreDNS. They would restart a
+// stopped CoreDNS. A HorizontalPodAutoscaler would not, because it ignores a Deployment with zero replicas.
 func (w *Workloads) DNSAutoscalers() []*appsv1.Deployment {
 	coreDNS := w.CoreDNS()
 	return filterItems(w.Deployments, func(d *appsv1.Deployment) bool {
 		return slices.ContainsFunc(d.Spec.Template.Spec.Containers, func(container corev1.Container) bool {
 			target, _ := ContainerFlag(&container, "target")
-			namespace, named := ContainerFlag(&container, "namespace")
-			return (namespace == SystemNamespace || (!named && d.Namespace == SystemNamespace)) &&
-				slices.ContainsFunc(coreDNS, func(o *appsv1.Deployment) bool {
-					return strings.EqualFold(target, "deployment/"+o.Name)
-				})
+			namespace, ok := ContainerFlag(&container, "namespace")
+			if !ok {
+				namespace = d.Namespace
+			}
+
+			isTarget := func(dns *appsv1.Deployment) bool { return strings.EqualFold(target, "deployment/"+dns.Name) }
+			return namespace == SystemNamespace && slices.ContainsFunc(coreDNS, isTarget)
 		})
 	})
 }
 
-// DNSServices returns the cluster's DNS Service, and others for the same pods, such as that of NodeLocal DNSCache.
+// DNSServices returns the cluster's DNS Service and any other Service for the same pods, such as the upstream Service
+// of NodeLocal DNSCache.
 func (c *Cluster) DNSServices() []*corev1.Service {
 	return filterItems(c.Services, func(s *corev1.Service) bool {
-		return s.Namespace == SystemNamespace &&
-			(s.Name == model.DNSLabelValue || s.Spec.Selector[model.DNSLabel] == model.DNSLabelValue || SelectsAgents(s)) &&
-			slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return p.Port == 53 })
+		if s.Namespace != SystemNamespace {
+			return false
+		}
+
+		isDNS := s.Name == model.DNSLabelValue || s.Spec.Selector[model.DNSLabel] == model.DNSLabelValue || SelectsAgents(s)
+		return isDNS && slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return p.Port == 53 })
 	})
 }
 
-// SelectsAgents reports whether a DNS Service was pointed at the agents.
+// SelectsAgents reports whether a Service selects the pods of minato-agent.
 func SelectsAgents(s *corev1.Service) bool { return s.Spec.Selector[NameLabel] == AgentName }
 
-// SelectsPods reports whether the selector of a Service takes pods with these labels.
+// SelectsPods reports whether a Service has a selector that matches the given pod labels.
 func SelectsPods(s *corev1.Service, pods labels.Set) bool {
 	return len(s.Spec.Selector) > 0 && labels.SelectorFromSet(s.Spec.Selector).Matches(pods)
 }
 
-// NeedsProxy reports whether a node is one on which kube-proxy for Linux or an agent runs.
+// NeedsProxy reports whether a node needs kube-proxy for Linux or an agent. Windows, virtual-kubelet, Fargate and EKS
+// Auto Mode nodes do not.
 func NeedsProxy(n *corev1.Node) bool {
 	return !isWindowsNode(n) && n.Labels["type"] != "virtual-kubelet" &&
 		!slices.Contains([]string{"fargate", "auto"}, n.Labels["eks.amazonaws.com/compute-type"])
@@ -265,14 +294,14 @@ func isWindowsNode(n *corev1.Node) bool {
 	return n.Labels[corev1.LabelOSStable] == "windows" || n.Status.NodeInfo.OperatingSystem == "windows"
 }
 
-// IsNodeReady reports whether the kubelet of a node works.
+// IsNodeReady reports whether a node's Ready condition is true.
 func IsNodeReady(n *corev1.Node) bool {
 	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 	})
 }
 
-// isManagedAddon reports whether the add-on manager of a cloud undoes every change of an object.
+// isManagedAddon reports whether an object is labelled so that the add-on manager reverts every change to it.
 func isManagedAddon(o metav1.Object) bool {
 	return o.GetLabels()["addonmanager.kubernetes.io/mode"] == "Reconcile"
 }

@@ -1,7 +1,7 @@
 package preflighttest
 
-// MetalLBManifests is an installation in native mode with one router, and a Service with an address. Tests replace
-// parts of it.
+// MetalLBManifests describes a MetalLB installation in native BGP mode, with one peer and one Service that has an
+// address. Tests replace parts of the text.
 const MetalLBManifests = `
 ---
 apiVersion: apps/v1
@@ -60,8 +60,8 @@ ports: [{name: "", port: 80, protocol: TCP}]
 endpoints: [{addresses: [10.244.0.5], nodeName: n1}]
 `
 
-// FRRK8sManifests is the DaemonSet that holds the sessions in the mode frr-k8s, with the configuration that a speaker
-// gives it.
+// FRRK8sManifests describes the DaemonSet that holds the BGP sessions in frr-k8s mode, and the FRRConfiguration that a
+// speaker generates for it.
 const FRRK8sManifests = `
 ---
 apiVersion: apps/v1

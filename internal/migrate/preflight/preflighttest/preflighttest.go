@@ -1,4 +1,4 @@
-// Package preflighttest makes a fake API from the text of manifests, for tests. It runs no controllers.
+// Package preflighttest builds fake API clients from YAML manifests, for tests. No controllers run behind them.
 package preflighttest
 
 import (
@@ -17,18 +17,22 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// NewFakeClients returns an API with the objects of Kubernetes' own kinds, and one with the others.
+// NewFakeClients parses the manifests and returns two fake clients: a typed one with the built-in Kubernetes objects,
+// and a dynamic one with the custom resources.
 func NewFakeClients(t testing.TB, manifests string) (*fake.Clientset, *dynamicfake.FakeDynamicClient) {
 	t.Helper()
+
 	var builtIn, custom []runtime.Object
-	for documents := yaml.NewYAMLToJSONDecoder(strings.NewReader(manifests)); ; {
+	decoder := yaml.NewYAMLToJSONDecoder(strings.NewReader(manifests))
+	for {
 		u := &unstructured.Unstructured{}
-		if err := documents.Decode(&u.Object); err == io.EOF {
+		err := decoder.Decode(&u.Object)
+		if err == io.EOF {
 			break
-		} else if err != nil {
+		}
+		if err != nil {
 			t.Fatal(err)
 		}
-
 		if len(u.Object) == 0 {
 			continue
 		}

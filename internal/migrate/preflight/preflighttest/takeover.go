@@ -1,7 +1,7 @@
 package preflighttest
 
-// TakeOverManifests has an installation of ingress-nginx with a port of tcp-services, and minato's pods for its class.
-// Tests replace parts of the text.
+// TakeOverManifests describes an ingress-nginx installation with one tcp-services port, and the minato workload that
+// takes over its class. Tests replace parts of the text.
 const TakeOverManifests = `
 ---
 {apiVersion: v1, kind: Namespace, metadata: {name: edge}}
