@@ -53,20 +53,20 @@ func checkCorefile(c *checker) {
 	}
 
 	withPods, _ := c.parseCorefile(podsWatched)
-	for _, p := range parsed.Warnings {
-		finding := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
-		if !corefile.IsHarmless(p) {
+	for _, warning := range parsed.Warnings {
+		finding := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: warning.Code, Text: warning.Text, Advice: warning.Advice}
+		if !corefile.IsHarmless(warning) {
 			finding.Level = level
-			finding.Advice = cmp.Or(p.Advice, advice)
+			finding.Advice = cmp.Or(warning.Advice, advice)
 		}
-		if !c.isInstalled() && !slices.Contains(withPods.Warnings, p) {
+		if !c.isInstalled() && !slices.Contains(withPods.Warnings, warning) {
 			finding.remedy = remedySteps
 		}
 		c.report.Findings = append(c.report.Findings, finding)
 	}
 
-	for _, p := range parsed.Notes {
-		c.addFinding(Differs, DNS, "corefile", p.Text, "")
+	for _, warning := range parsed.Notes {
+		c.addFinding(Differs, DNS, "corefile", warning.Text, "")
 	}
 }
 

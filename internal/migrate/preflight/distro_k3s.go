@@ -183,7 +183,7 @@ func checkTraefik(c *checker) {
 
 // addK3sSteps adds the k3s-specific steps to the plan. The steps write drop-in files, so the user's config.yaml is not
 // modified.
-func addK3sSteps(c *Cluster, g *migrationPlan) {
+func addK3sSteps(c *Cluster, plan *migrationPlan) {
 	const restart = "sudo systemctl restart k3s"
 	dropInDir := shellQuote(k3sPath(c, "config", "K3S_CONFIG_FILE", "/etc/rancher/k3s/config.yaml") + ".d")
 	skipFile := shellQuote(k3sPath(c, "data-dir", "K3S_DATA_DIR", "/var/lib/rancher/k3s") +
@@ -202,20 +202,20 @@ func addK3sSteps(c *Cluster, g *migrationPlan) {
 		}}
 	}
 
-	if g.willSwitch(Proxy) && k3sRunsProxy(c) {
-		g.beforeSwitch = []Step{{
+	if plan.willSwitch(Proxy) && k3sRunsProxy(c) {
+		plan.beforeSwitch = []Step{{
 			NodeRole: OnServers,
 			Commands: writeDropIn("minato.yaml", "disable-kube-proxy: true"),
 			Text:     "Turn off kube-proxy. Pods and Services keep working, but that server's API is down while it restarts.",
 		}}
 	}
 
-	if g.willSwitch(Proxy) { // the API does not show whether the agent nodes have restarted
-		g.beforeSwitch = append(g.beforeSwitch, agentSteps...)
+	if plan.willSwitch(Proxy) { // the API does not show whether the agent nodes have restarted
+		plan.beforeSwitch = append(plan.beforeSwitch, agentSteps...)
 	}
 
 	if hasBundledTraefik(c) {
-		g.optional = append(g.optional,
+		plan.optional = append(plan.optional,
 			Step{
 				NodeRole: OnServers,
 				Commands: []string{"sudo touch " + skipFile},
@@ -225,8 +225,8 @@ func addK3sSteps(c *Cluster, g *migrationPlan) {
 				"kubectl -n kube-system delete helmchart traefik"))
 	}
 
-	if runsServiceLB(c) && g.servesLoadBalancers {
-		g.optional = append(g.optional, Step{
+	if runsServiceLB(c) && plan.servesLoadBalancers {
+		plan.optional = append(plan.optional, Step{
 			NodeRole: OnServers,
 			Commands: writeDropIn("minato-lb.yaml", "disable+: [servicelb]"),
 			Text: "To replace ServiceLB, first turn it off. Start with the servers that run etcd, and give the same file " +
@@ -236,17 +236,17 @@ func addK3sSteps(c *Cluster, g *migrationPlan) {
 				"kubectl delete daemonsets -A -l svccontroller.k3s.cattle.io/svcname"))
 	}
 
-	if g.servesLoadBalancers && !c.MayUseCloudLB() && (runsServiceLB(c) || len(servicesWithCloudFinalizer(c)) > 0) {
-		g.optional = append(g.optional, serviceLBCleanupSteps(c)...)
+	if plan.servesLoadBalancers && !c.MayUseCloudLB() && (runsServiceLB(c) || len(servicesWithCloudFinalizer(c)) > 0) {
+		plan.optional = append(plan.optional, serviceLBCleanupSteps(c)...)
 	}
-	if g.willServe(DNS) && k3sDisables(c, "coredns") && len(c.CoreDNS()) == 0 && !g.willServe(Proxy) {
-		g.beforeRevert = []Step{newStep(
+	if plan.willServe(DNS) && k3sDisables(c, "coredns") && len(c.CoreDNS()) == 0 && !plan.willServe(Proxy) {
+		plan.beforeRevert = []Step{newStep(
 			"Enable CoreDNS: remove coredns from `disable` in the configuration of each server, " +
 				"restart k3s there, and wait for Deployment kube-system/coredns.")}
 	}
 
-	if g.willServe(Proxy) {
-		g.beforeRevert = append([]Step{{
+	if plan.willServe(Proxy) {
+		plan.beforeRevert = append([]Step{{
 			NodeRole: OnServers,
 			Commands: []string{"sudo rm -f " + dropInDir + "/minato.yaml", restart},
 			Text:     "Turn on kube-proxy. If your own configuration disables it or the only CoreDNS, change that first.",
@@ -255,8 +255,8 @@ func addK3sSteps(c *Cluster, g *migrationPlan) {
 	}
 
 	// Re-enable ServiceLB last, because it and minato's pools overwrite each other's addresses.
-	if k3sEnables(c, "traefik") || g.servesLoadBalancers {
-		g.afterRemoval = []Step{{
+	if k3sEnables(c, "traefik") || plan.servesLoadBalancers {
+		plan.afterRemoval = []Step{{
 			NodeRole: OnServers,
 			Commands: []string{"sudo rm -f " + dropInDir + "/minato-lb.yaml " + skipFile, restart},
 			Text: "If you have removed ServiceLB or Traefik, turn them on again. Load balancers are down until then, and " +

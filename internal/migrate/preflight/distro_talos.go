@@ -183,7 +183,7 @@ func missingTalosSteps(c *Cluster) (faults []report.Fault) {
 	return faults
 }
 
-func addTalosSteps(c *Cluster, g *migrationPlan) {
+func addTalosSteps(c *Cluster, plan *migrationPlan) {
 	formsNote := ""
 	if mayUseTalosDocuments(c) {
 		formsNote = " Talos 1.14 has two forms of such settings; if it refuses one patch, the one after || applies."
@@ -198,34 +198,34 @@ func addTalosSteps(c *Cluster, g *migrationPlan) {
 		enableCommands = append(enableCommands, talosToggleCommand(c, component, enable))
 		waitCommands = append(waitCommands, "kubectl -n kube-system wait --for create --timeout 2m "+workload)
 	}
-	if g.willServe(Proxy) {
+	if plan.willServe(Proxy) {
 		add(Proxy, len(c.onlyTrusted(c.KubeProxies())) > 0, "daemonset/kube-proxy")
 	}
-	if g.willServe(DNS) && len(c.CoreDNSCharts()) == 0 {
+	if plan.willServe(DNS) && len(c.CoreDNSCharts()) == 0 {
 		add(DNS, len(c.CoreDNS()) > 0, "deployment/coredns")
 	}
 
 	if len(disableCommands) > 0 {
-		g.afterSwitch = append(g.afterSwitch,
+		plan.afterSwitch = append(plan.afterSwitch,
 			newStep("Keep Talos from starting the replaced components again. This needs no "+
 				"reboot. Add the patches to the files from which you generate the machine configuration too."+formsNote,
 				disableCommands...))
 	}
 
-	if g.willServe(DNS) && inventoryHasDNS(c) {
-		g.afterSwitch = append(g.afterSwitch, newStep("Take the DNS Service and the Corefile out of Talos's inventory. "+
+	if plan.willServe(DNS) && inventoryHasDNS(c) {
+		plan.afterSwitch = append(plan.afterSwitch, newStep("Take the DNS Service and the Corefile out of Talos's inventory. "+
 			"Without this step, the next talosctl upgrade-k8s deletes them, and all DNS fails. Talos rewrites the "+
 			"inventory just after a patch, so wait first.", "sleep 10", keepTalosDNSCommand))
 	}
 
-	if g.hasAgents && len(c.Nodes) > 1 {
-		g.optional = append(g.optional, newStep("Only if Talos's ingress firewall blocks by default, allow the agents' "+
+	if plan.hasAgents && len(c.Nodes) > 1 {
+		plan.optional = append(plan.optional, newStep("Only if Talos's ingress firewall blocks by default, allow the agents' "+
 			"heartbeats. Widen the subnets if other nodes will join.",
 			talosPatchCommand(filterItems(c.Nodes, runsTalos), talosHeartbeatRule(c))))
 	}
 
 	if len(enableCommands) > 0 {
-		g.beforeRevert = append(g.beforeRevert,
+		plan.beforeRevert = append(plan.beforeRevert,
 			newStep("Enable the replaced components again, also in your own files. Leave "+
 				"one disabled if you deploy it yourself."+formsNote, enableCommands...),
 			newStep("Wait until Talos has recreated the components that an upgrade has deleted. "+

@@ -50,13 +50,13 @@ func (c *Cluster) CoreDNSCharts() (charts []CoreDNSChart) {
 	return charts
 }
 
-func (h CoreDNSChart) releaseName() string {
-	return cmp.Or(h.deployment.Annotations["meta.helm.sh/release-name"], h.deployment.Labels["app.kubernetes.io/instance"])
+func (c CoreDNSChart) releaseName() string {
+	return cmp.Or(c.deployment.Annotations["meta.helm.sh/release-name"], c.deployment.Labels["app.kubernetes.io/instance"])
 }
 
 // fluxCommand returns the command that suspends or resumes the release, or "" if Flux does not manage it.
-func (h CoreDNSChart) fluxCommand(verb string) string {
-	labels := h.deployment.Labels
+func (c CoreDNSChart) fluxCommand(verb string) string {
+	labels := c.deployment.Labels
 	if name := labels["helm.toolkit.fluxcd.io/name"]; name != "" {
 		return fmt.Sprintf("`flux %s helmrelease %s -n %s`", verb, name, labels["helm.toolkit.fluxcd.io/namespace"])
 	}
@@ -70,50 +70,50 @@ func lacksTCPPort(s *corev1.Service) bool {
 	return isFromCoreDNSChart(s) && !slices.ContainsFunc(s.Spec.Ports, overTCP)
 }
 
-func (h CoreDNSChart) preSwitchAdvice() string {
+func (c CoreDNSChart) preSwitchAdvice() string {
 	tcp := ""
-	if slices.ContainsFunc(h.cluster.DNSServices(), lacksTCPPort) {
+	if slices.ContainsFunc(c.cluster.DNSServices(), lacksTCPPort) {
 		tcp = " and with use_tcp: true for the zones in its servers"
 	}
-	suspend := model.PrefixIfNotEmpty(", and run ", h.fluxCommand("suspend"))
+	suspend := model.PrefixIfNotEmpty(", and run ", c.fluxCommand("suspend"))
 	return "upgrade it with the values `{" + wideSelectorValues + "}`" + tcp + suspend
 }
 
 // PostSwitchAdvice explains how to keep the next Helm upgrade from undoing a switch.
-func (h CoreDNSChart) PostSwitchAdvice() string {
+func (c CoreDNSChart) PostSwitchAdvice() string {
 	values := "replicaCount: 0, " + wideSelectorValues
-	if len(h.cluster.DNSAutoscalers()) > 0 {
+	if len(c.cluster.DNSAutoscalers()) > 0 {
 		values += ", autoscaler: {enabled: false}"
 	}
-	return "give the Helm release " + h.releaseName() + " the values `{" + values + "}` before its next upgrade" +
-		model.PrefixIfNotEmpty(", then run ", h.fluxCommand("resume"))
+	return "give the Helm release " + c.releaseName() + " the values `{" + values + "}` before its next upgrade" +
+		model.PrefixIfNotEmpty(", then run ", c.fluxCommand("resume"))
 }
 
 // PostRevertAdvice explains how to keep the next Helm upgrade from stopping CoreDNS after a revert.
-func (h CoreDNSChart) PostRevertAdvice() string {
-	return "make sure that the Helm release " + h.releaseName() + " has its former values: with replicaCount: 0, " +
+func (c CoreDNSChart) PostRevertAdvice() string {
+	return "make sure that the Helm release " + c.releaseName() + " has its former values: with replicaCount: 0, " +
 		"an upgrade or a drift correction stops all DNS"
 }
 
 // ignoresSelector reports whether the chart predates version 1.31, which added the value service.selector.
-func (h CoreDNSChart) ignoresSelector() bool {
-	v, err := version.ParseGeneric(strings.TrimPrefix(h.deployment.Labels["helm.sh/chart"], "coredns-"))
+func (c CoreDNSChart) ignoresSelector() bool {
+	v, err := version.ParseGeneric(strings.TrimPrefix(c.deployment.Labels["helm.sh/chart"], "coredns-"))
 	return err == nil && v.LessThan(version.MajorMinor(1, 31))
 }
 
 // removalAdvice explains how to uninstall the release but keep its Service and Corefile. This takes three steps,
 // because `helm uninstall` ignores a keep annotation that is not in the chart, while an upgrade honours it.
 // trafficDistribution is cleared because the chart would render it even without its Service.
-func (h CoreDNSChart) removalAdvice() string {
+func (c CoreDNSChart) removalAdvice() string {
 	kept := "configmap/" + source.DNSConfigName
-	for _, s := range h.cluster.DNSServices() {
+	for _, s := range c.cluster.DNSServices() {
 		if isFromCoreDNSChart(s) {
 			kept += " service/" + s.Name
 		}
 	}
 
-	last := "run `helm uninstall " + h.releaseName() + " -n " + SystemNamespace + "`"
-	if h.fluxCommand("resume") != "" {
+	last := "run `helm uninstall " + c.releaseName() + " -n " + SystemNamespace + "`"
+	if c.fluxCommand("resume") != "" {
 		last = "delete the HelmRelease"
 	}
 

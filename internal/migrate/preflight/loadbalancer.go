@@ -76,34 +76,34 @@ func (c *Cluster) yieldsToMetalLB() bool {
 
 // checkMetalLB lists a speaker DaemonSet in the report, and checks that its labels, namespace and load balancer class
 // match the agents' settings.
-func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
-	c.addImplementation(LoadBalancer, "MetalLB", "DaemonSet "+namespacedName(d), daemonSetState(d))
+func checkMetalLB(c *checker, speaker *appsv1.DaemonSet) {
+	c.addImplementation(LoadBalancer, "MetalLB", "DaemonSet "+namespacedName(speaker), daemonSetState(speaker))
 
 	advice := "migrate them with `" + MigrateCommand("switch", []Component{LoadBalancer}, nil) + "`"
 	text := "MetalLB keeps the addresses while it runs"
-	if IsStopped(d) {
+	if IsStopped(speaker) {
 		text = "MetalLB is stopped"
 		advice = `to remove it, see "Remove MetalLB" in docs/migrate/metallb.md`
 	}
-	if d.Spec.Template.Labels[NameLabel] != "" { // installed by Helm, whose chart includes the CRDs as templates
+	if speaker.Spec.Template.Labels[NameLabel] != "" { // installed by Helm, whose chart includes the CRDs as templates
 		advice += ". `helm uninstall` deletes the pools too"
 	}
 	c.addFinding(Note, LoadBalancer, "metallb", text, advice)
 
-	if !hasMetalLBPodLabel(d) {
+	if !hasMetalLBPodLabel(speaker) {
 		c.addFinding(Blocks, LoadBalancer, "metallb",
-			"the agents do not recognize the pods of "+namespacedName(d)+" as MetalLB, so both "+
+			"the agents do not recognize the pods of "+namespacedName(speaker)+" as MetalLB, so both "+
 				"would allocate addresses from the same pools",
 			"give these pods the label "+source.MetalLBLabels[0]+", or install minato without the component loadbalancer")
 	}
 
-	if d.Namespace != c.PoolNamespace() {
-		c.addFinding(Differs, LoadBalancer, "metallb", "MetalLB runs in namespace "+d.Namespace+
+	if speaker.Namespace != c.PoolNamespace() {
+		c.addFinding(Differs, LoadBalancer, "metallb", "MetalLB runs in namespace "+speaker.Namespace+
 			", but the agents look for it and its pools in "+c.PoolNamespace(),
-			"set agent.config.pool-namespace="+d.Namespace+" in the chart's values")
+			"set agent.config.pool-namespace="+speaker.Namespace+" in the chart's values")
 	}
 
-	class, _ := ContainerFlag(speakerContainer(d), "lb-class")
+	class, _ := ContainerFlag(speakerContainer(speaker), "lb-class")
 	if class != "" && class != c.effectiveAgentSetting("load-balancer-class") {
 		level := Differs
 		if len(c.Agents()) > 0 {

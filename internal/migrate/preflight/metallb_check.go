@@ -73,16 +73,16 @@ func describeAddress(a *announce.Announcement) string {
 }
 
 // checkSpeaker reports speaker settings that block the switch or that minato does not follow.
-func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
-	if owner := metav1.GetControllerOf(d); owner != nil {
+func checkSpeaker(c *checker, speaker *appsv1.DaemonSet) {
+	if owner := metav1.GetControllerOf(speaker); owner != nil {
 		c.addFinding(Blocks, LoadBalancer, "managed",
-			"the operator of "+owner.Kind+" "+owner.Name+" would start "+namespacedName(d)+" again",
+			"the operator of "+owner.Kind+" "+owner.Name+" would start "+namespacedName(speaker)+" again",
 			"scale the operator to 0, and switch with --force")
 	}
 
-	if bgpMode(d) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, frrExtrasConfigMap)["extras"]) != "" {
+	if bgpMode(speaker) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(speaker.Namespace, frrExtrasConfigMap)["extras"]) != "" {
 		c.addFinding(Blocks, LoadBalancer, "frr",
-			"minato has no FRR, so the configuration in ConfigMap "+d.Namespace+"/"+frrExtrasConfigMap+
+			"minato has no FRR, so the configuration in ConfigMap "+speaker.Namespace+"/"+frrExtrasConfigMap+
 				" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")
 	}
 
@@ -90,7 +90,7 @@ func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 		_, found := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return found
 	})
-	if ignoresExclusion(d) && len(excluded) > 0 && len(excluded) < len(c.Nodes) {
+	if ignoresExclusion(speaker) && len(excluded) > 0 && len(excluded) < len(c.Nodes) {
 		c.addFinding(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
 			", and minato does not", c.removeExclusionAdvice())
 	}

@@ -117,9 +117,9 @@ func (m ConfigMaps) resumeCommand(component Component) string {
 }
 
 // nextCommand returns the command or instruction that advances the migration, or "" if nothing is left to switch.
-func (c *checker) nextCommand(g *migrationPlan) string {
+func (c *checker) nextCommand(plan *migrationPlan) string {
 	var pending []Component
-	if AnyRunning(c.KubeProxies()) || g.willSwitch(Proxy) {
+	if AnyRunning(c.KubeProxies()) || plan.willSwitch(Proxy) {
 		pending = append(pending, Proxy)
 	}
 	if c.needsDNSSwitch() {
@@ -147,7 +147,7 @@ func (c *checker) nextCommand(g *migrationPlan) string {
 	switch {
 	case !c.isInstalled():
 		return "install minato with the steps of this report"
-	case len(g.beforeSwitch) > 0:
+	case len(plan.beforeSwitch) > 0:
 		return "continue with the steps of this report"
 	case len(pending) == 0:
 		return ""

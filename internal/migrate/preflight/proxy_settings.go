@@ -156,17 +156,17 @@ func checkNodeArgs(c *checker) {
 // checkProxySettings reports how minato treats a kube-proxy configuration, and returns the proxy mode. origin names the
 // place where the agents read the configuration, and is empty if they do not read it.
 func checkProxySettings(c *checker, text, origin string) string {
-	s, err := c.parseProxySettings(text)
+	settings, err := c.parseProxySettings(text)
 	if err != nil {
 		return addUncheckedProxyFinding(c, err)
 	}
-	if s.Mode == "nftables" {
+	if settings.Mode == "nftables" {
 		checkFelix(c)
 	}
 
 	readByAgents := origin != ""
-	reported := append(checkProxyAddresses(c, s, readByAgents), "ipvs.scheduler")
-	ignored := slices.DeleteFunc(s.config.Ignored, func(setting string) bool {
+	reported := append(checkProxyAddresses(c, settings, readByAgents), "ipvs.scheduler")
+	ignored := slices.DeleteFunc(settings.config.Ignored, func(setting string) bool {
 		key, _, _ := strings.Cut(setting, ":")
 		return slices.Contains(reported, key)
 	})
@@ -174,7 +174,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 		c.addFinding(Differs, Proxy, "settings", "minato ignores these kube-proxy settings: "+strings.Join(ignored, "; "), "")
 	}
 
-	agentFlags := equivalentAgentFlags(s.config)
+	agentFlags := equivalentAgentFlags(settings.config)
 	missing := c.missingSettings(agentFlags)
 	localhost := missing["localhost-nodeports"] == "true"
 	delete(missing, "localhost-nodeports") // these two settings get separate findings
@@ -186,30 +186,30 @@ func checkProxySettings(c *checker, text, origin string) string {
 			"put them under agent.config, as the steps do")
 	}
 
-	if s.Mode == "ipvs" {
+	if settings.Mode == "ipvs" {
 		c.addFinding(Differs, Proxy, "ipvs", "minato chooses endpoints at random, not by the IPVS scheduler "+
-			cmp.Or(s.IPVS.Scheduler, "rr")+", and ClusterIPs do not answer pings. Connections that are open in IPVS break when "+
+			cmp.Or(settings.IPVS.Scheduler, "rr")+", and ClusterIPs do not answer pings. Connections that are open in IPVS break when "+
 			"its rules are removed", "")
 	}
 
-	nodePorts := s.config.Proxy.NodePorts
+	nodePorts := settings.config.Proxy.NodePorts
 	onAllAddresses := !nodePorts.Primary && len(nodePorts.Ranges) == 0
 	if !readByAgents && localhost && onAllAddresses {
 		c.addFinding(Differs, Proxy, "localhost", "kube-proxy serves NodePorts at 127.0.0.1, and minato only on request",
 			"if processes on the nodes use them, set `localhost-nodeports: true` below agent.config in the chart's values")
 	}
-	return s.Mode
+	return settings.Mode
 }
 
 // checkProxyAddresses reports metrics and health check addresses that differ from minato's defaults. It returns the
 // keys of the reported settings.
-func checkProxyAddresses(c *checker, s proxySettings, readByAgents bool) (reported []string) {
+func checkProxyAddresses(c *checker, settings proxySettings, readByAgents bool) (reported []string) {
 	hasOtherPort := func(addr, port string) bool {
 		hasPort := strings.Count(addr, ":") == 1 || strings.Contains(addr, "]:")
 		return hasPort && !strings.HasSuffix(addr, port)
 	}
 
-	metricsAddr := s.MetricsBindAddress
+	metricsAddr := settings.MetricsBindAddress
 	agentsHaveAddr := readByAgents || c.effectiveAgentSetting("metrics-address") != ""
 	beyondLoopback := metricsAddr != "" && !strings.HasPrefix(metricsAddr, "127.")
 	if hasOtherPort(metricsAddr, ":10249") || (beyondLoopback && !agentsHaveAddr) {
@@ -219,9 +219,9 @@ func checkProxyAddresses(c *checker, s proxySettings, readByAgents bool) (report
 		reported = append(reported, "metricsBindAddress")
 	}
 
-	if hasOtherPort(s.HealthzBindAddress, ":10256") {
+	if hasOtherPort(settings.HealthzBindAddress, ":10256") {
 		c.addFinding(Blocks, Proxy, "health-port",
-			"kube-proxy answers health checks at "+s.HealthzBindAddress+", and minato at port 10256",
+			"kube-proxy answers health checks at "+settings.HealthzBindAddress+", and minato at port 10256",
 			"point the checks of your load balancers at port 10256, then switch with --force")
 		reported = append(reported, "healthzBindAddress")
 	}

@@ -83,7 +83,7 @@ const (
 	remedyNone                     // the component cannot be migrated
 )
 
-func (f Item) String() string { return strings.TrimSuffix(f.Text+"; "+f.Advice, "; ") }
+func (i Item) String() string { return strings.TrimSuffix(i.Text+"; "+i.Advice, "; ") }
 
 // checker runs the checks on one cluster and collects their findings in a report.
 type checker struct {

@@ -54,29 +54,29 @@ type migrationPlan struct {
 	afterRemoval []Step
 }
 
-func (g *migrationPlan) willSwitch(component Component) bool {
-	return slices.Contains(g.toSwitch, component)
+func (p *migrationPlan) willSwitch(component Component) bool {
+	return slices.Contains(p.toSwitch, component)
 }
 
-func (g *migrationPlan) willServe(component Component) bool {
-	return slices.Contains(g.served, component)
+func (p *migrationPlan) willServe(component Component) bool {
+	return slices.Contains(p.served, component)
 }
 
 // newMigrationPlan decides whether the proxy and DNS will be switched, and collects the steps around the switch.
 func newMigrationPlan(c *checker) *migrationPlan {
 	values := c.report.Values
 	components := values.Agent.Components
-	g := &migrationPlan{hasAgents: len(components) > 0, servesLoadBalancers: slices.Contains(components, LoadBalancer)}
+	plan := &migrationPlan{hasAgents: len(components) > 0, servesLoadBalancers: slices.Contains(components, LoadBalancer)}
 
 	classify := func(component Component, needsSwitch, served bool) {
 		switch {
 		case needsSwitch && (c.hasBlocker(component, remedyUserAction) || c.hasBlocker(component, remedyNone)):
-			g.blocked = append(g.blocked, component)
+			plan.blocked = append(plan.blocked, component)
 		case needsSwitch:
-			g.toSwitch = append(g.toSwitch, component)
-			g.served = append(g.served, component)
+			plan.toSwitch = append(plan.toSwitch, component)
+			plan.served = append(plan.served, component)
 		case served:
-			g.served = append(g.served, component)
+			plan.served = append(plan.served, component)
 		}
 	}
 
@@ -94,39 +94,39 @@ func newMigrationPlan(c *checker) *migrationPlan {
 	}
 
 	if d := c.detectDistro(); d.addSteps != nil {
-		d.addSteps(c.Cluster, g)
+		d.addSteps(c.Cluster, plan)
 	} else {
-		g.addManualProxySteps(c, d)
+		plan.addManualProxySteps(c, d)
 	}
 
-	g.addCoreDNSChartSteps(c.Cluster)
-	g.addEdgeSteps(c.Cluster)
-	return g
+	plan.addCoreDNSChartSteps(c.Cluster)
+	plan.addEdgeSteps(c.Cluster)
+	return plan
 }
 
 // buildSteps puts the plan's steps in order, around the installation, the switch and the rollback.
-func (g *migrationPlan) buildSteps(c *checker) Steps {
-	var s Steps
-	if len(g.blocked) > 0 {
-		s.Move = append(s.Move, newStep("These steps do not switch "+JoinComponents(g.blocked, " and ")+
+func (p *migrationPlan) buildSteps(c *checker) Steps {
+	var steps Steps
+	if len(p.blocked) > 0 {
+		steps.Move = append(steps.Move, newStep("These steps do not switch "+JoinComponents(p.blocked, " and ")+
 			". Fix what blocks that, and run this check again."))
 	}
 
-	s.Move = slices.Concat(s.Move, installSteps(c), g.beforeSwitch)
-	if len(g.toSwitch) > 0 {
-		s.Move = append(s.Move, newStep("Switch over. The command verifies each change, and rolls back one that fails.",
-			MigrateCommand("switch", g.toSwitch, nil)))
+	steps.Move = slices.Concat(steps.Move, installSteps(c), p.beforeSwitch)
+	if len(p.toSwitch) > 0 {
+		steps.Move = append(steps.Move, newStep("Switch over. The command verifies each change, and rolls back one that fails.",
+			MigrateCommand("switch", p.toSwitch, nil)))
 	}
 
-	s.Move = append(s.Move, g.afterSwitch...)
-	if len(s.Move) > 0 {
-		s.Move = append(s.Move, newStep("Check the result.", "minato verify",
+	steps.Move = append(steps.Move, p.afterSwitch...)
+	if len(steps.Move) > 0 {
+		steps.Move = append(steps.Move, newStep("Check the result.", "minato verify",
 			`minato doctor --context "$(kubectl config current-context)"`))
 	}
 
-	s.Optional = g.optional
-	s.Rollback = slices.Concat(g.beforeRevert, g.rollbackSteps(c), g.afterRemoval)
-	return s
+	steps.Optional = p.optional
+	steps.Rollback = slices.Concat(p.beforeRevert, p.rollbackSteps(c), p.afterRemoval)
+	return steps
 }
 
 // installSteps returns the steps that install minato. If it is already installed, they only add missing agent settings.
@@ -170,62 +170,62 @@ func installSteps(c *checker) (steps []Step) {
 
 // addManualProxySteps adds the steps for a kube-proxy that only the distribution can stop and start, and for
 // reinstalling a missing CoreDNS.
-func (g *migrationPlan) addManualProxySteps(c *checker, d distro) {
-	if g.willSwitch(Proxy) && d.stopProxyHint != "" {
-		g.beforeSwitch = append(g.beforeSwitch, newStep("Turn off kube-proxy: "+d.stopProxyHint+"."))
+func (p *migrationPlan) addManualProxySteps(c *checker, d distro) {
+	if p.willSwitch(Proxy) && d.stopProxyHint != "" {
+		p.beforeSwitch = append(p.beforeSwitch, newStep("Turn off kube-proxy: "+d.stopProxyHint+"."))
 	}
-	if g.willServe(Proxy) && (d.stopProxyHint != "" || len(c.KubeProxies()) == 0) {
-		g.beforeRevert = append(g.beforeRevert, newStep("Turn on kube-proxy: "+c.KubeProxyStartHint()+"."))
+	if p.willServe(Proxy) && (d.stopProxyHint != "" || len(c.KubeProxies()) == 0) {
+		p.beforeRevert = append(p.beforeRevert, newStep("Turn on kube-proxy: "+c.KubeProxyStartHint()+"."))
 	}
-	if g.willServe(DNS) && len(c.CoreDNS()) == 0 {
-		g.beforeRevert = append(g.beforeRevert, newStep("Install CoreDNS with the tool that created the cluster."))
+	if p.willServe(DNS) && len(c.CoreDNS()) == 0 {
+		p.beforeRevert = append(p.beforeRevert, newStep("Install CoreDNS with the tool that created the cluster."))
 	}
 }
 
-func (g *migrationPlan) addCoreDNSChartSteps(c *Cluster) {
+func (p *migrationPlan) addCoreDNSChartSteps(c *Cluster) {
 	for _, chart := range c.CoreDNSCharts() {
-		if g.willSwitch(DNS) {
-			g.beforeSwitch = append(g.beforeSwitch, newStep("Prepare CoreDNS's Helm release: "+chart.preSwitchAdvice()+"."))
-			g.afterSwitch = append(g.afterSwitch, newStep("To make the switch last, "+chart.PostSwitchAdvice()+"."))
+		if p.willSwitch(DNS) {
+			p.beforeSwitch = append(p.beforeSwitch, newStep("Prepare CoreDNS's Helm release: "+chart.preSwitchAdvice()+"."))
+			p.afterSwitch = append(p.afterSwitch, newStep("To make the switch last, "+chart.PostSwitchAdvice()+"."))
 		}
-		if g.willSwitch(DNS) && c.HealthCheckCountsPods() {
-			g.afterSwitch = append(g.afterSwitch, newStep("Each upgrade of that release makes the distribution's health check "+
+		if p.willSwitch(DNS) && c.HealthCheckCountsPods() {
+			p.afterSwitch = append(p.afterSwitch, newStep("Each upgrade of that release makes the distribution's health check "+
 				"wait for CoreDNS again. Repeat the switch then, or remove the chart as this check shows after the switch.",
 				MigrateCommand("switch", []Component{DNS}, nil)))
 		}
-		if g.willServe(DNS) {
-			g.beforeRevert = append(g.beforeRevert, newStep("Upgrade the Helm release "+chart.releaseName()+
+		if p.willServe(DNS) {
+			p.beforeRevert = append(p.beforeRevert, newStep("Upgrade the Helm release "+chart.releaseName()+
 				" with its former replicaCount, and keep its service.selector."))
 		}
 	}
 }
 
 // addEdgeSteps adds the optional steps that replace MetalLB and ingress-nginx.
-func (g *migrationPlan) addEdgeSteps(c *Cluster) {
-	if g.servesLoadBalancers && AnyRunning(c.metalLBSpeakers()) {
-		g.optional = append(g.optional, newStep("Replace MetalLB; see docs/migrate/metallb.md.",
+func (p *migrationPlan) addEdgeSteps(c *Cluster) {
+	if p.servesLoadBalancers && AnyRunning(c.metalLBSpeakers()) {
+		p.optional = append(p.optional, newStep("Replace MetalLB; see docs/migrate/metallb.md.",
 			MigrateCommand("switch", []Component{LoadBalancer}, nil)))
 	}
 
 	takeOvers := c.TakeOvers()
 	switch {
 	case slices.ContainsFunc(takeOvers, (*TakeOver).isPending):
-		g.optional = append(g.optional, newStep("Move the address of ingress-nginx to minato.",
+		p.optional = append(p.optional, newStep("Move the address of ingress-nginx to minato.",
 			MigrateCommand("switch", []Component{Ingress}, nil)))
 	case len(takeOvers) == 0 && len(c.nginxControllers()) > 0:
-		g.optional = append(g.optional, newStep("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
+		p.optional = append(p.optional, newStep("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
 			"see docs/migrate/ingress-nginx.md.", "minato migrate ingress"))
 	}
 }
 
 // rollbackSteps returns the steps that revert the switch and uninstall minato. The proxy is reverted even if it was
 // never switched, because the revert removes the agents' rules.
-func (g *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
-	components := slices.Clone(g.served)
-	if slices.Contains(c.report.Values.Agent.Components, Proxy) && !g.willServe(Proxy) {
+func (p *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
+	components := slices.Clone(p.served)
+	if slices.Contains(c.report.Values.Agent.Components, Proxy) && !p.willServe(Proxy) {
 		components = slices.Insert(components, 0, Proxy)
 	}
-	if g.servesLoadBalancers && slices.ContainsFunc(c.metalLBSpeakers(), IsStopped) {
+	if p.servesLoadBalancers && slices.ContainsFunc(c.metalLBSpeakers(), IsStopped) {
 		components = append(components, LoadBalancer)
 	}
 	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).SwitchStarted) {

@@ -215,51 +215,51 @@ func (c takeOverChecker) checkController() {
 
 // checkPorts reports Service ports that minato's pods would not serve, and cloud load balancers that target pods
 // directly.
-func (c takeOverChecker) checkPorts(s *corev1.Service) {
-	_, missing := c.MapPorts(s)
+func (c takeOverChecker) checkPorts(svc *corev1.Service) {
+	_, missing := c.MapPorts(svc)
 	for _, p := range missing {
 		portsKey := strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP))) + "Ports"
 		advice := fmt.Sprintf("if it is in tcp-services or udp-services, add %d to %s",
 			c.Nginx.clientTargetPort(p), c.chartValuePath(portsKey))
-		if s.Spec.ClusterIP == corev1.ClusterIPNone {
+		if svc.Spec.ClusterIP == corev1.ClusterIPNone {
 			advice = "the Service is headless; give its clients one with a ClusterIP"
 		}
 		c.addClassFinding(Blocks, "ports",
-			fmt.Sprintf("minato's pods would not answer at port %d of Service %s", p.Port, namespacedName(s)),
+			fmt.Sprintf("minato's pods would not answer at port %d of Service %s", p.Port, namespacedName(svc)),
 			advice)
 	}
 
 	const aws = "service.beta.kubernetes.io/aws-load-balancer-"
-	awsTargetsPods := s.Annotations[aws+"nlb-target-type"] == "ip" || s.Annotations[aws+"type"] == "nlb-ip"
-	googleTargetsPods := strings.Contains(s.Annotations["cloud.google.com/neg"], "exposed_ports")
+	awsTargetsPods := svc.Annotations[aws+"nlb-target-type"] == "ip" || svc.Annotations[aws+"type"] == "nlb-ip"
+	googleTargetsPods := strings.Contains(svc.Annotations["cloud.google.com/neg"], "exposed_ports")
 	if awsTargetsPods || googleTargetsPods {
 		c.addClassFinding(Blocks, "pod-targets",
-			"the load balancer of Service "+namespacedName(s)+" sends clients straight to the pods that "+
+			"the load balancer of Service "+namespacedName(svc)+" sends clients straight to the pods that "+
 				"the Service selects, and may not find minato's", "give minato a load balancer of its own, and change DNS")
 	}
 }
 
 // checkNodes reports how the switch affects a Service with externalTrafficPolicy Local, which answers only on nodes
 // that run one of its pods.
-func (c takeOverChecker) checkNodes(s *corev1.Service) {
-	if !HasLocalTrafficPolicy(s) {
+func (c takeOverChecker) checkNodes(svc *corev1.Service) {
+	if !HasLocalTrafficPolicy(svc) {
 		return
 	}
 
-	hasAddress := func(s *corev1.Service, addr string) bool {
-		return slices.ContainsFunc(s.Status.LoadBalancer.Ingress,
+	hasAddress := func(svc *corev1.Service, addr string) bool {
+		return slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return addr != "" && in.IP == addr })
 	}
 
 	publishesNodeAddress := slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
-		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return hasAddress(s, a.Address) })
+		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return hasAddress(svc, a.Address) })
 	})
-	usesNodeAddresses := s.Spec.Type != corev1.ServiceTypeLoadBalancer || len(s.Spec.ExternalIPs) > 0 ||
+	usesNodeAddresses := svc.Spec.Type != corev1.ServiceTypeLoadBalancer || len(svc.Spec.ExternalIPs) > 0 ||
 		publishesNodeAddress
 
 	sharesAddress := slices.ContainsFunc(c.checker.Services, func(o corev1.Service) bool {
-		return namespacedName(&o) != namespacedName(s) && slices.ContainsFunc(o.Status.LoadBalancer.Ingress,
-			func(in corev1.LoadBalancerIngress) bool { return hasAddress(s, in.IP) })
+		return namespacedName(&o) != namespacedName(svc) && slices.ContainsFunc(o.Status.LoadBalancer.Ingress,
+			func(in corev1.LoadBalancerIngress) bool { return hasAddress(svc, in.IP) })
 	})
 
 	uncoveredNodes := slices.DeleteFunc(slices.Clone(c.nginxNodes), func(n string) bool {
@@ -271,23 +271,23 @@ func (c takeOverChecker) checkNodes(s *corev1.Service) {
 	switch {
 	case usesNodeAddresses && len(uncoveredNodes) > 0:
 		c.addClassFinding(Blocks, "nodes",
-			"Service "+namespacedName(s)+" has externalTrafficPolicy Local, so it would no longer answer at "+
+			"Service "+namespacedName(svc)+" has externalTrafficPolicy Local, so it would no longer answer at "+
 				AbbreviateList(uncoveredNodes),
 			advice)
 	case usesNodeAddresses:
 		// minato's pods run on every node that answers today.
 	case len(c.minatoNodes) > 0 && c.anyNodeInLoadBalancers(c.nginxNodes) && !c.anyNodeInLoadBalancers(c.minatoNodes):
 		c.addClassFinding(Blocks, "nodes",
-			"Service "+namespacedName(s)+" has externalTrafficPolicy Local, and the nodes of minato's pods have "+
+			"Service "+namespacedName(svc)+" has externalTrafficPolicy Local, and the nodes of minato's pods have "+
 				"the label "+corev1.LabelNodeExcludeBalancers, advice)
 	case sharesAddress:
 		c.addClassFinding(Blocks, "shared-address",
-			"Service "+namespacedName(s)+" shares its address and has externalTrafficPolicy Local, so "+
+			"Service "+namespacedName(svc)+" shares its address and has externalTrafficPolicy Local, so "+
 				"it would lose the address while the switch changes its selector",
 			"give these Services externalTrafficPolicy Cluster for the switch")
 	case !c.MayUseCloudLB() && !slices.Equal(c.nginxNodes, c.minatoNodes):
 		c.addClassFinding(Differs, "nodes",
-			"Service "+namespacedName(s)+" has externalTrafficPolicy Local, so its address may move to another "+
+			"Service "+namespacedName(svc)+" has externalTrafficPolicy Local, so its address may move to another "+
 				"node. MetalLB then breaks the connections that are open", "to avoid that, "+advice)
 	}
 }

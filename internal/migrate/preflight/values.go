@@ -125,52 +125,52 @@ func (c *Cluster) missingSettings(wanted AgentFlags) AgentFlags {
 
 // chartValues derives the chart values from the cluster and from the findings so far.
 func chartValues(c *checker) Values {
-	v := Values{Image: c.Image, Agent: AgentValues{Components: chooseAgentComponents(c)}, DNS: dnsValues(c)}
+	values := Values{Image: c.Image, Agent: AgentValues{Components: chooseAgentComponents(c)}, DNS: dnsValues(c)}
 	if deployments := minatoDeployments(c.Cluster); len(deployments) > 0 && c.Image == (Image{}) {
-		v.Image, _ = ParseImage(deployments[0].Spec.Template.Spec.Containers[0].Image) // the chart always writes a tag
+		values.Image, _ = ParseImage(deployments[0].Spec.Template.Spec.Containers[0].Image) // the chart always writes a tag
 	}
 
 	config := c.ConfigMaps.dnsConfig()
 	domain := cmp.Or(c.networkSettings().domain, kube.CorefileDomain(config.Corefile, config.Custom))
 	if domain != "cluster.local" {
-		v.ClusterDomain = domain
+		values.ClusterDomain = domain
 	}
 
-	if len(v.Agent.Components) > 0 {
-		v.Agent.Config = agentConfigValues(c.Cluster, v.Agent.Components)
-		v.Agent.PoolNamespaceExists = slices.Contains(v.Agent.Components, LoadBalancer) && len(c.metalLBSpeakers()) > 0
+	if len(values.Agent.Components) > 0 {
+		values.Agent.Config = agentConfigValues(c.Cluster, values.Agent.Components)
+		values.Agent.PoolNamespaceExists = slices.Contains(values.Agent.Components, LoadBalancer) && len(c.metalLBSpeakers()) > 0
 	}
 
-	v.Ingress = ingressValues(c.Cluster, v.Agent.Config["load-balancer-class"])
-	return v
+	values.Ingress = ingressValues(c.Cluster, values.Agent.Config["load-balancer-class"])
+	return values
 }
 
-func ingressValues(c *Cluster, agentsClass string) (v IngressValues) {
+func ingressValues(c *Cluster, agentsClass string) (values IngressValues) {
 	workload := c.defaultIngressWorkload()
 	if workload != nil && workload.Kind == "DaemonSet" {
-		v.Kind = workload.Kind
-		v.Tolerations = workload.Spec.Template.Spec.Tolerations
+		values.Kind = workload.Kind
+		values.Tolerations = workload.Spec.Template.Spec.Tolerations
 	} else if workload == nil && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAnnouncesAnywhere) {
-		v.Kind = "DaemonSet"
-		v.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
+		values.Kind = "DaemonSet"
+		values.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 	}
 
 	svc := c.defaultIngressService()
 	isLoadBalancer := svc != nil && svc.Spec.Type == corev1.ServiceTypeLoadBalancer
 	switch {
 	case svc == nil && c.MayUseCloudLB():
-		v.Service.Type = corev1.ServiceTypeNodePort
+		values.Service.Type = corev1.ServiceTypeNodePort
 	case svc != nil && (!isLoadBalancer || c.MayUseCloudLB()):
-		v.Service.Type = svc.Spec.Type
+		values.Service.Type = svc.Spec.Type
 	}
 
 	switch {
 	case isLoadBalancer && ptr.Deref(svc.Spec.LoadBalancerClass, "") != agentsClass:
-		v.Service.Class = ptr.Deref(svc.Spec.LoadBalancerClass, "none")
+		values.Service.Class = ptr.Deref(svc.Spec.LoadBalancerClass, "none")
 	case !isLoadBalancer && agentsClass == "" && webPortsTaken(c):
-		v.Service.Class = model.LoadBalancerClass
+		values.Service.Class = model.LoadBalancerClass
 	}
-	return v
+	return values
 }
 
 // defaultIngressWorkload returns the workload of the Ingress class "minato", or nil.
@@ -252,19 +252,19 @@ func dnsValues(c *checker) DNSValues {
 		return DNSValues{Enabled: new(false)}
 	}
 
-	v := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.unclaimedClusterDNS()}
-	v.Serve = v.ClusterIP != "" || (minatoDNS != nil && minatoDNS.Annotations["minato.io/served-by-chart"] != "")
+	values := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.unclaimedClusterDNS()}
+	values.Serve = values.ClusterIP != "" || (minatoDNS != nil && minatoDNS.Annotations["minato.io/served-by-chart"] != "")
 	for _, s := range c.DNSServices() {
 		fromMinatoChart := s.Annotations["helm.sh/resource-policy"] != "" && !isFromCoreDNSChart(s)
-		if v.Serve && s.Name == model.DNSLabelValue && fromMinatoChart {
-			v.ClusterIP = s.Spec.ClusterIP
+		if values.Serve && s.Name == model.DNSLabelValue && fromMinatoChart {
+			values.ClusterIP = s.Spec.ClusterIP
 		}
 	}
 
 	for _, d := range append(c.CoreDNS(), minatoDNS) {
-		if d != nil && Replicas(d) > max(2, v.Replicas) {
-			v.Replicas = Replicas(d)
+		if d != nil && Replicas(d) > max(2, values.Replicas) {
+			values.Replicas = Replicas(d)
 		}
 	}
-	return v
+	return values
 }
