@@ -54,7 +54,14 @@ func checkCorefile(c *checker) {
 
 	withPods, _ := c.parseCorefile(podsWatched)
 	for _, warning := range parsed.Warnings {
-		finding := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: warning.Code, Text: warning.Text, Advice: warning.Advice}
+		finding := Item{
+			Level:     Differs,
+			Component: DNS,
+			Topic:     "corefile",
+			Code:      warning.Code,
+			Text:      warning.Text,
+			Advice:    warning.Advice,
+		}
 		if !corefile.IsHarmless(warning) {
 			finding.Level = level
 			finding.Advice = cmp.Or(warning.Advice, advice)

@@ -213,14 +213,16 @@ func addTalosSteps(c *Cluster, plan *migrationPlan) {
 	}
 
 	if plan.willServe(DNS) && inventoryHasDNS(c) {
-		plan.afterSwitch = append(plan.afterSwitch, newStep("Take the DNS Service and the Corefile out of Talos's inventory. "+
-			"Without this step, the next talosctl upgrade-k8s deletes them, and all DNS fails. Talos rewrites the "+
-			"inventory just after a patch, so wait first.", "sleep 10", keepTalosDNSCommand))
+		plan.afterSwitch = append(plan.afterSwitch, newStep(
+			"Take the DNS Service and the Corefile out of Talos's inventory. "+
+				"Without this step, the next talosctl upgrade-k8s deletes them, and all DNS fails. Talos rewrites the "+
+				"inventory just after a patch, so wait first.", "sleep 10", keepTalosDNSCommand))
 	}
 
 	if plan.hasAgents && len(c.Nodes) > 1 {
-		plan.optional = append(plan.optional, newStep("Only if Talos's ingress firewall blocks by default, allow the agents' "+
-			"heartbeats. Widen the subnets if other nodes will join.",
+		plan.optional = append(plan.optional, newStep(
+			"Only if Talos's ingress firewall blocks by default, allow the agents' "+
+				"heartbeats. Widen the subnets if other nodes will join.",
 			talosPatchCommand(filterItems(c.Nodes, runsTalos), talosHeartbeatRule(c))))
 	}
 

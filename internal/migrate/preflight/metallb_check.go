@@ -80,7 +80,8 @@ func checkSpeaker(c *checker, speaker *appsv1.DaemonSet) {
 			"scale the operator to 0, and switch with --force")
 	}
 
-	if bgpMode(speaker) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(speaker.Namespace, frrExtrasConfigMap)["extras"]) != "" {
+	frrExtras := c.ConfigMaps.Data(speaker.Namespace, frrExtrasConfigMap)["extras"]
+	if bgpMode(speaker) == frrMode && strings.TrimSpace(frrExtras) != "" {
 		c.addFinding(Blocks, LoadBalancer, "frr",
 			"minato has no FRR, so the configuration in ConfigMap "+speaker.Namespace+"/"+frrExtrasConfigMap+
 				" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")

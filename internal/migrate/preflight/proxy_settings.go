@@ -188,8 +188,8 @@ func checkProxySettings(c *checker, text, origin string) string {
 
 	if settings.Mode == "ipvs" {
 		c.addFinding(Differs, Proxy, "ipvs", "minato chooses endpoints at random, not by the IPVS scheduler "+
-			cmp.Or(settings.IPVS.Scheduler, "rr")+", and ClusterIPs do not answer pings. Connections that are open in IPVS break when "+
-			"its rules are removed", "")
+			cmp.Or(settings.IPVS.Scheduler, "rr")+", and ClusterIPs do not answer pings. "+
+			"Connections that are open in IPVS break when its rules are removed", "")
 	}
 
 	nodePorts := settings.config.Proxy.NodePorts

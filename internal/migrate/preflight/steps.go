@@ -114,8 +114,9 @@ func (p *migrationPlan) buildSteps(c *checker) Steps {
 
 	steps.Move = slices.Concat(steps.Move, installSteps(c), p.beforeSwitch)
 	if len(p.toSwitch) > 0 {
-		steps.Move = append(steps.Move, newStep("Switch over. The command verifies each change, and rolls back one that fails.",
-			MigrateCommand("switch", p.toSwitch, nil)))
+		steps.Move = append(steps.Move,
+			newStep("Switch over. The command verifies each change, and rolls back one that fails.",
+				MigrateCommand("switch", p.toSwitch, nil)))
 	}
 
 	steps.Move = append(steps.Move, p.afterSwitch...)

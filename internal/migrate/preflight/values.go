@@ -138,7 +138,8 @@ func chartValues(c *checker) Values {
 
 	if len(values.Agent.Components) > 0 {
 		values.Agent.Config = agentConfigValues(c.Cluster, values.Agent.Components)
-		values.Agent.PoolNamespaceExists = slices.Contains(values.Agent.Components, LoadBalancer) && len(c.metalLBSpeakers()) > 0
+		servesLoadBalancers := slices.Contains(values.Agent.Components, LoadBalancer)
+		values.Agent.PoolNamespaceExists = servesLoadBalancers && len(c.metalLBSpeakers()) > 0
 	}
 
 	values.Ingress = ingressValues(c.Cluster, values.Agent.Config["load-balancer-class"])
