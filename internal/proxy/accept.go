@@ -123,7 +123,7 @@ func (a *acceptor) serveConn(socket net.Conn, slot *connlimit.Slot, useTLS bool)
 
 	meta := conn.meta
 	meta.LimitSlot = slot
-	meta.HTTP2 = conn.isHTTP2
+	meta.Multiplexed = conn.isHTTP2
 	if conn.passthrough == nil && conn.engines.netHTTP != nil {
 		conn.engines.netHTTP.AddConn(conn.Conn, meta, conn.isHTTP2)
 		a.finishSetup(conn.engines)

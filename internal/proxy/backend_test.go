@@ -26,7 +26,7 @@ func TestARequestSurvivesTheEndOfAKeptConnection(t *testing.T) {
 func TestHeadersOfResponsesAreBounded(t *testing.T) {
 	w := start(t, nil)
 	w.serve("x", proxytest.StartScriptedBackend(t,
-		[]string{"HTTP/1.1 200 OK\r\nA: " + strings.Repeat("x", message.MaxResponseHead) + "\r\n\r\n"}))
+		[]string{"HTTP/1.1 200 OK\r\nA: " + strings.Repeat("x", message.MaxResponseHeaderBytes) + "\r\n\r\n"}))
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "502 ") {
 		t.Errorf("%.100s", got)
 	}
@@ -34,7 +34,7 @@ func TestHeadersOfResponsesAreBounded(t *testing.T) {
 
 func TestABodyMayBeLargerThanHeaders(t *testing.T) {
 	w := start(t, nil)
-	large := strings.Repeat("x", 2*message.MaxResponseHead)
+	large := strings.Repeat("x", 2*message.MaxResponseHeaderBytes)
 	w.serve("x", saying(t, large))
 	if got := w.get("http://x/"); got != "200 "+large {
 		t.Errorf("%d bytes came", len(got))

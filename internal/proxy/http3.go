@@ -160,16 +160,16 @@ func (a *acceptor) admitQUIC(ctx context.Context, port *http3Port, peer netip.Ad
 			slot.FinishHandshake(time.Now())
 
 			meta := &message.Conn{
-				SocketAddr: peerIP,
-				Peer:       peer.Addr(),
-				PeerString: peer.Addr().String(),
-				PeerPort:   peer.Port(),
-				LocalPort:  port.addr.Port(),
-				Gateway:    a.gateway,
-				TLS:        true,
-				HTTP2:      true,
-				HasHTTP3:   &port.listening,
-				LimitSlot:  &slot.Slot,
+				SocketAddr:  peerIP,
+				Peer:        peer.Addr(),
+				PeerString:  peer.Addr().String(),
+				PeerPort:    peer.Port(),
+				LocalPort:   port.addr.Port(),
+				Gateway:     a.gateway,
+				TLS:         true,
+				Multiplexed: true,
+				HasHTTP3:    &port.listening,
+				LimitSlot:   &slot.Slot,
 			}
 			hello.recordSession(meta, &state)
 			return meta

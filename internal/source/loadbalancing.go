@@ -231,7 +231,7 @@ func (b *Batch) takeMetalLBObjects() *metallb.Objects {
 		AssumeBGPSecrets:  b.AssumeBGPSecrets,
 	}
 
-	objects.Namespaces = func(selectors model.Selectors) (selected []string) {
+	objects.SelectNamespaces = func(selectors model.Selectors) (selected []string) {
 		for _, n := range b.Namespaces.byName {
 			if selectors.Match(n.Labels) {
 				selected = append(selected, n.Name)

@@ -99,7 +99,7 @@ func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 
 // newRecorder returns an Event recorder for the problems that one writer finds. onDue may be nil.
 func (a API) newRecorder(onDue func(model.ConfigObject, events.Warning)) *events.Recorder {
-	return events.New(events.Config{Client: a.Client, Events: a.Events, Log: a.Log, OnDue: onDue})
+	return events.New(events.Config{Client: a.Client, Events: a.Events, Log: a.Log, OnPersistentProblem: onDue})
 }
 
 // shorterWait returns the shorter of two delays. A delay of 0 counts as unset.

@@ -61,8 +61,8 @@ func (c *certificates) stop() {
 	c.running.Wait()
 }
 
-// Anchors returns the trust anchors of the ClusterTrustBundles that spec selects.
-func (c *certificates) Anchors(spec *v1.ClusterTrustBundleProjection) ([]byte, error) {
+// TrustAnchors returns the trust anchors of the ClusterTrustBundles that spec selects.
+func (c *certificates) TrustAnchors(spec *v1.ClusterTrustBundleProjection) ([]byte, error) {
 	if spec.Name != nil {
 		return c.bundles.GetTrustAnchorsByName(c.ctx, *spec.Name, isTrue(spec.Optional))
 	}

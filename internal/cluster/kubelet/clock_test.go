@@ -19,7 +19,7 @@ import (
 // reboot cuts the power, and starts again with a clock that is behind.
 func (b *bench) reboot(behind time.Duration) {
 	b.stop()
-	b.runtime.CutPower()
+	b.runtime.SimulatePowerLoss()
 	b.runtime.SetClockBack(behind)
 	b.rebirth()
 }
@@ -60,7 +60,7 @@ func TestAPodThatIsStuckOnAReservedNameRecovers(t *testing.T) {
 		b.reboot(0)
 		b.within(5*time.Second, "restarted", b.restartedTo(1))
 		b.stop()
-		b.runtime.CutPower()
+		b.runtime.SimulatePowerLoss()
 		b.runtime.Backdate(1, time.Hour)
 		b.rebirth()
 		b.within(5*time.Second, "restarted", b.restartedTo(2))

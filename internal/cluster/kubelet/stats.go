@@ -91,7 +91,7 @@ func (u *usageStats) Summary() stats.Summary {
 	u.containerSampler.SampleMissing(now, containerGroups)
 
 	summary := stats.Summary{Pods: []stats.PodStats{}}
-	node := usage.Sample{At: now, Usage: cgroup.Usage{CPU: u.podSampler.TotalCPUTime()}}
+	node := usage.Sample{SampledAt: now, Usage: cgroup.Usage{CPUTime: u.podSampler.TotalCPUTime()}}
 	for _, pod := range pods {
 		sample, ok := u.podSampler.LastSample(u.runtime.podCgroup(identityOfPod(pod)))
 		if !ok {
@@ -105,8 +105,8 @@ func (u *usageStats) Summary() stats.Summary {
 		node.RSS += sample.RSS
 		node.PageFaults += sample.PageFaults
 		node.MajorPageFaults += sample.MajorPageFaults
-		if sample.At.Before(node.At) {
-			node.At = sample.At
+		if sample.SampledAt.Before(node.SampledAt) {
+			node.SampledAt = sample.SampledAt
 		}
 	}
 
@@ -153,14 +153,14 @@ func (u *usageStats) podStats(pod *v1.Pod, podSample usage.Sample) stats.PodStat
 }
 
 func cpuStats(s usage.Sample) *stats.CPUStats {
-	total := uint64(s.CPU.Nanoseconds())
-	return &stats.CPUStats{Time: metav1.NewTime(s.At), UsageNanoCores: &s.NanoCores, UsageCoreNanoSeconds: &total}
+	total := uint64(s.CPUTime.Nanoseconds())
+	return &stats.CPUStats{Time: metav1.NewTime(s.SampledAt), UsageNanoCores: &s.NanoCores, UsageCoreNanoSeconds: &total}
 }
 
 // memoryStats includes the available memory if there is a limit.
 func memoryStats(s usage.Sample, limit int64) *stats.MemoryStats {
 	m := &stats.MemoryStats{
-		Time:            metav1.NewTime(s.At),
+		Time:            metav1.NewTime(s.SampledAt),
 		UsageBytes:      &s.Memory,
 		WorkingSetBytes: &s.WorkingSet,
 		RSSBytes:        &s.RSS,

@@ -173,7 +173,7 @@ corp.example:53 corp.test {
 					{Match: regex(`(.*)\.stage\.example`), To: "{1}.default.svc.cluster.local",
 						Answers: []AnswerRewrite{
 							{Match: regex(`(.*)\.default\.svc\.cluster\.local`), To: "{1}.stage.example"},
-							{Value: true, Match: regex(`(.*)\.v`), To: "{1}.w"},
+							{RewritesTarget: true, Match: regex(`(.*)\.v`), To: "{1}.w"},
 						}},
 					{Match: regex("a"), To: "b", Answers: []AnswerRewrite{{Match: regex("b"), To: "a"}}},
 					{Field: RewriteTTL, Match: Match{Text: "slow.example"}, TTLRange: [2]int{30, 600}},

@@ -73,7 +73,7 @@ func (p *parser) parseHostsBlock(l *line, list *Hosts) error {
 			list.Fallthrough = append(list.Fallthrough, optionZones...)
 			afterFallthrough = true
 		case "fallthrough_unsupported":
-			list.OnlyAddrs = true
+			list.FallthroughUnsupported = true
 		case "ttl":
 			n, err := parseNumberArg(s, 65535)
 			if err != nil {
@@ -169,9 +169,9 @@ type Hosts struct {
 	TTL   int      // seconds
 	// Fallthrough lists the zones in which an unlisted name goes to the next plugin. Outside them it gets SERVFAIL, as in
 	// CoreDNS.
-	Fallthrough []string
-	NoReverse   bool // do not answer PTR queries
-	OnlyAddrs   bool // query types other than A, AAAA and PTR fall through, even for listed names
+	Fallthrough            []string
+	NoReverse              bool // do not answer PTR queries
+	FallthroughUnsupported bool // query types other than A, AAAA and PTR fall through, even for listed names
 }
 
 // compiledHosts is a Hosts list prepared for lookups. Its map keys are names in wire format.
@@ -207,7 +207,7 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 		wildcards:      map[string][]netip.Addr{},
 		namesByReverse: map[string][]string{},
 		ttl:            uint32(h.TTL),
-		onlyAddrs:      h.OnlyAddrs,
+		onlyAddrs:      h.FallthroughUnsupported,
 	}
 	if compiled.zones, err = directive.ParseZones(h.Zones); err != nil {
 		return nil, fmt.Errorf("hosts: %w", err)

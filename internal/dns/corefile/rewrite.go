@@ -55,7 +55,7 @@ func (p *parser) parseRewrite(l *line) error {
 		}
 	}
 
-	isNameRewrite := func(a AnswerRewrite) bool { return !a.Value }
+	isNameRewrite := func(a AnswerRewrite) bool { return !a.RewritesTarget }
 	restoresNames := rule.Match.Kind == MatchExact || rule.AnswerAuto || slices.ContainsFunc(rule.Answers, isNameRewrite)
 	if rule.Field == RewriteName && !restoresNames {
 		p.noteDifference(l, "rewrite: minato gives the records the name that was asked for, "+
@@ -175,7 +175,7 @@ func parseAnswerRewrites(l *line, words []string, rule *Rewrite) error {
 			words = words[2:]
 		case len(words) >= 3 && (words[0] == "name" || words[0] == "value"):
 			answer := newAnswerRewrite(words[1], words[2])
-			answer.Value = words[0] == "value"
+			answer.RewritesTarget = words[0] == "value"
 			rule.Answers = append(rule.Answers, answer)
 			words = words[3:]
 		default:

@@ -39,9 +39,9 @@ const (
 
 // AnswerRewrite changes names in replies.
 type AnswerRewrite struct {
-	Value bool // rewrite the record's target, such as that of a CNAME, instead of its name
-	Match Match
-	To    string
+	RewritesTarget bool // rewrite the record's target, such as that of a CNAME, instead of its name
+	Match          Match
+	To             string
 }
 
 // Match selects names by comparing them with Text. Names are compared in lower case and with a trailing dot. For
@@ -165,7 +165,7 @@ func (r Rewrite) compile() (compiled *compiledRewrite, err error) {
 		compiled.answers = append(compiled.answers, compiledAnswerRewrite{
 			matcher:        m,
 			to:             strings.ToLower(a.To),
-			rewritesTarget: a.Value,
+			rewritesTarget: a.RewritesTarget,
 		})
 	}
 	return compiled, nil

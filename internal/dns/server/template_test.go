@@ -78,7 +78,7 @@ func TestNamesInAnswersAreRewritten(t *testing.T) {
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{u.Addr}}},
 		Steps: chain("", corefile.Rewrites{{Match: regex(`(.*)\.outside\.example`), To: "{1}.inside.example", Answers: []corefile.AnswerRewrite{
 			{Match: regex(`(.*)\.inside\.example`), To: "{1}.outside.example"},
-			{Value: true, Match: regex(`(.*)\.inside\.example`), To: "{1}.outside.example"},
+			{RewritesTarget: true, Match: regex(`(.*)\.inside\.example`), To: "{1}.outside.example"},
 		}}}),
 	})
 	const want = "NOERROR | www.outside.example. 60 IN CNAME real.outside.example. | real.outside.example. 60 IN A 192.0.2.1"

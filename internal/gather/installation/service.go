@@ -26,7 +26,7 @@ type Service struct {
 	// of those that claim an address, a DNS name or a load balancer.
 	Annotations          map[string]string
 	ExclusiveAnnotations []string
-	Class                string // loadBalancerClass
+	LoadBalancerClass    string // loadBalancerClass
 	TrafficPolicy        string // externalTrafficPolicy
 	SourceRanges         []string
 }
@@ -100,13 +100,13 @@ var (
 // convertService extracts the settings of a Service that matter for a migration. container resolves named target ports.
 func convertService(svc *corev1.Service, container *corev1.Container) Service {
 	s := Service{
-		Name:          model.NameOf(svc),
-		Type:          string(cmp.Or(svc.Spec.Type, corev1.ServiceTypeClusterIP)),
-		Class:         ptr.Deref(svc.Spec.LoadBalancerClass, ""),
-		TrafficPolicy: string(svc.Spec.ExternalTrafficPolicy),
-		SourceRanges:  svc.Spec.LoadBalancerSourceRanges,
-		Annotations:   map[string]string{},
-		Addresses:     append([]string{svc.Spec.LoadBalancerIP}, svc.Spec.ExternalIPs...),
+		Name:              model.NameOf(svc),
+		Type:              string(cmp.Or(svc.Spec.Type, corev1.ServiceTypeClusterIP)),
+		LoadBalancerClass: ptr.Deref(svc.Spec.LoadBalancerClass, ""),
+		TrafficPolicy:     string(svc.Spec.ExternalTrafficPolicy),
+		SourceRanges:      svc.Spec.LoadBalancerSourceRanges,
+		Annotations:       map[string]string{},
+		Addresses:         append([]string{svc.Spec.LoadBalancerIP}, svc.Spec.ExternalIPs...),
 	}
 
 	for _, in := range svc.Status.LoadBalancer.Ingress {

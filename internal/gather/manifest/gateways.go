@@ -203,10 +203,10 @@ func refNamespace(namespace *gatewayv1.Namespace, referrer *object) string {
 	return cmp.Or(string(ptr.Deref(namespace, "")), referrer.namespace)
 }
 
-// UnseenReason explains why a Namespace or Gateway API object may exist although it is not in the files. It returns ""
-// if the object is in the files and valid, or if its absence looks like a mistake. For a ReferenceGrant, ref has no
+// MayExistReason explains why a Namespace or Gateway API object may exist although it is not in the files. It returns
+// "" if the object is in the files and valid, or if its absence looks like a mistake. For a ReferenceGrant, ref has no
 // name.
-func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
+func (e *UnrenderedSources) MayExistReason(ref model.ObjectRef) string {
 	key := objectKey{ref.Kind, ref.Namespace, ref.Name}
 	if o := e.set.byKey[key]; o != nil && (o.doc != nil || o.borrowed) {
 		if o.rejected {

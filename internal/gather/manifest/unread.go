@@ -46,9 +46,9 @@ func (s *Set) problemMessages(warnings bool) (messages []string) {
 	return messages
 }
 
-// UnusedParts describes the input that the analysis ignored: warnings, unresolved variables, unknown kinds and skipped
+// IgnoredInput describes the input that the analysis ignored: warnings, unresolved variables, unknown kinds and skipped
 // files.
-func (s *Set) UnusedParts() []string {
+func (s *Set) IgnoredInput() []string {
 	parts := s.problemMessages(true)
 	for _, variable := range s.Placeholders.usedVariables() {
 		parts = append(parts, variable+": this variable has no value in the files")

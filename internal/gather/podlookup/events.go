@@ -28,8 +28,8 @@ func (p *Lookup) Warnings(kind string, name model.ObjectName) (texts []string) {
 	return texts
 }
 
-// Failures returns the backend failures that minato's proxies have reported for a route, newest first.
-func (p *Lookup) Failures(route model.ObjectRef) (failures []model.BackendFailure) {
+// BackendFailures returns the backend failures that minato's proxies have reported for a route, newest first.
+func (p *Lookup) BackendFailures(route model.ObjectRef) (failures []model.BackendFailure) {
 	for _, e := range p.listWarningEvents(route.Kind, route.ObjectName) {
 		if e.Reason == model.BackendFailureReason {
 			backend, _ := netip.ParseAddrPort(e.Annotations[model.BackendFailureAnnotation]) // the annotation is optional

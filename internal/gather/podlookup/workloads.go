@@ -60,9 +60,9 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 	})
 }
 
-// Symptoms returns a hint why a pod is not ready: the last log line of a crashed container, or else the newest Warning
-// Event.
-func (p *Lookup) Symptoms(pod *model.Pod) []string {
+// NotReadyHints returns a hint why a pod is not ready: the last log line of a crashed container, or else the newest
+// Warning Event.
+func (p *Lookup) NotReadyHints(pod *model.Pod) []string {
 	if p.Client == nil {
 		return nil
 	}

@@ -55,10 +55,10 @@ type LANClient interface {
 type WorkloadSource interface {
 	// Warnings returns the warning Events that controllers have recorded for an object.
 	Warnings(kind string, name model.ObjectName) []string
-	// Failures returns the backend failures that proxies have reported for a route, newest first.
-	Failures(route model.ObjectRef) []model.BackendFailure
-	// Symptoms returns hints from the log and the Events of a pod that is not ready.
-	Symptoms(*model.Pod) []string
+	// BackendFailures returns the backend failures that proxies have reported for a route, newest first.
+	BackendFailures(route model.ObjectRef) []model.BackendFailure
+	// NotReadyHints returns hints from the log and the Events of a pod that is not ready.
+	NotReadyHints(*model.Pod) []string
 	// PlaceholderPods returns a placeholder pod for each workload in the namespace that has no pods.
 	PlaceholderPods(namespace string) []model.Pod
 	// Callers returns the workloads in a namespace whose configuration contains addresses. "" means all namespaces.
@@ -76,21 +76,21 @@ func (NopSource) DSR(string, Frontend) (DSR, error) { return DSR{}, ErrNotVisibl
 func (NopSource) IsListening(string, netip.AddrPort, model.Protocol) (bool, error) {
 	return false, ErrNotVisible
 }
-func (NopSource) Sockets(*model.Pod) ([]model.Socket, error)      { return nil, ErrNotVisible }
-func (NopSource) CanReadSockets() (ofNodes, ofPods bool)          { return false, false }
-func (NopSource) NodeWithAddr(netip.Addr) (string, error)         { return "", ErrNotVisible }
-func (NopSource) UnannouncedReason(string, netip.Addr) string     { return "" }
-func (NopSource) Sessions([]string) []Session                     { return nil }
-func (NopSource) EgressAddr(netip.Addr) netip.Addr                { return netip.Addr{} }
-func (NopSource) Refuses(netip.Addr) (bool, error)                { return false, ErrNotVisible }
-func (NopSource) NextHop(netip.Addr) netip.Addr                   { return netip.Addr{} }
-func (NopSource) BlocksClient(_, _ netip.Addr) bool               { return false }
-func (NopSource) UsesHTTPProxy(*url.URL) bool                     { return false }
-func (NopSource) Warnings(string, model.ObjectName) []string      { return nil }
-func (NopSource) Failures(model.ObjectRef) []model.BackendFailure { return nil }
-func (NopSource) Symptoms(*model.Pod) []string                    { return nil }
-func (NopSource) Callers(string) []facts.Caller                   { return nil }
-func (NopSource) PlaceholderPods(string) []model.Pod              { return nil }
+func (NopSource) Sockets(*model.Pod) ([]model.Socket, error)             { return nil, ErrNotVisible }
+func (NopSource) CanReadSockets() (ofNodes, ofPods bool)                 { return false, false }
+func (NopSource) NodeWithAddr(netip.Addr) (string, error)                { return "", ErrNotVisible }
+func (NopSource) UnannouncedReason(string, netip.Addr) string            { return "" }
+func (NopSource) Sessions([]string) []Session                            { return nil }
+func (NopSource) EgressAddr(netip.Addr) netip.Addr                       { return netip.Addr{} }
+func (NopSource) Refuses(netip.Addr) (bool, error)                       { return false, ErrNotVisible }
+func (NopSource) NextHop(netip.Addr) netip.Addr                          { return netip.Addr{} }
+func (NopSource) BlocksClient(_, _ netip.Addr) bool                      { return false }
+func (NopSource) UsesHTTPProxy(*url.URL) bool                            { return false }
+func (NopSource) Warnings(string, model.ObjectName) []string             { return nil }
+func (NopSource) BackendFailures(model.ObjectRef) []model.BackendFailure { return nil }
+func (NopSource) NotReadyHints(*model.Pod) []string                      { return nil }
+func (NopSource) Callers(string) []facts.Caller                          { return nil }
+func (NopSource) PlaceholderPods(string) []model.Pod                     { return nil }
 
 // Frontend is the key by which a node's dataplane looks up a connection.
 type Frontend struct {

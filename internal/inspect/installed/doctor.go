@@ -288,7 +288,7 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 		for _, sysctl := range m.DisabledForwardingSysctls {
 			forwardingOff.add(sysctl+" is 0", name)
 		}
-		for _, chain := range m.ClosedChains {
+		for _, chain := range m.BlockingChains {
 			closedChains.add("the nftables chain "+chain+" drops forwarded packets unless a rule accepts them", name)
 		}
 		for _, link := range m.StrictRPFilterInterfaces {

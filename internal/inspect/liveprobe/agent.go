@@ -26,7 +26,7 @@ type ProbeRequest struct {
 // ProbeResponse is the result of a ProbeRequest.
 type ProbeResponse struct {
 	Observations
-	Tables string `json:"Tables"` // see Prober.Sockets
+	SocketTables string `json:"Tables"` // see Prober.Sockets
 }
 
 // HandleRequest runs the JSON-encoded ProbeRequest in text from this process, and writes a ProbeResponse to out.
@@ -55,7 +55,7 @@ func HandleRequest(ctx context.Context, text string, out io.Writer) error {
 	}
 
 	if req.Protocol == "tcp" || req.Protocol == "udp" {
-		resp.Tables = readFileHead("/proc/net/"+req.Protocol) + "\n" + readFileHead("/proc/net/"+req.Protocol+"6")
+		resp.SocketTables = readFileHead("/proc/net/"+req.Protocol) + "\n" + readFileHead("/proc/net/"+req.Protocol+"6")
 	}
 	return json.NewEncoder(out).Encode(resp)
 }

@@ -210,7 +210,7 @@ func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
 	case e.observed.Status == 404:
 		return "either the backend does not know the path, or the controller has not taken the Ingress",
 			"read the log of the controller"
-	case e.observed.Status == 400 && e.observed.Expects == "" && e.result.Target.LastHop.Protocol != explain.TLS:
+	case e.observed.Status == 400 && e.observed.ServerProtocol == "" && e.result.Target.LastHop.Protocol != explain.TLS:
 		return "a backend answers so if it expects TLS and gets plain HTTP", "tell the controller the backend's protocol"
 	}
 	return "", ""

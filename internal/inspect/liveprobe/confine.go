@@ -52,7 +52,7 @@ func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) 
 	}
 	if !inside {
 		s.Backends = nil
-		s.Behind = netip.AddrPort{}
+		s.ProxyBackend = netip.AddrPort{}
 	}
 
 	observed, err := c.Prober.Run(ctx, s)

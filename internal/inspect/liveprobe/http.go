@@ -26,9 +26,9 @@ type HTTPResponse struct {
 	Location    string       `json:"Location"`    // redirect target
 	Cookies     []string     `json:"Cookies"`     // the values of Set-Cookie
 	Certificate *Certificate `json:"Certificate"` // nil if none was seen
-	// Expects is the protocol that the server speaks; behind a proxy, the protocol of Steps.Behind. It is empty if the
-	// probe did not need to detect it or could not.
-	Expects explain.AppProtocol `json:"Expects"`
+	// ServerProtocol is the protocol that the server speaks; behind a proxy, the protocol of Steps.ProxyBackend. It is
+	// empty if the probe did not need to detect it or could not.
+	ServerProtocol explain.AppProtocol `json:"Expects"`
 	// RejectsHost is true if the error page complains about the Host header.
 	RejectsHost bool `json:"RejectsHost"`
 }
@@ -36,11 +36,11 @@ type HTTPResponse struct {
 // Certificate describes a server certificate, as seen by a client that trusts its issuer.
 type Certificate struct {
 	Names        []string  `json:"Names"`
-	Covers       bool      `json:"Covers"`       // valid for the URL's host
+	CoversHost   bool      `json:"Covers"`       // valid for the URL's host
 	ByCommonName bool      `json:"ByCommonName"` // the host matches only the common name
 	NotBefore    time.Time `json:"NotBefore"`
 	NotAfter     time.Time `json:"NotAfter"`
-	Seen         time.Time `json:"Seen"` // when it was received, by the client's clock
+	SeenAt       time.Time `json:"Seen"` // when it was received, by the client's clock
 }
 
 // Limits on how much of a response the probe reads and passes on.
@@ -70,9 +70,9 @@ func (p LocalProber) sendHTTPRequest(
 		if err == nil {
 			resp.Certificate = describeCertificate(tlsConn.ConnectionState().PeerCertificates[0], s.URL.Hostname())
 		} else {
-			resp.Expects = protocolFromHandshake(err)
-			if resp.Expects == explain.TLS {
-				resp.Expects = ""
+			resp.ServerProtocol = protocolFromHandshake(err)
+			if resp.ServerProtocol == explain.TLS {
+				resp.ServerProtocol = ""
 			}
 		}
 	}
@@ -138,11 +138,11 @@ func classifyEarlyClose(err error) Observation {
 // describeCertificate extracts the names and validity of leaf, and checks it against host.
 func describeCertificate(leaf *x509.Certificate, host string) *Certificate {
 	c := &Certificate{
-		Covers:    leaf.VerifyHostname(host) == nil,
-		NotBefore: leaf.NotBefore,
-		NotAfter:  leaf.NotAfter,
-		Seen:      time.Now(),
-		Names:     slices.Concat(leaf.DNSNames, model.Strings(leaf.IPAddresses)),
+		CoversHost: leaf.VerifyHostname(host) == nil,
+		NotBefore:  leaf.NotBefore,
+		NotAfter:   leaf.NotAfter,
+		SeenAt:     time.Now(),
+		Names:      slices.Concat(leaf.DNSNames, model.Strings(leaf.IPAddresses)),
 	}
 	if name := leaf.Subject.CommonName; len(c.Names) == 0 && name != "" {
 		c.Names = []string{name}
@@ -200,7 +200,7 @@ var wrongHostPattern = regexp.MustCompile(`(?i)(invalid|blocked|disallowed|untru
 func (r *HTTPResponse) ParseErrorBody(body string) {
 	r.RejectsHost = r.RejectsHost || wrongHostPattern.MatchString(body)
 	if wantsTLSPattern.MatchString(body) {
-		r.Expects = explain.TLS
+		r.ServerProtocol = explain.TLS
 	}
 }
 
@@ -215,15 +215,15 @@ func StripControlChars(s string) string {
 func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Observations) {
 	to := netip.AddrPortFrom(observed.Addr, s.Port)
 	unanswered := observed.HTTP.Outcome == NoAnswer
-	behind := s.Behind.IsValid()
+	behind := s.ProxyBackend.IsValid()
 	switch {
-	case observed.Expects != "" || s.ViaProxy:
+	case observed.ServerProtocol != "" || s.ViaProxy:
 		return
 	case behind && slices.Contains([]int{400, 502, 503}, observed.Status):
-		to = s.Behind
-		if p.DialInPod != nil && s.BehindPod != "" {
+		to = s.ProxyBackend
+		if p.DialInPod != nil && s.ProxyBackendPod != "" {
 			p.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-				return p.DialInPod(ctx, s.BehindPod, network, address)
+				return p.DialInPod(ctx, s.ProxyBackendPod, network, address)
 			}
 		} else if !slices.Contains(s.Backends, to) { // the client is outside the cluster
 			return
@@ -237,13 +237,13 @@ func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 	defer cancel()
 
 	if c, err := p.dialWithTimeout(ctx, "tcp", to); err == nil {
-		observed.Expects = protocolFromHandshake(s.newTLSClient(c).Handshake())
+		observed.ServerProtocol = protocolFromHandshake(s.newTLSClient(c).Handshake())
 	}
 
-	if observed.Expects == "" && ctx.Err() == nil {
+	if observed.ServerProtocol == "" && ctx.Err() == nil {
 		p.Notify("will begin HTTP/2 with " + to.String() + ", to learn its protocol")
 		if c, err := p.dialWithTimeout(ctx, "tcp", to); err == nil && speaksH2C(c) {
-			observed.Expects = explain.H2C
+			observed.ServerProtocol = explain.H2C
 		}
 	}
 }

@@ -63,10 +63,10 @@ type Steps struct {
 	// H2C is true if the port is declared as HTTP/2 without TLS, so it need not answer an HTTP/1 request.
 	H2C      bool `json:"H2C"`
 	ViaProxy bool `json:"ViaProxy"` // Addr is an HTTP proxy through which URL is requested
-	// Behind is a backend of the proxy that receives the request. If the request fails, the probe detects this backend's
-	// protocol.
-	Behind    netip.AddrPort `json:"Behind"`
-	BehindPod string         `json:"BehindPod"`
+	// ProxyBackend is a backend of the proxy that receives the request. If the request fails, the probe detects this
+	// backend's protocol.
+	ProxyBackend    netip.AddrPort `json:"Behind"`
+	ProxyBackendPod string         `json:"BehindPod"`
 }
 
 // Outcome is the result of one probe step.
@@ -197,9 +197,9 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 	if observed.HTTP.Outcome.isFailure() { // the request uses its own connection, perhaps to another backend
 		observed.Tries = append(observed.Tries, observed.HTTP)
 	}
-	if steps.H2C && observed.HTTP.Outcome == NoAnswer && observed.Expects == explain.H2C {
+	if steps.H2C && observed.HTTP.Outcome == NoAnswer && observed.ServerProtocol == explain.H2C {
 		observed.HTTP = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}
-		observed.Expects = ""
+		observed.ServerProtocol = ""
 	}
 
 	j := &evaluator{result: r, steps: steps, observed: observed, untried: untried}
@@ -280,8 +280,8 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 
 	backends = sampleBackends(candidates, r.From.Node)
 	if r.HTTP != nil && len(backends) > 0 {
-		s.Behind = backends[0].Addr
-		s.BehindPod = backends[0].Pod
+		s.ProxyBackend = backends[0].Addr
+		s.ProxyBackendPod = backends[0].Pod
 	}
 
 	// Outside the cluster, pod IPs may belong to unrelated machines, so they are tried only if there is no other address

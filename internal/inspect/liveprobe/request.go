@@ -66,16 +66,16 @@ func reconcileFault(r *explain.Result, calculated explain.Result, conclusive boo
 // finding has no verdict.
 func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 	hop := e.result.Target.LastHop
-	expects := e.observed.Expects
+	expects := e.observed.ServerProtocol
 	place := e.targetAddr().String()
 	switch {
 	case expects == "" || e.steps.URL == nil:
 		return f
 	case e.result.HTTP == nil || (e.observed.Status == 0 && hop.Sender != explain.SenderPassthrough):
 		hop = explain.Hop{Protocol: explain.URLProtocol(e.steps.URL)}
-	case !e.steps.Behind.IsValid():
+	case !e.steps.ProxyBackend.IsValid():
 	default:
-		place = "the backend " + e.steps.Behind.String()
+		place = "the backend " + e.steps.ProxyBackend.String()
 	}
 
 	if hop.Protocol == "" && expects == explain.TLS && e.observed.Status == http.StatusBadRequest {
@@ -116,15 +116,15 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 func (c *Certificate) rejectionReason(host string) (d model.Finding) {
 	switch {
 	case c == nil:
-	case !c.Covers && !c.ByCommonName:
+	case !c.CoversHost && !c.ByCommonName:
 		return model.Finding{
 			Text: fmt.Sprintf("the server shows a certificate for %s, not for %s",
 				explain.SummarizeList(c.Names), host),
 			Fix: "give the server a certificate for " + host + ", or use one of its names",
 		}
-	case c.Seen.After(c.NotAfter):
+	case c.SeenAt.After(c.NotAfter):
 		return explain.ExpiredCertificateFinding("the server's certificate", c.NotAfter)
-	case c.Seen.Before(c.NotBefore):
+	case c.SeenAt.Before(c.NotBefore):
 		return model.Finding{
 			Text: "the server's certificate is valid only from " +
 				c.NotBefore.UTC().Format(time.DateTime) + " UTC",

@@ -39,7 +39,7 @@ func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string
 		if o.Kind != "Namespace" {
 			return ""
 		}
-		return set.Unrendered.UnseenReason(o)
+		return set.Unrendered.MayExistReason(o)
 	}
 
 	for l, secrets := range set.MissingSecrets() {
@@ -86,7 +86,7 @@ func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 		}
 	}
 
-	r.NotChecked.Add(model.Unchecked.Findings(plural.CollapseSimilar(m.set.UnusedParts())...)...)
+	r.NotChecked.Add(model.Unchecked.Findings(plural.CollapseSimilar(m.set.IgnoredInput())...)...)
 	r.NotChecked.Add(model.Unchecked.Findingf(
 		"the real cluster and its other objects: here every pod is ready and on one node, and the addresses are made up"))
 	return r, nil

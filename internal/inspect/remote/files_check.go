@@ -30,7 +30,7 @@ func (m *manifestCluster) check() check.Report {
 	}
 
 	r.Findings = slices.Concat(r.Findings, m.checkMissingGateways(partlyChecked), m.checkMissingClasses())
-	r.NotChecked = append(r.NotChecked, m.set.UnusedParts()...)
+	r.NotChecked = append(r.NotChecked, m.set.IgnoredInput()...)
 	r.PartlyChecked = len(partlyChecked)
 	r.NotRendered = m.set.UnrenderedCount()
 

@@ -14,16 +14,16 @@ import (
 // buildClusterWithPools returns the cluster for a set of manifests. If they define address pools, LoadBalancer Services
 // get their addresses from those pools.
 func buildClusterWithPools(ctx context.Context, set *manifest.Set) (*Cluster, error) {
-	c, err := FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
+	c, err := FromManifests(ctx, set.Objects, set.Unrendered.MayExistReason)
 	if err == nil && set.AddInternalProxyServices(c.World.Snapshot) {
-		c, err = FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
+		c, err = FromManifests(ctx, set.Objects, set.Unrendered.MayExistReason)
 	}
 	if err != nil || c.World.Snapshot.LoadBalancing == nil {
 		return c, err
 	}
 
 	allocateFromPools(set, c.World.Snapshot)
-	c, err = FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
+	c, err = FromManifests(ctx, set.Objects, set.Unrendered.MayExistReason)
 	if err != nil {
 		return c, err
 	}

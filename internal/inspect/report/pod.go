@@ -69,13 +69,13 @@ func (p *Pod) Faults() []ComponentError {
 
 // Heartbeat is one agent's view of the agent on Node, which may be itself.
 type Heartbeat struct {
-	Node  string               `json:"node"`
-	State string               `json:"state"`
-	Links *model.LANInterfaces `json:"links,omitempty"` // see model.Peer
+	Node       string               `json:"node"`
+	State      string               `json:"state"`
+	Interfaces *model.LANInterfaces `json:"links,omitempty"` // see model.Peer
 	// These decide which node announces an address; see model.Peer.
-	SupportsDSR bool `json:"spreads,omitempty"`
-	ElectionV2  bool `json:"electionV2,omitempty"`
-	HeardAll    bool `json:"heardAll,omitempty"`
+	SupportsDSR  bool `json:"spreads,omitempty"`
+	ElectionV2   bool `json:"electionV2,omitempty"`
+	SeenAllPeers bool `json:"heardAll,omitempty"`
 }
 
 // The states of a Heartbeat.
@@ -99,12 +99,12 @@ var peerStates = [...]string{
 func HeartbeatsFromPeers(peers []model.Peer) (heartbeats []Heartbeat) {
 	for _, p := range peers {
 		heartbeats = append(heartbeats, Heartbeat{
-			Node:        p.NodeName,
-			State:       peerStates[p.State],
-			Links:       p.Interfaces,
-			SupportsDSR: p.SupportsDSR,
-			ElectionV2:  p.ElectionV2,
-			HeardAll:    p.SeenAllPeers,
+			Node:         p.NodeName,
+			State:        peerStates[p.State],
+			Interfaces:   p.Interfaces,
+			SupportsDSR:  p.SupportsDSR,
+			ElectionV2:   p.ElectionV2,
+			SeenAllPeers: p.SeenAllPeers,
 		})
 	}
 	return heartbeats
@@ -118,10 +118,10 @@ func PeersFromHeartbeats(heartbeats []Heartbeat) (peers []model.Peer) {
 			peers = append(peers, model.Peer{
 				NodeName:     h.Node,
 				State:        model.PeerState(i),
-				Interfaces:   h.Links,
+				Interfaces:   h.Interfaces,
 				SupportsDSR:  h.SupportsDSR,
 				ElectionV2:   h.ElectionV2,
-				SeenAllPeers: h.HeardAll,
+				SeenAllPeers: h.SeenAllPeers,
 			})
 		}
 	}
@@ -202,7 +202,7 @@ type Machine struct {
 	KubeProxyRules []string                `json:"kubeProxy,omitempty"` // where kube-proxy has rules
 	// DisabledForwardingSysctls lists the IP forwarding sysctls that are off.
 	DisabledForwardingSysctls []string `json:"notForwarded,omitempty"`
-	ClosedChains              []string `json:"closedChains,omitempty"` // see firewall.ListBlockingChains
+	BlockingChains            []string `json:"closedChains,omitempty"` // see firewall.ListBlockingChains
 	// StrictRPFilterInterfaces lists the interfaces on which rp_filter drops routed clients.
 	StrictRPFilterInterfaces []string `json:"strictLinks,omitempty"`
 	// ConntrackCount and ConntrackMax are the current and the maximum number of conntrack entries, or 0 if unknown.

@@ -69,11 +69,11 @@ type Addresses struct {
 
 // Address holds the load balancer addresses of one Service.
 type Address struct {
-	Service   string       `json:"service"`
-	Addresses []netip.Addr `json:"addresses"`
-	Pool      string       `json:"pool,omitempty"`
-	Dropped   string       `json:"dropped,omitempty"`
-	Problem   string       `json:"problem,omitempty"`
+	Service       string       `json:"service"`
+	Addresses     []netip.Addr `json:"addresses"`
+	Pool          string       `json:"pool,omitempty"`
+	ReleaseReason string       `json:"dropped,omitempty"`
+	Problem       string       `json:"problem,omitempty"`
 }
 
 // Announcement is one row of the view "announcements".
@@ -229,11 +229,11 @@ func allocationRows(origin string, p *ipam.Plan) Addresses {
 	}
 	for _, d := range p.Decisions {
 		out.Services = append(out.Services, Address{
-			Service:   d.Service.String(),
-			Addresses: append([]netip.Addr{}, d.Addrs...),
-			Pool:      d.Pool,
-			Dropped:   d.ReleaseReason,
-			Problem:   d.Problem.String(),
+			Service:       d.Service.String(),
+			Addresses:     append([]netip.Addr{}, d.Addrs...),
+			Pool:          d.Pool,
+			ReleaseReason: d.ReleaseReason,
+			Problem:       d.Problem.String(),
 		})
 	}
 	return out

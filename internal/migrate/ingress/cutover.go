@@ -21,18 +21,18 @@ type Cutover struct {
 	Policy model.IngressPolicy
 }
 
-// Verdict lists the Ingresses that a Cutover would harm, as NAMESPACE/NAME.
-type Verdict struct {
+// CutoverImpact lists the Ingresses that a Cutover would harm, as NAMESPACE/NAME.
+type CutoverImpact struct {
 	FailClosed []string // minato does not support their access protection
 	Lost       []string // only ingress-nginx serves them
 	Gained     []string // only minato serves them
-	// NotRead names the objects that could not be read and are assumed to be fine.
-	NotRead []string
+	// UnreadObjects names the objects that could not be read and are assumed to be fine.
+	UnreadObjects []string
 }
 
 // CheckCutover reports which Ingresses a cutover would harm. Unlike Check, it uses the actual settings of the installed
 // pods.
-func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict, err error) {
+func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v CutoverImpact, err error) {
 	cluster, err := installation.FromCluster(ctx, client)
 	if err != nil {
 		return v, err
@@ -74,6 +74,6 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict
 		return v, errors.New(cmp.Or(preview.ConfigMapSearchError, strings.Join(cluster.UnreadObjects(), "; ")))
 	}
 
-	v.NotRead = cluster.UnreadObjects()
+	v.UnreadObjects = cluster.UnreadObjects()
 	return v, nil
 }

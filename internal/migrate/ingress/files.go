@@ -83,6 +83,6 @@ func checkManifestSet(ctx context.Context, set *manifest.Set, policy model.Ingre
 
 	m, err := migrator{Cluster: cluster, userPolicy: policy, manifests: set}.check(ctx)
 	m.Notes = append(m.Notes, set.Placeholders.Legend()...)
-	m.NotRead = append(m.NotRead, set.UnusedParts()...)
+	m.NotRead = append(m.NotRead, set.IgnoredInput()...)
 	return m, err
 }

@@ -110,7 +110,7 @@ func (v *Values) addClass(s *replacement) (key string) {
 		c.Service = ServiceValues{
 			Type:          old.Type,
 			Annotations:   old.Annotations,
-			Class:         old.Class,
+			Class:         old.LoadBalancerClass,
 			TrafficPolicy: old.TrafficPolicy,
 			SourceRanges:  old.SourceRanges,
 		}

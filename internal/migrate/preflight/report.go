@@ -40,16 +40,16 @@ const (
 
 // Report is the result of a preflight check.
 type Report struct {
-	Distribution Distribution              `json:"distribution"`
-	Version      string                    `json:"version"` // kubelet version of the first node
-	Nodes        int                       `json:"nodes"`
-	Programs     []Implementation          `json:"programs"`
-	Components   []report.ClusterComponent `json:"jobs"`
-	Findings     []Item                    `json:"findings"`
-	Blocked      []Component               `json:"blocked"`
-	NextCommand  string                    `json:"next,omitempty"` // the command to run now
-	Steps        Steps                     `json:"steps"`
-	Values       Values                    `json:"-"`
+	Distribution    Distribution              `json:"distribution"`
+	Version         string                    `json:"version"` // kubelet version of the first node
+	Nodes           int                       `json:"nodes"`
+	Implementations []Implementation          `json:"programs"`
+	Components      []report.ClusterComponent `json:"jobs"`
+	Findings        []Item                    `json:"findings"`
+	Blocked         []Component               `json:"blocked"`
+	NextCommand     string                    `json:"next,omitempty"` // the command to run now
+	Steps           Steps                     `json:"steps"`
+	Values          Values                    `json:"-"`
 }
 
 // Implementation is the software behind a component, such as kube-proxy or MetalLB. It may be stopped.
@@ -94,12 +94,12 @@ type checker struct {
 // Check runs all preflight checks on a cluster and returns the report. It does no I/O.
 func Check(cluster *Cluster) Report {
 	c := checker{Cluster: cluster, report: Report{
-		Distribution: cluster.Distribution(),
-		Version:      cluster.kubeletVersion(),
-		Nodes:        len(cluster.Nodes),
-		Programs:     []Implementation{},
-		Findings:     []Item{},
-		Blocked:      []Component{},
+		Distribution:    cluster.Distribution(),
+		Version:         cluster.kubeletVersion(),
+		Nodes:           len(cluster.Nodes),
+		Implementations: []Implementation{},
+		Findings:        []Item{},
+		Blocked:         []Component{},
 	}}
 
 	checks := []func(*checker){
@@ -121,7 +121,7 @@ func Check(cluster *Cluster) Report {
 
 	r := &c.report
 	components := []Component{AllComponents, Proxy, DNS, LoadBalancer, Ingress}
-	slices.SortStableFunc(r.Programs, func(a, b Implementation) int {
+	slices.SortStableFunc(r.Implementations, func(a, b Implementation) int {
 		return slices.Index(components, a.Component) - slices.Index(components, b.Component)
 	})
 	// The levels sort alphabetically from most to least severe.
@@ -170,7 +170,7 @@ func (c *checker) addFindingFor(names []string, level Level, component Component
 }
 
 func (c *checker) addImplementation(component Component, name, object, state string) {
-	c.report.Programs = append(c.report.Programs, Implementation{
+	c.report.Implementations = append(c.report.Implementations, Implementation{
 		Component: component,
 		Name:      name,
 		Object:    object,
@@ -190,7 +190,7 @@ func (r Report) WriteText(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintf(w, "%s, %s\n\n", strings.TrimSpace(string(r.Distribution)+" "+r.Version), plural.Count(r.Nodes, "node"))
 	fmt.Fprintln(w, "COMPONENT\tPROGRAM\tOBJECT\tSTATE")
-	for _, p := range r.Programs {
+	for _, p := range r.Implementations {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Component, p.Name, cmp.Or(p.Object, "-"), p.State)
 	}
 

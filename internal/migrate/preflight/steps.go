@@ -12,7 +12,7 @@ import (
 // Steps holds the instructions for migrating the cluster from its current state, and for rolling back.
 type Steps struct {
 	Prepare  []Step `json:"prepare,omitempty"`
-	Move     []Step `json:"move,omitempty"`
+	Migrate  []Step `json:"move,omitempty"`
 	Optional []Step `json:"optional,omitempty"`
 	Rollback []Step `json:"rollback,omitempty"`
 }
@@ -108,20 +108,20 @@ func newMigrationPlan(c *checker) *migrationPlan {
 func (p *migrationPlan) buildSteps(c *checker) Steps {
 	var steps Steps
 	if len(p.blocked) > 0 {
-		steps.Move = append(steps.Move, newStep("These steps do not switch "+JoinComponents(p.blocked, " and ")+
+		steps.Migrate = append(steps.Migrate, newStep("These steps do not switch "+JoinComponents(p.blocked, " and ")+
 			". Fix what blocks that, and run this check again."))
 	}
 
-	steps.Move = slices.Concat(steps.Move, installSteps(c), p.beforeSwitch)
+	steps.Migrate = slices.Concat(steps.Migrate, installSteps(c), p.beforeSwitch)
 	if len(p.toSwitch) > 0 {
-		steps.Move = append(steps.Move,
+		steps.Migrate = append(steps.Migrate,
 			newStep("Switch over. The command verifies each change, and rolls back one that fails.",
 				MigrateCommand("switch", p.toSwitch, nil)))
 	}
 
-	steps.Move = append(steps.Move, p.afterSwitch...)
-	if len(steps.Move) > 0 {
-		steps.Move = append(steps.Move, newStep("Check the result.", "minato verify",
+	steps.Migrate = append(steps.Migrate, p.afterSwitch...)
+	if len(steps.Migrate) > 0 {
+		steps.Migrate = append(steps.Migrate, newStep("Check the result.", "minato verify",
 			`minato doctor --context "$(kubectl config current-context)"`))
 	}
 
@@ -286,7 +286,7 @@ func shellQuote(text string) string {
 func (s Steps) writeText(w io.Writer) {
 	writeSection(w, "Before any other step", s.Prepare)
 	writeSection(w, "Steps. Run one at a time, and stop if one fails. In zsh, first run: setopt interactivecomments",
-		s.Move)
+		s.Migrate)
 	writeSection(w, "Optional steps", s.Optional)
 	writeSection(w, "To roll back", s.Rollback)
 }

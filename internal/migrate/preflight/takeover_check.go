@@ -18,7 +18,7 @@ import (
 
 // TakeOverCheck holds the additional cluster state that is needed to check a pending take-over.
 type TakeOverCheck struct {
-	ingress.Verdict
+	ingress.CutoverImpact
 	nginxNodes  []string // nodes with a running ingress-nginx pod
 	minatoNodes []string // nodes with a running minato Ingress pod
 }
@@ -51,7 +51,7 @@ func (c *Cluster) readTakeOverCheck(ctx context.Context, client kubernetes.Inter
 	if !c.checkRead("the routes of class "+t.Class, err) || !nginxRead || !minatoRead {
 		return nil
 	}
-	return &TakeOverCheck{Verdict: verdict, nginxNodes: nginxNodes, minatoNodes: minatoNodes}
+	return &TakeOverCheck{CutoverImpact: verdict, nginxNodes: nginxNodes, minatoNodes: minatoNodes}
 }
 
 // takeOverChecker checks the switch of one Ingress class from ingress-nginx to minato.
@@ -120,8 +120,8 @@ func (c takeOverChecker) checkIngresses() {
 			"minato cannot enforce the access control of these Ingresses, so they would fail closed "+
 				"(503): "+AbbreviateList(c.FailClosed), "`minato migrate ingress` gives the reasons")
 	}
-	if len(c.NotRead) > 0 {
-		c.addClassFinding(Note, "not-checked", "not checked, and assumed to be fine: "+strings.Join(c.NotRead, "; "),
+	if len(c.UnreadObjects) > 0 {
+		c.addClassFinding(Note, "not-checked", "not checked, and assumed to be fine: "+strings.Join(c.UnreadObjects, "; "),
 			"run it with an account that may read them")
 	}
 

@@ -34,11 +34,11 @@ func acquireBudget(x *exchange) bool {
 	x.budgetChecked = true
 
 	var extraMemory int64
-	x.flushResponse = x.in.Conn.HTTP2 && rand.IntN(flushSampleRate) == 0
+	x.flushResponse = x.in.Conn.Multiplexed && rand.IntN(flushSampleRate) == 0
 	if x.flushResponse {
 		extraMemory += flushSampleRate * responseTailMemory
 	}
-	if x.in.Conn.HTTP2 {
+	if x.in.Conn.Multiplexed {
 		extraMemory += extraHeaderMemory(x.in)
 	}
 	if x.hasHTTP2Backend() {
@@ -87,7 +87,7 @@ func (x *exchange) hasHTTP2Backend() bool {
 // needsUploadWindow reports whether memory must be reserved for the flow-control window of the request body.
 func (x *exchange) needsUploadWindow() bool {
 	length := x.in.Body.Length
-	if !x.in.Conn.HTTP2 || length == 0 {
+	if !x.in.Conn.Multiplexed || length == 0 {
 		return false
 	}
 	return length == message.UnknownLength || length > maxSmallBodySize || x.isHTTP3()

@@ -22,7 +22,7 @@ func (x *exchange) shouldBufferBody() bool {
 	if x.requestedUpgrade() != "" && !isHTTPTunnel(x.in.Upgrade) {
 		return false
 	}
-	return x.chain.Spool.Fits(x.in.Body.Length)
+	return x.chain.Spool.CanEverFit(x.in.Body.Length)
 }
 
 // isGRPC reports whether the Content-Type is gRPC. gRPC-Web does not count.

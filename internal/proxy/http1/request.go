@@ -52,7 +52,7 @@ func rejectReasonForError(err error) message.RejectReason {
 
 // readRequest reads the request line and header of the next request, and prepares its body for reading.
 func (x *exchange) readRequest() error {
-	x.head.reset(message.MaxRequestHead)
+	x.head.reset(message.MaxRequestHeaderBytes)
 	x.request = message.Request{Header: x.request.Header.Reset(), Conn: x.conn.info}
 	r := &x.request
 

@@ -28,9 +28,9 @@ func withLength(begin string, length int) string {
 // requestCases are sent with proxytest.ClosingRequest behind them. want has the statuses of all answers, and "broken"
 // if the last body could not be read.
 var requestCases = []struct{ name, input, want string }{
-	{"the largest head", padded(get+"A: ", message.MaxRequestHead, "\r\n\r\n"), "200 200"},
-	{"a larger head", padded(get+"A: ", message.MaxRequestHead+1, "\r\n\r\n"), "431"},
-	{"empty lines without end", strings.Repeat("\n", message.MaxRequestHead), "431"},
+	{"the largest head", padded(get+"A: ", message.MaxRequestHeaderBytes, "\r\n\r\n"), "200 200"},
+	{"a larger head", padded(get+"A: ", message.MaxRequestHeaderBytes+1, "\r\n\r\n"), "431"},
+	{"empty lines without end", strings.Repeat("\n", message.MaxRequestHeaderBytes), "431"},
 	{"the most fields", get + strings.Repeat("A: b\r\n", message.MaxHeaderFields) + "\r\n", "200 200"},
 	{"more fields", get + strings.Repeat("A: b\r\n", message.MaxHeaderFields+1) + "\r\n", "431"},
 	{"the longest chunk line", chunks + padded("1;", maxChunkLineBytes-1, "\r\n") + "x\r\n0\r\n\r\n", "200 200"},

@@ -38,7 +38,7 @@ func (x *roundTrip) readResponse(req *message.Request, res *message.Response) er
 
 // readHead parses one status line and header into res, and returns the HTTP version.
 func (x *roundTrip) readHead(res *message.Response) (protocol string, err error) {
-	x.head.reset(message.MaxResponseHead)
+	x.head.reset(message.MaxResponseHeaderBytes)
 	line, _, err := x.head.readLine(x.in)
 	if err != nil {
 		return "", err

@@ -100,7 +100,7 @@ func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 	_ = c.framer.WriteSettings(
 		h2.Setting{ID: h2.SettingMaxConcurrentStreams, Val: message.MaxStreams},
 		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.StreamBytes)},
-		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHead},
+		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHeaderBytes},
 	)
 	c.sendWindowUpdate(0, c.inflow.available-initialWindow)
 	return c

@@ -24,7 +24,7 @@ func (d *decoder) init() {
 
 func (d *decoder) addField(f hpack.HeaderField) {
 	d.size += f.Size()
-	if d.size > message.MaxRequestHead {
+	if d.size > message.MaxRequestHeaderBytes {
 		d.block.Truncated = true
 		d.hpack.SetEmitEnabled(false) // keep decoding, because later fields still update the HPACK table
 		return

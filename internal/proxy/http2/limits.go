@@ -19,7 +19,7 @@ const (
 // Per-connection limits.
 const (
 	// A header block has at most maxHeaderBlockSize bytes in maxHeaderFragments frames.
-	maxHeaderBlockSize = 2 * message.MaxRequestHead
+	maxHeaderBlockSize = 2 * message.MaxRequestHeaderBytes
 	maxHeaderFragments = 128
 
 	// maxPendingControlFrames is how many control frames may be queued before the server stops reading from the client.

@@ -95,12 +95,12 @@ func (r *Response) AcceptUpgrade(req *Request) bool {
 
 // Limits shared by all HTTP versions.
 const (
-	MaxRequestHead    = 36 << 10 // bytes of the request line and the header
-	MaxHeaderFields   = 1000     // per request, as in nginx
-	MaxStreams        = 128      // per connection, as in nginx
-	MaxResponseHead   = 1 << 20
-	MaxIdleConns      = 320       // per backend, as in ingress-nginx
-	BackendWindowSize = 256 << 10 // bytes of an HTTP/2 response that the proxy may buffer
+	MaxRequestHeaderBytes  = 36 << 10 // bytes of the request line and the header
+	MaxHeaderFields        = 1000     // per request, as in nginx
+	MaxStreams             = 128      // per connection, as in nginx
+	MaxResponseHeaderBytes = 1 << 20
+	MaxIdleConns           = 320       // per backend, as in ingress-nginx
+	BackendWindowSize      = 256 << 10 // bytes of an HTTP/2 response that the proxy may buffer
 )
 
 // Conn describes a client connection.
@@ -118,8 +118,8 @@ type Conn struct {
 	ClientCA          []byte      // the CA that signed the client certificate, as DER; nil if not verified
 	Session           *TLSSession // nil without TLS
 	// Gateway is the port that has accepted the connection; nil for the ports of Ingresses.
-	Gateway *GatewayPort
-	HTTP2   bool // also true for HTTP/3, whose streams share a connection and its buffer too
+	Gateway     *GatewayPort
+	Multiplexed bool // also true for HTTP/3, whose streams share a connection and its buffer too
 	// HasHTTP3 says whether the same port serves HTTP/3 now; nil if it never does.
 	HasHTTP3  *atomic.Bool
 	LimitSlot *connlimit.Slot // allows closing between requests; nil without a connection limit

@@ -65,7 +65,7 @@ func newTransport(idleTimeout time.Duration) *http.Transport {
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    message.MaxIdleConns,
 		IdleConnTimeout:        idleTimeout,
-		MaxResponseHeaderBytes: message.MaxResponseHead,
+		MaxResponseHeaderBytes: message.MaxResponseHeaderBytes,
 		WriteBufferSize:        8 << 10,
 		ReadBufferSize:         8 << 10,
 		HTTP2:                  &http.HTTP2Config{MaxReceiveBufferPerStream: message.BackendWindowSize},

@@ -166,7 +166,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 	// leaves a quarter of the budget for TCP.
 	holder := connlimit.Holder{Client: c.info.SocketAddr, Namespace: "(HTTP/3)"}
 	server := &http3.Server{
-		MaxHeaderBytes:    message.MaxRequestHead,
+		MaxHeaderBytes:    message.MaxRequestHeaderBytes,
 		ReadHeaderTimeout: c.ReadHeaderTimeout,
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
 		ConnContext: func(ctx context.Context, _ *quic.Conn) context.Context {

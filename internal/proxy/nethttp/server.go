@@ -66,7 +66,7 @@ func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTime
 		ConnState:           s.trackState,
 		ReadHeaderTimeout:   readHeaderTimeout,
 		IdleTimeout:         idleTimeout,
-		MaxHeaderBytes:      message.MaxRequestHead - 4<<10, // net/http adds 4 KB of slack
+		MaxHeaderBytes:      message.MaxRequestHeaderBytes - 4<<10, // net/http adds 4 KB of slack
 		MaxHeaderValueCount: message.MaxHeaderFields,
 		Protocols:           protocols,
 		HTTP2: &http.HTTP2Config{

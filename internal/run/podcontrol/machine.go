@@ -22,7 +22,7 @@ func (p *Process) readKernelSettings() (settings report.Machine, err error) {
 	if settings.KubeProxyRules, err = kubeproxy.FindLeftovers(p.Node.Netns()); err != nil {
 		return settings, fmt.Errorf("look for rules of kube-proxy: %w", err)
 	}
-	if settings.ClosedChains, err = firewall.ListBlockingChains(p.Node.Netns()); err != nil {
+	if settings.BlockingChains, err = firewall.ListBlockingChains(p.Node.Netns()); err != nil {
 		return settings, fmt.Errorf("look for firewalls: %w", err)
 	}
 

@@ -115,7 +115,7 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	for _, o := range pools {
 		p := o.pool
 		p.Ranges = ranges[o]
-		p.Namespaces = o.selectedNamespaces(objs.Namespaces)
+		p.Namespaces = o.selectedNamespaces(objs.SelectNamespaces)
 
 		for _, a := range advertisements {
 			if a.selectsPool(o) {

@@ -30,9 +30,9 @@ type Objects struct {
 	SecretsForbidden   bool
 	AssumeBGPSecrets   bool // treat peers as complete without reading their Secrets
 
-	Nodes         map[model.ObjectName]*model.Node
-	LocalNodeOnly bool // Nodes contains only the agent's own node
-	Namespaces    func(by model.Selectors) []string
+	Nodes            map[model.ObjectName]*model.Node
+	LocalNodeOnly    bool // Nodes contains only the agent's own node
+	SelectNamespaces func(by model.Selectors) []string
 }
 
 // NewConfiguration returns an empty Configuration.
@@ -125,7 +125,7 @@ func populateFromConfigMap(l *model.LoadBalancing, namespace string, defaults []
 	l.Objects = []model.ConfigObject{newest.objectRef()}
 	if valid != nil {
 		l.Pools = valid.Pools
-		for _, text := range valid.Unused {
+		for _, text := range valid.UnusedNotes {
 			l.Notes = append(l.Notes, model.ConfigNote{Object: newest.objectRef(), Reason: model.NotServed, Text: text})
 		}
 	}

@@ -41,14 +41,14 @@ func (p ProblemsByObject) Add(about model.ConfigObject, reason, text string) {
 	p[about] = append(p[about], Warning{reason, text})
 }
 
-// Config configures a Recorder. OnDue is optional.
+// Config configures a Recorder. OnPersistentProblem is optional.
 type Config struct {
 	Client kubernetes.Interface
 	Events record.EventRecorder
 	Log    *slog.Logger
-	// OnDue is called once for each problem that has outlasted its delay, even if the API is down or the object is the
-	// zero value.
-	OnDue func(model.ConfigObject, Warning)
+	// OnPersistentProblem is called once for each problem that has outlasted its delay, even if the API is down or the
+	// object is the zero value.
+	OnPersistentProblem func(model.ConfigObject, Warning)
 }
 
 // Recorder remembers the problems that observers see. Its methods are safe for concurrent use, and do not block.

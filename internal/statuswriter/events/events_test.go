@@ -111,7 +111,7 @@ func TestAnObjectThatCannotBeReadStopsNoOtherEvent(t *testing.T) {
 			}
 			return true, &corev1.Service{ObjectMeta: metav1.ObjectMeta{UID: "uid"}}, nil
 		})
-		r, expect := start(t, Config{Client: client, OnDue: func(model.ConfigObject, Warning) { logged++ }})
+		r, expect := start(t, Config{Client: client, OnPersistentProblem: func(model.ConfigObject, Warning) { logged++ }})
 		for _, name := range []string{"failing", "gone", "forbidden", "web"} {
 			r.Set("plan", ServiceObject(model.ServiceName{Name: name}), 0, Warning{Text: name})
 		}

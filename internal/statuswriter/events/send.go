@@ -71,8 +71,8 @@ func sleep(ctx context.Context, d time.Duration, woken <-chan struct{}) {
 
 // send records the Event for an entry, unless its object no longer exists.
 func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
-	if r.cfg.OnDue != nil && !e.retried {
-		r.cfg.OnDue(e.object, e.Warning)
+	if r.cfg.OnPersistentProblem != nil && !e.retried {
+		r.cfg.OnPersistentProblem(e.object, e.Warning)
 	}
 
 	ref := ObjectReference(e.object)

@@ -14,7 +14,7 @@ import (
 
 // Usage is the resource usage of all processes of a cgroup.
 type Usage struct {
-	CPU             time.Duration // CPU time since the cgroup was created
+	CPUTime         time.Duration // CPU time since the cgroup was created
 	Memory          uint64        // bytes, including the page cache
 	WorkingSet      uint64        // bytes, without the inactive page cache
 	RSS             uint64        // bytes of anonymous memory
@@ -68,7 +68,7 @@ func (m Meter) Read(path string) (usage Usage, err error) {
 	if err != nil {
 		return usage, err
 	}
-	usage.CPU = time.Duration(cpu[cpuKey]) * unit
+	usage.CPUTime = time.Duration(cpu[cpuKey]) * unit
 
 	memoryFile := "memory.usage_in_bytes"
 	keyPrefix := "total_"

@@ -21,7 +21,7 @@ func TestAMeterReadsBothVersions(t *testing.T) {
 		"cpu.stat": "usage_usec 1500000\nuser_usec 1\n", "memory.current": "9000\n",
 		"memory.stat": "anon 4000\nfile 5\ninactive_file 1000\npgfault 7\npgmajfault 3\n",
 	}
-	want := Usage{CPU: 1500 * time.Millisecond, Memory: 9000, WorkingSet: 8000, RSS: 4000,
+	want := Usage{CPUTime: 1500 * time.Millisecond, Memory: 9000, WorkingSet: 8000, RSS: 4000,
 		PageFaults: 7, MajorPageFaults: 3}
 	for name, files := range map[string]map[string]string{"version 1": one, "version 2": two} {
 		t.Run(name, func(t *testing.T) {

@@ -23,8 +23,8 @@ func (r *Runtime) SetClockBack(d time.Duration) {
 	}
 }
 
-// CutPower simulates a power failure. It stops all sandboxes and containers but keeps their records.
-func (r *Runtime) CutPower() {
+// SimulatePowerLoss simulates a power failure. It stops all sandboxes and containers but keeps their records.
+func (r *Runtime) SimulatePowerLoss() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 

@@ -19,7 +19,7 @@ type Cgroup struct {
 // Sample is the resource usage of a cgroup at one point in time.
 type Sample struct {
 	cgroup.Usage
-	At        time.Time
+	SampledAt time.Time
 	NanoCores uint64 // average CPU usage since the previous sample; 10⁹ is one core
 }
 
@@ -65,13 +65,14 @@ func (s *Sampler) takeSample(now time.Time, group Cgroup, previous Sample) {
 	if err != nil {
 		return
 	}
-	if previous.At.IsZero() || current.CPU < previous.CPU { // the cgroup is new, or was recreated under the same path
-		previous = Sample{At: group.CreatedAt}
+	// the cgroup is new, or was recreated under the same path
+	if previous.SampledAt.IsZero() || current.CPUTime < previous.CPUTime {
+		previous = Sample{SampledAt: group.CreatedAt}
 	}
 
-	sample := Sample{Usage: current, At: now}
-	used := current.CPU - previous.CPU
-	elapsed := now.Sub(previous.At)
+	sample := Sample{Usage: current, SampledAt: now}
+	used := current.CPUTime - previous.CPUTime
+	elapsed := now.Sub(previous.SampledAt)
 	if elapsed > 0 {
 		sample.NanoCores = uint64(float64(used) / elapsed.Seconds())
 	}

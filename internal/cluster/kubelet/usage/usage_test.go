@@ -18,7 +18,7 @@ func (c cgroups) read(path string) (cgroup.Usage, error) {
 	if !ok {
 		return cgroup.Usage{}, fs.ErrNotExist
 	}
-	return cgroup.Usage{CPU: cpu, Memory: 9, WorkingSet: 8}, nil
+	return cgroup.Usage{CPUTime: cpu, Memory: 9, WorkingSet: 8}, nil
 }
 
 func TestTheRateIsThatBetweenTwoSamples(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 // Certificates provides the PEM data for clusterTrustBundle and podCertificate projections.
 type Certificates interface {
-	Anchors(*v1.ClusterTrustBundleProjection) ([]byte, error)
+	TrustAnchors(*v1.ClusterTrustBundleProjection) ([]byte, error)
 	// Credentials returns the private key and certificate chain for the projection at index source in the volume. It fails
 	// until the signer has issued the certificate.
 	Credentials(pod *v1.Pod, volume string, source int) (key, chain []byte, err error)
@@ -20,7 +20,7 @@ type Certificates interface {
 
 // trustBundleFile returns the file for a clusterTrustBundle projection.
 func (v Volumes) trustBundleFile(pod *v1.Pod, spec *v1.ClusterTrustBundleProjection, mode int32) (fileSet, error) {
-	anchors, err := v.Certificates.Anchors(spec)
+	anchors, err := v.Certificates.TrustAnchors(spec)
 	return fileSet{spec.Path: privateFile(pod, anchors, mode)}, err
 }
 

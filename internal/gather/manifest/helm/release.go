@@ -97,7 +97,7 @@ const crdKindLine = "\nkind: CustomResourceDefinition\n"
 // unrendered.
 func (r *Renderer) Start(rel Release) (wait func() Result) {
 	if r == nil {
-		return func() Result { return Result{Problems: []document.Diagnostic{rel.UnrenderedProblem()}} }
+		return func() Result { return Result{Problems: []document.Diagnostic{rel.UnrenderedWarning()}} }
 	}
 
 	values := mergeValues(rel.Values)
@@ -148,8 +148,8 @@ func isPersistent(h document.Header) bool {
 	return strings.Contains(hook, "-install") && !strings.Contains(deletePolicy, "hook-succeeded")
 }
 
-// UnrenderedProblem returns the warning for a release that was skipped because Helm is not enabled.
-func (rel Release) UnrenderedProblem() document.Diagnostic {
+// UnrenderedWarning returns the warning for a release that was skipped because Helm is not enabled.
+func (rel Release) UnrenderedWarning() document.Diagnostic {
 	return rel.describeFailure(errors.New("--helm renders it"))
 }
 

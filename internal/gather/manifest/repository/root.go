@@ -73,7 +73,7 @@ func (r *Root) recordExcluded(d *document.Document) {
 func (r *Root) recordUnrendered(d deployer) {
 	r.Unrendered = append(r.Unrendered, d.UnrenderedSource)
 	if d.chart != nil {
-		r.Problems = append(r.Problems, helm.Release{Title: d.Name, Source: d.doc}.UnrenderedProblem())
+		r.Problems = append(r.Problems, helm.Release{Title: d.Name, Source: d.doc}.UnrenderedWarning())
 		return
 	}
 	r.Problems = append(r.Problems, document.Diagnostic{

@@ -29,7 +29,7 @@ func IsMeshParent(p model.RouteParent) bool {
 
 // DiagnoseAttachment explains why route r is not attached to parent. The reason is empty if it is attached.
 func (cs Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent) (reason string, advice []string) {
-	gateway := cs.All.Gateway(parent.Gateway)
+	gateway := cs.API.Gateway(parent.Gateway)
 	if gateway != nil {
 		if reason, advice = cs.DiagnoseMissingClass(gateway); reason != "" {
 			return reason, advice
@@ -65,13 +65,13 @@ func (cs Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent
 
 // DiagnoseMissingClass reports a Gateway whose GatewayClass does not exist. The reason is empty otherwise.
 func (cs Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advice []string) {
-	if _, ok := cs.All.Classes.Get(g.Class); ok || cs.Assumptions[g.Ref].Synthesized {
+	if _, ok := cs.API.Classes.Get(g.Class); ok || cs.Assumptions[g.Ref].Synthesized {
 		return "", nil
 	}
 
 	reason = fmt.Sprintf("there is no GatewayClass %q, which %s names", g.Class, g.Ref)
 	var names []string
-	for name := range cs.All.Classes.All() {
+	for name := range cs.API.Classes.All() {
 		ref := model.ObjectRef{Kind: model.KindGatewayClass, ObjectName: model.ObjectName{Name: name}}
 		if !cs.Assumptions[ref].Synthesized {
 			names = append(names, name)
@@ -87,7 +87,7 @@ func (cs Conditions) DiagnoseMissingClass(g *model.Gateway) (reason string, advi
 // missingGatewayAdvice suggests which existing Gateway a parentRef to the missing Gateway n may mean.
 func (cs Conditions) missingGatewayAdvice(n model.ObjectName) []string {
 	var names []string
-	for other := range cs.All.Gateways.All() {
+	for other := range cs.API.Gateways.All() {
 		switch {
 		case other.Name == n.Name:
 			return []string{fmt.Sprintf("Gateway %s is in namespace %s: add `namespace: %[2]s` to the parentRef", n.Name,

@@ -20,9 +20,9 @@ func (c *Cluster) DiagnoseExpiry(certificate *model.Certificate, description str
 	return model.Finding{}
 }
 
-// IsAddress reports whether host is an IP address. Such a host cannot be checked against a certificate, because the
+// IsIPAddress reports whether host is an IP address. Such a host cannot be checked against a certificate, because the
 // model keeps only a certificate's DNS names.
-func IsAddress(host string) bool {
+func IsIPAddress(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
 }
@@ -32,11 +32,11 @@ func IsAddress(host string) bool {
 func (in Ingresses) DiagnoseCertificate(host string, entry *table.TLSEntry, defaultCert *model.Certificate,
 	ing *model.Ingress) (finding model.Finding) {
 	switch {
-	case entry != nil && entry.Certificate != nil && (entry.Certificate.Covers(host) || IsAddress(host)):
+	case entry != nil && entry.Certificate != nil && (entry.Certificate.Covers(host) || IsIPAddress(host)):
 		return in.DiagnoseExpiry(entry.Certificate, "the certificate in Secret "+entry.Secret)
 	case entry != nil && entry.Certificate != nil:
 		return wrongHostFinding(entry.Secret, entry.Certificate, host)
-	case defaultCert != nil && (defaultCert.Covers(host) || IsAddress(host)):
+	case defaultCert != nil && (defaultCert.Covers(host) || IsIPAddress(host)):
 		return in.DiagnoseExpiry(defaultCert, "the default certificate")
 	case (entry == nil || entry.Secret == "") && passthroughFix(ing) != "":
 		finding = model.Finding{Text: "TLS for " + host + " is not passed through to the backend", Fix: passthroughFix(ing)}

@@ -17,9 +17,9 @@ import (
 // snapshot.
 type Cluster struct {
 	*explain.World
-	// Brief is set when many queries run at once. It skips details that cost an API request or a search per query, such as
-	// the symptoms of pods, and does not resolve names outside the cluster.
-	Brief bool
+	// BulkMode is set when many queries run at once. It skips details that cost an API request or a search per query, such
+	// as the symptoms of pods, and does not resolve names outside the cluster.
+	BulkMode bool
 
 	announcePlan     *announce.Plan
 	routePlansByNode map[string]*route.Plan

@@ -15,7 +15,7 @@ import (
 // Gateways finds the Gateways that a destination may mean.
 type Gateways struct {
 	*Cluster
-	All *model.GatewayAPI
+	API *model.GatewayAPI
 }
 
 // Gateways returns the Gateway lookups for the cluster.
@@ -27,7 +27,7 @@ func (gw Gateways) IsManaged(g *model.Gateway) bool { return g.Controller == mod
 // ReportedStatus returns the status that a controller has written for an object. It returns an empty status, never nil,
 // if there is none or if the objects come from manifests.
 func (gw Gateways) ReportedStatus(o model.ObjectRef) *model.ReportedStatus {
-	if r, _ := gw.All.Reported.Get(o); r != nil && !gw.FromManifests {
+	if r, _ := gw.API.Reported.Get(o); r != nil && !gw.FromManifests {
 		return r
 	}
 	return &model.ReportedStatus{}
@@ -89,7 +89,7 @@ func (gw Gateways) ProxyService(g *model.Gateway) *model.Service {
 
 // filterServed returns the served Gateways for which keep returns true.
 func (gw Gateways) filterServed(keep func(*model.Gateway) bool) (gateways []*model.Gateway) {
-	for g := range gw.All.Gateways.Values() {
+	for g := range gw.API.Gateways.Values() {
 		if g.Served && keep(g) {
 			gateways = append(gateways, g)
 		}
@@ -179,7 +179,7 @@ func (gw Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score i
 func (gw Gateways) ChildRoutes(g model.ObjectName) []*model.Route {
 	if gw.routesByGateway == nil {
 		gw.routesByGateway = map[model.ObjectName][]*model.Route{}
-		for r := range gw.All.Routes.Values() {
+		for r := range gw.API.Routes.Values() {
 			for _, p := range r.Parents {
 				if routes := gw.routesByGateway[p.Gateway]; len(routes) == 0 || routes[len(routes)-1] != r {
 					gw.routesByGateway[p.Gateway] = append(routes, r)
@@ -206,15 +206,15 @@ func (gw Gateways) RankByMatch(gateways []*model.Gateway, to explain.Destination
 
 // ByHost returns the Gateways that the host of a destination may mean, the best first.
 func (gw Gateways) ByHost(to explain.Destination, minScore int) []*model.Gateway {
-	if to.Name == "" || gw.All.Gateways.Len() == 0 {
+	if to.Name == "" || gw.API.Gateways.Len() == 0 {
 		return nil
 	}
-	return gw.RankByMatch(slices.Collect(gw.All.Gateways.Values()), to, minScore)
+	return gw.RankByMatch(slices.Collect(gw.API.Gateways.Values()), to, minScore)
 }
 
 // Hostnames returns the sorted hostnames of all routes, and a hint for each one that resembles host.
 func (gw Gateways) Hostnames(host string) (hostnames, hints []string) {
-	for r := range gw.All.Routes.Values() {
+	for r := range gw.API.Routes.Values() {
 		for _, h := range r.Hostnames {
 			hostnames = append(hostnames, h)
 			if typo.IsSimilar(h, host) || h == "*."+host {

@@ -319,7 +319,7 @@ func diagnoseUnknownHost(plan *route.Plan, name string) model.Finding {
 	}
 
 	finding := model.Finding{Fix: "add a rule for host " + name + " to an Ingress"}
-	if IsAddress(name) {
+	if IsIPAddress(name) {
 		finding.Fix = "add a rule without a host to an Ingress"
 		finding.Text = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
 	}

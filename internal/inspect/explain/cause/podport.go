@@ -197,7 +197,7 @@ func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) Por
 func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) string {
 	ports := pc.FirstSuspect.sortedAlternativePorts()
 	failingPorts := servicePortsForTarget(pc.Service, pc.Port)
-	if cluster.Brief || len(ports) != 1 || ports[0] == pc.Port || len(failingPorts) == 0 ||
+	if cluster.BulkMode || len(ports) != 1 || ports[0] == pc.Port || len(failingPorts) == 0 ||
 		failingPorts[0].Port != pc.Port {
 		return ""
 	}

@@ -43,7 +43,7 @@ func (cs Conditions) UsesReportedStatus(g *model.Gateway) bool {
 
 // ParentConditions returns the conditions that a route has for one of its parents.
 func (cs Conditions) ParentConditions(r *model.Route, p model.RouteParent) (conditions model.Conditions) {
-	g := cs.All.Gateway(p.Gateway)
+	g := cs.API.Gateway(p.Gateway)
 	for _, entry := range cs.ReportedStatus(r.Ref).Parents {
 		sameController := g == nil || g.Controller == "" || g.Controller == entry.Controller
 		// A synthesized Gateway does not have the section name that the route's status refers to.
@@ -111,7 +111,7 @@ func (cs Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, adv
 
 // DiagnoseRouteStatus returns a reason if the reported status of an attached route suggests that it does not work.
 func (cs Conditions) DiagnoseRouteStatus(r *model.Route, p model.RouteParent) (reason string, certain bool) {
-	if !cs.UsesReportedStatus(cs.All.Gateway(p.Gateway)) {
+	if !cs.UsesReportedStatus(cs.API.Gateway(p.Gateway)) {
 		return "", false
 	}
 

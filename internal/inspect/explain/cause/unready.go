@@ -23,8 +23,8 @@ func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
 		cause := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.NotReadyReason)
 		var fix string
 		isFirst := len(seenReasons) == 2 // the map starts with one entry
-		if !d.Brief && isFirst {
-			symptoms = d.Workloads.Symptoms(&p)
+		if !d.BulkMode && isFirst {
+			symptoms = d.Workloads.NotReadyHints(&p)
 			if probe := d.diagnoseProbePort(&p); probe.Text != "" {
 				symptoms = append([]string{probe.Text}, symptoms...)
 				fix = probe.Fix

@@ -38,7 +38,7 @@ func Run(w explain.World, namespace string) Report {
 		reported:            map[facts.ThirdPartyProblem]bool{},
 	}
 
-	c.Brief = true
+	c.BulkMode = true
 	if c.Pods != nil {
 		c.policies = policy.NewEvaluator(c.Cluster)
 		c.checkNetworkPolicies(namespace)

@@ -17,7 +17,7 @@ type gatewayCheck struct{ *checker }
 // checkGatewayAPI checks the Gateways, routes and BackendTLSPolicies in a namespace, or in all namespaces if it is "".
 func (c gatewayCheck) checkGatewayAPI(namespace string) {
 	api := c.Conditions()
-	for g := range api.All.Gateways.Values() {
+	for g := range api.API.Gateways.Values() {
 		if (namespace == "" || g.Ref.Namespace == namespace) && !c.Assumptions[g.Ref].Synthesized {
 			c.report.Gateways++
 			c.checkGateway(g)
@@ -25,7 +25,7 @@ func (c gatewayCheck) checkGatewayAPI(namespace string) {
 		}
 	}
 
-	for r := range api.All.Routes.Values() {
+	for r := range api.API.Routes.Values() {
 		if namespace == "" || r.Ref.Namespace == namespace {
 			c.report.Routes++
 			c.checkRoute(r)
@@ -36,7 +36,7 @@ func (c gatewayCheck) checkGatewayAPI(namespace string) {
 		}
 	}
 
-	for p := range api.All.BackendTLSPolicies.Values() {
+	for p := range api.API.BackendTLSPolicies.Values() {
 		if namespace == "" || p.Ref.Namespace == namespace {
 			c.checkBackendTLSPolicy(p)
 			c.checkObjectAnnotations(p.ObjectMeta)
@@ -55,7 +55,7 @@ func (c gatewayCheck) checkGatewayAnnotations(g *model.Gateway) {
 func (c gatewayCheck) checkGateway(g *model.Gateway) {
 	api := c.Conditions()
 	c.addUnchecked(c.Assumptions[g.Ref].Unchecked...)
-	if _, classExists := api.All.Classes.Get(g.Class); classExists && !g.Served {
+	if _, classExists := api.API.Classes.Get(g.Class); classExists && !g.Served {
 		c.addUnchecked(fmt.Sprintf("%s and its routes, which the controller %s serves", g.Ref, g.Controller))
 		return
 	}
@@ -132,7 +132,7 @@ func (c gatewayCheck) checkRoute(r *model.Route) {
 
 	managed := false
 	for i, p := range r.Parents {
-		g := api.All.Gateway(p.Gateway)
+		g := api.API.Gateway(p.Gateway)
 		managed = managed || (g != nil && api.IsManaged(g))
 		c.checkParent(r, p, fmt.Sprintf("spec.parentRefs[%d]", i))
 	}
@@ -175,7 +175,7 @@ func (c gatewayCheck) checkCrossNamespaceListeners(r *model.Route) {
 
 func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field string) {
 	api := c.Conditions()
-	g := api.All.Gateway(p.Gateway)
+	g := api.API.Gateway(p.Gateway)
 	assumed := c.Assumptions[p.Ref.ObjectRef]
 	reason, advice := api.DiagnoseAttachment(r, p)
 	isThirdParty := func(l *model.Listener) bool { return api.IsThirdPartyListener(g, l) }
@@ -292,7 +292,7 @@ func (c gatewayCheck) checkBackendTLSPolicy(p *model.BackendTLSPolicy) {
 
 	accepted, _ := p.Conditions.Get(model.Accepted)
 	managed := slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
-		g := api.All.Gateway(n)
+		g := api.API.Gateway(n)
 		return g != nil && api.IsManaged(g)
 	})
 	if accepted.Reason == "TargetNotFound" {

@@ -114,7 +114,7 @@ func (l *lookup) stopIfUpstreamUnavailable(name string, answer dns.Resolution) b
 }
 
 // skipsUpstream reports whether names outside the cluster are left unresolved.
-func (l *lookup) skipsUpstream() bool { return l.FromManifests || l.Brief }
+func (l *lookup) skipsUpstream() bool { return l.FromManifests || l.BulkMode }
 
 // deliverToExternalName finishes the lookup at an external name that only the given servers can resolve.
 func (l *lookup) deliverToExternalName(name, servers string) {

@@ -201,7 +201,7 @@ func (l *lookup) describeAnswer(name string, answer dns.Resolution, err error) s
 	if answer.Exists {
 		code = "no address (NODATA)"
 	}
-	if l.Brief {
+	if l.BulkMode {
 		return code
 	}
 	if why, ok := dns.Explain(l.Snapshot, l.Zone, name); ok && l.IsNamespaceVisible(l.NamespaceFromFQDN(name)) {

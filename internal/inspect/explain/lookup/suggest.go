@@ -30,7 +30,7 @@ func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.
 		sg.hiddenNamespaceErr = explain.HiddenNamespaceError(namespace)
 		return nil
 	}
-	if sg.Brief && !sg.reserveSearchBudget(namespace) {
+	if sg.BulkMode && !sg.reserveSearchBudget(namespace) {
 		sg.result.FailLookup(model.NameMissing, "%s does not resolve", sg.result.Lookup.Name)
 		return nil
 	}

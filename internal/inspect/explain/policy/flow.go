@@ -194,7 +194,7 @@ func (p *policyCheck) evaluateDirection(
 	if eval.Allowed == netpol.Unknown || len(eval.Policies) == 0 {
 		return eval
 	}
-	if p.PolicyEngine != nil || p.usesCilium() || p.Brief {
+	if p.PolicyEngine != nil || p.usesCilium() || p.BulkMode {
 		eval.viewsToAllow = views[:1]
 		return eval
 	}
@@ -434,7 +434,7 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 // recordDecision adds an evaluation to the report, unless no policy selects the pod. Backends with the same decision
 // share one entry.
 func (p *policyCheck) recordDecision(step string, eval evaluation, protocol model.Protocol) {
-	if len(eval.Policies) == 0 || p.Brief {
+	if len(eval.Policies) == 0 || p.BulkMode {
 		return
 	}
 

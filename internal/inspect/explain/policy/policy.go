@@ -68,7 +68,7 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 		if r.HTTP != nil {
 			p.checkProxyFlows(r.HTTP)
 		}
-		if !p.Brief {
+		if !p.BulkMode {
 			p.noteServiceMeshes(client)
 		}
 	}
@@ -110,7 +110,7 @@ func (p *policyCheck) checkDNS(client flowPeer) {
 func (p *policyCheck) evaluateDNSFlows(from flowPeer, protocol model.Protocol) (denials []*denial) {
 	svc := p.Snapshot.Service(p.DNSService)
 	hasPolicies := len(p.policiesIn(p.result.From.Namespace))+len(p.policiesIn(p.DNSService.Namespace)) > 0
-	if !hasPolicies || (p.Brief && protocol != model.UDP) {
+	if !hasPolicies || (p.BulkMode && protocol != model.UDP) {
 		return nil // the usual case, which needs no list of pods
 	}
 
@@ -313,7 +313,7 @@ func (p *policyCheck) hypotheticalPrefix() string {
 
 // suggestFixes adds the rules that would allow the denied flows to the suggested fix, and their hints to the notes.
 func (p *policyCheck) suggestFixes(denials []*denial) {
-	if p.Brief {
+	if p.BulkMode {
 		return
 	}
 

@@ -101,7 +101,7 @@ func (p *policyCheck) checkDenialCertainty(d *denial) {
 
 // noteAssumedRange notes the range that was assumed for the peer's address, if the decision depends on it.
 func (p *policyCheck) noteAssumedRange(eval evaluation, protocol model.Protocol) {
-	if len(eval.Policies) == 0 || p.Brief {
+	if len(eval.Policies) == 0 || p.BulkMode {
 		return
 	}
 

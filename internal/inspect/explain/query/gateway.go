@@ -32,7 +32,7 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 	api := ps.Conditions()
 	name, index, hasIndex := strings.Cut(rest, ":")
 	ref := model.ObjectRef{Kind: kind, ObjectName: parseObjectName(name, q.Namespace)}
-	r := api.All.Route(ref)
+	r := api.API.Route(ref)
 	if r == nil {
 		return dest, ps.notFoundError(kind, ref.ObjectName, "there is no %s%s", ref,
 			ps.listHint("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
@@ -53,7 +53,7 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 
 	// The route is attached to no listener.
 	for _, p := range r.Parents {
-		if g := api.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
+		if g := api.API.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
 			return dest, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
 		}
 	}
@@ -70,7 +70,7 @@ func (ps parser) gatewayDestination(
 	n := parseObjectName(name, q.Namespace)
 
 	api := ps.Conditions()
-	g := api.All.Gateway(n)
+	g := api.API.Gateway(n)
 	switch {
 	case g == nil:
 		return dest, ps.notFoundError(model.KindGateway, n, "there is no Gateway %s%s", n,

@@ -19,7 +19,7 @@ func NewTracer(w explain.World) Tracer {
 	w.ResolveUpstream = nil
 	w.Denials = nil
 	c := cause.New(w)
-	c.Brief = true
+	c.BulkMode = true
 	return Tracer{Cluster: c, evaluator: policy.NewEvaluator(c)}
 }
 

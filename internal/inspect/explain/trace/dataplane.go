@@ -80,7 +80,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 	}
 
 	t.targetPortService = targetPortService(svc, frontend)
-	if t.Brief || t.followGatewayService(svc, frontend) || !t.Ingresses().IsProxyService(svc) {
+	if t.BulkMode || t.followGatewayService(svc, frontend) || !t.Ingresses().IsProxyService(svc) {
 		return
 	}
 
@@ -102,7 +102,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 func (t *trace) selectBackends(svc *model.Service, frontend model.Frontend, n *model.Node, scope model.Scope) {
 	sel := model.Select(svc, frontend, n, scope)
 	t.result.Policy = sel.Policy.String()
-	if t.Brief {
+	if t.BulkMode {
 		sel.Backends = sampleBackends(sel.Backends)
 		sel.Excluded = nil
 	}

@@ -30,7 +30,7 @@ func (t *trace) checkReportedFailures() {
 		return
 	}
 
-	for _, failure := range t.Workloads.Failures(source) {
+	for _, failure := range t.Workloads.BackendFailures(source) {
 		age := t.Now.Sub(failure.At)
 		isFailedBackend := func(c explain.Backend) bool { return c.Addr == failure.Backend }
 		relevant := !failure.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, isFailedBackend)

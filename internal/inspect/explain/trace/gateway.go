@@ -104,7 +104,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	gt.checkCertificate()
 	gt.applyRule(match, node)
 	if match.Rule != nil {
-		gt.checkRouteStatus(gt.conditions.All.Route(match.Rule.Source))
+		gt.checkRouteStatus(gt.conditions.API.Route(match.Rule.Source))
 	}
 
 	t.redirectLocation = match.Location

@@ -165,7 +165,7 @@ func adviseInternalGateway(r *explain.Result) {
 func (t *trace) followPlannedGateway(s *model.Service, f model.Frontend) {
 	t.result.Kind = "" // no kernel has chosen a backend
 	t.result.Deliver("Service %s leads to its Gateway", s.Name)
-	if !t.Brief {
+	if !t.BulkMode {
 		t.followGatewayService(s, f)
 	}
 }
@@ -302,7 +302,7 @@ func (t *trace) followGatewayAddress() (done bool) {
 // noteOtherRoutes notes the Gateways and Ingresses that also serve the host, but that the connection does not reach.
 func (t *trace) noteOtherRoutes() {
 	gateways := t.Gateways()
-	if (t.result.Gateway == nil && t.result.HTTP == nil && t.result.Service != "") || gateways.All.Gateways.Len() == 0 {
+	if (t.result.Gateway == nil && t.result.HTTP == nil && t.result.Service != "") || gateways.API.Gateways.Len() == 0 {
 		return
 	}
 

@@ -106,7 +106,7 @@ func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
 		return
 	}
 
-	for policy := range gt.conditions.All.BackendTLSPolicies.Values() {
+	for policy := range gt.conditions.API.BackendTLSPolicies.Values() {
 		why, _, advice := gt.conditions.DiagnoseBackendPolicy(policy)
 		if why == "" || !gt.conditions.PolicyTargetsBackend(policy, b) {
 			continue
@@ -147,7 +147,7 @@ func (gt gatewayTrace) failIfRouteDisplaced() bool {
 // listUnattachedRoutes lists the routes that may be meant for the connection but are not attached to its listener.
 func (gt gatewayTrace) listUnattachedRoutes() {
 	host := gt.to.Host()
-	for r := range gt.conditions.All.Routes.Values() {
+	for r := range gt.conditions.API.Routes.Values() {
 		if gt.listener != nil && route.IsAttached(r, gt.listener.Ref) {
 			continue
 		}

@@ -53,7 +53,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 		listed[addr] = true
 		total++
 		if r := ready[addr]; r != nil {
-			if !t.Brief || len(t.result.Backends) < sampleSize {
+			if !t.BulkMode || len(t.result.Backends) < sampleSize {
 				t.addDirectBackend(netip.AddrPortFrom(addr, cmp.Or(port, r.Addr.Port())), r)
 			}
 			continue

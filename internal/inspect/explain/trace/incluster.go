@@ -70,5 +70,5 @@ func (t *trace) arePods(backends []explain.Backend, svc *model.Service, portFrom
 
 // isKnownHost reports whether host is an IP address, has an Ingress rule or a route, or resolves in the cluster's DNS.
 func (t *trace) isKnownHost(host string) bool {
-	return cause.IsAddress(host) || t.hasHostRules(host) || lookup.ResolvesInCluster(t.Cluster, t.from.Origin, host)
+	return cause.IsIPAddress(host) || t.hasHostRules(host) || lookup.ResolvesInCluster(t.Cluster, t.from.Origin, host)
 }

@@ -85,7 +85,7 @@ func (t *trace) followName() error {
 		t.followHeadless(headless)
 	case addr.IsValid():
 		return t.followAddress(addr)
-	case !t.Brief:
+	case !t.BulkMode:
 		return t.fallBackToGateway()
 	}
 	return nil

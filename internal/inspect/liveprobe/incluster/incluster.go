@@ -195,7 +195,7 @@ func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol strin
 	if err == nil {
 		err = json.Unmarshal([]byte(output), &r)
 	}
-	return r.Tables, err
+	return r.SocketTables, err
 }
 
 // execInPod runs a command in the pod's first running container, and returns up to maxOutputBytes of its output.

@@ -61,7 +61,7 @@ func TestTheHeadOfAnAnswerIsRead(t *testing.T) {
 	}
 	seen, err = parseScriptOutput(liveprobe.Steps{URL: u},
 		"http HTTP/1.1 400 No\nbody a plain request was sent to HTTPS port\nend\n")
-	if err != nil || seen.Expects != explain.TLS {
+	if err != nil || seen.ServerProtocol != explain.TLS {
 		t.Errorf("got %+v, %v", seen, err)
 	}
 }
