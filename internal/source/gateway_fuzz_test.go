@@ -52,7 +52,7 @@ func backendFields(c *choices) fields {
 }
 
 func filterFields(c *choices) fields {
-	headers := newFilteringConverter(c, 2, func() fields {
+	headers := some(c, 2, func() fields {
 		return fields{"name": pick(c, "Host", c.text("word")), "value": c.text("text")}
 	})
 	change := fields{pick(c, "set", "add"): headers, "remove": c.texts(1, "word")}
@@ -69,7 +69,7 @@ func filterFields(c *choices) fields {
 }
 
 func ruleFields(c *choices, kind string) fields {
-	rule := fields{"backendRefs": newFilteringConverter(c, 2, func() fields {
+	rule := fields{"backendRefs": some(c, 2, func() fields {
 		backend := backendFields(c)
 		backend["weight"] = pick(c, 1, 0, 1_000_000, -1)
 		return backend
@@ -78,15 +78,15 @@ func ruleFields(c *choices, kind string) fields {
 	value := func() fields { return fields{"type": how(), "name": c.text("word"), "value": c.text("regex")} }
 	switch kind {
 	case "HTTPRoute":
-		rule["matches"] = newFilteringConverter(c, 2, func() fields {
+		rule["matches"] = some(c, 2, func() fields {
 			return fields{"path": fields{"type": pick(c, "PathPrefix", how()), "value": c.text("path")},
-				pick(c, "headers", "queryParams"): newFilteringConverter(c, 1, value)}
+				pick(c, "headers", "queryParams"): some(c, 1, value)}
 		})
-		rule["filters"] = newFilteringConverter(c, 2, func() fields { return filterFields(c) })
+		rule["filters"] = some(c, 2, func() fields { return filterFields(c) })
 		rule["timeouts"] = pick(c, nil, nil, fields{pick(c, "request", "backendRequest"): c.text("duration")})
 		rule["sessionPersistence"] = pick(c, nil, nil, fields{"sessionName": c.text("word")})
 	case "GRPCRoute":
-		rule["matches"] = []fields{{"headers": newFilteringConverter(c, 1, value),
+		rule["matches"] = []fields{{"headers": some(c, 1, value),
 			"method": fields{"type": how(), "service": c.text("regex"), "method": c.text("regex")}}}
 	}
 	return rule
@@ -104,14 +104,14 @@ func FuzzGateways(f *testing.F) {
 				"ports": []fields{{"name": "a", "port": 80, "targetPort": 28000}, {"name": "b", "port": 443, "targetPort": 28001}}}})
 			front["metadata"].(fields)["ownerReferences"] = []fields{{"kind": "Gateway", "uid": "g", "controller": true}}
 			gateway := gatewayFields("Gateway", "g", fields{"gatewayClassName": "minato",
-				"listeners": append(newFilteringConverter(c, 2, listener), fields{"name": "http", "port": 80, "protocol": "HTTP"})})
+				"listeners": append(some(c, 2, listener), fields{"name": "http", "port": 80, "protocol": "HTTP"})})
 			gateway["metadata"].(fields)["uid"] = "g"
 			all := []fields{gatewayFields("GatewayClass", "minato", fields{"controllerName": model.GatewayController}),
 				gateway, front}
 			for i := range 1 + c.below(3) {
 				kind := pick(c, "HTTPRoute", "HTTPRoute", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute")
 				spec := fields{"parentRefs": []fields{{"name": "g"}},
-					"rules": newFilteringConverter(c, 2, func() fields { return ruleFields(c, kind) })}
+					"rules": some(c, 2, func() fields { return ruleFields(c, kind) })}
 				if kind != "TCPRoute" && kind != "UDPRoute" {
 					spec["hostnames"] = c.texts(2, "host")
 				}

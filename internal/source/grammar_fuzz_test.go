@@ -110,12 +110,12 @@ func ingressFields(c *choices, name string, annotations ...map[string]string) fi
 	}
 	rule := func() fields {
 		return fields{"host": pick(c, "shop.test", c.text("host")),
-			"http": fields{"paths": newFilteringConverter(c, 3, path)}}
+			"http": fields{"paths": some(c, 3, path)}}
 	}
 	tls := func() fields { return fields{"hosts": c.texts(2, "host"), "secretName": pick(c, "cert", "", "users")} }
 	return apiFields("networking.k8s.io/v1", "Ingress", pick(c, "default", "default", "other"), name, all,
-		fields{"spec": fields{"ingressClassName": pick(c, "minato", "nginx"), "rules": newFilteringConverter(c, 3, rule),
-			"tls":            newFilteringConverter(c, 2, tls),
+		fields{"spec": fields{"ingressClassName": pick(c, "minato", "nginx"), "rules": some(c, 3, rule),
+			"tls":            some(c, 2, tls),
 			"defaultBackend": pick(c, nil, nil, backend())}})
 }
 
@@ -244,7 +244,7 @@ func balancers(c *choices) (all []fields) {
 			"ports": []fields{{"port": pick(c, 80, 443, 10256), "nodePort": pick(c, 0, 30000)}}, "healthCheckNodePort": 30001,
 			"loadBalancerIP": pick(c, "", "", c.text("ip")), "loadBalancerSourceRanges": c.texts(2, "cidr"),
 			"externalIPs": c.texts(1, "ip"), "externalTrafficPolicy": pick(c, "Cluster", "Local")}
-		given := newFilteringConverter(c, 2, func() fields { return fields{"ip": c.text("ip")} })
+		given := some(c, 2, func() fields { return fields{"ip": c.text("ip")} })
 		all = append(all, apiFields("v1", "Service", "default", fmt.Sprint("lb", i), annotations,
 			fields{"spec": spec, "status": fields{"loadBalancer": fields{"ingress": given}}}))
 	}
@@ -267,7 +267,7 @@ func FuzzMetalLBResourcesAndServices(f *testing.F) {
 				"key": c.text("word"), "operator": pick(c, "In", "NotIn", "Exists", "DoesNotExist", "Gt", ""),
 				"values": c.texts(2, "word")}}})
 		}
-		selectors := func() []fields { return newFilteringConverter(c, 2, selector) }
+		selectors := func() []fields { return some(c, 2, selector) }
 		weight := func() int { return pick(c, 0, 1, -1, 1<<31-1) }
 		survive(t, c, func() []fields {
 			all := balancers(c)

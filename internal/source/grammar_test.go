@@ -120,8 +120,8 @@ func (c *choices) below(n int) int {
 
 func pick[T any](c *choices, all ...T) T { return all[c.below(len(all))] }
 
-// newFilteringConverter returns up to most values.
-func newFilteringConverter[T any](c *choices, most int, one func() T) (all []T) {
+// some returns up to most values.
+func some[T any](c *choices, most int, one func() T) (all []T) {
 	for range c.below(most + 1) {
 		all = append(all, one())
 	}
@@ -145,7 +145,7 @@ func (c *choices) expand(name string, depth int) string {
 func (c *choices) text(name string) string { return string(c.damaged([]byte(c.expand(name, 0)))) }
 
 func (c *choices) texts(most int, name string) []string {
-	return newFilteringConverter(c, most, func() string { return c.text(name) })
+	return some(c, most, func() string { return c.text(name) })
 }
 
 func (c *choices) damaged(b []byte) []byte {

@@ -32,7 +32,7 @@ func selecting(metadata, selector string, port int) string {
 }
 
 func TestTemplatesBecomePods(t *testing.T) {
-	s := readSets(t,
+	s := read(t,
 		deployment("web", "app: web"),
 		object("apps/v1", "ReplicaSet", "web-old, ownerReferences: [{kind: Deployment, name: web, controller: true}]",
 			workloadSpec("app: web", "")),
@@ -64,14 +64,14 @@ func TestTemplatesBecomePods(t *testing.T) {
 }
 
 func TestAStatefulSetHasAtMost100Pods(t *testing.T) {
-	s := readSets(t, object("apps/v1", "StatefulSet", "db", workloadSpec("app: db", "replicas: 2000000000")))
+	s := read(t, object("apps/v1", "StatefulSet", "db", workloadSpec("app: db", "replicas: 2000000000")))
 	if s.FormatPosition("Pod", "default", "db-99", "") == "" || s.FormatPosition("Pod", "default", "db-100", "") != "" {
 		t.Error("the pods must be db-0 to db-99")
 	}
 }
 
 func TestMadeUpAddressesAvoidThoseOfTheManifests(t *testing.T) {
-	s := readSets(t, object("v1", "Service", "a", "spec: {type: LoadBalancer, ports: [{port: 1}]}"),
+	s := read(t, object("v1", "Service", "a", "spec: {type: LoadBalancer, ports: [{port: 1}]}"),
 		object("v1", "Service", "b", "spec: {type: LoadBalancer, clusterIP: 10.96.0.2, loadBalancerIP: 198.18.0.2, "+
 			"ports: [{port: 1, nodePort: 30000}]}"))
 	var got []string
@@ -136,13 +136,13 @@ func TestBackendsThatTheFilesDoNotMake(t *testing.T) {
 		{"endpoints of a program", "", 80, []string{web, allowed("'*'", "endpoints")},
 			"Deployment default/web has the right to make its endpoints"},
 	} {
-		s := readSets(t, append(c.others, selecting("x", c.selector, c.port))...)
+		s := read(t, append(c.others, selecting("x", c.selector, c.port))...)
 		if got := s.Unrendered.ExplainMissingPods("default", "x").Text; got != c.want ||
 			len(s.Problems) > 0 != strings.Contains(got, "has an error") {
 			t.Errorf("%s: %q with the problems %q, want %q", c.name, got, s.Problems, c.want)
 		}
 	}
-	s := readSets(t, deployment("web, namespace: kube-system", "app: web"),
+	s := read(t, deployment("web, namespace: kube-system", "app: web"),
 		selecting("etcd, namespace: kube-system", "component: etcd", 2381),
 		selecting("dns, namespace: kube-system", "k8s-app: kube-dns", 10054))
 	for _, name := range []string{"etcd", "dns"} {
@@ -165,7 +165,7 @@ func TestServicesThatTheFilesDoNotHave(t *testing.T) {
 		{"wbe", []string{web, queue}, ""},
 		{"mail-client", []string{web, queue}, "an operator may make it for Broker default/mail"},
 	} {
-		if got := readSets(t, c.documents...).Unrendered.ExplainMissingService("default", c.name).Text; got != c.want {
+		if got := read(t, c.documents...).Unrendered.ExplainMissingService("default", c.name).Text; got != c.want {
 			t.Errorf("%s beside %q: %q, want %q", c.name, c.documents, got, c.want)
 		}
 	}
@@ -187,7 +187,7 @@ func TestAPortThatIsNotDeclaredMayBeInTheSettings(t *testing.T) {
 		"args: ['--server=http://other:9090']":       "",
 		"args: [--port=90901, --timeout=9090]":       "",
 	} {
-		s := readSets(t, config, selecting("x", "app: a", 9090), object("v1", "Pod", "p, labels: {app: a}",
+		s := read(t, config, selecting("x", "app: a", 9090), object("v1", "Pod", "p, labels: {app: a}",
 			"spec: {containers: [{ports: [{containerPort: 80}], "+container+"}]}"))
 		if got := s.UnknownPortReason("default", "x", 0); got != want || len(s.Problems) > 0 {
 			t.Errorf("%s: %q with the problems %q, want %q", container, got, s.Problems, want)
@@ -208,7 +208,7 @@ func TestAFurtherPortThatTheSameImageDeclaresElsewhereIsNoMistake(t *testing.T) 
 		{"two", "{name: a, port: 90}, {name: b, port: 80}", true},
 		{"one", "{port: 90}", true},
 	} {
-		s := readSets(t, pod("a", "one", 80), pod("b", c.image, 90),
+		s := read(t, pod("a", "one", 80), pod("b", c.image, 90),
 			object("v1", "Service", "x", "spec: {selector: {app: a}, ports: ["+c.ports+"]}"))
 		if why := s.UnknownPortReason("default", "x", 0); (why == "") != c.mistake {
 			t.Errorf("%+v: %q", c, why)

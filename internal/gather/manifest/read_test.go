@@ -25,7 +25,7 @@ func readPaths(paths []string, stdin io.Reader, namespace string) (*manifest.Set
 	return sets[0], nil
 }
 
-func readSets(t *testing.T, documents ...string) *manifest.Set {
+func read(t *testing.T, documents ...string) *manifest.Set {
 	t.Helper()
 	s, err := readPaths([]string{"-"}, strings.NewReader(strings.Join(documents, "\n---\n")), "")
 	if err != nil {
@@ -93,7 +93,7 @@ func TestEveryFormGivesTheSameObjectsAndTheRightLine(t *testing.T) {
 		"the same one twice":  {two + "---\n" + service("b", 2), "stdin:20"},
 		"other built-in kind": {two + "---\napiVersion: policy/v1\nkind: PodDisruptionBudget", "stdin:13"},
 	} {
-		s := readSets(t, c.text)
+		s := read(t, c.text)
 		position := s.FormatPosition("Service", "default", "b", "spec.ports[0].port")
 		if services(s) != "a:1 b:2" || position != c.position || len(s.Problems) > 0 {
 			t.Errorf("%s: %q with the port of b at %q, problems %v; want a:1 b:2 and %q", name, services(s), position,
@@ -103,7 +103,7 @@ func TestEveryFormGivesTheSameObjectsAndTheRightLine(t *testing.T) {
 }
 
 func TestPositionIsThatOfTheClosestFieldThatIsWritten(t *testing.T) {
-	s := readSets(t, `# a comment
+	s := read(t, `# a comment
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web}
@@ -180,7 +180,7 @@ func TestABrokenDocumentIsReportedAndStopsNoOther(t *testing.T) {
 		head + "spec:\n  ports:\n  - port: 80\n    targetPort: '81'": "stdin:14: Service default/x: the API rejects it: " +
 			`spec.ports[0].targetPort: Invalid value: "81": a number in quotes counts as a name`,
 	} {
-		s := readSets(t, service("a", 1), text, service("b", 2))
+		s := read(t, service("a", 1), text, service("b", 2))
 		if len(s.Problems) != 1 || !strings.HasPrefix(s.Problems[0].String(), want) || s.Problems[0].Warning ||
 			services(s) != "a:1 b:2" {
 			t.Errorf("%s\ngives %q and %q, want %q", text, services(s), s.Problems, want)
@@ -204,7 +204,7 @@ func TestProblemsOfObjectsThatAreStillUsed(t *testing.T) {
 			"\n    nodePort: 30001\n  type: NodePort", "a:1", "stdin:16: Service default/b: the API rejects it: " +
 			"spec.ports[0].nodePort is 30001, which Service default/a already has, at stdin:1", false},
 	} {
-		s := readSets(t, c.text)
+		s := read(t, c.text)
 		if len(s.Problems) != 1 || !strings.HasPrefix(s.Problems[0].String(), c.problem) ||
 			s.Problems[0].Warning != c.warning || services(s) != c.services {
 			t.Errorf("%s\ngives %q and %+v", c.text, services(s), s.Problems)
@@ -277,7 +277,7 @@ func TestInputWithoutManifestsIsAnError(t *testing.T) {
 			t.Errorf("the error is %v, want %s", err, c.want)
 		}
 	}
-	s := readSets(t, inUTF16(service("a", 1), binary.LittleEndian))
+	s := read(t, inUTF16(service("a", 1), binary.LittleEndian))
 	if len(s.Problems) != 1 || !strings.Contains(s.Problems[0].Reason, "save it as UTF-8") {
 		t.Errorf("UTF-16 without a byte order mark gives %q", s.Problems)
 	}

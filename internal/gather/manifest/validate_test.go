@@ -62,7 +62,7 @@ func TestTheAPIRejectsWrongAddressesAndMisplacedFields(t *testing.T) {
 	} {
 		for filling, want := range fields {
 			var got []string
-			s := readSets(t, fmt.Sprintf(frame, filling))
+			s := read(t, fmt.Sprintf(frame, filling))
 			for _, p := range s.Problems {
 				if got = append(got, p.Field); p.Warning {
 					t.Errorf("%s: %s is only a warning", filling, p)
@@ -77,7 +77,7 @@ func TestTheAPIRejectsWrongAddressesAndMisplacedFields(t *testing.T) {
 
 func TestANodePortOutsideTheUsualRangeIsAWarning(t *testing.T) {
 	for port, want := range map[int]int{29999: 1, 30000: 0, 32767: 0, 32768: 1} {
-		s := readSets(t, object("v1", "Service", "a",
+		s := read(t, object("v1", "Service", "a",
 			fmt.Sprintf("spec: {type: NodePort, ports: [{port: 1, nodePort: %d}]}", port)))
 		if len(s.Problems) != want || want > 0 && !s.Problems[0].Warning || services(s) != "a:1" {
 			t.Errorf("nodePort %d gives %q and %+v", port, services(s), s.Problems)

@@ -55,8 +55,8 @@ func TestL2AdvertisementsSelectNodesInterfacesAndServices(t *testing.T) {
 			if a.Node != tt.node || !slices.Equal(a.Interfaces, tt.interfaces) || a.Reason != tt.why {
 				t.Errorf("announced by %q at %q, because: %s", a.Node, a.Interfaces, a.Reason)
 			}
-			if tt.notBy != "" && !slices.Contains(reasonTexts(a), tt.notBy) {
-				t.Errorf("reasons %q, want %q", reasonTexts(a), tt.notBy)
+			if tt.notBy != "" && !slices.Contains(reasons(a), tt.notBy) {
+				t.Errorf("reasons %q, want %q", reasons(a), tt.notBy)
 			}
 		})
 	}

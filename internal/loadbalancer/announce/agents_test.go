@@ -48,8 +48,8 @@ func TestOnlyNodesWithAnAgentAnnounce(t *testing.T) {
 			if a.Node == old {
 				continue
 			}
-			if moved++; !slices.Contains(reasonTexts(a), old+": no ready minato-agent runs on the node") || a.CanForward(old) {
-				t.Errorf("%s has no reason for %s in %q", a.Addr, old, reasonTexts(a))
+			if moved++; !slices.Contains(reasons(a), old+": no ready minato-agent runs on the node") || a.CanForward(old) {
+				t.Errorf("%s has no reason for %s in %q", a.Addr, old, reasons(a))
 			}
 		}
 		if moved == 0 {

@@ -61,8 +61,8 @@ func balancer(name string, a netip.Addr, nodes ...string) *model.Service {
 	return s
 }
 
-// rankTerminating says of some endpoints, by their places, that they terminate and still serve.
-func rankTerminating(s *model.Service, endpoints ...int) *model.Service {
+// terminating says of some endpoints, by their places, that they terminate and still serve.
+func terminating(s *model.Service, endpoints ...int) *model.Service {
 	for _, i := range endpoints {
 		b := &s.Slices[0].Backends[i]
 		b.Ready, b.Terminating = false, true
@@ -95,7 +95,7 @@ func nodes(names ...string) (all []*model.Node) {
 	return all
 }
 
-func reasonTexts(a *announce.Announcement) (all []string) {
+func reasons(a *announce.Announcement) (all []string) {
 	for _, l := range a.SkippedNodes() {
 		all = append(all, l.Node+": "+l.Reason.String())
 	}
@@ -139,17 +139,17 @@ func TestWhoMayAnnounce(t *testing.T) {
 			balancer("web", vip, "a"), "a", nil},
 		{
 			"no node whose endpoints are terminating, if another has a ready one", nodes("a", "b"),
-			rankTerminating(local(balancer("web", vip, "a", "b")), 0), "b",
+			terminating(local(balancer("web", vip, "a", "b")), 0), "b",
 			[]string{"a: externalTrafficPolicy is Local, and the endpoints here are terminating"},
 		},
 		{
 			"a node whose endpoints are terminating, if no other has any", nodes("a", "b"),
-			rankTerminating(local(balancer("web", vip, "a")), 0), "a",
+			terminating(local(balancer("web", vip, "a")), 0), "a",
 			[]string{"b: externalTrafficPolicy is Local, and no endpoint here is ready"},
 		},
 		{
 			"a node with a terminating and a ready endpoint", nodes("a", "b"),
-			local(rankTerminating(balancer("web", vip, "a", "a", "b"), 0, 2)), "a",
+			local(terminating(balancer("web", vip, "a", "a", "b"), 0, 2)), "a",
 			[]string{"b: externalTrafficPolicy is Local, and the endpoints here are terminating"},
 		},
 		{
@@ -158,7 +158,7 @@ func TestWhoMayAnnounce(t *testing.T) {
 		},
 		{
 			"a node that is being removed, if only it has a ready endpoint", []*model.Node{node("a", leaving), node("b")},
-			rankTerminating(local(balancer("web", vip, "a", "b")), 1), "a",
+			terminating(local(balancer("web", vip, "a", "b")), 1), "a",
 			[]string{"b: externalTrafficPolicy is Local, and the endpoints here are terminating"},
 		},
 		{
@@ -172,7 +172,7 @@ func TestWhoMayAnnounce(t *testing.T) {
 			if a.Node != tt.node || a.Reason != 0 {
 				t.Errorf("announced by %q (%s), want %q", a.Node, a.Reason, tt.node)
 			}
-			if d := cmp.Diff(tt.leftOut, reasonTexts(a)); d != "" {
+			if d := cmp.Diff(tt.leftOut, reasons(a)); d != "" {
 				t.Errorf("left out (-want +got):\n%s", d)
 			}
 		})
@@ -208,8 +208,8 @@ func TestHeartbeatsOutrankTheNodeObject(t *testing.T) {
 			if a.Node == first != tt.own || !tt.own && !slices.Contains(others, a.Node) {
 				t.Errorf("announced by %q, the first by hash is %q", a.Node, first)
 			}
-			if want := first + ": " + tt.why; !tt.own && !slices.Contains(reasonTexts(a), want) {
-				t.Errorf("reasons %q, want %q", reasonTexts(a), want)
+			if want := first + ": " + tt.why; !tt.own && !slices.Contains(reasons(a), want) {
+				t.Errorf("reasons %q, want %q", reasons(a), want)
 			}
 		})
 	}
@@ -343,7 +343,7 @@ func anyService(t *rapid.T, name string, nodes []string) *model.Service {
 	s := balancer(name, a, on...)
 	for i := range on {
 		if rapid.Bool().Draw(t, "terminating") {
-			rankTerminating(s, i)
+			terminating(s, i)
 		}
 	}
 	if rapid.Bool().Draw(t, "local") {

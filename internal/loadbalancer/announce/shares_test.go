@@ -26,14 +26,14 @@ func TestAGatewayIsAnnouncedAtAProxyIfPossibleAndElseAnywhere(t *testing.T) {
 			want  string
 		}{
 			"a ready proxy":       {nodes("a", "b"), withShare(balancer("gw", vip, proxy), db), proxy},
-			"a terminating proxy": {nodes("a", "b"), withShare(rankTerminating(balancer("gw", vip, proxy), 0), db), proxy},
+			"a terminating proxy": {nodes("a", "b"), withShare(terminating(balancer("gw", vip, proxy), 0), db), proxy},
 			"the proxy's node is down": {[]*model.Node{node(proxy, unready), node(other)},
 				withShare(balancer("gw", vip, proxy), db), other},
 			"no proxy, and an invalid share": {nodes(other), withShare(balancer("gw", vip), nil), other},
 		} {
 			a := announce.New(snapshot(pools(), c.nodes, local(c.svc))).Lookup(vip)
 			if a.Node != c.want {
-				t.Errorf("%s: announced by %q, want %s: %s %v", name, a.Node, c.want, a.Reason, reasonTexts(a))
+				t.Errorf("%s: announced by %q, want %s: %s %v", name, a.Node, c.want, a.Reason, reasons(a))
 			}
 		}
 	}

@@ -67,8 +67,8 @@ func TestTheOlderServiceKeepsItsTraffic(t *testing.T) {
 		if got := a.UnreachableFinding(younger); !strings.HasPrefix(got.Text, want) {
 			t.Errorf("the younger Service is told %q", got)
 		}
-		if !slices.Contains(reasonTexts(a), hosts[1]+": "+announce.OtherServiceHasPrecedence.String()) {
-			t.Errorf("reasons: %q", reasonTexts(a))
+		if !slices.Contains(reasons(a), hosts[1]+": "+announce.OtherServiceHasPrecedence.String()) {
+			t.Errorf("reasons: %q", reasons(a))
 		}
 	}
 }
@@ -85,7 +85,7 @@ func TestWhichNodeAnnouncesASharedAddress(t *testing.T) {
 		}{
 			{"one with the pods of both", sharer(80, tcp, x, y), sharer(81, tcp, y, z), y, false},
 			{"that of the younger, if the older has no pod", sharer(80, tcp), sharer(81, tcp, z), z, false},
-			{"a ready pod of the older", rankTerminating(sharer(80, tcp, x, y), 0), sharer(81, tcp, x), y, true},
+			{"a ready pod of the older", terminating(sharer(80, tcp, x, y), 0), sharer(81, tcp, x), y, true},
 			{"direct server return reaches the younger", direct(sharer(80, tcp, x)), direct(sharer(81, tcp, y)), x, false},
 			{"but not its UDP ports", direct(sharer(80, tcp, x)), direct(sharer(81, udp, y)), x, true},
 		} {
@@ -114,8 +114,8 @@ func TestAnotherNamespaceCannotMoveASharedAddress(t *testing.T) {
 func TestAYoungerServiceKeepsNoAddressOnANodeThatLeaves(t *testing.T) {
 	all := []*model.Node{node("a", leaving), node("b")}
 	s := heard(snapshot(pools(), all, sharer(80, model.TCP, "a", "b"), sharer(81, model.TCP, "a")))
-	if a := announce.New(s).Lookup(vip); a.Node != "b" || reasonTexts(a)[0] != "a: "+announce.NodeLeaving.String() {
-		t.Errorf("%s announces; reasons: %q", a.Node, reasonTexts(a))
+	if a := announce.New(s).Lookup(vip); a.Node != "b" || reasons(a)[0] != "a: "+announce.NodeLeaving.String() {
+		t.Errorf("%s announces; reasons: %q", a.Node, reasons(a))
 	}
 }
 
@@ -188,7 +188,7 @@ func TestWhyNoEdgeNodeAnnounces(t *testing.T) {
 		announce.NoDSRSupport: func(p *model.Peer) { p.SupportsDSR = false },
 		announce.AgentsTooOld: olderAgent,
 	} {
-		if got := reasonTexts(announce.New(heard(s, edit)).Lookup(vip)); got[0] != "a: "+want.String() {
+		if got := reasons(announce.New(heard(s, edit)).Lookup(vip)); got[0] != "a: "+want.String() {
 			t.Errorf("reasons %q, want %s", got, want)
 		}
 	}

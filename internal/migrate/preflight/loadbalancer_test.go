@@ -17,7 +17,7 @@ func speaker(namespace, labels, args string) string {
 	return object("apps/v1", "DaemonSet", namespace, "speaker", "status: {currentNumberScheduled: 1}, spec: {template: "+
 		"{metadata: {labels: {"+labels+"}}, spec: {hostNetwork: true, containers: [{name: speaker, "+
 		"env: [{name: METALLB_NODE_NAME}], args: ["+args+"]}]}}}") + object("v1", "Pod", namespace,
-		"speaker", convertWithSourceRanges)
+		"speaker", admitted)
 }
 
 func agents(config string) string {

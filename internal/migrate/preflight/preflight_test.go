@@ -56,14 +56,14 @@ func daemon(name, container string) string {
 	return object("apps/v1", "DaemonSet", "net", name,
 		"status: {currentNumberScheduled: 1}, spec: {template: {metadata: {labels: {app: metallb}}, "+
 			"spec: {hostNetwork: true, containers: [{name: "+container+"}]}}}") +
-		object("v1", "Pod", "net", name, convertWithSourceRanges)
+		object("v1", "Pod", "net", name, admitted)
 }
 
-const convertWithSourceRanges = "spec: {hostNetwork: true}"
+const admitted = "spec: {hostNetwork: true}"
 
 // ofTenant has the objects as a tenant can make them: Pod Security only warns about a template with hostNetwork.
 func ofTenant(objects string) string {
-	return strings.ReplaceAll(objects, convertWithSourceRanges, "spec: {}")
+	return strings.ReplaceAll(objects, admitted, "spec: {}")
 }
 
 func serviceLB(service string) string {

@@ -8,7 +8,7 @@ import (
 	"minato/internal/source"
 )
 
-func parsedAnnotations(kind, annotations string) string {
+func annotated(kind, annotations string) string {
 	return strings.Replace(object(kind, "r", onEdge+", rules: [{"+toWeb+"}]"), "metadata: {",
 		"metadata: {annotations: {"+annotations+"}, ", 1)
 }
@@ -17,9 +17,9 @@ func TestPluginsOfKongAreNeverSkipped(t *testing.T) {
 	const plugins = "konghq.com/plugins: login"
 	edge := gateway("edge", http+", {name: db, port: 5432, protocol: TCP}")
 	check(t, docs(service("web", "{port: 80}"), edge), []example{
-		{"HTTP", docs(parsedAnnotations("HTTPRoute", plugins)), docs("Accepted=False(UnsupportedValue)", "rule 0 fails: ")},
-		{"TCP", docs(parsedAnnotations("TCPRoute", plugins)), docs("Accepted=False(UnsupportedValue)", "tcp-5432 shares=[]")},
-		{"an empty list", docs(parsedAnnotations("HTTPRoute", "konghq.com/plugins: ''")), docs("rule 0 -> default/web:80\n")},
+		{"HTTP", docs(annotated("HTTPRoute", plugins)), docs("Accepted=False(UnsupportedValue)", "rule 0 fails: ")},
+		{"TCP", docs(annotated("TCPRoute", plugins)), docs("Accepted=False(UnsupportedValue)", "tcp-5432 shares=[]")},
+		{"an empty list", docs(annotated("HTTPRoute", "konghq.com/plugins: ''")), docs("rule 0 -> default/web:80\n")},
 	})
 }
 
@@ -33,7 +33,7 @@ func TestAcceptedTellsWhatOtherImplementationsDoDifferently(t *testing.T) {
 			"listener a takes no HTTPRoutes; see allowedRoutes of Gateway default/edge"},
 	} {
 		s := fill(t, source.NewBuilder(), class, secret(t, "cert"), gateway("edge", c.listener),
-			parsedAnnotations(c.kind, c.annotations))
+			annotated(c.kind, c.annotations))
 		r := s.GatewayAPI.Route(model.ObjectRef{Kind: c.kind, ObjectName: model.ObjectName{Namespace: "default", Name: "r"}})
 		if got, _ := r.Parents[0].Conditions.Get(model.Accepted); got.Message != c.want {
 			t.Errorf("got %q, want %q", got.Message, c.want)

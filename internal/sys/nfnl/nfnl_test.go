@@ -20,8 +20,8 @@ import (
 	"minato/internal/sys/testenv"
 )
 
-// nftablesSubsystem is the common interface of the real kernel and the one in memory.
-type nftablesSubsystem interface {
+// nftables is the common interface of the real kernel and the one in memory.
+type nftables interface {
 	Commit(*nfnl.Batch) error
 	Generation() (uint32, error)
 	Tables(nfnl.Family) ([]nfnl.Table, error)
@@ -34,7 +34,7 @@ type nftablesSubsystem interface {
 }
 
 // both runs a test with the real kernel and with the one in memory, which must behave alike.
-func both(t *testing.T, test func(t *testing.T, c nftablesSubsystem)) {
+func both(t *testing.T, test func(t *testing.T, c nftables)) {
 	t.Run("kernel", func(t *testing.T) { test(t, open(t)) })
 	t.Run("memory", func(t *testing.T) { test(t, nfnltest.New()) })
 }
@@ -63,21 +63,21 @@ func open(t *testing.T) *nfnl.Conn {
 const table = "t"
 
 // commit builds and commits a batch.
-func commit(t *testing.T, c nftablesSubsystem, build func(b *nfnl.Batch)) error {
+func commit(t *testing.T, c nftables, build func(b *nfnl.Batch)) error {
 	t.Helper()
 	b := nfnl.NewBatch()
 	build(b)
 	return c.Commit(b)
 }
 
-func mustCommit(t *testing.T, c nftablesSubsystem, build func(b *nfnl.Batch)) {
+func mustCommit(t *testing.T, c nftables, build func(b *nfnl.Batch)) {
 	t.Helper()
 	if err := commit(t, c, build); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func numbers(t *testing.T, c nftablesSubsystem) nfnl.Set {
+func numbers(t *testing.T, c nftables) nfnl.Set {
 	t.Helper()
 	s := nfnl.Set{Family: nfnl.IPv4, Table: table, Name: "numbers", Flags: nfnl.Map,
 		KeyType: nfnl.TypeMark, KeyLen: 4, DataType: nfnl.TypeMark, DataLen: 4}
@@ -88,7 +88,7 @@ func numbers(t *testing.T, c nftablesSubsystem) nfnl.Set {
 	return s
 }
 
-func dump(t *testing.T, c nftablesSubsystem, set string) map[string]string {
+func dump(t *testing.T, c nftables, set string) map[string]string {
 	t.Helper()
 	var got map[string]string
 	err := c.Elements(nfnl.IPv4, table, set, func() { got = map[string]string{} }, func(e nfnl.Element) {
@@ -101,7 +101,7 @@ func dump(t *testing.T, c nftablesSubsystem, set string) map[string]string {
 }
 
 func TestWhatIsCommittedIsInTheDump(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		set := numbers(t, c)
 		chain := nfnl.Chain{Family: nfnl.IPv4, Table: table, Name: "pre", Type: "nat", Hook: nfnl.Prerouting,
 			Priority: nfnl.PriorityDNAT}
@@ -139,7 +139,7 @@ func TestWhatIsCommittedIsInTheDump(t *testing.T) {
 }
 
 func TestElementsAreCountedWithoutAList(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		if n, ok, err := c.Count(nfnl.IPv4, table, "numbers"); n != 0 || ok || err != nil {
 			t.Errorf("of a set that is not there: %d, %t, %v", n, ok, err)
 		}
@@ -164,7 +164,7 @@ func TestElementsAreCountedWithoutAList(t *testing.T) {
 }
 
 func TestInsertedRuleComesFirstAndIsDeletedByHandle(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		rule := func(comment string) nfnl.Rule {
 			return nfnl.Rule{Family: nfnl.IPv4, Table: table, Chain: "c", Comment: comment, Exprs: []nfnl.Expr{nfnl.Counter()}}
@@ -196,7 +196,7 @@ func TestInsertedRuleComesFirstAndIsDeletedByHandle(t *testing.T) {
 }
 
 func TestManyElementsAreSplitIntoMessages(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		const n = 20000
 		b := nfnl.NewBatch()
@@ -220,7 +220,7 @@ func TestManyElementsAreSplitIntoMessages(t *testing.T) {
 
 // A set's hash table may grow some time after the commit, which changes the order of elements during a dump.
 func TestDumpOfAGrowingSetIsWhole(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		const step, steps = 1000, 40
 		for i := range steps {
@@ -239,7 +239,7 @@ func TestDumpOfAGrowingSetIsWhole(t *testing.T) {
 }
 
 func TestRefusalNamesTheMessageAndUndoesTheBatch(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		err := commit(t, c, func(b *nfnl.Batch) {
 			b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.NativeU32(1), Data: nfnl.NativeU32(1)})
@@ -261,7 +261,7 @@ func TestRefusalNamesTheMessageAndUndoesTheBatch(t *testing.T) {
 }
 
 func TestElementWithOtherDataIsRefusedUnlessDeletedBefore(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		put := func(v uint32) nfnl.Element { return nfnl.Element{Key: nfnl.NativeU32(1), Data: nfnl.NativeU32(v)} }
 		mustCommit(t, c, func(b *nfnl.Batch) { b.AddElements(nfnl.IPv4, table, "numbers", put(1)) })
@@ -278,7 +278,7 @@ func TestElementWithOtherDataIsRefusedUnlessDeletedBefore(t *testing.T) {
 }
 
 func TestElementWithACounterIsToldApart(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		mustCommit(t, c, func(b *nfnl.Batch) {
 			b.AddElements(nfnl.IPv4, table, "numbers",
@@ -295,7 +295,7 @@ func TestElementWithACounterIsToldApart(t *testing.T) {
 }
 
 func TestElementKeepsItsComment(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		mustCommit(t, c, func(b *nfnl.Batch) {
 			b.AddElements(nfnl.IPv4, table, "numbers",
@@ -310,7 +310,7 @@ func TestElementKeepsItsComment(t *testing.T) {
 }
 
 func TestMistakesWhileBuildingComeOutAtCommit(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		err := commit(t, c, func(b *nfnl.Batch) {
 			b.AddTable(nfnl.Table{Family: nfnl.IPv4, Name: ""})
 			b.AddTable(nfnl.Table{Family: nfnl.IPv4, Name: "fine"})
@@ -345,7 +345,7 @@ func TestRefusedCommitOfTheWholeBatchIsAnswered(t *testing.T) {
 }
 
 func TestGenerationGrowsByOneWithEachChange(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		generation := func() uint32 {
 			t.Helper()
@@ -371,7 +371,7 @@ func TestGenerationGrowsByOneWithEachChange(t *testing.T) {
 }
 
 func TestDumpOfWhatIsNotThereIsNotFound(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		err := c.Elements(nfnl.IPv4, "none", "none", func() {}, func(nfnl.Element) {})
 		if !errors.Is(err, unix.ENOENT) {
 			t.Errorf("got %v", err)
@@ -380,7 +380,7 @@ func TestDumpOfWhatIsNotThereIsNotFound(t *testing.T) {
 }
 
 func TestABatchForAnotherGenerationIsRefused(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		g, err := c.Generation()
 		if err != nil {
@@ -403,7 +403,7 @@ func TestABatchForAnotherGenerationIsRefused(t *testing.T) {
 }
 
 func TestOneElementIsLookedUpByItsKey(t *testing.T) {
-	both(t, func(t *testing.T, c nftablesSubsystem) {
+	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		mustCommit(t, c, func(b *nfnl.Batch) {
 			b.AddElements(nfnl.IPv4, table, "numbers",
@@ -443,9 +443,9 @@ var intervalSets = []intervalSet{
 // TestMemoryRefusesTheIntervalsThatTheKernelRefuses adds the same random intervals to both kernels. The one in memory
 // may refuse more. If it accepts a batch, the real kernel must too, and both must contain the same elements afterwards.
 func TestMemoryRefusesTheIntervalsThatTheKernelRefuses(t *testing.T) {
-	real, memory := open(t), nftablesSubsystem(nfnltest.New())
+	real, memory := open(t), nftables(nfnltest.New())
 	for _, s := range intervalSets {
-		for _, c := range []nftablesSubsystem{real, memory} {
+		for _, c := range []nftables{real, memory} {
 			mustCommit(t, c, func(b *nfnl.Batch) {
 				b.AddTable(nfnl.Table{Family: nfnl.IPv4, Name: table})
 				b.AddSet(s.set)
@@ -495,7 +495,7 @@ func TestMemoryRefusesTheIntervalsThatTheKernelRefuses(t *testing.T) {
 	}
 }
 
-func intervals(t *rapid.T, c nftablesSubsystem, set string) (all []string) {
+func intervals(t *rapid.T, c nftables, set string) (all []string) {
 	err := c.Elements(nfnl.IPv4, table, set, func() { all = nil }, func(e nfnl.Element) {
 		all = append(all, fmt.Sprintf("%x-%x %t", e.Key, e.KeyEnd, e.IntervalEnd))
 	})
