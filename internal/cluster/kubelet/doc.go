@@ -8,7 +8,7 @@
 // The package has no global state, so one process can run a kubelet for each virtual node, all on the same runtime. A
 // kubelet recognizes its containers by the label minato.io/node, and adopts containers that are already running.
 //
-// It does not schedule pods, remove unused images (images/garbage does) or support devices. A pod that asks for an
+// It does not schedule pods, remove unused images (images/imagegc does) or support devices. A pod that asks for an
 // unsupported feature is refused with an Event, never silently started without it; see
 // docs/reference/local-cluster.md.
 //

@@ -61,7 +61,7 @@ func newSysctlWriter(log *slog.Logger) *sysctlWriter {
 }
 
 // setSysctls sets parameters in a namespace. Some parameters are missing, or read-only outside the initial namespace.
-// If the network works without such a parameter, set logs it once, not again for every node and pod, and continues.
+// If the network works without such a parameter, setSysctls logs it once, not again for every node and pod, and continues.
 func (p *sysctlWriter) setSysctls(ns netns.NS, sysctls []sysctl) error {
 	return ns.Do(func() error {
 		for _, s := range sysctls {

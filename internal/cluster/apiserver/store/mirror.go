@@ -38,7 +38,7 @@ type Mirror struct {
 	isHeartbeat func(ctx context.Context, key string) bool
 
 	writeMu sync.Mutex      // held for a whole write, so that readers never wait for the disk
-	unsaved map[string]bool // keys that may differ on the disk; guarded by writing
+	unsaved map[string]bool // keys that may differ on the disk; guarded by writeMu
 
 	mu               sync.Mutex // guards the rest; revision and values change only with both locks
 	revision         int64

@@ -1,5 +1,8 @@
 //go:build linux
 
+// Package usage computes the current CPU usage of cgroups. The kernel only counts the CPU time since a cgroup was
+// created, so the usage is the difference between two samples.
+//
 // The package has no timer: it takes samples only when it is called.
 package usage
 
