@@ -134,7 +134,7 @@ func (j *joiner) nginxConfigMapsListed() bool {
 // also contain unrelated ConfigMaps, and a change to one of those must not cause all Ingresses to be joined again.
 func (j *joiner) refreshControllers(classChanged, configMapChanged, secretChanged func(model.ObjectName) bool) bool {
 	state := &j.controllers
-	stale := state.invalidateSettings(classChanged, configMapChanged, secretChanged)
+	cacheOutdated := state.invalidateSettings(classChanged, configMapChanged, secretChanged)
 
 	var changed bool
 	if !state.synced && j.nginxConfigMapsListed() {
@@ -144,12 +144,12 @@ func (j *joiner) refreshControllers(classChanged, configMapChanged, secretChange
 
 	for _, list := range state.lists {
 		if len(list.changed) > 0 {
-			stale = true
+			cacheOutdated = true
 		}
 		list.consumeAll()
 	}
 
-	if stale {
+	if cacheOutdated {
 		state.previousByClass = state.byClass
 		state.byClass = nil
 		for class, previous := range state.previousByClass {
@@ -361,7 +361,7 @@ func classifyConfigMaps(
 	isStandardClass := class.controller == "k8s.io/ingress-nginx" || (class.controller == "" && className == "nginx")
 	names := slices.SortedFunc(maps.Keys(candidates), model.ObjectName.Compare)
 
-	var certain, otherReleases []*nginx.GlobalConfig
+	var exactMatches, otherReleases []*nginx.GlobalConfig
 	for _, name := range names {
 		configMap := candidates[name]
 		if !configMap.looksLikeControllerConfig() {
@@ -373,11 +373,11 @@ func classifyConfigMaps(
 		case class.releaseName != "" && release != "" && release != class.releaseName:
 			otherReleases = append(otherReleases, configMap.global)
 		case name.Namespace == class.releaseNamespace:
-			certain = append(certain, configMap.global)
+			exactMatches = append(exactMatches, configMap.global)
 		case class.releaseNamespace != "":
 			uncertain = append(uncertain, configMap.global)
 		case last != nil && name == last.ConfigMap, isStandardClass && name == standardConfigMap:
-			certain = append(certain, configMap.global)
+			exactMatches = append(exactMatches, configMap.global)
 		case name.Namespace == standardConfigMap.Namespace, name.Namespace == "kube-system":
 			trusted = append(trusted, configMap.global)
 		default:
@@ -385,8 +385,8 @@ func classifyConfigMaps(
 		}
 	}
 
-	if len(certain) > 0 {
-		trusted = certain
+	if len(exactMatches) > 0 {
+		trusted = exactMatches
 		uncertain = nil
 	}
 

@@ -75,15 +75,16 @@ func checkConfigMapSize(configMap *corev1.ConfigMap) error {
 	return checkLimit(maxRegexSize, "or more steps in regular expressions", regexSize)
 }
 
-// checkSecretSize limits the size of the first private key in tls.key.
+// checkSecretSize limits the size of every private key in tls.key.
 func checkSecretSize(secret *corev1.Secret) error {
+	largest := 0
 	keyPEM := stripBOMs(secret.Data[corev1.TLSPrivateKeyKey])
 	for block, rest := pem.Decode(keyPEM); block != nil; block, rest = pem.Decode(rest) {
 		if strings.HasSuffix(block.Type, "PRIVATE KEY") {
-			return checkLimit(maxKeySize, "bytes in its private key", len(block.Bytes))
+			largest = max(largest, len(block.Bytes))
 		}
 	}
-	return nil
+	return checkLimit(maxKeySize, "bytes in its private key", largest)
 }
 
 // checkLimit returns an error if the product of factors exceeds limit. unit describes the counted items in that error.

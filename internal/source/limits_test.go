@@ -72,6 +72,8 @@ func TestObjectsThatWouldTakeTooMuchAreRefused(t *testing.T) {
 		{"20000 bytes in its private key", secretFields("cert", "Opaque", map[string][]byte{"tls.key": key})},
 		{"20000 bytes in its private key", secretFields("cert", "Opaque",
 			map[string][]byte{"tls.key": append([]byte("\ufeff"), key...)})},
+		{"20000 bytes in its private key", secretFields("cert", "Opaque",
+			map[string][]byte{"tls.key": append(pem.EncodeToMemory(&pem.Block{Type: "XPRIVATE KEY"}), key...)})},
 		{"steps in regular", configMapFields("a", "b",
 			map[string]string{"block-referers": repeated(1000, "~*#a{1000}", ",")})},
 		{"8000 aliases", withAnnotations("server-alias", repeated(8000, "a#", ","))},

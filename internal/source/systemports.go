@@ -55,13 +55,13 @@ func (j *joiner) countNode(node *model.Node, delta int) {
 		j.markServicesDirty(addr)
 	}
 
-	proxyNode := model.Node{
+	nodeWithSettings := model.Node{
 		Addrs:     node.Addrs,
 		NodePorts: j.Restrictions.NodePortRanges,
 		KubeProxy: j.Restrictions.ProxySettings,
 	}
 	for _, addr := range node.Addrs {
-		if !proxyNode.ServesNodePortsAt(addr) {
+		if !nodeWithSettings.ServesNodePortsAt(addr) {
 			continue
 		}
 

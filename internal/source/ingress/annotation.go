@@ -214,8 +214,8 @@ func ignoredByNginx(annotations map[string]string, handled map[string]bool, clas
 		}
 
 		domain, name, _ := strings.Cut(key, "/")
-		mayBeRead := domain+"/" == nginx.AnnotationPrefix || (!prefixKnown && !otherControllerDomain.MatchString(domain))
-		if mayBeRead && (intent == intentCanary || MatchesAny(nginxAccessAnnotations, name)) {
+		mayHaveNginxPrefix := domain+"/" == nginx.AnnotationPrefix || (!prefixKnown && !otherControllerDomain.MatchString(domain))
+		if mayHaveNginxPrefix && (intent == intentCanary || MatchesAny(nginxAccessAnnotations, name)) {
 			continue
 		}
 

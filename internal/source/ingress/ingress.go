@@ -177,9 +177,9 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 	if settings.Canary != nil {
 		settings.Canary.IgnoredAnnotations = ignoredOnCanary(annotations, handled, class)
 	}
-	alwaysIgnored := ignoredByNginx(annotations, handled, class)
+	ignoredInNginxToo := ignoredByNginx(annotations, handled, class)
 	ignored := applyUnhandledAnnotations(ing, annotations, handled)
-	reportIgnoredAnnotations(annotations, ignored, alwaysIgnored, warnings)
+	reportIgnoredAnnotations(annotations, ignored, ignoredInNginxToo, warnings)
 
 	if ing.Protection().IsRequested() {
 		protection := ing.EditProtection()
@@ -190,7 +190,7 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 
 // reportIgnoredAnnotations warns about the ignored annotations. It separates those that minato does not support from
 // those that have no effect in ingress-nginx either. alwaysIgnored is already known to be of the second kind.
-func reportIgnoredAnnotations(annotations map[string]string, ignored, alwaysIgnored []string,
+func reportIgnoredAnnotations(annotations map[string]string, ignored, ignoredInNginxToo []string,
 	warnings *model.Warnings) {
 	var unsupported []string
 	for _, key := range ignored {
@@ -199,18 +199,18 @@ func reportIgnoredAnnotations(annotations map[string]string, ignored, alwaysIgno
 		if intent != intentNone || (nginx.IsUnsupported(key) && !isOff(value)) {
 			unsupported = append(unsupported, key)
 		} else {
-			alwaysIgnored = append(alwaysIgnored, key)
+			ignoredInNginxToo = append(ignoredInNginxToo, key)
 		}
 	}
-	slices.Sort(alwaysIgnored)
+	slices.Sort(ignoredInNginxToo)
 
 	if len(unsupported) > 0 {
 		warnings.Add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
 			SummarizeNames(unsupported)))
 	}
-	if len(alwaysIgnored) > 0 {
+	if len(ignoredInNginxToo) > 0 {
 		warnings.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s",
-			SummarizeNames(alwaysIgnored)))
+			SummarizeNames(ignoredInNginxToo)))
 	}
 }
 

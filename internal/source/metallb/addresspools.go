@@ -47,16 +47,16 @@ type lastValid[T convertedObject] map[model.ObjectName]T
 // update records the current objects, and returns the last valid version of each, sorted by name. It reports invalid
 // objects to c, and skips objects in other namespaces.
 func (lv lastValid[T]) update(c *Configuration, current map[model.ObjectName]T) (valid []T) {
-	maps.DeleteFunc(lv, func(n model.ObjectName, _ T) bool {
-		_, exists := current[n]
+	maps.DeleteFunc(lv, func(name model.ObjectName, _ T) bool {
+		_, exists := current[name]
 		return !exists
 	})
 
-	limit := len(c.ignored) + maxIgnoredObjects
-	for _, n := range slices.SortedFunc(maps.Keys(current), model.ObjectName.Compare) {
-		object, err := current[n].refAndError()
-		if n.Namespace != c.namespace {
-			if len(c.ignored) < limit {
+	maxIgnored := len(c.ignored) + maxIgnoredObjects
+	for _, name := range slices.SortedFunc(maps.Keys(current), model.ObjectName.Compare) {
+		object, err := current[name].refAndError()
+		if name.Namespace != c.namespace {
+			if len(c.ignored) < maxIgnored {
 				c.ignored = append(c.ignored, object)
 			}
 			continue
@@ -66,10 +66,10 @@ func (lv lastValid[T]) update(c *Configuration, current map[model.ObjectName]T) 
 		if err != nil {
 			c.notes = append(c.notes, model.ConfigNote{Object: object, Reason: model.InvalidConfig, Text: err.Error()})
 		} else {
-			lv[n] = current[n]
+			lv[name] = current[name]
 		}
 
-		if o, ok := lv[n]; ok {
+		if o, ok := lv[name]; ok {
 			valid = append(valid, o)
 		}
 	}

@@ -151,15 +151,15 @@ func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfil
 	}
 
 	err := e.Other.checkEmpty()
-	for _, s := range e.Nodes {
-		selector := metav1.LabelSelector{MatchLabels: s.Labels}
-		for _, x := range s.Expressions {
+	for _, nodeSelector := range e.Nodes {
+		selector := metav1.LabelSelector{MatchLabels: nodeSelector.Labels}
+		for _, expr := range nodeSelector.Expressions {
 			selector.MatchExpressions = append(selector.MatchExpressions,
-				metav1.LabelSelectorRequirement{Key: x.Key, Operator: x.Operator, Values: x.Values})
-			err = cmp.Or(err, x.Other.checkEmpty())
+				metav1.LabelSelectorRequirement{Key: expr.Key, Operator: expr.Operator, Values: expr.Values})
+			err = cmp.Or(err, expr.Other.checkEmpty())
 		}
 		spec.NodeSelectors = append(spec.NodeSelectors, selector)
-		err = cmp.Or(err, s.Other.checkEmpty())
+		err = cmp.Or(err, nodeSelector.Other.checkEmpty())
 	}
 
 	if err = cmp.Or(err, o.setPeer(&spec)); err != nil {

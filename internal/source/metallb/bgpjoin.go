@@ -93,38 +93,38 @@ func (c *Configuration) resolvePeers(objs *Objects, peers []*BGPObject) {
 	c.bgp.peerNames = map[string]bool{}
 	c.bgp.lastCompletePeers = map[string]model.BGPPeer{}
 
-	named := make([]*BGPObject, len(peers))
+	copies := make([]*BGPObject, len(peers))
 	suffixes := map[string]int{}
-	for i, o := range peers {
-		named[i] = new(*o)
-		for c.bgp.peerNames[named[i].peer.Name] {
-			suffixes[o.peer.Name]++
-			named[i].peer.Name = o.peer.Name + "-" + strconv.Itoa(1+suffixes[o.peer.Name])
+	for i, peer := range peers {
+		copies[i] = new(*peer)
+		for c.bgp.peerNames[copies[i].peer.Name] {
+			suffixes[peer.peer.Name]++
+			copies[i].peer.Name = peer.peer.Name + "-" + strconv.Itoa(1+suffixes[peer.peer.Name])
 		}
-		c.bgp.peerNames[named[i].peer.Name] = true
+		c.bgp.peerNames[copies[i].peer.Name] = true
 	}
 
-	slices.SortStableFunc(named, compareByAge)
+	slices.SortStableFunc(copies, compareByAge)
 	secrets := objs.BGPSecrets
-	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).HasPasswordSecret)
-	for _, o := range named {
-		passwordProblem := c.resolvePassword(&o.peer, secrets, objs)
-		profileProblem := c.resolveProfile(&o.peer)
+	c.bgp.needsSecrets = slices.ContainsFunc(copies, (*BGPObject).HasPasswordSecret)
+	for _, peer := range copies {
+		passwordProblem := c.resolvePassword(&peer.peer, secrets, objs)
+		profileProblem := c.resolveProfile(&peer.peer)
 		if problem := cmp.Or(passwordProblem, profileProblem); problem != "" {
-			last, known := previous[o.peer.Name]
-			if !known || last.Object != o.peer.Object {
-				c.noteNotServed(o, "no node opens a session with this peer, because %s", problem)
+			last, known := previous[peer.peer.Name]
+			if !known || last.Object != peer.peer.Object {
+				c.noteNotServed(peer, "no node opens a session with this peer, because %s", problem)
 				continue
 			}
-			c.noteNotServed(o, "%s, so the last complete version of this peer stays in force until the agents restart", problem)
-			o.peer.BGPPeer = last
+			c.noteNotServed(peer, "%s, so the last complete version of this peer stays in force until the agents restart", problem)
+			peer.peer.BGPPeer = last
 		}
 
-		c.noteIfNoNodeSelected(o, objs)
-		c.bgp.lastCompletePeers[o.peer.Name] = o.peer.BGPPeer
-		usable := c.excludeDuplicateSessions(o, objs.Nodes)
+		c.noteIfNoNodeSelected(peer, objs)
+		c.bgp.lastCompletePeers[peer.peer.Name] = peer.peer.BGPPeer
+		usable := c.excludeDuplicateSessions(peer, objs.Nodes)
 		if usable {
-			c.bgp.resolvedPeers = append(c.bgp.resolvedPeers, o.peer.BGPPeer)
+			c.bgp.resolvedPeers = append(c.bgp.resolvedPeers, peer.peer.BGPPeer)
 		}
 	}
 	slices.SortFunc(c.bgp.resolvedPeers, func(a, b model.BGPPeer) int { return cmp.Compare(a.Name, b.Name) })
@@ -264,10 +264,10 @@ func subtractSelectors(from, other model.Selectors) model.Selectors {
 			return nil
 		}
 		var next model.Selectors
-		for _, s := range from {
-			for _, r := range excluded { // an object fails a selector if it fails any one requirement
-				r.Not = !r.Not
-				next = append(next, append(slices.Clip(s), r))
+		for _, selector := range from {
+			for _, requirement := range excluded { // an object fails a selector if it fails any one requirement
+				requirement.Not = !requirement.Not
+				next = append(next, append(slices.Clip(selector), requirement))
 			}
 		}
 		from = next

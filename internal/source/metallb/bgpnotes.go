@@ -90,7 +90,7 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 		c.noteAdvertisementPeers(o)
 
 		a := &o.advertisement
-		var used bool
+		var selectsAnyPool bool
 		var aggregateNote, conflictNote string // only the first one of each is noted
 		for i := range pools {
 			if !selects(a, i) {
@@ -104,13 +104,13 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 				conflictNote = c.describeConflict(&a.BGPAdvertisement, p, nodes)
 			}
 			p.BGP = append(p.BGP, a.BGPAdvertisement)
-			used = true
+			selectsAnyPool = true
 		}
 
-		if !used && len(a.pools) > 0 {
+		if !selectsAnyPool && len(a.pools) > 0 {
 			c.noteNotServed(o, "this advertisement has no effect, because there is no valid IPAddressPool %s",
 				quoteFirstNames(a.pools))
-		} else if !used {
+		} else if !selectsAnyPool {
 			c.noteNotServed(o, "this advertisement has no effect, because it selects no IPAddressPool")
 		}
 

@@ -225,26 +225,26 @@ type profileSpec struct {
 
 // setProfile validates the spec of a BFDProfile and stores it in o. It returns the first error.
 func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
-	number := func(field string, value *uint32, defaultValue, minValue, maxValue uint32) uint32 {
+	checkedNumber := func(field string, value *uint32, defaultValue, minValue, maxValue uint32) uint32 {
 		n := ptr.Deref(value, defaultValue)
 		err = cmp.Or(err, checkRange(field, int64(n), int64(minValue), int64(maxValue)))
 		return n
 	}
 
-	interval := func(field string, value *uint32) time.Duration {
-		return time.Duration(number(field, value, 300, 10, 60_000)) * time.Millisecond
+	checkedInterval := func(field string, value *uint32) time.Duration {
+		return time.Duration(checkedNumber(field, value, 300, 10, 60_000)) * time.Millisecond
 	}
 
 	o.profile = model.BFDProfile{
 		Name:       o.Name().Name,
 		Passive:    spec.Passive,
-		Receive:    interval("spec.receiveInterval", spec.Receive),
-		Transmit:   interval("spec.transmitInterval", spec.Transmit),
-		Multiplier: uint8(number("spec.detectMultiplier", spec.Multiplier, 3, 2, 255)),
-		MinimumTTL: uint8(number("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254)),
+		Receive:    checkedInterval("spec.receiveInterval", spec.Receive),
+		Transmit:   checkedInterval("spec.transmitInterval", spec.Transmit),
+		Multiplier: uint8(checkedNumber("spec.detectMultiplier", spec.Multiplier, 3, 2, 255)),
+		MinimumTTL: uint8(checkedNumber("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254)),
 	}
 
-	interval("spec.echoInterval", spec.EchoInterval) // only validated
+	checkedInterval("spec.echoInterval", spec.EchoInterval) // only validated
 	const noEcho = " has no effect, because minato has no echo mode; BFD detects failures with its control packets"
 	if spec.Echo {
 		o.warnf("spec.echoMode" + noEcho)
