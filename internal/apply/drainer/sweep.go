@@ -50,8 +50,8 @@ func (d *Drainer) Run(ctx context.Context) error {
 			continue
 		}
 
-		for l := range laneCount {
-			if s := d.beginSweep(l); s != nil {
+		for sweepLane := range laneCount {
+			if s := d.beginSweep(sweepLane); s != nil {
 				sweeps.Go(func() { d.runSweep(ctx, s) })
 			}
 		}
