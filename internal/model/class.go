@@ -103,13 +103,13 @@ func (s *Snapshot) ClassTargetPort(class string, port uint16) uint16 {
 	useCounts := map[uint16]int{}
 	for svc := range s.ClassServices() {
 		for _, svcPort := range svc.Ports {
-			number, _ := strconv.Atoi(svcPort.TargetPort)
-			if svcPort.Protocol != TCP || !IsClassTargetPort(number) {
+			targetPort, _ := strconv.Atoi(svcPort.TargetPort)
+			if svcPort.Protocol != TCP || !IsClassTargetPort(targetPort) {
 				continue
 			}
-			useCounts[uint16(number)]++
+			useCounts[uint16(targetPort)]++
 			if svc.Name == serviceName && svcPort.Port == port {
-				target = uint16(number)
+				target = uint16(targetPort)
 			}
 		}
 	}

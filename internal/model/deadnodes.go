@@ -73,11 +73,11 @@ func (s *Snapshot) markAllServices(last *Snapshot) {
 
 // withDeadNodes returns a copy of the Service whose DeadNodes lists the given nodes that have ready endpoints of the
 // Service or of its shares. If there are no such nodes, it returns s itself.
-func (s *Service) withDeadNodes(nodes []string) *Service {
+func (s *Service) withDeadNodes(deadNodes []string) *Service {
 	var affected []string
 	collectNodes := func(svc *Service) {
 		for b := range svc.AllBackends() {
-			if b.Ready && slices.Contains(nodes, b.NodeName) && !slices.Contains(affected, b.NodeName) {
+			if b.Ready && slices.Contains(deadNodes, b.NodeName) && !slices.Contains(affected, b.NodeName) {
 				affected = append(affected, b.NodeName)
 			}
 		}

@@ -129,9 +129,9 @@ func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 	}
 
 	candidates, excluded := candidateBackends(svc, f)
-	isOnDeadNode := svc.DeadNodeFilter(node, slices.Values(candidates))
+	shouldAvoid := svc.DeadNodeFilter(node, slices.Values(candidates))
 	candidates = slices.DeleteFunc(candidates, func(b *Backend) bool {
-		if !isOnDeadNode(b) {
+		if !shouldAvoid(b) {
 			return false
 		}
 		excluded = append(excluded, ExcludedBackend{Backend: b, Reason: NodeDead})
