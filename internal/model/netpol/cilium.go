@@ -92,7 +92,7 @@ func ProxiesDNS(policies []model.NetworkPolicy, client Endpoint) bool {
 // OverridingPolicy returns a policy that may reverse allowed, the result of Decide, because minato cannot fully
 // evaluate one of its rules. It returns false if there is no such policy.
 func OverridingPolicy(
-	policies []model.NetworkPolicy, d Direction, c Connection, allowed Tristate,
+	policies []model.NetworkPolicy, d Direction, c Connection, verdict Tristate,
 ) (model.NetworkPolicy, bool) {
 	subject, _ := d.Endpoints(c)
 
@@ -105,7 +105,7 @@ func OverridingPolicy(
 		}
 
 		for _, rule := range policy.UnsupportedRules {
-			contradicts := rule.Denies == (allowed != No)
+			contradicts := rule.Denies == (verdict != No)
 			if contradicts && c.matchesRule(rule.PolicyRule, policy.Namespace, d) != No {
 				return policy, true
 			}
@@ -122,7 +122,7 @@ func OverridingPolicy(
 		}
 	}
 
-	if partialIndex < 0 || fullyAllowed || allowed == No {
+	if partialIndex < 0 || fullyAllowed || verdict == No {
 		return model.NetworkPolicy{}, false
 	}
 	return policies[partialIndex], true

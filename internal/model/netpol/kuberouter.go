@@ -17,7 +17,7 @@ func KubeRouterDeviation(
 	}
 	_, peer := d.Endpoints(c)
 
-	actual := decideWith(policies, d, c, func(policy model.NetworkPolicy) Tristate {
+	kubeRouterDecision := decideWith(policies, d, c, func(policy model.NetworkPolicy) Tristate {
 		allowed, reason := c.kubeRouterAllows(policy, d, pods)
 
 		mixesDirections := policy.Ingress && policy.Egress && peer.SelectedBy(policy) == Yes
@@ -34,8 +34,8 @@ func KubeRouterDeviation(
 		return allowed
 	})
 
-	expected := Decide(policies, d, c)
-	if expected.Allowed == Unknown || actual.Allowed != expected.Allowed.negate() {
+	specDecision := Decide(policies, d, c)
+	if specDecision.Allowed == Unknown || kubeRouterDecision.Allowed != specDecision.Allowed.negate() {
 		return ""
 	}
 	return why
