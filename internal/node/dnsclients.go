@@ -71,11 +71,11 @@ type prefixSet struct {
 }
 
 func newPrefixSet(addrs []netip.Addr, prefixes []netip.Prefix) *prefixSet {
-	r := &prefixSet{prefixes: make(map[netip.Prefix]bool, len(addrs)+len(prefixes))}
+	set := &prefixSet{prefixes: make(map[netip.Prefix]bool, len(addrs)+len(prefixes))}
 	add := func(p netip.Prefix) {
-		r.prefixes[p.Masked()] = true
-		if !slices.Contains(r.prefixLengths, p.Bits()) {
-			r.prefixLengths = append(r.prefixLengths, p.Bits())
+		set.prefixes[p.Masked()] = true
+		if !slices.Contains(set.prefixLengths, p.Bits()) {
+			set.prefixLengths = append(set.prefixLengths, p.Bits())
 		}
 	}
 
@@ -85,7 +85,7 @@ func newPrefixSet(addrs []netip.Addr, prefixes []netip.Prefix) *prefixSet {
 	for _, p := range prefixes {
 		add(p)
 	}
-	return r
+	return set
 }
 
 func (r *prefixSet) contains(a netip.Addr) bool {

@@ -11,30 +11,30 @@ import (
 
 // openDrainer creates the Drainer for the dataplane and the HTTP proxy, whichever the Node has.
 func (n *Node) openDrainer() {
-	c := drainer.Config{KeepDeadNodeConns: n.cfg.KeepDeadConnections, Paused: n.muted.Load, Log: n.cfg.Log}
+	drainerCfg := drainer.Config{KeepDeadNodeConns: n.cfg.KeepDeadConnections, Paused: n.muted.Load, Log: n.cfg.Log}
 	if n.ingress != nil {
-		c.Tables = append(c.Tables, n.ingress.BackendConns())
+		drainerCfg.Tables = append(drainerCfg.Tables, n.ingress.BackendConns())
 	}
 
 	if n.dataplane != nil {
-		r := reset.New(reset.Config{
+		resetter := reset.New(reset.Config{
 			Netns:         n.netns,
 			Dataplane:     n.dataplane,
 			Excluded:      n.cfg.ExcludedServices,
 			ReportProblem: func(problem string) { n.cfg.Board.SetNote(n.Name(), n.drainer.Name(), problem) },
 		})
-		c.Tables = append(c.Tables, r)
-		n.addComponent("resets", r.Run)
+		drainerCfg.Tables = append(drainerCfg.Tables, resetter)
+		n.addComponent("resets", resetter.Run)
 
 		inherited, err := reset.OpenInherited(n.netns, n.dataplane)
 		if err != nil {
 			n.cfg.Log.Warn("cannot read which connections belong to deleted Services; they may be reset", "error", err)
 		}
-		c.Inherited = inherited
+		drainerCfg.Inherited = inherited
 		n.addComponent("inherited connections", inherited.Run)
 	}
 
-	n.drainer = drainer.New(c)
+	n.drainer = drainer.New(drainerCfg)
 	n.addComponent("drain", n.drainer.Run)
 }
 
@@ -52,18 +52,18 @@ func (n *Node) Ended() (entries []flows.ConntrackEntry) {
 		return nil
 	}
 
-	for _, e := range n.drainer.History() {
-		if e.Frontend.IsValid() {
+	for _, closed := range n.drainer.History() {
+		if closed.Frontend.IsValid() {
 			entries = append(entries, flows.ConntrackEntry{
-				Protocol:   e.Protocol,
-				Client:     e.Client,
-				To:         e.Frontend,
-				Backend:    e.Backend,
-				SeenAs:     e.TranslatedClient,
+				Protocol:   closed.Protocol,
+				Client:     closed.Client,
+				To:         closed.Frontend,
+				Backend:    closed.Backend,
+				SeenAs:     closed.TranslatedClient,
 				State:      flows.Ended,
-				Service:    e.Service,
-				Ending:     e.ScheduledClose,
-				TTLSeconds: int((drainer.HistoryTTL - time.Since(e.At)).Seconds()),
+				Service:    closed.Service,
+				Ending:     closed.ScheduledClose,
+				TTLSeconds: int((drainer.HistoryTTL - time.Since(closed.At)).Seconds()),
 			})
 		}
 	}

@@ -36,24 +36,24 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	n.addComponent("path to other nodes", path.Run)
 
 	// A node that was just added to `minato up` has no previous rules, even though its process replaces an older one.
-	existed, err := kernel.HasTables(n.netns)
+	hasTables, err := kernel.HasTables(n.netns)
 	if err != nil {
 		return nil, err
 	}
 
-	r, err := relay.New(relay.Config{
+	packetRelay, err := relay.New(relay.Config{
 		Node:           cfg.Node.Name,
 		Netns:          n.netns,
 		Addr:           cfg.Node.Addrs[0],
 		Path:           path,
-		HasPredecessor: existed && cfg.Sockets.HasPredecessor(),
+		HasPredecessor: hasTables && cfg.Sockets.HasPredecessor(),
 		Warn:           n.eventRecorder("RelayUnavailable"),
 		Log:            cfg.Log,
 	})
 	if err != nil {
 		return nil, err
 	}
-	n.closers = append(n.closers, r.Close)
+	n.closers = append(n.closers, packetRelay.Close)
 
 	n.dsr, err = dsr.New(dsr.Config{
 		Node:            cfg.Node,
@@ -69,7 +69,7 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	}
 	n.closers = append(n.closers, n.dsr.Close)
 	n.addServer(n.dsr.Name(), n.dsr.Run)
-	return r, nil
+	return packetRelay, nil
 }
 
 // reportObstacle shows in the status why the node cannot pass packets to other nodes. An empty obstacle clears the

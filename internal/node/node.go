@@ -255,11 +255,11 @@ func (n *Node) Commit(b *nfnl.Batch) error { return n.dataplane.Commit(b) }
 func (n *Node) openLANAnnouncers() (announcers []apply.Publisher, err error) {
 	cfg := n.cfg
 	if !cfg.LoadBalancer.SingleNode {
-		r, err := n.openRelayAndDSR()
+		packetRelay, err := n.openRelayAndDSR()
 		if err != nil {
 			return nil, err
 		}
-		announcers = append(announcers, r)
+		announcers = append(announcers, packetRelay)
 	}
 
 	for _, addr := range []netip.Addr{cfg.Node.Addr(false), cfg.Node.Addr(true)} {
@@ -267,7 +267,7 @@ func (n *Node) openLANAnnouncers() (announcers []apply.Publisher, err error) {
 			continue
 		}
 
-		c := lan.Config{
+		speakerCfg := lan.Config{
 			Node:               cfg.Node.Name,
 			Netns:              n.netns,
 			Addr:               addr,
@@ -280,13 +280,13 @@ func (n *Node) openLANAnnouncers() (announcers []apply.Publisher, err error) {
 			MayHaveFailedOver:  cfg.LoadBalancer.MayHaveFailedOver,
 		}
 		if cfg.LoadBalancer.WarnOffSubnet {
-			c.OnOutsideSubnet = n.eventRecorder("AddressOutsideNetwork")
+			speakerCfg.OnOutsideSubnet = n.eventRecorder("AddressOutsideNetwork")
 		}
 
-		s := lan.New(c)
-		n.speakers = append(n.speakers, s)
-		announcers = append(announcers, s)
-		n.addServer(s.Name()+" announcements", s.Run)
+		speaker := lan.New(speakerCfg)
+		n.speakers = append(n.speakers, speaker)
+		announcers = append(announcers, speaker)
+		n.addServer(speaker.Name()+" announcements", speaker.Run)
 	}
 	return announcers, nil
 }

@@ -197,8 +197,8 @@ func (p *Pod) httpAddresses() map[string]bool {
 		net.JoinHostPort(host, strconv.Itoa(port)): true,
 	}
 	for _, address := range p.processSettings.Load().HTTPAddrs {
-		_, number, _ := net.SplitHostPort(address) // package corefile has checked it
-		if number != strconv.Itoa(port) && number != strconv.Itoa(model.HealthPort) {
+		_, probePort, _ := net.SplitHostPort(address) // package corefile has checked it
+		if probePort != strconv.Itoa(port) && probePort != strconv.Itoa(model.HealthPort) {
 			addrs[address] = host == ""
 		}
 	}
@@ -211,29 +211,29 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
 
-	open := map[string]context.CancelFunc{}
-	failed := map[string]bool{}
+	stopByAddr := map[string]context.CancelFunc{}
+	listenFailed := map[string]bool{}
 	for {
 		desired := p.httpAddresses()
-		for address, stop := range open {
+		for address, stop := range stopByAddr {
 			if _, ok := desired[address]; !ok {
 				stop()
-				delete(open, address)
+				delete(stopByAddr, address)
 			}
 		}
 
 		for address, withMetrics := range desired {
-			if open[address] != nil {
+			if stopByAddr[address] != nil {
 				continue
 			}
 
 			l, err := p.node.cfg.Sockets.Listener("health/"+address, func() (net.Listener, error) {
 				return p.node.netns.Listen(ctx, "tcp", address)
 			})
-			if err != nil && !failed[address] {
+			if err != nil && !listenFailed[address] {
 				p.node.cfg.Log.Warn("cannot serve probes and metrics; trying again", "address", address, "error", err)
 			}
-			failed[address] = err != nil
+			listenFailed[address] = err != nil
 			if err != nil {
 				continue
 			}
@@ -244,7 +244,7 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 			}
 
 			serving, stop := context.WithCancel(ctx)
-			open[address] = stop
+			stopByAddr[address] = stop
 			servers.Go(func() { _ = graceful.ServeUntilDone(serving, &http.Server{Handler: mux}, l, 0) })
 		}
 

@@ -122,26 +122,26 @@ func (n *Node) WaitForRelease() {
 
 // ExplainInput returns this node's input for explain. The caller adds what the node does not know, such as the pods.
 func (n *Node) ExplainInput() explain.World {
-	w := explain.World{
+	world := explain.World{
 		Snapshot:       n.cfg.Source.Current(),
 		NodeSearchPath: readSearchPath(resolvConfPath),
 		ProxyService:   statuswriter.ProxyService,
 		Now:            time.Now(),
 	}
 	if p := n.cfg.Dataplane; p != nil {
-		w.ServiceCIDRs = p.ServiceCIDRs
+		world.ServiceCIDRs = p.ServiceCIDRs
 	}
 
 	if d := n.cfg.DNS; d != nil {
-		w.Names = d.table.View()
-		w.Zone = d.cfg.Zone
-		w.ResolveUpstream = n.resolveUpstream
-		w.Zone.Options.ExtraDomains = d.table.View().ExtraDomains()
-		w.DNSService = w.Zone.DNSService
-		w.LocalDNS = n.cfg.ExcludedServices[w.Zone.DNSService]
-		w.Corefile.Resolve = d.server.Directives().Resolve
+		world.Names = d.table.View()
+		world.Zone = d.cfg.Zone
+		world.ResolveUpstream = n.resolveUpstream
+		world.Zone.Options.ExtraDomains = d.table.View().ExtraDomains()
+		world.DNSService = world.Zone.DNSService
+		world.LocalDNS = n.cfg.ExcludedServices[world.Zone.DNSService]
+		world.Corefile.Resolve = d.server.Directives().Resolve
 	}
-	return w
+	return world
 }
 
 // resolveTimeout is a little longer than the time that the DNS server gives its upstream servers.
@@ -239,13 +239,13 @@ func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error 
 }
 
 func (n *Node) buildView(view string, service model.ServiceName) (show.View, error) {
-	absent := map[string]bool{
+	lacksComponent := map[string]bool{
 		"nftables":    n.dataplane == nil,
 		"connections": n.dataplane == nil,
 		"routes":      n.ingress == nil,
 		"dns":         n.cfg.DNS == nil,
 	}
-	if absent[view] {
+	if lacksComponent[view] {
 		return show.View{}, fmt.Errorf("minato does not do this work here, so there are no %s to show", view)
 	}
 
@@ -290,27 +290,27 @@ func (n *Node) Diff(ctx context.Context) ([]string, error) {
 func (n *Node) connectionCounters(service model.ServiceName) ([]show.ConnectionCounters, error) {
 	pools, err := n.dataplane.ReadConnectionCounts(service)
 	rows := []show.ConnectionCounters{}
-	for _, p := range pools {
+	for _, pool := range pools {
 		r := show.ConnectionCounters{
-			Service:   p.Service.String(),
-			Port:      p.Port,
-			Protocol:  p.Protocol.String(),
+			Service:   pool.Service.String(),
+			Port:      pool.Port,
+			Protocol:  pool.Protocol.String(),
 			Family:    "IPv4",
-			Policy:    p.Policy.String(),
-			Forwarded: p.Forwarded,
-			Refused:   p.Refused,
-			Dropped:   p.Dropped,
+			Policy:    pool.Policy.String(),
+			Forwarded: pool.Forwarded,
+			Refused:   pool.Refused,
+			Dropped:   pool.Dropped,
 		}
-		if p.IPv6 {
+		if pool.IPv6 {
 			r.Family = "IPv6"
 		}
 
-		for _, e := range p.Endpoints {
-			row := show.EndpointCounter{Address: e.Addr}
-			if e.Counted {
-				row.Forwarded = &e.Forwarded
+		for _, endpoint := range pool.Endpoints {
+			counter := show.EndpointCounter{Address: endpoint.Addr}
+			if endpoint.Counted {
+				counter.Forwarded = &endpoint.Forwarded
 			}
-			r.Endpoints = append(r.Endpoints, row)
+			r.Endpoints = append(r.Endpoints, counter)
 		}
 		rows = append(rows, r)
 	}
@@ -328,13 +328,13 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.ConntrackEntry) error
 
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		for _, protocol := range []model.Protocol{model.TCP, model.UDP, model.SCTP} {
-			var stop error
+			var yieldErr error
 			err := conn.Flows(family, uint8(protocol), func(f nfnl.Flow) {
-				if stop == nil {
-					stop = yield(n.toConntrackEntry(f))
+				if yieldErr == nil {
+					yieldErr = yield(n.toConntrackEntry(f))
 				}
 			})
-			if err := errors.Join(ctx.Err(), stop, err); err != nil {
+			if err := errors.Join(ctx.Err(), yieldErr, err); err != nil {
 				return fmt.Errorf("node %s: %w", n.Name(), err)
 			}
 		}
@@ -355,7 +355,7 @@ func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.
 }
 
 func (n *Node) toConntrackEntry(f nfnl.Flow) flows.ConntrackEntry {
-	spread, _ := n.findDSRPort(f.Dst)
+	dsrPort, _ := n.findDSRPort(f.Dst)
 	return flows.ConntrackEntry{
 		Protocol:   model.Protocol(f.Protocol),
 		Client:     f.Src,
@@ -365,6 +365,6 @@ func (n *Node) toConntrackEntry(f nfnl.Flow) flows.ConntrackEntry {
 		State:      f.State,
 		TTLSeconds: int(f.TTL / time.Second),
 		Closed:     nfnl.IsClosedState(f.State),
-		DSR:        spread != nil && model.Protocol(f.Protocol) == model.TCP,
+		DSR:        dsrPort != nil && model.Protocol(f.Protocol) == model.TCP,
 	}
 }
