@@ -137,27 +137,27 @@ func (p *parser) parseServerBlock(block *Line) error {
 		return err
 	}
 
-	t, ok := p.peek()
-	braces := ok && t.text == "{"
-	if braces {
+	t, hasMore := p.peek()
+	hasBraces := hasMore && t.text == "{"
+	if hasBraces {
 		p.take()
 	}
 
-	keys := strings.Join(block.Words, " ")
+	zones := strings.Join(block.Words, " ")
 	switch {
 	case len(block.Words) == 0:
 		return block.Errorf("this server block has no zone")
-	case len(block.Words) == 1 && braces && strings.HasPrefix(keys, "(") && strings.HasSuffix(keys, ")"):
-		return p.parseSnippet(block, keys[1:len(keys)-1])
-	case !ok:
-		return block.Errorf("%q is not a server block: a { is missing", keys)
+	case len(block.Words) == 1 && hasBraces && strings.HasPrefix(zones, "(") && strings.HasSuffix(zones, ")"):
+		return p.parseSnippet(block, zones[1:len(zones)-1])
+	case !hasMore:
+		return block.Errorf("%q is not a server block: a { is missing", zones)
 	}
 
 	p.tree.Servers = append(p.tree.Servers, block)
 	closed, err := p.parseBlock(block, 0)
 
 	// At the end of the text, CoreDNS also accepts the } of the last directive for that of the server block.
-	if err == nil && braces && !closed && p.lastTaken.text != "}" {
+	if err == nil && hasBraces && !closed && p.lastTaken.text != "}" {
 		return p.unclosedError(block)
 	}
 	return err
@@ -165,12 +165,12 @@ func (p *parser) parseServerBlock(block *Line) error {
 
 // parseZones reads the zones of a server block. After a comma, the list may continue on the next line.
 func (p *parser) parseZones(block *Line) error {
-	for comma := false; ; {
+	for afterComma := false; ; {
 		t, ok := p.peek()
 		switch {
-		case comma && (!ok || t.text == "{"):
+		case afterComma && (!ok || t.text == "{"):
 			return block.Errorf("a zone must follow the comma")
-		case !ok, t.text == "{", t.startsLine && !comma && len(block.Words) > 0:
+		case !ok, t.text == "{", t.startsLine && !afterComma && len(block.Words) > 0:
 			return nil
 		}
 
@@ -178,10 +178,10 @@ func (p *parser) parseZones(block *Line) error {
 			return t.Errorf("a comma must be at the end of a zone, without a space or quotation mark before it")
 		}
 
-		var key string
-		key, comma = strings.CutSuffix(p.take().text, ",")
-		if key != "" {
-			block.Words = append(block.Words, key)
+		var zone string
+		zone, afterComma = strings.CutSuffix(p.take().text, ",")
+		if zone != "" {
+			block.Words = append(block.Words, zone)
 		}
 	}
 }
@@ -237,15 +237,15 @@ func (p *parser) parseBlock(parent *Line, depth int) (closed bool, err error) {
 
 // parseArguments reads the rest of a line, and the block that the line opens.
 func (p *parser) parseArguments(line *Line, depth int) error {
-	opened := false
+	hadBlock := false
 	for t, ok := p.peek(); ok && !t.startsLine; t, ok = p.peek() {
 		switch {
 		case t.text == "}" && depth == 0:
 			return t.Errorf("unexpected }: the } of a server block must be on a line of its own")
 		case t.text == "}":
-			line.ClosesBlock = !opened
+			line.ClosesBlock = !hadBlock
 			return nil
-		case opened:
+		case hadBlock:
 			return t.Errorf("unexpected %q after }: it must be on a line of its own", t.text)
 		case t.text != "{":
 			line.Words = append(line.Words, p.take().text)
@@ -254,7 +254,7 @@ func (p *parser) parseArguments(line *Line, depth int) error {
 		default:
 			p.take()
 			closed, err := p.parseBlock(line, depth+1)
-			opened = true
+			hadBlock = true
 			if err != nil {
 				return err
 			}
