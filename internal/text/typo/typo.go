@@ -28,26 +28,26 @@ func abs(n int) int { return max(n, -n) }
 // editDistance returns the number of insertions, deletions, substitutions and swaps of adjacent letters that turn a
 // into b (Damerau-Levenshtein, optimal string alignment).
 func editDistance(a, b string) int {
-	before := make([]int, len(b)+1)
-	last := make([]int, len(b)+1)
+	twoRowsUp := make([]int, len(b)+1)
+	previousRow := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)
-	for j := range last {
-		last[j] = j
+	for j := range previousRow {
+		previousRow[j] = j
 	}
 
 	for i := range len(a) {
 		row[0] = i + 1
 		for j := range len(b) {
-			change := last[j]
+			substitution := previousRow[j]
 			if a[i] != b[j] {
-				change++
+				substitution++
 			}
-			row[j+1] = min(change, last[j+1]+1, row[j]+1)
+			row[j+1] = min(substitution, previousRow[j+1]+1, row[j]+1)
 			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
-				row[j+1] = min(row[j+1], before[j-1]+1)
+				row[j+1] = min(row[j+1], twoRowsUp[j-1]+1)
 			}
 		}
-		before, last, row = last, row, before
+		twoRowsUp, previousRow, row = previousRow, row, twoRowsUp
 	}
-	return last[len(b)]
+	return previousRow[len(b)]
 }
