@@ -14,17 +14,17 @@ import (
 // or after the = of a flag.
 func ExpandPath(text string) (string, error) {
 	first, rest, _ := strings.Cut(text, "/")
-	name, tilde := strings.CutPrefix(first, "~")
+	userName, hasTilde := strings.CutPrefix(first, "~")
 	switch {
 	case first == "$HOME" || first == "${HOME}":
-		name = ""
+		userName = ""
 	case strings.HasPrefix(first, "$"):
 		return "", fmt.Errorf("%s is not expanded here; write the whole path", first)
-	case !tilde:
+	case !hasTilde:
 		return text, nil
 	}
 
-	dir, err := homeDir(name)
+	dir, err := homeDir(userName)
 	if err != nil {
 		return "", fmt.Errorf("find the folder %s: %w", first, err)
 	}
