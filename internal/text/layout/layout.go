@@ -73,10 +73,10 @@ func (l *Lines) Flush(w io.Writer) error {
 			indent += labelGap // a deeper indent sets a wrapped line apart from the next item
 		}
 
-		start := r.label + strings.Repeat(" ", column-Width(r.label))
+		prefix := r.label + strings.Repeat(" ", column-Width(r.label))
 		for line := range strings.SplitSeq(Escape(l.firstFit(r.texts, column)), "\n") {
-			b.WriteString(wrapText(start, line, indent, l.Width) + "\n")
-			start = strings.Repeat(" ", indent)
+			b.WriteString(wrapText(prefix, line, indent, l.Width) + "\n")
+			prefix = strings.Repeat(" ", indent)
 		}
 	}
 

@@ -63,14 +63,14 @@ func Wrap(prefix, text string, limit int) string {
 
 // wrapText appends text to start, in lines of at most limit columns. 0 means no limit. A word that does not fit after
 // the indentation is indented less. It is never broken, so that it can be copied from the terminal in one piece.
-func wrapText(start, text string, indent, limit int) string {
+func wrapText(prefix, text string, indent, limit int) string {
 	if limit <= 0 {
-		return start + text
+		return prefix + text
 	}
 
 	var b strings.Builder
-	b.WriteString(start)
-	column := Width(start)
+	b.WriteString(prefix)
+	column := Width(prefix)
 	for i, word := range splitWords(text, limit-indent) {
 		if i > 0 && column+Width(word) > limit {
 			word = strings.TrimLeft(word, " ")
