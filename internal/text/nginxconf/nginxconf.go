@@ -161,9 +161,9 @@ func (v *verifier) verifyBlock(parsed []config.IDirective, depth int) (directive
 // verifyLua consumes a block of Lua code. It fails if a brace in a string or a comment could change where the block
 // ends.
 func (v *verifier) verifyLua(code string) string {
-	bare := luaStringOrCommentRE.ReplaceAllString(code+"\n", " ")
+	codeOnly := luaStringOrCommentRE.ReplaceAllString(code+"\n", " ")
 	depth := 0
-	for _, char := range bare {
+	for _, char := range codeOnly {
 		if char == '{' {
 			depth++
 		} else if char == '}' {
@@ -174,7 +174,7 @@ func (v *verifier) verifyLua(code string) string {
 		}
 	}
 
-	v.expectToken(code, depth == 0 && !luaUnmatchedRE.MatchString(bare))
+	v.expectToken(code, depth == 0 && !luaUnmatchedRE.MatchString(codeOnly))
 
 	after := strings.TrimLeft(v.rest, " \t\r")
 	lastLine := code[strings.LastIndexByte(code, '\n')+1:]
