@@ -35,22 +35,22 @@ func (s Scripts) Run(t *testing.T, begin func(*testing.T) SectionFunc) {
 }
 
 func (s Scripts) runScript(t *testing.T, file string, section SectionFunc) {
-	a, err := txtar.ParseFile(file)
+	archive, err := txtar.ParseFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	commands := 0
-	for i, f := range a.Files {
+	for i, f := range archive.Files {
 		got, isCommand := section(f.Name, f.Data)
 		if !isCommand {
 			continue
 		}
 		commands++
-		if d := cmp.Diff(string(f.Data), got); d != "" && !s.Update {
-			t.Errorf("%s differs (-want +got; go test -update writes it anew):\n%s", f.Name, d)
+		if diff := cmp.Diff(string(f.Data), got); diff != "" && !s.Update {
+			t.Errorf("%s differs (-want +got; go test -update writes it anew):\n%s", f.Name, diff)
 		}
-		a.Files[i].Data = []byte(got)
+		archive.Files[i].Data = []byte(got)
 	}
 
 	if commands == 0 {
@@ -58,7 +58,7 @@ func (s Scripts) runScript(t *testing.T, file string, section SectionFunc) {
 	}
 
 	if s.Update {
-		if err := os.WriteFile(file, txtar.Format(a), 0o644); err != nil {
+		if err := os.WriteFile(file, txtar.Format(archive), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
