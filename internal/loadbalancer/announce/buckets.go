@@ -50,9 +50,9 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 	}
 
 	// Move the member that was chosen for each bucket to the front.
-	for bucket, first := range balanceBuckets(members, &finalists) {
-		others := slices.DeleteFunc(orders[bucket], func(i int) bool { return i == first })
-		orders[bucket] = slices.Insert(others, 0, first)
+	for bucket, chosen := range balanceBuckets(members, &finalists) {
+		others := slices.DeleteFunc(orders[bucket], func(i int) bool { return i == chosen })
+		orders[bucket] = slices.Insert(others, 0, chosen)
 	}
 
 	// Truncate the orders. Nodes that may be dead go last, because packets would not reach the nodes behind them.

@@ -57,12 +57,12 @@ func (a *Announcement) DSRPorts(subnets []netip.Prefix) []DSRPort {
 
 // planDSRPort determines the members of one DSR port and their weights.
 func (a *Announcement) planDSRPort(svc *model.Service, frontend model.Frontend, subnets []netip.Prefix) DSRPort {
-	candidates, best := a.dsrCandidates(svc, frontend, subnets)
+	candidates, bestPriority := a.dsrCandidates(svc, frontend, subnets)
 
 	port := DSRPort{AddrPort: frontend.Addr, Service: svc.Name}
 	for _, c := range candidates {
 		if c.skipReason == 0 {
-			c.skipReason = c.priority.skipReason(*best)
+			c.skipReason = c.priority.skipReason(*bestPriority)
 		}
 
 		if c.skipReason == 0 {

@@ -147,8 +147,8 @@ func mergeClaims(claims []prefixClaim) attrsHandle {
 		return attrsHandle{}
 	}
 
-	anyActive := slices.ContainsFunc(claims, func(c prefixClaim) bool { return !c.draining })
-	attrs := routeAttrs{draining: !anyActive}
+	anyNotDraining := slices.ContainsFunc(claims, func(c prefixClaim) bool { return !c.draining })
+	attrs := routeAttrs{draining: !anyNotDraining}
 
 	var communities []uint32
 	var largeCommunities [][3]uint32

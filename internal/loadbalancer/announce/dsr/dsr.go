@@ -293,11 +293,11 @@ func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMember
 
 	state := a.selectPorts(family, announcement)
 	for _, port := range state.ports {
-		unchanged := slices.IndexFunc(old.ports, func(oldPort announce.DSRPort) bool {
+		unchangedIndex := slices.IndexFunc(old.ports, func(oldPort announce.DSRPort) bool {
 			return oldPort.AddrPort == port.AddrPort && slices.Equal(oldPort.Members, port.Members)
 		})
-		if unchanged >= 0 {
-			state.hops = append(state.hops, old.hops[unchanged])
+		if unchangedIndex >= 0 {
+			state.hops = append(state.hops, old.hops[unchangedIndex])
 			delete(family.pending, port.AddrPort)
 			continue
 		}

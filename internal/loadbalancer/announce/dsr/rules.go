@@ -28,14 +28,14 @@ const (
 // A packet that has been passed on has a TTL of the binary form 101D HHHH, where D is the doubt bit and H counts down
 // the hops; see pass.TTLMark. Agents of all releases must agree on this format.
 const (
-	// doubtBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
+	// noResetBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
 	// of being answered with a reset.
-	doubtBit = 0b0001_0000
-	hopsMask = 0b0000_1111
+	noResetBit = 0b0001_0000
+	hopsMask   = 0b0000_1111
 	// initialHops is the value of H on the node that received the packet from the client.
 	initialHops = hopsMask
-	// walkBit is the bit of H that stays set as long as the packet may be passed to another node.
-	walkBit = announce.MaxNodesPerBucket
+	// hopsLeftBit is the bit of H that stays set as long as the packet may be passed to another node.
+	hopsLeftBit = announce.MaxNodesPerBucket
 	// returnHops is the value of H for the hop back to the first node. That hop decrements H, which clears this bit.
 	returnHops = 0b0000_0100
 )
@@ -175,15 +175,15 @@ func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 		add("new, for this node", isSYN, countedVerdict(nfnl.Accept))
 	}
 
-	hasReturned := ttl.Compare(mark.Mask|walkBit|returnHops, nfnl.Equal, mark.Bits)
-	setDoubt := ttl.SetBits(doubtBit, doubtBit)
+	hasReturned := ttl.Compare(mark.Mask|hopsLeftBit|returnHops, nfnl.Equal, mark.Bits)
+	forbidReset := ttl.SetBits(noResetBit, noResetBit)
 	add("returned to be reset", hasReturned, countedVerdict(nfnl.Accept))
 	add("from the client", fromClient, startHops)
-	add("maybe only outside the window", inCtState(nfnl.CtStateInvalid), setDoubt)
-	add("nodes may disagree", inSet(setUnsettled), setDoubt)
+	add("maybe only outside the window", inCtState(nfnl.CtStateInvalid), forbidReset)
+	add("nodes may disagree", inSet(setUnsettled), forbidReset)
 	add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, initialHops), r.passToNode(kind, setFirst))
-	add("to the next node", ttl.Compare(walkBit, nfnl.NotEqual, 0), r.passToNode(kind, setNext))
-	add("not found, in doubt", ttl.Compare(doubtBit, nfnl.NotEqual, 0), countedVerdict(nfnl.Drop))
+	add("to the next node", ttl.Compare(hopsLeftBit, nfnl.NotEqual, 0), r.passToNode(kind, setNext))
+	add("not found, in doubt", ttl.Compare(noResetBit, nfnl.NotEqual, 0), countedVerdict(nfnl.Drop))
 
 	// Return the packet to the first node, which enforces the source ranges and has an endpoint to send the reset.
 	add("not found", r.passToNode(kind, setFirst, ttl.Set(mark.Bits|returnHops)...))

@@ -139,17 +139,17 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 
 // peerCounts summarizes the peers for the detection of partitions and local faults.
 type peerCounts struct {
-	alive   int  // agents that were heard within peerTimeout, including this one
-	late    int  // alive peers whose last heartbeat is older than half of peerTimeout
-	missing int  // peers that have timed out, and that neither the API nor their node reports as down
-	winsTie bool // the witness is alive, or there is none
+	alive            int  // agents that were heard within peerTimeout, including this one
+	late             int  // alive peers whose last heartbeat is older than half of peerTimeout
+	missing          int  // peers that have timed out, and that neither the API nor their node reports as down
+	witnessOnOurSide bool // the witness is alive, or there is none
 }
 
 // classifyPeers returns the state of every peer, and counts the peers by state. It also ends this agent's recovery
 // early if a peer that recovered together with it has already become healthy.
 func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[string]model.PeerState, peerCounts) {
 	states := map[string]model.PeerState{}
-	counts := peerCounts{alive: 1, winsTie: d.witness == ""}
+	counts := peerCounts{alive: 1, witnessOnOurSide: d.witness == ""}
 
 	for name, peer := range d.peers {
 		age := now.Sub(peer.heardAt)
@@ -161,7 +161,7 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 				counts.late++
 			}
 			if name == d.witness {
-				counts.winsTie = true
+				counts.witnessOnOurSide = true
 			}
 			if peer.state == model.PeerHealthy && d.recoveredTogether(peer) && now.Before(d.healthyAt) {
 				d.healthyAt = now
@@ -184,7 +184,7 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 
 // updateOwnState decides whether this agent is partitioned, still recovering, or healthy.
 func (d *detector) updateOwnState(now time.Time, counts peerCounts) {
-	partitioned := counts.alive < counts.missing || (counts.alive == counts.missing && !counts.winsTie)
+	partitioned := counts.alive < counts.missing || (counts.alive == counts.missing && !counts.witnessOnOurSide)
 	switch {
 	case partitioned:
 		d.ownState = model.PeerPartitioned

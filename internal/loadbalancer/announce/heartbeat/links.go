@@ -67,26 +67,26 @@ func (r linkReport) withEncoded(encoded string) linkReport {
 // linkDebouncer builds the link report for this node. It reports a lost carrier immediately, but a restored one only
 // after recoveryDelay, so that a loose cable does not move addresses back and forth.
 type linkDebouncer struct {
-	links       model.LANInterfaces
-	heldDown    map[string]heldLink // keyed by interface name
-	report      linkReport
-	reportStale bool // links has changed since report was built
+	links        model.LANInterfaces
+	recentlyDown map[string]recentlyDownLink // keyed by interface name
+	report       linkReport
+	reportStale  bool // links has changed since report was built
 }
 
-// heldLink is an interface that was down recently, and is still reported as down.
-type heldLink struct {
+// recentlyDownLink is an interface that was down recently, and is still reported as down.
+type recentlyDownLink struct {
 	state     model.LANInterface // the interface's state while it was down
 	expiresAt time.Time
 }
 
 // setLinks records the current interfaces. Those that were down until now stay reported as down for recoveryDelay.
 func (d *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
-	if d.heldDown == nil {
-		d.heldDown = map[string]heldLink{}
+	if d.recentlyDown == nil {
+		d.recentlyDown = map[string]recentlyDownLink{}
 	}
 	for _, link := range d.links {
 		if link.Down {
-			d.heldDown[link.Name] = heldLink{state: link, expiresAt: now.Add(recoveryDelay)}
+			d.recentlyDown[link.Name] = recentlyDownLink{state: link, expiresAt: now.Add(recoveryDelay)}
 		}
 	}
 
@@ -97,16 +97,16 @@ func (d *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
 // currentReport returns the link report to send. It is rebuilt only if the interfaces have changed or a delay has
 // ended.
 func (d *linkDebouncer) currentReport(now time.Time) linkReport {
-	numHeld := len(d.heldDown)
-	maps.DeleteFunc(d.heldDown, func(_ string, held heldLink) bool { return !now.Before(held.expiresAt) })
-	anyExpired := len(d.heldDown) < numHeld
+	numHeld := len(d.recentlyDown)
+	maps.DeleteFunc(d.recentlyDown, func(_ string, held recentlyDownLink) bool { return !now.Before(held.expiresAt) })
+	anyExpired := len(d.recentlyDown) < numHeld
 	if !d.reportStale && !anyExpired {
 		return d.report
 	}
 
 	links := slices.Clone(d.links)
 	for i, link := range links {
-		if held, ok := d.heldDown[link.Name]; ok {
+		if held, ok := d.recentlyDown[link.Name]; ok {
 			links[i] = held.state
 		}
 	}

@@ -72,7 +72,7 @@ func (s *Speaker) setLinks(ctx context.Context, wg *sync.WaitGroup, links []Link
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	stale := s.activeLinks
+	unmatched := s.activeLinks
 	s.activeLinks = nil
 	s.linkStates = LinkStates(links)
 	s.linksListed = true
@@ -83,7 +83,7 @@ func (s *Speaker) setLinks(ctx context.Context, wg *sync.WaitGroup, links []Link
 			continue
 		}
 
-		i := slices.IndexFunc(stale, func(old *activeLink) bool {
+		i := slices.IndexFunc(unmatched, func(old *activeLink) bool {
 			return old.Index == link.Index && old.MAC == link.MAC && old.sourceAddr(s.cfg.Addr) == source
 		})
 		if i < 0 {
@@ -91,12 +91,12 @@ func (s *Speaker) setLinks(ctx context.Context, wg *sync.WaitGroup, links []Link
 			continue
 		}
 
-		stale[i].Link = link
-		s.activeLinks = append(s.activeLinks, stale[i])
-		stale = slices.Delete(stale, i, i+1)
+		unmatched[i].Link = link
+		s.activeLinks = append(s.activeLinks, unmatched[i])
+		unmatched = slices.Delete(unmatched, i, i+1)
 	}
 
-	for _, old := range stale {
+	for _, old := range unmatched {
 		old.stop()
 	}
 

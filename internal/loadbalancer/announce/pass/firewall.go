@@ -26,8 +26,8 @@ const (
 	acceptedSetName = "accepted"
 )
 
-// acceptedKey returns the key of the set element that counts the accepted probes.
-func acceptedKey() []byte { return nfnl.NativeU32(probePriority) }
+// probeCounterKey returns the key of the set element that counts the accepted probes.
+func probeCounterKey() []byte { return nfnl.NativeU32(probePriority) }
 
 // probeFirewall sends a probe to each port, and returns the ports for which a firewall dropped it. All ports must be of
 // the same IP family.
@@ -90,7 +90,7 @@ func (p *EgressPath) ensureProbeTable(family nfnl.Family) error {
 
 	declare := func(b *nfnl.Batch) {
 		b.AddSet(nfnl.Set{Family: family, Table: tableName, Name: acceptedSetName, KeyType: nfnl.TypeMark, KeyLen: 4})
-		b.AddElements(family, tableName, acceptedSetName, nfnl.Element{Key: acceptedKey(), HasCounter: true})
+		b.AddElements(family, tableName, acceptedSetName, nfnl.Element{Key: probeCounterKey(), HasCounter: true})
 
 		chain := nfnl.Chain{Family: family, Table: tableName, Type: "filter", Hook: nfnl.Output}
 		chain.Name = "first"
@@ -106,7 +106,7 @@ func (p *EgressPath) ensureProbeTable(family nfnl.Family) error {
 
 // countAcceptedProbes returns the number of probes that have passed all firewalls so far.
 func (p *EgressPath) countAcceptedProbes(family nfnl.Family) (uint64, error) {
-	element, found, err := p.conn.Element(family, tableName, acceptedSetName, acceptedKey())
+	element, found, err := p.conn.Element(family, tableName, acceptedSetName, probeCounterKey())
 	if err == nil && !found {
 		err = fmt.Errorf("the set %s of table %s %s is empty", acceptedSetName, family, tableName)
 	}

@@ -199,7 +199,7 @@ func (p *EgressPath) Check() (inUse bool) {
 		return false
 	}
 
-	obstacles, err := p.findObstacles(ports)
+	obstacles, err := p.prepareAndProbe(ports)
 	if err != nil {
 		p.cfg.Log.Warn("cannot check whether packets can be passed to other nodes", "error", err)
 		return true
@@ -209,8 +209,8 @@ func (p *EgressPath) Check() (inUse bool) {
 	return true
 }
 
-// findObstacles probes the firewall for the given ports, and installs the fq workaround on the interfaces in use.
-func (p *EgressPath) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error) {
+// prepareAndProbe probes the firewall for the given ports, and installs the fq workaround on the interfaces in use.
+func (p *EgressPath) prepareAndProbe(allPorts []netip.AddrPort) (*Obstacles, error) {
 	links, err := lan.ListLinks(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
 		return nil, err

@@ -41,14 +41,14 @@ func hasTimeout(set string) bool { return set == setStalled || set == setUnsettl
 // A relayed packet has a TTL of the binary form 1001 DHHH, where D is the doubt bit and H counts down the hops; see
 // pass.TTLMark. Agents of all releases must agree on this format.
 const (
-	// doubtBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
+	// noResetBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
 	// of being answered with a reset.
-	doubtBit = 0b1000
-	hopsMask = 0b0111
+	noResetBit = 0b1000
+	hopsMask   = 0b0111
 	// initialHops is the value of H on the node that received the packet from the client.
 	initialHops = hopsMask
-	// walkBit is the bit of H that stays set as long as the packet may be relayed to another node.
-	walkBit = 0b0100
+	// hopsLeftBit is the bit of H that stays set as long as the packet may be relayed to another node.
+	hopsLeftBit = 0b0100
 	// returnHops is the value of H for the hop back to the announcer. That hop decrements H, which clears this bit.
 	returnHops = 0b0010
 	// exhaustedMark is the upper bits of a TTL that older agents have decremented past the relay's mark. Such a packet
@@ -135,7 +135,7 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 
 	// Select the packets that may need to be relayed.
 	ctState := nfnl.Ct(nfnl.CtState, keyRegister)
-	isUnknown := nfnl.MatchBits(ctState, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
+	unknownToConntrack := nfnl.MatchBits(ctState, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
 	notSYN := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.Equal)
 	notDSR := ttl.MatchWithoutMark(pass.DSRMark())
 	fromLink := []nfnl.Expr{
@@ -143,28 +143,28 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 		nfnl.Cmp(nfnl.Equal, keyRegister, nfnl.InterfaceName(linkName)),
 	}
 	add("prerouting", "unknown to conntrack, and not handled by direct server return",
-		isUnknown, nfnl.MatchProtocol(unix.IPPROTO_TCP), notSYN, notDSR, fromLink, lookup(setMoved), gotoChain("segments"))
+		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_TCP), notSYN, notDSR, fromLink, lookup(setMoved), gotoChain("segments"))
 	add("prerouting", "unknown to conntrack",
-		isUnknown, nfnl.MatchProtocol(unix.IPPROTO_UDP), fromLink, lookup(setNow), gotoChain("datagrams"))
+		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_UDP), fromLink, lookup(setNow), gotoChain("datagrams"))
 
 	drop := []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})}
 	sendToNode := append([]nfnl.Expr{nfnl.Duplicate(nodeRegister)}, drop...)
 	markIfFromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|initialHops))
-	hasHopsLeft := ttl.Compare(walkBit, nfnl.NotEqual, 0)
-	mayReturn := ttl.Compare(walkBit|returnHops, nfnl.NotEqual, 0)
-	setDoubt := ttl.SetBits(doubtBit, doubtBit)
-	inDoubt := ttl.Compare(doubtBit, nfnl.NotEqual, 0)
+	hasHopsLeft := ttl.Compare(hopsLeftBit, nfnl.NotEqual, 0)
+	mayReturn := ttl.Compare(hopsLeftBit|returnHops, nfnl.NotEqual, 0)
+	forbidReset := ttl.SetBits(noResetBit, noResetBit)
+	resetForbidden := ttl.Compare(noResetBit, nfnl.NotEqual, 0)
 
 	// Relay TCP segments through the earlier announcers.
 	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, exhaustedMark), drop)
 	add("segments", "from the client", markIfFromClient)
-	add("segments", "maybe only outside the window", nfnl.MatchBits(ctState, nfnl.CtStateInvalid, nfnl.NotEqual), setDoubt)
-	add("segments", "nodes may disagree", lookup(setUnsettled), setDoubt)
+	add("segments", "maybe only outside the window", nfnl.MatchBits(ctState, nfnl.CtStateInvalid, nfnl.NotEqual), forbidReset)
+	add("segments", "nodes may disagree", lookup(setUnsettled), forbidReset)
 	add("segments", "to the next node", hasHopsLeft, lookup(setBefore), sendToNode)
 	add("segments", "to a node that may be stalled", hasHopsLeft, lookup(setStalled), sendToNode)
-	add("segments", "not found, in doubt", inDoubt, lookup(setLast), drop)
+	add("segments", "not found, in doubt", resetForbidden, lookup(setLast), drop)
 	add("segments", "back to the announcer", mayReturn, lookup(setLast), ttl.SetBits(hopsMask, returnHops), sendToNode)
-	add("segments", "back here, in doubt", inDoubt, ttl.Compare(hopsMask, nfnl.NotEqual, initialHops), drop)
+	add("segments", "back here, in doubt", resetForbidden, ttl.Compare(hopsMask, nfnl.NotEqual, initialHops), drop)
 
 	// Relay UDP datagrams to the current announcer.
 	add("datagrams", "from the client", markIfFromClient)
