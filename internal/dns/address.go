@@ -72,9 +72,9 @@ func (a *addrEntry) repeatsPreviousName(i int) bool {
 	return i > 0 && a.names[i].target == a.names[i-1].target && a.names[i].dashed == a.names[i-1].dashed
 }
 
-// hasHostname reports whether target is one of the address's non-dashed names. Callers use it to avoid duplicates,
+// hasNonDashedName reports whether target is one of the address's non-dashed names. Callers use it to avoid duplicates,
 // because a pod's hostname may be the same as its dashed address.
-func (a *addrEntry) hasHostname(target []byte) bool {
+func (a *addrEntry) hasNonDashedName(target []byte) bool {
 	for _, name := range a.names {
 		if name.dashed {
 			return false // dashed names are sorted last
@@ -103,7 +103,7 @@ func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ 
 			target[0] = byte(len(target) - 1)
 		}
 		target = append(target, name.target...)
-		if name.dashed && a.hasHostname(target) {
+		if name.dashed && a.hasNonDashedName(target) {
 			continue
 		}
 

@@ -31,12 +31,12 @@ const maxCNAMEChain = 10
 // allocations.
 func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rotation uint32) ([]byte, Answer) {
 	depth, extraDomain, inZone := v.tree.zone.matchZone(name)
-	apex := headerLen + int(name.starts[depth])
+	apexOffset := headerLen + int(name.starts[depth])
 	if extraDomain != "" {
 		// Extra domains have no records of their own, so look the name up in the cluster domain.
 		var clusterName Name
 		if !clusterName.setWithDomain(name, depth, v.tree.zone.domain) {
-			return v.appendNXDomain(msg, apex)
+			return v.appendNXDomain(msg, apexOffset)
 		}
 		name = &clusterName
 	}
@@ -53,7 +53,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 	addedUnderscores := false
 	if entry == nil && reverseEntry == nil {
 		if pod, ok := v.lookupPodAddr(name, depth); ok {
-			return v.appendPod(msg, pod, qtype, apex)
+			return v.appendPod(msg, pod, qtype, apexOffset)
 		}
 
 		entry = v.findSRVWithoutUnderscores(name, depth)
@@ -61,7 +61,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 			if v.mayBeUnsyncedPod(name, depth) {
 				return msg, Answer{Rcode: RcodeServFail}
 			}
-			return v.appendNXDomain(msg, apex)
+			return v.appendNXDomain(msg, apexOffset)
 		}
 		addedUnderscores = entry != nil
 	}
@@ -70,16 +70,16 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 	case qtype == TypeANY:
 		return AppendANY(msg), Answer{Answers: 1}
 	case qtype == TypeSOA && depth == 0:
-		return v.appendSOA(msg, apex), Answer{Answers: 1}
+		return v.appendSOA(msg, apexOffset), Answer{Answers: 1}
 	case entry == nil:
-		return v.appendNoData(msg, apex)
+		return v.appendNoData(msg, apexOffset)
 	case (qtype == TypeA || qtype == TypeAAAA) && entry.cnameTarget() != "":
-		return v.appendCNAMEChain(msg, entry, qtype, limit, rotation, apex, extraDomain)
+		return v.appendCNAMEChain(msg, entry, qtype, limit, rotation, apexOffset, extraDomain)
 	}
 
 	set := entry.findRRSet(qtype)
 	if set == nil {
-		return v.appendNoData(msg, apex)
+		return v.appendNoData(msg, apexOffset)
 	}
 	if extraDomain != "" && (qtype == TypeSRV || qtype == TypeNS) {
 		return v.appendInExtraDomain(msg, entry, qtype, extraDomain, limit)
@@ -280,7 +280,7 @@ func (v View) appendPod(msg []byte, addr netip.Addr, qtype uint16, apex int) ([]
 // as the targets are in the domain of the query. If such a target has no address, the whole answer is NODATA
 // (coredns#6088).
 func (v View) appendCNAMEChain(
-	msg []byte, entry *nameEntry, qtype uint16, limit int, rotation uint32, apex int, extraDomain string,
+	msg []byte, entry *nameEntry, qtype uint16, limit int, rotation uint32, apexOffset int, extraDomain string,
 ) ([]byte, Answer) {
 	z := v.tree.zone
 	questionEnd := len(msg)
@@ -344,7 +344,7 @@ func (v View) appendCNAMEChain(
 		final.Answers += answer.Answers
 		return out, final
 	}
-	return v.appendNoData(msg[:questionEnd], apex)
+	return v.appendNoData(msg[:questionEnd], apexOffset)
 }
 
 // appendNXDomain answers that the name does not exist. Until the initial sync has finished that is not certain, so it

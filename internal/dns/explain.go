@@ -24,11 +24,11 @@ type Explanation struct {
 // cluster's domains. Explain has no side effects. It scans all namespaces, so it is meant for diagnostics and not for
 // serving queries.
 func Explain(s *model.Snapshot, z Zone, name string) (r Explanation, ok bool) {
-	wz, err := newZone(z)
+	wireZone, err := newZone(z)
 	if err != nil {
 		return r, false
 	}
-	return explainName(s, wz, name, 0)
+	return explainName(s, wireZone, name, 0)
 }
 
 // explainName implements Explain. aliasDepth is the number of ExternalName Services that were followed to reach name.
@@ -127,10 +127,10 @@ func (x *explainer) run() {
 // namespace, swapped it with the Service, or misspelled it.
 func (x *explainer) explainMissingNamespace(ns string) {
 	n := len(x.labels)
-	for other := range x.snapshot.Namespaces() {
-		if n == 2 && x.snapshot.Service(model.ServiceName{Namespace: other, Name: ns}) != nil {
+	for existing := range x.snapshot.Namespaces() {
+		if n == 2 && x.snapshot.Service(model.ServiceName{Namespace: existing, Name: ns}) != nil {
 			x.setReason("the name lacks the namespace between the Service and %q", x.labels[1])
-			x.addAdvice("did you mean %s?", x.qualify(ns, other, "svc"))
+			x.addAdvice("did you mean %s?", x.qualify(ns, existing, "svc"))
 			return
 		}
 	}
@@ -146,9 +146,9 @@ func (x *explainer) explainMissingNamespace(ns string) {
 		}
 	}
 
-	for other := range x.snapshot.Namespaces() {
-		if typo.IsSimilar(other, ns) {
-			x.addAdvice("did you mean namespace %s?", other)
+	for existing := range x.snapshot.Namespaces() {
+		if typo.IsSimilar(existing, ns) {
+			x.addAdvice("did you mean namespace %s?", existing)
 		}
 	}
 }

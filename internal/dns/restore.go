@@ -34,25 +34,25 @@ func (t *Table) Restore(saved ...[]byte) error {
 		}
 	}
 
-	e := t.newBaseTree()
+	tree := t.newBaseTree()
 	t.base = model.EmptySnapshot().Edit(func(edit *model.Editor) {
 		for ns := range state.namespaces {
 			edit.SetNamespace(ns, true)
-			t.addNamespaceRefs(e, ns, 1)
+			t.addNamespaceRefs(tree, ns, 1)
 		}
 	})
 	for name, r := range state.services {
-		t.replaceRecords(e, name.Namespace, serviceRecords{}, r)
+		t.replaceRecords(tree, name.Namespace, serviceRecords{}, r)
 	}
 
 	t.overrides = state.services
 	t.pending = pendingUpdate{}
 	t.restored = true
-	t.setNameserver(e, t.serviceAddrs())
+	t.setNameserver(tree, t.serviceAddrs())
 
-	e.revision = state.revision
-	e.complete = true
-	t.tree.Store(e.tree)
+	tree.revision = state.revision
+	tree.complete = true
+	t.tree.Store(tree.tree)
 	return nil
 }
 

@@ -51,13 +51,13 @@ const minCachedEndpoints = 64
 
 // NewTable returns an empty table. Until a complete snapshot is published, it answers SERVFAIL instead of NXDOMAIN.
 func NewTable(z Zone) (*Table, error) {
-	wz, err := newZone(z)
+	wireZone, err := newZone(z)
 	if err != nil {
 		return nil, err
 	}
 
 	t := &Table{
-		zone:          wz,
+		zone:          wireZone,
 		base:          model.EmptySnapshot(),
 		overrides:     map[model.ServiceName]serviceRecords{},
 		cachedRecords: map[*model.Service]serviceRecords{},
@@ -367,19 +367,19 @@ func (t *Table) replaceRecords(edit treeEdit, namespace string, from, to service
 // replaceNames walks two sorted lists of names in parallel. It deletes the names that are only in from, and renders
 // those that are new or changed in to.
 func (e treeEdit) replaceNames(from, to []nameRecords) {
-	for _, next := range to {
-		for len(from) > 0 && from[0].name < next.name {
+	for _, desired := range to {
+		for len(from) > 0 && from[0].name < desired.name {
 			e.names.delete(from[0].name)
 			from = from[1:]
 		}
 
 		unchanged := false
-		if len(from) > 0 && from[0].name == next.name {
-			unchanged = from[0].equal(next)
+		if len(from) > 0 && from[0].name == desired.name {
+			unchanged = from[0].equal(desired)
 			from = from[1:]
 		}
 		if !unchanged {
-			e.names.put(renderName(next, e.zone.ttl))
+			e.names.put(renderName(desired, e.zone.ttl))
 		}
 	}
 

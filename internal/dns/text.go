@@ -66,7 +66,7 @@ func (v View) Records() []Record {
 				continue
 			}
 			host := entry.dashedNameRecords(name.target)
-			if !entry.hasHostname([]byte(host.name)) {
+			if !entry.hasNonDashedName([]byte(host.name)) {
 				groups = append(groups, decodeRRSets(host.name, renderName(host, z.ttl).sets...))
 			}
 		}
