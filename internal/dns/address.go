@@ -16,8 +16,8 @@ func (a ptrName) compare(b ptrName) int {
 	return ptrRecord{ptrName: a}.compare(ptrRecord{ptrName: b})
 }
 
-// storedForm returns the name as addrEntry.names stores it. A dashed name is reduced to service, the wire name of its
-// Service, so that all endpoints share one string. Its first label can be derived from the address.
+// storedForm returns the name as addrEntry.names stores it. For a dashed name such as 10-244-1-5.SERVICE, only the wire
+// name of the Service is kept, because the first label follows from the address. All endpoints then share one string.
 func (a ptrName) storedForm(service string) ptrName {
 	if a.dashed {
 		a.target = service
@@ -72,8 +72,8 @@ func (a *addrEntry) repeatsPreviousName(i int) bool {
 	return i > 0 && a.names[i].target == a.names[i-1].target && a.names[i].dashed == a.names[i-1].dashed
 }
 
-// hasNonDashedName reports whether target is one of the address's non-dashed names. Callers use it to avoid duplicates,
-// because a pod's hostname may be the same as its dashed address.
+// hasNonDashedName reports whether target is one of the address's names that are stored in full, such as a hostname.
+// Callers use it to avoid duplicates, because a pod may have a hostname like 10-244-1-5.
 func (a *addrEntry) hasNonDashedName(target []byte) bool {
 	for _, name := range a.names {
 		if name.dashed {
@@ -91,11 +91,13 @@ func (a *addrEntry) hasNonDashedName(target []byte) bool {
 func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ []byte, answer Answer) {
 	questionEnd := len(msg)
 	for i, name := range a.names {
+		// A ClusterIP's name sorts first and hides all others. An endpoint is listed once per port, but needs one PTR.
 		hiddenByClusterIP := i > 0 && a.names[0].isClusterIP
 		if hiddenByClusterIP || a.repeatsPreviousName(i) {
 			continue
 		}
 
+		// A dashed name (10-244-1-5.SERVICE) is stored without its first label, so rebuild that label from the address.
 		target := make([]byte, 0, maxNameLen)
 		if name.dashed {
 			target = append(target, 0) // placeholder for the length of the label
@@ -104,9 +106,10 @@ func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ 
 		}
 		target = append(target, name.target...)
 		if name.dashed && a.hasNonDashedName(target) {
-			continue
+			continue // a pod's hostname spells the same name, and already has a record
 		}
 
+		// Swap the cluster domain for the requested domain, which may make the name too long.
 		target = append(target[:len(target)-len(z.domain)], domain...)
 		if len(target) > maxNameLen {
 			return msg[:questionEnd], Answer{Rcode: RcodeServFail}

@@ -31,7 +31,7 @@ const maxCNAMEChain = 10
 // allocations.
 func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rotation uint32) ([]byte, Answer) {
 	depth, extraDomain, inZone := v.tree.zone.matchZone(name)
-	apexOffset := headerLen + int(name.starts[depth])
+	apexOffset := headerLen + int(name.starts[depth]) // where the zone's name starts in the question; an SOA points there
 	if extraDomain != "" {
 		// Extra domains have no records of their own, so look the name up in the cluster domain.
 		var clusterName Name
@@ -41,6 +41,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 		name = &clusterName
 	}
 
+	// PTR queries for the cluster's addresses are answered even if their reverse zone is not the cluster's.
 	reverseEntry := v.findReverse(name)
 	if reverseEntry != nil && qtype == TypePTR {
 		return reverseEntry.appendPTR(msg, v.tree.zone, v.tree.zone.domain, limit)
@@ -52,6 +53,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 	entry := v.findName(name)
 	addedUnderscores := false
 	if entry == nil && reverseEntry == nil {
+		// The name is not stored. It may still be a pod name, an SRV name without underscores, or the apex of a zone.
 		if pod, ok := v.lookupPodAddr(name, depth); ok {
 			return v.appendPod(msg, pod, qtype, apexOffset)
 		}
@@ -71,7 +73,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 		return AppendANY(msg), Answer{Answers: 1}
 	case qtype == TypeSOA && depth == 0:
 		return v.appendSOA(msg, apexOffset), Answer{Answers: 1}
-	case entry == nil:
+	case entry == nil: // the name exists, but has no stored records
 		return v.appendNoData(msg, apexOffset)
 	case (qtype == TypeA || qtype == TypeAAAA) && entry.cnameTarget() != "":
 		return v.appendCNAMEChain(msg, entry, qtype, limit, rotation, apexOffset, extraDomain)
@@ -87,6 +89,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 
 	out, answer := appendRRSet(msg, set, limit, rotation)
 	if addedUnderscores {
+		// The records were rendered for the longer name with underscores, so their pointers need adjusting.
 		shiftOwnerPointers(out[len(msg):], uint16(len(entry.name)-name.length))
 	}
 	return out, answer
@@ -102,6 +105,7 @@ func (v View) findName(name *Name) *nameEntry {
 		return entry
 	}
 
+	// Find the endpoint by the address in the first label.
 	addr, ok := parseDashedLabel(name.label(0))
 	if !ok {
 		return nil
@@ -128,9 +132,9 @@ func (v View) findReverse(n *Name) *addrEntry {
 	return nil
 }
 
-// shiftOwnerPointers moves the compression pointers of additional records back by delta bytes. They point to targets
-// behind the question, so they must be adjusted if the queried name is shorter than the name that the records were
-// rendered for.
+// shiftOwnerPointers moves the compression pointers of additional records back by delta bytes. The pointers are offsets
+// from the start of the message. They must therefore shrink when the queried name is shorter than the name that the
+// records were rendered for.
 func shiftOwnerPointers(records []byte, delta uint16) {
 	for offset := 0; offset < len(records); offset = NextRecordOffset(records, offset) {
 		if owner := binary.BigEndian.Uint16(records[offset:]); owner != questionPtr {
@@ -184,7 +188,8 @@ func (v View) findSRVWithoutUnderscores(n *Name, depth int) *nameEntry {
 		return nil
 	}
 
-	// Copy the port and protocol labels, adding the underscore where it is missing.
+	// Copy the port and protocol labels, adding the underscore where it is missing. Each label is copied to the end of its
+	// space, so a label that has its own underscore overwrites the one written here.
 	var buf [maxNameLen + 2]byte
 	end := 0
 	for i := range 2 {
@@ -278,7 +283,7 @@ func (v View) appendPod(msg []byte, addr netip.Addr, qtype uint16, apex int) ([]
 
 // appendCNAMEChain answers an A or AAAA query for an ExternalName Service. It appends the CNAME, and follows it as long
 // as the targets are in the domain of the query. If such a target has no address, the whole answer is NODATA
-// (coredns#6088).
+// (coredns#6088). extraDomain is the domain of the query, or "" for the cluster domain.
 func (v View) appendCNAMEChain(
 	msg []byte, entry *nameEntry, qtype uint16, limit int, rotation uint32, apexOffset int, extraDomain string,
 ) ([]byte, Answer) {
@@ -309,11 +314,14 @@ func (v View) appendCNAMEChain(
 			return msg, answer
 		}
 
+		// Extra domains have no records of their own, so look the target up in the cluster domain.
 		if extraDomain != "" {
 			if ok := name.setWithDomain(&name, depth, z.domain); !ok {
 				break
 			}
 		}
+
+		// The target may be a pod name, such as 10-244-1-5.NAMESPACE.pod, which contains its own address.
 		if pod, ok := v.lookupPodAddr(&name, depth); ok && pod.Is4() == (qtype == TypeA) {
 			out := appendAddr(msg, owner, z.ttl, pod)
 			if len(out) > limit {
@@ -329,7 +337,7 @@ func (v View) appendCNAMEChain(
 			break
 		}
 		if entry.cnameTarget() != "" {
-			continue
+			continue // the target is another ExternalName Service
 		}
 		set := entry.findRRSet(qtype)
 		if set == nil {
@@ -344,6 +352,8 @@ func (v View) appendCNAMEChain(
 		final.Answers += answer.Answers
 		return out, final
 	}
+
+	// The chain is too long or leads to no address, so drop the CNAMEs again.
 	return v.appendNoData(msg[:questionEnd], apexOffset)
 }
 
@@ -396,6 +406,7 @@ func appendRRSet(msg []byte, set *rrset, limit int, rotation uint32) ([]byte, An
 	answers := int(set.answers)
 	extra := int(set.extra)
 	if len(set.body) > room {
+		// The copy may end in the middle of a record. Keep only whole records; the additional ones are lost first.
 		body, kept := TruncateRecords(out[len(msg):], answers+extra, room)
 		out = out[:len(msg)+len(body)]
 		answers = min(answers, kept)
@@ -419,6 +430,7 @@ func appendRotatedAddrs(msg []byte, set *rrset, room int, rotation uint32) ([]by
 			continue
 		}
 		first := int(rotation) % (len(group) / recordLen)
+		// Rotate the group by swapping the records before and after the cut.
 		cut := first * recordLen
 		for _, part := range [2]string{group[cut:], group[:cut]} {
 			part = part[:min(remaining, len(part))]
@@ -450,7 +462,7 @@ func TruncateRecords(body []byte, n, room int) (fit []byte, records int) {
 func NextRecordOffset(b []byte, offset int) int {
 	const fixedLen = 10 // type, class, TTL and data length
 
-	// Skip the owner name, which ends in the root label or in a two-byte compression pointer.
+	// Skip the owner name. It ends in a zero byte, or in a two-byte compression pointer that starts with 0xC0 or more.
 	for offset < len(b) && b[offset] != 0 && b[offset] < 0xC0 {
 		offset += 1 + int(b[offset])
 	}
@@ -465,7 +477,7 @@ func NextRecordOffset(b []byte, offset int) int {
 	if offset+fixedLen > len(b) {
 		return -1
 	}
-	dataLen := int(binary.BigEndian.Uint16(b[offset+8:]))
+	dataLen := int(binary.BigEndian.Uint16(b[offset+8:])) // the last two bytes of the fixed part
 	offset += fixedLen + dataLen
 	if offset > len(b) {
 		return -1
@@ -476,6 +488,7 @@ func NextRecordOffset(b []byte, offset int) int {
 // TTLOffset returns the offset of the TTL field in the record that starts at offset. The caller must first check with
 // NextRecordOffset that the record is complete.
 func TTLOffset(b []byte, offset int) int {
+	// Skip the owner name. It ends in a zero byte, or in a two-byte compression pointer that starts with 0xC0 or more.
 	for b[offset] != 0 && b[offset] < 0xC0 {
 		offset += 1 + int(b[offset])
 	}

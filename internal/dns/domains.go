@@ -32,7 +32,8 @@ func (z *zone) matchWireDomain(wire string) string {
 	return cmp.Or(extraDomain, z.domain)
 }
 
-// setWithDomain sets n to the first labels of src, followed by domain. It returns false if the result is too long.
+// setWithDomain sets n to the leading labels of src, followed by domain; labels says how many to keep. It returns false
+// if the result is too long.
 func (n *Name) setWithDomain(src *Name, labels int, domain string) bool {
 	var buf [maxNameLen]byte
 	wire := append(buf[:0], src.wire[:src.starts[labels]]...)
@@ -66,7 +67,7 @@ func (v View) appendInExtraDomain(
 		targetStart += srvFixedLen
 	}
 
-	// Copy the answer records, and remember where each target has moved to.
+	// Copy the answer records with the new domain. That changes their length, so remember where each target has moved to.
 	movedTargets := map[int]int{} // offset as rendered -> offset in msg
 	offset := 0
 	for range set.answers {
@@ -92,7 +93,7 @@ func (v View) appendInExtraDomain(
 	// Copy the additional records that fit, and point their owners to the moved targets.
 	for range set.extra {
 		next := NextRecordOffset(body, offset)
-		oldOwner := int(binary.BigEndian.Uint16(body[offset:]) &^ pointerBits)
+		oldOwner := int(binary.BigEndian.Uint16(body[offset:]) &^ pointerBits) // the offset within the pointer
 		owner := movedTargets[oldOwner]
 		if owner <= maxPointerOffset && len(msg)+next-offset <= limit {
 			msg = binary.BigEndian.AppendUint16(msg, pointerBits|uint16(owner))

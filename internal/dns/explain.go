@@ -43,7 +43,8 @@ func explainName(s *model.Snapshot, z *zone, name string, aliasDepth int) (Expla
 	suffix := "." + strings.TrimSuffix(formatName(domain), ".")
 	prefix, inDomain := strings.CutSuffix("."+name, suffix)
 
-	// With fallthrough, an upstream may answer the names of an extra domain that are not below svc.
+	// An ExternalName may point into an extra domain, outside its svc subdomain. The Corefile's fallthrough option may
+	// send such a name to an upstream, so it need not be an error.
 	mayFallThrough := aliasDepth > 0 && domain != z.domain && !strings.HasSuffix(prefix, ".svc")
 	if mayFallThrough || !inDomain {
 		return Explanation{}, false
@@ -103,10 +104,12 @@ func (x *explainer) run() {
 		return
 	}
 
+	// Check the labels from right to left. They should be SERVICE.NAMESPACE.svc or ADDRESS.NAMESPACE.pod.
 	kind := x.labels[n-1]
 	switch {
 	case kind != "svc" && kind != "pod":
 		x.setReason("the names of the cluster are SERVICE.NAMESPACE.%s", x.qualify("svc"))
+		// The user may have left out "svc".
 		if n == 2 && x.snapshot.Service(model.ServiceName{Namespace: x.labels[1], Name: x.labels[0]}) != nil {
 			x.addAdvice("did you mean %s?", x.qualify(x.labels[0], x.labels[1], "svc"))
 		}
@@ -126,6 +129,7 @@ func (x *explainer) run() {
 // explainMissingNamespace explains a name whose namespace does not exist. It checks whether the user left out the
 // namespace, swapped it with the Service, or misspelled it.
 func (x *explainer) explainMissingNamespace(ns string) {
+	// In SERVICE.svc, the label that was taken for the namespace is really a Service in some namespace.
 	n := len(x.labels)
 	for existing := range x.snapshot.Namespaces() {
 		if n == 2 && x.snapshot.Service(model.ServiceName{Namespace: existing, Name: ns}) != nil {
@@ -136,6 +140,7 @@ func (x *explainer) explainMissingNamespace(ns string) {
 	}
 
 	x.setReason("there is no namespace %q", ns)
+	// The name has a Service label too, so the user may have written NAMESPACE.SERVICE.svc.
 	if n >= 3 {
 		service := x.labels[n-3]
 		x.result.MissingService = model.ServiceName{Namespace: ns, Name: service}
@@ -172,6 +177,8 @@ func (x *explainer) explainServiceName(name model.ServiceName) {
 		return
 	}
 
+	// Compute the Service's records and look for the name. Dashed names such as 10-244-1-5.SERVICE appear only as the
+	// targets of PTR records.
 	records := x.zone.recordsOf(svc, nil)
 	var match nameRecords
 	if i := slices.IndexFunc(records.names, func(n nameRecords) bool { return n.name == x.clusterWireName }); i >= 0 {
@@ -182,13 +189,13 @@ func (x *explainer) explainServiceName(name model.ServiceName) {
 		return // the name has an address
 	}
 
-	subLabels := x.labels[:len(x.labels)-3]
+	subLabels := x.labels[:len(x.labels)-3] // the labels in front of SERVICE.NAMESPACE.svc
 	switch {
 	case match.cname != "":
 		x.explainExternalName(name, strings.TrimSuffix(formatName(match.cname), "."))
 	case svc.Type == model.TypeExternalName && len(subLabels) > 0:
 		x.setReason("Service %s is an alias (ExternalName): there are no names below it", name)
-	case svc.Type == model.TypeExternalName:
+	case svc.Type == model.TypeExternalName: // it has no CNAME
 		x.setReason("the externalName of Service %s, %q, is an address: DNS has aliases to names only",
 			name, svc.ExternalName)
 		x.addAdvice("use a Service without a selector and an EndpointSlice with the address")
@@ -229,7 +236,7 @@ func (x *explainer) explainMissingService(name model.ServiceName) {
 			continue
 		}
 		x.result.SimilarServices = append(x.result.SimilarServices, svc)
-		if len(x.result.Advice) == 0 {
+		if len(x.result.Advice) == 0 { // the reason names only the first match
 			x.setReason("Service %s exists in namespace %s, not in %s", name.Name, namespace, name.Namespace)
 		}
 		x.addAdvice("ask for %s", x.qualify(append(subLabels, name.Name, namespace, "svc")...))
@@ -245,6 +252,7 @@ func (x *explainer) explainMissingService(name model.ServiceName) {
 
 // explainNoEndpoints explains that the name of a headless Service does not exist while no pod is ready (coredns#6210).
 func (x *explainer) explainNoEndpoints(svc *model.Service) {
+	// Count distinct addresses, because an endpoint is listed once for each port.
 	addrs := map[netip.Addr]bool{}
 	for backend := range svc.AllBackends() {
 		addrs[backend.Addr.Addr()] = true

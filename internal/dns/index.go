@@ -67,6 +67,7 @@ func (x *index[V]) find(key []byte) V {
 		return none
 	}
 
+	// Probe linearly until a free slot. The number of slots is a power of two, so the mask wraps the index around.
 	mask := len(s.slots) - 1
 	for i := int(hash) & mask; s.slots[i].isUsed(); i = (i + 1) & mask {
 		candidate := &s.slots[i]
@@ -153,6 +154,7 @@ func (s *shard[V]) slotIndex(hash uint64, key string) int {
 func (s *shard[V]) removeAt(gap int) {
 	mask := len(s.slots) - 1
 	for i := (gap + 1) & mask; s.slots[i].isUsed(); i = (i + 1) & mask {
+		// home is where the probe for this value starts. The mask makes both distances wrap around the end.
 		home := int(s.slots[i].hash) & mask
 		probeCrossesGap := (i-home)&mask >= (i-gap)&mask
 		if probeCrossesGap {

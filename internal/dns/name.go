@@ -33,6 +33,7 @@ func (n *Name) Parse(b []byte) (length int, ok bool) {
 	n.length = 0
 	n.labels = 0
 	for i := 0; i < len(b) && i < maxNameLen; {
+		// Each label is a length byte followed by its text. A length of zero is the root label, which ends the name.
 		labelLen := int(b[i])
 		if labelLen == 0 {
 			n.wire[i] = 0
@@ -112,6 +113,7 @@ func (n *Name) parseReverseIPv4(bits int) (_ netip.Addr, depth int, ok bool) {
 		return netip.Addr{}, 0, false
 	}
 
+	// A reverse name lists the octets backwards, so the first octet is the label next to the suffix.
 	var addr [4]byte
 	for i := range octets {
 		addr[i], ok = parseOctet(n.label(suffixStart - 1 - i))
@@ -132,6 +134,7 @@ func (n *Name) parseReverseIPv6(bits int) (_ netip.Addr, depth int, ok bool) {
 		return netip.Addr{}, 0, false
 	}
 
+	// A reverse name lists the nibbles backwards, so the first nibble is the label next to the suffix.
 	var addr [16]byte
 	for i := range nibbles {
 		label := n.label(suffixStart - 1 - i)
@@ -192,6 +195,7 @@ func formatName(wire string) string {
 	}
 
 	var b strings.Builder
+	// Each label is a length byte followed by its text.
 	for i := 0; i < len(wire) && wire[i] != 0; i += 1 + int(wire[i]) {
 		label := wire[i+1 : i+1+int(wire[i])]
 		for _, c := range []byte(label) {

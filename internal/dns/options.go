@@ -32,7 +32,7 @@ type Options struct {
 	Namespaces         []string // namespaces to serve; empty means all
 
 	// ReverseZones lists the wire names of reverse zones that the cluster is authoritative for, such as
-	// "\x07in-addr\x04arpa\x00". They apply in addition to Zone.ReverseCIDRs, which minato-agent does not know.
+	// "\x07in-addr\x04arpa\x00". They apply in addition to Zone.ReverseCIDRs; minato-agent does not know those ranges.
 	ReverseZones []string
 	// ExtraDomains lists the wire names of additional domains that mirror Zone.Domain. They have no records of their own,
 	// so queries for them are looked up in Zone.Domain.

@@ -54,7 +54,7 @@ type ptrName struct {
 	target      string // in wire format
 	port        uint16 // port of the endpoint, or 0
 	count       uint16 // how often the Service lists this endpoint; SRV weights depend on it
-	isClusterIP bool   // the address is a ClusterIP, so this name hides any endpoint names that it also has
+	isClusterIP bool   // the address is a ClusterIP; this name then hides any endpoint names of the same address
 	dashed      bool   // the first label of target is the address with dashes, not a hostname
 }
 
@@ -132,6 +132,7 @@ const maxLinearSearchNames = 16
 
 // findOrAddName returns the records of a name, adding the name if it is new. The pointer is valid until the next call.
 func (b *recordBuilder) findOrAddName(name string) *nameRecords {
+	// Search linearly while there are few names, and use the map once it exists.
 	if b.indexByName == nil {
 		for i := range b.names {
 			if b.names[i].name == name {
@@ -142,6 +143,7 @@ func (b *recordBuilder) findOrAddName(name string) *nameRecords {
 		return &b.names[i]
 	}
 
+	// Add the name, and build the map when the list outgrows a linear search.
 	b.names = append(b.names, nameRecords{name: name})
 	last := len(b.names) - 1
 	if b.indexByName != nil {
@@ -155,7 +157,7 @@ func (b *recordBuilder) findOrAddName(name string) *nameRecords {
 	return &b.names[last]
 }
 
-// addRecord adds a record to a name. It ignores an empty name, which results from a name that is too long for DNS.
+// addRecord adds a record to a name. It ignores the name "", which prependLabels returns if a name is too long for DNS.
 func (b *recordBuilder) addRecord(name string, record addrRecord) {
 	if name == "" {
 		return
@@ -229,7 +231,7 @@ func (b *recordBuilder) addEndpoints(svc *model.Service, node *model.Node) {
 		}
 
 		if name == "" { // too long for DNS, so no record can point to it
-			record.port = 0
+			record.port = 0 // suppresses the SRV record
 		} else {
 			ptr := ptrName{target: name, port: record.port, count: 1, dashed: dashed}
 			b.ptrs = append(b.ptrs, ptrRecord{addr: record.addr, ptrName: ptr})
@@ -277,6 +279,7 @@ func (b *recordBuilder) build() serviceRecords {
 	slices.SortFunc(b.names, func(x, y nameRecords) int { return strings.Compare(x.name, y.name) })
 	slices.SortFunc(b.ptrs, ptrRecord.compare)
 
+	// Merge in place. Sorting has put duplicates next to each other.
 	merged := b.ptrs[:0]
 	for _, ptr := range b.ptrs {
 		if last := len(merged) - 1; last >= 0 && merged[last].equalExceptCount(ptr) {
@@ -301,8 +304,8 @@ func (r serviceRecords) equal(other serviceRecords) bool {
 // intersectRecords returns the records that old and next have in common. They are safe to serve during the transition
 // from old to next.
 //
-// A name that has no record in common keeps all its old ones, because clients would otherwise cache an NXDOMAIN. The
-// old addresses stay programmed until the new ones are published.
+// If a name is in both but all its records differ, it keeps the old records. Otherwise clients would cache an NXDOMAIN.
+// This is safe because the old addresses stay programmed until the new ones are published.
 func intersectRecords(old, next serviceRecords) serviceRecords {
 	common := serviceRecords{service: old.service}
 	compareName := func(n nameRecords, name string) int { return strings.Compare(n.name, name) }
@@ -324,6 +327,7 @@ func intersectRecords(old, next serviceRecords) serviceRecords {
 		common.names = append(common.names, kept)
 	}
 
+	// An address keeps its old PTR records as long as it has any in next.
 	remainingAddrs := map[netip.Addr]bool{}
 	for _, p := range next.ptrs {
 		remainingAddrs[p.addr] = true

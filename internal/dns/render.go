@@ -66,7 +66,7 @@ func (s *rrset) addrRecordLen() int { return len(s.body) / int(s.answers) }
 type nameEntry struct {
 	name string // in wire format
 	sets []rrset
-	refs int // for the name of a namespace: its reference count; see Table.addNamespaceRefs
+	refs int // reference count, used only for the names of namespaces; see Table.addNamespaceRefs
 }
 
 func (e *nameEntry) key() string { return e.name }
@@ -103,7 +103,7 @@ func renderName(n nameRecords, ttl uint32) *nameEntry {
 		renderSRVSet(n.name, n.items, ttl),
 	}
 	sets = slices.DeleteFunc(sets, func(set rrset) bool { return set.answers == 0 })
-	return &nameEntry{name: n.name, sets: append([]rrset(nil), sets...)}
+	return &nameEntry{name: n.name, sets: append([]rrset(nil), sets...)} // the copy drops the unused capacity
 }
 
 // renderAddrSet renders the A or AAAA records of a name, without duplicates.
@@ -115,7 +115,7 @@ func renderAddrSet(items []addrRecord, qtype uint16, ttl uint32) rrset {
 		if record.addr.Is4() != (qtype == TypeA) || seen[record.addr] {
 			continue
 		}
-		if len(body) > maxMessageLen-maxNameLen-sizeAAAA {
+		if len(body) > maxMessageLen-maxNameLen-sizeAAAA { // leave room for the question and this record
 			set.complete = false
 			break
 		}
@@ -123,7 +123,7 @@ func renderAddrSet(items []addrRecord, qtype uint16, ttl uint32) rrset {
 		seen[record.addr] = true
 		body = appendAddr(body, questionPtr, ttl, record.addr)
 		set.answers++
-		if record.distance == items[0].distance {
+		if record.distance == items[0].distance { // items are sorted by topology distance, nearest first
 			set.nearest++
 		}
 	}
@@ -150,7 +150,7 @@ func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
 
 	for _, item := range items {
 		key := targetPort{target: item.target, port: item.port}
-		if item.port == 0 || seen[key] {
+		if item.port == 0 || seen[key] { // port 0 marks an item without an SRV record
 			continue
 		}
 		if len(body) > maxBodyLen {
@@ -170,7 +170,8 @@ func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
 		set.answers++
 	}
 
-	// A target that no compression pointer can reach gets no address. Such a reply is far too large for UDP anyway.
+	// Append the targets' addresses, each with a compression pointer to its target as the owner. Skip targets that are too
+	// far into the message for a pointer; such a reply is far too large for UDP anyway.
 	for _, glue := range glueRecords(items) {
 		offset, ok := targetOffsets[glue.target]
 		if ok && offset <= maxPointerOffset && len(body) < maxBodyLen {

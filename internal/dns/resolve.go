@@ -46,6 +46,7 @@ func (v View) Resolve(name string) Resolution {
 
 	var result Resolution
 	for _, qtype := range []uint16{TypeA, TypeAAAA} {
+		// Build a query and answer it as the server does. The answer's records are appended behind the query.
 		query := newQueryMessage(wire, qtype)
 		var qname Name
 		qname.Parse(query[headerLen:])

@@ -14,8 +14,8 @@ var ErrInvalidState = errors.New("not a saved table of this cluster domain")
 // Restore fills an empty table with the state that another process saved with State.AppendChanges. The first chunk must
 // be a full state, followed by the changes in order. On error, the table is unchanged.
 //
-// The restored records are served until the first complete snapshot is published. A Service that Publish holds back
-// keeps them even then.
+// The restored records are served until the first complete snapshot is published. If Publish then holds a Service back,
+// that Service keeps its restored records.
 func (t *Table) Restore(saved ...[]byte) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -34,6 +34,8 @@ func (t *Table) Restore(saved ...[]byte) error {
 		}
 	}
 
+	// Only records were saved, not Services. The base snapshot therefore gets just the namespaces, and the records become
+	// overrides, which the next update compares with the real Services.
 	tree := t.newBaseTree()
 	t.base = model.EmptySnapshot().Edit(func(edit *model.Editor) {
 		for ns := range state.namespaces {
@@ -86,6 +88,7 @@ func (s *restoredState) applyChunk(d *decoder) error {
 	for ns := d.readString(); ns != ""; ns = d.readString() {
 		name := model.ServiceName{Namespace: ns, Name: d.readString()}
 		records := d.readRecords(name)
+		// A Service without records marks a deletion.
 		if len(records.names) > 0 || len(records.ptrs) > 0 {
 			s.services[name] = records
 		} else {
@@ -93,7 +96,7 @@ func (s *restoredState) applyChunk(d *decoder) error {
 		}
 	}
 
-	if len(d.buf) > 0 {
+	if len(d.buf) > 0 { // trailing garbage
 		d.fail()
 	}
 	return d.err

@@ -36,6 +36,7 @@ func (t *Table) State() *State {
 // The cost is proportional to the changes. Only a change of the options or of the node's topology zone makes it scan
 // all Services.
 func (s *State) AppendChanges(b []byte, since *State) []byte {
+	// The full state is encoded as the changes since an empty snapshot.
 	old := since
 	if old == nil {
 		old = &State{zone: s.zone, base: model.EmptySnapshot().ForNode(s.base.Node)}
@@ -63,7 +64,7 @@ func (s *State) AppendChanges(b []byte, since *State) []byte {
 	}
 
 	if since != nil && !changed {
-		return b[:start]
+		return b[:start] // nothing has changed, so drop the header again
 	}
 	return appendString(b, "") // ends the Services
 }
@@ -96,8 +97,10 @@ func (s *State) recordsOf(name model.ServiceName) serviceRecords {
 	return s.zone.recordsOf(s.base.Service(name), s.base.Node)
 }
 
-// appendRecords encodes the records of one Service, which may be empty. All its names and SRV and PTR targets end with
-// the name of the Service, so that suffix is omitted.
+// appendRecords encodes the records of one Service. Empty records are valid, and mark the Service as removed.
+//
+// Every owner name and every SRV or PTR target ends with the Service's own DNS name. To save space, only the labels in
+// front of it are stored.
 func (z *zone) appendRecords(b []byte, name model.ServiceName, records serviceRecords) []byte {
 	service := z.serviceWireName(name)
 	b = appendString(b, name.Namespace)

@@ -18,8 +18,8 @@ type Table struct {
 	mu   sync.Mutex
 	zone *zone
 	base *model.Snapshot // the last published snapshot
-	// overrides holds the served records of Services for which they differ from base. These Services were withdrawn and
-	// not yet published again, or are held back.
+	// overrides holds the records that are served for a Service instead of those computed from base. A Service is here if
+	// Withdraw has removed some of its records, if Publish held it back, or if it was restored from disk.
 	overrides map[model.ServiceName]serviceRecords
 	// cachedRecords holds the records of large Services in base, so that they are not recomputed on every change.
 	cachedRecords map[*model.Service]serviceRecords
@@ -28,8 +28,8 @@ type Table struct {
 	restored bool // the records come from an earlier process, and only a complete snapshot may replace them
 }
 
-// pendingUpdate holds the changes from Table.base to the next snapshot. Withdraw and Publish share it, so that they are
-// computed only once.
+// pendingUpdate holds the changes from Table.base to the next snapshot. Withdraw and Publish both use it, so the
+// changes are computed only once.
 type pendingUpdate struct {
 	next       *model.Snapshot // nil if no update is pending
 	changes    []serviceChange
@@ -41,12 +41,12 @@ type serviceChange struct {
 	name            model.ServiceName
 	old, new        *model.Service // the Service in Table.base and in the next snapshot
 	served, desired serviceRecords
-	// deferred is true if nothing is served for the Service yet. Publish then computes desired itself, so that the initial
-	// sync holds only a few records in memory at a time.
+	// deferred is true if desired is not computed yet, because nothing is served for the Service so far. Publish computes
+	// it later, so that the initial sync holds only a few records in memory at a time.
 	deferred bool
 }
 
-// minCachedEndpoints is the number of endpoints from which the records of a Service are kept in Table.cachedRecords.
+// minCachedEndpoints is how many endpoints a Service needs for its records to be kept in Table.cachedRecords.
 const minCachedEndpoints = 64
 
 // NewTable returns an empty table. Until a complete snapshot is published, it answers SERVFAIL instead of NXDOMAIN.
@@ -73,7 +73,7 @@ func (t *Table) newBaseTree() treeEdit {
 		edit.names.put(&nameEntry{name: t.zone.qualify(label)})
 	}
 
-	schemaVersion := singleRecordSet(TypeTXT, 28800, "\x051.1.0")
+	schemaVersion := singleRecordSet(TypeTXT, 28800, "\x051.1.0") // version of the Kubernetes DNS specification
 	edit.names.put(&nameEntry{name: t.zone.qualify("dns-version"), sets: []rrset{schemaVersion}})
 
 	t.setNameserver(edit, nil)
@@ -86,12 +86,14 @@ func (t *Table) SetOptions(options Options) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	// Readers still use the old zone, so change a copy. Records that were computed with the old options are stale.
 	z := *t.zone
 	z.setOptions(options)
 	t.zone = &z
 	clear(t.cachedRecords)
 	t.pending = pendingUpdate{}
 
+	// Build a new tree from the last snapshot. Services with overrides keep the records that are served now.
 	old := t.tree.Load()
 	edit := t.newBaseTree()
 	t.setNameserver(edit, t.serviceAddrs())
@@ -132,7 +134,7 @@ func (t *Table) setNameserver(edit treeEdit, serviceAddrs []netip.Addr) {
 		addrs = serviceAddrs
 	}
 
-	// The addresses also follow the NS record as glue.
+	// Append the addresses to the NS record as glue. Their owner is a pointer to the host name in the NS record.
 	nsSet := singleRecordSet(TypeNS, t.zone.ttl, host)
 	hostOffset := uint16(answerSectionOffset(t.zone.domain) + recordHeaderLen)
 	for _, addr := range addrs {
@@ -165,7 +167,7 @@ func (t *Table) Revision() uint64 { return t.tree.Load().revision }
 // Withdraw removes the records that are no longer in next. It does nothing if next is not complete.
 //
 // A name whose records all change keeps the old ones until Publish, because clients would otherwise cache that the name
-// is gone. The old addresses stay programmed until the reap phase.
+// is gone. This is safe because the old addresses stay programmed until after Publish.
 func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -182,7 +184,7 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	for i := range changes {
 		change := &changes[i]
 		if change.deferred {
-			continue
+			continue // nothing is served for this Service yet
 		}
 		kept := intersectRecords(change.served, change.desired)
 		if kept.equal(change.served) {
@@ -192,6 +194,7 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 		if edit.tree == nil {
 			edit = t.tree.Load().startEdit()
 		}
+		// Remember what is served now, because Publish continues from there.
 		t.replaceRecords(edit, change.name.Namespace, change.served, kept)
 		t.overrides[change.name] = kept
 		change.served = kept
@@ -220,16 +223,17 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	edit := t.tree.Load().startEdit()
 	update := t.prepareUpdate(next)
 	if locationOf(t.base.Node) != locationOf(next.Node) {
-		clear(t.cachedRecords)
+		clear(t.cachedRecords) // the order of their addresses depends on the node's location
 	}
 
-	// Use a new map, because ranging over one that was once large stays slow even after it is cleared.
+	// Reset the overrides with a new map, because ranging over a once large map stays slow even after it is cleared.
 	t.overrides = map[model.ServiceName]serviceRecords{}
 	for _, change := range update.changes {
 		if change.deferred {
 			change.desired = t.zone.recordsOf(change.new, next.Node)
 		}
 
+		// Keep the records of large Services, so that the next update need not compute them again.
 		delete(t.cachedRecords, change.old)
 		if change.new != nil && len(change.desired.ptrs) >= minCachedEndpoints {
 			t.cachedRecords[change.new] = change.desired
@@ -241,11 +245,12 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 		}
 
 		t.replaceRecords(edit, change.name.Namespace, change.served, change.desired)
-		if change.name == t.zone.service {
+		if change.name == t.zone.service { // the NS record follows the addresses of the DNS Service
 			t.setNameserver(edit, change.new.ClusterAddrs())
 		}
 	}
 
+	// A new namespace gains one reference, and a deleted one loses it.
 	for _, ns := range update.namespaces {
 		delta := boolToInt(next.HasNamespace(ns)) - boolToInt(t.base.HasNamespace(ns))
 		t.addNamespaceRefs(edit, ns, delta)
@@ -266,7 +271,7 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 // result is kept in t.pending for the next phase.
 func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
 	if t.pending.next == next {
-		return &t.pending
+		return &t.pending // an earlier phase has already computed it
 	}
 
 	diff := model.Diff(t.base, next)
@@ -285,6 +290,7 @@ func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
 		return &t.pending
 	}
 
+	// Add the Services that did not change themselves, but whose records may still differ.
 	included := make(map[model.ServiceName]bool, len(diff.Services))
 	for _, change := range diff.Services {
 		included[change.Name] = true
@@ -360,6 +366,7 @@ func (t *Table) replaceRecords(edit treeEdit, namespace string, from, to service
 		}
 	}
 
+	// A Service holds one reference to its namespace while it has any names.
 	delta := boolToInt(len(to.names) > 0) - boolToInt(len(from.names) > 0)
 	t.addNamespaceRefs(edit, namespace, delta)
 }
@@ -368,6 +375,7 @@ func (t *Table) replaceRecords(edit treeEdit, namespace string, from, to service
 // those that are new or changed in to.
 func (e treeEdit) replaceNames(from, to []nameRecords) {
 	for _, desired := range to {
+		// Old names that sort before the desired name are no longer wanted.
 		for len(from) > 0 && from[0].name < desired.name {
 			e.names.delete(from[0].name)
 			from = from[1:]

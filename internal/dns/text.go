@@ -61,6 +61,7 @@ func (v View) Records() []Record {
 		ptrSet := rrset{qtype: TypePTR, answers: answer.Answers, body: string(body)}
 		groups = append(groups, decodeRRSets(reverseName, ptrSet))
 
+		// Each dashed name (10-244-1-5.SERVICE) is listed once, unless a stored hostname spells the same name.
 		for i, name := range entry.names {
 			if !name.dashed || entry.repeatsPreviousName(i) {
 				continue

@@ -59,7 +59,7 @@ type zone struct {
 	service         model.ServiceName
 	options         Options
 	ttl             uint32
-	hasNestedDomain bool // an extra domain may be a subdomain of domain
+	hasNestedDomain bool // some extra domain ends with domain, so it may be a longer match
 }
 
 func newZone(z Zone) (*zone, error) {
@@ -162,6 +162,7 @@ func (z *zone) matchZone(n *Name) (depth int, extraDomain string, ok bool) {
 		return depth, "", true
 	}
 
+	// A longer domain leaves fewer labels below it, so the smallest depth wins.
 	for _, domain := range z.options.ExtraDomains {
 		domainDepth, contains := n.depthBelow(domain, countLabels(domain))
 		if contains && (!ok || domainDepth < depth) {
@@ -174,6 +175,7 @@ func (z *zone) matchZone(n *Name) (depth int, extraDomain string, ok bool) {
 		return depth, extraDomain, true
 	}
 
+	// No domain matches, so try the reverse zones.
 	for _, cidr := range z.reverseCIDRs {
 		if depth, ok := n.matchReverseZone(cidr); ok {
 			return depth, "", true
