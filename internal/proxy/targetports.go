@@ -170,7 +170,7 @@ func (t *targetPorts) removeSocket(socket *targetSocket) {
 
 // serveSocket listens on a target port, retrying after errors, until the socket is removed or ctx is done. It calls
 // attempted after each attempt to listen.
-func (t *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, attempted func()) {
+func (t *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, onAttempt func()) {
 	var active *acceptor // nil while not listening
 	var retry <-chan time.Time
 	for {
@@ -181,7 +181,7 @@ func (t *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, att
 				retry = time.After(listenRetryInterval)
 			}
 			t.reportProblem(socket, err)
-			attempted()
+			onAttempt()
 		}
 		active.syncHTTP3()
 

@@ -56,9 +56,9 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 	}
 
 	// Read through hello only if passthrough is possible on this port, because it records the ClientHello.
-	batch := &wire.BatchConn{Conn: conn.Conn}
-	hello := &helloConn{Conn: batch, gateway: conn.meta.Gateway, postgres: conn.meta.Postgres}
-	transport := net.Conn(batch)
+	batchConn := &wire.BatchConn{Conn: conn.Conn}
+	hello := &helloConn{Conn: batchConn, gateway: conn.meta.Gateway, postgres: conn.meta.Postgres}
+	transport := net.Conn(batchConn)
 	if hello.gateway != nil || t.plan().Port(route.IngressPort(tlsPort)).HasPassthrough {
 		transport = hello
 	}
@@ -84,10 +84,10 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 	conn.passthrough = hello.rule
 	conn.tlsTerminated = true
 
-	conn.Conn = batch.WrapTLS(tlsConn)
+	conn.Conn = batchConn.WrapTLS(tlsConn)
 	if conn.isHTTP2 && t.needsRawTLSConn {
 		conn.Conn = tlsConn
-		batch.EnableAsyncWrites()
+		batchConn.EnableAsyncWrites()
 	}
 	return err
 }

@@ -93,9 +93,9 @@ func serveErrorPage(x *exchange) {
 func (x *exchange) prepareErrorPageRequest() {
 	method := http.MethodGet
 	var body message.Body
-	replayRequest := x.nginxClass != nil &&
+	keepMethodAndBody := x.nginxClass != nil &&
 		(x.in.Body.Stream == nil || (x.out.Body.Length > 0 && x.out.Body.IsBuffered()))
-	if replayRequest {
+	if keepMethodAndBody {
 		method = x.in.Method
 		body = x.out.Body
 	}
@@ -107,7 +107,7 @@ func (x *exchange) prepareErrorPageRequest() {
 
 	buildBackendHeader(x)
 	x.out.Upgrade = ""
-	if !replayRequest {
+	if !keepMethodAndBody {
 		x.out.Header.Del("Content-Type")
 	}
 }

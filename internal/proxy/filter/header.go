@@ -12,11 +12,11 @@ func setResponseHeaders(x *exchange) {
 	policy := x.policy
 
 	// Expand the custom headers first, because they may refer to backend headers that are removed below.
-	var values []string
+	var expandedValues []string
 	if len(policy.ResponseHeaders) > 0 && x.gateway == nil {
-		values = make([]string, 0, 16)
+		expandedValues = make([]string, 0, 16)
 		for _, header := range policy.ResponseHeaders {
-			values = append(values, x.expandTemplate(header.Value))
+			expandedValues = append(expandedValues, x.expandTemplate(header.Value))
 		}
 	}
 
@@ -52,8 +52,8 @@ func setResponseHeaders(x *exchange) {
 		}
 		return
 	}
-	if len(values) > 0 || policy.Snippet != nil {
-		x.applyResponseHeaders(values)
+	if len(expandedValues) > 0 || policy.Snippet != nil {
+		x.applyResponseHeaders(expandedValues)
 	}
 }
 

@@ -23,11 +23,11 @@ func substituteBody(x *exchange) {
 	}
 
 	subFilter := x.policy.Snippet.SubFilter
-	wanted := model.CompressionOptions{Types: subFilter.Types, MinLength: 1}
+	conditions := model.CompressionOptions{Types: subFilter.Types, MinLength: 1}
 	if len(subFilter.Types) == 0 {
-		wanted.Types = defaultSubFilterTypes
+		conditions.Types = defaultSubFilterTypes
 	}
-	if !matchesTypeAndLength(&wanted, res) {
+	if !matchesTypeAndLength(&conditions, res) {
 		return
 	}
 

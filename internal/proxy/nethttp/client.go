@@ -41,13 +41,13 @@ func NewClient(
 	}
 
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		top, socket, err := dial(ctx)
+		conn, socket, err := dial(ctx)
 		if err == nil {
 			// http.Transport resends a request when a reused connection fails, even by a read timeout. Extend that
 			// timeout, so that ResponseHeaderTimeout expires first.
 			socket.ReadTimeout += socket.ReadTimeout / 8
 		}
-		return top, err
+		return conn, err
 	}
 
 	c.transport = newTransport(idleTimeout)

@@ -363,8 +363,8 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 		return err
 	}
 
-	early, _ := rw.Peek(rw.Reader.Buffered())
-	clientSide := wire.WithPrefix(c, bytes.Clone(early))
+	alreadyRead, _ := rw.Peek(rw.Reader.Buffered())
+	clientSide := wire.WithPrefix(c, bytes.Clone(alreadyRead))
 	wire.CopyBidirectional(x.client.framed.ctx, clientSide, r.Tunnel, x.ioTimeout)
 	return nil
 }

@@ -277,17 +277,17 @@ const (
 
 // awaitQuiet blocks until no request is running and the last response has most likely arrived.
 func (c *quicConn) awaitQuiet() {
-	for tries := 0; tries < maxQuietChecks; tries++ {
-		busy := c.activeStreams.Load() > 0
-		sent := c.conn.ConnectionStats().PacketsSent
+	for checks := 0; checks < maxQuietChecks; checks++ {
+		wasBusy := c.activeStreams.Load() > 0
+		packetsBefore := c.conn.ConnectionStats().PacketsSent
 		if err := wake.Sleep(c.abortCtx, quietInterval); err != nil {
 			return
 		}
 
 		switch {
-		case busy || c.activeStreams.Load() > 0:
-			tries = -1 // start counting again
-		case sent == c.conn.ConnectionStats().PacketsSent:
+		case wasBusy || c.activeStreams.Load() > 0:
+			checks = -1 // start counting again
+		case packetsBefore == c.conn.ConnectionStats().PacketsSent:
 			return
 		}
 	}

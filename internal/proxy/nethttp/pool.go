@@ -128,16 +128,16 @@ func (p *connPool) acquireConn(ctx context.Context, exclusive bool) (*pooledConn
 		return c, nil
 	}
 
-	top, socket, err := p.dialDetached(ctx)
+	conn, socket, err := p.dialDetached(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	if c := p.reserveSharedConn(exclusive); c != nil { // another dial was faster
-		top.Close()
+		conn.Close()
 		return c, nil
 	}
-	return p.addConn(top, &pooledConn{socket: socket, activeRequests: 1, exclusive: exclusive})
+	return p.addConn(conn, &pooledConn{socket: socket, activeRequests: 1, exclusive: exclusive})
 }
 
 // dialDetached dials the backend. It lets one dial at a time outlive its request and add its connection to the pool.
@@ -147,7 +147,7 @@ func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendCon
 		return p.dial(ctx)
 	}
 
-	var top net.Conn
+	var conn net.Conn
 	var socket *wire.BackendConn
 	result := make(chan error)
 	cancelled := ctx.Done()
@@ -155,28 +155,28 @@ func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendCon
 	go func() {
 		defer p.hasDetachedDial.Store(false)
 		var err error
-		top, socket, err = p.dial(detachedCtx)
+		conn, socket, err = p.dial(detachedCtx)
 		select {
 		case result <- err:
 		case <-cancelled:
 			if err == nil {
-				_, _ = p.addConn(top, &pooledConn{socket: socket}) // after an error, the next request dials
+				_, _ = p.addConn(conn, &pooledConn{socket: socket}) // after an error, the next request dials
 			}
 		}
 	}()
 
 	select {
 	case err := <-result:
-		return top, socket, err
+		return conn, socket, err
 	case <-cancelled:
 		return nil, nil, message.DialError{Err: ctx.Err()}
 	}
 }
 
 // addConn starts HTTP/2 on top, and keeps c in the pool until it closes.
-func (p *connPool) addConn(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
+func (p *connPool) addConn(conn net.Conn, c *pooledConn) (_ *pooledConn, err error) {
 	c.socket.IgnoreCloseOnWrite = true // a GOAWAY may still be unread
-	c.ClientConn, err = newHTTP2Conn(top, p.idleTimeout)
+	c.ClientConn, err = newHTTP2Conn(conn, p.idleTimeout)
 	if err != nil {
 		return nil, message.DialError{Err: err}
 	}

@@ -153,15 +153,15 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 // setEndpointsLocked replaces the pool's endpoints. Unchanged endpoints keep their connections, and removed ones are
 // retired. The caller must hold p.mu.
 func (p *Pool) setEndpointsLocked(keys []backendKey) {
-	stale := map[backendKey]*Endpoint{}
+	unmatched := map[backendKey]*Endpoint{}
 	for _, e := range *p.endpoints.Load() {
-		stale[e.backendKey] = e
+		unmatched[e.backendKey] = e
 	}
 
 	var next []*Endpoint
 	for _, key := range keys {
-		e := stale[key]
-		delete(stale, key)
+		e := unmatched[key]
+		delete(unmatched, key)
 		if e == nil {
 			e = p.newEndpoint(key)
 		}
@@ -169,7 +169,7 @@ func (p *Pool) setEndpointsLocked(keys []backendKey) {
 	}
 
 	p.endpoints.Store(&next)
-	for _, e := range stale {
+	for _, e := range unmatched {
 		e.retire()
 	}
 }
