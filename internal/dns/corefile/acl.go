@@ -67,8 +67,8 @@ func (p *parser) parseACL(l *line) error {
 	var rule aclRule
 	zones, err := p.directiveZones(l, l.words[1:])
 	policies := l.block
-	if v := l.firstEnvVar(); v != "" {
-		p.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", v)
+	if envVar := l.firstEnvVar(); envVar != "" {
+		p.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", envVar)
 		policies = []*line{{words: []string{"block"}}}
 		zonesUnknown := err != nil || (&line{words: l.words}).firstEnvVar() != ""
 		if zonesUnknown {
@@ -82,15 +82,15 @@ func (p *parser) parseACL(l *line) error {
 		return l.errorf("acl: %v", err)
 	}
 
-	for _, s := range policies {
-		policy, err := parseACLPolicy(s)
+	for _, option := range policies {
+		policy, err := parseACLPolicy(option)
 		if err != nil {
 			return err
 		}
 		rule.Policies = append(rule.Policies, policy)
 	}
 
-	rules := pluginConfig(p, "acl", new(aclRules))
+	rules := findOrAddPlugin(p, "acl", new(aclRules))
 	*rules = append(*rules, rule)
 	return nil
 }
@@ -102,17 +102,17 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 		return policy, option.errorf("acl: %q is not allow, block, filter or drop", option.words[0])
 	}
 
-	isSection := func(w string) bool { return strings.EqualFold(w, "type") || strings.EqualFold(w, "net") }
-	values := map[string][]string{}
+	isKeyword := func(w string) bool { return strings.EqualFold(w, "type") || strings.EqualFold(w, "net") }
+	valuesBySection := map[string][]string{}
 	section := ""
 	for i := 1; i < len(option.words); i++ {
 		w := option.words[i]
 		switch {
-		case !isSection(w) && section == "":
+		case !isKeyword(w) && section == "":
 			return policy, option.errorf("acl: %q is neither type nor net", w)
-		case !isSection(w):
-			values[section] = append(values[section], w)
-		case i+1 == len(option.words) || isSection(option.words[i+1]):
+		case !isKeyword(w):
+			valuesBySection[section] = append(valuesBySection[section], w)
+		case i+1 == len(option.words) || isKeyword(option.words[i+1]):
 			return policy, option.errorf("acl: %s needs a value", w)
 		default:
 			section = strings.ToLower(w)
@@ -120,13 +120,13 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 	}
 
 	// A section with a wildcard matches everything. CoreDNS represents the type * as None.
-	for section, words := range values {
+	for section, words := range valuesBySection {
 		if slices.Contains(words, "*") || (section == "type" && slices.Contains(words, "None")) {
-			delete(values, section)
+			delete(valuesBySection, section)
 		}
 	}
 
-	for _, w := range values["type"] {
+	for _, w := range valuesBySection["type"] {
 		t, ok := mdns.StringToType[w]
 		if !ok {
 			return policy, option.errorf("acl: %q is not a record type", w)
@@ -134,7 +134,7 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 		policy.Types = append(policy.Types, t)
 	}
 
-	for _, w := range values["net"] {
+	for _, w := range valuesBySection["net"] {
 		prefix, err := netip.ParsePrefix(w)
 		if a, errAddr := netip.ParseAddr(w); errAddr == nil && a.Zone() == "" {
 			prefix = netip.PrefixFrom(a, a.BitLen())

@@ -54,8 +54,8 @@ func (p *parser) parseCache(l *line) error {
 		return err
 	}
 
-	for _, s := range l.block {
-		if err := p.parseCacheOption(s, cache); err != nil {
+	for _, option := range l.block {
+		if err := p.parseCacheOption(option, cache); err != nil {
 			return err
 		}
 	}
@@ -186,23 +186,23 @@ func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 func parseServeStale(option *line, stale *forward.ServeStale) (err error) {
 	*stale = forward.ServeStale{MaxAge: time.Hour, PreferPositive: stale.PreferPositive}
 	args := option.words[1:]
-	values := []*time.Duration{&stale.MaxAge, &stale.TTL, &stale.RecheckInterval}
+	fields := []*time.Duration{&stale.MaxAge, &stale.TTL, &stale.RecheckInterval}
 	if len(args) > 1 {
 		stale.Verify = strings.EqualFold(args[1], "verify")
 		if stale.Verify {
-			values = []*time.Duration{&stale.MaxAge, &stale.VerifyTimeout, &stale.TTL, &stale.RecheckInterval}
+			fields = []*time.Duration{&stale.MaxAge, &stale.VerifyTimeout, &stale.TTL, &stale.RecheckInterval}
 		} else if !strings.EqualFold(args[1], "immediate") {
 			return option.errorf("serve_stale: the mode must be immediate or verify, not %q", args[1])
 		}
 		args = append([]string{args[0]}, args[2:]...)
 	}
 
-	if len(args) > len(values) {
+	if len(args) > len(fields) {
 		return option.errorf("serve_stale has too many arguments")
 	}
 
 	for i, word := range args {
-		if *values[i], err = parseDuration(option, word); err != nil {
+		if *fields[i], err = parseDuration(option, word); err != nil {
 			return err
 		}
 	}

@@ -99,8 +99,8 @@ func (p *parser) isShadowed(rule *forward.Rule) bool {
 			continue
 		}
 
-		labels, hasSuffix := strings.CutSuffix(rule.Zone, earlier.Zone)
-		coversZone := hasSuffix && (labels == "" || strings.HasSuffix(labels, "."))
+		prefix, hasSuffix := strings.CutSuffix(rule.Zone, earlier.Zone)
+		coversZone := hasSuffix && (prefix == "" || strings.HasSuffix(prefix, "."))
 		if earlier.Zone == "." || earlier.Zone == earlier.ServerZone || coversZone {
 			return true
 		}

@@ -37,9 +37,9 @@ var upstreamOrderOptions = []string{"policy", "failover", "max_fails", "max_conn
 // Any of the upstreamOrderOptions selects CoreDNS's default policy, random, unless another is set. Without them,
 // CoreDNS may send any query to any upstream, so minato is free to use forward.Fastest.
 func (f *forwardParser) parseOptions(l *line) error {
-	for _, s := range l.block {
-		for words := s.words; len(words) > 0; {
-			option := *s
+	for _, optionLine := range l.block {
+		for words := optionLine.words; len(words) > 0; {
+			option := *optionLine
 			option.words = words
 			if slices.Contains(singleArgOptions, words[0]) && len(words) > 2 {
 				option.words = words[:2]

@@ -51,8 +51,8 @@ func (p *parser) parseHosts(l *line) error {
 			return err
 		}
 
-		for s := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
-			words, _, _ := strings.Cut(s, "#")
+		for fileLine := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
+			words, _, _ := strings.Cut(fileLine, "#")
 			addHostsEntry(list, strings.Fields(words)) // malformed lines are ignored, as in /etc/hosts
 		}
 	}
@@ -63,10 +63,10 @@ func (p *parser) parseHosts(l *line) error {
 // parseHostsBlock adds the options and inline entries in the block of a hosts directive to list.
 func (p *parser) parseHostsBlock(l *line, list *Hosts) error {
 	afterFallthrough := false
-	for _, s := range l.block {
-		switch w := s.words; w[0] {
+	for _, entry := range l.block {
+		switch words := entry.words; words[0] {
 		case "fallthrough":
-			optionZones, err := s.fallthroughZones()
+			optionZones, err := entry.fallthroughZones()
 			if err != nil {
 				return err
 			}
@@ -75,7 +75,7 @@ func (p *parser) parseHostsBlock(l *line, list *Hosts) error {
 		case "fallthrough_unsupported":
 			list.FallthroughUnsupported = true
 		case "ttl":
-			n, err := parseNumberArg(s, 65535)
+			n, err := parseNumberArg(entry, 65535)
 			if err != nil {
 				return err
 			}
@@ -84,10 +84,10 @@ func (p *parser) parseHostsBlock(l *line, list *Hosts) error {
 			list.NoReverse = true
 		case "reload":
 		default:
-			if !addHostsEntry(list, w) {
-				p.warn(s, "hosts: %q is not an address followed by names; only its valid names count", strings.Join(w, " "))
+			if !addHostsEntry(list, words) {
+				p.warn(entry, "hosts: %q is not an address followed by names; only its valid names count", strings.Join(words, " "))
 			} else if afterFallthrough {
-				p.noteDifference(s, "hosts: minato accepts this line after fallthrough, but CoreDNS refuses it")
+				p.noteDifference(entry, "hosts: minato accepts this line after fallthrough, but CoreDNS refuses it")
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func (p *parser) warnMissingHostsFile(l *line, file string) {
 
 // hostsListFor returns the current server block's hosts list for zones, and creates it if necessary.
 func (p *parser) hostsListFor(zones []string) *Hosts {
-	lists := pluginConfig(p, "hosts", new(HostsLists))
+	lists := findOrAddPlugin(p, "hosts", new(HostsLists))
 	i := slices.IndexFunc(*lists, func(h Hosts) bool { return slices.Equal(h.Zones, zones) })
 	if i < 0 {
 		i = len(*lists)
@@ -176,13 +176,13 @@ type Hosts struct {
 
 // compiledHosts is a Hosts list prepared for lookups. Its map keys are names in wire format.
 type compiledHosts struct {
-	zones            directive.Zones
-	addrs            map[string][]netip.Addr
-	wildcards        map[string][]netip.Addr // addresses of the entry *.NAME, by NAME
-	namesByReverse   map[string][]string     // host names, by the reverse name of their address
-	ttl              uint32
-	fallthroughZones directive.Zones
-	onlyAddrs        bool
+	zones                  directive.Zones
+	addrs                  map[string][]netip.Addr
+	wildcards              map[string][]netip.Addr // addresses of the entry *.NAME, by NAME
+	namesByReverse         map[string][]string     // host names, by the reverse name of their address
+	ttl                    uint32
+	fallthroughZones       directive.Zones
+	fallthroughUnsupported bool
 }
 
 // HostsLists holds the hosts lists of a server block. The first list that contains a name answers for it.
@@ -203,11 +203,11 @@ func (lists HostsLists) HostsEntries() (n int) {
 
 func (h Hosts) compile() (compiled *compiledHosts, err error) {
 	compiled = &compiledHosts{
-		addrs:          map[string][]netip.Addr{},
-		wildcards:      map[string][]netip.Addr{},
-		namesByReverse: map[string][]string{},
-		ttl:            uint32(h.TTL),
-		onlyAddrs:      h.FallthroughUnsupported,
+		addrs:                  map[string][]netip.Addr{},
+		wildcards:              map[string][]netip.Addr{},
+		namesByReverse:         map[string][]string{},
+		ttl:                    uint32(h.TTL),
+		fallthroughUnsupported: h.FallthroughUnsupported,
 	}
 	if compiled.zones, err = directive.ParseZones(h.Zones); err != nil {
 		return nil, fmt.Errorf("hosts: %w", err)
@@ -253,28 +253,28 @@ func (h *compiledHosts) coversName(name []byte) bool {
 // answerFromHosts answers q from the first list that contains its name. It returns nil to pass q to the next plugin.
 func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
-	reverse := q.Type == mdns.TypePTR
-	covered := false
-	fallsThrough := reverse
+	isPTRQuery := q.Type == mdns.TypePTR
+	inSomeList := false
+	fallsThrough := isPTRQuery
 	for _, h := range lists {
-		if !h.coversName(wire) && !reverse {
+		if !h.coversName(wire) && !isPTRQuery {
 			continue
 		}
 
 		exact := h.addrs[string(wire)]
 		wildcard := h.wildcards[string(parentName(wire))]
 		names := h.namesByReverse[string(wire)]
-		skipsType := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.fallthroughZones.Contains(wire)
-		hasAddrs := !skipsType && (exact != nil || wildcard != nil)
-		if (reverse && names != nil) || (!reverse && hasAddrs) {
+		typeFallsThrough := h.fallthroughUnsupported && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.fallthroughZones.Contains(wire)
+		hasAddrs := !typeFallsThrough && (exact != nil || wildcard != nil)
+		if (isPTRQuery && names != nil) || (!isPTRQuery && hasAddrs) {
 			return h.buildReply(q, exact, wildcard, names)
 		}
 
-		covered = true
+		inSomeList = true
 		fallsThrough = fallsThrough || h.fallthroughZones.Contains(wire)
 	}
 
-	if !covered || fallsThrough {
+	if !inSomeList || fallsThrough {
 		return nil
 	}
 	return &directive.Reply{Rcode: mdns.RcodeServerFailure}

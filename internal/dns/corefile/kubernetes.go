@@ -32,7 +32,7 @@ type clusterZones struct {
 }
 
 func (p *parser) currentClusterZones() *clusterZones {
-	return pluginConfig(p, "kubernetes", &clusterZones{TTL: dns.DefaultTTL})
+	return findOrAddPlugin(p, "kubernetes", &clusterZones{TTL: dns.DefaultTTL})
 }
 
 // Compile implements directive.Plugin.
@@ -246,7 +246,7 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 		zones = block.Zones
 	}
 
-	var ttls []int
+	var zoneTTLs []int
 	for _, zone := range zones {
 		if zone == "." {
 			zone = p.env.Domain
@@ -255,11 +255,11 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 		if cache.Covers(zone + ".") {
 			ttl = cache.Success.Clamp(ttl)
 		}
-		ttls = append(ttls, int(ttl/time.Second))
+		zoneTTLs = append(zoneTTLs, int(ttl/time.Second))
 	}
 
-	lowest := slices.Min(ttls)
-	if lowest != slices.Max(ttls) {
+	lowest := slices.Min(zoneTTLs)
+	if lowest != slices.Max(zoneTTLs) {
 		p.noteDifference(blockLine,
 			"ttl and cache give the zones of kubernetes different TTLs, but minato uses the lowest for all of them")
 	}
@@ -281,12 +281,12 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 //
 // As in CoreDNS, only blocks with a kubernetes directive answer for cluster names. If no directive serves the cluster
 // domain, the client port answers for these names anyway, except in blocks for a subdomain of the cluster domain.
-func (p *parser) completeServers(blocks []serverBlock, forClients bool) {
+func (p *parser) completeServers(blocks []serverBlock, isClientPort bool) {
 	servers := &p.config.Server.Servers
 	if _, ok := p.serverIndex["."]; !ok {
 		*servers = append(*servers, directive.BlockSettings{Zone: ".", Empty: true})
 	}
-	if p.hasClusterDomain || !forClients {
+	if p.hasClusterDomain || !isClientPort {
 		return
 	}
 

@@ -31,8 +31,8 @@ var zoneListOptions = []string{"disable", "except", "fallthrough"}
 func (p *parser) lintLines(lines []*line, parent string) (usable []*line) {
 	for _, l := range lines {
 		name := strings.TrimSpace(parent + " " + l.words[0])
-		if v := caddytree.FirstEnvVar(l.words...); v != "" && !strings.HasPrefix(name, "acl") {
-			p.warn(l, "minato does not know CoreDNS's environment variable %s, so this %s has no effect", v, name)
+		if envVar := caddytree.FirstEnvVar(l.words...); envVar != "" && !strings.HasPrefix(name, "acl") {
+			p.warn(l, "minato does not know CoreDNS's environment variable %s, so this %s has no effect", envVar, name)
 			continue
 		}
 		if l.closesBlock && !slices.Contains(sameLineBraceOptions, l.words[0]) && parent != "rewrite" {

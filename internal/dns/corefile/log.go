@@ -75,7 +75,7 @@ func (p *parser) parseLog(l *line) error {
 		rule.Classes = nil
 	}
 
-	rules := pluginConfig(p, "log", new(logRules))
+	rules := findOrAddPlugin(p, "log", new(logRules))
 	*rules = append(*rules, rule)
 	return nil
 }

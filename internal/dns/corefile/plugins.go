@@ -45,7 +45,7 @@ var plugins = []plugin{
 }
 
 // plugin describes a Corefile directive. If the plugin acts on queries, its parse function stores the settings through
-// pluginConfig.
+// findOrAddPlugin.
 type plugin struct {
 	name       string
 	parse      func(*parser, *line) error
@@ -103,9 +103,9 @@ func (p *parser) parseDirective(l *line) error {
 // stepKey identifies a plugin in the server block of a zone.
 type stepKey struct{ zone, plugin string }
 
-// pluginConfig returns the settings of the named plugin in the current server block. The first call adds the plugin to
+// findOrAddPlugin returns the settings of the named plugin in the current server block. The first call adds the plugin to
 // the chain, with empty as its settings.
-func pluginConfig[T directive.Plugin](p *parser, name string, empty T) T {
+func findOrAddPlugin[T directive.Plugin](p *parser, name string, empty T) T {
 	key := stepKey{zone: p.zone, plugin: name}
 	if p.steps[key] == nil {
 		p.steps[key] = empty

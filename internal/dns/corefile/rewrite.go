@@ -36,14 +36,14 @@ func (p *parser) parseRewrite(l *line) error {
 		words = words[1:]
 	}
 
-	var answers []string
+	var answerClauses []string
 	if i := slices.Index(words, "answer"); i >= 0 {
-		words, answers = words[:i], words[i:]
+		words, answerClauses = words[:i], words[i:]
 	}
 	if ok, err := p.parseRewriteRule(l, words, &rule); err != nil || !ok {
 		return err
 	}
-	if err := parseAnswerRewrites(l, answers, &rule); err != nil {
+	if err := parseAnswerRewrites(l, answerClauses, &rule); err != nil {
 		return err
 	}
 
@@ -62,7 +62,7 @@ func (p *parser) parseRewrite(l *line) error {
 			"but CoreDNS needs `answer auto` for that")
 	}
 
-	rules := pluginConfig(p, "rewrite", new(Rewrites))
+	rules := findOrAddPlugin(p, "rewrite", new(Rewrites))
 	*rules = append(*rules, rule)
 	if rule.Field == RewriteName {
 		p.currentBlock().RewritesNames = true

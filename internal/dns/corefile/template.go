@@ -74,7 +74,7 @@ func (p *parser) parseTemplate(l *line) error {
 		}
 	}
 
-	templates := pluginConfig(p, "template", new(Templates))
+	templates := findOrAddPlugin(p, "template", new(Templates))
 	*templates = append(*templates, tmpl)
 	return l.checkCompiles(Templates{tmpl})
 }

@@ -80,14 +80,14 @@ func reverseZones(p netip.Prefix) (zones []string) {
 	}
 
 	labels := (p.Bits() + bitsPerLabel - 1) / bitsPerLabel
-	bits := labels * bitsPerLabel
-	for i := range 1 << (bits - p.Bits()) {
-		b := slices.Clone(p.Masked().Addr().AsSlice())
-		if bits > 0 {
-			b[(bits-1)/8] |= byte(i << (-bits & 7))
+	zoneBits := labels * bitsPerLabel
+	for i := range 1 << (zoneBits - p.Bits()) {
+		addrBytes := slices.Clone(p.Masked().Addr().AsSlice())
+		if zoneBits > 0 {
+			addrBytes[(zoneBits-1)/8] |= byte(i << (-zoneBits & 7))
 		}
 
-		a, _ := netip.AddrFromSlice(b)
+		a, _ := netip.AddrFromSlice(addrBytes)
 		name, err := mdns.ReverseAddr(a.String())
 		if err != nil { // cannot happen for a valid address
 			continue

@@ -139,7 +139,7 @@ func (p *Pool) LookupCache(q Query) *Answer {
 	}
 
 	f.metrics.cacheRequests.Inc()
-	answer, prefetch := f.cache.get(p.keyFor(q), time.Now())
+	answer, refresh := f.cache.get(p.keyFor(q), time.Now())
 	if answer == nil {
 		f.metrics.cacheMisses.Inc()
 		return nil
@@ -149,7 +149,7 @@ func (p *Pool) LookupCache(q Query) *Answer {
 	if answer.stale {
 		f.metrics.servedStale.Inc()
 	}
-	if prefetch {
+	if refresh {
 		f.startPrefetch(p, q)
 	}
 	return answer
@@ -171,25 +171,25 @@ func (p *Pool) joinLookup(q Query, client Client, deliver func(*Answer)) *Answer
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	l := f.lookups[lookupKey{cacheKey: p.keyFor(q), overTCP: client.TCP}]
-	if l != nil && l.staleAnswer != nil {
+	running := f.lookups[lookupKey{cacheKey: p.keyFor(q), overTCP: client.TCP}]
+	if running != nil && running.staleAnswer != nil {
 		f.metrics.servedStale.Inc()
-		return l.staleAnswer
+		return running.staleAnswer
 	}
 	if f.closed {
 		return &Answer{Rcode: dns.RcodeServerFailure}
 	}
 
-	needsLookup := l == nil
+	needsLookup := running == nil
 	if rejection := p.checkLimitsLocked(client.Addr, needsLookup); rejection != nil {
 		return rejection
 	}
 
 	p.usage.addWaiters(client.Addr, 1)
 	if needsLookup {
-		l = f.startLookupLocked(p, request{Query: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
+		running = f.startLookupLocked(p, request{Query: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
 	}
-	l.waiters = append(l.waiters, waiter{client: client.Addr, deliver: deliver})
+	running.waiters = append(running.waiters, waiter{client: client.Addr, deliver: deliver})
 	return nil
 }
 

@@ -35,7 +35,7 @@ type race struct {
 	attempts []*attempt // still running, oldest first
 	results  chan attemptResult
 	wg       sync.WaitGroup
-	refused  []*upstream // upstreams that gave an unusable answer; they are not queried again
+	unusable []*upstream // upstreams that gave an unusable answer; they are not queried again
 	fallback *Answer     // the best of the unusable answers
 }
 
@@ -93,7 +93,7 @@ func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 		r.req.isRetry = round > 0
 		upstreams := p.orderByLatency(time.Now())
 		for i, u := range upstreams {
-			if slices.Contains(r.refused, u) {
+			if slices.Contains(r.unusable, u) {
 				continue
 			}
 
@@ -104,8 +104,8 @@ func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 			}
 		}
 
-		allRefused := len(r.refused) >= len(upstreams)
-		if allRefused && len(r.attempts) == 0 {
+		allUnusable := len(r.unusable) >= len(upstreams)
+		if allUnusable && len(r.attempts) == 0 {
 			break
 		}
 	}
@@ -156,7 +156,7 @@ func (r *race) handleResult(result attemptResult) *Answer {
 			r.penalizeOvertaken(result.attempt)
 			return result.answer
 		}
-		r.refused = append(r.refused, result.attempt.upstream)
+		r.unusable = append(r.unusable, result.attempt.upstream)
 		r.fallback = withMoreRecords(r.fallback, result.answer)
 	}
 

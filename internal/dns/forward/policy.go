@@ -32,21 +32,21 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 	retries := &p.rule.Retries
 	attemptsLeft := cmp.Or(retries.MaxAttempts, 2*len(upstreams)) // a negative value never reaches 0
 	deadline := time.Now().Add(retryTimeout)
-	var failovers, skipped int
+	var answersReceived, unhealthyCount int
 	var truncated *Answer // the best answer that the client cannot accept
 
 	for i := 0; attemptsLeft != 0 && ctx.Err() == nil && time.Now().Before(deadline); i++ {
 		if i == len(upstreams) { // start another round
 			i = 0
-			skipped = 0
+			unhealthyCount = 0
 			q.isRetry = true
 			_ = wake.Sleep(ctx, minRetryDelay)
 		}
 
 		u := upstreams[i]
 		if p.isUnhealthy(u) {
-			skipped++
-			if skipped < len(upstreams) {
+			unhealthyCount++
+			if unhealthyCount < len(upstreams) {
 				continue
 			}
 			if retries.FailFast {
@@ -59,7 +59,7 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 		if err != nil {
 			p.startHealthChecks(u)
 			attemptsLeft--
-			if skipped == len(upstreams) {
+			if unhealthyCount == len(upstreams) {
 				break
 			}
 			continue
@@ -71,8 +71,8 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 			continue
 		}
 
-		failovers++
-		if failovers == len(upstreams) || !slices.Contains(retries.FailoverRcodes, answer.Rcode) {
+		answersReceived++
+		if answersReceived == len(upstreams) || !slices.Contains(retries.FailoverRcodes, answer.Rcode) {
 			return answer
 		}
 	}
