@@ -252,11 +252,11 @@ func TestPoolIsRepairedFromAnyState(t *testing.T) {
 func TestAStateThatHasShrunkKnowsTheSame(t *testing.T) {
 	shrunk, plain := newKernelInWords(), newKernelInWords()
 	for _, endpoints := range [][]int{{1, 2, 3}, {2, 3}, {4}, nil} {
-		shrunk.state.peak = 1000
+		shrunk.state.peakServices = 1000
 		if diff := cmp.Diff(plain.assign(t, true, endpoints...), shrunk.assign(t, true, endpoints...)); diff != "" {
 			t.Error(diff)
 		}
-		if shrunk.state.peak > 1 {
+		if shrunk.state.peakServices > 1 {
 			t.Error("it has not shrunk")
 		}
 	}

@@ -15,15 +15,15 @@ import (
 // through Apply, after the kernel has accepted the same change or after they were read from the kernel. Frontends are
 // the exception: a Batch updates them before it is committed.
 type State struct {
-	is6         bool
-	frontends   map[nftables.Key]Frontend
-	masqueraded map[nftables.Key]bool
-	pools       map[uint32]*pool      // by pool ID
-	endpoints   map[uint32]packedAddr // by endpoint ID
-	addrs       map[sharedAddr]addrUsage
-	classes     map[rules.Class]bool
-	services    map[model.ServiceName]*service
-	peak        model.PeakSize // largest size of services, for shrinkMaps
+	is6          bool
+	frontends    map[nftables.Key]Frontend
+	masqueraded  map[nftables.Key]bool
+	pools        map[uint32]*pool      // by pool ID
+	endpoints    map[uint32]packedAddr // by endpoint ID
+	addrs        map[sharedAddr]addrUsage
+	classes      map[rules.Class]bool
+	services     map[model.ServiceName]*service
+	peakServices model.PeakSize // largest size of services, for shrinkMaps
 	lastIDs
 }
 
@@ -138,7 +138,7 @@ func (s *State) Apply(e rules.Element, del bool) {
 
 // shrinkMaps releases the memory of the maps once the number of Services has fallen far below its peak.
 func (s *State) shrinkMaps() {
-	if !s.peak.ShouldShrink(len(s.services)) {
+	if !s.peakServices.ShouldShrink(len(s.services)) {
 		return
 	}
 

@@ -27,12 +27,12 @@ func (f *Family) countForPool(verdict model.Verdict) []nfnl.Expr {
 
 // countingRules returns the rules of chainRefused or chainDropped. They count the connection for its pool, and then go
 // to the chain next, which carries out the verdict.
-func (t Table) countingRules(chain string, verdict model.Verdict, next string) []nfnl.Rule {
+func (t Table) countingRules(chain string, verdict model.Verdict, verdictChain string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	for _, loadKey := range t.keyLoaders() {
-		rules = append(rules, t.newRule(chain, "count", t.lookupPool(loadKey), t.countForPool(verdict), goTo(next)))
+		rules = append(rules, t.newRule(chain, "count", t.lookupPool(loadKey), t.countForPool(verdict), goTo(verdictChain)))
 	}
-	return append(rules, t.newRule(chain, "look-up failed", goTo(next)))
+	return append(rules, t.newRule(chain, "look-up failed", goTo(verdictChain)))
 }
 
 // CountConnections sums the counters of the rules by outcome: forwarded, refused or dropped. Only the first packet of a

@@ -189,7 +189,7 @@ func (t Table) forwardRules() []nfnl.Rule {
 
 // entryRules returns the rules of a base chain that performs DNAT. They pass connections to frontends on to the chain
 // next. Each frontend is in SetService with both scopes, so these rules need not determine the packet's scope.
-func (t Table) entryRules(chain, next string) []nfnl.Rule {
+func (t Table) entryRules(chain, targetChain string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	add := func(comment string, parts ...[]nfnl.Expr) {
 		rules = append(rules, t.newRule(chain, comment, parts...))
@@ -202,9 +202,9 @@ func (t Table) entryRules(chain, next string) []nfnl.Rule {
 		add("unspecified address", isUnspecified, returnFromChain())
 	}
 
-	add("frontend", loadScopeOutside(), t.loadDestination(t.loadDestAddr()), exprs(t.lookupService()), goTo(next))
+	add("frontend", loadScopeOutside(), t.loadDestination(t.loadDestAddr()), exprs(t.lookupService()), goTo(targetChain))
 	if t.NodePortsOnAllAddrs {
-		add("NodePort", loadScopeOutside(), t.matchNodePort(), goTo(next))
+		add("NodePort", loadScopeOutside(), t.matchNodePort(), goTo(targetChain))
 	}
 
 	add("rest of the service range", t.dispatchServiceCIDRs())

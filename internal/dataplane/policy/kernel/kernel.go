@@ -95,10 +95,10 @@ func (a *Applier) Update(changes policy.Changes) error {
 	defer a.mu.Unlock()
 
 	changes.Policies = maps.Clone(changes.Policies)
-	mayFit := false // changing or deleting a policy may make room for a quarantined one
+	retryOverBudget := false // changing or deleting a policy may make room for a quarantined one
 	for name, p := range changes.Policies {
 		a.needsConnReset = true
-		mayFit = mayFit || (len(a.overBudgetReasons) > 0 && a.policies[name] != nil)
+		retryOverBudget = retryOverBudget || (len(a.overBudgetReasons) > 0 && a.policies[name] != nil)
 		delete(a.tooLargeReasons, name)
 		delete(a.overBudgetReasons, name)
 		if p == nil {
@@ -123,7 +123,7 @@ func (a *Applier) Update(changes policy.Changes) error {
 	switch {
 	case a.plan == nil && a.inSync && len(a.policies) == 0:
 		return nil
-	case a.plan == nil || len(a.policies) == 0 || mayFit:
+	case a.plan == nil || len(a.policies) == 0 || retryOverBudget:
 		return catchPanic(a.rebuild)
 	}
 
@@ -274,8 +274,8 @@ func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*pol
 		_, err := plan.Update(policy.Changes{Policies: policies, Members: a.members})
 		reason := fmt.Sprintf("it is among the largest, and all together need more than %d elements, or too long to plan",
 			policy.MaxElements)
-		fits := err == nil
-		if fits {
+		planFits := err == nil
+		if planFits {
 			err = a.forEachNode(func(n *node) error { return n.prepareTable(plan) })
 			if err == nil {
 				a.overBudgetReasons = overBudget
@@ -286,7 +286,7 @@ func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*pol
 
 		largest, maxElements := plan.LargestPolicies(round)
 		kernelFull := errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMSGSIZE)
-		causedBySize := !fits || (kernelFull && maxElements > maxSmallPolicyElements)
+		causedBySize := !planFits || (kernelFull && maxElements > maxSmallPolicyElements)
 		if len(largest) == 0 || !causedBySize {
 			return nil, err
 		}

@@ -329,15 +329,15 @@ func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []cha
 	entry := l.newChain(name, slices.Concat(l.loadSubjects(d), notIsolated, verdictExprs(nfnl.Return, "")))
 
 	noClass := nfnl.Immediate(nfnl.R(subjectReg+1), make([]byte, 8))
-	anyoneKey := append(l.loadSubjects(d), noClass)
-	anyone := l.newChain(name+"-anyone", grantRules(anyoneKey, subjectReg, onMiss)...)
+	anyPeerKey := append(l.loadSubjects(d), noClass)
+	anyPeerChain := l.newChain(name+"-anyone", grantRules(anyPeerKey, subjectReg, onMiss)...)
 
 	peerAddr := srcAddr
 	if d == netpol.Egress {
 		peerAddr = dstAddr
 	}
 
-	chains := []chain{anyone}
+	chains := []chain{anyPeerChain}
 	for bits := l.ClusterDNS.BitLen(); bits >= 0; bits -= policy.PrefixStride {
 		mask := append(slices.Repeat([]byte{0xff}, bits/8), make([]byte, 4*l.addrWords()-bits/8)...)
 		loadClass := exprs{
@@ -347,13 +347,13 @@ func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []cha
 			nfnl.LookupMap(string(policy.SetPeer), nfnl.R(0), nfnl.R(subjectReg+1)),
 		}
 		classKey := slices.Concat(l.loadSubjects(d), loadClass)
-		classChain := l.newChain(fmt.Sprint(name, "-", bits), grantRules(classKey, subjectReg, anyone.Name)...)
+		classChain := l.newChain(fmt.Sprint(name, "-", bits), grantRules(classKey, subjectReg, anyPeerChain.Name)...)
 
 		entry.rules = append(entry.rules, slices.Concat(loadClass, verdictExprs(nfnl.Goto, classChain.Name)))
 		chains = append(chains, classChain)
 	}
 
-	entry.rules = append(entry.rules, verdictExprs(nfnl.Goto, anyone.Name))
+	entry.rules = append(entry.rules, verdictExprs(nfnl.Goto, anyPeerChain.Name))
 	return append(chains, entry)
 }
 
