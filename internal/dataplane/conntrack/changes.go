@@ -13,9 +13,8 @@ import (
 // their endpoint is gone.
 func needsFlowCleanup(p model.Protocol) bool { return p == model.UDP || p == model.SCTP }
 
-// canLeaveStaleFlows reports whether a change of a Service can leave stale flows at its remaining frontends. That
-// happens if an endpoint is removed, if the first endpoint is added, if clients are excluded, or if an address becomes
-// a frontend (earlier flows to it were not translated).
+// canLeaveStaleFlows reports whether a change of a Service can leave stale UDP or SCTP flows at its remaining
+// frontends.
 func canLeaveStaleFlows(change model.ServiceChange) bool {
 	svc := change.New
 	if svc == nil || !svc.Proxied {
@@ -32,12 +31,15 @@ func canLeaveStaleFlows(change model.ServiceChange) bool {
 		if !needsFlowCleanup(f.Protocol) {
 			continue
 		}
+		// An address may have become a frontend. Earlier flows to it were not translated.
 		if !slices.Equal(old.ShadowingFrontends, svc.ShadowingFrontends) || !slices.Contains(old.Frontends, f) {
 			return true
 		}
+		// The source ranges now exclude some clients.
 		if excludesClients(old.AllowedSourceRanges(f, nil), svc.AllowedSourceRanges(f, nil)) {
 			return true
 		}
+		// An endpoint was removed, or the first one was added.
 		if !backendsUnchanged && needsEndpointCleanup(servingEndpoints(&old, f), servingEndpoints(svc, f)) {
 			return true
 		}

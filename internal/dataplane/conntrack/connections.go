@@ -26,6 +26,7 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 		frontend model.Frontend
 	}
 
+	// Index the frontends by destination, and ask the kernel only for flows to their ports.
 	table := portFilter{Conn: conn, ports: map[uint16]bool{}}
 	frontends := map[destination]serviceFrontend{}
 	for _, svc := range services {

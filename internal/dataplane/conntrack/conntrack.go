@@ -164,8 +164,8 @@ type ProgrammedState struct {
 }
 
 // Clean deletes the stale UDP and SCTP flows of the recorded frontends and Services. It skips Services that could not
-// be programmed, because their clients would create the same flows again. Services that failed closed are not skipped,
-// because their excluded clients cannot reconnect.
+// be programmed, because their clients would create the same flows again. The exception is a Service that failed
+// closed, because its excluded clients cannot reconnect.
 func (c *Cleaner) Clean(state ProgrammedState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -175,10 +175,12 @@ func (c *Cleaner) Clean(state ProgrammedState) {
 	if c.table != nil {
 		succeeded = c.deleteStaleFlows(policies, state.HasFrontend)
 	}
+	// After a failure, the marks stay, so that the next call tries again.
 	if succeeded {
 		c.clearMarks(state.Pending)
 	}
 
+	// The new rules are in place, so Run may now delete the TCP flows to lost endpoints.
 	c.pendingServices = maps.Clone(state.Pending)
 	if len(c.lostEndpoints) > 0 {
 		c.lostSignal.Notify()
@@ -188,6 +190,7 @@ func (c *Cleaner) Clean(state ProgrammedState) {
 // buildFlowPolicies returns a policy for each destination whose flows Clean must check. c.mu must be held.
 func (c *Cleaner) buildFlowPolicies(state ProgrammedState) map[destination]flowPolicy {
 	policies := map[destination]flowPolicy{}
+	// A removed frontend may have been added again since. Its flows are then still valid.
 	for dst := range c.removedFrontends {
 		key := nftables.Key{Addr: dst.addr.Addr(), Protocol: dst.protocol, Port: dst.addr.Port()}
 		if !state.HasFrontend(key) {
@@ -238,15 +241,18 @@ func (c *Cleaner) deleteStaleFlows(policies map[destination]flowPolicy, hasFront
 	}
 	start := time.Now()
 
+	// deleteNow reports whether a flow can be deleted right away. It sets aside those that may still get a reply.
 	var dnsFlows []nfnl.Flow
 	deleteNow := func(policy flowPolicy, flow nfnl.Flow) bool {
 		switch {
 		case policy.keepsFlow(flow):
 			return false
 		case hasDNAT(&flow) && flow.State == nfnl.Unreplied:
+			// The old endpoint has not replied yet, so give it a moment.
 			c.postponeDeletion(flow)
 			return false
 		case hasDNAT(&flow) && isDNSFlow(flow) && !policy.frontendRemoved && !policy.endpoints[flow.ReplySrc]:
+			// A resolver may be waiting for a second reply from the removed endpoint. deleteDNSFlows decides.
 			dnsFlows = append(dnsFlows, flow)
 			return false
 		}

@@ -73,6 +73,7 @@ func findFlows[V any](ns netns.NS, table Table, destinations map[destination]V, 
 				return
 			}
 
+			// No destination has this exact address, but the flow may go to a NodePort.
 			key := nftables.Key{Addr: flow.Dst.Addr(), Protocol: l.protocol, Port: flow.Dst.Port()}
 			nodePort := netip.AddrPortFrom(key.WithUnspecifiedAddr().Addr, key.Port)
 			value, ok := destinations[destination{protocol: l.protocol, addr: nodePort}]

@@ -95,7 +95,8 @@ func (l Limits) writeSysctls(dir string, cpus int, log *slog.Logger) {
 	isSizeExplicit := l.MaxPerCore != nil || l.Min != nil
 	l = l.WithDefaults(defaultLimits())
 
-	// A mere default must not lower a maximum that the administrator has raised.
+	// Write the maximum if it was configured explicitly. A default must not lower a value that the administrator has
+	// raised. The hash table grows along with the maximum.
 	const entriesPerBucket = 4
 	entries := l.maxEntries(cpus)
 	if isSizeExplicit || get("max") < entries {

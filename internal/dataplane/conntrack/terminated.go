@@ -32,8 +32,10 @@ func (c *Cleaner) unacknowledgedTimeout() time.Duration {
 }
 
 // recordTerminatedEndpoints records the terminating TCP endpoints that a change has removed, and forgets those whose
-// address is in use again. It considers only the EndpointSlices, because a pod is still running if its share has merely
-// lost its weight, or if its node misses heartbeats. c.mu must be held.
+// address is in use again. c.mu must be held.
+//
+// Only removal from the EndpointSlices counts. A pod may still be running if it has merely lost its traffic weight, or
+// if its node misses heartbeats.
 func (c *Cleaner) recordTerminatedEndpoints(change model.ServiceChange) {
 	if change.New == nil {
 		return

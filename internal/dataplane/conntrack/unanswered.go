@@ -25,6 +25,7 @@ func (c *Cleaner) recordLostEndpoints(change model.ServiceChange, node *model.No
 	if change.New == nil || change.Old == nil || !change.New.Proxied || !change.Old.Proxied {
 		return
 	}
+	// Nothing is lost if neither the backends nor the list of dead nodes has changed.
 	if sameBackends(change.Old, change.New) && slices.Equal(change.Old.DeadNodes, change.New.DeadNodes) {
 		return
 	}
@@ -36,6 +37,7 @@ func (c *Cleaner) recordLostEndpoints(change model.ServiceChange, node *model.No
 		}
 
 		vanished, present := diffEndpoints(change.Old, change.New, f)
+		// There is nothing to record, and nothing to forget.
 		if len(vanished) == 0 && len(lost) == 0 {
 			continue
 		}

@@ -79,18 +79,19 @@ func (c *Cleaner) deleteUntranslatedFlows(table Table, family nfnl.Family, looku
 
 	var stale []nfnl.Flow
 	for dst, flows := range unansweredByDst {
-		// A flow does not show its scope. But a frontend that masquerades pods also masquerades all other clients.
+		// A flow does not show whether its client is a pod, so look up the frontend for pods. If that one masquerades, so
+		// does the frontend for all other clients.
 		key := nftables.Key{Scope: model.Inside, Addr: dst.Addr(), Protocol: model.TCP, Port: dst.Port()}
 		masqueraded, isFrontend := lookup(key)
 		if !isFrontend {
-			// It may be a NodePort. There only SNAT can be missing: the node itself has refused connections without DNAT.
+			// It may be a NodePort. Only SNAT can be missing there, because without DNAT the node would have refused the SYN.
 			masqueraded, _ = lookup(key.WithUnspecifiedAddr())
 		}
 
 		for _, flow := range flows {
 			isHairpin := isFrontend && flow.ReplySrc.Addr() == flow.Src.Addr()
 			needsSNAT := isHairpin || slices.Contains(masqueraded, flow.ReplySrc)
-			missesSNAT := needsSNAT && flow.ReplyDst == flow.Src
+			missesSNAT := needsSNAT && flow.ReplyDst == flow.Src // replies would go straight to the client
 			missesDNAT := isFrontend && !hasDNAT(&flow)
 			if missesDNAT || missesSNAT {
 				stale = append(stale, flow)
