@@ -116,6 +116,7 @@ func (r *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(mod
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	// The first call always writes the rules. Later calls do so only if a health check port has changed.
 	changed := r.lastSnapshot == nil
 	for _, change := range model.Diff(r.lastSnapshot, next).Services {
 		var port uint16
@@ -135,7 +136,7 @@ func (r *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(mod
 	r.lastSnapshot = next
 
 	if changed {
-		r.checkedGeneration = 0
+		r.checkedGeneration = 0 // forces a check, even if the ruleset is unchanged
 		r.ensureRules()
 	}
 	return nil
@@ -184,6 +185,7 @@ func (r *Reconciler) ensureRules() {
 		legacyErr := xtables.Edit(r.ns, ipv6, filterTable, func(t *xtables.Table) bool {
 			return ensureLegacyChains(t, chains)
 		})
+		// If another process holds the iptables lock, Run tries again soon.
 		if !errors.Is(legacyErr, xtables.ErrBusy) {
 			err = errors.Join(err, legacyErr)
 		}

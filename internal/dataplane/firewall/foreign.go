@@ -40,6 +40,7 @@ func ListBlockingChains(ns netns.NS) ([]string, error) {
 	return names, nil
 }
 
+// listBlockingChainsInTable implements ListBlockingChains for one table.
 func listBlockingChainsInTable(conn *nfnl.Conn, family nfnl.Family, table nfnl.Table) ([]string, error) {
 	chains, err := conn.Chains(family, table.Name)
 	if err != nil {
@@ -48,6 +49,7 @@ func listBlockingChainsInTable(conn *nfnl.Conn, family nfnl.Family, table nfnl.T
 
 	var names []string
 	for _, chain := range chains {
+		// Only active base chains at the forward hook matter. The agent adds its own rules to the one of iptables.
 		isForwardHook := chain.Type != "" && chain.Hook == nfnl.Forward
 		isIPTables := family != unix.NFPROTO_INET && table.Name == filterTable && chain.Name == "FORWARD"
 		if !isForwardHook || isIPTables || table.Dormant {
@@ -59,6 +61,7 @@ func listBlockingChainsInTable(conn *nfnl.Conn, family nfnl.Family, table nfnl.T
 			return nil, err
 		}
 		dropsByDefault := chain.PolicyDrop || slices.ContainsFunc(rules, dropsEverything)
+		// A rule about the conntrack status is assumed to accept NATed connections.
 		if dropsByDefault && !slices.ContainsFunc(rules, matchesConntrackStatus) {
 			names = append(names, fmt.Sprint(family, " ", table.Name, " ", chain.Name))
 		}
@@ -70,11 +73,11 @@ func listBlockingChainsInTable(conn *nfnl.Conn, family nfnl.Family, table nfnl.T
 func dropsEverything(rule nfnl.Rule) bool {
 	for _, e := range rule.Exprs {
 		switch e.Name {
-		case "counter", "log":
+		case "counter", "log": // neither a condition nor a verdict
 		case "immediate":
 			_, verdict := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
 			return verdict != nil && verdict.Code == nfnl.Drop
-		default:
+		default: // any expression other than reject is taken for a condition
 			return e.Name == "reject"
 		}
 	}

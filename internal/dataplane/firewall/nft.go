@@ -74,6 +74,7 @@ func (n nftFilter) ensureChain(b *nfnl.Batch, family nfnl.Family, want acceptCha
 		return nil
 	}
 
+	// Add the jump at the top of the built-in chain, or after the jumps of NetworkPolicy engines.
 	jump := nfnl.Rule{
 		Family: family,
 		Table:  filterTable,
