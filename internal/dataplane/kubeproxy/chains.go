@@ -141,6 +141,7 @@ func (t *iptablesTable) planUnhook(rules []iptablesRule) tableChange {
 // planRemoval returns the change that removes all of kube-proxy's rules and chains. A chain that another program's rule
 // jumps to cannot be deleted, so it is only flushed.
 func (t *iptablesTable) planRemoval(rules []iptablesRule) tableChange {
+	// Find the chains to which the rules of other programs jump.
 	usedByOthers := map[string]bool{}
 	for _, rule := range rules {
 		if !t.isEntryRule(rule) && !t.isKubeProxyChain(rule.chain) {

@@ -71,6 +71,7 @@ func ParseConfig(text string) (Config, error) {
 		cfg.Proxy.RefuseExternalIPs = new(true)
 	}
 
+	// Reading a setting consumes it, so only the unsupported ones are left.
 	r.ignoreUnread(mode)
 	cfg.Ignored = r.ignored
 	return cfg, nil
@@ -94,6 +95,7 @@ func AddVersionDefaults(text, kubernetesVersion string) string {
 		return text
 	}
 
+	// Since Kubernetes 1.38 the gate is on by default. An explicit value in the configuration wins.
 	gates := map[string]json.RawMessage{localhostGate: encodeJSON(true)}
 	maps.Copy(gates, explicitGates)
 	config["featureGates"] = encodeJSON(gates)
@@ -137,6 +139,8 @@ func (r *configReader) readProxySettings(mode string) model.KubeProxySettings {
 		settings.DetectLocal = model.LocalByClusterCIDR
 	}
 
+	// Serve NodePorts only at the node's primary addresses if the setting is invalid, or if that is the mode's default.
+	// parseSetting reports an invalid value only by appending to r.ignored.
 	ignoredBefore := len(r.ignored)
 	settings.NodePorts = parseSetting(r, "nodePortAddresses", model.ParseNodePortAddresses)
 	isInvalid := len(r.ignored) > ignoredBefore // a mistyped restriction must not open all addresses
@@ -314,6 +318,7 @@ func hasEffect(mode, key, value string) bool {
 		return false
 	}
 
+	// The setting has no effect if it is empty, zero, or kube-proxy's default.
 	zeroOrDefault := strings.Fields("0 0s false [] " + defaultValues[key])
 	return value != "" && !slices.Contains(zeroOrDefault, value)
 }

@@ -47,6 +47,7 @@ func ParseFlags(args []string) map[string]string {
 			continue
 		}
 
+		// Without "=", the value is the next argument, unless that is another flag.
 		if !hasValue {
 			value = "true"
 			if i+1 < len(args) && !strings.HasPrefix(args[i+1], "-") {
@@ -74,6 +75,7 @@ func FlagValues(args []string, name string) (values []string) {
 func ConfigFromFlags(flags map[string]string) string {
 	const topLevel = ""
 	sections := map[string]map[string]json.RawMessage{topLevel: {"kind": json.RawMessage(`"KubeProxyConfiguration"`)}}
+	// set stores a value under a key such as "mode" or "conntrack.min".
 	set := func(key string, value json.RawMessage) {
 		section, field, isNested := strings.Cut(key, ".")
 		if !isNested {
@@ -108,6 +110,7 @@ func ConfigFromFlags(flags map[string]string) string {
 		}
 	}
 
+	// Nest the other sections in the top-level object.
 	for name, section := range sections {
 		if name != topLevel {
 			sections[topLevel][name] = encodeJSON(section)

@@ -85,6 +85,7 @@ func (f ipvsFamily) sendRequest(command uint8, server []byte) ([][]byte, error) 
 	}
 
 	responses, err := req.Execute(unix.NETLINK_GENERIC, 0)
+	// Strip the generic netlink header from each response.
 	for i := range responses {
 		responses[i] = responses[i][nl.SizeofGenlmsg:]
 	}
@@ -147,6 +148,7 @@ func decodeVirtualServer(attrs []byte) (addr netip.AddrPort, protocol uint16, ok
 		return netip.AddrPort{}, 0, false
 	}
 
+	// The address field always has 16 bytes. IPv4 uses the first four.
 	if binary.NativeEndian.Uint16(rawFamily) == unix.AF_INET {
 		rawAddr = rawAddr[:4]
 	}

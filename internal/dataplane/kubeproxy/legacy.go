@@ -19,6 +19,7 @@ func listLegacyTables(family nfnl.Family) ([]*iptablesTable, error) {
 		store := legacyStore{family: family, table: name}
 		t := &iptablesTable{family: family, variant: "legacy", name: name, store: store}
 
+		// The edit only reads the names of the chains, and changes nothing.
 		err := store.editWithRetry(func(table *xtables.Table) (changed bool) {
 			for _, chain := range table.Chains {
 				t.chains = append(t.chains, chain.Name)
@@ -51,6 +52,7 @@ func (s legacyStore) editWithRetry(edit func(*xtables.Table) bool) error {
 	}
 }
 
+// editRules implements ruleStore. It reads and replaces the whole table.
 func (s legacyStore) editRules(plan func([]iptablesRule) tableChange) (change tableChange, err error) {
 	err = s.editWithRetry(func(table *xtables.Table) (changed bool) {
 		change = plan(listLegacyRules(table))

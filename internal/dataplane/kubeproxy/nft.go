@@ -51,6 +51,7 @@ func hasKubeProxyComment(rule nfnl.Rule) bool {
 	})
 }
 
+// editRules implements ruleStore.
 func (s nftStore) editRules(plan func([]iptablesRule) tableChange) (tableChange, error) {
 	listed, err := s.conn.Rules(s.family, s.table, "")
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 )
 
 // DetectRunning returns the evidence that kube-proxy is running in a network namespace, or an empty string if there is
-// none. In a container that cannot see the node's processes, it misses a kube-proxy whose ports an agent has taken.
+// none. It misses kube-proxy if minato-agent has taken its ports and the caller's container hides the node's processes.
 func DetectRunning(ctx context.Context, ns netns.NS) (evidence string) {
 	if port := findKubeProxyPort(ctx, ns); port != 0 {
 		return fmt.Sprintf("it answers at port %d", port)
@@ -29,8 +29,7 @@ func DetectRunning(ctx context.Context, ns netns.NS) (evidence string) {
 }
 
 // findKubeProxyPort returns the metrics or health port on which kube-proxy responds, or 0 if there is none. This also
-// finds the kube-proxy that is embedded in k3s. minato-agent uses the same ports, but can be told apart: it has no
-// /configz, and newer versions have /readyz.
+// finds the kube-proxy that is embedded in k3s. minato-agent uses the same ports, so the two must be told apart.
 func findKubeProxyPort(ctx context.Context, ns netns.NS) uint16 {
 	client := &http.Client{
 		Timeout:       2 * time.Second,
@@ -43,6 +42,7 @@ func findKubeProxyPort(ctx context.Context, ns netns.NS) uint16 {
 	case "iptables", "ipvs":
 		return model.MetricsPort
 	case "nftables":
+		// minato-agent also reports this mode, but has no /configz.
 		status, _ := getFromLoopback(ctx, client, model.MetricsPort, "/configz")
 		if status == http.StatusOK {
 			return model.MetricsPort
@@ -50,6 +50,7 @@ func findKubeProxyPort(ctx context.Context, ns netns.NS) uint16 {
 		return 0
 	}
 
+	// The metrics port gave no answer, so try the health port. Newer agents have /readyz there, and kube-proxy does not.
 	status, _ := getFromLoopback(ctx, client, model.HealthPort, "/readyz")
 	if status != http.StatusNotFound {
 		return 0

@@ -36,6 +36,7 @@ func WaitForRules(ctx context.Context, ns netns.NS) error {
 			return errors.New("kube-proxy has written no rules for Services on this node; see its log")
 		case <-time.After(pollInterval):
 		}
+		// ready is the result of the previous check, so the extra interval has now passed.
 		if ready {
 			return nil
 		}
