@@ -53,7 +53,7 @@ type Server struct {
 
 	mu             sync.Mutex // guards all fields below
 	closed         bool
-	retryServices  map[model.ServiceName]bool // held and failed Services, which are checked again even if unchanged
+	retryServices  map[model.ServiceName]bool // Services that were held back or failed; checked again even if unchanged
 	listeners      map[listenAddr]listener
 	addrsByService map[model.ServiceName][]listenAddr
 }
@@ -205,8 +205,8 @@ func (s *Server) closeListenersExcept(name model.ServiceName, keep []listenAddr)
 	}
 }
 
-// Publish opens the ports of next, except for those of held Services. If some ports cannot be opened, it still opens
-// all others, and returns an error.
+// Publish opens the loopback NodePorts of the Services in next. A Service for which held returns true is skipped until
+// a later call. If some ports cannot be opened, Publish still opens all others, and returns an error.
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,6 +215,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 		return err
 	}
 
+	// If the node has changed, find out again to which of its addresses connections are forwarded.
 	if last := s.lastSnapshot.Load(); last == nil || last.Node != next.Node {
 		targets := s.findTargetAddrs(next.Node)
 		s.targetAddrs.Store(&targets)

@@ -35,6 +35,7 @@ func (d *portDialer) chooseTarget() (netip.AddrPort, bool) {
 	snapshot := d.server.lastSnapshot.Load()
 	svc := snapshot.Service(d.service)
 
+	// Skip a node address if another frontend of the Service has the same port there, and so shadows the NodePort.
 	for _, nodeAddr := range *d.server.targetAddrs.Load() {
 		target := netip.AddrPortFrom(nodeAddr, d.addr.Port())
 		shadowed := svc != nil && svc.IsNodePortShadowed(target, d.addr.protocol)
@@ -43,6 +44,7 @@ func (d *portDialer) chooseTarget() (netip.AddrPort, bool) {
 		}
 	}
 
+	// No node address serves the NodePort, so choose a backend here.
 	if svc == nil {
 		return netip.AddrPort{}, false
 	}
