@@ -39,7 +39,8 @@ func PlanNode(node *model.Node) NodePlan {
 	}
 
 	if node.KubeProxy == nil { // a node of `minato up`
-		// This includes connections to the node itself, for which masquerading would pick the DNS address on lo.
+		// Masqueraded connections to the node itself need the node's address as their source. Plain masquerading would pick
+		// the DNS address on lo.
 		plan.UseSourceForInside = true
 		plan.InsideCIDRs = append(plan.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
 		for _, addr := range node.Addrs {
@@ -73,6 +74,7 @@ func (p NodePlan) WithAddrs(localRanges []netip.Prefix) NodePlan {
 	var limited []netip.Prefix
 	for _, local := range localRanges {
 		for _, allowed := range p.NodePortCIDRs {
+			// Of two overlapping prefixes, one contains the other. Keep the narrower one.
 			if local.Overlaps(allowed) && local.Bits() >= allowed.Bits() {
 				limited = append(limited, local)
 			} else if local.Overlaps(allowed) {

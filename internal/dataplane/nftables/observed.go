@@ -39,6 +39,7 @@ func (o ObservedFrontend) Diff(frontend Frontend, pool *Pool) (diffs []string) {
 		slotCounts[e]++
 	}
 
+	// Check each planned endpoint and remove it from slotCounts, so that only unplanned ones remain.
 	for i, endpoint := range pool.Endpoints {
 		have := slotCounts[endpoint]
 		want := pool.SlotCount(i)

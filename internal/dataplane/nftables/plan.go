@@ -102,6 +102,7 @@ func PlanService(svc *model.Service, node *model.Node, excluded bool) *ServicePl
 		return nil
 	}
 
+	// Another process serves this Service, so the rules only have to let its ClusterIPs pass.
 	if excluded || !svc.Proxied {
 		if len(svc.ClusterIPs) == 0 {
 			return nil
@@ -131,6 +132,7 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 	addrs := FrontendAddrs(b.svc, f, b.node)
 	for _, scope := range []model.Scope{model.Outside, model.Inside} {
 		pool := b.getOrCreatePool(f, scope)
+		// A pod on another node may be forwarded to itself here, and must then be masqueraded.
 		if scope == model.Inside && b.servesRemotePods(f) {
 			for _, e := range pool.Endpoints {
 				b.hairpinIPs = append(b.hairpinIPs, e.Addr())
@@ -141,7 +143,7 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 			b.plan.Frontends = append(b.plan.Frontends, Frontend{
 				Key:          Key{Scope: scope, Addr: addr, Protocol: f.Protocol, Port: f.Addr.Port()},
 				Kind:         f.Kind,
-				Pool:         len(b.frontendPools),
+				Pool:         len(b.frontendPools), // for now an index in frontendPools; finishPlan replaces it
 				Masquerade:   pool.Class.Verdict == model.Forward && b.needsMasquerade(f, scope),
 				SourceRanges: b.svc.AllowedSourceRanges(f, b.node),
 			})
@@ -153,6 +155,7 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 	case model.ClusterIP:
 		b.plan.ClusterIPs = append(b.plan.ClusterIPs, f.Addr.Addr())
 	case model.LoadBalancer:
+		// The host or another load balancer also uses this address, so its other ports must stay open.
 		if f.SharedWithHost || f.Foreign {
 			return
 		}
@@ -180,6 +183,7 @@ func (b *planBuilder) getOrCreatePool(f model.Frontend, scope model.Scope) *Pool
 		return p
 	}
 
+	// A port whose traffic is split by weight needs several slots for each endpoint.
 	if b.svc.HasShares(f.PortName) {
 		b.pools[key] = b.newWeightedPool(key, model.SelectShares(b.svc, f, b.node))
 		return b.pools[key]
@@ -235,6 +239,7 @@ func (b *planBuilder) finishPlan() *ServicePlan {
 	}
 	slices.SortFunc(plan.Pools, func(a, b Pool) int { return a.Key.Compare(b.Key) })
 
+	// So far, f.Pool is an index in frontendPools. Replace it with the pool's position in the sorted list.
 	comparePool := func(pool Pool, key PoolKey) int { return pool.Key.Compare(key) }
 	for i := range plan.Frontends {
 		f := &plan.Frontends[i]

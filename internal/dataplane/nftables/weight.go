@@ -33,6 +33,7 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 	pool := &Pool{Key: key, Class: Class{Affinity: b.svc.SessionAffinity}}
 	if unserved := total - totalWeight(shares); unserved > 0 {
 		fraction := scaleRounded(unserved, total, UnservedDenominator)
+		// Rounding must not turn the fraction into none or all of the connections.
 		pool.Class.Unserved = uint8(min(max(1, fraction), UnservedDenominator-1))
 	}
 
@@ -50,6 +51,7 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 	}
 
 	pool.Endpoints = slices.SortedFunc(maps.Keys(slotCounts), netip.AddrPort.Compare)
+	// With a single share, each endpoint has one slot, which a nil pool.Slots expresses.
 	if len(shares) > 1 {
 		for _, e := range pool.Endpoints {
 			pool.Slots = append(pool.Slots, slotCounts[e])
@@ -74,6 +76,7 @@ func divideSlots(shares []model.ShareSelection) (slots []int) {
 	minSize := max(minWeightedSlots, minSlotsPerEndpoint*endpoints, minSlotsPerShare*len(shares))
 	size := 1 << bits.Len(uint(minSize-1)) // round up to a power of two
 
+	// Round the running total instead of each share, so that rounding errors do not add up.
 	total := totalWeight(shares)
 	var weightSoFar, slotsSoFar int
 	for _, share := range shares {
