@@ -189,7 +189,9 @@ func TestFindings(t *testing.T) {
 		"Windows": {want: "differs proxy other-nodes",
 			more: object("v1", "Node", "", "w", "status: {nodeInfo: {operatingSystem: windows, kernelVersion: 4.0.1}}")},
 
-		"a plugin":          {replace: []string{"loop", "etcd"}, want: "blocks dns corefile", words: "line 6"},
+		"a plugin": {replace: []string{"loop", "etcd"}, want: "blocks dns corefile", words: "line 6"},
+		"a password in the Corefile": {replace: []string{"loop", "forward a.test 192.0.2.2 https://u:hush@192.0.2.1"},
+			want: "blocks dns corefile, blocks dns corefile", words: "https://***@192.0.2.1 has no effect"},
 		"a plugin's block":  {replace: []string{"loop", "etcd {\n    }"}, want: "blocks dns corefile", words: "its block"},
 		"a broken Corefile": {replace: []string{"loop", "forward"}, want: "blocks dns corefile", words: "cannot use"},
 		"a Corefile in Latin-1": {replace: []string{"data:\n  Corefile: |", // ". {\n etcd # \xfc\n}"
@@ -338,6 +340,24 @@ note `
 	if !strings.HasPrefix(got.String(), want) || !strings.Contains(got.String(), end) ||
 		!strings.HasSuffix(got.String(), "\nhelm uninstall minato -n minato-system\n") {
 		t.Error(cmp.Diff(want+end, got.String()))
+	}
+}
+
+func TestEachPodIsReadOnceWithAgentsInSeveralNamespaces(t *testing.T) {
+	manifests := kubeadmCluster(t) + minatoPod("minato-agent", "running: {}")
+	for _, namespace := range []string{"edge", "kube-system"} {
+		manifests += object("v1", "Pod", namespace, "on-the-host", admitted)
+		manifests += object("apps/v1", "DaemonSet", namespace, "minato-agent",
+			"status: {currentNumberScheduled: 1}, spec: {template: {metadata: {labels: "+
+				"{app.kubernetes.io/name: minato-agent}}, spec: {hostNetwork: true, containers: [{name: agent}]}}}")
+	}
+
+	cluster, err := preflight.Read(t.Context(), kube.WithDynamicClient(preflighttest.NewFakeClients(t, manifests)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(cluster.MinatoPods) != 1 {
+		t.Errorf("%d pods were read, want 1", len(cluster.MinatoPods))
 	}
 }
 

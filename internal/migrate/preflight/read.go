@@ -263,6 +263,7 @@ func (c *Cluster) readMinatoPods(ctx context.Context, client kubernetes.Interfac
 
 	names := []string{AgentName, DNSName, ingressName, controllerName}
 	minatoPods := metav1.ListOptions{LabelSelector: NameLabel + " in (" + strings.Join(names, ",") + ")"}
+	slices.Sort(namespaces)
 	for _, namespace := range slices.Compact(namespaces) {
 		pods, err := client.CoreV1().Pods(namespace).List(ctx, minatoPods)
 		if c.checkRead("minato's pods", err) {
