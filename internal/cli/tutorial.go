@@ -359,8 +359,10 @@ func (t *tutorialRun) cleanUpLessons(
 	for _, lesson := range lessons {
 		// A foreign namespace with a lesson's name is an error only if the user has named that lesson.
 		started, _, err := guide.LoadProgress(ctx, host, lesson.Name)
-		if err != nil && len(lessons) == 1 {
-			return err
+		isForeign := errors.Is(err, guide.ErrForeignNamespace)
+		if err != nil && (!isForeign || len(lessons) == 1) {
+			errs = append(errs, err)
+			continue
 		}
 
 		if started {
@@ -374,8 +376,9 @@ func (t *tutorialRun) cleanUpLessons(
 		errs = append(errs, host.removeLessonFiles(lesson))
 	}
 
-	if startedLessons == 0 {
+	err := errors.Join(errs...)
+	if err == nil && startedLessons == 0 {
 		t.printf("There is nothing to delete.", "片付けるものはありません。")
 	}
-	return errors.Join(errs...)
+	return err
 }

@@ -2,6 +2,7 @@ package guide
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +15,9 @@ const (
 	lessonLabel        = "minato-tutorial"
 	progressAnnotation = "minato-tutorial/done"
 )
+
+// ErrForeignNamespace is wrapped by the error for a namespace that has a lesson's name, but belongs to someone else.
+var ErrForeignNamespace = errors.New("already exists and is not the tutorial's")
 
 // LoadProgress reports whether the lesson's namespace exists, and returns the ID of the last finished step, or "" if
 // there is none.
@@ -31,8 +35,7 @@ func LoadProgress(ctx context.Context, host Host, lesson string) (started bool, 
 	switch {
 	case words[0] != lesson:
 		return false, "",
-			fmt.Errorf("namespace %s already exists and is not the tutorial's; rename or delete it, because the lesson needs it",
-				lesson)
+			fmt.Errorf("namespace %s %w; rename or delete it, because the lesson needs it", lesson, ErrForeignNamespace)
 	case words[2] == "Terminating":
 		return false, "", fmt.Errorf("namespace %s is being deleted; wait a few seconds", lesson)
 	}
