@@ -15,6 +15,7 @@ import (
 	"minato/internal/cli/client"
 	"minato/internal/cli/kubectl"
 	"minato/internal/run/instance"
+	"minato/internal/text/flagfile"
 )
 
 // kubectlCommand returns `minato kubectl`, which passes all its arguments to kubectl except a leading --name or
@@ -32,7 +33,12 @@ func kubectlCommand(o *options) *cobra.Command {
 				name = o.Name
 			}
 
-			inst, err := instance.New(name, cmp.Or(flags["--state-dir"], o.StateDir))
+			stateDir, err := flagfile.ExpandPath(cmp.Or(flags["--state-dir"], o.StateDir))
+			if err != nil {
+				return client.UsageError(err)
+			}
+
+			inst, err := instance.New(name, stateDir)
 			if err != nil {
 				return client.UsageError(err)
 			}
