@@ -17,7 +17,8 @@ import (
 )
 
 // Size limits for API objects. The API server limits only the bytes of an object, but the work grows with the product
-// of its list lengths. An object of 1 MB could therefore use all memory or take hours, which no panic handler catches.
+// of its list lengths. An object of 1 MB could therefore use all memory or take hours, and recovering from panics does
+// not help with that.
 const (
 	maxFrontends    = 200_000   // per Service
 	maxSourceRanges = 1_000_000 // per Service, counted once for each load balancer frontend
@@ -68,6 +69,7 @@ func checkConfigMapSize(configMap *corev1.ConfigMap) error {
 		if regexSize > maxRegexSize {
 			break
 		}
+		// Remove the escaping, the quotes and nginx's regex marker (~ or ~*).
 		pattern = strings.ReplaceAll(pattern, `\\`, `\`)
 		pattern = strings.Trim(pattern, "\"'~* \t\r\n")
 		regexSize += regexsize.Estimate(pattern)
