@@ -87,8 +87,8 @@ type Explanation struct {
 	Cause          string   `json:"cause,omitempty"`    // why the connection fails or is doubtful
 	Fix            string   `json:"cure,omitempty"`
 	Text           string   `json:"text"`
-	Service        string   `json:"service,omitempty"`        // same as Service, or the backend of the Ingress path
-	BackendService string   `json:"backendService,omitempty"` // Service, or the one behind the path of an Ingress
+	Service        string   `json:"service,omitempty"`        // "namespace/name"
+	BackendService string   `json:"backendService,omitempty"` // same as Service, or the backend of the Ingress path
 	Addrs          []string `json:"addrs"`                    // proxies and backends that may receive the connection
 	Path           []Step   `json:"way"`
 	Advice         []string `json:"advice,omitempty"`

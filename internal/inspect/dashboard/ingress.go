@@ -13,12 +13,11 @@ import (
 
 // Ingress is one Ingress with its paths, a Gateway with its listeners, or a route with its rules.
 type Ingress struct {
-	Kind      string `json:"kind,omitempty"` // empty for an Ingress
-	Namespace string `json:"namespace"`
-	Name      string `json:"name"`
-	// addresses and hostnames from the status; for a route, its parents
+	Kind          string   `json:"kind,omitempty"` // empty for an Ingress
+	Namespace     string   `json:"namespace"`
+	Name          string   `json:"name"`
 	Class         string   `json:"class,omitempty"`
-	Addrs         []string `json:"addrs"` // addresses and host names of its status; the parents of a route
+	Addrs         []string `json:"addrs"` // addresses and hostnames from the status; for a route, its parents
 	Routes        []Route  `json:"routes"`
 	OmittedRoutes int      `json:"more,omitempty"` // number of routes that are not listed
 	Health

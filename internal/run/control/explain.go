@@ -63,7 +63,7 @@ func (c control) handleCheck(ctx context.Context, q controlsocket.Query, w io.Wr
 	return r.ExitCode(q.Strict), printer.WriteReport(w, r, queryLayout(q))
 }
 
-// runChecks runs `minato check` for a namespace, or for all namespaces if it is empty.
+// runChecks runs `minato explain --all` for a namespace, or for all namespaces if it is empty.
 func (c control) runChecks(ctx context.Context, namespace string) (check.Report, error) {
 	pods := c.Pods(ctx)
 	pods.Preload()
