@@ -54,8 +54,8 @@ func (a *Applier) checkAffinityUsage(conn Kernel) {
 	}
 }
 
-// checkCapacity reads how full the map is, and returns a warning if it has reached a new level. Some kernels do not
-// count elements. On those, only a rule's counter shows that a client did not fit.
+// checkCapacity reads how full the session affinity map is, and stores the current warning in u. It returns that
+// warning only if the map has reached a higher level than before, so that each level is logged once.
 func (u *affinityUsage) checkCapacity(r tableReader) (warning string, err error) {
 	clients, counted, err := r.kernel.Count(r.ID, r.Name, rules.SetAffinity)
 	if err != nil {
@@ -63,6 +63,7 @@ func (u *affinityUsage) checkCapacity(r tableReader) (warning string, err error)
 	}
 
 	isFull := clients >= r.MaxAffinityClients
+	// Some kernels do not count elements. There, the map is full if more clients have failed to fit since the last check.
 	if !counted {
 		listed, err := r.listRules()
 		if err != nil {

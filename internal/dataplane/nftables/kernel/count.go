@@ -13,8 +13,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// The kernel counts connections in counters that are attached to set elements. A pool's counters are in SetCount, which
-// its chain looks up last. An endpoint's counter is in SetEndpoint, which the chain looks up anyway. A Service's count
+// The kernel counts connections in counters that are attached to set elements. A pool's counters are in SetCount, and
+// an endpoint's counter is in SetEndpoint. The rules increment a counter by looking up its element. A Service's count
 // starts when its pool is created, and does not decrease when an endpoint is removed.
 
 // maxCountedEndpoints limits how many endpoints of a table get a counter. A counter takes 16 bytes per CPU, and doubles
@@ -68,7 +68,7 @@ func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCou
 	for _, t := range a.tables {
 		var tableCounts []PoolCounts
 		switch {
-		case t.outdated:
+		case t.outdated: // the table is that of another version, so its counters are skipped
 		case only == model.ServiceName{}:
 			tableCounts, err = t.readAllCounts()
 		default:
@@ -88,6 +88,7 @@ func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCou
 
 // readAllCounts reads the counters of all pools in the table.
 func (t *table) readAllCounts() ([]PoolCounts, error) {
+	// Elements calls restart before each attempt to list the set, so restart also creates the map.
 	var countsByPool map[uint32]ConnectionCounts
 	restart := func() { countsByPool = map[uint32]ConnectionCounts{} }
 	enc := rules.Encoder{Family: t.Family}
@@ -99,6 +100,7 @@ func (t *table) readAllCounts() ([]PoolCounts, error) {
 		}
 	})
 
+	// The kernel knows pools only by ID. The recorded state says which Service each one belongs to.
 	var pools []PoolCounts
 	for name := range t.state.Services() {
 		for key, id := range t.state.Pools(name) {

@@ -149,6 +149,7 @@ func (t *table) compareNodeSet(set rules.SetName) (same, hasCatchAll bool, err e
 func (t *table) diffSet(set rules.SetName) ([]string, error) {
 	seed := maphash.MakeSeed()
 
+	// An element is foreign if minato cannot have written it.
 	var kernelSum uint64
 	var hasForeign bool
 	restart := func() {
@@ -186,6 +187,7 @@ func (t *table) listDifferences(set rules.SetName) ([]string, error) {
 		return nil, err
 	}
 
+	// Remove each expected element from inKernel, so that only the extra ones remain.
 	ownerOf := t.state.OwnerLookup()
 	t.state.ForEachElement(set, func(want rules.Element) {
 		have, exists := inKernel[want.KeyOnly()]

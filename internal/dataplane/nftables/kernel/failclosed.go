@@ -31,9 +31,9 @@ func (e *SourceRangeError) Error() string {
 
 func (e *SourceRangeError) Unwrap() error { return e.Cause }
 
-// closeExposedFrontends drops all new connections to those frontends of failed Services that still admit clients
-// outside the new source ranges. It wraps the error of each such Service in a SourceRangeError. Otherwise, a failed
-// Service keeps its previous state.
+// closeExposedFrontends handles the Services in failed, which normally keep their previous rules. If those rules admit
+// clients outside a Service's new source ranges, it makes the affected frontends drop all new connections. It then
+// replaces the Service's entry in failed with a SourceRangeError.
 func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErrors) {
 	a.failedClosed = serviceSet{}
 	for name, cause := range failed {
@@ -50,7 +50,7 @@ func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErro
 				a.needsResync = true
 			}
 
-			// An IP family that stays open matters more than one that was closed.
+			// Only one IP family is reported. Prefer one that could not be closed.
 			if result == nil || result.FailClosedErr == nil {
 				result = &SourceRangeError{Frontend: exposed[0], FailClosedErr: err, Cause: cause}
 			}

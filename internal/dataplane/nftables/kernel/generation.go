@@ -34,6 +34,7 @@ func (t *generationTracker) Commit(b *nfnl.Batch) error {
 		return nil
 	}
 
+	// Ask the kernel to reject the batch if the generation has changed. If it has, note that and commit unconditionally.
 	const anyGeneration = 0
 	b.ExpectGeneration(anyGeneration)
 	if t.inSync {
@@ -47,6 +48,7 @@ func (t *generationTracker) Commit(b *nfnl.Batch) error {
 		err = t.Kernel.Commit(b)
 	}
 	if err != nil {
+		// A rejected batch has changed nothing. After any other error, the state of the kernel is unknown.
 		if !isRejection(err) {
 			t.inSync = false
 		}
@@ -76,7 +78,7 @@ func (t *generationTracker) recordOwnCommit() {
 }
 
 // runComparison calls read, which must compare the kernel with the recorded state or load that state from the kernel.
-// Afterwards the generation reveals any commit by another process, even one that happened during the call.
+// It checks the generation before and after. The tracker is in sync only if no other process has committed in between.
 func (t *generationTracker) runComparison(read func() error) error {
 	start := time.Now()
 	generation, err := t.Generation()

@@ -149,10 +149,12 @@ func Open(cfg Config) (*Applier, error) {
 		resyncedFor:  map[model.ServiceName]*model.Service{},
 	}
 	if ownsConn {
+		// By default, set only the timeouts. A MaxPerCore of 0 leaves the size of the conntrack table unchanged.
 		a.pendingLimits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
 	}
 	a.initTables()
 
+	// Read the machine's addresses, and the tables that a previous process has left.
 	addrsErr := a.refreshLocalAddrs()
 	resyncErr := a.resyncTables()
 	if err := errors.Join(addrsErr, resyncErr); err != nil {

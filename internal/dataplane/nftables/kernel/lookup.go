@@ -76,6 +76,7 @@ func (t *table) lookupCommitted(k nftables.Key) (LookupResult, bool) {
 		result.SourceRanges = t.state.SourceRanges(frontend.Pool)
 	}
 
+	// The pool may have surplus slots that are not deleted yet. The frontend uses only as many as its class says.
 	for _, addr := range t.state.Endpoints(frontend.Pool) {
 		if len(result.Endpoints) < int(frontend.Class.Slots) {
 			result.Endpoints = append(result.Endpoints, addr)
@@ -110,6 +111,7 @@ func (a *Applier) LookupInKernel(
 	return result, affinity, false, nil
 }
 
+// lookupInKernel implements Applier.LookupInKernel for one table.
 func (r tableReader) lookupInKernel(
 	k nftables.Key, client netip.Addr,
 ) (result LookupResult, affinity AffinityEntry, ok bool, err error) {
@@ -129,6 +131,7 @@ func (r tableReader) lookupInKernel(
 	result = resultFromClass(frontend.Class)
 	result.Pool = frontend.Pool
 	_, result.Masquerade = get(rules.Element{Set: rules.SetMasquerade, Key: k})
+	// Follow each slot to its endpoint ID, and that ID to the endpoint's address.
 	for i := range frontend.Class.Slots {
 		slot, _ := get(rules.Element{Set: rules.SetSlot, Pool: frontend.Pool, Slot: i})
 		endpoint, _ := get(rules.Element{Set: rules.SetEndpoint, Endpoint: slot.Endpoint})

@@ -95,14 +95,15 @@ func newMetrics() metrics {
 	}
 }
 
-// recordServiceChange counts a change of a Service and of its EndpointSlices. It returns a trigger for each changed
-// slice whose change was triggered after this process started.
+// recordServiceChange counts a change of a Service and of its EndpointSlices. It returns the trigger time of each
+// changed slice, for the programming latency metric. Times from before this process started are left out.
 func (m *metrics) recordServiceChange(change model.ServiceChange) (triggers []changeTrigger) {
 	m.serviceChanges.Inc()
 	if change.New == nil {
 		return nil
 	}
 
+	// An unchanged slice has the same pointer in both versions of the Service.
 	oldSlices := map[*model.BackendSlice]bool{}
 	if change.Old != nil {
 		for _, slice := range change.Old.Slices {
@@ -218,13 +219,13 @@ func (t *table) collectMetrics(out chan<- prometheus.Metric) {
 	t.collectServiceMetrics(out)
 }
 
-// countPoolsWithoutLocalEndpoints counts the pools that drop all connections because of a traffic policy Local,
-// separately for the internal and the external policy. It skips UDP ports whose shares are all invalid: they also drop
-// everything, but not because of a policy.
+// countPoolsWithoutLocalEndpoints counts the pools that drop all connections because their traffic policy is Local and
+// the node has no endpoint. The keys of the result are "internal" and "external".
 func (t *table) countPoolsWithoutLocalEndpoints() map[string]int {
 	internal := map[uint32]bool{}
 	external := map[uint32]bool{}
 	for key, frontend := range t.state.Frontends() {
+		// Check the policy too, because a UDP port whose weighted backends are all invalid also drops everything.
 		if frontend.Class.Base() != rules.DropClass || !t.hasLocalPolicy(key) {
 			continue
 		}

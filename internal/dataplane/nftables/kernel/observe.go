@@ -61,12 +61,14 @@ func (t *table) reloadFromKernel() error {
 	}
 	i := slices.IndexFunc(tables, func(listed nfnl.Table) bool { return listed.Name == t.Name })
 	exists := i >= 0
+	// The table's comment identifies the version of its rules.
 	t.outdated = exists && tables[i].Comment != t.VersionHash()
 
 	previous := t.state
 	t.resetState()
+	// Another process may have deleted any known frontend. Report them all, so that their conntrack flows are checked.
 	for key := range previous.Frontends() {
-		t.onFrontendRemoved(key) // another process may have deleted it
+		t.onFrontendRemoved(key)
 	}
 
 	if t.outdated {
@@ -102,11 +104,13 @@ func (t *table) loadAwaitingServices() error {
 func (t *table) loadElements() error {
 	b := nfnl.NewBatch()
 	for _, set := range rules.ServiceSets {
+		// If the listing starts over, restart discards what it has loaded so far.
 		var foreign []nfnl.Element
 		restart := func() {
 			foreign = nil
 			t.state.ForEachElement(set, t.state.Delete)
 		}
+		// To delete a foreign element, only a copy of its key is needed.
 		collectForeign := func(raw nfnl.Element) {
 			foreign = append(foreign, nfnl.Element{
 				Key:      bytes.Clone(raw.Key),

@@ -37,10 +37,12 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 	if next.Node == nil {
 		return nil, errors.New("program nftables: the snapshot is of no node")
 	}
+	// The table of another version keeps working until a complete snapshot can replace it.
 	if a.hasOutdatedTable() && !next.Complete {
 		return nil, nil
 	}
 
+	// The conntrack limits are set only once, by the first call.
 	if a.pendingLimits != nil {
 		a.flows.SetLimits(*a.pendingLimits)
 		a.pendingLimits = nil
@@ -73,6 +75,7 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 func (a *Applier) programServices(
 	ctx context.Context, next *model.Snapshot, stats *programStats,
 ) (serviceErrors, error) {
+	// Mark the changed Services as dirty. Without a previous snapshot, that is all of them.
 	if a.lastSnapshot == nil {
 		stats.isFullSync = true
 	}
@@ -101,6 +104,7 @@ func (a *Applier) programServices(
 		stats.hadChanges = true
 	}
 
+	// Program the dirty Services. Those that fail stay dirty, so that the next call retries them.
 	round, err := a.runRound(ctx, next, a.dirty, keepRemoved)
 	maps.Copy(a.awaitingReap, round.needsReap)
 	if err != nil {
@@ -165,6 +169,7 @@ func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 	}
 	defer a.deleteStaleFlows(next)
 
+	// Dirty Services are not programmed yet, so leave their old frontends alone.
 	for name := range a.dirty {
 		delete(a.awaitingReap, name)
 	}
@@ -180,6 +185,7 @@ func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 		return fmt.Errorf("delete frontends: %w", err)
 	}
 
+	// Sweep only when all Services are programmed, because until then their elements may look unowned.
 	if a.needsSweep && len(a.dirty) == 0 {
 		return a.sweepTables()
 	}
@@ -208,10 +214,11 @@ func (a *Applier) runRound(
 		a.needsSweep = true
 	}
 
-	// A rejection may mean that the kernel differs from the recorded state. Resync once for each version of a Service.
+	// Forget earlier resyncs for the Services that have now succeeded.
 	maps.DeleteFunc(a.resyncedFor, func(name model.ServiceName, _ *model.Service) bool {
 		return names[name] && round.failed[name] == nil
 	})
+	// If the kernel rejected a Service, the recorded state may be wrong. Resync, but only once for each version of it.
 	for name, cause := range round.failed {
 		svc := next.Service(name)
 		alreadyResynced := svc != nil && a.resyncedFor[name] == svc

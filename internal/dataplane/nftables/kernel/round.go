@@ -63,6 +63,7 @@ func (r *syncRound) assignGroup(names []model.ServiceName, limit int) int {
 		plan := r.planService(names[n])
 		n++
 
+		// pending.Len includes the earlier Services of the group, so the sum starts again at 0.
 		operations = 0
 		for _, t := range r.tables {
 			change, err := assign.Assign(t.state, plan)
@@ -100,11 +101,13 @@ func (r *syncRound) commitGroup(ctx context.Context, group []model.ServiceName) 
 // recursively. It returns err if that cannot be blamed on single Services.
 func (r *syncRound) bisectFailure(ctx context.Context, group []model.ServiceName, err error) error {
 	r.commitFailed = true
+	// Discard the uncommitted changes. The retries compute them again.
 	for _, t := range r.tables {
 		t.pending.Rollback()
 		t.pending = t.state.NewBatch()
 	}
 
+	// Bisecting needs a clear rejection by the kernel. And an outdated table can only be replaced as a whole.
 	if !isRejection(err) || anyOutdated(r.tables) {
 		return err
 	}

@@ -113,7 +113,8 @@ func (t *table) replaceTable(changes *assign.Batch) error {
 	return nil
 }
 
-// encodeOperations appends one step's operations to b. It groups them by set, which takes fewer netlink messages.
+// encodeOperations appends one step's operations to b, deletions first. It groups them by set, which takes fewer
+// netlink messages.
 func (t *table) encodeOperations(b *nfnl.Batch, ops assign.Operations) {
 	enc := rules.Encoder{Family: t.Family}
 	for _, set := range rules.ServiceSets {
@@ -128,6 +129,7 @@ func (t *table) encodeOperations(b *nfnl.Batch, ops assign.Operations) {
 		t.AddClass(b, class)
 	}
 
+	// Counters are expensive, so new endpoints get one only while the table has fewer than maxCountedEndpoints.
 	endpoints := t.state.Len(rules.SetEndpoint)
 	encodeWithCounter := func(e rules.Element) nfnl.Element {
 		raw := enc.Encode(e)
@@ -171,9 +173,11 @@ func extractClasses(elements iter.Seq[*rules.Element]) []rules.Class {
 // writeNodeSets writes the sets that depend only on the node, in one transaction. It skips sets that are already
 // correct.
 func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefix) error {
+	// A new table gets no Service CIDRs yet, because it would drop traffic to the Services that it still lacks.
 	if t.awaitingServices {
 		serviceCIDRs = nil
 	}
+	// Without the fib expression, the rules cannot test whether an address is local, so the set must list them.
 	if t.NoFib {
 		plan = plan.WithAddrs(t.localAddrs)
 	}
@@ -226,6 +230,7 @@ func (t *table) deleteTable() error {
 	}
 
 	b := nfnl.NewBatch()
+	// Flush the chains that do DNAT, but keep the one that masquerades.
 	for _, c := range chains {
 		if c.Type == "nat" && c.Hook != nfnl.Postrouting {
 			b.FlushChain(t.ID, t.Name, c.Name)

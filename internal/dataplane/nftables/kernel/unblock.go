@@ -11,9 +11,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// UnblockAddrs restores access to those of addrs that the Service CIDRs in the kernel block, and returns them. It
-// removes all Service CIDRs of their IP family; the next complete snapshot writes the correct ones. It needs no
-// Applier, and also works on the tables of earlier versions, even while their agent runs.
+// UnblockAddrs restores access to addresses that the rules drop because they lie in a Service CIDR. It returns those of
+// addrs that were blocked. It removes all Service CIDRs of their IP family; the next complete snapshot writes the
+// correct ones. It needs no Applier, and also works on the tables of earlier versions, even while their agent runs.
 func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -39,7 +39,8 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err
 func isBlocked(conn *nfnl.Conn, addr netip.Addr) (bool, error) {
 	family := nfnl.FamilyOf(addr)
 
-	// addr is in an interval if the highest boundary at or below it starts one.
+	// The kernel stores each CIDR as a start element and an end element. addr is in a CIDR if the nearest element at or
+	// below it is a start.
 	var nearest netip.Addr
 	var inRange bool
 	restart := func() {
