@@ -169,6 +169,7 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 		rules = append(rules, t.newRule(chain, comment, parts...))
 	}
 
+	// A class with source ranges only checks the client, and then goes to the chain of its base class.
 	if c.HasSourceRanges {
 		loadClient, clientKey, _ := t.loadClientAddr()
 		matchClient := exprs(loadClient, nfnl.Lookup(SetSourceRanges, clientKey))
@@ -180,11 +181,13 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 		return rules
 	}
 
+	// The unserved fraction of connections is refused for TCP, and dropped for other protocols.
 	if c.Unserved > 0 {
 		add("unserved TCP", t.matchUnserved(c, nfnl.Equal), goTo(chainRefused))
 		add("unserved others", t.matchUnserved(c, nfnl.NotEqual), goTo(chainDropped))
 	}
 
+	// With session affinity, a client reaches the random rule only if the affinity map has no room for it.
 	for _, loadKey := range t.keyLoaders() {
 		if c.AffinitySeconds > 0 {
 			add("known client", t.lookupPool(loadKey), t.forwardKnownClient(c))
@@ -198,8 +201,9 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 }
 
 // matchUnserved matches a random fraction of packets, as given by c.Unserved. compareTCP selects either TCP packets
-// (Equal) or all others (NotEqual). The kernel compares the random number byte by byte, which works in either byte
-// order because both numbers fit into one byte.
+// (Equal) or all others (NotEqual).
+//
+// The kernel compares numbers byte by byte. That works in either byte order here, because both numbers are below 256.
 func (t Table) matchUnserved(c Class, compareTCP nfnl.CmpOp) []nfnl.Expr {
 	return slices.Concat(
 		matchProtocol(compareTCP, byte(model.TCP)),
@@ -225,6 +229,8 @@ func (f *Family) lookupPool(loadKey []nfnl.Expr) []nfnl.Expr {
 // forwardToRandomEndpoint picks a random slot of the pool and forwards the connection to the slot's endpoint.
 func (t Table) forwardToRandomEndpoint(c Class) []nfnl.Expr {
 	pool := t.poolRegister()
+	// The key of SetSlot is the pool ID and the random number in pool+1. The result is an unused word in pool+2, and the
+	// endpoint ID in pool+3.
 	lookupEndpoint := exprs(
 		nfnl.LookupMap(SetSlot, pool, pool+2),
 		nfnl.LookupMap(SetEndpoint, pool+3, nfnl.R(0)),

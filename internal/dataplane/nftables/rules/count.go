@@ -26,7 +26,7 @@ func (f *Family) countForPool(verdict model.Verdict) []nfnl.Expr {
 }
 
 // countingRules returns the rules of chainRefused or chainDropped. They count the connection for its pool, and then go
-// to the chain next, which carries out the verdict.
+// to verdictChain, which refuses or drops it.
 func (t Table) countingRules(chain string, verdict model.Verdict, verdictChain string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	for _, loadKey := range t.keyLoaders() {

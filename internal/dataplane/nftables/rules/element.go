@@ -93,6 +93,7 @@ func (en *Encoder) Encode(e Element) nfnl.Element {
 	return raw
 }
 
+// appendKey appends the key of e in the layout of its set. Each field is padded to a multiple of four bytes.
 func (en *Encoder) appendKey(b []byte, e Element) []byte {
 	switch e.Set {
 	case SetService, SetMasquerade:
@@ -137,6 +138,7 @@ func (en *Encoder) appendData(b []byte, e Element) []byte {
 // Decode is the inverse of Encode. It reports false for an element that Encode cannot have produced, which it detects
 // by encoding the result again and comparing the bytes.
 func (en *Encoder) Decode(set SetName, raw nfnl.Element) (e Element, ok bool) {
+	// The only catch-all element that minato writes to these sets is the fallback counter.
 	if raw.CatchAll {
 		return FallbackCounter, set == SetCount
 	}
@@ -165,6 +167,7 @@ func (en *Encoder) Decode(set SetName, raw nfnl.Element) (e Element, ok bool) {
 	case SetClass:
 		e.Class = key.readClass()
 		valid = raw.Verdict != nil && raw.Verdict.Chain == e.Class.ChainName()
+	// The kernel stores a CIDR as a range: Key has its first address, and KeyEnd its last.
 	case SetSourceRanges:
 		keyEnd := fieldReader{family: en.Family, buf: raw.KeyEnd}
 		keyEnd.readUint32() // skip the pool ID

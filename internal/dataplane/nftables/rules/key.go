@@ -43,7 +43,8 @@ func (f *Family) matchInside(offset uint32) []nfnl.Expr {
 }
 
 // loadScope loads the packet's scope into regKey. The scope is Inside if the source address or the incoming interface
-// is inside. A rule cannot branch, and old kernels cannot combine two registers, so a map computes the "or".
+// belongs to a pod or to the node. A rule cannot branch, and old kernels cannot combine two registers, so a third map
+// computes this "or".
 func (f *Family) loadScope() []nfnl.Expr {
 	return exprs(
 		f.loadAddr(f.saddrOffset, regFirst),
@@ -88,11 +89,12 @@ func loadScopeOutside() []nfnl.Expr {
 // the key except for the scope, but with the unspecified address. It does not match loopback addresses, whose NodePorts
 // package localhost serves.
 func (t Table) matchNodePort() []nfnl.Expr {
-	loopback := []byte{127}
+	loopback := []byte{127} // shorter than an address, so only the first byte is compared
 	if t.Is6 {
 		loopback = netip.IPv6Loopback().AsSlice()
 	}
 
+	// NodePorts are stored under the unspecified address. Look that key up, and then check the real destination.
 	loadUnspecified := nfnl.Immediate(nfnl.R(regKey+1), make([]byte, t.addrLen))
 	daddr := t.regAfterKey()
 	match := append(t.loadDestination(loadUnspecified),
@@ -101,6 +103,7 @@ func (t Table) matchNodePort() []nfnl.Expr {
 		nfnl.Cmp(nfnl.NotEqual, nfnl.R(daddr), loopback),
 		nfnl.Lookup(SetNodePorts, nfnl.R(daddr)),
 	)
+	// Without the fib expression, SetNodePorts holds only local addresses, so no route lookup is needed.
 	if t.NoFib {
 		return match
 	}

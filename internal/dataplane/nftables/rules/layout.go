@@ -23,9 +23,9 @@ var NodeSets = []SetName{SetScope, SetLink, SetCombinedScope, SetServiceCIDRs, S
 // MaxSlots is the largest number of slots that a pool can have.
 const MaxSlots = 1 << 20
 
-// The sets and maps of a table, each with its key and, after the arrow, its data. If the data is the key of another
-// lookup, it follows an unused word, shown as 0. The reason is that nft 1.0.6 aborts when it lists a rule whose lookup
-// key comes from the first word of another lookup's result.
+// The sets and maps of a table, each with its key and, after the arrow, its data. A 0 in the data is an unused word. It
+// precedes data that is the key of another lookup, because nft 1.0.6 aborts when it lists a rule whose lookup key
+// starts at the first word of another lookup's result.
 const (
 	SetScope         = "scope"   // source address (intervals)             -> 0 . scope
 	SetLink          = "link"    // incoming interface name (intervals)    -> scope
@@ -97,7 +97,7 @@ var (
 
 // setDefinitions returns the sets of the table, in an order in which they can be created.
 func (t Table) setDefinitions() []nfnl.Set {
-	const mark = nfnl.TypeMark
+	const mark = nfnl.TypeMark // the nftables type for any 32-bit number, such as an ID
 	f := t.Family
 	key := nfnl.Concat(mark, f.addrType, nfnl.TypeProto, nfnl.TypePort)
 	pair := nfnl.Concat(mark, mark)
@@ -149,7 +149,7 @@ func (t Table) setDefinitions() []nfnl.Set {
 			DataType:         pair,
 			DataLen:          8,
 			Size:             uint32(t.MaxAffinityClients),
-			DefaultTimeoutMS: 10800 * 1000,
+			DefaultTimeoutMS: 10800 * 1000, // three hours, the default of Kubernetes
 		},
 		{
 			Name:      SetSourceRanges,

@@ -37,6 +37,8 @@ func (t Table) localOriginRules() []nfnl.Rule {
 	)
 
 	return []nfnl.Rule{
+		// The first matching rule decides. A source of scope Inside is kept. Any other source is masqueraded, except at a
+		// ClusterIP that does not masquerade connections from other machines either.
 		t.newRule(chainLocalOrigin, "source is inside", t.matchInside(t.saddrOffset), next),
 		t.newRule(chainLocalOrigin, "masquerade as for other machines", masqueradedFromOutside, masquerade, next),
 		t.newRule(chainLocalOrigin, "ClusterIP", t.matchDestAddrIn(SetVIP), next),
@@ -44,23 +46,31 @@ func (t Table) localOriginRules() []nfnl.Rule {
 	}
 }
 
-// postroutingRules returns the rules that SNAT marked connections and hairpin connections to an address of the node.
-// They clear the mark, because a tunnel would copy it to the outer packet.
+// postroutingRules returns the rules that masquerade connections to Services, that is, replace their source with an
+// address of the node. The string in each rule is the comment that `nft list ruleset` shows.
 func (t Table) postroutingRules() []nfnl.Rule {
-	notTranslated := nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
-	isMarked := nfnl.MatchBits(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), MasqueradeMark, nfnl.NotEqual)
+	// MatchBits masks a value and compares the result with zero.
+	const bitIsClear, bitIsSet = nfnl.Equal, nfnl.NotEqual
+	scratch := nfnl.R(0)
+	notTranslated := nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, scratch), nfnl.CtStatusDNAT, bitIsClear)
+	isMarked := nfnl.MatchBits(nfnl.Meta(nfnl.MetaMark, scratch), MasqueradeMark, bitIsSet)
+	// An endpoint that connects to itself is found by its source and destination address, in adjacent registers.
 	isHairpin := exprs(
 		t.loadAddr(t.saddrOffset, 0),
 		t.loadAddr(t.daddrOffset, t.addrWords),
-		nfnl.Lookup(SetHairpin, nfnl.R(0)),
+		nfnl.Lookup(SetHairpin, scratch),
 	)
 	toPodInterface := nfnl.MatchMaxLengthName(nfnl.MetaOIFName, model.PodInterfacePrefix)
 
 	return []nfnl.Rule{
+		// Masquerade a connection with DNAT if it is marked, or if an endpoint connects to itself. Clear the mark, because a
+		// tunnel would copy it to the outer packet.
 		t.newRule(chainPostrouting, "not translated", notTranslated, returnFromChain()),
 		t.newRule(chainPostrouting, "masquerade", isMarked, setMasqueradeMark(0), countedVerdict(nfnl.Goto, chainSource)),
 		t.newRule(chainPostrouting, "to itself", isHairpin, countedVerdict(nfnl.Goto, chainSource)),
 
+		// Choose the new source. Nodes that the command `minato up` created use their own address for their pods and for
+		// themselves. Everything else gets the address of the outgoing interface.
 		t.newRule(chainSource, "pod link of minato up", toPodInterface, t.snatToNodeAddr(nodeKeyAddress)),
 		t.newRule(chainSource, "inside a node of minato up", t.matchInside(t.daddrOffset), t.snatToNodeAddr(nodeKeyInside)),
 		t.newRule(chainSource, "address of the outgoing link", exprs(nfnl.Masquerade())),

@@ -18,6 +18,8 @@ func (f *Family) NodeElements(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 	sourceScopes := []nfnl.Element{{CatchAll: true, Data: outside}}
 	sourceScopes = append(sourceScopes, f.intervalElements(plan.InsideCIDRs, inside)...)
 
+	// SetCombinedScope yields Outside only if both scopes are Outside. That scope is 0, so the padded value doubles as the
+	// key.
 	return map[SetName][]nfnl.Element{
 		SetScope:         sourceScopes,
 		SetLink:          interfaceScopeElements(plan.PodInterfaces),
@@ -51,7 +53,8 @@ func (f *Family) nodeAddrElements(plan nftables.NodePlan) []nfnl.Element {
 func interfaceScopeElements(pods model.InterfaceMatcher) []nfnl.Element {
 	elements := []nfnl.Element{{CatchAll: true, Data: appendUint32(nil, uint32(model.Outside))}}
 
-	// addInside adds the interval of all names that equal name up to and including the byte at lastIndex.
+	// addInside adds the interval of all names that equal name up to and including the byte at lastIndex. Incrementing
+	// that byte gives the first name after the interval.
 	addInside := func(name string, lastIndex int) {
 		end := nfnl.InterfaceName(name)
 		end[lastIndex]++
@@ -63,7 +66,7 @@ func interfaceScopeElements(pods model.InterfaceMatcher) []nfnl.Element {
 
 	addInside("", nfnl.InterfaceNameSize-1)
 	switch {
-	case pods.Name == "":
+	case pods.Name == "": // pods are not recognized by their interface
 	case pods.Prefix:
 		addInside(pods.Name, len(pods.Name)-1)
 	default:
@@ -111,9 +114,9 @@ func mergeRanges(ranges []addrRange) []addrRange {
 		last := &merged[len(merged)-1]
 		switch {
 		case !last.end.IsValid(): // last already covers all higher addresses
-		case next.start.Compare(last.end) > 0:
+		case next.start.Compare(last.end) > 0: // there is a gap, so start a new range
 			merged = append(merged, next)
-		case !next.end.IsValid() || next.end.Compare(last.end) > 0:
+		case !next.end.IsValid() || next.end.Compare(last.end) > 0: // next reaches further than last
 			last.end = next.end
 		}
 	}

@@ -174,6 +174,7 @@ func (t Table) forwardRules() []nfnl.Rule {
 	if !t.ConntrackLiberal {
 		fromPod := append(t.loadScope(), nfnl.Cmp(nfnl.Equal, nfnl.R(regKey), nfnl.NativeU32(uint32(model.Inside))))
 		toPod := t.matchInside(t.daddrOffset)
+		// SetHairpin holds each local endpoint as a pair of equal addresses, so load the source twice.
 		fromEndpoint := exprs(
 			t.loadAddr(t.saddrOffset, 0),
 			t.loadAddr(t.saddrOffset, t.addrWords),
@@ -187,8 +188,8 @@ func (t Table) forwardRules() []nfnl.Rule {
 	return append(rules, t.newRule(chainForward, "no such port of a load balancer", t.matchDestAddrIn(SetLB), drop))
 }
 
-// entryRules returns the rules of a base chain that performs DNAT. They pass connections to frontends on to the chain
-// next. Each frontend is in SetService with both scopes, so these rules need not determine the packet's scope.
+// entryRules returns the rules of a base chain that performs DNAT. If a connection's destination is a frontend, the
+// rules go to targetChain. They also handle other packets to the Service CIDRs, and pings to LoadBalancer IPs.
 func (t Table) entryRules(chain, targetChain string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	add := func(comment string, parts ...[]nfnl.Expr) {
@@ -202,6 +203,7 @@ func (t Table) entryRules(chain, targetChain string) []nfnl.Rule {
 		add("unspecified address", isUnspecified, returnFromChain())
 	}
 
+	// Each frontend is stored twice, for clients inside and outside the cluster. Either entry proves that it exists.
 	add("frontend", loadScopeOutside(), t.loadDestination(t.loadDestAddr()), exprs(t.lookupService()), goTo(targetChain))
 	if t.NodePortsOnAllAddrs {
 		add("NodePort", loadScopeOutside(), t.matchNodePort(), goTo(targetChain))
@@ -219,16 +221,19 @@ func (t Table) frontendRules() []nfnl.Rule {
 		rules = append(rules, t.newRule(chainFrontend, comment, parts...))
 	}
 
+	// The lookup in SetService leaves the class in the registers after the pool ID.
 	classRegister := t.poolRegister() + 1
 	for _, loadKey := range t.keyLoaders() {
 		add("masquerade", loadKey, exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regKey))), setMasqueradeMark(MasqueradeMark))
 		add("to its class", loadKey, exprs(t.lookupService(), nfnl.LookupVerdict(SetClass, classRegister)))
 	}
+	// The frontend exists, but its class has no chain. Drop the packet instead of letting it pass without DNAT.
 	for _, loadKey := range t.keyLoaders() {
 		add("without a class", loadKey, exprs(t.lookupService()), countedVerdict(nfnl.Drop, ""))
 	}
 
-	// After a restart, the two scopes of a removed frontend may be deleted one after the other.
+	// The entry rules found the frontend for scope Outside, but it is gone for this packet's scope. That can happen after
+	// a restart, when the two scopes of a removed frontend may be deleted one after the other.
 	add("no longer a frontend", setMasqueradeMark(0), t.dispatchServiceCIDRs())
 	return rules
 }
@@ -286,6 +291,7 @@ func (t Table) addRules(b *nfnl.Batch) {
 		b.AddSet(set)
 	}
 
+	// Create all chains before any rule jumps to one. Flush them, because they may exist already.
 	for _, chain := range t.Chains() {
 		b.AddChain(chain)
 	}
