@@ -32,8 +32,8 @@ func grantElement(s *subject, c *class, l *sharedPortList) Element {
 	return e
 }
 
-// addGrant creates the grant of subject s for class c, or for any peer if c is nil. A class that is allowed the same
-// ports as any peer needs no grant of its own.
+// addGrant records which ports the pods of subject s allow for the peers in class c, or for any peer if c is nil. It
+// does nothing if the grant exists, or if the plan is over its limits.
 func (g *grantTable) addGrant(s *subject, c *class) {
 	if s.grants[c] != nil || g.builder.overLimit() {
 		return
@@ -44,12 +44,14 @@ func (g *grantTable) addGrant(s *subject, c *class) {
 		g.builder.chargeWork(r.owner, 1+len(r.ports))
 	}
 
+	// No grant is needed if nothing is allowed, or if the grant for any peer allows the same ports.
 	anyPeer := s.grants[nil]
 	if len(allowed) == 0 || (anyPeer != nil && slices.Equal(anyPeer.ports, allowed)) {
 		return
 	}
 
-	// Attribute the new elements to policies, for LargestPolicies.
+	// Attribute the new elements to policies, so that LargestPolicies can find the expensive ones. A port list counts only
+	// for the grant that creates it.
 	list := g.internPortList(allowed)
 	for r := range rules {
 		if list.refCount == 0 {
@@ -75,6 +77,7 @@ func (g *grantTable) addGrant(s *subject, c *class) {
 // internPortList returns the shared list for the allowed ports. If there is none yet, it creates the list and its
 // elements.
 func (g *grantTable) internPortList(allowed portList) *sharedPortList {
+	// Lists are deduplicated by the bytes of their ranges.
 	var key []byte
 	for _, s := range allowed {
 		key = binary.BigEndian.AppendUint64(key, uint64(s.first)<<32|uint64(s.last))
@@ -84,6 +87,7 @@ func (g *grantTable) internPortList(allowed portList) *sharedPortList {
 		return list
 	}
 
+	// The list of all ports has a fixed ID, which the rules recognize without a lookup.
 	list := &sharedPortList{id: AllPorts, key: string(key), ports: allowed}
 	if !slices.Equal(allowed, allPorts()) {
 		list.id = g.builder.newID()

@@ -16,9 +16,10 @@ type set[T indexable] map[T]struct{}
 
 func (s set[T]) add(item T) { s[item] = struct{}{} }
 
-// index finds the candidates for a match, so that a change need not scan all policies, terms or addresses. An address
-// is stored under one key for each of its labels and enclosing prefixes. A selector is stored under the keys of one of
-// its requirements. If a selector matches an address, the two therefore share a key.
+// index finds the candidates for a match, so that a change need not scan all policies, terms or addresses.
+//
+// An address is stored under one key for each of its labels and enclosing prefixes. A selector is stored under the keys
+// of one of its requirements. So a selector shares a key with every address that it matches.
 type index[T indexable] map[string]set[T]
 
 func (x index[T]) add(keys []string, item T) {
@@ -82,16 +83,19 @@ func selectorKeys(peer model.PolicyPeer, namespace string, countEntries func(key
 		return []string{rangeKey(peer.CIDR.Addr(), peer.CIDR.Bits())}
 	}
 
+	// Without a namespace selector, the peer selects only pods in the policy's own namespace.
 	selectors := map[string]model.Selector{namespace: peer.Pods}
 	if peer.Namespaces != nil {
 		namespace = scopeAnyPod
 		selectors = map[string]model.Selector{scopeAnyPod: peer.Pods, scopeNamespace: *peer.Namespaces}
 	}
 
+	// If no requirement names a value, the key is the scope itself, under which all of its pods are stored.
 	best := []string{namespace}
 	bestCount := -1
 	for scope, selector := range selectors {
 		for _, r := range selector {
+			// The index can only find labels that have a given value.
 			if r.Not || len(r.Values) == 0 {
 				continue
 			}

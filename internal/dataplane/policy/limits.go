@@ -46,16 +46,19 @@ func TooLargeReason(p *model.NetworkPolicy) string {
 
 		var peers, ports int
 		for _, r := range rules {
+			// Stop counting once the policy is known to be too large.
 			if elements > maxElementsPerPolicy {
 				break
 			}
 
+			// A rule without peers matches any peer, which counts as one.
 			peers += max(len(r.Peers), 1)
 			ports += len(r.Ports)
 			elements += countPortElements(r.Ports)
 			if len(r.Peers) == 0 {
 				elements++
 			}
+			// An ipBlock needs one element for each of its prefixes, and a selector needs one grant.
 			for _, peer := range r.Peers {
 				elements += max(countAlignedPrefixes(peer), 1)
 			}
@@ -72,8 +75,8 @@ func TooLargeReason(p *model.NetworkPolicy) string {
 	return ""
 }
 
-// LargestPolicies returns the policies that use the most of the plan's budget, and the share of the largest one in
-// elements. Call it after the first Update.
+// LargestPolicies returns the policies that use the most of the plan's budget, largest first. maxShare is what the
+// first one uses, in elements. Call it after the first Update.
 //
 // It returns as many policies as must be removed for the plan to fit, and at least minCount. However, it never returns
 // a policy with less than half the share of the largest.
@@ -82,6 +85,7 @@ func (p *Plan) LargestPolicies(minCount int) (largest []*model.NetworkPolicy, ma
 		return cmp.Or(b.budgetShare()-a.budgetShare(), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 
+	// excess is how far all policies together are over the budget.
 	excess := -MaxElements
 	for _, pol := range sorted {
 		excess += pol.budgetShare()

@@ -53,6 +53,7 @@ func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.P
 	}
 
 	s := p.peers.lookupAddr(pod).subjects.forDirection(d)
+	// Everything is allowed if no policy isolates the pod, or if the pod connects to itself.
 	if s == nil || pod == peer {
 		return true
 	}
@@ -83,6 +84,7 @@ func (p *Plan) IsolatingPolicies(d netpol.Direction, pod netip.Addr) (names []st
 		return nil
 	}
 
+	// A subject has a second rule set only in the middle of an Update.
 	for _, pol := range s.ruleSets[0].policies {
 		names = append(names, pol.Namespace+"/"+pol.Name)
 	}

@@ -41,6 +41,7 @@ func (a *address) indexKeys() (keys []string) {
 	if m := a.member; m != nil {
 		for _, pod := range append([]*netpol.Pod{m.Pod}, m.OtherPods...) {
 			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known), labelKeys(scopeAnyPod, pod.Labels.Known),
+				// [1:] omits the key of the bare scope, which selectorKeys never returns for namespaces.
 				labelKeys(scopeNamespace, pod.NamespaceLabels.Known)[1:])
 		}
 	}
@@ -127,8 +128,10 @@ func (p *peerTable) setMember(addr netip.Addr, m *Member) *address {
 	return p.updateAddress(hostPrefix(addr), func(a *address) { a.member = m })
 }
 
-// internTerm returns the term for a peer of a policy. Equal peers of different policies share one.
+// internTerm returns the term for a peer of the policy owner, and creates it if necessary. Equal peers of different
+// policies share one term.
 func (p *peerTable) internTerm(peer model.PolicyPeer, owner *policy) *term {
+	// The key includes the policy's namespace only for a plain pod selector, whose meaning depends on that namespace.
 	key := fmt.Sprintf("%s %#v", owner.Namespace, peer.Pods)
 	if peer.CIDR.IsValid() {
 		key = fmt.Sprint(peer.CIDR, peer.Except)
@@ -203,10 +206,12 @@ func alignedPrefixes(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 		}
 
 		for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
+			// Round the length up to the next multiple of PrefixStride. For example, a /22 becomes four /24s.
 			extraBits := -r.Bits() & (PrefixStride - 1)
 			bytes := r.Masked().Addr().AsSlice()
 			for i := range 1 << extraBits {
 				if i > 0 {
+					// Advance to the next prefix. The extra bits are the low bits of this byte.
 					bytes[r.Bits()/8]++
 				}
 				addr, _ := netip.AddrFromSlice(bytes)
@@ -239,6 +244,7 @@ func (p *peerTable) reclassifyStale() {
 			return
 		}
 
+		// An address that is neither a member nor part of an ipBlock is deleted, and next stays nil.
 		var next *class
 		if a.member != nil || a.ipBlockRefs > 0 {
 			next = p.classOf(a)
@@ -251,6 +257,7 @@ func (p *peerTable) reclassifyStale() {
 			continue
 		}
 
+		// Replace the address's element. An empty class stays in the kernel until Reap.
 		if a.class != nil {
 			p.builder.removeElement(a.peerElement())
 			a.class.refCount--
@@ -270,6 +277,7 @@ func (p *peerTable) reclassifyStale() {
 
 // classOf returns the class that an address belongs to. If the class is new, it also creates the grants for it.
 func (p *peerTable) classOf(a *address) *class {
+	// Find the terms that match the address. The index may yield a term twice, so remove duplicates.
 	var terms []*term
 	for t := range p.termIndex.itemsWithKeys(a.indexKeys()) {
 		if p.termMatches(t, a) {
@@ -279,6 +287,7 @@ func (p *peerTable) classOf(a *address) *class {
 	slices.SortFunc(terms, func(a, b *term) int { return int(a.id) - int(b.id) })
 	terms = slices.Compact(terms)
 
+	// A class is identified by its named ports and the IDs of its terms. Addresses that match no term share one class.
 	server := a.asEndpoint().Pod
 	var key []byte
 	if len(terms) > 0 {
@@ -295,6 +304,7 @@ func (p *peerTable) classOf(a *address) *class {
 	c := &class{id: p.builder.newID(), key: string(key), terms: terms, server: server}
 	p.classes[c.key] = c
 
+	// The class is new, so every subject that uses one of its terms may need a grant for it.
 	subjects := set[*subject]{}
 	for _, t := range terms {
 		t.classes.add(c)

@@ -89,7 +89,8 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 		}
 	}
 
-	// Step 1: add new members, subjects and classes. No existing member changes its verdict.
+	// Step 1: add new members, subjects and classes. No existing member changes its verdict. affected maps each existing
+	// address that changes to its new member, or to nil if the member is deleted.
 	affected := p.setPolicies(changes.Policies)
 	for addr, m := range changes.Members {
 		if a := p.peers.lookupAddr(addr); a != nil && a.member != nil {

@@ -57,6 +57,7 @@ func (ps portList) intersect(other portList) (common portList) {
 			common = append(common, overlap)
 		}
 
+		// Drop the range that ends first, because it cannot overlap any later range.
 		if ps[0].last < other[0].last {
 			ps = ps[1:]
 		} else {
@@ -81,6 +82,7 @@ func (ps portList) elements(id uint32) iter.Seq[Element] {
 		for _, s := range ps {
 			for n := s.first; n <= s.last; n++ {
 				e := Element{Set: SetPort, Key: [2]uint32{id, n}}
+				// If a complete page starts at n, one element covers it, so skip the page's other ports.
 				if n%pageSize == 0 && n+pageSize-1 <= s.last {
 					e.Set = SetPortPage
 					n += pageSize - 1

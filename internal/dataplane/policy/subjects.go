@@ -42,9 +42,12 @@ type rule struct {
 // allowedPorts returns the ports that the subject allows for class c, and the rules that apply to that class. A nil
 // class means any peer.
 func (s *subject) allowedPorts(c *class) (allowed portList, contributing set[*rule]) {
+	// Start with all ports, and keep only those that every rule set allows.
 	allowed = allPorts()
 	contributing = set[*rule]{}
 	for _, rs := range s.ruleSets {
+		// Rules without peers, under the nil term, apply to every class. Named ports are resolved against the pod that
+		// receives the connection: the subject's own for ingress, and the class's for egress.
 		server := rs.server
 		terms := []*term{nil}
 		rules := set[*rule]{}
@@ -94,6 +97,7 @@ func (st *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], p
 	}
 
 	slices.Sort(ids)
+	// For egress, named ports refer to the peer, so the pod's own ports must not be part of the key.
 	if d == netpol.Egress {
 		pod = nil
 	}
@@ -112,6 +116,7 @@ func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, serve
 		rules, _ := d.Rules(*p.NetworkPolicy)
 		for _, r := range rules {
 			st.builder.chargeWork(p, setEntryWork*len(r.Peers))
+			// Give up early; Update then returns ErrTooLarge.
 			if st.builder.work > maxWork {
 				break
 			}
@@ -120,7 +125,7 @@ func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, serve
 			if len(r.Peers) == 0 {
 				rs.rulesByTerm[nil] = append(rs.rulesByTerm[nil], planned)
 				if server == nil && slices.ContainsFunc(r.Ports, isNamedPort) {
-					// Any pod may define the port name, so treat all pods as peers.
+					// This egress rule names a port. Any pod may define that name, so treat all pods as peers.
 					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}}
 				}
 			}
@@ -209,6 +214,7 @@ func (st *subjectTable) removeUnused() {
 			st.grants.removeGrant(s, c)
 		}
 		for t := range s.allTerms {
+			// allTerms may yield a term twice, but it must be released only once.
 			if _, uses := t.subjects[s]; uses {
 				st.peers.releaseTerm(t, s)
 			}
