@@ -33,6 +33,7 @@ func (a *Applier) Denials() (denials []netpol.Denial, incompleteNodes []string) 
 		complete := true
 		for _, l := range tables {
 			for _, d := range netpol.Directions() {
+				// Append the elements of the denial set. If the listing starts over, restart discards the partial result.
 				start := len(denials)
 				restart := func() { denials = denials[:start] }
 				collect := func(e nfnl.Element) { denials = append(denials, decodeDenial(n.Name, d, e)) }
@@ -83,6 +84,7 @@ func (a *Applier) annotateDenial(d *netpol.Denial) {
 		d.ToPod = m.Name
 	}
 
+	// The policies that matter are those of the sender for egress, and those of the receiver for ingress.
 	pod := d.From
 	peer := d.To.Addr()
 	if d.Direction == netpol.Ingress {
@@ -103,6 +105,7 @@ func (a *Applier) DeniedPackets(nodeName string) (packets map[netpol.Direction]u
 
 		for _, table := range tables {
 			for d := range packets {
+				// The packets are counted by a rule in the denial chain.
 				rules, listErr := n.conn.Rules(table.nftFamily(), table.name, deniedName(d))
 				for _, r := range rules {
 					packets[d] += r.Packets()

@@ -41,16 +41,19 @@ func (a *Applier) ResetDeniedConnections() error {
 		return nil
 	}
 
+	// List the connections once the packets that passed the old rules have created their conntrack entries.
 	waitForInFlightPackets()
 	var flows []flow
 	collect := func(f flow) { flows = append(flows, f) }
 	err := a.forEachNode(func(n *node) error { return n.forEachFlow(collect) })
 	a.markProxyFlows(flows)
 
+	// Keep only the forbidden connections.
 	a.mu.Lock()
 	flows = slices.DeleteFunc(flows, func(f flow) bool { return a.plan == nil || f.allowedBy(a.plan) })
 	a.mu.Unlock()
 
+	// Close the Ingress proxy's sockets first, and then delete the conntrack entries.
 	for _, f := range flows {
 		if f.socket != nil {
 			shutdownSocket(f.socket)
@@ -60,6 +63,7 @@ func (a *Applier) ResetDeniedConnections() error {
 		err = errors.Join(err, f.node.conn.DeleteFlow(f.Flow))
 	}
 
+	// After an error, let the next call try again.
 	if err != nil {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -91,6 +95,7 @@ func (n *node) forEachFlow(yield func(flow)) error {
 					to:       tracked.ReplySrc,
 					fromNode: slices.Contains(hostAddrs, tracked.Src.Addr()),
 				}
+				// Port 53 of the node's DNS server may be redirected, but policies apply to the original port.
 				if tracked.Dst.Addr() == family.ClusterDNS && f.to.Addr() == family.ClusterDNS {
 					f.to = tracked.Dst
 				}
@@ -106,8 +111,8 @@ func (n *node) forEachFlow(yield func(flow)) error {
 	return nil
 }
 
-// markProxyFlows sets the source of each Ingress proxy connection to the proxy's own address, both on the proxy's node
-// and on the backend's node.
+// markProxyFlows finds the connections that an Ingress proxy has opened. It sets their source to the proxy's own
+// address, which is the one that policies check. It also attaches the proxy's socket, if that is known.
 func (a *Applier) markProxyFlows(flows []flow) {
 	proxies := map[connKey]netip.Addr{} // keyed by the connection as it leaves the proxy's node
 	for i := range flows {
@@ -118,7 +123,7 @@ func (a *Applier) markProxyFlows(flows []flow) {
 			f.socket = a.lookupSocket(connKey{protocol: protocol, from: f.Src, to: f.Dst})
 		}
 
-		// A connection of the previous process has no tracked socket, but was translated to the proxy's address.
+		// A connection that the previous process opened has no tracked socket. It is recognized by its SNAT instead.
 		hasProxySource := f.fromNode && f.ReplyDst.Addr() == proxy
 		if f.socket != nil || hasProxySource {
 			f.from = proxy
@@ -127,6 +132,7 @@ func (a *Applier) markProxyFlows(flows []flow) {
 		}
 	}
 
+	// A connection to a backend on another node has a second conntrack entry there, which needs the same source.
 	for i, f := range flows {
 		key := connKey{protocol: model.Protocol(f.Protocol), from: f.Src, to: f.Dst}
 		if proxy, ok := proxies[key]; ok {
@@ -146,6 +152,7 @@ func (f flow) allowedBy(plan *policy.Plan) bool {
 		return false
 	}
 
+	// A node may always reach its own pods. The Ingress proxy's node checks the proxy's connections to all pods.
 	ingressApplies := (f.podCIDR.Contains(to) && !f.fromNode) || (byProxy && plan.HasPod(to))
 	return !ingressApplies || plan.Allows(netpol.Ingress, to, f.from, protocol, f.to.Port())
 }

@@ -75,6 +75,7 @@ func Open(cfg Config) (*Applier, error) {
 			n.Commit = conn.Commit
 		}
 
+		// In an IPv4-only cluster, pods could bypass policies by reaching the node over link-local IPv6.
 		ipv4Only := len(n.Families) == 1 && n.Families[0].ClusterDNS.Is4()
 		needsIPv6Fence := ipv4Only && !cfg.Audit && netns.HasIPv6()
 		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit, needsIPv6Fence: needsIPv6Fence})
@@ -94,41 +95,60 @@ func (a *Applier) Update(changes policy.Changes) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	changes.Policies = maps.Clone(changes.Policies)
-	retryOverBudget := false // changing or deleting a policy may make room for a quarantined one
-	for name, p := range changes.Policies {
-		a.needsConnReset = true
-		retryOverBudget = retryOverBudget || (len(a.overBudgetReasons) > 0 && a.policies[name] != nil)
+	changes.Policies = maps.Clone(changes.Policies) // recordPolicies modifies the map
+	retryOverBudget := a.recordPolicies(changes.Policies)
+	a.recordMembers(changes.Members)
+
+	switch {
+	case a.plan == nil && a.inSync && len(a.policies) == 0:
+		return nil // there are no policies, and no tables to remove
+	case a.plan == nil || len(a.policies) == 0 || retryOverBudget:
+		// There is no plan to update, the last policy is gone, or a quarantined policy may fit now.
+		return catchPanic(a.rebuild)
+	}
+
+	// Usually only the changed elements are written. If that fails, the tables are replaced.
+	err := catchPanic(func() error { return a.applySteps(a.plan.Update(changes)) })
+	return a.rebuildOnError(err)
+}
+
+// recordPolicies stores the changed policies, and deletes those that are nil. A policy that is too large is replaced,
+// also in changed, by one that fails closed. retryOverBudget is true if the change may make room for a policy that did
+// not fit alongside the others.
+func (a *Applier) recordPolicies(changed map[model.ObjectName]*model.NetworkPolicy) (retryOverBudget bool) {
+	for name, p := range changed {
+		a.needsConnReset = true // any change of a policy may forbid open connections
+		if len(a.overBudgetReasons) > 0 && a.policies[name] != nil {
+			retryOverBudget = true
+		}
+
+		// The reasons for a quarantine applied only to the previous version.
 		delete(a.tooLargeReasons, name)
 		delete(a.overBudgetReasons, name)
 		if p == nil {
 			delete(a.policies, name)
 			continue
 		}
+
 		if reason := policy.TooLargeReason(p); reason != "" {
 			a.tooLargeReasons[name] = reason
-			changes.Policies[name] = new(netpol.FailClosed(*p))
+			changed[name] = new(netpol.FailClosed(*p))
 		}
-		a.policies[name] = changes.Policies[name]
+		a.policies[name] = changed[name]
 	}
+	return retryOverBudget
+}
 
-	for addr, m := range changes.Members {
+// recordMembers stores the changed members, and deletes those that are nil.
+func (a *Applier) recordMembers(changed map[netip.Addr]*policy.Member) {
+	for addr, m := range changed {
+		// Changing or deleting an existing member may forbid its open connections.
 		a.needsConnReset = a.needsConnReset || a.members[addr] != nil
 		a.members[addr] = m
 		if m == nil {
 			delete(a.members, addr)
 		}
 	}
-
-	switch {
-	case a.plan == nil && a.inSync && len(a.policies) == 0:
-		return nil
-	case a.plan == nil || len(a.policies) == 0 || retryOverBudget:
-		return catchPanic(a.rebuild)
-	}
-
-	err := catchPanic(func() error { return a.applySteps(a.plan.Update(changes)) })
-	return a.rebuildOnError(err)
 }
 
 // catchPanic calls f and converts a panic into an error. This is safe because the plan is discarded after any error.
@@ -205,9 +225,10 @@ func (a *Applier) rebuildOnError(cause error) error {
 	return catchPanic(a.rebuild)
 }
 
-// rebuild computes a new plan and replaces the tables. While the old and new tables are both active, a packet must pass
-// both.
+// rebuild computes a new plan and replaces the tables, or only removes them if there are no policies. While the old and
+// new tables are both active, a packet must pass both.
 func (a *Applier) rebuild() error {
+	// Until the rebuild succeeds, the state of the kernel is unknown.
 	wasOverBudget := a.overBudgetReasons
 	a.plan = nil
 	a.inSync = false
@@ -243,9 +264,10 @@ func (a *Applier) removeStaleTables(plan *policy.Plan) error {
 	hasStale := false
 	err := a.forEachNode(func(n *node) (err error) {
 		if plan == nil {
-			n.tableName = ""
+			n.tableName = "" // no table is in use, so staleTables returns all of them
 		}
 		stale[n], err = n.staleTables()
+		// Before the first table is deactivated, wait for packets that may have missed the new tables.
 		if len(stale[n]) > 0 && !hasStale {
 			hasStale = true
 			waitForInFlightPackets()
@@ -256,6 +278,7 @@ func (a *Applier) removeStaleTables(plan *policy.Plan) error {
 		return err
 	}
 
+	// Delete the tables only when no packet is traversing them any more.
 	waitForInFlightPackets()
 	return a.forEachNode(func(n *node) error { return n.deleteTables(stale[n]) })
 }
@@ -263,9 +286,9 @@ func (a *Applier) removeStaleTables(plan *policy.Plan) error {
 // maxSmallPolicyElements is the size up to which a policy is never blamed when the kernel runs out of memory.
 const maxSmallPolicyElements = 1000
 
-// prepareTables computes a plan and loads it into an inactive table on each node. It quarantines the largest policies
-// until the rest fit into the plan and the kernel. It starts with those in wasOverBudget, so that a working policy is
-// not quarantined in their place by chance.
+// prepareTables computes a plan and loads it into an inactive table on each node. If the policies do not fit into the
+// plan or into the kernel, it quarantines the largest ones, which makes them fail closed, and tries again.
+// wasOverBudget holds the policies that the previous rebuild has quarantined.
 func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*policy.Plan, error) {
 	policies := maps.Clone(a.policies)
 	overBudget := map[model.ObjectName]string{}
@@ -284,6 +307,7 @@ func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*pol
 			reason = "the kernel has no room for it: " + err.Error()
 		}
 
+		// Quarantine at least one more policy in each round, but give up if size is not the problem.
 		largest, maxElements := plan.LargestPolicies(round)
 		kernelFull := errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMSGSIZE)
 		causedBySize := !planFits || (kernelFull && maxElements > maxSmallPolicyElements)
@@ -291,6 +315,7 @@ func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*pol
 			return nil, err
 		}
 
+		// In the first round, pick the same policies as last time, so that no working policy takes their place by chance.
 		var previous []*model.NetworkPolicy
 		for name := range wasOverBudget {
 			if p := policies[name]; p != nil && round == 1 {

@@ -49,6 +49,7 @@ func (n *node) tableLayouts() (layouts []tableLayout) {
 // prepareTable creates a table with all elements of plan, under the first name that no active table has. The table
 // drops nothing until activateTable is called.
 func (n *node) prepareTable(plan *policy.Plan) error {
+	// A table is active if its forward chain has rules.
 	for _, name := range TableNames() {
 		n.tableName = name
 		rules, err := n.conn.Rules(nfnl.FamilyOf(n.Families[0].ClusterDNS), n.tableName, chainForward)
@@ -75,6 +76,7 @@ func (n *node) prepareTable(plan *policy.Plan) error {
 			b.AddChain(c.Chain)
 		}
 
+		// The filtering base chains stay empty until activateTable.
 		for _, c := range chains {
 			if !c.isFilterBase() {
 				c.addRules(b)
@@ -169,6 +171,7 @@ func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Elem
 			return
 		}
 
+		// The data of each map starts with a zero word, which works around a crash of nft 1.0.6; see tableLayout.
 		addr := e.Addrs.Addr().AsSlice()
 		id := nfnl.NativeU32(e.Key[0])
 		zero := nfnl.NativeU32(0)
@@ -177,6 +180,7 @@ func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Elem
 		secondKey := e.Key[1]
 
 		switch e.Set {
+		// A pod gets two elements: one with its subjects, and one that lets it connect to itself.
 		case policy.SetPod:
 			subjects := slices.Concat(value, nfnl.NativeU32(e.Value[1]))
 			if yield(set, nfnl.Element{Key: addr, Data: subjects}) {
@@ -209,6 +213,7 @@ func (l tableLayout) elementsBySet(elements iter.Seq[policy.Element]) map[string
 // made a table dormant.
 func (n *node) checkRules() error {
 	generation, err := n.conn.Generation()
+	// If the generation is unchanged, nothing was committed since the last check.
 	if err != nil || generation == n.generation {
 		return err
 	}
@@ -248,6 +253,7 @@ func (n *node) compareWithPlan(plan *policy.Plan) error {
 	for _, l := range n.tableLayouts() {
 		planned := l.elementsBySet(plan.Elements())
 		for _, s := range l.buildSets() {
+			// Packets fill the dynamic sets, which record denials, so these are not part of the plan.
 			if s.Flags&nfnl.Dynamic != 0 {
 				continue
 			}

@@ -72,6 +72,7 @@ func setProxyMark(_, _ string, c syscall.RawConn) error {
 
 // trackConn records a new connection. Whenever the number of entries has roughly doubled, it removes closed sockets.
 func (p *ProxyConnTracker) trackConn(c net.Conn) {
+	// Both *net.TCPAddr and *net.UDPAddr implement endpoint. Addresses are unmapped to match those in conntrack.
 	type endpoint interface{ AddrPort() netip.AddrPort }
 	toAddrPort := func(a net.Addr) netip.AddrPort {
 		addrPort := a.(endpoint).AddrPort()
@@ -124,7 +125,7 @@ func (p *ProxyConnTracker) lookupSocket(key connKey) socket {
 // shutdownSocket terminates a proxy connection. To the proxy, it looks as if the backend had closed it.
 func shutdownSocket(s socket) {
 	if _, ok := s.(*net.UDPConn); ok {
-		s.Close()
+		s.Close() // shutdown(2) alone does not end a UDP socket
 	}
 	withFD(s, func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }) // fails only if it was just closed
 }

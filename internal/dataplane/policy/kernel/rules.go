@@ -47,8 +47,9 @@ type Family struct {
 // tableLayout generates the sets and rules of one table. A rule must not read registers that an earlier rule set, so
 // each rule loads all its inputs: addresses start at R0, the subjects at R8, and the port key at R12.
 //
-// The data of each map starts with a zero word, because nft 1.0.6 aborts when it lists a rule whose key starts with the
-// first word of a lookup result. The zero word of a class therefore ends up in the middle of a grant's key.
+// The data of each map starts with an unused zero word. Otherwise a lookup key could start at the first word of another
+// lookup's result, and nft 1.0.6 aborts when it lists such a rule. A grant's key is a subject followed by the result of
+// the class lookup, so it has a zero word in the middle.
 type tableLayout struct {
 	Family
 	name  string
@@ -94,7 +95,7 @@ func (l tableLayout) buildSets() []nfnl.Set {
 
 	addrType := nfnl.TypeAddr4
 	addrLen := uint32(4 * l.addrWords())
-	mark := nfnl.TypeMark
+	mark := nfnl.TypeMark // the nftables type for any 32-bit number, such as an ID
 	if l.ClusterDNS.Is6() {
 		addrType = nfnl.TypeAddr6
 	}
@@ -118,6 +119,7 @@ func (l tableLayout) buildSets() []nfnl.Set {
 		{Name: setSelf, KeyType: nfnl.Concat(addrType, addrType), KeyLen: 2 * addrLen},
 	}
 
+	// The rules record denied connections in one set for each direction.
 	for _, d := range netpol.Directions() {
 		sets = append(sets, nfnl.Set{
 			Name:             deniedName(d),
@@ -200,6 +202,7 @@ func (l tableLayout) buildChains() []chain {
 		return []chain{l.newChain("input", dropFromPods).withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)}
 	}
 
+	// The forward and input chains first accept known connections, and reject packets of forgotten ones.
 	accept := verdictExprs(nfnl.Accept, "")
 	acceptEstablished := slices.Concat(matchCtState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
 	preamble := append([]exprs{acceptEstablished}, l.strayRules()...)
@@ -216,6 +219,7 @@ func (l tableLayout) buildChains() []chain {
 	dns := l.newChain("dns", acceptNonDNS, acceptEstablished, jumpToPolicy(netpol.Egress)).
 		withHook("filter", nfnl.Prerouting, nfnl.PriorityServices-2)
 
+	// The input chain checks traffic from pods to the node itself.
 	acceptLocalDNS := slices.Concat(
 		matchValue(nfnl.OriginalDestination(l.nftFamily(), nfnl.R(0)), nfnl.Equal, dnsAddr),
 		matchValue(l.loadAddr(dstAddr, 0), nfnl.Equal, dnsAddr),
@@ -224,7 +228,8 @@ func (l tableLayout) buildChains() []chain {
 	inputRules := slices.Concat(preamble, []exprs{acceptLocalDNS, jumpToPolicy(netpol.Egress)})
 	input := l.newChain("input", inputRules...).withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)
 
-	// A node may always reach its own pods, but its Ingress proxy may not. So the proxy gets its own source address.
+	// A node may always reach its own pods, but its Ingress proxy is subject to policies. So packets that have the proxy's
+	// mark, start on the node (interface 0) and go to a pod get a source address of their own.
 	proxyAddr := netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
 	loadMark := nfnl.Meta(nfnl.MetaMark, nfnl.R(0))
 	snatProxy := slices.Concat(
@@ -235,6 +240,7 @@ func (l tableLayout) buildChains() []chain {
 	)
 	proxySource := l.newChain("proxy-source", snatProxy).withHook("nat", nfnl.Postrouting, nfnl.PrioritySNAT-1)
 
+	// After that SNAT, the proxy's packets are checked against the ingress policies of their destination.
 	checkProxy := slices.Concat(matchValue(l.loadAddr(srcAddr, 0), nfnl.Equal, proxyAddr), jumpToPolicy(netpol.Ingress))
 	proxy := l.newChain("proxy", acceptEstablished, checkProxy).
 		withHook("filter", nfnl.Postrouting, nfnl.PrioritySNAT+10)
@@ -266,6 +272,7 @@ func (l tableLayout) strayRules() []exprs {
 	notInit := matchValue(byteAt(sctpChunkOffset), nfnl.NotEqual, []byte{sctpInit})
 	stray := verdictExprs(nfnl.Jump, chainStray)
 
+	// A packet is stray if conntrack does not consider it new, or if it is not the first packet of a handshake.
 	return []exprs{
 		slices.Concat(matchCtState(^uint32(nfnl.CtStateNew)), stray),
 		slices.Concat(matchProtocol(unix.IPPROTO_TCP), notSYN, stray),
@@ -281,6 +288,7 @@ func (l tableLayout) strayChains() []chain {
 		isolated = append(isolated, slices.Concat(
 			matchPodInterface(d),
 			l.loadSubjects(d),
+			// The pod counts as isolated if either of its two subject IDs is not zero.
 			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(regSubjects), make([]byte, 8))},
 			verdictExprs(nfnl.Goto, chainRejectStray),
 		))
@@ -320,14 +328,15 @@ func (l tableLayout) directionChains(d netpol.Direction) []chain {
 	)
 }
 
-// policyChains returns the chains for one check of a packet. The entry chain, called name, looks up the peer's class by
-// longest prefix. The grant for that class is tried first, then the grant for any peer. If neither allows the port,
-// the packet goes to the chain onMiss.
+// policyChains returns the chains that check a packet against the policies of direction d. The entry chain is called
+// name. An allowed packet returns to the calling chain, and any other packet goes to the chain onMiss.
 func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []chain {
+	// The entry chain first allows the packet if no policy isolates the pod, which is shown by subject ID 0.
 	subjectReg := regSubjects + slices.Index(netpol.Directions(), d)
 	notIsolated := exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subjectReg), nfnl.NativeU32(0))}
 	entry := l.newChain(name, slices.Concat(l.loadSubjects(d), notIsolated, verdictExprs(nfnl.Return, "")))
 
+	// The grant for any peer is stored under class 0. It applies if no grant for the peer's class allows the packet.
 	noClass := nfnl.Immediate(nfnl.R(subjectReg+1), make([]byte, 8))
 	anyPeerKey := append(l.loadSubjects(d), noClass)
 	anyPeerChain := l.newChain(name+"-anyone", grantRules(anyPeerKey, subjectReg, onMiss)...)
@@ -337,6 +346,8 @@ func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []cha
 		peerAddr = dstAddr
 	}
 
+	// Find the peer's class by longest prefix: one rule for each prefix length masks the address and looks it up. A match
+	// goes to a chain that checks the grant for that class.
 	chains := []chain{anyPeerChain}
 	for bits := l.ClusterDNS.BitLen(); bits >= 0; bits -= policy.PrefixStride {
 		mask := append(slices.Repeat([]byte{0xff}, bits/8), make([]byte, 4*l.addrWords()-bits/8)...)
@@ -363,12 +374,14 @@ func grantRules(loadKey exprs, keyRegister int, onMiss string) []exprs {
 	lookupGrant := nfnl.LookupMap(string(policy.SetGrant), nfnl.R(keyRegister), nfnl.R(regPortList-1))
 	loadList := slices.Concat(loadKey, exprs{lookupGrant})
 
+	// The key of the port sets takes three registers: the port list's ID, the protocol and the destination port.
 	portReg := nfnl.R(regPortList + 2)
 	loadProtocol := nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(regPortList+1))
 	loadPortKey := slices.Concat(loadList, exprs{loadProtocol, loadDestinationPort(portReg)})
 
 	matchPort := exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(regPortList))}
 	matchAllPorts := exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(regPortList), nfnl.NativeU32(policy.AllPorts))}
+	// A page covers 256 ports, so its key is the port with the low byte cleared.
 	matchPage := exprs{
 		nfnl.Bitwise(portReg, portReg, []byte{0xff, 0}, []byte{0, 0}),
 		nfnl.Lookup(string(policy.SetPortPage), nfnl.R(regPortList)),
@@ -392,6 +405,7 @@ func (l tableLayout) denialChain(d netpol.Direction) chain {
 	allowSelf := slices.Concat(loadAddrs, exprs{nfnl.Lookup(setSelf, nfnl.R(0))}, verdictExprs(nfnl.Return, ""))
 	c := l.newChain(deniedName(d), allowSelf)
 
+	// Record each denied connection in a set, keyed by source, destination, protocol and port. ICMP gets port 0.
 	portReg := nfnl.R(2*l.addrWords() + 1)
 	isNew := matchCtState(nfnl.CtStateNew) // excludes neighbor discovery
 	for _, p := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, l.icmpProtocol()} {
