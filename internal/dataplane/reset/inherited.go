@@ -110,6 +110,7 @@ func (ic *InheritedConns) Prune() error {
 			if err != nil && !missing {
 				return err
 			}
+			// A different ID means that a new connection has reused the addresses and ports.
 			if missing || flow.ID != id || nfnl.IsClosedState(flow.State) {
 				delete(flows, reply)
 			}
@@ -145,6 +146,7 @@ func (ic *InheritedConns) updateFlows(edit func(map[direction]uint32) error) err
 // without flows is left without a table.
 func newReplaceBatch(before, after map[direction]uint32) *nfnl.Batch {
 	elementsByFamily := map[nfnl.Family][]nfnl.Element{}
+	// Include the families that had flows before, so that their tables are deleted even if no flow is left.
 	for d := range before {
 		elementsByFamily[d.family()] = nil
 	}

@@ -26,7 +26,8 @@ var errFirewall = errors.New("the node's firewall drops the probes; accept untra
 // connections whose client probe has left the node.
 func (b *resetBatch) sendProbes(ns netns.NS) error {
 	// Linux conntrack, on a router or on the backend's node, treats most ACKs with wrong numbers as invalid, but lets a
-	// repeated SYN or SYN-ACK pass. Other firewalls may do the opposite, so clients get both kinds in turn.
+	// repeated SYN or SYN-ACK pass. Other firewalls may do the opposite. So the probes to clients alternate between
+	// SYN-ACK and ACK.
 	var clientFlags uint8 = nfnl.ACK
 	if b.round%2 == 0 {
 		clientFlags = nfnl.SYN | nfnl.ACK
@@ -37,6 +38,7 @@ func (b *resetBatch) sendProbes(ns netns.NS) error {
 		defer sockets.closeAll()
 
 		for _, c := range b.connections {
+			// Probe the client in the name of the Service. If the firewall drops the probe, continue with the others.
 			err := sockets.sendProbe(c.Frontend, c.Client, clientFlags)
 			if err != nil && !errors.Is(err, errFirewall) {
 				return err
@@ -45,6 +47,7 @@ func (b *resetBatch) sendProbes(ns netns.NS) error {
 				b.probed[c] = true
 			}
 
+			// Probe the backend in the name of the client.
 			err = sockets.sendProbe(c.TranslatedClient, c.Backend, nfnl.SYN)
 			if err != nil && !errors.Is(err, errFirewall) { // the client does not depend on the backend's reset
 				return err
@@ -121,7 +124,7 @@ func buildProbePacket(from, to netip.AddrPort, flags uint8) []byte {
 		hopLimit      = 64
 	)
 
-	// The IP header, up to the addresses.
+	// The IP header, up to the addresses. It starts with the IP version, and for IPv4 the header length of five words.
 	ipHeader := []byte{0x45, 0, 0, ipv4HeaderLen + tcpHeaderLen, 0, 0, 0, 0, hopLimit, unix.IPPROTO_TCP, 0, 0}
 	if to.Addr().Is6() {
 		ipHeader = []byte{0x60, 0, 0, 0, 0, tcpHeaderLen, unix.IPPROTO_TCP, hopLimit}

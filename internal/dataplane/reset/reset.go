@@ -113,7 +113,7 @@ func (r *Resetter) CloseConnections(connections []model.Connection, done func([]
 }
 
 // closeBatch installs the reject rules for the established connections, deletes all flows, and sends the first probes.
-// It returns the errors from deleting flows.
+// It reports each connection to done, now or later from Run. It returns the errors from deleting flows.
 func (r *Resetter) closeBatch(
 	conn *nfnl.Conn, connections []model.Connection, done func([]model.Connection, error),
 ) error {
@@ -123,9 +123,11 @@ func (r *Resetter) closeBatch(
 	established := slices.DeleteFunc(slices.Clone(connections), func(c model.Connection) bool { return !c.Established })
 	commitErr := r.cfg.Dataplane.Commit(newRejectBatch(established))
 
+	// Delete the flows even if the rules could not be installed. Connections that are not established need no reset.
 	finished, toReset, deleteErr := deleteFlows(conn, connections)
 	done(finished, nil)
 
+	// Without the rules, no reset can be sent.
 	if commitErr != nil {
 		r.reportProblem(commitErr)
 		done(toReset, commitErr)
@@ -135,6 +137,7 @@ func (r *Resetter) closeBatch(
 		return deleteErr
 	}
 
+	// Send the first probes now, and leave the later rounds to Run.
 	batch := &resetBatch{connections: toReset, unconfirmed: toReset, probed: map[model.Connection]bool{}, done: done}
 	r.runRound(batch)
 	r.reportProblem(batch.probeErr)
@@ -184,6 +187,7 @@ func (r *Resetter) runRound(b *resetBatch) {
 		return
 	}
 
+	// This was the last round. The reason for a failure depends on whether the client's probe has left the node.
 	var probed, unprobed []model.Connection
 	for _, c := range b.unconfirmed {
 		if b.probed[c] {
@@ -211,6 +215,7 @@ func (b *resetBatch) confirmResets(ns netns.NS) error {
 	var confirmed, unconfirmed []model.Connection
 	var firstErr error
 	for _, c := range b.unconfirmed {
+		// The rules add a client to setAnswered when they send it a reset.
 		d := fromClient(c)
 		_, answered, err := conn.Element(d.family(), TableName, setAnswered, d.encodeKey())
 		firstErr = cmp.Or(firstErr, err)
@@ -248,7 +253,7 @@ func (r *Resetter) Run(ctx context.Context) error {
 	}
 
 	for {
-		// While there is work, wait for the next round. Otherwise wait for a new batch.
+		// While there is work, wait for the next round. Otherwise wait for a new batch. The other channel stays nil.
 		var nextRound <-chan time.Time
 		var batchAdded wake.Signal
 		hasWork := r.runNextRound()
@@ -263,7 +268,7 @@ func (r *Resetter) Run(ctx context.Context) error {
 			return nil // the table's elements expire, and the next process removes it
 		case <-nextRound:
 		case <-batchAdded:
-			_ = wake.Sleep(ctx, roundInterval) // the next select checks for cancellation
+			_ = wake.Sleep(ctx, roundInterval) // closeBatch has just run the first round; the next select notices cancellation
 		}
 	}
 }

@@ -96,12 +96,14 @@ func untrackRules(header nfnl.Header) [][]nfnl.Expr {
 		nfnl.Payload(nfnl.TransportHeader, 8, 4, reg), // acknowledgment number
 		nfnl.Cmp(nfnl.Equal, reg, []byte(probeSeqAck[4:])),
 	}
+	// One of our resets has the RST flag, and is the reply to a direction in setClosed.
 	isOwnReset := slices.Concat(
 		nfnl.MatchTCPFlags(nfnl.RST, nfnl.NotEqual),
 		loadReverseDirection(header),
 		[]nfnl.Expr{nfnl.Lookup(setClosed, reg)},
 	)
 
+	// The bitwise operation sets kubeRouterAllowMark, and keeps the other bits of the mark.
 	markAndUntrack := []nfnl.Expr{
 		nfnl.Meta(nfnl.MetaMark, reg),
 		nfnl.Bitwise(reg, reg, nfnl.NativeU32(^uint32(kubeRouterAllowMark)), nfnl.NativeU32(kubeRouterAllowMark)),
@@ -117,8 +119,8 @@ func untrackRules(header nfnl.Header) [][]nfnl.Expr {
 func rejectRules(header nfnl.Header) [][]nfnl.Expr {
 	reg := nfnl.R(0)
 
-	// A new connection from the same port does not match. Its SYN has neither flag, and conntrack knows all its later
-	// packets.
+	// Match packets of a closed connection that conntrack does not know, and that have the ACK or RST flag. A new
+	// connection from the same port does not match: its SYN has neither flag, and conntrack knows its later packets.
 	isAnswer := slices.Concat(
 		nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
 		nfnl.MatchTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual),
