@@ -44,11 +44,13 @@ const maxControlRuns = 4
 // unsafeCharForms returns the ways in which backends may interpret an unescaped path that contains backslashes or
 // control characters. A backend may keep control characters, strip them, or truncate the path at any of them.
 func unsafeCharForms(unescaped string) ([]string, error) {
+	// Split the path at its control characters.
 	pieces := strings.FieldsFunc(unescaped, isControl)
 	if len(pieces) > maxControlRuns+1 || hasDotSegment(unescaped) {
 		return nil, ErrAmbiguousPath
 	}
 
+	// Joining the first pieces yields the path truncated at a control character. Joining all yields it stripped of them.
 	variants := []string{unescaped}
 	for n := range pieces {
 		variants = append(variants, strings.Join(pieces[:n+1], ""))

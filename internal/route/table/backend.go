@@ -60,6 +60,7 @@ func (r *Rule) ChooseBackend(random int) *Backend {
 		return nil
 	}
 
+	// Each backend covers a range of numbers as wide as its weight. The first backend gets the range that is left over.
 	random %= total
 	for i := 1; i < len(r.Backends); i++ {
 		random -= r.Backends[i].Weight

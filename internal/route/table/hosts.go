@@ -77,6 +77,7 @@ func (h *HostMap[V]) findMostSpecific(name string, accept func(V) bool) (zero V)
 			return v
 		}
 
+		// A wildcard is stored under its suffix, such as ".example.com". An ordinary one matches exactly one label.
 		suffix := trimFirstLabel(name)
 		if suffix != "" {
 			if v, ok := h.patterns.Get(suffix); ok && accept(v) {
@@ -84,6 +85,7 @@ func (h *HostMap[V]) findMostSpecific(name string, accept func(V) bool) (zero V)
 			}
 		}
 
+		// A multi-label wildcard may match any suffix. suffix[1:] skips the leading dot, to get to the next one.
 		for ; suffix != "" && !h.multiLabel.Empty(); suffix = trimFirstLabel(suffix[1:]) {
 			if v, ok := h.multiLabel.Get(suffix); ok && accept(v) {
 				return v

@@ -58,7 +58,8 @@ func (r Rules) FirstMatch(path string, vars Variables) *Rule {
 		return nil
 	}
 
-	// Find the lowest position of a matching rule among the candidates from the index.
+	// Find the lowest position of a matching rule among the candidates from the index. Each list of positions is
+	// ascending, so tryRules stops at the first match, or when it can no longer improve on best.
 	best := len(r.ordered)
 	tryRules := func(positions []int) {
 		for _, pos := range positions {
@@ -69,6 +70,7 @@ func (r Rules) FirstMatch(path string, vars Variables) *Rule {
 		}
 	}
 
+	// The candidates are the rules whose path is a prefix of the request's path, and all regular expressions.
 	for _, length := range r.index.pathLengths {
 		if length > len(path) {
 			break

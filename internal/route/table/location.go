@@ -21,6 +21,7 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 		return destination{location: exact}, nil
 	}
 
+	// Next, a rule wins if its path equals the request's path.
 	best := destination{rule: rule}
 	if rule.hasPath(model.PathExact, path) {
 		return best, nil
@@ -38,6 +39,7 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 		return destination{location: withSlash}, nil
 	}
 
+	// Remember the longest prefix. If it has the "^~" modifier, regular expressions are not tried.
 	if longest != nil && locationOutranksRule(longest, rule) {
 		best = destination{location: longest}
 		if longest.NoRegex {
@@ -45,6 +47,7 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 		}
 	}
 
+	// Try the regular expressions in order. Some locations rank after the rule's own expression, and so lose to it.
 	ruleIsRegex := rule != nil && rule.Type == model.PathRegex
 	for i := range locations {
 		loc := &locations[i]

@@ -72,7 +72,9 @@ func (p *Port) Lookup(req Request, vars Variables) Result {
 		return Result{Rule: p.HealthRule}
 	}
 
-	hasNativeVariant := result.hasNativeVariant // the next step may replace result
+	// Access control must not be bypassed, so repeat the lookup with the other ways to interpret the path, and with
+	// minato's own path semantics. The strictest result wins. If ok is false, result rejects the request as ambiguous.
+	hasNativeVariant := result.hasNativeVariant // saved, because the next step may replace result
 	ok := listener.checkAlternativePaths(&result, &req, ruleSelector{}, vars)
 	if ok && hasNativeVariant && cmp.Or(result.Rule, p.Fallback) != nil {
 		ok = listener.checkNativeVariant(&result, &req, vars)
@@ -109,6 +111,7 @@ func (p *Port) applyFallback(result *Result, req *Request, vars Variables) {
 		return
 	}
 
+	// Snippets run as part of a host's lookup, so build a listener whose only rule is the fallback.
 	host := &Host{Rules: NewRules(p.Fallback)}
 	listener := Listener{Hosts: HostMap[*Host]{}.With(HostPattern{}, host)}
 	fallback := listener.matchPath(req, req.Path.Normalized, ruleSelector{}, vars)
@@ -124,8 +127,8 @@ type ruleSelector struct {
 	partition     string // OwnerNamespace of the partition to use; if empty, the path decides
 }
 
-// checkNativeVariant repeats the lookup in the host's NativeVariant, and keeps the stricter result. It returns false if
-// the request is rejected as ambiguous.
+// checkNativeVariant repeats the lookup with minato's own path semantics instead of those of ingress-nginx, and keeps
+// the stricter result. It returns false if the request is rejected as ambiguous.
 func (l *Listener) checkNativeVariant(result *Result, req *Request, vars Variables) bool {
 	lookup := func(selector ruleSelector) Result {
 		other := l.matchPath(req, req.Path.Normalized, selector, vars)
@@ -151,6 +154,7 @@ func (l *Listener) checkNativeVariant(result *Result, req *Request, vars Variabl
 // checkAlternativePaths repeats the lookup for every other way in which a backend may interpret the path, and keeps the
 // strictest result. It returns false if the request is rejected as ambiguous.
 func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector ruleSelector, vars Variables) bool {
+	// matchWithURI looks up path with another value for $request_uri.
 	matchWithURI := func(path, requestURI string) Result {
 		return l.matchPath(req, path, selector, func(name string) string {
 			if name == "request_uri" {
@@ -174,10 +178,11 @@ func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector 
 			continue
 		}
 
-		// With unsafe escapes, an alternative may only confirm the result, never replace it.
+		// The path has an escaped backslash or control character, so an alternative must lead to the same rule.
 		if !result.requireSameRule(other) {
 			return false
 		}
+		// If a snippet read $request_uri, also check with the alternative path in that variable.
 		if other.readsRequestURI() {
 			query := strings.TrimPrefix(vars("request_uri"), req.Path.Escaped)
 			other = matchWithURI(path, EscapePath(path)+query)
@@ -194,9 +199,7 @@ func (r *Result) readsRequestURI() bool {
 	return r.Rule != nil && r.Rule.SnippetResult != nil && r.Rule.SnippetResult.readsRequestURI
 }
 
-// isHealthProbe reports whether HealthRule answers a request instead of the matched rule, which may be nil. As in
-// nginx, a regular expression or a path that is at least as long wins over HealthRule. So does every rule of a class
-// that was not taken over.
+// isHealthProbe reports whether HealthRule answers a request instead of the matched rule, which may be nil.
 func (p *Port) isHealthProbe(req Request, matched *Rule) bool {
 	if p.HealthRule == nil || !p.HealthRule.MatchesPath(req.Path.Normalized) || p.ServesHost(req.Host) {
 		return false
@@ -204,6 +207,8 @@ func (p *Port) isHealthProbe(req Request, matched *Rule) bool {
 	if matched == nil {
 		return true
 	}
+	// As in nginx, a regular expression or a path that is at least as long wins over HealthRule. So does every rule of an
+	// IngressClass that minato has not taken over from another controller.
 	return matched.Controller.IsTakenOver() && matched.Type != model.PathRegex &&
 		len(matched.Path) < len(p.HealthRule.Path)
 }
@@ -216,6 +221,7 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 	var buf [3]*TLSEntry // room for the exact name, its wildcard and the catch-all host
 	tlsEntries := buf[:0]
 
+	// Visit the matching hosts, most specific first. The callback fills in result, and returns true to end the search.
 	l.Hosts.findMostSpecific(req.Host, func(host *Host) bool {
 		if host.TLS != nil {
 			tlsEntries = append(tlsEntries, host.TLS)
@@ -225,18 +231,21 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 		if result.hasNativeVariant && selector.nativeVariant {
 			host = host.NativeVariant
 		}
+		// If several namespaces share the host, only the rules of one of them apply.
 		if host.Partitions != nil {
 			host = host.selectPartition(selector.partition, req, path, vars)
 			result.partition = host.OwnerNamespace
 		}
 
 		result.Rule = host.Rules.FirstMatch(path, vars)
+		// The TLS entries of the more specific hosts that were already visited count too.
 		result.hasTLS = slices.ContainsFunc(tlsEntries, func(t *TLSEntry) bool {
 			return t.ForNamespace(host.OwnerNamespace) != nil
 		})
 		result.TLSSettings = host.TLSSettings
 		result.Unmatched = host.Unmatched
 
+		// A snippet may replace the rule, or answer a request that matches no rule.
 		if result.Rule.needsSnippetRun() || (result.Rule == nil && host.ServerBlock != nil) {
 			result.SnippetRule = cmp.Or(result.Rule, host.ServerBlock)
 			result.Rule = host.runSnippets(result.Rule, path, req.Path, vars)
@@ -285,10 +294,11 @@ func (p *Port) HostTLS(sni string) *TLSEntry {
 	serving := p.Host(sni)
 	hasDefault := p.DefaultCertificate(sni) != nil
 
+	// Visit the matching hosts, most specific first, until one has an entry that applies.
 	var entry, substitute *TLSEntry
 	p.findHost(sni, func(h *Host) bool {
 		switch {
-		case h.Name == "" && hasDefault:
+		case h.Name == "" && hasDefault: // the catch-all host
 			// The default certificate takes precedence.
 		case serving == nil:
 			entry = h.TLS

@@ -43,6 +43,7 @@ func (m Map[K, V]) Get(key K) (v V, ok bool) {
 
 	hash := maphash.Comparable(m.seed, key)
 	n := m.root
+	// Descend to a leaf. Each level uses the next trieBits bits of the hash to choose a child.
 	for hashBits := hash; n.children != nil; hashBits >>= trieBits {
 		n = n.children[hashBits%trieWidth]
 		if n == nil {
@@ -87,11 +88,13 @@ func (n *trieNode[K, V]) replaceEntry(hash uint64, shift int, key K, replacement
 	if n == nil {
 		return newTrie(slices.Clone(replacement), shift)
 	}
+	// In a leaf, drop the old entry and add the replacement. newTrie splits the leaf if it gets too large.
 	if n.children == nil {
 		others := slices.DeleteFunc(slices.Clone(n.entries), func(e trieEntry[K, V]) bool { return e.key == key })
 		return newTrie(slices.Concat(others, replacement), shift)
 	}
 
+	// In an inner node, copy the array of children, and replace the child on the path to key.
 	children := *n.children
 	slot := (hash >> shift) % trieWidth
 	children[slot] = children[slot].replaceEntry(hash, shift+trieBits, key, replacement...)

@@ -52,6 +52,7 @@ func (m *Match) MatchesPath(path string) bool {
 		return groups != nil || err != nil
 	}
 
+	// A Prefix path matches only whole segments: "/a" matches "/a/b", but not "/ab".
 	rest, ok := strings.CutPrefix(path, m.Path)
 	return ok && (rest == "" || rest[0] == '/')
 }

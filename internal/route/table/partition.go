@@ -2,8 +2,8 @@ package table
 
 import "slices"
 
-// selectPartition returns the partition of namespace. If there is none, the request's normalized path decides, or the
-// alternative in path if the request has unsafe escapes.
+// selectPartition returns the partition that belongs to namespace. If there is none, it chooses one by the request's
+// normalized path. If the request has unsafe escapes, it uses path instead, which may be an alternative form.
 func (h *Host) selectPartition(namespace string, req *Request, path string, vars Variables) *Host {
 	for _, partition := range h.Partitions {
 		if partition.OwnerNamespace == namespace {

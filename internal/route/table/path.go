@@ -80,13 +80,13 @@ func resolveSegments(segments []string) (normalized, original []string, err erro
 			original = original[:n-1]
 		case hasDotSegment(unescaped):
 			return nil, nil, ErrAmbiguousPath
-		case unescaped != "." && !isLeadingEmpty:
+		case unescaped != "." && !isLeadingEmpty: // an ordinary segment
 			normalized = append(normalized, escapeUnsafe(unescaped, "%/"))
 			original = append(original, segment)
 			continue
 		}
 
-		// Keep a trailing slash: "/a/", "/a/." and "/a/b/.." all name the directory a.
+		// This segment was dropped. If it was the last one, keep a trailing slash: "/a/." and "/a/b/.." both become "/a/".
 		if i == len(segments)-1 {
 			normalized = append(normalized, "")
 			original = append(original, "")
@@ -95,17 +95,20 @@ func resolveSegments(segments []string) (normalized, original []string, err erro
 	return normalized, original, nil
 }
 
-// addAlternatives sets Alternatives and HasUnsafeEscapes. unmerged is the normalized path with its empty segments.
+// addAlternatives sets Alternatives to the other ways in which backends may interpret the path, and sets
+// HasUnsafeEscapes. unmerged is the normalized path with its empty segments.
 func (p *Path) addAlternatives(unmerged string) error {
 	unescapedOnce, _ := url.PathUnescape(p.Escaped) // as nginx interprets it
 	unescapedFully := unescapeRepeatedly(p.Escaped)
 
+	// A backend may unescape the path several times, keep its empty segments, or take an escaped slash for a separator.
 	candidates := lenientForms(unescapedFully)
 	for i := range candidates {
 		candidates[i] = escapeUnsafe(candidates[i], "")
 	}
 	candidates = append(candidates, unmerged, mergeSlashes(unescapedOnce))
 
+	// Backends disagree even more about backslashes and control characters.
 	p.HasUnsafeEscapes = strings.ContainsFunc(unescapedOnce, isUnsafeChar)
 	if p.HasUnsafeEscapes {
 		for _, unescaped := range slices.Compact([]string{unescapedOnce, unescapedFully}) {
@@ -177,6 +180,7 @@ func isNormalizedPath(path string) bool {
 		case '%', ';', '\\':
 			return false
 		case '/':
+			// An empty segment, or one that may be "." or "..".
 			if i+1 < len(path) && (path[i+1] == '/' || path[i+1] == '.') {
 				return false
 			}

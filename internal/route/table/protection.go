@@ -21,6 +21,7 @@ func (r *Rule) RestrictsAccess() bool { return r.BlocksAll() || r.Policy.Restric
 // AtLeastAsStrict reports whether r is certain to reject every request that other rejects.
 func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 	a, b := r.Policy.Access, other.Policy.Access
+	// The simple cases: one rule blocks everything or nothing, or both have the same access control.
 	switch {
 	case r.BlocksAll() || !other.RestrictsAccess():
 		return true
@@ -30,6 +31,8 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 		return true
 	}
 
+	// Otherwise r must make each check that other makes, at least as strictly. With SatisfyAny, a client could skip
+	// checks.
 	coversAllowlist := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
 	coversBasicAuth := b.Basic == nil ||
 		(a.Basic != nil && r.Source.Namespace == other.Source.Namespace && a.Basic.Secret == b.Basic.Secret)
@@ -47,6 +50,7 @@ func externalAuthCovers(a, b *model.ExternalAuth) bool {
 	if !sameRequest {
 		return false
 	}
+	// If a caches the server's answers, b must cache them in the same way.
 	if a.Cache != nil && !reflect.DeepEqual(a.Cache, b.Cache) {
 		return false
 	}
@@ -115,6 +119,7 @@ func (r *Result) rejectAsAmbiguous(other Result) {
 // only some backends would interpret the request as its path. ok is false if neither result is safe to use.
 func stricterResult(first, other Result) (stricter Result, ok bool) {
 	a, b := first.Rule, other.Rule
+	// Keep the first result if the other rule adds no restriction.
 	if b == nil || !b.RestrictsAccess() {
 		return first, true
 	}
@@ -128,6 +133,7 @@ func stricterResult(first, other Result) (stricter Result, ok bool) {
 		return Result{}, false
 	}
 
+	// Use the other result, unless each rule rejects requests that the other one admits.
 	if a == nil || b.AtLeastAsStrict(a) {
 		return other, true
 	}
@@ -144,6 +150,7 @@ func (r *Rule) isReroutedAfterSnippets() bool {
 // isBlockedByHeader reports whether a header of the request matches one of the rule's HeaderDenyRules.
 func (r *Rule) isBlockedByHeader(vars Variables) bool {
 	for _, block := range r.HeaderDenyRules {
+		// Check both the header's first value, and all its values joined together.
 		if block.Pattern.MatchString(vars(block.Variable)) {
 			return true
 		}

@@ -61,6 +61,7 @@ func (r *snippetRunner) applyProxyPass(rule *Rule, pass *model.ProxyPass) {
 func (r *snippetRunner) proxyPassRule(
 	pass *model.ProxyPass, prefix string, parent *Rule, settings model.SnippetSettings,
 ) (*Rule, error) {
+	// If the proxy_pass URL has a path, it replaces the prefix that the location matched.
 	if pass.Path != "" && prefix != "" {
 		path := pass.Path + strings.TrimPrefix(r.Path.Normalized, prefix)
 		if hasDotSegment(path) { // "/css../admin" must not escape from the directory
@@ -74,6 +75,7 @@ func (r *snippetRunner) proxyPassRule(
 		}
 	}
 
+	// The location forwards the request, so the parent's own response and rewrite do not apply.
 	rule := r.standaloneRule(parent, settings)
 	r.applyProxyPass(rule, pass)
 	rule.Policy.StaticResponse = nil
@@ -86,6 +88,7 @@ func (r *snippetRunner) proxyPassRule(
 		setServerProxyPassDefaults(rule.Policy, pass, prefix)
 	}
 
+	// As in nginx, the usual proxy headers are not sent from a server block, or if the location sets headers of its own.
 	r.OmitProxyHeaders = inServerBlock || len(settings.ProxyPassHeaders) > 0
 	if r.OmitProxyHeaders {
 		setProxyPassHeaders(rule.Policy, pass, settings.ProxyPassHeaders)
@@ -104,6 +107,7 @@ func setServerProxyPassDefaults(policy *model.RoutePolicy, pass *model.ProxyPass
 		return
 	}
 
+	// Like nginx's default proxy_redirect, map the server's URL back to the location's prefix.
 	if pass.Path == "" || prefix == "" {
 		prefix = "/"
 	}
@@ -119,7 +123,7 @@ func setProxyPassHeaders(policy *model.RoutePolicy, pass *model.ProxyPass, heade
 	policy.Host = model.Template{{Literal: pass.Authority}}
 	policy.RequestHeaders = slices.Clone(policy.RequestHeaders)
 	for i := range policy.RequestHeaders {
-		policy.RequestHeaders[i].Value = nil
+		policy.RequestHeaders[i].Value = nil // a header without a value is removed
 	}
 
 	for _, header := range headers {

@@ -132,6 +132,7 @@ func (r *Rule) CaptureGroups(path Path) []string {
 // RewritePath returns the path to send to the backend. A rewritten path is normalized like any other, so that captured
 // parts of the request cannot cause path traversal. It returns ErrAmbiguousPath if that is impossible.
 func (r *Rule) RewritePath(path Path) (Path, error) {
+	// Snippets may already have determined the path, through a proxy_pass or a rewrite.
 	if r.SnippetResult != nil && r.SnippetResult.proxyPassPath.Escaped != "" {
 		return r.SnippetResult.proxyPassPath, nil
 	}
@@ -199,7 +200,7 @@ func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
 		rest := path.Escaped
 		for range strings.Count(r.Path, "/") {
 			rest = strings.TrimLeft(rest, "/")
-			rest = rest[strings.IndexByte(rest+"/", '/'):]
+			rest = rest[strings.IndexByte(rest+"/", '/'):] // drop one segment; the extra "/" ends the last one
 		}
 		changed = strings.TrimSuffix(changed, "/") + rest
 	}

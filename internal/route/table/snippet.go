@@ -47,7 +47,7 @@ func (h *Host) runSnippets(matched *Rule, path string, clientPath Path, requestV
 	if matched != nil {
 		runner.serverBlock = matched.ServerBlock
 	}
-	initial := cmp.Or(matched, runner.serverBlock)
+	initial := cmp.Or(matched, runner.serverBlock) // the rule on which an error response is based
 
 	rule, err := runner.run(func(name string) string { return runner.lookupVariable(requestVars, name) })
 	switch {
@@ -64,6 +64,7 @@ func (h *Host) runSnippets(matched *Rule, path string, clientPath Path, requestV
 func (r *snippetRunner) run(vars Variables) (*Rule, error) {
 	var server *model.Snippet
 	var locations []model.SnippetLocation
+	// The steps of the server block run first, and may already answer the request.
 	if r.serverBlock != nil {
 		server = r.serverBlock.Policy.Snippet
 		_, err := r.runSteps(vars, server.Steps)
@@ -95,12 +96,14 @@ func (r *snippetRunner) run(vars Variables) (*Rule, error) {
 			result, err = r.runRule(vars)
 		case dest.location != nil:
 			result, err = r.runLocation(vars, dest.location, r.serverBlock, server.SnippetSettings)
+			// Nothing matches, but the server block's deny rules still apply.
 		case r.serverBlock != nil && r.isClientDenied(vars, server.AddressRules):
 			r.AnsweredBy = "server-snippet"
 			r.response = forbiddenResponse
 			return r.standaloneRule(r.serverBlock, server.SnippetSettings), nil
 		}
 
+		// Search again only if a rewrite has asked for it and nothing has served the request.
 		if err != nil || result != nil || !r.searchAgain {
 			return result, err
 		}
@@ -128,15 +131,15 @@ func (r *snippetRunner) searchLocation(vars Variables, locations []model.Snippet
 	return dest, err
 }
 
-// mayBypass reports whether serving a request at d could bypass the access control of other, where an alternative form
-// of the same path leads.
+// mayBypass reports whether serving a request at d could bypass access control. other is the destination for an
+// alternative form of the same path.
 func (d destination) mayBypass(other destination) bool {
 	switch {
-	case other.location != d.location:
+	case other.location != d.location: // location blocks cannot be compared, so assume the worst
 		return true
 	case other.rule == nil:
 		return false
-	case other.rule.Policy.Snippet.MayReject():
+	case other.rule.Policy.Snippet.MayReject(): // the outcome of a snippet is not known without running it
 		return true
 	case other.rule == d.rule || !other.rule.RestrictsAccess():
 		return false
@@ -154,11 +157,13 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 		return nil, err
 	}
 
+	// The rule's response headers are inherited by the blocks of its snippet.
 	snippet := cmp.Or(rule.Policy.Snippet, emptySnippet)
 	settings := snippet.SnippetSettings
 	settings.Headers = rule.Policy.ResponseHeaders
 	settings.ProxyPassHeaders = nil
 
+	// A matching location inside the snippet handles the request instead of the snippet's own steps.
 	nested, err := findDestination(snippet.Locations, nil, r.Path.Normalized)
 	if err != nil {
 		return nil, err
@@ -176,7 +181,8 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 		return nil, err
 	}
 
-	// The rewrite-target and redirect annotations are the last steps of a location.
+	// The rewrite-target and redirect annotations act as the last steps of the location. If one applies, it cancels a new
+	// search that a snippet's rewrite has asked for, and uses the capture groups of the current path.
 	hasAnnotationStep := len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil
 	if !stopped && hasAnnotationStep && rule.MatchesPath(r.Path.Normalized) {
 		r.searchAgain = false
@@ -190,11 +196,13 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 		return nil, nil
 	}
 
+	// Build the rule for this request from the outcome of the steps.
 	result := r.deriveRule(rule, settings)
 	hasCORSOutsideIf := r.activeIf != nil && rule.Controller != nil && result.Policy.CORS != nil
 	if hasCORSOutsideIf && vars("request_method") != "OPTIONS" {
 		result.Policy.CORS = nil // ingress-nginx sets these headers in an earlier "if", and only the last one applies
 	}
+	// The steps ended early, so the rewrite-target annotation was never reached.
 	if stopped {
 		result.Rewrite = nil
 		result.Policy.RewriteQuery = nil
@@ -258,6 +266,7 @@ func skipExternalAuth(policy *model.RoutePolicy) {
 	}
 	policy.RequestHeaders = headers
 
+	// With "satisfy any", this success is enough. Otherwise the remaining checks still apply.
 	access.External = nil
 	policy.Access = nil
 	hasOtherChecks := len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil
@@ -269,6 +278,7 @@ func skipExternalAuth(policy *model.RoutePolicy) {
 // variableAfterHeaderChanges returns the value that a variable has after more_set_input_headers and
 // more_clear_input_headers have been applied.
 func (r *snippetRunner) variableAfterHeaderChanges(changes []model.Header, vars Variables, name string) string {
+	// Split a name such as "http_x_user" into the kind "http" and the header "x-user". The last matching change wins.
 	kind, header, _ := strings.Cut(strings.ReplaceAll(name, "_", "-"), "-")
 	for _, change := range slices.Backward(changes) {
 		pattern := strings.ReplaceAll(strings.ToLower(change.Name), "_", "-")
@@ -276,6 +286,7 @@ func (r *snippetRunner) variableAfterHeaderChanges(changes []model.Header, vars 
 		case kind == "http" && matchesHeaderPattern(pattern, header):
 			return r.expander.Expand(change.Value, vars)
 		case kind == "cookie" && matchesHeaderPattern(pattern, "cookie"):
+			// The client's Cookie header was replaced or removed, so its cookies are gone.
 			return ""
 		}
 	}
@@ -298,6 +309,7 @@ func (r *snippetRunner) runLocation(
 	r.AnsweredBy = loc.Raw
 	settings := loc.Inherit(outer)
 	rewritesBefore := r.rewriteCount
+	// Capture the groups of a regular expression location, for use in its steps.
 	if loc.Pattern != nil {
 		if _, err := r.matchAndCapture(loc.Pattern, r.Path.Normalized, fromPath); err != nil {
 			return nil, err
@@ -310,7 +322,7 @@ func (r *snippetRunner) runLocation(
 	}
 
 	switch {
-	case loc.Internal && !r.Rewritten:
+	case loc.Internal && !r.Rewritten: // an internal location is reachable only through a rewrite
 		r.response = notFoundResponse
 	case loc.FailClosedReason != "":
 		r.failClosedReason = loc.FailClosedReason
@@ -334,6 +346,7 @@ func (r *snippetRunner) runLocation(
 	}
 
 	if pass := r.activeProxyPass(loc.Snippet); pass != nil && r.response == nil {
+		// After a rewrite inside the location, proxy_pass sends the new path as it is, without replacing a prefix.
 		prefix := loc.Path
 		if r.rewriteCount > rewritesBefore {
 			prefix = ""

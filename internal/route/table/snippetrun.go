@@ -39,7 +39,7 @@ const AllValuesPrefix = "all_"
 func (r *SnippetResult) Variable(name string) (value string, ok bool) {
 	switch {
 	case r == nil:
-	case len(name) == 1:
+	case len(name) == 1: // a capture group, $1 to $9
 		return captureGroup(r.groups, name), true
 	case strings.HasPrefix(name, model.SetVariablePrefix):
 		return r.variables[name], true
@@ -114,10 +114,12 @@ func (r *snippetRunner) lookupVariable(requestVars Variables, name string) strin
 	if value, ok := r.rule.Variable(name); ok {
 		return value
 	}
+	// Snippets see all values of a repeated header, joined together.
 	if strings.HasPrefix(name, "http_") && name != "http_host" {
 		return requestVars(AllValuesPrefix + name)
 	}
 
+	// A variable that a map block defines is computed on demand, from the settings of the rule's class.
 	if strings.HasPrefix(name, model.MapVariablePrefix) {
 		for _, rule := range [...]*Rule{r.rule, r.serverBlock} {
 			if rule != nil && rule.Controller != nil {
@@ -127,13 +129,15 @@ func (r *snippetRunner) lookupVariable(requestVars Variables, name string) strin
 		}
 	}
 
+	// Note the use of $request_uri, so that checkAlternativePaths also tries its other forms.
 	if name == "request_uri" {
 		r.readsRequestURI = true
 	}
 	return requestVars(name)
 }
 
-// runSteps runs steps in order. It stops early, and says so, at a return, a break, an error or a rewrite with a flag.
+// runSteps runs steps in order. It reports stopped if they ended early: at a return, a break, an error, or a rewrite
+// with a flag such as "last".
 func (r *snippetRunner) runSteps(vars Variables, steps []model.SnippetStep) (stopped bool, err error) {
 	for _, step := range steps {
 		switch {
@@ -194,13 +198,15 @@ func (r *snippetRunner) runIf(vars Variables, block *model.SnippetIf) (stopped b
 		matches, err = r.matchAndCapture(block.Pattern, value, isPath)
 	case block.HasValue:
 		matches = value == r.expander.Expand(block.Value, vars)
-	default:
+	default: // as in nginx, a bare variable is false if it is empty or "0"
 		matches = value != "" && value != "0"
 	}
+	// The condition is false if a plain test does not match, or if a negated one does.
 	if err != nil || matches == block.Negated {
 		return false, err
 	}
 
+	// The block asks for protection that minato cannot provide, so reject the request.
 	if block.Then.FailClosedReason != "" {
 		r.failClosedReason = block.Then.FailClosedReason
 		r.response = unavailableResponse
@@ -238,6 +244,7 @@ func (r *snippetRunner) runRewrite(vars Variables, rewrite *model.SnippetRewrite
 	if !matches {
 		return false, err
 	}
+	// A rewrite with a status is a redirect.
 	if rewrite.Status != 0 {
 		r.setResponse(vars, rewrite.Status, slices.Concat(rewrite.Path, rewrite.Query), nil)
 		return true, nil
@@ -261,6 +268,7 @@ func (r *snippetRunner) runRewrite(vars Variables, rewrite *model.SnippetRewrite
 
 // setResponse answers the request. It expands the templates now, because later steps could change their variables.
 func (r *snippetRunner) setResponse(vars Variables, status int, location, body model.Template) {
+	// Variables are escaped differently in the path and in the query, so split the redirect target at its "?".
 	queryStart := slices.IndexFunc(location, func(p model.TemplatePart) bool { return strings.Contains(p.Literal, "?") })
 	if queryStart < 0 {
 		queryStart = len(location)
