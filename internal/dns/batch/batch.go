@@ -27,9 +27,9 @@ type mmsghdr struct {
 // Conn reads queries from a UDP socket with recvmmsg, and writes the replies with sendmmsg. It is not safe for
 // concurrent use.
 //
-// Unlike golang.org/x/net, which allocates an address for each message, Conn does not allocate after New. It makes raw
+// Conn does not allocate after New, unlike golang.org/x/net, which allocates an address for each message. It makes raw
 // system calls, which is safe because the socket never blocks. With ordinary calls, the Go scheduler would hand the CPU
-// to another thread after 20 µs, which is less than a batch takes.
+// to another thread after 20 µs, and a batch takes longer than that.
 type Conn struct {
 	raw syscall.RawConn
 
@@ -64,6 +64,7 @@ func New(conn *net.UDPConn, size int) (*Conn, error) {
 		c.inBufs[i] = make([]byte, size)
 		c.replies[i] = make([]byte, 0, size)
 
+		// Tell the kernel where to store message i and the address of its sender.
 		c.inVecs[i].Base = &c.inBufs[i][0]
 		c.inVecs[i].SetLen(size)
 		c.inMsgs[i].hdr.Iov = &c.inVecs[i]
@@ -71,6 +72,7 @@ func New(conn *net.UDPConn, size int) (*Conn, error) {
 		c.inMsgs[i].hdr.Name = (*byte)(unsafe.Pointer(&c.senders[i]))
 	}
 
+	// These are callbacks for RawConn. Returning false makes Go wait until the socket is ready, and call them again.
 	c.recvmmsg = func(fd uintptr) bool {
 		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd,
 			uintptr(unsafe.Pointer(&c.inMsgs[0])), MaxMessages, 0, 0, 0)
@@ -91,6 +93,7 @@ func New(conn *net.UDPConn, size int) (*Conn, error) {
 // Read waits for messages and returns how many there are. It fails with net.ErrClosed when the socket is closed.
 func (c *Conn) Read() (int, error) {
 	c.replyCount = 0
+	// The kernel overwrites Namelen with the size of each sender's address, so reset it.
 	for i := range c.inMsgs {
 		c.inMsgs[i].hdr.Namelen = unix.SizeofSockaddrInet6
 	}
@@ -116,7 +119,7 @@ func (c *Conn) Message(i int) []byte { return c.inBufs[i][:c.inMsgs[i].length] }
 // Sender returns the source address of the i-th message of the last Read.
 func (c *Conn) Sender(i int) netip.AddrPort {
 	addr := &c.senders[i]
-	port := binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(&addr.Port))[:])
+	port := binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(&addr.Port))[:]) // stored in network byte order
 	if addr.Family == unix.AF_INET {
 		addr4 := (*unix.RawSockaddrInet4)(unsafe.Pointer(addr))
 		return netip.AddrPortFrom(netip.AddrFrom4(addr4.Addr), port)
@@ -147,7 +150,7 @@ func (c *Conn) Flush() error {
 			return err
 		case errors.Is(err, unix.EINTR):
 			continue
-		default: // the first message failed
+		default: // the first message failed; retry its datagrams one by one, then go on
 			if err := c.sendUnsegmented(&unsent[0].hdr); err != nil {
 				return err
 			}

@@ -61,7 +61,7 @@ func (c *Conn) packReplies() []mmsghdr {
 				continue
 			}
 
-			// The sizes differ, so the shorter datagram must be the last one.
+			// The sizes differ, so the message ends here. The shorter datagram must be last, so swap the two if needed.
 			if size > segmentSize {
 				out.vecs[first], out.vecs[first+1] = out.vecs[first+1], out.vecs[first]
 				segmentSize = size

@@ -65,11 +65,13 @@ func (as aclRules) actionFor(q *directive.Query) directive.Action {
 // and blocks all clients.
 func (p *parser) parseACL(l *line) error {
 	var rule aclRule
-	zones, err := p.directiveZones(l, l.words[1:])
+	zones, err := p.directiveZones(l, l.words[1:]) // err is ignored below if the acl uses a variable
 	policies := l.block
 	if envVar := l.firstEnvVar(); envVar != "" {
 		p.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", envVar)
 		policies = []*line{{words: []string{"block"}}}
+
+		// If the zones are invalid or contain a variable themselves, block all names. The copy of l omits its block.
 		zonesUnknown := err != nil || (&line{words: l.words}).firstEnvVar() != ""
 		if zonesUnknown {
 			zones = []string{"."}
@@ -102,6 +104,7 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 		return policy, option.errorf("acl: %q is not allow, block, filter or drop", option.words[0])
 	}
 
+	// Group the words by the keyword that precedes them.
 	isKeyword := func(w string) bool { return strings.EqualFold(w, "type") || strings.EqualFold(w, "net") }
 	valuesBySection := map[string][]string{}
 	section := ""
@@ -112,14 +115,14 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 			return policy, option.errorf("acl: %q is neither type nor net", w)
 		case !isKeyword(w):
 			valuesBySection[section] = append(valuesBySection[section], w)
-		case i+1 == len(option.words) || isKeyword(option.words[i+1]):
+		case i+1 == len(option.words) || isKeyword(option.words[i+1]): // a keyword without a value
 			return policy, option.errorf("acl: %s needs a value", w)
 		default:
 			section = strings.ToLower(w)
 		}
 	}
 
-	// A section with a wildcard matches everything. CoreDNS represents the type * as None.
+	// A section with a wildcard matches everything, just like a missing section. CoreDNS also takes the type None as *.
 	for section, words := range valuesBySection {
 		if slices.Contains(words, "*") || (section == "type" && slices.Contains(words, "None")) {
 			delete(valuesBySection, section)
@@ -135,6 +138,7 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 	}
 
 	for _, w := range valuesBySection["net"] {
+		// A source is a CIDR, or a single address that stands for a /32 or /128.
 		prefix, err := netip.ParsePrefix(w)
 		if a, errAddr := netip.ParseAddr(w); errAddr == nil && a.Zone() == "" {
 			prefix = netip.PrefixFrom(a, a.BitLen())

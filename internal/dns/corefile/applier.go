@@ -55,6 +55,7 @@ func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 		a.applyOrReport(next.DNS)
 	}
 
+	// Record that the API server's configuration has arrived. Without a Corefile, the defaults count as valid.
 	if next.DNSSynced {
 		a.everApplied = a.everApplied || a.Problem() == ""
 		a.hasValidConfig.Store(a.everApplied)
@@ -83,10 +84,12 @@ func (a *Applier) ActiveConfig() *model.DNSConfig { return a.active.Load() }
 // the Applier.
 func (a *Applier) ProcessSettings() ProcessSettings { return a.process }
 
-// applyOrReport applies config. If that fails, it logs the error and stores it for Problem.
+// applyOrReport applies config. If that fails, it logs the error and stores it for Problem. The previous settings then
+// stay active; if there are none, forwarding is turned off.
 func (a *Applier) applyOrReport(config *model.DNSConfig) {
 	a.lastSeen = config
 	if err := a.apply(config); err != nil {
+		// Find the ConfigMap to name in the message: that of the file with the error, or else that of the Corefile.
 		name := "coredns"
 		if config != nil {
 			name = cmp.Or(config.ConfigMaps[caddytree.MainFile], name)
@@ -113,8 +116,9 @@ func (a *Applier) applyOrReport(config *model.DNSConfig) {
 	a.problem.Store(nil)
 }
 
-// failClosed applies the defaults without forwarding, and only for cluster clients. Unrestricted defaults would leak
-// the names in the Corefile's private zones to the default upstreams, and admit clients that its acl blocks.
+// failClosed applies the default settings, but turns forwarding off and admits only the cluster's own clients. The
+// plain defaults would leak the names in the Corefile's private zones to the default upstreams, and would admit clients
+// that the Corefile's acl blocks.
 func (a *Applier) failClosed() {
 	settings := a.Defaults
 	settings.Forward = nil

@@ -32,7 +32,7 @@ func (p *parser) currentCache() *forward.CacheConfig {
 // parseCache parses "cache [TTL] [ZONES]" and its options into the current server block.
 func (p *parser) parseCache(l *line) error {
 	cache := p.currentCache()
-	if cache.Zones == nil { // CoreDNS's defaults
+	if cache.Zones == nil { // the first cache directive of the block starts from CoreDNS's defaults
 		*cache = forward.CacheConfig{
 			Success:    forward.TTLLimits{Min: 5 * time.Second, Max: time.Hour},
 			Denial:     forward.TTLLimits{Min: 5 * time.Second, Max: 30 * time.Minute},
@@ -184,8 +184,11 @@ func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 
 // parseServeStale parses "serve_stale [DURATION [immediate [TTL [RECHECK]] | verify [TIMEOUT [TTL [RECHECK]]]]]".
 func parseServeStale(option *line, stale *forward.ServeStale) (err error) {
+	// PreferPositive comes from another option, serve_stale_policy, so it is kept.
 	*stale = forward.ServeStale{MaxAge: time.Hour, PreferPositive: stale.PreferPositive}
 	args := option.words[1:]
+
+	// All arguments except the mode are durations. fields lists where they go, in order; verify takes one more.
 	fields := []*time.Duration{&stale.MaxAge, &stale.TTL, &stale.RecheckInterval}
 	if len(args) > 1 {
 		stale.Verify = strings.EqualFold(args[1], "verify")
@@ -194,7 +197,7 @@ func parseServeStale(option *line, stale *forward.ServeStale) (err error) {
 		} else if !strings.EqualFold(args[1], "immediate") {
 			return option.errorf("serve_stale: the mode must be immediate or verify, not %q", args[1])
 		}
-		args = append([]string{args[0]}, args[2:]...)
+		args = append([]string{args[0]}, args[2:]...) // drop the mode
 	}
 
 	if len(args) > len(fields) {

@@ -77,6 +77,7 @@ func Parse(text string, custom map[string]string, env Environment) (*Config, err
 		return nil, err
 	}
 
+	// Split each server block by port, because its keys may name several.
 	var blocks []serverBlock
 	for _, b := range convertLines(tree.Servers) {
 		keyed, err := p.parseBlockKeys(b)
@@ -127,13 +128,14 @@ const (
 	maxWork = 1 << 20
 	// maxDirectives limits the total number of zones and directives.
 	maxDirectives = 10_000
-	// minDirectiveWork is the minimum charge for a directive, and the charge for a zone of a server block.
+	// minDirectiveWork is the least that one directive, or one zone of a server block, counts against maxWork.
 	minDirectiveWork = maxWork / maxDirectives
 )
 
 // parseServerBlock parses the directives of a server block once for each of its zones.
 func (p *parser) parseServerBlock(b serverBlock) error {
 	p.blockZones = b.zones
+	// minato cannot evaluate a view, so it skips the whole block with a warning.
 	isView := func(l *line) bool { return l.words[0] == viewPlugin.name }
 	if i := slices.IndexFunc(b.block, isView); i >= 0 {
 		return viewPlugin.parse(p, b.block[i])
@@ -147,6 +149,7 @@ func (p *parser) parseServerBlock(b serverBlock) error {
 			return err
 		}
 
+		// Start the zone's settings, or add to those of an earlier block for the same zone.
 		p.seenDirectives = map[string]bool{}
 		if _, ok := p.serverIndex[p.zone]; ok {
 			p.warn(b.line, "there is already a server block for %s: minato uses both, but CoreDNS refuses such a Corefile",

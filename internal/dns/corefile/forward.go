@@ -99,6 +99,7 @@ func (p *parser) isShadowed(rule *forward.Rule) bool {
 			continue
 		}
 
+		// The earlier forward wins if it covers the whole server block, or if rule's zone is equal to or below its own.
 		prefix, hasSuffix := strings.CutSuffix(rule.Zone, earlier.Zone)
 		coversZone := hasSuffix && (prefix == "" || strings.HasSuffix(prefix, "."))
 		if earlier.Zone == "." || earlier.Zone == earlier.ServerZone || coversZone {
@@ -135,6 +136,7 @@ func (f *forwardParser) parseUpstream(l *line, upstream string) error {
 // or [ADDRESS%NAME]:PORT.
 func (f *forwardParser) parseTLSUpstream(l *line, upstream, addr string) error {
 	settings := f.tls
+	// Take %NAME, the TLS server name, out of the address. Then put back the "]" and ":PORT" that followed it.
 	if host, name, ok := strings.Cut(addr, "%"); ok {
 		if settings.ServerName != "" {
 			return l.errorf("forward: %s has a name of its own, so tls_servername is not allowed", upstream)
@@ -200,6 +202,8 @@ func (f *forwardParser) addUpstreamsFromFile(l *line, name string) error {
 	switch {
 	case path.Clean(name) == "/etc/resolv.conf":
 		addrs = f.env.Resolvers.Upstreams
+		// If the host's resolvers are given as a file, the forwarder reads that file itself and inserts its servers at this
+		// position.
 		if len(addrs) == 0 && f.rule.ResolvConf == "" {
 			f.rule.ResolvConf = f.env.Resolvers.ResolvConf
 			f.rule.ResolvConfIndex = len(f.rule.Upstreams)
@@ -242,6 +246,7 @@ func (f *forwardParser) parseTLSOption(option *line) error {
 		}
 	}
 
+	// A later tls option replaces an earlier one. A nil text is a file that was not found.
 	f.tls.RootCAs = nil
 	f.tls.Certificates = nil
 	if len(args) >= 2 && texts[0] != nil && texts[1] != nil {
@@ -252,7 +257,7 @@ func (f *forwardParser) parseTLSOption(option *line) error {
 		f.tls.Certificates = []tls.Certificate{pair}
 	}
 
-	hasCA := len(args)%2 == 1
+	hasCA := len(args)%2 == 1 // "tls CA" or "tls CERT KEY CA"; the CA is always last
 	if ca := len(args) - 1; hasCA && texts[ca] != nil {
 		f.tls.RootCAs = x509.NewCertPool()
 		if !f.tls.RootCAs.AppendCertsFromPEM(texts[ca]) {

@@ -34,10 +34,11 @@ var upstreamOrderOptions = []string{"policy", "failover", "max_fails", "max_conn
 
 // parseOptions parses the block of a forward directive.
 //
-// Any of the upstreamOrderOptions selects CoreDNS's default policy, random, unless another is set. Without them,
-// CoreDNS may send any query to any upstream, so minato is free to use forward.Fastest.
+// If the block has an option that affects the order of upstreams, the policy defaults to random, as in CoreDNS. Without
+// such an option, CoreDNS may send any query to any upstream, so minato is free to use forward.Fastest.
 func (f *forwardParser) parseOptions(l *line) error {
 	for _, optionLine := range l.block {
+		// A line may hold several options, as in "policy random max_fails 3". Parse one of them per iteration.
 		for words := optionLine.words; len(words) > 0; {
 			option := *optionLine
 			option.words = words
@@ -99,14 +100,14 @@ func (f *forwardParser) parseOption(option *line) (err error) {
 	case "max_concurrent":
 		rule.MaxConcurrent, err = parseNumberArg(option, math.MaxInt32)
 	case "max_fails":
-		rule.Retries.MaxFails, err = parseLimitArg(option, -1)
+		rule.Retries.MaxFails, err = parseLimitArg(option, -1) // -1 disables health checks
 	case "max_connect_attempts":
-		rule.Retries.MaxAttempts, err = parseLimitArg(option, -1)
+		rule.Retries.MaxAttempts, err = parseLimitArg(option, -1) // -1 means no limit
 	case "max_idle_conns":
 		rule.ConnReuse.MaxIdle, err = parseLimitArg(option, math.MaxInt32)
 	case "expire":
 		rule.ConnReuse.IdleTimeout, err = parseDurationArg(option)
-		rule.ConnReuse.IdleTimeout = cmp.Or(rule.ConnReuse.IdleTimeout, -1)
+		rule.ConnReuse.IdleTimeout = cmp.Or(rule.ConnReuse.IdleTimeout, -1) // "expire 0" disables reuse, stored as -1
 	case "max_age":
 		rule.ConnReuse.MaxAge, err = parseDurationArg(option)
 	case "read_timeout":
@@ -144,14 +145,14 @@ func parseHealthCheck(option *line, retries *forward.RetryConfig) error {
 		return err
 	}
 
-	retries.HealthCheckInterval = max(interval, 1)
+	retries.HealthCheckInterval = max(interval, 1) // 0 would select the default
 	retries.HealthCheckDomain = ""
 	for args := option.words[2:]; len(args) > 0; args = args[1:] {
 		switch {
 		case args[0] == "no_rec":
 			retries.HealthCheckNoRec = true
 		case args[0] == "domain" && len(args) > 1:
-			args = args[1:]
+			args = args[1:] // move on to the name
 			if _, ok := dns.ParseName(args[0]); !ok {
 				return option.errorf("health_check: %q is not a domain name", args[0])
 			}
@@ -178,8 +179,8 @@ func appendRcodes(codes []int, option *line) ([]int, error) {
 	return codes, nil
 }
 
-// parseLimitArg parses the single number that an option takes. In a Corefile 0 means no limit, so for 0 it returns
-// unlimited.
+// parseLimitArg parses the single number that an option takes. In a Corefile, 0 means no limit, and the value of the
+// parameter unlimited is returned instead.
 func parseLimitArg(option *line, unlimited int) (int, error) {
 	n, err := parseNumberArg(option, math.MaxInt32)
 	return cmp.Or(n, unlimited), err

@@ -33,8 +33,10 @@ func (p *parser) parseHosts(l *line) error {
 		return err
 	}
 
+	// The zones default to those of the server block. Without that limit, a PTR query could return a name that belongs to
+	// another server block.
 	if len(zones) == 0 && !slices.Contains(p.blockZones, ".") {
-		zones = p.blockZones // otherwise an address could get a name of another server block
+		zones = p.blockZones
 	}
 	if len(files) == 0 && p.env.CoreDNSHasFile(DefaultHostsFile) {
 		p.warnMissingHostsFile(l, DefaultHostsFile)
@@ -47,7 +49,7 @@ func (p *parser) parseHosts(l *line) error {
 			p.warnMissingHostsFile(l, file)
 			continue
 		}
-		if err := p.chargeWork(l, len(text)/8); err != nil {
+		if err := p.chargeWork(l, len(text)/8); err != nil { // count 8 bytes as one word
 			return err
 		}
 
@@ -82,7 +84,7 @@ func (p *parser) parseHostsBlock(l *line, list *Hosts) error {
 			list.TTL = n
 		case "no_reverse":
 			list.NoReverse = true
-		case "reload":
+		case "reload": // accepted and ignored
 		default:
 			if !addHostsEntry(list, words) {
 				p.warn(entry, "hosts: %q is not an address followed by names; only its valid names count", strings.Join(words, " "))
@@ -229,7 +231,7 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 		if !compiled.coversName([]byte(wire)) {
 			continue // as in CoreDNS, such a name gets no PTR record either
 		}
-		if parent, ok := strings.CutPrefix(wire, "\x01*"); ok {
+		if parent, ok := strings.CutPrefix(wire, "\x01*"); ok { // a first label of "*", in wire format
 			compiled.wildcards[parent] = addrs
 			continue
 		}
@@ -250,9 +252,12 @@ func (h *compiledHosts) coversName(name []byte) bool {
 	return len(h.zones) == 0 || h.zones.Contains(name)
 }
 
-// answerFromHosts answers q from the first list that contains its name. It returns nil to pass q to the next plugin.
+// answerFromHosts answers q from the first list that contains its name. If no list does, it returns nil to pass q to
+// the next plugin. As in CoreDNS, the result is SERVFAIL instead if the name is in a list's zones and no such list has
+// fallthrough for it.
 func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
+	// A PTR query is looked up in all lists, whatever their zones, and always falls through if it is not found.
 	isPTRQuery := q.Type == mdns.TypePTR
 	inSomeList := false
 	fallsThrough := isPTRQuery
@@ -264,7 +269,10 @@ func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Actio
 		exact := h.addrs[string(wire)]
 		wildcard := h.wildcards[string(parentName(wire))]
 		names := h.namesByReverse[string(wire)]
-		typeFallsThrough := h.fallthroughUnsupported && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.fallthroughZones.Contains(wire)
+
+		// With fallthrough_unsupported, a listed name counts as unlisted for types other than A and AAAA.
+		typeFallsThrough := h.fallthroughUnsupported && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA &&
+			h.fallthroughZones.Contains(wire)
 		hasAddrs := !typeFallsThrough && (exact != nil || wildcard != nil)
 		if (isPTRQuery && names != nil) || (!isPTRQuery && hasAddrs) {
 			return h.buildReply(q, exact, wildcard, names)

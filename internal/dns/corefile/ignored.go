@@ -113,6 +113,7 @@ func (p *parser) parseView(l *line) error {
 		Text: "minato cannot evaluate a view, so the server block " +
 			strings.Join(p.blockZones, " ") + " serves nobody",
 	}
+	// A view that depends on the client, such as client_ip(), would not work on a second CoreDNS either.
 	for _, option := range l.block {
 		expr := strings.Join(option.words, " ")
 		if strings.Contains(expr, "_ip") || strings.Contains(expr, "metadata") {

@@ -41,7 +41,7 @@ func (c *clusterZones) Compile() (directive.Handler, error) {
 	fallthroughZones, fallthroughErr := directive.ParseZones(c.Fallthrough)
 	lookup := &directive.ClusterLookup{Fallthrough: fallthroughZones}
 	if c.Primary != "" {
-		lookup.PrimaryDomain, _ = dns.ParseName(c.Primary) // it is one of the zones
+		lookup.PrimaryDomain, _ = dns.ParseName(c.Primary) // cannot fail, because Primary is one of the parsed zones
 	}
 
 	handler := func(q *directive.Query) directive.Action {
@@ -66,7 +66,9 @@ func (p *parser) parseKubernetes(l *line) error {
 
 	p.warnIfOptionsDiffer(l)
 
-	var fallthroughZones []string // unknown names in these zones go to the next plugin
+	// Some options go into cluster, which all server blocks share, and the others apply only to this block. Unknown names
+	// in fallthroughZones go to the next plugin.
+	var fallthroughZones []string
 	cluster := &p.config.Cluster
 	block := p.currentClusterZones()
 	for _, option := range l.block {
@@ -100,7 +102,7 @@ func (p *parser) parseKubernetes(l *line) error {
 		case "upstream", "resyncperiod": // CoreDNS ignored these two before it removed them
 			p.noteDifference(option, "option %q of kubernetes is obsolete: minato ignores it, but CoreDNS refuses it",
 				option.words[0])
-		case "startup_timeout", "apiserver_qps", "apiserver_burst", "apiserver_max_inflight":
+		case "startup_timeout", "apiserver_qps", "apiserver_burst", "apiserver_max_inflight": // accepted and ignored
 		default:
 			p.warn(option, "option %q of kubernetes is not supported, so it has no effect", option.words[0])
 		}
@@ -158,7 +160,8 @@ func (p *parser) recordReverseZones(zones, fallthroughZones []string) {
 // with each of them.
 const maxExtraDomains = 256
 
-// recordClusterDomains records the forward zones of a kubernetes directive. PTR records point into the first one.
+// recordClusterDomains records the zones of a kubernetes directive that are not reverse zones. Those that differ from
+// the cluster domain become extra domains. PTR records point into the first one.
 func (p *parser) recordClusterDomains(l *line, zones []string) error {
 	cluster := &p.config.Cluster
 	block := p.currentClusterZones()
@@ -199,7 +202,7 @@ func (p *parser) servesClusterDomain(b serverBlock) bool {
 
 	return slices.ContainsFunc(b.block, func(l *line) bool {
 		zones, _ := l.parseZones(l.words[1:]) // an error is reported when the directive is parsed
-		if len(l.words) == 1 {
+		if len(l.words) == 1 {                // a directive without zones has those of its server block
 			zones = b.zones
 		}
 		coversDomain := slices.Contains(zones, p.env.Domain) || slices.Contains(zones, ".")
@@ -233,7 +236,8 @@ func (p *parser) warnIfOptionsDiffer(l *line) {
 }
 
 // updateClusterTTL sets the TTL of cluster names to the lowest that any server block has given them so far. minato
-// never caches these names, but clients get the TTL that CoreDNS's cache would return.
+// never caches these names. It still applies the cache directive's limits, so that clients get the same TTL as from
+// CoreDNS.
 func (p *parser) updateClusterTTL(blockLine *line) {
 	if !p.seenDirectives["kubernetes"] {
 		return
@@ -241,6 +245,7 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 
 	block := p.currentClusterZones()
 	cache := p.currentCache()
+	// Reverse zones count only if the directive has no other zones.
 	zones := slices.DeleteFunc(slices.Clone(block.Zones), isReverseZone)
 	if len(zones) == 0 {
 		zones = block.Zones
@@ -264,6 +269,7 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 			"ttl and cache give the zones of kubernetes different TTLs, but minato uses the lowest for all of them")
 	}
 
+	// All server blocks share one name table, and therefore one TTL.
 	if p.clusterTTL != nil && *p.clusterTTL != lowest {
 		lowest = min(lowest, *p.clusterTTL)
 		p.warnProblem(blockLine, model.DNSProblem{
@@ -273,14 +279,15 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 	}
 
 	p.clusterTTL = &lowest
-	p.config.Cluster.TTL = cmp.Or(lowest, -1)
+	p.config.Cluster.TTL = cmp.Or(lowest, -1) // a TTL of 0 is stored as -1, because 0 selects the default
 }
 
-// completeServers adds the implicit settings of a port after its server blocks are parsed, starting with an empty root
-// block if there is none.
+// completeServers adds the implicit settings of a port after its server blocks are parsed. It adds an empty root block
+// if there is none.
 //
-// As in CoreDNS, only blocks with a kubernetes directive answer for cluster names. If no directive serves the cluster
-// domain, the client port answers for these names anyway, except in blocks for a subdomain of the cluster domain.
+// As in CoreDNS, only blocks with a kubernetes directive answer for cluster names. If no such directive serves the
+// cluster domain, the blocks on the clients' port get an implicit one. Blocks for a subdomain of the cluster domain do
+// not.
 func (p *parser) completeServers(blocks []serverBlock, isClientPort bool) {
 	servers := &p.config.Server.Servers
 	if _, ok := p.serverIndex["."]; !ok {
@@ -294,7 +301,7 @@ func (p *parser) completeServers(blocks []serverBlock, isClientPort bool) {
 		"but CoreDNS does not", p.env.Domain)
 	for _, s := range *servers {
 		if s.Zone == p.env.Domain || !isInZone(s.Zone, p.env.Domain) {
-			p.zone = s.Zone
+			p.zone = s.Zone // selects the block that currentClusterZones works on
 			block := p.currentClusterZones()
 			block.Zones = append(block.Zones, p.env.Domain, "in-addr.arpa", "ip6.arpa")
 		}

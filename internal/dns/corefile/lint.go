@@ -25,12 +25,16 @@ var sameLineBraceOptions = []string{"policy", "max_fails", "max_concurrent", "ex
 // zoneListOptions are the options that take several zones.
 var zoneListOptions = []string{"disable", "except", "fallthrough"}
 
-// lintLines warns about layouts that CoreDNS parses differently, and returns the usable lines. It drops lines that use
-// an environment variable, with a warning: this process does not have CoreDNS's variables, and its own may hold
-// secrets.
+// lintLines warns about layouts that CoreDNS parses differently, and returns the usable lines. parent is the name of
+// the enclosing directive, or "" directly in a server block.
+//
+// It drops lines that use an environment variable, with a warning. This process does not have CoreDNS's variables, and
+// its own variables may hold secrets.
 func (p *parser) lintLines(lines []*line, parent string) (usable []*line) {
 	for _, l := range lines {
-		name := strings.TrimSpace(parent + " " + l.words[0])
+		name := strings.TrimSpace(parent + " " + l.words[0]) // such as "forward" or "forward policy"
+
+		// An acl is never dropped, because that would admit all clients. parseACL makes it block them instead.
 		if envVar := caddytree.FirstEnvVar(l.words...); envVar != "" && !strings.HasPrefix(name, "acl") {
 			p.warn(l, "minato does not know CoreDNS's environment variable %s, so this %s has no effect", envVar, name)
 			continue
@@ -41,7 +45,7 @@ func (p *parser) lintLines(lines []*line, parent string) (usable []*line) {
 		}
 
 		takesZones := slices.Contains(zoneListOptions, l.words[0]) || lookupPlugin(name).takesZones
-		hasTrailingComma := strings.Contains(strings.Join(l.words, " ")+" ", ", ")
+		hasTrailingComma := strings.Contains(strings.Join(l.words, " ")+" ", ", ") // some word ends with a comma
 		if takesZones && hasTrailingComma {
 			p.noteDifference(l, "%s: minato ignores a comma after a zone, but CoreDNS takes it for a part of the name", name)
 		}

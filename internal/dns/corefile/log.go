@@ -39,17 +39,20 @@ type logRule struct {
 	Classes []string // response classes to log; empty means all
 }
 
-// parseLog parses "log [NAMES...] [FORMAT]". As in CoreDNS, a single argument is a name.
+// parseLog parses "log [NAMES...] [FORMAT]", and adds a rule to the log plugin of the current server block.
 func (p *parser) parseLog(l *line) error {
 	names := l.words[1:]
-	if last := len(names) - 1; last >= 0 && strings.Contains(names[last], "{") {
+	if len(names) == 0 {
+		names = []string{"."}
+	} else if last := len(names) - 1; strings.Contains(names[last], "{") { // a format has fields such as {remote}
 		p.warnProblem(l, model.DNSProblem{
 			Code: codeLogFormatIgnored,
 			Text: "the format of log has no effect: minato has its own",
 		})
-		names = names[:max(last, 1)]
-	} else if last < 0 {
-		names = []string{"."}
+		// Drop the format, unless it is the only argument. CoreDNS always takes a single argument as a name.
+		if len(names) > 1 {
+			names = names[:last]
+		}
 	}
 
 	var rule logRule
@@ -72,7 +75,7 @@ func (p *parser) parseLog(l *line) error {
 	}
 
 	if slices.Contains(rule.Classes, "all") {
-		rule.Classes = nil
+		rule.Classes = nil // an empty list matches every class
 	}
 
 	rules := findOrAddPlugin(p, "log", new(logRules))
@@ -108,6 +111,7 @@ func classifyReply(reply []byte) (class string, rcode int) {
 		return "error", -1
 	}
 
+	// The header has the response code in the low four bits of byte 3, and the number of answers in bytes 6 and 7.
 	rcode = int(reply[3] & 0x0f)
 	answers := binary.BigEndian.Uint16(reply[6:])
 	switch {

@@ -44,8 +44,8 @@ var plugins = []plugin{
 	viewPlugin,
 }
 
-// plugin describes a Corefile directive. If the plugin acts on queries, its parse function stores the settings through
-// findOrAddPlugin.
+// plugin describes a Corefile directive. If the plugin acts on queries, its parse function calls findOrAddPlugin to
+// store its settings.
 type plugin struct {
 	name       string
 	parse      func(*parser, *line) error
@@ -103,8 +103,8 @@ func (p *parser) parseDirective(l *line) error {
 // stepKey identifies a plugin in the server block of a zone.
 type stepKey struct{ zone, plugin string }
 
-// findOrAddPlugin returns the settings of the named plugin in the current server block. The first call adds the plugin to
-// the chain, with empty as its settings.
+// findOrAddPlugin returns the settings of the named plugin in the current server block. If the block's chain does not
+// have the plugin yet, it is added, with empty as its settings.
 func findOrAddPlugin[T directive.Plugin](p *parser, name string, empty T) T {
 	key := stepKey{zone: p.zone, plugin: name}
 	if p.steps[key] == nil {

@@ -30,7 +30,7 @@ func (p *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 	for _, key := range b.words {
 		scheme, rest, ok := strings.Cut(strings.ToLower(key), "://")
 		if !ok {
-			scheme, rest = "dns", scheme
+			scheme, rest = "dns", scheme // without "://", Cut returns the whole key as its first result
 		}
 
 		if v := caddytree.FirstEnvVar(key); v != "" {
@@ -58,6 +58,7 @@ func (p *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 			return nil, err
 		}
 
+		// Add the zones to the block for this port.
 		i := slices.IndexFunc(blocks, func(s serverBlock) bool { return s.port == uint16(port) })
 		if i < 0 {
 			i = len(blocks)
@@ -71,6 +72,7 @@ func (p *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 // guessClientPort guesses the port at which the cluster's clients reach CoreDNS: the targetPort of its Service. Some
 // distributions use 5353 or 8053.
 func guessClientPort(blocks []serverBlock) uint16 {
+	// The block with the lowest rank wins.
 	rank := func(b serverBlock) int {
 		hasKubernetes := b.hasDirective("kubernetes")
 		servesRoot := slices.Contains(b.zones, ".")
@@ -104,6 +106,7 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 		}
 	}
 
+	// Start with the client port, and queue each further port that a forward leads to.
 	settingsByPort := map[uint16]directive.Settings{}
 	forwardedTo := map[uint16]bool{}
 	for queue := []uint16{clientPort}; len(queue) > 0; queue = queue[1:] {
@@ -112,6 +115,7 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 			continue
 		}
 
+		// The parser collects the settings of one port at a time, so start afresh.
 		p.config.Server = directive.Settings{}
 		p.serverIndex = map[string]int{}
 		p.steps = map[stepKey]directive.Plugin{}
@@ -137,6 +141,7 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 		}
 	}
 
+	// The client port's settings are the result. Ports holds the settings of each port that a forward leads to.
 	p.config.Server = settingsByPort[clientPort]
 	maps.DeleteFunc(settingsByPort, func(port uint16, _ directive.Settings) bool { return !forwardedTo[port] })
 	if len(settingsByPort) > 0 {
@@ -145,9 +150,11 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 	return nil
 }
 
-// resolveLocalUpstreams finds the upstreams that point to one of the Corefile's own ports, normalizes their address to
-// 127.0.0.1, and returns those ports. from is the port being parsed. A forward to that same port counts only if its
-// server block has a rewrite. Otherwise it would loop, so it must refer to a resolver on the host.
+// resolveLocalUpstreams finds the upstreams that point to one of the Corefile's own ports, changes their address to
+// 127.0.0.1, and returns those ports.
+//
+// from is the port being parsed. A forward to that same port would loop unless its server block has a rewrite. Without
+// a rewrite, it is therefore taken to mean a resolver on the host, and is left alone.
 func (p *parser) resolveLocalUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
 	localhost := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	for _, rule := range p.config.Server.Forward {

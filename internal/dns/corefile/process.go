@@ -43,6 +43,8 @@ func httpDirectiveParser(defaultAddr string) func(*parser, *line) error {
 	}
 }
 
+// parseHTTPDirective records the listen address of a health, ready or prometheus directive, and the lameduck option of
+// health.
 func (p *parser) parseHTTPDirective(l *line, defaultAddr string) {
 	name := l.words[0]
 	process := &p.config.Process

@@ -7,7 +7,8 @@ import (
 
 // Reset forces the next Publish to apply its settings even if they are unchanged. It is called after a panic.
 func (a *Applier) Reset() {
-	a.lastSeen = &model.DNSConfig{Custom: map[string]string{"": ""}} // no ConfigMap has an empty key
+	// differs from any real configuration, which has no empty key
+	a.lastSeen = &model.DNSConfig{Custom: map[string]string{"": ""}}
 }
 
 // Restore applies the settings that were active in the previous process. Call it before the first Publish. It recovers

@@ -30,6 +30,7 @@ func (p *parser) parseRewrite(l *line) error {
 		words = append(words, s.words...)
 	}
 
+	// The syntax is "[stop|continue] FIELD [MATCH-KIND] ARGS... [answer ...]".
 	var rule Rewrite
 	if len(words) > 0 && (strings.EqualFold(words[0], "stop") || strings.EqualFold(words[0], "continue")) {
 		rule.Continue = strings.EqualFold(words[0], "continue")
@@ -41,7 +42,7 @@ func (p *parser) parseRewrite(l *line) error {
 		words, answerClauses = words[:i], words[i:]
 	}
 	if ok, err := p.parseRewriteRule(l, words, &rule); err != nil || !ok {
-		return err
+		return err // nil for an unsupported rule, which only causes a warning
 	}
 	if err := parseAnswerRewrites(l, answerClauses, &rule); err != nil {
 		return err
@@ -55,6 +56,7 @@ func (p *parser) parseRewrite(l *line) error {
 		}
 	}
 
+	// minato always renames the reply's records back to the client's name. Note the rules for which CoreDNS does not.
 	isNameRewrite := func(a AnswerRewrite) bool { return !a.RewritesTarget }
 	restoresNames := rule.Match.Kind == MatchExact || rule.AnswerAuto || slices.ContainsFunc(rule.Answers, isNameRewrite)
 	if rule.Field == RewriteName && !restoresNames {
@@ -92,6 +94,7 @@ func (p *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bo
 	rule.Field = fields[words[0]]
 	args := words[1:]
 	wantArgs := argCounts[words[0]]
+	// An extra argument at the front is the kind of match, such as regex. A type rule does not match names.
 	if rule.Field != RewriteType && len(args) > wantArgs {
 		rule.Match.Kind, ok = matchKinds[strings.ToLower(args[0])]
 		if !ok && len(args) > wantArgs+1 {
@@ -139,6 +142,7 @@ func parseTTLRange(s string) (ttl [2]int, ok bool) {
 		to = from
 	}
 
+	// A bound that is left out, as in "5-" or "-30", keeps its default: 0 or maxSeconds.
 	ttl[1] = maxSeconds
 	for i, text := range []string{from, to} {
 		if text == "" && isRange && s != "-" {
@@ -161,6 +165,7 @@ func parseAnswerRewrites(l *line, words []string, rule *Rewrite) error {
 	}
 
 	for len(words) > 0 {
+		// In the short form, exactly two words follow "answer" before the end or the next clause.
 		isShortForm := words[0] == "answer" && (len(words) == 3 || (len(words) > 3 && words[3] == "answer"))
 		if words[0] == "answer" {
 			words = words[1:]

@@ -99,6 +99,7 @@ func (m *matcher) replaceName(name, to string) (out string, ok bool) {
 		return strings.ReplaceAll(name, m.text, to), strings.Contains(name, m.text)
 	}
 
+	// For MatchRegex, expand {0}, {1} and so on in the replacement.
 	groups := m.regex.FindStringSubmatch(name)
 	for i, g := range groups {
 		to = strings.ReplaceAll(to, "{"+strconv.Itoa(i)+"}", g)
@@ -138,6 +139,7 @@ func (r Rewrite) compile() (compiled *compiledRewrite, err error) {
 
 	switch r.Field {
 	case RewriteName:
+		// The replacement needs a final dot only if it ends the name.
 		if r.Match.Kind != MatchPrefix && r.Match.Kind != MatchSubstring {
 			compiled.to = mdns.Fqdn(compiled.to)
 		}
@@ -220,8 +222,8 @@ func (r *compiledRewrite) rewriteQuery(q *directive.QueryRewrite) bool {
 }
 
 // restoreReply turns the reply to a rewritten query into a reply to the client's original query. It applies the rules
-// to each record in reverse order. Records that still have the rewritten name then get the original name, because
-// resolvers would ignore them. CoreDNS omits that last step.
+// to each record, last rule first. Records that still have the rewritten name then get the original name, because the
+// client would otherwise ignore them. CoreDNS omits that last step.
 func (rules appliedRewrites) restoreReply(m *mdns.Msg, client mdns.Question) {
 	rewritten := m.Question[0].Name
 	m.Question[0] = client
@@ -253,6 +255,7 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 		h.Ttl = min(max(h.Ttl, uint32(r.TTLRange[0])), uint32(r.TTLRange[1]))
 	}
 
+	// Apply the "answer" clauses. Each changes either the record's name or its target, which may be nil.
 	target := recordTarget(rr)
 	for _, a := range slices.Backward(r.answers) {
 		name := &h.Name
@@ -267,6 +270,7 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 		}
 	}
 
+	// "answer auto", which an exact match implies, undoes the rewrite of the queried name.
 	if r.Field == RewriteName && (r.AnswerAuto || r.match.kind == MatchExact) {
 		r.restoreName(&h.Name)
 		if target != nil {

@@ -201,6 +201,7 @@ func answerFromTemplates(templates []*compiledTemplate, q *directive.Query) dire
 			}
 		}
 
+		// The template covers the zone and type, but no pattern matches. That is SERVFAIL without fallthrough.
 		if !t.fallthroughZones.Contains(wire) {
 			return &directive.Reply{Rcode: mdns.RcodeServerFailure}
 		}
@@ -225,6 +226,7 @@ func (t *compiledTemplate) newData(q *directive.Query, pattern *regexp.Regexp, g
 		data.Type = mdns.Type(t.qtype).String()
 	}
 
+	// A group is available by its number, and also by its name if it has one.
 	for i, g := range groups {
 		data.Group[strconv.Itoa(i)] = g
 		if name := pattern.SubexpNames()[i]; name != "" {

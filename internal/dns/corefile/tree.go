@@ -38,7 +38,7 @@ func (l *line) parseCost() (n int) {
 	for _, w := range l.words {
 		n += 1 + len(w)/16
 		if p, err := netip.ParsePrefix(w); err == nil {
-			n += 1 << (-p.Bits() & 7)
+			n += 1 << (-p.Bits() & 7) // the exponent is the number of bits missing to a whole byte
 		}
 	}
 	for _, s := range l.block {

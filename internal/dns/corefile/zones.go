@@ -45,13 +45,13 @@ func (l *line) fallthroughZones() ([]string, error) {
 func parseZone(word string) ([]string, error) {
 	scheme, rest, ok := strings.Cut(strings.ToLower(word), "://")
 	if !ok {
-		rest = scheme
+		rest = scheme // without "://", Cut returns the whole word as its first result
 	} else if scheme != "dns" {
 		return nil, fmt.Errorf("%s: only plain DNS is served", word)
 	}
 
 	if network, bits, ok := strings.Cut(rest, "/"); ok {
-		bits, _, _ = strings.Cut(bits, ":")
+		bits, _, _ = strings.Cut(bits, ":") // drop the port
 		if p, err := netip.ParsePrefix(network + "/" + bits); err == nil {
 			if p.Overlaps(ipv4MappedRange) && p.Bits() > 92 { // some of its zones would have IPv4's reverse names
 				return nil, fmt.Errorf("%s: write a range of IPv4 addresses as such", word)
@@ -79,9 +79,11 @@ func reverseZones(p netip.Prefix) (zones []string) {
 		bitsPerLabel = 8
 	}
 
+	// Round the prefix up to whole labels. Each value of the added bits makes one zone.
 	labels := (p.Bits() + bitsPerLabel - 1) / bitsPerLabel
 	zoneBits := labels * bitsPerLabel
 	for i := range 1 << (zoneBits - p.Bits()) {
+		// Write i into the added bits. The shift is 4 if the zone ends in the middle of a byte, and 0 otherwise.
 		addrBytes := slices.Clone(p.Masked().Addr().AsSlice())
 		if zoneBits > 0 {
 			addrBytes[(zoneBits-1)/8] |= byte(i << (-zoneBits & 7))
@@ -92,6 +94,8 @@ func reverseZones(p netip.Prefix) (zones []string) {
 		if err != nil { // cannot happen for a valid address
 			continue
 		}
+
+		// Keep only the zone's labels and the two of in-addr.arpa or ip6.arpa.
 		starts := mdns.Split(name)
 		zones = append(zones, strings.TrimSuffix(name[starts[len(starts)-2-labels]:], "."))
 	}

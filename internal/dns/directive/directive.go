@@ -58,6 +58,7 @@ func (s Settings) Compile() (*Blocks, error) {
 	compiled := &Blocks{Settings: s, onlyKubernetesSteps: true}
 	var errs []error
 
+	// blockFor returns the block of a zone. It creates a missing block with the implicit settings.
 	blocksByZone := map[string]*Block{}
 	blockFor := func(serverZone string) *Block {
 		zone, ok := dns.ParseName(cmp.Or(serverZone, "."))
@@ -95,7 +96,8 @@ func (s Settings) Compile() (*Blocks, error) {
 		errs = append(errs, err)
 	}
 
-	// Every chain ends with the built-in steps.
+	// End every chain with the built-in steps: the name of the user's machine, and then forward. A block that is not from
+	// a Corefile also needs the lookup of cluster names.
 	for _, block := range compiled.blocks {
 		if block.settings == &implicitSettings {
 			block.Chain = append(block.Chain, CompiledStep{Handle: func(*Query) Action { return &defaultClusterLookup }})
@@ -106,6 +108,7 @@ func (s Settings) Compile() (*Blocks, error) {
 		)
 	}
 
+	// Sort the longest zones first, so that Match can take the first one that fits.
 	slices.SortStableFunc(compiled.blocks, func(a, b *Block) int { return len(b.zone) - len(a.zone) })
 	return compiled, errors.Join(errs...)
 }

@@ -33,8 +33,8 @@ func (c *Blocks) resolveWithCNAMEs(
 	chain := c.Match([]byte(wire)).Chain
 	result, _ := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeA, Client: client})
 
-	// A cluster lookup has already returned both families. A plugin's AAAA reply counts only if it has records, because
-	// many Corefiles use an empty reply to turn IPv6 off.
+	// Now simulate the AAAA query. Only a plugin's reply can add anything, because a cluster lookup has already returned
+	// both families. An empty reply is ignored, because many Corefiles use one to turn IPv6 off.
 	v6, pluginReplied := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeAAAA, Client: client})
 	v6.Addrs = slices.DeleteFunc(v6.Addrs, netip.Addr.Is4)
 	if pluginReplied && (len(v6.Addrs) > 0 || v6.CNAME != "") {
@@ -44,6 +44,7 @@ func (c *Blocks) resolveWithCNAMEs(
 		result = v6
 	}
 
+	// Follow a CNAME that leaves the cluster or that a plugin has produced. The cluster lookup follows its own.
 	endsInCNAME := result.CNAME != "" && len(result.Addrs) == 0
 	if endsInCNAME && (result.NeedsUpstream || result.AnsweredBy != "") {
 		target := c.resolveWithCNAMEs(resolveInCluster, result.CNAME, client, cnameDepth+1)
@@ -70,7 +71,7 @@ func simulateChain(
 
 	for i, step := range chain {
 		switch action := step.Handle(&q).(type) {
-		case *QueryRewrite:
+		case *QueryRewrite: // run the rest of the chain with the new query
 			newName := strings.TrimSuffix(action.Name, ".")
 			newQuery := Query{Type: action.Type, Client: q.Client}
 			result, pluginReplied = simulateChain(chain[i+1:], resolveInCluster, newName, newQuery)
@@ -92,6 +93,7 @@ func simulateChain(
 			if clusterResult.Exists {
 				return clusterResult, false
 			}
+			// The cluster's "no" is final, unless the name is outside its zones or falls through to the next plugin.
 			if !clusterResult.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire()) {
 				return clusterResult, false
 			}

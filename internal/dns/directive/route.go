@@ -37,8 +37,8 @@ func (b *Block) addRoute(rule forward.Rule) error {
 		return fmt.Errorf("forward %s: except: %w", rule.Zone, err)
 	}
 
-	// A query that comes back under a rewritten name may match another block, so it is not treated as a loop. The
-	// exception is the block for the root zone, which covers all names.
+	// If the block rewrites names, a query that comes back to this server may match another block, so it is not a loop.
+	// That does not hold for the block of the root zone ("\x00" in wire format), which covers all names.
 	rule.AllowLoop = b.zone != "\x00" && b.settings.RewritesNames
 	b.routes = append(b.routes, &Route{Rule: rule, zone: zone, except: except})
 	return nil

@@ -73,13 +73,14 @@ func newAnswer(msg *mdns.Msg, cfg *CacheConfig) (*Answer, error) {
 		Authority:         uint16(len(msg.Ns)),
 		Extra:             uint16(len(msg.Extra)),
 		wire:              wire,
-		recordsOffset:     headerLen + nameLen + 4,
+		recordsOffset:     headerLen + nameLen + 4, // the question ends with its type and class
 		receivedAt:        time.Now(),
 		cacheTTL:          cacheTTL,
 		keepTTL:           cfg.KeepTTL,
 		positive:          msg.Rcode == mdns.RcodeSuccess && hasQueriedType(msg),
 	}
 
+	// Remember where the TTLs are, so that AppendRecords can count them down without parsing.
 	for offset := answer.recordsOffset; offset < len(wire); {
 		next := dns.NextRecordOffset(wire, offset)
 		if next < 0 {
@@ -108,7 +109,7 @@ func withMoreRecords(earlier, later *Answer) *Answer {
 
 // AppendRecords appends the records, with their remaining TTLs, to a message that ends with the question.
 func (a *Answer) AppendRecords(msg []byte) []byte {
-	shift := len(msg) - a.recordsOffset
+	shift := len(msg) - a.recordsOffset // converts an offset in a.wire to one in msg
 	msg = append(msg, a.wire[a.recordsOffset:]...)
 
 	age := uint32(max(0, time.Since(a.receivedAt)) / time.Second)

@@ -65,7 +65,7 @@ func (i *cacheItem) staleAnswer(now time.Time) *Answer {
 		stale.stale = true
 		stale.staleTTL = uint32(cfg.ServeStale.TTL / time.Second)
 		if cfg.KeepTTL && cfg.ServeStale.TTL == 0 {
-			stale.staleTTL = uint32(stale.cacheTTL / time.Second)
+			stale.staleTTL = uint32(stale.cacheTTL / time.Second) // keepttl applies to stale answers too
 		}
 		i.staleCopy = &stale
 	}
@@ -88,6 +88,8 @@ func (c *cache) get(key cacheKey, now time.Time) (answer *Answer, refresh bool) 
 
 	remaining := item.remainingTTL(now)
 	if remaining <= 0 {
+		// The answer has expired. In verify mode the upstreams are asked first, unless a refresh has just failed. Otherwise
+		// the answer is served stale, if it is not too old.
 		recheckDue := !now.Before(item.recheckAt)
 		if cfg.ServeStale.Verify && recheckDue {
 			return nil, false
@@ -96,6 +98,7 @@ func (c *cache) get(key cacheKey, now time.Time) (answer *Answer, refresh bool) 
 		return stale, stale != nil && recheckDue
 	}
 
+	// Count the hit. A popular answer is refreshed once, shortly before it expires.
 	if cfg.Prefetch.MinHits > 0 {
 		if now.Sub(item.lastHitAt) > cfg.Prefetch.MaxHitInterval {
 			item.hits = 0
@@ -138,6 +141,7 @@ func (c *cache) put(key cacheKey, answer *Answer, now time.Time) *Answer {
 		failed := !answer.isConclusive() || answer.Truncated
 		losesRecords := serveStale.PreferPositive && old.answer.positive && !answer.positive
 
+		// Keep the old answer if the new one is worse. If the old one has expired, pause before the next refresh.
 		if stale := old.staleAnswer(now); stale != nil && (failed || losesRecords) {
 			if oldIsFresh {
 				return old.answer
@@ -146,7 +150,7 @@ func (c *cache) put(key cacheKey, answer *Answer, now time.Time) *Answer {
 			return stale
 		}
 
-		if oldIsFresh {
+		if oldIsFresh { // the new answer is as popular as the one that it replaces
 			item.hits = old.hits
 			item.lastHitAt = old.lastHitAt
 		}

@@ -74,7 +74,7 @@ func (c *CacheConfig) Covers(name string) bool { return inZones(name, c.Zones) }
 // ApplyTTLs rewrites the TTLs of msg as CoreDNS's cache plugin does, and returns how long msg may be cached. msg must
 // not contain an OPT record.
 func (c *CacheConfig) ApplyTTLs(msg *dns.Msg) time.Duration {
-	if c == &defaultCacheConfig {
+	if c == &defaultCacheConfig { // there is no Corefile, so the TTLs stay unchanged
 		return defaultLifetime(msg)
 	}
 
@@ -89,6 +89,7 @@ func (c *CacheConfig) ApplyTTLs(msg *dns.Msg) time.Duration {
 	empty := len(msg.Answer) == 0
 	hasSOA := hasType(msg.Ns, dns.TypeSOA)
 
+	// Choose the TTL limits by the kind of reply, and decide whether it may be cached.
 	limits := c.Success
 	cacheable := true
 	switch {
@@ -98,12 +99,12 @@ func (c *CacheConfig) ApplyTTLs(msg *dns.Msg) time.Duration {
 		// A positive answer uses the values above.
 	case success && hasSOA, msg.Rcode == dns.RcodeNameError && empty: // NODATA or NXDOMAIN
 		limits = c.Denial
-		cacheable = hasSOA
+		cacheable = hasSOA // RFC 2308, 5
 	case success && empty && hasType(msg.Ns, dns.TypeNS): // a delegation
 		ttl = unknownTTL
-	case success:
+	case success: // neither records of the queried type nor an SOA
 		cacheable = empty // dangling CNAMEs are not cached
-	default:
+	default: // another error, or NXDOMAIN with answer records
 		ttl = unknownTTL
 		cacheable = false
 	}
@@ -140,6 +141,7 @@ func hasType(records []dns.RR, rrtype uint16) bool {
 func hasQueriedType(msg *dns.Msg) bool {
 	name := msg.Question[0].Name
 	qtype := msg.Question[0].Qtype
+	// Each iteration looks at the records of one name, and then follows its CNAME. The limit ends CNAME loops.
 	for range min(len(msg.Answer), maxCNAMEChain) {
 		target := ""
 		for _, rr := range msg.Answer {

@@ -60,6 +60,8 @@ func (p *connPool) query(ctx context.Context, q request, timeout time.Duration) 
 			return reply, nil
 		}
 
+		// The upstream may have closed an idle connection, so an error on a reused one is worth another try. A timeout or a
+		// canceled query is not.
 		conn.Close()
 		if !reused || ctx.Err() != nil || (hasTimeout && isTimeout(err)) {
 			return nil, err

@@ -48,9 +48,10 @@ type request struct {
 // client, which cannot retry to get the rest.
 func (q request) acceptsAnswer(a *Answer) bool { return !a.Truncated || !q.overTCP }
 
-// buildMessage returns the query message, with a random ID. The first attempt always sets the AD bit, because the
-// answer is shared with other clients that may ask for it (RFC 6840, 5.7). Some upstreams drop such queries, so a retry
-// copies the bit from the client.
+// buildMessage returns the query message, with a random ID.
+//
+// The first attempt always sets the AD (authenticated data) bit, because other clients share the answer and may want
+// that flag (RFC 6840, 5.7). Some upstreams drop such queries, so a retry sets the bit only if the client did.
 func (q request) buildMessage() *dns.Msg {
 	msg := new(dns.Msg).SetQuestion(q.fqdn(), q.Type)
 	msg.CheckingDisabled = q.CheckingDisabled
@@ -104,6 +105,7 @@ func (u *upstream) queryUDPThenTCP(ctx context.Context, q request, timeout time.
 		return reply, err
 	}
 
+	// A TCP client cannot use a truncated answer, so its first attempt may wait longer for the full one.
 	tcpTimeout := truncationRetryTimeout
 	if q.overTCP && !q.isRetry {
 		tcpTimeout = raceTimeout - truncationRetryTimeout
@@ -202,6 +204,8 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 	if timeout > 0 {
 		conn.SetDeadline(time.Now().Add(timeout))
 	}
+
+	// When ctx ends, a deadline in the past interrupts the blocked read or write.
 	stopInterrupt := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	defer stopInterrupt()
 
@@ -215,12 +219,13 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 		var header dns.Header
 		wire, err := dnsConn.ReadMsgHeader(&header)
 		if errors.Is(err, dns.ErrShortRead) {
-			continue
+			continue // too short to be a DNS message
 		}
 		if err != nil {
 			return nil, err
 		}
 
+		// Unpack fills in as much as it can. So check whether this is the right reply before looking at the error.
 		reply := new(dns.Msg)
 		err = reply.Unpack(wire)
 		switch {
@@ -232,7 +237,7 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 			return &dns.Msg{MsgHdr: reply.MsgHdr, Question: reply.Question}, nil
 		case err != nil:
 			return nil, fmt.Errorf("%w: %w", errMalformed, err)
-		case len(reply.Answer) < int(header.Ancount) && !reply.Truncated: // Unpack accepts a cut between two records
+		case len(reply.Answer) < int(header.Ancount) && !reply.Truncated: // records are missing, which Unpack accepts
 			return nil, fmt.Errorf("%w: %d of %d answer records", errMalformed, len(reply.Answer), header.Ancount)
 		default:
 			return reply, nil

@@ -134,7 +134,7 @@ func (f *Forwarder) ClearCache() { f.cache.clear() }
 // expire, in the background.
 func (p *Pool) LookupCache(q Query) *Answer {
 	f := p.forwarder
-	if len(p.cacheConfig.Zones) == 0 {
+	if len(p.cacheConfig.Zones) == 0 { // the server block has no cache directive
 		return nil
 	}
 
@@ -171,6 +171,7 @@ func (p *Pool) joinLookup(q Query, client Client, deliver func(*Answer)) *Answer
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
+	// If the lookup is already taking too long, a new client gets its stale answer right away.
 	running := f.lookups[lookupKey{cacheKey: p.keyFor(q), overTCP: client.TCP}]
 	if running != nil && running.staleAnswer != nil {
 		f.metrics.servedStale.Inc()
@@ -236,6 +237,7 @@ func (f *Forwarder) startLookupLocked(p *Pool, q request) *lookup {
 func (f *Forwarder) runLookup(l *lookup, p *Pool, q request) {
 	key := p.keyFor(q.Query)
 	verifyTimeout := p.cacheConfig.ServeStale.VerifyTimeout
+	// If the upstreams are too slow, give the waiting clients the stale answer. The lookup goes on to refresh the cache.
 	if stale := f.cache.getStale(key, time.Now()); stale != nil && verifyTimeout > 0 {
 		timer := time.AfterFunc(verifyTimeout, func() {
 			f.mu.Lock()
@@ -253,7 +255,7 @@ func (f *Forwarder) runLookup(l *lookup, p *Pool, q request) {
 	case answer.Truncated && answer.Answers == 0 && q.overTCP: // a TCP client would mistake this for NODATA
 		answer = &Answer{Rcode: dns.RcodeServerFailure}
 	}
-	answer = f.cache.put(key, answer, time.Now())
+	answer = f.cache.put(key, answer, time.Now()) // may return the older cached answer, if this one is worse
 
 	f.mu.Lock()
 	delete(f.lookups, lookupKey{cacheKey: key, overTCP: q.overTCP}) // the next client starts a new lookup

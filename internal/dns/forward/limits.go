@@ -59,7 +59,7 @@ func (p *Pool) checkLimitsLocked(client netip.Addr, needsLookup bool) *Answer {
 }
 
 // exceedsFairShare reports whether a limit is nearly used up and the client already holds a large part of it. Loopback
-// is exempt, because queries from there are made on behalf of all clients.
+// clients are exempt, because their queries are made on behalf of all clients.
 func (p *Pool) exceedsFairShare(client netip.Addr, used, limit int) bool {
 	if 100*used < burstPercent*limit || client.IsLoopback() {
 		return false

@@ -23,7 +23,7 @@ const (
 	// raceTimeout limits a whole race. Clients give up after 5 seconds.
 	raceTimeout = 4 * time.Second
 
-	// In the first round, the delay before the next upstream is also queried stays within these bounds.
+	// In the first round, a race waits for an upstream between these two bounds before it also queries the next one.
 	minHedgeDelay = 50 * time.Millisecond
 	maxHedgeDelay = 500 * time.Millisecond
 )
@@ -51,8 +51,8 @@ type attemptResult struct {
 	err     error
 }
 
-// resolveWithNext queries the pool's upstreams. If the Rule passes their answer on (see Rule.NextRcodes), it continues
-// with the next Rule that applies to the name. It returns nil if there is no answer.
+// resolveWithNext queries the pool's upstreams. If their answer triggers the Rule's next or next_on_nodata option, it
+// continues with the next Rule that applies to the name. It returns nil if there is no answer.
 func (p *Pool) resolveWithNext(ctx context.Context, q request) *Answer {
 	var answer *Answer
 	if p.rule.Policy == Fastest {
@@ -84,7 +84,7 @@ func (p *Pool) resolveWithNext(ctx context.Context, q request) *Answer {
 // better than none. It returns nil if no upstream answers in time.
 func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 	r := &race{pool: p, req: q, results: make(chan attemptResult)}
-	defer r.wg.Wait()
+	defer r.wg.Wait() // runs after cancel below, which ends the remaining attempts
 
 	ctx, cancel := context.WithTimeout(ctx, raceTimeout)
 	defer cancel()
@@ -156,6 +156,8 @@ func (r *race) handleResult(result attemptResult) *Answer {
 			r.penalizeOvertaken(result.attempt)
 			return result.answer
 		}
+		// The upstream replied with an error such as SERVFAIL, or with a truncated answer for a TCP client. Do not ask it
+		// again, but keep its answer as a last resort.
 		r.unusable = append(r.unusable, result.attempt.upstream)
 		r.fallback = withMoreRecords(r.fallback, result.answer)
 	}
@@ -166,7 +168,7 @@ func (r *race) handleResult(result attemptResult) *Answer {
 
 // penalizeOvertaken records a lost race for each upstream that was queried before the winner and has not answered.
 func (r *race) penalizeOvertaken(winner *attempt) {
-	winnerIndex := max(slices.Index(r.attempts, winner), 0)
+	winnerIndex := max(slices.Index(r.attempts, winner), 0) // startAttempt may have dropped the winner from the list
 	for _, earlier := range r.attempts[:winnerIndex] {
 		if earlier.upstream != winner.upstream {
 			earlier.upstream.recordLostRace(time.Now())
@@ -217,6 +219,7 @@ func (p *Pool) tryUpstream(ctx context.Context, u *upstream, q request) (*Answer
 		timeout = cmp.Or(p.rule.Retries.Timeout, attemptTimeout)
 	}
 
+	// The timer records a failure while the query is still waiting. If it has fired, do not record a second one.
 	start := time.Now()
 	failureTimer := time.AfterFunc(attemptTimeout, func() { p.recordOutcome(u, errNoAnswer) })
 	reply, err := u.query(ctx, q, timeout)
@@ -224,7 +227,8 @@ func (p *Pool) tryUpstream(ctx context.Context, u *upstream, q request) (*Answer
 	now := time.Now()
 	elapsed := now.Sub(start)
 
-	// Either another upstream was faster, which is not a failure, or the lookup has timed out.
+	// The query was canceled because another upstream was faster, or because the lookup has timed out. That counts as a
+	// failure only if the timer has fired.
 	if ctx.Err() != nil {
 		u.recordUnanswered(elapsed, now)
 		if failureRecorded {
@@ -244,7 +248,7 @@ func (p *Pool) tryUpstream(ctx context.Context, u *upstream, q request) (*Answer
 		u.recordUnanswered(elapsed, now)
 	}
 	p.forwarder.metrics.recordAttempt(u, answer, elapsed)
-	if err == nil || !failureRecorded {
+	if err == nil || !failureRecorded { // a late answer clears the failure again
 		p.recordOutcome(u, err)
 	}
 	return answer, err

@@ -13,10 +13,11 @@ import (
 )
 
 // probeForLoop checks whether an upstream forwards queries back to this server, where they would loop until they time
-// out. It queries a random name that nobody can guess (CVE-2026-26018), and checks whether that query arrives here.
+// out. It queries a random name that nobody can guess (CVE-2026-26018), and checks whether that query arrives here. It
+// stores the result in u.looping.
 //
-// The name is in the zone that the upstream is used for, because the server of a stub domain may legitimately forward
-// all other names here.
+// The name is inside the zone that the upstream serves, because the server of a stub domain may legitimately forward
+// all other names back here.
 func (f *Forwarder) probeForLoop(ctx context.Context, u *upstream, zone string) {
 	var random [16]byte
 	rand.Read(random[:])
@@ -40,7 +41,7 @@ func (f *Forwarder) probeForLoop(ctx context.Context, u *upstream, zone string) 
 		f.cfg.Log.Warn("dns: an upstream sends questions back to this server, so it is not used until that ends",
 			"upstream", u.addr)
 		u.looping.Store(true)
-	case !loopedBack.Load() && wasLooping && err == nil:
+	case !loopedBack.Load() && wasLooping && err == nil: // without a reply, the probe proves nothing
 		f.cfg.Log.Info("dns: an upstream no longer sends questions back, so it is used again", "upstream", u.addr)
 		u.looping.Store(false)
 	}

@@ -22,7 +22,7 @@ const (
 )
 
 // queryInOrder queries one upstream at a time, as CoreDNS does. The upstreams may know different names, so it moves on
-// only after one has failed. It returns nil if none of them answers.
+// only after one has failed. If none gives an acceptable answer, it returns the best truncated one, or else nil.
 func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 	upstreams := p.orderByPolicy()
 	if len(upstreams) == 0 {
@@ -43,6 +43,7 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 			_ = wake.Sleep(ctx, minRetryDelay)
 		}
 
+		// Skip unhealthy upstreams, unless that would skip all of them in this round.
 		u := upstreams[i]
 		if p.isUnhealthy(u) {
 			unhealthyCount++
@@ -60,17 +61,19 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 			p.startHealthChecks(u)
 			attemptsLeft--
 			if unhealthyCount == len(upstreams) {
-				break
+				break // the random pick has failed too
 			}
 			continue
 		}
 
+		// A TCP client cannot use a truncated answer, so keep it only as a last resort.
 		if !q.acceptsAnswer(answer) {
 			truncated = withMoreRecords(truncated, answer)
 			attemptsLeft--
 			continue
 		}
 
+		// Try the next upstream if the failover option lists this response code. Stop after as many answers as upstreams.
 		answersReceived++
 		if answersReceived == len(upstreams) || !slices.Contains(retries.FailoverRcodes, answer.Rcode) {
 			return answer
@@ -93,6 +96,7 @@ func (p *Pool) orderByPolicy() []*upstream {
 		rand.Shuffle(len(upstreams), func(i, j int) { upstreams[i], upstreams[j] = upstreams[j], upstreams[i] })
 	case RoundRobin:
 		first := int(p.roundRobinCounter.Add(1) % uint32(len(upstreams)))
+		// Move the chosen upstream to the front. The others keep their order.
 		upstreams = slices.Concat(upstreams[first:first+1], upstreams[:first], upstreams[first+1:])
 	}
 	return upstreams
@@ -111,6 +115,7 @@ func (p *Pool) startHealthChecks(u *upstream) {
 		return
 	}
 
+	// As in CoreDNS, a health check is an NS query. Marking it as a retry gives it a new connection.
 	name := make([]byte, 256)
 	nameLen, _ := dns.PackDomainName(dns.Fqdn(retries.HealthCheckDomain), name, 0, nil, false)
 	check := request{

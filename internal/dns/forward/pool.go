@@ -100,19 +100,19 @@ func (p *Pool) reloadUpstreams() {
 func (p *Pool) readUpstreamAddrs() (addrs []netip.AddrPort, changed bool) {
 	firstLoad := p.resolvConfData == nil
 	if p.rule.ResolvConf == "" {
-		p.resolvConfData = []byte{}
+		p.resolvConfData = []byte{} // not nil, so the next call is no longer the first load
 		return p.rule.Upstreams, firstLoad
 	}
 
 	data, err := os.ReadFile(p.rule.ResolvConf)
-	if err != nil && !p.resolvConfFailed {
+	if err != nil && !p.resolvConfFailed { // log only the first failure in a row
 		p.forwarder.cfg.Log.Warn("dns: reading the list of upstreams failed", "error", err)
 	}
 	p.resolvConfFailed = err != nil
 	if !firstLoad && (p.resolvConfFailed || bytes.Equal(data, p.resolvConfData)) {
 		return nil, false
 	}
-	p.resolvConfData = append([]byte{}, data...) // never nil
+	p.resolvConfData = append([]byte{}, data...) // never nil, because nil marks the first load
 
 	addrs = slices.Clone(p.rule.Upstreams)
 	addrs = slices.Insert(addrs, p.rule.ResolvConfIndex, ParseNameservers(data)...)
@@ -156,7 +156,7 @@ func (p *Pool) watchUpstreams(ctx context.Context) {
 			for _, u := range *p.upstreams.Load() {
 				u.conns.closeExpired()
 			}
-		case <-probeTicker.C:
+		case <-probeTicker.C: // check whether known loops have ended
 			for _, u := range *p.upstreams.Load() {
 				if u.looping.Load() {
 					p.forwarder.probeForLoop(ctx, u, p.rule.effectiveZone())

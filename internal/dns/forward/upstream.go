@@ -100,8 +100,8 @@ func (u *upstream) recordOutcome(err error, now time.Time) (wentDown bool) {
 	return failures == maxConsecutiveFailures
 }
 
-// recordLostRace records that an upstream that was queried after u has answered first. Repeated losses mark u as down.
-// It may be unresponsive, and no query waits long enough to see it time out.
+// recordLostRace records that u was overtaken by an upstream that was queried later. Repeated losses mark u as down.
+// Otherwise a dead upstream would go unnoticed, because each race ends before the query to u times out.
 func (u *upstream) recordLostRace(now time.Time) {
 	lostRaces := u.lostRaces.Add(1)
 	if lostRaces >= maxConsecutiveFailures {
