@@ -74,6 +74,7 @@ func findIgnoredAnnotations(svc *corev1.Service) model.Findings {
 	var warnings model.Warnings
 	for _, foreign := range foreignAnnotations {
 		value := strings.TrimSpace(svc.Annotations[foreign.key])
+		// There is no warning if MetalLB's annotation has the same value.
 		if value != "" && value != metalLBAnnotation(svc, foreign.metalLBName) {
 			warnings.Add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s",
 				foreign.key, metalLBPrefixes[0], foreign.metalLBName))
@@ -113,6 +114,7 @@ func parseRequestedAddrs(specIP, annotationIPs string) (addrs []netip.Addr, prob
 		return nil, ""
 	}
 
+	// The annotation takes precedence, because it can list one address for each IP family.
 	origin := "loadBalancerIP"
 	ips := []string{specIP}
 	if annotationIPs != "" {
@@ -133,6 +135,7 @@ func parseRequestedAddrs(specIP, annotationIPs string) (addrs []netip.Addr, prob
 		addrs = append(addrs, addr)
 	}
 
+	// If both are set, spec.loadBalancerIP must be one of the annotation's addresses.
 	specAddr, ok := parseAddr(specIP)
 	if specIP != "" && (!ok || !slices.Contains(addrs, specAddr)) {
 		return nil, fmt.Sprintf("loadBalancerIP %q and annotation loadBalancerIPs %q ask for different addresses",

@@ -16,7 +16,7 @@ type agentTracker struct {
 
 // commitAgents updates the nodes whose agent has started or stopped. It reads only the EndpointSlices that changed.
 func (j *joiner) commitAgents(e *model.Editor) {
-	// When the Service is deleted, its slices disappear one by one, so they are all ignored at once.
+	// Once the Service is deleted, ignore all of its EndpointSlices, although they disappear only one by one.
 	var current []*SliceObject
 	if rec := j.services[j.Restrictions.AgentService]; rec != nil && rec.object != nil {
 		current = rec.slices
@@ -25,6 +25,7 @@ func (j *joiner) commitAgents(e *model.Editor) {
 		return
 	}
 
+	// Count the newly appended static nodes, subtract the EndpointSlices that are gone, and add the new ones.
 	deltaByNode := map[string]int{}
 	for _, node := range j.Restrictions.AgentNodes[j.agents.numStaticNodes:] {
 		deltaByNode[node]++
@@ -70,6 +71,7 @@ func FindAgentService(s *model.Snapshot) model.ServiceName {
 			continue
 		}
 
+		// Only headless Services match, so oldest is not headless until one has been found.
 		isFirstMatch := !oldest.Headless
 		if isFirstMatch || svc.Created.Before(oldest.Created) {
 			oldest = svc

@@ -59,10 +59,12 @@ type Builder struct {
 
 	subscribers subscribers
 
-	mu         sync.Mutex // guards the fields below
-	joiner     joiner
-	joined     *model.Snapshot // the joiner's latest output, before fallbacks replace the quarantined parts
-	quarantine quarantine
+	mu     sync.Mutex // guards the fields below
+	joiner joiner
+	// joined is the latest snapshot that was built from the objects as they are. The published snapshot differs if
+	// planning an object has panicked: it then has a replacement, such as the object's last good version.
+	joined     *model.Snapshot
+	quarantine quarantine // the parts of joined that are replaced in the published snapshot
 }
 
 // NewBuilder returns an empty Builder.
@@ -92,6 +94,7 @@ func (b *Builder) Update(edit func(*Batch)) {
 	case len(b.quarantine) == 0:
 		b.publish(b.joined)
 	default:
+		// Some objects make planning panic, so publish their fallbacks in their place.
 		b.publish(b.quarantine.applyFallbacks(b.Current(), previous, b.joined))
 	}
 }

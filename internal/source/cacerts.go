@@ -43,6 +43,7 @@ func (s *SecretObject) parseCABundle() (*model.CABundle, error) {
 		bundle.Roots.AddCert(ca)
 	}
 
+	// Add the chain from tls.crt, without its first entry, which is the leaf certificate.
 	if s.Certificate != nil {
 		chainDER := bytes.Join(s.Certificate.Chain[1:], nil)
 		chain, _ := x509.ParseCertificates(chainDER) // an invalid chain adds no CAs
@@ -83,6 +84,7 @@ func (j *joiner) joinTLS(ing *model.Ingress) {
 		return
 	}
 
+	// Copies of the Ingress share the policy, so copy it before changing it.
 	tlsPolicy := *ing.Policy().TLS
 	ing.EditPolicy().TLS = &tlsPolicy
 
@@ -94,8 +96,9 @@ func (j *joiner) joinTLS(ing *model.Ingress) {
 	}
 }
 
-// lookupCABundle returns the CAs and the certificate of a Secret that an annotation of ing refers to. If Secrets are
-// not read at all, as in `migrate ingress`, it only checks the namespace and returns neither.
+// lookupCABundle returns the CAs and the certificate of a Secret that an annotation of ing refers to. It also records
+// in ing if the Secret must be requested by name. With TakeOverAll, as in `migrate ingress`, Secrets are not read, so
+// it only checks the namespace and returns nil for both.
 func (j *joiner) lookupCABundle(
 	ing *model.Ingress, name model.ObjectName,
 ) (*model.CABundle, *model.Certificate, error) {
@@ -115,7 +118,7 @@ func (j *joiner) lookupCABundle(
 	}
 
 	secret := j.lookupSecret(name)
-	if secret.loadCABundle == nil {
+	if secret.loadCABundle == nil { // the Secret is missing or unreadable
 		return nil, nil, errors.New(secret.Problem)
 	}
 
@@ -149,6 +152,7 @@ func (j *joiner) joinClientCAs(ing *model.Ingress) {
 
 // joinBackendSecret resolves the CAs and the client certificate for connections to backends (proxy-ssl-secret).
 func (j *joiner) joinBackendSecret(ing *model.Ingress) {
+	// Copies of the Ingress share the policy, so work on a copy.
 	backend := *ing.Policy().TLS.BackendTLS
 	ing.EditPolicy().TLS.BackendTLS = &backend
 
@@ -165,6 +169,7 @@ func (j *joiner) joinBackendSecret(ing *model.Ingress) {
 		ing.Findings.Add(model.SecretUnusable.Sharedf("backends get no client certificate and are not verified, because "+
 			"Secret %s has no key ca.crt", backend.Secret))
 	case takenOver || backend.Verify:
+		// The Secret is unusable, and either verification was requested or the class was taken over.
 		failClosedForSecret(ing, "proxy-ssl-secret", backend.Secret, err)
 		ing.EditPolicy().TLS.BackendTLS = nil
 		return
@@ -174,6 +179,7 @@ func (j *joiner) joinBackendSecret(ing *model.Ingress) {
 		ing.EditPolicy().TLS.BackendTLS = nil
 	}
 
-	// If this stayed set, the other Ingresses of the same hosts would fail closed.
+	// VerifiesBackends would make the other Ingresses of the same hosts fail closed. That is wanted only if this Ingress
+	// failed closed above.
 	ing.Server.VerifiesBackends = false
 }

@@ -89,6 +89,7 @@ func parseKeyPair(certPEM, keyPEM []byte) (cert *model.Certificate, problem stri
 		NotAfter: pair.Leaf.NotAfter,
 		Names:    pair.Leaf.DNSNames,
 	}
+	// The common name counts only if the certificate has no subject alternative DNS names.
 	if cn := pair.Leaf.Subject.CommonName; len(pair.Leaf.DNSNames) == 0 && cn != "" {
 		cert.Names = []string{cn}
 	}

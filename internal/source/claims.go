@@ -44,7 +44,8 @@ func newClaimTable() claimTable {
 	}
 }
 
-// comparePriority orders two Services that compete for c. The result is negative if a wins.
+// comparePriority orders two Services that compete for c. The result is negative if a wins. The first two criteria are
+// negated, because their higher value wins.
 func (c claim) comparePriority(a, b *serviceRecord) int {
 	byClusterIP := -model.CompareBool(c.isClusterIP(a), c.isClusterIP(b))
 	byAllocation := -cmp.Compare(c.allocationRank(a), c.allocationRank(b))
@@ -52,9 +53,9 @@ func (c claim) comparePriority(a, b *serviceRecord) int {
 	return cmp.Or(byClusterIP, byAllocation, byAge)
 }
 
-// allocationRank ranks a Service by whether the claimed address is in its load balancer status; higher wins. A status
-// written by a cloud controller ranks lower, because such a Service can change its ports without being moved to another
-// address.
+// allocationRank ranks a Service by whether the claimed address is in its load balancer status. The higher rank wins. A
+// status written by a cloud controller gets the middle rank, because such a Service can change its ports without being
+// moved to another address.
 func (c claim) allocationRank(rec *serviceRecord) int {
 	switch {
 	case !slices.Contains(rec.object.LoadBalancerAddrs, c.addr.Addr()):
@@ -89,6 +90,7 @@ func (t *claimTable) addService(rec *serviceRecord) {
 
 	for _, f := range rec.object.Frontends {
 		c := claim{f.Addr, f.Protocol}
+		// A claim on an address that the cluster itself uses is a conflict too.
 		t.conflictsChanged = t.conflictsChanged || t.systemOwners[c] != ""
 
 		holder := t.holders[c]
@@ -103,6 +105,7 @@ func (t *claimTable) addService(rec *serviceRecord) {
 			loser = holder
 		}
 
+		// The loser waits in order of priority, in case the holder goes away.
 		i, _ := slices.BinarySearchFunc(t.contenders[c], loser, c.comparePriority)
 		t.contenders[c] = slices.Insert(t.contenders[c], i, loser)
 		t.dirtyServices[loser] = struct{}{}
@@ -115,17 +118,18 @@ func (t *claimTable) addService(rec *serviceRecord) {
 func (t *claimTable) removeService(rec *serviceRecord) {
 	for _, f := range rec.object.Frontends {
 		c := claim{f.Addr, f.Protocol}
+		// A claim on an address that the cluster itself uses was a conflict too.
 		t.conflictsChanged = t.conflictsChanged || t.systemOwners[c] != ""
 
 		waiting := t.contenders[c]
 		switch {
-		case t.holders[c] != rec:
+		case t.holders[c] != rec: // the Service was only waiting for the address
 			i := slices.Index(waiting, rec)
 			waiting = slices.Delete(waiting, i, i+1)
-		case len(waiting) == 0:
+		case len(waiting) == 0: // no other Service wants the address
 			delete(t.holders, c)
 			continue
-		default:
+		default: // the first waiting Service takes over
 			t.holders[c] = waiting[0]
 			t.dirtyServices[waiting[0]] = struct{}{}
 			waiting = slices.Delete(waiting, 0, 1)
@@ -168,6 +172,7 @@ func (t *claimTable) listConflicts() []model.Conflict {
 	// Addresses lost to another Service.
 	for c, losers := range t.contenders {
 		if t.systemOwner(c) != "" || t.losesToNodePort(c) {
+			// The conflict is reported by overlapConflicts, or by the loop below.
 			continue
 		}
 

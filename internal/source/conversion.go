@@ -78,6 +78,7 @@ func eventObject(obj metav1.Object) model.ConfigObject {
 		UID:        string(obj.GetUID()),
 	}
 
+	// A Gateway API kind can be served in several versions, so use the version in which the object was read.
 	versioned, ok := obj.(interface{ GetAPIVersion() string })
 	if ok && gateway.IsSupportedKind(versioned.GetAPIVersion(), kind) {
 		ref.APIVersion = versioned.GetAPIVersion()
@@ -125,8 +126,9 @@ func StoreAll[T any](b *Batch, objects *Objects[T], conversions []Conversion[T])
 	values := make([]T, 0, len(conversions))
 	for _, c := range conversions {
 		if c.failure != nil {
+			// Store quarantines the object and stores its fallback, if there is one. Keep that fallback in the new list.
 			Store(b, objects, c)
-			c.value, c.usable = objects.byName[c.name] // the fallback, if there is one
+			c.value, c.usable = objects.byName[c.name]
 		}
 		if c.usable {
 			values = append(values, c.value)

@@ -73,6 +73,7 @@ func mergeDNSConfig(main, custom *DNSConfigMap) *model.DNSConfig {
 			config.ConfigMaps[file] = configMap.name.Name
 		}
 	}
+	// The Corefile has its own field, and is read only from the main ConfigMap.
 	delete(config.Custom, "Corefile")
 	delete(config.ConfigMaps, "Corefile")
 

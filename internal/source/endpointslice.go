@@ -99,9 +99,9 @@ func convertBackends(slice *discoveryv1.EndpointSlice, warnings *model.Warnings)
 	return backends
 }
 
-// sliceManager returns the controller that manages an EndpointSlice. A slice that mirrors a selector-generated
-// Endpoints object counts as managed by the selector controller, because both are left behind when the Service loses
-// its selector.
+// sliceManager returns the controller that manages an EndpointSlice. If the slice mirrors an Endpoints object that was
+// generated from a selector, it returns the selector controller. Such a slice is left behind when the Service loses its
+// selector, just like the slices of that controller.
 func sliceManager(slice *discoveryv1.EndpointSlice) string {
 	manager := slice.Labels[discoveryv1.LabelManagedBy]
 	endpointsManager := slice.Labels["endpoints.kubernetes.io/managed-by"]

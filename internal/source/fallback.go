@@ -16,9 +16,9 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// A fallback replaces an object while it is quarantined. Usually the fallback is the last good version, with two
-// exceptions. The last good version must not admit clients that the newest version may block. And if there is no good
-// version, the object's addresses and paths must not pass to other objects.
+// A fallback replaces an object while it is quarantined. Usually the fallback is the last good version, but there are
+// two exceptions. If the newest version may block clients, the fallback must not admit them. If there is no good
+// version, the fallback must still keep other objects from taking the addresses and paths.
 
 // Descriptions of the fallbacks for users, stored in model.QuarantinedObject.Fallback.
 const (
@@ -60,6 +60,7 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 	name := model.NameOf(obj)
 	description = describeDefaultFallback(hasLast)
 
+	// The type of last identifies the kind, even if last is a nil pointer.
 	switch last := last.(type) {
 	case *ServiceObject:
 		return serviceFallback(obj.(*corev1.Service), last, hasLast)
@@ -105,6 +106,7 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 // serviceFallback returns the *ServiceObject that replaces a Service which could not be converted, or nil if the last
 // good version is safe to keep.
 func serviceFallback(svc *corev1.Service, last *ServiceObject, hasLast bool) (fallback any, description string) {
+	// Convert only the fields that decide on the fallback: the load balancer addresses and the source ranges.
 	newest := &model.Service{Name: model.NameOf(svc)}
 	warnings := new(model.Warnings)
 	parseLoadBalancerStatus(newest, svc.Status.LoadBalancer.Ingress, warnings)
@@ -115,6 +117,7 @@ func serviceFallback(svc *corev1.Service, last *ServiceObject, hasLast bool) (fa
 	panicErr := guard.Run(func() {
 		newest.SourceRanges = parseSourceRanges(svc.Spec.LoadBalancerSourceRanges, warnings)
 	})
+	// If the new source ranges are unreadable or may be stricter, the last good version could admit too many clients.
 	if panicErr != nil || mayRestrictClients(newest, &last.Service) {
 		return &ServiceObject{*withoutLoadBalancerFrontends(&last.Service)}, fallbackCloseVIPs
 	}
@@ -209,6 +212,7 @@ func planFallbacks(part model.SnapshotPart, newest, lastGood *model.Snapshot) []
 		last := lastGood.Service(part.Name)
 		switch {
 		case svc != nil && last == nil:
+			// There is no good version, so only keep the load balancer addresses reserved.
 			return []fallback{useService(placeholderService(svc), fallbackNoEffect)}
 		case svc != nil && mayRestrictClients(svc, last):
 			return []fallback{useService(withoutLoadBalancerFrontends(last), fallbackCloseVIPs)}
@@ -217,6 +221,7 @@ func planFallbacks(part model.SnapshotPart, newest, lastGood *model.Snapshot) []
 	case model.IngressPart:
 		ing := newest.Ingress(part.Name)
 		if ing == nil || (!ing.RestrictsAccess() && ing.Policy().StaticResponse == nil) {
+			// The Ingress is deleted or blocks no requests, so the default fallback is safe.
 			return nil
 		}
 		candidates := []fallback{
@@ -228,7 +233,7 @@ func planFallbacks(part model.SnapshotPart, newest, lastGood *model.Snapshot) []
 		}
 		return candidates
 
-	case model.GatewayPart: // the last good version may depend on a ReferenceGrant that was deleted
+	case model.GatewayPart: // remove the object, because its last good version may rely on a deleted ReferenceGrant
 		removePart := func(e *model.Editor) { e.CopyParts(model.EmptySnapshot(), part) }
 		return []fallback{{apply: removePart, description: fallbackNoEffect}}
 

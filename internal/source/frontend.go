@@ -94,6 +94,7 @@ func buildFrontends(svc *model.Service, loadBalancerIPs, externalIPs []netip.Add
 			add(model.ClusterIP, addr, port.Port)
 		}
 
+		// A NodePort is represented by the unspecified address of its IP family.
 		if port.NodePort != 0 && hasClusterIPFamily(svc, ipv4) {
 			add(model.NodePort, netip.IPv4Unspecified(), port.NodePort)
 		}

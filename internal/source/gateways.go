@@ -25,8 +25,9 @@ func ConvertGatewayObject(u *unstructured.Unstructured) (*gateway.Object, error)
 	return gateway.Convert(u, ingress.RestrictsAccess)
 }
 
-// convertGatewayInput converts a Gateway API object. An object that does not match the Go types comes from a CRD other
-// than upstream's, and yields only an error. An object with unknown fields is returned with an error that names them.
+// convertGatewayInput converts a Gateway API object. If the object does not match the Go types, its CRD is not the
+// upstream one, and the result is only an error. An object with unknown fields is returned with an error that names
+// them.
 func convertGatewayInput(u *unstructured.Unstructured) (*gateway.Object, error) {
 	obj, err := ConvertGatewayObject(u)
 	if err != nil {
@@ -113,6 +114,7 @@ func ConvertCAConfigMap(configMap *corev1.ConfigMap) *CAObject {
 func (j *joiner) invalidateGatewayRefs() {
 	invalidateAll(j.gateways, gateway.KindService, j.Services.changed)
 
+	// Among EndpointSlices, only those that minato writes for Gateways matter.
 	for name, old := range j.EndpointSlices.changed {
 		slice := cmp.Or(old, j.EndpointSlices.byName[name])
 		if slice != nil && slice.Slice.ManagedBy == model.GatewayManager {

@@ -100,6 +100,7 @@ func (j *joiner) joinHeaders(ing *model.Ingress) {
 		ing.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s", name, problem))
 	}
 
+	// minato sends the headers anyway, but warns that ingress-nginx would have rejected them.
 	if ing.TakenOverConfig != nil && !allowsAllHeaders(ing.TakenOverConfig, configMap.data) {
 		ing.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its "+
 			"key global-allowed-response-headers lacks a header of ConfigMap %s", name))

@@ -13,8 +13,8 @@ import (
 
 // This file builds the settings of a taken-over ingress class, and decides which Ingresses belong to it.
 
-// buildClassSettings combines the ConfigMap of a taken-over class with the class's flags, and with the objects that
-// either refers to. configMap may be nil.
+// buildClassSettings combines the ConfigMap of a taken-over class with the class's flags, and with the objects that the
+// ConfigMap and the flags refer to. configMap may be nil.
 func (j *joiner) buildClassSettings(class string, configMap *nginx.GlobalConfig) *nginx.GlobalConfig {
 	classFlags := j.Restrictions.ClassFlags(class)
 	flags := classFlags
@@ -29,6 +29,7 @@ func (j *joiner) buildClassSettings(class string, configMap *nginx.GlobalConfig)
 	looksLikeNginx := configMap != nil || len(classFlags) > 0 || strings.Contains(controller, "nginx")
 	settings.MaybeOtherController = isOtherController(controller) || !looksLikeNginx
 
+	// Resolve --default-ssl-certificate, except with TakeOverAll, which reads no Secrets.
 	if name := settings.Flags.DefaultCertificate; name != (model.ObjectName{}) && !j.Restrictions.TakeOverAll {
 		secret := j.lookupSecret(name)
 		settings.DefaultCertificate = secret.Certificate
@@ -46,7 +47,7 @@ func (j *joiner) lookupConfigMap(name model.ObjectName) (data map[string]string,
 	configMap := j.IngressConfigMaps.byName[name]
 	switch {
 	case configMap == nil && !gateway.IsInvalidName(name) && !j.IngressConfigMaps.isLoaded(name):
-		return nil, "", false // no request is served until the ConfigMap is loaded
+		return nil, "", false // not an error yet; no request is served until the ConfigMap is loaded
 	case configMap == nil:
 		return nil, reasonNoConfigMap, false
 	case configMap.missing:
@@ -89,6 +90,7 @@ func (j *joiner) takenOverConfigs() []*model.ProxyConfig {
 	var configs []*model.ProxyConfig
 	for _, name := range j.Restrictions.TakenOverClasses() {
 		if class := j.IngressClasses.byName[model.ObjectName{Name: name}]; class != nil && class.Served {
+			// The IngressClass already belongs to minato, so there is nothing to take over.
 			continue
 		}
 		if controller := j.controllerForClass(name); controller.settings != nil {

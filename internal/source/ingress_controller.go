@@ -130,8 +130,8 @@ func (j *joiner) nginxConfigMapsListed() bool {
 	return true
 }
 
-// refreshControllers updates the settings of the taken-over classes, and reports whether any of them changed. The lists
-// also contain unrelated ConfigMaps, and a change to one of those must not cause all Ingresses to be joined again.
+// refreshControllers updates the settings of the taken-over classes, and reports whether any of them changed. The
+// arguments report whether an IngressClass, a ConfigMap or a Secret has changed.
 func (j *joiner) refreshControllers(classChanged, configMapChanged, secretChanged func(model.ObjectName) bool) bool {
 	state := &j.controllers
 	cacheOutdated := state.invalidateSettings(classChanged, configMapChanged, secretChanged)
@@ -146,9 +146,12 @@ func (j *joiner) refreshControllers(classChanged, configMapChanged, secretChange
 		if len(list.changed) > 0 {
 			cacheOutdated = true
 		}
+		// Mark the changes as handled.
 		list.consumeAll()
 	}
 
+	// Rebuild each cached class and compare the result. The lists also contain unrelated ConfigMaps, and a change to one
+	// of those must not cause all Ingresses to be joined again.
 	if cacheOutdated {
 		state.previousByClass = state.byClass
 		state.byClass = nil
@@ -158,12 +161,14 @@ func (j *joiner) refreshControllers(classChanged, configMapChanged, secretChange
 			}
 		}
 	}
+	// A change matters only if some class is taken over.
 	return changed && (len(state.lists) > 0 || j.Restrictions.TakeOverClass != "")
 }
 
 // joinController applies the settings of a taken-over controller, including its access control, to an Ingress.
 func (j *joiner) joinController(ing *model.Ingress) {
 	controller := j.controllerForClass(ing.Class)
+	// SpecClassName is set only if it differs from the class annotation.
 	specClass := j.IngressClasses.byName[model.ObjectName{Name: ing.SpecClassName}]
 	if specClass != nil && !specClass.Served {
 		controller = j.controllerForConflictingClasses(ing.Class, ing.SpecClassName)
@@ -171,6 +176,7 @@ func (j *joiner) joinController(ing *model.Ingress) {
 
 	ingress.ReparseAnnotations(ing, controller.settings)
 	isNginx := controller.settings != nil && !controller.settings.MaybeOtherController
+	// TakeOverAll also covers the classes of other controllers, which do not get the rules of ingress-nginx.
 	ing.AllowTargetPorts = !j.Restrictions.TakeOverAll || isNginx
 	ing.FromOtherController = !ing.AllowTargetPorts || isOtherController(j.controllerName(ing.Class))
 
@@ -178,6 +184,7 @@ func (j *joiner) joinController(ing *model.Ingress) {
 		ing.Findings.Add(model.ConfigMapUnusable.Findingf("%s", controller.warning))
 	}
 	if controller.unknownReason != "" {
+		// Setting a reason makes the Ingress fail closed.
 		ing.EditProtection().ConfigMapReasons = []string{controller.unknownReason}
 	}
 	if controller.settings == nil {
@@ -229,7 +236,8 @@ func filtersByClientIP(ing *model.Ingress) bool {
 }
 
 // controllerForConflictingClasses returns the configuration for an Ingress whose class annotation and
-// spec.ingressClassName differ. ingress-nginx follows the spec, whose controller may be meant for internal clients.
+// spec.ingressClassName differ. It follows the spec, as ingress-nginx does, because the class in the spec may be meant
+// for internal clients only.
 func (j *joiner) controllerForConflictingClasses(annotationClass, specClass string) controllerConfig {
 	conflict := fmt.Sprintf("annotation %s names class %q, but ingress-nginx follows spec.ingressClassName %q",
 		ingress.ClassAnnotation, annotationClass, specClass)
@@ -255,6 +263,7 @@ func (j *joiner) controllerForClass(class string) controllerConfig {
 	}
 
 	config := j.findController(class)
+	// Reuse the settings if the ConfigMap is the same. refreshControllers detects changes by comparing these pointers.
 	previous := state.previousByClass[class]
 	if previous.settings != nil && previous.global == config.global {
 		config.settings = previous.settings
@@ -266,6 +275,7 @@ func (j *joiner) controllerForClass(class string) controllerConfig {
 		state.byClass = map[string]controllerConfig{}
 	}
 	state.byClass[class] = config
+	// Remember the ConfigMap, so that its protection stays if it is deleted.
 	if config.unknownReason == "" {
 		state.lastGlobalByClass[class] = config.global
 	}
@@ -289,6 +299,7 @@ func (j *joiner) findController(class string) controllerConfig {
 			"may ask for protection (%s); allow it, or %s", placeholder.forbiddenReason, configMapFlagHint)}
 	}
 
+	// Use the ConfigMap that --take-over-configmap names. Without that flag, guess among the candidates.
 	last := j.controllers.lastGlobalByClass[class]
 	name, configured := j.Restrictions.ClassConfigMap(class)
 	var config controllerConfig
@@ -301,6 +312,7 @@ func (j *joiner) findController(class string) controllerConfig {
 		return config
 	}
 
+	// No ConfigMap was found. That is a problem if the last one restricted access, or if the flag names one.
 	switch {
 	case last != nil && len(last.AccessControlKeys) > 0 && candidates[last.ConfigMap] == nil:
 		config.global = last
@@ -354,7 +366,7 @@ func chooseConfigMap(
 }
 
 // classifyConfigMaps returns at most one ConfigMap that can be trusted to belong to a class, and the ConfigMaps that
-// only might belong to it.
+// only might belong to it. last is the ConfigMap that was chosen before, or nil.
 func classifyConfigMaps(
 	className string, class *IngressClassObject, candidates map[model.ObjectName]*NginxConfigMap, last *nginx.GlobalConfig,
 ) (trusted, uncertain []*nginx.GlobalConfig) {
@@ -372,19 +384,21 @@ func classifyConfigMaps(
 		switch {
 		case class.releaseName != "" && release != "" && release != class.releaseName:
 			otherReleases = append(otherReleases, configMap.global)
-		case name.Namespace == class.releaseNamespace:
+		case name.Namespace == class.releaseNamespace: // in the namespace of the class's Helm release
 			exactMatches = append(exactMatches, configMap.global)
-		case class.releaseNamespace != "":
+		case class.releaseNamespace != "": // outside that namespace
 			uncertain = append(uncertain, configMap.global)
 		case last != nil && name == last.ConfigMap, isStandardClass && name == standardConfigMap:
 			exactMatches = append(exactMatches, configMap.global)
 		case name.Namespace == standardConfigMap.Namespace, name.Namespace == "kube-system":
+			// These namespaces are assumed to belong to an administrator.
 			trusted = append(trusted, configMap.global)
 		default:
 			uncertain = append(uncertain, configMap.global)
 		}
 	}
 
+	// An exact match rules out all weaker candidates.
 	if len(exactMatches) > 0 {
 		trusted = exactMatches
 		uncertain = nil
@@ -392,6 +406,7 @@ func classifyConfigMaps(
 
 	switch {
 	case len(trusted) > 1:
+		// Several are equally likely, so none can be trusted.
 		return nil, append(trusted, uncertain...)
 	case len(trusted) == 0 && last == nil && class.releaseNamespace == "":
 		// The instance label of the class may not name a Helm release, so other releases cannot be ruled out.

@@ -7,16 +7,18 @@ import (
 	"minato/internal/model"
 )
 
-// classPlacement decides at which address a taken-over class is served. Pods cannot create Services, so when minato
-// runs as pods, all their classes share one address.
+// classPlacement decides at which address a taken-over class is served. When minato runs as pods, it cannot create
+// Services, so all classes of those pods share one address.
 func (r AdminRestrictions) classPlacement(class string) model.ClassPlacement {
 	takenOver := r.TakenOverClasses()
 	isOtherClass := func(name string) bool { return name != class }
 
 	switch {
 	case r.IngressClass == "" && slices.Index(takenOver, class) > 0:
+		// This process is not limited to one IngressClass, so each taken-over class after the first gets its own address.
 		return model.AtDedicatedAddress
 	case r.TakeOverAll, r.IngressClass == class && !slices.ContainsFunc(takenOver, isOtherClass):
+		// This process serves only this class. TakeOverAll treats every class that way.
 		return model.AtExclusiveAddress
 	}
 	return model.AtSharedAddress

@@ -54,6 +54,7 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	passwords := j.PasswordSecrets.takeChanges()
 	configMaps := j.IngressConfigMaps.takeChanges()
 
+	// Add the Ingresses that refer to a changed object.
 	addReferrers := func(kind referenceKind, names iter.Seq[model.ObjectName]) {
 		for name := range names {
 			maps.Copy(stale, j.ingressRefs[reference{kind, name}])
@@ -65,6 +66,7 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	addReferrers(refPasswords, maps.Keys(passwords))
 	addReferrers(refHeaders, maps.Keys(configMaps))
 
+	// The parameters of a class come from a ConfigMap, so a change of either kind can alter them.
 	if len(classes)+len(configMaps) > 0 {
 		changedClasses := j.refreshParameters()
 		addReferrers(refClass, slices.Values(changedClasses))
@@ -73,7 +75,7 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 		maps.Copy(stale, j.ingressRefs[reference{kind: refDefaultCertificate}])
 	}
 
-	// The settings of a controller rarely change, and usually affect all Ingresses.
+	// The settings of a taken-over controller rarely change, so simply join all Ingresses that may use them again.
 	controllersChanged := j.refreshControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets))
 	if controllersChanged {
 		j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindUDPServices})
@@ -152,6 +154,7 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 		out.Class = j.defaultClass()
 	}
 
+	// minato serves its own classes, and the classes that it has taken over from another controller.
 	class := j.IngressClasses.byName[model.ObjectName{Name: out.Class}]
 	isForeignClass := class == nil || !class.Served
 	out.TakenOver = j.Restrictions.TakeOverAll || (j.Restrictions.TakesOver(out.Class) && isForeignClass)
@@ -169,6 +172,7 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 	}
 	j.joinParameters(&out)
 
+	// The flags of the taken-over controller may exclude this Ingress.
 	if reason := exclusionReason(&out); reason != "" {
 		out.Served = false
 		out.Passthrough = false
@@ -180,6 +184,7 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 		(out.TakenOverConfig != nil && out.TakenOverConfig.Flags.NoExternalNames)
 	j.restrictPassthrough(&out)
 	j.joinTLS(&out)
+	// The remaining steps read Secrets and ConfigMaps, which TakeOverAll does not resolve.
 	if j.Restrictions.TakeOverAll {
 		return &out
 	}
@@ -230,10 +235,12 @@ func (j *joiner) joinCertificates(ing *model.Ingress) {
 		name := model.ObjectName{Namespace: ing.Name.Namespace, Name: entry.Secret}
 		secret := j.lookupSecret(name)
 		entry.Certificate = secret.Certificate
+		// A Secret that is not in the list of kubernetes.io/tls Secrets must be requested by name.
 		entry.LookupByName = j.Secrets.byName[name] == nil
 
 		switch {
 		case secret.Certificate != nil:
+			// The certificate is valid, but no host selects it, so clients get the default certificate.
 			if hasDefaultCert && len(entry.Hosts) == 0 && !slices.ContainsFunc(ing.Rules, hasHost) {
 				ing.Findings.Add(model.CertificateUnused.Sharedf("the certificate of --default-ssl-certificate comes before "+
 					"Secret %s, because the rules have no host; give them one", entry.Secret))
@@ -293,10 +300,12 @@ func (r AdminRestrictions) servesClass(class string) bool {
 const DefaultIngressClass = "minato"
 
 // unservedFindings warns if no controller at all serves an Ingress. Other problems are left to the controller of its
-// class. If each class has its own minato processes, those of the default class report for all of them.
+// class. class is nil if the IngressClass does not exist.
 func (r AdminRestrictions) unservedFindings(ing *model.Ingress, class *IngressClassObject) model.Findings {
+	// If each class has its own minato processes, those of the default class also report for the other classes. They skip
+	// an Ingress that has an address, because other minato pods have probably taken over its class.
 	isResponsible := r.IngressClass == "" || r.IngressClass == ing.Class
-	hasAddress := len(ing.Addrs)+len(ing.Hostnames) > 0 // if so, other pods have probably taken over its class
+	hasAddress := len(ing.Addrs)+len(ing.Hostnames) > 0
 	if !isResponsible && (r.IngressClass != DefaultIngressClass || hasAddress) {
 		return nil
 	}

@@ -37,8 +37,8 @@ const (
 	ForbiddenIgnore
 	// ForbiddenReport is like ForbiddenIgnore, but snapshots report the missing permission.
 	ForbiddenReport
-	// ForbiddenReportIfInstalled is like ForbiddenReport, but only if the API serves the kind. It is for objects that
-	// restrict access.
+	// ForbiddenReportIfInstalled is like ForbiddenReport, but reports the missing permission only if the API serves the
+	// kind. It is for objects that restrict access.
 	ForbiddenReportIfInstalled
 	// ForbiddenFailClosed continues with a placeholder, so that everything the objects may protect fails closed.
 	ForbiddenFailClosed
@@ -54,7 +54,8 @@ type Converter interface {
 	// StoreAll replaces all objects with a complete list.
 	StoreAll(*Batch, []Converted)
 	// StoreResponse stores the result of a request for one named object or, if name is zero, for the whole list. A missing
-	// or forbidden object is replaced by a placeholder. So is a forbidden list, if the Input defines a placeholder.
+	// or forbidden object is replaced by a placeholder. A forbidden list also gets a placeholder, if the Input defines
+	// one.
 	StoreResponse(b *Batch, name model.ObjectName, objects []Converted, readErr error)
 	// SetForbidden records whether the list is forbidden. It is used with ForbiddenReport and ForbiddenReportIfInstalled.
 	SetForbidden(*Batch, bool)
@@ -104,9 +105,9 @@ func (c converter[T]) StoreResponse(b *Batch, name model.ObjectName, objects []C
 	switch {
 	case byName && len(objects) > 0:
 		c.Store(b, objects[0])
-	case byName:
+	case byName: // the object is missing or forbidden
 		c.Store(b, Conversion[T]{name: name, value: c.placeholder(name, readErr), usable: true})
-	case readErr != nil && c.placeholder != nil:
+	case readErr != nil && c.placeholder != nil: // the list is forbidden
 		c.objectsIn(b).Replace([]T{c.placeholder(name, readErr)})
 	default:
 		c.StoreAll(b, objects)

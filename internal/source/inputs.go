@@ -48,6 +48,7 @@ func Inputs(components Components, restrictions AdminRestrictions, lbDefaults Lo
 		Kind:      NamespaceKind,
 		Converter: newConverter(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces }),
 	}
+	// If only Gateways could use the namespaces, a missing permission must not hold back the snapshot.
 	if !components.DNS && !components.LoadBalancing {
 		namespaces.Omitted = !components.Gateways
 		namespaces.OnForbidden = ForbiddenIgnore
@@ -119,8 +120,10 @@ func dnsInputs() []Input {
 // resources are read from all namespaces, so that misplaced ones get an Event. Pods count as MetalLB only in the pool
 // namespace, because anyone who can write there controls all addresses anyway.
 func loadBalancingInputs(namespace string) []Input {
+	// MetalLB's pods have one of two labels, and each label needs its own list. Few other pods run in MetalLB's
+	// default namespace, so a single unfiltered list is enough there.
 	podSelectors := MetalLBLabels
-	if namespace == metallb.PoolConfigNamespace { // few other pods run there, so one unfiltered list covers both labels
+	if namespace == metallb.PoolConfigNamespace {
 		podSelectors = [2]string{}
 	}
 
@@ -160,6 +163,7 @@ func loadBalancingInputs(namespace string) []Input {
 // bgpInputs returns the Inputs for MetalLB's BGP resources and their password Secrets. The Secrets are not requested
 // until a peer in the pool namespace refers to one.
 func bgpInputs(namespace string) []Input {
+	// Decoding the first such peer closes this channel, which starts the request for the Secrets.
 	secretsNeeded := make(chan struct{})
 	requestSecrets := sync.OnceFunc(func() { close(secretsNeeded) })
 	decode := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
@@ -299,7 +303,7 @@ func gatewayInputs() []Input {
 			OnForbidden: ForbiddenReportIfInstalled,
 			Converter:   newUnstructuredConverter(convertGatewayInput, objectsIn),
 		}
-		if kind.Group == model.GatewayGroup { // only third-party policies make routes fail closed
+		if kind.Group == model.GatewayGroup { // only unreadable third-party policies make routes fail closed
 			in.OnForbidden = ForbiddenIgnore
 		}
 		inputs = append(inputs, in)
@@ -325,6 +329,8 @@ func diffIngressRefs(
 			return added, removed
 		}
 
+		// If any class has changed, replace the references of all classes. Callers count references, so unchanged ones cancel
+		// out.
 		for _, config := range newConfigs {
 			added = append(added, classRefs(config)...)
 		}

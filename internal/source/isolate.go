@@ -19,6 +19,7 @@ func (b *Builder) Isolate(lastGood *model.Snapshot, plan model.Planner) {
 
 	current := b.Current()
 	trial := &planTrial{plan: plan}
+	// The search needs a starting point that can be planned. An empty snapshot serves if lastGood does not.
 	if lastGood == nil || !trial.passes(lastGood.WithoutDeadNodes()) {
 		lastGood = model.EmptySnapshot()
 	}
@@ -32,7 +33,8 @@ func (v *NodeView) Isolate(lastGood *model.Snapshot, plan model.Planner) {
 	v.builder.Isolate(lastGood, withPeers(plan, v.node, v.Current().Peers, model.EmptySnapshot()))
 }
 
-// withPeers wraps plan so that every snapshot first gets the peers and dead nodes that node sees.
+// withPeers wraps plan so that every snapshot first gets peers, and the nodes that are dead from the viewpoint of node.
+// last is the snapshot that was planned before.
 func withPeers(plan model.Planner, node string, peers []model.Peer, last *model.Snapshot) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
 		s = s.WithPeers(peers).WithDeadNodes(model.DeadNodes(node, peers), last)
@@ -66,6 +68,7 @@ type quarantinedPart struct {
 // combination with another one.
 func (q quarantine) admitChanges(trial *planTrial, lastGood, next *model.Snapshot) *model.Snapshot {
 	changed := model.ChangedParts(lastGood, next)
+	// Start from next with all changes undone. bisect then adds them back, and halves any group that panics.
 	admitted := next.Edit(func(e *model.Editor) { e.CopyParts(lastGood, changed...) })
 	if !trial.passes(admitted) {
 		return next // none of the changes is the cause
@@ -90,13 +93,13 @@ func (q quarantine) admitChanges(trial *planTrial, lastGood, next *model.Snapsho
 	bisect(changed)
 
 	if !foundCause {
-		return next // a new revision would make the caller retry immediately
+		return next // publishing a new revision would make the caller retry, and panic again, at once
 	}
 	return admitted
 }
 
-// quarantinePart quarantines one part of next. It returns lastGood with the first fallback that passes the trial, or
-// lastGood unchanged if none does.
+// quarantinePart quarantines one part of next. It returns lastGood, edited with the first fallback that passes the
+// trial. If no fallback passes, it returns lastGood unchanged.
 func (q quarantine) quarantinePart(
 	trial *planTrial, part model.SnapshotPart, lastGood, next *model.Snapshot, panicErr *guard.PanicError,
 ) *model.Snapshot {
@@ -126,13 +129,14 @@ func (q quarantine) quarantinePart(
 	return result
 }
 
-// applyFallbacks returns next with each quarantined part replaced by its fallback from published. It retries a part
-// that has changed since previous. It retries all parts if anything other than a Service has changed, because such
-// changes are rare and may have contributed to the panic.
+// applyFallbacks returns next with each quarantined part replaced by its fallback from published. A part that has
+// changed since previous is tested again. If anything other than a Service has changed, all parts are tested again,
+// because such changes are rare and may have contributed to the panic.
 func (q quarantine) applyFallbacks(published, previous, next *model.Snapshot) *model.Snapshot {
 	changed := model.ChangedParts(previous, next)
 	retryAll := slices.ContainsFunc(changed, func(p model.SnapshotPart) bool { return p.Kind != model.ServicePart })
 
+	// Release the parts to retry from quarantine, and collect their last good versions and their tests.
 	trials := map[*planTrial]bool{}
 	lastGood := published
 	for part, entry := range q {
@@ -143,9 +147,11 @@ func (q quarantine) applyFallbacks(published, previous, next *model.Snapshot) *m
 		}
 	}
 
+	// The other parts keep the fallbacks that are already published.
 	remaining := slices.Collect(maps.Keys(q))
 	next = next.Edit(func(e *model.Editor) { e.CopyParts(published, remaining...) })
 
+	// A released part that still panics is quarantined again here.
 	for trial := range trials {
 		next = q.admitChanges(trial, lastGood, next)
 	}

@@ -68,6 +68,7 @@ func (j *joiner) hasInitialLists() bool {
 // commit writes all changes since the last call to e.
 func (j *joiner) commit(e *model.Editor) {
 	e.SetComplete()
+	// Run this first, because the steps below consume the changes that it reads.
 	j.invalidateGatewayRefs()
 
 	nodesChanged := j.Nodes.hasChanges()
@@ -76,6 +77,7 @@ func (j *joiner) commit(e *model.Editor) {
 	changedServices := map[*serviceRecord]struct{}{}
 	j.joinServices(changedServices)
 	apiEndpointsChanged := j.joinSlices(changedServices)
+	// The addresses that the cluster reserves for itself must be current before the Services are written.
 	if apiEndpointsChanged || nodeAddrsChanged || !j.reservationsCurrent || j.machineSettingsChanged() {
 		j.updateReservations()
 	}
@@ -110,7 +112,8 @@ func (j *joiner) commitDNS(e *model.Editor) {
 	e.SetDNS(mergeDNSConfig(main, custom))
 }
 
-// commitNodes writes the changed Nodes to e, and reports whether the addresses of any of them changed.
+// commitNodes writes the changed Nodes to e, and updates the index of machine addresses. It reports whether the
+// addresses of any Node changed.
 func (j *joiner) commitNodes(e *model.Editor) (addrsChanged bool) {
 	for name, old := range j.Nodes.takeChanges() {
 		node := j.Nodes.byName[name]
@@ -151,6 +154,7 @@ func (j *joiner) joinServices(changed map[*serviceRecord]struct{}) {
 		rec := j.ensureRecord(name)
 		changed[rec] = struct{}{}
 
+		// Undo the effects of the old version, and then apply the new version, if there is one.
 		if rec.object != nil {
 			j.claims.removeService(rec)
 			j.countFrontends(rec, -1)
@@ -170,6 +174,7 @@ func (j *joiner) joinServices(changed map[*serviceRecord]struct{}) {
 // reports whether the endpoints of the Kubernetes API changed.
 func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged bool) {
 	for name, old := range j.EndpointSlices.takeChanges() {
+		// Remove the old version, and then insert the new one. The two may belong to different Services.
 		if old != nil {
 			rec := j.ensureRecord(old.Service)
 			if i, found := rec.findSlice(name.Name); found {
@@ -186,6 +191,7 @@ func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged boo
 			changed[rec] = struct{}{}
 		}
 
+		// The EndpointSlice of the API has the same name as its Service.
 		if name == model.APIService {
 			apiChanged = true
 		}
@@ -217,12 +223,14 @@ func (j *joiner) commitServices(e *model.Editor, changed map[*serviceRecord]stru
 	j.claims.clearChanges()
 
 	for rec := range changed {
+		// joinService registers the Service's targets again, if it still forwards to other Services.
 		j.shareIndex.removeService(rec)
 		if rec.object != nil {
 			e.SetService(j.joinService(rec))
 			continue
 		}
 
+		// The Service does not exist. Keep its record for as long as EndpointSlices refer to it.
 		e.DeleteService(rec.name)
 		if len(rec.slices) == 0 {
 			delete(j.services, rec.name)
@@ -244,8 +252,8 @@ func (j *joiner) joinService(rec *serviceRecord) *model.Service {
 	joined.ShadowingFrontends = j.shadowingFrontends(joined.Frontends)
 	j.addShares(rec, &joined.Service)
 
-	// Usually the result differs from the stored object only in its slices. It can then replace that object, so that the
-	// Service is in memory only once.
+	// Usually the result differs from the stored Service only in its EndpointSlices. Store the result instead in that
+	// case, so that the Service is in memory only once.
 	onlySlicesDiffer := rec.object == j.Services.byName[rec.name] &&
 		slices.Equal(joined.Frontends, rec.object.Frontends) &&
 		len(joined.Findings) == len(rec.object.Findings) &&

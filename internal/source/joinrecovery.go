@@ -11,8 +11,9 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// nextSnapshot commits the pending changes on top of last. A panic can leave the joiner half updated, so it then joins
-// all objects from scratch. If that panics too, it returns last, and tries again with the next batch.
+// nextSnapshot applies the pending changes to last, and returns the result. A panic can leave the joiner half updated,
+// so after a panic nextSnapshot joins all objects from scratch. If that panics too, it returns last, and tries again
+// with the next batch.
 func (j *joiner) nextSnapshot(last *model.Snapshot) *model.Snapshot {
 	var next *model.Snapshot
 	if !j.rebuildFailed {
@@ -22,6 +23,7 @@ func (j *joiner) nextSnapshot(last *model.Snapshot) *model.Snapshot {
 		}
 	}
 
+	// The commit has panicked, in this batch or an earlier one. Save the panic, because reset clears it.
 	firstPanic := j.commitPanic
 	j.reset()
 	rebuildPanic := guard.Run(func() { next = model.EmptySnapshot().Edit(j.commit) })
@@ -43,7 +45,7 @@ func (j *joiner) reset() {
 	*j = fresh
 	j.reservationsCurrent = false
 
-	// Reflection ensures that a kind that is added to Batch cannot be forgotten here.
+	// Mark the objects of every kind as changed. Reflection ensures that a kind added to Batch cannot be forgotten here.
 	batch := reflect.ValueOf(&j.Batch).Elem()
 	for _, field := range batch.Fields() {
 		if !field.CanInterface() {
@@ -71,6 +73,7 @@ func (j *joiner) joinOrFailClosed(ing *model.Ingress) *model.Ingress {
 		Fallback: fallbackClosePaths,
 	}
 
+	// Drop spec.tls too, so that the second attempt looks up as little as possible.
 	closed := ingress.FailClosedPaths(ing)
 	closed.TLS = nil
 	return j.joinIngress(closed)
@@ -99,6 +102,7 @@ func (j *joiner) quarantinedObjects() (objects []model.QuarantinedObject) {
 		})
 	}
 
+	// A panic in the commit as a whole has no single object as its cause, so this entry names none.
 	if j.commitPanic != nil {
 		description := "all objects were joined anew"
 		if j.rebuildFailed {

@@ -39,6 +39,7 @@ func Load(
 		b.AssumeBGPSecrets = opts.SkipSecrets
 	})
 
+	// Each round reads the objects that the latest snapshot newly refers to.
 	inputs := opts.selectInputs()
 	requested := map[readRequest]bool{}
 	editBatch := opts.EditBatch
@@ -104,9 +105,11 @@ func pendingRequests(inputs []Input, requested map[readRequest]bool, last, next 
 		case in.Omitted:
 			// readAll returns an empty list for this request.
 		case in.DiffRefs != nil:
+			// The objects are read by name, so request only the names that are newly referenced.
 			names, _ = in.DiffRefs(last, next)
 			names = append(names, in.StaticRefs...)
 		case in.StartSignal != nil:
+			// Skip the Input until its signal has been given.
 			select {
 			case <-in.StartSignal:
 			default:

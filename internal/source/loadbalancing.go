@@ -100,8 +100,9 @@ func ConvertMetalLBPod(pod *corev1.Pod) (out MetalLBPod, ok bool) {
 	return out, HasMetalLBLabel(pod.Labels) && (!out.Idle || out.SpeakerNode != "")
 }
 
-// commitLoadBalancing writes the load balancing configuration to e. It waits until the whole configuration and
-// MetalLB's pods have been listed: a node tells its BGP peers when it has sent all routes, and they then drop the rest.
+// commitLoadBalancing writes the load balancing configuration to e. It writes nothing until the whole configuration and
+// MetalLB's pods have been listed. A node tells its BGP peers when it has sent all routes, so a partial configuration
+// would make them drop the missing routes.
 func (j *joiner) commitLoadBalancing(e *model.Editor, namespacesChanged, nodesChanged bool) {
 	bgpListed, bgpChanged := j.bgpState()
 	poolsChanged := j.PoolConfigs.hasChanges() || j.AddressPools.hasChanges() || j.L2Advertisements.hasChanges()
@@ -157,8 +158,8 @@ func (j *joiner) updateMetalLBConfig(e *model.Editor) {
 	}
 }
 
-// metalLBPods yields MetalLB's pods in the pool namespace. Other namespaces are ignored, because anyone can label a pod
-// there. It also marks the changes to these pods as handled.
+// metalLBPods yields MetalLB's pods in the pool namespace, and marks the changes to all MetalLB pods as handled. It
+// ignores other namespaces, where anyone could give a pod MetalLB's label.
 func (j *joiner) metalLBPods(yield func(MetalLBPod) bool) {
 	lists := []map[model.ObjectName]MetalLBPod{j.MetalLBPods.consumeAll(), j.MetalLBChartPods.consumeAll()}
 	for _, pods := range lists {

@@ -48,6 +48,7 @@ func ConvertNode(node *corev1.Node) *model.Node {
 // the Node has no internal address, its external addresses become the primary ones.
 func parseNodeAddrs(addresses []corev1.NodeAddress) (primary, external []netip.Addr) {
 	for _, addrType := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
+		// Internal addresses come first. External ones are added to primary only if it is still empty after that.
 		dst := &primary
 		if len(primary) > 0 {
 			dst = &external

@@ -74,6 +74,7 @@ func (v *NodeView) SetPeers(peers []model.Peer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
+	// Bring the view up to date before the peers change.
 	v.currentLocked()
 	v.peers = peers
 	v.stale = true
@@ -88,6 +89,7 @@ func (v *NodeView) SetFrozen(frozen bool) {
 		return
 	}
 
+	// Take the Builder's latest snapshot now, so that the view does not freeze at an older one.
 	v.currentLocked()
 	v.frozen = frozen
 	if !frozen {

@@ -207,8 +207,8 @@ func (s *Objects[T]) recordChange(name model.ObjectName) {
 	}
 }
 
-// takeChanges returns the previous value of each object that changed since the last call. It starts a new map, because
-// Go maps never shrink: ranging over the old one would forever cost as much as the initial list.
+// takeChanges returns the previous value of each object that changed since the last call. It records further changes in
+// a new map, because Go maps never shrink: ranging over the old map would forever cost as much as the initial list.
 func (s *Objects[T]) takeChanges() map[model.ObjectName]T {
 	changed := s.changed
 	s.changed = map[model.ObjectName]T{}

@@ -58,6 +58,7 @@ func (j *joiner) updateOverlap(c claim) {
 	nodePortHolder := claims.holders[c.nodePortClaim()]
 
 	_, wasOverlap := claims.overlaps[c]
+	// An overlap needs a Service on the address, a Service on the NodePort, and a node that serves NodePorts there.
 	isOverlap := addrHolder != nil && nodePortHolder != nil && j.machines.nodePortAddrs[c.addr.Addr()] > 0
 	if !isOverlap && !wasOverlap {
 		return
@@ -94,7 +95,8 @@ func (t *claimTable) losesToNodePort(c claim) bool {
 	return nodePortHolder.CompareAge(&addrHolder.Service) < 0
 }
 
-// shadowingFrontends returns the frontends on node addresses that take precedence over the NodePorts in held, sorted.
+// shadowingFrontends looks at the NodePorts in held. It returns, sorted, the frontends that take precedence over one of
+// those NodePorts on the address of a node.
 func (j *joiner) shadowingFrontends(held []model.Frontend) []model.Frontend {
 	var shadowing []model.Frontend
 	for _, f := range held {
@@ -126,6 +128,7 @@ func (t *claimTable) overlapConflicts() []model.Conflict {
 		nodePortHolder := t.holders[c.nodePortClaim()]
 		winner := addrHolder
 		losers := []*serviceRecord{nodePortHolder}
+		// If the NodePort is older, it beats every Service that wants the address.
 		if t.losesToNodePort(c) {
 			winner = nodePortHolder
 			losers = append([]*serviceRecord{addrHolder}, t.contenders[c]...)
@@ -133,6 +136,7 @@ func (t *claimTable) overlapConflicts() []model.Conflict {
 
 		for _, loser := range losers {
 			if loser == winner {
+				// One Service can have both the address and the NodePort, which is no conflict.
 				continue
 			}
 			conflict := model.Conflict{Addr: c.addr, Protocol: c.protocol, Winner: winner.name, Loser: loser.name}

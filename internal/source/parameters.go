@@ -34,7 +34,8 @@ func ClassParametersRef(class *networkingv1.IngressClass) model.ObjectRef {
 }
 
 // binaryDataProblem explains why a ConfigMap with binaryData cannot be used as parameters, or returns "" if it has no
-// binaryData. kubectl stores files there that are not UTF-8, and such a key may be one that restricts access.
+// binaryData. kubectl puts files that are not UTF-8 into binaryData, and ignoring such a key could drop an access
+// restriction.
 func binaryDataProblem(configMap *corev1.ConfigMap) string {
 	if len(configMap.BinaryData) == 0 {
 		return ""
@@ -75,11 +76,13 @@ func (j *joiner) refreshParameters() (changed []model.ObjectName) {
 			// Keep the old settings until the new ConfigMap is loaded, so that the Ingresses do not briefly fail closed.
 			defaults := j.buildParameters(&IngressClassObject{Name: class.Name})
 			current = new(*cmp.Or(old, defaults))
+			// Refer to the new ConfigMap already, so that it is requested.
 			current.ReferencedConfigMaps = []model.ObjectName{class.parameters.ObjectName}
 		case class.parameters != (model.ObjectRef{}):
 			current = j.buildParameters(class)
 		}
 
+		// Keep the old pointer if nothing changed, because configurations are compared by pointer.
 		if reflect.DeepEqual(old, current) {
 			current = old
 		} else {
@@ -98,6 +101,7 @@ func (j *joiner) isConfigMapPending(ref model.ObjectRef) bool {
 // buildParameters builds the settings of one of minato's IngressClasses from the ConfigMap in its spec.parameters.
 func (j *joiner) buildParameters(class *IngressClassObject) *model.ProxyConfig {
 	ref := class.parameters
+	// The list has one entry if spec.parameters names a ConfigMap. If it stays empty, the defaults apply.
 	var configMaps []nginx.ParameterMap
 	if ref.Kind == ConfigMapKind.Name && ref.Namespace != "" {
 		configMap := cmp.Or(j.IngressConfigMaps.byName[ref.ObjectName], MissingHeadersConfigMap(ref.ObjectName, nil))
@@ -157,8 +161,8 @@ func (j *joiner) classParameters() []*model.ProxyConfig {
 	return configs
 }
 
-// joinParameters applies the parameters of its class, if any, to an Ingress. If they are unusable, the Ingress fails
-// closed.
+// joinParameters applies the parameters of an Ingress's class, if there are any, to the Ingress. If the parameters are
+// unusable, the Ingress fails closed.
 func (j *joiner) joinParameters(ing *model.Ingress) {
 	params := j.parametersByClass[ing.Class]
 	ing.Parameters = params

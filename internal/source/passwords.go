@@ -43,6 +43,8 @@ func MissingPasswordSecret(name model.ObjectName, readErr error) *PasswordObject
 func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 	out := &PasswordObject{Name: model.NameOf(secret)}
 
+	// For the format with one key per user, build an htpasswd file from all keys. The checksum lets equal detect changes
+	// without keeping the passwords.
 	var htpasswd bytes.Buffer
 	digest := sha256.New()
 	for _, user := range slices.Sorted(maps.Keys(secret.Data)) {
@@ -55,9 +57,11 @@ func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 		if _, isKey := secret.Data[line.User]; isKey {
 			return fmt.Sprintf("key %q", line.User)
 		}
+		// A line that does not start with a key comes from a value that contains a line break.
 		return "the second line of a value"
 	})
 
+	// For the other format, the key "auth" is the htpasswd file.
 	if file, ok := secret.Data["auth"]; ok {
 		out.fileUsers = parseUsers(file, func(line nginx.InvalidLine) string { return fmt.Sprintf("line %d", line.Number) })
 	} else {

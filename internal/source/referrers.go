@@ -42,6 +42,7 @@ func ingressReferences(ing *model.Ingress) []reference {
 			refs = append(refs, reference{refCertificate, inSameNamespace(t.Secret)})
 		}
 	}
+	// TLS may be nil, in which case Secrets returns nothing.
 	for _, name := range ing.Policy().TLS.Secrets() {
 		refs = append(refs, reference{refCertificate, name})
 	}
@@ -81,7 +82,7 @@ func (r referenceIndex) replaceIngress(old, current *model.Ingress) {
 }
 
 // takenOverIndex indexes the references of taken-over Ingresses after they are joined. The settings of a class, such as
-// a custom annotation prefix, can add references that the plain Ingress lacks.
+// a custom annotation prefix, can add references that the Ingress did not have before the join.
 type takenOverIndex struct {
 	refs   referenceIndex
 	joined map[model.IngressName]*model.Ingress

@@ -48,6 +48,7 @@ func ConvertService(apiSvc *corev1.Service) *ServiceObject {
 	svc.Name = model.NameOf(apiSvc)
 	svc.Created = apiSvc.CreationTimestamp.UTC() // in UTC, so that equal times compare equal however they were decoded
 	svc.HasKongPlugins = strings.TrimSpace(apiSvc.Annotations[model.KongPluginsAnnotation]) != ""
+	// If a Gateway owns the Service, keep the annotations, so that the leader can reconcile them.
 	if owner := metav1.GetControllerOfNoCopy(apiSvc); owner != nil && owner.Kind == model.KindGateway {
 		svc.GatewayUID = string(owner.UID)
 		svc.GatewayAnnotations = apiSvc.Annotations
@@ -73,7 +74,7 @@ func ConvertService(apiSvc *corev1.Service) *ServiceObject {
 	annotations, annotationFindings := annotation.Parse("Service", apiSvc.Annotations)
 	svc.LoadBalancer = parseAddressRequest(apiSvc, annotations, &warnings)
 	if apiSvc.Labels[model.ManagedByLabel] == model.GatewayManager {
-		// The leader compares the labels of a Gateway's Service, even if it has type ClusterIP.
+		// The leader compares the labels of a Gateway's Service, so keep them even if the Service has type ClusterIP.
 		svc.LoadBalancer.Labels = apiSvc.Labels
 	}
 
@@ -128,6 +129,7 @@ func convertPorts(apiPorts []corev1.ServicePort, warnings *model.Warnings) []mod
 			TargetPort:  p.TargetPort.String(),
 			AppProtocol: ptr.Deref(p.AppProtocol, ""),
 		}
+		// As in the API, targetPort defaults to the port itself.
 		if p.TargetPort == (intstr.IntOrString{}) {
 			port.TargetPort = strconv.Itoa(int(p.Port))
 		}
@@ -171,6 +173,7 @@ func setTrafficPolicies(svc *model.Service, spec *corev1.ServiceSpec) {
 		svc.InternalTrafficPolicy = model.Local
 	}
 
+	// externalTrafficPolicy applies only to a Service that can be reached from outside the cluster.
 	isExposed := svc.Type == model.TypeNodePort || svc.Type == model.TypeLoadBalancer || len(spec.ExternalIPs) > 0
 	if isExposed && spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		svc.ExternalTrafficPolicy = model.Local

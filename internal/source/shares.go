@@ -10,11 +10,11 @@ import (
 )
 
 // SharesAnnotation is an EndpointSlice annotation that makes the kernel forward a Service's ports to other Services.
-// Its value is a JSON object that maps each port name to weighted targets, called shares. With it, nodes need not read
-// Gateways and routes.
+// Its value is a JSON object that maps each port name to weighted targets, called shares. With this annotation, nodes
+// need not read Gateways and routes.
 //
-// It is not on the Service, because only an account that can write EndpointSlices may direct traffic into other
-// namespaces (CVE-2021-25740).
+// The annotation is not on the Service, because only an account that can write EndpointSlices may direct traffic into
+// other namespaces (CVE-2021-25740).
 const SharesAnnotation = "minato.io/shares"
 
 // shareJSON is the JSON form of a model.Share in SharesAnnotation. A share for an invalid backend has only a weight.

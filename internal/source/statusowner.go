@@ -18,8 +18,8 @@ const AddressFieldManager = "minato-addresses"
 // CloudFinalizer is the finalizer that a cloud controller adds to a Service when it creates its load balancer.
 const CloudFinalizer = "service.kubernetes.io/load-balancer-cleanup"
 
-// detectStatusAuthor determines which controller wrote status.loadBalancer.ingress. The list is atomic, so its field
-// manager is the controller that changed it last.
+// detectStatusAuthor determines which controller wrote status.loadBalancer.ingress. That list is atomic, so its field
+// manager is the controller that changed it last. An empty list counts as written by minato.
 func detectStatusAuthor(svc *corev1.Service) model.StatusAuthor {
 	entries := svc.Status.LoadBalancer.Ingress
 	if len(entries) == 0 {
@@ -38,6 +38,7 @@ func detectStatusAuthor(svc *corev1.Service) model.StatusAuthor {
 		managedByMetalLB = managedByMetalLB || isMetalLBManager(fields.Manager)
 	}
 
+	// A host name or the ipMode Proxy points to a load balancer outside the cluster.
 	isProxy := func(entry corev1.LoadBalancerIngress) bool {
 		return entry.Hostname != "" || ptr.Deref(entry.IPMode, "") == corev1.LoadBalancerIPModeProxy
 	}
@@ -46,7 +47,7 @@ func detectStatusAuthor(svc *corev1.Service) model.StatusAuthor {
 	case slices.ContainsFunc(entries, isProxy):
 		return model.AuthorCloud
 	case managedByMetalLB:
-		// This precedes the finalizer, which may be left over from an earlier load balancer, such as the one in k3s.
+		// Check this before the finalizer, which may be left over from an earlier load balancer, such as the one in k3s.
 		return model.AuthorMetalLB
 	case slices.Contains(svc.Finalizers, CloudFinalizer):
 		return model.AuthorCloud

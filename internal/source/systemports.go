@@ -55,6 +55,7 @@ func (j *joiner) countNode(node *model.Node, delta int) {
 		j.markServicesDirty(addr)
 	}
 
+	// Track the addresses that serve NodePorts, and recheck the Services that use one of them as an external address.
 	nodeWithSettings := model.Node{
 		Addrs:     node.Addrs,
 		NodePorts: j.Restrictions.NodePortRanges,
@@ -99,6 +100,7 @@ func (j *joiner) countFrontends(rec *serviceRecord, delta int) {
 
 	for _, f := range rec.object.Frontends {
 		c := claim{f.Addr, f.Protocol}
+		// The frontend uses a port of a cluster component, so the reserved addresses must be recomputed.
 		if j.systemPortOwner(c) != "" {
 			addCount(m.systemPortClaims, c, delta)
 			j.reservationsCurrent = false
@@ -109,6 +111,7 @@ func (j *joiner) countFrontends(rec *serviceRecord, delta int) {
 			continue
 		}
 
+		// List the Service under its external address. Remove it first, so that several ports do not list it twice.
 		addr := f.Addr.Addr()
 		services := slices.DeleteFunc(m.servicesByExternalAddr[addr], isThisService)
 		if delta > 0 {
@@ -171,6 +174,7 @@ func (j *joiner) systemClaims() map[claim]string {
 // updateReservations recomputes the addresses that the cluster reserves. It must run after a change to the nodes, to
 // the API's endpoints, or to the Services that request system ports.
 func (j *joiner) updateReservations() {
+	// Changed settings can turn any external address into a machine address, so mark all Services that have one.
 	if j.machineSettingsChanged() {
 		m := &j.machines
 		m.localNodeOnly = j.LocalNodeOnly
@@ -237,8 +241,8 @@ func hasForeignStatus(svc *model.Service) bool {
 	return author != model.AuthorMinato && author != model.AuthorMetalLB
 }
 
-// updatePools stores the new address pools. It writes every Service to e again whose external address has entered or
-// left a pool, because that can change Frontend.Foreign.
+// updatePools stores the new address pools. If the external address of a Service has entered or left a pool, it writes
+// that Service to e again, because Frontend.Foreign may change.
 func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 	last := j.machines.pools
 	j.machines.pools = next
@@ -248,6 +252,7 @@ func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 		return
 	}
 
+	// last is nil before the first update. PoolByAddr then returns nil.
 	for addr := range j.machines.servicesByExternalAddr {
 		wasInPool := last.PoolByAddr(addr) != nil
 		isInPool := next.PoolByAddr(addr) != nil
@@ -255,5 +260,6 @@ func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 			j.markServicesDirty(addr)
 		}
 	}
+	// With an empty set of changes, commitServices writes only the Services that are marked as dirty.
 	j.commitServices(e, map[*serviceRecord]struct{}{})
 }

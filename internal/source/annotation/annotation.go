@@ -111,6 +111,7 @@ func mayBeOurs(key string) bool {
 // addAnnotation validates and stores one annotation. It returns a finding if the annotation cannot be used, and the
 // zero Finding otherwise.
 func (v *Values) addAnnotation(kind, key, text string) model.Finding {
+	// This key is valid only as an option of a BackendTLSPolicy.
 	if key == model.PinCertificateOption || isMisspelled(key, model.PinCertificateOption) {
 		return model.SettingIgnored.Findingf("it is an option, not an annotation").
 			Fixf("put %s into the spec.options of a BackendTLSPolicy", model.PinCertificateOption)

@@ -41,7 +41,8 @@ type planner struct {
 	health   *health.Plan
 }
 
-// planSnapshot plans the changes from p.snapshot to s, and returns the Planner that continues from s.
+// planSnapshot plans the changes from p.snapshot to s, and returns the Planner that continues from s. Most results are
+// discarded, because the only purpose is to trigger any panic.
 func (p planner) planSnapshot(s *model.Snapshot) model.Planner {
 	changes := model.Diff(p.snapshot, s)
 	if s.Node != p.snapshot.Node { // the plan of every Service depends on the node
@@ -82,6 +83,7 @@ func (p planner) planAnnouncements(s *model.Snapshot) *announce.Plan {
 		return plan
 	}
 
+	// Routes is called only to find out whether it panics.
 	plan.DiffRoutes(p.announce, s.Node.Name, func(_ netip.Addr, a *announce.Announcement) {
 		if a != nil {
 			a.Routes(s.Node.Name)

@@ -207,6 +207,7 @@ func (o *Objects) addObject(doc []byte, in source.Input) error {
 		object.SetNamespace(metav1.NamespaceDefault)
 	}
 
+	// Check the size. For a custom resource, a conversion does that and also finds unknown fields.
 	err = source.CheckSize(object)
 	if in.IsCustomResource() {
 		err = in.Convert(object).Err()

@@ -101,6 +101,7 @@ func classifyAnnotation(key, value string) (intent annotationIntent, forControll
 			continue
 		}
 
+		// A value such as "false" turns the annotation off. If the value is an object name, only an empty one does.
 		turnedOff := isOff(value) && (!rule.namesObject || value == "")
 		if turnedOff || (rule.isHarmless != nil && rule.isHarmless(value)) {
 			return intentNone, forController
@@ -164,8 +165,10 @@ func applyUnhandledAnnotations(ing *model.Ingress, annotations map[string]string
 		intent, forController := classifyAnnotation(key, value)
 		switch intent {
 		case intentCanary:
+			// An empty canary receives no traffic.
 			ing.Canary = &model.Canary{}
 		case intentRegex:
+			// Treat the paths as regular expressions, but still report the annotation as unsupported.
 			ing.UseRegex = true
 			ignored = append(ignored, key)
 		case intentRestrictPaths, intentRestrictHosts:
@@ -193,8 +196,8 @@ var otherControllerDomain = regexp.MustCompile(`traefik|haproxy|konghq|contour|a
 const nginxAccessAnnotations = "auth-tls-secret auth-type auth-url enable-modsecurity *-source-range server-snippet " +
 	"configuration-snippet stream-snippet"
 
-// ignoredByNginx returns the annotations that have an intent, but that had no effect in the ingress-nginx that used to
-// serve the class. It marks them as handled, so that they do not make the Ingress fail closed.
+// ignoredByNginx returns the annotations that seem to affect routing or access, but that the ingress-nginx which used
+// to serve the class ignored. It marks them as handled, so that they do not make the Ingress fail closed.
 func ignoredByNginx(annotations map[string]string, handled map[string]bool, class *nginx.GlobalConfig) []string {
 	if class == nil || class.MaybeOtherController {
 		return nil
@@ -213,8 +216,10 @@ func ignoredByNginx(annotations map[string]string, handled map[string]bool, clas
 			continue
 		}
 
+		// Keep an annotation that ingress-nginx may have obeyed: one with its prefix that sets a canary or restricts access.
 		domain, name, _ := strings.Cut(key, "/")
-		mayHaveNginxPrefix := domain+"/" == nginx.AnnotationPrefix || (!prefixKnown && !otherControllerDomain.MatchString(domain))
+		mayHaveNginxPrefix := domain+"/" == nginx.AnnotationPrefix ||
+			(!prefixKnown && !otherControllerDomain.MatchString(domain))
 		if mayHaveNginxPrefix && (intent == intentCanary || MatchesAny(nginxAccessAnnotations, name)) {
 			continue
 		}
@@ -226,7 +231,7 @@ func ignoredByNginx(annotations map[string]string, handled map[string]bool, clas
 }
 
 // ignoredOnCanary returns the ingress controller annotations that have no effect on a canary, and marks them as
-// handled. The returned keys have the prefix that the user wrote.
+// handled. The returned keys have the prefix that the user wrote, even if that is a custom one.
 func ignoredOnCanary(annotations map[string]string, handled map[string]bool, class *nginx.GlobalConfig) []string {
 	var ignored []string
 	for key, value := range annotations {

@@ -23,6 +23,7 @@ func MayRestrictHosts(ing *networkingv1.Ingress) bool {
 // hasIntent reports whether the name of any annotation suggests the given intent. It ignores the values.
 func hasIntent(ing *networkingv1.Ingress, want annotationIntent) bool {
 	for key := range ing.Annotations {
+		// Classify with a dummy value, which does not turn the annotation off.
 		if intent, _ := classifyAnnotation(key, "unreadable"); intent == want {
 			return true
 		}
@@ -72,6 +73,7 @@ func FailClosedHosts(ing *model.Ingress) *model.Ingress {
 	out.UseRegex = false
 	out.Passthrough = false
 
+	// Replace the paths of each host with "/". An alias needs no paths of its own.
 	out.Rules = nil
 	for _, rule := range ing.Rules {
 		rule.Paths = nil

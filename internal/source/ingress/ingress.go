@@ -65,6 +65,7 @@ func Convert(api *networkingv1.Ingress) *model.Ingress {
 		}
 	}
 
+	// No minato annotation changes how an Ingress is converted, so parse them only to report mistakes.
 	_, ignored := annotation.Parse("Ingress", api.Annotations)
 	warnings.Add(ignored...)
 
@@ -159,6 +160,7 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 	settings := nginx.ParseAnnotations(class, ing.Name.Namespace, annotations)
 	warnings.Add(settings.Findings...)
 
+	// Start from the rules as they were written, because annotations may be applied more than once.
 	ing.Rules = slices.Clip(ing.Raw.Rules)
 	ing.TLS = slices.Clone(ing.Raw.TLS)
 	ing.SetPolicy(settings.Policy)
@@ -172,6 +174,8 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 	ing.Server.Snippet = settings.ServerSnippet
 	ing.Overrides = parseOverrides(annotations)
 
+	// Classify the annotations that package nginx did not handle. ignoredOnCanary and ignoredByNginx add to handled, so
+	// the order of these calls matters.
 	handled := settings.Handled
 	handled[enableGlobalAuth] = ing.Overrides.NoGlobalAuth
 	if settings.Canary != nil {
@@ -189,7 +193,8 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 }
 
 // reportIgnoredAnnotations warns about the ignored annotations. It separates those that minato does not support from
-// those that have no effect in ingress-nginx either. alwaysIgnored is already known to be of the second kind.
+// those that have no effect in ingress-nginx either. The keys in ignoredInNginxToo are already known to be of the
+// second kind.
 func reportIgnoredAnnotations(annotations map[string]string, ignored, ignoredInNginxToo []string,
 	warnings *model.Warnings) {
 	var unsupported []string
@@ -247,6 +252,7 @@ func SummarizeNames(names []string) string {
 // addAliases adds a rule for each server alias. With wwwRedirect, it also adds a rule that redirects "www.HOST" to each
 // host, or the reverse if the host begins with "www.". The new names share the TLS entries of their host.
 func addAliases(ing *model.Ingress, aliases []string, wwwRedirect bool) {
+	// Drop the aliases that already have a rule.
 	aliases = slices.DeleteFunc(aliases, func(alias string) bool {
 		return slices.ContainsFunc(ing.Rules, func(rule model.IngressRule) bool { return rule.Host == alias })
 	})
@@ -270,6 +276,7 @@ func addAliases(ing *model.Ingress, aliases []string, wwwRedirect bool) {
 		}
 		ing.Rules = append(ing.Rules, added...)
 
+		// Add the new names to every TLS entry that covers this rule's host.
 		for i := range ing.TLS {
 			tls := &ing.TLS[i]
 			if !slices.Contains(tls.Hosts, rule.Host) {

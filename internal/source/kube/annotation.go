@@ -23,6 +23,7 @@ func NewAnnotationLookup(ctx context.Context, client API, namespace, key string)
 	listResults := map[listKey]error{}
 	values := map[model.ObjectRef]string{}
 
+	// listOnce stores the annotation of every listed object in values. It remembers errors too, so no list is repeated.
 	listOnce := func(kind source.Kind, namespace string) error {
 		if err, done := listResults[listKey{kind.Name, namespace}]; done {
 			return err

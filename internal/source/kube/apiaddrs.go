@@ -42,6 +42,7 @@ func APIServerHosts(ctx context.Context, client kubernetes.Interface) ([]string,
 		}
 
 		for key, text := range files {
+			// kubeadm stores the address as controlPlaneEndpoint, and kube-proxy in a kubeconfig file.
 			if key == "ClusterConfiguration" {
 				var kubeadm struct {
 					ControlPlaneEndpoint string `json:"controlPlaneEndpoint"`
@@ -62,8 +63,8 @@ func APIServerHosts(ctx context.Context, client kubernetes.Interface) ([]string,
 	return slices.Sorted(maps.Keys(hosts)), lastErr
 }
 
-// APIAddrResolver resolves APIServerHosts and passes the IPs to a Builder. With keepalived or kube-vip, such an IP is
-// often inside an address pool, and must not be allocated by accident.
+// APIAddrResolver resolves APIServerHosts and passes the IPs to a Builder. With keepalived or kube-vip, the API's IP is
+// often inside an address pool, and must not be allocated to a Service by accident.
 type APIAddrResolver struct {
 	Client     kubernetes.Interface
 	Builder    *source.Builder
@@ -146,7 +147,7 @@ func (a *APIAddrResolver) refreshAddrs(ctx context.Context, lookupTimeout time.D
 	a.lastRefreshFailed = apiErr != nil
 
 	addrsByHost := map[string][]netip.Addr{}
-	if apiErr != nil { // hostPorts may be incomplete
+	if apiErr != nil { // hostPorts may be incomplete, so keep the known hosts
 		maps.Copy(addrsByHost, a.addrsByHost)
 	}
 
@@ -157,6 +158,7 @@ func (a *APIAddrResolver) refreshAddrs(ctx context.Context, lookupTimeout time.D
 		host, _, _ := net.SplitHostPort(hostPort)
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		if err != nil {
+			// Keep the addresses from the previous lookup.
 			addrs = a.addrsByHost[host]
 			a.lastRefreshFailed = true
 			a.Log.Warn("cannot resolve a name of the API; make sure that no pool has its address", "error", err)

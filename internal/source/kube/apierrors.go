@@ -71,6 +71,7 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
+	// A request that the caller canceled says nothing about the API.
 	if !errors.Is(request.Context().Err(), context.Canceled) {
 		e.transportErr = err
 	}
@@ -86,6 +87,7 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 		return
 	}
 
+	// The server has accepted the credentials. The rest tracks which lists and watches RBAC forbids.
 	e.authErr = nil
 	if request.Method != http.MethodGet || isOptional(request.Context()) {
 		return
@@ -100,7 +102,7 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 	switch {
 	case response.StatusCode != http.StatusForbidden:
 		delete(e.forbidden, verb+urlPath)
-		// After a streamed list, a reflector never sends a plain list.
+		// A streamed list also clears the error of the plain list, because the reflector will not send that again.
 		if request.URL.Query().Get("sendInitialEvents") == "true" {
 			delete(e.forbidden, "list "+urlPath)
 		}
@@ -112,8 +114,8 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 	}
 }
 
-// isCollectionPath reports whether an API path refers to a collection rather than to a single object. A namespace adds
-// two segments, so only the parity of their number matters.
+// isCollectionPath reports whether an API path refers to a collection rather than to a single object. An object name
+// adds one path segment and a namespace adds two, so it is enough to check whether the count is odd or even.
 func isCollectionPath(urlPath string) bool {
 	if _, suffix, ok := strings.Cut(urlPath, "/apis/"); ok {
 		return strings.Count(suffix, "/")%2 == 0 // such as GROUP/v1/ingresses

@@ -54,7 +54,7 @@ func (s *APIServers) SetKnown(servers []string) {
 }
 
 // dialCandidates returns the known servers in random order, so that the agents of a cluster spread across them. It
-// returns host names separately as a last resort, because a load balancer behind them may depend on the agents.
+// returns host names separately, to be tried last: a name may lead to a load balancer that needs the agents to work.
 func (s *APIServers) dialCandidates() (servers, names []string) {
 	if s.ExtraServers != nil {
 		servers, names = s.ExtraServers()
@@ -87,7 +87,9 @@ func (s *APIServers) NewClient(kubeconfig string) (kubernetes.Interface, error) 
 		return nil, fmt.Errorf("read how to reach the API: %w", err)
 	}
 
-	if inCluster { // the known servers replace the dialed address, so that address must not be an HTTP proxy
+	// Ignore HTTPS_PROXY in a pod. cfg.Dial below connects to the known API servers first, whatever address it is
+	// given, so a connection meant for the proxy would end up at an API server.
+	if inCluster {
 		cfg.Proxy = http.ProxyURL(nil)
 	}
 	cfg.QPS = -1 // no rate limit, because a watcher sends few requests
@@ -121,6 +123,7 @@ func (s *APIServers) dialFirst(ctx context.Context, network string, addresses []
 	dialer := net.Dialer{
 		Timeout:         5 * time.Second,
 		KeepAliveConfig: keepAlive,
+		// Control runs after name resolution and before each connect, so OnConnect sees the actual IP address.
 		Control: func(_, address string, c syscall.RawConn) error {
 			if addrPort, err := netip.ParseAddrPort(address); err == nil && s.OnConnect != nil {
 				s.OnConnect(addrPort)

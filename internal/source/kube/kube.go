@@ -99,6 +99,7 @@ type watcher struct {
 	recheckInterval time.Duration // base interval for retrying a missing or forbidden kind
 }
 
+// run starts a watch for each Input that opts selects, and applies their edits to b until ctx is canceled.
 func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions) {
 	components := source.Components{
 		Nodes:         !opts.SkipNodes,
@@ -108,6 +109,7 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions)
 		Gateways:      opts.Gateways,
 	}
 
+	// The Inputs depend on the Builder's settings, which can be read only inside Update.
 	var inputs []source.Input
 	b.Update(func(batch *source.Batch) {
 		inputs = source.Inputs(components, batch.Restrictions, batch.LoadBalancing)
@@ -122,6 +124,7 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, opts WatchOptions)
 	for _, in := range inputs {
 		switch {
 		case in.Omitted || (in.IsCustomResource() && DynamicClient(w.client) == nil):
+			// Store an empty list, so that snapshots do not wait for these objects.
 			w.queue.push(unthrottled, func(batch *source.Batch) { in.StoreAll(batch, nil) })
 		case in.DiffRefs != nil:
 			wg.Go(func() { w.watchReferenced(ctx, b, in) })

@@ -112,6 +112,7 @@ func clusterDomains(tree *caddytree.Tree) []string {
 				continue
 			}
 
+			// A directive without zones uses those of its server block.
 			zones := directive.Words[1:]
 			if len(zones) == 0 {
 				zones = server.Words

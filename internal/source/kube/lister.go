@@ -54,6 +54,7 @@ func (w *watcher) listerFor(store *reflectorStore) lister {
 		}
 	}
 
+	// Most cases below treat a forbidden list as empty. They differ in whether they report it.
 	lenient := &lenientLister{
 		lister:          base,
 		resource:        in.Resource,
@@ -95,8 +96,8 @@ func (l failClosedLister) List(ctx context.Context, opts metav1.ListOptions) (ru
 	return list, err
 }
 
-// lenientLister is a lister that treats a forbidden list as empty, so that everything else is still served. This
-// happens when the RBAC manifests are older than the binary. Objects that were read earlier are kept.
+// lenientLister is a lister that treats a forbidden list as empty, so that everything else is still served. Lists are
+// forbidden when the RBAC manifests are older than the binary. Objects that were read earlier are kept.
 type lenientLister struct {
 	lister
 	resource        string // describes the objects in log messages
@@ -116,10 +117,12 @@ func (l *lenientLister) List(ctx context.Context, opts metav1.ListOptions) (runt
 	if err == nil {
 		l.markAllowed()
 	}
+	// If the list was allowed before, return the error, so that the reflector keeps the objects that it has.
 	if !apierrors.IsForbidden(err) || l.everAllowed {
 		return list, err
 	}
 
+	// A starting API server can briefly forbid everything, so retry unless the kind is not installed at all.
 	objectsMayExist := l.isKindMissing == nil || !l.isKindMissing()
 	if objectsMayExist && l.retriesLeft > 0 {
 		l.retriesLeft--
@@ -159,8 +162,10 @@ func (l *lenientLister) setReported(forbidden bool) {
 
 // Watch starts a watch. If the last list was forbidden, it waits instead, and then makes the reflector list again.
 func (l *lenientLister) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
+	// A watch with SendInitialEvents is itself a new list, so it does not wait.
 	if l.forbidden && opts.SendInitialEvents == nil {
 		_ = wake.Sleep(ctx, 6*l.recheckInterval) // if ctx is canceled, the reflector stops anyway
+		// An Expired error makes the reflector list again.
 		return nil, apierrors.NewResourceExpired("the account may have the right by now")
 	}
 

@@ -41,6 +41,7 @@ func newLoggingTransport(next http.RoundTripper, log *slog.Logger, address func(
 }
 
 func (t *loggingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	// If the response is slow, log that while the request is still waiting.
 	answered := make(chan struct{})
 	slowTimer := time.AfterFunc(slowResponseDelay, func() { t.logUntilAnswered(answered) })
 	resp, err := t.next.RoundTrip(req)
@@ -100,6 +101,7 @@ func (t *loggingTransport) logRecovery() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	// Forget all logged problems except forbiddenMessage, which the success of another request does not resolve.
 	for message := range t.loggedAt {
 		if message != forbiddenMessage && t.recoveryLimiter.Allow() {
 			t.loggedAt = map[string]time.Time{forbiddenMessage: t.loggedAt[forbiddenMessage]}

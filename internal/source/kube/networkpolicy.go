@@ -114,6 +114,7 @@ func (c *policyConverter) parseCIDR(cidr string) netip.Prefix {
 	return p
 }
 
+// convertPort converts a port of a rule: a number, a range or a name. An entry without a port covers all ports.
 func (c *policyConverter) convertPort(port networkingv1.NetworkPolicyPort) model.PolicyPort {
 	name := ptr.Deref(port.Protocol, corev1.ProtocolTCP)
 	protocol, ok := source.ParseProtocol(name)

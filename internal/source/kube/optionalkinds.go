@@ -62,7 +62,8 @@ func (l *customResourceLister) List(ctx context.Context, opts metav1.ListOptions
 // because a watch without a resource version begins with all existing objects.
 func (l *customResourceLister) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
 	opts = withSelectors(opts, l.query)
-	isStreamedList := opts.SendInitialEvents != nil // if this fails, the reflector falls back to List
+	// A streamed list must not wait for the CRD. If it fails, the reflector falls back to List.
+	isStreamedList := opts.SendInitialEvents != nil
 	startWatch := func(r dynamic.ResourceInterface) (watch.Interface, error) { return r.Watch(ctx, opts) }
 
 	for {
@@ -76,6 +77,7 @@ func (l *customResourceLister) Watch(ctx context.Context, opts metav1.ListOption
 			return nil, apierrors.NewResourceExpired("the API no longer has this kind")
 		}
 
+		// The kind is not installed. Wait for its CRD, or poll if the CRD cannot be watched.
 		delay := l.recheckInterval
 		established := l.waitForCRD(ctx)
 		if established {
@@ -110,6 +112,7 @@ func (l *customResourceLister) waitForCRD(ctx context.Context) bool {
 	opts := withSelectors(metav1.ListOptions{}, source.Query{Name: name})
 	w, err := l.client.Resource(crdResource).Watch(ctx, opts)
 	if apierrors.IsForbidden(err) {
+		// Log this only the first time.
 		if l.crdForbiddenAt.IsZero() {
 			klog.InfoS("the account may not watch a missing CustomResourceDefinition, so the agent polls for it",
 				"name", name, "every", l.recheckInterval)
@@ -177,6 +180,7 @@ func runOptionalReflector(
 	for {
 		startedAt := time.Now()
 		err := reflector.ListAndWatchWithContext(ctx)
+		// A watch that ran for a while was healthy, so start the backoff over.
 		if time.Since(startedAt) > time.Minute {
 			backoff = newWatchBackoff()
 		}

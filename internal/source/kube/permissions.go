@@ -16,6 +16,7 @@ import (
 // option. If Run were to watch anything else, it would never complete its first snapshot.
 func AllowedKinds(ctx context.Context, client kubernetes.Interface, poolNamespace string) (WatchOptions, error) {
 	var firstErr error
+	// canList sends one test request. An error other than Forbidden is stored in firstErr, and skips the remaining tests.
 	canList := func(kind source.Kind, query source.Query) bool {
 		if firstErr != nil {
 			return false

@@ -69,6 +69,7 @@ func addContainerFailures(out *model.Pod, pod *corev1.Pod) {
 			out.CrashedContainer = status.Name
 		}
 
+		// Record a probe only for a pod that is not ready, and only the first one.
 		container, probe := pendingProbe(pod, status)
 		if probe == nil || out.NotReadyReason == "" || out.FailingProbe.Port != 0 {
 			continue
@@ -170,6 +171,7 @@ func probeTarget(container *corev1.Container, probe *corev1.Probe) (port uint16,
 		return 0, description
 	}
 
+	// Resolve a named port. IntValue returns 0 for a name that the container does not have.
 	for _, p := range container.Ports {
 		if target.Type == intstr.String && p.Name == target.StrVal {
 			return uint16(p.ContainerPort), description
@@ -236,6 +238,7 @@ func stockImageName(pod *corev1.Pod) string {
 		return ""
 	}
 
+	// An image reference has the form REPOSITORY/NAME:TAG@DIGEST. Official images have no repository, or "library".
 	image, _, _ := strings.Cut(container.Image, "@")
 	repository, nameAndTag := path.Split(image)
 	if repository != "" && path.Base(repository) != "library" {

@@ -149,8 +149,8 @@ func (s podAddrsStore) Update(obj any) error {
 	return nil
 }
 
-// Replace swaps in a new index. It builds the index without holding the lock, because DNS queries for Services may be
-// queued behind a query for a pod.
+// Replace swaps in a new index. It builds the index without holding the lock, because a blocked DNS query for a pod
+// could also delay the queries for Services behind it.
 func (s podAddrsStore) Replace(list []any, _ string) error {
 	index := &podIndex{addrsByPod: map[model.ObjectName][]netip.Addr{}, podCounts: map[namespacedAddr]int{}}
 	for _, obj := range list {

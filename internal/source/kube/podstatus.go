@@ -64,6 +64,7 @@ func DiagnosePod(pod *corev1.Pod) NotReadyCause {
 			conditionCause.Message = FirstLine(cmp.Or(c.Message, c.Reason, "its condition Ready is false"))
 		}
 	}
+	// The cause from a container is more specific than the Ready condition.
 	return cmp.Or(containerCause, conditionCause)
 }
 
@@ -121,6 +122,7 @@ func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyC
 		}
 	}
 
+	// The container is running, so a probe may be what keeps it from being ready.
 	container, probe := pendingProbe(pod, status)
 	if probe == nil {
 		return NotReadyCause{Message: "is not ready"}

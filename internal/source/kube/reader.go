@@ -53,8 +53,9 @@ func (r *Reader) TryVersions(kind source.Kind, read func(source.Kind) error) err
 	return err
 }
 
-// versionsToTry returns the versions in which kind should be requested. It checks the many Gateway API kinds through
-// discovery first, because the API server answers Forbidden to an unauthorized account even if a kind is not installed.
+// versionsToTry returns the versions in which kind should be requested, or none if it need not be requested. For the
+// many Gateway API kinds, it asks discovery first. A direct request would not do, because an unauthorized account gets
+// Forbidden even for a kind that is not installed.
 func (r *Reader) versionsToTry(kind source.Kind) ([]string, error) {
 	if !kind.IsCustomResource() {
 		return kind.Versions, nil

@@ -49,6 +49,7 @@ func (w *watcher) watchReferenced(ctx context.Context, b *source.Builder, in sou
 	for {
 		next := b.Current()
 		added, removed := in.DiffRefs(last, next)
+		// Add before removing, so that a watch is not restarted when one reference replaces another.
 		for _, name := range added {
 			addRef(name)
 		}

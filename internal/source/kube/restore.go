@@ -50,6 +50,7 @@ func (r *restoreAwareLister) startWatch(ctx context.Context, opts metav1.ListOpt
 		}
 	}
 
+	// Record when the server should end the watch, so that wasInterrupted can detect an abnormal end.
 	timeout := time.Duration(ptr.Deref(opts.TimeoutSeconds, 0)) * time.Second
 	r.watchEndsAt = time.Now().Add(timeout)
 	return r.lister.Watch(ctx, opts)
@@ -87,7 +88,7 @@ func (r *restoreAwareLister) checkResumable(ctx context.Context, version string)
 		return apierrors.NewTooManyRequestsError(err.Error())
 	case err != nil:
 		return err
-	case lost || r.sawOutage: // during an outage, a restored etcd may have caught up with version again
+	case lost || r.sawOutage: // after an outage, a restored etcd may have passed version again, hiding the restore
 		return apierrors.NewResourceExpired("the API may have other content now")
 	}
 	return nil
@@ -106,6 +107,7 @@ func (r *restoreAwareLister) isVersionLost(ctx context.Context, version string) 
 	if order < 0 {
 		klog.InfoS("the API has gone back, as after a restore of etcd; listing again", "from", version, "to", current)
 	}
+	// Versions that cannot be compared count as lost too.
 	return order < 0 || err != nil, nil
 }
 

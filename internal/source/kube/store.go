@@ -118,9 +118,10 @@ func (s *reflectorStore) reportForbidden(forbidden bool) {
 // editQueue collects edits for a Builder. Edits that arrive while one batch is being applied form the next batch.
 //
 // In a large cluster, endpoints may change constantly, and a batch of many changes costs little more than a single
-// change. Their edits are therefore throttled: after an initial burst, they are applied twice a second. Waking up for
-// each event would cost as much again, so the watch is blocked until shortly before the next batch, unless the events
-// are too many to read in that time.
+// change. Edits to endpoints are therefore throttled: after an initial burst, they are applied twice a second.
+//
+// Waking up for each event would cost as much again as applying the batches. The watch is therefore blocked until
+// shortly before the next batch, unless the events are too many to read in that time.
 type editQueue struct {
 	wake, wakeThrottled wake.Signal
 	throttleGate        chan struct{} // a semaphore; while it is held, pushing a throttled edit blocks
@@ -135,7 +136,7 @@ const (
 	throttledBatchBurst = 1000
 	// readWindow is how long before the next batch a blocked watch is allowed to read its pending events.
 	readWindow = 20 * time.Millisecond
-	// minLargeBatch is the number of edits from which the watch is no longer blocked. Fewer fit easily into readWindow.
+	// minLargeBatch is the batch size at which the watch is no longer blocked. Smaller batches fit easily into readWindow.
 	minLargeBatch = 200
 )
 
@@ -151,6 +152,7 @@ func (q *editQueue) push(throttled bool, edit func(*source.Batch)) {
 	signal := q.wake
 	if throttled {
 		signal = q.wakeThrottled
+		// Block while waitForBatch holds the gate.
 		q.throttleGate <- struct{}{}
 		defer func() { <-q.throttleGate }()
 	}
@@ -183,6 +185,7 @@ func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
 			return
 		case <-q.wake:
 		case <-q.wakeThrottled:
+			// Wait until the rate limit allows the next batch. After a large batch, let the watch keep reading meanwhile.
 			reservation := limiter.Reserve()
 			blockWatch := lastBatchSize < minLargeBatch
 			completed := q.waitForBatch(ctx, reservation.Delay(), blockWatch)
@@ -201,8 +204,9 @@ func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
 	}
 }
 
-// waitForBatch waits for delay, so that throttled edits can accumulate. If blockWatch is true, it blocks them until the
-// final readWindow. It returns false if an unthrottled edit or the cancellation of ctx ends the wait early.
+// waitForBatch waits for delay, so that throttled edits can accumulate. If blockWatch is true, pushing a throttled edit
+// blocks until the last readWindow of the delay. It returns false if an unthrottled edit or the cancellation of ctx
+// ends the wait early.
 func (q *editQueue) waitForBatch(ctx context.Context, delay time.Duration, blockWatch bool) (completed bool) {
 	if blockWatch && delay > readWindow {
 		q.throttleGate <- struct{}{}

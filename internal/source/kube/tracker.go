@@ -107,6 +107,7 @@ func (t *Tracker[V]) Run(ctx context.Context, client API) {
 // WaitForSync blocks until the Tracker has read its initial list, and has reached the resource version that lastWrite
 // returns for its kind.
 func (t *Tracker[V]) WaitForSync(ctx context.Context, lastWrite func(group, resource string) uint64) error {
+	// Wait for at least version 1, because 0 means that the initial list has not been read.
 	minVersion := max(lastWrite(t.kind.Group, t.kind.Resource), 1)
 	for {
 		t.mu.Lock()
@@ -215,6 +216,7 @@ func (s trackerStore[V]) UpdateResourceVersion(version string) {
 	defer s.mu.Unlock()
 
 	number, _ := strconv.ParseUint(version, 10, 64) // the API server's resource versions are numbers
+	// Store at least 1, because 0 means that the initial list has not been read.
 	s.version = max(number, 1)
 
 	close(s.versionChanged)

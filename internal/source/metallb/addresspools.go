@@ -22,9 +22,9 @@ type Configuration struct {
 	objects       []model.ConfigObject
 	resolvedPools []model.Pool // in allocation order
 	notes         []model.ConfigNote
-	problem       string // errors in pools and L2Advertisements; errors in BGP objects do not affect addresses
+	problem       string // errors in pools and L2Advertisements; BGP errors are left out, as they do not affect addresses
 
-	configMapNoteCount int // limited, because each note becomes an Event
+	configMapNoteCount int // notes about the ConfigMap so far; limited, because each note becomes an Event
 
 	namespace         string               // only objects in this namespace take effect
 	ignored           []model.ConfigObject // objects in other namespaces
@@ -44,8 +44,8 @@ type convertedObject interface {
 // lastValid holds the newest valid version of each object, so that an invalid edit does not break a working setup.
 type lastValid[T convertedObject] map[model.ObjectName]T
 
-// update records the current objects, and returns the last valid version of each, sorted by name. It reports invalid
-// objects to c, and skips objects in other namespaces.
+// update records the current objects, and returns the last valid version of each, sorted by name. It also lists the
+// objects in c.objects, and adds a note for each invalid one. Objects in other namespaces are only listed in c.ignored.
 func (lv lastValid[T]) update(c *Configuration, current map[model.ObjectName]T) (valid []T) {
 	maps.DeleteFunc(lv, func(name model.ObjectName, _ T) bool {
 		_, exists := current[name]
@@ -98,6 +98,7 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	c.configMapNoteCount = 0
 	c.namespace = objs.Namespace
 
+	// update fills c.objects and c.ignored, which at this point contain only pools.
 	pools := c.pools.update(c, objs.AddressPools)
 	c.hasPools = len(c.objects) > 0
 	c.hasPoolsElsewhere = len(c.ignored) > 0
@@ -111,6 +112,7 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 		ranges[p] = c.disjointRanges(p, pools[:i], ranges)
 	}
 
+	// Build the final pools in allocation order, each with the L2Advertisements that select it.
 	slices.SortFunc(pools, compareAllocationOrder)
 	for _, o := range pools {
 		p := o.pool
@@ -129,7 +131,7 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	selectsPool := func(a *routeConfig, i int) bool { return a.selectsPool(pools[i]) }
 	c.addRoutes(c.bgp.routes, c.resolvedPools, selectsPool, objs.Nodes)
 
-	// The ConfigMap's pools already have their advertisements. Adding them again to copies only generates the notes.
+	// The ConfigMap's pools already have their advertisements. Run addRoutes on throwaway copies, only to get its notes.
 	copies := slices.Clone(config.Pools)
 	for i := range copies {
 		copies[i].BGP = nil
@@ -181,8 +183,8 @@ func (c *Configuration) NodeLabelKeys() map[string]bool {
 	return keys
 }
 
-// disjointRanges returns the ranges of pool p that overlap neither each other nor the ranges of older pools. It adds a
-// note for each range that it drops.
+// disjointRanges returns the ranges of pool p that overlap neither each other nor the ranges of older pools. ranges
+// holds the ranges that the older pools have kept. It adds a note for each range that it drops.
 func (c *Configuration) disjointRanges(p *PoolObject, older []*PoolObject,
 	ranges map[*PoolObject][]model.AddrRange) (kept []model.AddrRange) {
 	for _, r := range p.pool.Ranges {

@@ -93,6 +93,7 @@ func (o *BGPObject) withCommunities(aliases map[string]community) *BGPObject {
 		case c.large:
 			a.LargeCommunities = append(a.LargeCommunities, c.parts)
 		default:
+			// A standard community packs its two 16-bit parts into one number.
 			a.Communities = append(a.Communities, c.parts[0]<<16|c.parts[1])
 		}
 	}

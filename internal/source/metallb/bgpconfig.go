@@ -115,6 +115,7 @@ func (p *poolParser) parseBGP() {
 		return cmp.Or(e.Other.checkEmpty(), err)
 	})
 
+	// Index the profiles by name, for the peers that refer to them.
 	profiles := map[string]*model.BFDProfile{}
 	for _, o := range c.profiles {
 		if profiles[o.profile.Name] != nil {
@@ -128,6 +129,7 @@ func (p *poolParser) parseBGP() {
 	c.peers = parseEntries(p, p.bgp.peers, "peers", convertPeer)
 
 	for i := range c.Pools {
+		// In the ConfigMap, only pools with protocol bgp have Advertised set.
 		if pool := &c.Pools[i]; pool.Advertised {
 			p.parseAdvertisements(pool, aliases)
 		}
@@ -150,6 +152,7 @@ func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfil
 		MultiHop:  e.MultiHop,
 	}
 
+	// Convert the node selectors, and keep the first error about an unknown key at any level.
 	err := e.Other.checkEmpty()
 	for _, nodeSelector := range e.Nodes {
 		selector := metav1.LabelSelector{MatchLabels: nodeSelector.Labels}
@@ -179,6 +182,7 @@ func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfil
 // parseAdvertisements adds the bgp-advertisements to a pool with protocol bgp. A pool that lists none gets one with the
 // defaults.
 func (p *poolParser) parseAdvertisements(pool *model.Pool, aliases map[string]community) {
+	// convert validates one entry. If the entry is valid, it adds the advertisement to the pool and to the configuration.
 	convert := func(o *BGPObject, e *advertisementEntry) error {
 		spec := &advertisementSpec{
 			Pools:       []string{pool.Name},
@@ -220,6 +224,7 @@ func (p *poolParser) parseCommunityAliases() map[string]community {
 		return aliases
 	}
 
+	// Content alternates between keys and values.
 	for i := 0; i < len(n.Content); i += 2 {
 		name := n.Content[i]
 		value := resolveAlias(n.Content[i+1]).Value
@@ -247,6 +252,7 @@ func parseEntries[E any](
 	}
 
 	err := decodeList(list, key, func(n *yaml.Node) error {
+		// YAML aliases can expand a small document enormously, so limit the size before decoding.
 		size := countNodes(n, maxBGPEntryNodes)
 		p.bgpNodeCount += max(size, minBGPEntryNodes)
 		if size > maxBGPEntryNodes || p.bgpNodeCount > maxBGPConfigNodes {

@@ -43,6 +43,7 @@ func newBGPState() bgpState {
 // resolveBGP computes the active peers and advertisements. The ConfigMap's peers apply only while there is no BGPPeer:
 // MetalLB has ignored the ConfigMap since v0.13, so many clusters have an outdated one.
 func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
+	// Resolve the community aliases first, because an unknown alias makes an advertisement invalid.
 	communities := c.bgp.communities.update(c, objs.Communities)
 	aliases := c.mergeAliases(communities)
 	advertisements := map[model.ObjectName]*BGPObject{}
@@ -78,6 +79,7 @@ func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
 		c.noteUnusedMinimumTTL(o)
 	}
 
+	// Collect all node selectors, so that snapshots keep the node labels that they use.
 	c.bgp.nodeSelectors = nil
 	for _, o := range slices.Concat(peers, c.bgp.routes) {
 		c.bgp.nodeSelectors = append(c.bgp.nodeSelectors, o.peer.Nodes...)
@@ -85,46 +87,51 @@ func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
 	}
 }
 
-// resolvePeers adds the password and the BFD profile to each peer, and drops duplicate sessions. A peer from the
-// ConfigMap gets a numeric suffix if its name is taken.
+// resolvePeers computes c.bgp.resolvedPeers. It adds the password and the BFD profile to each peer, and drops duplicate
+// sessions.
 func (c *Configuration) resolvePeers(objs *Objects, peers []*BGPObject) {
 	previous := c.bgp.lastCompletePeers
 	c.bgp.resolvedPeers = nil
 	c.bgp.peerNames = map[string]bool{}
 	c.bgp.lastCompletePeers = map[string]model.BGPPeer{}
 
+	// Copy the peers, and make their names unique with the suffixes -2, -3 and so on. Peers from the ConfigMap are named
+	// after their address, so their names can collide.
 	copies := make([]*BGPObject, len(peers))
 	suffixes := map[string]int{}
-	for i, peer := range peers {
-		copies[i] = new(*peer)
+	for i, obj := range peers {
+		copies[i] = new(*obj)
 		for c.bgp.peerNames[copies[i].peer.Name] {
-			suffixes[peer.peer.Name]++
-			copies[i].peer.Name = peer.peer.Name + "-" + strconv.Itoa(1+suffixes[peer.peer.Name])
+			suffixes[obj.peer.Name]++
+			copies[i].peer.Name = obj.peer.Name + "-" + strconv.Itoa(1+suffixes[obj.peer.Name])
 		}
 		c.bgp.peerNames[copies[i].peer.Name] = true
 	}
 
+	// Handle the oldest peer first, because it wins if two peers open the same connection.
 	slices.SortStableFunc(copies, compareByAge)
 	secrets := objs.BGPSecrets
 	c.bgp.needsSecrets = slices.ContainsFunc(copies, (*BGPObject).HasPasswordSecret)
-	for _, peer := range copies {
-		passwordProblem := c.resolvePassword(&peer.peer, secrets, objs)
-		profileProblem := c.resolveProfile(&peer.peer)
+	for _, obj := range copies {
+		passwordProblem := c.resolvePassword(&obj.peer, secrets, objs)
+		profileProblem := c.resolveProfile(&obj.peer)
 		if problem := cmp.Or(passwordProblem, profileProblem); problem != "" {
-			last, known := previous[peer.peer.Name]
-			if !known || last.Object != peer.peer.Object {
-				c.noteNotServed(peer, "no node opens a session with this peer, because %s", problem)
+			// The Secret or the profile is unusable. Fall back to the last complete version of the same object, if there is one.
+			last, known := previous[obj.peer.Name]
+			if !known || last.Object != obj.peer.Object {
+				c.noteNotServed(obj, "no node opens a session with this peer, because %s", problem)
 				continue
 			}
-			c.noteNotServed(peer, "%s, so the last complete version of this peer stays in force until the agents restart", problem)
-			peer.peer.BGPPeer = last
+			c.noteNotServed(obj, "%s, so the last complete version of this peer stays in force until the agents restart",
+				problem)
+			obj.peer.BGPPeer = last
 		}
 
-		c.noteIfNoNodeSelected(peer, objs)
-		c.bgp.lastCompletePeers[peer.peer.Name] = peer.peer.BGPPeer
-		usable := c.excludeDuplicateSessions(peer, objs.Nodes)
+		c.noteIfNoNodeSelected(obj, objs)
+		c.bgp.lastCompletePeers[obj.peer.Name] = obj.peer.BGPPeer
+		usable := c.excludeDuplicateSessions(obj, objs.Nodes)
 		if usable {
-			c.bgp.resolvedPeers = append(c.bgp.resolvedPeers, peer.peer.BGPPeer)
+			c.bgp.resolvedPeers = append(c.bgp.resolvedPeers, obj.peer.BGPPeer)
 		}
 	}
 	slices.SortFunc(c.bgp.resolvedPeers, func(a, b model.BGPPeer) int { return cmp.Compare(a.Name, b.Name) })
@@ -211,6 +218,7 @@ func (c *Configuration) excludeDuplicateSessions(o *BGPObject, nodes map[model.O
 		if !isSameConnection(&p.Session, &older.Session) {
 			continue
 		}
+		// The peers conflict only if some node is selected by both.
 		hasNodeSelectors := len(p.Nodes) > 0 || len(older.Nodes) > 0
 		if hasNodeSelectors && !selectsAny(older.Nodes, peerNodes()) {
 			continue
@@ -256,16 +264,19 @@ func subtractSelectors(from, other model.Selectors) model.Selectors {
 		return nil
 	}
 	if len(from) == 0 {
+		// No selectors means all objects, which is the same as one empty selector.
 		from = model.Selectors{nil}
 	}
 
+	// An object fails a selector if it fails any one requirement. So for each excluded selector, replace every selector in
+	// from with one copy per requirement, extended by the negation of that requirement.
 	for _, excluded := range other {
 		if len(from)*len(excluded) > maxDerivedSelectors {
 			return nil
 		}
 		var next model.Selectors
 		for _, selector := range from {
-			for _, requirement := range excluded { // an object fails a selector if it fails any one requirement
+			for _, requirement := range excluded {
 				requirement.Not = !requirement.Not
 				next = append(next, append(slices.Clip(selector), requirement))
 			}

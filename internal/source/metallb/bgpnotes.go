@@ -68,6 +68,7 @@ func (c *Configuration) noteIfNoNodeSelected(o *BGPObject, objs *Objects) {
 func (c *Configuration) noteUnusedMinimumTTL(o *BGPObject) {
 	var hasDirectPeer, hasMultiHopPeer bool
 	for _, p := range c.bgp.resolvedPeers {
+		// The pointers are equal if the peer uses this profile. An iBGP peer counts as multihop.
 		if p.BFD == &o.profile {
 			if p.Session.MultiHop || p.Session.IsIBGP() {
 				hasMultiHopPeer = true
@@ -83,7 +84,7 @@ func (c *Configuration) noteUnusedMinimumTTL(o *BGPObject) {
 }
 
 // addRoutes appends each BGP advertisement to the pools that it selects, and adds notes about advertisements and pools
-// that have no effect. selects takes an index into pools.
+// that have no effect. selects reports whether an advertisement selects the pool with the given index.
 func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selects func(a *routeConfig, pool int) bool,
 	nodes map[model.ObjectName]*model.Node) {
 	for _, o := range routes {
@@ -137,9 +138,11 @@ func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 			length = a.Length6
 		}
 		if length >= r.First.BitLen() {
+			// A host route (/32 or /128) always fits into the range.
 			continue
 		}
 
+		// The aggregates fit only if the range starts and ends on their boundaries.
 		firstAggregate := model.RangeFromPrefix(netip.PrefixFrom(r.First, length))
 		lastAggregate := model.RangeFromPrefix(netip.PrefixFrom(r.Last, length))
 		if firstAggregate.First != r.First || lastAggregate.Last != r.Last {
@@ -164,16 +167,19 @@ func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Poo
 			continue
 		}
 
+		// The routes are the same if the aggregation length is equal for an IP family that the pool has.
 		sameRoutes := (a.Length4 == b.Length4 && p.HasFamily(false)) || (a.Length6 == b.Length6 && p.HasFamily(true))
 		if !sameRoutes {
 			continue
 		}
 
+		// There is no conflict unless some node sends both advertisements.
 		hasNodeSelectors := len(a.Nodes) > 0 || len(b.Nodes) > 0
 		if hasNodeSelectors && !selectsAny(b.Nodes, advertisingNodes()) {
 			continue
 		}
 
+		// The local preference is sent only to iBGP peers, and the AS path is prepended only for eBGP peers.
 		for _, peer := range c.bgp.resolvedPeers {
 			field := "spec.asPathPrepend"
 			differs := a.Prepend != b.Prepend
@@ -207,6 +213,7 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 		})
 	}
 
+	// The addresses are completely unreachable only if no L2Advertisement announces them either.
 	reason := model.NotServed
 	if p.IsBGPOnly() {
 		reason = model.NotAdvertised
@@ -214,14 +221,15 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 
 	const familyFormat = "the %[1]s addresses of pool %[2]q are not advertised by BGP, because none of " +
 		"its peers has an %[1]s address or dualStackAddressFamily"
-	ipv4, ipv6 := reachesPeer(false), reachesPeer(true)
+	const ipv4, ipv6 = false, true
+	reachesIPv4Peer, reachesIPv6Peer := reachesPeer(ipv4), reachesPeer(ipv6)
 	switch {
-	case !ipv4 && !ipv6:
+	case !reachesIPv4Peer && !reachesIPv6Peer:
 		c.addNotef(p.Object, reason, "pool %q is not advertised by BGP, because its advertisements have no usable peer; "+
 			"create or correct one", p.Name)
-	case !ipv4 && p.HasFamily(false):
+	case !reachesIPv4Peer && p.HasFamily(ipv4):
 		c.addNotef(p.Object, reason, familyFormat, "IPv4", p.Name)
-	case !ipv6 && p.HasFamily(true):
+	case !reachesIPv6Peer && p.HasFamily(ipv6):
 		c.addNotef(p.Object, reason, familyFormat, "IPv6", p.Name)
 	}
 }

@@ -132,6 +132,7 @@ type BGPSecret struct {
 func ConvertBGPSecret(o *corev1.Secret) (s BGPSecret, ok bool) {
 	password, hasPassword := o.Data[corev1.BasicAuthPasswordKey]
 	password = bytes.TrimRight(password, "\r\n") // left by `echo` or an editor; FRR strips it too
+	// Bound the stored size. The extra byte lets resolvePassword see that the password is too long.
 	password = password[:min(len(password), maxBGPPasswordLen+1)]
 
 	s = BGPSecret{Name: model.NameOf(o), password: model.Password(password), hasPassword: hasPassword}

@@ -19,7 +19,8 @@ const (
 	defaultHoldTime   = 90 * time.Second
 	maxBGPTimer       = 65535 * time.Second // the hold time is a 16-bit field in BGP
 	maxBGPPasswordLen = 80                  // bytes; the kernel's limit for TCP MD5
-	// MetalLB's reference gives 254 as the default, but the FRR that it configures accepts any TTL from a multihop peer.
+	// defaultMinimumTTL accepts any TTL. MetalLB's reference gives 254 as the default, but MetalLB configures FRR to
+	// accept any TTL from a multihop peer.
 	defaultMinimumTTL = 1
 )
 
@@ -84,6 +85,7 @@ func (o *BGPObject) setPeer(spec *peerSpec) error {
 	return cmp.Or(o.setASNs(spec), o.setAddresses(spec), o.setTimers(spec), o.checkPassword(spec), err)
 }
 
+// setASNs validates and sets the local and the remote AS number. The remote one stays 0 for dynamicASN "external".
 func (o *BGPObject) setASNs(spec *peerSpec) error {
 	s := &o.peer.Session
 	s.LocalASN = cmp.Or(spec.LocalASN, spec.MyASN)
@@ -110,6 +112,7 @@ func (o *BGPObject) setASNs(spec *peerSpec) error {
 	return nil
 }
 
+// setAddresses validates and sets the session's peer address, source address and router ID.
 func (o *BGPObject) setAddresses(spec *peerSpec) error {
 	switch {
 	case spec.Address == "" && spec.Interface == "":
@@ -123,7 +126,7 @@ func (o *BGPObject) setAddresses(spec *peerSpec) error {
 	s.Addr, errs[0] = parseOptionalAddr("spec.peerAddress", spec.Address)
 	s.Source, errs[1] = parseOptionalAddr("spec.sourceAddress", spec.Source)
 	s.RouterID, errs[2] = parseOptionalAddr("spec.routerID", spec.RouterID)
-	if s.Source.IsValid() && s.Source.Is4() != s.Addr.Is4() { // an unnumbered session uses IPv6
+	if s.Source.IsValid() && s.Source.Is4() != s.Addr.Is4() { // a session on an interface has no Addr, and uses IPv6
 		s.Source = netip.Addr{}
 		o.warnf("spec.sourceAddress has no effect, because the session uses the other IP family")
 	}
@@ -158,9 +161,11 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	case spec.Hold == "" && spec.Keepalive == "":
 		hold = defaultHoldTime
 	case spec.Hold == "":
+		// BGP usually holds for three keepalive intervals. min prevents an overflow.
 		hold = 3 * min(keepalive, maxBGPTimer)
 	}
 
+	// BGP sends the hold time in whole seconds, and allows only 0 or at least 3.
 	roundedHold := hold.Truncate(time.Second)
 	switch {
 	case roundedHold != 0 && roundedHold < 3*time.Second && spec.Hold == "":
@@ -184,6 +189,7 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	if keepalive <= 0 {
 		keepalive = s.Hold / 3
 	}
+	// Use whole seconds, at least one. A hold time of 0 also turns keepalives off.
 	s.Keepalive = min(max(keepalive.Truncate(time.Second), time.Second), s.Hold)
 	return nil
 }
@@ -225,12 +231,14 @@ type profileSpec struct {
 
 // setProfile validates the spec of a BFDProfile and stores it in o. It returns the first error.
 func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
+	// checkedNumber applies the default and checks the range. It stores the first error in the result err.
 	checkedNumber := func(field string, value *uint32, defaultValue, minValue, maxValue uint32) uint32 {
 		n := ptr.Deref(value, defaultValue)
 		err = cmp.Or(err, checkRange(field, int64(n), int64(minValue), int64(maxValue)))
 		return n
 	}
 
+	// Intervals are in milliseconds: 300 by default, and from 10 to 60,000.
 	checkedInterval := func(field string, value *uint32) time.Duration {
 		return time.Duration(checkedNumber(field, value, 300, 10, 60_000)) * time.Millisecond
 	}

@@ -75,6 +75,7 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 		l.Objects = c.objects
 		l.Notes = c.notes
 		l.Problem = c.problem
+		// IPAddressPools take precedence, but Services keep the addresses that they have from the ConfigMap.
 		if config != nil {
 			c.addReplacedConfigMap(l)
 		}

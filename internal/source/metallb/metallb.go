@@ -123,6 +123,7 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 		out.namespaceSelectors, namespacesErr = convertSelectors("spec.serviceAllocation.namespaceSelectors",
 			a.NamespaceSelectors)
 		out.pool.Services, servicesErr = convertSelectors("spec.serviceAllocation.serviceSelectors", a.ServiceSelectors)
+		// Namespaces must not be nil here, because nil allows all namespaces. Those that match the selectors are added later.
 		if len(a.Namespaces)+len(a.NamespaceSelectors) > 0 {
 			out.pool.Namespaces = append([]string{}, a.Namespaces...)
 		}

@@ -38,7 +38,7 @@ type PoolConfig struct {
 }
 
 // shouldReplace reports whether c should replace the active configuration. Either may be nil. A version with BGP errors
-// does not replace one without, so that a mistake in an entry does not close its session.
+// does not replace a version that has none, so that a typo in a peer does not close that peer's session.
 func (c *PoolConfig) shouldReplace(active *PoolConfig) bool {
 	if c == nil {
 		return true
@@ -99,7 +99,8 @@ func (p *poolParser) parseYAML(text string) error {
 
 	p.parseBGP()
 
-	const ignored = "only the first YAML document is read; put everything into it" // as in MetalLB
+	// Warn about a second document, even if it is not valid YAML. MetalLB ignores it too.
+	const ignored = "only the first YAML document is read; put everything into it"
 	if extraDocument, err := nextDocument(decoder); err == nil {
 		p.noteUnused(extraDocument, ignored)
 	} else if !errors.Is(err, io.EOF) {
@@ -168,6 +169,7 @@ func (p *poolParser) parsePool(n *yaml.Node) error {
 			return errorAt(advertisements, "pool %q is a layer2 pool and cannot have bgp-advertisements", pool.Name)
 		}
 	case "bgp":
+		// The pool has no L2 advertisements, so setting Advertised stops announcements on the LAN.
 		pool.Advertised = true
 		p.bgp.advertisements[pool.Name] = advertisements
 	default:
@@ -228,8 +230,8 @@ func ConfigMapConverter(namespace string) func(*corev1.ConfigMap) (c *PoolConfig
 	}
 }
 
-// replacedPools returns copies of the pools marked as Replaced, for use while IPAddressPools take over. Without them, a
-// Service would lose its address unless its new pool happened to be created first.
+// replacedPools returns copies of the ConfigMap's pools, marked as Replaced. They are used while IPAddressPools take
+// over. Otherwise a Service would lose its address unless its new pool happened to be created first.
 func (c *PoolConfig) replacedPools() (pools []model.Pool) {
 	if c == nil {
 		return nil

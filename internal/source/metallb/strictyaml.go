@@ -64,6 +64,7 @@ func decodeMapping(n *yaml.Node, description string, decoders map[string]nodeDec
 	}
 
 	seen := map[string]bool{}
+	// Content alternates between keys and values.
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
 		decode := decoders[key.Value]
