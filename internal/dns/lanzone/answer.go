@@ -50,10 +50,10 @@ func (z *Zone) Answer(q directive.Query) *directive.Reply {
 }
 
 // lookupAddrs returns the addresses of a name in the zone, which is given both in wire format and as text. Like the
-// proxy, it tries the exact name first, and then wildcards from the longest to the shortest.
+// Ingress proxy, it tries the exact name first, and then wildcards from the longest to the shortest.
 //
-// Unlike in a zone file, an existing longer name does not hide a wildcard. Otherwise any namespace could break the
-// names of another one.
+// Unlike in a zone file, a wildcard applies even if a closer parent of the name exists. Otherwise any namespace could
+// break the names of another one by claiming such a parent.
 func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) {
 	const wildcardLabel = "\x01*"
 
@@ -70,7 +70,7 @@ func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) 
 			return nil, false
 		}
 
-		// Let the wildcard cover one more label.
+		// Let the wildcard cover one more label. The key has its labels reversed, so the name's first label is at its end.
 		labelLen := 1 + int(wire[0])
 		wire = wire[labelLen:]
 		key = key[:len(key)-labelLen]
@@ -82,6 +82,7 @@ func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) 
 // are the addresses of all its Gateways. exists is true if a claim covers the name, even without addresses.
 func (z *Zone) addrsOf(entry *nameEntry, name string, wildcardLabels int) (addrs []netip.Addr, exists bool) {
 	for i, c := range entry.claims {
+		// The claims of one object are adjacent. Stop at the next object once there are addresses.
 		if len(addrs) > 0 && c.object != entry.claims[i-1].object {
 			break
 		}
@@ -98,6 +99,7 @@ func (z *Zone) addrsOf(entry *nameEntry, name string, wildcardLabels int) (addrs
 // hasNamesBelow reports whether the zone has names below the given key. Such a name must not get NXDOMAIN, because
 // resolvers would conclude that nothing below it exists (RFC 8020).
 func (z *Zone) hasNamesBelow(key string) bool {
+	// The keys of all names below key start with it and sort directly after it, so only the next key matters.
 	for next := range z.names.From(key + "\x00") {
 		return strings.HasPrefix(next, key)
 	}

@@ -119,7 +119,7 @@ func routeClaims(route *model.Route) (claims []claim) {
 // hostname is checked too.
 func (c claim) coversName(s *model.Snapshot, name string, wildcardLabels int) bool {
 	gateway := s.GatewayAPI.Gateway(c.gateway)
-	if gateway == nil {
+	if gateway == nil { // the claim is from a Service or an Ingress
 		return wildcardLabels <= 1
 	}
 	return slices.ContainsFunc(gateway.AllListeners(), func(l *model.Listener) bool {
@@ -136,6 +136,7 @@ func (c claim) statusAddrs(s *model.Snapshot) (addrs []netip.Addr) {
 		return s.Ingress(c.object.ObjectName).Addrs
 	}
 
+	// Any other claim is from the Gateway API, and resolves to the addresses of its Gateway.
 	service := s.Service(model.GatewayService(c.gateway))
 	if service.IsInternalGatewayService() {
 		return nil // the LAN cannot reach a ClusterIP

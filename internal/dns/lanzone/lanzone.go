@@ -25,8 +25,8 @@ type Zone struct {
 	snapshot *model.Snapshot
 	names    model.OrderedMap[string, *nameEntry] // keyed by reverseLabels
 
-	// contestedOwners holds the owning namespace of each name that several namespaces claim. It must be passed on to the
-	// next process, because the API does not record when a name was added to an object.
+	// contestedOwners holds the owning namespace of each name that several namespaces claim. The next process must inherit
+	// it: the API does not record which object claimed a name first.
 	contestedOwners model.OrderedMap[string, string]
 	// inheritedOwners holds the contestedOwners of the previous process. It is used only for the first snapshot.
 	inheritedOwners map[string]string
@@ -77,6 +77,8 @@ func (z *Zone) ContestedOwnersChanged(older *Zone) (differs bool) {
 // Next returns the zone for a later snapshot, which must be complete. It visits only the objects that have changed.
 func (z *Zone) Next(snapshot *model.Snapshot) *Zone {
 	claimsByName := map[string][]claim{} // the new claims of each affected name
+
+	// replaceClaims records the change of one object. A name that is seen for the first time starts with its old claims.
 	replaceClaims := func(removed, added []claim) {
 		if slices.Equal(removed, added) {
 			return
@@ -111,6 +113,7 @@ func (z *Zone) Next(snapshot *model.Snapshot) *Zone {
 		replaceClaims(routeClaims(old), routeClaims(current))
 	})
 
+	// Apply the changes to a copy, so that z stays unchanged.
 	next := *z
 	next.snapshot = snapshot
 	for name, claims := range claimsByName {

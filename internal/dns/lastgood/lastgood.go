@@ -102,6 +102,7 @@ func (s *Store) Run(ctx context.Context) error {
 		case <-s.changed:
 		}
 
+		// Wait to collect more changes, and for the pause after the last write to end.
 		delay := max(s.cfg.WriteDelay, time.Until(nextWriteAt))
 		if err := wake.Sleep(ctx, delay); err != nil {
 			continue // ctx is done, so the select above does the final write
@@ -128,6 +129,8 @@ func (s *Store) writeChanges() bool {
 		s.written = current // avoids repeating the same comparison next time
 		return false
 	}
+
+	// If the changes cannot be appended, start over with the full state. An empty s.written selects a rewrite below.
 	if s.written.table != nil && !s.journal.canAppend(frame) {
 		s.written = content{}
 		frame = current.encodeChangesSince(s.written)
@@ -154,6 +157,7 @@ func (s *Store) writeChanges() bool {
 
 // encodeChangesSince returns a frame with the changes from old to c, or nil if there are none.
 func (c content) encodeChangesSince(old content) []byte {
+	// Leave room for the header, which is filled in last. The configuration follows the table only if it is new.
 	frame := c.table.AppendChanges(make([]byte, frameHeaderLen), old.table)
 	tableLen := len(frame) - frameHeaderLen
 
@@ -233,6 +237,7 @@ func (s *Store) readFile() (tables [][]byte, config *model.DNSConfig, damagedByt
 		return nil, nil, 0, err
 	}
 
+	// Subtract each intact frame from the size, so that the damaged rest remains. A frame may lack either part.
 	damagedBytes = len(data) - len(magic)
 	var lastConfig []byte
 	for table, config := range readFrames(data) {

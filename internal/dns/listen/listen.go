@@ -141,6 +141,7 @@ func (s *Sockets) openDNS(ctx context.Context, addr netip.AddrPort) error {
 func (s *Sockets) openUDPSockets(ctx context.Context, addr netip.AddrPort) error {
 	bound := addr // the first socket may end up on another port, and the others follow it
 	for i := range s.cfg.UDPSocketsPerAddr {
+		// The name identifies the socket across a handover. The callback runs only if the old process has none to pass on.
 		name := fmt.Sprintf("dns/%s/udp/%s/%d", s.cfg.Netns, addr, i)
 		inherited := true
 		packetConn, err := s.cfg.Handover.PacketConn(name, func() (net.PacketConn, error) {
@@ -159,6 +160,7 @@ func (s *Sockets) openUDPSockets(ctx context.Context, addr netip.AddrPort) error
 		conn := packetConn.(*net.UDPConn)
 		s.UDP = append(s.UDP, conn)
 		s.Inherited = s.Inherited || inherited
+		// Remember the port that the first socket really got, and redirect the wanted port if it differs.
 		if i == 0 {
 			port := conn.LocalAddr().(*net.UDPAddr).AddrPort().Port()
 			bound = netip.AddrPortFrom(addr.Addr(), port)
@@ -195,9 +197,9 @@ func (s *Sockets) listenTCP(ctx context.Context, addr netip.AddrPort) (net.Liste
 	return listener, nil
 }
 
-// listenFirstUDP opens the first of the sockets that share a port with SO_REUSEPORT. That option would also silently
-// share the port with another root process. So it first binds the port without the option, which fails if the port is
-// in use.
+// listenFirstUDP opens the first of the sockets that share a port with SO_REUSEPORT. With that option, the bind would
+// silently succeed even if another root process has the port. So the function first binds once without the option,
+// which fails if the port is in use.
 func (s *Sockets) listenFirstUDP(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error) {
 	probe, err := s.cfg.Netns.ListenPacket(ctx, "udp", addr.String())
 	if err != nil {

@@ -35,7 +35,7 @@ func (s *Sockets) Reconcile(ctx context.Context) {
 		case <-ticker.C:
 		}
 		if s.cfg.Handover.HasSuccessor() {
-			return
+			return // the new process takes over
 		}
 
 		err := errors.Join(s.repairAddrs(), repairer.repairRedirects(s))
@@ -79,6 +79,7 @@ func (r *redirectRepairer) repairRedirects(s *Sockets) (err error) {
 		}
 	}
 
+	// The generation changes with every change to the ruleset. If it is the same, the last check still holds.
 	generation, err := r.conn.Generation()
 	if err != nil {
 		return err

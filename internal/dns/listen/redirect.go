@@ -43,6 +43,7 @@ func setRedirects(ns netns.NS, redirects []redirect) error {
 		familyRedirects := slices.DeleteFunc(slices.Clone(redirects), isOtherFamily)
 		tableExists := slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == RedirectTable })
 
+		// Delete the table and create it again in one transaction.
 		batch := nfnl.NewBatch()
 		if tableExists {
 			batch.DeleteTable(family, RedirectTable)
@@ -71,7 +72,8 @@ func hasRedirects(conn *nfnl.Conn, redirects []redirect) (bool, error) {
 	return true, nil
 }
 
-// matchesRule reports whether an nftables rule translates to the redirect's target port.
+// matchesRule reports whether an nftables rule translates to the redirect's target port. It looks for the two-byte
+// immediate value in which ruleExprs stores that port.
 func (r redirect) matchesRule(rule nfnl.Rule) bool {
 	return slices.ContainsFunc(rule.Exprs, func(e nfnl.Expr) bool {
 		value, _ := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
@@ -112,6 +114,7 @@ func (r redirect) ruleExprs(family nfnl.Family) []nfnl.Expr {
 	fromPort := binary.BigEndian.AppendUint16(nil, r.fromPort)
 	toPort := binary.BigEndian.AppendUint16(nil, r.toPort)
 
+	// Each match loads a field of the packet into register 0, and compares it.
 	return []nfnl.Expr{
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
 		nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{r.protocol}),
@@ -119,9 +122,10 @@ func (r redirect) ruleExprs(family nfnl.Family) []nfnl.Expr {
 		nfnl.Payload(nfnl.NetworkHeader, destOffset, uint32(len(addr)), nfnl.R(0)),
 		nfnl.Cmp(nfnl.Equal, nfnl.R(0), addr),
 
-		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)), // destination port
+		nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)), // destination port: 2 bytes at offset 2
 		nfnl.Cmp(nfnl.Equal, nfnl.R(0), fromPort),
 
+		// DNAT reads the new address and port from registers. An IPv6 address fills registers 0 to 3.
 		nfnl.Immediate(nfnl.R(0), addr),
 		nfnl.Immediate(nfnl.R(4), toPort),
 		nfnl.DNAT(family, nfnl.R(0), nfnl.R(4)),
@@ -131,7 +135,7 @@ func (r redirect) ruleExprs(family nfnl.Family) []nfnl.Expr {
 // listenWithFallback opens a socket at addr. If the namespace is shared or the port is in use, it opens a free port of
 // the same IP address instead. The caller must then redirect the original port.
 func listenWithFallback[T any](addr netip.AddrPort, cfg Config, open func(netip.AddrPort) (T, error)) (T, error) {
-	// A redirect would not work here, because packets to loopback or through a Service are not translated again.
+	// Never fall back here. Packets to loopback, and those that a Service has already translated, are not redirected.
 	if cfg.AddrsExist || addr.Addr().IsLoopback() {
 		return open(addr)
 	}

@@ -25,6 +25,7 @@ func (r *responder) followCNAME(
 	counters := r.counters
 	zone := r.zone
 
+	// buildReply turns the reply for the target into the client's reply.
 	buildReply := func(targetReply []byte) []byte {
 		resolved := new(mdns.Msg)
 		if err := resolved.Unpack(targetReply); err != nil || !isConclusiveRcode(resolved.Rcode) {
@@ -33,7 +34,7 @@ func (r *responder) followCNAME(
 
 		reply := complete(&q, q.startReply(nil, requestHead), resolved)
 		if resolved != nil && resolved.Truncated {
-			reply[flagsOffset] |= flagTC >> 8
+			reply[flagsOffset] |= flagTC >> 8 // TC is in the first of the two flag bytes
 		}
 		counters.countRcode(zone, replyRcode(reply))
 		return reply
@@ -48,6 +49,8 @@ func (r *responder) followCNAME(
 	targetRequest = binary.BigEndian.AppendUint16(targetRequest, classIN)
 	targetRequest = append(targetRequest, request[q.questionEnd:]...)
 
+	// An inner responder answers that request. If it must wait for an upstream, it calls deferReply, and the client's
+	// reply is sent later too.
 	deferred := false
 	inner := responder{
 		server:     r.server,
@@ -102,6 +105,7 @@ func (r *responder) followPluginCNAME(answer *directive.Reply, out, request []by
 func (r *responder) followExternalName(out, request []byte, answer dns.Answer) []byte {
 	flags := r.recursionFlag() | flagAA
 
+	// Decode the CNAMEs that out already holds. Unpack needs their count in the header.
 	cnames := new(mdns.Msg)
 	binary.BigEndian.PutUint16(out[answerCountOffset:], answer.Answers)
 	if err := cnames.Unpack(out); err != nil {

@@ -143,6 +143,7 @@ func (m *metricSender) sendZoneMetrics(sockets []*socketCounters, zone int, zone
 		replySizes[socket.proto].addHistogram(&counters.replySizes, sizeBuckets, 1)
 	}
 
+	// The empty label value is CoreDNS's "view", which minato does not support.
 	for labels, n := range requests {
 		m.sendCounter(requestsTotal, n, m.server, zoneLabel, "", labels.proto, labels.family, labels.qtype)
 	}

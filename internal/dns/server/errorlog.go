@@ -32,7 +32,7 @@ func (s *logSampler) recordEvent() int64 {
 		return 0 // another goroutine writes the line
 	}
 
-	s.unlogged.Add(-events)
+	s.unlogged.Add(-events) // keeps the events that other goroutines have added meanwhile
 	return events
 }
 

@@ -131,8 +131,8 @@ func (s *Server) newCounters(proto string, ip net.IP) *socketCounters {
 	return counters
 }
 
-// RequestCount returns the number of UDP queries plus the number of TCP connections so far. It stops growing once the
-// proxies on the nodes no longer send clients to this server.
+// RequestCount returns the number of UDP queries plus the number of TCP connections so far. Once it stops growing, the
+// Service proxies on the nodes no longer send clients to this server.
 func (s *Server) RequestCount() uint64 {
 	s.countersMu.Lock()
 	defer s.countersMu.Unlock()

@@ -13,8 +13,9 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// innerServers runs the server blocks that a Corefile defines on other ports, as targets of its own forwards to
-// 127.0.0.1. Each one listens on a free loopback port instead, because the Corefile must not occupy ports of the host.
+// innerServers runs the server blocks that a Corefile defines on other ports. The Corefile's own forwards reach them at
+// 127.0.0.1. Each server listens on a free loopback port instead of the configured one, because a Corefile must not
+// occupy ports of the host.
 type innerServers struct {
 	mu     sync.Mutex
 	byPort map[uint16]*innerServer // keyed by the port in the Corefile
@@ -40,6 +41,7 @@ func (s *Server) configurePorts(settings directive.Settings) (directive.Settings
 	if servers.closed || len(settings.Ports)+len(servers.byPort) == 0 {
 		return settings, nil
 	}
+	// Validate first, so that invalid settings do not start or stop any server.
 	if err := settings.Validate(); err != nil {
 		return settings, err
 	}
@@ -67,6 +69,7 @@ func (s *Server) configurePorts(settings directive.Settings) (directive.Settings
 		}
 	}
 
+	// Configure only now, because a forward may point to any of the new servers.
 	for port, portSettings := range settings.Ports {
 		redirected := servers.redirectForwards(portSettings)
 		if err := servers.byPort[port].Configure(redirected); err != nil {
@@ -76,8 +79,8 @@ func (s *Server) configurePorts(settings directive.Settings) (directive.Settings
 	return servers.redirectForwards(settings), nil
 }
 
-// redirectForwards returns a copy of settings without Ports, in which forwards to those ports on 127.0.0.1 point to the
-// inner servers.
+// redirectForwards returns a copy of settings in which each forward to 127.0.0.1:PORT points to the inner server for
+// PORT, if there is one. The copy has no Ports.
 func (s *innerServers) redirectForwards(settings directive.Settings) directive.Settings {
 	rules := make([]forward.Rule, len(settings.Forward))
 	for i, rule := range settings.Forward {
@@ -162,6 +165,7 @@ func (s *Server) listenOnLoopback() (*net.UDPConn, *net.TCPListener, error) {
 			return udp.(*net.UDPConn), tcp.(*net.TCPListener), nil
 		}
 
+		// The port that UDP got may be taken for TCP, so try another.
 		udp.Close()
 		if attempt == maxAttempts {
 			return nil, nil, err

@@ -75,8 +75,8 @@ type queryFields struct {
 // parse reads a message into q. limit is maxTCPSize or maxUDPSize; for UDP, the reply is further limited to the size
 // that the client accepts. If the query must be rejected, parse sets q.rcode.
 //
-// It returns false if the message must not be answered at all, because it has no header or is itself a response. Two
-// servers that replied to responses would never stop.
+// It returns false if the message must not be answered at all, because it has no header or is itself a response.
+// Otherwise two servers could answer each other's responses forever.
 func (q *query) parse(msg []byte, limit int) bool {
 	if len(msg) < headerLen {
 		return false
@@ -93,7 +93,7 @@ func (q *query) parse(msg []byte, limit int) bool {
 	if q.flags&flagQR != 0 {
 		return false
 	}
-	if q.flags&opcodeMask != 0 {
+	if q.flags&opcodeMask != 0 { // not a standard query
 		q.rcode = dns.RcodeNotImp
 		return true
 	}
@@ -104,6 +104,7 @@ func (q *query) parse(msg []byte, limit int) bool {
 		return true
 	}
 
+	// The question is a name, followed by two bytes of type and two of class.
 	nameLen, ok := q.name.Parse(msg[headerLen:])
 	nameEnd := headerLen + nameLen
 	if !ok || nameEnd+4 > len(msg) {
@@ -113,6 +114,7 @@ func (q *query) parse(msg []byte, limit int) bool {
 	q.class = binary.BigEndian.Uint16(msg[nameEnd+2:])
 	q.questionEnd = nameEnd + 4
 
+	// Add up the counts of answer, authority and additional records. One of the records may be the OPT record of EDNS.
 	records := 0
 	for offset := answerCountOffset; offset <= extraCountOffset; offset += 2 {
 		records += int(binary.BigEndian.Uint16(msg[offset:]))
@@ -142,9 +144,10 @@ func (q *query) parseEDNS(msg []byte, offset, records int) bool {
 			return false
 		}
 
-		// In an OPT record, the class is the UDP payload size, and the TTL holds the version and flags.
+		// An OPT record reuses these fields (RFC 6891, 6.1.2). The class (bytes 2 and 3) is the UDP payload size. The TTL
+		// holds the EDNS version (byte 5) and the DO bit (top bit of byte 6).
 		q.edns = true
-		if q.maxReplyLen < maxTCPSize {
+		if q.maxReplyLen < maxTCPSize { // the query came over UDP
 			payloadSize := int(binary.BigEndian.Uint16(fields[2:]))
 			q.maxReplyLen = min(max(payloadSize, minUDPSize), maxUDPSize)
 		}
@@ -250,7 +253,7 @@ func (q *query) writeRecords(out []byte, flags uint16, reply *directive.Reply) [
 	}
 	wire, err := msg.Pack()
 	if err != nil || len(wire) > q.replyRoom() {
-		return q.finishReply(out, flagTC, dns.RcodeSuccess, 0, 0, 0)
+		return q.finishReply(out, flagTC, dns.RcodeSuccess, 0, 0, 0) // an empty, truncated reply
 	}
 
 	out = append(out, wire[q.questionEnd:]...)

@@ -44,7 +44,7 @@ func (r *responder) respond(out, request []byte, limit int) []byte {
 	}
 
 	out = q.startReply(out, request)
-	if q.rcode != 0 {
+	if q.rcode != 0 { // the query is malformed or not supported
 		r.counters.countQuery(externalZone, q)
 		return r.finishWithoutRecords(out, noFlags, q.rcode)
 	}
@@ -133,13 +133,14 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 	r.zone = clusterZone
 	r.counters.countQuery(clusterZone, q)
 	switch {
-	case answer.CNAMETarget == "":
+	case answer.CNAMETarget == "": // the answer is complete
 		flags := r.recursionFlag() | flagAA | truncationFlag(answer.Truncated)
 		return r.finishAndCount(out, flags, int(answer.Rcode), answer.Answers, answer.Authority, answer.Extra), true
 	case !answer.TargetInCluster && r.blocks.OnlyForwards([]byte(answer.CNAMETarget)):
+		// No other plugin applies to the ExternalName's target, so ask the upstreams directly.
 		return r.forwardExternalName(out, request, answer), true
 	}
-	return r.followExternalName(out, request, answer), true
+	return r.followExternalName(out, request, answer), true // runs the target through all plugins
 }
 
 // answerExternal executes the final action for a query that the cluster's table does not answer. action is nil if no

@@ -15,7 +15,8 @@ import (
 func (r *responder) answerRewritten(
 	rewrite *directive.QueryRewrite, chain []directive.CompiledStep, out, request []byte,
 ) []byte {
-	// dns.ParseName is not enough here, because the name comes from the client and may contain escapes.
+	// Encode the new name, and decode the client's question to restore it later. dns.ParseName is not enough here, because
+	// the name comes from the client and may contain escapes.
 	name := make([]byte, 255)
 	original := new(mdns.Msg)
 	nameLen, err := mdns.PackDomainName(mdns.Fqdn(rewrite.Name), name, 0, nil, false)
@@ -26,11 +27,13 @@ func (r *responder) answerRewritten(
 		return r.answerExternal(&directive.Denial{Rcode: dns.RcodeServFail}, out, request)
 	}
 
+	// Repeat the client's request with the new name and type.
 	rewritten := append(bytes.Clone(request[:headerLen]), name[:nameLen]...)
 	rewritten = binary.BigEndian.AppendUint16(rewritten, rewrite.Type)
 	rewritten = binary.BigEndian.AppendUint16(rewritten, classIN)
 	rewritten = append(rewritten, request[r.query.questionEnd:]...)
 
+	// An inner responder runs the rest of the chain. If its reply is sent later, deferReply converts it back then.
 	limit := r.query.maxReplyLen
 	inner := responder{
 		server:     r.server,
@@ -49,6 +52,7 @@ func (r *responder) answerRewritten(
 		},
 	}
 
+	// limit may be a UDP client's smaller size, but parse expects maxUDPSize or maxTCPSize.
 	inner.query.parse(rewritten, max(limit, maxUDPSize))
 	if inner.query.rcode != 0 { // rewritten to an unsupported type, such as AXFR
 		return r.answerExternal(&directive.Denial{Rcode: inner.query.rcode}, out, request)
@@ -57,7 +61,7 @@ func (r *responder) answerRewritten(
 	innerOut := inner.query.startReply(nil, rewritten)
 	reply := inner.runChain(chain, innerOut, rewritten)
 	r.zone = inner.zone
-	if len(reply) == 0 {
+	if len(reply) == 0 { // dropped, or sent later
 		return out[:0]
 	}
 	return append(out[:0], restoreReply(reply, rewrite, original, limit)...)
@@ -74,7 +78,7 @@ func restoreReply(reply []byte, rewrite *directive.QueryRewrite, original *mdns.
 
 	msg.Compress = true
 	msg.Truncate(limit)
-	if msg.Len() > limit {
+	if msg.Len() > limit { // still too large, so drop the answer and authority sections
 		msg.Answer = nil
 		msg.Ns = nil
 		msg.Truncated = true

@@ -132,7 +132,7 @@ func New(cfg Config) (*Server, error) {
 		ClusterNetns: cfg.Netns,
 	})
 
-	s.settings.Store(&directive.Blocks{})
+	s.settings.Store(&directive.Blocks{}) // Configure expects previous settings to replace
 	if err := s.Configure(cfg.Settings); err != nil {
 		return nil, fmt.Errorf("configure the DNS server: %w", err)
 	}
@@ -215,13 +215,13 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	defer s.inner.close()
 	defer s.forwarder.Close()
 
-	// As an endpoint of the DNS Service, wait for the settings before opening sockets, so that clients are refused
-	// immediately and can try another endpoint. A successor process cannot wait, because it must claim the sockets before
-	// the old process exits.
+	// As an endpoint of the DNS Service (AddrsExist), wait for the settings before opening sockets. Until then, clients
+	// get "connection refused" and can try another endpoint at once. During a handover the new process cannot wait here,
+	// because it must claim the sockets before the old process exits.
 	refuseWhileWaiting := s.cfg.AddrsExist && !s.cfg.Handover.HasPredecessor()
 	if refuseWhileWaiting {
 		if err := s.awaitSettings(ctx); err != nil {
-			return nil
+			return nil // ctx is done
 		}
 	}
 
@@ -235,6 +235,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, socks.Close()) }()
 
+	// Do not read queries yet if the settings are missing, or if the old process still answers from a complete table.
 	if err := s.awaitSettings(ctx); err != nil {
 		return nil
 	}
@@ -255,6 +256,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 
 	<-serving.Done()
 
+	// Stop taking queries, and give the upstreams a grace period to answer the pending ones.
 	s.setNotReady("stopping")
 	socks.StopReading()
 	graceTimer := time.AfterFunc(shutdownGracePeriod, s.forwarder.Cancel)

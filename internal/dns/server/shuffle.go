@@ -20,6 +20,7 @@ func shuffleAddrs(msg []byte, offset, answers int) {
 			return
 		}
 
+		// A record is: name, type (2 bytes), class (2), TTL (4), data length (2), data. The key is the name and type.
 		ttlOffset := dns.TTLOffset(msg, offset)
 		key := msg[offset : ttlOffset-2]
 		rrtype := binary.BigEndian.Uint16(msg[ttlOffset-4:])
@@ -36,7 +37,7 @@ func shuffleAddrs(msg []byte, offset, answers int) {
 			addrs = addrs[:0]
 		}
 
-		// One step of a Fisher-Yates shuffle.
+		// One step of a Fisher-Yates shuffle: swap this address with a random one of the set so far, possibly itself.
 		addrs = append(addrs, addr)
 		other := addrs[rand.IntN(len(addrs))]
 		for i := range addr {

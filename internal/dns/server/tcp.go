@@ -36,7 +36,7 @@ func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 	defer wg.Wait()
 
 	limiter := connLimiter{maxTotal: maxTCPConns, maxPerClient: maxTCPConnsPerClient}
-	if s.cfg.AddrsExist {
+	if s.cfg.AddrsExist { // the server is an endpoint of the DNS Service
 		limiter.maxTotal = endpointConnFactor * maxTCPConns
 		limiter.maxPerClient = endpointConnFactor * maxTCPConnsPerClient
 	}
@@ -110,6 +110,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 	writer := &replyWriter{conn: conn}
 	defer writer.waitAndClose()
 
+	// As an endpoint of the DNS Service, close gracefully at shutdown, so that clients see no reset and simply retry.
 	if s.cfg.AddrsExist {
 		defer func() {
 			if ctx.Err() != nil {
@@ -118,7 +119,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 		}()
 	}
 
-	// Interrupt a blocked read when ctx is done.
+	// When ctx is done, a deadline in the past interrupts a blocked read.
 	interrupted := make(chan struct{})
 	stopInterrupt := context.AfterFunc(ctx, func() {
 		conn.SetReadDeadline(time.Unix(1, 0))
@@ -147,7 +148,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 		r.receivedAt = time.Now()
 		out = r.respond(out, request, maxTCPSize)
 		if len(out) == 0 {
-			continue
+			continue // there is no reply, or it is sent later
 		}
 		if err := writer.writeReply(out); err != nil {
 			return

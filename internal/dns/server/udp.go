@@ -24,6 +24,7 @@ func (s *Server) serveUDP(conn *net.UDPConn) error {
 	var sender netip.AddrPort // source of the message that is being answered
 	r := responder{server: s, counters: s.newCounters("udp", conn.LocalAddr().(*net.UDPAddr).IP)}
 	r.deferReply = func() func([]byte) {
+		// copied, because the loop below overwrites sender
 		client := sender
 		return func(reply []byte) { conn.WriteToUDPAddrPort(reply, client) } //nolint:errcheck // the client retries
 	}
@@ -57,7 +58,7 @@ func (s *Server) serveUDP(conn *net.UDPConn) error {
 				reply = r.refuseClient(batchConn.ReplyBuffer(), batchConn.Message(i))
 			}
 			if len(reply) == 0 {
-				continue
+				continue // there is no reply, or it is sent later
 			}
 
 			batchConn.QueueReply(i, reply)

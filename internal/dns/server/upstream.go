@@ -13,8 +13,8 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// answerFromUpstreams answers a query through a forward rule. ANY queries and returning loop probes are answered
-// locally.
+// answerFromUpstreams answers a query through a forward rule. It answers two kinds itself: ANY queries, and this
+// server's own loop probes that an upstream has sent back.
 func (r *responder) answerFromUpstreams(route *directive.Route, out, request []byte) []byte {
 	q := &r.query
 	switch {
@@ -107,6 +107,7 @@ func completeForwardedReply(q *query, out []byte, answer *forward.Answer) []byte
 		return q.finishReply(out, flags, answer.Rcode, answer.Answers, answer.Authority, answer.Extra)
 	}
 
+	// The reply is too large, so keep only the whole records that fit.
 	total := int(answer.Answers) + int(answer.Authority) + int(answer.Extra)
 	body, kept := dns.TruncateRecords(out[start:], total, q.replyRoom()-start)
 	out = out[:start+len(body)]
