@@ -122,12 +122,14 @@ func Assign(previous *State, plan Plan) (Change, error) {
 		return Change{}, err
 	}
 	for i := range a.pools {
+		// A pool of the other IP family has no ID.
 		if a.pools[i].id != 0 {
 			a.syncPool(&a.pools[i], &plan.Pools[i])
 		}
 	}
 	a.updateFrontends()
 
+	// Check the Service's old and new pools for elements that are no longer planned.
 	for key, id := range a.service.pools {
 		a.removeUnplanned(key, id)
 	}
@@ -153,9 +155,8 @@ type assignedPool struct {
 	sourceRanges []netip.Prefix // source ranges of all frontends that use the pool
 }
 
-// choosePoolIDs finds an ID for each planned pool. It prefers the ID that the Service already has. After a restart no
-// Service owns a pool, so it adopts the pool that a frontend points to, if the label matches. Otherwise it allocates a
-// new ID.
+// choosePoolIDs finds an ID for each planned pool, and collects the pool's source ranges. It prefers the ID that the
+// Service already has. It returns a ConflictError if another Service has one of the frontends.
 func (a *assignment) choosePoolIDs() error {
 	if err := a.initPools(); err != nil {
 		return err
@@ -172,11 +173,13 @@ func (a *assignment) choosePoolIDs() error {
 		if a.plan.conflictsWith(owner, frontend.Key) {
 			return &ConflictError{Key: frontend.Key, Owner: owner.name}
 		}
+		// After a restart no Service owns a pool. Adopt the pool that the frontend points to, if its label matches.
 		if owner == nil && pool.id == 0 && current.label == pool.label {
 			pool.id = current.Pool
 		}
 	}
 
+	// The remaining pools get new IDs.
 	for i := range a.pools {
 		pool := &a.pools[i]
 		if pool.label == "" { // other IP family
@@ -205,6 +208,7 @@ func (a *assignment) initPools() error {
 			return &TooLargeError{Advice: advice, Count: size, Limit: rules.MaxSlots}
 		}
 
+		// The label is stored as a comment in the kernel, and identifies the pool after a restart.
 		label := fmt.Sprintf("%s %s/%s %s", a.plan.Name, key.Port, key.Protocol, key.Policy)
 		if n := len(label); n > nfnl.MaxCommentLen {
 			return &TooLargeError{Advice: "shorten the names of Service and port", Count: n, Limit: nfnl.MaxCommentLen}
@@ -329,9 +333,8 @@ func (a *assignment) setMasquerade(key nftables.Key, want bool) {
 	}
 }
 
-// removeUnplanned deletes the frontends and source ranges of a pool that are no longer in the plan, and the pool itself
-// if it is not planned either. Without Reap, removed frontends stay, and so does their pool. If that pool is still
-// planned, they follow its class.
+// removeUnplanned deletes the frontends and source ranges of a pool that are no longer in the plan. It also deletes the
+// pool, if that is not planned either. Unless Plan.Reap is set, removed frontends and their pool stay for now.
 func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 	i, isPlanned := slices.BinarySearchFunc(a.plan.Pools, key, func(p nftables.Pool, k nftables.PoolKey) int {
 		return p.Key.Compare(k)
@@ -349,6 +352,8 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 			continue
 		}
 
+		// The frontend stays until Reap. If its pool is still planned, the number of slots may change, so it needs the new
+		// class.
 		awaitsReap = true
 		if isPlanned {
 			frontend := a.previous.frontends[frontendKey]
@@ -363,19 +368,19 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 		return
 	}
 
+	// No removed frontend is left, so the pool's unplanned elements can go.
 	deleteOnClean := func(e rules.Element) { a.deleteElement(StepClean, e) }
 	if !isPlanned || len(a.pools[i].sourceRanges) == 0 {
 		pool.forEachElement(poolID, rules.SetSourceRanges, deleteOnClean)
 	}
 	if !isPlanned {
-		a.syncSlots(poolID, nil)
+		a.syncSlots(poolID, nil) // deletes all slots and endpoints
 		pool.forEachElement(poolID, rules.SetCount, deleteOnClean)
 		a.removedPools = append(a.removedPools, key)
 	}
 }
 
-// collectAddrs records the shared addresses that the Service needs. Without Reap, it also keeps removed ClusterIPs and
-// LoadBalancer IPs, so that their unused ports stay closed.
+// collectAddrs records the addresses that the Service needs in the address sets, such as its ClusterIPs.
 func (a *assignment) collectAddrs() {
 	addrsBySet := map[rules.SetName][]netip.Addr{
 		rules.SetHairpin:     a.plan.HairpinIPs,
@@ -394,6 +399,7 @@ func (a *assignment) collectAddrs() {
 		return
 	}
 
+	// Until Reap, keep the removed ClusterIPs and LoadBalancer IPs, so that their unused ports stay closed.
 	for _, old := range a.oldService.addrs {
 		closesPorts := old.set == rules.SetVIP || old.set == rules.SetLB
 		if closesPorts && !slices.Contains(a.service.addrs, old) {

@@ -62,6 +62,7 @@ func (b *Batch) Add(c Change) {
 		}
 	}
 
+	// Update the frontends in the State now, but save the kernel's version of each, for StepSwap and Rollback.
 	for _, update := range c.frontendUpdates {
 		if _, saved := b.oldFrontends[update.key]; !saved {
 			current, exists := b.state.frontends[update.key]
@@ -90,6 +91,7 @@ func (b *Batch) updateService(next *service) {
 		s.editPool(id, func(p *pool) { p.owner = current })
 	}
 
+	// Move the references from the old addresses to the new ones. They cancel out for an unchanged address.
 	for _, addr := range next.addrs {
 		b.addAddrRefs(addr, 1)
 	}
@@ -158,6 +160,7 @@ func (b *Batch) sharedOperations(step Step) stepOperations {
 	case StepPrepare:
 		ops.add = slices.Clone(b.newClasses)
 	case StepSwap:
+		// Replace each frontend that differs from the kernel's version.
 		for key, old := range b.oldFrontends {
 			current, exists := b.state.frontends[key]
 			existed := !old.deleted
@@ -174,6 +177,7 @@ func (b *Batch) sharedOperations(step Step) stepOperations {
 		}
 	}
 
+	// An address is added in the first step if a Service needs it, and deleted in the last step if none does.
 	for addr := range b.changedAddrs {
 		usage := b.state.addrs[addr]
 		switch {
@@ -197,7 +201,7 @@ func (b *Batch) MarkCommitted(step Step, ops Operations) {
 
 	switch step {
 	case StepSwap:
-		clear(b.oldFrontends)
+		clear(b.oldFrontends) // the kernel has the new frontends, so there is nothing to roll back
 	case StepClean:
 		for _, c := range b.changes {
 			if c.service != nil {

@@ -46,7 +46,7 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 		}
 	}
 
-	// Fill the empty slots with new and displaced endpoints.
+	// Fill the empty slots, which have ID 0, with new endpoints and with those that lost their slot.
 	added := slices.DeleteFunc(slices.Clone(want), func(addr netip.AddrPort) bool { return !missing[addr] })
 	for i := range slots {
 		if slots[i] != 0 {
@@ -65,10 +65,10 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 			slots[i] = oldID
 			used[oldID] = true
 			added = added[1:]
-		case len(displaced) > 0:
+		case len(displaced) > 0: // a kept endpoint moves here from a deleted slot
 			slots[i] = displaced[0]
 			displaced = displaced[1:]
-		default:
+		default: // a new endpoint gets a new ID
 			slots[i] = nextFreeID(&a.lastIDs.endpoint, a.previous.endpoints)
 			a.addElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: slots[i], Target: added[0]})
 			added = added[1:]
@@ -105,8 +105,8 @@ func (a *assignment) deleteSurplus(poolID uint32, size int, used map[uint32]bool
 	}
 }
 
-// initialFill is a compact list of the endpoints that an empty pool gets in StepPrepare, in slot order. The initial
-// sync consists of little else, and two rules.Elements for each endpoint would take more memory than the whole State.
+// initialFill is a compact list of the endpoints that an empty pool gets in StepPrepare, in slot order. It saves memory
+// in the initial sync, when all pools are empty. Two rules.Elements per endpoint would be larger than the whole State.
 type initialFill struct {
 	pool        uint32
 	endpointIDs []uint32

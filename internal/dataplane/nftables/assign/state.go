@@ -23,7 +23,7 @@ type State struct {
 	addrs        map[sharedAddr]addrUsage
 	classes      map[rules.Class]bool
 	services     map[model.ServiceName]*service
-	peakServices model.PeakSize // largest size of services, for shrinkMaps
+	peakServices model.PeakSize // highest number of Services since the maps were last shrunk
 	lastIDs
 }
 
@@ -130,7 +130,7 @@ func (s *State) Apply(e rules.Element, del bool) {
 		setOrDelete(s.classes, e.Class, true, del)
 	case rules.SetSlot, rules.SetSourceRanges, rules.SetCount:
 		s.editPool(e.Pool, func(p *pool) { p.applyElement(e, del) })
-	default:
+	default: // one of the sets of plain addresses
 		addr := sharedAddr{set: e.Set, addr: e.Key.Addr}
 		s.setAddrUsage(addr, addrUsage{refCount: s.addrs[addr].refCount, inKernel: !del})
 	}
@@ -279,7 +279,7 @@ func (s *State) ForEachElement(set rules.SetName, yield func(rules.Element)) {
 		for id, p := range s.pools {
 			p.forEachElement(id, set, yield)
 		}
-	default:
+	default: // one of the sets of plain addresses
 		for addr, usage := range s.addrs {
 			if addr.set == set && usage.inKernel {
 				yield(addr.toElement())

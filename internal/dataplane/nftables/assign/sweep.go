@@ -18,6 +18,7 @@ import (
 func Sweep(s *State) Change {
 	var change Change
 
+	// Delete the frontends whose pool has no owner, and note the classes that the others use.
 	usedClasses := map[rules.Class]bool{rules.RejectClass: true, rules.DropClass: true}
 	for key, frontend := range s.frontends {
 		if s.poolByID(frontend.Pool).owner == nil {
@@ -34,6 +35,7 @@ func Sweep(s *State) Change {
 		}
 	}
 
+	// Empty the pools without an owner, and note the endpoints that the others use.
 	usedEndpoints := make(map[uint32]bool, len(s.endpoints))
 	for poolID, pool := range s.pools {
 		if pool.owner == nil {
@@ -97,9 +99,11 @@ func FailClosed(previous *State, plan Plan) (change Change, exposed []nftables.K
 			continue
 		}
 		pool := previous.poolByID(current.Pool)
+		// The frontend belongs to another Service, so leave it alone.
 		if plan.conflictsWith(pool.owner, planned.Key) {
 			continue
 		}
+		// The old source ranges are safe if they admit no client that the new ones exclude.
 		if current.Class.HasSourceRanges && model.PrefixesCover(allowed, slices.Collect(maps.Keys(pool.sourceRanges))) {
 			continue
 		}

@@ -46,13 +46,12 @@ func (a *assignment) syncWeightedSlots(poolID uint32, want *nftables.Pool) {
 	a.deleteSurplus(poolID, len(have), used)
 }
 
-// assignEndpointIDs returns the ID of each endpoint of a weighted pool, and adds the elements of new endpoints. A new
-// endpoint takes over the ID of a removed one, and with it the slots. New and removed endpoints are paired in
-// descending order of their slot counts.
+// assignEndpointIDs returns the ID of each endpoint of a weighted pool, and adds the elements of new endpoints.
 func (a *assignment) assignEndpointIDs(poolID uint32, want *nftables.Pool) []uint32 {
 	ids := make([]uint32, len(want.Endpoints))
 	slotCounts := map[uint32]int{} // by endpoint ID
 	var removed []uint32
+	// Endpoints that are still wanted keep their IDs. Each ID is examined once, at its first slot.
 	for _, id := range a.previous.poolByID(poolID).slots {
 		addr, exists := a.previous.endpointAddr(id)
 		slotCounts[id]++
@@ -75,6 +74,8 @@ func (a *assignment) assignEndpointIDs(poolID uint32, want *nftables.Pool) []uin
 		}
 	}
 
+	// A new endpoint takes over the ID of a removed one, and with it the slots. Pair them by their number of slots, so
+	// that few slots have to be reassigned.
 	slices.SortStableFunc(removed, func(x, y uint32) int { return cmp.Compare(slotCounts[y], slotCounts[x]) })
 	slices.SortStableFunc(added, func(x, y int) int { return cmp.Compare(want.Slots[y], want.Slots[x]) })
 
