@@ -78,15 +78,16 @@ type Config struct {
 	Board       *status.Board
 	Log         *slog.Logger
 	Progress    *Progress // records whether the Loop keeps up with changes
-	// Plan runs the components' planning without applying it. After a panic, a Source that implements Isolator uses it to
-	// find the objects that caused the panic.
+	// Plan runs the components' planning without applying the result. After a panic, the Loop passes Plan to the Source,
+	// if that is an Isolator, to find the objects that caused the panic.
 	Plan model.Planner
 	// Paused reports whether drift detection is suspended, so that changes to the kernel by other processes are left
 	// alone.
 	Paused func() bool
 
-	// A change that arrives within MaxDebounceDelay of the last round is delayed until there has been no further change
-	// for DebounceDelay, but by no more than MaxDebounceDelay. The defaults are 1 ms and 10 ms.
+	// DebounceDelay and MaxDebounceDelay batch the changes that arrive within MaxDebounceDelay of the last round. The next
+	// round starts after DebounceDelay without a change, or after MaxDebounceDelay at the latest. The defaults are 1 ms
+	// and 10 ms.
 	DebounceDelay, MaxDebounceDelay time.Duration
 	MinRetryDelay, MaxRetryDelay    time.Duration // backoff after errors; by default it doubles from 100 ms to 30 s
 	DriftCheckInterval              time.Duration // how often DriftDetectors run; the default is one second
@@ -101,8 +102,8 @@ func (c *Config) setDefaults() {
 	c.Progress = cmp.Or(c.Progress, new(Progress))
 }
 
-// heldError is the number of Services that a Publisher holds back until they are programmed. It is an error so that it
-// appears on the status.Board.
+// heldError counts the Services whose records a Publisher does not update, because their programming failed. It is an
+// error so that it appears on the status.Board.
 type heldError int
 
 func (n heldError) Error() string {

@@ -32,6 +32,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	driftTicker := time.NewTicker(l.cfg.DriftCheckInterval)
 	defer driftTicker.Stop()
 
+	// The retry timer starts out stopped. Only a failed round sets it.
 	retryTimer := time.NewTimer(0)
 	retryTimer.Stop()
 	defer retryTimer.Stop()
@@ -45,11 +46,13 @@ func (l *Loop) Run(ctx context.Context) error {
 			return nil
 		case <-changed:
 			l.cfg.Progress.markWaiting()
+			// A change soon after the last round is probably part of a burst, so wait for the rest.
 			if time.Since(lastRoundAt) < l.cfg.MaxDebounceDelay {
 				l.debounceChanges(ctx, changed)
 			}
 		case <-retryTimer.C:
 		case <-driftTicker.C:
+			// Run a round only if another process has changed the kernel's state.
 			if l.cfg.Paused != nil && l.cfg.Paused() {
 				continue
 			}
@@ -63,7 +66,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			continue
 		}
 
-		l.roundPanicked = false
+		l.roundPanicked = false // callPhase sets it again if a component panics
 		applied := l.runRound(ctx, l.view.snapshotForNode(next))
 		l.quarantineIfPanicked(next)
 		lastRoundAt = time.Now()
@@ -126,6 +129,7 @@ func (l *Loop) detectDrift(ctx context.Context) bool {
 		needsRepair = needsRepair || drifted || l.panickedComponents[programmer.Name()]
 	}
 
+	// There is nothing to repair, so undo markWaiting. Work that was pending before the check stays pending.
 	if wasIdle && !needsRepair {
 		l.cfg.Progress.clearWaiting()
 	}
@@ -148,10 +152,12 @@ func newNodeView(configured model.Node) nodeView {
 // snapshotForNode returns a copy of s whose Node field is set to this node.
 func (v *nodeView) snapshotForNode(s *model.Snapshot) *model.Snapshot {
 	apiNode := s.NodeByName(v.configured.Name)
+	// Keep the previous Node if the API object is unchanged, or does not exist.
 	if apiNode == nil || apiNode == v.apiNode {
 		return s.ForNode(v.merged)
 	}
 
+	// Start from the API object, and fill in what only the local configuration knows.
 	merged := *apiNode
 	merged.Netns = v.configured.Netns
 	merged.KubeProxy = v.configured.KubeProxy

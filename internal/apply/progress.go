@@ -11,7 +11,7 @@ type Progress struct {
 	mu           sync.Mutex
 	waitingSince time.Time // when the oldest pending change arrived; zero if there is none
 	appliedAt    time.Time // when everything was last applied
-	lastQueuedAt time.Time // the value of waitingSince at that time
+	lastQueuedAt time.Time // the value of waitingSince just before appliedAt
 }
 
 // Times returns since when a change has been pending, and when everything was last applied. Each is zero if there is no

@@ -23,8 +23,8 @@ type Isolator interface {
 // component is a Programmer or a Publisher.
 type component interface{ Name() string }
 
-// callPhase runs one phase of a component, and converts a panic into an error. If the component's previous phase
-// panicked, it resets the component first.
+// callPhase runs one phase of a component, and converts a panic into an error. It also records the panic, so that the
+// component is reset before its next phase, and the Loop looks for the cause after the round.
 func (l *Loop) callPhase(c component, phase func() error) (err error) {
 	panicErr := guard.Run(func() {
 		if resetter, ok := c.(Resetter); ok && l.panickedComponents[c.Name()] {
@@ -60,7 +60,7 @@ func plannerForNode(plan model.Planner, view nodeView) model.Planner {
 		// A Planner may be called several times, so each call works on its own copy of the view.
 		nextView := view
 		if s.NodeByName(view.configured.Name) == nil && view.apiNode != nil {
-			// The Node itself may cause the panic, so do not fall back to its last known state.
+			// The caller has left out the Node to test whether it causes the panic, so do not use its last known state.
 			nextView = newNodeView(view.configured)
 		}
 

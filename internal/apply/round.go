@@ -30,6 +30,7 @@ func (l *Loop) runRound(ctx context.Context, next *model.Snapshot) bool {
 		return false
 	}
 
+	// Errors of single Services or of Publishers still count as progress, because everything else works.
 	if !r.programFailed {
 		l.cfg.Progress.markApplied()
 	}
@@ -55,6 +56,7 @@ func (r *round) withdrawAddresses(ctx context.Context) {
 	}
 }
 
+// programServices runs every Programmer. It records in r whether one failed as a whole, and which Services failed.
 func (r *round) programServices(ctx context.Context) {
 	for _, programmer := range r.cfg.Programmers {
 		var failed map[model.ServiceName]error
@@ -74,8 +76,8 @@ func (r *round) programServices(ctx context.Context) {
 	}
 }
 
-// isHeld reports whether a Service must keep its previous records because its programming failed. Headless and
-// ExternalName Services need no programming, so they are never held.
+// isHeld reports whether a Service must keep its previous records because its programming failed. If a Programmer
+// failed as a whole, that applies to all proxied Services. Headless and ExternalName Services need no programming.
 func (r *round) isHeld(name model.ServiceName) bool {
 	if _, failed := r.failedServices[name]; failed {
 		return true
@@ -87,16 +89,19 @@ func (r *round) isHeld(name model.ServiceName) bool {
 	return svc != nil && svc.Proxied
 }
 
+// publishAddresses runs every Publisher, and records its errors in r.
 func (r *round) publishAddresses(ctx context.Context) {
 	for _, publisher := range r.cfg.Publishers {
 		err := r.callPhase(publisher, func() error { return publisher.Publish(ctx, r.next, r.isHeld) })
 		if err != nil {
+			// Unless the Publisher confirms that it has withdrawn the deleted addresses, they must not be reaped.
 			if !errors.Is(err, ErrWithdrawn) {
 				r.mayAnnounceDeleted = true
 			}
 			r.recordError(publisher.Name(), fmt.Errorf("publish addresses: %w", err))
 		}
 
+		// A Publisher that had to skip unprogrammed Services has not applied the whole revision.
 		if held := r.countHeld(); held > 0 {
 			r.recordError(publisher.Name(), heldError(held))
 		}
